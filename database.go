@@ -87,16 +87,16 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	return db, nil
 }
 
-// maxCreating limits how many undo tables are created concurrently, because an application may open the databases of
+// maxConcurrentCreations limits how many undo tables are created concurrently, because an application may open the databases of
 // all its tenants at the same time.
-const maxCreating = 4
+const maxConcurrentCreations = 4
 
-// createUndoTable creates the undo table over a temporary database/sql connection. It waits while maxCreating other
+// createUndoTable creates the undo table over a temporary database/sql connection. It waits while maxConcurrentCreations other
 // tables are being created.
 func (a *App) createUndoTable(ctx context.Context, cfg DBConfig) error {
 	select {
-	case a.creating <- struct{}{}:
-		defer func() { <-a.creating }()
+	case a.undoTableSlots <- struct{}{}:
+		defer func() { <-a.undoTableSlots }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}

@@ -24,7 +24,7 @@ type App struct {
 	log    *slog.Logger
 
 	// undoTableSlots is a semaphore for the connections that create undo tables.
-	creating chan struct{}
+	undoTableSlots chan struct{}
 
 	// poolCheck runs checkPoolLimits at the first transaction.
 	poolCheck    sync.Once
@@ -80,7 +80,7 @@ func ConnectWith(ctx context.Context, cfg Config) (*App, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &App{client: c, log: cfg.Logger, creating: make(chan struct{}, maxCreating)}, nil
+	return &App{client: c, log: cfg.Logger, undoTableSlots: make(chan struct{}, maxConcurrentCreations)}, nil
 }
 
 // Connected reports, without blocking, whether a coordinator node is connected. Use it in a readiness probe if the

@@ -11,10 +11,10 @@ import (
 // abandoned is the Cause of a protocol.Unavailable if the caller's context ended while the request was waiting for a
 // healthy node. It distinguishes an impatient caller from a coordinator failure. attemptErr is the error of the
 // interrupted attempt, and contextErr is the context's error.
-type abandoned struct{ attempt, ended error }
+type abandoned struct{ attemptErr, contextErr error }
 
-func (a abandoned) Error() string   { return a.ended.Error() }
-func (a abandoned) Unwrap() []error { return []error{a.ended, a.attempt} }
+func (a abandoned) Error() string   { return a.contextErr.Error() }
+func (a abandoned) Unwrap() []error { return []error{a.contextErr, a.attemptErr} }
 func (abandoned) Abandoned()        {}
 
 // rollBackLateBegin waits for the response to a begin request whose caller has stopped waiting, and rolls the new
@@ -23,11 +23,11 @@ func (abandoned) Abandoned()        {}
 func (c *Client) rollBackLateBegin(late <-chan attemptResult, wait time.Duration) {
 	select {
 	case result := <-late:
-		begun, ok := result.answer.Message.(*protocol.GlobalBeginResult)
+		begun, ok := result.response.Message.(*protocol.GlobalBeginResult)
 		if !ok || begun.XID == "" {
 			return
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), preventCommitWait)
+		ctx, cancel := context.WithTimeout(context.Background(), ownRollbackTimeout)
 		defer cancel()
 		// The transaction has no branches, so a failure is harmless.
 		_, _ = transactions{c}.Rollback(txlabel.Cause.With(ctx, "its caller did not wait for the begin"), begun.XID)

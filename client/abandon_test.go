@@ -34,6 +34,6 @@ func TestACancelledBeginBlamesNobodyAndLeavesNothing(t *testing.T) {
 	begin := requests[*protocol.GlobalBegin](tc)[0]
 	late := tc.succeed(begin).message.(*protocol.GlobalBeginResult)
 	require.NoError(t, tc.connection().Reply(begin, late, nil))
-	require.Eventually(t, func() bool { return len(requests[*protocol.GlobalRollback](tc)) > 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return len(requests[*protocol.GlobalRollback](tc)) > 0 }, eventTimeout, time.Millisecond)
 	assert.Equal(t, late.XID, requests[*protocol.GlobalRollback](tc)[0].Message.(*protocol.GlobalRollback).XID)
 }

@@ -18,25 +18,25 @@ const (
 	// minAttemptTimeout is the shortest timeout of one attempt. Dividing a short timeout further would only add load to
 	// a busy coordinator.
 	minAttemptTimeout = time.Second
-	// lateAnswers is the number of attempt results that are buffered for one request, including late responses to
+	// resultBufferSize is the number of attempt results that are buffered for one request, including late responses to
 	// earlier attempts.
-	lateAnswers = 8
+	resultBufferSize = 8
 )
 
 // attemptResult is the response or error of one attempt.
 type attemptResult struct {
-	from   *link
-	answer rpc.Response
-	err    error
+	from     *link
+	response rpc.Response
+	err      error
 }
 
 // cause describes why the attempt failed: either the transport error, or the node's refusal.
-func (h attemptResult) cause() error {
-	if h.err != nil {
-		return fmt.Errorf("%s: %w", h.from.address, h.err)
+func (r attemptResult) cause() error {
+	if r.err != nil {
+		return fmt.Errorf("%s: %w", r.from.address, r.err)
 	}
-	refusal, _ := protocol.ResultOf(h.answer.Message)
-	return fmt.Errorf("%s refused: %s (%s)", h.from.address, refusal.Message, refusal.Exception)
+	refusal, _ := protocol.ResultOf(r.response.Message)
+	return fmt.Errorf("%s refused: %s (%s)", r.from.address, refusal.Message, refusal.Exception)
 }
 
 // attempts tracks the attempts to send one request. Client.call uses one for each request. A late response to an
@@ -47,11 +47,11 @@ type attempts struct {
 	pool *pool
 	ctx  requestContext
 	// attemptTimeout is the timeout of one attempt. It is 0 until the first attempt is sent to a Qiao node.
-	timeout time.Duration
+	attemptTimeout time.Duration
 	// requestTimeout is the timeout of the whole request, regardless of the caller's deadline.
-	limit time.Duration
+	requestTimeout time.Duration
 	// outstanding counts the attempts whose results have not yet been received from the results channel.
-	awaited int
+	outstanding int
 
 	// The remaining fields are reused by the next request when the value is recycled.
 	results chan attemptResult
@@ -65,29 +65,29 @@ type attempts struct {
 
 // newAttempts returns the state for a new request with the given timeout. The caller must call release, and must not
 // use the ctx field after that.
-func (p *pool) newAttempts(caller context.Context, limit time.Duration) *attempts {
-	a, ok := p.released.Get().(*attempts)
+func (p *pool) newAttempts(caller context.Context, timeout time.Duration) *attempts {
+	a, ok := p.freeAttempts.Get().(*attempts)
 	if !ok {
-		a = &attempts{pool: p, results: make(chan attemptResult, lateAnswers), timer: time.NewTimer(math.MaxInt64), head: ext.Head{}}
+		a = &attempts{pool: p, results: make(chan attemptResult, resultBufferSize), timer: time.NewTimer(math.MaxInt64), head: ext.Head{}}
 	}
-	a.ctx = requestContext{Context: caller, deadline: time.Now().Add(limit)}
-	a.timeout = 0
-	a.limit = limit
+	a.ctx = requestContext{Context: caller, deadline: time.Now().Add(timeout)}
+	a.attemptTimeout = 0
+	a.requestTimeout = timeout
 	return a
 }
 
 // release ends the request. It recycles a for a later request, unless the result of an attempt may still arrive.
 func (a *attempts) release() {
 	a.ctx.release()
-	if a.awaited == 0 {
+	if a.outstanding == 0 {
 		a.ctx = requestContext{}
-		a.pool.released.Put(a)
+		a.pool.freeAttempts.Put(a)
 	}
 }
 
-// expect counts a new attempt on l as outstanding, and returns the callback that receives its result.
-func (a *attempts) expect(l *link) func(rpc.Response, error) {
-	a.awaited++
+// addAttempt counts a new attempt on l as outstanding, and returns the callback that receives its result.
+func (a *attempts) addAttempt(l *link) func(rpc.Response, error) {
+	a.outstanding++
 	if a.link != l {
 		a.link = l
 		a.deliver = func(answer rpc.Response, err error) {
@@ -100,9 +100,9 @@ func (a *attempts) expect(l *link) func(rpc.Response, error) {
 	return a.deliver
 }
 
-// recording wraps the callback of a begin request, so that the link's throttle records the response before respond is
+// recordInThrottle wraps the callback of a begin request, so that the link's throttle records the response before respond is
 // called.
-func (l *link) recording(respond func(rpc.Response, error)) func(rpc.Response, error) {
+func (l *link) recordInThrottle(respond func(rpc.Response, error)) func(rpc.Response, error) {
 	return func(answer rpc.Response, err error) {
 		if err == nil {
 			l.throttle.record(answer, time.Now())
@@ -123,7 +123,7 @@ func (a *attempts) send(l *link, r request) attemptResult {
 	}
 	clear(a.head)
 	message, head := r.messageFor(l, a.head)
-	if !l.qiao() {
+	if !l.isQiao() {
 		response, err := l.conn.Call(ctx, message, nil)
 		return attemptResult{l, response, err}
 	}
@@ -131,7 +131,7 @@ func (a *attempts) send(l *link, r request) attemptResult {
 	isBegin := kindOf(message) == kindBegin
 	if isBegin {
 		if refusal, ok := l.throttle.rejects(time.Now()); ok {
-			return attemptResult{from: l, answer: refusal}
+			return attemptResult{from: l, response: refusal}
 		}
 	}
 	if err := ctx.Err(); err != nil {
@@ -139,36 +139,36 @@ func (a *attempts) send(l *link, r request) attemptResult {
 	}
 
 	wait := ctx.timeLeft()
-	if a.timeout == 0 {
+	if a.attemptTimeout == 0 {
 		// Every attempt gets the full time for which the node may hold the request, and a share of the remaining time.
-		share := (wait - r.keptFor) / attemptsPerTimeout
-		a.timeout = r.keptFor + max(share, minAttemptTimeout)
+		share := (wait - r.maxHold) / attemptsPerTimeout
+		a.attemptTimeout = r.maxHold + max(share, minAttemptTimeout)
 	}
-	respond := a.expect(l)
+	respond := a.addAttempt(l)
 	if isBegin {
-		wait = a.limit // Listen past the caller's deadline, for rollBackLateBegin.
-		respond = l.recording(respond)
+		wait = a.requestTimeout // Listen past the caller's deadline, for rollBackLateBegin.
+		respond = l.recordInThrottle(respond)
 	}
 	l.conn.Ask(message, head, wait, respond)
 
-	mayFailOver := r.key != "" || kindOf(message) != kindRegister
-	result, err := a.await(l, r.repeatsAfterSilence(), mayFailOver)
+	mayFailOver := r.idempotencyKey != "" || kindOf(message) != kindRegister
+	result, err := a.await(l, r.retriesOnTimeout(), mayFailOver)
 	if err == nil {
 		return result
 	}
-	if ctxErr := ended(ctx); ctxErr != nil {
+	if ctxErr := contextError(ctx); ctxErr != nil {
 		err = ctxErr
 	}
 	return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Sent: true, Err: err}}
 }
 
 // lateResult returns a response to an earlier attempt, if one has arrived. It discards the errors of earlier attempts.
-func (a *attempts) lateResult() (h attemptResult, ok bool) {
+func (a *attempts) lateResult() (result attemptResult, ok bool) {
 	for len(a.results) > 0 {
-		h = <-a.results
-		a.awaited--
-		if h.err == nil {
-			return h, true
+		result = <-a.results
+		a.outstanding--
+		if result.err == nil {
+			return result, true
 		}
 	}
 	return attemptResult{}, false
@@ -182,12 +182,12 @@ var errUnresponsive = fmt.Errorf("%w: the node has not even answered a heartbeat
 // an error when the request's context ends, and earlier in two cases:
 //   - If mayRetry is true, it gives up after the timeout of one attempt.
 //   - If mayFailOver is true, it gives up as soon as l is unresponsive and another node is available.
-func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, error) {
+func (a *attempts) await(l *link, mayRetry, mayFailOver bool) (attemptResult, error) {
 	ctx := &a.ctx
 	wait := ctx.timeLeft()
-	timesOutFirst := repeatable && a.timeout < wait
+	timesOutFirst := mayRetry && a.attemptTimeout < wait
 	if timesOutFirst {
-		wait = a.timeout
+		wait = a.attemptTimeout
 	}
 	a.timer.Reset(wait)
 	defer a.timer.Stop()
@@ -196,16 +196,16 @@ func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, erro
 	done := ctx.callerDone()
 	// At most one of these two channels is not nil. If l falls silent and there is no other node, the loop waits for
 	// the pool to change, and then checks l again.
-	var silent, changed <-chan struct{}
-	if movable {
+	var silent, poolChanged <-chan struct{}
+	if mayFailOver {
 		silent = l.conn.Silent()
 	}
 	for {
 		select {
-		case h := <-a.results:
-			a.awaited--
-			if h.err == nil || h.from == l {
-				return h, nil
+		case result := <-a.results:
+			a.outstanding--
+			if result.err == nil || result.from == l {
+				return result, nil
 			}
 		case <-silent:
 			canFailOver, nextChange := a.pool.hasAlternative(l)
@@ -213,13 +213,13 @@ func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, erro
 				return attemptResult{}, errUnresponsive
 			}
 			silent = nil
-			changed = nextChange
-		case <-changed:
+			poolChanged = nextChange
+		case <-poolChanged:
 			silent = l.conn.Silent()
-			changed = nil
+			poolChanged = nil
 		case <-a.timer.C:
 			if timesOutFirst {
-				return attemptResult{}, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout)
+				return attemptResult{}, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.attemptTimeout)
 			}
 			done = ctx.Done()
 		case <-done:

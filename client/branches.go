@@ -17,9 +17,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// preventCommitWait is the timeout of a rollback that the client requests on its own initiative. See preventCommit and
+// ownRollbackTimeout is the timeout of a rollback that the client requests on its own initiative. See preventCommit and
 // rollBackLateBegin.
-const preventCommitWait = 5 * time.Second
+const ownRollbackTimeout = 5 * time.Second
 
 // branches implements rm.Coordinator on top of a Client. It has the requests of resource managers, such as registering
 // a branch and checking row locks. Client.RM returns it.
@@ -30,7 +30,7 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	const op = "register resource"
 	c := b.c
 	if ctx.Err() != nil {
-		return &rm.Unavailable{Op: op, SafeToRetry: true, Cause: ended(ctx)}
+		return &rm.Unavailable{Op: op, SafeToRetry: true, Cause: contextError(ctx)}
 	}
 	if strings.Contains(r.ID(), ",") {
 		return fmt.Errorf("%s %q: a resource id must not contain a comma, which separates ids on the wire", op, protocol.HideCredentials(r.ID()))
@@ -48,19 +48,19 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeouts.Load().rm, errRequestTimeout)
 	defer cancel()
 	generation, links := c.pool.nextGeneration()
-	told := make(chan struct{}, len(links))
+	finished := make(chan struct{}, len(links))
 	for _, l := range links {
 		spawned := c.spawn(func() {
 			b.registerAt(ctx, l, r.ID(), generation)
-			told <- struct{}{}
+			finished <- struct{}{}
 		})
 		if !spawned {
-			told <- struct{}{}
+			finished <- struct{}{}
 		}
 	}
 	for range links {
 		select {
-		case <-told:
+		case <-finished:
 		case <-ctx.Done(): // awaitRegistration reports the error.
 		}
 	}
@@ -76,7 +76,7 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 // pool.generation). With Config.DoNotWait, it does not wait for an outage to end, because every new connection
 // registers all resources anyway.
 func (b branches) awaitRegistration(ctx context.Context, generation int) error {
-	registered := func(l *link) bool { return l.resources >= generation }
+	registered := func(l *link) bool { return l.confirmedGeneration >= generation }
 	if b.c.cfg.DoNotWait {
 		_, err := b.c.pool.pick(ctx, criteria{fits: registered, maxOutage: registerLaterAfter, singleAttempt: true})
 		// Do not ignore a refusal, which indicates a wrong setting rather than an outage. A refused resource would also
@@ -135,27 +135,27 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		XID: r.XID, Type: r.Type, ResourceID: r.ResourceID,
 		LockKey: r.LockKey, ApplicationData: r.ApplicationData,
 	}
-	question := request{message: message, xid: r.XID, key: r.RequestKey}
+	req := request{message: message, xid: r.XID, idempotencyKey: r.RequestKey}
 	if r.LockKey != "" {
-		question.wait = b.wait(r.Wait)
-		question.shared = r.Shared
-		question.groups = r.Groups
+		req.wait = b.limitLockWait(r.Wait)
+		req.shared = r.Shared
+		req.groups = r.Groups
 	}
 	if r.HoldsLocks {
 		hinted := &messages[1]
 		*hinted = *message
 		hinted.ApplicationData = ext.WithHoldsLocks(r.ApplicationData)
-		question.forQiao = hinted
+		req.forQiao = hinted
 	}
 
-	answer, err := b.call(ctx, "register branch", question)
+	answer, err := b.call(ctx, "register branch", req)
 	if err != nil {
 		if answer.inDoubt && kindOf(message) == kindRegister {
 			b.preventCommit(ctx, r.XID, err)
 		}
 		return 0, err
 	}
-	result, err := expect[*protocol.BranchRegisterResult](answer.Message, "register branch", rm.ErrRefused)
+	result, err := responseAs[*protocol.BranchRegisterResult](answer.Message, "register branch", rm.ErrRefused)
 	if err != nil {
 		return 0, err
 	}
@@ -174,25 +174,25 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 // If this process began the transaction, preventCommit marks it rollback-only. Otherwise it asks the coordinator to
 // roll it back. If that fails too, the commit is prevented only if the application passes the registration's error on
 // to the initiator.
-func (b branches) preventCommit(ctx context.Context, x string, cause error) {
+func (b branches) preventCommit(ctx context.Context, xid string, cause error) {
 	if tm.SetRollbackOnly(ctx, cause) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), preventCommitWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ownRollbackTimeout)
 	defer cancel()
 	ctx = txlabel.Cause.With(ctx, "the registration of a branch was not confirmed")
-	for n := 0; ; n++ {
-		status, err := transactions(b).Rollback(ctx, x)
+	for attempt := 0; ; attempt++ {
+		status, err := transactions(b).Rollback(ctx, xid)
 		if err == nil && status != protocol.StatusFinished {
 			return
 		}
 		// The status Finished means that this node does not know the transaction. Another node may have the transaction
 		// and its unconfirmed branch, so try again.
-		if err == nil && sleep(ctx, delay(n)) {
+		if err == nil && sleep(ctx, retryBackoff(attempt)) {
 			continue
 		}
 		b.c.log.WarnContext(ctx, "a transaction that must not commit could not be rolled back; the process that began it must be told of the error, or it may commit",
-			"xid", x, "cause", cause, "error", err)
+			"xid", xid, "cause", cause, "error", err)
 		return
 	}
 }
@@ -208,36 +208,36 @@ func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
 	if err != nil {
 		return err
 	}
-	_, err = expect[*protocol.BranchReportResult](answer.Message, "report branch", rm.ErrRefused)
+	_, err = responseAs[*protocol.BranchReportResult](answer.Message, "report branch", rm.ErrRefused)
 	return err
 }
 
-// wait limits how long a node may hold a request while it waits for row locks. The limit is half the timeout of one
+// limitLockWait limits how long a node may hold a request while it waits for row locks. The limit is half the timeout of one
 // attempt, so that the response arrives before the client considers the request lost.
-func (b branches) wait(wait time.Duration) ext.Millis {
+func (b branches) limitLockWait(wait time.Duration) ext.Millis {
 	longest := max(b.c.timeouts.Load().rm/attemptsPerTimeout, minAttemptTimeout) / 2
 	return ext.MillisOf(min(max(wait, 0), longest))
 }
 
 // CheckLocks checks that no other transaction holds the rows in lockKey. It does not wait for them.
-func (b branches) CheckLocks(ctx context.Context, x string, t protocol.BranchType, resourceID, lockKey string) error {
-	return b.AwaitLocks(ctx, x, t, resourceID, lockKey, 0)
+func (b branches) CheckLocks(ctx context.Context, xid string, branchType protocol.BranchType, resourceID, lockKey string) error {
+	return b.AwaitLocks(ctx, xid, branchType, resourceID, lockKey, 0)
 }
 
 // AwaitLocks implements rm.LockAwaiter.
-func (b branches) AwaitLocks(ctx context.Context, x string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error {
+func (b branches) AwaitLocks(ctx context.Context, xid string, branchType protocol.BranchType, resourceID, lockKey string, wait time.Duration) error {
 	return b.checkLocks(ctx, request{
-		message: &protocol.GlobalLockQuery{XID: x, Type: t, ResourceID: resourceID, LockKey: lockKey},
-		xid:     x, wait: b.wait(wait),
+		message: &protocol.GlobalLockQuery{XID: xid, Type: branchType, ResourceID: resourceID, LockKey: lockKey},
+		xid:     xid, wait: b.limitLockWait(wait),
 	})
 }
 
 // AwaitLocksHolding implements rm.HoldingAwaiter.
-func (b branches) AwaitLocksHolding(ctx context.Context, x string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error {
-	message := protocol.GlobalLockQuery{XID: x, Type: t, ResourceID: resourceID, LockKey: lockKey}
+func (b branches) AwaitLocksHolding(ctx context.Context, xid string, branchType protocol.BranchType, resourceID, lockKey string, wait time.Duration) error {
+	message := protocol.GlobalLockQuery{XID: xid, Type: branchType, ResourceID: resourceID, LockKey: lockKey}
 	hinted := message
 	hinted.ApplicationData = ext.WithHoldsLocks("")
-	return b.checkLocks(ctx, request{message: &message, forQiao: &hinted, xid: x, wait: b.wait(wait)})
+	return b.checkLocks(ctx, request{message: &message, forQiao: &hinted, xid: xid, wait: b.limitLockWait(wait)})
 }
 
 // checkLocks sends a lock query, and returns a *rm.LockConflict if the rows are not free.
@@ -246,7 +246,7 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 	if err != nil {
 		return err
 	}
-	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, "check locks", rm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalLockQueryResult](answer.Message, "check locks", rm.ErrRefused)
 	if err != nil {
 		return err
 	}
@@ -259,17 +259,17 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 // CheckDecided sends an ext.CheckDecided request for the rows in lockKey. If another transaction holds one of the rows,
 // it returns a *rm.LockConflict together with the ext.Decided. The ext.Decided is zero if the coordinator does not know
 // the extension, and has only checked the locks.
-func (b branches) CheckDecided(ctx context.Context, x, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error) {
+func (b branches) CheckDecided(ctx context.Context, xid, resourceID, lockKey string, check ext.CheckDecided) (ext.Decided, error) {
 	const op = "check that rows are decided"
 	answer, err := b.call(ctx, op, request{
-		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: lockKey},
-		xid:     x, head: q.Head(),
+		message: &protocol.GlobalLockQuery{XID: xid, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: lockKey},
+		xid:     xid, head: check.Head(),
 	})
 	if err != nil {
 		return ext.Decided{}, err
 	}
 	decided := ext.ParseDecided(answer.Head)
-	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
 	if err != nil {
 		return decided, err
 	}
@@ -280,12 +280,12 @@ func (b branches) CheckDecided(ctx context.Context, x, resourceID, lockKey strin
 }
 
 // CheckTables implements rm.TableChecker.
-func (b branches) CheckTables(ctx context.Context, x, resourceID string, tables []string) error {
+func (b branches) CheckTables(ctx context.Context, xid, resourceID string, tables []string) error {
 	const op = "check the locks of whole tables"
 	check := ext.CheckTables{Tables: tables}
 	answer, result, err := b.queryConfirmed(ctx, op, request{
-		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: check.LockKey()},
-		xid:     x, needs: ext.CanCheckTables, head: check.Head(),
+		message: &protocol.GlobalLockQuery{XID: xid, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: check.LockKey()},
+		xid:     xid, needs: ext.CanCheckTables, head: check.Head(),
 	})
 	switch {
 	case errors.Is(err, errors.ErrUnsupported):
@@ -306,7 +306,7 @@ func (b branches) queryConfirmed(ctx context.Context, op string, r request) (rep
 	if err != nil {
 		return answer, nil, err
 	}
-	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
 	if err != nil {
 		return answer, result, err
 	}
@@ -329,21 +329,21 @@ func lockConflict(answer rpc.Response, result protocol.TxResult) *rm.LockConflic
 // call sends a resource manager's request within Config.RMTimeout, plus the time that the node may hold a reservation.
 // It converts a refusal to an error of package rm.
 func (b branches) call(ctx context.Context, op string, r request) (reply, error) {
-	answer, err := b.c.call(ctx, b.c.timeouts.Load().rm+r.keptFor, op, r)
+	answer, err := b.c.call(ctx, b.c.timeouts.Load().rm+r.maxHold, op, r)
 	if err != nil {
-		return answer, b.nameLock(ctx, r, err)
+		return answer, b.explainLockWait(ctx, r, err)
 	}
 	result, ok := protocol.ResultOf(answer.Message)
 	if !ok || result.Code == protocol.ResultSuccess {
 		return answer, nil
 	}
-	kind := rm.ErrRefused
+	sentinel := rm.ErrRefused
 	switch result.Exception {
 	case protocol.ExceptionLockKeyConflict, protocol.ExceptionLockKeyConflictFailFast:
 		return answer, lockConflict(answer.Response, result)
 	case protocol.ExceptionGlobalTransactionNotExist, protocol.ExceptionGlobalTransactionNotActive,
 		protocol.ExceptionGlobalTransactionStatusInvalid, protocol.ExceptionTransactionTimeout:
-		kind = rm.ErrNotActive
+		sentinel = rm.ErrNotActive
 	}
-	return answer, ext.ParseFailure(answer.Head).Code.Wrap(fmt.Errorf("%s: %w: %s (%s)", op, kind, result.Message, result.Exception))
+	return answer, ext.ParseFailure(answer.Head).Code.Wrap(fmt.Errorf("%s: %w: %s (%s)", op, sentinel, result.Message, result.Exception))
 }

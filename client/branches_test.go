@@ -236,11 +236,11 @@ func TestEveryNodeKnowsEveryResourceAlsoAfterReconnecting(t *testing.T) {
 		require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: id}))
 	}
 	for _, tc := range []*fakeTC{one, two} {
-		require.Eventually(t, func() bool { return contains(tc.lastResources(), "db2") }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return contains(tc.lastResources(), "db2") }, eventTimeout, time.Millisecond)
 		before := len(requests[*protocol.RegisterRM](tc))
 		tc.stop()
 		tc.start()
-		tc.awaitKnown(before + 1)
+		tc.awaitRegistrations(before + 1)
 		assert.Equal(t, []string{"db1", "db2"}, tc.lastResources())
 	}
 }
@@ -284,7 +284,7 @@ func TestARefusedResourceIsNotKept(t *testing.T) {
 			m, ok := r.Message.(*protocol.RegisterRM)
 			return answer{message: &protocol.RegisterRMResult{}}, ok && m.ResourceIDs != ""
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), shortly)
+		ctx, cancel := context.WithTimeout(t.Context(), shortTimeout)
 		defer cancel()
 		err := c.RM().RegisterResource(ctx, &resource{id: "db"})
 		assert.ErrorIs(t, err, rm.ErrUnavailable)
@@ -323,7 +323,7 @@ func TestAResourceThatIsNotKeptIsWithdrawn(t *testing.T) {
 }
 
 // hangUpOnce makes the node close the connection when it receives the first branch registration.
-func dieOnce(tc *fakeTC) {
+func hangUpOnce(tc *fakeTC) {
 	var once sync.Once
 	tc.on(func(r rpc.Request) (a answer, handled bool) {
 		if _, ok := r.Message.(*protocol.BranchRegister); ok {
@@ -354,7 +354,7 @@ func TestALostRegistration(t *testing.T) {
 				tc := startTC(t)
 				tc.java = test.java
 				c := open(t, client.Config{}, tc)
-				dieOnce(tc)
+				hangUpOnce(tc)
 				err := c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 					id, err := c.RM().RegisterBranch(ctx, rm.Registration{
 						XID: xid.FromContext(ctx), Type: test.kind, ResourceID: "a", RequestKey: test.key,
@@ -389,7 +389,7 @@ func TestALostRegistration(t *testing.T) {
 func TestARegistrationWhoseOutcomeTheStoreDoesNotKnow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
-		c := open(t, client.Config{RMTimeout: shortly}, tc)
+		c := open(t, client.Config{RMTimeout: shortTimeout}, tc)
 		tc.on(func(r rpc.Request) (answer, bool) {
 			_, registers := r.Message.(*protocol.BranchRegister)
 			return answer{head: map[string]string{protocol.HeadStore: protocol.MaybeWritten}, message: &protocol.BranchRegisterResult{
@@ -442,7 +442,7 @@ func TestALostRegistrationForATransactionOfAnotherProcess(t *testing.T) {
 		tc := startTC(t)
 		tc.java = true
 		c := open(t, client.Config{}, tc)
-		dieOnce(tc)
+		hangUpOnce(tc)
 		ctx := xid.NewContext(t.Context(), "h:1:2")
 		_, err := c.RM().RegisterBranch(ctx, rm.Registration{XID: "h:1:2", Type: protocol.TypeTCC, ResourceID: "a"})
 		assert.ErrorIs(t, err, rm.ErrUnavailable)
@@ -459,7 +459,7 @@ func TestALostRegistrationThatAnotherNodeCannotRollBack(t *testing.T) {
 		home, other := startTC(t), startTC(t)
 		c := open(t, client.Config{}, home, other)
 		awaitInUse(t, c, home, other)
-		dieOnce(home)
+		hangUpOnce(home)
 		other.on(func(r rpc.Request) (answer, bool) {
 			switch r.Message.(type) {
 			case *protocol.BranchRegister:
@@ -483,7 +483,7 @@ func TestALostBranchOfASagaIsAskedForAgain(t *testing.T) {
 		tc := startTC(t)
 		tc.java = true
 		c := open(t, client.Config{}, tc)
-		dieOnce(tc)
+		hangUpOnce(tc)
 		_, err := c.Saga().RegisterBranch(t.Context(), rm.Registration{XID: "h:1:2", Type: protocol.TypeSaga, ResourceID: "order#Pay"})
 		require.NoError(t, err)
 		assert.Empty(t, requests[*protocol.GlobalRollback](tc))
@@ -667,7 +667,7 @@ func TestWhoClosesTakesNoMoreOrders(t *testing.T) {
 		}}))
 		order := func(branch int64) <-chan protocol.BranchStatus {
 			answered := make(chan protocol.BranchStatus, 1)
-			tc.connection().Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: branch, ResourceID: "db"}}, patience,
+			tc.connection().Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: branch, ResourceID: "db"}}, eventTimeout,
 				func(m protocol.Message, _ error) {
 					if result, ok := m.(*protocol.BranchCommitResult); ok {
 						answered <- result.Status

@@ -30,10 +30,10 @@ type request struct {
 	// xid identifies the request's transaction, and may be empty. The node that began the transaction is preferred.
 	xid string
 	// idempotencyKey and the next three fields correspond to the fields of ext.Register.
-	key    string
-	wait   ext.Millis
-	shared int
-	groups protocol.LockGroups
+	idempotencyKey string
+	wait           ext.Millis
+	shared         int
+	groups         protocol.LockGroups
 	// head is the head map to send. It is unset for a branch registration or a plain lock query, whose head maps
 	// messageFor builds.
 	head ext.Head
@@ -41,18 +41,18 @@ type request struct {
 	needs ext.Capabilities
 	// prefers applies to begin requests. A connected node with these capabilities is preferred, if there is one.
 	prefers ext.Capabilities
-	// keptFor is how long the node may hold a reservation request in its lock queue. It is added to the request's
+	// maxHold is how long the node may hold a reservation request in its lock queue. It is added to the request's
 	// timeouts.
-	keptFor time.Duration
+	maxHold time.Duration
 }
 
 // nodeOf returns the address of the node that began a transaction, which is part of the transaction's XID. It returns
 // "" if the XID has no valid address.
-func nodeOf(x string) (node string) {
-	if x == "" { // Parse would allocate an error for every begin request.
+func nodeOf(id string) (node string) {
+	if id == "" { // Parse would allocate an error for every begin request.
 		return ""
 	}
-	if address, _, err := xid.Parse(x); err == nil {
+	if address, _, err := xid.Parse(id); err == nil {
 		node, _ = naming.FromSeata(address) // An invalid address simply matches no node.
 	}
 	return node
@@ -60,20 +60,20 @@ func nodeOf(x string) (node string) {
 
 // linkCriteria returns the criteria that select the link for the next attempt. lastLink is the link of the previous
 // attempt, or nil, and decision is the retry decision after that attempt.
-func (r request) choose(last *link, v retryDecision) criteria {
-	c := criteria{avoid: last, address: nodeOf(r.xid)}
+func (r request) linkCriteria(lastLink *link, decision retryDecision) criteria {
+	c := criteria{avoid: lastLink, address: nodeOf(r.xid)}
 	switch {
 	case kindOf(r.message) == kindBegin:
 		c.fits = func(l *link) bool { return !l.leaving }
 		if r.prefers != 0 {
-			c.prefer = func(l *link) bool { return l.can.Has(r.prefers) && !l.unresponsive() }
+			c.prefer = func(l *link) bool { return l.capabilities.Has(r.prefers) && !l.unresponsive() }
 		}
 	case r.needs != 0:
-		c.prefer = func(l *link) bool { return l.can.Has(r.needs) }
-	case v == retryPreferQiao:
-		c.prefer = (*link).qiao
-	case v == retryOnlyQiao:
-		c.fits = (*link).qiao
+		c.prefer = func(l *link) bool { return l.capabilities.Has(r.needs) }
+	case decision == retryPreferQiao:
+		c.prefer = (*link).isQiao
+	case decision == retryOnlyQiao:
+		c.fits = (*link).isQiao
 	}
 	return c
 }
@@ -81,13 +81,13 @@ func (r request) choose(last *link, v retryDecision) criteria {
 // messageFor returns the message and the head map to send over l. spare is an empty map that it may fill and return, to
 // avoid an allocation.
 func (r request) messageFor(l *link, spare ext.Head) (protocol.Message, ext.Head) {
-	if !l.qiao() {
+	if !l.isQiao() {
 		return r.message, nil
 	}
 	// These requests are on the hot path, so their head maps are built only here, once the node is known to read them.
 	switch r.message.(type) {
 	case *protocol.BranchRegister:
-		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared, Groups: r.groups}.AddTo(spare)
+		r.head = ext.Register{RequestKey: r.idempotencyKey, Wait: r.wait, Shared: r.shared, Groups: r.groups}.AddTo(spare)
 	case *protocol.GlobalLockQuery:
 		if r.head == nil {
 			r.head = ext.CheckRows{Wait: r.wait}.Head()
@@ -122,18 +122,18 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 			tracing.End(span, nil)
 			return
 		}
-		tracing.End(span, cmp.Or(err, refusalIn(answer.Response)))
+		tracing.End(span, cmp.Or(err, refusalError(answer.Response)))
 	}()
 
 	tracker := c.pool.newAttempts(caller, timeout)
 	defer tracker.release()
 	ctx := &tracker.ctx
-	state := retryState{kind: kindOf(r.message), key: r.key != ""}
+	state := retryState{kind: kindOf(r.message), hasKey: r.idempotencyKey != ""}
 	var lastLink *link
 	var lastErr error // lastErr is nil until an attempt has failed.
 	for decision := retryAny; ; state.retries++ {
 		// Select a node.
-		wanted := r.choose(lastLink, decision)
+		wanted := r.linkCriteria(lastLink, decision)
 		if c.cfg.safeguards.Has(FailFast) && r.isNewWork(caller) {
 			wanted.maxOutage = failFastAfter
 		}
@@ -142,36 +142,36 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		if err != nil {
 			return reply{inDoubt: state.inDoubt}, state.unavailable(op, err)
 		}
-		if !l.can.Has(r.needs) {
+		if !l.capabilities.Has(r.needs) {
 			return reply{}, errors.ErrUnsupported
 		}
 
 		// Make the attempt.
 		result := tracker.send(l, r)
 		earlierInDoubt := state.inDoubt
-		state.outcome = outcomeOf(result.answer, result.err)
-		state.qiao = result.from.qiao()
-		state.inDoubt = state.inDoubt || state.outcome.leavesDoubt()
-		state.several = state.kind == kindBegin && state.outcome != answered && c.pool.several()
+		state.outcome = outcomeOf(result.response, result.err)
+		state.fromQiao = result.from.isQiao()
+		state.inDoubt = state.inDoubt || state.outcome.mayHaveExecuted()
+		state.severalNodes = state.kind == kindBegin && state.outcome != answered && c.pool.hasSeveralLinks()
 
 		// If the caller gave up during the first attempt, and the node is healthy, the coordinator is not at fault.
 		if lastErr == nil && interruptedByCaller(ctx, result.err) && !l.unresponsive() {
-			if state.kind == kindBegin && tracker.awaited > 0 {
+			if state.kind == kindBegin && tracker.outstanding > 0 {
 				c.spawn(func() { c.rollBackLateBegin(tracker.results, timeout) })
 			}
-			return reply{inDoubt: state.inDoubt}, state.unavailable(op, abandoned{result.cause(), ended(ctx)})
+			return reply{inDoubt: state.inDoubt}, state.unavailable(op, abandoned{result.cause(), contextError(ctx)})
 		}
 
 		decision = state.next()
 		switch decision {
 		case returnResponse:
-			result.from.noteAdvertised(result.answer.Message)
-			c.reportIndependent(result.from, result.answer.Message)
-			return reply{Response: result.answer, inDoubt: earlierInDoubt, fromSeata: !state.qiao}, nil
+			result.from.noteAdvertised(result.response.Message)
+			c.reportIndependent(result.from, result.response.Message)
+			return reply{Response: result.response, inDoubt: earlierInDoubt, fromSeata: !state.fromQiao}, nil
 		case reject:
-			return reply{Response: result.answer, inDoubt: earlierInDoubt}, fmt.Errorf("%s: the request cannot be sent: %w", op, result.cause())
+			return reply{Response: result.response, inDoubt: earlierInDoubt}, fmt.Errorf("%s: the request cannot be sent: %w", op, result.cause())
 		case giveUp:
-			return reply{Response: result.answer, inDoubt: state.inDoubt}, state.unavailable(op, result.cause())
+			return reply{Response: result.response, inDoubt: state.inDoubt}, state.unavailable(op, result.cause())
 		}
 
 		// Prepare the retry.
@@ -180,10 +180,10 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		}
 		lastLink = l
 		switch {
-		case state.outcome == leaving:
+		case state.outcome == nodeLeaving:
 			c.pool.markLeaving(result.from)
 		case !errors.Is(result.err, rpc.ErrClosed): // A closed connection needs no backoff, because pick waits for a link.
-			sleep(ctx, max(delay(state.retries)/2, busyDelay(result.answer, state.retries)))
+			sleep(ctx, max(retryBackoff(state.retries)/2, busyDelay(result.response, state.retries)))
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (c *Client) pickForAttempt(ctx context.Context, wanted criteria, lastErr er
 		return nil, fmt.Errorf("%w; before that: %w", err, lastErr)
 	}
 	// pick returns an available link even after ctx has ended, but the retries must stop then.
-	if err := ended(ctx); err != nil {
+	if err := contextError(ctx); err != nil {
 		return nil, fmt.Errorf("%w; before that: %w", err, lastErr)
 	}
 	return l, nil
@@ -224,20 +224,20 @@ func busyDelay(answer rpc.Response, refusals int) time.Duration {
 	if millis <= 0 || millis > math.MaxUint16 {
 		return 0
 	}
-	least := time.Duration(millis) * time.Millisecond << min(refusals, 5)
-	return least + rand.N(least)
+	minDelay := time.Duration(millis) * time.Millisecond << min(refusals, 5)
+	return minDelay + rand.N(minDelay)
 }
 
-// refusalIn converts a response with a failure code to an error. It returns nil for any other response.
-func refusalIn(answer rpc.Response) error {
+// refusalError converts a response with a failure code to an error. It returns nil for any other response.
+func refusalError(answer rpc.Response) error {
 	if result, ok := protocol.ResultOf(answer.Message); ok && result.Code != protocol.ResultSuccess {
 		return fmt.Errorf("%s (%s)", result.Message, result.Exception)
 	}
 	return nil
 }
 
-// expect converts m to the response type A. If m has another type, it returns an error that wraps refused.
-func expect[A protocol.Message](m protocol.Message, op string, refused error) (A, error) {
+// responseAs converts m to the response type A. If m has another type, it returns an error that wraps refused.
+func responseAs[A protocol.Message](m protocol.Message, op string, refused error) (A, error) {
 	a, ok := m.(A)
 	if !ok {
 		return a, fmt.Errorf("%w: %w", refused, unexpectedResponse(m, op))

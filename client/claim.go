@@ -17,7 +17,7 @@ func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (
 	const op = "claim request"
 	_, result, err := b.queryConfirmed(ctx, op, request{
 		message: &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.Service},
-		xid:     r.XID, key: r.ID, needs: ext.CanClaim, head: ext.Claim{Delivery: delivery, RequestKey: r.ID}.Head(),
+		xid:     r.XID, idempotencyKey: r.ID, needs: ext.CanClaim, head: ext.Claim{Delivery: delivery, RequestKey: r.ID}.Head(),
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
 		return false, fmt.Errorf("%s: %w: the coordinator is Java's or an older Qiao: upgrade all its nodes", op, errors.ErrUnsupported)

@@ -23,24 +23,24 @@ import (
 // Client is an application's connection to the coordinator. It reconnects automatically until it is closed, and
 // requests wait while no node is connected. It is safe for concurrent use.
 type Client struct {
-	cfg       Config
-	log       *slog.Logger
-	resources *rm.Manager
-	pool      *pool
-	phaseTwo  *dispatcher
-	hazards   reporter
-	leases    leases
-	shortened shortenedTimeouts
-	olderNode sync.Once // olderNodeWarning makes warnOfOlderNode log only once.
-	traces    tracing.Branches
-	tm        *tm.Manager
-	timeouts  atomic.Pointer[timeouts]
+	cfg              Config
+	log              *slog.Logger
+	resources        *rm.Manager
+	pool             *pool
+	phaseTwo         *dispatcher
+	hazards          hazardReporter
+	leases           leases
+	timeoutWarnings  shortenedTimeouts
+	olderNodeWarning sync.Once // olderNodeWarning makes warnOfOlderNode log only once.
+	traces           tracing.Branches
+	tm               *tm.Manager
+	timeouts         atomic.Pointer[timeouts]
 	// compressors holds the compression buffers that all connections share.
 	compressors compress.Pool
 	// handlePhaseTwo receives the phase-two requests of all connections.
-	handle  func(*rpc.Conn, rpc.Request)
-	stop    context.CancelFunc
-	stopped <-chan struct{} // closed by stop
+	handlePhaseTwo func(*rpc.Conn, rpc.Request)
+	stop           context.CancelFunc
+	stopped        <-chan struct{} // closed by stop
 
 	mu      sync.Mutex
 	closing bool
@@ -66,14 +66,14 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		return nil, fmt.Errorf("open client: %w", err)
 	}
 
-	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	clientCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	c := &Client{
 		cfg:       cfg,
 		log:       cfg.Logger,
 		resources: rm.NewManager(cfg.Logger),
 		pool:      newPool(),
 		stop:      stop,
-		stopped:   running.Done(),
+		stopped:   clientCtx.Done(),
 	}
 	c.phaseTwo = newDispatcher(c.resources, &c.traces, cfg)
 	c.phaseTwo.withdraw = func(conn *rpc.Conn, resource string) {
@@ -86,25 +86,25 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.tm = tm.NewManager(transactions{c}, cfg.TM)
 	c.setTimeouts(cfg)
-	c.startReporter(running)
-	hazardCtx := hazard.NewContext(running, &c.hazards.Client)
+	c.startReporter(clientCtx)
+	hazardCtx := hazard.NewContext(clientCtx, &c.hazards.Client)
 	phaseTwoCtx := phasetwo.NewContext(hazardCtx, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
-	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwoCtx, conn, r) }
-	claim.Serve(running, branches{c}.claim)
+	c.handlePhaseTwo = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwoCtx, conn, r) }
+	claim.Serve(clientCtx, branches{c}.claim)
 
 	// The process-wide safeguards include this client's safeguards until the client closes.
 	withdrawSafeguards := preset.Adopt(cfg.safeguards)
 	branches{c}.AfterClose(withdrawSafeguards)
 
-	c.spawn(func() { c.watchNodes(running) })
-	c.spawn(func() { c.compareNodes(running) })
-	c.spawn(func() { c.tm.Probe(running) })
+	c.spawn(func() { c.watchNodes(clientCtx) })
+	c.spawn(func() { c.compareNodes(clientCtx) })
+	c.spawn(func() { c.tm.Probe(clientCtx) })
 	if cfg.TM.RollbackIfGone {
-		c.spawn(func() { c.keepAlive(running) })
+		c.spawn(func() { c.keepAlive(clientCtx) })
 	}
-	if f := cfg.centre; f != nil {
-		f.changed = c.setTimeouts
-		c.spawn(func() { f.follower.Run(running) })
+	if centreCfg := cfg.centre; centreCfg != nil {
+		centreCfg.onChange = c.setTimeouts
+		c.spawn(func() { centreCfg.follower.Run(clientCtx) })
 	}
 	if cfg.DoNotWait {
 		return c, nil
@@ -112,11 +112,11 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 
 	waitCtx, cancel := context.WithTimeoutCause(ctx, cfg.TMTimeout, errRequestTimeout)
 	defer cancel()
-	wanted := criteria{first: true, oneCoordinator: cfg.safeguards.Has(OneCoordinator)}
+	wanted := criteria{failIfAllRefuse: true, oneCoordinator: cfg.safeguards.Has(OneCoordinator)}
 	if _, err := c.pool.pick(waitCtx, wanted); err != nil {
 		c.disconnect()
-		if f := cfg.centre; f != nil && f.nodes != nil {
-			f.nodes.reopen()
+		if centreCfg := cfg.centre; centreCfg != nil && centreCfg.nodes != nil {
+			centreCfg.nodes.reopen()
 		}
 		return nil, &tm.Unavailable{Op: "open client", SafeToRetry: true, Cause: err}
 	}
@@ -174,7 +174,7 @@ func (c *Client) disconnectWithin(ctx context.Context) error {
 	case <-done:
 		return nil
 	case <-time.After(closeGrace):
-		return fmt.Errorf("a registry or a connection has not stopped: %w", ended(ctx))
+		return fmt.Errorf("a registry or a connection has not stopped: %w", contextError(ctx))
 	}
 }
 

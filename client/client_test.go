@@ -32,7 +32,7 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 func nothing(context.Context) error { return nil }
 
 // shortTimeout is how long tests wait for an event that does not happen. These tests use a fake clock.
-const shortly = 3 * time.Second
+const shortTimeout = 3 * time.Second
 
 func TestOpenRegistersTheApplication(t *testing.T) {
 	tc := startTC(t)
@@ -68,7 +68,7 @@ func TestOpenFailsWithTheReason(t *testing.T) {
 		refusing.on(func(r rpc.Request) (answer, bool) {
 			return answer{message: &protocol.RegisterTMResult{}}, true
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), shortly)
+		ctx, cancel := context.WithTimeout(t.Context(), shortTimeout)
 		defer cancel()
 		_, err := client.Open(ctx, client.Through(client.Config{
 			Addresses: []string{away.address, refusing.address}, ApplicationID: "order-service", Logger: slog.New(slog.DiscardHandler),
@@ -107,7 +107,7 @@ func TestRequestsWaitForACoordinatorThatIsAway(t *testing.T) {
 func TestAnswersAreAwaitedNoLongerThanConfigured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
-		c := open(t, client.Config{TMTimeout: shortly}, tc)
+		c := open(t, client.Config{TMTimeout: shortTimeout}, tc)
 		tc.on(func(rpc.Request) (answer, bool) { return answer{}, true })
 		_, err := c.TM().Status(t.Context(), "h:1:2")
 		var unavailable *tm.Unavailable
@@ -132,7 +132,7 @@ func TestALongRollbackIsNotALostOne(t *testing.T) {
 			}
 			return answer{}, false
 		})
-		c := open(t, client.Config{TMTimeout: shortly}, tc)
+		c := open(t, client.Config{TMTimeout: shortTimeout}, tc)
 		tx, err := c.TM().Begin(t.Context(), tm.Options{Name: "long"})
 		require.NoError(t, err)
 		status.Store(int32(protocol.StatusRollbacking))
@@ -160,7 +160,7 @@ func TestALongCommitIsNotALostOne(t *testing.T) {
 			}
 			return answer{}, false
 		})
-		c := open(t, client.Config{TMTimeout: patience}, tc)
+		c := open(t, client.Config{TMTimeout: eventTimeout}, tc)
 		run := func(s protocol.GlobalStatus, from int32) error {
 			status.Store(int32(s))
 			answersFrom.Store(from)
@@ -189,7 +189,7 @@ func TestARollbackThatWasNotHeard(t *testing.T) {
 			}
 			return answer{}, false
 		})
-		c := open(t, client.Config{TMTimeout: patience / 5}, tc) // one attempt waits for a third of this time
+		c := open(t, client.Config{TMTimeout: eventTimeout / 5}, tc) // one attempt waits for a third of this time
 		tx, err := c.TM().Begin(t.Context(), tm.Options{Name: "unheard"})
 		require.NoError(t, err)
 		require.NoError(t, tx.Rollback(t.Context()))
@@ -228,7 +228,7 @@ var errBusiness = errors.New("no stock")
 // to all nodes.
 func awaitInUse(t *testing.T, c *client.Client, nodes ...*fakeTC) {
 	t.Helper()
-	for started := time.Now(); time.Since(started) < patience; {
+	for started := time.Now(); time.Since(started) < eventTimeout; {
 		idle := false
 		for _, tc := range nodes {
 			idle = idle || len(requests[*protocol.GlobalBegin](tc)) == 0
@@ -310,7 +310,7 @@ func TestADecisionIsRepeatedWhenTheStoreFails(t *testing.T) {
 func TestACommitWhileTheStoreFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
-		c := open(t, client.Config{TMTimeout: shortly}, tc)
+		c := open(t, client.Config{TMTimeout: shortTimeout}, tc)
 		for written, unknown := range map[string]bool{protocol.Unwritten: false, protocol.MaybeWritten: true} {
 			tc.on(func(r rpc.Request) (answer, bool) {
 				_, commits := r.Message.(*protocol.GlobalCommit)
@@ -343,7 +343,7 @@ func TestANodeThatShutsDownSendsToAnother(t *testing.T) {
 			TxResult: protocol.Failure(protocol.ExceptionBeginFailed, "shutting down"),
 		}}, ok
 	})
-	for started := time.Now(); refusals.Load() == 0 && time.Since(started) < patience; {
+	for started := time.Now(); refusals.Load() == 0 && time.Since(started) < eventTimeout; {
 		_, err := c.TM().Begin(t.Context(), tm.Options{})
 		require.NoError(t, err)
 	}
@@ -368,7 +368,7 @@ func TestABeginWaitsForANodeThatStays(t *testing.T) {
 		for range cap(done) {
 			go func() { done <- c.TM().Run(t.Context(), tm.Options{}, nothing) }()
 		}
-		time.Sleep(shortly) // long enough for a transaction to fail if it does not wait
+		time.Sleep(shortTimeout) // long enough for a transaction to fail if it does not wait
 		require.Positive(t, refusals.Load())
 		require.Empty(t, done)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -484,7 +484,7 @@ func TestACommitAfterTheTimeoutOnJava(t *testing.T) {
 func TestARefusedCommitMayHaveBeenCarriedOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := startTC(t)
-		c := open(t, client.Config{TMTimeout: shortly}, tc)
+		c := open(t, client.Config{TMTimeout: shortTimeout}, tc)
 		tx, err := c.TM().Begin(t.Context(), tm.Options{})
 		require.NoError(t, err)
 		tc.on(func(r rpc.Request) (answer, bool) {
@@ -607,7 +607,7 @@ func TestConfigIsChecked(t *testing.T) {
 	good := client.Config{Addresses: []string{"h:1"}, ApplicationID: "a"}
 	for want, breakIt := range map[string]func(cfg *client.Config){
 		"either Addresses or a Resolver": func(cfg *client.Config) { cfg.Addresses = nil },
-		"give either":                    func(cfg *client.Config) { cfg.Resolver = &list{} },
+		"give either":                    func(cfg *client.Config) { cfg.Resolver = &fakeResolver{} },
 		"bad address":                    func(cfg *client.Config) { cfg.Addresses = []string{"h"} },
 		"ApplicationID is missing":       func(cfg *client.Config) { cfg.ApplicationID = "" },
 		"colon":                          func(cfg *client.Config) { cfg.ApplicationID = "a:b" },
@@ -628,9 +628,9 @@ func TestALostNodeIsLoggedOnce(t *testing.T) {
 	var log syncbuf.Buffer
 	open(t, client.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, tc)
 	tc.stop()
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), "not reached") }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "not reached") }, eventTimeout, time.Millisecond)
 	tc.start()
-	require.Eventually(t, func() bool { return strings.Count(log.String(), "connected to") == 2 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Count(log.String(), "connected to") == 2 }, eventTimeout, time.Millisecond)
 	assert.Equal(t, 1, strings.Count(log.String(), "not reached"))
 	assert.Equal(t, 1, strings.Count(log.String(), "connection to the coordinator lost"))
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// maxDatabases limits the length, in bytes, of each list that describeDatabases adds to a registration. It keeps the
+// maxDatabaseListBytes limits the length, in bytes, of each list that describeDatabases adds to a registration. It keeps the
 // head map within the size that a frame allows.
-const maxDatabases = 28 << 10
+const maxDatabaseListBytes = 28 << 10
 
 // describeDatabases adds two lists to hello: the identity of each resource's database, and the resource's latest
 // observation of that database's primary. The coordinator uses them to detect databases with several resource ids, and
@@ -24,7 +24,7 @@ func (c *Client) describeDatabases(hello *ext.Hello, ids []string) (fits bool) {
 	}
 	databases := joinUnlessAllEmpty(c.resources.DatabaseIDs(ids))
 	servers := joinUnlessAllEmpty(sightings)
-	if max(len(databases), len(servers)) >= maxDatabases {
+	if max(len(databases), len(servers)) >= maxDatabaseListBytes {
 		return false
 	}
 	hello.Databases = databases
@@ -50,7 +50,7 @@ func (c *Client) announce(id string, hazards []ext.Hazard) {
 	links := slices.Clone(c.pool.links)
 	c.pool.mu.Unlock()
 	for _, l := range links {
-		if !l.qiao() {
+		if !l.isQiao() {
 			continue
 		}
 		c.spawn(func() {

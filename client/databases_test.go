@@ -43,6 +43,6 @@ func TestANewConnectionDescribesEveryDatabaseOfManyTenants(t *testing.T) {
 			}
 		}
 		return len(described) == len(want)
-	}, patience, time.Millisecond)
+	}, eventTimeout, time.Millisecond)
 	assert.Equal(t, want, described)
 }

@@ -35,13 +35,13 @@ func (c *requestContext) Deadline() (time.Time, bool) {
 	return c.deadline, true
 }
 
-func (c *requestContext) Done() <-chan struct{} { return c.start().Done() }
+func (c *requestContext) Done() <-chan struct{} { return c.timeoutContext().Done() }
 
 func (c *requestContext) Err() error {
 	if c.Context.Err() == nil && time.Now().Before(c.deadline) {
 		return nil
 	}
-	return c.start().Err()
+	return c.timeoutContext().Err()
 }
 
 // Value looks key up in the timeout context if that exists, and otherwise in the caller's context. This also makes
@@ -49,16 +49,16 @@ func (c *requestContext) Err() error {
 // timeout context.
 func (c *requestContext) Value(key any) any {
 	c.mu.Lock()
-	from := c.timed.Context
+	source := c.timed.Context
 	c.mu.Unlock()
-	if from == nil {
-		from = c.Context
+	if source == nil {
+		source = c.Context
 	}
-	return from.Value(key)
+	return source.Value(key)
 }
 
-// start returns the real timeout context, and creates it on the first call.
-func (c *requestContext) start() context.Context {
+// timeoutContext returns the real timeout context, and creates it on the first call.
+func (c *requestContext) timeoutContext() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.timed.Context == nil {

@@ -20,7 +20,7 @@ import (
 )
 
 // eventTimeout limits the wait for an event that must happen, but may take long on a busy machine.
-const patience = time.Minute
+const eventTimeout = time.Minute
 
 // answer is a script's reaction to a request. It is a message with a head map, no response at all (if message is nil),
 // or the closing of the connection (if hangUp is true).
@@ -218,10 +218,10 @@ func (tc *fakeTC) connection() *rpc.Conn {
 	return nil
 }
 
-// awaitKnown waits until the client has registered with the node n times.
-func (tc *fakeTC) awaitKnown(n int) {
+// awaitRegistrations waits until the client has registered with the node n times.
+func (tc *fakeTC) awaitRegistrations(n int) {
 	tc.t.Helper()
-	require.Eventually(tc.t, func() bool { return len(requests[*protocol.RegisterRM](tc)) >= n }, patience, time.Millisecond)
+	require.Eventually(tc.t, func() bool { return len(requests[*protocol.RegisterRM](tc)) >= n }, eventTimeout, time.Millisecond)
 }
 
 // lastResources returns the resource ids in the latest registration.
@@ -242,12 +242,12 @@ func open(t *testing.T, cfg client.Config, nodes ...*fakeTC) *client.Client {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	if cfg.ConnectTimeout == 0 {
-		cfg.ConnectTimeout = patience // a second attempt to connect would add a registration
+		cfg.ConnectTimeout = eventTimeout // a second attempt to connect would add a registration
 	}
 	c, err := client.Open(t.Context(), client.Through(cfg, dial))
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), eventTimeout)
 		defer cancel()
 		assert.NoError(t, c.Close(ctx))
 	})

@@ -18,7 +18,7 @@ const featureTTL = 5 * time.Second
 // capabilities that one node lists at registration are not enough to decide that.
 type feature struct {
 	supported bool
-	at        time.Time
+	checkedAt time.Time
 	// refreshing is set by the caller that renews an expired entry. Other callers use the old value meanwhile.
 	refreshing atomic.Bool
 }
@@ -34,12 +34,12 @@ func (b branches) SharesLocks(ctx context.Context) bool {
 // response confirms it, and caches the result for featureTTL. If the request fails, the cached result is kept. supports
 // returns an error only if there is neither a response nor a cached result.
 func (b branches) supports(ctx context.Context, cache *atomic.Pointer[feature], name string, op ext.Op, needs ext.Capabilities) (bool, error) {
-	last := cache.Load()
-	if last != nil {
-		isFresh := time.Since(last.at) < featureTTL
+	cached := cache.Load()
+	if cached != nil {
+		isFresh := time.Since(cached.checkedAt) < featureTTL
 		// Only the first caller that finds an expired entry renews it. For the other callers, Swap returns true.
-		if isFresh || last.refreshing.Swap(true) {
-			return last.supported, nil
+		if isFresh || cached.refreshing.Swap(true) {
+			return cached.supported, nil
 		}
 	}
 
@@ -52,11 +52,11 @@ func (b branches) supports(ctx context.Context, cache *atomic.Pointer[feature], 
 		supported = true
 	case errors.Is(err, errors.ErrUnsupported):
 		supported = false
-	case last != nil: // The request failed, so keep the cached result.
-		supported = last.supported
+	case cached != nil: // The request failed, so keep the cached result.
+		supported = cached.supported
 	case answer.Message == nil: // No node has responded.
 		return false, err
 	}
-	cache.Store(&feature{supported: supported, at: time.Now()})
+	cache.Store(&feature{supported: supported, checkedAt: time.Now()})
 	return supported, nil
 }

@@ -37,39 +37,39 @@ func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, 
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	f := &centreConfig{given: cfg, log: cfg.Logger}
+	centreCfg := &centreConfig{programConfig: cfg, log: cfg.Logger}
 	registry, clustered := cfg.Resolver.(naming.Clustered)
-	source = centre.Asking(source, f.keys)
+	source = centre.Asking(source, centreCfg.keys)
 	nodesUnspecified := cfg.Resolver == nil && len(cfg.Addresses) == 0
 	if clustered || nodesUnspecified {
-		f.nodes = &groupNodes{source: source, group: cfg.Group, registry: registry, changed: make(chan struct{})}
+		centreCfg.nodes = &groupNodes{source: source, group: cfg.Group, registry: registry, changed: make(chan struct{})}
 	}
-	f.follower = centre.Follower{
-		Source: source, Wanted: centre.ForClient, Take: f.apply, Logger: cfg.Logger,
+	centreCfg.follower = centre.Follower{
+		Source: source, Wanted: centre.ForClient, Take: centreCfg.apply, Logger: cfg.Logger,
 		Memory: centre.MemoryFile(source.String(), cfg.ApplicationID, cfg.Group),
 	}
-	if err := f.follower.Start(ctx); err != nil {
-		return cfg, fmt.Errorf("settings of the client: %w", withRemedy(err))
+	if err := centreCfg.follower.Start(ctx); err != nil {
+		return cfg, fmt.Errorf("settings of the client: %w", withTLSAdvice(err))
 	}
-	filled := f.current
-	filled.centre = f
-	if f.nodes != nil {
-		filled.Resolver = f.nodes
+	filled := centreCfg.current
+	filled.centre = centreCfg
+	if centreCfg.nodes != nil {
+		filled.Resolver = centreCfg.nodes
 	}
 	return filled, nil
 }
 
 // centreConfig holds the settings that a Client takes from a configuration centre.
 type centreConfig struct {
-	follower centre.Follower
-	given    Config // the Config that the program passed to FromCentre
-	log      *slog.Logger
-	nodes    *groupNodes // nil if the program specifies the nodes itself
+	follower      centre.Follower
+	programConfig Config // the Config that the program passed to FromCentre
+	log           *slog.Logger
+	nodes         *groupNodes // nil if the program specifies the nodes itself
 
 	// current combines programConfig with the centre's latest settings, including settings that take effect only at the
 	// next start.
-	current Config
-	changed func(Config) // onChange is called after each update. It is nil until Open sets it.
+	current  Config
+	onChange func(Config) // onChange is called after each update. It is nil until Open sets it.
 }
 
 // centreField maps one of Seata's configuration keys to a field of Config.
@@ -87,8 +87,8 @@ func (f *centreConfig) keys(known map[string]string) (keys []string) {
 	if f.nodes == nil {
 		return keys
 	}
-	keys = append(keys, "service.vgroupMapping."+f.given.Group)
-	if cluster, err := file.Of("", known).Cluster(f.given.Group); err == nil && f.nodes.registry == nil {
+	keys = append(keys, "service.vgroupMapping."+f.programConfig.Group)
+	if cluster, err := file.Of("", known).Cluster(f.programConfig.Group); err == nil && f.nodes.registry == nil {
 		keys = append(keys, "service."+cluster+".grouplist")
 	}
 	return keys
@@ -102,42 +102,42 @@ type fieldText interface {
 }
 
 var centreFields = []centreField{
-	{"transport.rpcTmRequestTimeout", func(c *Config) fieldText { return millis{&c.TMTimeout} }},
-	{"transport.rpcRmRequestTimeout", func(c *Config) fieldText { return millis{&c.RMTimeout} }},
-	{"client.tm.defaultGlobalTransactionTimeout", func(c *Config) fieldText { return millis{&c.TM.Timeout} }},
-	{"transport.serialization", func(c *Config) fieldText { return name{&c.Codec} }},
-	{"transport.compressor", func(c *Config) fieldText { return name{&c.Compressor} }},
+	{"transport.rpcTmRequestTimeout", func(c *Config) fieldText { return millisField{&c.TMTimeout} }},
+	{"transport.rpcRmRequestTimeout", func(c *Config) fieldText { return millisField{&c.RMTimeout} }},
+	{"client.tm.defaultGlobalTransactionTimeout", func(c *Config) fieldText { return millisField{&c.TM.Timeout} }},
+	{"transport.serialization", func(c *Config) fieldText { return stringField{&c.Codec} }},
+	{"transport.compressor", func(c *Config) fieldText { return stringField{&c.Compressor} }},
 }
 
-// millis is the fieldText of a duration, which the centre gives in milliseconds.
-type millis struct{ at *time.Duration }
+// millisField is the fieldText of a duration, which the centre gives in milliseconds.
+type millisField struct{ value *time.Duration }
 
-func (m millis) isSet() bool    { return *m.at != 0 }
-func (m millis) String() string { return m.at.String() }
-func (m millis) set(text string) error {
+func (m millisField) isSet() bool    { return *m.value != 0 }
+func (m millisField) String() string { return m.value.String() }
+func (m millisField) set(text string) error {
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || n <= 0 {
 		return fmt.Errorf("%q is no number of milliseconds from 1 to %d", text, math.MaxInt32)
 	}
-	*m.at = time.Duration(n) * time.Millisecond
+	*m.value = time.Duration(n) * time.Millisecond
 	return nil
 }
 
-// name is the fieldText of a string.
-type name struct{ at *string }
+// stringField is the fieldText of a string.
+type stringField struct{ value *string }
 
-func (n name) isSet() bool           { return *n.at != "" }
-func (n name) String() string        { return *n.at }
-func (n name) set(text string) error { *n.at = text; return nil }
+func (n stringField) isSet() bool           { return *n.value != "" }
+func (n stringField) String() string        { return *n.value }
+func (n stringField) set(text string) error { *n.value = text; return nil }
 
 // apply validates and applies the centre's settings. If any setting is invalid, it applies none.
 func (f *centreConfig) apply(settings map[string]string) error {
-	next := f.given
+	next := f.programConfig
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
 		for _, field := range centreFields {
 			matches := centre.Plain(field.key) == centre.Plain(key)
-			if !matches || field.text(&f.given).isSet() { // A value that the program has set takes precedence.
+			if !matches || field.text(&f.programConfig).isSet() { // A value that the program has set takes precedence.
 				continue
 			}
 			if err := field.text(&next).set(settings[key]); err != nil {
@@ -157,16 +157,16 @@ func (f *centreConfig) apply(settings map[string]string) error {
 			return err
 		}
 	}
-	if f.changed != nil {
-		f.report(next)
-		f.changed(next)
+	if f.onChange != nil {
+		f.logChanges(next)
+		f.onChange(next)
 	}
 	f.current = next
 	return nil
 }
 
-// report logs each field that differs between the current settings and next.
-func (f *centreConfig) report(next Config) {
+// logChanges logs each field that differs between the current settings and next.
+func (f *centreConfig) logChanges(next Config) {
 	for _, field := range centreFields {
 		before := logValue(field.text(&f.current))
 		after := logValue(field.text(&next))

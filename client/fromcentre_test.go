@@ -25,7 +25,7 @@ import (
 
 func awaitLog(t *testing.T, log *syncbuf.Buffer, text string) {
 	t.Helper()
-	require.Eventually(t, func() bool { return strings.Contains(log.String(), text) }, patience, time.Millisecond, "%s", text)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), text) }, eventTimeout, time.Millisecond, "%s", text)
 }
 
 // document is a configuration centre that is backed by a file, which the test writes.
@@ -55,7 +55,7 @@ func awaitBegin(t *testing.T, c *client.Client, tc *fakeTC, timeout time.Duratio
 		require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 		begun := requests[*protocol.GlobalBegin](tc)
 		return len(begun) > 0 && begun[len(begun)-1].Message.(*protocol.GlobalBegin).TimeoutMillis == int32(timeout.Milliseconds())
-	}, patience, 5*time.Millisecond)
+	}, eventTimeout, 5*time.Millisecond)
 }
 
 func TestOpenIsRepeatedWithTheSettingsOfACentre(t *testing.T) {

@@ -22,17 +22,17 @@ var ErrRegistry = errors.New("the nodes are in a registry")
 // returned Config is complete except for its Resolver. Get the Resolver from the registry's package, whose FromFile
 // reads the same file.
 func FromFile(path string) (Config, error) {
-	s, err := file.Read(path)
+	settings, err := file.Read(path)
 	if err != nil {
 		return Config{}, err
 	}
 	cfg := Config{
 		// Read the name literally, without expanding placeholders. Open branches and credentials are tied to the name,
 		// so it must stay the same as the name that earlier releases registered.
-		ApplicationID: cmp.Or(s.Literal("application-id"), s.Literal("applicationId"), s.Literal("spring.application.name")),
-		Group:         cmp.Or(s.Get("tx-service-group"), s.Get("txServiceGroup")),
-		Codec:         s.Get("transport.serialization"),
-		Compressor:    s.Get("transport.compressor"),
+		ApplicationID: cmp.Or(settings.Literal("application-id"), settings.Literal("applicationId"), settings.Literal("spring.application.name")),
+		Group:         cmp.Or(settings.Get("tx-service-group"), settings.Get("txServiceGroup")),
+		Codec:         settings.Get("transport.serialization"),
+		Compressor:    settings.Get("transport.compressor"),
 	}
 	if strings.Contains(cfg.ApplicationID, "${") {
 		slog.Warn("placeholders in the application's name are not filled in; write the name itself, or set Config.ApplicationID",
@@ -47,7 +47,7 @@ func FromFile(path string) (Config, error) {
 		"etcd3": "etcd", "zk": "zookeeper", "redis": "redis", "nacos": "nacos", "consul": "consul", "eureka": "eureka",
 		"seata": "namingserver",
 	}
-	if kind := s.RegistryType(); !strings.EqualFold(kind, "file") {
+	if kind := settings.RegistryType(); !strings.EqualFold(kind, "file") {
 		remedy := "implement naming.Resolver for it, or list the nodes in the file"
 		if name := packages[strings.ToLower(kind)]; name != "" {
 			remedy = fmt.Sprintf("set Resolver to the naming.Resolver of package client/naming/%s, whose FromFile reads this file", name)

@@ -15,24 +15,24 @@ import (
 )
 
 // freezer simulates SIGSTOP: while it is locked, a node is paused but keeps its connections.
-type frost struct{ sync.RWMutex }
+type freezer struct{ sync.RWMutex }
 
 // frozenConn neither reads nor writes while its freezer is locked.
 type frozenConn struct {
 	net.Conn
-	frost *frost
+	freezer *freezer
 }
 
 func (c frozenConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	c.frost.RLock()
-	defer c.frost.RUnlock()
+	c.freezer.RLock()
+	defer c.freezer.RUnlock()
 	return n, err
 }
 
 func (c frozenConn) Write(p []byte) (int, error) {
-	c.frost.RLock()
-	defer c.frost.RUnlock()
+	c.freezer.RLock()
+	defer c.freezer.RUnlock()
 	return c.Conn.Write(p)
 }
 
@@ -40,7 +40,7 @@ func (c frozenConn) Write(p []byte) (int, error) {
 // When the node resumes, the client uses it as before.
 func TestRequestsOfAFrozenNodeGoToAnother(t *testing.T) {
 	t.Parallel()
-	var still frost
+	var still freezer
 	home, other := reserveTC(t), startTC(t)
 	home.wrap = func(nc net.Conn) net.Conn { return frozenConn{nc, &still} }
 	home.start()

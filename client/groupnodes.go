@@ -21,13 +21,13 @@ type groupNodes struct {
 	group    string
 	registry naming.Clustered // lists the nodes; nil if the centre lists them
 
-	mu       sync.Mutex
-	cluster  string          // the cluster to which the group is mapped
-	nodes    []string        // the cluster's nodes, if registry is nil
-	changed  chan struct{}   // closed and replaced whenever settings are applied
-	resolver naming.Resolver // the registry's resolver for cluster; created on first use
-	close    func() error    // closes resolver
-	ended    bool            // closed is true once the client has closed. No resolver is created then, because nothing would close it.
+	mu        sync.Mutex
+	cluster   string          // the cluster to which the group is mapped
+	nodes     []string        // the cluster's nodes, if registry is nil
+	changed   chan struct{}   // closed and replaced whenever settings are applied
+	resolver  naming.Resolver // the registry's resolver for cluster; created on first use
+	closeFunc func() error    // closes resolver
+	closed    bool            // closed is true once the client has closed. No resolver is created then, because nothing would close it.
 }
 
 // apply updates the cluster and its nodes from the centre's settings. It rejects settings that leave the group without
@@ -49,11 +49,11 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.registry != nil && g.cluster != cluster {
-		_, shut, err := g.open(cluster)
+		_, closeFunc, err := g.open(cluster)
 		if err != nil {
 			return fmt.Errorf("the group %s is mapped to the cluster %q, which the registry cannot have: %w", g.group, cluster, err)
 		}
-		_ = shut() // This resolver only validated the name, and has not connected.
+		_ = closeFunc() // This resolver only validated the name, and has not connected.
 	}
 	switch {
 	case g.cluster == "": // the first settings
@@ -71,7 +71,7 @@ func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 }
 
 // open returns a resolver for a cluster of the registry, and a function that closes it.
-func (g *groupNodes) open(cluster string) (resolver naming.Resolver, shut func() error, err error) {
+func (g *groupNodes) open(cluster string) (resolver naming.Resolver, closeFunc func() error, err error) {
 	resolver, err = g.registry.OfCluster(cluster)
 	closeNothing := func() error { return nil }
 	if err != nil {
@@ -85,11 +85,11 @@ func (g *groupNodes) open(cluster string) (resolver naming.Resolver, shut func()
 
 // closeResolver closes the cluster's resolver. The caller holds mu.
 func (g *groupNodes) closeResolver() {
-	if g.close != nil {
-		_ = g.close() // The resolver is being discarded, so the error does not matter.
+	if g.closeFunc != nil {
+		_ = g.closeFunc() // The resolver is being discarded, so the error does not matter.
 	}
 	g.resolver = nil
-	g.close = nil
+	g.closeFunc = nil
 }
 
 // current returns the resolver for the current cluster, and a channel that is closed when that resolver may be out of
@@ -97,7 +97,7 @@ func (g *groupNodes) closeResolver() {
 func (g *groupNodes) current() (naming.Resolver, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.ended {
+	if g.closed {
 		return nil, g.changed, ErrClosed
 	}
 	if g.resolver != nil {
@@ -107,13 +107,13 @@ func (g *groupNodes) current() (naming.Resolver, <-chan struct{}, error) {
 		static, err := naming.NewStatic(g.nodes...)
 		return static, g.changed, err
 	}
-	resolver, shut, err := g.open(g.cluster)
+	resolver, closeFunc, err := g.open(g.cluster)
 	if err != nil {
 		return nil, g.changed, err
 	}
-	g.close = shut
-	if memory := centre.MemoryFile("nodes", g.source.String(), g.cluster); memory != "" {
-		resolver = naming.Remember(resolver, memory)
+	g.closeFunc = closeFunc
+	if cacheFile := centre.MemoryFile("nodes", g.source.String(), g.cluster); cacheFile != "" {
+		resolver = naming.Remember(resolver, cacheFile)
 	}
 	g.resolver = resolver
 	return resolver, g.changed, nil
@@ -132,14 +132,14 @@ func (g *groupNodes) Resolve(ctx context.Context) ([]string, error) {
 // it returns.
 func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	for ctx.Err() == nil {
-		resolver, other, _ := g.current()
-		watching, stop := context.WithCancel(ctx)
+		resolver, outdated, _ := g.current()
+		watchCtx, stop := context.WithCancel(ctx)
 		var watch sync.WaitGroup
 		if w, ok := resolver.(naming.Watcher); ok {
-			watch.Go(func() { w.Watch(watching, changed) })
+			watch.Go(func() { w.Watch(watchCtx, changed) })
 		}
 		select {
-		case <-other:
+		case <-outdated:
 			changed()
 		case <-ctx.Done():
 		}
@@ -148,7 +148,7 @@ func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.ended = true
+	g.closed = true
 	g.closeResolver()
 }
 
@@ -156,5 +156,5 @@ func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 func (g *groupNodes) reopen() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.ended = false
+	g.closed = false
 }

@@ -17,9 +17,9 @@ const (
 	reportGrace = time.Second
 )
 
-// reporter sends hazards to the coordinator in the background. A hazard is a sign that a transaction may not be atomic,
+// hazardReporter sends hazards to the coordinator in the background. A hazard is a sign that a transaction may not be atomic,
 // such as a write after the commit. Package hazard queues the reports in Client.Unsent.
-type reporter struct {
+type hazardReporter struct {
 	hazard.Client
 	pool *pool
 	// flushes receives requests to send immediately. The sending goroutine closes the received channel once it has
@@ -56,21 +56,21 @@ func (c *Client) startReporter(ctx context.Context) {
 // send sends each queued report to a node that understands its kind. A report stays queued until a node has responded,
 // because counting it twice is better than losing it. The calls need no timeout, because the connection to a silent
 // node is closed after readIdle.
-func (r *reporter) send(ctx context.Context) {
+func (r *hazardReporter) send(ctx context.Context) {
 	for _, h := range r.Unsent.Take() {
-		takesIt := takesReports
+		accepts := acceptsReports
 		switch {
 		case h.Kind == ext.HazardUnverifiedCall:
-			takesIt = takesUnverifiedCalls
+			accepts = acceptsUnverifiedCalls
 		case h.Kind == ext.HazardTwoCoordinators:
-			takesIt = takesTwoCoordinators
+			accepts = acceptsTwoCoordinators
 		case h.Kind == ext.HazardHiddenError:
-			takesIt = takesHiddenErrors
+			accepts = acceptsHiddenErrors
 		case h.Kind.Warning():
-			takesIt = takesWarnings
+			accepts = acceptsWarnings
 		}
 
-		if l := r.pool.find(takesIt); l != nil {
+		if l := r.pool.find(accepts); l != nil {
 			head := ext.ReportHazard{
 				Kind: h.Kind, Cause: h.Cause, Count: h.Count, BusinessKey: h.BusinessKey, Call: h.Call, Table: h.Table, Branch: h.Branch,
 			}.Head()
@@ -97,34 +97,42 @@ func (c *Client) flushHazards(ctx context.Context) {
 	}
 }
 
-// takesReports reports whether l leads to a healthy node that accepts hazard reports.
-func takesReports(l *link) bool { return l.can.Has(ext.CanReport) && l.alive() && !l.unresponsive() }
+// acceptsReports reports whether l leads to a healthy node that accepts hazard reports.
+func acceptsReports(l *link) bool {
+	return l.capabilities.Has(ext.CanReport) && l.alive() && !l.unresponsive()
+}
 
-// takesWarnings is like takesReports, but excludes older nodes that would count a warning as a problem of an unknown
+// acceptsWarnings is like acceptsReports, but excludes older nodes that would count a warning as a problem of an unknown
 // kind.
-func takesWarnings(l *link) bool { return takesReports(l) && l.can.Has(ext.CanWarn) }
+func acceptsWarnings(l *link) bool { return acceptsReports(l) && l.capabilities.Has(ext.CanWarn) }
 
-// takesUnverifiedCalls is like takesReports, but excludes older nodes that do not know ext.HazardUnverifiedCall.
-func takesUnverifiedCalls(l *link) bool { return takesReports(l) && l.can.Has(ext.CanShowCalls) }
+// acceptsUnverifiedCalls is like acceptsReports, but excludes older nodes that do not know ext.HazardUnverifiedCall.
+func acceptsUnverifiedCalls(l *link) bool {
+	return acceptsReports(l) && l.capabilities.Has(ext.CanShowCalls)
+}
 
-// takesTwoCoordinators is like takesReports, but excludes older nodes that do not know ext.HazardTwoCoordinators.
-func takesTwoCoordinators(l *link) bool { return takesReports(l) && l.can.Has(ext.CanIdentify) }
+// acceptsTwoCoordinators is like acceptsReports, but excludes older nodes that do not know ext.HazardTwoCoordinators.
+func acceptsTwoCoordinators(l *link) bool {
+	return acceptsReports(l) && l.capabilities.Has(ext.CanIdentify)
+}
 
-// takesHiddenErrors is like takesReports, but excludes older nodes that would count ext.HazardHiddenError as an unknown
+// acceptsHiddenErrors is like acceptsReports, but excludes older nodes that would count ext.HazardHiddenError as an unknown
 // kind, which fires an alert.
-func takesHiddenErrors(l *link) bool { return takesReports(l) && l.can.Has(ext.CanShowHiddenErrors) }
+func acceptsHiddenErrors(l *link) bool {
+	return acceptsReports(l) && l.capabilities.Has(ext.CanShowHiddenErrors)
+}
 
 // affinity implements hazard.Client.Affinity. It gives 2 points if the client is connected to the node that began the
 // transaction, and 1 point if any node accepts reports.
-func (p *pool) affinity(xid string) (n int) {
+func (p *pool) affinity(xid string) (points int) {
 	address := nodeOf(xid)
 	if p.find(func(l *link) bool { return l.isKnownAs(address) }) != nil {
-		n += 2
+		points += 2
 	}
-	if p.find(takesReports) != nil {
-		n++
+	if p.find(acceptsReports) != nil {
+		points++
 	}
-	return n
+	return points
 }
 
 // find returns the first link for which fits is true, or nil. Unlike pick, it also works while the client is closing.

@@ -95,7 +95,7 @@ func TestHazardsOutliveAConnection(t *testing.T) {
 	tc, counted := reportingTC(t, 1)
 	open(t, client.Config{}, tc)
 	hazard.Report(t.Context(), lateWriteAt(tc))
-	require.Eventually(t, func() bool { return counted.Load() == 1 }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return counted.Load() == 1 }, eventTimeout, 10*time.Millisecond)
 }
 
 func TestHazardsAreNotSentToOlderNodes(t *testing.T) {

@@ -37,8 +37,8 @@ func independentError(a, b *link) error {
 func (c *Client) compareNodes(ctx context.Context) {
 	var agreed []*link // the last nodes that all belonged to one coordinator
 	for attempts := 0; ; {
-		links, allTried, changed := c.pool.comparable()
-		var again <-chan time.Time
+		links, allTried, changed := c.pool.identifiableLinks()
+		var retryTimer <-chan time.Time
 		switch {
 		case slices.Equal(links, agreed): // These nodes have already been compared.
 		case c.compare(ctx, links):
@@ -46,15 +46,15 @@ func (c *Client) compareNodes(ctx context.Context) {
 			attempts = 0
 		default:
 			agreed = nil
-			again = time.After(delay(attempts))
+			retryTimer = time.After(retryBackoff(attempts))
 			attempts++
 		}
 		if allTried {
-			c.pool.settle()
+			c.pool.endFirstComparison()
 		}
 		select {
 		case <-changed:
-		case <-again:
+		case <-retryTimer:
 		case <-ctx.Done():
 			return
 		}
@@ -91,11 +91,11 @@ type identities map[*link]ext.Identified
 func identifyAll(ctx context.Context, links []*link) identities {
 	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	all := make(identities)
+	result := make(identities)
 	var mu sync.Mutex
-	var asking sync.WaitGroup
+	var wg sync.WaitGroup
 	for _, l := range links {
-		asking.Go(func() {
+		wg.Go(func() {
 			answer, err := l.conn.Call(ctx, &protocol.GlobalLockQuery{Type: protocol.TypeAT}, ext.Identify{}.Head())
 			if err != nil {
 				return
@@ -106,20 +106,20 @@ func identifyAll(ctx context.Context, links []*link) identities {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			all[l] = identity
+			result[l] = identity
 		})
 	}
-	asking.Wait()
-	return all
+	wg.Wait()
+	return result
 }
 
 // differ reports whether a and b belong to different coordinators. Both must be keys of the map.
-func (all identities) differ(a, b *link) bool { return a != b && !all[a].SameAs(all[b]) }
+func (ids identities) differ(a, b *link) bool { return a != b && !ids[a].SameAs(ids[b]) }
 
-func (all identities) agree() bool {
-	for a := range all {
-		for b := range all {
-			if all.differ(a, b) {
+func (ids identities) agree() bool {
+	for a := range ids {
+		for b := range ids {
+			if ids.differ(a, b) {
 				return false
 			}
 		}
@@ -143,14 +143,14 @@ func (c *Client) reportIndependent(l *link, response protocol.Message) {
 	}
 }
 
-// comparable returns the links to listed nodes that can identify their coordinator. allTried is true if at least one
+// identifiableLinks returns the links to listed nodes that can identify their coordinator. allTried is true if at least one
 // node is connected, and the client has tried to connect to every listed node. changed is closed when the results may
 // have changed.
-func (p *pool) comparable() (links []*link, allTried bool, changed <-chan struct{}) {
+func (p *pool) identifiableLinks() (links []*link, allTried bool, changed <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, l := range p.links {
-		if p.listed[l.address] && l.can.Has(ext.CanIdentify) {
+		if p.listed[l.address] && l.capabilities.Has(ext.CanIdentify) {
 			links = append(links, l)
 		}
 	}
@@ -171,7 +171,7 @@ func (p *pool) recordComparison(answers identities) (found [][2]string) {
 	defer p.mu.Unlock()
 	for l := range answers {
 		l.uncompared = false
-		l.independent = slices.DeleteFunc(l.independent, func(other *link) bool {
+		l.independentOf = slices.DeleteFunc(l.independentOf, func(other *link) bool {
 			if !other.alive() {
 				return true
 			}
@@ -179,10 +179,10 @@ func (p *pool) recordComparison(answers identities) (found [][2]string) {
 			return responded && !answers.differ(l, other)
 		})
 		for other := range answers {
-			if !answers.differ(l, other) || slices.Contains(l.independent, other) {
+			if !answers.differ(l, other) || slices.Contains(l.independentOf, other) {
 				continue
 			}
-			l.independent = append(l.independent, other)
+			l.independentOf = append(l.independentOf, other)
 			if l.address < other.address { // Report each pair only once.
 				found = append(found, [2]string{l.address, other.address})
 			}
@@ -195,23 +195,23 @@ func (p *pool) recordComparison(answers identities) (found [][2]string) {
 // is the first link, it also starts the wait for the first comparison, or skips that wait if there is nothing to
 // compare. The mutex must be held.
 func (p *pool) expectComparison(l *link) {
-	identifies := l.can.Has(ext.CanIdentify)
+	identifies := l.capabilities.Has(ext.CanIdentify)
 	l.uncompared = identifies && len(p.links) > 0
 	switch {
-	case p.settled:
+	case p.firstComparisonDone:
 	case identifies && len(p.listed) > 1:
-		time.AfterFunc(firstComparisonWait, p.settle)
+		time.AfterFunc(firstComparisonWait, p.endFirstComparison)
 	default:
-		p.settled = true
+		p.firstComparisonDone = true
 	}
 }
 
-// settle ends the wait for the first comparison.
-func (p *pool) settle() {
+// endFirstComparison ends the wait for the first comparison.
+func (p *pool) endFirstComparison() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.settled {
-		p.settled = true
+	if !p.firstComparisonDone {
+		p.firstComparisonDone = true
 		p.broadcast()
 	}
 }
@@ -222,7 +222,7 @@ func (p *pool) settle() {
 // A node that was listed later than l is not a rival of l. So a running client stays with its coordinator while a
 // replacement is also listed. The mutex must be held.
 func (p *pool) rivalOf(l *link) *link {
-	for _, other := range l.independent {
+	for _, other := range l.independentOf {
 		bothListed := p.listed[l.address] && p.listed[other.address]
 		listedLater := p.listedSince[other.address] > p.listedSince[l.address]
 		if bothListed && !listedLater && other.alive() && !other.leaving {

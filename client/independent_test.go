@@ -106,7 +106,7 @@ func TestPreset2StaysWithItsCoordinatorUntilThatIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := namedTC(t, "old")
 		replacement := namedTC(t, "new")
-		nodes := &list{addresses: []string{old.address}}
+		nodes := &fakeResolver{addresses: []string{old.address}}
 		cfg, log := oneCoordinator()
 		cfg.Resolver = nodes
 		cfg.ResolveEvery = time.Second
@@ -159,7 +159,7 @@ func TestOneCoordinatorIsNotTakenForTwo(t *testing.T) {
 func TestAnUnlistedCoordinatorIsNotCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, next := namedTC(t, "old"), namedTC(t, "new")
-		nodes := &list{addresses: []string{old.address}}
+		nodes := &fakeResolver{addresses: []string{old.address}}
 		cfg, log := oneCoordinator()
 		cfg.Resolver = nodes
 		cfg.ResolveEvery = time.Second

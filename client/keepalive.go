@@ -48,9 +48,9 @@ func (s *leases) add(l lease) {
 	s.open = append(s.open, l)
 }
 
-// due removes the transactions that have ended, and returns the XIDs of the transactions that have been open for at
+// dueXIDs removes the transactions that have ended, and returns the XIDs of the transactions that have been open for at
 // least keepAliveEvery.
-func (s *leases) due() (xids []string) {
+func (s *leases) dueXIDs() (xids []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.open = slices.DeleteFunc(s.open, lease.hasEnded)
@@ -66,7 +66,7 @@ func (s *leases) due() (xids []string) {
 // causes no delay.
 func (c *Client) keepAlive(ctx context.Context) {
 	for sleep(ctx, keepAliveEvery) {
-		if len(c.leases.due()) == 0 {
+		if len(c.leases.dueXIDs()) == 0 {
 			continue
 		}
 		anyResponsive := c.pool.find(func(l *link) bool { return !l.unresponsive() }) != nil
@@ -78,7 +78,7 @@ func (c *Client) keepAlive(ctx context.Context) {
 		if _, err := c.pool.pick(ctx, criteria{}); err != nil { // Waiting in pick also shortens the reconnect backoff.
 			return
 		}
-		for xids := range slices.Chunk(c.leases.due(), xidsPerKeepAlive) {
+		for xids := range slices.Chunk(c.leases.dueXIDs(), xidsPerKeepAlive) {
 			head := ext.KeepAlive{XIDs: strings.Join(xids, " ")}.Head()
 			for _, l := range c.pool.qiaoLinks() {
 				l.conn.Ask(&protocol.GlobalLockQuery{}, head, ext.GoneAfter, func(rpc.Response, error) {})
@@ -92,5 +92,5 @@ func (c *Client) keepAlive(ctx context.Context) {
 func (p *pool) qiaoLinks() []*link {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(p.links), func(l *link) bool { return !l.qiao() })
+	return slices.DeleteFunc(slices.Clone(p.links), func(l *link) bool { return !l.isQiao() })
 }

@@ -16,27 +16,27 @@ import (
 )
 
 // lookupOnlyCentre is a centre that, like Nacos, can look a text up by its name, but cannot list the names.
-type searched struct {
+type lookupOnlyCentre struct {
 	mu      sync.Mutex
 	texts   map[string]string
 	changes chan struct{}
 	names   []string // the names that the client has asked to watch most recently
 }
 
-func (s *searched) Place(name string) string { return "test " + name }
-func (s *searched) Text(_ context.Context, name string) (string, error) {
+func (s *lookupOnlyCentre) Place(name string) string { return "test " + name }
+func (s *lookupOnlyCentre) Text(_ context.Context, name string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.texts[name], nil
 }
-func (s *searched) Settings(context.Context) (map[string]string, error) { return nil, nil }
-func (s *searched) Setting(ctx context.Context, key string) (string, error) {
+func (s *lookupOnlyCentre) Settings(context.Context) (map[string]string, error) { return nil, nil }
+func (s *lookupOnlyCentre) Setting(ctx context.Context, key string) (string, error) {
 	return s.Text(ctx, key)
 }
-func (s *searched) Follow(context.Context, string, func()) {
+func (s *lookupOnlyCentre) Follow(context.Context, string, func()) {
 	panic("the settings beside the document are forgotten")
 }
-func (s *searched) FollowAll(ctx context.Context, names func() []string, changed func()) {
+func (s *lookupOnlyCentre) FollowAll(ctx context.Context, names func() []string, changed func()) {
 	for {
 		all := names()
 		s.mu.Lock()
@@ -51,7 +51,7 @@ func (s *searched) FollowAll(ctx context.Context, names func() []string, changed
 	}
 }
 
-func (s *searched) set(texts map[string]string) {
+func (s *lookupOnlyCentre) set(texts map[string]string) {
 	s.mu.Lock()
 	maps.Copy(s.texts, texts)
 	s.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *searched) set(texts map[string]string) {
 func TestSettingsThatACentreDoesNotList(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	east, west := startTC(t), startTC(t)
-	s := &searched{changes: make(chan struct{}), texts: map[string]string{
+	s := &lookupOnlyCentre{changes: make(chan struct{}), texts: map[string]string{
 		"seata.yml": "client: {tm: {default-global-transaction-timeout: 7000}}",
 		"client.tm.defaultGlobalTransactionTimeout": "1000",
 		"service.vgroupMapping.shop":                "east",
@@ -80,5 +80,5 @@ func TestSettingsThatACentreDoesNotList(t *testing.T) {
 		defer s.mu.Unlock()
 		assert.Subset(t, s.names, []string{"seata.yml", "service.vgroupMapping.shop", "service.west.grouplist", "transport.compressor"})
 		assert.NotContains(t, s.names, "service.east.grouplist")
-	}, patience, time.Millisecond)
+	}, eventTimeout, time.Millisecond)
 }

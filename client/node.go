@@ -31,17 +31,17 @@ const (
 	// another node. The connection stays open until readIdle, because the node may only be busy.
 	answerIdle = 2 * time.Second
 
-	firstDelay = 100 * time.Millisecond
-	maxDelay   = 5 * time.Second
+	initialBackoff = 100 * time.Millisecond
+	maxBackoff     = 5 * time.Second
 	// maxUrgentAttempt limits the reconnect backoff to that of this attempt number while requests are waiting for a
 	// node.
 	maxUrgentAttempt = 3
 )
 
-// delay returns the exponential backoff before attempt n, counted from 0. Jitter keeps clients from retrying at the
+// retryBackoff returns the exponential backoff before attempt n, counted from 0. Jitter keeps clients from retrying at the
 // same moment.
-func delay(n int) time.Duration {
-	d := backoff.Delay(n, firstDelay, maxDelay)
+func retryBackoff(n int) time.Duration {
+	d := backoff.Delay(n, initialBackoff, maxBackoff)
 	return d/2 + rand.N(d)
 }
 
@@ -49,22 +49,22 @@ func delay(n int) time.Duration {
 // requests are waiting for a node. It is never zero, because hundreds of reconnecting clients must leave a node time to
 // start.
 func (c *Client) awaitReconnect(ctx context.Context, n int) bool {
-	whole := delay(n)
-	least := min(whole, delay(maxUrgentAttempt))
-	return sleep(ctx, least) && sleepUnless(ctx, whole-least, c.pool.demanded())
+	fullWait := retryBackoff(n)
+	minWait := min(fullWait, retryBackoff(maxUrgentAttempt))
+	return sleep(ctx, minWait) && sleepUnless(ctx, fullWait-minWait, c.pool.demandSignal())
 }
 
 // sleep waits for d. It returns false if ctx ends first.
 func sleep(ctx context.Context, d time.Duration) bool { return sleepUnless(ctx, d, nil) }
 
 // sleepUnless waits for d, or until it can receive from wake. It returns false if ctx ends first.
-func sleepUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bool {
+func sleepUnless(ctx context.Context, d time.Duration, wake <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
 		return true
-	case <-woken:
+	case <-wake:
 		return true
 	case <-ctx.Done():
 		return false
@@ -95,17 +95,17 @@ func (c *Client) watchNodes(ctx context.Context) {
 		}
 		pause := c.cfg.ResolveEvery
 		if err != nil {
-			if c.pool.failed("", err) {
+			if c.pool.recordError("", err) {
 				c.log.Warn("coordinator nodes not found; asking again", "error", err)
 			}
-			pause = min(pause, delay(failures))
+			pause = min(pause, retryBackoff(failures))
 			failures++
 		} else {
 			failures = 0
-			c.pool.failed("", nil)
+			c.pool.recordError("", nil)
 		}
 		// Addresses that come with an error may be stale, so they are used only if no node is known yet.
-		if err == nil || c.pool.knowsNone() {
+		if err == nil || c.pool.noneListed() {
 			c.updateNodes(ctx, &running, addresses)
 		}
 		if !sleepUnless(ctx, pause, changed) {
@@ -123,23 +123,23 @@ func (c *Client) resolve(ctx context.Context) ([]string, error) {
 		err = errors.New("the resolver returned no address")
 	}
 	if err != nil {
-		return addresses, fmt.Errorf("resolve coordinator nodes: %w", withRemedy(err))
+		return addresses, fmt.Errorf("resolve coordinator nodes: %w", withTLSAdvice(err))
 	}
 	return addresses, nil
 }
 
-// registry provides the wording of TLS advice for errors of a registry or a configuration centre.
-var registry = certs.Other{
+// registryTLSAdvice provides the wording of TLS advice for errors of a registry or a configuration centre.
+var registryTLSAdvice = certs.Other{
 	Name: "the registry", Encrypt: "set TLS in its Config", Authorities: "the RootCAs of TLS in its Config", Own: "the Certificates of TLS in its Config",
 }
 
-// withRemedy adds advice about TLS settings to an error of a registry, if TLS or its absence may be the cause. The
+// withTLSAdvice adds advice about TLS settings to an error of a registry, if TLS or its absence may be the cause. The
 // client libraries of registries often report only that the connection ended.
-func withRemedy(err error) error {
+func withTLSAdvice(err error) error {
 	if _, explained := errors.AsType[*certs.Error](err); explained {
 		return err
 	}
-	if remedy := registry.Remedy(err); remedy != "" {
+	if remedy := registryTLSAdvice.Remedy(err); remedy != "" {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
 	return err
@@ -151,11 +151,11 @@ func withRemedy(err error) error {
 // its connection to the registry. An unlisted node gets no new transactions, but serves its open transactions until it
 // closes the connection.
 func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addresses []string) {
-	fresh, gone := c.pool.setListed(addresses)
-	for _, address := range gone {
+	added, removed := c.pool.setListed(addresses)
+	for _, address := range removed {
 		c.log.Info("coordinator node is gone from the list: no new transactions go there", "address", address)
 	}
-	for _, address := range fresh {
+	for _, address := range added {
 		running.Go(func() { c.keepConnected(ctx, address) })
 	}
 }
@@ -163,20 +163,20 @@ func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addre
 // keepConnected connects to a node, and reconnects with backoff for as long as pool.shouldConnect returns true.
 func (c *Client) keepConnected(ctx context.Context, address string) {
 	for failures := 0; c.pool.shouldConnect(address); failures++ {
-		used, err := c.session(ctx, address)
+		established, err := c.runConnection(ctx, address)
 		if ctx.Err() != nil {
 			return
 		}
 		if !c.pool.shouldConnect(address) {
-			if used {
+			if established {
 				c.log.Info("coordinator node has closed its connection after it left the list", "address", address)
 			}
 			return
 		}
-		if used {
+		if established {
 			failures = 0
 			c.log.Warn("connection to the coordinator lost; reconnecting", "address", address, "error", err)
-		} else if c.pool.failed(address, err) {
+		} else if c.pool.recordError(address, err) {
 			c.log.Warn("coordinator not reached; trying again", "address", address, "error", err)
 		}
 		if c.cfg.safeguards.Has(FailFast) && !isRefusal(err) {
@@ -191,13 +191,13 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 
 // runConnection runs one connection to a node. It connects, registers the application, and keeps the link in the pool
 // until the connection breaks or ctx ends. established is true if the link was added to the pool.
-func (c *Client) session(ctx context.Context, address string) (used bool, err error) {
+func (c *Client) runConnection(ctx context.Context, address string) (established bool, err error) {
 	nc, err := c.dial(ctx, address)
 	if err != nil {
 		return false, dialError{err}
 	}
 	conn := rpc.New(nc, rpc.Options{
-		Handler:     c.handle,
+		Handler:     c.handlePhaseTwo,
 		WriteIdle:   writeIdle,
 		ReadIdle:    readIdle,
 		AnswerIdle:  answerIdle,
@@ -208,17 +208,17 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 	defer conn.Wait()
 	defer func() { conn.Close(err) }()
 
-	l := &link{conn: conn, address: address, resolved: conn.RemoteAddr().String()}
+	l := &link{conn: conn, address: address, remoteAddress: conn.RemoteAddr().String()}
 	if err := c.handshake(ctx, l); err != nil {
-		if ended := conn.Err(); ended != nil {
+		if connErr := conn.Err(); connErr != nil {
 			// Use the connection's error, which is stable across attempts. err also says whether the request was sent,
 			// and each change would be logged again.
-			err = ended
+			err = connErr
 		}
 		return false, fmt.Errorf("register with the coordinator at %s: %w", address, err)
 	}
 
-	c.log.Info("connected to the coordinator", "address", address, "qiao", l.qiao())
+	c.log.Info("connected to the coordinator", "address", address, "qiao", l.isQiao())
 	select {
 	case <-conn.Done():
 		err = conn.Err()
@@ -276,15 +276,15 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	case !ok:
 		return unexpectedResponse(answer.Message, "the registration of a transaction manager")
 	case !tmResult.Identified:
-		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, reason(cmp.Or(tmResult.Message, welcome.Reason)))
+		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, refusalReason(cmp.Or(tmResult.Message, welcome.Reason)))
 	}
-	l.can = welcome.Capabilities
+	l.capabilities = welcome.Capabilities
 	c.warnOfOlderNode(l)
 
 	for {
 		// Read the generation before the list of resources. A resource that is added in between is then registered
 		// twice at worst, and is never missed.
-		l.resources = c.pool.generationNow()
+		l.confirmedGeneration = c.pool.currentGeneration()
 		if err := c.registerResources(ctx, l, c.resources.IDs()); err != nil {
 			return err
 		}
@@ -297,9 +297,9 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 // registerResources registers the given resources with the node. With an empty list, it registers only the resource
 // manager itself.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
-	capabilities := ext.Extended | ext.Client.If(l.can.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)
+	capabilities := ext.Extended | ext.Client.If(l.capabilities.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)
 	hello := ext.Hello{Capabilities: capabilities}
-	if l.qiao() {
+	if l.isQiao() {
 		fits := c.describeDatabases(&hello, ids)
 		if !fits && len(ids) > 1 {
 			// Registrations are cumulative, so send two smaller ones.
@@ -310,7 +310,7 @@ func (c *Client) registerResources(ctx context.Context, l *link, ids []string) e
 			return c.registerResources(ctx, l, ids[half:])
 		}
 	}
-	if l.can.Has(ext.Listed) {
+	if l.capabilities.Has(ext.Listed) {
 		hello.Preset = c.cfg.presetName()
 	}
 
@@ -325,14 +325,14 @@ func (c *Client) registerResources(ctx context.Context, l *link, ids []string) e
 	case !ok:
 		return unexpectedResponse(answer.Message, "the registration of resources")
 	case !result.Identified:
-		return fmt.Errorf("%w the resources %q: %s", errRefused, protocol.HideCredentials(strings.Join(ids, ",")), reason(result.Message))
+		return fmt.Errorf("%w the resources %q: %s", errRefused, protocol.HideCredentials(strings.Join(ids, ",")), refusalReason(result.Message))
 	}
 	return nil
 }
 
-// reason returns the coordinator's explanation of a refused registration, or a hint if the explanation is empty.
+// refusalReason returns the coordinator's explanation of a refused registration, or a hint if the explanation is empty.
 // Seata's coordinator has no field for it in frames of protocol version 1.
-func reason(message string) string {
+func refusalReason(message string) string {
 	if message == "" {
 		return "it gave no reason; look into its log"
 	}
@@ -345,6 +345,6 @@ func (c *Client) identity() protocol.Identity {
 	}
 }
 
-func unexpectedResponse(m protocol.Message, to string) error {
-	return fmt.Errorf("the coordinator answered %T to %s", m, to)
+func unexpectedResponse(m protocol.Message, requestName string) error {
+	return fmt.Errorf("the coordinator answered %T to %s", m, requestName)
 }

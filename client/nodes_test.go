@@ -23,40 +23,40 @@ import (
 )
 
 // fakeResolver is a Resolver whose result the test can change.
-type list struct {
+type fakeResolver struct {
 	mu        sync.Mutex
 	addresses []string
 	err       error
 }
 
-func (l *list) set(err error, addresses ...string) {
+func (l *fakeResolver) set(err error, addresses ...string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.addresses = addresses
 	l.err = err
 }
 
-func (l *list) Resolve(context.Context) ([]string, error) {
+func (l *fakeResolver) Resolve(context.Context) ([]string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.addresses), l.err
 }
 
 // fakeWatcher is a fakeResolver that notifies the client of changes.
-type watched struct {
-	list
+type fakeWatcher struct {
+	fakeResolver
 	changes chan struct{}
 }
 
-func newWatched(nodes ...*fakeTC) *watched {
-	w := &watched{changes: make(chan struct{})}
+func newFakeWatcher(nodes ...*fakeTC) *fakeWatcher {
+	w := &fakeWatcher{changes: make(chan struct{})}
 	for _, tc := range nodes {
 		w.addresses = append(w.addresses, tc.address)
 	}
 	return w
 }
 
-func (w *watched) Watch(ctx context.Context, changed func()) {
+func (w *fakeWatcher) Watch(ctx context.Context, changed func()) {
 	for {
 		select {
 		case <-w.changes:
@@ -68,7 +68,7 @@ func (w *watched) Watch(ctx context.Context, changed func()) {
 }
 
 // change sets the resolver's result, and notifies the client.
-func (w *watched) change(err error, addresses ...string) {
+func (w *fakeWatcher) change(err error, addresses ...string) {
 	w.set(err, addresses...)
 	w.changes <- struct{}{}
 }
@@ -77,7 +77,7 @@ var errRegistry = errors.New("registry is down")
 
 func TestTheClientFollowsItsResolver(t *testing.T) {
 	one, two := startTC(t), startTC(t)
-	nodes := &list{}
+	nodes := &fakeResolver{}
 	nodes.set(errRegistry)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: 5 * time.Millisecond, DoNotWait: true})
 	require.Eventually(t, func() bool {
@@ -85,22 +85,22 @@ func TestTheClientFollowsItsResolver(t *testing.T) {
 		defer cancel()
 		_, err := c.TM().Status(ctx, "h:1:2")
 		return err != nil && strings.Contains(err.Error(), "registry is down")
-	}, patience, time.Millisecond)
+	}, eventTimeout, time.Millisecond)
 
 	nodes.set(nil, one.address)
-	one.awaitKnown(1)
+	one.awaitRegistrations(1)
 	nodes.set(errRegistry) // the client keeps using the last list of nodes
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 
 	nodes.set(nil, two.address)
-	two.awaitKnown(1)
+	two.awaitRegistrations(1)
 	awaitInUse(t, c, two)
 }
 
 // The client resolves a Watcher as soon as it reports a change, without waiting for ResolveEvery.
 func TestAWatchedResolverIsFollowedAtOnce(t *testing.T) {
 	one, two := startTC(t), startTC(t)
-	nodes := newWatched(one)
+	nodes := newFakeWatcher(one)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	nodes.change(nil, one.address, two.address)
 	awaitInUse(t, c, one, two)
@@ -114,7 +114,7 @@ func TestAWatchedResolverIsFollowedAtOnce(t *testing.T) {
 
 // awaitUnused begins transactions until 20 in a row have gone to other nodes than tc. It then checks that tc gets no
 // further begin requests.
-func awaitLeft(t *testing.T, c *client.Client, tc *fakeTC) {
+func awaitUnused(t *testing.T, c *client.Client, tc *fakeTC) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		tc.forget()
@@ -123,7 +123,7 @@ func awaitLeft(t *testing.T, c *client.Client, tc *fakeTC) {
 			require.NoError(t, err)
 		}
 		return len(requests[*protocol.GlobalBegin](tc)) == 0
-	}, patience, time.Millisecond)
+	}, eventTimeout, time.Millisecond)
 	for range 50 {
 		_, err := c.TM().Begin(t.Context(), tm.Options{})
 		require.NoError(t, err)
@@ -135,13 +135,13 @@ func awaitLeft(t *testing.T, c *client.Client, tc *fakeTC) {
 // send phase-two requests. New transactions go to other nodes.
 func TestANodeOffTheListFinishesItsOwn(t *testing.T) {
 	leaving, staying := startTC(t), startTC(t)
-	nodes := newWatched(leaving)
+	nodes := newFakeWatcher(leaving)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	tx, err := c.TM().Begin(t.Context(), tm.Options{})
 	require.NoError(t, err)
 	nodes.change(nil, staying.address)
-	staying.awaitKnown(1)
-	awaitLeft(t, c, leaving)
+	staying.awaitRegistrations(1)
+	awaitUnused(t, c, leaving)
 
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db"}))
 	require.NoError(t, tx.Commit(t.Context()))
@@ -156,19 +156,19 @@ func TestANodeOffTheListFinishesItsOwn(t *testing.T) {
 	leaving.hangUp()
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	nodes.change(nil, leaving.address, staying.address)
-	leaving.awaitKnown(known + 1) // the client reconnects once the node is listed again
+	leaving.awaitRegistrations(known + 1) // the client reconnects once the node is listed again
 	awaitInUse(t, c, leaving)
 }
 
 // The client does not reconnect to an unlisted node after that node has closed the connection.
 func TestANodeOffTheListIsNotConnectedAgain(t *testing.T) {
 	leaving, staying := startTC(t), startTC(t)
-	nodes := newWatched(leaving, staying)
+	nodes := newFakeWatcher(leaving, staying)
 	var log syncbuf.Buffer
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	awaitInUse(t, c, leaving, staying)
 	nodes.change(nil, staying.address)
-	awaitLeft(t, c, leaving)
+	awaitUnused(t, c, leaving)
 	leaving.forget()
 	leaving.hangUp()
 	awaitLog(t, &log, "after it left the list")
@@ -180,14 +180,14 @@ func TestANodeOffTheListIsNotConnectedAgain(t *testing.T) {
 		_, err := c.TM().Begin(ctx, tm.Options{})
 		require.Error(t, err)
 		return !strings.Contains(err.Error(), leaving.address) && strings.Contains(err.Error(), staying.address)
-	}, patience, time.Millisecond)
+	}, eventTimeout, time.Millisecond)
 	assert.Empty(t, requests[*protocol.RegisterTM](leaving))
 }
 
 // If no listed node is connected, the client uses an unlisted node instead of failing.
 func TestANodeOffTheListServesWhenNoOtherDoes(t *testing.T) {
 	leaving, away := startTC(t), reserveTC(t)
-	nodes := newWatched(leaving)
+	nodes := newFakeWatcher(leaving)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	nodes.change(nil, away.address)
 	for range 20 {
@@ -196,30 +196,30 @@ func TestANodeOffTheListServesWhenNoOtherDoes(t *testing.T) {
 	leaving.hangUp() // the client reconnects, because the list may be stale
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	away.start()
-	awaitLeft(t, c, leaving)
+	awaitUnused(t, c, leaving)
 }
 
 // A caching resolver returns stale addresses together with an error. The client uses them only if it knows no nodes
 // yet.
 func TestOldAddressesAreForAStart(t *testing.T) {
 	old, current := startTC(t), startTC(t)
-	nodes := newWatched()
+	nodes := newFakeWatcher()
 	nodes.set(errRegistry, old.address)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	nodes.change(nil, current.address)
 	awaitInUse(t, c, current)
 	nodes.change(errRegistry, old.address)
-	awaitLeft(t, c, old) // the client prefers the nodes that it already knows
+	awaitUnused(t, c, old) // the client prefers the nodes that it already knows
 }
 
 // If the registry is unreachable, Open returns the registry's error, and leaves no goroutine running.
 func TestOpenSaysThatTheRegistryIsAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWatched()
+		nodes := newFakeWatcher()
 		nodes.set(errRegistry)
 		_, err := client.Open(t.Context(), client.Config{
-			Resolver: nodes, ApplicationID: "order-service", TMTimeout: shortly, Logger: slog.New(slog.DiscardHandler),
+			Resolver: nodes, ApplicationID: "order-service", TMTimeout: shortTimeout, Logger: slog.New(slog.DiscardHandler),
 		})
 		assert.ErrorIs(t, err, tm.ErrUnavailable)
 		assert.ErrorIs(t, err, errRegistry)
@@ -243,12 +243,12 @@ func TestEveryNodeKnowsTheResources(t *testing.T) {
 	one := startTC(t)
 	two := startTC(t)
 	late := startTC(t)
-	nodes := newWatched(one, two)
+	nodes := newFakeWatcher(one, two)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	awaitInUse(t, c, one, two)
 	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db"}))
 	nodes.change(nil, one.address, two.address, late.address)
-	late.awaitKnown(1)
+	late.awaitRegistrations(1)
 	for _, tc := range []*fakeTC{one, two, late} {
 		assert.Equal(t, []string{"db"}, tc.lastResources())
 	}
@@ -257,7 +257,7 @@ func TestEveryNodeKnowsTheResources(t *testing.T) {
 // If a node dies, its request goes to another node. Nodes that share a store can finish each other's transactions.
 func TestARequestOfADeadNodeGoesToAnother(t *testing.T) {
 	home, other := startTC(t), startTC(t)
-	nodes := newWatched(home, other)
+	nodes := newFakeWatcher(home, other)
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour})
 	awaitInUse(t, c, home, other)
 	home.on(func(r rpc.Request) (answer, bool) {

@@ -22,9 +22,9 @@ const (
 )
 
 var (
-	errUnconnected = errors.New("no coordinator node is connected")
-	errUnfit       = errors.New("no connected coordinator node can take the request")
-	errOutage      = errors.New("no node has been reachable")
+	errUnconnected    = errors.New("no coordinator node is connected")
+	errNoSuitableNode = errors.New("no connected coordinator node can take the request")
+	errOutage         = errors.New("no node has been reachable")
 )
 
 // Connected reports whether the client has a working connection to a coordinator node. It does not block, so a
@@ -88,7 +88,7 @@ func (p *pool) connectErrors() error {
 // connectErrorsLocked is connectErrors with the mutex held.
 func (p *pool) connectErrorsLocked() error {
 	if len(p.links) > 0 {
-		return p.withNodeErrors(errUnfit)
+		return p.withNodeErrors(errNoSuitableNode)
 	}
 	return p.withNodeErrors(errUnconnected)
 }

@@ -44,7 +44,7 @@ func TestDoNotWaitRegistersResourcesWhenTheCoordinatorReturns(t *testing.T) {
 		require.False(t, c.Connected())
 
 		tc.start()
-		require.Eventually(t, c.Connected, patience, time.Millisecond)
+		require.Eventually(t, c.Connected, eventTimeout, time.Millisecond)
 		require.Equal(t, []string{"stock"}, tc.lastResources())
 
 		require.NoError(t, c.Close(t.Context()))

@@ -31,24 +31,24 @@ type dispatcher struct {
 
 	mu sync.Mutex
 	// queues maps resource ids to their queues. An idle queue is removed.
-	queues  map[string]*taskQueue
-	slow    slowBranches
-	closing bool
-	running sync.WaitGroup
+	queues       map[string]*taskQueue
+	slowBranches slowBranches
+	closing      bool
+	running      sync.WaitGroup
 }
 
 func newDispatcher(resources *rm.Manager, traces *tracing.Branches, cfg Config) *dispatcher {
 	return &dispatcher{
 		resources: resources, log: cfg.Logger,
 		limits: limitsOf(cfg.OrderConcurrency), timeout: cfg.OrderTimeout,
-		queues: make(map[string]*taskQueue), slow: make(slowBranches), traces: traces,
+		queues: make(map[string]*taskQueue), slowBranches: make(slowBranches), traces: traces,
 	}
 }
 
 // submit queues a request from the coordinator, and never blocks. A repeated request is merged with its queued or
 // running original. ctx must be the same for all requests, and cancels them when it ends.
 func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) {
-	resource, key, ok := subjectOf(r.Message)
+	resource, key, ok := resourceAndKeyOf(r.Message)
 	if !ok {
 		d.log.Warn("the coordinator sent a message that is not an order", "address", conn.RemoteAddr(), "type", int(r.Message.TypeCode()))
 		return
@@ -56,8 +56,8 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if q, ok := ext.ParseInquiry(r.Message); ok {
-		if d.closing || d.hasTask(q) {
+	if inquiry, ok := ext.ParseInquiry(r.Message); ok {
+		if d.closing || d.hasTask(inquiry) {
 			// If this is lost, the coordinator confirms nothing either.
 			_ = conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil)
 			return
@@ -65,11 +65,11 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		key = taskKey{} // An inquiry is not about a single branch.
 	}
 
-	l := d.queues[resource]
-	if l == nil {
-		l = &taskQueue{resource: resource, limits: d.limits, accepted: make(map[taskKey]*task)}
+	queue := d.queues[resource]
+	if queue == nil {
+		queue = &taskQueue{resource: resource, limits: d.limits, accepted: make(map[taskKey]*task)}
 	}
-	if earlier := l.accepted[key]; earlier != nil {
+	if earlier := queue.accepted[key]; earlier != nil {
 		earlier.conn = conn
 		earlier.request = r
 		return
@@ -79,23 +79,23 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		return
 	}
 
-	d.queues[resource] = l
-	queued := l.add(&task{key: key, conn: conn, request: r, slowRetry: d.slow[key]})
+	d.queues[resource] = queue
+	queued := queue.add(&task{key: key, conn: conn, request: r, slowRetry: d.slowBranches[key]})
 	if !queued {
-		if !l.full {
+		if !queue.full {
 			d.log.Warn("too many phase-two orders for a resource; some are dropped and will be repeated", "resource", protocol.HideCredentials(resource))
 		}
-		l.full = true
+		queue.full = true
 	}
-	d.schedule(ctx, l)
+	d.schedule(ctx, queue)
 }
 
 // hasTask reports whether a commit or rollback for the inquiry's transaction and resource is queued or running. The
 // caller holds mu.
-func (d *dispatcher) hasTask(q ext.Inquiry) bool {
-	if l := d.queues[q.Resource]; l != nil {
-		for key := range l.accepted {
-			if key.xid == q.XID {
+func (d *dispatcher) hasTask(inquiry ext.Inquiry) bool {
+	if queue := d.queues[inquiry.Resource]; queue != nil {
+		for key := range queue.accepted {
+			if key.xid == inquiry.XID {
 				return true
 			}
 		}
@@ -107,8 +107,8 @@ func (d *dispatcher) hasTask(q ext.Inquiry) bool {
 // coordinator can then send the request to another process immediately, instead of waiting until this process has
 // disconnected.
 func (d *dispatcher) refuse(conn *rpc.Conn, r rpc.Request, resource string) {
-	o, _ := branchOf(r.Message)
-	outcome := protocol.BranchOutcome{TxResult: protocol.Failure(protocol.ExceptionUnknown, "this process is shutting down"), XID: o.XID, BranchID: o.BranchID}
+	branch, _ := branchOf(r.Message)
+	outcome := protocol.BranchOutcome{TxResult: protocol.Failure(protocol.ExceptionUnknown, "this process is shutting down"), XID: branch.XID, BranchID: branch.BranchID}
 	var answer protocol.Message
 	switch r.Message.(type) {
 	case *protocol.BranchCommit:
@@ -124,9 +124,9 @@ func (d *dispatcher) refuse(conn *rpc.Conn, r rpc.Request, resource string) {
 	_ = conn.Reply(r, answer, nil) // Without a response, the coordinator repeats the request.
 }
 
-// subjectOf returns the resource and the task key of a request from the coordinator. key is zero if the request is not
+// resourceAndKeyOf returns the resource and the task key of a request from the coordinator. key is zero if the request is not
 // about a branch. ok is false if the dispatcher does not handle m's type.
-func subjectOf(m protocol.Message) (resource string, key taskKey, ok bool) {
+func resourceAndKeyOf(m protocol.Message) (resource string, key taskKey, ok bool) {
 	if o, ok := branchOf(m); ok {
 		return o.ResourceID, taskKey{m.TypeCode(), o.XID, o.BranchID}, true
 	}
@@ -148,63 +148,63 @@ func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 }
 
 // schedule starts as many queued tasks as the limits allow, and removes the queue if it is idle. The caller holds mu.
-func (d *dispatcher) schedule(ctx context.Context, l *taskQueue) {
-	for o := l.start(); o != nil; o = l.start() {
-		if o.conn.Err() != nil {
+func (d *dispatcher) schedule(ctx context.Context, queue *taskQueue) {
+	for t := queue.start(); t != nil; t = queue.start() {
+		if t.conn.Err() != nil {
 			// Drop a request whose connection is closed. The coordinator sends it again, unless an operator has stopped
 			// the retries to do the work by hand.
-			l.finish(o)
+			queue.finish(t)
 			continue
 		}
 		d.running.Add(1)
-		go d.run(ctx, l, o, o.request.Message)
+		go d.run(ctx, queue, t, t.request.Message)
 	}
-	if l.idle() {
-		delete(d.queues, l.resource)
+	if queue.idle() {
+		delete(d.queues, queue.resource)
 	}
 }
 
 // markSlow is called when a task has run for slowAfter. It stops counting the task towards limits.fast, so that another
 // task can start.
-func (d *dispatcher) makeRoom(ctx context.Context, l *taskQueue, o *task) {
+func (d *dispatcher) markSlow(ctx context.Context, queue *taskQueue, t *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if o.prompt { // This is false if the task has just ended or was parked.
-		l.demote(o)
-		d.schedule(ctx, l)
+	if t.countsAsFast { // This is false if the task has just ended or was parked.
+		queue.demote(t)
+		d.schedule(ctx, queue)
 	}
 }
 
 // park stops counting a task towards any limit, so that another task can start. A resource triggers it when the task
 // has nothing left to do but wait.
-func (d *dispatcher) park(ctx context.Context, l *taskQueue, o *task) {
+func (d *dispatcher) park(ctx context.Context, queue *taskQueue, t *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if !o.parked { // A task that has ended also counts as parked.
-		l.park(o)
-		d.schedule(ctx, l)
+	if !t.parked { // A task that has ended also counts as parked.
+		queue.park(t)
+		d.schedule(ctx, queue)
 	}
 }
 
 // run executes a task, and sends the response on the connection that most recently delivered the request. If that
 // connection is closed, the coordinator retries over another connection.
-func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message protocol.Message) {
+func (d *dispatcher) run(ctx context.Context, queue *taskQueue, t *task, message protocol.Message) {
 	defer d.running.Done()
-	call, cancel := context.WithTimeout(ctx, d.timeout)
+	taskCtx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	call = phasetwo.WithPark(call, func() { d.park(ctx, l, o) })
-	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(ctx, l, o) })
-	answer := d.execute(call, message, o.key)
+	taskCtx = phasetwo.WithPark(taskCtx, func() { d.park(ctx, queue, t) })
+	timer := time.AfterFunc(slowAfter, func() { d.markSlow(ctx, queue, t) })
+	answer := d.execute(taskCtx, message, t.key)
 	slow := !timer.Stop()
-	isBranchTask := o.key != (taskKey{})
-	slowAndFailed := slow && isBranchTask && refusalIn(rpc.Response{Message: answer}) != nil
+	isBranchTask := t.key != (taskKey{})
+	slowAndFailed := slow && isBranchTask && refusalError(rpc.Response{Message: answer}) != nil
 
 	d.mu.Lock()
-	d.slow.set(o.key, slowAndFailed)
-	l.finish(o)
-	d.schedule(ctx, l)
-	conn := o.conn
-	request := o.request
+	d.slowBranches.set(t.key, slowAndFailed)
+	queue.finish(t)
+	d.schedule(ctx, queue)
+	conn := t.conn
+	request := t.request
 	d.mu.Unlock()
 
 	if answer == nil || request.OneWay {
@@ -221,20 +221,20 @@ func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message pro
 }
 
 // execute passes a request to its resource. A commit or rollback runs in a span of the branch's trace.
-func (d *dispatcher) execute(ctx context.Context, message protocol.Message, branch taskKey) protocol.Message {
-	var name string
-	switch branch.kind {
+func (d *dispatcher) execute(ctx context.Context, message protocol.Message, key taskKey) protocol.Message {
+	var spanName string
+	switch key.kind {
 	case protocol.TypeBranchCommit:
-		name = "qiao branch commit"
+		spanName = "qiao branch commit"
 	case protocol.TypeBranchRollback:
-		name = "qiao branch rollback"
+		spanName = "qiao branch rollback"
 	default:
 		return d.resources.Handle(ctx, message)
 	}
-	resource, _, _ := subjectOf(message)
-	ctx, span := d.traces.Order(ctx, name, branch.xid, branch.branch, protocol.HideCredentials(resource))
+	resource, _, _ := resourceAndKeyOf(message)
+	ctx, span := d.traces.Order(ctx, spanName, key.xid, key.branchID, protocol.HideCredentials(resource))
 	answer := d.resources.Handle(ctx, message)
-	tracing.End(span, refusalIn(rpc.Response{Message: answer}))
+	tracing.End(span, refusalError(rpc.Response{Message: answer}))
 	return answer
 }
 
@@ -252,6 +252,6 @@ func (d *dispatcher) drain(ctx context.Context) error {
 	case <-done:
 		return nil
 	case <-ctx.Done():
-		return ended(ctx)
+		return contextError(ctx)
 	}
 }

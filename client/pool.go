@@ -30,26 +30,26 @@ type link struct {
 	conn *rpc.Conn
 	// address is the node's address as the Resolver returned it, and remoteAddress is the peer's IP address and port.
 	// An XID may contain either.
-	address, resolved string
+	address, remoteAddress string
 	// advertised is the address in the XID of the first transaction that the node began for this client, or nil before
 	// that. Behind a load balancer, it differs from both address and remoteAddress.
 	advertised atomic.Pointer[string]
-	// can holds the capabilities that the node listed at registration.
-	can ext.Capabilities
-	// resources is the latest pool.generation that the node has confirmed. It is guarded by the pool's mutex.
-	resources int
+	// capabilities holds the capabilities that the node listed at registration.
+	capabilities ext.Capabilities
+	// confirmedGeneration is the latest pool.generation that the node has confirmed. It is guarded by the pool's mutex.
+	confirmedGeneration int
 	// leaving is true if the node is shutting down, and accepts no new transactions. It is guarded by the pool's mutex.
 	leaving  bool
 	throttle throttle
-	// independent lists the nodes that belonged to other coordinators at the last comparison (see independent.go).
+	// independentOf lists the nodes that belonged to other coordinators at the last comparison (see independent.go).
 	// uncompared is true until the node has been compared with the nodes that connected before it. Both are guarded by
 	// the pool's mutex.
-	independent []*link
-	uncompared  bool
+	independentOf []*link
+	uncompared    bool
 }
 
-// qiao reports whether the node runs Qiao, and so understands its protocol extensions.
-func (l *link) qiao() bool { return l.can.Has(ext.Extended) }
+// isQiao reports whether the node runs Qiao, and so understands its protocol extensions.
+func (l *link) isQiao() bool { return l.capabilities.Has(ext.Extended) }
 
 // noteAdvertised sets l.advertised if response is the node's first successful response to a begin request.
 func (l *link) noteAdvertised(response protocol.Message) {
@@ -61,7 +61,7 @@ func (l *link) noteAdvertised(response protocol.Message) {
 
 // isKnownAs reports whether address, which comes from an XID, refers to the link's node.
 func (l *link) isKnownAs(address string) bool {
-	if address == l.address || address == l.resolved {
+	if address == l.address || address == l.remoteAddress {
 		return true
 	}
 	advertised := l.advertised.Load()
@@ -82,7 +82,7 @@ func (l *link) alive() bool {
 func (l *link) unresponsive() bool {
 	select {
 	case <-l.conn.Silent():
-		return l.qiao()
+		return l.isQiao()
 	default:
 		return false
 	}
@@ -92,8 +92,8 @@ func (l *link) unresponsive() bool {
 // and remove links as connections come and go. A request calls pick to select a link, and waits there if none is
 // suitable.
 type pool struct {
-	// released holds *attempts values of finished requests, for reuse.
-	released sync.Pool
+	// freeAttempts holds *attempts values of finished requests, for reuse.
+	freeAttempts sync.Pool
 
 	mu    sync.Mutex
 	links []*link
@@ -113,10 +113,10 @@ type pool struct {
 	// listedSince records the order in which addresses were listed. listVersion counts the Resolver's results, and
 	// listedSince maps each listed address to the value of listVersion when the address was added.
 	listedSince map[string]int
-	lists       int
-	// settled is true once the first comparison of the nodes has finished, timed out or been skipped. See
+	listVersion int
+	// firstComparisonDone is true once the first comparison of the nodes has finished, timed out or been skipped. See
 	// firstComparisonWait.
-	settled bool
+	firstComparisonDone bool
 	// lastErrors holds the latest error of each address that is not connected. The key "" holds the Resolver's error.
 	lastErrors map[string]error
 	// lastDisconnect is when a link was last removed, or else when the pool was created. If there are no links, it is
@@ -144,11 +144,11 @@ func (p *pool) setListed(addresses []string) (fresh, gone []string) {
 	defer p.mu.Unlock()
 	before := p.listed
 	p.listed = make(map[string]bool, len(addresses))
-	p.lists++
+	p.listVersion++
 	for _, address := range addresses {
 		p.listed[address] = true
 		if !before[address] {
-			p.listedSince[address] = p.lists
+			p.listedSince[address] = p.listVersion
 			p.broadcast()
 		}
 		if !p.managed[address] {
@@ -183,8 +183,8 @@ func (p *pool) shouldConnect(address string) bool {
 	return false
 }
 
-// knowsNone reports whether no node has ever been listed.
-func (p *pool) knowsNone() bool {
+// noneListed reports whether no node has ever been listed.
+func (p *pool) noneListed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.listed) == 0
@@ -195,7 +195,7 @@ func (p *pool) knowsNone() bool {
 func (p *pool) add(l *link) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l.resources < p.generation {
+	if l.confirmedGeneration < p.generation {
 		return false
 	}
 	p.expectComparison(l)
@@ -209,7 +209,7 @@ func (p *pool) add(l *link) bool {
 func (p *pool) isQiao(conn *rpc.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.links, func(l *link) bool { return l.conn == conn && l.qiao() })
+	return slices.ContainsFunc(p.links, func(l *link) bool { return l.conn == conn && l.isQiao() })
 }
 
 // remove removes l from the pool, and records err as the reason why its address is not connected.
@@ -222,9 +222,9 @@ func (p *pool) remove(l *link, err error) {
 	p.broadcast()
 }
 
-// failed records why the connection to address failed, and reports whether the error differs from the previous error.
+// recordError records why the connection to address failed, and reports whether the error differs from the previous error.
 // Callers use that to avoid logging the same error repeatedly. A nil err clears the record.
-func (p *pool) failed(address string, err error) (isNew bool) {
+func (p *pool) recordError(address string, err error) (isNew bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
@@ -246,8 +246,8 @@ func (p *pool) close() {
 	p.broadcast()
 }
 
-// generationNow returns the current value of p.generation.
-func (p *pool) generationNow() int {
+// currentGeneration returns the current value of p.generation.
+func (p *pool) currentGeneration() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.generation
@@ -267,7 +267,7 @@ func (p *pool) nextGeneration() (int, []*link) {
 func (p *pool) markRegistered(l *link, generation int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	l.resources = max(l.resources, generation)
+	l.confirmedGeneration = max(l.confirmedGeneration, generation)
 	p.broadcast()
 }
 
@@ -277,9 +277,9 @@ type criteria struct {
 	address string
 	// avoid is used only if no other link is suitable.
 	avoid *link
-	// first is set by Open, which waits for the client's first connection. It makes pick fail without waiting if all
+	// failIfAllRefuse is set by Open, which waits for the client's first connection. It makes pick fail without waiting if all
 	// listed nodes refuse the client.
-	first bool
+	failIfAllRefuse bool
 	// maxOutage, if not zero, ends the wait once no node has been connected for that long.
 	maxOutage time.Duration
 	// singleAttempt ends the wait before maxOutage if an attempt to connect has failed for every node.
@@ -313,7 +313,7 @@ func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 		case <-changed:
 		case <-p.outageLimitReached(c.maxOutage):
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%w; %w", ended(ctx), p.connectErrors())
+			return nil, fmt.Errorf("%w; %w", contextError(ctx), p.connectErrors())
 		}
 		l, changed, err = p.tryPick(c)
 		if err != nil {
@@ -326,11 +326,11 @@ func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
 }
 
 // addWaiter adds 1 or -1 to the number of callers that wait for a link, and updates p.demand.
-func (p *pool) addWaiter(more int) {
+func (p *pool) addWaiter(delta int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.waiting
-	p.waiting += more
+	p.waiting += delta
 	switch {
 	case before == 0:
 		close(p.demand)
@@ -339,8 +339,8 @@ func (p *pool) addWaiter(more int) {
 	}
 }
 
-// demanded returns a channel that is closed while a caller waits for a link.
-func (p *pool) demanded() <-chan struct{} {
+// demandSignal returns a channel that is closed while a caller waits for a link.
+func (p *pool) demandSignal() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.demand
@@ -361,11 +361,11 @@ func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err er
 	if p.closed {
 		return nil, nil, ErrClosed
 	}
-	if c.oneCoordinator && !p.settled && len(p.links) > 0 {
+	if c.oneCoordinator && !p.firstComparisonDone && len(p.links) > 0 {
 		return nil, p.changed, nil // Wait for the first comparison of the nodes.
 	}
 
-	best := -1
+	bestRank := -1
 	start := rand.IntN(max(len(p.links), 1)) // The random start breaks ties.
 	for i := range p.links {
 		l := p.links[(start+i)%len(p.links)]
@@ -384,13 +384,13 @@ func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err er
 				rank--
 			}
 		}
-		if rank > best {
+		if rank > bestRank {
 			found = l
-			best = rank
+			bestRank = rank
 		}
 	}
 
-	if found == nil && c.first && p.allRefuse() {
+	if found == nil && c.failIfAllRefuse && p.allRefuse() {
 		return nil, nil, p.connectErrorsLocked()
 	}
 	return found, p.changed, p.checkOutage(c)
@@ -438,7 +438,7 @@ func (p *pool) baseRank(l *link, c criteria) int {
 	switch {
 	case l == c.avoid, l.unresponsive():
 		return rankLastResort
-	case c.address != "" && (c.address == l.address || c.address == l.resolved):
+	case c.address != "" && (c.address == l.address || c.address == l.remoteAddress):
 		return rankRequested
 	case p.listed[l.address]:
 		return rankListed
@@ -450,21 +450,21 @@ func (p *pool) baseRank(l *link, c criteria) int {
 // have changed.
 func (p *pool) hasAlternative(l *link) (ok bool, changed <-chan struct{}) {
 	isAlternative := func(other *link) bool {
-		return other != l && other.qiao() && !other.leaving && !other.unresponsive()
+		return other != l && other.isQiao() && !other.leaving && !other.unresponsive()
 	}
 	alternative, changed, _ := p.tryPick(criteria{fits: isAlternative})
 	return alternative != nil, changed
 }
 
-// several reports whether more than one node is connected.
-func (p *pool) several() bool {
+// hasSeveralLinks reports whether more than one node is connected.
+func (p *pool) hasSeveralLinks() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.links) > 1
 }
 
-// ended returns an error that describes why ctx has ended, including its cause. It returns nil if ctx has not ended.
-func ended(ctx context.Context) error {
+// contextError returns an error that describes why ctx has ended, including its cause. It returns nil if ctx has not ended.
+func contextError(ctx context.Context) error {
 	err := ctx.Err()
 	if err == nil {
 		return nil

@@ -20,23 +20,23 @@ func TestWhoWaitsForANodeHasItConnected(t *testing.T) {
 			require.True(t, c.awaitReconnect(t.Context(), manyFailures))
 			return time.Since(began)
 		}
-		require.GreaterOrEqual(t, rest(), maxDelay/2)
+		require.GreaterOrEqual(t, rest(), maxBackoff/2)
 
 		ctx, giveUp := context.WithCancel(t.Context())
 		waits := func() {
 			_, err := c.pool.pick(ctx, criteria{})
 			require.ErrorIs(t, err, context.Canceled)
 		}
-		time.AfterFunc(firstDelay, waits)
+		time.AfterFunc(initialBackoff, waits)
 		pause := rest()
-		require.Less(t, pause, maxDelay/2)
-		require.GreaterOrEqual(t, pause, 4*firstDelay)
+		require.Less(t, pause, maxBackoff/2)
+		require.GreaterOrEqual(t, pause, 4*initialBackoff)
 		pause = rest()
-		require.Less(t, pause, maxDelay/2, "the request still waits")
-		require.GreaterOrEqual(t, pause, 4*firstDelay)
+		require.Less(t, pause, maxBackoff/2, "the request still waits")
+		require.GreaterOrEqual(t, pause, 4*initialBackoff)
 
 		giveUp()
 		synctest.Wait()
-		require.GreaterOrEqual(t, rest(), maxDelay/2)
+		require.GreaterOrEqual(t, rest(), maxBackoff/2)
 	})
 }

@@ -100,18 +100,18 @@ func (cfg Config) withPreset() (Config, error) {
 	if all == 0 && cfg.Without != 0 {
 		return cfg, errors.New("there is no preset for Without to change: set Preset, or leave Without out")
 	}
-	s := all &^ cfg.Without
+	active := all &^ cfg.Without
 	if cfg.TM.IgnoreRunningCalls {
-		s &^= FinishedCalls
+		active &^= FinishedCalls
 	}
-	cfg.safeguards = s
-	if s.Has(CheckedCommits) {
+	cfg.safeguards = active
+	if active.Has(CheckedCommits) {
 		cfg.TM.Checked = true
 	}
-	if s.Has(FinishedCalls) {
+	if active.Has(FinishedCalls) {
 		cfg.TM.RollbackOnFailedCall = true
 	}
-	if s.Has(LiveInitiators) {
+	if active.Has(LiveInitiators) {
 		cfg.TM.RollbackIfGone = true
 	}
 	return cfg, nil
@@ -133,10 +133,10 @@ func (b branches) Safeguards() Safeguard { return b.c.cfg.safeguards }
 
 // warnOfOlderNode logs a warning, once for each Client, if l's node is too old to enforce the client's safeguards.
 func (c *Client) warnOfOlderNode(l *link) {
-	if !c.cfg.safeguards.Has(CheckedCommits|PreparedBranches) || l.can.Has(ext.CanRevoke) {
+	if !c.cfg.safeguards.Has(CheckedCommits|PreparedBranches) || l.capabilities.Has(ext.CanRevoke) {
 		return
 	}
-	c.olderNode.Do(func() {
+	c.olderNodeWarning.Do(func() {
 		c.log.Warn("the coordinator is Seata's or an older Qiao, so in spite of the preset a transaction can commit "+
 			"although an XA branch or a call of Java has failed, or a handler has failed after its reply began; upgrade it", "address", l.address)
 	})

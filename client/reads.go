@@ -19,13 +19,13 @@ func (b branches) TracksReads(ctx context.Context) (bool, error) {
 
 // CheckRead asks the coordinator whether a query has read only committed values (see ext.CheckRead). If a row has a
 // change whose transaction is not yet decided, it returns a *rm.LockConflict together with the other results.
-func (b branches) CheckRead(ctx context.Context, x, resourceID, lockKey string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
+func (b branches) CheckRead(ctx context.Context, xid, resourceID, lockKey string, check ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	data, _ := json.Marshal(read) // Encoding strings and numbers cannot fail.
-	head := q.Head()
+	head := check.Head()
 	maps.Copy(head, read.Head())
 	answer, result, err := b.queryConfirmed(ctx, "check a read", request{
-		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: lockKey, ApplicationData: string(data)},
-		xid:     x, needs: ext.CanTrackReads, head: head,
+		message: &protocol.GlobalLockQuery{XID: xid, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: lockKey, ApplicationData: string(data)},
+		xid:     xid, needs: ext.CanTrackReads, head: head,
 	})
 	decided := ext.ParseDecided(answer.Head)
 	checked := ext.ParseReadChecked(answer.Head)
@@ -40,11 +40,11 @@ func (b branches) CheckRead(ctx context.Context, x, resourceID, lockKey string, 
 
 // CheckWrites asks the coordinator whether a branch overwrites a value that has changed since its transaction read it
 // (see ext.CheckWrites). It returns the refused write, or nil if there is none.
-func (b branches) CheckWrites(ctx context.Context, x, resourceID string, writes ext.CheckWrites) (*ext.StaleWrite, error) {
+func (b branches) CheckWrites(ctx context.Context, xid, resourceID string, writes ext.CheckWrites) (*ext.StaleWrite, error) {
 	data, _ := json.Marshal(writes) // Encoding strings and numbers cannot fail.
 	answer, result, err := b.queryConfirmed(ctx, "check writes against reads", request{
-		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, ApplicationData: string(data)},
-		xid:     x, needs: ext.CanTrackReads, head: writes.Head(),
+		message: &protocol.GlobalLockQuery{XID: xid, Type: protocol.TypeAT, ResourceID: resourceID, ApplicationData: string(data)},
+		xid:     xid, needs: ext.CanTrackReads, head: writes.Head(),
 	})
 	if err != nil {
 		return nil, err

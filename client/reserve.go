@@ -21,11 +21,11 @@ const maxReservationWait = 25 * time.Second
 // row locks. bypassed is true if branch registrations on that node ignore the queue, as they do on a shared store.
 // Package datasource calls Reservations before it spends a query on finding the keys to reserve.
 func (b branches) Reservations() (supported, bypassed bool) {
-	l, _, _ := b.c.pool.tryPick(criteria{fits: func(l *link) bool { return l.can.Has(ext.CanReserve) }})
+	l, _, _ := b.c.pool.tryPick(criteria{fits: func(l *link) bool { return l.capabilities.Has(ext.CanReserve) }})
 	if l == nil {
 		return false, false
 	}
-	return true, l.can.Has(ext.ReserveFirst)
+	return true, l.capabilities.Has(ext.ReserveFirst)
 }
 
 // ReserveLocks implements rm.LockReserver.
@@ -38,18 +38,18 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	if r.HoldsLocks {
 		message.ApplicationData = ext.WithHoldsLocks("")
 	}
-	question := request{message: message, xid: r.XID, needs: ext.CanReserve}
+	req := request{message: message, xid: r.XID, needs: ext.CanReserve}
 
-	for left := max(r.Wait, 0); ; {
-		question.keptFor = min(left, maxReservationWait)
-		question.wait = ext.MillisOf(question.keptFor)
-		question.head = ext.Reserve{Holder: r.Holder, Wait: question.wait, Shared: r.Shared, Groups: r.Groups, Counters: r.Counters}.Head()
-		asked := time.Now()
-		answer, err := b.call(ctx, op, question)
+	for waitLeft := max(r.Wait, 0); ; {
+		req.maxHold = min(waitLeft, maxReservationWait)
+		req.wait = ext.MillisOf(req.maxHold)
+		req.head = ext.Reserve{Holder: r.Holder, Wait: req.wait, Shared: r.Shared, Groups: r.Groups, Counters: r.Counters}.Head()
+		sentAt := time.Now()
+		answer, err := b.call(ctx, op, req)
 		if err != nil {
 			return err
 		}
-		result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
+		result, err := responseAs[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
 		if r.Waited != nil && ext.ParseTurn(answer.Head).Waited {
 			*r.Waited = true
 		}
@@ -64,10 +64,10 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 		// Name the requested rows instead.
 		result.Message = cmp.Or(ext.ParseConflict(answer.Head).Message, rowsText(r.ResourceID, r.LockKey))
 		conflict := lockConflict(answer.Response, result.TxResult)
-		left -= question.keptFor
+		waitLeft -= req.maxHold
 		// Ask again only if the node has held the request for about the whole time. An earlier refusal is final.
-		refusedEarly := time.Since(asked) < question.keptFor-time.Second
-		if left == 0 || conflict.FailFast || refusedEarly {
+		refusedEarly := time.Since(sentAt) < req.maxHold-time.Second
+		if waitLeft == 0 || conflict.FailFast || refusedEarly {
 			return conflict
 		}
 	}
@@ -78,17 +78,17 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 	message := &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.ResourceID}
 	req := request{message: message, xid: r.XID, needs: ext.CanReserve}
-	l, _, _ := b.c.pool.tryPick(req.choose(nil, retryAny))
-	if l != nil && l.can.Has(ext.CanReserve) {
+	l, _, _ := b.c.pool.tryPick(req.linkCriteria(nil, retryAny))
+	if l != nil && l.capabilities.Has(ext.CanReserve) {
 		head := ext.Release{Scope: protocol.ReleaseHolder, Holder: r.Holder}.Head()
 		l.conn.Ask(message, head, b.c.timeouts.Load().rm, func(rpc.Response, error) {})
 	}
 }
 
-// nameLock improves the error of a request that was waiting for row locks at a responsive node when ctx ended. The
-// coordinator was not unavailable in that case, so nameLock returns a lock conflict that names the rows. Other errors
+// explainLockWait improves the error of a request that was waiting for row locks at a responsive node when ctx ended. The
+// coordinator was not unavailable in that case, so explainLockWait returns a lock conflict that names the rows. Other errors
 // are returned unchanged.
-func (b branches) nameLock(ctx context.Context, r request, err error) error {
+func (b branches) explainLockWait(ctx context.Context, r request, err error) error {
 	if ctx.Err() == nil || r.wait.N == 0 {
 		return err
 	}
@@ -97,13 +97,13 @@ func (b branches) nameLock(ctx context.Context, r request, err error) error {
 	if !errors.As(err, &unavailable) || unavailable.SafeToRetry {
 		return err
 	}
-	l, _, _ := b.c.pool.tryPick(r.choose(nil, retryAny))
-	if l == nil || !l.qiao() || l.unresponsive() {
+	l, _, _ := b.c.pool.tryPick(r.linkCriteria(nil, retryAny))
+	if l == nil || !l.isQiao() || l.unresponsive() {
 		return err
 	}
 
 	waitEnded := func(resource, lockKey string) error {
-		return fmt.Errorf("%s: %w: %w", unavailable.Op, &rm.LockConflict{Message: "was waiting for " + rowsText(resource, lockKey)}, ended(ctx))
+		return fmt.Errorf("%s: %w: %w", unavailable.Op, &rm.LockConflict{Message: "was waiting for " + rowsText(resource, lockKey)}, contextError(ctx))
 	}
 	switch m := r.message.(type) {
 	case *protocol.GlobalLockQuery:
@@ -114,14 +114,14 @@ func (b branches) nameLock(ctx context.Context, r request, err error) error {
 	return err
 }
 
-// inDoubtError is the error of nameLock for a branch registration. Besides the lock conflict, it matches the original
+// inDoubtError is the error of explainLockWait for a branch registration. Besides the lock conflict, it matches the original
 // *rm.Unavailable, from which callers learn that the branch may still get registered.
 type inDoubtError struct {
 	error
-	doubt *rm.Unavailable
+	unavailable *rm.Unavailable
 }
 
-func (e inDoubtError) Unwrap() []error { return []error{e.error, e.doubt} }
+func (e inDoubtError) Unwrap() []error { return []error{e.error, e.unavailable} }
 
 func rowsText(resource, lockKey string) string {
 	return fmt.Sprintf("rows %.200s of %s", lockKey, protocol.HideCredentials(resource))

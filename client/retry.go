@@ -39,35 +39,35 @@ func kindOf(m protocol.Message) requestKind {
 	return kindIdempotent
 }
 
-// repeatsAfterSilence reports whether r may be sent again when a responsive Qiao node is slow to respond to it. This is
+// retriesOnTimeout reports whether r may be sent again when a responsive Qiao node is slow to respond to it. This is
 // not true of a begin, or of a registration without an idempotency key, because the duplicate would create a second
 // transaction or branch.
-func (r request) repeatsAfterSilence() bool {
+func (r request) retriesOnTimeout() bool {
 	switch r.message.(type) {
 	case *protocol.GlobalLockQuery, *protocol.GlobalRollback, *protocol.GlobalReport:
 		return true
 	}
-	return r.key != ""
+	return r.idempotencyKey != ""
 }
 
-// outcome classifies the result of one attempt, for the retry policy.
-type outcome int
+// attemptOutcome classifies the result of one attempt, for the retry policy.
+type attemptOutcome int
 
 const (
 	// answered means that the response is final: every node would give the same response.
-	answered outcome = iota
+	answered attemptOutcome = iota
 	// refused means that the node returned a failure that may be transient or specific to that node. The request may
 	// have been executed.
 	refused
 	// refusedUnexecuted means that the node refused without executing the request, because another node is the leader,
 	// or because the transaction or the node is busy.
-	notHere
+	refusedUnexecuted
 	// nodeLeaving means that the node refused without executing the request, because it accepts no new transactions.
-	leaving
+	nodeLeaving
 	// storeUnwritten means that the coordinator's store failed, and the request was not executed.
-	unwritten
+	storeUnwritten
 	// storeUnconfirmed means that the coordinator's store failed, and the request may have been executed.
-	unconfirmed
+	storeUnconfirmed
 	// unsent means that the request was not sent, because the connection is broken or overloaded.
 	unsent
 	// unanswered means that the request was sent, but the connection broke or the wait ended before a response came.
@@ -77,7 +77,7 @@ const (
 )
 
 // outcomeOf classifies the response or the transport error of an attempt.
-func outcomeOf(answer rpc.Response, err error) outcome {
+func outcomeOf(answer rpc.Response, err error) attemptOutcome {
 	if err != nil {
 		transient := []error{rpc.ErrClosed, rpc.ErrOverloaded, rpc.ErrTimeout, context.Canceled, context.DeadlineExceeded}
 		isTransient := slices.ContainsFunc(transient, func(cause error) bool { return errors.Is(err, cause) })
@@ -91,22 +91,22 @@ func outcomeOf(answer rpc.Response, err error) outcome {
 	}
 
 	result, ok := protocol.ResultOf(answer.Message)
-	why := result.Exception
+	exception := result.Exception
 	failure := ext.ParseFailure(answer.Head)
 	switch {
 	case failure.Leaving:
-		return leaving
+		return nodeLeaving
 	case !ok, result.Code == protocol.ResultSuccess:
 		return answered
 	case failure.Busy.Valid:
-		return notHere
-	case why == protocol.ExceptionNotRaftLeader, why == protocol.ExceptionFailedLockGlobalTransaction:
-		return notHere
+		return refusedUnexecuted
+	case exception == protocol.ExceptionNotRaftLeader, exception == protocol.ExceptionFailedLockGlobalTransaction:
+		return refusedUnexecuted
 	case failure.Store == protocol.Unwritten:
-		return unwritten
+		return storeUnwritten
 	case failure.Store != "":
-		return unconfirmed
-	case why == protocol.ExceptionGlobalTransactionNotExist, why == protocol.ExceptionTransactionTimeout:
+		return storeUnconfirmed
+	case exception == protocol.ExceptionGlobalTransactionNotExist, exception == protocol.ExceptionTransactionTimeout:
 		return answered
 	}
 	return refused
@@ -115,17 +115,17 @@ func outcomeOf(answer rpc.Response, err error) outcome {
 // retryState describes a request and its latest attempt. It is the input of the retry policy, retryState.next.
 type retryState struct {
 	kind    requestKind
-	outcome outcome
+	outcome attemptOutcome
 	// hasKey is true if the request has an idempotency key, which only Qiao's nodes recognize.
-	key bool
+	hasKey bool
 	// fromQiao is true if the latest result came from a Qiao node.
-	qiao bool
+	fromQiao bool
 	// inDoubt is true if this attempt or an earlier attempt may have been executed.
 	inDoubt bool
 	// retries counts the earlier attempts.
 	retries int
-	// several is true if more than one node is connected. It is set only after a failed attempt to begin.
-	several bool
+	// severalNodes is true if more than one node is connected. It is set only after a failed attempt to begin.
+	severalNodes bool
 }
 
 // retryDecision is the action that Client.call takes after an attempt.
@@ -143,8 +143,10 @@ const (
 // maxRetries is the number of retries after which a transient refusal is returned to the caller.
 const maxRetries = 4
 
-// leavesDoubt reports whether an attempt with this outcome may have been executed.
-func (e outcome) leavesDoubt() bool { return e == refused || e == unconfirmed || e == unanswered }
+// mayHaveExecuted reports whether an attempt with this outcome may have been executed.
+func (o attemptOutcome) mayHaveExecuted() bool {
+	return o == refused || o == storeUnconfirmed || o == unanswered
+}
 
 // next is the retry policy: it decides what to do after an attempt.
 //
@@ -154,11 +156,11 @@ func (e outcome) leavesDoubt() bool { return e == refused || e == unconfirmed ||
 //   - A request that has an idempotency key and may have been executed, because the next response settles its outcome.
 func (s retryState) next() retryDecision {
 	// A Qiao node recognizes the idempotency key, so its response to a retry shows whether the request was executed.
-	resolvable := s.inDoubt && s.key && s.qiao
+	resolvable := s.inDoubt && s.hasKey && s.fromQiao
 	mayRetry := resolvable || s.retries < maxRetries
 	// A refusal is retried only for a commit, a rollback, or a begin that another node may accept.
 	isDecision := s.kind == kindCommit || s.kind == kindRollback
-	beginElsewhere := s.kind == kindBegin && s.several
+	beginElsewhere := s.kind == kindBegin && s.severalNodes
 	retryRefusal := mayRetry && (isDecision || beginElsewhere)
 
 	// Decide whether to stop.
@@ -169,13 +171,13 @@ func (s retryState) next() retryDecision {
 		if !retryRefusal {
 			return returnResponse
 		}
-	case notHere:
+	case refusedUnexecuted:
 		if !mayRetry && s.kind != kindCommit {
 			return returnResponse
 		}
 	case unsendable:
 		return reject
-	case unwritten, unconfirmed:
+	case storeUnwritten, storeUnconfirmed:
 		if !retryRefusal && !resolvable && s.kind != kindCommit {
 			return giveUp
 		}
@@ -183,11 +185,11 @@ func (s retryState) next() retryDecision {
 		if s.kind == kindRegister && !resolvable {
 			return giveUp
 		}
-	case leaving, unsent: // These outcomes are always retried.
+	case nodeLeaving, unsent: // These outcomes are always retried.
 	}
 
 	// Decide which nodes may get the retry. Only a Qiao node can recognize it as a duplicate.
-	if s.inDoubt && s.key {
+	if s.inDoubt && s.hasKey {
 		if s.kind == kindRegister {
 			return retryOnlyQiao
 		}

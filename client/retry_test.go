@@ -89,7 +89,7 @@ func TestARegistrationThatIsNotAnsweredIsAskedForAgain(t *testing.T) {
 	}
 	release := sync.OnceFunc(func() { close(over) })
 	t.Cleanup(release) // this runs before the relays are closed, because closing a relay waits for its trap
-	commitsOneBranch(t, client.Config{Addresses: addresses, RMTimeout: patience / 5}, release)
+	commitsOneBranch(t, client.Config{Addresses: addresses, RMTimeout: eventTimeout / 5}, release)
 	require.True(t, held.Load())
 }
 
@@ -112,16 +112,16 @@ func TestALateAnswerCounts(t *testing.T) {
 			}
 		}})
 	}
-	commitsOneBranch(t, client.Config{Addresses: []string{r.Address()}, RMTimeout: patience / 5}, release)
+	commitsOneBranch(t, client.Config{Addresses: []string{r.Address()}, RMTimeout: eventTimeout / 5}, release)
 }
 
 // lostAckStore is a store that writes the first branch, but reports an error for that write.
-type unsure struct {
+type lostAckStore struct {
 	storage.Store
 	failed atomic.Bool
 }
 
-func (s *unsure) Submit(b *storage.Batch, done func(error)) error {
+func (s *lostAckStore) Submit(b *storage.Batch, done func(error)) error {
 	return s.Store.Submit(b, func(err error) {
 		wroteBranch := err == nil && len(b.Add) > 0
 		if wroteBranch && s.failed.CompareAndSwap(false, true) {
@@ -137,7 +137,7 @@ func TestARegistrationThatTheStoreDoesNotConfirmIsAskedForAgain(t *testing.T) {
 	require.NoError(t, err)
 	registry := peers.New(log)
 	store := memory.New()
-	unsure := &unsure{Store: store}
+	unsure := &lostAckStore{Store: store}
 	tc, err := coordinator.New(t.Context(), coordinator.Config{
 		Store: unsure, Dispatcher: registry, Address: listener.Addr().String(), Logger: log,
 	})
@@ -145,7 +145,7 @@ func TestARegistrationThatTheStoreDoesNotConfirmIsAskedForAgain(t *testing.T) {
 	require.NoError(t, tc.Start(t.Context()))
 	port := gateway.New(gateway.Config{
 		Coordinator: tc, Peers: registry, StoreStats: store.Stats, Health: func() error { return nil },
-		Logger: log, MaxConnections: 8, MaxRequests: 64, FirstBytesTimeout: patience,
+		Logger: log, MaxConnections: 8, MaxRequests: 64, FirstBytesTimeout: eventTimeout,
 	})
 	served := make(chan error, 1)
 	go func() { served <- port.Serve(listener) }()

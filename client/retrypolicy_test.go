@@ -18,7 +18,7 @@ func TestRetryPolicy(t *testing.T) {
 	const first, late = 0, maxRetries
 	for _, test := range []struct {
 		kind     requestKind
-		event    outcome
+		event    attemptOutcome
 		doubt    bool // an earlier attempt may have been executed
 		key      int
 		refusals int
@@ -41,14 +41,14 @@ func TestRetryPolicy(t *testing.T) {
 		{kindRegister, unanswered, false, key, first, giveUp},
 		{kindRegister, unanswered, false, none, first, giveUp},
 
-		{kindBegin, leaving, false, none, late, retryAny},
+		{kindBegin, nodeLeaving, false, none, late, retryAny},
 
-		{kindBegin, notHere, false, none, first, retryAny},
-		{kindRegister, notHere, false, none, first, retryAny},
-		{kindIdempotent, notHere, false, none, late, returnResponse},
-		{kindRegister, notHere, true, keyAtOurs, late, retryOnlyQiao},
-		{kindRollback, notHere, false, none, late, returnResponse},
-		{kindCommit, notHere, false, none, late, retryAny},
+		{kindBegin, refusedUnexecuted, false, none, first, retryAny},
+		{kindRegister, refusedUnexecuted, false, none, first, retryAny},
+		{kindIdempotent, refusedUnexecuted, false, none, late, returnResponse},
+		{kindRegister, refusedUnexecuted, true, keyAtOurs, late, retryOnlyQiao},
+		{kindRollback, refusedUnexecuted, false, none, late, returnResponse},
+		{kindCommit, refusedUnexecuted, false, none, late, retryAny},
 
 		{kindCommit, refused, false, none, first, retryAny},
 		{kindRollback, refused, false, none, first, retryAny},
@@ -56,25 +56,25 @@ func TestRetryPolicy(t *testing.T) {
 		{kindIdempotent, refused, false, none, first, returnResponse},
 		{kindRegister, refused, true, keyAtOurs, first, returnResponse}, // for example, a row is locked
 
-		{kindCommit, unwritten, false, none, late, retryAny},
-		{kindCommit, unconfirmed, false, none, late, retryAny},
-		{kindRollback, unwritten, false, none, first, retryAny},
-		{kindRollback, unconfirmed, false, none, late, giveUp},
-		{kindIdempotent, unwritten, false, none, first, giveUp},
-		{kindRegister, unwritten, false, keyAtOurs, first, giveUp},
-		{kindRegister, unwritten, true, keyAtOurs, late, retryOnlyQiao},
-		{kindRegister, unconfirmed, false, keyAtOurs, late, retryOnlyQiao},
-		{kindRegister, unconfirmed, false, none, first, giveUp},
+		{kindCommit, storeUnwritten, false, none, late, retryAny},
+		{kindCommit, storeUnconfirmed, false, none, late, retryAny},
+		{kindRollback, storeUnwritten, false, none, first, retryAny},
+		{kindRollback, storeUnconfirmed, false, none, late, giveUp},
+		{kindIdempotent, storeUnwritten, false, none, first, giveUp},
+		{kindRegister, storeUnwritten, false, keyAtOurs, first, giveUp},
+		{kindRegister, storeUnwritten, true, keyAtOurs, late, retryOnlyQiao},
+		{kindRegister, storeUnconfirmed, false, keyAtOurs, late, retryOnlyQiao},
+		{kindRegister, storeUnconfirmed, false, none, first, giveUp},
 	} {
 		s := retryState{
-			kind: test.kind, outcome: test.event, key: test.key != none, qiao: test.key == keyAtOurs,
-			inDoubt: test.doubt || test.event.leavesDoubt(), retries: test.refusals,
+			kind: test.kind, outcome: test.event, hasKey: test.key != none, fromQiao: test.key == keyAtOurs,
+			inDoubt: test.doubt || test.event.mayHaveExecuted(), retries: test.refusals,
 		}
 		assert.Equal(t, test.want, s.next(), "%+v", s)
 	}
-	for event, verdicts := range map[outcome][2]retryDecision{refused: {returnResponse, retryAny}, unwritten: {giveUp, retryAny}} {
+	for event, verdicts := range map[attemptOutcome][2]retryDecision{refused: {returnResponse, retryAny}, storeUnwritten: {giveUp, retryAny}} {
 		for i, several := range []bool{false, true} { // with several nodes, another node may accept the begin
-			assert.Equal(t, verdicts[i], retryState{kind: kindBegin, outcome: event, several: several}.next())
+			assert.Equal(t, verdicts[i], retryState{kind: kindBegin, outcome: event, severalNodes: several}.next())
 		}
 	}
 }
@@ -87,19 +87,19 @@ func TestOutcomeOfAnAttempt(t *testing.T) {
 	for _, test := range []struct {
 		answer rpc.Response
 		err    error
-		want   outcome
+		want   attemptOutcome
 	}{
 		{rpc.Response{Message: &protocol.GlobalCommitResult{TxResult: protocol.OK()}}, nil, answered},
 		{rpc.Response{Message: &protocol.RegisterTMResult{}}, nil, answered},
 		{refusal(protocol.ExceptionGlobalTransactionNotExist, "", ""), nil, answered},
 		{refusal(protocol.ExceptionTransactionTimeout, "", ""), nil, answered},
 		{refusal(protocol.ExceptionFailedStore, "", ""), nil, refused},
-		{refusal(protocol.ExceptionNotRaftLeader, "", ""), nil, notHere},
-		{refusal(protocol.ExceptionFailedLockGlobalTransaction, "", ""), nil, notHere},
-		{refusal(protocol.ExceptionBeginFailed, protocol.HeadLeaving, "1"), nil, leaving},
-		{refusal(protocol.ExceptionBeginFailed, protocol.HeadBusy, "200"), nil, notHere},
-		{refusal(protocol.ExceptionFailedStore, protocol.HeadStore, protocol.Unwritten), nil, unwritten},
-		{refusal(protocol.ExceptionUnknown, protocol.HeadStore, protocol.MaybeWritten), nil, unconfirmed},
+		{refusal(protocol.ExceptionNotRaftLeader, "", ""), nil, refusedUnexecuted},
+		{refusal(protocol.ExceptionFailedLockGlobalTransaction, "", ""), nil, refusedUnexecuted},
+		{refusal(protocol.ExceptionBeginFailed, protocol.HeadLeaving, "1"), nil, nodeLeaving},
+		{refusal(protocol.ExceptionBeginFailed, protocol.HeadBusy, "200"), nil, refusedUnexecuted},
+		{refusal(protocol.ExceptionFailedStore, protocol.HeadStore, protocol.Unwritten), nil, storeUnwritten},
+		{refusal(protocol.ExceptionUnknown, protocol.HeadStore, protocol.MaybeWritten), nil, storeUnconfirmed},
 		{rpc.Response{}, lost(rpc.ErrClosed, false), unsent},
 		{rpc.Response{}, lost(rpc.ErrOverloaded, false), unsent},
 		{rpc.Response{}, lost(context.Canceled, false), unsent},

@@ -52,7 +52,7 @@ func (s Sagas) Report(ctx context.Context, x string, status protocol.GlobalStatu
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
-	result, err := expect[*protocol.GlobalReportResult](answer.Message, "report", tm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalReportResult](answer.Message, "report", tm.ErrRefused)
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
@@ -70,7 +70,7 @@ type shortenedTimeouts struct{ byCoordinator, byLimit sync.Once }
 
 // warn is called after a begin whose timeout does not fit Seata's 32-bit field. It logs if the coordinator has not
 // confirmed the long timeout, or if the timeout exceeds ext.MaxTimeout.
-func (s *shortenedTimeouts) warn(log *slog.Logger, name string, asked time.Duration, confirmed ext.Millis) {
+func (s *shortenedTimeouts) warn(log *slog.Logger, name string, requested time.Duration, confirmed ext.Millis) {
 	const consequence = "If a saga is still open then, the coordinator shows it as timed out and keeps asking for its rollback, " +
 		"which the engine refuses until the saga's own deadline. "
 	switch {
@@ -78,13 +78,13 @@ func (s *shortenedTimeouts) warn(log *slog.Logger, name string, asked time.Durat
 		s.byCoordinator.Do(func() {
 			log.Warn("the coordinator holds time-outs of at most 24.8 days, and uses that for a saga with a longer one. "+consequence+
 				"Upgrade all coordinators to a release of Qiao after 0.4.0, or shorten the saga's time-out",
-				"name", name, "timeout", asked, "coordinator_timeout", ext.MaxSeataTimeout)
+				"name", name, "timeout", requested, "coordinator_timeout", ext.MaxSeataTimeout)
 		})
-	case asked > ext.MaxTimeout:
+	case requested > ext.MaxTimeout:
 		s.byLimit.Do(func() {
 			log.Warn("the coordinator holds time-outs of at most ten years, and uses that for a saga with a longer one. "+consequence+
 				"Shorten the saga's time-out to ten years",
-				"name", name, "timeout", asked, "coordinator_timeout", ext.MaxTimeout)
+				"name", name, "timeout", requested, "coordinator_timeout", ext.MaxTimeout)
 		})
 	}
 }

@@ -20,7 +20,7 @@ const day = 24 * time.Hour
 
 // startLongTimeoutTC starts a node that supports long timeouts. If confirms is false, the node acts as if its leader
 // were of an earlier release, and does not confirm the timeout.
-func startPatientTC(t *testing.T, confirms bool) *fakeTC {
+func startLongTimeoutTC(t *testing.T, confirms bool) *fakeTC {
 	tc := startTC(t)
 	tc.on(func(r rpc.Request) (answer, bool) {
 		a := tc.succeed(r)
@@ -53,7 +53,7 @@ func TestASagasTimeoutNeverWraps(t *testing.T) {
 		{math.MaxInt64, math.MaxInt32, "315619200000"},
 		{-30 * day, math.MinInt32, ""},
 	} {
-		tc := startPatientTC(t, true)
+		tc := startLongTimeoutTC(t, true)
 		_, err := open(t, client.Config{}, tc).Saga().Begin(t.Context(), "order", test.timeout)
 		require.NoError(t, err)
 		begin := requests[*protocol.GlobalBegin](tc)[0]
@@ -63,7 +63,7 @@ func TestASagasTimeoutNeverWraps(t *testing.T) {
 }
 
 func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
-	current := func(t *testing.T) *fakeTC { return startPatientTC(t, true) }
+	current := func(t *testing.T) *fakeTC { return startLongTimeoutTC(t, true) }
 	java := func(t *testing.T) *fakeTC {
 		tc := reserveTC(t)
 		tc.java = true
@@ -80,7 +80,7 @@ func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
 		"Java, 24 days":   {java, 24 * day, ""},
 		"Java":            {java, 30 * day, "at most 24.8 days"},
 		"earlier release": {startTC, math.MaxInt64, "at most 24.8 days"},
-		"earlier leader":  {func(t *testing.T) *fakeTC { return startPatientTC(t, false) }, 30 * day, "at most 24.8 days"},
+		"earlier leader":  {func(t *testing.T) *fakeTC { return startLongTimeoutTC(t, false) }, 30 * day, "at most 24.8 days"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var log strings.Builder
@@ -100,7 +100,7 @@ func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
 func TestALongTimeoutGoesToANodeThatHoldsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		earlier := startTC(t)
-		current := startPatientTC(t, true)
+		current := startLongTimeoutTC(t, true)
 		c := open(t, client.Config{}, earlier, current)
 		synctest.Wait() // wait until both nodes are connected
 		for range 30 {

@@ -21,9 +21,9 @@ const (
 type limits struct {
 	// total limits all running tasks, except parked tasks.
 	total int
-	// prompt limits the running tasks that are not slow. If it is below total, a task that hangs makes room for another
+	// fast limits the running tasks that are not slow. If it is below total, a task that hangs makes room for another
 	// task after slowAfter.
-	prompt int
+	fast int
 	// slowRetries limits the running retries of branches whose previous task was slow and failed. Without it, such
 	// retries could permanently occupy all slots.
 	slowRetries int
@@ -33,9 +33,9 @@ type limits struct {
 // connections, since each call may hold one.
 func limitsOf(concurrency int) limits {
 	if concurrency == 0 {
-		return limits{total: 64, prompt: 16, slowRetries: 16}
+		return limits{total: 64, fast: 16, slowRetries: 16}
 	}
-	return limits{total: concurrency, prompt: concurrency, slowRetries: (concurrency + 1) / 2}
+	return limits{total: concurrency, fast: concurrency, slowRetries: (concurrency + 1) / 2}
 }
 
 // task is a phase-two request, together with the connection on which to respond. If the coordinator repeats a slow
@@ -45,12 +45,12 @@ type task struct {
 	key     taskKey
 	conn    *rpc.Conn
 	request rpc.Request
-	// number is the task's position in the order of arrival at its queue.
-	number uint64
+	// arrival is the task's position in the order of arrival at its queue.
+	arrival uint64
 	// slowRetry is true if the branch's previous task was slow and failed.
 	slowRetry bool
 	// countsAsFast is true while the task is running and counts towards limits.fast.
-	prompt bool
+	countsAsFast bool
 	// parked is true if the task has started, but no longer counts towards any limit.
 	parked bool
 }
@@ -58,9 +58,9 @@ type task struct {
 // taskKey identifies the commit or the rollback of one branch, so that a repeated request can be recognized. It is zero
 // for requests that are not about a branch.
 type taskKey struct {
-	kind   protocol.TypeCode
-	xid    string
-	branch int64
+	kind     protocol.TypeCode
+	xid      string
+	branchID int64
 }
 
 // taskQueue decides when the tasks of one resource run. Tasks start in the order of their arrival, as far as the limits
@@ -96,7 +96,7 @@ func (q *taskQueue) add(t *task) bool {
 		return false
 	}
 	q.arrived++
-	t.number = q.arrived
+	t.arrival = q.arrived
 	if t.slowRetry {
 		q.slowRetries = append(q.slowRetries, t)
 	} else {
@@ -111,16 +111,16 @@ func (q *taskQueue) add(t *task) bool {
 // start removes the next task that may run from the queue, counts it as running, and returns it. It returns nil if no
 // task may start.
 func (q *taskQueue) start() *task {
-	from := q.nextList()
-	if from == nil {
+	list := q.nextList()
+	if list == nil {
 		return nil
 	}
-	t := (*from)[0]
-	(*from)[0] = nil
-	if len(*from) == 1 {
-		*from = (*from)[:0] // Keep the capacity for the next task.
+	t := (*list)[0]
+	(*list)[0] = nil
+	if len(*list) == 1 {
+		*list = (*list)[:0] // Keep the capacity for the next task.
 	} else {
-		*from = (*from)[1:]
+		*list = (*list)[1:]
 	}
 	if q.length() <= maxQueuedTasks/4 {
 		q.full = false
@@ -130,22 +130,22 @@ func (q *taskQueue) start() *task {
 	if t.slowRetry {
 		q.running.slowRetries++
 	} else {
-		t.prompt = true
-		q.running.prompt++
+		t.countsAsFast = true
+		q.running.fast++
 	}
 	return t
 }
 
 // nextList returns the list whose first task should start next, or nil if the limits allow no task to start.
 func (q *taskQueue) nextList() *[]*task {
-	ordinary := len(q.waiting) > 0 && q.running.prompt < q.limits.prompt
-	retry := len(q.slowRetries) > 0 && q.running.slowRetries < q.limits.slowRetries
+	canStartOrdinary := len(q.waiting) > 0 && q.running.fast < q.limits.fast
+	canStartRetry := len(q.slowRetries) > 0 && q.running.slowRetries < q.limits.slowRetries
 	switch {
 	case q.running.total >= q.limits.total:
 		return nil
-	case retry && (!ordinary || q.slowRetries[0].number < q.waiting[0].number):
+	case canStartRetry && (!canStartOrdinary || q.slowRetries[0].arrival < q.waiting[0].arrival):
 		return &q.slowRetries
-	case ordinary:
+	case canStartOrdinary:
 		return &q.waiting
 	}
 	return nil
@@ -153,9 +153,9 @@ func (q *taskQueue) nextList() *[]*task {
 
 // demote stops counting a task towards limits.fast.
 func (q *taskQueue) demote(t *task) {
-	if t.prompt {
-		t.prompt = false
-		q.running.prompt--
+	if t.countsAsFast {
+		t.countsAsFast = false
+		q.running.fast--
 	}
 }
 

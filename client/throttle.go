@@ -33,39 +33,39 @@ type throttle struct {
 }
 
 // rejects counts a begin request, and reports whether it should fail locally. If so, refusal is the response to use.
-func (c *throttle) rejects(now time.Time) (refusal rpc.Response, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.decay(now)
-	c.requested++
-	if c.refused < minRefusals || now.Sub(c.refusedAt) > throttleReset {
-		return c.refusal, false
+func (t *throttle) rejects(now time.Time) (refusal rpc.Response, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.decay(now)
+	t.requested++
+	if t.refused < minRefusals || now.Sub(t.refusedAt) > throttleReset {
+		return t.refusal, false
 	}
 	// Reject at random, so that the number of recent requests that reach the node stays close to quota.
-	quota := 2*c.accepted + minRefusals
-	return c.refusal, rand.Float64()*c.requested > quota
+	quota := 2*t.accepted + minRefusals
+	return t.refusal, rand.Float64()*t.requested > quota
 }
 
 // record counts the node's response to a begin.
-func (c *throttle) record(answer rpc.Response, now time.Time) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.decay(now)
+func (t *throttle) record(answer rpc.Response, now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.decay(now)
 	if ext.ParseFailure(answer.Head).Busy.Valid {
-		c.refused++
-		c.refusal = answer
-		c.refusedAt = now
+		t.refused++
+		t.refusal = answer
+		t.refusedAt = now
 	} else {
-		c.accepted++
+		t.accepted++
 	}
 }
 
 // decay reduces the counters by the time that has passed since the last call. The caller holds mu.
-func (c *throttle) decay(now time.Time) {
-	elapsed := now.Sub(c.decayedAt)
+func (t *throttle) decay(now time.Time) {
+	elapsed := now.Sub(t.decayedAt)
 	factor := math.Exp(-elapsed.Seconds() / throttleWindow.Seconds())
-	c.requested *= factor
-	c.accepted *= factor
-	c.refused *= factor
-	c.decayedAt = now
+	t.requested *= factor
+	t.accepted *= factor
+	t.refused *= factor
+	t.decayedAt = now
 }

@@ -18,27 +18,27 @@ import (
 // commit, rollback and status.
 type transactions struct{ c *Client }
 
-// unnamed is Seata's default name for a transaction. The client sends it instead of an empty name, because Seata's
+// defaultTransactionName is Seata's default name for a transaction. The client sends it instead of an empty name, because Seata's
 // coordinator with a database store fails to begin a transaction without a name (with a NullPointerException in 1.8.0).
-const unnamed = "default"
+const defaultTransactionName = "default"
 
 // Begin starts a global transaction, and returns its XID. It is safe to retry, because an unused transaction times out.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	check := txlabel.CheckOf(ctx)
-	millis, long := ext.SplitTimeout(timeout)
-	more := ext.Begin{
+	millis, longTimeout := ext.SplitTimeout(timeout)
+	extension := ext.Begin{
 		BusinessKey: txlabel.Key.From(ctx), RetryOf: check.RetryOf, Inside: check.Inside,
-		Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil, Timeout: long,
+		Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil, Timeout: longTimeout,
 	}
 	answer, err := t.call(ctx, "begin", request{
-		message: &protocol.GlobalBegin{TimeoutMillis: millis, Name: cmp.Or(name, unnamed)},
-		head:    more.Head(),
-		prefers: ext.CanWaitLong.If(long.Valid),
+		message: &protocol.GlobalBegin{TimeoutMillis: millis, Name: cmp.Or(name, defaultTransactionName)},
+		head:    extension.Head(),
+		prefers: ext.CanWaitLong.If(longTimeout.Valid),
 	})
 	if err != nil {
 		return "", err
 	}
-	result, err := expect[*protocol.GlobalBeginResult](answer.Message, "begin", tm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalBeginResult](answer.Message, "begin", tm.ErrRefused)
 	if err != nil {
 		return "", err
 	}
@@ -47,8 +47,8 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	}
 
 	begun := ext.ParseBegun(answer.Head)
-	if long.Valid {
-		t.c.shortened.warn(t.c.log, name, timeout, begun.Timeout)
+	if longTimeout.Valid {
+		t.c.timeoutWarnings.warn(t.c.log, name, timeout, begun.Timeout)
 	}
 	check.Answered = true
 	check.Verdict = begun.Verdict
@@ -60,10 +60,10 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 
 // Commit asks the coordinator to commit a transaction, and returns the resulting status. It retries until the deadline,
 // because the transaction has already done all its work.
-func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
+func (t transactions) Commit(ctx context.Context, id string) (protocol.GlobalStatus, error) {
 	check := txlabel.CheckOf(ctx)
-	answer, status, err := t.decide(ctx, "commit", request{
-		message: &protocol.GlobalCommit{Global: protocol.Global{XID: x}}, xid: x, head: check.Commit.Head(),
+	answer, status, err := t.sendDecision(ctx, "commit", request{
+		message: &protocol.GlobalCommit{Global: protocol.Global{XID: id}}, xid: id, head: check.Commit.Head(),
 	}, t.c.timeouts.Load().tm)
 	if err != nil {
 		return status, err
@@ -72,17 +72,17 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 		return status, nil
 	}
 
-	result, err := expect[*protocol.GlobalCommitResult](answer.Message, "commit", tm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalCommitResult](answer.Message, "commit", tm.ErrRefused)
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
 	check.Answered = true
 	check.Verdict = ext.ParseVerdict(answer.Head)
 
-	outcome, fromQiao := trueOutcome(answer.Head, result.Status)
+	outcome, fromQiao := actualOutcome(answer.Head, result.Status)
 	status = outcome.Status
 	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao {
-		status, err = t.afterTimeout(ctx, x)
+		status, err = t.statusAfterTimeout(ctx, id)
 		if err != nil {
 			return status, err
 		}
@@ -94,14 +94,14 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 	return status, nil
 }
 
-// afterTimeout queries the real status of a transaction after Seata's coordinator has responded to its commit with
+// statusAfterTimeout queries the real status of a transaction after Seata's coordinator has responded to its commit with
 // TimeoutRollbacking.
 //
 // That coordinator gives this response to every commit request that arrives after the timeout, without checking for an
 // earlier decision (see org.apache.seata.server.coordinator.DefaultCore). So the transaction may in fact have
 // committed, if the request was a retry after a lost response.
-func (t transactions) afterTimeout(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	status, err := t.Status(ctx, x)
+func (t transactions) statusAfterTimeout(ctx context.Context, id string) (protocol.GlobalStatus, error) {
+	status, err := t.Status(ctx, id)
 	switch {
 	case err != nil:
 		return protocol.StatusUnKnown, &tm.Unavailable{Op: "commit", Cause: fmt.Errorf(
@@ -114,19 +114,19 @@ func (t transactions) afterTimeout(ctx context.Context, x string) (protocol.Glob
 
 // Rollback asks the coordinator to roll back a transaction, and returns the resulting status. It waits less long for
 // the response than Commit does, before it queries the status instead.
-func (t transactions) Rollback(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	status, _, err := t.RollbackTelling(ctx, x)
+func (t transactions) Rollback(ctx context.Context, id string) (protocol.GlobalStatus, error) {
+	status, _, err := t.RollbackTelling(ctx, id)
 	return status, err
 }
 
 // RollbackTelling is like Rollback, but also returns the conflict if the transaction's last lock request was refused.
 // It implements tm.ConflictTeller.
-func (t transactions) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
-	most := max(t.c.timeouts.Load().tm/attemptsPerTimeout, minAttemptTimeout)
-	answer, status, err := t.decide(ctx, "rollback", request{
-		message: &protocol.GlobalRollback{Global: protocol.Global{XID: x}}, xid: x,
+func (t transactions) RollbackTelling(ctx context.Context, id string) (status protocol.GlobalStatus, conflict, err error) {
+	maxWait := max(t.c.timeouts.Load().tm/attemptsPerTimeout, minAttemptTimeout)
+	answer, status, err := t.sendDecision(ctx, "rollback", request{
+		message: &protocol.GlobalRollback{Global: protocol.Global{XID: id}}, xid: id,
 		head: ext.Rollback{Late: tm.TookTooLong(ctx), Cause: txlabel.Cause.From(ctx)}.Head(),
-	}, most)
+	}, maxWait)
 	if err != nil {
 		return status, nil, err
 	}
@@ -134,13 +134,13 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 		return status, nil, nil
 	}
 
-	result, err := expect[*protocol.GlobalRollbackResult](answer.Message, "rollback", tm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalRollbackResult](answer.Message, "rollback", tm.ErrRefused)
 	if err != nil {
 		return protocol.StatusUnKnown, nil, err
 	}
-	outcome, _ := trueOutcome(answer.Head, result.Status)
-	if met := outcome.Conflict.Message; met != "" {
-		conflict = lockConflict(answer.Response, protocol.Failure(protocol.ExceptionLockKeyConflict, met))
+	outcome, _ := actualOutcome(answer.Head, result.Status)
+	if message := outcome.Conflict.Message; message != "" {
+		conflict = lockConflict(answer.Response, protocol.Failure(protocol.ExceptionLockKeyConflict, message))
 	}
 	return outcome.Status, conflict, nil
 }
@@ -151,13 +151,13 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 // The coordinator may respond only after phase two of the branches, which can take long. So sendDecision waits for the
 // response for at most maxWait, and stops early enough before the deadline to query the transaction's status. If that
 // status shows a decision, sendDecision returns the status instead of a response.
-func (t transactions) decide(caller context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
+func (t transactions) sendDecision(caller context.Context, op string, r request, maxWait time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
 	ctx := withRequestTimeout(caller, t.c.timeouts.Load().tm)
 	defer ctx.release()
 	inDoubt := false // inDoubt is true once any attempt may have been executed.
 	for {
 		left := ctx.timeLeft()
-		wait := min(left-left/statusTime, most)
+		wait := min(left-left/statusQueryDivisor, maxWait)
 		began := time.Now()
 		answer, err := t.callWithin(ctx, wait, op, r)
 		timedOut := time.Since(began) >= wait
@@ -195,7 +195,7 @@ func (t transactions) decide(caller context.Context, op string, r request, most 
 }
 
 // statusQueryDivisor makes sendDecision reserve one fifth of the remaining time for a status query.
-const statusTime = 5
+const statusQueryDivisor = 5
 
 // isDecided reports whether s shows that the coordinator has decided to commit or to roll back. StatusFinished does
 // not, because it means that the coordinator does not know the transaction.
@@ -203,22 +203,22 @@ func isDecided(s protocol.GlobalStatus) bool {
 	return s != protocol.StatusUnKnown && s != protocol.StatusBegin && s != protocol.StatusFinished
 }
 
-func (t transactions) Status(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	answer, err := t.call(ctx, "status", request{message: &protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}, xid: x})
+func (t transactions) Status(ctx context.Context, id string) (protocol.GlobalStatus, error) {
+	answer, err := t.call(ctx, "status", request{message: &protocol.GlobalStatusRequest{Global: protocol.Global{XID: id}}, xid: id})
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
-	result, err := expect[*protocol.GlobalStatusResult](answer.Message, "status", tm.ErrRefused)
+	result, err := responseAs[*protocol.GlobalStatusResult](answer.Message, "status", tm.ErrRefused)
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
 	return result.Status, nil
 }
 
-// trueOutcome returns the outcome of a commit or rollback. Qiao's coordinator sends the actual status in the head map,
-// because the status in the message is chosen to suit Java clients. If the head map has no status, trueOutcome uses the
+// actualOutcome returns the outcome of a commit or rollback. Qiao's coordinator sends the actual status in the head map,
+// because the status in the message is chosen to suit Java clients. If the head map has no status, actualOutcome uses the
 // message's status, and fromQiao is false.
-func trueOutcome(head ext.Head, status protocol.GlobalStatus) (o ext.Outcome, fromQiao bool) {
+func actualOutcome(head ext.Head, status protocol.GlobalStatus) (o ext.Outcome, fromQiao bool) {
 	o, fromQiao = ext.ParseOutcome(head)
 	if o.Status == protocol.StatusUnKnown {
 		o.Status = status
@@ -232,8 +232,8 @@ func (t transactions) call(ctx context.Context, op string, r request) (reply, er
 
 // callWithin sends a transaction manager's request with the given timeout. It converts a refusal to an error of package
 // tm.
-func (t transactions) callWithin(ctx context.Context, patience time.Duration, op string, r request) (reply, error) {
-	answer, err := t.c.call(ctx, patience, op, r)
+func (t transactions) callWithin(ctx context.Context, timeout time.Duration, op string, r request) (reply, error) {
+	answer, err := t.c.call(ctx, timeout, op, r)
 	if err != nil {
 		return answer, err
 	}
@@ -241,12 +241,12 @@ func (t transactions) callWithin(ctx context.Context, patience time.Duration, op
 	if !ok || result.Code == protocol.ResultSuccess {
 		return answer, nil
 	}
-	kind := tm.ErrRefused
+	sentinel := tm.ErrRefused
 	switch result.Exception {
 	case protocol.ExceptionGlobalTransactionNotExist:
-		kind = tm.ErrNotFound
+		sentinel = tm.ErrNotFound
 	case protocol.ExceptionTransactionTimeout:
-		kind = tm.ErrTimedOut
+		sentinel = tm.ErrTimedOut
 	}
-	return answer, fmt.Errorf("%s: %w: %s (%s)", op, kind, result.Message, result.Exception)
+	return answer, fmt.Errorf("%s: %w: %s (%s)", op, sentinel, result.Message, result.Exception)
 }

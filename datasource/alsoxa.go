@@ -45,7 +45,7 @@ func WithXA(ctx context.Context, options ...XAOption) context.Context {
 }
 
 // wantsXA reports whether ctx asks for an XA branch and carries a global transaction.
-func underXA(ctx context.Context) bool { return ctx.Value(xaKey{}) != nil && wrap.XID(ctx) != "" }
+func wantsXA(ctx context.Context) bool { return ctx.Value(xaKey{}) != nil && wrap.XID(ctx) != "" }
 
 // hybridConnector implements Config.AlsoXA. Its connections use AT by default, and run each local transaction that has
 // a WithXA context on a separate XA connection.
@@ -55,19 +55,19 @@ type hybridConnector struct {
 }
 
 // openHybrid opens the database in both modes, AT and XA, and returns a connector that combines them.
-func openHybrid(ctx context.Context, inner driver.Connector, forAT at.Config, forXA xa.Config) (driver.Connector, error) {
+func openHybrid(ctx context.Context, inner driver.Connector, atConfig at.Config, xaConfig xa.Config) (driver.Connector, error) {
 	ctx = poolwatch.Share(ctx)
-	under, err := at.Open(ctx, inner, forAT)
+	atConnector, err := at.Open(ctx, inner, atConfig)
 	if err != nil {
 		return nil, err
 	}
-	forXA.BesideAT = true
+	xaConfig.BesideAT = true
 	// The struct hides inner's Close method, because the AT connector closes inner.
-	beside, err := xa.Open(ctx, struct{ driver.Connector }{inner}, forXA)
+	xaConnector, err := xa.Open(ctx, struct{ driver.Connector }{inner}, xaConfig)
 	if err != nil {
-		return nil, errors.Join(err, under.Close())
+		return nil, errors.Join(err, atConnector.Close())
 	}
-	return hybridConnector{under, beside}, nil
+	return hybridConnector{atConnector, xaConnector}, nil
 }
 
 func (c hybridConnector) Connect(ctx context.Context) (driver.Conn, error) {
@@ -85,9 +85,9 @@ type hybridConn struct {
 	wrap.Conn
 	xa *xa.Connector
 	// xaBranch is the connection of the open XA transaction, or nil if there is none.
-	branch wrap.Conn
+	xaBranch wrap.Conn
 	// inATTx is true while an AT transaction is open.
-	inTx bool
+	inATTx bool
 	// joinable is the open local transaction if it was begun outside of a global transaction and has run no statement
 	// yet. Its first statement can still switch it to XA; see switchToXA.
 	joinable *watchedTx
@@ -105,22 +105,22 @@ type withValuesOf struct {
 func (c withValuesOf) Value(key any) any { return c.value(key) }
 
 // needsXA reports whether work must run on an XA connection.
-func (c *hybridConn) needsXA(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
+func (c *hybridConn) needsXA(ctx context.Context) bool { return c.xaBranch != nil || wantsXA(ctx) }
 
 // switchToXA switches an empty local transaction to XA. It must be called before each statement. If the transaction was
 // begun outside of a global transaction, and its first statement has a WithXA context, switchToXA replaces it with an
 // XA branch. Joining a global transaction under AT needs no help here: the AT connection does that itself.
-func (c *hybridConn) join(ctx context.Context) error {
+func (c *hybridConn) switchToXA(ctx context.Context) error {
 	tx := c.joinable
 	c.joinable = nil
-	if tx == nil || !underXA(ctx) {
+	if tx == nil || !wantsXA(ctx) {
 		return nil
 	}
 	// Clear inATTx first, because route refuses an XA branch while an AT transaction is open.
-	c.inTx = false
+	c.inATTx = false
 	branch, err := c.beginAgain(ctx)
 	if err != nil {
-		c.inTx = true
+		c.inATTx = true
 		c.joinable = tx
 		return err
 	}
@@ -133,16 +133,16 @@ func (c *hybridConn) join(ctx context.Context) error {
 // route returns the connection on which work with ctx must run: the AT connection, the connection of the open XA
 // branch, or a new XA connection. The caller must call done when the work has finished.
 func (c *hybridConn) route(ctx context.Context) (conn wrap.Conn, done func() error, err error) {
-	if err := c.join(ctx); err != nil {
+	if err := c.switchToXA(ctx); err != nil {
 		return nil, nil, err
 	}
-	kept := func() error { return nil }
+	keepOpen := func() error { return nil }
 	switch {
-	case c.branch != nil:
-		return c.branch, kept, nil
-	case !underXA(ctx):
-		return c.Conn, kept, nil
-	case c.inTx:
+	case c.xaBranch != nil:
+		return c.xaBranch, keepOpen, nil
+	case !wantsXA(ctx):
+		return c.Conn, keepOpen, nil
+	case c.inATTx:
 		return nil, nil, fmt.Errorf("%w: it was begun without WithXA; pass the context to BeginTx too", ErrMismatch)
 	}
 	inner, err := c.xa.Connect(ctx)
@@ -163,13 +163,13 @@ func (c *hybridConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 		return nil, wrap.Also(err, done())
 	}
 	if conn == c.Conn {
-		c.inTx = true
+		c.inATTx = true
 	} else {
-		c.branch = conn
+		c.xaBranch = conn
 	}
 	onEnd := func() error {
-		c.branch = nil
-		c.inTx = false
+		c.xaBranch = nil
+		c.inATTx = false
 		c.joinable = nil
 		return done()
 	}
@@ -217,7 +217,7 @@ func (c *hybridConn) QueryContext(ctx context.Context, query string, args []driv
 	if err != nil {
 		return rows, wrap.Also(err, done())
 	}
-	if conn == c.Conn || c.branch != nil {
+	if conn == c.Conn || c.xaBranch != nil {
 		// The connection stays open, so the caller can read the rows from it.
 		return rows, done()
 	}
@@ -227,29 +227,29 @@ func (c *hybridConn) QueryContext(ctx context.Context, query string, args []driv
 
 // bufferRows reads rows into memory, so that their connection can be released.
 func bufferRows(rows driver.Rows, done func() error) (driver.Rows, error) {
-	kept, _, err := wrap.Keep(rows, 0)
+	buffered, _, err := wrap.Keep(rows, 0)
 	_ = done()
 	if err != nil {
 		return nil, err
 	}
-	return kept, nil
+	return buffered, nil
 }
 
 func (c *hybridConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	if wrap.XID(ctx) != "" {
-		if err := c.join(ctx); err != nil {
+		if err := c.switchToXA(ctx); err != nil {
 			return nil, err
 		}
 	}
 	s := &hybridStmt{conn: c, query: query}
-	if c.branch != nil {
+	if c.xaBranch != nil {
 		// The AT session cannot see the XA branch's tables, and would wait for its locks. So preparing is postponed.
 		return s, nil
 	}
 	if c.needsXA(ctx) { // The statement will run under XA, so AT must not parse it, and perhaps refuse it.
 		ctx = at.WithoutGlobalLocks(xid.NewContext(ctx, ""))
 	}
-	if err := s.underAT(ctx); err != nil {
+	if err := s.prepareOnAT(ctx); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -273,8 +273,8 @@ func (c *hybridConn) Lend(ctx context.Context, f func(inner any) error) error {
 // Close closes the AT connection, and the connection of the open XA branch if there is one.
 func (c *hybridConn) Close() error {
 	err := c.Conn.Close()
-	if c.branch != nil {
-		err = wrap.Also(err, c.branch.Close())
+	if c.xaBranch != nil {
+		err = wrap.Also(err, c.xaBranch.Close())
 	}
 	return err
 }
@@ -295,8 +295,8 @@ type hybridStmt struct {
 	query    string
 }
 
-// underAT prepares the statement on the AT connection, if that has not been done yet.
-func (s *hybridStmt) underAT(ctx context.Context) error {
+// prepareOnAT prepares the statement on the AT connection, if that has not been done yet.
+func (s *hybridStmt) prepareOnAT(ctx context.Context) error {
 	if s.fullStmt != nil {
 		return nil
 	}
@@ -332,16 +332,16 @@ func (s *hybridStmt) CheckNamedValue(v *driver.NamedValue) error {
 func (s *hybridStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
 	if !s.conn.needsXA(ctx) {
 		s.conn.joinable = nil
-		if err := s.underAT(ctx); err != nil {
+		if err := s.prepareOnAT(ctx); err != nil {
 			return nil, err
 		}
 		return s.fullStmt.ExecContext(ctx, args)
 	}
-	own, done, err := s.prepare(ctx)
+	stmt, done, err := s.prepareOnXA(ctx)
 	if err != nil {
 		return nil, err
 	}
-	result, err := wrap.ExecStmt(ctx, own, args)
+	result, err := wrap.ExecStmt(ctx, stmt, args)
 	_ = done()
 	return result, err
 }
@@ -349,31 +349,31 @@ func (s *hybridStmt) ExecContext(ctx context.Context, args []driver.NamedValue) 
 func (s *hybridStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	if !s.conn.needsXA(ctx) {
 		s.conn.joinable = nil
-		if err := s.underAT(ctx); err != nil {
+		if err := s.prepareOnAT(ctx); err != nil {
 			return nil, err
 		}
 		return s.fullStmt.QueryContext(ctx, args)
 	}
-	own, done, err := s.prepare(ctx)
+	stmt, done, err := s.prepareOnXA(ctx)
 	if err != nil {
 		return nil, err
 	}
-	rows, err := wrap.QueryStmt(ctx, own, args)
+	rows, err := wrap.QueryStmt(ctx, stmt, args)
 	if err != nil {
 		return nil, wrap.Also(err, done())
 	}
 	return bufferRows(rows, done)
 }
 
-// prepare prepares the statement on the XA connection, for one execution. The caller must call done afterwards.
-func (s *hybridStmt) prepare(ctx context.Context) (own driver.Stmt, done func() error, err error) {
-	conn, left, err := s.conn.route(ctx)
+// prepareOnXA prepares the statement on the XA connection, for one execution. The caller must call done afterwards.
+func (s *hybridStmt) prepareOnXA(ctx context.Context) (stmt driver.Stmt, done func() error, err error) {
+	conn, releaseConn, err := s.conn.route(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	own, err = conn.PrepareContext(ctx, s.query)
+	stmt, err = conn.PrepareContext(ctx, s.query)
 	if err != nil {
-		return nil, nil, wrap.Also(err, left())
+		return nil, nil, wrap.Also(err, releaseConn())
 	}
-	return own, func() error { return wrap.Also(own.Close(), left()) }, nil
+	return stmt, func() error { return wrap.Also(stmt.Close(), releaseConn()) }, nil
 }

@@ -25,7 +25,7 @@ import (
 )
 
 // testTimeout is a generous timeout that ends a test which hangs.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // shop is a test fixture: a database that is open under AT and XA, and a real coordinator.
 type shop struct {
@@ -82,7 +82,7 @@ func (s *shop) exec(ctx context.Context, statement string) {
 // branches have finished.
 func (s *shop) begin() (ctx context.Context, end func(commit bool)) {
 	s.Helper()
-	tx, err := s.tm.Begin(s.Context(), tm.Options{Timeout: 10 * patience})
+	tx, err := s.tm.Begin(s.Context(), tm.Options{Timeout: 10 * testTimeout})
 	require.NoError(s, err)
 	return xid.NewContext(s.Context(), tx.XID()), func(commit bool) {
 		s.Helper()
@@ -158,7 +158,7 @@ func TestATKeepsOutOfABranchUnderXA(t *testing.T) {
 			require.Eventually(s, func() bool {
 				n, err := testenv.LockWaits(s.Context(), s.db)
 				return err == nil && n > 0
-			}, patience, 10*time.Millisecond)
+			}, testTimeout, 10*time.Millisecond)
 			endFirst(commit)
 			require.NoError(s, <-changed)
 			endSecond(true)

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	sdk = "github.com/qiao-tx/qiao/"
+	sdkPathPrefix = "github.com/qiao-tx/qiao/"
 	// maxSiteFrames is how many stack frames callSite shows from the main module, and how many from other modules. One
 	// would be too few, because the nearest frame may be generated code, or a helper that all writes share.
-	siteFrames = 3
+	maxSiteFrames = 3
 )
 
 // mainModule returns the path of the program's main module, or "" if it is unknown.
@@ -24,9 +24,9 @@ var mainModule = sync.OnceValue(func() string {
 	return ""
 })
 
-// libraries lists packages that sit between an application's code and its statements, or that call the application's
+// skippedLibraries lists packages that sit between an application's code and its statements, or that call the application's
 // code. callSite skips their frames, because they do not help to locate a write.
-var libraries = []string{
+var skippedLibraries = []string{
 	"gorm.io", "github.com/jinzhu/gorm", "entgo.io", "xorm.io", "github.com/uptrace/bun", "github.com/jmoiron/sqlx",
 	"github.com/jackc", "github.com/zeromicro/go-zero", "runtime", "reflect", "testing", "net/http",
 }
@@ -39,13 +39,13 @@ func callSite(stack []runtime.Frame) string {
 	for _, f := range stack {
 		switch {
 		case inSDK(f):
-		case within(f, "main", mainModule()):
+		case inPackages(f, "main", mainModule()):
 			inMain = append(inMain, f)
-		case len(inMain) == 0 && !within(f, libraries...):
+		case len(inMain) == 0 && !inPackages(f, skippedLibraries...):
 			inOthers = append(inOthers, f)
 		}
 	}
-	nearest := func(frames []runtime.Frame) []runtime.Frame { return frames[:min(len(frames), siteFrames)] }
+	nearest := func(frames []runtime.Frame) []runtime.Frame { return frames[:min(len(frames), maxSiteFrames)] }
 	shown := slices.Concat(nearest(inOthers), nearest(inMain))
 	if len(shown) == 0 {
 		shown = nearest(stack)
@@ -62,17 +62,17 @@ func callSite(stack []runtime.Frame) string {
 func sqlCallers() (stack []runtime.Frame) {
 	var pcs [128]uintptr
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs[:])])
-	native := false // whether a frame of the pgx pool has been seen
+	sawPgxPool := false // whether a frame of the pgx pool has been seen
 	for more := true; more; {
 		var f runtime.Frame
 		f, more = frames.Next()
 		switch {
-		case !native && inPgxPool(f):
-			native = true
+		case !sawPgxPool && inPgxPool(f):
+			sawPgxPool = true
 			stack = stack[:0]
-		case native && len(stack) == 0 && inPgxPool(f):
+		case sawPgxPool && len(stack) == 0 && inPgxPool(f):
 			// Skip the pool's other frames, up to its first caller.
-		case !native && within(f, "database/sql"):
+		case !sawPgxPool && inPackages(f, "database/sql"):
 			stack = stack[:0]
 		default:
 			stack = append(stack, f)
@@ -82,16 +82,18 @@ func sqlCallers() (stack []runtime.Frame) {
 }
 
 // inPgxPool reports whether f is in the SDK's package datasource/pgx, which implements the pgx pool.
-func inPgxPool(f runtime.Frame) bool { return inSDK(f) && within(f, sdk+"datasource/pgx") }
+func inPgxPool(f runtime.Frame) bool {
+	return inSDK(f) && inPackages(f, sdkPathPrefix+"datasource/pgx")
+}
 
 // inSDK reports whether f is in Qiao's SDK. The SDK's tests count as application code.
 func inSDK(f runtime.Frame) bool {
-	return within(f, sdk+"datasource", sdk+"outbox", sdk+"rm", sdk+"saga", sdk+"script", sdk+"tm") &&
+	return inPackages(f, sdkPathPrefix+"datasource", sdkPathPrefix+"outbox", sdkPathPrefix+"rm", sdkPathPrefix+"saga", sdkPathPrefix+"script", sdkPathPrefix+"tm") &&
 		!strings.HasSuffix(f.File, "_test.go")
 }
 
-// within reports whether f belongs to one of the given packages, to their external tests, or to their subpackages.
-func within(f runtime.Frame, paths ...string) bool {
+// inPackages reports whether f belongs to one of the given packages, to their external tests, or to their subpackages.
+func inPackages(f runtime.Frame, paths ...string) bool {
 	return slices.ContainsFunc(paths, func(path string) bool {
 		rest, found := strings.CutPrefix(f.Function, path)
 		// The path must be followed by "." (a function of the package) or by "/" (a subpackage).

@@ -41,7 +41,7 @@ func TestOrdersForAClosedDatabase(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, closing.Close())
 	require.NoError(t, tx.Rollback(t.Context()))
-	wait, cancel := context.WithTimeout(t.Context(), patience)
+	wait, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
 	_, err = first.Wait(wait, tx.XID())
 	require.NoError(t, err)

@@ -24,7 +24,7 @@ import (
 )
 
 // openHatStock returns a client, and a database whose table stock has one row.
-func hats(t *testing.T, cfg datasource.Config) (c *client.Client, db *sql.DB) {
+func openHatStock(t *testing.T, cfg datasource.Config) (c *client.Client, db *sql.DB) {
 	t.Helper()
 	return hatsUnderPreset(t, 0, cfg)
 }
@@ -53,7 +53,7 @@ func hatsUnderPreset(t *testing.T, preset int, cfg datasource.Config) (c *client
 // HTTP 500, but Run still reports the lock conflict, so that the caller can retry.
 func TestTheCallerOfAServiceLearnsOfAConflict(t *testing.T) {
 	ctx := t.Context()
-	c, db := hats(t, datasource.Config{LockWait: time.Millisecond})
+	c, db := openHatStock(t, datasource.Config{LockWait: time.Millisecond})
 	take := func(ctx context.Context) error {
 		_, err := db.ExecContext(ctx, "UPDATE stock SET n = n - 1 WHERE item = 'hat'")
 		return err
@@ -86,7 +86,7 @@ func TestTheCallerOfAServiceLearnsOfAConflict(t *testing.T) {
 // A statement that lacks the transaction's context waits for a lock of the transaction that it should belong to. Run
 // must not report that as a lock conflict, because a caller would then retry forever.
 func TestAConflictWithTheTransactionItself(t *testing.T) {
-	c, db := hats(t, datasource.Config{HoldWait: time.Millisecond, LockWait: time.Millisecond, GlobalLocks: true})
+	c, db := openHatStock(t, datasource.Config{HoldWait: time.Millisecond, LockWait: time.Millisecond, GlobalLocks: true})
 	take := "UPDATE stock SET n = n - 1"
 	err := c.TM().Run(t.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
 		if _, err := db.ExecContext(ctx, take); err != nil {
@@ -103,7 +103,7 @@ func TestAConflictWithTheTransactionItself(t *testing.T) {
 // A statement keeps its connection while it waits for a row. If waiting statements use all connections of the pool, the
 // transaction that holds the row cannot continue. The error then mentions SetMaxOpenConns.
 func TestAllConnectionsWaitForARow(t *testing.T) {
-	c, db := hats(t, datasource.Config{LockWait: 50 * time.Millisecond})
+	c, db := openHatStock(t, datasource.Config{LockWait: 50 * time.Millisecond})
 	take := func(ctx context.Context) error {
 		_, err := db.ExecContext(ctx, "UPDATE stock SET n = n - 1")
 		return err
@@ -123,7 +123,7 @@ func TestAllConnectionsWaitForARow(t *testing.T) {
 // The cancel function of a TCC action calls another service to return the stock that the try function took there. That
 // call changes a row that an earlier branch of the same transaction has locked.
 func TestACancelThroughAnotherService(t *testing.T) {
-	c, db := hats(t, datasource.Config{GlobalLocks: true, LockWait: time.Millisecond})
+	c, db := openHatStock(t, datasource.Config{GlobalLocks: true, LockWait: time.Millisecond})
 	stock := httptest.NewServer(qiaohttp.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, err := db.ExecContext(r.Context(), "UPDATE stock SET n = n + ?", r.FormValue("n"))
 		assert.NoError(t, err)

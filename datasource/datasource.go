@@ -327,7 +327,7 @@ func (c dsnConnector) Driver() driver.Driver                        { return c.d
 
 // Wrap is like Open for a connector of any driver. Pass the result to sql.OpenDB.
 func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Config) (driver.Connector, error) {
-	dialect, id, err := cfg.database()
+	dialect, id, err := cfg.dialectAndResourceID()
 	if err != nil {
 		return nil, err
 	}
@@ -366,23 +366,23 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 
 // openMode opens the connector for cfg.Mode. The caller must have filled in Dialect and ResourceID.
 func (cfg Config) openMode(ctx context.Context, c rm.Coordinator, inner driver.Connector) (driver.Connector, error) {
-	forAT := cfg.forAT(c)
-	forXA := xa.Config{
+	atConfig := cfg.atConfig(c)
+	xaConfig := xa.Config{
 		Dialect: cfg.Dialect, Coordinator: c, ResourceID: cfg.ResourceID,
 		BranchTimeout: cfg.BranchTimeout, Hold: cfg.HoldPrepared, Log: cfg.Log,
 	}
 	switch {
 	case cfg.AlsoXA:
-		return openHybrid(ctx, inner, forAT, forXA)
+		return openHybrid(ctx, inner, atConfig, xaConfig)
 	case cfg.Mode == AT:
-		return opened(at.Open(ctx, inner, forAT))
+		return asConnector(at.Open(ctx, inner, atConfig))
 	case cfg.Mode == XA:
-		return opened(xa.Open(ctx, inner, forXA))
+		return asConnector(xa.Open(ctx, inner, xaConfig))
 	}
 	return nil, fmt.Errorf("datasource: no mode %d: set Config.Mode to AT or XA", cfg.Mode)
 }
 
-func (cfg Config) forAT(c rm.Coordinator) at.Config {
+func (cfg Config) atConfig(c rm.Coordinator) at.Config {
 	return at.Config{
 		Dialect: cfg.Dialect, Coordinator: c, ResourceID: cfg.ResourceID, LockWait: cfg.LockWait, HoldWait: cfg.HoldWait,
 		LockPoll: cfg.LockPoll, BusyWait: cfg.BusyWait, Log: cfg.Log, JavaZone: cfg.JavaZone, JavaPackage: cfg.JavaPackage,
@@ -393,18 +393,18 @@ func (cfg Config) forAT(c rm.Coordinator) at.Config {
 	}
 }
 
-// opened converts a constructor's result to a driver.Connector. After an error it returns a nil interface, rather than
+// asConnector converts a constructor's result to a driver.Connector. After an error it returns a nil interface, rather than
 // an interface that holds a nil pointer.
-func opened[C driver.Connector](connector C, err error) (driver.Connector, error) {
+func asConnector[C driver.Connector](connector C, err error) (driver.Connector, error) {
 	if err != nil {
 		return nil, err
 	}
 	return connector, nil
 }
 
-// database returns the dialect and the resource ID, with their defaults applied. For SQLite the default ID is "" here;
+// dialectAndResourceID returns the dialect and the resource ID, with their defaults applied. For SQLite the default ID is "" here;
 // it is derived from the database file later.
-func (cfg Config) database() (dialect schema.Dialect, id string, err error) {
+func (cfg Config) dialectAndResourceID() (dialect schema.Dialect, id string, err error) {
 	dialect, err = cfg.dialect()
 	if err != nil {
 		return 0, "", err
@@ -449,18 +449,18 @@ func DialectOf(driverName string) (schema.Dialect, error) {
 // MySQLResourceID returns the default resource ID for a MySQL DSN, such as "jdbc:mysql://db:3306/shop". This is Java's
 // form. It always includes the port, and never credentials or parameters.
 func MySQLResourceID(dsn string) (string, error) {
-	const set = "set Config.ResourceID, in the form jdbc:mysql://host:port/database"
+	const remedy = "set Config.ResourceID, in the form jdbc:mysql://host:port/database"
 	if dsn == "" {
-		return "", errors.New("datasource: neither a DSN nor a ResourceID is given: " + set)
+		return "", errors.New("datasource: neither a DSN nor a ResourceID is given: " + remedy)
 	}
 	parsed, err := mysql.ParseDSN(dsn)
 	if err != nil {
 		// err is left out, because it may quote a password
-		return "", errors.New("datasource: the DSN is not in the form user:password@tcp(host:port)/database: " + set)
+		return "", errors.New("datasource: the DSN is not in the form user:password@tcp(host:port)/database: " + remedy)
 	}
 	host, port, err := net.SplitHostPort(parsed.Addr)
 	if !strings.HasPrefix(parsed.Net, "tcp") || err != nil {
-		return "", fmt.Errorf("datasource: the DSN has no host and port (%s): %s", parsed.Net, set)
+		return "", fmt.Errorf("datasource: the DSN has no host and port (%s): %s", parsed.Net, remedy)
 	}
 	if parsed.DBName == "" {
 		return "", errors.New("datasource: the DSN names no database: put it behind the address, …)/database")
@@ -474,21 +474,21 @@ func MySQLResourceID(dsn string) (string, error) {
 // If the DSN has a search_path, it is appended as Java's currentSchema parameter, with "!" in place of commas. Settings
 // that the DSN omits come from the same sources as in pgx, such as PGHOST.
 func PostgreSQLResourceID(dsn string) (string, error) {
-	const set = "set Config.ResourceID, in the form jdbc:postgresql://host:port/database"
+	const remedy = "set Config.ResourceID, in the form jdbc:postgresql://host:port/database"
 	if dsn == "" {
-		return "", errors.New("datasource: neither a DSN nor a ResourceID is given: " + set)
+		return "", errors.New("datasource: neither a DSN nor a ResourceID is given: " + remedy)
 	}
 	parsed, err := pgconn.ParseConfig(dsn)
 	if err != nil {
 		// err is left out, because it may quote a password
-		return "", errors.New("datasource: the DSN is not in the form postgres://user:password@host:port/database or host=… dbname=…: " + set)
+		return "", errors.New("datasource: the DSN is not in the form postgres://user:password@host:port/database or host=… dbname=…: " + remedy)
 	}
 	if strings.HasPrefix(parsed.Host, "/") || parsed.Host == "" {
-		return "", errors.New("datasource: the DSN has no host but a socket: " + set)
+		return "", errors.New("datasource: the DSN has no host but a socket: " + remedy)
 	}
 	for _, other := range parsed.Fallbacks {
 		if other.Host != parsed.Host || other.Port != parsed.Port {
-			return "", errors.New("datasource: the DSN has several hosts, which services may write in any order: " + set)
+			return "", errors.New("datasource: the DSN has several hosts, which services may write in any order: " + remedy)
 		}
 	}
 	if parsed.Database == "" {

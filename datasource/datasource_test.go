@@ -53,7 +53,7 @@ const someXID = "127.0.0.1:8091:1"
 
 // changeAndRollBack inserts a row into a freshly opened database in a global transaction, and checks that the rollback
 // removes it.
-func use(t *testing.T, db *sql.DB, c *coordinator) {
+func changeAndRollBack(t *testing.T, db *sql.DB, c *coordinator) {
 	t.Helper()
 	_, err := db.ExecContext(t.Context(), "CREATE TABLE t (id INTEGER PRIMARY KEY, v INTEGER)")
 	require.NoError(t, err)
@@ -95,7 +95,7 @@ func testOpen(t *testing.T, driver, dsn string) {
 	prepared(t, driver, dsn)
 	db, err := datasource.Open(t.Context(), &c, datasource.Config{Driver: driver, DSN: dsn})
 	require.NoError(t, err)
-	use(t, db, &c)
+	changeAndRollBack(t, db, &c)
 	require.NoError(t, db.Close())
 }
 
@@ -107,7 +107,7 @@ func TestRegister(t *testing.T) {
 	datasource.Register(&c, name, &sqlite.Driver{}, datasource.Config{Dialect: datasource.SQLite})
 	db, err := sql.Open(name, dsn)
 	require.NoError(t, err)
-	use(t, db, &c)
+	changeAndRollBack(t, db, &c)
 	require.NoError(t, db.Close())
 }
 

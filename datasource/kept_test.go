@@ -11,7 +11,7 @@ import (
 )
 
 // execAndReadBody runs a statement in a local transaction, and returns the note's body after the statement.
-func (n *notes) once(statement string, args ...any) (body string) {
+func (n *notes) execAndReadBody(statement string, args ...any) (body string) {
 	n.local(func(tx *sql.Tx) {
 		_, err := tx.Exec(statement, args...)
 		require.NoError(n.t, err)
@@ -20,26 +20,26 @@ func (n *notes) once(statement string, args ...any) (body string) {
 	return body
 }
 
-func (n *notes) prepares() int { return counted(n.t, n.db, "Com_prepare_sql") }
+func (n *notes) prepares() int { return sessionStatus(n.t, n.db, "Com_prepare_sql") }
 
 func TestStatementsStayPrepared(t *testing.T) {
 	const update = "UPDATE note SET body = CONCAT(?, ' ', ?, ' ', ?) WHERE id = 1"
 	onNotes(t, "", func(t *testing.T, n *notes) {
-		n.once(update, "订单", "0.10", time.Now())
+		n.execAndReadBody(update, "订单", "0.10", time.Now())
 		before := n.prepares()
 		require.Positive(t, before)
-		assert.Equal(t, `it's\ 1.25 2001-02-03 04:05:06`, n.once(update, `it's\`, "1.25", time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)))
+		assert.Equal(t, `it's\ 1.25 2001-02-03 04:05:06`, n.execAndReadBody(update, `it's\`, "1.25", time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)))
 		assert.Equal(t, before, n.prepares())
 
 		const debit = "UPDATE note SET body = 100.00 - ? WHERE id = 1"
-		n.once(debit, "0.10")
+		n.execAndReadBody(debit, "0.10")
 		before = n.prepares()
-		assert.Regexp(t, `^87\.750*$`, n.once(debit, "12.25"))
+		assert.Regexp(t, `^87\.750*$`, n.execAndReadBody(debit, "12.25"))
 		assert.Equal(t, before, n.prepares())
 
 		for round := range 2 {
 			for i := range 40 {
-				assert.Equal(t, fmt.Sprint("订", i), n.once(fmt.Sprintf("UPDATE note SET body = CONCAT(?, %d) WHERE id = 1", i), "订"), round)
+				assert.Equal(t, fmt.Sprint("订", i), n.execAndReadBody(fmt.Sprintf("UPDATE note SET body = CONCAT(?, %d) WHERE id = 1", i), "订"), round)
 			}
 		}
 		kept := 0
@@ -56,15 +56,15 @@ func TestStatementsStayPrepared(t *testing.T) {
 func TestAKeptStatementMeansWhatANewOneWould(t *testing.T) {
 	onNotes(t, "", func(t *testing.T, n *notes) {
 		const either = "UPDATE note SET body = (? || ?) WHERE id = 1"
-		assert.Equal(t, "1", n.once(either, "1", "2"))
+		assert.Equal(t, "1", n.execAndReadBody(either, "1", "2"))
 		n.set("sql_mode = 'PIPES_AS_CONCAT'")
 		for range 2 {
-			assert.Equal(t, "12", n.once(either, "1", "2"))
+			assert.Equal(t, "12", n.execAndReadBody(either, "1", "2"))
 		}
 
 		const sum = "UPDATE note SET body = ? + 9007199254740993 WHERE id = 1"
-		n.once(sum, 0.5)
-		assert.Equal(t, "9007199254740995", n.once(sum, 2), "an integer after a float")
+		n.execAndReadBody(sum, 0.5)
+		assert.Equal(t, "9007199254740995", n.execAndReadBody(sum, 2), "an integer after a float")
 	})
 }
 
@@ -81,7 +81,7 @@ func TestAnArgumentDoesNotAffectLaterExecutions(t *testing.T) {
 		} {
 			update := "UPDATE note SET body = " + c.value + " WHERE id = 1"
 			n.local(func(tx *sql.Tx) { _, _ = tx.Exec(update, c.earlier) }) // some servers reject invalid UTF-8
-			assert.Equal(t, c.want, n.once(update, c.later), c.value)
+			assert.Equal(t, c.want, n.execAndReadBody(update, c.later), c.value)
 		}
 	})
 }
@@ -122,11 +122,11 @@ func TestAnOperandDoesNotAffectLaterExecutions(t *testing.T) {
 
 func TestAKeptStatementMayBeGone(t *testing.T) {
 	onNotes(t, "", func(t *testing.T, n *notes) {
-		n.once(updateNote, "订")
+		n.execAndReadBody(updateNote, "订")
 		_, err := n.db.Exec("DEALLOCATE PREPARE qiao_kept_0")
 		require.NoError(t, err)
 		for _, body := range []string{"单", "货"} {
-			assert.Equal(t, body, n.once(updateNote, body))
+			assert.Equal(t, body, n.execAndReadBody(updateNote, body))
 		}
 	})
 }

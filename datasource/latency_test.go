@@ -28,13 +28,13 @@ func BenchmarkLatency(b *testing.B) {
 	b.Run("MariaDB", func(b *testing.B) {
 		cfg, err := mysql.ParseDSN(testenv.MariaDB(b))
 		require.NoError(b, err)
-		cfg.Addr = distant(b, cfg.Addr)
+		cfg.Addr = startDelayProxy(b, cfg.Addr)
 		compareLatency(b, "mysql", cfg.FormatDSN(), datasource.MySQL, "UPDATE one SET n = n + ? WHERE id = ?")
 	})
 	b.Run("PostgreSQL", func(b *testing.B) {
 		dsn, err := url.Parse(testenv.PostgreSQL(b))
 		require.NoError(b, err)
-		dsn.Host = distant(b, dsn.Host)
+		dsn.Host = startDelayProxy(b, dsn.Host)
 		compareLatency(b, "pgx", dsn.String(), datasource.PostgreSQL, "UPDATE one SET n = n + $1 WHERE id = $2")
 	})
 }
@@ -49,7 +49,7 @@ func compareLatency(b *testing.B, driver, dsn string, dialect schema.Dialect, up
 		_, err = plain.ExecContext(ctx, statement)
 		require.NoError(b, err)
 	}
-	c, err := client.Open(ctx, client.Config{Addresses: []string{distant(b, servertest.Start(b))}, ApplicationID: "latency"})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{startDelayProxy(b, servertest.Start(b))}, ApplicationID: "latency"})
 	require.NoError(b, err)
 	defer func() { require.NoError(b, c.Close(context.WithoutCancel(ctx))) }()
 	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: driver, DSN: dsn})
@@ -87,11 +87,11 @@ func compareLatency(b *testing.B, driver, dsn string, dialect schema.Dialect, up
 }
 
 // oneWayDelay is how long a message takes to reach its destination.
-const oneWay = 250 * time.Microsecond
+const oneWayDelay = 250 * time.Microsecond
 
 // startDelayProxy returns the address of a proxy that forwards to target, and delays the data in each direction by
 // oneWayDelay.
-func distant(b *testing.B, target string) string {
+func startDelayProxy(b *testing.B, target string) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(b, err)
 	var running sync.WaitGroup
@@ -104,7 +104,7 @@ func distant(b *testing.B, target string) string {
 		buf := make([]byte, 64<<10)
 		for {
 			n, err := from.Read(buf)
-			time.Sleep(oneWay) // simulates the network latency
+			time.Sleep(oneWayDelay) // simulates the network latency
 			if _, failed := to.Write(buf[:n]); err != nil || failed != nil {
 				return
 			}

@@ -12,11 +12,11 @@ var migrationTools = []string{"github.com/pressly/goose", "github.com/golang-mig
 // inMigration reports whether a migration tool runs the statement. A global transaction that a migration begins does not
 // count as part of the migration.
 func inMigration(stack []runtime.Frame) bool {
-	tool := slices.IndexFunc(stack, func(f runtime.Frame) bool { return within(f, migrationTools...) })
-	return tool >= 0 && !inRun(stack[:tool])
+	tool := slices.IndexFunc(stack, func(f runtime.Frame) bool { return inPackages(f, migrationTools...) })
+	return tool >= 0 && !inTransactionManager(stack[:tool])
 }
 
-// inRun reports whether the stack passes through the transaction manager, as in tm.Run and tm.Go.
-func inRun(stack []runtime.Frame) bool {
-	return slices.ContainsFunc(stack, func(f runtime.Frame) bool { return within(f, sdk+"tm") })
+// inTransactionManager reports whether the stack passes through the transaction manager, as in tm.Run and tm.Go.
+func inTransactionManager(stack []runtime.Frame) bool {
+	return slices.ContainsFunc(stack, func(f runtime.Frame) bool { return inPackages(f, sdkPathPrefix+"tm") })
 }

@@ -84,7 +84,7 @@ func changesRows(s *shop, direct *sql.DB, xa bool) {
 		})
 	}
 	all.Wait()
-	require.Eventually(s, func() bool { return rows() == "1:11 3:31 4:40 5:50 6:60 7:71 11:2 12:2 13:2 14:2 15:2 16:2 17:2 18:2" }, patience, 5e6)
+	require.Eventually(s, func() bool { return rows() == "1:11 3:31 4:40 5:50 6:60 7:71 11:2 12:2 13:2 14:2 15:2 16:2 17:2 18:2" }, testTimeout, 5e6)
 }
 
 // The local transaction occupies the pooler's only server session, so a side connection would have to wait for that

@@ -49,7 +49,7 @@ func onPools(t *testing.T, cfg datasource.Config, open poolOpener, test func(*sh
 		t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
 		cfg.Driver, cfg.DSN = driver, dsn
 		if cfg.LockWait == 0 {
-			cfg.LockWait = patience
+			cfg.LockWait = testTimeout
 		}
 		s := &shop{T: t, tm: c.TM(), driver: driver, db: open(t, c, cfg)}
 		t.Cleanup(func() { _ = s.db.Close() })
@@ -94,13 +94,13 @@ func (s *shop) explicit(opts *sql.TxOptions, statements ...any) func(context.Con
 
 // startOrders runs each function in its own global transaction in the background, and waits until at least inUse
 // connections of the pool are in use. The returned function waits for the transactions to end.
-func (s *shop) orders(inUse int, works ...func(context.Context) error) (wait func() error) {
+func (s *shop) startOrders(inUse int, works ...func(context.Context) error) (wait func() error) {
 	var running sync.WaitGroup
 	errs := make([]error, len(works))
 	for i, work := range works {
 		running.Go(func() { errs[i] = s.tm.Run(s.Context(), tm.Options{Name: "order"}, work) })
 	}
-	require.Eventually(s, func() bool { return s.db.Stats().InUse >= inUse }, patience, time.Millisecond)
+	require.Eventually(s, func() bool { return s.db.Stats().InUse >= inUse }, testTimeout, time.Millisecond)
 	return func() error { running.Wait(); return errors.Join(errs...) }
 }
 
@@ -115,7 +115,7 @@ func TestMaxConnsWaitersHoldNoConnection(t *testing.T) {
 		only := s.session()
 		holder, end := s.begin()
 		s.exec(holder, takeHot)
-		wait := s.orders(5, s.autocommit(takeHot), s.explicit(nil, takeHot, takeCold), s.explicit(nil, stmt),
+		wait := s.startOrders(5, s.autocommit(takeHot), s.explicit(nil, takeHot, takeCold), s.explicit(nil, stmt),
 			s.explicit(&sql.TxOptions{Isolation: sql.LevelRepeatableRead}, stmt),
 			func(ctx context.Context) error { _, err := stmt.ExecContext(ctx); return err })
 		for _, work := range []func(context.Context) error{s.autocommit(takeHot), s.explicit(nil, stmt)} {
@@ -164,7 +164,7 @@ func TestMaxConnsNamesItselfInADeadlock(t *testing.T) {
 		require.NoError(s, err)
 		_, err = conn.ExecContext(s.Context(), takeCold) // from now on, conn must keep its database session
 		require.NoError(s, err)
-		wait := s.orders(1, func(ctx context.Context) error {
+		wait := s.startOrders(1, func(ctx context.Context) error {
 			_, err := conn.ExecContext(ctx, takeHot)
 			return errors.Join(err, conn.Close())
 		})
@@ -188,7 +188,7 @@ func TestFullPool(t *testing.T) {
 		s.db.SetMaxOpenConns(2)
 		holder, end := s.begin()
 		s.exec(holder, takeHot)
-		wait := s.orders(2, s.autocommit("UPDATE stock SET n = n - 2 WHERE id = 1"), s.explicit(nil, takeHot))
+		wait := s.startOrders(2, s.autocommit("UPDATE stock SET n = n - 2 WHERE id = 1"), s.explicit(nil, takeHot))
 		s.exec(holder, takeCold) // completes the deadlock
 		end(true)
 		require.ErrorIs(s, wait(), tm.ErrLockConflict)
@@ -201,8 +201,8 @@ func TestFullPool(t *testing.T) {
 		bystander, endBystander := s.begin()
 		s.exec(holder, takeHot)
 		s.exec(bystander, takeCold)
-		wait = s.orders(2, s.autocommit(takeHot), s.explicit(nil, takeHot), s.autocommit(takeHot))
-		waitBystander := s.orders(2, func(context.Context) error { return s.autocommit("INSERT INTO stock VALUES (3, 0)")(bystander) })
+		wait = s.startOrders(2, s.autocommit(takeHot), s.explicit(nil, takeHot), s.autocommit(takeHot))
+		waitBystander := s.startOrders(2, func(context.Context) error { return s.autocommit("INSERT INTO stock VALUES (3, 0)")(bystander) })
 		time.Sleep(400 * time.Millisecond) // leave time for a wrong report of a deadlock
 		end(true)
 		assert.NoError(s, errors.Join(wait(), waitBystander()))
@@ -222,11 +222,11 @@ func TestFullPoolWithADerivedContext(t *testing.T) {
 		holder, end := s.begin()
 		defer end(true)
 		s.exec(holder, takeHot)
-		derived, cancel := context.WithTimeout(holder, patience)
+		derived, cancel := context.WithTimeout(holder, testTimeout)
 		defer cancel()
 		for err := error(nil); !errors.Is(err, tm.ErrDeadlock); {
 			started := make(chan struct{})
-			wait := s.orders(0, func(ctx context.Context) error {
+			wait := s.startOrders(0, func(ctx context.Context) error {
 				conn, err := s.db.Conn(ctx)
 				if close(started); err != nil {
 					return err
@@ -245,13 +245,13 @@ func TestFullPoolWithADerivedContext(t *testing.T) {
 var outages sync.Map
 
 // mortalConn is a network connection that dies in a simulated outage. The failure shows only at the next write.
-type mortal struct {
+type mortalConn struct {
 	net.Conn
 	born   int32
 	outage *atomic.Int32
 }
 
-func (c mortal) Write(b []byte) (int, error) {
+func (c mortalConn) Write(b []byte) (int, error) {
 	if c.outage.Load() != c.born {
 		return 0, fmt.Errorf("write: %w", net.ErrClosed)
 	}
@@ -262,7 +262,7 @@ func byWrap(t *testing.T, c *client.Client, cfg datasource.Config) *sql.DB {
 	outage := new(atomic.Int32)
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, network, address)
-		return mortal{conn, outage.Load(), outage}, err
+		return mortalConn{conn, outage.Load(), outage}, err
 	}
 	var inner driver.Connector
 	if cfg.Driver == "pgx" {
@@ -321,7 +321,7 @@ func TestMaxConnsUnderLoad(t *testing.T) {
 				})
 			}
 		}
-		require.NoError(s, s.orders(0, works...)())
+		require.NoError(s, s.startOrders(0, works...)())
 		assert.Equal(s, 84, s.number(hotStock))
 	})
 }

@@ -36,8 +36,8 @@ func onOwnServers(t *testing.T, test func(*testing.T, *notes)) {
 }
 
 // awaitPrepared repeats work until the number of prepared statements on the whole server is at most limit.
-func (n *notes) awaitPrepared(most int, work func()) {
-	for deadline := time.Now().Add(time.Minute); n.preparedOnServer() > most; work() {
+func (n *notes) awaitPrepared(limit int, work func()) {
+	for deadline := time.Now().Add(time.Minute); n.preparedOnServer() > limit; work() {
 		require.True(n.t, time.Now().Before(deadline), "%d statements stay prepared", n.preparedOnServer())
 	}
 }

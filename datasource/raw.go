@@ -14,5 +14,5 @@ import (
 // WithXA), f's work is part of the global transaction. Under AT, Raw returns ErrUnsupported without calling f, because
 // a rollback could not undo f's work.
 func Raw(ctx context.Context, conn *sql.Conn, f func(driverConn any) error) error {
-	return conn.Raw(func(own any) error { return wrap.Lend(ctx, own, f) })
+	return conn.Raw(func(wrapperConn any) error { return wrap.Lend(ctx, wrapperConn, f) })
 }

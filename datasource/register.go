@@ -22,8 +22,8 @@ func Register(c rm.Coordinator, name string, d driver.Driver, cfg Config) {
 	sql.Register(name, &registeredDriver{driver: d, coordinator: c, cfg: cfg})
 }
 
-// registerWait is the timeout for opening and registering a data source in sql.Open, which takes no context.
-const registerWait = 30 * time.Second
+// registerTimeout is the timeout for opening and registering a data source in sql.Open, which takes no context.
+const registerTimeout = 30 * time.Second
 
 // registeredDriver is a driver whose connections take part in global transactions.
 type registeredDriver struct {
@@ -33,24 +33,24 @@ type registeredDriver struct {
 	sources     sync.Map // sources maps each DSN to its *sharedSource.
 }
 
-// source holds the reference-counted connector that all pools with one DSN share.
-type source struct {
+// sharedSource holds the reference-counted connector that all pools with one DSN share.
+type sharedSource struct {
 	mu        sync.Mutex
 	connector driver.Connector // nil while refCount is 0
-	users     int
-	// pin lets only the first call of registeredDriver.Open keep its reference.
-	pin sync.Once
+	refCount  int
+	// pinOnce lets only the first call of registeredDriver.Open keep its reference.
+	pinOnce sync.Once
 }
 
 // acquire returns a new reference to the data source for dsn. It opens the data source if there is no other reference.
 func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
-	stored, _ := d.sources.LoadOrStore(dsn, new(source))
-	s := stored.(*source)
-	ctx, cancel := context.WithTimeout(context.Background(), registerWait)
+	stored, _ := d.sources.LoadOrStore(dsn, new(sharedSource))
+	s := stored.(*sharedSource)
+	ctx, cancel := context.WithTimeout(context.Background(), registerTimeout)
 	defer cancel()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.users == 0 {
+	if s.refCount == 0 {
 		cfg := d.cfg
 		cfg.DSN = dsn
 		inner, err := cfg.connectorFor(d.driver, dsn)
@@ -62,7 +62,7 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 			return nil, err
 		}
 	}
-	s.users++
+	s.refCount++
 	c := &sharedConnector{Connector: s.connector, driver: d, source: s, release: sync.OnceValue(s.release)}
 	if d.cfg.BareDriver {
 		c.driver = d.driver
@@ -71,11 +71,11 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 }
 
 // release drops one reference, and closes the connector if it was the last.
-func (s *source) release() error {
+func (s *sharedSource) release() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.users--
-	if s.users > 0 {
+	s.refCount--
+	if s.refCount > 0 {
 		return nil
 	}
 	last := s.connector
@@ -90,7 +90,7 @@ func (d *registeredDriver) OpenConnector(dsn string) (driver.Connector, error) {
 		// later.
 		return dsnConnector{d, dsn}, nil
 	}
-	return opened(c, err)
+	return asConnector(c, err)
 }
 
 // Open implements driver.Driver, for wrappers that do not use connectors. We cannot see when such a wrapper's pool is
@@ -102,7 +102,7 @@ func (d *registeredDriver) Open(dsn string) (driver.Conn, error) {
 		return nil, err
 	}
 	first := false
-	c.source.pin.Do(func() { first = true })
+	c.source.pinOnce.Do(func() { first = true })
 	if !first {
 		defer c.Close()
 	} else if client := capability.Of(d.coordinator).Closer; client != nil {
@@ -115,7 +115,7 @@ func (d *registeredDriver) Open(dsn string) (driver.Conn, error) {
 type sharedConnector struct {
 	driver.Connector
 	driver  driver.Driver
-	source  *source
+	source  *sharedSource
 	release func() error
 }
 

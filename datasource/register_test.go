@@ -40,7 +40,7 @@ func TestPoolsOnARegisteredDriverShareAResource(t *testing.T) {
 	require.NoError(t, err)
 	second := sql.OpenDB(connector)
 	require.NoError(t, first.Close())
-	use(t, second, &c.coordinator)
+	changeAndRollBack(t, second, &c.coordinator)
 	require.Len(t, c.resources, 1)
 	require.NoError(t, second.Close())
 	require.True(t, c.closed())
@@ -57,7 +57,7 @@ func TestADriverWithoutConnectorsTakesPart(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	db.SetMaxIdleConns(0) // so that the rollback arrives while the pool has no connection
-	use(t, db, &c.coordinator)
+	changeAndRollBack(t, db, &c.coordinator)
 	require.Len(t, c.resources, 1)
 }
 
@@ -76,5 +76,5 @@ func TestBareDriver(t *testing.T) {
 	require.NoError(t, err)
 	defer db.Close()
 	require.IsType(t, &sqlite.Driver{}, db.Driver())
-	use(t, db, &c.coordinator)
+	changeAndRollBack(t, db, &c.coordinator)
 }

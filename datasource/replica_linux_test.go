@@ -160,7 +160,7 @@ func TestQueriesOnADemotedMySQLPrimary(t *testing.T) {
 				admin.exec(t.Context(), "SET GLOBAL super_read_only = 1")
 			}
 			testQueriesOnReplica(t, "mysql", dsn)
-			require.Eventually(t, func() bool { return errors.Is(s.inGlobal(s.readPrice), datasource.ErrReplicaRead) }, patience, 20*time.Millisecond)
+			require.Eventually(t, func() bool { return errors.Is(s.inGlobal(s.readPrice), datasource.ErrReplicaRead) }, testTimeout, 20*time.Millisecond)
 			require.NotEqual(t, oldConnection, s.session(), "the pool must reconnect to find the new primary")
 
 			admin.exec(t.Context(), "SET GLOBAL read_only = 0")

@@ -45,16 +45,16 @@ const strictRemedy = "if a calling service has a transaction, add Qiao's middlew
 // AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Pass it to BeginTx,
 // or to an autocommit statement. If ctx carries a global transaction, the writes still belong to that transaction.
 func AllowLocal(ctx context.Context) context.Context {
-	if deliberate(ctx) {
+	if hasExplicitScope(ctx) {
 		return ctx
 	}
 	return xid.NewContext(ctx, "")
 }
 
-// deliberate reports whether ctx carries a global transaction, or was explicitly marked as having none. AllowLocal,
+// hasExplicitScope reports whether ctx carries a global transaction, or was explicitly marked as having none. AllowLocal,
 // tm.Suspend, phase two of TCC and saga steps all set that mark. Any other context may have lost its transaction by
 // accident.
-func deliberate(ctx context.Context) bool { return ctx.Value(xid.ContextKey) != nil }
+func hasExplicitScope(ctx context.Context) bool { return ctx.Value(xid.ContextKey) != nil }
 
 // strictConnector implements Config.Strict. It wraps the connector of any mode, and checks each write before it runs.
 type strictConnector struct {
@@ -63,7 +63,7 @@ type strictConnector struct {
 	localTables tableSet
 	refuses     bool
 	log         *slog.Logger
-	logged      sync.Map // warnedSites is the set of call sites that have been warned about.
+	warnedSites sync.Map // warnedSites is the set of call sites that have been warned about.
 }
 
 func (s *strictConnector) Close() error { return s.Connector.(io.Closer).Close() }
@@ -78,13 +78,13 @@ func (s *strictConnector) Connect(ctx context.Context) (driver.Conn, error) {
 
 // CheckWrite logs or refuses a local write that the calling goroutine is about to make. datasource/pgx calls it too.
 func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
-	if deliberate(ctx) || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
+	if hasExplicitScope(ctx) || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil
 	}
-	tables, complete := sqlparse.WrittenTables(s.dialect, query)
-	complete = complete && len(tables) > 0 // an empty list does not show which tables are written
+	tables, allTablesKnown := sqlparse.WrittenTables(s.dialect, query)
+	allTablesKnown = allTablesKnown && len(tables) > 0 // an empty list does not show which tables are written
 	unlisted := slices.DeleteFunc(tables, s.localTables.has)
-	if complete && len(unlisted) == 0 {
+	if allTablesKnown && len(unlisted) == 0 {
 		return nil
 	}
 	stack := sqlCallers()
@@ -92,7 +92,7 @@ func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 		return nil
 	}
 	remedy := strictRemedy
-	if complete && !inRun(stack) {
+	if allTablesKnown && !inTransactionManager(stack) {
 		slices.Sort(unlisted)
 		remedy += fmt.Sprintf("; if they never change %q, add it to LocalTables", strings.Join(slices.Compact(unlisted), ", "))
 	}
@@ -106,7 +106,7 @@ func (s *strictConnector) report(ctx context.Context, problem error, stack []run
 	if problem == ErrLocalWrite {
 		remedy = errdoc.LocalWrite.Text(remedy)
 	}
-	if _, known := s.logged.LoadOrStore(site, true); !known {
+	if _, known := s.warnedSites.LoadOrStore(site, true); !known {
 		s.log.WarnContext(ctx, problem.Error(), "caller", site, "remedy", remedy)
 	}
 	if s.refuses {
@@ -129,9 +129,9 @@ type strictTx struct {
 	allowsLocal bool // its writes need no global transaction
 }
 
-// join marks the open local transaction as global if it has run no statement yet and ctx carries a global transaction.
+// joinGlobalTx marks the open local transaction as global if it has run no statement yet and ctx carries a global transaction.
 // The wrapped connection joins the global transaction in the same case.
-func (c *strictConn) join(ctx context.Context) {
+func (c *strictConn) joinGlobalTx(ctx context.Context) {
 	if !c.tx.global && c.tx.joinable && wrap.XID(ctx) != "" {
 		c.tx.global = true
 	}
@@ -139,7 +139,7 @@ func (c *strictConn) join(ctx context.Context) {
 
 // check applies strict mode to a statement that is about to run. An error means that the statement must not run.
 func (c *strictConn) check(ctx context.Context, query string) (err error) {
-	c.join(ctx)
+	c.joinGlobalTx(ctx)
 	switch {
 	case c.tx.global || wrap.XID(ctx) != "":
 		err = c.connector.CheckGlobalWrite(ctx, query)
@@ -162,7 +162,7 @@ func (c *strictConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	if err != nil {
 		return nil, err
 	}
-	c.tx = strictTx{joinable: true, global: wrap.XID(ctx) != "", allowsLocal: deliberate(ctx)}
+	c.tx = strictTx{joinable: true, global: wrap.XID(ctx) != "", allowsLocal: hasExplicitScope(ctx)}
 	onEnd := func() error {
 		c.tx = strictTx{}
 		return nil
@@ -193,7 +193,7 @@ func (c *strictConn) PrepareContext(ctx context.Context, query string) (driver.S
 	if err != nil {
 		return nil, err
 	}
-	c.join(ctx)
+	c.joinGlobalTx(ctx)
 	return wrap.StmtAlike(&strictStmt{inner.(wrap.Stmt), c, query}, inner), nil
 }
 

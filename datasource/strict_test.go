@@ -142,7 +142,7 @@ func TestStrictAcceptsTheRelay(t *testing.T) {
 	relay, err := outbox.StartRelay(box, outbox.RelayConfig{Send: func(context.Context, []outbox.Message) error { return nil }})
 	require.NoError(t, err)
 	defer relay.Close()
-	require.Eventually(t, func() bool { return s.number("SELECT COUNT(*) FROM qiao_outbox") == 0 }, patience, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return s.number("SELECT COUNT(*) FROM qiao_outbox") == 0 }, testTimeout, 10*time.Millisecond)
 }
 
 func TestStrictAcceptsTCCAndItsFence(t *testing.T) {

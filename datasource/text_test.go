@@ -107,7 +107,7 @@ func valueOf(t *testing.T, db runner, query string, args ...any) string {
 }
 
 // sessionStatus returns the value of a session status counter.
-func counted(t *testing.T, db runner, name string) (n int) {
+func sessionStatus(t *testing.T, db runner, name string) (n int) {
 	require.NoError(t, db.QueryRow("SHOW SESSION STATUS LIKE '"+name+"'").Scan(&name, &n))
 	return n
 }
@@ -238,11 +238,11 @@ func TestSemicolonsNeedNoPreparedStatement(t *testing.T) {
 		check := func(db runner) {
 			for literal, want := range map[string]string{`';'`: ";", `'it\'s;'`: "it's;", `"订单\\;" /* ; */`: `订单\;`} {
 				for _, arg := range []string{"", `订单'; \`} {
-					before := counted(t, db, "Com_stmt_prepare")
+					before := sessionStatus(t, db, "Com_stmt_prepare")
 					_, err := db.Exec("UPDATE note SET body = CONCAT("+literal+", ?) WHERE id = 1", arg)
 					require.NoError(t, err)
 					assert.Equal(t, want+arg, valueOf(t, db, "SELECT body FROM note WHERE body <> "+literal+" OR id = 1; -- ;"))
-					assert.Equal(t, before, counted(t, db, "Com_stmt_prepare"), "%s with %q", literal, arg)
+					assert.Equal(t, before, sessionStatus(t, db, "Com_stmt_prepare"), "%s with %q", literal, arg)
 				}
 			}
 		}
@@ -326,12 +326,12 @@ func TestTheDriverBindsExpensiveArguments(t *testing.T) {
 			"long":        {updateNote, []any{strings.Repeat("a", 100<<10)}, true},
 			"many":        {"INSERT INTO note VALUES (?, ?, ?)" + strings.Repeat(", (?, ?, ?)", 99), many, true},
 		} {
-			before := counted(t, n.db, "Com_execute_sql")
+			before := sessionStatus(t, n.db, "Com_execute_sql")
 			n.local(func(tx *sql.Tx) {
 				_, err := tx.Exec(c.query, c.args...)
 				require.NoError(t, err, name)
 			})
-			assert.Equal(t, c.byDriver, counted(t, n.db, "Com_execute_sql") == before, name)
+			assert.Equal(t, c.byDriver, sessionStatus(t, n.db, "Com_execute_sql") == before, name)
 		}
 	})
 }

@@ -102,7 +102,7 @@ func testValues(t *testing.T, driver, dsn string, mode datasource.Mode, columns 
 	}()
 	for ; seed < *valueFirst+*valueSeeds; seed++ {
 		story := exampleStory(columns, seed)
-		w := &twins{T: t, dialect: dialect, mode: mode, db: db, plain: plain, c: c, story: story, table: fmt.Sprint("t", seed), twin: fmt.Sprint("twin", seed)}
+		w := &twins{T: t, dialect: dialect, mode: mode, db: db, plain: plain, c: c, scenario: story, table: fmt.Sprint("t", seed), twin: fmt.Sprint("twin", seed)}
 		w.create()
 		for _, commit := range []bool{false, true} {
 			w.play(commit)
@@ -117,10 +117,10 @@ func testValues(t *testing.T, driver, dsn string, mode datasource.Mode, columns 
 // concurrent use.
 var drawing sync.Mutex
 
-func exampleStory(columns []column, seed int) story {
+func exampleStory(columns []column, seed int) scenario {
 	drawing.Lock()
 	defer drawing.Unlock()
-	return rapid.Custom(func(t *rapid.T) story { return drawStory(t, columns) }).Example(seed)
+	return rapid.Custom(func(t *rapid.T) scenario { return drawStory(t, columns) }).Example(seed)
 }
 
 // twins are two tables with the same columns and rows.
@@ -130,7 +130,7 @@ type twins struct {
 	mode      datasource.Mode
 	db, plain *sql.DB
 	c         *coordinator
-	story     story
+	scenario  scenario
 	// table is changed in global transactions, and twin is changed through the plain driver.
 	table, twin string
 }
@@ -153,7 +153,7 @@ func (s statement) on(d schema.Dialect, table string) string {
 }
 
 // scenario describes a randomly generated table, and the statements that run on it.
-type story struct {
+type scenario struct {
 	key     column
 	columns []column
 	before  []statement
@@ -161,9 +161,9 @@ type story struct {
 	local [][]statement
 }
 
-func drawStory(t *rapid.T, columns []column) story {
-	s := story{columns: columns, key: rapid.SampledFrom(slices.DeleteFunc(slices.Clone(columns), func(c column) bool { return c.key == "" })).Draw(t, "key")}
-	keys := rapid.SliceOfN(s.key.values.Filter(names), 16, 16).Draw(t, "keys")
+func drawStory(t *rapid.T, columns []column) scenario {
+	s := scenario{columns: columns, key: rapid.SampledFrom(slices.DeleteFunc(slices.Clone(columns), func(c column) bool { return c.key == "" })).Draw(t, "key")}
+	keys := rapid.SliceOfN(s.key.values.Filter(isUsableKey), 16, 16).Draw(t, "keys")
 	for _, key := range keys[:10] {
 		s.before = append(s.before, s.insert(t, key))
 	}
@@ -177,7 +177,7 @@ func drawStory(t *rapid.T, columns []column) story {
 			case 1, 2:
 				local = append(local, s.insert(t, key))
 			default:
-				set, args := s.some(t)
+				set, args := s.drawColumns(t)
 				local = append(local, statement{"UPDATE %s SET " + strings.Join(set, " = ?, ") + " = ? WHERE k = ?", append(args, key)})
 			}
 		}
@@ -188,12 +188,12 @@ func drawStory(t *rapid.T, columns []column) story {
 
 // isUsableKey reports whether a value can be a primary key under AT, which refuses values that cannot be part of a lock
 // key.
-func names(key any) bool {
+func isUsableKey(key any) bool {
 	switch key := key.(type) {
 	case string:
 		return strings.TrimSpace(key) != "" && !strings.ContainsAny(key, ",;")
 	case sql.NullString:
-		return key.Valid && names(key.String)
+		return key.Valid && isUsableKey(key.String)
 	case []byte:
 		return len(key) > 0
 	}
@@ -201,7 +201,7 @@ func names(key any) bool {
 }
 
 // drawColumns picks random columns, most often all of them, and generates a value or NULL for each.
-func (s *story) some(t *rapid.T) (columns []string, args []any) {
+func (s *scenario) drawColumns(t *rapid.T) (columns []string, args []any) {
 	all := rapid.Bool().Draw(t, "all")
 	for i, c := range s.columns {
 		if i > 0 && !all && rapid.Bool().Draw(t, "leave out") {
@@ -213,8 +213,8 @@ func (s *story) some(t *rapid.T) (columns []string, args []any) {
 	return columns, args
 }
 
-func (s *story) insert(t *rapid.T, key any) statement {
-	columns, args := s.some(t)
+func (s *scenario) insert(t *rapid.T, key any) statement {
+	columns, args := s.drawColumns(t)
 	return statement{"INSERT INTO %s (k, " + strings.Join(columns, ", ") + ") VALUES (?" + strings.Repeat(", ?", len(columns)) + ")", append([]any{key}, args...)}
 }
 
@@ -227,15 +227,15 @@ func (w *twins) exec(text string) {
 // create creates both tables, and inserts the scenario's initial rows into w.table.
 func (w *twins) create() {
 	w.Helper()
-	declared := []string{"k " + w.story.key.key + " NOT NULL PRIMARY KEY"}
-	for _, c := range w.story.columns {
+	declared := []string{"k " + w.scenario.key.key + " NOT NULL PRIMARY KEY"}
+	for _, c := range w.scenario.columns {
 		declared = append(declared, c.name+" "+c.declared)
 	}
 	for _, table := range []string{w.table, w.twin} {
 		w.exec("CREATE TABLE " + table + " (" + strings.Join(declared, ", ") + ")")
 	}
 	filled := 0
-	for _, s := range w.story.before {
+	for _, s := range w.scenario.before {
 		_, err := w.plain.ExecContext(w.Context(), s.on(w.dialect, w.table), s.args...)
 		if err == nil {
 			filled++
@@ -263,7 +263,7 @@ func (w *twins) play(commit bool) {
 			}
 		}
 	}()
-	local := w.story.local
+	local := w.scenario.local
 	if w.mode == datasource.XA { // a second local transaction would wait for the rows of the first
 		local = [][]statement{slices.Concat(local...)}
 	}
@@ -298,7 +298,7 @@ func (w *twins) local(ctx context.Context, statements []statement) {
 	defer func() { _ = tx.Rollback() }() // it has ended, or the test has failed
 	for _, s := range statements {
 		_, err := tx.ExecContext(ctx, s.on(w.dialect, w.table), s.args...)
-		require.NoError(w, err, "%s (k %s; first argument %#v, last %#v)", s.text, w.story.key.key, s.args[0], s.args[len(s.args)-1])
+		require.NoError(w, err, "%s (k %s; first argument %#v, last %#v)", s.text, w.scenario.key.key, s.args[0], s.args[len(s.args)-1])
 	}
 	require.Equal(w, w.read(w.plain, "SELECT * FROM "+w.twin+" ORDER BY k"), w.read(tx, "SELECT * FROM "+w.table+" ORDER BY k"))
 	require.NoError(w, tx.Commit())
@@ -327,7 +327,7 @@ func (w *twins) end(b rm.Branch, commit bool) {
 func (w *twins) rows(table string) []string {
 	w.Helper()
 	var shown []string
-	for _, c := range append([]column{{name: "k", shown: w.story.key.shown}}, w.story.columns...) {
+	for _, c := range append([]column{{name: "k", shown: w.scenario.key.shown}}, w.scenario.columns...) {
 		expression := strings.ReplaceAll(strings.ReplaceAll(c.shown, "%[1]s", c.name), "%s", c.name)
 		switch w.dialect {
 		case datasource.PostgreSQL:

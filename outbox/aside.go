@@ -25,12 +25,12 @@ type Backlog struct {
 // Backlog counts the unsent messages. It scans the whole outbox table, which is small unless something is wrong.
 func (o *Outbox) Backlog(ctx context.Context) (b Backlog, err error) {
 	var oldest int64
-	err = o.db.QueryRowContext(outside(ctx), "SELECT COUNT(*) - COALESCE(SUM(set_aside), 0), COALESCE(SUM(set_aside), 0), "+
+	err = o.db.QueryRowContext(withoutGlobalTx(ctx), "SELECT COUNT(*) - COALESCE(SUM(set_aside), 0), COALESCE(SUM(set_aside), 0), "+
 		"COALESCE(MIN(CASE WHEN set_aside = 0 THEN created END), 0) FROM qiao_outbox").Scan(&b.Waiting, &b.SetAside, &oldest)
 	if err != nil {
 		return b, fmt.Errorf("outbox: count messages: %w", err)
 	}
-	b.Overdue, err = o.countOverdue(outside(ctx))
+	b.Overdue, err = o.countOverdue(withoutGlobalTx(ctx))
 	if err != nil {
 		return b, fmt.Errorf("outbox: count messages: %w", err)
 	}
@@ -51,7 +51,7 @@ type Aside struct {
 
 // SetAside returns up to limit dead letters, oldest first.
 func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err error) {
-	rows, err := o.db.QueryContext(outside(ctx), o.sql("SELECT attempts, last_error, "+columns+" FROM qiao_outbox WHERE set_aside = 1 ORDER BY id LIMIT ?"), limit)
+	rows, err := o.db.QueryContext(withoutGlobalTx(ctx), o.rebind("SELECT attempts, last_error, "+messageColumns+" FROM qiao_outbox WHERE set_aside = 1 ORDER BY id LIMIT ?"), limit)
 	if err != nil {
 		return nil, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
@@ -71,7 +71,7 @@ func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err er
 // Retry puts the dead letters with these message IDs back into the queue, and returns how many it found. Later messages
 // with the same key may have been sent in the meantime, so a retried message can arrive out of order.
 func (o *Outbox) Retry(ctx context.Context, ids ...string) (int64, error) {
-	return o.changeAside(ctx, "UPDATE "+o.byID("qiao_outbox")+" SET set_aside = 0, attempts = 0", ids)
+	return o.changeAside(ctx, "UPDATE "+o.withIndexHint("qiao_outbox")+" SET set_aside = 0, attempts = 0", ids)
 }
 
 // Discard deletes the dead letters with these message IDs, and returns how many it found.
@@ -87,19 +87,19 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 	if len(ids) == 0 {
 		return 0, nil
 	}
-	list, args := in(ids)
+	list, args := inList(ids)
 	var found []rowID
 	query := "SELECT id, message_id FROM qiao_outbox WHERE set_aside = 1 AND message_id IN " + list + " ORDER BY id"
-	err = o.each(outside(ctx), query, args, func(rows *sql.Rows) error {
+	err = o.forEachRow(withoutGlobalTx(ctx), query, args, func(rows *sql.Rows) error {
 		var r rowID
-		err := rows.Scan(&r.id, &r.message)
+		err := rows.Scan(&r.id, &r.messageID)
 		found = append(found, r)
 		return err
 	})
 	if err != nil {
 		return 0, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
-	n, err = o.change(outside(ctx), o.db, statement+" WHERE set_aside = 1 AND", found)
+	n, err = o.execOnRows(withoutGlobalTx(ctx), o.db, statement+" WHERE set_aside = 1 AND", found)
 	if err != nil {
 		return n, fmt.Errorf("outbox: messages that were set aside: %w", err)
 	}
@@ -109,23 +109,23 @@ func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string
 // recordFailure stores the error of a failed message in its row. If countsAsAttempt is true, it also increments the
 // message's attempt counter. It sets the message aside, and returns true, if permanent is true or the counter has
 // reached maxAttempts.
-func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bool, limit int, cause error) (aside bool, err error) {
+func (o *Outbox) recordFailure(ctx context.Context, id int64, countsAsAttempt, permanent bool, maxAttempts int, cause error) (aside bool, err error) {
 	var attempts int
-	if err := o.db.QueryRowContext(ctx, o.sql("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {
+	if err := o.db.QueryRowContext(ctx, o.rebind("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)
 	}
-	if counts {
+	if countsAsAttempt {
 		attempts++
 	}
-	aside = refused || attempts >= limit
+	aside = permanent || attempts >= maxAttempts
 	setAsideColumn := 0
 	if aside {
 		setAsideColumn = 1
 	}
 
 	const maxErrorLength = 1000 // in characters
-	_, err = o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?"),
-		attempts, setAsideColumn, storable(errdoc.Strip(cause.Error()), maxErrorLength), id)
+	_, err = o.db.ExecContext(ctx, o.rebind("UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?"),
+		attempts, setAsideColumn, sanitizeText(errdoc.Strip(cause.Error()), maxErrorLength), id)
 	if err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)
 	}

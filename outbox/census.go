@@ -49,11 +49,11 @@ func (o *Outbox) takeCensus(ctx context.Context, previous *census) (*census, err
 		return nil, err
 	}
 	if full {
-		newest, err := o.newest(ctx)
+		maxID, err := o.maxRowID(ctx)
 		if err != nil {
 			return nil, err
 		}
-		newestWindowStart := max(newest, last) - int64(censusWindow) + 1
+		newestWindowStart := max(maxID, last) - int64(censusWindow) + 1
 		from := min(c.firstDue, newestWindowStart)
 		if previous != nil {
 			from = min(from, previous.firstDue)
@@ -76,14 +76,14 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 		xid                string
 	}
 	var window []row
-	writers := map[string]bool{}
+	xids := map[string]bool{}
 	const query = "SELECT id, created, set_aside, xid FROM qiao_outbox WHERE id >= ? ORDER BY id LIMIT ?"
-	err = o.each(ctx, query, []any{from, censusWindow}, func(rows *sql.Rows) error {
+	err = o.forEachRow(ctx, query, []any{from, censusWindow}, func(rows *sql.Rows) error {
 		var r row
 		err := rows.Scan(&r.id, &r.created, &r.aside, &r.xid)
 		window = append(window, r)
 		if r.aside == 0 && r.xid != "" {
-			writers[r.xid] = true
+			xids[r.xid] = true
 		}
 		return err
 	})
@@ -91,7 +91,7 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 		return 0, false, fmt.Errorf("count messages: %w", err)
 	}
 
-	open, err := o.open(ctx, writers)
+	unfinished, err := o.unfinishedXIDs(ctx, xids)
 	if err != nil {
 		return 0, false, err
 	}
@@ -99,7 +99,7 @@ func (o *Outbox) countWindow(ctx context.Context, c *census, from int64) (last i
 		last = r.id
 		if r.aside != 0 {
 			c.aside.add(r.created)
-		} else if !open[r.xid] {
+		} else if !unfinished[r.xid] {
 			c.due.add(r.created)
 			c.firstDue = min(c.firstDue, r.id)
 		}

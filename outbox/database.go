@@ -22,7 +22,7 @@ type database struct {
 
 // requireTable checks that a table exists. If it does not, the error names the qiao command that creates the table.
 func (d database) requireTable(ctx context.Context, table, command string) error {
-	switch err := ddl.Ask(outside(ctx), d.db, "SELECT 1 FROM "+table+" WHERE 1 = 0"); {
+	switch err := ddl.Ask(withoutGlobalTx(ctx), d.db, "SELECT 1 FROM "+table+" WHERE 1 = 0"); {
 	case sqlerr.NoTable(err):
 		return fmt.Errorf("%w: create the table %s with qiao %s", err, table, command)
 	case err != nil:
@@ -34,7 +34,7 @@ func (d database) requireTable(ctx context.Context, table, command string) error
 // warnOfShardingProxy logs a warning if the table is behind a sharding proxy.
 func (d database) warnOfShardingProxy(ctx context.Context, table string) {
 	if d.driver != "sqlite" {
-		shardproxy.Warn(outside(ctx), d.db, d.driver == "pgx", table)
+		shardproxy.Warn(withoutGlobalTx(ctx), d.db, d.driver == "pgx", table)
 	}
 }
 
@@ -51,7 +51,7 @@ func (d database) readName(ctx context.Context) string {
 		query = "SELECT file FROM pragma_database_list WHERE name = 'main'"
 	}
 	var name string
-	err := d.db.QueryRowContext(outside(ctx), query).Scan(&name)
+	err := d.db.QueryRowContext(withoutGlobalTx(ctx), query).Scan(&name)
 	if err != nil || name == "" {
 		return d.driver
 	}
@@ -74,62 +74,62 @@ func (d database) hasTable(ctx context.Context, table string) (has bool, err err
 	return has, err
 }
 
-// byID returns the table reference for a statement that locks rows by primary key. For MySQL and MariaDB it adds an
+// withIndexHint returns the table reference for a statement that locks rows by primary key. For MySQL and MariaDB it adds an
 // index hint. Without the hint they scan a small table, and the statement would then wait for every uncommitted row in
 // it.
-func (d database) byID(table string) string {
+func (d database) withIndexHint(table string) string {
 	if d.driver == "mysql" {
 		return table + " FORCE INDEX (PRIMARY)"
 	}
 	return table
 }
 
-// deleteByID returns the start of a DELETE statement that selects rows by primary key, with the index hint of byID.
+// deleteByID returns the start of a DELETE statement that selects rows by primary key, with the index hint of withIndexHint.
 func (d database) deleteByID(table string) string {
 	if d.driver == "mysql" {
-		return "DELETE " + table + " FROM " + d.byID(table) // only the multiple-table syntax accepts a hint
+		return "DELETE " + table + " FROM " + d.withIndexHint(table) // only the multiple-table syntax accepts a hint
 	}
 	return "DELETE FROM " + table
 }
 
-// perStatement is the largest number of values in an IN list, and the page size of bulk operations. MariaDB converts a
+// maxPerStatement is the largest number of values in an IN list, and the page size of bulk operations. MariaDB converts a
 // list of 1,000 values into a join, which may scan the table.
-const perStatement = 500
+const maxPerStatement = 500
 
 // forEachRow runs a query and calls scanRow for each row of the result.
-func (d database) each(ctx context.Context, query string, args []any, row func(*sql.Rows) error) error {
-	rows, err := d.db.QueryContext(ctx, d.sql(query), args...)
+func (d database) forEachRow(ctx context.Context, query string, args []any, scanRow func(*sql.Rows) error) error {
+	rows, err := d.db.QueryContext(ctx, d.rebind(query), args...)
 	if err != nil {
 		return err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		if err := row(rows); err != nil {
+		if err := scanRow(rows); err != nil {
 			return err
 		}
 	}
 	return rows.Err()
 }
 
-// sql converts the "?" placeholders of a statement to the database's syntax, which is $1, $2, … for PostgreSQL.
-func (d database) sql(statement string) string {
+// rebind converts the "?" placeholders of a statement to the database's syntax, which is $1, $2, … for PostgreSQL.
+func (d database) rebind(statement string) string {
 	if d.driver != "pgx" {
 		return statement
 	}
 	return placeholder.Number(statement)
 }
 
-// in returns a placeholder list such as "(?, ?, ?)" for an IN condition, and the values as its arguments.
-func in[T any](values []T) (list string, args []any) {
+// inList returns a placeholder list such as "(?, ?, ?)" for an IN condition, and the values as its arguments.
+func inList[T any](values []T) (list string, args []any) {
 	for _, v := range values {
 		args = append(args, v)
 	}
 	return "(" + strings.TrimSuffix(strings.Repeat("?, ", len(values)), ", ") + ")", args
 }
 
-// storable makes text safe to store in a column of limit characters. It replaces zero bytes and invalid UTF-8 with "?",
+// sanitizeText makes text safe to store in a column of limit characters. It replaces zero bytes and invalid UTF-8 with "?",
 // and truncates the result.
-func storable(text string, limit int) string {
+func sanitizeText(text string, limit int) string {
 	text = strings.ReplaceAll(text, "\x00", "?")
 	text = strings.ToValidUTF8(text, "?")
 	return fmt.Sprintf("%.*s", limit, text)

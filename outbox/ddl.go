@@ -15,9 +15,9 @@ func DDL(driver string) (string, error) { return readScript("", driver) }
 
 // DelayedDDL is like DDL, but its script also creates the table for delayed messages (see [Message.Due]).
 func DelayedDDL(driver string) (string, error) {
-	usual, _ := DDL(driver) // an unknown driver is reported by the next call
+	base, _ := DDL(driver) // an unknown driver is reported by the next call
 	delayed, err := readScript("delayed_", driver)
-	return usual + delayed, err
+	return base + delayed, err
 }
 
 // InboxDDL is like DDL, but its script creates the table of an [Inbox].
@@ -26,17 +26,17 @@ func InboxDDL(driver string) (string, error) { return readScript("inbox_", drive
 // CreateTables creates the outbox's tables if they do not exist. It returns an error if an existing table lacks a
 // required column.
 func CreateTables(ctx context.Context, db *sql.DB, driver string) error {
-	return create(ctx, db, driver, DDL, "the tables of the outbox")
+	return createFromScript(ctx, db, driver, DDL, "the tables of the outbox")
 }
 
 // CreateDelayedTables is like CreateTables, but also creates the table for delayed messages. It runs [DelayedDDL].
 func CreateDelayedTables(ctx context.Context, db *sql.DB, driver string) error {
-	return create(ctx, db, driver, DelayedDDL, "the tables of the outbox")
+	return createFromScript(ctx, db, driver, DelayedDDL, "the tables of the outbox")
 }
 
 // CreateInboxTable is like CreateTables, but creates the table of an [Inbox]. It runs [InboxDDL].
 func CreateInboxTable(ctx context.Context, db *sql.DB, driver string) error {
-	return create(ctx, db, driver, InboxDDL, "the table of the inbox")
+	return createFromScript(ctx, db, driver, InboxDDL, "the table of the inbox")
 }
 
 // readScript returns the embedded SQL script for a driver. The prefix of the file name selects the tables.
@@ -55,13 +55,13 @@ func readScript(prefix, driver string) (string, error) {
 }
 
 // createFromScript runs the script that scriptFor returns for the driver. The description names the tables in errors.
-func create(ctx context.Context, db *sql.DB, driver string, scriptOf func(string) (string, error), what string) error {
-	script, err := scriptOf(driver)
+func createFromScript(ctx context.Context, db *sql.DB, driver string, scriptFor func(string) (string, error), description string) error {
+	script, err := scriptFor(driver)
 	if err != nil {
 		return err
 	}
 	if err := ddl.Create(ctx, db, script); err != nil {
-		return fmt.Errorf("create %s: %w", what, err)
+		return fmt.Errorf("create %s: %w", description, err)
 	}
 	return nil
 }

@@ -32,7 +32,7 @@ type dueMessage struct {
 type delayedScan struct {
 	hasTable bool
 	// nextRead is the earliest time for reading the next page.
-	next time.Time
+	nextRead time.Time
 	// after is the last message of the previous page. Continuing after it lets the scan get past messages that cannot
 	// be moved because their global transactions are stuck.
 	after dueMessage
@@ -43,18 +43,18 @@ type delayedScan struct {
 func (r *Relay) queueDue(ctx context.Context) {
 	s := &r.delayed
 	now := r.now()
-	if now.Before(s.next) {
+	if now.Before(s.nextRead) {
 		return
 	}
 	page, err := r.moveNextDuePage(ctx, now)
 	r.logOutcome(ctx, delayedTable, "the outbox relay cannot queue delayed messages; it tries again", err, "table", delayedTable)
 	switch {
 	case err != nil || !s.hasTable:
-		*s = delayedScan{next: now.Add(delayedRetry)}
-	case len(page) == perStatement: // the page was full, so the next round continues after it
+		*s = delayedScan{nextRead: now.Add(delayedRetry)}
+	case len(page) == maxPerStatement: // the page was full, so the next round continues after it
 		*s = delayedScan{hasTable: true, after: page[len(page)-1]}
 	default: // the scan is complete, and starts again after the polling interval
-		*s = delayedScan{hasTable: true, next: now.Add(r.cfg.Poll)}
+		*s = delayedScan{hasTable: true, nextRead: now.Add(r.cfg.Poll)}
 	}
 }
 
@@ -63,17 +63,17 @@ func (r *Relay) queueDue(ctx context.Context) {
 func (r *Relay) moveNextDuePage(ctx context.Context, now time.Time) (page []dueMessage, err error) {
 	s := &r.delayed
 	if !s.hasTable {
-		s.hasTable, err = r.out.hasTable(ctx, delayedTable)
+		s.hasTable, err = r.outbox.hasTable(ctx, delayedTable)
 		if !s.hasTable { // the table is missing, or the check has failed
 			return nil, err
 		}
 	}
-	page, err = r.out.duePage(ctx, s.after, now)
+	page, err = r.outbox.duePage(ctx, s.after, now)
 	if err != nil {
 		return page, err
 	}
 	// Pass a copy, because moveCommitted filters the slice in place.
-	return page, r.out.moveCommitted(ctx, slices.Clone(page))
+	return page, r.outbox.moveCommitted(ctx, slices.Clone(page))
 }
 
 // duePage returns the next page of messages that are due at now, ordered by due time and ID. The page starts behind the
@@ -81,9 +81,9 @@ func (r *Relay) moveNextDuePage(ctx context.Context, now time.Time) (page []dueM
 func (o *Outbox) duePage(ctx context.Context, after dueMessage, now time.Time) (page []dueMessage, err error) {
 	const query = "SELECT id, message_id, due, xid FROM " + delayedTable +
 		" WHERE due BETWEEN ? AND ? AND (due > ? OR id > ?) ORDER BY due, id LIMIT ?"
-	err = o.each(ctx, query, []any{after.due, now.UnixMilli(), after.due, after.id, perStatement}, func(rows *sql.Rows) error {
+	err = o.forEachRow(ctx, query, []any{after.due, now.UnixMilli(), after.due, after.id, maxPerStatement}, func(rows *sql.Rows) error {
 		var m dueMessage
-		err := rows.Scan(&m.id, &m.message, &m.due, &m.xid)
+		err := rows.Scan(&m.id, &m.messageID, &m.due, &m.xid)
 		page = append(page, m)
 		return err
 	})
@@ -92,12 +92,12 @@ func (o *Outbox) duePage(ctx context.Context, after dueMessage, now time.Time) (
 
 // withoutUndecided removes the messages whose global transactions have not ended. It modifies page in place.
 func (o *Outbox) withoutUndecided(ctx context.Context, page []dueMessage) ([]dueMessage, error) {
-	writers := map[string]bool{}
+	xids := map[string]bool{}
 	for _, m := range page {
-		writers[m.xid] = true
+		xids[m.xid] = true
 	}
-	open, err := o.open(ctx, writers)
-	return slices.DeleteFunc(page, func(m dueMessage) bool { return open[m.xid] }), err
+	unfinished, err := o.unfinishedXIDs(ctx, xids)
+	return slices.DeleteFunc(page, func(m dueMessage) bool { return unfinished[m.xid] }), err
 }
 
 // moveCommitted moves messages to the outbox table, in one local transaction. It skips messages whose global
@@ -115,15 +115,15 @@ func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after Commit
-	if err := o.move(ctx, tx, page); err != nil {
+	if err := o.moveToOutbox(ctx, tx, page); err != nil {
 		return err
 	}
 	return tx.Commit()
 }
 
-// move copies the messages to the outbox table and deletes them from the delayed table. It returns an error if they
+// moveToOutbox copies the messages to the outbox table and deletes them from the delayed table. It returns an error if they
 // have changed concurrently, and the caller must then roll tx back.
-func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error {
+func (o *Outbox) moveToOutbox(ctx context.Context, tx *sql.Tx, page []dueMessage) error {
 	rows := make([]rowID, len(page))
 	ids := make([]int64, len(page))
 	xids := make([]string, len(page))
@@ -133,9 +133,9 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 		xids[i] = m.xid
 	}
 
-	chosen, args := o.withIDs(ids)
-	result, err := tx.ExecContext(ctx, o.sql("INSERT INTO qiao_outbox ("+columns+") SELECT "+delayedColumns+
-		" FROM "+o.byID(delayedTable)+" WHERE "+chosen+" ORDER BY due, id"), args...)
+	idCondition, args := o.whereIDs(ids)
+	result, err := tx.ExecContext(ctx, o.rebind("INSERT INTO qiao_outbox ("+messageColumns+") SELECT "+delayedColumns+
+		" FROM "+o.withIndexHint(delayedTable)+" WHERE "+idCondition+" ORDER BY due, id"), args...)
 	if err != nil {
 		return err
 	}
@@ -143,20 +143,20 @@ func (o *Outbox) move(ctx context.Context, tx *sql.Tx, page []dueMessage) error 
 	if err != nil {
 		return err
 	}
-	deleted, err := o.change(ctx, tx, o.deleteByID(delayedTable)+" WHERE", rows)
+	deleted, err := o.execOnRows(ctx, tx, o.deleteByID(delayedTable)+" WHERE", rows)
 	if err != nil {
 		return err
 	}
 
 	// Check for undo records again, because a lagging replica may have served the first check. The rows are locked at
 	// this point, so no rollback can complete during this check.
-	list, args := in(xids)
-	var records int
-	err = tx.QueryRowContext(ctx, o.sql("SELECT COUNT(*) FROM undo_log WHERE xid IN "+list), args...).Scan(&records)
+	list, args := inList(xids)
+	var undoRecords int
+	err = tx.QueryRowContext(ctx, o.rebind("SELECT COUNT(*) FROM undo_log WHERE xid IN "+list), args...).Scan(&undoRecords)
 	if err != nil {
 		return err
 	}
-	if records > 0 || deleted != copied {
+	if undoRecords > 0 || deleted != copied {
 		return errors.New("they changed while they were being moved")
 	}
 	return nil
@@ -171,6 +171,6 @@ func (o *Outbox) countOverdue(ctx context.Context) (n int, err error) {
 	if !exists {
 		return 0, nil
 	}
-	err = o.db.QueryRowContext(ctx, o.sql("SELECT COUNT(*) FROM "+delayedTable+" WHERE due <= ?"), time.Now().UnixMilli()).Scan(&n)
+	err = o.db.QueryRowContext(ctx, o.rebind("SELECT COUNT(*) FROM "+delayedTable+" WHERE due <= ?"), time.Now().UnixMilli()).Scan(&n)
 	return n, err
 }

@@ -36,7 +36,7 @@ func TestDelayedMessagesLeaveWhenDue(t *testing.T) {
 
 func TestDelayedMessagesPassThoseOfAnOpenTransaction(t *testing.T) {
 	onAll(t, func(g *rig) {
-		const held = perStatement + 10
+		const held = maxPerStatement + 10
 		g.now = time.Now().Add(time.Hour)
 		require.NoError(g, CreateDelayedTables(g.Context(), g.db, g.driver))
 		g.fill(held+1, func(i int) Message { return Message{ID: fmt.Sprint(i), Topic: "t", Due: time.Unix(1, 0)} })

@@ -25,8 +25,8 @@ func (e event) fired() bool {
 	}
 }
 
-// cancels blocks until the event fires, and then calls cancel. It returns without calling cancel if ctx ends first.
-func (e event) cancels(ctx context.Context, cancel context.CancelFunc) {
+// cancelOnFire blocks until the event fires, and then calls cancel. It returns without calling cancel if ctx ends first.
+func (e event) cancelOnFire(ctx context.Context, cancel context.CancelFunc) {
 	select {
 	case <-e.done:
 		cancel()

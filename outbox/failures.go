@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// failures is a relay's in-memory record of failed calls of Send. An error does not say whether one message, its topic
+// failureTracker is a relay's in-memory record of failed calls of Send. An error does not say whether one message, its topic
 // or the whole broker is at fault, so failures are tracked at all three levels. The scheduler in schedule.go uses them
 // to choose the next messages. DESIGN.md explains the strategy, with these terms:
 //
@@ -14,26 +14,26 @@ import (
 //   - A topic becomes suspect when one of its untried messages fails in that way.
 //   - A probe sends one untried message of a suspect topic, to find messages that work.
 //   - A retry sends one message that has failed before.
-type failures struct {
+type failureTracker struct {
 	// messages holds the failures of each message, by row ID.
-	messages map[int64]*failure
+	messages map[int64]*failureStreak
 	// topics has an entry for each topic that has a failed message.
 	topics map[string]*topicFailures
 	// broker holds the failures since the last successful call, for any topic.
-	broker failure
+	broker failureStreak
 	// sentCount counts the messages that the broker has accepted.
-	sent int
+	sentCount int
 	// lastFailureWasRetry is true if the latest failed call with a single message was a retry. It makes probes and
 	// retries alternate.
-	retried bool
+	lastFailureWasRetry bool
 }
 
-// failure describes a series of consecutive failures of a message, a topic or the broker.
-type failure struct {
-	times int
+// failureStreak describes a series of consecutive failures of a message, a topic or the broker.
+type failureStreak struct {
+	count int
 	last  time.Time
 	// sentCount is the value of failureTracker.sentCount at the last failure.
-	sent int
+	sentCount int
 	// isolated is true if the broker accepted other messages between the last two failures. Only then is the message or
 	// topic known to be at fault, rather than the broker.
 	isolated bool
@@ -41,48 +41,48 @@ type failure struct {
 
 // topicFailures is the state of a topic that has failed messages.
 type topicFailures struct {
-	failure
+	failureStreak
 	// failedMessages counts the topic's failed messages that are still waiting to be sent.
-	messages int
+	failedMessages int
 	// suspect is set when an untried message fails. It is cleared when the topic's oldest untried message, or a retry,
 	// succeeds.
 	suspect bool
 	// probeIndex is the position in the rotation of probes: probeIndex % probePlaces selects the place of the next
 	// probe. It advances after a failed probe, and after a successful probe at the places fromNewest and fromBetween.
-	probes int
+	probeIndex int
 	// newestSucceeded is true if the last attempt with the topic's newest untried messages has succeeded. The relay
 	// then keeps sending from that end.
-	newestWork bool
+	newestSucceeded bool
 	// credit is the number of further probes that may fail without a pause. A success earns credit, because it shows
 	// that only some of the topic's messages are bad, and the good messages can be found only by trying them.
 	credit int
 	// yieldUntil is the time until which the topic pauses in favor of messages that work (see mustYield). The pause is
 	// yieldFactor times as long as the topic's last failed call took, up to maxBackoff.
-	yield time.Time
+	yieldUntil time.Time
 }
 
 const (
 	// maxCredit is the limit for topicFailures.credit. It bounds the burst of calls that a broker receives when it goes
 	// down.
 	maxCredit = 100
-	// probePause is the longest pause between probes.
-	probePause = time.Second
+	// maxProbePause is the longest pause between probes.
+	maxProbePause = time.Second
 	// yieldFactor is the ratio of a topic's pause to the duration of its failed call; see topicFailures.yieldUntil.
 	yieldFactor = 9
 )
 
 // attemptSource identifies how the messages of an attempt were chosen: from one of the three probe places, or as a
 // retry. Ordinary batches use fromOldest.
-type source int
+type attemptSource int
 
 const (
 	// Probes rotate through three places among a topic's untried messages. Probing the oldest message guarantees that
 	// every message is eventually tried. Probing the newest gets past any number of failing messages. Probing in
 	// between finds good messages that have failing messages on both sides.
-	oldest source = iota
-	newest
-	between
-	retry
+	fromOldest attemptSource = iota
+	fromNewest
+	fromBetween
+	fromRetry
 
 	probePlaces = 3
 )
@@ -90,24 +90,24 @@ const (
 // attempt describes one call of Send: its messages, and how they were chosen.
 type attempt struct {
 	batch  []*entry
-	source source
+	source attemptSource
 }
 
-// suspects reports whether e is a suspect message: either it has failed, or its topic is suspect.
-func (f *failures) suspects(e *entry) bool {
+// isSuspect reports whether e is a suspect message: either it has failed, or its topic is suspect.
+func (f *failureTracker) isSuspect(e *entry) bool {
 	return f.messages[e.id] != nil || f.topicIsSuspect(e.topic)
 }
 
-func (f *failures) topicIsSuspect(name string) bool {
+func (f *failureTracker) topicIsSuspect(name string) bool {
 	t := f.topics[name]
 	return t != nil && t.suspect
 }
 
-// add records a failed call of Send. If the call had several messages, it is recorded only against the broker, because
+// recordFailure records a failed call of Send. If the call had several messages, it is recorded only against the broker, because
 // it is unknown which message caused the failure.
 //
 // recordFailure returns true if the failure has used up a unit of the topic's credit, so that no pause needs to follow.
-func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit bool) {
+func (f *failureTracker) recordFailure(a attempt, now time.Time, took time.Duration) (onCredit bool) {
 	f.broker = *f.extendStreak(&f.broker, now)
 	if len(a.batch) > 1 {
 		return false
@@ -119,27 +119,27 @@ func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit b
 		t = &topicFailures{}
 		f.topics[e.topic] = t
 	}
-	t.yield = now.Add(min(yieldFactor*took, longestPause))
-	f.retried = f.messages[e.id] != nil
+	t.yieldUntil = now.Add(min(yieldFactor*took, maxBackoff))
+	f.lastFailureWasRetry = f.messages[e.id] != nil
 	f.messages[e.id] = f.extendStreak(f.messages[e.id], now)
-	if f.retried {
-		if t.times > 0 {
+	if f.lastFailureWasRetry {
+		if t.count > 0 {
 			// A failed retry says little about the untried messages, so it does not restart the pause between probes.
 			last := t.last
-			t.failure = *f.extendStreak(&t.failure, now)
+			t.failureStreak = *f.extendStreak(&t.failureStreak, now)
 			t.last = last
 		}
 		return false
 	}
 
 	// An untried message has failed.
-	t.failure = *f.extendStreak(&t.failure, now)
-	t.messages++
+	t.failureStreak = *f.extendStreak(&t.failureStreak, now)
+	t.failedMessages++
 	t.suspect = true
-	if a.source == newest && t.newestWork {
-		t.newestWork = false
+	if a.source == fromNewest && t.newestSucceeded {
+		t.newestSucceeded = false
 	} else {
-		t.probes++
+		t.probeIndex++
 	}
 	onCredit = t.credit > 0
 	t.credit = max(t.credit-1, 0)
@@ -148,23 +148,23 @@ func (f *failures) add(a attempt, now time.Time, took time.Duration) (onCredit b
 
 // extendStreak returns a new streak that continues old with a failure at the time now. old is nil or empty if this
 // is the first failure. It is not modified.
-func (f *failures) extendStreak(old *failure, now time.Time) *failure {
-	if old == nil || old.times == 0 {
-		old = &failure{sent: f.sent}
+func (f *failureTracker) extendStreak(old *failureStreak, now time.Time) *failureStreak {
+	if old == nil || old.count == 0 {
+		old = &failureStreak{sentCount: f.sentCount}
 	}
-	return &failure{times: old.times + 1, last: now, sent: f.sent, isolated: f.sent > old.sent}
+	return &failureStreak{count: old.count + 1, last: now, sentCount: f.sentCount, isolated: f.sentCount > old.sentCount}
 }
 
-// accepted records a successful call of Send. It resets the backoff of the broker and of the messages' topics, and
+// recordSuccess records a successful call of Send. It resets the backoff of the broker and of the messages' topics, and
 // gives these topics credit.
-func (f *failures) accepted(a attempt) {
-	f.broker = failure{}
-	f.sent += len(a.batch)
+func (f *failureTracker) recordSuccess(a attempt) {
+	f.broker = failureStreak{}
+	f.sentCount += len(a.batch)
 	for _, e := range a.batch {
 		f.forget(e)
 		if t := f.topics[e.topic]; t != nil {
-			t.failure = failure{}
-			t.credit = min(t.messages, maxCredit)
+			t.failureStreak = failureStreak{}
+			t.credit = min(t.failedMessages, maxCredit)
 		}
 	}
 
@@ -173,26 +173,26 @@ func (f *failures) accepted(a attempt) {
 		return
 	}
 	switch {
-	case a.source == oldest || a.source == retry:
+	case a.source == fromOldest || a.source == fromRetry:
 		t.suspect = false
-	case a.source == newest && !t.newestWork:
-		t.newestWork = true
-		t.probes++
-	case a.source == between:
-		t.probes++
+	case a.source == fromNewest && !t.newestSucceeded:
+		t.newestSucceeded = true
+		t.probeIndex++
+	case a.source == fromBetween:
+		t.probeIndex++
 	}
 }
 
 // forget removes the failure record of a message that was sent or set aside. It also removes the topic's record if this
 // was the topic's last failed message.
-func (f *failures) forget(e *entry) {
+func (f *failureTracker) forget(e *entry) {
 	if f.messages[e.id] == nil {
 		return
 	}
 	delete(f.messages, e.id)
 	if t := f.topics[e.topic]; t != nil {
-		t.messages--
-		if t.messages == 0 {
+		t.failedMessages--
+		if t.failedMessages == 0 {
 			delete(f.topics, e.topic)
 		}
 	}
@@ -200,8 +200,8 @@ func (f *failures) forget(e *entry) {
 
 // retain removes the failure records of all messages and topics that do not occur in entries. It returns the row IDs of
 // the removed messages.
-func (f *failures) retain(entries []entry) (gone []int64) {
-	messages := map[int64]*failure{}
+func (f *failureTracker) retain(entries []entry) (removed []int64) {
+	messages := map[int64]*failureStreak{}
 	topics := map[string]*topicFailures{}
 	for _, e := range entries {
 		m := f.messages[e.id]
@@ -210,38 +210,38 @@ func (f *failures) retain(entries []entry) (gone []int64) {
 			continue
 		}
 		if topics[e.topic] == nil {
-			t.messages = 0
+			t.failedMessages = 0
 			topics[e.topic] = t
 		}
-		t.messages++
+		t.failedMessages++
 		messages[e.id] = m
 	}
 	for id := range f.messages {
 		if messages[id] == nil {
-			gone = append(gone, id)
+			removed = append(removed, id)
 		}
 	}
 	f.messages = messages
 	f.topics = topics
-	return gone
+	return removed
 }
 
 // remainingBackoff returns how much of the backoff after the last failure remains. The backoff is capped at limit. A
 // result of zero or less means that the backoff is over.
-func (f *failure) left(now time.Time, longest time.Duration) time.Duration {
-	if f.times == 0 {
+func (f *failureStreak) remainingBackoff(now time.Time, limit time.Duration) time.Duration {
+	if f.count == 0 {
 		return 0
 	}
-	return f.last.Add(min(pause(f.times), longest)).Sub(now)
+	return f.last.Add(min(backoffAfter(f.count), limit)).Sub(now)
 }
 
 // The range of the exponential backoff after failures.
 const (
-	firstPause   = 100 * time.Millisecond
-	longestPause = 30 * time.Second
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 30 * time.Second
 )
 
-// pause returns the backoff after the given number of consecutive failures.
-func pause(failures int) time.Duration {
-	return backoff.Delay(failures-1, firstPause, longestPause)
+// backoffAfter returns the backoff after the given number of consecutive failures.
+func backoffAfter(failures int) time.Duration {
+	return backoff.Delay(failures-1, minBackoff, maxBackoff)
 }

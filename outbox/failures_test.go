@@ -108,7 +108,7 @@ func TestALongBacklogIsNotReadWhole(t *testing.T) {
 	maxLookahead = 200
 	g.fill(1000, func(int) Message { return Message{Topic: "bad", Key: "k"} })
 	g.idle(5 * time.Second)
-	require.Len(t, g.relay.queue.entries, maxLookahead+g.relay.page)
+	require.Len(t, g.relay.queue.entries, maxLookahead+g.relay.minSnapshotRows)
 	g.failBad(nil, 0)
 	g.await(1000)
 }

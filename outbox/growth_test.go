@@ -70,7 +70,7 @@ func TestABacklogCostsTheSameForEachMessage(t *testing.T) {
 			g.exec(g.db, "ALTER TABLE qiao_outbox SET (autovacuum_enabled = false)")
 		}
 		g.relay.cfg.Batch = min(*growth/10, 100)
-		g.relay.page = min(*growth/3, 1000)
+		g.relay.minSnapshotRows = min(*growth/3, 1000)
 		for _, name := range slices.Sorted(maps.Keys(obstacles)) {
 			drain := func(n int) (allocations, rows int) {
 				g.Logf("%d behind %s", n, name)

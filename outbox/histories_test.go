@@ -27,7 +27,7 @@ const (
 )
 
 // writtenMessage is the test's record of a message that a history has written.
-type written struct {
+type writtenMessage struct {
 	key, writer string
 	delivered   bool
 }
@@ -43,7 +43,7 @@ type world struct {
 	// outcomes holds the outcome of each global transaction, by XID. messages holds the messages in the order of
 	// writing; a message's ID is its index.
 	outcomes map[string]int
-	messages []*written
+	messages []*writtenMessage
 	// inSend is true while one relay is paused inside Send and the other relays run. They must not pause in the same
 	// way.
 	inSend bool
@@ -95,7 +95,7 @@ func (w *world) write() {
 	}
 	w.execute("BEGIN")
 	for range 1 + w.random.IntN(3) {
-		m := &written{key: []string{"", "a", "b"}[w.random.IntN(3)], writer: writer}
+		m := &writtenMessage{key: []string{"", "a", "b"}[w.random.IntN(3)], writer: writer}
 		w.execute("INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) VALUES (?, ?, ?, ?, '{}', x'00', 0)",
 			fmt.Sprint(len(w.messages)), writer, fmt.Sprint(w.random.IntN(3)), m.key)
 		w.messages = append(w.messages, m)
@@ -142,7 +142,7 @@ func (w *world) newRelay() *Relay {
 		Send: func(ctx context.Context, messages []Message) error { return w.send(r, messages) },
 	}, func() time.Time { return w.now })
 	require.NoError(w.t, err)
-	r.page = 6
+	r.minSnapshotRows = 6
 	return r
 }
 

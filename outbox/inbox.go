@@ -25,7 +25,7 @@ func OpenInbox(ctx context.Context, db *sql.DB, driver, consumer string) (*Inbox
 	if _, err := InboxDDL(driver); err != nil {
 		return nil, err
 	}
-	if consumer == "" || consumer != storable(consumer, 64) {
+	if consumer == "" || consumer != sanitizeText(consumer, 64) {
 		return nil, fmt.Errorf("inbox: the consumer's name %q must be text of 1 to 64 characters", consumer)
 	}
 	box := &Inbox{database{db, driver}, consumer}
@@ -48,14 +48,14 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 	}
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(box.consumer+"\x00"+id)))
 	for {
-		applied, err = box.applyFirst(ctx, digest, id, work)
+		applied, err = box.applyIfNew(ctx, digest, id, work)
 		if err != nil {
 			return false, fmt.Errorf("inbox: message %q: %w", id, err)
 		}
 		if applied {
 			return true, nil
 		}
-		recordExists, err := box.countRepeat(ctx, digest)
+		recordExists, err := box.recordDuplicate(ctx, digest)
 		if err != nil {
 			return false, fmt.Errorf("inbox: message %q: %w", id, err)
 		}
@@ -69,16 +69,16 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 // mysqlDeadlock is the number of MySQL's error ER_LOCK_DEADLOCK.
 const mysqlDeadlock = 1213
 
-// applyFirst inserts the inbox record of a message and runs work, in one local transaction. If the record already
+// applyIfNew inserts the inbox record of a message and runs work, in one local transaction. If the record already
 // exists, it returns false without running work. A concurrent delivery of the same message blocks at the INSERT.
-func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*sql.Tx) error) (bool, error) {
+func (box *Inbox) applyIfNew(ctx context.Context, digest, id string, work func(*sql.Tx) error) (bool, error) {
 	tx, err := box.db.BeginTx(ctx, nil)
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after Commit
 	const insert = "INSERT INTO qiao_inbox (digest, consumer, message_id, deliveries, applied) VALUES (?, ?, ?, 1, ?)"
-	_, err = tx.ExecContext(sqlctx.Bookkeeping(ctx), box.sql(insert), digest, box.consumer, storable(id, 255), time.Now().UnixMilli())
+	_, err = tx.ExecContext(sqlctx.Bookkeeping(ctx), box.rebind(insert), digest, box.consumer, sanitizeText(id, 255), time.Now().UnixMilli())
 	if sqlerr.Duplicate(err) {
 		return false, nil
 	}
@@ -86,7 +86,7 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 		// When one delivery rolls back while several others wait for its row, InnoDB lets one waiter continue and fails
 		// the rest with a deadlock error. So try again.
 		_ = tx.Rollback()
-		return box.applyFirst(ctx, digest, id, work)
+		return box.applyIfNew(ctx, digest, id, work)
 	}
 	if err != nil {
 		return false, err
@@ -97,13 +97,13 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 	return true, tx.Commit()
 }
 
-// countRepeat increments the delivery counter of a duplicate message, and reports whether its record still exists.
+// recordDuplicate increments the delivery counter of a duplicate message, and reports whether its record still exists.
 //
 // Under AT, the global transaction that inserted the record may still roll back. The UPDATE respects global row locks,
 // so it waits for that transaction's outcome. If the record is gone by then, the message must be applied again.
-func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) {
+func (box *Inbox) recordDuplicate(ctx context.Context, digest string) (bool, error) {
 	const update = "UPDATE qiao_inbox SET deliveries = deliveries + 1 WHERE digest = ?"
-	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true), box.sql(update), digest)
+	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true), box.rebind(update), digest)
 	if err != nil {
 		return false, err
 	}
@@ -114,7 +114,7 @@ func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) 
 // Clean deletes this consumer's records that are older than keep, and returns their number. A duplicate that arrives
 // after its record was deleted is applied again, so keep must be longer than the broker's retention time.
 func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64, err error) {
-	ctx = outside(ctx)
+	ctx = withoutGlobalTx(ctx)
 	before := time.Now().Add(-keep).UnixMilli()
 	for {
 		n, err := box.cleanPage(ctx, before)
@@ -131,12 +131,12 @@ func (box *Inbox) Clean(ctx context.Context, keep time.Duration) (deleted int64,
 // cleanPage deletes up to maxPerStatement of this consumer's records that were applied before the given Unix time in
 // milliseconds, and returns their number.
 func (box *Inbox) cleanPage(ctx context.Context, before int64) (int64, error) {
-	const old = " FROM qiao_inbox WHERE consumer = ? AND applied < ? ORDER BY applied LIMIT ?"
-	statement := "DELETE FROM qiao_inbox WHERE digest IN (SELECT digest" + old + ")"
+	const oldRecords = " FROM qiao_inbox WHERE consumer = ? AND applied < ? ORDER BY applied LIMIT ?"
+	statement := "DELETE FROM qiao_inbox WHERE digest IN (SELECT digest" + oldRecords + ")"
 	if box.driver == "mysql" {
-		statement = "DELETE" + old
+		statement = "DELETE" + oldRecords
 	}
-	result, err := box.db.ExecContext(ctx, box.sql(statement), box.consumer, before, perStatement)
+	result, err := box.db.ExecContext(ctx, box.rebind(statement), box.consumer, before, maxPerStatement)
 	if err != nil {
 		return 0, err
 	}

@@ -20,10 +20,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-func onEachInbox(t *testing.T, test func(t *testing.T, p *place)) {
+func onEachInbox(t *testing.T, test func(t *testing.T, p *testDatabase)) {
 	for name, on := range databases {
 		t.Run(name, func(t *testing.T) {
-			p := newPlace(t, on.driver, on.dsn(t))
+			p := newTestDatabase(t, on.driver, on.dsn(t))
 			_, err := outbox.OpenInbox(t.Context(), p.plain, p.driver, "points")
 			require.ErrorContains(t, err, "qiao inbox-table")
 			require.NoError(t, outbox.CreateInboxTable(t.Context(), p.plain, p.driver))
@@ -33,7 +33,7 @@ func onEachInbox(t *testing.T, test func(t *testing.T, p *place)) {
 }
 
 func TestAnInboxAppliesEachMessageOnce(t *testing.T) {
-	onEachInbox(t, func(t *testing.T, p *place) {
+	onEachInbox(t, func(t *testing.T, p *testDatabase) {
 		ctx, long := t.Context(), strings.Repeat("长", 300)
 		ids := []string{"a", "A", "a ", "\xff", "\x00", long + "1", long + "2"}
 		work := func(tx *sql.Tx) error { return p.out.Put(ctx, tx, outbox.Message{Topic: "t"}) }
@@ -76,7 +76,7 @@ func TestAnInboxAppliesEachMessageOnce(t *testing.T) {
 
 func TestInboxAndDelayedMessagesRollBackWithTheGlobalTransaction(t *testing.T) {
 	coordinator := servertest.Start(t)
-	onEachInbox(t, func(t *testing.T, p *place) {
+	onEachInbox(t, func(t *testing.T, p *testDatabase) {
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "inbox"})
 		require.NoError(t, err)
 		db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: p.driver, DSN: p.dsn, LockWait: 100 * time.Millisecond})
@@ -86,7 +86,7 @@ func TestInboxAndDelayedMessagesRollBackWithTheGlobalTransaction(t *testing.T) {
 		box, err := outbox.OpenInbox(t.Context(), db, p.driver, "points")
 		require.NoError(t, err)
 		consume := func(reply string, then func(applied bool) error) error {
-			return c.TM().Run(t.Context(), tm.Options{Name: "consume", Timeout: 5 * patience}, func(ctx context.Context) error {
+			return c.TM().Run(t.Context(), tm.Options{Name: "consume", Timeout: 5 * testTimeout}, func(ctx context.Context) error {
 				applied, err := box.Apply(ctx, "m", func(tx *sql.Tx) error {
 					return p.out.Put(ctx, tx, outbox.Message{ID: reply, Topic: "t", Due: time.Now()})
 				})
@@ -101,7 +101,7 @@ func TestInboxAndDelayedMessagesRollBackWithTheGlobalTransaction(t *testing.T) {
 		}
 		require.ErrorContains(t, consume("no table", expect(false)), "--delayed")
 		require.NoError(t, outbox.CreateDelayedTables(t.Context(), p.plain, p.driver))
-		sent := p.relay(t, everything)
+		sent := p.relay(t, acceptAll)
 		errStop := errors.New("stop")
 		require.ErrorIs(t, consume("never", func(bool) error {
 			assert.ErrorIs(t, consume("meanwhile", expect(false)), tm.ErrLockConflict, "it must not be acknowledged yet")

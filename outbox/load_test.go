@@ -18,7 +18,7 @@ import (
 var load = flag.Int("load", 15, "transactions of each writer in the test under load")
 
 // count increments a counter and puts a message with its new value, in one local transaction.
-func (p *place) count(ctx context.Context, counter int, commit bool) error {
+func (p *testDatabase) count(ctx context.Context, counter int, commit bool) error {
 	tx, err := p.plain.BeginTx(ctx, nil)
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (p *place) count(ctx context.Context, counter int, commit bool) error {
 func TestTwoRelaysUnderLoad(t *testing.T) {
 	for name, on := range databases {
 		t.Run(name, func(t *testing.T) {
-			p := newPlace(t, on.driver, on.dsn(t))
+			p := newTestDatabase(t, on.driver, on.dsn(t))
 			p.plain.SetMaxIdleConns(12)
 			for _, statement := range []string{
 				"CREATE TABLE counters (id INT PRIMARY KEY, n INT)", "INSERT INTO counters VALUES (0, 0), (1, 0), (2, 0), (3, 0)",
@@ -54,7 +54,7 @@ func TestTwoRelaysUnderLoad(t *testing.T) {
 			}
 			sent := make(chan outbox.Message, 16**load)
 			for range 2 {
-				relay, err := outbox.StartRelay(p.out, outbox.RelayConfig{Poll: 5 * time.Millisecond, Lease: patience,
+				relay, err := outbox.StartRelay(p.out, outbox.RelayConfig{Poll: 5 * time.Millisecond, Lease: testTimeout,
 					Send: func(_ context.Context, messages []outbox.Message) error {
 						for _, m := range messages {
 							sent <- m

@@ -15,9 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/backlog"
 )
 
-// collectWait is how long a collection of metrics waits for the databases. A count that takes longer continues, and its
+// collectTimeout is how long a collection of metrics waits for the databases. A count that takes longer continues, and its
 // result is used by the next collection.
-const collectWait = 2 * time.Second
+const collectTimeout = 2 * time.Second
 
 // monitors holds a monitor for each connection pool on which an outbox has been opened.
 //
@@ -29,7 +29,7 @@ var monitors = struct {
 }{byPool: map[weak.Pointer[sql.DB]]*monitor{}}
 
 // registerCollector registers collectSamples with the metrics on its first call.
-var observeMonitors = sync.OnceFunc(func() { backlog.Observe(collect) })
+var registerCollector = sync.OnceFunc(func() { backlog.Observe(collectSamples) })
 
 // monitor counts the messages of one outbox when metrics are collected.
 type monitor struct {
@@ -47,21 +47,21 @@ type monitor struct {
 	counting chan struct{}
 }
 
-// observe adds o to the metrics until its pool is closed.
-func observe(o *Outbox) {
-	observeMonitors()
+// addMonitor adds o to the metrics until its pool is closed.
+func addMonitor(o *Outbox) {
+	registerCollector()
 	pool := weak.Make(o.db)
 	monitors.Lock()
 	defer monitors.Unlock()
 	if monitors.byPool[pool] == nil {
 		monitors.byPool[pool] = &monitor{pool: pool, driver: o.driver, name: o.name,
 			log: backlog.NewFailureLog(backlog.Outbox, slog.Default())}
-		runtime.AddCleanup(o.db, forget, pool)
+		runtime.AddCleanup(o.db, removeMonitor, pool)
 	}
 }
 
-// forget removes the monitor of a pool that was closed or garbage collected.
-func forget(pool weak.Pointer[sql.DB]) {
+// removeMonitor removes the monitor of a pool that was closed or garbage collected.
+func removeMonitor(pool weak.Pointer[sql.DB]) {
 	monitors.Lock()
 	defer monitors.Unlock()
 	delete(monitors.byPool, pool)
@@ -73,10 +73,10 @@ func allMonitors() []*monitor {
 	return slices.Collect(maps.Values(monitors.byPool))
 }
 
-// collect returns the metrics of all outboxes. It queries the databases concurrently, so that a hanging database does
+// collectSamples returns the metrics of all outboxes. It queries the databases concurrently, so that a hanging database does
 // not hide the metrics of the others.
-func collect(ctx context.Context) []backlog.Sample {
-	ctx, cancel := context.WithTimeout(ctx, collectWait)
+func collectSamples(ctx context.Context) []backlog.Sample {
+	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()
 	var counts []<-chan struct{}
 	for _, m := range allMonitors() {
@@ -121,10 +121,10 @@ func (m *monitor) count(previous *census) {
 	defer m.endCount()
 	db := m.pool.Value()
 	if db == nil {
-		forget(m.pool)
+		removeMonitor(m.pool)
 		return
 	}
-	ctx, cancel := context.WithTimeout(outside(context.Background()), databaseWait)
+	ctx, cancel := context.WithTimeout(withoutGlobalTx(context.Background()), databaseTimeout)
 	defer cancel()
 	o := &Outbox{database: database{db, m.driver}}
 	c, err := o.takeCensus(ctx, previous)
@@ -133,7 +133,7 @@ func (m *monitor) count(previous *census) {
 		m.log.Done(ctx, m.name, "count")
 		m.record(c)
 	case strings.HasSuffix(err.Error(), "sql: database is closed"): // database/sql does not export this error
-		forget(m.pool)
+		removeMonitor(m.pool)
 	default:
 		m.log.Failed(ctx, m.name, "count", "the messages of the outbox cannot be counted; its metrics report them as overdue",
 			"database", m.name, "error", err)

@@ -104,7 +104,7 @@ func TestAnUnknownBacklogIsNotZero(t *testing.T) {
 			for range 5 {
 				asked := time.Now()
 				require.Equal(g, &tally{1, began}, g.gauge(backlog.Outbox))
-				require.LessOrEqual(g, time.Since(asked), collectWait)
+				require.LessOrEqual(g, time.Since(asked), collectTimeout)
 				time.Sleep(45 * time.Second) // on the fake clock
 			}
 			require.Equal(g, 3, g.gauge(backlog.OutboxSetAside).size)

@@ -53,7 +53,7 @@ type Outbox struct {
 	database
 	// forUpdate is " FOR UPDATE", or "" for SQLite. Appended to a query, it makes the primary serve the query, even
 	// behind a proxy that sends reads to replicas.
-	locking string
+	forUpdate string
 	// name is the name of the database, for metrics and logs.
 	name string
 }
@@ -66,9 +66,9 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	if _, err := DDL(driver); err != nil {
 		return nil, err
 	}
-	o := &Outbox{database: database{db, driver}, locking: " FOR UPDATE"}
+	o := &Outbox{database: database{db, driver}, forUpdate: " FOR UPDATE"}
 	if driver == "sqlite" {
-		o.locking = ""
+		o.forUpdate = ""
 	}
 	for table, command := range map[string]string{
 		"qiao_outbox": "outbox-table", "qiao_outbox_relay": "outbox-table", "undo_log": "undo-table",
@@ -79,7 +79,7 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	}
 	o.warnOfShardingProxy(ctx, "qiao_outbox")
 	o.name = o.readName(ctx)
-	observe(o)
+	addMonitor(o)
 	return o, nil
 }
 
@@ -123,7 +123,7 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 	tx = unwrapBun(tx)
 	var immediate, delayed []any // the arguments of the INSERT statements for the two tables
 	for _, m := range messages {
-		headers, err := m.check()
+		headers, err := m.validate()
 		if err != nil {
 			return fmt.Errorf("outbox: message %q to the topic %q: %w", m.ID, m.Topic, err)
 		}
@@ -151,7 +151,7 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 	if err != nil {
 		return fmt.Errorf("outbox: put messages: %w", err)
 	}
-	if err := o.insert(ctx, tx, "qiao_outbox ("+columns+")", immediate); err != nil {
+	if err := o.insert(ctx, tx, "qiao_outbox ("+messageColumns+")", immediate); err != nil {
 		return fmt.Errorf("outbox: put messages: %w", err)
 	}
 	return nil
@@ -160,18 +160,18 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 // insert writes rows of seven values each, at most maxInsertRows with one statement. into is the table's name, followed
 // by its list of columns.
 func (o *Outbox) insert(ctx context.Context, tx Execer, into string, args []any) error {
-	const perRow = 7
-	for some := range slices.Chunk(args, perRow*maxInsertRows) {
-		rows := strings.TrimSuffix(strings.Repeat("(?, ?, ?, ?, ?, ?, ?), ", len(some)/perRow), ", ")
-		if _, err := tx.ExecContext(ctx, o.sql("INSERT INTO "+into+" VALUES "+rows), some...); err != nil {
+	const valuesPerRow = 7
+	for chunk := range slices.Chunk(args, valuesPerRow*maxInsertRows) {
+		rows := strings.TrimSuffix(strings.Repeat("(?, ?, ?, ?, ?, ?, ?), ", len(chunk)/valuesPerRow), ", ")
+		if _, err := tx.ExecContext(ctx, o.rebind("INSERT INTO "+into+" VALUES "+rows), chunk...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// check validates a message, and returns its headers as JSON. It rejects text that a database would truncate or alter.
-func (m *Message) check() (headers string, err error) {
+// validate validates a message, and returns its headers as JSON. It rejects text that a database would truncate or alter.
+func (m *Message) validate() (headers string, err error) {
 	if m.Topic == "" {
 		return "", errors.New("it has no topic")
 	}

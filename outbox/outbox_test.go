@@ -27,7 +27,7 @@ import (
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // testTimeout limits a wait, so that a hanging test fails.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 var databases = map[string]struct {
 	driver string
@@ -38,15 +38,15 @@ var databases = map[string]struct {
 }
 
 // testDatabase is a database with an outbox.
-type place struct {
+type testDatabase struct {
 	driver, dsn string
 	plain       *sql.DB
 	out         *outbox.Outbox
 }
 
-func newPlace(t *testing.T, driver, dsn string) *place {
+func newTestDatabase(t *testing.T, driver, dsn string) *testDatabase {
 	t.Helper()
-	p := &place{driver: driver, dsn: dsn}
+	p := &testDatabase{driver: driver, dsn: dsn}
 	var err error
 	p.plain, err = sql.Open(driver, dsn)
 	require.NoError(t, err)
@@ -66,7 +66,7 @@ func newPlace(t *testing.T, driver, dsn string) *place {
 
 // relay starts a relay that calls take for each message. Messages for which take returns nil go to the returned
 // channel.
-func (p *place) relay(t *testing.T, take func(outbox.Message) error) <-chan outbox.Message {
+func (p *testDatabase) relay(t *testing.T, take func(outbox.Message) error) <-chan outbox.Message {
 	t.Helper()
 	sent := make(chan outbox.Message, 100)
 	relay, err := outbox.StartRelay(p.out, outbox.RelayConfig{Poll: 5 * time.Millisecond, Attempts: 1, Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), Send: func(_ context.Context, messages []outbox.Message) error {
@@ -83,14 +83,14 @@ func (p *place) relay(t *testing.T, take func(outbox.Message) error) <-chan outb
 	return sent
 }
 
-func everything(outbox.Message) error { return nil }
+func acceptAll(outbox.Message) error { return nil }
 
 func next(t *testing.T, sent <-chan outbox.Message) outbox.Message {
 	t.Helper()
 	select {
 	case m := <-sent:
 		return m
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		require.Fail(t, "no message comes")
 		return outbox.Message{}
 	}
@@ -103,21 +103,21 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "outbox"})
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(t, c.Close(ctx))
 	})
 	for name, on := range databases {
 		t.Run(name, func(t *testing.T) {
-			p := newPlace(t, on.driver, on.dsn(t))
+			p := newTestDatabase(t, on.driver, on.dsn(t))
 			db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: p.driver, DSN: p.dsn})
 			require.NoError(t, err)
 			t.Cleanup(func() { require.NoError(t, db.Close()) })
-			sent := p.relay(t, everything)
+			sent := p.relay(t, acceptAll)
 			errStop := errors.New("stop")
 
 			order := func(id string, outcome error) error {
-				return c.TM().Run(t.Context(), tm.Options{Name: "order", Timeout: 5 * patience}, func(ctx context.Context) error {
+				return c.TM().Run(t.Context(), tm.Options{Name: "order", Timeout: 5 * testTimeout}, func(ctx context.Context) error {
 					require.ErrorIs(t, p.out.Put(ctx, p.plain, outbox.Message{Topic: "orders"}), outbox.ErrTakesNoPart)
 					tx, err := db.BeginTx(ctx, nil)
 					require.NoError(t, err)
@@ -136,8 +136,8 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 						var err error
 						backlog, err = p.out.Backlog(ctx)
 						return assert.NoError(t, err) && backlog.Waiting == 3
-					}, patience, 5*time.Millisecond)
-					assert.WithinDuration(t, time.Now(), backlog.Oldest, patience)
+					}, testTimeout, 5*time.Millisecond)
+					assert.WithinDuration(t, time.Now(), backlog.Oldest, testTimeout)
 					return outcome
 				})
 			}
@@ -158,7 +158,7 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 // A message that the broker does not accept blocks the later messages with its key, until it is set aside for an
 // operator.
 func TestPoisonIsSetAside(t *testing.T) {
-	p := newPlace(t, "sqlite", testenv.SQLite(t))
+	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	put := func(id, key string) {
 		require.NoError(t, p.out.Put(t.Context(), p.plain, outbox.Message{ID: id, Topic: "t", Key: key}))
 	}
@@ -204,14 +204,14 @@ func TestPoisonIsSetAside(t *testing.T) {
 // A service without the SDK may write rows to the outbox. A row that is not a valid message is set aside, and blocks no
 // other message.
 func TestARowThatIsNoMessage(t *testing.T) {
-	p := newPlace(t, "sqlite", testenv.SQLite(t))
+	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	for _, id := range []string{"first", "second"} {
 		_, err := p.plain.ExecContext(t.Context(), "INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) "+
 			`VALUES (?, '', 't', '', '{"retries": 3}', x'00', 0)`, id)
 		require.NoError(t, err)
 		require.NoError(t, p.out.Put(t.Context(), p.plain, outbox.Message{ID: "after " + id, Topic: "t"}))
 	}
-	sent := p.relay(t, everything)
+	sent := p.relay(t, acceptAll)
 	assert.Equal(t, "after first", next(t, sent).ID)
 	assert.Equal(t, "after second", next(t, sent).ID)
 	aside, err := p.out.SetAside(t.Context(), 10)
@@ -224,7 +224,7 @@ func TestARowThatIsNoMessage(t *testing.T) {
 // After a restart, MySQL 5.7 can give a new message the row ID of a message that another relay has deleted. The new
 // message must be sent too.
 func TestAnIDThatComesAgain(t *testing.T) {
-	p := newPlace(t, "sqlite", testenv.SQLite(t))
+	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	put := func(id string) {
 		require.NoError(t, p.out.Put(t.Context(), p.plain, outbox.Message{ID: id, Topic: "t"}))
 	}
@@ -244,7 +244,7 @@ func TestAnIDThatComesAgain(t *testing.T) {
 // Send may modify its slice. If it filters the slice in place, all messages must still be deleted, so that none is sent
 // again.
 func TestSendMayChangeItsMessages(t *testing.T) {
-	p := newPlace(t, "sqlite", testenv.SQLite(t))
+	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	require.NoError(t, p.out.Put(t.Context(), p.plain, outbox.Message{Topic: "old"}, outbox.Message{Topic: "new"}))
 	sent := make(chan struct{}, 1)
 	r, err := outbox.StartRelay(p.out, outbox.RelayConfig{Send: func(_ context.Context, m []outbox.Message) error {
@@ -262,7 +262,7 @@ func TestSendMayChangeItsMessages(t *testing.T) {
 
 // SQLite allows at most 32,766 values in a statement, so this test uses more messages than that.
 func TestALargeBatch(t *testing.T) {
-	p := newPlace(t, "sqlite", testenv.SQLite(t))
+	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	const n = 32_800
 	tx, err := p.plain.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
@@ -294,7 +294,7 @@ func TestALargeBatch(t *testing.T) {
 
 // Put rejects text that the database would truncate or alter, before it writes any message.
 func TestPutRefuses(t *testing.T) {
-	p := newPlace(t, "sqlite", testenv.SQLite(t))
+	p := newTestDatabase(t, "sqlite", testenv.SQLite(t))
 	for _, m := range []outbox.Message{
 		{}, {Topic: strings.Repeat("ä", 256)}, {Topic: "t", ID: strings.Repeat("x", 65)}, {Topic: "t", Key: "\xff"},
 		{Topic: "t", Headers: map[string]string{"a": "b\x00"}}, {Topic: "t", Headers: map[string]string{"\xfe": "b"}},
@@ -314,7 +314,7 @@ func TestPutRefuses(t *testing.T) {
 // If the database is busy or unreachable, Open must report that error, and not claim that tables are missing.
 func TestOpenNamesTheTroubleOfTheDatabase(t *testing.T) {
 	dsn := "file:" + filepath.Join(t.TempDir(), "outbox.db")
-	newPlace(t, "sqlite", dsn)
+	newTestDatabase(t, "sqlite", dsn)
 	holder, err := sql.Open("sqlite", dsn+"?_txlock=exclusive")
 	require.NoError(t, err)
 	defer func() { require.NoError(t, holder.Close()) }()

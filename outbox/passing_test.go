@@ -38,7 +38,7 @@ func unsyncedRig(t *testing.T) *rig {
 	g := sqliteRig(t)
 	g.db.SetMaxOpenConns(1)
 	g.exec(g.db, "PRAGMA synchronous = OFF")
-	g.relay.cfg.Batch, g.relay.page = 100, 1000 // the defaults
+	g.relay.cfg.Batch, g.relay.minSnapshotRows = 100, 1000 // the defaults
 	return g
 }
 

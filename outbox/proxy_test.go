@@ -17,15 +17,15 @@ import (
 )
 
 // splittingProxy simulates a proxy that sends half of the reads to a replica.
-type splitting struct {
+type splittingProxy struct {
 	driver           driver.Driver
 	primary, replica string
 	random           rand.PCG
 }
 
-func (s *splitting) Driver() driver.Driver { return s.driver }
+func (s *splittingProxy) Driver() driver.Driver { return s.driver }
 
-func (s *splitting) Connect(context.Context) (driver.Conn, error) {
+func (s *splittingProxy) Connect(context.Context) (driver.Conn, error) {
 	primary, err := s.driver.Open(s.primary)
 	if err != nil {
 		return nil, err
@@ -37,7 +37,7 @@ func (s *splitting) Connect(context.Context) (driver.Conn, error) {
 type splitConn struct {
 	driver.Conn
 	replica driver.Conn
-	proxy   *splitting
+	proxy   *splittingProxy
 }
 
 func (c *splitConn) Close() error { return errors.Join(c.replica.Close(), c.Conn.Close()) }
@@ -57,7 +57,7 @@ func (c *splitConn) QueryContext(ctx context.Context, query string, args []drive
 // A proxy may send the query for undo records to a replica that has not received them yet. No message may be sent too
 // early because of that.
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
-	proxy := &splitting{primary: "file:" + t.TempDir() + "/primary.db", replica: "file:" + t.TempDir() + "/replica.db"}
+	proxy := &splittingProxy{primary: "file:" + t.TempDir() + "/primary.db", replica: "file:" + t.TempDir() + "/replica.db"}
 	for _, dsn := range []string{proxy.primary, proxy.replica} {
 		db, err := sql.Open("sqlite", dsn)
 		require.NoError(t, err)
@@ -100,9 +100,9 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 }
 
 // laggingProxy simulates a proxy that sends reads to a lagging replica, unless they lock rows.
-type behind struct{ driver.Connector }
+type laggingProxy struct{ driver.Connector }
 
-func (b behind) Connect(ctx context.Context) (driver.Conn, error) {
+func (b laggingProxy) Connect(ctx context.Context) (driver.Conn, error) {
 	c, err := b.Connector.Connect(ctx)
 	return behindConn{c}, err
 }
@@ -136,7 +136,7 @@ func TestAReplicaThatIsBehind(t *testing.T) {
 		require.NoError(t, err)
 		connector, err := plain.Driver().(driver.DriverContext).OpenConnector(dsn)
 		require.NoError(t, err)
-		out.db = sql.OpenDB(behind{connector})
+		out.db = sql.OpenDB(laggingProxy{connector})
 		defer func() { require.NoError(t, out.db.Close()) }()
 		sent := 0
 		r, err := newRelay(out, RelayConfig{Lease: time.Hour, Send: func(_ context.Context, messages []Message) error {

@@ -25,30 +25,30 @@ type entry struct {
 // Every snapshot starts at the lowest row ID. A cursor that continued after the last ID would miss a message whose
 // transaction commits late, and the next message with the same key would overtake it.
 type queue struct {
-	entries []entry
-	left    int             // the number of entries that are not done
-	open    map[string]bool // XIDs of the global transactions that have not ended
-	partial bool            // true if the table may have more messages than entries
-	aside   int             // about how many set-aside rows the snapshot query has to skip
-	newest  int64           // the table's highest row ID just before the snapshot
-	taken   time.Time
+	entries        []entry
+	remaining      int             // the number of entries that are not done
+	unfinishedXIDs map[string]bool // XIDs of the global transactions that have not ended
+	partial        bool            // true if the table may have more messages than entries
+	asideRows      int             // about how many set-aside rows the snapshot query has to skip
+	maxRowID       int64           // the table's highest row ID just before the snapshot
+	takenAt        time.Time
 
 	// scanPos is the index at which nextBatch continues its scan. Each entry before scanPos is done, or waits for its
 	// global transaction or for an earlier message with its key, or is in suspects.
-	pos int
+	scanPos int
 	// suspects holds, by topic, the suspect messages that the scan has passed over. A message is suspect if it or its
 	// topic has failed; see failureTracker.
-	passed map[string]*passed
+	suspects map[string]*suspectMessages
 	// doneSinceRewind counts the entries that have been done since the last rewind.
-	progress int
+	doneSinceRewind int
 }
 
 const (
-	// maxBytes limits the total size of the bodies in one call of Send. A larger message is sent alone.
-	maxBytes = 4 << 20
+	// maxBatchBytes limits the total size of the bodies in one call of Send. A larger message is sent alone.
+	maxBatchBytes = 4 << 20
 	// maxScanPerMessage limits the scan of nextBatch to this many entries for each message that the batch has room for.
 	// The limit is needed because the next call may have to scan the same entries again.
-	maxGaps = 100
+	maxScanPerMessage = 100
 	// busyPace and idlePace set the minimum interval between snapshots, per row that the next snapshot would read
 	// again. This keeps the load on the database constant as blocked rows accumulate. busyPace applies if there is a
 	// sign of new work, and idlePace otherwise. For example, with 10,000 blocked messages the interval is 0.2 s or 2 s.
@@ -62,22 +62,22 @@ var maxLookahead = 500_000
 
 // batchBuilder collects the messages for one call of Send, up to batchSize messages and maxBatchBytes.
 type batchBuilder struct {
-	entries []*entry
-	width   int
-	bytes   int64
-	full    bool
+	entries   []*entry
+	batchSize int
+	bytes     int64
+	full      bool
 }
 
 // add appends e to the batch if there is room, and reports whether it did.
 func (b *batchBuilder) add(e *entry) bool {
-	tooLarge := len(b.entries) > 0 && b.bytes+e.size > maxBytes
+	tooLarge := len(b.entries) > 0 && b.bytes+e.size > maxBatchBytes
 	if b.full || tooLarge {
 		b.full = true
 		return false
 	}
 	b.entries = append(b.entries, e)
 	b.bytes += e.size
-	b.full = len(b.entries) == b.width
+	b.full = len(b.entries) == b.batchSize
 	return true
 }
 
@@ -86,21 +86,21 @@ func (b *batchBuilder) add(e *entry) bool {
 //
 // Until it has found the first message, nextBatch advances scanPos past the entries that it cannot use, and records the
 // suspect entries in q.suspects.
-func (q *queue) batch(width int, f *failures) []*entry {
-	b := batchBuilder{width: width}
-	last := map[string]*entry{} // the last entry of each key in the batch
+func (q *queue) nextBatch(batchSize int, f *failureTracker) []*entry {
+	b := batchBuilder{batchSize: batchSize}
+	lastOfKey := map[string]*entry{} // the last entry of each key in the batch
 	// The end of the scan moves forward with q.scanPos.
-	for i := q.pos; i < min(len(q.entries), q.pos+maxGaps*width) && !b.full; i++ {
+	for i := q.scanPos; i < min(len(q.entries), q.scanPos+maxScanPerMessage*batchSize) && !b.full; i++ {
 		e := &q.entries[i]
-		nextInKey := e.prev == nil || e.prev == last[e.key]
-		ready := !e.done && !q.open[e.xid] && nextInKey
+		nextInKey := e.prev == nil || e.prev == lastOfKey[e.key]
+		ready := !e.done && !q.unfinishedXIDs[e.xid] && nextInKey
 		switch {
-		case ready && !f.suspects(e):
+		case ready && !f.isSuspect(e):
 			b.add(e)
-			last[e.key] = e
+			lastOfKey[e.key] = e
 		case len(b.entries) == 0:
-			q.pos = i + 1
-			q.pass(e, f)
+			q.scanPos = i + 1
+			q.addSuspect(e, f)
 		}
 	}
 	return b.entries
@@ -108,18 +108,18 @@ func (q *queue) batch(width int, f *failures) []*entry {
 
 // batchFrom builds a batch of up to batchSize messages from the oldest or the newest end of a topic's untried messages.
 // With each of these messages it takes the ready messages that follow it under the same key.
-func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entry {
-	b := batchBuilder{width: width}
-	firsts := slices.All(p.untried)
-	if end == newest {
-		firsts = slices.Backward(p.untried)
+func (q *queue) batchFrom(suspects *suspectMessages, end attemptSource, batchSize int, f *failureTracker) []*entry {
+	b := batchBuilder{batchSize: batchSize}
+	firsts := slices.All(suspects.untried)
+	if end == fromNewest {
+		firsts = slices.Backward(suspects.untried)
 	}
 	for _, first := range firsts {
 		for e := first; e != nil; e = e.next {
-			if !f.isUntried(e) || q.open[e.xid] {
+			if !f.isUntried(e) || q.unfinishedXIDs[e.xid] {
 				break
 			}
-			if e.topic != first.topic && f.suspects(e) { // the key continues in another failing topic
+			if e.topic != first.topic && f.isSuspect(e) { // the key continues in another failing topic
 				break
 			}
 			if !b.add(e) {
@@ -136,35 +136,35 @@ func (q *queue) batchFrom(p *passed, end source, width int, f *failures) []*entr
 
 // addSuspect adds e to q.suspects if the scan has already passed e, and e waits neither for its global transaction nor
 // for an earlier message. It is called whenever this may have become true, and after each failure of e.
-func (q *queue) pass(e *entry, f *failures) {
-	ahead := q.pos < len(q.entries) && e.id >= q.entries[q.pos].id
-	if ahead || e.done || e.prev != nil || q.open[e.xid] {
+func (q *queue) addSuspect(e *entry, f *failureTracker) {
+	notScannedYet := q.scanPos < len(q.entries) && e.id >= q.entries[q.scanPos].id
+	if notScannedYet || e.done || e.prev != nil || q.unfinishedXIDs[e.xid] {
 		return
 	}
-	if q.passed[e.topic] == nil {
-		q.passed[e.topic] = &passed{}
+	if q.suspects[e.topic] == nil {
+		q.suspects[e.topic] = &suspectMessages{}
 	}
-	q.passed[e.topic].add(e, f)
+	q.suspects[e.topic].add(e, f)
 }
 
 // rewind restarts the scan, so that nextBatch considers all entries again.
 func (q *queue) rewind() {
-	q.pos = 0
-	q.progress = 0
-	q.passed = map[string]*passed{}
+	q.scanPos = 0
+	q.doneSinceRewind = 0
+	q.suspects = map[string]*suspectMessages{}
 }
 
 // restoreOrder rewinds the scan after a topic has recovered, so that the topic's messages are again sent oldest first
 // rather than key by key. It does nothing until 1% of the entries have been done since the last rewind, which keeps the
 // amortized cost per message constant.
 func (q *queue) restoreOrder() {
-	if 100*q.progress >= len(q.entries) {
+	if 100*q.doneSinceRewind >= len(q.entries) {
 		q.rewind()
 	}
 }
 
 // remove marks the entries of batch as done, and unblocks the next entry with the same key.
-func (q *queue) remove(batch []*entry, f *failures) {
+func (q *queue) remove(batch []*entry, f *failureTracker) {
 	for _, e := range batch {
 		e.done = true
 	}
@@ -174,77 +174,77 @@ func (q *queue) remove(batch []*entry, f *failures) {
 		}
 		if e.next != nil {
 			e.next.prev = e.prev
-			q.pass(e.next, f)
+			q.addSuspect(e.next, f)
 		}
 	}
-	q.left -= len(batch)
-	q.progress += len(batch)
+	q.remaining -= len(batch)
+	q.doneSinceRewind += len(batch)
 }
 
-// link connects the entries of each key through their prev and next fields.
-func (q *queue) link() {
-	last := map[string]*entry{}
+// linkByKey connects the entries of each key through their prev and next fields.
+func (q *queue) linkByKey() {
+	lastOfKey := map[string]*entry{}
 	for i := range q.entries {
 		e := &q.entries[i]
 		if e.key == "" {
 			continue
 		}
-		e.prev = last[e.key]
+		e.prev = lastOfKey[e.key]
 		if e.prev != nil {
 			e.prev.next = e
 		}
-		last[e.key] = e
+		lastOfKey[e.key] = e
 	}
 }
 
 // hasMore reports whether the relay should take a larger snapshot without waiting. That is the case if the table has
 // more messages, unless suspect messages have filled the snapshot up to maxLookahead.
 func (q *queue) hasMore() bool {
-	return q.partial && (len(q.passed) == 0 || q.left < maxLookahead)
+	return q.partial && (len(q.suspects) == 0 || q.remaining < maxLookahead)
 }
 
 // refresh replaces the queue with a new snapshot, and reports whether it did. The new snapshot has room for at least
 // minRows more messages. refresh does nothing if the last snapshot is too recent for its size (see busyPace).
-func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() time.Time) (bool, error) {
+func (q *queue) refresh(ctx context.Context, o *Outbox, minRows int, now func() time.Time) (bool, error) {
 	tooSoon := func(rows int, pace time.Duration) bool {
 		minInterval := (time.Duration(rows) * pace).Truncate(10 * time.Millisecond)
-		return !q.hasMore() && now().Sub(q.taken) < minInterval
+		return !q.hasMore() && now().Sub(q.takenAt) < minInterval
 	}
-	if tooSoon(q.left+q.aside/10, busyPace) { // set-aside rows are cheaper, because they are not transferred
+	if tooSoon(q.remaining+q.asideRows/10, busyPace) { // set-aside rows are cheaper, because they are not transferred
 		return false, nil
 	}
-	newest, err := o.newest(ctx)
+	maxRowID, err := o.maxRowID(ctx)
 	if err != nil {
 		return false, err
 	}
 	// An unchanged highest ID does not prove that there is no new work. A late commit or a call of Retry can add a
 	// waiting message with a lower ID. The slower snapshots at idlePace find such messages.
-	idle := newest == q.newest
-	if idle && tooSoon(q.left+q.aside, idlePace) {
+	idle := maxRowID == q.maxRowID
+	if idle && tooSoon(q.remaining+q.asideRows, idlePace) {
 		// Take an early snapshot only if a global transaction has ended, which may have unblocked messages.
-		stillUnfinished, err := o.open(ctx, q.open)
+		stillUnfinished, err := o.unfinishedXIDs(ctx, q.unfinishedXIDs)
 		if err != nil {
 			return false, err
 		}
-		if maps.Equal(stillUnfinished, q.open) {
+		if maps.Equal(stillUnfinished, q.unfinishedXIDs) {
 			return false, nil
 		}
 	}
 
-	next := queue{newest: newest}
-	if newest != noRows {
+	next := queue{maxRowID: maxRowID}
+	if maxRowID != noRows {
 		// Grow the snapshot in proportion to the rows that must be read again. This keeps the amortized cost per new
 		// message constant.
-		limit := 4*q.left + q.aside
-		if len(q.passed) > 0 {
+		limit := 4*q.remaining + q.asideRows
+		if len(q.suspects) > 0 {
 			limit = min(limit, maxLookahead)
 		}
-		next.aside = q.aside
-		if err := next.load(ctx, o, page+limit, idle); err != nil {
+		next.asideRows = q.asideRows
+		if err := next.load(ctx, o, minRows+limit, idle); err != nil {
 			return false, err
 		}
 	}
-	next.taken = now()
+	next.takenAt = now()
 	*q = next
 	q.rewind()
 	return true, nil
@@ -253,30 +253,30 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() tim
 // load fills an empty queue with up to limit messages. It counts the set-aside rows only if their number affects the
 // size or the time of the next snapshot.
 func (q *queue) load(ctx context.Context, o *Outbox, limit int, idle bool) (err error) {
-	q.entries, err = o.oldest(ctx, limit)
+	q.entries, err = o.oldestEntries(ctx, limit)
 	if err != nil {
 		return err
 	}
-	q.left = len(q.entries)
+	q.remaining = len(q.entries)
 	q.partial = len(q.entries) == limit
-	q.link()
+	q.linkByKey()
 
-	writers := map[string]bool{}
+	xids := map[string]bool{}
 	for _, e := range q.entries {
 		if e.xid != "" {
-			writers[e.xid] = true
+			xids[e.xid] = true
 		}
 	}
-	q.open, err = o.open(ctx, writers)
+	q.unfinishedXIDs, err = o.unfinishedXIDs(ctx, xids)
 	if err != nil {
 		return err
 	}
 
 	switch {
 	case q.partial:
-		q.aside, err = o.countAside(ctx, q.entries[limit-1].id)
+		q.asideRows, err = o.countAside(ctx, q.entries[limit-1].id)
 	case idle:
-		q.aside, err = o.countAside(ctx, math.MaxInt64)
+		q.asideRows, err = o.countAside(ctx, math.MaxInt64)
 	}
 	return err
 }

@@ -75,22 +75,22 @@ func (c *RelayConfig) setDefaults() error {
 // Relay sends the committed messages of an Outbox to a broker. Any number of processes may run a relay for the same
 // outbox. One relay sends, and another takes over when it stops or dies.
 type Relay struct {
-	out   *Outbox
-	cfg   RelayConfig
-	now   func() time.Time
-	lease lease
+	outbox *Outbox
+	cfg    RelayConfig
+	now    func() time.Time
+	lease  lease
 	// log summarizes repeated failures instead of logging each of them. It tracks each message, the rounds and the
 	// delayed table separately.
 	log *backlog.Failures
 
-	queue   queue
-	failed  failures
-	delayed delayedScan
+	queue    queue
+	failures failureTracker
+	delayed  delayedScan
 	// batchSize is the largest number of messages for the next call of Send. It drops to 1 after a batch has failed,
 	// and then at most doubles with each success. minSnapshotRows is the minimum row limit of a snapshot.
-	batchSize, page int
+	batchSize, minSnapshotRows int
 	// pendingDeletes holds the rows of messages that were sent but have not been deleted yet.
-	sent []rowID
+	pendingDeletes []rowID
 
 	// A relay stops in up to three stages. First, closing cancels database reads and prevents further calls of Send.
 	// Next, canceling cancels the context of the running call of Send. Finally, abort also cancels database writes.
@@ -107,7 +107,7 @@ func StartRelay(o *Outbox, cfg RelayConfig) (*Relay, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, abort := context.WithCancel(outside(context.Background()))
+	ctx, abort := context.WithCancel(withoutGlobalTx(context.Background()))
 	r.abort = abort
 	go r.run(ctx)
 	return r, nil
@@ -118,26 +118,26 @@ func newRelay(o *Outbox, cfg RelayConfig, now func() time.Time) (*Relay, error) 
 		return nil, err
 	}
 	return &Relay{
-		out:       o,
-		cfg:       cfg,
-		now:       now,
-		lease:     lease{me: rand.Text(), duration: cfg.Lease},
-		log:       backlog.NewFailureLog(backlog.Outbox, cfg.Logger),
-		failed:    failures{messages: map[int64]*failure{}, topics: map[string]*topicFailures{}},
-		batchSize: min(firstBatchSize, cfg.Batch),
-		page:      10 * cfg.Batch,
-		closing:   newEvent(),
-		canceling: newEvent(),
-		sending:   make(chan struct{}, 1),
-		stopped:   make(chan struct{}),
+		outbox:          o,
+		cfg:             cfg,
+		now:             now,
+		lease:           lease{relayID: rand.Text(), duration: cfg.Lease},
+		log:             backlog.NewFailureLog(backlog.Outbox, cfg.Logger),
+		failures:        failureTracker{messages: map[int64]*failureStreak{}, topics: map[string]*topicFailures{}},
+		batchSize:       min(firstBatchSize, cfg.Batch),
+		minSnapshotRows: 10 * cfg.Batch,
+		closing:         newEvent(),
+		canceling:       newEvent(),
+		sending:         make(chan struct{}, 1),
+		stopped:         make(chan struct{}),
 	}, nil
 }
 
 const (
-	// closeWait is how long Close waits for the database.
-	closeWait = 5 * time.Second
-	// abortWait is how long an aborted relay has to release its lease.
-	abortWait = time.Second
+	// closeTimeout is how long Close waits for the database.
+	closeTimeout = 5 * time.Second
+	// abortTimeout is how long an aborted relay has to release its lease.
+	abortTimeout = time.Second
 )
 
 // Close stops the relay and releases its lease, so that another relay can take over.
@@ -146,14 +146,14 @@ const (
 // then waits at most 6 s for the database. Use Shutdown to choose the time limit, or if Send may ignore its context.
 func (r *Relay) Close() {
 	r.closing.fire()
-	cancelTimer := time.AfterFunc(r.sendWait(), r.canceling.fire)
+	cancelTimer := time.AfterFunc(r.sendTimeout(), r.canceling.fire)
 	defer cancelTimer.Stop()
 
 	// Acquiring the semaphore waits for a running call of Send.
 	r.sending <- struct{}{}
 	<-r.sending
 
-	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
+	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	_ = r.Shutdown(ctx) // run logs any failure
 }
@@ -174,29 +174,29 @@ func (r *Relay) Shutdown(ctx context.Context) error {
 	r.abort()
 	select {
 	case <-r.stopped:
-	case <-time.After(abortWait): // Send or the driver ignores its context
+	case <-time.After(abortTimeout): // Send or the driver ignores its context
 	}
 	return fmt.Errorf("outbox: stop the relay: %w", ctx.Err())
 }
 
-// outside returns a context for the outbox's internal statements. They run outside any global transaction of the
+// withoutGlobalTx returns a context for the outbox's internal statements. They run outside any global transaction of the
 // application, and ignore global row locks.
-func outside(ctx context.Context) context.Context {
+func withoutGlobalTx(ctx context.Context) context.Context {
 	return sqlctx.WithGlobalLocks(xid.NewContext(ctx, ""), false)
 }
 
 // run is the relay's main loop. It repeats round until the relay is closed, with a backoff after database errors.
 func (r *Relay) run(ctx context.Context) {
 	defer close(r.stopped)
-	troubles := 0
+	consecutiveErrors := 0
 	for !r.closing.fired() {
 		wait, err := r.round(ctx)
 		r.logOutcome(ctx, "round", "the relay of the outbox cannot work; it tries again", err)
 		if err != nil && !r.closing.fired() {
-			troubles++
-			wait = pause(troubles)
+			consecutiveErrors++
+			wait = backoffAfter(consecutiveErrors)
 		} else {
-			troubles = 0
+			consecutiveErrors = 0
 		}
 		select {
 		case <-r.closing.done:
@@ -215,27 +215,27 @@ func (r *Relay) logOutcome(ctx context.Context, task, text string, err error, ar
 	switch {
 	case r.closing.fired(): // errors are expected, because closing cancels statements
 	case err == nil:
-		r.log.Done(ctx, r.out.name, task)
+		r.log.Done(ctx, r.outbox.name, task)
 	default:
-		r.log.Failed(ctx, r.out.name, task, text, append(args, "database", r.out.name, "error", err)...)
+		r.log.Failed(ctx, r.outbox.name, task, text, append(args, "database", r.outbox.name, "error", err)...)
 	}
 }
 
-// forgetFailure ends the series of failures of a message in the failure log.
-func (r *Relay) forgetFailure(ctx context.Context, id int64) {
-	r.log.Done(ctx, r.out.name, strconv.FormatInt(id, 10))
+// endFailureLog ends the series of failures of a message in the failure log.
+func (r *Relay) endFailureLog(ctx context.Context, id int64) {
+	r.log.Done(ctx, r.outbox.name, strconv.FormatInt(id, 10))
 }
 
 // handOver prepares for the next relay when this relay stops. It deletes the messages that were sent, and releases the
 // lease. It attempts both even if ctx has ended.
 func (r *Relay) handOver(ctx context.Context) error {
 	err := r.deleteSent(ctx)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	if err != nil { // try once more, but briefly, to leave time for releasing the lease
-		briefly, cancel := context.WithTimeout(ctx, abortWait/2)
+		retryCtx, cancel := context.WithTimeout(ctx, abortTimeout/2)
 		defer cancel()
-		err = r.deleteSent(briefly)
+		err = r.deleteSent(retryCtx)
 	}
-	return errors.Join(err, r.lease.release(ctx, r.out))
+	return errors.Join(err, r.lease.release(ctx, r.outbox))
 }

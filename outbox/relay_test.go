@@ -19,7 +19,7 @@ import (
 // table sizes, because the query plans depend on the size.
 func TestAnOpenLocalTransactionStopsNothing(t *testing.T) {
 	onServers(t, func(g *rig) {
-		g.relay.cfg.Batch, g.relay.page = 2000, 2000
+		g.relay.cfg.Batch, g.relay.minSnapshotRows = 2000, 2000
 		for _, n := range []int{1, 2, 3, 20, 100, 1200} {
 			g.clear()
 			before, after := g.begin(), g.begin()
@@ -205,7 +205,7 @@ func TestStoppingDuringSend(t *testing.T) {
 		began := time.Now()
 		tx := g.begin()
 		r.Close()
-		require.Equal(g, time.Second+closeWait+abortWait, time.Since(began))
+		require.Equal(g, time.Second+closeTimeout+abortTimeout, time.Since(began))
 		require.NoError(g, tx.Rollback())
 	})
 }
@@ -226,7 +226,7 @@ func TestCloseWhileTheTableIsLocked(t *testing.T) {
 		require.Eventually(g, func() bool { return g.number("SELECT COUNT(*) FROM "+waiting) > 0 }, time.Minute, 5*time.Millisecond)
 		began := time.Now()
 		r.Close()
-		require.Less(g, time.Since(began), databaseWait/2)
+		require.Less(g, time.Since(began), databaseTimeout/2)
 		require.False(g, g.leased())
 	})
 }

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// databaseWait is the timeout for the statements before a call of Send, and separately for the statements after it.
-	databaseWait = time.Minute
+	// databaseTimeout is the timeout for the statements before a call of Send, and separately for the statements after it.
+	databaseTimeout = time.Minute
 	// firstBatchSize limits the size of the first batch, because the broker's speed is not known yet.
 	firstBatchSize = 16
 )
@@ -24,32 +24,32 @@ const (
 // handleSendError.
 func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	// This context is for the statements that closing the relay may cancel.
-	reading, cancel := context.WithTimeout(ctx, databaseWait)
+	readCtx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	go r.closing.cancels(reading, cancel)
+	go r.closing.cancelOnFire(readCtx, cancel)
 
-	held, err := r.lease.acquire(reading, r.out, r.now)
+	held, err := r.lease.acquire(readCtx, r.outbox, r.now)
 	if err != nil || !held {
 		r.queue = queue{} // another relay may send messages now, so the snapshot cannot be trusted any more
 		return r.cfg.Lease / 4, err
 	}
-	leased, stopRenewing := r.lease.keepAlive(ctx, r.out, r.now)
+	leaseCtx, stopRenewing := r.lease.keepAlive(ctx, r.outbox, r.now)
 	defer stopRenewing()
 	if err := r.deleteSent(ctx); err != nil {
 		return 0, err
 	}
-	r.queueDue(reading)
+	r.queueDue(readCtx)
 
-	chosen, wait, err := r.choose(reading)
+	chosen, wait, err := r.chooseAttempt(readCtx)
 	if err != nil {
 		return wait, err
 	}
 	if len(chosen.batch) == 0 {
 		return wait, nil
 	}
-	messages, batch, err := r.out.read(reading, chosen.batch)
+	messages, batch, err := r.outbox.readMessages(readCtx, chosen.batch)
 	if errors.Is(err, errUnreadable) {
-		return 0, r.blame(ctx, messages[0], batch, err)
+		return 0, r.handleMessageFailure(ctx, messages[0], batch, err)
 	}
 	if len(batch) < len(chosen.batch) { // the snapshot is out of date, so discard it at the end of this round
 		defer func() { r.queue = queue{} }()
@@ -67,25 +67,25 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	for i, e := range batch {
 		rows[i] = rowID{e.id, messages[i].ID}
 	}
-	made := attempt{batch, chosen.source}
+	sendAttempt := attempt{batch, chosen.source}
 	began := r.now()
-	err = r.send(leased, messages, stopRenewing)
+	err = r.send(leaseCtx, messages, stopRenewing)
 	took := max(r.now().Sub(began), time.Nanosecond) // never zero, because adaptBatchSize divides by it
 	if err != nil {
-		return r.sendFailed(ctx, first, made, took, err)
+		return r.handleSendError(ctx, first, sendAttempt, took, err)
 	}
 
 	r.adaptBatchSize(len(batch), took)
-	r.failed.accepted(made)
-	r.forgetFailure(ctx, batch[0].id)
-	r.queue.remove(batch, &r.failed)
+	r.failures.recordSuccess(sendAttempt)
+	r.endFailureLog(ctx, batch[0].id)
+	r.queue.remove(batch, &r.failures)
 	topic := batch[0].topic
-	suspects := r.queue.passed[topic]
-	topicRecovered := suspects != nil && !r.failed.topicIsSuspect(topic)
-	if topicRecovered && suspects.hasUntried(&r.failed) {
+	suspects := r.queue.suspects[topic]
+	topicRecovered := suspects != nil && !r.failures.topicIsSuspect(topic)
+	if topicRecovered && suspects.hasUntried(&r.failures) {
 		r.queue.restoreOrder()
 	}
-	r.sent = rows
+	r.pendingDeletes = rows
 	return 0, r.deleteSent(ctx)
 }
 
@@ -93,41 +93,41 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 // messages. A batch should end well within its timeout, and before Close would cancel it. So the new size is about
 // the number of messages that fit into three quarters of sendTimeout, but at most twice the old size.
 func (r *Relay) adaptBatchSize(sentCount int, took time.Duration) {
-	fitting := float64(sentCount) * 0.75 * float64(r.sendWait()) / float64(took)
+	fitting := float64(sentCount) * 0.75 * float64(r.sendTimeout()) / float64(took)
 	limit := min(2*r.batchSize, r.cfg.Batch)
 	r.batchSize = int(min(fitting+1, float64(limit)))
 }
 
-// choose selects the messages for the next call of Send, and takes a new snapshot if the current snapshot has no ready
+// chooseAttempt selects the messages for the next call of Send, and takes a new snapshot if the current snapshot has no ready
 // messages left. If nothing can be sent now, it returns how long to wait.
-func (r *Relay) choose(ctx context.Context) (next attempt, wait time.Duration, err error) {
+func (r *Relay) chooseAttempt(ctx context.Context) (next attempt, wait time.Duration, err error) {
 	q := &r.queue
-	batch := q.batch(r.batchSize, &r.failed)
+	batch := q.nextBatch(r.batchSize, &r.failures)
 	if len(batch) == 0 {
-		refreshed, err := q.refresh(ctx, r.out, r.page, r.now)
+		refreshed, err := q.refresh(ctx, r.outbox, r.minSnapshotRows, r.now)
 		if err != nil {
 			*q = queue{} // a smaller snapshot may succeed
 			return attempt{}, 0, err
 		}
 		if refreshed && !q.partial { // a complete snapshot shows which failed messages no longer wait
-			for _, id := range r.failed.retain(q.entries) {
-				r.forgetFailure(ctx, id)
+			for _, id := range r.failures.retain(q.entries) {
+				r.endFailureLog(ctx, id)
 			}
 		}
-		batch = q.batch(r.batchSize, &r.failed)
+		batch = q.nextBatch(r.batchSize, &r.failures)
 	}
-	next, wait = r.failed.schedule(q, batch, r.batchSize, r.now())
+	next, wait = r.failures.schedule(q, batch, r.batchSize, r.now())
 	switch {
 	case len(next.batch) > 0 || q.hasMore():
 		return next, 0, nil
-	case len(q.passed) > 0:
+	case len(q.suspects) > 0:
 		return next, min(wait, r.cfg.Poll), nil
 	}
 	return next, r.cfg.Poll, nil
 }
 
-// sendWait returns how long Send may take for one message.
-func (r *Relay) sendWait() time.Duration { return max(r.cfg.Lease, 10*time.Second) }
+// sendTimeout returns how long Send may take for one message.
+func (r *Relay) sendTimeout() time.Duration { return max(r.cfg.Lease, 10*time.Second) }
 
 // errNotSent means that the relay was closed or lost its lease before it could call Send.
 var errNotSent = errors.New("the relay may not send")
@@ -135,7 +135,7 @@ var errNotSent = errors.New("the relay may not send")
 // send calls Send with a timeout. If the context ends while Send is still running, it calls onOverdue, which round uses
 // to stop renewing the lease. It converts a panic in Send into an error, so that the panic does not crash the
 // application that hosts the relay.
-func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (err error) {
+func (r *Relay) send(ctx context.Context, messages []Message, onOverdue func()) (err error) {
 	r.sending <- struct{}{}
 	defer func() { <-r.sending }()
 	if r.closing.fired() || ctx.Err() != nil {
@@ -143,11 +143,11 @@ func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (e
 	}
 
 	const maxTimedMessages = 6 // further messages do not extend the timeout
-	timeout := time.Duration(min(len(messages), maxTimedMessages)) * r.sendWait()
+	timeout := time.Duration(min(len(messages), maxTimedMessages)) * r.sendTimeout()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	go r.canceling.cancels(ctx, cancel)
-	stopWatching := context.AfterFunc(ctx, overdue)
+	go r.canceling.cancelOnFire(ctx, cancel)
+	stopWatching := context.AfterFunc(ctx, onOverdue)
 	defer stopWatching()
 	defer func() {
 		if v := recover(); v != nil {
@@ -157,45 +157,45 @@ func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (e
 	return r.cfg.Send(ctx, messages)
 }
 
-// sendFailed handles an error from Send. m is the first message of the batch. If the batch had several messages, the
+// handleSendError handles an error from Send. m is the first message of the batch. If the batch had several messages, the
 // relay switches to sending them one at a time, to find the message that fails. Like round, it returns the time until
 // the next round, and any database error.
-func (r *Relay) sendFailed(ctx context.Context, m Message, a attempt, took time.Duration, cause error) (wait time.Duration, err error) {
+func (r *Relay) handleSendError(ctx context.Context, m Message, a attempt, took time.Duration, cause error) (wait time.Duration, err error) {
 	if errors.Is(cause, errNotSent) || r.canceling.fired() {
 		return 0, nil
 	}
 	batch := a.batch
 	if !errors.Is(cause, ErrRefused) {
-		onCredit := r.failed.add(a, r.now(), took)
-		if r.failed.broker.times > 1 && !onCredit { // the broker may be down, so do not try many topics in a tight loop
-			wait = firstPause / 2
+		onCredit := r.failures.recordFailure(a, r.now(), took)
+		if r.failures.broker.count > 1 && !onCredit { // the broker may be down, so do not try many topics in a tight loop
+			wait = minBackoff / 2
 		}
 		if len(batch) == 1 {
-			r.queue.pass(batch[0], &r.failed)
+			r.queue.addSuspect(batch[0], &r.failures)
 		}
 	}
 	if len(batch) == 1 {
-		return wait, r.blame(ctx, m, batch, cause)
+		return wait, r.handleMessageFailure(ctx, m, batch, cause)
 	}
 	r.batchSize = 1
 	r.cfg.Logger.Debug("messages of the outbox were not sent and go one by one", "messages", len(batch), "error", cause)
 	return wait, nil
 }
 
-// blame handles the failure of m, which must be the only message in batch. It logs the error and records it in the
+// handleMessageFailure handles the failure of m, which must be the only message in batch. It logs the error and records it in the
 // message's row. It sets the message aside if the message can never be sent, or has used up its attempts.
-func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause error) (err error) {
+func (r *Relay) handleMessageFailure(ctx context.Context, m Message, batch []*entry, cause error) (err error) {
 	id := batch[0].id
-	f := r.failed.messages[id]
-	counts := f != nil && f.isolated
-	hopeless := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
+	streak := r.failures.messages[id]
+	countsAsAttempt := streak != nil && streak.isolated
+	permanent := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
 	var aside bool
 	// Write to the row only if the failure is permanent, counts as an attempt, or is the message's first failure.
 	// Otherwise the broker may be down, so skip the write.
-	if hopeless || counts || f.times == 1 {
-		ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	if permanent || countsAsAttempt || streak.count == 1 {
+		ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 		defer cancel()
-		aside, err = r.out.recordFailure(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
+		aside, err = r.outbox.recordFailure(ctx, id, countsAsAttempt, permanent, r.cfg.Attempts, cause)
 		if err != nil {
 			return err
 		}
@@ -203,24 +203,24 @@ func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause erro
 
 	details := []any{"message", m.ID, "topic", m.Topic, "key", m.Key, "xid", m.XID, "error", cause}
 	if !aside {
-		r.log.Failed(ctx, r.out.name, strconv.FormatInt(id, 10), "a message of the outbox was not sent; the relay tries again", details...)
+		r.log.Failed(ctx, r.outbox.name, strconv.FormatInt(id, 10), "a message of the outbox was not sent; the relay tries again", details...)
 		return nil
 	}
 	r.cfg.Logger.ErrorContext(ctx, "a message of the outbox is set aside: somebody has to look at it", details...)
-	r.failed.forget(batch[0])
-	r.queue.remove(batch, &r.failed)
-	r.forgetFailure(ctx, id)
+	r.failures.forget(batch[0])
+	r.queue.remove(batch, &r.failures)
+	r.endFailureLog(ctx, id)
 	return nil
 }
 
 // deleteSent deletes the rows of the messages that were sent. The relay sends nothing else until this has succeeded,
 // because after a crash every undeleted message would be sent again.
 func (r *Relay) deleteSent(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	ctx, cancel := context.WithTimeout(ctx, databaseTimeout)
 	defer cancel()
-	if _, err := r.out.change(ctx, r.out.db, r.out.deleteByID("qiao_outbox")+" WHERE", r.sent); err != nil {
+	if _, err := r.outbox.execOnRows(ctx, r.outbox.db, r.outbox.deleteByID("qiao_outbox")+" WHERE", r.pendingDeletes); err != nil {
 		return fmt.Errorf("delete messages that were sent: %w", err)
 	}
-	r.sent = nil
+	r.pendingDeletes = nil
 	return nil
 }

@@ -7,32 +7,32 @@ import "time"
 //
 // After a successful call, a probe or a retry goes first if it is due. It contains a single message, so its failure
 // causes no other message to be sent twice. After a failed call, messages that are likely to succeed go first.
-func (f *failures) schedule(q *queue, healthy []*entry, width int, now time.Time) (next attempt, wait time.Duration) {
-	likely := f.likely(q, width)
+func (f *failureTracker) schedule(q *queue, healthy []*entry, batchSize int, now time.Time) (next attempt, wait time.Duration) {
+	likely := f.likelyBatch(q, batchSize)
 	if len(likely.batch) == 0 {
-		likely = attempt{healthy, oldest}
+		likely = attempt{healthy, fromOldest}
 	}
-	busy := len(likely.batch) > 0
-	if busy && f.broker.times > 0 {
+	othersReady := len(likely.batch) > 0
+	if othersReady && f.broker.count > 0 {
 		return likely, 0
 	}
-	doubtful, wait := f.doubtful(q, busy, now)
+	probeOrRetry, wait := f.nextProbeOrRetry(q, othersReady, now)
 	switch {
-	case len(doubtful.batch) > 0:
-		return doubtful, 0
-	case busy:
+	case len(probeOrRetry.batch) > 0:
+		return probeOrRetry, 0
+	case othersReady:
 		return likely, 0
 	}
 	return attempt{}, wait
 }
 
-// likely returns a batch of passed-over messages that will probably succeed, or an empty attempt. These are the oldest
+// likelyBatch returns a batch of passed-over messages that will probably succeed, or an empty attempt. These are the oldest
 // untried messages of a topic that is no longer suspect, or the newest untried messages of a topic whose last attempt
 // at that end has succeeded. If several topics qualify, it picks the topic with the oldest untried message.
-func (f *failures) likely(q *queue, width int) attempt {
-	var best *passed
-	var from source
-	for topic, p := range q.passed {
+func (f *failureTracker) likelyBatch(q *queue, batchSize int) attempt {
+	var best *suspectMessages
+	var from attemptSource
+	for topic, p := range q.suspects {
 		if !p.hasUntried(f) {
 			continue
 		}
@@ -41,16 +41,16 @@ func (f *failures) likely(q *queue, width int) attempt {
 		}
 		if !f.topicIsSuspect(topic) {
 			best = p
-			from = oldest
-		} else if f.topics[topic].newestWork {
+			from = fromOldest
+		} else if f.topics[topic].newestSucceeded {
 			best = p
-			from = newest
+			from = fromNewest
 		}
 	}
 	if best == nil {
 		return attempt{}
 	}
-	return attempt{q.batchFrom(best, from, width, f), from}
+	return attempt{q.batchFrom(best, from, batchSize, f), from}
 }
 
 // candidate holds the due probe or retry that has waited longest, while nextProbeOrRetry searches the topics.
@@ -61,7 +61,7 @@ type candidate struct {
 }
 
 // offer makes e the candidate if it has waited longer than the current candidate. The lower row ID breaks a tie.
-func (c *candidate) offer(e *entry, from source, since time.Time) {
+func (c *candidate) offer(e *entry, from attemptSource, since time.Time) {
 	winsTie := c.batch != nil && since.Equal(c.since) && e.id < c.batch[0].id
 	if c.batch == nil || since.Before(c.since) || winsTie {
 		*c = candidate{attempt{[]*entry{e}, from}, since}
@@ -71,9 +71,9 @@ func (c *candidate) offer(e *entry, from source, since time.Time) {
 // nextProbeOrRetry returns the probe or retry to make now. If none is due, wait is the time until the next probe or
 // retry. Probes and retries take turns, so that neither starves the other. othersReady is true if other messages are
 // ready to be sent.
-func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, wait time.Duration) {
-	var probe, again candidate
-	wait = longestPause
+func (f *failureTracker) nextProbeOrRetry(q *queue, othersReady bool, now time.Time) (next attempt, wait time.Duration) {
+	var probe, retry candidate
+	wait = maxBackoff
 	// isDue reports whether a pause with the given remaining time is over. If it is not over, isDue also lowers wait to
 	// that time.
 	isDue := func(left time.Duration) bool {
@@ -82,35 +82,35 @@ func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, w
 		}
 		return left <= 0
 	}
-	for topic, p := range q.passed {
+	for topic, suspects := range q.suspects {
 		t := f.topics[topic]
 		if t == nil {
 			continue
 		}
-		if f.mustYield(t, busy) && !isDue(t.yield.Sub(now)) {
+		if f.mustYield(t, othersReady) && !isDue(t.yieldUntil.Sub(now)) {
 			continue
 		}
-		if t.suspect && p.hasUntried(f) {
+		if t.suspect && suspects.hasUntried(f) {
 			// Credit lets the probe skip the backoffs of the topic and the broker.
-			remaining := max(t.left(now, probePause), f.broker.left(now, probePause))
+			remaining := max(t.remainingBackoff(now, maxProbePause), f.broker.remainingBackoff(now, maxProbePause))
 			if t.credit > 0 || isDue(remaining) {
-				place := source(t.probes % probePlaces)
-				probe.offer(p.probe(place, t.probes, f), place, t.last)
+				place := attemptSource(t.probeIndex % probePlaces)
+				probe.offer(suspects.probeAt(place, t.probeIndex, f), place, t.last)
 			}
 		}
-		if r := p.nextRetry(f); r != nil {
-			remaining := max(r.left(now, longestPause), f.broker.left(now, longestPause))
+		if r := suspects.nextRetry(f); r != nil {
+			remaining := max(r.remainingBackoff(now, maxBackoff), f.broker.remainingBackoff(now, maxBackoff))
 			if isDue(remaining) {
-				again.offer(r.entry, retry, r.last)
+				retry.offer(r.entry, fromRetry, r.last)
 			}
 		}
 	}
 
 	// If both are due, the retry goes first only after a successful call, and only if the last failure was not a
 	// retry.
-	retryGoesFirst := again.batch != nil && !f.retried && f.broker.times == 0
+	retryGoesFirst := retry.batch != nil && !f.lastFailureWasRetry && f.broker.count == 0
 	if probe.batch == nil || retryGoesFirst {
-		return again.attempt, wait
+		return retry.attempt, wait
 	}
 	return probe.attempt, wait
 }
@@ -118,12 +118,12 @@ func (f *failures) doubtful(q *queue, busy bool, now time.Time) (next attempt, w
 // mustYield reports whether a failing topic must pause until t.yieldUntil, because there is evidence that other
 // messages work. Calls of Send do not overlap, so a topic whose calls are slow to fail would otherwise delay those
 // messages.
-func (f *failures) mustYield(t *topicFailures, busy bool) bool {
+func (f *failureTracker) mustYield(t *topicFailures, othersReady bool) bool {
 	if t.isolated { // other messages were sent between the topic's last two failures
 		return true
 	}
-	if t.times > 1 && f.sent > t.sent { // other messages were sent after the topic had failed repeatedly
+	if t.count > 1 && f.sentCount > t.sentCount { // other messages were sent after the topic had failed repeatedly
 		return true
 	}
-	return busy && t.messages > 1 // other messages are ready, and several of the topic's messages have failed
+	return othersReady && t.failedMessages > 1 // other messages are ready, and several of the topic's messages have failed
 }

@@ -17,8 +17,8 @@ import (
 // noRows is the value that maxRowID returns for an empty table.
 const noRows = math.MinInt64
 
-// newest returns the highest row ID in the outbox table, or noRows.
-func (o *Outbox) newest(ctx context.Context) (int64, error) {
+// maxRowID returns the highest row ID in the outbox table, or noRows.
+func (o *Outbox) maxRowID(ctx context.Context) (int64, error) {
 	var id sql.NullInt64
 	if err := o.db.QueryRowContext(ctx, "SELECT MAX(id) FROM qiao_outbox").Scan(&id); err != nil {
 		return 0, fmt.Errorf("look for messages: %w", err)
@@ -29,15 +29,15 @@ func (o *Outbox) newest(ctx context.Context) (int64, error) {
 	return id.Int64, nil
 }
 
-// oldest returns the oldest messages that are not set aside, up to limit. It uses a single statement so that it sees a
+// oldestEntries returns the oldest messages that are not set aside, up to limit. It uses a single statement so that it sees a
 // consistent state: no message that is missing from the result can have to be sent before a message in the result.
-func (o *Outbox) oldest(ctx context.Context, limit int) (entries []entry, err error) {
+func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry, err error) {
 	// The CASE expression means "set_aside = 0". For that simple condition, PostgreSQL without statistics expects few
 	// rows, and chooses to sort the whole table.
 	const query = "SELECT id, ordering_key, topic, xid, LENGTH(body) FROM qiao_outbox " +
 		"WHERE CASE set_aside WHEN 0 THEN 0 END IS NOT NULL ORDER BY id LIMIT ?"
 	var e entry
-	err = o.each(ctx, query, []any{limit}, func(rows *sql.Rows) error {
+	err = o.forEachRow(ctx, query, []any{limit}, func(rows *sql.Rows) error {
 		err := rows.Scan(&e.id, &e.key, &e.topic, &e.xid, &e.size)
 		entries = append(entries, e)
 		return err
@@ -50,35 +50,35 @@ func (o *Outbox) oldest(ctx context.Context, limit int) (entries []entry, err er
 
 // countAside counts the set-aside messages whose row IDs are at most last.
 func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) {
-	query := o.sql("SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?") // see withIDs
+	query := o.rebind("SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?") // see whereIDs
 	if err := o.db.QueryRowContext(ctx, query, last).Scan(&n); err != nil {
 		return 0, fmt.Errorf("count the messages that were set aside: %w", err)
 	}
 	return n, nil
 }
 
-// open returns the subset of xids whose global transactions have not ended, which it recognizes by their remaining undo
+// unfinishedXIDs returns the subset of xids whose global transactions have not ended, which it recognizes by their remaining undo
 // records.
-func (o *Outbox) open(ctx context.Context, xids map[string]bool) (map[string]bool, error) {
-	open := map[string]bool{}
-	for some := range slices.Chunk(slices.Sorted(maps.Keys(xids)), perStatement) {
-		list, args := in(some)
-		err := o.each(ctx, "SELECT DISTINCT xid FROM undo_log WHERE xid IN "+list, args, func(rows *sql.Rows) error {
+func (o *Outbox) unfinishedXIDs(ctx context.Context, xids map[string]bool) (map[string]bool, error) {
+	unfinished := map[string]bool{}
+	for chunk := range slices.Chunk(slices.Sorted(maps.Keys(xids)), maxPerStatement) {
+		list, args := inList(chunk)
+		err := o.forEachRow(ctx, "SELECT DISTINCT xid FROM undo_log WHERE xid IN "+list, args, func(rows *sql.Rows) error {
 			var x string
 			err := rows.Scan(&x)
-			open[x] = true
+			unfinished[x] = true
 			return err
 		})
 		if err != nil {
 			return nil, fmt.Errorf("look for transactions that have not ended: %w", err)
 		}
 	}
-	return open, nil
+	return unfinished, nil
 }
 
-// withIDs returns a WHERE condition, with its arguments, that selects the rows with these IDs.
-func (o *Outbox) withIDs(ids []int64) (condition string, args []any) {
-	list, args := in(ids)
+// whereIDs returns a WHERE condition, with its arguments, that selects the rows with these IDs.
+func (o *Outbox) whereIDs(ids []int64) (condition string, args []any) {
+	list, args := inList(ids)
 	if o.driver != "pgx" {
 		return "id IN " + list, args
 	}
@@ -87,47 +87,47 @@ func (o *Outbox) withIDs(ids []int64) (condition string, args []any) {
 	return "id + 0 IN " + list + " AND id BETWEEN ? AND ?", append(args, slices.Min(ids), slices.Max(ids))
 }
 
-// read loads the content of the messages in batch. It returns the messages that are still waiting, and their entries.
+// readMessages loads the content of the messages in batch. It returns the messages that are still waiting, and their entries.
 //
 // A message is omitted if it was rolled back, sent or set aside after the snapshot, or if a proxy served the snapshot
 // from a lagging replica. A lagging replica may also have lacked undo records, so readMessages checks for undo records
 // again, on the primary.
 //
 // If a message cannot be decoded, readMessages returns only that message, with errUnreadable.
-func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, found []*entry, err error) {
+func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []Message, found []*entry, err error) {
 	type row struct {
 		Message
 		err error
 	}
-	for some := range slices.Chunk(batch, perStatement) {
+	for chunk := range slices.Chunk(batch, maxPerStatement) {
 		var ids []int64
 		var xids []string
-		for _, e := range some {
+		for _, e := range chunk {
 			ids = append(ids, e.id)
 			xids = append(xids, e.xid)
 		}
-		chosen, args := o.withIDs(ids)
-		list, writers := in(xids)
+		idCondition, args := o.whereIDs(ids)
+		xidList, xidArgs := inList(xids)
 		// There is no ORDER BY, because it could make the database scan the primary key and lock other rows.
-		query := "SELECT id, " + columns + " FROM " + o.byID("qiao_outbox") + " WHERE " + chosen +
-			" AND set_aside = 0 AND NOT EXISTS (SELECT 1 FROM undo_log WHERE xid IN " + list + ")" + o.locking
-		there := make(map[int64]row, len(some))
-		err := o.each(ctx, query, append(args, writers...), func(rows *sql.Rows) error {
+		query := "SELECT id, " + messageColumns + " FROM " + o.withIndexHint("qiao_outbox") + " WHERE " + idCondition +
+			" AND set_aside = 0 AND NOT EXISTS (SELECT 1 FROM undo_log WHERE xid IN " + xidList + ")" + o.forUpdate
+		rowsByID := make(map[int64]row, len(chunk))
+		err := o.forEachRow(ctx, query, append(args, xidArgs...), func(rows *sql.Rows) error {
 			var id int64
 			var r row
 			r.err = r.scan(rows.Scan, &id)
 			if r.err != nil && !errors.Is(r.err, errUnreadable) {
 				return r.err
 			}
-			there[id] = r
+			rowsByID[id] = r
 			return nil
 		})
 		if err != nil {
 			return nil, nil, fmt.Errorf("read messages: %w", err)
 		}
 
-		for _, e := range some {
-			r, ok := there[e.id]
+		for _, e := range chunk {
+			r, ok := rowsByID[e.id]
 			if !ok {
 				continue
 			}
@@ -140,7 +140,7 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 			messages = append(messages, r.Message)
 			found = append(found, e)
 		}
-		if len(there) == 0 { // an undo record may be the cause, and later messages must not overtake these
+		if len(rowsByID) == 0 { // an undo record may be the cause, and later messages must not overtake these
 			break
 		}
 	}
@@ -150,28 +150,28 @@ func (o *Outbox) read(ctx context.Context, batch []*entry) (messages []Message, 
 // rowID identifies a row by its ID and its message ID. The row ID alone is not enough, because after a restart MySQL
 // 5.7 reuses the IDs of deleted rows.
 type rowID struct {
-	id      int64
-	message string
+	id        int64
+	messageID string
 }
 
 // execOnRows runs an UPDATE or DELETE on the given rows, and returns how many rows it affected. The statement must end
 // in WHERE or AND, and execOnRows appends the condition that selects the rows.
-func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows []rowID) (affected int64, err error) {
+func (o *Outbox) execOnRows(ctx context.Context, execer Execer, statement string, rows []rowID) (affected int64, err error) {
 	const mysqlUnsafeUpdate = 1175 // ER_UPDATE_WITHOUT_KEY_IN_SAFE_MODE
-	size := perStatement
+	chunkSize := maxPerStatement
 	for len(rows) > 0 {
-		some := rows[:min(size, len(rows))]
+		chunk := rows[:min(chunkSize, len(rows))]
 		var ids []int64
-		var messages []string
-		for _, r := range some {
+		var messageIDs []string
+		for _, r := range chunk {
 			ids = append(ids, r.id)
-			messages = append(messages, r.message)
+			messageIDs = append(messageIDs, r.messageID)
 		}
-		chosen, args := o.withIDs(ids)
-		list, names := in(messages)
-		result, err := on.ExecContext(ctx, o.sql(statement+" "+chosen+" AND message_id IN "+list), append(args, names...)...)
-		if err != nil && size > 1 && wrap.MySQLNumber(err) == mysqlUnsafeUpdate {
-			size = 1 // with sql_safe_updates, MariaDB accepts deleteByID only for a single row
+		idCondition, args := o.whereIDs(ids)
+		list, messageArgs := inList(messageIDs)
+		result, err := execer.ExecContext(ctx, o.rebind(statement+" "+idCondition+" AND message_id IN "+list), append(args, messageArgs...)...)
+		if err != nil && chunkSize > 1 && wrap.MySQLNumber(err) == mysqlUnsafeUpdate {
+			chunkSize = 1 // with sql_safe_updates, MariaDB accepts deleteByID only for a single row
 			continue
 		}
 		if err != nil {
@@ -182,7 +182,7 @@ func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows [
 			return affected, err
 		}
 		affected += n
-		rows = rows[len(some):]
+		rows = rows[len(chunk):]
 	}
 	return affected, nil
 }
@@ -191,8 +191,8 @@ func (o *Outbox) change(ctx context.Context, on Execer, statement string, rows [
 // Qiao's SDK.
 var errUnreadable = errors.New("the message cannot be read")
 
-// columns lists the columns that make up a Message, in the order in which Message.scan reads them.
-const columns = "message_id, xid, topic, ordering_key, headers, body, created"
+// messageColumns lists the columns that make up a Message, in the order in which Message.scan reads them.
+const messageColumns = "message_id, xid, topic, ordering_key, headers, body, created"
 
 // scan fills m from a row that ends with messageColumns. Any preceding columns are scanned into before.
 func (m *Message) scan(scan func(...any) error, before ...any) error {

@@ -17,7 +17,7 @@ var (
 )
 
 // credentialMask replaces a user name or a password.
-const hidden = "***"
+const credentialMask = "***"
 
 // HideCredentials replaces user names and passwords with "***" in a resource ID, or in a comma-separated list of
 // resource IDs. Clients that use seata-go identify a database by its full DSN, so call it before you put a resource ID
@@ -32,15 +32,15 @@ func HideCredentials(ids string) string {
 	}
 	list := strings.Split(ids, ",")
 	for i, id := range list {
-		list[i] = hideCredentials(id)
+		list[i] = hideCredentialsInID(id)
 	}
 	return strings.Join(list, ",")
 }
 
 // hideCredentialsInID is HideCredentials for a single resource ID.
-func hideCredentials(id string) string {
-	start := urlStart.FindString(id)
-	rest := namedCredentials.ReplaceAllString(id[len(start):], "$1="+hidden)
+func hideCredentialsInID(id string) string {
+	scheme := urlStart.FindString(id)
+	rest := namedCredentials.ReplaceAllString(id[len(scheme):], "$1="+credentialMask)
 
 	// A password may contain '@' and '/'. Like the database drivers, use the last '@' before the database name.
 	address := rest
@@ -50,11 +50,11 @@ func hideCredentials(id string) string {
 	}
 	at := strings.LastIndexByte(address, '@')
 	if at <= 0 {
-		return start + rest
+		return scheme + rest
 	}
-	isURLOrDSN := start != "" || afterCredentials.MatchString(rest[at+1:])
+	isURLOrDSN := scheme != "" || afterCredentials.MatchString(rest[at+1:])
 	if isURLOrDSN {
-		rest = hidden + rest[at:]
+		rest = credentialMask + rest[at:]
 	}
-	return start + rest
+	return scheme + rest
 }

@@ -154,18 +154,18 @@ func (r *TxResult) head() *TxResult { return r }
 
 // ResultOf returns the TxResult of a response about a transaction. For any other message it returns false.
 func ResultOf(m Message) (TxResult, bool) {
-	answer, ok := m.(interface{ head() *TxResult })
+	response, ok := m.(interface{ head() *TxResult })
 	if !ok {
 		return TxResult{}, false
 	}
-	return *answer.head(), true
+	return *response.head(), true
 }
 
 // Recode replaces the exception code in a response about a transaction with the result of code. It does nothing for
 // other messages.
 func Recode(m Message, code func(ExceptionCode) ExceptionCode) {
-	if answer, ok := m.(interface{ head() *TxResult }); ok {
-		answer.head().Exception = code(answer.head().Exception)
+	if response, ok := m.(interface{ head() *TxResult }); ok {
+		response.head().Exception = code(response.head().Exception)
 	}
 }
 

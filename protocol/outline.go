@@ -17,19 +17,19 @@ type SagaOutline struct {
 	Undo []int `json:"undo"`
 }
 
-// maxOutline is the size limit of an encoded outline, in bytes. Seata's tables allow 2000 characters of application
+// maxOutlineBytes is the size limit of an encoded outline, in bytes. Seata's tables allow 2000 characters of application
 // data.
-const maxOutline = 1900
+const maxOutlineBytes = 1900
 
-// outlined is the JSON form of application data that contains an outline.
-type outlined struct {
+// outlineData is the JSON form of application data that contains an outline.
+type outlineData struct {
 	Outline *SagaOutline `json:"qiao::saga,omitempty"`
 }
 
 // ApplicationData encodes the outline as the application data of a branch. It returns "" if the outline is too large.
 func (o SagaOutline) ApplicationData() string {
-	text, err := json.Marshal(outlined{&o})
-	if err != nil || len(text) > maxOutline { // invalid UTF-8 in a name is replaced, and is not an error
+	text, err := json.Marshal(outlineData{&o})
+	if err != nil || len(text) > maxOutlineBytes { // invalid UTF-8 in a name is replaced, and is not an error
 		return ""
 	}
 	return string(text)
@@ -38,7 +38,7 @@ func (o SagaOutline) ApplicationData() string {
 // ParseSagaOutline decodes the outline in a branch's application data. ok is false if the outline is missing or
 // invalid.
 func ParseSagaOutline(data string) (o SagaOutline, ok bool) {
-	var found outlined
+	var found outlineData
 	if json.Unmarshal([]byte(data), &found) != nil || found.Outline == nil {
 		return o, false
 	}

@@ -12,7 +12,7 @@ func TestAnOutlineFitsOrIsLeftOut(t *testing.T) {
 	got, ok := ParseSagaOutline(o.ApplicationData())
 	require.True(t, ok)
 	require.Equal(t, o, got)
-	o.States[0] = strings.Repeat("x", maxOutline)
+	o.States[0] = strings.Repeat("x", maxOutlineBytes)
 	require.Empty(t, o.ApplicationData())
 	for _, data := range []string{"", "{}", "[", `{"qiao::saga":{}}`, `{"qiao::saga":{"states":["a"],"next":[[1]],"undo":[-1]}}`, `{"qiao::saga":{"states":["a"],"next":[[]],"undo":[-2]}}`} {
 		_, ok := ParseSagaOutline(data)

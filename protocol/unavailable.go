@@ -21,14 +21,14 @@ type Unavailable struct {
 }
 
 func (e *Unavailable) Error() string {
-	carried := "it may have been carried out"
+	outcome := "it may have been carried out"
 	if e.SafeToRetry {
-		carried = "it was not carried out"
+		outcome = "it was not carried out"
 	}
 	if _, ok := e.Cause.(interface{ Abandoned() }); ok { // the caller gave up, so the coordinators are not at fault
-		return fmt.Sprintf("%s: %v; %s", e.Op, e.Cause, carried)
+		return fmt.Sprintf("%s: %v; %s", e.Op, e.Cause, outcome)
 	}
-	return fmt.Sprintf("%s: %v; %s: %v", e.Op, ErrUnavailable, carried, e.Cause)
+	return fmt.Sprintf("%s: %v; %s: %v", e.Op, ErrUnavailable, outcome, e.Cause)
 }
 
 // Is makes errors.Is(err, ErrUnavailable) true.

@@ -18,8 +18,8 @@ const (
 	// failureExpiry is how long a branch counts as failing without a new attempt: another process may have finished it.
 	// By default the coordinator retries at least every 30 s, and an attempt takes at most a minute.
 	failureExpiry = 3 * time.Minute
-	// hangsAfter is how long a call may run before it counts as failing.
-	hangsAfter = 30 * time.Second
+	// hangThreshold is how long a call may run before it counts as failing.
+	hangThreshold = 30 * time.Second
 )
 
 // attempt tracks one call of a resource's Commit or Rollback, so that a call that fails or hangs appears in the log and
@@ -40,30 +40,30 @@ type attempt struct {
 	timer *time.Timer
 }
 
-func (m *Manager) newAttempt(p phase, o protocol.BranchOrder) *attempt {
+func (m *Manager) newAttempt(p phaseTwoDirection, o protocol.BranchOrder) *attempt {
 	return &attempt{failures: m.failures, phase: p.name, xid: o.XID, branch: o.BranchID, resource: protocol.HideCredentials(o.ResourceID)}
 }
 
 func (a *attempt) id() string { return a.xid + "/" + strconv.FormatInt(a.branch, 10) }
 
-func (a *attempt) attributes(more ...any) []any {
+func (a *attempt) logAttributes(more ...any) []any {
 	return append([]any{"xid", a.xid, "branch", a.branch, "resource", a.resource}, more...)
 }
 
-// watch records the branch as failing each time the call has run for another hangsAfter, until stopWatching is called.
+// watch records the branch as failing each time the call has run for another hangThreshold, until stopWatching is called.
 func (a *attempt) watch(ctx context.Context) {
 	began := time.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.timer = time.AfterFunc(hangsAfter, func() {
+	a.timer = time.AfterFunc(hangThreshold, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		if a.timer == nil {
 			return
 		}
 		elapsed := time.Since(began).Round(time.Second)
-		a.failures.Failed(ctx, a.resource, a.id(), "branch "+a.phase+" has not returned", a.attributes("after", elapsed)...)
-		a.timer.Reset(hangsAfter)
+		a.failures.Failed(ctx, a.resource, a.id(), "branch "+a.phase+" has not returned", a.logAttributes("after", elapsed)...)
+		a.timer.Reset(hangThreshold)
 	})
 }
 
@@ -76,29 +76,29 @@ func (a *attempt) stopWatching() {
 	}
 }
 
-// done records that the branch is not failing.
-func (a *attempt) done(ctx context.Context) {
+// clearFailure records that the branch is not failing.
+func (a *attempt) clearFailure(ctx context.Context) {
 	if !a.failures.Empty() {
 		a.failures.Done(ctx, a.resource, a.id())
 	}
 }
 
-// report logs a failed attempt. Failures that the coordinator will retry are logged as a summary, to avoid flooding the
+// reportFailure logs a failed attempt. Failures that the coordinator will retry are logged as a summary, to avoid flooding the
 // log. A final failure gets its own warning. A saga that is still running is not a failure, and is logged only at debug
 // level.
-func (m *Manager) report(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {
+func (m *Manager) reportFailure(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {
 	message := "branch " + a.phase + " failed"
-	attributes := a.attributes("status", status, "error", redact.Error(err))
+	attributes := a.logAttributes("status", status, "error", redact.Error(err))
 	if p, ok := errors.AsType[*panicError](err); ok {
 		message = "resource panicked"
-		attributes = a.attributes("phase", a.phase, "panic", redact.Text(fmt.Sprint(p.value)), "stack", string(p.stack))
+		attributes = a.logAttributes("phase", a.phase, "panic", redact.Text(fmt.Sprint(p.value)), "stack", string(p.stack))
 	}
 	switch {
 	case errors.Is(err, phasetwo.ErrSagaRunning):
-		a.done(ctx)
+		a.clearFailure(ctx)
 		m.log.DebugContext(ctx, message, attributes...)
 	case final:
-		a.done(ctx)
+		a.clearFailure(ctx)
 		m.log.WarnContext(ctx, message, attributes...)
 	default:
 		a.failures.Failed(ctx, a.resource, a.id(), message, attributes...)

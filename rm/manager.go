@@ -29,8 +29,8 @@ type Manager struct {
 // resourceKey identifies a resource. It includes the branch type because AT and XA use the same ID for the same
 // database.
 type resourceKey struct {
-	kind protocol.BranchType
-	id   string
+	branchType protocol.BranchType
+	id         string
 }
 
 // NewManager returns a Manager without resources. It logs failed phase-two requests to log, in summary if they keep
@@ -51,18 +51,18 @@ func (m *Manager) Close() { m.failures.Clear() }
 func (m *Manager) Add(r Resource) error {
 	key := resourceKey{r.BranchType(), r.ID()}
 	if key.id == "" {
-		return fmt.Errorf("add %s resource: it has no id; name it in its configuration", key.kind)
+		return fmt.Errorf("add %s resource: it has no id; name it in its configuration", key.branchType)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if old, known := m.resources[key]; known && !closed(old) {
-		return fmt.Errorf("add %s resource %q: already added; use one for the whole process, or close it first", key.kind, protocol.HideCredentials(key.id))
+	if old, known := m.resources[key]; known && !isClosed(old) {
+		return fmt.Errorf("add %s resource %q: already added; use one for the whole process, or close it first", key.branchType, protocol.HideCredentials(key.id))
 	}
 	m.resources[key] = r
 	return nil
 }
 
-func closed(r Resource) bool {
+func isClosed(r Resource) bool {
 	c, ok := r.(Closable)
 	return ok && c.Closed()
 }
@@ -80,7 +80,7 @@ func (m *Manager) IDs() []string {
 	defer m.mu.RUnlock()
 	ids := make([]string, 0, len(m.resources))
 	for key, r := range m.resources {
-		if !closed(r) {
+		if !isClosed(r) {
 			ids = append(ids, key.id)
 		}
 	}
@@ -91,15 +91,15 @@ func (m *Manager) IDs() []string {
 // Left calls withdraw if no open resource has the ID that o names, for example because the resource was closed or
 // removed. The client uses that callback to withdraw the resource from the coordinator. Add is blocked while withdraw
 // runs, so the withdrawal is sent before the next registration of that ID.
-func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
+func (m *Manager) Left(o protocol.BranchOrder, withdraw func()) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	for key, r := range m.resources {
-		if key.id == o.ResourceID && !closed(r) {
+		if key.id == o.ResourceID && !isClosed(r) {
 			return
 		}
 	}
-	tell()
+	withdraw()
 }
 
 // DatabaseIDs returns the DatabaseID for each resource ID in ids, in the same order. The entry is "" for a resource
@@ -107,17 +107,17 @@ func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 func (m *Manager) DatabaseIDs(ids []string) []string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	all := make([]string, len(ids))
+	databaseIDs := make([]string, len(ids))
 	for key, r := range m.resources {
 		identifier, ok := r.(DatabaseTeller)
 		if !ok {
 			continue
 		}
 		if i := slices.Index(ids, key.id); i >= 0 {
-			all[i] = identifier.DatabaseID()
+			databaseIDs[i] = identifier.DatabaseID()
 		}
 	}
-	return all
+	return databaseIDs
 }
 
 // Sighting returns the most recent observation of which server is the primary of the database with this resource ID. It
@@ -148,21 +148,21 @@ func (m *Manager) find(kind protocol.BranchType, id string) (Resource, error) {
 // A BranchCommit or BranchRollback always gets a response, even if the resource fails or panics. Otherwise the
 // coordinator would wait until its timeout. The response to a failed request includes the error's text, to help
 // diagnose the failure.
-func (m *Manager) Handle(ctx context.Context, order protocol.Message) protocol.Message {
-	if q, ok := ext.ParseInquiry(order); ok {
-		return m.inquire(ctx, q).Answer(order)
+func (m *Manager) Handle(ctx context.Context, request protocol.Message) protocol.Message {
+	if q, ok := ext.ParseInquiry(request); ok {
+		return m.inquire(ctx, q).Answer(request)
 	}
-	switch o := order.(type) {
+	switch o := request.(type) {
 	case *protocol.BranchCommit:
-		return &protocol.BranchCommitResult{BranchOutcome: m.finish(ctx, commitPhase, o.BranchOrder)}
+		return &protocol.BranchCommitResult{BranchOutcome: m.runPhaseTwo(ctx, commitPhase, o.BranchOrder)}
 	case *protocol.BranchRollback:
-		return &protocol.BranchRollbackResult{BranchOutcome: m.finish(ctx, rollbackPhase, o.BranchOrder)}
+		return &protocol.BranchRollbackResult{BranchOutcome: m.runPhaseTwo(ctx, rollbackPhase, o.BranchOrder)}
 	case *protocol.UndoLogDelete:
 		if err := m.deleteUndo(ctx, o); err != nil {
 			m.log.WarnContext(ctx, "undo logs not deleted", "resource", protocol.HideCredentials(o.ResourceID), "error", err)
 		}
 	default:
-		m.log.Warn("not an order for a resource manager", "type", int(order.TypeCode()))
+		m.log.Warn("not an order for a resource manager", "type", int(request.TypeCode()))
 	}
 	return nil
 }
@@ -187,9 +187,9 @@ func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report
 	return report
 }
 
-// phase describes one direction of phase two, commit or rollback: the Resource method to call, and the statuses and
+// phaseTwoDirection describes one direction of phase two, commit or rollback: the Resource method to call, and the statuses and
 // error codes to respond with.
-type phase struct {
+type phaseTwoDirection struct {
 	name                         string
 	call                         func(Resource, context.Context, Branch) (protocol.BranchStatus, error)
 	done, retryable, unretryable protocol.BranchStatus
@@ -201,14 +201,14 @@ type phase struct {
 }
 
 var (
-	commitPhase = phase{
+	commitPhase = phaseTwoDirection{
 		name: "commit", call: Resource.Commit,
 		done:        protocol.BranchPhaseTwoCommitted,
 		retryable:   protocol.BranchPhaseTwoCommitFailedRetryable,
 		unretryable: protocol.BranchPhaseTwoCommitFailedUnretryable,
 		notFound:    protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable,
 	}
-	rollbackPhase = phase{
+	rollbackPhase = phaseTwoDirection{
 		name: "rollback", call: Resource.Rollback,
 		done:            protocol.BranchPhaseTwoRollbacked,
 		retryable:       protocol.BranchPhaseTwoRollbackFailedRetryable,
@@ -219,16 +219,16 @@ var (
 	}
 )
 
-// finish commits or rolls back the branch that o names, and converts the resource's result to a response. An unexpected
+// runPhaseTwo commits or rolls back the branch that o names, and converts the resource's result to a response. An unexpected
 // status is treated as a retryable failure.
-func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) protocol.BranchOutcome {
-	answer := protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID}
+func (m *Manager) runPhaseTwo(ctx context.Context, p phaseTwoDirection, o protocol.BranchOrder) protocol.BranchOutcome {
+	response := protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID}
 	a := m.newAttempt(p, o)
 	a.missing.Context = ctx
 	if o.Type != protocol.TypeSaga { // a saga's steps run inside the request, and may take long
 		a.watch(ctx)
 	}
-	status, err := m.call(&a.missing, p, o)
+	status, err := m.callResource(&a.missing, p, o)
 	a.stopWatching()
 
 	// Any known status is valid for a saga: a commit request may end in compensation, and a rollback request in
@@ -236,12 +236,12 @@ func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) p
 	isSaga := o.Type == protocol.TypeSaga
 	validStatus := status == p.done || (isSaga && status != protocol.BranchUnknown)
 	if err == nil && validStatus {
-		answer.Status = status
+		response.Status = status
 		if a.missing.Marked() {
-			answer.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
+			response.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
 		}
-		a.done(ctx)
-		return answer
+		a.clearFailure(ctx)
+		return response
 	}
 
 	if err == nil {
@@ -253,15 +253,15 @@ func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) p
 	if final {
 		code = p.unretryableCode
 	}
-	m.report(ctx, a, status, final, err)
-	answer.TxResult = protocol.Failure(code, rowdiff.Message(err))
-	answer.Status = status
-	return answer
+	m.reportFailure(ctx, a, status, final, err)
+	response.TxResult = protocol.Failure(code, rowdiff.Message(err))
+	response.Status = status
+	return response
 }
 
 // failureStatus returns the status of the response to a failed request, given the status that the resource
 // returned.
-func (p phase) failureStatus(status protocol.BranchStatus, isSaga bool) protocol.BranchStatus {
+func (p phaseTwoDirection) failureStatus(status protocol.BranchStatus, isSaga bool) protocol.BranchStatus {
 	switch {
 	case status == p.unretryable, status == p.notFound:
 		return status
@@ -271,9 +271,9 @@ func (p phase) failureStatus(status protocol.BranchStatus, isSaga bool) protocol
 	return p.retryable
 }
 
-// call finds the resource and calls its Commit or Rollback. A panic in the resource is returned as a retryable failure,
+// callResource finds the resource and calls its Commit or Rollback. A panic in the resource is returned as a retryable failure,
 // so that it does not crash a process that also serves other transactions.
-func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (status protocol.BranchStatus, err error) {
+func (m *Manager) callResource(ctx context.Context, p phaseTwoDirection, o protocol.BranchOrder) (status protocol.BranchStatus, err error) {
 	r, err := m.find(o.Type, o.ResourceID)
 	if err != nil {
 		return p.retryable, err

@@ -84,12 +84,12 @@ func TestCircleOfScripts(t *testing.T) {
 }
 
 // lostReplyStore is a store that performs its first write, but loses the reply.
-type deaf struct {
+type lostReplyStore struct {
 	sagalog.Store
 	lost bool
 }
 
-func (d *deaf) Write(ctx context.Context, b *machine.Batch) error {
+func (d *lostReplyStore) Write(ctx context.Context, b *machine.Batch) error {
 	err := d.Store.Write(ctx, b)
 	if !d.lost && err == nil {
 		d.lost = true
@@ -103,7 +103,7 @@ func (d *deaf) Write(ctx context.Context, b *machine.Batch) error {
 func TestUnansweredStart(t *testing.T) {
 	for name, store := range stores(t) {
 		t.Run(name, func(t *testing.T) {
-			e := openEngine(t, saga.Config{Store: &deaf{Store: store}, Logger: slog.New(slog.DiscardHandler)})
+			e := openEngine(t, saga.Config{Store: &lostReplyStore{Store: store}, Logger: slog.New(slog.DiscardHandler)})
 			require.NoError(t, e.Func("s", "do", func() {}))
 			require.NoError(t, e.Func("s", "undo", func() {}))
 			define(t, e, oneStep)

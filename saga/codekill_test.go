@@ -27,18 +27,18 @@ import (
 // that, the store does nothing. It also records which calls have their results in the log.
 type mortal struct {
 	sagalog.Store
-	world *world
-	mu    sync.Mutex
-	left  int
-	dead  bool
+	world      *world
+	mu         sync.Mutex
+	pointsLeft int
+	dead       bool
 }
 
 // passCrashPoint counts one more crash point, and reports whether the process is now dead.
-func (m *mortal) die() bool {
+func (m *mortal) passCrashPoint() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.left--
-	if m.left == 0 {
+	m.pointsLeft--
+	if m.pointsLeft == 0 {
 		m.dead = true
 	}
 	return m.dead
@@ -51,7 +51,7 @@ func (m *mortal) isDead() bool {
 }
 
 func (m *mortal) Write(ctx context.Context, b *machine.Batch) error {
-	if m.die() {
+	if m.passCrashPoint() {
 		return sagalog.ErrFenced
 	}
 	if err := m.Store.Write(ctx, b); err != nil {
@@ -66,19 +66,19 @@ func (m *mortal) Write(ctx context.Context, b *machine.Batch) error {
 		}
 	}
 	m.world.mu.Unlock()
-	if m.die() {
+	if m.passCrashPoint() {
 		return sagalog.ErrFenced
 	}
 	return nil
 }
 
 // scriptGenerator draws random scripts whose steps have distinct names.
-type writer struct {
+type scriptGenerator struct {
 	t             *rapid.T
 	steps, awaits int
 }
 
-func (w *writer) script(depth int) (lines []string) {
+func (w *scriptGenerator) script(depth int) (lines []string) {
 	for range rapid.IntRange(1, 4).Draw(w.t, "lines") {
 		kinds := []string{"step", "step", "step", "sleep 1ms", "await", "version", "call inner@1", "call innerbad@1", "fail"}
 		if depth > 0 {
@@ -115,7 +115,7 @@ func (w *writer) script(depth int) (lines []string) {
 }
 
 // crashScenario runs one saga through a series of process crashes.
-type ordeal struct {
+type crashScenario struct {
 	*rapid.T
 	script string
 	awaits int
@@ -127,9 +127,9 @@ type ordeal struct {
 
 // runUntilCrash opens an engine that dies after the given number of crash points, and runs the saga until it ends or
 // the engine dies.
-func (o *ordeal) live(points int) {
+func (o *crashScenario) runUntilCrash(points int) {
 	ctx := context.Background()
-	store := &mortal{Store: o.store, world: o.world, left: points}
+	store := &mortal{Store: o.store, world: o.world, pointsLeft: points}
 	e, err := saga.Open(ctx, saga.Config{Store: store, ErrorNames: map[string]error{"Refused": errRefused}, Logger: quiet()})
 	require.NoError(o, err)
 	defer func() {
@@ -183,15 +183,15 @@ func (o *ordeal) live(points int) {
 //   - Each step is called at least once, always with the same key, and never after its result is in the log.
 //   - The steps are undone in the reverse order of the log.
 func TestKilledAtEveryWriteOfCode(t *testing.T) {
-	fewer(t, 25) // the number of scripts; each script runs once for every write that it makes
+	limitRapidChecks(t, 25) // the number of scripts; each script runs once for every write that it makes
 	rapid.Check(t, func(t *rapid.T) {
-		w := &writer{t: t}
+		w := &scriptGenerator{t: t}
 		script := strings.Join(w.script(2), "\n")
-		through := func(points ...int) *ordeal {
-			o := &ordeal{T: t, script: script, awaits: w.awaits, store: sagalog.NewMemory(), world: newWorld()}
+		through := func(points ...int) *crashScenario {
+			o := &crashScenario{T: t, script: script, awaits: w.awaits, store: sagalog.NewMemory(), world: newWorld()}
 			for _, n := range append(points, 1<<30) {
 				if o.ended == nil {
-					o.live(n)
+					o.runUntilCrash(n)
 				}
 			}
 			require.NotNil(t, o.ended)
@@ -202,7 +202,7 @@ func TestKilledAtEveryWriteOfCode(t *testing.T) {
 		for point := 1; ; point++ {
 			got := through(point, 1+point/2)
 			if !strings.Contains(script, "notdone") { // NotDone has no effect on a call that is repeated after a crash
-				require.Equal(t, want.end(), got.end(), "killed at %d", point)
+				require.Equal(t, want.outcome(), got.outcome(), "killed at %d", point)
 				require.Equal(t, want.steps(), got.steps(), "killed at %d", point)
 			}
 			if got.deaths == 0 {
@@ -213,7 +213,7 @@ func TestKilledAtEveryWriteOfCode(t *testing.T) {
 }
 
 // limitRapidChecks sets the number of examples that rapid draws, unless the command line has set it.
-func fewer(t *testing.T, checks int) {
+func limitRapidChecks(t *testing.T, checks int) {
 	t.Helper()
 	const name = "rapid.checks"
 	given := false
@@ -228,7 +228,7 @@ func fewer(t *testing.T, checks int) {
 }
 
 // outcome describes how the saga ended. It sorts the words of the result, because branches may run in any order.
-func (o *ordeal) end() string {
+func (o *crashScenario) outcome() string {
 	out, _ := o.ended.Variables["out"].(string)
 	words := strings.Fields(strings.NewReplacer(`"`, " ", "(", " ", ")", " ").Replace(out))
 	slices.Sort(words)
@@ -240,7 +240,7 @@ func (o *ordeal) end() string {
 }
 
 // steps returns the rows of the saga's log with their statuses, sorted.
-func (o *ordeal) steps() []string {
+func (o *crashScenario) steps() []string {
 	var all []string
 	for _, r := range o.ended.States {
 		if history.Kind(r.Type) == history.Signal { // a signal may arrive after the saga's end
@@ -252,7 +252,7 @@ func (o *ordeal) steps() []string {
 	return all
 }
 
-func (o *ordeal) check() {
+func (o *crashScenario) check() {
 	require.False(o, o.ended.Running)
 	require.Empty(o, o.world.again, "steps that were called after their end was in the log")
 	var first []string // the calls, without repetitions
@@ -408,7 +408,7 @@ func finishTrip(ctx context.Context, e *saga.Engine, trip *saga.Flow[string, str
 func TestCodeIsKilledForReal(t *testing.T) {
 	t.Parallel()
 	step := 1
-	for ; ; step = next(step, 3) {
+	for ; ; step = nextKillStep(step, 3) {
 		dir := t.TempDir()
 		survived := kill(t, dir, "code", step)
 		if !survived {

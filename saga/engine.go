@@ -36,15 +36,15 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 			return nil, fmt.Errorf("saga: %w", err)
 		}
 	}
-	d.WatchNotices(ctx, engines{e})
+	d.WatchNotices(ctx, noticeHandler{e})
 	return e, nil
 }
 
 // canRun reports whether this process can run sagas of the definition with the given ID. The definition must belong to
 // the engine's tenant, and its code or services must be registered.
-func (e *Engine) canRun(ctx context.Context, id string) bool {
-	if err := e.checkCanRun(ctx, id); err != nil {
-		e.driver.Logger.Debug("saga: this process cannot run a saga of a dead node, and leaves it to others", "definition", id, "error", err)
+func (e *Engine) canRun(ctx context.Context, definitionID string) bool {
+	if err := e.checkCanRun(ctx, definitionID); err != nil {
+		e.driver.Logger.Debug("saga: this process cannot run a saga of a dead node, and leaves it to others", "definition", definitionID, "error", err)
 		return false
 	}
 	return true
@@ -65,41 +65,41 @@ func (e *Engine) checkCanRun(ctx context.Context, definitionID string) error {
 	return e.states.Able(ctx, d)
 }
 
-// engines implements driver.Engines and driver.FollowUps. The driver calls it to act on notices, which are tasks stored
+// noticeHandler implements driver.Engines and driver.FollowUps. The driver calls it to act on notices, which are tasks stored
 // in the log, such as a request to undo a saga.
-type engines struct{ e *Engine }
+type noticeHandler struct{ e *Engine }
 
-func (n engines) CanRun(ctx context.Context, definition string) bool {
+func (n noticeHandler) CanRun(ctx context.Context, definition string) bool {
 	return n.e.canRun(ctx, definition)
 }
 
-func (n engines) Wake(id string) bool { return n.e.code.Wake(id) }
+func (n noticeHandler) Wake(id string) bool { return n.e.code.Wake(id) }
 
-func (n engines) RetryUndo(ctx context.Context, log *machine.Log) error {
-	seen := log.Instance
-	d, err := n.e.driver.DefinitionOf(ctx, seen)
+func (n noticeHandler) RetryUndo(ctx context.Context, log *machine.Log) error {
+	instance := log.Instance
+	d, err := n.e.driver.DefinitionOf(ctx, instance)
 	if err != nil {
 		return err
 	}
-	if seen.Compensation == "" { // the saga itself was not undone, so only its steps in doubt need a retry
-		return n.e.code.RetryInDoubt(ctx, seen)
+	if instance.Compensation == "" { // the saga itself was not undone, so only its steps in doubt need a retry
+		return n.e.code.RetryInDoubt(ctx, instance)
 	}
 	// Retry the compensation only if the saga has not been updated since log was read.
-	isUnchanged := func(i *machine.Instance) bool { return i.Updated.Equal(seen.Updated) }
-	_, err = n.e.undoHere(ctx, seen.ID, d, nil, isUnchanged)
+	isUnchanged := func(i *machine.Instance) bool { return i.Updated.Equal(instance.Updated) }
+	_, err = n.e.undoLocally(ctx, instance.ID, d, nil, isUnchanged)
 	return err
 }
 
-func (n engines) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
+func (n noticeHandler) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	n.e.code.CheckSignals(ctx, i, notice)
 }
 
-func (n engines) Undo(ctx context.Context, request machine.Notice) error {
+func (n noticeHandler) Undo(ctx context.Context, request machine.Notice) error {
 	_, d, err := n.e.driver.Load(ctx, request.Instance)
 	if err != nil {
 		return err
 	}
-	_, err = n.e.carryOut(ctx, request.Instance, d, request.Kind)
+	_, err = n.e.executeUndoRequest(ctx, request.Instance, d, request.Kind)
 	return err
 }
 
@@ -189,11 +189,11 @@ func (e *Engine) Get(ctx context.Context, id string) (*Saga, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e.shown(log, d)
+	return e.sagaFromLog(log, d)
 }
 
 // sagaFromLog builds the public state of a saga from its log, with the engine that its definition belongs to.
-func (e *Engine) shown(log *machine.Log, d sagalog.Definition) (*Saga, error) {
+func (e *Engine) sagaFromLog(log *machine.Log, d sagalog.Definition) (*Saga, error) {
 	if d.Type == sagalog.Code {
 		return e.code.Shown(log, d), nil
 	}
@@ -210,7 +210,7 @@ func (e *Engine) ByBusinessKey(ctx context.Context, key string) (*Saga, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e.shown(log, d)
+	return e.sagaFromLog(log, d)
 }
 
 // Wait waits until a saga has ended, and returns it. It waits only for a saga that this process is running. If another
@@ -257,12 +257,12 @@ func (e *Engine) Forward(ctx context.Context, id string, params map[string]any) 
 	case d.Type != sagalog.Code:
 		return e.states.Forward(ctx, id, params, false)
 	case len(params) > 0:
-		return nil, noParameters(id)
+		return nil, noParametersError(id)
 	}
 	return e.code.Forward(ctx, id)
 }
 
-func noParameters(id string) error {
+func noParametersError(id string) error {
 	return fmt.Errorf("saga %s: a saga in code takes no parameters when it continues; send it a Signal", id)
 }
 

@@ -154,15 +154,15 @@ type Started[Out any] struct {
 func (s *Started[Out]) Wait(ctx context.Context) (Out, error) {
 	if s.run == nil {
 		saga, err := s.engine.awaitEnd(ctx, s.ID)
-		return result[Out](s.engine, saga, err)
+		return decodeResult[Out](s.engine, saga, err)
 	}
 	saga, err := s.run.Wait(ctx)
-	return result[Out](s.engine, saga, err)
+	return decodeResult[Out](s.engine, saga, err)
 }
 
 // decodeResult converts the outcome of waiting for a saga to the saga's result. It passes err through, and returns a
 // *FailedError if the saga has not succeeded or was undone.
-func result[Out any](e *Engine, s *Saga, err error) (Out, error) {
+func decodeResult[Out any](e *Engine, s *Saga, err error) (Out, error) {
 	var out Out
 	if err != nil {
 		return out, err
@@ -228,7 +228,7 @@ func (f *Flow[In, Out]) Run(ctx context.Context, e *Engine, in In, o StartOption
 // that case too.
 func (f *Flow[In, Out]) Result(ctx context.Context, e *Engine, id string) (Out, error) {
 	saga, err := e.Wait(ctx, id)
-	return result[Out](e, saga, err)
+	return decodeResult[Out](e, saga, err)
 }
 
 // Wait returns the result of a saga once it has ended, whichever process runs it. It notices an end in another process

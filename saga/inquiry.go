@@ -19,15 +19,15 @@ import (
 func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, err error) {
 	// Check for a local run before reading the log. If the local run has already ended, the read then sees all its
 	// writes.
-	active := r.e.driver.Life(id) != nil
+	runsLocally := r.e.driver.Life(id) != nil
 	log, d, err := r.e.driver.Load(ctx, id)
 	switch {
 	case errors.Is(err, sagalog.ErrNotFound):
-		return ext.Report{Busy: active}, nil
+		return ext.Report{Busy: runsLocally}, nil
 	case err != nil:
 		return report, err
-	case active || log.Instance.Live:
-		return ext.Report{Busy: true, Awaits: r.awaits(ctx, log), Advances: advances(log)}, nil
+	case runsLocally || log.Instance.Live:
+		return ext.Report{Busy: true, Awaits: r.describeWaits(ctx, log), Advances: hasProgressed(log)}, nil
 	case d.Type == sagalog.Code:
 		report, err = r.e.code.Inquire(ctx, log, d)
 	default:
@@ -42,14 +42,14 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 
 	// The step is a nested saga, so report the step inside it that an operator would have to resolve.
 	step := &report.Step
-	inner, err := r.inquireNested(ctx, &machine.Row{InstanceID: id, ID: step.Branch})
-	if inner.Step.Key == "" || inner.Step.Undo != step.Undo {
+	nested, err := r.inquireNested(ctx, &machine.Row{InstanceID: id, ID: step.Branch})
+	if nested.Step.Key == "" || nested.Step.Undo != step.Undo {
 		// The nested saga has no matching step, so an operator would not know what to do by hand.
 		*step = ext.Step{}
 	} else {
-		step.Name = step.Name + " / " + inner.Step.Name
-		step.Key = inner.Step.Key
-		step.Input = inner.Step.Input
+		step.Name = step.Name + " / " + nested.Step.Name
+		step.Key = nested.Step.Key
+		step.Input = nested.Step.Input
 	}
 	return report, err
 }
@@ -66,8 +66,8 @@ func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Rep
 	return r.Inquire(ctx, ids[0])
 }
 
-// advances reports whether a saga is running forward and has completed a step since it was last started or resumed.
-func advances(log *machine.Log) bool {
+// hasProgressed reports whether a saga is running forward and has completed a step since it was last started or resumed.
+func hasProgressed(log *machine.Log) bool {
 	i := log.Instance
 	if !i.Live || i.Compensation != "" {
 		return false
@@ -77,16 +77,16 @@ func advances(log *machine.Log) bool {
 	})
 }
 
-// awaits describes the signals and timers that a running saga is waiting for. It returns "" if the saga has a call in
+// describeWaits describes the signals and timers that a running saga is waiting for. It returns "" if the saga has a call in
 // flight or is being undone.
-func (r resource) awaits(ctx context.Context, log *machine.Log) string {
+func (r resource) describeWaits(ctx context.Context, log *machine.Log) string {
 	waits, calls := code.Pending(log.Rows)
 	for _, row := range calls {
-		inner, _ := r.inquireNested(ctx, row) // After an error, the row counts as a call in flight.
-		if inner.Awaits == "" {
+		nested, _ := r.inquireNested(ctx, row) // After an error, the row counts as a call in flight.
+		if nested.Awaits == "" {
 			return ""
 		}
-		waits = append(waits, inner.Awaits)
+		waits = append(waits, nested.Awaits)
 	}
 	if log.Instance.Compensation != "" {
 		return ""

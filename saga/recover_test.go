@@ -182,7 +182,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 		t.Run(last, func(t *testing.T) {
 			t.Parallel()
 			step := 1
-			for ; ; step = next(step, 3) {
+			for ; ; step = nextKillStep(step, 3) {
 				dir := t.TempDir()
 				survived := kill(t, dir, last, step)
 				if !survived {
@@ -203,7 +203,7 @@ var everyStep = flag.Bool("every-step", false, "kill processes at every step, no
 
 // nextKillStep returns the next step at which to kill a process. Unless everyStep is set, it skips more steps as step
 // grows.
-func next(step, part int) int {
+func nextKillStep(step, part int) int {
 	if *everyStep {
 		return step + 1
 	}

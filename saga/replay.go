@@ -19,8 +19,8 @@ import (
 // Replay returns the number of sagas checked, and their joined errors, such as ErrChanged, ErrNotRegistered and
 // ErrNoService.
 func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err error) {
-	all := len(ids) == 0
-	if all {
+	checkAll := len(ids) == 0
+	if checkAll {
 		store, ok := e.driver.Store.(interface {
 			Unfinished(context.Context) ([]string, error)
 		})
@@ -39,7 +39,7 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 		case ctx.Err() != nil:
 			return checked, errors.Join(append(failures, context.Cause(ctx))...)
 		case err != nil: // a saga that cannot be loaded counts as a failed check
-		case all && e.isForeign(ctx, d):
+		case checkAll && e.isForeign(ctx, d):
 			continue
 		case d.Type == sagalog.Code:
 			err = e.code.Check(ctx, log, d)

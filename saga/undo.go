@@ -36,7 +36,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 		return nil, err
 	}
 	if len(params) > 0 || e.driver.CompensateOnce {
-		return e.undoHere(ctx, id, d, params, driver.Always)
+		return e.undoLocally(ctx, id, d, params, driver.Always)
 	}
 	s, err := e.undo(ctx, log, d, machine.UndoRequested)
 	if !errors.Is(err, ErrUndoRequested) {
@@ -44,22 +44,22 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	}
 
 	// The request is stored. Wait for the saga's current run to end.
-	requested := err
-	wait, stop := context.WithTimeout(ctx, undoWait)
+	requestedErr := err
+	waitCtx, stop := context.WithTimeout(ctx, undoWait)
 	defer stop()
-	for e.driver.AwaitEnd(wait, id) == nil {
+	for e.driver.AwaitEnd(waitCtx, id) == nil {
 		s, err = e.ensureUndone(ctx, id, d)
 		if isLogged(s, err) {
 			return s, err
 		}
 		if !errors.Is(err, ErrRunning) && !errors.Is(err, sagalog.ErrTaken) {
-			return nil, errors.Join(undoPending{requested}, err)
+			return nil, errors.Join(undoPending{requestedErr}, err)
 		}
 	}
 	if ctx.Err() == nil && !e.driver.SettlesSagas() { // release 0.5.0 documents both errors for this case
-		return nil, requested
+		return nil, requestedErr
 	}
-	return nil, errors.Join(undoPending{requested}, context.Cause(ctx))
+	return nil, errors.Join(undoPending{requestedErr}, context.Cause(ctx))
 }
 
 // ensureUndone returns the saga if its last run has ended with a compensation. Otherwise that run ended before it saw
@@ -70,7 +70,7 @@ func (e *Engine) ensureUndone(ctx context.Context, id string, d sagalog.Definiti
 		return s, err
 	}
 	if s.Running || s.Compensation == "" {
-		return e.carryOut(ctx, id, d, machine.UndoRequested)
+		return e.executeUndoRequest(ctx, id, d, machine.UndoRequested)
 	}
 	return s, nil
 }
@@ -140,9 +140,9 @@ func (e *Engine) tryUndo(ctx context.Context, log *machine.Log, d sagalog.Defini
 		return nil, fmt.Errorf("saga %s: store the request to undo it: %w", id, err)
 	}
 	if !requested {
-		return e.undoHere(ctx, id, d, nil, driver.MayUndo(kind))
+		return e.undoLocally(ctx, id, d, nil, driver.MayUndo(kind))
 	}
-	s, err := e.carryOut(ctx, id, d, kind)
+	s, err := e.executeUndoRequest(ctx, id, d, kind)
 	switch {
 	case isLogged(s, err):
 		return s, err
@@ -175,24 +175,24 @@ func (e *Engine) requestUndo(ctx context.Context, log *machine.Log, d sagalog.De
 	return e.driver.RequestUndo(ctx, log.Instance, kind)
 }
 
-// carryOut executes a stored undo request with undoHere, and removes the request once the outcome is in the log.
-func (e *Engine) carryOut(ctx context.Context, id string, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
-	s, err := e.undoHere(ctx, id, d, nil, driver.MayUndo(kind))
+// executeUndoRequest executes a stored undo request with undoLocally, and removes the request once the outcome is in the log.
+func (e *Engine) executeUndoRequest(ctx context.Context, id string, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
+	s, err := e.undoLocally(ctx, id, d, nil, driver.MayUndo(kind))
 	if isLogged(s, err) {
 		e.driver.RemoveUndoRequest(ctx, id)
 	}
 	return s, err
 }
 
-// undoHere compensates a saga in this process. It fails if another process is running the saga.
-func (e *Engine) undoHere(ctx context.Context, id string, d sagalog.Definition, params map[string]any, may driver.Undoable) (*Saga, error) {
+// undoLocally compensates a saga in this process. It fails if another process is running the saga.
+func (e *Engine) undoLocally(ctx context.Context, id string, d sagalog.Definition, params map[string]any, mayUndo driver.Undoable) (*Saga, error) {
 	switch {
 	case d.Type != sagalog.Code:
-		return e.states.Compensate(ctx, id, params, may)
+		return e.states.Compensate(ctx, id, params, mayUndo)
 	case len(params) > 0:
-		return nil, noParameters(id)
+		return nil, noParametersError(id)
 	}
-	return e.code.Compensate(ctx, id, may)
+	return e.code.Compensate(ctx, id, mayUndo)
 }
 
 // seataTimeout is the longest timeout that every coordinator supports, about 24.8 days. Seata stores milliseconds in an

@@ -17,9 +17,9 @@ var ErrBadEncoding = errors.New("bad encoding")
 // represent the value. Only values with shared locks need a later version, so earlier releases can read all other
 // values.
 const (
-	codecVersion  = 1
-	sharedVersion = 3 // data format 3: each branch ends with Branch.Shared
-	groupsVersion = 4 // data format 4: Branch.Groups follows Branch.Shared
+	codecVersion       = 1
+	sharedLocksVersion = 3 // data format 3: each branch ends with Branch.Shared
+	lockGroupsVersion  = 4 // data format 4: Branch.Groups follows Branch.Shared
 )
 
 // versionOf returns the lowest version that can encode the branches.
@@ -27,10 +27,10 @@ func versionOf(branches []Branch) byte {
 	version := byte(codecVersion)
 	for i := range branches {
 		if branches[i].Groups != "" {
-			return groupsVersion
+			return lockGroupsVersion
 		}
 		if branches[i].Shared > 0 {
-			version = sharedVersion
+			version = sharedLocksVersion
 		}
 	}
 	return version
@@ -188,9 +188,9 @@ func appendGlobal(dst []byte, g *Global) []byte {
 func (d *decoder) global(g *Global) {
 	g.ID = d.varint()
 	g.Status = protocol.GlobalStatus(d.byte())
-	g.ApplicationID = d.common()
-	g.Group = d.common()
-	d.name(g)
+	g.ApplicationID = d.internedString()
+	g.Group = d.internedString()
+	d.nameAndLabels(g)
 	g.BeganAt = d.varint()
 	g.TimeoutMillis = d.int32()
 	g.DueAt = d.varint()
@@ -213,15 +213,15 @@ func appendName(dst []byte, g *Global) []byte {
 }
 
 // nameAndLabels decodes the string that appendName has written into g.Name and g.Labels.
-func (d *decoder) name(g *Global) {
-	name := d.part()
+func (d *decoder) nameAndLabels(g *Global) {
+	name := d.rawString()
 	if i := bytes.LastIndex(name, []byte(labelsSeparator)); i >= 0 {
 		if pairs := name[i+len(labelsSeparator):]; len(pairs) > 0 {
 			g.Labels = Labels(labelsPrefix + string(pairs))
 		}
 		name = name[:i]
 	}
-	g.Name = d.texts.share(name)
+	g.Name = d.texts.intern(name)
 }
 
 func appendBranches(dst []byte, branches []Branch) []byte {
@@ -237,10 +237,10 @@ func appendBranches(dst []byte, branches []Branch) []byte {
 		dst = appendText(dst, b.ApplicationData)
 		dst = binary.AppendVarint(dst, b.RegisteredAt)
 		dst = appendText(dst, b.RequestKey)
-		if version >= sharedVersion {
+		if version >= sharedLocksVersion {
 			dst = binary.AppendVarint(dst, int64(b.Shared))
 		}
-		if version >= groupsVersion {
+		if version >= lockGroupsVersion {
 			dst = appendText(dst, string(b.Groups))
 		}
 	}
@@ -255,7 +255,7 @@ const (
 )
 
 func (d *decoder) branches(version byte) []Branch {
-	n := d.count(minBranchBytes)
+	n := d.listLength(minBranchBytes)
 	if n == 0 {
 		return nil
 	}
@@ -266,16 +266,16 @@ func (d *decoder) branches(version byte) []Branch {
 		b.Type = protocol.BranchType(d.byte())
 		b.Status = protocol.BranchStatus(d.byte())
 		b.Locked = d.bool()
-		b.ResourceID = d.common()
-		b.ClientID = d.common()
+		b.ResourceID = d.internedString()
+		b.ClientID = d.internedString()
 		b.LockKey = d.string()
 		b.ApplicationData = d.string()
 		b.RegisteredAt = d.varint()
 		b.RequestKey = d.string()
-		if version >= sharedVersion {
+		if version >= sharedLocksVersion {
 			b.Shared = int(d.int32())
 		}
-		if version >= groupsVersion {
+		if version >= lockGroupsVersion {
 			b.Groups = protocol.LockGroups(d.string())
 		}
 	}
@@ -296,7 +296,7 @@ func appendChanges(dst []byte, changes []BranchChange) []byte {
 }
 
 func (d *decoder) changes() []BranchChange {
-	n := d.count(minChangeBytes)
+	n := d.listLength(minChangeBytes)
 	if n == 0 {
 		return nil
 	}
@@ -322,7 +322,7 @@ func appendIDs(dst []byte, ids []int64) []byte {
 }
 
 func (d *decoder) ids() []int64 {
-	n := d.count(1)
+	n := d.listLength(1)
 	if n == 0 {
 		return nil
 	}

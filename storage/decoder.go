@@ -14,9 +14,9 @@ type decoder struct {
 	texts *Texts
 }
 
-func (d *decoder) fail(what string) {
+func (d *decoder) fail(problem string) {
 	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s at byte %d of %d", ErrBadEncoding, what, d.pos, len(d.data))
+		d.err = fmt.Errorf("%w: %s at byte %d of %d", ErrBadEncoding, problem, d.pos, len(d.data))
 	}
 }
 
@@ -30,8 +30,8 @@ func (d *decoder) end() error {
 
 func (d *decoder) version() byte {
 	v := d.byte()
-	if d.err == nil && v != codecVersion && v != sharedVersion && v != groupsVersion {
-		d.fail(fmt.Sprintf("version %d, want %d, %d or %d (written by another version of the program?)", v, codecVersion, sharedVersion, groupsVersion))
+	if d.err == nil && v != codecVersion && v != sharedLocksVersion && v != lockGroupsVersion {
+		d.fail(fmt.Sprintf("version %d, want %d, %d or %d (written by another version of the program?)", v, codecVersion, sharedLocksVersion, lockGroupsVersion))
 	}
 	return v
 }
@@ -101,9 +101,9 @@ func (d *decoder) int32() int32 {
 }
 
 // listLength reads the length of a list whose elements take at least minElementBytes each.
-func (d *decoder) count(size int) int {
+func (d *decoder) listLength(minElementBytes int) int {
 	n := d.uvarint()
-	if n > uint64((len(d.data)-d.pos)/size) {
+	if n > uint64((len(d.data)-d.pos)/minElementBytes) {
 		d.fail("list longer than the data")
 		return 0
 	}
@@ -111,13 +111,13 @@ func (d *decoder) count(size int) int {
 }
 
 // string reads a length-prefixed string.
-func (d *decoder) string() string { return string(d.part()) }
+func (d *decoder) string() string { return string(d.rawString()) }
 
-// common reads and interns a string that many transactions share, such as a resource id.
-func (d *decoder) common() string { return d.texts.share(d.part()) }
+// internedString reads and interns a string that many transactions share, such as a resource id.
+func (d *decoder) internedString() string { return d.texts.intern(d.rawString()) }
 
-// part reads a length-prefixed string, and returns it as a slice of d.data.
-func (d *decoder) part() []byte {
+// rawString reads a length-prefixed string, and returns it as a slice of d.data.
+func (d *decoder) rawString() []byte {
 	n := d.uvarint()
 	if n > uint64(len(d.data)-d.pos) {
 		d.fail("text longer than the data")

@@ -7,20 +7,20 @@ import "time"
 // (org.apache.seata.common.util.IdWorker).
 const SequenceBits = 53
 
-// sequence is the bit mask for an id's sequence number.
-const sequence = 1<<SequenceBits - 1
+// sequenceMask is the bit mask for an id's sequence number.
+const sequenceMask = 1<<SequenceBits - 1
 
 // LastOfWorker returns the highest possible id with the same worker id as id. Ids are ordered by time only within the
 // range of one worker.
-func LastOfWorker(id int64) int64 { return id | sequence }
+func LastOfWorker(id int64) int64 { return id | sequenceMask }
 
 // LaterID returns the id with the higher sequence number, regardless of the worker ids. If the sequence numbers are
 // equal, it returns the higher id.
 //
 // A node that starts above the latest sequence number of all nodes cannot reuse any of its own earlier ids.
 func LaterID(a, b int64) int64 {
-	seqA := a & sequence
-	seqB := b & sequence
+	seqA := a & sequenceMask
+	seqB := b & sequenceMask
 	if seqA == seqB {
 		return max(a, b)
 	}
@@ -51,5 +51,5 @@ const clockTolerance = 30 * 24 * time.Hour
 func SequenceSince(last int64, at, now time.Time) int64 {
 	elapsed := max(now.Sub(at), 0) + clockTolerance
 	maxGenerated := elapsed.Milliseconds() << idsPerMilliBits
-	return max(last&sequence, SequenceAt(now)) + maxGenerated
+	return max(last&sequenceMask, SequenceAt(now)) + maxGenerated
 }

@@ -42,8 +42,8 @@ const (
 
 const (
 	labelsPrefix = "qiao:"
-	// maxLabels limits the encoded labels to the width of Seata's column global_table.application_data.
-	maxLabels = 2000
+	// maxLabelsBytes limits the encoded labels to the width of Seata's column global_table.application_data.
+	maxLabelsBytes = 2000
 	// labelsSeparator separates the name from the labels in an encoded Global, where both share one string. Releases
 	// without support for labels treat them as a part of the name, and so preserve them.
 	labelsSeparator = " \x1f" + labelsPrefix
@@ -78,9 +78,9 @@ func (l Labels) With(name, value string) Labels {
 	}
 	pair := Labels(name + "=" + url.QueryEscape(value))
 	if l == "" {
-		return (labelsPrefix + pair).Truncate(maxLabels)
+		return (labelsPrefix + pair).Truncate(maxLabelsBytes)
 	}
-	return (l + "&" + pair).Truncate(maxLabels)
+	return (l + "&" + pair).Truncate(maxLabelsBytes)
 }
 
 // Replace returns l with a label set to value, replacing any previous value. It puts the label first, so that
@@ -91,7 +91,7 @@ func (l Labels) Replace(name, value string) Labels {
 	if first == "" || rest == "" {
 		return first + rest
 	}
-	return (first + "&" + rest[len(labelsPrefix):]).Truncate(maxLabels)
+	return (first + "&" + rest[len(labelsPrefix):]).Truncate(maxLabelsBytes)
 }
 
 // Without returns l without the named label.

@@ -23,7 +23,7 @@ func TestLabelsOfAnyText(t *testing.T) {
 		key, cause := text(20), text(600)
 		g := Global{Name: text(4), Labels: Labels("").With(LabelKey, key).With(LabelCause, cause)}
 		require.Equal(t, key, g.BusinessKey())
-		require.LessOrEqual(t, len(g.Labels), maxLabels)
+		require.LessOrEqual(t, len(g.Labels), maxLabelsBytes)
 		require.Equal(t, g.Labels, ParseLabels(string(g.Labels)))
 		kept := g.RollbackCause()
 		require.True(t, strings.HasPrefix(cause, kept) && utf8.ValidString(kept))
@@ -56,7 +56,7 @@ func TestStoredLabels(t *testing.T) {
 func TestReplacedLabelStaysWhole(t *testing.T) {
 	full := Labels("").With(LabelKey, "order-4711").With(LabelCause, strings.Repeat("桥", 300))
 	l := full.Replace(LabelFailing, "1").Replace(LabelFailing, "1700000000000")
-	require.LessOrEqual(t, len(l), maxLabels)
+	require.LessOrEqual(t, len(l), maxLabelsBytes)
 	require.Equal(t, "1700000000000", l.Get(LabelFailing))
 	require.Equal(t, "order-4711", l.Get(LabelKey))
 	require.True(t, strings.HasPrefix(string(full), string(l.Without(LabelFailing))))

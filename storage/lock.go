@@ -70,10 +70,10 @@ func CheckRows(resource, lockKey string) error {
 // NamesRows reports whether a lock key names any row.
 func NamesRows(lockKey string) bool {
 	// errRowFound stops the iteration at the first row.
-	return EachRow(lockKey, func(string, string) error { return errRow }) == errRow
+	return EachRow(lockKey, func(string, string) error { return errRowFound }) == errRowFound
 }
 
-var errRow = errors.New("a row")
+var errRowFound = errors.New("a row")
 
 // EachRow calls f for each row in a lock key, in order and including duplicates, until f returns an error. It returns
 // that error, or an error that wraps ErrBadLockKey.
@@ -92,7 +92,7 @@ func EachRow(lockKey string, f func(table, pk string) error) error {
 // or semicolon, or at the end of the lock key.
 func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
 	table := ""
-	known := false
+	hasTable := false
 	for start := 0; start < len(lockKey); {
 		// A group is the text up to the next semicolon, usually "table:pk,pk".
 		group, _, _ := cut(lockKey[start:], ';')
@@ -103,7 +103,7 @@ func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
 		if name, rest, ok := cut(group, ':'); ok {
 			table = name
 			pks = rest
-			known = true
+			hasTable = true
 		}
 		for more := true; more; {
 			var pk string
@@ -112,7 +112,7 @@ func EachRowAt(lockKey string, f func(table, pk string, at int) error) error {
 			if isBlank(pk) {
 				continue
 			}
-			if !known {
+			if !hasTable {
 				return fmt.Errorf("%w: %.80q names no table; want table:pk,pk;table2:pk", ErrBadLockKey, group)
 			}
 			if err := f(table, pk, at); err != nil {

@@ -105,12 +105,12 @@ func Whole(s *State) *Batch {
 	return &Batch{XID: s.XID, Resume: s.Revision, Global: &s.Global, Add: s.Branches}
 }
 
-// unknownPlace replaces the coordinator's address in the XID of a transaction of which only the id is known.
-const unknownPlace = "0.0.0.0:0"
+// unknownAddress replaces the coordinator's address in the XID of a transaction of which only the id is known.
+const unknownAddress = "0.0.0.0:0"
 
 // Whole returns a Batch that copies the finished transaction's tombstone into another store.
 func (g Outcome) Whole() *Batch {
-	return &Batch{XID: xid.New(unknownPlace, g.ID), Global: &Global{ID: g.ID}, Finish: &g.Tombstone}
+	return &Batch{XID: xid.New(unknownAddress, g.ID), Global: &Global{ID: g.ID}, Finish: &g.Tombstone}
 }
 
 // Used returns a Batch that records an id as used, so that Store.LastID accounts for it. The Batch finishes a dummy

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// maxParticipants limits the result of State.Participants, in bytes.
-	maxParticipants = 600
+	// maxParticipantsBytes limits the result of State.Participants, in bytes.
+	maxParticipantsBytes = 600
 	// escapedColon replaces the colon of a host:port in that result, where colons separate the names.
 	escapedColon = "%3A"
 )
@@ -36,15 +36,15 @@ func (b *Branch) Service() string {
 // are separated by colons, as in "stock:payment". Completed branches have been removed from the state, so their names
 // come from LabelParticipants.
 func (s *State) Participants() string {
-	all := s.Global.Labels.Get(LabelParticipants)
+	names := s.Global.Labels.Get(LabelParticipants)
 	add := func(name string) {
-		if name == "" || name == s.Global.ApplicationID || hasField(all, name) {
+		if name == "" || name == s.Global.ApplicationID || listContains(names, name) {
 			return
 		}
-		if all == "" {
-			all = name
+		if names == "" {
+			names = name
 		} else {
-			all += ":" + name
+			names += ":" + name
 		}
 	}
 	for i := range s.Branches {
@@ -53,11 +53,11 @@ func (s *State) Participants() string {
 		if protocol.IsHTTPClient(b.ClientID) {
 			add(strings.ReplaceAll(b.Service(), ":", escapedColon))
 		}
-		if len(all) > maxParticipants {
-			return protocol.Truncate(all, maxParticipants)
+		if len(names) > maxParticipantsBytes {
+			return protocol.Truncate(names, maxParticipantsBytes)
 		}
 	}
-	return all
+	return names
 }
 
 // SplitParticipants returns the names in a result of State.Participants.
@@ -72,7 +72,7 @@ func SplitParticipants(all string) iter.Seq[string] {
 }
 
 // listContains reports whether name is an element of a colon-separated list.
-func hasField(list, name string) bool {
+func listContains(list, name string) bool {
 	for field := range strings.SplitSeq(list, ":") {
 		if field == name {
 			return true

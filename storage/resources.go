@@ -11,8 +11,8 @@ import (
 const (
 	// resourcesEnd terminates the value of LabelResources. If it is missing, the label was truncated.
 	resourcesEnd = "_"
-	// maxResources limits the size of LabelResources, in bytes. That is enough for about thirty resources.
-	maxResources = 240
+	// maxResourcesBytes limits the size of LabelResources, in bytes. That is enough for about thirty resources.
+	maxResourcesBytes = 240
 )
 
 // resourceTag returns a short hash of a resource id. It hashes the id without its credentials, because operators see
@@ -33,7 +33,7 @@ func (l Labels) WithResources(branches []Branch) Labels {
 		if tag := resourceTag(branches[i].ResourceID); !strings.Contains(tags, tag) {
 			tags += tag
 		}
-		if len(tags) > maxResources {
+		if len(tags) > maxResourcesBytes {
 			return l
 		}
 	}

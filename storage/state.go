@@ -150,12 +150,12 @@ type Batch struct {
 	// next is the precomputed state after the batch, or nil. See LeadsTo.
 	next *State
 	// computedFrom is the state from which the batch was computed, or nil. See ComputedFrom.
-	from *State
+	computedFrom *State
 }
 
 // ComputedFrom records that b was computed from state s. It lets a store detect that its database has lost writes: see
 // [Batch.Contradicts]. s must not be modified afterwards.
-func (b *Batch) ComputedFrom(s *State) { b.from = s }
+func (b *Batch) ComputedFrom(s *State) { b.computedFrom = s }
 
 // Contradicts reports whether b was computed from a state that differs from s, although both have the same revision.
 //
@@ -163,16 +163,16 @@ func (b *Batch) ComputedFrom(s *State) { b.from = s }
 // then reach the same revision. Applying b could then end branches that b does not know of. It could also send
 // phase-two requests without the data that was reported for those branches in the meantime.
 func (b *Batch) Contradicts(s *State) bool {
-	if b.from == nil || b.from.Revision != s.Revision {
+	if b.computedFrom == nil || b.computedFrom.Revision != s.Revision {
 		return false
 	}
-	if b.from.Global.Status != s.Global.Status {
+	if b.computedFrom.Global.Status != s.Global.Status {
 		return true
 	}
 	sameBranch := func(x, y Branch) bool {
 		return x.ID == y.ID && x.Status == y.Status && x.ApplicationData == y.ApplicationData
 	}
-	return !slices.EqualFunc(b.from.Branches, s.Branches, sameBranch)
+	return !slices.EqualFunc(b.computedFrom.Branches, s.Branches, sameBranch)
 }
 
 // LeadsTo records the state that results from b, so that [State.After] need not compute it again. next must be the
@@ -185,20 +185,20 @@ func (b *Batch) LeadsTo(next *State) { b.next = next }
 // If b has UnlockAll set, next must not add a branch, because the merged Batch would release the new branch's locks
 // too.
 func (b *Batch) Then(next *Batch) *Batch {
-	both := *b
-	both.next = nil
-	both.At = max(b.At, next.At)
+	merged := *b
+	merged.next = nil
+	merged.At = max(b.At, next.At)
 	if next.Global != nil {
-		both.Global = next.Global
+		merged.Global = next.Global
 	}
-	both.Add = slices.Concat(b.Add, next.Add)
-	both.Change = slices.Concat(b.Change, next.Change)
-	both.Unlock = slices.Concat(b.Unlock, next.Unlock)
-	both.UnlockAll = b.UnlockAll || next.UnlockAll
-	both.Remove = slices.Concat(b.Remove, next.Remove)
-	both.Finish = next.Finish
-	both.Notes = slices.Concat(b.Notes, next.Notes)
-	return &both
+	merged.Add = slices.Concat(b.Add, next.Add)
+	merged.Change = slices.Concat(b.Change, next.Change)
+	merged.Unlock = slices.Concat(b.Unlock, next.Unlock)
+	merged.UnlockAll = b.UnlockAll || next.UnlockAll
+	merged.Remove = slices.Concat(b.Remove, next.Remove)
+	merged.Finish = next.Finish
+	merged.Notes = slices.Concat(b.Notes, next.Notes)
+	return &merged
 }
 
 // Parts splits b into the consecutive Batches that a log stores: first b without its notes, and then one Batch for each
@@ -212,15 +212,15 @@ func (b *Batch) Parts() []*Batch {
 		return []*Batch{b}
 	}
 	var parts []*Batch
-	follows := uint64(0)
+	noteRevision := uint64(0)
 	if b.XID != "" {
-		step := *b
-		step.Notes = nil
-		parts = append(parts, &step)
-		follows = 1
+		withoutNotes := *b
+		withoutNotes.Notes = nil
+		parts = append(parts, &withoutNotes)
+		noteRevision = 1
 	}
 	for _, n := range b.Notes {
-		parts = append(parts, &Batch{Revision: follows, Notes: []Note{n}})
+		parts = append(parts, &Batch{Revision: noteRevision, Notes: []Note{n}})
 	}
 	return parts
 }
@@ -282,7 +282,7 @@ func (s *State) apply(b *Batch) (*State, error) {
 		}
 		return next, nil
 	}
-	branches, err := b.branches(s.Branches)
+	branches, err := b.branchesAfter(s.Branches)
 	if err != nil {
 		return nil, err
 	}
@@ -305,8 +305,8 @@ func (s *State) After(b *Batch) (*State, error) {
 	return s.apply(b)
 }
 
-// branches returns the list of branches after b. It never modifies old.
-func (b *Batch) branches(old []Branch) ([]Branch, error) {
+// branchesAfter returns the list of branches after b. It never modifies old.
+func (b *Batch) branchesAfter(old []Branch) ([]Branch, error) {
 	onlyRemoves := len(b.Add)+len(b.Change)+len(b.Unlock) == 0 && !b.UnlockAll
 	if onlyRemoves {
 		if rest, ok := trimBranches(old, b.Remove); ok {

@@ -18,12 +18,12 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 	}
 	wanted := make([]string, len(tables))
 	for i, table := range tables {
-		wanted[i] = lastName(table)
+		wanted[i] = unqualifiedName(table)
 	}
 	var held *LockHeld
 	err := s.ScanLocks(ctx, func(row RowKey, l Lock) bool {
 		rowResource, table, _ := row.Split()
-		if l.XID != xid && rowResource == resource && slices.Contains(wanted, lastName(table)) {
+		if l.XID != xid && rowResource == resource && slices.Contains(wanted, unqualifiedName(table)) {
 			held = &LockHeld{Key: row, Holder: l}
 		}
 		return held == nil
@@ -34,8 +34,8 @@ func CheckTables(ctx context.Context, s Store, xid, resource string, tables []st
 	return err
 }
 
-// lastName returns a table's name in lower case, without its schema and quotes.
-func lastName(table string) string {
+// unqualifiedName returns a table's name in lower case, without its schema and quotes.
+func unqualifiedName(table string) string {
 	name := table[strings.LastIndexByte(table, '.')+1:]
 	return strings.ToLower(strings.Trim(name, "`\""))
 }

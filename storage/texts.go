@@ -10,21 +10,21 @@ type Texts struct {
 	recent [1 << 10]string
 }
 
-// maxShared is the length of the longest string that is interned.
-const maxShared = 256
+// maxInternedBytes is the length of the longest string that is interned.
+const maxInternedBytes = 256
 
-// share converts s to a string, and reuses a cached copy if there is one.
-func (t *Texts) share(s []byte) string {
-	if t == nil || len(s) > maxShared {
+// intern converts s to a string, and reuses a cached copy if there is one.
+func (t *Texts) intern(s []byte) string {
+	if t == nil || len(s) > maxInternedBytes {
 		return string(s)
 	}
 	hash := uint32(2166136261) // FNV-1a
 	for _, b := range s {
 		hash = (hash ^ uint32(b)) * 16777619
 	}
-	known := &t.recent[hash%uint32(len(t.recent))]
-	if *known != string(s) {
-		*known = string(s)
+	cached := &t.recent[hash%uint32(len(t.recent))]
+	if *cached != string(s) {
+		*cached = string(s)
 	}
-	return *known
+	return *cached
 }

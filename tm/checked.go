@@ -34,7 +34,7 @@ func Go(ctx context.Context, fn func(ctx context.Context) error) error {
 }
 
 // stopTasks cancels the functions started with Go (the "tasks"), and waits up to 3 s for them to return.
-func (t *Tx) stopTasks(ctx context.Context) { t.work.StopTasks(ctx, t.manager.log) }
+func (t *Tx) stopTasks(ctx context.Context) { t.scope.StopTasks(ctx, t.manager.log) }
 
 // AcceptErrors returns a context for calls whose work should commit even if they return an error, such as a payment
 // service that records a declined payment. Without AcceptErrors, such work counts as a mismatch (see ErrMismatch). A
@@ -50,16 +50,16 @@ var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot 
 // process knows of, which the coordinator compares with the registered branches. The client writes the result of that
 // comparison into the returned Check.
 func (t *Tx) newCheck() *txlabel.Check {
-	scope := t.work
-	commit := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches)}
+	scope := t.scope
+	extension := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches)}
 	if !scope.Idle() || scope.Checked() {
-		commit.Receipt = new(scope.Receipt())
-		commit.Checked = scope.Checked()
-		commit.Calls = scope.CallNames()
-		commit.Periods = scope.Periods()
-		commit.RollbackOnFailedCalls = commit.Periods != "" && scope.Has(preset.SuccessfulCalls)
+		extension.Receipt = new(scope.Receipt())
+		extension.Checked = scope.Checked()
+		extension.Calls = scope.CallNames()
+		extension.Periods = scope.Periods()
+		extension.RollbackOnFailedCalls = extension.Periods != "" && scope.Has(preset.SuccessfulCalls)
 	}
-	return &txlabel.Check{Commit: commit}
+	return &txlabel.Check{Commit: extension}
 }
 
 // applyVerdict handles the result of the coordinator's comparison of the receipt with the branches. outcome is the
@@ -68,24 +68,24 @@ func (t *Tx) newCheck() *txlabel.Check {
 // If a mismatch made the coordinator refuse a checked commit, applyVerdict adds ErrMismatch to outcome. Otherwise it
 // returns outcome unchanged. It also logs every mismatch, and reports a checked commit that was not compared.
 func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome error) error {
-	found := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.key, Call: check.Call}
+	report := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.businessKey, Call: check.Call}
 	refusedForMismatch := check.Mismatch != "" && check.Checked && outcome != nil
 	committedUncompared := outcome == nil && check.Checked && check.Answered && !check.Compared
 	switch {
 	case refusedForMismatch:
-		found.Kind = check.Kind.WhenRefused()
-		hazard.Log(ctx, found)
+		report.Kind = check.Kind.WhenRefused()
+		hazard.Log(ctx, report)
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.orphaned = check.Call
+		t.orphanedCall = check.Call
 		return fmt.Errorf("%w: %w: %s%s%s", outcome, ErrMismatch, check.Mismatch, t.keySuffix(), mismatchRemedy(check.Kind))
 	case check.Mismatch != "":
 		t.commitReported.Store(true)
-		hazard.Log(ctx, found)
+		hazard.Log(ctx, report)
 	case committedUncompared:
-		found.Kind = ext.HazardUnchecked
-		found.Cause = "an older node has committed the transaction without comparing its receipt"
-		hazard.Report(ctx, found)
+		report.Kind = ext.HazardUnchecked
+		report.Cause = "an older node has committed the transaction without comparing its receipt"
+		hazard.Report(ctx, report)
 	}
 	return outcome
 }
@@ -102,8 +102,8 @@ func mismatchRemedy(kind ext.HazardKind) string {
 
 // keySuffix returns the business key formatted for the end of an error message, or "" if the transaction has none.
 func (t *Tx) keySuffix() string {
-	if t.key == "" {
+	if t.businessKey == "" {
 		return ""
 	}
-	return fmt.Sprintf(" (business key %q)", t.key)
+	return fmt.Sprintf(" (business key %q)", t.businessKey)
 }

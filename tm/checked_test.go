@@ -20,18 +20,18 @@ import (
 
 // checkingCoordinator is a coordinator that accepts checked transactions, and reports a mismatch for the first few
 // commits.
-type comparing struct {
+type checkingCoordinator struct {
 	*recorder
 	mismatches int
 	conflict   error
 }
 
-func (c *comparing) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
+func (c *checkingCoordinator) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	txlabel.CheckOf(ctx).Compared = true
 	return c.recorder.Begin(ctx, name, timeout)
 }
 
-func (c *comparing) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
+func (c *checkingCoordinator) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	status := protocol.StatusCommitted
 	check := txlabel.CheckOf(ctx)
 	c.mismatches--
@@ -44,14 +44,14 @@ func (c *comparing) Commit(ctx context.Context, x string) (protocol.GlobalStatus
 	return c.end(ctx, "commit", x, status)
 }
 
-func (c *comparing) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
+func (c *checkingCoordinator) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
 	status, err = c.Rollback(ctx, x)
 	return status, c.conflict, err
 }
 
 func TestAMismatchIsRefusedOnlyIfChecked(t *testing.T) {
 	run := func(checked bool, retries int) (attempts int, err error) {
-		m := tm.NewManager(&comparing{recorder: newRecorder(), mismatches: 2}, tm.Config{Checked: checked})
+		m := tm.NewManager(&checkingCoordinator{recorder: newRecorder(), mismatches: 2}, tm.Config{Checked: checked})
 		err = m.Run(t.Context(), tm.Options{Retries: retries}, func(ctx context.Context) error {
 			attempts++
 			assert.Equal(t, checked, inflight.NewCall(ctx).Checked)
@@ -107,7 +107,7 @@ func TestTheCommitAwaitsDeclaredWork(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := &comparing{recorder: newRecorder(), conflict: tm.ErrLockConflict}
+				r := &checkingCoordinator{recorder: newRecorder(), conflict: tm.ErrLockConflict}
 				start := time.Now()
 				err := tm.NewManager(r, tm.Config{Checked: true}).Run(t.Context(), tm.Options{}, func(ctx context.Context) error { return tm.Go(ctx, c.task) })
 				assert.ErrorIs(t, err, c.err)
@@ -125,7 +125,7 @@ func TestGoOutsideOfATransactionCallsTheFunction(t *testing.T) {
 func TestAnUndeclaredWriteIsRefusedOnlyIfChecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		run := func(checked bool, later func(context.Context, func())) error {
-			m := tm.NewManager(&comparing{recorder: newRecorder()}, tm.Config{Checked: checked})
+			m := tm.NewManager(&checkingCoordinator{recorder: newRecorder()}, tm.Config{Checked: checked})
 			return m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
 				finish := slowWrite(ctx)
 				later(ctx, func() { assert.NoError(t, finish(ctx)) })

@@ -25,9 +25,9 @@ import (
 func (t *Tx) Commit(ctx context.Context) error {
 	t.running.Store(true)
 	defer t.running.Store(false)
-	done := t.work.Decide(ctx)
+	done := t.scope.Decide(ctx)
 	defer done()
-	err := withPointer(t.commit(ctx, t.requestCommit))
+	err := withDocLink(t.commit(ctx, t.requestCommit))
 	// The hooks must complete before stopTasks. Otherwise a cancelled task that calls Rollback would run them with its
 	// cancelled context.
 	t.complete(ctx, err)
@@ -93,7 +93,7 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 	case unknownXID || errors.Is(err, ErrNotFound):
 		// An earlier request may have committed the transaction before the coordinator forgot it.
 		t.apply(requestSent)
-		return forgotten(t.xid)
+		return forgottenOutcome(t.xid)
 	case err == nil:
 		outcome := commitOutcome(t.xid, status)
 		if outcome == nil {
@@ -110,10 +110,10 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 	return fmt.Errorf("commit of %s: %w", t.xid, err)
 }
 
-// requestLastCommit sends the commit request for Run, whose caller has no Tx and so cannot retry the commit. If ctx
-// ends during the request, requestLastCommit still tries to end the transaction. Otherwise its rows would stay locked
+// requestCommitForRun sends the commit request for Run, whose caller has no Tx and so cannot retry the commit. If ctx
+// ends during the request, requestCommitForRun still tries to end the transaction. Otherwise its rows would stay locked
 // until the timeout.
-func (t *Tx) requestLastCommit(ctx context.Context) error {
+func (t *Tx) requestCommitForRun(ctx context.Context) error {
 	err := t.requestCommit(ctx)
 	switch {
 	case err == nil, ctx.Err() == nil, errors.As(err, new(*Outcome)):
@@ -122,7 +122,7 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 	case !t.commitSent():
 		_, rollbackErr := t.rollback(ctx, err, false)
 		return errors.Join(err, rollbackErr)
-	case time.Until(t.deadline()) <= rollbackWait:
+	case time.Until(t.deadline()) <= rollbackGracePeriod:
 		// The timeout will end the transaction just as quickly. This is the usual case after ctx has reached its
 		// deadline.
 		return err
@@ -151,9 +151,9 @@ func (t *Tx) requestLastCommit(ctx context.Context) error {
 // certainlyNotCommitted reports whether err, the error of a commit request, proves that the request did not commit the
 // transaction.
 func certainlyNotCommitted(err error) bool {
-	var lost *Unavailable
-	if errors.As(err, &lost) {
-		return lost.SafeToRetry
+	var unavailable *Unavailable
+	if errors.As(err, &unavailable) {
+		return unavailable.SafeToRetry
 	}
 	return errors.Is(err, ErrTimedOut)
 }

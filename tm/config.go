@@ -88,7 +88,7 @@ type Hook struct {
 // must happen only if the transaction commits, such as sending an email. AddHook returns false and has no effect if
 // this process did not begin the transaction, or if it is too late to call the hook.
 func AddHook(ctx context.Context, h Hook) bool {
-	t := launcher(ctx)
+	t := txFromContext(ctx)
 	if t == nil {
 		return false
 	}
@@ -103,7 +103,7 @@ func AddHook(ctx context.Context, h Hook) bool {
 
 // tooLateFor reports whether h has a callback for a step that has already happened. The caller must hold t.mu.
 func (t *Tx) tooLateFor(h Hook) bool {
-	if t.notified.Load() && (h.AfterCommit != nil || h.AfterRollback != nil) {
+	if t.decisionNotified.Load() && (h.AfterCommit != nil || h.AfterRollback != nil) {
 		return true
 	}
 	if t.state == active {

@@ -37,9 +37,9 @@ func (d DegradeCheck) withDefaults() DegradeCheck {
 
 // degradeTracker implements DegradeCheck. It counts failures and responses to decide whether the Manager is degraded. A
 // nil *degradeTracker never degrades.
-type degrade struct {
-	check DegradeCheck
-	log   *slog.Logger
+type degradeTracker struct {
+	cfg DegradeCheck
+	log *slog.Logger
 
 	mu       sync.Mutex
 	degraded bool
@@ -47,15 +47,15 @@ type degrade struct {
 	streak int
 }
 
-func newDegrade(check *DegradeCheck, log *slog.Logger) *degrade {
+func newDegradeTracker(check *DegradeCheck, log *slog.Logger) *degradeTracker {
 	if check == nil {
 		return nil
 	}
-	return &degrade{check: check.withDefaults(), log: log}
+	return &degradeTracker{cfg: check.withDefaults(), log: log}
 }
 
 // isDegraded reports whether the Manager is in degraded mode.
-func (d *degrade) active() bool {
+func (d *degradeTracker) isDegraded() bool {
 	if d == nil {
 		return false
 	}
@@ -67,7 +67,7 @@ func (d *degrade) active() bool {
 // record counts the result of a request made with ctx, and enters or leaves degraded mode when the streak reaches
 // AllowTimes. Any response from a coordinator counts as a success, even a refusal. The result is ignored if ctx has
 // ended, because a caller that gives up proves nothing about the coordinator.
-func (d *degrade) record(ctx context.Context, err error) {
+func (d *degradeTracker) record(ctx context.Context, err error) {
 	if d == nil || ctx.Err() != nil {
 		return
 	}
@@ -81,20 +81,20 @@ func (d *degrade) record(ctx context.Context, err error) {
 		return
 	}
 	d.streak++
-	if d.streak < d.check.AllowTimes {
+	if d.streak < d.cfg.AllowTimes {
 		return
 	}
 	d.streak = 0
 	d.degraded = !d.degraded
 	if d.degraded {
-		d.log.Warn("no coordinator answers: from now on Run works WITHOUT global transactions", "failures", d.check.AllowTimes)
+		d.log.Warn("no coordinator answers: from now on Run works WITHOUT global transactions", "failures", d.cfg.AllowTimes)
 	} else {
-		d.log.Warn("a coordinator answers again: Run works with global transactions", "answers", d.check.AllowTimes)
+		d.log.Warn("a coordinator answers again: Run works with global transactions", "answers", d.cfg.AllowTimes)
 	}
 }
 
 // Degraded reports whether Run currently works without global transactions. See DegradeCheck.
-func (m *Manager) Degraded() bool { return m.degrade.active() }
+func (m *Manager) Degraded() bool { return m.degrade.isDegraded() }
 
 // Probe checks the coordinator once every DegradeCheck.Period until ctx ends. Package client calls it. If
 // Config.DegradeCheck is nil, Probe returns immediately.
@@ -102,7 +102,7 @@ func (m *Manager) Probe(ctx context.Context) {
 	if m.degrade == nil {
 		return
 	}
-	ticker := time.NewTicker(m.degrade.check.Period)
+	ticker := time.NewTicker(m.degrade.cfg.Period)
 	defer ticker.Stop()
 	for {
 		select {
@@ -116,7 +116,7 @@ func (m *Manager) Probe(ctx context.Context) {
 
 // probe begins and commits an empty transaction, to test whether a coordinator responds.
 func (m *Manager) probe(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, m.degrade.check.Period)
+	ctx, cancel := context.WithTimeout(ctx, m.degrade.cfg.Period)
 	defer cancel()
 	x, err := m.coordinator.Begin(ctx, "degradeCheck", DefaultTimeout)
 	if err != nil {

@@ -89,7 +89,7 @@ func (e *Outcome) Error() string {
 	if errors.Is(e, ErrHeuristic) && !errors.Is(e, ErrCommitted) {
 		text += "; a Qiao server tells why, and what to do: qiao tx show " + e.XID
 	}
-	if entry, ok := entries.Find(e); ok {
+	if entry, ok := errorDocs.Find(e); ok {
 		return entry.Text(text)
 	}
 	return text
@@ -127,7 +127,7 @@ func commitOutcome(x string, status protocol.GlobalStatus) error {
 
 // forgottenOutcome returns the error for a commit of a transaction that the coordinator does not know, but may have
 // committed after an earlier request.
-func forgotten(x string) error {
+func forgottenOutcome(x string) error {
 	return &Outcome{XID: x, Asked: "commit", Status: protocol.StatusFinished, kinds: []error{ErrNotFound, ErrOutcomeUnknown}}
 }
 
@@ -137,11 +137,11 @@ func forgotten(x string) error {
 // commitSent is true if a commit request may have been carried out. It matters when the coordinator does not know the
 // transaction: without a commit request the transaction must have been rolled back, but with one its outcome is
 // unknown.
-func rollbackOutcome(x string, status protocol.GlobalStatus, asked bool) error {
+func rollbackOutcome(x string, status protocol.GlobalStatus, commitSent bool) error {
 	var kinds []error
 	switch status {
 	case protocol.StatusFinished:
-		if !asked {
+		if !commitSent {
 			return nil
 		}
 		kinds = []error{ErrNotFound, ErrOutcomeUnknown}

@@ -14,10 +14,10 @@ import (
 //
 // It must run after the wait for running calls, because their replies may report such an error.
 func (t *Tx) refuseHiddenError(ctx context.Context) {
-	if !t.work.Has(preset.HandledErrors) {
+	if !t.scope.Has(preset.HandledErrors) {
 		return
 	}
-	found, ok := t.hiddenError(ext.HazardRefused)
+	report, ok := t.hiddenError(ext.HazardRefused)
 	if !ok {
 		return
 	}
@@ -25,25 +25,25 @@ func (t *Tx) refuseHiddenError(ctx context.Context) {
 		return // the transaction rolls back anyway
 	}
 	const remedy = "check the reply and return an error, or make the call with tm.AcceptErrors(ctx) to commit anyway"
-	if t.setRollbackOnly(fmt.Errorf("%w: %s; %s", ErrHiddenError, found.Cause, remedy)) {
-		hazard.Report(ctx, found)
+	if t.setRollbackOnly(fmt.Errorf("%w: %s; %s", ErrHiddenError, report.Cause, remedy)) {
+		hazard.Report(ctx, report)
 	}
 }
 
 // reportHiddenError warns that the transaction has committed although a call had a hidden error.
 func (t *Tx) reportHiddenError(ctx context.Context) {
-	found, ok := t.hiddenError(ext.HazardHiddenError)
+	report, ok := t.hiddenError(ext.HazardHiddenError)
 	if ok && !t.commitReported.Swap(true) {
-		hazard.Report(ctx, found)
+		hazard.Report(ctx, report)
 	}
 }
 
 // hiddenError returns the first hidden error of the transaction's calls, as a hazard of the given kind.
 func (t *Tx) hiddenError(kind ext.HazardKind) (ext.Hazard, bool) {
-	hidden := t.work.HiddenError()
+	hidden := t.scope.HiddenError()
 	if hidden.Exception == "" {
 		return ext.Hazard{}, false
 	}
 	cause := fmt.Sprintf("the call %s has a success status, but its handler threw %s", hidden.Call, hidden.Exception)
-	return ext.Hazard{Kind: kind, XID: t.xid, Cause: cause, BusinessKey: t.key, Call: hidden.Call}, true
+	return ext.Hazard{Kind: kind, XID: t.xid, Cause: cause, BusinessKey: t.businessKey, Call: hidden.Call}, true
 }

@@ -272,12 +272,12 @@ func TestProbeWithoutADegradeCheckEndsAtOnce(t *testing.T) {
 }
 
 // statusSequence is a coordinator that replies to status queries with one status after another.
-type statuses struct {
+type statusSequence struct {
 	*recorder
 	left []protocol.GlobalStatus
 }
 
-func (s *statuses) Status(context.Context, string) (protocol.GlobalStatus, error) {
+func (s *statusSequence) Status(context.Context, string) (protocol.GlobalStatus, error) {
 	if len(s.left) == 0 {
 		return 0, &tm.Unavailable{Op: "status", SafeToRetry: true, Cause: errors.New("reset")}
 	}
@@ -292,18 +292,18 @@ func TestEnded(t *testing.T) {
 		protocol.StatusFinished: true, protocol.StatusBegin: false, protocol.StatusAsyncCommitting: false,
 		protocol.StatusRollbackRetrying: false, protocol.StatusRollbackFailed: false, protocol.StatusUnKnown: false,
 	} {
-		ended, err := tm.New(&statuses{newRecorder(), []protocol.GlobalStatus{status}}).Ended(t.Context(), "tc:8091:1")
+		ended, err := tm.New(&statusSequence{newRecorder(), []protocol.GlobalStatus{status}}).Ended(t.Context(), "tc:8091:1")
 		require.NoError(t, err)
 		assert.Equal(t, want, ended, "%s", status)
 	}
-	ended, err := tm.New(&statuses{newRecorder(), nil}).Ended(t.Context(), "tc:8091:1")
+	ended, err := tm.New(&statusSequence{newRecorder(), nil}).Ended(t.Context(), "tc:8091:1")
 	assert.ErrorIs(t, err, tm.ErrUnavailable)
 	assert.False(t, ended)
 }
 
 func TestWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &statuses{newRecorder(), []protocol.GlobalStatus{
+		s := &statusSequence{newRecorder(), []protocol.GlobalStatus{
 			protocol.StatusAsyncCommitting, protocol.StatusCommitRetrying, protocol.StatusCommitted}}
 		status, err := tm.New(s).Wait(t.Context(), "tc:8091:1")
 		require.NoError(t, err)

@@ -29,16 +29,16 @@ func (m *Manager) callHook(step string, call func()) {
 	call()
 }
 
-// bind returns a function that calls fn with ctx and t, or nil if fn is nil.
-func bind(ctx context.Context, fn func(context.Context, Info), t Info) func() {
+// bindCallback returns a function that calls fn with ctx and t, or nil if fn is nil.
+func bindCallback(ctx context.Context, fn func(context.Context, Info), t Info) func() {
 	if fn == nil {
 		return nil
 	}
 	return func() { fn(ctx, t) }
 }
 
-// failed calls Config.OnFailure, if it is set.
-func (m *Manager) failed(ctx context.Context, kind FailureKind, t Info, err error) {
+// reportFailure calls Config.OnFailure, if it is set.
+func (m *Manager) reportFailure(ctx context.Context, kind FailureKind, t Info, err error) {
 	if m.cfg.OnFailure != nil {
 		m.callHook("failure", func() { m.cfg.OnFailure(ctx, Failure{Kind: kind, Info: t, Err: err}) })
 	}
@@ -46,24 +46,24 @@ func (m *Manager) failed(ctx context.Context, kind FailureKind, t Info, err erro
 
 // info describes the transaction to hooks.
 func (t *Tx) info() Info {
-	return Info{Name: t.name, Timeout: t.timeout, XID: t.xid, BusinessKey: t.key}
+	return Info{Name: t.name, Timeout: t.timeout, XID: t.xid, BusinessKey: t.businessKey}
 }
 
-// hooksNow returns the current hooks. AddHook may append more later.
-func (t *Tx) hooksNow() []Hook {
+// currentHooks returns the current hooks. AddHook may append more later.
+func (t *Tx) currentHooks() []Hook {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.hooks
 }
 
-// within returns a context that carries the transaction, for work and hooks that are part of it.
-func (t *Tx) within(ctx context.Context) context.Context {
+// contextInside returns a context that carries the transaction, for work and hooks that are part of it.
+func (t *Tx) contextInside(ctx context.Context) context.Context {
 	return context.WithValue(xid.NewContext(ctx, t.xid), txKey{}, t)
 }
 
-// without returns a context that does not carry the transaction, for hooks that run after its decision. If ctx carries
+// contextOutside returns a context that does not carry the transaction, for hooks that run after its decision. If ctx carries
 // a different transaction, as when one Run is called inside another, ctx is returned unchanged.
-func (t *Tx) without(ctx context.Context) context.Context {
+func (t *Tx) contextOutside(ctx context.Context) context.Context {
 	if xid.FromContext(ctx) == t.xid {
 		return xid.NewContext(ctx, "")
 	}
@@ -75,7 +75,7 @@ func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
 	if t.completed.Load() && t.rollbackOnly.Load() != nil {
 		return // this is a repeated Commit that cannot succeed
 	}
-	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bind(t.within(ctx), h.BeforeCommit, t.info()) })
+	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bindCallback(t.contextInside(ctx), h.BeforeCommit, t.info()) })
 }
 
 // beforeRollback calls the BeforeRollback hooks, unless the transaction has already completed.
@@ -83,38 +83,38 @@ func (t *Tx) beforeRollback(ctx context.Context) {
 	if t.completed.Load() {
 		return // this is a repeated or deferred Rollback
 	}
-	inside := t.within(ctx)
-	t.manager.notify(t.hooksNow(), "before rollback", func(h Hook) func() { return bind(inside, h.BeforeRollback, t.info()) })
+	inside := t.contextInside(ctx)
+	t.manager.notify(t.currentHooks(), "before rollback", func(h Hook) func() { return bindCallback(inside, h.BeforeRollback, t.info()) })
 }
 
 // reportCommit calls Config.OnFailure if the commit failed. Otherwise it calls the AfterCommit hooks, at most once.
 func (t *Tx) reportCommit(ctx context.Context, err error) {
-	ctx = t.without(ctx)
+	ctx = t.contextOutside(ctx)
 	if err != nil {
-		t.manager.failed(ctx, CommitFailed, t.info(), err)
+		t.manager.reportFailure(ctx, CommitFailed, t.info(), err)
 		return
 	}
-	if !t.notified.CompareAndSwap(false, true) {
+	if !t.decisionNotified.CompareAndSwap(false, true) {
 		return // an earlier call has already notified the hooks
 	}
-	t.manager.notify(t.hooksNow(), "after commit", func(h Hook) func() { return bind(ctx, h.AfterCommit, t.info()) })
+	t.manager.notify(t.currentHooks(), "after commit", func(h Hook) func() { return bindCallback(ctx, h.AfterCommit, t.info()) })
 }
 
 // reportRollback calls Config.OnFailure if the rollback failed. Otherwise it calls the AfterRollback hooks, at most
 // once, and first reports RollingBack if branches are still rolling back.
 func (t *Tx) reportRollback(ctx context.Context, status protocol.GlobalStatus, err error) {
-	ctx = t.without(ctx)
+	ctx = t.contextOutside(ctx)
 	if err != nil {
-		t.manager.failed(ctx, RollbackFailed, t.info(), err)
+		t.manager.reportFailure(ctx, RollbackFailed, t.info(), err)
 		return
 	}
-	if !t.notified.CompareAndSwap(false, true) {
+	if !t.decisionNotified.CompareAndSwap(false, true) {
 		return
 	}
 	if rollbackInProgress(status) {
-		t.manager.failed(ctx, RollingBack, t.info(), nil)
+		t.manager.reportFailure(ctx, RollingBack, t.info(), nil)
 	}
-	t.manager.notify(t.hooksNow(), "after rollback", func(h Hook) func() { return bind(ctx, h.AfterRollback, t.info()) })
+	t.manager.notify(t.currentHooks(), "after rollback", func(h Hook) func() { return bindCallback(ctx, h.AfterRollback, t.info()) })
 }
 
 // complete calls the AfterCompletion hooks and the Guard's exit function. Only the first call has an effect.
@@ -123,10 +123,10 @@ func (t *Tx) complete(ctx context.Context, err error) {
 		return
 	}
 	if s, _ := t.current(); s != committed {
-		t.work.ReportUnverified()
+		t.scope.ReportUnverified()
 	}
-	ctx = t.without(ctx)
-	t.manager.notify(t.hooksNow(), "after completion", func(h Hook) func() {
+	ctx = t.contextOutside(ctx)
+	t.manager.notify(t.currentHooks(), "after completion", func(h Hook) func() {
 		if h.AfterCompletion == nil {
 			return nil
 		}

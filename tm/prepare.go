@@ -16,32 +16,32 @@ import (
 func (t *Tx) prepare(ctx context.Context) error {
 	// Wait for the functions of Go first. Otherwise their writes would be reported as work that the application left
 	// running.
-	t.awaitTasks(ctx, t.work.Wait)
+	t.awaitTasks(ctx, t.scope.Wait)
 	// Note the running writes and calls now, but wait for them only after the hooks have run. A hook may be needed to
 	// finish that work, for example by committing a local transaction.
-	t.work.Watch()
-	hooks := t.hooksNow()
+	t.scope.Watch()
+	hooks := t.currentHooks()
 	for {
 		t.beforeCommit(ctx, hooks)
-		seen := len(t.hooksNow())
+		knownHooks := len(t.currentHooks())
 		if err := t.awaitWork(ctx); err != nil {
 			return err
 		}
-		hooks = t.finishPreparing(seen)
+		hooks = t.finishPreparing(knownHooks)
 		if len(hooks) == 0 {
 			return t.whyNotCommit(ctx)
 		}
-		t.work.Unseal()
+		t.scope.Unseal()
 	}
 }
 
 // finishPreparing returns the hooks that were added while prepare waited; knownHooks is the number of hooks before the
 // wait. If there are none, it moves the transaction to the prepared state. Both happen under one lock, so that AddHook
 // cannot accept a hook that would never run.
-func (t *Tx) finishPreparing(seen int) (added []Hook) {
+func (t *Tx) finishPreparing(knownHooks int) (added []Hook) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	added = t.hooks[seen:]
+	added = t.hooks[knownHooks:]
 	if len(added) == 0 {
 		t.state = t.state.next(workAwaited)
 	}
@@ -55,7 +55,7 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 	if t.whyNotCommit(ctx) != nil || t.hasEnded() {
 		return
 	}
-	if t.work.Busy() { // most transactions need no timer
+	if t.scope.Busy() { // most transactions need no timer
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, t.deadline(), ErrTimedOut)
 		defer cancel()
@@ -70,19 +70,19 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 // rollback-only. The caller must therefore check whyNotCommit even if the result is nil.
 func (t *Tx) awaitWork(ctx context.Context) error {
 	t.awaitTasks(ctx, func(ctx context.Context) error {
-		_, err := t.work.End(ctx)
+		_, err := t.scope.End(ctx)
 		return err
 	})
 	if err := t.whyNotCommit(ctx); err != nil {
 		return err
 	}
 
-	failures, unfinished := t.work.Seal(ctx, t.deadline())
-	if t.work.Waited() {
-		t.manager.waited.Do(func() {
+	failures, waitErr := t.scope.Seal(ctx, t.deadline())
+	if t.scope.Waited() {
+		t.manager.warnWaitedOnce.Do(func() {
 			t.manager.log.WarnContext(ctx, "the function of a global transaction returned while its work was still running; "+
 				"wait for its goroutines, or what they begin later is lost",
-				"name", t.name, "xid", t.xid, "business_key", t.key)
+				"name", t.name, "xid", t.xid, "business_key", t.businessKey)
 		})
 	}
 
@@ -94,16 +94,16 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 		t.rollbackOnly.CompareAndSwap(nil, &failures.Write)
 	}
 
-	t.awaitTasks(ctx, t.work.Wait) // an awaited call may have failed the scope
-	if unfinished != nil {
-		return errors.Join(t.whyNotCommit(ctx), unfinished)
+	t.awaitTasks(ctx, t.scope.Wait) // an awaited call may have failed the scope
+	if waitErr != nil {
+		return errors.Join(t.whyNotCommit(ctx), waitErr)
 	}
 	t.refuseHiddenError(ctx)
 	if failures.Call != nil && failures.Write == nil {
 		// Only warn, because the call may have been a read, or one of several attempts.
 		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+
 			"wait for the call, or set tm.Config.RollbackOnFailedCall",
-			"name", t.name, "xid", t.xid, "business_key", t.key, "error", redact.Error(failures.Call))
+			"name", t.name, "xid", t.xid, "business_key", t.businessKey, "error", redact.Error(failures.Call))
 	}
 	return nil
 }
@@ -118,14 +118,14 @@ func (t *Tx) unprepare() {
 		e = givenUp
 	}
 	t.state = t.state.next(e)
-	t.work.Unseal()
+	t.scope.Unseal()
 }
 
 // whyNotCommit returns the reason why the transaction must roll back, or nil. The reasons are a rollback-only mark, an
 // expired timeout, and the end of ctx.
 func (t *Tx) whyNotCommit(ctx context.Context) error {
-	if doom := t.rollbackOnly.Load(); doom != nil {
-		return fmt.Errorf("%s is rolled back: %w: %w%s", t.xid, ErrRollbackOnly, *doom, t.keySuffix())
+	if cause := t.rollbackOnly.Load(); cause != nil {
+		return fmt.Errorf("%s is rolled back: %w: %w%s", t.xid, ErrRollbackOnly, *cause, t.keySuffix())
 	}
 	if t.expired() {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)

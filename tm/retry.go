@@ -29,9 +29,9 @@ var (
 // launchWithRetries runs fn in a new transaction, and retries it in further transactions as opts allow. It retries only
 // after the coordinator has confirmed the rollback, and returns the error of the last attempt.
 func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
-	first := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
-	from := origin{inside: blockedTransaction(ctx)}
-	for n := 0; ; n++ {
+	firstDelay := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
+	from := origin{blockedXID: blockedTransaction(ctx)}
+	for attempt := 0; ; attempt++ {
 		tx, err := m.launch(ctx, opts, from, fn)
 		if err == nil {
 			return nil
@@ -45,29 +45,29 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 
 		// Do not retry in a handler whose caller is about to time out. The caller would repeat its call while the next
 		// attempt is still running.
-		again := n < opts.Retries && opts.retries(err) && !inflight.CallerTimeoutOf(ctx).Imminent()
-		var unfinished error
-		if again {
-			unfinished = tx.awaitAttempt(ctx)
+		willRetry := attempt < opts.Retries && opts.shouldRetry(err) && !inflight.CallerTimeoutOf(ctx).Imminent()
+		var waitErr error
+		if willRetry {
+			waitErr = tx.awaitAttempt(ctx)
 		} else if invitesRetry(err) {
-			unfinished = tx.awaitRollback(ctx, conflictWait)
+			waitErr = tx.awaitRollback(ctx, conflictWait)
 		}
 		switch {
-		case errors.As(unfinished, new(*Outcome)):
+		case errors.As(waitErr, new(*Outcome)):
 			// The rollback did not end as decided, so changes of this attempt may remain.
-			return join(nonRetryable(err), unfinished)
-		case unfinished != nil:
-			return join(err, unfinished)
-		case !again:
+			return joinErrors(nonRetryable(err), waitErr)
+		case waitErr != nil:
+			return joinErrors(err, waitErr)
+		case !willRetry:
 			return err
 		}
 
-		from.earlier = tx.attempts()
-		delay := backoff.Delay(n, first, max(first, maxRetryGrowth*first))
+		from.earlierAttempts = tx.attempts()
+		delay := backoff.Delay(attempt, firstDelay, max(firstDelay, maxRetryGrowth*firstDelay))
 		select {
 		case <-time.After(delay/2 + rand.N(delay)): // add jitter, or the conflicting transactions would collide again
 		case <-ctx.Done():
-			return join(err, whyEnded(ctx))
+			return joinErrors(err, whyEnded(ctx))
 		}
 	}
 }
@@ -77,7 +77,7 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 func (t *Tx) attempts() inflight.Attempts {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.work.Attempts(t.orphaned)
+	return t.scope.Attempts(t.orphanedCall)
 }
 
 // awaitAttempt waits until the rollback has finished and all functions started with Go have returned, so that the next
@@ -88,7 +88,7 @@ func (t *Tx) awaitAttempt(ctx context.Context) error {
 	if err := t.awaitRollback(ctx, t.timeout); err != nil {
 		return err
 	}
-	if !t.work.AwaitTasks(limited) {
+	if !t.scope.AwaitTasks(limited) {
 		return errors.Join(fmt.Errorf("%s: %w", t.xid, errTaskRunning), whyEnded(ctx))
 	}
 	return nil
@@ -111,8 +111,8 @@ func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 	return rollbackOutcome(t.xid, status, false)
 }
 
-// retries reports whether Run should retry a transaction that was rolled back with err.
-func (o Options) retries(err error) bool {
+// shouldRetry reports whether Run should retry a transaction that was rolled back with err.
+func (o Options) shouldRetry(err error) bool {
 	switch {
 	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.Is(err, errTaskRunning),
 		errors.As(err, new(nonRetryableError)): // for example from an inner Run with RequiresNew

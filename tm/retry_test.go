@@ -67,12 +67,12 @@ func TestRetriesBackOffUntilTheContextEnds(t *testing.T) {
 }
 
 // statusReporter is a recorder whose replies to status queries come from a function.
-type reporter struct {
+type statusReporter struct {
 	*recorder
 	status func() protocol.GlobalStatus
 }
 
-func (r reporter) Status(context.Context, string) (protocol.GlobalStatus, error) {
+func (r statusReporter) Status(context.Context, string) (protocol.GlobalStatus, error) {
 	return r.status(), nil
 }
 
@@ -97,7 +97,7 @@ func TestARetryWaitsUntilEveryBranchIsRolledBack(t *testing.T) {
 			undone := time.Now().Add(time.Second)
 			r.rollback = protocol.StatusRollbackRetrying
 			r.commit = protocol.StatusTimeoutRollbacking
-			m := tm.New(reporter{r, func() protocol.GlobalStatus {
+			m := tm.New(statusReporter{r, func() protocol.GlobalStatus {
 				if time.Now().Before(undone) {
 					return protocol.StatusRollbackRetrying
 				}
@@ -124,7 +124,7 @@ func TestIgnoreUnfinishedRollback(t *testing.T) {
 			r := newRecorder()
 			start := time.Now()
 			r.rollback = protocol.StatusRollbackRetrying
-			stuck := reporter{r, func() protocol.GlobalStatus { return protocol.StatusRollbackRetrying }}
+			stuck := statusReporter{r, func() protocol.GlobalStatus { return protocol.StatusRollbackRetrying }}
 			m := tm.NewManager(stuck, tm.Config{IgnoreUnfinishedRollback: true})
 			err := m.Run(t.Context(), tm.Options{Retries: retries}, func(context.Context) error {
 				if r.begun == 1 {

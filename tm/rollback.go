@@ -11,9 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// rollbackWait limits how long a rollback request may continue after the caller's context has ended. If it has not
+// rollbackGracePeriod limits how long a rollback request may continue after the caller's context has ended. If it has not
 // succeeded by then, the coordinator rolls back at the transaction's timeout.
-const rollbackWait = 10 * time.Second
+const rollbackGracePeriod = 10 * time.Second
 
 // Rollback rolls the transaction back. It works even if ctx has ended, and then takes at most 10 s more. Any error is
 // an *Outcome or comes from the Coordinator. If the coordinator did not receive the request, it rolls back when the
@@ -32,7 +32,7 @@ func (t *Tx) Rollback(ctx context.Context) error {
 	if marked := t.rollbackOnly.Load(); marked != nil {
 		cause = *marked
 	}
-	done := t.work.Decide(ctx)
+	done := t.scope.Decide(ctx)
 	defer done()
 	_, err := t.rollback(ctx, cause, false)
 	t.complete(ctx, err) // before stopTasks, for the same reason as in Commit
@@ -43,12 +43,12 @@ func (t *Tx) Rollback(ctx context.Context) error {
 // rollback does the work of Rollback, except for the completion hooks. slow is true if cause is a timeout (see
 // TookTooLong). The result conflict is a participant's lock conflict, if the coordinator reports one.
 func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, err error) {
-	t.work.Fail(ErrRolledBack)
+	t.scope.Fail(ErrRolledBack)
 	t.beforeRollback(ctx)
-	if slow || t.expired() || gaveUp(ctx, t.started) {
+	if slow || t.expired() || callerGaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)
 	}
-	status, conflict, err := rollback(t.manager.withCause(ctx, cause), t.manager.coordinator, t.xid, t.commitSent())
+	status, conflict, err := sendRollback(t.manager.withCause(ctx, cause), t.manager.coordinator, t.xid, t.commitSent())
 	if err == nil {
 		t.confirm(rollbackConfirmed, status)
 	}
@@ -83,9 +83,9 @@ func TookTooLong(ctx context.Context) bool { return ctx.Value(slowKey{}) != nil 
 // cancellation is assumed to have another reason.
 const minSlowCancel = time.Second
 
-// gaveUp reports whether the caller stopped waiting for a transaction that began at started: ctx has passed its
+// callerGaveUp reports whether the caller stopped waiting for a transaction that began at started: ctx has passed its
 // deadline, or is cancelled and the transaction is at least minSlowCancel old.
-func gaveUp(ctx context.Context, started time.Time) bool {
+func callerGaveUp(ctx context.Context, started time.Time) bool {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return true
 	}
@@ -102,7 +102,7 @@ func isSlow(err error) bool {
 
 // sendRollback sends the rollback request for transaction x. The request may continue for rollbackGracePeriod after ctx
 // has ended. commitSent is true if a commit request may have been carried out (see state.commitSent).
-func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status protocol.GlobalStatus, conflict, err error) {
+func sendRollback(ctx context.Context, c Coordinator, x string, commitSent bool) (status protocol.GlobalStatus, conflict, err error) {
 	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()
 	if teller, ok := c.(ConflictTeller); ok {
@@ -113,25 +113,25 @@ func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status 
 	if err != nil {
 		return status, nil, fmt.Errorf("rollback of %s: %w", x, err)
 	}
-	return status, conflict, rollbackOutcome(x, status, asked)
+	return status, conflict, rollbackOutcome(x, status, commitSent)
 }
 
-// withGracePeriod returns a context that ends rollbackWait after ctx, or rollbackWait from now if ctx has ended.
+// withGracePeriod returns a context that ends rollbackGracePeriod after ctx, or rollbackGracePeriod from now if ctx has ended.
 func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() != nil { // use an explicit deadline, which the client needs to divide up the remaining time
-		return context.WithTimeout(context.WithoutCancel(ctx), rollbackWait)
+		return context.WithTimeout(context.WithoutCancel(ctx), rollbackGracePeriod)
 	}
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	extended, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() {
-		timer := time.NewTimer(rollbackWait)
+		timer := time.NewTimer(rollbackGracePeriod)
 		defer timer.Stop()
 		select {
 		case <-timer.C:
 			cancel()
-		case <-longer.Done():
+		case <-extended.Done():
 		}
 	})
-	return longer, func() {
+	return extended, func() {
 		stop()
 		cancel()
 	}

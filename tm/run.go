@@ -75,8 +75,8 @@ func (p Propagation) String() string {
 // ran into a lock conflict, the error also matches ErrLockConflict. The other possible errors are ErrPropagation and
 // the errors of Manager.Begin and Tx.Commit.
 func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
-	inside := xid.FromContext(ctx)
-	outside := func() error {
+	currentXID := xid.FromContext(ctx)
+	runOutside := func() error {
 		ctx, _ := Suspend(ctx)
 		return fn(ctx)
 	}
@@ -86,14 +86,14 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	case Supports:
 		return fn(ctx)
 	case NotSupported:
-		return outside()
+		return runOutside()
 	case Never:
-		if inside != "" {
-			return fmt.Errorf("run global transaction %q: %w: Never, and the context carries %s", opts.Name, ErrPropagation, inside)
+		if currentXID != "" {
+			return fmt.Errorf("run global transaction %q: %w: Never, and the context carries %s", opts.Name, ErrPropagation, currentXID)
 		}
 		return fn(ctx)
 	case Mandatory:
-		if inside == "" {
+		if currentXID == "" {
 			return fmt.Errorf("run global transaction %q: %w: Mandatory, and the context carries none", opts.Name, ErrPropagation)
 		}
 		return fn(ctx)
@@ -102,19 +102,19 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 	}
 
 	switch {
-	case inside != "" && opts.Propagation == Required:
+	case currentXID != "" && opts.Propagation == Required:
 		return fn(ctx)
-	case inside != "" && opts.Propagation == Nested:
-		return m.nest(ctx, opts, fn)
+	case currentXID != "" && opts.Propagation == Nested:
+		return m.runNested(ctx, opts, fn)
 	case m.Degraded():
-		return outside()
+		return runOutside()
 	}
 	return m.launchWithRetries(ctx, opts, fn)
 }
 
-// afterDeadline caps a transaction's timeout at this long after the deadline of Run's context. Normally Run has rolled
+// deadlineMargin caps a transaction's timeout at this long after the deadline of Run's context. Normally Run has rolled
 // back by then. If its process has died, the cap keeps the rows from staying locked for the whole configured timeout.
-const afterDeadline = 5 * time.Second
+const deadlineMargin = 5 * time.Second
 
 // launch makes one attempt of Run: it begins a transaction, calls fn, and commits or rolls back. It returns the
 // transaction, or nil if the begin failed.
@@ -122,11 +122,11 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	ctx, span := tracing.Start(ctx, "global transaction "+opts.Name, "")
 	defer func() { tracing.End(span, err) }()
 
-	longest := time.Duration(math.MaxInt64)
+	maxTimeout := time.Duration(math.MaxInt64)
 	if end, ok := ctx.Deadline(); ok {
-		longest = max(time.Until(end.Add(afterDeadline)), afterDeadline)
+		maxTimeout = max(time.Until(end.Add(deadlineMargin)), deadlineMargin)
 	}
-	tx, err := m.beginCapped(ctx, opts, longest, m.cfg.RollbackIfGone, from)
+	tx, err := m.beginCapped(ctx, opts, maxTimeout, m.cfg.RollbackIfGone, from)
 	if err != nil {
 		return nil, err
 	}
@@ -146,13 +146,13 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 
 	bound, cancel := tx.Bind(ctx)
 	defer cancel()
-	inside := &usageTracker{Context: bound}
-	err = fn(inside)
-	if err == nil && !inside.used.Load() {
-		m.unused.Do(func() {
+	tracker := &usageTracker{Context: bound}
+	err = fn(tracker)
+	if err == nil && !tracker.used.Load() {
+		m.warnUnusedOnce.Do(func() {
 			m.log.WarnContext(ctx, "nothing took part in a global transaction: "+
 				"pass the context of its function to every statement and call, and open its databases with datasource.Open",
-				"name", opts.Name, "xid", tx.XID(), "business_key", tx.key,
+				"name", opts.Name, "xid", tx.XID(), "business_key", tx.businessKey,
 				"remedy", errdoc.NothingTookPart.Text("use q.OpenDB instead of sql.Open, and pass the context"))
 		})
 	}
@@ -181,13 +181,13 @@ func (w *usageTracker) Value(key any) any {
 func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	switch {
 	case err == nil:
-		commitErr := withPointer(t.commit(ctx, t.requestLastCommit))
+		commitErr := withDocLink(t.commit(ctx, t.requestCommitForRun))
 		if mayHaveCommitted(commitErr) {
 			return nonRetryable(commitErr)
 		}
 		return commitErr
 	case t.expired():
-		return t.rollbackAfterError(ctx, join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut)))
+		return t.rollbackAfterError(ctx, joinErrors(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut)))
 	case opts.rollsBack(err):
 		return t.rollbackAfterError(ctx, err)
 	default:
@@ -200,7 +200,7 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 func (t *Tx) commitDespiteError(ctx context.Context, opts Options, err error) error {
 	// If NoRollbackFor lists the error, the program knows that it commits, so the error need not be made non-retryable.
 	explicitlyCommits := matchesAny(opts.NoRollbackFor, err)
-	commitErr := t.commit(ctx, t.requestLastCommit)
+	commitErr := t.commit(ctx, t.requestCommitForRun)
 	if mayHaveCommitted(commitErr) {
 		commitErr = nonRetryable(commitErr)
 		if !explicitlyCommits {
@@ -208,7 +208,7 @@ func (t *Tx) commitDespiteError(ctx context.Context, opts Options, err error) er
 		}
 	}
 	if commitErr != nil {
-		return join(err, commitErr)
+		return joinErrors(err, commitErr)
 	}
 	return err
 }
@@ -218,7 +218,7 @@ func (t *Tx) rollbackAfterError(ctx context.Context, err error) error {
 	conflict, rollbackErr := t.rollback(ctx, err, isSlow(err))
 	var lockConflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
 	if errors.As(err, &lockConflict) && lockConflict.HeldBy(t.XID()) {
-		err = nonRetryable(withPointer(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: "+
+		err = nonRetryable(withDocLink(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: "+
 			"pass the context of its function to every statement and call", err)))
 	}
 	switch {
@@ -227,10 +227,10 @@ func (t *Tx) rollbackAfterError(ctx context.Context, err error) error {
 		err = nonRetryable(err)
 	case conflict != nil && !errors.Is(err, ErrLockConflict):
 		// The conflict occurred in another service, whose reply did not mention it.
-		err = join(err, conflict)
+		err = joinErrors(err, conflict)
 	}
 	if rollbackErr != nil {
-		return join(err, rollbackErr)
+		return joinErrors(err, rollbackErr)
 	}
 	return err
 }
@@ -260,18 +260,18 @@ func (f nonRetryableError) Is(target error) bool {
 }
 func (f nonRetryableError) As(target any) bool { return errors.As(f.error, target) }
 
-// nest implements Nested propagation. It runs fn in the transaction of ctx, and prevents the commit if fn panics or
+// runNested implements Nested propagation. It runs fn in the transaction of ctx, and prevents the commit if fn panics or
 // returns an error that causes a rollback.
-func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Context) error) (err error) {
+func (m *Manager) runNested(ctx context.Context, opts Options, fn func(ctx context.Context) error) (err error) {
 	returned := false
 	defer func() {
 		switch {
 		case !returned:
 			_ = m.preventCommit(ctx, errors.New("a nested part panicked"))
 		case err != nil && (m.cfg.NestedIgnoresRules || opts.rollsBack(err)):
-			err = join(err, m.preventCommit(ctx, err))
+			err = joinErrors(err, m.preventCommit(ctx, err))
 		case err != nil:
-			m.nestedRules.Do(func() {
+			m.warnNestedRulesOnce.Do(func() {
 				m.log.WarnContext(ctx, "a Nested part failed, and its rollback rules let the transaction commit; "+
 					"set tm.Config.NestedIgnoresRules if every error is to roll back",
 					"name", opts.Name, "xid", xid.FromContext(ctx), "error", redact.Error(err))
@@ -290,6 +290,6 @@ func (m *Manager) preventCommit(ctx context.Context, cause error) error {
 	if SetRollbackOnly(ctx, cause) {
 		return nil
 	}
-	_, _, err := rollback(m.withCause(ctx, cause), m.coordinator, xid.FromContext(ctx), false)
+	_, _, err := sendRollback(m.withCause(ctx, cause), m.coordinator, xid.FromContext(ctx), false)
 	return err
 }

@@ -132,9 +132,9 @@ func TestRunTellsBothErrorsWhenRollbackFails(t *testing.T) {
 }
 
 // conflictReporter is a coordinator that reports a lock conflict with every rollback.
-type teller struct{ *recorder }
+type conflictReporter struct{ *recorder }
 
-func (r teller) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
+func (r conflictReporter) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
 	status, err = r.Rollback(ctx, x)
 	return status, fmt.Errorf("row 1: %w", tm.ErrLockConflict), err
 }
@@ -149,7 +149,7 @@ func TestAConflictIsToldOnlyIfAllIsRolledBack(t *testing.T) {
 		r := newRecorder()
 		r.rollback = status
 		for _, own := range []error{errBusiness, fmt.Errorf("row 2: %w", tm.ErrLockConflict)} {
-			err := tm.New(teller{r}).Run(t.Context(), tm.Options{}, func(context.Context) error { return own })
+			err := tm.New(conflictReporter{r}).Run(t.Context(), tm.Options{}, func(context.Context) error { return own })
 			assert.Equal(t, again, errors.Is(err, tm.ErrLockConflict), "%s: %v", status, err)
 			assert.ErrorContains(t, err, own.Error())
 		}
@@ -282,7 +282,7 @@ func TestRunEndsATransactionWhoseCommitIsCancelled(t *testing.T) {
 			}
 			return nil
 		}
-		m := tm.New(reporter{r, func() protocol.GlobalStatus { return c.status }})
+		m := tm.New(statusReporter{r, func() protocol.GlobalStatus { return c.status }})
 		assert.ErrorIs(t, m.Run(ctx, tm.Options{}, func(context.Context) error { return nil }), c.want, name)
 		assert.Equal(t, c.calls, strings.Join(r.calls[1:], ", "), name)
 	}

@@ -27,8 +27,8 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 	if cause == nil {
 		cause = ErrUnavailable
 	}
-	m.shutdown.CompareAndSwap(nil, &cause)
-	idle, cancel := context.WithTimeout(ctx, idleTxWait)
+	m.shutdownCause.CompareAndSwap(nil, &cause)
+	idleCtx, cancel := context.WithTimeout(ctx, idleTxWait)
 	defer cancel()
 	var interrupted atomic.Bool
 	// Repeat until no transaction is open, because an open Run may begin inner transactions.
@@ -36,7 +36,7 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 		var waits sync.WaitGroup
 		for _, t := range open {
 			waits.Go(func() {
-				if !t.shutdown(ctx, idle, cause) {
+				if !t.shutdown(ctx, idleCtx, cause) {
 					interrupted.Store(true)
 				}
 			})
@@ -52,9 +52,9 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 // shutdown waits for the transaction to end, and rolls it back if it does not. The wait lasts until ctx ends if a Run
 // or Commit is in progress, and otherwise until idleCtx ends. It returns false if ctx ended while the transaction was
 // running.
-func (t *Tx) shutdown(ctx, idle context.Context, cause error) bool {
+func (t *Tx) shutdown(ctx, idleCtx context.Context, cause error) bool {
 	defer t.end()
-	if t.awaitEnd(idle) {
+	if t.awaitEnd(idleCtx) {
 		return true
 	}
 	running := t.running.Load()
@@ -70,7 +70,7 @@ func (t *Tx) shutdown(ctx, idle context.Context, cause error) bool {
 	}
 	if _, err := t.manager.coordinator.Rollback(t.manager.withCause(grace, cause), t.xid); err != nil {
 		t.manager.log.Warn("the rollback of an open global transaction was not confirmed at shutdown; its time-out will end it",
-			"name", t.name, "xid", t.xid, "business_key", t.key, "error", err)
+			"name", t.name, "xid", t.xid, "business_key", t.businessKey, "error", err)
 	}
 	return !running
 }
@@ -86,10 +86,10 @@ func (t *Tx) awaitEnd(ctx context.Context) bool {
 	return true
 }
 
-// refusal returns the error for a begin after Shutdown was called, or nil if the begin may proceed. A begin inside a
+// shutdownError returns the error for a begin after Shutdown was called, or nil if the begin may proceed. A begin inside a
 // transaction that Shutdown is waiting for is allowed, because the outer transaction may need it to finish.
-func (m *Manager) refusal(ctx context.Context) error {
-	cause := m.shutdown.Load()
+func (m *Manager) shutdownError(ctx context.Context) error {
+	cause := m.shutdownCause.Load()
 	if cause == nil {
 		return nil
 	}
@@ -124,7 +124,7 @@ func (t *Tx) untrack() {
 	if t.expiry != nil {
 		t.expiry.Stop()
 	}
-	t.work.Close()
+	t.scope.Close()
 	t.manager.open.remove(t)
 	close(t.ended)
 }

@@ -12,9 +12,9 @@ type Suspended struct {
 	xid, branchType string
 	tx              *Tx
 	scope           *inflight.Scope
-	// settles is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
+	// settlingXID is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
 	// holds the XID of that transaction. See xid.Settling.
-	settles string
+	settlingXID string
 }
 
 // Suspend returns a context for work outside of the transaction that ctx carries, and a handle with which to resume the
@@ -26,12 +26,12 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	if xid.FromContext(ctx) == "" {
 		// Mark the context as deliberately outside of a transaction, so that a strict data source accepts its writes.
 		owner := xid.Owner(ctx)
-		return xid.Settling(ctx, owner), Suspended{settles: owner}
+		return xid.Settling(ctx, owner), Suspended{settlingXID: owner}
 	}
 	s = Suspended{
 		xid:        xid.FromContext(ctx),
 		branchType: xid.BranchType(ctx),
-		tx:         launcher(ctx),
+		tx:         txFromContext(ctx),
 		scope:      inflight.ScopeOf(ctx),
 	}
 	return xid.NewContext(ctx, ""), s
@@ -48,7 +48,7 @@ func (s Suspended) XID() string { return s.xid }
 func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel context.CancelFunc) {
 	switch {
 	case s.xid == "":
-		return xid.Settling(ctx, s.settles), func() {}
+		return xid.Settling(ctx, s.settlingXID), func() {}
 	case s.tx != nil:
 		inside, cancel = s.tx.Bind(ctx)
 	default:

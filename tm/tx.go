@@ -51,17 +51,17 @@ type ConflictTeller interface {
 
 // Manager begins and decides global transactions. It is safe for concurrent use.
 type Manager struct {
-	coordinator Coordinator
-	cfg         Config
-	safeguards  preset.Safeguard // the safe defaults that the coordinator's client has enabled
-	log         *slog.Logger
-	degrade     *degrade
-	timeout     atomic.Int64 // default transaction timeout, as a time.Duration
-	unused      sync.Once    // warns of a transaction in which nothing took part
-	waited      sync.Once    // warns of a commit that had to wait for a goroutine
-	nestedRules sync.Once    // warns of a Nested error that the rollback rules let commit
-	open        *txSet
-	shutdown    atomic.Pointer[error] // the cause that Shutdown was given
+	coordinator         Coordinator
+	cfg                 Config
+	safeguards          preset.Safeguard // the safe defaults that the coordinator's client has enabled
+	log                 *slog.Logger
+	degrade             *degradeTracker
+	timeout             atomic.Int64 // default transaction timeout, as a time.Duration
+	warnUnusedOnce      sync.Once    // warns of a transaction in which nothing took part
+	warnWaitedOnce      sync.Once    // warns of a commit that had to wait for a goroutine
+	warnNestedRulesOnce sync.Once    // warns of a Nested error that the rollback rules let commit
+	open                *txSet
+	shutdownCause       atomic.Pointer[error] // the cause that Shutdown was given
 }
 
 // New returns a Manager that uses c and the default Config. Most programs use client.Client.TM instead.
@@ -72,7 +72,7 @@ func NewManager(c Coordinator, cfg Config) *Manager {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	m := &Manager{coordinator: c, cfg: cfg, log: cfg.Logger, degrade: newDegrade(cfg.DegradeCheck, cfg.Logger)}
+	m := &Manager{coordinator: c, cfg: cfg, log: cfg.Logger, degrade: newDegradeTracker(cfg.DegradeCheck, cfg.Logger)}
 	m.open = &txSet{txs: make(map[*Tx]struct{})}
 	if p, ok := c.(preset.Provider); ok {
 		m.safeguards = p.Safeguards()
@@ -127,16 +127,16 @@ type Options struct {
 type Tx struct {
 	manager *Manager
 	name    string
-	// key is Options.BusinessKey.
-	key     string
-	xid     string
-	timeout time.Duration
+	// businessKey is Options.BusinessKey.
+	businessKey string
+	xid         string
+	timeout     time.Duration
 	// started is taken before the begin request is sent, so that the local deadline is never later than the
 	// coordinator's.
 	started time.Time
 	exit    func(error) // returned by Guard.Enter, or a no-op
 	// scope tracks the goroutines, writes and calls that this process runs in the transaction.
-	work *inflight.Scope
+	scope *inflight.Scope
 	origin
 	// ended is closed by untrack.
 	ended chan struct{}
@@ -150,7 +150,7 @@ type Tx struct {
 	running atomic.Bool
 	// decisionNotified is set once the AfterCommit or AfterRollback hooks are called. completed is set once the
 	// AfterCompletion hooks and the Guard's exit function are called. Either may happen first.
-	notified, completed atomic.Bool
+	decisionNotified, completed atomic.Bool
 
 	// mu guards the fields below. It is never held during a request or a hook.
 	mu    sync.Mutex
@@ -158,18 +158,18 @@ type Tx struct {
 	// status is from the coordinator's response that confirmed the commit or the rollback.
 	status protocol.GlobalStatus
 	hooks  []Hook
-	// orphaned is the name of the call whose unexpected branches made the coordinator refuse the commit, or "".
-	orphaned string
+	// orphanedCall is the name of the call whose unexpected branches made the coordinator refuse the commit, or "".
+	orphanedCall string
 	// expiry calls expire at the timeout, in case the owner abandons the Tx. Only Begin sets it.
 	expiry *time.Timer
 }
 
 // origin links a new transaction of Run to its earlier attempts and to its enclosing transaction.
 type origin struct {
-	// earlier summarizes the attempts that Run has made before this one.
-	earlier inflight.Attempts
-	// inside is the XID of a transaction that is suspended until this one ends, or "".
-	inside string
+	// earlierAttempts summarizes the attempts that Run has made before this one.
+	earlierAttempts inflight.Attempts
+	// blockedXID is the XID of a transaction that is suspended until this one ends, or "".
+	blockedXID string
 }
 
 // Begin starts a new global transaction, even if ctx already carries one. The caller must call Commit or Rollback on
@@ -189,7 +189,7 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 // beginCapped validates opts and begins a transaction whose timeout is at most maxTimeout. Run sets that limit from its
 // context's deadline, after which it could not commit anyway. keepAlive makes the client send keep-alives for the
 // transaction (see Config.RollbackIfGone).
-func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration, keepAlive bool, from origin) (*Tx, error) {
+func (m *Manager) beginCapped(ctx context.Context, opts Options, maxTimeout time.Duration, keepAlive bool, from origin) (*Tx, error) {
 	timeout := opts.Timeout
 	if timeout == 0 {
 		timeout = time.Duration(m.timeout.Load())
@@ -204,14 +204,14 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 	}
 
 	// Round the timeout up to a whole millisecond.
-	timeout = (min(timeout, longest) + time.Millisecond - 1).Truncate(time.Millisecond)
+	timeout = (min(timeout, maxTimeout) + time.Millisecond - 1).Truncate(time.Millisecond)
 	t := &Tx{
-		manager: m, name: opts.Name, key: opts.BusinessKey, timeout: timeout, origin: from,
+		manager: m, name: opts.Name, businessKey: opts.BusinessKey, timeout: timeout, origin: from,
 		exit: func(error) {}, hooks: slices.Concat(m.cfg.Hooks, opts.Hooks),
 	}
 	if err := m.begin(ctx, t, keepAlive); err != nil {
-		err = withPointer(fmt.Errorf("begin global transaction %q: %w", opts.Name, err))
-		m.failed(ctx, BeginFailed, t.info(), err)
+		err = withDocLink(fmt.Errorf("begin global transaction %q: %w", opts.Name, err))
+		m.reportFailure(ctx, BeginFailed, t.info(), err)
 		t.complete(ctx, err)
 		return nil, err
 	}
@@ -221,7 +221,7 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 // begin consults the Guard, sends the begin request between the BeforeBegin and AfterBegin hooks, and adds t to the
 // open transactions.
 func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
-	if err := m.refusal(ctx); err != nil {
+	if err := m.shutdownError(ctx); err != nil {
 		return err
 	}
 	if m.cfg.Guard != nil {
@@ -231,28 +231,28 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		}
 		t.exit = exit
 	}
-	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
+	m.notify(t.hooks, "before begin", func(h Hook) func() { return bindCallback(ctx, h.BeforeBegin, t.info()) })
 
 	t.started = time.Now()
 	t.ended = make(chan struct{})
-	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}, RetryOf: t.earlier.LastXID, Inside: t.inside}
+	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}, RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID}
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
 	}
-	x, err := m.coordinator.Begin(check.With(txlabel.Key.With(ctx, t.key)), t.name, t.timeout)
+	x, err := m.coordinator.Begin(check.With(txlabel.Key.With(ctx, t.businessKey)), t.name, t.timeout)
 	m.degrade.record(ctx, err)
 	if err != nil {
 		return err
 	}
 
 	t.xid = x
-	t.work = inflight.OpenWith(x, inflight.Settings{
-		Checked: m.cfg.Checked, IgnoreCalls: m.cfg.IgnoreRunningCalls, Safeguards: m.safeguards, BusinessKey: t.key, Earlier: t.earlier,
+	t.scope = inflight.OpenWith(x, inflight.Settings{
+		Checked: m.cfg.Checked, IgnoreCalls: m.cfg.IgnoreRunningCalls, Safeguards: m.safeguards, BusinessKey: t.businessKey, Earlier: t.earlierAttempts,
 	})
 	t.running.Store(true)
 	m.open.add(t)
 
-	err = m.refusal(ctx) // check again: a Shutdown that began meanwhile may have missed this transaction
+	err = m.shutdownError(ctx) // check again: a Shutdown that began meanwhile may have missed this transaction
 	if check.Checked && !check.Compared {
 		err = errCannotCheck
 	}
@@ -264,7 +264,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		_, _ = m.coordinator.Rollback(m.withCause(grace, err), x)
 		return err
 	}
-	m.notify(t.hooks, "after begin", func(h Hook) func() { return bind(ctx, h.AfterBegin, t.info()) })
+	m.notify(t.hooks, "after begin", func(h Hook) func() { return bindCallback(ctx, h.AfterBegin, t.info()) })
 	return nil
 }
 
@@ -288,14 +288,14 @@ type txKey struct{}
 // timeout with the cause ErrTimedOut. cancel releases the context's timer, and does not affect the transaction.
 func (t *Tx) Bind(ctx context.Context) (bound context.Context, cancel context.CancelFunc) {
 	ctx, cancel = context.WithDeadlineCause(ctx, t.deadline(), ErrTimedOut)
-	return t.within(ctx), cancel // contextInside must wrap the deadline, or package connwait would not see the calls of Done
+	return t.contextInside(ctx), cancel // contextInside must wrap the deadline, or package connwait would not see the calls of Done
 }
 
 func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }
 
-// launcher returns the Tx of the transaction that ctx carries. It returns nil if ctx carries no transaction, or if ctx
+// txFromContext returns the Tx of the transaction that ctx carries. It returns nil if ctx carries no transaction, or if ctx
 // does not derive from that Tx, as when another process began the transaction.
-func launcher(ctx context.Context) *Tx {
+func txFromContext(ctx context.Context) *Tx {
 	t, _ := ctx.Value(txKey{}).(*Tx)
 	if t == nil || t.xid != xid.FromContext(ctx) {
 		return nil
@@ -307,7 +307,7 @@ func launcher(ctx context.Context) *Tx {
 // error that wraps ErrRollbackOnly and cause. SetRollbackOnly returns false and has no effect if this process did not
 // begin the transaction, if the commit has already been requested, or if the transaction has ended.
 func SetRollbackOnly(ctx context.Context, cause error) bool {
-	t := launcher(ctx)
+	t := txFromContext(ctx)
 	return t != nil && t.setRollbackOnly(cause)
 }
 

@@ -22,23 +22,23 @@ func (in *Incoming) Watch(ctx context.Context, deadline time.Time) {
 		return
 	}
 	// Notify the coordinator immediately. By the time the handler returns, the caller may have retried and committed.
-	tell := sync.OnceValue(func() error { return in.tell(ctx, ext.Abandoned) })
+	notify := sync.OnceValue(func() error { return in.sendEvent(ctx, ext.Abandoned) })
 	hungUp := func() bool { return errors.Is(ctx.Err(), context.Canceled) }
 	stopWaiting := context.AfterFunc(ctx, func() {
 		if hungUp() {
-			_ = tell() // stopWatch returns the error.
+			_ = notify() // stopWatch returns the error.
 		}
 	})
 	stopTimer := func() bool { return false }
 	if !deadline.IsZero() {
-		stopTimer = time.AfterFunc(time.Until(deadline), func() { _ = tell() }).Stop
+		stopTimer = time.AfterFunc(time.Until(deadline), func() { _ = notify() }).Stop
 	}
 	in.stopWatch = sync.OnceValue(func() error {
 		stopWaiting()
 		stopTimer()
 		timedOut := !deadline.IsZero() && !time.Now().Before(deadline)
 		if hungUp() || timedOut {
-			return tell()
+			return notify()
 		}
 		return nil
 	})
@@ -62,15 +62,15 @@ func (in *Incoming) endWatch(ctx context.Context) {
 	if notifyErr == nil || !in.scope.HasBranches() {
 		return
 	}
-	if err := in.tell(ctx, ext.AbandonedWork); unheard(err) {
+	if err := in.sendEvent(ctx, ext.AbandonedWork); mayBeLost(err) {
 		cause := fmt.Sprintf("a handler has written for a caller that had given up, and the coordinator could not be told: %v", err)
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardOrphan, XID: in.call.XID, Cause: cause})
 	}
 }
 
-// tell sends the coordinator an event about this run of the handler. It works even if ctx has been cancelled.
-func (in *Incoming) tell(ctx context.Context, kind ext.CallEventKind) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeWait)
+// sendEvent sends the coordinator an event about this run of the handler. It works even if ctx has been cancelled.
+func (in *Incoming) sendEvent(ctx context.Context, kind ext.CallEventKind) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeTimeout)
 	defer cancel()
-	return store(ctx, in.call.XID, ext.CallEventService, ext.CallEvent{Kind: kind, Path: in.scope.Run()}.Claim())
+	return storeClaim(ctx, in.call.XID, ext.CallEventService, ext.CallEvent{Kind: kind, Path: in.scope.Run()}.Claim())
 }

@@ -101,7 +101,7 @@ func From(ctx context.Context) (c Call, ok bool) {
 //
 // Services that do not know the prefix are not affected, because they ignore a branch type that comes without an XID
 // header.
-const settles = settlesType + " "
+const settlesPrefix = settlesType + " "
 
 // settlesType is the branch type in KeyCall for a call that is made by a confirm, a cancel or a compensation.
 const settlesType = "SETTLES"
@@ -119,7 +119,7 @@ func pairsOf(ctx context.Context) [][2]string {
 		return [][2]string{{xid.Key, c.XID}, {xid.KeyBranchType, c.BranchType}}
 	}
 	if x := xid.Owner(ctx); x != "" {
-		return [][2]string{{xid.KeyBranchType, settles + x}}
+		return [][2]string{{xid.KeyBranchType, settlesPrefix + x}}
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func replace(ctx context.Context, header map[string][]string) [][2]string {
 	if xidSetByHand {
 		// Keep the application's headers, and delete only the headers that a filter has added.
 		maps.DeleteFunc(header, func(key string, values []string) bool {
-			hasSettlesPrefix := len(values) == 1 && strings.HasPrefix(values[0], settles)
+			hasSettlesPrefix := len(values) == 1 && strings.HasPrefix(values[0], settlesPrefix)
 			return isCallKey(key) || (IsKey(key) && hasSettlesPrefix)
 		})
 		return nil
@@ -186,11 +186,11 @@ type Policy struct {
 
 // Received collects the headers of one incoming call. The zero value is ready to use.
 type Received struct {
-	xids      []string       // the values of the XID headers
-	types     []string       // the values of the branch type header
-	calls     []receivedCall // the valid values of KeyCall
-	sender    sender         // the name of the calling application, for Dubbo
-	malformed error          // the error for the first value that is too long or not a string
+	xids        []string       // the values of the XID headers
+	branchTypes []string       // the values of the branch type header
+	calls       []receivedCall // the valid values of KeyCall
+	sender      sender         // the name of the calling application, for Dubbo
+	malformed   error          // the error for the first value that is too long or not a string
 }
 
 // Headers collects the transaction information from all headers of an incoming call.
@@ -217,44 +217,44 @@ func (r *Received) Add(key string, value any) {
 	switch value := value.(type) {
 	case nil:
 	case string:
-		r.add(key, value)
+		r.addValue(key, value)
 	case []string:
-		for _, one := range value {
-			r.add(key, one)
+		for _, element := range value {
+			r.addValue(key, element)
 		}
 	case []any:
-		for _, one := range value {
-			if _, nested := one.([]any); nested {
-				r.reject(key, one)
+		for _, element := range value {
+			if _, nested := element.([]any); nested {
+				r.rejectType(key, element)
 				continue
 			}
-			r.Add(key, one)
+			r.Add(key, element)
 		}
 	default:
-		r.reject(key, value)
+		r.rejectType(key, value)
 	}
 }
 
-// maxValue limits the length of one header value, in bytes. It leaves room for several XIDs that a proxy has joined.
-const maxValue = 1024
+// maxValueLength limits the length of one header value, in bytes. It leaves room for several XIDs that a proxy has joined.
+const maxValueLength = 1024
 
 // addValue records a string value of a header for which IsKey is true. It splits the value at commas.
-func (r *Received) add(key, value string) {
-	if len(value) > maxValue {
-		r.refuse(key, fmt.Sprintf("a value of %d bytes", len(value)))
+func (r *Received) addValue(key, value string) {
+	if len(value) > maxValueLength {
+		r.markMalformed(key, fmt.Sprintf("a value of %d bytes", len(value)))
 		return
 	}
-	for one := range strings.SplitSeq(value, ",") {
-		one = strings.TrimSpace(one)
+	for part := range strings.SplitSeq(value, ",") {
+		part = strings.TrimSpace(part)
 		switch {
 		case isXIDKey(key):
-			r.xids = append(r.xids, one)
+			r.xids = append(r.xids, part)
 		case isCallKey(key):
-			if c := ext.ParseCall(one); check(c.XID) == nil {
-				r.calls = append(r.calls, receivedCall{c, one})
+			if c := ext.ParseCall(part); validateXID(c.XID) == nil {
+				r.calls = append(r.calls, receivedCall{c, part})
 			}
 		default:
-			r.types = append(r.types, one)
+			r.branchTypes = append(r.branchTypes, part)
 		}
 	}
 }
@@ -271,14 +271,14 @@ func (r *Received) callOf(x string) (_ receivedCall, found bool) {
 }
 
 // rejectType records that a header's value has an unsupported type.
-func (r *Received) reject(key string, value any) {
-	r.refuse(key, fmt.Sprintf("a value of type %T", value))
+func (r *Received) rejectType(key string, value any) {
+	r.markMalformed(key, fmt.Sprintf("a value of type %T", value))
 }
 
-// refuse records the first malformed value, which makes Join fail. A malformed KeyCall is ignored.
-func (r *Received) refuse(key, what string) {
+// markMalformed records the first malformed value, which makes Join fail. A malformed KeyCall is ignored.
+func (r *Received) markMalformed(key, description string) {
 	if r.malformed == nil && !isCallKey(key) {
-		r.malformed = fmt.Errorf("%s: %w: %s; send one string", strings.ToUpper(key), ErrMalformed, what)
+		r.malformed = fmt.Errorf("%s: %w: %s; send one string", strings.ToUpper(key), ErrMalformed, description)
 	}
 }
 
@@ -290,12 +290,12 @@ func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) 
 	if r.lostXID() {
 		return p.joinLost(ctx, r.ownCalls())
 	}
-	c, err := r.call()
+	c, err := r.transaction()
 	if err != nil {
 		return p.refuseOrIgnore(ctx, err)
 	}
 	if c.XID == "" {
-		return p.joinSettling(ctx, r.types), nil
+		return p.joinSettling(ctx, r.branchTypes), nil
 	}
 	if err := p.admit(c.XID); err != nil {
 		return p.refuseOrIgnore(ctx, err)
@@ -315,17 +315,17 @@ func (p Policy) refuseOrIgnore(ctx context.Context, err error) (context.Context,
 // settlesPrefix, and the policy allows that transaction, the returned context works on its behalf.
 func (p Policy) joinSettling(ctx context.Context, branchTypes []string) context.Context {
 	for _, branchType := range branchTypes {
-		owner, ok := strings.CutPrefix(branchType, settles)
-		if ok && check(owner) == nil && p.admit(owner) == nil {
+		owner, ok := strings.CutPrefix(branchType, settlesPrefix)
+		if ok && validateXID(owner) == nil && p.admit(owner) == nil {
 			return xid.Settling(ctx, owner)
 		}
 	}
 	return ctx
 }
 
-// call validates the received headers, and returns their transaction, or a zero Call if there is none. Duplicates of
+// transaction validates the received headers, and returns their transaction, or a zero Call if there is none. Duplicates of
 // the same XID are accepted, because two interceptors or a gateway may each send it.
-func (r *Received) call() (Call, error) {
+func (r *Received) transaction() (Call, error) {
 	if r.malformed != nil {
 		return Call{}, r.malformed
 	}
@@ -334,30 +334,30 @@ func (r *Received) call() (Call, error) {
 	}
 	x := r.xids[0]
 	for _, other := range r.xids {
-		if err := check(other); err != nil {
+		if err := validateXID(other); err != nil {
 			return Call{}, fmt.Errorf("%s: %w; send the XID as the transaction's begin returned it", xid.Key, err)
 		}
 		if other != x {
 			return Call{}, fmt.Errorf("%s: %w: %s and %s; send one", xid.Key, ErrAmbiguous, x, other)
 		}
 	}
-	for _, other := range r.types {
-		if other != r.types[0] {
-			return Call{}, fmt.Errorf("%s: %w: branch types %.40q and %.40q; send one", xid.KeyBranchType, ErrAmbiguous, r.types[0], other)
+	for _, other := range r.branchTypes {
+		if other != r.branchTypes[0] {
+			return Call{}, fmt.Errorf("%s: %w: branch types %.40q and %.40q; send one", xid.KeyBranchType, ErrAmbiguous, r.branchTypes[0], other)
 		}
 	}
 	c := Call{XID: x, BranchType: xid.TypeAT}
-	if len(r.types) > 0 { // Java's filters only distinguish TCC from other types.
-		switch r.types[0] {
+	if len(r.branchTypes) > 0 { // Java's filters only distinguish TCC from other types.
+		switch r.branchTypes[0] {
 		case xid.TypeTCC, xid.TypeSaga, xid.TypeSagaAnnotation:
-			c.BranchType = r.types[0]
+			c.BranchType = r.branchTypes[0]
 		}
 	}
 	return c, nil
 }
 
-// check returns an error unless x is a valid XID that every framework can pass on. Headers allow only printable ASCII.
-func check(x string) error {
+// validateXID returns an error unless x is a valid XID that every framework can pass on. Headers allow only printable ASCII.
+func validateXID(x string) error {
 	if _, _, err := xid.Parse(x); err != nil {
 		return err
 	}

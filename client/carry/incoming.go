@@ -18,8 +18,8 @@ type Incoming struct {
 	call ext.Call
 	// scope tracks the branches, calls and tasks of this run of the handler.
 	scope *inflight.Scope
-	// asked is true if the caller has asked for a receipt, and this filter must send it.
-	asked bool
+	// wantsReceipt is true if the caller has asked for a receipt, and this filter must send it.
+	wantsReceipt bool
 	// nested is true if an outer filter handles the same call. The outer filter then ends the scope.
 	nested bool
 	// relay returns the Outgoing that Relayed uses, and creates it on first use.
@@ -42,8 +42,8 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	if outer, ok := ctx.Value(filterKey{}).(*Incoming); ok && outer.call.XID == x {
 		return joined, &Incoming{call: outer.call, scope: outer.scope, nested: true, relay: outer.relay}, nil
 	}
-	call, asked := r.callOf(x)
-	if !asked && len(r.xids) == 0 { // The handler was called in-process, with its caller's context.
+	call, wantsReceipt := r.callOf(x)
+	if !wantsReceipt && len(r.xids) == 0 { // The handler was called in-process, with its caller's context.
 		return joined, nil, nil
 	}
 
@@ -51,19 +51,19 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	if call.forwardedBy(r.sender) {
 		enter = inflight.EnterForwarded
 	}
-	inside, scope := enter(joined, call.Call)
-	if !asked { // A caller that wants no receipt might not wait for the reply.
+	handlerCtx, scope := enter(joined, call.Call)
+	if !wantsReceipt { // A caller that wants no receipt might not wait for the reply.
 		scope.MarkUnawaited()
 	}
-	in := &Incoming{call: call.Call, scope: scope, asked: asked}
+	in := &Incoming{call: call.Call, scope: scope, wantsReceipt: wantsReceipt}
 	in.relay = sync.OnceValue(func() *Outgoing {
-		relayed := inflight.NewCall(inside)
+		relayed := inflight.NewCall(handlerCtx)
 		relayed.Withdraw()
 		relayed.Path = call.Path
 		// The handler need not copy the receipt from the reply, so its absence says nothing about the called service.
-		return &Outgoing{context: func() context.Context { return inside }, call: relayed, quiet: true}
+		return &Outgoing{context: func() context.Context { return handlerCtx }, call: relayed, skipWarning: true}
 	})
-	return context.WithValue(inside, filterKey{}, in), in, nil
+	return context.WithValue(handlerCtx, filterKey{}, in), in, nil
 }
 
 var errPanicked = errors.New("the handler panicked")
@@ -84,9 +84,9 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		return "", in.scope.Wait(ctx)
 	}
 
-	panicked := errPanicked // This stays set only if handle does not return.
+	panicErr := errPanicked // This stays set only if handle does not return.
 	defer func() {
-		in.scope.Fail(panicked)
+		in.scope.Fail(panicErr)
 		final, failure := in.scope.End(ctx)
 		in.scope.StopTasks(ctx, slog.Default())
 		in.revoke(ctx, failure != nil)
@@ -96,7 +96,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		if err == nil { // The handler's own error takes precedence.
 			err = failure
 		}
-		if !in.asked {
+		if !in.wantsReceipt {
 			return
 		}
 		if failure != nil {
@@ -106,7 +106,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		}
 	}()
 	err = handle()
-	panicked = nil
+	panicErr = nil
 	return "", err
 }
 
@@ -118,7 +118,7 @@ func (in *Incoming) Provisional() string {
 	}
 	in.Unwatch() // From now on, the caller may stop reading without having given up.
 	in.scope.MarkUnawaited()
-	if !in.asked {
+	if !in.wantsReceipt {
 		return ""
 	}
 	return in.scope.Reply(in.scope.Provisional())

@@ -38,65 +38,65 @@ type filterKey struct{}
 // from the reply. The receipt lists the called service's work, which the commit later compares with the transaction's
 // branches. [Send] creates an Outgoing. Its methods may be called concurrently.
 type Outgoing struct {
-	context func() context.Context // context returns the context in which the call is made.
-	name    string                 // name identifies the called method in errors.
-	value   string                 // the value of KeyCall
+	context    func() context.Context // context returns the context in which the call is made.
+	name       string                 // name identifies the called method in errors.
+	callHeader string                 // the value of KeyCall
 	// call tracks the call in its scope. It is nil outside of a transaction, and if an outer filter handles the same
 	// call.
 	call *inflight.Call
 
 	mu sync.Mutex
 	// receiptRequired is true if the reply must have a receipt. See RequireReceipt.
-	required bool
+	receiptRequired bool
 	// readOnly is true if the call only reads. See MayBeCached.
-	reads bool
+	readOnly bool
 	// answered is true once Done or Pending has been called.
 	answered bool
 	// skipWarning suppresses the warning about a missing receipt, because it was already given or does not apply.
-	quiet bool
+	skipWarning bool
 	// cachedReply is true if the reply has the receipt of another transaction, which suggests that it comes from a
 	// cache.
-	stored bool
+	cachedReply bool
 	// receipt is the latest valid receipt of the reply, or nil.
 	receipt *ext.Receipt
 	// hiddenError came with receipt. It describes an exception that a Java handler threw although its reply reports
 	// success.
-	hidden ext.HiddenError
+	hiddenError ext.HiddenError
 }
 
 // Send begins a call, which must be made with the returned context. name identifies the called method in errors.
 // header holds the request's headers so far, and may be nil.
 func Send(ctx context.Context, name string, header map[string][]string) (context.Context, *Outgoing) {
-	o := &Outgoing{context: func() context.Context { return ctx }, name: name, required: ctx.Value(requireKey{}) != nil}
+	o := &Outgoing{context: func() context.Context { return ctx }, name: name, receiptRequired: ctx.Value(requireKey{}) != nil}
 	if xid.FromContext(ctx) == "" {
-		o.value = ext.Call{XID: xid.Owner(ctx), BranchType: settlesType}.String()
+		o.callHeader = ext.Call{XID: xid.Owner(ctx), BranchType: settlesType}.String()
 		return ctx, o
 	}
-	if outer, ok := ctx.Value(filterKey{}).(*Outgoing); ok && outer.covers(o, header) {
-		o.value = outer.value
+	if outer, ok := ctx.Value(filterKey{}).(*Outgoing); ok && outer.matchInner(o, header) {
+		o.callHeader = outer.callHeader
 		return ctx, o
 	}
 	checkpoint(ctx)
 	o.call = inflight.NewCall(ctx)
 	o.call.Describe(name, "")
-	o.value = o.call.Header()
+	o.callHeader = o.call.Header()
 	return context.WithValue(ctx, filterKey{}, o), o
 }
 
-// covers reports whether inner is the same call as o, seen by an inner filter. If so, and inner requires a receipt, o
+// matchInner reports whether inner is the same call as o, seen by an inner filter. If so, and inner requires a receipt, o
 // requires a receipt too.
-func (o *Outgoing) covers(inner *Outgoing, header map[string][]string) bool {
+func (o *Outgoing) matchInner(inner *Outgoing, header map[string][]string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.answered || o.call.XID != xid.FromContext(inner.context()) {
 		return false
 	}
-	isOwnValue := func(value string) bool { return ext.WithoutCallTimeout(value) == o.value }
+	isOwnValue := func(value string) bool { return ext.WithoutCallTimeout(value) == o.callHeader }
 	if o.name != inner.name && !slices.ContainsFunc(header[KeyCall], isOwnValue) {
 		return false
 	}
-	if inner.required {
-		o.required = true
+	if inner.receiptRequired {
+		o.receiptRequired = true
 	}
 	return true
 }
@@ -107,10 +107,10 @@ func (o *Outgoing) Replace(header map[string][]string) [][2]string {
 	if pairs == nil {
 		return nil
 	}
-	if key := idempotencyKey(header); key != "" && o.call != nil && !o.onlyReads() {
+	if key := idempotencyKey(header); key != "" && o.call != nil && !o.isReadOnly() {
 		o.call.Describe(o.name, key)
 	}
-	return append(pairs, [2]string{KeyCall, o.value})
+	return append(pairs, [2]string{KeyCall, o.callHeader})
 }
 
 func idempotencyKey(header map[string][]string) string {
@@ -131,13 +131,13 @@ func idempotencyKey(header map[string][]string) string {
 //
 // For a streamed reply, call Done when the reply begins, and again when it ends or breaks.
 func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
-	return o.done(err, true, headers)
+	return o.recordReply(err, true, headers)
 }
 
 // Pending is like Done, for a reply that has begun successfully but whose receipt may come only in the trailers. A
 // missing receipt causes neither an error nor a warning.
 func (o *Outgoing) Pending(header map[string][]string) {
-	_ = o.done(nil, false, []map[string][]string{header})
+	_ = o.recordReply(nil, false, []map[string][]string{header})
 }
 
 // MayBeCached declares that the call only reads, so a cache may serve it. Call it before Replace. If the reply then has
@@ -146,7 +146,7 @@ func (o *Outgoing) Pending(header map[string][]string) {
 func (o *Outgoing) MayBeCached() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.reads = true
+	o.readOnly = true
 }
 
 // MayOutlast declares that the called service may keep working after the last Done, as with a stream or a one-way call.
@@ -163,17 +163,17 @@ func (o *Outgoing) MayOutlast() {
 func (o *Outgoing) ExpectNoReceipt() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.quiet = true
+	o.skipWarning = true
 }
 
-func (o *Outgoing) onlyReads() bool {
+func (o *Outgoing) isReadOnly() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.reads
+	return o.readOnly
 }
 
 // recordReply implements Done and Pending. receiptDue is true if the receipt should have arrived by now.
-func (o *Outgoing) done(err error, due bool, headers []map[string][]string) error {
+func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string][]string) error {
 	if o.call == nil {
 		return err
 	}
@@ -181,16 +181,16 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 	defer o.mu.Unlock()
 	ctx := o.context()
 	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
-	if kind == revoked && err == nil { // The reply began as a success, but the handler failed later.
+	if kind == receiptRevoked && err == nil { // The reply began as a success, but the handler failed later.
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
 	}
 	o.answered = true
 	if receipt != nil {
 		o.receipt = receipt
-		o.hidden = hidden
+		o.hiddenError = hidden
 	}
-	if kind == foreign {
-		o.stored = true
+	if kind == receiptForeign {
+		o.cachedReply = true
 	}
 
 	// The work of a failed call is kept only if the reply has a receipt, and the application accepts errors.
@@ -200,18 +200,18 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 		o.fail(ctx, receipt)
 	case o.receipt != nil:
 		o.call.AcceptWith(*o.receipt, o.unacceptedError(ctx))
-	case o.stored && o.reads:
+	case o.cachedReply && o.readOnly:
 		o.call.Unverified()
-	case o.required && due:
+	case o.receiptRequired && receiptDue:
 		err = fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error(), Call: o.name})
 		inflight.ScopeOf(ctx).Fail(err)
 		o.call.Withdraw()
-	case o.stored:
+	case o.cachedReply:
 		o.call.Replayed()
 	default:
 		o.call.Unverified()
-		if due {
+		if receiptDue {
 			o.warnOfNoReceipt(ctx)
 		}
 	}
@@ -221,20 +221,20 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 // unacceptedError returns the reply's hidden error, unless the application accepts the errors of this call. A relayed
 // call has no name, so the next caller names it. The caller holds o.mu.
 func (o *Outgoing) unacceptedError(ctx context.Context) ext.HiddenError {
-	if o.hidden.Exception == "" || inflight.AcceptsErrors(ctx) {
+	if o.hiddenError.Exception == "" || inflight.AcceptsErrors(ctx) {
 		return ext.HiddenError{}
 	}
-	return ext.HiddenError{Exception: o.hidden.Exception, Call: cmp.Or(o.hidden.Call, o.name)}
+	return ext.HiddenError{Exception: o.hiddenError.Exception, Call: cmp.Or(o.hiddenError.Call, o.name)}
 }
 
 // warnOfNoReceipt warns about a success without a receipt, which may come from a handler that lacks the middleware. The
 // caller holds o.mu.
 func (o *Outgoing) warnOfNoReceipt(ctx context.Context) {
 	// A TCC try or a saga step is undone by its own cancel or compensation, so the called service need not join.
-	if o.quiet || o.call.BranchType != "" {
+	if o.skipWarning || o.call.BranchType != "" {
 		return
 	}
-	o.quiet = true
+	o.skipWarning = true
 	o.call.NoteNoReceipt(ctx, o.name)
 	callfault.NoReceipt(ctx, o.name)
 }
@@ -261,13 +261,13 @@ type receiptKind uint8
 
 const (
 	// receiptAbsent means that the reply has no receipt.
-	absent receiptKind = iota
+	receiptAbsent receiptKind = iota
 	// receiptForeign means that the receipt belongs to another transaction.
-	foreign
+	receiptForeign
 	// receiptValid means that the receipt belongs to the call's transaction.
-	valid
+	receiptValid
 	// receiptRevoked means that the value is failedReceipt.
-	revoked
+	receiptRevoked
 )
 
 // takeReceipt removes all receipts from headers. It returns the last receipt that belongs to transaction x, and the
@@ -286,12 +286,12 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 				case ok && r.Transaction == xid.ID(x):
 					receipt = &r
 					hidden = ext.HiddenError{}
-					kind = valid
+					kind = receiptValid
 				case text == failedReceipt(x):
 					receipt = nil
-					kind = revoked
-				case ok && kind == absent:
-					kind = foreign
+					kind = receiptRevoked
+				case ok && kind == receiptAbsent:
+					kind = receiptForeign
 				case !ok && hidden.Exception == "":
 					hidden, _ = ext.ParseHiddenError(text, xid.ID(x))
 				}

@@ -11,9 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// revokeWait is the timeout for sending revocations, which delay the end of a reply. It also applies to other events
+// revokeTimeout is the timeout for sending revocations, which delay the end of a reply. It also applies to other events
 // that can prevent a commit.
-const revokeWait = 5 * time.Second
+const revokeTimeout = 5 * time.Second
 
 // revoke sends the coordinator revocations, which cancel the parts of the handler's provisional receipt that are no
 // longer valid. failed says whether the handler has failed.
@@ -31,26 +31,26 @@ func (in *Incoming) revoke(ctx context.Context, failed bool) {
 	if len(revocations) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeTimeout)
 	defer cancel()
 	for _, r := range revocations {
-		err := store(ctx, in.call.XID, ext.RevocationService, r.Claim())
-		if failed && unheard(err) {
+		err := storeClaim(ctx, in.call.XID, ext.RevocationService, r.Claim())
+		if failed && mayBeLost(err) {
 			cause := fmt.Sprintf("a handler has failed after its reply began, and the coordinator could not be told: %v", err)
 			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardOrphan, XID: in.call.XID, Cause: cause})
 		}
 	}
 }
 
-// store saves c at the coordinator as a claim of transaction x. Revocations and call events are both stored as claims,
+// storeClaim saves c at the coordinator as a claim of transaction x. Revocations and call events are both stored as claims,
 // which are ordered with the transaction's branches and its commit.
-func store(ctx context.Context, x, service string, c ext.Claim) error {
+func storeClaim(ctx context.Context, x, service string, c ext.Claim) error {
 	_, err := claim.FirstAs(ctx, claim.Request{XID: x, Service: service, ID: c.RequestKey}, c.Delivery)
 	return err
 }
 
 // mayBeLost reports whether err, an error of storeClaim, means that the claim may have been lost. It is false if the
 // transaction is already decided, or if the coordinator does not support claims.
-func unheard(err error) bool {
+func mayBeLost(err error) bool {
 	return err != nil && !errors.Is(err, claim.ErrDecided) && !errors.Is(err, errors.ErrUnsupported)
 }

@@ -43,30 +43,30 @@ type Follower struct {
 	Memory string
 	Logger *slog.Logger
 
-	last      map[string]string // the settings in effect
-	lastError string            // the error that was logged last, until recovery
-	stored    map[string]string // the settings in the cache file
-	failed    bool              // the last write of the cache file failed, and was logged
+	current          map[string]string // the settings in effect
+	lastError        string            // the error that was logged last, until recovery
+	cached           map[string]string // the settings in the cache file
+	cacheWriteFailed bool              // the last write of the cache file failed, and was logged
 }
 
 // Start applies the centre's settings. If that fails, it applies the settings from the cache file instead. It returns
 // an error if there are no usable cached settings either.
 func (f *Follower) Start(ctx context.Context) error {
-	old, at, unreadable := f.loadCache()
-	err := f.refresh(ctx, len(old) > 0)
+	cached, writtenAt, cacheErr := f.loadCache()
+	err := f.refresh(ctx, len(cached) > 0)
 	if err == nil {
 		return nil
 	}
-	if len(old) == 0 {
-		return errors.Join(err, unreadable)
+	if len(cached) == 0 {
+		return errors.Join(err, cacheErr)
 	}
-	if takeErr := f.Take(old); takeErr != nil {
+	if takeErr := f.Take(cached); takeErr != nil {
 		return fmt.Errorf("%w; and the settings that it had last, in %s: %w", err, f.Memory, takeErr)
 	}
-	f.last = old
-	f.stored = old
+	f.current = cached
+	f.cached = cached
 	f.lastError = err.Error()
-	f.Logger.Warn("starting with the settings that the configuration centre had last", "centre", f.Source.String(), "read", at.Format(time.RFC3339), "error", err)
+	f.Logger.Warn("starting with the settings that the configuration centre had last", "centre", f.Source.String(), "read", writtenAt.Format(time.RFC3339), "error", err)
 	return nil
 }
 
@@ -89,7 +89,7 @@ func (f *Follower) Run(ctx context.Context) {
 	for {
 		// Retry with backoff until the settings have been applied.
 		for attempt := 0; ; attempt++ {
-			err := f.refresh(ctx, len(f.last) > 0)
+			err := f.refresh(ctx, len(f.current) > 0)
 			if ctx.Err() != nil {
 				return
 			}
@@ -123,7 +123,7 @@ func (f *Follower) logError(err error) {
 
 // refresh reads the centre, and applies the settings if they have changed. hadSettings is true if the centre had
 // settings before. An empty centre then causes ErrEmpty.
-func (f *Follower) refresh(ctx context.Context, had bool) error {
+func (f *Follower) refresh(ctx context.Context, hadSettings bool) error {
 	all, err := f.Source.Read(ctx)
 	if err != nil {
 		return err
@@ -135,16 +135,16 @@ func (f *Follower) refresh(ctx context.Context, had bool) error {
 			settings[key] = value
 		}
 	}
-	if len(all) == 0 && had {
+	if len(all) == 0 && hadSettings {
 		return fmt.Errorf("%s: %w", f.Source, ErrEmpty)
 	}
-	if f.last != nil && maps.Equal(f.last, settings) {
+	if f.current != nil && maps.Equal(f.current, settings) {
 		return nil
 	}
 	if err := f.Take(settings); err != nil {
 		return fmt.Errorf("%s: %w", f.Source, err)
 	}
-	f.last = settings
+	f.current = settings
 	return nil
 }
 
@@ -165,23 +165,23 @@ func MemoryFile(names ...string) string {
 
 // saveCache writes the current settings to the cache file, unless the file already has them.
 func (f *Follower) saveCache() {
-	upToDate := f.stored != nil && maps.Equal(f.stored, f.last)
+	upToDate := f.cached != nil && maps.Equal(f.cached, f.current)
 	if f.Memory == "" || upToDate {
 		return
 	}
 	if err := f.writeCacheFile(); err != nil {
-		if !f.failed {
+		if !f.cacheWriteFailed {
 			f.Logger.Warn("the settings of the configuration centre cannot be kept for a start without it", "file", f.Memory, "error", err)
 		}
-		f.failed = true
+		f.cacheWriteFailed = true
 		return
 	}
-	f.stored = f.last
-	f.failed = false
+	f.cached = f.current
+	f.cacheWriteFailed = false
 }
 
 func (f *Follower) writeCacheFile() error {
-	text, err := json.MarshalIndent(f.last, "", "\t")
+	text, err := json.MarshalIndent(f.current, "", "\t")
 	if err != nil {
 		return err
 	}

@@ -40,38 +40,38 @@ type Centre struct {
 var _ Complete = (*Centre)(nil)
 
 // String describes the store and the document.
-func (k *Centre) String() string { return k.keeper.Place(k.document) }
+func (c *Centre) String() string { return c.keeper.Place(c.document) }
 
 // Text implements Document.
-func (k *Centre) Text(ctx context.Context) (string, error) { return k.keeper.Text(ctx, k.document) }
+func (c *Centre) Text(ctx context.Context) (string, error) { return c.keeper.Text(ctx, c.document) }
 
 // Read implements Source.
-func (k *Centre) Read(ctx context.Context) (map[string]string, error) {
-	text, err := k.Text(ctx)
+func (c *Centre) Read(ctx context.Context) (map[string]string, error) {
+	text, err := c.Text(ctx)
 	if err != nil {
 		return nil, err
 	}
-	settings, err := file.Document(k.document, []byte(text))
+	fromDocument, err := file.Document(c.document, []byte(text))
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", k, err)
+		return nil, fmt.Errorf("%s: %w", c, err)
 	}
-	all, err := k.keeper.Settings(ctx)
+	all, err := c.keeper.Settings(ctx)
 	if errors.Is(err, ErrForbidden) && text != "" {
-		return settings, nil
+		return fromDocument, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	if all == nil {
-		return settings, nil
+		return fromDocument, nil
 	}
-	maps.Copy(all, settings)
+	maps.Copy(all, fromDocument)
 	return all, nil
 }
 
 // Watch implements Source.
-func (k *Centre) Watch(ctx context.Context, changed func()) {
-	k.keeper.Follow(ctx, k.document, changed)
+func (c *Centre) Watch(ctx context.Context, changed func()) {
+	c.keeper.Follow(ctx, c.document, changed)
 }
 
 // Searched is a Keeper that stores settings under individual keys but cannot list them, such as Nacos. Its Settings
@@ -88,46 +88,46 @@ type Searched interface {
 // document lacks. Other sources are returned unchanged. keys returns the keys to look up, given the settings that have
 // been read so far.
 func Asking(source Source, keys func(known map[string]string) []string) Source {
-	centre, ok := source.(*Centre)
+	c, ok := source.(*Centre)
 	if !ok {
 		return source
 	}
-	keeper, ok := centre.keeper.(Searched)
+	keeper, ok := c.keeper.(Searched)
 	if !ok {
 		return source
 	}
-	return &searched{centre, keeper, keys}
+	return &lookupSource{c, keeper, keys}
 }
 
 // lookupSource is the Source that Asking returns for a Searched keeper.
-type searched struct {
+type lookupSource struct {
 	*Centre
-	system Searched
+	lookup Searched
 	keys   func(known map[string]string) []string
 }
 
 // Read implements Source.
-func (s *searched) Read(ctx context.Context) (map[string]string, error) {
+func (s *lookupSource) Read(ctx context.Context) (map[string]string, error) {
 	settings, err := s.Centre.Read(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	settled := make(map[string]bool) // the keys, in their Plain spelling, that need no lookup
+	seen := make(map[string]bool) // the keys, in their Plain spelling, that need no lookup
 	for key := range settings {
-		settled[Plain(key)] = true
+		seen[Plain(key)] = true
 	}
-	for more := true; more; {
+	for foundNewKey := true; foundNewKey; {
 		// Repeat until no new key appears, because one setting can determine the key of another. For example, a group's
 		// cluster determines the key of the node list.
-		more = false
+		foundNewKey = false
 		for _, key := range s.keys(settings) {
-			if settled[Plain(key)] {
+			if seen[Plain(key)] {
 				continue
 			}
-			settled[Plain(key)] = true
-			more = true
-			text, err := s.system.Setting(ctx, key)
+			seen[Plain(key)] = true
+			foundNewKey = true
+			text, err := s.lookup.Setting(ctx, key)
 			if err != nil {
 				return nil, err
 			}
@@ -140,8 +140,8 @@ func (s *searched) Read(ctx context.Context) (map[string]string, error) {
 }
 
 // Watch implements Source.
-func (s *searched) Watch(ctx context.Context, changed func()) {
-	s.system.FollowAll(ctx, func() []string {
+func (s *lookupSource) Watch(ctx context.Context, changed func()) {
+	s.lookup.FollowAll(ctx, func() []string {
 		settings, _ := s.Read(ctx) // Ignore the error. The Follower calls Read too, and reports it.
 		return append(s.keys(settings), s.document)
 	}, changed)

@@ -22,11 +22,11 @@ type Key struct {
 
 // These values of Key.Why are shared by several keys.
 const (
-	ofJava     = "the Go client has no such part"
-	ofStore    = "each server's own file says where it keeps transactions, with passwords in files of their own"
-	ofDatabase = "set it for each database, in datasource.Config"
-	ofNetty    = "the connections have no threads to configure"
-	ofRetries  = "requests are repeated until transport.rpcTmRequestTimeout or rpcRmRequestTimeout is over"
+	whyJavaOnly    = "the Go client has no such part"
+	whyStore       = "each server's own file says where it keeps transactions, with passwords in files of their own"
+	whyPerDatabase = "set it for each database, in datasource.Config"
+	whyNetty       = "the connections have no threads to configure"
+	whyRetries     = "requests are repeated until transport.rpcTmRequestTimeout or rpcRmRequestTimeout is over"
 )
 
 // Keys returns the table of Seata's keys, in the order of Seata's own list (script/config-center/config.txt).
@@ -36,15 +36,15 @@ func Keys() []Key {
 		{Name: "service.<cluster>.grouplist", Client: "those nodes, unless Config.Resolver is a registry", AtOnce: true},
 		{Name: "service.disableGlobalTransaction", Why: "leave the call of tm.Run out, or refuse in a tm.Guard: what runs without a transaction cannot be rolled back"},
 		{Name: "client.tm.defaultGlobalTransactionTimeout", Client: "Config.TM.Timeout", AtOnce: true},
-		{Name: "client.tm.commitRetryCount", Why: ofRetries},
-		{Name: "client.tm.rollbackRetryCount", Why: ofRetries},
+		{Name: "client.tm.commitRetryCount", Why: whyRetries},
+		{Name: "client.tm.rollbackRetryCount", Why: whyRetries},
 		{Name: "client.tm.degradeCheck", Why: "Config.TM.DegradeCheck is a decision of the program: transactions that run degraded are not atomic"},
 		{Name: "client.tm.degradeCheckAllowTimes", Why: "see client.tm.degradeCheck"},
 		{Name: "client.tm.degradeCheckPeriod", Why: "see client.tm.degradeCheck"},
-		{Name: "client.tm.interceptorOrder", Why: ofJava},
-		{Name: "client.rm.lock.", Why: ofDatabase + ": LockWait, HoldWait and LockPoll"},
-		{Name: "client.rm.", Why: ofJava},
-		{Name: "client.undo.", Why: ofDatabase + ": UndoCompressor and UndoThreshold"},
+		{Name: "client.tm.interceptorOrder", Why: whyJavaOnly},
+		{Name: "client.rm.lock.", Why: whyPerDatabase + ": LockWait, HoldWait and LockPoll"},
+		{Name: "client.rm.", Why: whyJavaOnly},
+		{Name: "client.undo.", Why: whyPerDatabase + ": UndoCompressor and UndoThreshold"},
 		{Name: "client.metadataMaxAgeMs", Why: "every node of a cluster takes requests, whoever leads"},
 		{Name: "tcc.", Why: "options of package rm/tcc/fence"},
 
@@ -58,9 +58,9 @@ func Keys() []Key {
 		{Name: "transport.shutdown.wait", Server: "registry.leave-wait"},
 		{Name: "transport.enableTmClientBatchSendRequest", Why: "waiting requests always leave together"},
 		{Name: "transport.enableRmClientBatchSendRequest", Why: "waiting requests always leave together"},
-		{Name: "transport.threadFactory.", Why: ofNetty},
-		{Name: "transport.type", Why: ofNetty},
-		{Name: "transport.server", Why: ofNetty},
+		{Name: "transport.threadFactory.", Why: whyNetty},
+		{Name: "transport.type", Why: whyNetty},
+		{Name: "transport.server", Why: whyNetty},
 		{Name: "transport.protocol", Why: "the server tells Seata's protocol over TCP and over gRPC apart by itself"},
 
 		{Name: "server.undo.logSaveDays", Server: "undo.save-days"},
@@ -79,7 +79,7 @@ func Keys() []Key {
 		{Name: "server.raft.", Why: "cluster.nodes, in each server's own file"},
 		{Name: "server.port", Why: "each server's own file says where it listens"},
 		{Name: "server.service-port", Why: "each server's own file says where it listens"},
-		{Name: "store.", Why: ofStore},
+		{Name: "store.", Why: whyStore},
 		{Name: "log.exceptionRate", Why: "the log shows all errors, not one of so many"},
 		{Name: "metrics.", Why: "metrics are always at /metrics"},
 	}

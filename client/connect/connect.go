@@ -43,7 +43,7 @@ type interceptor struct{ policy carry.Policy }
 func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 	return func(ctx context.Context, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
 		if request.Spec().IsClient {
-			return send(ctx, next, request)
+			return sendUnary(ctx, next, request)
 		}
 		ctx, in, err := i.serve(ctx, request.Header())
 		if err != nil {
@@ -57,22 +57,22 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 		// Put the receipt into the call's metadata, not into the response or the error, because a handler may reuse
 		// those in other calls.
 		if info, ok := goconnect.CallInfoForHandlerContext(ctx); ok && receipt != "" {
-			place := info.ResponseHeader()
+			target := info.ResponseHeader()
 			if err != nil && request.Peer().Protocol != goconnect.ProtocolConnect { // A gRPC error has only trailers.
-				place = info.ResponseTrailer()
+				target = info.ResponseTrailer()
 			}
-			var own nethttp.Header
+			var handlerHeader nethttp.Header
 			if err == nil && response != nil {
-				own = response.Header()
+				handlerHeader = response.Header()
 			}
-			place.Set(carry.KeyReceipt, httpreply.Fit(receipt, place, own))
+			target.Set(carry.KeyReceipt, httpreply.Fit(receipt, target, handlerHeader))
 		}
 		return response, err
 	}
 }
 
-// send makes a unary call in the transaction of ctx.
-func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (_ goconnect.AnyResponse, err error) {
+// sendUnary makes a unary call in the transaction of ctx.
+func sendUnary(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (_ goconnect.AnyResponse, err error) {
 	restoreLate(request.Header())
 	if xid.Owner(ctx) == "" {
 		return next(ctx, request)
@@ -98,7 +98,7 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 		return nil, call.Done(goconnect.NewError(goconnect.CodeDeadlineExceeded, err))
 	}
 	if err != nil {
-		return response, call.Done(err, metadata(err))
+		return response, call.Done(err, errorMetadata(err))
 	}
 	if err := call.Done(nil, response.Header(), response.Trailer()); err != nil {
 		return nil, err
@@ -106,8 +106,8 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 	return response, nil
 }
 
-// metadata returns the headers and trailers of err if the called service sent that error, and otherwise nil.
-func metadata(err error) nethttp.Header {
+// errorMetadata returns the headers and trailers of err if the called service sent that error, and otherwise nil.
+func errorMetadata(err error) nethttp.Header {
 	if e, ok := errors.AsType[*goconnect.Error](err); ok && goconnect.IsWireError(err) {
 		return e.Meta()
 	}
@@ -122,9 +122,9 @@ func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) gocon
 		ctx, call := carry.Send(ctx, spec.Procedure, nil)
 		call.MayOutlast()
 		conn := next(ctx, spec)
-		again := func() { write(call, conn.RequestHeader()) }
-		again() // Write the headers now too, so that later interceptors see them.
-		return &clientStream{StreamingClientConn: conn, write: sync.OnceFunc(again), call: call, callerErr: ctx.Err}
+		setHeaders := func() { writeHeaders(call, conn.RequestHeader()) }
+		setHeaders() // Write the headers now too, so that later interceptors see them.
+		return &clientStream{StreamingClientConn: conn, writeHeaders: sync.OnceFunc(setHeaders), call: call, callerErr: ctx.Err}
 	}
 }
 
@@ -160,14 +160,14 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 		if err == nil {
 			// Make sure that the headers have a receipt, because a caller that uses only client/http cannot see
 			// trailers inside the body.
-			joined.begin()
+			joined.beginReply()
 		}
 		return err
 	}
 }
 
 // writeHeaders adds the call's transaction headers to header, replacing any existing ones.
-func write(call *carry.Outgoing, header nethttp.Header) {
+func writeHeaders(call *carry.Outgoing, header nethttp.Header) {
 	for _, pair := range call.Replace(header) {
 		header[pair[0]] = []string{pair[1]} // Set would change Seata's letter case.
 	}

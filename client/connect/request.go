@@ -28,11 +28,11 @@ import (
 func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.UnaryFunc, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
 	header := request.Header()
 	original := header.Clone()
-	write(call, header)
+	writeHeaders(call, header)
 	written := branchType(header)
 
-	var attempts, sent atomic.Int32
-	cancelled := ctx.Err() != nil
+	var attempts, headersWritten atomic.Int32
+	cancelledBefore := ctx.Err() != nil
 	restored := false
 	defer func() {
 		if !restored && len(written) > 0 {
@@ -43,14 +43,14 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 	}()
 	response, err := next(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GotConn:      func(httptrace.GotConnInfo) { attempts.Add(1) },
-		WroteHeaders: func() { sent.Add(1) },
+		WroteHeaders: func() { headersWritten.Add(1) },
 	}), request)
 
 	// After an interrupted call, the transport may still be reading the headers. Restore them only if every attempt has
 	// finished writing them, or if nothing was sent.
 	answered := err == nil || goconnect.IsWireError(err)
-	unsent := cancelled || dialFailed(err) || !interrupted(ctx, err)
-	writes := sent.Load()
+	unsent := cancelledBefore || dialFailed(err) || !interrupted(ctx, err)
+	writes := headersWritten.Load()
 	// A count of zero is not enough, because a transport may ignore httptrace.
 	transportDone := writes == attempts.Load() && (writes > 0 || answered || unsent)
 	if transportDone {

@@ -18,8 +18,8 @@ type clientStream struct {
 	goconnect.StreamingClientConn
 	// writeHeaders sets the transaction headers once more, just before the headers are sent. This is needed because the
 	// application adds its own headers after the interceptors have run.
-	write func()
-	call  *carry.Outgoing
+	writeHeaders func()
+	call         *carry.Outgoing
 	// callerErr is the Err method of the caller's context.
 	callerErr func() error
 	// begun is true once Receive has returned for the first time. ended is true once the call's outcome is final.
@@ -27,12 +27,12 @@ type clientStream struct {
 }
 
 func (s *clientStream) Send(message any) error {
-	s.write()
+	s.writeHeaders()
 	return s.StreamingClientConn.Send(message)
 }
 
 func (s *clientStream) CloseRequest() error {
-	s.write()
+	s.writeHeaders()
 	return s.StreamingClientConn.CloseRequest()
 }
 
@@ -45,24 +45,24 @@ func (s *clientStream) Receive(message any) error {
 		return nil
 	}
 
-	begun := s.begun
+	hadBegun := s.begun
 	s.begun = true
 	s.ended = err != nil
 	if err != nil && !errors.Is(err, io.EOF) {
-		if begun && errors.Is(s.callerErr(), context.Canceled) {
+		if hadBegun && errors.Is(s.callerErr(), context.Canceled) {
 			// The caller has cancelled because it needs no more messages. That does not fail the call.
 			return err
 		}
-		return s.call.Done(err, metadata(err))
+		return s.call.Done(err, errorMetadata(err))
 	}
 	var trailer nethttp.Header
 	if s.ended {
 		trailer = s.ResponseTrailer()
 	}
 	// Clone the headers, because Done modifies them while the application may be reading them.
-	if refused := s.call.Done(nil, s.ResponseHeader().Clone(), trailer); refused != nil {
+	if doneErr := s.call.Done(nil, s.ResponseHeader().Clone(), trailer); doneErr != nil {
 		s.ended = true
-		return refused
+		return doneErr
 	}
 	return err
 }
@@ -71,10 +71,10 @@ func (s *clientStream) Receive(message any) error {
 // message is sent.
 type handlerStream struct {
 	goconnect.StreamingHandlerConn
-	begin func()
+	beginReply func()
 }
 
 func (s handlerStream) Send(message any) error {
-	s.begin()
+	s.beginReply()
 	return s.StreamingHandlerConn.Send(message)
 }

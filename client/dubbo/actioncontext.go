@@ -51,10 +51,10 @@ type ActionContext interface {
 }
 
 func (c *BusinessActionContext) branch() (b rm.Branch, registered bool, err error) {
-	if c == nil || text(c.BranchID) == "" {
+	if c == nil || stringOrEmpty(c.BranchID) == "" {
 		return b, false, nil
 	}
-	b = rm.Branch{XID: text(c.XID), ResourceID: text(c.ActionName)}
+	b = rm.Branch{XID: stringOrEmpty(c.XID), ResourceID: stringOrEmpty(c.ActionName)}
 	b.ID, err = strconv.ParseInt(*c.BranchID, 10, 64)
 	if err != nil || b.ID <= 0 {
 		return b, false, fmt.Errorf("%w: its branchId %.40q is no positive number", ErrActionContext, *c.BranchID)
@@ -66,7 +66,7 @@ func (c *LegacyBusinessActionContext) branch() (rm.Branch, bool, error) {
 	return (*BusinessActionContext)(c).branch()
 }
 
-func text(s *string) string {
+func stringOrEmpty(s *string) string {
 	if s == nil {
 		return ""
 	}

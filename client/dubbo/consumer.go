@@ -32,12 +32,12 @@ type consumerFilter struct{ cfg Config }
 // transaction.
 func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	removeTransaction(inv.Attachments())
-	ctx = withoutHeaders(ctx)
+	ctx = withoutTransactionHeaders(ctx)
 	if xid.Owner(ctx) == "" {
 		return next.Invoke(ctx, inv)
 	}
 	if xid.FromContext(ctx) == "" { // A confirm, a cancel or a compensation is calling on behalf of its transaction.
-		ctx, _ = send(ctx, next, inv)
+		ctx, _ = attachTransaction(ctx, next, inv)
 		return next.Invoke(ctx, inv)
 	}
 	if next.GetURL().Protocol == constant.TriProtocol {
@@ -50,7 +50,7 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	if f.cfg.AllowRetries {
 		return invoke(ctx, next, inv)
 	}
-	return once(ctx, next, inv)
+	return invokeOnce(ctx, next, inv)
 }
 
 // invoke sends a call in a transaction, and records its outcome and receipt.
@@ -60,16 +60,16 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	op := inflight.StartCall(ctx, inv.MethodName()) // For a stream, this tracks only the opening.
 	defer op.Done(nil)                              // This takes effect only after a panic.
-	ctx, call := send(ctx, next, inv)
+	ctx, call := attachTransaction(ctx, next, inv)
 	if err := injectFault(ctx, next, inv); err != nil {
 		op.Done(err)
 		return &result.RPCResult{Err: call.Done(err)}
 	}
 
-	if !waitsForOneReply(inv) {
+	if !isSyncUnary(inv) {
 		call.MayOutlast()
 	}
-	done := expectReceipt(ctx, call, next, inv)
+	recordResult := expectReceipt(ctx, call, next, inv)
 	answer := next.Invoke(ctx, inv)
 	if err := awaitReply(ctx, inv); err != nil {
 		answer.SetError(err)
@@ -81,7 +81,7 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 			answer.SetError(thrown)
 		}
 	}
-	answer.SetError(done(answer))
+	answer.SetError(recordResult(answer))
 	op.Done(answer.Error())
 	return answer
 }
@@ -89,7 +89,7 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 // injectFault applies the fault that a test has planned with server/txtest, if any. Faults apply only to synchronous
 // unary calls.
 func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) error {
-	if !waitsForOneReply(inv) {
+	if !isSyncUnary(inv) {
 		return nil
 	}
 	return callfault.Inject(ctx, callfault.RPC, inv.MethodName(), func() { next.Invoke(ctx, inv) })
@@ -97,14 +97,14 @@ func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) er
 
 // awaitReply lets server/txtest delay the reply of a synchronous unary call.
 func awaitReply(ctx context.Context, inv base.Invocation) error {
-	if !waitsForOneReply(inv) {
+	if !isSyncUnary(inv) {
 		return nil
 	}
 	return callfault.AwaitReply(ctx, inv.MethodName())
 }
 
-// waitsForOneReply reports whether inv is a synchronous unary call.
-func waitsForOneReply(inv base.Invocation) bool {
+// isSyncUnary reports whether inv is a synchronous unary call.
+func isSyncUnary(inv base.Invocation) bool {
 	return inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) == constant.CallUnary &&
 		inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") != "true"
 }
@@ -114,14 +114,14 @@ func (consumerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invo
 	return r
 }
 
-// send begins tracking a call, and adds the transaction to its attachments. The values are plain strings, because Java
+// attachTransaction begins tracking a call, and adds the transaction to its attachments. The values are plain strings, because Java
 // casts them to String.
-func send(ctx context.Context, next base.Invoker, inv base.Invocation) (context.Context, *carry.Outgoing) {
-	to := target(next, inv)
-	ctx, call := carry.Send(ctx, to, nil)
+func attachTransaction(ctx context.Context, next base.Invoker, inv base.Invocation) (context.Context, *carry.Outgoing) {
+	targetName := targetOf(next, inv)
+	ctx, call := carry.Send(ctx, targetName, nil)
 	for _, pair := range call.Replace(nil) {
 		if pair[0] == carry.KeyCall {
-			pair[1] += carry.Via(inv.Attachments()) + targetParameter + url.PathEscape(to)
+			pair[1] += carry.Via(inv.Attachments()) + targetParameter + url.PathEscape(targetName)
 		}
 		inv.SetAttachment(pair[0], pair[1])
 	}
@@ -170,8 +170,8 @@ func removeTransaction[V any, M ~map[string]V](attachments M) {
 	}
 }
 
-// withoutHeaders returns a context whose outgoing triple headers carry no transaction.
-func withoutHeaders(ctx context.Context) context.Context {
+// withoutTransactionHeaders returns a context whose outgoing triple headers carry no transaction.
+func withoutTransactionHeaders(ctx context.Context) context.Context {
 	headers := triple_protocol.ExtractFromOutgoingContext(ctx)
 	for key := range headers {
 		if carry.IsKey(key) {

@@ -64,7 +64,7 @@ func TestMain(m *testing.M) {
 
 // dubboStarters matches the functions that start goroutines which dubbo-go never stops before the process ends. These
 // goroutines serve its servers, the connections of both protocols, pools and timers.
-var ofDubbo = regexp.MustCompile(`^(dubbo\.apache\.org/|github\.com/apache/dubbo-getty|github\.com/dubbogo/gost|` +
+var dubboStarters = regexp.MustCompile(`^(dubbo\.apache\.org/|github\.com/apache/dubbo-getty|github\.com/dubbogo/gost|` +
 	`golang\.org/x/net/http2|net/http\.|github\.com/qiao-tx/qiao/client/dubbo_test\.start$)`)
 
 // goroutines matches each goroutine in goleak's report, and captures the function that started it.
@@ -75,7 +75,7 @@ var goroutines = regexp.MustCompile(`(?ms)^\[?\s*Goroutine \d+ in state.*?^creat
 func leaked(found error) (starters []string) {
 	for _, g := range goroutines.FindAllStringSubmatch(fmt.Sprint(found), -1) {
 		ofLibrary := g[1] == "time.goFunc" && !strings.Contains(g[0], "github.com/qiao-tx/qiao")
-		if !ofLibrary && !ofDubbo.MatchString(g[1]) {
+		if !ofLibrary && !dubboStarters.MatchString(g[1]) {
 			starters = append(starters, g[1])
 		}
 	}
@@ -106,7 +106,7 @@ func onEachTransport(t *testing.T, test func(t *testing.T, p transport)) {
 }
 
 // withConfig runs test while the filters are registered with cfg.
-func with(t *testing.T, cfg dubbo.Config, test func()) {
+func withConfig(t *testing.T, cfg dubbo.Config, test func()) {
 	t.Helper()
 	dubbo.Register(cfg)
 	defer dubbo.Register(dubbo.Config{})

@@ -244,7 +244,7 @@ func TestMalformed(t *testing.T) {
 		}
 		assert.Zero(t, handler.calls.Load(), "the handler is not called")
 
-		with(t, dubbo.Config{Policy: carry.Policy{Coordinators: []string{"10.0.0.7:8091"}}}, func() {
+		withConfig(t, dubbo.Config{Policy: carry.Policy{Coordinators: []string{"10.0.0.7:8091"}}}, func() {
 			t.Run("foreign", func(t *testing.T) {
 				call := p.foreign(t, p.serve(t, handler, nil))
 				_, err := call(map[string]any{"TX_XID": other})
@@ -253,7 +253,7 @@ func TestMalformed(t *testing.T) {
 				require.NoError(t, err)
 			})
 		})
-		with(t, dubbo.Config{Policy: carry.Policy{IgnoreMalformed: true}}, func() {
+		withConfig(t, dubbo.Config{Policy: carry.Policy{IgnoreMalformed: true}}, func() {
 			t.Run("ignored", func(t *testing.T) {
 				call := p.foreign(t, p.serve(t, handler, nil))
 				got, err := call(map[string]any{"TX_XID": "nonsense"})
@@ -383,7 +383,7 @@ func TestACallInATransactionIsSentOnce(t *testing.T) {
 		require.NoError(t, err, "the filter named twice")
 		assert.Equal(t, "x: "+theXID+" AT", got)
 
-		with(t, dubbo.Config{AllowRetries: true}, func() {
+		withConfig(t, dubbo.Config{AllowRetries: true}, func() {
 			assert.Equal(t, outside, sent(in, p.dial(t, address)))
 		})
 	})

@@ -28,14 +28,14 @@ type attemptKey struct{}
 // invokeOnce sends a call at most once, because a retry could do the work twice in one transaction. If dubbo-go's
 // cluster retries the call, invokeOnce returns the result of the first attempt without sending anything. A call that
 // certainly was not sent may be retried.
-func once(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	before, again := inv.GetAttribute(keyAttempt)
-	if !again {
-		before, again = inv.GetAttachmentInterface(keyAttempt).(*attempt)
+func invokeOnce(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	earlier, hasEarlier := inv.GetAttribute(keyAttempt)
+	if !hasEarlier {
+		earlier, hasEarlier = inv.GetAttachmentInterface(keyAttempt).(*attempt)
 	}
 	// If ctx already has the earlier attempt, this is not a retry: the filter is listed twice in the chain.
-	if again && ctx.Value(attemptKey{}) != before {
-		return before.(*attempt).final()
+	if hasEarlier && ctx.Value(attemptKey{}) != earlier {
+		return earlier.(*attempt).resultForRetry()
 	}
 
 	a := &attempt{}
@@ -50,8 +50,8 @@ func once(ctx context.Context, next base.Invoker, inv base.Invocation) result.Re
 	return a.result
 }
 
-// final returns the result to give to a repeated attempt.
-func (a *attempt) final() result.Result {
+// resultForRetry returns the result to give to a repeated attempt.
+func (a *attempt) resultForRetry() result.Result {
 	if a.result == nil { // The cluster is calling several providers concurrently.
 		return &result.RPCResult{Err: errors.New("a call in a global transaction goes to one provider; " +
 			"use the cluster failover or failfast, or set Config.AllowRetries if the call is idempotent")}

@@ -30,7 +30,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		if value == "" && next.GetURL().Protocol == constant.DubboProtocol {
 			continue // dubbo-go decodes Java's null as an empty string.
 		}
-		if !forwarded(key, next, inv) {
+		if !isForwardedCallKey(key, next, inv) {
 			received.Add(key, value)
 		}
 	}
@@ -42,17 +42,17 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 
 	ctx, in, err := f.policy.Serve(ctx, &received)
 	if err != nil {
-		return &result.RPCResult{Err: refusal(next, inv, err)}
+		return &result.RPCResult{Err: refusalError(next, inv, err)}
 	}
 	deadline := consumerDeadline(ctx, next, inv)
-	watch(ctx, in, deadline, next, inv)
+	watchConsumer(ctx, in, deadline, next, inv)
 	if !asynchronous {
 		var end func()
 		ctx, end = limitLockWaits(ctx, deadline)
 		defer end()
 	}
 
-	sent := slices.Collect(maps.Keys(inv.Attachments()))
+	requestKeys := slices.Collect(maps.Keys(inv.Attachments()))
 	var answer result.Result
 	receipt, err := in.Run(ctx, func() error {
 		answer = next.Invoke(ctx, inv)
@@ -60,7 +60,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	})
 	if err != nil {
 		answer.SetError(err)
-		tellJava(next, answer, sent)
+		adaptErrorForJava(next, answer, requestKeys)
 	}
 	if receipt != "" {
 		attachReceipt(answer, inv, receipt)
@@ -68,11 +68,11 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	return answer
 }
 
-// watch arranges for the coordinator to be notified if the consumer gives up on the call (see carry.Incoming.Watch).
+// watchConsumer arranges for the coordinator to be notified if the consumer gives up on the call (see carry.Incoming.Watch).
 //
 // Over the protocol dubbo, a consumer sends nothing when it gives up, so its timeout is the only evidence. Streams are
 // not watched, because a filter cannot see when their reply begins, and their consumer is allowed to stop reading.
-func watch(ctx context.Context, in *carry.Incoming, deadline time.Time, next base.Invoker, inv base.Invocation) {
+func watchConsumer(ctx context.Context, in *carry.Incoming, deadline time.Time, next base.Invoker, inv base.Invocation) {
 	cancellable := next.GetURL().Protocol == constant.TriProtocol && !isStream(inv)
 	if cancellable || !deadline.IsZero() {
 		in.Watch(ctx, deadline)
@@ -94,10 +94,10 @@ func isStream(inv base.Invocation) bool {
 //     adaptErrorForJava converts it to a RuntimeException.
 //   - Over triple, the request's headers are sent back as trailers, which makes Java abort the stream.
 //     adaptErrorForJava removes them.
-func tellJava(next base.Invoker, answer result.Result, sent []string) {
+func adaptErrorForJava(next base.Invoker, answer result.Result, requestKeys []string) {
 	if next.GetURL().Protocol == constant.TriProtocol {
 		own := maps.Clone(answer.Attachments()) // The map may be the request's, which other code may be reading.
-		for _, key := range sent {
+		for _, key := range requestKeys {
 			delete(own, key)
 		}
 		answer.SetAttachments(own)
@@ -120,8 +120,8 @@ func (providerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invo
 	return r
 }
 
-// refusal returns the error for a call that cannot join its transaction, in the form that suits the call's protocol.
-func refusal(next base.Invoker, inv base.Invocation, err error) error {
+// refusalError returns the error for a call that cannot join its transaction, in the form that suits the call's protocol.
+func refusalError(next base.Invoker, inv base.Invocation, err error) error {
 	err = fmt.Errorf("call of %s refused: %w", inv.MethodName(), err)
 	if next.GetURL().Protocol == constant.TriProtocol {
 		return triple_protocol.NewError(triple_protocol.CodeInvalidArgument, err)

@@ -27,9 +27,9 @@ import (
 // serves the named method.
 const targetParameter = ";to="
 
-// target returns the name of the called method, in a form that is equal in the consumer and the provider. The name is
+// targetOf returns the name of the called method, in a form that is equal in the consumer and the provider. The name is
 // in lower case, because dubbo-go accepts either case for a method's first letter.
-func target(next base.Invoker, inv base.Invocation) string {
+func targetOf(next base.Invoker, inv base.Invocation) string {
 	method := inv.MethodName()
 	if inv.IsGenericInvocation() {
 		method, _ = inv.Arguments()[0].(string)
@@ -37,14 +37,14 @@ func target(next base.Invoker, inv base.Invocation) string {
 	return strings.ToLower(next.GetURL().Service() + "/" + method)
 }
 
-// forwarded reports whether the attachment key is a carry.KeyCall that was meant for another service.
-func forwarded(key string, next base.Invoker, inv base.Invocation) bool {
+// isForwardedCallKey reports whether the attachment key is a carry.KeyCall that was meant for another service.
+func isForwardedCallKey(key string, next base.Invoker, inv base.Invocation) bool {
 	if !strings.EqualFold(key, carry.KeyCall) {
 		return false
 	}
 	value, _ := inv.GetAttachment(key)
 	if _, to, ok := strings.Cut(value, targetParameter); ok {
-		return to != url.PathEscape(target(next, inv))
+		return to != url.PathEscape(targetOf(next, inv))
 	}
 	// A value without a target is not from a Dubbo consumer. It can still be meant for a triple provider, which gRPC
 	// and HTTP clients call directly.
@@ -68,11 +68,11 @@ func attachReceipt(answer result.Result, inv base.Invocation, receipt string) {
 // That function passes the receipt to call, and returns the error for the application.
 func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker, inv base.Invocation) func(result.Result) error {
 	protocol := next.GetURL().Protocol
-	if protocol == constant.DubboProtocol && expectCallback(call, inv) {
+	if protocol == constant.DubboProtocol && wrapCallback(call, inv) {
 		// The callback records the receipt, so the returned function only passes the error on.
 		return result.Result.Error
 	}
-	if !waitsForOneReply(inv) {
+	if !isSyncUnary(inv) {
 		call.ExpectNoReceipt()
 	}
 	if protocol == constant.TriProtocol {
@@ -83,7 +83,7 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	}
 	return func(answer result.Result) error {
 		err := answer.Error()
-		if protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && thrown(err) {
+		if protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && isProviderException(err) {
 			call.Pending(nil) // dubbo-go discards the attachments of an exception
 			return err
 		}
@@ -102,9 +102,9 @@ func capture(inv base.Invocation, attribute string) *http.Header {
 	return header
 }
 
-// expectCallback reports whether inv is an asynchronous call with a callback. If so, it wraps the callback, so that the
+// wrapCallback reports whether inv is an asynchronous call with a callback. If so, it wraps the callback, so that the
 // receipt is recorded before the callback runs.
-func expectCallback(call *carry.Outgoing, inv base.Invocation) bool {
+func wrapCallback(call *carry.Outgoing, inv base.Invocation) bool {
 	rpc, ok := inv.(*invocation.RPCInvocation)
 	async, _ := strconv.ParseBool(inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "false"))
 	if !ok || !async {
@@ -131,8 +131,8 @@ func receiptOf(answer result.Result) http.Header {
 	return http.Header{carry.KeyReceipt: {receipt}}
 }
 
-// thrown reports whether err is an exception from the provider, as opposed to a failure of the transport.
-func thrown(err error) bool {
+// isProviderException reports whether err is an exception from the provider, as opposed to a failure of the transport.
+func isProviderException(err error) bool {
 	_, java := errors.AsType[java_exception.Throwabler](err)
 	_, generic := errors.AsType[*hessian2.GenericException](err)
 	return java || generic

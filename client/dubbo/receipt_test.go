@@ -68,7 +68,7 @@ func TestFailoverLeavesAnOrphan(t *testing.T) {
 	ctx, tx := carrytest.Begin(t, true)
 	p := transports()[0]
 	var repeated atomic.Bool
-	with(t, dubbo.Config{AllowRetries: true}, func() {
+	withConfig(t, dubbo.Config{AllowRetries: true}, func() {
 		require.NoError(t, p.dial(t, p.serve(t, &Runner{func(ctx context.Context) error {
 			if repeated.Swap(true) {
 				return tx.Write(ctx)

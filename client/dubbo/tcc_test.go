@@ -209,13 +209,13 @@ func TestATryInTheConsumersBranch(t *testing.T) {
 }
 
 // countingCoordinator is a coordinator that only counts branches.
-type lonely struct {
+type countingCoordinator struct {
 	rm.Coordinator
 	branches int
 }
 
-func (l *lonely) RegisterResource(context.Context, rm.Resource) error { return nil }
-func (l *lonely) RegisterBranch(context.Context, rm.Registration) (int64, error) {
+func (l *countingCoordinator) RegisterResource(context.Context, rm.Resource) error { return nil }
+func (l *countingCoordinator) RegisterBranch(context.Context, rm.Registration) (int64, error) {
 	l.branches++
 	return 1, nil
 }
@@ -224,7 +224,7 @@ func (l *lonely) RegisterBranch(context.Context, rm.Registration) (int64, error)
 func TestActionContextsThatDoNotFit(t *testing.T) {
 	tried := 0
 	try := func(context.Context, int) error { tried++; return nil }
-	coordinator := &lonely{}
+	coordinator := &countingCoordinator{}
 	action, err := tcc.Register(t.Context(), coordinator, tcc.Action[int]{Name: "act", Try: try, Confirm: try, Cancel: try})
 	require.NoError(t, err)
 	str := func(s string) *string { return &s }

@@ -79,7 +79,7 @@ func (r *rocketMQ) check(ctx context.Context) error {
 	return err
 }
 
-func (r *rocketMQ) send(ctx context.Context, m *primitive.Message, via string) error {
+func (r *rocketMQ) send(ctx context.Context, m *primitive.Message, requestBroker string) error {
 	encoded := remoting.Message{Properties: m.MarshallProperties(), Body: m.Body, AnyQueue: m.Topic == r.topic}
 	switch m.Topic {
 	case r.topic:
@@ -88,19 +88,19 @@ func (r *rocketMQ) send(ctx context.Context, m *primitive.Message, via string) e
 		return r.replies.Send(ctx, encoded)
 	}
 	// Any other topic is RocketMQ's built-in reply topic, which Java consumers use.
-	return r.client.Reply(ctx, via, m.Topic, encoded)
+	return r.client.Reply(ctx, requestBroker, m.Topic, encoded)
 }
 
 func (r *rocketMQ) receiveRequests(ctx context.Context, group string, handle handler) {
-	r.requests.Share(ctx, remoting.Subscription{Group: group, Tags: "*", Rewind: rewind, Deliver: handle.each})
+	r.requests.Share(ctx, remoting.Subscription{Group: group, Tags: "*", Rewind: rewind, Deliver: handle.handleBatch})
 }
 
 func (r *rocketMQ) receiveReplies(ctx context.Context, tag string, handle handler) {
-	r.replies.Follow(ctx, remoting.Subscription{Group: replyGroup, Tags: tag, Rewind: rewind, Deliver: handle.each})
+	r.replies.Follow(ctx, remoting.Subscription{Group: replyGroup, Tags: tag, Rewind: rewind, Deliver: handle.handleBatch})
 }
 
-// each decodes a batch of messages from the broker at address, and calls h for every message that is not a placeholder.
-func (h handler) each(ctx context.Context, address string, messages []byte) {
+// handleBatch decodes a batch of messages from the broker at address, and calls h for every message that is not a placeholder.
+func (h handler) handleBatch(ctx context.Context, address string, messages []byte) {
 	for _, m := range primitive.DecodeMessage(messages) {
 		m.StoreHost = address // Use the address at which this process reaches the broker.
 		if string(m.Body) != remoting.Placeholder {

@@ -28,12 +28,12 @@ import (
 // waits for the reply with the same correlation id on the reply topic.
 type invoker struct {
 	*base.BaseInvoker
-	p   *mqProtocol
-	url *common.URL // BaseInvoker forgets it when it is destroyed
+	protocol *mqProtocol
+	url      *common.URL // BaseInvoker forgets it when it is destroyed
 
 	broker     broker
-	invalid    error    // the configuration error, if there is no broker
-	tag        string   // the message tag that selects this invoker's replies
+	configErr  error    // the configuration error, if there is no broker
+	replyTag   string   // the message tag that selects this invoker's replies
 	pending    sync.Map // correlation id → chan *primitive.MessageExt
 	destroyed  <-chan struct{}
 	disconnect context.CancelFunc
@@ -45,19 +45,19 @@ func (p *mqProtocol) Refer(url *common.URL) base.Invoker {
 	ctx, cancel := context.WithCancel(context.Background())
 	i := &invoker{
 		BaseInvoker: base.NewBaseInvoker(url),
-		p:           p,
+		protocol:    p,
 		url:         url,
-		tag:         rand.Text(),
+		replyTag:    rand.Text(),
 		destroyed:   ctx.Done(),
 		disconnect:  cancel,
 	}
 	p.invokers.Store(i, nil)
-	i.broker, i.invalid = p.connect(ctx, url)
-	if i.invalid != nil {
-		slog.Error("cannot call through RocketMQ", "service", url.ServiceKey(), "error", i.invalid)
+	i.broker, i.configErr = p.connect(ctx, url)
+	if i.configErr != nil {
+		slog.Error("cannot call through RocketMQ", "service", url.ServiceKey(), "error", i.configErr)
 		return i
 	}
-	go i.broker.receiveReplies(ctx, i.tag, i.handleReply)
+	go i.broker.receiveReplies(ctx, i.replyTag, i.handleReply)
 	return i
 }
 
@@ -66,7 +66,7 @@ func (p *mqProtocol) Refer(url *common.URL) base.Invoker {
 func (i *invoker) SetAvailable(bool) {}
 
 func (i *invoker) Destroy() {
-	if _, open := i.p.invokers.LoadAndDelete(i); open {
+	if _, open := i.protocol.invokers.LoadAndDelete(i); open {
 		i.BaseInvoker.Destroy()
 		i.disconnect()
 	}
@@ -95,8 +95,8 @@ func (i *invoker) Invoke(ctx context.Context, inv base.Invocation) result.Result
 // prepareCall encodes the call, and waits until the service's topics have routes. It sends nothing, so after an error
 // the call has certainly not run.
 func (i *invoker) prepareCall(ctx context.Context, inv base.Invocation) (*primitive.Message, error) {
-	m, encodeErr := i.request(ctx, inv)
-	if err := cmp.Or(i.invalid, encodeErr, ctx.Err()); err != nil {
+	m, encodeErr := i.buildRequest(ctx, inv)
+	if err := cmp.Or(i.configErr, encodeErr, ctx.Err()); err != nil {
 		return nil, err
 	}
 	if err := retry(ctx, func() error { return i.broker.check(ctx) }); err != nil {
@@ -107,8 +107,8 @@ func (i *invoker) prepareCall(ctx context.Context, inv base.Invocation) (*primit
 
 // timeout returns the call's own timeout if it has one, or else the method's, or else the reference's.
 func (i *invoker) timeout(inv base.Invocation) time.Duration {
-	ofCall, _ := inv.GetAttachment(constant.TimeoutKey)
-	for _, text := range []string{ofCall, i.url.GetMethodParam(inv.ActualMethodName(), constant.TimeoutKey, "")} {
+	callTimeout, _ := inv.GetAttachment(constant.TimeoutKey)
+	for _, text := range []string{callTimeout, i.url.GetMethodParam(inv.ActualMethodName(), constant.TimeoutKey, "")} {
 		if d, err := time.ParseDuration(text); err == nil && d > 0 {
 			return d
 		}
@@ -116,10 +116,10 @@ func (i *invoker) timeout(inv base.Invocation) time.Duration {
 	return i.url.GetParamDuration(constant.TimeoutKey, "3s")
 }
 
-// request encodes a call as a RocketMQ message.
-func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.Message, error) {
-	kind, _ := inv.GetAttribute(constant.CallTypeKey)
-	isStream := kind != nil && kind != constant.CallUnary
+// buildRequest encodes a call as a RocketMQ message.
+func (i *invoker) buildRequest(ctx context.Context, inv base.Invocation) (*primitive.Message, error) {
+	callType, _ := inv.GetAttribute(constant.CallTypeKey)
+	isStream := callType != nil && callType != constant.CallUnary
 	if isStream || i.url.GetParamBool(constant.AsyncKey, false) {
 		return nil, errors.New("streams and asynchronous calls are not supported: make a unary call")
 	}
@@ -161,7 +161,7 @@ func (i *invoker) request(ctx context.Context, inv base.Invocation) (*primitive.
 	m.WithProperty(propertyDeadline, strconv.FormatInt(deadline.UnixMilli(), 10))
 	m.WithProperty(propertyGroup, i.url.Group())
 	m.WithProperty(propertyVersion, i.url.Version())
-	m.WithProperty(propertyReplyTag, i.tag)
+	m.WithProperty(propertyReplyTag, i.replyTag)
 	return m, nil
 }
 

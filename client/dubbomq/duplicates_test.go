@@ -23,7 +23,7 @@ import (
 )
 
 // sellFunc returns a function that adds a row to the table sold, in the given transaction mode.
-func selling(t *testing.T, c *qiao.Client, mode, dsn string, plain *sql.DB) func(context.Context) error {
+func sellFunc(t *testing.T, c *qiao.Client, mode, dsn string, plain *sql.DB) func(context.Context) error {
 	db := plain
 	sell := func(ctx context.Context) error {
 		_, err := db.ExecContext(ctx, "INSERT INTO sold (n) VALUES (1)")
@@ -56,7 +56,7 @@ func TestDuplicatesTakeEffectOnce(t *testing.T) {
 			t.Cleanup(func() { _ = db.Close() })
 			must(db.ExecContext(ctx, "CREATE TABLE sold (id INT AUTO_INCREMENT PRIMARY KEY, n INT)"))
 			require.NoError(t, datasource.CreateUndoTable(ctx, db, schema.MySQL))
-			sell := selling(t, c, mode, dsn, db)
+			sell := sellFunc(t, c, mode, dsn, db)
 			b := &fakeBroker{}
 			dies := false
 			call := b.serve(t, func(ctx context.Context) error {

@@ -125,8 +125,8 @@ func decodeReply(frame []byte, into any) (result.Result, error) {
 	return reply, nil
 }
 
-// failure returns a failed result whose error is a java.lang.RuntimeException, so that Java consumers can decode it
+// failedResult returns a failed result whose error is a java.lang.RuntimeException, so that Java consumers can decode it
 // too.
-func failure(err error) result.Result {
+func failedResult(err error) result.Result {
 	return &result.RPCResult{Err: java_exception.NewRuntimeException("dubbomq: " + err.Error())}
 }

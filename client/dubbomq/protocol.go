@@ -68,11 +68,11 @@ type mqProtocol struct {
 // drain is called when dubbo-go begins to shut down. It stops all providers from receiving, so that other processes get
 // the new requests, and waits for running requests until ctx ends.
 func (p *mqProtocol) drain(ctx context.Context) error {
-	var all sync.WaitGroup
+	var draining sync.WaitGroup
 	for s := range p.providers.Range {
-		all.Go(func() { s.(*provider).drain(ctx) })
+		draining.Go(func() { s.(*provider).drain(ctx) })
 	}
-	all.Wait()
+	draining.Wait()
 	return nil
 }
 

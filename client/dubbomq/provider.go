@@ -35,10 +35,10 @@ const (
 // provider serves one service: it reads the service's request topic, runs each request on its own goroutine, and sends
 // the reply. It implements base.Exporter.
 type provider struct {
-	p       *mqProtocol
-	invoker base.Invoker
-	url     *common.URL
-	broker  broker
+	protocol *mqProtocol
+	invoker  base.Invoker
+	url      *common.URL
+	broker   broker
 
 	stopReceiving, disconnect context.CancelFunc
 	// slots is a semaphore with the capacity maxHandlers.
@@ -57,7 +57,7 @@ func (p *mqProtocol) Export(invoker base.Invoker) base.Exporter {
 		// whereas many processes share a topic.
 		return base.NewBaseExporter(name, invoker, new(sync.Map))
 	}
-	s := &provider{p: p, invoker: invoker, url: url, slots: make(chan struct{}, maxHandlers), drained: make(chan struct{})}
+	s := &provider{protocol: p, invoker: invoker, url: url, slots: make(chan struct{}, maxHandlers), drained: make(chan struct{})}
 	if err := s.start(); err != nil {
 		s.disconnect()
 		slog.Error("cannot serve through RocketMQ", "service", url.ServiceKey(), "error", err)
@@ -72,13 +72,13 @@ func (p *mqProtocol) Export(invoker base.Invoker) base.Exporter {
 func (s *provider) start() (err error) {
 	var ctx context.Context
 	ctx, s.disconnect = context.WithCancel(context.Background())
-	s.broker, err = s.p.connect(ctx, s.url)
+	s.broker, err = s.protocol.connect(ctx, s.url)
 	if err != nil {
 		return err
 	}
-	starting, cancel := context.WithTimeout(ctx, startTimeout)
+	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := retry(starting, func() error { return s.broker.check(starting) }); err != nil {
+	if err := retry(startCtx, func() error { return s.broker.check(startCtx) }); err != nil {
 		return err
 	}
 
@@ -108,7 +108,7 @@ func (s *provider) drain(ctx context.Context) {
 }
 
 func (s *provider) UnExport() {
-	if _, open := s.p.providers.LoadAndDelete(s); !open {
+	if _, open := s.protocol.providers.LoadAndDelete(s); !open {
 		return
 	}
 	s.drain(context.Background())
@@ -138,9 +138,9 @@ func (s *provider) dispatch(ctx context.Context, m *primitive.MessageExt) {
 // that the request got no reply.
 func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	defer recoverAsError(&err)
-	id := m.GetProperty(primitive.PropertyCorrelationID)
+	correlationID := m.GetProperty(primitive.PropertyCorrelationID)
 	deadline, err := strconv.ParseInt(m.GetProperty(propertyDeadline), 10, 64)
-	if err != nil || id == "" {
+	if err != nil || correlationID == "" {
 		return errors.New("it is not a two-way Dubbo call")
 	}
 	ctx, cancel := context.WithDeadline(context.Background(), time.UnixMilli(deadline))
@@ -157,10 +157,10 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	}
 	var frame []byte
 	if decoded {
-		frame, err = s.run(ctx, id, frameID, inv)
+		frame, err = s.run(ctx, correlationID, frameID, inv)
 	}
 
-	reply := s.replyTo(m)
+	reply := s.newReply(m)
 	switch {
 	case errors.Is(err, errDuplicate):
 		return nil
@@ -169,7 +169,7 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 	case err != nil:
 		// Set this even if this delivery did not run, because another delivery may have.
 		reply.WithProperty(propertyInDoubt, "true")
-		frame, err = encodeReply(frameID, failure(err))
+		frame, err = encodeReply(frameID, failedResult(err))
 		if err != nil {
 			return err
 		}
@@ -181,11 +181,11 @@ func (s *provider) serve(m *primitive.MessageExt) (err error) {
 }
 
 // run calls the service, and returns the reply's frame.
-func (s *provider) run(ctx context.Context, id string, frameID int64, inv base.Invocation) ([]byte, error) {
+func (s *provider) run(ctx context.Context, correlationID string, frameID int64, inv base.Invocation) ([]byte, error) {
 	if err := unmarshalArguments(s.url, inv); err != nil {
 		return nil, err
 	}
-	if err := s.claim(ctx, id, inv); err != nil {
+	if err := s.claim(ctx, correlationID, inv); err != nil {
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
@@ -210,7 +210,7 @@ var errDuplicate = errors.New("another delivery runs the request, and answers")
 //
 // A claim is never released. A handler may commit several branches one by one, so a second run could not safely
 // complete the work of an interrupted first run.
-func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) error {
+func (s *provider) claim(ctx context.Context, correlationID string, inv base.Invocation) error {
 	var received carry.Received
 	headers := propagation.MapCarrier{}
 	for key, value := range inv.Attachments() {
@@ -230,7 +230,7 @@ func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) er
 
 	// Extract the trace context here, because the tracing filter runs only later.
 	ctx = otel.GetTextMapPropagator().Extract(ctx, headers)
-	first, err := claim.First(ctx, claim.Request{XID: xid.FromContext(ctx), Service: s.url.Service(), ID: id})
+	first, err := claim.First(ctx, claim.Request{XID: xid.FromContext(ctx), Service: s.url.Service(), ID: correlationID})
 	if err != nil {
 		return err
 	}
@@ -255,19 +255,19 @@ func (s *provider) serviceKey(m *primitive.MessageExt, inv base.Invocation, deco
 	return common.ServiceKey(name, group, version)
 }
 
-// replyTo returns the reply message for request, without a body.
-func (s *provider) replyTo(request *primitive.MessageExt) *primitive.Message {
+// newReply returns the reply message for request, without a body.
+func (s *provider) newReply(request *primitive.MessageExt) *primitive.Message {
 	m := primitive.NewMessage(topicOf(s.url)+replySuffix, nil)
-	copied := []string{primitive.PropertyCorrelationID, primitive.PropertyKeys}
+	copiedProperties := []string{primitive.PropertyCorrelationID, primitive.PropertyKeys}
 	if tag := request.GetProperty(propertyReplyTag); tag != "" {
 		m.WithTag(tag)
 	} else { // A Java consumer uses RocketMQ's built-in request-reply mechanism.
 		m.Topic = request.GetProperty(primitive.PropertyCluster) + "_REPLY_TOPIC"
 		m.WithProperty(primitive.PropertyMsgType, "reply")
-		copied = append(copied, primitive.PropertyMessageReplyToClient, primitive.PropertyMessageTTL,
+		copiedProperties = append(copiedProperties, primitive.PropertyMessageReplyToClient, primitive.PropertyMessageTTL,
 			"send_address", "url_string")
 	}
-	for _, key := range copied {
+	for _, key := range copiedProperties {
 		m.WithProperty(key, request.GetProperty(key))
 	}
 	return m

@@ -61,7 +61,7 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 		w := &writer{ResponseWriter: c.Writer, scope: inflight.ScopeOf(ctx), size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
 		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(buffered nethttp.ResponseWriter, r *nethttp.Request) {
-			w.held = buffered
+			w.buffered = buffered
 			c.Writer = w
 			c.Request = r
 			c.Next()

@@ -16,12 +16,12 @@ import (
 // until then.
 type writer struct {
 	gogin.ResponseWriter
-	held  nethttp.ResponseWriter
-	scope *inflight.Scope
-	size  int // -1 until the header is written
+	buffered nethttp.ResponseWriter
+	scope    *inflight.Scope
+	size     int // -1 until the header is written
 }
 
-func (w *writer) Unwrap() nethttp.ResponseWriter { return w.held }
+func (w *writer) Unwrap() nethttp.ResponseWriter { return w.buffered }
 func (w *writer) Size() int                      { return w.size }
 func (w *writer) Written() bool                  { return w.size >= 0 }
 
@@ -36,13 +36,13 @@ func (w *writer) WriteHeader(status int) {
 func (w *writer) WriteHeaderNow() {
 	if !w.Written() {
 		w.size = 0
-		w.held.WriteHeader(w.Status())
+		w.buffered.WriteHeader(w.Status())
 	}
 }
 
 func (w *writer) Write(p []byte) (int, error) {
 	w.WriteHeaderNow()
-	n, err := w.held.Write(p)
+	n, err := w.buffered.Write(p)
 	w.size += n
 	return n, err
 }
@@ -51,26 +51,26 @@ func (w *writer) WriteString(s string) (int, error) { return w.Write([]byte(s)) 
 
 func (w *writer) Flush() {
 	w.WriteHeaderNow()
-	_ = nethttp.NewResponseController(w.held).Flush()
+	_ = nethttp.NewResponseController(w.buffered).Flush()
 }
 
 func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	w.size = max(w.size, 0) // A hijacked reply counts as written.
-	return nethttp.NewResponseController(w.held).Hijack()
+	return nethttp.NewResponseController(w.buffered).Hijack()
 }
 
 // sink is the destination of the buffered reply, and passes it on to gin's original writer. It sends the header
 // immediately only if the handler has written its header. Otherwise, outer middleware may still change the header.
 type sink struct {
 	gogin.ResponseWriter
-	handler *writer
+	handlerWriter *writer
 }
 
 func (s sink) Unwrap() nethttp.ResponseWriter { return s.ResponseWriter }
 
 func (s sink) WriteHeader(status int) {
 	s.ResponseWriter.WriteHeader(status)
-	if s.handler.Written() {
+	if s.handlerWriter.Written() {
 		s.WriteHeaderNow()
 	}
 }

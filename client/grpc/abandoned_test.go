@@ -13,7 +13,9 @@ import (
 )
 
 func TestACallerWithoutReceiptsGivesUp(t *testing.T) {
-	carrytest.Abandoned(t, func(fn carrytest.Func) carrytest.Func { return asking(dial(t, serve(t, running(fn), carry.Policy{}))) })
+	carrytest.Abandoned(t, func(fn carrytest.Func) carrytest.Func {
+		return asking(dial(t, serve(t, handlersFor(fn), carry.Policy{})))
+	})
 }
 
 func TestTheDeadlineOfAnOuterInterceptorIsNotTheCallers(t *testing.T) {
@@ -23,7 +25,7 @@ func TestTheDeadlineOfAnOuterInterceptorIsNotTheCallers(t *testing.T) {
 		defer cancel()
 		return handle(ctx, request)
 	})
-	conn := dial(t, serve(t, running(func(context.Context) error { return nil }), carry.Policy{}, expired))
+	conn := dial(t, serve(t, handlersFor(func(context.Context) error { return nil }), carry.Policy{}, expired))
 	require.NoError(t, asking(conn)(xid.NewContext(t.Context(), e.XID)))
 	require.Empty(t, e.String())
 }
@@ -41,7 +43,7 @@ func TestACallerMayStopReadingAStream(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(xid.NewContext(t.Context(), e.XID))
 	defer cancel()
-	s, err := talk(ctx, dial(t, serve(t, running(endless), carry.Policy{}, outermost)))
+	s, err := talk(ctx, dial(t, serve(t, handlersFor(endless), carry.Policy{}, outermost)))
 	require.NoError(t, err)
 	_, err = s.hear()
 	require.NoError(t, err)

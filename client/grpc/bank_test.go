@@ -60,7 +60,7 @@ func fill(t *testing.T, db *sql.DB) {
 
 func (s *goService) execute(ctx context.Context, statement string) (string, error) {
 	_, err := s.db.ExecContext(ctx, statement)
-	return seen(ctx), err
+	return describeContext(ctx), err
 }
 
 // executeAll executes each statement that arrives on a stream, and sends a reply for it.

@@ -15,7 +15,7 @@ import (
 
 // requireForwardsTransaction checks that a gateway forwards the transaction's metadata, for unary calls and for
 // streams.
-func carries(t *testing.T, gateway string) {
+func requireForwardsTransaction(t *testing.T, gateway string) {
 	t.Helper()
 	conn := dial(t, gateway)
 	ctx := xid.NewContext(t.Context(), theXID)
@@ -33,7 +33,7 @@ func carries(t *testing.T, gateway string) {
 // With the settings in docs/gateways.md, nginx forwards the transaction's metadata.
 func TestThroughNginx(t *testing.T) {
 	t.Parallel()
-	carries(t, testenv.Nginx(t, `server {
+	requireForwardsTransaction(t, testenv.Nginx(t, `server {
 		listen 8080 http2;
 		underscores_in_headers on;
 		location / { grpc_pass grpc://`+serve(t, &echo, carry.Policy{})+`; }
@@ -47,5 +47,5 @@ func TestThroughEnvoy(t *testing.T) {
 	require.NoError(t, err)
 	block := regexp.MustCompile("(?s)\n## Envoy\n.*?```yaml\n(.*?)```").FindStringSubmatch(string(page))
 	require.Len(t, block, 2)
-	carries(t, testenv.Envoy(t, block[1], serve(t, &echo, carry.Policy{})))
+	requireForwardsTransaction(t, testenv.Envoy(t, block[1], serve(t, &echo, carry.Policy{})))
 }

@@ -64,7 +64,7 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	op := inflight.StartCall(ctx, method)
 	defer func() { op.Done(err) }()
 
-	ctx, call := outgoing(ctx, method)
+	ctx, call := startOutgoingCall(ctx, method)
 	// A test may inject a fault here, such as a repeated call or a lost reply.
 	callAndDiscard := func() { _ = invoke(ctx, method, request, reply, conn, opts...) }
 	if err := callfault.Inject(ctx, callfault.RPC, method, callAndDiscard); err != nil {
@@ -86,13 +86,13 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 	if xid.Owner(ctx) == "" {
 		return open(ctx, desc, conn, method, opts...)
 	}
-	ctx, call := outgoing(ctx, method)
+	ctx, call := startOutgoingCall(ctx, method)
 	call.MayOutlast()
 	stream, err := open(ctx, desc, conn, method, opts...)
 	if err != nil {
 		return nil, call.Done(err)
 	}
-	return &clientStream{ClientStream: stream, call: call, callerErr: ctx.Err, single: !desc.ServerStreams}, nil
+	return &clientStream{ClientStream: stream, call: call, callerErr: ctx.Err, singleReply: !desc.ServerStreams}, nil
 }
 
 // UnaryServer returns an interceptor that puts the caller's global transaction into the handler's context. It accepts
@@ -102,7 +102,7 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 // outside of any transaction.
 func UnaryServer(p carry.Policy) gogrpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, _ *gogrpc.UnaryServerInfo, handle gogrpc.UnaryHandler) (any, error) {
-		ctx, in, err := incoming(ctx, p)
+		ctx, in, err := joinIncomingCall(ctx, p)
 		if err != nil {
 			return nil, err
 		}
@@ -122,7 +122,7 @@ func UnaryServer(p carry.Policy) gogrpc.UnaryServerInterceptor {
 // StreamServer returns an interceptor that does the same as UnaryServer for streams.
 func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 	return func(service any, stream gogrpc.ServerStream, _ *gogrpc.StreamServerInfo, handle gogrpc.StreamHandler) error {
-		ctx, in, err := incoming(stream.Context(), p)
+		ctx, in, err := joinIncomingCall(stream.Context(), p)
 		if err != nil {
 			return err
 		}
@@ -135,7 +135,7 @@ func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 		joined := serverStream{
 			ServerStream: stream,
 			context:      func() context.Context { return ctx },
-			begin:        addProvisionalReceipt,
+			beforeSend:   addProvisionalReceipt,
 		}
 		receipt, err := in.Run(ctx, func() error { return handle(service, joined) })
 		if receipt != "" {
@@ -145,8 +145,8 @@ func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 	}
 }
 
-// outgoing begins tracking a call, and returns a context whose outgoing metadata carries the transaction.
-func outgoing(ctx context.Context, method string) (context.Context, *carry.Outgoing) {
+// startOutgoingCall begins tracking a call, and returns a context whose outgoing metadata carries the transaction.
+func startOutgoingCall(ctx context.Context, method string) (context.Context, *carry.Outgoing) {
 	ctx, call := carry.Send(ctx, method, nil)
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
 	if md == nil {
@@ -158,8 +158,8 @@ func outgoing(ctx context.Context, method string) (context.Context, *carry.Outgo
 	return metadata.NewOutgoingContext(ctx, md), call
 }
 
-// incoming joins the transaction in the call's metadata, and returns the handler's context. Its error is a gRPC status.
-func incoming(ctx context.Context, p carry.Policy) (context.Context, *carry.Incoming, error) {
+// joinIncomingCall joins the transaction in the call's metadata, and returns the handler's context. Its error is a gRPC status.
+func joinIncomingCall(ctx context.Context, p carry.Policy) (context.Context, *carry.Incoming, error) {
 	md, _ := metadata.FromIncomingContext(ctx) // a copy
 	ctx, in, err := p.Serve(ctx, carry.Headers(md))
 	if err != nil {
@@ -168,14 +168,14 @@ func incoming(ctx context.Context, p carry.Policy) (context.Context, *carry.Inco
 	if in != nil {
 		md.Delete(carry.KeyCall) // A handler that forwards this key would not return the receipt.
 		ctx = metadata.NewIncomingContext(ctx, md)
-		watch(ctx, in)
+		watchCaller(ctx, in)
 	}
 	return ctx, in, nil
 }
 
-// watch arranges for the coordinator to be notified if the caller gives up (see carry.Incoming.Watch). It uses the
+// watchCaller arranges for the coordinator to be notified if the caller gives up (see carry.Incoming.Watch). It uses the
 // transport's context, because outer interceptors may have added a deadline that is not the caller's.
-func watch(ctx context.Context, in *carry.Incoming) {
+func watchCaller(ctx context.Context, in *carry.Incoming) {
 	var deadline time.Time
 	if stream, ok := gogrpc.ServerTransportStreamFromContext(ctx).(interface{ Context() context.Context }); ok {
 		ctx = stream.Context()

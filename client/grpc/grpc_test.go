@@ -27,17 +27,19 @@ const (
 )
 
 // describeContext returns the XID and the branch type of ctx. The echo handlers reply with this text.
-func seen(ctx context.Context) string { return xid.FromContext(ctx) + " " + xid.BranchType(ctx) }
+func describeContext(ctx context.Context) string {
+	return xid.FromContext(ctx) + " " + xid.BranchType(ctx)
+}
 
 var echo = handlers{
-	ask: func(ctx context.Context, _ string) (string, error) { return seen(ctx), nil },
+	ask: func(ctx context.Context, _ string) (string, error) { return describeContext(ctx), nil },
 	talk: func(ctx context.Context, recv func() (string, error), send func(string) error) error {
 		for {
 			word, err := recv()
 			if err != nil {
 				return nil // The caller has finished sending.
 			}
-			if err := send(word + ": " + seen(ctx)); err != nil {
+			if err := send(word + ": " + describeContext(ctx)); err != nil {
 				return err
 			}
 		}
@@ -96,7 +98,7 @@ func TestCallsDoNotSeeEachOther(t *testing.T) {
 }
 
 // recordMetadata returns handlers that store the metadata of each call in md.
-func recorded(md *metadata.MD) *handlers {
+func recordMetadata(md *metadata.MD) *handlers {
 	return &handlers{
 		ask: func(ctx context.Context, _ string) (string, error) {
 			*md, _ = metadata.FromIncomingContext(ctx)
@@ -107,7 +109,7 @@ func recorded(md *metadata.MD) *handlers {
 
 func TestTheCallersMetadataStay(t *testing.T) {
 	var got metadata.MD
-	conn := dial(t, serve(t, recorded(&got), carry.Policy{}))
+	conn := dial(t, serve(t, recordMetadata(&got), carry.Policy{}))
 	ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "secret", "many", "1", "many", "2", "raw-bin", "\x00\xff",
 		"TX_XID", other, "Seata_Xid", other, "tx_branch_type", "TCC") // Imitate a service that forwards all received metadata.
 	sent := xid.NewContext(ctx, theXID)
@@ -130,13 +132,13 @@ func TestTheCallersMetadataStay(t *testing.T) {
 
 // dialWithoutInterceptors opens a connection without Qiao's interceptors, so that a test can send metadata that they
 // would not send.
-func raw(t *testing.T, target string) *gogrpc.ClientConn {
+func dialWithoutInterceptors(t *testing.T, target string) *gogrpc.ClientConn {
 	return dial(t, target, gogrpc.WithUserAgent("raw"))
 }
 
 func TestWhatCannotBeJoined(t *testing.T) {
-	strict := raw(t, serve(t, &echo, carry.Policy{Coordinators: []string{"10.0.0.7:8091"}}))
-	lenient := raw(t, serve(t, &echo, carry.Policy{Coordinators: []string{"10.0.0.7:8091"}, IgnoreMalformed: true}))
+	strict := dialWithoutInterceptors(t, serve(t, &echo, carry.Policy{Coordinators: []string{"10.0.0.7:8091"}}))
+	lenient := dialWithoutInterceptors(t, serve(t, &echo, carry.Policy{Coordinators: []string{"10.0.0.7:8091"}, IgnoreMalformed: true}))
 	for _, bad := range []struct {
 		pairs []string
 		says  string
@@ -209,7 +211,7 @@ func TestACutStream(t *testing.T) {
 		}
 		_, err := recv()
 		<-ctx.Done()
-		ended <- fmt.Sprint(status.Code(err), " ", ctx.Err(), " ", seen(ctx))
+		ended <- fmt.Sprint(status.Code(err), " ", ctx.Err(), " ", describeContext(ctx))
 		return err
 	}}
 	conn := dial(t, serve(t, &h, carry.Policy{}))

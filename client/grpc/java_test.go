@@ -25,18 +25,18 @@ import (
 
 // javaAndGo is a test environment with a Go service on SQLite and a Java service on MySQL. They call each other over
 // gRPC. The Java service uses Seata's interceptors.
-type together struct {
+type javaAndGo struct {
 	*goService
-	java     *javapeer.Peer
-	javaAt   string // the gRPC target of the Java service
-	javaRows *sql.DB
+	java       *javapeer.Peer
+	javaTarget string // the gRPC target of the Java service
+	javaRows   *sql.DB
 }
 
-func startTogether(t *testing.T) *together {
+func startTogether(t *testing.T) *javaAndGo {
 	t.Helper()
 	testenv.NeedJava(t)
 	coordinator := servertest.Start(t)
-	w := &together{goService: startGo(t, coordinator)}
+	w := &javaAndGo{goService: startGo(t, coordinator)}
 	dsn := testenv.MySQLServers()[0].Database(t)
 	var err error
 	w.javaRows, err = sql.Open("mysql", dsn)
@@ -48,7 +48,7 @@ func startTogether(t *testing.T) *together {
 		Classpath: compileJava(t), Main: "qiao.Rpc", Args: []string{"java-service"},
 		Options: []string{"-Dservice.default.grouplist=" + coordinator},
 	})
-	w.javaAt = fmt.Sprintf("127.0.0.1:%d", w.java.Must(javapeer.Command{"op": "serve", "url": testenv.JDBC(t, dsn)}).Port)
+	w.javaTarget = fmt.Sprintf("127.0.0.1:%d", w.java.Must(javapeer.Command{"op": "serve", "url": testenv.JDBC(t, dsn)}).Port)
 	return w
 }
 
@@ -81,7 +81,7 @@ func TestGoAndJavaOverGRPC(t *testing.T) {
 	})
 }
 
-func (w *together) testJavaBegins(t *testing.T, stream bool) {
+func (w *javaAndGo) testJavaBegins(t *testing.T, stream bool) {
 	for _, decision := range []string{"commit", "rollback"} {
 		before := w.balance(t)
 		x := w.java.Must(javapeer.Command{"op": "begin"}).XID
@@ -99,10 +99,10 @@ func (w *together) testJavaBegins(t *testing.T, stream bool) {
 	}
 }
 
-func (w *together) testGoBegins(t *testing.T, stream bool) {
+func (w *javaAndGo) testGoBegins(t *testing.T, stream bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	conn := dial(t, w.javaAt)
+	conn := dial(t, w.javaTarget)
 	call := func(ctx context.Context, statement string) (string, error) {
 		if !stream {
 			return ask(ctx, conn, statement)
@@ -150,10 +150,10 @@ func (w *together) testGoBegins(t *testing.T, stream bool) {
 
 // testBranchType checks that a call from a TCC try function does not use AT in the called service, whether Go or Java
 // is the caller.
-func (w *together) testBranchType(t *testing.T) {
+func (w *javaAndGo) testBranchType(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 	defer cancel()
-	conn := dial(t, w.javaAt)
+	conn := dial(t, w.javaTarget)
 	errStop := errors.New("stop")
 	before := read(t, w.javaRows)
 	err := w.app.TM().Run(ctx, tm.Options{Name: "TCC from Go", Timeout: 10 * time.Minute}, func(ctx context.Context) error {

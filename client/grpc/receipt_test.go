@@ -23,7 +23,7 @@ import (
 )
 
 // handlersFor returns handlers that run fn for each unary call, and for each stream after sending its first message.
-func running(fn carrytest.Func) *handlers {
+func handlersFor(fn carrytest.Func) *handlers {
 	return &handlers{
 		ask: func(ctx context.Context, _ string) (string, error) { return "", fn(ctx) },
 		talk: func(ctx context.Context, _ func() (string, error), send func(string) error) error {
@@ -55,14 +55,18 @@ func listening(conn *gogrpc.ClientConn) carrytest.Func {
 func TestReceipts(t *testing.T) {
 	for name, call := range map[string]func(*gogrpc.ClientConn) carrytest.Func{"unary": asking, "stream": listening} {
 		t.Run(name, func(t *testing.T) {
-			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func { return call(dial(t, serve(t, running(fn), carry.Policy{}))) })
+			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
+				return call(dial(t, serve(t, handlersFor(fn), carry.Policy{})))
+			})
 		})
 		t.Run(name+", hidden errors", func(t *testing.T) {
-			carrytest.HiddenErrors(t, func(fn carrytest.Func) carrytest.Func { return call(dial(t, serve(t, running(fn), carry.Policy{}))) })
+			carrytest.HiddenErrors(t, func(fn carrytest.Func) carrytest.Func {
+				return call(dial(t, serve(t, handlersFor(fn), carry.Policy{})))
+			})
 		})
 		t.Run(name+", stacked", func(t *testing.T) {
 			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
-				target := serve(t, running(fn), carry.Policy{}, qiaogrpc.ServerOptions(carry.Policy{})...)
+				target := serve(t, handlersFor(fn), carry.Policy{}, qiaogrpc.ServerOptions(carry.Policy{})...)
 				return call(dial(t, target, append(qiaogrpc.DialOptions(), qiaogrpc.DialOptions()...)...))
 			})
 		})
@@ -89,8 +93,8 @@ func TestAStreamThatIsCancelledAfterItsAnswer(t *testing.T) {
 
 func TestMetadataForwardedWithoutTheInterceptor(t *testing.T) {
 	ctx, tx := carrytest.Begin(t, true)
-	last := asking(dial(t, serve(t, running(tx.Write), carry.Policy{}), gogrpc.EmptyDialOption{}))
-	require.NoError(t, asking(dial(t, serve(t, running(func(ctx context.Context) error {
+	last := asking(dial(t, serve(t, handlersFor(tx.Write), carry.Policy{}), gogrpc.EmptyDialOption{}))
+	require.NoError(t, asking(dial(t, serve(t, handlersFor(func(ctx context.Context) error {
 		md, _ := metadata.FromIncomingContext(ctx)
 		return last(metadata.NewOutgoingContext(ctx, md))
 	}), carry.Policy{})))(ctx))
@@ -101,7 +105,7 @@ func TestARetryPolicyCannotCommitWorkTwice(t *testing.T) {
 	coordinator := servertest.Start(t)
 	bank := startGo(t, coordinator)
 	var calls atomic.Int32
-	target := serve(t, running(func(ctx context.Context) error {
+	target := serve(t, handlersFor(func(ctx context.Context) error {
 		if _, err := bank.execute(ctx, add); err != nil || calls.Add(1)%3 != 1 {
 			return err
 		}
@@ -124,7 +128,7 @@ func TestAServerWithoutInterceptorsIsNoticed(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	server := gogrpc.NewServer()
-	server.RegisterService(&serviceDesc, running(func(context.Context) error { return nil }))
+	server.RegisterService(&serviceDesc, handlersFor(func(context.Context) error { return nil }))
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 	conn := dial(t, listener.Addr().String())

@@ -20,7 +20,7 @@ type clientStream struct {
 	// callerErr is the Err method of the caller's context.
 	callerErr func() error
 	// singleReply is true if the server sends only one message.
-	single bool
+	singleReply bool
 	// begun is true once RecvMsg has been called. ended is true once the call's result is final.
 	begun, ended bool
 }
@@ -35,7 +35,7 @@ func (s *clientStream) RecvMsg(m any) error {
 	// This is the first message, or the end of the stream.
 	receivedBefore := s.begun
 	s.begun = true
-	s.ended = err != nil || s.single
+	s.ended = err != nil || s.singleReply
 	if err != nil && !errors.Is(err, io.EOF) {
 		if receivedBefore && errors.Is(s.callerErr(), context.Canceled) {
 			// The caller has cancelled because it needs no more messages. That does not fail the call.
@@ -63,17 +63,17 @@ type serverStream struct {
 	gogrpc.ServerStream
 	context func() context.Context
 	// beforeSend adds the provisional receipt to the headers. Only its first call has an effect.
-	begin func()
+	beforeSend func()
 }
 
 func (s serverStream) Context() context.Context { return s.context() }
 
 func (s serverStream) SendHeader(md metadata.MD) error {
-	s.begin()
+	s.beforeSend()
 	return s.ServerStream.SendHeader(md)
 }
 
 func (s serverStream) SendMsg(m any) error {
-	s.begin()
+	s.beforeSend()
 	return s.ServerStream.SendMsg(m)
 }

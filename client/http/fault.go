@@ -17,13 +17,13 @@ func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, er
 		return t.base().RoundTrip(r)
 	}
 
-	var unreadable error
-	lost := callfault.Inject(r.Context(), callfault.RPC, name, func() { unreadable = t.sendAndDiscard(r) })
-	if unreadable != nil {
-		return nil, unreadable
+	var bodyErr error
+	injectedErr := callfault.Inject(r.Context(), callfault.RPC, name, func() { bodyErr = t.sendAndDiscard(r) })
+	if bodyErr != nil {
+		return nil, bodyErr
 	}
-	if lost != nil {
-		return nil, lost
+	if injectedErr != nil {
+		return nil, injectedErr
 	}
 
 	response, err := t.base().RoundTrip(r)
@@ -45,22 +45,22 @@ func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, er
 // sendAndDiscard sends a copy of r and discards the response, which simulates a duplicate request or a lost reply. It
 // returns an error only if r's body cannot be read or closed.
 func (t *Transport) sendAndDiscard(r *nethttp.Request) error {
-	first := r.Clone(r.Context())
+	duplicate := r.Clone(r.Context())
 	if r.Body != nil && r.Body != nethttp.NoBody {
 		body, err := io.ReadAll(r.Body)
 		err = errors.Join(err, r.Body.Close())
 		if err != nil {
 			return err
 		}
-		first.Body = io.NopCloser(bytes.NewReader(body))
+		duplicate.Body = io.NopCloser(bytes.NewReader(body))
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
 
-	response, _ := t.base().RoundTrip(first)
+	response, _ := t.base().RoundTrip(duplicate)
 	if response == nil || response.Body == nil {
 		return nil
 	}
-	if awaited(r) && !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+	if commitWaitsFor(r) && !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
 		_, _ = io.Copy(io.Discard, response.Body) // Drain the body, so that the handler can finish.
 	}
 	_ = response.Body.Close()

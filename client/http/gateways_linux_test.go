@@ -22,7 +22,7 @@ import (
 )
 
 // backend is a service behind a gateway.
-type behind struct {
+type backend struct {
 	t       *testing.T
 	address string
 	seen    atomic.Value // the XID and branch type of the last call
@@ -30,8 +30,8 @@ type behind struct {
 }
 
 // startBackend starts the service. For a call to /fail, it breaks the connection.
-func serveBehind(t *testing.T) *behind {
-	b := &behind{t: t}
+func startBackend(t *testing.T) *backend {
+	b := &backend{t: t}
 	service := httptest.NewServer(qiaohttp.Middleware(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		b.calls.Add(1)
 		assert.Equal(t, xid.FromContext(r.Context()), r.Header.Get(xid.Key))
@@ -46,7 +46,7 @@ func serveBehind(t *testing.T) *behind {
 }
 
 // call sends a request in a transaction to a gateway, and returns the response's status.
-func (b *behind) call(gateway, path string) int {
+func (b *backend) call(gateway, path string) int {
 	b.t.Helper()
 	// Use PUT, because HTTP allows a gateway to repeat that method.
 	r, err := nethttp.NewRequestWithContext(xid.WithBranchType(xid.NewContext(b.t.Context(), "10.0.0.7:8091:42"), xid.TypeTCC),
@@ -63,12 +63,12 @@ func (b *behind) call(gateway, path string) int {
 
 // checkGateways checks that the internal gateway forwards the transaction, and that the edge gateway does not.
 // brokenStatus is the status with which the gateway reports a broken connection.
-func (b *behind) carries(within, edge string, broken int) {
+func (b *backend) checkGateways(internal, edge string, brokenStatus int) {
 	b.t.Helper()
-	require.Equal(b.t, 200, b.call(within, "/"))
+	require.Equal(b.t, 200, b.call(internal, "/"))
 	assert.Equal(b.t, "10.0.0.7:8091:42 TCC", b.seen.Load())
 	b.calls.Store(0)
-	require.Equal(b.t, broken, b.call(within, "/fail"))
+	require.Equal(b.t, brokenStatus, b.call(internal, "/fail"))
 	assert.EqualValues(b.t, 1, b.calls.Load(), "a call that may have done its work is not repeated")
 
 	require.Equal(b.t, 200, b.call(edge, "/"))
@@ -93,10 +93,10 @@ func configurations(t *testing.T, heading, language string) (blocks []string) {
 func TestThroughNginx(t *testing.T) {
 	t.Parallel()
 	blocks := configurations(t, "nginx", "nginx")
-	b := serveBehind(t)
+	b := startBackend(t)
 	// Replace both upstream servers of the page's configuration with this service.
 	upstreams := regexp.MustCompile(`server +[a-z0-9-]+:8080;`)
-	b.carries(testenv.Nginx(t, upstreams.ReplaceAllString(blocks[0], "server "+b.address+";")),
+	b.checkGateways(testenv.Nginx(t, upstreams.ReplaceAllString(blocks[0], "server "+b.address+";")),
 		testenv.Nginx(t, upstreams.ReplaceAllString(blocks[1], "server "+b.address+";")), 502)
 }
 
@@ -104,11 +104,11 @@ func TestThroughNginx(t *testing.T) {
 func TestThroughEnvoy(t *testing.T) {
 	t.Parallel()
 	blocks := configurations(t, "Envoy", "yaml")
-	b := serveBehind(t)
+	b := startBackend(t)
 	const routes = "route_config:\n"
 	require.Contains(t, blocks[0], routes)
 	edge := strings.Replace(blocks[0], routes, routes+strings.Repeat(" ", 18)+blocks[1], 1)
-	b.carries(testenv.Envoy(t, blocks[0], b.address), testenv.Envoy(t, edge, b.address), 503)
+	b.checkGateways(testenv.Envoy(t, blocks[0], b.address), testenv.Envoy(t, edge, b.address), 503)
 }
 
 // With its default settings, nginx drops TX_XID, and repeats a PUT whose connection breaks.

@@ -59,11 +59,11 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	if r.URL != nil {
 		name += " " + r.URL.Host + r.URL.Path
 	}
-	sending, call := carry.Send(ctx, name, r.Header)
+	callCtx, call := carry.Send(ctx, name, r.Header)
 	if httpreply.IsSafe(r.Method) {
 		call.MayBeCached()
 	}
-	r = r.Clone(sending) // A RoundTripper must not modify its request.
+	r = r.Clone(callCtx) // A RoundTripper must not modify its request.
 	if r.Header == nil {
 		r.Header = make(nethttp.Header, 3)
 	}
@@ -78,9 +78,9 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	if isStream(r) {
 		call.MayOutlast()
 	}
-	if awaited(r) {
+	if commitWaitsFor(r) {
 		op := inflight.StartCall(ctx, name)
-		defer func() { op.Done(failure(response, err)) }()
+		defer func() { op.Done(responseError(response, err)) }()
 	}
 
 	response, err = t.send(r, name)
@@ -90,8 +90,8 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	if response == nil { // Base has broken the RoundTripper contract.
 		return nil, call.Done(nil)
 	}
-	acceptRedirects(ctx, name, response)
-	if err := receive(r, call, response); err != nil {
+	recordRedirectReceipts(ctx, name, response)
+	if err := recordResponse(r, call, response); err != nil {
 		if response.Body != nil {
 			_ = response.Body.Close()
 		}
@@ -100,9 +100,9 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	return response, nil
 }
 
-// awaited reports whether a commit must wait for the response to r. It does not wait for read-only requests and
+// commitWaitsFor reports whether a commit must wait for the response to r. It does not wait for read-only requests and
 // streams, because they may stay open indefinitely.
-func awaited(r *nethttp.Request) bool {
+func commitWaitsFor(r *nethttp.Request) bool {
 	if httpreply.IsSafe(r.Method) || r.Method == nethttp.MethodConnect {
 		return false
 	}
@@ -120,7 +120,7 @@ func isStream(r *nethttp.Request) bool {
 }
 
 // responseError returns err if it is not nil. Otherwise, it returns an error if the response's status is 400 or above.
-func failure(response *nethttp.Response, err error) error {
+func responseError(response *nethttp.Response, err error) error {
 	if err == nil && response != nil && response.StatusCode >= nethttp.StatusBadRequest {
 		return fmt.Errorf("status %d", response.StatusCode)
 	}

@@ -175,15 +175,15 @@ func TestAProxyInBetween(t *testing.T) {
 }
 
 // closeCounter is a RoundTripper that counts the calls of CloseIdleConnections.
-type closing struct {
+type closeCounter struct {
 	nethttp.RoundTripper
 	closed int
 }
 
-func (c *closing) CloseIdleConnections() { c.closed++ }
+func (c *closeCounter) CloseIdleConnections() { c.closed++ }
 
 func TestIdleConnectionsCanBeClosed(t *testing.T) {
-	base := &closing{}
+	base := &closeCounter{}
 	(&nethttp.Client{Transport: &qiaohttp.Transport{Base: base}}).CloseIdleConnections()
 	assert.Equal(t, 1, base.closed)
 	(&qiaohttp.Transport{Base: roundTripper(nil)}).CloseIdleConnections() // This Base has no such method.

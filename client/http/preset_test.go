@@ -34,7 +34,7 @@ func through(base nethttp.RoundTripper) nethttp.RoundTripper { return &qiaohttp.
 
 // abandoning returns a function that abandons a call once it has reached the handler, and calls l.add as a fallback.
 // The handler waits until the ledger has logged a hazard, and then runs the function afterHazard.
-func abandoning(t *testing.T, l *ledger, then carrytest.Func) carrytest.Func {
+func abandoning(t *testing.T, l *ledger, afterHazard carrytest.Func) carrytest.Func {
 	arrived := make(chan struct{})
 	slow := put(ours, listen(t, joined(handle(func(ctx context.Context) error {
 		close(arrived)
@@ -43,7 +43,7 @@ func abandoning(t *testing.T, l *ledger, then carrytest.Func) carrytest.Func {
 		case <-time.After(5 * time.Second):
 			assert.Fail(t, "the running call was not reported")
 		}
-		return then(ctx)
+		return afterHazard(ctx)
 	}, "ok")))+"/take")
 	return func(ctx context.Context) error {
 		go func() { _ = slow(ctx) }()

@@ -12,17 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
-// receive records a response's outcome and receipt in call. It wraps the body of a successful response, so that the
+// recordResponse records a response's outcome and receipt in call. It wraps the body of a successful response, so that the
 // final receipt or a read error is recorded too.
-func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {
+func recordResponse(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {
 	status := response.StatusCode
-	failed := failure(response, grpcFailure(response.Header))
-	if goesOn(response) {
+	callErr := responseError(response, grpcFailure(response.Header))
+	if isStillWorking(response) {
 		call.MayOutlast()
 	}
 	switch {
-	case failed != nil:
-		_ = call.Done(failed, response.Header)
+	case callErr != nil:
+		_ = call.Done(callErr, response.Header)
 	case status == nethttp.StatusMovedPermanently, status == nethttp.StatusTemporaryRedirect,
 		status == nethttp.StatusPermanentRedirect, status == nethttp.StatusSwitchingProtocols:
 		// Do not expect a receipt. Routers redirect before any middleware runs, and a hijacked connection has no place
@@ -37,21 +37,21 @@ func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Respons
 			return err
 		}
 	}
-	if failed == nil && response.Body != nil && response.Body != nethttp.NoBody {
-		response.Body = &body{ReadCloser: response.Body, request: r, response: response, call: call}
+	if callErr == nil && response.Body != nil && response.Body != nethttp.NoBody {
+		response.Body = &trackedBody{ReadCloser: response.Body, request: r, response: response, call: call}
 	}
 	return nil
 }
 
-// goesOn reports whether the response indicates that the service is still working.
-func goesOn(response *nethttp.Response) bool {
+// isStillWorking reports whether the response indicates that the service is still working.
+func isStillWorking(response *nethttp.Response) bool {
 	return response.StatusCode == nethttp.StatusAccepted || response.StatusCode == nethttp.StatusSwitchingProtocols ||
 		strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream")
 }
 
-// acceptRedirects records the receipts of redirect responses that Base has followed by itself. That happens if Base
+// recordRedirectReceipts records the receipts of redirect responses that Base has followed by itself. That happens if Base
 // wraps an http.Client.
-func acceptRedirects(ctx context.Context, name string, response *nethttp.Response) {
+func recordRedirectReceipts(ctx context.Context, name string, response *nethttp.Response) {
 	for r := response.Request; r != nil && r.Response != nil; r = r.Response.Request {
 		if header := r.Response.Header; header[carry.KeyReceipt] != nil {
 			_, call := carry.Send(ctx, name, r.Header)
@@ -70,7 +70,7 @@ func grpcFailure(header nethttp.Header) error {
 
 // trackedBody wraps a response body. At the end of the body, it takes the final receipt from the trailers. If a read
 // fails, it withdraws the response's receipt, so that the called service's work does not count as successful.
-type body struct {
+type trackedBody struct {
 	io.ReadCloser
 	request  *nethttp.Request
 	response *nethttp.Response
@@ -78,7 +78,7 @@ type body struct {
 	ended    atomic.Bool // set at the end of the body, at the first read error, or by Close
 }
 
-func (b *body) Read(p []byte) (int, error) {
+func (b *trackedBody) Read(p []byte) (int, error) {
 	// A caller may cancel once it has the data that it needs, and that does not fail the call. For a response of
 	// unknown length, the cancellation may come at any time. For other responses, it must come before this read, as
 	// when a caller cancels and then drains the body.
@@ -93,9 +93,9 @@ func (b *body) Read(p []byte) (int, error) {
 	}
 
 	if err == io.EOF {
-		failed := grpcFailure(b.response.Trailer)
-		if refused := b.call.Done(failed, b.response.Trailer); failed == nil && refused != nil {
-			return 0, refused
+		grpcErr := grpcFailure(b.response.Trailer)
+		if receiptErr := b.call.Done(grpcErr, b.response.Trailer); grpcErr == nil && receiptErr != nil {
+			return 0, receiptErr
 		}
 		return n, err
 	}
@@ -106,7 +106,7 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (b *body) Close() error {
+func (b *trackedBody) Close() error {
 	b.ended.Store(true)
 	return b.ReadCloser.Close()
 }

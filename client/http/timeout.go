@@ -12,9 +12,9 @@ import (
 
 // withTimeout appends the call's timeout, if it is known, to a value of Qiao-Call. HTTP has no standard header for a
 // timeout. A Java service with Qiao's starter uses the value to stop waiting for row locks before its caller gives up.
-func (t *Transport) withTimeout(ctx context.Context, call string) string {
+func (t *Transport) withTimeout(ctx context.Context, callHeader string) string {
 	if xid.FromContext(ctx) == "" {
-		return call
+		return callHeader
 	}
 	timeout := ext.MaxCallTimeout
 	// Without a deadline, the initiator is known to wait indefinitely. A handler is not, because its own caller may
@@ -29,7 +29,7 @@ func (t *Transport) withTimeout(ctx context.Context, call string) string {
 		known = true
 	}
 	if !known {
-		return call
+		return callHeader
 	}
-	return ext.WithCallTimeout(call, timeout)
+	return ext.WithCallTimeout(callHeader, timeout)
 }

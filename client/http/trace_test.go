@@ -16,7 +16,7 @@ import (
 )
 
 // injectTrace adds the trace headers to each request, as otelhttp's transport does.
-func traced(base nethttp.RoundTripper) nethttp.RoundTripper {
+func injectTrace(base nethttp.RoundTripper) nethttp.RoundTripper {
 	return roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
 		r = r.Clone(r.Context())
 		otel.GetTextMapPropagator().Inject(r.Context(), propagation.HeaderCarrier(r.Header))
@@ -25,7 +25,7 @@ func traced(base nethttp.RoundTripper) nethttp.RoundTripper {
 }
 
 // extractTrace continues the caller's trace, as otelhttp's handler does.
-func continued(next nethttp.Handler) nethttp.Handler {
+func extractTrace(next nethttp.Handler) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		next.ServeHTTP(w, r.WithContext(otel.GetTextMapPropagator().Extract(r.Context(), propagation.HeaderCarrier(r.Header))))
 	})
@@ -38,8 +38,8 @@ func TestOneTrace(t *testing.T) {
 		transport nethttp.RoundTripper
 		handler   func(nethttp.Handler) nethttp.Handler
 	}{
-		"inside":  {&qiaohttp.Transport{Base: traced(nethttp.DefaultTransport)}, func(h nethttp.Handler) nethttp.Handler { return joined(continued(h)) }},
-		"outside": {traced(&qiaohttp.Transport{}), func(h nethttp.Handler) nethttp.Handler { return continued(joined(h)) }},
+		"inside":  {&qiaohttp.Transport{Base: injectTrace(nethttp.DefaultTransport)}, func(h nethttp.Handler) nethttp.Handler { return joined(extractTrace(h)) }},
+		"outside": {injectTrace(&qiaohttp.Transport{}), func(h nethttp.Handler) nethttp.Handler { return extractTrace(joined(h)) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onetrace.Test(t, func(handle func(context.Context) error) func(context.Context) error {

@@ -15,18 +15,18 @@ type Entries struct {
 	// Of names the registry and the path within it, for the warnings.
 	Of string
 
-	mu      sync.Mutex
-	invalid []string // lastInvalid holds the invalid entries of the previous call, which are not logged again.
+	mu          sync.Mutex
+	lastInvalid []string // lastInvalid holds the invalid entries of the previous call, which are not logged again.
 }
 
 // Addresses returns the valid addresses in the entries, sorted and without duplicates.
 func (e *Entries) Addresses(entries []string) (addresses []string) {
-	var odd []string
+	var invalid []string
 	for _, entry := range entries {
 		address, err := FromSeata(entry)
 		switch {
 		case err != nil:
-			odd = append(odd, entry)
+			invalid = append(invalid, entry)
 		case !slices.Contains(addresses, address):
 			addresses = append(addresses, address)
 		}
@@ -35,11 +35,11 @@ func (e *Entries) Addresses(entries []string) (addresses []string) {
 
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, entry := range odd {
-		if !slices.Contains(e.invalid, entry) {
+	for _, entry := range invalid {
+		if !slices.Contains(e.lastInvalid, entry) {
 			e.Logger.Warn("ignoring an entry of the registry that is not the host:port of a coordinator", "registry", e.Of, "entry", fmt.Sprintf("%.100q", entry))
 		}
 	}
-	e.invalid = odd
+	e.lastInvalid = invalid
 	return addresses
 }

@@ -18,8 +18,8 @@ import (
 // cache file.
 var ErrRemembered = errors.New("the registry does not answer; using the coordinator nodes that it listed last")
 
-// maxRemembered caps the size of the file, in bytes.
-const maxRemembered = 1 << 20
+// maxCacheFileSize caps the size of the file, in bytes.
+const maxCacheFileSize = 1 << 20
 
 // Remembered is a Resolver that caches the last result of another Resolver in a file, so that an application can start
 // while the registry is unreachable.
@@ -27,8 +27,8 @@ type Remembered struct {
 	resolver Resolver
 	path     string
 
-	mu   sync.Mutex
-	last []string // lastSaved is the list that this process last wrote to the file.
+	mu        sync.Mutex
+	lastSaved []string // lastSaved is the list that this process last wrote to the file.
 }
 
 // Remember returns a Resolver that asks r and caches the result in the file at path, one address per line. The file's
@@ -51,10 +51,10 @@ func (m *Remembered) Resolve(ctx context.Context) ([]string, error) {
 		return m.fallBackToCache(errors.New("the registry lists no coordinator"))
 	}
 
-	if !slices.Equal(m.last, addresses) {
+	if !slices.Equal(m.lastSaved, addresses) {
 		text := strings.Join(addresses, "\n") + "\n"
 		if ReplaceFile(m.path, []byte(text)) == nil {
-			m.last = slices.Clone(addresses)
+			m.lastSaved = slices.Clone(addresses)
 		}
 	}
 	return addresses, nil
@@ -62,7 +62,7 @@ func (m *Remembered) Resolve(ctx context.Context) ([]string, error) {
 
 // fallBackToCache returns the cached addresses, together with an error that wraps cause, the registry's failure.
 func (m *Remembered) fallBackToCache(cause error) ([]string, error) {
-	cached, savedAt, readErr := m.read()
+	cached, savedAt, readErr := m.readCache()
 	if len(cached) == 0 {
 		return nil, errors.Join(cause, readErr)
 	}
@@ -96,26 +96,26 @@ func ReplaceFile(path string, text []byte) error {
 	return nil
 }
 
-// read returns the cached addresses and the time at which they were written.
-func (m *Remembered) read() (addresses []string, at time.Time, err error) {
+// readCache returns the cached addresses and the time at which they were written.
+func (m *Remembered) readCache() (addresses []string, savedAt time.Time, err error) {
 	info, err := os.Stat(m.path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, at, nil // Nothing has been cached yet. The registry's error is enough to explain the failure.
+		return nil, savedAt, nil // Nothing has been cached yet. The registry's error is enough to explain the failure.
 	}
 	if err != nil {
-		return nil, at, err
+		return nil, savedAt, err
 	}
-	if info.Size() > maxRemembered {
-		return nil, at, fmt.Errorf("remembered coordinator nodes: %s has %d bytes; it is no list of addresses", m.path, info.Size())
+	if info.Size() > maxCacheFileSize {
+		return nil, savedAt, fmt.Errorf("remembered coordinator nodes: %s has %d bytes; it is no list of addresses", m.path, info.Size())
 	}
 
 	text, err := bounded.Text.ReadFile(m.path)
 	if err != nil {
-		return nil, at, fmt.Errorf("remembered coordinator nodes: %w", err)
+		return nil, savedAt, fmt.Errorf("remembered coordinator nodes: %w", err)
 	}
 	s, err := NewStatic(strings.Fields(string(text))...)
 	if err != nil {
-		return nil, at, fmt.Errorf("remembered coordinator nodes: %s: %w; delete the file", m.path, err)
+		return nil, savedAt, fmt.Errorf("remembered coordinator nodes: %s: %w; delete the file", m.path, err)
 	}
 	return s.addresses, info.ModTime(), nil
 }

@@ -32,7 +32,7 @@ const (
 	nameServer = testenv.RocketMQNameServer
 	topic      = "news"
 	// waitTimeout ends a hanging test. It is long because clients send a heartbeat to the broker only every 30 seconds.
-	patience = 3 * time.Minute
+	waitTimeout = 3 * time.Minute
 )
 
 // service simulates one process of a service, with separate connections to the coordinator and the broker.
@@ -40,13 +40,13 @@ type service struct {
 	*qiao.Client
 	*rocketmq.Producer
 	// asked receives the log lines about the broker's check-backs.
-	asked answers
+	asked checkBackLog
 }
 
 // checkBackLog is a log writer that sends the lines about check-backs to a channel.
-type answers chan string
+type checkBackLog chan string
 
-func (a answers) Write(line []byte) (int, error) {
+func (a checkBackLog) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("asks about")) {
 		select {
 		case a <- string(line):
@@ -58,13 +58,13 @@ func (a answers) Write(line []byte) (int, error) {
 
 func newService(t *testing.T, coordinator string) *service {
 	t.Helper()
-	s := &service{asked: make(answers, 1000)}
+	s := &service{asked: make(checkBackLog, 1000)}
 	var err error
 	s.Client, err = qiao.Open(t.Context(), qiao.Config{Addresses: []string{coordinator}, ApplicationID: "orders"})
 	require.NoError(t, err)
 	s.Producer, err = rocketmq.NewProducer(t.Context(), s.Client, rocketmq.Config{
 		NameServers: []string{"localhost:9876"}, Group: "orders",
-		Options: []producer.Option{producer.WithSendMsgTimeout(patience)}, // Otherwise a slow broker gets a message twice.
+		Options: []producer.Option{producer.WithSendMsgTimeout(waitTimeout)}, // Otherwise a slow broker gets a message twice.
 		Logger:  slog.New(slog.NewTextHandler(s.asked, &slog.HandlerOptions{Level: slog.LevelDebug})),
 	})
 	require.NoError(t, err)
@@ -77,7 +77,7 @@ func newService(t *testing.T, coordinator string) *service {
 		_, err := s.Send(ctx, message(greeting))
 		return err
 	}
-	require.Eventually(t, func() bool { return greet() == nil }, patience, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return greet() == nil }, waitTimeout, 50*time.Millisecond)
 	_, err = s.Send(t.Context(), message("outside"))
 	require.NoError(t, err)
 	return s
@@ -92,7 +92,7 @@ func (s *service) end(t *testing.T) {
 	if s.Client == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	assert.NoError(t, s.Producer.Close())
 	assert.NoError(t, s.Client.Close(ctx))
@@ -107,7 +107,7 @@ func (s *service) awaitAnswer(t *testing.T, x, answer string) {
 			if strings.Contains(line, x) && strings.Contains(line, answer) {
 				return
 			}
-		case <-time.After(patience):
+		case <-time.After(waitTimeout):
 			require.Fail(t, "the broker does not ask", "about %s, with the answer %s", x, answer)
 		}
 	}
@@ -141,7 +141,7 @@ func next(t *testing.T, got <-chan *primitive.MessageExt) *primitive.MessageExt 
 	select {
 	case m := <-got:
 		return m
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		require.Fail(t, "no message comes")
 		return nil
 	}
@@ -165,7 +165,7 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	}
 
 	errStop := errors.New("stop")
-	require.ErrorIs(t, living.TM().Run(t.Context(), tm.Options{Name: "rolled back", Timeout: patience}, func(ctx context.Context) error {
+	require.ErrorIs(t, living.TM().Run(t.Context(), tm.Options{Name: "rolled back", Timeout: waitTimeout}, func(ctx context.Context) error {
 		_, err := living.Send(ctx, message("never"))
 		return errors.Join(err, errStop)
 	}), errStop)
@@ -175,7 +175,7 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	otel.SetTextMapPropagator(propagation.TraceContext{})
 	span := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}})
 	traced := trace.ContextWithRemoteSpanContext(t.Context(), span)
-	require.NoError(t, living.TM().Run(traced, tm.Options{Name: "the sender dies", Timeout: 2 * patience}, func(ctx context.Context) error {
+	require.NoError(t, living.TM().Run(traced, tm.Options{Name: "the sender dies", Timeout: 2 * waitTimeout}, func(ctx context.Context) error {
 		open = xid.FromContext(ctx)
 		_, err := dying.Send(ctx, message("of the dead"))
 		require.NoError(t, err)
@@ -200,7 +200,7 @@ func TestMessagesOnARealBroker(t *testing.T) {
 
 	// The broker sends check-backs while the coordinator is down, and while the transaction is open. After the decision
 	// it sends another check-back, about the copy of the message that it made at the first one.
-	tx, err := living.TM().Begin(t.Context(), tm.Options{Name: "long", Timeout: patience})
+	tx, err := living.TM().Begin(t.Context(), tm.Options{Name: "long", Timeout: waitTimeout})
 	require.NoError(t, err)
 	ctx, cancel := tx.Bind(t.Context())
 	defer cancel()

@@ -31,7 +31,7 @@ const (
 )
 
 // startFakeServer starts a RocketMQ server on a free port. The answer callback supplies the response to each request.
-func server(t *testing.T, answer func(command) (code int, body string)) (address string) {
+func startFakeServer(t *testing.T, answer func(command) (code int, body string)) (address string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -78,13 +78,13 @@ func serve(conn net.Conn, answer func(command) (int, string)) {
 }
 
 // halfMessageAt describes a half message that is at offset 77 in the log of the broker at address.
-func stored(t *testing.T, address string) half {
+func halfMessageAt(t *testing.T, address string) halfMessage {
 	t.Helper()
 	_, text, err := net.SplitHostPort(address)
 	require.NoError(t, err)
 	port, err := strconv.Atoi(text)
 	require.NoError(t, err)
-	return half{Message: &kept{Topic: "news"}, Result: &result{
+	return halfMessage{Message: &storedMessage{Topic: "news"}, Result: &sendResult{
 		MsgID: "m1", OffsetMsgID: primitive.CreateMessageId([]byte{127, 0, 0, 1}, int32(port), 77), QueueOffset: 5,
 		MessageQueue: primitive.MessageQueue{Topic: "news", BrokerName: "broker-a"},
 	}}
@@ -94,7 +94,7 @@ func stored(t *testing.T, address string) half {
 func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 	code := codeSuccess
 	var asked []map[string]string
-	address := server(t, func(c command) (int, string) {
+	address := startFakeServer(t, func(c command) (int, string) {
 		if c.Code == codeViewMessage {
 			return codeNoPermission, ""
 		}
@@ -107,7 +107,7 @@ func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 	b := newBrokers(Config{Credentials: primitive.Credentials{AccessKey: "me", SecretKey: "secret"}})
 	t.Cleanup(b.Close)
 	end := func() error {
-		return b.endTransaction(t.Context(), stored(t, address), "orders", primitive.TransactionCommitType)
+		return b.endTransaction(t.Context(), halfMessageAt(t, address), "orders", primitive.TransactionCommitType)
 	}
 	require.NoError(t, end())
 	assert.Equal(t, "77", asked[0]["commitLogOffset"])
@@ -125,25 +125,25 @@ func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 // If the broker that stored the message is gone or has become a replica, the new master must get the decision.
 func TestTheSuccessorOfABrokerGetsTheDecision(t *testing.T) {
 	taken := 0
-	successor := server(t, func(c command) (int, string) {
+	successor := startFakeServer(t, func(c command) (int, string) {
 		if c.ExtFields["fromTransactionCheck"] != "true" {
 			return codeTooLate, ""
 		}
 		taken++
 		return codeSuccess, ""
 	})
-	replica := server(t, func(command) (int, string) { return codeReplica, "" })
-	names := server(t, func(c command) (int, string) {
+	replica := startFakeServer(t, func(command) (int, string) { return codeReplica, "" })
+	names := startFakeServer(t, func(c command) (int, string) {
 		return codeSuccess, fmt.Sprintf(`{"brokerDatas":[{"brokerName":"other","brokerAddrs":{"0":"127.0.0.1:1"}},{"brokerName":"broker-a","brokerAddrs":{"0":%q}}]}`, successor)
 	})
 	gone := testenv.FreeAddress(t)
 	b := newBrokers(Config{NameServers: []string{names}})
 	t.Cleanup(b.Close)
 	for n, before := range []string{gone, replica} {
-		require.NoError(t, b.endTransaction(t.Context(), stored(t, before), "orders", primitive.TransactionRollbackType))
+		require.NoError(t, b.endTransaction(t.Context(), halfMessageAt(t, before), "orders", primitive.TransactionRollbackType))
 		assert.Equal(t, n+1, taken)
 	}
-	h := stored(t, gone)
+	h := halfMessageAt(t, gone)
 	h.Result.MessageQueue.BrokerName = "broker-b"
 	require.ErrorContains(t, b.endTransaction(t.Context(), h, "orders", primitive.TransactionRollbackType), "no name server knows")
 }
@@ -154,8 +154,8 @@ func TestAMessageIsSentAgainOutside(t *testing.T) {
 	m := primitive.NewMessage("news", nil)
 	var got *primitive.MessageExt
 	away := errors.New("the broker is away")
-	p := &Producer{sender: courier(func(m *primitive.MessageExt) error { got = m; return away })}
-	require.ErrorIs(t, p.prepare(t.Context(), half{message: m}), away)
+	p := &Producer{sender: fakeSender(func(m *primitive.MessageExt) error { got = m; return away })}
+	require.ErrorIs(t, p.sendHalfMessage(t.Context(), halfMessage{message: m}), away)
 	require.Equal(t, "true", got.GetProperty(primitive.PropertyTransactionPrepared))
 	_, err := p.SendNow(t.Context(), m)
 	require.ErrorIs(t, err, away)
@@ -164,19 +164,19 @@ func TestAMessageIsSentAgainOutside(t *testing.T) {
 }
 
 // namespacedSender changes a message's topic in the same way as a RocketMQ producer that has a namespace.
-type namespaced struct {
-	courier
+type namespacedSender struct {
+	fakeSender
 	topics []string
 }
 
-func (n *namespaced) SendSync(_ context.Context, messages ...*primitive.Message) (*primitive.SendResult, error) {
+func (n *namespacedSender) SendSync(_ context.Context, messages ...*primitive.Message) (*primitive.SendResult, error) {
 	messages[0].Topic = "shop%" + messages[0].Topic
 	n.topics = append(n.topics, messages[0].Topic)
 	return nil, errors.New("the broker is away")
 }
 
 func TestAMessageIsSentAgainToTheSameTopic(t *testing.T) {
-	sender := new(namespaced)
+	sender := new(namespacedSender)
 	m := primitive.NewMessage("news", nil)
 	for range 2 {
 		_, err := (&Producer{sender: sender}).SendNow(t.Context(), m)

@@ -21,14 +21,14 @@ import (
 
 // CommitSent runs the phase-two commit of a sent message. It is exported for the test on a real broker.
 func (p *Producer) CommitSent(ctx context.Context, sent *primitive.SendResult) error {
-	return p.end(ctx, half{
-		Message: &kept{Topic: sent.MessageQueue.Topic},
-		Result:  &result{MsgID: sent.MsgID, OffsetMsgID: sent.OffsetMsgID, MessageQueue: *sent.MessageQueue},
+	return p.endHalfMessage(ctx, halfMessage{
+		Message: &storedMessage{Topic: sent.MessageQueue.Topic},
+		Result:  &sendResult{MsgID: sent.MsgID, OffsetMsgID: sent.OffsetMsgID, MessageQueue: *sent.MessageQueue},
 	}, primitive.TransactionCommitType)
 }
 
 // newLoggingProducer returns a Producer that has no RocketMQ client, together with the buffer that receives its log.
-func logging(t *testing.T, nameServers ...string) (*Producer, *strings.Builder) {
+func newLoggingProducer(t *testing.T, nameServers ...string) (*Producer, *strings.Builder) {
 	log := new(strings.Builder)
 	cfg := Config{NameServers: nameServers, Logger: slog.New(slog.NewTextHandler(log, nil))}
 	p := &Producer{cfg: cfg, brokers: newBrokers(cfg)}
@@ -57,7 +57,7 @@ func TestOnlyARollbackDropsAMessage(t *testing.T) {
 		protocol.StatusCommitFailed:    primitive.CommitMessageState,
 		protocol.StatusRollbacked:      primitive.RollbackMessageState,
 	} {
-		p, log := logging(t)
+		p, log := newLoggingProducer(t)
 		p.tm = tm.New(fixedStatus{status: status})
 		assert.Equal(t, want, p.CheckLocalTransaction(m), status)
 		assert.Equal(t, status == protocol.StatusFinished, strings.Contains(log.String(), "forgotten"), status)
@@ -73,17 +73,17 @@ func TestALostMessage(t *testing.T) {
 		{"UNIQ_KEY\x01m2", "", true},
 		{"UNIQ_KEY\x01m1", "OS page cache busy, please try another machine", false},
 	} {
-		h := stored(t, server(t, func(request command) (int, string) {
+		h := halfMessageAt(t, startFakeServer(t, func(request command) (int, string) {
 			if request.Code == codeViewMessage {
 				return codeSuccess, c.stored
 			}
 			assert.NotEmpty(t, c.remark, "a decision has reached the message of another transaction")
 			return codeSystemError, c.remark
 		}))
-		p, log := logging(t)
-		assert.Equal(t, c.lost, p.end(t.Context(), h, primitive.TransactionRollbackType) == nil, c)
+		p, log := newLoggingProducer(t)
+		assert.Equal(t, c.lost, p.endHalfMessage(t.Context(), h, primitive.TransactionRollbackType) == nil, c)
 		assert.Empty(t, log.String())
-		require.Error(t, p.end(t.Context(), h, primitive.TransactionCommitType))
+		require.Error(t, p.endHalfMessage(t.Context(), h, primitive.TransactionCommitType))
 		assert.Equal(t, c.lost, strings.Contains(log.String(), "topic=news id=m1"), c)
 	}
 }
@@ -91,31 +91,31 @@ func TestALostMessage(t *testing.T) {
 // The new master must be found through an old version of the name server, for each form of the name server's address.
 func TestFormsOfNameServers(t *testing.T) {
 	var asked atomic.Bool
-	successor := server(t, func(command) (int, string) { asked.Store(true); return codeSuccess, "" })
+	successor := startFakeServer(t, func(command) (int, string) { asked.Store(true); return codeSuccess, "" })
 	gone := testenv.FreeAddress(t)
-	names := strings.Replace(server(t, func(command) (int, string) {
+	names := strings.Replace(startFakeServer(t, func(command) (int, string) {
 		return codeSuccess, fmt.Sprintf(`{"brokerDatas":[{"brokerAddrs":{0:%q,1:%q},"brokerName":"broker-a"}]}`, successor, gone)
 	}), "127.0.0.1", "localhost", 1)
 	for _, form := range []string{names, "http://" + names, gone + "; https://" + names} {
-		p, _ := logging(t, form)
-		require.NoError(t, p.end(t.Context(), stored(t, gone), primitive.TransactionCommitType), form)
+		p, _ := newLoggingProducer(t, form)
+		require.NoError(t, p.endHalfMessage(t.Context(), halfMessageAt(t, gone), primitive.TransactionCommitType), form)
 		assert.True(t, asked.Swap(false))
 	}
 }
 
 // stuckSender is a RocketMQ client whose Shutdown blocks until ctx ends.
-type stuck struct {
-	courier
+type stuckSender struct {
+	fakeSender
 	ctx context.Context
 }
 
-func (s stuck) Shutdown() error { <-s.ctx.Done(); return nil }
+func (s stuckSender) Shutdown() error { <-s.ctx.Done(); return nil }
 
 func TestCloseIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, _ := logging(t)
-		p.sender = stuck{ctx: t.Context()}
-		p.checker = stuck{ctx: t.Context()}
+		p, _ := newLoggingProducer(t)
+		p.sender = stuckSender{ctx: t.Context()}
+		p.checker = stuckSender{ctx: t.Context()}
 		require.ErrorIs(t, p.Close(), context.DeadlineExceeded)
 	})
 }

@@ -58,11 +58,11 @@ func TestBesideJavaSeata(t *testing.T) {
 	boss, err := qiao.Open(t.Context(), qiao.Config{Addresses: []string{coordinator}, ApplicationID: "boss"})
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 		defer cancel()
 		assert.NoError(t, boss.Close(ctx))
 	})
-	require.NoError(t, boss.TM().Run(t.Context(), tm.Options{Name: "message", Timeout: 2 * patience}, func(ctx context.Context) error {
+	require.NoError(t, boss.TM().Run(t.Context(), tm.Options{Name: "message", Timeout: 2 * waitTimeout}, func(ctx context.Context) error {
 		kill := testenv.StartJava(t, os.Getenv(senderVariable), "ready for the test", []string{"-Dservice.default.grouplist=" + coordinator},
 			"qiao.Sender", nameServer, xid.FromContext(ctx), "from Java")
 		kill()

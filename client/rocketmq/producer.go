@@ -68,7 +68,7 @@ type Producer struct {
 	brokers *brokers
 	// action is the TCC action behind Send. Its try stores a half message, and its confirm and cancel send the
 	// decision.
-	action *tcc.Handle[half]
+	action *tcc.Handle[halfMessage]
 }
 
 // rocketProducer is the part of RocketMQ's producer that this package uses.
@@ -90,10 +90,14 @@ func NewProducer(ctx context.Context, c *client.Client, cfg Config) (*Producer, 
 		return nil, fmt.Errorf("rocketmq.NewProducer: %w", err)
 	}
 	var err error
-	p.action, err = tcc.Register(ctx, c.RM(), tcc.Action[half]{
-		Name: cfg.Resource, Try: p.prepare,
-		Confirm: func(ctx context.Context, h half) error { return p.end(ctx, h, primitive.TransactionCommitType) },
-		Cancel:  func(ctx context.Context, h half) error { return p.end(ctx, h, primitive.TransactionRollbackType) },
+	p.action, err = tcc.Register(ctx, c.RM(), tcc.Action[halfMessage]{
+		Name: cfg.Resource, Try: p.sendHalfMessage,
+		Confirm: func(ctx context.Context, h halfMessage) error {
+			return p.endHalfMessage(ctx, h, primitive.TransactionCommitType)
+		},
+		Cancel: func(ctx context.Context, h halfMessage) error {
+			return p.endHalfMessage(ctx, h, primitive.TransactionRollbackType)
+		},
 	})
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
@@ -110,37 +114,37 @@ func (p *Producer) start() error {
 	}
 	// Use a unique instance name. Of the producers that share an instance name, only the first receives the broker's
 	// check-backs.
-	shared := []producer.Option{
+	sharedOptions := []producer.Option{
 		producer.WithNameServer(nameServers), producer.WithInstanceName(rand.Text()),
 		producer.WithCredentials(p.cfg.Credentials),
 	}
 	if p.cfg.TLS != nil {
-		shared = append(shared, producer.WithTls(true))
+		sharedOptions = append(sharedOptions, producer.WithTls(true))
 	}
-	shared = append(shared, p.cfg.Options...)
+	sharedOptions = append(sharedOptions, p.cfg.Options...)
 
-	asked, err := producer.NewTransactionProducer(p, append(shared, producer.WithGroupName(p.cfg.Group))...)
+	checker, err := producer.NewTransactionProducer(p, append(sharedOptions, producer.WithGroupName(p.cfg.Group))...)
 	if err != nil {
 		return err
 	}
-	if err := asked.Start(); err != nil {
+	if err := checker.Start(); err != nil {
 		return err
 	}
 
-	sender, err := producer.NewDefaultProducer(append(shared, producer.WithGroupName(p.cfg.Group+"-half"))...)
+	sender, err := producer.NewDefaultProducer(append(sharedOptions, producer.WithGroupName(p.cfg.Group+"-half"))...)
 	if err != nil {
-		return errors.Join(err, asked.Shutdown())
+		return errors.Join(err, checker.Shutdown())
 	}
 	if err := sender.Start(); err != nil {
-		return errors.Join(err, asked.Shutdown())
+		return errors.Join(err, checker.Shutdown())
 	}
 	p.sender = sender
-	p.checker = asked
+	p.checker = checker
 	return nil
 }
 
-// closeWait is the timeout of Close. It is needed because RocketMQ's client may write to brokers when it shuts down.
-const closeWait = 5 * time.Second
+// closeTimeout is the timeout of Close. It is needed because RocketMQ's client may write to brokers when it shuts down.
+const closeTimeout = 5 * time.Second
 
 // Close closes the connections to the brokers. It returns within five seconds.
 //
@@ -153,8 +157,8 @@ func (p *Producer) Close() error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(closeWait):
-		return fmt.Errorf("RocketMQ's client is still shutting down after %v: %w", closeWait, context.DeadlineExceeded)
+	case <-time.After(closeTimeout):
+		return fmt.Errorf("RocketMQ's client is still shutting down after %v: %w", closeTimeout, context.DeadlineExceeded)
 	}
 }
 
@@ -168,7 +172,7 @@ func (p *Producer) Send(ctx context.Context, m *primitive.Message) (*primitive.S
 		return nil, fmt.Errorf("send a message to %s in a global transaction: RocketMQ cannot delay such messages: send it without a delay, or outside", m.Topic)
 	}
 	result := primitive.NewSendResult()
-	if err := p.action.Try(ctx, half{message: m, sent: result}); err != nil {
+	if err := p.action.Try(ctx, halfMessage{message: m, sent: result}); err != nil {
 		return nil, fmt.Errorf("send a message to %s: %w", m.Topic, err)
 	}
 	return result, nil
@@ -190,12 +194,12 @@ func (p *Producer) SendNow(ctx context.Context, m *primitive.Message) (*primitiv
 		m.WithProperty(xid.Key, call.XID)
 		m.WithProperty(xid.KeyBranchType, call.BranchType)
 	}
-	return p.store(ctx, m)
+	return p.sendToBroker(ctx, m)
 }
 
 // sendToBroker sends a message to the broker. If OpenTelemetry's global propagator is set, it adds the trace of ctx to
 // the message's properties, where Context finds it.
-func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
+func (p *Producer) sendToBroker(ctx context.Context, m *primitive.Message) (*primitive.SendResult, error) {
 	trace := propagation.MapCarrier{}
 	otel.GetTextMapPropagator().Inject(ctx, trace)
 	for key, value := range trace {
@@ -206,12 +210,12 @@ func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.
 	// RocketMQ's client has prefixed the topic with its namespace. Undo that, so that a retry does not add the prefix
 	// twice.
 	m.Topic = topic
-	return result, delivered(m, result, err)
+	return result, checkSendResult(m, result, err)
 }
 
-// delivered returns an error unless the send was fully successful. A status other than SendOK is an error too, because
+// checkSendResult returns an error unless the send was fully successful. A status other than SendOK is an error too, because
 // the broker has the message but may still lose it.
-func delivered(m *primitive.Message, result *primitive.SendResult, err error) error {
+func checkSendResult(m *primitive.Message, result *primitive.SendResult, err error) error {
 	if err != nil {
 		return fmt.Errorf("send a message to %s: %w", m.Topic, err)
 	}
@@ -222,26 +226,26 @@ func delivered(m *primitive.Message, result *primitive.SendResult, err error) er
 	return nil
 }
 
-// half is the argument of the TCC action, and describes one half message. The coordinator stores the exported fields
+// halfMessage is the argument of the TCC action, and describes one half message. The coordinator stores the exported fields
 // with the branch, and returns them in phase two. Their JSON format is that of Java's TCCRocketMQImpl.
-type half struct {
-	Message *kept   `json:"ROCKET_MSG,omitempty"`
-	Result  *result `json:"ROCKET_SEND_RESULT,omitempty"`
+type halfMessage struct {
+	Message *storedMessage `json:"ROCKET_MSG,omitempty"`
+	Result  *sendResult    `json:"ROCKET_SEND_RESULT,omitempty"`
 
 	// message is the message to send, and sent receives the result. Both are used only in phase one.
 	message *primitive.Message
 	sent    *primitive.SendResult
 }
 
-// kept is the part of a message that phase two needs, in the JSON format of Java's Message.
-type kept struct {
+// storedMessage is the part of a message that phase two needs, in the JSON format of Java's Message.
+type storedMessage struct {
 	Topic      string            `json:"topic"`
 	Flag       int32             `json:"flag"`
 	Properties map[string]string `json:"properties"`
 }
 
-// result locates a half message on its broker, in the JSON format of Java's SendResult.
-type result struct {
+// sendResult locates a half message on its broker, in the JSON format of Java's SendResult.
+type sendResult struct {
 	SendStatus    string                 `json:"sendStatus"`
 	MsgID         string                 `json:"msgId"`
 	MessageQueue  primitive.MessageQueue `json:"messageQueue"`
@@ -250,19 +254,19 @@ type result struct {
 	OffsetMsgID   string                 `json:"offsetMsgId"`
 }
 
-// prepare is the try of the TCC action. It sends the half message, and then stores the message's location with the
+// sendHalfMessage is the try of the TCC action. It sends the half message, and then stores the message's location with the
 // branch, for phase two.
 //
 // If the process dies between these steps, the transaction rolls back. The broker then drops the message when a
 // check-back reports the rollback, or after the last check-back.
-func (p *Producer) prepare(ctx context.Context, h half) error {
+func (p *Producer) sendHalfMessage(ctx context.Context, h halfMessage) error {
 	branch, _ := tcc.BranchFrom(ctx)
 	m := h.message
 	m.WithProperty(primitive.PropertyTransactionPrepared, "true")
 	m.WithProperty(primitive.PropertyProducerGroup, p.cfg.Group)
 	m.WithProperty(xid.Key, branch.XID)
 	m.WithProperty(branchKey, strconv.FormatInt(branch.ID, 10))
-	sent, err := p.store(ctx, m)
+	sent, err := p.sendToBroker(ctx, m)
 	if err != nil {
 		return err
 	}
@@ -273,21 +277,21 @@ func (p *Producer) prepare(ctx context.Context, h half) error {
 	if group, ok := m.GetProperties()[primitive.PropertyProducerGroup]; ok {
 		properties[primitive.PropertyProducerGroup] = group
 	}
-	return tcc.Share(ctx, half{
-		Message: &kept{Topic: sent.MessageQueue.Topic, Flag: m.Flag, Properties: properties},
-		Result: &result{SendStatus: "SEND_OK", MsgID: sent.MsgID, MessageQueue: *sent.MessageQueue, QueueOffset: sent.QueueOffset,
+	return tcc.Share(ctx, halfMessage{
+		Message: &storedMessage{Topic: sent.MessageQueue.Topic, Flag: m.Flag, Properties: properties},
+		Result: &sendResult{SendStatus: "SEND_OK", MsgID: sent.MsgID, MessageQueue: *sent.MessageQueue, QueueOffset: sent.QueueOffset,
 			TransactionID: sent.TransactionID, OffsetMsgID: sent.OffsetMsgID},
 	})
 }
 
-// end is the confirm and the cancel of the TCC action. It sends the decision for a half message to the broker.
-func (p *Producer) end(ctx context.Context, h half, decision int) error {
+// endHalfMessage is the confirm and the cancel of the TCC action. It sends the decision for a half message to the broker.
+func (p *Producer) endHalfMessage(ctx context.Context, h halfMessage, decision int) error {
 	if h.Result == nil || h.Message == nil {
 		return nil // Send failed before it stored the message's location.
 	}
 	group := cmp.Or(h.Message.Properties[primitive.PropertyProducerGroup], p.cfg.Group)
 	err := p.brokers.endTransaction(ctx, h, group, decision)
-	if !errors.Is(err, errLost) {
+	if !errors.Is(err, errMessageLost) {
 		return err
 	}
 	if decision == primitive.TransactionRollbackType {
@@ -302,41 +306,41 @@ func (p *Producer) end(ctx context.Context, h half, decision int) error {
 	return err
 }
 
-// checkBackWait is the timeout of the status query for a check-back. After a timeout, the broker asks again later.
-const checkBackWait = 3 * time.Second
+// checkBackTimeout is the timeout of the status query for a check-back. After a timeout, the broker asks again later.
+const checkBackTimeout = 3 * time.Second
 
 // CheckLocalTransaction responds to a broker's check-back about a half message, using the transaction's status from the
 // coordinator. RocketMQ's client calls it; applications do not. The package comment explains why the message of a
 // committed transaction is committed again.
 func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.LocalTransactionState {
-	x := m.GetProperty(xid.Key)
-	if x == "" {
+	globalXID := m.GetProperty(xid.Key)
+	if globalXID == "" {
 		return primitive.UnkonwnState
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), checkBackWait)
+	ctx, cancel := context.WithTimeout(context.Background(), checkBackTimeout)
 	defer cancel()
-	status, err := p.tm.Status(ctx, x)
+	status, err := p.tm.Status(ctx, globalXID)
 	if err != nil {
-		p.cfg.Logger.Warn("a broker asks about a message, and the coordinator does not answer; it will ask again", "xid", x, "topic", m.Topic, "error", err)
+		p.cfg.Logger.Warn("a broker asks about a message, and the coordinator does not answer; it will ask again", "xid", globalXID, "topic", m.Topic, "error", err)
 		return primitive.UnkonwnState
 	}
 
 	answer := primitive.UnkonwnState
-	text := "unknown"
+	answerText := "unknown"
 	switch status {
 	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting,
 		protocol.StatusCommitted, protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout:
 		answer = primitive.CommitMessageState
-		text = "commit"
+		answerText = "commit"
 	case protocol.StatusFinished:
 		p.cfg.Logger.Warn("a broker asks about a message whose transaction the coordinator has forgotten, and will discard it; "+
-			"if the transaction committed, check that the message was consumed", "xid", x, "topic", m.Topic, "id", m.MsgId)
+			"if the transaction committed, check that the message was consumed", "xid", globalXID, "topic", m.Topic, "id", m.MsgId)
 	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying, protocol.StatusRollbacked,
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying, protocol.StatusTimeoutRollbacked:
 		answer = primitive.RollbackMessageState
-		text = "drop"
+		answerText = "drop"
 	}
-	p.cfg.Logger.Debug("a broker asks about a message", "xid", x, "topic", m.Topic, "status", status, "answer", text)
+	p.cfg.Logger.Debug("a broker asks about a message", "xid", globalXID, "topic", m.Topic, "status", status, "answer", answerText)
 	return answer
 }
 

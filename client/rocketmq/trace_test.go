@@ -11,19 +11,19 @@ import (
 )
 
 // fakeSender replaces RocketMQ's producer. It passes each message directly to a consumer function.
-type courier func(*primitive.MessageExt) error
+type fakeSender func(*primitive.MessageExt) error
 
-func (c courier) SendSync(_ context.Context, messages ...*primitive.Message) (*primitive.SendResult, error) {
+func (c fakeSender) SendSync(_ context.Context, messages ...*primitive.Message) (*primitive.SendResult, error) {
 	var m primitive.MessageExt
 	m.UnmarshalProperties([]byte(messages[0].MarshallProperties()))
 	return &primitive.SendResult{Status: primitive.SendOK}, c(&m)
 }
 
-func (courier) Shutdown() error { return nil }
+func (fakeSender) Shutdown() error { return nil }
 
 func TestOneTrace(t *testing.T) {
 	onetrace.Test(t, func(handle func(context.Context) error) func(context.Context) error {
-		p := &Producer{sender: courier(func(m *primitive.MessageExt) error {
+		p := &Producer{sender: fakeSender(func(m *primitive.MessageExt) error {
 			ctx, err := Context(context.Background(), m, carry.Policy{})
 			if err != nil {
 				return err

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 )
 
-// maxText caps the size of a document, in bytes.
-const maxText = 1 << 20
+// maxDocumentSize caps the size of a document, in bytes.
+const maxDocumentSize = 1 << 20
 
 // Documents lists the documents in a configuration centre from which [Guard.Follow] reads rules. Leave a field nil if
 // there is no document of that kind.
@@ -35,19 +35,19 @@ type Documents struct {
 // reports the problem. To remove a document's rules, set its content to an empty array, []. If the configuration centre
 // is unreachable, Start uses the most recently applied rules, which the follower caches in a file.
 func (g *Guard) Follow(d Documents) *centre.Follower {
-	places := d.places()
+	documents := d.nonNil()
 	f := &centre.Follower{
-		Source: places,
+		Source: documents,
 		Wanted: func(string) bool { return true },
-		Memory: centre.MemoryFile("sentinel", places.String()),
+		Memory: centre.MemoryFile("sentinel", documents.String()),
 		Logger: slog.Default(),
 	}
-	had := map[string]string{} // appliedTexts holds the documents whose rules are in force, by kind.
+	appliedTexts := map[string]string{} // appliedTexts holds the documents whose rules are in force, by kind.
 	f.Take = func(texts map[string]string) error {
 		var all Rules
-		for _, p := range places {
+		for _, p := range documents {
 			text, ok := texts[p.kind]
-			if !ok && had[p.kind] != "" {
+			if !ok && appliedTexts[p.kind] != "" {
 				return fmt.Errorf("%s is gone or empty: to take its rules away, write [] into it", p.document)
 			}
 			if !ok {
@@ -57,12 +57,12 @@ func (g *Guard) Follow(d Documents) *centre.Follower {
 			if err != nil {
 				return fmt.Errorf("%s: %w", p.document, err)
 			}
-			all = all.with(rules)
+			all = all.concat(rules)
 		}
 		if err := g.Load(all); err != nil {
 			return err
 		}
-		had = texts
+		appliedTexts = texts
 		f.Logger.Info("rules of Sentinel for global transactions are in force",
 			"flow", len(all.Flow), "isolation", len(all.Isolation), "circuit breaker", len(all.CircuitBreaker))
 		return nil
@@ -70,21 +70,21 @@ func (g *Guard) Follow(d Documents) *centre.Follower {
 	return f
 }
 
-// place pairs a rule document with the parser for its format.
-type place struct {
+// ruleDocument pairs a rule document with the parser for its format.
+type ruleDocument struct {
 	// kind identifies the document in the map that ruleDocuments.Read returns.
 	kind     string
 	document centre.Document
 	parse    func(text string) (Rules, error)
 }
 
-// places presents several rule documents as one centre.Source. Each setting of the source is the full text of a
+// ruleDocuments presents several rule documents as one centre.Source. Each setting of the source is the full text of a
 // document, keyed by its kind. Empty documents are omitted.
-type places []place
+type ruleDocuments []ruleDocument
 
-// places returns the documents that are not nil, each with its parser.
-func (d Documents) places() (all places) {
-	for _, p := range []place{
+// nonNil returns the documents that are not nil, each with its parser.
+func (d Documents) nonNil() (all ruleDocuments) {
+	for _, p := range []ruleDocument{
 		{"flow", d.Flow, parseFlowRules},
 		{"isolation", d.Isolation, parseIsolationRules},
 		{"circuitbreaker", d.CircuitBreaker, parseCircuitBreakerRules},
@@ -98,51 +98,51 @@ func (d Documents) places() (all places) {
 }
 
 func parseFlowRules(text string) (Rules, error) {
-	rules, err := parse[flow.Rule](text)
+	rules, err := parseJSONRules[flow.Rule](text)
 	return Rules{Flow: rules}, err
 }
 
 func parseIsolationRules(text string) (Rules, error) {
-	rules, err := parse[isolation.Rule](text)
+	rules, err := parseJSONRules[isolation.Rule](text)
 	return Rules{Isolation: rules}, err
 }
 
 func parseCircuitBreakerRules(text string) (Rules, error) {
-	rules, err := parse[circuitbreaker.Rule](text)
+	rules, err := parseJSONRules[circuitbreaker.Rule](text)
 	return Rules{CircuitBreaker: rules}, err
 }
 
 // Read implements centre.Source.
-func (p places) Read(ctx context.Context) (map[string]string, error) {
+func (p ruleDocuments) Read(ctx context.Context) (map[string]string, error) {
 	texts := make(map[string]string)
-	for _, place := range p {
-		text, err := place.document.Text(ctx)
+	for _, doc := range p {
+		text, err := doc.document.Text(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if len(text) > maxText {
-			return nil, fmt.Errorf("%s has %d bytes; want at most %d", place.document, len(text), maxText)
+		if len(text) > maxDocumentSize {
+			return nil, fmt.Errorf("%s has %d bytes; want at most %d", doc.document, len(text), maxDocumentSize)
 		}
 		if text != "" {
-			texts[place.kind] = text
+			texts[doc.kind] = text
 		}
 	}
 	return texts, nil
 }
 
 // Watch implements centre.Source.
-func (p places) Watch(ctx context.Context, changed func()) {
+func (p ruleDocuments) Watch(ctx context.Context, changed func()) {
 	var watching sync.WaitGroup
-	for _, place := range p {
-		watching.Go(func() { place.document.Watch(ctx, changed) })
+	for _, doc := range p {
+		watching.Go(func() { doc.document.Watch(ctx, changed) })
 	}
 	watching.Wait()
 }
 
-func (p places) String() string {
+func (p ruleDocuments) String() string {
 	names := make([]string, len(p))
-	for i, place := range p {
-		names[i] = place.document.String()
+	for i, doc := range p {
+		names[i] = doc.document.String()
 	}
 	return strings.Join(names, " and ")
 }

@@ -56,15 +56,15 @@ func (d *document) set(text string, err error) {
 }
 
 // logLines is a log writer that sends each line to a channel.
-type lines chan string
+type logLines chan string
 
-func (l lines) Write(line []byte) (int, error) {
+func (l logLines) Write(line []byte) (int, error) {
 	l <- string(line)
 	return len(line), nil
 }
 
 // await waits until a line that contains text is logged.
-func (l lines) await(t *testing.T, text string) {
+func (l logLines) await(t *testing.T, text string) {
 	t.Helper()
 	deadline := time.After(time.Minute)
 	for {
@@ -80,14 +80,14 @@ func (l lines) await(t *testing.T, text string) {
 }
 
 // refuseAllRules is a document with a flow rule that refuses all transactions of the tests.
-const closed = `[{"id": "closed", "resource": "order", "threshold": 0}]`
+const refuseAllRules = `[{"id": "closed", "resource": "order", "threshold": 0}]`
 
 func TestADocumentThatMakesNoSenseChangesNothing(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	w := newWorld(t, sentinel.Rules{})
 	path := filepath.Join(t.TempDir(), "rules.yaml")
 	require.NoError(t, os.WriteFile(path, []byte(openSergo("", "")), 0o600))
-	flows := &document{text: closed}
+	flows := &document{text: refuseAllRules}
 	f := w.guard.Follow(sentinel.Documents{Flow: flows, OpenSergo: file.NewCentre(path)})
 	require.NoError(t, f.Start(t.Context()))
 	for _, c := range []struct {
@@ -113,7 +113,7 @@ func TestRulesFollowTheirDocuments(t *testing.T) {
 	t.Setenv("XDG_CACHE_HOME", t.TempDir())
 	w := newWorld(t, sentinel.Rules{})
 	flows := &document{changes: make(chan struct{}), text: `[]`}
-	log := make(lines, 100)
+	log := make(logLines, 100)
 	follow := func() *centre.Follower {
 		f := w.guard.Follow(sentinel.Documents{Flow: flows})
 		f.Logger = slog.New(slog.NewTextHandler(log, nil))
@@ -127,7 +127,7 @@ func TestRulesFollowTheirDocuments(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { f.Run(ctx) })
-	flows.set(closed, nil)
+	flows.set(refuseAllRules, nil)
 	log.await(t, "flow=1")
 	w.refused(t, sentinel.ErrFlow, `"closed"`)
 	flows.set("", errors.New("no route to the centre"))

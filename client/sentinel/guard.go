@@ -51,7 +51,7 @@ type Guard struct {
 	mu sync.Mutex
 	// loaded records the resources for which Load has set rules, so that the next Load can remove those rules. It is
 	// guarded by mu.
-	loaded struct{ flow, isolation, circuitBreaker resources }
+	loaded struct{ flow, isolation, circuitBreaker resourceSet }
 }
 
 var _ tm.Guard = (*Guard)(nil)
@@ -77,17 +77,17 @@ type refusal struct{ blocked *base.BlockError }
 
 func (r *refusal) Error() string {
 	text := r.blocked.Error()
-	if kind := r.kind(); kind != nil {
+	if kind := r.reason(); kind != nil {
 		text = kind.Error()
 	}
 	switch rule := r.blocked.TriggeredRule().(type) {
 	case *flow.Rule:
 		interval := millis(cmp.Or(rule.StatIntervalInMs, base.DefaultIntervalMs))
-		return fmt.Sprintf("%s: %s allows %v in %v", text, named("flow rule", rule.ID), rule.Threshold, interval)
+		return fmt.Sprintf("%s: %s allows %v in %v", text, describeRule("flow rule", rule.ID), rule.Threshold, interval)
 	case *isolation.Rule:
-		return fmt.Sprintf("%s: %s allows %d at a time", text, named("isolation rule", rule.ID), rule.Threshold)
+		return fmt.Sprintf("%s: %s allows %d at a time", text, describeRule("isolation rule", rule.ID), rule.Threshold)
 	case *circuitbreaker.Rule:
-		return fmt.Sprintf("%s: %s (%v %v in %v) lets a transaction try again after %v", text, named("circuit breaker rule", rule.Id),
+		return fmt.Sprintf("%s: %s (%v %v in %v) lets a transaction try again after %v", text, describeRule("circuit breaker rule", rule.Id),
 			rule.Strategy, rule.Threshold, millis(rule.StatIntervalMs), millis(rule.RetryTimeoutMs))
 	}
 	return text
@@ -96,14 +96,14 @@ func (r *refusal) Error() string {
 // Unwrap lets errors.Is match ErrFlow, ErrIsolation or ErrCircuitBreaker, and lets errors.As find Sentinel's
 // *base.BlockError.
 func (r *refusal) Unwrap() []error {
-	if kind := r.kind(); kind != nil {
+	if kind := r.reason(); kind != nil {
 		return []error{kind, r.blocked}
 	}
 	return []error{r.blocked}
 }
 
-// kind returns the exported error for the type of rule that blocked the transaction, or nil if there is none.
-func (r *refusal) kind() error {
+// reason returns the exported error for the type of rule that blocked the transaction, or nil if there is none.
+func (r *refusal) reason() error {
 	switch r.blocked.BlockType() {
 	case base.BlockTypeFlow:
 		return ErrFlow
@@ -115,8 +115,8 @@ func (r *refusal) kind() error {
 	return nil // another type of rule, which the program loaded into Sentinel directly
 }
 
-// named describes a rule for an error message, including the rule's ID if it has one.
-func named(kind, id string) string {
+// describeRule describes a rule for an error message, including the rule's ID if it has one.
+func describeRule(kind, id string) string {
 	if id == "" {
 		return "the " + kind
 	}

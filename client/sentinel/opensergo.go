@@ -79,7 +79,7 @@ func OpenSergo(text string) (Rules, error) {
 	}
 
 	// Read all objects first, because a FaultToleranceRule may refer to a strategy that comes later in the text.
-	var bindings []openSergoObject
+	var faultToleranceRules []openSergoObject
 	strategies := map[openSergoKey]strategy{}
 	var errs []error
 	decoder := yaml.NewDecoder(strings.NewReader(text))
@@ -99,13 +99,13 @@ func OpenSergo(text string) (Rules, error) {
 		case o.APIVersion != openSergoVersion:
 			errs = append(errs, fmt.Errorf("%v: apiVersion %q: want %s", o, o.APIVersion, openSergoVersion))
 		case o.Kind == "FaultToleranceRule":
-			bindings = append(bindings, o)
+			faultToleranceRules = append(faultToleranceRules, o)
 		case s == nil:
 			errs = append(errs, fmt.Errorf("%v: it has no counterpart here: want a FaultToleranceRule, RateLimitStrategy, ConcurrencyLimitStrategy or CircuitBreakerStrategy", o))
 		case strategies[key] != nil:
 			errs = append(errs, fmt.Errorf("%v is there twice", o))
 		default:
-			if err := exactly(o.Spec, s); err != nil {
+			if err := decodeStrict(o.Spec, s); err != nil {
 				errs = append(errs, fmt.Errorf("%v: %w", o, err))
 			}
 			strategies[key] = s
@@ -113,12 +113,12 @@ func OpenSergo(text string) (Rules, error) {
 	}
 
 	var all Rules
-	for _, o := range bindings {
-		rules, err := bind(o, strategies)
+	for _, o := range faultToleranceRules {
+		rules, err := expandRule(o, strategies)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%v: %w", o, err))
 		}
-		all = all.with(rules)
+		all = all.concat(rules)
 	}
 	if err := errors.Join(errs...); err != nil {
 		return Rules{}, fmt.Errorf("rules of OpenSergo: %w", err)
@@ -129,8 +129,8 @@ func OpenSergo(text string) (Rules, error) {
 // openSergoKey identifies a strategy within a YAML text.
 type openSergoKey struct{ kind, name string }
 
-// exactly decodes spec strictly: an unknown field is an error.
-func exactly(spec yaml.Node, into any) error {
+// decodeStrict decodes spec strictly: an unknown field is an error.
+func decodeStrict(spec yaml.Node, into any) error {
 	if spec.IsZero() {
 		return errors.New("spec is missing")
 	}
@@ -141,10 +141,10 @@ func exactly(spec yaml.Node, into any) error {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	decoder.KnownFields(true)
 	err = decoder.Decode(into)
-	var wrong *yaml.TypeError
-	if errors.As(err, &wrong) {
+	var typeErr *yaml.TypeError
+	if errors.As(err, &typeErr) {
 		var errs []error
-		for _, text := range wrong.Errors { // such as "line 1: field burst not found in type sentinel.rateLimit"
+		for _, text := range typeErr.Errors { // such as "line 1: field burst not found in type sentinel.rateLimit"
 			_, text, _ = strings.Cut(text, ": ") // drop the line number, which is relative to the spec
 			text, _, _ = strings.Cut(text, " in type ")
 			errs = append(errs, errors.New(text))
@@ -154,10 +154,10 @@ func exactly(spec yaml.Node, into any) error {
 	return err
 }
 
-// bind converts the FaultToleranceRule o to Sentinel rules, one for each combination of a strategy and a target.
-func bind(o openSergoObject, strategies map[openSergoKey]strategy) (all Rules, err error) {
+// expandRule converts the FaultToleranceRule o to Sentinel rules, one for each combination of a strategy and a target.
+func expandRule(o openSergoObject, strategies map[openSergoKey]strategy) (all Rules, err error) {
 	var spec faultTolerance
-	if err := exactly(o.Spec, &spec); err != nil {
+	if err := decodeStrict(o.Spec, &spec); err != nil {
 		return all, err
 	}
 	if spec.FallbackAction != "" {
@@ -209,14 +209,14 @@ func (s *rateLimit) rules(resource, id string) (Rules, error) {
 	if s.StatDuration == "" && s.StatDurationSeconds > 0 {
 		s.StatDuration = fmt.Sprintf("%ds", s.StatDurationSeconds)
 	}
-	interval, err := duration("statDuration", s.StatDuration)
+	interval, err := parseMillis("statDuration", s.StatDuration)
 	if s.MetricType != "RequestAmount" {
 		err = errors.Join(err, fmt.Errorf("metricType %q: want RequestAmount", s.MetricType))
 	}
 	if s.Threshold == nil {
 		err = errors.Join(err, errors.New("threshold is missing"))
 	}
-	err = errors.Join(err, local(s.LimitMode))
+	err = errors.Join(err, requireLocalMode(s.LimitMode))
 	if err != nil {
 		return Rules{}, err
 	}
@@ -230,7 +230,7 @@ type concurrencyLimit struct {
 }
 
 func (s *concurrencyLimit) rules(resource, id string) (Rules, error) {
-	err := local(s.LimitMode)
+	err := requireLocalMode(s.LimitMode)
 	if s.MaxConcurrency == 0 {
 		err = errors.Join(err, errors.New("maxConcurrency: want at least 1"))
 	}
@@ -255,7 +255,7 @@ func (s *breaker) rules(resource, id string) (Rules, error) {
 	var errs []error
 	switch s.Strategy {
 	case "SlowRequestRatio":
-		maxAllowed, err := duration("slowConditions.maxAllowedRt", s.SlowConditions.MaxAllowedRT)
+		maxAllowed, err := parseMillis("slowConditions.maxAllowedRt", s.SlowConditions.MaxAllowedRT)
 		errs = append(errs, err)
 		rule.Strategy = circuitbreaker.SlowRequestRatio
 		rule.MaxAllowedRtMs = uint64(maxAllowed)
@@ -276,9 +276,9 @@ func (s *breaker) rules(resource, id string) (Rules, error) {
 	}
 	rule.Threshold = float64(percent) / 100
 
-	rule.StatIntervalMs, err = duration("statDuration", s.StatDuration)
+	rule.StatIntervalMs, err = parseMillis("statDuration", s.StatDuration)
 	errs = append(errs, err)
-	rule.RetryTimeoutMs, err = duration("recoveryTimeout", s.RecoveryTimeout)
+	rule.RetryTimeoutMs, err = parseMillis("recoveryTimeout", s.RecoveryTimeout)
 	errs = append(errs, err)
 	if s.MinRequestAmount == 0 {
 		errs = append(errs, errors.New("minRequestAmount: want at least 1"))
@@ -287,9 +287,9 @@ func (s *breaker) rules(resource, id string) (Rules, error) {
 	return Rules{CircuitBreaker: []circuitbreaker.Rule{rule}}, errors.Join(errs...)
 }
 
-// local returns an error unless limitMode is "Local". Other modes would require the instances of a service to share a
+// requireLocalMode returns an error unless limitMode is "Local". Other modes would require the instances of a service to share a
 // limit.
-func local(limitMode string) error {
+func requireLocalMode(limitMode string) error {
 	if limitMode != "Local" {
 		return fmt.Errorf("limitMode %q has no counterpart here: each process counts its own transactions; want Local", limitMode)
 	}
@@ -297,16 +297,16 @@ func local(limitMode string) error {
 }
 
 var (
-	durationForm  = regexp.MustCompile(`^([1-9]\d{0,9})(ms|s|m|min|minute|h|d)$`)
-	durationUnits = map[string]time.Duration{
+	durationPattern = regexp.MustCompile(`^([1-9]\d{0,9})(ms|s|m|min|minute|h|d)$`)
+	durationUnits   = map[string]time.Duration{
 		"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "min": time.Minute, "minute": time.Minute, "h": time.Hour, "d": 24 * time.Hour,
 	}
 )
 
-// duration parses an OpenSergo duration, such as "5min", and returns it in milliseconds. field names the value in the
+// parseMillis parses an OpenSergo duration, such as "5min", and returns it in milliseconds. field names the value in the
 // error message.
-func duration(field, text string) (uint32, error) {
-	if parts := durationForm.FindStringSubmatch(text); parts != nil {
+func parseMillis(field, text string) (uint32, error) {
+	if parts := durationPattern.FindStringSubmatch(text); parts != nil {
 		n, err := strconv.ParseUint(parts[1], 10, 32)
 		unit := durationUnits[parts[2]]
 		totalMillis := n * uint64(unit/time.Millisecond)

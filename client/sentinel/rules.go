@@ -45,14 +45,14 @@ func (g *Guard) Load(r Rules) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return errors.Join(
-		load(&g.loaded.flow, r.Flow, flow.LoadRulesOfResource),
-		load(&g.loaded.isolation, r.Isolation, isolation.LoadRulesOfResource),
-		load(&g.loaded.circuitBreaker, r.CircuitBreaker, circuitbreaker.LoadRulesOfResource),
+		loadByResource(&g.loaded.flow, r.Flow, flow.LoadRulesOfResource),
+		loadByResource(&g.loaded.isolation, r.Isolation, isolation.LoadRulesOfResource),
+		loadByResource(&g.loaded.circuitBreaker, r.CircuitBreaker, circuitbreaker.LoadRulesOfResource),
 	)
 }
 
-// resources is the set of resource names that have rules of one kind.
-type resources map[string]bool
+// resourceSet is the set of resource names that have rules of one kind.
+type resourceSet map[string]bool
 
 // loadByResource passes the rules of one kind to Sentinel. It groups them by resource, because replace sets all rules
 // of a resource in one call.
@@ -61,28 +61,28 @@ type resources map[string]bool
 // that no longer appears in rules, and then updates previous.
 //
 // R is one of Sentinel's rule types, and P is *R. P is needed because the rule's methods have pointer receivers.
-func load[R any, P interface {
+func loadByResource[R any, P interface {
 	*R
 	base.SentinelRule
-}](had *resources, rules []R, replace func(string, []P) (bool, error)) error {
-	all := make(map[string][]P)
-	for resource := range *had {
-		all[resource] = nil // removes the resource's rules, unless new ones are added below
+}](previous *resourceSet, rules []R, replace func(string, []P) (bool, error)) error {
+	rulesByResource := make(map[string][]P)
+	for resource := range *previous {
+		rulesByResource[resource] = nil // removes the resource's rules, unless new ones are added below
 	}
-	now := make(resources)
+	current := make(resourceSet)
 	for _, rule := range rules { // rule is a fresh copy, because Sentinel keeps the pointer
 		resource := P(&rule).ResourceName()
-		all[resource] = append(all[resource], &rule)
-		now[resource] = true
+		rulesByResource[resource] = append(rulesByResource[resource], &rule)
+		current[resource] = true
 	}
 	var errs []error
-	for resource, rules := range all {
+	for resource, rules := range rulesByResource {
 		if _, err := replace(resource, rules); err != nil {
 			errs = append(errs, fmt.Errorf("rules of %q: %w", resource, err))
-			now[resource] = true // the resource may still have rules
+			current[resource] = true // the resource may still have rules
 		}
 	}
-	*had = now
+	*previous = current
 	return errors.Join(errs...)
 }
 
@@ -98,7 +98,7 @@ func (r Rules) check() error {
 				return fmt.Errorf("tokenCalculateStrategy %d with controlBehavior %d: want 0 to %d and 0 to %d",
 					rule.TokenCalculateStrategy, rule.ControlBehavior, flow.MemoryAdaptive, flow.Throttling)
 			}
-			return errors.Join(finite(rule.Threshold), flow.IsValidRule(rule))
+			return errors.Join(checkFinite(rule.Threshold), flow.IsValidRule(rule))
 		}),
 		checkAll("isolation", r.Isolation, isolation.IsValidRule),
 		checkAll("circuit breaker", r.CircuitBreaker, func(rule *circuitbreaker.Rule) error {
@@ -108,7 +108,7 @@ func (r Rules) check() error {
 			if rule.StatSlidingWindowBucketCount > maxBuckets {
 				return fmt.Errorf("statSlidingWindowBucketCount %d: want at most %d", rule.StatSlidingWindowBucketCount, maxBuckets)
 			}
-			return errors.Join(finite(rule.Threshold), circuitbreaker.IsValidRule(rule))
+			return errors.Join(checkFinite(rule.Threshold), circuitbreaker.IsValidRule(rule))
 		}),
 	)
 }
@@ -123,25 +123,25 @@ func checkAll[R any](kind string, rules []R, check func(*R) error) error {
 	return errors.Join(errs...)
 }
 
-func finite(threshold float64) error {
+func checkFinite(threshold float64) error {
 	if math.IsNaN(threshold) || math.IsInf(threshold, 0) {
 		return fmt.Errorf("threshold %v is no number", threshold)
 	}
 	return nil
 }
 
-// with returns the rules of r followed by the rules of more.
-func (r Rules) with(more Rules) Rules {
+// concat returns the rules of r followed by the rules of more.
+func (r Rules) concat(more Rules) Rules {
 	return Rules{
 		Flow: slices.Concat(r.Flow, more.Flow), Isolation: slices.Concat(r.Isolation, more.Isolation),
 		CircuitBreaker: slices.Concat(r.CircuitBreaker, more.CircuitBreaker),
 	}
 }
 
-// parse decodes a JSON array of Sentinel rules. It rejects the whole document if a field is unknown to Sentinel for Go.
+// parseJSONRules decodes a JSON array of Sentinel rules. It rejects the whole document if a field is unknown to Sentinel for Go.
 // This catches rules written for Sentinel for Java, which stores the threshold in a different field. Otherwise a Java
 // rule would get a threshold of zero here, and refuse every transaction.
-func parse[R any](text string) (rules []R, err error) {
+func parseJSONRules[R any](text string) (rules []R, err error) {
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(&rules); err != nil {

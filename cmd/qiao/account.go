@@ -38,7 +38,7 @@ each line.`,
   qiao login ann
   qiao account add bob --role operate`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newFirstAccountCommand(), newAccountListCommand(), newAccountAddCommand(), newAccountRoleCommand(),
@@ -46,9 +46,9 @@ each line.`,
 	return cmd
 }
 
-// named returns a validator that requires exactly one positional argument for each of names. The names, such as "a
+// requireArguments returns a validator that requires exactly one positional argument for each of names. The names, such as "a
 // name" and "a role", describe the arguments in the usage error.
-func named(names ...string) cobra.PositionalArgs {
+func requireArguments(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
 			return nil
@@ -57,14 +57,14 @@ func named(names ...string) cobra.PositionalArgs {
 	}
 }
 
-// typistOf returns a prompter that reads from the command's standard input, and writes prompts to its standard error.
-func typistOf(cmd *cobra.Command) *prompter {
+// newPrompter returns a prompter that reads from the command's standard input, and writes prompts to its standard error.
+func newPrompter(cmd *cobra.Command) *prompter {
 	return &prompter{in: cmd.InOrStdin(), out: cmd.ErrOrStderr()}
 }
 
 func newFirstAccountCommand() *cobra.Command {
 	var a apiFlags
-	file := ""
+	tokenFile := ""
 	cmd := &cobra.Command{
 		Use:   "first NAME",
 		Short: "Create the first account, an administrator, on the server's machine",
@@ -72,21 +72,21 @@ func newFirstAccountCommand() *cobra.Command {
 machine, as the server's user. It needs the token that a server without accounts writes
 to the file first-account-token in its data directory. Only that user can read the file.`,
 		Example: `  sudo -u qiao qiao account first ann --first-token-file /var/lib/qiao/first-account-token`,
-		Args:    named("a name"),
+		Args:    requireArguments("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
-		if file == "" {
+		if tokenFile == "" {
 			self, err := a.Self(ctx)
 			if err != nil {
 				return err
 			}
-			file = cmp.Or(self.FirstToken, "first-account-token")
+			tokenFile = cmp.Or(self.FirstToken, "first-account-token")
 		}
-		token, err := bounded.Text.ReadFile(file)
+		token, err := bounded.Text.ReadFile(tokenFile)
 		if err != nil {
 			return fmt.Errorf("read the server's token: %w; run this on the server's machine as the server's user, and see --first-token-file", err)
 		}
-		password, err := typistOf(cmd).newSecret("Password for " + args[0])
+		password, err := newPrompter(cmd).readNewSecret("Password for " + args[0])
 		if err != nil {
 			return err
 		}
@@ -97,36 +97,36 @@ to the file first-account-token in its data directory. Only that user can read t
 		message := fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", name, name)
 		return a.printResult(out, message, map[string]string{"name": args[0], "role": string(operator.Administer)})
 	})
-	cmd.Flags().StringVar(&file, "first-token-file", "", "the `file` with the server's first-account token; default: the path that the server reports")
+	cmd.Flags().StringVar(&tokenFile, "first-token-file", "", "the `file` with the server's first-account token; default: the path that the server reports")
 	return cmd
 }
 
 // login prompts for the password of the account name, and opens a session. It is used for operations that an access
 // token cannot authorize, such as creating another token. It returns a client that holds the session's cookie, and the
 // password that was entered.
-func (a *apiFlags) login(ctx context.Context, t *prompter, name string) (*operator.Client, string, error) {
-	password, err := t.secret("Password of " + name)
+func (a *apiFlags) login(ctx context.Context, prompt *prompter, name string) (*operator.Client, string, error) {
+	password, err := prompt.readSecret("Password of " + name)
 	if err != nil {
 		return nil, "", err
 	}
 
 	// Copy the API client and its HTTP client, so that the session does not affect a.Client.
-	c := *a.Client
-	c.Token = ""
-	if c.HTTP == nil {
-		c.HTTP = &http.Client{Timeout: 30 * time.Second}
+	session := *a.Client
+	session.Token = ""
+	if session.HTTP == nil {
+		session.HTTP = &http.Client{Timeout: 30 * time.Second}
 	}
-	withCookies := *c.HTTP
+	withCookies := *session.HTTP
 	withCookies.Jar, _ = cookiejar.New(nil) // New never fails
-	c.HTTP = &withCookies
+	session.HTTP = &withCookies
 
-	_, err = c.Login(ctx, operator.Login{Name: name, Password: password})
-	return &c, password, err
+	_, err = session.Login(ctx, operator.Login{Name: name, Password: password})
+	return &session, password, err
 }
 
 func newLoginCommand() *cobra.Command {
 	var a apiFlags
-	var token operator.NewToken
+	var request operator.NewToken
 	cmd := &cobra.Command{
 		Use:   "login NAME",
 		Short: "Log in to a server, and save an access token for later commands",
@@ -139,51 +139,51 @@ instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
 --token-file.`,
 		Example: `  qiao login ann
   qiao login ann --server 10.0.0.5:8091 --role read`,
-		Args: named("a name"),
+		Args: requireArguments("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
-		c, _, err := a.login(ctx, typistOf(cmd), args[0])
+		session, _, err := a.login(ctx, newPrompter(cmd), args[0])
 		if err != nil {
 			return err
 		}
 		host, _ := os.Hostname() // only used to label the token
-		token.About = "qiao login on " + cmp.Or(host, "an unknown machine")
-		made, err := c.MakeToken(ctx, token)
-		err = errors.Join(err, c.Logout(ctx))
+		request.About = "qiao login on " + cmp.Or(host, "an unknown machine")
+		created, err := session.MakeToken(ctx, request)
+		err = errors.Join(err, session.Logout(ctx))
 		if err != nil {
 			return err
 		}
 
 		var path string
 		for _, server := range splitServers(a.server) {
-			path, err = keepToken(server, made.Secret)
+			path, err = saveToken(server, created.Secret)
 			if err != nil {
 				return err
 			}
 		}
-		a.Client.Token = made.Secret
-		if o, err := a.Overview(ctx); err == nil {
+		a.Client.Token = created.Secret
+		if overview, err := a.Overview(ctx); err == nil {
 			// Save the token for the other nodes too. They share the same accounts, and this node may be down when the
 			// operator needs access.
-			for _, n := range o.Nodes {
-				if _, err := keepToken(n.Address, made.Secret); err != nil {
+			for _, n := range overview.Nodes {
+				if _, err := saveToken(n.Address, created.Secret); err != nil {
 					return err
 				}
 			}
 		}
 
 		message := fmt.Sprintf("%s has the role %s until %s; the access token is in %s",
-			display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path)
+			display.Escape(created.Name), created.Role, created.Ends.Local().Format(time.DateTime), path)
 		return a.printResult(out, message,
-			map[string]string{"name": made.Name, "role": string(made.Role), "ends": made.Ends.Format(time.RFC3339), "file": path})
+			map[string]string{"name": created.Name, "role": string(created.Role), "ends": created.Ends.Format(time.RFC3339), "file": path})
 	})
-	roleFlag(cmd, &token.Role, "of the saved access token (default: your own role)")
-	cmd.Flags().IntVar(&token.Days, "days", 7, "how many days the saved access token is valid")
+	addRoleFlag(cmd, &request.Role, "of the saved access token (default: your own role)")
+	cmd.Flags().IntVar(&request.Days, "days", 7, "how many days the saved access token is valid")
 	return cmd
 }
 
-// roleFlag adds the --role flag to cmd. about is inserted into the flag's help text.
-func roleFlag(cmd *cobra.Command, role *operator.Role, about string) {
+// addRoleFlag adds the --role flag to cmd. about is inserted into the flag's help text.
+func addRoleFlag(cmd *cobra.Command, role *operator.Role, about string) {
 	cmd.Flags().StringVar((*string)(role), "role", "", "the `role` "+about+": read, operate or administer")
 }
 
@@ -197,7 +197,7 @@ local copy.`,
 		Example: `  qiao logout
   qiao logout --server 10.0.0.5:8091`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
-		path, err := keptToken(a.server)
+		path, err := savedTokenPath(a.server)
 		if err != nil {
 			return err
 		}
@@ -212,7 +212,7 @@ local copy.`,
 		if err := a.Logout(ctx); err != nil && !isLoggedOut(err) {
 			return err
 		}
-		if err := forgetToken(filepath.Dir(path), a.Client.Token); err != nil {
+		if err := deleteSavedToken(filepath.Dir(path), a.Client.Token); err != nil {
 			return err
 		}
 		return a.printResult(out, "logged out of "+a.server, map[string]string{"server": a.server})
@@ -240,8 +240,8 @@ func newAccountListCommand() *cobra.Command {
 				return
 			}
 			fmt.Fprintln(out, "NAME\tROLE\tSESSIONS")
-			for _, of := range page.Items {
-				fmt.Fprintf(out, "%s\t%s\t%d\n", display.Escape(of.Name), of.Role, of.Sessions)
+			for _, account := range page.Items {
+				fmt.Fprintf(out, "%s\t%s\t%d\n", display.Escape(account.Name), account.Role, account.Sessions)
 			}
 		})
 	})
@@ -249,30 +249,30 @@ func newAccountListCommand() *cobra.Command {
 
 func newAccountAddCommand() *cobra.Command {
 	var a apiFlags
-	n := operator.NewAccount{}
-	cmd := &cobra.Command{Use: "add NAME", Short: "Add an account", Example: `  qiao account add bob --role operate`, Args: named("a name")}
+	account := operator.NewAccount{}
+	cmd := &cobra.Command{Use: "add NAME", Short: "Add an account", Example: `  qiao account add bob --role operate`, Args: requireArguments("a name")}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) (err error) {
-		n.Name = args[0]
-		if n.Role == "" {
+		account.Name = args[0]
+		if account.Role == "" {
 			return usageError{errors.New("--role is missing: read, operate or administer")}
 		}
-		n.Password, err = typistOf(cmd).newSecret("Password for " + n.Name)
+		account.Password, err = newPrompter(cmd).readNewSecret("Password for " + account.Name)
 		if err != nil {
 			return err
 		}
-		if err := a.AddAccount(ctx, n); err != nil {
+		if err := a.AddAccount(ctx, account); err != nil {
 			return err
 		}
-		return a.printResult(out, display.Escape(n.Name)+" can log in", map[string]string{"name": n.Name, "role": string(n.Role)})
+		return a.printResult(out, display.Escape(account.Name)+" can log in", map[string]string{"name": account.Name, "role": string(account.Role)})
 	})
-	roleFlag(cmd, &n.Role, "of the account")
+	addRoleFlag(cmd, &account.Role, "of the account")
 	return cmd
 }
 
 func newAccountRoleCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
-		Use: "role NAME ROLE", Short: "Change the role of an account", Example: `  qiao account role bob read`, Args: named("a name", "a role"),
+		Use: "role NAME ROLE", Short: "Change the role of an account", Example: `  qiao account role bob read`, Args: requireArguments("a name", "a role"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.ChangeAccount(ctx, args[0], operator.AccountChange{Role: operator.Role(args[1])}); err != nil {
 			return err
@@ -284,29 +284,29 @@ func newAccountRoleCommand() *cobra.Command {
 
 func newAccountPasswordCommand() *cobra.Command {
 	var a apiFlags
-	own := false
+	ownPassword := false
 	cmd := &cobra.Command{
 		Use: "password NAME", Short: "Change a password, and revoke the account's sessions and access tokens",
-		Example: "  qiao account password ann --own\n  qiao account password bob", Args: named("a name"),
+		Example: "  qiao account password ann --own\n  qiao account password bob", Args: requireArguments("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
-		t := typistOf(cmd)
+		prompt := newPrompter(cmd)
 		name := args[0]
-		var c *operator.Client
-		old := ""
-		if own {
+		var session *operator.Client
+		oldPassword := ""
+		if ownPassword {
 			var err error
-			c, old, err = a.login(ctx, t, name)
+			session, oldPassword, err = a.login(ctx, prompt, name)
 			if err != nil {
 				return err
 			}
 		}
-		password, err := t.newSecret("New password for " + name)
+		password, err := prompt.readNewSecret("New password for " + name)
 		if err != nil {
 			return err
 		}
-		if own {
-			err = c.SetPassword(ctx, operator.NewPassword{Old: old, New: password})
+		if ownPassword {
+			err = session.SetPassword(ctx, operator.NewPassword{Old: oldPassword, New: password})
 		} else {
 			err = a.ChangeAccount(ctx, name, operator.AccountChange{Password: password})
 		}
@@ -315,14 +315,14 @@ func newAccountPasswordCommand() *cobra.Command {
 		}
 		return a.printResult(out, display.Escape(name)+" has a new password, and must log in again", map[string]string{"name": name})
 	})
-	cmd.Flags().BoolVar(&own, "own", false, "change your own password; needs the old password, but not the role administer")
+	cmd.Flags().BoolVar(&ownPassword, "own", false, "change your own password; needs the old password, but not the role administer")
 	return cmd
 }
 
 func newAccountRemoveCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
-		Use: "remove NAME", Short: "Remove an account, with its sessions and access tokens", Example: `  qiao account remove bob`, Args: named("a name"),
+		Use: "remove NAME", Short: "Remove an account, with its sessions and access tokens", Example: `  qiao account remove bob`, Args: requireArguments("a name"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.RemoveAccount(ctx, args[0], 0); err != nil {
 			return err
@@ -339,7 +339,7 @@ the environment variable QIAO_TOKEN or with --token-file. Pass it to the HTTP AP
 the header "Authorization: Bearer TOKEN".`,
 		Example:                    `  qiao account token add ann --about "nightly report" --role read --days 90`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newTokenAddCommand(), newTokenListCommand(), newTokenRemoveCommand())
@@ -348,26 +348,26 @@ the header "Authorization: Bearer TOKEN".`,
 
 func newTokenAddCommand() *cobra.Command {
 	var a apiFlags
-	var n operator.NewToken
+	var request operator.NewToken
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Create an access token for an account, and print it",
-		Example: `  qiao account token add ann --about "nightly report" --role read > report.token`, Args: named("a name"),
+		Example: `  qiao account token add ann --about "nightly report" --role read > report.token`, Args: requireArguments("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
-		c, _, err := a.login(ctx, typistOf(cmd), args[0])
+		session, _, err := a.login(ctx, newPrompter(cmd), args[0])
 		if err != nil {
 			return err
 		}
-		made, err := c.MakeToken(ctx, n)
-		err = errors.Join(err, c.Logout(ctx))
+		created, err := session.MakeToken(ctx, request)
+		err = errors.Join(err, session.Logout(ctx))
 		if err != nil {
 			return err
 		}
-		return a.print(out, made, func(out io.Writer) { fmt.Fprintln(out, made.Secret) })
+		return a.print(out, created, func(out io.Writer) { fmt.Fprintln(out, created.Secret) })
 	})
-	cmd.Flags().StringVar(&n.About, "about", "", "the purpose of the token")
-	cmd.Flags().IntVar(&n.Days, "days", 90, "how many days the token is valid")
-	roleFlag(cmd, &n.Role, "of the token (default: the account's role)")
+	cmd.Flags().StringVar(&request.About, "about", "", "the purpose of the token")
+	cmd.Flags().IntVar(&request.Days, "days", 90, "how many days the token is valid")
+	addRoleFlag(cmd, &request.Role, "of the token (default: the account's role)")
 	return cmd
 }
 
@@ -393,7 +393,7 @@ func newTokenListCommand() *cobra.Command {
 func newTokenRemoveCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
-		Use: "remove ID", Short: "Revoke an access token", Example: `  qiao account token remove 5d41402abc4b`, Args: named("the ID of a token"),
+		Use: "remove ID", Short: "Revoke an access token", Example: `  qiao account token remove 5d41402abc4b`, Args: requireArguments("the ID of a token"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.RemoveToken(ctx, args[0]); err != nil {
 			return err

@@ -16,13 +16,13 @@ import (
 
 // benchFlags holds the flags of "qiao bench", which measures a coordinator with the load generator in package load.
 type benchFlags struct {
-	options load.Options
-	mode    string
-	json    bool
-	bare    bool
-	dir     string
-	tls     certs.Files
-	token   string
+	options   load.Options
+	mode      string
+	json      bool
+	bare      bool
+	dir       string
+	tls       certs.Files
+	tokenFile string
 }
 
 func newBenchCommand() *cobra.Command {
@@ -62,7 +62,7 @@ JSON object, in which figures that the server does not publish are null.`,
   qiao bench app                     # orders on two databases, in every mode`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := positiveFlags(cmd, "branches", "concurrency", "connections", "duration"); err != nil {
+			if err := rejectZeroFlags(cmd, "branches", "concurrency", "connections", "duration"); err != nil {
 				return err
 			}
 			return f.run(cmd)
@@ -83,8 +83,8 @@ JSON object, in which figures that the server does not publish are null.`,
 	flags.BoolVar(&f.json, "json", false, "end with one line of JSON")
 	flags.BoolVar(&f.bare, "bare", false, "measure this machine's upper limit instead of a server")
 	flags.StringVar(&f.dir, "dir", "", "with --bare: the `directory` to write and fsync in; put it on the server's disk (default: the temporary directory)")
-	tlsFlags(flags, &f.tls)
-	flags.StringVar(&f.token, "token-file", "", "the `file` with a token of the --application, if the server has a credentials-file")
+	addTLSFlags(flags, &f.tls)
+	flags.StringVar(&f.tokenFile, "token-file", "", "the `file` with a token of the --application, if the server has a credentials-file")
 	cmd.AddCommand(newBenchAppCommand())
 	return cmd
 }
@@ -113,9 +113,9 @@ func (f *benchFlags) run(cmd *cobra.Command) error {
 		}
 		f.options.Secure = source.Dial
 	}
-	if f.token != "" {
+	if f.tokenFile != "" {
 		var err error
-		f.options.Token, err = client.TokenFile(f.token)()
+		f.options.Token, err = client.TokenFile(f.tokenFile)()
 		if err != nil {
 			return usageError{fmt.Errorf("--token-file: %w", err)}
 		}

@@ -25,18 +25,18 @@ import (
 // benchAppFlags holds the flags of "qiao bench app", which uses package appbench to measure an application on real
 // databases.
 type benchAppFlags struct {
-	options   appbench.Options
-	client    client.Config
-	workloads []string
-	modes     []string
-	callers   int           // --concurrency; 0 keeps each workload's default
-	pool      int           // --max-open-conns
-	delay     time.Duration // simulated network delay per round trip
-	dir       string
-	profile   string
-	token     string
-	tls       certs.Files
-	json      bool
+	options        appbench.Options
+	client         client.Config
+	workloads      []string
+	modes          []string
+	callers        int           // --concurrency; 0 keeps each workload's default
+	maxOpenConns   int           // --max-open-conns
+	delay          time.Duration // simulated network delay per round trip
+	dir            string
+	cpuProfileFile string
+	tokenFile      string
+	tls            certs.Files
+	json           bool
 }
 
 const benchAppIntroduction = `app measures the throughput, latency and cost of an application that uses the SDK. It
@@ -154,13 +154,13 @@ func newBenchAppCommand() *cobra.Command {
 	flags.DurationVar(&o.Timeout, "timeout", 10*time.Second, "the timeout of an order")
 	flags.DurationVar(&f.delay, "delay", 0, "add this network delay to each round trip, and count the round trips")
 	flags.IntVar(&f.callers, "concurrency", 0, "number of concurrent callers, each placing one order at a time (default: the workload's, usually 32)")
-	flags.IntVar(&f.pool, "max-open-conns", 0, "maximum connections to each database, 0 for no limit (default: the workload's)")
+	flags.IntVar(&f.maxOpenConns, "max-open-conns", 0, "maximum connections to each database, 0 for no limit (default: the workload's)")
 	flags.StringSliceVar(&f.client.Addresses, "target", nil, "a running coordinator's `host:port`, or a comma-separated list of cluster nodes (default: start a coordinator)")
 	flags.StringVar(&f.client.ApplicationID, "application", "qiao-bench", "the application `name` that the benchmark registers with")
-	flags.StringVar(&f.token, "token-file", "", "the `file` with a token of the --application, if the server has a credentials-file")
-	tlsFlags(flags, &f.tls)
+	flags.StringVar(&f.tokenFile, "token-file", "", "the `file` with a token of the --application, if the server has a credentials-file")
+	addTLSFlags(flags, &f.tls)
 	flags.StringVar(&f.dir, "dir", "", "the `directory` for SQLite's files and the coordinator's log (default: the temporary directory)")
-	flags.StringVar(&f.profile, "cpu-profile", "", "write a CPU profile of the application to this `file`, tagged by workload and mode")
+	flags.StringVar(&f.cpuProfileFile, "cpu-profile", "", "write a CPU profile of the application to this `file`, tagged by workload and mode")
 	flags.BoolVar(&f.json, "json", false, "print the results as one line of JSON")
 	return cmd
 }
@@ -175,7 +175,7 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 	switch {
 	case o.Duration <= 0, o.Timeout <= 0, f.callers <= 0 && cmd.Flags().Changed("concurrency"):
 		return errors.New("--duration, --timeout and --concurrency must be more than 0")
-	case o.Warmup < 0, f.pool < 0:
+	case o.Warmup < 0, f.maxOpenConns < 0:
 		return errors.New("--warmup and --max-open-conns must not be negative")
 	case o.Rate < 0:
 		return errors.New("--rate must not be negative")
@@ -199,7 +199,7 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 		w := &o.Workloads[i]
 		w.Callers = cmp.Or(f.callers, w.Callers)
 		if cmd.Flags().Changed("max-open-conns") {
-			w.MaxOpenConns = f.pool
+			w.MaxOpenConns = f.maxOpenConns
 		}
 	}
 	o.MinOrders = 1
@@ -241,14 +241,14 @@ func (f *benchAppFlags) configureClient(cmd *cobra.Command) error {
 	}
 	f.client.Logger = slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelError}))
 	secure := f.tls != certs.Files{}
-	if len(f.client.Addresses) == 0 && (secure || f.token != "") {
+	if len(f.client.Addresses) == 0 && (secure || f.tokenFile != "") {
 		return errors.New("TLS and --token-file go with --target only")
 	}
 	if secure && f.delay > 0 {
 		return errors.New("--delay does not go with TLS: the certificate would not match the address of the proxy")
 	}
-	if f.token != "" {
-		f.client.Token = client.TokenFile(f.token)
+	if f.tokenFile != "" {
+		f.client.Token = client.TokenFile(f.tokenFile)
 		if _, err := f.client.Token(); err != nil {
 			return fmt.Errorf("--token-file: %w", err)
 		}
@@ -292,8 +292,8 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		}
 	}
 
-	if f.profile != "" {
-		file, err := os.Create(f.profile)
+	if f.cpuProfileFile != "" {
+		file, err := os.Create(f.cpuProfileFile)
 		if err != nil {
 			return fmt.Errorf("--cpu-profile: %w", err)
 		}
@@ -306,8 +306,8 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 
 	report, err := appbench.Run(cmd.Context(), f.options)
 	if len(report.Results) == 0 {
-		why := cmp.Or(strings.Join(report.Skipped, "; "), "no --mode applies to this --workload")
-		return cmp.Or(err, errors.New("nothing was measured: "+why))
+		reason := cmp.Or(strings.Join(report.Skipped, "; "), "no --mode applies to this --workload")
+		return cmp.Or(err, errors.New("nothing was measured: "+reason))
 	}
 	if f.json {
 		return errors.Join(err, report.Err(), json.NewEncoder(cmd.OutOrStdout()).Encode(report))
@@ -331,7 +331,7 @@ func startBenchCoordinator(ctx context.Context, dir string) (*child.Process, err
 	}
 	p := &child.Process{
 		Name: "coordinator", Address: address, Health: "/health", Log: filepath.Join(dir, "coordinator.log"),
-		Command: []string{self, childCommand, privateChild, "server", "--listen", address, "--data", filepath.Join(dir, "data")},
+		Command: []string{self, childCommand, privateChildFlag, "server", "--listen", address, "--data", filepath.Join(dir, "data")},
 	}
 	if err := p.Start(ctx); err != nil {
 		return nil, errors.Join(err, p.Stop())

@@ -55,12 +55,12 @@ func (f *benchFlags) runBare(ctx context.Context, o load.Options, progress func(
 	// Closing the child's standard input makes it shut down (see newChildCommand).
 	defer func() { err = errors.Join(err, stdin.Close(), child.Wait()) }()
 
-	var at responderAddresses
-	if err := json.NewDecoder(stdout).Decode(&at); err != nil {
+	var addresses responderAddresses
+	if err := json.NewDecoder(stdout).Decode(&addresses); err != nil {
 		return nil, fmt.Errorf("the responder did not start: %w", err)
 	}
-	o.Target = at.Target
-	o.Metrics = at.Metrics
+	o.Target = addresses.Target
+	o.Metrics = addresses.Metrics
 	return load.Run(ctx, o, progress)
 }
 
@@ -72,16 +72,16 @@ func newBenchResponderCommand() *cobra.Command {
 		Short:  "The other end of bench --bare",
 		Hidden: true,
 		Args:   noArguments,
-		RunE:   func(cmd *cobra.Command, _ []string) error { return respond(cmd, branches, dir) },
+		RunE:   func(cmd *cobra.Command, _ []string) error { return runResponder(cmd, branches, dir) },
 	}
 	cmd.Flags().IntVar(&branches, "branches", 2, "orders of phase two for each transaction")
 	cmd.Flags().StringVar(&dir, "dir", "", "where to write (default: the temporary directory)")
 	return cmd
 }
 
-// respond runs a responder on loopback ports, with a temporary file in dir as its log. It prints the responder's
+// runResponder runs a responder on loopback ports, with a temporary file in dir as its log. It prints the responder's
 // addresses, and serves until the command's context ends.
-func respond(cmd *cobra.Command, branches int, dir string) (err error) {
+func runResponder(cmd *cobra.Command, branches int, dir string) (err error) {
 	file, err := os.CreateTemp(dir, "qiao-bench-")
 	if err != nil {
 		return err

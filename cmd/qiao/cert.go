@@ -100,35 +100,35 @@ func (f *certFlags) run(names []string, out io.Writer) error {
 	case f.browser && len(f.hosts) > 0:
 		return usageError{errors.New("--browser and --host exclude each other: a person's certificate names no host")}
 	case !f.client && !f.browser:
-		f.hosts = withLocal(f.hosts)
+		f.hosts = withLocalHostNames(f.hosts)
 	}
 
 	authority, err := certs.OpenAuthority(f.dir)
 	if err != nil {
 		return fmt.Errorf("--dir: %w", err)
 	}
-	r := certReport{Files: []string{authority.Path("ca.crt")}, Passwords: map[string]string{}}
+	report := certReport{Files: []string{authority.Path("ca.crt")}, Passwords: map[string]string{}}
 	for _, name := range names {
 		if err := authority.Issue(name, f.hosts, time.Duration(f.days)*24*time.Hour); err != nil {
 			return err
 		}
 		pair := certs.Files{Cert: authority.Path(name + ".crt"), Key: authority.Path(name + ".key")}
-		r.Files = append(r.Files, pair.Cert, pair.Key)
+		report.Files = append(report.Files, pair.Cert, pair.Key)
 		if f.browser {
 			path := authority.Path(name + ".p12")
-			r.Files = append(r.Files, path)
-			r.Passwords[path] = rand.Text()
-			if err := writePKCS12(path, pair, r.Passwords[path]); err != nil {
+			report.Files = append(report.Files, path)
+			report.Passwords[path] = rand.Text()
+			if err := writePKCS12(path, pair, report.Passwords[path]); err != nil {
 				return err
 			}
 		}
 	}
 
 	if f.asJSON {
-		return json.NewEncoder(out).Encode(r)
+		return json.NewEncoder(out).Encode(report)
 	}
-	for _, line := range r.Files {
-		if password := r.Passwords[line]; password != "" {
+	for _, line := range report.Files {
+		if password := report.Passwords[line]; password != "" {
 			line += "  (import it into the browser with the password " + password + ", and ca.crt as an authority)"
 		}
 		if _, err := fmt.Fprintln(out, line); err != nil {
@@ -167,9 +167,9 @@ func checkHosts(hosts []string) error {
 	return nil
 }
 
-// withLocal returns hosts plus localhost, the loopback addresses and this machine's host name. Commands that run on the
+// withLocalHostNames returns hosts plus localhost, the loopback addresses and this machine's host name. Commands that run on the
 // server's machine connect with these names.
-func withLocal(hosts []string) []string {
+func withLocalHostNames(hosts []string) []string {
 	all := append([]string{"localhost", "127.0.0.1", "::1"}, hosts...)
 	if name, err := os.Hostname(); err == nil && name != "" {
 		all = append(all, name)

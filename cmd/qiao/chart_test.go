@@ -33,7 +33,7 @@ type installation struct {
 }
 
 // readRenderedChart parses a chart example that "make chart" has rendered.
-func rendered(t *testing.T, example string) (i installation) {
+func readRenderedChart(t *testing.T, example string) (i installation) {
 	file, err := os.Open(charts + "rendered/" + example + ".yaml")
 	require.NoError(t, err)
 	defer file.Close()
@@ -112,7 +112,7 @@ func TestServersStartAsTheChartHasThem(t *testing.T) {
 		"database": func(t *testing.T) []string { return testenv.StoreFlags(t, testenv.PostgreSQL(t)) },
 	} {
 		t.Run(example, func(t *testing.T) {
-			i := rendered(t, example)
+			i := readRenderedChart(t, example)
 			require.Equal(t, []string{"server", "--config=/etc/qiao/qiao.yaml"}, i.args)
 			require.Equal(t, "qiao-0.qiao-nodes.qiao.svc:8091", i.env["QIAO_ADVERTISE"])
 			dir := t.TempDir()
@@ -143,7 +143,7 @@ func TestServersStartAsTheChartHasThem(t *testing.T) {
 			}
 			for _, s := range servers {
 				s.awaitReady()
-				require.NotEmpty(t, s.client(testDatabase).begin(longAfter))
+				require.NotEmpty(t, s.client(testDatabase).begin(longTimeout))
 			}
 		})
 	}
@@ -151,8 +151,8 @@ func TestServersStartAsTheChartHasThem(t *testing.T) {
 
 func TestChartLeavesIDsToOpenShift(t *testing.T) {
 	for _, id := range []string{"runAsUser", "runAsGroup", "fsGroup"} {
-		require.NotContains(t, rendered(t, "openshift").security, id)
-		require.Equal(t, 65532, rendered(t, "cluster").security[id], "the owner of existing volumes")
+		require.NotContains(t, readRenderedChart(t, "openshift").security, id)
+		require.Equal(t, 65532, readRenderedChart(t, "cluster").security[id], "the owner of existing volumes")
 	}
 }
 
@@ -160,5 +160,5 @@ func TestChartLeavesIDsToOpenShift(t *testing.T) {
 // pod is pending.
 func TestChartGivesEachServerALastingName(t *testing.T) {
 	want := map[string]any{"qiao": nil, "qiao-0": "qiao-0", "qiao-1": "qiao-1", "qiao-2": "qiao-2"}
-	require.Equal(t, want, rendered(t, "cluster").services)
+	require.Equal(t, want, readRenderedChart(t, "cluster").services)
 }

@@ -13,10 +13,10 @@ import (
 // and the benchmarks use it.
 const childCommand = "child"
 
-// privateChild is an optional first argument of childCommand that leaves the parent in sole control of the child. The
+// privateChildFlag is an optional first argument of childCommand that leaves the parent in sole control of the child. The
 // child then ignores QIAO_* environment variables, which might point to a real store. It also ignores an interrupt from
 // the terminal, because the parent still needs the child while it finishes its own work.
-const privateChild = "--private"
+const privateChildFlag = "--private"
 
 // newChildCommand returns a command that runs another qiao command until standard input is closed. The parent holds the
 // other end of the pipe and never writes to it. When the parent closes the pipe, or dies for any reason, the child
@@ -29,10 +29,10 @@ func newChildCommand() *cobra.Command {
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ctx := cmd.Context()
-			if len(args) > 0 && args[0] == privateChild {
+			if len(args) > 0 && args[0] == privateChildFlag {
 				ctx = context.WithoutCancel(ctx)
 				args = args[1:]
-				unsetSettings()
+				unsetQiaoEnv()
 			}
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
@@ -47,8 +47,8 @@ func newChildCommand() *cobra.Command {
 	}
 }
 
-// unsetSettings removes all QIAO_* variables from the environment.
-func unsetSettings() {
+// unsetQiaoEnv removes all QIAO_* variables from the environment.
+func unsetQiaoEnv() {
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "QIAO_") {
 			_ = os.Unsetenv(name) // cannot fail for a valid name

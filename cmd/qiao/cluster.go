@@ -28,7 +28,7 @@ any node. docs/cluster.md explains each step.`,
   qiao cluster add d=10.0.0.4:8091
   qiao cluster replace c d=10.0.0.4:8091`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newClusterStatusCommand(), newClusterAddCommand(), newClusterRemoveCommand(), newClusterReplaceCommand(), newClusterTransferCommand())
@@ -48,17 +48,17 @@ respond needs attention.`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := a.Members(ctx)
 		if err != nil {
-			a.printNodes(ctx, out)
+			a.printNodesIfLeaderless(ctx, out)
 			return err
 		}
 		return a.print(out, page, func(out io.Writer) { printMembers(out, page.Items) })
 	})
 }
 
-// printNodes prints the state of each node as the contacted node sees it, if the cluster has no leader. It is a
+// printNodesIfLeaderless prints the state of each node as the contacted node sees it, if the cluster has no leader. It is a
 // fallback for when the member list is unavailable. It ignores errors, because the caller already has an error to
 // report.
-func (a *apiFlags) printNodes(ctx context.Context, out io.Writer) {
+func (a *apiFlags) printNodesIfLeaderless(ctx context.Context, out io.Writer) {
 	o, err := a.Overview(ctx)
 	if err != nil {
 		return
@@ -74,20 +74,20 @@ func (a *apiFlags) printNodes(ctx context.Context, out io.Writer) {
 	})
 }
 
-func printMembers(out io.Writer, all []operator.Member) {
-	if len(all) == 0 {
+func printMembers(out io.Writer, members []operator.Member) {
+	if len(members) == 0 {
 		fmt.Fprintln(out, "this server is not part of a cluster; docs/cluster.md explains how to turn it into one")
 		return
 	}
 	fmt.Fprintln(out, "NODE\tADDRESS\tROLE\tBEHIND\tSTATE")
-	for i := range all {
-		m := &all[i]
-		fmt.Fprintf(out, "%s\t%s\t%s\t%d\t%s\n", cell(m.Name), display.Escape(m.Address), display.Escape(string(m.Role)), m.Behind, stateOf(m))
+	for i := range members {
+		m := &members[i]
+		fmt.Fprintf(out, "%s\t%s\t%s\t%d\t%s\n", tableCell(m.Name), display.Escape(m.Address), display.Escape(string(m.Role)), m.Behind, memberStateText(m))
 	}
 }
 
-// stateOf describes the state of a node, and the action that the operator should take, if any.
-func stateOf(m *operator.Member) string {
+// memberStateText describes the state of a node, and the action that the operator should take, if any.
+func memberStateText(m *operator.Member) string {
 	switch {
 	case !m.Answers && m.Problem != "":
 		return "does not answer: " + display.Escape(m.Problem)
@@ -105,15 +105,15 @@ func stateOf(m *operator.Member) string {
 
 // membershipFlags holds the flags and helpers shared by the commands that change a cluster: add, remove, replace and
 // transfer.
-type membership struct {
+type membershipFlags struct {
 	apiFlags
 	wait     time.Duration
 	progress io.Writer
 }
 
-// changeCommand sets up cmd as a command that changes a cluster. The command calls run and then prints the members. It
+// membershipCommand sets up cmd as a command that changes a cluster. The command calls run and then prints the members. It
 // also gets the --wait flag.
-func changeCommand(m *membership, cmd *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
+func membershipCommand(m *membershipFlags, cmd *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
 	cmd = apiCommand(&m.apiFlags, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		m.progress = cmd.ErrOrStderr()
 		if err := run(ctx, args); err != nil {
@@ -130,8 +130,8 @@ func changeCommand(m *membership, cmd *cobra.Command, run func(ctx context.Conte
 }
 
 func newClusterAddCommand() *cobra.Command {
-	var m membership
-	return changeCommand(&m, &cobra.Command{
+	var m membershipFlags
+	return membershipCommand(&m, &cobra.Command{
 		Use:   "add NAME=HOST:PORT",
 		Short: "Add a node",
 		Long: `add adds a node to the cluster. Start the new node's server with an empty data
@@ -146,9 +146,9 @@ do not find it by themselves.`,
 
   # on any node
   qiao cluster add d=10.0.0.4:8091`,
-		Args: exactlyArguments("NAME=HOST:PORT"),
+		Args: exactArguments("NAME=HOST:PORT"),
 	}, func(ctx context.Context, args []string) error {
-		name, address, err := nodeArgument(args[0])
+		name, address, err := parseNodeArgument(args[0])
 		if err != nil {
 			return err
 		}
@@ -157,8 +157,8 @@ do not find it by themselves.`,
 }
 
 func newClusterRemoveCommand() *cobra.Command {
-	var m membership
-	return changeCommand(&m, &cobra.Command{
+	var m membershipFlags
+	return membershipCommand(&m, &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a node",
 		Long: `remove removes a node from the cluster. Keep the node's server running until the command
@@ -167,13 +167,13 @@ clients, so that none fails. The command also removes a node that is permanently
 
 It refuses a removal that would leave the cluster without a majority.`,
 		Example: `  qiao cluster remove c`,
-		Args:    exactlyArguments("NAME"),
+		Args:    exactArguments("NAME"),
 	}, func(ctx context.Context, args []string) error { return m.remove(ctx, args[0]) })
 }
 
 func newClusterReplaceCommand() *cobra.Command {
-	var m membership
-	return changeCommand(&m, &cobra.Command{
+	var m membershipFlags
+	return membershipCommand(&m, &cobra.Command{
 		Use:   "replace OLD NEW=HOST:PORT",
 		Short: "Replace a node with a new node",
 		Long: `replace adds the node NEW, waits until it is a voting member, and then removes the node
@@ -182,9 +182,9 @@ OLD. If the command is interrupted, run it again to continue.
 A node that has only lost its disk needs no command: start it with an empty data
 directory.`,
 		Example: `  qiao cluster replace c d=10.0.0.4:8091`,
-		Args:    exactlyArguments("OLD", "NEW=HOST:PORT"),
+		Args:    exactArguments("OLD", "NEW=HOST:PORT"),
 	}, func(ctx context.Context, args []string) error {
-		name, address, err := nodeArgument(args[1])
+		name, address, err := parseNodeArgument(args[1])
 		if err != nil {
 			return err
 		}
@@ -196,14 +196,14 @@ directory.`,
 }
 
 func newClusterTransferCommand() *cobra.Command {
-	var m membership
-	return changeCommand(&m, &cobra.Command{
+	var m membershipFlags
+	return membershipCommand(&m, &cobra.Command{
 		Use:   "transfer NAME",
 		Short: "Transfer leadership to another node",
 		Long: `transfer makes the node NAME the leader, for example before maintenance on the current
 leader's machine. Requests wait for a few milliseconds, and none fails.`,
 		Example: `  qiao cluster transfer b`,
-		Args:    exactlyArguments("NAME"),
+		Args:    exactArguments("NAME"),
 	}, func(ctx context.Context, args []string) error {
 		if err := m.ActOnMember(ctx, args[0], operator.MemberAction{Kind: operator.PassLead, Who: operatorName()}); err != nil {
 			return err
@@ -213,8 +213,8 @@ leader's machine. Requests wait for a few milliseconds, and none fails.`,
 	})
 }
 
-// nodeArgument splits an argument of the form NAME=HOST:PORT. The server validates the name and the address.
-func nodeArgument(text string) (name, address string, err error) {
+// parseNodeArgument splits an argument of the form NAME=HOST:PORT. The server validates the name and the address.
+func parseNodeArgument(text string) (name, address string, err error) {
 	name, address, ok := strings.Cut(text, "=")
 	if !ok || name == "" || address == "" {
 		return "", "", usageError{fmt.Errorf("%q: want NAME=HOST:PORT, such as d=10.0.0.4:8091", text)}
@@ -224,12 +224,12 @@ func nodeArgument(text string) (name, address string, err error) {
 
 // add adds a node and waits until it is a voting member. If an earlier command has already added the node as a learner,
 // add only waits.
-func (m *membership) add(ctx context.Context, name, address string) error {
-	known, err := m.find(ctx, name)
+func (m *membershipFlags) add(ctx context.Context, name, address string) error {
+	existing, err := m.findMember(ctx, name)
 	if err != nil {
 		return err
 	}
-	alreadyLearner := known != nil && known.Address == address && known.Role == operator.Learner
+	alreadyLearner := existing != nil && existing.Address == address && existing.Role == operator.Learner
 	if !alreadyLearner {
 		if err := m.ActOnMember(ctx, name, operator.MemberAction{Kind: operator.AddNode, Address: address, Who: operatorName()}); err != nil {
 			return err
@@ -239,8 +239,8 @@ func (m *membership) add(ctx context.Context, name, address string) error {
 	return m.await(ctx, name, "node "+name+" is added, but has no vote yet", isLiveVoter)
 }
 
-// find returns the status of the named node, or nil if it is not a member of the cluster.
-func (m *membership) find(ctx context.Context, name string) (*operator.Member, error) {
+// findMember returns the status of the named node, or nil if it is not a member of the cluster.
+func (m *membershipFlags) findMember(ctx context.Context, name string) (*operator.Member, error) {
 	page, err := m.Members(ctx)
 	if err != nil {
 		return nil, err
@@ -253,7 +253,7 @@ func (m *membership) find(ctx context.Context, name string) (*operator.Member, e
 }
 
 // remove removes a node and waits until it no longer votes.
-func (m *membership) remove(ctx context.Context, name string) error {
+func (m *membershipFlags) remove(ctx context.Context, name string) error {
 	if err := m.ActOnMember(ctx, name, operator.MemberAction{Kind: operator.RemoveNode, Who: operatorName()}); err != nil {
 		return err
 	}
@@ -263,63 +263,63 @@ func (m *membership) remove(ctx context.Context, name string) error {
 
 // replace adds the node newName, and then removes the node oldName. It skips any step that is already done, so an
 // interrupted command can be run again.
-func (m *membership) replace(ctx context.Context, old, name, address string) error {
-	gone, err := m.find(ctx, old)
+func (m *membershipFlags) replace(ctx context.Context, oldName, newName, address string) error {
+	oldNode, err := m.findMember(ctx, oldName)
 	if err != nil {
 		return err
 	}
-	there, err := m.find(ctx, name)
+	newNode, err := m.findMember(ctx, newName)
 	if err != nil {
 		return err
 	}
-	if gone == nil && there == nil {
-		return &operator.Error{Code: operator.CodeNotFound, Message: fmt.Sprintf("no node of the cluster is called %.80q", old), Remedy: "see qiao cluster status"}
+	if oldNode == nil && newNode == nil {
+		return &operator.Error{Code: operator.CodeNotFound, Message: fmt.Sprintf("no node of the cluster is called %.80q", oldName), Remedy: "see qiao cluster status"}
 	}
 
-	alreadyAdded := there != nil && there.Address == address && there.Votes()
+	alreadyAdded := newNode != nil && newNode.Address == address && newNode.Votes()
 	if !alreadyAdded {
-		if err := m.add(ctx, name, address); err != nil {
+		if err := m.add(ctx, newName, address); err != nil {
 			return err
 		}
 	}
-	if gone == nil || gone.Role == operator.Leaving {
+	if oldNode == nil || oldNode.Role == operator.Leaving {
 		return nil
 	}
-	return m.remove(ctx, old)
+	return m.remove(ctx, oldName)
 }
 
 // These intervals control how membershipFlags.await polls a node's status and reports progress.
 const (
-	memberEvery = 200 * time.Millisecond
-	// toldEvery is the minimum interval between two progress messages.
-	toldEvery = 2 * time.Second
+	memberPollInterval = 200 * time.Millisecond
+	// memberProgressInterval is the minimum interval between two progress messages.
+	memberProgressInterval = 2 * time.Second
 )
 
 // await polls the status of the named node until done returns true, and prints progress meanwhile. done receives nil if
 // the node is not a member. After m.wait, await gives up with an error that begins with timeoutMessage. If m.wait is
 // not positive, await returns immediately.
-func (m *membership) await(ctx context.Context, name, otherwise string, done func(*operator.Member) bool) error {
+func (m *membershipFlags) await(ctx context.Context, name, timeoutMessage string, done func(*operator.Member) bool) error {
 	if m.wait <= 0 {
 		return nil
 	}
-	ticks := time.NewTicker(memberEvery)
+	ticks := time.NewTicker(memberPollInterval)
 	defer ticks.Stop()
 	began := time.Now()
-	told := time.Now()
-	said := ""
+	lastPrintedAt := time.Now()
+	lastLine := ""
 	for {
-		node, err := m.find(ctx, name)
+		node, err := m.findMember(ctx, name)
 		if err == nil && done(node) {
 			return nil
 		}
 		if time.Since(began) > m.wait {
 			return fmt.Errorf("%s after %v: the cluster goes on with it; see qiao cluster status\n%s",
-				otherwise, m.wait, howFar(name, node, err))
+				timeoutMessage, m.wait, memberProgressText(name, node, err))
 		}
-		line := howFar(name, node, err)
-		if time.Since(told) >= toldEvery && line != said {
-			told = time.Now()
-			said = line
+		line := memberProgressText(name, node, err)
+		if time.Since(lastPrintedAt) >= memberProgressInterval && line != lastLine {
+			lastPrintedAt = time.Now()
+			lastLine = line
 			fmt.Fprintln(m.progress, line)
 		}
 		select {
@@ -331,7 +331,7 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 }
 
 // memberProgressText returns a progress message for a node, given the results of findMember.
-func howFar(name string, node *operator.Member, err error) string {
+func memberProgressText(name string, node *operator.Member, err error) string {
 	switch {
 	case err != nil:
 		return "the cluster does not answer now: " + display.Escape(err.Error())
@@ -340,5 +340,5 @@ func howFar(name string, node *operator.Member, err error) string {
 	case node.Role == operator.Learner && node.Answers:
 		return fmt.Sprintf("node %s is catching up: %d log entries are missing", name, node.Behind)
 	}
-	return fmt.Sprintf("node %s at %s: %s", name, display.Escape(node.Address), stateOf(node))
+	return fmt.Sprintf("node %s at %s: %s", name, display.Escape(node.Address), memberStateText(node))
 }

@@ -34,7 +34,7 @@ type apiFlags struct {
 	// server is one address, or a comma-separated list of addresses.
 	server string
 	// configFile is the path of a server's configuration file (--config).
-	config string
+	configFile string
 	// ownNode is the advertised address of the cluster node that configFile describes. It is set only if the servers'
 	// addresses are taken from that file.
 	ownNode string
@@ -43,24 +43,24 @@ type apiFlags struct {
 	tokenFile string
 	// tls names the CA file that verifies the server, and the client's certificate and key.
 	tls certs.Files
-	// systemRoots means that the system's root CAs are trusted in addition to tls.CA.
-	systemRoots bool
+	// trustSystemRoots means that the system's root CAs are trusted in addition to tls.CA.
+	trustSystemRoots bool
 }
 
-// flags registers the shared flags on a command.
-func (a *apiFlags) flags(flags *pflag.FlagSet) {
+// addFlags registers the shared flags on a command.
+func (a *apiFlags) addFlags(flags *pflag.FlagSet) {
 	flags.StringVar(&a.server, "server", cmp.Or(os.Getenv(config.ServerEnv), "127.0.0.1:8091"),
 		"`host:port` of any node, or a comma-separated list; "+config.ServerEnv+" changes the default")
-	flags.StringVar(&a.config, "config", "",
+	flags.StringVar(&a.configFile, "config", "",
 		"read the addresses and certificates from a server's configuration `file`, unless a flag or variable sets them")
 	flags.BoolVar(&a.asJSON, "json", false, "print the result as JSON")
 	flags.StringVar(&a.tokenFile, "token-file", "", "the `file` with an access token, if the server has accounts; "+
 		"default: "+config.TokenEnv+", or the token that qiao login saved")
-	tlsFlags(flags, &a.tls)
+	addTLSFlags(flags, &a.tls)
 }
 
-// tlsFlags adds the flags of commands that connect to a server with TLS.
-func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
+// addTLSFlags adds the flags of commands that connect to a server with TLS.
+func addTLSFlags(flags *pflag.FlagSet, files *certs.Files) {
 	definitions := []struct {
 		value       *string
 		name, about string
@@ -70,25 +70,25 @@ func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
 		{&files.Key, "tls-key-file", "the `file` with the private key of --tls-cert-file"},
 	}
 	for _, f := range definitions {
-		own := config.Env("client-" + f.name)
-		servers := config.Env(f.name)
-		flags.StringVar(f.value, f.name, cmp.Or(os.Getenv(own), os.Getenv(servers)),
-			f.about+"; default: "+own+", or the server's "+servers)
+		clientEnv := config.Env("client-" + f.name)
+		serverEnv := config.Env(f.name)
+		flags.StringVar(f.value, f.name, cmp.Or(os.Getenv(clientEnv), os.Getenv(serverEnv)),
+			f.about+"; default: "+clientEnv+", or the server's "+serverEnv)
 	}
 }
 
 // open creates a.Client. Call it after the flags are parsed. With --config, addresses and certificates that the user
 // has not specified are taken from that file.
 func (a *apiFlags) open(flags *pflag.FlagSet) (err error) {
-	if a.config != "" {
-		loaded, err := config.Load(config.Sources{File: a.config, Environ: os.Environ()})
+	if a.configFile != "" {
+		loaded, err := config.Load(config.Sources{File: a.configFile, Environ: os.Environ()})
 		if err != nil {
 			return configError{err}
 		}
-		if !namesServer(flags) {
-			a.takeServers(loaded.Config)
+		if !serverSpecified(flags) {
+			a.useConfiguredServers(loaded.Config)
 		}
-		a.takeCertificates(&loaded.TLS)
+		a.useConfiguredCertificates(&loaded.TLS)
 	}
 	a.Client, err = a.connect(a.server)
 	return err
@@ -97,14 +97,14 @@ func (a *apiFlags) open(flags *pflag.FlagSet) (err error) {
 // configError wraps an error in the configuration file given with --config.
 type configError struct{ error }
 
-// namesServer reports whether the user has specified a server, by flag or by environment variable.
-func namesServer(flags *pflag.FlagSet) bool {
+// serverSpecified reports whether the user has specified a server, by flag or by environment variable.
+func serverSpecified(flags *pflag.FlagSet) bool {
 	return flags.Changed("server") || os.Getenv(config.ServerEnv) != ""
 }
 
-// takeServers sets a.server from a server's configuration. The list starts with the configured server itself, if cfg
+// useConfiguredServers sets a.server from a server's configuration. The list starts with the configured server itself, if cfg
 // identifies it, followed by the other nodes of its cluster.
-func (a *apiFlags) takeServers(cfg config.Config) {
+func (a *apiFlags) useConfiguredServers(cfg config.Config) {
 	var servers []string
 	if own, err := daemon.ForCluster(cfg, slog.New(slog.DiscardHandler)); err == nil {
 		host, port, _ := net.SplitHostPort(own.Listen) // config.Load has validated it
@@ -127,8 +127,8 @@ func (a *apiFlags) takeServers(cfg config.Config) {
 	a.server = strings.Join(servers, ",")
 }
 
-// takeCertificates copies certificate paths from a server's TLS settings, for the TLS flags that the user has not set.
-func (a *apiFlags) takeCertificates(t *config.TLS) {
+// useConfiguredCertificates copies certificate paths from a server's TLS settings, for the TLS flags that the user has not set.
+func (a *apiFlags) useConfiguredCertificates(t *config.TLS) {
 	if !t.On() || strings.HasPrefix(a.server, "http://") {
 		return
 	}
@@ -136,14 +136,14 @@ func (a *apiFlags) takeCertificates(t *config.TLS) {
 	// of a command-line flag, which the file does not show. So also present it if the user has set no TLS flag and the
 	// key is readable.
 	noTLSFlags := a.tls == certs.Files{}
-	present := t.ClientCertificates || (noTLSFlags && isReadable(t.KeyFile))
+	useServerCert := t.ClientCertificates || (noTLSFlags && isReadable(t.KeyFile))
 	if a.tls.CA == "" {
 		// Without a CA file, trust the server's certificate directly. Other nodes, or a proxy, may have a certificate
 		// from a public CA, so the system's roots may be needed too.
 		a.tls.CA = cmp.Or(t.CAFile, t.CertFile)
-		a.systemRoots = t.CAFile == "" || a.tls.Cert != "" || strings.HasPrefix(a.server, "https://")
+		a.trustSystemRoots = t.CAFile == "" || a.tls.Cert != "" || strings.HasPrefix(a.server, "https://")
 	}
-	if present && a.tls.Cert == "" && a.tls.Key == "" {
+	if useServerCert && a.tls.Cert == "" && a.tls.Key == "" {
 		a.tls.Cert = t.CertFile
 		a.tls.Key = t.KeyFile
 	}
@@ -166,7 +166,7 @@ func (a *apiFlags) connect(list string) (*operator.Client, error) {
 	if len(servers) == 0 {
 		return nil, usageError{fmt.Errorf("--server %q: want host:port", list)}
 	}
-	token, err := a.tokenFor()
+	token, err := a.accessToken()
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (a *apiFlags) connect(list string) (*operator.Client, error) {
 	}
 	urls := make([]string, len(servers))
 	for i, server := range servers {
-		urls[i], err = a.urlOf(server)
+		urls[i], err = a.baseURL(server)
 		if err != nil {
 			return nil, usageError{err}
 		}
@@ -190,8 +190,8 @@ func (a *apiFlags) connect(list string) (*operator.Client, error) {
 	}, nil
 }
 
-// urlOf returns the base URL of a server.
-func (a *apiFlags) urlOf(server string) (string, error) {
+// baseURL returns the base URL of a server.
+func (a *apiFlags) baseURL(server string) (string, error) {
 	secure := a.tls != certs.Files{}
 	scheme := "http://"
 	switch {
@@ -210,7 +210,7 @@ func (a *apiFlags) urlOf(server string) (string, error) {
 	return strings.TrimSuffix(u.String(), "/"), nil
 }
 
-// transport returns an HTTP transport that uses the configured certificates. If a.systemRoots is set and the server's
+// transport returns an HTTP transport that uses the configured certificates. If a.trustSystemRoots is set and the server's
 // CA is unknown, the transport dials again with the system's root CAs.
 func (a *apiFlags) transport() (http.RoundTripper, error) {
 	if a.tls == (certs.Files{}) {
@@ -222,10 +222,10 @@ func (a *apiFlags) transport() (http.RoundTripper, error) {
 	}
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		nc, err := source.Dial(ctx, network, address)
-		if a.systemRoots && errors.As(err, new(x509.UnknownAuthorityError)) {
-			public := source.Client("")
-			public.RootCAs = nil // nil selects the system's root CAs
-			return certs.Dial(ctx, new(net.Dialer), public, network, address)
+		if a.trustSystemRoots && errors.As(err, new(x509.UnknownAuthorityError)) {
+			tlsConfig := source.Client("")
+			tlsConfig.RootCAs = nil // nil selects the system's root CAs
+			return certs.Dial(ctx, new(net.Dialer), tlsConfig, network, address)
 		}
 		return nc, err
 	}

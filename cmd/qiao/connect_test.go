@@ -22,7 +22,7 @@ func secureCluster(t *testing.T) (c *clusterProcesses, authority *certs.Authorit
 	require.NoError(t, authority.Issue("server", []string{"127.0.0.1"}, time.Hour))
 	require.NoError(t, authority.Issue("ops", nil, time.Hour))
 	c, file = newCluster(t), authority.Path("qiao.yaml")
-	c.more = []string{"--config", file}
+	c.extraFlags = []string{"--config", file}
 	require.NoError(t, os.WriteFile(file, fmt.Appendf(nil,
 		"cluster.nodes: %s\ntls: {cert-file: %s, key-file: %s, ca-file: %s, client-certificates: true}\n",
 		c.nodes, authority.Path("server.crt"), authority.Path("server.key"), authority.Path("ca.crt")), 0o600))
@@ -43,13 +43,13 @@ func TestCommandsFindTheClusterOfAFile(t *testing.T) {
 	t.Parallel()
 	c, authority, file := secureCluster(t)
 	c.startAll()
-	a, b := c.all["a"].address, c.all["b"].address
-	for _, p := range c.all {
+	a, b := c.running["a"].address, c.running["b"].address
+	for _, p := range c.running {
 		eventuallyPrints(t, "server "+p.address+": ready", "doctor", "--config", file)
 	}
 	eventuallyPrints(t, "server "+b+": ready", "doctor", "--config", file, "--server", b)
 
-	c.all["a"].kill()
+	c.running["a"].kill()
 	eventuallyPrints(t, "PROBLEM node "+a, "doctor", "--config", file)
 	eventuallyPrints(t, "no open transaction", "tx", "list", "--config", file)
 	eventuallyPrints(t, "follower", "cluster", "status", "--config", file, "--server", a+", "+b,
@@ -58,13 +58,13 @@ func TestCommandsFindTheClusterOfAFile(t *testing.T) {
 	t.Log("a new node has a certificate for another host")
 	require.NoError(t, authority.Issue("other", []string{"other.test"}, time.Hour))
 	d := "d=" + testenv.FreeAddress(t)
-	c.nodes, c.data["d"] = c.nodes+","+d, t.TempDir()
-	c.more = append(c.more, "--tls-cert-file", authority.Path("other.crt"), "--tls-key-file", authority.Path("other.key"))
+	c.nodes, c.dataDirs["d"] = c.nodes+","+d, t.TempDir()
+	c.extraFlags = append(c.extraFlags, "--tls-cert-file", authority.Path("other.crt"), "--tls-key-file", authority.Path("other.key"))
 	began := time.Now()
 	c.start("d")
 	eventuallyPrints(t, "failed to verify certificate", "cluster", "replace", "a", d, "--config", file, "--wait", "1s")
-	c.all["d"].kill()
-	log := c.all["d"].stderr.String()
+	c.running["d"].kill()
+	log := c.running["d"].stderr.String()
 	require.Contains(t, log, "not valid for this node's address")
 	require.LessOrEqual(t, strings.Count(log, "bad certificate"), 1+int(time.Since(began).Minutes()))
 }
@@ -76,20 +76,20 @@ func TestTheCommandsCertificateIsNotTheServers(t *testing.T) {
 			t.Setenv(prefix+name+"_FILE", authority.Path(file))
 		}
 	}
-	c.more = append(c.more, "--cluster-nodes", strings.Split(c.nodes, ",")[0]) // a single node, so that it can respond without the others
+	c.extraFlags = append(c.extraFlags, "--cluster-nodes", strings.Split(c.nodes, ",")[0]) // a single node, so that it can respond without the others
 	export(t, "QIAO_CLIENT_TLS_")
 	c.start("a")
-	eventuallyPrints(t, "leader  ", "cluster", "status", "--server", c.all["a"].address)
+	eventuallyPrints(t, "leader  ", "cluster", "status", "--server", c.running["a"].address)
 
 	for _, name := range []string{"CA", "CERT", "KEY"} {
 		t.Setenv("QIAO_CLIENT_TLS_"+name+"_FILE", "")
 	}
 	export(t, "QIAO_TLS_")
-	eventuallyPrints(t, "leader  ", "cluster", "status", "--server", c.all["a"].address)
+	eventuallyPrints(t, "leader  ", "cluster", "status", "--server", c.running["a"].address)
 	_, err := command("server", "--config", file, "--cluster-node", "a", "--data", t.TempDir())
 	require.ErrorContains(t, err, "ops.crt (set by QIAO_TLS_CERT_FILE) is not for servers")
-	c.all["a"].kill()
-	require.NotContains(t, c.all["a"].stderr.String(), "QIAO_CLIENT_TLS")
+	c.running["a"].kill()
+	require.NotContains(t, c.running["a"].stderr.String(), "QIAO_CLIENT_TLS")
 }
 
 func TestDoctorAsksNoServerForAnInvalidFile(t *testing.T) {
@@ -102,9 +102,9 @@ func TestDoctorAsksNoServerForAnInvalidFile(t *testing.T) {
 func TestAListOfServersUsesTheTokenOfAny(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
-	_, err := keepToken("b:8091", "secret")
+	_, err := saveToken("b:8091", "secret")
 	require.NoError(t, err)
-	token, err := (&apiFlags{server: "a:8091,b:8091"}).tokenFor()
+	token, err := (&apiFlags{server: "a:8091,b:8091"}).accessToken()
 	require.NoError(t, err)
 	require.Equal(t, "secret", token)
 }

@@ -14,7 +14,7 @@ const shopCommand = "shop"
 
 // newDemoCommand returns the "qiao demo" command. executable returns the path of the program that the demo starts for
 // its coordinator and services.
-func newDemoCommand(self func() (string, error)) *cobra.Command {
+func newDemoCommand(executable func() (string, error)) *cobra.Command {
 	var cfg play.Crowd
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -34,10 +34,10 @@ they agree, the last line is "consistent: yes". Otherwise it prints the differen
   qiao demo --mysql 'root:secret@tcp(127.0.0.1:3306)/'`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := positiveFlags(cmd, "orders", "concurrency"); err != nil {
+			if err := rejectZeroFlags(cmd, "orders", "concurrency"); err != nil {
 				return err
 			}
-			program, err := self()
+			program, err := executable()
 			if err != nil {
 				return err
 			}

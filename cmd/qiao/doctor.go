@@ -64,7 +64,7 @@ With --dsn, it checks a service's database for:
 		Args: noArguments,
 		RunE: d.run,
 	}
-	d.flags(cmd.Flags())
+	d.addFlags(cmd.Flags())
 	cmd.Flags().StringVar(&d.driver, "driver", "", "the driver for --dsn: "+driverUsage)
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "check this `database`; give the DSN that the service uses")
 	cmd.Flags().StringVar(&d.trustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
@@ -86,7 +86,7 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 		if err := checkDatabase(d.driver, d.dsn); err != nil {
 			return err
 		}
-		if err := existingFile(d.driver, d.dsn); err != nil {
+		if err := checkSQLiteFileExists(d.driver, d.dsn); err != nil {
 			return err
 		}
 	}
@@ -96,15 +96,15 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 		OwnNode:         d.ownNode,
 		Client:          d.Client,
 		Connect:         d.connect,
-		File:            d.config,
+		File:            d.configFile,
 		Driver:          d.driver,
 		DSN:             d.dsn,
 		TrustedTriggers: d.trustedTriggers,
 		IgnoreHazards:   d.ignoreHazards,
-		Progress:        countProgress(cmd.ErrOrStderr(), "checking tables"),
-		RecordProgress:  countProgress(cmd.ErrOrStderr(), checkingRecords),
+		Progress:        newProgressPrinter(cmd.ErrOrStderr(), "checking tables"),
+		RecordProgress:  newProgressPrinter(cmd.ErrOrStderr(), undoProgressLabel),
 	})
-	return d.report(cmd.OutOrStdout(), findings)
+	return d.printFindings(cmd.OutOrStdout(), findings)
 }
 
 // openClient creates d.Client like apiFlags.open, but tolerates an invalid configuration file, which doctor reports
@@ -115,7 +115,7 @@ func (d *doctorFlags) openClient(cmd *cobra.Command) error {
 	if !errors.As(err, new(configError)) {
 		return err
 	}
-	if !namesServer(cmd.Flags()) {
+	if !serverSpecified(cmd.Flags()) {
 		return nil
 	}
 	d.Client, err = d.connect(d.server)
@@ -136,22 +136,22 @@ func (d *doctorFlags) chooseServer(ctx context.Context) string {
 	return d.server
 }
 
-// checkingRecords labels the progress messages printed while the coordinator is asked about undo records.
-const checkingRecords = "asking for the transactions in undo_log"
+// undoProgressLabel labels the progress messages printed while the coordinator is asked about undo records.
+const undoProgressLabel = "asking for the transactions in undo_log"
 
-// countProgress returns a progress callback that prints a line after every 500 items. For very large totals, it prints
+// newProgressPrinter returns a progress callback that prints a line after every 500 items. For very large totals, it prints
 // a line after roughly every twentieth of the items.
-func countProgress(out io.Writer, activity string) func(done, all int) {
-	return func(done, all int) {
-		step := 500 * max(1, all/10_000)
-		if all > step && done%step == 0 {
-			fmt.Fprintf(out, "%s: %d of %d\n", activity, done, all)
+func newProgressPrinter(out io.Writer, activity string) func(done, total int) {
+	return func(done, total int) {
+		step := 500 * max(1, total/10_000)
+		if total > step && done%step == 0 {
+			fmt.Fprintf(out, "%s: %d of %d\n", activity, done, total)
 		}
 	}
 }
 
-// report prints the findings. It returns errUnhealthy if any finding is a problem.
-func (d *doctorFlags) report(out io.Writer, findings []doctor.Finding) error {
+// printFindings prints the findings. It returns errUnhealthy if any finding is a problem.
+func (d *doctorFlags) printFindings(out io.Writer, findings []doctor.Finding) error {
 	healthy := true
 	for _, f := range findings {
 		healthy = healthy && f.OK
@@ -184,10 +184,10 @@ func printFinding(out io.Writer, f doctor.Finding) {
 	for _, e := range f.Examples {
 		fmt.Fprintf(out, "        %s %s %s: %s\n", e.At.Format(time.RFC3339),
 			display.Escape(cmp.Or(e.Application, "-")), display.Escape(cmp.Or(e.XID, "-")), display.Escape(e.Cause))
-		printSubject(out, "            ", &e.HazardSubject)
+		printHazardSubject(out, "            ", &e.HazardSubject)
 	}
 	for _, r := range f.Records {
-		fmt.Fprintf(out, "        %s %s branch %d: %s\n", display.Escape(r.Written), display.Escape(r.XID), r.Branch, display.Escape(statusText(r)))
+		fmt.Fprintf(out, "        %s %s branch %d: %s\n", display.Escape(r.Written), display.Escape(r.XID), r.Branch, display.Escape(undoRecordStatusText(r)))
 	}
 	if f.Remedy != "" {
 		fmt.Fprintf(out, "        → %s\n", display.Escape(f.Remedy))

@@ -15,24 +15,24 @@ import (
 )
 
 // serviceDatabase is a service's database with an undo table.
-type examined struct {
+type serviceDatabase struct {
 	t           *testing.T
 	db          *sql.DB
 	driver, dsn string
 }
 
-func examine(t *testing.T, driver, dsn string) *examined {
+func examine(t *testing.T, driver, dsn string) *serviceDatabase {
 	db, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = db.Close() })
-	e := &examined{t, db, driver, dsn}
+	e := &serviceDatabase{t, db, driver, dsn}
 	e.exec("CREATE TABLE acct (id int PRIMARY KEY, n int)", "CREATE TABLE tally (id int PRIMARY KEY, n int)")
 	_, err = undoTable("--driver", driver, "--dsn", dsn)
 	require.NoError(t, err)
 	return e
 }
 
-func examineEach(t *testing.T, test func(*testing.T, *examined)) {
+func examineEach(t *testing.T, test func(*testing.T, *serviceDatabase)) {
 	testenv.Together(t, map[string]func(*testing.T){
 		"MariaDB":    func(t *testing.T) { test(t, examine(t, "mysql", testenv.MariaDB(t))) },
 		"MySQL":      func(t *testing.T) { test(t, examine(t, "mysql", testenv.MySQL(t))) },
@@ -41,7 +41,7 @@ func examineEach(t *testing.T, test func(*testing.T, *examined)) {
 	})
 }
 
-func (e *examined) exec(statements ...string) {
+func (e *serviceDatabase) exec(statements ...string) {
 	for _, statement := range statements {
 		_, err := e.db.Exec(statement)
 		require.NoError(e.t, err, statement)
@@ -50,7 +50,7 @@ func (e *examined) exec(statements ...string) {
 
 // doctor runs "qiao doctor" on the database, and returns its output. It ignores the exit code, because on a shared
 // database server, the locks of other tests are reported as problems.
-func (e *examined) doctor(server *serverProcess, flags ...string) string {
+func (e *serviceDatabase) doctor(server *serverProcess, flags ...string) string {
 	out, _ := command("doctor", append([]string{"--server", server.address, "--driver", e.driver, "--dsn", e.dsn}, flags...)...)
 	return out
 }
@@ -58,7 +58,7 @@ func (e *examined) doctor(server *serverProcess, flags ...string) string {
 func TestDoctorListsTheTablesThatATRefuses(t *testing.T) {
 	t.Parallel()
 	server := startServerProcess(t, t.TempDir())
-	examineEach(t, func(t *testing.T, e *examined) {
+	examineEach(t, func(t *testing.T, e *serviceDatabase) {
 		require.Contains(t, e.doctor(server), "ok      tables:")
 		body := "BEGIN UPDATE tally SET n = n + 1; END"
 		if e.driver == "pgx" {
@@ -131,7 +131,7 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 	server = startServerProcess(t, dir)         // restarts on a different listen address
 	other := startServerProcess(t, t.TempDir()) // a second cluster with the same advertised address
 	foreign := other.client("db").begin(time.Hour)
-	examineEach(t, func(t *testing.T, e *examined) {
+	examineEach(t, func(t *testing.T, e *serviceDatabase) {
 		const now, longAgo = "CURRENT_TIMESTAMP", "'2020-01-01 00:00:00'"
 		record := func(x string, status int, created string) {
 			e.exec(fmt.Sprintf("INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) "+

@@ -9,10 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/duration"
 )
 
-// widenDurations makes the duration flags of cmd and its subcommands accept the same syntax as the server's settings,
+// extendDurationFlags makes the duration flags of cmd and its subcommands accept the same syntax as the server's settings,
 // such as 7d.
-func widenDurations(cmd *cobra.Command) {
-	widen := func(f *pflag.Flag) {
+func extendDurationFlags(cmd *cobra.Command) {
+	extend := func(f *pflag.Flag) {
 		if f.Value.Type() != "duration" {
 			return
 		}
@@ -22,11 +22,11 @@ func widenDurations(cmd *cobra.Command) {
 		}
 	}
 	if cmd.Name() != "server" { // the server's flags already use this syntax
-		cmd.Flags().VisitAll(widen)
-		cmd.PersistentFlags().VisitAll(widen)
+		cmd.Flags().VisitAll(extend)
+		cmd.PersistentFlags().VisitAll(extend)
 	}
 	for _, sub := range cmd.Commands() {
-		widenDurations(sub)
+		extendDurationFlags(sub)
 	}
 }
 

@@ -46,7 +46,7 @@ of an amount decides whether the counter goes up or down.`,
   qiao explain --dsn shop.db "INSERT INTO paid VALUES (1, 20)"`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			args, err := parseAroundSQL(cmd, args)
+			args, err := parseFlagsAroundSQL(cmd, args)
 			if err != nil {
 				return cmd.FlagErrorFunc()(cmd, err)
 			}
@@ -56,28 +56,28 @@ of an amount decides whether the counter goes up or down.`,
 			if cfg.DSN == "" || len(args) == 0 {
 				return usageError{errors.New("give the database with --dsn, and one statement in quotes")}
 			}
-			cfg.Driver = cmp.Or(cfg.Driver, driverOf(cfg.DSN))
+			cfg.Driver = cmp.Or(cfg.Driver, guessDriver(cfg.DSN))
 			if err := checkDatabase(cfg.Driver, cfg.DSN); err != nil {
 				return err
 			}
-			if err := existingFile(cfg.Driver, cfg.DSN); err != nil {
+			if err := checkSQLiteFileExists(cfg.Driver, cfg.DSN); err != nil {
 				return err
 			}
 
-			e, err := explainFor(cmd.Context(), target, cfg, args[0], sqlArguments(args[1:]))
-			if e.Refusal != "" {
+			explanation, err := explainStatement(cmd.Context(), target, cfg, args[0], sqlArguments(args[1:]))
+			if explanation.Refusal != "" {
 				if err == nil && asJSON {
-					_ = json.NewEncoder(cmd.OutOrStdout()).Encode(e) // the refusal is the error to report
+					_ = json.NewEncoder(cmd.OutOrStdout()).Encode(explanation) // the refusal is the error to report
 				}
-				return errors.New(display.Escape(e.Refusal))
+				return errors.New(display.Escape(explanation.Refusal))
 			}
 			if err != nil {
 				return err
 			}
 			if asJSON {
-				return json.NewEncoder(cmd.OutOrStdout()).Encode(e)
+				return json.NewEncoder(cmd.OutOrStdout()).Encode(explanation)
 			}
-			return printExplanation(cmd.OutOrStdout(), e)
+			return printExplanation(cmd.OutOrStdout(), explanation)
 		},
 	}
 	flags := cmd.Flags()
@@ -94,15 +94,15 @@ of an amount decides whether the counter goes up or down.`,
 // begin with a comment, as sqlc's statements do.
 var sqlWithDash = regexp.MustCompile(`^(--[^=]*\s|--\W|-\.?\d)`)
 
-// parseAroundSQL parses the flags in args, and returns the positional arguments. It temporarily adds a prefix to
+// parseFlagsAroundSQL parses the flags in args, and returns the positional arguments. It temporarily adds a prefix to
 // arguments that match sqlWithDash, so that the flag parser does not treat them as flags.
-func parseAroundSQL(cmd *cobra.Command, args []string) (rest []string, err error) {
+func parseFlagsAroundSQL(cmd *cobra.Command, args []string) (positional []string, err error) {
 	const mask = "\x00" // cannot occur in a command-line argument
 	args = slices.Clone(args)
 	for i := 0; i < len(args); i++ {
-		name, long := strings.CutPrefix(args[i], "--")
+		name, isLongFlag := strings.CutPrefix(args[i], "--")
 		flag := cmd.Flags().Lookup(name)
-		takesValue := long && flag != nil && flag.NoOptDefVal == ""
+		takesValue := isLongFlag && flag != nil && flag.NoOptDefVal == ""
 		if takesValue {
 			i++ // skip the flag's value
 		} else if sqlWithDash.MatchString(args[i]) {
@@ -111,14 +111,14 @@ func parseAroundSQL(cmd *cobra.Command, args []string) (rest []string, err error
 	}
 	err = cmd.Flags().Parse(args)
 	for _, arg := range cmd.Flags().Args() {
-		rest = append(rest, strings.TrimPrefix(arg, mask))
+		positional = append(positional, strings.TrimPrefix(arg, mask))
 	}
-	return rest, err
+	return positional, err
 }
 
-// explainFor returns AT's plan for a statement. If target and counters are given, it also asks the coordinator at
+// explainStatement returns AT's plan for a statement. If target and counters are given, it also asks the coordinator at
 // target whether it supports shared locks. If not, it adds a note that the locks on counters will be exclusive.
-func explainFor(ctx context.Context, target string, cfg datasource.Config, query string, args []any) (at.Explanation, error) {
+func explainStatement(ctx context.Context, target string, cfg datasource.Config, query string, args []any) (at.Explanation, error) {
 	var notes []string
 	if target != "" && cfg.Counters != "" {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -137,8 +137,8 @@ func explainFor(ctx context.Context, target string, cfg datasource.Config, query
 	return e, err
 }
 
-// driverOf guesses the driver from the form of a DSN.
-func driverOf(dsn string) string {
+// guessDriver guesses the driver from the form of a DSN.
+func guessDriver(dsn string) string {
 	switch {
 	case strings.HasPrefix(dsn, "postgres://"), strings.HasPrefix(dsn, "postgresql://"), strings.Contains(dsn, "dbname="):
 		return "pgx"
@@ -184,7 +184,7 @@ func printExplanation(out io.Writer, e at.Explanation) error {
 	section("notes", e.Notes...)
 	if e.Counters != "" {
 		section("hot rows", `if its rows are contended, add "`+e.Counters+`" to Config.Counters to share them (docs/counters.md)`)
-		section("", sentences(e.CounterCondition)...)
+		section("", splitSentences(e.CounterCondition)...)
 	}
 	_, err := io.WriteString(out, b.String())
 	return err

@@ -15,7 +15,7 @@ See protocol/FRAME.md for the objects that it prints and reads.`,
   qiao frame proxy 127.0.0.1:8092 127.0.0.1:8091`,
 		// The maximum edit distance at which a subcommand is suggested for a typo.
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newFrameDecodeCommand(), newFrameEncodeCommand(), newFrameProxyCommand())

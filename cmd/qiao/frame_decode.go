@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/wiretext"
 )
 
-// maxLine is the maximum length of an input line, in bytes. It fits the largest frame in hex, with room to spare.
-const maxLine = 64 << 20
+// maxLineBytes is the maximum length of an input line, in bytes. It fits the largest frame in hex, with room to spare.
+const maxLineBytes = 64 << 20
 
 func newFrameDecodeCommand() *cobra.Command {
 	return &cobra.Command{
@@ -41,7 +41,7 @@ capture, from the start of that direction of the connection.`,
   tcpdump -i any -U -w - tcp port 8091 | qiao frame decode`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			d := frameDecoder{out: newObjectWriter(cmd.OutOrStdout())}
+			d := frameDecoder{out: newJSONLineEncoder(cmd.OutOrStdout())}
 			if err := d.run(bufio.NewReaderSize(cmd.InOrStdin(), 64<<10), cmd.ErrOrStderr()); err != nil {
 				return err
 			}
@@ -53,8 +53,8 @@ capture, from the start of that direction of the connection.`,
 	}
 }
 
-// origin records where and when a frame was seen. Each command sets only the fields that apply to its input.
-type origin struct {
+// frameOrigin records where and when a frame was seen. Each command sets only the fields that apply to its input.
+type frameOrigin struct {
 	Time       string `json:"time,omitempty"`
 	Connection int    `json:"connection,omitempty"`
 	Direction  string `json:"direction,omitempty"`
@@ -65,24 +65,24 @@ type origin struct {
 
 // frameObject is the JSON object printed for a decoded frame.
 type frameObject struct {
-	origin
+	frameOrigin
 	*wiretext.Frame
 }
 
 // failureObject is the JSON object printed for a frame that cannot be decoded.
 type failureObject struct {
-	origin
+	frameOrigin
 	Error  string `json:"error"`
 	Offset int64  `json:"offset"`
 }
 
-// failureOf builds the failureObject for p. The offset points to the invalid byte if err identifies it, and otherwise
+// newFailureObject builds the failureObject for p. The offset points to the invalid byte if err identifies it, and otherwise
 // to the start of p.
-func failureOf(o origin, p wiretap.Piece, err error) failureObject {
+func newFailureObject(o frameOrigin, p wiretap.Piece, err error) failureObject {
 	offset := p.Offset
-	var where *rpc.FrameError
-	if errors.As(err, &where) {
-		offset += int64(where.Offset)
+	var frameErr *rpc.FrameError
+	if errors.As(err, &frameErr) {
+		offset += int64(frameErr.Offset)
 	}
 	return failureObject{o, err.Error(), offset}
 }
@@ -90,8 +90,8 @@ func failureOf(o origin, p wiretap.Piece, err error) failureObject {
 // timeText formats a time for JSON output, with microsecond precision.
 func timeText(t time.Time) string { return t.Format("2006-01-02T15:04:05.000000Z07:00") }
 
-// newObjectWriter returns an encoder that writes one JSON object per line, without HTML escaping.
-func newObjectWriter(w io.Writer) *json.Encoder {
+// newJSONLineEncoder returns an encoder that writes one JSON object per line, without HTML escaping.
+func newJSONLineEncoder(w io.Writer) *json.Encoder {
 	e := json.NewEncoder(w)
 	e.SetEscapeHTML(false)
 	return e
@@ -103,76 +103,76 @@ type frameDecoder struct {
 	out             *json.Encoder
 	translator      wiretext.Translator
 	decoded, failed int
-	err             error // errors from writing the output
+	writeErr        error // errors from writing the output
 }
 
 // run detects whether the input is a packet capture or hex text, and decodes it. The summary of a capture is written to
 // stderr.
-func (d *frameDecoder) run(in *bufio.Reader, notes io.Writer) error {
-	start, err := in.Peek(4)
+func (d *frameDecoder) run(in *bufio.Reader, stderr io.Writer) error {
+	magic, err := in.Peek(4)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("standard input: %w", err)
 	}
-	if pcap.IsFile(start) {
-		return d.capture(in, notes)
+	if pcap.IsFile(magic) {
+		return d.decodeCapture(in, stderr)
 	}
-	return d.lines(in)
+	return d.decodeHexLines(in)
 }
 
-// piece decodes and prints one piece of a byte stream. A piece is either a complete frame or an error found while
+// decodePiece decodes and prints one piece of a byte stream. A piece is either a complete frame or an error found while
 // splitting the stream into frames.
-func (d *frameDecoder) piece(o origin, p wiretap.Piece) {
+func (d *frameDecoder) decodePiece(o frameOrigin, p wiretap.Piece) {
 	if p.Err != nil {
-		d.fail(failureOf(o, p, p.Err))
+		d.printFailure(newFailureObject(o, p, p.Err))
 		return
 	}
 	f, err := d.translator.Decode(p.Frame)
 	if err != nil {
-		d.fail(failureOf(o, p, err))
+		d.printFailure(newFailureObject(o, p, err))
 		return
 	}
 	d.decoded++
-	d.err = errors.Join(d.err, d.out.Encode(frameObject{o, f}))
+	d.writeErr = errors.Join(d.writeErr, d.out.Encode(frameObject{o, f}))
 }
 
-func (d *frameDecoder) fail(o failureObject) {
+func (d *frameDecoder) printFailure(o failureObject) {
 	d.failed++
-	d.err = errors.Join(d.err, d.out.Encode(o))
+	d.writeErr = errors.Join(d.writeErr, d.out.Encode(o))
 }
 
-// lines decodes hex input, one line at a time.
-func (d *frameDecoder) lines(in io.Reader) error {
+// decodeHexLines decodes hex input, one line at a time.
+func (d *frameDecoder) decodeHexLines(in io.Reader) error {
 	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxLineBytes)
 	number := 0
 	for lines.Scan() {
-		if d.err != nil {
+		if d.writeErr != nil {
 			break // the output cannot be written
 		}
 		number++
-		d.line(number, lines.Text())
+		d.decodeHexLine(number, lines.Text())
 	}
 	if err := lines.Err(); err != nil {
 		return lineError(number+1, err)
 	}
-	return d.err
+	return d.writeErr
 }
 
 // lineError adds the line number to an error from reading standard input, and a hint if the line was too long.
 func lineError(number int, err error) error {
 	if errors.Is(err, bufio.ErrTooLong) {
-		err = fmt.Errorf("%w: the line is too large (over %d MiB); give one frame on each line", err, maxLine>>20)
+		err = fmt.Errorf("%w: the line is too large (over %d MiB); give one frame on each line", err, maxLineBytes>>20)
 	}
 	return fmt.Errorf("standard input, line %d: %w", number, err)
 }
 
-// line decodes the frames in one line of hex. If the hex is invalid, it still prints the complete frames that precede
+// decodeHexLine decodes the frames in one line of hex. If the hex is invalid, it still prints the complete frames that precede
 // the error.
-func (d *frameDecoder) line(number int, text string) {
-	o := origin{Line: number}
+func (d *frameDecoder) decodeHexLine(number int, text string) {
+	o := frameOrigin{Line: number}
 	digits := strings.Join(strings.Fields(text), "")
-	b := make([]byte, hex.DecodedLen(len(digits)))
-	n, err := hex.Decode(b, []byte(digits))
+	data := make([]byte, hex.DecodedLen(len(digits)))
+	n, err := hex.Decode(data, []byte(digits))
 	switch {
 	case errors.Is(err, hex.ErrLength):
 		err = fmt.Errorf("an odd number of hex digits, %d: two make a byte", len(digits))
@@ -183,21 +183,21 @@ func (d *frameDecoder) line(number int, text string) {
 	}
 
 	var stream wiretap.Stream
-	show := func(p wiretap.Piece) { d.piece(o, p) }
-	stream.Feed(b[:n], show)
+	show := func(p wiretap.Piece) { d.decodePiece(o, p) }
+	stream.Feed(data[:n], show)
 	if err != nil {
-		d.fail(failureObject{o, err.Error(), int64(n)})
+		d.printFailure(failureObject{o, err.Error(), int64(n)})
 		return
 	}
 	stream.Close(show)
 }
 
-// capture decodes the frames in a pcap or pcapng file. Each direction of a TCP connection is treated as a separate
+// decodeCapture decodes the frames in a pcap or pcapng file. Each direction of a TCP connection is treated as a separate
 // stream.
-func (d *frameDecoder) capture(in io.Reader, notes io.Writer) error {
+func (d *frameDecoder) decodeCapture(in io.Reader, stderr io.Writer) error {
 	type direction struct{ from, to netip.AddrPort }
 	streams := make(map[direction]*wiretap.Stream)
-	foreign := 0
+	foreignStreams := 0
 	counts, err := pcap.Read(in, func(data pcap.Data) {
 		key := direction{data.From, data.To}
 		stream := streams[key]
@@ -205,13 +205,13 @@ func (d *frameDecoder) capture(in io.Reader, notes io.Writer) error {
 			stream = new(wiretap.Stream)
 			streams[key] = stream
 		}
-		o := origin{Time: timeText(data.At.UTC()), From: data.From.String(), To: data.To.String()}
+		o := frameOrigin{Time: timeText(data.At.UTC()), From: data.From.String(), To: data.To.String()}
 		show := func(p wiretap.Piece) {
 			if errors.Is(p.Err, wiretap.ErrForeign) {
-				foreign++ // other programs' connections may be captured too
+				foreignStreams++ // other programs' connections may be captured too
 				return
 			}
-			d.piece(o, p)
+			d.decodePiece(o, p)
 		}
 		if data.Gap {
 			stream.Skip(data.Missing, show)
@@ -223,7 +223,7 @@ func (d *frameDecoder) capture(in io.Reader, notes io.Writer) error {
 		}
 	})
 
-	fmt.Fprintf(notes, "%d packets; %d of them are not TCP over IP, or fragments; %d directions of connections speak another protocol\n",
-		counts.Packets, counts.Other, foreign)
-	return errors.Join(err, d.err)
+	fmt.Fprintf(stderr, "%d packets; %d of them are not TCP over IP, or fragments; %d directions of connections speak another protocol\n",
+		counts.Packets, counts.Other, foreignStreams)
+	return errors.Join(err, d.writeErr)
 }

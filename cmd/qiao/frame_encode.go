@@ -36,33 +36,33 @@ the exit code is 1.`,
 
 // encodeFrames reads one JSON object per line from in, and writes each as a hex frame to out. It reports invalid
 // objects to stderr and continues, but returns an error at the end.
-func encodeFrames(in io.Reader, out, notes io.Writer) error {
+func encodeFrames(in io.Reader, out, stderr io.Writer) error {
 	lines := bufio.NewScanner(in)
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxLineBytes)
 	var translator wiretext.Translator
-	var b []byte
-	number := 0
+	var frame []byte
+	lineNumber := 0
 	objects := 0
 	failed := 0
 	for lines.Scan() {
-		number++
+		lineNumber++
 		if strings.TrimSpace(lines.Text()) == "" {
 			continue
 		}
 		objects++
 		var err error
-		b, err = translator.Encode(b[:0], lines.Bytes())
+		frame, err = translator.Encode(frame[:0], lines.Bytes())
 		if err != nil {
 			failed++
-			fmt.Fprintf(notes, "line %d: %v\n", number, err)
+			fmt.Fprintf(stderr, "line %d: %v\n", lineNumber, err)
 			continue
 		}
-		if _, err := fmt.Fprintln(out, hex.EncodeToString(b)); err != nil {
+		if _, err := fmt.Fprintln(out, hex.EncodeToString(frame)); err != nil {
 			return err
 		}
 	}
 	if err := lines.Err(); err != nil {
-		return lineError(number+1, err)
+		return lineError(lineNumber+1, err)
 	}
 	if failed > 0 {
 		return fmt.Errorf("%d of %d objects could not be encoded", failed, objects)

@@ -45,7 +45,7 @@ An interrupt stops the proxy and closes the connections.`,
 				return fmt.Errorf("listen on %s: %w; choose another LISTEN address", args[0], err)
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "forwarding %s to %s\n", listener.Addr(), args[1])
-			printer := trafficPrinter{out: cmd.OutOrStdout(), objects: newObjectWriter(cmd.OutOrStdout()), asJSON: asJSON}
+			printer := trafficPrinter{out: cmd.OutOrStdout(), encoder: newJSONLineEncoder(cmd.OutOrStdout()), asJSON: asJSON}
 			proxy := wiretap.Proxy{Target: args[1], Show: printer.show}
 			return errors.Join(proxy.Serve(cmd.Context(), listener), printer.err)
 		},
@@ -75,7 +75,7 @@ func checkProxyAddresses(listen, target string, insecure bool) error {
 // trafficPrinter prints the events of a wiretap.Proxy, as text or as JSON.
 type trafficPrinter struct {
 	out        io.Writer
-	objects    *json.Encoder
+	encoder    *json.Encoder
 	asJSON     bool
 	translator wiretext.Translator
 	err        error // first error from writing the output
@@ -86,7 +86,7 @@ func (p *trafficPrinter) show(e wiretap.Event) {
 		return // stop printing; the proxy keeps forwarding
 	}
 	if p.asJSON {
-		p.err = p.object(e)
+		p.err = p.printJSON(e)
 		return
 	}
 	arrow := "→"
@@ -96,9 +96,9 @@ func (p *trafficPrinter) show(e wiretap.Event) {
 	if e.Note != "" {
 		arrow = "·"
 	}
-	head := fmt.Sprintf("%s #%d %s ", e.At.Format("15:04:05.000000"), e.Connection, arrow)
-	for _, line := range p.lines(e) {
-		if _, err := io.WriteString(p.out, head+line+"\n"); err != nil {
+	prefix := fmt.Sprintf("%s #%d %s ", e.At.Format("15:04:05.000000"), e.Connection, arrow)
+	for _, line := range p.textLines(e) {
+		if _, err := io.WriteString(p.out, prefix+line+"\n"); err != nil {
 			p.err = err
 			return
 		}
@@ -106,43 +106,43 @@ func (p *trafficPrinter) show(e wiretap.Event) {
 }
 
 // textLines formats an event as lines of text: its note, its decoded frame, or the reason why the frame is unreadable.
-func (p *trafficPrinter) lines(e wiretap.Event) []string {
+func (p *trafficPrinter) textLines(e wiretap.Event) []string {
 	if e.Note != "" {
 		return []string{e.Note}
 	}
-	f, err := p.read(e.Piece, p.translator.Read)
+	f, err := p.translatePiece(e.Piece, p.translator.Read)
 	if err != nil {
-		at := failureOf(origin{}, e.Piece, err)
-		return []string{fmt.Sprintf("unreadable at byte %d: %s", at.Offset, strings.ReplaceAll(at.Error, "\n", " "))}
+		failure := newFailureObject(frameOrigin{}, e.Piece, err)
+		return []string{fmt.Sprintf("unreadable at byte %d: %s", failure.Offset, strings.ReplaceAll(failure.Error, "\n", " "))}
 	}
 	return f.Lines()
 }
 
 // translatePiece calls translate with the piece's frame. If the piece holds an error instead of a frame, it returns
 // that error.
-func (p *trafficPrinter) read(piece wiretap.Piece, translate func([]byte) (*wiretext.Frame, error)) (*wiretext.Frame, error) {
+func (p *trafficPrinter) translatePiece(piece wiretap.Piece, translate func([]byte) (*wiretext.Frame, error)) (*wiretext.Frame, error) {
 	if piece.Err != nil {
 		return nil, piece.Err
 	}
 	return translate(piece.Frame)
 }
 
-// object prints an event as JSON. The opening or closing of a connection is printed as an object with a "note" field.
-func (p *trafficPrinter) object(e wiretap.Event) error {
-	o := origin{Time: timeText(e.At), Connection: e.Connection, Direction: "c2s"}
+// printJSON prints an event as JSON. The opening or closing of a connection is printed as an object with a "note" field.
+func (p *trafficPrinter) printJSON(e wiretap.Event) error {
+	o := frameOrigin{Time: timeText(e.At), Connection: e.Connection, Direction: "c2s"}
 	if e.Direction == wiretap.FromTarget {
 		o.Direction = "s2c"
 	}
 	if e.Note != "" {
 		o.Direction = ""
-		return p.objects.Encode(struct {
-			origin
+		return p.encoder.Encode(struct {
+			frameOrigin
 			Note string `json:"note"`
 		}{o, e.Note})
 	}
-	f, err := p.read(e.Piece, p.translator.Decode)
+	f, err := p.translatePiece(e.Piece, p.translator.Decode)
 	if err != nil {
-		return p.objects.Encode(failureOf(o, e.Piece, err))
+		return p.encoder.Encode(newFailureObject(o, e.Piece, err))
 	}
-	return p.objects.Encode(frameObject{o, f})
+	return p.encoder.Encode(frameObject{o, f})
 }

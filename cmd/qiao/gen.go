@@ -18,10 +18,10 @@ import (
 
 // genFlags holds the flags of "qiao gen tcc".
 type genFlags struct {
-	only   string // --type; empty selects all interfaces
-	out    string
-	check  bool
-	asJSON bool
+	interfaceName string // --type; empty selects all interfaces
+	outFile       string
+	check         bool
+	asJSON        bool
 }
 
 func newGenCommand() *cobra.Command {
@@ -29,7 +29,7 @@ func newGenCommand() *cobra.Command {
 		Use:     "gen",
 		Short:   "Generate Go code for TCC actions",
 		Example: `  qiao gen tcc stock.go`,
-		Args:    knownCommand,
+		Args:    rejectUnknownSubcommand,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newGenTCCCommand())
@@ -88,8 +88,8 @@ Methods that take tx *sql.Tx after ctx are fenced: each phase runs at most once.
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.only, "type", "", "generate code only for this `interface`")
-	flags.StringVar(&f.out, "out", "", "the `file` to write, or - for standard output (default: stock_tcc.go for stock.go)")
+	flags.StringVar(&f.interfaceName, "type", "", "generate code only for this `interface`")
+	flags.StringVar(&f.outFile, "out", "", "the `file` to write, or - for standard output (default: stock_tcc.go for stock.go)")
 	flags.BoolVar(&f.check, "check", false, "write nothing, and fail if the generated file is out of date")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result, or the errors in the source, as one JSON object")
 	return cmd
@@ -109,7 +109,7 @@ func (f *genFlags) run(file string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	made, err := actiongen.Generate(file, text, f.only)
+	generated, err := actiongen.Generate(file, text, f.interfaceName)
 	var problems actiongen.Problems
 	if errors.As(err, &problems) && f.asJSON {
 		return errors.Join(printJSON(out, genReport{Errors: problems}), fmt.Errorf("%s: %d problems", file, len(problems)))
@@ -117,44 +117,44 @@ func (f *genFlags) run(file string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	target := f.out
+	target := f.outFile
 	switch target {
 	case "":
 		target = strings.TrimSuffix(file, ".go") + "_tcc.go"
 	case "-":
-		_, err := out.Write(made.Code)
+		_, err := out.Write(generated.Code)
 		return err
 	}
 	if filepath.Clean(target) == filepath.Clean(file) {
 		return usageError{fmt.Errorf("--out %s is the source itself", target)}
 	}
-	return f.write(target, made, out)
+	return f.write(target, generated, out)
 }
 
 // write saves the generated code to target if it differs from the file's current content, and reports the result to
 // out. With --check, write changes nothing, and returns an error if the content differs.
-func (f *genFlags) write(target string, made *actiongen.Result, out io.Writer) error {
-	before, err := bounded.Source.ReadFile(target)
+func (f *genFlags) write(target string, generated *actiongen.Result, out io.Writer) error {
+	current, err := bounded.Source.ReadFile(target)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	changed := !bytes.Equal(before, made.Code)
+	changed := !bytes.Equal(current, generated.Code)
 
 	var updateErr error
 	switch {
 	case changed && f.check:
 		updateErr = fmt.Errorf("%s is stale: run qiao gen tcc", target)
 	case changed:
-		updateErr = os.WriteFile(target, made.Code, 0o644)
+		updateErr = os.WriteFile(target, generated.Code, 0o644)
 	}
 
 	if f.asJSON {
-		return errors.Join(updateErr, printJSON(out, genReport{File: target, Changed: changed, Actions: made.Actions}))
+		return errors.Join(updateErr, printJSON(out, genReport{File: target, Changed: changed, Actions: generated.Actions}))
 	}
 	if updateErr != nil {
 		return updateErr
 	}
-	_, err = fmt.Fprintf(out, "%s: %d actions\n", target, len(made.Actions))
+	_, err = fmt.Fprintf(out, "%s: %d actions\n", target, len(generated.Actions))
 	return err
 }
 

@@ -90,7 +90,7 @@ func (a *agency) journey() *saga.Flow[string, string] {
 // If a saga's step keeps failing, an operator does or undoes the step by hand and resolves it. The saga then continues.
 func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 	t.Parallel()
-	h := &hanging{T: t, server: startServerProcess(t, t.TempDir())}
+	h := &operatorFixture{T: t, server: startServerProcess(t, t.TempDir())}
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "agency"})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close(context.Background())) }()
@@ -125,7 +125,7 @@ func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 		t.Helper()
 		a.fail(failing)
 		start(name)
-		require.Eventually(t, func() bool { d = h.stuck(); return strings.Contains(d.Reason, broken.Error()) }, serverPatience, 50*time.Millisecond)
+		require.Eventually(t, func() bool { d = h.awaitStuck(); return strings.Contains(d.Reason, broken.Error()) }, serverPatience, 50*time.Millisecond)
 		return d
 	}
 
@@ -152,7 +152,7 @@ func TestAnOperatorResolvesAStepOfASaga(t *testing.T) {
 }
 
 // resolve resolves the hotel step without stopping the retries first, as a script might.
-func (h *hanging) resolve(d operator.Details) string {
+func (h *operatorFixture) resolve(d operator.Details) string {
 	h.Helper()
 	for {
 		out, err := command("tx", "resolve", d.XID, strconv.FormatInt(d.Parts[1].ID, 10), "--reason", "called the hotel", "--wait", "2m", "--server", h.server.address)
@@ -165,7 +165,7 @@ func (h *hanging) resolve(d operator.Details) string {
 
 // resolvedTooEarly checks that resolve is refused while the step is running. The running step could repeat the work
 // that the operator has done by hand, so the operator must be warned.
-func (a *agency) resolvedTooEarly(t *hanging, d operator.Details) {
+func (a *agency) resolvedTooEarly(t *operatorFixture, d operator.Details) {
 	held := make(chan struct{})
 	a.mu.Lock()
 	a.held = held

@@ -26,7 +26,7 @@ import (
 
 // operatorFixture holds a server and a service's database with a stock table, and runs an operator's commands against
 // them.
-type hanging struct {
+type operatorFixture struct {
 	*testing.T
 	server      *serverProcess
 	driver, dsn string
@@ -41,7 +41,7 @@ func TestAnOperatorEndsWhatHangs(t *testing.T) {
 	for name, source := range map[string]func(testing.TB) string{"mysql": testenv.MariaDB, "pgx": testenv.PostgreSQL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			h := &hanging{T: t, server: startServerProcess(t, t.TempDir()), driver: name, dsn: source(t)}
+			h := &operatorFixture{T: t, server: startServerProcess(t, t.TempDir()), driver: name, dsn: source(t)}
 			var err error
 			h.plain, err = sql.Open(h.driver, h.dsn)
 			require.NoError(t, err)
@@ -52,13 +52,13 @@ func TestAnOperatorEndsWhatHangs(t *testing.T) {
 				_, err := command(table, "--driver", h.driver, "--dsn", h.dsn)
 				require.NoError(t, err)
 			}
-			h.corrected()
-			h.kept()
-			h.away()
-			h.forgotten()
-			h.hungTry()
-			h.brokenCancel()
-			h.locked()
+			h.testRowCorrected()
+			h.testOtherWriteKept()
+			h.testServiceAway()
+			h.testUndecidedTransaction()
+			h.testHungTry()
+			h.testBrokenCancel()
+			h.testDatabaseLock()
 			require.Contains(t, h.run("lock", "list"), "no locked row matches")
 			require.Contains(t, h.run("top", "--once"), "no transaction hangs")
 			require.Contains(t, h.run("doctor"), "none waits")
@@ -66,20 +66,20 @@ func TestAnOperatorEndsWhatHangs(t *testing.T) {
 	}
 }
 
-func (h *hanging) exec(statement string) {
+func (h *operatorFixture) exec(statement string) {
 	h.Helper()
 	_, err := h.plain.Exec(statement)
 	require.NoError(h, err)
 }
 
-func (h *hanging) amount(item string) (n int) {
+func (h *operatorFixture) amount(item string) (n int) {
 	h.Helper()
 	require.NoError(h, h.plain.QueryRow("SELECT amount FROM stock WHERE item = '"+item+"'").Scan(&n))
 	return n
 }
 
 // run executes an operator's command against the server, and returns its output. The command must succeed.
-func (h *hanging) run(args ...string) string {
+func (h *operatorFixture) run(args ...string) string {
 	h.Helper()
 	out, err := command(args[0], append(args[1:], "--server", h.server.address)...)
 	require.NoError(h, err, "%v\n%s", args, out)
@@ -87,7 +87,7 @@ func (h *hanging) run(args ...string) string {
 }
 
 // startService simulates the start of a service process: it opens a client and a data source. end closes both.
-func (h *hanging) service() (c *client.Client, db *sql.DB, end func()) {
+func (h *operatorFixture) startService() (c *client.Client, db *sql.DB, end func()) {
 	h.Helper()
 	c, err := client.Open(h.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock"})
 	require.NoError(h, err)
@@ -100,7 +100,7 @@ func (h *hanging) service() (c *client.Client, db *sql.DB, end func()) {
 }
 
 // awaitStuck waits until exactly one transaction is stuck, and returns its details.
-func (h *hanging) stuck() operator.Details {
+func (h *operatorFixture) awaitStuck() operator.Details {
 	h.Helper()
 	var page operator.Page[operator.Transaction]
 	require.Eventually(h, func() bool {
@@ -114,9 +114,9 @@ func (h *hanging) stuck() operator.Details {
 
 // failRollback creates a transaction that cannot be rolled back, because another writer has changed its row to 7. end
 // stops the service.
-func (h *hanging) dirty(item string) (d operator.Details, end func()) {
+func (h *operatorFixture) failRollback(item string) (d operator.Details, end func()) {
 	h.Helper()
-	c, db, end := h.service()
+	c, db, end := h.startService()
 	err := c.TM().Run(h.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
 		_, err := db.ExecContext(ctx, "UPDATE stock SET amount = amount - 1 WHERE item = '"+item+"'")
 		require.NoError(h, err)
@@ -124,7 +124,7 @@ func (h *hanging) dirty(item string) (d operator.Details, end func()) {
 		return errors.New("no money")
 	})
 	require.ErrorIs(h, err, tm.ErrHeuristic)
-	d = h.stuck()
+	d = h.awaitStuck()
 	require.ErrorContains(h, err, "qiao tx show "+d.XID)
 	require.Equal(h, operator.Waiting, d.Phase)
 	text := h.run("tx", "show", d.XID)
@@ -136,8 +136,8 @@ func (h *hanging) dirty(item string) (d operator.Details, end func()) {
 
 // testRowCorrected checks that a rollback succeeds after the operator has restored the value that the transaction
 // wrote.
-func (h *hanging) corrected() {
-	d, end := h.dirty("nail")
+func (h *operatorFixture) testRowCorrected() {
+	d, end := h.failRollback("nail")
 	defer end()
 	h.exec("UPDATE stock SET amount = 99 WHERE item = 'nail'")
 	require.Contains(h, h.run("tx", "retry", d.XID, "--reason", "row corrected", "--wait", "2m"), "Rollbacked")
@@ -149,8 +149,8 @@ func (h *hanging) corrected() {
 
 // testOtherWriteKept checks that the operator can keep the other writer's value. The first resolve is refused, and its
 // error has the statement that deletes the undo record.
-func (h *hanging) kept() {
-	d, end := h.dirty("bolt")
+func (h *operatorFixture) testOtherWriteKept() {
+	d, end := h.failRollback("bolt")
 	defer end()
 	branch := fmt.Sprint(d.Parts[0].ID)
 	_, err := command("tx", "resolve", d.XID, branch, "--reason", "7 is right", "--server", h.server.address)
@@ -167,21 +167,21 @@ func (h *hanging) kept() {
 
 // testServiceAway checks the case in which the service dies before its transaction is decided, and restarts after an
 // operator has requested the rollback.
-func (h *hanging) away() {
-	_, db, end := h.service()
+func (h *operatorFixture) testServiceAway() {
+	_, db, end := h.startService()
 	x := h.server.client("none").begin(time.Hour) // a separate client, because a clean Close would roll back the service's own transactions
 	_, err := db.ExecContext(xid.NewContext(h.Context(), x), "UPDATE stock SET amount = amount - 1 WHERE item = 'nut'")
 	require.NoError(h, err)
 	end()
 	h.run("tx", "rollback", x, "--reason", "the service died", "--wait", "0s")
-	d := h.stuck()
+	d := h.awaitStuck()
 	require.Equal(h, x, d.XID)
 	text := h.run("tx", "show", d.XID)
 	require.Contains(h, text, "no service is connected")
 	out, err := command("doctor", "--server", h.server.address)
 	require.ErrorIs(h, err, errUnhealthy)
 	require.Contains(h, out, d.Parts[0].Resource)
-	_, _, end = h.service()
+	_, _, end = h.startService()
 	defer end()
 	require.Contains(h, h.run("tx", "watch", d.XID), "Rollbacked")
 	require.Equal(h, 100, h.amount("nut"))
@@ -189,8 +189,8 @@ func (h *hanging) away() {
 
 // testUndecidedTransaction checks the case in which an application never commits or rolls back, so that other
 // transactions fail to lock its row.
-func (h *hanging) forgotten() {
-	c, db, end := h.service()
+func (h *operatorFixture) testUndecidedTransaction() {
+	c, db, end := h.startService()
 	defer end()
 	tx, err := c.TM().Begin(h.Context(), tm.Options{Name: "order", Timeout: time.Hour})
 	require.NoError(h, err)
@@ -211,8 +211,8 @@ func (h *hanging) forgotten() {
 
 // testDatabaseLock checks the case in which a forgotten session keeps a row locked in the service's database. The
 // coordinator knows nothing about that lock.
-func (h *hanging) locked() {
-	c, db, end := h.service()
+func (h *operatorFixture) testDatabaseLock() {
+	c, db, end := h.startService()
 	defer end()
 	forgotten, err := h.plain.BeginTx(h.Context(), nil)
 	require.NoError(h, err)
@@ -248,8 +248,8 @@ func (h *hanging) locked() {
 
 // testHungTry checks the case in which a TCC try does not return and keeps its rows locked in the database, while the
 // transaction's timeout is still far away. A rollback must end the try, and the try must have no effect afterwards.
-func (h *hanging) hungTry() {
-	c, _, end := h.service()
+func (h *operatorFixture) testHungTry() {
+	c, _, end := h.startService()
 	defer end()
 	newFence := fence.New
 	if h.driver == "pgx" {
@@ -297,8 +297,8 @@ func (h *hanging) hungTry() {
 
 // testBrokenCancel checks the case in which a TCC cancel can never succeed. "qiao tx show" must explain how to end the
 // transaction anyway.
-func (h *hanging) brokenCancel() {
-	c, _, end := h.service()
+func (h *operatorFixture) testBrokenCancel() {
+	c, _, end := h.startService()
 	fine := func(context.Context, string) error { return nil }
 	book, err := tcc.Register(h.Context(), c.RM(), tcc.Action[string]{
 		Name: "book", Try: fine, Confirm: fine,
@@ -309,7 +309,7 @@ func (h *hanging) brokenCancel() {
 		return errors.Join(book.Try(ctx, "seat 7"), errors.New("no money"))
 	})
 	require.ErrorIs(h, err, tm.ErrHeuristic)
-	d := h.stuck()
+	d := h.awaitStuck()
 	require.Contains(h, h.run("tx", "show", d.XID), `"seat 7"`)
 	end()
 	resolve := fmt.Sprintf("qiao tx resolve %s %d --reason '…'\n      Make sure", d.XID, d.Parts[0].ID)

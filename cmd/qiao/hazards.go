@@ -10,10 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printSubject prints one line that identifies the subject of a hazard: its business key, service, call, table and
+// printHazardSubject prints one line that identifies the subject of a hazard: its business key, service, call, table and
 // branch. It prints nothing if all of these are unknown. A hazard is a reported sign that a transaction may not have
 // been atomic.
-func printSubject(out io.Writer, indent string, s *operator.HazardSubject) {
+func printHazardSubject(out io.Writer, indent string, s *operator.HazardSubject) {
 	var branch string
 	if s.Branch != 0 {
 		branch = strconv.FormatInt(s.Branch, 10)
@@ -44,7 +44,7 @@ func printWarnings(out io.Writer, t *operator.Timeline) {
 	for i := range t.Hazards {
 		h := &t.Hazards[i]
 		fmt.Fprintf(out, "warning\t%s at %s: %s\n\t%s\n", display.Escape(h.Kind), localTime(h.At), display.Escape(h.Cause), display.Escape(h.Remedy))
-		printSubject(out, "\t", &h.HazardSubject)
+		printHazardSubject(out, "\t", &h.HazardSubject)
 	}
 }
 
@@ -53,8 +53,8 @@ func printWarnings(out io.Writer, t *operator.Timeline) {
 // failed after it had begun to send a successful reply.
 const offendingNote = "OFFENDING: the commit's receipt does not account for it"
 
-// printProgress prints the details of an open transaction that its branches do not show: warnings and revocations.
-func printProgress(out io.Writer, t *operator.Timeline) {
+// printOpenTimeline prints the details of an open transaction that its branches do not show: warnings and revocations.
+func printOpenTimeline(out io.Writer, t *operator.Timeline) {
 	printWarnings(out, t)
 	for _, e := range t.Events {
 		if e.Kind == operator.EventHandlerFailed {

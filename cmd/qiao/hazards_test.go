@@ -24,7 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-func (h *hanging) metricsText() string {
+func (h *operatorFixture) metricsText() string {
 	h.Helper()
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	answer, err := c.Get("http://" + h.server.address + "/metrics")
@@ -35,13 +35,13 @@ func (h *hanging) metricsText() string {
 	return string(text)
 }
 
-func (h *hanging) requireHazards(kind ext.HazardKind, n int) {
+func (h *operatorFixture) requireHazards(kind ext.HazardKind, n int) {
 	h.Helper()
 	require.Contains(h, h.metricsText(), fmt.Sprintf("qiao_hazards_total{kind=%q} %d\n", kind, n))
 }
 
 // report sends one hazard from a new client.
-func (h *hanging) report(kind ext.HazardKind) {
+func (h *operatorFixture) report(kind ext.HazardKind) {
 	h.Helper()
 	app, err := client.Open(h.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "shop"})
 	require.NoError(h, err)
@@ -77,7 +77,7 @@ func TestHazardsOfAllNodesReachTheDoctor(t *testing.T) {
 	c := startCluster(t)
 	leads, others := c.leader()
 	for _, name := range []string{leads, others[0]} {
-		h := &hanging{T: t, server: c.all[name]}
+		h := &operatorFixture{T: t, server: c.running[name]}
 		h.requireHazards(ext.HazardLateWrite, 0)
 		app, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "shop"})
 		require.NoError(t, err)
@@ -87,7 +87,7 @@ func TestHazardsOfAllNodesReachTheDoctor(t *testing.T) {
 		require.NoError(t, app.Close(t.Context()))
 		h.requireHazards(ext.HazardLateWrite, 100)
 	}
-	h := &hanging{T: t, server: c.all[others[1]]}
+	h := &operatorFixture{T: t, server: c.running[others[1]]}
 	out := h.failsWith("there are problems", "doctor")
 	require.Regexp(t, `PROBLEM hazard late-write: .*: 200 since .*\n.* shop .*:7: late.*ok\n`, out)
 	require.Contains(t, out, ext.HazardLateWrite.Remedy())
@@ -142,10 +142,10 @@ func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
 	})
 	require.Equal(t, 101, h.amount("kept"))
 	sell(true, "right", "amount = 100", func(x string) {
-		d := h.stuck()
+		d := h.awaitStuck()
 		offer := offered(&d, operator.Resolve)
 		require.Nil(t, offer.Work, "without its undo record, the branch's other rows would stay changed")
-		h.run(typed(offer, "")...)
+		h.run(offerArguments(offer, "")...)
 		require.Contains(t, h.run("tx", "show", x), "Rollbacked")
 	})
 	require.Equal(t, 100, h.amount("right"))
@@ -234,13 +234,13 @@ func TestAHazardNamesItsOrder(t *testing.T) {
 func TestAFollowerFindsTheKeyAndTheWarningOfAnother(t *testing.T) {
 	c := startCluster(t)
 	_, followers := c.leader()
-	app, err := client.Open(t.Context(), client.Config{Addresses: []string{c.all[followers[0]].address}, ApplicationID: "shop"})
+	app, err := client.Open(t.Context(), client.Config{Addresses: []string{c.running[followers[0]].address}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	defer app.Close(context.Background())
 	tx, err := app.TM().Begin(t.Context(), tm.Options{BusinessKey: "order-7"})
 	require.NoError(t, err)
 	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardStoredReply, XID: tx.XID()})
-	asked := c.all[followers[1]].address
+	asked := c.running[followers[1]].address
 	eventuallyPrints(t, "business key: order-7", "doctor", "--server", asked)
 	require.NoError(t, tx.Commit(t.Context()))
 	eventuallyPrints(t, "order-7", "tx", "history", "--warning", "stored-reply", "--server", asked)

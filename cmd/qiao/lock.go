@@ -17,7 +17,7 @@ func newLockCommand() *cobra.Command {
 		Short:                      "Show the rows that global transactions have locked",
 		Example:                    `  qiao lock list --table stock --key 7`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newLockListCommand())
@@ -52,7 +52,7 @@ func printLocks(out io.Writer, page operator.Page[operator.Lock]) {
 	fmt.Fprintln(out, "TABLE\tKEY\tHELD BY\tSTATUS\tBRANCH\tWAITING\tRESOURCE")
 	for i := range page.Items {
 		l := &page.Items[i]
-		fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%d\t%d\t%s\n", cell(l.Table), cell(l.Key), display.Escape(l.XID), display.Escape(l.Status),
+		fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%d\t%d\t%s\n", tableCell(l.Table), tableCell(l.Key), display.Escape(l.XID), display.Escape(l.Status),
 			l.Branch, l.Waiting, display.Escape(l.Resource))
 	}
 	if page.Next != "" {

@@ -23,7 +23,7 @@ import (
 )
 
 // runScript runs a script with the database's own command-line client, as the manual recommends.
-func runScript(e *examined, script string) {
+func runScript(e *serviceDatabase, script string) {
 	var cmd *exec.Cmd
 	switch e.driver {
 	case "mysql":
@@ -49,7 +49,7 @@ type branchOffice struct {
 	dbs []*sql.DB
 }
 
-func openBranchOffice(t *testing.T, p *serverProcess, banks ...*examined) *branchOffice {
+func openBranchOffice(t *testing.T, p *serverProcess, banks ...*serviceDatabase) *branchOffice {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{p.address}, ApplicationID: "bank", Preset: 2})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = c.Close(context.Background()) })
@@ -75,7 +75,7 @@ func (o *branchOffice) book(t *testing.T, account int, amounts ...int) *tm.Tx {
 }
 
 // lostIn returns the XID and status of each lost transaction that "qiao doctor" lists for a database.
-func lostIn(e *examined, p *serverProcess) (xids []string) {
+func lostIn(e *serviceDatabase, p *serverProcess) (xids []string) {
 	var report struct{ Findings []doctor.Finding }
 	out := e.doctor(p, "--json")
 	require.NoError(e.t, json.Unmarshal([]byte(out), &report), out)
@@ -98,7 +98,7 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 			redis := testenv.Redis(t, "--appendonly", "no")
 			east := examine(t, driver, database(t))
 			west := examine(t, driver, database(t))
-			for _, e := range []*examined{east, west} {
+			for _, e := range []*serviceDatabase{east, west} {
 				e.exec("INSERT INTO acct VALUES (1, 1000), (2, 1000), (3, 1000), (4, 1000)")
 			}
 			p := startServerProcess(t, t.TempDir(), redis.StoreFlags()...)
@@ -124,7 +124,7 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 			require.Equal(t, want, lostIn(east, p), "however old they are")
 			require.Contains(t, west.doctor(p), whole.XID()+" branch ")
 
-			script := func(e *examined, flags ...string) (string, error) {
+			script := func(e *serviceDatabase, flags ...string) (string, error) {
 				return command("tx", append([]string{"sql", "--server", p.address, "--driver", driver, "--dsn", e.dsn}, flags...)...)
 			}
 			_, err = script(east)
@@ -133,7 +133,7 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 			require.ErrorContains(t, err, "choose by --xid")
 			_, err = script(east, "--xid", open.XID())
 			require.ErrorContains(t, err, "no undo record of a lost transaction matches")
-			for _, e := range []*examined{east, west} { // the operator keeps the transfer that has both halves
+			for _, e := range []*serviceDatabase{east, west} { // the operator keeps the transfer that has both halves
 				e.exec("DELETE FROM undo_log WHERE xid = '" + whole.XID() + "'")
 			}
 			kept, err := script(east, "--keep", "n")
@@ -145,7 +145,7 @@ func TestTransfersThatTheStoreHasLostAreFoundAndUndone(t *testing.T) {
 			runScript(east, undo)
 			require.NoError(t, open.Rollback(t.Context()))
 
-			for e, balances := range map[*examined][]int{east: {995, 800, 1000, 1000}, west: {1005, 1200, 1000, 1000}} {
+			for e, balances := range map[*serviceDatabase][]int{east: {995, 800, 1000, 1000}, west: {1005, 1200, 1000, 1000}} {
 				require.Empty(t, lostIn(e, p))
 				for i, want := range balances {
 					var n int

@@ -28,9 +28,9 @@ const (
 	exitUsage  = 2
 )
 
-// lowPriority is the cobra annotation that marks a command to run at the lowest CPU priority. The annotation's value
+// lowPriorityAnnotation is the cobra annotation that marks a command to run at the lowest CPU priority. The annotation's value
 // gives the reason.
-const lowPriority = "low priority"
+const lowPriorityAnnotation = "low priority"
 
 // usageError wraps an error caused by an invalid command line, as opposed to a failure of the requested work. It makes
 // the program exit with exitUsage.
@@ -49,7 +49,7 @@ func run(args []string) int {
 	// Lower the priority here rather than in the command itself. Tests execute commands inside the test process, and
 	// every process that the tests started afterwards would inherit the low priority.
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
-		if _, marked := cmd.Annotations[lowPriority]; marked {
+		if _, marked := cmd.Annotations[lowPriorityAnnotation]; marked {
 			lowerPriority()
 		}
 	}
@@ -60,7 +60,7 @@ func run(args []string) int {
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		err = context.Cause(ctx) // the cause names the signal
 	}
-	fmt.Fprintf(os.Stderr, "qiao: %s\n", visibleLines(err.Error(), "\n"))
+	fmt.Fprintf(os.Stderr, "qiao: %s\n", escapeLines(err.Error(), "\n"))
 	if errors.As(err, new(usageError)) {
 		return exitUsage
 	}
@@ -86,7 +86,7 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		SilenceUsage:  true,
 		// The maximum edit distance at which a subcommand is suggested for a typo.
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
@@ -104,13 +104,13 @@ Exit codes: 0 success, 1 failure, 2 invalid command line.`,
 		newTransactionCommand(), newLockCommand(), newTopCommand(), newDoctorCommand(), newMCPCommand(), newFrameCommand())
 	addGroup(root, "Control access",
 		newAccountCommand(), newLoginCommand(), newLogoutCommand(), newCertCommand())
-	const other = "Other commands"
-	addGroup(root, other, newVersionCommand())
-	root.SetCompletionCommandGroupID(other)
+	const otherGroup = "Other commands"
+	addGroup(root, otherGroup, newVersionCommand())
+	root.SetCompletionCommandGroupID(otherGroup)
 	root.AddCommand(newBenchResponderCommand(), newChildCommand(), newShopCommand()) // hidden
-	widenDurations(root)
+	extendDurationFlags(root)
 	root.SetHelpCommand(newHelpCommand())
-	root.SetHelpCommandGroupID(other)
+	root.SetHelpCommandGroupID(otherGroup)
 	return root
 }
 
@@ -131,29 +131,29 @@ func newHelpCommand() *cobra.Command {
 		Example: `  qiao help tx list
   qiao help server`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			about, rest, err := cmd.Root().Find(args)
+			subject, rest, err := cmd.Root().Find(args)
 			if err != nil {
 				return err
 			}
 			if len(rest) > 0 {
-				return knownCommand(about, rest)
+				return rejectUnknownSubcommand(subject, rest)
 			}
-			about.InitDefaultHelpFlag() // cobra adds these two only to the command that it runs
-			about.InitDefaultVersionFlag()
-			return about.Help()
+			subject.InitDefaultHelpFlag() // cobra adds these two only to the command that it runs
+			subject.InitDefaultVersionFlag()
+			return subject.Help()
 		},
 	}
 }
 
-// knownCommand is the argument validator for commands that only group subcommands. Any remaining argument is an unknown
+// rejectUnknownSubcommand is the argument validator for commands that only group subcommands. Any remaining argument is an unknown
 // subcommand, so it returns a usage error that suggests the closest match.
-func knownCommand(cmd *cobra.Command, args []string) error {
+func rejectUnknownSubcommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
 	err := fmt.Errorf("there is no command %q", cmd.CommandPath()+" "+args[0])
-	if near := cmd.SuggestionsFor(args[0]); len(near) > 0 {
-		return usageError{fmt.Errorf("%w; did you mean %q?", err, cmd.CommandPath()+" "+near[0])}
+	if suggestions := cmd.SuggestionsFor(args[0]); len(suggestions) > 0 {
+		return usageError{fmt.Errorf("%w; did you mean %q?", err, cmd.CommandPath()+" "+suggestions[0])}
 	}
 	return usageError{fmt.Errorf("%w; see %q", err, cmd.CommandPath()+" --help")}
 }
@@ -166,9 +166,9 @@ func noArguments(cmd *cobra.Command, args []string) error {
 	return usageError{fmt.Errorf("%s takes no arguments, got %q (see %q)", cmd.CommandPath(), args[0], cmd.CommandPath()+" --help")}
 }
 
-// positiveFlags returns a usage error if any of the named flags was explicitly set to zero. The packages that do the
+// rejectZeroFlags returns a usage error if any of the named flags was explicitly set to zero. The packages that do the
 // work would silently treat a zero as "use the default".
-func positiveFlags(cmd *cobra.Command, names ...string) error {
+func rejectZeroFlags(cmd *cobra.Command, names ...string) error {
 	for _, name := range names {
 		flag := cmd.Flags().Lookup(name)
 		isZero := flag.Value.String() == "0" || flag.Value.String() == "0s"

@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// historyQuery is the input of the search_history tool.
-type historyQuery struct {
+// searchHistoryInput is the input of the search_history tool.
+type searchHistoryInput struct {
 	Key      string   `json:"key,omitempty" jsonschema:"only those with this business key, such as an order number"`
 	Search   string   `json:"search,omitempty" jsonschema:"only those with this text as their business key or in their name"`
 	Service  string   `json:"service,omitempty" jsonschema:"only those in which this application took part"`
@@ -21,7 +21,7 @@ type historyQuery struct {
 	Cursor   string   `json:"cursor,omitempty" jsonschema:"next of the page before; a page may be empty though more follow"`
 }
 
-func (q *historyQuery) ask(ctx context.Context, c *operator.Client) (any, error) {
+func (q *searchHistoryInput) fetch(ctx context.Context, c *operator.Client) (any, error) {
 	f := operator.HistoryFilter{
 		Key: q.Key, Search: q.Search, Service: q.Service, Statuses: q.Statuses, Cause: q.Cause, Limit: q.Limit, Cursor: q.Cursor,
 	}

@@ -12,7 +12,7 @@ import (
 
 // connectAssistant starts an MCP server for the coordinator at the address server, and returns a client session that is
 // connected to it.
-func assistant(t *testing.T, server string, actions bool) *mcp.ClientSession {
+func connectAssistant(t *testing.T, server string, actions bool) *mcp.ClientSession {
 	ours, theirs := mcp.NewInMemoryTransports()
 	serving, err := newAssistantServer(&operator.Client{Server: server}, actions).Connect(t.Context(), ours, nil)
 	require.NoError(t, err)
@@ -27,7 +27,7 @@ func assistant(t *testing.T, server string, actions bool) *mcp.ClientSession {
 
 func TestAnAssistantAsks(t *testing.T) {
 	t.Parallel()
-	session := assistant(t, answering(t, map[string]any{
+	session := connectAssistant(t, startStubServer(t, map[string]any{
 		"/api/v2/transactions?olderThan=1m30s&stuck=true": operator.Page[operator.Transaction]{Items: []operator.Transaction{{XID: "a:1:7", Name: "order"}}},
 	}), false)
 	call := func(tool string, arguments any) (string, bool) {
@@ -52,7 +52,7 @@ func TestAnAssistantAsks(t *testing.T) {
 func TestAnAssistantActsIfAllowed(t *testing.T) {
 	t.Parallel()
 	for _, allowed := range []bool{false, true} {
-		tools, err := assistant(t, "127.0.0.1:0", allowed).ListTools(t.Context(), nil)
+		tools, err := connectAssistant(t, "127.0.0.1:0", allowed).ListTools(t.Context(), nil)
 		require.NoError(t, err)
 		acts := false
 		for _, tool := range tools.Tools {
@@ -65,7 +65,7 @@ func TestAnAssistantActsIfAllowed(t *testing.T) {
 // OpenAI's function calling refuses a schema without properties.
 func TestEveryToolHasProperties(t *testing.T) {
 	t.Parallel()
-	session := assistant(t, answering(t, map[string]any{"/api/v2/overview": operator.Overview{}}), true)
+	session := connectAssistant(t, startStubServer(t, map[string]any{"/api/v2/overview": operator.Overview{}}), true)
 	tools, err := session.ListTools(t.Context(), nil)
 	require.NoError(t, err)
 	for _, tool := range tools.Tools {

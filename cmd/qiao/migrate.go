@@ -15,7 +15,7 @@ import (
 
 // migrateFlags holds the flags of "qiao migrate".
 type migrateFlags struct {
-	write, dirty, asJSON bool
+	write, allowDirty, asJSON bool
 }
 
 func newMigrateCommand() *cobra.Command {
@@ -55,7 +55,7 @@ vendor directories are not changed.`,
 	}
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.write, "write", "w", false, "change the files (all of them, or none if there is an error)")
-	flags.BoolVar(&f.dirty, "dirty", false, "write even if the files are not committed to git")
+	flags.BoolVar(&f.allowDirty, "dirty", false, "write even if the files are not committed to git")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result as one JSON object")
 	return cmd
 }
@@ -78,8 +78,8 @@ type migratedFile struct {
 	Diff string `json:"diff"`
 }
 
-func (f *migrateFlags) run(ctx context.Context, dir string, out, notes io.Writer) error {
-	if f.write && !f.dirty {
+func (f *migrateFlags) run(ctx context.Context, dir string, out, stderr io.Writer) error {
+	if f.write && !f.allowDirty {
 		err := migrate.CheckCommitted(ctx, dir)
 		if errors.Is(err, migrate.ErrNotCommitted) {
 			return fmt.Errorf("%w: commit them first, so that you can see and undo the change, or give --dirty", err)
@@ -104,7 +104,7 @@ func (f *migrateFlags) run(ctx context.Context, dir string, out, notes io.Writer
 	if f.asJSON {
 		return f.printJSON(plan, out)
 	}
-	return f.print(plan, out, notes)
+	return f.print(plan, out, stderr)
 }
 
 func (f *migrateFlags) printJSON(plan *migrate.Plan, out io.Writer) error {
@@ -127,9 +127,9 @@ func (f *migrateFlags) printJSON(plan *migrate.Plan, out io.Writer) error {
 }
 
 // print writes the diff to out, or with --write the paths of the changed files. Instructions for the user go to stderr.
-func (f *migrateFlags) print(plan *migrate.Plan, out, notes io.Writer) error {
+func (f *migrateFlags) print(plan *migrate.Plan, out, stderr io.Writer) error {
 	if !plan.Found {
-		fmt.Fprintf(notes, "nothing in %s uses seata-go\n", plan.Dir)
+		fmt.Fprintf(stderr, "nothing in %s uses seata-go\n", plan.Dir)
 		return nil
 	}
 	if f.write {
@@ -149,30 +149,30 @@ func (f *migrateFlags) print(plan *migrate.Plan, out, notes io.Writer) error {
 	}
 
 	for _, file := range plan.Clients {
-		fmt.Fprintf(notes, "\n%s sets preset 2, but turns off the safeguards that are likely to refuse work that seata-go accepted. "+
+		fmt.Fprintf(stderr, "\n%s sets preset 2, but turns off the safeguards that are likely to refuse work that seata-go accepted. "+
 			"Its comments say when to turn each one on.\n", filepath.Join(plan.Dir, file))
 	}
 
 	if len(plan.Left) > 0 {
-		fmt.Fprintf(notes, "\nLeft to do by hand:\n")
+		fmt.Fprintf(stderr, "\nLeft to do by hand:\n")
 	}
-	for _, l := range plan.Left {
-		what := ""
-		if l.What != "" {
-			what = l.What + ": "
+	for _, change := range plan.Left {
+		subject := ""
+		if change.What != "" {
+			subject = change.What + ": "
 		}
-		fmt.Fprintf(notes, "%s:%d: %s%s\n", filepath.Join(plan.Dir, l.File), l.Line, what, l.Do)
+		fmt.Fprintf(stderr, "%s:%d: %s%s\n", filepath.Join(plan.Dir, change.File), change.Line, subject, change.Do)
 	}
 
 	if len(plan.Next) > 0 {
-		fmt.Fprintf(notes, "\nThen:\n")
+		fmt.Fprintf(stderr, "\nThen:\n")
 	}
 	for _, step := range plan.Next {
 		command := step.Command
 		if dir := filepath.Join(plan.Dir, step.Dir); dir != "." {
-			command = fmt.Sprintf("(cd %s && %s)", shellWord(dir), command)
+			command = fmt.Sprintf("(cd %s && %s)", shellQuote(dir), command)
 		}
-		fmt.Fprintln(notes, "  "+command)
+		fmt.Fprintln(stderr, "  "+command)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func newNewCommand() *cobra.Command {
 		Use:     "new",
 		Short:   "Create a new service from a template",
 		Example: `  qiao new service order`,
-		Args:    knownCommand,
+		Args:    rejectUnknownSubcommand,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newNewServiceCommand())
@@ -102,16 +102,16 @@ func (f *newServiceFlags) run(ctx context.Context, out, progress io.Writer) erro
 		tidyStep = "  go mod tidy\n"
 	}
 	_, err = fmt.Fprintf(out, "%s is ready. Next:\n  cd %s\n%s  go test ./...\nIts README.md says what to change.\n",
-		f.options.Name, shellWord(dir), tidyStep)
+		f.options.Name, shellQuote(dir), tidyStep)
 	return err
 }
 
-// plainWord matches text that needs no quoting in a shell.
-var plainWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+// shellSafeWord matches text that needs no quoting in a shell.
+var shellSafeWord = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
 
-// shellWord quotes text if necessary, so that the user can paste it into a shell as a single argument.
-func shellWord(text string) string {
-	if plainWord.MatchString(text) {
+// shellQuote quotes text if necessary, so that the user can paste it into a shell as a single argument.
+func shellQuote(text string) string {
+	if shellSafeWord.MatchString(text) {
 		return text
 	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
@@ -122,7 +122,7 @@ func shellWord(text string) string {
 // not be published. Otherwise the module requires the version of this program.
 func (f *newServiceFlags) chooseVersion(running build.Info) error {
 	if f.options.Replace == "" && !running.Fetched() {
-		f.options.Replace = findSource()
+		f.options.Replace = findQiaoCheckout()
 	}
 	if f.options.Replace == "" {
 		if !running.Requirable() {
@@ -145,22 +145,22 @@ func (f *newServiceFlags) chooseVersion(running build.Info) error {
 	return nil
 }
 
-// ownModule matches the go.mod line that identifies a checkout of Qiao.
-var ownModule = regexp.MustCompile(`(?m)^module github\.com/qiao-tx/qiao\s*$`)
+// qiaoModuleLine matches the go.mod line that identifies a checkout of Qiao.
+var qiaoModuleLine = regexp.MustCompile(`(?m)^module github\.com/qiao-tx/qiao\s*$`)
 
-// findSource returns the root of the Qiao checkout that contains the working directory or this executable. It returns
+// findQiaoCheckout returns the root of the Qiao checkout that contains the working directory or this executable. It returns
 // "" if there is none.
-func findSource() string {
+func findQiaoCheckout() string {
 	program, _ := os.Executable()
 	if resolved, err := filepath.EvalSymlinks(program); err == nil {
 		program = resolved
 	}
-	here, _ := os.Getwd()
-	for _, dir := range []string{here, filepath.Dir(program)} {
+	workDir, _ := os.Getwd()
+	for _, dir := range []string{workDir, filepath.Dir(program)} {
 		// Walk up the tree. The root directory is its own parent.
 		for ; dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
 			text, err := bounded.Text.ReadFile(filepath.Join(dir, "go.mod"))
-			if err == nil && ownModule.Match(text) {
+			if err == nil && qiaoModuleLine.Match(text) {
 				return dir
 			}
 		}

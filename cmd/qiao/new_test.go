@@ -29,12 +29,12 @@ func newService(args ...string) (string, error) {
 }
 
 // repositoryRoot is the root of the source tree, relative to this package.
-const source = "../.."
+const repositoryRoot = "../.."
 
 // starterErrorTest is the source of a test that is added to a generated starter's package. It checks that a failure to
 // open or to serve is returned as an error, and does not panic. It also checks that the starter's own test detects a
 // dropped context.
-const whatGoesWrong = `package main
+const starterErrorTest = `package main
 
 import (
 	"context"
@@ -107,7 +107,7 @@ func TestEveryStarterWorks(t *testing.T) {
 	t.Parallel()
 	testenv.UsesTree()
 	root := t.TempDir()
-	tree, err := filepath.Abs(source)
+	tree, err := filepath.Abs(repositoryRoot)
 	require.NoError(t, err)
 	work := []string{"work", "init", tree, filepath.Join(tree, "client/dubbo")} // Go has already compiled these modules
 	// Run go vet separately, because "go test -vet=all" would not reuse the cached results of go vet for the libraries.
@@ -116,7 +116,7 @@ func TestEveryStarterWorks(t *testing.T) {
 	for i, rpc := range starter.RPCs() {
 		mode := starter.Modes()[i%len(starter.Modes())]
 		dir := filepath.Join(root, rpc)
-		out, err := newService("order", "--module", "example.com/"+rpc, "--rpc", rpc, "--mode", mode, "--dir", dir, "--replace", source, "--json")
+		out, err := newService("order", "--module", "example.com/"+rpc, "--rpc", rpc, "--mode", mode, "--dir", dir, "--replace", repositoryRoot, "--json")
 		require.NoError(t, err)
 		var answer struct {
 			Dir, RPC, Mode string
@@ -126,7 +126,7 @@ func TestEveryStarterWorks(t *testing.T) {
 		require.NoError(t, json.Unmarshal([]byte(out), &answer))
 		assert.Equal(t, []any{dir, rpc, mode, true}, []any{answer.Dir, answer.RPC, answer.Mode, answer.Tidy})
 		assert.Contains(t, answer.Files, "service_test.go")
-		require.NoError(t, os.WriteFile(filepath.Join(dir, "wrong_test.go"), []byte(whatGoesWrong), 0o600))
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "wrong_test.go"), []byte(starterErrorTest), 0o600))
 		allowDrop(t, filepath.Join(dir, "service.go"))
 		work, vet, test = append(work, "./"+rpc), append(vet, "./"+rpc+"/..."), append(test, "./"+rpc+"/...")
 	}
@@ -145,7 +145,7 @@ func TestEveryStarterWorks(t *testing.T) {
 func TestNewServiceTellsWhatIsNext(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "order")
-	out, err := newService("order", "--dir", dir, "--replace", source, "--no-tidy")
+	out, err := newService("order", "--dir", dir, "--replace", repositoryRoot, "--no-tidy")
 	require.NoError(t, err)
 	assert.Equal(t, "order is ready. Next:\n  cd "+dir+"\n  go mod tidy\n  go test ./...\nIts README.md says what to change.\n", out)
 }
@@ -153,7 +153,7 @@ func TestNewServiceTellsWhatIsNext(t *testing.T) {
 func TestNewServiceQuotesTheDirectory(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "it's mine")
-	out, err := newService("order", "--dir", dir, "--replace", source, "--no-tidy")
+	out, err := newService("order", "--dir", dir, "--replace", repositoryRoot, "--no-tidy")
 	require.NoError(t, err)
 	assert.Contains(t, out, "\n  cd '"+filepath.Dir(dir)+"/it'\\''s mine'\n")
 }
@@ -162,7 +162,7 @@ func TestNewServiceQuotesTheDirectory(t *testing.T) {
 func TestNewServiceTellsWhyGoRefuses(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "order")
-	_, err := newService("order", "--module", "con", "--dir", dir, "--replace", source)
+	_, err := newService("order", "--module", "con", "--dir", dir, "--replace", repositoryRoot)
 	require.ErrorContains(t, err, "fix the errors below, and run it again\ngo: malformed module path \"con\"")
 	assert.FileExists(t, filepath.Join(dir, "go.mod"))
 }
@@ -179,10 +179,10 @@ func TestNewServiceRefusesWhatItCannotUse(t *testing.T) {
 		{nil, true, "wants one NAME, got 0"},
 		{[]string{"a", "b"}, true, "wants one NAME, got 2"},
 		{[]string{"order", "--replace", "/nowhere"}, true, "there is no source of Qiao"},
-		{[]string{"Order", "--replace", source}, true, `invalid name "Order"`},
-		{[]string{"order", "--rpc", "soap", "--replace", source}, true, `invalid rpc "soap": want one of`},
-		{[]string{"order", "--mode", "2pc", "--replace", source}, true, `invalid mode "2pc": want one of`},
-		{[]string{"order", "--dir", full, "--replace", source}, false, "is there already and not empty"},
+		{[]string{"Order", "--replace", repositoryRoot}, true, `invalid name "Order"`},
+		{[]string{"order", "--rpc", "soap", "--replace", repositoryRoot}, true, `invalid rpc "soap": want one of`},
+		{[]string{"order", "--mode", "2pc", "--replace", repositoryRoot}, true, `invalid mode "2pc": want one of`},
+		{[]string{"order", "--dir", full, "--replace", repositoryRoot}, false, "is there already and not empty"},
 	} {
 		_, err := newService(c.args...)
 		require.ErrorContains(t, err, c.says)
@@ -194,7 +194,7 @@ func TestNewServiceRefusesWhatItCannotUse(t *testing.T) {
 // Inside a checkout of Qiao, the new module uses that checkout. Elsewhere, it requires the program's version. If that
 // version is not a release, the error names the flag to use.
 func TestWhichVersionsAModuleCanRequire(t *testing.T) {
-	root, err := filepath.Abs(source)
+	root, err := filepath.Abs(repositoryRoot)
 	require.NoError(t, err)
 	elsewhere := t.TempDir()
 	for version, isRelease := range map[string]bool{

@@ -18,7 +18,7 @@ import (
 )
 
 // startStubServer starts an HTTP server with a fixed JSON response for each path and query, and returns its address.
-func answering(t *testing.T, answers map[string]any) string {
+func startStubServer(t *testing.T, answers map[string]any) string {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		answer, ok := answers[r.URL.RequestURI()]
 		if !ok {
@@ -39,7 +39,7 @@ func answering(t *testing.T, answers map[string]any) string {
 func TestAListGoesOnWhereAPageIsEmpty(t *testing.T) {
 	t.Parallel()
 	hangs := operator.Transaction{XID: "a:1:7", Status: "RollbackFailed", Began: time.Now().Add(-3 * time.Hour), Name: "order", Reason: "the row was changed"}
-	server := answering(t, map[string]any{
+	server := startStubServer(t, map[string]any{
 		"/api/v2/transactions?limit=2&stuck=true":            operator.Page[operator.Transaction]{Next: "5"},
 		"/api/v2/transactions?cursor=5&limit=2&stuck=true":   operator.Page[operator.Transaction]{Items: []operator.Transaction{hangs}, Next: "7"},
 		"/api/v2/transactions?cursor=7&limit=1&stuck=true":   operator.Page[operator.Transaction]{Items: []operator.Transaction{{XID: "a:1:8"}}, Next: "8"},
@@ -70,8 +70,8 @@ func TestForeignTextsAreVisible(t *testing.T) {
 	} {
 		assert.Equal(t, want, display.Escape(text))
 	}
-	assert.Equal(t, "one\n"+`\x1b[2Jtwo`, visibleLines("one\n\x1b[2Jtwo", "\n"))
-	server := answering(t, map[string]any{
+	assert.Equal(t, "one\n"+`\x1b[2Jtwo`, escapeLines("one\n\x1b[2Jtwo", "\n"))
+	server := startStubServer(t, map[string]any{
 		"/api/v2/locks?limit=50": operator.Page[operator.Lock]{Items: []operator.Lock{{Table: "stock", Key: "\x1b]0;title\a", XID: "a:1:7"}}},
 	})
 	out, err := command("lock", "list", "--server", server)
@@ -93,7 +93,7 @@ func TestNamesOfUsersInEveryView(t *testing.T) {
 	}
 	locks := operator.Page[operator.Lock]{Items: []operator.Lock{{Table: name, Key: name, XID: name, Resource: name, Status: name}}}
 	list := operator.Page[operator.Transaction]{Items: []operator.Transaction{hangs}}
-	server := answering(t, map[string]any{
+	server := startStubServer(t, map[string]any{
 		"/api/v2/transactions?limit=50": list, "/api/v2/transactions?limit=20&stuck=true": list, "/api/v2/transactions/a:1:7": details,
 		"/api/v2/locks?limit=50": locks, "/api/v2/audit": operator.Page[operator.Record]{Items: details.Audit},
 		"/api/v2/overview": operator.Overview{Ready: name, Version: name, Store: name, Oldest: &hangs,
@@ -109,12 +109,12 @@ func TestNamesOfUsersInEveryView(t *testing.T) {
 	for line := range strings.Lines(out) {
 		assert.Less(t, len(line), 1000)
 	}
-	assert.Equal(t, "订", narrowed("订单", 3))
+	assert.Equal(t, "订", truncateToWidth("订单", 3))
 }
 
 func TestTheRecordHasHeadings(t *testing.T) {
 	t.Parallel()
-	server := answering(t, map[string]any{"/api/v2/audit": operator.Page[operator.Record]{Items: []operator.Record{
+	server := startStubServer(t, map[string]any{"/api/v2/audit": operator.Page[operator.Record]{Items: []operator.Record{
 		{XID: "a:1:7", Kind: operator.Retry, Who: "ann", From: "10.0.0.9", Before: "RollbackFailed", After: "RollbackRetrying", Reason: "row corrected"},
 	}}})
 	out, err := command("tx", "audit", "--server", server)
@@ -196,7 +196,7 @@ func TestAgesAreShort(t *testing.T) {
 // all actions.
 func TestATransactionIsExplained(t *testing.T) {
 	t.Parallel()
-	server := answering(t, map[string]any{"/api/v2/transactions/a:1:7": operator.Details{
+	server := startStubServer(t, map[string]any{"/api/v2/transactions/a:1:7": operator.Details{
 		Transaction: operator.Transaction{XID: "a:1:7", Status: "RollbackRetrying", Phase: operator.RollingBack, Reason: "row 7\nrow \x1b[2J8"},
 		Parts:       []operator.Branch{{ID: 8}},
 		Actions:     []operator.Offer{{Kind: operator.Retry, Command: "qiao tx retry a:1:7"}},
@@ -215,7 +215,7 @@ func TestATransactionIsExplained(t *testing.T) {
 func TestDoctorNamesProblems(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	server := answering(t, map[string]any{
+	server := startStubServer(t, map[string]any{
 		"/api/v2/overview": operator.Overview{
 			Ready: "ok", Now: now.Add(time.Hour), ForOperator: 5, Blocking: 1,
 			Away:     []operator.Away{{Resource: "jdbc:mysql://db/stock", Since: now.Add(-3 * time.Hour), Transactions: 3, XID: "a:1:7", Application: "stock", Reason: "no connected client\n"}},
@@ -263,7 +263,7 @@ func TestDoctorNamesProblems(t *testing.T) {
 // through another server. The doctor must trust the list of transactions instead.
 func TestDoctorCountsWhatIsListed(t *testing.T) {
 	t.Parallel()
-	server := answering(t, map[string]any{
+	server := startStubServer(t, map[string]any{
 		"/api/v2/overview":                          operator.Overview{Ready: "ok", ForOperator: 1},
 		"/api/v2/transactions?limit=500&stuck=true": operator.Page[operator.Transaction]{},
 	})
@@ -275,7 +275,7 @@ func TestDoctorCountsWhatIsListed(t *testing.T) {
 // A long-running transaction may be normal. The doctor shows it as a note, and does not fail.
 func TestDoctorShowsWhatTakesLong(t *testing.T) {
 	t.Parallel()
-	server := answering(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "ok", Open: 3, Lingering: 1}})
+	server := startStubServer(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "ok", Open: 3, Lingering: 1}})
 	out, err := command("doctor", "--server", server)
 	require.NoError(t, err)
 	assert.Contains(t, out, "NOTE    transactions: they take long, or a service hangs: 1 ")
@@ -284,7 +284,7 @@ func TestDoctorShowsWhatTakesLong(t *testing.T) {
 // A node without a leader cannot know about stuck transactions, so the commands must not report that there are none.
 func TestACommandAsksANodeWithoutALeader(t *testing.T) {
 	t.Parallel()
-	server := answering(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "no leader", Now: time.Now(), Nodes: []operator.Node{
+	server := startStubServer(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "no leader", Now: time.Now(), Nodes: []operator.Node{
 		{Address: "10.0.0.1:8091", Role: "follower", Self: true}, {Address: "10.0.0.2:8091", Role: "follower", Problem: "no server answers"},
 	}}})
 	out, err := command("doctor", "--server", server)
@@ -303,8 +303,8 @@ func TestTopShowsRates(t *testing.T) {
 		{Resource: "db", Table: "stock", Key: "7", Conflicts: 4, WaitedMillis: 100, Counters: "stock.n\x1b", CounterCondition: "Only if: this. And that."},
 		{Resource: "db", Table: "seat", Key: "1", Conflicts: 1, HeldByRead: true},
 	}
-	v := view{last: operator.Overview{Now: now, Begun: 10, Started: now}}
-	out, err := command("top", "--server", answering(t, map[string]any{
+	v := topView{previous: operator.Overview{Now: now, Begun: 10, Started: now}}
+	out, err := command("top", "--server", startStubServer(t, map[string]any{
 		"/api/v2/overview":                         operator.Overview{Ready: "ok", Now: now, Open: 3, HotRows: hot},
 		"/api/v2/transactions?limit=20&stuck=true": operator.Page[operator.Transaction]{},
 	}), "--once")
@@ -316,6 +316,6 @@ func TestTopShowsRates(t *testing.T) {
 	assert.NotContains(t, out, "to share seat")
 	assert.Regexp(t, `(?s)reads hold seat:1 .*AllowDirty.*preset 2`, out)
 	var rates strings.Builder
-	v.rates(&rates, &operator.Overview{Now: now.Add(2 * time.Second), Begun: 15, Started: now})
+	v.printRates(&rates, &operator.Overview{Now: now.Add(2 * time.Second), Begun: 15, Started: now})
 	assert.Contains(t, rates.String(), "2.5\tbegun")
 }

@@ -67,7 +67,7 @@ var stuckStates = []stuckState{
 
 // repair holds the state of one test run, in which an operator repairs a stuckState.
 type repair struct {
-	*hanging
+	*operatorFixture
 	stuckState
 	p                *provider
 	application, xid string
@@ -267,7 +267,7 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 	t.Parallel()
 	server := startServerProcess(t, t.TempDir())
 	start := func(name string, f func(*repair, *saga.Context) (receipt, error)) *repair {
-		r := &repair{hanging: &hanging{T: t, server: server}, application: name, p: &provider{broken: "charge", booked: map[string]bool{}}}
+		r := &repair{operatorFixture: &operatorFixture{T: t, server: server}, application: name, p: &provider{broken: "charge", booked: map[string]bool{}}}
 		r.connect()
 		r.xid = r.flow(func(c *saga.Context, _ string) (receipt, error) { return f(r, c) })()
 		return r
@@ -292,7 +292,7 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 	})
 	d := stopped(r)
 	require.Len(t, d.Actions, 1, "it can only be undone")
-	require.Contains(t, r.run(typed(offered(d, operator.Rollback), "")...), "Rollbacked")
+	require.Contains(t, r.run(offerArguments(offered(d, operator.Rollback), "")...), "Rollbacked")
 
 	r = start("waits after the step", func(r *repair, c *saga.Context) (receipt, error) {
 		if paid, err := r.step(c, "charge", "refund"); err != nil {
@@ -300,7 +300,7 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 		}
 		return saga.Await[receipt](c, "delivered", time.Hour)
 	})
-	require.Contains(t, r.run(typed(offered(stopped(r), operator.Resolve), "{}")...), "its step is resolved")
+	require.Contains(t, r.run(offerArguments(offered(stopped(r), operator.Resolve), "{}")...), "its step is resolved")
 
 	r = start("fails twice", func(r *repair, c *saga.Context) (receipt, error) {
 		paid, err := r.step(c, "charge", "refund")
@@ -311,5 +311,5 @@ func TestWhatASagaInCodeReports(t *testing.T) {
 		return paid, saga.Halt(err)
 	})
 	d = stopped(r)
-	require.Contains(t, r.run(typed(offered(d, operator.Resolve), "{}")...), " CommitRetrying", "the next step is retried")
+	require.Contains(t, r.run(offerArguments(offered(d, operator.Resolve), "{}")...), " CommitRetrying", "the next step is retried")
 }

@@ -87,7 +87,7 @@ func TestFollowingTheAdviceKeepsTheBooks(t *testing.T) {
 			all.Go(func() {
 				defer func() { <-slots }()
 				t.Run(state.name+"/"+moment, func(t *testing.T) {
-					r := &repair{hanging: &hanging{T: t, server: server}, stuckState: state, application: fmt.Sprint("shop-", i, "-", j)}
+					r := &repair{operatorFixture: &operatorFixture{T: t, server: server}, stuckState: state, application: fmt.Sprint("shop-", i, "-", j)}
 					r.p = &provider{broken: state.broken, booked: map[string]bool{}}
 					r.walk(moment, inFlight)
 				})
@@ -118,7 +118,7 @@ func (r *repair) walk(moment string, inFlight bool) {
 	if !r.final {
 		require.Nil(r.T, offered(&d, operator.Resolve), "the retries go on")
 		require.Contains(r.T, d.Advice, "stop the retries")
-		r.run(typed(offered(&d, operator.Stop), "")...)
+		r.run(offerArguments(offered(&d, operator.Stop), "")...)
 	}
 	if inFlight {
 		d = r.await(func(*operator.Details) bool { return true })
@@ -131,7 +131,7 @@ func (r *repair) walk(moment string, inFlight bool) {
 	if moment == recoversInFlight {
 		require.Nil(r.T, offered(&d, operator.Resolve), "the work is done")
 		if d.Phase != operator.Ended {
-			r.run(typed(offered(&d, operator.Resume), "")...)
+			r.run(offerArguments(offered(&d, operator.Resume), "")...)
 		}
 	} else {
 		offer := r.workByHand(&d)
@@ -176,13 +176,13 @@ func (r *repair) resolveAsOffered(offer *operator.Offer) {
 		for result, refusal := range map[string]string{
 			"": "give --result", `{"ID":`: "not JSON", `{"ID":[7]}`: "does not fit", `{"IDD":"ch_1"}`: "would be lost",
 		} {
-			_, err := command("tx", append(typed(offer, result)[1:], "--server", r.server.address)...)
+			_, err := command("tx", append(offerArguments(offer, result)[1:], "--server", r.server.address)...)
 			require.ErrorContains(r.T, err, refusal, result)
 		}
 	}
 	d := r.await(func(d *operator.Details) bool { return !d.InFlight })
 	require.Equal(r.T, operator.Waiting, d.Phase, "nothing has resumed the retries")
-	r.run(typed(offer, `{"ID":"ch_1"}`)...)
+	r.run(offerArguments(offer, `{"ID":"ch_1"}`)...)
 }
 
 func (r *repair) await(until func(*operator.Details) bool) operator.Details {
@@ -207,7 +207,7 @@ func offered(d *operator.Details, kind operator.Kind) *operator.Offer {
 }
 
 // offerArguments returns the arguments of an offered command, with its placeholders filled in.
-func typed(o *operator.Offer, result string) []string {
+func offerArguments(o *operator.Offer, result string) []string {
 	blanks := strings.NewReplacer("--reason '…'", "--reason=incident", "--result '…'", "--result="+result)
 	return strings.Fields(blanks.Replace(o.Command) + " --wait=0s")[1:]
 }

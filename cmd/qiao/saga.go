@@ -27,7 +27,7 @@ Seata's JSON language, including those that Seata's designer saves. See docs/sag
   qiao saga graph order.json -o order.svg
   qiao saga run order.json --params '{"count": 2}' --fail balance.reduce=NoMoney`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newSagaValidateCommand(), newSagaGraphCommand(), newSagaRunCommand(), newSagaTablesCommand(),
@@ -35,8 +35,8 @@ Seata's JSON language, including those that Seata's designer saves. See docs/sag
 	return cmd
 }
 
-// sagaFiles is an argument validator that requires at least one file name.
-func sagaFiles(_ *cobra.Command, args []string) error {
+// requireSagaFiles is an argument validator that requires at least one file name.
+func requireSagaFiles(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return usageError{errors.New("name a file with a state machine, or - for standard input")}
 	}
@@ -84,9 +84,9 @@ type sagaProblem struct {
 }
 
 // toSagaProblems converts problems for a report. The result is never nil, so that JSON shows an empty list as [].
-func sagaProblems(from []statelang.Problem) []sagaProblem {
+func toSagaProblems(problems []statelang.Problem) []sagaProblem {
 	all := []sagaProblem{}
-	for _, p := range from {
+	for _, p := range problems {
 		all = append(all, sagaProblem(p))
 	}
 	return all
@@ -103,23 +103,23 @@ column and JSON path. A warning marks a likely mistake, such as an unused key or
 a script.`,
 		Example: `  qiao saga validate order.json payment.json
   qiao saga validate --json *.json | jq 'select(.valid | not)'`,
-		Args: sagaFiles,
+		Args: requireSagaFiles,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			bad := 0
+			invalidCount := 0
 			for _, name := range args {
 				r, err := validateSaga(name, cmd.InOrStdin())
 				if err != nil {
 					return err
 				}
 				if !r.Valid {
-					bad++
+					invalidCount++
 				}
 				if err := r.write(cmd.OutOrStdout(), asJSON); err != nil {
 					return err
 				}
 			}
-			if bad > 0 {
-				return fmt.Errorf("%d of %d state machines have mistakes", bad, len(args))
+			if invalidCount > 0 {
+				return fmt.Errorf("%d of %d state machines have mistakes", invalidCount, len(args))
 			}
 			return nil
 		},
@@ -136,14 +136,14 @@ func validateSaga(name string, in io.Reader) (*sagaReport, error) {
 	var mistakes *statelang.Error
 	switch {
 	case errors.As(err, &mistakes):
-		r.Problems = sagaProblems(mistakes.Problems)
+		r.Problems = toSagaProblems(mistakes.Problems)
 	case err != nil:
 		return nil, err
 	}
 	if m != nil {
 		r.Machine = m.Name
 		r.States = len(m.Order)
-		r.Warnings = sagaProblems(m.Warnings)
+		r.Warnings = toSagaProblems(m.Warnings)
 	}
 	r.Valid = err == nil
 	return r, nil

@@ -83,17 +83,17 @@ func TestALongTimeoutIsForwardedToTheLeader(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	leader, followers := c.leader()
-	follower := c.all[followers[0]]
+	follower := c.running[followers[0]]
 	millis, long := ext.SplitTimeout(aYear)
 	answer, err := follower.client(testDatabase).conn.Call(t.Context(), &protocol.GlobalBegin{TimeoutMillis: millis}, ext.Begin{Timeout: long}.Head())
 	require.NoError(t, err)
 	require.Equal(t, long, ext.ParseBegun(answer.Head).Timeout, "the confirmation comes back with %+v", answer.Message)
-	require.Equal(t, aYear, timeoutOf(t, c.all[leader], beginSaga(t, follower, "seata", aYear)))
+	require.Equal(t, aYear, timeoutOf(t, c.running[leader], beginSaga(t, follower, "seata", aYear)))
 }
 
 func TestALongTimeoutIsCopied(t *testing.T) {
 	t.Parallel()
-	for name, to := range copiedTo {
+	for name, to := range sharedDestinations {
 		t.Run(name, func(t *testing.T) {
 			place := to(t)
 			data := t.TempDir()
@@ -101,7 +101,7 @@ func TestALongTimeoutIsCopied(t *testing.T) {
 			copied := beginSaga(t, old, "seata", aYear)
 			old.signal(syscall.SIGTERM)
 			require.Equal(t, 0, old.exitCode(), "%s", old.stderr)
-			_, err := storeCommand(t, append([]string{"copy", "--from", "dir:" + data}, place.named("--to")...)...)
+			_, err := storeCommand(t, append([]string{"copy", "--from", "dir:" + data}, place.asFlags("--to")...)...)
 			require.NoError(t, err)
 			server := startServerProcess(t, t.TempDir(), place.flags...)
 			begun := beginSaga(t, server, "seata", 2*aYear)

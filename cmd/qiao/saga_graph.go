@@ -20,13 +20,13 @@ import (
 )
 
 // sagaDatabase holds the flags that identify the database with a saga log.
-type sagaDatabase struct{ driver, dsn, prefix string }
+type sagaDatabase struct{ driver, dsn, tablePrefix string }
 
-func (d *sagaDatabase) flags(cmd *cobra.Command) {
+func (d *sagaDatabase) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&d.driver, "driver", "", driverUsage)
 	cmd.PreRun = func(*cobra.Command, []string) { d.driver = cmp.Or(d.driver, defaultDriver(d.dsn)) }
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "the `database` with the log: user:password@tcp(host:port)/name, postgres://…, or a file")
-	cmd.Flags().StringVar(&d.prefix, "table-prefix", "seata_", "prefix of the tables' names")
+	cmd.Flags().StringVar(&d.tablePrefix, "table-prefix", "seata_", "prefix of the tables' names")
 }
 
 func (d *sagaDatabase) open() (*sql.DB, error) {
@@ -45,7 +45,7 @@ func (d *sagaDatabase) open() (*sql.DB, error) {
 }
 
 func newSagaGraphCommand() *cobra.Command {
-	var out, instance string
+	var outFile, instance string
 	var db sagaDatabase
 	cmd := &cobra.Command{
 		Use:   "graph [FILE]",
@@ -61,14 +61,14 @@ the saga log, and colours each state by its status:
 		Example: `  qiao saga graph order.json -o order.svg
   qiao saga graph --instance 127.0.0.1:8091:42 --driver sqlite --dsn saga.db -o 42.svg`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var picture []byte
+			var svg []byte
 			switch {
 			case instance != "" && len(args) == 0:
 				if db.dsn == "" {
 					return usageError{errors.New("--instance needs the database with the log: give --driver and --dsn")}
 				}
 				var err error
-				picture, err = drawInstance(cmd.Context(), &db, instance)
+				svg, err = drawInstance(cmd.Context(), &db, instance)
 				if err != nil {
 					return err
 				}
@@ -77,26 +77,26 @@ the saga log, and colours each state by its status:
 				if err != nil {
 					return fmt.Errorf("%s: %w", args[0], err)
 				}
-				picture = graph.SVG(m, graph.Progress{})
+				svg = graph.SVG(m, graph.Progress{})
 			default:
 				return usageError{errors.New("want one FILE, or --instance with a database")}
 			}
-			if out == "" || out == "-" {
-				_, err := bytes.NewReader(picture).WriteTo(cmd.OutOrStdout())
+			if outFile == "" || outFile == "-" {
+				_, err := bytes.NewReader(svg).WriteTo(cmd.OutOrStdout())
 				return err
 			}
-			return os.WriteFile(out, picture, 0o644)
+			return os.WriteFile(outFile, svg, 0o644)
 		},
 	}
-	cmd.Flags().StringVarP(&out, "output", "o", "", "the `file` to write; default is standard output")
+	cmd.Flags().StringVarP(&outFile, "output", "o", "", "the `file` to write; default is standard output")
 	cmd.Flags().StringVar(&instance, "instance", "", "the `id` of an instance")
-	db.flags(cmd)
+	db.addFlags(cmd)
 	return cmd
 }
 
 // drawInstance reads the saga with the given ID from the log, and draws its state machine and progress as SVG.
-func drawInstance(ctx context.Context, d *sagaDatabase, id string) (picture []byte, err error) {
-	if err := existingFile(d.driver, d.dsn); err != nil {
+func drawInstance(ctx context.Context, d *sagaDatabase, id string) (svg []byte, err error) {
+	if err := checkSQLiteFileExists(d.driver, d.dsn); err != nil {
 		return nil, err
 	}
 	db, err := d.open()
@@ -104,7 +104,7 @@ func drawInstance(ctx context.Context, d *sagaDatabase, id string) (picture []by
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	log, definition, err := sagalog.Read(ctx, sagalog.Config{DB: db, TablePrefix: d.prefix}, id)
+	log, definition, err := sagalog.Read(ctx, sagalog.Config{DB: db, TablePrefix: d.tablePrefix}, id)
 	if err != nil {
 		return nil, err
 	}
@@ -116,25 +116,25 @@ func drawInstance(ctx context.Context, d *sagaDatabase, id string) (picture []by
 	if err != nil {
 		return nil, err
 	}
-	p, err := machine.Compile(m)
+	program, err := machine.Compile(m)
 	if err != nil {
 		return nil, err
 	}
 	settings := machine.Settings{NewID: func(string) string { return sagalog.NewID(time.Now()) }}
-	x, err := machine.Reload(p, settings, log)
+	execution, err := machine.Reload(program, settings, log)
 	if err != nil {
 		return nil, err
 	}
-	return graph.SVG(m, progressOf(x.Instance, x.Rows)), nil
+	return graph.SVG(m, graphProgress(execution.Instance, execution.Rows)), nil
 }
 
-func progressOf(i *machine.Instance, rows []*machine.Row) graph.Progress {
+func graphProgress(i *machine.Instance, rows []*machine.Row) graph.Progress {
 	return graph.Progress{ID: i.ID, Status: i.Status, Compensation: i.Compensation, Rows: rows}
 }
 
 func newSagaTablesCommand() *cobra.Command {
 	var db sagaDatabase
-	var print, asJSON bool
+	var printOnly, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "tables",
 		Short: "Create the tables of the saga log",
@@ -147,7 +147,7 @@ and two that Qiao adds. Existing tables are not changed.`,
 			if err := checkDatabase(db.driver, db.dsn); err != nil {
 				return err
 			}
-			if print {
+			if printOnly {
 				dialectByDriver := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}
 				script, err := sagalog.DDL(dialectByDriver[db.driver])
 				if err != nil {
@@ -173,8 +173,8 @@ and two that Qiao adds. Existing tables are not changed.`,
 			return err
 		},
 	}
-	db.flags(cmd)
-	cmd.Flags().BoolVar(&print, "print", false, "print the statements and change nothing")
+	db.addFlags(cmd)
+	cmd.Flags().BoolVar(&printOnly, "print", false, "print the statements and change nothing")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
 }

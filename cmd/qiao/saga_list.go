@@ -94,7 +94,7 @@ wait for their saga to start, unless you give --state, --name or --in-doubt.
 			})
 		},
 	}
-	db.flags(cmd)
+	db.addFlags(cmd)
 	flags := cmd.Flags()
 	flags.StringVar((*string)(&filter.State), "state", "", "only sagas in this `state`: "+sagaStateNames)
 	flags.StringVar(&filter.BusinessKey, "key", "", "only sagas with this business `key`")
@@ -115,14 +115,14 @@ func (d *sagaDatabase) withLog(use func(sagalog.Config) error) error {
 	if d.dsn == "" {
 		return usageError{errors.New("--dsn is missing: it names the database with the saga log")}
 	}
-	if err := existingFile(d.driver, d.dsn); err != nil {
+	if err := checkSQLiteFileExists(d.driver, d.dsn); err != nil {
 		return err
 	}
 	db, err := d.open()
 	if err != nil {
 		return err
 	}
-	err = use(sagalog.Config{DB: db, TablePrefix: d.prefix})
+	err = use(sagalog.Config{DB: db, TablePrefix: d.tablePrefix})
 	return errors.Join(err, db.Close())
 }
 
@@ -196,7 +196,7 @@ func printSagas(out *strings.Builder, sagas []sagalog.Summary, withSignals bool)
 	fmt.Fprintln(columns, "ID\tNAME\tKEY\tSTATE\tSTARTED\tNOTE")
 	for i := range sagas {
 		s := &sagas[i]
-		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\t%s\t%s\n", display.Escape(s.ID), cell(s.Name), cell(s.BusinessKey), s.State,
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\t%s\t%s\n", display.Escape(s.ID), tableCell(s.Name), tableCell(s.BusinessKey), s.State,
 			s.Started.Format(time.DateTime), display.OrDash(sagaNote(s)))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
@@ -210,7 +210,7 @@ func printSagas(out *strings.Builder, sagas []sagalog.Summary, withSignals bool)
 			continue
 		}
 		for _, signal := range sagas[i].UnreadSignals {
-			fmt.Fprintf(out, "    signal %s, sent %s: %s\n", cell(signal.Name), signal.Sent.Format(time.DateTime), shortPayload(signal))
+			fmt.Fprintf(out, "    signal %s, sent %s: %s\n", tableCell(signal.Name), signal.Sent.Format(time.DateTime), shortPayload(signal))
 		}
 	}
 }
@@ -241,7 +241,7 @@ func printEarlySignals(out *strings.Builder, signals []sagalog.Signal) {
 	columns := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(columns, "KEY\tSIGNAL\tSENT\tPAYLOAD")
 	for _, signal := range signals {
-		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", cell(signal.BusinessKey), cell(signal.Name), signal.Sent.Format(time.DateTime), shortPayload(signal))
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\n", tableCell(signal.BusinessKey), tableCell(signal.Name), signal.Sent.Format(time.DateTime), shortPayload(signal))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 }

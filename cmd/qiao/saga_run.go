@@ -26,16 +26,16 @@ import (
 
 // sagaRunFlags holds the flags of "qiao saga run".
 type sagaRunFlags struct {
-	name     string
-	params   string // a JSON object
-	key      string
-	svg      string
-	log      string
-	stubs    []string // --stub, each as service.method=JSON
-	fails    []string // --fail, each as service.method=Class or service.method=Class*times
-	services []string // --service, each as name=URL
-	asJSON   bool
-	timeout  time.Duration
+	machineName string
+	params      string // a JSON object
+	businessKey string
+	svgFile     string
+	logFile     string
+	stubs       []string // --stub, each as service.method=JSON
+	fails       []string // --fail, each as service.method=Class or service.method=Class*times
+	services    []string // --service, each as name=URL
+	asJSON      bool
+	timeout     time.Duration
 }
 
 func newSagaRunCommand() *cobra.Command {
@@ -57,18 +57,18 @@ The exit code is 0 if the saga succeeded (status SU, nothing undone).`,
 		Example: `  qiao saga run order.json --params '{"count": 2}'
   qiao saga run order.json --fail balance.reduce=NoMoney --svg order.svg
   qiao saga run order.json --service inventory=http://127.0.0.1:8080/inventory --log saga.db`,
-		Args: sagaFiles,
+		Args: requireSagaFiles,
 		RunE: func(cmd *cobra.Command, args []string) error { return f.run(cmd, args) },
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.name, "machine", "", "the `name` of the machine to run; default is that of the first file")
+	flags.StringVar(&f.machineName, "machine", "", "the `name` of the machine to run; default is that of the first file")
 	flags.StringVar(&f.params, "params", "{}", "the parameters, a JSON `object`")
-	flags.StringVar(&f.key, "business-key", "", "the saga's business key")
+	flags.StringVar(&f.businessKey, "business-key", "", "the saga's business key")
 	flags.StringArrayVar(&f.stubs, "stub", nil, "what a service answers: `service.method=JSON`; may be repeated")
 	flags.StringArrayVar(&f.fails, "fail", nil, "which service fails: `service.method=Class[*times]`; may be repeated")
 	flags.StringArrayVar(&f.services, "service", nil, "a service to call over HTTP: `name=URL`; may be repeated")
-	flags.StringVar(&f.svg, "svg", "", "draw the saga's progress into this SVG `file`")
-	flags.StringVar(&f.log, "log", "", "keep the saga log in this SQLite `file` (default: discard it)")
+	flags.StringVar(&f.svgFile, "svg", "", "draw the saga's progress into this SVG `file`")
+	flags.StringVar(&f.logFile, "log", "", "keep the saga log in this SQLite `file` (default: discard it)")
 	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "the timeout of each service call")
 	flags.BoolVar(&f.asJSON, "json", false, "print the saga as one JSON object")
 	return cmd
@@ -77,18 +77,18 @@ The exit code is 0 if the saga succeeded (status SU, nothing undone).`,
 // run defines the state machines in files on a new saga engine, runs one saga, and prints its result.
 func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 	ctx := cmd.Context()
-	services, err := f.invoker()
+	services, err := f.newInvoker()
 	if err != nil {
 		return err
 	}
-	params, err := jsonObject("--params", f.params)
+	params, err := parseJSONObject("--params", f.params)
 	if err != nil {
 		return err
 	}
 
 	// The same invoker serves every service type that the machines use.
 	var machines []*statelang.Machine
-	types := map[string]saga.Invoker{"": services, "SpringBean": services}
+	invokersByType := map[string]saga.Invoker{"": services, "SpringBean": services}
 	for _, name := range files {
 		m, err := readMachine(name, cmd.InOrStdin())
 		if err != nil {
@@ -96,41 +96,41 @@ func (f *sagaRunFlags) run(cmd *cobra.Command, files []string) (err error) {
 		}
 		machines = append(machines, m)
 		for _, s := range m.States {
-			types[s.ServiceType] = services
+			invokersByType[s.ServiceType] = services
 		}
 	}
 
-	store, done, err := f.store(ctx)
+	store, closeLog, err := f.openLog(ctx)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, done()) }()
-	e, err := saga.Open(ctx, saga.Config{Store: store, Invokers: types, InvokeTimeout: f.timeout, Logger: slog.New(slog.DiscardHandler)})
+	defer func() { err = errors.Join(err, closeLog()) }()
+	engine, err := saga.Open(ctx, saga.Config{Store: store, Invokers: invokersByType, InvokeTimeout: f.timeout, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
 	defer func() {
-		err = errors.Join(err, e.Close(ctx))
+		err = errors.Join(err, engine.Close(ctx))
 	}()
 
 	for i, m := range machines {
-		if _, err := e.Define(ctx, []byte(m.Content)); err != nil {
+		if _, err := engine.Define(ctx, []byte(m.Content)); err != nil {
 			return fmt.Errorf("%s: %w", files[i], err)
 		}
 	}
-	if f.name == "" {
-		f.name = machines[0].Name
+	if f.machineName == "" {
+		f.machineName = machines[0].Name
 	}
-	s, err := e.Start(ctx, f.name, params, saga.StartOptions{BusinessKey: f.key})
+	s, err := engine.Start(ctx, f.machineName, params, saga.StartOptions{BusinessKey: f.businessKey})
 	if s == nil {
 		return err
 	}
-	return errors.Join(f.show(cmd.OutOrStdout(), s), f.draw(s, machines), err, failedSaga(s, err))
+	return errors.Join(f.printSaga(cmd.OutOrStdout(), s), f.writeSVG(s, machines), err, sagaFailureError(s, err))
 }
 
-// failedSaga returns an error if the saga failed or was compensated, so that the command exits with a failure code. If
+// sagaFailureError returns an error if the saga failed or was compensated, so that the command exits with a failure code. If
 // err is not nil, it returns nil, because the caller already reports err.
-func failedSaga(s *saga.Saga, err error) error {
+func sagaFailureError(s *saga.Saga, err error) error {
 	if err != nil {
 		return nil
 	}
@@ -144,13 +144,13 @@ func failedSaga(s *saga.Saga, err error) error {
 	return fmt.Errorf("the saga ended with %s", status)
 }
 
-// store opens the saga log: the SQLite file given with --log, or else a log in memory. The returned function closes the
+// openLog opens the saga log: the SQLite file given with --log, or else a log in memory. The returned function closes the
 // log.
-func (f *sagaRunFlags) store(ctx context.Context) (sagalog.Store, func() error, error) {
-	if f.log == "" {
+func (f *sagaRunFlags) openLog(ctx context.Context) (sagalog.Store, func() error, error) {
+	if f.logFile == "" {
 		return sagalog.NewMemory(), func() error { return nil }, nil
 	}
-	db, err := (&sagaDatabase{driver: "sqlite", dsn: f.log}).open()
+	db, err := (&sagaDatabase{driver: "sqlite", dsn: f.logFile}).open()
 	if err != nil {
 		return nil, nil, err
 	}
@@ -164,15 +164,15 @@ func (f *sagaRunFlags) store(ctx context.Context) (sagalog.Store, func() error, 
 	return s, func() error { return errors.Join(s.Close(), db.Close()) }, nil
 }
 
-// draw writes the saga's progress to the file given with --svg, if any.
-func (f *sagaRunFlags) draw(s *saga.Saga, machines []*statelang.Machine) error {
-	if f.svg == "" {
+// writeSVG writes the saga's progress to the file given with --svg, if any.
+func (f *sagaRunFlags) writeSVG(s *saga.Saga, machines []*statelang.Machine) error {
+	if f.svgFile == "" {
 		return nil
 	}
 	for _, m := range machines {
 		if m.Name == s.Machine {
 			p := graph.Progress{ID: s.ID, Status: s.Status, Compensation: s.Compensation, Rows: s.States}
-			return os.WriteFile(f.svg, graph.SVG(m, p), 0o644)
+			return os.WriteFile(f.svgFile, graph.SVG(m, p), 0o644)
 		}
 	}
 	return nil
@@ -180,17 +180,17 @@ func (f *sagaRunFlags) draw(s *saga.Saga, machines []*statelang.Machine) error {
 
 // sagaOutput is the output of "qiao saga run --json".
 type sagaOutput struct {
-	ID           string         `json:"id"`
-	Machine      string         `json:"machine"`
-	Status       machine.Status `json:"status"`
-	Compensation machine.Status `json:"compensation,omitempty"`
-	Failure      string         `json:"failure,omitempty"`
-	Variables    map[string]any `json:"variables"`
-	States       []sagaState    `json:"states"`
+	ID           string            `json:"id"`
+	Machine      string            `json:"machine"`
+	Status       machine.Status    `json:"status"`
+	Compensation machine.Status    `json:"compensation,omitempty"`
+	Failure      string            `json:"failure,omitempty"`
+	Variables    map[string]any    `json:"variables"`
+	States       []sagaStateOutput `json:"states"`
 }
 
 // sagaStateOutput describes one executed state in sagaOutput.
-type sagaState struct {
+type sagaStateOutput struct {
 	ID             string         `json:"id"`
 	Name           string         `json:"name"`
 	Type           string         `json:"type"`
@@ -204,22 +204,22 @@ type sagaState struct {
 }
 
 // printSaga prints the saga and its executed states, as JSON or as text.
-func (f *sagaRunFlags) show(out io.Writer, s *saga.Saga) error {
-	o := sagaOutput{ID: s.ID, Machine: s.Machine, Status: s.Status, Compensation: s.Compensation, Variables: s.Variables, States: []sagaState{}}
+func (f *sagaRunFlags) printSaga(out io.Writer, s *saga.Saga) error {
+	output := sagaOutput{ID: s.ID, Machine: s.Machine, Status: s.Status, Compensation: s.Compensation, Variables: s.Variables, States: []sagaStateOutput{}}
 	if s.Failure != nil {
-		o.Failure = s.Failure.Error()
+		output.Failure = s.Failure.Error()
 	}
 	for _, r := range s.States {
-		row := sagaState{ID: r.ID, Name: r.Name, Type: r.Type, Status: r.Status, CompensatedFor: r.CompensatedFor, RetriedFor: r.RetriedFor,
+		row := sagaStateOutput{ID: r.ID, Name: r.Name, Type: r.Type, Status: r.Status, CompensatedFor: r.CompensatedFor, RetriedFor: r.RetriedFor,
 			Input: r.Input, Output: r.Output, Millis: max(r.Ended.Sub(r.Started).Milliseconds(), 0)}
 		if r.Failure != nil {
 			row.Failure = r.Failure.Error()
 		}
-		o.States = append(o.States, row)
+		output.States = append(output.States, row)
 	}
 
 	if f.asJSON {
-		text, err := exactjson.Marshal(o)
+		text, err := exactjson.Marshal(output)
 		if err != nil {
 			return err
 		}
@@ -228,32 +228,32 @@ func (f *sagaRunFlags) show(out io.Writer, s *saga.Saga) error {
 	}
 
 	var b strings.Builder
-	for i, row := range o.States {
+	for i, row := range output.States {
 		service := s.States[i].ServiceName
 		if s.States[i].ServiceMethod != "" {
 			service += "." + s.States[i].ServiceMethod
 		}
-		what := row.Failure
-		if what == "" {
+		result := row.Failure
+		if result == "" {
 			text, _ := exactjson.Marshal(row.Output)
-			what = string(text)
+			result = string(text)
 		}
-		fmt.Fprintf(&b, "%-3s %-28s %-28s %5d ms  %.120s\n", row.Status, row.Name, service, row.Millis, what)
+		fmt.Fprintf(&b, "%-3s %-28s %-28s %5d ms  %.120s\n", row.Status, row.Name, service, row.Millis, result)
 	}
-	fmt.Fprintf(&b, "\n%s %s: status %s", o.Machine, o.ID, o.Status)
-	if o.Compensation != "" {
-		fmt.Fprintf(&b, ", compensation %s", o.Compensation)
+	fmt.Fprintf(&b, "\n%s %s: status %s", output.Machine, output.ID, output.Status)
+	if output.Compensation != "" {
+		fmt.Fprintf(&b, ", compensation %s", output.Compensation)
 	}
-	if o.Failure != "" {
-		fmt.Fprintf(&b, ": %s", o.Failure)
+	if output.Failure != "" {
+		fmt.Fprintf(&b, ": %s", output.Failure)
 	}
 	_, err := fmt.Fprintln(out, b.String())
 	return err
 }
 
 // parseJSONObject parses text, the value of the named flag, as a JSON object.
-func jsonObject(flag, text string) (map[string]any, error) {
-	v, err := jsonValue(flag, text)
+func parseJSONObject(flag, text string) (map[string]any, error) {
+	v, err := parseJSONValue(flag, text)
 	if err != nil {
 		return nil, err
 	}
@@ -265,7 +265,7 @@ func jsonObject(flag, text string) (map[string]any, error) {
 }
 
 // parseJSONValue parses text, the value of the named flag, as a single JSON value. Numbers become json.Number.
-func jsonValue(flag, text string) (v any, err error) {
+func parseJSONValue(flag, text string) (v any, err error) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
 	if err := d.Decode(&v); err != nil {
@@ -283,58 +283,58 @@ func jsonValue(flag, text string) (v any, err error) {
 type stubServices struct {
 	http *httpservice.Invoker
 	// urls maps a service name to its URL.
-	remote map[string]string
+	urls map[string]string
 	// results maps "service.method" to its stubbed result.
-	answers map[string]any
+	results map[string]any
 	// mu guards the counters in failures.
-	mu    sync.Mutex
-	fails map[string]*stubFailure
+	mu       sync.Mutex
+	failures map[string]*stubFailure
 }
 
 // stubFailure is an error injected with --fail.
 type stubFailure struct {
-	class string
-	left  int // calls still to fail; negative means all
+	class     string
+	remaining int // calls still to fail; negative means all
 }
 
 // newInvoker builds the stub services from the flags --service, --stub and --fail.
-func (f *sagaRunFlags) invoker() (*stubServices, error) {
-	s := &stubServices{remote: map[string]string{}, answers: map[string]any{}, fails: map[string]*stubFailure{}}
+func (f *sagaRunFlags) newInvoker() (*stubServices, error) {
+	s := &stubServices{urls: map[string]string{}, results: map[string]any{}, failures: map[string]*stubFailure{}}
 	for _, flag := range f.services {
 		name, url, ok := strings.Cut(flag, "=")
 		if !ok {
 			return nil, usageError{fmt.Errorf("--service %s: want name=URL", flag)}
 		}
-		s.remote[name] = url
+		s.urls[name] = url
 	}
 	for _, flag := range f.stubs {
 		name, text, ok := strings.Cut(flag, "=")
 		if !ok {
 			return nil, usageError{fmt.Errorf("--stub %s: want service.method=JSON", flag)}
 		}
-		v, err := jsonValue("--stub "+name, text)
+		v, err := parseJSONValue("--stub "+name, text)
 		if err != nil {
 			return nil, err
 		}
-		s.answers[name] = v
+		s.results[name] = v
 	}
 	for _, flag := range f.fails {
 		name, class, ok := strings.Cut(flag, "=")
 		if !ok || class == "" {
 			return nil, usageError{fmt.Errorf("--fail %s: want service.method=Class, or service.method=Class*times", flag)}
 		}
-		failure := &stubFailure{class: class, left: -1}
+		failure := &stubFailure{class: class, remaining: -1}
 		if before, times, counted := strings.Cut(class, "*"); counted {
 			n, err := strconv.Atoi(times)
 			if err != nil || n < 1 {
 				return nil, usageError{fmt.Errorf("--fail %s: want a number of times from 1 after the *", flag)}
 			}
 			failure.class = before
-			failure.left = n
+			failure.remaining = n
 		}
-		s.fails[name] = failure
+		s.failures[name] = failure
 	}
-	s.http = httpservice.New(httpservice.Config{Services: s.remote})
+	s.http = httpservice.New(httpservice.Config{Services: s.urls})
 	return s, nil
 }
 
@@ -342,20 +342,20 @@ func (f *sagaRunFlags) invoker() (*stubServices, error) {
 func (s *stubServices) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	name := r.Service + "." + r.Method
 	s.mu.Lock()
-	failure := s.fails[name]
-	fails := failure != nil && failure.left != 0
-	if fails {
-		failure.left--
+	failure := s.failures[name]
+	shouldFail := failure != nil && failure.remaining != 0
+	if shouldFail {
+		failure.remaining--
 	}
 	s.mu.Unlock()
 
-	if fails {
+	if shouldFail {
 		return nil, &saga.Exception{Class: failure.class, Message: "as --fail says"}
 	}
-	if v, ok := s.answers[name]; ok {
+	if v, ok := s.results[name]; ok {
 		return v, nil
 	}
-	_, hasURL := s.remote[r.Service]
+	_, hasURL := s.urls[r.Service]
 	nameIsURL := strings.HasPrefix(r.Service, "http://") || strings.HasPrefix(r.Service, "https://")
 	if hasURL || nameIsURL {
 		return s.http.Invoke(ctx, r)

@@ -65,7 +65,7 @@ compensation; "qiao tx stop" stops those retries.`,
 			})
 		},
 	}
-	db.flags(cmd)
+	db.addFlags(cmd)
 	cmd.Flags().DurationVar(&timeout, "timeout", time.Minute, "how long to wait for an attempt that is in progress")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
@@ -79,18 +79,18 @@ func stopSagaRetries(ctx context.Context, cfg sagalog.Config, id string, timeout
 		return nil, err
 	}
 
-	waiting, cancel := context.WithTimeout(ctx, timeout)
+	waitCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var notifier sync.WaitGroup
 	notifier.Go(func() {
 		select {
 		case <-time.After(time.Second):
 			fmt.Fprintf(progress, "waiting up to %s for the attempt that is in progress\n", timeout)
-		case <-waiting.Done():
+		case <-waitCtx.Done():
 		}
 	})
-	stopped, err := sagalog.StopRetries(waiting, cfg, id)
-	timedOut := errors.Is(waiting.Err(), context.DeadlineExceeded)
+	stopped, err := sagalog.StopRetries(waitCtx, cfg, id)
+	timedOut := errors.Is(waitCtx.Err(), context.DeadlineExceeded)
 	cancel()
 	notifier.Wait()
 	switch {

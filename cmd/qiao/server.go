@@ -15,7 +15,7 @@ import (
 )
 
 func newServerCommand() *cobra.Command {
-	var file string
+	var configFile string
 	var printConfig bool
 	cmd := &cobra.Command{
 		Use:   "server",
@@ -52,17 +52,17 @@ second signal stops it at once. In both cases, every acknowledged change is kept
   qiao server --config /etc/qiao.yaml --print-config`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			sources := config.Sources{File: file, Environ: os.Environ(), Flags: givenFlags(cmd.Flags())}
+			sources := config.Sources{File: configFile, Environ: os.Environ(), Flags: givenFlags(cmd.Flags())}
 			loaded, err := config.Load(sources)
 			if err != nil {
 				return err
 			}
 			parts := daemon.Parts{OpenStore: backends.OpenStore, OpenRegistry: backends.OpenRegistry}
-			logger, done, err := settings.Watch(cmd.Context(), sources, &loaded, &parts)
+			logger, stopWatching, err := settings.Watch(cmd.Context(), sources, &loaded, &parts)
 			if err != nil {
 				return err
 			}
-			defer done()
+			defer stopWatching()
 			if printConfig {
 				return loaded.Print(cmd.OutOrStdout())
 			}
@@ -73,7 +73,7 @@ second signal stops it at once. In both cases, every acknowledged change is kept
 			return daemon.Run(cmd.Context(), loaded.Config, logger, parts)
 		},
 	}
-	addSettings(cmd.Flags(), &file)
+	addSettingFlags(cmd.Flags(), &configFile)
 	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the effective settings and the source of each, as a YAML file, and exit")
 	cmd.SetHelpFunc(serverHelp)
 	return cmd
@@ -101,7 +101,7 @@ for TLS, stores, registries, accounts, limits and timeouts.
 }
 
 // addSettingFlags adds a flag for each server setting, and the --config flag, whose value is stored in file.
-func addSettings(flags *pflag.FlagSet, file *string) {
+func addSettingFlags(flags *pflag.FlagSet, file *string) {
 	flags.SortFlags = false
 	defaults := config.Default()
 	for _, s := range config.Settings(&defaults) {

@@ -91,7 +91,7 @@ func TestServersAndClientsFollowSettingsInZooKeeper(t *testing.T) {
 
 	raw := east.client(testDatabase)
 	branches := func() (n int) {
-		x := raw.begin(longAfter)
+		x := raw.begin(longTimeout)
 		for raw.register(x, protocol.TypeAT, testDatabase, "").Code == protocol.ResultSuccess {
 			n++
 		}

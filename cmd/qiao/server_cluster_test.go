@@ -20,12 +20,12 @@ import (
 
 // clusterProcesses manages the three server processes of one cluster.
 type clusterProcesses struct {
-	t     *testing.T
-	names []string
-	nodes string                    // the value of --cluster-nodes
-	more  []string                  // additional flags for every node
-	data  map[string]string         // the data directory of each node, by name
-	all   map[string]*serverProcess // the running servers, by name
+	t          *testing.T
+	names      []string
+	nodes      string                    // the value of --cluster-nodes
+	extraFlags []string                  // additional flags for every node
+	dataDirs   map[string]string         // the data directory of each node, by name
+	running    map[string]*serverProcess // the running servers, by name
 }
 
 func startCluster(t *testing.T) *clusterProcesses {
@@ -36,11 +36,11 @@ func startCluster(t *testing.T) *clusterProcesses {
 
 // newCluster prepares three empty nodes, and starts none.
 func newCluster(t *testing.T) *clusterProcesses {
-	c := &clusterProcesses{t: t, names: []string{"a", "b", "c"}, data: make(map[string]string), all: make(map[string]*serverProcess)}
+	c := &clusterProcesses{t: t, names: []string{"a", "b", "c"}, dataDirs: make(map[string]string), running: make(map[string]*serverProcess)}
 	var list []string
 	for _, name := range c.names {
 		list = append(list, name+"="+testenv.FreeAddress(t))
-		c.data[name] = t.TempDir()
+		c.dataDirs[name] = t.TempDir()
 	}
 	c.nodes = strings.Join(list, ",")
 	return c
@@ -55,7 +55,7 @@ func (c *clusterProcesses) startAll() {
 
 func (c *clusterProcesses) start(name string) {
 	c.t.Helper()
-	c.all[name] = startServerProcess(c.t, c.data[name], c.flags(name)...)
+	c.running[name] = startServerProcess(c.t, c.dataDirs[name], c.flags(name)...)
 }
 
 // flags returns the flags for a node's server, except for its data directory.
@@ -68,36 +68,36 @@ func (c *clusterProcesses) flags(name string) []string {
 	}
 	return slices.Concat([]string{
 		"--cluster-nodes", c.nodes, "--cluster-node", name, "--listen", address, "--retry-after", "100ms", "--answer-timeout", "3s",
-	}, testenv.SteadyLeader, c.more)
+	}, testenv.SteadyLeader, c.extraFlags)
 }
 
 // stopAll stops the running servers, one after another.
 func (c *clusterProcesses) stopAll() {
 	c.t.Helper()
-	for name, p := range c.all {
+	for name, p := range c.running {
 		p.signal(syscall.SIGTERM)
 		require.Equal(c.t, 0, p.exitCode(), "%s", p.stderr)
-		delete(c.all, name)
+		delete(c.running, name)
 	}
 }
 
 // leader waits until a node reports that it is the leader. It returns the name of that node, and the names of the other
 // nodes.
-func (c *clusterProcesses) leader() (leads string, others []string) {
+func (c *clusterProcesses) leader() (leaderName string, others []string) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
-		leads = ""
+		leaderName = ""
 		others = nil
-		for name, p := range c.all {
+		for name, p := range c.running {
 			if p.claimsLeadership(name) {
-				leads = name
+				leaderName = name
 			} else {
 				others = append(others, name)
 			}
 		}
-		return leads != ""
+		return leaderName != ""
 	}, serverPatience, 10*time.Millisecond)
-	return leads, others
+	return leaderName, others
 }
 
 // claimsLeadership reports whether the server responds, and says that the node with the given name is the leader.
@@ -113,12 +113,12 @@ func (p *serverProcess) claimsLeadership(name string) bool {
 }
 
 // awaitCaughtUp waits until every follower has applied all log entries that the leader has applied.
-func (c *clusterProcesses) level() {
+func (c *clusterProcesses) awaitCaughtUp() {
 	c.t.Helper()
 	leads, others := c.leader()
-	applied := c.all[leads].standing().Applied
+	applied := c.running[leads].standing().Applied
 	for _, name := range others {
-		require.Eventually(c.t, func() bool { return c.all[name].standing().Applied >= applied }, serverPatience, 10*time.Millisecond, name)
+		require.Eventually(c.t, func() bool { return c.running[name].standing().Applied >= applied }, serverPatience, 10*time.Millisecond, name)
 	}
 }
 
@@ -155,13 +155,13 @@ func orderFor(branch int64, one, two *serverClient) (asked *serverClient, order 
 // leader is killed, a new leader continues with all acknowledged changes.
 func TestClusterServesOverAnyNode(t *testing.T) {
 	c := newCluster(t)
-	c.more = []string{"--answer-timeout", "20s"} // a repeated phase-two request would go to a client that the test does not read
+	c.extraFlags = []string{"--answer-timeout", "20s"} // a repeated phase-two request would go to a client that the test does not read
 	c.startAll()
 	leads, others := c.leader()
-	one := c.all[others[0]].client(testDatabase)
-	two := c.all[others[1]].client(testAction)
+	one := c.running[others[0]].client(testDatabase)
+	two := c.running[others[1]].client(testAction)
 
-	x := one.begin(longAfter)
+	x := one.begin(longTimeout)
 	at := one.register(x, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ResultSuccess, at.Code, at.Message)
 	tcc := two.register(x, protocol.TypeTCC, testAction, "")
@@ -178,16 +178,16 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	require.Equal(t, at.BranchID, one.commitBranch())
 	require.Equal(t, protocol.StatusCommitted, <-decided)
 
-	open := one.begin(longAfter)
-	rolling := two.begin(longAfter)
+	open := one.begin(longTimeout)
+	rolling := two.begin(longTimeout)
 	kept := one.register(open, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ResultSuccess, kept.Code)
 	branch := two.register(rolling, protocol.TypeAT, testDatabase, "stock:2")
 	require.Equal(t, protocol.ResultSuccess, branch.Code)
 	two.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: rolling}}, serverPatience, func(protocol.Message, error) {})
 	orderFor(branch.BranchID, one, two)
-	c.all[leads].kill() // the leader has not received a response yet
-	delete(c.all, leads)
+	c.running[leads].kill() // the leader has not received a response yet
+	delete(c.running, leads)
 
 	ordered := func() bool { return len(one.orders)+len(two.orders) > 0 }
 	for ordered() || two.status(rolling) != protocol.StatusRollbacked { // the new leader repeats the request, and the old leader may have too
@@ -197,7 +197,7 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	}
 	require.Equal(t, protocol.StatusCommitted, one.status(x))
 	require.Equal(t, protocol.StatusBegin, two.status(open))
-	other := two.begin(longAfter)
+	other := two.begin(longTimeout)
 	conflict := two.register(other, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ExceptionLockKeyConflict, conflict.Exception)
 	require.Contains(t, conflict.Message, open)
@@ -206,7 +206,7 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	asked, order := orderFor(kept.BranchID, one, two)
 	asked.carryOut(order)
 	c.start(leads)
-	back := c.all[leads].client(testDatabase)
+	back := c.running[leads].client(testDatabase)
 	ended := func() bool { return back.status(open) == protocol.StatusCommitted } // the branch's response may still be in flight
 	require.Eventually(t, ended, serverPatience, 5*time.Millisecond)
 }
@@ -215,12 +215,12 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 func TestAnyNodeTakesTransactionGroups(t *testing.T) {
 	c := startCluster(t)
 	_, others := c.leader()
-	one, two := c.all[others[0]], c.all[others[1]]
+	one, two := c.running[others[0]], c.running[others[1]]
 	for _, path := range []string{"addVGroup?vGroup=orders&unit=", "addVGroup?vGroup=orders&unit=", "addVGroup?vGroup=stock&unit=", "removeVGroup?vGroup=stock"} {
 		code, body := one.get("/vgroup/v1/" + path)
 		require.Equal(t, http.StatusOK, code, body)
 	}
-	c.level()
+	c.awaitCaughtUp()
 	_, body := two.get("/vgroup/v1/vGroups")
 	require.Contains(t, body, "orders")
 	require.NotContains(t, body, "stock")
@@ -231,13 +231,13 @@ func TestClusterLeaderStops(t *testing.T) {
 	c := startCluster(t)
 	for began := time.Now(); ; {
 		leads, others := c.leader()
-		old := c.all[leads].client(testDatabase)
-		other := c.all[others[0]].client(testDatabase)
-		x := old.begin(longAfter)
-		c.all[leads].signal(syscall.SIGTERM)
-		require.Equal(t, 0, c.all[leads].exitCode(), "%s", c.all[leads].stderr)
-		log := c.all[leads].stderr.String()
-		delete(c.all, leads)
+		old := c.running[leads].client(testDatabase)
+		other := c.running[others[0]].client(testDatabase)
+		x := old.begin(longTimeout)
+		c.running[leads].signal(syscall.SIGTERM)
+		require.Equal(t, 0, c.running[leads].exitCode(), "%s", c.running[leads].stderr)
+		log := c.running[leads].stderr.String()
+		delete(c.running, leads)
 		require.Eventually(t, func() bool { return other.status(x) == protocol.StatusBegin }, serverPatience, 10*time.Millisecond)
 		if !strings.Contains(log, "could not hand leadership over") {
 			return
@@ -252,12 +252,12 @@ func TestClusterLeaderStops(t *testing.T) {
 func TestClusterFollowerStops(t *testing.T) {
 	c := newCluster(t)
 	for _, name := range c.names {
-		c.all[name] = startServerProcess(t, c.data[name], append(c.flags(name), "--answer-timeout", "5m")...)
+		c.running[name] = startServerProcess(t, c.dataDirs[name], append(c.flags(name), "--answer-timeout", "5m")...)
 	}
 	leads, others := c.leader()
-	follower := c.all[others[0]]
+	follower := c.running[others[0]]
 	service := follower.client(testAction)
-	x := service.begin(longAfter)
+	x := service.begin(longTimeout)
 	branch := service.register(x, protocol.TypeTCC, testAction, "")
 	require.Equal(t, protocol.ResultSuccess, branch.Code, branch.Message)
 	decided := make(chan protocol.Message, 1)
@@ -267,14 +267,14 @@ func TestClusterFollowerStops(t *testing.T) {
 	require.Equal(t, &protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: protocol.StatusCommitting}, <-decided)
 	require.Equal(t, 0, follower.exitCode(), "%s", follower.stderr)
 	require.NotContains(t, follower.stderr.String(), "although requests are under way")
-	delete(c.all, others[0])
+	delete(c.running, others[0])
 
 	// A service that was connected to the stopped node may still be executing its phase-two request, so resolving its
 	// branch must be refused.
-	operator := &person{t: t, home: t.TempDir()}
+	operator := &testUser{t: t, home: t.TempDir()}
 	for out, began := "", time.Now(); !strings.Contains(out, "with all nodes of the coordinator running"); {
 		var resolved bool
-		out, resolved = operator.does("", "tx", "resolve", x, fmt.Sprint(branch.BranchID), "--reason", "by hand", "--server", c.all[leads].address)
+		out, resolved = operator.run("", "tx", "resolve", x, fmt.Sprint(branch.BranchID), "--reason", "by hand", "--server", c.running[leads].address)
 		require.False(t, resolved, out)
 		require.Less(t, time.Since(began), serverPatience, out)
 	}

@@ -34,8 +34,8 @@ func startNodes(t *testing.T) (a, b *nodeProcess) {
 	b = &nodeProcess{relay: relay.New(t), flags: flags}
 	a.start(t)
 	b.start(t)
-	a.linked(t)
-	b.linked(t)
+	a.awaitLinked(t)
+	b.awaitLinked(t)
 	return a, b
 }
 
@@ -47,7 +47,7 @@ func (n *nodeProcess) start(t *testing.T) {
 }
 
 // awaitLinked waits until the server and its peer have links in both directions.
-func (n *nodeProcess) linked(t *testing.T) {
+func (n *nodeProcess) awaitLinked(t *testing.T) {
 	t.Helper()
 	n.shows(t, "qiao_nodes_linked", 1)
 	n.shows(t, "qiao_nodes_linking", 1)

@@ -28,13 +28,13 @@ func TestAnOperatorAsksEitherServer(t *testing.T) {
 				address := testenv.FreeAddress(t)
 				return startServerProcess(t, t.TempDir(), append(flags, "--listen", address, "--advertise", address)...)
 			}
-			c := &colleagues{T: t, near: start(), far: start()}
-			c.here = &operator.Client{Server: c.near.address}
-			c.there = &operator.Client{Server: c.far.address}
-			c.seen("the servers do not find each other", func(o operator.Overview) bool {
+			c := &peerServers{T: t, near: start(), far: start()}
+			c.nearAPI = &operator.Client{Server: c.near.address}
+			c.farAPI = &operator.Client{Server: c.far.address}
+			c.awaitOverview("the servers do not find each other", func(o operator.Overview) bool {
 				return len(o.Nodes) == 2 && o.Nodes[0].Problem+o.Nodes[1].Problem == ""
 			})
-			c.hangs()
+			c.createStuckRollback()
 			c.ends()
 		})
 	}
@@ -42,27 +42,27 @@ func TestAnOperatorAsksEitherServer(t *testing.T) {
 
 // peerServers holds two servers that share a store. The operator contacts the near server, and all services are
 // connected to the far server.
-type colleagues struct {
+type peerServers struct {
 	*testing.T
-	near, far   *serverProcess
-	here, there *operator.Client
-	shop        *serverClient
-	x           string
-	branch      int64
+	near, far       *serverProcess
+	nearAPI, farAPI *operator.Client
+	shop            *serverClient
+	x               string
+	branch          int64
 }
 
 // awaitOverview waits until the near server's overview satisfies a condition.
-func (c *colleagues) seen(otherwise string, enough func(operator.Overview) bool) {
+func (c *peerServers) awaitOverview(failureMessage string, condition func(operator.Overview) bool) {
 	c.Helper()
 	require.Eventually(c, func() bool {
-		o, err := c.here.Overview(c.Context())
+		o, err := c.nearAPI.Overview(c.Context())
 		require.NoError(c, err)
-		return enough(o)
-	}, serverPatience, 20*time.Millisecond, otherwise)
+		return condition(o)
+	}, serverPatience, 20*time.Millisecond, failureMessage)
 }
 
 // act applies an action in the background. The returned channel receives its result.
-func (c *colleagues) act(at *operator.Client, kind operator.Kind) chan error {
+func (c *peerServers) act(at *operator.Client, kind operator.Kind) chan error {
 	done := make(chan error, 1)
 	go func() {
 		_, err := at.Act(c.Context(), c.x, operator.Action{Kind: kind, Reason: "on call"})
@@ -72,15 +72,15 @@ func (c *colleagues) act(at *operator.Client, kind operator.Kind) chan error {
 }
 
 // createStuckRollback creates a transaction at the far server, whose rollback waits for a service.
-func (c *colleagues) hangs() {
+func (c *peerServers) createStuckRollback() {
 	c.shop = c.far.client("elsewhere")
 	stock := c.far.client(testDatabase)
 	c.x = c.shop.begin(time.Hour)
 	c.branch = stock.register(c.x, protocol.TypeAT, testDatabase, "stock:7").BranchID
 	require.NotZero(c, c.branch)
 	stock.conn.Close(nil)
-	c.hears(1)
-	done := c.act(c.there, operator.Rollback)
+	c.awaitRemoteServices(1)
+	done := c.act(c.farAPI, operator.Rollback)
 	r := c.shop.order() // the application's other process on this machine receives the request instead
 	o := r.Message.(*protocol.BranchRollback)
 	require.NoError(c, c.shop.conn.Reply(r, &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{
@@ -91,7 +91,7 @@ func (c *colleagues) hangs() {
 
 // awaitRemoteServices waits until the near server knows the given number of services that are connected to the far
 // server.
-func (c *colleagues) hears(services float64) {
+func (c *peerServers) awaitRemoteServices(services float64) {
 	c.Helper()
 	require.Eventually(c, func() bool {
 		all, err := scrape.Fetch(c.Context(), "http://"+c.near.address+"/metrics")
@@ -100,28 +100,28 @@ func (c *colleagues) hears(services float64) {
 	}, serverPatience, 20*time.Millisecond, "the near server does not know %v services", services)
 }
 
-func (c *colleagues) ends() {
+func (c *peerServers) ends() {
 	require.EventuallyWithT(c, func(t *assert.CollectT) { // a list omits the transactions of a server that responds slowly
-		page, err := c.here.Transactions(c.Context(), operator.Filter{Stuck: true})
+		page, err := c.nearAPI.Transactions(c.Context(), operator.Filter{Stuck: true})
 		require.NoError(t, err)
 		require.Len(t, page.Items, 1, "the far server knows it")
 		require.Equal(t, c.x, page.Items[0].XID)
 	}, serverPatience, 20*time.Millisecond)
-	c.seen("what the far server counts is missing", func(o operator.Overview) bool { return len(o.Away) == 1 && o.Retrying == 1 })
+	c.awaitOverview("what the far server counts is missing", func(o operator.Overview) bool { return len(o.Away) == 1 && o.Retrying == 1 })
 
-	require.NoError(c, <-c.act(c.here, operator.Stop))
-	d, err := c.there.Transaction(c.Context(), c.x)
+	require.NoError(c, <-c.act(c.nearAPI, operator.Stop))
+	d, err := c.farAPI.Transaction(c.Context(), c.x)
 	require.NoError(c, err)
 	require.True(c, d.Stopped)
 	require.Len(c, d.Audit, 2)
 
 	stock := c.far.client(testDatabase)
-	c.hears(2)
-	done := c.act(c.here, operator.Resume)
+	c.awaitRemoteServices(2)
+	done := c.act(c.nearAPI, operator.Resume)
 	require.Equal(c, c.branch, stock.rollbackBranch(), "by way of its own server")
 	require.NoError(c, <-done)
 	c.shop.becomes(c.x, protocol.StatusRollbacked)
-	page, err := c.there.Transactions(c.Context(), operator.Filter{Stuck: true})
+	page, err := c.farAPI.Transactions(c.Context(), operator.Filter{Stuck: true})
 	require.NoError(c, err)
 	require.Empty(c, page.Items)
 }

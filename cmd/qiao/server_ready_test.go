@@ -35,31 +35,31 @@ func TestReadyTellsARollingRestartToGoOn(t *testing.T) {
 	c := newCluster(t)
 	c.start("a")
 	c.start("b")
-	code, body := c.all["a"].get("/ready")
+	code, body := c.running["a"].get("/ready")
 	require.Equal(t, http.StatusServiceUnavailable, code)
 	require.Contains(t, body, "this node knows of no leader of the cluster")
-	code, _ = c.all["a"].get("/health")
+	code, _ = c.running["a"].get("/health")
 	require.Equal(t, http.StatusOK, code)
 	c.start("c")
-	for _, p := range c.all {
+	for _, p := range c.running {
 		p.awaitReady()
 	}
 
 	for i, name := range c.names {
-		c.all[name].signal(syscall.SIGTERM)
-		require.Equal(t, 0, c.all[name].exitCode(), "%s", c.all[name].stderr)
-		delete(c.all, name)
+		c.running[name].signal(syscall.SIGTERM)
+		require.Equal(t, 0, c.running[name].exitCode(), "%s", c.running[name].stderr)
+		delete(c.running, name)
 		leads, _ := c.leader()
-		client := c.all[leads].client(testDatabase)
+		client := c.running[leads].client(testDatabase)
 		for range 20 {
-			client.begin(longAfter)
+			client.begin(longTimeout)
 		}
-		acknowledged := c.all[leads].standing().Applied
+		acknowledged := c.running[leads].standing().Applied
 		if i == 0 {
-			require.NoError(t, os.RemoveAll(c.data[name]))
+			require.NoError(t, os.RemoveAll(c.dataDirs[name]))
 		}
 		c.start(name)
-		c.all[name].awaitReady()
-		require.GreaterOrEqual(t, c.all[name].standing().Applied, acknowledged)
+		c.running[name].awaitReady()
+		require.GreaterOrEqual(t, c.running[name].standing().Applied, acknowledged)
 	}
 }

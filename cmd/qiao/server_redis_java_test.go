@@ -25,7 +25,7 @@ func TestAJavaCoordinatorTakesOverOnRedis(t *testing.T) {
 	ours := startServerProcess(t, t.TempDir(), flags...)
 	c := ours.client(testDatabase)
 	left := leaveThree(t, c, "ours")
-	crashed := c.begin(longAfter)
+	crashed := c.begin(longTimeout)
 	require.Equal(t, protocol.ResultSuccess, c.register(crashed, protocol.TypeAT, testDatabase, "stock:crashed").Code)
 	key := "SEATA_GLOBAL_" + crashed[strings.LastIndexByte(crashed, ':')+1:]
 	redis.Do(t, "COPY "+key+" kept")
@@ -46,7 +46,7 @@ func TestAJavaCoordinatorTakesOverOnRedis(t *testing.T) {
 	rollback := call[*protocol.GlobalRollbackResult](c, &protocol.GlobalRollback{Global: protocol.Global{XID: crashed}})
 	require.Equal(t, protocol.ResultFailed, rollback.Code, "%+v", rollback)
 	require.Equal(t, protocol.ResultFailed, c.register(crashed, protocol.TypeAT, testDatabase, "stock:more").Code)
-	other := c.begin(longAfter)
+	other := c.begin(longTimeout)
 	require.Equal(t, protocol.ResultFailed, c.register(other, protocol.TypeAT, testDatabase, "stock:crashed").Code)
 	call[*protocol.GlobalRollbackResult](c, &protocol.GlobalRollback{Global: protocol.Global{XID: other}})
 	finishThree(t, c, left)
@@ -81,20 +81,20 @@ func leaveThree(t *testing.T, c *serverClient, row string) (left threeLeft) {
 		r := c.register(x, protocol.TypeAT, testDatabase, lock)
 		require.Equal(t, protocol.ResultSuccess, r.Code, r.Message)
 	}
-	left.row, left.open, left.decided = row, c.begin(longAfter), c.begin(longAfter)
+	left.row, left.open, left.decided = row, c.begin(longTimeout), c.begin(longTimeout)
 	register(left.open, "stock:"+row+"1,"+row+"2")
 	register(left.open, "stock:"+row+"3;orders:"+row)
 	register(left.decided, "stock:"+row+"5")
 	r := call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: left.decided}})
 	require.Equal(t, protocol.StatusCommitted, r.Status) // the phase-two request gets no response
-	left.late, _ = c.late(10*time.Second, "stock:"+row+"4")
+	left.late, _ = c.beginExpiring(10*time.Second, "stock:"+row+"4")
 	return left
 }
 
 // finishThree makes another coordinator finish the transactions that leaveThree has left.
 func finishThree(t *testing.T, c *serverClient, left threeLeft) {
 	t.Helper()
-	other := c.begin(longAfter)
+	other := c.begin(longTimeout)
 	for _, row := range []string{"1", "3"} {
 		r := c.register(other, protocol.TypeAT, testDatabase, "stock:"+left.row+row)
 		require.Equal(t, protocol.ResultFailed, r.Code, "the lock of the open transaction holds")

@@ -33,11 +33,11 @@ func testServersShareAStore(t *testing.T, flags []string) {
 	onOne := one.client(testDatabase)
 	onTwo := two.client(testDatabase)
 
-	x := onOne.begin(longAfter)
+	x := onOne.begin(longTimeout)
 	require.Equal(t, protocol.ResultSuccess, onOne.register(x, protocol.TypeAT, testDatabase, "stock:1").Code)
 	second := onTwo.register(x, protocol.TypeAT, testDatabase, "stock:2")
 	require.Equal(t, protocol.ResultSuccess, second.Code, second.Message)
-	other := onTwo.begin(longAfter)
+	other := onTwo.begin(longTimeout)
 	conflict := onTwo.register(other, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ExceptionLockKeyConflict, conflict.Exception)
 	require.Contains(t, conflict.Message, x)
@@ -47,7 +47,7 @@ func testServersShareAStore(t *testing.T, flags []string) {
 	onTwo.commitBranch()
 	require.Eventually(t, func() bool { return onOne.status(x) == protocol.StatusCommitted }, serverPatience, 5*time.Millisecond)
 
-	left, branch := onOne.late(5*time.Second, "stock:1")
+	left, branch := onOne.beginExpiring(5*time.Second, "stock:1")
 	one.kill()
 	require.Equal(t, branch, onTwo.rollbackBranch())
 	require.Eventually(t, func() bool { return onTwo.status(left) == protocol.StatusTimeoutRollbacked }, serverPatience, 5*time.Millisecond)

@@ -130,7 +130,7 @@ func TestServerStartsWithoutItsRegistry(t *testing.T) {
 	t.Parallel()
 	e := testenv.ReserveEtcd(t)
 	p := startListedServer(t, e)
-	require.Contains(t, p.client(testDatabase).begin(longAfter), p.address, "it serves")
+	require.Contains(t, p.client(testDatabase).begin(longTimeout), p.address, "it serves")
 	r := etcdRegistry(t, e)
 	memory := filepath.Join(t.TempDir(), "coordinators")
 	run := func(cfg client.Config) error {

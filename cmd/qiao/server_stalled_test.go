@@ -56,13 +56,13 @@ func TestALeaderThatCannotCommitStopsAtTheFirstSignal(t *testing.T) {
 	c := newCluster(t)
 	for node := range strings.SplitSeq(c.nodes, ",") {
 		name, address, _ := strings.Cut(node, "=")
-		c.more = []string{"--listen", "127.0.0.1:0", "--drain-timeout", "1h", "--cluster-election-timeout", "1s"}
+		c.extraFlags = []string{"--listen", "127.0.0.1:0", "--drain-timeout", "1h", "--cluster-election-timeout", "1s"}
 		c.start(name)
-		startLossyProxy(t, address, c.all[name].address)
+		startLossyProxy(t, address, c.running[name].address)
 	}
-	c.level()
+	c.awaitCaughtUp()
 	name, _ := c.leader()
-	leader := c.all[name]
+	leader := c.running[name]
 	client := leader.client(testDatabase)
 	// Build up a large backlog of entries. If a follower lacked fewer entries, the leader would transfer its leadership
 	// to it. The loop also ends if the node loses its leadership, for example because the machine stalls.

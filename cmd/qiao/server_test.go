@@ -27,7 +27,7 @@ import (
 const serverPatience = 2 * time.Minute
 
 // longTimeout is a transaction timeout that no test reaches, even on a slow machine.
-const longAfter = 10 * time.Minute
+const longTimeout = 10 * time.Minute
 
 // serverProcess is a server that runs as a separate process.
 type serverProcess struct {
@@ -39,13 +39,13 @@ type serverProcess struct {
 }
 
 // startServerProcess starts a server on the data directory, with any additional flags, and waits until it serves.
-func startServerProcess(t *testing.T, data string, more ...string) *serverProcess {
+func startServerProcess(t *testing.T, data string, extraFlags ...string) *serverProcess {
 	t.Helper()
 	portFile := filepath.Join(t.TempDir(), "port")
 	p := &serverProcess{t: t, stderr: new(bytes.Buffer), exited: make(chan struct{})}
 	p.cmd = exec.Command(program(), slices.Concat([]string{
 		"server", "--listen", "127.0.0.1:0", "--advertise", "tc.test:8091", "--data", data, "--port-file", portFile,
-	}, testenv.Patient, more)...)
+	}, testenv.Patient, extraFlags)...)
 	p.cmd.Stderr = p.stderr
 	require.NoError(t, p.cmd.Start())
 	go func() {
@@ -149,7 +149,7 @@ func (c *serverClient) begin(timeout time.Duration) string {
 
 // beginExpiring begins a transaction with a short timeout, and registers a branch that locks rows. On a busy machine,
 // the transaction may time out before the branch is registered. beginExpiring then tries again with twice the timeout.
-func (c *serverClient) late(timeout time.Duration, lockKey string) (x string, branch int64) {
+func (c *serverClient) beginExpiring(timeout time.Duration, lockKey string) (x string, branch int64) {
 	c.t.Helper()
 	for ; ; timeout *= 2 {
 		x = c.begin(timeout)
@@ -157,7 +157,7 @@ func (c *serverClient) late(timeout time.Duration, lockKey string) (x string, br
 		if r.Code == protocol.ResultSuccess {
 			return x, r.BranchID
 		}
-		require.Less(c.t, timeout, longAfter, r.Message)
+		require.Less(c.t, timeout, longTimeout, r.Message)
 	}
 }
 
@@ -229,7 +229,7 @@ func TestServerCommitsATransaction(t *testing.T) {
 	t.Parallel()
 	p := startServerProcess(t, t.TempDir())
 	c := p.client(testDatabase + "," + testAction)
-	x := c.begin(longAfter)
+	x := c.begin(longTimeout)
 	require.True(t, strings.HasPrefix(x, "tc.test:8091:"), x)
 	at := c.register(x, protocol.TypeAT, testDatabase, "stock:1")
 	tcc := c.register(x, protocol.TypeTCC, testAction, "")
@@ -267,8 +267,8 @@ func TestServerKilledKeepsTransactions(t *testing.T) {
 	data := t.TempDir()
 	p := startServerProcess(t, data)
 	c := p.client(testDatabase)
-	open := c.begin(longAfter)
-	rolling := c.begin(longAfter)
+	open := c.begin(longTimeout)
+	rolling := c.begin(longTimeout)
 	require.Equal(t, protocol.ResultSuccess, c.register(open, protocol.TypeAT, testDatabase, "stock:1").Code)
 	branch := c.register(rolling, protocol.TypeAT, testDatabase, "stock:2")
 	require.Equal(t, protocol.ResultSuccess, branch.Code)
@@ -280,7 +280,7 @@ func TestServerKilledKeepsTransactions(t *testing.T) {
 	c = p.client(testDatabase)
 	require.Equal(t, branch.BranchID, c.rollbackBranch())
 	require.Equal(t, protocol.StatusBegin, c.status(open))
-	other := c.begin(longAfter)
+	other := c.begin(longTimeout)
 	require.NotContains(t, []string{open, rolling}, other, "an XID came twice")
 	conflict := c.register(other, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ExceptionLockKeyConflict, conflict.Exception)
@@ -296,7 +296,7 @@ func TestServerAsksAgainAfterNonsense(t *testing.T) {
 	t.Parallel()
 	p := startServerProcess(t, t.TempDir(), "--retry-after", "10ms")
 	c := p.client(testDatabase)
-	x := c.begin(longAfter)
+	x := c.begin(longTimeout)
 	require.Equal(t, protocol.ResultSuccess, c.register(x, protocol.TypeAT, testDatabase, "stock:1").Code)
 	require.Equal(t, protocol.StatusCommitted, call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: x}}).Status)
 	for _, nonsense := range []protocol.Message{
@@ -320,7 +320,7 @@ func TestServerDrains(t *testing.T) {
 	waitForCommit := func(t *testing.T) (*serverProcess, *serverClient, chan error) {
 		p := startServerProcess(t, t.TempDir())
 		c := p.client(testAction)
-		x := c.begin(longAfter)
+		x := c.begin(longTimeout)
 		require.Equal(t, protocol.ResultSuccess, c.register(x, protocol.TypeTCC, testAction, "").Code)
 		answered := make(chan error, 1)
 		c.conn.Go(&protocol.GlobalCommit{Global: protocol.Global{XID: x}}, serverPatience, func(m protocol.Message, err error) {

@@ -27,7 +27,7 @@ func TestEverythingOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	file := func(name string) string { return filepath.Join(dir, name) }
 	c := newCluster(t)
-	c.more = []string{
+	c.extraFlags = []string{
 		"--tls-cert-file", file("server.crt"), "--tls-key-file", file("server.key"), "--tls-ca-file", file("ca.crt"),
 		"--tls-client-certificates", "--tls-plain-from", "10.0.0.0/8",
 	}
@@ -39,7 +39,7 @@ func TestEverythingOverTLS(t *testing.T) {
 	require.NoError(t, err)
 	roots := x509.NewCertPool()
 	require.True(t, roots.AppendCertsFromPEM(authority))
-	for name, node := range c.all { // the two followers forward all requests to the leader
+	for name, node := range c.running { // the two followers forward all requests to the leader
 		shop, err := client.Open(t.Context(), client.Config{
 			Addresses: []string{node.address}, ApplicationID: "shop", TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}},
 		})
@@ -61,7 +61,7 @@ func TestEverythingOverTLS(t *testing.T) {
 		require.NoError(t, shop.Close(t.Context()))
 	}
 
-	node := c.all["a"].address
+	node := c.running["a"].address
 	_, err = command("tx", "list", "--server", node, "--tls-ca-file", file("ca.crt"))
 	require.ErrorContains(t, err, "certificate required")
 	_, err = command("tx", "list", "--server", node)

@@ -33,7 +33,7 @@ docs/stores.md, "Moving what is live".`,
   qiao store copy --from dir:/var/lib/qiao --to jdbc:mysql://db:3306/seata --to-user seata --to-password-file /etc/qiao/db
   qiao store import --from-java-file sessionStore/ --to dir:/var/lib/qiao`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newStoreCopyCommand(), newStoreLendCommand(), newStoreImportCommand(),
@@ -42,7 +42,7 @@ docs/stores.md, "Moving what is live".`,
 }
 
 func newStoreCopyCommand() *cobra.Command {
-	var from, to storePlace
+	var from, to storeSpec
 	var dryRun, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "copy",
@@ -86,18 +86,18 @@ Give each store as the configuration file of its server, or in one of these form
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			err := from.parse("--from")
-			if to.text != "" || !dryRun {
+			if to.value != "" || !dryRun {
 				err = errors.Join(err, to.parse("--to"))
 			}
 			if err != nil {
 				return usageError{err}
 			}
-			m := storeMove{source: from.name(), to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
+			m := storeCopier{sourceName: from.name(), to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
 			return m.copyFrom(cmd.Context(), &from)
 		},
 	}
-	from.flags(cmd.Flags(), "from", "the source store")
-	to.flags(cmd.Flags(), "to", "the destination store")
+	from.addFlags(cmd.Flags(), "from", "the source store")
+	to.addFlags(cmd.Flags(), "to", "the destination store")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only report what would be copied; the destination is not opened")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
@@ -105,19 +105,19 @@ Give each store as the configuration file of its server, or in one of these form
 
 // storeCopier copies the contents of one store into another, and prints progress and the result. It implements both
 // "qiao store copy" and "qiao store import".
-type storeMove struct {
+type storeCopier struct {
 	from storage.Movable
-	// source is the name of the source store.
-	source         string
-	to             *storePlace
+	// sourceName is the name of the source store.
+	sourceName     string
+	to             *storeSpec
 	dryRun, asJSON bool
 	log, out       io.Writer
-	// extra is included in the JSON result as "import", unless it is nil.
-	extra any
+	// importReport is included in the JSON result as "import", unless it is nil.
+	importReport any
 }
 
-// movedReport is the result of a copy.
-type movedReport struct {
+// copyReport is the result of a copy.
+type copyReport struct {
 	From string `json:"from"`
 	To   string `json:"to,omitempty"`
 	// Copied is false for a dry run.
@@ -127,16 +127,16 @@ type movedReport struct {
 	Import  any     `json:"import,omitempty"`
 }
 
-// close closes the source or destination store. It only logs a failure: the copied data is already durable, and an
+// closeStore closes the source or destination store. It only logs a failure: the copied data is already durable, and an
 // error would lead the operator to repeat a copy that is complete.
-func (m *storeMove) close(store io.Closer) {
+func (m *storeCopier) closeStore(store io.Closer) {
 	if err := store.Close(); err != nil {
 		fmt.Fprintf(m.log, "a store was not closed cleanly; its contents are intact for Qiao's servers: %v\n", err)
 	}
 }
 
 // copyFrom opens the source store and copies its contents to the destination.
-func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
+func (m *storeCopier) copyFrom(ctx context.Context, from *storeSpec) error {
 	if !m.dryRun {
 		if err := from.checkDistinct(m.to); err != nil {
 			return usageError{err}
@@ -146,7 +146,7 @@ func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
 	if err != nil {
 		return fmt.Errorf("--from: %w", err)
 	}
-	defer m.close(store)
+	defer m.closeStore(store)
 	m.from = store
 	if err := m.run(ctx); err != nil {
 		return err
@@ -159,8 +159,8 @@ func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
 
 // releaseNodes notifies the nodes that run "qiao store lend" that the copy is done, so that they exit. It does nothing
 // unless store belongs to a cluster.
-func (m *storeMove) releaseNodes(store storage.Movable) {
-	if node, ok := store.(*member); ok {
+func (m *storeCopier) releaseNodes(store storage.Movable) {
+	if node, ok := store.(*copyNode); ok {
 		if err := node.Return(); err != nil {
 			fmt.Fprintf(m.log, "qiao store lend may not end by itself on every node; end it by hand there: %v\n", err)
 		}
@@ -168,9 +168,9 @@ func (m *storeMove) releaseNodes(store storage.Movable) {
 }
 
 // run copies m.from to the destination, or in a dry run only counts its contents. It then prints the report.
-func (m *storeMove) run(ctx context.Context) error {
+func (m *storeCopier) run(ctx context.Context) error {
 	began := time.Now()
-	report := movedReport{From: m.source, Import: m.extra}
+	report := copyReport{From: m.sourceName, Import: m.importReport}
 	var err error
 	if m.dryRun {
 		progress := new(move.Progress)
@@ -190,18 +190,18 @@ func (m *storeMove) run(ctx context.Context) error {
 }
 
 // copy opens the destination store, copies m.from into it, and closes it.
-func (m *storeMove) copy(ctx context.Context, began time.Time) (move.Content, error) {
+func (m *storeCopier) copy(ctx context.Context, began time.Time) (move.Content, error) {
 	to, err := m.to.open(ctx, m.log)
 	if err != nil {
 		return move.Content{}, fmt.Errorf("--to: %w", err)
 	}
-	defer m.close(to)
+	defer m.closeStore(to)
 	progress := new(move.Progress)
 	stop := reportProgress(m.log, progress.Step)
-	content, err := move.Copy(ctx, m.from, to, move.Options{Source: m.source, Now: began.UnixMilli(), Progress: progress})
+	content, err := move.Copy(ctx, m.from, to, move.Options{Source: m.sourceName, Now: began.UnixMilli(), Progress: progress})
 	stop() // stop before anything else writes to m.log
 	if err != nil {
-		return content, fmt.Errorf("copy %s to %s: %w", m.source, m.to.name(), err)
+		return content, fmt.Errorf("copy %s to %s: %w", m.sourceName, m.to.name(), err)
 	}
 	m.releaseNodes(to)
 	return content, nil
@@ -220,7 +220,7 @@ func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 		tick := time.NewTicker(progressPeriod)
 		defer tick.Stop()
 		var stage string
-		var began time.Time
+		var stageBegan time.Time
 		for {
 			select {
 			case <-done:
@@ -229,9 +229,9 @@ func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 				s := step()
 				if s.Stage != stage {
 					stage = s.Stage
-					began = now.Add(-progressPeriod) // the stage began at some time since the previous tick
+					stageBegan = now.Add(-progressPeriod) // the stage began at some time since the previous tick
 				}
-				fmt.Fprintln(log, progressLine(s, now.Sub(began)))
+				fmt.Fprintln(log, progressLine(s, now.Sub(stageBegan)))
 			}
 		}
 	}()
@@ -243,7 +243,7 @@ func reportProgress(log io.Writer, step func() move.Step) (stop func()) {
 
 // progressLine formats the progress of a stage, with its rate and the estimated remaining time. elapsed is how long the
 // stage has been running.
-func progressLine(s move.Step, took time.Duration) string {
+func progressLine(s move.Step, elapsed time.Duration) string {
 	line := s.Stage
 	switch {
 	case s.Waits != "":
@@ -251,7 +251,7 @@ func progressLine(s move.Step, took time.Duration) string {
 	case s.Total == 0:
 		return line
 	}
-	rate := float64(s.Done) / took.Seconds()
+	rate := float64(s.Done) / elapsed.Seconds()
 	line += fmt.Sprintf(": %d of %d, %.0f/s", s.Done, s.Total, rate)
 	if rate > 0 && s.Done < s.Total {
 		secondsLeft := float64(s.Total-s.Done) / rate
@@ -261,7 +261,7 @@ func progressLine(s move.Step, took time.Duration) string {
 	return line
 }
 
-func (r *movedReport) write(out io.Writer, asJSON bool) error {
+func (r *copyReport) write(out io.Writer, asJSON bool) error {
 	if asJSON {
 		return json.NewEncoder(out).Encode(r)
 	}

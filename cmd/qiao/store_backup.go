@@ -22,8 +22,8 @@ import (
 
 func newStoreBackupCommand() *cobra.Command {
 	var a apiFlags
-	var data string
-	var damaged bool
+	var dataDir string
+	var allowDamaged bool
 	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the store of a running server, or a data directory, into one file",
@@ -40,13 +40,13 @@ If the server stores its transactions in a database or in Redis, use the backup 
 of that database or of Redis.`,
 		Example: `  qiao store backup /backup/qiao-$(date +%F)
   qiao store backup --data /var/lib/qiao /backup/qiao-before-the-move`,
-		Annotations: map[string]string{lowPriority: "a server may run on the same machine"},
-		Args:        exactlyArguments("FILE"),
+		Annotations: map[string]string{lowPriorityAnnotation: "a server may run on the same machine"},
+		Args:        exactArguments("FILE"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		began := time.Now()
 		write := func(w io.Writer) error { return a.Backup(ctx, w) }
-		if data != "" {
-			write = func(w io.Writer) error { return backupDirectory(ctx, w, data, damaged) }
+		if dataDir != "" {
+			write = func(w io.Writer) error { return backupDirectory(ctx, w, dataDir, allowDamaged) }
 		}
 		report := backupReport{File: args[0]}
 		var err error
@@ -60,8 +60,8 @@ of that database or of Redis.`,
 				report.File, report.Source, report.At.UTC().Format(time.RFC3339), report.Bytes, report.Seconds)
 		})
 	})
-	cmd.Flags().StringVar(&data, "data", "", "back up this data `directory`, which no server may have open")
-	cmd.Flags().BoolVar(&damaged, "damaged", false, "with --data: if the directory is damaged, back up what can be read")
+	cmd.Flags().StringVar(&dataDir, "data", "", "back up this data `directory`, which no server may have open")
+	cmd.Flags().BoolVar(&allowDamaged, "damaged", false, "with --data: if the directory is damaged, back up what can be read")
 	return cmd
 }
 
@@ -75,8 +75,8 @@ type backupReport struct {
 
 // writeBackup creates the backup file at path, with the content that write produces. It writes a temporary file,
 // verifies it and then renames it, so path never holds a partial backup. It fails if path already exists.
-func writeBackup(path string, write func(io.Writer) error) (head backup.Head, bytes int64, err error) {
-	if err := isFree(path); err != nil {
+func writeBackup(path string, write func(io.Writer) error) (head backup.Head, size int64, err error) {
+	if err := checkNotExists(path); err != nil {
 		return head, 0, err
 	}
 	// The temporary name is unique, because a concurrent backup may use the same path.
@@ -84,10 +84,10 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, by
 	if err != nil {
 		return head, 0, err
 	}
-	part := file.Name()
+	tempPath := file.Name()
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, os.Remove(part))
+			err = errors.Join(err, os.Remove(tempPath))
 		}
 	}()
 
@@ -95,25 +95,25 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, by
 	if err := errors.Join(write(disk.Paced(file)), file.Sync(), file.Close()); err != nil {
 		return head, 0, err
 	}
-	head, err = backup.Check(part, nil)
+	head, err = backup.Check(tempPath, nil)
 	if err != nil {
 		return head, 0, err
 	}
-	info, err := os.Stat(part)
+	info, err := os.Stat(tempPath)
 	if err != nil {
 		return head, 0, err
 	}
-	if err := isFree(path); err != nil { // a concurrent backup may have finished first
+	if err := checkNotExists(path); err != nil { // a concurrent backup may have finished first
 		return head, 0, err
 	}
-	if err := os.Rename(part, path); err != nil {
+	if err := os.Rename(tempPath, path); err != nil {
 		return head, 0, err
 	}
 	return head, info.Size(), disk.SyncNames(filepath.Dir(path))
 }
 
-// isFree returns a usage error if a file already exists at path.
-func isFree(path string) error {
+// checkNotExists returns a usage error if a file already exists at path.
+func checkNotExists(path string) error {
 	if _, err := os.Lstat(path); err == nil {
 		return usageError{fmt.Errorf("%s exists already; choose another name", path)}
 	}
@@ -122,13 +122,13 @@ func isFree(path string) error {
 
 // backupDirectory writes a backup of the data directory dir to w. No server may have the directory open. If the
 // directory is damaged, it fails, unless allowDamaged is true: then it backs up the readable part.
-func backupDirectory(ctx context.Context, w io.Writer, dir string, damaged bool) error {
+func backupDirectory(ctx context.Context, w io.Writer, dir string, allowDamaged bool) error {
 	found, err := readDirectory(ctx, dir, os.Stderr)
 	if errors.Is(err, replica.ErrDamaged) {
-		if !damaged {
+		if !allowDamaged {
 			return fmt.Errorf("%w; --damaged backs up what can be read", err)
 		}
-		fmt.Fprintln(os.Stderr, damageOf(found, err).text())
+		fmt.Fprintln(os.Stderr, newDamageReport(found, err).text())
 	} else if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ qiao store copy.`,
 		Example: `  qiao store restore /backup/qiao-monday /var/lib/qiao
   qiao server --data /var/lib/qiao
   qiao tx list --stuck`,
-		Args: exactlyArguments("FILE", "DIR"),
+		Args: exactArguments("FILE", "DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			began := time.Now()
 			progress := new(move.Progress)
@@ -201,7 +201,7 @@ qiao store copy.`,
 			if err != nil {
 				return err
 			}
-			report := restoredReport{File: args[0], Dir: args[1], Head: head, Content: content, Seconds: time.Since(began).Seconds()}
+			report := restoreReport{File: args[0], Dir: args[1], Head: head, Content: content, Seconds: time.Since(began).Seconds()}
 			if asJSON {
 				return json.NewEncoder(cmd.OutOrStdout()).Encode(report)
 			}
@@ -212,8 +212,8 @@ qiao store copy.`,
 	return cmd
 }
 
-// restoredReport is the result of restoring a backup.
-type restoredReport struct {
+// restoreReport is the result of restoring a backup.
+type restoreReport struct {
 	File string `json:"file"`
 	Dir  string `json:"dir"`
 	backup.Head
@@ -221,7 +221,7 @@ type restoredReport struct {
 	Seconds float64 `json:"seconds"`
 }
 
-func (r *restoredReport) write(out io.Writer) error {
+func (r *restoreReport) write(out io.Writer) error {
 	_, err := fmt.Fprintf(out, "%s has the transactions of %s as of %s, in %.1f s\n", r.Dir, r.Source, r.At.UTC().Format(time.RFC3339), r.Seconds)
 	if err != nil {
 		return err

@@ -34,12 +34,12 @@ func TestAServerIsRestored(t *testing.T) {
 	const resource = "jdbc:mysql://db/stock"
 	server := startServerProcess(t, old)
 	c := server.client(resource)
-	x := c.begin(longAfter)
+	x := c.begin(longTimeout)
 	branch := c.register(x, protocol.TypeAT, resource, "stock:1").BranchID
 	out, err := storeCommand(t, "backup", "--server", server.address, file)
 	require.NoError(t, err)
 	require.Contains(t, out, "has the transactions of "+old)
-	later := c.begin(longAfter)
+	later := c.begin(longTimeout)
 	c.register(later, protocol.TypeAT, resource, "stock:2") // without a branch, the begin might not be durable yet
 
 	_, err = storeCommand(t, "backup", "--server", server.address, file)
@@ -60,7 +60,7 @@ func TestAServerIsRestored(t *testing.T) {
 	c = server.client(resource)
 	_, lost, err := xid.Parse(later)
 	require.NoError(t, err)
-	_, next, err := xid.Parse(c.begin(longAfter))
+	_, next, err := xid.Parse(c.begin(longTimeout))
 	require.NoError(t, err)
 	const sequence = 1<<53 - 1
 	require.Greater(t, next&sequence, lost&sequence)
@@ -78,7 +78,7 @@ func TestAServerIsRestored(t *testing.T) {
 }
 
 // verified runs "qiao store verify" on a directory or a backup, requires it to be intact, and returns the report.
-func verified(t *testing.T, path string) (r verifiedReport) {
+func verified(t *testing.T, path string) (r verifyReport) {
 	t.Helper()
 	out, err := storeCommand(t, "verify", "--json", path)
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func TestADamagedDirectoryIsExplained(t *testing.T) {
 	require.NoError(t, os.WriteFile(segments[0], content, 0o600))
 
 	out, err := storeCommand(t, "verify", dir)
-	require.ErrorIs(t, err, errIsDamaged)
+	require.ErrorIs(t, err, errDirectoryDamaged)
 	for _, part := range []string{"is damaged", "offset ", "lost: all steps from log entry ", "what to do: take what can be read", "what can be read:"} {
 		require.Contains(t, out, part)
 	}

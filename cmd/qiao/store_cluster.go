@@ -25,26 +25,26 @@ import (
 // copyNode is a cluster node that takes part in "qiao store copy" or "qiao store lend". A cluster's log can be read or
 // written only with a majority of its nodes, so the nodes must communicate although their servers are stopped. A
 // copyNode therefore runs the node's store, and listens on the server's address for connections from the other nodes.
-type member struct {
+type copyNode struct {
 	*replica.Store
-	listener net.Listener
-	work     sync.WaitGroup
+	listener   net.Listener
+	goroutines sync.WaitGroup
 }
 
-// openMember opens a node's store and starts to accept connections from the other nodes. cfg must have been completed
+// openCopyNode opens a node's store and starts to accept connections from the other nodes. cfg must have been completed
 // by daemon.ForCluster. duty is the node's role: replica.Copy to run the copy, or replica.Lend to support it.
-func openMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*member, error) {
+func openCopyNode(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*copyNode, error) {
 	store, listener, err := daemon.OpenMember(cfg, duty, logger)
 	if err != nil {
 		return nil, err
 	}
-	m := &member{Store: store, listener: listener}
-	m.work.Go(func() { m.accept(logger) })
+	m := &copyNode{Store: store, listener: listener}
+	m.goroutines.Go(func() { m.accept(logger) })
 	return m, nil
 }
 
 // accept calls serveConn in a new goroutine for each incoming connection, until the listener is closed.
-func (m *member) accept(logger *slog.Logger) {
+func (m *copyNode) accept(logger *slog.Logger) {
 	for {
 		nc, err := m.listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
@@ -55,15 +55,15 @@ func (m *member) accept(logger *slog.Logger) {
 			time.Sleep(acceptPause)
 			continue
 		}
-		m.work.Go(func() { m.serveConn(nc, logger) })
+		m.goroutines.Go(func() { m.serveConn(nc, logger) })
 	}
 }
 
 // serveConn passes a connection from another node to the store, and closes any other connection. It recognizes
 // a node by the first byte that it sends.
-func (m *member) serveConn(nc net.Conn, logger *slog.Logger) {
+func (m *copyNode) serveConn(nc net.Conn, logger *slog.Logger) {
 	first := [1]byte{}
-	_ = nc.SetReadDeadline(time.Now().Add(nodeTimeout))
+	_ = nc.SetReadDeadline(time.Now().Add(firstByteTimeout))
 	_, err := nc.Read(first[:])
 	isNode := err == nil && first[0] == replica.Opening[0]
 	if !isNode {
@@ -78,8 +78,8 @@ func (m *member) serveConn(nc net.Conn, logger *slog.Logger) {
 const (
 	// acceptPause is the delay after a failed Accept, for example when the machine has run out of file descriptors.
 	acceptPause = 100 * time.Millisecond
-	// nodeTimeout is how long a new connection has to send the first byte, which identifies it as a node.
-	nodeTimeout = 2 * time.Second
+	// firstByteTimeout is how long a new connection has to send the first byte, which identifies it as a node.
+	firstByteTimeout = 2 * time.Second
 )
 
 // peekedConn is a connection whose first byte has already been read. Read returns that byte again before the remaining
@@ -99,68 +99,68 @@ func (c *peekedConn) Read(p []byte) (int, error) {
 }
 
 // Close stops the node and waits for its goroutines. The store closes the connections that were passed to it.
-func (m *member) Close() error {
+func (m *copyNode) Close() error {
 	err := errors.Join(m.listener.Close(), m.Store.Close())
-	m.work.Wait()
+	m.goroutines.Wait()
 	return err
 }
 
 const (
-	// quietFor is how long a copy waits for the cluster before it prints a message, and how often it checks for changes
+	// leaderWaitCheckInterval is how long a copy waits for the cluster before it prints a message, and how often it checks for changes
 	// after that.
-	quietFor = 3 * time.Second
-	// remindEvery is how often an unchanged waiting message is repeated.
-	remindEvery = 15 * time.Second
+	leaderWaitCheckInterval = 3 * time.Second
+	// leaderWaitReminderInterval is how often an unchanged waiting message is repeated.
+	leaderWaitReminderInterval = 15 * time.Second
 )
 
-// awaitLead waits until this node is the leader, which requires a majority of the cluster. The node then has every
-// change that was ever acknowledged. While it waits, awaitLead writes the reason to log.
-func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
-	led := make(chan error, 1)
+// awaitLeadership waits until this node is the leader, which requires a majority of the cluster. The node then has every
+// change that was ever acknowledged. While it waits, awaitLeadership writes the reason to log.
+func (m *copyNode) awaitLeadership(ctx context.Context, log io.Writer) error {
+	leadResult := make(chan error, 1)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	m.work.Go(func() {
+	m.goroutines.Go(func() {
 		_, err := m.Lead(ctx)
-		led <- err
+		leadResult <- err
 	})
 
-	said := ""
-	told := time.Now()
-	tick := time.NewTicker(quietFor)
+	lastMessage := ""
+	lastPrintedAt := time.Now()
+	tick := time.NewTicker(leaderWaitCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
-		case err := <-led:
+		case err := <-leadResult:
 			return err
 		case <-m.Failed():
 			return m.Err()
 		case now := <-tick.C:
-			message := m.missing()
-			if message != said || now.Sub(told) >= remindEvery {
-				said = message
-				told = now
+			message := m.waitingMessage()
+			if message != lastMessage || now.Sub(lastPrintedAt) >= leaderWaitReminderInterval {
+				lastMessage = message
+				lastPrintedAt = now
 				fmt.Fprint(log, message)
 			}
 		}
 	}
 }
 
-// missing returns a message that explains why this node is not the leader yet, and lists any unreachable nodes.
-func (m *member) missing() string {
-	away := m.Away()
-	if len(away) == 0 {
+// waitingMessage returns a message that explains why this node is not the leader yet, and lists any unreachable nodes.
+func (m *copyNode) waitingMessage() string {
+	unreachable := m.Away()
+	if len(unreachable) == 0 {
 		return "waiting for the cluster to elect this node its leader; if that takes long, see the logs of the nodes that run qiao store lend\n"
 	}
 	var b strings.Builder
 	b.WriteString("waiting for a majority of the cluster, and for all nodes if it is new; run qiao store lend on the others:\n")
-	for _, name := range slices.Sorted(maps.Keys(away)) {
-		fmt.Fprintf(&b, "  node %s: %v\n", name, away[name])
+	for _, name := range slices.Sorted(maps.Keys(unreachable)) {
+		fmt.Fprintf(&b, "  node %s: %v\n", name, unreachable[name])
 	}
 	return b.String()
 }
 
 func newStoreLendCommand() *cobra.Command {
-	var file string
+	var configFile string
 	cmd := &cobra.Command{
 		Use:   "lend",
 		Short: "Serve this node's log while another node runs qiao store copy",
@@ -178,7 +178,7 @@ file. lend exits when the copy has finished, or on Ctrl-C.`,
   qiao store copy --from dir:/var/lib/qiao.old --to /etc/qiao.yaml`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			loaded, err := config.Load(config.Sources{File: file, Environ: os.Environ(), Flags: givenFlags(cmd.Flags())})
+			loaded, err := config.Load(config.Sources{File: configFile, Environ: os.Environ(), Flags: givenFlags(cmd.Flags())})
 			if err != nil {
 				return err
 			}
@@ -192,7 +192,7 @@ file. lend exits when the copy has finished, or on Ctrl-C.`,
 			return lend(cmd.Context(), loaded.Config, logger)
 		},
 	}
-	addSettings(cmd.Flags(), &file)
+	addSettingFlags(cmd.Flags(), &configFile)
 	return cmd
 }
 
@@ -203,7 +203,7 @@ func lend(ctx context.Context, cfg config.Config, logger *slog.Logger) (err erro
 	if err != nil {
 		return err
 	}
-	m, err := openMember(&cfg, replica.Lend, logger)
+	m, err := openCopyNode(&cfg, replica.Lend, logger)
 	if err != nil {
 		return err
 	}

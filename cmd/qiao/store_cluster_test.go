@@ -21,10 +21,10 @@ import (
 )
 
 // configFile writes a configuration file for a node, and returns its path.
-func (c *clusterProcesses) file(name string) string {
+func (c *clusterProcesses) configFile(name string) string {
 	c.t.Helper()
 	path := filepath.Join(c.t.TempDir(), name+".yaml")
-	require.NoError(c.t, os.WriteFile(path, []byte(fileOf(append(c.flags(name), "--data", c.data[name]))), 0o600))
+	require.NoError(c.t, os.WriteFile(path, []byte(configFileText(append(c.flags(name), "--data", c.dataDirs[name]))), 0o600))
 	return path
 }
 
@@ -34,7 +34,7 @@ func (c *clusterProcesses) lend(names ...string) (ended func()) {
 	var all []*serverProcess
 	for _, name := range names {
 		p := &serverProcess{t: c.t, stderr: new(bytes.Buffer), exited: make(chan struct{})}
-		p.cmd = exec.Command(program(), append([]string{"store", "lend", "--data", c.data[name]}, c.flags(name)...)...)
+		p.cmd = exec.Command(program(), append([]string{"store", "lend", "--data", c.dataDirs[name]}, c.flags(name)...)...)
 		p.cmd.Stderr = p.stderr
 		require.NoError(c.t, p.cmd.Start())
 		go func() {
@@ -59,10 +59,10 @@ type leftOpen struct {
 	kept, left          int64
 }
 
-func leave(t *testing.T, p *serverProcess) (l leftOpen) {
+func leaveTransactions(t *testing.T, p *serverProcess) (l leftOpen) {
 	t.Helper()
 	c := p.client(testDatabase)
-	l.done, l.open, l.rolling = c.begin(longAfter), c.begin(longAfter), c.begin(longAfter)
+	l.done, l.open, l.rolling = c.begin(longTimeout), c.begin(longTimeout), c.begin(longTimeout)
 	require.Equal(t, protocol.StatusCommitted, call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: l.done}}).Status)
 	l.kept = c.register(l.open, protocol.TypeAT, testDatabase, "stock:1").BranchID
 	l.left = c.register(l.rolling, protocol.TypeAT, testDatabase, "stock:2").BranchID
@@ -79,7 +79,7 @@ func (l leftOpen) finish(t *testing.T, p *serverProcess) {
 	require.Equal(t, l.left, c.rollbackBranch())
 	require.Eventually(t, func() bool { return c.status(l.rolling) == protocol.StatusRollbacked }, serverPatience, 5*time.Millisecond)
 	require.Equal(t, protocol.StatusCommitted, c.status(l.done))
-	other := c.begin(longAfter)
+	other := c.begin(longTimeout)
 	_, id, err := xid.Parse(other)
 	require.NoError(t, err)
 	require.Equal(t, id, storage.LaterID(id, l.left), "an id is used again")
@@ -100,24 +100,24 @@ func TestServerBecomesAClusterAndBack(t *testing.T) {
 	c := newCluster(t)
 	old := t.TempDir()
 	server := startServerProcess(t, old, "--answer-timeout", "1s")
-	left := leave(t, server)
+	left := leaveTransactions(t, server)
 	server.signal(os.Interrupt)
 	require.Equal(t, 0, server.exitCode(), "%s", server.stderr)
 
 	ended := c.lend("b", "c")
-	_, err := storeCommand(t, "copy", "--from", "dir:"+old, "--to", c.file("a"))
+	_, err := storeCommand(t, "copy", "--from", "dir:"+old, "--to", c.configFile("a"))
 	require.NoError(t, err)
 	ended()
 	c.startAll()
-	left.finish(t, c.all["c"])
+	left.finish(t, c.running["c"])
 
-	c.all["b"].kill()
-	delete(c.all, "b")
-	left = leave(t, c.all["a"])
+	c.running["b"].kill()
+	delete(c.running, "b")
+	left = leaveTransactions(t, c.running["a"])
 	c.stopAll()
 	back := t.TempDir()
 	ended = c.lend("c") // two nodes are a majority
-	_, err = storeCommand(t, "copy", "--from", c.file("b"), "--to", "dir:"+back)
+	_, err = storeCommand(t, "copy", "--from", c.configFile("b"), "--to", "dir:"+back)
 	require.NoError(t, err)
 	ended()
 	left.finish(t, startServerProcess(t, back))
@@ -132,20 +132,20 @@ func TestClusterRefusesAnUnfinishedCopy(t *testing.T) {
 	c := newCluster(t)
 	from := filepath.Join(t.TempDir(), "from")
 	fillRaft(t, from, n)
-	to := storePlace{text: c.file("a")}
+	to := storeSpec{value: c.configFile("a")}
 	require.NoError(t, to.parse("--to"))
 	ended := c.lend("b", "c")
 	half, err := to.open(t.Context(), io.Discard)
 	require.NoError(t, err)
 	require.NoError(t, half.PutNote(t.Context(), storage.Note{Kind: storage.NoteMove, Key: "dir:" + from, Value: "begun"}))
-	require.NoError(t, half.(*member).Return())
+	require.NoError(t, half.(*copyNode).Return())
 	require.NoError(t, half.Close())
 	ended()
 
 	c.startAll()
 	require.Eventually(t, func() bool {
 		unfit := 0
-		for _, p := range c.all {
+		for _, p := range c.running {
 			answer, err := http.Get("http://" + p.address + "/health")
 			require.NoError(t, err)
 			require.NoError(t, answer.Body.Close())
@@ -155,23 +155,23 @@ func TestClusterRefusesAnUnfinishedCopy(t *testing.T) {
 		}
 		return unfit == 1
 	}, serverPatience, 10*time.Millisecond, "the leader does not say that it decides nothing")
-	for name, p := range c.all {
+	for name, p := range c.running {
 		p.kill()
-		delete(c.all, name)
+		delete(c.running, name)
 	}
 
 	ended = c.lend("b", "c")
-	_, err = storeCommand(t, "copy", "--from", "dir:"+from, "--to", c.file("a"))
+	_, err = storeCommand(t, "copy", "--from", "dir:"+from, "--to", c.configFile("a"))
 	require.NoError(t, err)
 	ended()
 	ended = c.lend("a", "b")
-	_, err = storeCommand(t, "copy", "--from", "dir:"+from, "--to", c.file("c"))
+	_, err = storeCommand(t, "copy", "--from", "dir:"+from, "--to", c.configFile("c"))
 	require.ErrorIs(t, err, move.ErrNotEmpty)
 	last := filepath.Join(t.TempDir(), "last")
-	_, err = storeCommand(t, "copy", "--from", c.file("c"), "--to", "dir:"+last)
+	_, err = storeCommand(t, "copy", "--from", c.configFile("c"), "--to", "dir:"+last)
 	require.NoError(t, err)
 	ended()
-	require.Equal(t, states(t, from), states(t, last))
+	require.Equal(t, encodedStates(t, from), encodedStates(t, last))
 }
 
 func TestLendIsForNodes(t *testing.T) {
@@ -179,10 +179,10 @@ func TestLendIsForNodes(t *testing.T) {
 	require.ErrorContains(t, err, "it has no cluster.nodes")
 	c := startCluster(t)
 	c.leader()
-	for name := range c.all {
-		_, err = storeCommand(t, append([]string{"lend", "--data", c.data[name]}, c.flags(name)...)...)
+	for name := range c.running {
+		_, err = storeCommand(t, append([]string{"lend", "--data", c.dataDirs[name]}, c.flags(name)...)...)
 		require.ErrorContains(t, err, "must not run")
-		_, err = storeCommand(t, append([]string{"lend", "--data", c.data[name], "--listen", "127.0.0.1:0"}, c.flags(name)[:4]...)...)
+		_, err = storeCommand(t, append([]string{"lend", "--data", c.dataDirs[name], "--listen", "127.0.0.1:0"}, c.flags(name)[:4]...)...)
 		require.ErrorIs(t, err, replica.ErrInUse)
 		break
 	}

@@ -42,9 +42,9 @@ transactions with AT branches then wait for an operator.`
 
 func newStoreImportCommand() *cobra.Command {
 	var dir string
-	var to storePlace
+	var to storeSpec
 	var dryRun, asJSON bool
-	var o javafile.Options
+	var options javafile.Options
 	cmd := &cobra.Command{
 		Use:   "import",
 		Short: "Import the unfinished transactions from a Java coordinator's file store",
@@ -60,7 +60,7 @@ func newStoreImportCommand() *cobra.Command {
 			if dir == "" {
 				err = errors.New("--from-java-file is missing: name the directory of store.file.dir")
 			}
-			if to.text != "" || !dryRun {
+			if to.value != "" || !dryRun {
 				err = errors.Join(err, to.parse("--to"))
 			}
 			if err != nil {
@@ -73,28 +73,28 @@ func newStoreImportCommand() *cobra.Command {
 			}
 			// The transaction groups are mapped to the destination's cluster. A dry run may have no destination.
 			destination := config.Default()
-			if to.text != "" {
+			if to.value != "" {
 				destination = to.cfg
 			}
-			o.Namespace = destination.Namespace
-			o.Cluster = destination.NamingCluster
+			options.Namespace = destination.Namespace
+			options.Cluster = destination.NamingCluster
 
-			m := storeMove{source: "java:" + path, to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
-			return m.importFrom(cmd.Context(), dir, o)
+			m := storeCopier{sourceName: "java:" + path, to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
+			return m.importFrom(cmd.Context(), dir, options)
 		},
 	}
 	cmd.Flags().StringVar(&dir, "from-java-file", "", "directory of the Java coordinator's file store")
-	cmd.Flags().StringVar(&o.Groups, "java-groups", "", "file with the Java coordinator's transaction groups, if it is not in the default location")
-	to.flags(cmd.Flags(), "to", "the destination store")
-	cmd.Flags().BoolVar(&o.ParkDoubtful, "park-doubtful", false, "let an operator decide the open transactions that may have committed (Seata before 2.0)")
-	cmd.Flags().BoolVar(&o.SkipDamaged, "skip-damaged", false, "skip damaged records, and report each one")
+	cmd.Flags().StringVar(&options.Groups, "java-groups", "", "file with the Java coordinator's transaction groups, if it is not in the default location")
+	to.addFlags(cmd.Flags(), "to", "the destination store")
+	cmd.Flags().BoolVar(&options.ParkDoubtful, "park-doubtful", false, "let an operator decide the open transactions that may have committed (Seata before 2.0)")
+	cmd.Flags().BoolVar(&options.SkipDamaged, "skip-damaged", false, "skip damaged records, and report each one")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only report what would be imported; the destination is not opened")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
 }
 
 // importFrom reads a Java coordinator's file store in dir, and copies its unfinished transactions to the destination.
-func (m *storeMove) importFrom(ctx context.Context, dir string, o javafile.Options) error {
+func (m *storeCopier) importFrom(ctx context.Context, dir string, o javafile.Options) error {
 	// Use a fixed time in the past. Decided transactions are then due immediately. A resumed import also produces
 	// identical records, which matters because they are compared with the records that the interrupted import wrote.
 	o.Now = 1
@@ -102,13 +102,13 @@ func (m *storeMove) importFrom(ctx context.Context, dir string, o javafile.Optio
 	if err != nil {
 		return fmt.Errorf("--from-java-file: %w", err)
 	}
-	defer m.close(store)
+	defer m.closeStore(store)
 	printImportReport(m.log, &report)
 	if report.GroupsFile != "" {
 		fmt.Fprintf(m.log, "%s: %d transaction groups, as of cluster %s in namespace %s\n", report.GroupsFile, report.Groups, o.Cluster, o.Namespace)
 	}
 	m.from = store
-	m.extra = &report
+	m.importReport = &report
 	return m.run(ctx)
 }
 
@@ -135,9 +135,9 @@ func printImportReport(log io.Writer, r *javafile.Report) {
 		{r.Doubtful, "open transactions with AT branches may have been committed, as Seata before 2.0 records a commit " +
 			"only when it is done. If the coordinator was idle for some seconds before it was stopped, they are open; if not, see --park-doubtful"},
 	}
-	for _, n := range warnings {
-		if n.count > 0 {
-			fmt.Fprintf(log, "%d %s\n", n.count, n.text)
+	for _, warning := range warnings {
+		if warning.count > 0 {
+			fmt.Fprintf(log, "%d %s\n", warning.count, warning.text)
 		}
 	}
 

@@ -50,17 +50,17 @@ type shop struct {
 	next    atomic.Int64
 
 	mu                   sync.Mutex
-	told                 map[int]error
+	callerResults        map[int]error
 	confirmed, cancelled map[int]bool
 	slowest              time.Duration
 }
 
 func openShop(t *testing.T, server *serverProcess) *shop {
 	t.Helper()
-	s := &shop{t: t, server: server, told: make(map[int]error), confirmed: make(map[int]bool), cancelled: make(map[int]bool)}
+	s := &shop{t: t, server: server, callerResults: make(map[int]error), confirmed: make(map[int]bool), cancelled: make(map[int]bool)}
 	var err error
 	s.client, err = client.Open(t.Context(), client.Config{
-		Addresses: []string{server.address}, ApplicationID: "shop", TMTimeout: longAfter, // a commit waits until the store has recovered
+		Addresses: []string{server.address}, ApplicationID: "shop", TMTimeout: longTimeout, // a commit waits until the store has recovered
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.client.Close(context.Background())) })
@@ -95,7 +95,7 @@ func (s *shop) buyWithin(timeout time.Duration, between func()) error {
 	})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.told[n] = err
+	s.callerResults[n] = err
 	s.slowest = max(s.slowest, time.Since(began))
 	return err
 }
@@ -119,12 +119,12 @@ func (s *shop) buyMuchUntil(refused func(error) bool) {
 	s.t.Helper()
 	began := time.Now()
 	for err := s.buyMuch(); err == nil || !refused(err); err = s.buyMuch() {
-		require.Less(s.t, time.Since(began), longAfter, "%v", err)
+		require.Less(s.t, time.Since(began), longTimeout, "%v", err)
 	}
 }
 
 // startBuyers starts count goroutines that make purchases. stop stops them, and waits until they have ended.
-func (s *shop) buyers(count int) (stop func()) {
+func (s *shop) startBuyers(count int) (stop func()) {
 	done := make(chan struct{})
 	var all sync.WaitGroup
 	for range count {
@@ -146,7 +146,7 @@ func (s *shop) buyers(count int) (stop func()) {
 
 // requireConsistent waits until the coordinator has no transactions left. It then checks that the results that the
 // callers received match the confirms and cancels that ran.
-func (s *shop) sound() {
+func (s *shop) requireConsistent() {
 	s.t.Helper()
 	require.Eventually(s.t, func() bool {
 		return s.server.figure("qiao_store_transactions") == 0 && s.server.figure("qiao_store_ready") == 1
@@ -157,7 +157,7 @@ func (s *shop) sound() {
 	defer s.mu.Unlock()
 	committed := 0
 	kinds := make(map[string]int)
-	for n, err := range s.told {
+	for n, err := range s.callerResults {
 		require.False(s.t, s.confirmed[n] && s.cancelled[n], "%d: both", n)
 		switch {
 		case err == nil:
@@ -170,7 +170,7 @@ func (s *shop) sound() {
 			kinds[kindOf(err)]++
 		}
 	}
-	s.t.Logf("%d of %d purchases committed, the slowest took %v; %v", committed, len(s.told), s.slowest, kinds)
+	s.t.Logf("%d of %d purchases committed, the slowest took %v; %v", committed, len(s.callerResults), s.slowest, kinds)
 }
 
 func kindOf(err error) string {
@@ -218,7 +218,7 @@ func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 			var ready, open sync.WaitGroup
 			for range 100 {
 				ready.Add(1)
-				open.Go(func() { _ = s.buyWithin(longAfter, func() { ready.Done(); <-full }) })
+				open.Go(func() { _ = s.buyWithin(longTimeout, func() { ready.Done(); <-full }) })
 			}
 			ready.Wait()
 			disk.Fill()
@@ -231,11 +231,11 @@ func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 			close(full)
 			open.Wait()
 			for n := range 100 {
-				require.NoError(t, s.told[n+1], "a decision needs no room")
+				require.NoError(t, s.callerResults[n+1], "a decision needs no room")
 			}
 			disk.Free()
 			require.Eventually(t, func() bool { return s.buy(func() {}) == nil }, serverPatience, 100*time.Millisecond)
-			s.sound()
+			s.requireConsistent()
 		})
 	}
 }
@@ -256,7 +256,7 @@ func TestTheStoreStandsStill(t *testing.T) {
 			store, flags := start(t)
 			p := startServerProcess(t, t.TempDir(), append(flags, fastRetryFlags...)...)
 			s := openShop(t, p)
-			stop := s.buyers(16)
+			stop := s.startBuyers(16)
 			require.Eventually(t, func() bool { return p.figure("qiao_transactions_committed_total") > 20 }, serverPatience, 20*time.Millisecond)
 			store.Freeze()
 			require.Eventually(t, func() bool { return !p.healthy() }, serverPatience, 20*time.Millisecond)
@@ -265,7 +265,7 @@ func TestTheStoreStandsStill(t *testing.T) {
 			store.Thaw()
 			require.Eventually(t, func() bool { return p.healthy() && s.buy(func() {}) == nil }, serverPatience, 20*time.Millisecond)
 			stop()
-			s.sound()
+			s.requireConsistent()
 			require.False(t, p.hasExited(), "%s", p.stderr)
 		})
 	}
@@ -288,7 +288,7 @@ func TestRedisIsFull(t *testing.T) {
 			s := openShop(t, p)
 			open := make(chan struct{})
 			decided := make(chan error, 1)
-			go func() { decided <- s.buyWithin(longAfter, func() { <-open }) }()
+			go func() { decided <- s.buyWithin(longTimeout, func() { <-open }) }()
 			require.Eventually(t, func() bool { return p.figure("qiao_store_branches") == 2 }, serverPatience, 10*time.Millisecond)
 			if disk != nil {
 				disk.Fill()
@@ -309,7 +309,7 @@ func TestRedisIsFull(t *testing.T) {
 				redis.Do(t, "CONFIG SET maxmemory 0")
 			}
 			require.Eventually(t, func() bool { return s.buy(func() {}) == nil }, serverPatience, 50*time.Millisecond)
-			s.sound()
+			s.requireConsistent()
 		})
 	}
 }

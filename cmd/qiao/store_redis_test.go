@@ -61,7 +61,7 @@ func TestStoreCopyThroughRedis(t *testing.T) {
 			text, err = storeCommand(t, append([]string{"copy", "--json"}, step...)...)
 		}
 		require.NoError(t, err)
-		var got movedReport
+		var got copyReport
 		require.NoError(t, json.Unmarshal([]byte(text), &got))
 		t.Logf("%s to %s: %d transactions in %.1f s, %.0f/s", got.From, got.To, got.Transactions, got.Seconds, float64(got.Transactions)/got.Seconds)
 		if i == 0 {
@@ -72,7 +72,7 @@ func TestStoreCopyThroughRedis(t *testing.T) {
 	require.EqualValues(t, n, held.Transactions)
 	require.EqualValues(t, n/10, held.Outcomes)
 	require.EqualValues(t, 2, held.Groups)
-	require.Equal(t, states(t, first), states(t, last))
+	require.Equal(t, encodedStates(t, first), encodedStates(t, last))
 	_, err = storeCommand(t, "copy", "--from", "dir:"+first, "--to", cluster)
 	require.ErrorIs(t, err, move.ErrNotEmpty)
 	_, err = storeCommand(t, "copy", "--from", "dir:"+first, "--to", "redis://"+guarded.Addr())
@@ -91,10 +91,10 @@ func TestStorePlaceNamesARedis(t *testing.T) {
 		"store.redis.mode: sentinel\nstore.redis.sentinel.master-name: main\nstore.redis.sentinel.sentinel-hosts: \"b:1, a:1\"": "redis-sentinel://a:1,b:1/0 (main)",
 		"store.redis.mode: cluster\nstore.redis.cluster.nodes: \"b:1,a:1\"\nstore.redis.cluster.hash-tag: shop":                 "redis-cluster://a:1,b:1/{shop}",
 	} {
-		p := storePlace{text: text}
+		p := storeSpec{value: text}
 		if strings.HasPrefix(text, "store.") {
-			p.text = filepath.Join(dir, "file.yaml")
-			require.NoError(t, os.WriteFile(p.text, []byte("store.mode: Redis\n"+text), 0o600))
+			p.value = filepath.Join(dir, "file.yaml")
+			require.NoError(t, os.WriteFile(p.value, []byte("store.mode: Redis\n"+text), 0o600))
 		}
 		require.NoError(t, p.parse("--from"), text)
 		require.Equal(t, want, p.name())

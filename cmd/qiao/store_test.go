@@ -67,12 +67,12 @@ func fillRaft(t *testing.T, dir string, n int) {
 	require.NoError(t, err)
 	now := time.Now().UnixMilli()
 	statuses := []protocol.GlobalStatus{protocol.StatusBegin, protocol.StatusRollbackRetrying, protocol.StatusRollbackFailed}
-	places := make(chan struct{}, 256)
+	slots := make(chan struct{}, 256)
 	var busy sync.WaitGroup
 	for i := range n + n/10 {
-		places <- struct{}{}
+		slots <- struct{}{}
 		busy.Go(func() {
-			defer func() { <-places }()
+			defer func() { <-slots }()
 			id := int64(i)*4 + 1<<40
 			b := &storage.Batch{XID: xid.New("10.0.0.1:8091", id), At: now, Resume: uint64(i%7 + 1), Global: &storage.Global{
 				ID: id, Status: statuses[i%len(statuses)], ApplicationID: "orders", Group: "default_tx_group", Name: "place order",
@@ -121,7 +121,7 @@ func TestStoreCopyThroughAllStores(t *testing.T) {
 
 	text, err := storeCommand(t, "copy", "--from", first, "--dry-run", "--json")
 	require.NoError(t, err)
-	var held movedReport
+	var held copyReport
 	require.NoError(t, json.Unmarshal([]byte(text), &held))
 	require.False(t, held.Copied)
 	require.EqualValues(t, n, held.Transactions)
@@ -133,7 +133,7 @@ func TestStoreCopyThroughAllStores(t *testing.T) {
 	} {
 		text, err := storeCommand(t, append([]string{"copy", "--json"}, step...)...)
 		require.NoError(t, err)
-		var got movedReport
+		var got copyReport
 		require.NoError(t, json.Unmarshal([]byte(text), &got))
 		require.True(t, got.Copied)
 		t.Logf("%s to %s: %d transactions in %.1f s, %.0f/s", step[1], got.To, got.Transactions, got.Seconds, float64(got.Transactions)/got.Seconds)
@@ -143,7 +143,7 @@ func TestStoreCopyThroughAllStores(t *testing.T) {
 	require.ErrorIs(t, err, move.ErrNotEmpty)
 	_, err = storeCommand(t, "copy", "--from", first, "--to", mariadb, "--to-user", "nobody")
 	require.ErrorContains(t, err, "user and password file are --to-user and --to-password-file here")
-	require.Equal(t, states(t, first[len("dir:"):]), states(t, last[len("dir:"):]))
+	require.Equal(t, encodedStates(t, first[len("dir:"):]), encodedStates(t, last[len("dir:"):]))
 }
 
 // A copy must not silently skip a damaged transaction. It reports the field to correct, and copies nothing.
@@ -162,35 +162,35 @@ func TestStoreCopyOfADamagedTransaction(t *testing.T) {
 	_, err = storeCommand(t, "copy", "--from", redis, "--to", last)
 	require.ErrorIs(t, err, storage.ErrDamaged)
 	require.ErrorContains(t, err, "field status of "+damaged)
-	require.Empty(t, states(t, last[len("dir:"):]))
+	require.Empty(t, encodedStates(t, last[len("dir:"):]))
 
 	server.Do(t, "HSET "+damaged+" status 1") // restore the status Begin, which fillRaft wrote
 	_, err = storeCommand(t, "copy", "--from", redis, "--to", last)
 	require.NoError(t, err)
-	require.Equal(t, states(t, first[len("dir:"):]), states(t, last[len("dir:"):]))
+	require.Equal(t, encodedStates(t, first[len("dir:"):]), encodedStates(t, last[len("dir:"):]))
 }
 
 // copyDestination is a store that the tests copy to. flags are the flags for a server that uses the store. asFlags
 // returns the arguments that specify the store as --from or --to. count returns the current number of unfinished
 // transactions in the store.
-type copyPlace struct {
-	flags []string
-	named func(flag string) []string
-	count func() int
+type copyDestination struct {
+	flags   []string
+	asFlags func(flag string) []string
+	count   func() int
 }
 
 // sharedDestinations has a function for each kind of store that several servers can share. The function creates an
 // empty store.
-var copiedTo = map[string]func(t *testing.T) copyPlace{
-	"database": func(t *testing.T) copyPlace {
+var sharedDestinations = map[string]func(t *testing.T) copyDestination{
+	"database": func(t *testing.T) copyDestination {
 		dsn := testenv.MariaDB(t)
 		flags := databaseFlags(t, dsn)
 		db, err := sql.Open("mysql", dsn)
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = db.Close() })
-		return copyPlace{
+		return copyDestination{
 			flags: flags,
-			named: func(flag string) []string {
+			asFlags: func(flag string) []string {
 				return []string{flag, flags[5], flag + "-user", flags[7], flag + "-password-file", flags[9]}
 			},
 			count: func() (n int) {
@@ -199,11 +199,11 @@ var copiedTo = map[string]func(t *testing.T) copyPlace{
 			},
 		}
 	},
-	"redis": func(t *testing.T) copyPlace {
+	"redis": func(t *testing.T) copyDestination {
 		flags, server := onRedis(t)
-		return copyPlace{
-			flags: flags,
-			named: func(flag string) []string { return []string{flag, "redis://" + server.Addr() + "/0"} },
+		return copyDestination{
+			flags:   flags,
+			asFlags: func(flag string) []string { return []string{flag, "redis://" + server.Addr() + "/0"} },
 			count: func() int {
 				n, err := strconv.Atoi(strings.Trim(server.Do(t, "ZCARD QIAO_LIVE"), ":\r\n"))
 				require.NoError(t, err)
@@ -214,7 +214,7 @@ var copiedTo = map[string]func(t *testing.T) copyPlace{
 }
 
 // encodedStates returns the encoded state of each transaction in an embedded store.
-func states(t *testing.T, dir string) (all []string) {
+func encodedStates(t *testing.T, dir string) (all []string) {
 	t.Helper()
 	store, err := replica.Open(replica.Config{Dir: dir, ReserveBytes: -1})
 	require.NoError(t, err)
@@ -230,26 +230,26 @@ func states(t *testing.T, dir string) (all []string) {
 // resource manager gets its phase-two requests. The outcomes of finished transactions are still known.
 func TestServerFinishesWhatWasCopied(t *testing.T) {
 	t.Parallel()
-	for name, to := range copiedTo {
+	for name, to := range sharedDestinations {
 		t.Run(name, func(t *testing.T) { testServerFinishesWhatWasCopied(t, to(t)) })
 	}
 }
 
-func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
+func testServerFinishesWhatWasCopied(t *testing.T, place copyDestination) {
 	data := t.TempDir()
 	flags := place.flags
 	old := startServerProcess(t, data, "--answer-timeout", "1s") // the new server repeats the request after this timeout
 	c := old.client(testDatabase)
-	done := c.begin(longAfter)
-	open := c.begin(longAfter)
-	rolling := c.begin(longAfter)
+	done := c.begin(longTimeout)
+	open := c.begin(longTimeout)
+	rolling := c.begin(longTimeout)
 	require.Equal(t, protocol.StatusCommitted, call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: done}}).Status)
 	kept := c.register(open, protocol.TypeAT, testDatabase, "stock:1")
 	left := c.register(rolling, protocol.TypeAT, testDatabase, "stock:2")
 	require.Equal(t, protocol.ResultSuccess, left.Code, left.Message)
 	c.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: rolling}}, serverPatience, func(protocol.Message, error) {})
 	require.Equal(t, left.BranchID, c.order().Message.(*protocol.BranchRollback).BranchID) // the request gets no response
-	to := append([]string{"copy", "--from", "dir:" + data}, place.named("--to")...)
+	to := append([]string{"copy", "--from", "dir:" + data}, place.asFlags("--to")...)
 	_, err := storeCommand(t, to...)
 	require.ErrorIs(t, err, replica.ErrInUse, "a server has it open")
 	old.signal(syscall.SIGTERM)
@@ -261,7 +261,7 @@ func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
 	require.Equal(t, left.BranchID, c.rollbackBranch())
 	require.Eventually(t, func() bool { return c.status(rolling) == protocol.StatusRollbacked }, serverPatience, 5*time.Millisecond)
 	require.Equal(t, protocol.StatusCommitted, c.status(done))
-	other := c.begin(longAfter)
+	other := c.begin(longTimeout)
 	conflict := c.register(other, protocol.TypeAT, testDatabase, "stock:1")
 	require.Equal(t, protocol.ExceptionLockKeyConflict, conflict.Exception)
 	require.Contains(t, conflict.Message, open)
@@ -270,7 +270,7 @@ func testServerFinishesWhatWasCopied(t *testing.T, place copyPlace) {
 	require.Equal(t, kept.BranchID, c.commitBranch())
 	require.Eventually(t, func() bool { return c.status(open) == protocol.StatusCommitted }, serverPatience, 5*time.Millisecond)
 
-	_, err = storeCommand(t, append([]string{"copy", "--to", "dir:" + t.TempDir()}, place.named("--from")...)...)
+	_, err = storeCommand(t, append([]string{"copy", "--to", "dir:" + t.TempDir()}, place.asFlags("--from")...)...)
 	require.ErrorIs(t, err, move.ErrInUse)
 	require.ErrorContains(t, err, "tc.test:8091")
 }
@@ -350,12 +350,12 @@ func TestProgressLine(t *testing.T) {
 // copy.
 func TestStoreCopyIsKilled(t *testing.T) {
 	t.Parallel()
-	for name, to := range copiedTo {
+	for name, to := range sharedDestinations {
 		t.Run(name, func(t *testing.T) { testStoreCopyIsKilled(t, to) })
 	}
 }
 
-func testStoreCopyIsKilled(t *testing.T, to func(*testing.T) copyPlace) {
+func testStoreCopyIsKilled(t *testing.T, to func(*testing.T) copyDestination) {
 	n := 1500
 	place, from, file := killedCopy(t, to, n)
 	for place.count() == n { // the copy finished before it was killed
@@ -380,14 +380,14 @@ func testStoreCopyIsKilled(t *testing.T, to func(*testing.T) copyPlace) {
 // killedCopy starts to copy a store with n transactions to an empty destination, and kills the copy as soon as the
 // first transaction has arrived. It returns the destination, the source directory, and the destination's configuration
 // file.
-func killedCopy(t *testing.T, to func(*testing.T) copyPlace, n int) (place copyPlace, from, file string) {
+func killedCopy(t *testing.T, to func(*testing.T) copyDestination, n int) (place copyDestination, from, file string) {
 	t.Helper()
 	place = to(t)
 	data := t.TempDir()
 	from = filepath.Join(data, "from")
 	file = filepath.Join(data, "new.yaml")
 	fillRaft(t, from, n)
-	require.NoError(t, os.WriteFile(file, []byte(fileOf(place.flags)), 0o600))
+	require.NoError(t, os.WriteFile(file, []byte(configFileText(place.flags)), 0o600))
 	cmd := exec.Command(program(), "store", "copy", "--from", "dir:"+from, "--to", file)
 	require.NoError(t, cmd.Start())
 	require.Eventually(t, func() bool { return place.count() > 0 }, serverPatience, time.Millisecond)
@@ -397,16 +397,16 @@ func killedCopy(t *testing.T, to func(*testing.T) copyPlace, n int) (place copyP
 }
 
 // configFileText returns the text of a configuration file that is equivalent to the flags.
-func fileOf(flags []string) string {
+func configFileText(flags []string) string {
 	var text strings.Builder
 	for i := 0; i < len(flags); i += 2 {
-		fmt.Fprintf(&text, "%s: %q\n", settingOf(flags[i]), flags[i+1])
+		fmt.Fprintf(&text, "%s: %q\n", settingKey(flags[i]), flags[i+1])
 	}
 	return text.String()
 }
 
 // settingKey returns the key in a configuration file that corresponds to a flag.
-func settingOf(flag string) string {
+func settingKey(flag string) string {
 	var cfg config.Config
 	for _, s := range config.Settings(&cfg) {
 		if "--"+s.Flag() == flag {
@@ -427,7 +427,7 @@ func TestStoreImport(t *testing.T) {
 	text, err = storeCommand(t, "import", "--from-java-file", left, "--park-doubtful", "--to", to, "--json")
 	require.NoError(t, err)
 	var got struct {
-		movedReport
+		copyReport
 		Import javafile.Report `json:"import"`
 	}
 	require.NoError(t, json.Unmarshal([]byte(text), &got))
@@ -435,7 +435,7 @@ func TestStoreImport(t *testing.T) {
 	require.EqualValues(t, 11, got.Transactions)
 	require.Equal(t, map[string]int64{"Begin": 2, "Committing": 1, "CommitFailed": 1, "Rollbacking": 1, "RollbackFailed": 6}, got.Statuses)
 	require.EqualValues(t, 5, got.Import.Doubtful)
-	require.Len(t, states(t, to[len("dir:"):]), 11)
+	require.Len(t, encodedStates(t, to[len("dir:"):]), 11)
 	_, err = storeCommand(t, "import", "--from-java-file", left, "--to", to)
 	require.ErrorIs(t, err, move.ErrNotEmpty)
 	_, err = storeCommand(t, "import", "--from-java-file", t.TempDir(), "--to", to)

@@ -33,9 +33,9 @@ the data that is lost, and how to recover.
 Exit codes: 0 intact, 1 damaged or unreadable, 2 invalid command line.`,
 		Example: `  qiao store verify /var/lib/qiao
   qiao store verify /backup/qiao-monday --json`,
-		Args: exactlyArguments("DIR"),
+		Args: exactArguments("DIR"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			report, err := verify(cmd.Context(), args[0], cmd.ErrOrStderr())
+			report, err := verifyPath(cmd.Context(), args[0], cmd.ErrOrStderr())
 			if report == nil {
 				return err
 			}
@@ -49,8 +49,8 @@ Exit codes: 0 intact, 1 damaged or unreadable, 2 invalid command line.`,
 	return cmd
 }
 
-// verifiedReport is the result of "qiao store verify".
-type verifiedReport struct {
+// verifyReport is the result of "qiao store verify".
+type verifyReport struct {
 	Path string `json:"path"`
 	// Whole is false if damage was found. The other fields then describe the part that is still readable.
 	Whole  bool   `json:"whole"`
@@ -79,11 +79,11 @@ func (d *damageReport) text() string {
 	return fmt.Sprintf("damaged: %s\nlost: %s\nwhat to do: %s", d.What, d.Lost, d.Remedy)
 }
 
-var errIsDamaged = errors.New("the directory is damaged")
+var errDirectoryDamaged = errors.New("the directory is damaged")
 
-// verify checks the data directory or backup file at path. For a damaged directory, it returns both a report and an
+// verifyPath checks the data directory or backup file at path. For a damaged directory, it returns both a report and an
 // error. After any other error, the report is nil.
-func verify(ctx context.Context, path string, log io.Writer) (*verifiedReport, error) {
+func verifyPath(ctx context.Context, path string, log io.Writer) (*verifyReport, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func verify(ctx context.Context, path string, log io.Writer) (*verifiedReport, e
 	}
 
 	damaged := err != nil
-	r := &verifiedReport{
+	r := &verifyReport{
 		Path:        path,
 		Whole:       !damaged,
 		Format:      found.Format,
@@ -107,18 +107,18 @@ func verify(ctx context.Context, path string, log io.Writer) (*verifiedReport, e
 		Interrupted: found.Torn,
 	}
 	if damaged {
-		r.Damage = damageOf(found, err)
+		r.Damage = newDamageReport(found, err)
 	}
-	if err := r.look(ctx, found.State); err != nil {
+	if err := r.countContent(ctx, found.State); err != nil {
 		return nil, err
 	}
 	if damaged {
-		return r, fmt.Errorf("%s: %w", path, errIsDamaged)
+		return r, fmt.Errorf("%s: %w", path, errDirectoryDamaged)
 	}
 	return r, nil
 }
 
-func verifyBackup(ctx context.Context, path string, log io.Writer) (*verifiedReport, error) {
+func verifyBackup(ctx context.Context, path string, log io.Writer) (*verifyReport, error) {
 	var p readProgress
 	stop := reportProgress(log, p.step)
 	head, store, err := backup.Read(path, p.set)
@@ -126,21 +126,21 @@ func verifyBackup(ctx context.Context, path string, log io.Writer) (*verifiedRep
 	if err != nil {
 		return nil, err
 	}
-	r := &verifiedReport{Path: path, Whole: true, Format: "backup of " + head.Source, At: head.At}
-	if err := r.look(ctx, store); err != nil {
+	r := &verifyReport{Path: path, Whole: true, Format: "backup of " + head.Source, At: head.At}
+	if err := r.countContent(ctx, store); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
-// look counts the contents of store into r.Content.
-func (r *verifiedReport) look(ctx context.Context, store *memory.Store) (err error) {
+// countContent counts the contents of store into r.Content.
+func (r *verifyReport) countContent(ctx context.Context, store *memory.Store) (err error) {
 	r.Content, err = move.Look(ctx, store, time.Now().UnixMilli(), new(move.Progress))
 	return err
 }
 
-// damageOf builds the report for a directory that could be read only in part. err is the error that stopped the read.
-func damageOf(found *replica.Found, err error) *damageReport {
+// newDamageReport builds the report for a directory that could be read only in part. err is the error that stopped the read.
+func newDamageReport(found *replica.Found, err error) *damageReport {
 	d := &damageReport{What: err.Error()}
 	last := found.LastAt.UTC().Format(time.RFC3339)
 	switch {
@@ -166,7 +166,7 @@ func damageOf(found *replica.Found, err error) *damageReport {
 	return d
 }
 
-func (r *verifiedReport) write(out io.Writer) error {
+func (r *verifyReport) write(out io.Writer) error {
 	var b strings.Builder
 	if r.Damage != nil {
 		fmt.Fprintf(&b, "%s is damaged\n  %s\nwhat can be read:\n", r.Path, strings.ReplaceAll(r.Damage.text(), "\n", "\n  "))

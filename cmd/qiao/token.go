@@ -17,9 +17,9 @@ import (
 	"github.com/qiao-tx/qiao/server/config"
 )
 
-// tokenFor returns the access token for the server. It tries --token-file, then the environment, and then the token
+// accessToken returns the access token for the server. It tries --token-file, then the environment, and then the token
 // that "qiao login" saved. It returns "" if there is no token.
-func (a *apiFlags) tokenFor() (string, error) {
+func (a *apiFlags) accessToken() (string, error) {
 	if a.tokenFile != "" {
 		text, err := bounded.Text.ReadFile(a.tokenFile)
 		if err != nil {
@@ -30,7 +30,7 @@ func (a *apiFlags) tokenFor() (string, error) {
 	if token := strings.TrimSpace(os.Getenv(config.TokenEnv)); token != "" {
 		return token, nil
 	}
-	path, err := keptToken(a.server)
+	path, err := savedTokenPath(a.server)
 	if err != nil {
 		return "", nil // without a home directory, there is no saved token
 	}
@@ -41,27 +41,27 @@ func (a *apiFlags) tokenFor() (string, error) {
 	return strings.TrimSpace(string(text)), err
 }
 
-// keptToken returns the path of the file in which "qiao login" saves the token for a server. The nodes of a cluster
+// savedTokenPath returns the path of the file in which "qiao login" saves the token for a server. The nodes of a cluster
 // share their accounts, so for a list of servers it returns the first token file that exists. If none exists, it
 // returns the path for the first server.
-func keptToken(servers string) (string, error) {
+func savedTokenPath(servers string) (string, error) {
 	dir, err := os.UserConfigDir()
 	if err != nil {
 		return "", fmt.Errorf("find the directory for the access token: %w; set HOME, or use %s", err, config.TokenEnv)
 	}
-	file := func(server string) string { return filepath.Join(dir, "qiao", "tokens", url.PathEscape(server)) }
+	pathFor := func(server string) string { return filepath.Join(dir, "qiao", "tokens", url.PathEscape(server)) }
 	for _, server := range splitServers(servers) {
-		if _, err := os.Stat(file(server)); err == nil {
-			return file(server), nil
+		if _, err := os.Stat(pathFor(server)); err == nil {
+			return pathFor(server), nil
 		}
 	}
 	first, _, _ := strings.Cut(strings.Trim(servers, ", "), ",")
-	return file(first), nil
+	return pathFor(first), nil
 }
 
-// keepToken saves the token for a server, in a file that only the current user can read.
-func keepToken(server, token string) (path string, err error) {
-	path, err = keptToken(server)
+// saveToken saves the token for a server, in a file that only the current user can read.
+func saveToken(server, token string) (path string, err error) {
+	path, err = savedTokenPath(server)
 	if err != nil {
 		return "", err
 	}
@@ -76,14 +76,14 @@ func keepToken(server, token string) (path string, err error) {
 	return path, os.WriteFile(path, []byte(token+"\n"), 0o600)
 }
 
-// forgetToken deletes every file in dir that contains token. There may be several, because "qiao login" saves the token
+// deleteSavedToken deletes every file in dir that contains token. There may be several, because "qiao login" saves the token
 // for each node of a cluster.
-func forgetToken(dir, token string) error {
-	kept, err := os.ReadDir(dir)
+func deleteSavedToken(dir, token string) error {
+	files, err := os.ReadDir(dir)
 	if err != nil {
 		return err
 	}
-	for _, file := range kept {
+	for _, file := range files {
 		path := filepath.Join(dir, file.Name())
 		text, err := bounded.Text.ReadFile(path)
 		if err != nil {
@@ -114,9 +114,9 @@ func (t *prompter) terminal() (*os.File, bool) {
 
 // readSecret reads a password. On a terminal, it shows the prompt and reads without echo. Otherwise it reads the next
 // line of input.
-func (t *prompter) secret(what string) (string, error) {
+func (t *prompter) readSecret(prompt string) (string, error) {
 	if f, isTerminal := t.terminal(); isTerminal {
-		fmt.Fprint(t.out, what+": ")
+		fmt.Fprint(t.out, prompt+": ")
 		text, err := term.ReadPassword(int(f.Fd()))
 		fmt.Fprintln(t.out)
 		return string(text), err
@@ -126,24 +126,24 @@ func (t *prompter) secret(what string) (string, error) {
 	}
 	line, err := t.buffer.ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
-		return "", fmt.Errorf("%s: %w", what, err)
+		return "", fmt.Errorf("%s: %w", prompt, err)
 	}
 	if line == "" {
-		return "", usageError{fmt.Errorf("%s: the input has ended; type it, or write it on a line of the input", what)}
+		return "", usageError{fmt.Errorf("%s: the input has ended; type it, or write it on a line of the input", prompt)}
 	}
 	return strings.TrimRight(line, "\r\n"), nil
 }
 
-// newSecret reads a new password. On a terminal, it asks twice and checks that both entries match.
-func (t *prompter) newSecret(what string) (string, error) {
-	first, err := t.secret(what)
+// readNewSecret reads a new password. On a terminal, it asks twice and checks that both entries match.
+func (t *prompter) readNewSecret(prompt string) (string, error) {
+	first, err := t.readSecret(prompt)
 	if err != nil {
 		return first, err
 	}
 	if _, isTerminal := t.terminal(); !isTerminal {
 		return first, nil
 	}
-	second, err := t.secret(what + " again")
+	second, err := t.readSecret(prompt + " again")
 	if err != nil {
 		return first, err
 	}

@@ -21,7 +21,7 @@ import (
 
 func newTopCommand() *cobra.Command {
 	var a apiFlags
-	var every time.Duration
+	var interval time.Duration
 	var once bool
 	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "top",
@@ -33,10 +33,10 @@ With --json, or if its output is not a terminal, it prints one view after anothe
   qiao top --once
   qiao top --json --every 10s >> qiao.jsonl`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
-		if every < 100*time.Millisecond {
-			return usageError{fmt.Errorf("--every %s: want 100ms or more", every)}
+		if interval < 100*time.Millisecond {
+			return usageError{fmt.Errorf("--every %s: want 100ms or more", interval)}
 		}
-		v := view{apiFlags: &a, out: out, every: every, once: once}
+		v := topView{apiFlags: &a, out: out, interval: interval, once: once}
 		file, isFile := out.(*os.File)
 		wantsLiveView := !a.asJSON && !once
 		if isFile && wantsLiveView && term.IsTerminal(int(file.Fd())) {
@@ -44,26 +44,26 @@ With --json, or if its output is not a terminal, it prints one view after anothe
 		}
 		return v.run(ctx)
 	})
-	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "the refresh interval")
+	cmd.Flags().DurationVar(&interval, "every", 2*time.Second, "the refresh interval")
 	cmd.Flags().BoolVar(&once, "once", false, "print one view and exit")
 	return cmd
 }
 
 // topView holds the state of "qiao top", which polls a server and prints an overview at each interval.
-type view struct {
+type topView struct {
 	*apiFlags
 	out io.Writer
 	// terminal is set if each overview should replace the previous one on the screen. If it is nil, overviews are
 	// printed one after another.
 	terminal *os.File
-	every    time.Duration
+	interval time.Duration
 	once     bool
 	// previous is the overview of the previous refresh, from which rates are computed.
-	last operator.Overview
+	previous operator.Overview
 }
 
-// snapshot holds the data of one refresh. It is also the output of --json.
-type snapshot struct {
+// topSnapshot holds the data of one refresh. It is also the output of --json.
+type topSnapshot struct {
 	operator.Overview
 	Stuck []operator.Transaction `json:"stuck"`
 }
@@ -76,15 +76,15 @@ const (
 )
 
 // run refreshes the view at each interval until ctx ends, or only once with --once.
-func (v *view) run(ctx context.Context) error {
+func (v *topView) run(ctx context.Context) error {
 	if v.terminal != nil {
 		fmt.Fprint(v.out, enterScreen)
 		defer fmt.Fprint(v.out, leaveScreen)
 	}
-	ticks := time.NewTicker(v.every)
+	ticks := time.NewTicker(v.interval)
 	defer ticks.Stop()
 	for {
-		err := v.show(ctx)
+		err := v.refresh(ctx)
 		survivesErrors := v.terminal != nil && !v.once // refresh has displayed the error on the screen
 		if err != nil && !survivesErrors {
 			return err
@@ -105,43 +105,43 @@ func (v *view) run(ctx context.Context) error {
 
 // refresh queries the server and prints one snapshot. On a terminal, it also displays any error on the screen, and run
 // keeps polling, because the server may come back.
-func (v *view) show(ctx context.Context) error {
+func (v *topView) refresh(ctx context.Context) error {
 	s, err := v.fetchSnapshot(ctx)
 	if err != nil {
 		if v.terminal != nil && ctx.Err() == nil {
-			fmt.Fprintf(v.out, "%s%s does not answer: %s\n", clearScreen, v.server, visibleLines(err.Error(), "\n"))
+			fmt.Fprintf(v.out, "%s%s does not answer: %s\n", clearScreen, v.server, escapeLines(err.Error(), "\n"))
 		}
 		return err
 	}
 	if v.terminal == nil {
-		return v.print(v.out, s, func(out io.Writer) { v.text(out, &s) })
+		return v.print(v.out, s, func(out io.Writer) { v.printText(out, &s) })
 	}
 
 	var text bytes.Buffer
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	v.text(table, &s)
+	v.printText(table, &s)
 	if err := table.Flush(); err != nil {
 		return err
 	}
-	_, err = fmt.Fprint(v.out, clearScreen, fitted(text.String(), v.terminal))
+	_, err = fmt.Fprint(v.out, clearScreen, fitToTerminal(text.String(), v.terminal))
 	return err
 }
 
 // fetchSnapshot reads the server's overview and the first stuck transactions.
-func (v *view) fetchSnapshot(ctx context.Context) (snapshot, error) {
+func (v *topView) fetchSnapshot(ctx context.Context) (topSnapshot, error) {
 	o, err := v.Overview(ctx)
 	if err != nil {
-		return snapshot{}, err
+		return topSnapshot{}, err
 	}
 	page, err := v.Transactions(ctx, operator.Filter{Stuck: true, Limit: 20})
 	if err != nil {
-		return snapshot{}, err
+		return topSnapshot{}, err
 	}
-	return snapshot{Overview: o, Stuck: page.Items}, nil
+	return topSnapshot{Overview: o, Stuck: page.Items}, nil
 }
 
-// fitted truncates text to the terminal's width and height, so that it does not scroll.
-func fitted(text string, terminal *os.File) string {
+// fitToTerminal truncates text to the terminal's width and height, so that it does not scroll.
+func fitToTerminal(text string, terminal *os.File) string {
 	columns, height, err := term.GetSize(int(terminal.Fd()))
 	if err != nil {
 		return text
@@ -152,14 +152,14 @@ func fitted(text string, terminal *os.File) string {
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	lines = lines[:min(len(lines), height-1)]
 	for i, line := range lines {
-		lines[i] = narrowed(line, columns)
+		lines[i] = truncateToWidth(line, columns)
 	}
 	return strings.Join(lines, "\n") + "\n"
 }
 
-// narrowed truncates line to the given number of terminal columns. Wide characters, such as Chinese ones, take two
+// truncateToWidth truncates line to the given number of terminal columns. Wide characters, such as Chinese ones, take two
 // columns.
-func narrowed(line string, columns int) string {
+func truncateToWidth(line string, columns int) string {
 	used := 0
 	for i, r := range line {
 		switch width.LookupRune(r).Kind() {
@@ -176,16 +176,16 @@ func narrowed(line string, columns int) string {
 }
 
 // printText prints s as text, and saves its overview in v.previous.
-func (v *view) text(out io.Writer, s *snapshot) {
+func (v *topView) printText(out io.Writer, s *topSnapshot) {
 	o := &s.Overview
 	fmt.Fprintf(out, "%s, version %s, store %s, up %s: %s\n\n",
 		v.server, display.Escape(o.Version), display.Escape(o.Store), display.Duration(o.Now.Sub(o.Started)), display.Escape(o.Ready))
 	fmt.Fprintf(out, "open transactions\t%d\twith %d branches and %d locked rows\n", o.Open, o.Branches, o.Locks)
 	fmt.Fprintf(out, "waiting\t%d\tfor an operator; %d for a service\n", o.ForOperator, o.Retrying)
 	if o.Oldest != nil {
-		fmt.Fprintf(out, "oldest\t%s\t%s, %s\n", display.Since(o.Oldest.Began), display.Escape(o.Oldest.XID), statusOf(o.Oldest))
+		fmt.Fprintf(out, "oldest\t%s\t%s, %s\n", display.Since(o.Oldest.Began), display.Escape(o.Oldest.XID), transactionStatusText(o.Oldest))
 	}
-	v.rates(out, o)
+	v.printRates(out, o)
 
 	for _, n := range o.Nodes {
 		if n.Problem != "" {
@@ -193,11 +193,11 @@ func (v *view) text(out io.Writer, s *snapshot) {
 		}
 	}
 	for _, w := range append(o.Warnings, o.Notices...) {
-		about := "services"
+		subject := "services"
 		if w.Node != "" {
-			about = "node " + display.Escape(w.Node)
+			subject = "node " + display.Escape(w.Node)
 		}
-		fmt.Fprintf(out, "%s\twarning\t%s: %s\n", about, display.Escape(w.Found), display.Escape(w.Remedy))
+		fmt.Fprintf(out, "%s\twarning\t%s: %s\n", subject, display.Escape(w.Found), display.Escape(w.Remedy))
 	}
 	for _, h := range o.Hazards {
 		if h.Active {
@@ -216,7 +216,7 @@ func (v *view) text(out io.Writer, s *snapshot) {
 	} else {
 		fmt.Fprintln(out, "no transaction hangs")
 	}
-	v.last = *o
+	v.previous = *o
 }
 
 // printHotRows prints the most contended rows, with advice. It shows at most five, to leave room on the screen for
@@ -265,30 +265,30 @@ func printCounterAdvice(out io.Writer, rows []operator.HotRow) {
 	if condition == "" {
 		return
 	}
-	for _, sentence := range sentences(condition) { // one per line, because long lines are truncated on a terminal
+	for _, sentence := range splitSentences(condition) { // one per line, because long lines are truncated on a terminal
 		fmt.Fprintln(out, " ", display.Escape(sentence))
 	}
 	fmt.Fprintln(out, "  A row keeps its advice for up to two minutes after the last wait.")
 }
 
-// sentences splits text into sentences.
-func sentences(text string) []string {
+// splitSentences splits text into sentences.
+func splitSentences(text string) []string {
 	return strings.Split(strings.ReplaceAll(text, ". ", ".\n"), "\n")
 }
 
-// rates prints the transaction rates and the latency of begin requests since the previous overview.
-func (v *view) rates(out io.Writer, o *operator.Overview) {
-	seconds := o.Now.Sub(v.last.Now).Seconds()
-	if v.last.Now.IsZero() || seconds <= 0 || !o.Started.Equal(v.last.Started) {
+// printRates prints the transaction rates and the latency of begin requests since the previous overview.
+func (v *topView) printRates(out io.Writer, o *operator.Overview) {
+	seconds := o.Now.Sub(v.previous.Now).Seconds()
+	if v.previous.Now.IsZero() || seconds <= 0 || !o.Started.Equal(v.previous.Started) {
 		return // first refresh, or a different or restarted server
 	}
 	// min keeps the unsigned difference from wrapping around if a counter has decreased.
 	rate := func(now, before uint64) float64 { return float64(now-min(before, now)) / seconds }
 	fmt.Fprintf(out, "per second\t%.1f\tbegun; %.1f committed, %.1f rolled back, %.1f timed out, %.1f lock conflicts\n",
-		rate(o.Begun, v.last.Begun), rate(o.Committed, v.last.Committed), rate(o.RolledBack, v.last.RolledBack),
-		rate(o.TimedOut, v.last.TimedOut), rate(o.Conflicts, v.last.Conflicts))
-	p50, ok := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.5)
-	p99, _ := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.99)
+		rate(o.Begun, v.previous.Begun), rate(o.Committed, v.previous.Committed), rate(o.RolledBack, v.previous.RolledBack),
+		rate(o.TimedOut, v.previous.TimedOut), rate(o.Conflicts, v.previous.Conflicts))
+	p50, ok := operator.Quantile(v.previous.BeginTimes, o.BeginTimes, 0.5)
+	p99, _ := operator.Quantile(v.previous.BeginTimes, o.BeginTimes, 0.99)
 	if ok {
 		fmt.Fprintf(out, "begin latency\t%s\tp50; %s p99\n", p50, p99)
 	}

@@ -85,15 +85,15 @@ func TestTwoNamesShareRowLocksAcrossNodes(t *testing.T) {
 	_, direct, proxied := prepareStock(t, "pgx", testenv.PostgreSQL(t))
 	c := startCluster(t)
 	leads, others := c.leader()
-	one := startSeller(t, c.all[others[0]], direct)
-	two := startSeller(t, c.all[others[1]], proxied)
+	one := startSeller(t, c.running[others[0]], direct)
+	two := startSeller(t, c.running[others[1]], proxied)
 	require.Eventually(t, func() bool {
-		return strings.Contains(c.all[leads].stderr.String(), "two resource ids are one database")
+		return strings.Contains(c.running[leads].stderr.String(), "two resource ids are one database")
 	}, serverPatience, 10*time.Millisecond)
-	holder, err := one.take(c.all[leads])
+	holder, err := one.take(c.running[leads])
 	require.NoError(t, err)
 	one.stop()
-	_, err = two.take(c.all[leads])
+	_, err = two.take(c.running[leads])
 	require.ErrorContains(t, err, holder)
 }
 

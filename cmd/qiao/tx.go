@@ -34,10 +34,10 @@ without accounts accepts them only from its own machine. Each such command needs
   qiao tx show 10.0.0.5:8091:612345678901
   qiao tx retry 10.0.0.5:8091:612345678901 --reason 'the row is corrected'`,
 		SuggestionsMinimumDistance: 2,
-		Args:                       knownCommand,
+		Args:                       rejectUnknownSubcommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newListCommand(), newShowCommand(), newWatchCommand(), newAuditCommand(), newProblemsCommand(), newRepairSQLCommand())
+	cmd.AddCommand(newTxListCommand(), newTxShowCommand(), newTxWatchCommand(), newAuditCommand(), newProblemsCommand(), newRepairSQLCommand())
 	cmd.AddCommand(newHistoryCommand(), newExportCommand())
 	for _, a := range transactionActions {
 		cmd.AddCommand(a.command())
@@ -45,7 +45,7 @@ without accounts accepts them only from its own machine. Each such command needs
 	return cmd
 }
 
-func newListCommand() *cobra.Command {
+func newTxListCommand() *cobra.Command {
 	var a apiFlags
 	var f operator.Filter
 	cmd := &cobra.Command{
@@ -62,7 +62,7 @@ match. With --json, they are under "finished".`,
   qiao tx list --older-than 5m --application order-service
   qiao tx list --status RollbackFailed,CommitFailed --json`,
 	}
-	cmd.Flags().AddFlagSet(filterFlags(&f))
+	cmd.Flags().AddFlagSet(newFilterFlagSet(&f))
 	cmd.Flags().IntVar(&f.Limit, "limit", 50, "maximum number of results")
 	cmd.Flags().StringVar(&f.Cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
@@ -70,8 +70,8 @@ match. With --json, they are under "finished".`,
 	})
 }
 
-// filterFlags returns the flags that select open transactions.
-func filterFlags(f *operator.Filter) *pflag.FlagSet {
+// newFilterFlagSet returns the flags that select open transactions.
+func newFilterFlagSet(f *operator.Filter) *pflag.FlagSet {
 	flags := pflag.NewFlagSet("filter", pflag.ContinueOnError)
 	flags.BoolVar(&f.Stuck, "stuck", false, "only transactions that wait for a service or an operator, block other transactions, or are undecided after half of their timeout")
 	flags.StringSliceVar(&f.Statuses, "status", nil, "only transactions with one of these `statuses`, such as Begin or RollbackRetrying")
@@ -89,7 +89,7 @@ func filterFlags(f *operator.Filter) *pflag.FlagSet {
 	return flags
 }
 
-func newShowCommand() *cobra.Command {
+func newTxShowCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
 		Use:   "show XID|KEY",
@@ -103,9 +103,9 @@ the transaction. For a finished transaction, it shows the outcome, the cause of 
 rollback, the services and the times.`,
 		Example: `  qiao tx show 10.0.0.5:8091:612345678901
   qiao tx show order-4711`,
-		Args: exactlyArguments("XID"),
+		Args: exactArguments("XID"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
-		details, err := findToShow(ctx, a.Client, args[0])
+		details, err := findWithHistoryFallback(ctx, a.Client, args[0])
 		if err != nil {
 			return err
 		}
@@ -113,22 +113,22 @@ rollback, the services and the times.`,
 	})
 }
 
-func newWatchCommand() *cobra.Command {
+func newTxWatchCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
 		Use:     "watch XID",
 		Short:   "Follow one transaction until it has ended",
 		Long:    `watch prints a line for each change of a transaction, until it has ended.`,
 		Example: `  qiao tx watch 10.0.0.5:8091:612345678901`,
-		Args:    exactlyArguments("XID"),
+		Args:    exactArguments("XID"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		_, err := a.follow(ctx, out, args[0], 0, func(*operator.Details) bool { return false })
 		return err
 	})
 }
 
-// watchEvery is the polling interval while a command waits for a transaction to end.
-const watchEvery = 300 * time.Millisecond
+// watchPollInterval is the polling interval while a command waits for a transaction to end.
+const watchPollInterval = 300 * time.Millisecond
 
 // follow polls a transaction and prints each change, until the transaction ends or shouldStop returns true.
 // seenRevision is the last revision that was already printed, or 0 to print the current state too. follow returns the
@@ -136,35 +136,35 @@ const watchEvery = 300 * time.Millisecond
 //
 // Once a revision has been seen, follow keeps polling while the server is unavailable, for example while the cluster
 // has no leader that knows the transaction.
-func (a *apiFlags) follow(ctx context.Context, out io.Writer, xid string, seen uint64, enough func(*operator.Details) bool) (last operator.Details, err error) {
-	ticks := time.NewTicker(watchEvery)
+func (a *apiFlags) follow(ctx context.Context, out io.Writer, xid string, seenRevision uint64, shouldStop func(*operator.Details) bool) (last operator.Details, err error) {
+	ticks := time.NewTicker(watchPollInterval)
 	defer ticks.Stop()
-	told := false // whether the current outage has been reported
+	outageReported := false // whether the current outage has been reported
 	for {
 		d, err := a.Transaction(ctx, xid)
 		switch {
-		case isGone(err) && seen != 0:
+		case isNotFound(err) && seenRevision != 0:
 			return last, a.print(out, map[string]string{"xid": xid, "status": "gone"}, func(out io.Writer) {
 				fmt.Fprintln(out, "the transaction has ended")
 			})
-		case isUnavailable(err) && seen != 0:
-			if !told {
-				told = true
+		case isUnavailable(err) && seenRevision != 0:
+			if !outageReported {
+				outageReported = true
 				fmt.Fprintf(os.Stderr, "its current status is not known: %s\n", display.Escape(err.Error()))
 			}
 		case err != nil:
 			return last, err
 		default:
 			last = d
-			told = false
-			if d.Revision != seen {
-				seen = d.Revision
+			outageReported = false
+			if d.Revision != seenRevision {
+				seenRevision = d.Revision
 				if err := a.print(out, d, func(out io.Writer) { printChange(out, &d) }); err != nil {
 					return last, err
 				}
 			}
 		}
-		if last.Phase == operator.Ended || enough(&last) {
+		if last.Phase == operator.Ended || shouldStop(&last) {
 			return last, nil
 		}
 		select {
@@ -188,7 +188,7 @@ actions on that transaction, which may already have finished.`,
   qiao tx audit 10.0.0.5:8091:612345678901 --json`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
-				return exactlyArguments("XID")(cmd, args)
+				return exactArguments("XID")(cmd, args)
 			}
 			return nil
 		},
@@ -207,8 +207,8 @@ actions on that transaction, which may already have finished.`,
 	return cmd
 }
 
-// exactlyArguments returns a validator that requires exactly one positional argument for each of names.
-func exactlyArguments(names ...string) cobra.PositionalArgs {
+// exactArguments returns a validator that requires exactly one positional argument for each of names.
+func exactArguments(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) == len(names) {
 			return nil
@@ -268,7 +268,7 @@ func (t transactionAction) command() *cobra.Command {
 	}
 
 	cmd := apiCommand(&a, &cobra.Command{
-		Use: use, Short: t.short, Long: t.long, Args: exactlyArguments(names...),
+		Use: use, Short: t.short, Long: t.long, Args: exactArguments(names...),
 		Example: example + " --reason 'incident 42: stock corrected by hand'",
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if reason == "" && !bulk.dryRun {
@@ -288,7 +288,7 @@ func (t transactionAction) command() *cobra.Command {
 				return usageError{fmt.Errorf("branch %q: want the number that qiao tx show lists", args[1])}
 			}
 		}
-		return a.act(ctx, out, args[0], action, wait)
+		return a.applyAction(ctx, out, args[0], action, wait)
 	})
 	cmd.Flags().StringVar(&reason, "reason", "", "the reason for the action, for the audit record")
 	if t.kind == operator.Resolve {
@@ -299,9 +299,9 @@ func (t transactionAction) command() *cobra.Command {
 	return cmd
 }
 
-// act applies an action to a transaction. It then follows the transaction for up to wait, so that the operator sees
+// applyAction applies an action to a transaction. It then follows the transaction for up to wait, so that the operator sees
 // whether the action helped.
-func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action operator.Action, wait time.Duration) error {
+func (a *apiFlags) applyAction(ctx context.Context, out io.Writer, xid string, action operator.Action, wait time.Duration) error {
 	before, err := a.Transaction(ctx, xid)
 	if err != nil {
 		return err
@@ -312,9 +312,9 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 		action.Revision = before.Revision
 	}
 
-	slow := time.AfterFunc(time.Second, func() { fmt.Fprintln(os.Stderr, "the services have not answered yet; waiting for them") })
+	slowNotice := time.AfterFunc(time.Second, func() { fmt.Fprintln(os.Stderr, "the services have not answered yet; waiting for them") })
 	after, err := a.Act(ctx, xid, action)
-	slow.Stop()
+	slowNotice.Stop()
 	if err != nil {
 		return err
 	}
@@ -326,17 +326,17 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 		fmt.Fprintf(os.Stderr, "a call may still be in flight; before any work by hand, see qiao tx show %s\n", xid)
 	}
 	if after.Phase == operator.Ended || wait <= 0 || action.Kind == operator.Stop {
-		return failedAgain(action.Kind, &after)
+		return checkActionHelped(action.Kind, &after)
 	}
 
-	until := time.Now().Add(wait)
+	deadline := time.Now().Add(wait)
 	last, err := a.follow(ctx, out, xid, after.Revision, func(d *operator.Details) bool {
-		return d.Phase == operator.Waiting || d.Stopped || time.Now().After(until)
+		return d.Phase == operator.Waiting || d.Stopped || time.Now().After(deadline)
 	})
 	if err != nil {
 		return err
 	}
-	if err := failedAgain(action.Kind, &last); err != nil {
+	if err := checkActionHelped(action.Kind, &last); err != nil {
 		return err
 	}
 	if last.Phase != operator.Ended && !a.asJSON {
@@ -345,11 +345,11 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 	return nil
 }
 
-// failedAgain returns an error if the action did not help: either a retry has failed, or the transaction waits for an
+// checkActionHelped returns an error if the action did not help: either a retry has failed, or the transaction waits for an
 // operator again. After a resolve, waiting for an operator does not count as a failure.
-func failedAgain(kind operator.Kind, d *operator.Details) error {
+func checkActionHelped(kind operator.Kind, d *operator.Details) error {
 	waitsForOperator := d.Phase == operator.Waiting && !d.Stopped
-	hasFailed := d.Reason != "" && d.Phase != operator.Ended && !inProgress(d)
+	hasFailed := d.Reason != "" && d.Phase != operator.Ended && !phaseTwoInProgress(d)
 	if (waitsForOperator && kind != operator.Resolve) || (hasFailed && kind == operator.Retry) {
 		return fmt.Errorf("the transaction has not ended: it is %s; see qiao tx show %s", d.Status, d.XID)
 	}

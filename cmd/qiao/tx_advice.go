@@ -16,7 +16,7 @@ func printAdvice(out io.Writer, d *operator.Details) {
 			"without accounts, only by the leading server on its own machine.\n")
 	}
 	if d.Advice != "" {
-		fmt.Fprintf(out, "\n%s\n", visibleLines(d.Advice, "\n    "))
+		fmt.Fprintf(out, "\n%s\n", escapeLines(d.Advice, "\n    "))
 	}
 	if len(d.Actions) == 0 {
 		return
@@ -24,12 +24,12 @@ func printAdvice(out io.Writer, d *operator.Details) {
 	fmt.Fprint(out, "\nWhat you can do:\n")
 	hasDisconnectedBranch := slices.ContainsFunc(d.Parts, func(b operator.Branch) bool { return !b.Connected })
 	if d.Phase != operator.Open && hasDisconnectedBranch {
-		then := "They get their commit or rollback requests within a second. If a service is already running, `qiao doctor` tells whether " +
+		consequence := "They get their commit or rollback requests within a second. If a service is already running, `qiao doctor` tells whether " +
 			"the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches."
 		if d.Phase == operator.Waiting {
-			then = "They get no commit or rollback request until you trigger one with an action below."
+			consequence = "They get no commit or rollback request until you trigger one with an action below."
 		}
-		fmt.Fprintf(out, "  start the services that are not connected\n      %s\n", then)
+		fmt.Fprintf(out, "  start the services that are not connected\n      %s\n", consequence)
 	}
 	if d.Differences != nil {
 		fmt.Fprintf(out, "  qiao tx sql --xid %s\n      %s\n", display.Escape(d.XID),
@@ -38,13 +38,13 @@ func printAdvice(out io.Writer, d *operator.Details) {
 	for _, offer := range d.Actions {
 		fmt.Fprintf(out, "  %s\n      %s\n", display.Escape(offer.Command), display.Escape(offer.Consequence))
 		if offer.Work != nil {
-			printWork(out, offer.Work)
+			printManualWork(out, offer.Work)
 		}
 	}
 }
 
-// printWork prints the details of the work that an operator must do by hand before resolving a branch.
-func printWork(out io.Writer, w *operator.Work) {
+// printManualWork prints the details of the work that an operator must do by hand before resolving a branch.
+func printManualWork(out io.Writer, w *operator.Work) {
 	fields := []struct{ label, value string }{
 		{"call", w.Call},
 		{"idempotency key", w.IdempotencyKey},

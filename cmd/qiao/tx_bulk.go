@@ -25,8 +25,8 @@ const (
 	// bulkWorkers limits how many transactions are acted on concurrently, because the services must also handle their
 	// normal traffic.
 	bulkWorkers = 8
-	// previewed is the number of transactions that a preview lists. With --dry-run, it lists all of them.
-	previewed = 10
+	// previewLimit is the number of transactions that a preview lists. With --dry-run, it lists all of them.
+	previewLimit = 10
 )
 
 // These are the values of bulkItem.Outcome.
@@ -50,8 +50,8 @@ type bulkItem struct {
 
 	// revision is the transaction's revision at the time of the preview.
 	revision uint64
-	// dirty means that the rollback found rows that another writer had changed.
-	dirty bool
+	// hasChangedRows means that the rollback found rows that another writer had changed.
+	hasChangedRows bool
 }
 
 // bulkReport is the preview of a bulk action, or its summary after it has run.
@@ -75,7 +75,7 @@ type bulkAction struct {
 	filter      operator.Filter
 	filterFlags *pflag.FlagSet
 	yes, dryRun bool
-	confirm     string
+	confirmCode string
 }
 
 // addTo adds the filter and confirmation flags to cmd, and makes cmd accept a filter instead of its positional
@@ -83,12 +83,12 @@ type bulkAction struct {
 func (b *bulkAction) addTo(cmd *cobra.Command, a *apiFlags) {
 	b.api = a
 	b.cmd = cmd
-	b.filterFlags = filterFlags(&b.filter)
+	b.filterFlags = newFilterFlagSet(&b.filter)
 
 	flags := cmd.Flags()
 	flags.AddFlagSet(b.filterFlags)
 	flags.BoolVar(&b.dryRun, "dry-run", false, "with a filter: list the matching transactions, and change nothing")
-	flags.StringVar(&b.confirm, "confirm", "", "with a filter: act on exactly the transactions of the preview that printed this `code`")
+	flags.StringVar(&b.confirmCode, "confirm", "", "with a filter: act on exactly the transactions of the preview that printed this `code`")
 	flags.BoolVar(&b.yes, "yes", false, "with a filter: act on all matching transactions, without asking")
 
 	cmd.Long += fmt.Sprintf(`
@@ -98,7 +98,7 @@ lists the matches, asks for confirmation, and acts only on those transactions. T
 code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 	cmd.Example += "\n  qiao tx " + cmd.Name() + " --service stock --reason 'incident 42'"
 
-	single := cmd.Args
+	validateArguments := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		var given, empty []string
 		b.filterFlags.VisitAll(func(f *pflag.Flag) {
@@ -119,10 +119,10 @@ code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 			return usageError{errors.New("give an XID or a filter, not both")}
 		case len(given) > 0:
 			return nil
-		case b.dryRun || b.confirm != "":
+		case b.dryRun || b.confirmCode != "":
 			return usageError{errors.New("--dry-run and --confirm need a filter, such as --stuck or --xid")}
 		}
-		return single(cmd, args)
+		return validateArguments(cmd, args)
 	}
 }
 
@@ -132,31 +132,31 @@ func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Act
 	if action.Result != "" {
 		return usageError{errors.New("--result is that of one step: give its XID and branch, not a filter")}
 	}
-	r, err := b.preview(ctx, action.Kind)
+	report, err := b.preview(ctx, action.Kind)
 	if err != nil {
 		return err
 	}
-	if b.dryRun || len(r.Items) == 0 {
-		return b.api.print(out, r, func(out io.Writer) { r.printPreview(out, action.Kind, len(r.Items)) })
+	if b.dryRun || len(report.Items) == 0 {
+		return b.api.print(out, report, func(out io.Writer) { report.printPreview(out, action.Kind, len(report.Items)) })
 	}
 
-	r.printPreview(b.cmd.ErrOrStderr(), action.Kind, previewed)
-	confirmedByFlag := b.yes || b.confirm != ""
-	needsPrompt := r.Counts[outcomePlanned] > 0 && !confirmedByFlag
-	if needsPrompt && !b.ask(ctx) {
-		return fmt.Errorf("nothing was done; to act on exactly these transactions, add --confirm %s", r.Confirm)
+	report.printPreview(b.cmd.ErrOrStderr(), action.Kind, previewLimit)
+	confirmedByFlag := b.yes || b.confirmCode != ""
+	needsPrompt := report.Counts[outcomePlanned] > 0 && !confirmedByFlag
+	if needsPrompt && !b.askForConfirmation(ctx) {
+		return fmt.Errorf("nothing was done; to act on exactly these transactions, add --confirm %s", report.Confirm)
 	}
 
-	err = b.each(ctx, r, string(action.Kind), func(ctx context.Context, item *bulkItem) error {
+	err = b.forEachPlanned(ctx, report, string(action.Kind), func(ctx context.Context, item *bulkItem) error {
 		return b.apply(ctx, item, action, wait)
 	})
-	err = errors.Join(err, b.api.print(out, r, r.printSummary))
+	err = errors.Join(err, b.api.print(out, report, report.printSummary))
 	switch {
 	case err != nil:
 		return err
-	case r.Counts[outcomeDone] < len(r.Items):
-		return fmt.Errorf("%s did not succeed for %d of %d; see qiao tx problems", action.Kind, len(r.Items)-r.Counts[outcomeDone], len(r.Items))
-	case r.More && b.confirm == "":
+	case report.Counts[outcomeDone] < len(report.Items):
+		return fmt.Errorf("%s did not succeed for %d of %d; see qiao tx problems", action.Kind, len(report.Items)-report.Counts[outcomeDone], len(report.Items))
+	case report.More && b.confirmCode == "":
 		return errors.New("further transactions match: run the command again")
 	}
 	return nil
@@ -168,16 +168,16 @@ func (b *bulkAction) run(ctx context.Context, out io.Writer, action operator.Act
 // revisions and planned actions. If --confirm was given and differs from this code, preview fails.
 func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkReport, error) {
 	limit := operator.MaxBulk
-	if b.confirm != "" {
+	if b.confirmCode != "" {
 		// Fetch only as many transactions as the confirmed preview had, to exclude newer transactions that have begun
 		// to match since.
-		count, _, _ := strings.Cut(b.confirm, "-")
+		count, _, _ := strings.Cut(b.confirmCode, "-")
 		limit, _ = strconv.Atoi(count)
 		if limit < 1 || limit > operator.MaxBulk {
-			return nil, usageError{fmt.Errorf("--confirm %q: want the code that the preview printed", b.confirm)}
+			return nil, usageError{fmt.Errorf("--confirm %q: want the code that the preview printed", b.confirmCode)}
 		}
 	}
-	page, err := collect(limit, "", b.cmd.ErrOrStderr(), func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
+	page, err := collectPages(limit, "", b.cmd.ErrOrStderr(), func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
 		b.filter.Limit = limit
 		b.filter.Cursor = cursor
 		return b.api.Transactions(ctx, b.filter)
@@ -186,31 +186,31 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 		return nil, err
 	}
 
-	r := &bulkReport{Items: []bulkItem{}, More: page.Next != ""}
+	report := &bulkReport{Items: []bulkItem{}, More: page.Next != ""}
 	for _, t := range page.Items {
-		r.Items = append(r.Items, bulkItem{XID: t.XID, Name: t.Name, Key: t.Key, Status: t.Status, Outcome: outcomePlanned})
+		report.Items = append(report.Items, bulkItem{XID: t.XID, Name: t.Name, Key: t.Key, Status: t.Status, Outcome: outcomePlanned})
 	}
 	planItem := func(ctx context.Context, item *bulkItem) error { return b.plan(ctx, item, kind) }
-	if err := b.each(ctx, r, "preview", planItem); err != nil {
+	if err := b.forEachPlanned(ctx, report, "preview", planItem); err != nil {
 		return nil, err
 	}
 
 	sum := sha256.New()
-	for _, item := range r.Items {
+	for _, item := range report.Items {
 		fmt.Fprintln(sum, item.XID, item.revision, item.Offer.Kind, item.Offer.Branch)
 	}
-	r.Confirm = fmt.Sprintf("%d-%.6x", len(r.Items), sum.Sum(nil))
-	if b.confirm != "" && b.confirm != r.Confirm {
+	report.Confirm = fmt.Sprintf("%d-%.6x", len(report.Items), sum.Sum(nil))
+	if b.confirmCode != "" && b.confirmCode != report.Confirm {
 		return nil, errors.New("nothing was done: the transactions have changed since that preview; look again, without --confirm")
 	}
-	return r, nil
+	return report, nil
 }
 
 // plan records the server's offer of the action in item, or marks item as skipped if the action cannot be applied in
 // bulk.
 func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kind) error {
 	d, err := b.api.Transaction(ctx, item.XID)
-	if err != nil && !isGone(err) {
+	if err != nil && !isNotFound(err) {
 		return err
 	}
 	offers := slices.DeleteFunc(d.Actions, func(o operator.Offer) bool { return o.Kind != kind })
@@ -227,7 +227,7 @@ func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kin
 	default:
 		item.Offer = offers[0]
 		item.revision = d.Revision
-		item.dirty = d.Differences != nil
+		item.hasChangedRows = d.Differences != nil
 	}
 	return nil
 }
@@ -237,9 +237,9 @@ func needsResult(offer operator.Offer) bool {
 	return offer.Work != nil && offer.Work.Result != ""
 }
 
-// ask prompts for confirmation and reports whether the user agreed. It returns false if standard input is not a
+// askForConfirmation prompts for confirmation and reports whether the user agreed. It returns false if standard input is not a
 // terminal.
-func (b *bulkAction) ask(ctx context.Context) bool {
+func (b *bulkAction) askForConfirmation(ctx context.Context) bool {
 	in, ok := b.cmd.InOrStdin().(*os.File)
 	if !ok || !term.IsTerminal(int(in.Fd())) {
 		return false
@@ -265,7 +265,7 @@ func (b *bulkAction) apply(ctx context.Context, item *bulkItem, action operator.
 	action.Revision = item.revision
 	d, err := b.actAndWait(ctx, item.XID, action, wait)
 	switch {
-	case isGone(err) || hasCode(err, operator.CodeConflict):
+	case isNotFound(err) || hasCode(err, operator.CodeConflict):
 		item.Outcome = outcomeSkipped
 		item.Error = "it has moved on"
 	case err != nil:
@@ -293,8 +293,8 @@ func (b *bulkAction) actAndWait(ctx context.Context, xid string, action operator
 		return d, err
 	}
 	deadline := time.Now().Add(wait)
-	for inProgress(&d) && time.Now().Before(deadline) {
-		time.Sleep(watchEvery)
+	for phaseTwoInProgress(&d) && time.Now().Before(deadline) {
+		time.Sleep(watchPollInterval)
 		d, err = b.api.Transaction(ctx, xid)
 		if err != nil {
 			return d, err
@@ -303,8 +303,8 @@ func (b *bulkAction) actAndWait(ctx context.Context, xid string, action operator
 	return d, nil
 }
 
-// inProgress reports whether phase two is running and has not failed since the operator's action.
-func inProgress(d *operator.Details) bool {
+// phaseTwoInProgress reports whether phase two is running and has not failed since the operator's action.
+func phaseTwoInProgress(d *operator.Details) bool {
 	inPhaseTwo := d.Phase == operator.Committing || d.Phase == operator.RollingBack
 	hasFailed := d.Attempts != 0 && d.Reason != ""
 	return inPhaseTwo && !hasFailed
@@ -313,7 +313,7 @@ func inProgress(d *operator.Details) bool {
 // forEachPlanned calls do for every planned item, with up to bulkWorkers calls at a time. After the first error, it
 // starts no more calls, but waits for the running calls. It prints progress with the given label, and finally updates
 // r.Counts.
-func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do func(context.Context, *bulkItem) error) error {
+func (b *bulkAction) forEachPlanned(ctx context.Context, r *bulkReport, label string, do func(context.Context, *bulkItem) error) error {
 	results := make(chan error)
 	progress := time.NewTicker(time.Second)
 	defer progress.Stop()
@@ -342,7 +342,7 @@ func (b *bulkAction) each(ctx context.Context, r *bulkReport, what string, do fu
 				firstErr = err
 			}
 		case <-progress.C:
-			fmt.Fprintf(b.cmd.ErrOrStderr(), "%s: %d of %d\n", what, next-running, len(r.Items))
+			fmt.Fprintf(b.cmd.ErrOrStderr(), "%s: %d of %d\n", label, next-running, len(r.Items))
 		}
 	}
 
@@ -390,15 +390,15 @@ func (r *bulkReport) printSummary(out io.Writer) {
 	}
 	fmt.Fprintf(out, "%d done, %d failed, %d skipped, %d not tried\n",
 		r.Counts[outcomeDone], r.Counts[outcomeFailed], r.Counts[outcomeSkipped], r.Counts[outcomePlanned])
-	if slices.ContainsFunc(r.Items, func(item bulkItem) bool { return item.dirty && item.Outcome == outcomeDone }) {
+	if slices.ContainsFunc(r.Items, func(item bulkItem) bool { return item.hasChangedRows && item.Outcome == outcomeDone }) {
 		fmt.Fprintln(out, "if you ran a script of qiao tx sql before, run it again now")
 	}
 }
 
 func (item *bulkItem) print(out io.Writer) {
-	fmt.Fprintf(out, "%s  %s  %s", display.Escape(item.XID), display.Escape(item.Status), cell(strings.TrimSpace(item.Key+" "+item.Name)))
+	fmt.Fprintf(out, "%s  %s  %s", display.Escape(item.XID), display.Escape(item.Status), tableCell(strings.TrimSpace(item.Key+" "+item.Name)))
 	if item.Error != "" {
-		fmt.Fprintf(out, "  %s: %s", item.Outcome, headline(item.Error))
+		fmt.Fprintf(out, "  %s: %s", item.Outcome, firstLineOf(item.Error))
 	}
 	fmt.Fprintln(out)
 }

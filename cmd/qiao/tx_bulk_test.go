@@ -20,8 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-func stockOnSQLite(t *testing.T, serverFlags ...string) *hanging {
-	h := &hanging{T: t, server: startServerProcess(t, t.TempDir(), serverFlags...), driver: "sqlite", dsn: testenv.SQLite(t)}
+func stockOnSQLite(t *testing.T, serverFlags ...string) *operatorFixture {
+	h := &operatorFixture{T: t, server: startServerProcess(t, t.TempDir(), serverFlags...), driver: "sqlite", dsn: testenv.SQLite(t)}
 	var err error
 	h.plain, err = sql.Open(h.driver, h.dsn)
 	require.NoError(t, err)
@@ -33,7 +33,7 @@ func stockOnSQLite(t *testing.T, serverFlags ...string) *hanging {
 }
 
 // failsWith runs a command that must fail with an error containing text, and returns the command's output.
-func (h *hanging) failsWith(text string, args ...string) string {
+func (h *operatorFixture) failsWith(text string, args ...string) string {
 	h.Helper()
 	out, err := command(args[0], append(args[1:], "--server", h.server.address)...)
 	require.ErrorContains(h, err, text, out)
@@ -51,8 +51,8 @@ func TestManyDirtyRollbacks(t *testing.T) {
 	}
 }
 
-func (h *hanging) repairMany() {
-	c, db, end := h.service()
+func (h *operatorFixture) repairMany() {
+	c, db, end := h.startService()
 	defer end()
 	var xids []string
 	dirty := func() {
@@ -102,7 +102,7 @@ func (h *hanging) repairMany() {
 func TestEachCauseHasItsOwnExample(t *testing.T) {
 	t.Parallel()
 	h := stockOnSQLite(t)
-	c, _, end := h.service()
+	c, _, end := h.startService()
 	defer end()
 	engine, err := saga.Open(t.Context(), saga.Config{Store: sagalog.NewMemory(), Coordinator: c.Saga()})
 	require.NoError(t, err)

@@ -25,40 +25,40 @@ const maxCandidates = 20
 //
 // Only read-only commands use it. Actions require an XID, because a key may refer to a different attempt by the time
 // the action runs.
-func findTransaction(ctx context.Context, c *operator.Client, text string) (operator.Details, error) {
+func findTransaction(ctx context.Context, c *operator.Client, xidOrKey string) (operator.Details, error) {
 	var notFound error // set if xidOrKey has the form of an XID, but the server does not know that XID
-	if looksLikeXID(text) {
-		details, err := c.Transaction(ctx, text)
-		if !isGone(err) {
+	if looksLikeXID(xidOrKey) {
+		details, err := c.Transaction(ctx, xidOrKey)
+		if !isNotFound(err) {
 			return details, err
 		}
 		notFound = err // the text may still be a key that looks like an XID, such as order:7:4711
 	}
 
-	found, err := withKey(ctx, c, text)
+	openAttempts, err := listOpenByKey(ctx, c, xidOrKey)
 	if err != nil {
 		if notFound != nil {
 			return operator.Details{}, notFound
 		}
-		return operator.Details{}, fmt.Errorf("search for the business key %.300q: %w", text, err)
+		return operator.Details{}, fmt.Errorf("search for the business key %.300q: %w", xidOrKey, err)
 	}
-	switch len(found) {
+	switch len(openAttempts) {
 	case 0:
-		details, err := latestFinished(ctx, c, text)
+		details, err := latestFinished(ctx, c, xidOrKey)
 		if err != nil && notFound != nil {
 			return details, notFound
 		}
 		return details, err
 	case 1:
-		return c.Transaction(ctx, chooseAttempt(ctx, c, text, &found[0]))
+		return c.Transaction(ctx, chooseAttempt(ctx, c, xidOrKey, &openAttempts[0]))
 	}
 
 	var candidates []string
-	for i := range found {
-		candidates = append(candidates, fmt.Sprintf("%s (%s)", display.Escape(found[i].XID), statusOf(&found[i])))
+	for i := range openAttempts {
+		candidates = append(candidates, fmt.Sprintf("%s (%s)", display.Escape(openAttempts[i].XID), transactionStatusText(&openAttempts[i])))
 	}
 	return operator.Details{}, fmt.Errorf("several transactions have the business key %q; name one by its XID: %s",
-		text, strings.Join(candidates, ", "))
+		xidOrKey, strings.Join(candidates, ", "))
 }
 
 // looksLikeXID reports whether text has the form of an XID.
@@ -89,33 +89,33 @@ func chooseAttempt(ctx context.Context, c *operator.Client, key string, open *op
 	return latest.XID
 }
 
-// electionTime is how long findToShow waits for a new leader, which can give a complete result.
-const electionTime = 5 * time.Second
+// maxElectionWait is how long findWithHistoryFallback waits for a new leader, which can give a complete result.
+const maxElectionWait = 5 * time.Second
 
-// findToShow is like findTransaction, but falls back to the history of finished transactions if open transactions
+// findWithHistoryFallback is like findTransaction, but falls back to the history of finished transactions if open transactions
 // cannot be read, for example because the cluster has no leader. Before it returns a result from the history, it
-// retries for up to electionTime.
-func findToShow(ctx context.Context, c *operator.Client, text string) (operator.Details, error) {
+// retries for up to maxElectionWait.
+func findWithHistoryFallback(ctx context.Context, c *operator.Client, xidOrKey string) (operator.Details, error) {
 	began := time.Now()
-	details, err := findTransaction(ctx, c, text)
-	if !isUnavailable(err) || text == "" {
+	details, err := findTransaction(ctx, c, xidOrKey)
+	if !isUnavailable(err) || xidOrKey == "" {
 		return details, err
 	}
 
-	page, _ := searchHistory(ctx, c, operator.HistoryFilter{XID: text, Limit: 1}, os.Stderr)
+	page, _ := searchHistory(ctx, c, operator.HistoryFilter{XID: xidOrKey, Limit: 1}, os.Stderr)
 	if len(page.Items) == 0 {
-		page, _ = searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
+		page, _ = searchHistory(ctx, c, operator.HistoryFilter{Key: xidOrKey, Limit: maxCandidates}, os.Stderr)
 	}
 	if len(page.Items) == 0 {
 		return details, err
 	}
 
-	const retryInterval = electionTime / 20
-	for time.Since(began) < electionTime {
+	const retryInterval = maxElectionWait / 20
+	for time.Since(began) < maxElectionWait {
 		if sleep.For(ctx, retryInterval) != nil {
 			break
 		}
-		details, err = findTransaction(ctx, c, text)
+		details, err = findTransaction(ctx, c, xidOrKey)
 		if !isUnavailable(err) {
 			return details, err
 		}
@@ -127,19 +127,19 @@ func findToShow(ctx context.Context, c *operator.Client, text string) (operator.
 
 // findAudit returns the audit records of the transaction with an XID or a business key, or all records if xidOrKey is
 // empty.
-func findAudit(ctx context.Context, c *operator.Client, text, cursor string) (operator.Page[operator.Record], error) {
-	page, err := c.Audit(ctx, text, cursor)
+func findAudit(ctx context.Context, c *operator.Client, xidOrKey, cursor string) (operator.Page[operator.Record], error) {
+	page, err := c.Audit(ctx, xidOrKey, cursor)
 	if err != nil {
 		return page, err
 	}
-	if text == "" || len(page.Items) > 0 {
+	if xidOrKey == "" || len(page.Items) > 0 {
 		return page, nil
 	}
 
 	// No record has the text as its XID, so it may be a business key.
-	found, err := findTransaction(ctx, c, text)
+	found, err := findTransaction(ctx, c, xidOrKey)
 	if err != nil {
-		if looksLikeXID(text) {
+		if looksLikeXID(xidOrKey) {
 			return page, nil // an XID without audit records is not an error
 		}
 		return page, err
@@ -147,8 +147,8 @@ func findAudit(ctx context.Context, c *operator.Client, text, cursor string) (op
 	return c.Audit(ctx, found.XID, cursor)
 }
 
-// withKey lists the open transactions with a business key.
-func withKey(ctx context.Context, c *operator.Client, key string) ([]operator.Transaction, error) {
+// listOpenByKey lists the open transactions with a business key.
+func listOpenByKey(ctx context.Context, c *operator.Client, key string) ([]operator.Transaction, error) {
 	if key == "" { // an empty filter would match all transactions
 		return nil, nil
 	}
@@ -158,7 +158,7 @@ func withKey(ctx context.Context, c *operator.Client, key string) ([]operator.Tr
 
 // searchOpen requests pages of open transactions until it has f.Limit matches or there are no more pages.
 func searchOpen(ctx context.Context, c *operator.Client, f operator.Filter, progress io.Writer) (operator.Page[operator.Transaction], error) {
-	return collect(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
+	return collectPages(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
 		f.Limit = limit
 		f.Cursor = cursor
 		return c.Transactions(ctx, f)
@@ -203,45 +203,45 @@ func lastBegun(attempts []operator.Finished) operator.Finished {
 }
 
 // listTransactions prints the open transactions that match f. If the filter also applies to the history (see
-// forHistory), it prints the matching finished transactions too.
-func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out, notes io.Writer) (err error) {
-	var all struct {
+// toHistoryFilter), it prints the matching finished transactions too.
+func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out, stderr io.Writer) (err error) {
+	var result struct {
 		operator.Page[operator.Transaction]
 		Finished *operator.History `json:"finished,omitempty"`
 	}
-	all.Page, err = searchOpen(ctx, a.Client, f, notes)
+	result.Page, err = searchOpen(ctx, a.Client, f, stderr)
 	if err != nil {
 		return err
 	}
-	if historyFilter, ok := forHistory(&f); ok {
-		page, err := searchHistory(ctx, a.Client, historyFilter, notes)
+	if historyFilter, ok := toHistoryFilter(&f); ok {
+		page, err := searchHistory(ctx, a.Client, historyFilter, stderr)
 		switch {
 		case err == nil:
-			all.Finished = &page
-		case isGone(err):
+			result.Finished = &page
+		case isNotFound(err):
 			// The server has no history endpoint.
 		default:
-			fmt.Fprintf(notes, "finished transactions were not searched: %s\n", display.Escape(err.Error()))
+			fmt.Fprintf(stderr, "finished transactions were not searched: %s\n", display.Escape(err.Error()))
 		}
 	}
 
-	err = a.print(out, all, func(out io.Writer) { printTransactions(out, all.Page) })
-	if all.Finished != nil && !a.asJSON {
+	err = a.print(out, result, func(out io.Writer) { printTransactions(out, result.Page) })
+	if result.Finished != nil && !a.asJSON {
 		if f.Key == "" && f.Search == "" {
 			// Scripts assume that every XID on the standard output of a search by --name is an open transaction, so
 			// print the finished transactions to stderr.
-			out = notes
+			out = stderr
 		}
 		fmt.Fprint(out, "\nFinished:\n")
-		printHistory(out, all.Finished, false)
+		printHistory(out, result.Finished, false)
 	}
 	return err
 }
 
-// forHistory converts f to a history filter. ok is true if the history should be searched: f must select by a final
+// toHistoryFilter converts f to a history filter. ok is true if the history should be searched: f must select by a final
 // outcome, or by key, search text or name without any status. It must also have no condition that applies only to open
 // transactions, such as Stuck.
-func forHistory(f *operator.Filter) (_ operator.HistoryFilter, ok bool) {
+func toHistoryFilter(f *operator.Filter) (_ operator.HistoryFilter, ok bool) {
 	historyFilter := operator.HistoryFilter{
 		Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Statuses: f.Statuses, Limit: f.Limit,
 	}

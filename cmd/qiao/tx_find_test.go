@@ -29,8 +29,8 @@ func (uncancellable) Rollback(context.Context, rm.Branch) (protocol.BranchStatus
 	return protocol.BranchPhaseTwoRollbackFailedUnretryable, errors.New("the shelf is gone")
 }
 
-func serverWithClient(t *testing.T) (*hanging, *client.Client) {
-	h := &hanging{T: t, server: startServerProcess(t, t.TempDir())}
+func serverWithClient(t *testing.T) (*operatorFixture, *client.Client) {
+	h := &operatorFixture{T: t, server: startServerProcess(t, t.TempDir())}
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })

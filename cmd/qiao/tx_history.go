@@ -32,7 +32,7 @@ reaches. A transaction must match all the filters that you give. See docs/histor
   qiao tx history --warning damage --since 7d
   qiao tx history --cause 'sold out' --since 2026-01-31 --until 2026-02-01 --json`,
 	}
-	historyFlags(cmd.Flags(), &f)
+	addHistoryFlags(cmd.Flags(), &f)
 	cmd.Flags().IntVar(&f.Limit, "limit", 50, "maximum number of results")
 	cmd.Flags().StringVar(&f.Cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
@@ -41,15 +41,15 @@ reaches. A transaction must match all the filters that you give. See docs/histor
 			return err
 		}
 		if !a.asJSON && (f.Key != "" || f.Search != "") {
-			mentionOpen(ctx, a.Client, f, cmd.ErrOrStderr())
+			printOpenMatchHint(ctx, a.Client, f, cmd.ErrOrStderr())
 		}
 		return a.print(out, page, func(out io.Writer) { printHistory(out, &page, f.Warning != "") })
 	})
 }
 
-// mentionOpen prints a hint if an open transaction also matches a history search. It gives up silently after a second,
+// printOpenMatchHint prints a hint if an open transaction also matches a history search. It gives up silently after a second,
 // because the history must stay readable while the cluster has no leader.
-func mentionOpen(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out io.Writer) {
+func printOpenMatchHint(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out io.Writer) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	open, err := c.Transactions(ctx, operator.Filter{Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Limit: 1})
@@ -69,13 +69,13 @@ keep the history for longer than the server does. It reports its progress, and a
 in the history, on standard error.`,
 		Example: `  qiao tx export --since 2026-01-31 --until 2026-02-01 > 2026-01-31.jsonl`,
 	}
-	historyFlags(cmd.Flags(), &f)
+	addHistoryFlags(cmd.Flags(), &f)
 	return apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
 		return exportHistory(ctx, a.Client, f, out, cmd.ErrOrStderr())
 	})
 }
 
-func historyFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
+func addHistoryFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
 	flags.StringVar(&f.Key, "key", "", "only transactions with this business `key`")
 	flags.StringVar(&f.Name, "name", "", "only transactions with this `name`")
 	flags.StringVar(&f.Search, "search", "", "only transactions with this `text` at the end of their business key or in their name")
@@ -96,20 +96,20 @@ func historyFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
 const timeForms = "an age such as 90m or 7d, a local time such as 2026-01-31 or '2026-01-31 14:00', or RFC 3339"
 
 // timeSetter returns a function that parses a time in one of the timeForms, and stores it in *target.
-func timeSetter(at *time.Time) func(string) error {
+func timeSetter(target *time.Time) func(string) error {
 	return func(text string) (err error) {
 		if number, inDays := strings.CutSuffix(text, "d"); inDays {
 			if days, err := strconv.ParseUint(number, 10, 16); err == nil {
-				*at = time.Now().AddDate(0, 0, -int(days))
+				*target = time.Now().AddDate(0, 0, -int(days))
 				return nil
 			}
 		}
 		if age, ok := duration.Parse(text); ok && age >= 0 {
-			*at = time.Now().Add(-age)
+			*target = time.Now().Add(-age)
 			return nil
 		}
-		for _, layout := range []string{time.RFC3339, zonedTime, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
-			*at, err = time.ParseInLocation(layout, text, time.Local)
+		for _, layout := range []string{time.RFC3339, zonedTimeLayout, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
+			*target, err = time.ParseInLocation(layout, text, time.Local)
 			if err == nil {
 				return nil
 			}
@@ -121,7 +121,7 @@ func timeSetter(at *time.Time) func(string) error {
 // searchHistory requests pages of finished transactions until it has f.Limit matches or there are no more pages.
 func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFilter, progress io.Writer) (operator.History, error) {
 	var coverage operator.Coverage
-	all, err := collect(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Finished], error) {
+	all, err := collectPages(f.Limit, f.Cursor, progress, func(limit int, cursor string) (operator.Page[operator.Finished], error) {
 		f.Limit = limit
 		f.Cursor = cursor
 		page, err := c.History(ctx, f)
@@ -133,13 +133,13 @@ func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 
 // updateCoverage replaces *coverage with the coverage of the latest page, but keeps the gaps that earlier pages
 // reported. A gap caused by damage is reported only with the page that encounters it.
-func updateCoverage(all *operator.Coverage, latest operator.Coverage) {
-	for _, g := range all.Gaps {
+func updateCoverage(coverage *operator.Coverage, latest operator.Coverage) {
+	for _, g := range coverage.Gaps {
 		if !slices.ContainsFunc(latest.Gaps, func(other operator.Gap) bool { return other.From.Equal(g.From) }) {
 			latest.Gaps = append(latest.Gaps, g)
 		}
 	}
-	*all = latest
+	*coverage = latest
 }
 
 // exportHistory writes every matching finished transaction to out as a line of JSON, one page at a time.
@@ -147,7 +147,7 @@ func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 	buffered := bufio.NewWriter(out)
 	var coverage operator.Coverage
 	count := 0
-	reported := time.Now()
+	lastProgressAt := time.Now()
 	incomplete := func(err error) error {
 		return fmt.Errorf("the export is incomplete after %d transactions: %w", count, err)
 	}
@@ -176,8 +176,8 @@ func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 			fmt.Fprintf(progress, "exported: %d\n%s\n", count, describeCoverage(&coverage))
 			return nil
 		}
-		if time.Since(reported) > 2*time.Second {
-			reported = time.Now()
+		if time.Since(lastProgressAt) > 2*time.Second {
+			lastProgressAt = time.Now()
 			fmt.Fprintf(progress, "exported so far: %d\n", count)
 		}
 	}

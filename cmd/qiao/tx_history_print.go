@@ -25,7 +25,7 @@ func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 	for i := range page.Items {
 		f := &page.Items[i]
 		fmt.Fprintf(columns, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", display.Escape(f.XID), outcomeText(f.Status, f.Uncertain),
-			localTime(f.Ended), max(f.Ended.Sub(f.Began), 0), cell(strings.Join(f.Services, ",")), cell(f.Name), cell(f.Key))
+			localTime(f.Ended), max(f.Ended.Sub(f.Began), 0), tableCell(strings.Join(f.Services, ",")), tableCell(f.Name), tableCell(f.Key))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 
@@ -73,15 +73,15 @@ func describeCoverage(c *operator.Coverage) string {
 	return text
 }
 
-// zonedTime is the layout of times in tables. It has no space before the zone, because scripts that split lines at
+// zonedTimeLayout is the layout of times in tables. It has no space before the zone, because scripts that split lines at
 // spaces would see an extra column.
-const zonedTime = time.DateTime + "-07:00"
+const zonedTimeLayout = time.DateTime + "-07:00"
 
-func localTime(at time.Time) string { return at.Local().Format(zonedTime) }
+func localTime(at time.Time) string { return at.Local().Format(zonedTimeLayout) }
 
-// shownName formats a transaction's name for display. It replaces the protocol's prefix for sagas, so "$Saga_order"
+// displayName formats a transaction's name for display. It replaces the protocol's prefix for sagas, so "$Saga_order"
 // becomes "saga order".
-func shownName(name string) string {
+func displayName(name string) string {
 	if machine, ok := strings.CutPrefix(name, "$Saga_"); ok {
 		name = "saga " + machine
 	}
@@ -108,7 +108,7 @@ func printFinished(out io.Writer, d *operator.Details) {
 	if operator.IsAbandoned(d.Name, d.Status, d.Cause) {
 		fmt.Fprint(out, "\tno step ran. If this start repeated a business key, the saga with that key is another transaction, which may be older than the history\n")
 	}
-	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", shownName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
+	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", displayName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
 	fmt.Fprintf(out, "services\t%s\n", display.OrDash(strings.Join(d.Services, ", ")))
 	fmt.Fprintf(out, "began\t%s\nended\t%s, after %s\n", localTime(d.Began), localTime(d.Ended), max(d.Ended.Sub(d.Began), 0))
 	printTimeline(out, d)

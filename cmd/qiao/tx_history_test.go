@@ -54,7 +54,7 @@ func rolledBackOrder(t *testing.T, p *serverProcess) (x string) {
 }
 
 func explainsOrder(t *testing.T, p *serverProcess, x string) {
-	h := &hanging{T: t, server: p}
+	h := &operatorFixture{T: t, server: p}
 	eventuallyPrints(t, x, "tx", "list", "--key", "order-4711", "--server", p.address)
 	eventuallyPrints(t, "shop, stock, payment", "tx", "show", "order-4711", "--server", p.address)
 	require.Regexp(t, `Rollbacked \(ended\)\nkey +order-4711\ncause +sold out\nname +buy(?s:.*)\nbegan +20.*\nended +20`, h.run("tx", "show", x))
@@ -72,7 +72,7 @@ func TestHistorySurvivesACrashAndDamage(t *testing.T) {
 	p.kill()
 	p = startServerProcess(t, dir)
 	explainsOrder(t, p, x)
-	found, err := assistant(t, p.address, false).CallTool(t.Context(),
+	found, err := connectAssistant(t, p.address, false).CallTool(t.Context(),
 		&mcp.CallToolParams{Name: "search_history", Arguments: map[string]any{"key": "order-4711", "since": "1d"}})
 	require.NoError(t, err)
 	require.Contains(t, found.Content[0].(*mcp.TextContent).Text, "sold out")
@@ -84,7 +84,7 @@ func TestHistorySurvivesACrashAndDamage(t *testing.T) {
 	explainsOrder(t, p, x) // the history is recovered from the log
 
 	p.kill()
-	h := &hanging{T: t, server: startServerProcess(t, dir, "--history-enabled=false")}
+	h := &operatorFixture{T: t, server: startServerProcess(t, dir, "--history-enabled=false")}
 	require.Contains(t, h.run("tx", "show", x), "only its outcome")
 	require.NotContains(t, h.run("tx", "show", x, "--json"), "0001-")
 	require.Contains(t, h.run("tx", "history"), "keeps no history")
@@ -94,10 +94,10 @@ func TestHistorySurvivesTheLeader(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	leader, others := c.leader()
-	x := rolledBackOrder(t, c.all[leader])
-	c.all[leader].kill()
+	x := rolledBackOrder(t, c.running[leader])
+	c.running[leader].kill()
 	for _, name := range others {
-		explainsOrder(t, c.all[name], x)
+		explainsOrder(t, c.running[name], x)
 	}
 }
 
@@ -125,14 +125,14 @@ func TestAMissingHistoryTableIsOnlyANote(t *testing.T) {
 	p = startServerProcess(t, t.TempDir(), append(flags, "--store-db-create-tables=false")...)
 	rolledBackOrder(t, p)
 	eventuallyPrints(t, "create the table qiao_history", "doctor", "--server", p.address)
-	require.Regexp(t, `NOTE .*qiao_history`, (&hanging{T: t, server: p}).run("doctor"))
+	require.Regexp(t, `NOTE .*qiao_history`, (&operatorFixture{T: t, server: p}).run("doctor"))
 	require.Zero(t, p.figure("qiao_warnings"))
 	p.awaitReady()
 }
 
 func TestHistoryNamesTimeoutsOperatorsAndRestores(t *testing.T) {
 	t.Parallel()
-	h := &hanging{T: t, server: startServerProcess(t, t.TempDir())}
+	h := &operatorFixture{T: t, server: startServerProcess(t, t.TempDir())}
 	c := h.server.client("db")
 	eventuallyPrints(t, "timeout: it was not committed within 1ms", "tx", "show", c.begin(time.Millisecond), "--server", h.server.address)
 	undecided := c.begin(time.Hour)

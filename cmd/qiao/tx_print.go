@@ -25,13 +25,13 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 	// The KEY column is shown only if a transaction has a business key.
 	keyColumn := func(string) string { return "" }
 	if slices.ContainsFunc(page.Items, func(t operator.Transaction) bool { return t.Key != "" }) {
-		keyColumn = func(key string) string { return "\t" + cell(key) }
+		keyColumn = func(key string) string { return "\t" + tableCell(key) }
 	}
 	fmt.Fprintln(columns, "XID\tSTATUS\tAGE\tBRANCHES\tLOCKS\tAPPLICATION\tNAME"+keyColumn("KEY"))
 	for i := range page.Items {
 		t := &page.Items[i]
-		fmt.Fprintf(columns, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", display.Escape(t.XID), statusOf(t), display.Since(t.Began),
-			t.Branches, t.Locks, cell(t.Application), cell(t.Name)+keyColumn(t.Key))
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", display.Escape(t.XID), transactionStatusText(t), display.Since(t.Began),
+			t.Branches, t.Locks, tableCell(t.Application), tableCell(t.Name)+keyColumn(t.Key))
 	}
 	_ = columns.Flush() // writing to a strings.Builder cannot fail
 
@@ -40,7 +40,7 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 	for i, row := range rows {
 		fmt.Fprintln(out, row)
 		if i > 0 && page.Items[i-1].Reason != "" {
-			fmt.Fprintf(out, "    %s\n", headline(page.Items[i-1].Reason))
+			fmt.Fprintf(out, "    %s\n", firstLineOf(page.Items[i-1].Reason))
 		}
 	}
 
@@ -52,8 +52,8 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 	}
 }
 
-// statusOf returns the transaction's status for display, with "(stopped)" if an operator has stopped its retries.
-func statusOf(t *operator.Transaction) string {
+// transactionStatusText returns the transaction's status for display, with "(stopped)" if an operator has stopped its retries.
+func transactionStatusText(t *operator.Transaction) string {
 	if t.Stopped {
 		return display.Escape(t.Status) + " (stopped)"
 	}
@@ -62,77 +62,77 @@ func statusOf(t *operator.Transaction) string {
 
 // printChange prints the current time and a short summary of a transaction's state.
 func printChange(out io.Writer, d *operator.Details) {
-	fmt.Fprintf(out, "%s  %s", time.Now().Format(time.TimeOnly), outcomeText(statusOf(&d.Transaction), d.Uncertain))
+	fmt.Fprintf(out, "%s  %s", time.Now().Format(time.TimeOnly), outcomeText(transactionStatusText(&d.Transaction), d.Uncertain))
 	if d.Phase != operator.Ended {
 		fmt.Fprintf(out, ", branches: %d, locks: %d", d.Branches, d.Locks)
 	}
 	if d.Reason != "" {
-		fmt.Fprintf(out, ": %s", visibleLines(d.Reason, "\n    "))
+		fmt.Fprintf(out, ": %s", escapeLines(d.Reason, "\n    "))
 	}
 	fmt.Fprintln(out)
 }
 
-// longOpen is the age after which "qiao tx show" suggests that an undecided transaction may be stuck in a call.
-const longOpen = 3 * time.Second
+// suspiciousOpenAge is the age after which "qiao tx show" suggests that an undecided transaction may be stuck in a call.
+const suspiciousOpenAge = 3 * time.Second
 
 // printDetails prints the text output of "qiao tx show".
 func printDetails(out io.Writer, d *operator.Details) {
 	fmt.Fprintf(out, "%s\n\n", display.Escape(d.XID))
-	fmt.Fprintf(out, "status\t%s (%s)\n", outcomeText(statusOf(&d.Transaction), d.Uncertain), d.Phase)
+	fmt.Fprintf(out, "status\t%s (%s)\n", outcomeText(transactionStatusText(&d.Transaction), d.Uncertain), d.Phase)
 	if d.Key != "" {
 		fmt.Fprintf(out, "key\t%s\n", display.Escape(d.Key))
 	}
 	if d.Cause != "" {
-		fmt.Fprintf(out, "cause\t%s\n", visibleLines(d.Cause, "\n\t"))
+		fmt.Fprintf(out, "cause\t%s\n", escapeLines(d.Cause, "\n\t"))
 	}
 	if d.RetryOf != "" {
 		fmt.Fprintf(out, "retry of\t%s\n", display.Escape(d.RetryOf))
 	}
 	if d.Phase == operator.Ended {
 		printFinished(out, d)
-		printRecords(out, d.Audit)
+		printOperatorActions(out, d.Audit)
 		return
 	}
 
-	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", shownName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
+	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", displayName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
 	fmt.Fprintf(out, "age\t%s, since %s\n", display.Since(d.Began), localTime(d.Began))
 	switch {
 	case d.Awaits != "":
 		fmt.Fprintf(out, "waits for\t%s\n", display.Escape(d.Awaits))
 		if d.Phase == operator.Open {
-			fmt.Fprintf(out, "timeout\t%s\n", in(d.Deadline))
+			fmt.Fprintf(out, "timeout\t%s\n", timeUntilText(d.Deadline))
 		}
 	case d.Phase == operator.Open:
-		fmt.Fprintf(out, "timeout\t%s\n", in(d.Deadline))
+		fmt.Fprintf(out, "timeout\t%s\n", timeUntilText(d.Deadline))
 		fmt.Fprintf(out, "waits for\t%s, which has not committed or rolled back yet\n", display.OrDash(d.Application))
-		if time.Since(d.Began) > longOpen {
+		if time.Since(d.Began) > suspiciousOpenAge {
 			fmt.Fprint(out, "\tone of its calls may hang: `qiao doctor --dsn '…'` tells whether a lock in a service's database keeps it waiting\n")
 		}
 	case d.Next != nil:
-		fmt.Fprintf(out, "next attempt\t%s, after %d\n", in(*d.Next), d.Attempts)
+		fmt.Fprintf(out, "next attempt\t%s, after %d\n", timeUntilText(*d.Next), d.Attempts)
 	default:
 		fmt.Fprint(out, "next attempt\tnone until you act\n")
 	}
 
 	if d.Reason != "" {
-		fmt.Fprintf(out, "reason\t%s\n", visibleLines(d.Reason, "\n\t"))
+		fmt.Fprintf(out, "reason\t%s\n", escapeLines(d.Reason, "\n\t"))
 	}
 	if d.Progress != nil { // older servers do not send it
-		printProgress(out, d.Progress)
+		printOpenTimeline(out, d.Progress)
 	}
 	for _, saga := range d.Sagas {
-		fmt.Fprintf(out, "saga\t%s: %s\n", display.Escape(saga.Machine), display.Escape(strings.Join(statesBegun(saga.States), ", ")))
+		fmt.Fprintf(out, "saga\t%s: %s\n", display.Escape(saga.Machine), display.Escape(strings.Join(startedStates(saga.States), ", ")))
 	}
 	for i := range d.Parts {
 		printBranch(out, &d.Parts[i], d.Reason)
 	}
 	printWaits(out, d.Waiting)
-	printRecords(out, d.Audit)
+	printOperatorActions(out, d.Audit)
 	printAdvice(out, d)
 }
 
-// statesBegun returns "name (status)" for each state of a saga that has run at least once.
-func statesBegun(states []operator.SagaState) (all []string) {
+// startedStates returns "name (status)" for each state of a saga that has run at least once.
+func startedStates(states []operator.SagaState) (all []string) {
 	for _, s := range states {
 		if s.Runs > 0 {
 			all = append(all, fmt.Sprintf("%s (%s)", s.Name, s.Standing))
@@ -142,16 +142,16 @@ func statesBegun(states []operator.SagaState) (all []string) {
 }
 
 // escapeLines escapes each line of text with display.Escape, and joins the lines with separator.
-func visibleLines(text, between string) string {
+func escapeLines(text, separator string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
 		lines[i] = display.Escape(line)
 	}
-	return strings.Join(lines, between)
+	return strings.Join(lines, separator)
 }
 
-// in formats the time remaining until at, such as "in 5s". It returns "now" if that time has passed.
-func in(at time.Time) string {
+// timeUntilText formats the time remaining until at, such as "in 5s". It returns "now" if that time has passed.
+func timeUntilText(at time.Time) string {
 	if left := time.Until(at); left > 0 {
 		return "in " + display.Duration(left)
 	}
@@ -164,19 +164,19 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, display.Escape(b.Type), display.Escape(b.Status))
 	fmt.Fprintf(out, "  resource\t%s\n", display.Escape(b.Resource))
 	service := b.Client
-	connected := "no service is connected that can commit or roll it back"
+	connectionText := "no service is connected that can commit or roll it back"
 	switch {
 	case protocol.IsHTTPClient(b.Client):
-		connected = "the server calls its URLs"
+		connectionText = "the server calls its URLs"
 		if b.Service != "" { // older servers do not send it
 			service = b.Service + ", enlisted by " + b.Client
 		}
 	case b.Connected && b.Gone:
-		connected = "its connection has ended, and another process that can commit or roll it back is connected"
+		connectionText = "its connection has ended, and another process that can commit or roll it back is connected"
 	case b.Connected:
-		connected = "connected"
+		connectionText = "connected"
 	}
-	fmt.Fprintf(out, "  service\t%s; %s\n", display.OrDash(service), connected)
+	fmt.Fprintf(out, "  service\t%s; %s\n", display.OrDash(service), connectionText)
 	if b.Call != "" {
 		fmt.Fprintf(out, "  call\t%s\n", display.Escape(b.Call))
 	}
@@ -188,7 +188,7 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	}
 	if b.Error != "" {
 		when := ""
-		text := visibleLines(b.Error, "\n\t")
+		text := escapeLines(b.Error, "\n\t")
 		if b.ErrorAt != nil {
 			when = display.Since(*b.ErrorAt) + " ago: "
 		}
@@ -215,24 +215,24 @@ func printWaits(out io.Writer, waits []operator.Wait) {
 	}
 }
 
-func printRecords(out io.Writer, records []operator.Record) {
+func printOperatorActions(out io.Writer, records []operator.Record) {
 	for i := range records {
 		if i == 0 {
 			fmt.Fprint(out, "\nWhat operators did:\n")
 		}
-		fmt.Fprintf(out, "  %s\n", recordLine(&records[i]))
+		fmt.Fprintf(out, "  %s\n", auditRecordLine(&records[i]))
 		printDifferences(out, records[i].Differences)
 	}
 }
 
-// recordLine formats an audit record as tab-separated columns. A record describes an operator's action or a change to
+// auditRecordLine formats an audit record as tab-separated columns. A record describes an operator's action or a change to
 // an account.
-func recordLine(r *operator.Record) string {
-	what := string(r.Kind)
+func auditRecordLine(r *operator.Record) string {
+	action := string(r.Kind)
 	if r.Branch != 0 {
-		what += fmt.Sprintf(" branch %d", r.Branch)
+		action += fmt.Sprintf(" branch %d", r.Branch)
 	}
-	return fmt.Sprintf("%s\t%s\t%s (%s)\t%s → %s\t%s", localTime(r.At), what,
+	return fmt.Sprintf("%s\t%s\t%s (%s)\t%s → %s\t%s", localTime(r.At), action,
 		display.OrDash(r.Who), display.Escape(r.From), display.OrDash(r.Before), display.OrDash(r.After), display.Escape(r.Reason))
 }
 
@@ -244,7 +244,7 @@ func printAudit(out io.Writer, page operator.Page[operator.Record]) {
 	fmt.Fprintln(out, "XID, ACCOUNT OR NODE\tTIME\tACTION\tBY (FROM)\tBEFORE → AFTER\tREASON")
 	for i := range page.Items {
 		r := &page.Items[i]
-		fmt.Fprintf(out, "%s\t%s\n", display.OrDash(r.XID+r.Account+r.Node), recordLine(r))
+		fmt.Fprintf(out, "%s\t%s\n", display.OrDash(r.XID+r.Account+r.Node), auditRecordLine(r))
 		printDifferences(out, r.Differences)
 	}
 	if page.Next != "" {

@@ -36,7 +36,7 @@ example and the next step. To act on a whole group, pass its ID to another comma
 		}
 		return a.print(out, problems, func(out io.Writer) { printProblems(out, problems) })
 	})
-	cmd.Flags().AddFlagSet(filterFlags(&f))
+	cmd.Flags().AddFlagSet(newFilterFlagSet(&f))
 	return cmd
 }
 
@@ -47,24 +47,24 @@ func printProblems(out io.Writer, problems operator.Problems) {
 	for i := range problems.Groups {
 		g := &problems.Groups[i]
 		fmt.Fprintf(out, "problem %s: %s\n  example\t%s: %s\n  do\t%s\n\n", display.Escape(g.ID), display.Escape(doctor.Describe(g)),
-			display.Escape(g.Example.XID), headline(g.Example.Reason), display.Escape(doctor.Remedy(g)))
+			display.Escape(g.Example.XID), firstLineOf(g.Example.Reason), display.Escape(doctor.Remedy(g)))
 	}
 	if problems.More {
 		fmt.Fprintln(out, "there are more than these; a filter shows the others")
 	}
 }
 
-// headline returns the first line of reason, shortened and escaped for printing.
-func headline(reason string) string {
+// firstLineOf returns the first line of reason, shortened and escaped for printing.
+func firstLineOf(reason string) string {
 	first, _, _ := strings.Cut(reason, "\n")
 	return display.Escape(clip.EllipsisRunes(first, 400))
 }
 
 func newRepairSQLCommand() *cobra.Command {
 	var a apiFlags
-	var f operator.Filter
-	var o operator.RepairOptions
-	var u undoFlags
+	var filter operator.Filter
+	var options operator.RepairOptions
+	var undo undoFlags
 	cmd := &cobra.Command{
 		Use:   "sql",
 		Short: "Generate SQL that repairs failed rollbacks or undoes lost transactions",
@@ -93,34 +93,34 @@ if one of its rows has changed since. If that change is harmless, name its colum
   mysql --force bank < undo.sql`,
 	}
 	flags := cmd.Flags()
-	flags.AddFlagSet(filterFlags(&f))
-	flags.StringArrayVar(&o.Amounts, "amount", nil, "a numeric `column`, such as a balance, that is corrected by adding a difference; may be repeated")
-	flags.StringArrayVar(&o.Values, "value", nil, "a numeric `column`, such as a status, that is corrected by writing a value; may be repeated")
-	flags.BoolVar(&o.Audit, "audit", false, "rebuild the script for the second run from the audit record, if you lost it after the retry")
-	u.addTo(flags)
-	write := func(ctx context.Context) (operator.Repair, error) {
+	flags.AddFlagSet(newFilterFlagSet(&filter))
+	flags.StringArrayVar(&options.Amounts, "amount", nil, "a numeric `column`, such as a balance, that is corrected by adding a difference; may be repeated")
+	flags.StringArrayVar(&options.Values, "value", nil, "a numeric `column`, such as a status, that is corrected by writing a value; may be repeated")
+	flags.BoolVar(&options.Audit, "audit", false, "rebuild the script for the second run from the audit record, if you lost it after the retry")
+	undo.addTo(flags)
+	generateScript := func(ctx context.Context) (operator.Repair, error) {
 		hasUndoFlag := slices.ContainsFunc([]string{"dsn", "driver", "keep", "java-zone"}, flags.Changed)
-		if u.dsn == "" && hasUndoFlag {
+		if undo.dsn == "" && hasUndoFlag {
 			return operator.Repair{}, usageError{errors.New("--dsn is missing: say which database has the lost transactions")}
 		}
-		if u.dsn == "" {
-			return a.RepairSQL(ctx, f, o)
+		if undo.dsn == "" {
+			return a.RepairSQL(ctx, filter, options)
 		}
-		cfg, err := u.config(flags)
+		cfg, err := undo.config(flags)
 		if err != nil {
 			return operator.Repair{}, err
 		}
-		return u.undoScript(ctx, a.Client, cfg, f.XID, o, cmd.ErrOrStderr())
+		return undo.undoScript(ctx, a.Client, cfg, filter.XID, options, cmd.ErrOrStderr())
 	}
 	return apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
-		r, err := write(ctx)
+		r, err := generateScript(ctx)
 		if err != nil {
 			return err
 		}
 		if err := a.print(out, r, func(out io.Writer) { fmt.Fprint(out, r.SQL) }); err != nil {
 			return err
 		}
-		if u.dsn != "" {
+		if undo.dsn != "" {
 			return explainUndo(cmd.ErrOrStderr(), &r)
 		}
 		return explainRepair(cmd.ErrOrStderr(), &r)
@@ -161,18 +161,18 @@ func printDifferences(out io.Writer, d *operator.BranchDifferences) {
 	for _, row := range d.Rows {
 		name := strings.TrimPrefix(row.Schema+"."+row.Table, ".")
 		for _, k := range row.Key {
-			name += " " + k.Name + "=" + valueText(k.Value)
+			name += " " + k.Name + "=" + columnValueText(k.Value)
 		}
 		line := name + " was " + row.Change
 		for _, c := range row.Columns {
-			line += fmt.Sprintf("; %s before %s, after %s, found %s", c.Name, valueText(c.Before), valueText(c.After), valueText(c.Found))
+			line += fmt.Sprintf("; %s before %s, after %s, found %s", c.Name, columnValueText(c.Before), columnValueText(c.After), columnValueText(c.Found))
 		}
 		fmt.Fprintf(out, "      %s\n", display.Escape(line))
 	}
 }
 
 // columnValueText formats the value of a column for display. A value that was truncated ends with an ellipsis.
-func valueText(v operator.ColumnValue) string {
+func columnValueText(v operator.ColumnValue) string {
 	text := v.Text
 	switch v.Type {
 	case "":

@@ -43,7 +43,7 @@ func printTimeline(out io.Writer, d *operator.Details) {
 func printEvent(out io.Writer, e *operator.Event) {
 	at := "unknown"
 	attempts := "-"
-	what := strings.TrimSpace(e.Type + " " + e.Resource)
+	subject := strings.TrimSpace(e.Type + " " + e.Resource)
 	if !e.At.IsZero() {
 		at = e.At.Local().Format("2006-01-02 15:04:05.000-07:00")
 	}
@@ -51,23 +51,23 @@ func printEvent(out io.Writer, e *operator.Event) {
 		attempts = fmt.Sprint(e.Attempts)
 	}
 	if len(e.Tables) > 0 {
-		what += " (" + strings.Join(e.Tables, ", ") + ")"
+		subject += " (" + strings.Join(e.Tables, ", ") + ")"
 	}
 	if e.Call != "" {
-		what += " behind the call " + e.Call
+		subject += " behind the call " + e.Call
 	}
 	if e.Offending {
-		what += " ← " + offendingNote
+		subject += " ← " + offendingNote
 	}
 	if e.Compensation != "" {
-		what += " by " + e.Compensation
+		subject += " by " + e.Compensation
 	}
 	if !e.Until.IsZero() {
-		what += " until " + localTime(e.Until)
+		subject += " until " + localTime(e.Until)
 	}
-	if what != "" && e.Detail != "" {
-		what += ": "
+	if subject != "" && e.Detail != "" {
+		subject += ": "
 	}
-	description := strings.TrimSpace(what + e.Detail)
+	description := strings.TrimSpace(subject + e.Detail)
 	fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", at, display.Escape(string(e.Kind)), attempts, display.OrDash(e.Service), display.OrDash(description))
 }

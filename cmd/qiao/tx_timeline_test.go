@@ -25,7 +25,7 @@ import (
 
 func TestAFinishedSagaShowsItsCompensations(t *testing.T) {
 	t.Parallel()
-	h := &hanging{T: t, server: startServerProcess(t, t.TempDir())}
+	h := &operatorFixture{T: t, server: startServerProcess(t, t.TempDir())}
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "agency"})
 	require.NoError(t, err)
 	defer c.Close(context.Background())
@@ -90,7 +90,7 @@ const refundedByHand = `registered .*TCC refund\n.*registered .*TCC stock\n.*rol
 
 func refundByHand(t *testing.T, p *serverProcess, x, branch string) {
 	eventuallyPrints(t, "Rollbacked", "tx", "resolve", x, branch, "--reason", "paid in cash", "--server", p.address)
-	out := (&hanging{T: t, server: p}).run("tx", "show", "order-4711")
+	out := (&operatorFixture{T: t, server: p}).run("tx", "show", "order-4711")
 	require.Regexp(t, refundedByHand, out)
 	require.NotContains(t, out, "incomplete")
 }
@@ -131,10 +131,10 @@ func TestATimelineSurvivesTheLeaderAndNeedsNone(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t)
 	leader, others := c.leader()
-	x, _ := halfCancelled(t, c.all[leader])
-	c.all[leader].kill()
-	h := &hanging{T: t, server: c.all[others[0]]}
-	other := c.all[others[1]]
+	x, _ := halfCancelled(t, c.running[leader])
+	c.running[leader].kill()
+	h := &operatorFixture{T: t, server: c.running[others[0]]}
+	other := c.running[others[1]]
 	eventuallyPrints(t, "RollbackRetrying", "tx", "show", x, "--server", other.address)
 	shop, err := client.Open(t.Context(), client.Config{Addresses: []string{other.address}, ApplicationID: "shop"})
 	require.NoError(t, err)

@@ -29,21 +29,21 @@ import (
 // the branch, for example because the coordinator's store has lost writes.
 type undoFlags struct {
 	driver, dsn, javaZone string
-	keep                  []string
+	keepColumns           []string
 }
 
 func (u *undoFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&u.dsn, "dsn", "", "undo the lost transactions of this `database`; give the DSN that its service uses")
 	flags.StringVar(&u.driver, "driver", "", "the driver for --dsn: "+driverUsage)
-	flags.StringArrayVar(&u.keep, "keep", nil, "with --dsn, a `column`, such as a note, that keeps its present value although later traffic has changed it; may be repeated")
+	flags.StringArrayVar(&u.keepColumns, "keep", nil, "with --dsn, a `column`, such as a note, that keeps its present value although later traffic has changed it; may be repeated")
 	flags.StringVar(&u.javaZone, "java-zone", "UTC", "with --dsn, the time `zone` of the database's Java services and of Config.JavaZone, in which undo records have their dates")
 }
 
 // config validates the flags, and returns the configuration of a data source that is used only to read undo records.
 func (u *undoFlags) config(flags *pflag.FlagSet) (cfg datasource.Config, err error) {
-	forOpen := filterFlags(new(operator.Filter))
+	serverFilters := newFilterFlagSet(new(operator.Filter))
 	flags.Visit(func(f *pflag.Flag) {
-		isServerFilter := f.Name != "xid" && forOpen.Lookup(f.Name) != nil
+		isServerFilter := f.Name != "xid" && serverFilters.Lookup(f.Name) != nil
 		if f.Name == "audit" || isServerFilter {
 			err = usageError{fmt.Errorf("--%s is for the transactions that the server knows: with --dsn, choose by --xid", f.Name)}
 		}
@@ -56,7 +56,7 @@ func (u *undoFlags) config(flags *pflag.FlagSet) (cfg datasource.Config, err err
 	if err := checkDatabase(u.driver, u.dsn); err != nil {
 		return cfg, err
 	}
-	if err := existingFile(u.driver, u.dsn); err != nil {
+	if err := checkSQLiteFileExists(u.driver, u.dsn); err != nil {
 		return cfg, err
 	}
 
@@ -83,26 +83,26 @@ func (c *resourceCatcher) RegisterResource(_ context.Context, r rm.Resource) err
 
 // undoScript generates the SQL that undoes the lost transactions whose XIDs begin with prefix.
 func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg datasource.Config, prefix string,
-	o operator.RepairOptions, progress io.Writer,
+	options operator.RepairOptions, progress io.Writer,
 ) (operator.Repair, error) {
-	var caught resourceCatcher
-	db, err := datasource.Open(ctx, &caught, cfg)
+	var catcher resourceCatcher
+	db, err := datasource.Open(ctx, &catcher, cfg)
 	if err != nil {
 		return operator.Repair{}, fmt.Errorf("--dsn: %w", err)
 	}
 	defer func() { _ = db.Close() }()
-	found, err := dbcheck.LostRecords(ctx, db, cfg.Dialect, dbcheck.Search{
-		Prefix: prefix, Status: doctor.StatusAt(server), Progress: countProgress(progress, checkingRecords),
+	recordsByTransaction, err := dbcheck.LostRecords(ctx, db, cfg.Dialect, dbcheck.Search{
+		Prefix: prefix, Status: doctor.StatusAt(server), Progress: newProgressPrinter(progress, undoProgressLabel),
 	})
 	if err != nil {
 		return operator.Repair{}, err
 	}
 
 	var transactions []repairsql.Lost
-	reading := countProgress(progress, "reading the undo records of transactions")
-	for i, records := range found {
-		reading(i, len(found))
-		transactions = append(transactions, readLost(ctx, caught.resource, records))
+	printProgress := newProgressPrinter(progress, "reading the undo records of transactions")
+	for i, records := range recordsByTransaction {
+		printProgress(i, len(recordsByTransaction))
+		transactions = append(transactions, readLostTransaction(ctx, catcher.resource, records))
 		if ctx.Err() != nil {
 			return operator.Repair{}, context.Cause(ctx)
 		}
@@ -110,16 +110,16 @@ func (u *undoFlags) undoScript(ctx context.Context, server *operator.Client, cfg
 
 	// Drop the transactions whose records have all been deleted since they were listed.
 	transactions = slices.DeleteFunc(transactions, func(t repairsql.Lost) bool { return len(t.Records) == 0 && t.Unreadable == "" })
-	repair := repairsql.UndoScript(transactions, o, u.keep...)
-	repair.Resource = protocol.HideCredentials(caught.resource.ID())
+	repair := repairsql.UndoScript(transactions, options, u.keepColumns...)
+	repair.Resource = protocol.HideCredentials(catcher.resource.ID())
 	return repair, nil
 }
 
-// readLost reads the undo records of one lost transaction. It skips records that have been deleted since they were
+// readLostTransaction reads the undo records of one lost transaction. It skips records that have been deleted since they were
 // listed.
-func readLost(ctx context.Context, resource *at.Resource, records []dbcheck.Record) repairsql.Lost {
+func readLostTransaction(ctx context.Context, resource *at.Resource, records []dbcheck.Record) repairsql.Lost {
 	first := records[0]
-	t := repairsql.Lost{XID: first.XID, Comment: "written " + first.Written + ", " + statusText(first)}
+	t := repairsql.Lost{XID: first.XID, Comment: "written " + first.Written + ", " + undoRecordStatusText(first)}
 	for _, r := range records {
 		record, err := resource.DescribeUndo(ctx, r.XID, r.Branch)
 		if err != nil {
@@ -131,8 +131,8 @@ func readLost(ctx context.Context, resource *at.Resource, records []dbcheck.Reco
 	return t
 }
 
-// statusText describes the status of an undo record's transaction, as the coordinator reports it.
-func statusText(r dbcheck.Record) string {
+// undoRecordStatusText describes the status of an undo record's transaction, as the coordinator reports it.
+func undoRecordStatusText(r dbcheck.Record) string {
 	if r.Status == dbcheck.Unknown {
 		return "unknown to the coordinator"
 	}

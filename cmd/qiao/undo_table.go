@@ -25,19 +25,19 @@ import (
 
 // tableCommand implements the commands that create tables in a service's database: undo-table, fence-table,
 // outbox-table and inbox-table.
-type tables struct {
-	driver, dsn   string
-	print, asJSON bool
+type tableCommand struct {
+	driver, dsn       string
+	printOnly, asJSON bool
 	// script returns the DDL statements for a driver.
 	script func(driver string) (string, error)
 	// create executes those statements on db.
 	create func(ctx context.Context, db *sql.DB, driver string) error
 	// purpose completes the success message "the database is ready for ...".
-	ready string
+	purpose string
 }
 
 func newUndoTableCommand() *cobra.Command {
-	f := tables{
+	f := tableCommand{
 		script: func(driver string) (string, error) {
 			dialect, err := datasource.DialectOf(driver)
 			if err != nil {
@@ -52,9 +52,9 @@ func newUndoTableCommand() *cobra.Command {
 			}
 			return datasource.CreateUndoTable(ctx, db, dialect)
 		},
-		ready: "AT",
+		purpose: "AT",
 	}
-	return f.command(&cobra.Command{
+	return f.setUp(&cobra.Command{
 		Use:   "undo-table",
 		Short: "Create the undo table, which AT (automatic transaction) mode needs",
 		Long: `undo-table creates the table undo_log, with Seata's schema, in a service's database. AT
@@ -69,8 +69,8 @@ the database file. Existing tables are not changed.`,
 }
 
 func newFenceTableCommand() *cobra.Command {
-	f := tables{script: fence.DDL, create: fence.CreateTable, ready: "fenced actions"}
-	return f.command(&cobra.Command{
+	f := tableCommand{script: fence.DDL, create: fence.CreateTable, purpose: "fenced actions"}
+	return f.setUp(&cobra.Command{
 		Use:   "fence-table",
 		Short: "Create the fence table for TCC (try, confirm, cancel) actions",
 		Long: `fence-table creates the table tcc_fence_log, with Seata's schema, in a service's
@@ -82,9 +82,9 @@ each phase at most once, and in the right order. An existing table is not change
 }
 
 func newOutboxTableCommand() *cobra.Command {
-	f := tables{script: outbox.DDL, create: outbox.CreateTables, ready: "an outbox"}
+	f := tableCommand{script: outbox.DDL, create: outbox.CreateTables, purpose: "an outbox"}
 	var delayed bool
-	cmd := f.command(&cobra.Command{
+	cmd := f.setUp(&cobra.Command{
 		Use:   "outbox-table",
 		Short: "Create the outbox tables, for sending messages after a commit",
 		Long: `outbox-table creates the tables qiao_outbox and qiao_outbox_relay in a service's
@@ -105,8 +105,8 @@ undo table; see qiao undo-table.`,
 }
 
 func newInboxTableCommand() *cobra.Command {
-	f := tables{script: outbox.InboxDDL, create: outbox.CreateInboxTable, ready: "an inbox"}
-	return f.command(&cobra.Command{
+	f := tableCommand{script: outbox.InboxDDL, create: outbox.CreateInboxTable, purpose: "an inbox"}
+	return f.setUp(&cobra.Command{
 		Use:   "inbox-table",
 		Short: "Create the inbox table, for applying each received message once",
 		Long: `inbox-table creates the table qiao_inbox in the database of a service that consumes
@@ -117,24 +117,24 @@ table is not changed.`,
 	})
 }
 
-// command adds the shared flags and the run function to cmd, which already has its name and help text.
-func (f *tables) command(cmd *cobra.Command) *cobra.Command {
+// setUp adds the shared flags and the run function to cmd, which already has its name and help text.
+func (f *tableCommand) setUp(cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd.OutOrStdout()) }
 	flags := cmd.Flags()
 	flags.StringVar(&f.driver, "driver", "", driverUsage)
 	flags.StringVar(&f.dsn, "dsn", "", "the `database`: user:password@tcp(host:port)/name, postgres://user:password@host:port/name, or a file")
-	flags.BoolVar(&f.print, "print", false, "print the statements and change nothing")
+	flags.BoolVar(&f.printOnly, "print", false, "print the statements and change nothing")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result as one JSON object")
 	return cmd
 }
 
-func (f *tables) run(ctx context.Context, out io.Writer) error {
+func (f *tableCommand) run(ctx context.Context, out io.Writer) error {
 	f.driver = cmp.Or(f.driver, defaultDriver(f.dsn))
 	if err := checkDatabase(f.driver, f.dsn); err != nil {
 		return err
 	}
-	if f.print {
+	if f.printOnly {
 		script, err := f.script(f.driver)
 		if err != nil {
 			return err
@@ -146,7 +146,7 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	if f.dsn == "" {
 		return usageError{errors.New("--dsn is missing: say which database, or use --print")}
 	}
-	if err := existingFile(f.driver, f.dsn); err != nil {
+	if err := checkSQLiteFileExists(f.driver, f.dsn); err != nil {
 		return err
 	}
 	db, err := sql.Open(f.driver, f.dsn)
@@ -165,7 +165,7 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	if f.asJSON {
 		return json.NewEncoder(out).Encode(map[string]any{"ready": true, "driver": f.driver})
 	}
-	_, err = fmt.Fprintln(out, "the database is ready for "+f.ready)
+	_, err = fmt.Fprintln(out, "the database is ready for "+f.purpose)
 	return err
 }
 
@@ -174,30 +174,30 @@ const driverUsage = "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: p
 // defaultDriver returns the driver to use when --driver is omitted: pgx for a PostgreSQL DSN, and otherwise mysql. It
 // never chooses SQLite, because a file name can also be a valid MySQL DSN.
 func defaultDriver(dsn string) string {
-	if driverOf(dsn) == "pgx" && !strings.Contains(dsn, "tcp(") {
+	if guessDriver(dsn) == "pgx" && !strings.Contains(dsn, "tcp(") {
 		return "pgx"
 	}
 	return "mysql"
 }
 
 // checkDatabase returns a usage error if the driver is unknown, or if the DSN is clearly not meant for it. See also
-// existingFile.
+// checkSQLiteFileExists.
 func checkDatabase(driver, dsn string) error {
-	scheme, _, url := strings.Cut(dsn, "://")
+	scheme, _, isURL := strings.Cut(dsn, "://")
 	switch {
 	case driver != "mysql" && driver != "sqlite" && driver != "pgx":
 		return usageError{fmt.Errorf("--driver %q: want mysql (MariaDB too), pgx (PostgreSQL) or sqlite", driver)}
-	case driver == "mysql" && url && strings.HasPrefix(scheme, "postgres"):
+	case driver == "mysql" && isURL && strings.HasPrefix(scheme, "postgres"):
 		return usageError{errors.New("--dsn is for PostgreSQL: add --driver pgx")}
-	case driver == "mysql" && url:
+	case driver == "mysql" && isURL:
 		return usageError{errors.New("--dsn: MySQL's Go driver takes no URL: want user:password@tcp(host:port)/name")}
 	}
 	return nil
 }
 
-// existingFile returns an error if dsn names a SQLite file that does not exist. Without this check, a mistyped file
+// checkSQLiteFileExists returns an error if dsn names a SQLite file that does not exist. Without this check, a mistyped file
 // name would create a new, empty database.
-func existingFile(driver, dsn string) error {
+func checkSQLiteFileExists(driver, dsn string) error {
 	if driver != "sqlite" {
 		return nil
 	}

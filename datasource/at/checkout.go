@@ -18,38 +18,38 @@ import (
 // application's pool. It can also give it back while it waits for global locks; see Park.
 type checkout struct {
 	res *Resource
-	// statements counts the statements since the connection left the application's pool. From the second statement on,
+	// statementCount counts the statements since the connection left the application's pool. From the second statement on,
 	// the session cannot be replaced, because a statement may depend on an earlier one, as with LAST_INSERT_ID.
-	statements int
+	statementCount int
 	// stateful is true if the application may have changed the session beyond the end of a transaction, for example
 	// with SET. Only MaxConns needs this field.
 	stateful bool
 	// preparedStmts is the set of the application's statements that are prepared on the physical connection.
-	bound  map[*stmt]struct{}
-	closed atomic.Bool
+	preparedStmts map[*stmt]struct{}
+	closed        atomic.Bool
 }
 
 var _ exec.Pooled = (*innerConn)(nil)
 
-// absent is a placeholder for the physical connection between checkouts. Any attempt to use it fails with errNoConn.
-type absent struct{}
+// noConn is a placeholder for the physical connection between checkouts. Any attempt to use it fails with errNoConn.
+type noConn struct{}
 
 var errNoConn = errors.New("the connection was given up during a wait for global locks")
 
-func (absent) Prepare(string) (driver.Stmt, error) { return nil, errNoConn }
-func (absent) Begin() (driver.Tx, error)           { return nil, errNoConn }
-func (absent) Close() error                        { return nil }
+func (noConn) Prepare(string) (driver.Stmt, error) { return nil, errNoConn }
+func (noConn) Begin() (driver.Tx, error)           { return nil, errNoConn }
+func (noConn) Close() error                        { return nil }
 
 // attached reports whether c has a physical connection at the moment.
 func (c *innerConn) attached() bool { return c.opener != nil }
 
 // dial opens a new physical connection. If the server is full, idle side connections are closed to make room.
-func (c *innerConn) dial(ctx context.Context) (*physical, error) {
+func (c *innerConn) dial(ctx context.Context) (*physicalConn, error) {
 	raw, err := c.res.source.Side.YieldTo(ctx, c.res.budget.Displacing(c.res.connector))
 	if err != nil {
 		return nil, err
 	}
-	p := &physical{conn: raw, pgx: ofPgx(raw), opener: c}
+	p := &physicalConn{conn: raw, pgx: underlyingPgxConn(raw), opener: c}
 	if rationer, ok := raw.(pipeline.Rationer); ok {
 		p.rationer = rationer
 		rationer.Ration(p)
@@ -90,18 +90,18 @@ func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 			return err
 		}
 	}
-	c.physical = p
+	c.physicalConn = p
 	return nil
 }
 
 // reclaim checks out the session whose state c has changed. If the pool has closed that session to free its slot,
 // reclaim returns driver.ErrBadConn, so that database/sql drops c too.
 func (c *innerConn) reclaim(ctx context.Context) error {
-	p := c.res.conns.take(func(p *physical) bool { return p.owner == c })
+	p := c.res.conns.take(func(p *physicalConn) bool { return p.owner == c })
 	if p == nil {
 		return driver.ErrBadConn
 	}
-	c.physical = p
+	c.physicalConn = p
 	return p.reset(ctx)
 }
 
@@ -113,26 +113,26 @@ func (c *innerConn) detach() bool {
 	if c.stateful {
 		c.owner = c
 	}
-	c.res.conns.put(c.swap(&physical{conn: absent{}}))
+	c.res.conns.put(c.swapPhysical(&physicalConn{conn: noConn{}}))
 	return true
 }
 
-// swap replaces the physical connection with next, and returns the old connection. The application's prepared
+// swapPhysical replaces the physical connection with next, and returns the old connection. The application's prepared
 // statements move into the old connection's cache, where its next user can reuse them.
-func (c *innerConn) swap(next *physical) (old *physical) {
-	for s := range c.bound {
-		c.putBack(s.cacheKey(), s.inner, nil)
+func (c *innerConn) swapPhysical(next *physicalConn) (old *physicalConn) {
+	for s := range c.preparedStmts {
+		c.releaseStmt(s.cacheKey(), s.inner, nil)
 		s.inner = nil
 	}
-	clear(c.bound)
-	old = c.physical
-	c.physical = next
+	clear(c.preparedStmts)
+	old = c.physicalConn
+	c.physicalConn = next
 	return old
 }
 
 // Replaceable implements exec.Pooled. The session can be replaced during the first statement of a checkout, unless the
 // application has changed its state.
-func (c *innerConn) Replaceable() bool { return c.statements == 1 && !c.stateful }
+func (c *innerConn) Replaceable() bool { return c.statementCount == 1 && !c.stateful }
 
 // Park implements exec.Pooled. It returns a replaceable connection to the pool, so that other transactions can use it
 // while this one waits for global locks.
@@ -145,16 +145,16 @@ func (c *innerConn) Discard(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	_ = c.swap(p).close()
+	_ = c.swapPhysical(p).close()
 	return true
 }
 
-// revive replaces a connection that was already dead when it left the pool. It reports whether the caller should repeat
+// replaceDeadConn replaces a connection that was already dead when it left the pool. It reports whether the caller should repeat
 // the call that failed with err.
 //
 // database/sql does this itself for BeginTx and for autocommit statements. But AT defers BEGIN until the first
 // statement, and database/sql does not retry a statement inside of a transaction.
-func (c *conn) revive(ctx context.Context, err error, earlierStatements int) bool {
+func (c *conn) replaceDeadConn(ctx context.Context, err error, earlierStatements int) bool {
 	if earlierStatements != 0 || !errors.Is(err, driver.ErrBadConn) {
 		return false
 	}

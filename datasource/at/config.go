@@ -103,7 +103,7 @@ type Config struct {
 	Log *slog.Logger
 }
 
-func (c Config) check(d dialect.Dialect) error {
+func (c Config) validate(d dialect.Dialect) error {
 	switch {
 	case c.Coordinator == nil:
 		return errors.New("a coordinator is required")

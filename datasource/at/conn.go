@@ -51,7 +51,7 @@ func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {
 	if err := c.inner.attach(ctx); err != nil {
 		return exec.Scope{}, err
 	}
-	c.inner.statements++
+	c.inner.statementCount++
 	hasMaxConns := c.inner.res.conns != nil
 	if hasMaxConns && !c.inner.stateful {
 		c.inner.stateful = c.exec.LeavesState(query)
@@ -67,7 +67,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	if !scope.Protected() {
 		return wrap.ExecText(ctx, c.inner.conn, query, args)
 	}
-	return summaryOf(c.execute(ctx, scope, exec.Request{SQL: query, Args: values(args)}))
+	return summaryOf(c.execute(ctx, scope, exec.Request{SQL: query, Args: executorArgs(args)}))
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
@@ -78,7 +78,7 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if !scope.Protected() {
 		return wrap.QueryText(ctx, c.inner.conn, query, args)
 	}
-	return c.rowsOf(c.execute(ctx, scope, exec.Request{SQL: query, Args: values(args), Query: true}))
+	return c.rowsOf(c.execute(ctx, scope, exec.Request{SQL: query, Args: executorArgs(args), Query: true}))
 }
 
 // execute runs a protected statement in the executor. If the pooled connection turns out to be dead, it tries once more
@@ -88,7 +88,7 @@ func (c *conn) execute(ctx context.Context, scope exec.Scope, r exec.Request) (e
 		return exec.Result{}, err
 	}
 	result, err := c.exec.Execute(ctx, scope, r)
-	if c.revive(ctx, err, c.inner.statements-1) {
+	if c.replaceDeadConn(ctx, err, c.inner.statementCount-1) {
 		return c.exec.Execute(ctx, scope, r)
 	}
 	return result, err
@@ -136,17 +136,17 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 	}
 	s := &stmt{conn: c, query: query}
 	s.parsed, err = c.exec.Prepare(ctx, query)
-	if c.revive(ctx, err, c.inner.statements) {
+	if c.replaceDeadConn(ctx, err, c.inner.statementCount) {
 		s.parsed, err = c.exec.Prepare(ctx, query)
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := s.bind(ctx); err != nil {
+	if err := s.ensurePrepared(ctx); err != nil {
 		return nil, err
 	}
-	s.first = s.inner
-	s.inputs = s.inner.NumInput()
+	s.original = s.inner
+	s.numInput = s.inner.NumInput()
 	return wrap.StmtAlike(s, s.inner), nil
 }
 
@@ -196,7 +196,7 @@ func (c *conn) IsValid() bool {
 	if !c.exec.Idle() {
 		return false
 	}
-	c.inner.statements = 0
+	c.inner.statementCount = 0
 	c.inner.detach()
 	return true
 }
@@ -210,7 +210,7 @@ func (c *conn) converter() driver.Conn {
 	if c.inner.attached() {
 		return c.inner.conn
 	}
-	return c.inner.res.sample
+	return c.inner.res.sampleConn
 }
 
 // convert converts an argument with the first of converters that implements driver.NamedValueChecker, as database/sql

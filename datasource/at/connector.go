@@ -22,8 +22,8 @@ type Connector struct {
 	inner driver.Connector
 	res   *Resource
 
-	closing  sync.Once
-	closeErr error
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Open wraps a driver's connector and registers the database with the coordinator. Closing the result also closes
@@ -37,7 +37,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	if err := r.open(ctx); err != nil {
 		return nil, errors.Join(err, r.close(), wrap.CloseConnector(inner))
 	}
-	r.warn(ctx, r.source.Warnings)
+	r.logSetupWarnings(ctx, r.source.Warnings)
 	return &Connector{inner: inner, res: r}, nil
 }
 
@@ -67,7 +67,7 @@ func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 // Close stops handling phase two in this process, and closes AT's internal connections and the wrapped connector. Later
 // phase-two requests go to other processes. Close returns within seconds even if the database is blocked.
 func (c *Connector) Close() error {
-	c.closing.Do(func() {
+	c.closeOnce.Do(func() {
 		c.res.closed.Store(true)
 		done := make(chan error, 1)
 		go func() { done <- errors.Join(c.res.close(), wrap.CloseConnector(c.inner)) }()

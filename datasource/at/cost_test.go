@@ -22,7 +22,7 @@ import (
 
 // wire counts the round trips of the connections that it dials. A round trip is counted when data arrives after this
 // side has written.
-type wire struct{ turns atomic.Int64 }
+type wire struct{ roundTrips atomic.Int64 }
 
 func (w *wire) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, address)
@@ -32,15 +32,15 @@ func (w *wire) dial(ctx context.Context, network, address string) (net.Conn, err
 	return &countedConn{TCPConn: c.(*net.TCPConn), wire: w}, nil
 }
 
-// least counts the round trips of work once schemas are cached and statements are prepared. It repeats work until the
+// leastRoundTrips counts the round trips of work once schemas are cached and statements are prepared. It repeats work until the
 // count is at most expected. A single run may take more, because DDL from other tests on the server makes AT check a
 // schema again, and because the failover check runs in the background.
-func (w *wire) least(expected int64, prepare, work func()) (trips int64) {
+func (w *wire) leastRoundTrips(expected int64, prepare, work func()) (trips int64) {
 	for end, n := time.Now().Add(patience), 0; n < 3 || trips > expected && n < 2000 && time.Now().Before(end); n++ {
 		prepare()
-		start := w.turns.Load()
+		start := w.roundTrips.Load()
 		work()
-		trips = w.turns.Load() - start
+		trips = w.roundTrips.Load() - start
 	}
 	return trips
 }
@@ -62,7 +62,7 @@ func (c *countedConn) Write(p []byte) (int, error) {
 func (c *countedConn) Read(p []byte) (int, error) {
 	n, err := c.TCPConn.Read(p)
 	if n > 0 && c.written.Swap(false) {
-		c.wire.turns.Add(1)
+		c.wire.roundTrips.Add(1)
 	}
 	return n, err
 }
@@ -169,9 +169,9 @@ func TestRoundTrips(t *testing.T) {
 					}
 					require.NoError(t, work.do(t.Context(), e.plain))
 					require.NoError(t, e.protected(work))
-					trips := w.least(bare, func() {}, func() { require.NoError(t, work.do(t.Context(), e.plain)) })
+					trips := w.leastRoundTrips(bare, func() {}, func() { require.NoError(t, work.do(t.Context(), e.plain)) })
 					require.Equal(t, bare, trips, "%s on the driver", work.name)
-					trips = w.least(protected, func() {}, func() { require.NoError(t, e.protected(work)) })
+					trips = w.leastRoundTrips(protected, func() {}, func() { require.NoError(t, e.protected(work)) })
 					assert.LessOrEqual(t, trips, protected, "%s under AT", work.name)
 				}
 			})
@@ -217,7 +217,7 @@ func measure(b *testing.B, e *env, w *wire, do func() error) {
 	var registrations, turns int64
 	e.tc.registered = func() { registrations++ }
 	if w != nil {
-		turns = w.turns.Load()
+		turns = w.roundTrips.Load()
 	}
 	cpu := cpuTime(b)
 	b.ResetTimer()
@@ -230,7 +230,7 @@ func measure(b *testing.B, e *env, w *wire, do func() error) {
 	perOp := func(n int64, unit string) { b.ReportMetric(float64(n)/float64(b.N), unit) }
 	perOp((cpuTime(b) - cpu).Microseconds(), "cpu-µs/op")
 	if w != nil {
-		perOp(w.turns.Load()-turns, "db-trips/op")
+		perOp(w.roundTrips.Load()-turns, "db-trips/op")
 	}
 	perOp(registrations, "tc-trips/op")
 	e.tc.registered = nil

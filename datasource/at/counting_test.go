@@ -47,7 +47,7 @@ func TestCountingNeedsNoUpdateOfTheUndoTable(t *testing.T) {
 		} {
 			inner, err := connect(cfg)
 			require.NoError(t, err)
-			limited := e.again(settings{wrap: func(driver.Connector) driver.Connector { return inner }})
+			limited := e.reopen(settings{wrap: func(driver.Connector) driver.Connector { return inner }})
 			ctx, x := limited.global()
 			limited.exec(ctx, statement)
 			limited.tc.rollback(x)

@@ -18,7 +18,7 @@ func TestADatabaseIsKnownWhateverItsName(t *testing.T) {
 			return
 		}
 		require.NotEmpty(t, id)
-		other := e.again(settings{config: func(c *at.Config) { c.ResourceID = "jdbc:mysql://another:3306/name" }})
+		other := e.reopen(settings{config: func(c *at.Config) { c.ResourceID = "jdbc:mysql://another:3306/name" }})
 		require.Equal(t, id, other.connector.Resource().DatabaseID())
 	})
 }

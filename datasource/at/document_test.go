@@ -61,7 +61,7 @@ func TestDocumentedStatements(t *testing.T) {
 	results := map[string][]string{}
 	several := func(c *mysql.Config) { c.MultiStatements = true }
 	onEachDatabase(t, settings{dsn: several, newest: true}, nil, func(t *testing.T, e *env) {
-		e.products()
+		e.createProducts()
 		column := make([]string, len(described))
 		for i, s := range described {
 			column[i] = e.judge(t, s.text)
@@ -106,7 +106,7 @@ func TestDocumentedStatements(t *testing.T) {
 func (e *env) judge(t *testing.T, statement string) string {
 	t.Helper()
 	const rows = "SELECT 1, id, code, n FROM product UNION ALL SELECT 2, 0, code, n FROM price ORDER BY 1, 2, 3"
-	e.stocked(statement)
+	e.restockFor(statement)
 	before := e.dump(rows)
 	bare := statement
 	if e.dialect == schema.SQLite { // SQLite has no FOR UPDATE, because a writer locks the whole file.
@@ -116,7 +116,7 @@ func (e *env) judge(t *testing.T, statement string) string {
 		return "–"
 	}
 	after := e.dump(rows)
-	e.stocked(statement)
+	e.restockFor(statement)
 	ctx, x := e.global()
 	_, err := e.db.ExecContext(ctx, statement)
 	if err != nil {

@@ -31,8 +31,8 @@ func (s everyday) isFor(server string) bool {
 	return s.on == "" || strings.Contains(" "+s.on+" ", " "+server+" ")
 }
 
-// products creates the typical application tables product and price. The database generates the product keys.
-func (e *env) products() {
+// createProducts creates the typical application tables product and price. The database generates the product keys.
+func (e *env) createProducts() {
 	key := "BIGINT AUTO_INCREMENT PRIMARY KEY"
 	switch e.dialect {
 	case schema.SQLite:
@@ -44,9 +44,9 @@ func (e *env) products() {
 	e.run("CREATE TABLE price (code VARCHAR(20) NOT NULL PRIMARY KEY, n INTEGER)")
 }
 
-// stocked fills the tables with the rows that the statement expects. It resets the key generator, so that the first
+// restockFor fills the tables with the rows that the statement expects. It resets the key generator, so that the first
 // inserted row gets the same key in every run.
-func (e *env) stocked(statement string) {
+func (e *env) restockFor(statement string) {
 	e.run("DELETE FROM price")
 	e.run("DELETE FROM product")
 	if strings.Contains(statement, "INSERT") || strings.Contains(statement, "REPLACE") {
@@ -120,7 +120,7 @@ func checkEveryday(t *testing.T, statements []everyday, views ...string) {
 	t.Helper()
 	parts := partsOnEach(settings{}, nil, func(t *testing.T, e *env) {
 		server := e.server()
-		e.products()
+		e.createProducts()
 		for _, view := range views {
 			e.run(view)
 		}
@@ -128,7 +128,7 @@ func checkEveryday(t *testing.T, statements []everyday, views ...string) {
 			if !s.isFor(server) {
 				continue
 			}
-			e.stocked(s.text)
+			e.restockFor(s.text)
 			before := e.rows()
 			bare := s
 			if e.dialect == schema.SQLite { // SQLite has no row locks.
@@ -137,7 +137,7 @@ func checkEveryday(t *testing.T, statements []everyday, views ...string) {
 			want := answerOf(t, t.Context(), e.plain, bare)
 			after := e.rows()
 
-			e.stocked(s.text)
+			e.restockFor(s.text)
 			ctx, x := e.global()
 			assert.Equal(t, want, answerOf(t, ctx, e.db, s), s.text)
 			assert.Equal(t, after, e.rows(), s.text)
@@ -145,7 +145,7 @@ func checkEveryday(t *testing.T, statements []everyday, views ...string) {
 			assert.Equal(t, before, e.rows(), "%s, rolled back", s.text)
 			assert.Equal(t, "0", e.undoRows(), s.text)
 
-			e.stocked(s.text)
+			e.restockFor(s.text)
 			ctx, x = e.global()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
@@ -571,8 +571,8 @@ func TestCountsOfTheLastStatement(t *testing.T) {
 			require.NoError(t, err)
 		}
 
-		respecting := e.again(settings{asWritten: true, config: func(c *at.Config) { c.GlobalLocks = true }})
-		respecting.products()
+		respecting := e.reopen(settings{asWritten: true, config: func(c *at.Config) { c.GlobalLocks = true }})
+		respecting.createProducts()
 		conn, err := respecting.db.Conn(t.Context())
 		require.NoError(t, err)
 		defer conn.Close()

@@ -107,7 +107,7 @@ func TestServicesWithOtherSessions(t *testing.T) {
 	}, func(t *testing.T, e *env) {
 		all := "SELECT id, n, HEX(c), UNIX_TIMESTAMP(at), UNIX_TIMESTAMP(zero), k FROM t ORDER BY id"
 		before := e.dump(all)
-		other := e.again(session("SET time_zone = '-03:00'"))
+		other := e.reopen(session("SET time_zone = '-03:00'"))
 		for _, statement := range []string{"UPDATE t SET n = n + 1", "UPDATE t SET at = '2020-01-01 00:00:00', c = 'x'", "DELETE FROM t"} {
 			ctx, x := e.global()
 			e.exec(ctx, statement)
@@ -157,7 +157,7 @@ func TestADeletedCycleToWhichOthersReferred(t *testing.T) {
 		"CREATE TABLE desk (id INT PRIMARY KEY, owner INT, FOREIGN KEY (owner) REFERENCES person (id) ON DELETE SET NULL)",
 		"INSERT INTO person VALUES (1, NULL), (2, 1), (3, 1)", "UPDATE person SET deputy = 2 WHERE id = 1", "INSERT INTO desk VALUES (1, 2)",
 	}, func(t *testing.T, e *env) {
-		e.undone("person", "DELETE FROM person WHERE id IN (1, 2)")
+		e.requireUndone("person", "DELETE FROM person WHERE id IN (1, 2)")
 		assert.Equal(t, "1|2\n", e.dump("SELECT * FROM desk"))
 	})
 }
@@ -173,7 +173,7 @@ func badges(deferral string) []string {
 
 func TestReplaceTakesOverAReferencedValue(t *testing.T) {
 	e := onSQLite(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, badges("")...)
-	e.undone("badge", "REPLACE INTO badge VALUES (2, 10)")
+	e.requireUndone("badge", "REPLACE INTO badge VALUES (2, 10)")
 	assert.Equal(t, "1|10\n", e.dump("SELECT * FROM door"))
 }
 

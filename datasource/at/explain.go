@@ -36,7 +36,7 @@ func Explain(ctx context.Context, inner driver.Connector, cfg Config, query stri
 	}
 
 	cfg.ResourceID = "explain"
-	r := resourceOf(inner, d, cfg)
+	r := buildResource(inner, d, cfg)
 	defer func() { err = errors.Join(err, r.close(), wrap.CloseConnector(inner)) }()
 	if err := r.probe(ctx); err != nil {
 		return e, err

@@ -22,7 +22,7 @@ func TestExplainCountsRoundTrips(t *testing.T) {
 		) {
 			explained, err := at.Explain(t.Context(), e.inner, at.Config{Dialect: e.dialect}, text)
 			require.NoError(t, err, text)
-			trips := w.least(int64(len(explained.RoundTrips)), func() {
+			trips := w.leastRoundTrips(int64(len(explained.RoundTrips)), func() {
 				e.run("DELETE FROM stock WHERE id >= 8")
 				e.run("INSERT INTO stock (id, n) VALUES (8, 1)")
 			}, func() {

@@ -3,7 +3,7 @@ package at
 import "database/sql"
 
 // PhaseTwo returns the connection pool of phase two.
-func (r *Resource) PhaseTwo() *sql.DB { return r.pool.DB }
+func (r *Resource) PhaseTwo() *sql.DB { return r.phaseTwoPool.DB }
 
 // Schemas returns the pool on which AT reads MySQL's schemas, or nil for other databases.
 func (r *Resource) Schemas() *sql.DB {

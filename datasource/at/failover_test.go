@@ -64,7 +64,7 @@ func TestPhaseTwoLeavesAFormerPrimary(t *testing.T) {
 				require.Equal(t, before, e.dump(allStock))
 			}
 		}
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 

@@ -169,7 +169,7 @@ func TestCommitFails(t *testing.T) {
 			}
 			e.tc.rollback(x)
 			assert.Equal(t, before, e.dump(allStock))
-			e.clean("stock")
+			e.requireClean("stock")
 		})
 	})
 }
@@ -359,7 +359,7 @@ func TestRowsThatMoveAreNoticed(t *testing.T) {
 			require.ErrorIs(t, tx.Commit(), at.ErrMustRollBack)
 			assert.Empty(t, e.tc.branchesOf(x))
 			assert.Equal(t, "1|10|a\n2|20|b\n3|30|<nil>\n9|90|new\n", e.dump(allStock))
-			e.clean("stock")
+			e.requireClean("stock")
 		})
 	})
 }
@@ -447,6 +447,6 @@ func TestChangesThatCannotBeRecorded(t *testing.T) {
 			assert.Empty(t, e.tc.branchesOf(x))
 		}
 		assert.Equal(t, before, e.dump(`SELECT k, v FROM "a:b" ORDER BY k`))
-		e.clean(`"a:b"`)
+		e.requireClean(`"a:b"`)
 	})
 }

@@ -20,7 +20,7 @@ import (
 func (e *env) countedUser(privileges string) (driver.Connector, *wire) {
 	w := new(wire)
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
-		w.turns.Add(1)
+		w.roundTrips.Add(1)
 		return w.dial(ctx, network, address)
 	}
 	if e.dialect == schema.PostgreSQL {
@@ -65,14 +65,14 @@ func TestRoundTripsOfTheFirstTransaction(t *testing.T) {
 					require.NoError(t, err)
 					require.NoError(t, tx.Commit())
 				}
-				first := w.least(13, func() {
+				first := w.leastRoundTrips(13, func() {
 					if service != nil {
 						require.NoError(t, service.db.Close())
 					}
 					e.run("DELETE FROM undo_log") // each coordinator hands out the same ids
-					service = e.again(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return connector }})
+					service = e.reopen(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return connector }})
 				}, transact)
-				later := w.least(2, func() {}, transact)
+				later := w.leastRoundTrips(2, func() {}, transact)
 				t.Logf("%d round trips, then %d, for %s with %s", first, later, statement, privileges)
 				require.LessOrEqual(t, first, int64(13))
 				require.EqualValues(t, 2, later)

@@ -98,7 +98,7 @@ func TestForeignKeysOfEveryKind(t *testing.T) {
 			if r.on != "" && !strings.Contains(r.on, e.dialect.String()) {
 				continue
 			}
-			e = e.again(settings{asWritten: true}) // Start with an empty schema cache.
+			e = e.reopen(settings{asWritten: true}) // Start with an empty schema cache.
 			for _, statement := range r.ddl {
 				e.run(statement)
 			}
@@ -153,7 +153,7 @@ func TestForeignKeysThatChangePrimaryKeys(t *testing.T) {
 		"INSERT INTO parent VALUES (1, 'a'), (2, 'z')", "INSERT INTO child VALUES ('a', 1, 10), ('a', 2, 20), ('z', 1, 30)",
 		"INSERT INTO grandchild VALUES ('a', 1, 1, 10), ('a', 1, 2, 20), ('z', 1, 1, 30)",
 	}
-	s := settings{config: hurried.config, dsnSuffix: "&_pragma=foreign_keys(1)"}
+	s := settings{config: shortLockWaits.config, dsnSuffix: "&_pragma=foreign_keys(1)"}
 	onEachDatabase(t, s, ddl, func(t *testing.T, e *env) {
 		e.run("CREATE VIEW shown AS SELECT id, code FROM parent")
 		change := "UPDATE parent SET code = 'b' WHERE id = 1"

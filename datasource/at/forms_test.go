@@ -65,12 +65,12 @@ func TestEverydayScripts(t *testing.T) {
 		DELETE FROM product WHERE id = 2;
 		SELECT 1; -- the end`
 	onEachDatabase(t, multi, nil, func(t *testing.T, e *env) {
-		e.products()
-		e.stocked(script)
+		e.createProducts()
+		e.restockFor(script)
 		before := e.dump(allProducts)
 		e.run(script)
 		after := e.dump(allProducts)
-		e.stocked(script)
+		e.restockFor(script)
 		ctx, x := e.global()
 		e.exec(ctx, script)
 		assert.Equal(t, after, e.dump(allProducts))
@@ -78,7 +78,7 @@ func TestEverydayScripts(t *testing.T) {
 		assert.Equal(t, before, e.dump(allProducts))
 		assert.Equal(t, "0", e.undoRows())
 
-		e.stocked(script)
+		e.restockFor(script)
 		ctx, x = e.global()
 		tx, err := e.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
@@ -112,7 +112,7 @@ func TestEverydayScripts(t *testing.T) {
 			e.tc.rollback(x)
 			assert.Equal(t, before, e.dump(allProducts))
 		}
-		e.stocked(script)
+		e.restockFor(script)
 		e.run("UPDATE product SET n = ? WHERE id = 1; UPDATE product SET n = ? WHERE id = 2", 8, 9)
 		assert.Equal(t, e.dump("SELECT n FROM product WHERE id < 3 ORDER BY id"), changed)
 	})
@@ -138,15 +138,15 @@ func TestScriptsThatAnswer(t *testing.T) {
 		return all
 	}
 	test := func(t *testing.T, e *env) {
-		e.products()
+		e.createProducts()
 		for _, script := range []string{
 			"SELECT code FROM price ORDER BY code; SELECT n FROM price ORDER BY n",
 			"UPDATE product SET n = 70 WHERE id = 1; SELECT n FROM product ORDER BY id",
 			"SELECT n FROM product WHERE id = 1 ORDER BY id; DELETE FROM product WHERE id = 2; SELECT n FROM product ORDER BY id",
 		} {
-			e.stocked(script)
+			e.restockFor(script)
 			want := answers(t, t.Context(), e.plain, script)
-			e.stocked(script)
+			e.restockFor(script)
 			ctx, x := e.global()
 			assert.Equal(t, want, answers(t, ctx, e.db, script), script)
 			e.tc.rollback(x)

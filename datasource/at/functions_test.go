@@ -97,8 +97,8 @@ func TestAHiddenDeterministicFunctionThatWritesIsReported(t *testing.T) {
 	ddl := append([]string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)"}, functionDDL(schema.MySQL)...)
 	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
 		var log strings.Builder
-		limited := e.as("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER").
-			again(settings{config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }})
+		limited := e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER").
+			reopen(settings{config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }})
 		ctx, _ := limited.global()
 		limited.exec(ctx, "SELECT charge(5), fee(5), richest()")
 		assert.Contains(t, log.String(), "the function charge may change rows")
@@ -125,7 +125,7 @@ func TestFunctionsWithAHiddenText(t *testing.T) {
 		"CREATE FUNCTION through(x INT) RETURNS INT BEGIN UPDATE entry SET n = x; RETURN x; END",
 	}
 	onMySQL(t, settings{newest: true}, ddl, func(t *testing.T, e *env) {
-		limited := e.as("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER")
+		limited := e.asUser("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER")
 		ctx, x := limited.global()
 		tx, err := limited.db.BeginTx(ctx, nil)
 		require.NoError(t, err)

@@ -15,13 +15,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// joined is a network connection that counts the multi-statement texts sent on it.
-type joined struct {
+// multiStatementCounter is a network connection that counts the multi-statement texts sent on it.
+type multiStatementCounter struct {
 	*net.TCPConn
 	texts *atomic.Int64
 }
 
-func (c joined) Write(packet []byte) (int, error) {
+func (c multiStatementCounter) Write(packet []byte) (int, error) {
 	if bytes.Contains(packet, []byte("; ")) {
 		c.texts.Add(1)
 	}
@@ -41,7 +41,7 @@ func TestAGaleraNodeGetsOneStatementAtATime(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return joined{c.(*net.TCPConn), &texts}, nil
+		return multiStatementCounter{c.(*net.TCPConn), &texts}, nil
 	}
 	inner, err := at.NewMySQL(cfg)
 	require.NoError(t, err)

@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// hurried sets short lock waits, so that lock conflicts fail quickly.
-var hurried = settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 30e6, 20e6 }}
+// shortLockWaits sets short lock waits, so that lock conflicts fail quickly.
+var shortLockWaits = settings{config: func(c *at.Config) { c.LockWait, c.HoldWait = 30e6, 20e6 }}
 
 // queryer is a pool or a transaction.
 type queryer interface {
@@ -41,7 +41,7 @@ func locked(ctx context.Context, q queryer, id int) error {
 // A local transaction that respects global locks can neither change nor lock a row that an open global transaction has
 // changed.
 func TestWorkBesideGlobalTransactions(t *testing.T) {
-	onEachDialect(t, hurried, stock, func(t *testing.T, e *env) {
+	onEachDialect(t, shortLockWaits, stock, func(t *testing.T, e *env) {
 		ctx := at.WithGlobalLocks(t.Context())
 		global, x := e.global()
 		e.exec(global, "UPDATE stock SET n = 21 WHERE id = 2")
@@ -81,13 +81,13 @@ func TestWorkBesideGlobalTransactions(t *testing.T) {
 		assert.Equal(t, "22\n", e.dump("SELECT n FROM stock WHERE id = 2"))
 		assert.Len(t, e.tc.asked, 1, "only the global transaction has a branch")
 		assert.Equal(t, "0", e.undoRows())
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
 // Config.GlobalLocks makes a program respect global locks without any change to its calls.
 func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
-	s := settings{config: func(c *at.Config) { hurried.config(c); c.GlobalLocks = true }}
+	s := settings{config: func(c *at.Config) { shortLockWaits.config(c); c.GlobalLocks = true }}
 	ddl := append([]string{"CREATE TABLE journal (n INT)"}, stock...)
 	onEachDialect(t, s, ddl, func(t *testing.T, e *env) {
 		global, x := e.global()
@@ -125,7 +125,7 @@ func TestADataSourceThatRespectsGlobalLocks(t *testing.T) {
 		require.ErrorContains(t, err, "WithoutGlobalLocks")
 		e.exec(at.WithoutGlobalLocks(t.Context()), "UPDATE another SET id = id + 1")
 		e.tc.commit(x)
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -154,7 +154,7 @@ func TestAStatementThatAlsoChangesATableWithAKeyNeedsGlobalLocks(t *testing.T) {
 }
 
 func TestScopesOfLocalTransactions(t *testing.T) {
-	e := onSQLite(t, hurried, stock...)
+	e := onSQLite(t, shortLockWaits, stock...)
 	respecting := at.WithGlobalLocks(t.Context())
 	ignoring := at.WithoutGlobalLocks(t.Context())
 	global, x := e.global()
@@ -190,7 +190,7 @@ func TestScopesOfLocalTransactions(t *testing.T) {
 // The confirm and cancel functions of a TCC branch belong to the global transaction, so its row locks must not block
 // them. Otherwise a cancel would wait for locks that are released only by the rollback that it is part of.
 func TestPhaseTwoOnADataSourceThatRespectsGlobalLocks(t *testing.T) {
-	s := settings{config: func(c *at.Config) { hurried.config(c); c.GlobalLocks = true }}
+	s := settings{config: func(c *at.Config) { shortLockWaits.config(c); c.GlobalLocks = true }}
 	onEachDialect(t, s, stock, func(t *testing.T, e *env) {
 		global, x := e.global()
 		e.exec(global, "UPDATE stock SET n = 21 WHERE id = 2")

@@ -23,7 +23,7 @@ func TestFunctionsThatTheSchemaCallsAreNamed(t *testing.T) {
 		e.run("CREATE VIEW fees AS SELECT fee(1) AS n")
 		callers["SELECT * FROM charged"] = "view charged"
 		var log strings.Builder
-		e.again(settings{asWritten: true, config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }})
+		e.reopen(settings{asWritten: true, config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }})
 		assert.NotContains(t, log.String(), "function fee")
 		notes := func(statement string) string {
 			explained, err := at.Explain(t.Context(), e.inner, at.Config{Dialect: e.dialect}, statement)

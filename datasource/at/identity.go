@@ -21,8 +21,8 @@ func (r *Resource) watchServer(ctx context.Context) {
 	if d.Capabilities().Embedded {
 		return // an embedded database has neither a server nor an address
 	}
-	r.server.Start(ctx, failover.Config{
-		Pool: r.pool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server, Log: r.source.Warnings,
+	r.serverWatcher.Start(ctx, failover.Config{
+		Pool: r.phaseTwoPool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server, Log: r.source.Warnings,
 		ReadDatabaseID: func(ctx context.Context, conn *sql.Conn) string {
 			return d.Fingerprint(ctx, sidepool.SessionOn(conn)).Server
 		},
@@ -32,23 +32,23 @@ func (r *Resource) watchServer(ctx context.Context) {
 // DatabaseID implements rm.DatabaseTeller. The ID is derived from the server's own description of itself and of its
 // undo_log table. So services get the same ID even if they spell the server's address differently.
 func (r *Resource) DatabaseID() string {
-	_, id := r.server.Latest()
+	_, id := r.serverWatcher.Latest()
 	return id
 }
 
 // Sighting implements ext.Sighter.
 func (r *Resource) Sighting() ext.Sighting {
-	seen, _ := r.server.Latest()
+	seen, _ := r.serverWatcher.Latest()
 	return seen
 }
 
 // AnnounceBy implements ext.Sighter.
-func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.server.AnnounceBy(f) }
+func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.serverWatcher.AnnounceBy(f) }
 
 // Inquire implements ext.Responder. An inquiry without an XID asks for a fresh DatabaseID.
 func (r *Resource) Inquire(_ context.Context, xid string) (ext.Report, error) {
 	if xid == "" {
-		r.budget.Check(r.server)
+		r.budget.Check(r.serverWatcher)
 	}
 	return ext.Report{}, nil
 }

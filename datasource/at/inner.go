@@ -16,27 +16,27 @@ import (
 // innerConn adapts a database/sql driver's connection to exec.Driver, the interface through which the executor sends
 // SQL. The physical connection can change during its life; see checkout.
 type innerConn struct {
-	*physical
+	*physicalConn
 	checkout
 	// prefersPrepared is true if caching prepared statements is worthwhile just to avoid parsing, as in an embedded
 	// database.
 	prefersPrepared bool
-	// textRounds is true if an unprepared query may return rounded floating-point values, where a prepared statement
+	// textRoundsFloats is true if an unprepared query may return rounded floating-point values, where a prepared statement
 	// returns them exactly.
-	textRounds bool
+	textRoundsFloats bool
 	// statefulStatements is true if the arguments of one execution of a prepared statement may affect its later
 	// executions.
 	statefulStatements bool
-	// running is the application's prepared statement that is being executed, if any.
-	running *stmt
+	// runningStmt is the application's prepared statement that is being executed, if any.
+	runningStmt *stmt
 	// execMode holds the pgx.QueryExecMode argument of the application's latest statement, or nil if it had none.
-	mode []driver.NamedValue
+	execMode []driver.NamedValue
 }
 
 var _ exec.Driver = (*innerConn)(nil)
 
 // executorArgs converts database/sql's arguments to the form that the executor takes.
-func values(args []driver.NamedValue) []any {
+func executorArgs(args []driver.NamedValue) []any {
 	plain := make([]any, len(args))
 	for i, arg := range args {
 		plain[i] = arg.Value
@@ -66,7 +66,7 @@ func (c *innerConn) Begin(ctx context.Context, o exec.TxOptions) (exec.DriverTx,
 
 func (c *innerConn) Pipeline() pipeline.Pipeline {
 	p := pipeline.Of(c.conn)
-	if p != nil && (c.mode != nil || c.tracesQueriesOnly) {
+	if p != nil && (c.execMode != nil || c.tracesQueriesOnly) {
 		// A pgx batch cannot take a QueryExecMode, and a tracer of queries only would miss its statements.
 		return pipeline.OneByOne{Pipeline: p}
 	}
@@ -124,7 +124,7 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	}
 
 	if cmd.MaxRows > 0 {
-		rows = &boundedRows{OwnedRows: &wrap.OwnedRows{Rows: rows}, left: cmd.MaxRows}
+		rows = &boundedRows{OwnedRows: &wrap.OwnedRows{Rows: rows}, remaining: cmd.MaxRows}
 	}
 	var buffered bufferedRows
 	buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra)
@@ -140,12 +140,12 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 // queryForApplication runs a query whose rows go to the application. AT may have rewritten the query. If the
 // application's original was a prepared statement, the rewritten query is run so that its results are just as exact.
 func (c *innerConn) queryForApplication(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	replacesPrepared := c.running != nil && c.running.text() != query
+	replacesPrepared := c.runningStmt != nil && c.runningStmt.text() != query
 	if replacesPrepared && c.readsText {
 		// Do not cache a prepared statement here: behind a connection pooler, a later transaction would not find it.
-		args = inBinary(args)
+		args = withBinaryResults(args)
 	}
-	prepare := c.prefersPrepared || (replacesPrepared && c.textRounds)
+	prepare := c.prefersPrepared || (replacesPrepared && c.textRoundsFloats)
 	return c.query(ctx, query, args, prepare)
 }
 
@@ -153,13 +153,13 @@ func (c *innerConn) queryForApplication(ctx context.Context, query string, args 
 // allowed.
 type boundedRows struct {
 	*wrap.OwnedRows
-	left int
+	remaining int
 }
 
 func (r *boundedRows) Next(dest []driver.Value) error {
 	err := r.OwnedRows.Next(dest)
-	r.left--
-	if err == nil && r.left < 0 {
+	r.remaining--
+	if err == nil && r.remaining < 0 {
 		return exec.ErrTooManyRows
 	}
 	return err
@@ -181,11 +181,11 @@ func (c *innerConn) isSingleChange(query string) bool {
 // exec runs a statement and returns its summary. It uses the application's prepared statement if that has the same
 // text. Otherwise it sends the text directly, or uses the statement cache if the driver requires or prefers preparing.
 func (c *innerConn) exec(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	if c.running != nil && c.running.text() == query {
-		return c.running.exec(ctx, args)
+	if c.runningStmt != nil && c.runningStmt.text() == query {
+		return c.runningStmt.exec(ctx, args)
 	}
 	if !c.prefersPrepared || !c.isSingleChange(query) {
-		result, err := wrap.ExecText(ctx, c.conn, query, c.withMode(args))
+		result, err := wrap.ExecText(ctx, c.conn, query, c.withExecMode(args))
 		if !errors.Is(err, driver.ErrSkip) {
 			return result, err
 		}
@@ -195,18 +195,18 @@ func (c *innerConn) exec(ctx context.Context, query string, args []driver.NamedV
 		return nil, err
 	}
 	result, err := wrap.ExecStmt(ctx, s, args)
-	c.putBack(key, s, err)
+	c.releaseStmt(key, s, err)
 	return result, err
 }
 
 // query is like exec, but returns rows. If prepare is set, it prefers a cached prepared statement to sending the text
 // directly.
 func (c *innerConn) query(ctx context.Context, query string, args []driver.NamedValue, prepare bool) (driver.Rows, error) {
-	if c.running != nil && c.running.text() == query {
-		return c.running.rows(ctx, args)
+	if c.runningStmt != nil && c.runningStmt.text() == query {
+		return c.runningStmt.queryRows(ctx, args)
 	}
 	if !prepare || !pipeline.IsSingle(query) {
-		rows, err := wrap.QueryText(ctx, c.conn, query, c.withMode(args))
+		rows, err := wrap.QueryText(ctx, c.conn, query, c.withExecMode(args))
 		if !errors.Is(err, driver.ErrSkip) {
 			return rows, err
 		}
@@ -217,21 +217,21 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 	}
 	rows, err := wrap.QueryStmt(ctx, s, args)
 	if err != nil {
-		c.putBack(key, s, err)
+		c.releaseStmt(key, s, err)
 		return nil, err
 	}
 	return wrap.Owned(rows, func(err error) error {
-		c.putBack(key, s, err)
+		c.releaseStmt(key, s, err)
 		return nil
 	}), nil
 }
 
-// prepare takes a statement from the cache, or prepares it. It also returns the cache key to pass to putBack. The key
+// prepare takes a statement from the cache, or prepares it. It also returns the cache key to pass to releaseStmt. The key
 // is empty if the statement must not be reused.
 func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, _ error) {
 	var types string
 	if c.statefulStatements {
-		types = c.argumentTypes.Of(query, values(args))
+		types = c.argumentTypes.Of(query, executorArgs(args))
 	}
 	if c.rationer != nil {
 		c.rationer.ReviewQuota(ctx, query)
@@ -252,9 +252,9 @@ func (c *innerConn) hasRoomToKeep(key string) bool {
 	return c.rationer == nil || !c.prepared.WouldGrow(key) || c.rationer.MayGrow()
 }
 
-// putBack returns a statement to the cache, or closes it if it has failed or has no key. Errors from Close are ignored:
+// releaseStmt returns a statement to the cache, or closes it if it has failed or has no key. Errors from Close are ignored:
 // it fails only if the connection is broken, and the connection's next use reports that.
-func (c *innerConn) putBack(key string, s driver.Stmt, failure error) {
+func (c *innerConn) releaseStmt(key string, s driver.Stmt, failure error) {
 	if failure != nil || key == "" {
 		_ = s.Close()
 	} else if evicted, ok := c.prepared.Put(key, s); ok {

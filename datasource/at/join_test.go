@@ -30,7 +30,7 @@ func TestALocalTransactionJoinsAtItsFirstStatement(t *testing.T) {
 			return stmt.ExecContext(ctx)
 		},
 	}
-	onEachDialect(t, hurried, stock, func(t *testing.T, e *env) {
+	onEachDialect(t, shortLockWaits, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
 		each(t, e, cases, func(t *testing.T, _ string, run first) {
 			transact := func(ctx context.Context) error {

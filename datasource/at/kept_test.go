@@ -14,21 +14,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// preparing is a connector whose connections execute only prepared statements. It counts the statements that were
+// preparingConnector is a connector whose connections execute only prepared statements. It counts the statements that were
 // prepared, and the statements that are still open.
-type preparing struct {
+type preparingConnector struct {
 	driver.Connector
 	prepared, open atomic.Int64
 }
 
-func (p *preparing) Connect(ctx context.Context) (driver.Conn, error) {
+func (p *preparingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c, err := p.Connector.Connect(ctx)
 	return preparingConn{c, p}, err
 }
 
 type preparingConn struct {
 	driver.Conn
-	p *preparing
+	p *preparingConnector
 }
 
 func (c preparingConn) ExecContext(context.Context, string, []driver.NamedValue) (driver.Result, error) {
@@ -51,7 +51,7 @@ func (c preparingConn) Prepare(query string) (driver.Stmt, error) {
 
 type countedStmt struct {
 	driver.Stmt
-	p *preparing
+	p *preparingConnector
 }
 
 func (s countedStmt) Close() error {
@@ -62,9 +62,9 @@ func (s countedStmt) Close() error {
 // A connection prepares each statement once and caches a bounded number of statements. It drops a statement that has
 // failed, and closes all statements when it is closed.
 func TestStatementsAreKept(t *testing.T) {
-	s := settings{wrap: func(c driver.Connector) driver.Connector { return &preparing{Connector: c} }}
+	s := settings{wrap: func(c driver.Connector) driver.Connector { return &preparingConnector{Connector: c} }}
 	test := func(t *testing.T, e *env) {
-		p := e.inner.(*preparing)
+		p := e.inner.(*preparingConnector)
 		e.db.SetMaxOpenConns(1)
 		change := func(comment string) error {
 			ctx, x := e.global()

@@ -28,42 +28,42 @@ var paid = []string{
 
 func TestInsertsWithoutAKey(t *testing.T) {
 	ddl := append([]string{"CREATE TABLE event (n INT, at TIMESTAMP DEFAULT CURRENT_TIMESTAMP, twice INT GENERATED ALWAYS AS (2 * n) STORED)"}, paid...)
-	onEachServer(t, hurried, ddl, func(t *testing.T, e *env) {
+	onEachServer(t, shortLockWaits, ddl, func(t *testing.T, e *env) {
 		for _, note := range []any{"a", "A", "a ", "á", nil, ""} {
-			e.undone("paid", "INSERT INTO paid VALUES (1, 1, ?)", note)
+			e.requireUndone("paid", "INSERT INTO paid VALUES (1, 1, ?)", note)
 		}
-		e.undone("paid", "INSERT INTO paid (acct, amount) VALUES (2, 1.005), (1 + 1, 1.01), (3, -0.5), (4, NULL), (4, NULL), (5, ?)", 0.1)
-		e.undone("paid", "INSERT INTO paid SELECT * FROM paid WHERE acct > ?", 0)
-		e.undone("event", "INSERT INTO event (n) VALUES (1), (1)")
-		e.undone("event", "INSERT INTO event (n, at) VALUES (1, CURRENT_TIMESTAMP), (2, ?)", time.Now())
-		e.undone("event", "INSERT INTO event (n) SELECT acct FROM paid")
+		e.requireUndone("paid", "INSERT INTO paid (acct, amount) VALUES (2, 1.005), (1 + 1, 1.01), (3, -0.5), (4, NULL), (4, NULL), (5, ?)", 0.1)
+		e.requireUndone("paid", "INSERT INTO paid SELECT * FROM paid WHERE acct > ?", 0)
+		e.requireUndone("event", "INSERT INTO event (n) VALUES (1), (1)")
+		e.requireUndone("event", "INSERT INTO event (n, at) VALUES (1, CURRENT_TIMESTAMP), (2, ?)", time.Now())
+		e.requireUndone("event", "INSERT INTO event (n) SELECT acct FROM paid")
 		many := "INSERT INTO paid VALUES (1, 1, 'a')"
 		for i := range 300 {
 			many += fmt.Sprintf(", (%d, 1, 'A')", i%250)
 		}
-		e.undone("paid", many)
+		e.requireUndone("paid", many)
 		if e.dialect != schema.SQLite {
 			e.run("ALTER TABLE event ALTER n SET DEFAULT 7")
-			e.undone("event", "INSERT INTO event (at) VALUES (DEFAULT)")
+			e.requireUndone("event", "INSERT INTO event (at) VALUES (DEFAULT)")
 		}
 		if e.dialect == schema.MySQL {
 			e.run("CREATE TABLE counted (id INT AUTO_INCREMENT, n INT, KEY (id))")
 			e.run("INSERT INTO counted (n) VALUES (1)")
-			e.undone("counted", "INSERT INTO counted (n) VALUES (1), (1)")
-			e.undone("counted", "INSERT INTO counted VALUES (1, 1)")
-			e.undone("paid", "INSERT INTO paid SET amount = RAND() * 100, note = LEFT(UUID(), 8) ON DUPLICATE KEY UPDATE acct = acct")
-			e.undone("paid", "INSERT IGNORE INTO paid VALUES ()")
+			e.requireUndone("counted", "INSERT INTO counted (n) VALUES (1), (1)")
+			e.requireUndone("counted", "INSERT INTO counted VALUES (1, 1)")
+			e.requireUndone("paid", "INSERT INTO paid SET amount = RAND() * 100, note = LEFT(UUID(), 8) ON DUPLICATE KEY UPDATE acct = acct")
+			e.requireUndone("paid", "INSERT IGNORE INTO paid VALUES ()")
 		} else {
-			e.undone("paid", "INSERT INTO paid VALUES (1, 1, 'a') ON CONFLICT DO NOTHING RETURNING acct")
+			e.requireUndone("paid", "INSERT INTO paid VALUES (1, 1, 'a') ON CONFLICT DO NOTHING RETURNING acct")
 		}
 		if e.dialect == schema.PostgreSQL {
-			e.undone("paid", "WITH made AS (INSERT INTO event (n) VALUES (1), (1) RETURNING n) INSERT INTO paid (acct) TABLE made")
-			assert.Empty(t, e.sorted("event"))
+			e.requireUndone("paid", "WITH made AS (INSERT INTO event (n) VALUES (1), (1) RETURNING n) INSERT INTO paid (acct) TABLE made")
+			assert.Empty(t, e.sortedRows("event"))
 		}
 		if skip := map[string]string{"MariaDB": "IGNORE", "SQLite": "OR IGNORE"}[path.Base(t.Name())]; skip != "" {
 			e.run("CREATE TABLE tagged (n INT UNIQUE)")
 			e.run("INSERT INTO tagged VALUES (1)")
-			e.undone("tagged", "INSERT "+skip+" INTO tagged VALUES (1), (2), (2), (NULL)")
+			e.requireUndone("tagged", "INSERT "+skip+" INTO tagged VALUES (1), (2), (2), (NULL)")
 		}
 
 		ctx, x := e.global()
@@ -133,7 +133,7 @@ func TestEqualRowsOfConcurrentTransactions(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		assert.Len(t, e.sorted("paid"), 2)
+		assert.Len(t, e.sortedRows("paid"), 2)
 	})
 }
 
@@ -186,10 +186,10 @@ func TestRowsWithoutAKeyAreComparedExactly(t *testing.T) {
 			values := columns[e.dialect][declared]
 			e.run("CREATE TABLE " + table + " (v " + declared + ")")
 			all := "INSERT INTO " + table + " VALUES (" + strings.Join(values, "), (") + ")"
-			e.undone(table, all)
+			e.requireUndone(table, all)
 			e.run(all)
 			for _, v := range values {
-				e.undone(table, "INSERT INTO "+table+" VALUES ("+v+")")
+				e.requireUndone(table, "INSERT INTO "+table+" VALUES ("+v+")")
 			}
 		}
 	})
@@ -232,7 +232,7 @@ func TestValuesThatMySQLConverts(t *testing.T) {
 						case listedForOtherColumn:
 							err = nil // This value may be refused.
 						}
-						if left := e.sorted(table); err != nil || len(left) > 0 {
+						if left := e.sortedRows(table); err != nil || len(left) > 0 {
 							t.Errorf("%s, %T %#[2]v: %q left: %v", declared, v, left, err)
 							e.run("DELETE FROM " + table)
 						}
@@ -255,6 +255,6 @@ func TestInsertsWithoutAKeyThatMySQLCannotDescribe(t *testing.T) {
 		ctx, _ := e.global()
 		_, err := e.db.ExecContext(ctx, "INSERT INTO "+rest)
 		assert.ErrorContains(t, err, "primary key", rest)
-		assert.Empty(t, e.sorted(strings.Fields(rest)[0]), rest)
+		assert.Empty(t, e.sortedRows(strings.Fields(rest)[0]), rest)
 	}
 }

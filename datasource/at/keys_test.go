@@ -39,21 +39,21 @@ func openMySQL(t *testing.T, dsn string, s settings, ddl []string) *env {
 	return open(t, schema.MySQL, inner, plain, s, ddl)
 }
 
-// sorted returns a table's rows as sorted lines, so that they can be compared regardless of their order.
-func (e *env) sorted(table string) []string {
+// sortedRows returns a table's rows as sorted lines, so that they can be compared regardless of their order.
+func (e *env) sortedRows(table string) []string {
 	e.t.Helper()
 	return slices.Sorted(strings.Lines(e.dump("SELECT * FROM " + table)))
 }
 
-// undone runs a statement that must change a table, rolls it back, and checks that the table is restored.
-func (e *env) undone(table, statement string, args ...any) {
+// requireUndone runs a statement that must change a table, rolls it back, and checks that the table is restored.
+func (e *env) requireUndone(table, statement string, args ...any) {
 	e.t.Helper()
-	before := e.sorted(table)
+	before := e.sortedRows(table)
 	ctx, x := e.global()
 	e.exec(ctx, statement, args...)
-	require.NotEqual(e.t, before, e.sorted(table), statement)
+	require.NotEqual(e.t, before, e.sortedRows(table), statement)
 	e.tc.rollback(x)
-	require.Equal(e.t, before, e.sorted(table), statement)
+	require.Equal(e.t, before, e.sortedRows(table), statement)
 }
 
 func (e *env) fails(ctx context.Context, want error, statement string, args ...any) {
@@ -63,9 +63,9 @@ func (e *env) fails(ctx context.Context, want error, statement string, args ...a
 }
 
 func TestKeysWithSeparators(t *testing.T) {
-	onEachServer(t, hurried, []string{"CREATE TABLE sku (code VARCHAR(40) PRIMARY KEY, n INT)"}, func(t *testing.T, e *env) {
+	onEachServer(t, shortLockWaits, []string{"CREATE TABLE sku (code VARCHAR(40) PRIMARY KEY, n INT)"}, func(t *testing.T, e *env) {
 		for _, code := range []string{"red,XL", "a;b:c", ",", ""} {
-			e.undone("sku", "INSERT INTO sku VALUES (?, 1)", code)
+			e.requireUndone("sku", "INSERT INTO sku VALUES (?, 1)", code)
 			e.run("INSERT INTO sku VALUES (?, 1)", code)
 			ctx, x := e.global()
 			e.exec(ctx, "UPDATE sku SET n = 2 WHERE code = ?", code)
@@ -73,8 +73,8 @@ func TestKeysWithSeparators(t *testing.T) {
 			e.fails(other, rm.ErrLockConflict, "DELETE FROM sku")
 			e.tc.rollback(x)
 		}
-		e.undone("sku", "UPDATE sku SET n = 2")
-		e.undone("sku", "DELETE FROM sku")
+		e.requireUndone("sku", "UPDATE sku SET n = 2")
+		e.requireUndone("sku", "DELETE FROM sku")
 	})
 }
 
@@ -84,10 +84,10 @@ var link = []string{
 }
 
 func TestAUniqueIndexAsTheKey(t *testing.T) {
-	onEachServer(t, hurried, link, func(t *testing.T, e *env) {
-		e.undone("link", "INSERT INTO link VALUES (2, 1, 3, 1), (2, 2, 4, NULL)")
-		e.undone("link", "UPDATE link SET n = b")
-		e.undone("link", "DELETE FROM link WHERE b = 2")
+	onEachServer(t, shortLockWaits, link, func(t *testing.T, e *env) {
+		e.requireUndone("link", "INSERT INTO link VALUES (2, 1, 3, 1), (2, 2, 4, NULL)")
+		e.requireUndone("link", "UPDATE link SET n = b")
+		e.requireUndone("link", "DELETE FROM link WHERE b = 2")
 
 		ctx, x := e.global()
 		e.fails(ctx, at.ErrPrimaryKeyChanged, "UPDATE link SET a = a + 1")
@@ -113,7 +113,7 @@ func TestAUniqueIndexAsTheKey(t *testing.T) {
 }
 
 func TestAMigrationGivesATableAnotherKey(t *testing.T) {
-	onEachServer(t, hurried, nil, func(t *testing.T, e *env) {
+	onEachServer(t, shortLockWaits, nil, func(t *testing.T, e *env) {
 		migrations := []string{"CREATE UNIQUE INDEX better ON link (c)"}
 		if e.dialect != schema.SQLite {
 			migrations = append(migrations, "ALTER TABLE link ADD PRIMARY KEY (b, a)", "ALTER TABLE link ADD id SERIAL PRIMARY KEY")
@@ -121,14 +121,14 @@ func TestAMigrationGivesATableAnotherKey(t *testing.T) {
 		for i, migration := range migrations {
 			e.run(link[0])
 			e.run(link[1])
-			first := e.again(hurried)
+			first := e.reopen(shortLockWaits)
 			ctx, x := first.global()
 			first.exec(ctx, "UPDATE link SET c = 7 WHERE b = 1")
 			first.exec(ctx, "INSERT INTO link VALUES (3, 3, 3, 3)")
 			e.run(migration)
 
 			// The second data source also takes over phase two.
-			second := e.again(settings{config: func(c *at.Config) { hurried.config(c); c.Coordinator = first.tc }})
+			second := e.reopen(settings{config: func(c *at.Config) { shortLockWaits.config(c); c.Coordinator = first.tc }})
 			other, _ := first.global()
 			second.fails(other, rm.ErrLockConflict, "DELETE FROM link WHERE b = 1")
 			if i < 2 {
@@ -153,7 +153,7 @@ func TestIndexesThatAreNoKeys(t *testing.T) {
 func TestKeysFromColumnDefaults(t *testing.T) {
 	ddl := []string{"CREATE TABLE seen (n INT, since TIMESTAMP DEFAULT CURRENT_TIMESTAMP, PRIMARY KEY (n, since))"}
 	onEachServer(t, settings{}, ddl, func(t *testing.T, e *env) {
-		e.undone("seen", "INSERT INTO seen (n) VALUES (1), (?)", 2)
+		e.requireUndone("seen", "INSERT INTO seen (n) VALUES (1), (?)", 2)
 		if strings.Contains(t.Name(), "oldest") {
 			return // The oldest MySQL supports no other computed defaults.
 		}
@@ -173,7 +173,7 @@ func TestKeysFromColumnDefaults(t *testing.T) {
 				"INSERT INTO doc (v) VALUES (1) ON CONFLICT DO NOTHING")
 		}
 		for _, statement := range statements {
-			e.undone("doc", statement)
+			e.requireUndone("doc", statement)
 		}
 	})
 }

@@ -81,7 +81,7 @@ func TestASingleStatementGivesUp(t *testing.T) {
 		assert.Equal(t, "10\n", e.dump("SELECT n FROM stock WHERE id = 1"))
 		assert.Empty(t, e.tc.branchesOf(x))
 		assert.Equal(t, "0", e.undoRows())
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -100,7 +100,7 @@ func TestAnExplicitTransactionHoldsOn(t *testing.T) {
 		if e.dialect == schema.SQLite {
 			require.ErrorIs(t, err, rm.ErrLockConflict)
 			assert.EqualValues(t, 1, attempts.Load())
-			e.clean("stock")
+			e.requireClean("stock")
 			return
 		}
 		require.NoError(t, err)
@@ -140,7 +140,7 @@ func TestAnExplicitTransactionGivesUp(t *testing.T) {
 			}
 			assert.Equal(t, "10\n", e.dump("SELECT n FROM stock WHERE id = 1"))
 			assert.Equal(t, "0", e.undoRows())
-			e.clean("stock")
+			e.requireClean("stock")
 		})
 	})
 }
@@ -157,7 +157,7 @@ func TestADeadlockOfGlobalTransactionsIsToldAtOnce(t *testing.T) {
 		require.ErrorIs(t, err, rm.ErrLockConflict)
 		require.ErrorContains(t, err, "T1 waits for T2")
 		assert.Equal(t, "10\n", e.dump("SELECT n FROM stock WHERE id = 1"))
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -176,7 +176,7 @@ func TestRegistrationFails(t *testing.T) {
 		require.ErrorIs(t, tx.Commit(), rm.ErrUnavailable)
 		assert.Equal(t, before, e.dump(allStock))
 		assert.Equal(t, "0", e.undoRows())
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -214,7 +214,7 @@ func TestCancellation(t *testing.T) {
 			e.exec(again, "UPDATE stock SET n = 0 WHERE id = 1")
 			e.tc.rollback(y)
 			assert.Equal(t, before, e.dump(allStock))
-			e.clean("stock")
+			e.requireClean("stock")
 		})
 	})
 }
@@ -232,7 +232,7 @@ func TestCancellationOfAnExplicitTransaction(t *testing.T) {
 		cancel()
 		require.Error(t, tx.Commit())
 		assert.Empty(t, e.tc.branchesOf(x))
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -252,7 +252,7 @@ func TestCancellationWhileTheDatabaseBlocks(t *testing.T) {
 		require.NoError(t, blocker.Rollback())
 		again, _ := e.global()
 		e.exec(again, "UPDATE stock SET n = 0 WHERE id = 1")
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -301,7 +301,7 @@ func TestADeadlockEndsTheTransaction(t *testing.T) {
 			assert.Empty(t, e.tc.branchesOf(x))
 			assert.Equal(t, before, e.dump(allStock))
 		})
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 

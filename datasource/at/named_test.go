@@ -58,12 +58,12 @@ func TestRoundTripsDoNotGrowWithTheMissedValues(t *testing.T) {
 		"INSERT INTO coupon VALUES " + strings.Join(rows, ", "),
 	}, tally...), func(t *testing.T, e *env) {
 		connector, w := e.countedUser("ALL")
-		service := e.again(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return connector }})
+		service := e.reopen(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return connector }})
 		for condition, values := range map[string][]string{"code IN": codes, "shop = 1 AND serial IN": serials} {
 			inEachPosition(func(position string, earlier []string) {
 				trips := func(n int, expected int64) int64 {
 					where := condition + " (" + strings.Join(values[:n], ", ") + ")"
-					return w.least(expected, func() {}, func() {
+					return w.leastRoundTrips(expected, func() {}, func() {
 						require.Positive(t, service.countAfter(earlier, "UPDATE coupon SET n = 7 WHERE n = 0 AND "+where))
 					})
 				}

@@ -53,7 +53,7 @@ func TestRoundTripsWithEachKindOfArgument(t *testing.T) {
 					expected++
 				}
 			}
-			trips := w.least(expected, func() {
+			trips := w.leastRoundTrips(expected, func() {
 				e.run("DELETE FROM sale")
 				e.run("INSERT INTO sale (id, note) VALUES (-1, ''), (-2, '')")
 			}, func() {
@@ -231,14 +231,14 @@ func TestWhatHappensWhileAStatementTravels(t *testing.T) {
 	})
 }
 
-// rewriting is a network connection that replaces from with to in the data that it sends. Both must have the same
+// rewritingConn is a network connection that replaces from with to in the data that it sends. Both must have the same
 // length.
-type rewriting struct {
+type rewritingConn struct {
 	*net.TCPConn
 	from, to string
 }
 
-func (c rewriting) Write(p []byte) (int, error) {
+func (c rewritingConn) Write(p []byte) (int, error) {
 	return c.TCPConn.Write(bytes.Replace(p, []byte(c.from), []byte(c.to), 1))
 }
 
@@ -254,7 +254,7 @@ func TestAFailureBehindTheStatementLeavesNoChangeWithoutAnImage(t *testing.T) {
 					if err != nil {
 						return nil, err
 					}
-					return rewriting{conn.(*net.TCPConn), c.from, c.to}, nil
+					return rewritingConn{conn.(*net.TCPConn), c.from, c.to}, nil
 				}
 			}}, []string{"CREATE TABLE t (id INT AUTO_INCREMENT PRIMARY KEY, n INT)"}, func(t *testing.T, e *env) {
 				ctx, x := e.global()

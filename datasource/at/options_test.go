@@ -50,7 +50,7 @@ func TestImagesDoNotDependOnMySQLOptions(t *testing.T) {
 
 func TestRollbackOfAWriterWithAnotherEncoding(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE city (name text PRIMARY KEY)", "INSERT INTO city VALUES ('KÃ¶ln')")
-	writer := e.again(settings{wrap: func(driver.Connector) driver.Connector { return postgresConnector{e.dsn + "&client_encoding=LATIN1"} }})
+	writer := e.reopen(settings{wrap: func(driver.Connector) driver.Connector { return postgresConnector{e.dsn + "&client_encoding=LATIN1"} }})
 	ctx, x := writer.global()
 	writer.exec(ctx, "DELETE FROM city")
 	_, err := e.connector.Resource().Rollback(t.Context(), writer.tc.branchesOf(x)[0])
@@ -60,7 +60,7 @@ func TestRollbackOfAWriterWithAnotherEncoding(t *testing.T) {
 
 func TestRollbackByAServiceWithAnotherEncoding(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE city (name text PRIMARY KEY)", "INSERT INTO city VALUES ('Köln')")
-	latin := e.again(settings{wrap: func(driver.Connector) driver.Connector { return postgresConnector{e.dsn + "&client_encoding=LATIN1"} }})
+	latin := e.reopen(settings{wrap: func(driver.Connector) driver.Connector { return postgresConnector{e.dsn + "&client_encoding=LATIN1"} }})
 	ctx, _ := latin.global()
 	_, err := latin.db.ExecContext(ctx, "DELETE FROM city")
 	require.Error(t, err, "its image would not be UTF-8")

@@ -165,7 +165,7 @@ func TestOutsideWriterIsNotBlamedForATrigger(t *testing.T) {
 func TestOutsideWriterChangesOtherColumns(t *testing.T) {
 	const reprice = "UPDATE goods SET price = 6"
 	onEachDatabase(t, enforcingKeys, goods, func(t *testing.T, e *env) {
-		lenient := e.again(settings{config: comparingChanged})
+		lenient := e.reopen(settings{config: comparingChanged})
 		for name, c := range map[string]struct {
 			branch, outside string
 			helps           bool
@@ -215,7 +215,7 @@ func TestOutsideWriterStopsAnOlderRecord(t *testing.T) {
 	e.resetGoods()
 	b := e.branchThenOutside(sellOne, viewGoods)
 	e.run(`UPDATE undo_log SET rollback_info = CAST(replace(CAST(rollback_info AS TEXT), ',"set":["n"]', '') AS BLOB)`)
-	for _, e := range []*env{e, e.again(settings{})} {
+	for _, e := range []*env{e, e.reopen(settings{})} {
 		_, stopped := e.rollBackWith(b)
 		require.Contains(t, stopped, "column views")
 		require.NotContains(t, stopped, "CompareChangedOnly")
@@ -232,6 +232,6 @@ func TestOutsideWriterKeepsItsTimeOfUpdate(t *testing.T) {
 		e.rollsBackQuietly(e.branchThenOutside("UPDATE goods SET n = 7;"+sellOne, viewGoods+", seen = '2030-01-01' WHERE id = 1"))
 		require.Equal(t, "100|1|2030-01-01 00:00:00.000\n100|0|2001-01-01 00:00:00.000\n",
 			e.dump("SELECT n, views, CAST(seen AS CHAR) FROM goods ORDER BY id"))
-		e.again(settings{}).rollsBackQuietly(e.branchThenOutside("UPDATE goods SET seen = NOW()", viewGoods), ext.BranchChecked)
+		e.reopen(settings{}).rollsBackQuietly(e.branchThenOutside("UPDATE goods SET seen = NOW()", viewGoods), ext.BranchChecked)
 	})
 }

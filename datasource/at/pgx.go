@@ -14,10 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// ofPgx returns the pgx connection underneath a driver's connection, or nil if the driver is not pgx.
-func ofPgx(inner driver.Conn) (found *pgx.Conn) {
-	_ = wrap.Lend(context.Background(), inner, func(own any) error { // Lend cannot fail here
-		if c, ok := own.(interface{ Conn() *pgx.Conn }); ok {
+// underlyingPgxConn returns the pgx connection underneath a driver's connection, or nil if the driver is not pgx.
+func underlyingPgxConn(inner driver.Conn) (found *pgx.Conn) {
+	_ = wrap.Lend(context.Background(), inner, func(raw any) error { // Lend cannot fail here
+		if c, ok := raw.(interface{ Conn() *pgx.Conn }); ok {
 			found = c.Conn()
 		}
 		return nil
@@ -28,13 +28,13 @@ func ofPgx(inner driver.Conn) (found *pgx.Conn) {
 // takePgxOptions removes pgx's options from the start of r.Args, and applies them as pgx would. Options are arguments
 // that have no placeholder. Some options, such as pgx.NamedArgs, rewrite r.SQL.
 func (c *innerConn) takePgxOptions(ctx context.Context, r *exec.Request) (err error) {
-	c.mode = nil
+	c.execMode = nil
 	var rewriter pgx.QueryRewriter
 options:
 	for ; c.pgx != nil && len(r.Args) > 0; r.Args = r.Args[1:] {
 		switch v := r.Args[0].(type) {
 		case pgx.QueryExecMode:
-			c.mode = []driver.NamedValue{{Ordinal: 1, Value: v}}
+			c.execMode = []driver.NamedValue{{Ordinal: 1, Value: v}}
 		case pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
 			// Result formats are ignored, because database/sql returns the same values in every format.
 		case pgx.QueryRewriter:
@@ -52,17 +52,17 @@ options:
 	return nil
 }
 
-// withMode prepends the application's pgx.QueryExecMode to args, so that AT's statements run in the same mode.
-func (c *innerConn) withMode(args []driver.NamedValue) []driver.NamedValue {
-	if c.mode == nil {
+// withExecMode prepends the application's pgx.QueryExecMode to args, so that AT's statements run in the same mode.
+func (c *innerConn) withExecMode(args []driver.NamedValue) []driver.NamedValue {
+	if c.execMode == nil {
 		return args
 	}
-	return slices.Concat(c.mode, args)
+	return slices.Concat(c.execMode, args)
 }
 
-// inBinary prepends an option that makes pgx fetch an unprepared query's results in binary format, as it does for a
+// withBinaryResults prepends an option that makes pgx fetch an unprepared query's results in binary format, as it does for a
 // prepared statement.
-func inBinary(args []driver.NamedValue) []driver.NamedValue {
+func withBinaryResults(args []driver.NamedValue) []driver.NamedValue {
 	return slices.Insert(args, 0, driver.NamedValue{Ordinal: 1, Value: pgx.QueryExecModeDescribeExec})
 }
 
@@ -83,6 +83,6 @@ func (c *innerConn) withPgxTypes(rows *wrap.KeptRows) driver.Rows {
 
 // tracesQueriesOnly reports whether a tracer would miss the application's statements in a batch.
 func tracesQueriesOnly(tracer pgx.QueryTracer) bool {
-	_, batches := tracer.(pgx.BatchTracer)
-	return tracer != nil && !batches
+	_, tracesBatches := tracer.(pgx.BatchTracer)
+	return tracer != nil && !tracesBatches
 }

@@ -100,7 +100,7 @@ func TestAnUpsertWhoseTriggerUpdatesRows(t *testing.T) {
 		config: func(c *at.Config) { c.TrustedTriggers = "stock.*" },
 	}, append(ddl, "CREATE TRIGGER counted AFTER INSERT ON stock FOR EACH ROW UPDATE tally SET n = n + 1"), func(t *testing.T, e *env) {
 		assert.NoError(t, upsertAlone(e, sql.LevelReadCommitted, unguardedUpserts[1], false))
-		alone := e.again(settings{
+		alone := e.reopen(settings{
 			wrap:   func(driver.Connector) driver.Connector { return exhaustibleServer(e.inner.(*exhaustible).Connector) },
 			config: func(c *at.Config) { c.TrustedTriggers = "stock.*" },
 		})

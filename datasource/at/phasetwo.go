@@ -20,7 +20,7 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 	if ext.LocksOnly(b.ApplicationData) {
 		return protocol.BranchPhaseTwoCommitted, nil
 	}
-	r.budget.Watch(r.server)
+	r.budget.Watch(r.serverWatcher)
 	return r.source.UndoLog.Commit(ctx, b)
 }
 
@@ -33,7 +33,7 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 	if ext.LocksOnly(b.ApplicationData) {
 		return protocol.BranchPhaseTwoRollbacked, nil
 	}
-	r.budget.Watch(r.server)
+	r.budget.Watch(r.serverWatcher)
 	r.source.UndoLog.Forget(undolog.Key{XID: b.XID, BranchID: b.ID})
 	return r.rollbacks.Rollback(ctx, b, r.origin)
 }

@@ -105,7 +105,7 @@ func TestRollbackBeforePhaseOne(t *testing.T) {
 		assert.Equal(t, before, e.dump(allStock))
 		assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported()[0].Status)
 		assert.Equal(t, "1", e.undoRows())
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 

@@ -15,9 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
-// physical is a real connection to the database, with its cache of prepared statements. Under MaxConns, several
+// physicalConn is a real connection to the database, with its cache of prepared statements. Under MaxConns, several
 // database/sql connections take turns using it.
-type physical struct {
+type physicalConn struct {
 	// epoch counts the calls of ForgetPrepared. A statement from an earlier epoch was prepared under different session
 	// settings.
 	epoch int
@@ -46,29 +46,29 @@ type physical struct {
 	replicaCheckedAt time.Time
 }
 
-func (p *physical) ReplicaCheckedAt() *time.Time { return &p.replicaCheckedAt }
+func (p *physicalConn) ReplicaCheckedAt() *time.Time { return &p.replicaCheckedAt }
 
-func (p *physical) ForgetPrepared() {
+func (p *physicalConn) ForgetPrepared() {
 	p.CloseStatements()
 	p.epoch++
 }
 
 // HasStatements and CloseStatements implement pipeline.StatementCache.
-func (p *physical) HasStatements() bool { return len(p.prepared) > 0 }
+func (p *physicalConn) HasStatements() bool { return len(p.prepared) > 0 }
 
-func (p *physical) CloseStatements() {
+func (p *physicalConn) CloseStatements() {
 	for _, e := range p.prepared {
 		_ = e.Value.Close()
 	}
 	p.prepared = nil
 }
 
-func (p *physical) close() error {
+func (p *physicalConn) close() error {
 	p.ForgetPrepared()
 	return p.conn.Close()
 }
 
-func (p *physical) reset(ctx context.Context) error {
+func (p *physicalConn) reset(ctx context.Context) error {
 	if r, ok := p.conn.(driver.SessionResetter); ok {
 		return r.ResetSession(ctx)
 	}
@@ -82,22 +82,22 @@ type connPool struct {
 
 	mu    sync.Mutex
 	inUse int
-	idle  []*physical
+	idle  []*physicalConn
 	// holderQueue and otherQueue are FIFO queues of callers that wait for a slot. holderQueue has the transactions that
 	// hold global locks. It is served first, because other transactions may be waiting for those locks.
-	urgent, others []chan *physical
+	holderQueue, otherQueue []chan *physicalConn
 }
 
 // get waits for a free slot, and returns the slot's connection. That may be nil, broken, or owned by another
 // database/sql connection; the caller must then open a new one. The caller returns the slot with put.
-func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physical, error) {
+func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physicalConn, error) {
 	p.mu.Lock()
 	if p.inUse < p.limit {
 		defer p.mu.Unlock()
-		found := p.takeIdle(func(c *physical) bool { return c.owner == nil })
+		found := p.takeIdle(func(c *physicalConn) bool { return c.owner == nil })
 		// Take a session that another connection owns only if there is no room to open a new one.
 		if found == nil && p.inUse+len(p.idle) == p.limit {
-			found = p.takeIdle(func(*physical) bool { return true })
+			found = p.takeIdle(func(*physicalConn) bool { return true })
 		}
 		if found == nil {
 			p.inUse++ // takeIdle has counted the slot in the other cases.
@@ -106,12 +106,12 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 	}
 
 	// All slots are in use, so wait for put to hand one over.
-	turn := make(chan *physical, 1)
-	queue := &p.others
+	handoff := make(chan *physicalConn, 1)
+	queue := &p.otherQueue
 	if holdsRows {
-		queue = &p.urgent
+		queue = &p.holderQueue
 	}
-	*queue = append(*queue, turn)
+	*queue = append(*queue, handoff)
 	p.mu.Unlock()
 	done := ctx.Done() // Call Done before connwait.Start, because Done may clear the record of an earlier wait.
 	if holdsRows {
@@ -119,30 +119,30 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 		defer connwait.Stop(xid)
 	}
 	select {
-	case c := <-turn:
+	case c := <-handoff:
 		return c, nil
 	case <-done:
 	}
 
 	// ctx has ended. Leave the queue, and return the slot if put has handed one over in the meantime.
 	p.mu.Lock()
-	*queue = slices.DeleteFunc(*queue, func(c chan *physical) bool { return c == turn })
+	*queue = slices.DeleteFunc(*queue, func(c chan *physicalConn) bool { return c == handoff })
 	p.mu.Unlock()
-	if len(turn) > 0 {
-		p.put(<-turn)
+	if len(handoff) > 0 {
+		p.put(<-handoff)
 	}
 	return nil, fmt.Errorf("wait for one of the %d connections that MaxConns allows: %w", p.limit, ctx.Err())
 }
 
 // take claims a matching idle connection and its slot, without waiting. It returns nil if there is none.
-func (p *connPool) take(match func(*physical) bool) *physical {
+func (p *connPool) take(match func(*physicalConn) bool) *physicalConn {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.takeIdle(match)
 }
 
 // takeIdle is like take, but the caller must hold mu.
-func (p *connPool) takeIdle(match func(*physical) bool) *physical {
+func (p *connPool) takeIdle(match func(*physicalConn) bool) *physicalConn {
 	for i, c := range slices.Backward(p.idle) {
 		if match(c) {
 			p.idle = slices.Delete(p.idle, i, i+1)
@@ -154,7 +154,7 @@ func (p *connPool) takeIdle(match func(*physical) bool) *physical {
 }
 
 // put returns a slot to the pool, or hands it to the first waiter. c is the slot's connection, or nil if it has none.
-func (p *connPool) put(c *physical) {
+func (p *connPool) put(c *physicalConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c != nil && c.retired() {
@@ -163,7 +163,7 @@ func (p *connPool) put(c *physical) {
 		c = nil
 		p.mu.Lock()
 	}
-	for _, queue := range []*[]chan *physical{&p.urgent, &p.others} {
+	for _, queue := range []*[]chan *physicalConn{&p.holderQueue, &p.otherQueue} {
 		if len(*queue) > 0 {
 			(*queue)[0] <- c
 			*queue = (*queue)[1:]
@@ -177,7 +177,7 @@ func (p *connPool) put(c *physical) {
 }
 
 // retired reports whether p must be closed, because database/sql has closed its opener or its owner.
-func (p *physical) retired() bool {
+func (p *physicalConn) retired() bool {
 	if p.opener.closed.Load() {
 		return true
 	}
@@ -188,7 +188,7 @@ func (p *physical) retired() bool {
 // put.
 func (p *connPool) closeRetired() {
 	for {
-		c := p.take((*physical).retired)
+		c := p.take((*physicalConn).retired)
 		if c == nil {
 			return
 		}

@@ -48,7 +48,7 @@ func (c translating) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return translatingConn{inner.(able)}, nil
+	return translatingConn{inner.(fullConn)}, nil
 }
 
 func (c translating) Close() error {
@@ -59,7 +59,7 @@ func (c translating) Close() error {
 }
 
 // fullConn combines the driver interfaces that the connections of both AT and pgx implement.
-type able interface {
+type fullConn interface {
 	driver.Conn
 	driver.ConnBeginTx
 	driver.ConnPrepareContext
@@ -70,22 +70,22 @@ type able interface {
 	driver.NamedValueChecker
 }
 
-type translatingConn struct{ able }
+type translatingConn struct{ fullConn }
 
 func (c translatingConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
-	return c.able.PrepareContext(ctx, numbered(query))
+	return c.fullConn.PrepareContext(ctx, numbered(query))
 }
 
 func (c translatingConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.able.ExecContext(ctx, numbered(query), args)
+	return c.fullConn.ExecContext(ctx, numbered(query), args)
 }
 
 func (c translatingConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.able.QueryContext(ctx, numbered(query), args)
+	return c.fullConn.QueryContext(ctx, numbered(query), args)
 }
 
 func (c translatingConn) IsValid() bool {
-	v, ok := c.able.(driver.Validator)
+	v, ok := c.fullConn.(driver.Validator)
 	return !ok || v.IsValid()
 }
 

@@ -322,7 +322,7 @@ func TestPostgresSelectForUpdate(t *testing.T) {
 	require.NoError(t, err)
 	assert.EqualValues(t, 2, n)
 	assert.Empty(t, e.tc.branchesOf(x))
-	e.clean("stock")
+	e.requireClean("stock")
 }
 
 // A deadlock ends the whole transaction, including its earlier changes.
@@ -357,7 +357,7 @@ func TestPostgresDeadlocks(t *testing.T) {
 	require.NoError(t, other.Rollback())
 	assert.Empty(t, e.tc.branchesOf(x))
 	assert.Equal(t, before, e.dump(allStock))
-	e.clean("stock")
+	e.requireClean("stock")
 }
 
 // Open refuses a server whose settings would make the parser misread a statement.

@@ -124,9 +124,9 @@ type javaOnPostgres struct {
 	After  []string `json:"rows_after"`
 }
 
-// lost lists the Java branches that cannot be restored exactly, because Java's undo record lacks the necessary data.
+// unrestorableJavaBranches lists the Java branches that cannot be restored exactly, because Java's undo record lacks the necessary data.
 // The rollback returns the listed error and changes nothing.
-var lost = map[string]error{
+var unrestorableJavaBranches = map[string]error{
 	"type timetz": undo.ErrForeign,
 	"type time":   at.ErrDirty, // Java drops the fraction of a second.
 	"type money":  undo.ErrForeign,
@@ -168,7 +168,7 @@ func TestJavaBranchesOnPostgresAreUndone(t *testing.T) {
 				e.run("INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) VALUES ($1, $2, $3, $4, $5, now(), now())",
 					u.BranchID, r.XID, u.Context, record, u.Status)
 				status, err := e.connector.Resource().Rollback(t.Context(), rm.Branch{XID: r.XID, ID: u.BranchID})
-				if want := lost[r.Scenario]; want != nil {
+				if want := unrestorableJavaBranches[r.Scenario]; want != nil {
 					require.ErrorIs(t, err, want)
 					require.Equal(t, strings.Join(r.After, "\n"), rows())
 					continue

@@ -102,7 +102,7 @@ func TestRowsThatNoRollbackCouldWrite(t *testing.T) {
 		require.Empty(t, e.tc.branchesOf(x))
 	}
 	require.Equal(t, before, e.dump(all))
-	blind := e.as("GRANT ALL ON item, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER") // This user cannot read the table shop.
+	blind := e.asUser("GRANT ALL ON item, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER") // This user cannot read the table shop.
 	for _, e := range []*env{e, blind} {
 		ctx, x := e.global()
 		e.exec(ctx, "UPDATE item SET note = 'new' WHERE id IN (1, 3)")

@@ -63,7 +63,7 @@ func TestProxiesThatTakeOneStatementAtATime(t *testing.T) {
 			require.Equal(t, "4\n", e.dump("SELECT n FROM stock"))
 			e.tc.rollback(x)
 			require.Equal(t, "5\n", e.dump("SELECT n FROM stock"))
-			e.clean("stock")
+			e.requireClean("stock")
 		})
 	}
 }

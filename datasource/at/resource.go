@@ -40,19 +40,19 @@ type Resource struct {
 	budget    *connbudget.Account
 	// conns enforces MaxConns, and is nil if there is no limit.
 	conns *connPool
-	// sample is a closed driver connection, set only under MaxConns. It stands in between checkouts, to show the
+	// sampleConn is a closed driver connection, set only under MaxConns. It stands in between checkouts, to show the
 	// driver's optional interfaces and to convert arguments.
-	sample driver.Conn
+	sampleConn driver.Conn
 	// spares holds the connections that WithSpare lends.
 	spares *sidepool.Pool
 	// phaseTwoPool holds the connections of phase two.
-	pool      *sidepool.Pool
-	rollbacks *rollback.Runner
-	server    *failover.Watcher
-	closed    atomic.Bool
+	phaseTwoPool  *sidepool.Pool
+	rollbacks     *rollback.Runner
+	serverWatcher *failover.Watcher
+	closed        atomic.Bool
 	// setApplicationOnce lets SetApplicationID take effect only once, and only before open has finished. A later
 	// registration must not change origin while it is in use.
-	named sync.Once
+	setApplicationOnce sync.Once
 }
 
 var (
@@ -68,7 +68,7 @@ func (r *Resource) ID() string { return r.source.ResourceID }
 
 // SetApplicationID implements rm.ApplicationAware.
 func (r *Resource) SetApplicationID(id string) {
-	r.named.Do(func() { r.origin.Application = rollback.HashApplication(id) })
+	r.setApplicationOnce.Do(func() { r.origin.Application = rollback.HashApplication(id) })
 }
 
 // BranchType returns protocol.TypeAT.
@@ -83,17 +83,17 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := given.check(d); err != nil {
+	if err := given.validate(d); err != nil {
 		return nil, err
 	}
 	if err := d.Tables().DeclareCounters(given.Counters); err != nil {
 		return nil, err
 	}
-	return resourceOf(inner, d, given), nil
+	return buildResource(inner, d, given), nil
 }
 
 // buildResource assembles a Resource and its connection pools from the given settings, without validating them.
-func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
+func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
 	cfg := given.withDefaults()
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
 	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
@@ -133,13 +133,13 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 	pool := sidepool.New(inner, d, sidepool.Options{Budget: budget, Synced: true, Displaces: source.Side, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll})
 	spares := sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, AsApplication: true})
 	return &Resource{
-		cfg:       cfg,
-		source:    source,
-		connector: inner,
-		budget:    budget,
-		pool:      pool,
-		spares:    spares,
-		server:    new(failover.Watcher),
+		cfg:           cfg,
+		source:        source,
+		connector:     inner,
+		budget:        budget,
+		phaseTwoPool:  pool,
+		spares:        spares,
+		serverWatcher: new(failover.Watcher),
 	}
 }
 
@@ -151,7 +151,7 @@ func (r *Resource) open(ctx context.Context) error {
 	if err := r.cfg.Coordinator.RegisterResource(ctx, r); err != nil {
 		return fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err)
 	}
-	r.named.Do(func() {}) // From now on, SetApplicationID has no effect.
+	r.setApplicationOnce.Do(func() {}) // From now on, SetApplicationID has no effect.
 	s := r.source
 	s.BranchData = r.origin.ApplicationData()
 	s.StatementName = "a statement on " + protocol.HideCredentials(r.ID())
@@ -166,7 +166,7 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	if err := r.probe(ctx); err != nil {
 		return err
 	}
-	r.pool.ReadServerLimit(ctx)
+	r.phaseTwoPool.ReadServerLimit(ctx)
 	s.Watch = poolwatch.New(ctx)
 	if adapter, ok := r.connector.(interface{ ShareSource(*exec.Source) }); ok {
 		// The connector of datasource/pgx has this method.
@@ -175,15 +175,15 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	if cfg.MaxConns > 0 {
 		s.Watch.MaxConns = cfg.MaxConns
 		r.conns = &connPool{limit: cfg.MaxConns}
-		r.sample, err = r.budget.Displacing(r.connector).Connect(ctx)
+		r.sampleConn, err = r.budget.Displacing(r.connector).Connect(ctx)
 		if err != nil {
 			return err
 		}
-		_ = r.sample.Close()
+		_ = r.sampleConn.Close()
 	}
 
 	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
-	s.UndoLog, err = undolog.Open(ctx, r.pool, s.Dialect, undolog.Options{
+	s.UndoLog, err = undolog.Open(ctx, r.phaseTwoPool, s.Dialect, undolog.Options{
 		Zone: cfg.JavaZone, JavaPackage: cfg.JavaPackage, Compressor: cfg.UndoCompressor, Threshold: cfg.UndoThreshold,
 		KeepRecords: safeguards.Has(preset.KeptUndoRecords),
 		Warnings:    s.Warnings.With("resource", protocol.HideCredentials(r.ID())),
@@ -193,8 +193,8 @@ func (r *Resource) prepare(ctx context.Context) (err error) {
 	}
 	// Check the privileges once now, so that the first callers do not each have to. The error is ignored, because the
 	// first change reports a missing privilege.
-	_ = r.pool.Do(ctx, func(q *sidepool.Session) error { return s.UndoLog.CheckPrivileges(ctx, q) })
-	r.rollbacks = rollback.New(s.Dialect, r.pool, s.UndoLog, s.Dialect.Tables(), rollback.Options{
+	_ = r.phaseTwoPool.Do(ctx, func(q *sidepool.Session) error { return s.UndoLog.CheckPrivileges(ctx, q) })
+	r.rollbacks = rollback.New(s.Dialect, r.phaseTwoPool, s.UndoLog, s.Dialect.Tables(), rollback.Options{
 		CompareChangedOnly: cfg.CompareChangedOnly, Pipelined: s.Pipelining && s.Dialect.Capabilities().CountChecks,
 	})
 	r.watchServer(ctx)
@@ -206,7 +206,7 @@ func (r *Resource) probe(ctx context.Context) error {
 	if err := r.checkShardingProxy(ctx); err != nil {
 		return err
 	}
-	return r.pool.Do(ctx, func(s *sidepool.Session) error {
+	return r.phaseTwoPool.Do(ctx, func(s *sidepool.Session) error {
 		if err := r.checkSharedLocks(ctx, s); err != nil {
 			return err
 		}
@@ -234,14 +234,14 @@ func (r *Resource) probe(ctx context.Context) error {
 	})
 }
 
-// warn logs problems that do not prevent opening: a coordinator that lacks optional interfaces, counters that cannot
+// logSetupWarnings logs problems that do not prevent opening: a coordinator that lacks optional interfaces, counters that cannot
 // share their rows, schema objects that are hidden from the database user, and writes that a rollback would not undo.
-func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
+func (r *Resource) logSetupWarnings(ctx context.Context, log *slog.Logger) {
 	if missing := r.source.Optional.Missing; missing != nil {
 		log.Warn("the coordinator lacks optional interfaces of package rm, so writers may fail where they would queue for a row or share it",
 			"coordinator", fmt.Sprintf("%T", r.cfg.Coordinator), "missing", strings.Join(missing, ","), "remedy", capability.Remedy)
 	}
-	_ = r.pool.Do(ctx, func(s *sidepool.Session) error {
+	_ = r.phaseTwoPool.Do(ctx, func(s *sidepool.Session) error {
 		isSeparator := func(c rune) bool { return c == ',' || unicode.IsSpace(c) }
 		for _, name := range strings.FieldsFunc(r.cfg.Counters, isSeparator) {
 			if strings.EqualFold(name, "up") {
@@ -253,14 +253,14 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 		}
 
 		spots, err := r.source.Dialect.Tables().BlindSpots(ctx, s)
-		hidden, unread := meta.HiddenWrites(ctx, s, r.source.Dialect.ID())
+		hidden, hiddenErr := meta.HiddenWrites(ctx, s, r.source.Dialect.ID())
 		for _, write := range hidden {
 			spots = append(spots, write.Hazard())
 		}
 		for _, spot := range spots {
 			log.Warn(spot.Reason, "remedy", spot.Remedy, "resource", protocol.HideCredentials(r.ID()))
 		}
-		return errors.Join(err, unread)
+		return errors.Join(err, hiddenErr)
 	})
 }
 
@@ -284,15 +284,15 @@ func (r *Resource) checkCounter(ctx context.Context, s *sidepool.Session, name s
 func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 	caps := r.source.Dialect.Capabilities()
 	inner := &innerConn{
-		physical:           &physical{conn: absent{}},
-		checkout:           checkout{res: r, bound: map[*stmt]struct{}{}},
+		physicalConn:       &physicalConn{conn: noConn{}},
+		checkout:           checkout{res: r, preparedStmts: map[*stmt]struct{}{}},
 		prefersPrepared:    caps.Embedded,
-		textRounds:         caps.TextRounds,
+		textRoundsFloats:   caps.TextRounds,
 		statefulStatements: caps.StatefulStatements,
 	}
 	r.source.Watch.Open.Add(1)
 	if r.conns == nil {
-		inner.physical, err = inner.dial(ctx)
+		inner.physicalConn, err = inner.dial(ctx)
 		if err != nil {
 			r.source.Watch.Open.Add(-1)
 			return nil, err
@@ -304,11 +304,11 @@ func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 func (r *Resource) close() error {
 	r.budget.Leave()
 	if r.rollbacks != nil {
-		var deleting sync.WaitGroup
-		deleting.Go(r.source.UndoLog.Close) // UndoLog.Close may hang, and that must not delay cancelling the rollbacks.
-		deleting.Go(r.server.Close)
+		var closing sync.WaitGroup
+		closing.Go(r.source.UndoLog.Close) // UndoLog.Close may hang, and that must not delay cancelling the rollbacks.
+		closing.Go(r.serverWatcher.Close)
 		r.rollbacks.Close()
-		deleting.Wait()
+		closing.Wait()
 	}
-	return errors.Join(r.source.Side.Close(), r.spares.Close(), r.pool.Close())
+	return errors.Join(r.source.Side.Close(), r.spares.Close(), r.phaseTwoPool.Close())
 }

@@ -18,11 +18,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// as opens the database as a new user with the given grants, in which USER stands for the user's name.
-func (e *env) as(grants ...string) *env {
+// asUser opens the database as a new user with the given grants, in which USER stands for the user's name.
+func (e *env) asUser(grants ...string) *env {
 	e.t.Helper()
 	inner := e.user(grants...)
-	return e.again(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return inner }})
+	return e.reopen(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return inner }})
 }
 
 // user creates a database user with the given grants, and returns a connector for that user.
@@ -113,7 +113,7 @@ func TestMissingRightsAreNamed(t *testing.T) {
 			{[]string{strings.Replace(undoLog, ", DELETE", "", 1), "GRANT SELECT, INSERT, UPDATE, DELETE ON stock TO USER"},
 				map[string]string{"INSERT": "table undo_log: the user", "UPDATE": "lacks the right DELETE", "DELETE": "undo_log"}},
 		} {
-			limited := e.as(c.grants...)
+			limited := e.asUser(c.grants...)
 			for verb, statement := range statements {
 				if strings.Contains(c.grants[1], verb) || c.refused[verb] != "" {
 					ctx, x := limited.global()
@@ -143,7 +143,7 @@ func TestColumnsThatMayNotBeRead(t *testing.T) {
 	grants := []string{"GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER", "GRANT SELECT (id, n), INSERT, UPDATE, DELETE ON stock TO USER"}
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
 		before := e.dump(allStock)
-		limited := e.as(grants...)
+		limited := e.asUser(grants...)
 		ctx, x := limited.global()
 		limited.exec(ctx, "UPDATE stock SET n = 0 WHERE id = 1")
 		limited.exec(ctx, "INSERT INTO stock (id, n, note) VALUES (9, 9, 'new')")
@@ -158,7 +158,7 @@ func TestColumnsThatMayNotBeRead(t *testing.T) {
 	t.Run("PostgreSQL", func(t *testing.T) {
 		e := onPostgres(t, settings{}, stock...)
 		for _, missing := range []string{"SELECT", "USAGE"} {
-			limited := e.as(grants...)
+			limited := e.asUser(grants...)
 			ctx, _ := limited.global()
 			_, err := limited.db.ExecContext(ctx, "UPDATE stock SET n = 0")
 			require.ErrorIs(t, err, sqlparse.ErrUnsupported)
@@ -171,7 +171,7 @@ func TestColumnsThatMayNotBeRead(t *testing.T) {
 // A privilege that is granted after a refusal takes effect at once.
 func TestGrantedRightsCount(t *testing.T) {
 	e := onPostgres(t, settings{}, stock...)
-	limited := e.as("GRANT SELECT, INSERT, UPDATE ON stock TO USER", "GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+	limited := e.asUser("GRANT SELECT, INSERT, UPDATE ON stock TO USER", "GRANT SELECT, INSERT, UPDATE, DELETE ON undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
 	ctx, x := limited.global()
 	_, err := limited.db.ExecContext(ctx, "INSERT INTO stock (id, n) VALUES (9, 9)")
 	require.ErrorIs(t, err, sqlparse.ErrUnsupported)
@@ -193,7 +193,7 @@ func TestRowLevelSecurity(t *testing.T) {
 		"CREATE TABLE hidden (id INT PRIMARY KEY)", "ALTER TABLE hidden ENABLE ROW LEVEL SECURITY",
 		"CREATE POLICY computed ON hidden USING (current_setting('app.' || id) = 'x')")
 	before := e.dump("SELECT * FROM bill ORDER BY id")
-	limited := e.as("GRANT ALL ON ALL TABLES IN SCHEMA public TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+	limited := e.asUser("GRANT ALL ON ALL TABLES IN SCHEMA public TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
 	ctx, x := limited.global()
 	for tenant, id := range map[string]int{"a": 3, "b": 4} {
 		tx, err := limited.db.BeginTx(ctx, nil)
@@ -243,7 +243,7 @@ func TestRowsThatReferUnseenAreKept(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			e := onPostgres(t, settings{}, append([]string{"CREATE TABLE parent" + columns + "CASCADE)"}, c.ddl...)...)
-			limited := e.as("GRANT ALL ON parent, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+			limited := e.asUser("GRANT ALL ON parent, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
 			ctx, x := limited.global()
 			limited.exec(ctx, "INSERT INTO parent VALUES (1, NULL), (2, 1)")
 			e.run("INSERT INTO " + c.child + " VALUES (7, 2)")
@@ -264,7 +264,7 @@ func TestUnseenRowsWithoutStatistics(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE parent (id INT PRIMARY KEY)",
 		"CREATE TABLE child (id INT PRIMARY KEY, parent INT REFERENCES parent ON DELETE CASCADE)")
 	e.run("ALTER DATABASE " + strings.TrimSpace(e.dump("SELECT quote_ident(current_database())")) + " SET track_counts = off")
-	limited := e.as("GRANT ALL ON parent, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+	limited := e.asUser("GRANT ALL ON parent, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
 	ctx, x := limited.global()
 	limited.exec(ctx, "INSERT INTO parent VALUES (1)")
 	e.run("INSERT INTO child VALUES (7, 1)")
@@ -281,7 +281,7 @@ func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
 		"INSERT INTO child VALUES (7, 1)",
 	}, func(t *testing.T, e *env) {
 		const all = "GRANT SELECT, INSERT, UPDATE, DELETE ON "
-		limited := e.as(all+"undo_log TO USER", all+"parent TO USER", all+"child TO USER")
+		limited := e.asUser(all+"undo_log TO USER", all+"parent TO USER", all+"child TO USER")
 		ctx, x := limited.global()
 		limited.exec(ctx, "DELETE FROM parent WHERE id = 1")
 		require.Empty(t, e.dump("SELECT * FROM child"))
@@ -292,7 +292,7 @@ func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
 			return
 		}
 		// Any privilege on the table reveals its definition, but a rollback could not read its rows.
-		limited = e.as(all+"undo_log TO USER", all+"parent TO USER", "GRANT INSERT ON child TO USER")
+		limited = e.asUser(all+"undo_log TO USER", all+"parent TO USER", "GRANT INSERT ON child TO USER")
 		ctx, x = limited.global()
 		limited.exec(ctx, "UPDATE parent SET n = 1 WHERE id = 1")
 		for _, statement := range []string{"DELETE FROM parent WHERE id = 1", "INSERT INTO parent VALUES (3, 0)"} {

@@ -45,7 +45,7 @@ func newTenancy(t *testing.T) *tenancy {
 		}
 		return err
 	}))
-	y.env = e.again(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return connector }})
+	y.env = e.reopen(settings{asWritten: true, wrap: func(driver.Connector) driver.Connector { return connector }})
 	y.db.SetMaxOpenConns(1)
 	t.Cleanup(func() { e.in(t) })
 	return y
@@ -67,8 +67,8 @@ func (y *tenancy) reset(t *testing.T, ddl string) (rows string) {
 
 func (y *tenancy) split(script string) []string { return strings.Split(y.names.Replace(script), "; ") }
 
-// attempt rolls back the only branch of a transaction.
-func (e *env) attempt(xid string) (protocol.BranchStatus, error) {
+// tryRollback rolls back the only branch of a transaction.
+func (e *env) tryRollback(xid string) (protocol.BranchStatus, error) {
 	return e.connector.Resource().Rollback(e.t.Context(), e.tc.branchesOf(xid)[0])
 }
 
@@ -182,7 +182,7 @@ func TestHiddenRowsAreNotTakenForUndone(t *testing.T) {
 			ctx, x := y.global()
 			require.NoError(t, y.transact(ctx, y.split(setTeam+c.statement)...))
 			y.run(y.names.Replace(c.meanwhile))
-			status, err := y.attempt(x)
+			status, err := y.tryRollback(x)
 			require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status, err)
 			require.Regexp(t, "row-level security|policies", err.Error())
 			y.run(c.repair)
@@ -195,7 +195,7 @@ func TestHiddenRowsAreNotTakenForUndone(t *testing.T) {
 		ctx, x := y.global()
 		require.NoError(t, y.transact(ctx, y.split("SET LOCAL ROLE BOB; "+addDoc)...))
 		y.run(y.names.Replace("ALTER ROLE BOB NOBYPASSRLS"))
-		_, err := y.attempt(x)
+		_, err := y.tryRollback(x)
 		require.ErrorContains(t, err, "row-level security")
 	})
 	t.Run("the owner needs no permission", func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestRollbackFindsWhatTheStatementFound(t *testing.T) {
 		"a trigger's setting":    {e, []string{"SET LOCAL app.who = 'ann'", "INSERT INTO bill VALUES (1)"}},
 		"an operator":            {e, slices.Concat([]string{"SET LOCAL search_path = a"}, nodes)},
 		"an operator on no path": {e, nodes},
-		"another DSN":            {e.again(trusting), slices.Concat(nodes, []string{"UPDATE item SET n = n + 1"})},
+		"another DSN":            {e.reopen(trusting), slices.Concat(nodes, []string{"UPDATE item SET n = n + 1"})},
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := e.in(t).dump(all)
@@ -254,7 +254,7 @@ func TestSkippedInverseIsNoRollback(t *testing.T) {
 		e.exec(ctx, statement)
 		e.run("UPDATE undo_log SET context = 'serializer=jackson'")
 		e.run(skip)
-		status, err := e.attempt(x)
+		status, err := e.tryRollback(x)
 		require.Equal(t, protocol.BranchPhaseTwoRollbackFailedUnretryable, status)
 		require.ErrorContains(t, err, "let the undo of 1 rows change 0")
 	}

@@ -67,7 +67,7 @@ func TestRoundTripsOfPhaseTwo(t *testing.T) {
 		e := open(t, d, connector, connector, settings{}, stock)
 		expect := func(trips int64, what string, phaseOne func() (xid string), phaseTwo func(xid string)) {
 			var x string
-			assert.Equal(t, trips, w.least(trips, func() { x = phaseOne() }, func() { phaseTwo(x) }), "%v, %s", d, what)
+			assert.Equal(t, trips, w.leastRoundTrips(trips, func() { x = phaseOne() }, func() { phaseTwo(x) }), "%v, %s", d, what)
 		}
 		oneRow := func() string { return e.updateInOrder(1).XID }
 		expect(1, "commit", oneRow, e.tc.commit)
@@ -149,7 +149,7 @@ func TestUndoingManyRowsWithoutAKeyTakesFewScans(t *testing.T) {
 				scans.Add(1)
 			}
 		}
-		e = e.again(settings{asWritten: true, wrap: func(c driver.Connector) driver.Connector {
+		e = e.reopen(settings{asWritten: true, wrap: func(c driver.Connector) driver.Connector {
 			return &faulty{Connector: c, preparing: count, executing: count}
 		}})
 		const rest = ", 1.5, 0.1, '2020-01-02 03:04:05', '2020-01-02')"

@@ -15,7 +15,7 @@ import (
 func TestWritingTheSameValueTakesTheLock(t *testing.T) {
 	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)",
 		"CREATE TABLE other (id INT PRIMARY KEY, n INT)", "INSERT INTO other VALUES (1, 5)"}
-	onEachDatabase(t, hurried, ddl, func(t *testing.T, e *env) {
+	onEachDatabase(t, shortLockWaits, ddl, func(t *testing.T, e *env) {
 		first, x := e.global()
 		e.exec(first, "UPDATE account SET n = 5")
 		statements := []string{"INSERT INTO account VALUES (1, 5) ON CONFLICT (id) DO UPDATE SET n = excluded.n",
@@ -41,7 +41,7 @@ func TestWritingTheSameValueTakesTheLock(t *testing.T) {
 func TestAnUpsertLocksNoRowThatItOnlySeemsToMeet(t *testing.T) {
 	ddl := []string{"CREATE TABLE address (id INT PRIMARY KEY, owner INT, main INT, city TEXT)", "CREATE UNIQUE INDEX one ON address (owner) WHERE main = 1",
 		"INSERT INTO address VALUES (1, 7, 0, 'a'), (2, 7, 0, 'b')"}
-	for _, e := range []*env{openPostgres(t, hurried, ddl), onSQLite(t, hurried, ddl...)} {
+	for _, e := range []*env{openPostgres(t, shortLockWaits, ddl), onSQLite(t, shortLockWaits, ddl...)} {
 		for _, id := range []string{"1", "2"} {
 			ctx, x := e.global()
 			defer e.tc.rollback(x)
@@ -52,7 +52,7 @@ func TestAnUpsertLocksNoRowThatItOnlySeemsToMeet(t *testing.T) {
 
 // GORM expresses "do nothing" with this assignment. It also sends it for each row that a saved row refers to.
 func TestAnUpsertThatAssignsNothingTakesNoLock(t *testing.T) {
-	onMySQL(t, hurried, []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}, func(t *testing.T, e *env) {
+	onMySQL(t, shortLockWaits, []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}, func(t *testing.T, e *env) {
 		for range 2 {
 			ctx, x := e.global()
 			e.exec(ctx, "INSERT INTO account VALUES (1, 5) ON DUPLICATE KEY UPDATE `id` = `id`")

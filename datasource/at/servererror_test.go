@@ -62,7 +62,7 @@ func TestInvalidStatementsKeepTheDriversError(t *testing.T) {
 			e.failsAsOnTheDriver("UPDATE stock SET n = 1; DELETE FROM missing")
 		}
 		for _, grants := range [][]string{{undoLog}, {undoLog, "GRANT SELECT ON stock TO USER"}} {
-			e.as(grants...).failsAsOnTheDriver("UPDATE stock SET n = 0 WHERE id = 1", "DELETE FROM stock WHERE id = 1",
+			e.asUser(grants...).failsAsOnTheDriver("UPDATE stock SET n = 0 WHERE id = 1", "DELETE FROM stock WHERE id = 1",
 				"INSERT INTO stock (id, n, note) VALUES (9, 9, 'new')")
 		}
 	})

@@ -40,8 +40,8 @@ type env struct {
 	id        string
 	// dsn is the data source name, set only for PostgreSQL.
 	dsn string
-	// again opens the database once more, as another service would.
-	again func(s settings) *env
+	// reopen opens the database once more, as another service would.
+	reopen func(s settings) *env
 }
 
 // settings controls how a test opens its database.
@@ -136,7 +136,7 @@ func open(t testing.TB, d schema.Dialect, inner, plain driver.Connector, s setti
 	}
 	e := &env{t: t, dialect: d, tc: newCoordinator(t), plain: sql.OpenDB(plain)}
 	t.Cleanup(func() { require.NoError(t, e.plain.Close()) })
-	e.again = func(s settings) *env { return open(t, d, inner, plain, s, nil) }
+	e.reopen = func(s settings) *env { return open(t, d, inner, plain, s, nil) }
 	require.NoError(t, at.CreateUndoTable(t.Context(), e.plain, d))
 	for _, statement := range ddl {
 		e.run(statement)
@@ -286,9 +286,9 @@ func (e *env) undoRows() string {
 	return strings.TrimSpace(e.dump("SELECT COUNT(*) FROM undo_log"))
 }
 
-// clean checks that no pooled connection is still inside of a transaction, and that no lock on the table is left
+// requireClean checks that no pooled connection is still inside of a transaction, and that no lock on the table is left
 // behind. It deletes the table's rows to test that.
-func (e *env) clean(table string) {
+func (e *env) requireClean(table string) {
 	e.t.Helper()
 	e.db.SetMaxOpenConns(1)
 	if e.dialect == schema.MySQL {

@@ -18,9 +18,9 @@ func (c *innerConn) WithSpare(ctx context.Context, work func(exec.Driver) error)
 	return c.res.spares.Try(ctx, func(s dialect.Session) error {
 		return s.(*sidepool.Session).Raw(func(raw any) error {
 			spare := &innerConn{
-				physical:           &physical{conn: raw.(driver.Conn)},
+				physicalConn:       &physicalConn{conn: raw.(driver.Conn)},
 				checkout:           checkout{res: c.res},
-				prefersPrepared:    c.running != nil,
+				prefersPrepared:    c.runningStmt != nil,
 				statefulStatements: c.statefulStatements,
 			}
 			defer spare.ForgetPrepared()

@@ -17,7 +17,7 @@ import (
 
 // createStampedTables creates three tables whose triggers write the current time into a row: item on UPDATE, birth on
 // INSERT, and entry on both.
-func stamped(e *env) {
+func createStampedTables(e *env) {
 	e.run("CREATE TABLE item (id INTEGER NOT NULL PRIMARY KEY, v INTEGER, changed TIMESTAMP(6) NULL)")
 	e.run("CREATE TABLE entry (id INTEGER NOT NULL PRIMARY KEY, v INTEGER, changed TIMESTAMP(6) NULL)")
 	e.run("CREATE TABLE birth (id INTEGER NOT NULL PRIMARY KEY, v INTEGER, made TIMESTAMP(6) NULL)")
@@ -43,7 +43,7 @@ func stamped(e *env) {
 func onStamped(t *testing.T, s settings, test func(t *testing.T, e *env)) {
 	t.Helper()
 	parts := partsOnEach(s, nil, func(t *testing.T, e *env) {
-		stamped(e)
+		createStampedTables(e)
 		test(t, e)
 	})
 	delete(parts, "SQLite")
@@ -211,7 +211,7 @@ func TestStampedColumnsThatTheUserMayNotWrite(t *testing.T) {
 		} else {
 			item = strings.Replace(item, "SELECT", "SELECT, TRIGGER", 1)
 		}
-		limited := e.as(undoLog, item)
+		limited := e.asUser(undoLog, item)
 		ctx, x := limited.global()
 		limited.exec(ctx, "UPDATE item SET v = 5")
 		limited.exec(ctx, "UPDATE item SET v = 6")
@@ -226,7 +226,7 @@ func TestCountsOfStampedRows(t *testing.T) {
 	for _, found := range []bool{false, true} {
 		s := settings{dsn: func(c *mysql.Config) { c.ClientFoundRows = found }}
 		onMySQL(t, s, nil, func(t *testing.T, e *env) {
-			stamped(e)
+			createStampedTables(e)
 			e.run("CREATE TRIGGER birth_day BEFORE UPDATE ON birth FOR EACH ROW SET NEW.made = CURDATE()") // This value rarely changes.
 			e.run("UPDATE birth SET v = v")
 			for _, statement := range []string{
@@ -256,7 +256,7 @@ func TestCountsOfStampedRows(t *testing.T) {
 
 func TestPostgresStatementsOnStampedTables(t *testing.T) {
 	e := openPostgres(t, settings{}, nil)
-	stamped(e)
+	createStampedTables(e)
 	for _, statement := range []string{
 		"INSERT INTO entry (id, v) VALUES (2, 5), (3, 3) ON CONFLICT (id) DO UPDATE SET v = excluded.v",
 		"INSERT INTO entry (id, v) SELECT id + 1, 7 FROM item ON CONFLICT (id) DO UPDATE SET v = excluded.v",

@@ -58,7 +58,7 @@ func TestRollbackUndoesEveryStatement(t *testing.T) {
 			e.tc.rollback(x)
 			assert.Equal(t, before, e.dump(allStock))
 			assert.Equal(t, "0", e.undoRows())
-			e.clean("stock")
+			e.requireClean("stock")
 		})
 	})
 }
@@ -174,7 +174,7 @@ func TestUnknownArgumentsAreRefused(t *testing.T) {
 		require.Equal(t, e.dialect == schema.SQLite, err == nil, "only SQLite knows names: %v", err)
 		e.run("UPDATE stock SET n = 10 WHERE id = 1")
 		assert.Equal(t, "1|10|a\n", e.dump(allStock+" LIMIT 1"))
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }
 
@@ -400,6 +400,6 @@ func TestSelectForUpdateChecksGlobalLocks(t *testing.T) {
 		var n int
 		require.NoError(t, s.QueryRowContext(ctx, 3).Scan(&n))
 		assert.Equal(t, 30, n)
-		e.clean("stock")
+		e.requireClean("stock")
 	})
 }

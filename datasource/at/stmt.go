@@ -16,9 +16,9 @@ type stmt struct {
 	conn *conn
 	// inner is the driver's statement on the current physical connection, or nil while it is not prepared there.
 	// original is the driver's statement from PrepareContext, which is kept to convert arguments while inner is nil.
-	inner, first driver.Stmt
-	inputs       int
-	query        string
+	inner, original driver.Stmt
+	numInput        int
+	query           string
 	// parsed is nil until the statement first runs in a global transaction.
 	parsed *sqlparse.Statement
 	// epoch is the value of physicalConn.epoch when inner was prepared.
@@ -38,8 +38,8 @@ func (s *stmt) text() string {
 // of AT's internal statements.
 func (s *stmt) cacheKey() string { return "\xff" + s.text() }
 
-// bind prepares the statement on the current physical connection, if that has not been done yet.
-func (s *stmt) bind(ctx context.Context) (err error) {
+// ensurePrepared prepares the statement on the current physical connection, if that has not been done yet.
+func (s *stmt) ensurePrepared(ctx context.Context) (err error) {
 	if s.inner != nil {
 		return nil
 	}
@@ -53,19 +53,19 @@ func (s *stmt) bind(ctx context.Context) (err error) {
 	}
 	s.inner = inner
 	s.epoch = c.epoch
-	c.bound[s] = struct{}{}
+	c.preparedStmts[s] = struct{}{}
 	return nil
 }
 
 func (s *stmt) exec(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if err := s.bind(ctx); err != nil {
+	if err := s.ensurePrepared(ctx); err != nil {
 		return nil, err
 	}
 	return wrap.ExecStmt(ctx, s.inner, args)
 }
 
-func (s *stmt) rows(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	if err := s.bind(ctx); err != nil {
+func (s *stmt) queryRows(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	if err := s.ensurePrepared(ctx); err != nil {
 		return nil, err
 	}
 	return wrap.QueryStmt(ctx, s.inner, args)
@@ -75,14 +75,14 @@ func (s *stmt) Close() error {
 	if s.inner == nil {
 		return nil
 	}
-	delete(s.conn.inner.bound, s)
+	delete(s.conn.inner.preparedStmts, s)
 	return s.inner.Close()
 }
 
-func (s *stmt) NumInput() int { return s.inputs }
+func (s *stmt) NumInput() int { return s.numInput }
 
 func (s *stmt) CheckNamedValue(v *driver.NamedValue) error {
-	return s.conn.convert(v, cmp.Or(s.inner, s.first), s.conn.converter())
+	return s.conn.convert(v, cmp.Or(s.inner, s.original), s.conn.converter())
 }
 
 // Exec calls ExecContext with a background context.
@@ -112,22 +112,22 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		return nil, err
 	}
 	if !scope.Protected() {
-		return s.rows(ctx, args)
+		return s.queryRows(ctx, args)
 	}
 	return s.conn.rowsOf(s.execute(ctx, scope, args, true))
 }
 
 // execute runs the statement in the executor. If the pooled connection turns out to be dead, it tries once more on a
 // new connection.
-func (s *stmt) execute(ctx context.Context, scope exec.Scope, args []driver.NamedValue, query bool) (exec.Result, error) {
-	result, err := s.attempt(ctx, scope, args, query)
-	if s.conn.revive(ctx, err, s.conn.inner.statements-1) {
-		return s.attempt(ctx, scope, args, query)
+func (s *stmt) execute(ctx context.Context, scope exec.Scope, args []driver.NamedValue, isQuery bool) (exec.Result, error) {
+	result, err := s.executeOnce(ctx, scope, args, isQuery)
+	if s.conn.replaceDeadConn(ctx, err, s.conn.inner.statementCount-1) {
+		return s.executeOnce(ctx, scope, args, isQuery)
 	}
 	return result, err
 }
 
-func (s *stmt) attempt(ctx context.Context, scope exec.Scope, args []driver.NamedValue, query bool) (_ exec.Result, err error) {
+func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.NamedValue, isQuery bool) (_ exec.Result, err error) {
 	if s.parsed == nil || s.inner == nil {
 		// If inner is nil, the statement will be prepared under the session's current settings, so it must be parsed
 		// under them too.
@@ -136,10 +136,10 @@ func (s *stmt) attempt(ctx context.Context, scope exec.Scope, args []driver.Name
 			return exec.Result{}, err
 		}
 	}
-	s.conn.inner.running = s
-	defer func() { s.conn.inner.running = nil }()
+	s.conn.inner.runningStmt = s
+	defer func() { s.conn.inner.runningStmt = nil }()
 	return s.conn.exec.Execute(ctx, scope, exec.Request{
-		SQL: s.query, Args: values(args), Query: query, Parsed: s.parsed, Prepared: true,
+		SQL: s.query, Args: executorArgs(args), Query: isQuery, Parsed: s.parsed, Prepared: true,
 		// If session settings have changed since it was prepared, the same text may mean something else when it is sent
 		// again.
 		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch,

@@ -63,7 +63,7 @@ func TestAllTransactionsOfTPCC(t *testing.T) {
 	onEachServer(t, settings{}, ddl, func(t *testing.T, e *env) {
 		state := func() (all [][]string) {
 			for _, table := range wholesale {
-				all = append(all, e.sorted(table.name))
+				all = append(all, e.sortedRows(table.name))
 			}
 			return all
 		}

@@ -201,7 +201,7 @@ func TestWorkThatIsNeverUndoneNeedsNoFurtherPrivilege(t *testing.T) {
 			return
 		}
 		for i, privileges := range []string{"INSERT", "SELECT, INSERT"} {
-			u := e.as("GRANT ALL ON undo_log TO USER", "GRANT "+privileges+" ON events TO USER", "GRANT "+privileges+" ON codes TO USER")
+			u := e.asUser("GRANT ALL ON undo_log TO USER", "GRANT "+privileges+" ON events TO USER", "GRANT "+privileges+" ON codes TO USER")
 			for _, table := range []string{"events", "codes"} {
 				_, err := u.db.ExecContext(at.WithGlobalLocks(t.Context()), fmt.Sprintf("INSERT INTO %s VALUES (%d)", table, i))
 				assert.NoError(t, err, privileges)
@@ -218,7 +218,7 @@ func TestAUserWithTwoConnections(t *testing.T) {
 		cfg.ClientFoundRows = true
 		inner, err := at.NewMySQL(cfg)
 		require.NoError(t, err)
-		e.again(settings{wrap: func(driver.Connector) driver.Connector { return inner }}).affectsOneRow(map[string][]any{
+		e.reopen(settings{wrap: func(driver.Connector) driver.Connector { return inner }}).affectsOneRow(map[string][]any{
 			"INSERT INTO stock VALUES (4, 1, 'x') ON DUPLICATE KEY UPDATE n = 2": nil,
 			"UPDATE stock SET n = 10 WHERE id = 1":                               nil,
 			"DELETE FROM stock WHERE id = 1":                                     nil,
@@ -243,7 +243,7 @@ func TestALockingReadQueuesForItsOwnRowsOnly(t *testing.T) {
 			return
 		}
 		var r reserving
-		e = e.again(settings{config: r.wrap})
+		e = e.reopen(settings{config: r.wrap})
 		for _, query := range []string{
 			"SELECT note FROM stock WHERE n = ? FOR UPDATE",
 			"SELECT * FROM stock AS s WHERE s.n >= ? ORDER BY n LIMIT 1 for  update",

@@ -22,7 +22,7 @@ func withHiddenTriggers(t *testing.T, ddl ...string) *env {
 	admin, err := mysql.NewConnector(cfg)
 	require.NoError(t, err)
 	return open(t, schema.MySQL, admin, admin, settings{}, append(triggered, ddl...)).
-		as("GRANT SELECT, INSERT, UPDATE, DELETE ON * TO USER")
+		asUser("GRANT SELECT, INSERT, UPDATE, DELETE ON * TO USER")
 }
 
 func TestHiddenTriggersThatWriteTheTime(t *testing.T) {
@@ -62,7 +62,7 @@ func TestHiddenCascadesOnMariaDB(t *testing.T) {
 		for table := range strings.FieldsSeq(tables) {
 			grants = append(grants, "GRANT SELECT, INSERT, UPDATE, DELETE ON "+table+" TO USER")
 		}
-		service := e.as(grants...)
+		service := e.asUser(grants...)
 		ctx, x := service.global()
 		_, err := service.db.ExecContext(ctx, closeAcct)
 		assert.ErrorIs(t, err, want, tables)
@@ -131,7 +131,7 @@ func TestAHiddenTriggerThatWritesOnlyInTheUndo(t *testing.T) {
 func TestATrustedHiddenCascade(t *testing.T) {
 	e := onMariaDB(t, settings{}, append(triggered, "CREATE TABLE unseen (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES acct (id) ON DELETE CASCADE)"))
 	user := e.user("GRANT ALL ON undo_log TO USER", "GRANT ALL ON acct TO USER")
-	e = e.again(settings{config: func(c *at.Config) { c.TrustedTriggers = "acct.*" }, wrap: func(driver.Connector) driver.Connector { return user }})
+	e = e.reopen(settings{config: func(c *at.Config) { c.TrustedTriggers = "acct.*" }, wrap: func(driver.Connector) driver.Connector { return user }})
 	ctx, x := e.global()
 	e.exec(ctx, closeAcct)
 	e.tc.rollback(x)
@@ -141,7 +141,7 @@ func TestATrustedHiddenCascade(t *testing.T) {
 func TestAHiddenCatalogueOfForeignTables(t *testing.T) {
 	e := onPostgres(t, settings{}, "REVOKE SELECT ON pg_foreign_table FROM PUBLIC",
 		"CREATE TABLE acct (id INT PRIMARY KEY, n INT) PARTITION BY RANGE (id)", "CREATE TABLE rest PARTITION OF acct DEFAULT",
-	).as("GRANT ALL ON acct, rest, undo_log TO USER", "GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO USER")
+	).asUser("GRANT ALL ON acct, rest, undo_log TO USER", "GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO USER")
 	ctx, x := e.global()
 	e.exec(ctx, openAcct)
 	e.tc.rollback(x)

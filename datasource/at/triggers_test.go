@@ -35,14 +35,14 @@ const (
 
 // trigger creates the trigger "trig" on acct, and returns a function that drops it. The trigger assigns expression to v
 // if action is "set", and fails when expression is true if action is "guard". Otherwise it increments tally.
-func (e *env) trigger(event, does, expression string) (drop func()) {
+func (e *env) trigger(event, action, expression string) (drop func()) {
 	body := cmp.Or(map[schema.Dialect]map[string]string{
 		schema.MySQL:      {"set": "SET NEW.v = X", "guard": "IF X THEN SIGNAL SQLSTATE '45000'; END IF"},
 		schema.PostgreSQL: {"set": "NEW.v := X", "guard": "IF X THEN RAISE 'no'; END IF"},
 		schema.SQLite:     {"set": "UPDATE acct SET v = X WHERE id = NEW.id", "guard": "SELECT RAISE(ABORT, 'no') WHERE X"},
-	}[e.dialect][does], "UPDATE tally SET n = n + 1")
+	}[e.dialect][action], "UPDATE tally SET n = n + 1")
 	body, timing, on := "BEGIN "+strings.Replace(body, "X", expression, 1)+";", "AFTER ", ""
-	if does == "set" && e.dialect != schema.SQLite {
+	if action == "set" && e.dialect != schema.SQLite {
 		timing = "BEFORE "
 	}
 	if e.dialect == schema.PostgreSQL {
@@ -154,7 +154,7 @@ func TestHiddenTriggers(t *testing.T) {
 			e := open(t, schema.MySQL, admin, admin, settings{}, triggered)
 			var log bytes.Buffer
 			user := e.user("GRANT SELECT, INSERT, UPDATE, DELETE ON " + cfg.DBName + ".* TO USER")
-			service := e.again(settings{
+			service := e.reopen(settings{
 				wrap:   func(driver.Connector) driver.Connector { return user },
 				config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) },
 			})

@@ -61,9 +61,9 @@ func TestRoundTripsToPostgres(t *testing.T) {
 		require.NoError(t, work.do(t.Context(), e.plain))
 		require.NoError(t, e.protected(work)) // reads the schema
 		require.NoError(t, e.protected(work)) // prepares the remaining statements
-		trips := w.least(work.bare, func() {}, func() { require.NoError(t, work.do(t.Context(), e.plain)) })
+		trips := w.leastRoundTrips(work.bare, func() {}, func() { require.NoError(t, work.do(t.Context(), e.plain)) })
 		require.Equal(t, work.bare, trips, "%s on the driver", work.name)
-		trips = w.least(work.protected, func() {}, func() { require.NoError(t, e.protected(work)) })
+		trips = w.leastRoundTrips(work.protected, func() {}, func() { require.NoError(t, e.protected(work)) })
 		require.Equal(t, work.protected, trips, "%s under AT", work.name)
 	}
 }

@@ -73,7 +73,7 @@ func TestLongRecordsArePacked(t *testing.T) {
 		before := e.fill(3, 25_000)
 		for _, c := range cases {
 			t.Run(fmt.Sprintf("%q above %d", c.compressor, c.threshold), func(t *testing.T) {
-				e := e.again(settings{config: func(cfg *at.Config) { cfg.UndoCompressor, cfg.UndoThreshold = c.compressor, c.threshold }}).in(t)
+				e := e.reopen(settings{config: func(cfg *at.Config) { cfg.UndoCompressor, cfg.UndoThreshold = c.compressor, c.threshold }}).in(t)
 				ctx, x := e.global()
 				e.exec(ctx, "UPDATE doc SET body = 'short'")
 				assert.Equal(t, c.context+"\n", e.dump("SELECT context FROM undo_log"))
@@ -123,7 +123,7 @@ func TestLongRecordsAreSplit(t *testing.T) {
 		t.Run(c.compressor, func(t *testing.T) {
 			onMySQL(t, settings{ownServers: true, dsn: func(dsn *mysql.Config) { dsn.InterpolateParams = c.interpolate }}, documents, func(t *testing.T, e *env) {
 				e.smallPackets()
-				small := e.again(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = c.compressor }})
+				small := e.reopen(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = c.compressor }})
 				before := small.fill(10, 250_000)
 				ctx, x := small.global()
 				other, y := small.global()
@@ -156,7 +156,7 @@ func TestLongRecordsAreSplit(t *testing.T) {
 func TestRecordsThatAreTooLongToSplit(t *testing.T) {
 	onMySQL(t, settings{ownServers: true}, documents, func(t *testing.T, e *env) {
 		e.smallPackets()
-		small := e.again(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = "none" }})
+		small := e.reopen(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = "none" }})
 		before := small.fill(52, 250_000) // This takes 30 rows with random IDs. Even the shortest IDs would overflow the column context.
 		ctx, _ := small.global()
 		_, err := small.db.ExecContext(ctx, "UPDATE doc SET body = 'short'")
@@ -171,7 +171,7 @@ func TestRecordsThatAreTooLongToSplit(t *testing.T) {
 func TestPartsThatAreMissing(t *testing.T) {
 	onMySQL(t, settings{ownServers: true}, documents, func(t *testing.T, e *env) {
 		e.smallPackets()
-		small := e.again(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = "none" }})
+		small := e.reopen(settings{config: func(cfg *at.Config) { cfg.UndoCompressor = "none" }})
 		small.fill(10, 250_000)
 		ctx, x := small.global()
 		small.exec(ctx, "UPDATE doc SET body = 'short'")

@@ -37,8 +37,8 @@ func TestChangesThroughViews(t *testing.T) {
 // Other changes through views are refused.
 func TestUnclearViewsAreRefused(t *testing.T) {
 	onEachDatabase(t, settings{}, nil, func(t *testing.T, e *env) {
-		e.products()
-		e.stocked("")
+		e.createProducts()
+		e.restockFor("")
 		before := e.rows()
 		views := map[string]string{
 			"keyless": "SELECT code, n FROM product", "counted": "SELECT code, COUNT(*) AS n FROM product GROUP BY code",

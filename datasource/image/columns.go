@@ -16,7 +16,7 @@ func Columns(t *schema.Table) []schema.Column { return slices.Clone(SharedColumn
 // modify the result.
 func SharedColumns(t *schema.Table) []schema.Column {
 	leftOut := func(c schema.Column) bool {
-		unwanted := c.Opaque || (c.Generated && !decidesUnique(t, c.Name))
+		unwanted := c.Opaque || (c.Generated && !usedByUniqueIndex(t, c.Name))
 		return unwanted && !t.IsKey(c.Name)
 	}
 	if !slices.ContainsFunc(t.Columns, leftOut) {
@@ -51,7 +51,7 @@ func Kept(t *schema.Table, all Image, images ...*Image) {
 			return false
 		}
 		return slices.ContainsFunc(recorded, func(f Field) bool {
-			return lost(f) && (f.Type == c.JDBCType || !otherForJava(c))
+			return lost(f) && (f.Type == c.JDBCType || !javaReadsDifferently(c))
 		})
 	}
 	if slices.ContainsFunc(Columns(t), mayBeRenamed) {
@@ -72,7 +72,7 @@ func Compared(t *schema.Table, before, after Image) Image {
 	if len(t.PrimaryKey) == 0 { // Without a key, all values are needed to identify the row, and Java never reads the record.
 		return after
 	}
-	javaDiffers := func(c *schema.Column) bool { return otherForJava(*c) }
+	javaDiffers := func(c *schema.Column) bool { return javaReadsDifferently(*c) }
 	unchangedNonKey := func(f Field) bool {
 		changed := false
 		if len(before.Rows) > 0 {
@@ -100,15 +100,15 @@ func notKey(f Field) bool { return !f.Key }
 
 // withoutColumns returns img without the fields for which both matchColumn and matchField report true. For most tables
 // no column matches, and then no names need to be compared.
-func (img Image) withoutColumns(t *schema.Table, column func(*schema.Column) bool, field func(Field) bool) Image {
+func (img Image) withoutColumns(t *schema.Table, matchColumn func(*schema.Column) bool, matchField func(Field) bool) Image {
 	var names []string
 	for i := range t.Columns {
-		if column(&t.Columns[i]) {
+		if matchColumn(&t.Columns[i]) {
 			names = append(names, t.Columns[i].Name)
 		}
 	}
 	return img.without(func(f Field) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, f.Name) }) && field(f)
+		return slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, f.Name) }) && matchField(f)
 	})
 }
 

@@ -11,7 +11,7 @@ type database interface {
 	quote() byte
 	// utf8Literal returns a literal for text that does not depend on the connection's character set. It returns "" if
 	// an ordinary argument is just as good.
-	utf8Literal(text imagedText) string
+	utf8Literal(text utf8Text) string
 	// typed converts a non-NULL value, which a driver returned for the column's projection, to an image value.
 	typed(c schema.Column, v any) (any, error)
 	// stored converts a non-NULL value, which a program writes into the column, to an image value.

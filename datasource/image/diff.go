@@ -30,19 +30,19 @@ func (d *Difference) String() string {
 // Diff compares the found rows with the expected rows. It matches rows by primary key, and compares only the columns
 // that the expected rows have. It returns nil if they are equal, and an error if a row lacks its key.
 func Diff(t *schema.Table, expected, found Image) (*Difference, error) {
-	return diff(t, expected, found, equalIn)
+	return diff(t, expected, found, equalInColumn)
 }
 
 // DiffAsJava is like Diff, for an expected image that a Java service wrote. A value also counts as equal if Java's
 // driver would read it as the expected value; see AsJavaReads.
 func DiffAsJava(t *schema.Table, expected, found Image) (*Difference, error) {
 	return diff(t, expected, found, func(c schema.Column, expected, found any) bool {
-		return equalIn(c, expected, found) || Equal(expected, AsJavaReads(c.JDBCType, found))
+		return equalInColumn(c, expected, found) || Equal(expected, AsJavaReads(c.JDBCType, found))
 	})
 }
 
-// equalIn reports whether two values of column c are equal. A YEAR value may be given as a number or as a date.
-func equalIn(c schema.Column, a, b any) bool {
+// equalInColumn reports whether two values of column c are equal. A YEAR value may be given as a number or as a date.
+func equalInColumn(c schema.Column, a, b any) bool {
 	if baseType(c.DatabaseType) == "year" {
 		return Equal(yearValue(a), yearValue(b))
 	}
@@ -53,7 +53,7 @@ func equalIn(c schema.Column, a, b any) bool {
 type equality func(c schema.Column, expected, found any) bool
 
 func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, error) {
-	if paired(t, expected, found) {
+	if sameKeysInOrder(t, expected, found) {
 		for i, want := range expected.Rows {
 			if d := diffRow(t, want, found.Rows[i], equal); d != nil {
 				return d, nil
@@ -69,17 +69,17 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 		if err != nil {
 			return nil, err
 		}
-		byKey[identity(key)] = row
+		byKey[mapKey(key)] = row
 	}
 	for _, want := range expected.Rows {
 		key, err := want.Key(t)
 		if err != nil {
 			return nil, err
 		}
-		id := identity(key)
+		id := mapKey(key)
 		got, ok := byKey[id]
 		if !ok {
-			return &Difference{Table: t.FullName(), Key: keyName(key), Expected: "a row", Found: "none"}, nil
+			return &Difference{Table: t.FullName(), Key: formatKey(key), Expected: "a row", Found: "none"}, nil
 		}
 		delete(byKey, id)
 		if d := diffRow(t, want, got, equal); d != nil {
@@ -93,8 +93,8 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 		if err != nil {
 			return nil, err
 		}
-		if _, extra := byKey[identity(key)]; extra {
-			return &Difference{Table: t.FullName(), Key: keyName(key), Expected: "no row", Found: "one"}, nil
+		if _, extra := byKey[mapKey(key)]; extra {
+			return &Difference{Table: t.FullName(), Key: formatKey(key), Expected: "no row", Found: "one"}, nil
 		}
 	}
 	return nil, nil
@@ -103,9 +103,9 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 // Changed counts the rows of before that are missing from after, or have different values there. It returns an error if
 // a row lacks its key.
 func Changed(t *schema.Table, before, after Image) (n int, err error) {
-	if paired(t, before, after) {
+	if sameKeysInOrder(t, before, after) {
 		for i, row := range before.Rows {
-			if differingField(t, row, after.Rows[i], equalIn) >= 0 {
+			if differingField(t, row, after.Rows[i], equalInColumn) >= 0 {
 				n++
 			}
 		}
@@ -117,15 +117,15 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		byKey[identity(key)] = row
+		byKey[mapKey(key)] = row
 	}
 	for _, row := range before.Rows {
 		key, err := row.Key(t)
 		if err != nil {
 			return 0, err
 		}
-		now, ok := byKey[identity(key)]
-		if !ok || differingField(t, row, now, equalIn) >= 0 {
+		now, ok := byKey[mapKey(key)]
+		if !ok || differingField(t, row, now, equalInColumn) >= 0 {
 			n++
 		}
 	}
@@ -136,11 +136,11 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 // or -1.
 func differingField(t *schema.Table, want, got Row, equal equality) int {
 	for i, w := range want {
-		g, ok := got.at(i, w.Name)
+		g, ok := got.fieldAt(i, w.Name)
 		if !ok {
 			return i
 		}
-		if Equal(w.Value, g.Value) && !respelled(w.Value, g.Value) {
+		if Equal(w.Value, g.Value) && !differsInForm(w.Value, g.Value) {
 			continue // the usual case, which needs no lookup of the column
 		}
 		c, _ := t.Column(w.Name)
@@ -158,19 +158,19 @@ func diffRow(t *schema.Table, want, got Row, equal equality) *Difference {
 		return nil
 	}
 	w := want[i]
-	d := &Difference{Table: t.FullName(), Column: w.Name, Expected: show(w.Value), Found: "no such column"}
+	d := &Difference{Table: t.FullName(), Column: w.Name, Expected: formatValue(w.Value), Found: "no such column"}
 	if key, err := want.Key(t); err == nil {
-		d.Key = keyName(key)
+		d.Key = formatKey(key)
 	}
-	if g, ok := got.at(i, w.Name); ok {
-		d.Found = show(g.Value)
+	if g, ok := got.fieldAt(i, w.Name); ok {
+		d.Found = formatValue(g.Value)
 	}
 	return d
 }
 
-// paired reports whether two images have the same keys in the same order. That is the usual case, and it lets callers
+// sameKeysInOrder reports whether two images have the same keys in the same order. That is the usual case, and it lets callers
 // compare rows by position instead of building a map.
-func paired(t *schema.Table, a, b Image) bool {
+func sameKeysInOrder(t *schema.Table, a, b Image) bool {
 	return len(t.PrimaryKey) > 0 && slices.EqualFunc(a.Rows, b.Rows, func(x, y Row) bool {
 		for _, name := range t.PrimaryKey {
 			f, _ := x.Field(name)
@@ -184,39 +184,39 @@ func paired(t *schema.Table, a, b Image) bool {
 }
 
 // formatKey formats a key for a message, such as `id=5 kind="a"`.
-func keyName(key []Field) string {
+func formatKey(key []Field) string {
 	text := ""
 	for i, f := range key {
 		if i > 0 {
 			text += " "
 		}
-		text += f.Name + "=" + show(f.Value)
+		text += f.Name + "=" + formatValue(f.Value)
 	}
 	return text
 }
 
 // maxValueLength is the longest text that formatValue returns for a value, in bytes, not counting the ellipsis.
-const showLimit = 64
+const maxValueLength = 64
 
-// show formats a value for a message, and truncates it if it is long.
-func show(v any) string {
+// formatValue formats a value for a message, and truncates it if it is long.
+func formatValue(v any) string {
 	var text string
 	switch v := v.(type) {
 	case nil:
 		return "NULL"
 	case []byte:
-		text = fmt.Sprintf("0x%x", v[:min(len(v), showLimit)])
+		text = fmt.Sprintf("0x%x", v[:min(len(v), maxValueLength)])
 	case string:
-		text = fmt.Sprintf("%q", v[:min(len(v), showLimit)])
+		text = fmt.Sprintf("%q", v[:min(len(v), maxValueLength)])
 	case Moment:
 		text = string(v.Local)
 	default:
 		text = fmt.Sprint(v)
 	}
-	if len(text) <= showLimit {
+	if len(text) <= maxValueLength {
 		return text
 	}
-	end := showLimit
+	end := maxValueLength
 	for end > 0 && !utf8.RuneStart(text[end]) {
 		end--
 	}
@@ -229,7 +229,7 @@ var ErrNoRow = errors.New("the image has no such row")
 // Matching returns the rows of img that have the same keys as the rows of like, in like's order. It returns ErrNoRow if
 // img lacks one of these rows.
 func Matching(t *schema.Table, img, like Image) (Image, error) {
-	if paired(t, img, like) {
+	if sameKeysInOrder(t, img, like) {
 		return img, nil
 	}
 	byKey := make(map[string]Row, len(img.Rows))
@@ -238,7 +238,7 @@ func Matching(t *schema.Table, img, like Image) (Image, error) {
 		if err != nil {
 			return Image{}, err
 		}
-		byKey[identity(key)] = row
+		byKey[mapKey(key)] = row
 	}
 	found := Image{Table: img.Table}
 	for _, row := range like.Rows {
@@ -246,9 +246,9 @@ func Matching(t *schema.Table, img, like Image) (Image, error) {
 		if err != nil {
 			return Image{}, err
 		}
-		match, ok := byKey[identity(key)]
+		match, ok := byKey[mapKey(key)]
 		if !ok {
-			return Image{}, fmt.Errorf("%w: table %s, row %s", ErrNoRow, t.FullName(), keyName(key))
+			return Image{}, fmt.Errorf("%w: table %s, row %s", ErrNoRow, t.FullName(), formatKey(key))
 		}
 		found.Rows = append(found.Rows, match)
 	}

@@ -47,8 +47,8 @@ func (r Row) Field(name string) (Field, bool) {
 	return Field{}, false
 }
 
-// at is like Field, but tries position i first.
-func (r Row) at(i int, name string) (Field, bool) {
+// fieldAt is like Field, but tries position i first.
+func (r Row) fieldAt(i int, name string) (Field, bool) {
 	if i < len(r) && r[i].Name == name {
 		return r[i], true
 	}
@@ -79,7 +79,7 @@ func (r Row) appendKey(key []Field, t *schema.Table) ([]Field, error) {
 
 // mapKey encodes a key as a string, for use as a map key. Within one table, two keys have the same encoding exactly if
 // they are equal, whatever characters their values contain.
-func identity(key []Field) string {
+func mapKey(key []Field) string {
 	id := make([]byte, 0, 128)
 	for _, f := range key {
 		text := canonical(f.Value)

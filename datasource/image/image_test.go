@@ -163,11 +163,11 @@ func TestKeysWithSeparatorsLockOneOfJavasPieces(t *testing.T) {
 
 func TestManyKeysAreLockedOnce(t *testing.T) {
 	var l Locks
-	for i := range 6 * fewKeys {
-		require.NoError(t, l.Add(keyed("t", int64(i%(3*fewKeys)))))
+	for i := range 6 * maxLinearKeys {
+		require.NoError(t, l.Add(keyed("t", int64(i%(3*maxLinearKeys)))))
 	}
 	n, _ := l.Size()
-	assert.Equal(t, 3*fewKeys, n)
+	assert.Equal(t, 3*maxLinearKeys, n)
 }
 
 func TestKeysThatCannotBeLocked(t *testing.T) {

@@ -16,21 +16,21 @@ func javaOrder(key []Field) []Field {
 	}
 	ordered := make([]Field, len(key)) // slices.Clone would move every key to the heap
 	copy(ordered, key)                 // within a bucket, the map keeps the order of insertion
-	places := uint32(16)               // HashMap's initial capacity
-	for len(key) > int(places/4*3) {
-		places *= 2 // the map grows when it is three quarters full
+	buckets := uint32(16)              // HashMap's initial capacity
+	for len(key) > int(buckets/4*3) {
+		buckets *= 2 // the map grows when it is three quarters full
 	}
 	slices.SortStableFunc(ordered, func(a, b Field) int {
-		return int(place(a.Name, places)) - int(place(b.Name, places))
+		return int(hashBucket(a.Name, buckets)) - int(hashBucket(b.Name, buckets))
 	})
 	return ordered
 }
 
 // hashBucket returns the index of name's bucket in a Java HashMap with the given number of buckets.
-func place(name string, places uint32) uint32 {
+func hashBucket(name string, buckets uint32) uint32 {
 	h := uint32(0)
 	for _, unit := range utf16.Encode([]rune(name)) {
 		h = 31*h + uint32(unit) // String.hashCode
 	}
-	return (h ^ h>>16) & (places - 1)
+	return (h ^ h>>16) & (buckets - 1)
 }

@@ -33,8 +33,8 @@ type tableLocks struct {
 	seen map[string]bool // the keys after the first maxLinearKeys
 }
 
-// fewKeys is the number of keys up to which a linear search is cheaper than a map.
-const fewKeys = 16
+// maxLinearKeys is the number of keys up to which a linear search is cheaper than a map.
+const maxLinearKeys = 16
 
 // Add adds the locks of an image's rows. If any row lacks its key, nothing is added. The rows of a partition are also
 // locked under the name of the partitioned table.
@@ -93,7 +93,7 @@ func (l *Locks) addKey(table, key string) {
 		l.add(table, piece)
 		return
 	}
-	l.add(table, uniqueMark) // This lock excludes Qiao's clients. A Java client may lock nothing for this key.
+	l.add(table, uniqueKeyPrefix) // This lock excludes Qiao's clients. A Java client may lock nothing for this key.
 	for piece := range strings.SplitSeq(first, ",") {
 		if strings.Trim(piece, " ") != "" { // the coordinators disagree on which other characters are blank
 			l.add(table, piece)
@@ -137,7 +137,7 @@ func (l *Locks) add(table, key string) {
 	if t.has(key) {
 		return
 	}
-	if len(t.keys) == fewKeys {
+	if len(t.keys) == maxLinearKeys {
 		t.seen = map[string]bool{}
 	}
 	if t.seen != nil {
@@ -162,7 +162,7 @@ func appendTable(tables []tableLocks, name string) []tableLocks {
 }
 
 func (t *tableLocks) has(key string) bool {
-	return slices.Contains(t.keys[:min(len(t.keys), fewKeys)], key) || t.seen[key]
+	return slices.Contains(t.keys[:min(len(t.keys), maxLinearKeys)], key) || t.seen[key]
 }
 
 // Without returns the locks that are in l but not in others.
@@ -193,9 +193,9 @@ func KeysSize(t *schema.Table, img Image) (bytes int) {
 					bytes += len(v)
 				}
 			case int32:
-				bytes += digits(int64(v))
+				bytes += decimalLength(int64(v))
 			case int64:
-				bytes += digits(v)
+				bytes += decimalLength(v)
 			}
 			bytes += len(",")
 		}
@@ -204,7 +204,7 @@ func KeysSize(t *schema.Table, img Image) (bytes int) {
 }
 
 // decimalLength returns the number of characters in the decimal form of n.
-func digits(n int64) int { return len(strconv.AppendInt(make([]byte, 0, 20), n, 10)) }
+func decimalLength(n int64) int { return len(strconv.AppendInt(make([]byte, 0, 20), n, 10)) }
 
 // Empty reports whether there is nothing to lock.
 func (l *Locks) Empty() bool { return len(l.tables) == 0 }
@@ -248,7 +248,7 @@ func (l *Locks) appendKeys(keys []string, t *schema.Table, row Row) ([]string, e
 		c, _ := t.Column(f.Name)
 		value := asJavaLocks(c, f.Value)
 		if instant, ok := value.(Instant); ok {
-			value = instant.in(l.Zone)
+			value = instant.inZone(l.Zone)
 		}
 		text := KeyText(value)
 		exact[i] = text

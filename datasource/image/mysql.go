@@ -59,7 +59,7 @@ func (mysqlDatabase) placeholder(schema.Column, int) string { return "?" }
 
 // utf8Literal returns a hexadecimal literal with a character set introducer. Unlike the result of CONVERT, this literal
 // adopts the collation of the column that it is compared with.
-func (mysqlDatabase) utf8Literal(text imagedText) string { return fmt.Sprintf("_utf8mb4 x'%x'", text) }
+func (mysqlDatabase) utf8Literal(text utf8Text) string { return fmt.Sprintf("_utf8mb4 x'%x'", text) }
 
 // keyArg converts a BIT key to a number, because in a comparison MySQL would parse the bytes as the text of a number.
 func (mysqlDatabase) keyArg(c schema.Column, v any) any {
@@ -89,15 +89,15 @@ func (mysqlDatabase) keyPlaceholder(c schema.Column, _ int) string {
 	}
 	precision := c.DatabaseType[len(base):]
 	precision = precision[:strings.IndexByte(precision, ')')+1] // such as "(10,2)", or "" if the type has none
-	place := "?"
+	placeholder := "?"
 	if base == "time" { // else MySQL reads a prepared statement's "10:00:00" as the date 2010-00-00
-		place = "CAST(? AS CHAR)"
+		placeholder = "CAST(? AS CHAR)"
 	}
-	return "CAST(" + place + " AS " + cast + precision + ")"
+	return "CAST(" + placeholder + " AS " + cast + precision + ")"
 }
 
 func (m mysqlDatabase) asStored(c schema.Column, v any, n int) (string, any) {
-	if _, moment := v.(time.Time); !moment {
+	if _, isTime := v.(time.Time); !isTime {
 		if stored, err := Stored(schema.MySQL, c, v); err == nil {
 			v = m.keyArg(c, stored)
 		}
@@ -122,7 +122,7 @@ func (m mysqlDatabase) whereListed(t *schema.Table, keys [][]any) (string, []any
 	values := make([]string, len(columns))
 	for i, key := range keys {
 		for j, c := range columns {
-			if text, ok := key[j].(imagedText); ok {
+			if text, ok := key[j].(utf8Text); ok {
 				values[j] = m.utf8Literal(text)
 				continue
 			}
@@ -156,7 +156,7 @@ func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []an
 func (m mysqlDatabase) stored(c schema.Column, v any) (any, error) {
 	switch baseType(c.DatabaseType) {
 	case "enum", "set":
-		if _, number := v.(int64); number {
+		if _, isNumber := v.(int64); isNumber {
 			return v, nil // the number selects members by position
 		}
 	case "char":
@@ -203,7 +203,7 @@ func mysqlInteger(c schema.Column, base string, v any) (any, error) {
 	case base == "year":
 		return Year(n), nil
 	case base == "bigint", (base == "int" || base == "integer") && unsigned:
-		if _, same := v.(int64); same {
+		if _, isInt64 := v.(int64); isInt64 {
 			return v, nil // saves an allocation
 		}
 		return n, nil

@@ -15,7 +15,7 @@ import (
 // same columns, because Java builds one UPDATE for all of them.
 func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	before = Unstamped(t, before)
-	now, err := Matching(t, after, before)
+	matchedAfter, err := Matching(t, after, before)
 	if err != nil {
 		return Image{}, err
 	}
@@ -31,7 +31,7 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	}
 	for i, row := range before.Rows {
 		for j, f := range row {
-			g, found := now.Rows[i].at(j, f.Name)
+			g, found := matchedAfter.Rows[i].fieldAt(j, f.Name)
 			mustWrite := f.Key || !found || !identical(f.Value, g.Value)
 			if mustWrite && !slices.Contains(written, f.Name) {
 				written = append(written, f.Name)
@@ -54,13 +54,13 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 
 // Identical reports whether after has exactly the values of before, which may be narrowed.
 func Identical(t *schema.Table, before, after Image) bool {
-	now, err := Matching(t, after, before)
+	matchedAfter, err := Matching(t, after, before)
 	if err != nil {
 		return false
 	}
 	for i, row := range before.Rows {
 		for j, f := range row {
-			g, found := now.Rows[i].at(j, f.Name)
+			g, found := matchedAfter.Rows[i].fieldAt(j, f.Name)
 			if !found || !identical(f.Value, g.Value) {
 				return false
 			}
@@ -78,5 +78,5 @@ func identical(a, b any) bool {
 	if _, ok := b.([]byte); ok {
 		return false
 	}
-	return a == b && !respelled(a, b)
+	return a == b && !differsInForm(a, b)
 }

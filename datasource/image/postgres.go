@@ -38,7 +38,7 @@ func (i Interval) String() string {
 }
 
 // inZone returns the instant as a local time in zone. A nil zone means UTC.
-func (i Instant) in(zone *time.Location) Timestamp {
+func (i Instant) inZone(zone *time.Location) Timestamp {
 	if zone == nil {
 		return Timestamp(i)
 	}
@@ -54,11 +54,11 @@ const instantLayout = "2006-01-02 15:04:05.999999999"
 // postgresDatabase implements database for PostgreSQL.
 type postgresDatabase struct{}
 
-func (postgresDatabase) utf8Literal(imagedText) string { return "" }
-func (postgresDatabase) quote() byte                   { return '"' }
+func (postgresDatabase) utf8Literal(utf8Text) string { return "" }
+func (postgresDatabase) quote() byte                 { return '"' }
 
 // postgresProjections read columns as text that does not depend on session settings such as DateStyle, TimeZone,
-// IntervalStyle, bytea_output and extra_float_digits. Types that are neither here nor in postgresSent are cast to text.
+// IntervalStyle, bytea_output and extra_float_digits. Types that are neither here nor in postgresBinaryTypes are cast to text.
 var (
 	postgresProjections = map[string][]string{
 		"text": bareName, "varchar": bareName, "bpchar": bareName, // a cast would remove CHAR's trailing spaces
@@ -79,8 +79,8 @@ func (postgresDatabase) projection(c schema.Column) []string {
 	if pieces, ok := postgresProjections[c.DatabaseType]; ok {
 		return pieces
 	}
-	if sent, ok := postgresSent[c.DatabaseType]; ok {
-		return []string{"encode(" + sent.send + "(", "), 'hex')"}
+	if binType, ok := postgresBinaryTypes[c.DatabaseType]; ok {
+		return []string{"encode(" + binType.sendFunc + "(", "), 'hex')"}
 	}
 	return postgresAsText
 }
@@ -105,33 +105,33 @@ func (p postgresDatabase) keyArg(c schema.Column, v any) any            { return
 func (p postgresDatabase) stored(c schema.Column, v any) (any, error)   { return p.typed(c, v) }
 
 func (postgresDatabase) asStored(c schema.Column, v any, n int) (string, any) {
-	place := schema.PostgreSQL.Placeholder(n)
+	placeholder := schema.PostgreSQL.Placeholder(n)
 	switch c.DatabaseType {
 	case "numeric", "time", "timetz", "timestamp", "timestamptz":
-		place = "CAST(" + place + " AS " + c.Cast + ")"
+		placeholder = "CAST(" + placeholder + " AS " + c.Cast + ")"
 	}
-	return place, v
+	return placeholder, v
 }
 
 // whereExactly compares the values as text. Some types have no equality operator, and others treat different values as
 // equal, such as 1.0 and 1.00, or one day and 24 hours.
 func (p postgresDatabase) whereExactly(c schema.Column, v any, n int) (string, []any) {
 	name := schema.PostgreSQL.Quote(c.Name)
-	place := p.placeholder(c, n)
-	where := "(" + postgresSelect(c, name) + `) COLLATE "C" = (` + postgresSelect(c, place) + ")"
+	placeholder := p.placeholder(c, n)
+	where := "(" + postgresSelect(c, name) + `) COLLATE "C" = (` + postgresSelect(c, placeholder) + ")"
 	switch c.DatabaseType {
 	case "int2", "int4", "int8", "uuid", "bool", "date", "timestamp", "timestamptz":
-		where = name + " = " + place
+		where = name + " = " + placeholder
 	case "text", "varchar", "bpchar", "numeric": // the added comparison lets the server use an index
-		where = name + " = " + place + " AND " + where
+		where = name + " = " + placeholder + " AND " + where
 	}
 	return where, []any{p.arg(c, v)}
 }
 
-// otherForJava reports whether Java's driver reads the column in a different form than images hold.
-func otherForJava(c schema.Column) bool {
-	_, sent := postgresSent[c.DatabaseType]
-	return sent || c.DatabaseType == schema.Composed
+// javaReadsDifferently reports whether Java's driver reads the column in a different form than images hold.
+func javaReadsDifferently(c schema.Column) bool {
+	_, isBinary := postgresBinaryTypes[c.DatabaseType]
+	return isBinary || c.DatabaseType == schema.Composed
 }
 
 func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
@@ -139,9 +139,9 @@ func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if sent, ok := postgresSent[c.DatabaseType]; ok {
-		text, err := sent.fromHex(text)
-		return sent.value(c, text), err
+	if binType, ok := postgresBinaryTypes[c.DatabaseType]; ok {
+		text, err := binType.fromHex(text)
+		return binType.value(c, text), err
 	}
 	switch c.DatabaseType {
 	case "int2", "int4":
@@ -246,8 +246,8 @@ func (postgresDatabase) arg(c schema.Column, v any) any {
 		if strings.HasSuffix(text, "infinity") {
 			return text
 		}
-		if ad, bc := strings.CutSuffix(text, " BC"); bc {
-			return ad + "+00 BC"
+		if withoutEra, isBC := strings.CutSuffix(text, " BC"); isBC {
+			return withoutEra + "+00 BC"
 		}
 		return text + "+00"
 	case Object:
@@ -274,8 +274,8 @@ func Retyped(c schema.Column, v, instant any) (any, error) {
 	if v == nil {
 		return nil, nil
 	}
-	if sent, ok := postgresSent[c.DatabaseType]; ok {
-		return sent.retyped(c, v)
+	if binType, ok := postgresBinaryTypes[c.DatabaseType]; ok {
+		return binType.retyped(c, v)
 	}
 	switch text := v.(type) {
 	case Timestamp:
@@ -297,14 +297,14 @@ func Retyped(c schema.Column, v, instant any) (any, error) {
 
 	// Converting an empty text only tests whether images can hold the column's type.
 	_, err := postgresText(c, "")
-	if err != nil && !postgresOwn[c.DatabaseType] {
+	if err != nil && !postgresDedicatedTypes[c.DatabaseType] {
 		return nil, fmt.Errorf("column %s (%s): %w", c.Name, c.Cast, err)
 	}
 	return v, nil
 }
 
-// postgresOwn is the set of types that typed converts to a dedicated Go type, rather than through postgresText.
-var postgresOwn = map[string]bool{
+// postgresDedicatedTypes is the set of types that typed converts to a dedicated Go type, rather than through postgresText.
+var postgresDedicatedTypes = map[string]bool{
 	"int2": true, "int4": true, "int8": true, "oid": true, "bool": true, "numeric": true, "float4": true, "float8": true,
 	"interval": true, "bytea": true, "date": true, "time": true, "timestamp": true, "timestamptz": true,
 }

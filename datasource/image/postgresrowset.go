@@ -44,8 +44,8 @@ func Member(c schema.Column, i int) string {
 	return "CAST(" + rowSetName + "." + memberName(i) + " AS " + c.Cast + ")"
 }
 
-// elementSafe escapes backslashes and quotes within a quoted array element.
-var elementSafe = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
+// elementEscaper escapes backslashes and quotes within a quoted array element.
+var elementEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 
 // writeElement writes one element of an array literal. v is a string, or nil for NULL.
 func writeElement(b *strings.Builder, v any) {
@@ -55,7 +55,7 @@ func writeElement(b *strings.Builder, v any) {
 		return
 	}
 	b.WriteByte('"')
-	_, _ = elementSafe.WriteString(b, text) // writing to a strings.Builder cannot fail
+	_, _ = elementEscaper.WriteString(b, text) // writing to a strings.Builder cannot fail
 	b.WriteByte('"')
 }
 

@@ -92,9 +92,9 @@ func FromRow(d schema.Dialect, t *schema.Table, columns []schema.Column, values 
 	return row, nil
 }
 
-// imagedText marks a string that comes from an image, and so is UTF-8. A string from the program is in the character
+// utf8Text marks a string that comes from an image, and so is UTF-8. A string from the program is in the character
 // set of its connection instead.
-type imagedText string
+type utf8Text string
 
 // KeyValue returns the field's value for use in WhereKeys. It marks non-ASCII text, so that the condition finds the row
 // whatever the connection's character set is.
@@ -102,7 +102,7 @@ func (f Field) KeyValue() any {
 	text, ok := f.Value.(string)
 	hasMultibyte := ok && utf8.RuneCountInString(text) < len(text)
 	if hasMultibyte {
-		return imagedText(text)
+		return utf8Text(text)
 	}
 	return f.Value
 }
@@ -139,7 +139,7 @@ func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]a
 			}
 			c, _ := t.Column(name)
 			b.WriteString(qualifier + d.Quote(name) + c.Equals())
-			if text, ok := key[j].(imagedText); ok && db.utf8Literal(text) != "" {
+			if text, ok := key[j].(utf8Text); ok && db.utf8Literal(text) != "" {
 				b.WriteString(db.utf8Literal(text))
 				continue
 			}

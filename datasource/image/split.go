@@ -9,13 +9,13 @@ import (
 // Split divides the rows of img by key: shared gets the rows that other also has, and own gets the rest. Rows with a
 // duplicate key are returned only once.
 func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
-	known := map[string]bool{}
+	inOther := map[string]bool{}
 	for _, row := range other.Rows {
 		key, err := row.Key(t)
 		if err != nil {
 			return shared, own, err
 		}
-		known[identity(key)] = true
+		inOther[mapKey(key)] = true
 	}
 
 	shared.Table = img.Table
@@ -26,10 +26,10 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 		if err != nil {
 			return shared, own, err
 		}
-		id := identity(key)
+		id := mapKey(key)
 		switch {
 		case seen[id]: // Skip a duplicate.
-		case known[id]:
+		case inOther[id]:
 			shared.Rows = append(shared.Rows, row)
 		default:
 			own.Rows = append(own.Rows, row)
@@ -40,27 +40,27 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 }
 
 // Altered returns the before and after images of a change, reduced to the rows that differ between them.
-func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
+func Altered(t *schema.Table, before, after Image) (alteredBefore, alteredAfter Image, err error) {
 	before, err = Matching(t, before, after)
 	if err != nil {
-		return was, is, err
+		return alteredBefore, alteredAfter, err
 	}
-	was.Table = before.Table
-	is.Table = after.Table
+	alteredBefore.Table = before.Table
+	alteredAfter.Table = after.Table
 	for i, row := range before.Rows {
 		if differingField(t, row, after.Rows[i], unaltered) >= 0 {
-			was.Rows = append(was.Rows, row)
-			is.Rows = append(is.Rows, after.Rows[i])
+			alteredBefore.Rows = append(alteredBefore.Rows, row)
+			alteredAfter.Rows = append(alteredAfter.Rows, after.Rows[i])
 		}
 	}
-	return was, is, nil
+	return alteredBefore, alteredAfter, nil
 }
 
 // unaltered reports whether two values of column c are equal, and also have the same form.
-func unaltered(c schema.Column, a, b any) bool { return equalIn(c, a, b) && !respelled(a, b) }
+func unaltered(c schema.Column, a, b any) bool { return equalInColumn(c, a, b) && !differsInForm(a, b) }
 
-// respelled reports whether two equal numbers of the same type differ in form, like 1.50 and 1.5, or 0 and -0.
-func respelled(a, b any) bool {
+// differsInForm reports whether two equal numbers of the same type differ in form, like 1.50 and 1.5, or 0 and -0.
+func differsInForm(a, b any) bool {
 	switch x := a.(type) {
 	case Decimal:
 		y, ok := b.(Decimal)
@@ -70,7 +70,7 @@ func respelled(a, b any) bool {
 		return ok && math.Signbit(x) != math.Signbit(y)
 	case float32:
 		y, ok := b.(float32)
-		return ok && respelled(float64(x), float64(y))
+		return ok && differsInForm(float64(x), float64(y))
 	}
 	return false
 }

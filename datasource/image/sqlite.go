@@ -10,8 +10,8 @@ import (
 // sqliteDatabase implements database for SQLite.
 type sqliteDatabase struct{}
 
-func (sqliteDatabase) utf8Literal(imagedText) string { return "" }
-func (sqliteDatabase) quote() byte                   { return '`' }
+func (sqliteDatabase) utf8Literal(utf8Text) string { return "" }
+func (sqliteDatabase) quote() byte                 { return '`' }
 
 // typed keeps the value's storage class, because an SQLite column can hold values of any class.
 func (sqliteDatabase) typed(_ schema.Column, v any) (any, error) {

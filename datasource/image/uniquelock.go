@@ -24,7 +24,7 @@ import (
 func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 	unique := make([]schema.UniqueKey, 0, 4)
 	for _, key := range t.Unique {
-		if !ownKey(t, key) {
+		if !skipsUniqueLock(t, key) {
 			unique = append(unique, key)
 		}
 	}
@@ -42,20 +42,20 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 		}
 	}
 	for i := range max(len(before.Rows), len(after.Rows)) {
-		var was, is Row
+		var beforeRow, afterRow Row
 		if i < len(before.Rows) {
-			was = before.Rows[i]
+			beforeRow = before.Rows[i]
 		}
 		if i < len(after.Rows) {
-			is = after.Rows[i]
+			afterRow = after.Rows[i]
 		}
 		for _, key := range unique {
-			old := uniqueKey(t, key, was)
-			now := uniqueKey(t, key, is)
-			if old == now && !entersOrLeaves(t, key, was, is) {
+			oldKey := uniqueLockKey(t, key, beforeRow)
+			newKey := uniqueLockKey(t, key, afterRow)
+			if oldKey == newKey && !mayEnterOrLeaveIndex(t, key, beforeRow, afterRow) {
 				continue
 			}
-			for _, text := range []string{old, now} {
+			for _, text := range []string{oldKey, newKey} {
 				if text == "" {
 					continue
 				}
@@ -75,7 +75,7 @@ func (l *Locks) AddValue(t *schema.Table, columns []schema.UniqueColumn, row Row
 	if err != nil {
 		return err
 	}
-	text := uniqueKey(t, schema.UniqueKey{Columns: columns, NullsEqual: true}, row)
+	text := uniqueLockKey(t, schema.UniqueKey{Columns: columns, NullsEqual: true}, row)
 	if text == "" {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (l *Locks) AddValue(t *schema.Table, columns []schema.UniqueColumn, row Row
 // processes may choose different indexes for that. They still exclude each other through any index that both know.
 func appendUniqueKeys(keys []string, t *schema.Table, row Row) []string {
 	for _, key := range t.Unique {
-		if text := uniqueKey(t, key, row); text != "" && key.Where == "" {
+		if text := uniqueLockKey(t, key, row); text != "" && key.Where == "" {
 			keys = append(keys, text)
 		}
 	}
@@ -108,7 +108,7 @@ func (l *Locks) AddKeyless(t *schema.Table, img Image, xid string) error {
 		return err
 	}
 	sum := sha256.Sum256([]byte(xid))
-	keys := []string{uniqueMark + hex.EncodeToString(sum[:16])}
+	keys := []string{uniqueKeyPrefix + hex.EncodeToString(sum[:16])}
 	for _, row := range img.Rows {
 		keys = appendUniqueKeys(keys, t, row)
 	}
@@ -120,9 +120,9 @@ func (l *Locks) AddKeyless(t *schema.Table, img Image, xid string) error {
 	return nil
 }
 
-// ownKey reports whether AddUnique skips an index. It skips an index that includes the whole primary key, and an index
+// skipsUniqueLock reports whether AddUnique skips an index. It skips an index that includes the whole primary key, and an index
 // on an expression whose value images do not hold.
-func ownKey(t *schema.Table, key schema.UniqueKey) bool {
+func skipsUniqueLock(t *schema.Table, key schema.UniqueKey) bool {
 	isOpaqueExpression := func(c schema.UniqueColumn) bool { return c.Name == "" && c.Folds == "" }
 	if slices.ContainsFunc(key.Columns, isOpaqueExpression) {
 		return true
@@ -136,19 +136,19 @@ func ownKey(t *schema.Table, key schema.UniqueKey) bool {
 	return true
 }
 
-// word matches an identifier in the condition of a partial index.
-var word = regexp.MustCompile(`[\pL_][\pL\pN_$]*`)
+// identifierPattern matches an identifier in the condition of a partial index.
+var identifierPattern = regexp.MustCompile(`[\pL_][\pL\pN_$]*`)
 
-// decidesUnique reports whether column is part of a unique index, or appears in the condition of a partial unique
+// usedByUniqueIndex reports whether column is part of a unique index, or appears in the condition of a partial unique
 // index.
-func decidesUnique(t *schema.Table, column string) bool {
+func usedByUniqueIndex(t *schema.Table, column string) bool {
 	for _, key := range t.Unique {
 		for _, u := range key.Columns {
 			if strings.EqualFold(u.Name, column) {
 				return true
 			}
 		}
-		for _, name := range word.FindAllString(key.Where, -1) {
+		for _, name := range identifierPattern.FindAllString(key.Where, -1) {
 			if strings.EqualFold(name, column) {
 				return true
 			}
@@ -157,29 +157,29 @@ func decidesUnique(t *schema.Table, column string) bool {
 	return false
 }
 
-// entersOrLeaves reports whether a column in a partial index's condition has changed, so that the row may have entered
+// mayEnterOrLeaveIndex reports whether a column in a partial index's condition has changed, so that the row may have entered
 // or left the index.
-func entersOrLeaves(t *schema.Table, key schema.UniqueKey, was, is Row) bool {
-	if key.Where == "" || was == nil || is == nil {
+func mayEnterOrLeaveIndex(t *schema.Table, key schema.UniqueKey, before, after Row) bool {
+	if key.Where == "" || before == nil || after == nil {
 		return false
 	}
-	for _, name := range word.FindAllString(key.Where, -1) {
-		old, found := was.Field(name)
-		now, _ := is.Field(name)
+	for _, name := range identifierPattern.FindAllString(key.Where, -1) {
+		old, found := before.Field(name)
+		now, _ := after.Field(name)
 		c, _ := t.Column(name)
-		if found && !equalIn(c, old.Value, now.Value) {
+		if found && !equalInColumn(c, old.Value, now.Value) {
 			return true
 		}
 	}
 	return false
 }
 
-// uniqueKey returns the lock key for a row's values in a unique index. It returns "" if a value is NULL and therefore
+// uniqueLockKey returns the lock key for a row's values in a unique index. It returns "" if a value is NULL and therefore
 // cannot conflict with other rows.
 //
 // The key is a hash, so that it fits into every coordinator's lock table and cannot be mistaken for a primary key. Two
 // texts get the same key if one of the database's collations might treat them as equal.
-func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
+func uniqueLockKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 	hashed := make([]byte, 0, 256)
 	for _, u := range key.Columns {
 		name := u.Name + u.Folds // only one of the two is set
@@ -187,10 +187,10 @@ func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 		if !found || (f.Value == nil && !key.NullsEqual) {
 			return ""
 		}
-		text := canonical(beginning(f.Value, u.Prefix))
+		text := canonical(indexPrefix(f.Value, u.Prefix))
 		c, _ := t.Column(name)
 		if c.CaseInsensitive || u.Collation != "" || u.Folds != "" {
-			text = folded(text)
+			text = foldText(text)
 		}
 
 		// A zero byte ends each name and each value.
@@ -200,15 +200,15 @@ func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 		hashed = append(hashed, 0)
 	}
 	sum := sha256.Sum256(hashed)
-	return uniqueMark + lowerBase32.EncodeToString(sum[:20])
+	return uniqueKeyPrefix + lowerBase32.EncodeToString(sum[:20])
 }
 
 // lowerBase32 is base32.HexEncoding in lower case.
 var lowerBase32 = base32.NewEncoding("0123456789abcdefghijklmnopqrstuv").WithPadding(base32.NoPadding)
 
-// beginning returns the part of a value that a prefix index covers: the first length bytes, or characters for a text. A
+// indexPrefix returns the part of a value that a prefix index covers: the first length bytes, or characters for a text. A
 // length of 0 means the whole value.
-func beginning(value any, length int) any {
+func indexPrefix(value any, length int) any {
 	if length == 0 {
 		return value
 	}
@@ -223,11 +223,11 @@ func beginning(value any, length int) any {
 	return value
 }
 
-// uniqueMark is the prefix of the lock keys for unique values.
-const uniqueMark = "~"
+// uniqueKeyPrefix is the prefix of the lock keys for unique values.
+const uniqueKeyPrefix = "~"
 
-// folded removes accents and folds the case of text.
-func folded(text string) string {
+// foldText removes accents and folds the case of text.
+func foldText(text string) string {
 	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
 		return strings.ToLower(text)
 	}

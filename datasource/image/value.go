@@ -38,16 +38,16 @@ const jdbcBlob = 2004
 // Typed converts the value that a driver returned for a column to an image value. Character data may be a string or a
 // []byte. MySQL's dates and times, and all PostgreSQL values, must be text; SelectList ensures that.
 func Typed(d schema.Dialect, c schema.Column, v any) (any, error) {
-	return converted(databases[d].typed, c, v)
+	return convertValue(databases[d].typed, c, v)
 }
 
 // Stored is like Typed, but for a value that a program writes into the column.
 func Stored(d schema.Dialect, c schema.Column, value any) (any, error) {
-	return converted(databases[d].stored, c, value)
+	return convertValue(databases[d].stored, c, value)
 }
 
 // convertValue applies convert to a non-NULL value, and adds the column to its error.
-func converted(convert func(schema.Column, any) (any, error), c schema.Column, v any) (any, error) {
+func convertValue(convert func(schema.Column, any) (any, error), c schema.Column, v any) (any, error) {
 	if v == nil {
 		return nil, nil
 	}
@@ -91,7 +91,7 @@ func driverValue(c schema.Column, v any) any {
 		return yearOf(c, v)
 	case Date:
 		return yearOf(c, string(v))
-	case imagedText:
+	case utf8Text:
 		return string(v)
 	case Decimal:
 		return string(v)

@@ -16,7 +16,7 @@ import (
 func TestEndlessDDLCausesFewScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		scans := 0
-		s := &indicator{costly: true, answers: []string{"first"}, verify: func(context.Context, Queryer, *schema.Table) (bool, error) {
+		s := &indicator{costly: true, acceptedDigests: []string{"first"}, verify: func(context.Context, Queryer, *schema.Table) (bool, error) {
 			scans++
 			time.Sleep(time.Second)
 			return true, nil

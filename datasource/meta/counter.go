@@ -31,8 +31,8 @@ func (c *Cache) DeclareCounters(list string) error {
 		}
 		table := strings.ToLower(name[:dot])
 		column := name[dot+1:]
-		alreadyDeclared := named(c.counters[table], column)
-		if alreadyDeclared && named(c.rising[table], column) != up {
+		alreadyDeclared := containsFold(c.counters[table], column)
+		if alreadyDeclared && containsFold(c.rising[table], column) != up {
 			return fmt.Errorf(`Config.Counters has %s with and without "up"; keep the direction in which it changes more often`, name)
 		}
 		c.counters[table] = append(c.counters[table], column)
@@ -45,7 +45,7 @@ func (c *Cache) DeclareCounters(list string) error {
 
 // markCounters sets the counter fields of a table that has just been read, according to DeclareCounters. If the table's
 // definition rules out shared locks for debits, it stores the reason in t.Unshared.
-func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schema.Table) error {
+func (c *Cache) markCounters(ctx context.Context, conn Queryer, n tableName, t *schema.Table) error {
 	bare := strings.ToLower(t.Name)
 	qualified := strings.ToLower(t.Schema + "." + t.Name)
 	t.Counters = slices.Concat(c.counters[bare], c.counters[qualified])
@@ -55,18 +55,18 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schem
 	t.Rising = slices.Concat(c.rising[bare], c.rising[qualified])
 	slices.Sort(t.Rising)
 	t.Rising = slices.Compact(t.Rising)
-	t.Unshared = unsharedTable(t)
+	t.Unshared = reasonNotToShare(t)
 	if t.Unshared != "" {
 		return nil
 	}
 
-	rows, err := c.catalogue.definitions(ctx, conn, n, t)
+	rows, err := c.catalogue.readConstraints(ctx, conn, n, t)
 	if len(rows) == 0 {
 		t.Unshared = "this user may not read the table's constraints"
 	}
 	mayBreak := func(condition sqlparse.Condition) bool { return !survivesRollbacks(t, condition) }
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		conditions, parseErr := sqlparse.Constraints(c.dialect, r.text(len(row)-1))
 		unreadable := parseErr != nil || r.err != nil
 		if unreadable || slices.ContainsFunc(conditions, mayBreak) {
@@ -79,22 +79,22 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schem
 // exactType matches the types of integers and decimals.
 var exactType = regexp.MustCompile(`^((tiny|small|medium|big)?int(eger|[248])?|decimal|numeric)\b`)
 
-// unsharedTable checks whether debits (updates such as n = n - 1) of a table's counters commute, judging by its columns
+// reasonNotToShare checks whether debits (updates such as n = n - 1) of a table's counters commute, judging by its columns
 // and triggers. It returns the reason if they do not, and "" otherwise.
-func unsharedTable(t *schema.Table) string {
+func reasonNotToShare(t *schema.Table) string {
 	for _, name := range t.Counters {
 		switch c, found := t.Column(name); {
 		case !found:
 			return "the table has no column " + name
 		case !exactType.MatchString(c.DatabaseType) || c.Opaque:
 			return "the counter " + name + " is neither an integer nor a decimal"
-		case t.IsKey(name) || slices.ContainsFunc(t.References, func(k schema.Reference) bool { return named(k.To, name) }):
+		case t.IsKey(name) || slices.ContainsFunc(t.References, func(k schema.Reference) bool { return containsFold(k.To, name) }):
 			return "the counter " + name + " is part of a key"
 		}
 	}
-	for _, r := range t.Triggers {
-		if r.Update {
-			return "the trigger " + r.Name + " does more than set a timestamp"
+	for _, trig := range t.Triggers {
+		if trig.Update {
+			return "the trigger " + trig.Name + " does more than set a timestamp"
 		}
 	}
 	return ""
@@ -106,10 +106,10 @@ func unsharedTable(t *schema.Table) string {
 // from is safe because it held before the first debit. A bound that some debits move towards and others away from has
 // neither guarantee.
 func survivesRollbacks(t *schema.Table, c sqlparse.Condition) bool {
-	has := func(names []string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return named(t.Counters, name) })
+	hasCounter := func(names []string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return containsFold(t.Counters, name) })
 	}
 	c = c.Mirror(t.Rising)
-	boundedBothWays := has(c.Lower) && has(c.Upper)
-	return !has(c.Other) && !boundedBothWays
+	boundedBothWays := hasCounter(c.Lower) && hasCounter(c.Upper)
+	return !hasCounter(c.Other) && !boundedBothWays
 }

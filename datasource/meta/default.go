@@ -10,9 +10,9 @@ import (
 // in 'a'::text.
 var constantDefault = regexp.MustCompile(`(?i)^\(*(?:(-?\d+(?:\.\d+)?)|'((?:[^'\\]|'')*)'|(true|false))\)*(?:::[\w ."(),]+)?$`)
 
-// constant parses the expression of a column's default, as the catalogue shows it. It returns the value, or nil if the
+// parseConstantDefault parses the expression of a column's default, as the catalogue shows it. It returns the value, or nil if the
 // expression is not a constant.
-func constant(expression string) any {
+func parseConstantDefault(expression string) any {
 	match := constantDefault.FindStringSubmatch(expression)
 	if match == nil {
 		return nil

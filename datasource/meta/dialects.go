@@ -9,56 +9,56 @@ import (
 // catalogue holds the queries and functions that read the system catalogue of one kind of database. A field is empty if
 // the database lacks the feature.
 type catalogue struct {
-	// table reads the definition of a table.
-	table func(context.Context, Queryer, name) (*schema.Table, error)
-	// version is a query for a number that changes with every migration. It is cheap enough to run for every lookup.
-	version string
+	// readTable reads the definition of a table.
+	readTable func(context.Context, Queryer, tableName) (*schema.Table, error)
+	// versionQuery is a query for a number that changes with every migration. It is cheap enough to run for every lookup.
+	versionQuery string
 	// watch chooses the indicators for a table, on databases without a versionQuery. An indicator is a cheap query
 	// whose result changes when the table is migrated. If readAhead is set, watch also queues the queries of readTable
 	// and rights for prefetching, after the indicators.
-	watch func(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error)
+	watch func(ctx context.Context, conn *prefetcher, n tableName, readAhead bool) (*watch, error)
 	// rights returns the hazards that result from privileges that the user lacks on a table.
-	rights func(context.Context, Queryer, name) ([]schema.Hazard, error)
+	rights func(context.Context, Queryer, tableName) ([]schema.Hazard, error)
 	// view returns the defining query of a view that the database can update automatically.
-	view func(context.Context, Queryer, name) ([][]any, error)
-	// functions is the query for the stored functions with a given name.
-	functions string
+	view func(context.Context, Queryer, tableName) ([][]any, error)
+	// functionsQuery is the query for the stored functions with a given name.
+	functionsQuery string
 	// bodiesQuery is the query for function bodies that FunctionReads uses, and allBodiesQuery is the query that
 	// EffectsOf uses.
-	bodies, allBodies string
+	bodiesQuery, allBodiesQuery string
 	// isSystem reports whether a table belongs to the database system itself.
 	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
 	// allFunctionsQuery returns, for each stored function, its name, whether it is allowed to write, whether it must be
 	// assumed to write regardless of its text, and its text. callersQuery returns the Name and Description of each
 	// Caller, and a text that contains its calls.
-	allFunctions, callers string
-	// definitions returns the definitions of a table's constraints for sqlparse.Constraints, in the last column of each
+	allFunctionsQuery, callersQuery string
+	// readConstraints returns the definitions of a table's constraints for sqlparse.Constraints, in the last column of each
 	// row. It returns no rows if the user may not read them.
-	definitions func(context.Context, Queryer, name, *schema.Table) ([][]any, error)
+	readConstraints func(context.Context, Queryer, tableName, *schema.Table) ([][]any, error)
 }
 
 // catalogues holds the catalogue of each dialect. The entry for MySQL lacks readTable and watch. newCatalogue adds
 // them, because they keep state for one Cache.
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
-		rights: mysqlRights, view: mysqlView, functions: mysqlFunction,
-		definitions: mysqlDefinitions, allFunctions: mysqlAllFunctions, callers: mysqlCallers,
-		bodies: mysqlBodies, allBodies: mysqlAllBodies, isSystem: mysqlSystem,
+		rights: mysqlRightsHazards, view: readMySQLView, functionsQuery: mysqlFunctionsQuery,
+		readConstraints: readMySQLConstraints, allFunctionsQuery: mysqlAllFunctionsQuery, callersQuery: mysqlCallersQuery,
+		bodiesQuery: mysqlBodies, allBodiesQuery: mysqlAllBodies, isSystem: isMySQLSystemTable,
 	},
 	schema.PostgreSQL: {
-		table: readPostgres, watch: postgresWatch, rights: postgresRights, view: postgresView, functions: postgresFunction,
-		definitions: postgresDefinitions, allFunctions: postgresAllFunctions, callers: postgresCallers,
-		bodies: postgresBodies, allBodies: postgresAllBodies, isSystem: postgresSystem,
+		readTable: readPostgres, watch: postgresWatch, rights: postgresRightsHazards, view: readPostgresView, functionsQuery: postgresFunctionsQuery,
+		readConstraints: readPostgresConstraints, allFunctionsQuery: postgresAllFunctionsQuery, callersQuery: postgresCallersQuery,
+		bodiesQuery: postgresBodies, allBodiesQuery: postgresAllBodies, isSystem: isPostgresSystemTable,
 	},
-	schema.SQLite: {table: readSQLite, version: "PRAGMA main.schema_version", definitions: sqliteDefinitions, isSystem: sqliteSystem},
+	schema.SQLite: {readTable: readSQLite, versionQuery: "PRAGMA main.schema_version", readConstraints: readSQLiteConstraints, isSystem: isSQLiteSystemTable},
 }
 
 // newCatalogue returns the catalogue for one Cache.
 func newCatalogue(d schema.Dialect) catalogue {
 	c := catalogues[d]
 	if d == schema.MySQL {
-		m := &mysqlReader{everywhere: newReferrers(anyDatabase), nearby: newReferrers(ownDatabase)}
-		c.table = m.table
+		m := &mysqlReader{everywhere: newReferenceFinder(anyDatabase), nearby: newReferenceFinder(ownDatabase)}
+		c.readTable = m.readTable
 		c.watch = m.watch
 	}
 	return c

@@ -29,31 +29,31 @@ func EffectsOf(ctx context.Context, conn Queryer, d schema.Dialect, call sqlpars
 	calls := []sqlparse.Call{call} // grows as the loop finds further calls
 	for i := 0; i < len(calls); i++ {
 		var bodies [][]any
-		if query := catalogues[d].allBodies; query != "" {
+		if query := catalogues[d].allBodiesQuery; query != "" {
 			bodies, err = conn.Query(ctx, query, calls[i].Schema, calls[i].Name)
 			if err != nil {
 				return e, err
 			}
 		}
-		opaque := len(bodies) == 0
+		bodyUnknown := len(bodies) == 0
 		for _, row := range bodies {
-			body := (&record{values: row}).text(0)
-			opaque = opaque || body == ""
+			body := (&catalogueRow{values: row}).text(0)
+			bodyUnknown = bodyUnknown || body == ""
 			e.SideEffects = e.SideEffects || statementWithEffects.MatchString(body)
 			e.Random = e.Random || strings.Contains(strings.ToLower(body), "uuid()") // sqlparse.Body does not list this call
 			_, inner := sqlparse.Body(d, body)
 			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
 		}
-		if opaque {
-			e.addName(calls[i].Name)
+		if bodyUnknown {
+			e.guessFromName(calls[i].Name)
 		}
 	}
 	return e, nil
 }
 
-// addName adds the effects that the words of a function name suggest. It matches by word, so it finds effects for
+// guessFromName adds the effects that the words of a function name suggest. It matches by word, so it finds effects for
 // pg_advisory_lock and gen_random_uuid, but none for clock_timestamp or grand_total.
-func (e *Effects) addName(name string) {
+func (e *Effects) guessFromName(name string) {
 	for i, word := range strings.Split(strings.ToLower(name), "_") {
 		switch word {
 		case "lock", "locks", "unlock", "trylock", "getlock", "sleep", "notify", "nextval", "setval", "loread", "lowrite":

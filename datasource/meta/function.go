@@ -21,7 +21,7 @@ type Function struct {
 // Functions returns the stored functions with the given name whose declaration allows them to change rows. There may be
 // several, because functions can be overloaded.
 func Functions(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, function string) (all []Function, err error) {
-	query := catalogues[d].functions
+	query := catalogues[d].functionsQuery
 	if query == "" {
 		return nil, nil
 	}
@@ -30,7 +30,7 @@ func Functions(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, 
 		return nil, err
 	}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		all = append(all, Function{Writes: r.number(0) == 1, Hidden: r.number(1) == 1, Body: r.text(2), Presumed: r.number(3) == 1})
 		if r.err != nil {
 			return nil, r.err

@@ -44,7 +44,7 @@ func (h HiddenWrite) Hazard() schema.Hazard {
 
 // HiddenWrites returns the hidden writes of a database, as far as the user may read its definitions.
 func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []HiddenWrite, err error) {
-	if catalogues[d].callers == "" {
+	if catalogues[d].callersQuery == "" {
 		return nil, nil
 	}
 	writers, err := writingFunctions(ctx, conn, d, true)
@@ -55,13 +55,13 @@ func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []
 		return nil, nil
 	}
 
-	rows, err := conn.Query(ctx, catalogues[d].callers)
+	rows, err := conn.Query(ctx, catalogues[d].callersQuery)
 	if err != nil {
 		return nil, fmt.Errorf("list the callers of stored functions: %w", err)
 	}
 	callers := map[string][]Caller{}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		_, calls := sqlparse.Body(d, r.text(2))
 		for _, call := range calls {
 			if name := strings.ToLower(call.Name); writers[name] {
@@ -77,7 +77,7 @@ func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []
 
 // RefusedFunctions lists, in lower case, the functions that AT does not let a statement call, because they may change rows.
 func RefusedFunctions(ctx context.Context, conn Queryer, d schema.Dialect) ([]string, error) {
-	if catalogues[d].allFunctions == "" {
+	if catalogues[d].allFunctionsQuery == "" {
 		return nil, nil
 	}
 	writers, err := writingFunctions(ctx, conn, d, false)
@@ -88,22 +88,22 @@ func RefusedFunctions(ctx context.Context, conn Queryer, d schema.Dialect) ([]st
 // functions. A function that is declared read-only can still call a function that writes, but is included only if
 // withReaders is set.
 func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect, withReaders bool) (map[string]bool, error) {
-	rows, err := conn.Query(ctx, catalogues[d].allFunctions)
+	rows, err := conn.Query(ctx, catalogues[d].allFunctionsQuery)
 	if err != nil {
 		return nil, fmt.Errorf("list the stored functions: %w", err)
 	}
 	var queue []string
 	calledBy := map[string][]string{}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		name := strings.ToLower(r.text(0))
 		mayWrite := r.number(1) == 1
-		declared := r.number(2) == 1
+		assumedToWrite := r.number(2) == 1
 		if !mayWrite && !withReaders {
 			continue
 		}
 		writes, calls := sqlparse.Body(d, r.text(3))
-		if mayWrite && (writes || declared) {
+		if mayWrite && (writes || assumedToWrite) {
 			queue = append(queue, name)
 		}
 		for _, call := range calls {

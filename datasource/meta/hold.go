@@ -10,7 +10,7 @@ import (
 
 // Holdable reports whether [Cache.HoldTables] makes the probe cheaper.
 func (p Probe) Holdable() bool {
-	return p.watch != nil && slices.ContainsFunc(p.watch.indicators, func(s *indicator) bool { return s.locked })
+	return p.watch != nil && slices.ContainsFunc(p.watch.indicators, func(ind *indicator) bool { return ind.fixedUnderLock })
 }
 
 // HoldTables locks the tables against migrations, and calls during. While it runs, the probes of other transactions
@@ -44,11 +44,11 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 	// Check the indicators whose results cannot change while the locks are held.
 	o := observation{conn: conn, need: NeedTable, at: time.Now()}
 	for t, w := range watches {
-		for _, s := range w.indicators {
-			if !s.locked {
+		for _, ind := range w.indicators {
+			if !ind.fixedUnderLock {
 				continue
 			}
-			same, err := o.agrees(ctx, t, s)
+			same, err := o.agrees(ctx, t, ind)
 			if err != nil {
 				return err
 			}
@@ -63,13 +63,13 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 		w.holders.Add(enoughHolders)
 		defer w.holders.Add(-enoughHolders)
 	}
-	renewed := o.at
+	renewedAt := o.at
 	for wait() {
-		if time.Since(renewed) < holdersTrusted/2 {
+		if time.Since(renewedAt) < holdersTrustedFor/2 {
 			continue
 		}
-		renewed = time.Now()
-		if err := renew(context.WithoutCancel(ctx), conn, watches, renewed); err != nil {
+		renewedAt = time.Now()
+		if err := renewHold(context.WithoutCancel(ctx), conn, watches, renewedAt); err != nil {
 			return err
 		}
 	}
@@ -78,16 +78,16 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 
 // renewHold pings the session that holds the locks. If the session is alive, the indicators that are fixed under a lock
 // cannot have changed, so renewHold marks them as confirmed at the given time.
-func renew(ctx context.Context, conn Queryer, watches map[*schema.Table]*watch, at time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, holdersTrusted)
+func renewHold(ctx context.Context, conn Queryer, watches map[*schema.Table]*watch, at time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, holdersTrustedFor)
 	defer cancel()
 	if _, err := conn.Query(ctx, "SELECT 1"); err != nil {
 		return err
 	}
 	for _, w := range watches {
-		for _, s := range w.indicators {
-			if s.locked {
-				s.seenAt.Store(&at)
+		for _, ind := range w.indicators {
+			if ind.fixedUnderLock {
+				ind.seenAt.Store(&at)
 			}
 		}
 	}

@@ -31,7 +31,7 @@ func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 	}
 	t.KeyIndex = key.Name
 	for _, part := range key.Columns {
-		c := &t.Columns[position(t, part.Name)]
+		c := &t.Columns[columnIndex(t, part.Name)]
 		c.CaseInsensitive = c.CaseInsensitive || part.Collation != ""
 		t.PrimaryKey = append(t.PrimaryKey, c.Name)
 	}
@@ -43,7 +43,7 @@ func keyRank(t *schema.Table, index schema.UniqueKey) []int {
 	// The elements are: 0 for an auto-increment column and 1 otherwise, the number of columns, and their positions.
 	rank := []int{1, len(index.Columns)}
 	for _, part := range index.Columns {
-		i := position(t, part.Name)
+		i := columnIndex(t, part.Name)
 		if i < 0 || index.Where != "" {
 			return nil
 		}
@@ -58,13 +58,13 @@ func keyRank(t *schema.Table, index schema.UniqueKey) []int {
 	return rank
 }
 
-func position(t *schema.Table, column string) int {
+func columnIndex(t *schema.Table, column string) int {
 	return slices.IndexFunc(t.Columns, func(c schema.Column) bool { return strings.EqualFold(c.Name, column) })
 }
 
-// keepDefaults reduces Table.Defaults to the columns by which AT finds inserted rows: the key columns, or all columns
+// keepKeyDefaults reduces Table.Defaults to the columns by which AT finds inserted rows: the key columns, or all columns
 // if there is no key.
-func keepDefaults(t *schema.Table) {
+func keepKeyDefaults(t *schema.Table) {
 	maps.DeleteFunc(t.Defaults, func(column, _ string) bool { return len(t.PrimaryKey) > 0 && !t.IsKey(column) })
 	if len(t.Defaults) == 0 {
 		t.Defaults = nil

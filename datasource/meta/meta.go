@@ -43,15 +43,15 @@ const (
 	// timeToLive is how long a table stays cached. It limits how long a change can go unnoticed if no probe detects it,
 	// such as a change of privileges.
 	timeToLive = 15 * time.Minute
-	// recently is the maximum age of a table that RecentIn returns.
-	recently = 10 * time.Second
+	// recentMaxAge is the maximum age of a table that RecentIn returns.
+	recentMaxAge = 10 * time.Second
 	// readTimeFactor keeps slow reads rare. A table stays cached for at least readTimeFactor times as long as reading
 	// it took, up to timeToLive. A server with thousands of tables may have to examine all of them for one read.
-	pauses = 1000
-	// longestRead is the minimum time that a read of a table gets, even if the caller's deadline is earlier. Otherwise,
+	readTimeFactor = 1000
+	// readTimeout is the minimum time that a read of a table gets, even if the caller's deadline is earlier. Otherwise,
 	// with a slow catalogue and short deadlines, no read would ever finish and no statement would succeed. It is also
 	// how long a caller waits for another caller's read.
-	longestRead = 5 * time.Second
+	readTimeout = 5 * time.Second
 	// maxTables is the maximum number of cached tables. It limits the memory of a program that keeps using new tables.
 	maxTables = 4096
 )
@@ -75,32 +75,32 @@ type Cache struct {
 	trusted []string
 
 	mu      sync.Mutex
-	entries map[name]*entry
+	entries map[tableName]*entry
 	// watches holds the indicators of each table definition that is still referenced, even if it has been removed from
 	// entries.
 	watches map[weak.Pointer[schema.Table]]*watch
 	// unusable holds the names that did not refer to a usable table when they were last read, such as the names of
 	// views. Failures are not cached, so every statement reads these names again. They are read without prefetching, to
 	// avoid scanning the catalogue each time.
-	unusable map[name]bool
+	unusable map[tableName]bool
 }
 
-// name is the cache key of a table. It uses the spelling of the statement, so two spellings of one table have two
+// tableName is the cache key of a table. It uses the spelling of the statement, so two spellings of one table have two
 // entries.
 //
 // path distinguishes the contexts in which the same name may have different meanings. It identifies the search_path on
 // PostgreSQL, and the schema version on SQLite.
-type name struct{ schema, table, path string }
+type tableName struct{ schema, table, path string }
 
 // entry is a cached table, or a read of a table that is in progress.
 type entry struct {
 	// done is closed when table or err has been set. Neither changes afterwards.
-	done   chan struct{}
-	table  *schema.Table
-	watch  *watch
-	err    error
-	readAt time.Time
-	took   time.Duration
+	done         chan struct{}
+	table        *schema.Table
+	watch        *watch
+	err          error
+	readAt       time.Time
+	readDuration time.Duration
 	// former is the entry that this entry replaces. While the read is in progress, callers use former if it is recent
 	// enough for them.
 	former *entry
@@ -110,7 +110,7 @@ type entry struct {
 func New(d schema.Dialect) *Cache {
 	return &Cache{
 		dialect: d, catalogue: newCatalogue(d),
-		entries: map[name]*entry{}, watches: map[weak.Pointer[schema.Table]]*watch{}, unusable: map[name]bool{},
+		entries: map[tableName]*entry{}, watches: map[weak.Pointer[schema.Table]]*watch{}, unusable: map[tableName]bool{},
 	}
 }
 
@@ -126,48 +126,48 @@ func (c *Cache) Table(ctx context.Context, conn Queryer, schemaName, table strin
 // TableIn is like Table, but for a PostgreSQL connection whose search_path differs from that of new connections. path
 // may be any string that distinguishes this search_path from others.
 func (c *Cache) TableIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.keyed(ctx, conn, timeToLive, name{schemaName, table, path})
+	return c.lookupWithKey(ctx, conn, timeToLive, tableName{schemaName, table, path})
 }
 
 // Lookup is like TableIn, but returns a table without a key with an empty PrimaryKey instead of ErrNoPrimaryKey.
 func (c *Cache) Lookup(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.youngerThan(ctx, conn, timeToLive, name{schemaName, table, path})
+	return c.lookupMaxAge(ctx, conn, timeToLive, tableName{schemaName, table, path})
 }
 
 // RecentIn is like TableIn, but reads the table again if the cached definition is more than about ten seconds old.
 //
 // Deprecated: Use [Cache.TableIn].
 func (c *Cache) RecentIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
-	return c.keyed(ctx, conn, recently, name{schemaName, table, path})
+	return c.lookupWithKey(ctx, conn, recentMaxAge, tableName{schemaName, table, path})
 }
 
-// keyed is like youngerThan, but returns ErrNoPrimaryKey for a table without a key. It also removes that table from the
+// lookupWithKey is like lookupMaxAge, but returns ErrNoPrimaryKey for a table without a key. It also removes that table from the
 // cache, so that adding a key takes effect immediately.
-func (c *Cache) keyed(ctx context.Context, conn Queryer, age time.Duration, n name) (*schema.Table, error) {
-	t, err := c.youngerThan(ctx, conn, age, n)
+func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
+	t, err := c.lookupMaxAge(ctx, conn, maxAge, n)
 	if err != nil {
 		return t, err
 	}
 	if len(t.PrimaryKey) == 0 {
 		c.Invalidate(n.schema, n.table)
-		return nil, fmt.Errorf("read the schema of table %s: %w", n, noPrimaryKey())
+		return nil, fmt.Errorf("read the schema of table %s: %w", n, noPrimaryKeyError())
 	}
 	return t, nil
 }
 
 // lookupMaxAge returns the cached table if it is not older than maxAge. Otherwise it reads the table, or waits for a
 // read that another caller has started.
-func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration, n name) (*schema.Table, error) {
-	if c.catalogue.version != "" {
-		rows, err := conn.Query(ctx, c.catalogue.version)
+func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
+	if c.catalogue.versionQuery != "" {
+		rows, err := conn.Query(ctx, c.catalogue.versionQuery)
 		if err != nil {
 			return nil, fmt.Errorf("read the version of the schema: %w", err)
 		}
 		n.path = fmt.Sprint(rows) // each migration changes the version, and so the cache key
 	}
 	for {
-		e, mine := c.entryOf(n, age)
-		if mine {
+		e, isNew := c.findOrAddEntry(n, maxAge)
+		if isNew {
 			return c.fill(ctx, conn, n, e)
 		}
 		select {
@@ -182,7 +182,7 @@ func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration
 			}
 			return table, nil
 		}
-		if e.err == nil || isVerdict(e.err) {
+		if e.err == nil || isUnusableTable(e.err) {
 			return e.table, e.err
 		}
 		// The other caller's connection or context failed. Ours may still work, so try again.
@@ -196,7 +196,7 @@ func (e *entry) overdue() <-chan time.Time {
 	case <-e.done:
 		return nil
 	default:
-		return time.After(longestRead)
+		return time.After(readTimeout)
 	}
 }
 
@@ -205,7 +205,7 @@ func (e *entry) overdue() <-chan time.Time {
 func (c *Cache) Invalidate(schemaName, table string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.entries, func(n name, _ *entry) bool { return n.schema == schemaName && n.table == table })
+	maps.DeleteFunc(c.entries, func(n tableName, _ *entry) bool { return n.schema == schemaName && n.table == table })
 }
 
 // Clear removes all tables from the cache.
@@ -217,34 +217,34 @@ func (c *Cache) Clear() {
 
 // findOrAddEntry returns the entry for a table. isNew is true if the entry has just been added, and the caller must
 // then call fill.
-func (c *Cache) entryOf(n name, age time.Duration) (e *entry, mine bool) {
+func (c *Cache) findOrAddEntry(n tableName, maxAge time.Duration) (e *entry, isNew bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	last := c.entries[n]
-	if last != nil && last.former != nil && !last.former.olderThan(age) {
-		return last.former, false
+	cached := c.entries[n]
+	if cached != nil && cached.former != nil && !cached.former.expired(maxAge) {
+		return cached.former, false
 	}
-	if last != nil && !last.olderThan(age) {
-		return last, false
+	if cached != nil && !cached.expired(maxAge) {
+		return cached, false
 	}
 	if len(c.entries) >= maxTables {
 		c.evict()
 	}
-	e = &entry{done: make(chan struct{}), former: last}
+	e = &entry{done: make(chan struct{}), former: cached}
 	c.entries[n] = e
 	return e, true
 }
 
-// olderThan reports whether the entry has expired, or has been made stale by a migration. A read in progress never
+// expired reports whether the entry has expired, or has been made stale by a migration. A read in progress never
 // counts as expired.
-func (e *entry) olderThan(age time.Duration) bool {
+func (e *entry) expired(maxAge time.Duration) bool {
 	select {
 	case <-e.done:
 		if e.watch != nil && e.watch.stale.Load() {
 			return true
 		}
-		minLifetime := min(pauses*e.took, timeToLive)
-		return time.Since(e.readAt) >= max(age, minLifetime)
+		minLifetime := min(readTimeFactor*e.readDuration, timeToLive)
+		return time.Since(e.readAt) >= max(maxAge, minLifetime)
 	default:
 		return false
 	}
@@ -253,7 +253,7 @@ func (e *entry) olderThan(age time.Duration) bool {
 // evict removes the entry that was read longest ago. It keeps entries whose read is in progress, whose number is
 // limited by the number of callers.
 func (c *Cache) evict() {
-	var oldest name
+	var oldest tableName
 	var readAt time.Time
 	for n, e := range c.entries {
 		select {
@@ -272,7 +272,7 @@ func (c *Cache) evict() {
 var errAbandoned = errors.New("reading the schema was abandoned")
 
 // fill reads the table into a new entry. It always wakes the waiting callers, even if conn panics.
-func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*schema.Table, error) {
+func (c *Cache) fill(ctx context.Context, conn Queryer, n tableName, e *entry) (*schema.Table, error) {
 	e.err = errAbandoned
 	defer func() {
 		c.mu.Lock()
@@ -280,7 +280,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 		e.former = nil
 		switch {
 		case e.err == nil || c.entries[n] != e: // The read succeeded, or the entry has already been removed or replaced.
-		case former != nil && !isVerdict(e.err): // The read failed for a transient reason, so keep the previous entry.
+		case former != nil && !isUnusableTable(e.err): // The read failed for a transient reason, so keep the previous entry.
 			c.entries[n] = former
 		default:
 			delete(c.entries, n)
@@ -290,14 +290,14 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 	}()
 
 	// Extend a short deadline, so that even a slow catalogue is read eventually.
-	if end, ok := ctx.Deadline(); ok && ctx.Err() == nil && time.Until(end) < longestRead {
+	if deadline, ok := ctx.Deadline(); ok && ctx.Err() == nil && time.Until(deadline) < readTimeout {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), longestRead)
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), readTimeout)
 		defer cancel()
 	}
 	e.readAt = time.Now()
 	table, w, err := c.readWatched(ctx, conn, n)
-	e.took = time.Since(e.readAt)
+	e.readDuration = time.Since(e.readAt)
 	if err != nil {
 		e.err = fmt.Errorf("read the schema of table %s: %w", n, err)
 		return nil, e.err
@@ -309,7 +309,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 }
 
 // readWatched reads a table from the catalogue, together with its indicators if the dialect uses any.
-func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *schema.Table, w *watch, err error) {
+func (c *Cache) readWatched(ctx context.Context, session Queryer, n tableName) (t *schema.Table, w *watch, err error) {
 	conn := &prefetcher{conn: session}
 	c.mu.Lock()
 	readAhead := !c.unusable[n]
@@ -332,7 +332,7 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *sc
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.unusable, n)
-	if isVerdict(err) && len(c.unusable) < maxTables {
+	if isUnusableTable(err) && len(c.unusable) < maxTables {
 		c.unusable[n] = true
 	}
 	if err != nil {
@@ -349,11 +349,11 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *sc
 
 // read reads a table's definition, and adds the cache's settings for triggers and counters and the hazards of missing
 // privileges.
-func (c *Cache) read(ctx context.Context, conn Queryer, n name) (t *schema.Table, err error) {
-	if c.catalogue.table == nil {
+func (c *Cache) read(ctx context.Context, conn Queryer, n tableName) (t *schema.Table, err error) {
+	if c.catalogue.readTable == nil {
 		return nil, fmt.Errorf("%v has no catalogue", c.dialect)
 	}
-	t, err = c.catalogue.table(ctx, conn, n)
+	t, err = c.catalogue.readTable(ctx, conn, n)
 	if err != nil {
 		return nil, err
 	}
@@ -361,18 +361,18 @@ func (c *Cache) read(ctx context.Context, conn Queryer, n name) (t *schema.Table
 	if err := c.markCounters(ctx, conn, n, t); err != nil {
 		return nil, err
 	}
-	lacking, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
-	t.Hazards = append(t.Hazards, lacking...)
+	rightsHazards, err := Rights(ctx, conn, c.dialect, n.schema, n.table)
+	t.Hazards = append(t.Hazards, rightsHazards...)
 	return t, err
 }
 
-// isVerdict reports whether err is a definite result from the catalogue (the table is missing or unusable), rather than
+// isUnusableTable reports whether err is a definite result from the catalogue (the table is missing or unusable), rather than
 // a failure to read the catalogue.
-func isVerdict(err error) bool {
+func isUnusableTable(err error) bool {
 	return errors.Is(err, ErrNoTable) || errors.Is(err, ErrNotATable)
 }
 
-func (n name) String() string {
+func (n tableName) String() string {
 	if n.schema == "" {
 		return n.table
 	}
@@ -381,14 +381,14 @@ func (n name) String() string {
 
 // noTableError, noPrimaryKeyError and notATableError wrap the corresponding errors with advice on how to fix the
 // problem.
-func noTable() error {
+func noTableError() error {
 	return fmt.Errorf("%w: check the name and the current database", ErrNoTable)
 }
 
-func noPrimaryKey() error {
+func noPrimaryKeyError() error {
 	return fmt.Errorf("%w: add one, or change the table outside global transactions", ErrNoPrimaryKey)
 }
 
-func notATable(what string) error {
-	return fmt.Errorf("%w but %s: change the tables beneath it, or do so outside global transactions", ErrNotATable, what)
+func notATableError(description string) error {
+	return fmt.Errorf("%w but %s: change the tables beneath it, or do so outside global transactions", ErrNotATable, description)
 }

@@ -14,15 +14,15 @@ import (
 // The server decides whether the comparison is case-sensitive, according to lower_case_table_names.
 const inTable = ` WHERE table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ?`
 
-func tableArgs(n name) []any { return []any{n.schema, n.table} }
+func tableArgs(n tableName) []any { return []any{n.schema, n.table} }
 
 const noLimit = " LIMIT 9223372036854775807"
 
-// unlimited is a Queryer that appends a huge LIMIT to each query, so that the session's sql_select_limit cannot
+// noLimitQueryer is a Queryer that appends a huge LIMIT to each query, so that the session's sql_select_limit cannot
 // truncate the result. The queries must not have a LIMIT already.
-type unlimited struct{ Queryer }
+type noLimitQueryer struct{ Queryer }
 
-func (u unlimited) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+func (u noLimitQueryer) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	return u.Queryer.Query(ctx, query+noLimit, args...)
 }
 
@@ -30,58 +30,58 @@ func (u unlimited) Query(ctx context.Context, query string, args ...any) ([][]an
 type mysqlReader struct {
 	// everywhere finds referencing foreign keys in all databases, and nearby finds them only in the connection's
 	// current database.
-	everywhere, nearby *referrers
-	// manyAt is the value of mysqlStatements at the time when the database was found to have more than ManyTables
+	everywhere, nearby *referenceFinder
+	// largeAtDDLDigest is the value of ddlCountersDigest at the time when the database was found to have more than ManyTables
 	// tables, or nil.
-	manyAt atomic.Pointer[string]
+	largeAtDDLDigest atomic.Pointer[string]
 }
 
-// reads returns the queries to prefetch for a table: all queries that every read needs and that depend only on the
+// prefetchQueries returns the queries to prefetch for a table: all queries that every read needs and that depend only on the
 // table's name.
-func (m *mysqlReader) reads(n name) []request {
+func (m *mysqlReader) prefetchQueries(n tableName) []request {
 	args := tableArgs(n)
 	return slices.Concat([]request{
 		{mysqlTableQuery + noLimit, args}, {mysqlKeyQuery + noLimit, args}, {mysqlColumnQuery + noLimit, args},
-		{mysqlUnique + noLimit, slices.Concat(args, args)}, {mysqlTriggerQuery + noLimit, args}, {mysqlRightsQuery, args},
-	}, m.everywhere.reads(n), grantQueries(n.schema))
+		{mysqlUniqueQuery + noLimit, slices.Concat(args, args)}, {mysqlTriggerQuery + noLimit, args}, {mysqlRightsQuery, args},
+	}, m.everywhere.prefetchQueries(n), grantQueries(n.schema))
 }
 
-// table reads a table of MySQL or MariaDB from information_schema.
-func (m *mysqlReader) table(ctx context.Context, session Queryer, n name) (*schema.Table, error) {
-	conn := unlimited{session}
-	t, err := mysqlTable(ctx, conn, n)
+// readTable reads a table of MySQL or MariaDB from information_schema.
+func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableName) (*schema.Table, error) {
+	conn := noLimitQueryer{session}
+	t, err := readMySQLTable(ctx, conn, n)
 	if err != nil {
 		return nil, err
 	}
-	t.PrimaryKey, err = mysqlKey(ctx, conn, n)
+	t.PrimaryKey, err = readMySQLKey(ctx, conn, n)
 	if err != nil {
 		return nil, err
 	}
-	t.Columns, t.Defaults, err = mysqlColumns(ctx, conn, n)
+	t.Columns, t.Defaults, err = readMySQLColumns(ctx, conn, n)
 	if err != nil {
 		return nil, err
 	}
 	for _, c := range t.Columns {
 		if c.Opaque {
-			hazard := denied("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column",
+			hazard := missingRightHazard("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column",
 				schema.Hazard{Update: true, Column: c.Name})
 			t.Hazards = append(t.Hazards, hazard)
 		}
 	}
-	t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, append(tableArgs(n), tableArgs(n)...)...)
+	t.Unique, err = readUniqueKeys(ctx, conn, mysqlUniqueQuery, append(tableArgs(n), tableArgs(n)...)...)
 	if err != nil {
 		return nil, err
 	}
 	adoptKey(t, t.Unique)
-	keepDefaults(t)
-	var unread []schema.Hazard
-	t.References, unread, err = m.everywhere.references(ctx, session, n, t)
+	keepKeyDefaults(t)
+	var unreadableKeyHazards []schema.Hazard
+	t.References, unreadableKeyHazards, err = m.everywhere.references(ctx, session, n, t)
 	if err != nil {
 		return nil, err
 	}
 	expectRights(prefetching(session), n) // these can share a round trip with the search for hidden triggers
-	hazards, err := mysqlHazards(ctx, conn, n, t)
-	t.Hazards = slices.Concat(t.Hazards, unread, hazards)
+	hazards, err := readMySQLHazards(ctx, conn, n, t)
+	t.Hazards = slices.Concat(t.Hazards, unreadableKeyHazards, hazards)
 	return t, err
 }
 
@@ -89,38 +89,38 @@ const mysqlTableQuery = `SELECT table_name, table_type, t.engine,
 	(SELECT e.transactions FROM information_schema.engines AS e WHERE e.engine = t.engine)
 	FROM information_schema.tables AS t` + inTable
 
-func mysqlTable(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
+func readMySQLTable(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
 	rows, err := conn.Query(ctx, mysqlTableQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) == 0 {
-		return nil, noTable()
+		return nil, noTableError()
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	t := &schema.Table{Name: r.text(0)}
 	switch kind := r.text(1); kind {
 	case "BASE TABLE", "SYSTEM VERSIONED":
 		if engine := r.text(2); !strings.EqualFold(r.text(3), "YES") {
-			t.Hazards = append(t.Hazards, noTransactions(engine))
+			t.Hazards = append(t.Hazards, noTransactionsHazard(engine))
 		}
 		return t, r.err
 	default:
-		return nil, notATable("a " + strings.ToLower(kind))
+		return nil, notATableError("a " + strings.ToLower(kind))
 	}
 }
 
 const mysqlKeyQuery = `SELECT column_name FROM information_schema.statistics` + inTable +
 	` AND index_name = 'PRIMARY' ORDER BY seq_in_index`
 
-func mysqlKey(ctx context.Context, conn Queryer, n name) ([]string, error) {
+func readMySQLKey(ctx context.Context, conn Queryer, n tableName) ([]string, error) {
 	rows, err := conn.Query(ctx, mysqlKeyQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
 	key := make([]string, 0, len(rows))
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		key = append(key, r.text(0))
 		if r.err != nil {
 			return nil, r.err
@@ -133,7 +133,7 @@ const mysqlColumnQuery = `SELECT column_name, data_type, column_type, is_nullabl
 	FROM information_schema.columns` + inTable + ` ORDER BY ordinal_position`
 
 // readMySQLColumns returns the columns of a table, and the entries for [schema.Table.Defaults].
-func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column, map[string]string, error) {
+func readMySQLColumns(ctx context.Context, conn noLimitQueryer, n tableName) ([]schema.Column, map[string]string, error) {
 	rows, err := conn.Query(ctx, mysqlColumnQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, nil, err
@@ -142,7 +142,7 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 	version := firstRow(rows).text(8)
 	mariaDB := strings.Contains(version, "MariaDB")
 	if strings.Contains(version, "OceanBase") {
-		definition, err = oceanBaseDefinition(ctx, conn.Queryer, n)
+		definition, err = readOceanBaseDefinition(ctx, conn.Queryer, n)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -150,7 +150,7 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 	columns := make([]schema.Column, 0, len(rows))
 	defaults := map[string]string{}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		columnName := r.text(0)
 		columnType := strings.ToLower(r.text(2))
 		extra := strings.ToLower(r.text(4))
@@ -161,11 +161,11 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 		}
 		c := schema.Column{
 			Name:            columnName,
-			JDBCType:        mysqlJDBC(dataType, columnType),
+			JDBCType:        mysqlJDBCType(dataType, columnType),
 			DatabaseType:    columnType,
 			Nullable:        strings.EqualFold(r.text(3), "YES"),
 			AutoIncrement:   strings.Contains(extra, "auto_increment"),
-			Generated:       mysqlGenerated(extra),
+			Generated:       isMySQLGenerated(extra),
 			Hidden:          strings.Contains(extra, "invisible"),
 			Default:         mysqlDefault(row[7], defaultText, dataType, extra, mariaDB),
 			OnUpdate:        strings.Contains(extra, "on update"),
@@ -185,9 +185,9 @@ func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column,
 	return columns, defaults, nil
 }
 
-// mysqlGenerated reports whether a column is a generated column, given its EXTRA attribute. It does not match
+// isMySQLGenerated reports whether a column is a generated column, given its EXTRA attribute. It does not match
 // "DEFAULT_GENERATED", with which MySQL 8 marks an ordinary, writable column whose default is an expression.
-func mysqlGenerated(extra string) bool {
+func isMySQLGenerated(extra string) bool {
 	for _, word := range []string{"virtual generated", "stored generated", "persistent generated"} {
 		if strings.Contains(extra, word) {
 			return true
@@ -217,8 +217,8 @@ var mysqlTypes = map[string]int{
 	"vector": schema.JDBCLongVarBinary,
 }
 
-// mysqlJDBC returns the java.sql.Types number of a column.
-func mysqlJDBC(dataType, columnType string) int {
+// mysqlJDBCType returns the java.sql.Types number of a column.
+func mysqlJDBCType(dataType, columnType string) int {
 	if columnType == "tinyint(1)" {
 		return schema.JDBCBit // the driver treats it as a boolean, unless it is unsigned
 	}
@@ -228,7 +228,7 @@ func mysqlJDBC(dataType, columnType string) int {
 	return schema.JDBCOther
 }
 
-func mysqlDefinitions(ctx context.Context, conn Queryer, n name, _ *schema.Table) ([][]any, error) {
+func readMySQLConstraints(ctx context.Context, conn Queryer, n tableName, _ *schema.Table) ([][]any, error) {
 	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(n.schema, n.table))
 	if sqlerr.Denied(err) {
 		return nil, nil

@@ -10,15 +10,15 @@ import (
 // mysqlDefault returns a column's default value if it is a constant, and nil otherwise. raw is the catalogue's
 // column_default, and text is the same value as a string. mysqlDefault cannot simply call parseConstantDefault, because
 // MySQL, unlike MariaDB, shows a string default without quotes.
-func mysqlDefault(shown any, text, dataType, extra string, mariaDB bool) any {
+func mysqlDefault(raw any, text, dataType, extra string, mariaDB bool) any {
 	switch {
 	case text == "b'0'", text == "b'1'": // programs often use a bit as a soft-delete flag
 		return int64(text[2] - '0')
 	case mariaDB:
-		return constant(text)
+		return parseConstantDefault(text)
 	case strings.Contains(extra, oceanBaseExpression):
 		return nil
-	case shown == nil, dataType == "bit", strings.HasSuffix(dataType, "binary"):
+	case raw == nil, dataType == "bit", strings.HasSuffix(dataType, "binary"):
 		return nil // there is no default, or its text is not the value
 	case strings.Contains(extra, "default_generated"), strings.HasPrefix(strings.ToUpper(text), "CURRENT_TIMESTAMP"):
 		return nil // the default is an expression

@@ -37,7 +37,7 @@ func readGrants(ctx context.Context, conn Queryer, database string) (grants, err
 	if len(rows) == 0 {
 		return grants{}, nil
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	version, databaseName := r.text(0), r.text(1)
 	g := grants{
 		mariaDB:   strings.Contains(version, "MariaDB"),
@@ -47,7 +47,7 @@ func readGrants(ctx context.Context, conn Queryer, database string) (grants, err
 
 	rows, err = queries[1].run(ctx, conn)
 	for _, row := range rows {
-		match := grantLine.FindStringSubmatch((&record{values: row}).text(0))
+		match := grantLine.FindStringSubmatch((&catalogueRow{values: row}).text(0))
 		if match == nil {
 			continue
 		}
@@ -55,11 +55,11 @@ func readGrants(ctx context.Context, conn Queryer, database string) (grants, err
 		switch {
 		case databasePattern == "*":
 			g.tables[""] = append(g.tables[""], strings.Split(privileges, ", ")...)
-		case like(databaseName, databasePattern):
+		case matchesLikePattern(databaseName, databasePattern):
 			g.tables[table] = append(g.tables[table], strings.Split(privileges, ", ")...)
 		}
 	}
-	return g, unlessRefused(err)
+	return g, ignoreRefusal(err)
 }
 
 func (g grants) has(privilege, table string) bool {
@@ -67,8 +67,8 @@ func (g grants) has(privilege, table string) bool {
 	return slices.Contains(all, privilege) || slices.Contains(all, "ALL PRIVILEGES")
 }
 
-// like reports whether a database name matches the LIKE pattern of a grant.
-func like(name, pattern string) bool {
+// matchesLikePattern reports whether a database name matches the LIKE pattern of a grant.
+func matchesLikePattern(name, pattern string) bool {
 	wildcards := strings.NewReplacer(`\\_`, "_", `\\%`, "%", "_", ".", "%", ".*")
 	matches, _ := regexp.MatchString("^"+wildcards.Replace(regexp.QuoteMeta(pattern))+"$", name)
 	return matches
@@ -94,12 +94,12 @@ func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Ha
 	if g.mariaDB || g.has("TRIGGER", "*") { // MariaDB lists triggers for every user who may write to their table.
 		return spots, nil
 	}
-	rows, err := unlimited{conn}.Query(ctx, `SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE()
+	rows, err := noLimitQueryer{conn}.Query(ctx, `SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE()
 		AND table_type = 'BASE TABLE' AND table_name NOT IN ('undo_log', 'qiao_resource') ORDER BY 1`)
 	var hidden []string
 	for _, row := range rows {
-		table := (&record{values: row}).text(0)
-		if !g.has("TRIGGER", table) && !named(c.trusted, table+".*") {
+		table := (&catalogueRow{values: row}).text(0)
+		if !g.has("TRIGGER", table) && !containsFold(c.trusted, table+".*") {
 			hidden = append(hidden, table)
 		}
 	}

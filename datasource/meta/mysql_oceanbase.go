@@ -17,11 +17,11 @@ var oceanBaseTriggerHead = regexp.MustCompile(`(?i)^trigger\s[^;'"]*?\bfor\s+eac
 // Unlike MySQL, OceanBase does not escape such an expression.
 const oceanBaseExpression = "default_expression"
 
-// oceanBaseDefinition returns the lines of SHOW CREATE TABLE. On OceanBase, that is the only place where a default
+// readOceanBaseDefinition returns the lines of SHOW CREATE TABLE. On OceanBase, that is the only place where a default
 // expression can be distinguished from a string default.
-func oceanBaseDefinition(ctx context.Context, conn Queryer, n name) ([]string, error) {
+func readOceanBaseDefinition(ctx context.Context, conn Queryer, n tableName) ([]string, error) {
 	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(n.schema, n.table))
-	return strings.Split(firstRow(rows).text(1), "\n"), unlessRefused(err)
+	return strings.Split(firstRow(rows).text(1), "\n"), ignoreRefusal(err)
 }
 
 // defaultIsExpression reports whether the table definition has the column's default, shown, in parentheses, which marks
@@ -34,10 +34,10 @@ func defaultIsExpression(definition []string, column, shown string) bool {
 	})
 }
 
-// oceanBaseSetNull checks a table that has a BEFORE UPDATE trigger. With such a trigger, OceanBase treats every column
+// oceanBaseSetNullHazards checks a table that has a BEFORE UPDATE trigger. With such a trigger, OceanBase treats every column
 // as assigned, and applies ON UPDATE SET NULL even if the referenced value has not changed. It returns a hazard if the
 // server is OceanBase and a foreign key has that action.
-func oceanBaseSetNull(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
+func oceanBaseSetNullHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
 	i := slices.IndexFunc(t.References, func(key schema.Reference) bool { return key.OnUpdate == schema.SetNull })
 	if i < 0 {
 		return nil, nil

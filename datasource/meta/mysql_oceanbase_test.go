@@ -16,7 +16,7 @@ func TestTriggersAsOceanBaseShowsThem(t *testing.T) {
 		"TRIGGER z.`c d`  before update on `t` for  each\nrow follows a set new.d=1":       true,
 		"trigger a before update on t for each row UPDATE u SET s = ' for each row set d'": false,
 	} {
-		assert.Equal(t, local, mysqlTrigger(table, "a", "UPDATE", true, text).Local, text)
+		assert.Equal(t, local, analyzeMySQLTrigger(table, "a", "UPDATE", true, text).Local, text)
 	}
 }
 
@@ -35,7 +35,7 @@ func (v versionIs) Query(context.Context, string, ...any) ([][]any, error) {
 func TestOnlyOceanBaseClearsUnchangedReferences(t *testing.T) {
 	table := &schema.Table{References: []schema.Reference{{Table: "child", OnUpdate: schema.SetNull}}}
 	for version, n := range map[versionIs]int{"5.7.25-OceanBase seekdb-v1.4.0.0": 1, "8.4.2": 0} {
-		hazards, err := oceanBaseSetNull(t.Context(), version, table)
+		hazards, err := oceanBaseSetNullHazards(t.Context(), version, table)
 		assert.NoError(t, err)
 		assert.Len(t, hazards, n, version)
 	}

@@ -39,11 +39,11 @@ const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 
 const ManyTables = 300
 
 // watch builds the indicators for a MySQL or MariaDB table.
-func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
+func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n tableName, readAhead bool) (*watch, error) {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
-	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, bySession: true}
+	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, resultsVaryBySession: true}
 	// A listing is a query of information_schema for a part of the table's definition.
-	listings := []string{mysqlListing(n, "triggers", "event_object_schema", "event_object_table",
+	listings := []string{mysqlListingQuery(n, "triggers", "event_object_schema", "event_object_table",
 		"trigger_name, event_manipulation, action_timing, action_order, UNIX_TIMESTAMP(created), action_statement")}
 	// From MySQL 8.0 on, information_schema is stored in InnoDB. A version comment detects that reliably: MariaDB skips
 	// the comment, whereas a proxy may fake VERSION().
@@ -52,12 +52,12 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 	// snapshots.
 	conn.expect(version, request{sql: "SHOW CREATE TABLE " + table}, request{sql: mysqlCounters}, request{sql: mysqlCacheCounters},
 		request{sql: listings[0]})
-	if m.manyAt.Load() == nil {
+	if m.largeAtDDLDigest.Load() == nil {
 		conn.expect(request{sql: showTables})
 	}
 	conn.expect(grantQueries(n.schema)...)
 	if readAhead {
-		conn.expect(m.reads(n)...)
+		conn.expect(m.prefetchQueries(n)...)
 	}
 	rows, err := version.run(ctx, conn)
 	if err != nil {
@@ -67,55 +67,55 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 
 	switch rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+table); {
 	case err == nil:
-		s := &indicator{need: NeedTable, query: "SHOW CREATE TABLE " + table, digest: mysqlDefinition}
-		s.accept(mysqlDefinition(rows))
-		w.temporary = func(rows [][]any) bool { return strings.HasPrefix(firstRow(rows).text(1), "CREATE TEMPORARY ") }
-		w.indicators = append(w.indicators, s)
-	case mysqlRefused(err): // column-level privileges do not allow SHOW CREATE TABLE
+		ind := &indicator{need: NeedTable, query: "SHOW CREATE TABLE " + table, digest: createTableDigest}
+		ind.accept(createTableDigest(rows))
+		w.showsTemporaryTable = func(rows [][]any) bool { return strings.HasPrefix(firstRow(rows).text(1), "CREATE TEMPORARY ") }
+		w.indicators = append(w.indicators, ind)
+	case isMySQLRefusal(err): // column-level privileges do not allow SHOW CREATE TABLE
 		listings = append(listings,
-			mysqlListing(n, "columns", "table_schema", "table_name",
+			mysqlListingQuery(n, "columns", "table_schema", "table_name",
 				"ordinal_position, column_name, column_type, is_nullable, extra, collation_name, QUOTE(column_default)"),
-			mysqlListing(n, "statistics", "table_schema", "table_name", "index_name, seq_in_index, column_name, non_unique, sub_part"))
+			mysqlListingQuery(n, "statistics", "table_schema", "table_name", "index_name, seq_in_index, column_name, non_unique, sub_part"))
 	default:
 		return nil, err
 	}
 
-	counters := mysqlCounters
-	counts, err := conn.Query(ctx, counters)
-	if err != nil && !mysqlRefused(err) {
+	countersQuery := mysqlCounters
+	counts, err := conn.Query(ctx, countersQuery)
+	if err != nil && !isMySQLRefusal(err) {
 		return nil, err
 	}
-	if err != nil || mysqlActivity(counts) == "" {
+	if err != nil || countersDigest(counts) == "" {
 		// The server does not provide the counters. This query yields an empty digest, so every transaction runs the
 		// verifiers.
-		counters = "SELECT 1"
+		countersQuery = "SELECT 1"
 	}
 
 	// In InnoDB, a listing would start the transaction's snapshot. The probe then sends the counters instead, and the
 	// listing runs only after they have changed.
 	for _, query := range listings {
-		s := &indicator{need: NeedTable, query: query, digest: digest, locked: true}
+		ind := &indicator{need: NeedTable, query: query, digest: digest, fixedUnderLock: true}
 		if inInnoDB {
-			s.query = counters
-			s.digest = mysqlActivity
-			s.verify, err = sameAnswer(ctx, conn, query)
+			ind.query = countersQuery
+			ind.digest = countersDigest
+			ind.verify, err = sameResultVerifier(ctx, conn, query)
 			if err != nil {
 				return nil, err
 			}
 		}
-		w.indicators = append(w.indicators, s)
+		w.indicators = append(w.indicators, ind)
 	}
 
-	many, err := m.hasManyTables(ctx, conn, mysqlStatements(counts))
+	manyTables, err := m.hasManyTables(ctx, conn, ddlCountersDigest(counts))
 	if err != nil {
 		return nil, err
 	}
-	indirect, err := m.indirectIndicators(ctx, conn, w, counters, many)
+	indirect, err := m.indirectIndicators(ctx, conn, w, countersQuery, manyTables)
 	if err != nil {
 		return nil, err
 	}
 	w.indicators = append(w.indicators, indirect...)
-	if counters == mysqlCounters {
+	if countersQuery == mysqlCounters {
 		err = w.startCounters(ctx, conn, counts)
 	}
 	return w, err
@@ -125,19 +125,19 @@ func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readA
 // switches them to the cheaper mysqlCacheCounters.
 func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any) error {
 	cacheCounts, err := conn.Query(ctx, mysqlCacheCounters)
-	if unlessRefused(err) != nil {
+	if ignoreRefusal(err) != nil {
 		return err
 	}
-	for _, s := range w.indicators {
-		if s.query != mysqlCounters {
+	for _, ind := range w.indicators {
+		if ind.query != mysqlCounters {
 			continue
 		}
-		if s.need == NeedTable && mysqlCacheActivity(cacheCounts) != "" {
-			s.query = mysqlCacheCounters
-			s.wider = mysqlCounters
-			s.digest = mysqlCacheActivity
+		if ind.need == NeedTable && cacheCountersDigest(cacheCounts) != "" {
+			ind.query = mysqlCacheCounters
+			ind.widerQuery = mysqlCounters
+			ind.digest = cacheCountersDigest
 		}
-		s.accept(s.digest(counts))
+		ind.accept(ind.digest(counts))
 	}
 	return nil
 }
@@ -146,82 +146,82 @@ const showTables = "SHOW TABLES"
 
 // hasManyTables reports whether the database has more than ManyTables tables. A positive result is cached until
 // ddlDigest, the digest of the DDL counters, changes.
-func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, statements string) (bool, error) {
-	if at := m.manyAt.Load(); at != nil && *at == statements {
+func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, ddlDigest string) (bool, error) {
+	if largeAt := m.largeAtDDLDigest.Load(); largeAt != nil && *largeAt == ddlDigest {
 		return true, nil
 	}
 	tables, err := conn.Query(ctx, showTables)
 	many := len(tables) > ManyTables
-	if many && statements != "" {
-		m.manyAt.Store(&statements)
+	if many && ddlDigest != "" {
+		m.largeAtDDLDigest.Store(&ddlDigest)
 	} else {
-		m.manyAt.Store(nil)
+		m.largeAtDDLDigest.Store(nil)
 	}
-	return many, unlessRefused(err)
+	return many, ignoreRefusal(err)
 }
 
 // indirectIndicators returns the indicators for changes that no query about the table itself shows: referencing foreign
 // keys, and triggers or cascades that are hidden from the user.
-func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *watch, counters string, manyTables bool) ([]*indicator, error) {
+func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *watch, countersQuery string, manyTables bool) ([]*indicator, error) {
 	n := w.name
-	nearby := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameNearby(n)}
+	nearby := &indicator{need: NeedReferences, query: countersQuery, digest: countersDigest, verify: m.nearbyKeysVerifier(n)}
 	if manyTables {
-		nearby.digest = mysqlStatements
+		nearby.digest = ddlCountersDigest
 		m.everywhere.large.Store(true)
 	}
 	m.nearby.large.Store(manyTables)
-	everywhere := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameEverywhere(n), costly: true}
+	everywhere := &indicator{need: NeedReferences, query: countersQuery, digest: countersDigest, verify: m.allKeysVerifier(n), costly: true}
 	indicators := []*indicator{nearby, everywhere}
 
 	g, err := readGrants(ctx, conn, n.schema)
 	w.admitsDDL = g.oceanBase
 	m.everywhere.mariaDB.Store(g.mariaDB)
 	m.nearby.mariaDB.Store(g.mariaDB)
-	unseen := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: w.nothingUnseen(g), costly: true}
+	unseen := &indicator{need: NeedReferences, query: countersQuery, digest: countersDigest, verify: w.hiddenEffectsVerifier(g), costly: true}
 	switch {
 	case g.hidesCascades():
 		indicators = append(indicators, unseen)
 	case g.hidesTriggers(n.table):
 		unseen.need = NeedTable
-		unseen.locked = true
+		unseen.fixedUnderLock = true
 		indicators = append(indicators, unseen)
 	}
 	return indicators, err
 }
 
-// nothingUnseen returns a verifier that looks for hidden triggers and cascades again, and checks that the cached table
+// hiddenEffectsVerifier returns a verifier that looks for hidden triggers and cascades again, and checks that the cached table
 // already lists all of them.
-func (w *watch) nothingUnseen(g grants) verifier {
+func (w *watch) hiddenEffectsVerifier(g grants) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (same bool, err error) {
-		if slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Delete && r.Name != schema.Unseen }) {
+		if slices.ContainsFunc(t.Triggers, func(trig schema.Trigger) bool { return trig.Delete && trig.Name != schema.Unseen }) {
 			return true, nil // Tables opened by the DELETE trigger cannot be distinguished from tables opened by cascades.
 		}
-		now := *t
-		now.Triggers = nil
-		now.Hazards, err = mysqlUnseen(ctx, conn, g, w.name, &now)
-		w.acceptTriggers(&now)
-		return subset(now.Triggers, t.Triggers) && subset(now.Hazards, t.Hazards), err
+		current := *t
+		current.Triggers = nil
+		current.Hazards, err = detectHiddenEffects(ctx, conn, g, w.name, &current)
+		w.acceptTriggers(&current)
+		return isSubset(current.Triggers, t.Triggers) && isSubset(current.Hazards, t.Hazards), err
 	}
 }
 
-func subset[T any](some, all []T) bool {
-	return !slices.ContainsFunc(some, func(a T) bool {
-		return !slices.ContainsFunc(all, func(b T) bool { return reflect.DeepEqual(a, b) })
+func isSubset[T any](part, whole []T) bool {
+	return !slices.ContainsFunc(part, func(a T) bool {
+		return !slices.ContainsFunc(whole, func(b T) bool { return reflect.DeepEqual(a, b) })
 	})
 }
 
-// mysqlRefused reports whether err means that a server or proxy will never run the query, as opposed to a transient
+// isMySQLRefusal reports whether err means that a server or proxy will never run the query, as opposed to a transient
 // failure.
-func mysqlRefused(err error) bool {
+func isMySQLRefusal(err error) bool {
 	const unknownError = 1105 // returned by proxies for statements that they do not implement
 	const unpreparable = 1295 // behind a wrapper that prepares every query
 	e, ok := errors.AsType[*mysql.MySQLError](err)
-	return ok && (isDenial(err) || unlessHidden(err) == nil || e.Number == unknownError || e.Number == unpreparable)
+	return ok && (isDenial(err) || ignoreHiddenTable(err) == nil || e.Number == unknownError || e.Number == unpreparable)
 }
 
-// mysqlListing returns a query that lists a table's rows in a view of information_schema. It encodes the rows in
+// mysqlListingQuery returns a query that lists a table's rows in a view of information_schema. It encodes the rows in
 // hexadecimal, so that session settings cannot affect the result.
-func mysqlListing(n name, view, schemaColumn, tableColumn, columns string) string {
+func mysqlListingQuery(n tableName, view, schemaColumn, tableColumn, columns string) string {
 	database := "DATABASE()"
 	if n.schema != "" {
 		database = mysqlLiteral(n.schema)
@@ -237,29 +237,29 @@ func mysqlLiteral(s string) string {
 	return "'" + s + "'"
 }
 
-// mysqlDefinition returns the result of SHOW CREATE TABLE without the next AUTO_INCREMENT value, which changes with
+// createTableDigest returns the result of SHOW CREATE TABLE without the next AUTO_INCREMENT value, which changes with
 // every insert.
-func mysqlDefinition(rows [][]any) string {
+func createTableDigest(rows [][]any) string {
 	text := firstRow(rows).text(1)
 	_, options, _ := strings.Cut(text, "\n)")
 	before, after, _ := strings.Cut(options, " AUTO_INCREMENT=")
 	return text[:len(text)-len(options)+len(before)] + strings.TrimLeft(after, "0123456789")
 }
 
-// mysqlActivity returns a digest of all counters of mysqlCounters, or "" if the server lacks any of them.
-func mysqlActivity(rows [][]any) string {
+// countersDigest returns a digest of all counters of mysqlCounters, or "" if the server lacks any of them.
+func countersDigest(rows [][]any) string {
 	if len(rows) != numCounters {
 		return ""
 	}
 	return digest(rows)
 }
 
-// mysqlCacheActivity is like mysqlActivity, but covers only the two counters of the definition cache. It accepts the
+// cacheCountersDigest is like countersDigest, but covers only the two counters of the definition cache. It accepts the
 // result of mysqlCounters or of mysqlCacheCounters.
-func mysqlCacheActivity(rows [][]any) string {
+func cacheCountersDigest(rows [][]any) string {
 	var counters [][]any
 	for _, row := range rows {
-		if r := (record{values: row}); strings.HasSuffix(r.text(0), "_table_definitions") {
+		if r := (catalogueRow{values: row}); strings.HasSuffix(r.text(0), "_table_definitions") {
 			counters = append(counters, []any{r.text(0), r.text(1)})
 		}
 	}
@@ -269,63 +269,63 @@ func mysqlCacheActivity(rows [][]any) string {
 	return digest(counters)
 }
 
-// mysqlStatements is like mysqlActivity, but covers only the counters of DDL statements.
-func mysqlStatements(rows [][]any) string {
+// ddlCountersDigest is like countersDigest, but covers only the counters of DDL statements.
+func ddlCountersDigest(rows [][]any) string {
 	if len(rows) != numCounters {
 		return ""
 	}
 	return digest(rows[:numDDLCounters])
 }
 
-// sameAnswer runs a query, and returns a verifier that checks whether the query still has the same result.
-func sameAnswer(ctx context.Context, conn Queryer, query string) (verifier, error) {
+// sameResultVerifier runs a query, and returns a verifier that checks whether the query still has the same result.
+func sameResultVerifier(ctx context.Context, conn Queryer, query string) (verifier, error) {
 	rows, err := conn.Query(ctx, query)
 	first := digest(rows)
 	return func(ctx context.Context, conn Queryer, _ *schema.Table) (bool, error) {
-		rows, err := prefetching(conn).batched(ctx, query)
+		rows, err := prefetching(conn).queryInBatch(ctx, query)
 		return digest(rows) == first, err
 	}, err
 }
 
-// sameNearby returns a verifier for the foreign keys that reference a table from the connection's current database.
-func (m *mysqlReader) sameNearby(n name) verifier {
+// nearbyKeysVerifier returns a verifier for the foreign keys that reference a table from the connection's current database.
+func (m *mysqlReader) nearbyKeysVerifier(n tableName) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
-		ahead := prefetching(conn)
-		ahead.expect(m.nearby.reads(n)...)
-		found, hazards, err := m.nearby.references(ctx, ahead, n, t)
+		prefetch := prefetching(conn)
+		prefetch.expect(m.nearby.prefetchQueries(n)...)
+		found, hazards, err := m.nearby.references(ctx, prefetch, n, t)
 		if err != nil {
 			return false, err
 		}
 		known := slices.DeleteFunc(slices.Clone(t.References), func(key schema.Reference) bool { return key.Schema != "" })
-		return m.sameReferences(ctx, conn, found, known, subset(hazards, t.Hazards))
+		return m.sameReferences(ctx, conn, found, known, isSubset(hazards, t.Hazards))
 	}
 }
 
-// sameEverywhere returns a verifier for the foreign keys that reference a table from any database. It does not use the
+// allKeysVerifier returns a verifier for the foreign keys that reference a table from any database. It does not use the
 // shared scan, so it also finds keys that the shared scan has missed.
-func (m *mysqlReader) sameEverywhere(n name) verifier {
+func (m *mysqlReader) allKeysVerifier(n tableName) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
-		ahead := prefetching(conn)
-		ahead.expect(mysqlReferenceReads(n, anyDatabase)...)
-		found, hazards, err := mysqlReferencesFrom(ctx, ahead, n, t, anyDatabase)
+		prefetch := prefetching(conn)
+		prefetch.expect(mysqlReferenceReads(n, anyDatabase)...)
+		found, hazards, err := readMySQLReferences(ctx, prefetch, n, t, anyDatabase)
 		if err != nil {
 			return false, err
 		}
-		return m.sameReferences(ctx, conn, found, t.References, subset(hazards, t.Hazards))
+		return m.sameReferences(ctx, conn, found, t.References, isSubset(hazards, t.Hazards))
 	}
 }
 
 // sameReferences reports whether the foreign keys that a verifier has found match the known keys. If they do not, the
 // table will be read again, so it discards the shared scans.
 func (m *mysqlReader) sameReferences(ctx context.Context, conn Queryer, found, known []schema.Reference, sameHazards bool) (bool, error) {
-	if subset(found, known) && subset(known, found) && sameHazards {
+	if isSubset(found, known) && isSubset(known, found) && sameHazards {
 		return true, nil
 	}
 	for _, key := range known {
 		// Running DDL on a child table can hide its key. Wait for that DDL, so that the key is not mistaken for a
 		// dropped key.
 		_, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(key.Schema, key.Table))
-		if err != nil && !mysqlRefused(err) {
+		if err != nil && !isMySQLRefusal(err) {
 			return false, err
 		}
 	}

@@ -16,40 +16,40 @@ const mysqlRightsQuery = `SELECT CURRENT_USER(), COALESCE(GROUP_CONCAT(IF(privil
 	FROM information_schema.columns` + inTable
 
 // mysqlRightsHazards implements [Rights] for MySQL and MariaDB.
-func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Hazard, err error) {
+func mysqlRightsHazards(ctx context.Context, conn Queryer, n tableName) (hazards []schema.Hazard, err error) {
 	rows, err := conn.Query(ctx, mysqlRightsQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	user := r.text(0)
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
-	insert := r.text(1)
-	update := r.text(2)
-	maySelect, mayDelete := rightsTrials(n, r.text(3))
+	notInsertable := r.text(1)
+	notUpdatable := r.text(2)
+	selectTrial, deleteTrial := rightsTrials(n, r.text(3))
 	if r.err != nil {
 		return nil, r.err
 	}
-	if insert != "" {
-		hazards = append(hazards, denied(user, "INSERT ("+insert+")", table, afterDelete, schema.Hazard{Delete: true}))
+	if notInsertable != "" {
+		hazards = append(hazards, missingRightHazard(user, "INSERT ("+notInsertable+")", table, afterDelete, schema.Hazard{Delete: true}))
 	}
-	if update != "" {
-		hazards = append(hazards, denied(user, "UPDATE ("+update+")", table, afterUpdate, schema.Hazard{Update: true}))
+	if notUpdatable != "" {
+		hazards = append(hazards, missingRightHazard(user, "UPDATE ("+notUpdatable+")", table, afterUpdate, schema.Hazard{Update: true}))
 	}
 
-	if _, err := mayDelete.run(ctx, conn); err != nil {
+	if _, err := deleteTrial.run(ctx, conn); err != nil {
 		if !isDenial(err) {
 			return nil, err
 		}
-		h := denied(user, "DELETE", table, afterInsert, schema.Hazard{Insert: true})
+		h := missingRightHazard(user, "DELETE", table, afterInsert, schema.Hazard{Insert: true})
 		h.Reason += " (" + err.Error() + ")"
 		hazards = append(hazards, h)
 	}
-	if _, err := maySelect.run(ctx, conn); err != nil {
+	if _, err := selectTrial.run(ctx, conn); err != nil {
 		if !isDenial(err) {
 			return nil, err
 		}
-		h := denied(user, "SELECT", table, afterDelete, schema.Hazard{Delete: true})
+		h := missingRightHazard(user, "SELECT", table, afterDelete, schema.Hazard{Delete: true})
 		h.Reason += " (" + err.Error() + ")"
 		hazards = append(hazards, h)
 	}
@@ -59,13 +59,13 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 // rightsTrials returns queries that fail if the user lacks the SELECT or DELETE privilege. They are needed because the
 // catalogue shows neither the DELETE privilege nor columns on which the user has no privilege at all. Their WHERE and
 // LIMIT clauses are there to satisfy sql_safe_updates.
-func rightsTrials(n name, column string) (maySelect, mayDelete request) {
+func rightsTrials(n tableName, column string) (selectTrial, deleteTrial request) {
 	from := " FROM " + schema.MySQL.QuoteTable(n.schema, n.table) + " WHERE " + schema.MySQL.Quote(column) + " IS NULL LIMIT 1"
 	return request{sql: "EXPLAIN SELECT *" + from}, request{sql: "EXPLAIN DELETE" + from}
 }
 
-// expectRights queues the trial queries of mysqlRights for prefetching.
-func expectRights(conn *prefetcher, n name) {
+// expectRights queues the trial queries of mysqlRightsHazards for prefetching.
+func expectRights(conn *prefetcher, n tableName) {
 	if rows := conn.peek(request{mysqlRightsQuery, tableArgs(n)}); rows != nil {
 		conn.expect(rightsTrials(n, firstRow(rows).text(3)))
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 var mysqlLanguage = &language{
-	quotes: "`", blanksCount: true, clock: (*body).mysqlClock,
+	quotes: "`", whitespaceSignificant: true, takeClock: (*triggerBody).takeMySQLClock,
 	words: strings.Fields(`set signal sqlstate message_text mysql_errno from signed unsigned interval tinyint datetime`),
 	calls: strings.Fields(`div mod xor regexp rlike binary ifnull isnull greatest least lcase ucase char_length left right
 		lpad rpad reverse repeat locate instr substring_index soundex regexp_replace regexp_like md5 sha1 sha2 crc32 hex unhex
@@ -19,17 +19,17 @@ var mysqlLanguage = &language{
 
 // mysqlClockFunctions and mysqlClockKeywords are the functions and keywords that return the current time.
 var (
-	mysqlClocks = strings.Fields(`now( sysdate( current_timestamp( localtimestamp( localtime( utc_timestamp( curdate(
+	mysqlClockFunctions = strings.Fields(`now( sysdate( current_timestamp( localtimestamp( localtime( utc_timestamp( curdate(
 		current_date( utc_date( unix_timestamp(`)
-	mysqlWords = strings.Fields("current_timestamp localtimestamp localtime utc_timestamp current_date utc_date")
+	mysqlClockKeywords = strings.Fields("current_timestamp localtimestamp localtime utc_timestamp current_date utc_date")
 )
 
 const mysqlTriggerQuery = `SELECT trigger_name, event_manipulation, action_timing, action_statement FROM information_schema.triggers
 	WHERE event_object_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND event_object_table = ?`
 
-// mysqlHazards reads the triggers of a table, and looks for hidden triggers and cascades. It adds the triggers to t,
+// readMySQLHazards reads the triggers of a table, and looks for hidden triggers and cascades. It adds the triggers to t,
 // and returns the hazards.
-func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) ([]schema.Hazard, error) {
+func readMySQLHazards(ctx context.Context, conn noLimitQueryer, n tableName, t *schema.Table) ([]schema.Hazard, error) {
 	rows, err := conn.Query(ctx, mysqlTriggerQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
@@ -38,9 +38,9 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 	hasNonLocalDelete := false
 	hasBeforeUpdate := false
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		before := strings.EqualFold(r.text(2), "BEFORE")
-		found := mysqlTrigger(t, r.text(0), strings.ToUpper(r.text(1)), before, r.text(3))
+		found := analyzeMySQLTrigger(t, r.text(0), strings.ToUpper(r.text(1)), before, r.text(3))
 		if r.err != nil {
 			return nil, r.err
 		}
@@ -59,11 +59,11 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 
 	hazards := triggerHazards(t, triggers)
 	if hasBeforeUpdate {
-		cleared, err := oceanBaseSetNull(ctx, conn, t)
+		setNullHazards, err := oceanBaseSetNullHazards(ctx, conn, t)
 		if err != nil {
 			return nil, err
 		}
-		hazards = append(hazards, cleared...)
+		hazards = append(hazards, setNullHazards...)
 	}
 
 	if hasNonLocalDelete {
@@ -75,51 +75,51 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 	if err != nil {
 		return nil, err
 	}
-	unseen, err := mysqlUnseen(ctx, conn.Queryer, g, n, t)
+	unseen, err := detectHiddenEffects(ctx, conn.Queryer, g, n, t)
 	return append(hazards, unseen...), err
 }
 
-// mysqlTrigger analyzes a trigger. text is empty on MariaDB if the user lacks the TRIGGER privilege.
-func mysqlTrigger(t *schema.Table, name, event string, before bool, text string) trigger {
-	r := trigger{Trigger: schema.Trigger{
+// analyzeMySQLTrigger analyzes a trigger. text is empty on MariaDB if the user lacks the TRIGGER privilege.
+func analyzeMySQLTrigger(t *schema.Table, name, event string, before bool, text string) trigger {
+	trig := trigger{Trigger: schema.Trigger{
 		Name: name, Insert: event == "INSERT", Update: event == "UPDATE", Delete: event == "DELETE", Hidden: text == "",
 	}}
 	text = oceanBaseTriggerHead.ReplaceAllString(text, "")
-	b, sure := newBody(mysqlLanguage, text)
-	r.analyze(b, t, before)
-	r.Local = r.Local && sure && !r.Hidden
-	if stamps := mysqlStamp(text); before && stamps != nil {
-		r.stamps = stamps
-		r.onlyStamps = true
+	b, reliable := tokenizeBody(mysqlLanguage, text)
+	trig.analyze(b, t, before)
+	trig.Local = trig.Local && reliable && !trig.Hidden
+	if stamps := mysqlStampedColumns(text); before && stamps != nil {
+		trig.stamps = stamps
+		trig.onlyStamps = true
 	}
-	return r
+	return trig
 }
 
-// mysqlClock consumes an expression for the current time.
-func (b *body) mysqlClock() bool {
+// takeMySQLClock consumes an expression for the current time.
+func (b *triggerBody) takeMySQLClock() bool {
 	switch {
 	case b.take("("):
-		return b.mysqlClock() && b.take(")")
-	case b.oneOf(mysqlClocks...):
+		return b.takeMySQLClock() && b.take(")")
+	case b.takeOneOf(mysqlClockFunctions...):
 		if len(b.rest) > 0 && isNumber(b.rest[0]) { // the fractional-second precision
 			b.rest = b.rest[1:]
 		}
 		return b.take(")")
 	}
-	return b.oneOf(mysqlWords...)
+	return b.takeOneOf(mysqlClockKeywords...)
 }
 
-// mysqlStamp returns the columns that a MySQL trigger sets to the current time. It returns nil if the trigger does
+// mysqlStampedColumns returns the columns that a MySQL trigger sets to the current time. It returns nil if the trigger does
 // anything else.
-func mysqlStamp(text string) (columns []string) {
-	b, ok := newBody(mysqlLanguage, text)
+func mysqlStampedColumns(text string) (columns []string) {
+	b, ok := tokenizeBody(mysqlLanguage, text)
 	if !ok {
 		return nil
 	}
-	block := b.take("begin")
+	inBlock := b.take("begin")
 	for b.take("set") {
 		for { // one SET statement may have several assignments
-			column, ok := b.assignment()
+			column, ok := b.takeClockAssignment()
 			if !ok {
 				return nil
 			}
@@ -128,11 +128,11 @@ func mysqlStamp(text string) (columns []string) {
 				break
 			}
 		}
-		if !b.take(";") || !block {
+		if !b.take(";") || !inBlock {
 			break
 		}
 	}
-	if block && !b.take("end") {
+	if inBlock && !b.take("end") {
 		return nil
 	}
 	b.take(";") // optional
@@ -142,8 +142,8 @@ func mysqlStamp(text string) (columns []string) {
 	return columns
 }
 
-// noTransactions returns the hazard for a storage engine without transactions, such as MyISAM.
-func noTransactions(engine string) schema.Hazard {
+// noTransactionsHazard returns the hazard for a storage engine without transactions, such as MyISAM.
+func noTransactionsHazard(engine string) schema.Hazard {
 	return schema.Hazard{
 		Insert: true, Update: true, Delete: true,
 		Reason: fmt.Sprintf("the table's engine %s has no transactions", engine),

@@ -17,18 +17,18 @@ import (
 // also opens the child tables of cascading foreign keys, and MySQL from 9.6 on opens the tables of all foreign keys.
 // Any user can count the opened tables with the session's table cache counters.
 
-// mysqlUnseen looks for triggers and foreign keys that the catalogue hides from this user. It adds hidden triggers to
+// detectHiddenEffects looks for triggers and foreign keys that the catalogue hides from this user. It adds hidden triggers to
 // t, and returns hidden cascades as hazards.
-func mysqlUnseen(ctx context.Context, conn Queryer, g grants, n name, t *schema.Table) ([]schema.Hazard, error) {
-	p := openCounter{conn: prefetching(conn)}
+func detectHiddenEffects(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table) ([]schema.Hazard, error) {
+	counter := openCounter{conn: prefetching(conn)}
 	switch {
 	case g.hidesCascades():
-		hazards := p.cascades(ctx, n, t)
-		return hazards, p.err
+		hazards := counter.hiddenCascades(ctx, n, t)
+		return hazards, counter.err
 	case g.hidesTriggers(t.Name):
-		t.Triggers = append(t.Triggers, p.triggers(ctx, n, t)...)
+		t.Triggers = append(t.Triggers, counter.hiddenTriggers(ctx, n, t)...)
 	}
-	return nil, p.err
+	return nil, counter.err
 }
 
 func (g grants) hidesCascades() bool {
@@ -42,48 +42,48 @@ type openCounter struct {
 	conn *prefetcher
 	err  error
 	// countsTriggers is set if the server has separate counters for tables with triggers, as MySQL does from 9.1 on.
-	// metTriggers is set if these counters have increased.
-	countsTriggers, metTriggers bool
+	// sawTriggers is set if these counters have increased.
+	countsTriggers, sawTriggers bool
 }
 
-// triggers returns a placeholder trigger named schema.Unseen, which represents the hidden triggers of t. It returns nil
+// hiddenTriggers returns a placeholder trigger named schema.Unseen, which represents the hidden triggers of t. It returns nil
 // if the server's counters show that there are none.
-func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []schema.Trigger {
+func (oc *openCounter) hiddenTriggers(ctx context.Context, n tableName, t *schema.Table) []schema.Trigger {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	writable := max(slices.IndexFunc(t.Columns, func(c schema.Column) bool { return !c.Generated }), 0)
 	column := schema.MySQL.Quote(t.Columns[writable].Name)
-	opened := p.opens(ctx, "SELECT 1 FROM "+table, // the baseline, above one if the server logs to a table
+	opened := oc.countOpenedTables(ctx, "SELECT 1 FROM "+table, // the baseline, above one if the server logs to a table
 		"INSERT IGNORE INTO "+table+" ("+column+") SELECT NULL FROM DUAL", "UPDATE "+table+" SET "+column+" = NULL", "DELETE FROM "+table)
 	baseline, byInsert, byUpdate, byDelete := opened[0], opened[1], opened[2], opened[3]
 	aboveBaseline := func(count int64) bool { return baseline > 0 && count > baseline }
-	r := schema.Trigger{
+	trig := schema.Trigger{
 		Name: schema.Unseen, Hidden: true,
 		Insert: aboveBaseline(byInsert), Update: aboveBaseline(byUpdate), Delete: aboveBaseline(byDelete),
 	}
-	if p.countsTriggers && !p.metTriggers {
+	if oc.countsTriggers && !oc.sawTriggers {
 		// The table has no triggers. A DELETE may still open other tables through a hidden foreign key.
-		r.Insert = false
-		r.Update = false
-		if !r.Delete || len(t.References) > 0 {
+		trig.Insert = false
+		trig.Update = false
+		if !trig.Delete || len(t.References) > 0 {
 			return nil
 		}
 	}
-	firesOnAllEvents := r.Insert && r.Update && r.Delete
-	if firesOnAllEvents && p.err == nil {
+	firesOnAllEvents := trig.Insert && trig.Update && trig.Delete
+	if firesOnAllEvents && oc.err == nil {
 		// Rule out pt-online-schema-change, which creates three triggers and a table named _<table>_new.
 		var rows [][]any
-		rows, p.err = unlimited{p.conn}.Query(ctx, "SELECT 1 FROM information_schema.tables"+inTable, n.schema, "_"+t.Name+"_new")
+		rows, oc.err = noLimitQueryer{oc.conn}.Query(ctx, "SELECT 1 FROM information_schema.tables"+inTable, n.schema, "_"+t.Name+"_new")
 		if len(rows) > 0 {
-			r.Insert = false
-			r.Update = false
-			r.Delete = false
+			trig.Insert = false
+			trig.Update = false
+			trig.Delete = false
 		}
 	}
-	return []schema.Trigger{r}
+	return []schema.Trigger{trig}
 }
 
-// cascades returns a hazard if a DELETE on MariaDB opens more tables than the visible foreign keys explain.
-func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []schema.Hazard {
+// hiddenCascades returns a hazard if a DELETE on MariaDB opens more tables than the visible foreign keys explain.
+func (oc *openCounter) hiddenCascades(ctx context.Context, n tableName, t *schema.Table) []schema.Hazard {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	// Together, these statements open the tables that the visible foreign keys account for.
 	explaining := []string{"SELECT 1 FROM " + table}
@@ -96,11 +96,11 @@ func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []s
 			explaining = append(explaining, "UPDATE "+child+" SET "+schema.MySQL.Quote(key.Columns[0])+" = NULL")
 		}
 	}
-	counts := p.opens(ctx, append([]string{"DELETE FROM " + table}, explaining...)...)
-	opened := counts[0]
+	counts := oc.countOpenedTables(ctx, append([]string{"DELETE FROM " + table}, explaining...)...)
+	unexplained := counts[0]
 	for _, explained := range counts[1:] {
-		opened -= explained
-		if explained == 0 || opened <= 0 {
+		unexplained -= explained
+		if explained == 0 || unexplained <= 0 {
 			return nil
 		}
 	}
@@ -112,53 +112,53 @@ func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []s
 	}}
 }
 
-// opens returns the number of tables that each statement opens, or 0 if that is unknown. A count above one is measured
+// countOpenedTables returns the number of tables that each statement opens, or 0 if that is unknown. A count above one is measured
 // two more times and the minimum is used, because the server also opens system tables while its caches are cold.
-func (p *openCounter) opens(ctx context.Context, statements ...string) []int64 {
-	least := p.measure(ctx, statements)
-	var again []string
+func (oc *openCounter) countOpenedTables(ctx context.Context, statements ...string) []int64 {
+	lowest := oc.measure(ctx, statements)
+	var repeated []string
 	for i, statement := range statements {
-		if least[i] > 1 {
-			again = append(again, statement, statement)
+		if lowest[i] > 1 {
+			repeated = append(repeated, statement, statement)
 		}
 	}
-	counts := p.measure(ctx, again)
-	for i := range least {
-		if least[i] > 1 {
-			least[i] = min(least[i], counts[0], counts[1])
+	counts := oc.measure(ctx, repeated)
+	for i := range lowest {
+		if lowest[i] > 1 {
+			lowest[i] = min(lowest[i], counts[0], counts[1])
 			counts = counts[2:]
 		}
 	}
-	return least
+	return lowest
 }
 
-const openCounters = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_open_cache%' OR Variable_name = 'Com_show_status'"
+const openCountersQuery = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_open_cache%' OR Variable_name = 'Com_show_status'"
 
 // measure runs EXPLAIN once for each statement, and returns the number of tables that each has opened.
-func (p *openCounter) measure(ctx context.Context, statements []string) []int64 {
+func (oc *openCounter) measure(ctx context.Context, statements []string) []int64 {
 	if len(statements) == 0 {
 		return nil
 	}
 	explain := func(statement string) request { return request{sql: "EXPLAIN " + statement + " WHERE FALSE LIMIT 1"} }
-	p.conn.expect(request{sql: openCounters})
+	oc.conn.expect(request{sql: openCountersQuery})
 	for _, statement := range statements {
-		p.conn.expect(explain(statement), request{sql: openCounters})
+		oc.conn.expect(explain(statement), request{sql: openCountersQuery})
 	}
 
 	counts := make([]int64, len(statements))
-	before := p.counters(ctx)
+	before := oc.readCounters(ctx)
 	for i := range statements {
-		if p.err != nil {
+		if oc.err != nil {
 			break
 		}
-		_, err := explain(statements[i]).run(ctx, p.conn)
-		p.err = unlessRefused(err)
-		after := p.counters(ctx)
-		grown := func(name string) int64 { return after[name] - before[name] }
-		if grown("Com_show_status") == 1 { // otherwise a pool or a proxy has used several sessions
-			counts[i] = grown("Table_open_cache_hits") + grown("Table_open_cache_misses")
-			_, p.countsTriggers = after["Table_open_cache_triggers_hits"]
-			p.metTriggers = p.metTriggers || grown("Table_open_cache_triggers_hits")+grown("Table_open_cache_triggers_misses") > 0
+		_, err := explain(statements[i]).run(ctx, oc.conn)
+		oc.err = ignoreRefusal(err)
+		after := oc.readCounters(ctx)
+		increase := func(name string) int64 { return after[name] - before[name] }
+		if increase("Com_show_status") == 1 { // otherwise a pool or a proxy has used several sessions
+			counts[i] = increase("Table_open_cache_hits") + increase("Table_open_cache_misses")
+			_, oc.countsTriggers = after["Table_open_cache_triggers_hits"]
+			oc.sawTriggers = oc.sawTriggers || increase("Table_open_cache_triggers_hits")+increase("Table_open_cache_triggers_misses") > 0
 		}
 		before = after
 	}
@@ -167,24 +167,24 @@ func (p *openCounter) measure(ctx context.Context, statements []string) []int64 
 
 // readCounters returns the result of openCountersQuery, by the name of the counter. It returns nil after an earlier
 // error.
-func (p *openCounter) counters(ctx context.Context) map[string]int64 {
-	if p.err != nil {
+func (oc *openCounter) readCounters(ctx context.Context) map[string]int64 {
+	if oc.err != nil {
 		return nil
 	}
-	rows, err := p.conn.Query(ctx, openCounters)
-	p.err = unlessRefused(err)
+	rows, err := oc.conn.Query(ctx, openCountersQuery)
+	oc.err = ignoreRefusal(err)
 	counters := map[string]int64{}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		counters[r.text(0)] = r.number(1)
 	}
 	return counters
 }
 
-// unlessRefused returns nil if err is an error response from a MySQL server or proxy, which is taken to mean that it
+// ignoreRefusal returns nil if err is an error response from a MySQL server or proxy, which is taken to mean that it
 // does not support or allow the query. It returns all other errors unchanged, as well as lock wait timeouts, deadlocks
 // and interruptions.
-func unlessRefused(err error) error {
+func ignoreRefusal(err error) error {
 	const (
 		lockWaitTimeout  = 1205
 		deadlock         = 1213

@@ -10,11 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgresReads returns the queries that every read of a table needs, for prefetching.
-func postgresReads(quoted, oid string) []request {
+// postgresPrefetchQueries returns the queries that every read of a table needs, for prefetching.
+func postgresPrefetchQueries(quoted, oid string) []request {
 	reads := []request{{postgresTableQuery, []any{quoted}}, {postgresRightsQuery, []any{quoted}}}
 	for _, query := range []string{
-		postgresColumnQuery, postgresKeyQuery, postgresUnique, postgresReferences, postgresUnprovenQuery, postgresPolicyQuery,
+		postgresColumnQuery, postgresKeyQuery, postgresUniqueQuery, postgresReferencesQuery, postgresNotValidQuery, postgresPolicyQuery,
 		postgresTriggerQuery, postgresRuleQuery,
 	} {
 		reads = append(reads, request{query, []any{oid}})
@@ -24,54 +24,54 @@ func postgresReads(quoted, oid string) []request {
 
 // readPostgres reads a PostgreSQL table from pg_catalog. A name without a schema is resolved through the connection's
 // search_path, as in a statement.
-func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
-	t, err := postgresTable(ctx, conn, n)
+func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
+	t, err := readPostgresTable(ctx, conn, n)
 	if err != nil {
 		return nil, err
 	}
-	if err := postgresColumns(ctx, conn, t); err != nil {
+	if err := readPostgresColumns(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	if err := postgresComposed(ctx, conn, t); err != nil {
+	if err := markPostgresComposed(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	if err := postgresKey(ctx, conn, t); err != nil {
+	if err := readPostgresKey(ctx, conn, t); err != nil {
 		return nil, err
 	}
 	for _, c := range t.Columns {
 		if c.Opaque && (!c.Generated || t.IsKey(c.Name)) {
 			// A generated column need not be restored, because the database computes it again.
-			t.Hazards = append(t.Hazards, unknownType(t, c)...)
+			t.Hazards = append(t.Hazards, unknownTypeHazards(t, c)...)
 		}
 	}
-	t.Unique, err = uniqueKeys(ctx, conn, postgresUnique, postgresOID(t))
+	t.Unique, err = readUniqueKeys(ctx, conn, postgresUniqueQuery, postgresOID(t))
 	if err != nil {
 		return nil, err
 	}
-	if err := postgresAdoptKey(ctx, conn, t); err != nil {
+	if err := adoptPostgresKey(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	t.References, err = references(ctx, conn, postgresReferences, t, postgresOID(t))
+	t.References, err = readReferences(ctx, conn, postgresReferencesQuery, t, postgresOID(t))
 	if err != nil {
 		return nil, err
 	}
-	t.Unproven, err = postgresUnproven(ctx, conn, t)
+	t.Unproven, err = readNotValidConstraints(ctx, conn, t)
 	if err != nil {
 		return nil, err
 	}
-	if err := postgresPolicies(ctx, conn, t); err != nil {
+	if err := readPostgresPolicies(ctx, conn, t); err != nil {
 		return nil, err
 	}
-	hazards, err := postgresHazards(ctx, conn, t)
+	hazards, err := readPostgresHazards(ctx, conn, t)
 	if err != nil {
 		return nil, err
 	}
 	t.Hazards = append(t.Hazards, hazards...)
-	return t, postgresSettings(ctx, conn, t)
+	return t, readPostgresSettings(ctx, conn, t)
 }
 
-// postgresKinds describes the values of pg_class.relkind that are not usable tables.
-var postgresKinds = map[string]string{
+// postgresUnusableKinds describes the values of pg_class.relkind that are not usable tables.
+var postgresUnusableKinds = map[string]string{
 	"v": "a view", "m": "a materialized view", "S": "a sequence", "i": "an index", "f": "a foreign table",
 	"c": "a composite type", "t": "a TOAST table", "I": "an index",
 }
@@ -87,18 +87,18 @@ const postgresTableQuery = `SELECT c.oid::text, c.relname::text, s.nspname::text
 	LEFT JOIN pg_catalog.pg_namespace AS rs ON rs.oid = r.relnamespace
 	WHERE c.oid = to_regclass($1)::oid`
 
-func postgresTable(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
+func readPostgresTable(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
 	quoted := schema.PostgreSQL.QuoteTable(n.schema, n.table)
 	rows, err := conn.Query(ctx, postgresTableQuery, quoted)
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) == 0 {
-		return nil, noTable()
+		return nil, noTableError()
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	t := &schema.Table{Name: r.text(1), Schema: r.text(2), Partitioned: r.text(3) == "p", Root: schema.FullName(r.text(7), r.text(8))}
-	kind := postgresKinds[r.text(3)]
+	unusableKind := postgresUnusableKinds[r.text(3)]
 	oid, err := strconv.ParseUint(r.text(0), 10, 32)
 	t.OID = uint32(oid)
 	switch {
@@ -112,14 +112,14 @@ func postgresTable(ctx context.Context, conn Queryer, n name) (*schema.Table, er
 	hasChildTables := r.text(5) == "true"
 	hasForeignPartition := r.text(6) == "true"
 	switch {
-	case kind != "":
-		return nil, notATable(kind)
+	case unusableKind != "":
+		return nil, notATableError(unusableKind)
 	case temporary:
-		return nil, notATable("a temporary table, which other connections do not see")
+		return nil, notATableError("a temporary table, which other connections do not see")
 	case hasForeignPartition:
-		return nil, notATable("a table with a foreign table for a partition")
+		return nil, notATableError("a table with a foreign table for a partition")
 	case hasChildTables && !t.Partitioned:
-		return nil, notATable("a table whose rows are partly in other tables that inherit from it")
+		return nil, notATableError("a table whose rows are partly in other tables that inherit from it")
 	}
 	return t, nil
 }
@@ -150,15 +150,15 @@ const postgresColumnQuery = `WITH RECURSIVE base AS (
 	JOIN pg_catalog.pg_type AS y ON y.oid = b.typ AND y.typtype <> 'd' JOIN pg_catalog.pg_namespace AS n ON n.oid = y.typnamespace
 	ORDER BY a.attnum`
 
-// postgresColumns reads the columns of t. For a domain, it uses the underlying type.
-func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
+// readPostgresColumns reads the columns of t. For a domain, it uses the underlying type.
+func readPostgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresColumnQuery, postgresOID(t))
 	if err != nil {
 		return err
 	}
-	seen := map[string]string{}
+	namesByLowerCase := map[string]string{}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		c := schema.Column{
 			Name:            r.text(0),
 			DatabaseType:    r.text(1),
@@ -168,18 +168,18 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 			Identity:        r.text(7) == "a",
 			Generated:       r.text(8) != "",
 			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true",
-			Default:         constant(r.text(11)),
+			Default:         parseConstantDefault(r.text(11)),
 			OperatorSchema:  r.text(12),
 		}
 		if c.Default != nil { // Keep the default as text, which the column's type will interpret.
-			written := fmt.Sprint(c.Default)
-			c.Default = written
+			defaultText := fmt.Sprint(c.Default)
+			c.Default = defaultText
 			integerColumn := slices.Contains([]string{"int2", "int4", "int8"}, c.DatabaseType)
-			if _, err := strconv.ParseInt(written, 10, 64); err != nil && integerColumn {
+			if _, err := strconv.ParseInt(defaultText, 10, 64); err != nil && integerColumn {
 				c.Default = nil // the column would round a default such as 0.5
 			}
 		}
-		c.Opaque = !postgresJDBC(&c, r.text(2), r.text(3))
+		c.Opaque = !setPostgresJDBCType(&c, r.text(2), r.text(3))
 		isDomain := r.text(5) != "0"
 		if isDomain {
 			c.JDBCType = schema.JDBCDistinct
@@ -187,17 +187,17 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 		if r.err != nil {
 			return r.err
 		}
-		if other := seen[strings.ToLower(c.Name)]; other != "" {
-			return notATable(fmt.Sprintf("a table whose columns %q and %q differ in letters' case only", other, c.Name))
+		if other := namesByLowerCase[strings.ToLower(c.Name)]; other != "" {
+			return notATableError(fmt.Sprintf("a table whose columns %q and %q differ in letters' case only", other, c.Name))
 		}
-		seen[strings.ToLower(c.Name)] = c.Name
+		namesByLowerCase[strings.ToLower(c.Name)] = c.Name
 		t.Columns = append(t.Columns, c)
 	}
 	return nil
 }
 
-// unknownType returns the hazards of a column whose values an image cannot store exactly.
-func unknownType(t *schema.Table, c schema.Column) []schema.Hazard {
+// unknownTypeHazards returns the hazards of a column whose values an image cannot store exactly.
+func unknownTypeHazards(t *schema.Table, c schema.Column) []schema.Hazard {
 	h := schema.Hazard{
 		Delete: true,
 		Reason: fmt.Sprintf("the column %s has the type %s, whose values AT cannot keep exactly", c.Name, c.Cast),
@@ -236,8 +236,8 @@ var postgresTypes = map[string]int{
 	"polygon": schema.JDBCOther, "circle": schema.JDBCOther,
 }
 
-// postgresJDBC sets the java.sql.Types number of a column, and reports whether images can store values of its type.
-func postgresJDBC(c *schema.Column, kind, namespace string) bool {
+// setPostgresJDBCType sets the java.sql.Types number of a column, and reports whether images can store values of its type.
+func setPostgresJDBCType(c *schema.Column, kind, namespace string) bool {
 	switch {
 	case kind == "e": // an enumeration
 		c.JDBCType = schema.JDBCVarChar
@@ -256,10 +256,10 @@ func postgresJDBC(c *schema.Column, kind, namespace string) bool {
 	return known
 }
 
-// postgresComposed finds the opaque columns that images can store as text after all, and marks them as schema.Composed.
+// markPostgresComposed finds the opaque columns that images can store as text after all, and marks them as schema.Composed.
 // This requires a text form that is exact under all session settings. It applies to some extension types, and to
 // arrays, composite types and ranges whose element types all qualify.
-func postgresComposed(ctx context.Context, conn Queryer, t *schema.Table) error {
+func markPostgresComposed(ctx context.Context, conn Queryer, t *schema.Table) error {
 	if !slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Opaque }) {
 		return nil
 	}
@@ -283,7 +283,7 @@ func postgresComposed(ctx context.Context, conn Queryer, t *schema.Table) error 
 		return err
 	}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		name := r.text(0)
 		if r.err != nil {
 			return r.err
@@ -303,13 +303,13 @@ const postgresKeyQuery = `SELECT a.attname::text FROM pg_catalog.pg_index AS i
 	JOIN pg_catalog.pg_attribute AS a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
 	WHERE i.indrelid = $1::text::oid AND i.indisprimary AND k.place <= i.indnkeyatts ORDER BY k.place`
 
-func postgresKey(ctx context.Context, conn Queryer, t *schema.Table) error {
+func readPostgresKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresKeyQuery, postgresOID(t))
 	if err != nil {
 		return err
 	}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		t.PrimaryKey = append(t.PrimaryKey, r.text(0))
 		if r.err != nil {
 			return r.err
@@ -318,21 +318,21 @@ func postgresKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	return nil
 }
 
-// postgresAdoptKey calls adoptKey for a table without a primary key. It excludes unique indexes that may contain
+// adoptPostgresKey calls adoptKey for a table without a primary key. It excludes unique indexes that may contain
 // duplicates: deferrable indexes, and indexes whose build has not finished.
-func postgresAdoptKey(ctx context.Context, conn Queryer, t *schema.Table) error {
+func adoptPostgresKey(ctx context.Context, conn Queryer, t *schema.Table) error {
 	if len(t.PrimaryKey) > 0 || len(t.Unique) == 0 {
 		return nil
 	}
-	query := strings.Replace(postgresUnique, "i.indisunique", "i.indisunique AND i.indisvalid AND i.indimmediate", 1)
-	enforced, err := uniqueKeys(ctx, conn, query, postgresOID(t))
+	query := strings.Replace(postgresUniqueQuery, "i.indisunique", "i.indisunique AND i.indisvalid AND i.indimmediate", 1)
+	enforced, err := readUniqueKeys(ctx, conn, query, postgresOID(t))
 	adoptKey(t, enforced)
 	return err
 }
 
 // postgresNotValidQuery returns one row for each column of a NOT VALID constraint: the constraint's name, the column,
 // and a SQL condition that is true for a row that violates the constraint.
-const postgresUnprovenQuery = `SELECT k.conname::text, a.attname::text, CASE k.contype
+const postgresNotValidQuery = `SELECT k.conname::text, a.attname::text, CASE k.contype
 		WHEN 'c' THEN '(' || pg_get_expr(k.conbin, k.conrelid) || ') IS FALSE'
 		WHEN 'n' THEN format('%I IS NULL', a.attname)
 		ELSE (SELECT string_agg(format('"qiao:row".%I IS NOT NULL', h.attname), ' AND ') || format(' AND NOT EXISTS (SELECT 1 FROM %I.%I AS r WHERE ', n.nspname, c.relname)
@@ -346,31 +346,31 @@ const postgresUnprovenQuery = `SELECT k.conname::text, a.attname::text, CASE k.c
 	AND (k.contype <> 'f' OR has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid))
 	ORDER BY k.oid, a.attnum`
 
-// postgresUnproven reads the constraints that were added with NOT VALID, which existing rows may violate. It skips
+// readNotValidConstraints reads the constraints that were added with NOT VALID, which existing rows may violate. It skips
 // temporal (PERIOD) constraints, and foreign keys to rows that the user cannot see.
-func postgresUnproven(ctx context.Context, conn Queryer, t *schema.Table) (all []schema.Constraint, err error) {
-	rows, err := conn.Query(ctx, postgresUnprovenQuery, postgresOID(t))
+func readNotValidConstraints(ctx context.Context, conn Queryer, t *schema.Table) (constraints []schema.Constraint, err error) {
+	rows, err := conn.Query(ctx, postgresNotValidQuery, postgresOID(t))
 	if err != nil {
 		return nil, err
 	}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		c := schema.Constraint{Name: r.text(0), Violated: r.text(2)}
 		if r.err != nil {
 			return nil, r.err
 		}
-		if n := len(all); n == 0 || all[n-1].Name != c.Name {
-			all = append(all, c)
+		if n := len(constraints); n == 0 || constraints[n-1].Name != c.Name {
+			constraints = append(constraints, c)
 		}
-		last := &all[len(all)-1]
+		last := &constraints[len(constraints)-1]
 		last.Columns = append(last.Columns, r.text(1))
 	}
-	return all, nil
+	return constraints, nil
 }
 
 // readPostgresConstraints implements catalogue.readConstraints, including the constraints of partitions and domains. It
 // formats policies like the expressions of generated columns, as "AS (…)".
-func postgresDefinitions(ctx context.Context, conn Queryer, _ name, t *schema.Table) ([][]any, error) {
+func readPostgresConstraints(ctx context.Context, conn Queryer, _ tableName, t *schema.Table) ([][]any, error) {
 	return conn.Query(ctx, `WITH RECURSIVE tree (oid) AS (
 			SELECT $1::text::oid UNION SELECT inhrelid FROM tree JOIN pg_catalog.pg_inherits ON inhparent = tree.oid),
 		types (name, oid) AS (

@@ -18,9 +18,9 @@ const (
 	triggerUpdate = 1 << 4
 )
 
-// postgresRules maps the event type of a rewrite rule (pg_rewrite.ev_type) to the statements that the rule makes
+// postgresRuleHazards maps the event type of a rewrite rule (pg_rewrite.ev_type) to the statements that the rule makes
 // unsafe.
-var postgresRules = map[string]schema.Hazard{
+var postgresRuleHazards = map[string]schema.Hazard{
 	"2": {Update: true},               // ON UPDATE
 	"3": {Insert: true, Delete: true}, // ON INSERT
 	"4": {Insert: true, Delete: true}, // ON DELETE
@@ -30,9 +30,9 @@ const postgresRuleQuery = `SELECT rulename::text, ev_type::text FROM pg_catalog.
 	WHERE ev_class = $1::text::oid AND ev_enabled <> 'D' ORDER BY 1`
 
 // readPostgresHazards returns the hazards of a table's triggers and rewrite rules. It also adds the triggers to t.
-func postgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
+func readPostgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
 	oid := postgresOID(t)
-	triggers, err := postgresTriggers(ctx, conn, t)
+	triggers, err := readPostgresTriggers(ctx, conn, t)
 	if err != nil {
 		return nil, err
 	}
@@ -42,8 +42,8 @@ func postgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]sche
 		return nil, err
 	}
 	for _, row := range rows {
-		r := record{values: row}
-		h := postgresRules[r.text(1)]
+		r := catalogueRow{values: row}
+		h := postgresRuleHazards[r.text(1)]
 		h.Rule = true
 		h.Reason = fmt.Sprintf("the rule %s replaces or adds statements, whose changes are not in the images", r.text(0))
 		h.Remedy = "do its work in the program, or change the table outside global transactions"
@@ -56,7 +56,7 @@ func postgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]sche
 }
 
 var postgresLanguage = &language{
-	quotes: `"`, clock: (*body).postgresClock,
+	quotes: `"`, takeClock: (*triggerBody).takePostgresClock,
 	words: strings.Fields(`[ ] : # ? @ e raise exception notice warning using errcode message detail hint constant record
 		strict tg_op tg_name tg_when tg_level tg_table_name tg_table_schema tg_relname tg_argv pg_catalog public
 		isnull notnull ilike similar to interval date timestamp timestamptz uuid json jsonb tsvector`),
@@ -85,15 +85,15 @@ const postgresTriggerQuery = `SELECT t.tgname::text, t.tgtype::text, (t.tgenable
 	WHERE t.tgrelid = ANY (ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_tree($1::text::oid)) || $1::text::oid)
 	AND NOT t.tgisinternal AND t.tgenabled <> 'D' AND p.probin IS DISTINCT FROM '$libdir/pg_repack' ORDER BY 1`
 
-func postgresTriggers(ctx context.Context, conn Queryer, t *schema.Table) ([]trigger, error) {
+func readPostgresTriggers(ctx context.Context, conn Queryer, t *schema.Table) ([]trigger, error) {
 	rows, err := conn.Query(ctx, postgresTriggerQuery, postgresOID(t))
 	if err != nil {
 		return nil, err
 	}
 	triggers := make([]trigger, len(rows))
 	for i, row := range rows {
-		r := record{values: row}
-		triggers[i] = postgresTrigger(t, &r)
+		r := catalogueRow{values: row}
+		triggers[i] = analyzePostgresTrigger(t, &r)
 		if r.err != nil {
 			return nil, r.err
 		}
@@ -101,54 +101,54 @@ func postgresTriggers(ctx context.Context, conn Queryer, t *schema.Table) ([]tri
 	return triggers, nil
 }
 
-// postgresTrigger analyzes a row of postgresTriggerQuery.
-func postgresTrigger(t *schema.Table, r *record) trigger {
+// analyzePostgresTrigger analyzes a row of postgresTriggerQuery.
+func analyzePostgresTrigger(t *schema.Table, r *catalogueRow) trigger {
 	kind := r.number(1)
 	when := r.text(3)
-	written := r.text(4)
+	languageName := r.text(4)
 	source := r.text(5)
 	args := r.text(7)
 	library := r.text(6)
 	deferrable := r.text(8) == "true"
 	immutableFunctions := r.text(9)
 	callsOtherFunctions := r.text(10) == "true"
-	found := trigger{Trigger: schema.Trigger{
+	trig := trigger{Trigger: schema.Trigger{
 		Name: r.text(0), Insert: kind&triggerInsert != 0, Update: kind&triggerUpdate != 0, Delete: kind&triggerDelete != 0,
 	}}
-	firesForAllRows := r.text(2) == "true" && (when == "" || asksForChange(when))
+	firesForAllRows := r.text(2) == "true" && (when == "" || testsRowChanged(when))
 	beforeEachWrittenRow := kind&^(triggerInsert|triggerUpdate) == triggerRow|triggerBefore
 	always := firesForAllRows && beforeEachWrittenRow
 
 	// Choose the text to analyze. The word "unknown" is not on the allowlist, so it makes the trigger non-local.
 	text := "unknown"
 	switch {
-	case written == "plpgsql":
+	case languageName == "plpgsql":
 		text = source
-	case written == "internal" && strings.HasPrefix(source, "tsvector_update_trigger_by"):
+	case languageName == "internal" && strings.HasPrefix(source, "tsvector_update_trigger_by"):
 		column, _, _ := strings.Cut(args, `\000`)
 		text = ""
-		found.Assigns = []string{column}
-	case written == "internal" && source == "suppress_redundant_updates_trigger":
+		trig.Assigns = []string{column}
+	case languageName == "internal" && source == "suppress_redundant_updates_trigger":
 		text = ""
 	}
-	l := *postgresLanguage
-	l.calls = slices.Concat(l.calls, strings.Fields(immutableFunctions))
-	b, sure := newBody(&l, text+"\n"+when)
-	found.analyze(b, t, always)
+	extendedLanguage := *postgresLanguage
+	extendedLanguage.calls = slices.Concat(extendedLanguage.calls, strings.Fields(immutableFunctions))
+	b, reliable := tokenizeBody(&extendedLanguage, text+"\n"+when)
+	trig.analyze(b, t, always)
 	// A deferred trigger does not count as row-local, because it runs at COMMIT, where a trial undo cannot test it.
-	found.Local = found.Local && sure && !deferrable && !callsOtherFunctions
-	if stamps := stampOf(written, source, library, args); always && stamps != nil {
-		found.stamps = stamps
-		found.onlyStamps = true
+	trig.Local = trig.Local && reliable && !deferrable && !callsOtherFunctions
+	if stamps := triggerFunctionStamps(languageName, source, library, args); always && stamps != nil {
+		trig.stamps = stamps
+		trig.onlyStamps = true
 	}
-	return found
+	return trig
 }
 
-// stampOf returns the columns that a trigger function sets to the current time, or nil if the function does anything
+// triggerFunctionStamps returns the columns that a trigger function sets to the current time, or nil if the function does anything
 // else. It understands PL/pgSQL functions and moddatetime, which ships with PostgreSQL.
-func stampOf(language, source, library, args string) []string {
+func triggerFunctionStamps(language, source, library, args string) []string {
 	if language == "plpgsql" {
-		return postgresStamp(source)
+		return postgresStampedColumns(source)
 	}
 	isModdatetime := language == "c" && source == "moddatetime" && library == "$libdir/moddatetime"
 	// Each argument ends with an escaped zero byte. The only argument of moddatetime is the column.

@@ -32,10 +32,10 @@ const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::tex
 		AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS r WHERE r = 0 OR pg_has_role(r, 'USAGE'))
 	WHERE row_security_active(t.oid) ORDER BY 1`
 
-// postgresPolicies analyzes the row-level security policies that apply to the connection's user. A rollback runs on
+// readPostgresPolicies analyzes the row-level security policies that apply to the connection's user. A rollback runs on
 // another connection, and must be able to see and change the same rows there. It adds a hazard to t for each policy
 // problem that would prevent that.
-func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
+func readPostgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresPolicyQuery, postgresOID(t))
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error 
 		check[letter] = map[condition]bool{}
 	}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		policy := r.text(0)
 		command := r.text(1)
 		permissive := r.text(2) == "true"

@@ -28,10 +28,10 @@ const (
 type preparedCheck struct {
 	// query is the check. Its result has the same columns as the first indicator's.
 	query string
-	// repeats is set if the latest result was already proven. The next probes then omit the first indicator.
-	repeats atomic.Bool
-	// useless counts the results that cannot become proven. A proven result resets it.
-	useless atomic.Int32
+	// lastWasProven is set if the latest result was already proven. The next probes then omit the first indicator.
+	lastWasProven atomic.Bool
+	// uselessResults counts the results that cannot become proven. A proven result resets it.
+	uselessResults atomic.Int32
 
 	mu     sync.Mutex
 	proven aging.Map[string, bool]
@@ -39,18 +39,18 @@ type preparedCheck struct {
 
 // newPreparedCheck builds the check for a table. otherParts are the parts of the indicator that can change without DDL
 // on the table itself, so the check must still evaluate them. from is their FROM clause.
-func newPreparedCheck(quoted, oid string, otherParts []string, from, ofSession string) *preparedCheck {
+func newPreparedCheck(quoted, oid string, otherParts []string, from, sessionColumns string) *preparedCheck {
 	// This is the start time of the transaction that analyses the statement. That transaction may analyse it twice, so
 	// the query returns NULL within it.
-	const analysed = "'now'::timestamptz"
-	analysis := "pg_backend_pid(), ' ', " + analysed
+	const analysedAt = "'now'::timestamptz"
+	analysis := "pg_backend_pid(), ' ', " + analysedAt
 	if len(otherParts) > 0 {
 		analysis += ", (SELECT concat(" + strings.Join(otherParts, ", ") + ")" + from + ")"
 	}
 	// A new table that shadows the old name does not invalidate prepared statements. Including the OID in the text
 	// gives the new table a different statement.
 	onTable := "SELECT '" + oid + "'::regclass FROM ONLY " + quoted + " WHERE false"
-	return &preparedCheck{query: "SELECT CASE WHEN " + analysed + " <> now() THEN concat(" + analysis + ") END, " + ofSession +
+	return &preparedCheck{query: "SELECT CASE WHEN " + analysedAt + " <> now() THEN concat(" + analysis + ") END, " + sessionColumns +
 		" WHERE NOT EXISTS (" + onTable + ")"}
 }
 
@@ -62,22 +62,22 @@ func (p Probe) Pipelined() Probe {
 		return p
 	}
 	switch c := p.watch.prepared; {
-	case c.repeats.Load():
+	case c.lastWasProven.Load():
 		p.Queries = slices.Concat([]string{c.query}, p.Queries[1:])
-	case c.useless.Load() < maxUseless:
+	case c.uselessResults.Load() < maxUseless:
 		p.Queries = slices.Concat([]string{c.query}, p.Queries)
 	}
 	return p
 }
 
-// isIn reports whether the probe of o included the check. c may be nil.
-func (c *preparedCheck) isIn(o observation) bool {
+// sentIn reports whether the probe of o included the check. c may be nil.
+func (c *preparedCheck) sentIn(o observation) bool {
 	return c != nil && len(o.queries) > 0 && o.queries[0] == c.query
 }
 
-// analysisIn returns the result of the check in o, or "" if there is no usable result.
-func (c *preparedCheck) analysisIn(o observation) string {
-	if !c.isIn(o) {
+// resultIn returns the result of the check in o, or "" if there is no usable result.
+func (c *preparedCheck) resultIn(o observation) string {
+	if !c.sentIn(o) {
 		return ""
 	}
 	r := firstRow(o.answers[0])
@@ -89,35 +89,35 @@ func (c *preparedCheck) analysisIn(o observation) string {
 
 // recordResult updates lastWasProven and uselessResults from an observation. They determine which queries the next
 // probes send.
-func (c *preparedCheck) note(o observation, fromSnapshot func(observation) bool) {
-	if !c.isIn(o) {
+func (c *preparedCheck) recordResult(o observation, fromSnapshot func(observation) bool) {
+	if !c.sentIn(o) {
 		return
 	}
-	analysis := c.analysisIn(o)
-	proven := c.isProven(analysis)
-	c.repeats.Store(proven)
+	result := c.resultIn(o)
+	proven := c.isProven(result)
+	c.lastWasProven.Store(proven)
 	if proven {
-		c.useless.Store(0)
-	} else if analysis == "" || fromSnapshot(o) {
-		c.useless.Add(1)
+		c.uselessResults.Store(0)
+	} else if result == "" || fromSnapshot(o) {
+		c.uselessResults.Add(1)
 	}
 }
 
-func (c *preparedCheck) isProven(analysis string) bool {
-	if analysis == "" {
+func (c *preparedCheck) isProven(result string) bool {
+	if result == "" {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.proven.Get(analysis)
+	return c.proven.Get(result)
 }
 
 // markProven records that the table was unchanged when the check returned the given result.
-func (c *preparedCheck) prove(analysis string) {
+func (c *preparedCheck) markProven(result string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.proven.Young() >= maxProven {
 		c.proven.Age()
 	}
-	c.proven.Put(analysis, true)
+	c.proven.Put(result, true)
 }

@@ -30,7 +30,7 @@ const (
 var postgresParts = slices.Concat(postgresOwnParts, postgresOtherParts)
 
 // postgresPart is a SQL expression for one part of the indicator, with the condition under which a table needs it.
-type postgresPart struct{ when, indicator string }
+type postgresPart struct{ condition, expression string }
 
 // postgresOwnParts are the parts that, like postgresClass, change only through DDL that invalidates the prepared
 // statements on the table.
@@ -66,46 +66,46 @@ const postgresLock = `CASE WHEN has_table_privilege(c.oid, 'UPDATE, DELETE') THE
 		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND has_column_privilege(c.oid, attnum, 'UPDATE') LIMIT 1) END`
 
 // postgresWatch builds the indicators for a PostgreSQL table.
-func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
+func postgresWatch(ctx context.Context, conn *prefetcher, n tableName, readAhead bool) (*watch, error) {
 	quoted := schema.PostgreSQL.QuoteTable(n.schema, n.table)
 	// Evaluate the conditions and the initial result in one query, so that no migration can come between them.
 	columns := []string{"c.oid::text", postgresLock, "concat(" + postgresClass + ")"}
 	for _, part := range postgresParts {
-		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.indicator+") END")
+		columns = append(columns, "CASE WHEN "+part.condition+" THEN concat("+part.expression+") END")
 	}
-	rows, err := conn.batched(ctx, "SELECT "+strings.Join(columns, ", ")+", "+PostgresSession+
+	rows, err := conn.queryInBatch(ctx, "SELECT "+strings.Join(columns, ", ")+", "+PostgresSession+
 		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", quoted)
 	if err != nil {
 		return nil, err
 	}
 	if len(rows) == 0 {
-		return nil, noTable()
+		return nil, noTableError()
 	}
 
 	// Keep the parts whose condition holds. The result has the OID, the lock statement and the pg_class part, then one
 	// column for each element of postgresParts, and finally the session's settings.
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	oid := r.text(0)
 	parts := postgresClass
-	answer := r.text(2)
+	initialResult := r.text(2)
 	var otherParts []string
 	for i, part := range postgresParts {
 		versions := r.text(3 + i)
 		if versions == "" {
 			continue
 		}
-		parts += ", " + part.indicator
-		answer += versions
+		parts += ", " + part.expression
+		initialResult += versions
 		if i >= len(postgresOwnParts) {
-			otherParts = append(otherParts, part.indicator)
+			otherParts = append(otherParts, part.expression)
 		}
 	}
 
 	from := " FROM pg_catalog.pg_class AS c WHERE c.oid = '" + oid + "'::oid"
-	ofSession := postgresResolve(quoted) + "::oid::text, current_setting('transaction_isolation'), " + PostgresSession
+	sessionColumns := postgresResolve(quoted) + "::oid::text, current_setting('transaction_isolation'), " + PostgresSession
 	table := &indicator{
-		need: NeedTable, digest: postgresDigest, answers: []string{postgresDigest([][]any{{answer, oid}})},
-		query: "SELECT (SELECT concat(" + parts + ")" + from + "), " + ofSession,
+		need: NeedTable, digest: postgresDigest, acceptedDigests: []string{postgresDigest([][]any{{initialResult, oid}})},
+		query: "SELECT (SELECT concat(" + parts + ")" + from + "), " + sessionColumns,
 	}
 	referring := &indicator{
 		need: NeedReferences, digest: postgresDigest,
@@ -114,18 +114,18 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 	}
 	if readAhead {
 		conn.expect(request{sql: referring.query})
-		conn.expect(postgresReads(quoted, oid)...)
+		conn.expect(postgresPrefetchQueries(quoted, oid)...)
 	}
 	return &watch{
 		name: n, lock: r.text(1), indicators: []*indicator{table, referring}, session: r.text(len(columns)),
-		prepared: newPreparedCheck(quoted, oid, otherParts, from, ofSession),
-		snapshot: func(rows [][]any) bool {
+		prepared: newPreparedCheck(quoted, oid, otherParts, from, sessionColumns),
+		showsSnapshot: func(rows [][]any) bool {
 			r := firstRow(rows)
 			resolvedOID, isolation := r.text(1), r.text(2)
 			return resolvedOID == oid && !strings.HasPrefix(isolation, "read ") // neither READ COMMITTED nor READ UNCOMMITTED
 		},
 		pin: func(conn Queryer, t *schema.Table) Queryer {
-			return renaming{conn, quoted, t.Quoted(schema.PostgreSQL)}
+			return renamingQueryer{conn, quoted, t.Quoted(schema.PostgreSQL)}
 		},
 	}, r.err
 }
@@ -172,14 +172,14 @@ func postgresResolve(quoted string) string {
 	return "to_regclass(E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(quoted) + "')"
 }
 
-// renaming is a Queryer that replaces the table name from with the name to wherever a query resolves it. It implements
+// renamingQueryer is a Queryer that replaces the table name from with the name to wherever a query resolves it. It implements
 // watch.pin.
-type renaming struct {
+type renamingQueryer struct {
 	conn     Queryer
 	from, to string
 }
 
-func (r renaming) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+func (r renamingQueryer) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	if slices.Equal(args, []any{r.from}) {
 		args = []any{r.to}
 	}

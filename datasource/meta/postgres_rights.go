@@ -14,7 +14,7 @@ const postgresRightsQuery = `SELECT current_user::text, has_table_privilege(t.oi
 	FROM (SELECT to_regclass($1)::oid AS oid) AS t`
 
 // postgresRightsHazards implements [Rights] for PostgreSQL.
-func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Hazard, err error) {
+func postgresRightsHazards(ctx context.Context, conn Queryer, n tableName) (hazards []schema.Hazard, err error) {
 	table := schema.PostgreSQL.QuoteTable(n.schema, n.table)
 	rows, err := conn.Query(ctx, postgresRightsQuery, table)
 	if err != nil {
@@ -23,23 +23,23 @@ func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema
 	if rows[0][3] == nil { // has_table_privilege returns NULL if the table does not exist
 		return nil, fmt.Errorf("%w: %s", ErrNoTable, table)
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	user := r.text(0)
 	mayDelete := r.text(1) == "true"
 	mayLock := r.text(2) == "true"
 	mayRead := r.text(3) == "true"
-	insert := r.text(4)
+	notInsertable := r.text(4)
 	if !mayRead { // reading system columns needs the privilege on the whole table
-		hazards = append(hazards, denied(user, "SELECT", table, "any change", schema.Hazard{Insert: true, Update: true, Delete: true}))
+		hazards = append(hazards, missingRightHazard(user, "SELECT", table, "any change", schema.Hazard{Insert: true, Update: true, Delete: true}))
 	}
 	if !mayDelete {
-		hazards = append(hazards, denied(user, "DELETE", table, afterInsert, schema.Hazard{Insert: true}))
+		hazards = append(hazards, missingRightHazard(user, "DELETE", table, afterInsert, schema.Hazard{Insert: true}))
 	}
-	if insert != "" {
-		hazards = append(hazards, denied(user, "INSERT ("+insert+")", table, afterDelete, schema.Hazard{Delete: true}))
+	if notInsertable != "" {
+		hazards = append(hazards, missingRightHazard(user, "INSERT ("+notInsertable+")", table, afterDelete, schema.Hazard{Delete: true}))
 	}
 	if !mayLock { // SELECT … FOR UPDATE needs it
-		hazards = append(hazards, denied(user, "UPDATE", table, "an INSERT or DELETE, to lock the rows,", schema.Hazard{Insert: true, Delete: true}))
+		hazards = append(hazards, missingRightHazard(user, "UPDATE", table, "an INSERT or DELETE, to lock the rows,", schema.Hazard{Insert: true, Delete: true}))
 	}
 	return hazards, r.err
 }
@@ -57,8 +57,8 @@ func Sequences(ctx context.Context, conn Queryer, table string) ([]schema.Hazard
 	if len(rows) == 0 {
 		return nil, nil
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	user, sequence := r.text(0), r.text(1)
-	hazard := denied(user, "USAGE", "SEQUENCE "+sequence, "any change", schema.Hazard{Insert: true, Update: true, Delete: true})
+	hazard := missingRightHazard(user, "USAGE", "SEQUENCE "+sequence, "any change", schema.Hazard{Insert: true, Update: true, Delete: true})
 	return []schema.Hazard{hazard}, r.err
 }

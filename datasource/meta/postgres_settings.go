@@ -14,9 +14,9 @@ import (
 var (
 	// settingCall matches any call of current_setting. literalSettingCall matches a call whose argument starts with a
 	// string literal, and captures the literal. concatenatedSettingCall matches a call that appends to that literal.
-	readsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(`)
-	namesSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'+([^']+)'`)
-	joinsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'[^']*'\s*\|\|`)
+	settingCall             = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(`)
+	literalSettingCall      = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'+([^']+)'`)
+	concatenatedSettingCall = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'[^']*'\s*\|\|`)
 	// namePart matches a string literal from which a function might build the name of a setting.
 	namePart = regexp.MustCompile(`'([A-Za-z_][\w.]*)%?s?'`)
 	// identifier and quotedIdentifier match names. Their last group captures the dot that follows a qualifier. They are
@@ -28,7 +28,7 @@ var (
 // computesSetting reports whether code calls current_setting with an argument that does not start with a string
 // literal.
 func computesSetting(code string) bool {
-	return len(namesSetting.FindAllString(code, -1)) < len(readsSetting.FindAllString(code, -1))
+	return len(literalSettingCall.FindAllString(code, -1)) < len(settingCall.FindAllString(code, -1))
 }
 
 // Queries for the code that runs when a table's rows change.
@@ -50,10 +50,10 @@ const (
 			FROM pg_catalog.pg_policy WHERE polrelid IN (SELECT oid FROM relations)`
 )
 
-// postgresSettings finds the session settings that the table's policies and triggers read, and stores them in
+// readPostgresSettings finds the session settings that the table's policies and triggers read, and stores them in
 // t.Settings. PostgreSQL cannot list the custom settings of a session, so their names have to be extracted from the
 // code.
-func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error {
+func readPostgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error {
 	var names []string
 	if t.Policies {
 		code, used, err := reachableCode(ctx, conn, postgresPolicyCode, t)
@@ -82,7 +82,7 @@ func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error 
 		WHERE COALESCE((SELECT s.context = 'user' AND s.name !~ '^transaction_' FROM pg_catalog.pg_settings AS s WHERE lower(s.name) = n.name),
 			name ~ '[.].*[^.]$' OR name = 'role') ORDER BY 1`, jsonList(names))
 	for _, row := range rows {
-		t.Settings = append(t.Settings, (&record{values: row}).text(0))
+		t.Settings = append(t.Settings, (&catalogueRow{values: row}).text(0))
 	}
 	return err
 }
@@ -100,9 +100,9 @@ func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Ta
 		if err != nil {
 			return "", nil, err
 		}
-		known := len(used)
+		namesBefore := len(used)
 		for _, row := range rows {
-			text := (&record{values: row}).text(0)
+			text := (&catalogueRow{values: row}).text(0)
 			texts[text] = true
 			unquoted := identifier.FindAllStringSubmatch(strings.ToLower(text), -1)
 			quoted := quotedIdentifier.FindAllStringSubmatch(text, -1)
@@ -112,7 +112,7 @@ func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Ta
 				used[name] = used[name] || !isQualifier
 			}
 		}
-		if len(used) == known {
+		if len(used) == namesBefore {
 			return strings.Join(slices.Sorted(maps.Keys(texts)), "\n"), used, nil
 		}
 		// New names have appeared, so read the definitions of all names in the next round.
@@ -126,10 +126,10 @@ func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Ta
 // prefix such as 'app.'.
 func settingNames(code string) (names []string) {
 	code = strings.ToLower(code)
-	for _, m := range namesSetting.FindAllStringSubmatch(code, -1) {
+	for _, m := range literalSettingCall.FindAllStringSubmatch(code, -1) {
 		names = append(names, m[1])
 	}
-	if !computesSetting(code) && !joinsSetting.MatchString(code) {
+	if !computesSetting(code) && !concatenatedSettingCall.MatchString(code) {
 		return names
 	}
 	parts := namePart.FindAllStringSubmatch(code, -1)

@@ -4,14 +4,14 @@ import ()
 
 // postgresClockFunctions and postgresClockKeywords are the functions and keywords that return the current time.
 var (
-	postgresClocks = []string{"now", "clock_timestamp", "statement_timestamp", "transaction_timestamp"}
-	postgresWords  = []string{"current_timestamp", "localtimestamp", "current_date"}
+	postgresClockFunctions = []string{"now", "clock_timestamp", "statement_timestamp", "transaction_timestamp"}
+	postgresClockKeywords  = []string{"current_timestamp", "localtimestamp", "current_date"}
 )
 
-// postgresStamp returns the columns that a PL/pgSQL trigger function sets to the current time, or nil if it does
+// postgresStampedColumns returns the columns that a PL/pgSQL trigger function sets to the current time, or nil if it does
 // anything else. The assignments may be inside an IF that tests whether the row has changed.
-func postgresStamp(text string) (columns []string) {
-	b, ok := newBody(postgresLanguage, text)
+func postgresStampedColumns(text string) (columns []string) {
+	b, ok := tokenizeBody(postgresLanguage, text)
 	if !ok {
 		return nil
 	}
@@ -24,18 +24,18 @@ func postgresStamp(text string) (columns []string) {
 	} else if !b.take("begin") {
 		return nil
 	}
-	asks := b.take("if")
-	if asks && (!b.changes() || !b.take("then")) {
+	inIf := b.take("if")
+	if inIf && (!b.takeRowChangedTest() || !b.take("then")) {
 		return nil
 	}
 	for len(b.rest) > 0 && b.rest[0] == b.row {
-		column, ok := b.assignment()
+		column, ok := b.takeClockAssignment()
 		if !ok || !b.take(";") {
 			return nil
 		}
 		columns = append(columns, column)
 	}
-	if asks && !b.takes("end if ;") {
+	if inIf && !b.takeWords("end if ;") {
 		return nil
 	}
 	if !b.take("return", b.row, ";", "end") {
@@ -50,41 +50,41 @@ func postgresStamp(text string) (columns []string) {
 
 // takeRowCopy consumes the declaration and initialization of a copy of NEW, and returns the name of the variable.
 // An example is "_new record; BEGIN _new := NEW;".
-func (b *body) takeRowCopy() (variable string, ok bool) {
-	variable, ok = b.name()
+func (b *triggerBody) takeRowCopy() (variable string, ok bool) {
+	variable, ok = b.takeName()
 	if !ok || variable == "new" || variable == "old" {
 		return "", false
 	}
-	if !b.takes("record ; begin") {
+	if !b.takeWords("record ; begin") {
 		return "", false
 	}
-	return variable, b.take(variable) && b.oneOf(":=", "=") && b.takes("new ;")
+	return variable, b.take(variable) && b.takeOneOf(":=", "=") && b.takeWords("new ;")
 }
 
-// postgresClock consumes an expression for the current time that does not depend on the row.
-func (b *body) postgresClock() bool {
+// takePostgresClock consumes an expression for the current time that does not depend on the row.
+func (b *triggerBody) takePostgresClock() bool {
 	switch {
 	case b.take("("):
-		if !b.postgresClock() || !b.take(")") {
+		if !b.takePostgresClock() || !b.take(")") {
 			return false
 		}
-	case b.takes("cast ("):
-		if !b.postgresClock() || !b.take("as") || !b.time() || !b.take(")") {
+	case b.takeWords("cast ("):
+		if !b.takePostgresClock() || !b.take("as") || !b.takeTimeType() || !b.take(")") {
 			return false
 		}
-	case b.takes("timezone ("), b.takes("date_trunc ("):
-		if !b.text() || !b.take(",") || !b.postgresClock() || !b.take(")") {
+	case b.takeWords("timezone ("), b.takeWords("date_trunc ("):
+		if !b.takeString() || !b.take(",") || !b.takePostgresClock() || !b.take(")") {
 			return false
 		}
-	case b.takes("extract ( epoch from"):
-		if !b.postgresClock() || !b.take(")") {
+	case b.takeWords("extract ( epoch from"):
+		if !b.takePostgresClock() || !b.take(")") {
 			return false
 		}
-	case b.oneOf(postgresWords...):
-		b.precision()
+	case b.takeOneOf(postgresClockKeywords...):
+		b.skipPrecision()
 	default:
-		b.takes("pg_catalog .")
-		if !b.oneOf(postgresClocks...) || !b.takes("( )") {
+		b.takeWords("pg_catalog .")
+		if !b.takeOneOf(postgresClockFunctions...) || !b.takeWords("( )") {
 			return false
 		}
 	}
@@ -93,61 +93,61 @@ func (b *body) postgresClock() bool {
 	for {
 		switch {
 		case b.take("::"):
-			if !b.time() {
+			if !b.takeTimeType() {
 				return false
 			}
-		case b.takes("at time zone"):
-			if !b.text() {
+		case b.takeWords("at time zone"):
+			if !b.takeString() {
 				return false
 			}
-		case b.takes("* 1000"): // milliseconds
+		case b.takeWords("* 1000"): // milliseconds
 		default:
 			return true
 		}
 	}
 }
 
-// precision consumes a fractional-second precision such as (3), if one comes next.
-func (b *body) precision() {
+// skipPrecision consumes a fractional-second precision such as (3), if one comes next.
+func (b *triggerBody) skipPrecision() {
 	if len(b.rest) > 2 && b.rest[0] == "(" && isNumber(b.rest[1]) && b.rest[2] == ")" {
 		b.rest = b.rest[3:]
 	}
 }
 
-// time consumes the name of a date or timestamp type, or of an integer type, which can hold a Unix time.
-func (b *body) time() bool {
-	if b.oneOf("bigint", "int8", "integer", "int") {
+// takeTimeType consumes the name of a date or timestamp type, or of an integer type, which can hold a Unix time.
+func (b *triggerBody) takeTimeType() bool {
+	if b.takeOneOf("bigint", "int8", "integer", "int") {
 		return true
 	}
-	if !b.oneOf("timestamp", "timestamptz", "date") {
+	if !b.takeOneOf("timestamp", "timestamptz", "date") {
 		return false
 	}
-	b.precision()
-	if b.oneOf("with", "without") {
-		return b.takes("time zone")
+	b.skipPrecision()
+	if b.takeOneOf("with", "without") {
+		return b.takeWords("time zone")
 	}
 	return true
 }
 
-// changes consumes a condition such as NEW IS DISTINCT FROM OLD.
-func (b *body) changes() bool {
+// takeRowChangedTest consumes a condition such as NEW IS DISTINCT FROM OLD.
+func (b *triggerBody) takeRowChangedTest() bool {
 	if b.take("(") {
-		return b.changes() && b.take(")")
+		return b.takeRowChangedTest() && b.take(")")
 	}
-	return (b.wholeRow("new") && b.takes("is distinct from") && b.wholeRow("old")) ||
-		(b.wholeRow("old") && b.takes("is distinct from") && b.wholeRow("new"))
+	return (b.takeWholeRow("new") && b.takeWords("is distinct from") && b.takeWholeRow("old")) ||
+		(b.takeWholeRow("old") && b.takeWords("is distinct from") && b.takeWholeRow("new"))
 }
 
 // takeWholeRow consumes a reference to a whole row. For the row "new", that is ROW(new.*), new.* or new.
-func (b *body) wholeRow(row string) bool {
+func (b *triggerBody) takeWholeRow(row string) bool {
 	if b.take("row", "(", row, ".", "*", ")") || b.take(row, ".", "*") {
 		return true
 	}
 	return b.take(row)
 }
 
-// asksForChange reports whether a trigger's WHEN clause tests only whether the row has changed.
-func asksForChange(when string) bool {
-	b, ok := newBody(postgresLanguage, when)
-	return ok && b.take("when") && b.changes() && len(b.rest) == 0
+// testsRowChanged reports whether a trigger's WHEN clause tests only whether the row has changed.
+func testsRowChanged(when string) bool {
+	b, ok := tokenizeBody(postgresLanguage, when)
+	return ok && b.take("when") && b.takeRowChangedTest() && len(b.rest) == 0
 }

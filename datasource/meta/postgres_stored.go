@@ -6,9 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgresFunction lists the stored functions with a given name that may change rows, which only VOLATILE functions can
+// postgresFunctionsQuery lists the stored functions with a given name that may change rows, which only VOLATILE functions can
 // do. Its columns are the fields of Function.
-const postgresFunction = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `, 0
+const postgresFunctionsQuery = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `, 0
 		FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_namespace AS n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
 		WHERE p.provolatile = 'v' AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c') AND n.nspname <> 'pg_catalog'
 		AND $1::text IN ('', n.nspname::text) AND p.proname = $2::text`
@@ -22,12 +22,12 @@ const (
 		WHERE p.oid >= 16384 AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c')
 		AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype) AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_depend AS e
 			WHERE e.classid = p.tableoid AND e.objid = p.oid AND e.deptype = 'e')`
-	postgresAllFunctions = `SELECT p.proname::text, (p.provolatile = 'v')::int, (l.lanname NOT IN ('sql', 'plpgsql'))::int, ` +
+	postgresAllFunctionsQuery = `SELECT p.proname::text, (p.provolatile = 'v')::int, (l.lanname NOT IN ('sql', 'plpgsql'))::int, ` +
 		postgresBody + postgresOwnFunctions
-	// postgresCallers lists the objects that depend on a function. With each object it returns the relation that owns
+	// postgresCallersQuery lists the objects that depend on a function. With each object it returns the relation that owns
 	// the object or uses it as a column type. STABLE functions count as callers too: AT trusts them, but the server
 	// lets them call a function that writes.
-	postgresCallers = `SELECT COALESCE(c.relname, f.proname, '')::text, pg_catalog.pg_describe_object(d.classid, d.objid, d.objsubid),
+	postgresCallersQuery = `SELECT COALESCE(c.relname, f.proname, '')::text, pg_catalog.pg_describe_object(d.classid, d.objid, d.objsubid),
 			'"' || replace(called.proname, '"', '""') || '"()'
 		FROM (SELECT p.oid, p.proname` + postgresOwnFunctions + `) AS called
 		JOIN pg_catalog.pg_depend AS d ON d.refclassid = 'pg_catalog.pg_proc'::regclass AND d.refobjid = called.oid
@@ -43,7 +43,7 @@ const (
 		AND p.provolatile <> 'v' ORDER BY 2`
 )
 
-func postgresView(ctx context.Context, conn Queryer, n name) ([][]any, error) {
+func readPostgresView(ctx context.Context, conn Queryer, n tableName) ([][]any, error) {
 	// 28 is the bit mask for INSERT, UPDATE and DELETE. Views with a trigger or an additional rule are excluded,
 	// because these would replace the automatic update.
 	return conn.Query(ctx, `SELECT pg_catalog.pg_get_viewdef(c.oid)::text FROM pg_catalog.pg_class AS c

@@ -37,7 +37,7 @@ type response struct {
 	err  error
 }
 
-func (r request) answeredBy(a response) bool { return r.equal(a.request) }
+func (r request) answeredBy(resp response) bool { return r.equal(resp.request) }
 
 // prefetcher is a Queryer that saves round trips for code that runs one query at a time. The code announces its future
 // queries with expect. When it runs one of them, the prefetcher sends the announced queries as a batch, and keeps the
@@ -50,7 +50,7 @@ type prefetcher struct {
 	fetched  []response
 	// fetchedOutdated is set once a query has been sent while prefetched results were still unused. The prefetched
 	// results are then older than that query's result. See barrier.
-	overtaken bool
+	fetchedOutdated bool
 }
 
 // prefetching wraps conn in a prefetcher, unless it already is one.
@@ -72,11 +72,11 @@ func (p *prefetcher) Query(ctx context.Context, query string, args ...any) ([][]
 	r := request{query, args}
 	for {
 		if i := slices.IndexFunc(p.fetched, r.answeredBy); i >= 0 {
-			a := p.fetched[i]
+			fetched := p.fetched[i]
 			p.fetched = slices.Delete(p.fetched, i, i+1)
-			return a.rows, a.err
+			return fetched.rows, fetched.err
 		}
-		p.overtaken = p.overtaken || len(p.fetched) > 0
+		p.fetchedOutdated = p.fetchedOutdated || len(p.fetched) > 0
 		if !slices.ContainsFunc(p.expected, r.equal) {
 			return r.run(ctx, p.conn)
 		}
@@ -97,7 +97,7 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 		args[i] = r.args
 	}
 	answers, err := p.conn.(batcher).QueryBatch(ctx, queries, args)
-	if !errors.Is(err, errors.ErrUnsupported) && unlessRefused(err) != nil {
+	if !errors.Is(err, errors.ErrUnsupported) && ignoreRefusal(err) != nil {
 		return err
 	}
 	if err != nil && (len(answers) == 0 || len(answers) == len(batch)) { // a proxy may have refused the batch as a whole
@@ -115,8 +115,8 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 	return nil
 }
 
-// batched runs a query as part of a batch, even if it is the only query. BEGIN or COMMIT can then share its round trip.
-func (p *prefetcher) batched(ctx context.Context, query string, args ...any) ([][]any, error) {
+// queryInBatch runs a query as part of a batch, even if it is the only query. BEGIN or COMMIT can then share its round trip.
+func (p *prefetcher) queryInBatch(ctx context.Context, query string, args ...any) ([][]any, error) {
 	p.expect(request{query, args})
 	return p.Query(ctx, query, args...)
 }
@@ -137,8 +137,8 @@ func (p *prefetcher) announced(r request) bool {
 // barrier discards the unused results if another query has been sent after them. Results that are used after the
 // barrier are thus never older than results used before it.
 func (p *prefetcher) barrier() {
-	if p.overtaken {
+	if p.fetchedOutdated {
 		p.fetched = nil
-		p.overtaken = false
+		p.fetchedOutdated = false
 	}
 }

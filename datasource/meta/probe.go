@@ -36,18 +36,18 @@ func NeedOf(t *schema.Table, deletes bool, assigned []string) Need {
 		return NeedTable
 	}
 	for _, c := range t.Columns {
-		mayChange := c.Generated || c.OnUpdate || named(assigned, c.Name)
-		if mayChange && referable(t, c.Name) {
+		mayChange := c.Generated || c.OnUpdate || containsFold(assigned, c.Name)
+		if mayChange && mayBeReferenced(t, c.Name) {
 			return NeedReferences
 		}
 	}
 	return NeedTable
 }
 
-// referable reports whether a foreign key references the column, or a new foreign key could.
-func referable(t *schema.Table, column string) bool {
+// mayBeReferenced reports whether a foreign key references the column, or a new foreign key could.
+func mayBeReferenced(t *schema.Table, column string) bool {
 	return t.IsKey(column) || t.IsUnique(column) ||
-		slices.ContainsFunc(t.References, func(key schema.Reference) bool { return named(key.To, column) })
+		slices.ContainsFunc(t.References, func(key schema.Reference) bool { return containsFold(key.To, column) })
 }
 
 // Probe holds the statements that a local transaction sends to check that a cached table is up to date. The caller
@@ -124,29 +124,29 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 		return true, nil
 	case p.watch == nil || len(answers) != len(p.Queries):
 		return false, fmt.Errorf("check the schema of table %s: pass a table of this cache, its probe and all answers", t.Name)
-	case p.watch.temporary != nil && p.watch.temporary(answers[0]):
-		return false, fmt.Errorf("table %s: %w", t.Name, notATable("a temporary table, which other connections do not see"))
+	case p.watch.showsTemporaryTable != nil && p.watch.showsTemporaryTable(answers[0]):
+		return false, fmt.Errorf("table %s: %w", t.Name, notATableError("a temporary table, which other connections do not see"))
 	case p.Session(answers) != p.watch.session:
 		p.watch.stale.Store(true)
 		return false, nil
 	}
 
 	o := observation{conn: conn, need: p.need, at: time.Now(), queries: p.Queries, answers: answers}
-	p.watch.prepared.note(o, p.watch.fromSnapshot)
+	p.watch.prepared.recordResult(o, p.watch.fromSnapshot)
 	if p.Outside != nil && p.watch.fromSnapshot(o) {
 		// Limit the wait, because the other connection may be unavailable, or may wait for a migration that waits for
 		// this transaction.
-		brief, cancel := context.WithTimeout(ctx, longestRead)
+		timeoutCtx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
 		outside := observation{conn: p.watch.pin(p.Outside, t), need: o.need, at: o.at}
-		fresh, err = c.confirm(brief, t, p.watch, outside)
+		fresh, err = c.confirm(timeoutCtx, t, p.watch, outside)
 		if err == nil {
 			return fresh, nil
 		}
 		// The other connection has failed, so fall back to the transaction's own results.
 	}
 	fresh, err = c.confirm(ctx, t, p.watch, o)
-	if isVerdict(err) {
+	if isUnusableTable(err) {
 		return false, nil
 	}
 	return fresh, err
@@ -166,7 +166,7 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 			return current == t || reflect.DeepEqual(current, t), nil
 		}
 		w.stale.Store(true)
-		current, err = c.youngerThan(ctx, o.conn, timeToLive, w.name)
+		current, err = c.lookupMaxAge(ctx, o.conn, timeToLive, w.name)
 		if err != nil {
 			return false, err
 		}
@@ -175,7 +175,7 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 
 	// current was read after the observation.
 	same := reflect.DeepEqual(current, t)
-	if !w.bySession {
+	if !w.resultsVaryBySession {
 		// The table may have been read through another transaction's old snapshot, so check the indicators anyway.
 		agrees, err := w.agrees(ctx, current, o)
 		return same && agrees, err
@@ -206,7 +206,7 @@ func (c *Cache) CurrentIn(ctx context.Context, conn Queryer, path, schemaName, t
 		if err != nil {
 			c.Invalidate(schemaName, table)
 			if sqlerr.NoTable(err) {
-				err = errors.Join(noTable(), err)
+				err = errors.Join(noTableError(), err)
 			}
 			return nil, fmt.Errorf("check the schema of table %s: %w", table, err)
 		}

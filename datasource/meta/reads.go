@@ -15,11 +15,11 @@ func IsSystem(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, t
 	return catalogues[d].isSystem(ctx, conn, schemaName, table)
 }
 
-func mysqlSystem(_ context.Context, _ Queryer, schemaName, _ string) (bool, error) {
+func isMySQLSystemTable(_ context.Context, _ Queryer, schemaName, _ string) (bool, error) {
 	return slices.Contains([]string{"information_schema", "performance_schema", "mysql", "sys"}, strings.ToLower(schemaName)), nil
 }
 
-func postgresSystem(ctx context.Context, conn Queryer, schemaName, table string) (bool, error) {
+func isPostgresSystemTable(ctx context.Context, conn Queryer, schemaName, table string) (bool, error) {
 	if schemaName != "" || !strings.HasPrefix(table, "pg_") {
 		return schemaName == "pg_catalog" || schemaName == "information_schema", nil
 	}
@@ -28,7 +28,7 @@ func postgresSystem(ctx context.Context, conn Queryer, schemaName, table string)
 	return len(rows) > 0, err
 }
 
-func sqliteSystem(ctx context.Context, conn Queryer, _, table string) (bool, error) {
+func isSQLiteSystemTable(ctx context.Context, conn Queryer, _, table string) (bool, error) {
 	table = strings.ToLower(table)
 	if !strings.HasPrefix(table, "pragma_") {
 		return strings.HasPrefix(table, "sqlite_"), nil
@@ -54,7 +54,7 @@ var mayQuery = regexp.MustCompile(`(?is)^$|\b(SELECT|PERFORM)\b.*\bFROM\b|\b(EXE
 
 // FunctionReads reports whether a stored function may read tables, either directly or by calling other functions.
 func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (bool, error) {
-	query := catalogues[d].bodies
+	query := catalogues[d].bodiesQuery
 	if query == "" {
 		return false, nil
 	}
@@ -65,7 +65,7 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 			return false, err
 		}
 		for _, row := range rows {
-			r := record{values: row}
+			r := catalogueRow{values: row}
 			if mayQuery.MatchString(r.text(0)) {
 				return true, r.err
 			}

@@ -18,14 +18,14 @@ import (
 //   - why child rows may be hidden: "privileges", "policies" or ""
 //   - "deferrable" or ""
 const (
-	sqliteReferences = `SELECT m.name || '.' || f.id, '', m.name, f.on_delete, f.on_update, f."from", f."to", '',
+	sqliteReferencesQuery = `SELECT m.name || '.' || f.id, '', m.name, f.on_delete, f.on_update, f."from", f."to", '',
 		CASE WHEN m.sql LIKE '%INITIALLY%DEFERRED%' THEN 'deferrable' ELSE '' END
 		FROM main.sqlite_schema AS m, pragma_foreign_key_list(m.name, 'main') AS f
 		WHERE m.type = 'table' AND f."table" = ? COLLATE NOCASE
 		ORDER BY m.name, f.id, f.seq`
-	// postgresReferences omits keys that a partition inherits from its partitioned table, and keys that are NOT
+	// postgresReferencesQuery omits keys that a partition inherits from its partitioned table, and keys that are NOT
 	// ENFORCED (since PostgreSQL 18).
-	postgresReferences = `SELECT k.oid::text, n.nspname::text, c.relname::text,
+	postgresReferencesQuery = `SELECT k.oid::text, n.nspname::text, c.relname::text,
 		CASE k.confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
 		CASE k.confupdtype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
 		a.attname::text, b.attname::text, CASE WHEN row_security_active(k.conrelid) THEN 'policies'
@@ -41,27 +41,27 @@ const (
 		ORDER BY 2, 3, k.conname, f.place`
 )
 
-// references reads the foreign keys that reference t. query is sqliteReferences or postgresReferences.
-func references(ctx context.Context, conn Queryer, query string, t *schema.Table, args ...any) (keys []schema.Reference, err error) {
+// readReferences reads the foreign keys that reference t. query is sqliteReferencesQuery or postgresReferencesQuery.
+func readReferences(ctx context.Context, conn Queryer, query string, t *schema.Table, args ...any) (keys []schema.Reference, err error) {
 	rows, err := conn.Query(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
-	last := ""
+	lastKeyID := ""
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		id := r.text(0)
 		column := r.text(5)
 		to := r.text(6)
-		key := schema.Reference{Schema: r.text(1), Table: r.text(2), OnDelete: action(r.text(3)), OnUpdate: action(r.text(4))}
+		key := schema.Reference{Schema: r.text(1), Table: r.text(2), OnDelete: parseAction(r.text(3)), OnUpdate: parseAction(r.text(4))}
 		key.Deferrable = r.text(8) != ""
-		hidden := r.text(7)
+		hiddenBy := r.text(7)
 		if r.err != nil {
 			return nil, r.err
 		}
-		if id != last {
+		if id != lastKeyID {
 			keys = append(keys, key)
-			last = id
+			lastKeyID = id
 		}
 		k := &keys[len(keys)-1]
 		if to == "" && len(k.To) < len(t.PrimaryKey) {
@@ -69,14 +69,14 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 		}
 		k.Columns = append(k.Columns, column)
 		k.To = append(k.To, to)
-		k.Policies = k.Policies || hidden == "policies"
-		k.Unreadable = k.Unreadable || hidden == "privileges"
+		k.Policies = k.Policies || hiddenBy == "policies"
+		k.Unreadable = k.Unreadable || hiddenBy == "privileges"
 	}
 	return keys, nil
 }
 
-// action parses the ON DELETE or ON UPDATE action of a foreign key.
-func action(rule string) schema.Action {
+// parseAction parses the ON DELETE or ON UPDATE action of a foreign key.
+func parseAction(rule string) schema.Action {
 	switch strings.ToUpper(rule) {
 	case "CASCADE":
 		return schema.Cascade

@@ -20,10 +20,10 @@ import (
 type mysqlForeignKey struct {
 	schema.Reference
 	name string
-	// id holds the key's schema, table and constraint name in hexadecimal.
-	id [3]string
-	// known is set once the key's rules (its ON DELETE and ON UPDATE actions) have been read.
-	known bool
+	// hexID holds the key's schema, table and constraint name in hexadecimal.
+	hexID [3]string
+	// rulesKnown is set once the key's rules (its ON DELETE and ON UPDATE actions) have been read.
+	rulesKnown bool
 }
 
 // SQL conditions that select the databases in which to look for child tables.
@@ -32,36 +32,36 @@ const (
 	anyDatabase = "table_schema NOT IN ('information_schema', 'performance_schema', 'sys')"
 )
 
-// mysqlReferenceReads returns the first queries that mysqlReferencesFrom will run, for prefetching.
-func mysqlReferenceReads(n name, databases string) []request {
+// mysqlReferenceReads returns the first queries that readMySQLReferences will run, for prefetching.
+func mysqlReferenceReads(n tableName, databases string) []request {
 	return []request{{mysqlForeignKeyQuery(databases) + noLimit, tableArgs(n)}, {sql: showWarnings}, {mysqlAllRulesQuery, tableArgs(n)}}
 }
 
-// mysqlReferencesFrom reads the foreign keys that reference a MySQL or MariaDB table from the given databases. MariaDB
+// readMySQLReferences reads the foreign keys that reference a MySQL or MariaDB table from the given databases. MariaDB
 // opens all tables of these databases for the query. The rules are read separately, because a join would make it open
 // all tables a second time.
-func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Table, databases string) ([]schema.Reference, []schema.Hazard, error) {
+func readMySQLReferences(ctx context.Context, conn Queryer, n tableName, t *schema.Table, databases string) ([]schema.Reference, []schema.Hazard, error) {
 	rows, _, err := mysqlScan(ctx, conn, mysqlForeignKeyQuery(databases), tableArgs(n)...)
 	if err != nil {
 		return nil, nil, err
 	}
-	keys, err := mysqlForeignKeys(rows)
+	keys, err := parseMySQLForeignKeys(rows)
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := mysqlRules(ctx, prefetching(conn), n, keys); err != nil {
+	if err := readMySQLRules(ctx, prefetching(conn), n, keys); err != nil {
 		return nil, nil, err
 	}
-	references, hazards := mysqlReferences(t, keys)
+	references, hazards := toReferences(t, keys)
 	return references, hazards, nil
 }
 
-// mysqlReferences converts keys to the references of t. A key whose rules or child rows cannot be read becomes a hazard
+// toReferences converts keys to the references of t. A key whose rules or child rows cannot be read becomes a hazard
 // instead. It may change rows that a rollback would miss, and the rollback of an INSERT could delete other
 // transactions' rows through it.
-func mysqlReferences(t *schema.Table, keys []mysqlForeignKey) (references []schema.Reference, hazards []schema.Hazard) {
+func toReferences(t *schema.Table, keys []mysqlForeignKey) (references []schema.Reference, hazards []schema.Hazard) {
 	for _, key := range keys {
-		if key.known {
+		if key.rulesKnown {
 			references = append(references, key.Reference)
 			continue
 		}
@@ -87,13 +87,13 @@ func mysqlForeignKeyQuery(databases string) string {
 		AND ` + databases + ` ORDER BY 1, 3, 2, ordinal_position`
 }
 
-// mysqlForeignKeys parses the result of mysqlForeignKeyQuery. The returned keys do not have their rules yet.
-func mysqlForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
+// parseMySQLForeignKeys parses the result of mysqlForeignKeyQuery. The returned keys do not have their rules yet.
+func parseMySQLForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
 	var last [3]string
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		if id := [3]string{r.text(0), r.text(1), r.text(2)}; id != last {
-			keys = append(keys, mysqlForeignKey{Reference: schema.Reference{Schema: r.text(4), Table: r.text(5)}, name: r.text(3), id: id})
+			keys = append(keys, mysqlForeignKey{Reference: schema.Reference{Schema: r.text(4), Table: r.text(5)}, name: r.text(3), hexID: id})
 			last = id
 		}
 		column := r.text(6)
@@ -113,7 +113,7 @@ const showWarnings = "SHOW WARNINGS"
 // mysqlScan runs a query of information_schema that opens many tables. If the session holds locks, MariaDB and MySQL
 // 5.7 skip the tables that DDL has locked, and issue a warning. mysqlScan then retries the query briefly and merges the
 // results. complete is true if every table was included in at least one result.
-func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, whole bool, _ error) {
+func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (merged [][]any, complete bool, _ error) {
 	const (
 		tableSkipped = "1684" // the code of the warning
 		attempts     = 5
@@ -121,31 +121,31 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 	seen := map[string]bool{}
 	skips := map[string]int{}
 	for attempt := 1; ; attempt++ {
-		rows, err := unlimited{conn}.Query(ctx, query, args...)
+		rows, err := noLimitQueryer{conn}.Query(ctx, query, args...)
 		if err != nil {
 			return nil, false, err
 		}
 		for i, row := range rows {
 			id := digest(rows[i : i+1])
 			if attempt == 1 || !seen[id] {
-				all = append(all, row)
+				merged = append(merged, row)
 				seen[id] = true
 			}
 		}
 
 		warnings, err := conn.Query(ctx, showWarnings)
-		if err != nil && !mysqlRefused(err) {
+		if err != nil && !isMySQLRefusal(err) {
 			return nil, false, err
 		}
 		missing := false // whether all attempts so far have skipped the same table
 		for _, warning := range warnings {
-			if r := (record{values: warning}); r.text(1) == tableSkipped {
+			if r := (catalogueRow{values: warning}); r.text(1) == tableSkipped {
 				skips[r.text(2)]++
 				missing = missing || skips[r.text(2)] >= attempt
 			}
 		}
 		if !missing || attempt == attempts {
-			return all, !missing && err == nil, nil
+			return merged, !missing && err == nil, nil
 		}
 		select {
 		case <-time.After(10 * time.Millisecond << attempt):
@@ -161,50 +161,50 @@ const mysqlAllRulesQuery = `SELECT HEX(constraint_schema), HEX(table_name), HEX(
 	FROM information_schema.referential_constraints WHERE 0 /*!80000 + 1 */
 	AND unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?` + noLimit
 
-// mysqlRules fills in the ON DELETE and ON UPDATE actions of the keys. It tries three sources in turn:
+// readMySQLRules fills in the ON DELETE and ON UPDATE actions of the keys. It tries three sources in turn:
 // mysqlAllRulesQuery, a query for each key, and SHOW CREATE TABLE. The queries to one source are sent in one batch for
 // all remaining keys.
-func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForeignKey) error {
-	all := map[[3]string]*record{}
+func readMySQLRules(ctx context.Context, conn *prefetcher, n tableName, keys []mysqlForeignKey) error {
+	rulesByID := map[[3]string]*catalogueRow{}
 	for _, row := range conn.peek(request{mysqlAllRulesQuery, tableArgs(n)}) {
-		r := &record{values: row}
-		all[[3]string{r.text(0), r.text(1), r.text(2)}] = r
+		r := &catalogueRow{values: row}
+		rulesByID[[3]string{r.text(0), r.text(1), r.text(2)}] = r
 	}
-	var unlisted, hidden, acting []*mysqlForeignKey
+	var unlisted, hidden, withActions []*mysqlForeignKey
 	for i := range keys {
 		k := &keys[i]
-		r := all[k.id]
+		r := rulesByID[k.hexID]
 		if r == nil {
 			unlisted = append(unlisted, k)
 			continue
 		}
-		k.OnDelete = action(r.text(3))
-		k.OnUpdate = action(r.text(4))
-		k.known = r.err == nil
+		k.OnDelete = parseAction(r.text(3))
+		k.OnUpdate = parseAction(r.text(4))
+		k.rulesKnown = r.err == nil
 	}
 
-	err := askAbout(ctx, conn, unlisted, (*mysqlForeignKey).rulesQuery, func(k *mysqlForeignKey, rows [][]any) {
+	err := queryEachKey(ctx, conn, unlisted, (*mysqlForeignKey).rulesQuery, func(k *mysqlForeignKey, rows [][]any) {
 		if len(rows) == 0 {
 			// MariaDB shows the rules in information_schema only to users who may write to the whole database.
 			hidden = append(hidden, k)
 			return
 		}
 		r := firstRow(rows)
-		k.OnDelete = action(r.text(0))
-		k.OnUpdate = action(r.text(1))
-		k.known = r.err == nil
+		k.OnDelete = parseAction(r.text(0))
+		k.OnUpdate = parseAction(r.text(1))
+		k.rulesKnown = r.err == nil
 	})
 	if err != nil {
 		return err
 	}
 
-	err = askAbout(ctx, conn, hidden, (*mysqlForeignKey).definitionQuery, func(k *mysqlForeignKey, rows [][]any) {
+	err = queryEachKey(ctx, conn, hidden, (*mysqlForeignKey).definitionQuery, func(k *mysqlForeignKey, rows [][]any) {
 		if !k.parseRules(firstRow(rows).text(1)) {
 			return
 		}
-		k.known = k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction
-		if !k.known {
-			acting = append(acting, k)
+		k.rulesKnown = k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction
+		if !k.rulesKnown {
+			withActions = append(withActions, k)
 		}
 	})
 	if err != nil {
@@ -212,17 +212,17 @@ func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForei
 	}
 	// Any privilege is enough to see the definition. A key with an action counts as known only if the user may also
 	// read the child rows.
-	return askAbout(ctx, conn, acting, (*mysqlForeignKey).rowsQuery, func(k *mysqlForeignKey, _ [][]any) { k.known = true })
+	return queryEachKey(ctx, conn, withActions, (*mysqlForeignKey).rowsQuery, func(k *mysqlForeignKey, _ [][]any) { k.rulesKnown = true })
 }
 
-// askAbout runs a query for each key, and passes the result to use. It skips keys whose table is hidden from the user.
-func askAbout(ctx context.Context, conn *prefetcher, keys []*mysqlForeignKey, query func(*mysqlForeignKey) request, use func(*mysqlForeignKey, [][]any)) error {
+// queryEachKey runs a query for each key, and passes the result to use. It skips keys whose table is hidden from the user.
+func queryEachKey(ctx context.Context, conn *prefetcher, keys []*mysqlForeignKey, query func(*mysqlForeignKey) request, use func(*mysqlForeignKey, [][]any)) error {
 	for _, k := range keys {
 		conn.expect(query(k))
 	}
 	for _, k := range keys {
 		rows, err := query(k).run(ctx, conn)
-		if unlessHidden(err) != nil {
+		if ignoreHiddenTable(err) != nil {
 			return err
 		}
 		if err == nil {
@@ -235,7 +235,7 @@ func askAbout(ctx context.Context, conn *prefetcher, keys []*mysqlForeignKey, qu
 func (k *mysqlForeignKey) rulesQuery() request {
 	return request{`SELECT delete_rule, update_rule FROM information_schema.referential_constraints
 		WHERE constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ? AND HEX(constraint_name) = ?` + noLimit,
-		[]any{k.Schema, k.Table, k.id[2]}}
+		[]any{k.Schema, k.Table, k.hexID[2]}}
 }
 
 func (k *mysqlForeignKey) definitionQuery() request {
@@ -246,9 +246,9 @@ func (k *mysqlForeignKey) rowsQuery() request {
 	return request{sql: "SELECT * FROM " + schema.MySQL.QuoteTable(k.Schema, k.Table) + " LIMIT 0"}
 }
 
-// unlessHidden returns nil if err says that the user may not read a table, or that no table has that name. It returns
+// ignoreHiddenTable returns nil if err says that the user may not read a table, or that no table has that name. It returns
 // other errors unchanged.
-func unlessHidden(err error) error {
+func ignoreHiddenTable(err error) error {
 	const (
 		databaseAccessDenied = 1044
 		unknownDatabase      = 1049
@@ -281,8 +281,8 @@ func (k *mysqlForeignKey) parseRules(definition string) (found bool) {
 			// Give up if the line cannot be parsed, or if two keys have names that look the same in this character set.
 			return false
 		}
-		k.OnDelete = action(rules[1])
-		k.OnUpdate = action(rules[2])
+		k.OnDelete = parseAction(rules[1])
+		k.OnUpdate = parseAction(rules[2])
 		found = true
 	}
 	return found

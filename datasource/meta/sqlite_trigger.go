@@ -11,7 +11,7 @@ import (
 )
 
 var sqliteLanguage = &language{
-	quotes: "\"`", clock: (*body).sqliteClock,
+	quotes: "\"`", takeClock: (*triggerBody).takeSQLiteClock,
 	// FAIL and ROLLBACK are left out: RAISE(FAIL) keeps part of a change, and RAISE(ROLLBACK) would end the transaction
 	// during a trial undo.
 	words: strings.Fields("set abort ignore isnull notnull"),
@@ -23,19 +23,19 @@ var sqliteLanguage = &language{
 var sqliteOnConflict = regexp.MustCompile(`(?i)\bON\s+CONFLICT\s+(REPLACE|IGNORE|FAIL|ROLLBACK)\b`)
 
 // readSQLiteHazards returns the hazards of a table's ON CONFLICT clauses and triggers. It also adds the triggers to t.
-func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards []schema.Hazard, err error) {
+func readSQLiteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards []schema.Hazard, err error) {
 	rows, err := conn.Query(ctx, `SELECT type, name, sql FROM main.sqlite_schema WHERE type IN ('table', 'trigger') AND tbl_name = ? COLLATE NOCASE`, t.Name)
 	if err != nil {
 		return nil, err
 	}
 	var triggers []trigger
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		kind := r.text(0)
 		name := r.text(1)
 		definition := r.text(2)
 		if kind == "trigger" {
-			triggers = append(triggers, sqliteTrigger(t, name, definition))
+			triggers = append(triggers, analyzeSQLiteTrigger(t, name, definition))
 		} else if clause := sqliteOnConflict.FindString(definition); clause != "" {
 			hazards = append(hazards, schema.Hazard{
 				Insert: true, Update: true,
@@ -56,26 +56,26 @@ func sqliteHazards(ctx context.Context, conn Queryer, t *schema.Table) (hazards 
 	return append(hazards, triggerHazards(t, triggers)...), nil
 }
 
-// sqliteTrigger analyzes a CREATE TRIGGER statement.
-func sqliteTrigger(t *schema.Table, name, text string) trigger {
-	r := trigger{Trigger: schema.Trigger{Name: name, Insert: true, Update: true, Delete: true}}
-	b, sure := newBody(sqliteLanguage, text)
+// analyzeSQLiteTrigger analyzes a CREATE TRIGGER statement.
+func analyzeSQLiteTrigger(t *schema.Table, name, text string) trigger {
+	trig := trigger{Trigger: schema.Trigger{Name: name, Insert: true, Update: true, Delete: true}}
+	b, reliable := tokenizeBody(sqliteLanguage, text)
 
 	// Parse the header: CREATE TRIGGER name [BEFORE | AFTER] event [OF columns] ON table [FOR EACH ROW].
 	event := slices.IndexFunc(b.rest, func(s string) bool { return s == "insert" || s == "update" || s == "delete" })
 	on := slices.Index(b.rest, "on")
 	foundHeader := event >= 1 && on >= event
-	if !sure || !foundHeader || slices.Contains(b.rest[:on], "[") {
-		return r // assume that the trigger fires for all events and may do anything
+	if !reliable || !foundHeader || slices.Contains(b.rest[:on], "[") {
+		return trig // assume that the trigger fires for all events and may do anything
 	}
-	r.Insert = b.rest[event] == "insert"
-	r.Update = b.rest[event] == "update"
-	r.Delete = b.rest[event] == "delete"
-	written := b.rest[event-1] == "after" && !r.Delete
+	trig.Insert = b.rest[event] == "insert"
+	trig.Update = b.rest[event] == "update"
+	trig.Delete = b.rest[event] == "delete"
+	firesAfterWrite := b.rest[event-1] == "after" && !trig.Delete
 	b.rest = b.rest[on+1:]
-	b.takes("main .")
-	b.name()
-	b.takes("for each row")
+	b.takeWords("main .")
+	b.takeName()
+	b.takeWords("for each row")
 	ahead := *b
 	always := on == event+1 && ahead.take("begin") // there is neither an OF list nor a WHEN clause
 
@@ -83,7 +83,7 @@ func sqliteTrigger(t *schema.Table, name, text string) trigger {
 	var tokens []string
 	for len(b.rest) > 0 {
 		ahead = *b
-		if set, ok := ahead.ownUpdate(t); ok && written {
+		if set, ok := ahead.takeOwnRowUpdate(t); ok && firesAfterWrite {
 			tokens = append(tokens, set...)
 			b.rest = ahead.rest
 		} else {
@@ -91,17 +91,17 @@ func sqliteTrigger(t *schema.Table, name, text string) trigger {
 		}
 	}
 	b.rest = tokens
-	r.analyze(b, t, always)
-	return r
+	trig.analyze(b, t, always)
+	return trig
 }
 
-// ownUpdate consumes an UPDATE of the row that fired the trigger. It returns the equivalent tokens in the form SET
+// takeOwnRowUpdate consumes an UPDATE of the row that fired the trigger. It returns the equivalent tokens in the form SET
 // NEW.a = …, which analyze understands.
-func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
+func (b *triggerBody) takeOwnRowUpdate(t *schema.Table) (tokens []string, ok bool) {
 	if !b.take("update") {
 		return nil, false
 	}
-	if table, _ := b.name(); !strings.EqualFold(table, t.Name) {
+	if table, _ := b.takeName(); !strings.EqualFold(table, t.Name) {
 		return nil, false
 	}
 
@@ -109,7 +109,7 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 	last := ""
 	for !b.take("where") {
 		ahead := *b
-		name, _ := ahead.name()
+		name, _ := ahead.takeName()
 		if _, found := t.Column(name); found && last != "." && !ahead.take("(") {
 			tokens = append(tokens, "new", ".")
 		}
@@ -124,11 +124,11 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 	var compared []string
 	byRowID := false
 	for {
-		column, _ := b.name()
-		if !b.takes("= new .") && !b.takes("= old .") {
+		column, _ := b.takeName()
+		if !b.takeWords("= new .") && !b.takeWords("= old .") {
 			return nil, false
 		}
-		rowColumn, _ := b.name()
+		rowColumn, _ := b.takeName()
 		if !strings.EqualFold(column, rowColumn) {
 			return nil, false
 		}
@@ -144,25 +144,25 @@ func (b *body) ownUpdate(t *schema.Table) (tokens []string, ok bool) {
 			break
 		}
 	}
-	notCompared := func(column string) bool { return !named(compared, column) }
+	notCompared := func(column string) bool { return !containsFold(compared, column) }
 	byPrimaryKey := len(t.PrimaryKey) > 0 && !slices.ContainsFunc(t.PrimaryKey, notCompared)
 	return append(tokens, ";"), (byRowID || byPrimaryKey) && b.take(";")
 }
 
-// sqliteClock consumes an expression for the current time.
-func (b *body) sqliteClock() bool {
+// takeSQLiteClock consumes an expression for the current time.
+func (b *triggerBody) takeSQLiteClock() bool {
 	switch {
 	case b.take("("):
-		return b.sqliteClock() && b.take(")")
-	case b.takes("strftime ("):
-		if !b.text() || !b.take(",") {
+		return b.takeSQLiteClock() && b.take(")")
+	case b.takeWords("strftime ("):
+		if !b.takeString() || !b.take(",") {
 			return false
 		}
-	case !b.takes("datetime (") && !b.takes("date (") && !b.takes("unixepoch ("):
-		return b.oneOf("current_timestamp", "current_date")
+	case !b.takeWords("datetime (") && !b.takeWords("date (") && !b.takeWords("unixepoch ("):
+		return b.takeOneOf("current_timestamp", "current_date")
 	}
-	b.oneOf("'now'", "'NOW'") // optional
-	if b.take(",") && !b.oneOf("'localtime'", "'utc'", "'subsec'") {
+	b.takeOneOf("'now'", "'NOW'") // optional
+	if b.take(",") && !b.takeOneOf("'localtime'", "'utc'", "'subsec'") {
 		return false
 	}
 	return b.take(")")

@@ -51,11 +51,11 @@ func TestStampsOfPostgres(t *testing.T) {
 		"DECLARE c record; BEGIN c := OLD; c.t = now(); RETURN c; END;":                                                                        nil,
 		"": nil,
 	} {
-		assert.Equal(t, want, postgresStamp(text), text)
+		assert.Equal(t, want, postgresStampedColumns(text), text)
 	}
-	assert.True(t, asksForChange("WHEN ((old.* IS DISTINCT FROM new.*))"))
+	assert.True(t, testsRowChanged("WHEN ((old.* IS DISTINCT FROM new.*))"))
 	for _, when := range []string{"WHEN ((old.n IS DISTINCT FROM new.n))", "WHEN ((old.* IS DISTINCT FROM new.*) AND f())", "WHEN (f())", "?", ""} {
-		assert.False(t, asksForChange(when), when)
+		assert.False(t, testsRowChanged(when), when)
 	}
 }
 
@@ -81,6 +81,6 @@ func TestStampsOfMySQL(t *testing.T) {
 		"BEGIN END":                  nil,
 		"INSERT INTO log VALUES (1)": nil,
 	} {
-		assert.Equal(t, want, mysqlStamp(text), text)
+		assert.Equal(t, want, mysqlStampedColumns(text), text)
 	}
 }

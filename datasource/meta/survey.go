@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// unindexed lists the query conditions for which the catalogue scans all tables to find the rows about one table. It
+// unindexedConditions lists the query conditions for which the catalogue scans all tables to find the rows about one table. It
 // maps each condition to the column that it compares. In each query with such a condition, the table must be the last
 // argument.
-var unindexed = map[string]string{
+var unindexedConditions = map[string]string{
 	"referenced_table_name = ?":    "referenced_table_name",
 	"k.confrelid = $1::text::oid":  "k.confrelid::text",
 	`f."table" = ? COLLATE NOCASE`: `f."table"`,
@@ -29,28 +29,28 @@ type survey struct {
 }
 
 func (s survey) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	for condition, column := range unindexed {
+	for condition, column := range unindexedConditions {
 		if !strings.Contains(query, condition) {
 			continue
 		}
-		others := args[:len(args)-1]
+		otherArgs := args[:len(args)-1]
 		table := args[len(args)-1]
-		id := fmt.Sprint(query, others)
-		if s.answers[id] == nil {
+		cacheKey := fmt.Sprint(query, otherArgs)
+		if s.answers[cacheKey] == nil {
 			// Remove the condition, and append the column that it compares to the result.
-			all := strings.Replace(query, condition, "1 = 1", 1)
-			all = strings.Replace(all, "FROM ", ", "+column+" FROM ", 1)
-			rows, err := s.conn.Query(ctx, all, others...)
+			allTablesQuery := strings.Replace(query, condition, "1 = 1", 1)
+			allTablesQuery = strings.Replace(allTablesQuery, "FROM ", ", "+column+" FROM ", 1)
+			rows, err := s.conn.Query(ctx, allTablesQuery, otherArgs...)
 			if err != nil {
 				return nil, err
 			}
-			s.answers[id] = map[string][][]any{}
+			s.answers[cacheKey] = map[string][][]any{}
 			for _, row := range rows {
-				of := strings.ToLower((&record{values: row}).text(len(row) - 1))
-				s.answers[id][of] = append(s.answers[id][of], row[:len(row)-1])
+				rowTable := strings.ToLower((&catalogueRow{values: row}).text(len(row) - 1))
+				s.answers[cacheKey][rowTable] = append(s.answers[cacheKey][rowTable], row[:len(row)-1])
 			}
 		}
-		return s.answers[id][strings.ToLower(fmt.Sprint(table))], nil
+		return s.answers[cacheKey][strings.ToLower(fmt.Sprint(table))], nil
 	}
 	return s.conn.Query(ctx, query, args...)
 }

@@ -36,16 +36,16 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 		return
 	}
 	trusts := func(name string) bool {
-		if name != schema.Unseen && named(c.trusted, name) {
+		if name != schema.Unseen && containsFold(c.trusted, name) {
 			return true
 		}
-		return named(c.trusted, t.FullName()+"."+name) || named(c.trusted, t.FullName()+".*")
+		return containsFold(c.trusted, t.FullName()+"."+name) || containsFold(c.trusted, t.FullName()+".*")
 	}
 	local := map[string]bool{}
-	for i, r := range t.Triggers {
-		t.Triggers[i].Trusted = trusts(r.Name)
-		others, found := local[r.Name] // partitions may have different triggers with the same name
-		local[r.Name] = r.Local && (others || !found)
+	for i, trig := range t.Triggers {
+		t.Triggers[i].Trusted = trusts(trig.Name)
+		othersLocal, found := local[trig.Name] // partitions may have different triggers with the same name
+		local[trig.Name] = trig.Local && (othersLocal || !found)
 	}
 	t.Hazards = slices.DeleteFunc(t.Hazards, func(h schema.Hazard) bool {
 		return h.Trigger != "" && (local[h.Trigger] || trusts(h.Trigger))
@@ -56,35 +56,35 @@ func (c *Cache) acceptTriggers(t *schema.Table) {
 // triggers set to the current time as Stamped, and adds every trigger that does more than that to t.Triggers.
 func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazard) {
 	var onInsert []trigger
-	for _, r := range triggers {
-		notPlain := func(column string) bool { return !isPlain(t, column) }
-		if len(r.stamps) > 0 && (r.Delete || slices.ContainsFunc(r.stamps, notPlain)) {
+	for _, trig := range triggers {
+		notPlain := func(column string) bool { return !isPlainColumn(t, column) }
+		if len(trig.stamps) > 0 && (trig.Delete || slices.ContainsFunc(trig.stamps, notPlain)) {
 			// These timestamps are not harmless, so treat the trigger like any other trigger.
-			r.Local = false
-			r.onlyStamps = false
+			trig.Local = false
+			trig.onlyStamps = false
 		}
-		if !r.onlyStamps {
-			t.Triggers = append(t.Triggers, r.Trigger)
-			hazards = append(hazards, r.hazard(t))
+		if !trig.onlyStamps {
+			t.Triggers = append(t.Triggers, trig.Trigger)
+			hazards = append(hazards, trig.hazard(t))
 		}
-		if !r.Local && !r.onlyStamps {
+		if !trig.Local && !trig.onlyStamps {
 			continue
 		}
-		if r.Insert {
-			onInsert = append(onInsert, r)
+		if trig.Insert {
+			onInsert = append(onInsert, trig)
 		}
 		for i := range t.Columns {
-			if r.Update && named(r.stamps, t.Columns[i].Name) {
+			if trig.Update && containsFold(trig.stamps, t.Columns[i].Name) {
 				t.Columns[i].Stamped = true
 			}
 		}
 	}
-	for _, r := range onInsert {
-		for _, name := range r.stamps {
+	for _, trig := range onInsert {
+		for _, name := range trig.stamps {
 			if c, _ := t.Column(name); !c.Stamped { // such as created_at
 				hazards = append(hazards, schema.Hazard{
 					Delete: true,
-					Reason: fmt.Sprintf("the trigger %s would replace the value of the column %s when a rollback inserts the row again", r.Name, c.Name),
+					Reason: fmt.Sprintf("the trigger %s would replace the value of the column %s when a rollback inserts the row again", trig.Name, c.Name),
 					Remedy: "give the column a default value instead of the trigger, or delete the rows outside global transactions",
 				})
 				break
@@ -96,22 +96,22 @@ func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazar
 
 // hazard returns the trigger's hazard. It applies to the statements that fire the trigger, and to the statements whose
 // undo fires it.
-func (r trigger) hazard(t *schema.Table) schema.Hazard {
+func (trig trigger) hazard(t *schema.Table) schema.Hazard {
 	h := schema.Hazard{
-		Insert: r.Insert || r.Delete, Delete: r.Insert || r.Delete, Update: r.Update, Trigger: r.Name,
-		Reason: fmt.Sprintf("the trigger %s may change rows that are not in the images, and would run again on rollback", r.Name),
+		Insert: trig.Insert || trig.Delete, Delete: trig.Insert || trig.Delete, Update: trig.Update, Trigger: trig.Name,
+		Reason: fmt.Sprintf("the trigger %s may change rows that are not in the images, and would run again on rollback", trig.Name),
 		Remedy: fmt.Sprintf("if that does no harm, as with an audit trail, add %s to Config.TrustedTriggers; "+
-			"otherwise do its work in the program", r.Name),
+			"otherwise do its work in the program", trig.Name),
 	}
-	if r.Hidden {
+	if trig.Hidden {
 		h.Remedy = "grant this user the TRIGGER privilege, so that AT can read the trigger; or, " + h.Remedy
 	}
 	// AT finds the rows of an image by their keys, and follows only the foreign keys that the statement itself affects.
 	// A trial undo would therefore not notice the following assignments, and they cannot be accepted.
-	for _, column := range r.Assigns {
+	for _, column := range trig.Assigns {
 		c, _ := t.Column(column)
-		cascades := func(k schema.Reference) bool { return k.OnUpdate != schema.NoAction && named(k.To, column) }
-		updatesUntracked := r.Update && (c.Opaque || slices.ContainsFunc(t.References, cascades))
+		cascades := func(k schema.Reference) bool { return k.OnUpdate != schema.NoAction && containsFold(k.To, column) }
+		updatesUntracked := trig.Update && (c.Opaque || slices.ContainsFunc(t.References, cascades))
 		if t.IsKey(column) || updatesUntracked {
 			h.Trigger = ""
 			h.Reason += ": it assigns the column " + column + ", whose changes AT cannot follow"
@@ -122,9 +122,9 @@ func (r trigger) hazard(t *schema.Table) schema.Hazard {
 	return h
 }
 
-// named reports whether names contains name, ignoring case. It uses a loop instead of slices.ContainsFunc because it is
+// containsFold reports whether names contains name, ignoring case. It uses a loop instead of slices.ContainsFunc because it is
 // called from closures, where a nested closure would be allocated.
-func named(names []string, name string) bool {
+func containsFold(names []string, name string) bool {
 	for _, n := range names {
 		if strings.EqualFold(n, name) {
 			return true
@@ -133,15 +133,15 @@ func named(names []string, name string) bool {
 	return false
 }
 
-// isPlain reports whether a column's value affects neither other rows nor the way in which rows are found. A plain
+// isPlainColumn reports whether a column's value affects neither other rows nor the way in which rows are found. A plain
 // column is not part of a key, a unique index or a referenced value.
-func isPlain(t *schema.Table, column string) bool {
+func isPlainColumn(t *schema.Table, column string) bool {
 	c, found := t.Column(column)
 	if !found || c.Opaque || t.IsKey(column) {
 		return false
 	}
 	for _, key := range t.References {
-		if named(key.To, column) {
+		if containsFold(key.To, column) {
 			return false
 		}
 	}

@@ -10,26 +10,26 @@ import (
 type language struct {
 	// quotes are the characters that may enclose a name.
 	quotes string
-	// blanksCount is set if whitespace is significant, as in MySQL. There, "--" starts a comment only if whitespace
+	// whitespaceSignificant is set if whitespace is significant, as in MySQL. There, "--" starts a comment only if whitespace
 	// follows, and a built-in function must have no whitespace before "(". The parenthesis is then part of the
 	// function's token.
-	blanksCount bool
-	// clock consumes an expression for the current time that does not depend on the row.
-	clock func(*body) bool
+	whitespaceSignificant bool
+	// takeClock consumes an expression for the current time that does not depend on the row.
+	takeClock func(*triggerBody) bool
 	// words and calls extend localWords and localCalls for this database.
 	words, calls []string
 }
 
-// body is a token stream over a trigger's text. Words are in lower case, and quoted names keep their quotes. Its
+// triggerBody is a token stream over a trigger's text. Words are in lower case, and quoted names keep their quotes. Its
 // methods consume tokens from the front, and most report whether the tokens matched.
-type body struct {
+type triggerBody struct {
 	*language
 	// rest holds the tokens that have not been consumed yet.
 	rest []string
 	// row is the name of the variable for the row that the trigger changes, usually "new".
 	row string
-	// sure is set if the database is certain to split the text into the same tokens.
-	sure bool
+	// tokensReliable is set if the database is certain to split the text into the same tokens.
+	tokensReliable bool
 }
 
 var (
@@ -41,36 +41,36 @@ var (
 	blankComment = regexp.MustCompile(`^--(?:\s|$)`)
 )
 
-// newBody splits a text into tokens, and reports whether the database is certain to split it in the same way.
-func newBody(l *language, text string) (b *body, sure bool) {
-	b = &body{language: l, row: "new"}
-	sure = true
+// tokenizeBody splits a text into tokens, and reports whether the database is certain to split it in the same way.
+func tokenizeBody(l *language, text string) (b *triggerBody, reliable bool) {
+	b = &triggerBody{language: l, row: "new"}
+	reliable = true
 	text = strings.ReplaceAll(text, "\r\n", "\n")
 	for {
 		text = strings.TrimLeft(text, " \t\n\f\v")
 		if text == "" {
-			b.sure = sure
-			return b, sure
+			b.tokensReliable = reliable
+			return b, reliable
 		}
 		token := bodyToken.FindString(text)
 		text = text[len(token):]
 		switch {
 		case token == "'" || token == `"` || token == "`": // a quote that bodyToken could not pair
-			sure = false
+			reliable = false
 		case strings.HasPrefix(token, "--"):
-			isComment := !l.blanksCount || blankComment.MatchString(token)
+			isComment := !l.whitespaceSignificant || blankComment.MatchString(token)
 			if !isComment || strings.Contains(token, "\r") {
-				sure = false
+				reliable = false
 			}
 		case strings.HasPrefix(token, "/*"): // some comments are executed, and some can be nested
 			executed := token[2] == '!' || strings.HasPrefix(token, "/*M!")
 			nested := strings.Contains(token[2:], "/*")
 			if executed || nested {
-				sure = false
+				reliable = false
 			}
 		case !bodyWord.MatchString(token):
 			b.rest = append(b.rest, token)
-		case l.blanksCount && strings.HasPrefix(text, "("):
+		case l.whitespaceSignificant && strings.HasPrefix(text, "("):
 			b.rest = append(b.rest, strings.ToLower(token)+"(")
 			text = text[1:]
 		default:
@@ -80,7 +80,7 @@ func newBody(l *language, text string) (b *body, sure bool) {
 }
 
 // next consumes and returns the next token. It returns "" at the end.
-func (b *body) next() (token string) {
+func (b *triggerBody) next() (token string) {
 	if len(b.rest) > 0 {
 		token = b.rest[0]
 		b.rest = b.rest[1:]
@@ -89,7 +89,7 @@ func (b *body) next() (token string) {
 }
 
 // take consumes the given sequence of tokens if it comes next.
-func (b *body) take(tokens ...string) bool {
+func (b *triggerBody) take(tokens ...string) bool {
 	if len(b.rest) < len(tokens) || !slices.Equal(b.rest[:len(tokens)], tokens) {
 		return false
 	}
@@ -97,16 +97,16 @@ func (b *body) take(tokens ...string) bool {
 	return true
 }
 
-// takes is like take, but the tokens are given as one string, separated by spaces.
-func (b *body) takes(words string) bool { return b.take(strings.Fields(words)...) }
+// takeWords is like take, but the tokens are given as one string, separated by spaces.
+func (b *triggerBody) takeWords(words string) bool { return b.take(strings.Fields(words)...) }
 
-// oneOf consumes the next token if it is one of the given tokens.
-func (b *body) oneOf(tokens ...string) bool {
+// takeOneOf consumes the next token if it is one of the given tokens.
+func (b *triggerBody) takeOneOf(tokens ...string) bool {
 	return slices.ContainsFunc(tokens, func(token string) bool { return b.take(token) })
 }
 
-// name consumes an identifier, and returns it without quotes.
-func (b *body) name() (string, bool) {
+// takeName consumes an identifier, and returns it without quotes.
+func (b *triggerBody) takeName() (string, bool) {
 	if len(b.rest) == 0 {
 		return "", false
 	}
@@ -123,8 +123,8 @@ func (b *body) name() (string, bool) {
 	return token, true
 }
 
-// text consumes a string literal, such as the name of a time zone.
-func (b *body) text() bool {
+// takeString consumes a string literal, such as the name of a time zone.
+func (b *triggerBody) takeString() bool {
 	if len(b.rest) == 0 || b.rest[0][0] != '\'' {
 		return false
 	}
@@ -134,17 +134,17 @@ func (b *body) text() bool {
 
 func isNumber(token string) bool { return token[0] >= '0' && token[0] <= '9' }
 
-// target consumes the start of an assignment to a column of the row, such as "NEW.a =", and returns the column.
-func (b *body) target() (column string, ok bool) {
+// takeAssignmentTarget consumes the start of an assignment to a column of the row, such as "NEW.a =", and returns the column.
+func (b *triggerBody) takeAssignmentTarget() (column string, ok bool) {
 	if !b.take(b.row, ".") {
 		return "", false
 	}
-	column, ok = b.name()
-	return column, ok && b.oneOf(":=", "=")
+	column, ok = b.takeName()
+	return column, ok && b.takeOneOf(":=", "=")
 }
 
-// assignment consumes an assignment of the current time to a column of the row, and returns the column.
-func (b *body) assignment() (column string, ok bool) {
-	column, ok = b.target()
-	return column, ok && b.clock(b)
+// takeClockAssignment consumes an assignment of the current time to a column of the row, and returns the column.
+func (b *triggerBody) takeClockAssignment() (column string, ok bool) {
+	column, ok = b.takeAssignmentTarget()
+	return column, ok && b.takeClock(b)
 }

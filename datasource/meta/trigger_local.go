@@ -33,10 +33,10 @@ var beforeStatement = strings.Fields("; , begin then else loop set")
 // analyze consumes a trigger's body, and sets the trigger's Local, ReadOnly, Assigns and stamps. always must be true
 // only if the trigger fires for every row that is written. Otherwise no assignment counts as a timestamp that is always
 // set.
-func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
-	r.Local = true
-	r.ReadOnly = b.sure && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
-	variables := b.variables()
+func (trig *trigger) analyze(b *triggerBody, t *schema.Table, always bool) {
+	trig.Local = true
+	trig.ReadOnly = b.tokensReliable && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
+	variables := b.declaredVariables()
 	depth := 0       // the number of open IF and CASE blocks
 	parentheses := 0 // the number of open parentheses
 	last := ";"      // the previous token
@@ -44,11 +44,11 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 		// Record an assignment to a column. Skip it entirely if it always sets the current time.
 		if parentheses == 0 && slices.Contains(beforeStatement, last) {
 			ahead := *b
-			if column, ok := ahead.target(); ok {
-				r.Assigns = append(r.Assigns, column)
+			if column, ok := ahead.takeAssignmentTarget(); ok {
+				trig.Assigns = append(trig.Assigns, column)
 				unconditional := always && depth == 0
-				if unconditional && b.clock(&ahead) && ahead.takeAssignmentEnd() {
-					r.stamps = append(r.stamps, column)
+				if unconditional && b.takeClock(&ahead) && ahead.takeAssignmentEnd() {
+					trig.stamps = append(trig.stamps, column)
 					b.rest = ahead.rest
 					continue
 				}
@@ -58,12 +58,12 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 		// Check the next token against the allowlists.
 		token := b.rest[0]
 		word := strings.TrimSuffix(token, "(")
-		if !b.local(t, variables) {
-			r.Local = false
+		if !b.takeLocal(t, variables) {
+			trig.Local = false
 			called := strings.HasSuffix(token, "(") || len(b.rest) > 0 && b.rest[0] == "("
 			mayWrite := called || slices.Contains(writingWords, token)
 			if mayWrite && !slices.Contains(readingCalls, word) {
-				r.ReadOnly = false
+				trig.ReadOnly = false
 			}
 		}
 
@@ -77,7 +77,7 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 		case word == "return", word == "ignore", word == "begin" && depth > 0, word == "exception" && last != "raise":
 			always = false
 		case word == "from" && parentheses == 0: // an assignment may be a query without the word SELECT
-			r.Local = false
+			trig.Local = false
 		case word == ")":
 			parentheses--
 		}
@@ -89,22 +89,22 @@ func (r *trigger) analyze(b *body, t *schema.Table, always bool) {
 }
 
 // takeAssignmentEnd reports whether an assignment ends here, and consumes the semicolon or comma if there is one.
-func (b *body) takeAssignmentEnd() bool {
-	return len(b.rest) == 0 || b.oneOf(";", ",")
+func (b *triggerBody) takeAssignmentEnd() bool {
+	return len(b.rest) == 0 || b.takeOneOf(";", ",")
 }
 
-// local consumes at least one token, and reports whether the consumed tokens are allowed in a row-local trigger.
-func (b *body) local(t *schema.Table, variables []string) bool {
+// takeLocal consumes at least one token, and reports whether the consumed tokens are allowed in a row-local trigger.
+func (b *triggerBody) takeLocal(t *schema.Table, variables []string) bool {
 	if b.take("new", ".") || b.take("old", ".") {
-		name, _ := b.name()
+		name, _ := b.takeName()
 		_, found := t.Column(name) // a name that is not a column may call a function on the row
 		return found || name == "" && b.take("*")
 	}
 	if b.take("::") {
-		_, ok := b.name()
+		_, ok := b.takeName()
 		return ok
 	}
-	if b.takes("distinct from") {
+	if b.takeWords("distinct from") {
 		return true
 	}
 
@@ -120,7 +120,7 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 	switch {
 	case token[0] == '\'', doubleQuotedString:
 		// A string is allowed unless the database may interpret it as the current time or date.
-		return !named([]string{"now", "today", "tomorrow", "yesterday"}, token[1:len(token)-1])
+		return !containsFold([]string{"now", "today", "tomorrow", "yesterday"}, token[1:len(token)-1])
 	case word == "replace": // REPLACE is a function, but also a statement
 		return called
 	case isNumber(token), slices.Contains(localCalls, word), slices.Contains(b.calls, word):
@@ -129,9 +129,9 @@ func (b *body) local(t *schema.Table, variables []string) bool {
 	return !called && (slices.Contains(localWords, word) || slices.Contains(b.words, word) || slices.Contains(variables, word))
 }
 
-// variables returns the names of the declared variables. These are the names that follow DECLARE, or that start a
+// declaredVariables returns the names of the declared variables. These are the names that follow DECLARE, or that start a
 // further declaration before the first BEGIN.
-func (b *body) variables() (names []string) {
+func (b *triggerBody) declaredVariables() (names []string) {
 	begin := slices.Index(b.rest, "begin")
 	for i := 1; i < len(b.rest); i++ {
 		afterDeclare := b.rest[i-1] == "declare"

@@ -42,7 +42,7 @@ func TestLocalTriggersOfMySQL(t *testing.T) {
 		"SET NEW.n = 1 /*! + f() */":                                                           "",
 		"":                                                                                     "",
 	} {
-		assert.Equal(t, want, mysqlTrigger(account, "x", "UPDATE", true, text).summary(), text)
+		assert.Equal(t, want, analyzeMySQLTrigger(account, "x", "UPDATE", true, text).summary(), text)
 	}
 }
 
@@ -63,8 +63,8 @@ func TestLocalTriggersOfPostgres(t *testing.T) {
 		"BEGIN NOTIFY message; RETURN NEW; END":                                                                 "",
 		"BEGIN NEW.n := $$'$$ || f() || $$'$$; RETURN NEW; END":                                                 "",
 	} {
-		row := record{values: []any{"x", "19", "true", "", "plpgsql", text, "", "", "false", "", ""}}
-		assert.Equal(t, want, postgresTrigger(account, &row).summary(), text)
+		row := catalogueRow{values: []any{"x", "19", "true", "", "plpgsql", text, "", "", "false", "", ""}}
+		assert.Equal(t, want, analyzePostgresTrigger(account, &row).summary(), text)
 	}
 }
 
@@ -82,6 +82,6 @@ func TestLocalTriggersOfSQLite(t *testing.T) {
 		"BEGIN SELECT RAISE(ABORT, 'no') FROM text; END":                                      "",
 		"BEGIN SELECT RAISE(ROLLBACK, 'no'); END":                                             "",
 	} {
-		assert.Equal(t, want, sqliteTrigger(account, "x", "CREATE TRIGGER x AFTER UPDATE ON acct "+text).summary(), text)
+		assert.Equal(t, want, analyzeSQLiteTrigger(account, "x", "CREATE TRIGGER x AFTER UPDATE ON acct "+text).summary(), text)
 	}
 }

@@ -18,21 +18,21 @@ import (
 //   - the prefix length
 //   - whether NULLs conflict with each other
 const (
-	// mysqlUnique takes the table's name twice. With a join instead, MariaDB would list the columns of all tables on
+	// mysqlUniqueQuery takes the table's name twice. With a join instead, MariaDB would list the columns of all tables on
 	// the server.
-	mysqlUnique = `SELECT s.index_name, COALESCE(s.column_name, ''), '',
+	mysqlUniqueQuery = `SELECT s.index_name, COALESCE(s.column_name, ''), '',
 		COALESCE((SELECT c.extra NOT LIKE '%auto_increment%' AND (c.is_nullable = 'NO' OR COALESCE(c.column_default, 'NULL') <> 'NULL')
 			FROM information_schema.columns AS c` + inTable + ` AND CAST(c.column_name AS BINARY) = CAST(s.column_name AS BINARY)), 0), '', '', COALESCE(s.sub_part, 0), 0
 		FROM information_schema.statistics AS s` + inTable + ` AND s.non_unique = 0
 		ORDER BY s.index_name, s.seq_in_index`
-	sqliteUnique = `SELECT l.name, COALESCE(x.name, ''), x.coll, COALESCE((SELECT c."notnull" OR COALESCE(upper(c.dflt_value), 'NULL') <> 'NULL'
+	sqliteUniqueQuery = `SELECT l.name, COALESCE(x.name, ''), x.coll, COALESCE((SELECT c."notnull" OR COALESCE(upper(c.dflt_value), 'NULL') <> 'NULL'
 		FROM pragma_table_xinfo(?1, 'main') AS c WHERE c.name = x.name), 0),
 		COALESCE((SELECT m.sql FROM main.sqlite_schema AS m WHERE m.name = l.name AND l.partial = 1), ''),
 		COALESCE((SELECT m.sql FROM main.sqlite_schema AS m WHERE m.name = l.name AND x.name IS NULL), ''), 0, 0
 		FROM pragma_index_list(?1, 'main') AS l JOIN pragma_index_xinfo(l.name, 'main') AS x
 		WHERE l."unique" = 1 AND x.key = 1 ORDER BY l.name, x.seqno`
-	// postgresUnique ignores defaults that generate a new value for each row.
-	postgresUnique = `SELECT (SELECT c.relname::text FROM pg_catalog.pg_class AS c WHERE c.oid = i.indexrelid), COALESCE(a.attname, '')::text, '',
+	// postgresUniqueQuery ignores defaults that generate a new value for each row.
+	postgresUniqueQuery = `SELECT (SELECT c.relname::text FROM pg_catalog.pg_class AS c WHERE c.oid = i.indexrelid), COALESCE(a.attname, '')::text, '',
 		(SELECT COUNT(*)::text FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = i.indrelid AND d.adnum = k.attnum AND pg_get_expr(d.adbin, d.adrelid) !~* 'nextval|uuid|random'),
 		COALESCE(pg_get_expr(i.indpred, i.indrelid), '')::text,
 		CASE WHEN a.attname IS NULL THEN pg_get_indexdef(i.indexrelid, k.place::int, true) ELSE '' END::text, '0',
@@ -45,14 +45,14 @@ const (
 // foldedColumn finds the column in lower(email), lower((email)::text) and the like.
 var foldedColumn = regexp.MustCompile("(?i)\\b(?:lower|upper)\\s*\\(\\s*\\(?[\"`]?([\\pL\\pN_$]+)[\"`]?\\)?(?:::[a-z ]+)?\\s*\\)")
 
-// uniqueKeys reads the unique indexes of a table.
-func uniqueKeys(ctx context.Context, conn Queryer, query string, args ...any) (keys []schema.UniqueKey, err error) {
+// readUniqueKeys reads the unique indexes of a table.
+func readUniqueKeys(ctx context.Context, conn Queryer, query string, args ...any) (keys []schema.UniqueKey, err error) {
 	rows, err := conn.Query(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
 	for _, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		name := r.text(0)
 		column := schema.UniqueColumn{Name: r.text(1), Collation: r.text(2), Defaults: r.number(3) != 0, Prefix: int(r.number(6))}
 		where := r.text(4)
@@ -71,9 +71,9 @@ func uniqueKeys(ctx context.Context, conn Queryer, query string, args ...any) (k
 	return keys, nil
 }
 
-// sqliteUniqueKeys reads the unique indexes of a SQLite table, and adds the row id, which is unique but has no index.
-func sqliteUniqueKeys(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.UniqueKey, error) {
-	keys, err := uniqueKeys(ctx, conn, sqliteUnique, t.Name)
+// readSQLiteUniqueKeys reads the unique indexes of a SQLite table, and adds the row id, which is unique but has no index.
+func readSQLiteUniqueKeys(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.UniqueKey, error) {
+	keys, err := readUniqueKeys(ctx, conn, sqliteUniqueQuery, t.Name)
 	for _, c := range t.Columns {
 		if c.AutoIncrement {
 			keys = append(keys, schema.UniqueKey{Name: "the primary key", Columns: []schema.UniqueColumn{{Name: c.Name}}})

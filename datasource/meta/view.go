@@ -13,13 +13,13 @@ func ViewQuery(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, 
 	if read == nil {
 		return "", nil
 	}
-	rows, err := read(ctx, conn, name{schema: schemaName, table: view})
+	rows, err := read(ctx, conn, tableName{schema: schemaName, table: view})
 	if err != nil {
 		return "", err
 	}
 	if len(rows) == 0 {
 		return "", nil
 	}
-	r := record{values: rows[0]}
+	r := catalogueRow{values: rows[0]}
 	return r.text(0), r.err
 }

@@ -19,9 +19,9 @@ const (
 	// are fixed under that lock. With that many, at least one is likely to still hold the lock when the probe's results
 	// arrive.
 	enoughHolders = 3
-	// holdersTrusted is how long after an indicator's last check the holders' locks are trusted. It limits the harm if
+	// holdersTrustedFor is how long after an indicator's last check the holders' locks are trusted. It limits the harm if
 	// a holder's session has been killed and the holder has not noticed yet.
-	holdersTrusted = 250 * time.Millisecond
+	holdersTrustedFor = 250 * time.Millisecond
 )
 
 // watch holds the state for detecting that one cached version of a table has become stale. It is created when the table
@@ -30,7 +30,7 @@ const (
 // A watch must not point to its table. Cache.watches keeps the watch until the table has been garbage collected, which
 // such a pointer would prevent.
 type watch struct {
-	name name
+	name tableName
 	// lock and imageLocks are the values for Probe.Lock and Probe.ImageLocks.
 	lock       string
 	imageLocks bool
@@ -39,13 +39,13 @@ type watch struct {
 	admitsDDL bool
 	// session is the value of PostgresSession in the session that read the table.
 	session string
-	// bySession is set if sessions with different settings can get different indicator results for the same table.
-	bySession bool
-	// temporary, if set, reports whether the first indicator's result describes a temporary table with the same name.
-	temporary func(rows [][]any) bool
-	// snapshot, if set, reports whether the first indicator's result describes the same table and was read from a
+	// resultsVaryBySession is set if sessions with different settings can get different indicator results for the same table.
+	resultsVaryBySession bool
+	// showsTemporaryTable, if set, reports whether the first indicator's result describes a temporary table with the same name.
+	showsTemporaryTable func(rows [][]any) bool
+	// showsSnapshot, if set, reports whether the first indicator's result describes the same table and was read from a
 	// transaction's snapshot.
-	snapshot func(rows [][]any) bool
+	showsSnapshot func(rows [][]any) bool
 	// pin wraps a connection so that the table's name resolves to t, even if the connection has a different search
 	// path.
 	pin func(conn Queryer, t *schema.Table) Queryer
@@ -69,13 +69,13 @@ type indicator struct {
 	// need is the lowest Need that requires this indicator.
 	need  Need
 	query string
-	// wider, if set, is a query that probes for NeedReferences send anyway, and whose result can be used in place of
+	// widerQuery, if set, is a query that probes for NeedReferences send anyway, and whose result can be used in place of
 	// query's.
-	wider string
+	widerQuery string
 	// digest reduces a result to a string for comparison. An empty digest never matches.
 	digest func(rows [][]any) string
-	// locked is set if this part of the definition cannot change while any transaction holds the table's lock.
-	locked bool
+	// fixedUnderLock is set if this part of the definition cannot change while any transaction holds the table's lock.
+	fixedUnderLock bool
 	// verify is set if the result can also change for reasons unrelated to this table. It is called after a new result,
 	// to find out whether the table has really changed.
 	verify verifier
@@ -83,20 +83,20 @@ type indicator struct {
 	// exhausted.
 	costly bool
 	budget *budget
-	// turn is a semaphore that is held during verify, so that concurrent transactions share one call.
-	turn chan struct{}
+	// verifySem is a semaphore that is held during verify, so that concurrent transactions share one call.
+	verifySem chan struct{}
 
 	// seenAt is when a result was last found to match, and verifiedAt is when the last successful call of verify began.
 	seenAt, verifiedAt atomic.Pointer[time.Time]
 
 	mu sync.Mutex
-	// answers holds the accepted digests, oldest first.
-	answers []string
+	// acceptedDigests holds the accepted digests, oldest first.
+	acceptedDigests []string
 }
 
 // indexIn returns the index of the query in queries that provides the indicator's result, or -1 if there is none.
-func (s *indicator) among(queries []string) int {
-	return slices.IndexFunc(queries, func(query string) bool { return query == s.query || query == s.wider })
+func (ind *indicator) indexIn(queries []string) int {
+	return slices.IndexFunc(queries, func(query string) bool { return query == ind.query || query == ind.widerQuery })
 }
 
 // verifier reports whether some part of a table's definition still matches t.
@@ -114,38 +114,38 @@ type observation struct {
 
 // digestFor returns the digest of an indicator's result. It first runs the indicator's query if the observation has no
 // result for it yet.
-func (o *observation) answer(ctx context.Context, s *indicator) (string, error) {
-	if i := s.among(o.queries); i >= 0 {
-		return s.digest(o.answers[i]), nil
+func (o *observation) digestFor(ctx context.Context, ind *indicator) (string, error) {
+	if i := ind.indexIn(o.queries); i >= 0 {
+		return ind.digest(o.answers[i]), nil
 	}
-	rows, err := o.conn.Query(ctx, s.query)
+	rows, err := o.conn.Query(ctx, ind.query)
 	if err != nil {
 		return "", err
 	}
 	// Clip the slices so that append copies them, because other observations share them.
-	o.queries = append(slices.Clip(o.queries), s.query)
+	o.queries = append(slices.Clip(o.queries), ind.query)
 	o.answers = append(slices.Clip(o.answers), rows)
-	return s.digest(rows), nil
+	return ind.digest(rows), nil
 }
 
 // start gets an initial result for each indicator that has none yet. It must run before the table is read, so that a
 // migration in between is later detected as a change.
 func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error {
 	o := observation{conn: conn}
-	for _, s := range w.indicators {
-		if len(s.answers) == 0 {
-			answer, err := o.answer(ctx, s)
+	for _, ind := range w.indicators {
+		if len(ind.acceptedDigests) == 0 {
+			answer, err := o.digestFor(ctx, ind)
 			if err != nil {
 				return err
 			}
-			s.accept(answer)
+			ind.accept(answer)
 		}
-		if s.costly {
-			s.budget = &budgets[s.need]
+		if ind.costly {
+			ind.budget = &budgets[ind.need]
 		}
-		s.turn = make(chan struct{}, 1)
-		s.seenAt.Store(&w.readAt)
-		s.verifiedAt.Store(&w.readAt)
+		ind.verifySem = make(chan struct{}, 1)
+		ind.seenAt.Store(&w.readAt)
+		ind.verifiedAt.Store(&w.readAt)
 	}
 	return nil
 }
@@ -153,12 +153,12 @@ func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error
 // queries returns the queries that a probe for the given need must send.
 func (w *watch) queries(need Need) []string {
 	queries := make([]string, 0, len(w.indicators))
-	for _, s := range w.indicators {
-		if s.wider != "" && need == NeedReferences {
+	for _, ind := range w.indicators {
+		if ind.widerQuery != "" && need == NeedReferences {
 			continue // another indicator sends the wider query
 		}
-		if s.need <= need && !w.held(s, enoughHolders) && !slices.Contains(queries, s.query) {
-			queries = append(queries, s.query)
+		if ind.need <= need && !w.canSkip(ind, enoughHolders) && !slices.Contains(queries, ind.query) {
+			queries = append(queries, ind.query)
 		}
 	}
 	return queries
@@ -166,14 +166,14 @@ func (w *watch) queries(need Need) []string {
 
 // canSkip reports whether an indicator need not be checked, because at least the given number of transactions hold the
 // table's lock and the indicator was confirmed recently.
-func (w *watch) held(s *indicator, holders int32) bool {
-	return s.locked && w.holders.Load() >= holders && time.Since(*s.seenAt.Load()) < holdersTrusted
+func (w *watch) canSkip(ind *indicator, holders int32) bool {
+	return ind.fixedUnderLock && w.holders.Load() >= holders && time.Since(*ind.seenAt.Load()) < holdersTrustedFor
 }
 
 // fromSnapshot reports whether o was read from a snapshot, and so may show an outdated catalogue. A snapshot reveals
 // that a catalogue row has been replaced, but not that a row has been added, as for a new foreign key or trigger.
 func (w *watch) fromSnapshot(o observation) bool {
-	return w.snapshot != nil && w.snapshot(o.answers[0])
+	return w.showsSnapshot != nil && w.showsSnapshot(o.answers[0])
 }
 
 // agrees reports whether all indicators that o.need requires still match t.
@@ -182,20 +182,20 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 		return false, nil
 	}
 	indicators := w.indicators
-	analysis := w.prepared.analysisIn(o)
-	proven := w.prepared.isProven(analysis)
+	preparedResult := w.prepared.resultIn(o)
+	proven := w.prepared.isProven(preparedResult)
 	if proven {
 		indicators = indicators[1:] // the prepared check replaces the first indicator
 	}
-	for _, s := range indicators {
-		if s.need > o.need {
+	for _, ind := range indicators {
+		if ind.need > o.need {
 			continue
 		}
-		omitted := s.among(o.queries) < 0
-		if omitted && w.held(s, 1) {
+		omitted := ind.indexIn(o.queries) < 0
+		if omitted && w.canSkip(ind, 1) {
 			continue
 		}
-		same, err := o.agrees(ctx, t, s)
+		same, err := o.agrees(ctx, t, ind)
 		if err != nil {
 			return false, err
 		}
@@ -203,21 +203,21 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 			return false, nil
 		}
 	}
-	if analysis != "" && !proven && !w.fromSnapshot(o) {
-		w.prepared.prove(analysis)
+	if preparedResult != "" && !proven && !w.fromSnapshot(o) {
+		w.prepared.markProven(preparedResult)
 	}
 	return true, nil
 }
 
 // agrees reports whether one indicator still matches t.
-func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator) (bool, error) {
-	answer, err := o.answer(ctx, s)
+func (o *observation) agrees(ctx context.Context, t *schema.Table, ind *indicator) (bool, error) {
+	answer, err := o.digestFor(ctx, ind)
 	if err != nil {
 		return false, err
 	}
-	same, err := s.check(ctx, t, *o, answer)
-	if same && err == nil && s.locked {
-		s.seenAt.Store(new(o.at))
+	same, err := ind.check(ctx, t, *o, answer)
+	if same && err == nil && ind.fixedUnderLock {
+		ind.seenAt.Store(new(o.at))
 	}
 	return same, err
 }
@@ -225,9 +225,9 @@ func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator)
 // adopt accepts the results in o as valid. They must come from a transaction that held the table's lock while the table
 // was read.
 func (w *watch) adopt(o observation) {
-	for _, s := range w.indicators {
-		if i := s.among(o.queries); i >= 0 {
-			s.accept(s.digest(o.answers[i]))
+	for _, ind := range w.indicators {
+		if i := ind.indexIn(o.queries); i >= 0 {
+			ind.accept(ind.digest(o.answers[i]))
 		}
 	}
 }
@@ -235,68 +235,68 @@ func (w *watch) adopt(o observation) {
 // inherit accepts the results that were valid for former, the watch of an identical version of the table. Without it,
 // sessions with different settings would keep invalidating each other's reads of the table.
 func (w *watch) inherit(former *watch) {
-	for i, s := range w.indicators[:min(len(w.indicators), len(former.indicators))] {
-		f := former.indicators[i]
-		if f == s || f.query != s.query {
+	for i, ind := range w.indicators[:min(len(w.indicators), len(former.indicators))] {
+		formerInd := former.indicators[i]
+		if formerInd == ind || formerInd.query != ind.query {
 			continue
 		}
 		const inherited = maxAnswers - 2 // leave room for the newest results
-		f.mu.Lock()
-		answers := slices.Clone(f.answers[max(0, len(f.answers)-inherited):])
-		f.mu.Unlock()
+		formerInd.mu.Lock()
+		answers := slices.Clone(formerInd.acceptedDigests[max(0, len(formerInd.acceptedDigests)-inherited):])
+		formerInd.mu.Unlock()
 		for _, answer := range answers {
-			s.accept(answer)
+			ind.accept(answer)
 		}
 	}
 }
 
 // check reports whether the part of the definition that the indicator covers still matches t. answer is the digest of
 // the current result. If that digest is new, check calls verify, where there is one.
-func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
-	if s.accepts(answer) {
+func (ind *indicator) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
+	if ind.accepts(answer) {
 		return true, nil
 	}
-	if s.verify == nil {
+	if ind.verify == nil {
 		return false, nil
 	}
 	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
-	case <-time.After(longestRead):
+	case ind.verifySem <- struct{}{}:
+		defer func() { <-ind.verifySem }()
+	case <-time.After(readTimeout):
 		// The other caller may be waiting for a migration, which in turn waits for this transaction. Continue without
 		// the semaphore.
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
-	if s.accepts(answer) || s.verifiedAt.Load().After(o.at) { // another caller has verified the table in the meantime
+	if ind.accepts(answer) || ind.verifiedAt.Load().After(o.at) { // another caller has verified the table in the meantime
 		return true, nil
 	}
-	if s.budget.spent() {
+	if ind.budget.exhausted() {
 		return true, nil
 	}
 
 	began := time.Now()
-	same, err := s.verify(ctx, o.conn, t)
-	s.budget.spend(time.Since(began))
+	same, err := ind.verify(ctx, o.conn, t)
+	ind.budget.spend(time.Since(began))
 	if same && err == nil {
-		s.accept(answer)
-		s.verifiedAt.Store(&began)
+		ind.accept(answer)
+		ind.verifiedAt.Store(&began)
 	}
 	return same, err
 }
 
-func (s *indicator) accepts(answer string) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Contains(s.answers, answer)
+func (ind *indicator) accepts(answer string) bool {
+	ind.mu.Lock()
+	defer ind.mu.Unlock()
+	return slices.Contains(ind.acceptedDigests, answer)
 }
 
 // accept adds a digest to the accepted digests, and drops the oldest if there would be more than maxAnswers.
-func (s *indicator) accept(answer string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if answer != "" && !slices.Contains(s.answers, answer) {
-		s.answers = append(s.answers[max(0, len(s.answers)-maxAnswers+1):], answer)
+func (ind *indicator) accept(answer string) {
+	ind.mu.Lock()
+	defer ind.mu.Unlock()
+	if answer != "" && !slices.Contains(ind.acceptedDigests, answer) {
+		ind.acceptedDigests = append(ind.acceptedDigests[max(0, len(ind.acceptedDigests)-maxAnswers+1):], answer)
 	}
 }
 
@@ -305,7 +305,7 @@ func (s *indicator) accept(answer string) {
 func digest(rows [][]any) string {
 	lines := make([]string, len(rows))
 	for i, row := range rows {
-		r := record{values: row}
+		r := catalogueRow{values: row}
 		for column := range row {
 			lines[i] += r.text(column) + " "
 		}
@@ -317,25 +317,25 @@ func digest(rows [][]any) string {
 	return strings.Join(lines, "\n") + "."
 }
 
-// budget limits costly checks to one hundredth of the elapsed time, with bursts of up to longestRead. A nil budget is
+// budget limits costly checks to one hundredth of the elapsed time, with bursts of up to readTimeout. A nil budget is
 // unlimited.
 type budget struct {
 	mu sync.Mutex
-	// repaid is when the time spent so far will have been earned back.
-	repaid time.Time
+	// repaidAt is when the time spent so far will have been earned back.
+	repaidAt time.Time
 }
 
 // budgetShare is the ratio of the elapsed time to the time that costly checks may take.
 const budgetShare = 100
 
 // exhausted reports whether costly checks must be skipped for now.
-func (b *budget) spent() bool {
+func (b *budget) exhausted() bool {
 	if b == nil {
 		return false
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Until(b.repaid) > budgetShare*longestRead
+	return time.Until(b.repaidAt) > budgetShare*readTimeout
 }
 
 // spend charges the duration of a costly check to the budget.
@@ -346,6 +346,6 @@ func (b *budget) spend(d time.Duration) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	// Cap the charge, because a check that was stalled has not done that much work.
-	charge := budgetShare * min(d, longestRead/2)
-	b.repaid = time.Now().Add(max(0, time.Until(b.repaid)) + charge)
+	charge := budgetShare * min(d, readTimeout/2)
+	b.repaidAt = time.Now().Add(max(0, time.Until(b.repaidAt)) + charge)
 }

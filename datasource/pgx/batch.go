@@ -32,26 +32,26 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	co := &c.checkout
 	var scope exec.Scope
 	for _, q := range b.QueuedQueries {
-		own, err := c.enter(ctx, q.SQL)
+		queryScope, err := c.enter(ctx, q.SQL)
 		if err != nil {
 			return nil, err
 		}
-		scope = cmp.Or(scope, own) // keep the first scope that is not zero
+		scope = cmp.Or(scope, queryScope) // keep the first scope that is not zero
 	}
 
 	results := &connBatch{conn: c}
 	// pgx does not expose whether a batch begins a transaction, except through the Tx method of its results.
-	begins := pgx.FailedBatchResults(b, nil).Tx() != nil
+	beginsTx := pgx.FailedBatchResults(b, nil).Tx() != nil
 	switch {
 	case co.conn == nil:
 		err = errReleased
-	case begins && c.tx != nil:
+	case beginsTx && c.tx != nil:
 		err = wrap.ErrWithin
-	case begins && scope.Protected():
+	case beginsTx && scope.Protected():
 		err = sqlparse.Refuse("Batch.BeginTx", "call BeginTx, and send the batch in that transaction")
 	case scope.Protected():
 		results.BatchResults, err = c.executeBatch(ctx, scope, b.QueuedQueries)
-	case begins:
+	case beginsTx:
 		results.BatchResults = co.conn.SendBatch(ctx, b)
 		results.tx, err = c.begin(ctx, exec.TxOptions{Native: results.BatchResults.Tx()})
 		if err != nil {
@@ -72,7 +72,7 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 	co := &c.checkout
 	co.running = make([]exec.Request, len(queued))
 	for i, q := range queued {
-		co.running[i], err = c.request(ctx, q.SQL, q.Arguments, true)
+		co.running[i], err = c.buildRequest(ctx, q.SQL, q.Arguments, true)
 		if err != nil {
 			return nil, err
 		}
@@ -101,20 +101,20 @@ func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (resu
 	for _, cmd := range commands {
 		batch.Queue(cmd.SQL, cmd.Args...)
 	}
-	answers := co.conn.SendBatch(ctx, &batch)
+	batchResults := co.conn.SendBatch(ctx, &batch)
 	for _, cmd := range commands {
-		result, err := co.nextResult(ctx, answers, cmd)
+		result, err := co.nextResult(ctx, batchResults, cmd)
 		if err != nil {
-			_ = answers.Close() // Close would return the same error
-			if own, ok := errors.AsType[*pgconn.PgError](err); ok {
+			_ = batchResults.Close() // Close would return the same error
+			if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok {
 				// Unwrap the server's error, as for a single statement. The wrapper may quote SQL that AT has written.
-				err = own
+				err = pgErr
 			}
 			return results, err
 		}
 		results = append(results, result)
 	}
-	if err := answers.Close(); err != nil {
+	if err := batchResults.Close(); err != nil {
 		return nil, err
 	}
 	return results, nil
@@ -122,7 +122,7 @@ func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (resu
 
 // nextResult reads and buffers the result of the next command in a batch. If the application's tracer cannot trace
 // batches, nextResult reports the command to it as a single query.
-func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cmd exec.Command) (_ exec.Result, err error) {
+func (co *checkout) nextResult(ctx context.Context, batchResults pgx.BatchResults, cmd exec.Command) (_ exec.Result, err error) {
 	var rows pgx.Rows
 	if tracer := co.pool.queryTracer; tracer != nil {
 		ctx = tracer.TraceQueryStart(ctx, co.conn, pgx.TraceQueryStartData{SQL: cmd.SQL, Args: cmd.Args})
@@ -130,11 +130,11 @@ func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cm
 			tracer.TraceQueryEnd(ctx, co.conn, pgx.TraceQueryEndData{CommandTag: rows.CommandTag(), Err: err})
 		}()
 	}
-	rows, err = answers.Query()
+	rows, err = batchResults.Query()
 	if err != nil {
 		return exec.Result{}, err
 	}
-	return buffer(rows, cmd)
+	return bufferResult(rows, cmd)
 }
 
 // connBatch wraps the results of a batch, and notifies the Conn when they are closed, so that a connection that was
@@ -159,15 +159,15 @@ type bufferedBatch struct {
 	// failure is the error that stopped the batch, if any. It is returned after the last of the results.
 	failure error
 	// numRead is the number of results that have been handed to the application.
-	read int
+	numRead int
 	// err is the first error that the application has encountered. Once it is set, no further results are returned.
 	err error
 }
 
 // closeRows closes the result that was returned last, and returns the first error so far.
 func (b *bufferedBatch) closeRows() error {
-	if b.read > 0 {
-		last := b.results[b.read-1]
+	if b.numRead > 0 {
+		last := b.results[b.numRead-1]
 		last.Close()
 		b.err = cmp.Or(b.err, last.Err())
 	}
@@ -175,9 +175,9 @@ func (b *bufferedBatch) closeRows() error {
 }
 
 func (b *bufferedBatch) Query() (pgx.Rows, error) {
-	if b.closeRows() == nil && b.read < len(b.results) {
-		b.read++
-		return b.results[b.read-1], nil
+	if b.closeRows() == nil && b.numRead < len(b.results) {
+		b.numRead++
+		return b.results[b.numRead-1], nil
 	}
 	b.err = cmp.Or(b.err, b.failure)
 	return failedRows(cmp.Or(b.err, errors.New("the batch has no more results")))
@@ -193,13 +193,13 @@ func (b *bufferedBatch) Tx() pgx.Tx        { return nil }
 
 // Close consumes the unread results, and calls the callbacks of their queued queries, as pgx does.
 func (b *bufferedBatch) Close() error {
-	for b.closeRows() == nil && b.read < len(b.queued) {
-		next := b.read
+	for b.closeRows() == nil && b.numRead < len(b.queued) {
+		next := b.numRead
 		if callback := b.queued[next].Fn; callback != nil {
 			err := callback(b)
 			b.err = cmp.Or(err, b.err)
 		}
-		if b.read == next {
+		if b.numRead == next {
 			_, _ = b.Query() // Skip the result. Query stores any error in b.err.
 		}
 	}

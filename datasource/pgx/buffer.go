@@ -25,24 +25,24 @@ type bufferedRows struct {
 	fields []pgconn.FieldDescription
 	tag    pgconn.CommandTag
 	// current is the row that Next has moved to, and remaining holds the rows after it.
-	current [][]byte
-	rest    [][][]byte
-	err     error
-	closed  bool
+	current   [][]byte
+	remaining [][][]byte
+	err       error
+	closed    bool
 }
 
 // bufferResult reads all rows into memory. The last cmd.Extra columns were added by AT. They are returned in
 // result.Extra, and hidden from the application.
-func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
+func bufferResult(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 	defer rows.Close()
 	fields := rows.FieldDescriptions()
 	visible := max(len(fields)-cmd.Extra, 0) // a failed query has no fields
 	b := &bufferedRows{fields: slices.Clone(fields[:visible])}
 	for rows.Next() {
-		if cmd.MaxRows > 0 && len(b.rest) == cmd.MaxRows {
+		if cmd.MaxRows > 0 && len(b.remaining) == cmd.MaxRows {
 			return exec.Result{}, exec.ErrTooManyRows
 		}
-		own, err := plainValues(rows, visible)
+		extra, err := plainValues(rows, visible)
 		if err != nil {
 			return result, err
 		}
@@ -50,8 +50,8 @@ func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 		for i := range row {
 			row[i] = bytes.Clone(rows.RawValues()[i])
 		}
-		b.rest = append(b.rest, row)
-		result.Extra = append(result.Extra, own)
+		b.remaining = append(b.remaining, row)
+		result.Extra = append(result.Extra, extra)
 	}
 	b.tag = rows.CommandTag()
 	result.Rows = b
@@ -101,8 +101,8 @@ var writeTags = map[sqlparse.Kind]string{sqlparse.Insert: "INSERT 0", sqlparse.U
 
 // commandTag returns the command tag, such as "UPDATE 3", that the statement would have had if AT had not rewritten it.
 func commandTag(result exec.Result) pgconn.CommandTag {
-	if own, ok := result.Summary.(summary); ok {
-		return own.tag
+	if serverSummary, ok := result.Summary.(summary); ok {
+		return serverSummary.tag
 	}
 	verb := writeTags[result.Statement.Kind]
 	if wrapped := result.Statement.Wrapped; wrapped != nil {
@@ -122,22 +122,24 @@ func commandTag(result exec.Result) pgconn.CommandTag {
 	return pgconn.NewCommandTag(fmt.Sprint(cmp.Or(verb, "SELECT"), " ", n))
 }
 
-func (b *bufferedRows) Append(more exec.Rows) { b.rest = append(b.rest, more.(*bufferedRows).rest...) }
+func (b *bufferedRows) Append(more exec.Rows) {
+	b.remaining = append(b.remaining, more.(*bufferedRows).remaining...)
+}
 
 func (b *bufferedRows) Filter(keep func(int) bool) {
-	kept := b.rest[:0]
-	for i, row := range b.rest {
+	kept := b.remaining[:0]
+	for i, row := range b.remaining {
 		if keep(i) {
 			kept = append(kept, row)
 		}
 	}
-	b.rest = kept
+	b.remaining = kept
 }
 
 func (b *bufferedRows) Close() {
 	b.closed = true
 	b.current = nil
-	b.rest = nil
+	b.remaining = nil
 }
 
 func (b *bufferedRows) Err() error                                   { return b.err }
@@ -148,12 +150,12 @@ func (b *bufferedRows) TypeMap() *pgtype.Map                         { return b.
 func (b *bufferedRows) Conn() *pgx.Conn                              { return nil }
 
 func (b *bufferedRows) Next() bool {
-	if len(b.rest) == 0 {
+	if len(b.remaining) == 0 {
 		b.Close()
 		return false
 	}
-	b.current = b.rest[0]
-	b.rest = b.rest[1:]
+	b.current = b.remaining[0]
+	b.remaining = b.remaining[1:]
 	return true
 }
 
@@ -162,9 +164,9 @@ func (b *bufferedRows) Scan(dest ...any) error {
 		return b.err
 	}
 	if scanner := rowScanner(dest); scanner != nil {
-		return b.closeOn(scanner.ScanRow(b))
+		return b.closeOnError(scanner.ScanRow(b))
 	}
-	return b.closeOn(pgx.ScanRow(b.types, b.fields, b.current, dest...))
+	return b.closeOnError(pgx.ScanRow(b.types, b.fields, b.current, dest...))
 }
 
 func (b *bufferedRows) Values() (values []any, err error) {
@@ -178,7 +180,7 @@ func (b *bufferedRows) Values() (values []any, err error) {
 		case known:
 			values[i], err = t.Codec.DecodeValue(b.types, t.OID, b.fields[i].Format, raw)
 			if err != nil {
-				return nil, b.closeOn(err)
+				return nil, b.closeOnError(err)
 			}
 		case b.fields[i].Format == pgx.TextFormatCode:
 			values[i] = string(raw)
@@ -190,7 +192,7 @@ func (b *bufferedRows) Values() (values []any, err error) {
 }
 
 // closeOnError stores err and closes the rows, unless err is nil. It returns err.
-func (b *bufferedRows) closeOn(err error) error {
+func (b *bufferedRows) closeOnError(err error) error {
 	if err != nil {
 		b.err = err
 		b.Close()

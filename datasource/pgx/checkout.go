@@ -64,7 +64,7 @@ type checkout struct {
 	// The executor begins and ends a transaction with the context that was passed to Begin, as database/sql does. In
 	// pgx, each call has a separate context, including Commit and Rollback, so the driver methods use this context
 	// instead.
-	call func() context.Context
+	callContext func() context.Context
 }
 
 // callOptions holds the options with which pgx would run the current statement. They apply to a single statement only,
@@ -171,12 +171,12 @@ func (c hookContext) Value(key any) any { return c.values.Value(key) }
 // resolvePrepared returns the SQL of the prepared statement that is named sql, or sql itself if there is no such
 // statement. If askServer is true, it also looks the name up on the server, which finds statements that the pool's
 // hooks have prepared.
-func (co *checkout) textOf(ctx context.Context, sql string, ask bool) (string, error) {
+func (co *checkout) resolvePrepared(ctx context.Context, sql string, askServer bool) (string, error) {
 	text, known := co.session.prepared[sql]
 	if known {
 		return text, nil
 	}
-	if !ask || strings.ContainsAny(sql, " \t\n") { // text with whitespace is taken to be SQL, not a name
+	if !askServer || strings.ContainsAny(sql, " \t\n") { // text with whitespace is taken to be SQL, not a name
 		return sql, nil
 	}
 	if co.conn.PgConn().TxStatus() == txStatusFailed { // the server would reject the query

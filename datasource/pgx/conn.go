@@ -89,12 +89,12 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 
 	xid, _ := co.exec.BoundXID()
 	allowsLocal := c.tx != nil && c.tx.allowsLocal
-	strict := co.pool.strict != nil && xid == "" && !allowsLocal
-	sql, err = co.textOf(ctx, sql, strict)
+	checksLocalWrites := co.pool.strict != nil && xid == "" && !allowsLocal
+	sql, err = co.resolvePrepared(ctx, sql, checksLocalWrites)
 	if err != nil {
 		return scope, err
 	}
-	if strict {
+	if checksLocalWrites {
 		if err := co.pool.strict.CheckWrite(ctx, sql); err != nil {
 			return scope, err
 		}
@@ -139,10 +139,10 @@ func (c *Conn) bindXID(args []any) []any {
 	return args
 }
 
-// request builds the executor's request for a statement, and interprets the arguments as pgx would. Leading arguments
+// buildRequest builds the executor's request for a statement, and interprets the arguments as pgx would. Leading arguments
 // that are options, such as a pgx.QueryExecMode, are moved to callOptions. A pgx.QueryRewriter is applied, and the name
 // of a prepared statement is replaced by its SQL.
-func (c *Conn) request(ctx context.Context, sql string, args []any, query bool) (r exec.Request, err error) {
+func (c *Conn) buildRequest(ctx context.Context, sql string, args []any, query bool) (r exec.Request, err error) {
 	co := &c.checkout
 	co.callOptions = callOptions{}
 	var rewriter pgx.QueryRewriter
@@ -176,7 +176,7 @@ options:
 // resolveSQL replaces the name of a prepared statement by its SQL. If the result differs from original, the text
 // that the application passed, it also reports the result to the executor.
 func (c *Conn) resolveSQL(ctx context.Context, sql, original string) (string, error) {
-	resolved, err := c.checkout.textOf(ctx, sql, true)
+	resolved, err := c.checkout.resolvePrepared(ctx, sql, true)
 	if err != nil {
 		return resolved, err
 	}
@@ -188,7 +188,7 @@ func (c *Conn) resolveSQL(ctx context.Context, sql, original string) (string, er
 
 // execute runs one statement through AT's executor. query is true if the application reads the statement's rows.
 func (c *Conn) execute(ctx context.Context, scope exec.Scope, sql string, args []any, query bool) (exec.Result, error) {
-	r, err := c.request(ctx, sql, args, query)
+	r, err := c.buildRequest(ctx, sql, args, query)
 	if err != nil {
 		return exec.Result{}, err
 	}

@@ -22,8 +22,8 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	c.reclaim()
 	defer c.lend()
 	co := &c.checkout
-	name := table.Sanitize()
-	scope, err := c.enter(ctx, "INSERT INTO "+name)
+	tableName := table.Sanitize()
+	scope, err := c.enter(ctx, "INSERT INTO "+tableName)
 	switch {
 	case err != nil:
 		return 0, err
@@ -37,8 +37,8 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	for i, column := range columns {
 		quoted[i] = pgx.Identifier{column}.Sanitize()
 	}
-	list := strings.Join(quoted, ", ")
-	rows, err := c.encodeRows(ctx, "SELECT "+list+" FROM "+name, src)
+	columnList := strings.Join(quoted, ", ")
+	rows, err := c.encodeRows(ctx, "SELECT "+columnList+" FROM "+tableName, src)
 	if err != nil {
 		return 0, err
 	}
@@ -47,7 +47,7 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	co.callOptions = callOptions{}
 	for chunk := range slices.Chunk(rows, maxCopyArgs/len(columns)) {
 		// OVERRIDING SYSTEM VALUE mimics COPY, which writes the given values to identity columns too.
-		insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES %s", name, list, placeholders(len(chunk), len(columns)))
+		insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES %s", tableName, columnList, placeholders(len(chunk), len(columns)))
 		co.running = append(co.running, exec.Request{SQL: insert, Args: slices.Concat(chunk...)})
 	}
 	results, err := co.exec.ExecuteBatch(ctx, scope, co.running)

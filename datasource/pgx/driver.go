@@ -49,9 +49,9 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 		return exec.Result{Summary: summary{driver.RowsAffected(tag.RowsAffected()), tag}}, err
 	}
 	if formats := co.formats; formats != nil {
-		if each, _ := formats.(pgx.QueryResultFormats); len(each) > 1 {
+		if perColumn, _ := formats.(pgx.QueryResultFormats); len(perColumn) > 1 {
 			// Add formats for AT's extra columns. A single format already applies to all columns.
-			formats = slices.Concat(each, make(pgx.QueryResultFormats, cmd.Extra))
+			formats = slices.Concat(perColumn, make(pgx.QueryResultFormats, cmd.Extra))
 		}
 		args = slices.Insert(args, 0, formats)
 	}
@@ -70,7 +70,7 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 	if cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, nil
 	}
-	return buffer(rows, cmd)
+	return bufferResult(rows, cmd)
 }
 
 // summary is an exec.Summary that keeps the command tag which the server returned.
@@ -94,16 +94,16 @@ func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverT
 	if co.conn == nil {
 		return nil, errReleased
 	}
-	inner, begun := o.Native.(pgx.Tx)
-	if !begun {
+	inner, alreadyBegun := o.Native.(pgx.Tx)
+	if !alreadyBegun {
 		options, _ := o.Native.(pgx.TxOptions)
 		if options.AccessMode == pgx.ReadOnly && !o.ReadOnly {
 			// The executor needs locking reads, which a read-only transaction forbids. It refuses writes itself.
 			options.AccessMode = ""
 		}
-		inner, err = co.conn.BeginTx(co.current(ctx), options)
+		inner, err = co.conn.BeginTx(co.contextOr(ctx), options)
 	}
-	endTx := func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.current(ctx)) }
+	endTx := func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.contextOr(ctx)) }
 	return driverTx(endTx), err
 }
 
@@ -115,14 +115,16 @@ func (t driverTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t driverTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
 // startCall makes ctx the context of the current call. See checkout.callContext.
-func (co *checkout) startCall(ctx context.Context) { co.call = func() context.Context { return ctx } }
+func (co *checkout) startCall(ctx context.Context) {
+	co.callContext = func() context.Context { return ctx }
+}
 
-// current returns the context of the current call in an explicit transaction, or fallback outside of one.
-func (co *checkout) current(fallback context.Context) context.Context {
-	if co.call == nil {
+// contextOr returns the context of the current call in an explicit transaction, or fallback outside of one.
+func (co *checkout) contextOr(fallback context.Context) context.Context {
+	if co.callContext == nil {
 		return fallback
 	}
-	return co.call()
+	return co.callContext()
 }
 
 // Pipeline returns a pipeline on the physical connection, or nil if the checkout has no connection.
@@ -154,7 +156,7 @@ func (p nativePipeline) Queries(ctx context.Context, begin bool, queries []diale
 }
 
 func (p nativePipeline) End(ctx context.Context, statement string) error {
-	ctx = p.checkout.current(ctx)
+	ctx = p.checkout.contextOr(ctx)
 	err := p.Pgx.End(ctx, statement)
 	if err != nil && p.PgConn().TxStatus() != txStatusIdle {
 		// The transaction is still open. Close the connection, or a later statement could commit changes that have no

@@ -29,8 +29,8 @@ import (
 // "lent" to the application between the calls of this package. A tap on the socket records any traffic during that
 // time.
 
-// beginWait is the timeout for the deferred BEGIN that Tx.Conn may have to send. Tx.Conn takes no context.
-const beginWait = 30 * time.Second
+// beginTimeout is the timeout for the deferred BEGIN that Tx.Conn may have to send. Tx.Conn takes no context.
+const beginTimeout = 30 * time.Second
 
 var errBypassed = sqlparse.Refuse("a statement on the connection of Tx.Conn, which a global rollback would not undo",
 	"use the methods of the pgx.Tx")
@@ -51,7 +51,7 @@ func (t *tx) Conn() *pgx.Conn {
 	}
 	c.reclaim()
 	defer c.lend()
-	ctx, cancel := context.WithTimeout(context.Background(), beginWait)
+	ctx, cancel := context.WithTimeout(context.Background(), beginTimeout)
 	defer cancel()
 	c.checkout.pinned = true
 	if t.inner.Expose(ctx) != nil {
@@ -68,7 +68,7 @@ func (c *Conn) lend() {
 	}
 	xid, _ := c.checkout.exec.BoundXID()
 	pg := c.checkout.conn.PgConn()
-	c.tap.global.Store(xid != "")
+	c.tap.inGlobalTx.Store(xid != "")
 	// While results are being read, the connection is busy, so the application cannot use it directly.
 	c.tap.lent.Store(!pg.IsBusy() && !pg.IsClosed())
 }
@@ -105,15 +105,15 @@ type tap struct {
 	w io.Writer
 	// lent is set while the application may use the connection directly. used is set if there was traffic during that
 	// time. inGlobalTx is set if the connection is in a global transaction.
-	lent, used, global atomic.Bool
+	lent, used, inGlobalTx atomic.Bool
 }
 
 // taps maps a weak pointer to each frontend to the frontend's tap. The tap cannot be stored in the connection, because
 // pgx builds the frontend before it passes the connection to any hook.
 var taps sync.Map
 
-// tapped wraps build, so that each new frontend reads and writes through a tap.
-func tapped(build pgconn.BuildFrontendFunc) pgconn.BuildFrontendFunc {
+// withTap wraps build, so that each new frontend reads and writes through a tap.
+func withTap(build pgconn.BuildFrontendFunc) pgconn.BuildFrontendFunc {
 	return func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		t := &tap{r: r, w: w}
 		frontend := build(t, t)
@@ -138,7 +138,7 @@ func (t *tap) Read(p []byte) (int, error) {
 func (t *tap) Write(p []byte) (int, error) {
 	if t.lent.Load() {
 		t.used.Store(true)
-		if t.global.Load() && endsTransaction(p) {
+		if t.inGlobalTx.Load() && endsTransaction(p) {
 			return 0, errBypassed
 		}
 	}

@@ -52,7 +52,7 @@ func Open(ctx context.Context, c rm.Coordinator, cfg datasource.Config) (*Pool, 
 // AT opens some connections outside of the pool for its own work. They use the ConnConfig, BeforeConnect and
 // AfterConnect of config.
 func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config, config *pgxpool.Config) (*Pool, error) {
-	if err := check(cfg, config); err != nil {
+	if err := validateConfig(cfg, config); err != nil {
 		return nil, fmt.Errorf("qiaopgx: %w", err)
 	}
 	config = config.Copy()
@@ -60,11 +60,11 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 		config.MaxConns = int32(min(cfg.MaxConns, math.MaxInt32))
 	}
 	if cfg.DSN == "" && !cfg.SeataGo {
-		cfg.DSN = address(config.ConnConfig)
+		cfg.DSN = defaultResourceDSN(config.ConnConfig)
 	}
 	cfg.Dialect = datasource.PostgreSQL
 	cfg.MaxConns = 0
-	config.ConnConfig.BuildFrontend = tapped(config.ConnConfig.BuildFrontend)
+	config.ConnConfig.BuildFrontend = withTap(config.ConnConfig.BuildFrontend)
 	inner, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 	if err != nil {
 		return nil, fmt.Errorf("qiaopgx: %w", err)
@@ -88,7 +88,7 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 }
 
 // validateConfig returns an error for settings that the pool does not support.
-func check(cfg datasource.Config, config *pgxpool.Config) error {
+func validateConfig(cfg datasource.Config, config *pgxpool.Config) error {
 	driverDialect, _ := datasource.DialectOf(cfg.Driver)
 	otherDriver := cfg.Driver != "" && driverDialect != datasource.PostgreSQL
 	otherDialect := cfg.Dialect != 0 && cfg.Dialect != datasource.PostgreSQL
@@ -106,9 +106,9 @@ func check(cfg datasource.Config, config *pgxpool.Config) error {
 	return nil
 }
 
-// address builds the DSN from which the default ResourceID is derived. It does not use c.ConnString, which would miss
+// defaultResourceDSN builds the DSN from which the default ResourceID is derived. It does not use c.ConnString, which would miss
 // fields that were set after parsing.
-func address(c *pgx.ConnConfig) string {
+func defaultResourceDSN(c *pgx.ConnConfig) string {
 	hosts := c.Host
 	ports := fmt.Sprint(c.Port)
 	for _, other := range c.Fallbacks {

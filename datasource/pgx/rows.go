@@ -39,16 +39,16 @@ func (r *connRows) Scan(dest ...any) error {
 		// Pass the wrapper to the RowScanner, so that it cannot reach the underlying connection either.
 		dest = []any{scanFunc(func() error { return scanner.ScanRow(r) })}
 	}
-	return r.closeOn(r.Rows.Scan(dest...))
+	return r.closeOnError(r.Rows.Scan(dest...))
 }
 
 func (r *connRows) Values() ([]any, error) {
 	values, err := r.Rows.Values()
-	return values, r.closeOn(err)
+	return values, r.closeOnError(err)
 }
 
 // closeOnError closes the rows if err is not nil. It returns err.
-func (r *connRows) closeOn(err error) error {
+func (r *connRows) closeOnError(err error) error {
 	if err != nil {
 		r.Close()
 	}
@@ -81,12 +81,12 @@ func failedRows(err error) (pgx.Rows, error) { return &bufferedRows{err: err, cl
 
 // firstRow turns the results of Query into the result of QueryRow. It can ignore the error, because the rows report it
 // too.
-func firstRow(rows pgx.Rows, _ error) pgx.Row { return row{rows} }
+func firstRow(rows pgx.Rows, _ error) pgx.Row { return singleRow{rows} }
 
 // singleRow implements pgx.Row. It scans the first of the rows, and then closes them.
-type row struct{ rows pgx.Rows }
+type singleRow struct{ rows pgx.Rows }
 
-func (r row) Scan(dest ...any) error {
+func (r singleRow) Scan(dest ...any) error {
 	defer r.rows.Close()
 	for _, d := range dest {
 		if _, borrows := d.(*pgtype.DriverBytes); borrows {

@@ -34,12 +34,12 @@ func (c *Conn) Begin(ctx context.Context) (pgx.Tx, error) { return c.BeginTx(ctx
 func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	c.reclaim()
 	defer c.lend()
-	custom := options.BeginQuery != "" || options.CommitQuery != ""
+	hasCustomSQL := options.BeginQuery != "" || options.CommitQuery != ""
 	if c.checkout.conn == nil {
 		return nil, errReleased
 	}
 	if c.checkout.pool.source.Protects(ctx) {
-		if custom {
+		if hasCustomSQL {
 			return nil, sqlparse.Refuse("a transaction with a BeginQuery or CommitQuery", "use the other fields of pgx.TxOptions")
 		}
 		if err := c.checkIdle(); err != nil {
@@ -55,7 +55,7 @@ func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	if err != nil {
 		return t, err
 	}
-	if custom {
+	if hasCustomSQL {
 		// A custom BEGIN counts as a statement, so the transaction cannot join a global transaction later.
 		_, err = c.checkout.exec.Enter(ctx, options.BeginQuery)
 	}
@@ -70,7 +70,7 @@ func (c *Conn) begin(ctx context.Context, o exec.TxOptions) (pgx.Tx, error) {
 	c.checkout.startCall(ctx)
 	inner, err := c.checkout.exec.Begin(context.WithoutCancel(ctx), o)
 	if err != nil {
-		c.checkout.call = nil
+		c.checkout.callContext = nil
 		return nil, err
 	}
 	c.tx = &tx{conn: c, inner: inner, allowsLocal: ctx.Value(xid.ContextKey) != nil}
@@ -125,7 +125,7 @@ func (t *tx) Rollback(ctx context.Context) error {
 
 // end commits or rolls back. For a nested transaction, it runs savepointCommand followed by the savepoint's name. For
 // the outermost transaction, it calls endOutermost.
-func (t *tx) end(ctx context.Context, nested string, outermost func() error) (err error) {
+func (t *tx) end(ctx context.Context, savepointCommand string, endOutermost func() error) (err error) {
 	if t.closed() {
 		return pgx.ErrTxClosed
 	}
@@ -133,17 +133,17 @@ func (t *tx) end(ctx context.Context, nested string, outermost func() error) (er
 	c.reclaim()
 	t.ended = true
 	if t.savepoint != "" {
-		_, err = c.Exec(ctx, nested+t.savepoint)
+		_, err = c.Exec(ctx, savepointCommand+t.savepoint)
 		return err
 	}
 	defer func() {
 		c.tx = nil
-		c.checkout.call = nil
+		c.checkout.callContext = nil
 		c.finish()
 	}()
 	c.checkout.startCall(ctx)
 	c.checkout.pinned = true
-	return outermost()
+	return endOutermost()
 }
 
 func (t *tx) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
@@ -212,7 +212,7 @@ func (t *tx) LargeObjects() (objects pgx.LargeObjects) {
 type largeObjectTx struct{ *tx }
 
 func (t largeObjectTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	if bound, _ := t.conn.checkout.exec.BoundXID(); bound != "" || wrap.XID(ctx) != "" {
+	if boundXID, _ := t.conn.checkout.exec.BoundXID(); boundXID != "" || wrap.XID(ctx) != "" {
 		return firstRow(failedRows(sqlparse.Refuse("large objects, which a global rollback would not restore", "use a bytea column")))
 	}
 	return t.tx.QueryRow(sqlctx.WithGlobalLocks(ctx, false), sql, args...)

@@ -8,13 +8,13 @@ import (
 // is nil, it returns the foreign keys that change other rows when the row is deleted.
 func (t *Table) Cascades(updated []string) (keys []Reference) {
 	for _, k := range t.References {
-		var acts bool
+		var changesRows bool
 		if updated == nil {
-			acts = k.OnDelete != NoAction
+			changesRows = k.OnDelete != NoAction
 		} else {
-			acts = k.OnUpdate != NoAction && t.updateMayChange(updated, k.To)
+			changesRows = k.OnUpdate != NoAction && t.updateMayChange(updated, k.To)
 		}
-		if acts {
+		if changesRows {
 			keys = append(keys, k)
 		}
 	}

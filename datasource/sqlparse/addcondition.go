@@ -17,12 +17,12 @@ func AddCondition(d schema.Dialect, mode Mode, query, condition string) (_ strin
 	if err != nil {
 		return "", 0, err
 	}
-	from := src.from()
+	from := src.indexOfFrom()
 	if from < 0 {
 		return "", 0, errors.New("the query has no FROM clause")
 	}
-	found, end := src.sections(from)
-	where := found[sectionWhere]
+	clauses, end := src.findClauses(from)
+	where := clauses[sectionWhere]
 	end = max(end, where.to)
 	for _, t := range src.tokens[:end] {
 		if t.kind == tokenParam {

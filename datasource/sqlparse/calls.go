@@ -11,9 +11,9 @@ import (
 // Call names a function that a statement calls, with its schema if that is given.
 type Call struct{ Schema, Name string }
 
-// notCalled is the set of words that can precede a parenthesis without being a user-defined function: keywords, and the
+// keywordsAndBuiltins is the set of words that can precede a parenthesis without being a user-defined function: keywords, and the
 // most common built-in functions.
-var notCalled = func() map[string]bool {
+var keywordsAndBuiltins = func() map[string]bool {
 	all := map[string]bool{}
 	for word := range strings.FieldsSeq(`all and any as by check conflict distinct else except exists filter from group having if in
 		intersect into join key limit not on or order over partition returning row select set some table then union unique update using
@@ -28,18 +28,18 @@ var notCalled = func() map[string]bool {
 
 // IsFrequent reports whether name, which must be in lower case, is one of the most common built-in functions or a
 // keyword that can precede a parenthesis.
-func IsFrequent(name string) bool { return notCalled[name] }
+func IsFrequent(name string) bool { return keywordsAndBuiltins[name] }
 
-// calls lists the functions that the statement calls, except for the words in notCalled. A table name or alias that is
+// calls lists the functions that the statement calls, except for the words in keywordsAndBuiltins. A table name or alias that is
 // followed by a column list, as in INSERT INTO t (a, b), does not count as a call.
-func (s *source) calls() (all []Call) {
+func (s *source) calls() (calls []Call) {
 	for i := range s.tokens {
 		name, ok := s.name(i)
 		if !ok || !s.punct(i+1, '(') {
 			continue
 		}
 		isQualified := s.punct(i-1, '.')
-		if !isQualified && s.tokens[i].kind == tokenWord && notCalled[strings.ToLower(name)] {
+		if !isQualified && s.tokens[i].kind == tokenWord && keywordsAndBuiltins[strings.ToLower(name)] {
 			continue
 		}
 		call := Call{Name: name}
@@ -47,10 +47,10 @@ func (s *source) calls() (all []Call) {
 			call.Schema, _ = s.name(i - 2)
 		}
 		if !s.listsColumns(i) {
-			all = append(all, call)
+			calls = append(calls, call)
 		}
 	}
-	return all
+	return calls
 }
 
 // listsColumns reports whether the parenthesis after the name at token i starts a column list. That is the case if the
@@ -136,16 +136,16 @@ func ProceduralOf(body string) Procedural {
 }
 
 // quotedQuery matches the start of a query inside an ordinary or dollar-quoted string literal.
-var selectWord = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
+var quotedQuery = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
 
 // writesAt reports whether token i of a function's body may begin a statement that changes rows.
 func (s *source) writesAt(i int) bool {
 	switch {
-	case s.punct(i-1, '.'), s.word(i-1, "FOR") && !s.endsSettings(i-1), s.word(i-2, "NO", "KEY"):
+	case s.punct(i-1, '.'), s.word(i-1, "FOR") && !s.isForOfSetStatement(i-1), s.word(i-2, "NO", "KEY"):
 		// a qualified name, or the UPDATE of a locking clause
 		return false
 	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
-		return s.quotesWrite(i)
+		return s.dynamicSQLMayWrite(i)
 	case s.procedural && s.word(i, "COPY"):
 		return s.isCopyFrom(i)
 	case s.punct(i+1, '('): // REPLACE(…) is a string function, but MySQL's UPDATE (a JOIN b) is a write.
@@ -168,8 +168,8 @@ func (s *source) isCopyFrom(i int) bool {
 	return w.accept("FROM")
 }
 
-// endsSettings reports whether token i is the FOR in MariaDB's "SET STATEMENT … FOR statement".
-func (s *source) endsSettings(i int) bool {
+// isForOfSetStatement reports whether token i is the FOR in MariaDB's "SET STATEMENT … FOR statement".
+func (s *source) isForOfSetStatement(i int) bool {
 	for i--; i >= 0 && !s.punct(i, ';') && !s.word(i, "FOR"); i-- {
 		if s.word(i, "SET", "STATEMENT") && !s.punct(i+2, '=') { // but not an assignment to a column named "statement"
 			return true
@@ -178,18 +178,18 @@ func (s *source) endsSettings(i int) bool {
 	return false
 }
 
-// quotesWrite reports whether the dynamic code that the DO or EXECUTE (…) at token i runs may change rows. It searches
+// dynamicSQLMayWrite reports whether the dynamic code that the DO or EXECUTE (…) at token i runs may change rows. It searches
 // all string literals of the body for writeWords. If no literal holds a query either, EXECUTE gets its statement from
 // elsewhere, and is assumed to write.
-func (s *source) quotesWrite(i int) bool {
-	known := s.word(i, "DO")
+func (s *source) dynamicSQLMayWrite(i int) bool {
+	codeIsVisible := s.word(i, "DO")
 	for j, t := range s.tokens {
 		if t.kind == tokenString {
 			if anyWriteWord.MatchString(s.text(j)) {
 				return true
 			}
-			known = known || selectWord.MatchString(s.text(j))
+			codeIsVisible = codeIsVisible || quotedQuery.MatchString(s.text(j))
 		}
 	}
-	return !known
+	return !codeIsVisible
 }

@@ -28,8 +28,8 @@ func (p span) empty() bool { return p.from >= p.to }
 // findClauses finds the top-level clauses at or after token from. A clause's span excludes its keywords, except for the
 // locking clause, which is kept whole. firstClause is the index at which the first clause begins, or the number of
 // tokens if there is no clause.
-func (s *source) sections(from int) (found [sectionCount]span, head int) {
-	head = len(s.tokens)
+func (s *source) findClauses(from int) (clauses [sectionCount]span, firstClause int) {
+	firstClause = len(s.tokens)
 	current := sectionCount // no clause has begun yet
 	for i := from; i < len(s.tokens); i++ {
 		which, width := s.sectionAt(i)
@@ -37,18 +37,18 @@ func (s *source) sections(from int) (found [sectionCount]span, head int) {
 			continue
 		}
 		if current == sectionCount {
-			head = i
+			firstClause = i
 		} else {
-			found[current].to = i
+			clauses[current].to = i
 		}
 		current = which
-		found[which] = span{i + width, len(s.tokens)}
+		clauses[which] = span{i + width, len(s.tokens)}
 		if which == sectionLock {
-			found[which].from = i
+			clauses[which].from = i
 		}
 		i += width - 1
 	}
-	return found, head
+	return clauses, firstClause
 }
 
 // sectionAt returns the kind of clause that begins at token i, and the number of its keywords. That number is 0 if no
@@ -60,7 +60,7 @@ func (s *source) sectionAt(i int) (section, int) {
 	if s.punct(i-1, '.') || s.word(i-1, "AS") || s.word(i-1, "FOR") {
 		return 0, 0 // A column may be named like a keyword, and USE INDEX FOR ORDER BY does not begin a clause.
 	}
-	for _, o := range s.clauses[strings.ToUpper(s.text(i))] {
+	for _, o := range s.clauseStarts[strings.ToUpper(s.text(i))] {
 		if s.word(i+1, o.words...) {
 			return o.section, 1 + len(o.words)
 		}
@@ -78,18 +78,18 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 	}
 	var e Expr
 	var b strings.Builder
-	done := s.tokens[p.from].start // the text before this offset has been handled
+	copiedTo := s.tokens[p.from].start // the text before this offset has been handled
 	for i := p.from; i < p.to; i++ {
 		t := s.tokens[i]
 		if text := added[i]; text != "" {
-			b.WriteString(s.sql[done:t.start] + text)
-			done = t.start
+			b.WriteString(s.sql[copiedTo:t.start] + text)
+			copiedTo = t.start
 		}
 		if t.kind != tokenParam {
 			continue
 		}
-		b.WriteString(s.sql[done:t.start])
-		done = t.end
+		b.WriteString(s.sql[copiedTo:t.start])
+		copiedTo = t.end
 		if !s.numberedPlaceholders {
 			b.WriteByte('?')
 			e.Params = append(e.Params, t.param)
@@ -101,16 +101,16 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 			e.Params = append(e.Params, t.param)
 		}
 	}
-	b.WriteString(s.sql[done:s.tokens[p.to-1].end])
+	b.WriteString(s.sql[copiedTo:s.tokens[p.to-1].end])
 	e.SQL = b.String()
 	return e
 }
 
-// expressions fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
-func (s *source) expressions(st *Statement) {
+// fillValueExprs fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
+func (s *source) fillValueExprs(st *Statement) {
 	s.eachValue(st, func(row, column int, p span) {
 		if v := &st.Rows[row][column]; v.Kind == ValueExpr {
-			v.Expr = s.asChanged(p)
+			v.Expr = s.withLockingSubqueries(p)
 			v.From = s.tokens[p.from].start
 			v.To = s.tokens[p.to-1].end
 			st.Text = s.sql
@@ -127,7 +127,7 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 	}
 	// depth is the depth of the values: 1 inside the rows of VALUES, and 0 in MySQL's INSERT … SET column = value, ….
 	depth := 1
-	if set := s.outerWord(0, "SET"); set >= 0 && set < i {
+	if set := s.indexOfTopLevelWord(0, "SET"); set >= 0 && set < i {
 		i = set
 		depth = 0
 	}
@@ -170,7 +170,7 @@ func (s *source) endsValue(i int) bool {
 	return s.punct(i, ',') || s.word(i, "ON", "DUPLICATE") || s.word(i, "AS") || s.word(i, "RETURNING")
 }
 
-// openFirstQuery and closeFirstQuery are the parentheses that asChanged puts around the first query of a UNION.
+// openFirstQuery and closeFirstQuery are the parentheses that withLockingSubqueries puts around the first query of a UNION.
 //
 // In a UNION, MySQL 8 and MariaDB accept a locking clause only inside parentheses. MySQL 5.7 accepts it without them,
 // but rejects a subquery that begins with a parenthesis. So these parentheses are inside version comments, which 5.7
@@ -180,69 +180,69 @@ const (
 	closeFirstQuery = " /*!80000 ) */ /*M! ) */ "
 )
 
-// level holds the state of asChanged for one open parenthesis.
-type level struct {
+// nestingLevel holds the state of withLockingSubqueries for one open parenthesis.
+type nestingLevel struct {
 	// needsLock is set if the current query in the parenthesis still needs a locking clause.
-	unlocked bool
+	needsLock bool
 	// afterSetOperator is set after UNION, EXCEPT or INTERSECT. The current query is then the last operand so far.
-	united bool
+	afterSetOperator bool
 	// first is the index of the first token inside the parenthesis.
 	first int
 }
 
-// end returns the text to append to the current query: the locking clause if it needs one, and the closing parenthesis
+// suffix returns the text to append to the current query: the locking clause if it needs one, and the closing parenthesis
 // if it is a later operand of a UNION.
-func (l level) end() string {
+func (l nestingLevel) suffix() string {
 	switch {
-	case !l.unlocked:
+	case !l.needsLock:
 		return ""
-	case l.united:
+	case l.afterSetOperator:
 		return " LOCK IN SHARE MODE) "
 	}
 	return " LOCK IN SHARE MODE"
 }
 
-// asChanged returns the SQL of a span, rewritten so that its subqueries see the same rows in a SELECT as they would in
+// withLockingSubqueries returns the SQL of a span, rewritten so that its subqueries see the same rows in a SELECT as they would in
 // a write.
 //
 // On MySQL, the subqueries of a write read the current rows and lock them. In a SELECT … FOR UPDATE, such as AT's image
-// query, they would read the transaction's snapshot instead. So asChanged adds LOCK IN SHARE MODE to each subquery that
+// query, they would read the transaction's snapshot instead. So withLockingSubqueries adds LOCK IN SHARE MODE to each subquery that
 // has no locking clause. For other databases, it is the same as expr.
-func (s *source) asChanged(p span) Expr {
-	if !s.snapshots {
+func (s *source) withLockingSubqueries(p span) Expr {
+	if !s.subqueriesReadSnapshot {
 		return s.expr(p)
 	}
 	added := map[int]string{}
-	levels := []level{{}} // one level for the span itself, and one for each open parenthesis
+	levels := []nestingLevel{{}} // one level for the span itself, and one for each open parenthesis
 	for i := p.from; i < p.to; i++ {
-		last := &levels[len(levels)-1]
+		current := &levels[len(levels)-1]
 		switch {
 		case s.punct(i, '('):
-			levels = append(levels, level{unlocked: s.word(i+1, "SELECT"), first: i + 1})
+			levels = append(levels, nestingLevel{needsLock: s.word(i+1, "SELECT"), first: i + 1})
 		case s.punct(i, ')') && len(levels) > 1:
-			added[i] = last.end()
+			added[i] = current.suffix()
 			levels = levels[:len(levels)-1]
 		case len(levels) == 1: // The token is not inside a subquery.
 		case s.word(i, "LOCK", "IN"), s.word(i, "FOR", "UPDATE"), s.word(i, "FOR", "SHARE"):
-			last.unlocked = false
+			current.needsLock = false
 		case s.word(i, "UNION"), s.word(i, "EXCEPT"), s.word(i, "INTERSECT"):
-			added[i] = last.end()
-			if last.unlocked && !last.united {
-				added[last.first] = openFirstQuery + added[last.first]
+			added[i] = current.suffix()
+			if current.needsLock && !current.afterSetOperator {
+				added[current.first] = openFirstQuery + added[current.first]
 				added[i] += closeFirstQuery
 			}
 			next := i + 1
 			if s.word(next, "ALL") || s.word(next, "DISTINCT") {
 				next++
 			}
-			last.united = true
-			last.unlocked = s.word(next, "SELECT")
-			if last.unlocked {
+			current.afterSetOperator = true
+			current.needsLock = s.word(next, "SELECT")
+			if current.needsLock {
 				added[next] = "("
 			}
-		case last.united && (s.word(i, "ORDER", "BY") || s.word(i, "LIMIT")): // these clauses apply to the whole UNION
-			added[i] = last.end()
-			last.unlocked = false
+		case current.afterSetOperator && (s.word(i, "ORDER", "BY") || s.word(i, "LIMIT")): // these clauses apply to the whole UNION
+			added[i] = current.suffix()
+			current.needsLock = false
 		}
 	}
 	return s.exprWith(p, added)
@@ -254,59 +254,59 @@ func (s *source) asChanged(p span) Expr {
 // A separate image query could find different rows if repeatable is false, or if there is a LIMIT, under which rows can
 // tie. In those cases the statement is also split, into Head and Tail for a SELECT, and into Before and After for a
 // write.
-func (s *source) rows(st *Statement, found [sectionCount]span, again bool) {
-	st.Where = s.asChanged(found[sectionWhere])
-	limited := !found[sectionLimit].empty()
+func (s *source) fillRowClauses(st *Statement, clauses [sectionCount]span, repeatable bool) {
+	st.Where = s.withLockingSubqueries(clauses[sectionWhere])
+	limited := !clauses[sectionLimit].empty()
 	if limited || st.Kind != SelectForUpdate {
 		// The ORDER BY of a SELECT may name result columns, which an image query lacks.
-		st.OrderBy = s.expr(found[sectionOrder])
+		st.OrderBy = s.expr(clauses[sectionOrder])
 	}
-	st.Limit = s.expr(found[sectionLimit])
-	if again && !limited {
+	st.Limit = s.expr(clauses[sectionLimit])
+	if repeatable && !limited {
 		return
 	}
 	if st.Kind == SelectForUpdate {
-		s.widen(st, found)
+		s.splitBeforeFrom(st, clauses)
 		return
 	}
 	end := len(s.tokens)
 	after := span{}
-	if returning := found[sectionReturning]; returning.from > 0 {
+	if returning := clauses[sectionReturning]; returning.from > 0 {
 		end = returning.from - 1
 		after = span{returning.from - 1, returning.to}
 	}
 	for _, which := range []section{sectionWhere, sectionOrder, sectionLimit} {
-		if clause := found[which]; !clause.empty() {
-			end = min(end, clause.from-s.keywords(which))
+		if clause := clauses[which]; !clause.empty() {
+			end = min(end, clause.from-s.keywordCount(which))
 		}
 	}
 	st.Before = s.expr(span{0, end})
 	st.After = s.expr(after)
 }
 
-// keywords returns the number of keywords that begin a WHERE, ORDER BY or LIMIT clause.
-func (s *source) keywords(which section) int {
+// keywordCount returns the number of keywords that begin a WHERE, ORDER BY or LIMIT clause.
+func (s *source) keywordCount(which section) int {
 	if which == sectionOrder {
 		return 2
 	}
 	return 1
 }
 
-// widen splits a SELECT into Head and Tail just before FROM, so that result columns can be added there.
-func (s *source) widen(st *Statement, found [sectionCount]span) {
+// splitBeforeFrom splits a SELECT into Head and Tail just before FROM, so that result columns can be added there.
+func (s *source) splitBeforeFrom(st *Statement, clauses [sectionCount]span) {
 	end := len(s.tokens)
-	if lock := found[sectionLock]; s.lockless && !lock.empty() {
+	if lock := clauses[sectionLock]; s.lacksForUpdate && !lock.empty() {
 		end = lock.from
 	}
-	if from := s.from(); from > 0 {
+	if from := s.indexOfFrom(); from > 0 {
 		st.Head = s.textOf(0, from) + ", "
 		st.Tail = " " + s.textOf(from, end)
 		st.Returns = true
 	}
 }
 
-// from returns the index of the top-level FROM, or -1 if there is none.
-func (s *source) from() int {
+// indexOfFrom returns the index of the top-level FROM, or -1 if there is none.
+func (s *source) indexOfFrom() int {
 	for i := range s.tokens {
 		if !s.isTopLevelWord(i, "FROM") {
 			continue
@@ -319,10 +319,10 @@ func (s *source) from() int {
 	return -1
 }
 
-// returning sets st.Returns if the statement has a RETURNING clause. For an INSERT, and for any write on PostgreSQL, it
+// recordReturning sets st.Returns if the statement has a RETURNING clause. For an INSERT, and for any write on PostgreSQL, it
 // also sets st.Head, so that result columns can be appended.
-func (s *source) returning(st *Statement, found [sectionCount]span) {
-	if found[sectionReturning].empty() {
+func (s *source) recordReturning(st *Statement, clauses [sectionCount]span) {
+	if clauses[sectionReturning].empty() {
 		return
 	}
 	st.Returns = true

@@ -23,8 +23,8 @@ type assignment struct {
 	// buildsOn has an entry for each operand that has the same name as the assigned column. The entry is the operand's
 	// qualifier, or "" if it has none. For n = t.n + 1, it is ["t"].
 	buildsOn []string
-	// optional is the first argument if the expression is COALESCE(value, column).
-	optional Value
+	// coalesceArgument is the first argument if the expression is COALESCE(value, column).
+	coalesceArgument Value
 }
 
 // MayRead reports whether the statement may use a column in any way. qualifier is the name or alias by which the
@@ -43,7 +43,7 @@ func (u *columnUse) Returns(qualifier, column string) bool {
 // is NULL.
 func (u *columnUse) KeptColumns(isNull func(Value) bool) (kept []string) {
 	for i, a := range u.assignments {
-		if a.optional.Kind == 0 || !isNull(a.optional) {
+		if a.coalesceArgument.Kind == 0 || !isNull(a.coalesceArgument) {
 			continue
 		}
 		sameColumn := func(other assignment) bool { return other.column == a.column }
@@ -78,7 +78,7 @@ func (s *source) lowerName(i int) string {
 }
 
 // findColumnUse computes the columnUse of the statement. blocks lists its SELECTs that read tables.
-func (s *source) findColumnUse(blocks []block) columnUse {
+func (s *source) findColumnUse(blocks []selectBlock) columnUse {
 	u := columnUse{names: map[string]bool{}, selected: map[string]bool{}, wholeRows: map[string]bool{}}
 	for i := range s.tokens {
 		isSetOfUpdate := s.word(i, "SET") && u.names["update"] && !s.word(i-1, "CHARACTER")
@@ -88,19 +88,19 @@ func (s *source) findColumnUse(blocks []block) columnUse {
 		u.names[s.lowerName(i)] = true
 	}
 	for _, b := range blocks {
-		for i := b.whole.from; i < b.matching.from; i++ { // the select list
+		for i := b.whole.from; i < b.fromAndWhere.from; i++ { // the select list
 			name := s.lowerName(i)
 			switch {
 			case s.punct(i, '*') && s.punct(i-1, '.'):
 				u.wholeRows[s.lowerName(i-2)] = true
-			case s.punct(i, '*') && (s.punct(i+1, ',') || i+1 == b.matching.from):
+			case s.punct(i, '*') && (s.punct(i+1, ',') || i+1 == b.fromAndWhere.from):
 				u.wholeRows[""] = true
 			case name != "" && !s.punct(i+1, '.'):
 				u.selected[name] = true
 				u.wholeRows[name] = true // it may be a table, as in row_to_json(account)
 			}
 		}
-		for i := b.matching.from; i < b.matching.to; i++ {
+		for i := b.fromAndWhere.from; i < b.fromAndWhere.to; i++ {
 			name := s.lowerName(i)
 			if name != "" && s.punct(i-1, '(') && s.punct(i+1, ')') {
 				// Likewise, a function's argument in FROM may be a table.
@@ -113,17 +113,17 @@ func (s *source) findColumnUse(blocks []block) columnUse {
 
 // assignmentsAfter parses the list of assignments that follows the token at index keyword.
 func (s *source) assignmentsAfter(keyword int) (all []assignment) {
-	list := span{keyword + 1, s.rest(keyword).to}
+	list := span{keyword + 1, s.restOfGroup(keyword).to}
 	// End the list at the next clause. A WHEN inside a CASE expression does not begin a clause.
-	cases := 0
+	openCases := 0
 	for i := list.from; i < list.to; i++ {
 		switch {
 		case s.tokens[i].depth != s.tokens[keyword].depth:
-		case s.anyWord(i, " CASE "):
-			cases++
-		case s.anyWord(i, " END ") && cases > 0:
-			cases--
-		case cases == 0 && s.anyWord(i, " FROM WHERE WHEN RETURNING ORDER LIMIT ON "):
+		case s.isKeywordIn(i, " CASE "):
+			openCases++
+		case s.isKeywordIn(i, " END ") && openCases > 0:
+			openCases--
+		case openCases == 0 && s.isKeywordIn(i, " FROM WHERE WHEN RETURNING ORDER LIMIT ON "):
 			list.to = i
 		}
 	}
@@ -141,19 +141,19 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 	if column == "" || value.from >= value.to {
 		return a
 	}
-	if w.anyWord(value.from, " NOW CURRENT_TIMESTAMP CLOCK_TIMESTAMP UTC_TIMESTAMP ") {
+	if w.isKeywordIn(value.from, " NOW CURRENT_TIMESTAMP CLOCK_TIMESTAMP UTC_TIMESTAMP ") {
 		a.buildsOn = []string{""} // a value from the clock counts as relative; see IsRelative
 	}
 	if list, ok := w.argumentsOf(value, "COALESCE"); ok {
 		args := w.splitAt(list, ',')
 		fallsBackToColumn := len(args) == 2 && args[1].to-args[1].from == 1 && w.lowerName(args[1].from) == column
 		if fallsBackToColumn {
-			a.optional = w.value(w.withoutCast(args[0]))
+			a.coalesceArgument = w.value(w.withoutCast(args[0]))
 		}
 	}
 	for i := value.from; i < value.to; i++ {
 		switch {
-		case w.isFixedCaseResult(i) && w.anyWord(value.from, " CASE "):
+		case w.isFixedCaseResult(i) && w.isKeywordIn(value.from, " CASE "):
 			// One branch of the CASE assigns a fixed value.
 			return assignment{column: column}
 		case w.lowerName(i) != column:
@@ -169,10 +169,10 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 // isFixedCaseResult reports whether token i is a THEN or ELSE whose result is a single literal or placeholder. A 0 does
 // not count, since it is usually a floor.
 func (s *source) isFixedCaseResult(i int) bool {
-	if !s.anyWord(i, " THEN ELSE ") || !s.isValue(i+1) {
+	if !s.isKeywordIn(i, " THEN ELSE ") || !s.isValue(i+1) {
 		return false
 	}
-	return s.text(i+1) != "0" && s.anyWord(i+2, " WHEN ELSE END ")
+	return s.text(i+1) != "0" && s.isKeywordIn(i+2, " WHEN ELSE END ")
 }
 
 // isBase reports whether the value of expression is derived from part. That is the case if part is the whole
@@ -189,9 +189,9 @@ func (s *source) isBase(part, expression span) bool {
 		return s.isBase(span{part.from, part.to + 3}, expression)
 	case function < expression.from:
 		return false
-	case s.punct(part.from-1, '(') && s.anyWord(function, " COALESCE IFNULL CAST "):
-		return s.isBase(span{function, s.rest(part.from).to + 1}, expression)
+	case s.punct(part.from-1, '(') && s.isKeywordIn(function, " COALESCE IFNULL CAST "):
+		return s.isBase(span{function, s.restOfGroup(part.from).to + 1}, expression)
 	}
 	isArgument := s.tokens[part.from].depth == s.tokens[expression.from].depth+1
-	return isArgument && s.anyWord(expression.from, " GREATEST LEAST CONCAT CONCAT_WS DATE_ADD DATE_SUB ARRAY_APPEND ARRAY_REMOVE ")
+	return isArgument && s.isKeywordIn(expression.from, " GREATEST LEAST CONCAT CONCAT_WS DATE_ADD DATE_SUB ARRAY_APPEND ARRAY_REMOVE ")
 }

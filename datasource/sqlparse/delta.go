@@ -15,26 +15,26 @@ type Delta struct {
 }
 
 // deltas returns the assignments of an UPDATE that have the form of a Delta. The SET clause ends before token setEnd.
-func (w *walker) deltas(head int) (all []Delta) {
+func (w *walker) deltas(setEnd int) (all []Delta) {
 	set := 0
-	for set < head && !w.isTopLevelWord(set, "SET") {
+	for set < setEnd && !w.isTopLevelWord(set, "SET") {
 		set++
 	}
-	for _, p := range w.splitAt(span{set + 1, head}, ',') {
+	for _, p := range w.splitAt(span{set + 1, setEnd}, ',') {
 		sides := w.splitAt(p, '=')
 		if len(sides) != 2 {
 			continue
 		}
-		column, named := w.columnName(sides[0])
+		column, isColumn := w.columnName(sides[0])
 		terms := w.terms(sides[1], false)
-		own := slices.IndexFunc(terms, func(t term) bool {
+		columnTerm := slices.IndexFunc(terms, func(t term) bool {
 			name, ok := w.columnName(w.withoutCoalesce(t.span))
 			return ok && !t.minus && strings.EqualFold(name, column)
 		})
-		if !named || len(terms) != 2 || own < 0 {
+		if !isColumn || len(terms) != 2 || columnTerm < 0 {
 			continue
 		}
-		other := terms[1-own]
+		other := terms[1-columnTerm]
 		if amount := w.value(w.withoutCast(other.span)); amount.Kind == ValueParam || amount.Kind == ValueLiteral {
 			all = append(all, Delta{Column: column, Minus: other.minus, Amount: amount})
 		}
@@ -57,7 +57,7 @@ func (w *walker) splitAt(p span, mark byte) (all []span) {
 // argumentsOf returns the argument list, if the whole span is a single call of the given function.
 func (w *walker) argumentsOf(p span, function string) (span, bool) {
 	list := span{p.from + 1, p.to}
-	inner := w.unwrapped(list)
+	inner := w.withoutParentheses(list)
 	return inner, w.word(p.from, function) && inner != list
 }
 
@@ -80,8 +80,8 @@ func (w *walker) withoutCast(p span) span {
 	}
 	// Only a size in parentheses may follow the type's name, as in numeric(9, 2).
 	size := span{parts[2].from + 1, p.to}
-	if size.empty() || w.unwrapped(size) != size {
-		return w.unwrapped(parts[0])
+	if size.empty() || w.withoutParentheses(size) != size {
+		return w.withoutParentheses(parts[0])
 	}
 	return p
 }
@@ -95,28 +95,28 @@ type term struct {
 // terms splits a sum into its operands. Any other expression is a single term. If minus is true, all signs are
 // inverted.
 func (w *walker) terms(p span, minus bool) (all []term) {
-	p = w.unwrapped(p)
+	p = w.withoutParentheses(p)
 	if !w.isArithmetic(p) {
 		return []term{{p, minus}}
 	}
 	from := p.from
-	sign := minus
+	subtracted := minus
 	for i := p.from + 1; i < p.to; i++ {
 		isPlusOrMinus := w.punct(i, '+') || w.punct(i, '-')
 		if !isPlusOrMinus || w.tokens[i].depth != w.tokens[p.from].depth || !w.endsOperand(i-1) {
 			continue
 		}
-		all = append(all, w.terms(span{from, i}, sign)...)
+		all = append(all, w.terms(span{from, i}, subtracted)...)
 		from = i + 1
-		sign = minus
+		subtracted = minus
 		if w.punct(i, '-') {
-			sign = !minus
+			subtracted = !minus
 		}
 	}
 	if from == p.from {
 		return []term{{p, minus}}
 	}
-	return append(all, w.terms(span{from, p.to}, sign)...)
+	return append(all, w.terms(span{from, p.to}, subtracted)...)
 }
 
 // endsOperand reports whether token i can be the last token of an operand. A + or - after it is then a binary operator,

@@ -8,7 +8,7 @@ import (
 )
 
 // scanDerived scans a query that AT has built from the clauses of a Statement. Unlike scan, it skips MySQL's executable
-// comments instead of refusing them, because asChanged may have added some.
+// comments instead of refusing them, because withLockingSubqueries may have added some.
 func scanDerived(d schema.Dialect, mode Mode, query string) (*source, error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {
@@ -16,8 +16,8 @@ func scanDerived(d schema.Dialect, mode Mode, query string) (*source, error) {
 	}
 	if rules.executableComments {
 		lenient := *rules
-		lenient.begins = maps.Clone(rules.begins)
-		lenient.begins['/'] = (*scanner).comment
+		lenient.scanByFirstByte = maps.Clone(rules.scanByFirstByte)
+		lenient.scanByFirstByte['/'] = (*scanner).comment
 		rules = &lenient
 	}
 	return scanAll(rules, query)
@@ -30,15 +30,15 @@ func WithoutLocks(d schema.Dialect, mode Mode, query string) (string, error) {
 		return "", err
 	}
 	var kept strings.Builder
-	done := 0
+	copiedTo := 0
 	for i := 0; i < len(s.tokens); i++ {
 		if _, end := s.lockAt(i); end > i {
-			kept.WriteString(query[done:s.tokens[i].start])
-			done = s.tokens[end-1].end
+			kept.WriteString(query[copiedTo:s.tokens[i].start])
+			copiedTo = s.tokens[end-1].end
 			i = end - 1
 		}
 	}
-	return kept.String() + query[done:], nil
+	return kept.String() + query[copiedTo:], nil
 }
 
 // WithLimit adds a LIMIT clause to a query that has none. limit is the whole clause, and must begin with a space. A
@@ -49,14 +49,14 @@ func WithLimit(d schema.Dialect, mode Mode, query, limit string) (string, error)
 		return "", err
 	}
 	whole := span{0, len(s.tokens)}
-	found, _ := s.sections(0)
+	clauses, _ := s.findClauses(0)
 	w := &walker{source: s}
-	inParentheses := w.unwrapped(whole) != whole
-	hasLimit := !found[sectionLimit].empty() || s.outerWord(0, "FETCH") >= 0
+	inParentheses := w.withoutParentheses(whole) != whole
+	hasLimit := !clauses[sectionLimit].empty() || s.indexOfTopLevelWord(0, "FETCH") >= 0
 	if whole.empty() || inParentheses || hasLimit {
 		return query, nil
 	}
-	if lock := found[sectionLock]; !lock.empty() {
+	if lock := clauses[sectionLock]; !lock.empty() {
 		whole.to = lock.from
 	}
 	at := s.tokens[whole.to-1].end

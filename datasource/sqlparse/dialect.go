@@ -12,10 +12,10 @@ import (
 type dialect struct {
 	schema.Dialect
 	mode Mode
-	// begins maps a byte, such as a quote, to the function that scans the token or comment which starts with that byte.
-	begins map[byte]func(*scanner) error
-	// clauses lists the keyword sequences that begin a clause, indexed by their first keyword.
-	clauses map[string][]opening
+	// scanByFirstByte maps a byte, such as a quote, to the function that scans the token or comment which starts with that byte.
+	scanByFirstByte map[byte]func(*scanner) error
+	// clauseStarts lists the keyword sequences that begin a clause, indexed by their first keyword.
+	clauseStarts map[string][]clauseStart
 	// statements maps the first word of a statement to the rule that parses it. It is nil for MySQL, whose statements
 	// package tidb parses.
 	statements map[string]rule
@@ -33,14 +33,14 @@ type dialect struct {
 	// typedArguments is set if a cast of a constant, such as $1::int, usually just declares its type, and can be
 	// ignored.
 	typedArguments bool
-	// snapshots is set if the subqueries of a locking SELECT read the transaction's snapshot, unless they have a
+	// subqueriesReadSnapshot is set if the subqueries of a locking SELECT read the transaction's snapshot, unless they have a
 	// locking clause too.
-	snapshots bool
+	subqueriesReadSnapshot bool
 	// wrapped is set in the copy of the dialect with which wrap parses a statement. A Wrapped statement needs no query
 	// for its rows beforehand, so fewer forms are refused.
 	wrapped bool
-	// lockless is set if the database does not know FOR UPDATE. The clause is then removed before the statement runs.
-	lockless bool
+	// lacksForUpdate is set if the database does not know FOR UPDATE. The clause is then removed before the statement runs.
+	lacksForUpdate bool
 	// procedural is set if the body of a function may use DO, EXECUTE (…) and COPY.
 	procedural bool
 	// updatesJoins is set if UPDATE may be followed by a join in parentheses.
@@ -49,8 +49,8 @@ type dialect struct {
 	userVariables bool
 	// executableComments is set if the server may run the text inside /*! … */.
 	executableComments bool
-	// inTable is set if IN may be followed by a table name.
-	inTable bool
+	// allowsInTable is set if IN may be followed by a table name.
+	allowsInTable bool
 	// pipesAreOr is set if || may mean OR.
 	pipesAreOr bool
 	// backslashEscapes is set if a backslash in an ordinary string escapes the next byte.
@@ -63,9 +63,9 @@ type dialect struct {
 // rule parses a statement. The walker is at the statement's first word.
 type rule func(*walker) error
 
-// opening describes one way to begin a clause. words are the keywords after the first one, such as BY for ORDER BY. An
+// clauseStart describes one way to begin a clause. words are the keywords after the first one, such as BY for ORDER BY. An
 // empty word matches any token.
-type opening struct {
+type clauseStart struct {
 	section
 	words []string
 }
@@ -82,8 +82,8 @@ func dialectOf(d schema.Dialect, mode Mode) (*dialect, error) {
 	return nil, fmt.Errorf("parse: unknown dialect %d", d)
 }
 
-// rules expands a map whose keys are space-separated lists of words into a map with one entry for each word.
-func rules(lists map[string]rule) map[string]rule {
+// rulesByWord expands a map whose keys are space-separated lists of words into a map with one entry for each word.
+func rulesByWord(lists map[string]rule) map[string]rule {
 	all := map[string]rule{}
 	for words, r := range lists {
 		for _, word := range strings.Fields(words) {
@@ -93,14 +93,14 @@ func rules(lists map[string]rule) map[string]rule {
 	return all
 }
 
-// local is the rule for statements that have no rows to protect. It accepts them with the kind Local.
-func local(w *walker) error {
+// acceptAsLocal is the rule for statements that have no rows to protect. It accepts them with the kind Local.
+func acceptAsLocal(w *walker) error {
 	w.st.Kind = Local
 	return nil
 }
 
-// refusing returns a rule that refuses the statement. "VERB" in reason is replaced by the statement's first word.
-func refusing(reason, remedy string) rule {
+// refusalRule returns a rule that refuses the statement. "VERB" in reason is replaced by the statement's first word.
+func refusalRule(reason, remedy string) rule {
 	return func(w *walker) error {
 		return Refuse(strings.ReplaceAll(reason, "VERB", strings.ToUpper(w.text(w.at))), remedy)
 	}
@@ -108,7 +108,7 @@ func refusing(reason, remedy string) rule {
 
 // temporaryTable returns a rule that accepts CREATE TEMPORARY TABLE, because such a table belongs to the session. The
 // rule passes any other statement to fallback.
-func temporaryTable(other rule) rule {
+func temporaryTable(fallback rule) rule {
 	return func(w *walker) error {
 		at := 1
 		if w.word(at, "LOCAL") {
@@ -117,14 +117,14 @@ func temporaryTable(other rule) rule {
 		for i, t := range w.tokens {
 			if t.depth == 0 && w.word(i, "AS") {
 				if w.word(i+1, "EXECUTE") { // the prepared statement may write
-					return other(w)
+					return fallback(w)
 				}
 				break
 			}
 		}
 		if (w.word(at, "TEMP", "TABLE") || w.word(at, "TEMPORARY", "TABLE")) && !w.writesInside() {
-			return local(w)
+			return acceptAsLocal(w)
 		}
-		return other(w)
+		return fallback(w)
 	}
 }

@@ -25,7 +25,7 @@ func (w *walker) readEqualities(condition span) {
 		return
 	}
 	for _, p := range w.conjuncts(condition) {
-		if inner := w.unwrapped(p); inner != p {
+		if inner := w.withoutParentheses(p); inner != p {
 			w.readEqualities(inner)
 		} else if e, ok := w.equality(p); ok {
 			w.st.Equalities = append(w.st.Equalities, e)
@@ -38,11 +38,11 @@ func (w *walker) readEqualities(condition span) {
 // setEqualities sets the Equalities and KeyLists of each table from the top-level WHERE clause. A condition on an
 // unqualified column is given to every table.
 func (s *source) setEqualities(tables ...*Statement) {
-	found, _ := s.sections(0)
+	clauses, _ := s.findClauses(0)
 	for _, t := range tables {
 		t.Equalities = nil
 		t.KeyLists = nil
-		(&walker{source: s, st: t}).readEqualities(found[sectionWhere])
+		(&walker{source: s, st: t}).readEqualities(clauses[sectionWhere])
 	}
 }
 
@@ -51,25 +51,25 @@ func (s *source) setEqualities(tables ...*Statement) {
 func (w *walker) conjuncts(p span) (all []span) {
 	depth := w.tokens[p.from].depth
 	from := p.from
-	cases := 0    // the number of CASE expressions that are open
-	betweens := 0 // the number of BETWEENs whose AND is still to come
+	openCases := 0    // the number of CASE expressions that are open
+	openBetweens := 0 // the number of BETWEENs whose AND is still to come
 	for i := p.from; i < p.to; i++ {
 		switch {
 		case w.tokens[i].depth != depth || w.punct(i-1, '.'):
 		case w.word(i, "CASE"):
-			cases++
-		case w.word(i, "END") && cases == 0:
+			openCases++
+		case w.word(i, "END") && openCases == 0:
 			return nil // A column is named "end", so an earlier END may not have closed its CASE either.
 		case w.word(i, "END"):
-			cases--
-		case cases > 0:
+			openCases--
+		case openCases > 0:
 		case w.word(i, "OR"), w.word(i, "XOR"), w.word(i, "SELECT"), w.punct(i, ':') && w.punct(i+1, '='),
 			w.pipesAreOr && w.punct(i, '|') && w.punct(i+1, '|'):
 			return nil
 		case w.word(i, "BETWEEN"):
-			betweens++
-		case w.word(i, "AND") && betweens > 0:
-			betweens--
+			openBetweens++
+		case w.word(i, "AND") && openBetweens > 0:
+			openBetweens--
 		case w.word(i, "AND"):
 			all = append(all, span{from, i})
 			from = i + 1
@@ -78,8 +78,8 @@ func (w *walker) conjuncts(p span) (all []span) {
 	return append(all, span{from, p.to})
 }
 
-// unwrapped returns a span without the parentheses that enclose all of it.
-func (w *walker) unwrapped(p span) span {
+// withoutParentheses returns a span without the parentheses that enclose all of it.
+func (w *walker) withoutParentheses(p span) span {
 	for p.to-p.from > 2 && w.punct(p.from, '(') && w.tokens[p.from].depth <= maxNesting {
 		for i := p.from + 1; i < p.to-1; i++ {
 			if w.tokens[i].depth == w.tokens[p.from].depth {
@@ -99,27 +99,27 @@ func (w *walker) equality(p span) (Equality, bool) {
 		switch {
 		case w.tokens[i].depth != w.tokens[p.from].depth:
 		case w.word(i, "IN"):
-			list := w.unwrapped(right)
-			e, ok := w.compared(left, list)
+			list := w.withoutParentheses(right)
+			e, ok := w.equalityOf(left, list)
 			return e, ok && list != right
 		case w.punct(i, '='):
-			if e, ok := w.compared(left, right); ok {
+			if e, ok := w.equalityOf(left, right); ok {
 				return e, true
 			}
-			return w.compared(right, left)
+			return w.equalityOf(right, left)
 		}
 	}
 	return Equality{}, false
 }
 
-// compared builds an Equality if column names a column of the statement's table, and list consists of constants.
-func (w *walker) compared(column, list span) (e Equality, ok bool) {
-	e.Column, ok = w.columnName(w.unwrapped(column))
+// equalityOf builds an Equality if column names a column of the statement's table, and list consists of constants.
+func (w *walker) equalityOf(column, list span) (e Equality, ok bool) {
+	e.Column, ok = w.columnName(w.withoutParentheses(column))
 	if !ok {
 		return e, false
 	}
-	for _, item := range w.items(list) {
-		v, ok := w.constant(w.uncast(w.unwrapped(item)))
+	for _, item := range w.splitAtCommas(list) {
+		v, ok := w.constant(w.withoutSimpleCast(w.withoutParentheses(item)))
 		if !ok {
 			return e, false
 		}
@@ -135,16 +135,16 @@ func (w *walker) columnName(p span) (string, bool) {
 	case 1:
 		return name, ok && w.value(p).Kind == ValueExpr // not TRUE or NULL
 	case 3:
-		return name, ok && w.ownColumn(p.from)
+		return name, ok && w.isOwnQualifier(p.from)
 	case 5:
-		return name, ok && w.punct(p.from+1, '.') && w.ownColumn(p.from+2)
+		return name, ok && w.punct(p.from+1, '.') && w.isOwnQualifier(p.from+2)
 	}
 	return "", false
 }
 
-// uncast reduces PostgreSQL's x::type and CAST(x AS type) to x, if x is a single token. It returns any other span
+// withoutSimpleCast reduces PostgreSQL's x::type and CAST(x AS type) to x, if x is a single token. It returns any other span
 // unchanged.
-func (w *walker) uncast(p span) span {
+func (w *walker) withoutSimpleCast(p span) span {
 	switch {
 	case !w.typedArguments:
 	case w.punct(p.from+1, ':') && w.punct(p.from+2, ':') && w.isType(span{p.from + 3, p.to}):

@@ -31,8 +31,8 @@ type Facts struct {
 }
 
 func (s *source) facts(kind Kind) Facts {
-	found, _ := s.sections(0)
-	where := found[sectionWhere]
+	clauses, _ := s.findClauses(0)
+	where := clauses[sectionWhere]
 	f := Facts{HasSubquery: s.word(0, "WITH"), Conjuncts: (&walker{source: s}).countConjuncts(where)}
 	for i, t := range s.tokens {
 		if lock, end := s.lockAt(i); end > i {
@@ -50,7 +50,7 @@ func (s *source) facts(kind Kind) Facts {
 		if inWhere && s.punct(i, '/') {
 			f.WhereDivides = true
 		}
-		if returning := found[sectionReturning]; returning.from <= i && i < returning.to {
+		if returning := clauses[sectionReturning]; returning.from <= i && i < returning.to {
 			if name, ok := s.name(i); ok && !s.punct(i+1, '.') {
 				f.Returned = append(f.Returned, name)
 			} else if s.punct(i, '*') {
@@ -103,7 +103,7 @@ func (s *source) subqueryAt(i int, kind Kind) bool {
 	case s.word(i, "SELECT"), s.word(i, "TABLE"):
 		return s.tokens[i].depth > 0 || kind == Insert
 	}
-	return s.inTable && s.word(i, "IN") && !s.punct(i+1, '(')
+	return s.allowsInTable && s.word(i, "IN") && !s.punct(i+1, '(')
 }
 
 // changesSessionAt reports whether token i assigns a user variable, or makes a query create a temporary table.
@@ -120,7 +120,7 @@ func (w *walker) countConjuncts(condition span) (n int) {
 		return 0
 	}
 	for _, p := range w.conjuncts(condition) {
-		if inner := w.unwrapped(p); inner != p {
+		if inner := w.withoutParentheses(p); inner != p {
 			n += w.countConjuncts(inner)
 		} else {
 			n++

@@ -34,30 +34,30 @@ func (st *Statement) Qualifier() string {
 // For an UPDATE, both are "UPDATE". Join returns false if it cannot find these words in the expected order.
 func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	src := s.src
-	begin := src.outerWord(0, verb)
-	first := begin
+	verbIndex := src.indexOfTopLevelWord(0, verb)
+	firstTable := verbIndex
 	if keyword != verb {
-		first = src.outerWord(begin, keyword)
+		firstTable = src.indexOfTopLevelWord(verbIndex, keyword)
 	}
-	if begin < 0 || first < 0 {
+	if verbIndex < 0 || firstTable < 0 {
 		return false
 	}
-	first++
-	for src.word(first, "LOW_PRIORITY") || src.word(first, "IGNORE") {
-		first++
+	firstTable++
+	for src.word(firstTable, "LOW_PRIORITY") || src.word(firstTable, "IGNORE") {
+		firstTable++
 	}
-	_, end := src.sections(first)
+	_, end := src.findClauses(firstTable)
 	if verb == "UPDATE" {
-		end = src.outerWord(first, "SET")
+		end = src.indexOfTopLevelWord(firstTable, "SET")
 	}
-	where := s.found[sectionWhere]
-	if end <= first || !where.empty() && where.from <= end {
+	where := s.clauses[sectionWhere]
+	if end <= firstTable || !where.empty() && where.from <= end {
 		return false
 	}
-	st.Joined.From = src.asChanged(span{first, end})
-	st.Where = src.asChanged(where)
-	if begin > 0 {
-		st.Joined.With = src.asChanged(span{1, begin})
+	st.Joined.From = src.withLockingSubqueries(span{firstTable, end})
+	st.Where = src.withLockingSubqueries(where)
+	if verbIndex > 0 {
+		st.Joined.With = src.withLockingSubqueries(span{1, verbIndex})
 	}
 	st.Joined.Before = src.expr(span{0, len(src.tokens)})
 	if !where.empty() {
@@ -67,9 +67,9 @@ func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	return true
 }
 
-// outerWord returns the index of the first occurrence of word outside of parentheses, at or after token i. It returns
+// indexOfTopLevelWord returns the index of the first occurrence of word outside of parentheses, at or after token i. It returns
 // -1 if there is none.
-func (s *source) outerWord(i int, word string) int {
+func (s *source) indexOfTopLevelWord(i int, word string) int {
 	for ; i >= 0 && i < len(s.tokens); i++ {
 		if s.tokens[i].depth != 0 || s.tokens[i].kind != tokenWord {
 			continue
@@ -82,4 +82,4 @@ func (s *source) outerWord(i int, word string) int {
 }
 
 // Widen splits a SELECT into st.Head and st.Tail, between which result columns can be added.
-func (s *Source) Widen(st *Statement) { s.src.widen(st, s.found) }
+func (s *Source) Widen(st *Statement) { s.src.splitBeforeFrom(st, s.clauses) }

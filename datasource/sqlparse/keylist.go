@@ -13,29 +13,29 @@ type KeyList struct {
 
 // keyList parses the conjunct p as a KeyList. ok is false if the conjunct has another form.
 func (w *walker) keyList(p span) (l KeyList, ok bool) {
-	at := p.from
-	for ; at < p.to; at++ {
-		isOperator := w.word(at, "IN") || w.punct(at, '=')
-		if isOperator && w.tokens[at].depth == w.tokens[p.from].depth {
+	operator := p.from
+	for ; operator < p.to; operator++ {
+		isOperator := w.word(operator, "IN") || w.punct(operator, '=')
+		if isOperator && w.tokens[operator].depth == w.tokens[p.from].depth {
 			break
 		}
 	}
-	if at == p.from || at+1 >= p.to {
+	if operator == p.from || operator+1 >= p.to {
 		return l, false
 	}
-	for _, item := range w.items(w.unwrapped(span{p.from, at})) {
+	for _, item := range w.splitAtCommas(w.withoutParentheses(span{p.from, operator})) {
 		column, ok := w.columnName(item)
 		if !ok {
 			return l, false
 		}
 		l.Columns = append(l.Columns, column)
 	}
-	right := span{at + 1, p.to}
+	right := span{operator + 1, p.to}
 	switch {
-	case w.word(at+1, "ANY"):
-		return w.withArray(l, w.unwrapped(span{at + 2, p.to}))
-	case w.word(at, "IN"):
-		return w.withRows(l, w.items(w.enclosed(right, '(', ')')))
+	case w.word(operator+1, "ANY"):
+		return w.withArray(l, w.withoutParentheses(span{operator + 2, p.to}))
+	case w.word(operator, "IN"):
+		return w.withRows(l, w.splitAtCommas(w.enclosed(right, '(', ')')))
 	}
 	return w.withRows(l, []span{right})
 }
@@ -43,9 +43,9 @@ func (w *walker) keyList(p span) (l KeyList, ok bool) {
 // withArray completes l from the operand of ANY. The elements of ARRAY[…] become Rows, and a constant becomes Array.
 func (w *walker) withArray(l KeyList, array span) (_ KeyList, ok bool) {
 	if w.word(array.from, "ARRAY") {
-		return w.withRows(l, w.items(w.enclosed(span{array.from + 1, array.to}, '[', ']')))
+		return w.withRows(l, w.splitAtCommas(w.enclosed(span{array.from + 1, array.to}, '[', ']')))
 	}
-	l.Array, ok = w.constant(w.uncast(array))
+	l.Array, ok = w.constant(w.withoutSimpleCast(array))
 	return l, ok && len(l.Columns) == 1
 }
 
@@ -53,8 +53,8 @@ func (w *walker) withArray(l KeyList, array span) (_ KeyList, ok bool) {
 func (w *walker) withRows(l KeyList, rows []span) (KeyList, bool) {
 	for _, row := range rows {
 		var values []Value
-		for _, item := range w.items(w.unwrapped(row)) {
-			v, ok := w.constant(w.uncast(item))
+		for _, item := range w.splitAtCommas(w.withoutParentheses(row)) {
+			v, ok := w.constant(w.withoutSimpleCast(item))
 			if !ok {
 				return l, false
 			}
@@ -77,8 +77,8 @@ func (w *walker) enclosed(p span, first, last byte) span {
 	return span{p.from + 1, p.to - 1}
 }
 
-// items splits a span at the commas that are not inside nested parentheses.
-func (w *walker) items(p span) (all []span) {
+// splitAtCommas splits a span at the commas that are not inside nested parentheses.
+func (w *walker) splitAtCommas(p span) (all []span) {
 	if p.empty() {
 		return nil
 	}

@@ -10,9 +10,9 @@ type Listed struct {
 	Conflict Conflict
 }
 
-// listed parses the VALUES or SELECT that comes next. It has a value receiver, so the caller's position does not
+// peekListedRows parses the VALUES or SELECT that comes next. It has a value receiver, so the caller's position does not
 // advance. It returns nil if the INSERT gets its rows in another way.
-func (w walker) listed(returning span) *Listed {
+func (w walker) peekListedRows(returning span) *Listed {
 	l := &Listed{Conflict: w.st.Conflict}
 	_ = w.accept("OVERRIDING", "", "VALUE")
 	if w.word(w.at, "SELECT") {
@@ -22,8 +22,8 @@ func (w walker) listed(returning span) *Listed {
 		var row []Value
 		for more := true; more; more = w.acceptPunct(',') {
 			from := w.at
-			w.skip(1, ',')
-			row = append(row, w.value(w.uncast(span{from, w.at})))
+			w.skipTo(1, ',')
+			row = append(row, w.value(w.withoutSimpleCast(span{from, w.at})))
 		}
 		w.at++ // the closing parenthesis, where skipTo stopped
 		l.Rows = append(l.Rows, row)
@@ -31,7 +31,7 @@ func (w walker) listed(returning span) *Listed {
 	switch {
 	case l == nil || len(l.Rows) == 0:
 		return nil
-	case w.updates(returning):
+	case w.updatesOnConflict(returning):
 		l.Conflict = Change
 	case w.word(w.at, "ON", "CONFLICT"):
 		l.Conflict = Skip
@@ -55,7 +55,7 @@ func (w walker) selectList() *Listed {
 			end = i
 		}
 	}
-	items := w.items(span{w.at + 1, end})
+	items := w.splitAtCommas(span{w.at + 1, end})
 	if len(items) == 0 {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (w walker) selectList() *Listed {
 		if item.to-item.from > 2 && w.word(item.to-2, "AS") {
 			item.to -= 2
 		}
-		value, certain := w.constant(w.uncast(item))
+		value, certain := w.constant(w.withoutSimpleCast(item))
 		if !certain {
 			value = Value{Kind: ValueExpr}
 		}

@@ -16,8 +16,8 @@ const (
 	PlainBackslashes                  // NO_BACKSLASH_ESCAPES: 'C:\' is a complete string
 )
 
-// modes is the number of distinct Mode values.
-const modes = (ANSIQuotes | PlainBackslashes | charsetBits) + 1
+// modeCount is the number of distinct Mode values.
+const modeCount = (ANSIQuotes | PlainBackslashes | charsetBits) + 1
 
 // SessionMode is an SQL expression whose value ModeOf converts to the session's Mode.
 const SessionMode = "CONCAT(@@sql_mode, ',', @@character_set_client)"
@@ -31,18 +31,18 @@ func modesFor(d schema.Dialect, sql string) (all []Mode) {
 	if d != schema.MySQL {
 		return []Mode{0}
 	}
-	var matters Mode
+	var relevantBits Mode
 	if strings.Contains(sql, `"`) {
-		matters |= ANSIQuotes
+		relevantBits |= ANSIQuotes
 	}
 	if strings.Contains(sql, `\`) {
-		matters |= PlainBackslashes
+		relevantBits |= PlainBackslashes
 	}
 	if dependsOnCharset(sql) {
-		matters |= charsetBits
+		relevantBits |= charsetBits
 	}
-	for mode := range modes {
-		if mode&^matters == 0 {
+	for mode := range modeCount {
+		if mode&^relevantBits == 0 {
 			all = append(all, mode)
 		}
 	}
@@ -66,26 +66,26 @@ func ModeOf(variable string) (m Mode) {
 
 // mysql holds the dialect of MySQL and MariaDB for each Mode. These dialects have no statement rules, because package
 // tidb parses the statements.
-var mysql = func() (all [modes]*dialect) {
-	for mode := range modes {
-		text := escaping
+var mysql = func() (all [modeCount]*dialect) {
+	for mode := range modeCount {
+		text := escapedStringScanner
 		if mode&PlainBackslashes != 0 {
-			text = func(closing byte) func(*scanner) error { return quoting(tokenString, closing) }
+			text = func(closing byte) func(*scanner) error { return quotedScanner(tokenString, closing) }
 		}
 		double := text('"')
 		if mode&ANSIQuotes != 0 {
-			double = quoting(tokenQuoted, '"')
+			double = quotedScanner(tokenQuoted, '"')
 		}
 		all[mode] = &dialect{
-			Dialect: schema.MySQL, mode: mode, snapshots: true, updatesJoins: true, clientCharsets: true,
+			Dialect: schema.MySQL, mode: mode, subqueriesReadSnapshot: true, updatesJoins: true, clientCharsets: true,
 			userVariables: true, executableComments: true,
 			pipesAreOr: true, backslashEscapes: mode&PlainBackslashes == 0,
-			begins: map[byte]func(*scanner) error{
-				'\'': text('\''), '"': double, '`': quoting(tokenQuoted, '`'),
+			scanByFirstByte: map[byte]func(*scanner) error{
+				'\'': text('\''), '"': double, '`': quotedScanner(tokenQuoted, '`'),
 				'-': mysqlLineComment, '/': mysqlComment, '#': func(s *scanner) error { return s.skipLine("\n") },
 				'?': (*scanner).placeholder,
 			},
-			clauses: commonClauses,
+			clauseStarts: commonClauses,
 		}
 	}
 	return all
@@ -93,7 +93,7 @@ var mysql = func() (all [modes]*dialect) {
 
 // commonClauses lists the clause keywords of MySQL and SQLite. Some of these words can also be names there, so the
 // words after them are checked too.
-var commonClauses = map[string][]opening{
+var commonClauses = map[string][]clauseStart{
 	"WHERE":     {{sectionWhere, nil}},
 	"ORDER":     {{sectionOrder, []string{"BY"}}},
 	"GROUP":     {{sectionGroup, []string{"BY"}}},

@@ -14,9 +14,9 @@ func WithHint(mode Mode, query, hint string) string {
 	}
 	head := query[:at]
 	rest := query[at:]
-	if own, ok := strings.CutPrefix(strings.TrimSpace(rest), "/*+"); ok {
+	if existingHints, ok := strings.CutPrefix(strings.TrimSpace(rest), "/*+"); ok {
 		// Merge with the existing hints, because the server reads only one hint comment.
-		return head + " /*+ " + hint + " " + own
+		return head + " /*+ " + hint + " " + existingHints
 	}
 	return head + " /*+ " + hint + " */" + rest
 }
@@ -37,7 +37,7 @@ func mainSelectEnd(mode Mode, query string) int {
 	}
 	w := walker{source: s}
 	w.skipOpeningParentheses()
-	if _, _, err := w.withClause(); err != nil {
+	if _, _, err := w.parseWithClause(); err != nil {
 		return -1
 	}
 	w.skipOpeningParentheses()

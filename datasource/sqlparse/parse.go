@@ -49,9 +49,9 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		return nil, err
 	}
 	st := &Statement{Params: src.params, Shuffled: src.shuffled, Calls: src.calls()}
-	if len(src.names) > 0 {
+	if len(src.namedParams) > 0 {
 		st.Names = make([]string, src.params)
-		for name, number := range src.names {
+		for name, number := range src.namedParams {
 			if _, err := strconv.Atoi(name[1:]); err != nil { // a number, as in $1, does not count as a name
 				st.Names[number-1] = name[1:]
 			}
@@ -74,19 +74,19 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	case st.Table == "":
 		return nil, fmt.Errorf("%w: the table's name is empty", ErrSyntax)
 	case st.Kind == Insert:
-		st.insert = sql[:src.tokens[len(src.tokens)-1].end]
+		st.insertText = sql[:src.tokens[len(src.tokens)-1].end]
 		st.rules = rules
-		selectAt := src.outerWord(0, "SELECT")
+		selectAt := src.indexOfTopLevelWord(0, "SELECT")
 		if d == schema.MySQL && selectAt >= 0 {
 			st.Listed = walker{source: src, st: st, at: selectAt}.selectList()
 		}
 	case st.Joined == nil:
-		found, head := src.sections(0)
+		clauses, firstClause := src.findClauses(0)
 		w := &walker{source: src, st: st}
-		w.readEqualities(found[sectionWhere])
-		st.Deltas = w.deltas(head)
+		w.readEqualities(clauses[sectionWhere])
+		st.Deltas = w.deltas(firstClause)
 		if st.Kind == Update {
-			st.Conditions = w.conditions(found[sectionWhere])
+			st.Conditions = w.conditions(clauses[sectionWhere])
 		}
 	case len(st.Joined.Tables) == 0:
 		src.setEqualities(st)

@@ -12,16 +12,16 @@ import (
 // RETURNING, so the parser does not need to predict them.
 var postgres = dialect{
 	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true, procedural: true, typedArguments: true,
-	begins: map[byte]func(*scanner) error{
-		'\'': quoting(tokenString, '\''), '"': quoting(tokenQuoted, '"'), '$': postgresDollar,
+	scanByFirstByte: map[byte]func(*scanner) error{
+		'\'': quotedScanner(tokenString, '\''), '"': quotedScanner(tokenQuoted, '"'), '$': postgresDollar,
 		'B': postgresString, 'b': postgresString, 'E': postgresString, 'e': postgresString, 'N': postgresString,
 		'n': postgresString, 'U': postgresString, 'u': postgresString, 'X': postgresString, 'x': postgresString,
-		'-': lineComment("\r\n"), '/': postgresComment,
+		'-': lineCommentScanner("\r\n"), '/': postgresComment,
 		'[': (*scanner).open, ']': (*scanner).close, // brackets around array elements nest like parentheses
 		0: func(s *scanner) error { return s.syntaxAt(s.at, "a NUL byte") },
 	},
 	// These clauses begin with reserved words, which cannot be unquoted column names.
-	clauses: map[string][]opening{
+	clauseStarts: map[string][]clauseStart{
 		"WHERE":     {{sectionWhere, nil}},
 		"RETURNING": {{sectionReturning, nil}},
 		"FOR": {{sectionLock, []string{"UPDATE"}}, {sectionLock, []string{"SHARE"}},
@@ -31,32 +31,32 @@ var postgres = dialect{
 		"FETCH": {{sectionOther, nil}}, "HAVING": {{sectionOther, nil}}, "WINDOW": {{sectionOther, nil}},
 		"UNION": {{sectionOther, nil}}, "EXCEPT": {{sectionOther, nil}}, "INTERSECT": {{sectionOther, nil}},
 	},
-	statements: rules(map[string]rule{
-		"INSERT":                func(w *walker) error { w.at++; return w.insert() },
-		"UPDATE":                (*walker).update,
-		"DELETE":                (*walker).delete,
-		"WITH":                  (*walker).with,
-		"SELECT VALUES TABLE (": (*walker).query,
-		"SHOW LOCK LISTEN UNLISTEN NOTIFY FETCH MOVE CLOSE": local,
+	statements: rulesByWord(map[string]rule{
+		"INSERT":                func(w *walker) error { w.at++; return w.parseInsert() },
+		"UPDATE":                (*walker).parseUpdate,
+		"DELETE":                (*walker).parseDelete,
+		"WITH":                  (*walker).parseWith,
+		"SELECT VALUES TABLE (": (*walker).parseQuery,
+		"SHOW LOCK LISTEN UNLISTEN NOTIFY FETCH MOVE CLOSE": acceptAsLocal,
 		"EXPLAIN":                      postgresExplain,
 		"SET RESET":                    postgresSet,
-		"SAVEPOINT RELEASE ROLLBACK":   (*walker).savepoint,
-		"BEGIN START COMMIT END ABORT": refusing("transaction control as text", RemedyTx),
+		"SAVEPOINT RELEASE ROLLBACK":   (*walker).parseSavepoint,
+		"BEGIN START COMMIT END ABORT": refusalRule("transaction control as text", RemedyTx),
 		"PREPARE":                      postgresPrepare,
-		"EXECUTE DEALLOCATE":           refusing("VERB as text", remedyPrepare),
-		"DECLARE":                      refusing("a cursor, whose rows are not checked for global locks", "read the rows with a SELECT"),
-		"COPY":                         refusing("COPY changes rows that are not in the images", "use INSERT, or "+RemedyOutside),
-		"MERGE":                        (*walker).merge,
-		"TRUNCATE":                     refusing("TRUNCATE changes rows that are not in the images", "use DELETE"),
-		"CALL DO":                      refusing("VERB runs code that may change rows that are not in the images", "run its statements one by one"),
-		"DISCARD":                      refusing("DISCARD changes the meaning of the session's statements", RemedyOutside),
-		"CREATE":                       temporaryTable(postgresSchema),
-		"DROP ALTER COMMENT GRANT REVOKE REINDEX ANALYZE VACUUM CLUSTER REFRESH SECURITY IMPORT REASSIGN CHECKPOINT LOAD": postgresSchema,
+		"EXECUTE DEALLOCATE":           refusalRule("VERB as text", remedyPrepare),
+		"DECLARE":                      refusalRule("a cursor, whose rows are not checked for global locks", "read the rows with a SELECT"),
+		"COPY":                         refusalRule("COPY changes rows that are not in the images", "use INSERT, or "+RemedyOutside),
+		"MERGE":                        (*walker).parseMerge,
+		"TRUNCATE":                     refusalRule("TRUNCATE changes rows that are not in the images", "use DELETE"),
+		"CALL DO":                      refusalRule("VERB runs code that may change rows that are not in the images", "run its statements one by one"),
+		"DISCARD":                      refusalRule("DISCARD changes the meaning of the session's statements", RemedyOutside),
+		"CREATE":                       temporaryTable(postgresRefuseDDL),
+		"DROP ALTER COMMENT GRANT REVOKE REINDEX ANALYZE VACUUM CLUSTER REFRESH SECURITY IMPORT REASSIGN CHECKPOINT LOAD": postgresRefuseDDL,
 	}),
 	repeatable: postgresRepeatable,
 }
 
-var postgresSchema = refusing("a change of the schema or of the server", RemedyOutside)
+var postgresRefuseDDL = refusalRule("a change of the schema or of the server", RemedyOutside)
 
 const remedyPrepare = "use the prepared statements of database/sql"
 
@@ -139,7 +139,7 @@ func postgresDollar(s *scanner) error {
 			tag = "" // "$1$" is neither a placeholder nor a quote, so make addPlaceholder fail
 		}
 		s.at += 1 + width
-		return s.numbered(start, tag)
+		return s.addPlaceholder(start, tag)
 	}
 	if !closes {
 		return s.syntaxAt(start, `"$" begins neither a placeholder nor a string`)
@@ -150,7 +150,7 @@ func postgresDollar(s *scanner) error {
 		return s.syntaxAt(start, "a quote does not end")
 	}
 	s.at = start + end + 2*len(quote)
-	s.add(tokenString, start)
+	s.addToken(tokenString, start)
 	return nil
 }
 
@@ -190,7 +190,7 @@ func postgresExplain(w *walker) error {
 			return Refuse("EXPLAIN ANALYZE executes the statement", "leave ANALYZE out")
 		}
 	}
-	return local(w)
+	return acceptAsLocal(w)
 }
 
 func postgresPrepare(w *walker) error {
@@ -200,13 +200,13 @@ func postgresPrepare(w *walker) error {
 	return Refuse("PREPARE as text", remedyPrepare)
 }
 
-// postgresSettings is the set of settings that change which rows a statement affects, or how its text is interpreted.
-var postgresSettings = map[string]bool{
+// postgresRefusedSettings is the set of settings that change which rows a statement affects, or how its text is interpreted.
+var postgresRefusedSettings = map[string]bool{
 	"session_authorization": true, "standard_conforming_strings": true,
 	"session_replication_role": true, "row_security": true, "names": true, "client_encoding": true,
 }
 
-// postgresSet is the rule for SET and RESET. It refuses RESET ALL and the settings in postgresSettings, and accepts all
+// postgresSet is the rule for SET and RESET. It refuses RESET ALL and the settings in postgresRefusedSettings, and accepts all
 // others.
 func postgresSet(w *walker) error {
 	w.at++
@@ -219,8 +219,8 @@ func postgresSet(w *walker) error {
 		return err
 	}
 	resetsAll := w.word(0, "RESET") && name == "all"
-	if resetsAll || postgresSettings[strings.ToLower(name)] {
+	if resetsAll || postgresRefusedSettings[strings.ToLower(name)] {
 		return Refuse("the setting "+name+" changes the meaning of the session's statements", RemedyOutside)
 	}
-	return local(w)
+	return acceptAsLocal(w)
 }

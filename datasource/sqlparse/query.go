@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// query parses a statement that begins with SELECT, VALUES, TABLE or WITH, and that must not write.
-func (w *walker) query() error {
+// parseQuery parses a statement that begins with SELECT, VALUES, TABLE or WITH, and that must not write.
+func (w *walker) parseQuery() error {
 	w.st.Kind = Read
-	found, _ := w.sections(0)
-	lock := found[sectionLock]
+	clauses, _ := w.findClauses(0)
+	lock := clauses[sectionLock]
 	if err := w.proveRead(0, 0); err != nil {
 		return err
 	}
@@ -25,14 +25,14 @@ func (w *walker) query() error {
 		}
 	}
 	switch {
-	case !found[sectionInto].empty():
+	case !clauses[sectionInto].empty():
 		return Refuse(ReasonInto+" creates a table", RemedyInto)
 	case lock.empty() || !w.locksAt(lock.from):
 		return nil
 	case !w.word(0, "SELECT") && !w.word(0, "WITH"):
 		return Refuse("FOR UPDATE of a query that is no plain SELECT", remedySelect)
 	}
-	return w.selectForUpdate(found)
+	return w.parseSelectForUpdate(clauses)
 }
 
 // createsTableAt reports whether token i is the INTO of a query that creates a permanent table.
@@ -48,13 +48,13 @@ func (w *walker) locksAt(i int) bool {
 
 // parseSelectForUpdate parses a SELECT whose top-level locking clause locks rows for writing. If the SELECT locks no
 // table's rows, it gets the kind Read.
-func (w *walker) selectForUpdate(found [sectionCount]span) error {
+func (w *walker) parseSelectForUpdate(clauses [sectionCount]span) error {
 	w.st.Kind = SelectForUpdate
-	lock := found[sectionLock]
-	from := w.from()
+	lock := clauses[sectionLock]
+	from := w.indexOfFrom()
 	w.st.ForUpdateSuffix = w.expr(lock).SQL
-	if w.lockless {
-		if err := w.leaveOut(lock); err != nil {
+	if w.lacksForUpdate {
+		if err := w.removeLockingClause(lock); err != nil {
 			return err
 		}
 	}
@@ -75,7 +75,7 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	if w.at == lock.from {
 		return w.unexpected("a table")
 	}
-	tables, single, err := w.tables(lock)
+	tables, single, err := w.parseLockedTables(lock)
 	if err != nil {
 		return err
 	}
@@ -92,55 +92,55 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	}
 
 	if w.supportsReturning || !single { // the statement itself will return the keys of the locked rows
-		w.widen(w.st, found)
-	} else if err := w.chosen(found, span{}); err != nil {
+		w.splitBeforeFrom(w.st, clauses)
+	} else if err := w.parseRowClauses(clauses, span{}); err != nil {
 		return err
 	}
-	if !w.supportsReturning && w.st.Head != "" && w.groups(found, from) {
+	if !w.supportsReturning && w.st.Head != "" && w.groupsRows(clauses, from) {
 		return Refuse(ReasonGroups, RemedyLockFirst)
 	}
 	return nil
 }
 
-// tables parses a FROM clause, and returns the tables whose rows the locking clause lock applies to. Queries of the
+// parseLockedTables parses a FROM clause, and returns the tables whose rows the locking clause lock applies to. Queries of the
 // WITH clause and function calls are not tables. single is true if the FROM clause consists of exactly one table, and
 // there is no WITH clause.
-func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
-	_, end := w.sections(w.at)
-	named := w.named(lock)
+func (w *walker) parseLockedTables(lock span) (tables []*Statement, single bool, err error) {
+	_, end := w.findClauses(w.at)
+	lockedNames := w.lockedTableNames(lock)
 	items := 0
 	for ; w.at < end; w.at++ {
 		items++
 		w.accept("LATERAL")
 		name, _ := w.name(w.at)
 		switch {
-		case w.punct(w.at, '(') && (len(named) == 0 || !w.queryNext(w.at+1)):
+		case w.punct(w.at, '(') && (len(lockedNames) == 0 || !w.queryAt(w.at+1)):
 			return nil, false, Refuse("a derived table", "name the table itself, or the locked tables with FOR UPDATE OF")
-		case w.punct(w.at, '('), w.punct(w.at+1, '('), slices.Contains(w.made, name):
+		case w.punct(w.at, '('), w.punct(w.at+1, '('), slices.Contains(w.cteNames, name):
 			// A subquery, a function call or a query of the WITH clause is not a table.
 		default:
-			one := walker{source: w.source, st: &Statement{Kind: SelectForUpdate}, at: w.at}
-			if err := one.table(); err != nil {
+			tableWalker := walker{source: w.source, st: &Statement{Kind: SelectForUpdate}, at: w.at}
+			if err := tableWalker.parseTable(); err != nil {
 				return nil, false, err
 			}
-			w.at = one.at
-			w.own = one.own
-			if len(named) == 0 || slices.Contains(named, one.st.Qualifier()) {
-				all = append(all, one.st)
+			w.at = tableWalker.at
+			w.tableSpan = tableWalker.tableSpan
+			if len(lockedNames) == 0 || slices.Contains(lockedNames, tableWalker.st.Qualifier()) {
+				tables = append(tables, tableWalker.st)
 			}
 		}
 		for w.at < end && !w.isTopLevelPunct(w.at, ',') && !w.isTopLevelWord(w.at, "JOIN") {
 			w.at++
 		}
 	}
-	if len(named) > 0 && len(named) != len(all) {
+	if len(lockedNames) > 0 && len(lockedNames) != len(tables) {
 		return nil, false, Refuse("FOR UPDATE OF a name that is not a table", "name the table itself")
 	}
-	return all, items == 1 && len(all) == 1 && len(w.made) == 0, nil
+	return tables, items == 1 && len(tables) == 1 && len(w.cteNames) == 0, nil
 }
 
-// named returns the names that follow FOR UPDATE OF in a locking clause.
-func (w *walker) named(lock span) (names []string) {
+// lockedTableNames returns the names that follow FOR UPDATE OF in a locking clause.
+func (w *walker) lockedTableNames(lock span) (names []string) {
 	for i := lock.from; i < lock.to; i++ {
 		beginsList := len(names) == 0 && w.word(i, "OF")
 		continuesList := len(names) > 0 && w.punct(i, ',')
@@ -152,8 +152,8 @@ func (w *walker) named(lock span) (names []string) {
 	return names
 }
 
-// leaveOut sets Statement.Rewritten to the query without its locking clause, for SQLite, which has no FOR UPDATE.
-func (w *walker) leaveOut(lock span) error {
+// removeLockingClause sets Statement.Rewritten to the query without its locking clause, for SQLite, which has no FOR UPDATE.
+func (w *walker) removeLockingClause(lock span) error {
 	w.at = lock.from + 2 // after FOR UPDATE
 	_ = w.accept("NOWAIT") || w.accept("SKIP", "LOCKED")
 	if w.at < lock.to {
@@ -163,10 +163,10 @@ func (w *walker) leaveOut(lock span) error {
 	return nil
 }
 
-// groups reports whether a SELECT combines rows, by GROUP BY, DISTINCT or an aggregate in its select list. from is the
+// groupsRows reports whether a SELECT combines rows, by GROUP BY, DISTINCT or an aggregate in its select list. from is the
 // index of its FROM.
-func (w *walker) groups(found [sectionCount]span, from int) bool {
-	if !found[sectionGroup].empty() {
+func (w *walker) groupsRows(clauses [sectionCount]span, from int) bool {
+	if !clauses[sectionGroup].empty() {
 		return true
 	}
 	for i := range from {

@@ -91,7 +91,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		return nil, nil
 	}
 
-	r := &readFinder{source: src, added: map[int]string{}, writes: kind == Insert || kind == Update || kind == Delete}
+	r := &readFinder{source: src, addedLocks: map[int]string{}, writes: kind == Insert || kind == Update || kind == Delete}
 	if kind == Local {
 		r.refuse("a query within another statement", "run it by itself")
 	}
@@ -104,20 +104,20 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		clause, _ := src.lockAt(i)
 		r.SkipsLocked = r.SkipsLocked || clause.Wait == SkipLocked
 	}
-	found, _ := src.sections(0)
-	lock := found[sectionLock]
+	clauses, _ := src.findClauses(0)
+	lock := clauses[sectionLock]
 	if !lock.empty() {
 		r.Lock = src.textOf(lock.from, lock.to)
 	}
-	r.Nested = !slices.ContainsFunc(r.blocks, func(b block) bool { return src.tokens[b.whole.from].depth == 0 })
+	r.Nested = !slices.ContainsFunc(r.blocks, func(b selectBlock) bool { return src.tokens[b.whole.from].depth == 0 })
 
 	// Render the queries with the locking clauses that were added to subqueries, and then without them.
 	refusal := r.Refusal
 	r.Text, r.Selects = r.render(lock)
 	r.PlainText = r.Text
 	plain := r.Selects
-	if len(r.added) > 0 {
-		r.added = nil
+	if len(r.addedLocks) > 0 {
+		r.addedLocks = nil
 		r.Refusal = refusal // so that both passes describe the same Selects
 		r.PlainText, plain = r.render(lock)
 	}
@@ -130,7 +130,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 // render returns the values for Reads.Text and Reads.Selects, with r.addedLocks inserted.
 func (r *readFinder) render(lock span) (text string, selects []Select) {
 	if !r.writes {
-		text = r.without(span{0, len(r.tokens)}, lock)
+		text = r.textWithout(span{0, len(r.tokens)}, lock)
 	}
 	for _, b := range r.blocks {
 		selects = append(selects, r.describe(b, lock))
@@ -142,24 +142,24 @@ func (r *readFinder) render(lock span) (text string, selects []Select) {
 type readFinder struct {
 	*source
 	Reads
-	blocks []block
+	blocks []selectBlock
 	// writes is set if the statement changes rows. Its result then does not come from any of the blocks.
 	writes bool
 	// ctes maps each name that a WITH clause defines to the spans in which it hides a table of the same name.
 	ctes map[string][]span
-	// added holds the locking clauses to add to subqueries, keyed by the index of the token that they precede.
-	added map[int]string
+	// addedLocks holds the locking clauses to add to subqueries, keyed by the index of the token that they precede.
+	addedLocks map[int]string
 }
 
-// block is one SELECT that reads tables: the main query or a subquery.
-type block struct {
+// selectBlock is one SELECT that reads tables: the main query or a subquery.
+type selectBlock struct {
 	// whole covers the entire SELECT, and fromAndWhere covers its FROM and WHERE clauses.
-	whole, matching span
-	tables          []*Statement
+	whole, fromAndWhere span
+	tables              []*Statement
 	// itemCount is the number of tables, functions and subqueries in FROM.
-	items int
-	// folds is set if a result row may depend on several rows of a table, as with aggregates or DISTINCT.
-	folds bool
+	itemCount int
+	// combinesRows is set if a result row may depend on several rows of a table, as with aggregates or DISTINCT.
+	combinesRows bool
 }
 
 // refuse sets r.Refusal, unless an earlier refusal has been recorded.
@@ -169,15 +169,15 @@ func (r *readFinder) refuse(reason, remedy string) {
 	}
 }
 
-// anyWord reports whether token i is one of the keywords in words, and is not used as a name. words must be in upper
+// isKeywordIn reports whether token i is one of the keywords in words, and is not used as a name. words must be in upper
 // case, with a space before and after each keyword.
-func (s *source) anyWord(i int, words string) bool {
+func (s *source) isKeywordIn(i int, words string) bool {
 	return i < len(s.tokens) && s.tokens[i].kind == tokenWord && !s.punct(i-1, '.') && !s.word(i-1, "AS") &&
 		strings.Contains(words, " "+strings.ToUpper(s.text(i))+" ")
 }
 
-// rest returns the span from token i to the end of the enclosing parentheses, or to the end of the statement.
-func (s *source) rest(i int) span {
+// restOfGroup returns the span from token i to the end of the enclosing parentheses, or to the end of the statement.
+func (s *source) restOfGroup(i int) span {
 	end := i
 	for end < len(s.tokens) && s.tokens[end].depth >= s.tokens[i].depth {
 		end++
@@ -194,30 +194,30 @@ func (r *readFinder) findBlocks() {
 		switch {
 		case r.punct(i-1, '.'):
 		case r.word(i, "SELECT"):
-			r.addBlock(r.rest(i))
-		case r.writes && r.anyWord(i, " UPDATE DELETE MERGE ") && (i == 0 || r.punct(i-1, '(') || r.punct(i-1, ')')):
-			r.refuseJoin(r.rest(i))
+			r.addBlock(r.restOfGroup(i))
+		case r.writes && r.isKeywordIn(i, " UPDATE DELETE MERGE ") && (i == 0 || r.punct(i-1, '(') || r.punct(i-1, ')')):
+			r.refuseJoin(r.restOfGroup(i))
 		case r.word(i, "WITH"):
 			// The error is ignored, because WITH ROLLUP and similar phrases define no queries.
-			ctes, recursive, _ := w.withClause()
+			ctes, recursive, _ := w.parseWithClause()
 			for _, c := range ctes {
 				name, _ := r.name(c.name.from)
-				scope := span{c.whole.to, r.rest(i).to}
+				scope := span{c.whole.to, r.restOfGroup(i).to}
 				if recursive {
 					scope.from = c.whole.from
 				}
 				r.ctes[name] = append(r.ctes[name], scope)
 			}
-		case r.anyWord(i, " UNION EXCEPT INTERSECT "):
+		case r.isKeywordIn(i, " UNION EXCEPT INTERSECT "):
 			r.refuse("a query with "+strings.ToUpper(r.text(i)), remedySplit)
 		case r.word(i, "SQL_CALC_FOUND_ROWS"):
 			r.refuse("SQL_CALC_FOUND_ROWS", "use COUNT(*)")
-		case r.snapshots && r.word(i, "FOR", "", "OF"): // The tables that OF does not list would be read from the snapshot.
+		case r.subqueriesReadSnapshot && r.word(i, "FOR", "", "OF"): // The tables that OF does not list would be read from the snapshot.
 			r.refuse("a locking clause with OF", "leave OF out")
 		case r.tableAsQueryAt(i):
 			r.refuse("a table in the place of a query", "write SELECT … FROM")
-			b := block{whole: r.rest(i)}
-			r.addItems(&b, span{i + 1, i + 2})
+			b := selectBlock{whole: r.restOfGroup(i)}
+			r.addFromItems(&b, span{i + 1, i + 2})
 			r.blocks = append(r.blocks, b)
 		}
 	}
@@ -232,27 +232,27 @@ func (r *readFinder) tableAsQueryAt(i int) bool {
 	if r.word(i, "TABLE") {
 		return !r.word(i-1, "TEMP") && !r.word(i-1, "TEMPORARY")
 	}
-	return r.lockless && r.word(i, "IN")
+	return r.lacksForUpdate && r.word(i, "IN")
 }
 
 // refuseJoin records a refusal if the UPDATE, DELETE or MERGE in the span change joins its table with other tables.
 func (r *readFinder) refuseJoin(change span) {
-	b := block{whole: change}
+	b := selectBlock{whole: change}
 	beginsClause := func(i int) bool {
 		return r.tokens[i].depth == r.tokens[change.from].depth && !r.word(i-1, "DISTINCT") &&
-			r.anyWord(i, " UPDATE FROM INTO USING SET WHERE WHEN ORDER LIMIT RETURNING ")
+			r.isKeywordIn(i, " UPDATE FROM INTO USING SET WHERE WHEN ORDER LIMIT RETURNING ")
 	}
-	list := 0 // where the current list of tables begins, or 0 outside of such a list
+	listStart := 0 // where the current list of tables begins, or 0 outside of such a list
 	for i := change.from; i <= change.to; i++ {
 		if i < change.to && !beginsClause(i) {
 			continue
 		}
-		if list > 0 {
-			r.addItems(&b, span{list, i})
+		if listStart > 0 {
+			r.addFromItems(&b, span{listStart, i})
 		}
-		list = 0
-		if r.anyWord(i, " UPDATE FROM INTO USING ") {
-			list = i + 1
+		listStart = 0
+		if r.isKeywordIn(i, " UPDATE FROM INTO USING ") {
+			listStart = i + 1
 		}
 	}
 	if len(b.tables) > 1 {
@@ -275,58 +275,58 @@ func (r *readFinder) addBlock(whole span) {
 			whole.to = i
 		}
 	}
-	own := *r.source // a view of the block as if it were a top-level statement
-	own.tokens = slices.Clone(r.tokens[whole.from:whole.to])
-	for i := range own.tokens {
-		own.tokens[i].depth -= r.tokens[whole.from].depth
+	standalone := *r.source // a view of the block as if it were a top-level statement
+	standalone.tokens = slices.Clone(r.tokens[whole.from:whole.to])
+	for i := range standalone.tokens {
+		standalone.tokens[i].depth -= r.tokens[whole.from].depth
 	}
-	from := own.from()
+	from := standalone.indexOfFrom()
 	if from < 0 {
 		return
 	}
-	found, end := own.sections(from)
-	b := block{
-		whole:    whole,
-		matching: span{whole.from + from, whole.from + max(end, found[sectionWhere].to)},
-		folds:    from == 1 || own.folds(from), // from is 1 if the select list is empty
+	clauses, end := standalone.findClauses(from)
+	b := selectBlock{
+		whole:        whole,
+		fromAndWhere: span{whole.from + from, whole.from + max(end, clauses[sectionWhere].to)},
+		combinesRows: from == 1 || standalone.combinesRows(from), // from is 1 if the select list is empty
 	}
-	r.addItems(&b, span{b.matching.from + 1, whole.from + end})
+	r.addFromItems(&b, span{b.fromAndWhere.from + 1, whole.from + end})
 	if len(b.tables) == 0 {
 		return
 	}
-	if b.items == 1 {
-		(&walker{source: &own, st: b.tables[0]}).readEqualities(found[sectionWhere])
+	if b.itemCount == 1 {
+		(&walker{source: &standalone, st: b.tables[0]}).readEqualities(clauses[sectionWhere])
 	}
-	if r.snapshots && found[sectionLock].empty() {
-		r.added[whole.to] = " FOR UPDATE"
+	if r.subqueriesReadSnapshot && clauses[sectionLock].empty() {
+		r.addedLocks[whole.to] = " FOR UPDATE"
 	}
 	r.blocks = append(r.blocks, b)
 }
 
-// addItems parses a list of joined tables, and adds them to b. It skips subqueries in the list, because they become
+// addFromItems parses a list of joined tables, and adds them to b. It skips subqueries in the list, because they become
 // separate blocks.
-func (r *readFinder) addItems(b *block, list span) {
+func (r *readFinder) addFromItems(b *selectBlock, list span) {
 	for w := (walker{source: r.source, at: list.from}); w.at < list.to; w.at++ {
-		b.items++
+		b.itemCount++
 		w.accept("LATERAL")
 		first := w.at
 		switch {
 		case w.punct(first, '('):
 			inside := w.parenthesized()
-			if w.punct(inside.from, '(') || !w.queryNext(inside.from) {
-				r.addItems(b, inside)
+			if w.punct(inside.from, '(') || !w.queryAt(inside.from) {
+				r.addFromItems(b, inside)
 			}
 		case w.punct(first+1, '(') && !w.word(first, "ONLY"), w.punct(first+1, '.') && w.punct(first+3, '('): // a function
-		case r.isCTE(first), r.snapshots && w.word(first, "DUAL"):
+		case r.isCTE(first), r.subqueriesReadSnapshot && w.word(first, "DUAL"):
 		default:
 			w.st = &Statement{Kind: SelectForUpdate}
-			err := w.table()
+			err := w.parseTable()
 			if r.Refusal == nil {
 				r.Refusal = err
 			}
 			// The supposed alias may be a keyword: a MySQL table option, or the start of a subquery's next clause.
 			if w.st.Alias != "" {
-				isMySQLKeyword := r.snapshots && w.anyWord(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ")
+				isMySQLKeyword := r.subqueriesReadSnapshot && w.isKeywordIn(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ")
 				if isMySQLKeyword || w.at > list.to {
 					w.st.Alias = ""
 					w.at--
@@ -337,7 +337,7 @@ func (r *readFinder) addItems(b *block, list span) {
 
 		// Skip to the comma or JOIN before the next item.
 		for ; w.at < list.to; w.at++ {
-			joins := w.punct(w.at, ',') || w.anyWord(w.at, " JOIN STRAIGHT_JOIN ") && !w.word(w.at-1, "FOR")
+			joins := w.punct(w.at, ',') || w.isKeywordIn(w.at, " JOIN STRAIGHT_JOIN ") && !w.word(w.at-1, "FOR")
 			if joins && w.tokens[w.at].depth == w.tokens[list.from].depth {
 				break
 			}
@@ -345,31 +345,31 @@ func (r *readFinder) addItems(b *block, list span) {
 	}
 }
 
-// foldingCalls lists prefixes of the names of aggregate functions, for all dialects. An entry that ends in "(" matches
+// aggregatePrefixes lists prefixes of the names of aggregate functions, for all dialects. An entry that ends in "(" matches
 // a whole name.
-var foldingCalls = strings.Fields(`any_value( avg( bit_and( bit_or( bit_xor( bool_and( bool_or( corr( count( covar_ every( group_concat(
+var aggregatePrefixes = strings.Fields(`any_value( avg( bit_and( bit_or( bit_xor( bool_and( bool_or( corr( count( covar_ every( group_concat(
 	json_group_ jsonb_group_ max( median( min( percentile regr_ st_collect( std( stddev sum( total( var_pop( var_samp( variance(`)
 
-// expandingCalls lists prefixes of the names of PostgreSQL's set-returning functions. Like aggregates, they rule out a
+// setReturningPrefixes lists prefixes of the names of PostgreSQL's set-returning functions. Like aggregates, they rule out a
 // locking clause if they appear in a select list.
-var expandingCalls = strings.Fields(`generate_s json_array_elements json_each json_object_keys( jsonb_array_elements jsonb_each
+var setReturningPrefixes = strings.Fields(`generate_s json_array_elements json_each json_object_keys( jsonb_array_elements jsonb_each
 	jsonb_object_keys( jsonb_path_query( regexp_matches( regexp_split_to_table( string_to_table( unnest(`)
 
-// folds reports whether a SELECT uses aggregates, window functions, GROUP BY, DISTINCT or expandingCalls, not counting
+// combinesRows reports whether a SELECT uses aggregates, window functions, GROUP BY, DISTINCT or setReturningPrefixes, not counting
 // its subqueries. from is the index of its FROM.
-func (s *source) folds(from int) bool {
+func (s *source) combinesRows(from int) bool {
 	for i := 1; i < len(s.tokens); i++ {
 		name, _ := s.name(i)
 		call := strings.ToLower(name) + "("
-		begins := func(prefix string) bool { return strings.HasPrefix(call, prefix) }
+		hasPrefix := func(prefix string) bool { return strings.HasPrefix(call, prefix) }
 		switch {
 		case s.word(i, "SELECT") && s.punct(i-1, '('):
-			i = s.rest(i).to
-		case s.anyWord(i, " DISTINCT DISTINCTROW GROUP HAVING OVER ") && !s.word(i+1, "FROM"):
+			i = s.restOfGroup(i).to
+		case s.isKeywordIn(i, " DISTINCT DISTINCTROW GROUP HAVING OVER ") && !s.word(i+1, "FROM"):
 			return true
 		case !s.punct(i+1, '('):
 		case strings.HasSuffix(call, "agg("), strings.Contains(call, "_agg_"),
-			slices.ContainsFunc(foldingCalls, begins), i < from && slices.ContainsFunc(expandingCalls, begins):
+			slices.ContainsFunc(aggregatePrefixes, hasPrefix), i < from && slices.ContainsFunc(setReturningPrefixes, hasPrefix):
 			return true
 		}
 	}
@@ -378,7 +378,7 @@ func (s *source) folds(from int) bool {
 
 // textWithout returns the text of p, with the tokens of gap removed and r.addedLocks inserted. Placeholders and
 // comments stay unchanged.
-func (r *readFinder) without(p, gap span) string {
+func (r *readFinder) textWithout(p, gap span) string {
 	var b strings.Builder
 	for i := p.from; i < p.to; i++ {
 		start := 0
@@ -386,7 +386,7 @@ func (r *readFinder) without(p, gap span) string {
 			start = r.tokens[i-1].end
 		}
 		if i < gap.from || i >= gap.to {
-			b.WriteString(r.added[i] + r.sql[start:r.tokens[i].end])
+			b.WriteString(r.addedLocks[i] + r.sql[start:r.tokens[i].end])
 		}
 	}
 	return b.String()
@@ -394,43 +394,43 @@ func (r *readFinder) without(p, gap span) string {
 
 // describe builds the Select for a block. It records a refusal if the block needs a separate query for its keys, but
 // depends on the surrounding query.
-func (r *readFinder) describe(b block, lock span) Select {
+func (r *readFinder) describe(b selectBlock, lock span) Select {
 	sel := Select{Tables: b.tables}
 	if r.Refusal != nil {
 		return sel
 	}
-	list := span{b.whole.from + 1, b.matching.from}
+	list := span{b.whole.from + 1, b.fromAndWhere.from}
 	if r.word(list.to-2, "AS") {
 		list.to -= 2
 	}
 	_, sel.Counts = (&walker{source: r.source}).argumentsOf(list, "COUNT")
 	keys := *b.tables[0]
-	if b.items > 1 {
+	if b.itemCount > 1 {
 		keys.Joined = &Joined{Tables: b.tables}
 	}
 	sel.Keys = &keys
-	sel.Inline = !r.writes && !b.folds && r.tokens[b.whole.from].depth == 0
+	sel.Inline = !r.writes && !b.combinesRows && r.tokens[b.whole.from].depth == 0
 	if sel.Inline {
-		keys.Head = r.without(span{0, b.matching.from}, lock) + ", "
-		keys.Tail = " " + r.without(span{b.matching.from, b.whole.to}, lock)
+		keys.Head = r.textWithout(span{0, b.fromAndWhere.from}, lock) + ", "
+		keys.Tail = " " + r.textWithout(span{b.fromAndWhere.from, b.whole.to}, lock)
 		return sel
 	}
-	for i := b.matching.from; i < b.matching.to; i++ {
-		if r.isCTE(i) || r.isOuter(b, i) {
+	for i := b.fromAndWhere.from; i < b.fromAndWhere.to; i++ {
+		if r.isCTE(i) || r.isOuterReference(b, i) {
 			r.refuse("a subquery or aggregate that depends on "+r.text(i)+" of the surrounding query", remedySplit)
 		}
 	}
 	r.renumbered = nil
-	matching := r.exprWith(b.matching, r.added)
+	matching := r.exprWith(b.fromAndWhere, r.addedLocks)
 	keys.Head = "SELECT "
 	keys.Tail = " " + matching.SQL
 	sel.Params = matching.Params
 	return sel
 }
 
-// isOuter reports whether token i qualifies a column with a table that appears only outside of b, which makes b a
+// isOuterReference reports whether token i qualifies a column with a table that appears only outside of b, which makes b a
 // correlated subquery. An unqualified reference is not detected here. It makes the query for b's keys fail instead.
-func (r *readFinder) isOuter(b block, i int) (outer bool) {
+func (r *readFinder) isOuterReference(b selectBlock, i int) (outer bool) {
 	if !r.punct(i+1, '.') {
 		return false
 	}

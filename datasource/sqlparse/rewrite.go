@@ -12,7 +12,7 @@ import (
 func (st *Statement) WithReturning() *Statement {
 	with := *st
 	if st.Head == "" {
-		with.Head = st.insert + " RETURNING "
+		with.Head = st.insertText + " RETURNING "
 	}
 	return &with
 }
@@ -26,7 +26,7 @@ func (st *Statement) WithDefaults(parse func(string, Mode) (*Statement, error), 
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
-		at := list.column(name)
+		at := list.findOrAddColumn(name)
 		for i, row := range list.rows {
 			isOmitted := at >= len(columns)
 			if isOmitted || st.Rows[i][at].Kind == ValueDefault {
@@ -45,7 +45,7 @@ func (st *Statement) WithIntegers(columns []string, name string, values map[int]
 	if err != nil {
 		return "", err
 	}
-	at := list.column(name)
+	at := list.findOrAddColumn(name)
 	for i, value := range values {
 		literal := strconv.FormatInt(value, 10)
 		if at < len(columns) && st.Rows[i][at].Kind != ValueDefault {
@@ -67,7 +67,7 @@ type valueList struct {
 }
 
 func (st *Statement) valueList(columns []string) (*valueList, error) {
-	s, err := scan(st.rules, st.insert)
+	s, err := scan(st.rules, st.insertText)
 	if err != nil {
 		return nil, err
 	}
@@ -79,8 +79,8 @@ func (st *Statement) valueList(columns []string) (*valueList, error) {
 	return l, nil
 }
 
-// column returns the position of a column. If the column is missing, it is added, with DEFAULT in each row.
-func (l *valueList) column(name string) int {
+// findOrAddColumn returns the position of a column. If the column is missing, it is added, with DEFAULT in each row.
+func (l *valueList) findOrAddColumn(name string) int {
 	if at := slices.IndexFunc(l.columns, func(column string) bool { return strings.EqualFold(column, name) }); at >= 0 {
 		return at
 	}

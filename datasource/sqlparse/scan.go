@@ -40,8 +40,8 @@ type source struct {
 	tokens []token
 	// params is the number of arguments that the text takes.
 	params int
-	// names maps SQLite's named placeholders, such as ":a", to their numbers, counted from 1.
-	names map[string]int
+	// namedParams maps SQLite's named placeholders, such as ":a", to their numbers, counted from 1.
+	namedParams map[string]int
 	// shuffled is the value for Statement.Shuffled.
 	shuffled bool
 	// renumbered maps argument positions to the numbers that PostgreSQL's placeholders get in a query built from the
@@ -94,7 +94,7 @@ func scan(d *dialect, sql string) (*source, error) {
 // next scans the token, comment or whitespace byte at s.at.
 func (s *scanner) next() error {
 	c := s.sql[s.at]
-	if scan := s.begins[c]; scan != nil {
+	if scan := s.scanByFirstByte[c]; scan != nil {
 		return scan(s)
 	}
 	switch {
@@ -115,7 +115,7 @@ func (s *scanner) next() error {
 }
 
 // addToken appends a token that reaches from offset start to s.at.
-func (s *scanner) add(kind tokenKind, start int) {
+func (s *scanner) addToken(kind tokenKind, start int) {
 	s.tokens = append(s.tokens, token{kind: kind, start: start, end: s.at, depth: s.depth})
 }
 
@@ -127,13 +127,13 @@ func (s *scanner) bareWord() error {
 	for s.at < len(s.sql) && isWordByte(s.sql[s.at]) {
 		s.advance()
 	}
-	s.add(tokenWord, start)
+	s.addToken(tokenWord, start)
 	return nil
 }
 
 func (s *scanner) punctuation() error {
 	s.at++
-	s.add(tokenPunct, s.at-1)
+	s.addToken(tokenPunct, s.at-1)
 	return nil
 }
 
@@ -152,9 +152,9 @@ func (s *scanner) close() error {
 	return s.punctuation()
 }
 
-// lineComment returns a function that scans a "--" comment or a minus sign. The comment ends at any of the bytes in
+// lineCommentScanner returns a function that scans a "--" comment or a minus sign. The comment ends at any of the bytes in
 // ends.
-func lineComment(ends string) func(*scanner) error {
+func lineCommentScanner(ends string) func(*scanner) error {
 	return func(s *scanner) error {
 		if !strings.HasPrefix(s.sql[s.at:], "--") {
 			return s.punctuation()
@@ -185,13 +185,13 @@ func (s *scanner) comment() error {
 	return nil
 }
 
-// quoting returns a function that scans a quoted token without backslash escapes.
-func quoting(kind tokenKind, closing byte) func(*scanner) error {
+// quotedScanner returns a function that scans a quoted token without backslash escapes.
+func quotedScanner(kind tokenKind, closing byte) func(*scanner) error {
 	return func(s *scanner) error { return s.quoted(kind, closing, s.at, false) }
 }
 
-// escaping returns a function that scans a string in which a backslash escapes the next byte.
-func escaping(closing byte) func(*scanner) error {
+// escapedStringScanner returns a function that scans a string in which a backslash escapes the next byte.
+func escapedStringScanner(closing byte) func(*scanner) error {
 	return func(s *scanner) error { return s.quoted(tokenString, closing, s.at, true) }
 }
 
@@ -209,7 +209,7 @@ func (s *scanner) quoted(kind tokenKind, closing byte, start int, escapes bool) 
 			s.at += 2
 		default:
 			s.at++
-			s.add(kind, start)
+			s.addToken(kind, start)
 			return nil
 		}
 	}
@@ -242,7 +242,7 @@ func (s *scanner) number() {
 			break
 		}
 	}
-	s.add(tokenNumber, start)
+	s.addToken(tokenNumber, start)
 }
 
 func isHex(text string) bool { return len(text) > 1 && (text[1] == 'x' || text[1] == 'X') }
@@ -250,11 +250,11 @@ func isHex(text string) bool { return len(text) > 1 && (text[1] == 'x' || text[1
 // placeholder scans "?", which refers to the next argument.
 func (s *scanner) placeholder() error {
 	s.at++
-	return s.numbered(s.at-1, strconv.Itoa(s.params+1))
+	return s.addPlaceholder(s.at-1, strconv.Itoa(s.params+1))
 }
 
-// numbered adds a placeholder token from offset start to s.at. digits is the number of its argument, counted from 1.
-func (s *scanner) numbered(start int, digits string) error {
+// addPlaceholder adds a placeholder token from offset start to s.at. digits is the number of its argument, counted from 1.
+func (s *scanner) addPlaceholder(start int, digits string) error {
 	number, err := strconv.Atoi(digits)
 	switch {
 	case err != nil || number < 1:
@@ -263,7 +263,7 @@ func (s *scanner) numbered(start int, digits string) error {
 		return s.syntaxAt(start, fmt.Sprintf("more than %d placeholders", maxParams))
 	}
 	s.params = max(s.params, number)
-	s.add(tokenParam, start)
+	s.addToken(tokenParam, start)
 	s.tokens[len(s.tokens)-1].param = number - 1
 	return nil
 }
@@ -275,11 +275,11 @@ func isWordByte(c byte) bool {
 }
 
 // syntaxAt returns an ErrSyntax with the line and column of a byte offset.
-func (s *source) syntaxAt(offset int, what string) error {
+func (s *source) syntaxAt(offset int, problem string) error {
 	before := s.sql[:offset]
 	line := strings.Count(before, "\n") + 1
 	column := offset - strings.LastIndexByte(before, '\n')
-	return fmt.Errorf("%w: %s, line %d column %d", ErrSyntax, what, line, column)
+	return fmt.Errorf("%w: %s, line %d column %d", ErrSyntax, problem, line, column)
 }
 
 // text returns the text of token i.
@@ -334,7 +334,7 @@ func (s *source) name(i int) (string, bool) {
 	switch s.tokens[i].kind {
 	case tokenWord:
 		if s.foldsCase {
-			text = fold(text)
+			text = toLowerASCII(text)
 		}
 		return text, true
 	case tokenQuoted:
@@ -349,8 +349,8 @@ func (s *source) name(i int) (string, bool) {
 	return "", false
 }
 
-// fold converts ASCII letters to lower case, as PostgreSQL does with unquoted names.
-func fold(name string) string {
+// toLowerASCII converts ASCII letters to lower case, as PostgreSQL does with unquoted names.
+func toLowerASCII(name string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'A' && r <= 'Z' {
 			return r + 'a' - 'A'

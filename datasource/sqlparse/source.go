@@ -13,19 +13,19 @@ type Grammar func(*Source, *Statement) error
 // But the text of the clauses comes from this package's tokens, so that AT's image queries repeat the application's SQL
 // as it was written.
 type Source struct {
-	src   *source
-	found [sectionCount]span
+	src     *source
+	clauses [sectionCount]span
 	// quotedWords holds the words that Text puts in quotes. See Quote.
-	names string
-	// starts holds the byte offset of each token in the text that was last built for the parser.
-	starts []int
+	quotedWords string
+	// tokenOffsets holds the byte offset of each token in the text that was last built for the parser.
+	tokenOffsets []int
 	// alias covers "AS new" in INSERT … VALUES (…) AS new ON DUPLICATE KEY UPDATE.
 	alias span
 }
 
 func newSource(src *source) *Source {
-	found, _ := src.sections(0)
-	return &Source{src: src, found: found, alias: src.rowAlias()}
+	found, _ := src.findClauses(0)
+	return &Source{src: src, clauses: found, alias: src.rowAlias()}
 }
 
 // rowAlias finds the AS clause with which an INSERT names its new rows, including any list of column aliases.
@@ -33,16 +33,16 @@ func (s *source) rowAlias() span {
 	if !s.word(0, "INSERT") {
 		return span{}
 	}
-	listed := false
+	afterValues := false
 	for i, t := range s.tokens {
 		if t.depth > 0 {
 			continue
 		}
-		listed = listed || s.word(i, "VALUES") || s.word(i, "VALUE")
+		afterValues = afterValues || s.word(i, "VALUES") || s.word(i, "VALUE")
 		if s.word(i, "SELECT") {
 			return span{}
 		}
-		if listed && s.punct(i-1, ')') && s.word(i, "AS") {
+		if afterValues && s.punct(i-1, ')') && s.word(i, "AS") {
 			end := i + 2           // after AS and the alias
 			if s.punct(end, '(') { // the list of column aliases
 				end++
@@ -72,27 +72,27 @@ func (s *Source) Mode() Mode { return s.src.mode }
 
 // Quote makes Text put the given words in backquotes. It is for words that the parser treats as keywords, but the
 // server accepts as names. words must be in upper case, with a space before and after each word.
-func (s *Source) Quote(words string) { s.names = words }
+func (s *Source) Quote(words string) { s.quotedWords = words }
 
 // text returns the statement up to token end, rewritten so that the parser can read it.
 func (s *Source) text(end int) string {
 	src := s.src
-	done := 0
+	copiedTo := 0
 	var b strings.Builder
-	s.starts = s.starts[:0]
+	s.tokenOffsets = s.tokenOffsets[:0]
 	for i, t := range src.tokens[:end] {
-		b.WriteString(src.sql[done:t.start])
-		done = t.end
-		s.starts = append(s.starts, b.Len())
+		b.WriteString(src.sql[copiedTo:t.start])
+		copiedTo = t.end
+		s.tokenOffsets = append(s.tokenOffsets, b.Len())
 		if i >= s.alias.from && i < s.alias.to {
 			continue // the parser does not support row aliases
 		}
 		word := src.bytewise(i)
-		if strings.EqualFold(word, "VALUE") && s.calls(i) {
+		if strings.EqualFold(word, "VALUE") && s.isCallAt(i) {
 			word = "VALUES" // the parser does not know MariaDB's function VALUE
 		}
-		mayNeedQuotes := s.names != "" && t.kind == tokenWord && !s.calls(i)
-		if mayNeedQuotes && strings.Contains(s.names, " "+strings.ToUpper(word)+" ") {
+		mayNeedQuotes := s.quotedWords != "" && t.kind == tokenWord && !s.isCallAt(i)
+		if mayNeedQuotes && strings.Contains(s.quotedWords, " "+strings.ToUpper(word)+" ") {
 			word = "`" + word + "`"
 		}
 		b.WriteString(word)
@@ -100,20 +100,20 @@ func (s *Source) text(end int) string {
 	return b.String()
 }
 
-// calls reports whether token i is the name of a called function, and not the table of an INSERT with a column list.
-func (s *Source) calls(i int) bool {
-	table := s.src.punct(i-1, '.')
+// isCallAt reports whether token i is the name of a called function, and not the table of an INSERT with a column list.
+func (s *Source) isCallAt(i int) bool {
+	isTable := s.src.punct(i-1, '.')
 	for _, word := range []string{"INTO", "INSERT", "REPLACE", "IGNORE"} {
-		table = table || s.src.word(i-1, word)
+		isTable = isTable || s.src.word(i-1, word)
 	}
-	return s.src.punct(i+1, '(') && !table
+	return s.src.punct(i+1, '(') && !isTable
 }
 
 // Text returns the statement, rewritten so that the parser can read it.
 func (s *Source) Text() string { return s.text(len(s.src.tokens)) }
 
 // Expressions fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
-func (s *Source) Expressions(st *Statement) { s.src.expressions(st) }
+func (s *Source) Expressions(st *Statement) { s.src.fillValueExprs(st) }
 
 // IsSelect reports whether the statement begins with SELECT.
 func (s *Source) IsSelect() bool { return s.src.word(0, "SELECT") }
@@ -131,17 +131,19 @@ const (
 )
 
 // Has reports whether the statement has a clause, outside of any parentheses.
-func (s *Source) Has(c Clause) bool { return !s.found[c].empty() }
+func (s *Source) Has(c Clause) bool { return !s.clauses[c].empty() }
 
 // Rows fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter repeatable must
 // be true only if the WHERE clause selects the same rows when it runs again.
-func (s *Source) Rows(st *Statement, again bool) { s.src.rows(st, s.found, again) }
+func (s *Source) Rows(st *Statement, repeatable bool) {
+	s.src.fillRowClauses(st, s.clauses, repeatable)
+}
 
 // Returning records in st whether the statement has a RETURNING clause.
-func (s *Source) Returning(st *Statement) { s.src.returning(st, s.found) }
+func (s *Source) Returning(st *Statement) { s.src.recordReturning(st, s.clauses) }
 
 // BeforeReturning is like Text, but stops before the RETURNING clause, which the statement must have.
-func (s *Source) BeforeReturning() string { return s.text(s.found[sectionReturning].from - 1) }
+func (s *Source) BeforeReturning() string { return s.text(s.clauses[sectionReturning].from - 1) }
 
 // OnlyReads reports whether the keywords alone show that the statement is a query which neither writes nor locks rows
 // for update. It looks only for reserved words, which can be column names only after a dot.
@@ -168,12 +170,12 @@ func (s *Source) OnlyReads() bool {
 }
 
 // Lock returns the locking clause as written.
-func (s *Source) Lock() string { return s.src.expr(s.found[sectionLock]).SQL }
+func (s *Source) Lock() string { return s.src.expr(s.clauses[sectionLock]).SQL }
 
 // Param returns the argument position of the placeholder at a byte offset in the latest result of Text. It returns
 // false if no placeholder begins there.
 func (s *Source) Param(offset int) (int, bool) {
-	i, found := slices.BinarySearch(s.starts, offset)
+	i, found := slices.BinarySearch(s.tokenOffsets, offset)
 	if !found || s.src.tokens[i].kind != tokenParam {
 		return 0, false
 	}

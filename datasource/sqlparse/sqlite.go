@@ -9,30 +9,30 @@ import (
 
 // sqlite is the dialect of SQLite.
 var sqlite = dialect{
-	Dialect: schema.SQLite, lockless: true, inTable: true,
-	begins: map[byte]func(*scanner) error{
-		'\'': quoting(tokenString, '\''), '"': quoting(tokenQuoted, '"'), '`': quoting(tokenQuoted, '`'), '[': quoting(tokenQuoted, ']'),
-		'-': lineComment("\n"), '/': sqliteComment,
-		'?': sqlitePlaceholder, ':': sqliteNamed, '@': sqliteNamed, '$': sqliteNamed,
+	Dialect: schema.SQLite, lacksForUpdate: true, allowsInTable: true,
+	scanByFirstByte: map[byte]func(*scanner) error{
+		'\'': quotedScanner(tokenString, '\''), '"': quotedScanner(tokenQuoted, '"'), '`': quotedScanner(tokenQuoted, '`'), '[': quotedScanner(tokenQuoted, ']'),
+		'-': lineCommentScanner("\n"), '/': sqliteComment,
+		'?': sqlitePlaceholder, ':': sqliteNamedPlaceholder, '@': sqliteNamedPlaceholder, '$': sqliteNamedPlaceholder,
 	},
-	clauses: commonClauses,
-	statements: rules(map[string]rule{
+	clauseStarts: commonClauses,
+	statements: rulesByWord(map[string]rule{
 		"INSERT REPLACE":             sqliteInsert,
-		"UPDATE":                     (*walker).update,
-		"DELETE":                     (*walker).delete,
-		"WITH":                       (*walker).with,
-		"SELECT VALUES":              (*walker).query,
-		"EXPLAIN":                    local,
+		"UPDATE":                     (*walker).parseUpdate,
+		"DELETE":                     (*walker).parseDelete,
+		"WITH":                       (*walker).parseWith,
+		"SELECT VALUES":              (*walker).parseQuery,
+		"EXPLAIN":                    acceptAsLocal,
 		"PRAGMA":                     sqlitePragma,
-		"SAVEPOINT RELEASE ROLLBACK": (*walker).savepoint,
-		"BEGIN COMMIT END":           refusing("transaction control as text", RemedyTx),
-		"CREATE":                     temporaryTable(sqliteSchema),
-		"DROP ALTER REINDEX ANALYZE VACUUM ATTACH DETACH": sqliteSchema,
+		"SAVEPOINT RELEASE ROLLBACK": (*walker).parseSavepoint,
+		"BEGIN COMMIT END":           refusalRule("transaction control as text", RemedyTx),
+		"CREATE":                     temporaryTable(sqliteRefuseDDL),
+		"DROP ALTER REINDEX ANALYZE VACUUM ATTACH DETACH": sqliteRefuseDDL,
 	}),
 	repeatable: sqliteRepeatable,
 }
 
-var sqliteSchema = refusing("a change of the schema or of the file", RemedyOutside)
+var sqliteRefuseDDL = refusalRule("a change of the schema or of the file", RemedyOutside)
 
 // sqliteComment scans a /* … */ comment. SQLite allows an unclosed comment to run to the end of the text.
 func sqliteComment(s *scanner) error {
@@ -54,34 +54,34 @@ func sqlitePlaceholder(s *scanner) error {
 		s.at = start
 		return s.placeholder()
 	}
-	return s.numbered(start, s.sql[start+1:s.at])
+	return s.addPlaceholder(start, s.sql[start+1:s.at])
 }
 
-// sqliteNamed scans the named placeholders :a, @a and $a. SQLite numbers a new name like a bare "?", and a repeated
+// sqliteNamedPlaceholder scans the named placeholders :a, @a and $a. SQLite numbers a new name like a bare "?", and a repeated
 // name keeps its number.
 //
 // SQLite treats $2 as a name too. But its driver binds $2 to the second argument, as on PostgreSQL, so this function
 // does the same.
-func sqliteNamed(s *scanner) error {
+func sqliteNamedPlaceholder(s *scanner) error {
 	start := s.at
 	s.at++
 	for s.at < len(s.sql) && isWordByte(s.sql[s.at]) {
 		s.at++
 	}
 	name := s.sql[start:s.at]
-	number, known := s.names[name]
+	number, known := s.namedParams[name]
 	if !known {
-		if s.names == nil {
-			s.names = map[string]int{}
+		if s.namedParams == nil {
+			s.namedParams = map[string]int{}
 		}
 		number = s.params + 1
 		if n, err := strconv.Atoi(name[1:]); err == nil && name == "$"+strconv.Itoa(n) {
 			s.shuffled = s.shuffled || n != number
 			number = n
 		}
-		s.names[name] = number
+		s.namedParams[name] = number
 	}
-	return s.numbered(start, strconv.Itoa(number))
+	return s.addPlaceholder(start, strconv.Itoa(number))
 }
 
 // sqliteInsert parses INSERT [OR …] and REPLACE.
@@ -96,49 +96,49 @@ func sqliteInsert(w *walker) error {
 	case w.word(w.at, "OR") && w.at+1 < len(w.tokens):
 		return Refuse("INSERT OR "+strings.ToUpper(w.text(w.at+1))+", which may leave half of the rows", remedyPlainOr)
 	}
-	return w.insert()
+	return w.parseInsert()
 }
 
-// sqliteDates lists the functions that read the clock if their time argument is omitted or is 'now'. The map's value is
+// sqliteDateFunctions lists the functions that read the clock if their time argument is omitted or is 'now'. The map's value is
 // the number of arguments before the time argument.
-var sqliteDates = map[string]int{
+var sqliteDateFunctions = map[string]int{
 	"date": 0, "time": 0, "datetime": 0, "julianday": 0, "unixepoch": 0, "strftime": 1, "timediff": 0,
 }
 
 // sqliteRepeatable implements dialect.repeatable for SQLite. Subqueries count as repeatable: a writing transaction is
 // the only writer of the database file, so the image query and the statement see the same rows.
 func sqliteRepeatable(w *walker, where span) (bool, error) {
-	again := true
+	repeatable := true
 	for i := where.from; i < where.to; i++ {
 		name := strings.ToLower(w.text(i))
 		if w.tokens[i].kind != tokenWord || w.punct(i-1, '.') {
 			continue
 		}
-		call := w.punct(i+1, '(')
+		isCall := w.punct(i+1, '(')
 		switch name {
 		case "changes", "total_changes":
-			if call {
+			if isCall {
 				return false, Refuse("a WHERE with "+strings.ToUpper(name)+"(), which would refer to AT's query for the row images", RemedyArgument)
 			}
 		case "current_time", "current_date", "current_timestamp":
-			again = false
+			repeatable = false
 		case "random", "randomblob", "last_insert_rowid":
-			if call {
-				again = false
+			if isCall {
+				repeatable = false
 			}
 		default:
-			before, isDateFunction := sqliteDates[name]
-			if again && isDateFunction && call && w.readsClock(i+2, before) {
-				again = false
+			argsBeforeTime, isDateFunction := sqliteDateFunctions[name]
+			if repeatable && isDateFunction && isCall && w.readsClock(i+2, argsBeforeTime) {
+				repeatable = false
 			}
 		}
 	}
-	return again, nil
+	return repeatable, nil
 }
 
 // readsClock reports whether a call of one of the sqliteDateFunctions reads the clock. Its arguments begin at token i,
 // and argsBeforeTime is the number of arguments before the time argument.
-func (w *walker) readsClock(i, before int) bool {
+func (w *walker) readsClock(i, argsBeforeTime int) bool {
 	depth := w.tokens[i-1].depth + 1
 	arguments := 0
 	for ; i < len(w.tokens) && w.tokens[i].depth >= depth; i++ {
@@ -152,16 +152,16 @@ func (w *walker) readsClock(i, before int) bool {
 			return true
 		}
 	}
-	return arguments <= before
+	return arguments <= argsBeforeTime
 }
 
-// sqlitePragmas is the set of PRAGMAs that take an argument, but change nothing.
-var sqlitePragmas = map[string]bool{
+// sqliteReadOnlyPragmas is the set of PRAGMAs that take an argument, but change nothing.
+var sqliteReadOnlyPragmas = map[string]bool{
 	"table_info": true, "table_xinfo": true, "table_list": true, "index_list": true, "index_info": true,
 	"index_xinfo": true, "foreign_key_list": true, "foreign_key_check": true, "integrity_check": true, "quick_check": true,
 }
 
-// sqlitePragma is the rule for PRAGMA. It accepts a PRAGMA without an argument and the sqlitePragmas, and refuses all
+// sqlitePragma is the rule for PRAGMA. It accepts a PRAGMA without an argument and the sqliteReadOnlyPragmas, and refuses all
 // others.
 func sqlitePragma(w *walker) error {
 	w.st.Kind = Local
@@ -177,7 +177,7 @@ func sqlitePragma(w *walker) error {
 		}
 	}
 	hasArgument := w.at < len(w.tokens)
-	isReadOnly := w.punct(w.at, '(') && sqlitePragmas[strings.ToLower(name)]
+	isReadOnly := w.punct(w.at, '(') && sqliteReadOnlyPragmas[strings.ToLower(name)]
 	if hasArgument && !isReadOnly {
 		return Refuse("a PRAGMA that changes a setting", RemedyOutside)
 	}

@@ -200,8 +200,8 @@ type Statement struct {
 
 	// insertText is the text of an INSERT up to its last token, and rules is the dialect in which it was scanned. The
 	// methods in rewrite.go use them to scan the statement again.
-	insert string
-	rules  *dialect
+	insertText string
+	rules      *dialect
 }
 
 // ErrUnsupported means that AT cannot protect the statement, so it must not run inside a global transaction. The

@@ -27,9 +27,9 @@ func WrittenTables(d schema.Dialect, sql string) (tables []string, complete bool
 			if err != nil {
 				return tables, false
 			}
-			found, all := s.writtenTables()
+			found, foundAll := s.writtenTables()
 			tables = append(tables, found...)
-			complete = complete && all
+			complete = complete && foundAll
 		}
 	}
 	return tables, complete

@@ -50,24 +50,24 @@ func VerbsIn(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 		return nil, err
 	}
 	var verbs, words []string
-	end := func() {
+	endStatement := func() {
 		if len(words) > 0 {
 			verbs = append(verbs, strings.Join(words, " "))
 		}
 		words = nil
 	}
-	begins := true // true while the current statement has consisted only of words
+	onlyWordsSoFar := true // true while the current statement has consisted only of words
 	for i, t := range s.tokens {
 		switch {
 		case t.kind == tokenPunct && s.punct(i, ';'):
-			end()
-			begins = true
+			endStatement()
+			onlyWordsSoFar = true
 		case t.kind != tokenWord:
-			begins = false
-		case begins && len(words) < verbWords:
+			onlyWordsSoFar = false
+		case onlyWordsSoFar && len(words) < verbWords:
 			words = append(words, strings.ToUpper(s.text(i)))
 		}
 	}
-	end()
+	endStatement()
 	return verbs, nil
 }

@@ -23,13 +23,13 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 	if err != nil {
 		return v, false, err
 	}
-	from := src.from()
+	from := src.indexOfFrom()
 	for begin := 1; begin < from; {
 		end := begin
 		for end < from && !src.isTopLevelPunct(end, ',') {
 			end++
 		}
-		v.Columns = append(v.Columns, src.shown(begin, end))
+		v.Columns = append(v.Columns, src.viewColumn(begin, end))
 		begin = end + 1
 	}
 
@@ -50,8 +50,8 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 	return v, ok && (endsFromClause(at) || endsFromClause(at+1)), nil // there may be an alias
 }
 
-// shown parses the result column of a view in the tokens [begin, end).
-func (s *source) shown(begin, end int) (c ViewColumn) {
+// viewColumn parses the result column of a view in the tokens [begin, end).
+func (s *source) viewColumn(begin, end int) (c ViewColumn) {
 	c.Name, _ = s.name(end - 1)
 	if end-begin > 2 && s.word(end-2, "AS") {
 		end -= 2

@@ -12,11 +12,11 @@ func walk(src *source, st *Statement) error {
 	if src.tokens[last].depth != 0 || src.punct(last, '(') || src.punct(last, '[') {
 		return src.syntaxAt(len(src.sql), "a parenthesis does not close")
 	}
-	read := src.statements[strings.ToUpper(src.text(0))]
-	if read == nil {
+	parseStatement := src.statements[strings.ToUpper(src.text(0))]
+	if parseStatement == nil {
 		return src.syntaxAt(src.tokens[0].start, "no statement begins like this")
 	}
-	return read(&walker{source: src, st: st})
+	return parseStatement(&walker{source: src, st: st})
 }
 
 // walker is a cursor over the tokens of one statement. Its parsing methods consume tokens and fill in st. It has no
@@ -26,14 +26,14 @@ type walker struct {
 	st *Statement
 	// at is the index of the next token.
 	at int
-	// verb is the index at which the main statement begins after a WITH clause, or 0 if there is no such clause.
-	verb int
-	// own covers the name and alias of the statement's table.
-	own span
-	// made lists the names that the WITH clause defines.
-	made []string
-	// merged lists the actions of a MERGE, one for each WHEN clause that changes rows.
-	merged []*Statement
+	// verbIndex is the index at which the main statement begins after a WITH clause, or 0 if there is no such clause.
+	verbIndex int
+	// tableSpan covers the name and alias of the statement's table.
+	tableSpan span
+	// cteNames lists the names that the WITH clause defines.
+	cteNames []string
+	// mergeActions lists the actions of a MERGE, one for each WHEN clause that changes rows.
+	mergeActions []*Statement
 }
 
 // accept consumes the given keywords if they come next, and reports whether they did.
@@ -68,8 +68,8 @@ func (w *walker) unexpected(wanted string) error {
 	return w.syntaxAt(w.tokens[w.at].start, wanted+" is missing before "+strconv.Quote(w.text(w.at)))
 }
 
-// skip advances to the next punctuation mark c at the given depth, or to the parenthesis that closes that depth.
-func (w *walker) skip(depth int, c byte) {
+// skipTo advances to the next punctuation mark c at the given depth, or to the parenthesis that closes that depth.
+func (w *walker) skipTo(depth int, c byte) {
 	for ; w.at < len(w.tokens) && w.tokens[w.at].depth >= depth; w.at++ {
 		if w.tokens[w.at].depth == depth && w.punct(w.at, c) {
 			return
@@ -78,19 +78,19 @@ func (w *walker) skip(depth int, c byte) {
 }
 
 // identifier consumes a name. The parameter wanted describes the expected name in an error message.
-func (w *walker) identifier(what string) (string, error) {
+func (w *walker) identifier(wanted string) (string, error) {
 	name, ok := w.name(w.at)
 	if !ok {
-		return "", w.unexpected(what)
+		return "", w.unexpected(wanted)
 	}
 	w.at++
 	return name, nil
 }
 
-// table parses [ONLY] [schema.]table [*] [[AS] alias] [INDEXED BY index | NOT INDEXED].
-func (w *walker) table() (err error) {
+// parseTable parses [ONLY] [schema.]table [*] [[AS] alias] [INDEXED BY index | NOT INDEXED].
+func (w *walker) parseTable() (err error) {
 	begin := w.at
-	defer func() { w.own = span{begin, w.at} }()
+	defer func() { w.tableSpan = span{begin, w.at} }()
 	if _, width := w.sectionAt(w.at); width > 0 {
 		return w.unexpected("a table")
 	}
@@ -164,7 +164,7 @@ func (w *walker) value(v span) Value {
 		}
 		return Value{Kind: ValueLiteral, Literal: strings.ReplaceAll(text[1:len(text)-1], "''", "'")}
 	case tokenNumber:
-		return number(text, negative)
+		return numberValue(text, negative)
 	case tokenWord:
 		switch strings.ToUpper(text) {
 		case "NULL":
@@ -181,9 +181,9 @@ func (w *walker) value(v span) Value {
 	return Value{Kind: ValueExpr}
 }
 
-// number converts a numeric literal. As in SQLite, the result is an integer if it fits into 64 bits, and a float
+// numberValue converts a numeric literal. As in SQLite, the result is an integer if it fits into 64 bits, and a float
 // otherwise.
-func number(text string, negative bool) Value {
+func numberValue(text string, negative bool) Value {
 	if negative {
 		text = "-" + text
 	}
@@ -196,8 +196,8 @@ func number(text string, negative bool) Value {
 	return Value{Kind: ValueExpr}
 }
 
-// savepoint parses SAVEPOINT name, RELEASE [SAVEPOINT] name and ROLLBACK [WORK | TRANSACTION] TO [SAVEPOINT] name.
-func (w *walker) savepoint() (err error) {
+// parseSavepoint parses SAVEPOINT name, RELEASE [SAVEPOINT] name and ROLLBACK [WORK | TRANSACTION] TO [SAVEPOINT] name.
+func (w *walker) parseSavepoint() (err error) {
 	w.st.Kind = Local
 	verb := SetSavepoint
 	switch {

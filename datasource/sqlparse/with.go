@@ -9,8 +9,8 @@ type cte struct {
 	name, body, whole span
 }
 
-// withClause parses a WITH clause if one comes next, and stops at the statement after it.
-func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
+// parseWithClause parses a WITH clause if one comes next, and stops at the statement after it.
+func (w *walker) parseWithClause() (ctes []cte, recursive bool, err error) {
 	if !w.accept("WITH") {
 		return nil, false, nil
 	}
@@ -75,7 +75,7 @@ func (s *source) proveRead(i, depth int) error {
 	}
 	w := walker{source: s, at: i}
 	w.skipOpeningParentheses()
-	ctes, _, err := w.withClause()
+	ctes, _, err := w.parseWithClause()
 	switch {
 	case err != nil:
 		return err
@@ -84,7 +84,7 @@ func (s *source) proveRead(i, depth int) error {
 			return err
 		}
 		return s.proveRead(w.at, depth+1)
-	case w.queryNext(w.at):
+	case w.queryAt(w.at):
 		return nil
 	case w.changeNext():
 		return Refuse("a WITH clause that writes", RemedyReadFirst)
@@ -108,23 +108,23 @@ func (w *walker) changeNext() bool {
 	return w.word(w.at, "INSERT") || w.word(w.at, "UPDATE") || w.word(w.at, "DELETE") || w.word(w.at, "REPLACE") || w.word(w.at, "MERGE")
 }
 
-// with parses a statement with an optional WITH clause. It refuses a WITH clause that writes.
-func (w *walker) with() error {
-	ctes, _, err := w.withClause()
+// parseWith parses a statement with an optional WITH clause. It refuses a WITH clause that writes.
+func (w *walker) parseWith() error {
+	ctes, _, err := w.parseWithClause()
 	if err != nil {
 		return err
 	}
 	for _, c := range ctes {
 		name, _ := w.name(c.name.from)
-		w.made = append(w.made, name)
+		w.cteNames = append(w.cteNames, name)
 	}
-	read := w.statements[strings.ToUpper(w.text(w.at))]
-	if read == nil || !w.changeNext() {
-		return w.query()
+	parseStatement := w.statements[strings.ToUpper(w.text(w.at))]
+	if parseStatement == nil || !w.changeNext() {
+		return w.parseQuery()
 	}
 	if err := w.proveReads(ctes, 0); err != nil {
 		return err
 	}
-	w.verb = w.at
-	return read(w)
+	w.verbIndex = w.at
+	return parseStatement(w)
 }

@@ -42,9 +42,9 @@ const remedyResults = "list the columns behind RETURNING, and name expressions w
 // wrap parses a statement as a Wrapped statement, which allows forms that the dialect's rules otherwise refuse. It
 // returns nil if the statement cannot be wrapped.
 func wrap(rules *dialect, sql string) (*Statement, error) {
-	told := *rules
-	told.wrapped = true
-	src, err := scan(&told, sql)
+	wrappingRules := *rules
+	wrappingRules.wrapped = true
+	src, err := scan(&wrappingRules, sql)
 	if err != nil {
 		return nil, err
 	}
@@ -52,12 +52,12 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	if !w.isOneOf(0, []string{"WITH", "INSERT", "UPDATE", "MERGE"}) {
 		return nil, nil
 	}
-	ctes, recursive, err := w.withClause()
+	ctes, recursive, err := w.parseWithClause()
 	if err != nil {
 		return nil, err
 	}
 
-	all := &Wrapped{Recursive: recursive}
+	wrapped := &Wrapped{Recursive: recursive}
 	for _, c := range ctes {
 		q, err := w.queryOf(c.body.from, c.body.to)
 		if err != nil {
@@ -68,17 +68,17 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 		} else {
 			q.Name = w.textOf(c.name.from, c.name.to)
 		}
-		all.Queries = append(all.Queries, q)
+		wrapped.Queries = append(wrapped.Queries, q)
 	}
 	main, err := w.queryOf(w.at, len(w.tokens))
 	if err != nil {
 		return nil, err
 	}
-	all.Queries = append(all.Queries, main)
-	w.detachDeletes(all, ctes)
+	wrapped.Queries = append(wrapped.Queries, main)
+	w.setStandaloneDeletes(wrapped, ctes)
 
-	st := &Statement{Params: src.params, Calls: src.calls(), Wrapped: all, Returns: main.Changes == nil || main.Changes[0].Returns}
-	for _, q := range all.Queries {
+	st := &Statement{Params: src.params, Calls: src.calls(), Wrapped: wrapped, Returns: main.Changes == nil || main.Changes[0].Returns}
+	for _, q := range wrapped.Queries {
 		if q.Changes != nil {
 			st.Kind = q.Changes[0].Kind
 			st.Schema = q.Changes[0].Schema
@@ -92,78 +92,78 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	return st, nil
 }
 
-// detachDeletes sets Query.Standalone for each DELETE that does not depend on a write. The walker must be at the main
+// setStandaloneDeletes sets Query.Standalone for each DELETE that does not depend on a write. The walker must be at the main
 // query.
-func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
-	var reads []string // the WITH queries so far that a standalone DELETE may use
+func (w *walker) setStandaloneDeletes(wrapped *Wrapped, ctes []cte) {
+	var usableQueries []string // the WITH queries so far that a standalone DELETE may use
 	with := "WITH "
 	unusable := map[string]bool{} // the names of the WITH queries that may write, or depend on a query that does
-	if all.Recursive {            // with RECURSIVE, a query can refer to later queries
+	if wrapped.Recursive {        // with RECURSIVE, a query can refer to later queries
 		with += "RECURSIVE "
 		for _, c := range ctes {
 			name, _ := w.name(c.name.from)
 			unusable[name] = true
 		}
 	}
-	for i, q := range all.Queries {
-		own := ""
+	for i, q := range wrapped.Queries {
+		queryName := ""
 		body := span{w.at, len(w.tokens)}
 		if i < len(ctes) {
-			own, _ = w.name(ctes[i].name.from)
+			queryName, _ = w.name(ctes[i].name.from)
 			body = ctes[i].body
 		}
-		depends := false
-		for at := body.from; at < body.to && !depends; at++ {
+		dependsOnWrite := false
+		for at := body.from; at < body.to && !dependsOnWrite; at++ {
 			name, ok := w.name(at)
-			depends = ok && name != own && unusable[name]
+			dependsOnWrite = ok && name != queryName && unusable[name]
 		}
-		unusable[own] = depends || q.Changes != nil
-		if !unusable[own] {
-			reads = append(reads, q.Text)
+		unusable[queryName] = dependsOnWrite || q.Changes != nil
+		if !unusable[queryName] {
+			usableQueries = append(usableQueries, q.Text)
 			continue
 		}
-		if depends || !w.word(body.from, "DELETE") {
+		if dependsOnWrite || !w.word(body.from, "DELETE") {
 			continue
 		}
 		text := w.textOf(body.from, body.to)
-		if len(reads) > 0 {
-			text = with + strings.Join(reads, ", ") + " " + text
+		if len(usableQueries) > 0 {
+			text = with + strings.Join(usableQueries, ", ") + " " + text
 		}
-		if one, err := w.change(text); err == nil {
-			all.Queries[i].Standalone = one.st
+		if deleteWalker, err := w.parseChange(text); err == nil {
+			wrapped.Queries[i].Standalone = deleteWalker.st
 		}
 	}
 }
 
-// change parses text as a separate statement that writes, and returns the walker that holds the result.
-func (w *walker) change(text string) (*walker, error) {
+// parseChange parses text as a separate statement that writes, and returns the walker that holds the result.
+func (w *walker) parseChange(text string) (*walker, error) {
 	src, err := scan(w.dialect, text)
 	if err != nil {
 		return nil, err
 	}
-	one := &walker{source: src, st: &Statement{}}
-	return one, one.with()
+	changeWalker := &walker{source: src, st: &Statement{}}
+	return changeWalker, changeWalker.parseWith()
 }
 
 // queryOf parses the tokens [from, to) as one Query.
 func (w *walker) queryOf(from, to int) (q Query, err error) {
 	text := w.textOf(from, to)
 	if w.proveRead(from, 0) == nil {
-		return Query{Text: text}, w.readsOnly(from, to)
+		return Query{Text: text}, w.checkReadOnly(from, to)
 	}
-	one, err := w.change(text)
+	changeWalker, err := w.parseChange(text)
 	if err != nil {
 		return q, err
 	}
-	q.Changes = one.merged
-	q.Merges = one.merged != nil
+	q.Changes = changeWalker.mergeActions
+	q.Merges = changeWalker.mergeActions != nil
 	if q.Changes == nil {
-		q.Changes = []*Statement{one.st}
-		if one.st.Kind != Insert {
-			one.setEqualities(one.st)
+		q.Changes = []*Statement{changeWalker.st}
+		if changeWalker.st.Kind != Insert {
+			changeWalker.setEqualities(changeWalker.st)
 		}
 	}
-	q.Results, err = one.results()
+	q.Results, err = changeWalker.resultColumnNames()
 	// Only a WITH query needs named results. No other query reads the columns of the main statement.
 	isWithQuery := from > 0 && w.tokens[from].depth > 0
 	if err != nil && isWithQuery {
@@ -172,8 +172,8 @@ func (w *walker) queryOf(from, to int) (q Query, err error) {
 	return q, nil
 }
 
-// readsOnly refuses a query that locks rows, or creates a table.
-func (w *walker) readsOnly(from, to int) error {
+// checkReadOnly refuses a query that locks rows, or creates a table.
+func (w *walker) checkReadOnly(from, to int) error {
 	for i := from; i < to; i++ {
 		if w.tokens[from].depth == 0 && w.locksAt(i) {
 			return Refuse("FOR UPDATE beside a WITH clause that writes", RemedyOwnSelect)
@@ -185,10 +185,10 @@ func (w *walker) readsOnly(from, to int) error {
 	return nil
 }
 
-// results returns the names of the columns in the RETURNING clause. It refuses an expression without a plain name.
-func (w *walker) results() (names []string, err error) {
-	found, _ := w.sections(0)
-	clause := found[sectionReturning]
+// resultColumnNames returns the names of the columns in the RETURNING clause. It refuses an expression without a plain name.
+func (w *walker) resultColumnNames() (names []string, err error) {
+	clauses, _ := w.findClauses(0)
+	clause := clauses[sectionReturning]
 	for from := clause.from; from < clause.to; {
 		to := from
 		for to < clause.to && !w.isTopLevelPunct(to, ',') {
@@ -225,23 +225,23 @@ func (w *walker) conflictAt(i int) bool {
 	return w.punct(i+2, '(') || w.word(i+2, "DO") || w.word(i+2, "ON", "CONSTRAINT")
 }
 
-// insertWrapped parses the rest of an INSERT in a Wrapped statement. It skips the values, because RETURNING reports the
+// parseWrappedInsert parses the rest of an INSERT in a Wrapped statement. It skips the values, because RETURNING reports the
 // rows.
-func (w *walker) insertWrapped(found [sectionCount]span) error {
+func (w *walker) parseWrappedInsert(clauses [sectionCount]span) error {
 	for i := w.at; i < len(w.tokens); i++ {
 		if w.conflictAt(i) {
 			w.at = i
-			if err := w.onConflict(); err != nil {
+			if err := w.parseOnConflict(); err != nil {
 				return err
 			}
 			break
 		}
 	}
-	return w.returned(found, true)
+	return w.parseReturning(clauses, true)
 }
 
 // parseMerge parses a MERGE into w.mergeActions. It refuses the statement unless it is being parsed by wrap.
-func (w *walker) merge() error {
+func (w *walker) parseMerge() error {
 	if !w.wrapped {
 		return Refuse("MERGE changes rows whose values are not known beforehand", RemedyPlain)
 	}
@@ -250,7 +250,7 @@ func (w *walker) merge() error {
 	if !w.accept("INTO") {
 		return w.unexpected("INTO")
 	}
-	if err := w.table(); err != nil {
+	if err := w.parseTable(); err != nil {
 		return err
 	}
 	if w.writesInside() {
@@ -258,66 +258,66 @@ func (w *walker) merge() error {
 	}
 
 	// Find where each WHEN clause begins, and where the last one ends.
-	var begins []int
+	var whenStarts []int
 	end := len(w.tokens)
 	for i := w.at; i < len(w.tokens); i++ {
 		switch {
 		case w.tokens[i].depth > 0:
 		case w.word(i, "WHEN", "MATCHED"), w.word(i, "WHEN", "NOT", "MATCHED"):
-			begins = append(begins, i)
-		case w.word(i, "RETURNING") && len(begins) > 0:
+			whenStarts = append(whenStarts, i)
+		case w.word(i, "RETURNING") && len(whenStarts) > 0:
 			end = min(end, i)
 		}
 	}
 
 	// Parse the action of each WHEN clause.
-	for n, i := range begins {
+	for n, i := range whenStarts {
 		next := end
-		if n+1 < len(begins) {
-			next = begins[n+1]
+		if n+1 < len(whenStarts) {
+			next = whenStarts[n+1]
 		}
 		w.at = i
-		for w.at < next && !(w.isTopLevelWord(w.at, "THEN") && w.mergeVerb(w.at+1)) {
+		for w.at < next && !(w.isTopLevelWord(w.at, "THEN") && w.mergeVerbAt(w.at+1)) {
 			w.at++
 		}
 		w.at++
-		one := walker{
-			source: w.source,
-			at:     w.at + 2, // after UPDATE SET, the only action that is parsed further
-			own:    w.own,
-			st:     &Statement{Schema: w.st.Schema, Table: w.st.Table, Alias: w.st.Alias},
+		action := walker{
+			source:    w.source,
+			at:        w.at + 2, // after UPDATE SET, the only action that is parsed further
+			tableSpan: w.tableSpan,
+			st:        &Statement{Schema: w.st.Schema, Table: w.st.Table, Alias: w.st.Alias},
 		}
 		switch {
 		case w.word(w.at, "DO", "NOTHING"):
 			continue
 		case w.word(w.at, "INSERT"):
-			one.st.Kind = Insert
+			action.st.Kind = Insert
 		case w.word(w.at, "DELETE"):
-			one.st.Kind = Delete
+			action.st.Kind = Delete
 		case w.word(w.at, "UPDATE", "SET"):
-			one.st.Kind = Update
-			if err := one.assignments(next); err != nil {
+			action.st.Kind = Update
+			if err := action.parseAssignments(next); err != nil {
 				return err
 			}
 		default:
 			return w.unexpected("UPDATE SET, INSERT, DELETE or DO NOTHING")
 		}
-		w.merged = append(w.merged, one.st)
+		w.mergeActions = append(w.mergeActions, action.st)
 	}
-	if len(w.merged) == 0 {
+	if len(w.mergeActions) == 0 {
 		return Refuse("a MERGE that does nothing", "leave it out")
 	}
 
-	found, _ := w.sections(w.at)
-	if err := w.returned(found, true); err != nil {
+	clauses, _ := w.findClauses(w.at)
+	if err := w.parseReturning(clauses, true); err != nil {
 		return err
 	}
-	w.merged[0].Head = w.st.Head
-	w.merged[0].Returns = w.st.Returns
+	w.mergeActions[0].Head = w.st.Head
+	w.mergeActions[0].Returns = w.st.Returns
 	return nil
 }
 
-func (w *walker) mergeVerb(i int) bool {
+func (w *walker) mergeVerbAt(i int) bool {
 	return w.word(i, "UPDATE", "SET") || w.word(i, "INSERT") || w.word(i, "DELETE") || w.word(i, "DO", "NOTHING")
 }
 

@@ -24,8 +24,8 @@ type Context struct {
 	GoOnly bool
 }
 
-// writtenByUs is the pair that marks records written by Qiao. Java ignores pairs that it does not know.
-const writtenByUs = "by=qiao"
+// writtenByQiao is the pair that marks records written by Qiao. Java ignores pairs that it does not know.
+const writtenByQiao = "by=qiao"
 
 // extendedSerializer is the serializer name of a record in Jackson's format that has entries with an Extension. The
 // name is no longer than "jackson", so that the context has room for the same number of parts.
@@ -54,7 +54,7 @@ func (c Context) String() string {
 	} else if c.GoOnly {
 		serializer = goOnlySerializer
 	}
-	text := "serializer=" + serializer + "&compressorType=" + compressor + "&" + writtenByUs
+	text := "serializer=" + serializer + "&compressorType=" + compressor + "&" + writtenByQiao
 	if len(c.Parts) == 0 {
 		return text
 	}
@@ -74,7 +74,7 @@ func ParseContext(text string) (Context, error) {
 	for pair := range strings.SplitSeq(text, "&") {
 		key, value, _ := strings.Cut(pair, "=")
 		switch {
-		case pair == writtenByUs:
+		case pair == writtenByQiao:
 			c.Java = false
 		case key == "serializer" && value != "jackson":
 			c.Serializer = value

@@ -25,8 +25,8 @@ func (c Codec) Decode(content []byte) (Record, error) {
 	return r, err
 }
 
-// wantClass checks that class is one of the named Seata classes, in either ApachePackage or IOPackage.
-func wantClass(class string, names ...string) error {
+// checkClass checks that class is one of the named Seata classes, in either ApachePackage or IOPackage.
+func checkClass(class string, names ...string) error {
 	for _, javaPackage := range []string{ApachePackage, IOPackage} {
 		path, inPackage := strings.CutPrefix(class, javaPackage)
 		name, hasClassPath := strings.CutPrefix(path, classPath)

@@ -11,10 +11,10 @@ type dialect struct {
 	insert, update func(*rowSet) Statement
 	// encodeBefore and encodeAfter encode a field of the before image and of the after image. They are nil for
 	// databases whose Java driver handles all values without loss.
-	before, after fieldEncoder
-	// java lists the column types that Java's resource manager handles exactly, by name. It is nil if Seata does not
+	encodeBefore, encodeAfter fieldEncoder
+	// javaTypes lists the column types that Java's resource manager handles exactly, by name. It is nil if Seata does not
 	// support the database.
-	java map[string]javaType
+	javaTypes map[string]javaType
 	// generatesForZero is set if, by default, inserting 0 into an auto-increment column generates the next value.
 	generatesForZero bool
 }
@@ -26,11 +26,11 @@ var dialects = map[schema.Dialect]dialect{
 	schema.MySQL: {
 		insert:           mysqlValues.insert,
 		update:           mysqlValues.update,
-		before:           Codec.mysqlBefore,
-		after:            Codec.mysqlAfter,
-		java:             mysqlForJava,
+		encodeBefore:     Codec.mysqlBefore,
+		encodeAfter:      Codec.mysqlAfter,
+		javaTypes:        mysqlForJava,
 		generatesForZero: true,
 	},
-	schema.PostgreSQL: {insert: (*rowSet).insertPostgres, update: (*rowSet).updatePostgres, java: postgresForJava},
+	schema.PostgreSQL: {insert: (*rowSet).insertPostgres, update: (*rowSet).updatePostgres, javaTypes: postgresForJava},
 	schema.SQLite:     {insert: plainValues.insert, update: plainValues.update},
 }

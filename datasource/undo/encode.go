@@ -14,15 +14,15 @@ import (
 
 // Encode serializes an undo record to JSON. The error is ErrUnwritable.
 func (c Codec) Encode(r Record) ([]byte, error) {
-	const envelope = 900 // the approximate size of an entry without its rows, in bytes
+	const entryOverhead = 900 // the approximate size of an entry without its rows, in bytes
 	size := 0
 	for _, e := range r.Entries {
-		size += envelope + (LeastSize(e.Before)+LeastSize(e.After))*5/4
+		size += entryOverhead + (LeastSize(e.Before)+LeastSize(e.After))*5/4
 	}
 	// One allocation holds both the scratch buffer for a short value and the output.
-	const shortValue = 128
-	memory := make([]byte, shortValue+min(size, MaxSize))
-	w := &writer{c: c, scratch: memory[:0:shortValue], out: memory[shortValue:shortValue]}
+	const scratchSize = 128
+	memory := make([]byte, scratchSize+min(size, MaxSize))
+	w := &writer{codec: c, scratch: memory[:0:scratchSize], out: memory[scratchSize:scratchSize]}
 
 	w.object(classLog).raw(`,"xid":`).text(r.XID).raw(`,"branchId":`).number(r.BranchID).raw(`,"sqlUndoLogs":` + listStart)
 	for i, e := range r.Entries {
@@ -47,7 +47,7 @@ const (
 //
 // The writer runs in every commit, so it avoids reflection.
 type writer struct {
-	c       Codec
+	codec   Codec
 	out     []byte
 	err     error  // the first error
 	scratch []byte // reused to encode the value of each field
@@ -68,9 +68,9 @@ func (w *writer) entry(e Entry) {
 		w.raw(`,"extension":`).text(string(e.Extension))
 	}
 	w.raw(`,"sqlType":`).text(sqlType).raw(`,"tableName":`).text(e.Table)
-	d := dialects[w.c.Dialect]
-	w.raw(`,"beforeImage":`).image(e.Before, d.before)
-	w.raw(`,"afterImage":`).image(e.After, d.after)
+	d := dialects[w.codec.Dialect]
+	w.raw(`,"beforeImage":`).image(e.Before, d.encodeBefore)
+	w.raw(`,"afterImage":`).image(e.After, d.encodeAfter)
 	if e.Shape.Columns != nil {
 		w.raw(`,"shape":`).shape(e.Shape)
 	}
@@ -102,7 +102,7 @@ func (w *writer) image(img image.Image, encode fieldEncoder) {
 		}
 		w.comma(i).object(classRow).raw(`,"fields":` + listStart)
 		for j, f := range row {
-			if err := w.comma(j).column(f, encode); err != nil {
+			if err := w.comma(j).field(f, encode); err != nil {
 				w.fail(fmt.Errorf("table %s, column %s: %w", img.Table, f.Name, err))
 			}
 		}
@@ -115,26 +115,26 @@ func (w *writer) image(img image.Image, encode fieldEncoder) {
 }
 
 // field writes one field of a row. It encodes the value with encode, or in the default way if encode is nil.
-func (w *writer) column(f image.Field, encode fieldEncoder) (err error) {
+func (w *writer) field(f image.Field, encode fieldEncoder) (err error) {
 	moment, isMoment := f.Value.(image.Moment)
 	if isMoment {
 		f.Value = moment.Local
 	}
-	field := wireField{Type: f.Type, Value: w.scratch}
+	encoded := wireField{Type: f.Type, Value: w.scratch}
 	if encode != nil {
-		field, err = encode(w.c, f, field)
+		encoded, err = encode(w.codec, f, encoded)
 	} else {
-		field.Value, err = w.c.appendValue(field.Value, f.Type, f.Value)
+		encoded.Value, err = w.codec.appendValue(encoded.Value, f.Type, f.Value)
 	}
-	w.scratch = field.Value[:0]
+	w.scratch = encoded.Value[:0]
 	keyType := keyNone
 	if f.Key {
 		keyType = keyPrimary
 	}
 	w.object(classField).raw(`,"name":`).text(f.Name).raw(`,"keyType":`).text(keyType)
-	w.raw(`,"type":`).number(int64(field.Type)).raw(`,"value":`).json(field.Value)
-	if field.Exact != nil {
-		w.raw(`,"exact":`).json(field.Exact)
+	w.raw(`,"type":`).number(int64(encoded.Type)).raw(`,"value":`).json(encoded.Value)
+	if encoded.Exact != nil {
+		w.raw(`,"exact":`).json(encoded.Exact)
 	}
 	if moment.UTC != "" {
 		w.raw(`,"utc":`).text(string(moment.UTC))
@@ -145,7 +145,7 @@ func (w *writer) column(f image.Field, encode fieldEncoder) (err error) {
 
 // object begins a JSON object for one of Seata's classes.
 func (w *writer) object(class string) *writer {
-	return w.raw(`{"@class":"`).raw(w.c.javaPackage()).raw(classPath).raw(class).raw(`"`)
+	return w.raw(`{"@class":"`).raw(w.codec.javaPackage()).raw(classPath).raw(class).raw(`"`)
 }
 
 // comma writes the comma before element i of a list, unless i is 0.
@@ -207,13 +207,13 @@ func appendJSON(dst []byte, v any) ([]byte, error) {
 
 // LeastSize returns a lower bound for the encoded size of an image, in bytes.
 func LeastSize(img image.Image) int {
-	row := len(IOPackage + classPath + classRow)
-	field := len(`{"@class":"","name":"","keyType":"NULL","type":4,"value":0},` + IOPackage + classPath + classField)
+	rowOverhead := len(IOPackage + classPath + classRow)
+	fieldOverhead := len(`{"@class":"","name":"","keyType":"NULL","type":4,"value":0},` + IOPackage + classPath + classField)
 	size := 0
 	for _, fields := range img.Rows {
-		size += row
+		size += rowOverhead
 		for _, f := range fields {
-			size += field + len(f.Name)
+			size += fieldOverhead + len(f.Name)
 			switch v := f.Value.(type) {
 			case string:
 				size += len(v)

@@ -25,11 +25,11 @@ func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image
 	if len(rows) == 0 {
 		return Statement{}, nil
 	}
-	build, known := dialects[d]
+	builders, known := dialects[d]
 	if !known {
 		return Statement{}, fmt.Errorf("cannot restore rows in %v", d)
 	}
-	set := rowSet{d: d, t: t, rows: rows, keys: make([][]any, len(rows))}
+	set := rowSet{dialect: d, table: t, rows: rows, keys: make([][]any, len(rows))}
 	for i, row := range rows {
 		key, err := row.Key(t)
 		if err != nil {
@@ -48,57 +48,57 @@ func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image
 	}
 	switch {
 	case kind == sqlparse.Delete:
-		return build.insert(&set), nil
+		return builders.insert(&set), nil
 	case kind != sqlparse.Update:
 		return Statement{}, fmt.Errorf("kind %d of table %s has no inverse", kind, t.Name)
 	case len(set.columns) == 0: // the image contains only the key
 		return Statement{}, nil
 	}
-	return build.update(&set), nil
+	return builders.update(&set), nil
 }
 
 // rowSet holds the rows that one undo statement writes.
 type rowSet struct {
-	d    schema.Dialect
-	t    *schema.Table
-	rows []image.Row
-	keys [][]any
+	dialect schema.Dialect
+	table   *schema.Table
+	rows    []image.Row
+	keys    [][]any
 	// columns lists the columns to write, and fieldIndexes holds the index of each column within a row.
-	columns []schema.Column
-	places  []int
+	columns      []schema.Column
+	fieldIndexes []int
 }
 
 // chooseColumns determines the columns that the undo statement writes. It also checks that all rows have the same
 // columns.
 func (s *rowSet) chooseColumns(kind sqlparse.Kind) error {
 	for i, f := range s.rows[0] {
-		c, ok := s.t.Column(f.Name)
+		c, ok := s.table.Column(f.Name)
 		if !ok {
-			return fmt.Errorf("table %s has lost the column %s since the undo record was written", s.t.Name, f.Name)
+			return fmt.Errorf("table %s has lost the column %s since the undo record was written", s.table.Name, f.Name)
 		}
-		isUnassignable := kind == sqlparse.Update && (s.t.IsKey(f.Name) || c.Identity)
+		isUnassignable := kind == sqlparse.Update && (s.table.IsKey(f.Name) || c.Identity)
 		if c.Generated || isUnassignable {
 			// These columns are computed, or the UPDATE cannot have changed them.
 			continue
 		}
 		s.columns = append(s.columns, c)
-		s.places = append(s.places, i)
+		s.fieldIndexes = append(s.fieldIndexes, i)
 	}
 	sameName := func(a, b image.Field) bool { return a.Name == b.Name }
 	for _, row := range s.rows {
 		if !slices.EqualFunc(s.rows[0], row, sameName) {
-			return fmt.Errorf("%w: the rows of table %s have different columns", ErrUndecodable, s.t.Name)
+			return fmt.Errorf("%w: the rows of table %s have different columns", ErrUndecodable, s.table.Name)
 		}
 	}
 	return nil
 }
 
-func (s *rowSet) value(row, column int) any { return s.rows[row][s.places[column]].Value }
+func (s *rowSet) value(row, column int) any { return s.rows[row][s.fieldIndexes[column]].Value }
 
-func (s *rowSet) names() string {
+func (s *rowSet) columnList() string {
 	names := make([]string, len(s.columns))
 	for i, c := range s.columns {
-		names[i] = s.d.Quote(c.Name)
+		names[i] = s.dialect.Quote(c.Name)
 	}
 	return strings.Join(names, ", ")
 }
@@ -123,14 +123,14 @@ var plainValues = valueSyntax{
 func (v valueSyntax) insert(s *rowSet) Statement {
 	var st Statement
 	var b strings.Builder
-	b.WriteString("INSERT INTO " + s.t.Quoted(s.d) + " (" + s.names() + ") VALUES ")
+	b.WriteString("INSERT INTO " + s.table.Quoted(s.dialect) + " (" + s.columnList() + ") VALUES ")
 	for row := range s.rows {
 		separator := "("
 		if row > 0 {
 			separator = ", ("
 		}
 		for i, c := range s.columns {
-			value := image.Arg(s.d, c, s.value(row, i))
+			value := image.Arg(s.dialect, c, s.value(row, i))
 			b.WriteString(separator + v.assigned(c, value))
 			separator = ", "
 			st.Args = append(st.Args, value)
@@ -148,41 +148,41 @@ func (v valueSyntax) update(s *rowSet) Statement {
 	set := make([]string, len(s.columns))
 	for i, c := range s.columns {
 		if len(s.rows) == 1 {
-			value := image.Arg(s.d, c, s.value(0, i))
-			set[i] = s.d.Quote(c.Name) + " = " + v.assigned(c, value)
+			value := image.Arg(s.dialect, c, s.value(0, i))
+			set[i] = s.dialect.Quote(c.Name) + " = " + v.assigned(c, value)
 			st.Args = append(st.Args, value)
 			continue
 		}
 		var b strings.Builder
-		simple := s.integerKeys()
-		if simple {
-			b.WriteString(" " + s.d.Quote(s.t.PrimaryKey[0]))
+		caseOnKey := s.hasIntegerKeys()
+		if caseOnKey {
+			b.WriteString(" " + s.dialect.Quote(s.table.PrimaryKey[0]))
 		}
 		for row := range s.rows {
-			where, key := image.WhereKeys(s.d, s.t, s.keys[row:row+1], 1)
-			if simple {
+			where, key := image.WhereKeys(s.dialect, s.table, s.keys[row:row+1], 1)
+			if caseOnKey {
 				where = "?"
 			}
 			st.Args = append(st.Args, key...)
 			result := "NULL" // a literal, because a NULL argument would have no type
-			if value := image.Arg(s.d, c, s.value(row, i)); value != nil {
+			if value := image.Arg(s.dialect, c, s.value(row, i)); value != nil {
 				result = v.operand(c, value)
 				st.Args = append(st.Args, value)
 			}
 			b.WriteString(" WHEN " + where + " THEN " + result)
 		}
-		set[i] = s.d.Quote(c.Name) + " = " + v.computed(c, "CASE"+b.String()+" END")
+		set[i] = s.dialect.Quote(c.Name) + " = " + v.computed(c, "CASE"+b.String()+" END")
 	}
-	where, args := image.WhereKeys(s.d, s.t, s.keys, 1)
-	st.SQL = "UPDATE " + s.t.Quoted(s.d) + " SET " + strings.Join(set, ", ") + " WHERE " + where
+	where, args := image.WhereKeys(s.dialect, s.table, s.keys, 1)
+	st.SQL = "UPDATE " + s.table.Quoted(s.dialect) + " SET " + strings.Join(set, ", ") + " WHERE " + where
 	st.Args = append(st.Args, args...)
 	return st
 }
 
-// integerKeys reports whether each key is a single integer. update can then write "CASE id WHEN ? THEN …", which is
+// hasIntegerKeys reports whether each key is a single integer. update can then write "CASE id WHEN ? THEN …", which is
 // several times faster than a full condition for each row.
-func (s *rowSet) integerKeys() bool {
-	if len(s.t.PrimaryKey) != 1 {
+func (s *rowSet) hasIntegerKeys() bool {
+	if len(s.table.PrimaryKey) != 1 {
 		return false
 	}
 	for _, key := range s.keys {

@@ -32,36 +32,36 @@ const (
 
 // javaType says which uses and values of a column type Java handles correctly.
 type javaType struct {
-	use javaUse
+	maxUse javaUse
 	// exact reports whether Java handles a particular value correctly. If it is nil, Java handles all values.
 	exact func(c Codec, v any) bool
 }
 
 var (
-	javaKey   = javaType{use: javaFindsBy}
-	javaValue = javaType{use: javaWrites}
+	javaKey   = javaType{maxUse: javaFindsBy}
+	javaValue = javaType{maxUse: javaWrites}
 )
 
 var mysqlForJava = map[string]javaType{
 	"tinyint": javaKey, "smallint": javaKey, "mediumint": javaKey,
 	"int": javaKey, "bigint": javaKey,
-	"decimal": javaKey, "float": {javaWrites, ordinaryNumber}, "double": {javaWrites, ordinaryNumber}, "bit": javaValue,
+	"decimal": javaKey, "float": {javaWrites, isOrdinaryNumber}, "double": {javaWrites, isOrdinaryNumber}, "bit": javaValue,
 	"char": javaKey, "varchar": javaKey, "tinytext": javaValue, "text": javaValue, "mediumtext": javaValue, "longtext": javaValue,
 	"binary": javaValue, "varbinary": javaValue, "tinyblob": javaValue, "blob": javaValue, "mediumblob": javaValue, "longblob": javaValue,
-	"enum": javaValue, "set": javaValue, "json": {javaWrites, parsedExactly}, "geometry": javaValue, "point": javaValue,
-	"date": {javaWrites, ordinaryTime}, "time": {javaWrites, ordinaryTime}, "datetime": {javaWrites, ordinaryTime}, "year": {javaWrites, ordinaryTime},
+	"enum": javaValue, "set": javaValue, "json": {javaWrites, isParsedExactly}, "geometry": javaValue, "point": javaValue,
+	"date": {javaWrites, isOrdinaryTime}, "time": {javaWrites, isOrdinaryTime}, "datetime": {javaWrites, isOrdinaryTime}, "year": {javaWrites, isOrdinaryTime},
 	// Java would write a TIMESTAMP in its own session's time_zone, which may differ, and in which an hour may occur
 	// twice.
-	"timestamp": {javaCompares, ordinaryTime},
+	"timestamp": {javaCompares, isOrdinaryTime},
 }
 
 var postgresForJava = map[string]javaType{
-	"int2": javaKey, "int4": javaKey, "int8": javaKey, "oid": javaValue, "numeric": {javaFindsBy, ordinaryNumber},
-	"float4": {javaWrites, ordinaryNumber}, "float8": {javaWrites, ordinaryNumber}, "bool": javaValue,
+	"int2": javaKey, "int4": javaKey, "int8": javaKey, "oid": javaValue, "numeric": {javaFindsBy, isOrdinaryNumber},
+	"float4": {javaWrites, isOrdinaryNumber}, "float8": {javaWrites, isOrdinaryNumber}, "bool": javaValue,
 	"bpchar": javaKey, "varchar": javaKey, "text": javaKey, "uuid": javaKey, "bytea": javaValue,
 	"json": javaValue, "jsonb": javaValue, "inet": javaValue, "varbit": javaValue, "int4range": javaValue,
-	"date": {javaWrites, ordinaryTime}, "time": {javaWrites, ordinaryTime},
-	"timestamp": {javaWrites, ordinaryTime}, "timestamptz": {javaWrites, ordinaryTime},
+	"date": {javaWrites, isOrdinaryTime}, "time": {javaWrites, isOrdinaryTime},
+	"timestamp": {javaWrites, isOrdinaryTime}, "timestamptz": {javaWrites, isOrdinaryTime},
 }
 
 // mariaDBForJava replaces mysqlForJava for MariaDB's JDBC driver, which reads some types into different classes than
@@ -78,7 +78,7 @@ var mariaDBForJava = func() map[string]javaType {
 // GoOnly reports whether an entry for table t must not be rolled back by a Java service, because Java might not restore
 // it exactly. resourceID is the JDBC URL that identifies the database, and shows which driver the Java services use.
 func (c Codec) GoOnly(resourceID string, t *schema.Table, e Entry) bool {
-	types := dialects[c.Dialect].java
+	types := dialects[c.Dialect].javaTypes
 	if types == nil { // Seata does not support the database
 		return false
 	}
@@ -89,7 +89,7 @@ func (c Codec) GoOnly(resourceID string, t *schema.Table, e Entry) bool {
 	if e.Extension != "" || dependsOnSession {
 		return true
 	}
-	if !plainName(t.Schema) || !plainName(t.Name) {
+	if !isPlainName(t.Schema) || !isPlainName(t.Name) {
 		return true
 	}
 	if hasSideEffects(t, e) || rowsInterfere(t, e) {
@@ -133,7 +133,7 @@ func rowsInterfere(t *schema.Table, e Entry) bool {
 	if len(rows) < 2 {
 		return false
 	}
-	ambiguous := func(row image.Row) bool {
+	hasAmbiguousKey := func(row image.Row) bool {
 		return slices.ContainsFunc(row, func(f image.Field) bool {
 			text, _ := f.Value.(string)
 			return f.Key && strings.Contains(text, "_")
@@ -146,7 +146,7 @@ func rowsInterfere(t *schema.Table, e Entry) bool {
 	if e.Kind == sqlparse.Update && slices.ContainsFunc(e.Assigned(), t.IsUnique) {
 		return true
 	}
-	return len(t.PrimaryKey) > 1 && slices.ContainsFunc(rows, ambiguous)
+	return len(t.PrimaryKey) > 1 && slices.ContainsFunc(rows, hasAmbiguousKey)
 }
 
 // javaHandles reports whether Java handles all values of one image correctly. It checks the before image if use is
@@ -167,11 +167,11 @@ func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, 
 		if f.Key {
 			neededUse = javaFindsBy
 		}
-		if support.use < neededUse || column.JDBCType == schema.JDBCDistinct {
+		if support.maxUse < neededUse || column.JDBCType == schema.JDBCDistinct {
 			return false
 		}
 		isComputed := column.Generated || undoInserts && column.Identity
-		if column.Hidden || isComputed || !plainName(f.Name) {
+		if column.Hidden || isComputed || !isPlainName(f.Name) {
 			return false
 		}
 
@@ -203,9 +203,9 @@ func typeName(c schema.Column) string {
 	return c.DatabaseType
 }
 
-// plainName reports whether a name has only letters, digits and underscores. Java does not quote names that contain
+// isPlainName reports whether a name has only letters, digits and underscores. Java does not quote names that contain
 // other characters.
-func plainName(name string) bool {
+func isPlainName(name string) bool {
 	return !strings.ContainsFunc(name, func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 }
 
@@ -229,8 +229,8 @@ func fitsJDBCType(jdbcType int, v any) bool {
 	return jdbcType != schema.JDBCBit
 }
 
-// ordinaryNumber reports whether v is anything but NaN, an infinity or negative zero.
-func ordinaryNumber(_ Codec, v any) bool {
+// isOrdinaryNumber reports whether v is anything but NaN, an infinity or negative zero.
+func isOrdinaryNumber(_ Codec, v any) bool {
 	f, _ := v.(float64)
 	if narrow, ok := v.(float32); ok {
 		f = float64(narrow)
@@ -239,21 +239,21 @@ func ordinaryNumber(_ Codec, v any) bool {
 	return !math.IsNaN(f) && !math.IsInf(f, 0) && !isNegativeZero
 }
 
-// parsedExactly reports whether MySQL parses all numbers in the text of a JSON document without loss. See documentMark.
-func parsedExactly(_ Codec, v any) bool {
+// isParsedExactly reports whether MySQL parses all numbers in the text of a JSON document without loss. See jsonPlaceholder.
+func isParsedExactly(_ Codec, v any) bool {
 	text, ok := v.(string)
-	return ok && documentMark(text) == plainDocument
+	return ok && jsonPlaceholder(text) == plainJSONPlaceholder
 }
 
-// ordinaryTime reports whether Java's classes hold a date or time exactly. Most of these classes store an instant,
+// isOrdinaryTime reports whether Java's classes hold a date or time exactly. Most of these classes store an instant,
 // which they interpret in the JVM's time zone. That zone is known only if the user has configured it (Codec.Zone).
-func ordinaryTime(c Codec, v any) bool {
+func isOrdinaryTime(c Codec, v any) bool {
 	var text string
 	switch v := v.(type) {
 	case image.Time:
 		return isTimeOfDay(string(v))
 	case image.Year:
-		return c.Zone != nil && v >= firstAgreed
+		return c.Zone != nil && v >= firstReliableZoneYear
 	case image.Instant:
 		c.Zone = time.UTC
 		text = string(v)
@@ -269,16 +269,16 @@ func ordinaryTime(c Codec, v any) bool {
 	if c.Zone == nil {
 		return false
 	}
-	t, ok := c.moment(text)
-	_, before := t.Add(-clockChange).Zone()
-	_, after := t.Add(clockChange).Zone()
-	return ok && t.Year() >= firstAgreed && before == after
+	t, ok := c.parseMoment(text)
+	_, offsetBefore := t.Add(-maxDSTShift).Zone()
+	_, offsetAfter := t.Add(maxDSTShift).Zone()
+	return ok && t.Year() >= firstReliableZoneYear && offsetBefore == offsetAfter
 }
 
 const (
-	// firstAgreed is the first year for which the time zone databases of Go and Java are expected to agree.
-	firstAgreed = 1970
-	// clockChange is an upper bound for a daylight saving shift. A local time within this distance of a shift may be
+	// firstReliableZoneYear is the first year for which the time zone databases of Go and Java are expected to agree.
+	firstReliableZoneYear = 1970
+	// maxDSTShift is an upper bound for a daylight saving shift. A local time within this distance of a shift may be
 	// ambiguous.
-	clockChange = 2 * time.Hour
+	maxDSTShift = 2 * time.Hour
 )

@@ -19,12 +19,12 @@ import (
 // mysqlAfter encodes a field of an after image. It stores the value as Java's driver would read it, so that Java's
 // comparison succeeds. If the true value is different, it stores that in w.Exact.
 func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
-	read := image.AsJavaReads(f.Type, f.Value)
-	w.Value, err = c.appendValue(w.Value, f.Type, read)
+	asJavaReads := image.AsJavaReads(f.Type, f.Value)
+	w.Value, err = c.appendValue(w.Value, f.Type, asJavaReads)
 	if err != nil {
 		return w, err
 	}
-	if image.Equal(read, f.Value) {
+	if image.Equal(asJavaReads, f.Value) {
 		return w, nil
 	}
 	if t, ok := f.Value.(image.Time); ok {
@@ -39,10 +39,10 @@ func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 //
 // It uses the class java.util.Date, because java.sql.Time has no fraction in JSON. A java.sql.Time compares equal to
 // its parent class java.util.Date.
-func (c Codec) withMillis(clock string, whole json.RawMessage) json.RawMessage {
+func (c Codec) withMillis(clock string, fallback json.RawMessage) json.RawMessage {
 	t, err := time.ParseInLocation(dateTimeLayout, "1970-01-01 "+clock, c.zone())
 	if err != nil {
-		return whole
+		return fallback
 	}
 	return appendTypedInt(nil, classDate, t.UnixMilli())
 }
@@ -52,18 +52,18 @@ func (c Codec) withMillis(clock string, whole json.RawMessage) json.RawMessage {
 func (c Codec) mysqlBefore(f image.Field, w wireField) (_ wireField, err error) {
 	value := f.Value
 	if !f.Key {
-		w.Type, value = c.restorable(f.Type, f.Value)
+		w.Type, value = c.restorableForm(f.Type, f.Value)
 	}
 	w.Value, err = c.appendValue(w.Value, w.Type, value)
 	return w, err
 }
 
-// restorable returns a JDBC type and a value with which Java's driver restores v exactly. With the column's real type,
+// restorableForm returns a JDBC type and a value with which Java's driver restores v exactly. With the column's real type,
 // the driver would alter some values or fail to write them.
 //
 // A different type also keeps Java from treating distinct values as equal, such as 1 and 5 in a TINYINT(1), which it
 // reads as booleans. Java would conclude that the statement had no effect, and would not restore the row.
-func (c Codec) restorable(jdbcType int, v any) (int, any) {
+func (c Codec) restorableForm(jdbcType int, v any) (int, any) {
 	switch v := v.(type) {
 	case bool:
 		if v {
@@ -85,7 +85,7 @@ func (c Codec) restorable(jdbcType int, v any) (int, any) {
 	case image.Year:
 		return schema.JDBCSmallInt, int32(v)
 	case image.Date:
-		if _, ok := c.date(string(v)); !ok {
+		if _, ok := c.parseDate(string(v)); !ok {
 			return schema.JDBCVarChar, string(v)
 		}
 	case image.Time:
@@ -93,21 +93,21 @@ func (c Codec) restorable(jdbcType int, v any) (int, any) {
 			return schema.JDBCVarChar, string(v)
 		}
 	case image.DateTime:
-		if !c.wholeSecond(string(v)) {
+		if !c.isWholeSecond(string(v)) {
 			return schema.JDBCVarChar, string(v)
 		}
 	case image.Timestamp:
-		if !c.wholeSecond(string(v)) {
+		if !c.isWholeSecond(string(v)) {
 			return schema.JDBCVarChar, string(v)
 		}
 	}
 	return jdbcType, v
 }
 
-// wholeSecond reports whether s is a valid time in Java's calendar, and has no fractional seconds. Java's driver does
+// isWholeSecond reports whether s is a valid time in Java's calendar, and has no fractional seconds. Java's driver does
 // not send the fraction to MariaDB.
-func (c Codec) wholeSecond(s string) bool {
-	_, ok := c.moment(s)
+func (c Codec) isWholeSecond(s string) bool {
+	_, ok := c.parseMoment(s)
 	return ok && !strings.Contains(s, ".")
 }
 
@@ -119,7 +119,7 @@ const mysqlJSON = "json"
 // mysqlAssigned returns the placeholder for a value that is assigned directly to the column c.
 func mysqlAssigned(c schema.Column, v any) string {
 	if text, ok := v.(string); ok && c.DatabaseType == mysqlJSON {
-		return documentMark(text)
+		return jsonPlaceholder(text)
 	}
 	return "?"
 }

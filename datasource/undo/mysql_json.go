@@ -7,15 +7,15 @@ import (
 	"strings"
 )
 
-// plainDocument is the placeholder for a JSON document that MySQL parses without loss.
-const plainDocument = "CAST(? AS JSON)"
+// plainJSONPlaceholder is the placeholder for a JSON document that MySQL parses without loss.
+const plainJSONPlaceholder = "CAST(? AS JSON)"
 
-// documentMark returns the SQL expression that stands for a JSON document in a MySQL statement. The expression has one
+// jsonPlaceholder returns the SQL expression that stands for a JSON document in a MySQL statement. The expression has one
 // placeholder, for the document's text.
 //
 // MySQL's JSON parser does not read every number exactly. For example, 109.98899999999999 becomes 109.989, and the
 // DECIMAL 9.90 becomes 9.9. The expression uses JSON_SET to overwrite each such number with an exact SQL literal.
-func documentMark(text string) string {
+func jsonPlaceholder(text string) string {
 	var b strings.Builder
 	decoder := json.NewDecoder(strings.NewReader(text))
 	decoder.UseNumber()
@@ -25,9 +25,9 @@ func documentMark(text string) string {
 		}
 	})
 	if b.Len() == 0 {
-		return plainDocument
+		return plainJSONPlaceholder
 	}
-	return "JSON_SET(" + plainDocument + b.String() + ")"
+	return "JSON_SET(" + plainJSONPlaceholder + b.String() + ")"
 }
 
 // eachNumber calls visit for each number in the decoder's next value, with the number's path in MySQL's syntax, such as

@@ -20,6 +20,6 @@ func TestDocumentMark(t *testing.T) {
 		`{"桥\"'": {"x": 9.90}}`:   "JSON_SET(" + plain + ", _utf8mb4 x'242e22e6a1a55c2227222e227822', CAST('9.90' AS DECIMAL(3,2)))",
 		`{"broken": 9.90`:         "JSON_SET(" + plain + ", _utf8mb4 x'242e2262726f6b656e22', CAST('9.90' AS DECIMAL(3,2)))",
 	} {
-		assert.Equal(t, want, documentMark(document), document)
+		assert.Equal(t, want, jsonPlaceholder(document), document)
 	}
 }

@@ -139,7 +139,7 @@ func (c Codec) decodeObject(raw json.RawMessage) (any, error) {
 		return image.Object{Type: o.Type, Text: o.Value}, err
 	case head.Class == classPGInterval:
 		return decodeInterval(raw)
-	case wantClass(head.Class, arrayClass) == nil:
+	case checkClass(head.Class, arrayClass) == nil:
 		return c.decodeArray(raw)
 	}
 	return nil, fmt.Errorf("%w: a value of class %q", ErrForeign, head.Class)
@@ -200,43 +200,43 @@ var arrayElements = map[string]struct {
 // cannot hold: unknown element types, numbers that include NaN, and arrays of arrays, which Java itself cannot read
 // back.
 func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
-	of, known := arrayElements[a.Elements]
+	elementType, known := arrayElements[a.Elements]
 	elements, flat := splitArray(a.Text)
 	if !known || !flat {
 		return appendJSON(dst, a.Text)
 	}
-	mayHoldNaN := of.class == classBigDecimal || of.class == classFloat || of.class == classDouble
-	if mayHoldNaN && slices.ContainsFunc(elements, noNumber) {
+	mayHoldNaN := elementType.class == classBigDecimal || elementType.class == classFloat || elementType.class == classDouble
+	if mayHoldNaN && slices.ContainsFunc(elements, isNotNumber) {
 		return appendJSON(dst, a.Text)
 	}
 
 	// A SerialArray lists its elements twice: with their classes in Elements, and mostly without them in Array.
-	outer := make([]json.RawMessage, len(elements))
-	inner := make([]json.RawMessage, len(elements))
+	typed := make([]json.RawMessage, len(elements))
+	untyped := make([]json.RawMessage, len(elements))
 	for i, e := range elements {
-		outer[i] = json.RawMessage("null")
+		typed[i] = json.RawMessage("null")
 		if e != nil {
-			value, err := appendElement(nil, of.class, *e)
+			value, err := appendElement(nil, elementType.class, *e)
 			if err != nil {
 				return nil, err
 			}
-			outer[i] = value
+			typed[i] = value
 		}
-		inner[i] = outer[i]
+		untyped[i] = typed[i]
 		var parts [2]json.RawMessage // [class, value]
-		if of.class != classBigDecimal && json.Unmarshal(outer[i], &parts) == nil && parts[1] != nil {
-			inner[i] = parts[1] // Drop the element's class, because the array's class already implies it.
+		if elementType.class != classBigDecimal && json.Unmarshal(typed[i], &parts) == nil && parts[1] != nil {
+			untyped[i] = parts[1] // Drop the element's class, because the array's class already implies it.
 		}
 	}
 
-	class := "[L" + of.class + ";" // Java's name for an array of that class
-	w := wireArray{Class: c.javaPackage() + classPath + arrayClass, BaseType: of.jdbc, BaseName: a.Elements}
+	class := "[L" + elementType.class + ";" // Java's name for an array of that class
+	w := wireArray{Class: c.javaPackage() + classPath + arrayClass, BaseType: elementType.jdbc, BaseName: a.Elements}
 	var err error
-	w.Elements, err = appendTyped(nil, class, outer)
+	w.Elements, err = appendTyped(nil, class, typed)
 	if err != nil {
 		return nil, err
 	}
-	w.Array, err = appendTyped(nil, class, inner)
+	w.Array, err = appendTyped(nil, class, untyped)
 	if err != nil {
 		return nil, err
 	}
@@ -275,7 +275,7 @@ func appendElement(dst []byte, class, text string) ([]byte, error) {
 	return appendDecimal(dst, text)
 }
 
-func noNumber(text *string) bool { return text != nil && !isNumber(*text) }
+func isNotNumber(text *string) bool { return text != nil && !isNumber(*text) }
 
 // splitArray splits the text form of an array, such as {1,NULL,3}, into its elements. A nil element means NULL. flat is
 // false unless the array has one dimension, with a lower bound of 1.
@@ -328,11 +328,11 @@ func (c Codec) decodeArray(raw json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	of, known := arrayElements[w.BaseName]
+	elementType, known := arrayElements[w.BaseName]
 	if !known {
 		return nil, fmt.Errorf("%w: an array of %s", ErrForeign, w.BaseName)
 	}
-	text, err := c.arrayText(w.Elements, of.class, maxDimensions)
+	text, err := c.arrayText(w.Elements, elementType.class, maxDimensions)
 	return image.Array{Elements: w.BaseName, Text: text}, err
 }
 
@@ -340,7 +340,7 @@ func (c Codec) decodeArray(raw json.RawMessage) (any, error) {
 //
 // Up to Seata 2.5, each dimension is written as [class, elements]. Seata 2.6 omits most classes. The two forms cannot
 // be confused, because no array has both a string and an array as its elements.
-func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (string, error) {
+func (c Codec) arrayText(raw json.RawMessage, class string, dimensionsLeft int) (string, error) {
 	elements, err := decodeAs[[]json.RawMessage](raw)
 	if err != nil {
 		return "", err
@@ -352,14 +352,14 @@ func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (str
 			return "", err
 		}
 	}
-	if elements == nil || dimensions == 0 {
+	if elements == nil || dimensionsLeft == 0 {
 		return "", undecodable("an array without elements, or of more than %d dimensions", maxDimensions)
 	}
 	texts := make([]string, len(elements))
 	for i, e := range elements {
 		scalarWithClass := class != classString && bytes.HasPrefix(e, []byte(`["java.`))
 		if e[0] == '[' && !scalarWithClass {
-			texts[i], err = c.arrayText(e, class, dimensions-1)
+			texts[i], err = c.arrayText(e, class, dimensionsLeft-1)
 			if err != nil {
 				return "", err
 			}
@@ -417,7 +417,7 @@ func (s *rowSet) insertPostgres() Statement {
 	for i, c := range s.columns {
 		members[i] = image.Member(c, i)
 	}
-	query := "INSERT INTO " + s.t.Quoted(s.d) + " (" + s.names() + ") OVERRIDING SYSTEM VALUE SELECT " +
+	query := "INSERT INTO " + s.table.Quoted(s.dialect) + " (" + s.columnList() + ") OVERRIDING SYSTEM VALUE SELECT " +
 		strings.Join(members, ", ") + " FROM " + from
 	return Statement{SQL: query, Args: args}
 }
@@ -428,12 +428,12 @@ func (s *rowSet) updatePostgres() Statement {
 	columns := slices.Clone(s.columns)
 	set := make([]string, len(columns))
 	for i, c := range columns {
-		set[i] = s.d.Quote(c.Name) + " = " + image.Member(c, i)
+		set[i] = s.dialect.Quote(c.Name) + " = " + image.Member(c, i)
 	}
-	where := make([]string, len(s.t.PrimaryKey))
-	for i, name := range s.t.PrimaryKey {
-		c, _ := s.t.Column(name)
-		where[i] = `"qiao:table".` + s.d.Quote(name) + c.Equals() + image.Member(c, len(columns))
+	where := make([]string, len(s.table.PrimaryKey))
+	for i, name := range s.table.PrimaryKey {
+		c, _ := s.table.Column(name)
+		where[i] = `"qiao:table".` + s.dialect.Quote(name) + c.Equals() + image.Member(c, len(columns))
 		columns = append(columns, c)
 	}
 	// Each row of the row set has the old values first, and then the key.
@@ -443,7 +443,7 @@ func (s *rowSet) updatePostgres() Statement {
 		}
 		return s.keys[row][column-len(s.columns)]
 	})
-	query := "UPDATE " + s.t.Quoted(s.d) + ` AS "qiao:table" SET ` + strings.Join(set, ", ") +
+	query := "UPDATE " + s.table.Quoted(s.dialect) + ` AS "qiao:table" SET ` + strings.Join(set, ", ") +
 		" FROM " + from + " WHERE " + strings.Join(where, " AND ")
 	return Statement{SQL: query, Args: args}
 }

@@ -17,18 +17,18 @@ import (
 // contents of each list would be parsed again for every enclosing level, and all of it would be kept in memory.
 type reader struct {
 	*jsontext.Decoder
-	c Codec
+	codec Codec
 	// stringCache caches short decoded strings by their JSON text, because the same column and class names occur in
 	// every row.
-	known map[string]string
+	stringCache map[string]string
 	// valueBuffer is reused for the raw value of each field.
-	value *[]byte
+	valueBuffer *[]byte
 }
 
 // readRecord decodes a record, which must take up all of content. The caller has checked that content is valid UTF-8.
 func (c Codec) readRecord(content []byte) (record Record, err error) {
 	d := jsontext.NewDecoder(bytes.NewBuffer(content), jsontext.AllowDuplicateNames(true), jsontext.AllowInvalidUTF8(true))
-	r := reader{Decoder: d, c: c, known: map[string]string{}, value: new([]byte)}
+	r := reader{Decoder: d, codec: c, stringCache: map[string]string{}, valueBuffer: new([]byte)}
 	var class string
 	err = r.object(func(name string) (err error) {
 		switch name {
@@ -39,7 +39,7 @@ func (c Codec) readRecord(content []byte) (record Record, err error) {
 			record.XID, err = r.text()
 			return err
 		case "branchId":
-			return r.any(&record.BranchID)
+			return r.decodeInto(&record.BranchID)
 		case "sqlUndoLogs":
 			return readList(r, &record.Entries, r.entry)
 		}
@@ -48,7 +48,7 @@ func (c Codec) readRecord(content []byte) (record Record, err error) {
 	if err != nil {
 		return Record{}, err
 	}
-	if err := wantClass(class, classLog); err != nil {
+	if err := checkClass(class, classLog); err != nil {
 		return Record{}, err
 	}
 	if _, err := r.ReadToken(); !errors.Is(err, io.EOF) {
@@ -71,18 +71,18 @@ func (r reader) entry(e *Entry) error {
 			e.Table, err = r.text()
 			return err
 		case "extension": // The extension is written first, because it may change the meaning of the other members.
-			if err := r.any(&e.Extension); err != nil {
+			if err := r.decodeInto(&e.Extension); err != nil {
 				return err
 			}
 			return e.Extension.check()
 		case "shape":
-			return r.any(&e.Shape)
+			return r.decodeInto(&e.Shape)
 		case "set":
-			return r.any(&e.Set)
+			return r.decodeInto(&e.Set)
 		case "settings":
-			return r.any(&e.Settings)
+			return r.decodeInto(&e.Settings)
 		case "session":
-			return r.any(&e.Session)
+			return r.decodeInto(&e.Session)
 		case "beforeImage":
 			return r.image("before image", &e.Before)
 		case "afterImage":
@@ -93,14 +93,14 @@ func (r reader) entry(e *Entry) error {
 	if err != nil {
 		return err
 	}
-	if err := wantClass(class, classSQL); err != nil {
+	if err := checkClass(class, classSQL); err != nil {
 		return err
 	}
 	e.Kind = kinds[sqlType]
 	return e.check(sqlType)
 }
 
-func (r reader) image(which string, img *image.Image) error {
+func (r reader) image(imageName string, img *image.Image) error {
 	var class string
 	err := r.object(func(name string) (err error) {
 		switch name {
@@ -116,10 +116,10 @@ func (r reader) image(which string, img *image.Image) error {
 		return r.SkipValue()
 	})
 	if err != nil {
-		return fmt.Errorf("%s: %w", which, err)
+		return fmt.Errorf("%s: %w", imageName, err)
 	}
-	if err := wantClass(class, classRows, classEmpty); err != nil {
-		return fmt.Errorf("%s: %w", which, err)
+	if err := checkClass(class, classRows, classEmpty); err != nil {
+		return fmt.Errorf("%s: %w", imageName, err)
 	}
 	return nil
 }
@@ -139,13 +139,13 @@ func (r reader) row(row *image.Row) error {
 	if err != nil {
 		return err
 	}
-	return wantClass(class, classRow)
+	return checkClass(class, classRow)
 }
 
 func (r reader) field(f *image.Field) error {
-	var class, key, utc string
-	exact := false
-	*r.value = (*r.value)[:0]
+	var class, keyType, utc string
+	hasExact := false
+	*r.valueBuffer = (*r.valueBuffer)[:0]
 	err := r.object(func(name string) (err error) {
 		switch name {
 		case "@class":
@@ -155,16 +155,16 @@ func (r reader) field(f *image.Field) error {
 			f.Name, err = r.text()
 			return err
 		case "keyType":
-			key, err = r.text()
+			keyType, err = r.text()
 			return err
 		case "type":
-			return r.any(&f.Type)
+			return r.decodeInto(&f.Type)
 		case "value", "exact":
 			// "exact" takes precedence over "value", whichever of them comes first.
 			value, err := r.ReadValue()
-			if name == "exact" || !exact {
-				*r.value = append((*r.value)[:0], value...)
-				exact = name == "exact"
+			if name == "exact" || !hasExact {
+				*r.valueBuffer = append((*r.valueBuffer)[:0], value...)
+				hasExact = name == "exact"
 			}
 			return err
 		case "utc":
@@ -176,11 +176,11 @@ func (r reader) field(f *image.Field) error {
 	if err != nil {
 		return err
 	}
-	if err := wantClass(class, classField); err != nil {
+	if err := checkClass(class, classField); err != nil {
 		return err
 	}
-	f.Key = key == keyPrimary
-	f.Value, err = r.c.decodeValue(*r.value)
+	f.Key = keyType == keyPrimary
+	f.Value, err = r.codec.decodeValue(*r.valueBuffer)
 	if err != nil {
 		return fmt.Errorf("column %s: %w", f.Name, err)
 	}
@@ -190,8 +190,8 @@ func (r reader) field(f *image.Field) error {
 	return nil
 }
 
-// any decodes the next JSON value into v.
-func (r reader) any(v any) error {
+// decodeInto decodes the next JSON value into v.
+func (r reader) decodeInto(v any) error {
 	raw, err := r.ReadValue()
 	if err != nil {
 		return err
@@ -205,8 +205,8 @@ func (r reader) any(v any) error {
 	return json.Unmarshal(raw, v)
 }
 
-// longestKnown is the maximum length of the strings that reader.known caches, in bytes.
-const longestKnown = 100
+// maxCachedString is the maximum length of the strings that reader.known caches, in bytes.
+const maxCachedString = 100
 
 // text decodes the next JSON string, using r.stringCache.
 func (r reader) text() (string, error) {
@@ -214,22 +214,22 @@ func (r reader) text() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if s, ok := r.known[string(raw)]; ok {
+	if s, ok := r.stringCache[string(raw)]; ok {
 		return s, nil
 	}
 	var s string
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return s, err
 	}
-	if len(raw) <= longestKnown {
-		r.known[string(raw)] = s
+	if len(raw) <= maxCachedString {
+		r.stringCache[string(raw)] = s
 	}
 	return s, nil
 }
 
 // object decodes a JSON object. It calls member with the name of each member, and member must consume the value.
 func (r reader) object(member func(name string) error) error {
-	if err := r.delimiter('{'); err != nil {
+	if err := r.expectDelimiter('{'); err != nil {
 		return err
 	}
 	for r.PeekKind() != '}' {
@@ -241,7 +241,7 @@ func (r reader) object(member func(name string) error) error {
 			return err
 		}
 	}
-	return r.delimiter('}')
+	return r.expectDelimiter('}')
 }
 
 var errList = errors.New(`a list must be written ["java.util.ArrayList", […]]`)
@@ -249,27 +249,27 @@ var errList = errors.New(`a list must be written ["java.util.ArrayList", […]]`
 // readList decodes a Java list, which has the form ["java.util.ArrayList", […]]. It calls item to decode each element.
 func readList[T any](r reader, into *[]T, item func(*T) error) error {
 	*into = nil
-	if err := r.delimiter('['); err != nil {
+	if err := r.expectDelimiter('['); err != nil {
 		return errors.Join(errList, err)
 	}
 	if class, err := r.text(); err != nil || class != classList {
 		return errors.Join(errList, err)
 	}
-	if err := r.delimiter('['); err != nil {
+	if err := r.expectDelimiter('['); err != nil {
 		return errors.Join(errList, err)
 	}
 	for r.PeekKind() != ']' {
-		var one T
-		if err := item(&one); err != nil {
+		var element T
+		if err := item(&element); err != nil {
 			return err
 		}
-		*into = append(*into, one)
+		*into = append(*into, element)
 	}
-	return errors.Join(r.delimiter(']'), r.delimiter(']'))
+	return errors.Join(r.expectDelimiter(']'), r.expectDelimiter(']'))
 }
 
 // expectDelimiter consumes the next token, which must be the given bracket or brace.
-func (r reader) delimiter(want jsontext.Kind) error {
+func (r reader) expectDelimiter(want jsontext.Kind) error {
 	got, err := r.ReadToken()
 	if err != nil {
 		return err

@@ -197,10 +197,10 @@ func appendDecimal(dst []byte, s string) ([]byte, error) {
 }
 
 func (c Codec) appendDate(dst []byte, s string) ([]byte, error) {
-	if ms, endless := endlessMillis[s]; endless {
+	if ms, isInfinite := infinityMillis[s]; isInfinite {
 		return appendTypedInt(dst, classSQLDate, ms), nil
 	}
-	t, ok := c.date(s)
+	t, ok := c.parseDate(s)
 	if !ok {
 		return jsontext.AppendQuote(dst, s)
 	}
@@ -211,52 +211,54 @@ func (c Codec) appendDate(dst []byte, s string) ([]byte, error) {
 // precise. For old versions of Seata (IOPackage), a TIMESTAMP always uses the second form, because they read a plain
 // number as NULL.
 func (c Codec) appendMoment(dst []byte, class, s string) ([]byte, error) {
-	if ms, endless := endlessMillis[s]; endless {
+	if ms, isInfinite := infinityMillis[s]; isInfinite {
 		return appendTypedInt(dst, class, ms), nil
 	}
-	t, ok := c.moment(s)
-	old := class == classTimestamp && c.Package == IOPackage
+	t, ok := c.parseMoment(s)
+	isOldTimestamp := class == classTimestamp && c.Package == IOPackage
 	switch {
 	case !ok:
 		return jsontext.AppendQuote(dst, s)
-	case t.Nanosecond()%int(time.Millisecond) == 0 && !old:
+	case t.Nanosecond()%int(time.Millisecond) == 0 && !isOldTimestamp:
 		return appendTypedInt(dst, class, t.UnixMilli()), nil
 	}
 	return appendTyped(dst, class, []int64{t.UnixMilli(), int64(t.Nanosecond())})
 }
 
 // parseDate returns the instant at which the date s begins in Java. ok is false if Java's calendar has no such date.
-func (c Codec) date(s string) (t time.Time, ok bool) {
-	t, ok = parse(dateLayout, s, c.zone())
+func (c Codec) parseDate(s string) (t time.Time, ok bool) {
+	t, ok = parseExactly(dateLayout, s, c.zone())
 	if !ok {
 		return t, false
 	}
-	return parse(dateLayout, s, c.dateZone(t))
+	return parseExactly(dateLayout, s, c.dateZone(t))
 }
 
-// moment parses a date and time in Java's time zone. ok is false if that time does not exist there, for example because
+// parseMoment parses a date and time in Java's time zone. ok is false if that time does not exist there, for example because
 // daylight saving skips it.
-func (c Codec) moment(s string) (t time.Time, ok bool) { return parse(dateTimeLayout, s, c.zone()) }
+func (c Codec) parseMoment(s string) (t time.Time, ok bool) {
+	return parseExactly(dateTimeLayout, s, c.zone())
+}
 
-// parse parses s in the given zone. ok is true only if the result formats back to s, and lies in the Gregorian
+// parseExactly parses s in the given zone. ok is true only if the result formats back to s, and lies in the Gregorian
 // calendar.
-func parse(layout, s string, zone *time.Location) (t time.Time, ok bool) {
+func parseExactly(layout, s string, zone *time.Location) (t time.Time, ok bool) {
 	t, err := time.ParseInLocation(layout, s, zone)
 	if err != nil {
 		return t, false
 	}
 	var buffer [len(dateTimeLayout)]byte
 	formatsBack := string(t.AppendFormat(buffer[:0], layout)) == s
-	return t, formatsBack && !beforeGregory(t)
+	return t, formatsBack && !mayBeJulian(t)
 }
 
-// firstZoned is the first year for which the java.sql classes apply a time zone's historical offsets.
-const firstZoned = 1900
+// firstHistoricalZoneYear is the first year for which the java.sql classes apply a time zone's historical offsets.
+const firstHistoricalZoneYear = 1900
 
 // dateZone returns the time zone that java.sql.Date uses for t. Before 1900, that class uses the zone's present-day
 // standard offset.
 func (c Codec) dateZone(t time.Time) *time.Location {
-	if t.UTC().Year() >= firstZoned {
+	if t.UTC().Year() >= firstHistoricalZoneYear {
 		return c.zone()
 	}
 	standard := time.Date(2024, time.January, 1, 0, 0, 0, 0, c.zone())
@@ -267,8 +269,8 @@ func (c Codec) dateZone(t time.Time) *time.Location {
 	return time.FixedZone(name, offset)
 }
 
-// beforeGregory reports whether the java.sql classes may interpret t as a date in the Julian calendar.
-func beforeGregory(t time.Time) bool { return t.Year() < 1583 }
+// mayBeJulian reports whether the java.sql classes may interpret t as a date in the Julian calendar.
+func mayBeJulian(t time.Time) bool { return t.Year() < 1583 }
 
 // isNumber reports whether s is one JSON number.
 func isNumber(s string) bool {
@@ -308,7 +310,7 @@ func decodeAs[T any](raw json.RawMessage) (T, error) {
 	var v T
 	switch into := any(&v).(type) { // fast paths for common types, for which encoding/json is slow
 	case *string:
-		if isPlain(raw) {
+		if isPlainString(raw) {
 			*into = string(raw[1 : len(raw)-1])
 			return v, nil
 		}
@@ -324,8 +326,8 @@ func decodeAs[T any](raw json.RawMessage) (T, error) {
 	return v, nil
 }
 
-// isPlain reports whether raw is a JSON string without escapes.
-func isPlain(raw json.RawMessage) bool {
+// isPlainString reports whether raw is a JSON string without escapes.
+func isPlainString(raw json.RawMessage) bool {
 	if len(raw) < 2 || raw[0] != '"' {
 		return false
 	}
@@ -337,7 +339,7 @@ func isPlain(raw json.RawMessage) bool {
 func classAndValue(raw json.RawMessage) (class string, value json.RawMessage, err error) {
 	// Fast path: the class has no escapes, and the only comma separates it from the value.
 	comma := bytes.IndexByte(raw, ',')
-	if comma > 0 && isPlain(raw[1:comma]) && bytes.IndexByte(raw[comma+1:], ',') < 0 {
+	if comma > 0 && isPlainString(raw[1:comma]) && bytes.IndexByte(raw[comma+1:], ',') < 0 {
 		return string(raw[2 : comma-1]), raw[comma+1 : len(raw)-1], nil
 	}
 	parts, err := decodeAs[[]json.RawMessage](raw)
@@ -418,7 +420,7 @@ func (c Codec) decodeTemporal(class string, raw json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if text, endless := endlessText[t.UnixMilli()]; endless {
+	if text, isInfinite := infinityText[t.UnixMilli()]; isInfinite {
 		switch class {
 		case classSQLDate:
 			return image.Date(text), nil

@@ -24,7 +24,7 @@ func ExecText(ctx context.Context, c driver.Conn, query string, args []driver.Na
 	if !ok {
 		return nil, driver.ErrSkip
 	}
-	values, err := unnamed(ctx, args)
+	values, err := legacyArgs(ctx, args)
 	if err != nil {
 		return nil, err
 	}
@@ -42,7 +42,7 @@ func QueryText(ctx context.Context, c driver.Conn, query string, args []driver.N
 	if !ok {
 		return nil, driver.ErrSkip
 	}
-	values, err := unnamed(ctx, args)
+	values, err := legacyArgs(ctx, args)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +66,7 @@ func ExecStmt(ctx context.Context, s driver.Stmt, args []driver.NamedValue) (dri
 	if e, ok := s.(driver.StmtExecContext); ok {
 		return e.ExecContext(ctx, args)
 	}
-	values, err := unnamed(ctx, args)
+	values, err := legacyArgs(ctx, args)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +79,7 @@ func QueryStmt(ctx context.Context, s driver.Stmt, args []driver.NamedValue) (dr
 	if q, ok := s.(driver.StmtQueryContext); ok {
 		return q.QueryContext(ctx, args)
 	}
-	values, err := unnamed(ctx, args)
+	values, err := legacyArgs(ctx, args)
 	if err != nil {
 		return nil, err
 	}
@@ -104,9 +104,9 @@ func Begin(ctx context.Context, c driver.Conn, opts driver.TxOptions) (driver.Tx
 	return c.Begin()
 }
 
-// unnamed converts args for the legacy driver methods, which take neither a context nor named arguments. It fails if an
+// legacyArgs converts args for the legacy driver methods, which take neither a context nor named arguments. It fails if an
 // argument has a name or if ctx is done.
-func unnamed(ctx context.Context, args []driver.NamedValue) ([]driver.Value, error) {
+func legacyArgs(ctx context.Context, args []driver.NamedValue) ([]driver.Value, error) {
 	values := make([]driver.Value, len(args))
 	for i, arg := range args {
 		if arg.Name != "" {

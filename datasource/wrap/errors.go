@@ -52,17 +52,17 @@ func XID(ctx context.Context) string {
 //
 // Inside a local transaction, a statement whose context carries no XID belongs to localXID, because tx.Exec means the
 // transaction that it is called on. If the context carries an XID other than localXID, Global returns [ErrMismatch].
-func Global(ctx context.Context, open bool, bound string) (string, error) {
-	x := XID(ctx)
+func Global(ctx context.Context, inLocalTx bool, localXID string) (string, error) {
+	contextXID := XID(ctx)
 	switch {
-	case !open || bound == x:
-		return x, nil
-	case x == "":
-		return bound, nil
-	case bound == "":
-		return "", fmt.Errorf("%w: it was begun outside of %s; pass the context to BeginTx too, or to its first statement", ErrMismatch, x)
+	case !inLocalTx || localXID == contextXID:
+		return contextXID, nil
+	case contextXID == "":
+		return localXID, nil
+	case localXID == "":
+		return "", fmt.Errorf("%w: it was begun outside of %s; pass the context to BeginTx too, or to its first statement", ErrMismatch, contextXID)
 	}
-	return "", fmt.Errorf("%w: it was begun in %s, the context carries %s", ErrMismatch, bound, x)
+	return "", fmt.Errorf("%w: it was begun in %s, the context carries %s", ErrMismatch, localXID, contextXID)
 }
 
 // NotRepeatable replaces an error that matches driver.ErrBadConn by a plain error with the same message. Otherwise
@@ -95,9 +95,9 @@ func ReadOnly(err error) bool { return sqlerr.ReadOnly(err) }
 
 // The first numbers of the ranges into which MySQL's errors are divided.
 const (
-	mysqlClients = 2000 // client library errors, which proxies also forward
-	mysqlServers = 3000 // the second range of server errors
-	mysqlProxies = 9000 // ProxySQL errors
+	mysqlClientErrorsStart = 2000 // client library errors, which proxies also forward
+	mysqlServerErrorsStart = 3000 // the second range of server errors
+	mysqlProxyErrorsStart  = 9000 // ProxySQL errors
 )
 
 // mysqlAmbiguousErrors lists the errors with which a server reports that it is stopping a statement or a session, or
@@ -105,7 +105,7 @@ const (
 //
 // A member that is leaving a replication group also returns the last two. It rolls back a transaction that it has
 // already sent to the other members, and they may commit that transaction.
-var mysqlStopped = []uint16{
+var mysqlAmbiguousErrors = []uint16{
 	1053, // ER_SERVER_SHUTDOWN
 	1105, // ER_UNKNOWN_ERROR
 	1180, // ER_ERROR_DURING_COMMIT
@@ -120,11 +120,11 @@ var mysqlStopped = []uint16{
 // PREPARE has certainly not taken effect.
 func RefusedByMySQL(err error) bool {
 	n := MySQLNumber(err)
-	if n == 0 || n >= mysqlProxies {
+	if n == 0 || n >= mysqlProxyErrorsStart {
 		return false
 	}
-	isClientError := mysqlClients <= n && n < mysqlServers
-	return !isClientError && !slices.Contains(mysqlStopped, n)
+	isClientError := mysqlClientErrorsStart <= n && n < mysqlServerErrorsStart
+	return !isClientError && !slices.Contains(mysqlAmbiguousErrors, n)
 }
 
 // RefusedByPostgreSQL reports whether err proves that a PostgreSQL server rejected the statement; see [RefusedByMySQL].
@@ -144,12 +144,12 @@ func RefusedByPostgreSQL(err error) bool {
 // It returns err unwrapped if cleanupErr is nil or err already includes it, as happens at the end of a failed pgx
 // batch. Keeping the driver's exact value matters: database/sql compares driver.ErrSkip with ==, and programs use type
 // assertions on other errors.
-func Also(err, tidying error) error {
+func Also(err, cleanupErr error) error {
 	switch {
-	case tidying == nil || errors.Is(err, tidying):
+	case cleanupErr == nil || errors.Is(err, cleanupErr):
 		return err
 	case err == nil:
-		return tidying
+		return cleanupErr
 	}
-	return errors.Join(err, tidying)
+	return errors.Join(err, cleanupErr)
 }

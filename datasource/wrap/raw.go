@@ -14,7 +14,7 @@ type Lender interface {
 
 // Lend unwraps conn and calls f with the underlying driver connection. It looks through any number of this module's
 // wrappers, and through wrappers that have a Raw method, as those of tracing libraries do.
-func Lend(ctx context.Context, conn any, f func(own any) error) error {
+func Lend(ctx context.Context, conn any, f func(driverConn any) error) error {
 	switch c := conn.(type) {
 	case Lender:
 		return c.Lend(ctx, func(inner any) error { return Lend(ctx, inner, f) })

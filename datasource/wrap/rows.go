@@ -14,20 +14,20 @@ type OwnedRows struct {
 	// Release, if set, is called once when the rows are closed. It receives the error from closing the driver's rows.
 	Release func(error) error
 	// onError, if set, is called with each error that occurs while the rows are read.
-	failed func(error)
+	onError func(error)
 }
 
 // Watched wraps rows so that onError is called with each error that occurs while they are read.
-func Watched(rows driver.Rows, failed func(error)) driver.Rows {
-	return scanning(&OwnedRows{Rows: rows, failed: failed})
+func Watched(rows driver.Rows, onError func(error)) driver.Rows {
+	return scanning(&OwnedRows{Rows: rows, onError: onError})
 }
 
 func (r *OwnedRows) Next(dest []driver.Value) error { return r.reportError(r.Rows.Next(dest)) }
 
 // reportError passes err to the onError hook, unless it is nil or io.EOF, and returns it.
 func (r *OwnedRows) reportError(err error) error {
-	if err != nil && !errors.Is(err, io.EOF) && r.failed != nil {
-		r.failed(err)
+	if err != nil && !errors.Is(err, io.EOF) && r.onError != nil {
+		r.onError(err)
 	}
 	return err
 }

@@ -42,8 +42,8 @@ func WithoutIsolation(ctx context.Context) context.Context {
 // The polling interval and the time limit for waiting until AT's row locks are released. The branch holds its database
 // locks while it waits.
 const (
-	tablePoll = 20 * time.Millisecond
-	tableWait = 100 * time.Millisecond
+	tablePollInterval = 20 * time.Millisecond
+	tableLockTimeout  = 100 * time.Millisecond
 )
 
 // atGuard collects the tables that an XA branch uses, and checks them for AT's row locks before the prepare. A branch
@@ -55,7 +55,7 @@ type atGuard struct {
 
 // newATGuard returns the guard for a new branch of global transaction xid, or nil if none is needed. It verifies that
 // the coordinator supports table lock queries, so that the branch fails before it has changed anything.
-func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
+func (r *Resource) newATGuard(ctx context.Context, xid string) (*atGuard, error) {
 	if !r.cfg.BesideAT || ctx.Value(noIsolationKey{}) != nil {
 		return nil, nil
 	}
@@ -63,34 +63,34 @@ func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
 	if checker == nil {
 		return nil, fmt.Errorf("%w: %w; %s", ErrNotIsolated, rm.ErrNoTableLocks, capability.Remedy)
 	}
-	if err := checker.CheckTables(ctx, x, r.cfg.ResourceID, nil); err != nil {
+	if err := checker.CheckTables(ctx, xid, r.cfg.ResourceID, nil); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, err)
 	}
 	return &atGuard{coordinator: checker}, nil
 }
 
 // addTables records the tables in which a statement that is about to run may change or lock rows.
-func (o *atGuard) addTables(ctx context.Context, t *localTx, query string) error {
-	if o == nil {
+func (g *atGuard) addTables(ctx context.Context, t *localTx, query string) error {
+	if g == nil {
 		return nil
 	}
-	tables, err := t.conn.res.db.touches(ctx, t.conn.session, query)
-	o.tables = append(o.tables, tables...)
+	tables, err := t.conn.res.db.statementTables(ctx, t.conn.session, query)
+	g.tables = append(g.tables, tables...)
 	return err
 }
 
 // check returns a *rm.LockConflict if an AT branch of another global transaction holds row locks in the branch's
-// tables. It waits up to tableWait for those locks to be released.
-func (o *atGuard) check(ctx context.Context, t *localTx) error {
-	if o == nil {
+// tables. It waits up to tableLockTimeout for those locks to be released.
+func (g *atGuard) check(ctx context.Context, t *localTx) error {
+	if g == nil {
 		return nil
 	}
 	r := t.conn.res
-	tables, altered, err := r.db.touched(ctx, t.conn.session, *t.conn.at)
+	tables, altered, err := r.db.lockedTables(ctx, t.conn.session, *t.conn.id)
 	needsOtherSession := err != nil || altered
 	if needsOtherSession {
 		err = r.borrow(ctx, func(other querier) (err error) {
-			tables, _, err = r.db.touched(ctx, other, *t.conn.at)
+			tables, _, err = r.db.lockedTables(ctx, other, *t.conn.id)
 			return err
 		})
 	}
@@ -98,37 +98,37 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 		return fmt.Errorf("%w: list the tables of its transaction: %w", ErrNotIsolated, err)
 	}
 
-	tables = append(tables, o.tables...)
+	tables = append(tables, g.tables...)
 	slices.Sort(tables)
 	tables = slices.Compact(tables)
 	if len(tables) == 0 {
 		return nil
 	}
-	deadline := time.Now().Add(tableWait)
+	deadline := time.Now().Add(tableLockTimeout)
 	for {
-		err := o.coordinator.CheckTables(ctx, t.xid, r.cfg.ResourceID, tables)
+		err := g.coordinator.CheckTables(ctx, t.xid, r.cfg.ResourceID, tables)
 		if !errors.Is(err, rm.ErrLockConflict) || time.Now().After(deadline) {
 			return err
 		}
-		if err := sleep.For(ctx, tablePoll); err != nil {
+		if err := sleep.For(ctx, tablePollInterval); err != nil {
 			return err
 		}
 	}
 }
 
 // statementTables returns no tables, because PostgreSQL reports them after the statements have run; see lockedTables.
-func (d *postgresDatabase) touches(context.Context, querier, string) ([]string, error) {
+func (d *postgresDatabase) statementTables(context.Context, querier, string) ([]string, error) {
 	return nil, nil
 }
 
-// touched reads from pg_locks the tables that the transaction of session p has locked:
+// lockedTables reads from pg_locks the tables that the transaction of session p has locked:
 //   - It skips ACCESS SHARE locks, which plain reads take.
 //   - It includes tables that foreign keys refer to, because the checks lock rows there.
 //   - It adds the ancestors of a partition, because AT may lock the partition's rows under the name of a parent table.
 //
 // If the transaction has dropped or renamed a table, only another session still sees the name that AT uses. altered
 // reports that this may be the case.
-func (d *postgresDatabase) touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error) {
+func (d *postgresDatabase) lockedTables(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error) {
 	rows, err := s.query(ctx, "SELECT COALESCE(c.relname, ''), (c.oid IS NULL OR c.xmax <> '0' OR l.mode = 'AccessExclusiveLock')::text FROM pg_locks l "+
 		"CROSS JOIN LATERAL (SELECT l.relation AS id UNION SELECT relid FROM pg_partition_ancestors(l.relation)) t LEFT JOIN pg_class c ON c.oid = t.id "+
 		"WHERE l.pid = "+strconv.FormatInt(p.Session, 10)+" AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock' "+
@@ -144,13 +144,13 @@ func (d *postgresDatabase) touched(ctx context.Context, s querier, p sessionID) 
 }
 
 // lockedTables returns no tables, because MySQL does not list them; see statementTables.
-func (d *mysqlDatabase) touched(context.Context, querier, sessionID) ([]string, bool, error) {
+func (d *mysqlDatabase) lockedTables(context.Context, querier, sessionID) ([]string, bool, error) {
 	return nil, false, nil
 }
 
-// touches returns the tables that a statement names, and the tables that foreign keys may change along with them. It
+// statementTables returns the tables that a statement names, and the tables that foreign keys may change along with them. It
 // returns ErrNotIsolated if the statement may change further tables.
-func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([]string, error) {
+func (d *mysqlDatabase) statementTables(ctx context.Context, s querier, query string) ([]string, error) {
 	if query == rawQuery {
 		return nil, fmt.Errorf("%w: what is done on the driver's own connection may change any table", ErrNotIsolated)
 	}
@@ -161,7 +161,7 @@ func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([
 	database := text(session[0][0])
 	mode := sqlparse.ModeOf(text(session[0][1]))
 	tables, functions, err := sqlparse.MySQL.Names(query, mode)
-	isRead := reads(schema.MySQL, mode, query)
+	isRead := looksLikeRead(schema.MySQL, mode, query)
 	if err != nil && !isRead {
 		return nil, fmt.Errorf("%w: the tables of the statement are unknown: %w", ErrNotIsolated, err)
 	}
@@ -185,12 +185,12 @@ func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([
 
 	// Follow foreign keys until no new table appears. The tables from index next on have not been followed yet.
 	for next := 0; next < len(tables); {
-		more, err := d.follow(ctx, s, tables[next:])
+		cascaded, err := d.cascadedTables(ctx, s, tables[next:])
 		if err != nil {
 			return nil, err
 		}
 		next = len(tables)
-		for _, table := range more {
+		for _, table := range cascaded {
 			if !slices.Contains(tables, table) {
 				tables = append(tables, table)
 			}
@@ -199,29 +199,29 @@ func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([
 	return tables, nil
 }
 
-// follow returns the tables that foreign key actions, such as ON DELETE CASCADE, may change when the given tables
+// cascadedTables returns the tables that foreign key actions, such as ON DELETE CASCADE, may change when the given tables
 // change. It returns ErrNotIsolated if a table is a view, has a trigger or cascades into another database, because the
 // changed tables are then unknown.
-func (d *mysqlDatabase) follow(ctx context.Context, s querier, tables []string) (more []string, err error) {
-	in := " IN (" + literals(tables) + ")"
+func (d *mysqlDatabase) cascadedTables(ctx context.Context, s querier, tables []string) (cascaded []string, err error) {
+	inTables := " IN (" + hexLiterals(tables) + ")"
 	rows, err := s.query(ctx, "SELECT 'is a view', table_name FROM information_schema.tables"+
-		" WHERE table_schema = DATABASE() AND table_type = 'VIEW' AND table_name"+in+
+		" WHERE table_schema = DATABASE() AND table_type = 'VIEW' AND table_name"+inTables+
 		" UNION ALL SELECT 'has a trigger', event_object_table FROM information_schema.triggers"+
-		" WHERE event_object_schema = DATABASE() AND event_object_table"+in+
+		" WHERE event_object_schema = DATABASE() AND event_object_table"+inTables+
 		" UNION ALL SELECT IF(constraint_schema = DATABASE(), '', 'changes with a table of another database'), table_name"+
 		" FROM information_schema.referential_constraints"+
-		" WHERE unique_constraint_schema = DATABASE() AND referenced_table_name"+in+
+		" WHERE unique_constraint_schema = DATABASE() AND referenced_table_name"+inTables+
 		" AND NOT (delete_rule IN ('RESTRICT', 'NO ACTION') AND update_rule IN ('RESTRICT', 'NO ACTION'))")
 	if err != nil {
 		return nil, fmt.Errorf("%w: find the tables that the statement changes: %w", ErrNotIsolated, err)
 	}
 	for _, row := range rows {
-		if why := text(row[0]); why != "" {
-			return nil, fmt.Errorf("%w: the table %s %s, so the statement may change tables that it does not name", ErrNotIsolated, text(row[1]), why)
+		if problem := text(row[0]); problem != "" {
+			return nil, fmt.Errorf("%w: the table %s %s, so the statement may change tables that it does not name", ErrNotIsolated, text(row[1]), problem)
 		}
-		more = append(more, text(row[1]))
+		cascaded = append(cascaded, text(row[1]))
 	}
-	return more, nil
+	return cascaded, nil
 }
 
 // refuseRoutines returns ErrNotIsolated if one of the functions is a stored routine, which may change any table. A name
@@ -229,30 +229,30 @@ func (d *mysqlDatabase) follow(ctx context.Context, s querier, tables []string) 
 func (d *mysqlDatabase) refuseRoutines(ctx context.Context, s querier, functions []string) error {
 	for _, f := range functions {
 		if strings.Contains(f, ".") {
-			return stored(f)
+			return storedRoutineError(f)
 		}
 	}
 	if len(functions) == 0 {
 		return nil
 	}
-	rows, err := s.query(ctx, "SELECT routine_name FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name IN ("+literals(functions)+")")
+	rows, err := s.query(ctx, "SELECT routine_name FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_name IN ("+hexLiterals(functions)+")")
 	if err != nil {
 		return err
 	}
 	if len(rows) > 0 {
-		return stored(text(rows[0][0]))
+		return storedRoutineError(text(rows[0][0]))
 	}
 	return nil
 }
 
-// stored returns the error for a statement that calls a stored routine.
-func stored(routine string) error {
+// storedRoutineError returns the error for a statement that calls a stored routine.
+func storedRoutineError(routine string) error {
 	return fmt.Errorf("%w: the statement calls %s, which is stored in the database and may change any table", ErrNotIsolated, routine)
 }
 
-// literals formats names as a list of hexadecimal string literals, whose meaning does not depend on the session's
+// hexLiterals formats names as a list of hexadecimal string literals, whose meaning does not depend on the session's
 // settings.
-func literals(names []string) string {
+func hexLiterals(names []string) string {
 	all := make([]string, len(names))
 	for i, name := range names {
 		all[i] = "_utf8mb4 0x" + hex.EncodeToString([]byte(name))

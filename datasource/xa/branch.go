@@ -16,27 +16,27 @@ import (
 // branch is the in-memory state of an XA branch whose phase one runs, or ran, in this process. It exists from just
 // before the registration until phase one fails or phase two finishes the branch.
 type branch struct {
-	name   name
+	name   branchName
 	origin origin
 	tx     *localTx
 	// doomed is set when a rollback request has arrived. Phase one must then stop.
 	doomed atomic.Bool
-	// tried is set once this process has tried phase two, and so may already have finished the branch.
-	tried atomic.Bool
+	// phaseTwoTried is set once this process has tried phase two, and so may already have finished the branch.
+	phaseTwoTried atomic.Bool
 	// phaseOneDone is closed when phase one has ended. After that, phaseOneResult does not change.
-	phaseOneDone chan struct{}
-	end          phaseOneEnd
+	phaseOneDone   chan struct{}
+	phaseOneResult phaseOneEnd
 
-	// held is the session that prepared the branch, on servers where no other session can finish the branch while that
+	// heldSession is the session that prepared the branch, on servers where no other session can finish the branch while that
 	// session is open. It is nil once the session has been closed or taken for phase two. The registry's mutex guards
 	// it.
-	held *session
+	heldSession *session
 	// heldSince is when the registry started to hold the session.
-	since time.Time
+	heldSince time.Time
 }
 
-// ended reports whether phase one has ended.
-func (b *branch) ended() bool {
+// phaseOneEnded reports whether phase one has ended.
+func (b *branch) phaseOneEnded() bool {
 	select {
 	case <-b.phaseOneDone:
 		return true
@@ -61,16 +61,16 @@ const (
 type registry struct {
 	// process is a random id by which the registry recognizes its branches in phase-two requests.
 	process string
-	// last is the most recently assigned branch number.
-	last atomic.Uint64
+	// lastNumber is the most recently assigned branch number.
+	lastNumber atomic.Uint64
 
 	mu sync.Mutex
 	// branches holds the branches that are in phase one or wait for phase two, keyed by origin.Branch.
 	branches map[uint64]*branch
 	// idle holds the sessions whose branch is finished. They wait to be reused when the pool opens a connection.
 	idle []idleSession
-	// held is the number of branches with a held session.
-	held int
+	// heldCount is the number of branches with a held session.
+	heldCount int
 	// closed is set by close. From then on, no session is held or kept idle.
 	closed bool
 }
@@ -86,10 +86,10 @@ func newRegistry() *registry {
 
 // begin starts tracking a new branch. It is called before the branch is registered, because a phase-two request may
 // arrive before the registration's response.
-func (r *registry) begin(tx *localTx, x string, at sessionID) *branch {
+func (r *registry) begin(tx *localTx, xid string, session sessionID) *branch {
 	b := &branch{
-		name: name{xid: x}, tx: tx, phaseOneDone: make(chan struct{}),
-		origin: origin{Process: r.process, Branch: r.last.Add(1), sessionID: at},
+		name: branchName{xid: xid}, tx: tx, phaseOneDone: make(chan struct{}),
+		origin: origin{Process: r.process, Branch: r.lastNumber.Add(1), sessionID: session},
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -99,8 +99,8 @@ func (r *registry) begin(tx *localTx, x string, at sessionID) *branch {
 
 // find returns the branch that a phase-two request refers to, or nil. ranHere reports whether the branch's phase one
 // ran in this process. If ranHere is true and found is nil, the branch has failed or phase two has already finished it.
-func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
-	o, ok := originOf(b.ApplicationData)
+func (r *registry) find(request rm.Branch) (found *branch, ranHere bool) {
+	o, ok := originOf(request.ApplicationData)
 	if !ok || o.Process != r.process {
 		return nil, false
 	}
@@ -111,12 +111,12 @@ func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 
 // preparedIn returns the branches that this process has prepared for global transaction xid. If xid is "", it returns
 // all prepared branches.
-func (r *registry) preparedIn(x string) (found []*branch) {
+func (r *registry) preparedIn(xid string) (found []*branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, b := range r.branches {
-		isPrepared := b.ended() && b.end == endedPrepared
-		if isPrepared && (x == "" || b.name.xid == x) {
+		isPrepared := b.phaseOneEnded() && b.phaseOneResult == endedPrepared
+		if isPrepared && (xid == "" || b.name.xid == xid) {
 			found = append(found, b)
 		}
 	}
@@ -133,7 +133,7 @@ func (r *registry) forget(b *branch) {
 // fail ends phase one of a branch that is certainly not prepared.
 func (r *registry) fail(b *branch) {
 	r.forget(b)
-	b.end = endedFailed
+	b.phaseOneResult = endedFailed
 	close(b.phaseOneDone)
 }
 
@@ -142,23 +142,23 @@ func (r *registry) fail(b *branch) {
 func (r *registry) hold(b *branch, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed || r.held+len(r.idle) >= maxHeld {
+	if r.closed || r.heldCount+len(r.idle) >= maxHeldSessions {
 		return false
 	}
-	r.held++
-	b.held = s
-	b.since = time.Now()
+	r.heldCount++
+	b.heldSession = s
+	b.heldSince = time.Now()
 	return true
 }
 
-// take hands the held session of b over to phase two. It returns nil if no session is held.
-func (r *registry) take(b *branch) *session {
+// takeHeld hands the held session of b over to phase two. It returns nil if no session is held.
+func (r *registry) takeHeld(b *branch) *session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	s := b.held
+	s := b.heldSession
 	if s != nil {
-		b.held = nil
-		r.held--
+		b.heldSession = nil
+		r.heldCount--
 	}
 	return s
 }
@@ -167,7 +167,7 @@ func (r *registry) take(b *branch) *session {
 // the session.
 func (r *registry) recycle(s *session) {
 	r.mu.Lock()
-	full := r.closed || r.held+len(r.idle) >= maxHeld
+	full := r.closed || r.heldCount+len(r.idle) >= maxHeldSessions
 	if !full {
 		r.idle = append(r.idle, idleSession{s, time.Now()})
 	}
@@ -177,8 +177,8 @@ func (r *registry) recycle(s *session) {
 	}
 }
 
-// reuse removes and returns the most recently recycled session, or nil if there is none.
-func (r *registry) reuse() *session {
+// takeIdle removes and returns the most recently recycled session, or nil if there is none.
+func (r *registry) takeIdle() *session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := len(r.idle)
@@ -198,34 +198,34 @@ func (r *registry) idleCount() int {
 
 // closeIdle closes all sessions that wait for reuse.
 func (r *registry) closeIdle() {
-	for s := r.reuse(); s != nil; s = r.reuse() {
+	for s := r.takeIdle(); s != nil; s = r.takeIdle() {
 		_ = s.close() // the session is discarded anyway
 	}
 }
 
-// expired removes and returns the sessions that became held or idle before the given time, or all sessions if the
+// takeExpired removes and returns the sessions that became held or idle before the given time, or all sessions if the
 // registry is closed. The caller must close them.
-func (r *registry) expired(before time.Time) []*session {
+func (r *registry) takeExpired(before time.Time) []*session {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var out []*session
+	var expired []*session
 	for _, b := range r.branches {
-		if b.held != nil && (r.closed || b.since.Before(before)) {
-			out = append(out, b.held)
-			b.held = nil
-			r.held--
+		if b.heldSession != nil && (r.closed || b.heldSince.Before(before)) {
+			expired = append(expired, b.heldSession)
+			b.heldSession = nil
+			r.heldCount--
 		}
 	}
 	kept := r.idle[:0]
 	for _, s := range r.idle {
 		if r.closed || s.since.Before(before) {
-			out = append(out, s.session)
+			expired = append(expired, s.session)
 		} else {
 			kept = append(kept, s)
 		}
 	}
 	r.idle = kept
-	return out
+	return expired
 }
 
 // close stops the registry from keeping sessions, and returns all held and idle sessions for the caller to close.
@@ -233,7 +233,7 @@ func (r *registry) close() []*session {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
-	return r.expired(time.Time{})
+	return r.takeExpired(time.Time{})
 }
 
 // report sends the outcome of phase one to the coordinator. This is only an optimization, because phase two can
@@ -250,7 +250,7 @@ func (r *Resource) reportLocksOnly(ctx context.Context, b *branch) {
 
 // reportWithData is like report, but also replaces the branch's application data if data is not empty.
 func (r *Resource) reportWithData(ctx context.Context, b *branch, status protocol.BranchStatus, data string) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := r.cfg.Coordinator.ReportBranch(ctx, rm.Report{
 		Branch: rm.Branch{XID: b.name.xid, ID: b.name.id, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID, ApplicationData: data},
@@ -261,4 +261,4 @@ func (r *Resource) reportWithData(ctx context.Context, b *branch, status protoco
 	}
 }
 
-func (n name) String() string { return fmt.Sprintf("branch %d of %s", n.id, n.xid) }
+func (n branchName) String() string { return fmt.Sprintf("branch %d of %s", n.id, n.xid) }

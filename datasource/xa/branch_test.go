@@ -17,7 +17,7 @@ import (
 
 // TestOnOneDatabase runs the checks that can share a database, because they change nothing but the balances.
 func TestOnOneDatabase(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		for _, part := range []struct {
 			name string
 			run  func(*testing.T, *env)
@@ -48,10 +48,10 @@ func TestOnOneDatabase(t *testing.T) {
 // Each local transaction and each autocommit statement is one branch. Its changes are invisible until phase two. A
 // phase-two request may arrive twice.
 func checkBranches(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	e.change(ctx, 1, -10)
 	e.exec(ctx, "UPDATE account SET balance = balance + 10 WHERE id = 2")
-	require.Len(t, e.tc.of(x), 2)
+	require.Len(t, e.tc.branchesOf(x), 2)
 	require.Len(t, e.inDoubt(x), 2)
 	assert.Equal(t, "100 100 100", e.balances())
 	e.commit(x)
@@ -59,20 +59,20 @@ func checkBranches(t *testing.T, e *env) {
 	assert.Equal(t, "90 110 100", e.balances())
 	require.Empty(t, e.inDoubt(x))
 
-	ctx, x = e.global()
+	ctx, x = e.beginGlobal()
 	e.change(ctx, 1, -10)
 	e.exec(ctx, "UPDATE account SET balance = balance + 10 WHERE id = 2")
 	e.rollback(x)
 	e.rollback(x)
 	assert.Equal(t, "90 110 100", e.balances())
 	require.Empty(t, e.inDoubt(x))
-	e.clean()
+	e.requireClean()
 }
 
 // A session that has finished its branch returns to the pool, so the number of connections does not grow with the
 // number of branches.
 func TestSessionsAreUsedAgain(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		e.db.SetMaxOpenConns(1)
 		seen := map[int]bool{}
 		query := "SELECT CONNECTION_ID()"
@@ -80,7 +80,7 @@ func TestSessionsAreUsedAgain(t *testing.T) {
 			query = "SELECT pg_backend_pid()"
 		}
 		for range 20 {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			var session int
@@ -99,21 +99,21 @@ func TestSessionsAreUsedAgain(t *testing.T) {
 }
 
 func checkRollbackByTheUser(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 	require.NoError(t, err)
 	require.NoError(t, tx.Rollback())
-	assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.only(x).ID))
+	assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.onlyBranch(x).ID))
 	e.rollback(x) // the report was lost
-	e.clean()
+	e.requireClean()
 	assert.Equal(t, "100 100 100", e.balances())
 }
 
 // When the context of BeginTx ends, the branch is rolled back, whether database/sql or Commit notices that first.
 func checkCancelledBranch(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	cancelled, cancel := context.WithCancel(ctx)
 	tx, err := e.db.BeginTx(cancelled, nil)
 	require.NoError(t, err)
@@ -121,20 +121,20 @@ func checkCancelledBranch(t *testing.T, e *env) {
 	require.NoError(t, err)
 	cancel()
 	require.Error(t, tx.Commit())
-	e.clean()
+	e.requireClean()
 	e.rollback(x)
 	assert.Equal(t, "100 100 100", e.balances())
 }
 
 func checkRefusedRegistration(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	e.tc.refuse = rm.ErrNotActive
 	_, err := e.db.BeginTx(ctx, nil)
 	require.ErrorIs(t, err, rm.ErrNotActive)
 	_, err = e.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 	require.ErrorIs(t, err, rm.ErrNotActive)
-	require.Empty(t, e.tc.of(x))
-	e.clean()
+	require.Empty(t, e.tc.branchesOf(x))
+	e.requireClean()
 }
 
 // An autocommit query creates a branch only if it locks rows or writes.
@@ -144,57 +144,57 @@ func checkQueriesAlone(t *testing.T, e *env) {
 		create = "CREATE FUNCTION spend() RETURNS INT LANGUAGE SQL AS $$ UPDATE account SET balance = 0 WHERE id = 3; SELECT 7 $$"
 	}
 	e.exec(t.Context(), create)
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	var n int
 	require.NoError(t, e.db.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 1").Scan(&n))
 	assert.Equal(t, 100, n)
-	require.Empty(t, e.tc.of(x))
+	require.Empty(t, e.tc.branchesOf(x))
 
 	require.NoError(t, e.db.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 1 FOR UPDATE").Scan(&n))
-	require.Len(t, e.tc.of(x), 1)
+	require.Len(t, e.tc.branchesOf(x), 1)
 	require.NoError(t, e.db.QueryRowContext(ctx, "SELECT spend()").Scan(&n))
 	assert.Equal(t, 7, n)
-	require.Len(t, e.tc.of(x), 2)
+	require.Len(t, e.tc.branchesOf(x), 2)
 	assert.Equal(t, "100 100 100", e.balances())
 	e.commit(x)
 	assert.Equal(t, "100 100 0", e.balances())
-	e.clean()
+	e.requireClean()
 }
 
 // On PostgreSQL, a branch that wrote nothing is finished in phase one.
 func checkReadOnlyBranch(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	var n int
 	require.NoError(t, tx.QueryRowContext(ctx, "SELECT SUM(balance) FROM account").Scan(&n))
 	require.NoError(t, tx.Commit())
 	if e.dialect == schema.PostgreSQL {
-		assert.Equal(t, protocol.BranchPhaseOneRDONLY, e.tc.reported(e.only(x).ID))
+		assert.Equal(t, protocol.BranchPhaseOneRDONLY, e.tc.reported(e.onlyBranch(x).ID))
 		require.Empty(t, e.inDoubt(x))
 	}
 	e.commit(x) // the report was lost
-	e.clean()
+	e.requireClean()
 
-	ctx, x = e.global()
+	ctx, x = e.beginGlobal()
 	tx, err = e.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 	require.NoError(t, err)
 	require.NoError(t, tx.QueryRowContext(ctx, "SELECT SUM(balance) FROM account").Scan(&n))
 	require.NoError(t, tx.Commit())
-	require.Empty(t, e.tc.of(x))
-	e.clean()
+	require.Empty(t, e.tc.branchesOf(x))
+	e.requireClean()
 }
 
 // The application keeps a sql.Conn after it has prepared a branch. Later statements on that connection must not run in
 // the transaction of another user of the session.
 func TestAConnectionThatIsKept(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		kept, err := e.db.Conn(t.Context())
 		require.NoError(t, err)
 		defer func() { _ = kept.Close() }() // it may be closed already
 		later, err := kept.PrepareContext(t.Context(), "UPDATE account SET balance = balance + 1 WHERE id = 3")
 		require.NoError(t, err)
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		_, err = kept.ExecContext(ctx, "UPDATE account SET balance = balance - 10 WHERE id = 1")
 		require.NoError(t, err)
 		e.commit(x)
@@ -217,20 +217,20 @@ func TestAConnectionThatIsKept(t *testing.T) {
 func TestReadOnlyBranchOfAClosedSession(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		for _, end := range []func(string){e.commit, e.rollback} {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			var n int
 			require.NoError(t, e.db.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 1 FOR UPDATE").Scan(&n))
 			end(x)
 			require.Empty(t, e.inDoubt(x))
 		}
-		e.clean()
+		e.requireClean()
 	})
 }
 
 // Statements that would end the branch are refused with a remedy. The branch stays usable, except on PostgreSQL if the
 // server itself has refused the statement.
 func TestStatementsThatEndTheTransaction(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		statements := []string{"CREATE TABLE other (id INT)", "COMMIT", "BEGIN", "XA END 'a'", "/* x */ xa end 'a'", "ALTER TABLE account ADD COLUMN more INT"}
 		if e.dialect == schema.PostgreSQL {
 			statements = []string{
@@ -239,7 +239,7 @@ func TestStatementsThatEndTheTransaction(t *testing.T) {
 			}
 		}
 		for _, statement := range statements {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			_, err = tx.ExecContext(ctx, "UPDATE account SET balance = balance + 1 WHERE id = 1")
@@ -252,9 +252,9 @@ func TestStatementsThatEndTheTransaction(t *testing.T) {
 			require.ErrorIs(t, err, sqlparse.ErrUnsupported, statement)
 		}
 		assert.Equal(t, "100 100 100", e.balances())
-		e.clean()
+		e.requireClean()
 
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		tx, err := e.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		for _, statement := range []string{
@@ -272,7 +272,7 @@ func TestStatementsThatEndTheTransaction(t *testing.T) {
 // After a failed statement, PostgreSQL handles PREPARE TRANSACTION by rolling back, and reports no error.
 func TestPreparingAnAbortedTransaction(t *testing.T) {
 	e := openPostgres(t, xa.Config{})
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
@@ -280,20 +280,20 @@ func TestPreparingAnAbortedTransaction(t *testing.T) {
 	_, err = tx.ExecContext(ctx, "INSERT INTO account VALUES (1, 1)")
 	require.Error(t, err)
 	require.ErrorContains(t, tx.Commit(), "aborted")
-	assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.only(x).ID))
+	assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.onlyBranch(x).ID))
 	e.rollback(x)
-	e.clean()
+	e.requireClean()
 
-	ctx, x = e.global()
+	ctx, x = e.beginGlobal()
 	tx, err = e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "CREATE TEMPORARY TABLE passing (id INT)")
 	require.NoError(t, err)
 	require.ErrorIs(t, tx.Commit(), sqlparse.ErrUnsupported)
 	e.rollback(x)
-	e.clean()
+	e.requireClean()
 
-	ctx, x = e.global()
+	ctx, x = e.beginGlobal()
 	rows, err := e.db.QueryContext(ctx, "UPDATE account SET balance = balance + 1 RETURNING id")
 	require.NoError(t, err)
 	count := 0
@@ -308,8 +308,8 @@ func TestPreparingAnAbortedTransaction(t *testing.T) {
 
 // A deadlock rolls the branch back, so Commit returns an error.
 func TestDeadlock(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
-		ctx, x := e.global()
+	onEachDatabase(t, func(t *testing.T, e *env) {
+		ctx, x := e.beginGlobal()
 		tx, err := e.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		other, err := e.plain.Begin()
@@ -331,18 +331,18 @@ func TestDeadlock(t *testing.T) {
 			require.NoError(t, tx.Commit())
 		} else {
 			require.Error(t, tx.Commit())
-			assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.only(x).ID))
+			assert.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.onlyBranch(x).ID))
 			require.NoError(t, <-failed)
 			require.NoError(t, other.Rollback())
 		}
 		e.rollback(x)
 		assert.Equal(t, "100 100 100", e.balances())
-		e.clean()
+		e.requireClean()
 	})
 }
 
 func checkMismatch(t *testing.T, e *env) {
-	ctx, _ := e.global()
+	ctx, _ := e.beginGlobal()
 	tx, err := e.db.Begin()
 	require.NoError(t, err)
 	_, err = tx.Exec("UPDATE account SET balance = 1")
@@ -350,7 +350,7 @@ func checkMismatch(t *testing.T, e *env) {
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 	require.ErrorIs(t, err, xa.ErrMismatch)
 	require.NoError(t, tx.Rollback())
-	other, x := e.global()
+	other, x := e.beginGlobal()
 	tx, err = e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.ExecContext(other, "UPDATE account SET balance = 0")
@@ -358,12 +358,12 @@ func checkMismatch(t *testing.T, e *env) {
 	_, err = tx.Exec("UPDATE account SET balance = 0") //nolint // without a context, the statement belongs to the global transaction of tx
 	require.NoError(t, err)
 	require.NoError(t, tx.Rollback())
-	require.Empty(t, e.tc.of(x))
-	e.clean()
+	require.Empty(t, e.tc.branchesOf(x))
+	e.requireClean()
 }
 
 func checkIsolation(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelSerializable})
 	require.NoError(t, err)
 	if e.dialect == schema.PostgreSQL {
@@ -381,5 +381,5 @@ func checkIsolation(t *testing.T, e *env) {
 	e.rollback(x)
 	_, err = e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelLinearizable})
 	require.ErrorContains(t, err, "isolation level")
-	e.clean()
+	e.requireClean()
 }

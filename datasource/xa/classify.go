@@ -17,10 +17,10 @@ func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VALUES": true,
 	"SHOW": true, "EXPLAIN": true, "DESCRIBE": true, "DESC": true}
 
-// reads reports whether query looks like a read that takes no locks: all its statements start with one of readVerbs,
+// looksLikeRead reports whether query looks like a read that takes no locks: all its statements start with one of readVerbs,
 // and the words FOR, LOCK and INTO do not occur. Such a query runs in a read-only transaction, so the database rejects
 // it if it writes after all.
-func reads(d schema.Dialect, mode sqlparse.Mode, query string) bool {
+func looksLikeRead(d schema.Dialect, mode sqlparse.Mode, query string) bool {
 	if !readVerbs[sqlparse.Verb(d, query)] {
 		return false
 	}

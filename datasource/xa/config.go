@@ -19,13 +19,13 @@ const (
 	DefaultHold = 10 * time.Second
 )
 
-// maxHeld limits the total number of sessions that are held with a prepared branch or wait for reuse afterwards.
+// maxHeldSessions limits the total number of sessions that are held with a prepared branch or wait for reuse afterwards.
 // Sessions beyond the limit are closed at once.
-const maxHeld = 256
+const maxHeldSessions = 256
 
-// cleanupWait is the timeout for work that must run even if the caller's context has ended, such as a rollback or the
+// cleanupTimeout is the timeout for work that must run even if the caller's context has ended, such as a rollback or the
 // report of a failure.
-const cleanupWait = 5 * time.Second
+const cleanupTimeout = 5 * time.Second
 
 // Config holds the settings with which a database takes part in global transactions under XA.
 type Config struct {

@@ -31,9 +31,9 @@ type statement struct {
 	args  []driver.NamedValue
 	// unprepared is true for an Exec on the connection, as opposed to a query or the execution of a prepared statement.
 	unprepared bool
-	// writes is set if the database has rejected the statement in a read-only transaction. It then counts as a write
+	// knownToWrite is set if the database has rejected the statement in a read-only transaction. It then counts as a write
 	// even though its text looks like a read.
-	writes bool
+	knownToWrite bool
 	// result is nil for a query, and until the statement has succeeded.
 	result driver.Result
 }
@@ -45,11 +45,11 @@ func (c *conn) Begin() (driver.Tx, error) {
 
 // BeginTx begins a local transaction. Inside a global transaction it becomes an XA branch, unless it is read-only.
 func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	x := wrap.XID(ctx)
-	if c.tx != nil && (c.tx.xid != "" || x != "") { // global transactions do not allow nested local transactions
+	xid := wrap.XID(ctx)
+	if c.tx != nil && (c.tx.xid != "" || xid != "") { // global transactions do not allow nested local transactions
 		return nil, wrap.ErrWithin
 	}
-	tx, err := c.beginLocal(ctx, x, opts, nil)
+	tx, err := c.beginLocal(ctx, xid, opts, nil)
 	if err != nil {
 		return nil, c.blameContext(ctx, err)
 	}
@@ -76,8 +76,8 @@ type boundTx struct{ commit, rollback func() error }
 func (t boundTx) Commit() error   { return t.commit() }
 func (t boundTx) Rollback() error { return t.rollback() }
 
-// call runs a driver call while it holds the session's mutex. If the session is detached, call reattaches it first.
-func (c *conn) call(ctx context.Context, run func() error) error {
+// callDriver runs a driver call while it holds the session's mutex. If the session is detached, call reattaches it first.
+func (c *conn) callDriver(ctx context.Context, run func() error) error {
 	if err := c.reattach(ctx); err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (c *conn) blameContext(ctx context.Context, err error) error {
 // runs in the open local transaction or, if there is none, in a new branch.
 func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (_ driver.Result, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
-	global, err := c.enter(ctx, st)
+	xid, err := c.resolveXID(ctx, st)
 	if err != nil {
 		return nil, err
 	}
@@ -149,12 +149,12 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 		return err
 	}
 	switch {
-	case global == "":
-		err = c.call(ctx, work)
+	case xid == "":
+		err = c.callDriver(ctx, work)
 	case c.tx != nil:
 		err = c.tx.run(ctx, st, work)
 	default:
-		err = c.autocommit(ctx, global, st, work)
+		err = c.autocommit(ctx, xid, st, work)
 	}
 	if err != nil {
 		return nil, err
@@ -165,7 +165,7 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 // query is like exec, but returns rows.
 func (c *conn) query(ctx context.Context, st *statement, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
-	global, err := c.enter(ctx, st)
+	xid, err := c.resolveXID(ctx, st)
 	if err != nil {
 		return nil, err
 	}
@@ -174,8 +174,8 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 		return err
 	}
 	switch {
-	case global == "":
-		err = c.call(ctx, work)
+	case xid == "":
+		err = c.callDriver(ctx, work)
 	case c.tx != nil && c.tx.branch == nil:
 		err = c.tx.run(ctx, st, work)
 	case c.tx != nil:
@@ -187,7 +187,7 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 			return nil
 		})
 	default:
-		rows, err = c.autocommitQuery(ctx, global, st, run)
+		rows, err = c.autocommitQuery(ctx, xid, st, run)
 	}
 	if err != nil {
 		return nil, err
@@ -200,8 +200,8 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 // rejects it as a write, it runs again in a branch.
 func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
 	var isRead bool
-	err := c.call(ctx, func() (err error) {
-		isRead, err = c.res.db.reads(ctx, c.session, st.query)
+	err := c.callDriver(ctx, func() (err error) {
+		isRead, err = c.res.db.isPlainRead(ctx, c.session, st.query)
 		return err
 	})
 	if err != nil {
@@ -212,10 +212,10 @@ func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, r
 		if err == nil {
 			return rows, nil
 		}
-		if !c.res.db.refusedWrite(err) {
+		if !c.res.db.isRefusedWrite(err) {
 			return nil, err
 		}
-		st.writes = true
+		st.knownToWrite = true
 	}
 
 	var buffered driver.Rows
@@ -235,20 +235,20 @@ func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, r
 	return buffered, nil
 }
 
-// enter is called before each statement, and returns the XID of the global transaction that the statement belongs to,
+// resolveXID is called before each statement, and returns the XID of the global transaction that the statement belongs to,
 // or "". A local transaction that began outside a global transaction joins one here if its first statement's context
 // carries an XID.
-func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
+func (c *conn) resolveXID(ctx context.Context, st *statement) (string, error) {
 	if sqlparse.Verb(c.res.cfg.Dialect, st.query) == "USE" {
 		c.res.switchesDatabases.Store(true)
 	}
 	// A global transaction that holds row locks may have taken this connection only to read, so notify the pool watch.
-	_ = c.res.watch.Admit(wrap.XID(ctx), false)
+	_ = c.res.poolWatch.Admit(wrap.XID(ctx), false)
 	if c.tx == nil {
 		return wrap.XID(ctx), nil
 	}
-	if x := wrap.XID(ctx); x != "" && c.tx.joinable {
-		return x, c.tx.join(ctx, x, st)
+	if xid := wrap.XID(ctx); xid != "" && c.tx.joinable {
+		return xid, c.tx.join(ctx, xid, st)
 	}
 	c.tx.joinable = false
 	return wrap.Global(ctx, true, c.tx.xid)
@@ -256,8 +256,8 @@ func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
 
 // autocommit runs a statement that is outside any local transaction as a separate branch: it begins the branch, runs
 // the statement and prepares the branch.
-func (c *conn) autocommit(ctx context.Context, global string, st *statement, work func() error) error {
-	tx, err := c.begin(ctx, global, driver.TxOptions{}, st)
+func (c *conn) autocommit(ctx context.Context, xid string, st *statement, work func() error) error {
+	tx, err := c.beginBranch(ctx, xid, driver.TxOptions{}, st)
 	if err != nil {
 		return err
 	}
@@ -307,14 +307,14 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) {
 // executed.
 func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt, err error) {
 	defer func() { err = c.blameContext(ctx, err) }()
-	if x := wrap.XID(ctx); x != "" && c.tx != nil && c.tx.joinable {
+	if xid := wrap.XID(ctx); xid != "" && c.tx != nil && c.tx.joinable {
 		// join now: the statement may later be executed without a context
-		if err := c.tx.join(ctx, x, nil); err != nil {
+		if err := c.tx.join(ctx, xid, nil); err != nil {
 			return nil, err
 		}
 	}
 	s := &stmt{conn: c, query: query}
-	err = c.call(ctx, func() (err error) {
+	err = c.callDriver(ctx, func() (err error) {
 		s.inner, err = wrap.Prepare(ctx, c.inner, query)
 		return err
 	})
@@ -362,7 +362,7 @@ func (c *conn) Close() error {
 // Ping checks that the database is reachable, if the driver supports that.
 func (c *conn) Ping(ctx context.Context) error {
 	if p, ok := c.inner.(driver.Pinger); ok {
-		return c.call(ctx, func() error { return p.Ping(ctx) })
+		return c.callDriver(ctx, func() error { return p.Ping(ctx) })
 	}
 	return nil
 }
@@ -373,7 +373,7 @@ func (c *conn) ResetSession(ctx context.Context) error {
 	if c.detached || c.broken || c.tx != nil {
 		return driver.ErrBadConn
 	}
-	return c.call(ctx, func() error { return c.session.reset(ctx) })
+	return c.callDriver(ctx, func() error { return c.session.reset(ctx) })
 }
 
 // reset readies a session for its next use. The caller holds mu.

@@ -16,9 +16,9 @@ import (
 )
 
 func TestJoinAtTheFirstStatement(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		for i, end := range []func(string){e.rollback, e.commit} {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			tx, err := e.db.Begin()
 			require.NoError(t, err)
 			either := []context.Context{ctx, t.Context()}
@@ -34,14 +34,14 @@ func TestJoinAtTheFirstStatement(t *testing.T) {
 			end(x)
 		}
 
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		tx, err := e.db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
 		require.NoError(t, err)
 		require.NoError(t, tx.QueryRowContext(ctx, "SELECT 1").Scan(new(int)))
 		_, err = tx.ExecContext(ctx, credit)
 		require.Error(t, err, "it keeps its options")
 		require.NoError(t, tx.Rollback())
-		require.Empty(t, e.tc.of(x))
+		require.Empty(t, e.tc.branchesOf(x))
 
 		e.tc.refuse = rm.ErrNotActive
 		tx, err = e.db.Begin()
@@ -52,18 +52,18 @@ func TestJoinAtTheFirstStatement(t *testing.T) {
 		require.ErrorIs(t, err, xa.ErrMustRollBack, "it must not autocommit")
 		require.ErrorIs(t, tx.Commit(), xa.ErrMustRollBack)
 		assert.Equal(t, "100 120 100", e.balances())
-		e.clean()
+		e.requireClean()
 	})
 }
 
 func TestOneConnForSeveralTransactions(t *testing.T) {
-	onMySQL(t, xa.Config{Hold: patience}, func(t *testing.T, e *env) {
+	onMySQL(t, xa.Config{Hold: testTimeout}, func(t *testing.T, e *env) {
 		conn, err := e.db.Conn(t.Context())
 		require.NoError(t, err)
 		_, err = conn.ExecContext(t.Context(), "SET @amount = 7")
 		require.NoError(t, err)
 		for _, end := range []func(string){e.commit, e.rollback, e.commit, e.commit} {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			_, err = conn.ExecContext(ctx, "UPDATE account SET balance = balance + @amount WHERE id = ?", 1)
 			require.NoError(t, err)
 			end(x)
@@ -71,7 +71,7 @@ func TestOneConnForSeveralTransactions(t *testing.T) {
 		}
 		assert.Equal(t, "121 100 100", e.balances())
 
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		_, err = conn.ExecContext(ctx, credit)
 		require.NoError(t, err)
 		_, err = conn.ExecContext(ctx, "UPDATE account SET balance = @amount WHERE id = 3")
@@ -83,18 +83,18 @@ func TestOneConnForSeveralTransactions(t *testing.T) {
 
 func TestCloseWhenTheDriverBlocks(t *testing.T) {
 	e := openPostgres(t, xa.Config{})
-	e.inner = ending{e.inner, func(inner driver.Conn) error {
+	e.inner = closeHookConnector{e.inner, func(inner driver.Conn) error {
 		<-t.Context().Done()
 		return inner.Close()
 	}}
-	require.ErrorIs(t, e.again(xa.Config{}).db.Close(), context.DeadlineExceeded)
+	require.ErrorIs(t, e.reopen(xa.Config{}).db.Close(), context.DeadlineExceeded)
 }
 
 // Close does not wait for a statement or a phase-two request that is blocked in the database.
 func TestCloseOnABlockedDatabase(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
-		own, f := e.breakable(xa.Config{Hold: patience})
-		ctx, x := own.global()
+	onEachDatabase(t, func(t *testing.T, e *env) {
+		own, f := e.breakable(xa.Config{Hold: testTimeout})
+		ctx, x := own.beginGlobal()
 		conn, err := own.db.Conn(ctx)
 		require.NoError(t, err)
 		prepared, err := conn.PrepareContext(ctx, credit)
@@ -111,7 +111,7 @@ func TestCloseOnABlockedDatabase(t *testing.T) {
 			return run()
 		})
 		var phaseTwo sync.WaitGroup
-		phaseTwo.Go(func() { _, _ = own.connector.Resource().Commit(t.Context(), own.only(x)) })
+		phaseTwo.Go(func() { _, _ = own.connector.Resource().Commit(t.Context(), own.onlyBranch(x)) })
 		<-blocked
 		waiting := own.start(t.Context(), credit)
 		e.awaitLockWait()
@@ -132,7 +132,7 @@ func TestACancelledCallMatchesItsContext(t *testing.T) {
 		Lend(context.Context, func(any) error) error
 	}
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		conn, err := e.db.Conn(ctx)

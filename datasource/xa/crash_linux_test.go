@@ -31,10 +31,10 @@ func TestPhaseTwoSurvivesTheServersDeath(t *testing.T) {
 	unprivileged, err := mysql.NewConnector(plain)
 	require.NoError(t, err)
 	e.inner = unprivileged
-	for _, service := range []*env{e, e.again(xa.Config{})} {
-		ctx, rolledBack := service.global()
+	for _, service := range []*env{e, e.reopen(xa.Config{})} {
+		ctx, rolledBack := service.beginGlobal()
 		service.change(ctx, 1, 50)
-		ctx, committed := service.global()
+		ctx, committed := service.beginGlobal()
 		service.change(ctx, 2, 1)
 		service.commit(committed)
 		service.rollback(rolledBack)

@@ -16,94 +16,94 @@ type querier interface {
 	query(ctx context.Context, text string) ([][]any, error)
 }
 
-// preparation is the outcome of an attempt to prepare a branch.
-type preparation uint8
+// prepareResult is the outcome of an attempt to prepare a branch.
+type prepareResult uint8
 
 const (
-	// prepared means that the attempt succeeded. Only phase two can end the branch.
-	prepared preparation = iota
-	// readOnly means that nothing was written and the transaction has already ended.
-	readOnly
-	// refused means that the branch is certainly not prepared. The caller must still roll back the transaction on the
+	// prepareDone means that the attempt succeeded. Only phase two can end the branch.
+	prepareDone prepareResult = iota
+	// prepareReadOnly means that nothing was written and the transaction has already ended.
+	prepareReadOnly
+	// prepareRefused means that the branch is certainly not prepared. The caller must still roll back the transaction on the
 	// session.
-	refused
+	prepareRefused
 	// prepareUnknown means that the outcome is unknown, usually because the session broke. The branch may be prepared
 	// or rolled back.
-	unanswered
+	prepareUnknown
 )
 
 // sessionPresence says whether a database session still exists.
-type presence uint8
+type sessionPresence uint8
 
 const (
 	// presenceUnknown means that the server hides the session from this user, or that the session was on a different
 	// server.
-	presenceUnknown presence = iota
-	present
-	gone
+	presenceUnknown sessionPresence = iota
+	sessionPresent
+	sessionGone
 )
 
 // database hides the differences between MySQL or MariaDB (mysql.go) and PostgreSQL (postgres.go).
 type database interface {
 	// check verifies that the server supports XA, and detects its version and settings.
 	check(ctx context.Context, s querier) error
-	// attached reports whether a prepared branch stays attached to its session. If so, other sessions can finish the
+	// staysAttached reports whether a prepared branch stays attached to its session. If so, other sessions can finish the
 	// branch only after that session has ended.
-	attached() bool
-	// locate returns the identity of a session.
-	locate(ctx context.Context, s querier) (sessionID, error)
+	staysAttached() bool
+	// identifySession returns the identity of a session.
+	identifySession(ctx context.Context, s querier) (sessionID, error)
 	// findSession reports whether a session still exists.
-	findSession(ctx context.Context, s querier, p sessionID) (presence, error)
-	// released reports whether another session may try to finish branch n while p, the session of its phase one, still
+	findSession(ctx context.Context, s querier, p sessionID) (sessionPresence, error)
+	// isReleased reports whether another session may try to finish branch n while p, the session of its phase one, still
 	// exists.
-	released(ctx context.Context, s querier, n name, p sessionID) (bool, error)
+	isReleased(ctx context.Context, s querier, n branchName, p sessionID) (bool, error)
 
 	// beginUnnamed begins the transaction before the branch is registered and has a name, if the database allows that
 	// (PostgreSQL). opened reports whether it did.
-	open(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
+	beginUnnamed(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
 	// start begins the transaction once the branch's name is known, if beginUnnamed could not (MySQL).
-	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
-	// prepare prepares the branch on session s, whose identity is id. On MySQL it also updates id.ReadOnly.
-	prepare(ctx context.Context, s *session, n name, id *sessionID) (preparation, error)
+	start(ctx context.Context, s querier, n branchName, opts driver.TxOptions) error
+	// initialize prepares the branch on session s, whose identity is id. On MySQL it also updates id.ReadOnly.
+	initialize(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error)
 	// rollback rolls back a transaction that is not prepared.
-	rollback(ctx context.Context, s *session, n name) error
+	rollback(ctx context.Context, s *session, n branchName) error
 
 	// finish commits or rolls back a branch that was prepared by the session from. It returns errNotFound if the
 	// database does not know the branch, errReadOnly if the server is not the primary, or the database's error.
-	finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error
-	// prepared lists the prepared transactions whose names have Seata's format.
-	prepared(ctx context.Context, s querier) ([]name, error)
-	// evict kills session p if it has been idle for longer than idle. Only databases whose branches stay attached need
+	finish(ctx context.Context, s querier, n branchName, from sessionID, commit bool) error
+	// completePhaseOne lists the prepared transactions whose names have Seata's format.
+	completePhaseOne(ctx context.Context, s querier) ([]branchName, error)
+	// killIfIdle kills session p if it has been idle for longer than idle. Only databases whose branches stay attached need
 	// this.
-	evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error
+	killIfIdle(ctx context.Context, s querier, p sessionID, idle time.Duration) error
 	// interruptSQL returns the SQL that cancels the running statement of session p.
-	interrupt(p sessionID) string
+	interruptSQL(p sessionID) string
 	// terminateSQL returns the SQL that kills session p.
-	terminate(p sessionID) string
+	terminateSQL(p sessionID) string
 
 	// probe checks once whether a slow statement waits for a prepared branch of its own global transaction.
 	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
 	// findBlocker returns the branch among candidates that the running statement of t is proven to wait for, or nil.
-	blocker(ctx context.Context, t *localTx, running footprint, candidates []*branch) (*branch, error)
+	findBlocker(ctx context.Context, t *localTx, running footprint, candidates []*branch) (*branch, error)
 
 	// checkInBranch returns an error if a statement must not run inside a branch.
 	checkInBranch(query string) error
 	// checkReadOnly returns an error if a statement must not run in a read-only local transaction inside a global one.
 	// Such a transaction is not a branch.
 	checkReadOnly(ctx context.Context, s querier, query string) error
-	// touches returns the tables in which a statement may change or lock rows. It is called before the statement runs
+	// statementTables returns the tables in which a statement may change or lock rows. It is called before the statement runs
 	// on s. It returns ErrNotIsolated if the tables cannot be determined.
-	touches(ctx context.Context, s querier, query string) ([]string, error)
-	// touched returns the tables in which the transaction of session p has changed or locked rows, if the database
+	statementTables(ctx context.Context, s querier, query string) ([]string, error)
+	// lockedTables returns the tables in which the transaction of session p has changed or locked rows, if the database
 	// shows them. altered means that the transaction may have run DDL on one of them, so that only another session sees
 	// the table's committed name.
-	touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error)
+	lockedTables(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error)
 	// explain adds advice to a statement's error if XA is the likely cause.
 	explain(error) error
 	// isPlainRead reports whether a query can safely run in a read-only transaction instead of a branch.
-	reads(ctx context.Context, s querier, query string) (bool, error)
+	isPlainRead(ctx context.Context, s querier, query string) (bool, error)
 	// isRefusedWrite reports whether an error means that the database rejected a write in a read-only transaction.
-	refusedWrite(error) bool
+	isRefusedWrite(error) bool
 }
 
 func databaseOf(cfg Config) database {
@@ -146,9 +146,9 @@ func text(v any) string {
 }
 
 // presenceOf converts a count of matching sessions to a sessionPresence.
-func presenceOf(sessions int64) presence {
+func presenceOf(sessions int64) sessionPresence {
 	if sessions == 0 {
-		return gone
+		return sessionGone
 	}
-	return present
+	return sessionPresent
 }

@@ -32,20 +32,20 @@ const (
 type waiter struct {
 	tx *localTx
 	st *statement
-	// compared is the number of earlier branches whose footprints are known not to overlap with the statement.
-	compared int
-	// probes counts the readings of InnoDB's status.
-	probes int
-	// prepared maps each prepared InnoDB transaction to the number of the probe that first saw it. See eliminate.
-	prepared map[string]int
-	// foreign does the same for the rows of XA RECOVER that belong to other global transactions.
-	foreign map[string]int
+	// comparedBranches is the number of earlier branches whose footprints are known not to overlap with the statement.
+	comparedBranches int
+	// probeCount counts the readings of InnoDB's status.
+	probeCount int
+	// preparedSince maps each prepared InnoDB transaction to the number of the probe that first saw it. See eliminate.
+	preparedSince map[string]int
+	// foreignSince does the same for the rows of XA RECOVER that belong to other global transactions.
+	foreignSince map[string]int
 }
 
-// watch runs a statement and cancels it in case of a self-deadlock, that is, if it waits for a lock of a prepared
+// runWithDeadlockProbe runs a statement and cancels it in case of a self-deadlock, that is, if it waits for a lock of a prepared
 // branch of its own global transaction. That branch keeps its locks until the global transaction ends, which in turn
 // waits for the statement. The database cannot detect the deadlock, because it sees only the first of these waits.
-func (t *localTx) watch(ctx context.Context, st *statement, work func() error) error {
+func (t *localTx) runWithDeadlockProbe(ctx context.Context, st *statement, work func() error) error {
 	probing, stop := context.WithCancel(ctx)
 	defer stop()
 	result := make(chan verdict, 1)
@@ -77,8 +77,8 @@ func (w *waiter) run(ctx context.Context) (strongest verdict) {
 	for {
 		v := w.probe(ctx)
 		if v == deadlocked && ctx.Err() == nil {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
-			w.tx.conn.res.interrupt(ctx, w.tx.branch)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+			w.tx.conn.res.interruptSQL(ctx, w.tx.branch)
 			cancel()
 		}
 		strongest = max(strongest, v)
@@ -92,12 +92,12 @@ func (w *waiter) run(ctx context.Context) (strongest verdict) {
 func (w *waiter) probe(ctx context.Context) (v verdict) {
 	r := w.tx.conn.res
 	select {
-	case r.probing <- struct{}{}:
-		defer func() { <-r.probing }()
+	case r.probeSemaphore <- struct{}{}:
+		defer func() { <-r.probeSemaphore }()
 	case <-ctx.Done():
 		return unrelated
 	}
-	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	err := r.borrow(ctx, func(s querier) (err error) {
 		v, err = r.db.probe(ctx, s, w)
@@ -128,22 +128,22 @@ WHERE 0 = ANY (pg_blocking_pids(queue.pid)) GROUP BY queue.pid`
 // probe reports a deadlock if the statement, or a session that it queues behind, waits for a lock whose prepared
 // holders all belong to the statement's global transaction.
 func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
-	names, err := d.prepared(ctx, s)
+	names, err := d.completePhaseOne(ctx, s)
 	if err != nil {
 		return unrelated, err
 	}
-	hasPreparedBranch := slices.ContainsFunc(names, func(n name) bool { return n.xid == w.tx.xid })
+	hasPreparedBranch := slices.ContainsFunc(names, func(n branchName) bool { return n.xid == w.tx.xid })
 	if !hasPreparedBranch {
 		return unrelated, nil
 	}
 
-	foreign := func(gid string) bool {
+	isForeign := func(gid string) bool {
 		n, _ := nameOfGID(gid)
 		return n.xid != w.tx.xid
 	}
-	rows, err := d.blockers(ctx, s, w.tx)
+	rows, err := d.queryBlockers(ctx, s, w.tx)
 	for _, row := range rows {
-		if !slices.ContainsFunc(strings.Split(text(row[0]), " "), foreign) {
+		if !slices.ContainsFunc(strings.Split(text(row[0]), " "), isForeign) {
 			return deadlocked, nil
 		}
 	}
@@ -151,7 +151,7 @@ func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (ver
 }
 
 // queryBlockers runs the query postgresBlockers for the session of t.
-func (d *postgresDatabase) blockers(ctx context.Context, s querier, t *localTx) ([][]any, error) {
+func (d *postgresDatabase) queryBlockers(ctx context.Context, s querier, t *localTx) ([][]any, error) {
 	// The prefix keeps Pgpool-II from sending the query to a replica.
 	return s.query(ctx, "/*NO LOAD BALANCE*/ "+fmt.Sprintf(postgresBlockers, t.branch.origin.Session))
 }

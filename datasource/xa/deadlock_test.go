@@ -37,7 +37,7 @@ func onUnprivilegedWith(t *testing.T, variables map[string]string, test func(t *
 		require.NoError(t, err)
 		cfg.User, cfg.Password = user, "plain"
 		e.inner = stdlib.GetConnector(*cfg)
-		test(t, e.again(xa.Config{}))
+		test(t, e.reopen(xa.Config{}))
 	}}
 	for _, server := range testenv.MySQLServers() {
 		parts[server.Name] = func(t *testing.T) {
@@ -56,7 +56,7 @@ func onUnprivilegedWith(t *testing.T, variables map[string]string, test func(t *
 			cfg.Params = variables
 			e.inner, err = mysql.NewConnector(cfg)
 			require.NoError(t, err)
-			test(t, e.again(xa.Config{}))
+			test(t, e.reopen(xa.Config{}))
 		}
 	}
 	testenv.Together(t, parts)
@@ -66,7 +66,7 @@ func onUnprivilegedWith(t *testing.T, variables map[string]string, test func(t *
 func (e *env) start(ctx context.Context, query string, args ...any) <-chan error {
 	done := make(chan error, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, testTimeout)
 		defer cancel()
 		_, err := e.db.ExecContext(ctx, query, args...)
 		done <- err
@@ -79,7 +79,7 @@ func (e *env) awaitLockWait() {
 	require.Eventually(e.t, func() bool {
 		n, err := testenv.LockWaits(e.t.Context(), e.plain)
 		return err == nil && n > 0
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 }
 
 func TestSelfDeadlock(t *testing.T) {
@@ -103,7 +103,7 @@ func TestSelfDeadlock(t *testing.T) {
 				_, err := e.plain.Exec(sql(setup))
 				require.NoError(t, err)
 			}
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			require.NoError(t, <-e.start(ctx, sql(pair[0]), 1))
 			second := e.start(ctx, sql(pair[1]), 1)
 			checks = append(checks, func() {
@@ -115,7 +115,7 @@ func TestSelfDeadlock(t *testing.T) {
 		for _, check := range checks {
 			check()
 		}
-		e.clean()
+		e.requireClean()
 	})
 }
 
@@ -125,7 +125,7 @@ func TestSelfDeadlockInADoubleByteCharacterSet(t *testing.T) {
 			return
 		}
 		const update = "UPDATE account SET balance = 0 WHERE id = 2 AND LENGTH('\xd5\\') > 0"
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		require.NoError(t, <-e.start(ctx, update))
 		assert.ErrorIs(t, <-e.start(ctx, credit), xa.ErrSelfDeadlock)
 		e.commit(x)
@@ -143,9 +143,9 @@ func onOwnServers(t *testing.T, test func(t *testing.T, e *env)) {
 // ahead in the queue for the row.
 func TestSelfDeadlockAcrossProcesses(t *testing.T) {
 	onOwnServers(t, func(t *testing.T, e *env) {
-		callee := e.again(xa.Config{})
+		callee := e.reopen(xa.Config{})
 		callee.tc.next = 100
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		e.exec(ctx, credit)
 		if e.server != "MySQL" { // the MySQL test server lacks performance_schema, which is needed to distinguish two holders
 			bystander, err := e.plain.Begin()
@@ -166,7 +166,7 @@ func TestSelfDeadlockAcrossProcesses(t *testing.T) {
 func TestSelfDeadlockOfADeferredConstraint(t *testing.T) {
 	e := openPostgres(t, xa.Config{})
 	e.exec(t.Context(), "CREATE TABLE seat (n INT UNIQUE DEFERRABLE INITIALLY DEFERRED)")
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	e.exec(ctx, "INSERT INTO seat VALUES (1)")
 	require.ErrorIs(t, <-e.start(ctx, "INSERT INTO seat VALUES (1)"), xa.ErrSelfDeadlock)
 	e.rollback(x)
@@ -178,21 +178,21 @@ func TestWaitForAnotherTransaction(t *testing.T) {
 	onOwnServers(t, func(t *testing.T, e *env) {
 		own, f := e.breakable(xa.Config{})
 		var probes atomic.Int32
-		f.asking.Store(new(func(query string) {
+		f.beforeQuery.Store(new(func(query string) {
 			if query == "XA RECOVER" || strings.HasPrefix(query, "SELECT gid") {
 				probes.Add(1)
 			}
 		}))
 		awaitProbes := func() { // proving a deadlock may take two probes
 			probes.Store(0)
-			require.Eventually(t, func() bool { return probes.Load() > 2 }, patience, 10*time.Millisecond)
+			require.Eventually(t, func() bool { return probes.Load() > 2 }, testTimeout, 10*time.Millisecond)
 		}
-		otherCtx, other := e.global()
+		otherCtx, other := e.beginGlobal()
 		holder, err := e.db.BeginTx(otherCtx, nil)
 		require.NoError(t, err)
 		_, err = holder.Exec(credit)
 		require.NoError(t, err)
-		ctx, x := own.global()
+		ctx, x := own.beginGlobal()
 		own.change(ctx, 1, -10)
 		waiting := own.start(ctx, credit)
 		awaitProbes()

@@ -32,7 +32,7 @@ func (c *conn) detach(b *branch) {
 // reattach takes a detached session back once phase two has finished its branch. It waits up to heldWait, because the
 // phase-two request may be on its way, and then returns errDetached. It does nothing if the session is not detached.
 func (c *conn) reattach(ctx context.Context) error {
-	for waited := time.Duration(0); c.detached; waited += pollWait {
+	for waited := time.Duration(0); c.detached; waited += pollInterval {
 		refs := c.refs.Load()
 		switch {
 		case c.closed || refs < 0 || waited > heldWait:
@@ -41,7 +41,7 @@ func (c *conn) reattach(ctx context.Context) error {
 			c.detached = false
 			c.closeStale()
 		default:
-			if err := sleep.For(ctx, pollWait); err != nil {
+			if err := sleep.For(ctx, pollInterval); err != nil {
 				return err
 			}
 		}
@@ -54,10 +54,10 @@ func (c *conn) reattach(ctx context.Context) error {
 func (s *session) closeStale() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, stmt := range s.stale {
+	for _, stmt := range s.staleStmts {
 		_ = stmt.Close() // if the session is broken, its next statement fails
 	}
-	s.stale = nil
+	s.staleStmts = nil
 }
 
 // unref drops one reference to a detached session. When the last reference is gone, the session may be reused for

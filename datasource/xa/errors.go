@@ -7,9 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// readOnlyEscape returns the error for a statement that may end a read-only transaction. It is refused because later
+// readOnlyEscapeError returns the error for a statement that may end a read-only transaction. It is refused because later
 // statements could then write outside the global transaction.
-func readOnlyEscape(verb string) error {
+func readOnlyEscapeError(verb string) error {
 	return &sqlparse.Unsupported{Reason: verb + " in a read-only transaction inside a global one",
 		Remedy: "begin the local transaction without ReadOnly, or run it outside of the global transaction"}
 }

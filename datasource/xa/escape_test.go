@@ -29,7 +29,7 @@ func TestNotifications(t *testing.T) {
 	require.NoError(t, err)
 	for _, statement := range []string{"NOTIFY orders", "LISTEN orders", "UNLISTEN *", "SELECT pg_notify('orders', '')", "/* x */ select pg_catalog.PG_NOTIFY('orders', '')"} {
 		for _, query := range []bool{false, true} {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			if query {
 				var rows *sql.Rows
 				rows, err = e.db.QueryContext(ctx, statement)
@@ -81,7 +81,7 @@ func TestSeveralStatementsInOneQuery(t *testing.T) {
 				{"UPDATE account SET balance = 7 WHERE id = 1; SELECT 1; SELECT 2", 2, false, "7 100 100"},
 			} {
 				for _, commit := range []bool{false, true} {
-					ctx, x := e.global()
+					ctx, x := e.beginGlobal()
 					results, err := countResults(ctx, e.db, c.query)
 					assert.Equal(t, c.fails, err != nil, "%s: %v", c.query, err)
 					if err == nil {
@@ -95,7 +95,7 @@ func TestSeveralStatementsInOneQuery(t *testing.T) {
 						e.rollback(x)
 						assert.Equal(t, "100 100 100", e.balances(), c.query)
 					}
-					e.clean()
+					e.requireClean()
 					_, err = e.plain.Exec("UPDATE account SET balance = 100")
 					require.NoError(t, err)
 				}
@@ -118,12 +118,12 @@ func countResults(ctx context.Context, db *sql.DB, query string) (n int, err err
 // Inside a global transaction, no statement may end a read-only transaction or make it writable. Later writes would
 // bypass the global transaction.
 func TestReadOnlyStaysSo(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		for _, leave := range []string{
 			"COMMIT", "commit work", "/* x */ ROLLBACK", "SET TRANSACTION READ WRITE", "START TRANSACTION", "BEGIN", "LOCK TABLES account WRITE",
 			"XA START 'a'", "SET autocommit = 1", "SET SESSION CHARACTERISTICS AS TRANSACTION READ WRITE", "SET @@autocommit = 0",
 		} {
-			ctx, _ := e.global()
+			ctx, _ := e.beginGlobal()
 			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 			require.NoError(t, err)
 			_, err = tx.ExecContext(ctx, leave)
@@ -133,7 +133,7 @@ func TestReadOnlyStaysSo(t *testing.T) {
 			_ = tx.Rollback()
 			assert.Equal(t, "100 100 100", e.balances(), leave)
 		}
-		ctx, _ := e.global()
+		ctx, _ := e.beginGlobal()
 		tx, err := e.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 		require.NoError(t, err)
 		for _, harmless := range []string{"SAVEPOINT a", "ROLLBACK TO SAVEPOINT a", map[bool]string{true: "SET LOCAL statement_timeout = 600000", false: "SET @x = 1"}[e.dialect == schema.PostgreSQL]} {
@@ -143,6 +143,6 @@ func TestReadOnlyStaysSo(t *testing.T) {
 		var n int
 		require.NoError(t, tx.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 2").Scan(&n))
 		require.NoError(t, tx.Commit())
-		e.clean()
+		e.requireClean()
 	})
 }

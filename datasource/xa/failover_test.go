@@ -18,14 +18,14 @@ import (
 
 // failoverConnector connects to a primary, and simulates a failover when term is incremented. Sessions from an earlier
 // term are then on a read-only server, which receives the new primary's writes late.
-type failedOver struct {
+type failoverConnector struct {
 	driver.Connector
 	term atomic.Int64
 	// aurora simulates Aurora, which has no binary log, and whose readers set only innodb_read_only.
 	aurora bool
 }
 
-func (f *failedOver) Connect(ctx context.Context) (driver.Conn, error) {
+func (f *failoverConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c, err := f.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -35,7 +35,7 @@ func (f *failedOver) Connect(ctx context.Context) (driver.Conn, error) {
 
 type formerConn struct {
 	modernConn
-	primary *failedOver
+	primary *failoverConnector
 	term    int64
 }
 
@@ -67,18 +67,18 @@ func TestAnAuroraReaderDoesNotKnowTheBranch(t *testing.T) { testFormerPrimary(t,
 
 func testFormerPrimary(t *testing.T, aurora bool) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-		servers := &failedOver{Connector: e.inner, aurora: aurora}
+		servers := &failoverConnector{Connector: e.inner, aurora: aurora}
 		e.inner = servers
-		own := e.again(xa.Config{Hold: -1})
+		own := e.reopen(xa.Config{Hold: -1})
 		servers.term.Add(1) // the phase-two pool keeps a session from before the failover
-		ctx, x := own.global()
+		ctx, x := own.beginGlobal()
 		own.change(ctx, 1, 5)
-		status, err := own.connector.Resource().Commit(t.Context(), own.only(x))
+		status, err := own.connector.Resource().Commit(t.Context(), own.onlyBranch(x))
 		require.ErrorContains(t, err, "it is not the primary")
 		require.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status)
 		own.commit(x)
 		require.Equal(t, "105 100 100", e.balances())
-		own.clean()
+		own.requireClean()
 	}))
 }
 
@@ -86,33 +86,33 @@ func testFormerPrimary(t *testing.T, aurora bool) {
 // the end of its log.
 func TestAFormerPrimaryPrepares(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-		servers := &failedOver{Connector: e.inner}
+		servers := &failoverConnector{Connector: e.inner}
 		e.inner = servers
-		own := e.again(xa.Config{})
-		ctx, x := own.global()
+		own := e.reopen(xa.Config{})
+		ctx, x := own.beginGlobal()
 		tx, err := own.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 		require.NoError(t, err)
 		servers.term.Add(1)
 		require.ErrorIs(t, tx.Commit(), xa.ErrOutcomeUnknown)
-		require.Equal(t, protocol.BranchUnknown, own.tc.reported(own.only(x).ID))
+		require.Equal(t, protocol.BranchUnknown, own.tc.reported(own.onlyBranch(x).ID))
 		require.Eventually(t, func() bool {
-			status, err := own.connector.Resource().Rollback(t.Context(), own.only(x))
+			status, err := own.connector.Resource().Rollback(t.Context(), own.onlyBranch(x))
 			return err == nil && status == protocol.BranchPhaseTwoRollbacked
-		}, patience, time.Millisecond)
+		}, testTimeout, time.Millisecond)
 		require.Equal(t, "100 100 100", e.balances())
-		own.clean()
+		own.requireClean()
 	}))
 }
 
 // rewritingConnector is a connector that applies rewrite to each query before sending it.
-type rewriting struct {
+type rewritingConnector struct {
 	driver.Connector
 	rewrite func(query string) string
 }
 
-func (r rewriting) Connect(ctx context.Context) (driver.Conn, error) {
+func (r rewritingConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c, err := r.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -130,8 +130,8 @@ func (c rewritingConn) QueryContext(ctx context.Context, query string, args []dr
 }
 
 // withReadSplitting simulates a proxy that sends reads to a replica, unless they lock rows.
-func splitting(c driver.Connector) driver.Connector {
-	return rewriting{c, func(query string) string {
+func withReadSplitting(c driver.Connector) driver.Connector {
+	return rewritingConnector{c, func(query string) string {
 		query = strings.ReplaceAll(query, "@@log_bin", "1")
 		if strings.HasPrefix(query, "SELECT") && !strings.HasSuffix(query, "FOR UPDATE") {
 			query = strings.NewReplacer("@@read_only", "1", "@@hostname", "'replica'", "CONNECTION_ID()", "1", "WHERE id = ", "WHERE id = -").Replace(query)
@@ -143,44 +143,44 @@ func splitting(c driver.Connector) driver.Connector {
 // XA's queries about the server and its sessions must reach the primary.
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-		e.inner = splitting(e.inner)
-		own := e.again(xa.Config{})
-		other := e.again(xa.Config{})
-		ctx, x := own.global()
+		e.inner = withReadSplitting(e.inner)
+		own := e.reopen(xa.Config{})
+		other := e.reopen(xa.Config{})
+		ctx, x := own.beginGlobal()
 		own.change(ctx, 1, 5)
 		own.commit(x)
 		require.Equal(t, "105 100 100", e.balances())
-		ctx, x = own.global()
+		ctx, x = own.beginGlobal()
 		tx, err := own.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 		require.NoError(t, err)
-		status, err := other.connector.Resource().Rollback(t.Context(), own.only(x))
+		status, err := other.connector.Resource().Rollback(t.Context(), own.onlyBranch(x))
 		require.ErrorContains(t, err, "XAER_NOTA")
 		require.Equal(t, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, status, "it may still be prepared")
 		require.NoError(t, tx.Rollback())
-		own.clean()
+		own.requireClean()
 	}))
 }
 
 // asReplica makes the server behind c look like a read-only replica.
-func replica(c driver.Connector) driver.Connector {
-	return rewriting{c, strings.NewReplacer("@@read_only", "1", "@@log_bin", "1").Replace}
+func asReplica(c driver.Connector) driver.Connector {
+	return rewritingConnector{c, strings.NewReplacer("@@read_only", "1", "@@log_bin", "1").Replace}
 }
 
 // A branch that only reads may run on a replica. The server must then not be mistaken for a former primary.
 func TestReadingOnAReplica(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-		e.inner = replica(e.inner)
-		own := e.again(xa.Config{})
-		ctx, x := own.global()
+		e.inner = asReplica(e.inner)
+		own := e.reopen(xa.Config{})
+		ctx, x := own.beginGlobal()
 		tx, err := own.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		var balance int
 		require.NoError(t, tx.QueryRowContext(ctx, "SELECT balance FROM account WHERE id = 1").Scan(&balance))
 		require.NoError(t, tx.Commit())
 		own.commit(x)
-		own.clean()
+		own.requireClean()
 	}))
 }
 
@@ -188,11 +188,11 @@ func TestReadingOnAReplica(t *testing.T) {
 // coordinator must still retry its phase-two request.
 func TestAFormerPrimaryStillHasTheSession(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
-	e.inner = replica(e.inner)
-	status, err := e.again(xa.Config{}).connector.Resource().Rollback(t.Context(), e.only(x))
+	e.inner = asReplica(e.inner)
+	status, err := e.reopen(xa.Config{}).connector.Resource().Rollback(t.Context(), e.onlyBranch(x))
 	require.NoError(t, tx.Rollback())
 	require.ErrorContains(t, err, "it is not the primary")
 	require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)

@@ -30,15 +30,15 @@ const (
 type footprint struct {
 	query string
 	args  []any
-	// rows is a lower bound on the number of rows that the statement locked.
-	rows int64
+	// lockedRows is a lower bound on the number of rows that the statement locked.
+	lockedRows int64
 	// insertID is the first key that the statement generated.
 	insertID int64
 }
 
 // footprintOf copies st and its arguments, which the application may change afterwards.
 func footprintOf(st *statement) footprint {
-	f := footprint{query: st.query, args: make([]any, len(st.args)), rows: 1}
+	f := footprint{query: st.query, args: make([]any, len(st.args)), lockedRows: 1}
 	for i, arg := range st.args {
 		switch v := arg.Value.(type) {
 		case []byte:
@@ -59,23 +59,23 @@ func footprintOf(st *statement) footprint {
 	return f
 }
 
-// record adds the footprint of a successful statement to the branch, if the statement locked rows.
-func (t *localTx) record(st *statement) {
+// recordFootprint adds the footprint of a successful statement to the branch, if the statement locked rows.
+func (t *localTx) recordFootprint(st *statement) {
 	dialect := t.conn.res.cfg.Dialect
 	if sqlparse.Verb(dialect, st.query) == "ROLLBACK" { // to a savepoint, which may release locks
 		t.footprints = nil
 		return
 	}
 	withinLimits := len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText
-	if !withinLimits || reads(dialect, 0, st.query) {
+	if !withinLimits || looksLikeRead(dialect, 0, st.query) {
 		return
 	}
 	f := footprintOf(st)
 	if st.result != nil {
-		f.rows, _ = st.result.RowsAffected() // if no row was affected, no lock is proven
+		f.lockedRows, _ = st.result.RowsAffected() // if no row was affected, no lock is proven
 		f.insertID, _ = st.result.LastInsertId()
 	}
-	if f.rows > 0 {
+	if f.lockedRows > 0 {
 		t.footprints = append(t.footprints, f)
 	}
 }
@@ -85,19 +85,19 @@ func (t *localTx) record(st *statement) {
 func (w *waiter) needsOwnRows(ctx context.Context) bool {
 	r := w.tx.conn.res
 	earlier := r.branches.preparedIn(w.tx.xid)
-	if len(earlier) == w.compared {
+	if len(earlier) == w.comparedBranches {
 		return false
 	}
-	found, err := r.db.blocker(ctx, w.tx, footprintOf(w.st), earlier)
+	found, err := r.db.findBlocker(ctx, w.tx, footprintOf(w.st), earlier)
 	if found == nil && err == nil {
-		w.compared = len(earlier)
+		w.comparedBranches = len(earlier)
 	}
 	return found != nil
 }
 
 // findBlocker compares f with the footprints of the candidates, and returns the first branch that has locked a row that
 // f needs.
-func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, among []*branch) (_ *branch, failed error) {
+func (d *mysqlDatabase) findBlocker(ctx context.Context, t *localTx, f footprint, candidates []*branch) (_ *branch, lastErr error) {
 	r := t.conn.res
 	if r.switchesDatabases.Load() || sqlparse.MySQL == nil {
 		return nil, nil
@@ -111,7 +111,7 @@ func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, am
 	if wanted == nil || wanted.Limit.SQL != "" { // with LIMIT, the statement may stop before the locked row
 		return nil, nil
 	}
-	for _, b := range among {
+	for _, b := range candidates {
 		for _, earlier := range b.tx.footprints {
 			locked := earlier.parse(mode)
 			if locked == nil || locked.table() != wanted.table() {
@@ -122,11 +122,11 @@ func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, am
 				return b, nil
 			}
 			if err != nil {
-				failed = err
+				lastErr = err
 			}
 		}
 	}
-	return nil, failed
+	return nil, lastErr
 }
 
 // rowSet is a parsed footprint.
@@ -135,9 +135,9 @@ type rowSet struct {
 	*sqlparse.Statement
 }
 
-// unrepeatable matches variables, subqueries and SKIP LOCKED. A condition with one of these may select different rows
+// unrepeatablePattern matches variables, subqueries and SKIP LOCKED. A condition with one of these may select different rows
 // in another session.
-var unrepeatable = regexp.MustCompile(`(?i)\B@|\b(SELECT|SKIP)\b`)
+var unrepeatablePattern = regexp.MustCompile(`(?i)\B@|\b(SELECT|SKIP)\b`)
 
 // parse returns the set of rows that the statement locks. It returns nil unless the rows are in a single table and
 // another session can select them without side effects.
@@ -154,7 +154,7 @@ func (f footprint) parse(mode sqlparse.Mode) *rowSet {
 	if len(calls) > 0 || st.Before.SQL != "" {
 		return nil
 	}
-	if unrepeatable.MatchString(st.Where.SQL + " " + st.ForUpdateSuffix) {
+	if unrepeatablePattern.MatchString(st.Where.SQL + " " + st.ForUpdateSuffix) {
 		return nil
 	}
 	return &rowSet{f, st}
@@ -188,13 +188,13 @@ func overlap(ctx context.Context, db *sql.DB, locked, wanted *rowSet) (found boo
 	if err != nil {
 		return false, err
 	}
-	isWanted, args := wanted.condition(columns)
-	isLocked, more := locked.condition(columns)
+	isWanted, wantedArgs := wanted.condition(columns)
+	isLocked, lockedArgs := locked.condition(columns)
 	// If more rows match than the earlier statement locked, it is unknown which of them are locked, so nothing is
 	// proven.
 	query := fmt.Sprintf("SELECT COUNT(IF(%s, 1, NULL)) > 0 AND COUNT(*) <= %d FROM (SELECT * FROM %s %s WHERE %s LIMIT %d) %s",
-		isWanted, locked.rows, locked.table(), quote(locked.Qualifier()), isLocked, locked.rows+1, quote(wanted.Qualifier()))
-	err = tx.QueryRowContext(ctx, query, append(args, more...)...).Scan(&found)
+		isWanted, locked.lockedRows, locked.table(), quote(locked.Qualifier()), isLocked, locked.lockedRows+1, quote(wanted.Qualifier()))
+	err = tx.QueryRowContext(ctx, query, append(wantedArgs, lockedArgs...)...).Scan(&found)
 	return found, err
 }
 
@@ -218,7 +218,7 @@ func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
 			if key != "PRI" {
 				continue
 			}
-			v := s.inserted(row, i, name)
+			v := s.insertedValue(row, i, name)
 			if v == nil && s.insertID != 0 && strings.Contains(extra, "auto_increment") {
 				v = s.insertID
 			}
@@ -230,8 +230,8 @@ func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
 	return condition, args
 }
 
-// inserted returns the value that a row of an INSERT has for column i of the table, or nil if it is unknown.
-func (s *rowSet) inserted(row []sqlparse.Value, i int, column string) any {
+// insertedValue returns the value that a row of an INSERT has for column i of the table, or nil if it is unknown.
+func (s *rowSet) insertedValue(row []sqlparse.Value, i int, column string) any {
 	if s.Columns != nil {
 		i = slices.IndexFunc(s.Columns, func(c string) bool { return strings.EqualFold(c, column) })
 	}

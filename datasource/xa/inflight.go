@@ -16,14 +16,14 @@ var (
 	errConnClosed = errors.New("its connection was closed")
 )
 
-// track registers the branch as a running write if st is its first write, so that the global commit waits for the
+// trackFirstWrite registers the branch as a running write if st is its first write, so that the global commit waits for the
 // branch. st may be nil.
-func (t *localTx) track(st *statement) (err error) {
+func (t *localTx) trackFirstWrite(st *statement) (err error) {
 	cfg := &t.conn.res.cfg
 	if t.op != nil || st == nil {
 		return nil
 	}
-	if !st.writes && !mayWrite(cfg.Dialect, st.query) {
+	if !st.knownToWrite && !mayWrite(cfg.Dialect, st.query) {
 		return nil
 	}
 	t.op, err = t.caller.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID))

@@ -23,7 +23,7 @@ type decider struct {
 }
 
 func (d decider) Begin(context.Context, string, time.Duration) (string, error) {
-	_, x := d.e.global()
+	_, x := d.e.beginGlobal()
 	return x, nil
 }
 
@@ -40,7 +40,7 @@ func (d decider) Rollback(_ context.Context, x string) (protocol.GlobalStatus, e
 // The transaction's function debits an account and returns, while a goroutine's local transaction with the credit is
 // still open. Either both changes commit, or neither does.
 func TestRunAwaitsABranch(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		transfer := func(end func(*sql.Tx) error) error {
 			return tm.New(decider{e: e}).Run(t.Context(), tm.Options{Name: "transfer"}, func(ctx context.Context) error {
 				e.change(ctx, 1, -10)
@@ -59,7 +59,7 @@ func TestRunAwaitsABranch(t *testing.T) {
 }
 
 func TestWhatACommitAwaits(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		e.exec(t.Context(), "CREATE FUNCTION spend() RETURNS INT "+map[bool]string{false: "DETERMINISTIC"}[e.server == "PostgreSQL"]+" RETURN 1")
 		expired, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -72,28 +72,28 @@ func TestWhatACommitAwaits(t *testing.T) {
 			queries["SET STATEMENT max_statement_time = 9 FOR "+credit] = true
 		}
 		for query, awaited := range queries {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			group := inflight.Open(x)
 			defer group.Close()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			_, err = tx.Exec(query)
 			require.NoError(t, err)
-			_, err = group.Seal(expired, time.Now().Add(patience))
+			_, err = group.Seal(expired, time.Now().Add(testTimeout))
 			if assert.Equal(t, awaited, err != nil, query) && !awaited {
 				_, err = tx.Exec(credit)
 				assert.ErrorIs(t, err, rm.ErrNotActive)
 			}
 			require.NoError(t, tx.Rollback())
 			assert.ErrorIs(t, <-e.start(ctx, credit), rm.ErrNotActive)
-			assert.Len(t, e.tc.of(x), 1, "a late write registers no branch")
+			assert.Len(t, e.tc.branchesOf(x), 1, "a late write registers no branch")
 		}
 
 		for cause, end := range map[string]func(c driver.Conn, x string){
 			"connection was closed": func(c driver.Conn, _ string) { _ = c.Close() },
 			"rolling back":          func(_ driver.Conn, x string) { e.rollback(x) },
 		} {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			group := inflight.Open(x)
 			defer group.Close()
 			c, err := e.connector.Connect(ctx)
@@ -105,7 +105,7 @@ func TestWhatACommitAwaits(t *testing.T) {
 			require.NoError(t, err)
 			group.Watch()
 			end(c, x)
-			failures, err := group.Seal(expired, time.Now().Add(patience))
+			failures, err := group.Seal(expired, time.Now().Add(testTimeout))
 			require.NoError(t, err)
 			assert.ErrorContains(t, failures.Write, cause)
 		}
@@ -114,17 +114,17 @@ func TestWhatACommitAwaits(t *testing.T) {
 
 // Only the database can detect that a view calls a function that writes.
 func TestAQueryThatTheDatabaseFindsToWriteIsAWrite(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		body := "DETERMINISTIC BEGIN " + credit + "; RETURN 1; END"
 		if e.server == "PostgreSQL" {
 			body = "LANGUAGE sql AS '" + credit + " RETURNING 1'"
 		}
 		e.exec(t.Context(), "CREATE FUNCTION spend() RETURNS INT "+body)
 		e.exec(t.Context(), "CREATE VIEW spent AS SELECT spend() AS n")
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		group := inflight.Open(x)
 		defer group.Close()
-		_, err := group.Seal(t.Context(), time.Now().Add(patience))
+		_, err := group.Seal(t.Context(), time.Now().Add(testTimeout))
 		require.NoError(t, err)
 		assert.ErrorIs(t, e.db.QueryRowContext(ctx, "SELECT n FROM spent").Scan(new(int)), rm.ErrNotActive)
 	})

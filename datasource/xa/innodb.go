@@ -35,9 +35,9 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 	if len(rows) != 1 || len(rows[0]) != 3 { // the columns are Type, Name and Status
 		return suspected, nil
 	}
-	status := parseStatus(text(rows[0][2]), w.tx.branch.origin.Session)
+	status := parseInnoDBStatus(text(rows[0][2]), w.tx.branch.origin.Session)
 	own := w.eliminate(status.prepared, foreign)
-	if status.waiter == 0 || len(own) == 0 {
+	if status.waiterID == 0 || len(own) == 0 {
 		return suspected, nil
 	}
 	if len(own) == status.holders && !status.truncated { // no other transaction could be the blocker
@@ -46,11 +46,11 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 
 	// Other transactions may hold locks too, so ask the server which transactions block the waiter.
 	blockers := "SELECT blocking_trx_id FROM information_schema.innodb_lock_waits WHERE requesting_trx_id = "
-	if d.dataLocks {
+	if d.hasDataLockWaits {
 		blockers = "SELECT blocking_engine_transaction_id FROM performance_schema.data_lock_waits " +
 			"WHERE requesting_engine_transaction_id = "
 	}
-	rows, err = s.query(ctx, blockers+strconv.FormatUint(status.waiter, 10))
+	rows, err = s.query(ctx, blockers+strconv.FormatUint(status.waiterID, 10))
 	if slices.ContainsFunc(rows, func(row []any) bool { return slices.Contains(own, text(row[0])) }) {
 		return deadlocked, nil
 	}
@@ -64,15 +64,15 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 // row appeared later than the transaction, the transaction cannot be any of them, so it is one of the waiter's
 // branches.
 func (w *waiter) eliminate(prepared, foreign []string) (own []string) {
-	w.probes++
-	w.prepared = firstSeen(w.prepared, prepared, w.probes)
-	w.foreign = firstSeen(w.foreign, foreign, w.probes)
-	oldest := w.probes + 1
-	for _, since := range w.foreign {
-		oldest = min(oldest, since)
+	w.probeCount++
+	w.preparedSince = firstSeen(w.preparedSince, prepared, w.probeCount)
+	w.foreignSince = firstSeen(w.foreignSince, foreign, w.probeCount)
+	oldestForeign := w.probeCount + 1
+	for _, since := range w.foreignSince {
+		oldestForeign = min(oldestForeign, since)
 	}
-	for id, since := range w.prepared {
-		if since+1 < oldest { // XA RECOVER runs first, so it may list a transaction one probe later
+	for id, since := range w.preparedSince {
+		if since+1 < oldestForeign { // XA RECOVER runs first, so it may list a transaction one probe later
 			own = append(own, id)
 		}
 	}
@@ -81,17 +81,17 @@ func (w *waiter) eliminate(prepared, foreign []string) (own []string) {
 
 // firstSeen maps each key in present to the probe that first saw it. Keys that are not in before get the current probe.
 func firstSeen(before map[string]int, present []string, probe int) map[string]int {
-	now := make(map[string]int, len(present))
+	seen := make(map[string]int, len(present))
 	for _, key := range present {
-		now[key] = cmp.Or(before[key], probe)
+		seen[key] = cmp.Or(before[key], probe)
 	}
-	return now
+	return seen
 }
 
 // innoDBStatus holds the facts about transactions that are parsed from SHOW ENGINE INNODB STATUS.
 type innoDBStatus struct {
-	// waiter is the transaction id of the probed session if it waits for a lock, and 0 otherwise.
-	waiter uint64
+	// waiterID is the transaction id of the probed session if it waits for a lock, and 0 otherwise.
+	waiterID uint64
 	// holders counts the transactions that hold locks and wait for none.
 	holders int
 	// prepared has the ids of the holders that are prepared and run no statement. The second condition excludes
@@ -108,14 +108,14 @@ var (
 )
 
 // parseInnoDBStatus parses the output of SHOW ENGINE INNODB STATUS. session is the connection id of the probed session.
-func parseStatus(report string, session int64) (s innoDBStatus) {
+func parseInnoDBStatus(report string, session int64) (s innoDBStatus) {
 	s.truncated = strings.Contains(report, "... truncated...") || !strings.Contains(report, "\nFILE I/O\n")
 	for _, entry := range strings.Split(report, "\n---TRANSACTION ")[1:] {
 		id, state, _ := strings.Cut(entry, ", ")
 		switch {
 		case strings.Contains(entry, "\nLOCK WAIT "):
 			if strings.Contains(entry, fmt.Sprintf(" thread id %d,", session)) {
-				s.waiter, _ = strconv.ParseUint(id, 10, 64) // MariaDB assigns no id to a transaction that has only read
+				s.waiterID, _ = strconv.ParseUint(id, 10, 64) // MariaDB assigns no id to a transaction that has only read
 			}
 		case hasLocks.MatchString(entry):
 			s.holders++

@@ -28,12 +28,12 @@ var killRounds = flag.Int("kill-rounds", 15, "how many branches each worker of T
 // Commit must be true, no branch that was reported as failed may be prepared, and no prepared branch may remain at the
 // end.
 func TestSessionsAreKilled(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		const workers = 3
 		stop := make(chan struct{})
 		var killer, working sync.WaitGroup
-		var spare atomic.Int32 // while positive, nothing is killed, so that a failed phase two can be retried
-		killer.Go(func() { e.killUntil(stop, &spare) })
+		var killsPaused atomic.Int32 // while positive, nothing is killed, so that a failed phase two can be retried
+		killer.Go(func() { e.killUntil(stop, &killsPaused) })
 		var committed [workers]int
 		for n := range workers {
 			working.Go(func() {
@@ -41,9 +41,9 @@ func TestSessionsAreKilled(t *testing.T) {
 					x := fmt.Sprintf("127.0.0.1:8091:%d%d%05d", time.Now().UnixNano()/1e6, n+1, round)
 					if e.addOne(xid.NewContext(t.Context(), x), n+1) == nil {
 						committed[n]++
-						e.decide(x, true, &spare)
+						e.decide(x, true, &killsPaused)
 					} else {
-						e.decide(x, false, &spare)
+						e.decide(x, false, &killsPaused)
 					}
 				}
 			})
@@ -59,12 +59,12 @@ func TestSessionsAreKilled(t *testing.T) {
 		left, err := xa.InDoubt(t.Context(), e.plain, e.dialect)
 		require.NoError(t, err)
 		for _, b := range left {
-			for _, own := range e.tc.of(b.XID) {
+			for _, own := range e.tc.branchesOf(b.XID) {
 				assert.NotEqual(t, own.ID, b.ID, "a branch is left prepared; it was reported as %v", e.tc.reported(b.ID))
 			}
 		}
 		assert.Equal(t, fmt.Sprint(100+committed[0], 100+committed[1], 100+committed[2]), e.balances())
-		e.clean()
+		e.requireClean()
 	})
 }
 
@@ -83,7 +83,7 @@ func (e *env) addOne(ctx context.Context, id int) error {
 
 // decide acts as the coordinator. It repeats the phase-two request for each branch of a transaction until the request
 // succeeds. It skips branches that were reported as failed in phase one.
-func (e *env) decide(x string, commit bool, spare *atomic.Int32) {
+func (e *env) decide(x string, commit bool, killsPaused *atomic.Int32) {
 	r := e.connector.Resource()
 	order := r.Rollback
 	done := protocol.BranchPhaseTwoRollbacked
@@ -91,25 +91,25 @@ func (e *env) decide(x string, commit bool, spare *atomic.Int32) {
 		order = r.Commit
 		done = protocol.BranchPhaseTwoCommitted
 	}
-	for _, b := range e.tc.of(x) {
+	for _, b := range e.tc.branchesOf(x) {
 		if e.tc.reported(b.ID) == protocol.BranchPhaseOneFailed {
 			continue
 		}
 		if status, _ := order(e.t.Context(), b); status == done {
 			continue
 		}
-		spare.Add(1)
+		killsPaused.Add(1)
 		assert.EventuallyWithT(e.t, func(c *assert.CollectT) {
 			status, err := order(e.t.Context(), b)
 			assert.NoError(c, err)
 			assert.Equal(c, done, status)
-		}, patience, time.Millisecond, "%s", x)
-		spare.Add(-1)
+		}, testTimeout, time.Millisecond, "%s", x)
+		killsPaused.Add(-1)
 	}
 }
 
 // killUntil kills random sessions or running statements of the database, one at a time, until stop is closed.
-func (e *env) killUntil(stop chan struct{}, spare *atomic.Int32) {
+func (e *env) killUntil(stop chan struct{}, killsPaused *atomic.Int32) {
 	list := "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"
 	ways := []string{"KILL %d", "KILL QUERY %d"}
 	if e.dialect == schema.PostgreSQL {
@@ -136,7 +136,7 @@ func (e *env) killUntil(stop chan struct{}, spare *atomic.Int32) {
 			ids = append(ids, id)
 		}
 		assert.NoError(e.t, errors.Join(rows.Err(), rows.Close()))
-		if len(ids) > 0 && spare.Load() == 0 {
+		if len(ids) > 0 && killsPaused.Load() == 0 {
 			_, _ = killer.Exec(fmt.Sprintf(ways[rand.IntN(2)], ids[rand.IntN(len(ids))])) // the session may have ended already
 		}
 	}

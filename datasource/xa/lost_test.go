@@ -20,12 +20,12 @@ import (
 )
 
 // closeHookConnector is a connector whose connections call end instead of closing normally.
-type ending struct {
+type closeHookConnector struct {
 	driver.Connector
 	end func(driver.Conn) error
 }
 
-func (e ending) Connect(ctx context.Context) (driver.Conn, error) {
+func (e closeHookConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c, err := e.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -35,14 +35,14 @@ func (e ending) Connect(ctx context.Context) (driver.Conn, error) {
 
 type endingConn struct {
 	modernConn
-	connector ending
+	connector closeHookConnector
 }
 
 func (c endingConn) Close() error { return c.connector.end(c.modernConn) }
 
 // unplugged returns a connector whose connections close without notifying the server, as when a machine loses power.
 func unplugged(t *testing.T, c driver.Connector) driver.Connector {
-	return ending{c, func(inner driver.Conn) error {
+	return closeHookConnector{c, func(inner driver.Conn) error {
 		t.Cleanup(func() { _ = inner.Close() }) // the server may have ended it
 		return nil
 	}}
@@ -54,15 +54,15 @@ func TestSessionsThatTheServerKeeps(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
 		reachable := e.inner
 		e.inner = unplugged(t, reachable)
-		lost := e.again(xa.Config{Hold: -1})
+		lost := e.reopen(xa.Config{Hold: -1})
 		e.inner = reachable
 		for _, process := range []*env{e, lost} {
-			ctx, x := lost.global()
+			ctx, x := lost.beginGlobal()
 			lost.change(ctx, 1, 5)
 			require.Eventually(t, func() bool {
-				status, err := process.connector.Resource().Commit(t.Context(), lost.only(x))
+				status, err := process.connector.Resource().Commit(t.Context(), lost.onlyBranch(x))
 				return err == nil && status == protocol.BranchPhaseTwoCommitted
-			}, patience, 10*time.Millisecond)
+			}, testTimeout, 10*time.Millisecond)
 		}
 		assert.Equal(t, "110 100 100", e.balances())
 	})
@@ -74,14 +74,14 @@ func TestLostCommit(t *testing.T) {
 	for _, replaced := range []bool{false, true} {
 		testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
 			var renamed atomic.Bool
-			e.inner = rewriting{unplugged(t, e.inner), func(query string) string {
+			e.inner = rewritingConnector{unplugged(t, e.inner), func(query string) string {
 				if renamed.Load() {
 					return strings.ReplaceAll(query, "@@hostname", "'another'")
 				}
 				return query
 			}}
 			broken, f := e.breakable(xa.Config{Hold: time.Second})
-			ctx, x := broken.global()
+			ctx, x := broken.beginGlobal()
 			broken.change(ctx, 1, 5)
 			f.set(func(query string, run func() error) error {
 				err := run()
@@ -96,9 +96,9 @@ func TestLostCommit(t *testing.T) {
 				want = protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable // the coordinator eventually stops retrying
 			}
 			require.Eventually(t, func() bool {
-				status, _ := broken.connector.Resource().Commit(t.Context(), broken.only(x))
+				status, _ := broken.connector.Resource().Commit(t.Context(), broken.onlyBranch(x))
 				return status == want
-			}, patience, 10*time.Millisecond)
+			}, testTimeout, 10*time.Millisecond)
 			assert.Equal(t, "105 100 100", e.balances())
 		}))
 	}
@@ -106,10 +106,10 @@ func TestLostCommit(t *testing.T) {
 
 // A rollback request arrives for an open branch while its connection is being closed.
 func TestCloseDuringRollback(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		ordered := make(chan struct{})
 		var closing atomic.Bool
-		e.inner = ending{e.inner, func(inner driver.Conn) error {
+		e.inner = closeHookConnector{e.inner, func(inner driver.Conn) error {
 			if closing.CompareAndSwap(true, false) {
 				<-ordered
 			}
@@ -122,7 +122,7 @@ func TestCloseDuringRollback(t *testing.T) {
 			}
 			return run()
 		})
-		ctx, x := own.global()
+		ctx, x := own.beginGlobal()
 		c, err := own.connector.Connect(ctx)
 		require.NoError(t, err)
 		_, err = c.(driver.ConnBeginTx).BeginTx(ctx, driver.TxOptions{})
@@ -130,7 +130,7 @@ func TestCloseDuringRollback(t *testing.T) {
 		closing.Store(true)
 		closed := make(chan error, 1)
 		go func() { closed <- c.Close() }()
-		require.Eventually(t, func() bool { return !closing.Load() }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return !closing.Load() }, testTimeout, time.Millisecond)
 		own.rollback(x)
 		require.NoError(t, <-closed)
 	})
@@ -139,11 +139,11 @@ func TestCloseDuringRollback(t *testing.T) {
 // A rollback request waits for a connection in order to interrupt the branch. When it gets the connection, the branch
 // has ended, and its session may be running other work. So the request must not interrupt that session.
 func TestLateInterruption(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		wanted := make(chan struct{})
 		free := make(chan struct{})
 		var busy atomic.Bool
-		e.inner = waiting{e.inner, func() {
+		e.inner = resetHookConnector{e.inner, func() {
 			if busy.CompareAndSwap(true, false) {
 				close(wanted)
 				<-free
@@ -158,7 +158,7 @@ func TestLateInterruption(t *testing.T) {
 		require.NoError(t, err)
 		_, err = holder.Exec("UPDATE account SET balance = 1 WHERE id = 1")
 		require.NoError(t, err)
-		ctx, x := own.global()
+		ctx, x := own.beginGlobal()
 		failed := make(chan error, 1)
 		ended := make(chan error, 1)
 		go func() {
@@ -168,10 +168,10 @@ func TestLateInterruption(t *testing.T) {
 		require.Eventually(t, func() bool {
 			n, err := testenv.LockWaits(t.Context(), e.plain)
 			return err == nil && n > 0
-		}, patience, 10*time.Millisecond)
+		}, testTimeout, 10*time.Millisecond)
 		busy.Store(true)
 		go func() {
-			_, err := own.connector.Resource().Rollback(t.Context(), own.only(x))
+			_, err := own.connector.Resource().Rollback(t.Context(), own.onlyBranch(x))
 			ended <- err
 		}()
 		<-wanted
@@ -179,17 +179,17 @@ func TestLateInterruption(t *testing.T) {
 		require.ErrorIs(t, <-failed, rm.ErrNotActive)
 		close(free)
 		require.NoError(t, <-ended)
-		own.clean()
+		own.requireClean()
 	})
 }
 
 // resetHookConnector is a connector whose connections call reset before they are reused.
-type waiting struct {
+type resetHookConnector struct {
 	driver.Connector
 	reset func()
 }
 
-func (w waiting) Connect(ctx context.Context) (driver.Conn, error) {
+func (w resetHookConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c, err := w.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (w waiting) Connect(ctx context.Context) (driver.Conn, error) {
 
 type waitingConn struct {
 	modernConn
-	connector waiting
+	connector resetHookConnector
 }
 
 func (c waitingConn) ResetSession(ctx context.Context) error {
@@ -210,8 +210,8 @@ func (c waitingConn) ResetSession(ctx context.Context) error {
 // The application keeps rows open indefinitely. Neither the rollback of its transaction nor other writers of those rows
 // must wait for it.
 func TestRollbackDoesNotWaitForReaders(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
-		ctx, x := e.global()
+	onEachDatabase(t, func(t *testing.T, e *env) {
+		ctx, x := e.beginGlobal()
 		tx, err := e.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
@@ -220,14 +220,14 @@ func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, rows.Next())
 		require.Eventually(t, func() bool {
-			status, err := e.connector.Resource().Rollback(t.Context(), e.only(x))
+			status, err := e.connector.Resource().Rollback(t.Context(), e.onlyBranch(x))
 			return err == nil && status == protocol.BranchPhaseTwoRollbacked
-		}, patience, 10*time.Millisecond)
+		}, testTimeout, 10*time.Millisecond)
 		_, err = e.plain.Exec("UPDATE account SET balance = balance + 1")
 		require.NoError(t, err)
 		require.ErrorIs(t, tx.Commit(), rm.ErrNotActive)
 		assert.Equal(t, "101 101 101", e.balances())
-		e.clean()
+		e.requireClean()
 	})
 }
 
@@ -236,7 +236,7 @@ func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 func TestNoRollbackDuringPrepare(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
 	var queries []string
-	e.inner = rewriting{e.inner, func(query string) string {
+	e.inner = rewritingConnector{e.inner, func(query string) string {
 		queries = append(queries, query)
 		return query
 	}}
@@ -250,7 +250,7 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 		}
 		return run()
 	})
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	session, err := e.db.Conn(t.Context())
 	require.NoError(t, err)
 	defer session.Close()
@@ -260,7 +260,7 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	require.NoError(t, err)
 	rollback := func() protocol.BranchStatus {
 		queries = nil
-		status, _ := other.connector.Resource().Rollback(t.Context(), e.only(x))
+		status, _ := other.connector.Resource().Rollback(t.Context(), e.onlyBranch(x))
 		return status
 	}
 	assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, rollback())
@@ -272,7 +272,7 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	require.NoError(t, err)
 	_, err = holder.Exec("UPDATE account SET balance = 1 WHERE id = 2")
 	require.NoError(t, err)
-	prepare := fmt.Sprintf("XA PREPARE X'%x',X'%x',9752", x, fmt.Sprint("-", e.only(x).ID))
+	prepare := fmt.Sprintf("XA PREPARE X'%x',X'%x',9752", x, fmt.Sprint("-", e.onlyBranch(x).ID))
 	go func() {
 		_, err := session.ExecContext(t.Context(), "UPDATE account SET balance = balance /* "+prepare+" */ WHERE id = 2")
 		ended <- err
@@ -280,7 +280,7 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	require.Eventually(t, func() bool {
 		n, err := testenv.LockWaits(t.Context(), e.plain)
 		return err == nil && n > 0
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, rollback())
 	assert.Zero(t, sent.Load(), "XA PREPARE has not ended")
 

@@ -34,10 +34,10 @@ type mysqlDatabase struct {
 	mariaDB bool
 	// detaches is true if XA PREPARE detaches the branch from its session (xa_detach_on_prepare).
 	detaches bool
-	// dataLocks is true if lock waits are listed in performance_schema, as in MySQL 8.
-	dataLocks bool
-	// flushes is true if the user has the privilege to flush InnoDB's log.
-	flushes bool
+	// hasDataLockWaits is true if lock waits are listed in performance_schema, as in MySQL 8.
+	hasDataLockWaits bool
+	// canFlushLog is true if the user has the privilege to flush InnoDB's log.
+	canFlushLog bool
 	// logDelay is the longest time until the server flushes InnoDB's log by itself.
 	logDelay time.Duration
 	// replicated is true if the server may have replicas, and so a failover is possible.
@@ -52,8 +52,8 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 		return fmt.Errorf("ask for the server's version: %w", err)
 	}
 	d.mariaDB = strings.Contains(version, "MariaDB")
-	d.dataLocks = !d.mariaDB && !older(version, "8.0.0")
-	if oldest := d.oldest(); older(version, oldest) {
+	d.hasDataLockWaits = !d.mariaDB && !isOlderVersion(version, "8.0.0")
+	if minimum := d.minimumVersion(); isOlderVersion(version, minimum) {
 		return fmt.Errorf("%w: the server is %s, which forgets a prepared branch when its session ends: XA needs MySQL 5.7.7 or MariaDB 10.5 at least", ErrNotSupported, version)
 	}
 
@@ -68,9 +68,9 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 		return fmt.Errorf("ask for innodb_flush_log_at_timeout: %w", err)
 	}
 	d.logDelay = time.Duration(seconds)*time.Second + logSlack
-	d.flushes = s.exec(ctx, flushLog) == nil
+	d.canFlushLog = s.exec(ctx, flushLog) == nil
 
-	log, err := queryInt(ctx, s, "SELECT @@log_bin")
+	logBin, err := queryInt(ctx, s, "SELECT @@log_bin")
 	if err != nil {
 		return fmt.Errorf("ask for log_bin: %w", err)
 	}
@@ -79,16 +79,16 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 	if err != nil {
 		return fmt.Errorf("ask for aurora_version: %w", err)
 	}
-	d.replicated = log != 0 || len(aurora) > 0
+	d.replicated = logBin != 0 || len(aurora) > 0
 
-	if _, err := d.prepared(ctx, s); err != nil {
+	if _, err := d.completePhaseOne(ctx, s); err != nil {
 		return fmt.Errorf("%w: XA RECOVER: %w; grant the user XA_RECOVER_ADMIN", ErrNotSupported, err)
 	}
 	return checkGalera(ctx, s)
 }
 
-// oldest returns the oldest server version that keeps a prepared branch after its session ends.
-func (d *mysqlDatabase) oldest() string {
+// minimumVersion returns the oldest server version that keeps a prepared branch after its session ends.
+func (d *mysqlDatabase) minimumVersion() string {
 	if d.mariaDB {
 		return "10.5.0"
 	}
@@ -96,10 +96,10 @@ func (d *mysqlDatabase) oldest() string {
 }
 
 // isOlderVersion reports whether version, such as "10.11.6-MariaDB-1", is lower than minimum.
-func older(version, than string) bool {
+func isOlderVersion(version, minimum string) bool {
 	version, _, _ = strings.Cut(version, "-")
 	have := strings.Split(version, ".")
-	want := strings.Split(than, ".")
+	want := strings.Split(minimum, ".")
 	for i := range want {
 		havePart := 0
 		if i < len(have) {
@@ -113,16 +113,16 @@ func older(version, than string) bool {
 	return false
 }
 
-func (d *mysqlDatabase) attached() bool { return !d.detaches }
+func (d *mysqlDatabase) staysAttached() bool { return !d.detaches }
 
 // onPrimary is appended to queries about the server or its sessions. There it locks nothing, but keeps proxies from
 // routing the query to a replica.
 const onPrimary = " FOR UPDATE"
 
-// locate returns the identity of the session, including the server's start time. It uses a single statement, in which
+// identifySession returns the identity of the session, including the server's start time. It uses a single statement, in which
 // the current time and the uptime refer to the same instant. Their difference is then the start time, even if the
 // server's clock has been changed since.
-func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error) {
+func (d *mysqlDatabase) identifySession(ctx context.Context, s querier) (sessionID, error) {
 	status := "performance_schema.global_status"
 	if d.mariaDB {
 		status = "information_schema.global_status"
@@ -147,30 +147,30 @@ func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error
 // findSession reports whether session p still exists. If the server's start time has changed, the server was restarted,
 // which ended all sessions. Otherwise the process list decides. It shows only sessions of the same user on the same
 // server, so the result is presenceUnknown if either differs.
-func (d *mysqlDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
-	here, err := d.locate(ctx, s)
+func (d *mysqlDatabase) findSession(ctx context.Context, s querier, p sessionID) (sessionPresence, error) {
+	current, err := d.identifySession(ctx, s)
 	switch {
 	case err != nil:
 		return presenceUnknown, err
-	case here.Server != p.Server || here.User != p.User:
+	case current.Server != p.Server || current.User != p.User:
 		return presenceUnknown, nil
-	case here.Since != p.Since:
-		return gone, nil
+	case current.Since != p.Since:
+		return sessionGone, nil
 	}
-	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d)", p.Session)+onPrimary)
-	return presenceOf(n), err
+	count, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d)", p.Session)+onPrimary)
+	return presenceOf(count), err
 }
 
-// released reports whether another session can safely finish branch n while its session p exists.
+// isReleased reports whether another session can safely finish branch n while its session p exists.
 //
 // XA PREPARE makes the branch visible to other sessions a moment before InnoDB detaches it. If another session finishes
 // the branch in between, the server forgets the branch, but InnoDB keeps its locks until a restart. So XA RECOVER must
 // list the branch, and after that session p must be seen outside XA PREPARE.
-func (d *mysqlDatabase) released(ctx context.Context, s querier, n name, p sessionID) (bool, error) {
-	if d.attached() {
+func (d *mysqlDatabase) isReleased(ctx context.Context, s querier, n branchName, p sessionID) (bool, error) {
+	if d.staysAttached() {
 		return false, nil
 	}
-	names, err := d.prepared(ctx, s)
+	names, err := d.completePhaseOne(ctx, s)
 	if err != nil {
 		return false, err
 	}
@@ -187,11 +187,11 @@ func (d *mysqlDatabase) released(ctx context.Context, s querier, n name, p sessi
 	return preparing == 0, err
 }
 
-func (d *mysqlDatabase) open(context.Context, querier, driver.TxOptions) (bool, error) {
+func (d *mysqlDatabase) beginUnnamed(context.Context, querier, driver.TxOptions) (bool, error) {
 	return false, nil
 }
 
-func (d *mysqlDatabase) start(ctx context.Context, s querier, n name, opts driver.TxOptions) error {
+func (d *mysqlDatabase) start(ctx context.Context, s querier, n branchName, opts driver.TxOptions) error {
 	if opts.Isolation != 0 {
 		level := sql.IsolationLevel(opts.Isolation)
 		switch level {
@@ -206,51 +206,51 @@ func (d *mysqlDatabase) start(ctx context.Context, s querier, n name, opts drive
 	return s.exec(ctx, startStatement(n))
 }
 
-func startStatement(n name) string { return "XA START " + n.text(schema.MySQL) }
-func endStatement(n name) string   { return "XA END " + n.text(schema.MySQL) }
+func startStatement(n branchName) string { return "XA START " + n.text(schema.MySQL) }
+func endStatement(n branchName) string   { return "XA END " + n.text(schema.MySQL) }
 
 // prepareStatement returns the exact text that prepare sends. isReleased searches the process list for the same text.
-func prepareStatement(n name) string { return "XA PREPARE " + n.text(schema.MySQL) }
+func prepareStatement(n branchName) string { return "XA PREPARE " + n.text(schema.MySQL) }
 
-// prepare ends and prepares the branch. It never returns prepareReadOnly, because the server also prepares a branch
+// initialize ends and prepares the branch. It never returns prepareReadOnly, because the server also prepares a branch
 // that wrote nothing.
 //
 // Unlike COMMIT, XA PREPARE succeeds on a server that became read-only during the transaction. The new primary may then
 // lack the branch, so prepare checks afterwards that the server is writable.
-func (d *mysqlDatabase) prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error) {
+func (d *mysqlDatabase) initialize(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error) {
 	if s.scripter != nil {
-		return d.prepareTogether(ctx, s, n, at)
+		return d.prepareByScript(ctx, s, n, id)
 	}
 	if err := s.exec(ctx, endStatement(n)); err != nil {
-		return refused, err
+		return prepareRefused, err
 	}
 	err := s.exec(ctx, prepareStatement(n))
 	switch {
 	case err == nil:
-		return preparedOn(at, d.checkWritable(ctx, s))
+		return classifyPrepare(id, d.checkWritable(ctx, s))
 	case wrap.RefusedByMySQL(err):
-		return refused, err
+		return prepareRefused, err
 	}
-	return unanswered, err
+	return prepareUnknown, err
 }
 
-// preparedOn returns the outcome of an XA PREPARE that was not refused. err is nil if the server was seen to be
+// classifyPrepare returns the outcome of an XA PREPARE that was not refused. err is nil if the server was seen to be
 // writable afterwards.
 //
 // A read-only server is accepted if it was already known to be read-only, since the branch then has no writes to lose.
 // In other cases of error the outcome is unknown.
-func preparedOn(at *sessionID, err error) (preparation, error) {
+func classifyPrepare(id *sessionID, err error) (prepareResult, error) {
 	switch {
 	case err == nil:
-		at.ReadOnly = false
-		return prepared, nil
-	case at.ReadOnly && errors.Is(err, errReadOnly):
-		return prepared, nil
+		id.ReadOnly = false
+		return prepareDone, nil
+	case id.ReadOnly && errors.Is(err, errReadOnly):
+		return prepareDone, nil
 	}
-	return unanswered, err
+	return prepareUnknown, err
 }
 
-func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n name) error {
+func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n branchName) error {
 	if s.scripter != nil {
 		s.scripter.Unbind(ctx)
 	}
@@ -268,12 +268,12 @@ func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n name) error 
 // MySQL also finishes a branch on a read-only replica, but only on that replica, so the check runs before and after.
 // MariaDB refuses to do that. However, a replica that has not received the branch yet reports it as not found, so that
 // result is checked on both.
-func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error {
+func (d *mysqlDatabase) finish(ctx context.Context, s querier, n branchName, from sessionID, commit bool) error {
 	if from.ReadOnly {
-		return d.end(ctx, s, n, commit)
+		return d.sendFinish(ctx, s, n, commit)
 	}
 	if commit && d.replicated && !d.mariaDB {
-		if err := d.commitTogether(ctx, s, n); !errors.Is(err, errors.ErrUnsupported) {
+		if err := d.commitByScript(ctx, s, n); !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
 	}
@@ -282,7 +282,7 @@ func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sess
 			return err
 		}
 	}
-	err := d.end(ctx, s, n, commit)
+	err := d.sendFinish(ctx, s, n, commit)
 	needsCheck := (err == nil && !d.mariaDB) || errors.Is(err, errNotFound)
 	if needsCheck {
 		if checkErr := d.checkWritable(ctx, s); checkErr != nil {
@@ -314,11 +314,11 @@ func (d *mysqlDatabase) checkWritable(ctx context.Context, s querier) error {
 	return nil
 }
 
-// end sends XA COMMIT or XA ROLLBACK, and makes a rollback durable.
+// sendFinish sends XA COMMIT or XA ROLLBACK, and makes a rollback durable.
 //
 // MariaDB rolls back a prepared branch that wrote nothing when its session ends, and then returns XA_RBROLLBACK for XA
 // COMMIT. That counts as success.
-func (d *mysqlDatabase) end(ctx context.Context, s querier, n name, commit bool) error {
+func (d *mysqlDatabase) sendFinish(ctx context.Context, s querier, n branchName, commit bool) error {
 	verb := "XA ROLLBACK "
 	if commit {
 		verb = "XA COMMIT "
@@ -350,7 +350,7 @@ const logSlack = 500 * time.Millisecond
 // InnoDB does not flush its log for a rollback. If the server is killed within a second, the branch is prepared again
 // after the restart and holds its locks, and the coordinator would never finish it.
 func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
-	if d.flushes {
+	if d.canFlushLog {
 		if err := s.exec(ctx, flushLog); err != nil {
 			return fmt.Errorf("flush InnoDB's log after a rollback: %w", err)
 		}
@@ -359,12 +359,12 @@ func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
 	return sleep.For(ctx, d.logDelay)
 }
 
-func (d *mysqlDatabase) prepared(ctx context.Context, s querier) ([]name, error) {
+func (d *mysqlDatabase) completePhaseOne(ctx context.Context, s querier) ([]branchName, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	if err != nil {
 		return nil, err
 	}
-	var names []name
+	var names []branchName
 	for _, row := range rows {
 		if n, ok := nameOfRecovered(row); ok {
 			names = append(names, n)
@@ -375,32 +375,34 @@ func (d *mysqlDatabase) prepared(ctx context.Context, s querier) ([]name, error)
 
 // nameOfRecovered parses a row of XA RECOVER. ok is false if the name does not have Seata's format. The columns are the
 // format id, the length of the XID, the length of the qualifier, and the XID followed by the qualifier.
-func nameOfRecovered(row []any) (n name, ok bool) {
+func nameOfRecovered(row []any) (n branchName, ok bool) {
 	if len(row) != 4 || text(row[0]) != strconv.Itoa(formatID) {
-		return name{}, false
+		return branchName{}, false
 	}
 	data := text(row[3])
 	length, err := strconv.Atoi(text(row[1]))
 	if err != nil || length > len(data) {
-		return name{}, false
+		return branchName{}, false
 	}
 	return nameOf(data[:length], data[length:])
 }
 
-func (d *mysqlDatabase) evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error {
-	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND command = 'Sleep' AND time > %d)",
+func (d *mysqlDatabase) killIfIdle(ctx context.Context, s querier, p sessionID, idle time.Duration) error {
+	idleCount, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND command = 'Sleep' AND time > %d)",
 		p.Session, int(idle.Seconds()))+onPrimary)
 	if err != nil {
 		return err
 	}
-	if n == 0 {
+	if idleCount == 0 {
 		return nil
 	}
-	return s.exec(ctx, d.terminate(p))
+	return s.exec(ctx, d.terminateSQL(p))
 }
 
-func (d *mysqlDatabase) interrupt(p sessionID) string { return fmt.Sprintf("KILL QUERY %d", p.Session) }
-func (d *mysqlDatabase) terminate(p sessionID) string { return fmt.Sprintf("KILL %d", p.Session) }
+func (d *mysqlDatabase) interruptSQL(p sessionID) string {
+	return fmt.Sprintf("KILL QUERY %d", p.Session)
+}
+func (d *mysqlDatabase) terminateSQL(p sessionID) string { return fmt.Sprintf("KILL %d", p.Session) }
 
 // checkInBranch rejects XA statements. The server itself rejects all other statements that would end the branch.
 func (d *mysqlDatabase) checkInBranch(query string) error {
@@ -425,10 +427,10 @@ func (d *mysqlDatabase) checkReadOnly(ctx context.Context, s querier, query stri
 		word, _, _ := strings.Cut(verb, " ")
 		switch word {
 		case "LOCK", "UNLOCK", "XA", "CALL", "EXECUTE":
-			return readOnlyEscape(verb)
+			return readOnlyEscapeError(verb)
 		}
 		if endsTransaction(verb) || setsTransaction(word, query) {
-			return readOnlyEscape(verb)
+			return readOnlyEscapeError(verb)
 		}
 	}
 	return nil
@@ -448,13 +450,13 @@ func (d *mysqlDatabase) explain(err error) error {
 	return err
 }
 
-// reads reports whether query is a plain read. A locking read is not: it must run in a branch, which keeps its locks.
-func (d *mysqlDatabase) reads(ctx context.Context, s querier, query string) (bool, error) {
+// isPlainRead reports whether query is a plain read. A locking read is not: it must run in a branch, which keeps its locks.
+func (d *mysqlDatabase) isPlainRead(ctx context.Context, s querier, query string) (bool, error) {
 	mode, err := quoteMode(ctx, s, query)
 	if err != nil {
 		return false, err
 	}
-	return reads(schema.MySQL, mode, query), nil
+	return looksLikeRead(schema.MySQL, mode, query), nil
 }
 
 // quoteMode returns a parser mode that splits query into the same statements as the session would. It queries the
@@ -475,4 +477,4 @@ func quoteMode(ctx context.Context, s querier, query string) (sqlparse.Mode, err
 	return sqlparse.ModeOf(mode), nil
 }
 
-func (d *mysqlDatabase) refusedWrite(err error) bool { return wrap.MySQLNumber(err) == mysqlReadOnly }
+func (d *mysqlDatabase) isRefusedWrite(err error) bool { return wrap.MySQLNumber(err) == mysqlReadOnly }

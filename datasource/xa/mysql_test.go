@@ -14,7 +14,7 @@ type shortAnswers struct{ querier }
 func (shortAnswers) query(context.Context, string) ([][]any, error) { return [][]any{{int64(7)}}, nil }
 
 func TestProxiesThatAnswerForMySQLAreRefused(t *testing.T) {
-	_, err := new(mysqlDatabase).locate(t.Context(), shortAnswers{})
+	_, err := new(mysqlDatabase).identifySession(t.Context(), shortAnswers{})
 	require.ErrorContains(t, err, "connect to the database itself")
 }
 

@@ -16,17 +16,17 @@ const formatID = 9752
 // maxGTRID is XA's limit on the length of a global transaction id, in bytes.
 const maxGTRID = 64
 
-// name identifies a branch in the database by its XID and branch id. It is encoded exactly as in Java, so that Java and
+// branchName identifies a branch in the database by its XID and branch id. It is encoded exactly as in Java, so that Java and
 // Go resource managers can finish each other's branches.
-type name struct {
+type branchName struct {
 	xid string
 	id  int64
 }
 
 // qualifier returns XA's branch qualifier, such as "-42" for branch 42.
-func (n name) qualifier() string { return "-" + strconv.FormatInt(n.id, 10) }
+func (n branchName) qualifier() string { return "-" + strconv.FormatInt(n.id, 10) }
 
-func (n name) check() error {
+func (n branchName) check() error {
 	if len(n.xid) == 0 || len(n.xid) > maxGTRID {
 		return fmt.Errorf("the XID %q has %d bytes: XA takes 1 to %d", n.xid, len(n.xid), maxGTRID)
 	}
@@ -34,7 +34,7 @@ func (n name) check() error {
 }
 
 // text returns the name as it is written in SQL statements of dialect d.
-func (n name) text(d schema.Dialect) string {
+func (n branchName) text(d schema.Dialect) string {
 	if d == schema.PostgreSQL {
 		return "'" + n.gid() + "'"
 	}
@@ -43,35 +43,35 @@ func (n name) text(d schema.Dialect) string {
 
 // gid returns the PostgreSQL transaction identifier of the branch, in the format of pgjdbc
 // (org.postgresql.xa.RecoveredXid).
-func (n name) gid() string {
+func (n branchName) gid() string {
 	encode := base64.StdEncoding.EncodeToString
 	return fmt.Sprintf("%d_%s_%s", formatID, encode([]byte(n.xid)), encode([]byte(n.qualifier())))
 }
 
 // nameOfGID parses the format that gid returns. ok is false for other prepared transactions.
-func nameOfGID(gid string) (n name, ok bool) {
+func nameOfGID(gid string) (n branchName, ok bool) {
 	parts := strings.Split(gid, "_")
 	if len(parts) != 3 || parts[0] != strconv.Itoa(formatID) {
-		return name{}, false
+		return branchName{}, false
 	}
 	xid, err := base64.StdEncoding.DecodeString(parts[1])
 	if err != nil {
-		return name{}, false
+		return branchName{}, false
 	}
 	qualifier, err := base64.StdEncoding.DecodeString(parts[2])
 	if err != nil {
-		return name{}, false
+		return branchName{}, false
 	}
 	return nameOf(string(xid), string(qualifier))
 }
 
 // nameOf builds a name from the XID and the branch qualifier that the database lists. ok is false if they do not have
 // Seata's format.
-func nameOf(xid, qualifier string) (n name, ok bool) {
+func nameOf(xid, qualifier string) (n branchName, ok bool) {
 	digits, found := strings.CutPrefix(qualifier, "-")
 	id, err := strconv.ParseInt(digits, 10, 64)
 	if !found || err != nil || xid == "" {
-		return name{}, false
+		return branchName{}, false
 	}
-	return name{xid, id}, true
+	return branchName{xid, id}, true
 }

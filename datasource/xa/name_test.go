@@ -12,12 +12,12 @@ import (
 
 // Branch names must match Java's byte for byte: XABranchXid on MySQL, and pgjdbc's RecoveredXid on PostgreSQL.
 func TestNames(t *testing.T) {
-	n := name{"127.0.0.1:8091:1", 7}
+	n := branchName{"127.0.0.1:8091:1", 7}
 	assert.Equal(t, "X'3132372e302e302e313a383039313a31',X'2d37',9752", n.text(schema.MySQL))
 	assert.Equal(t, "'9752_MTI3LjAuMC4xOjgwOTE6MQ==_LTc='", n.text(schema.PostgreSQL))
 	require.NoError(t, n.check())
-	require.Error(t, name{}.check())
-	require.Error(t, name{xid: string(make([]byte, 65))}.check())
+	require.Error(t, branchName{}.check())
+	require.Error(t, branchName{xid: string(make([]byte, 65))}.check())
 	for _, gid := range []string{"", "9752", "9752__", "9752_MQ==_", "9752_MQ==_Nw==", "1_MTI3_LTc=", "9752_%_LTc=", "9752_MTI3_%", "9752_MTI3_LTc=_"} {
 		_, ok := nameOfGID(gid)
 		assert.False(t, ok, gid)
@@ -53,10 +53,10 @@ func TestOlder(t *testing.T) {
 	for version, want := range map[string]bool{
 		"10.11.6-MariaDB-0+deb12u1": false, "10.5.0-MariaDB": false, "10.4.30-MariaDB": true, "11.0.2": false, "5.5.68-MariaDB": true, "10": true,
 	} {
-		assert.Equal(t, want, older(version, "10.5.0"), version)
+		assert.Equal(t, want, isOlderVersion(version, "10.5.0"), version)
 	}
-	assert.False(t, older("8.0.15", "5.7.7"))
-	assert.True(t, older("5.7.6-log", "5.7.7"))
+	assert.False(t, isOlderVersion("8.0.15", "5.7.7"))
+	assert.True(t, isOlderVersion("5.7.6-log", "5.7.7"))
 }
 
 func TestReads(t *testing.T) {
@@ -67,11 +67,11 @@ func TestReads(t *testing.T) {
 		"SELECT a FROM t WHERE b = 1 for\nshare": false, "UPDATE t SET a = 1": false, "INSERT INTO t VALUES (1) RETURNING a": false, "CALL p()": false, "": false,
 		"SELECT 1; SELECT 2;": true, "SELECT 1; COMMIT; UPDATE t SET a = 1": false, "SELECT ';COMMIT'": true, `SELECT '\\'; SELECT 1`: true, "SELECT 1; /* ; */": true,
 	} {
-		assert.Equal(t, want, reads(schema.MySQL, 0, query), query)
+		assert.Equal(t, want, looksLikeRead(schema.MySQL, 0, query), query)
 	}
 	const hidden = `SELECT 'a\'; COMMIT; UPDATE t SET a = 1 -- '`
-	assert.True(t, reads(schema.MySQL, 0, hidden))
-	assert.False(t, reads(schema.MySQL, sqlparse.PlainBackslashes, hidden))
+	assert.True(t, looksLikeRead(schema.MySQL, 0, hidden))
+	assert.False(t, looksLikeRead(schema.MySQL, sqlparse.PlainBackslashes, hidden))
 }
 
 func TestMayWrite(t *testing.T) {

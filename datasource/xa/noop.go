@@ -33,7 +33,7 @@ func (t *localTx) noteWrite(st *statement) {
 	if t.changed || t.op == nil || !t.caller.OwesReceipt() {
 		return
 	}
-	if !st.writes && !mayWrite(d, st.query) {
+	if !st.knownToWrite && !mayWrite(d, st.query) {
 		return
 	}
 	write := noOp{query: st.query, rewrites: !affectsNoRow(st)}

@@ -47,11 +47,11 @@ func originOf(data string) (o origin, ok bool) {
 	if !strings.HasPrefix(data, `{"qiao-xa":`) {
 		return origin{}, false
 	}
-	var box struct {
+	var envelope struct {
 		Origin origin `json:"qiao-xa"`
 	}
-	if err := json.Unmarshal([]byte(data), &box); err != nil || box.Origin.Process == "" {
+	if err := json.Unmarshal([]byte(data), &envelope); err != nil || envelope.Origin.Process == "" {
 		return origin{}, false
 	}
-	return box.Origin, true
+	return envelope.Origin, true
 }

@@ -20,36 +20,36 @@ var (
 	errNotFound = errors.New("XAER_NOTA: the database does not know the branch")
 	// errReadOnly means that the session is connected to a replica or to a former primary.
 	errReadOnly = errors.New("the server is read-only: it is not the primary")
-	// errRunning means that phase one of the branch is still running in this process.
-	errRunning = errors.New("phase one of the branch is still running")
-	// errHeld means that the branch is still attached to the session that prepared it.
-	errHeld = errors.New("the branch is prepared on a session that is still open, and only that session can finish it for now")
+	// errPhaseOneRunning means that phase one of the branch is still running in this process.
+	errPhaseOneRunning = errors.New("phase one of the branch is still running")
+	// errStillAttached means that the branch is still attached to the session that prepared it.
+	errStillAttached = errors.New("the branch is prepared on a session that is still open, and only that session can finish it for now")
 )
 
 // Timeouts and intervals of phase two.
 const (
-	// stopWait is how long a rollback waits for phase one to stop.
-	stopWait = 5 * time.Second
+	// phaseOneStopTimeout is how long a rollback waits for phase one to stop.
+	phaseOneStopTimeout = 5 * time.Second
 	// heldWait is how long to wait for a session to release its prepared branch, for example while the session is being
 	// closed.
 	heldWait = 2 * time.Second
-	// pollWait is the interval between checks while waiting for phase one or for a session.
-	pollWait = 10 * time.Millisecond
+	// pollInterval is the interval between checks while waiting for phase one or for a session.
+	pollInterval = 10 * time.Millisecond
 )
 
-// outcome describes one direction of phase two, commit or rollback, with the statuses to report for it.
-type outcome struct {
+// phaseTwoAction describes one direction of phase two, commit or rollback, with the statuses to report for it.
+type phaseTwoAction struct {
 	commit                    bool
 	done, retryable, notFound protocol.BranchStatus
 	verb                      string
 }
 
 var (
-	commitOutcome = outcome{
+	commitAction = phaseTwoAction{
 		commit: true, done: protocol.BranchPhaseTwoCommitted, retryable: protocol.BranchPhaseTwoCommitFailedRetryable,
 		notFound: protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable, verb: "commit",
 	}
-	rollbackOutcome = outcome{
+	rollbackAction = phaseTwoAction{
 		done: protocol.BranchPhaseTwoRollbacked, retryable: protocol.BranchPhaseTwoRollbackFailedRetryable,
 		notFound: protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, verb: "roll back",
 	}
@@ -58,7 +58,7 @@ var (
 // Commit commits a prepared branch, whichever process prepared it. It is
 // idempotent.
 func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	return r.end(ctx, b, commitOutcome)
+	return r.runPhaseTwo(ctx, b, commitAction)
 }
 
 // Rollback rolls back a prepared branch, whichever process prepared it. If phase one of the branch is still running in
@@ -67,33 +67,33 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 // The status BranchPhaseTwoRollbackFailedXAERNOTARetryable means that the database does not know the branch, but that
 // the branch may still be prepared later.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	return r.end(ctx, b, rollbackOutcome)
+	return r.runPhaseTwo(ctx, b, rollbackAction)
 }
 
 // runPhaseTwo carries out a phase-two request. It first makes sure that phase one is not running in this process. Then
 // it finishes the branch on the session that prepared it, if that session is held, and otherwise on a session of the
 // phase-two pool.
-func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protocol.BranchStatus, error) {
-	n := name{order.XID, order.ID}
-	r.budget.Watch(r.server)
-	b, mine := r.branches.find(order)
-	if b != nil && !r.awaitPhaseOne(ctx, b, o) {
-		return o.retryable, fmt.Errorf("%s %v: %w", o.verb, n, errRunning)
+func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action phaseTwoAction) (protocol.BranchStatus, error) {
+	n := branchName{request.XID, request.ID}
+	r.budget.Watch(r.failoverWatcher)
+	b, ranHere := r.branches.find(request)
+	if b != nil && !r.awaitPhaseOne(ctx, b, action) {
+		return action.retryable, fmt.Errorf("%s %v: %w", action.verb, n, errPhaseOneRunning)
 	}
-	if b != nil && r.endHeld(ctx, b, o) {
+	if b != nil && r.finishOnHeldSession(ctx, b, action) {
 		r.branches.forget(b)
-		return o.done, nil
+		return action.done, nil
 	}
 
-	k := r.localStateOf(b, mine)
-	if k.prepared {
-		firstAttempt := !b.tried.Swap(true)
+	local := r.localStateOf(b, ranHere)
+	if local.prepared {
+		firstAttempt := !b.phaseTwoTried.Swap(true)
 		// Only PostgreSQL must have the branch. MySQL and MariaDB may forget a prepared branch that wrote nothing.
-		k.expected = firstAttempt && o.commit && r.cfg.Dialect == schema.PostgreSQL
+		local.mustExist = firstAttempt && action.commit && r.cfg.Dialect == schema.PostgreSQL
 	}
-	status, err := r.endAnywhere(ctx, order, o, k)
+	status, err := r.finishOnPool(ctx, request, action, local)
 	if err != nil {
-		return status, fmt.Errorf("%s %v: %w", o.verb, n, wrap.Unanswered(err))
+		return status, fmt.Errorf("%s %v: %w", action.verb, n, wrap.Unanswered(err))
 	}
 	if b != nil {
 		r.branches.forget(b)
@@ -102,65 +102,65 @@ func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protoco
 }
 
 // awaitPhaseOne reports whether phase one of b has ended. For a commit it returns at once. For a rollback it aborts
-// phase one and waits up to stopWait, and then tries to kill the session.
-func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, o outcome) bool {
-	if o.commit || b.ended() {
-		return b.ended()
+// phase one and waits up to phaseOneStopTimeout, and then tries to kill the session.
+func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, action phaseTwoAction) bool {
+	if action.commit || b.phaseOneEnded() {
+		return b.phaseOneEnded()
 	}
 	b.doomed.Store(true)
 	s := b.tx.conn.session
-	stopping, cancel := context.WithTimeout(ctx, stopWait)
+	stopping, cancel := context.WithTimeout(ctx, phaseOneStopTimeout)
 	defer cancel()
-	ticker := time.NewTicker(pollWait)
+	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
 	interrupted := false
 	for {
 		if s.mu.TryLock() {
 			// No driver call is running, although rows may still be open.
-			_ = b.tx.usable(stopping) // rolls the doomed branch back, unless rows are open
+			_ = b.tx.checkAborted(stopping) // rolls the doomed branch back, unless rows are open
 			s.mu.Unlock()
 		} else if !interrupted {
 			interrupted = true
-			r.interrupt(stopping, b)
+			r.interruptSQL(stopping, b)
 		}
 		select {
 		case <-b.phaseOneDone:
 			return true
 		case <-stopping.Done():
-			return ctx.Err() == nil && r.terminate(ctx, b)
+			return ctx.Err() == nil && r.terminateSQL(ctx, b)
 		case <-ticker.C:
 		}
 	}
 }
 
-// interrupt cancels the statement that b's session is running in phase one. The statement might otherwise wait for a
+// interruptSQL cancels the statement that b's session is running in phase one. The statement might otherwise wait for a
 // lock for as long as its transaction lasts.
-func (r *Resource) interrupt(ctx context.Context, b *branch) {
+func (r *Resource) interruptSQL(ctx context.Context, b *branch) {
 	err := r.borrow(ctx, func(s querier) error {
-		if b.ended() { // it ended while borrow waited; the session may be running other work
+		if b.phaseOneEnded() { // it ended while borrow waited; the session may be running other work
 			return nil
 		}
-		return s.exec(ctx, r.db.interrupt(b.origin.sessionID))
+		return s.exec(ctx, r.db.interruptSQL(b.origin.sessionID))
 	})
 	if err != nil {
 		r.cfg.Log.Warn("a statement of a branch that rolls back could not be interrupted", "xid", b.name.xid, "err", err)
 	}
 }
 
-// terminate aborts phase one by killing its session, and reports whether phase one has ended. It does nothing while the
+// terminateSQL aborts phase one by killing its session, and reports whether phase one has ended. It does nothing while the
 // session executes a statement. It is needed because the application may keep rows open indefinitely, while other
 // transactions wait for the branch's locks.
-func (r *Resource) terminate(ctx context.Context, b *branch) bool {
+func (r *Resource) terminateSQL(ctx context.Context, b *branch) bool {
 	t := b.tx
 	s := b.tx.conn.session
 	if !s.mu.TryLock() {
 		return false
 	}
 	defer s.mu.Unlock()
-	if b.ended() {
+	if b.phaseOneEnded() {
 		return true
 	}
-	err := r.borrow(ctx, func(other querier) error { return other.exec(ctx, r.db.terminate(b.origin.sessionID)) })
+	err := r.borrow(ctx, func(other querier) error { return other.exec(ctx, r.db.terminateSQL(b.origin.sessionID)) })
 	if err != nil {
 		r.cfg.Log.Warn("the session of a branch that rolls back could not be ended", "xid", b.name.xid, "err", err)
 		return false
@@ -173,17 +173,17 @@ func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 	return true
 }
 
-// endHeld finishes b on the session that prepared it, and reports whether it succeeded. It returns false if that
+// finishOnHeldSession finishes b on the session that prepared it, and reports whether it succeeded. It returns false if that
 // session is not held.
-func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
-	s := r.branches.take(b)
+func (r *Resource) finishOnHeldSession(ctx context.Context, b *branch, action phaseTwoAction) bool {
+	s := r.branches.takeHeld(b)
 	if s == nil {
 		return false
 	}
 	s.mu.Lock()
-	err := error(errHeld)
+	err := error(errStillAttached)
 	if !s.broken {
-		err = r.db.finish(ctx, s, b.name, b.origin.sessionID, o.commit)
+		err = r.db.finish(ctx, s, b.name, b.origin.sessionID, action.commit)
 	}
 	s.mu.Unlock()
 	if err == nil {
@@ -196,82 +196,82 @@ func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
 
 // localState holds this process's knowledge of a branch before phase two queries the database.
 type localState struct {
-	// impossible is true if phase one can no longer affect the branch: it has failed, the branch is finished, or the
+	// phaseOneOver is true if phase one can no longer affect the branch: it has failed, the branch is finished, or the
 	// branch is prepared and detached from its session. There is then no need to look for that session.
-	impossible bool
+	phaseOneOver bool
 	// prepared is true if this process prepared the branch, and any session has been able to finish it since then.
 	prepared bool
-	// closing is true if this process has closed the session that prepared the branch. The server may not have noticed
+	// sessionClosing is true if this process has closed the session that prepared the branch. The server may not have noticed
 	// yet.
-	closing bool
-	// expected is true if the database must have the branch, unless another process has committed it.
-	expected bool
+	sessionClosing bool
+	// mustExist is true if the database must have the branch, unless another process has committed it.
+	mustExist bool
 }
 
 // localStateOf derives the localState from the results of registry.find.
-func (r *Resource) localStateOf(b *branch, mine bool) localState {
+func (r *Resource) localStateOf(b *branch, ranHere bool) localState {
 	switch {
-	case !mine:
+	case !ranHere:
 		return localState{}
-	case b == nil || b.end == endedFailed:
-		return localState{impossible: true}
-	case b.end == endedUnknown:
+	case b == nil || b.phaseOneResult == endedFailed:
+		return localState{phaseOneOver: true}
+	case b.phaseOneResult == endedUnknown:
 		return localState{}
-	case r.db.attached():
-		return localState{closing: true}
+	case r.db.staysAttached():
+		return localState{sessionClosing: true}
 	}
-	return localState{impossible: true, prepared: true}
+	return localState{phaseOneOver: true, prepared: true}
 }
 
-// endAnywhere finishes a branch on a session of the phase-two pool. If the session of phase one still has the branch,
+// finishOnPool finishes a branch on a session of the phase-two pool. If the session of phase one still has the branch,
 // it polls for up to heldWait.
 //
 // A branch that the database does not know counts as done only if the session of phase one was gone before the branch
 // was looked up. Only then is it certain that the branch is finished or will never be prepared.
-func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, k localState) (status protocol.BranchStatus, err error) {
-	n := name{order.XID, order.ID}
-	origin, _ := originOf(order.ApplicationData)
+func (r *Resource) finishOnPool(ctx context.Context, request rm.Branch, action phaseTwoAction, local localState) (status protocol.BranchStatus, err error) {
+	n := branchName{request.XID, request.ID}
+	origin, _ := originOf(request.ApplicationData)
 	deadline := time.Now().Add(heldWait)
-	status = o.retryable
+	status = action.retryable
 	err = r.borrow(ctx, func(s querier) error {
 		for {
 			// read the clock first, so that a paused process does not give up on a stale result
-			late := time.Now().After(deadline)
-			where, err := r.findOrigin(ctx, s, order, k)
+			timedOut := time.Now().After(deadline)
+			presence, err := r.findOrigin(ctx, s, request, local)
 			if err != nil {
 				return err
 			}
-			listed, err := r.finishIfReleased(ctx, s, n, origin.sessionID, o.commit, where)
+			listed, err := r.finishIfReleased(ctx, s, n, origin.sessionID, action.commit, presence)
 			notFound := errors.Is(err, errNotFound)
-			missing := k.expected && notFound
-			k.expected = false // an attempt that failed may have taken effect
+			missing := local.mustExist && notFound
+			local.mustExist = false // an attempt that failed may have taken effect
 
 			done := err == nil
-			if notFound && !listed && where == gone {
+			if notFound && !listed && presence == sessionGone {
 				// The branch is finished or will never be prepared, unless this server has not received it yet.
-				mayArriveLater := k.prepared && r.maybeOtherServer(ctx, s, order)
+				mayArriveLater := local.prepared && r.maybeOtherServer(ctx, s, request)
 				done = !mayArriveLater
 			}
 			// Waiting helps only while the server may still notice that this process has closed the session. After a
 			// failover, the new server cannot know more.
-			cannotLearnMore := !k.closing || (where == presenceUnknown && late)
+			cannotLearnMore := !local.sessionClosing || (presence == presenceUnknown && timedOut)
 			switch {
 			case done:
 				if missing {
 					phasetwo.MarkMissing(ctx)
 				}
-				status = o.done
+				status = action.done
 				return nil
 			case !notFound:
 				return err
 			case !listed && cannotLearnMore:
-				status = o.notFound
+				status = action.notFound
 				return err
-			case late:
-				return r.evict(ctx, s, order, where)
+			case timedOut:
+				return r.killIfIdle(ctx, s, request, presence)
 			}
-			if err := sleep.For(ctx, pollWait); err != nil {
-				return fmt.Errorf("%w: %w", errHeld, err)
+			if err := sleep.For(ctx, pollInterval); err != nil {
+				return fmt.Errorf("%w: %w", errStillAttached, err)
 			}
 		}
 	})
@@ -285,70 +285,70 @@ const detachWait = 300 * time.Millisecond
 
 // findOrigin reports whether the session of phase one still exists. It skips the query if the local state makes it
 // unnecessary. When it returns sessionGone, another session may safely finish the branch.
-func (r *Resource) findOrigin(ctx context.Context, s querier, order rm.Branch, k localState) (presence, error) {
-	if k.impossible {
-		return gone, nil
+func (r *Resource) findOrigin(ctx context.Context, s querier, request rm.Branch, local localState) (sessionPresence, error) {
+	if local.phaseOneOver {
+		return sessionGone, nil
 	}
-	origin, ok := originOf(order.ApplicationData)
+	origin, ok := originOf(request.ApplicationData)
 	if !ok {
 		return presenceUnknown, nil
 	}
-	where, err := r.db.findSession(ctx, s, origin.sessionID)
+	presence, err := r.db.findSession(ctx, s, origin.sessionID)
 	if err != nil {
 		return presenceUnknown, fmt.Errorf("look for the session of phase one: %w", err)
 	}
-	if where == gone && r.db.attached() {
+	if presence == sessionGone && r.db.staysAttached() {
 		err = sleep.For(ctx, detachWait)
 	}
-	return where, err
+	return presence, err
 }
 
 // maybeOtherServer reports whether s may be connected to a different server than phase one was. Such a server may not
 // have received the branch yet.
-func (r *Resource) maybeOtherServer(ctx context.Context, s querier, order rm.Branch) bool {
-	origin, _ := originOf(order.ApplicationData)
-	where, err := r.db.findSession(ctx, s, origin.sessionID)
-	return err != nil || where == presenceUnknown
+func (r *Resource) maybeOtherServer(ctx context.Context, s querier, request rm.Branch) bool {
+	origin, _ := originOf(request.ApplicationData)
+	presence, err := r.db.findSession(ctx, s, origin.sessionID)
+	return err != nil || presence == presenceUnknown
 }
 
-// evict kills the session of phase one if it has been idle for longer than a live client would hold it. Its client must
+// killIfIdle kills the session of phase one if it has been idle for longer than a live client would hold it. Its client must
 // then be gone. A server that was not notified, as when the client's machine loses power, may otherwise keep the
 // session for hours. The branch stays prepared.
 //
-// evict always returns an error that matches errHeld, so that the coordinator retries the request.
-func (r *Resource) evict(ctx context.Context, s querier, order rm.Branch, where presence) error {
-	if origin, ok := originOf(order.ApplicationData); ok && where == present {
-		if err := r.db.evict(ctx, s, origin.sessionID, max(r.cfg.Hold, 0)+heldWait); err != nil {
-			return fmt.Errorf("%w; end it: %w", errHeld, err)
+// evict always returns an error that matches errStillAttached, so that the coordinator retries the request.
+func (r *Resource) killIfIdle(ctx context.Context, s querier, request rm.Branch, presence sessionPresence) error {
+	if origin, ok := originOf(request.ApplicationData); ok && presence == sessionPresent {
+		if err := r.db.killIfIdle(ctx, s, origin.sessionID, max(r.cfg.Hold, 0)+heldWait); err != nil {
+			return fmt.Errorf("%w; end it: %w", errStillAttached, err)
 		}
 	}
-	return errHeld
+	return errStillAttached
 }
 
 // finishIfReleased finishes a prepared branch, unless the session of phase one exists and may still have the branch
 // attached. It returns errNotFound if it skipped the branch or the database did not find it. In that case, listed
 // reports whether the database lists the branch as prepared.
-func (r *Resource) finishIfReleased(ctx context.Context, s querier, n name, from sessionID, commit bool, where presence) (listed bool, err error) {
-	if where == present {
-		released, err := r.db.released(ctx, s, n, from)
+func (r *Resource) finishIfReleased(ctx context.Context, s querier, n branchName, from sessionID, commit bool, presence sessionPresence) (listed bool, err error) {
+	if presence == sessionPresent {
+		released, err := r.db.isReleased(ctx, s, n, from)
 		if err != nil {
 			return false, fmt.Errorf("ask whether the session of phase one has released the branch: %w", err)
 		}
 		if !released {
-			return r.listed(ctx, s, n)
+			return r.isListed(ctx, s, n)
 		}
 	}
 	err = r.db.finish(ctx, s, n, from, commit)
 	if !errors.Is(err, errNotFound) {
 		return false, err
 	}
-	return r.listed(ctx, s, n)
+	return r.isListed(ctx, s, n)
 }
 
 // isListed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its
 // error is errNotFound when the query succeeds.
-func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) {
-	names, err := r.db.prepared(ctx, s)
+func (r *Resource) isListed(ctx context.Context, s querier, n branchName) (bool, error) {
+	names, err := r.db.completePhaseOne(ctx, s)
 	if err != nil {
 		return false, fmt.Errorf("list the prepared branches: %w", err)
 	}
@@ -357,8 +357,8 @@ func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) 
 
 // ensureRolledBack rolls back a branch that may or may not have been prepared.
 func (r *Resource) ensureRolledBack(ctx context.Context, b *branch) error {
-	order := rm.Branch{XID: b.name.xid, ID: b.name.id, ApplicationData: b.origin.String()}
-	status, err := r.endAnywhere(ctx, order, rollbackOutcome, localState{closing: true})
+	request := rm.Branch{XID: b.name.xid, ID: b.name.id, ApplicationData: b.origin.String()}
+	status, err := r.finishOnPool(ctx, request, rollbackAction, localState{sessionClosing: true})
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,7 @@ type faulty struct {
 	// around wraps each statement that is executed without arguments. It calls run to execute the statement.
 	around atomic.Pointer[func(query string, run func() error) error]
 	// beforeQuery is called before each query.
-	asking atomic.Pointer[func(query string)]
+	beforeQuery atomic.Pointer[func(query string)]
 }
 
 func (f *faulty) set(around func(query string, run func() error) error) { f.around.Store(&around) }
@@ -69,7 +69,7 @@ func (c faultyConn) ExecContext(ctx context.Context, query string, args []driver
 }
 
 func (c faultyConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	if asking := c.f.asking.Load(); asking != nil {
+	if asking := c.f.beforeQuery.Load(); asking != nil {
 		(*asking)(query)
 	}
 	return c.modernConn.QueryContext(ctx, query, args)
@@ -95,7 +95,7 @@ func isPrepare(query string) bool {
 // The connection breaks during PREPARE, before or after the server has executed it. The branch is looked up and rolled
 // back, and the caller's error says so.
 func TestLostPrepare(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		for _, carriedOut := range []bool{true, false} {
 			broken, f := e.breakable(xa.Config{})
 			f.set(func(query string, run func() error) error {
@@ -109,7 +109,7 @@ func TestLostPrepare(t *testing.T) {
 				}
 				return errBroke
 			})
-			ctx, x := broken.global()
+			ctx, x := broken.beginGlobal()
 			tx, err := broken.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
@@ -117,11 +117,11 @@ func TestLostPrepare(t *testing.T) {
 			err = tx.Commit()
 			require.ErrorIs(t, err, errBroke)
 			require.NotErrorIs(t, err, xa.ErrOutcomeUnknown)
-			assert.Equal(t, protocol.BranchPhaseOneFailed, broken.tc.reported(broken.only(x).ID))
+			assert.Equal(t, protocol.BranchPhaseOneFailed, broken.tc.reported(broken.onlyBranch(x).ID))
 			require.Empty(t, broken.inDoubt(x))
 			assert.Equal(t, "100 100 100", e.balances())
 			broken.rollback(x)
-			broken.clean()
+			broken.requireClean()
 		}
 	})
 }
@@ -129,7 +129,7 @@ func TestLostPrepare(t *testing.T) {
 // A server that is shutting down may return an error for a PREPARE that it has executed. So may a proxy that has lost
 // the server. The branch must still be found and rolled back.
 func TestStoppedPrepare(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		var stopped error = &mysql.MySQLError{Number: 1053, Message: "Server shutdown in progress"}
 		if e.dialect == schema.PostgreSQL {
 			stopped = &pgconn.PgError{Severity: "FATAL", Code: "XX000", Message: "server conn crashed?"}
@@ -149,19 +149,19 @@ func TestStoppedPrepare(t *testing.T) {
 			}
 			return run()
 		})
-		ctx, x := broken.global()
+		ctx, x := broken.beginGlobal()
 		_, err := broken.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 		require.ErrorIs(t, err, stopped)
-		assert.Equal(t, protocol.BranchPhaseOneFailed, broken.tc.reported(broken.only(x).ID))
+		assert.Equal(t, protocol.BranchPhaseOneFailed, broken.tc.reported(broken.onlyBranch(x).ID))
 		require.Empty(t, broken.inDoubt(x))
-		broken.clean()
+		broken.requireClean()
 	})
 }
 
 // If the database stops responding, the outcome of the prepare is unknown, and phase two resolves it. The branch must
 // not be reported as failed, or it would stay prepared forever.
 func TestUnknownPrepare(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		broken, f := e.breakable(xa.Config{})
 		down := errors.New("the database is down")
 		f.set(func(query string, run func() error) error {
@@ -176,10 +176,10 @@ func TestUnknownPrepare(t *testing.T) {
 			}
 			return run()
 		})
-		ctx, x := broken.global()
+		ctx, x := broken.beginGlobal()
 		_, err := broken.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 		require.ErrorIs(t, err, xa.ErrOutcomeUnknown)
-		b := broken.only(x)
+		b := broken.onlyBranch(x)
 		assert.Equal(t, protocol.BranchUnknown, broken.tc.reported(b.ID))
 		require.Equal(t, []int64{b.ID}, broken.inDoubt(x))
 		status, err := broken.connector.Resource().Rollback(t.Context(), b)
@@ -188,34 +188,34 @@ func TestUnknownPrepare(t *testing.T) {
 		f.set(func(_ string, run func() error) error { return run() })
 		broken.rollback(x)
 		require.Empty(t, broken.inDoubt(x))
-		broken.clean()
+		broken.requireClean()
 	})
 }
 
 // One process prepares a branch, and another finishes it. If the branch stays attached to its session, that works only
 // after the session has been closed.
 func TestAnotherProcess(t *testing.T) {
-	onWith(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
-		other := e.again(xa.Config{})
-		ctx, x := e.global()
+	onEachDatabaseWith(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
+		other := e.reopen(xa.Config{})
+		ctx, x := e.beginGlobal()
 		e.change(ctx, 1, 5)
-		b := e.only(x)
+		b := e.onlyBranch(x)
 		status, err := other.connector.Resource().Commit(t.Context(), b)
 		require.NoError(t, err)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
 		assert.Equal(t, "105 100 100", e.balances())
 		e.commit(x) // the request is repeated in the process that ran phase one
-		other.clean()
-		e.clean()
+		other.requireClean()
+		e.requireClean()
 	})
 }
 
 func TestAnotherProcessWhileTheSessionIsHeld(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
-		other := e.again(xa.Config{})
-		ctx, x := e.global()
+		other := e.reopen(xa.Config{})
+		ctx, x := e.beginGlobal()
 		e.change(ctx, 1, 5)
-		b := e.only(x)
+		b := e.onlyBranch(x)
 		status, err := other.connector.Resource().Commit(t.Context(), b)
 		require.ErrorContains(t, err, "only that session can finish it")
 		assert.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status, "the coordinator would give up one day")
@@ -235,19 +235,19 @@ func TestAnotherProcessWhileTheSessionIsHeld(t *testing.T) {
 func TestAnOrderOutlastsItsWaitForTheSession(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
 		other, f := e.breakable(xa.Config{})
-		ctx, x := e.global()
+		ctx, x := e.beginGlobal()
 		e.change(ctx, 1, 5)
 		standStill := sync.OnceFunc(func() {
 			require.NoError(t, e.db.Close())
 			e.awaitSessionsEnd()
 			time.Sleep(2100 * time.Millisecond) // longer than heldWait
 		})
-		f.asking.Store(new(func(query string) {
+		f.beforeQuery.Store(new(func(query string) {
 			if strings.HasPrefix(query, "XA RECOVER") {
 				standStill()
 			}
 		}))
-		status, err := other.connector.Resource().Commit(t.Context(), e.only(x))
+		status, err := other.connector.Resource().Commit(t.Context(), e.onlyBranch(x))
 		require.NoError(t, err)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
 		assert.Equal(t, "105 100 100", e.balances())
@@ -257,34 +257,34 @@ func TestAnOrderOutlastsItsWaitForTheSession(t *testing.T) {
 // A held session is closed after Config.Hold, so that another process can finish its branch.
 func TestHoldEnds(t *testing.T) {
 	onMySQL(t, xa.Config{Hold: 50 * time.Millisecond}, func(t *testing.T, e *env) {
-		other := e.again(xa.Config{})
-		ctx, x := e.global()
+		other := e.reopen(xa.Config{})
+		ctx, x := e.beginGlobal()
 		e.change(ctx, 1, 5)
 		require.Eventually(t, func() bool {
-			status, _ := other.connector.Resource().Commit(t.Context(), e.only(x))
+			status, _ := other.connector.Resource().Commit(t.Context(), e.onlyBranch(x))
 			return status == protocol.BranchPhaseTwoCommitted
-		}, patience, 10*time.Millisecond)
+		}, testTimeout, 10*time.Millisecond)
 		e.commit(x)
 		assert.Equal(t, "105 100 100", e.balances())
-		e.clean()
+		e.requireClean()
 	})
 }
 
 // A process dies, and its sessions end. Another process receives the rollback requests for its branches, whether they
 // were prepared, still running or only registered.
 func TestTheProcessDied(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
-		dead := e.again(xa.Config{})
+	onEachDatabase(t, func(t *testing.T, e *env) {
+		dead := e.reopen(xa.Config{})
 		var orders []rm.Branch
-		ctx, x := dead.global()
+		ctx, x := dead.beginGlobal()
 		dead.change(ctx, 1, 5)
-		orders = append(orders, dead.only(x))
-		ctx, x = dead.global()
+		orders = append(orders, dead.onlyBranch(x))
+		ctx, x = dead.beginGlobal()
 		tx, err := dead.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0 WHERE id = 2")
 		require.NoError(t, err)
-		running := dead.only(x)
+		running := dead.onlyBranch(x)
 		other := e.connector.Resource()
 		status, err := other.Rollback(t.Context(), running)
 		require.ErrorContains(t, err, "XAER_NOTA")
@@ -316,7 +316,7 @@ func TestTheProcessDied(t *testing.T) {
 			require.Eventually(t, func() bool {
 				status, err := other.Rollback(t.Context(), b)
 				return err == nil && status == protocol.BranchPhaseTwoRollbacked
-			}, patience, 20*time.Millisecond)
+			}, testTimeout, 20*time.Millisecond)
 		}
 		require.Error(t, tx.Commit())
 		assert.Equal(t, "100 100 100", e.balances())
@@ -325,7 +325,7 @@ func TestTheProcessDied(t *testing.T) {
 
 // Java's branches have no origin. If the database does not know such a branch, that does not prove that it is finished.
 func checkBranchesOfOthers(t *testing.T, e *env) {
-	_, x := e.global()
+	_, x := e.beginGlobal()
 	b := rm.Branch{XID: x, ID: 7, Type: protocol.TypeXA}
 	status, err := e.connector.Resource().Commit(t.Context(), b)
 	require.ErrorContains(t, err, "XAER_NOTA")
@@ -338,7 +338,7 @@ func checkBranchesOfOthers(t *testing.T, e *env) {
 
 // A rollback request aborts the local transaction at any point of phase one.
 func TestRollbackDuringPhaseOne(t *testing.T) {
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		t.Run("before the registration is answered", func(t *testing.T) {
 			ordered := make(chan error, 1)
 			e.tc.registered = func(b rm.Branch) {
@@ -354,7 +354,7 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 				<-started
 				time.Sleep(50 * time.Millisecond) // the rollback request is most likely waiting by then
 			}
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			_, err := e.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 			e.tc.registered = nil
 			if err != nil { // otherwise the rollback request arrived after the statement
@@ -362,10 +362,10 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 			}
 			require.NoError(t, <-ordered)
 			require.Empty(t, e.inDoubt(x))
-			e.clean()
+			e.requireClean()
 		})
 		t.Run("between statements", func(t *testing.T) {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
@@ -377,14 +377,14 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 			_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 			require.ErrorIs(t, err, rm.ErrNotActive)
 			require.ErrorIs(t, tx.Commit(), rm.ErrNotActive)
-			e.clean()
+			e.requireClean()
 		})
 		t.Run("while a statement waits for a lock", func(t *testing.T) {
 			holder, err := e.plain.Begin()
 			require.NoError(t, err)
 			_, err = holder.Exec("UPDATE account SET balance = 1 WHERE id = 1")
 			require.NoError(t, err)
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			failed := make(chan error, 1)
 			go func() {
 				_, err := e.db.ExecContext(ctx, "UPDATE account SET balance = 0")
@@ -393,14 +393,14 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 			require.Eventually(t, func() bool {
 				n, err := testenv.LockWaits(t.Context(), e.plain)
 				return err == nil && n > 0
-			}, patience, 10*time.Millisecond)
+			}, testTimeout, 10*time.Millisecond)
 			e.rollback(x)
 			require.ErrorIs(t, <-failed, rm.ErrNotActive)
 			require.NoError(t, holder.Rollback())
-			e.clean()
+			e.requireClean()
 		})
 		t.Run("while rows are read", func(t *testing.T) {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
 			_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
@@ -410,20 +410,20 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 			require.True(t, rows.Next())
 			short, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			status, err := e.connector.Resource().Rollback(short, e.only(x))
+			status, err := e.connector.Resource().Rollback(short, e.onlyBranch(x))
 			require.ErrorContains(t, err, "still running")
 			assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
 			require.True(t, rows.Next())
 			require.NoError(t, rows.Close())
 			require.ErrorIs(t, tx.Commit(), rm.ErrNotActive)
 			e.rollback(x)
-			e.clean()
+			e.requireClean()
 		})
 		t.Run("after it is prepared", func(t *testing.T) {
-			ctx, x := e.global()
+			ctx, x := e.beginGlobal()
 			e.change(ctx, 1, 1)
 			e.rollback(x)
-			e.clean()
+			e.requireClean()
 		})
 		assert.Equal(t, "100 100 100", e.balances())
 	})
@@ -438,12 +438,12 @@ func TestRollbackInterruptsStartOrPrepare(t *testing.T) {
 		cancel()
 		for _, statement := range []string{"XA START", "XA PREPARE"} {
 			broken, f := e.breakable(xa.Config{})
-			ctx, x := broken.global()
+			ctx, x := broken.beginGlobal()
 			f.set(func(query string, run func() error) error {
 				if !strings.HasPrefix(query, statement) {
 					return run()
 				}
-				_, err := broken.connector.Resource().Rollback(impatient, broken.only(x))
+				_, err := broken.connector.Resource().Rollback(impatient, broken.onlyBranch(x))
 				assert.ErrorContains(t, err, "still running")
 				return interrupted
 			})
@@ -451,7 +451,7 @@ func TestRollbackInterruptsStartOrPrepare(t *testing.T) {
 			assert.ErrorIs(t, err, rm.ErrNotActive, statement)
 			assert.ErrorIs(t, err, interrupted, statement)
 			broken.rollback(x)
-			broken.clean()
+			broken.requireClean()
 		}
 		assert.Equal(t, "100 100 100", e.balances())
 	})
@@ -460,35 +460,35 @@ func TestRollbackInterruptsStartOrPrepare(t *testing.T) {
 // A commit request that arrives during phase one is a mistake. It fails as retryable, so that the coordinator sends it
 // again.
 func checkCommitDuringPhaseOne(t *testing.T, e *env) {
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 	require.NoError(t, err)
-	status, err := e.connector.Resource().Commit(t.Context(), e.only(x))
+	status, err := e.connector.Resource().Commit(t.Context(), e.onlyBranch(x))
 	require.ErrorContains(t, err, "still running")
 	assert.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status)
 	require.NoError(t, tx.Commit())
 	e.commit(x)
 	assert.Equal(t, "0 0 0", e.balances())
-	e.clean()
+	e.requireClean()
 }
 
 // The coordinator waits only a limited time for a branch to appear. So a branch that exceeds BranchTimeout must never
 // stay prepared.
 func TestBranchTimeout(t *testing.T) {
 	const allowed, tooLong = 200 * time.Millisecond, 250 * time.Millisecond
-	on(t, func(t *testing.T, e *env) {
+	onEachDatabase(t, func(t *testing.T, e *env) {
 		slow, f := e.breakable(xa.Config{BranchTimeout: allowed})
-		ctx, x := slow.global()
+		ctx, x := slow.beginGlobal()
 		tx, err := slow.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 		require.NoError(t, err)
 		time.Sleep(tooLong) // over the BranchTimeout
 		require.ErrorIs(t, tx.Commit(), xa.ErrBranchTimeout)
-		assert.Equal(t, protocol.BranchPhaseOneFailed, slow.tc.reported(slow.only(x).ID))
-		slow.clean()
+		assert.Equal(t, protocol.BranchPhaseOneFailed, slow.tc.reported(slow.onlyBranch(x).ID))
+		slow.requireClean()
 
 		// PREPARE itself is slow: either its response or its request is delayed.
 		for _, answered := range []bool{true, false} {
@@ -503,13 +503,13 @@ func TestBranchTimeout(t *testing.T) {
 				defer time.Sleep(tooLong) // over the BranchTimeout
 				return run()
 			})
-			ctx, x = slow.global()
+			ctx, x = slow.beginGlobal()
 			_, err = slow.db.ExecContext(ctx, "UPDATE account SET balance = 0")
 			require.ErrorIs(t, err, xa.ErrBranchTimeout)
-			assert.Equal(t, protocol.BranchPhaseOneFailed, slow.tc.reported(slow.only(x).ID))
+			assert.Equal(t, protocol.BranchPhaseOneFailed, slow.tc.reported(slow.onlyBranch(x).ID))
 			require.Empty(t, slow.inDoubt(x))
 			f.set(func(_ string, run func() error) error { return run() })
-			slow.clean()
+			slow.requireClean()
 		}
 		assert.Equal(t, "100 100 100", e.balances())
 	})
@@ -521,7 +521,7 @@ func TestHeldSessionBreaks(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
 		for _, carriedOut := range []bool{true, false} {
 			broken, f := e.breakable(xa.Config{})
-			ctx, x := broken.global()
+			ctx, x := broken.beginGlobal()
 			broken.change(ctx, 1, 1)
 			var once atomic.Bool
 			f.set(func(query string, run func() error) error {
@@ -537,7 +537,7 @@ func TestHeldSessionBreaks(t *testing.T) {
 			})
 			broken.commit(x)
 			require.Empty(t, broken.inDoubt(x))
-			broken.clean()
+			broken.requireClean()
 		}
 		assert.Equal(t, "102 100 100", e.balances())
 	})
@@ -545,8 +545,8 @@ func TestHeldSessionBreaks(t *testing.T) {
 
 // Operators can use the SQL from InDoubt to finish branches that the coordinator does not finish.
 func TestInDoubt(t *testing.T) {
-	onWith(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
-		ctx, x := e.global()
+	onEachDatabaseWith(t, xa.Config{Hold: -1}, func(t *testing.T, e *env) {
+		ctx, x := e.beginGlobal()
 		e.change(ctx, 1, 1)
 		e.change(ctx, 2, 1)
 		e.awaitSessionsEnd()
@@ -562,7 +562,7 @@ func TestInDoubt(t *testing.T) {
 				}
 			}
 			return err == nil && len(e.inDoubt(x)) == 0
-		}, patience, 10*time.Millisecond)
+		}, testTimeout, 10*time.Millisecond)
 		assert.Equal(t, "101 100 100", e.balances())
 	})
 }
@@ -577,7 +577,7 @@ func TestOrdersWhileSessionsEnd(t *testing.T) {
 			wait.Go(func() {
 				for i := range each {
 					e.tc.mu.Lock()
-					ctx, x := e.global()
+					ctx, x := e.beginGlobal()
 					e.tc.mu.Unlock()
 					_, err := e.db.ExecContext(ctx, "UPDATE account SET balance = balance + 1 WHERE id = "+strconv.Itoa(caller+1))
 					if !assert.NoError(t, err) {
@@ -589,7 +589,7 @@ func TestOrdersWhileSessionsEnd(t *testing.T) {
 						end = e.connector.Resource().Rollback
 						want = protocol.BranchPhaseTwoRollbacked
 					}
-					status, err := end(t.Context(), e.tc.of(x)[0])
+					status, err := end(t.Context(), e.tc.branchesOf(x)[0])
 					if !assert.NoError(t, err) || !assert.Equal(t, want, status) || !assert.Empty(t, e.inDoubt(x)) {
 						return
 					}
@@ -598,7 +598,7 @@ func TestOrdersWhileSessionsEnd(t *testing.T) {
 		}
 		wait.Wait()
 		assert.Equal(t, "105 105 105", e.balances())
-		e.clean()
+		e.requireClean()
 	})
 }
 
@@ -606,13 +606,13 @@ func TestOrdersWhileSessionsEnd(t *testing.T) {
 // phase one has stopped working on the branch.
 func TestAnotherProcessForABranchThatFailed(t *testing.T) {
 	e := openPostgres(t, xa.Config{})
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 	require.NoError(t, err)
 	require.NoError(t, tx.Rollback())
-	status, err := e.again(xa.Config{}).connector.Resource().Rollback(t.Context(), e.only(x))
+	status, err := e.reopen(xa.Config{}).connector.Resource().Rollback(t.Context(), e.onlyBranch(x))
 	require.NoError(t, err)
 	assert.Equal(t, protocol.BranchPhaseTwoRollbacked, status)
 }

@@ -14,36 +14,36 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// askAfter is how long a statement must have run before the database is queried for its blockers.
-const askAfter = 2 * time.Millisecond
+// blockerQueryDelay is how long a statement must have run before the database is queried for its blockers.
+const blockerQueryDelay = 2 * time.Millisecond
 
 // runWithPoolWatch runs a statement under the watch of package poolwatch, which detects deadlocks between row locks and
 // a limited connection pool. In such a deadlock all connections wait for rows, and the transaction that holds the rows
 // waits for a connection. If poolwatch picks this statement as the victim, the statement is cancelled to free its
 // connection.
-func (t *localTx) occupy(ctx context.Context, st *statement, work func() error) (err error) {
+func (t *localTx) runWithPoolWatch(ctx context.Context, st *statement, work func() error) (err error) {
 	r := t.conn.res
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	var interrupting sync.WaitGroup
 	failure := make(chan error, 1)
 	started := make(chan struct{})
-	b := &blockers{tx: t, wanted: footprintOf(st), since: time.Now()}
+	finder := &blockerFinder{tx: t, wanted: footprintOf(st), started: time.Now()}
 	w := &poolwatch.Waiter{
 		XID:       t.xid,
-		BlockedBy: func(xid string) bool { return b.include(ctx, xid) },
+		BlockedBy: func(xid string) bool { return finder.waitsFor(ctx, xid) },
 		Fail: func(err error) {
 			failure <- err
 			interrupting.Go(func() { t.interruptWhile(running, started) })
 		},
 	}
-	r.watch.Enter(w)
+	r.poolWatch.Enter(w)
 	if len(failure) > 0 { // Enter has already picked the statement as the victim
 		return <-failure
 	}
 	close(started)
 	defer func() { // deferred, because a function passed to Lend may panic
-		r.watch.Leave(w, err)
+		r.poolWatch.Leave(w, err)
 		stop()
 		interrupting.Wait() // keeps a late interrupt from hitting the next statement
 		if err != nil && len(failure) > 0 {
@@ -60,25 +60,25 @@ func (t *localTx) interruptWhile(running context.Context, started <-chan struct{
 	case <-started:
 	case <-running.Done():
 	}
-	for wait := pollWait; running.Err() == nil; wait *= 2 {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(running), cleanupWait)
-		t.conn.res.interrupt(ctx, t.branch)
+	for wait := pollInterval; running.Err() == nil; wait *= 2 {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(running), cleanupTimeout)
+		t.conn.res.interruptSQL(ctx, t.branch)
 		cancel()
 		_ = sleep.For(running, wait)
 	}
 }
 
-// blockers determines which global transactions a running statement waits for.
-type blockers struct {
-	tx     *localTx
-	wanted footprint
-	since  time.Time
-	proven sync.Map // set of *branch known to block it; a branch keeps its locks while it is prepared
+// blockerFinder determines which global transactions a running statement waits for.
+type blockerFinder struct {
+	tx      *localTx
+	wanted  footprint
+	started time.Time
+	proven  sync.Map // set of *branch known to block it; a branch keeps its locks while it is prepared
 }
 
-// include reports whether the statement waits for a branch that this data source has prepared for xid. If xid is "", a
+// waitsFor reports whether the statement waits for a branch that this data source has prepared for xid. If xid is "", a
 // branch of any global transaction counts.
-func (b *blockers) include(ctx context.Context, xid string) bool {
+func (b *blockerFinder) waitsFor(ctx context.Context, xid string) bool {
 	r := b.tx.conn.res
 	prepared := r.branches.preparedIn(xid)
 	for _, holder := range prepared {
@@ -90,13 +90,13 @@ func (b *blockers) include(ctx context.Context, xid string) bool {
 			return true
 		}
 	}
-	if len(prepared) == 0 || time.Since(b.since) < askAfter {
+	if len(prepared) == 0 || time.Since(b.started) < blockerQueryDelay {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
+	ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 	// an error means no proof, and no statement is failed without proof
-	holder, _ := r.db.blocker(ctx, b.tx, b.wanted, prepared)
+	holder, _ := r.db.findBlocker(ctx, b.tx, b.wanted, prepared)
 	b.proven.Store(holder, true)
 	return holder != nil
 }
@@ -109,17 +109,17 @@ func (f footprint) repeats(d schema.Dialect, earlier footprint) bool {
 		return false
 	}
 	identical := f.query == earlier.query && reflect.DeepEqual(f.args, earlier.args)
-	return identical && !unrepeatable.MatchString(f.query)
+	return identical && !unrepeatablePattern.MatchString(f.query)
 }
 
-func (d *postgresDatabase) blocker(ctx context.Context, t *localTx, _ footprint, among []*branch) (found *branch, err error) {
+func (d *postgresDatabase) findBlocker(ctx context.Context, t *localTx, _ footprint, candidates []*branch) (found *branch, err error) {
 	err = t.conn.res.borrow(ctx, func(s querier) error {
-		rows, err := d.blockers(ctx, s, t)
+		rows, err := d.queryBlockers(ctx, s, t)
 		for _, row := range rows {
 			for gid := range strings.SplitSeq(text(row[0]), " ") {
 				n, _ := nameOfGID(gid)
-				if i := slices.IndexFunc(among, func(b *branch) bool { return b.name == n }); i >= 0 {
-					found = among[i]
+				if i := slices.IndexFunc(candidates, func(b *branch) bool { return b.name == n }); i >= 0 {
+					found = candidates[i]
 				}
 			}
 		}

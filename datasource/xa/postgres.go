@@ -18,11 +18,11 @@ import (
 
 // SQLSTATEs of PostgreSQL.
 const (
-	postgresNotFound     = "42704"
-	postgresReadOnly     = "25006"
-	postgresDivision     = "22012"
-	postgresNotSupported = "0A000"
-	postgresNoMoreMemory = "53200"
+	postgresNotFound       = "42704"
+	postgresReadOnly       = "25006"
+	postgresDivisionByZero = "22012"
+	postgresNotSupported   = "0A000"
+	postgresNoMoreMemory   = "53200"
 )
 
 // postgresDatabase implements database for PostgreSQL, where any session can finish a prepared transaction.
@@ -31,23 +31,23 @@ type postgresDatabase struct{}
 var _ database = (*postgresDatabase)(nil)
 
 func (d *postgresDatabase) check(ctx context.Context, s querier) error {
-	n, err := queryInt(ctx, s, "SHOW max_prepared_transactions")
+	maxPrepared, err := queryInt(ctx, s, "SHOW max_prepared_transactions")
 	if err != nil {
 		return fmt.Errorf("ask for max_prepared_transactions: %w", err)
 	}
-	if n == 0 {
+	if maxPrepared == 0 {
 		return fmt.Errorf("%w: PostgreSQL's max_prepared_transactions is 0: set it in postgresql.conf to at least the number of branches that are prepared at once (as many as max_connections is a safe choice), and restart the server", ErrNotSupported)
 	}
 	return nil
 }
 
-func (d *postgresDatabase) attached() bool { return false }
+func (d *postgresDatabase) staysAttached() bool { return false }
 
-// postgresMicros is an SQL expression for a session's start time in Unix microseconds.
-const postgresMicros = "(EXTRACT(epoch FROM backend_start) * 1000000)::bigint"
+// postgresSessionStart is an SQL expression for a session's start time in Unix microseconds.
+const postgresSessionStart = "(EXTRACT(epoch FROM backend_start) * 1000000)::bigint"
 
-func (d *postgresDatabase) locate(ctx context.Context, s querier) (p sessionID, err error) {
-	rows, err := s.query(ctx, "SELECT pid, "+postgresMicros+" FROM pg_stat_activity WHERE pid = pg_backend_pid()")
+func (d *postgresDatabase) identifySession(ctx context.Context, s querier) (p sessionID, err error) {
+	rows, err := s.query(ctx, "SELECT pid, "+postgresSessionStart+" FROM pg_stat_activity WHERE pid = pg_backend_pid()")
 	if err != nil {
 		return sessionID{}, err
 	}
@@ -67,17 +67,17 @@ func (d *postgresDatabase) locate(ctx context.Context, s querier) (p sessionID, 
 //
 // PostgreSQL hides a session's start time and state from other roles. For them, any session with the same pid counts as
 // present.
-func (d *postgresDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
-	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT COUNT(*) FROM pg_stat_activity WHERE pid = %d AND (backend_start IS NULL OR %s = %d) AND state IS DISTINCT FROM 'idle'",
-		p.Session, postgresMicros, p.Since))
-	return presenceOf(n), err
+func (d *postgresDatabase) findSession(ctx context.Context, s querier, p sessionID) (sessionPresence, error) {
+	count, err := queryInt(ctx, s, fmt.Sprintf("SELECT COUNT(*) FROM pg_stat_activity WHERE pid = %d AND (backend_start IS NULL OR %s = %d) AND state IS DISTINCT FROM 'idle'",
+		p.Session, postgresSessionStart, p.Since))
+	return presenceOf(count), err
 }
 
-func (d *postgresDatabase) released(context.Context, querier, name, sessionID) (bool, error) {
+func (d *postgresDatabase) isReleased(context.Context, querier, branchName, sessionID) (bool, error) {
 	return true, nil
 }
 
-func (d *postgresDatabase) open(ctx context.Context, s querier, opts driver.TxOptions) (bool, error) {
+func (d *postgresDatabase) beginUnnamed(ctx context.Context, s querier, opts driver.TxOptions) (bool, error) {
 	begin := "BEGIN"
 	if opts.Isolation != 0 {
 		level := sql.IsolationLevel(opts.Isolation)
@@ -91,41 +91,43 @@ func (d *postgresDatabase) open(ctx context.Context, s querier, opts driver.TxOp
 	return true, s.exec(ctx, begin)
 }
 
-func (d *postgresDatabase) start(context.Context, querier, name, driver.TxOptions) error { return nil }
+func (d *postgresDatabase) start(context.Context, querier, branchName, driver.TxOptions) error {
+	return nil
+}
 
-// prepare prepares the branch with three statements in one round trip:
+// initialize prepares the branch with three statements in one round trip:
 //   - SAVEPOINT fails if an earlier error has aborted the transaction. PREPARE TRANSACTION alone would roll back and
 //     report success.
 //   - The division fails if nothing was written. Such a transaction needs no phase two, and is committed at once.
 //   - PREPARE TRANSACTION runs only if both have succeeded.
-func (d *postgresDatabase) prepare(ctx context.Context, s *session, n name, _ *sessionID) (preparation, error) {
+func (d *postgresDatabase) initialize(ctx context.Context, s *session, n branchName, _ *sessionID) (prepareResult, error) {
 	err := s.exec(ctx, "SAVEPOINT qiao; SELECT 1 / (txid_current_if_assigned() IS NOT NULL)::int; PREPARE TRANSACTION "+n.text(schema.PostgreSQL))
 	state := wrap.SQLState(err)
 	switch {
 	case err == nil:
-		return prepared, nil
-	case state == postgresDivision:
+		return prepareDone, nil
+	case state == postgresDivisionByZero:
 		if err := s.exec(ctx, "ROLLBACK TO SAVEPOINT qiao; COMMIT"); err != nil {
-			return refused, err
+			return prepareRefused, err
 		}
-		return readOnly, nil
+		return prepareReadOnly, nil
 	case !wrap.RefusedByPostgreSQL(err):
-		return unanswered, err
+		return prepareUnknown, err
 	case state == postgresNotSupported:
-		return refused, fmt.Errorf("%w: %w", &sqlparse.Unsupported{
+		return prepareRefused, fmt.Errorf("%w: %w", &sqlparse.Unsupported{
 			Reason: "a transaction that PostgreSQL cannot prepare", Remedy: "run the named kind of statement outside of the global transaction",
 		}, err)
 	case state == postgresNoMoreMemory:
-		return refused, fmt.Errorf("%w (raise max_prepared_transactions, and restart the server)", err)
+		return prepareRefused, fmt.Errorf("%w (raise max_prepared_transactions, and restart the server)", err)
 	}
-	return refused, err
+	return prepareRefused, err
 }
 
-func (d *postgresDatabase) rollback(ctx context.Context, s *session, _ name) error {
+func (d *postgresDatabase) rollback(ctx context.Context, s *session, _ branchName) error {
 	return s.exec(ctx, "ROLLBACK")
 }
 
-func (d *postgresDatabase) finish(ctx context.Context, s querier, n name, _ sessionID, commit bool) error {
+func (d *postgresDatabase) finish(ctx context.Context, s querier, n branchName, _ sessionID, commit bool) error {
 	verb := "ROLLBACK PREPARED "
 	if commit {
 		verb = "COMMIT PREPARED "
@@ -137,12 +139,12 @@ func (d *postgresDatabase) finish(ctx context.Context, s querier, n name, _ sess
 	return err
 }
 
-func (d *postgresDatabase) prepared(ctx context.Context, s querier) ([]name, error) {
+func (d *postgresDatabase) completePhaseOne(ctx context.Context, s querier) ([]branchName, error) {
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND gid LIKE '%d\\_%%'", formatID))
 	if err != nil {
 		return nil, err
 	}
-	var names []name
+	var names []branchName
 	for _, row := range rows {
 		if n, ok := nameOfGID(text(row[0])); ok {
 			names = append(names, n)
@@ -151,26 +153,26 @@ func (d *postgresDatabase) prepared(ctx context.Context, s querier) ([]name, err
 	return names, nil
 }
 
-func (d *postgresDatabase) evict(context.Context, querier, sessionID, time.Duration) error {
+func (d *postgresDatabase) killIfIdle(context.Context, querier, sessionID, time.Duration) error {
 	return nil
 }
 
-func (d *postgresDatabase) interrupt(p sessionID) string {
+func (d *postgresDatabase) interruptSQL(p sessionID) string {
 	return fmt.Sprintf("SELECT pg_cancel_backend(%d)", p.Session)
 }
 
-func (d *postgresDatabase) terminate(p sessionID) string {
+func (d *postgresDatabase) terminateSQL(p sessionID) string {
 	return fmt.Sprintf("SELECT pg_terminate_backend(%d)", p.Session)
 }
 
-// notifies matches LISTEN, UNLISTEN or NOTIFY at the start of any statement in a query, and calls of pg_notify.
-var notifies = regexp.MustCompile(`(?i)(^|;)(\s|/\*.*?\*/|--.*\n)*(LISTEN|UNLISTEN|NOTIFY)\s|\bpg_notify\s*\(`)
+// notificationPattern matches LISTEN, UNLISTEN or NOTIFY at the start of any statement in a query, and calls of pg_notify.
+var notificationPattern = regexp.MustCompile(`(?i)(^|;)(\s|/\*.*?\*/|--.*\n)*(LISTEN|UNLISTEN|NOTIFY)\s|\bpg_notify\s*\(`)
 
 // checkInBranch rejects statements that would end the transaction without the wrapper noticing. It also rejects
 // notifications. PostgreSQL cannot prepare those, and in a branch that writes nothing they would take effect before the
 // global commit.
 func (d *postgresDatabase) checkInBranch(query string) error {
-	if notifies.MatchString(query) {
+	if notificationPattern.MatchString(query) {
 		return &sqlparse.Unsupported{Reason: "LISTEN, UNLISTEN, NOTIFY or pg_notify inside a global transaction",
 			Remedy: "notify when it has committed, such as in a tm.Hook's AfterCommit"}
 	}
@@ -198,17 +200,17 @@ func (d *postgresDatabase) checkInBranch(query string) error {
 // transaction writable.
 func (d *postgresDatabase) checkReadOnly(_ context.Context, _ querier, query string) error {
 	if setsTransaction(sqlparse.Verb(schema.PostgreSQL, query), query) {
-		return readOnlyEscape("SET TRANSACTION")
+		return readOnlyEscapeError("SET TRANSACTION")
 	}
 	return d.checkInBranch(query)
 }
 
 func (d *postgresDatabase) explain(err error) error { return err }
 
-func (d *postgresDatabase) reads(_ context.Context, _ querier, query string) (bool, error) {
-	return reads(schema.PostgreSQL, 0, query) && !notifies.MatchString(query), nil
+func (d *postgresDatabase) isPlainRead(_ context.Context, _ querier, query string) (bool, error) {
+	return looksLikeRead(schema.PostgreSQL, 0, query) && !notificationPattern.MatchString(query), nil
 }
 
-func (d *postgresDatabase) refusedWrite(err error) bool {
+func (d *postgresDatabase) isRefusedWrite(err error) bool {
 	return wrap.SQLState(err) == postgresReadOnly
 }

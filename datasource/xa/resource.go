@@ -32,8 +32,8 @@ type Resource struct {
 	cfg      Config
 	db       database
 	branches *registry
-	// watch detects deadlocks between row locks and the application's connection pool.
-	watch *poolwatch.Watch
+	// poolWatch detects deadlocks between row locks and the application's connection pool.
+	poolWatch *poolwatch.Watch
 	// pool provides the sessions for phase two of branches whose own session is not held, and for other internal
 	// queries.
 	pool *connbudget.Pool
@@ -41,16 +41,16 @@ type Resource struct {
 	budget *connbudget.Account
 	// idle counts the registry's idle sessions against the budget.
 	idle *connbudget.Tracker
-	// server watches the database for failovers.
-	server *failover.Watcher
-	closed atomic.Bool
+	// failoverWatcher watches the database for failovers.
+	failoverWatcher *failover.Watcher
+	closed          atomic.Bool
 	// refusal, if set, is the error with which every branch fails. It is set behind a sharding proxy and on Galera.
 	refusal error
-	// scripts is true if several statements can be sent in one query: the driver supports it, and no proxy interferes.
-	scripts bool
-	// probing is a semaphore that allows one self-deadlock probe at a time, so that probes do not use up the
+	// useScripts is true if several statements can be sent in one query: the driver supports it, and no proxy interferes.
+	useScripts bool
+	// probeSemaphore is a semaphore that allows one self-deadlock probe at a time, so that probes do not use up the
 	// connections of phase two.
-	probing chan struct{}
+	probeSemaphore chan struct{}
 	// tables caches table schemas. It is used only for branches that seem to have changed nothing.
 	tables *meta.Cache
 	// switchesDatabases is set once any session has run USE. A table name may then refer to different tables in
@@ -75,12 +75,12 @@ func (r *Resource) Closed() bool { return r.closed.Load() }
 
 // Sighting implements ext.Sighter.
 func (r *Resource) Sighting() ext.Sighting {
-	seen, _ := r.server.Latest()
+	seen, _ := r.failoverWatcher.Latest()
 	return seen
 }
 
 // AnnounceBy implements ext.Sighter.
-func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.server.AnnounceBy(f) }
+func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.failoverWatcher.AnnounceBy(f) }
 
 // Connector opens connections that take part in global transactions. Close it
 // after the last of them: database/sql does so in DB.Close.
@@ -90,10 +90,10 @@ type Connector struct {
 
 	// stop ends the goroutine that closes expired sessions, and running waits for it. stop is nil if there is no such
 	// goroutine.
-	stop     context.CancelFunc
-	running  sync.WaitGroup
-	closing  sync.Once
-	closeErr error
+	stop      context.CancelFunc
+	running   sync.WaitGroup
+	closeOnce sync.Once
+	closeErr  error
 }
 
 // Open wraps a driver's connector and registers the database with the coordinator. Closing the result also closes
@@ -108,11 +108,11 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), budget: connbudget.Join(cfg.Dialect, cfg.ResourceID)}
 	r.pool = r.budget.OpenPool(inner, connbudget.Background)
 	r.idle = r.budget.Track(r.branches.idleCount, r.branches.closeIdle)
-	r.probing = make(chan struct{}, 1)
-	r.watch = poolwatch.New(ctx)
-	r.server = new(failover.Watcher)
+	r.probeSemaphore = make(chan struct{}, 1)
+	r.poolWatch = poolwatch.New(ctx)
+	r.failoverWatcher = new(failover.Watcher)
 	r.tables = meta.New(cfg.Dialect)
-	if err := r.budget.RunJob(ctx, func() error { return r.prepare(ctx, warnings) }); err != nil {
+	if err := r.budget.RunJob(ctx, func() error { return r.initialize(ctx, warnings) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("datasource: %w", err), r.closePool(), wrap.CloseConnector(inner))
 	}
 	c := &Connector{inner: inner, res: r}
@@ -120,19 +120,19 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		return c, nil
 	}
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
-		r.server.Close()
+		r.failoverWatcher.Close()
 		return nil, errors.Join(fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err), r.closePool(), wrap.CloseConnector(inner))
 	}
-	if r.db.attached() && cfg.Hold > 0 {
+	if r.db.staysAttached() && cfg.Hold > 0 {
 		running, stop := context.WithCancel(context.WithoutCancel(ctx))
 		c.stop = stop
-		c.running.Go(func() { r.release(running) })
+		c.running.Go(func() { r.closeExpiredSessions(running) })
 	}
 	return c, nil
 }
 
 // initialize does the part of Open that needs the database: it checks the server and starts watching for failovers.
-func (r *Resource) prepare(ctx context.Context, warnings *slog.Logger) error {
+func (r *Resource) initialize(ctx context.Context, warnings *slog.Logger) error {
 	err := r.check(ctx)
 	if errors.Is(err, errGalera) && r.opensOnGalera() {
 		r.refusal = err
@@ -152,7 +152,7 @@ func (r *Resource) prepare(ctx context.Context, warnings *slog.Logger) error {
 		}
 	}
 	r.pool.ReadServerLimit(ctx)
-	r.server.Start(ctx, failover.Config{Pool: r.pool.DB, Dialect: r.cfg.Dialect, ResourceID: r.ID(), Log: warnings})
+	r.failoverWatcher.Start(ctx, failover.Config{Pool: r.pool.DB, Dialect: r.cfg.Dialect, ResourceID: r.ID(), Log: warnings})
 	return nil
 }
 
@@ -196,8 +196,8 @@ func (r *Resource) check(ctx context.Context) error {
 	return cmp.Or(err, ctx.Err()) // an interrupted probe proves nothing
 }
 
-// release closes sessions that were held for too long, until ctx ends.
-func (r *Resource) release(ctx context.Context) {
+// closeExpiredSessions closes sessions that were held for too long, until ctx ends.
+func (r *Resource) closeExpiredSessions(ctx context.Context) {
 	ticker := time.NewTicker(min(time.Second, max(10*time.Millisecond, r.cfg.Hold/4)))
 	defer ticker.Stop()
 	for {
@@ -205,7 +205,7 @@ func (r *Resource) release(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case now := <-ticker.C:
-			for _, s := range r.branches.expired(now.Add(-r.cfg.Hold)) {
+			for _, s := range r.branches.takeExpired(now.Add(-r.cfg.Hold)) {
 				_ = s.close() // the server keeps any prepared branch
 			}
 		}
@@ -218,13 +218,13 @@ func (c *Connector) Resource() *Resource { return c.res }
 // Connect returns a connection for the pool. It reuses a detached session whose branch is finished if there is one, and
 // opens a new session otherwise.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
-	for s := c.res.branches.reuse(); s != nil; s = c.res.branches.reuse() {
+	for s := c.res.branches.takeIdle(); s != nil; s = c.res.branches.takeIdle() {
 		s.closeStale()
 		s.mu.Lock()
 		err := s.reset(ctx)
 		s.mu.Unlock()
 		if err == nil {
-			return c.res.conn(s), nil
+			return c.res.newConn(s), nil
 		}
 		_ = s.close() // try the next session
 	}
@@ -233,13 +233,13 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, err
 	}
 	s := &session{inner: inner}
-	if c.res.scripts {
+	if c.res.useScripts {
 		s.scripter, _ = inner.(pipeline.Scripter)
 	}
-	return c.res.conn(s), nil
+	return c.res.newConn(s), nil
 }
 
-func (r *Resource) conn(s *session) driver.Conn {
+func (r *Resource) newConn(s *session) driver.Conn {
 	r.countConns(1)
 	return wrap.ConnAlike(&conn{res: r, session: s}, s.inner)
 }
@@ -248,13 +248,13 @@ func (r *Resource) conn(s *session) driver.Conn {
 // because the pool then consists of AT's connections.
 func (r *Resource) countConns(delta int32) {
 	if !r.cfg.BesideAT {
-		r.watch.Open.Add(delta)
+		r.poolWatch.Open.Add(delta)
 	}
 }
 
 // UsedBy records the pool that holds the connector's connections, so that deadlocks on the pool's limit can be
 // detected.
-func (c *Connector) UsedBy(db *sql.DB) { c.res.watch.DB.Store(db) }
+func (c *Connector) UsedBy(db *sql.DB) { c.res.poolWatch.DB.Store(db) }
 
 // Driver returns the wrapped driver.
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
@@ -263,13 +263,13 @@ func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 // Prepared branches stay prepared, and other processes receive their phase-two requests. Close waits at most five
 // seconds for the driver.
 func (c *Connector) Close() error {
-	c.closing.Do(func() {
+	c.closeOnce.Do(func() {
 		c.res.closed.Store(true)
 		done := make(chan error, 1)
 		go func() { done <- c.closeSessions() }()
 		select {
 		case c.closeErr = <-done:
-		case <-time.After(cleanupWait):
+		case <-time.After(cleanupTimeout):
 			c.closeErr = fmt.Errorf("the driver is still closing its connections: %w", context.DeadlineExceeded)
 		}
 	})
@@ -284,7 +284,7 @@ func (c *Connector) closeSessions() error {
 	for _, s := range c.res.branches.close() {
 		_ = s.close()
 	}
-	c.res.server.Close()
+	c.res.failoverWatcher.Close()
 	return errors.Join(c.res.closePool(), wrap.CloseConnector(c.inner))
 }
 
@@ -300,12 +300,12 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 		if err != nil {
 			return fmt.Errorf("connect to the database: %w", err)
 		}
-		err = work(pooled{c, r.scripts})
+		err = work(pooledQuerier{c, r.useScripts})
 		if wrap.ReadOnly(err) || errors.Is(err, errReadOnly) {
 			// discard the session: after a failover, a new one reaches the new primary
 			_ = c.Raw(func(any) error { return driver.ErrBadConn }) // Raw only returns this same error
 		}
-		closeErr := ignoreDone(c.Close())
+		closeErr := ignoreConnDone(c.Close())
 		if !errors.Is(err, driver.ErrBadConn) {
 			return errors.Join(err, closeErr)
 		}
@@ -313,27 +313,27 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 	return err
 }
 
-// ignoreDone returns nil for sql.ErrConnDone, which Close returns if a broken connection has already been closed.
-func ignoreDone(err error) error {
+// ignoreConnDone returns nil for sql.ErrConnDone, which Close returns if a broken connection has already been closed.
+func ignoreConnDone(err error) error {
 	if errors.Is(err, sql.ErrConnDone) {
 		return nil
 	}
 	return err
 }
 
-// pooled implements querier for a connection of a sql.DB.
-type pooled struct {
+// pooledQuerier implements querier for a connection of a sql.DB.
+type pooledQuerier struct {
 	conn *sql.Conn
 	// useScripts is a copy of Resource.useScripts.
-	scripts bool
+	useScripts bool
 }
 
-func (p pooled) exec(ctx context.Context, text string) error {
+func (p pooledQuerier) exec(ctx context.Context, text string) error {
 	_, err := p.conn.ExecContext(ctx, text)
 	return err
 }
 
-func (p pooled) query(ctx context.Context, text string) ([][]any, error) {
+func (p pooledQuerier) query(ctx context.Context, text string) ([][]any, error) {
 	rows, err := p.conn.QueryContext(ctx, text)
 	if err != nil {
 		return nil, err

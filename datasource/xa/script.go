@@ -33,7 +33,7 @@ func (r *Resource) checkScripts(ctx context.Context) {
 				"resource", protocol.HideCredentials(r.ID()), "err", err)
 			return driver.ErrBadConn // the session may be in a transaction, and must leave the pool
 		}
-		r.scripts = conn.(pipeline.Scripter).CanBind(ctx)
+		r.useScripts = conn.(pipeline.Scripter).CanBind(ctx)
 		return nil
 	})
 }
@@ -53,18 +53,18 @@ func (s *session) bind(ctx context.Context, st *statement) (pipeline.Bound, bool
 
 // execBound runs a bound write, preceded by XA START in the same round trip if the branch has not started yet. If the
 // session turns out not to support binding, execBound calls runUnbound, which runs the write separately.
-func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.Bound, alone func() error) (err error) {
+func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.Bound, runUnbound func() error) (err error) {
 	var start []string
-	if !t.open {
+	if !t.started {
 		start = []string{startStatement(t.branch.name)}
 	}
 	st.result, err = t.conn.scripter.ExecBound(ctx, start, write)
 	unbound := errors.Is(err, errors.ErrUnsupported)
 	if err == nil || unbound {
-		t.open = true
+		t.started = true
 	}
 	if unbound {
-		return alone()
+		return runUnbound()
 	}
 	return err
 }
@@ -76,38 +76,38 @@ func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.B
 // So confirmStart repeats XA START, which either starts the branch or fails because the session is already in it. Any
 // other error closes the session and ends the branch.
 func (t *localTx) confirmStart(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	err := t.conn.session.exec(ctx, startStatement(t.branch.name))
 	if err != nil && wrap.MySQLNumber(err) != mysqlWrongState {
 		t.conn.broken = true
-		return t.failed(ctx, err)
+		return t.abortAndReport(ctx, err)
 	}
-	t.open = true
+	t.started = true
 	return nil
 }
 
-// prepareTogether does the work of prepare in one round trip.
-func (d *mysqlDatabase) prepareTogether(ctx context.Context, s *session, n name, at *sessionID) (preparation, error) {
+// prepareByScript does the work of prepare in one round trip.
+func (d *mysqlDatabase) prepareByScript(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error) {
 	var err error
 	if d.replicated {
 		var row []any
 		row, err = s.scripter.QueryScript(ctx, endStatement(n), prepareStatement(n), readOnlyQuery)
 		if err == nil && text(row[0]) != "0" {
-			return preparedOn(at, errReadOnly)
+			return classifyPrepare(id, errReadOnly)
 		}
 	} else {
 		_, err = s.scripter.ExecScript(ctx, endStatement(n), prepareStatement(n))
 	}
 	switch {
 	case errors.Is(err, driver.ErrBadConn): // the driver guarantees that nothing took effect
-		return refused, err
+		return prepareRefused, err
 	case wrap.RefusedByMySQL(err): // perhaps only the query after XA PREPARE failed
-		if names, listErr := d.prepared(ctx, s); listErr == nil && !slices.Contains(names, n) {
-			return refused, err
+		if names, listErr := d.completePhaseOne(ctx, s); listErr == nil && !slices.Contains(names, n) {
+			return prepareRefused, err
 		}
 	}
-	return preparedOn(at, err)
+	return classifyPrepare(id, err)
 }
 
 // scriptRunner is a querier that may be able to send several statements in one round trip.
@@ -124,10 +124,10 @@ func (s *session) execScript(ctx context.Context, statements ...string) error {
 	return err
 }
 
-func (p pooled) execScript(ctx context.Context, statements ...string) error {
+func (p pooledQuerier) execScript(ctx context.Context, statements ...string) error {
 	return p.conn.Raw(func(conn any) error {
 		scripter, ok := conn.(pipeline.Scripter)
-		if !ok || !p.scripts {
+		if !ok || !p.useScripts {
 			return errors.ErrUnsupported
 		}
 		_, err := scripter.ExecScript(ctx, statements...)
@@ -139,9 +139,9 @@ func (p pooled) execScript(ctx context.Context, statements ...string) error {
 // then skips the rest of the script.
 const assertWritable = "SELECT ~0 + " + isReadOnly + onPrimary
 
-// commitTogether sends XA COMMIT in one round trip with the checks before and after it that the server is writable. It
+// commitByScript sends XA COMMIT in one round trip with the checks before and after it that the server is writable. It
 // returns errors.ErrUnsupported if s cannot run scripts.
-func (d *mysqlDatabase) commitTogether(ctx context.Context, s querier, n name) error {
+func (d *mysqlDatabase) commitByScript(ctx context.Context, s querier, n branchName) error {
 	runner, ok := s.(scriptRunner)
 	if !ok {
 		return errors.ErrUnsupported

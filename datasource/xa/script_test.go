@@ -99,7 +99,7 @@ func openOnWire(t *testing.T, dsn, logBin string) (*env, *wire) {
 
 func (e *env) begin() (*sql.Tx, string) {
 	e.t.Helper()
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(e.t, err)
 	e.t.Cleanup(func() { _ = tx.Rollback() })
@@ -115,7 +115,7 @@ func TestRoundTripsOfPhaseOne(t *testing.T) {
 	for logBin, oneByOne := range map[string]int64{"0": 5, "1": 6} {
 		onWire(t, logBin, func(t *testing.T, e *env, w *wire) {
 			trips := func(e *env) int64 {
-				ctx, x := e.global()
+				ctx, x := e.beginGlobal()
 				e.change(ctx, 2, 1)
 				e.commit(x)
 				session := w.branch.Load()
@@ -132,7 +132,7 @@ func TestRoundTripsOfPhaseOne(t *testing.T) {
 				first, _, _ := strings.Cut(text, ";")
 				return strings.ReplaceAll(first, "@@log_bin", logBin)
 			}))
-			assert.Equal(t, oneByOne, trips(e.again(xa.Config{})), "behind a proxy that runs only the first statement")
+			assert.Equal(t, oneByOne, trips(e.reopen(xa.Config{})), "behind a proxy that runs only the first statement")
 			assert.Equal(t, "102 102 100", e.balances())
 		})
 	}
@@ -158,9 +158,9 @@ func TestFirstTextFails(t *testing.T) {
 			w.replace()
 			require.ErrorIs(t, addOne(tx), xa.ErrMustRollBack)
 			require.ErrorIs(t, tx.Commit(), xa.ErrMustRollBack)
-			require.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.only(x).ID))
+			require.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.onlyBranch(x).ID))
 		}
-		e.clean()
+		e.requireClean()
 		require.Equal(t, "100 100 100", e.balances())
 	})
 }
@@ -183,10 +183,10 @@ func TestLastTextFails(t *testing.T) {
 			fault()
 			err := tx.Commit()
 			require.Error(t, err, name)
-			require.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.only(x).ID), "%s: %v", name, err)
+			require.Equal(t, protocol.BranchPhaseOneFailed, e.tc.reported(e.onlyBranch(x).ID), "%s: %v", name, err)
 			require.Empty(t, e.inDoubt(x), name)
 		}
-		e.clean()
+		e.requireClean()
 		require.Equal(t, "100 100 100", e.balances())
 	})
 }
@@ -278,14 +278,14 @@ func compareBoundWrites(t *testing.T, charset string) {
 // MySQL, unlike MariaDB, would commit on a server that has become a replica.
 func TestCommitBetweenItsChecks(t *testing.T) {
 	e, w := openOnWire(t, testenv.MySQL(t), "1")
-	ctx, x := e.global()
+	ctx, x := e.beginGlobal()
 	e.change(ctx, 1, 1)
 	for _, fault := range []struct {
 		old, new string
 		inDoubt  int
 	}{{"@@read_only", "1", 1}, {"; SELECT ~0", "; SELECT ~0 + 1", 0}} {
 		w.replace(fault.old, fault.new)
-		status, err := e.connector.Resource().Commit(t.Context(), e.only(x))
+		status, err := e.connector.Resource().Commit(t.Context(), e.onlyBranch(x))
 		require.ErrorContains(t, err, "it is not the primary")
 		require.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status)
 		require.Len(t, e.inDoubt(x), fault.inDoubt)
@@ -293,7 +293,7 @@ func TestCommitBetweenItsChecks(t *testing.T) {
 	w.replace()
 	e.commit(x)
 
-	ctx, x = e.global()
+	ctx, x = e.beginGlobal()
 	e.change(ctx, 1, 1)
 	var texts atomic.Int32
 	w.edit.Store(new(func(text string) string {

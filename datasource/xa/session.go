@@ -26,13 +26,13 @@ type session struct {
 	// refs counts the references to a detached session. Its conn holds one until it is closed, and its prepared branch
 	// holds one until it is finished. refs is negative once the session is closed.
 	refs atomic.Int32
-	// stale holds the statements that the application closed while the session was detached; see closeStale. Only the
+	// staleStmts holds the statements that the application closed while the session was detached; see closeStale. Only the
 	// session's conn uses the list.
-	stale []driver.Stmt
-	// at caches the session's identity on the server. It is nil until the first branch needs it.
-	at *sessionID
-	// reading counts the open result sets. While there are any, no other statement can run on the session.
-	reading int
+	staleStmts []driver.Stmt
+	// id caches the session's identity on the server. It is nil until the first branch needs it.
+	id *sessionID
+	// openRows counts the open result sets. While there are any, no other statement can run on the session.
+	openRows int
 	// broken is set if the session is in an unknown state and must be closed.
 	broken bool
 }

@@ -29,7 +29,7 @@ import (
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // testTimeout limits each wait, so that a test fails instead of hanging.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // coordinator is a small in-memory coordinator that records branches and their reports.
 type coordinator struct {
@@ -85,7 +85,7 @@ func (c *coordinator) reported(id int64) protocol.BranchStatus {
 }
 
 // branchesOf lists the branches of a transaction.
-func (c *coordinator) of(x string) (branches []rm.Branch) {
+func (c *coordinator) branchesOf(x string) (branches []rm.Branch) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, b := range c.branches {
@@ -98,7 +98,7 @@ func (c *coordinator) of(x string) (branches []rm.Branch) {
 
 // take is like branchesOf, but also forgets the branches.
 func (c *coordinator) take(x string) []rm.Branch {
-	branches := c.of(x)
+	branches := c.branchesOf(x)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.branches = slices.DeleteFunc(c.branches, func(b rm.Branch) bool { return b.XID == x })
@@ -118,9 +118,11 @@ type env struct {
 }
 
 // onEachDatabase runs a test on each kind of database.
-func on(t *testing.T, test func(t *testing.T, e *env)) { onWith(t, xa.Config{}, test) }
+func onEachDatabase(t *testing.T, test func(t *testing.T, e *env)) {
+	onEachDatabaseWith(t, xa.Config{}, test)
+}
 
-func onWith(t *testing.T, cfg xa.Config, test func(t *testing.T, e *env)) {
+func onEachDatabaseWith(t *testing.T, cfg xa.Config, test func(t *testing.T, e *env)) {
 	t.Helper()
 	parts := partsOnMySQL(testenv.MySQLServers(), cfg, test)
 	parts["PostgreSQL"] = func(t *testing.T) { test(t, openPostgres(t, cfg)) }
@@ -187,8 +189,8 @@ func open(t *testing.T, inner driver.Connector, cfg xa.Config) *env {
 	return e
 }
 
-// again opens the database once more, as another process would.
-func (e *env) again(cfg xa.Config) *env {
+// reopen opens the database once more, as another process would.
+func (e *env) reopen(cfg xa.Config) *env {
 	e.t.Helper()
 	other := &env{t: e.t, dialect: e.dialect, server: e.server, inner: e.inner, plain: e.plain, next: 1000 * (e.next + 1)}
 	cfg.Dialect = e.dialect
@@ -215,7 +217,7 @@ func (e *env) rollBackAll() {
 	left, err := xa.InDoubt(context.Background(), e.plain, e.dialect)
 	require.NoError(e.t, err)
 	for _, b := range left {
-		for _, own := range e.tc.of(b.XID) {
+		for _, own := range e.tc.branchesOf(b.XID) {
 			if own.ID == b.ID {
 				_, err := e.plain.Exec(b.Rollback)
 				require.NoError(e.t, err)
@@ -224,8 +226,8 @@ func (e *env) rollBackAll() {
 	}
 }
 
-// global begins a global transaction and returns a context that carries it.
-func (e *env) global() (context.Context, string) {
+// beginGlobal begins a global transaction and returns a context that carries it.
+func (e *env) beginGlobal() (context.Context, string) {
 	e.next++
 	x := "127.0.0.1:8091:" + strconv.FormatInt(time.Now().UnixNano(), 10) + strconv.Itoa(e.next)
 	return xid.NewContext(e.t.Context(), x), x
@@ -263,16 +265,16 @@ func (e *env) balances() string {
 }
 
 // onlyBranch returns the branch of a transaction, and fails the test unless there is exactly one.
-func (e *env) only(x string) rm.Branch {
+func (e *env) onlyBranch(x string) rm.Branch {
 	e.t.Helper()
-	branches := e.tc.of(x)
+	branches := e.tc.branchesOf(x)
 	require.Len(e.t, branches, 1)
 	return branches[0]
 }
 
 func (e *env) commit(x string) {
 	e.t.Helper()
-	for _, b := range e.tc.of(x) {
+	for _, b := range e.tc.branchesOf(x) {
 		status, err := e.connector.Resource().Commit(e.t.Context(), b)
 		require.NoError(e.t, err)
 		require.Equal(e.t, protocol.BranchPhaseTwoCommitted, status)
@@ -281,7 +283,7 @@ func (e *env) commit(x string) {
 
 func (e *env) rollback(x string) {
 	e.t.Helper()
-	for _, b := range slices.Backward(e.tc.of(x)) {
+	for _, b := range slices.Backward(e.tc.branchesOf(x)) {
 		status, err := e.connector.Resource().Rollback(e.t.Context(), b)
 		require.NoError(e.t, err)
 		require.Equal(e.t, protocol.BranchPhaseTwoRollbacked, status)
@@ -307,16 +309,16 @@ func (e *env) awaitSessionsEnd() {
 	require.Eventually(e.t, func() bool {
 		open, err := testenv.OpenTransactions(e.t.Context(), e.plain)
 		return err == nil && open == 0
-	}, patience, 10*time.Millisecond, "a session is inside a transaction")
+	}, testTimeout, 10*time.Millisecond, "a session is inside a transaction")
 }
 
 // requireClean checks that no connection of the pool is in a transaction, and that no lock is left.
-func (e *env) clean() {
+func (e *env) requireClean() {
 	e.t.Helper()
 	e.awaitSessionsEnd()
 	e.db.SetMaxOpenConns(1)
 	defer e.db.SetMaxOpenConns(0)
-	ctx, cancel := context.WithTimeout(e.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(e.t.Context(), testTimeout)
 	defer cancel()
 	for range 3 {
 		_, err := e.db.ExecContext(ctx, "UPDATE account SET balance = balance + 0")

@@ -23,7 +23,7 @@ func (s *stmt) Close() error {
 	case c.closed: // the session may belong to another connection
 		return nil
 	case c.detached:
-		c.stale = append(c.stale, s.inner)
+		c.staleStmts = append(c.staleStmts, s.inner)
 		return nil
 	}
 	c.mu.Lock()

@@ -39,7 +39,7 @@ type localTx struct {
 	// began is when the branch was registered, or shortly before.
 	began time.Time
 	// started is set once the session has entered the branch's database transaction.
-	open bool
+	started bool
 	// ended is set once the session has left that transaction. If it was aborted, abortCause is the error for later
 	// calls.
 	ended      bool
@@ -60,12 +60,12 @@ type localTx struct {
 
 // beginLocal begins an explicit local transaction. It is a branch of global transaction xid, unless xid is "" or the
 // transaction is read-only.
-func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, first *statement) (*localTx, error) {
-	if x != "" && !opts.ReadOnly {
-		return c.begin(ctx, x, opts, first)
+func (c *conn) beginLocal(ctx context.Context, xid string, opts driver.TxOptions, first *statement) (*localTx, error) {
+	if xid != "" && !opts.ReadOnly {
+		return c.beginBranch(ctx, xid, opts, first)
 	}
-	t := &localTx{conn: c, xid: x, opts: opts, joinable: x == "" && c.tx == nil}
-	err := c.call(ctx, func() (err error) {
+	t := &localTx{conn: c, xid: xid, opts: opts, joinable: xid == "" && c.tx == nil}
+	err := c.callDriver(ctx, func() (err error) {
 		t.plain, err = wrap.Begin(ctx, c.inner, opts)
 		return err
 	})
@@ -78,13 +78,13 @@ func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, 
 
 // join makes an unused plain transaction part of global transaction xid. It rolls t back and begins t.joined in its
 // place, because MySQL cannot turn an open transaction into a branch.
-func (t *localTx) join(ctx context.Context, x string, first *statement) error {
+func (t *localTx) join(ctx context.Context, xid string, first *statement) error {
 	c := t.conn
-	err := t.restartIn(ctx, x, first)
+	err := t.restartIn(ctx, xid, first)
 	if err != nil {
 		// The session is in autocommit mode now, so later statements must not reach it.
-		err = fmt.Errorf("%w: it could not join %s: %w", ErrMustRollBack, x, wrap.NotRepeatable(err))
-		t.joined = &localTx{conn: c, xid: x, ended: true, abortCause: err}
+		err = fmt.Errorf("%w: it could not join %s: %w", ErrMustRollBack, xid, wrap.NotRepeatable(err))
+		t.joined = &localTx{conn: c, xid: xid, ended: true, abortCause: err}
 		c.tx = t.joined
 	}
 	t.joined.ctxErr = t.ctxErr
@@ -106,12 +106,12 @@ func (t *localTx) restartIn(ctx context.Context, xid string, first *statement) (
 // first statement, or nil if that is not known yet.
 //
 // After an error the session is either unchanged or marked as broken.
-func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first *statement) (_ *localTx, err error) {
-	if err := c.res.watch.Admit(x, true); err != nil {
+func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOptions, first *statement) (_ *localTx, err error) {
+	if err := c.res.poolWatch.Admit(xid, true); err != nil {
 		return nil, err
 	}
-	t := &localTx{conn: c, xid: x, opts: opts, caller: inflight.ScopeOf(ctx)}
-	if err := t.track(first); err != nil {
+	t := &localTx{conn: c, xid: xid, opts: opts, caller: inflight.ScopeOf(ctx)}
+	if err := t.trackFirstWrite(first); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -126,39 +126,39 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if r.refusal != nil {
 		return nil, r.refusal
 	}
-	if err := (name{xid: x}).check(); err != nil {
+	if err := (branchName{xid: xid}).check(); err != nil {
 		return nil, err
 	}
-	apart, err := r.newATGuard(ctx, x)
+	guard, err := r.newATGuard(ctx, xid)
 	if err != nil {
 		return nil, err
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.at == nil {
-		at, err := r.db.locate(ctx, c.session)
+	if c.id == nil {
+		id, err := r.db.identifySession(ctx, c.session)
 		if err != nil {
 			return nil, fmt.Errorf("ask the session for its number: %w", err)
 		}
-		c.at = &at
+		c.id = &id
 	}
-	opened, err := r.db.open(ctx, c.session, opts)
+	opened, err := r.db.beginUnnamed(ctx, c.session, opts)
 	if err != nil {
 		return nil, err
 	}
 
-	t.guard = apart
+	t.guard = guard
 	t.began = time.Now()
-	t.open = opened
-	t.branch = r.branches.begin(t, x, *c.at)
+	t.started = opened
+	t.branch = r.branches.begin(t, xid, *c.id)
 	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
-		XID: x, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
+		XID: xid, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
 		ApplicationData: t.branch.origin.String(), RequestKey: t.caller.NewRequestKey(),
 	})
 	if err != nil {
-		t.undo(ctx)
-		return nil, fmt.Errorf("register the branch of %s: %w", x, wrap.NotRepeatable(err))
+		t.abort(ctx)
+		return nil, fmt.Errorf("register the branch of %s: %w", xid, wrap.NotRepeatable(err))
 	}
 	t.branch.name.id = id
 	t.caller.Registered()
@@ -171,7 +171,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 		}
 	}
 	if t.branch.doomed.Load() {
-		t.undo(ctx)
+		t.abort(ctx)
 		return nil, t.abortCause
 	}
 	c.tx = t
@@ -180,14 +180,14 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 
 // start starts the branch in the database, unless it has already started. An error ends the branch.
 func (t *localTx) start(ctx context.Context) error {
-	if t.open {
+	if t.started {
 		return nil
 	}
 	if err := t.conn.res.db.start(ctx, t.conn.session, t.branch.name, t.opts); err != nil {
 		t.conn.broken = true // the branch may have started, or the isolation level may be set
-		return t.failed(ctx, err)
+		return t.abortAndReport(ctx, err)
 	}
-	t.open = true
+	t.started = true
 	return nil
 }
 
@@ -209,13 +209,13 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		return work()
 	}
 
-	if err := t.usable(ctx); err != nil {
+	if err := t.checkAborted(ctx); err != nil {
 		return err
 	}
 	if err := r.db.checkInBranch(st.query); err != nil {
 		return err
 	}
-	if err := t.track(st); err != nil {
+	if err := t.trackFirstWrite(st); err != nil {
 		return err
 	}
 	if err := t.guard.addTables(ctx, t, st.query); err != nil {
@@ -228,7 +228,7 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	case bound:
 		runUnbound := work
 		work = func() error { return t.execBound(ctx, st, write, runUnbound) }
-	case !t.open && ctx.Err() != nil:
+	case !t.started && ctx.Err() != nil:
 		return ctx.Err() // only this statement fails; the branch stays usable
 	default:
 		if err := t.start(ctx); err != nil {
@@ -236,25 +236,25 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		}
 	}
 
-	err = t.watch(ctx, st, func() error { return t.occupy(ctx, st, work) })
+	err = t.runWithDeadlockProbe(ctx, st, func() error { return t.runWithPoolWatch(ctx, st, work) })
 	if err != nil {
-		if !t.open && t.confirmStart(ctx) != nil { // the failed script has ended the branch
-			return t.withReason(err)
+		if !t.started && t.confirmStart(ctx) != nil { // the failed script has ended the branch
+			return t.blameRollbackRequest(err)
 		}
-		if t.usable(ctx) != nil { // a rollback request has interrupted the statement
-			return t.withReason(err)
+		if t.checkAborted(ctx) != nil { // a rollback request has interrupted the statement
+			return t.blameRollbackRequest(err)
 		}
 		return r.db.explain(err)
 	}
-	t.record(st)
+	t.recordFootprint(st)
 	return nil
 }
 
 // checkAborted returns nil if the branch may continue, and otherwise the reason why it was aborted. If a rollback
 // request has arrived and no rows are open, it first rolls the branch back. The caller holds the session's mutex.
-func (t *localTx) usable(ctx context.Context) error {
-	if !t.ended && t.branch.doomed.Load() && t.conn.reading == 0 {
-		t.undo(ctx)
+func (t *localTx) checkAborted(ctx context.Context) error {
+	if !t.ended && t.branch.doomed.Load() && t.conn.openRows == 0 {
+		t.abort(ctx)
 	}
 	return t.abortCause
 }
@@ -262,13 +262,13 @@ func (t *localTx) usable(ctx context.Context) error {
 // errDoomed is the error of a branch that was aborted because its rollback request arrived during phase one.
 var errDoomed = fmt.Errorf("%w: it is rolling back, and the local transaction was rolled back with it", rm.ErrNotActive)
 
-// undo rolls back a branch that is not prepared, and ends phase one. The caller holds the session's mutex, or is the
+// abort rolls back a branch that is not prepared, and ends phase one. The caller holds the session's mutex, or is the
 // session's only user.
-func (t *localTx) undo(ctx context.Context) {
+func (t *localTx) abort(ctx context.Context) {
 	if t.ended {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	s := t.conn.session
 	t.ended = true
@@ -277,7 +277,7 @@ func (t *localTx) undo(ctx context.Context) {
 		t.abortCause = errDoomed
 		t.op.Done(errDoomed)
 	}
-	if !s.broken && t.open {
+	if !s.broken && t.started {
 		if err := t.conn.res.db.rollback(ctx, s, t.branch.name); err != nil {
 			s.broken = true
 		}
@@ -292,12 +292,12 @@ func (t *localTx) undo(ctx context.Context) {
 // out on close.
 func (t *localTx) trackRows(ctx context.Context, rows driver.Rows) driver.Rows {
 	s := t.conn.session
-	s.reading++
+	s.openRows++
 	return wrap.Owned(rows, func(error) error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.reading--
-		_ = t.usable(ctx) // the next call returns the error
+		s.openRows--
+		_ = t.checkAborted(ctx) // the next call returns the error
 		return nil
 	})
 }
@@ -314,36 +314,36 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	if t.plain != nil {
 		return t.plain.Commit()
 	}
-	if err := t.usable(ctx); err != nil {
+	if err := t.checkAborted(ctx); err != nil {
 		return err
 	}
 	r := c.res
 	if t.elapsed() > r.cfg.BranchTimeout {
-		return t.failed(ctx, t.tooLate())
+		return t.abortAndReport(ctx, t.timeoutError())
 	}
 
 	// Ignore the caller's cancellation, so that the prepare is not interrupted halfway.
-	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.BranchTimeout)
+	prepareCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.BranchTimeout)
 	defer cancel()
-	if err := t.start(work); err != nil { // needed if the branch has run no statement
+	if err := t.start(prepareCtx); err != nil { // needed if the branch has run no statement
 		return wrap.NotRepeatable(err)
 	}
-	if err := t.guard.check(work, t); err != nil {
-		return t.failed(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
+	if err := t.guard.check(prepareCtx, t); err != nil {
+		return t.abortAndReport(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}
-	onlyLocks := t.caller.OwesReceipt() && (t.op == nil || t.hasChangedNothing(work))
-	var how preparation
-	err = t.watch(work, &statement{}, func() (err error) { // deferred constraints wait for locks here
-		how, err = r.db.prepare(work, c.session, t.branch.name, c.at)
+	onlyLocks := t.caller.OwesReceipt() && (t.op == nil || t.hasChangedNothing(prepareCtx))
+	var result prepareResult
+	err = t.runWithDeadlockProbe(prepareCtx, &statement{}, func() (err error) { // deferred constraints wait for locks here
+		result, err = r.db.initialize(prepareCtx, c.session, t.branch.name, c.id)
 		return err
 	})
-	if err != nil && work.Err() != nil {
-		err = errors.Join(t.tooLate(), wrap.NotRepeatable(err))
+	if err != nil && prepareCtx.Err() != nil {
+		err = errors.Join(t.timeoutError(), wrap.NotRepeatable(err))
 	}
 
-	switch how {
-	case prepared:
-		if err := t.prepared(ctx); err != nil {
+	switch result {
+	case prepareDone:
+		if err := t.completePhaseOne(ctx); err != nil {
 			return err
 		}
 		// The database prepares a branch even if it has changed nothing. Report that it only holds locks, or it would
@@ -352,15 +352,15 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 			r.reportLocksOnly(ctx, t.branch)
 		}
 		return nil
-	case readOnly:
+	case prepareReadOnly:
 		t.ended = true
 		r.branches.fail(t.branch)
 		r.report(ctx, t.branch, protocol.BranchPhaseOneRDONLY)
 		return nil
-	case refused:
-		return t.failed(ctx, fmt.Errorf("prepare %v: %w", t.branch.name, wrap.NotRepeatable(err)))
+	case prepareRefused:
+		return t.abortAndReport(ctx, fmt.Errorf("prepare %v: %w", t.branch.name, wrap.NotRepeatable(err)))
 	}
-	return t.unanswered(ctx, err)
+	return t.resolveUnknownPrepare(ctx, err)
 }
 
 // elapsed returns the time since the branch was registered. It consults the wall clock too, because the monotonic clock
@@ -369,66 +369,66 @@ func (t *localTx) elapsed() time.Duration {
 	return max(time.Since(t.began), time.Since(t.began.Round(0)))
 }
 
-func (t *localTx) tooLate() error {
+func (t *localTx) timeoutError() error {
 	return fmt.Errorf("%w: %v ran for %v, at most %v are allowed (BranchTimeout)",
 		ErrBranchTimeout, t.branch.name, t.elapsed().Round(time.Millisecond), t.conn.res.cfg.BranchTimeout)
 }
 
-// failed rolls back a branch that is certainly not prepared, and reports the failure to the coordinator. It returns err
-// as annotated by withReason.
-func (t *localTx) failed(ctx context.Context, err error) error {
-	t.undo(ctx)
+// abortAndReport rolls back a branch that is certainly not prepared, and reports the failure to the coordinator. It returns err
+// as annotated by blameRollbackRequest.
+func (t *localTx) abortAndReport(ctx context.Context, err error) error {
+	t.abort(ctx)
 	t.conn.res.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-	return t.withReason(err)
+	return t.blameRollbackRequest(err)
 }
 
-// withReason wraps err in errDoomed if a rollback request has arrived. The request interrupts whatever the session is
+// blameRollbackRequest wraps err in errDoomed if a rollback request has arrived. The request interrupts whatever the session is
 // doing, so it is the likely cause of err.
-func (t *localTx) withReason(err error) error {
+func (t *localTx) blameRollbackRequest(err error) error {
 	if !t.branch.doomed.Load() {
 		return err
 	}
 	return fmt.Errorf("%w (%w)", errDoomed, wrap.NotRepeatable(err))
 }
 
-// prepared completes phase one after a successful prepare.
+// completePhaseOne completes phase one after a successful prepare.
 //
 // It checks BranchTimeout once more, and rolls the branch back if it was prepared too late. The coordinator may have
 // stopped waiting for the branch by then, and it would stay prepared forever.
-func (t *localTx) prepared(ctx context.Context) error {
+func (t *localTx) completePhaseOne(ctx context.Context) error {
 	c := t.conn
 	r := t.conn.res
 	t.ended = true
 	if t.elapsed() > r.cfg.BranchTimeout {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if err := r.db.finish(ctx, c.session, t.branch.name, *c.at, false); err != nil {
-			return t.unanswered(ctx, errors.Join(t.tooLate(), wrap.NotRepeatable(err)))
+		if err := r.db.finish(ctx, c.session, t.branch.name, *c.id, false); err != nil {
+			return t.resolveUnknownPrepare(ctx, errors.Join(t.timeoutError(), wrap.NotRepeatable(err)))
 		}
 		r.branches.fail(t.branch)
 		r.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-		return t.tooLate()
+		return t.timeoutError()
 	}
-	t.branch.end = endedPrepared
-	r.watch.Hold(t.xid, "")
-	if r.db.attached() {
+	t.branch.phaseOneResult = endedPrepared
+	r.poolWatch.Hold(t.xid, "")
+	if r.db.staysAttached() {
 		c.detach(t.branch)
 	}
 	close(t.branch.phaseOneDone)
 	return nil
 }
 
-// unanswered handles a prepare whose outcome is unknown. It closes the session and rolls the branch back from another
+// resolveUnknownPrepare handles a prepare whose outcome is unknown. It closes the session and rolls the branch back from another
 // session. That is safe because the branch has not been reported as prepared. If the rollback cannot be confirmed, it
 // returns ErrOutcomeUnknown.
-func (t *localTx) unanswered(ctx context.Context, cause error) error {
+func (t *localTx) resolveUnknownPrepare(ctx context.Context, cause error) error {
 	c := t.conn
 	r := t.conn.res
 	t.ended = true
 	c.broken = true
 	_ = c.inner.Close()
 	cause = wrap.NotRepeatable(cause)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
 	if err := r.ensureRolledBack(ctx, t.branch); err != nil {
 		close(t.branch.phaseOneDone) // phase two will resolve the branch
@@ -439,7 +439,7 @@ func (t *localTx) unanswered(ctx context.Context, cause error) error {
 	if sqlerr.FailedCertification(cause) || sqlerr.AbortedByApplier(cause) {
 		cause = fmt.Errorf("%w: %w", rm.ErrLockConflict, cause)
 	}
-	return t.withReason(fmt.Errorf("prepare %v, which is rolled back: %w", t.branch.name, cause))
+	return t.blameRollbackRequest(fmt.Errorf("prepare %v, which is rolled back: %w", t.branch.name, cause))
 }
 
 // rollback rolls back the local transaction at the application's request.
@@ -459,7 +459,7 @@ func (t *localTx) rollback(ctx context.Context) error {
 	if t.ended {
 		return nil
 	}
-	t.undo(ctx)
+	t.abort(ctx)
 	c.res.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
 	if c.broken {
 		return fmt.Errorf("roll back %v: the session was closed instead", t.branch.name)

@@ -17,7 +17,7 @@ import (
 // up to maxDetails items are logged individually at their first failure.
 const (
 	firstInterval = 10 * time.Second
-	lastInterval  = time.Hour
+	maxInterval   = time.Hour
 	maxDetails    = 5
 )
 
@@ -47,8 +47,8 @@ type incident struct {
 	nextSummary time.Time
 	// summaries counts the earlier intervals.
 	summaries int
-	// details counts the failures of the current interval that were logged individually, and omitted counts the rest.
-	details, omitted int
+	// loggedInDetail counts the failures of the current interval that were logged individually, and omitted counts the rest.
+	loggedInDetail, omitted int
 }
 
 // item holds the times of an item's first and latest failures.
@@ -118,8 +118,8 @@ func (f *Failures) record(resource, id string, now time.Time) (level slog.Level,
 	switch {
 	case !now.Before(in.nextSummary):
 		return slog.LevelWarn, in.summarize(now)
-	case !known && in.details < maxDetails:
-		in.details++
+	case !known && in.loggedInDetail < maxDetails:
+		in.loggedInDetail++
 		return slog.LevelWarn, nil
 	}
 	in.omitted++
@@ -136,8 +136,8 @@ func (in *incident) isOver(now time.Time) bool {
 func (in *incident) summarize(now time.Time) []any {
 	summary := []any{"failing", len(in.items), "for", now.Sub(in.oldest()).Round(time.Second), "omitted", in.omitted}
 	in.summaries++
-	in.nextSummary = now.Add(backoff.Delay(in.summaries, firstInterval, lastInterval))
-	in.details = 0
+	in.nextSummary = now.Add(backoff.Delay(in.summaries, firstInterval, maxInterval))
+	in.loggedInDetail = 0
 	in.omitted = 0
 	return summary
 }

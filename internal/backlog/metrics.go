@@ -58,14 +58,14 @@ type Source func(ctx context.Context) []Sample
 
 // The sources share one callback, because two observations with the same attributes would replace each other.
 var (
-	mu       sync.Mutex
-	sources  = map[*Source]bool{}
-	register = sync.OnceFunc(registerGauges)
+	mu           sync.Mutex
+	sources      = map[*Source]bool{}
+	registerOnce = sync.OnceFunc(registerGauges)
 )
 
 // Observe adds a source to the metrics until stop is called.
 func Observe(source Source) (stop func()) {
-	register()
+	registerOnce()
 	mu.Lock()
 	defer mu.Unlock()
 	sources[&source] = true
@@ -110,11 +110,11 @@ func Earlier(a, b time.Time) time.Time {
 
 func registerGauges() {
 	meter := otel.Meter("github.com/qiao-tx/qiao")
-	size, ofSize := meter.Int64ObservableGauge("qiao.backlog.size", metric.WithUnit("{item}"),
+	size, sizeErr := meter.Int64ObservableGauge("qiao.backlog.size", metric.WithUnit("{item}"),
 		metric.WithDescription("Unfinished work that keeps failing or is overdue."))
-	age, ofAge := meter.Float64ObservableGauge("qiao.backlog.age", metric.WithUnit("s"),
+	age, ageErr := meter.Float64ObservableGauge("qiao.backlog.age", metric.WithUnit("s"),
 		metric.WithDescription("How long the oldest unfinished work has been failing or overdue."))
-	_, ofCallback := meter.RegisterCallback(func(ctx context.Context, o metric.Observer) error {
+	_, callbackErr := meter.RegisterCallback(func(ctx context.Context, o metric.Observer) error {
 		for _, s := range Collect(ctx) {
 			labels := metric.WithAttributes(attribute.String("kind", string(s.Kind)), attribute.String("resource", s.Resource))
 			o.ObserveInt64(size, int64(s.Size), labels)
@@ -122,7 +122,7 @@ func registerGauges() {
 		}
 		return nil
 	}, size, age)
-	if err := errors.Join(ofSize, ofAge, ofCallback); err != nil {
+	if err := errors.Join(sizeErr, ageErr, callbackErr); err != nil {
 		otel.Handle(err)
 	}
 }

@@ -19,7 +19,7 @@ const (
 	Source Limit = 256 << 20
 )
 
-func (l Limit) exceeded(name string) error {
+func (l Limit) tooLargeError(name string) error {
 	return fmt.Errorf("%s is too large (over %d MiB): check that it is the right file", name, l>>20)
 }
 
@@ -32,7 +32,7 @@ func (l Limit) ReadFile(path string) ([]byte, error) {
 	}
 	defer file.Close()
 	if info, err := file.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > int64(l) {
-		return nil, l.exceeded(path)
+		return nil, l.tooLargeError(path)
 	}
 	return io.ReadAll(l.Reader(path, file))
 }
@@ -52,7 +52,7 @@ type reader struct {
 func (r *reader) Read(p []byte) (int, error) {
 	n, err := r.rest.Read(p)
 	if r.rest.N == 0 {
-		return 0, r.limit.exceeded(r.name)
+		return 0, r.limit.tooLargeError(r.name)
 	}
 	return n, err
 }

@@ -50,10 +50,10 @@ func Read() Info {
 // pseudoVersion matches the end of a Go pseudo-version, and captures its abbreviated commit hash.
 var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
 
-func describe(from *debug.BuildInfo) Info {
+func describe(buildInfo *debug.BuildInfo) Info {
 	i := Info{
-		Version: cmp.Or(from.Main.Version, "(devel)"), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
-		WritesFormat: Format, fetched: from.Main.Sum != "",
+		Version: cmp.Or(buildInfo.Main.Version, "(devel)"), Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		WritesFormat: Format, fetched: buildInfo.Main.Sum != "",
 	}
 	for format := OldestFormat; format <= Format; format++ {
 		i.ReadsFormats = append(i.ReadsFormats, format)
@@ -61,7 +61,7 @@ func describe(from *debug.BuildInfo) Info {
 	if found := pseudoVersion.FindStringSubmatch(i.Version); found != nil {
 		i.Commit = found[1]
 	}
-	for _, s := range from.Settings {
+	for _, s := range buildInfo.Settings {
 		switch s.Key {
 		case "vcs.revision":
 			i.Commit = s.Value
@@ -72,14 +72,14 @@ func describe(from *debug.BuildInfo) Info {
 	return i
 }
 
-var release = regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
+var releasePattern = regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
 
 // Fetched reports whether the Go tool downloaded the source as a module of this version, as go install does.
 func (i Info) Fetched() bool { return i.fetched }
 
 // Requirable reports whether a Go module can require this version: it was released, or the Go tool fetched it.
 func (i Info) Requirable() bool {
-	released := release.MatchString(i.Version) && !pseudoVersion.MatchString(i.Version)
+	released := releasePattern.MatchString(i.Version) && !pseudoVersion.MatchString(i.Version)
 	return i.fetched || released
 }
 

@@ -50,18 +50,18 @@ type Plan func(kind Kind, name string) Fault
 // if ctx ends in the meantime.
 type Hold func(ctx context.Context, name string) error
 
-var errLost = errors.New("txtest has lost the reply")
+var errReplyLost = errors.New("txtest has lost the reply")
 
 var (
 	// installed is set once any hook has been installed. Until then, the hooks skip their lookups.
-	used                   atomic.Bool
-	plans, holds, watchers sync.Map // keyed by the coordinator's address
+	installed                     atomic.Bool
+	plans, holds, receiptWatchers sync.Map // keyed by the coordinator's address
 )
 
 // Install applies a plan to the transactions of the coordinator at an address, until remove is called.
 func Install(address string, p Plan) (remove func()) {
 	plans.Store(address, p)
-	used.Store(true)
+	installed.Store(true)
 	return func() { plans.Delete(address) }
 }
 
@@ -69,7 +69,7 @@ func Install(address string, p Plan) (remove func()) {
 // must make the call and drop its reply. If Inject returns an error, the caller must fail with that error. Otherwise it
 // makes the call as usual.
 func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
-	if !used.Load() {
+	if !installed.Load() {
 		return nil
 	}
 	address, _, _ := xid.Parse(xid.Owner(ctx)) // empty outside of a transaction
@@ -82,7 +82,7 @@ func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
 		discard()
 	}
 	if fault == LoseReply {
-		return errLost
+		return errReplyLost
 	}
 	return nil
 }
@@ -90,14 +90,14 @@ func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
 // InstallHold applies h to the replies in the transactions of the coordinator at address, until remove is called.
 func InstallHold(address string, h Hold) (remove func()) {
 	holds.Store(address, h)
-	used.Store(true)
+	installed.Store(true)
 	return func() { holds.Delete(address) }
 }
 
 // AwaitReply runs the installed [Hold], if any. It must be called after a unary call has received its reply, and before
 // the reply's receipt is accepted. If it returns an error, which is that of ctx, the caller must drop the reply.
 func AwaitReply(ctx context.Context, name string) error {
-	if !used.Load() {
+	if !installed.Load() {
 		return nil
 	}
 	address, _, _ := xid.Parse(xid.Owner(ctx))
@@ -111,18 +111,18 @@ func AwaitReply(ctx context.Context, name string) error {
 // WatchReceipts makes [NoReceipt] call missing for the transactions of the coordinator at address, until remove is
 // called.
 func WatchReceipts(address string, missing func(name string)) (remove func()) {
-	watchers.Store(address, missing)
-	used.Store(true)
-	return func() { watchers.Delete(address) }
+	receiptWatchers.Store(address, missing)
+	installed.Store(true)
+	return func() { receiptWatchers.Delete(address) }
 }
 
 // NoReceipt records that a call made with ctx has succeeded without a receipt.
 func NoReceipt(ctx context.Context, name string) {
-	if !used.Load() {
+	if !installed.Load() {
 		return
 	}
 	address, _, _ := xid.Parse(xid.Owner(ctx))
-	if missing, ok := watchers.Load(address); ok {
+	if missing, ok := receiptWatchers.Load(address); ok {
 		missing.(func(string))(name)
 	}
 }

@@ -17,7 +17,7 @@ import (
 const (
 	headerTimestamp = "Qiao-Timestamp"
 	headerSignature = "Qiao-Signature"
-	tolerance       = 5 * time.Minute
+	maxClockSkew    = 5 * time.Minute
 )
 
 // Sign adds a timestamp to r, and one signature for each secret. The request's Qiao headers must already be set,
@@ -34,7 +34,7 @@ func Sign(r *http.Request, body []byte, now time.Time, secrets ...string) {
 // Verify returns an error unless the request was signed with the secret within five minutes of now.
 func Verify(r *http.Request, body []byte, now time.Time, secret string) error {
 	seconds, err := strconv.ParseInt(r.Header.Get(headerTimestamp), 10, 64)
-	if err != nil || now.Sub(time.Unix(seconds, 0)).Abs() > tolerance {
+	if err != nil || now.Sub(time.Unix(seconds, 0)).Abs() > maxClockSkew {
 		return errors.New("the header Qiao-Timestamp is missing, or more than five minutes off: compare the clocks")
 	}
 	want := []byte(signature(r, body, secret))

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var nowhere = slog.New(slog.DiscardHandler)
+var discardLogger = slog.New(slog.DiscardHandler)
 
 func authority(t *testing.T) *Authority {
 	a, err := OpenAuthority(t.TempDir())
@@ -54,10 +54,10 @@ func serve(t *testing.T, config *tls.Config) string {
 
 // ask connects to a server that serve has started. It returns the client's name as the server saw it, and the expiry
 // time of the server's certificate.
-func ask(t *testing.T, s *Source, address string) (answer string, issued time.Time, err error) {
+func ask(t *testing.T, s *Source, address string) (answer string, expires time.Time, err error) {
 	nc, err := s.Dial(t.Context(), "tcp", address)
 	if err != nil {
-		return "", issued, err
+		return "", expires, err
 	}
 	defer nc.Close()
 	text, err := io.ReadAll(nc)
@@ -69,22 +69,22 @@ func TestBothEndsKnowEachOther(t *testing.T) {
 	a := authority(t)
 	require.NoError(t, a.Issue("server", []string{"127.0.0.1"}, time.Hour))
 	require.NoError(t, a.Issue("client", nil, time.Hour))
-	server, err := Open(a.files("server"), nowhere)
+	server, err := Open(a.files("server"), discardLogger)
 	require.NoError(t, err)
-	client, err := Open(a.files("client"), nowhere)
+	client, err := Open(a.files("client"), discardLogger)
 	require.NoError(t, err)
 	name, _, err := ask(t, client, serve(t, server.Server(true)))
 	require.NoError(t, err)
 	require.Equal(t, "client", name)
 
-	anonymous, err := Open(Files{CA: a.Path("ca.crt")}, nowhere)
+	anonymous, err := Open(Files{CA: a.Path("ca.crt")}, discardLogger)
 	require.NoError(t, err)
 	name, _, err = ask(t, anonymous, serve(t, server.Server(false)))
 	require.NoError(t, err)
 	require.Equal(t, "nobody", name)
 	_, _, err = ask(t, anonymous, serve(t, server.Server(true)))
 	require.ErrorContains(t, err, "certificate required")
-	stranger, err := Open(Files{CA: authority(t).Path("ca.crt")}, nowhere)
+	stranger, err := Open(Files{CA: authority(t).Path("ca.crt")}, discardLogger)
 	require.NoError(t, err)
 	_, _, err = ask(t, stranger, serve(t, server.Server(false)))
 	require.ErrorContains(t, err, "name the authority that issued the server's certificate")
@@ -96,10 +96,10 @@ func TestRenewedFilesAreReadAgain(t *testing.T) {
 	t.Parallel()
 	a := authority(t)
 	require.NoError(t, a.Issue("server", []string{"127.0.0.1"}, time.Hour))
-	s, err := Open(a.files("server"), nowhere)
+	s, err := Open(a.files("server"), discardLogger)
 	require.NoError(t, err)
 	address := serve(t, s.Server(false))
-	client, err := Open(Files{CA: a.Path("ca.crt")}, nowhere)
+	client, err := Open(Files{CA: a.Path("ca.crt")}, discardLogger)
 	require.NoError(t, err)
 	_, first, err := ask(t, client, address)
 	require.NoError(t, err)
@@ -110,14 +110,14 @@ func TestRenewedFilesAreReadAgain(t *testing.T) {
 	renewed, err := os.ReadFile(a.Path("server.key"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(a.Path("server.key"), key, 0o600))
-	later(s)
+	forceReloadCheck(s)
 	client.sessions = tls.NewLRUClientSessionCache(1) // a resumed session shows the old certificate
 	_, same, err := ask(t, client, address)
 	require.NoError(t, err)
 	require.Equal(t, first, same)
 
 	require.NoError(t, os.WriteFile(a.Path("server.key"), renewed, 0o600))
-	later(s)
+	forceReloadCheck(s)
 	client.sessions = tls.NewLRUClientSessionCache(1)
 	_, second, err := ask(t, client, address)
 	require.NoError(t, err)
@@ -125,10 +125,10 @@ func TestRenewedFilesAreReadAgain(t *testing.T) {
 }
 
 // forceReloadCheck makes the next connection check the files, without waiting for reloadInterval.
-func later(s *Source) {
+func forceReloadCheck(s *Source) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.checked = time.Time{}
+	s.lastCheck = time.Time{}
 }
 
 func TestWhatIsWrongWithFilesIsSaid(t *testing.T) {
@@ -143,7 +143,7 @@ func TestWhatIsWrongWithFilesIsSaid(t *testing.T) {
 		"has no certificate in PEM":     {CA: a.Path("good.key")},
 		"certificates of the authoriti": {CA: a.Path("none")},
 	} {
-		_, err := Open(files, nowhere)
+		_, err := Open(files, discardLogger)
 		assert.ErrorContains(t, err, what)
 	}
 	assert.ErrorContains(t, explainPermission(&fs.PathError{Op: "open", Path: "server.key", Err: fs.ErrPermission}), "give the user that runs this program")
@@ -153,7 +153,7 @@ func TestRemediesOfHandshakes(t *testing.T) {
 	t.Parallel()
 	a := authority(t)
 	require.NoError(t, a.Issue("elsewhere", []string{"tc.internal"}, time.Hour))
-	s, err := Open(a.files("elsewhere"), nowhere)
+	s, err := Open(a.files("elsewhere"), discardLogger)
 	require.NoError(t, err)
 	_, _, err = ask(t, s, serve(t, s.Server(false)))
 	require.ErrorContains(t, err, "connect by a name in the server's certificate")
@@ -178,7 +178,7 @@ func TestAnAuthorityIsOpenedAgain(t *testing.T) {
 	again, err := OpenAuthority(a.dir)
 	require.NoError(t, err)
 	require.NoError(t, again.Issue("server", []string{"127.0.0.1"}, time.Hour))
-	s, err := Open(a.files("server"), nowhere)
+	s, err := Open(a.files("server"), discardLogger)
 	require.NoError(t, err)
 	name, _, err := ask(t, s, serve(t, s.Server(true)))
 	require.NoError(t, err)
@@ -195,10 +195,10 @@ func TestSessionsResume(t *testing.T) {
 	a := authority(t)
 	require.NoError(t, a.Issue("server", []string{"127.0.0.1"}, time.Hour))
 	require.NoError(t, a.Issue("client", nil, time.Hour))
-	server, err := Open(a.files("server"), nowhere)
+	server, err := Open(a.files("server"), discardLogger)
 	require.NoError(t, err)
 	for _, files := range []Files{a.files("client"), {CA: a.Path("ca.crt")}} {
-		client, err := Open(files, nowhere)
+		client, err := Open(files, discardLogger)
 		require.NoError(t, err)
 		address := serve(t, server.Server(files.Cert != ""))
 		for _, resumes := range []bool{false, true, true} {
@@ -218,9 +218,9 @@ func TestALastingConfigurationIsRenewed(t *testing.T) {
 	a := authority(t)
 	require.NoError(t, a.Issue("server", []string{"127.0.0.1"}, time.Hour))
 	require.NoError(t, a.Issue("client", nil, time.Hour))
-	server, err := Open(a.files("server"), nowhere)
+	server, err := Open(a.files("server"), discardLogger)
 	require.NoError(t, err)
-	client, err := Open(a.files("client"), nowhere)
+	client, err := Open(a.files("client"), discardLogger)
 	require.NoError(t, err)
 	lasting := client.Lasting()
 	lasting.ClientSessionCache = nil // each connection presents its certificate
@@ -240,6 +240,6 @@ func TestALastingConfigurationIsRenewed(t *testing.T) {
 		// Both versions may have been written within one tick of the file system's clock, and have the same size.
 		require.NoError(t, os.Chtimes(a.Path("client"+suffix), time.Time{}, time.Now().Add(time.Minute)))
 	}
-	later(client)
+	forceReloadCheck(client)
 	require.Equal(t, "next", who())
 }

@@ -17,13 +17,13 @@ import (
 // applied.
 type Error struct {
 	// problem describes the failure, and forms the start of the error's message.
-	found string
+	problem string
 	// Remedy is the advice, which forms the end of the error's message.
 	Remedy string
 	cause  error
 }
 
-func (e *Error) Error() string { return e.found + "; " + e.Remedy }
+func (e *Error) Error() string { return e.problem + "; " + e.Remedy }
 
 func (e *Error) Unwrap() error { return e.cause }
 
@@ -89,7 +89,7 @@ func Explain(err error) error {
 	default:
 		return err
 	}
-	return &Error{found: err.Error(), Remedy: remedy, cause: err}
+	return &Error{problem: err.Error(), Remedy: remedy, cause: err}
 }
 
 // ExplainClient is like [Explain], but for the error that a server gets from a client's handshake.
@@ -112,27 +112,27 @@ func ExplainClient(err error) error {
 	default:
 		return err
 	}
-	return &Error{found: err.Error(), Remedy: remedy, cause: err}
+	return &Error{problem: err.Error(), Remedy: remedy, cause: err}
 }
 
 // invalidCertificate explains why a certificate is invalid. subject names the certificate, as in "the server's
 // certificate". The message omits the current time, so that repetitions of the error can be recognized.
-func invalidCertificate(whose string, err error, invalid x509.CertificateInvalidError) error {
+func invalidCertificate(subject string, err error, invalid x509.CertificateInvalidError) error {
 	switch {
 	case invalid.Reason == x509.Expired && invalid.Cert != nil:
-		if found, remedy := validityProblem(invalid.Cert, time.Now()); found != "" {
-			return &Error{found: whose + " " + found, Remedy: remedy, cause: err}
+		if problem, remedy := validityProblem(invalid.Cert, time.Now()); problem != "" {
+			return &Error{problem: subject + " " + problem, Remedy: remedy, cause: err}
 		}
 	case invalid.Reason == x509.IncompatibleUsage:
-		remedy := "issue " + whose + " for the extended key usages serverAuth (servers) and clientAuth (clients, and nodes of a cluster)"
-		return &Error{found: err.Error(), Remedy: remedy, cause: err}
+		remedy := "issue " + subject + " for the extended key usages serverAuth (servers) and clientAuth (clients, and nodes of a cluster)"
+		return &Error{problem: err.Error(), Remedy: remedy, cause: err}
 	}
 	return err
 }
 
 // validityProblem returns the reason why c is not valid at the given time, and the remedy. Both are empty if c is
 // valid.
-func validityProblem(c *x509.Certificate, now time.Time) (found, remedy string) {
+func validityProblem(c *x509.Certificate, now time.Time) (problem, remedy string) {
 	switch {
 	case now.Before(c.NotBefore):
 		return "is not valid before " + c.NotBefore.UTC().Format(time.RFC3339), "correct the clock of this machine, or issue another certificate"

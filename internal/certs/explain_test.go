@@ -92,7 +92,7 @@ func TestTheEndOfACertificateIsAnnounced(t *testing.T) {
 		s, err := Open(a.files("server"), slog.New(slog.NewTextHandler(&log, nil)))
 		require.NoError(t, err)
 		for range 2 {
-			later(s)
+			forceReloadCheck(s)
 			s.current()
 		}
 	}

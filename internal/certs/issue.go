@@ -81,9 +81,9 @@ func (a *Authority) Path(file string) string { return filepath.Join(a.dir, file)
 
 // Issue writes NAME.crt and NAME.key, which are valid for the given lifetime. The certificate can always be used as a
 // client certificate. If hosts (DNS names or IP addresses) are given, it is also a server certificate for them.
-func (a *Authority) Issue(name string, hosts []string, lasts time.Duration) error {
+func (a *Authority) Issue(name string, hosts []string, lifetime time.Duration) error {
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(lasts), KeyUsage: x509.KeyUsageDigitalSignature,
+		Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(lifetime), KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}
 	if len(hosts) > 0 {
@@ -123,7 +123,7 @@ func (a *Authority) issue(name string, template, parent *x509.Certificate) (*x50
 	if err != nil {
 		return nil, nil, fmt.Errorf("issue the certificate %s: %w", name, err)
 	}
-	secret, err := x509.MarshalECPrivateKey(key)
+	keyDER, err := x509.MarshalECPrivateKey(key)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -132,13 +132,13 @@ func (a *Authority) issue(name string, template, parent *x509.Certificate) (*x50
 		return nil, nil, err
 	}
 	return certificate, key, errors.Join(
-		replace(a.Path(name+".key"), &pem.Block{Type: "EC PRIVATE KEY", Bytes: secret}, 0o600),
-		replace(a.Path(name+".crt"), &pem.Block{Type: "CERTIFICATE", Bytes: der}, 0o644),
+		writePEM(a.Path(name+".key"), &pem.Block{Type: "EC PRIVATE KEY", Bytes: keyDER}, 0o600),
+		writePEM(a.Path(name+".crt"), &pem.Block{Type: "CERTIFICATE", Bytes: der}, 0o644),
 	)
 }
 
-// replace writes a PEM file atomically, so that no reader sees a partial file.
-func replace(path string, block *pem.Block, mode os.FileMode) error {
+// writePEM writes a PEM file atomically, so that no reader sees a partial file.
+func writePEM(path string, block *pem.Block, mode os.FileMode) error {
 	if err := os.WriteFile(path+".new", pem.EncodeToMemory(block), mode); err != nil {
 		return err
 	}

@@ -28,24 +28,24 @@ type Source struct {
 	// sessions is the cache for TLS session resumption.
 	sessions tls.ClientSessionCache
 
-	mu      sync.Mutex
-	now     content
-	checked time.Time
+	mu        sync.Mutex
+	loaded    content
+	lastCheck time.Time
 	// lastReloadError is the last reload error that was logged, so that it is not logged again.
-	failed string
+	lastReloadError string
 	// lastExpiryWarning is the last expiry warning that was logged.
-	ends string
+	lastExpiryWarning string
 }
 
 // content is the parsed content of the files.
 type content struct {
 	certificate *tls.Certificate
 	authorities *x509.CertPool
-	stamps      [3]stamp
+	stamps      [3]fileStamp
 }
 
-// stamp identifies a version of a file, in order to detect changes.
-type stamp struct {
+// fileStamp identifies a version of a file, in order to detect changes.
+type fileStamp struct {
 	modified time.Time
 	size     int64
 }
@@ -56,19 +56,19 @@ const reloadInterval = time.Second
 // Open loads the files and returns a Source for them.
 func Open(files Files, logger *slog.Logger) (*Source, error) {
 	s := &Source{files: files, logger: logger, sessions: tls.NewLRUClientSessionCache(64)}
-	now, err := files.read()
+	loaded, err := files.read()
 	if err != nil {
 		return nil, err
 	}
-	s.now = now
-	s.checked = time.Now()
+	s.loaded = loaded
+	s.lastCheck = time.Now()
 	return s, nil
 }
 
-func (f Files) stamps() (stamps [3]stamp) {
+func (f Files) stamps() (stamps [3]fileStamp) {
 	for i, name := range []string{f.Cert, f.Key, f.CA} {
 		if info, err := os.Stat(name); name != "" && err == nil {
-			stamps[i] = stamp{info.ModTime(), info.Size()}
+			stamps[i] = fileStamp{info.ModTime(), info.Size()}
 		}
 	}
 	return stamps
@@ -97,8 +97,8 @@ func (f Files) read() (c content, err error) {
 		if err != nil {
 			return c, fmt.Errorf("the certificate %s with the key %s: %w", f.Cert, f.Key, explainPermission(err))
 		}
-		if found, remedy := validityProblem(pair.Leaf, time.Now()); found != "" {
-			return c, fmt.Errorf("the certificate %s %s; %s", f.Cert, found, remedy)
+		if problem, remedy := validityProblem(pair.Leaf, time.Now()); problem != "" {
+			return c, fmt.Errorf("the certificate %s %s; %s", f.Cert, problem, remedy)
 		}
 		c.certificate = &pair
 	}
@@ -128,35 +128,35 @@ func explainPermission(err error) error {
 func (s *Source) current() content {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.checked) < reloadInterval {
-		return s.now
+	if time.Since(s.lastCheck) < reloadInterval {
+		return s.loaded
 	}
-	s.checked = time.Now()
-	if s.files.stamps() == s.now.stamps {
+	s.lastCheck = time.Now()
+	if s.files.stamps() == s.loaded.stamps {
 		s.warnOfExpiry()
-		return s.now
+		return s.loaded
 	}
 	next, err := s.files.read()
 	switch {
 	case err == nil:
-		s.now = next
-		s.failed = ""
+		s.loaded = next
+		s.lastReloadError = ""
 		s.logger.Info("the certificates were read again", "certificate", s.files.Cert)
-	case err.Error() != s.failed: // perhaps only one of the files has been replaced so far
-		s.failed = err.Error()
+	case err.Error() != s.lastReloadError: // perhaps only one of the files has been replaced so far
+		s.lastReloadError = err.Error()
 		s.logger.Warn("the changed certificates cannot be used; those read earlier stay in use", "error", err)
 	}
-	return s.now
+	return s.loaded
 }
 
 // warnOfExpiry logs one warning when less than a tenth of the certificate's lifetime is left, and another when it has
 // expired.
 func (s *Source) warnOfExpiry() {
-	ends := s.now.expiryWarning(time.Now())
-	if ends != "" && ends != s.ends {
-		s.logger.Warn(ends, "certificate", s.files.Cert, "expires", s.now.certificate.Leaf.NotAfter.UTC())
+	warning := s.loaded.expiryWarning(time.Now())
+	if warning != "" && warning != s.lastExpiryWarning {
+		s.logger.Warn(warning, "certificate", s.files.Cert, "expires", s.loaded.certificate.Leaf.NotAfter.UTC())
 	}
-	s.ends = ends
+	s.lastExpiryWarning = warning
 }
 
 // expiryWarning returns a warning if the certificate has expired or has less than a tenth of its lifetime left, and ""
@@ -177,17 +177,17 @@ func (c *content) expiryWarning(now time.Time) string {
 
 // Ends returns a warning and the expiry time if the certificate has expired or expires soon. Otherwise text is empty.
 func (s *Source) Ends() (text string, at time.Time) {
-	now := s.current()
-	text = now.expiryWarning(time.Now())
+	loaded := s.current()
+	text = loaded.expiryWarning(time.Now())
 	if text != "" {
-		at = now.certificate.Leaf.NotAfter.UTC()
+		at = loaded.certificate.Leaf.NotAfter.UTC()
 	}
 	return text, at
 }
 
 // Server returns the TLS configuration for a listener. If a CA file is set, clients may present a certificate, which is
 // then verified. If requireClientCert is true as well, they must present one.
-func (s *Source) Server(demand bool) *tls.Config {
+func (s *Source) Server(requireClientCert bool) *tls.Config {
 	base := &tls.Config{
 		MinVersion: tls.VersionTLS12,
 		// Browsers support both protocols and get HTTP/1.1. gRPC clients offer only HTTP/2.
@@ -197,15 +197,15 @@ func (s *Source) Server(demand bool) *tls.Config {
 		},
 	}
 	base.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		now := s.current()
-		if now.authorities == nil {
+		loaded := s.current()
+		if loaded.authorities == nil {
 			return nil, nil // use base unchanged
 		}
 		c := base.Clone()
 		c.GetConfigForClient = nil
-		c.ClientCAs = now.authorities
+		c.ClientCAs = loaded.authorities
 		c.ClientAuth = tls.VerifyClientCertIfGiven
-		if demand {
+		if requireClientCert {
 			c.ClientAuth = tls.RequireAndVerifyClientCert
 		}
 		return c, nil
@@ -215,10 +215,10 @@ func (s *Source) Server(demand bool) *tls.Config {
 
 // Client returns the TLS configuration for a single connection to a server whose certificate must match name.
 func (s *Source) Client(name string) *tls.Config {
-	now := s.current()
-	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: now.authorities, ClientSessionCache: s.sessions}
-	if now.certificate != nil {
-		c.Certificates = []tls.Certificate{*now.certificate}
+	loaded := s.current()
+	c := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, RootCAs: loaded.authorities, ClientSessionCache: s.sessions}
+	if loaded.certificate != nil {
+		c.Certificates = []tls.Certificate{*loaded.certificate}
 	}
 	return c
 }

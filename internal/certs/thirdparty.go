@@ -52,7 +52,7 @@ func (o Other) Explain(err error) error {
 		return nil
 	}
 	if remedy := o.Remedy(err); remedy != "" {
-		return &Error{found: err.Error(), Remedy: remedy, cause: err}
+		return &Error{problem: err.Error(), Remedy: remedy, cause: err}
 	}
 	return err
 }

@@ -107,7 +107,7 @@ func (p *Process) Launch() error {
 func (p *Process) Await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(p.StartTimeout, defaultStartTimeout))
 	defer cancel()
-	for !p.answers(ctx) {
+	for !p.isReady(ctx) {
 		timer := time.NewTimer(20 * time.Millisecond)
 		select {
 		case <-p.exited:
@@ -122,8 +122,8 @@ func (p *Process) Await(ctx context.Context) error {
 	return nil
 }
 
-// answers checks once whether the program is ready.
-func (p *Process) answers(ctx context.Context) bool {
+// isReady checks once whether the program is ready.
+func (p *Process) isReady(ctx context.Context) bool {
 	if p.Health == "" {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", p.Address)
 		if err != nil {
@@ -178,10 +178,10 @@ func (p *Process) Stop() error {
 
 // logTail returns the end of the program's output, for error messages.
 func (p *Process) logTail() []byte {
-	const most = 2000
+	const maxBytes = 2000
 	text, err := os.ReadFile(p.Log)
 	if err != nil {
 		return []byte(err.Error())
 	}
-	return bytes.TrimSpace(text[max(0, len(text)-most):])
+	return bytes.TrimSpace(text[max(0, len(text)-maxBytes):])
 }

@@ -16,8 +16,8 @@ const IsolatedAddress = "192.0.2.1"
 // ErrNotIsolated means that the machine or its security policy does not allow creating a network namespace.
 var ErrNotIsolated = errors.New("a network namespace cannot be made: it takes root, or user namespaces for everybody, and the command ip (apt-get install iproute2)")
 
-// noNetwork is the exit code of networkScript if it cannot set up the network.
-const noNetwork = 125
+// exitNoNetwork is the exit code of networkScript if it cannot set up the network.
+const exitNoNetwork = 125
 
 // networkScript sets up the network in a new namespace, and then runs its arguments as a command. It creates a veth
 // pair: one end has IsolatedAddress, and the peer only keeps the link up.
@@ -50,7 +50,7 @@ func IsolatedBy(script string, cmd *exec.Cmd) error {
 	}
 	err = cmd.Run()
 	var exit *exec.ExitError
-	setupFailed := errors.As(err, &exit) && exit.ExitCode() == noNetwork
+	setupFailed := errors.As(err, &exit) && exit.ExitCode() == exitNoNetwork
 	if errors.Is(err, fs.ErrPermission) || setupFailed {
 		return errors.Join(ErrNotIsolated, err)
 	}

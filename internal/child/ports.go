@@ -9,8 +9,8 @@ import (
 // not assign a reserved port to any other socket until Release. The zero value is ready to use, and is safe for
 // concurrent use.
 type Ports struct {
-	mu   sync.Mutex
-	held []func()
+	mu       sync.Mutex
+	releases []func()
 }
 
 // Free reserves an unused port on host and returns it as host:port.
@@ -25,12 +25,12 @@ func (p *Ports) hold(host string, port int) (address string, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held = append(p.held, release)
+	p.releases = append(p.releases, release)
 	return address, nil
 }
 
 // Pair is like Free, but also reserves the port that is higher by offset, for a server that listens on both.
-func (p *Ports) Pair(host string, apart int) (address string, err error) {
+func (p *Ports) Pair(host string, offset int) (address string, err error) {
 	const attempts = 100
 	for range attempts {
 		address, err = p.Free(host)
@@ -38,7 +38,7 @@ func (p *Ports) Pair(host string, apart int) (address string, err error) {
 			return "", err
 		}
 		port := int(netip.MustParseAddrPort(address).Port())
-		_, err = p.hold(host, port+apart)
+		_, err = p.hold(host, port+offset)
 		if err == nil {
 			return address, nil
 		}
@@ -50,8 +50,8 @@ func (p *Ports) Pair(host string, apart int) (address string, err error) {
 func (p *Ports) Release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, release := range p.held {
+	for _, release := range p.releases {
 		release()
 	}
-	p.held = nil
+	p.releases = nil
 }

@@ -20,8 +20,8 @@ import (
 	"time"
 )
 
-// maxAge is the time after which a wait is dropped if its end was not observed.
-const maxAge = time.Minute
+// maxWaitAge is the time after which a wait is dropped if its end was not observed.
+const maxWaitAge = time.Minute
 
 var (
 	// waitSite is the program counter at which database/sql waits. It is zero in a process without a data source.
@@ -39,7 +39,7 @@ type wait struct {
 // Start records that transaction xid is queued, until Stop.
 func Start(xid string) {
 	w := &wait{since: time.Now()}
-	w.expiry = time.AfterFunc(maxAge, func() { waits.CompareAndDelete(xid, w) })
+	w.expiry = time.AfterFunc(maxWaitAge, func() { waits.CompareAndDelete(xid, w) })
 	if _, queued := waits.LoadOrStore(xid, w); queued {
 		w.expiry.Stop()
 	}
@@ -67,18 +67,18 @@ func Observe(ctx context.Context, xid string) context.Context {
 	if xid == "" || waitSite.Load() == 0 {
 		return ctx
 	}
-	return &observed{Context: ctx, xid: xid}
+	return &observingContext{Context: ctx, xid: xid}
 }
 
-// observed is the context that Observe returns. Its Done method inspects its caller to detect the start and end of a
+// observingContext is the context that Observe returns. Its Done method inspects its caller to detect the start and end of a
 // wait.
-type observed struct {
+type observingContext struct {
 	context.Context
 	xid    string
 	queued atomic.Bool
 }
 
-func (c *observed) Done() <-chan struct{} {
+func (c *observingContext) Done() <-chan struct{} {
 	if !isTracked(c.xid) {
 		return c.Context.Done()
 	}
@@ -89,21 +89,21 @@ func (c *observed) Done() <-chan struct{} {
 		Start(c.xid)
 	case c.queued.Load() && !strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".awaitDone"):
 		// awaitDone is a goroutine of an earlier query's rows; it does not mean that the wait is over
-		c.resume()
+		c.endWait()
 	}
 	return c.Context.Done()
 }
 
-func (c *observed) Err() error {
+func (c *observingContext) Err() error {
 	err := c.Context.Err()
 	if err != nil {
-		c.resume()
+		c.endWait()
 	}
 	return err
 }
 
-// resume records that the wait, if there was one, has ended.
-func (c *observed) resume() {
+// endWait records that the wait, if there was one, has ended.
+func (c *observingContext) endWait() {
 	if c.queued.Swap(false) {
 		Stop(c.xid)
 	}
@@ -121,18 +121,18 @@ func caller() uintptr {
 func Calibrate(queue func(context.Context)) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	queue(&probe{Context: ctx, cancel: cancel})
+	queue(&calibrationContext{Context: ctx, cancel: cancel})
 }
 
-// probe is a context that records the caller of its second Done call as waitSite. This assumes that the pool checks the
+// calibrationContext is a context that records the caller of its second Done call as waitSite. This assumes that the pool checks the
 // context exactly once before it waits. If database/sql changes that, no wait is detected.
-type probe struct {
+type calibrationContext struct {
 	context.Context
 	cancel func()
 	calls  int
 }
 
-func (p *probe) Done() <-chan struct{} {
+func (p *calibrationContext) Done() <-chan struct{} {
 	p.calls++
 	if p.calls == 2 {
 		waitSite.Store(caller())

@@ -10,9 +10,9 @@ import (
 
 var (
 	// partPattern matches one number and its unit at the start of a text, such as "2 weeks ".
-	part = regexp.MustCompile(`^([0-9.]+) *(\pL+) *`)
-	// iso matches the ISO 8601 durations that Java prints. It excludes months and years, which have no fixed length.
-	iso = regexp.MustCompile(`^p([0-9.]+[wd])?(?:t((?:[0-9.]+[hms])+))?$`)
+	partPattern = regexp.MustCompile(`^([0-9.]+) *(\pL+) *`)
+	// isoPattern matches the ISO 8601 durations that Java prints. It excludes months and years, which have no fixed length.
+	isoPattern = regexp.MustCompile(`^p([0-9.]+[wd])?(?:t((?:[0-9.]+[hms])+))?$`)
 )
 
 // Parse parses a duration. In addition to the syntax of time.ParseDuration, it accepts days (of 24 hours), weeks,
@@ -22,11 +22,11 @@ func Parse(text string) (d time.Duration, ok bool) {
 	if d, err := time.ParseDuration(text); err == nil {
 		return d, true
 	}
-	if m := iso.FindStringSubmatch(strings.ToLower(text)); m != nil {
+	if m := isoPattern.FindStringSubmatch(strings.ToLower(text)); m != nil {
 		text = m[1] + m[2]
 	}
 	for {
-		m := part.FindStringSubmatch(text)
+		m := partPattern.FindStringSubmatch(text)
 		if m == nil || m[2] == "M" { // "M" is ambiguous: minutes or months
 			return 0, false
 		}

@@ -117,15 +117,15 @@ type finding struct {
 	member Member
 }
 
-// first marks m as seen for list, and reports whether it had not been seen before.
-func (d *differ) first(list *[]Member, m Member) bool {
+// markSeen marks m as seen for list, and reports whether it had not been seen before.
+func (d *differ) markSeen(list *[]Member, m Member) bool {
 	seen := d.seen[finding{list, m}]
 	d.seen[finding{list, m}] = true
 	return !seen
 }
 
 func (d *differ) add(list *[]Member, m Member) {
-	if d.first(list, m) {
+	if d.markSeen(list, m) {
 		*list = append(*list, m)
 	}
 }
@@ -141,72 +141,72 @@ func elementOf(t reflect.Type) reflect.Type {
 
 // walk compares original, a value of the original JSON, with reencoded, the same value after being decoded as type t
 // and encoded again. custom is true inside a type with its own JSON methods, where t is only a hint.
-func (d *differ) walk(given, again any, t reflect.Type, at Member, custom bool) {
+func (d *differ) walk(original, reencoded any, t reflect.Type, member Member, custom bool) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	inside := custom || hasCustomJSON(t)
-	switch given := given.(type) {
+	inCustomType := custom || hasCustomJSON(t)
+	switch original := original.(type) {
 	case map[string]any:
-		object, ok := again.(map[string]any)
+		object, ok := reencoded.(map[string]any)
 		if !ok {
 			return
 		}
 		if t.Kind() != reflect.Map {
-			d.object(given, object, t, at.Name, inside)
+			d.walkObject(original, object, t, member.Name, inCustomType)
 			return
 		}
-		for key, item := range given {
-			d.walk(item, object[key], t.Elem(), at, inside)
+		for key, item := range original {
+			d.walk(item, object[key], t.Elem(), member, inCustomType)
 		}
 	case []any:
-		list, _ := again.([]any)
-		for i, item := range given {
+		list, _ := reencoded.([]any)
+		for i, item := range original {
 			if i < len(list) {
-				d.walk(item, list[i], elementOf(t), at, inside)
-			} else if !inside && t.Kind() == reflect.Array && !isZero(item) { // the array was too short for this element
-				d.add(&d.Altered, at)
+				d.walk(item, list[i], elementOf(t), member, inCustomType)
+			} else if !inCustomType && t.Kind() == reflect.Array && !isZero(item) { // the array was too short for this element
+				d.add(&d.Altered, member)
 			}
 		}
 	case json.Number:
-		n, ok := again.(json.Number)
-		rounded := ok && !inside && t.Kind() != reflect.Interface && Compare(given, n) != 0
+		n, ok := reencoded.(json.Number)
+		rounded := ok && !inCustomType && t.Kind() != reflect.Interface && Compare(original, n) != 0
 		convertedToTime := !custom && t == reflect.TypeFor[time.Time]()
 		if rounded || convertedToTime {
-			d.add(&d.Altered, at)
+			d.add(&d.Altered, member)
 		}
 	}
 }
 
-// object is the part of walk that compares two JSON objects member by member.
-func (d *differ) object(given, again map[string]any, t reflect.Type, parent string, custom bool) {
+// walkObject is the part of walk that compares two JSON objects member by member.
+func (d *differ) walkObject(original, reencoded map[string]any, t reflect.Type, parent string, custom bool) {
 	var fields map[string]reflect.StructField
 	if t.Kind() == reflect.Struct {
 		fields = d.fields(t)
 	}
-	had := foldedKeys(given)
-	has := foldedKeys(again)
+	originalKeys := foldedKeys(original)
+	reencodedKeys := foldedKeys(reencoded)
 	lossy := isLossy(t)
 
 	// Compare the members that are in both objects, and report the members that the decoding dropped.
-	for _, key := range slices.Sorted(maps.Keys(given)) {
-		m := Member{Parent: parent, Name: key, kind: reflect.TypeOf(given[key]), lossy: lossy}
+	for _, key := range slices.Sorted(maps.Keys(original)) {
+		m := Member{Parent: parent, Name: key, kind: reflect.TypeOf(original[key]), lossy: lossy}
 		folded := strings.ToLower(key)
-		if name, ok := has[folded]; ok {
-			if _, exact := again[key]; exact {
+		if name, ok := reencodedKeys[folded]; ok {
+			if _, exact := reencoded[key]; exact {
 				name = key
 			}
 			memberType := anyType
 			if field, ok := fields[folded]; ok {
 				memberType = field.Type
 			}
-			d.walk(given[key], again[name], memberType, m, custom)
+			d.walk(original[key], reencoded[name], memberType, m, custom)
 			continue
 		}
-		if isZero(given[key]) || !d.first(&d.Unread, m) {
+		if isZero(original[key]) || !d.markSeen(&d.Unread, m) {
 			continue
 		}
-		if custom && !d.ignores(given, key) { // an UnmarshalJSON method has read the member
+		if custom && !d.decodesSameWithout(original, key) { // an UnmarshalJSON method has read the member
 			continue
 		}
 		d.Unread = append(d.Unread, m)
@@ -216,14 +216,14 @@ func (d *differ) object(given, again map[string]any, t reflect.Type, parent stri
 	}
 
 	// Report the fields for which the original has no member.
-	for _, key := range slices.Sorted(maps.Keys(again)) {
-		_, inOriginal := had[strings.ToLower(key)]
-		if !inOriginal && (!custom || isZero(again[key])) {
-			d.add(&d.Unset, Member{Parent: parent, Name: key, kind: reflect.TypeOf(again[key])})
+	for _, key := range slices.Sorted(maps.Keys(reencoded)) {
+		_, inOriginal := originalKeys[strings.ToLower(key)]
+		if !inOriginal && (!custom || isZero(reencoded[key])) {
+			d.add(&d.Unset, Member{Parent: parent, Name: key, kind: reflect.TypeOf(reencoded[key])})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) { // fields that omitempty left out
-		if name != "-" && had[name] == "" && has[name] == "" {
+		if name != "-" && originalKeys[name] == "" && reencodedKeys[name] == "" {
 			d.add(&d.Unset, Member{Parent: parent, Name: name})
 		}
 	}
@@ -237,9 +237,9 @@ func hidesField(t reflect.Type, name string) bool {
 	})
 }
 
-// ignores reports whether the data decodes to the same value when key is removed from object. This test is needed
+// decodesSameWithout reports whether the data decodes to the same value when key is removed from object. This test is needed
 // because an UnmarshalJSON method may read a member that its type does not write, such as a field's former name.
-func (d *differ) ignores(object map[string]any, key string) bool {
+func (d *differ) decodesSameWithout(object map[string]any, key string) bool {
 	value := object[key]
 	delete(object, key)
 	rest, err := json.Marshal(d.root)

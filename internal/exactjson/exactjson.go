@@ -48,8 +48,8 @@ func Unmarshal(data []byte, into any) error { return unmarshal(data, into, decod
 // UnmarshalFloats is like [Unmarshal], but decodes each number in an any as a float64, as encoding/json does.
 func UnmarshalFloats(data []byte, into any) error { return unmarshal(data, into, json.Unmarshal) }
 
-func unmarshal(data []byte, into any, decode func([]byte, any) error) error {
-	err := decode(data, into)
+func unmarshal(data []byte, into any, decodeFunc func([]byte, any) error) error {
+	err := decodeFunc(data, into)
 	if err == nil {
 		return nil
 	}
@@ -63,12 +63,12 @@ func unmarshal(data []byte, into any, decode func([]byte, any) error) error {
 	if decodeNumbers(data, &tree) != nil {
 		return err
 	}
-	fitted, failure := json.Marshal(fitter{}.fit(tree, target.Type()))
-	if failure != nil {
+	fitted, marshalErr := json.Marshal(fitter{}.fit(tree, target.Type()))
+	if marshalErr != nil {
 		return err
 	}
 	fresh := reflect.New(target.Type())
-	if decode(fitted, fresh.Interface()) != nil {
+	if decodeFunc(fitted, fresh.Interface()) != nil {
 		return err
 	}
 	target.Set(fresh.Elem())
@@ -104,8 +104,8 @@ func decodeNumbers(data []byte, into any) error {
 		return nil
 	}
 	// For trailing data or truncated input, return the same error as json.Unmarshal.
-	if wrong := json.Unmarshal(data, new(json.RawMessage)); wrong != nil {
-		return wrong
+	if syntaxErr := json.Unmarshal(data, new(json.RawMessage)); syntaxErr != nil {
+		return syntaxErr
 	}
 	return err
 }

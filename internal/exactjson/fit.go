@@ -34,7 +34,7 @@ func (f fitter) fit(v any, t reflect.Type) any {
 		case t.Kind() == reflect.String:
 			return v.String()
 		case reflect.Zero(t).CanInt(), reflect.Zero(t).CanUint():
-			return whole(v)
+			return plainInteger(v)
 		}
 	case bool:
 		if t.Kind() == reflect.String {
@@ -59,20 +59,20 @@ func (f fitter) fitText(v string, t reflect.Type) any {
 	if t.Kind() == reflect.String || isBytes {
 		return v
 	}
-	if inner, ok := unpacked(v); ok {
+	if inner, ok := decodeEmbeddedJSON(v); ok {
 		return f.fit(inner, t)
 	}
 	return v
 }
 
-// unpacked decodes the JSON that text contains. It rejects JSON that is again a string, so that the recursion of fit
+// decodeEmbeddedJSON decodes the JSON that text contains. It rejects JSON that is again a string, so that the recursion of fit
 // ends.
-func unpacked(text string) (v any, ok bool) {
+func decodeEmbeddedJSON(text string) (v any, ok bool) {
 	if decodeNumbers([]byte(text), &v) != nil || v == nil {
 		return nil, false
 	}
-	_, again := v.(string)
-	return v, !again
+	_, isString := v.(string)
+	return v, !isString
 }
 
 func (f fitter) fitObject(v map[string]any, t reflect.Type) {

@@ -21,9 +21,9 @@ func Number(n json.Number) any {
 	if err != nil {
 		return n
 	}
-	given, ok := parseDecimal(text)
-	held, _ := parseDecimal(strconv.FormatFloat(f, 'e', -1, 64))
-	if !ok || given != held {
+	exact, ok := parseDecimal(text)
+	asFloat, _ := parseDecimal(strconv.FormatFloat(f, 'e', -1, 64))
+	if !ok || exact != asFloat {
 		return n
 	}
 	return f
@@ -57,9 +57,9 @@ func parseDecimal(text string) (d decimal, ok bool) {
 	return d, err == nil
 }
 
-// whole rewrites an integer without fraction and exponent, for example 1e2 as 100. It returns n unchanged if n is not
+// plainInteger rewrites an integer without fraction and exponent, for example 1e2 as 100. It returns n unchanged if n is not
 // an integer or has too many digits for 64 bits.
-func whole(n json.Number) json.Number {
+func plainInteger(n json.Number) json.Number {
 	d, ok := parseDecimal(n.String())
 	const maxDigits = len("18446744073709551615") // the largest uint64
 	if !ok || d.exponent < 0 || len(d.digits)+d.exponent > maxDigits {

@@ -12,22 +12,22 @@ import (
 // instead of changing them, because they may be shared.
 type replacer struct {
 	// replaceNumber returns the replacement for a number, and reports whether it differs from the original.
-	own func(any) (any, bool)
+	replaceNumber func(any) (any, bool)
 	// holdsAnyCache caches the results of holdsAny.
-	dynamic map[reflect.Type]bool
+	holdsAnyCache map[reflect.Type]bool
 	// stopped is set when a value is nested too deeply, as a cyclic value is. The walk then ends, and leaves it to
 	// encoding/json to report the error.
 	stopped bool
 }
 
-func newReplacer(own func(any) (any, bool)) *replacer {
-	return &replacer{own: own, dynamic: map[reflect.Type]bool{}}
+func newReplacer(replaceNumber func(any) (any, bool)) *replacer {
+	return &replacer{replaceNumber: replaceNumber, holdsAnyCache: map[reflect.Type]bool{}}
 }
 
 // replace replaces the numbers within v. v must be settable, or be a struct that is embedded in a settable struct.
 // depth is the remaining nesting allowance.
 func (r *replacer) replace(v reflect.Value, depth int) {
-	if r.stops(depth) || !r.holdsAny(v.Type()) {
+	if r.shouldStop(depth) || !r.holdsAny(v.Type()) {
 		return
 	}
 	switch v.Kind() {
@@ -75,7 +75,7 @@ func (r *replacer) replace(v reflect.Value, depth int) {
 }
 
 // shouldStop reports whether the walk must end, because it has reached the depth limit here or earlier.
-func (r *replacer) stops(depth int) bool {
+func (r *replacer) shouldStop(depth int) bool {
 	r.stopped = r.stopped || depth == 0
 	return r.stopped
 }
@@ -85,66 +85,66 @@ func (r *replacer) replaceAny(v reflect.Value, depth int) {
 	if v.IsNil() {
 		return
 	}
-	if own, changed := r.tree(v.Interface(), depth); changed {
-		v.Set(reflect.ValueOf(own))
+	if replaced, changed := r.replaceInValue(v.Interface(), depth); changed {
+		v.Set(reflect.ValueOf(replaced))
 	}
 }
 
-// tree returns v, the content of an any, with its numbers replaced. It reports whether the result is a new value.
-func (r *replacer) tree(v any, depth int) (any, bool) {
-	if r.stops(depth) {
+// replaceInValue returns v, the content of an any, with its numbers replaced. It reports whether the result is a new value.
+func (r *replacer) replaceInValue(v any, depth int) (any, bool) {
+	if r.shouldStop(depth) {
 		return v, false
 	}
 	switch v := v.(type) {
 	case nil, string, bool, int64, int:
 		return v, false
 	case json.Number, float64:
-		return r.own(v)
+		return r.replaceNumber(v)
 	case map[string]any:
-		var own map[string]any
+		var clone map[string]any
 		for key, item := range v {
-			if other, changed := r.tree(item, depth-1); changed {
-				if own == nil {
-					own = maps.Clone(v)
+			if replaced, changed := r.replaceInValue(item, depth-1); changed {
+				if clone == nil {
+					clone = maps.Clone(v)
 				}
-				own[key] = other
+				clone[key] = replaced
 			}
 		}
-		if own != nil {
-			return own, true
+		if clone != nil {
+			return clone, true
 		}
 		return v, false
 	case []any:
-		var own []any
+		var clone []any
 		for i, item := range v {
-			if other, changed := r.tree(item, depth-1); changed {
-				if own == nil {
-					own = slices.Clone(v)
+			if replaced, changed := r.replaceInValue(item, depth-1); changed {
+				if clone == nil {
+					clone = slices.Clone(v)
 				}
-				own[i] = other
+				clone[i] = replaced
 			}
 		}
-		if own != nil {
-			return own, true
+		if clone != nil {
+			return clone, true
 		}
 		return v, false
 	}
-	return r.typed(v, depth)
+	return r.replaceInTyped(v, depth)
 }
 
 // replaceInTyped is the part of replaceInValue for types other than the generic JSON types, such as structs.
-func (r *replacer) typed(v any, depth int) (any, bool) {
+func (r *replacer) replaceInTyped(v any, depth int) (any, bool) {
 	t := reflect.TypeOf(v)
 	if k := t.Kind(); (k == reflect.Float32 || k == reflect.Float64) && !hasCustomJSON(t) {
-		return r.own(v)
+		return r.replaceNumber(v)
 	}
 	if !r.holdsAny(t) {
 		return v, false
 	}
-	own := reflect.New(t).Elem()
-	own.Set(reflect.ValueOf(v))
-	r.replace(own, depth)
-	return own.Interface(), true
+	clone := reflect.New(t).Elem()
+	clone.Set(reflect.ValueOf(v))
+	r.replace(clone, depth)
+	return clone.Interface(), true
 }
 
 var (
@@ -171,12 +171,12 @@ func hasCustomJSON(t reflect.Type) bool {
 // holdsAny reports whether values of type t may contain an any that encoding/json encodes and decodes itself, rather
 // than through a custom method.
 func (r *replacer) holdsAny(t reflect.Type) bool {
-	known, ok := r.dynamic[t]
+	holds, ok := r.holdsAnyCache[t]
 	if !ok {
-		known = findAny(t, map[reflect.Type]bool{})
-		r.dynamic[t] = known
+		holds = findAny(t, map[reflect.Type]bool{})
+		r.holdsAnyCache[t] = holds
 	}
-	return known
+	return holds
 }
 
 // findAny computes the result of holdsAny. seen holds the types that were already visited, so that the search ends for

@@ -26,15 +26,15 @@ type Client struct {
 	// Unsent holds the reports that the client has yet to send.
 	Unsent Queue
 
-	limit Limiter
-	calls callSampler
+	logLimiter Limiter
+	sampler    callSampler
 }
 
 var (
 	mu      sync.Mutex
 	clients []*Client // newest first; copied on write
-	// withoutClient limits the rate of log lines in a process that has no client.
-	withoutClient Limiter
+	// limiterWithoutClient limits the rate of log lines in a process that has no client.
+	limiterWithoutClient Limiter
 )
 
 // Register makes the client available to [Report] and [Log].
@@ -61,11 +61,11 @@ func NewContext(ctx context.Context, c *Client) context.Context {
 // Report logs h and queues it for one client to send to the coordinator. It does not wait until h is sent.
 func Report(ctx context.Context, h ext.Hazard) {
 	h = Clip(h)
-	to := clientsFor(ctx, h.XID)
-	if len(to) > 0 {
-		to[0].Unsent.Add(Counted{h, 1})
+	targets := clientsFor(ctx, h.XID)
+	if len(targets) > 0 {
+		targets[0].Unsent.Add(Counted{h, 1})
 	}
-	logTo(ctx, to, h)
+	logTo(ctx, targets, h)
 }
 
 // Log logs h without sending it. Use it for a hazard that the coordinator has already counted.
@@ -93,10 +93,10 @@ func clientsFor(ctx context.Context, xid string) (best []*Client) {
 	mu.Unlock()
 	highest := 0
 	for _, c := range all {
-		if n := c.Affinity(xid); n > highest {
+		if affinity := c.Affinity(xid); affinity > highest {
 			best = []*Client{c}
-			highest = n
-		} else if n == highest {
+			highest = affinity
+		} else if affinity == highest {
 			best = append(best, c)
 		}
 	}
@@ -104,13 +104,13 @@ func clientsFor(ctx context.Context, xid string) (best []*Client) {
 }
 
 // logTo logs h once to each distinct logger of the clients, because it is unknown which client the hazard belongs to.
-func logTo(ctx context.Context, to []*Client, h ext.Hazard) {
-	if len(to) == 0 {
-		withoutClient.Log(ctx, slog.Default(), time.Now(), Counted{h, 1})
+func logTo(ctx context.Context, targets []*Client, h ext.Hazard) {
+	if len(targets) == 0 {
+		limiterWithoutClient.Log(ctx, slog.Default(), time.Now(), Counted{h, 1})
 	}
-	for i, c := range to {
-		if !slices.ContainsFunc(to[:i], func(other *Client) bool { return other.Logger == c.Logger }) {
-			c.limit.Log(ctx, c.Logger, time.Now(), Counted{h, 1})
+	for i, c := range targets {
+		if !slices.ContainsFunc(targets[:i], func(other *Client) bool { return other.Logger == c.Logger }) {
+			c.logLimiter.Log(ctx, c.Logger, time.Now(), Counted{h, 1})
 		}
 	}
 }

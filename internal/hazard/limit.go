@@ -37,12 +37,12 @@ type window struct {
 
 // Log logs h unless the limit for its kind has been reached. The line's count includes the hazards that were suppressed
 // since the previous line.
-func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Counted, attrs ...any) {
-	l.LogFor(ctx, to, now, h, ext.ClientGo, attrs...)
+func (l *Limiter) Log(ctx context.Context, logger *slog.Logger, now time.Time, h Counted, attrs ...any) {
+	l.LogFor(ctx, logger, now, h, ext.ClientGo, attrs...)
 }
 
 // LogFor is like Log, but words the remedy for the given kind of client.
-func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h Counted, client ext.ClientKind, attrs ...any) {
+func (l *Limiter) LogFor(ctx context.Context, logger *slog.Logger, now time.Time, h Counted, client ext.ClientKind, attrs ...any) {
 	count := l.admit(now, h)
 	if count <= 0 {
 		return
@@ -61,7 +61,7 @@ func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h 
 			line = append(line, attr.key, attr.value)
 		}
 	}
-	to.WarnContext(ctx, message, line...)
+	logger.WarnContext(ctx, message, line...)
 }
 
 // loggedRemedy returns the remedy for a log line, with a pointer to the error reference.
@@ -99,8 +99,8 @@ func (l *Limiter) admit(now time.Time, h Counted) (count int) {
 type Queue struct {
 	mu      sync.Mutex
 	reports []Counted
-	// calls holds the reports of unverified calls. They are sent last, so that they do not delay other reports.
-	calls []Counted
+	// unverifiedCalls holds the reports of unverified calls. They are sent last, so that they do not delay other reports.
+	unverifiedCalls []Counted
 }
 
 // Add queues h. If the queue already has Examples reports of that kind, Add only adds h's count to the last of them.
@@ -112,18 +112,18 @@ func (q *Queue) Add(h Counted) {
 	defer q.mu.Unlock()
 	if h.Kind == ext.HazardUnverifiedCall {
 		same := func(other Counted) bool { return other.XID == h.XID && other.Cause == h.Cause }
-		if len(q.calls) < maxQueuedCalls && !slices.ContainsFunc(q.calls, same) {
-			q.calls = append(q.calls, h)
+		if len(q.unverifiedCalls) < maxQueuedCalls && !slices.ContainsFunc(q.unverifiedCalls, same) {
+			q.unverifiedCalls = append(q.unverifiedCalls, h)
 		}
 		return
 	}
-	n := 0
+	sameKind := 0
 	for i := range q.reports {
 		if q.reports[i].Kind != h.Kind {
 			continue
 		}
-		n++
-		if n == Examples {
+		sameKind++
+		if sameKind == Examples {
 			q.reports[i].Count += h.Count
 			return
 		}
@@ -135,8 +135,8 @@ func (q *Queue) Add(h Counted) {
 func (q *Queue) Take() (reports []Counted) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	reports = append(q.reports, q.calls...)
+	reports = append(q.reports, q.unverifiedCalls...)
 	q.reports = nil
-	q.calls = nil
+	q.unverifiedCalls = nil
 	return reports
 }

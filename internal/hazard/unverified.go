@@ -31,20 +31,20 @@ type UnverifiedCall struct {
 // a sample of the calls for their transactions' timelines. If this call is not in the sample, NoteUnverified returns it,
 // so that it can still be reported after a rollback. It does not wait for the coordinator.
 func NoteUnverified(ctx context.Context, xid, name string) (unreported *UnverifiedCall) {
-	to := clientsFor(ctx, xid)
-	sampler := &callsWithoutClient
-	if len(to) > 0 {
-		sampler = &to[0].calls
+	targets := clientsFor(ctx, xid)
+	sampler := &samplerWithoutClient
+	if len(targets) > 0 {
+		sampler = &targets[0].sampler
 	}
 	route, warn, sampled := sampler.admit(time.Now(), name)
 	call := &UnverifiedCall{xid: xid, name: withoutIDs(name), route: route}
 	if warn {
-		call.log(ctx, to)
+		call.log(ctx, targets)
 	}
-	if len(to) == 0 {
+	if len(targets) == 0 {
 		return nil
 	}
-	call.client = to[0]
+	call.client = targets[0]
 	if !sampled {
 		return call
 	}
@@ -61,12 +61,12 @@ func (c *UnverifiedCall) Report() {
 
 // log writes the warning to each distinct logger of the clients. The line has neither the word "hazard" nor the
 // attribute "kind", so that it does not trigger existing alerts on the log.
-func (c *UnverifiedCall) log(ctx context.Context, to []*Client) {
+func (c *UnverifiedCall) log(ctx context.Context, targets []*Client) {
 	loggers := map[*slog.Logger]bool{}
-	for _, client := range to {
+	for _, client := range targets {
 		loggers[client.Logger] = true
 	}
-	if len(to) == 0 {
+	if len(targets) == 0 {
 		loggers[slog.Default()] = true
 	}
 	for logger := range loggers {
@@ -76,8 +76,8 @@ func (c *UnverifiedCall) log(ctx context.Context, to []*Client) {
 	}
 }
 
-// callsWithoutClient limits the warnings in a process that has no client.
-var callsWithoutClient callSampler
+// samplerWithoutClient limits the warnings in a process that has no client.
+var samplerWithoutClient callSampler
 
 // callSampler decides which unverified calls are logged and reported. The zero value is ready for concurrent use.
 type callSampler struct {

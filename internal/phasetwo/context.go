@@ -23,15 +23,15 @@ func (o Options) Unmarshal(data []byte, into any) error {
 	return exactjson.Unmarshal(data, into)
 }
 
-type key struct{}
+type optionsKey struct{}
 
 // NewContext returns the context for handling a phase-two request.
 func NewContext(ctx context.Context, o Options) context.Context {
-	return context.WithValue(ctx, key{}, o)
+	return context.WithValue(ctx, optionsKey{}, o)
 }
 
 // FromContext returns the options of the phase-two request that ctx belongs to. ok is false outside such a request.
 func FromContext(ctx context.Context) (o Options, ok bool) {
-	o, ok = ctx.Value(key{}).(Options)
+	o, ok = ctx.Value(optionsKey{}).(Options)
 	return o, ok
 }

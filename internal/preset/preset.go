@@ -62,31 +62,31 @@ type Provider interface{ Safeguards() Safeguard }
 var (
 	mu sync.Mutex
 	// clientCounts counts the open clients that have each set of safeguards.
-	clients = map[Safeguard]int{}
+	clientCounts = map[Safeguard]int{}
 	// processSafeguards is the union of these sets.
-	process atomic.Uint32
+	processSafeguards atomic.Uint32
 )
 
 // Adopt adds the safeguards of a client to those of the process, until release is called.
 func Adopt(s Safeguard) (release func()) {
-	count(s, 1)
-	return sync.OnceFunc(func() { count(s, -1) })
+	countClient(s, 1)
+	return sync.OnceFunc(func() { countClient(s, -1) })
 }
 
 // countClient adds delta to the number of clients with safeguards s, and recomputes processSafeguards.
-func count(s Safeguard, delta int) {
+func countClient(s Safeguard, delta int) {
 	mu.Lock()
 	defer mu.Unlock()
-	clients[s] += delta
+	clientCounts[s] += delta
 	var union Safeguard
-	for set, n := range clients {
+	for set, n := range clientCounts {
 		if n > 0 {
 			union |= set
 		}
 	}
-	process.Store(uint32(union))
+	processSafeguards.Store(uint32(union))
 }
 
 // OfProcess returns the union of the safeguards of all open clients. It is for code that has no reference to a client,
 // such as RPC filters.
-func OfProcess() Safeguard { return Safeguard(process.Load()) }
+func OfProcess() Safeguard { return Safeguard(processSafeguards.Load()) }

@@ -29,8 +29,8 @@ var (
 	postgresState = regexp.MustCompile(` \((?:SQLSTATE[ =])?([0-9A-Z]{5})\)`)
 )
 
-// mysqlError is the rule for MySQL errors. It keeps the name of a violated unique key.
-func mysqlError(text string) (at int, kept string) {
+// mysqlRule is the rule for MySQL errors. It keeps the name of a violated unique key.
+func mysqlRule(text string) (at int, kept string) {
 	for _, match := range mysqlStart.FindAllStringSubmatchIndex(text, -1) {
 		number := text[match[2]:match[3]]
 		class := "" // the first two characters of the SQLSTATE, if the message has one
@@ -38,8 +38,8 @@ func mysqlError(text string) (at int, kept string) {
 			class = text[match[4]:match[5]]
 		}
 		// A syntax error quotes the statement, and SIGNAL may use any class.
-		quotes := number == "1064" || number == "1644"
-		namesOnly := slices.Contains(namesOnlyNumbers, number) || (slices.Contains(namesOnlyClasses, class) && !quotes)
+		mayQuoteValues := number == "1064" || number == "1644"
+		namesOnly := slices.Contains(namesOnlyNumbers, number) || (slices.Contains(namesOnlyClasses, class) && !mayQuoteValues)
 		if namesOnly {
 			continue
 		}
@@ -51,8 +51,8 @@ func mysqlError(text string) (at int, kept string) {
 	return -1, ""
 }
 
-// postgresError is the rule for PostgreSQL errors. It keeps the SQLSTATE.
-func postgresError(text string) (at int, kept string) {
+// postgresRule is the rule for PostgreSQL errors. It keeps the SQLSTATE.
+func postgresRule(text string) (at int, kept string) {
 	at = endOf(postgresStart, text)
 	if at < 0 {
 		return at, ""

@@ -18,25 +18,25 @@ const Mark = "[redacted]"
 // text that is appended after Mark.
 type rule func(text string) (at int, kept string)
 
-var rules = []rule{changedRow, conversion, mysqlError, postgresError}
+var rules = []rule{changedRowRule, conversionRule, mysqlRule, postgresRule}
 
 // Text returns the text of an error without the values of rows.
 func Text(text string) string {
 	text, _, _ = strings.Cut(text, "\nqiao-rows-v") // the report of package rowdiff
 	text = jsonNumber.ReplaceAllString(text, "$1 "+Mark)
-	first := -1
-	rest := ""
+	cutAt := -1
+	suffix := ""
 	for _, find := range rules {
 		at, kept := find(text)
-		if at >= 0 && (first < 0 || at < first) {
-			first = at
-			rest = kept
+		if at >= 0 && (cutAt < 0 || at < cutAt) {
+			cutAt = at
+			suffix = kept
 		}
 	}
-	if first < 0 {
+	if cutAt < 0 {
 		return text
 	}
-	return text[:first] + Mark + rest
+	return text[:cutAt] + Mark + suffix
 }
 
 // Error returns an error with the redacted message of err. It returns err itself if there is nothing to remove.
@@ -47,8 +47,8 @@ func Error(err error) error {
 	if _, ok := err.(redacted); ok { // a second pass would remove the names that follow a Mark
 		return err
 	}
-	whole := err.Error()
-	if text := Text(whole); text != whole {
+	original := err.Error()
+	if text := Text(original); text != original {
 		return redacted{text, err}
 	}
 	return err
@@ -77,8 +77,8 @@ var (
 	jsonNumber = regexp.MustCompile(`(cannot unmarshal number) -?\d\S*`)
 )
 
-// changedRow is the rule for AT's errors about a row that another writer has changed. It keeps the column's name.
-func changedRow(text string) (at int, kept string) {
+// changedRowRule is the rule for AT's errors about a row that another writer has changed. It keeps the column's name.
+func changedRowRule(text string) (at int, kept string) {
 	at = endOf(rowStart, text)
 	if at < 0 {
 		return at, ""
@@ -90,7 +90,7 @@ func changedRow(text string) (at int, kept string) {
 }
 
 // conversionRule is the rule for errors about a value that could not be converted.
-func conversion(text string) (at int, kept string) { return endOf(conversionStart, text), "" }
+func conversionRule(text string) (at int, kept string) { return endOf(conversionStart, text), "" }
 
 // endOf returns the end of the first match, or -1.
 func endOf(pattern *regexp.Regexp, text string) int {

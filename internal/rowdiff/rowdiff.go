@@ -89,7 +89,7 @@ const (
 // MaxBytes bounds an encoded report. With the error's text it must fit into a message of 32 KiB.
 const MaxBytes = 16_000
 
-const marker = "\nqiao-rows-v1 "
+const reportMarker = "\nqiao-rows-v1 "
 
 // Error is a rollback's error with the rows that caused it.
 type Error struct {
@@ -133,13 +133,13 @@ func Join(text, report string) string {
 	if report == "" {
 		return text
 	}
-	return text + marker + report
+	return text + reportMarker + report
 }
 
 // Split separates a message into its human-readable text and the encoded report, which may be empty.
 func Split(message string) (text, report string) {
 	last := max(strings.LastIndexByte(message, '\n'), 0)
-	if report, ok := strings.CutPrefix(message[last:], marker); ok && len(report) <= MaxBytes {
+	if report, ok := strings.CutPrefix(message[last:], reportMarker); ok && len(report) <= MaxBytes {
 		return message[:last], report
 	}
 	return message, ""

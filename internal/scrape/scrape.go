@@ -31,14 +31,14 @@ func Fetch(ctx context.Context, url string) (Values, error) { return FetchBy(ctx
 type Dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
 // FetchBy is like [Fetch], but uses dialTLS, if it is not nil, to open the connections for https URLs.
-func FetchBy(ctx context.Context, secure Dialer, url string) (Values, error) {
+func FetchBy(ctx context.Context, dialTLS Dialer, url string) (Values, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialTLSContext: secure}}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialTLSContext: dialTLS}}
 	resp, err := client.Do(req)
 	if err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)

@@ -16,11 +16,11 @@ import (
 
 // Duplicate reports whether err is the violation of a unique key.
 func Duplicate(err error) bool {
-	return class{
+	return errorClass{
 		mysql: []uint16{1062}, states: []string{"23505"},
 		sqlite: []int{1555, 2067}, // SQLITE_CONSTRAINT_PRIMARYKEY, _UNIQUE
 		texts:  []string{"UNIQUE constraint failed", "Duplicate entry"},
-	}.has(err)
+	}.matches(err)
 }
 
 // ErrNoTable is the error that a data source returns if it finds that a table is missing before it sends the statement
@@ -29,25 +29,25 @@ var ErrNoTable = errors.New("no such table")
 
 // NoTable reports whether err says that a table does not exist.
 func NoTable(err error) bool {
-	return class{
+	return errorClass{
 		mysql: []uint16{1146}, states: []string{"42P01", "42S02"},
 		texts: []string{"no such table", "42P01", "42S02"},
-	}.has(err)
+	}.matches(err)
 }
 
 // Denied reports whether err says that a privilege on a table is missing.
 func Denied(err error) bool {
-	return class{mysql: []uint16{1142}, states: []string{"42501"}}.has(err)
+	return errorClass{mysql: []uint16{1142}, states: []string{"42501"}}.matches(err)
 }
 
 // LockTimeout reports whether a statement has waited too long for a lock.
 func LockTimeout(err error) bool {
-	return class{mysql: []uint16{1205}, states: []string{"55P03"}}.has(err)
+	return errorClass{mysql: []uint16{1205}, states: []string{"55P03"}}.matches(err)
 }
 
 // Deadlock reports whether the database has rolled a transaction back to end a deadlock or a serialization conflict.
 func Deadlock(err error) bool {
-	return class{mysql: []uint16{1020, 1213}, states: []string{"40001", "40P01"}}.has(err)
+	return errorClass{mysql: []uint16{1020, 1213}, states: []string{"40001", "40P01"}}.matches(err)
 }
 
 // FailedCertification reports whether MySQL Group Replication has refused a commit because it conflicts with a
@@ -56,7 +56,7 @@ func Deadlock(err error) bool {
 // The error does not prove that the transaction was rolled back. A member that is leaving the group may return it for a
 // commit that the remaining members apply.
 func FailedCertification(err error) bool {
-	return class{mysql: []uint16{3101}}.has(err)
+	return errorClass{mysql: []uint16{3101}}.matches(err)
 }
 
 // AbortedByApplier reports whether a member of a MySQL replication group has rolled a transaction back because the
@@ -78,37 +78,37 @@ func AbortedByApplier(err error) bool {
 
 // ReadOnly reports whether err comes from a server or a transaction that accepts no writes.
 func ReadOnly(err error) bool {
-	return class{mysql: []uint16{1290, 1792, 1836}, states: []string{"25006"}}.has(err)
+	return errorClass{mysql: []uint16{1290, 1792, 1836}, states: []string{"25006"}}.matches(err)
 }
 
 // TooManyConnections reports whether a connection was refused because the server or the user has reached its connection
 // limit.
 func TooManyConnections(err error) bool {
-	return class{mysql: []uint16{1040, 1203, 1226}, states: []string{"53300"}}.has(err)
+	return errorClass{mysql: []uint16{1040, 1203, 1226}, states: []string{"53300"}}.matches(err)
 }
 
 // Disconnected reports whether err says that the server has closed the connection.
 func Disconnected(err error) bool {
-	return class{
+	return errorClass{
 		mysql:  []uint16{1053, 1927, 4031},
 		states: []string{"08", "57P"},
 		texts:  []string{"bad connection", "invalid connection", "conn closed", "unexpected EOF"},
-	}.has(err)
+	}.matches(err)
 }
 
 // BadValue reports whether the database has rejected a value, for example because it is too long, is outside the
 // character set, or violates a CHECK or NOT NULL constraint. A retry does not help.
 func BadValue(err error) bool {
-	return class{
+	return errorClass{
 		mysql:  []uint16{1048, 1118, 1153, 1264, 1265, 1292, 1300, 1366, 1406, 3140, 3819, 3854, 4025},
 		states: []string{"22", "23502", "23514", "54000"},
 		sqlite: []int{18, 20, 275, 1299},                  // SQLITE_TOOBIG, _MISMATCH, _CONSTRAINT_CHECK, _CONSTRAINT_NOTNULL
 		texts:  []string{"packet for query is too large"}, // the MySQL driver's error for an oversized statement
-	}.has(err)
+	}.matches(err)
 }
 
-// class lists the codes by which each database reports one kind of error.
-type class struct {
+// errorClass lists the codes by which each database reports one kind of error.
+type errorClass struct {
 	// mysql holds the error numbers of MySQL and MariaDB.
 	mysql  []uint16
 	states []string // prefixes of SQLSTATEs, for PostgreSQL
@@ -118,8 +118,8 @@ type class struct {
 	texts []string
 }
 
-// has reports whether err belongs to the class.
-func (c class) has(err error) bool {
+// matches reports whether err belongs to the class.
+func (c errorClass) matches(err error) bool {
 	if err == nil {
 		return false
 	}

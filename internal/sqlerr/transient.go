@@ -25,7 +25,7 @@ func Transient(err error) bool {
 	if MySQLNumber(err) == 1047 { // a Galera node that is not ready; from other servers it means "unknown command"
 		return strings.Contains(err.Error(), "WSREP")
 	}
-	return class{
+	return errorClass{
 		mysql: []uint16{
 			1028, 1317, 1969, 3024, // killed, or over the time limit for statements
 			1213,                         // deadlock
@@ -36,5 +36,5 @@ func Transient(err error) bool {
 		},
 		states: []string{"40", "53", "57014"}, // transaction rolled back, out of resources, cancelled
 		sqlite: []int{5, 6, 9, 261, 517, 773}, // SQLITE_BUSY, _LOCKED, _INTERRUPT, and the extended codes of _BUSY
-	}.has(err)
+	}.matches(err)
 }

@@ -18,14 +18,14 @@ import (
 // It rejects a file in a legacy code page such as GBK. Those files have no mark, and the same bytes are valid in
 // several code pages, so they cannot be converted safely. The error gives the line number and the likely encoding.
 func Decode(data []byte) ([]byte, error) {
-	name, e := detectEncoding(data)
-	if e != nil {
-		text, err := e.NewDecoder().Bytes(data)
+	name, enc := detectEncoding(data)
+	if enc != nil {
+		text, err := enc.NewDecoder().Bytes(data)
 		if err != nil {
 			return nil, fmt.Errorf("text that begins as %s: %w", name, err)
 		}
 		if i := bytes.Index(text, []byte(string(utf8.RuneError))); i >= 0 {
-			return nil, fmt.Errorf("line %d: the text is %s and damaged there; save it as UTF-8", line(text, i), name)
+			return nil, fmt.Errorf("line %d: the text is %s and damaged there; save it as UTF-8", lineNumber(text, i), name)
 		}
 		return text, nil
 	}
@@ -34,7 +34,7 @@ func Decode(data []byte) ([]byte, error) {
 		r, width := utf8.DecodeRune(data[i:])
 		if r == utf8.RuneError && width == 1 {
 			return nil, fmt.Errorf("line %d: the byte 0x%X there is not UTF-8; the text may be saved as %s: save it as UTF-8",
-				line(data, i), data[i], codePage(data))
+				lineNumber(data, i), data[i], guessCodePage(data))
 		}
 		i += width
 	}
@@ -42,13 +42,13 @@ func Decode(data []byte) ([]byte, error) {
 }
 
 // lineNumber returns the number of the line that contains the given byte offset, counting from 1.
-func line(text []byte, at int) int { return bytes.Count(text[:at], []byte{'\n'}) + 1 }
+func lineNumber(text []byte, offset int) int { return bytes.Count(text[:offset], []byte{'\n'}) + 1 }
 
 // detectEncoding recognizes UTF-16 and UTF-32 by the byte-order mark, or by the zero bytes in ASCII characters. For any
 // other encoding it returns nil.
-func detectEncoding(data []byte) (name string, e encoding.Encoding) {
-	starts := func(mark string) bool { return bytes.HasPrefix(data, []byte(mark)) }
-	zeros := func(pattern string) bool { // in a pattern, 0 matches a zero byte and x any other byte
+func detectEncoding(data []byte) (name string, enc encoding.Encoding) {
+	startsWith := func(mark string) bool { return bytes.HasPrefix(data, []byte(mark)) }
+	hasZeroPattern := func(pattern string) bool { // in a pattern, 0 matches a zero byte and x any other byte
 		if len(data) < len(pattern) {
 			return false
 		}
@@ -60,21 +60,21 @@ func detectEncoding(data []byte) (name string, e encoding.Encoding) {
 		return true
 	}
 	switch {
-	case starts("\xFF\xFE\x00\x00"), zeros("x000"):
+	case startsWith("\xFF\xFE\x00\x00"), hasZeroPattern("x000"):
 		return "UTF-32", utf32.UTF32(utf32.LittleEndian, utf32.UseBOM)
-	case starts("\x00\x00\xFE\xFF"), zeros("000x"):
+	case startsWith("\x00\x00\xFE\xFF"), hasZeroPattern("000x"):
 		return "UTF-32", utf32.UTF32(utf32.BigEndian, utf32.UseBOM)
-	case starts("\xFF\xFE"), zeros("x0x0"), len(data) == 2 && zeros("x0"):
+	case startsWith("\xFF\xFE"), hasZeroPattern("x0x0"), len(data) == 2 && hasZeroPattern("x0"):
 		return "UTF-16", unicode.UTF16(unicode.LittleEndian, unicode.UseBOM)
-	case starts("\xFE\xFF"), zeros("0x0x"), len(data) == 2 && zeros("0x"):
+	case startsWith("\xFE\xFF"), hasZeroPattern("0x0x"), len(data) == 2 && hasZeroPattern("0x"):
 		return "UTF-16", unicode.UTF16(unicode.BigEndian, unicode.UseBOM)
 	}
 	return "", nil
 }
 
-// codePage guesses the code page of text that is not UTF-8. In Chinese text, non-ASCII bytes come in pairs. In European
+// guessCodePage guesses the code page of text that is not UTF-8. In Chinese text, non-ASCII bytes come in pairs. In European
 // text, they mostly stand alone.
-func codePage(data []byte) string {
+func guessCodePage(data []byte) string {
 	pairs, alone := 0, 0
 	for i := 0; i < len(data); i++ {
 		switch {

@@ -15,9 +15,9 @@ var unknownAnchor = regexp.MustCompile(`unknown anchor '(.*)' referenced`)
 func YAMLHint(text []byte, err error) string {
 	// YAML reads an unquoted value that begins with * as an alias of an anchor. If the error is about an unknown
 	// anchor, aliasPattern matches the line that has this value.
-	var alias *regexp.Regexp
+	var aliasPattern *regexp.Regexp
 	if m := unknownAnchor.FindStringSubmatch(err.Error()); m != nil {
-		alias = regexp.MustCompile(`^[^#]*\*` + regexp.QuoteMeta(m[1]) + `([^\w-]|$)`)
+		aliasPattern = regexp.MustCompile(`^[^#]*\*` + regexp.QuoteMeta(m[1]) + `([^\w-]|$)`)
 	}
 	number := 0
 	for line := range bytes.Lines(text) {
@@ -25,11 +25,11 @@ func YAMLHint(text []byte, err error) string {
 		if mistake := mistakeIn(line); mistake != "" {
 			return fmt.Sprintf("; line %d %s", number, mistake)
 		}
-		if alias != nil && alias.Match(line) {
+		if aliasPattern != nil && aliasPattern.Match(line) {
 			return fmt.Sprintf("; line %d has a value that begins with *: put it in quotes", number)
 		}
 	}
-	if alias == nil && !strings.Contains(err.Error(), "line ") {
+	if aliasPattern == nil && !strings.Contains(err.Error(), "line ") {
 		return "; see line 1" // the parser counts lines from 0, and omits line 0 from its errors
 	}
 	return ""
@@ -44,14 +44,14 @@ func mistakeIn(line []byte) string {
 		return "is a Markdown code fence: keep only the YAML between the fences"
 	case len(rest) > 0 && rest[0] != '#' && bytes.IndexByte(indent, '\t') >= 0:
 		return "is indented with a tab, where YAML wants spaces"
-	case bytes.ContainsFunc(rest, isForbidden):
+	case bytes.ContainsFunc(rest, isForbiddenInYAML):
 		return "has a control character, which an editor may not show"
 	}
 	return ""
 }
 
 // isForbiddenInYAML reports whether r is a control character or a noncharacter that YAML does not allow.
-func isForbidden(r rune) bool {
+func isForbiddenInYAML(r rune) bool {
 	if r == 0xFFFE || r == 0xFFFF {
 		return true
 	}

@@ -25,7 +25,7 @@ var tracer = otel.Tracer("github.com/qiao-tx/qiao")
 //
 // defaultProvider is nil if a provider was set before this package was initialized, or if the library has renamed the
 // type. Start then always starts a span.
-var placeholder = func() trace.TracerProvider {
+var defaultProvider = func() trace.TracerProvider {
 	if p := otel.GetTracerProvider(); fmt.Sprintf("%T", p) == "*global.tracerProvider" {
 		return p
 	}
@@ -44,19 +44,19 @@ const (
 )
 
 // Start begins a span. If xid is not empty, it is added as an attribute.
-func Start(ctx context.Context, name, x string) (context.Context, trace.Span) {
-	if otel.GetTracerProvider() == placeholder && !trace.SpanContextFromContext(ctx).IsValid() {
+func Start(ctx context.Context, name, xid string) (context.Context, trace.Span) {
+	if otel.GetTracerProvider() == defaultProvider && !trace.SpanContextFromContext(ctx).IsValid() {
 		return ctx, noSpan
 	}
 	ctx, span := tracer.Start(ctx, strings.Clone(name)) // the copy keeps name from escaping to the heap
-	SetXID(span, x)
+	SetXID(span, xid)
 	return ctx, span
 }
 
 // SetXID adds an XID to a span, unless the XID is empty.
-func SetXID(span trace.Span, x string) {
-	if x != "" && span.IsRecording() {
-		span.SetAttributes(xidKey.String(x))
+func SetXID(span trace.Span, xid string) {
+	if xid != "" && span.IsRecording() {
+		span.SetAttributes(xidKey.String(xid))
 	}
 }
 
@@ -84,10 +84,10 @@ const maxBranches = 10_000
 // Most phase-two requests arrive soon after the registration, and at the process that registered the branch. The span
 // of any other request starts a new trace.
 type Branches struct {
-	mu     sync.Mutex
-	spans  map[int64]trace.SpanContext // by branch ID; nil, like ring, until the first registration
-	oldest []int64                     // a ring buffer of branch IDs; ring[next] is evicted next
-	next   int
+	mu    sync.Mutex
+	spans map[int64]trace.SpanContext // by branch ID; nil, like ring, until the first registration
+	ring  []int64                     // a ring buffer of branch IDs; ring[next] is evicted next
+	next  int
 }
 
 // Registered records that a branch was registered in the trace of ctx, if that trace is sampled.
@@ -100,26 +100,26 @@ func (b *Branches) Registered(ctx context.Context, branch int64) {
 	defer b.mu.Unlock()
 	if b.spans == nil {
 		b.spans = make(map[int64]trace.SpanContext)
-		b.oldest = make([]int64, maxBranches)
+		b.ring = make([]int64, maxBranches)
 	}
-	delete(b.spans, b.oldest[b.next])
-	b.oldest[b.next] = branch
+	delete(b.spans, b.ring[b.next])
+	b.ring[b.next] = branch
 	b.next = (b.next + 1) % maxBranches
 	b.spans[branch] = span
 }
 
 // Order begins the span of a phase-two request (an "order" to commit or roll back a branch). The span joins the trace
 // of the branch's registration if that trace is known.
-func (b *Branches) Order(ctx context.Context, name, x string, branch int64, resource string) (context.Context, trace.Span) {
+func (b *Branches) Order(ctx context.Context, name, xid string, branch int64, resource string) (context.Context, trace.Span) {
 	b.mu.Lock()
-	span, known := b.spans[branch]
+	registration, known := b.spans[branch]
 	b.mu.Unlock()
 	if known {
-		ctx = trace.ContextWithRemoteSpanContext(ctx, span)
+		ctx = trace.ContextWithRemoteSpanContext(ctx, registration)
 	}
-	ctx, order := Start(ctx, name, x)
-	if order.IsRecording() {
-		order.SetAttributes(branchKey.Int64(branch), resourceKey.String(resource))
+	ctx, span := Start(ctx, name, xid)
+	if span.IsRecording() {
+		span.SetAttributes(branchKey.Int64(branch), resourceKey.String(resource))
 	}
-	return ctx, order
+	return ctx, span
 }

@@ -38,15 +38,15 @@ func (stock) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, error)
 
 // traceRecorder is a log handler that records the trace to which each log line belongs. It finds the trace in the same
 // way as a handler such as otelslog.
-type traces struct {
+type traceRecorder struct {
 	slog.Handler
-	of *sync.Map // keyed by the beginning of the log message
+	byMessage *sync.Map // keyed by the beginning of the log message
 }
 
-func (t traces) Enabled(context.Context, slog.Level) bool { return true }
-func (t traces) Handle(ctx context.Context, r slog.Record) error {
+func (t traceRecorder) Enabled(context.Context, slog.Level) bool { return true }
+func (t traceRecorder) Handle(ctx context.Context, r slog.Record) error {
 	message, _, _ := strings.Cut(r.Message, ":")
-	t.of.Store(message, trace.SpanContextFromContext(ctx).TraceID())
+	t.byMessage.Store(message, trace.SpanContextFromContext(ctx).TraceID())
 	return nil
 }
 
@@ -58,7 +58,7 @@ func TestATransactionInItsCallersTrace(t *testing.T) {
 	otel.SetTracerProvider(provider)
 	var lines sync.Map
 	c, err := client.Open(t.Context(), client.Config{
-		Addresses: []string{servertest.Start(t)}, ApplicationID: "shop", Logger: slog.New(traces{slog.DiscardHandler, &lines}),
+		Addresses: []string{servertest.Start(t)}, ApplicationID: "shop", Logger: slog.New(traceRecorder{slog.DiscardHandler, &lines}),
 	})
 	require.NoError(t, err)
 	require.NoError(t, c.RM().RegisterResource(t.Context(), stock{}))

@@ -40,8 +40,8 @@ type Proxy struct {
 	// proxy can report a response before its request. A slow Show slows down the connections; events are never dropped.
 	Show func(Event)
 
-	mu    sync.Mutex // held while Show runs
-	count int        // connections accepted so far; used only by the goroutine of Serve
+	mu       sync.Mutex // held while Show runs
+	accepted int        // connections accepted so far; used only by the goroutine of Serve
 }
 
 // Serve forwards the connections that the listener accepts. When ctx ends, it closes all connections and returns nil.
@@ -66,8 +66,8 @@ func (p *Proxy) Serve(ctx context.Context, listener net.Listener) error {
 		if err != nil {
 			return fmt.Errorf("accept: %w", err)
 		}
-		p.count++
-		c := &connection{proxy: p, number: p.count, client: client}
+		p.accepted++
+		c := &connection{proxy: p, number: p.accepted, client: client}
 		running.Go(func() { c.forward(ctx) })
 	}
 }
@@ -82,14 +82,14 @@ type connection struct {
 // forward connects to the target, and copies data in both directions until both have ended or ctx ends.
 func (c *connection) forward(ctx context.Context) {
 	defer c.client.Close()
-	c.note(fmt.Sprintf("open from %s", c.client.RemoteAddr()))
+	c.reportState(fmt.Sprintf("open from %s", c.client.RemoteAddr()))
 	target, err := new(net.Dialer).DialContext(ctx, "tcp", c.proxy.Target)
 	if ctx.Err() != nil && err != nil {
-		c.note("closed") // Serve is stopping, so the error says nothing about the target
+		c.reportState("closed") // Serve is stopping, so the error says nothing about the target
 		return
 	}
 	if err != nil {
-		c.note(fmt.Sprintf("closed: the target cannot be reached: %v", err))
+		c.reportState(fmt.Sprintf("closed: the target cannot be reached: %v", err))
 		return
 	}
 	defer target.Close()
@@ -100,11 +100,11 @@ func (c *connection) forward(ctx context.Context) {
 	})
 	defer stop()
 
-	var answers sync.WaitGroup
-	answers.Go(func() { c.pipe(FromTarget, c.client, target) })
+	var fromTarget sync.WaitGroup
+	fromTarget.Go(func() { c.pipe(FromTarget, c.client, target) })
 	c.pipe(ToTarget, target, c.client)
-	answers.Wait()
-	c.note("closed")
+	fromTarget.Wait()
+	c.reportState("closed")
 }
 
 // pipe forwards one direction of the connection until the source ends, and then closes that direction at the
@@ -117,16 +117,16 @@ func (c *connection) pipe(d Direction, to, from net.Conn) {
 		n, err := from.Read(buf)
 		if n > 0 {
 			stream.Feed(buf[:n], show)
-			if _, failed := to.Write(buf[:n]); failed != nil {
-				err = errors.Join(err, failed)
+			if _, writeErr := to.Write(buf[:n]); writeErr != nil {
+				err = errors.Join(err, writeErr)
 			}
 		}
 		if err == nil {
 			continue
 		}
 		stream.Close(show)
-		if half, ok := to.(interface{ CloseWrite() error }); ok && errors.Is(err, io.EOF) {
-			_ = half.CloseWrite() // the opposite direction may continue
+		if halfCloser, ok := to.(interface{ CloseWrite() error }); ok && errors.Is(err, io.EOF) {
+			_ = halfCloser.CloseWrite() // the opposite direction may continue
 			return
 		}
 		_ = to.Close()
@@ -136,7 +136,7 @@ func (c *connection) pipe(d Direction, to, from net.Conn) {
 }
 
 // reportState reports a change in the connection's state.
-func (c *connection) note(text string) { c.show(Event{Note: text}) }
+func (c *connection) reportState(text string) { c.show(Event{Note: text}) }
 
 func (c *connection) show(e Event) {
 	e.At = time.Now()

@@ -34,26 +34,26 @@ type Stream struct {
 	inspector rpc.Inspector
 	buf       []byte // the start of an incomplete frame
 	offset    int64  // the position of buf in the stream
-	state     state
+	state     streamState
 }
 
-// state describes how a Stream treats its next bytes.
-type state uint8
+// streamState describes how a Stream treats its next bytes.
+type streamState uint8
 
 const (
-	fresh     state = iota // no frame has been read yet
-	reading                // frames have been read, and buf starts at a frame boundary
-	searching              // after a gap, waiting for a Feed that starts with a frame
-	lost                   // the rest of the stream is ignored
+	stateFresh     streamState = iota // no frame has been read yet
+	stateReading                      // frames have been read, and buf starts at a frame boundary
+	stateSearching                    // after a gap, waiting for a Feed that starts with a frame
+	stateLost                         // the rest of the stream is ignored
 )
 
 // Feed adds the next bytes of the stream, and calls emit for each frame that they complete.
 func (s *Stream) Feed(b []byte, emit func(Piece)) {
-	if s.state == searching && len(s.buf) == 0 && !beginsFrame(b) {
+	if s.state == stateSearching && len(s.buf) == 0 && !beginsFrame(b) {
 		s.offset += int64(len(b))
 		return
 	}
-	if s.state == lost {
+	if s.state == stateLost {
 		s.offset += int64(len(b))
 		return
 	}
@@ -62,13 +62,13 @@ func (s *Stream) Feed(b []byte, emit func(Piece)) {
 	for len(rest) > 0 {
 		n, err := s.inspector.Cut(rest)
 		if err != nil {
-			s.giveUp(rest, err, emit)
+			s.discardInvalid(rest, err, emit)
 			return
 		}
 		if n == 0 {
 			break
 		}
-		s.state = reading
+		s.state = stateReading
 		emit(Piece{Offset: s.offset, Frame: rest[:n]})
 		s.offset += int64(n)
 		rest = rest[n:]
@@ -82,18 +82,18 @@ func beginsFrame(b []byte) bool {
 	return len(b) >= frame.HeaderLen && b[0] == 0xda && b[1] == 0xda
 }
 
-// giveUp discards bytes that cannot be parsed. Unless the stream is searching for a frame after a gap, it reports the
+// discardInvalid discards bytes that cannot be parsed. Unless the stream is searching for a frame after a gap, it reports the
 // error and ignores the rest of the stream.
-func (s *Stream) giveUp(rest []byte, err error, emit func(Piece)) {
+func (s *Stream) discardInvalid(rest []byte, err error, emit func(Piece)) {
 	switch s.state {
-	case searching: // the bytes only looked like a frame, so keep searching
-	case fresh:
+	case stateSearching: // the bytes only looked like a frame, so keep searching
+	case stateFresh:
 		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: %w", ErrForeign, err)})
 	default:
 		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w; %w", err, ErrLost)})
 	}
-	if s.state != searching {
-		s.state = lost
+	if s.state != stateSearching {
+		s.state = stateLost
 	}
 	s.offset += int64(len(rest))
 	s.buf = nil
@@ -102,7 +102,7 @@ func (s *Stream) giveUp(rest []byte, err error, emit func(Piece)) {
 // Skip records a gap of n missing bytes, or of unknown size if n is 0. The stream then ignores input until a call of
 // Feed starts with a frame header.
 func (s *Stream) Skip(n int64, emit func(Piece)) {
-	if s.state == lost {
+	if s.state == stateLost {
 		return
 	}
 	if len(s.buf) > 0 {
@@ -110,20 +110,20 @@ func (s *Stream) Skip(n int64, emit func(Piece)) {
 	}
 	s.offset += int64(len(s.buf)) + n
 	s.buf = nil
-	s.state = searching
+	s.state = stateSearching
 }
 
 // Close ends the stream, and reports an incomplete frame if there is one.
 func (s *Stream) Close(emit func(Piece)) {
 	if len(s.buf) > 0 {
-		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: %s", ErrTruncated, shortage(s.buf))})
+		emit(Piece{Offset: s.offset, Err: fmt.Errorf("%w: %s", ErrTruncated, describeTruncation(s.buf))})
 	}
 	s.buf = nil
-	s.state = lost
+	s.state = stateLost
 }
 
-// shortage describes how many bytes of an incomplete frame have arrived, for an error message.
-func shortage(b []byte) string {
+// describeTruncation describes how many bytes of an incomplete frame have arrived, for an error message.
+func describeTruncation(b []byte) string {
 	if len(b) >= frame.HeaderLen0 && b[2] == frame.V0 {
 		return fmt.Sprintf("of a message of version 0 only %d bytes are there", len(b)-frame.HeaderLen0)
 	}

@@ -127,7 +127,7 @@ func FuzzStream(f *testing.F) {
 }
 
 // startTarget starts a server that passes each accepted connection to the test through the returned channel.
-func target(t *testing.T) (net.Listener, chan net.Conn) {
+func startTarget(t *testing.T) (net.Listener, chan net.Conn) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	accepted := make(chan net.Conn, 1)
@@ -150,7 +150,7 @@ func target(t *testing.T) (net.Listener, chan net.Conn) {
 
 // startProxy runs a proxy in front of the address to. The returned function stops the proxy, and returns the events
 // that it has shown.
-func start(t *testing.T, to string) (address string, stop func() []string) {
+func startProxy(t *testing.T, to string) (address string, stop func() []string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	var seen []string
@@ -190,8 +190,8 @@ func read(t *testing.T, conn net.Conn, n int) string {
 // The proxy forwards all bytes, even if they are not frames. When one direction ends, the proxy passes that on, and the
 // other direction stays open.
 func TestProxyForwardsEverythingAndShowsFrames(t *testing.T) {
-	listener, accepted := target(t)
-	address, stop := start(t, listener.Addr().String())
+	listener, accepted := startTarget(t)
+	address, stop := startProxy(t, listener.Addr().String())
 	client, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	defer client.Close()
@@ -226,8 +226,8 @@ func TestProxyForwardsEverythingAndShowsFrames(t *testing.T) {
 }
 
 func TestProxyEndsItsConnections(t *testing.T) {
-	listener, accepted := target(t)
-	address, stop := start(t, listener.Addr().String())
+	listener, accepted := startTarget(t)
+	address, stop := startProxy(t, listener.Addr().String())
 	client, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	defer client.Close()
@@ -241,7 +241,7 @@ func TestProxyEndsItsConnections(t *testing.T) {
 }
 
 func TestProxySaysThatNobodyIsThere(t *testing.T) {
-	address, stop := start(t, "127.0.0.1:1") // not a free ephemeral port, which another process could take
+	address, stop := startProxy(t, "127.0.0.1:1") // not a free ephemeral port, which another process could take
 	client, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	_, err = client.Read(make([]byte, 1))
@@ -252,7 +252,7 @@ func TestProxySaysThatNobodyIsThere(t *testing.T) {
 
 // The proxy always shows a message before the response to that message.
 func TestProxyShowsInOrder(t *testing.T) {
-	listener, accepted := target(t)
+	listener, accepted := startTarget(t)
 	front, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	var seen []Direction

@@ -28,8 +28,8 @@ type Captured struct {
 	Decoded map[string]any
 }
 
-// captures is the expected number of capture files. Checking it keeps tests from passing when a file is missing.
-const captures = 7
+// captureFileCount is the expected number of capture files. Checking it keeps tests from passing when a file is missing.
+const captureFileCount = 7
 
 // LoadCaptured reads the capture files in dir, and returns the bodies of all frames that use the codec with the given
 // id.
@@ -37,7 +37,7 @@ func LoadCaptured(tb testing.TB, dir string, codec byte) []Captured {
 	tb.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, "*.jsonl"))
 	require.NoError(tb, err)
-	require.Len(tb, files, captures)
+	require.Len(tb, files, captureFileCount)
 	var pool compress.Pool
 	var all []Captured
 	for _, file := range files {

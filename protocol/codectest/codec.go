@@ -73,17 +73,17 @@ func (c Codec) Check(tb testing.TB, body []byte) {
 		}
 		return
 	}
-	once, err := c.Append(nil, m, names)
+	firstEncoding, err := c.Append(nil, m, names)
 	if err != nil {
 		tb.Fatalf("%x decodes to %+v, which is not encoded: %v", body, m, err)
 	}
-	back, names, err := c.Decode(once)
+	decodedAgain, names, err := c.Decode(firstEncoding)
 	if err != nil {
 		tb.Fatalf("%x decodes to %+v, which is not decoded again: %v", body, m, err)
 	}
-	twice, err := c.Append(nil, back, names)
-	if err != nil || !bytes.Equal(once, twice) {
-		tb.Fatalf("%x decodes to %+v, then to %+v, %v", body, m, back, err)
+	secondEncoding, err := c.Append(nil, decodedAgain, names)
+	if err != nil || !bytes.Equal(firstEncoding, secondEncoding) {
+		tb.Fatalf("%x decodes to %+v, then to %+v, %v", body, m, decodedAgain, err)
 	}
 }
 
@@ -92,11 +92,11 @@ func (c Codec) Check(tb testing.TB, body []byte) {
 func CostsLittleMemory(t *testing.T, body []byte, decode func(damaged []byte)) {
 	t.Helper()
 	// The memory budget of one decoding, in bytes, is a fixed part plus a part for each byte of input.
-	const perByte, flat = 32, 2048
+	const perByte, fixed = 32, 2048
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	runs := EachDamage(body, decode)
 	runtime.ReadMemStats(&after)
-	limit := runs * (flat + perByte*len(body))
+	limit := runs * (fixed + perByte*len(body))
 	require.LessOrEqual(t, after.TotalAlloc-before.TotalAlloc, uint64(limit), "%x", body)
 }

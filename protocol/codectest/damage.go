@@ -2,13 +2,13 @@ package codectest
 
 import "flag"
 
-// everything turns off the sampling in Few and EachDamage. `make codecs` sets it.
-var everything = flag.Bool("every-damage", false, "damage every byte of every captured body in every way, for many minutes")
+// everyDamage turns off the sampling in Few and EachDamage. `make codecs` sets it.
+var everyDamage = flag.Bool("every-damage", false, "damage every byte of every captured body in every way, for many minutes")
 
 // Few returns the first n bodies of each kind. A sample is enough, because most captured bodies differ only in their
 // strings. With the flag -every-damage, Few returns all bodies.
 func Few[Body any, Kind comparable](all []Body, n int, kind func(Body) Kind) []Body {
-	if *everything {
+	if *everyDamage {
 		return all
 	}
 	var few []Body
@@ -30,19 +30,19 @@ func EachDamage(body []byte, f func(damaged []byte)) (calls int) {
 		f(body[:n])
 	}
 	calls = len(body)
-	for i, was := range body {
-		values := []byte{was ^ (1 << (i % 8))}
-		if *everything || !withinText(body, i) {
+	for i, original := range body {
+		values := []byte{original ^ (1 << (i % 8))}
+		if *everyDamage || !withinText(body, i) {
 			values = []byte{0x00, 0x7f, 0xff}
 			for bit := range 8 {
-				values = append(values, was^(1<<bit))
+				values = append(values, original^(1<<bit))
 			}
 		}
 		for _, value := range values {
 			body[i] = value
 			f(body)
 		}
-		body[i] = was
+		body[i] = original
 		calls += len(values)
 	}
 	return calls
@@ -51,11 +51,11 @@ func EachDamage(body []byte, f func(damaged []byte)) (calls int) {
 // withinText reports whether the byte at i appears to be in the middle of a string, with printable characters on both
 // sides. Characters near the ends of a string are excluded, because damage there can affect the adjacent fields.
 func withinText(body []byte, i int) bool {
-	const near = 4
-	if i < near || i+near >= len(body) {
+	const margin = 4
+	if i < margin || i+margin >= len(body) {
 		return false
 	}
-	for _, b := range body[i-near : i+near+1] {
+	for _, b := range body[i-margin : i+margin+1] {
 		if b < ' ' || b > '~' {
 			return false
 		}

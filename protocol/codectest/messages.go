@@ -39,28 +39,28 @@ func Fill(m protocol.Message) {
 }
 
 // fill sets v and its fields. counter is incremented for each value, which makes the values distinct.
-func fill(v reflect.Value, n *int64) {
-	*n++
+func fill(v reflect.Value, counter *int64) {
+	*counter++
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
-			fill(v.Field(i), n)
+			fill(v.Field(i), counter)
 		}
 	case reflect.String:
-		v.SetString(strings.Repeat("é", int(*n)))
+		v.SetString(strings.Repeat("é", int(*counter)))
 	case reflect.Bool:
 		v.SetBool(true)
 	case reflect.Uint8:
 		v.SetUint(0) // the result code Failed, because only a failure carries a message
 	case reflect.Int8: // an enumeration
-		v.SetInt(highest(v)/2 + *n%2)
+		v.SetInt(highestCommon(v)/2 + *counter%2)
 	default:
-		v.SetInt(*n)
+		v.SetInt(*counter)
 	}
 }
 
-// highest returns the highest value of v's enumeration type that every codec supports.
-func highest(v reflect.Value) int64 {
+// highestCommon returns the highest value of v's enumeration type that every codec supports.
+func highestCommon(v reflect.Value) int64 {
 	switch v.Interface().(type) {
 	case protocol.GlobalStatus:
 		return int64(protocol.StatusFinished)

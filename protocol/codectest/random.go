@@ -23,16 +23,16 @@ type Random struct {
 func (r Random) Message() protocol.Message {
 	switch r.IntN(12) {
 	case 0:
-		messages, ids := r.several(isRequest)
+		messages, ids := r.simpleMessages(isRequest)
 		return &protocol.Merged{Messages: messages, IDs: ids}
 	case 1:
-		messages, _ := r.several(isTxResult)
+		messages, _ := r.simpleMessages(isTxResult)
 		return &protocol.MergedResult{Messages: messages}
 	case 2:
-		messages, ids := r.several(isTxResult)
+		messages, ids := r.simpleMessages(isTxResult)
 		return &protocol.BatchResult{Messages: messages, IDs: ids}
 	}
-	return r.single()
+	return r.simpleMessage()
 }
 
 // isRequest reports whether m is a request, which has an odd type code.
@@ -44,7 +44,7 @@ func isTxResult(m protocol.Message) bool {
 }
 
 // simpleMessage returns a random message that contains no other messages.
-func (r Random) single() protocol.Message {
+func (r Random) simpleMessage() protocol.Message {
 	for {
 		all := EveryMessage()
 		m := all[r.IntN(len(all))]
@@ -56,12 +56,12 @@ func (r Random) single() protocol.Message {
 	}
 }
 
-// several returns between one and twelve random messages for which fits returns true, and a random id for each.
-func (r Random) several(fits func(protocol.Message) bool) (messages []protocol.Message, ids []int32) {
+// simpleMessages returns between one and twelve random messages for which fits returns true, and a random id for each.
+func (r Random) simpleMessages(fits func(protocol.Message) bool) (messages []protocol.Message, ids []int32) {
 	for range 1 + r.IntN(12) {
-		m := r.single()
+		m := r.simpleMessage()
 		for !fits(m) {
-			m = r.single()
+			m = r.simpleMessage()
 		}
 		messages = append(messages, m)
 		ids = append(ids, r.number())
@@ -70,7 +70,7 @@ func (r Random) several(fits func(protocol.Message) bool) (messages []protocol.M
 }
 
 // fill sets v to a random value. fieldName is the name of the struct field that v belongs to.
-func (r Random) fill(v reflect.Value, name string) {
+func (r Random) fill(v reflect.Value, fieldName string) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
@@ -80,8 +80,8 @@ func (r Random) fill(v reflect.Value, name string) {
 			result.Message = "" // the seata codec sends no message with a success
 		}
 	case reflect.String:
-		long := name == "LockKey" || name == "ApplicationData" || name == "ResourceIDs"
-		mayBeEmpty := long || name == "ExtraData" || name == "Message" || name == "Name"
+		long := fieldName == "LockKey" || fieldName == "ApplicationData" || fieldName == "ResourceIDs"
+		mayBeEmpty := long || fieldName == "ExtraData" || fieldName == "Message" || fieldName == "Name"
 		v.SetString(r.text(long, mayBeEmpty))
 	case reflect.Bool:
 		v.SetBool(r.IntN(2) == 0)
@@ -103,27 +103,27 @@ func (r Random) fill(v reflect.Value, name string) {
 // enum returns a random value of v's enumeration type.
 func (r Random) enum(v reflect.Value) int64 {
 	if _, ok := v.Interface().(protocol.BranchStatus); ok && !r.Wide {
-		return 1 + r.Int64N(highest(v)) // Java's protobuf codec fails on a report of Unknown
+		return 1 + r.Int64N(highestCommon(v)) // Java's protobuf codec fails on a report of Unknown
 	}
 	if _, ok := v.Interface().(protocol.ExceptionCode); ok && !r.Wide {
 		if r.IntN(4) == 0 {
 			return int64(protocol.ExceptionUnknown)
 		}
 		lowest := int64(protocol.ExceptionLockKeyConflict)
-		code := lowest + r.Int64N(highest(v)-lowest+1)
+		code := lowest + r.Int64N(highestCommon(v)-lowest+1)
 		if code == int64(protocol.ExceptionFailedLockGlobalTransaction) {
 			code++ // Java's protobuf codec fails on this code
 		}
 		return code
 	}
 	if r.Wide {
-		return r.Int64N(highestOfJava(v) + 1)
+		return r.Int64N(highestInJava(v) + 1)
 	}
-	return r.Int64N(highest(v) + 1)
+	return r.Int64N(highestCommon(v) + 1)
 }
 
-// highestOfJava returns the highest value of v's enumeration type in Java Seata 2.5.0.
-func highestOfJava(v reflect.Value) int64 {
+// highestInJava returns the highest value of v's enumeration type in Java Seata 2.5.0.
+func highestInJava(v reflect.Value) int64 {
 	switch v.Interface().(type) {
 	case protocol.GlobalStatus:
 		return int64(protocol.StatusStopRollbackOrRollbackRetry)

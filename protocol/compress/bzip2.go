@@ -39,9 +39,9 @@ func (p *Pool) bunzip2(buf, packed []byte, limit int) ([]byte, error) {
 
 // bunzip2Blocks decompresses packed as if its header declared the given block size. The size is an ASCII digit, in
 // units of 100 kB.
-func bunzip2Blocks(buf, packed []byte, size byte, limit int) ([]byte, error) {
+func bunzip2Blocks(buf, packed []byte, blockSize byte, limit int) ([]byte, error) {
 	return readUnsized(buf, limit, func() (io.Reader, error) {
-		head := []byte{bzip2Magic[0], bzip2Magic[1], packed[0], size}
+		head := []byte{bzip2Magic[0], bzip2Magic[1], packed[0], blockSize}
 		r := bzip2.NewReader(io.MultiReader(bytes.NewReader(head), bytes.NewReader(packed[2:])))
 		return strictReader{r}, nil
 	})

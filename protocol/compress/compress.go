@@ -50,7 +50,7 @@ type method struct {
 
 // methods lists all compressors, indexed by id. It is read-only.
 var methods = [...]method{
-	None:     {"none", appendPlain, plain},
+	None:     {"none", appendPlain, expandPlain},
 	Gzip:     {"gzip", (*Pool).appendGzip, (*Pool).gunzip},
 	Zip:      {"zip", (*Pool).appendZip, (*Pool).unzip},
 	3:        {name: "sevenz"},
@@ -69,7 +69,7 @@ func methodOf(id byte) (method, error) {
 	}
 	if m.pack == nil {
 		return m, fmt.Errorf("%w %d (%s); set seata.transport.compressor to %s at the peer",
-			ErrUnsupported, id, m.name, alternatives(" or "))
+			ErrUnsupported, id, m.name, joinNames(" or "))
 	}
 	return m, nil
 }
@@ -82,7 +82,7 @@ func ByName(name string) (byte, error) {
 			return byte(id), nil
 		}
 	}
-	return 0, fmt.Errorf("%w %q; valid are %s", ErrUnsupported, name, alternatives(", "))
+	return 0, fmt.Errorf("%w %q; valid are %s", ErrUnsupported, name, joinNames(", "))
 }
 
 // Names returns the names of the supported compressors, as they are spelled in Seata's setting transport.compressor.
@@ -97,9 +97,9 @@ func Names() []string {
 }
 
 // joinNames joins the names of the supported compressors with commas, but puts lastSeparator before the final name.
-func alternatives(last string) string {
+func joinNames(lastSeparator string) string {
 	names := Names()
-	return strings.Join(names[:len(names)-1], ", ") + last + names[len(names)-1]
+	return strings.Join(names[:len(names)-1], ", ") + lastSeparator + names[len(names)-1]
 }
 
 // Append compresses body with the compressor id, and appends the result to dst. For an unsupported id, it returns dst
@@ -129,7 +129,7 @@ func (p *Pool) Expand(buf []byte, id byte, packed []byte, limit int) ([]byte, er
 
 func appendPlain(_ *Pool, dst, body []byte) ([]byte, error) { return append(dst, body...), nil }
 
-func plain(_ *Pool, _, packed []byte, limit int) ([]byte, error) {
+func expandPlain(_ *Pool, _, packed []byte, limit int) ([]byte, error) {
 	return packed, checkSize(uint64(len(packed)), limit)
 }
 

@@ -31,7 +31,7 @@ var names = map[byte]string{
 }
 
 // forEachCompressor runs a subtest for each supported compressor except None.
-func each(t *testing.T, test func(t *testing.T, id byte)) {
+func forEachCompressor(t *testing.T, test func(t *testing.T, id byte)) {
 	for id, name := range names {
 		t.Run(name, func(t *testing.T) { test(t, id) })
 	}
@@ -92,7 +92,7 @@ func readLines(tb testing.TB, file string) []line {
 // Data that Java has compressed is decompressed to Java's original body.
 func TestWhatJavaPackedIsExpanded(t *testing.T) {
 	var pool compress.Pool
-	each(t, func(t *testing.T, id byte) {
+	forEachCompressor(t, func(t *testing.T, id byte) {
 		packed, bodies := loadPacked(t, id)
 		for i := range packed {
 			got, err := pool.Expand(nil, id, packed[i], limit)
@@ -151,7 +151,7 @@ func TestAPoolServesManyAtOnce(t *testing.T) {
 // Expand reuses the caller's buffer, so that the memory of one body can hold the next body.
 func TestExpandUsesTheBuffer(t *testing.T) {
 	var pool compress.Pool
-	each(t, func(t *testing.T, id byte) {
+	forEachCompressor(t, func(t *testing.T, id byte) {
 		packed, err := pool.Append(nil, id, []byte("body"))
 		require.NoError(t, err)
 		buf := make([]byte, 4<<10)
@@ -201,7 +201,7 @@ func gzipped(t *testing.T, body []byte) []byte {
 
 // endlessZstd returns a zstd frame that declares the size announced. Each of its blocks expands to 128 KiB, and no
 // block is marked as the last.
-func endless(announced uint32, blocks int) []byte {
+func endlessZstd(announced uint32, blocks int) []byte {
 	b := binary.LittleEndian.AppendUint32([]byte{0x28, 0xb5, 0x2f, 0xfd, 0xa0}, announced)
 	for range blocks {
 		b = append(b, 0x02, 0x00, 0x10, 0) // a run of 128 KiB, not the last block
@@ -210,7 +210,7 @@ func endless(announced uint32, blocks int) []byte {
 }
 
 // oversizedLZ4 returns a stream with a block of one byte that claims to expand to 8 MiB.
-func boastingLZ4() []byte {
+func oversizedLZ4() []byte {
 	header := func(token byte, packed, expanded uint32) []byte {
 		b := append([]byte("LZ4Block"), token)
 		b = binary.LittleEndian.AppendUint32(b, packed)
@@ -309,7 +309,7 @@ func TestWhatExpandRefuses(t *testing.T) {
 		{"lz4, raw but shorter", compress.LZ4, changed(compress.LZ4, 13, 5), compress.ErrDamaged, "5 bytes in 4"},
 		{"lz4, a wrong checksum", compress.LZ4, changed(compress.LZ4, 17, 1), compress.ErrDamaged, "checksum"},
 		{"lz4, more behind it", compress.LZ4, more(compress.LZ4), compress.ErrDamaged, "after its end"},
-		{"lz4, a size that so few bytes cannot have", compress.LZ4, boastingLZ4(), compress.ErrDamaged, "cannot come from"},
+		{"lz4, a size that so few bytes cannot have", compress.LZ4, oversizedLZ4(), compress.ErrDamaged, "cannot come from"},
 		{"deflater, empty", compress.Deflater, nil, compress.ErrDamaged, "deflater: "},
 		{"deflater, a bomb", compress.Deflater, packedBy(compress.Deflater, make([]byte, limit+1)), compress.ErrTooLarge, "8388609 bytes"},
 		{"deflater, no zlib header", compress.Deflater, packedBy(compress.Deflater, []byte("body"))[2:], compress.ErrDamaged, "header"},
@@ -318,11 +318,11 @@ func TestWhatExpandRefuses(t *testing.T) {
 		{"zstd, empty", compress.Zstd, nil, compress.ErrDamaged, "zstd: "},
 		{"zstd, a bomb", compress.Zstd, z(limit + 1), compress.ErrTooLarge, "8388609 bytes"},
 		{"zstd, no size", compress.Zstd, streamed, compress.ErrDamaged, "does not say its size"},
-		{"zstd, a size that so few bytes cannot have", compress.Zstd, endless(limit, 0), compress.ErrDamaged, "cannot come from"},
-		{"zstd, longer than it says", compress.Zstd, endless(128<<10, 100), compress.ErrDamaged, ""},
-		{"zstd, shorter than it says", compress.Zstd, endless(256<<10, 1), compress.ErrDamaged, ""},
+		{"zstd, a size that so few bytes cannot have", compress.Zstd, endlessZstd(limit, 0), compress.ErrDamaged, "cannot come from"},
+		{"zstd, longer than it says", compress.Zstd, endlessZstd(128<<10, 100), compress.ErrDamaged, ""},
+		{"zstd, shorter than it says", compress.Zstd, endlessZstd(256<<10, 1), compress.ErrDamaged, ""},
 		{"zstd, two frames", compress.Zstd, append(z(10), z(10)...), compress.ErrDamaged, ""},
-		{"zstd, a second frame that boasts", compress.Zstd, append(z(10), endless(limit, 0)...), compress.ErrDamaged, ""},
+		{"zstd, a second frame that boasts", compress.Zstd, append(z(10), endlessZstd(limit, 0)...), compress.ErrDamaged, ""},
 		{"zstd, a frame to skip", compress.Zstd, []byte{0x50, 0x2a, 0x4d, 0x18, 1, 0, 0, 0, 7}, compress.ErrDamaged, "does not say its size"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -341,7 +341,7 @@ func TestWhatExpandRefuses(t *testing.T) {
 
 // checkExpand decompresses arbitrary bytes. The result must be one of the package's errors, or a body that stays the
 // same after it is compressed and decompressed again.
-func check(tb testing.TB, pool *compress.Pool, id byte, packed []byte, limit int) {
+func checkExpand(tb testing.TB, pool *compress.Pool, id byte, packed []byte, limit int) {
 	body, err := pool.Expand(nil, id, packed, limit)
 	if err != nil {
 		for _, e := range []error{compress.ErrUnsupported, compress.ErrTooLarge, compress.ErrDamaged} {
@@ -368,7 +368,7 @@ func check(tb testing.TB, pool *compress.Pool, id byte, packed []byte, limit int
 // such frames. Package rpc tests other kinds of damage.
 func TestTruncatedBodies(t *testing.T) {
 	var pool compress.Pool
-	each(t, func(t *testing.T, id byte) {
+	forEachCompressor(t, func(t *testing.T, id byte) {
 		all, _ := loadPacked(t, id)
 		few := 40
 		if id == compress.Bzip2 {
@@ -378,7 +378,7 @@ func TestTruncatedBodies(t *testing.T) {
 			if len(packed) > 4<<10 {
 				continue // decoding every prefix would take too long
 			}
-			check(t, &pool, id, packed, limit)
+			checkExpand(t, &pool, id, packed, limit)
 			for n := range packed {
 				_, err := pool.Expand(nil, id, packed[:n], limit)
 				require.ErrorIs(t, err, compress.ErrDamaged)
@@ -396,7 +396,7 @@ func FuzzExpand(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, id byte, packed []byte) {
 		var pool compress.Pool
-		check(t, &pool, id, packed, 1<<20)
+		checkExpand(t, &pool, id, packed, 1<<20)
 	})
 }
 

@@ -12,8 +12,8 @@ import (
 const (
 	// gzipMinLen is the combined length of the gzip header and trailer.
 	gzipMinLen = 18
-	// gzipRatio is deflate's maximum compression ratio. Its longest match, 258 bytes, takes at least two bits.
-	gzipRatio = 1032
+	// deflateRatio is deflate's maximum compression ratio. Its longest match, 258 bytes, takes at least two bits.
+	deflateRatio = 1032
 )
 
 // gzipReader pairs a decompressor with its input reader, so that both are pooled together.
@@ -29,7 +29,7 @@ func (p *Pool) gunzip(buf, packed []byte, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %d bytes, the shortest has %d", ErrDamaged, len(packed), gzipMinLen)
 	}
 	size := binary.LittleEndian.Uint32(packed[len(packed)-4:]) // the trailer ends with the decompressed size
-	body, err := outputBuffer(buf, uint64(size), packed, gzipRatio, limit)
+	body, err := outputBuffer(buf, uint64(size), packed, deflateRatio, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -54,12 +54,12 @@ func (r *gzipReader) fill(body []byte) error {
 		return err
 	}
 	r.z.Multistream(false)
-	return readWhole(&r.z, &r.packed, body, "trailer")
+	return readExactly(&r.z, &r.packed, body, "trailer")
 }
 
 // readExactly fills body from z, which decompresses packed. It returns an error if any output or input is left over.
 // sizeSource names the part of the format that declared the length, such as "trailer", for the error message.
-func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) error {
+func readExactly(z io.Reader, packed *bytes.Reader, body []byte, sizeSource string) error {
 	if _, err := io.ReadFull(z, body); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) err
 	_, err := io.ReadFull(z, more[:])
 	switch {
 	case err == nil:
-		return fmt.Errorf("it is longer than its %s says", sizes)
+		return fmt.Errorf("it is longer than its %s says", sizeSource)
 	case !errors.Is(err, io.EOF):
 		return err
 	case packed.Len() > 0:
@@ -79,6 +79,6 @@ func readWhole(z io.Reader, packed *bytes.Reader, body []byte, sizes string) err
 }
 
 func (p *Pool) appendGzip(dst, body []byte) ([]byte, error) {
-	newWriter := func(out io.Writer) (writer, error) { return gzip.NewWriterLevel(out, gzip.BestSpeed) }
-	return appendBy(&p.gzipWriters, newWriter, dst, body)
+	newWriter := func(out io.Writer) (resettableWriter, error) { return gzip.NewWriterLevel(out, gzip.BestSpeed) }
+	return appendWithPooledWriter(&p.gzipWriters, newWriter, dst, body)
 }

@@ -15,11 +15,11 @@ const (
 	lz4Magic = "LZ4Block"
 	// The offsets of the fields in a block's header: the token, the compressed length, the decompressed length, and the
 	// checksum. The token holds the method in its high four bits, and the level in its low four bits.
-	lz4Token     = 8
-	lz4Packed    = 9
-	lz4Expanded  = 13
-	lz4Sum       = 17
-	lz4HeaderLen = 21
+	lz4TokenOffset       = 8
+	lz4PackedLenOffset   = 9
+	lz4ExpandedLenOffset = 13
+	lz4ChecksumOffset    = 17
+	lz4HeaderLen         = 21
 
 	// The methods of a block: its data is either stored unchanged or compressed.
 	lz4Raw        byte = 0x10
@@ -33,43 +33,43 @@ const (
 	lz4Ratio = 255
 
 	// A block's checksum is the XXH32 hash of its decompressed data with this seed, reduced to the bits of the mask.
-	lz4Seed    = 0x9747b28c
-	lz4SumMask = 0x0fffffff
+	lz4Seed         = 0x9747b28c
+	lz4ChecksumMask = 0x0fffffff
 )
 
 // lz4Block is one block of the container.
 type lz4Block struct {
-	method   byte
-	packed   []byte
-	expanded int
-	sum      uint32
+	method      byte
+	packed      []byte
+	expandedLen int
+	checksum    uint32
 }
 
-// nextLZ4 parses and validates the first block of packed, and returns the block and the remaining input.
-func nextLZ4(packed []byte) (b lz4Block, rest []byte, err error) {
+// parseLZ4Block parses and validates the first block of packed, and returns the block and the remaining input.
+func parseLZ4Block(packed []byte) (b lz4Block, rest []byte, err error) {
 	if len(packed) < lz4HeaderLen {
 		return b, nil, fmt.Errorf("%d bytes where the header of a block has %d", len(packed), lz4HeaderLen)
 	}
 	if string(packed[:len(lz4Magic)]) != lz4Magic {
 		return b, nil, fmt.Errorf("a block begins with %x", packed[:len(lz4Magic)])
 	}
-	token := packed[lz4Token]
-	length := binary.LittleEndian.Uint32(packed[lz4Packed:])
-	expanded := binary.LittleEndian.Uint32(packed[lz4Expanded:])
-	b = lz4Block{method: token & 0xf0, expanded: int(expanded), sum: binary.LittleEndian.Uint32(packed[lz4Sum:])}
+	token := packed[lz4TokenOffset]
+	packedLen := binary.LittleEndian.Uint32(packed[lz4PackedLenOffset:])
+	expandedLen := binary.LittleEndian.Uint32(packed[lz4ExpandedLenOffset:])
+	b = lz4Block{method: token & 0xf0, expandedLen: int(expandedLen), checksum: binary.LittleEndian.Uint32(packed[lz4ChecksumOffset:])}
 	packed = packed[lz4HeaderLen:]
 	switch {
 	case b.method != lz4Raw && b.method != lz4Compressed:
 		return b, nil, fmt.Errorf("a block of method %#x", b.method)
-	case uint64(length) > uint64(len(packed)):
-		return b, nil, fmt.Errorf("a block of %d packed bytes, %d remain", length, len(packed))
-	case uint64(expanded) > lz4BlockLen<<(token&lz4HighestLevel):
-		return b, nil, fmt.Errorf("a block of %d bytes at level %d", expanded, token&lz4HighestLevel)
-	case (length == 0) != (expanded == 0), b.method == lz4Raw && length != expanded:
-		return b, nil, fmt.Errorf("a block of %d bytes in %d", expanded, length)
+	case uint64(packedLen) > uint64(len(packed)):
+		return b, nil, fmt.Errorf("a block of %d packed bytes, %d remain", packedLen, len(packed))
+	case uint64(expandedLen) > lz4BlockLen<<(token&lz4HighestLevel):
+		return b, nil, fmt.Errorf("a block of %d bytes at level %d", expandedLen, token&lz4HighestLevel)
+	case (packedLen == 0) != (expandedLen == 0), b.method == lz4Raw && packedLen != expandedLen:
+		return b, nil, fmt.Errorf("a block of %d bytes in %d", expandedLen, packedLen)
 	}
-	b.packed = packed[:length]
-	return b, packed[length:], nil
+	b.packed = packed[:packedLen]
+	return b, packed[packedLen:], nil
 }
 
 // unlz4 decompresses a stream of blocks. It reads the block headers first, to learn the total size.
@@ -83,11 +83,11 @@ func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 		return nil, err
 	}
 	for filled := 0; filled < len(body); {
-		block, rest, err := nextLZ4(packed)
+		block, rest, err := parseLZ4Block(packed)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
-		end := filled + block.expanded
+		end := filled + block.expandedLen
 		if err := block.expand(body[filled:end:end]); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 		}
@@ -102,17 +102,17 @@ func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 func lz4Size(packed []byte) (size uint64, err error) {
 	for {
 		var block lz4Block
-		block, packed, err = nextLZ4(packed)
+		block, packed, err = parseLZ4Block(packed)
 		if err != nil {
 			return 0, err
 		}
-		size += uint64(block.expanded)
-		if block.expanded > 0 {
+		size += uint64(block.expandedLen)
+		if block.expandedLen > 0 {
 			continue
 		}
 
 		// The empty block ends the stream.
-		if block.sum != 0 {
+		if block.checksum != 0 {
 			return 0, errors.New("an end with a checksum")
 		}
 		if len(packed) > 0 {
@@ -135,7 +135,7 @@ func (b *lz4Block) expand(dst []byte) error {
 			return fmt.Errorf("a block of %d bytes where its header says %d", n, len(dst))
 		}
 	}
-	if xxh32(dst, lz4Seed)&lz4SumMask != b.sum {
+	if xxh32(dst, lz4Seed)&lz4ChecksumMask != b.checksum {
 		return errors.New("wrong checksum")
 	}
 	return nil
@@ -165,7 +165,7 @@ func (p *Pool) appendLZ4(dst, body []byte) ([]byte, error) {
 // it.
 func appendLZ4Block(c *lz4.Compressor, b, block []byte) ([]byte, error) {
 	start := len(b)
-	sum := xxh32(block, lz4Seed) & lz4SumMask
+	sum := xxh32(block, lz4Seed) & lz4ChecksumMask
 	b = append(b, make([]byte, lz4HeaderLen+lz4.CompressBlockBound(len(block)))...)
 	n, err := c.CompressBlock(block, b[start+lz4HeaderLen:])
 	if err != nil {
@@ -180,11 +180,11 @@ func appendLZ4Block(c *lz4.Compressor, b, block []byte) ([]byte, error) {
 	return b[:start+lz4HeaderLen+n], nil
 }
 
-func appendLZ4Header(b []byte, method byte, packed, expanded int, sum uint32) []byte {
+func appendLZ4Header(b []byte, method byte, packedLen, expandedLen int, sum uint32) []byte {
 	b = append(b, lz4Magic...)
 	b = append(b, method)
-	b = binary.LittleEndian.AppendUint32(b, uint32(packed))
-	b = binary.LittleEndian.AppendUint32(b, uint32(expanded))
+	b = binary.LittleEndian.AppendUint32(b, uint32(packedLen))
+	b = binary.LittleEndian.AppendUint32(b, uint32(expandedLen))
 	return binary.LittleEndian.AppendUint32(b, sum)
 }
 

@@ -59,18 +59,18 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 	return body, nil
 }
 
-// errCut means that the compressed input is truncated. Decompressors report that as io.ErrUnexpectedEOF. But
+// errTruncated means that the compressed input is truncated. Decompressors report that as io.ErrUnexpectedEOF. But
 // io.ReadFull returns the same error for a complete body that is shorter than the buffer, so readUnsized needs a
 // distinct error.
-var errCut = errors.New("the packed bytes end too early")
+var errTruncated = errors.New("the packed bytes end too early")
 
-// strictReader wraps a decompressor, and replaces its io.ErrUnexpectedEOF with errCut.
+// strictReader wraps a decompressor, and replaces its io.ErrUnexpectedEOF with errTruncated.
 type strictReader struct{ r io.Reader }
 
 func (s strictReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		err = errCut
+		err = errTruncated
 	}
 	return n, err
 }

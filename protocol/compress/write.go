@@ -6,18 +6,18 @@ import (
 	"sync"
 )
 
-// writer is a streaming compressor that can be reset and reused for the next body.
-type writer interface {
+// resettableWriter is a streaming compressor that can be reset and reused for the next body.
+type resettableWriter interface {
 	io.WriteCloser
 	Reset(io.Writer)
 }
 
-// appendBy compresses body and appends the result to dst. It takes a writer from the pool, or calls open to create one.
+// appendWithPooledWriter compresses body and appends the result to dst. It takes a writer from the pool, or calls open to create one.
 // All callers choose the fastest compression level, because bodies are short and consist mostly of strings that occur
 // only once.
-func appendBy(writers *sync.Pool, open func(io.Writer) (writer, error), dst, body []byte) ([]byte, error) {
+func appendWithPooledWriter(writers *sync.Pool, open func(io.Writer) (resettableWriter, error), dst, body []byte) ([]byte, error) {
 	out := bytes.NewBuffer(dst)
-	w, ok := writers.Get().(writer)
+	w, ok := writers.Get().(resettableWriter)
 	if ok {
 		w.Reset(out)
 	} else {

@@ -56,7 +56,7 @@ func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 	}
 	descriptor := packed[len(packed)-zipDescriptorLen:]
 	size := binary.LittleEndian.Uint32(descriptor[zipDescriptorExpandedSizeOffset:])
-	body, err := outputBuffer(buf, uint64(size), packed, gzipRatio, limit)
+	body, err := outputBuffer(buf, uint64(size), packed, deflateRatio, limit)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (r *flateReader) fill(body []byte) error {
 	if err := r.z.(flate.Resetter).Reset(&r.packed, nil); err != nil {
 		return err
 	}
-	return readWhole(r.z, &r.packed, body, "descriptor")
+	return readExactly(r.z, &r.packed, body, "descriptor")
 }
 
 // appendZip appends body to dst as a zip entry in Java's layout. The only difference is a fixed modification time,
@@ -143,6 +143,6 @@ func (p *Pool) appendZip(dst, body []byte) ([]byte, error) {
 }
 
 func (p *Pool) appendFlate(dst, body []byte) ([]byte, error) {
-	newWriter := func(out io.Writer) (writer, error) { return flate.NewWriter(out, flate.BestSpeed) }
-	return appendBy(&p.flateWriters, newWriter, dst, body)
+	newWriter := func(out io.Writer) (resettableWriter, error) { return flate.NewWriter(out, flate.BestSpeed) }
+	return appendWithPooledWriter(&p.flateWriters, newWriter, dst, body)
 }

@@ -42,12 +42,12 @@ func (r *zlibReader) open(packed []byte) (io.Reader, error) {
 		err = r.z.(zlib.Resetter).Reset(&r.packed, nil)
 	}
 	if errors.Is(err, io.EOF) {
-		err = errCut
+		err = errTruncated
 	}
 	return strictReader{r.z}, err
 }
 
 func (p *Pool) appendZlib(dst, body []byte) ([]byte, error) {
-	newWriter := func(out io.Writer) (writer, error) { return zlib.NewWriterLevel(out, zlib.BestSpeed) }
-	return appendBy(&p.zlibWriters, newWriter, dst, body)
+	newWriter := func(out io.Writer) (resettableWriter, error) { return zlib.NewWriterLevel(out, zlib.BestSpeed) }
+	return appendWithPooledWriter(&p.zlibWriters, newWriter, dst, body)
 }

@@ -15,19 +15,19 @@ type CallNames string
 
 // The size limits of one name and of the whole list, in bytes.
 const (
-	maxCallName  = 120
-	maxCallNames = 4000
+	maxCallNameBytes  = 120
+	maxCallNamesBytes = 4000
 )
 
 // ShortCallName truncates a call's name to the length that CallNames allows.
-func ShortCallName(name string) string { return clip.Ellipsis(name, maxCallName) }
+func ShortCallName(name string) string { return clip.Ellipsis(name, maxCallNameBytes) }
 
 // NameCalls encodes names as CallNames. It drops the last names if the list would exceed its size limit.
 func NameCalls(names []string) CallNames {
 	var text []byte
 	for _, name := range names {
 		word := url.QueryEscape(ShortCallName(name))
-		if len(text)+len(word) >= maxCallNames {
+		if len(text)+len(word) >= maxCallNamesBytes {
 			break
 		}
 		text = append(text, word...)

@@ -15,8 +15,8 @@ func FuzzCallNames(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, name, path string) {
 		names := NameCalls(slices.Repeat([]string{name}, 500))
-		require.Less(t, len(names), maxCallNames)
-		if utf8.ValidString(name) && len(name) <= maxCallName {
+		require.Less(t, len(names), maxCallNamesBytes)
+		if utf8.ValidString(name) && len(name) <= maxCallNameBytes {
 			require.Equal(t, name, names.Of("2.zz."))
 		}
 		require.Empty(t, names.Of("zzz."))

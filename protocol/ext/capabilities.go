@@ -83,18 +83,18 @@ func (c Capabilities) head() (h Head) {
 		h = Head{protocol.HeadCapabilities: c.String()}
 	}
 	if c.Has(Extended) {
-		h = put(h, protocol.HeadLevel, protocol.Level)
+		h = putNonEmpty(h, protocol.HeadLevel, protocol.Level)
 	}
 	return h
 }
 
 // parseCapabilities decodes the capabilities in h, and ignores unknown names. If h has no list, the peer is assumed to
 // have the capabilities in assumed.
-func parseCapabilities(h Head, unlisted Capabilities) Capabilities {
-	c := Extended.If(has(h, protocol.HeadLevel))
+func parseCapabilities(h Head, assumed Capabilities) Capabilities {
+	c := Extended.If(hasKey(h, protocol.HeadLevel))
 	list, ok := h[protocol.HeadCapabilities]
 	if !ok {
-		return c | unlisted
+		return c | assumed
 	}
 	for name := range strings.SplitSeq(list, ",") {
 		if i := slices.Index(capabilityNames, name); name != "" && i >= 0 {
@@ -144,7 +144,7 @@ const NoPreset = "none"
 
 // Head encodes e.
 func (e Hello) Head() Head {
-	return put(e.Capabilities.head(),
+	return putNonEmpty(e.Capabilities.head(),
 		protocol.HeadToken, e.Token,
 		protocol.HeadDatabases, e.Databases,
 		protocol.HeadServers, e.Servers,
@@ -153,7 +153,7 @@ func (e Hello) Head() Head {
 
 // ParseHello decodes h.
 func ParseHello(h Head) Hello {
-	assumed := CanInquire.If(has(h, protocol.HeadLevel))
+	assumed := CanInquire.If(hasKey(h, protocol.HeadLevel))
 	return Hello{
 		Capabilities: parseCapabilities(h, assumed),
 		Token:        h[protocol.HeadToken],
@@ -179,14 +179,14 @@ func (e Welcome) Head() Head {
 	if e.Capabilities.Has(CanReserve | ReserveFirst) {
 		reserve = protocol.ReserveFirst
 	}
-	return put(e.Capabilities.head(), protocol.HeadReserve, reserve, protocol.HeadReason, e.Reason)
+	return putNonEmpty(e.Capabilities.head(), protocol.HeadReserve, reserve, protocol.HeadReason, e.Reason)
 }
 
 // ParseWelcome decodes h.
 func ParseWelcome(h Head) Welcome {
 	// An older Qiao node sends no list, so its capabilities are inferred from its other keys.
 	var assumed Capabilities
-	if has(h, protocol.HeadLevel) {
+	if hasKey(h, protocol.HeadLevel) {
 		reserve := h[protocol.HeadReserve]
 		assumed = CanCheckTables | CanShare | CanClaim
 		assumed |= CanReserve.If(reserve != "")

@@ -22,35 +22,35 @@ import (
 )
 
 const (
-	root = "../.."
-	page = "../EXTENSIONS.md"
+	root         = "../.."
+	documentPath = "../EXTENSIONS.md"
 )
 
 var (
 	rewrite = flag.Bool("rewrite", false, "write the generated parts of protocol/EXTENSIONS.md")
 	// generatedSection matches a generated section of EXTENSIONS.md, and captures the name of its source file.
-	generated = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
-	wireTypes = map[string]string{"bool": "flag", "int": "number", "int64": "number", "uint64": "number", "time.Duration": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
-	jsonTypes = map[string]string{
+	generatedSection = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
+	wireTypes        = map[string]string{"bool": "flag", "int": "number", "int64": "number", "uint64": "number", "time.Duration": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
+	jsonTypes        = map[string]string{
 		"bool": "boolean", "string": "string", "[]byte": "string", "int64": "number", "uint64": "number",
 		"[]string": "array", "[]uint64": "array", "[][]uint64": "array", "[][2]uint64": "array", "[]TableRead": "array", "[]RowWrite": "array", "[]ColumnWrite": "array",
 	}
 )
 
-func read(t *testing.T, name string) string {
+func readFile(t *testing.T, name string) string {
 	text, err := os.ReadFile(name)
 	require.NoError(t, err)
 	return string(text)
 }
 
 func TestDocumentIsCurrent(t *testing.T) {
-	have := read(t, page)
-	want := generated.ReplaceAllStringFunc(have, func(part string) string {
-		match := generated.FindStringSubmatch(part)
+	have := readFile(t, documentPath)
+	want := generatedSection.ReplaceAllStringFunc(have, func(part string) string {
+		match := generatedSection.FindStringSubmatch(part)
 		return match[1] + describeFile(t, match[2]) + "\n<!-- end -->"
 	})
 	if *rewrite {
-		require.NoError(t, os.WriteFile(page, []byte(want), 0o644))
+		require.NoError(t, os.WriteFile(documentPath, []byte(want), 0o644))
 		return
 	}
 	require.Equal(t, want, have, "the page is stale: run make docs")
@@ -114,15 +114,15 @@ func describeType(t *testing.T, name, doc string, s *ast.StructType) string {
 }
 
 func TestEveryKeyHasAGoldenExample(t *testing.T) {
-	for _, key := range regexp.MustCompile(`Head\w+ += "(.*)"`).FindAllStringSubmatch(read(t, "../keys.go"), -1) {
-		assert.True(t, slices.ContainsFunc(examples, func(e example) bool { return has(headOf(e.wire), key[1]) }), key[1])
+	for _, key := range regexp.MustCompile(`Head\w+ += "(.*)"`).FindAllStringSubmatch(readFile(t, "../keys.go"), -1) {
+		assert.True(t, slices.ContainsFunc(examples, func(e example) bool { return hasKey(headOf(e.wire), key[1]) }), key[1])
 	}
 }
 
 // Every name that is sent or stored must be described in EXTENSIONS.md. Each entry lists files or directories, and a
 // pattern that finds these names in them.
 func TestDocumentHasEveryName(t *testing.T) {
-	document := read(t, page)
+	document := readFile(t, documentPath)
 	for _, source := range [][2]string{
 		{"protocol/keys.go", `= "([a-z][\w-]*)"`},
 		{"protocol/ext", `Code = "(.*)"`},
@@ -143,7 +143,7 @@ func TestDocumentHasEveryName(t *testing.T) {
 				if err != nil || path.Ext(name) != ".go" && path.Ext(name) != ".sql" || strings.HasSuffix(name, "_test.go") {
 					return err
 				}
-				for _, match := range pattern.FindAllStringSubmatch(read(t, path.Join(root, name)), -1) {
+				for _, match := range pattern.FindAllStringSubmatch(readFile(t, path.Join(root, name)), -1) {
 					found++
 					if !strings.Contains(document, "`"+cmp.Or(match[1:]...)+"`") {
 						t.Errorf("%s: describe `%s` in protocol/EXTENSIONS.md", name, cmp.Or(match[1:]...))

@@ -48,7 +48,7 @@ func (s Sighting) Text(now time.Time) string {
 		return ""
 	}
 	ageMillis := max(now.Sub(s.At).Milliseconds(), 0)
-	required := s.Server + "@" + number(ageMillis, true) + "@" + flagText(s.Reported)
+	required := s.Server + "@" + numberText(ageMillis, true) + "@" + flagText(s.Reported)
 	optional := strings.TrimRight("@"+s.Files+"@"+s.Cluster+"@"+s.Catalog, "@")
 	return required + optional
 }

@@ -30,7 +30,7 @@ type Failure struct {
 
 // Head encodes e.
 func (e Failure) Head() Head {
-	return put(nil,
+	return putNonEmpty(nil,
 		protocol.HeadCode, string(e.Code),
 		protocol.HeadStore, e.Store,
 		protocol.HeadBusy, e.Busy.text(),

@@ -25,9 +25,9 @@ type Head = map[string]string
 // IsSecret reports whether the value of a head map key is a credential that must not be displayed.
 func IsSecret(key string) bool { return key == protocol.HeadToken }
 
-// put adds alternating keys and values to h, and returns the map. It skips pairs whose value is empty. If h is nil, a
+// putNonEmpty adds alternating keys and values to h, and returns the map. It skips pairs whose value is empty. If h is nil, a
 // map is allocated when the first pair is added.
-func put(h Head, pairs ...string) Head {
+func putNonEmpty(h Head, pairs ...string) Head {
 	for i := 0; i < len(pairs); i += 2 {
 		key, value := pairs[i], pairs[i+1]
 		if value == "" {
@@ -41,7 +41,7 @@ func put(h Head, pairs ...string) Head {
 	return h
 }
 
-func has(h Head, key string) bool {
+func hasKey(h Head, key string) bool {
 	_, ok := h[key]
 	return ok
 }
@@ -55,7 +55,7 @@ func flagText(set bool) string {
 }
 
 // numberText formats n in decimal. If set is false, it returns "", so that putNonEmpty omits the key.
-func number(n int64, set bool) string {
+func numberText(n int64, set bool) string {
 	if set {
 		return strconv.FormatInt(n, 10)
 	}
@@ -85,7 +85,7 @@ type Millis struct {
 // would treat a larger number as a missing key.
 func MillisOf(d time.Duration) Millis { return Millis{min(d.Milliseconds(), math.MaxInt32), true} }
 
-func (m Millis) text() string { return number(m.N, m.Valid) }
+func (m Millis) text() string { return numberText(m.N, m.Valid) }
 
 func parseMillis(text string) Millis {
 	n, ok := parseNumber(text, 32)

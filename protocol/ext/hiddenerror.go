@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// maxNoteArgument is the number of characters to which each argument of a note is cut, before it is escaped.
-const maxNoteArgument = 100
+// maxNoteArgumentChars is the number of characters to which each argument of a note is cut, before it is escaped.
+const maxNoteArgumentChars = 100
 
 // HiddenError describes an exception that a handler threw although its reply has a success status. This happens, for
 // example, when a Spring exception advice responds with status 200. The description is sent as a note after the
@@ -26,9 +26,9 @@ func (e HiddenError) AppendTo(receipt string) string {
 		return receipt
 	}
 	transaction, _, _ := strings.Cut(receipt, " ")
-	text := receipt + ", " + transaction + " threw " + url.QueryEscape(cutNoteArgument(e.Exception))
+	text := receipt + ", " + transaction + " threw " + url.QueryEscape(truncateNoteArgument(e.Exception))
 	if e.Call != "" {
-		text += " " + url.QueryEscape(cutNoteArgument(e.Call))
+		text += " " + url.QueryEscape(truncateNoteArgument(e.Call))
 	}
 	return text
 }
@@ -53,13 +53,13 @@ func parseNoteArgument(word string) string {
 	if text, err := url.QueryUnescape(word); err == nil {
 		word = text
 	}
-	return cutNoteArgument(word)
+	return truncateNoteArgument(word)
 }
 
-func cutNoteArgument(text string) string {
+func truncateNoteArgument(text string) string {
 	characters := 0
 	for i := range text {
-		if characters == maxNoteArgument {
+		if characters == maxNoteArgumentChars {
 			return text[:i]
 		}
 		characters++

@@ -85,25 +85,25 @@ func (q Inquiry) Message(branchID int64) protocol.Message {
 
 // ParseInquiry decodes m if it is an inquiry.
 func ParseInquiry(m protocol.Message) (Inquiry, bool) {
-	o, ok := m.(*protocol.BranchCommit)
-	if !ok || o.XID != inquiryMarker {
+	request, ok := m.(*protocol.BranchCommit)
+	if !ok || request.XID != inquiryMarker {
 		return Inquiry{}, false
 	}
-	q := Inquiry{Type: o.Type}
-	err := json.Unmarshal([]byte(o.ApplicationData), &q)
+	q := Inquiry{Type: request.Type}
+	err := json.Unmarshal([]byte(request.ApplicationData), &q)
 	return q, err == nil
 }
 
-// maxAnswer limits the size of an encoded Report. It stays below the 32,767 bytes at which Seata's codec truncates a
+// maxReportBytes limits the size of an encoded Report. It stays below the 32,767 bytes at which Seata's codec truncates a
 // message.
-const maxAnswer = 30_000
+const maxReportBytes = 30_000
 
 // Answer encodes the report as the response to an inquiry, and truncates long fields so that it fits. The response is a
 // failure, because only failed results carry a message.
 func (r Report) Answer(request protocol.Message) protocol.Message {
 	data, _ := json.Marshal(r) // cannot fail: r has only strings and booleans
 	// Halve the size limit of each long field until the whole report fits.
-	for limit := maxAnswer / 2; len(data) > maxAnswer && limit > 0; limit /= 2 {
+	for limit := maxReportBytes / 2; len(data) > maxReportBytes && limit > 0; limit /= 2 {
 		for _, text := range []*string{&r.Error, &r.Awaits, &r.Step.Input, &r.Step.Result} {
 			if len(*text) > limit {
 				*text = strings.ToValidUTF8((*text)[:limit], "") + "… (cut)"

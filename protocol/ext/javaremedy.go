@@ -68,17 +68,17 @@ var javaWordings = map[HazardKind]javaWording{
 // includes both the Go and the Java wording.
 func (k HazardKind) RemedyFor(client ClientKind) string {
 	remedy := k.Remedy()
-	w, differs := javaWordings[k]
+	wording, differs := javaWordings[k]
 	switch {
 	case !differs || client == ClientGo:
 		return remedy
-	case !client.isJava() && w.needsStarter:
-		return remedy + " (in Java, with Qiao's starter: " + w.inJava + ")"
+	case !client.isJava() && wording.needsStarter:
+		return remedy + " (in Java, with Qiao's starter: " + wording.inJava + ")"
 	case !client.isJava():
-		return remedy + " (in Java: " + w.inJava + ")"
+		return remedy + " (in Java: " + wording.inJava + ")"
 	}
-	remedy = strings.Replace(remedy, w.inGo, w.inJava, 1)
-	if client == ClientSeata && w.needsStarter {
+	remedy = strings.Replace(remedy, wording.inGo, wording.inJava, 1)
+	if client == ClientSeata && wording.needsStarter {
 		remedy += "; for that, add Qiao's starter to the service (docs/java.md)"
 	}
 	return remedy

@@ -50,10 +50,10 @@ func OpOf(h Head) Op {
 
 // Confirm adds a flag to a response's head map to show that op was carried out. Clients need the flag because a newer
 // node may forward the request to an older leader, which would treat it as a plain CheckRows.
-func (op Op) Confirm(answer Head) Head { return put(answer, string(op), "1") }
+func (op Op) Confirm(response Head) Head { return putNonEmpty(response, string(op), "1") }
 
 // Confirmed reports whether a response's head map has the flag that Confirm adds for op.
-func (op Op) Confirmed(answer Head) bool { return answer[string(op)] != "" }
+func (op Op) Confirmed(response Head) bool { return response[string(op)] != "" }
 
 // AskSharing asks whether the coordinator grants shared locks. The request has the flag `qiao-sharing`, and no XID,
 // resource or rows. The response has the same flag if shared locks are granted. The result changes when the last node
@@ -79,7 +79,7 @@ type Identified struct {
 }
 
 // Head encodes e.
-func (e Identified) Head() Head { return put(nil, protocol.HeadCoordinator, e.Names) }
+func (e Identified) Head() Head { return putNonEmpty(nil, protocol.HeadCoordinator, e.Names) }
 
 // ParseIdentified decodes h.
 func ParseIdentified(h Head) Identified { return Identified{h[protocol.HeadCoordinator]} }
@@ -103,7 +103,7 @@ type Claim struct {
 
 // Head encodes e.
 func (e Claim) Head() Head {
-	return put(nil, protocol.HeadDelivery, e.Delivery, protocol.HeadRequest, e.RequestKey)
+	return putNonEmpty(nil, protocol.HeadDelivery, e.Delivery, protocol.HeadRequest, e.RequestKey)
 }
 
 // ParseClaim decodes h.
@@ -155,9 +155,9 @@ type Reserve struct {
 	Counters string `head:"qiao-counters"`
 }
 
-// maxCounters is the size limit of Reserve.Counters, in bytes. A longer value is dropped instead of truncated, because
+// maxCountersBytes is the size limit of Reserve.Counters, in bytes. A longer value is dropped instead of truncated, because
 // a partial list would be wrong advice.
-const maxCounters = 256
+const maxCountersBytes = 256
 
 // CounterCondition explains when a counter is safe to use. It accompanies any advice to declare a counter, which is a
 // column that several transactions may change under a shared lock.
@@ -167,8 +167,8 @@ const CounterCondition = "A counter is safe only if no code acts on the value th
 	"Do not write or lock the row again after the counter's UPDATE: such transactions deadlock. " +
 	"Declare the same counters in all Go services that change the table."
 
-func boundedCounters(text string) string {
-	if len(text) > maxCounters {
+func countersIfWithinLimit(text string) string {
+	if len(text) > maxCountersBytes {
 		return ""
 	}
 	return text
@@ -177,18 +177,18 @@ func boundedCounters(text string) string {
 // Head encodes e.
 func (e Reserve) Head() Head {
 	h := Register{Wait: e.Wait, Shared: e.Shared, Groups: e.Groups}.Head()
-	return put(h, protocol.HeadReserve, e.Holder, protocol.HeadCounters, boundedCounters(e.Counters))
+	return putNonEmpty(h, protocol.HeadReserve, e.Holder, protocol.HeadCounters, countersIfWithinLimit(e.Counters))
 }
 
 // ParseReserve decodes h.
 func ParseReserve(h Head) Reserve {
-	r := ParseRegister(h)
+	register := ParseRegister(h)
 	return Reserve{
 		Holder:   h[protocol.HeadReserve],
-		Wait:     r.Wait,
-		Shared:   r.Shared,
-		Groups:   r.Groups,
-		Counters: boundedCounters(h[protocol.HeadCounters]),
+		Wait:     register.Wait,
+		Shared:   register.Shared,
+		Groups:   register.Groups,
+		Counters: countersIfWithinLimit(h[protocol.HeadCounters]),
 	}
 }
 
@@ -199,7 +199,7 @@ type Turn struct {
 }
 
 // Head encodes e.
-func (e Turn) Head() Head { return put(nil, protocol.HeadWaited, flagText(e.Waited)) }
+func (e Turn) Head() Head { return putNonEmpty(nil, protocol.HeadWaited, flagText(e.Waited)) }
 
 // ParseTurn decodes h.
 func ParseTurn(h Head) Turn { return Turn{h[protocol.HeadWaited] != ""} }
@@ -254,14 +254,14 @@ type CheckDecided struct {
 // Head encodes e.
 func (e CheckDecided) Head() Head {
 	h := Register{Wait: MillisOf(0), Shared: e.Shared, Groups: e.Groups}.Head()
-	return put(h, protocol.HeadDecided, number(e.Cursor, true))
+	return putNonEmpty(h, protocol.HeadDecided, numberText(e.Cursor, true))
 }
 
 // ParseCheckDecided decodes h.
 func ParseCheckDecided(h Head) CheckDecided {
-	r := ParseRegister(h)
+	register := ParseRegister(h)
 	cursor, _ := parseNumber(h[protocol.HeadDecided], 64)
-	return CheckDecided{cursor, r.Shared, r.Groups}
+	return CheckDecided{cursor, register.Shared, register.Groups}
 }
 
 // Decided is sent with the response to CheckDecided. Here, a value is called dirty if its transaction has rolled it
@@ -278,7 +278,7 @@ type Decided struct {
 // Head encodes e.
 func (e Decided) Head() Head {
 	micros := max(e.CleanFor.Microseconds(), 1)
-	return put(nil, protocol.HeadDecided, number(e.Cursor, true), protocol.HeadCleanFor, number(micros, e.CleanFor > 0))
+	return putNonEmpty(nil, protocol.HeadDecided, numberText(e.Cursor, true), protocol.HeadCleanFor, numberText(micros, e.CleanFor > 0))
 }
 
 // ParseDecided decodes h.
@@ -312,24 +312,24 @@ type ReportHazard struct {
 // Head encodes e.
 func (e ReportHazard) Head() Head {
 	count := min(int64(e.Count), math.MaxInt32)
-	return put(nil,
+	return putNonEmpty(nil,
 		protocol.HeadHazard, string(e.Kind),
 		protocol.HeadCause, e.Cause,
-		protocol.HeadCount, number(count, e.Count > 1),
+		protocol.HeadCount, numberText(count, e.Count > 1),
 		protocol.HeadBusinessKey, e.BusinessKey,
 		protocol.HeadCall, e.Call,
 		protocol.HeadTable, e.Table,
-		protocol.HeadBranch, number(e.Branch, e.Branch != 0))
+		protocol.HeadBranch, numberText(e.Branch, e.Branch != 0))
 }
 
 // ParseReportHazard decodes h.
 func ParseReportHazard(h Head) ReportHazard {
-	n, _ := parseNumber(h[protocol.HeadCount], 32)
+	count, _ := parseNumber(h[protocol.HeadCount], 32)
 	branch, _ := parseNumber(h[protocol.HeadBranch], 64)
 	return ReportHazard{
 		Kind:        HazardKind(h[protocol.HeadHazard]),
 		Cause:       h[protocol.HeadCause],
-		Count:       max(int(n), 1),
+		Count:       max(int(count), 1),
 		BusinessKey: h[protocol.HeadBusinessKey],
 		Call:        h[protocol.HeadCall],
 		Table:       h[protocol.HeadTable],
@@ -351,7 +351,7 @@ type KeepAlive struct {
 }
 
 // Head encodes e.
-func (e KeepAlive) Head() Head { return put(nil, protocol.HeadKeepAlive, e.XIDs) }
+func (e KeepAlive) Head() Head { return putNonEmpty(nil, protocol.HeadKeepAlive, e.XIDs) }
 
 // ParseKeepAlive decodes h.
 func ParseKeepAlive(h Head) KeepAlive { return KeepAlive{h[protocol.HeadKeepAlive]} }
@@ -364,15 +364,15 @@ type CheckRows struct {
 }
 
 // Head encodes e.
-func (e CheckRows) Head() Head { return put(nil, protocol.HeadWait, e.Wait.text()) }
+func (e CheckRows) Head() Head { return putNonEmpty(nil, protocol.HeadWait, e.Wait.text()) }
 
 // ParseCheckRows decodes h.
 func ParseCheckRows(h Head) CheckRows { return CheckRows{parseMillis(h[protocol.HeadWait])} }
 
-// holdsLocks is the last JSON member in the application data of a caller that holds database locks while it waits for
+// holdsLocksSuffix is the last JSON member in the application data of a caller that holds database locks while it waits for
 // global locks. The coordinator needs this hint because the rollback of the global lock's holder may need those
 // database locks (see org.apache.seata.server.transaction.at.ATCore).
-const holdsLocks = `"` + protocol.DataAutoCommit + `":false}`
+const holdsLocksSuffix = `"` + protocol.DataAutoCommit + `":false}`
 
 // WithHoldsLocks returns the application data with a hint that the caller holds database locks while it waits. Data
 // that the application itself has supplied is returned unchanged.
@@ -382,15 +382,15 @@ const holdsLocks = `"` + protocol.DataAutoCommit + `":false}`
 // coordinator restarts (io.seata.server.storage.file.lock.FileLocker).
 func WithHoldsLocks(data string) string {
 	if strings.HasPrefix(data, `{"qiao-`) {
-		return data[:len(data)-1] + "," + holdsLocks
+		return data[:len(data)-1] + "," + holdsLocksSuffix
 	}
-	return cmp.Or(data, "{"+holdsLocks)
+	return cmp.Or(data, "{"+holdsLocksSuffix)
 }
 
 // HoldsLocks reports whether the application data has the hint that the caller holds database locks. It does not
 // allocate for data that WithHoldsLocks has written.
 func HoldsLocks(applicationData string) bool {
-	if applicationData == "{"+holdsLocks || strings.HasSuffix(applicationData, ","+holdsLocks) {
+	if applicationData == "{"+holdsLocksSuffix || strings.HasSuffix(applicationData, ","+holdsLocksSuffix) {
 		return true
 	}
 	if !strings.Contains(applicationData, protocol.DataAutoCommit) {

@@ -25,7 +25,7 @@ type Link struct {
 
 // Head encodes e.
 func (e Link) Head() Head {
-	return put(e.Capabilities.head(),
+	return putNonEmpty(e.Capabilities.head(),
 		protocol.HeadNode, e.Node,
 		protocol.HeadMeant, e.Meant,
 		protocol.HeadMember, e.Member,
@@ -41,7 +41,7 @@ func ParseLink(h Head) (Link, bool) {
 		Member:       h[protocol.HeadMember],
 		Capabilities: parseCapabilities(h, assumed),
 	}
-	return link, has(h, protocol.HeadNode)
+	return link, hasKey(h, protocol.HeadNode)
 }
 
 // Channel is sent with the RegisterRM and UnregisterRM by which a node announces its clients to another node over a
@@ -63,7 +63,7 @@ type Channel struct {
 
 // Head encodes e.
 func (e Channel) Head() Head {
-	h := put(announced(e.Capabilities).head(), protocol.HeadChannel, strconv.FormatUint(e.Number, 10))
+	h := putNonEmpty(announcedToNodes(e.Capabilities).head(), protocol.HeadChannel, strconv.FormatUint(e.Number, 10))
 	if e.Address.IsValid() {
 		h[protocol.HeadAddress] = e.Address.String()
 	}
@@ -73,9 +73,9 @@ func (e Channel) Head() Head {
 	return h
 }
 
-// announced returns a client's capabilities in the form that is announced to other nodes. It clears Extended for any
+// announcedToNodes returns a client's capabilities in the form that is announced to other nodes. It clears Extended for any
 // client but the Go SDK, because older nodes recognize the Go SDK by that bit.
-func announced(c Capabilities) Capabilities {
+func announcedToNodes(c Capabilities) Capabilities {
 	if c.GoSDK() {
 		return c
 	}
@@ -94,8 +94,8 @@ func ParseChannel(h Head) (e Channel, err error) {
 			return e, fmt.Errorf("another node sent the address %q, which is invalid: %w", text, err)
 		}
 	}
-	e.Unnamed = has(h, protocol.HeadUnnamed)
-	e.Capabilities = announced(parseCapabilities(h, CanInquire))
+	e.Unnamed = hasKey(h, protocol.HeadUnnamed)
+	e.Capabilities = announcedToNodes(parseCapabilities(h, CanInquire))
 	return e, nil
 }
 
@@ -119,8 +119,8 @@ func (e Undelivered) Head() Head {
 
 // ParseUndelivered decodes h, and reports whether h marks the response as undelivered.
 func ParseUndelivered(h Head) (Undelivered, bool) {
-	e := Undelivered{Reason: h[protocol.HeadUndelivered], Gone: has(h, protocol.HeadGone)}
-	return e, has(h, protocol.HeadUndelivered)
+	e := Undelivered{Reason: h[protocol.HeadUndelivered], Gone: hasKey(h, protocol.HeadGone)}
+	return e, hasKey(h, protocol.HeadUndelivered)
 }
 
 // Forwarded is added to a request that a node forwards to the leader, or to the arbiter (the node that keeps the
@@ -143,7 +143,7 @@ func (e Forwarded) Set(h Head) {
 	delete(h, protocol.HeadOwnOnly)
 	h[protocol.HeadClient] = e.ClientID
 	h[protocol.HeadGroup] = e.Group
-	put(h, protocol.HeadLevel, flagText(e.Extended), protocol.HeadOwnOnly, flagText(e.OwnOnly))
+	putNonEmpty(h, protocol.HeadLevel, flagText(e.Extended), protocol.HeadOwnOnly, flagText(e.OwnOnly))
 }
 
 // ParseForwarded decodes h.
@@ -151,13 +151,13 @@ func ParseForwarded(h Head) Forwarded {
 	return Forwarded{
 		ClientID: h[protocol.HeadClient],
 		Group:    h[protocol.HeadGroup],
-		Extended: has(h, protocol.HeadLevel),
-		OwnOnly:  has(h, protocol.HeadOwnOnly),
+		Extended: hasKey(h, protocol.HeadLevel),
+		OwnOnly:  hasKey(h, protocol.HeadOwnOnly),
 	}
 }
 
 // IsForwarded reports whether a request comes from another node.
-func IsForwarded(h Head) bool { return has(h, protocol.HeadClient) }
+func IsForwarded(h Head) bool { return hasKey(h, protocol.HeadClient) }
 
 // Operate is sent with a GlobalStatus request that forwards an operator's action to the leader, and with the response.
 // If the response lacks the key, the leader has not carried out the action.
@@ -172,7 +172,7 @@ func (e Operate) Head() Head { return Head{protocol.HeadOperate: e.JSON} }
 
 // ParseOperate decodes h, and reports whether it has the key.
 func ParseOperate(h Head) (Operate, bool) {
-	return Operate{h[protocol.HeadOperate]}, has(h, protocol.HeadOperate)
+	return Operate{h[protocol.HeadOperate]}, hasKey(h, protocol.HeadOperate)
 }
 
 // Note asks the leader to replace a note, which is a small key-value record in the store. It is sent with a
@@ -195,7 +195,9 @@ const (
 )
 
 // Head encodes e.
-func (e Note) Head() Head { return put(nil, protocol.HeadNote, e.State, protocol.HeadStore, e.Store) }
+func (e Note) Head() Head {
+	return putNonEmpty(nil, protocol.HeadNote, e.State, protocol.HeadStore, e.Store)
+}
 
 // ParseNote decodes h.
 func ParseNote(h Head) Note {

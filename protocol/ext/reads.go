@@ -72,7 +72,7 @@ func (e ReadChecked) Head() Head {
 	for i, row := range e.QueueFor {
 		rows[i] = strconv.FormatUint(row, 10)
 	}
-	return put(nil, protocol.HeadRemembered, flagText(e.Remembered), protocol.HeadQueueFor, strings.Join(rows, ","))
+	return putNonEmpty(nil, protocol.HeadRemembered, flagText(e.Remembered), protocol.HeadQueueFor, strings.Join(rows, ","))
 }
 
 // ParseReadChecked decodes h.
@@ -94,7 +94,7 @@ type Registered struct {
 }
 
 // Head encodes e.
-func (e Registered) Head() Head { return put(nil, protocol.HeadHasReads, flagText(e.HasReads)) }
+func (e Registered) Head() Head { return putNonEmpty(nil, protocol.HeadHasReads, flagText(e.HasReads)) }
 
 // ParseRegistered decodes h.
 func ParseRegistered(h Head) Registered { return Registered{h[protocol.HeadHasReads] != ""} }
@@ -178,8 +178,8 @@ type StaleWrite struct {
 
 // Head encodes e.
 func (e StaleWrite) Head() Head {
-	return put(nil,
-		protocol.HeadStaleRow, number(int64(e.Index), true),
+	return putNonEmpty(nil,
+		protocol.HeadStaleRow, numberText(int64(e.Index), true),
 		protocol.HeadStaleColumn, e.Column,
 		protocol.HeadStaleQuery, e.Query)
 }

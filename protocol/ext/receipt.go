@@ -183,12 +183,12 @@ func (d *Digest) Add(scope uint64) {
 // The size limits of an encoded receipt in a reply and in a commit request, in bytes. The limit for replies is small
 // because nginx accepts only 4 KiB of headers in total by default.
 const (
-	replyRoom  = 1000
-	commitRoom = 16000
+	maxReplyReceiptBytes  = 1000
+	maxCommitReceiptBytes = 16000
 )
 
 // String encodes r for a reply.
-func (r Receipt) String() string { return r.encode(replyRoom) }
+func (r Receipt) String() string { return r.encode(maxReplyReceiptBytes) }
 
 // Within encodes r like String, for a reply that has only room bytes left. The first few words of the receipt are
 // included even if they exceed room.
@@ -198,9 +198,9 @@ func (r Receipt) Within(room int) string {
 		// the digest.
 		overrun = 40
 		// minRoom is enough for the transaction's id, and for the path and scope that a provisional receipt needs.
-		least = 48
+		minRoom = 48
 	)
-	return r.encode(min(max(room-overrun, least), replyRoom))
+	return r.encode(min(max(room-overrun, minRoom), maxReplyReceiptBytes))
 }
 
 // encode encodes r in about room bytes. Scopes that do not fit are folded into the digest. Unverified paths that do not
@@ -230,7 +230,7 @@ func (r Receipt) encode(room int) string {
 func ParseReceipt(text string) (r Receipt, ok bool) {
 	id, words, _ := strings.Cut(text, " ")
 	r.Transaction, ok = parseNumber(id, 64)
-	if !ok || len(text) > 2*commitRoom {
+	if !ok || len(text) > 2*maxCommitReceiptBytes {
 		return Receipt{}, false
 	}
 	for word := range strings.FieldsSeq(words) {

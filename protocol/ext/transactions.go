@@ -41,7 +41,7 @@ type Begin struct {
 
 // Head encodes e.
 func (e Begin) Head() Head {
-	return put(nil,
+	return putNonEmpty(nil,
 		protocol.HeadBusinessKey, e.BusinessKey,
 		protocol.HeadClaim, e.Idempotency,
 		protocol.HeadChecked, flagText(e.Checked),
@@ -93,7 +93,9 @@ type Begun struct {
 }
 
 // Head encodes e.
-func (e Begun) Head() Head { return put(e.Verdict.Head(), protocol.HeadTimeout, e.Timeout.text()) }
+func (e Begun) Head() Head {
+	return putNonEmpty(e.Verdict.Head(), protocol.HeadTimeout, e.Timeout.text())
+}
 
 // ParseBegun decodes h.
 func ParseBegun(h Head) Begun { return Begun{ParseBegin(h).Timeout, ParseVerdict(h)} }
@@ -122,14 +124,14 @@ type Commit struct {
 
 // Head encodes e.
 func (e Commit) Head() Head {
-	h := put(nil, protocol.HeadXAFailure, flagText(e.RollbackOnXAFailure))
+	h := putNonEmpty(nil, protocol.HeadXAFailure, flagText(e.RollbackOnXAFailure))
 	if e.Receipt == nil {
 		return h
 	}
-	return put(h,
+	return putNonEmpty(h,
 		protocol.HeadPeriods, string(e.Periods),
 		protocol.HeadFailedCalls, flagText(e.RollbackOnFailedCalls),
-		protocol.HeadReceipt, e.Receipt.encode(commitRoom),
+		protocol.HeadReceipt, e.Receipt.encode(maxCommitReceiptBytes),
 		protocol.HeadChecked, flagText(e.Checked),
 		protocol.HeadCalls, string(e.Calls))
 }
@@ -140,9 +142,9 @@ func ParseCommit(h Head) Commit {
 	if h[protocol.HeadReceipt] == "" {
 		return Commit{RollbackOnXAFailure: onXAFailure}
 	}
-	r, _ := ParseReceipt(h[protocol.HeadReceipt])
+	receipt, _ := ParseReceipt(h[protocol.HeadReceipt])
 	return Commit{
-		Receipt:               &r,
+		Receipt:               &receipt,
 		Checked:               h[protocol.HeadChecked] != "",
 		Calls:                 CallNames(h[protocol.HeadCalls]),
 		RollbackOnXAFailure:   onXAFailure,
@@ -167,7 +169,7 @@ type Verdict struct {
 
 // Head encodes e.
 func (e Verdict) Head() Head {
-	return put(nil,
+	return putNonEmpty(nil,
 		protocol.HeadCompared, flagText(e.Compared),
 		protocol.HeadMismatch, e.Mismatch,
 		protocol.HeadHazard, string(e.Kind),
@@ -194,7 +196,7 @@ type Rollback struct {
 
 // Head encodes e.
 func (e Rollback) Head() Head {
-	return put(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flagText(e.Late))
+	return putNonEmpty(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flagText(e.Late))
 }
 
 // ParseRollback decodes h.
@@ -218,8 +220,8 @@ type Outcome struct {
 
 // Head encodes e.
 func (e Outcome) Head() Head {
-	return put(e.Conflict.Head(),
-		protocol.HeadStatus, number(int64(e.Status), true),
+	return putNonEmpty(e.Conflict.Head(),
+		protocol.HeadStatus, numberText(int64(e.Status), true),
 		protocol.HeadNever, flagText(e.NeverCommitted))
 }
 
@@ -262,10 +264,10 @@ func (e Register) Head() Head { return e.AddTo(nil) }
 
 // AddTo encodes e into h and returns the map, so that a caller can reuse a map. h may be nil.
 func (e Register) AddTo(h Head) Head {
-	return put(h,
+	return putNonEmpty(h,
 		protocol.HeadRequest, e.RequestKey,
 		protocol.HeadWait, e.Wait.text(),
-		protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
+		protocol.HeadShared, numberText(int64(e.Shared), e.Shared > 0),
 		protocol.HeadLockGroups, string(e.Groups))
 }
 
@@ -293,7 +295,7 @@ type Conflict struct {
 
 // Head encodes e.
 func (e Conflict) Head() Head {
-	return put(nil, protocol.HeadHolder, e.Holder, protocol.HeadConflict, e.Message, protocol.HeadDeadlock, e.Deadlock)
+	return putNonEmpty(nil, protocol.HeadHolder, e.Holder, protocol.HeadConflict, e.Message, protocol.HeadDeadlock, e.Deadlock)
 }
 
 // ParseConflict decodes h.

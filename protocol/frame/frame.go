@@ -129,11 +129,11 @@ func AppendHeader(dst []byte, f *Frame) ([]byte, error) {
 			return dst, err
 		}
 	}
-	n := len(out) - start
-	if n > MaxHeadLen {
-		return dst, fmt.Errorf("%w: %d bytes with the header, at most %d are allowed", ErrHead, n, MaxHeadLen)
+	headLen := len(out) - start
+	if headLen > MaxHeadLen {
+		return dst, fmt.Errorf("%w: %d bytes with the header, at most %d are allowed", ErrHead, headLen, MaxHeadLen)
 	}
-	binary.BigEndian.PutUint16(out[start+headLenOffset:], uint16(n))
+	binary.BigEndian.PutUint16(out[start+headLenOffset:], uint16(headLen))
 	return out, nil
 }
 
@@ -179,15 +179,15 @@ func Length(header []byte, max int) (int, error) {
 	if v == V0 {
 		return 0, fmt.Errorf("%w 0: the connection began with a later one", ErrVersion)
 	}
-	full := binary.BigEndian.Uint32(header[frameLenOffset:])
-	head := binary.BigEndian.Uint16(header[headLenOffset:])
-	if head < HeaderLen || head > MaxHeadLen || uint32(head) > full {
-		return 0, fmt.Errorf("%w: frame of %d bytes with a header of %d", ErrLength, full, head)
+	frameLen := binary.BigEndian.Uint32(header[frameLenOffset:])
+	headLen := binary.BigEndian.Uint16(header[headLenOffset:])
+	if headLen < HeaderLen || headLen > MaxHeadLen || uint32(headLen) > frameLen {
+		return 0, fmt.Errorf("%w: frame of %d bytes with a header of %d", ErrLength, frameLen, headLen)
 	}
-	if uint64(full) > uint64(max) {
-		return 0, fmt.Errorf("%w: %d bytes announced, at most %d are allowed", ErrTooLarge, full, max)
+	if uint64(frameLen) > uint64(max) {
+		return 0, fmt.Errorf("%w: %d bytes announced, at most %d are allowed", ErrTooLarge, frameLen, max)
 	}
-	return int(full), nil
+	return int(frameLen), nil
 }
 
 // Decode parses b, which must hold exactly one frame. The result's Body aliases b. The error wraps one of this
@@ -196,12 +196,12 @@ func Decode(b []byte) (Frame, error) {
 	if len(b) >= VersionLen && b[versionOffset] == V0 {
 		return decode0(b)
 	}
-	n, err := Length(b, MaxLen)
+	frameLen, err := Length(b, MaxLen)
 	if err != nil {
 		return Frame{}, err
 	}
-	if n != len(b) {
-		return Frame{}, fmt.Errorf("%w: %d announced, %d present", ErrLength, n, len(b))
+	if frameLen != len(b) {
+		return Frame{}, fmt.Errorf("%w: %d announced, %d present", ErrLength, frameLen, len(b))
 	}
 	headLen := binary.BigEndian.Uint16(b[headLenOffset:])
 	head, err := decodeHead(b[HeaderLen:headLen])

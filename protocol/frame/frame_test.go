@@ -19,7 +19,7 @@ import (
 )
 
 // capturedFrame is a frame that Seata's Java implementation has sent, together with its recorded header fields.
-type captured struct {
+type capturedFrame struct {
 	HeadLen     int    `json:"head_len"`
 	MessageType byte   `json:"message_type"`
 	Codec       byte   `json:"codec"`
@@ -28,18 +28,18 @@ type captured struct {
 	Hex         string `json:"hex"`
 }
 
-func loadCaptured(tb testing.TB) []captured {
+func loadCaptured(tb testing.TB) []capturedFrame {
 	tb.Helper()
 	files, err := filepath.Glob("../testdata/*.jsonl")
 	require.NoError(tb, err)
 	require.Len(tb, files, 7)
-	var all []captured
+	var all []capturedFrame
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		require.NoError(tb, err)
 		lines := bufio.NewScanner(bytes.NewReader(data))
 		for lines.Scan() {
-			var c captured
+			var c capturedFrame
 			require.NoError(tb, json.Unmarshal(lines.Bytes(), &c))
 			all = append(all, c)
 		}
@@ -169,7 +169,7 @@ func TestWhatAppendRefuses(t *testing.T) {
 
 // checkDecode decodes arbitrary bytes. The result must be either one of the package's sentinel errors, or a frame that
 // stays the same when it is encoded and decoded again.
-func check(tb testing.TB, b []byte) {
+func checkDecode(tb testing.TB, b []byte) {
 	f, err := frame.Decode(b)
 	if err != nil {
 		for _, e := range []error{frame.ErrMagic, frame.ErrVersion, frame.ErrLength, frame.ErrTooLarge, frame.ErrHead} {
@@ -201,13 +201,13 @@ func TestDamagedFrames(t *testing.T) {
 	}
 	for _, b := range frames {
 		for n := range b {
-			check(t, b[:n])
+			checkDecode(t, b[:n])
 		}
 		// This package does not interpret the body, so the serializers' tests cover flipped bits in the body.
 		for i := range min(len(b), 40) {
 			for bit := range 8 {
 				b[i] ^= 1 << bit
-				check(t, b)
+				checkDecode(t, b)
 				b[i] ^= 1 << bit
 			}
 		}
@@ -227,7 +227,7 @@ func FuzzFrame(f *testing.F) {
 	} {
 		f.Add(unhex(f, seed))
 	}
-	f.Fuzz(func(t *testing.T, b []byte) { check(t, b) })
+	f.Fuzz(func(t *testing.T, b []byte) { checkDecode(t, b) })
 }
 
 func unhex(tb testing.TB, s string) []byte {

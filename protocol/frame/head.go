@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// null is the length value that encodes a null string.
-const null = -1
+// nullLength is the length value that encodes a null string.
+const nullLength = -1
 
 // appendHead appends the encoded head map to dst. It sorts the keys, so that equal frames are encoded as equal bytes.
 func appendHead(dst []byte, head map[string]string) ([]byte, error) {
-	var few [8]string // avoids a heap allocation for most maps
-	keys := few[:0]
+	var keyBuffer [8]string // avoids a heap allocation for most maps
+	keys := keyBuffer[:0]
 	for k := range head {
 		keys = append(keys, k)
 	}
@@ -74,7 +74,7 @@ func cutText(b string) (s string, isNull bool, rest string, err error) {
 	}
 	n := int(int16(uint16(b[0])<<8 | uint16(b[1])))
 	b = b[2:]
-	if n == null {
+	if n == nullLength {
 		return "", true, b, nil
 	}
 	if n < 0 || n > len(b) {

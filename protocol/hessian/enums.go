@@ -20,23 +20,23 @@ type enum struct {
 func enumOf(value any) (enum, bool) {
 	switch v := value.(type) {
 	case *protocol.GlobalStatus:
-		return enumFor(v, "model.GlobalStatus", int(protocol.StatusStopRollbackOrRollbackRetry),
+		return newEnum(v, "model.GlobalStatus", int(protocol.StatusStopRollbackOrRollbackRetry),
 			func(n int) string { return protocol.GlobalStatus(n).String() }), true
 	case *protocol.BranchStatus:
-		return enumFor(v, "model.BranchStatus", int(protocol.BranchPhaseOnePrepareFailed), branchStatusName), true
+		return newEnum(v, "model.BranchStatus", int(protocol.BranchPhaseOnePrepareFailed), branchStatusName), true
 	case *protocol.BranchType:
-		return enumFor(v, "model.BranchType", int(protocol.TypeSagaAnnotation),
+		return newEnum(v, "model.BranchType", int(protocol.TypeSagaAnnotation),
 			func(n int) string { return protocol.BranchType(n).String() }), true
 	case *protocol.ExceptionCode:
-		return enumFor(v, "exception.TransactionExceptionCode", int(protocol.ExceptionBroken), exceptionName), true
+		return newEnum(v, "exception.TransactionExceptionCode", int(protocol.ExceptionBroken), exceptionName), true
 	case *protocol.ResultCode:
-		return enumFor(v, "protocol.ResultCode", int(protocol.ResultSuccess),
+		return newEnum(v, "protocol.ResultCode", int(protocol.ResultSuccess),
 			func(n int) string { return protocol.ResultCode(n).String() }), true
 	}
 	return enum{}, false
 }
 
-func enumFor[T ~int8 | ~uint8](v *T, class string, highest int, nameOf func(int) string) enum {
+func newEnum[T ~int8 | ~uint8](v *T, class string, highest int, nameOf func(int) string) enum {
 	return enum{
 		class:   class,
 		nameOf:  nameOf,
@@ -77,8 +77,8 @@ func branchStatusName(v int) string {
 	case protocol.BranchStopRetry:
 		return "STOP_RETRY"
 	default:
-		const phase = len("PhaseOne")
-		return s.String()[:phase] + "_" + s.String()[phase:]
+		const phasePrefixLen = len("PhaseOne")
+		return s.String()[:phasePrefixLen] + "_" + s.String()[phasePrefixLen:]
 	}
 }
 

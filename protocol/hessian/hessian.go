@@ -16,7 +16,7 @@ import (
 // ErrInvalid. A Heartbeat has no body, and so fails with ErrUnknownType.
 func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	w := writer{b: dst, names: names}
-	w.message(m)
+	w.writeMessage(m)
 	if w.err != nil {
 		return dst, &codec.Error{Op: "encode", Type: m.TypeCode(), Offset: len(w.b) - len(dst), Err: w.err}
 	}
@@ -27,11 +27,11 @@ func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 // error is a *codec.Error that wraps ErrTruncated, ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid.
 func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	r := reader{b: body}
-	start := body[:min(len(body), namesWithin)]
+	start := body[:min(len(body), packageSearchBytes)]
 	if bytes.Contains(start, []byte(codec.IO.String()+".core.")) {
 		r.names = codec.IO
 	}
-	m := r.message()
+	m := r.readMessage()
 	if r.err == nil && m == nil {
 		r.fail(codec.ErrInvalid, "null, or a reference, where a message belongs")
 	}
@@ -45,9 +45,9 @@ func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	return m, r.names, nil
 }
 
-// namesWithin is the number of leading bytes in which Decode looks for the Java package. The package follows the tag
+// packageSearchBytes is the number of leading bytes in which Decode looks for the Java package. The package follows the tag
 // and the length of the first class name.
-const namesWithin = 20
+const packageSearchBytes = 20
 
 // MaxMerged is the maximum number of messages in a merged message. The seata codec has the same limit.
 const MaxMerged = 1<<15 - 1
@@ -129,7 +129,7 @@ type field struct {
 // as an array instead of a List.
 type messageList struct {
 	messages *[]protocol.Message
-	array    bool
+	isArray  bool
 }
 
 func wrapf(sentinel error, format string, args ...any) error {

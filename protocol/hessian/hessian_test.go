@@ -76,7 +76,7 @@ func TestJavasBodies(t *testing.T) {
 }
 
 // filledMessages returns one message of every type, with all fields set.
-func filled() []protocol.Message {
+func filledMessages() []protocol.Message {
 	all := codectest.EveryMessage()
 	for _, m := range all {
 		codectest.Fill(m)
@@ -86,7 +86,7 @@ func filled() []protocol.Message {
 
 // This test fails if a field is lost, truncated, or swapped with another field of the same type.
 func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
-	all := filled()
+	all := filledMessages()
 	ids := make([]int32, len(all))
 	for i := range ids {
 		ids[i] = int32(i*1000 - 3)
@@ -127,7 +127,7 @@ func TestAFailureMessageIsMadeUTF8(t *testing.T) {
 }
 
 // textHex returns the Hessian encoding of a short string, in hexadecimal.
-func text(s string) string {
+func textHex(s string) string {
 	if len(s) > 31 {
 		return "30" + hex.EncodeToString(append([]byte{byte(len(s))}, s...))
 	}
@@ -135,10 +135,10 @@ func text(s string) string {
 }
 
 // classDefinitionHex returns the Hessian definition of a protocol class, in hexadecimal.
-func define(class string, fields ...string) string {
-	d := "43" + text("org.apache.seata.core."+class) + hex.EncodeToString([]byte{byte(0x90 + len(fields))})
+func classDefinitionHex(class string, fields ...string) string {
+	d := "43" + textHex("org.apache.seata.core."+class) + hex.EncodeToString([]byte{byte(0x90 + len(fields))})
 	for _, f := range fields {
-		d += text(f)
+		d += textHex(f)
 	}
 	return d
 }
@@ -153,19 +153,19 @@ func unhex(t *testing.T, s string) []byte {
 const beginClass = "protocol.transaction.GlobalBeginRequest"
 
 func TestWhatDecodeForgives(t *testing.T) {
-	branchType := define("model.BranchType", "name")
+	branchType := classDefinitionHex("model.BranchType", "name")
 	cases := []struct {
 		name, body string
 		want       protocol.Message
 	}{
-		{"fields that are missing, and another order", define(beginClass, "transactionName", "timeout") + "60 0161 9a", &protocol.GlobalBegin{TimeoutMillis: 10, Name: "a"}},
-		{"fields of a newer Seata", define(beginClass, "a", "b", "c", "d", "e", "transactionName") + "60 54 9a e1 0178 7a 90 59 00000001 0161", &protocol.GlobalBegin{Name: "a"}},
-		{"an enumeration in an unknown field", define(beginClass, "a", "b", "transactionName") + "60" + branchType + "61 0158 51 91 0161", &protocol.GlobalBegin{Name: "a"}},
-		{"a long form of an object", define(beginClass, "transactionName") + "4f 90 0161", &protocol.GlobalBegin{Name: "a"}},
-		{"a text in chunks", define(beginClass, "transactionName") + "60 52 0001 61 52 0001 62 0163", &protocol.GlobalBegin{Name: "abc"}},
-		{"a typed list", define("protocol.MergedWarpMessage", "msgIds", "msgs") + "60 71" + text("java.util.LinkedList") + "97 71 90" + define(beginClass, "transactionName") + "61 4e",
+		{"fields that are missing, and another order", classDefinitionHex(beginClass, "transactionName", "timeout") + "60 0161 9a", &protocol.GlobalBegin{TimeoutMillis: 10, Name: "a"}},
+		{"fields of a newer Seata", classDefinitionHex(beginClass, "a", "b", "c", "d", "e", "transactionName") + "60 54 9a e1 0178 7a 90 59 00000001 0161", &protocol.GlobalBegin{Name: "a"}},
+		{"an enumeration in an unknown field", classDefinitionHex(beginClass, "a", "b", "transactionName") + "60" + branchType + "61 0158 51 91 0161", &protocol.GlobalBegin{Name: "a"}},
+		{"a long form of an object", classDefinitionHex(beginClass, "transactionName") + "4f 90 0161", &protocol.GlobalBegin{Name: "a"}},
+		{"a text in chunks", classDefinitionHex(beginClass, "transactionName") + "60 52 0001 61 52 0001 62 0163", &protocol.GlobalBegin{Name: "abc"}},
+		{"a typed list", classDefinitionHex("protocol.MergedWarpMessage", "msgIds", "msgs") + "60 71" + textHex("java.util.LinkedList") + "97 71 90" + classDefinitionHex(beginClass, "transactionName") + "61 4e",
 			&protocol.Merged{Messages: []protocol.Message{&protocol.GlobalBegin{}}, IDs: []int32{7}}},
-		{"an answer without its code", define("protocol.RegisterTMResponse", "identified", "resultCode") + "60 54 4e",
+		{"an answer without its code", classDefinitionHex("protocol.RegisterTMResponse", "identified", "resultCode") + "60 54 4e",
 			&protocol.RegisterTMResult{Identified: true, Result: protocol.Result{Code: protocol.ResultSuccess}}},
 	}
 	for _, c := range cases {
@@ -178,10 +178,10 @@ func TestWhatDecodeForgives(t *testing.T) {
 }
 
 func TestWhatDecodeRefuses(t *testing.T) {
-	begin := define(beginClass, "transactionName", "timeout")
-	status := define("protocol.transaction.GlobalStatusResponse", "globalStatus")
-	globalStatus := define("model.GlobalStatus", "name")
-	merged := define("protocol.MergedWarpMessage", "msgs")
+	begin := classDefinitionHex(beginClass, "transactionName", "timeout")
+	status := classDefinitionHex("protocol.transaction.GlobalStatusResponse", "globalStatus")
+	globalStatus := classDefinitionHex("model.GlobalStatus", "name")
+	merged := classDefinitionHex("protocol.MergedWarpMessage", "msgs")
 	cases := []struct {
 		name, body string
 		kind       protocol.TypeCode
@@ -191,13 +191,13 @@ func TestWhatDecodeRefuses(t *testing.T) {
 		{"null", "4e", 0, codec.ErrInvalid},
 		{"a text", "0161", 0, codec.ErrInvalid},
 		{"a map", "48 5a", 0, codec.ErrInvalid},
-		{"a class of somebody else", "43" + text("javax.naming.InitialContext") + "90 60", 0, codec.ErrUnknownType},
-		{"another class of Seata's", define("protocol.RpcMessage", "id") + "60 91", 0, codec.ErrUnknownType},
-		{"the old package within the new one", begin + "60 4e 4e 43" + text("io.seata.core.model.BranchType"), 0, nil},
+		{"a class of somebody else", "43" + textHex("javax.naming.InitialContext") + "90 60", 0, codec.ErrUnknownType},
+		{"another class of Seata's", classDefinitionHex("protocol.RpcMessage", "id") + "60 91", 0, codec.ErrUnknownType},
+		{"the old package within the new one", begin + "60 4e 4e 43" + textHex("io.seata.core.model.BranchType"), 0, nil},
 		{"an enumeration alone", globalStatus + "60 0142", 0, codec.ErrUnknownType},
-		{"a class of two billion fields", "43" + text("org.apache.seata.core."+beginClass) + "49 7fffffff", 0, codec.ErrTooLong},
-		{"a class of a negative number of fields", "43" + text("org.apache.seata.core."+beginClass) + "8f", 0, codec.ErrTooLong},
-		{"a class without fields", "43" + text("org.apache.seata.core."+beginClass) + "90 60", 0, codec.ErrTooLong},
+		{"a class of two billion fields", "43" + textHex("org.apache.seata.core."+beginClass) + "49 7fffffff", 0, codec.ErrTooLong},
+		{"a class of a negative number of fields", "43" + textHex("org.apache.seata.core."+beginClass) + "8f", 0, codec.ErrTooLong},
+		{"a class without fields", "43" + textHex("org.apache.seata.core."+beginClass) + "90 60", 0, codec.ErrTooLong},
 		{"a class that is not defined", begin + "61", 0, codec.ErrInvalid},
 		{"a class of a negative number", begin + "4f 8f", 0, codec.ErrInvalid},
 		{"an end within an object", begin + "60 0161", protocol.TypeGlobalBegin, codec.ErrTruncated},
@@ -208,21 +208,21 @@ func TestWhatDecodeRefuses(t *testing.T) {
 		{"a number where a text belongs", begin + "60 9a", protocol.TypeGlobalBegin, codec.ErrInvalid},
 		{"a text where a number belongs", begin + "60 4e 0161", protocol.TypeGlobalBegin, codec.ErrInvalid},
 		{"a double", begin + "60 4e 5b", protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a binary in an unknown field", define(beginClass, "a") + "60 21ff", protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"an object in an unknown field", define(beginClass, "a") + "60 60 4e", protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"lists without an end", define(beginClass, "a") + "60" + strings.Repeat("79", 12), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a binary in an unknown field", classDefinitionHex(beginClass, "a") + "60 21ff", protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"an object in an unknown field", classDefinitionHex(beginClass, "a") + "60 60 4e", protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"lists without an end", classDefinitionHex(beginClass, "a") + "60" + strings.Repeat("79", 12), protocol.TypeGlobalBegin, codec.ErrInvalid},
 		{"a status that is none", status + "60" + globalStatus + "61 0158", protocol.TypeGlobalStatusResult, codec.ErrInvalid},
-		{"a status of another class", status + "60" + define("model.BranchStatus", "name") + "61 0a52656769737465726564", protocol.TypeGlobalStatusResult, codec.ErrInvalid},
+		{"a status of another class", status + "60" + classDefinitionHex("model.BranchStatus", "name") + "61 0a52656769737465726564", protocol.TypeGlobalStatusResult, codec.ErrInvalid},
 		{"a reference to a message", status + "60 51 90", protocol.TypeGlobalStatusResult, codec.ErrInvalid},
 		{"a reference to nothing", status + "60 51 97", protocol.TypeGlobalStatusResult, codec.ErrInvalid},
 		{"more messages than bytes", merged + "60 58 49 00007fff", protocol.TypeMerged, codec.ErrTooLong},
 		{"a negative number of messages", merged + "60 58 8f", protocol.TypeMerged, codec.ErrTooLong},
 		{"a null among the messages", merged + "60 79 4e", protocol.TypeMerged, codec.ErrInvalid},
 		{"merged in merged", merged + "60 79 60 78", protocol.TypeMerged, codec.ErrNested},
-		{"a list of a foreign class", merged + "60 71" + text("com.example.Evil") + begin + "61 4e 4e", protocol.TypeMerged, codec.ErrUnknownType},
+		{"a list of a foreign class", merged + "60 71" + textHex("com.example.Evil") + begin + "61 4e 4e", protocol.TypeMerged, codec.ErrUnknownType},
 		{"a list of an unknown type", merged + "60 71 90", protocol.TypeMerged, codec.ErrInvalid},
-		{"two ids and no message", define("protocol.MergedWarpMessage", "msgIds") + "60 7a 91 92", protocol.TypeMerged, codec.ErrInvalid},
-		{"days beyond 16 bits", define("protocol.transaction.UndoLogDeleteRequest", "saveDays") + "60 49 00010000", protocol.TypeUndoLogDelete, codec.ErrInvalid},
+		{"two ids and no message", classDefinitionHex("protocol.MergedWarpMessage", "msgIds") + "60 7a 91 92", protocol.TypeMerged, codec.ErrInvalid},
+		{"days beyond 16 bits", classDefinitionHex("protocol.transaction.UndoLogDeleteRequest", "saveDays") + "60 49 00010000", protocol.TypeUndoLogDelete, codec.ErrInvalid},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

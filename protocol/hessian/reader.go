@@ -23,7 +23,7 @@ const (
 
 // classDefinition is a class definition read from the body. Hessian sends the name and the field names of a class once,
 // and each object then refers to that definition by its index.
-type definition struct {
+type classDefinition struct {
 	class  string
 	fields []string
 }
@@ -38,12 +38,12 @@ type reader struct {
 	outermost protocol.Message // the top-level message, whose type is reported in errors
 	inMerged  bool             // true once the list of a merged message has begun; such lists must not nest
 
-	classes []definition // the class definitions read so far
-	types   []string     // the list types read so far, which later lists may refer to by index
+	classes   []classDefinition // the class definitions read so far
+	listTypes []string          // the list types read so far, which later lists may refer to by index
 	// refs has an entry for each object and list read so far, because Hessian's back-references are indexes into that
 	// sequence. The entry for an enumeration value holds its class, and the constant's name as the only field. All
 	// other entries are empty.
-	refs []definition
+	refs []classDefinition
 }
 
 func (r *reader) fail(sentinel error, format string, args ...any) {
@@ -66,92 +66,92 @@ func (r *reader) take(n int) []byte {
 	return p
 }
 
-// next consumes and returns the next tag. After an error it returns tagNull.
-func (r *reader) next() byte {
+// nextTag consumes and returns the next tag. After an error it returns tagNull.
+func (r *reader) nextTag() byte {
 	if p := r.take(1); p != nil {
 		return p[0]
 	}
 	return tagNull
 }
 
-// peek returns the next tag without consuming it.
-func (r *reader) peek() byte {
-	tag := r.next()
+// peekTag returns the next tag without consuming it.
+func (r *reader) peekTag() byte {
+	tag := r.nextTag()
 	if r.err == nil {
 		r.pos--
 	}
 	return tag
 }
 
-// message reads an object of a message class. It returns nil if the value is null.
-func (r *reader) message() protocol.Message {
-	d, ok := r.object()
+// readMessage reads an object of a message class. It returns nil if the value is null.
+func (r *reader) readMessage() protocol.Message {
+	definition, ok := r.readObjectHeader()
 	if !ok {
 		return nil
 	}
-	m := newMessage(d.class, r.names)
+	m := newMessage(definition.class, r.names)
 	if m == nil {
-		r.unknownClass(d.class)
+		r.failUnknownClass(definition.class)
 		return nil
 	}
 	if r.outermost == nil {
 		r.outermost = m
 	}
-	r.addRef(definition{})
-	codeGiven := false
+	r.addRef(classDefinition{})
+	hasResultCode := false
 	fields := layout(m)
-	for _, name := range d.fields {
+	for _, name := range definition.fields {
 		if r.err != nil {
 			return m
 		}
-		f, known := find(fields, name)
+		f, known := findField(fields, name)
 		switch {
 		case !known || f.value == nil:
-			r.skip(0)
-		case name == "resultCode" && r.peek() == tagNull:
-			r.next()
+			r.skipValue(0)
+		case name == "resultCode" && r.peekTag() == tagNull:
+			r.nextTag()
 		default:
 			if name == "resultCode" {
-				codeGiven = true
+				hasResultCode = true
 			}
-			r.value(f)
+			r.readField(f)
 		}
 	}
 	if r.err == nil {
-		r.complete(m, codeGiven)
+		r.completeMessage(m, hasResultCode)
 	}
 	return m
 }
 
-// complete validates a decoded message, and fills in the parts that a body may omit. In particular, it derives the
+// completeMessage validates a decoded message, and fills in the parts that a body may omit. In particular, it derives the
 // result code of a registration response, which Java servers before 2.0 do not set.
-func (r *reader) complete(m protocol.Message, codeGiven bool) {
+func (r *reader) completeMessage(m protocol.Message, hasResultCode bool) {
 	switch m := m.(type) {
 	case *protocol.RegisterTMResult:
-		deriveCode(&m.Result, m.Identified, codeGiven)
+		deriveResultCode(&m.Result, m.Identified, hasResultCode)
 	case *protocol.RegisterRMResult:
-		deriveCode(&m.Result, m.Identified, codeGiven)
+		deriveResultCode(&m.Result, m.Identified, hasResultCode)
 	case *protocol.UnregisterRMResult:
-		deriveCode(&m.Result, m.Identified, codeGiven)
+		deriveResultCode(&m.Result, m.Identified, hasResultCode)
 	case *protocol.Merged:
 		r.checkIDs(len(m.IDs), len(m.Messages), true)
-		m.Messages = notNil(m.Messages)
+		m.Messages = emptyIfNil(m.Messages)
 	case *protocol.MergedResult:
-		m.Messages = notNil(m.Messages)
+		m.Messages = emptyIfNil(m.Messages)
 	case *protocol.BatchResult:
 		r.checkIDs(len(m.IDs), len(m.Messages), false)
-		m.Messages = notNil(m.Messages)
+		m.Messages = emptyIfNil(m.Messages)
 	}
 }
 
 // deriveResultCode marks an accepted registration as successful if the body had no result code.
-func deriveCode(r *protocol.Result, identified, codeGiven bool) {
-	if identified && !codeGiven {
+func deriveResultCode(r *protocol.Result, identified, hasResultCode bool) {
+	if identified && !hasResultCode {
 		r.Code = protocol.ResultSuccess
 	}
 }
 
-func notNil(messages []protocol.Message) []protocol.Message {
+func emptyIfNil(messages []protocol.Message) []protocol.Message {
 	if messages == nil {
 		return []protocol.Message{}
 	}
@@ -167,7 +167,7 @@ func (r *reader) checkIDs(ids, messages int, optional bool) {
 	}
 }
 
-func find(fields []field, name string) (field, bool) {
+func findField(fields []field, name string) (field, bool) {
 	for _, f := range fields {
 		if f.name == name {
 			return f, true
@@ -176,63 +176,65 @@ func find(fields []field, name string) (field, bool) {
 	return field{}, false
 }
 
-func (r *reader) unknownClass(class string) {
+func (r *reader) failUnknownClass(class string) {
 	r.fail(codec.ErrUnknownType, "class %.120q is not one of the protocol's", class)
 }
 
-// object reads the start of an object, including any class definitions before it, and returns the object's class. It
+// readObjectHeader reads the start of an object, including any class definitions before it, and returns the object's class. It
 // returns false if the value is null, or on an error.
-func (r *reader) object() (definition, bool) {
+func (r *reader) readObjectHeader() (classDefinition, bool) {
 	for {
-		tag := r.next()
+		tag := r.nextTag()
 		var index int32
 		switch {
 		case r.err != nil, tag == tagNull:
-			return definition{}, false
+			return classDefinition{}, false
 		case tag == tagClass:
-			r.define()
+			r.readClassDefinition()
 			continue
 		case tag == tagObject:
-			index = r.int(r.next())
+			index = r.readInt(r.nextTag())
 		case isShortObject(tag):
 			index = int32(tag - shortObject)
 		default:
 			r.fail(codec.ErrInvalid, "tag %#x where an object belongs", tag)
 		}
 		if r.err != nil {
-			return definition{}, false
+			return classDefinition{}, false
 		}
 		if index < 0 || int(index) >= len(r.classes) {
 			r.fail(codec.ErrInvalid, "class %d of %d", index, len(r.classes))
-			return definition{}, false
+			return classDefinition{}, false
 		}
 		return r.classes[index], true
 	}
 }
 
 // isShortObject reports whether tag starts an object and also contains the index of its class.
-func isShortObject(tag byte) bool { return tag >= shortObject && tag < shortTyped }
+func isShortObject(tag byte) bool { return tag >= shortObject && tag < shortTypedList }
 
 // isShortTypedList reports whether tag starts a typed list and also contains its length.
-func isShortTypedList(tag byte) bool { return tag >= shortTyped && tag <= shortTyped+maxShortList }
+func isShortTypedList(tag byte) bool {
+	return tag >= shortTypedList && tag <= shortTypedList+maxShortList
+}
 
 // isShortUntypedList reports whether tag starts an untyped list and also contains its length.
 func isShortUntypedList(tag byte) bool {
-	return tag >= shortUntyped && tag <= shortUntyped+maxShortList
+	return tag >= shortUntypedList && tag <= shortUntypedList+maxShortList
 }
 
-// define reads a class definition. It fails unless the class belongs to the protocol.
-func (r *reader) define() {
-	d := definition{class: r.text(r.next())}
+// readClassDefinition reads a class definition. It fails unless the class belongs to the protocol.
+func (r *reader) readClassDefinition() {
+	d := classDefinition{class: r.readText(r.nextTag())}
 	if r.err != nil {
 		return
 	}
-	if !r.known(d.class) {
-		r.unknownClass(d.class)
+	if !r.isKnownClass(d.class) {
+		r.failUnknownClass(d.class)
 		return
 	}
 
-	fieldCount := r.int(r.next())
+	fieldCount := r.readInt(r.nextTag())
 	if r.err != nil {
 		return
 	}
@@ -241,7 +243,7 @@ func (r *reader) define() {
 		return
 	}
 	for range fieldCount {
-		d.fields = append(d.fields, r.text(r.next()))
+		d.fields = append(d.fields, r.readText(r.nextTag()))
 		if r.err != nil {
 			return
 		}
@@ -254,8 +256,8 @@ func (r *reader) define() {
 	r.classes = append(r.classes, d)
 }
 
-// known reports whether class is one of the protocol's message classes or enumerations.
-func (r *reader) known(class string) bool {
+// isKnownClass reports whether class is one of the protocol's message classes or enumerations.
+func (r *reader) isKnownClass(class string) bool {
 	if newMessage(class, r.names) != nil {
 		return true
 	}
@@ -271,13 +273,13 @@ func (r *reader) known(class string) bool {
 	return false
 }
 
-// value reads the value of the field f. A null leaves the field at its zero value.
-func (r *reader) value(f field) {
+// readField reads the value of the field f. A null leaves the field at its zero value.
+func (r *reader) readField(f field) {
 	if e, ok := enumOf(f.value); ok {
-		r.enum(f.name, e)
+		r.readEnum(f.name, e)
 		return
 	}
-	tag := r.next()
+	tag := r.nextTag()
 	if r.err != nil {
 		return
 	}
@@ -286,85 +288,85 @@ func (r *reader) value(f field) {
 	}
 	switch v := f.value.(type) {
 	case *string:
-		*v = r.text(tag)
+		*v = r.readText(tag)
 	case *bool:
 		*v = tag == tagTrue
 		if tag != tagTrue && tag != tagFalse {
 			r.fail(codec.ErrInvalid, "tag %#x where a truth value belongs", tag)
 		}
 	case *int16:
-		n := r.int(tag)
+		n := r.readInt(tag)
 		if n < math.MinInt16 || n > math.MaxInt16 {
 			r.fail(codec.ErrInvalid, "field %s is %d, beyond 16 bits", f.name, n)
 		}
 		*v = int16(n)
 	case *int32:
-		*v = r.int(tag)
+		*v = r.readInt(tag)
 	case *int64:
-		*v = r.long(tag)
+		*v = r.readLong(tag)
 	case *[]int32:
-		*v = r.ids(tag)
+		*v = r.readIDs(tag)
 	case messageList:
-		*v.messages = r.messages(tag)
+		*v.messages = r.readMessages(tag)
 	}
 }
 
-// enum reads an enumeration value, or a back-reference to an earlier value. A null global status is decoded as
+// readEnum reads an enumeration value, or a back-reference to an earlier value. A null global status is decoded as
 // protocol.StatusNone.
-func (r *reader) enum(name string, e enum) {
-	var d definition
-	tag := r.peek()
+func (r *reader) readEnum(name string, e enum) {
+	var constant classDefinition
+	tag := r.peekTag()
 	switch {
 	case r.err != nil:
 		return
 	case tag == tagNull:
-		r.next()
+		r.nextTag()
 		if name == "globalStatus" {
 			e.set(int(protocol.StatusNone))
 		}
 		return
 	case tag == tagRef:
-		r.next()
-		d = r.ref()
+		r.nextTag()
+		constant = r.readRef()
 	default:
-		d = r.enumObject()
+		constant = r.readEnumObject()
 	}
 	if r.err != nil {
 		return
 	}
 	v := -1
-	if d.class == r.names.String()+".core."+e.class {
-		v = e.valueOf(d.fields[0])
+	if constant.class == r.names.String()+".core."+e.class {
+		v = e.valueOf(constant.fields[0])
 	}
 	if v < 0 {
 		r.fail(codec.ErrInvalid, "field %s is %.60q of class %.120q; is the peer newer than Seata %s?",
-			name, d.fields[0], d.class, protocol.SeataVersion)
+			name, constant.fields[0], constant.class, protocol.SeataVersion)
 		return
 	}
 	e.set(v)
 }
 
-// enumObject reads an enumeration value, which is an object with the single field "name". It returns the value in the
+// readEnumObject reads an enumeration value, which is an object with the single field "name". It returns the value in the
 // form that r.refs uses.
-func (r *reader) enumObject() definition {
-	d, ok := r.object()
+func (r *reader) readEnumObject() classDefinition {
+	d, ok := r.readObjectHeader()
 	if !ok {
 		r.fail(codec.ErrInvalid, "no value of an enumeration")
-		return definition{}
+		return classDefinition{}
 	}
 	isMessage := newMessage(d.class, r.names) != nil
 	hasOnlyName := len(d.fields) == 1 && d.fields[0] == "name"
 	if isMessage || !hasOnlyName {
 		r.fail(codec.ErrInvalid, "class %.120q is no enumeration", d.class)
-		return definition{}
+		return classDefinition{}
 	}
-	value := definition{class: d.class, fields: []string{r.text(r.next())}}
+	value := classDefinition{class: d.class, fields: []string{r.readText(r.nextTag())}}
 	r.addRef(value)
 	return value
 }
 
 // addRef records an object or a list as a possible target of back-references.
-func (r *reader) addRef(d definition) {
+func (r *reader) addRef(d classDefinition) {
 	if len(r.refs) == maxRefs {
 		r.fail(codec.ErrTooLong, "more than %d objects and lists", maxRefs)
 		return
@@ -372,35 +374,35 @@ func (r *reader) addRef(d definition) {
 	r.refs = append(r.refs, d)
 }
 
-// ref reads a back-reference and returns its target. The target must be an enumeration value, because no other object
+// readRef reads a back-reference and returns its target. The target must be an enumeration value, because no other object
 // occurs twice in a valid body.
-func (r *reader) ref() definition {
-	n := r.int(r.next())
+func (r *reader) readRef() classDefinition {
+	n := r.readInt(r.nextTag())
 	if r.err != nil {
-		return definition{}
+		return classDefinition{}
 	}
 	if n < 0 || int(n) >= len(r.refs) || r.refs[n].class == "" {
 		r.fail(codec.ErrInvalid, "a reference to %d, where no value of an enumeration was", n)
-		return definition{}
+		return classDefinition{}
 	}
 	return r.refs[n]
 }
 
-// list reads the header of a list and returns the number of elements. Each element takes at least one byte, so a count
+// readListHeader reads the header of a list and returns the number of elements. Each element takes at least one byte, so a count
 // above the number of remaining bytes is refused.
-func (r *reader) list(tag byte) int {
+func (r *reader) readListHeader(tag byte) int {
 	var n int32
 	switch {
 	case isShortUntypedList(tag):
-		n = int32(tag - shortUntyped)
-	case tag == tagUntyped:
-		n = r.int(r.next())
+		n = int32(tag - shortUntypedList)
+	case tag == tagUntypedList:
+		n = r.readInt(r.nextTag())
 	case isShortTypedList(tag):
-		r.listType()
-		n = int32(tag - shortTyped)
-	case tag == tagTyped:
-		r.listType()
-		n = r.int(r.next())
+		r.readListType()
+		n = int32(tag - shortTypedList)
+	case tag == tagTypedList:
+		r.readListType()
+		n = r.readInt(r.nextTag())
 	default:
 		r.fail(codec.ErrInvalid, "tag %#x where a list belongs", tag)
 	}
@@ -412,33 +414,33 @@ func (r *reader) list(tag byte) int {
 		r.fail(codec.ErrTooLong, "%d elements announced in %d bytes, at most %d are allowed", n, remaining, MaxMerged)
 		return 0
 	}
-	r.addRef(definition{})
+	r.addRef(classDefinition{})
 	return int(n)
 }
 
-// listType reads the type of a list, which must be a class in java.util or an array of the protocol's messages. The
+// readListType reads the type of a list, which must be a class in java.util or an array of the protocol's messages. The
 // type does not affect how the elements are decoded.
-func (r *reader) listType() {
-	tag := r.peek()
+func (r *reader) readListType() {
+	tag := r.peekTag()
 	if isInt(tag) { // the index of an earlier type
-		n := r.int(r.next())
-		if r.err == nil && (n < 0 || int(n) >= len(r.types)) {
-			r.fail(codec.ErrInvalid, "type %d of %d", n, len(r.types))
+		n := r.readInt(r.nextTag())
+		if r.err == nil && (n < 0 || int(n) >= len(r.listTypes)) {
+			r.fail(codec.ErrInvalid, "type %d of %d", n, len(r.listTypes))
 		}
 		return
 	}
-	class := r.text(r.next())
+	class := r.readText(r.nextTag())
 	allowed := strings.HasPrefix(class, "java.util.") || strings.HasPrefix(class, "["+classPrefix(r.names))
 	if r.err == nil && !allowed {
-		r.unknownClass(class)
+		r.failUnknownClass(class)
 	}
-	r.types = append(r.types, class)
+	r.listTypes = append(r.listTypes, class)
 }
 
-func (r *reader) ids(tag byte) []int32 {
+func (r *reader) readIDs(tag byte) []int32 {
 	var ids []int32
-	for range r.list(tag) {
-		ids = append(ids, r.int(r.next()))
+	for range r.readListHeader(tag) {
+		ids = append(ids, r.readInt(r.nextTag()))
 		if r.err != nil {
 			return nil
 		}
@@ -446,15 +448,15 @@ func (r *reader) ids(tag byte) []int32 {
 	return ids
 }
 
-func (r *reader) messages(tag byte) []protocol.Message {
+func (r *reader) readMessages(tag byte) []protocol.Message {
 	if r.inMerged {
 		r.fail(codec.ErrNested, "at most one level is allowed")
 		return nil
 	}
 	r.inMerged = true
 	var all []protocol.Message
-	for range r.list(tag) {
-		m := r.message()
+	for range r.readListHeader(tag) {
+		m := r.readMessage()
 		if r.err != nil {
 			return nil
 		}
@@ -467,31 +469,31 @@ func (r *reader) messages(tag byte) []protocol.Message {
 	return all
 }
 
-// skip reads and discards the value of a field that this version does not know, or that is always null.
-func (r *reader) skip(depth int) {
+// skipValue reads and discards the value of a field that this version does not know, or that is always null.
+func (r *reader) skipValue(depth int) {
 	if depth > maxDepth {
 		r.fail(codec.ErrInvalid, "values nest deeper than %d", maxDepth)
 		return
 	}
-	tag := r.peek()
+	tag := r.peekTag()
 	switch {
 	case r.err != nil:
 	case tag == tagNull, tag == tagTrue, tag == tagFalse:
-		r.next()
+		r.nextTag()
 	case tag == tagRef:
-		r.next()
-		r.ref()
+		r.nextTag()
+		r.readRef()
 	case isInt(tag):
-		r.int(r.next())
+		r.readInt(r.nextTag())
 	case isLong(tag):
-		r.long(r.next())
+		r.readLong(r.nextTag())
 	case isText(tag):
-		r.text(r.next())
+		r.readText(r.nextTag())
 	case tag == tagClass, tag == tagObject, isShortObject(tag):
-		r.enumObject()
-	case tag == tagTyped, tag == tagUntyped, isShortTypedList(tag), isShortUntypedList(tag):
-		for range r.list(r.next()) {
-			r.skip(depth + 1)
+		r.readEnumObject()
+	case tag == tagTypedList, tag == tagUntypedList, isShortTypedList(tag), isShortUntypedList(tag):
+		for range r.readListHeader(r.nextTag()) {
+			r.skipValue(depth + 1)
 			if r.err != nil {
 				return
 			}
@@ -506,7 +508,7 @@ func isInt(tag byte) bool { return tag == tagInt || tag >= 0x80 && tag <= 0xd7 }
 
 // readInt reads a 32-bit integer. In the compact encodings, the tag itself holds the number's highest bits, as its
 // distance from the tag that means zero. For example, the single byte 0x91 is 1, and the bytes 0xc9 0x02 are 0x102.
-func (r *reader) int(tag byte) int32 {
+func (r *reader) readInt(tag byte) int32 {
 	switch {
 	case tag >= 0x80 && tag <= 0xbf: // one byte
 		return int32(tag) - 0x90
@@ -535,7 +537,7 @@ func isLong(tag byte) bool {
 }
 
 // readLong reads a 64-bit integer. Its compact encodings work as in readInt, but use other tags.
-func (r *reader) long(tag byte) int64 {
+func (r *reader) readLong(tag byte) int64 {
 	switch {
 	case tag >= 0xd8 && tag <= 0xef: // one byte
 		return int64(tag) - 0xe0
@@ -569,23 +571,23 @@ func isText(tag byte) bool {
 // bits.
 func isMidString(tag byte) bool { return tag >= midString && tag <= midString+(maxMidString>>8) }
 
-// text reads a string. A long string is split into chunks, which are followed by a final part. A short string has only
+// readText reads a string. A long string is split into chunks, which are followed by a final part. A short string has only
 // the final part.
-func (r *reader) text(tag byte) string {
+func (r *reader) readText(tag byte) string {
 	if tag != tagChunk {
-		return r.part(tag)
+		return r.readTextPart(tag)
 	}
 	var b strings.Builder
 	for tag == tagChunk { // an error ends the loop, because nextTag then returns tagNull
-		b.WriteString(r.part(tag))
-		tag = r.next()
+		b.WriteString(r.readTextPart(tag))
+		tag = r.nextTag()
 	}
-	b.WriteString(r.part(tag))
+	b.WriteString(r.readTextPart(tag))
 	return b.String()
 }
 
-// part reads one chunk of a string, or its final part.
-func (r *reader) part(tag byte) string {
+// readTextPart reads one chunk of a string, or its final part.
+func (r *reader) readTextPart(tag byte) string {
 	n := 0 // the length in UTF-16 code units, each of which takes at least one byte
 	switch {
 	case r.err != nil:
@@ -613,7 +615,7 @@ func (r *reader) part(tag byte) string {
 		return string(r.take(n))
 	}
 	var b strings.Builder
-	r.units(&b, n)
+	r.readCodeUnits(&b, n)
 	return b.String()
 }
 
@@ -626,10 +628,10 @@ func isASCII(b []byte) bool {
 	return true
 }
 
-// units reads n UTF-16 code units, each encoded separately in UTF-8, and writes the characters to b.
-func (r *reader) units(b *strings.Builder, n int) {
+// readCodeUnits reads n UTF-16 code units, each encoded separately in UTF-8, and writes the characters to b.
+func (r *reader) readCodeUnits(b *strings.Builder, n int) {
 	for n > 0 {
-		c := r.unit()
+		c := r.readCodeUnit()
 		n--
 		if r.err != nil {
 			return
@@ -639,7 +641,7 @@ func (r *reader) units(b *strings.Builder, n int) {
 				r.fail(codec.ErrInvalid, "half a character")
 				return
 			}
-			c = utf16.DecodeRune(c, r.unit())
+			c = utf16.DecodeRune(c, r.readCodeUnit())
 			n--
 			if r.err != nil {
 				return
@@ -653,9 +655,9 @@ func (r *reader) units(b *strings.Builder, n int) {
 	}
 }
 
-// unit reads one UTF-16 code unit: a character up to U+FFFF, or half of a surrogate pair.
-func (r *reader) unit() rune {
-	first := r.next()
+// readCodeUnit reads one UTF-16 code unit: a character up to U+FFFF, or half of a surrogate pair.
+func (r *reader) readCodeUnit() rune {
+	first := r.nextTag()
 	switch {
 	case r.err != nil:
 	case first < 0x80: // 0xxxxxxx

@@ -15,24 +15,24 @@ import (
 // The tags of Hessian 2 (http://hessian.caucho.com/doc/hessian-serialization.html), and the limits of its compact
 // encodings.
 const (
-	tagNull      = 'N'
-	tagTrue      = 'T'
-	tagFalse     = 'F'
-	tagInt       = 'I'
-	tagLong      = 'L'
-	tagLongOfInt = 0x59
-	tagString    = 'S'
-	tagChunk     = 'R'
-	tagClass     = 'C'
-	tagObject    = 'O'
-	tagRef       = 'Q'
-	tagTyped     = 'V'
-	tagUntyped   = 0x58
+	tagNull        = 'N'
+	tagTrue        = 'T'
+	tagFalse       = 'F'
+	tagInt         = 'I'
+	tagLong        = 'L'
+	tagLongOfInt   = 0x59
+	tagString      = 'S'
+	tagChunk       = 'R'
+	tagClass       = 'C'
+	tagObject      = 'O'
+	tagRef         = 'Q'
+	tagTypedList   = 'V'
+	tagUntypedList = 0x58
 
-	shortObject  = 0x60 // plus a class index from 0 to 15
-	shortTyped   = 0x70 // plus a list length from 0 to 7
-	shortUntyped = 0x78 // plus a list length from 0 to 7
-	midString    = 0x30 // plus the two highest bits of a string's length
+	shortObject      = 0x60 // plus a class index from 0 to 15
+	shortTypedList   = 0x70 // plus a list length from 0 to 7
+	shortUntypedList = 0x78 // plus a list length from 0 to 7
+	midString        = 0x30 // plus the two highest bits of a string's length
 
 	maxShortClassIndex = 15     // the highest class index that fits into a tag
 	maxShortList       = 7      // the longest list whose length fits into its tag
@@ -50,7 +50,7 @@ type writer struct {
 	// classes lists the classes whose definitions have been written, in the order of their indexes.
 	classes []string
 	// refCount counts the objects and lists written so far. Java numbers all of them for back-references.
-	refs int
+	refCount int
 	// enums lists the enumeration values written so far. Each is written once, and then referred to.
 	enums []enumRef
 }
@@ -68,7 +68,7 @@ func (w *writer) fail(sentinel error, format string, args ...any) {
 	}
 }
 
-func (w *writer) message(m protocol.Message) {
+func (w *writer) writeMessage(m protocol.Message) {
 	if m == nil {
 		w.fail(codec.ErrInvalid, "a nil message")
 		return
@@ -79,13 +79,13 @@ func (w *writer) message(m protocol.Message) {
 		return
 	}
 	w.checkIDs(m)
-	w.refs++
-	w.object(classNameOf(m.TypeCode(), w.names), fields)
+	w.refCount++
+	w.writeObjectHeader(classNameOf(m.TypeCode(), w.names), fields)
 	for _, f := range fields {
 		if w.err != nil {
 			return
 		}
-		w.value(f)
+		w.writeField(f)
 	}
 }
 
@@ -108,17 +108,17 @@ func (w *writer) checkIDs(m protocol.Message) {
 	}
 }
 
-// object writes the start of an object. On the first use of a class, it writes the class definition first.
-func (w *writer) object(class string, fields []field) {
+// writeObjectHeader writes the start of an object. On the first use of a class, it writes the class definition first.
+func (w *writer) writeObjectHeader(class string, fields []field) {
 	index := slices.Index(w.classes, class)
 	if index < 0 {
 		index = len(w.classes)
 		w.classes = append(w.classes, class)
 		w.b = append(w.b, tagClass)
-		w.text(class)
-		w.int(int32(len(fields)))
+		w.writeText(class)
+		w.writeInt(int32(len(fields)))
 		for _, f := range fields {
-			w.text(f.name)
+			w.writeText(f.name)
 		}
 	}
 	if index <= maxShortClassIndex {
@@ -126,15 +126,15 @@ func (w *writer) object(class string, fields []field) {
 		return
 	}
 	w.b = append(w.b, tagObject)
-	w.int(int32(index))
+	w.writeInt(int32(index))
 }
 
-func (w *writer) value(f field) {
+func (w *writer) writeField(f field) {
 	switch v := f.value.(type) {
 	case nil:
 		w.b = append(w.b, tagNull)
 	case *string:
-		w.stringField(f.name, *v)
+		w.writeStringField(f.name, *v)
 	case *bool:
 		if *v {
 			w.b = append(w.b, tagTrue)
@@ -142,28 +142,28 @@ func (w *writer) value(f field) {
 			w.b = append(w.b, tagFalse)
 		}
 	case *int16:
-		w.int(int32(*v))
+		w.writeInt(int32(*v))
 	case *int32:
-		w.int(*v)
+		w.writeInt(*v)
 	case *int64:
-		w.long(*v)
+		w.writeLong(*v)
 	case *[]int32:
-		w.ids(*v)
+		w.writeIDs(*v)
 	case messageList:
-		w.list(v)
+		w.writeMessages(v)
 	default:
 		if e, ok := enumOf(f.value); ok {
-			w.enum(f.name, e)
+			w.writeEnum(f.name, e)
 			return
 		}
 		w.fail(codec.ErrInvalid, "field %s has a value of type %T", f.name, f.value)
 	}
 }
 
-// stringField writes a string, or null if the string is empty. Invalid UTF-8 is an error, except in a failure's
+// writeStringField writes a string, or null if the string is empty. Invalid UTF-8 is an error, except in a failure's
 // message. That message is only informational, so invalid bytes in it are replaced instead of failing the whole
 // response.
-func (w *writer) stringField(name, s string) {
+func (w *writer) writeStringField(name, s string) {
 	if name == "msg" {
 		s = strings.ToValidUTF8(s, "\ufffd")
 	}
@@ -173,14 +173,14 @@ func (w *writer) stringField(name, s string) {
 	case !utf8.ValidString(s):
 		w.fail(codec.ErrInvalid, "field %s is not UTF-8; set seata.transport.serialization=seata, which carries any bytes", name)
 	default:
-		w.text(s)
+		w.writeText(s)
 	}
 }
 
-// text writes a string, in several chunks if it is long. Java counts the length in UTF-16 code units, and encodes each
+// writeText writes a string, in several chunks if it is long. Java counts the length in UTF-16 code units, and encodes each
 // unit separately in UTF-8, including both halves of a surrogate pair. A chunk never ends in the middle of a surrogate
 // pair.
-func (w *writer) text(s string) {
+func (w *writer) writeText(s string) {
 	units := utf16Len(s)
 	for units > maxChunk {
 		chunkUnits := 0
@@ -194,7 +194,7 @@ func (w *writer) text(s string) {
 			chunkUnits += size
 		}
 		w.b = append(w.b, tagChunk, byte(chunkUnits>>8), byte(chunkUnits))
-		w.units(s[:chunkBytes])
+		w.writeCodeUnits(s[:chunkBytes])
 		s = s[chunkBytes:]
 		units -= chunkUnits
 	}
@@ -206,24 +206,24 @@ func (w *writer) text(s string) {
 	default:
 		w.b = append(w.b, tagString, byte(units>>8), byte(units))
 	}
-	w.units(s)
+	w.writeCodeUnits(s)
 }
 
 // writeCodeUnits appends the UTF-16 code units of s, each encoded separately in UTF-8.
-func (w *writer) units(s string) {
+func (w *writer) writeCodeUnits(s string) {
 	for _, r := range s {
 		if r <= math.MaxUint16 {
 			w.b = utf8.AppendRune(w.b, r)
 			continue
 		}
 		high, low := utf16.EncodeRune(r)
-		w.unit(high)
-		w.unit(low)
+		w.writeSurrogate(high)
+		w.writeSurrogate(low)
 	}
 }
 
-// unit appends one half of a surrogate pair, encoded in three bytes.
-func (w *writer) unit(r rune) {
+// writeSurrogate appends one half of a surrogate pair, encoded in three bytes.
+func (w *writer) writeSurrogate(r rune) {
 	w.b = append(w.b, 0xe0|byte(r>>12), 0x80|byte(r>>6)&0x3f, 0x80|byte(r)&0x3f)
 }
 
@@ -237,7 +237,7 @@ func utf16Len(s string) int {
 
 // writeInt appends v in its shortest encoding. The compact encodings take one, two or three bytes. Their tag is the tag
 // that means zero, such as 0x90, plus the number's highest bits.
-func (w *writer) int(v int32) {
+func (w *writer) writeInt(v int32) {
 	switch {
 	case v >= -0x10 && v <= 0x2f:
 		w.b = append(w.b, byte(0x90+v))
@@ -251,7 +251,7 @@ func (w *writer) int(v int32) {
 }
 
 // writeLong is like writeInt, for a 64-bit integer, which has other tags.
-func (w *writer) long(v int64) {
+func (w *writer) writeLong(v int64) {
 	switch {
 	case v >= -0x08 && v <= 0x0f:
 		w.b = append(w.b, byte(0xe0+v))
@@ -266,9 +266,9 @@ func (w *writer) long(v int64) {
 	}
 }
 
-// enum writes an enumeration value, or a back-reference if the same value was written before. The global status
+// writeEnum writes an enumeration value, or a back-reference if the same value was written before. The global status
 // protocol.StatusNone is written as null.
-func (w *writer) enum(name string, e enum) {
+func (w *writer) writeEnum(name string, e enum) {
 	v := e.get()
 	if name == "globalStatus" && v == int(protocol.StatusNone) {
 		w.b = append(w.b, tagNull)
@@ -282,34 +282,34 @@ func (w *writer) enum(name string, e enum) {
 	for _, written := range w.enums {
 		if written.class == e.class && written.value == v {
 			w.b = append(w.b, tagRef)
-			w.int(int32(written.ref))
+			w.writeInt(int32(written.ref))
 			return
 		}
 	}
-	w.enums = append(w.enums, enumRef{class: e.class, value: v, ref: w.refs})
-	w.refs++
-	w.object(class, []field{{"name", nil}})
-	w.text(e.nameOf(v))
+	w.enums = append(w.enums, enumRef{class: e.class, value: v, ref: w.refCount})
+	w.refCount++
+	w.writeObjectHeader(class, []field{{"name", nil}})
+	w.writeText(e.nameOf(v))
 }
 
-func (w *writer) listHead(n int) {
-	w.refs++
+func (w *writer) writeListHeader(n int) {
+	w.refCount++
 	if n <= maxShortList {
-		w.b = append(w.b, shortUntyped+byte(n))
+		w.b = append(w.b, shortUntypedList+byte(n))
 		return
 	}
-	w.b = append(w.b, tagUntyped)
-	w.int(int32(n))
+	w.b = append(w.b, tagUntypedList)
+	w.writeInt(int32(n))
 }
 
-func (w *writer) ids(ids []int32) {
-	w.listHead(len(ids))
+func (w *writer) writeIDs(ids []int32) {
+	w.writeListHeader(len(ids))
 	for _, id := range ids {
-		w.int(id)
+		w.writeInt(id)
 	}
 }
 
-func (w *writer) list(l messageList) {
+func (w *writer) writeMessages(l messageList) {
 	n := len(*l.messages)
 	switch {
 	case w.inMerged:
@@ -318,31 +318,31 @@ func (w *writer) list(l messageList) {
 	case n > MaxMerged:
 		w.fail(codec.ErrTooLong, "%d messages, at most %d fit", n, MaxMerged)
 		return
-	case !l.array:
-		w.listHead(n)
+	case !l.isArray:
+		w.writeListHeader(n)
 	default:
-		w.arrayHead(n)
+		w.writeArrayHeader(n)
 	}
 	w.inMerged = true
 	for _, m := range *l.messages {
 		if w.err != nil {
 			return
 		}
-		w.message(m)
+		w.writeMessage(m)
 	}
 }
 
-// arrayHead writes the header of the array in a MergeResultMessage. A body has at most one array, so the array's type
+// writeArrayHeader writes the header of the array in a MergeResultMessage. A body has at most one array, so the array's type
 // is always written in full.
-func (w *writer) arrayHead(n int) {
-	w.refs++
+func (w *writer) writeArrayHeader(n int) {
+	w.refCount++
 	class := "[" + classPrefix(w.names) + "AbstractResultMessage"
 	if n <= maxShortList {
-		w.b = append(w.b, shortTyped+byte(n))
-		w.text(class)
+		w.b = append(w.b, shortTypedList+byte(n))
+		w.writeText(class)
 		return
 	}
-	w.b = append(w.b, tagTyped)
-	w.text(class)
-	w.int(int32(n))
+	w.b = append(w.b, tagTypedList)
+	w.writeText(class)
+	w.writeInt(int32(n))
 }

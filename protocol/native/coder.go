@@ -8,10 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// sharedMax is the size limit, in bytes, up to which all strings decoded from a body share one copy of that body. This
+// maxSharedBodyBytes is the size limit, in bytes, up to which all strings decoded from a body share one copy of that body. This
 // saves allocations. The strings of a longer body are copied individually, so that a short but long-lived string does
 // not keep a large body in memory.
-const sharedMax = 2048
+const maxSharedBodyBytes = 2048
 
 // coder either encodes or decodes the fields of a message. Its methods take a pointer to a field. When encoding, they
 // append the field to b. When decoding, they read the field from b at pos. So each message's layout is written only
@@ -19,15 +19,15 @@ const sharedMax = 2048
 //
 // Encoding never writes through the pointers, because several goroutines may send the same message concurrently.
 type coder struct {
-	encoding bool
-	b        []byte
-	pos      int    // the read position, when decoding
-	text     string // the shared copy of b (see sharedMax), made when first needed
-	inMerged bool
-	v2       bool // frame version 2: registration responses begin with a result code
-	stream   bool // b may hold only the start of the message (see Next)
-	missing  int  // in a stream, the minimum number of further bytes needed
-	err      error
+	encoding   bool
+	b          []byte
+	pos        int    // the read position, when decoding
+	sharedCopy string // the shared copy of b (see maxSharedBodyBytes), made when first needed
+	inMerged   bool
+	v2         bool // frame version 2: registration responses begin with a result code
+	stream     bool // b may hold only the start of the message (see Next)
+	missing    int  // in a stream, the minimum number of further bytes needed
+	err        error
 }
 
 func (c *coder) fail(sentinel error, format string, args ...any) {
@@ -44,7 +44,7 @@ func (c *coder) take(n int) []byte {
 		return nil
 	}
 	if n > c.remaining() {
-		c.short(n)
+		c.failTruncated(n)
 		return nil
 	}
 	p := c.b[c.pos : c.pos+n]
@@ -52,10 +52,10 @@ func (c *coder) take(n int) []byte {
 	return p
 }
 
-// short records the error that fewer than n bytes remain. In a stream, it also records how many bytes are missing, so
+// failTruncated records the error that fewer than n bytes remain. In a stream, it also records how many bytes are missing, so
 // that the caller can wait for them. Inside a merged message it does not: a merged message has arrived completely
 // before its parts are read, so the missing bytes will never come.
-func (c *coder) short(n int) {
+func (c *coder) failTruncated(n int) {
 	if c.stream && !c.inMerged {
 		c.missing = n - c.remaining()
 	}
@@ -64,7 +64,7 @@ func (c *coder) short(n int) {
 
 // atEnd reports whether a body that is being decoded ends here, between two fields. It is always false for a stream,
 // because peers that use version 0 never omit fields.
-func (c *coder) ended() bool { return !c.encoding && !c.stream && c.remaining() == 0 }
+func (c *coder) atEnd() bool { return !c.encoding && !c.stream && c.remaining() == 0 }
 
 func (c *coder) int16(v *int16) {
 	if c.encoding {
@@ -132,11 +132,11 @@ func (c *coder) str16(s *string) {
 	}
 	n := int16(len(*s))
 	c.int16(&n)
-	c.bytes(s, int(n))
+	c.stringBytes(s, int(n))
 }
 
-// cut16 is like str16, but truncates a string that is too long instead of failing.
-func (c *coder) cut16(s *string) {
+// truncatedStr16 is like str16, but truncates a string that is too long instead of failing.
+func (c *coder) truncatedStr16(s *string) {
 	t := *s
 	if c.encoding {
 		t = clip.Prefix(t, MaxText)
@@ -152,11 +152,11 @@ func (c *coder) cut16(s *string) {
 func (c *coder) str32(s *string) {
 	n := int32(len(*s))
 	c.int32(&n)
-	c.bytes(s, int(n))
+	c.stringBytes(s, int(n))
 }
 
-// bytes encodes or decodes the n bytes of a string that follow its length.
-func (c *coder) bytes(s *string, n int) {
+// stringBytes encodes or decodes the n bytes of a string that follow its length.
+func (c *coder) stringBytes(s *string, n int) {
 	switch {
 	case c.err != nil:
 	case c.encoding:
@@ -169,36 +169,36 @@ func (c *coder) bytes(s *string, n int) {
 		if len(p) == 0 {
 			return
 		}
-		if len(c.b) > sharedMax {
+		if len(c.b) > maxSharedBodyBytes {
 			*s = string(p)
 			return
 		}
-		if c.text == "" {
-			c.text = string(c.b)
+		if c.sharedCopy == "" {
+			c.sharedCopy = string(c.b)
 		}
-		*s = c.text[start:c.pos]
+		*s = c.sharedCopy[start:c.pos]
 	}
 }
 
-// typed appends the type code of m, and then its fields.
-func (c *coder) typed(m protocol.Message) {
+// appendWithTypeCode appends the type code of m, and then its fields.
+func (c *coder) appendWithTypeCode(m protocol.Message) {
 	code := int16(m.TypeCode())
 	c.int16(&code)
 	c.fields(m)
 }
 
 // readWithTypeCode reads a type code and the message of that type.
-func (c *coder) next() protocol.Message {
+func (c *coder) readWithTypeCode() protocol.Message {
 	var code int16
 	c.int16(&code)
 	if c.err != nil {
 		return nil
 	}
-	return c.message(protocol.TypeCode(code))
+	return c.readMessage(protocol.TypeCode(code))
 }
 
-// message reads the fields of a message with the given type code.
-func (c *coder) message(code protocol.TypeCode) protocol.Message {
+// readMessage reads the fields of a message with the given type code.
+func (c *coder) readMessage(code protocol.TypeCode) protocol.Message {
 	m := protocol.New(code)
 	if m == nil {
 		c.fail(ErrUnknownType, "%d; is the peer newer than Seata %s?", code, protocol.SeataVersion)

@@ -13,13 +13,13 @@ func (c *coder) fields(m protocol.Message) {
 		c.str16(&m.XID)
 		c.str16(&m.ExtraData)
 	case *protocol.GlobalCommit:
-		c.global(&m.Global)
+		c.globalRequest(&m.Global)
 	case *protocol.GlobalRollback:
-		c.global(&m.Global)
+		c.globalRequest(&m.Global)
 	case *protocol.GlobalStatusRequest:
-		c.global(&m.Global)
+		c.globalRequest(&m.Global)
 	case *protocol.GlobalReport:
-		c.global(&m.Global)
+		c.globalRequest(&m.Global)
 		octet(c, &m.Status)
 	case *protocol.GlobalCommitResult:
 		c.globalResult(&m.TxResult, &m.Status)
@@ -30,50 +30,50 @@ func (c *coder) fields(m protocol.Message) {
 	case *protocol.GlobalReportResult:
 		c.globalResult(&m.TxResult, &m.Status)
 	case *protocol.BranchRegister:
-		c.branch(&m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
+		c.branchRequest(&m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
 	case *protocol.BranchRegisterResult:
 		c.txResult(&m.TxResult)
 		c.int64(&m.BranchID)
 	case *protocol.GlobalLockQuery:
-		c.branch(&m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
+		c.branchRequest(&m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
 	case *protocol.GlobalLockQueryResult:
 		c.txResult(&m.TxResult)
 		c.flag16(&m.Lockable)
 	case *protocol.BranchReport:
-		c.report(m)
+		c.branchReport(m)
 	case *protocol.BranchReportResult:
 		c.txResult(&m.TxResult)
 	case *protocol.BranchCommit:
-		c.order(&m.BranchOrder)
+		c.phaseTwoRequest(&m.BranchOrder)
 	case *protocol.BranchRollback:
-		c.order(&m.BranchOrder)
+		c.phaseTwoRequest(&m.BranchOrder)
 	case *protocol.BranchCommitResult:
-		c.outcome(&m.BranchOutcome)
+		c.phaseTwoResponse(&m.BranchOutcome)
 	case *protocol.BranchRollbackResult:
-		c.outcome(&m.BranchOutcome)
+		c.phaseTwoResponse(&m.BranchOutcome)
 	case *protocol.UndoLogDelete:
 		c.undoLogDelete(m)
 	default:
-		c.envelope(m)
+		c.registrationOrMergedFields(m)
 	}
 }
 
 // registrationOrMergedFields is the part of the method fields that handles registrations, and messages that contain
 // other messages.
-func (c *coder) envelope(m protocol.Message) {
+func (c *coder) registrationOrMergedFields(m protocol.Message) {
 	switch m := m.(type) {
 	case *protocol.RegisterTM:
 		c.identity(&m.Identity)
 	case *protocol.RegisterRM:
-		c.resources(&m.Identity, &m.ResourceIDs)
+		c.identityAndResources(&m.Identity, &m.ResourceIDs)
 	case *protocol.UnregisterRM:
-		c.resources(&m.Identity, &m.ResourceIDs)
+		c.identityAndResources(&m.Identity, &m.ResourceIDs)
 	case *protocol.RegisterTMResult:
-		c.identified(&m.Result, &m.Identified, &m.Version)
+		c.registrationResponse(&m.Result, &m.Identified, &m.Version)
 	case *protocol.RegisterRMResult:
-		c.identified(&m.Result, &m.Identified, &m.Version)
+		c.registrationResponse(&m.Result, &m.Identified, &m.Version)
 	case *protocol.UnregisterRMResult:
-		c.identified(&m.Result, &m.Identified, &m.Version)
+		c.registrationResponse(&m.Result, &m.Identified, &m.Version)
 	case *protocol.Merged:
 		c.merged(&m.Messages, &m.IDs, idsOptional)
 	case *protocol.MergedResult:
@@ -92,7 +92,7 @@ func (c *coder) result(r *protocol.Result) {
 		c.fail(ErrInvalid, "result code %d", r.Code)
 	}
 	if r.Code == protocol.ResultFailed {
-		c.cut16(&r.Message)
+		c.truncatedStr16(&r.Message)
 	}
 }
 
@@ -101,7 +101,7 @@ func (c *coder) txResult(r *protocol.TxResult) {
 	octet(c, &r.Exception)
 }
 
-func (c *coder) global(g *protocol.Global) {
+func (c *coder) globalRequest(g *protocol.Global) {
 	c.str16(&g.XID)
 	c.str16(&g.ExtraData)
 }
@@ -111,15 +111,15 @@ func (c *coder) globalResult(r *protocol.TxResult, s *protocol.GlobalStatus) {
 	octet(c, s)
 }
 
-func (c *coder) branch(x *string, t *protocol.BranchType, resource, locks, data *string) {
-	c.str16(x)
-	octet(c, t)
+func (c *coder) branchRequest(xid *string, branchType *protocol.BranchType, resource, locks, data *string) {
+	c.str16(xid)
+	octet(c, branchType)
 	c.str16(resource)
 	c.str32(locks)
 	c.str32(data)
 }
 
-func (c *coder) report(m *protocol.BranchReport) {
+func (c *coder) branchReport(m *protocol.BranchReport) {
 	c.str16(&m.XID)
 	c.int64(&m.BranchID)
 	octet(c, &m.Status)
@@ -128,7 +128,7 @@ func (c *coder) report(m *protocol.BranchReport) {
 	octet(c, &m.Type)
 }
 
-func (c *coder) order(o *protocol.BranchOrder) {
+func (c *coder) phaseTwoRequest(o *protocol.BranchOrder) {
 	c.str16(&o.XID)
 	c.int64(&o.BranchID)
 	octet(c, &o.Type)
@@ -136,7 +136,7 @@ func (c *coder) order(o *protocol.BranchOrder) {
 	c.str32(&o.ApplicationData)
 }
 
-func (c *coder) outcome(o *protocol.BranchOutcome) {
+func (c *coder) phaseTwoResponse(o *protocol.BranchOutcome) {
 	c.txResult(&o.TxResult)
 	c.str16(&o.XID)
 	c.int64(&o.BranchID)
@@ -146,11 +146,11 @@ func (c *coder) outcome(o *protocol.BranchOutcome) {
 // undoLogDelete encodes or decodes an UndoLogDelete. The body may end between any two fields.
 func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
 	octet(c, &m.Type)
-	if c.ended() {
+	if c.atEnd() {
 		return
 	}
 	c.str16(&m.ResourceID)
-	if c.ended() {
+	if c.atEnd() {
 		return
 	}
 	c.int16(&m.SaveDays)
@@ -159,29 +159,29 @@ func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
 // identity encodes or decodes the client's identity in a registration. The body may end between any two fields.
 func (c *coder) identity(i *protocol.Identity) {
 	for _, s := range []*string{&i.Version, &i.ApplicationID, &i.Group, &i.ExtraData} {
-		if c.ended() {
+		if c.atEnd() {
 			return
 		}
 		c.str16(s)
 	}
 }
 
-func (c *coder) resources(i *protocol.Identity, ids *string) {
+func (c *coder) identityAndResources(i *protocol.Identity, ids *string) {
 	c.identity(i)
-	if !c.ended() {
+	if !c.atEnd() {
 		c.str32(ids)
 	}
 }
 
-// identified encodes or decodes the response to a registration. In frame versions 0 and 1 the response has no result
+// registrationResponse encodes or decodes the response to a registration. In frame versions 0 and 1 the response has no result
 // code, so a client sees a refusal only as identified = false. The decoder then derives the result code from that flag.
-func (c *coder) identified(r *protocol.Result, ok *bool, version *string) {
+func (c *coder) registrationResponse(r *protocol.Result, identified *bool, version *string) {
 	if c.v2 {
 		c.result(r)
 	}
-	c.flag(ok)
+	c.flag(identified)
 	c.str16(version)
-	if !c.v2 && !c.encoding && *ok {
+	if !c.v2 && !c.encoding && *identified {
 		r.Code = protocol.ResultSuccess
 	}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// minInner is the minimum size in bytes of a message inside a merged message: the size of its type code. It lets the
+// minBundledMessageBytes is the minimum size in bytes of a message inside a merged message: the size of its type code. It lets the
 // decoder reject an impossible count before allocating memory.
-const minInner = 2
+const minBundledMessageBytes = 2
 
 // idRule specifies whether a merged message ends with the request ids of its parts.
 type idRule uint8
@@ -58,7 +58,7 @@ func (c *coder) appendMerged(messages []protocol.Message, ids *[]int32, rule idR
 		if c.err != nil {
 			return
 		}
-		c.typed(m)
+		c.appendWithTypeCode(m)
 	}
 	if rule != idsNone {
 		for _, id := range *ids {
@@ -80,7 +80,7 @@ func (c *coder) readMerged(messages *[]protocol.Message, ids *[]int32, rule idRu
 		return
 	}
 	if int(length) > c.remaining() {
-		c.short(int(length))
+		c.failTruncated(int(length))
 		return
 	}
 
@@ -90,13 +90,13 @@ func (c *coder) readMerged(messages *[]protocol.Message, ids *[]int32, rule idRu
 	if c.err != nil {
 		return
 	}
-	if count < 0 || int(count)*minInner > c.remaining() {
+	if count < 0 || int(count)*minBundledMessageBytes > c.remaining() {
 		c.fail(ErrTooLong, "%d messages announced in %d bytes", count, c.remaining())
 		return
 	}
 	list := make([]protocol.Message, 0, count)
 	for range count {
-		m := c.next()
+		m := c.readWithTypeCode()
 		if c.err != nil {
 			return
 		}
@@ -110,9 +110,9 @@ func (c *coder) readMerged(messages *[]protocol.Message, ids *[]int32, rule idRu
 	if rule == idsOptional && (count == 0 || c.remaining() == 0) {
 		return
 	}
-	numbers := make([]int32, count)
-	for i := range numbers {
-		c.int32(&numbers[i])
+	requestIDs := make([]int32, count)
+	for i := range requestIDs {
+		c.int32(&requestIDs[i])
 	}
-	*ids = numbers
+	*ids = requestIDs
 }

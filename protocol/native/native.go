@@ -35,12 +35,12 @@ type Error = codec.Error
 // Heartbeat has no body, and so fails with ErrUnknownType.
 func Append(dst []byte, m protocol.Message) ([]byte, error) {
 	c := coder{encoding: true, b: dst}
-	c.typed(m)
-	return c.encoded(dst, m)
+	c.appendWithTypeCode(m)
+	return c.finishEncoding(dst, m)
 }
 
-// encoded returns the result of encoding m: the extended buffer, or dst and an *Error.
-func (c *coder) encoded(dst []byte, m protocol.Message) ([]byte, error) {
+// finishEncoding returns the result of encoding m: the extended buffer, or dst and an *Error.
+func (c *coder) finishEncoding(dst []byte, m protocol.Message) ([]byte, error) {
 	if c.err != nil {
 		return dst, &Error{Op: "encode", Type: m.TypeCode(), Offset: len(c.b) - len(dst), Err: c.err}
 	}
@@ -51,13 +51,13 @@ func (c *coder) encoded(dst []byte, m protocol.Message) ([]byte, error) {
 // ErrUnknownType, ErrNested, ErrTooLong or ErrInvalid.
 func Decode(body []byte) (protocol.Message, error) {
 	c := coder{b: body}
-	return c.decoded()
+	return c.decodeBody()
 }
 
-// decoded decodes the message in c.b, and wraps a failure in an *Error.
-func (c *coder) decoded() (protocol.Message, error) {
+// decodeBody decodes the message in c.b, and wraps a failure in an *Error.
+func (c *coder) decodeBody() (protocol.Message, error) {
 	body := c.b
-	m := c.next()
+	m := c.readWithTypeCode()
 	if c.err != nil {
 		e := &Error{Op: "decode", Offset: c.pos, Err: c.err}
 		if len(body) >= 2 {

@@ -9,7 +9,7 @@ import (
 func AppendFields(dst []byte, m protocol.Message) ([]byte, error) {
 	c := coder{encoding: true, b: dst}
 	c.fields(m)
-	return c.encoded(dst, m)
+	return c.finishEncoding(dst, m)
 }
 
 // Next decodes a message with the given type code from the start of b. It is used for version 0 frames, which do not
@@ -19,7 +19,7 @@ func AppendFields(dst []byte, m protocol.Message) ([]byte, error) {
 // nil, and the caller must read at least n more bytes before it tries again. Errors are as in Decode.
 func Next(code protocol.TypeCode, b []byte) (m protocol.Message, n int, err error) {
 	c := coder{b: b, stream: true}
-	m = c.message(code)
+	m = c.readMessage(code)
 	switch {
 	case c.missing > 0:
 		return nil, c.missing, nil
@@ -35,12 +35,12 @@ func Next(code protocol.TypeCode, b []byte) (m protocol.Message, n int, err erro
 // followed by a message if the registration failed.
 func AppendV2(dst []byte, m protocol.Message) ([]byte, error) {
 	c := coder{encoding: true, b: dst, v2: true}
-	c.typed(m)
-	return c.encoded(dst, m)
+	c.appendWithTypeCode(m)
+	return c.finishEncoding(dst, m)
 }
 
 // DecodeV2 is like Decode, for version 2 frames. See AppendV2.
 func DecodeV2(body []byte) (protocol.Message, error) {
 	c := coder{b: body, v2: true}
-	return c.decoded()
+	return c.decodeBody()
 }

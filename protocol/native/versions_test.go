@@ -41,7 +41,7 @@ func TestRegistrationResultsOfVersion2(t *testing.T) {
 
 // streamedMessages returns messages of every type, to be encoded as bodies of version 0. Such bodies must not omit any
 // field.
-func streamed() []protocol.Message {
+func streamedMessages() []protocol.Message {
 	parts := []protocol.Message{
 		&protocol.GlobalBegin{TimeoutMillis: 1, Name: "n"}, &protocol.GlobalCommit{Global: protocol.Global{XID: "x"}},
 	}
@@ -54,7 +54,7 @@ func streamed() []protocol.Message {
 // Next must find each complete message in a stream, regardless of the bytes that follow it. For an incomplete message,
 // Next must ask for more bytes, but never for more than are missing, because the next frame might never come.
 func TestNextFindsTheEndOfEachMessage(t *testing.T) {
-	for _, m := range streamed() {
+	for _, m := range streamedMessages() {
 		b, err := native.AppendFields(nil, m)
 		require.NoError(t, err)
 		for _, behind := range []string{"", "\xda\xda", "\xda\xda\x00\x90\x00\x01" + string(make([]byte, 3000))} {
@@ -123,7 +123,7 @@ func checkNext(tb testing.TB, code protocol.TypeCode, b []byte) {
 }
 
 func TestDamagedStreams(t *testing.T) {
-	for _, m := range streamed() {
+	for _, m := range streamedMessages() {
 		b, err := native.AppendFields(nil, m)
 		require.NoError(t, err)
 		codectest.EachDamage(b, func(damaged []byte) { checkNext(t, m.TypeCode(), damaged) })
@@ -131,7 +131,7 @@ func TestDamagedStreams(t *testing.T) {
 }
 
 func FuzzNext(f *testing.F) {
-	for _, m := range streamed() {
+	for _, m := range streamedMessages() {
 		b, err := native.AppendFields(nil, m)
 		require.NoError(f, err)
 		f.Add(int16(m.TypeCode()), b)

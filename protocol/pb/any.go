@@ -10,7 +10,7 @@ import (
 func AppendAny(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	c := coder{encoding: true, b: dst, names: names}
 	if name := nameOf(m.TypeCode()); name != "" {
-		c.named(m, name)
+		c.appendAnyFields(m, name)
 	} else {
 		c.fail(codec.ErrUnknownType, "%T has no body in protobuf", m)
 	}

@@ -38,7 +38,7 @@ func TestAnyIsJavas(t *testing.T) {
 
 // Every message, including a merged message, must decode to the same value from an Any as from codec 2.
 func TestEveryMessageSurvivesAny(t *testing.T) {
-	all := filled()
+	all := filledMessages()
 	for _, m := range append(all, &protocol.MergedResult{Messages: all[:3]}) {
 		plain, err := pb.Append(nil, m, codec.IO)
 		require.NoError(t, err)
@@ -64,7 +64,7 @@ func TestDamagedAny(t *testing.T) {
 }
 
 func FuzzAny(f *testing.F) {
-	for _, m := range filled() {
+	for _, m := range filledMessages() {
 		body, err := pb.AppendAny(nil, m, codec.Apache)
 		require.NoError(f, err)
 		f.Add(body)

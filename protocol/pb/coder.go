@@ -17,9 +17,9 @@ const (
 	maxField = 7
 	// maxDepth is the maximum nesting depth of Protobuf messages, not counting the list of a merged message.
 	maxDepth = 5
-	// sharedMax is the size limit, in bytes, up to which all strings decoded from a body share one copy of that body.
+	// maxSharedBodyBytes is the size limit, in bytes, up to which all strings decoded from a body share one copy of that body.
 	// The strings of a longer body are copied individually.
-	sharedMax = 2048
+	maxSharedBodyBytes = 2048
 )
 
 // coder either encodes or decodes the fields of a message. Its methods take a field number and a pointer to a field.
@@ -36,10 +36,10 @@ type coder struct {
 	err      error
 
 	// The remaining fields are used only for decoding.
-	pos    int             // the parse position, which errors report
-	text   string          // the shared copy of b (see sharedMax), made when first needed
-	scopes [maxDepth]scope // the fields of the open messages, outermost first
-	depth  int             // the index of the current scope in scopes
+	pos        int             // the parse position, which errors report
+	sharedCopy string          // the shared copy of b (see maxSharedBodyBytes), made when first needed
+	scopes     [maxDepth]scope // the fields of the open messages, outermost first
+	depth      int             // the index of the current scope in scopes
 }
 
 // scope holds the parsed fields of one Protobuf message, indexed by field number.
@@ -48,9 +48,9 @@ type scope [maxField + 1]field
 // field is a parsed Protobuf field. The value of a varint field is in varint. The value of a length-delimited field is
 // the range from start to end in the body.
 type field struct {
-	wire       protowire.Type
+	wireType   protowire.Type
 	present    bool
-	number     uint64
+	varint     uint64
 	start, end int
 }
 
@@ -62,7 +62,7 @@ func (c *coder) fail(sentinel error, format string, args ...any) {
 
 // message encodes or decodes m. When decoding, the encoded message is b[start:end].
 func (c *coder) message(m protocol.Message, start, end int) {
-	if list, ok := listOf(m); ok {
+	if list, ok := mergedListOf(m); ok {
 		if c.encoding {
 			c.appendList(m.TypeCode(), list)
 		} else {
@@ -108,20 +108,20 @@ func (c *coder) nextField(end int) (protowire.Number, field) {
 		c.failWire(n)
 		return 0, field{}
 	}
-	at := c.pos + n
-	f := field{wire: wire, present: true}
+	valuePos := c.pos + n
+	f := field{wireType: wire, present: true}
 	switch wire {
 	case protowire.VarintType:
-		f.number, n = protowire.ConsumeVarint(c.b[at:end])
+		f.varint, n = protowire.ConsumeVarint(c.b[valuePos:end])
 	case protowire.BytesType:
 		var p []byte
-		p, n = protowire.ConsumeBytes(c.b[at:end])
-		f.end = at + n
+		p, n = protowire.ConsumeBytes(c.b[valuePos:end])
+		f.end = valuePos + n
 		f.start = f.end - len(p)
 	case protowire.Fixed32Type:
-		_, n = protowire.ConsumeFixed32(c.b[at:end])
+		_, n = protowire.ConsumeFixed32(c.b[valuePos:end])
 	case protowire.Fixed64Type:
-		_, n = protowire.ConsumeFixed64(c.b[at:end])
+		_, n = protowire.ConsumeFixed64(c.b[valuePos:end])
 	default:
 		c.fail(codec.ErrInvalid, "field %d of wire type %d", number, wire)
 		return 0, field{}
@@ -130,7 +130,7 @@ func (c *coder) nextField(end int) (protowire.Number, field) {
 		c.failWire(n)
 		return 0, field{}
 	}
-	c.pos = at + n
+	c.pos = valuePos + n
 	return number, f
 }
 
@@ -144,12 +144,12 @@ func (c *coder) failWire(n int) {
 	c.fail(codec.ErrInvalid, "%v", err)
 }
 
-// take returns the field with the given number from the current scope. An absent field has the zero value. A field that
+// lookupField returns the field with the given number from the current scope. An absent field has the zero value. A field that
 // is present must have the given wire type.
-func (c *coder) take(number protowire.Number, wire protowire.Type) field {
+func (c *coder) lookupField(number protowire.Number, wire protowire.Type) field {
 	f := c.scopes[c.depth][number]
-	if f.present && f.wire != wire && c.err == nil {
-		c.fail(codec.ErrInvalid, "field %d has wire type %d, not %d", number, f.wire, wire)
+	if f.present && f.wireType != wire && c.err == nil {
+		c.fail(codec.ErrInvalid, "field %d has wire type %d, not %d", number, f.wireType, wire)
 		return field{}
 	}
 	return f
@@ -157,13 +157,13 @@ func (c *coder) take(number protowire.Number, wire protowire.Type) field {
 
 // openNested starts the nested message in the field with the given number. The caller must pass the returned mark to
 // closeNested.
-func (c *coder) open(number protowire.Number) (mark int) {
+func (c *coder) openNested(number protowire.Number) (mark int) {
 	if c.encoding {
 		c.b = protowire.AppendTag(c.b, number, protowire.BytesType)
 		c.b = append(c.b, 0) // reserve one byte for the length
 		return len(c.b)
 	}
-	f := c.take(number, protowire.BytesType)
+	f := c.lookupField(number, protowire.BytesType)
 	c.depth++
 	inner := &c.scopes[c.depth]
 	*inner = scope{}
@@ -175,29 +175,29 @@ func (c *coder) open(number protowire.Number) (mark int) {
 
 // closeNested ends a nested message. When encoding, it writes the message's length into the byte that openNested has
 // reserved, and moves the message if the length needs more bytes.
-func (c *coder) close(mark int) {
+func (c *coder) closeNested(mark int) {
 	if !c.encoding {
 		c.depth--
 		return
 	}
 	n := len(c.b) - mark
-	if more := protowire.SizeVarint(uint64(n)) - 1; more > 0 {
-		c.b = append(c.b, make([]byte, more)...)
-		copy(c.b[mark+more:], c.b[mark:mark+n])
+	if extraBytes := protowire.SizeVarint(uint64(n)) - 1; extraBytes > 0 {
+		c.b = append(c.b, make([]byte, extraBytes)...)
+		copy(c.b[mark+extraBytes:], c.b[mark:mark+n])
 	}
 	protowire.AppendVarint(c.b[:mark-1], uint64(n)) // overwrites the reserved bytes in place
 }
 
 func (c *coder) int64(number protowire.Number, v *int64) {
 	if c.encoding {
-		c.appendNumber(number, uint64(*v))
+		c.appendVarintField(number, uint64(*v))
 		return
 	}
-	*v = int64(c.take(number, protowire.VarintType).number)
+	*v = int64(c.lookupField(number, protowire.VarintType).varint)
 }
 
-// appendNumber appends a varint field. It omits a zero value, as all Protobuf encoders do.
-func (c *coder) appendNumber(number protowire.Number, n uint64) {
+// appendVarintField appends a varint field. It omits a zero value, as all Protobuf encoders do.
+func (c *coder) appendVarintField(number protowire.Number, n uint64) {
 	if n != 0 {
 		c.b = protowire.AppendTag(c.b, number, protowire.VarintType)
 		c.b = protowire.AppendVarint(c.b, n)
@@ -210,14 +210,14 @@ func integer[T ~int8 | ~uint8 | ~int16 | ~int32](c *coder, number protowire.Numb
 	n := int64(*v)
 	if !c.encoding {
 		// Protobuf decodes an int32 from the lower 32 bits of the varint.
-		n = int64(int32(c.take(number, protowire.VarintType).number))
+		n = int64(int32(c.lookupField(number, protowire.VarintType).varint))
 	}
 	if n < low || n > high {
 		c.fail(codec.ErrInvalid, "field %d is %d, not from %d to %d", number, n, low, high)
 		return
 	}
 	if c.encoding {
-		c.appendNumber(number, uint64(n))
+		c.appendVarintField(number, uint64(n))
 	} else {
 		*v = T(n)
 	}
@@ -229,10 +229,10 @@ func (c *coder) int32(number protowire.Number, v *int32) {
 
 func (c *coder) flag(number protowire.Number, v *bool) {
 	if c.encoding {
-		c.appendNumber(number, protowire.EncodeBool(*v))
+		c.appendVarintField(number, protowire.EncodeBool(*v))
 		return
 	}
-	*v = protowire.DecodeBool(c.take(number, protowire.VarintType).number)
+	*v = protowire.DecodeBool(c.lookupField(number, protowire.VarintType).varint)
 }
 
 // str encodes or decodes a string. Invalid UTF-8 is an error: Protobuf forbids it, and Java would drop the message.
@@ -246,7 +246,7 @@ func (c *coder) str(number protowire.Number, s *string) {
 		}
 		return
 	}
-	f := c.take(number, protowire.BytesType)
+	f := c.lookupField(number, protowire.BytesType)
 	if c.err != nil {
 		return
 	}
@@ -257,12 +257,12 @@ func (c *coder) str(number protowire.Number, s *string) {
 		c.fail(codec.ErrInvalid, "field %d is not UTF-8", number)
 		return
 	}
-	if len(c.b) > sharedMax {
+	if len(c.b) > maxSharedBodyBytes {
 		*s = string(c.b[f.start:f.end])
 		return
 	}
-	if c.text == "" {
-		c.text = string(c.b)
+	if c.sharedCopy == "" {
+		c.sharedCopy = string(c.b)
 	}
-	*s = c.text[f.start:f.end]
+	*s = c.sharedCopy[f.start:f.end]
 }

@@ -25,13 +25,13 @@ func (c *coder) fields(m protocol.Message) {
 		c.str(2, &m.XID)
 		c.str(3, &m.ExtraData)
 	case *protocol.GlobalCommit:
-		c.global(code, &m.Global)
+		c.globalRequest(code, &m.Global)
 	case *protocol.GlobalRollback:
-		c.global(code, &m.Global)
+		c.globalRequest(code, &m.Global)
 	case *protocol.GlobalStatusRequest:
-		c.global(code, &m.Global)
+		c.globalRequest(code, &m.Global)
 	case *protocol.GlobalReport:
-		c.global(code, &m.Global)
+		c.globalRequest(code, &m.Global)
 		c.globalStatus(2, &m.Status)
 	case *protocol.GlobalCommitResult:
 		c.globalResult(code, &m.TxResult, &m.Status)
@@ -42,38 +42,38 @@ func (c *coder) fields(m protocol.Message) {
 	case *protocol.GlobalReportResult:
 		c.globalResult(code, &m.TxResult, &m.Status)
 	case *protocol.BranchRegister:
-		c.branch(code, &m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
+		c.branchRequest(code, &m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
 	case *protocol.BranchRegisterResult:
 		c.txResult(code, &m.TxResult)
 		c.int64(2, &m.BranchID)
 	case *protocol.GlobalLockQuery:
-		mark := c.open(1)
-		c.branch(code, &m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
-		c.close(mark)
+		mark := c.openNested(1)
+		c.branchRequest(code, &m.XID, &m.Type, &m.ResourceID, &m.LockKey, &m.ApplicationData)
+		c.closeNested(mark)
 	case *protocol.GlobalLockQueryResult:
 		c.txResult(code, &m.TxResult)
 		c.flag(2, &m.Lockable)
 	case *protocol.BranchReport:
-		c.report(m)
+		c.branchReport(m)
 	case *protocol.BranchReportResult:
 		c.txResult(code, &m.TxResult)
 	case *protocol.BranchCommit:
-		c.order(code, &m.BranchOrder)
+		c.phaseTwoRequest(code, &m.BranchOrder)
 	case *protocol.BranchRollback:
-		c.order(code, &m.BranchOrder)
+		c.phaseTwoRequest(code, &m.BranchOrder)
 	case *protocol.BranchCommitResult:
-		c.outcome(code, &m.BranchOutcome)
+		c.phaseTwoResponse(code, &m.BranchOutcome)
 	case *protocol.BranchRollbackResult:
-		c.outcome(code, &m.BranchOutcome)
+		c.phaseTwoResponse(code, &m.BranchOutcome)
 	case *protocol.UndoLogDelete:
 		c.undoLogDelete(m)
 	default:
-		c.envelope(m)
+		c.registrationFields(m)
 	}
 }
 
 // registrationFields is the part of the method fields that handles registrations and their responses.
-func (c *coder) envelope(m protocol.Message) {
+func (c *coder) registrationFields(m protocol.Message) {
 	code := m.TypeCode()
 	switch m := m.(type) {
 	case *protocol.RegisterTM:
@@ -85,38 +85,38 @@ func (c *coder) envelope(m protocol.Message) {
 		c.identity(code, &m.Identity)
 		c.str(2, &m.ResourceIDs)
 	case *protocol.UnregisterRMResult:
-		c.identified(code, &m.Result, &m.Identified, &m.Version)
+		c.registrationResponse(code, &m.Result, &m.Identified, &m.Version)
 	case *protocol.RegisterTMResult:
-		c.identified(code, &m.Result, &m.Identified, &m.Version)
+		c.registrationResponse(code, &m.Result, &m.Identified, &m.Version)
 	case *protocol.RegisterRMResult:
-		c.identified(code, &m.Result, &m.Identified, &m.Version)
+		c.registrationResponse(code, &m.Result, &m.Identified, &m.Version)
 	default:
 		c.fail(codec.ErrUnknownType, "%T has no body in protobuf", m)
 	}
 }
 
-// head encodes or decodes AbstractMessageProto in field 1. Like Java, the decoder ignores the type code in it, and
+// abstractMessage encodes or decodes AbstractMessageProto in field 1. Like Java, the decoder ignores the type code in it, and
 // identifies the message by its name.
-func (c *coder) head(code protocol.TypeCode) {
-	mark := c.open(1)
+func (c *coder) abstractMessage(code protocol.TypeCode) {
+	mark := c.openNested(1)
 	if c.encoding {
-		c.appendNumber(1, uint64(code))
+		c.appendVarintField(1, uint64(code))
 	}
-	c.close(mark)
+	c.closeNested(mark)
 }
 
 // request encodes or decodes AbstractTransactionRequestProto in field 1.
 func (c *coder) request(code protocol.TypeCode) {
-	mark := c.open(1)
-	c.head(code)
-	c.close(mark)
+	mark := c.openNested(1)
+	c.abstractMessage(code)
+	c.closeNested(mark)
 }
 
 // result encodes or decodes AbstractResultMessageProto in field 1. Its message is only informational, so the encoder
 // replaces invalid UTF-8 in it instead of failing the whole response.
 func (c *coder) result(code protocol.TypeCode, r *protocol.Result) {
-	mark := c.open(1)
-	c.head(code)
+	mark := c.openNested(1)
+	c.abstractMessage(code)
 	integer(c, 2, &r.Code, 0, int64(protocol.ResultSuccess))
 	if c.encoding {
 		text := strings.ToValidUTF8(r.Message, "\ufffd")
@@ -124,45 +124,45 @@ func (c *coder) result(code protocol.TypeCode, r *protocol.Result) {
 	} else {
 		c.str(3, &r.Message)
 	}
-	c.close(mark)
+	c.closeNested(mark)
 }
 
 // txResult encodes or decodes AbstractTransactionResponseProto in field 1.
 func (c *coder) txResult(code protocol.TypeCode, r *protocol.TxResult) {
-	mark := c.open(1)
+	mark := c.openNested(1)
 	c.result(code, &r.Result)
 	c.exception(2, &r.Exception)
-	c.close(mark)
+	c.closeNested(mark)
 }
 
-// global encodes or decodes AbstractGlobalEndRequestProto in field 1.
-func (c *coder) global(code protocol.TypeCode, g *protocol.Global) {
-	mark := c.open(1)
+// globalRequest encodes or decodes AbstractGlobalEndRequestProto in field 1.
+func (c *coder) globalRequest(code protocol.TypeCode, g *protocol.Global) {
+	mark := c.openNested(1)
 	c.request(code)
 	c.str(2, &g.XID)
 	c.str(3, &g.ExtraData)
-	c.close(mark)
+	c.closeNested(mark)
 }
 
 // globalResult encodes or decodes AbstractGlobalEndResponseProto in field 1.
 func (c *coder) globalResult(code protocol.TypeCode, r *protocol.TxResult, s *protocol.GlobalStatus) {
-	mark := c.open(1)
+	mark := c.openNested(1)
 	c.txResult(code, r)
 	c.globalStatus(2, s)
-	c.close(mark)
+	c.closeNested(mark)
 }
 
-// branch encodes or decodes the fields of BranchRegisterRequestProto.
-func (c *coder) branch(code protocol.TypeCode, x *string, t *protocol.BranchType, resource, locks, data *string) {
+// branchRequest encodes or decodes the fields of BranchRegisterRequestProto.
+func (c *coder) branchRequest(code protocol.TypeCode, xid *string, branchType *protocol.BranchType, resource, locks, data *string) {
 	c.request(code)
-	c.str(2, x)
-	c.branchType(3, t)
+	c.str(2, xid)
+	c.branchType(3, branchType)
 	c.str(4, resource)
 	c.str(5, locks)
 	c.str(6, data)
 }
 
-func (c *coder) report(m *protocol.BranchReport) {
+func (c *coder) branchReport(m *protocol.BranchReport) {
 	c.request(m.TypeCode())
 	c.str(2, &m.XID)
 	c.int64(3, &m.BranchID)
@@ -172,26 +172,26 @@ func (c *coder) report(m *protocol.BranchReport) {
 	c.branchType(7, &m.Type)
 }
 
-// order encodes or decodes AbstractBranchEndRequestProto, a phase-two request, in field 1.
-func (c *coder) order(code protocol.TypeCode, o *protocol.BranchOrder) {
-	mark := c.open(1)
+// phaseTwoRequest encodes or decodes AbstractBranchEndRequestProto, a phase-two request, in field 1.
+func (c *coder) phaseTwoRequest(code protocol.TypeCode, o *protocol.BranchOrder) {
+	mark := c.openNested(1)
 	c.request(code)
 	c.str(2, &o.XID)
 	c.int64(3, &o.BranchID)
 	c.branchType(4, &o.Type)
 	c.str(5, &o.ResourceID)
 	c.str(6, &o.ApplicationData)
-	c.close(mark)
+	c.closeNested(mark)
 }
 
-// outcome encodes or decodes AbstractBranchEndResponseProto, the response to a phase-two request, in field 1.
-func (c *coder) outcome(code protocol.TypeCode, o *protocol.BranchOutcome) {
-	mark := c.open(1)
+// phaseTwoResponse encodes or decodes AbstractBranchEndResponseProto, the response to a phase-two request, in field 1.
+func (c *coder) phaseTwoResponse(code protocol.TypeCode, o *protocol.BranchOutcome) {
+	mark := c.openNested(1)
 	c.txResult(code, &o.TxResult)
 	c.str(2, &o.XID)
 	c.int64(3, &o.BranchID)
 	c.branchStatus(4, &o.Status)
-	c.close(mark)
+	c.closeNested(mark)
 }
 
 func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
@@ -203,43 +203,43 @@ func (c *coder) undoLogDelete(m *protocol.UndoLogDelete) {
 
 // identity encodes or decodes AbstractIdentifyRequestProto in field 1.
 func (c *coder) identity(code protocol.TypeCode, i *protocol.Identity) {
-	mark := c.open(1)
-	c.head(code)
+	mark := c.openNested(1)
+	c.abstractMessage(code)
 	c.str(2, &i.Version)
 	c.str(3, &i.ApplicationID)
 	c.str(4, &i.Group)
 	c.str(5, &i.ExtraData)
-	c.close(mark)
+	c.closeNested(mark)
 }
 
-// identified encodes or decodes AbstractIdentifyResponseProto in field 1. It skips that message's field 3, which no
+// registrationResponse encodes or decodes AbstractIdentifyResponseProto in field 1. It skips that message's field 3, which no
 // version of Seata uses.
-func (c *coder) identified(code protocol.TypeCode, r *protocol.Result, ok *bool, version *string) {
-	mark := c.open(1)
+func (c *coder) registrationResponse(code protocol.TypeCode, r *protocol.Result, identified *bool, version *string) {
+	mark := c.openNested(1)
 	c.result(code, r)
 	c.str(2, version)
-	c.flag(4, ok)
-	c.close(mark)
+	c.flag(4, identified)
+	c.closeNested(mark)
 }
 
 // mergedList points to the contents of a merged message: the bundled messages and their request ids.
-type list struct {
+type mergedList struct {
 	messages *[]protocol.Message
 	ids      *[]int32 // nil if the message type has no ids
 	// idsOptional is true if the sender may omit the ids.
 	idsOptional bool
 }
 
-func listOf(m protocol.Message) (list, bool) {
+func mergedListOf(m protocol.Message) (mergedList, bool) {
 	switch m := m.(type) {
 	case *protocol.Merged:
-		return list{messages: &m.Messages, ids: &m.IDs, idsOptional: true}, true
+		return mergedList{messages: &m.Messages, ids: &m.IDs, idsOptional: true}, true
 	case *protocol.MergedResult:
-		return list{messages: &m.Messages, idsOptional: true}, true
+		return mergedList{messages: &m.Messages, idsOptional: true}, true
 	case *protocol.BatchResult:
-		return list{messages: &m.Messages, ids: &m.IDs}, true
+		return mergedList{messages: &m.Messages, ids: &m.IDs}, true
 	}
-	return list{}, false
+	return mergedList{}, false
 }
 
 // The field numbers of a merged message and of google.protobuf.Any, and the prefix of an Any's type URL.
@@ -248,11 +248,11 @@ const (
 	listIDs      protowire.Number = 3
 	anyURL       protowire.Number = 1
 	anyValue     protowire.Number = 2
-	anyHost                       = "type.googleapis.com/"
+	anyURLPrefix                  = "type.googleapis.com/"
 )
 
 // checkIDs fails unless l has one request id for each message, or is allowed to have none.
-func (c *coder) checkIDs(l list) {
+func (c *coder) checkIDs(l mergedList) {
 	if l.ids == nil {
 		return
 	}
@@ -262,14 +262,14 @@ func (c *coder) checkIDs(l list) {
 	}
 }
 
-func (c *coder) appendList(code protocol.TypeCode, l list) {
+func (c *coder) appendList(code protocol.TypeCode, l mergedList) {
 	if c.inMerged {
 		c.fail(codec.ErrNested, "at most one level is allowed")
 		return
 	}
 	c.inMerged = true
 	c.checkIDs(l)
-	c.head(code)
+	c.abstractMessage(code)
 	for _, m := range *l.messages {
 		if c.err != nil {
 			return
@@ -283,11 +283,11 @@ func (c *coder) appendList(code protocol.TypeCode, l list) {
 	if l.ids == nil || len(*l.ids) == 0 {
 		return
 	}
-	mark := c.open(listIDs)
+	mark := c.openNested(listIDs)
 	for _, id := range *l.ids {
 		c.b = protowire.AppendVarint(c.b, uint64(int64(id)))
 	}
-	c.close(mark)
+	c.closeNested(mark)
 }
 
 func (c *coder) appendAny(m protocol.Message) {
@@ -296,25 +296,25 @@ func (c *coder) appendAny(m protocol.Message) {
 		c.fail(codec.ErrUnknownType, "%T has no body in protobuf", m)
 		return
 	}
-	mark := c.open(listMessages)
-	c.named(m, name)
-	c.close(mark)
+	mark := c.openNested(listMessages)
+	c.appendAnyFields(m, name)
+	c.closeNested(mark)
 }
 
-// named appends the fields of a google.protobuf.Any that wraps m: the type URL and the encoded message.
-func (c *coder) named(m protocol.Message, name string) {
-	url := c.open(anyURL)
-	c.b = append(c.b, anyHost...)
+// appendAnyFields appends the fields of a google.protobuf.Any that wraps m: the type URL and the encoded message.
+func (c *coder) appendAnyFields(m protocol.Message, name string) {
+	url := c.openNested(anyURL)
+	c.b = append(c.b, anyURLPrefix...)
 	c.b = append(c.b, prefixOf(c.names)...)
 	c.b = append(c.b, name...)
-	c.close(url)
-	value := c.open(anyValue)
+	c.closeNested(url)
+	value := c.openNested(anyValue)
 	c.message(m, 0, 0)
-	c.close(value)
+	c.closeNested(value)
 }
 
 // readList decodes the merged message in b[start:end] into l.
-func (c *coder) readList(l list, start, end int) {
+func (c *coder) readList(l mergedList, start, end int) {
 	if c.inMerged {
 		c.fail(codec.ErrNested, "at most one level is allowed")
 		return
@@ -327,16 +327,16 @@ func (c *coder) readList(l list, start, end int) {
 	}
 	for c.pos < end {
 		number, f := c.nextField(end)
-		after := c.pos
+		fieldEnd := c.pos
 		switch {
 		case c.err != nil:
 			return
-		case number == listMessages && f.wire == protowire.BytesType:
+		case number == listMessages && f.wireType == protowire.BytesType:
 			*l.messages = append(*l.messages, c.readAny(f))
 		case number == listIDs && l.ids != nil:
 			c.readIDs(l.ids, f)
 		}
-		c.pos = max(c.pos, after) // reading the field's contents may have moved c.pos back
+		c.pos = max(c.pos, fieldEnd) // reading the field's contents may have moved c.pos back
 		if c.err != nil {
 			return
 		}
@@ -346,16 +346,16 @@ func (c *coder) readList(l list, start, end int) {
 
 // readAny decodes the message that the google.protobuf.Any in f wraps.
 func (c *coder) readAny(f field) protocol.Message {
-	var a scope
-	c.parse(&a, f.start, f.end)
+	var anyFields scope
+	c.parse(&anyFields, f.start, f.end)
 	if c.err != nil {
 		return nil
 	}
 	c.pos = f.start
-	url := a[anyURL]
-	value := a[anyValue]
-	valueHasWrongType := value.present && value.wire != protowire.BytesType
-	if url.wire != protowire.BytesType || valueHasWrongType {
+	url := anyFields[anyURL]
+	value := anyFields[anyValue]
+	valueHasWrongType := value.present && value.wireType != protowire.BytesType
+	if url.wireType != protowire.BytesType || valueHasWrongType {
 		c.fail(codec.ErrInvalid, "a message without a name")
 		return nil
 	}
@@ -363,7 +363,7 @@ func (c *coder) readAny(f field) protocol.Message {
 	name := c.b[url.start:url.end]
 	m, names := newMessage(name[bytes.LastIndexByte(name, '/')+1:])
 	if m == nil {
-		c.unknownName(name)
+		c.failUnknownName(name)
 		return nil
 	}
 	c.names = names
@@ -373,12 +373,12 @@ func (c *coder) readAny(f field) protocol.Message {
 
 // readIDs reads request ids. All peers send them packed, but the unpacked encoding is accepted too.
 func (c *coder) readIDs(ids *[]int32, f field) {
-	if f.wire == protowire.VarintType {
-		*ids = append(*ids, int32(f.number))
+	if f.wireType == protowire.VarintType {
+		*ids = append(*ids, int32(f.varint))
 		return
 	}
-	if f.wire != protowire.BytesType {
-		c.fail(codec.ErrInvalid, "field %d has wire type %d", listIDs, f.wire)
+	if f.wireType != protowire.BytesType {
+		c.fail(codec.ErrInvalid, "field %d has wire type %d", listIDs, f.wireType)
 		return
 	}
 	for c.pos = f.start; c.pos < f.end; {

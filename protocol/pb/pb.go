@@ -15,7 +15,7 @@ const nameLenBytes = 4
 // ErrInvalid.
 func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 	c := coder{encoding: true, b: dst, names: names}
-	c.typed(m)
+	c.appendWithName(m)
 	if c.err != nil {
 		return dst, &codec.Error{Op: "encode", Type: m.TypeCode(), Offset: len(c.b) - len(dst), Err: c.err}
 	}
@@ -26,7 +26,7 @@ func Append(dst []byte, m protocol.Message, names codec.Names) ([]byte, error) {
 // error is a *codec.Error that wraps ErrTruncated, ErrUnknownType, ErrNested or ErrInvalid.
 func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	c := coder{b: body}
-	m := c.next()
+	m := c.readWithName()
 	if c.err != nil {
 		e := &codec.Error{Op: "decode", Offset: c.pos, Err: c.err}
 		if m != nil {
@@ -37,8 +37,8 @@ func Decode(body []byte) (protocol.Message, codec.Names, error) {
 	return m, c.names, nil
 }
 
-// typed appends the name of m and then m.
-func (c *coder) typed(m protocol.Message) {
+// appendWithName appends the name of m and then m.
+func (c *coder) appendWithName(m protocol.Message) {
 	name := nameOf(m.TypeCode())
 	if name == "" {
 		c.fail(codec.ErrUnknownType, "%T has no body in protobuf; set seata.transport.serialization=seata", m)
@@ -53,34 +53,34 @@ func (c *coder) typed(m protocol.Message) {
 
 // readWithName reads a message's name, and then the message. If the name is known, it returns a message even after an
 // error, so that the error can report the message's type.
-func (c *coder) next() protocol.Message {
+func (c *coder) readWithName() protocol.Message {
 	if len(c.b) < nameLenBytes {
 		c.fail(codec.ErrTruncated, "%d bytes where the length of a name has %d", len(c.b), nameLenBytes)
 		return nil
 	}
-	n := binary.BigEndian.Uint32(c.b)
+	nameLen := binary.BigEndian.Uint32(c.b)
 	c.pos = nameLenBytes
-	if uint64(n) > uint64(len(c.b)-c.pos) {
-		c.fail(codec.ErrTruncated, "a name of %d bytes, %d remain", n, len(c.b)-c.pos)
+	if uint64(nameLen) > uint64(len(c.b)-c.pos) {
+		c.fail(codec.ErrTruncated, "a name of %d bytes, %d remain", nameLen, len(c.b)-c.pos)
 		return nil
 	}
-	name := c.b[c.pos : c.pos+int(n)]
+	name := c.b[c.pos : c.pos+int(nameLen)]
 	m, names := newMessage(name)
 	if m == nil {
-		c.unknownName(name)
+		c.failUnknownName(name)
 		return nil
 	}
 	c.names = names
-	c.message(m, c.pos+int(n), len(c.b))
+	c.message(m, c.pos+int(nameLen), len(c.b))
 	return m
 }
 
-func (c *coder) unknownName(name []byte) {
-	c.fail(codec.ErrUnknownType, "%q; is the peer newer than Seata %s?", name[:min(len(name), maxName)], protocol.SeataVersion)
+func (c *coder) failUnknownName(name []byte) {
+	c.fail(codec.ErrUnknownType, "%q; is the peer newer than Seata %s?", name[:min(len(name), maxNameBytesInError)], protocol.SeataVersion)
 }
 
-// maxName limits how many bytes of an unknown name appear in an error.
-const maxName = 120
+// maxNameBytesInError limits how many bytes of an unknown name appear in an error.
+const maxNameBytesInError = 120
 
 const (
 	apachePrefix = "org.apache.seata.protocol.protobuf."
@@ -102,7 +102,7 @@ func newMessage(fullName []byte) (protocol.Message, codec.Names) {
 		if len(fullName) < len(prefix) || string(fullName[:len(prefix)]) != prefix {
 			continue
 		}
-		for _, k := range kinds {
+		for _, k := range messageNames {
 			if k.name == string(fullName[len(prefix):]) {
 				return protocol.New(k.code), names
 			}
@@ -112,7 +112,7 @@ func newMessage(fullName []byte) (protocol.Message, codec.Names) {
 }
 
 func nameOf(code protocol.TypeCode) string {
-	for _, k := range kinds {
+	for _, k := range messageNames {
 		if k.code == code {
 			return k.name
 		}
@@ -121,14 +121,14 @@ func nameOf(code protocol.TypeCode) string {
 }
 
 // messageName maps a message type to its Protobuf name.
-type kind struct {
+type messageName struct {
 	code protocol.TypeCode
 	name string
 }
 
 // messageNames lists all messages of the format. The most frequent come first, because the list is searched linearly.
 // It is read-only.
-var kinds = [...]kind{
+var messageNames = [...]messageName{
 	{protocol.TypeMerged, "MergedWarpMessageProto"},
 	{protocol.TypeBranchRegister, "BranchRegisterRequestProto"},
 	{protocol.TypeBranchRegisterResult, "BranchRegisterResponseProto"},

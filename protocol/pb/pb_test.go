@@ -61,7 +61,7 @@ func extraData(m protocol.Message) *string {
 }
 
 // filledMessages returns one message of every type that the format supports, with all fields set.
-func filled() []protocol.Message {
+func filledMessages() []protocol.Message {
 	var all []protocol.Message
 	for _, m := range codectest.EveryMessage() {
 		codectest.Fill(m)
@@ -72,7 +72,7 @@ func filled() []protocol.Message {
 
 // This test fails if a field is lost, truncated, or swapped with another field of the same type.
 func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
-	all := filled()
+	all := filledMessages()
 	ids := make([]int32, len(all))
 	for i := range ids {
 		ids[i] = int32(i*1000 - 3)
@@ -145,7 +145,7 @@ func TestAFailureMessageIsMadeUTF8(t *testing.T) {
 
 // buildBody returns a body that consists of the given message name, followed by a Protobuf message that is given in
 // hexadecimal.
-func body(t *testing.T, name, message string) []byte {
+func buildBody(t *testing.T, name, message string) []byte {
 	t.Helper()
 	name = "org.apache.seata.protocol.protobuf." + name
 	b := binary.BigEndian.AppendUint32(nil, uint32(len(name)))
@@ -176,7 +176,7 @@ func TestWhatDecodeForgives(t *testing.T) {
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
-			m, _, err := pb.Decode(body(t, c.kind, c.message))
+			m, _, err := pb.Decode(buildBody(t, c.kind, c.message))
 			require.NoError(t, err)
 			assert.Equal(t, c.want, m)
 		})
@@ -200,25 +200,25 @@ func TestWhatDecodeRefuses(t *testing.T) {
 		{"a name of 4 GiB", raw("ffffffff61"), 0, codec.ErrTruncated},
 		{"no name", raw("00000000"), 0, codec.ErrUnknownType},
 		{"another package", raw("0000000161"), 0, codec.ErrUnknownType},
-		{"a message that is none", body(t, "StringProto", ""), 0, codec.ErrUnknownType},
-		{"a heartbeat, which has no body", body(t, "HeartbeatMessageProto", "0801"), 0, codec.ErrUnknownType},
-		{"an end within a tag", body(t, "GlobalBeginRequestProto", "80"), protocol.TypeGlobalBegin, codec.ErrTruncated},
-		{"an end within a text", body(t, "GlobalBeginRequestProto", "1a0561"), protocol.TypeGlobalBegin, codec.ErrTruncated},
-		{"a text of 4 GiB", body(t, "GlobalBeginRequestProto", "1affffffff0f61"), protocol.TypeGlobalBegin, codec.ErrTruncated},
-		{"a number of 11 bytes", body(t, "GlobalBeginRequestProto", "10ffffffffffffffffffffff"), protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a text where a number belongs", body(t, "GlobalBeginRequestProto", "120161"), protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a number where a text belongs", body(t, "GlobalBeginRequestProto", "1801"), protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a text that is not UTF-8", body(t, "GlobalBeginRequestProto", "1a01ff"), protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a group", body(t, "GlobalBeginRequestProto", "2324"), protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a field twice", body(t, "GlobalBeginRequestProto", "1001 1002"), protocol.TypeGlobalBegin, codec.ErrInvalid},
-		{"a status that is none", body(t, "GlobalStatusResponseProto", "0a02 1063"), protocol.TypeGlobalStatusResult, codec.ErrInvalid},
-		{"a result code that is none", body(t, "BranchReportResponseProto", "0a04 0a02 1002"), protocol.TypeBranchReportResult, codec.ErrInvalid},
-		{"an exception that is none", body(t, "BranchReportResponseProto", "0a02 1012"), protocol.TypeBranchReportResult, codec.ErrInvalid},
-		{"a merged message without a name", body(t, "MergedResultMessageProto", "1200"), protocol.TypeMergedResult, codec.ErrInvalid},
-		{"a merged message of an unknown name", body(t, "MergedResultMessageProto", anyOf("X")), protocol.TypeMergedResult, codec.ErrUnknownType},
-		{"merged in merged", body(t, "MergedWarpMessageProto", anyOf("MergedWarpMessageProto")), protocol.TypeMerged, codec.ErrNested},
-		{"two ids for one message", body(t, "MergedWarpMessageProto", anyOf("GlobalBeginRequestProto")+"1a020102"), protocol.TypeMerged, codec.ErrInvalid},
-		{"a batch without ids", body(t, "BatchResultMessageProto", anyOf("GlobalBeginResponseProto")), protocol.TypeBatchResult, codec.ErrInvalid},
+		{"a message that is none", buildBody(t, "StringProto", ""), 0, codec.ErrUnknownType},
+		{"a heartbeat, which has no body", buildBody(t, "HeartbeatMessageProto", "0801"), 0, codec.ErrUnknownType},
+		{"an end within a tag", buildBody(t, "GlobalBeginRequestProto", "80"), protocol.TypeGlobalBegin, codec.ErrTruncated},
+		{"an end within a text", buildBody(t, "GlobalBeginRequestProto", "1a0561"), protocol.TypeGlobalBegin, codec.ErrTruncated},
+		{"a text of 4 GiB", buildBody(t, "GlobalBeginRequestProto", "1affffffff0f61"), protocol.TypeGlobalBegin, codec.ErrTruncated},
+		{"a number of 11 bytes", buildBody(t, "GlobalBeginRequestProto", "10ffffffffffffffffffffff"), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a text where a number belongs", buildBody(t, "GlobalBeginRequestProto", "120161"), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a number where a text belongs", buildBody(t, "GlobalBeginRequestProto", "1801"), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a text that is not UTF-8", buildBody(t, "GlobalBeginRequestProto", "1a01ff"), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a group", buildBody(t, "GlobalBeginRequestProto", "2324"), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a field twice", buildBody(t, "GlobalBeginRequestProto", "1001 1002"), protocol.TypeGlobalBegin, codec.ErrInvalid},
+		{"a status that is none", buildBody(t, "GlobalStatusResponseProto", "0a02 1063"), protocol.TypeGlobalStatusResult, codec.ErrInvalid},
+		{"a result code that is none", buildBody(t, "BranchReportResponseProto", "0a04 0a02 1002"), protocol.TypeBranchReportResult, codec.ErrInvalid},
+		{"an exception that is none", buildBody(t, "BranchReportResponseProto", "0a02 1012"), protocol.TypeBranchReportResult, codec.ErrInvalid},
+		{"a merged message without a name", buildBody(t, "MergedResultMessageProto", "1200"), protocol.TypeMergedResult, codec.ErrInvalid},
+		{"a merged message of an unknown name", buildBody(t, "MergedResultMessageProto", anyOf("X")), protocol.TypeMergedResult, codec.ErrUnknownType},
+		{"merged in merged", buildBody(t, "MergedWarpMessageProto", anyOf("MergedWarpMessageProto")), protocol.TypeMerged, codec.ErrNested},
+		{"two ids for one message", buildBody(t, "MergedWarpMessageProto", anyOf("GlobalBeginRequestProto")+"1a020102"), protocol.TypeMerged, codec.ErrInvalid},
+		{"a batch without ids", buildBody(t, "BatchResultMessageProto", anyOf("GlobalBeginResponseProto")), protocol.TypeBatchResult, codec.ErrInvalid},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

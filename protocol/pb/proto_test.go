@@ -96,7 +96,7 @@ func (s schema) field(t *testing.T, field string, wire protowire.Type, b []byte,
 // The encoder must write every field that seata.proto declares, and no other field.
 func TestTheProtoFileSaysWhatIsWritten(t *testing.T) {
 	s := readSchema(t)
-	all := filled()
+	all := filledMessages()
 	ids := make([]int32, len(all))
 	failed := protocol.Result{Message: "no"}
 	// A successful response and a failed response together cover all fields.
@@ -130,7 +130,7 @@ func TestTheProtoFileSaysWhatTheNumbersMean(t *testing.T) {
 	s := readSchema(t)
 	plain := func(name string) string { return strings.ReplaceAll(name, "_", "") }
 	for n, name := range s.enums["TransactionExceptionCodeProto"] {
-		m, _, err := pb.Decode(body(t, "BranchReportResponseProto", fmt.Sprintf("0a0210%02x", n)))
+		m, _, err := pb.Decode(buildBody(t, "BranchReportResponseProto", fmt.Sprintf("0a0210%02x", n)))
 		require.NoError(t, err)
 		got := m.(*protocol.BranchReportResult).Exception
 		assert.Equal(t, strings.Replace(plain(name), "Transcation", "Transaction", 1), got.String())
@@ -147,7 +147,7 @@ func TestTheProtoFileSaysWhatTheNumbersMean(t *testing.T) {
 	for n, name := range s.enums["BranchTypeProto"] {
 		assert.Equal(t, name, protocol.BranchType(n).String())
 	}
-	for _, m := range filled() {
+	for _, m := range filledMessages() {
 		assert.Contains(t, s.enums["MessageTypeProto"], int(m.TypeCode()))
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
-// lastException is the highest number of TransactionExceptionCodeProto.
-const lastException = 17
+// maxExceptionNumber is the highest number of TransactionExceptionCodeProto.
+const maxExceptionNumber = 17
 
 // exception encodes or decodes an exception code. The format has only the codes of an early Seata release, from
 // LockKeyConflict to FailedStore. Their numbers are one lower than in current Seata.
@@ -23,7 +23,7 @@ func (c *coder) exception(number protowire.Number, v *protocol.ExceptionCode) {
 	}
 	switch {
 	case n == 0: // the code is Unknown, the zero value
-	case n > 0 && n <= lastException:
+	case n > 0 && n <= maxExceptionNumber:
 		*v = protocol.ExceptionCode(n + 1)
 	default:
 		c.fail(codec.ErrInvalid, "exception code %d", n)

@@ -12,7 +12,7 @@ import (
 // call holds the state of a request that is waiting for its response. The goroutine that removes a call from
 // Conn.pending owns the call, and no other goroutine may complete it.
 type call struct {
-	kind protocol.TypeCode
+	requestType protocol.TypeCode
 	// start is the position of the request's first byte among all bytes ever queued on the connection. After a failure,
 	// it shows whether the request may have been sent.
 	start uint64
@@ -35,9 +35,9 @@ func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]str
 	if err := ctx.Err(); err != nil {
 		return Response{}, &Error{Op: "call", Type: m.TypeCode(), Err: err}
 	}
-	p := c.calls.Get().(*call)
+	p := c.callPool.Get().(*call)
 	defer c.recycle(p)
-	id, err := c.begin(p, m, head)
+	id, err := c.startCall(p, m, head)
 	if err != nil {
 		return Response{}, err
 	}
@@ -46,7 +46,7 @@ func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]str
 		return p.result, p.err
 	case <-ctx.Done():
 	}
-	if c.remove(id) != nil {
+	if c.removePending(id) != nil {
 		return Response{}, &Error{Op: "call", Type: m.TypeCode(), Sent: true, Err: ctx.Err()}
 	}
 	<-p.answered // another goroutine has removed the call, and is about to complete it
@@ -57,11 +57,11 @@ func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]str
 // 200 ms after the timeout. done must not block. It runs on one of the connection's goroutines, or on the caller's
 // goroutine if the request cannot be queued.
 func (c *Conn) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
-	p := c.calls.Get().(*call)
+	p := c.callPool.Get().(*call)
 	p.done = done
 	p.timeout = timeout
 	p.deadline = time.Now().Add(timeout)
-	if _, err := c.begin(p, m, nil); err != nil {
+	if _, err := c.startCall(p, m, nil); err != nil {
 		c.recycle(p)
 		done(nil, err)
 	}
@@ -70,31 +70,31 @@ func (c *Conn) Go(m protocol.Message, timeout time.Duration, done func(protocol.
 // Ask is like Go, but also sends a head map, and passes the response's head map to the callback. head may be nil, and
 // is not modified.
 func (c *Conn) Ask(m protocol.Message, head map[string]string, timeout time.Duration, respond func(Response, error)) {
-	p := c.calls.Get().(*call)
+	p := c.callPool.Get().(*call)
 	p.respond = respond
 	p.timeout = timeout
 	p.deadline = time.Now().Add(timeout)
-	if _, err := c.begin(p, m, head); err != nil {
+	if _, err := c.startCall(p, m, head); err != nil {
 		c.recycle(p)
 		respond(Response{}, err)
 	}
 }
 
 // startCall queues the request m, registers p as its pending call, and returns the request id.
-func (c *Conn) begin(p *call, m protocol.Message, head map[string]string) (int32, error) {
-	p.kind = m.TypeCode()
-	own := c.own.Load()
-	f, rest, err := c.frameOf(frame.Request, *own, m)
+func (c *Conn) startCall(p *call, m protocol.Message, head map[string]string) (int32, error) {
+	p.requestType = m.TypeCode()
+	enc := c.requestEncoding.Load()
+	f, unencoded, err := c.prepareFrame(frame.Request, *enc, m)
 	if err != nil {
-		return 0, &Error{Op: "call", Type: p.kind, Err: err}
+		return 0, &Error{Op: "call", Type: p.requestType, Err: err}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.ID = c.nextID()
 	f.Head = head
 	p.start = c.queue.end()
-	if err := c.enqueue(&f, rest, own.names); err != nil {
-		return 0, &Error{Op: "call", Type: p.kind, Err: err}
+	if err := c.enqueue(&f, unencoded, enc.names); err != nil {
+		return 0, &Error{Op: "call", Type: p.requestType, Err: err}
 	}
 	c.pending[f.ID] = p
 	return f.ID, nil
@@ -105,7 +105,7 @@ func (c *Conn) nextID() int32 {
 	for {
 		c.lastID++
 		if c.lastID <= 0 { // the counter has overflowed
-			c.lastID = c.o.IDsAfter + 1
+			c.lastID = c.options.IDsAfter + 1
 		}
 		if _, taken := c.pending[c.lastID]; !taken {
 			return c.lastID
@@ -113,8 +113,8 @@ func (c *Conn) nextID() int32 {
 	}
 }
 
-// remove deletes the call with the given id from c.pending, and returns it. It returns nil if there is no such call.
-func (c *Conn) remove(id int32) *call {
+// removePending deletes the call with the given id from c.pending, and returns it. It returns nil if there is no such call.
+func (c *Conn) removePending(id int32) *call {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p := c.pending[id]
@@ -124,18 +124,18 @@ func (c *Conn) remove(id int32) *call {
 	return p
 }
 
-// resolve delivers a response to the call with the given id. If no such call is pending, it passes the response to
+// resolveOrReportStray delivers a response to the call with the given id. If no such call is pending, it passes the response to
 // Options.Stray.
-func (c *Conn) resolve(id int32, r Response) {
-	if !c.Resolve(id, r) && c.o.Stray != nil {
-		c.o.Stray(id, r)
+func (c *Conn) resolveOrReportStray(id int32, r Response) {
+	if !c.Resolve(id, r) && c.options.Stray != nil {
+		c.options.Stray(id, r)
 	}
 }
 
 // Resolve delivers a response to the pending call with the given id, and reports whether that call existed. It can be
 // used for a response that arrived on another connection (see Options.Stray).
 func (c *Conn) Resolve(id int32, r Response) bool {
-	p := c.remove(id)
+	p := c.removePending(id)
 	if p != nil {
 		c.deliver(p, r, nil)
 	}
@@ -165,7 +165,7 @@ func (c *Conn) deliver(p *call, r Response, err error) {
 // recycle clears p, except for its channel, and returns it to the pool.
 func (c *Conn) recycle(p *call) {
 	*p = call{answered: p.answered}
-	c.calls.Put(p)
+	c.callPool.Put(p)
 }
 
 // failPending fails all pending calls after the connection has been closed.
@@ -177,12 +177,12 @@ func (c *Conn) failPending() {
 	c.pending = nil
 	c.mu.Unlock()
 	for _, p := range pending {
-		c.deliver(p, Response{}, &Error{Op: "call", Type: p.kind, Sent: p.start < taken, Err: err})
+		c.deliver(p, Response{}, &Error{Op: "call", Type: p.requestType, Sent: p.start < taken, Err: err})
 	}
 }
 
 // failOverdue fails the asynchronous calls whose deadline has passed, and reports whether any calls are still pending.
-func (c *Conn) failOverdue(now time.Time) (others bool) {
+func (c *Conn) failOverdue(now time.Time) (anyPending bool) {
 	var overdue []*call
 	c.mu.Lock()
 	for id, p := range c.pending {
@@ -192,12 +192,12 @@ func (c *Conn) failOverdue(now time.Time) (others bool) {
 			delete(c.pending, id)
 		}
 	}
-	others = len(c.pending) > 0
+	anyPending = len(c.pending) > 0
 	c.mu.Unlock()
 	for _, p := range overdue {
 		c.deliver(p, Response{}, &Error{
-			Op: "call", Type: p.kind, Sent: true, Err: fmt.Errorf("%w: %v", ErrTimeout, p.timeout),
+			Op: "call", Type: p.requestType, Sent: true, Err: fmt.Errorf("%w: %v", ErrTimeout, p.timeout),
 		})
 	}
-	return others
+	return anyPending
 }

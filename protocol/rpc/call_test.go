@@ -25,7 +25,7 @@ type outcome struct {
 }
 
 func TestACallReturnsItsAnswer(t *testing.T) {
-	client, _ := newPair(t, Options{}, Options{Handler: beginner})
+	client, _ := newPair(t, Options{}, Options{Handler: replyToBegin})
 	r, err := client.Call(testContext(t), &protocol.GlobalBegin{Name: "x"}, nil)
 	require.NoError(t, err)
 	assert.Equal(t, "x", r.Message.(*protocol.GlobalBeginResult).XID)
@@ -48,7 +48,7 @@ func TestHeadMapsTravelBothWays(t *testing.T) {
 
 // This test fails if a response is lost, delivered twice or delivered to the wrong caller, or if there is a data race.
 func TestConcurrentCallersGetTheirOwnAnswers(t *testing.T) {
-	client, _ := newPair(t, Options{}, Options{Handler: beginner})
+	client, _ := newPair(t, Options{}, Options{Handler: replyToBegin})
 	ctx := testContext(t)
 	var callers sync.WaitGroup
 	for i := range 32 {
@@ -72,7 +72,7 @@ func TestBothSidesCallOverOneConnection(t *testing.T) {
 	commit := func(c *Conn, r Request) {
 		_ = c.Reply(r, &protocol.BranchCommitResult{BranchOutcome: protocol.BranchOutcome{TxResult: protocol.OK(), BranchID: 7}}, nil)
 	}
-	client, server := newPair(t, Options{Handler: commit}, Options{Handler: beginner})
+	client, server := newPair(t, Options{Handler: commit}, Options{Handler: replyToBegin})
 	answers := make(chan outcome, 1)
 	// Both sides now use the request id 1. The two requests must not be confused.
 	server.Go(&protocol.BranchCommit{}, time.Minute, func(m protocol.Message, err error) { answers <- outcome{m, err} })
@@ -93,7 +93,7 @@ func TestAnswersOutOfOrder(t *testing.T) {
 			return
 		}
 		for i := n - 1; i >= 0; i-- {
-			beginner(c, asked[i])
+			replyToBegin(c, asked[i])
 		}
 	}})
 	answers := make(chan outcome, n)
@@ -171,7 +171,7 @@ func TestAnOverdueCallEndsAndItsLateAnswerIsDropped(t *testing.T) {
 				asked <- r
 				return
 			}
-			beginner(c, r)
+			replyToBegin(c, r)
 		}})
 		started := time.Now()
 		ended := make(chan outcome, 3)
@@ -179,12 +179,12 @@ func TestAnOverdueCallEndsAndItsLateAnswerIsDropped(t *testing.T) {
 		client.Ask(&protocol.RegisterTM{}, nil, 3*time.Second, func(r Response, err error) { ended <- outcome{r.Message, err} })
 		require.ErrorIs(t, (<-ended).err, ErrTimeout)
 		o := <-ended
-		assert.InDelta(t, 3*time.Second, time.Since(started), float64(tickEvery))
+		assert.InDelta(t, 3*time.Second, time.Since(started), float64(tickInterval))
 		require.ErrorIs(t, o.err, ErrTimeout)
 		assert.False(t, SafeToRetry(o.err))
 		assert.ErrorContains(t, o.err, "3s")
 
-		beginner(server, <-asked)
+		replyToBegin(server, <-asked)
 		asked <- Request{}
 		r, err := client.Call(t.Context(), &protocol.GlobalBegin{Name: "next"}, nil)
 		require.NoError(t, err)
@@ -210,7 +210,7 @@ func TestACallEndsWithItsContext(t *testing.T) {
 }
 
 func TestAMessageThatCannotBeEncodedLeavesTheConnectionAlone(t *testing.T) {
-	client, _ := newPair(t, Options{}, Options{Handler: beginner})
+	client, _ := newPair(t, Options{}, Options{Handler: replyToBegin})
 	tooLong := string(make([]byte, native.MaxText+1))
 	_, err := client.Call(testContext(t), &protocol.GlobalBegin{Name: tooLong}, nil)
 	require.ErrorIs(t, err, native.ErrTooLong)
@@ -236,7 +236,7 @@ func TestRequestIDsStartAtOneStayPositiveAndSkipThoseInUse(t *testing.T) {
 // Whenever the connection closes, every call in flight must complete exactly once. No call may be lost or hang.
 func TestEveryCallEndsOnceWhenTheConnectionClosesAnyTime(t *testing.T) {
 	for round := range 20 {
-		client, server := newPair(t, Options{}, Options{Handler: beginner})
+		client, server := newPair(t, Options{}, Options{Handler: replyToBegin})
 		closing := client
 		if round%2 == 0 {
 			closing = server

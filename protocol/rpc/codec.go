@@ -28,32 +28,32 @@ const (
 // codecFuncs holds the functions of one codec. appendBody appends the encoded message to dst, and leaves dst unchanged
 // on an error. decode returns a message that does not alias body. The codec.Names value matters only to codecs whose
 // bodies contain Java class names.
-type coding struct {
+type codecFuncs struct {
 	appendBody func(dst []byte, m protocol.Message, names codec.Names) ([]byte, error)
 	decode     func(body []byte) (protocol.Message, codec.Names, error)
 }
 
-// codingOf returns the codec with the given id for a frame version, or an error that wraps ErrCodec. For CodecSeata in
+// codecFuncsOf returns the codec with the given id for a frame version, or an error that wraps ErrCodec. For CodecSeata in
 // version 0, the result has no decode function: the message's type is in the frame header there, so bodyReader.decode
 // handles that case itself.
-func codingOf(version, id byte) (coding, error) {
+func codecFuncsOf(version, id byte) (codecFuncs, error) {
 	switch id {
 	case CodecSeata:
 		switch version {
 		case frame.V0:
-			return coding{appendBody: appendNative0}, nil
+			return codecFuncs{appendBody: appendNative0}, nil
 		case frame.V2:
-			return coding{appendNative2, decodeNative2}, nil
+			return codecFuncs{appendNative2, decodeNative2}, nil
 		}
-		return coding{appendNative, decodeNative}, nil
+		return codecFuncs{appendNative, decodeNative}, nil
 	case CodecProtobuf:
-		return coding{pb.Append, pb.Decode}, nil
+		return codecFuncs{pb.Append, pb.Decode}, nil
 	case CodecGRPC:
-		return coding{pb.AppendAny, pb.DecodeAny}, nil
+		return codecFuncs{pb.AppendAny, pb.DecodeAny}, nil
 	case CodecHessian:
-		return coding{hessian.Append, hessian.Decode}, nil
+		return codecFuncs{hessian.Append, hessian.Decode}, nil
 	}
-	return coding{}, fmt.Errorf("%w: codec %d (%s)%s; set seata.transport.serialization to seata, protobuf or hessian at the peer",
+	return codecFuncs{}, fmt.Errorf("%w: codec %d (%s)%s; set seata.transport.serialization to seata, protobuf or hessian at the peer",
 		ErrCodec, id, codecName(id), unsupportedCodecReason(id))
 }
 
@@ -146,8 +146,8 @@ type encoding struct {
 	names             codec.Names
 }
 
-// keepExpanded is the size of the largest decompression buffer that a connection keeps for reuse.
-const keepExpanded = 16 << 10
+// maxRetainedDecompressionBytes is the size of the largest decompression buffer that a connection keeps for reuse.
+const maxRetainedDecompressionBytes = 16 << 10
 
 // bodyReader decompresses and decodes the bodies of frames. Only the reader goroutine may use it.
 type bodyReader struct {
@@ -156,16 +156,16 @@ type bodyReader struct {
 	expanded    []byte // the decompression buffer, reused between frames
 }
 
-// message decodes the body of f. The message does not alias the body. An error is a *BodyError.
-func (r *bodyReader) message(f *frame.Frame) (protocol.Message, codec.Names, error) {
+// decodeMessage decodes the body of f. The message does not alias the body. An error is a *BodyError.
+func (r *bodyReader) decodeMessage(f *frame.Frame) (protocol.Message, codec.Names, error) {
 	m, names, err := r.decode(f)
 	if err == nil {
 		return m, names, nil
 	}
 	e := &BodyError{Codec: f.Codec, Compressor: f.Compressor, RequestID: f.ID, Err: err}
-	var ce *codec.Error
-	if errors.As(err, &ce) {
-		e.Type = ce.Type
+	var codecErr *codec.Error
+	if errors.As(err, &codecErr) {
+		e.Type = codecErr.Type
 	}
 	return nil, names, e
 }
@@ -176,7 +176,7 @@ func (r *bodyReader) decode(f *frame.Frame) (protocol.Message, codec.Names, erro
 		m, err := decode0(f)
 		return m, codec.Apache, err
 	}
-	c, err := codingOf(f.Version, f.Codec)
+	c, err := codecFuncsOf(f.Version, f.Codec)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -187,7 +187,7 @@ func (r *bodyReader) decode(f *frame.Frame) (protocol.Message, codec.Names, erro
 	if err != nil {
 		return nil, 0, asCodecError(err)
 	}
-	if cap(body) <= keepExpanded {
+	if cap(body) <= maxRetainedDecompressionBytes {
 		r.expanded = body
 	}
 	return c.decode(body)
@@ -208,9 +208,9 @@ func decode0(f *frame.Frame) (protocol.Message, error) {
 	return m, nil
 }
 
-// pack encodes and compresses m, and returns the body for a frame of the given version.
-func pack(compressors *compress.Pool, version byte, e encoding, m protocol.Message) ([]byte, error) {
-	c, err := codingOf(version, e.codec)
+// encodeAndCompress encodes and compresses m, and returns the body for a frame of the given version.
+func encodeAndCompress(compressors *compress.Pool, version byte, e encoding, m protocol.Message) ([]byte, error) {
+	c, err := codecFuncsOf(version, e.codec)
 	if err != nil {
 		return nil, err
 	}

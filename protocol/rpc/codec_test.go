@@ -36,7 +36,7 @@ func encodings() []encoding {
 // frameIn returns the frame for m that a peer with the encoding e would send.
 func frameIn(t *testing.T, e encoding, kind byte, id int32, m protocol.Message) []byte {
 	t.Helper()
-	body, err := pack(new(compress.Pool), frame.V1, e, m)
+	body, err := encodeAndCompress(new(compress.Pool), frame.V1, e, m)
 	require.NoError(t, err)
 	b, err := frame.Append(nil, &frame.Frame{Version: frame.V1, MessageType: kind, Codec: e.codec, Compressor: e.compressor, ID: id, Body: body})
 	require.NoError(t, err)
@@ -49,7 +49,7 @@ func TestThePeerIsSpokenToAsItSpeaks(t *testing.T) {
 	for _, e := range encodings() {
 		a, b := tcpPair(t)
 		c := start(t, a, Options{Handler: func(c *Conn, r Request) {
-			beginner(c, r)
+			replyToBegin(c, r)
 			c.SpeakAs(r)
 			c.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "x"}}, time.Minute, func(protocol.Message, error) {})
 			assert.NoError(t, c.Send(&protocol.UndoLogDelete{ResourceID: "r"}))
@@ -61,7 +61,7 @@ func TestThePeerIsSpokenToAsItSpeaks(t *testing.T) {
 			assert.Equal(t, e.codec, f.Codec, "%T", m)
 			assert.Equal(t, e.compressor, f.Compressor, "%T", m)
 			bodies := bodyReader{compressors: new(compress.Pool), limit: frame.MaxLen}
-			_, names, err := bodies.message(&f)
+			_, names, err := bodies.decodeMessage(&f)
 			require.NoError(t, err)
 			assert.Equal(t, e.names, names, "%T", m)
 		}
@@ -73,7 +73,7 @@ func TestThePeerIsSpokenToAsItSpeaks(t *testing.T) {
 // Two Qiao connections must understand each other, whichever encoding the caller is configured to use.
 func TestCallsInEveryEncoding(t *testing.T) {
 	for _, e := range encodings() {
-		client, _ := newPair(t, Options{Codec: e.codec, Compressor: e.compressor}, Options{Handler: beginner})
+		client, _ := newPair(t, Options{Codec: e.codec, Compressor: e.compressor}, Options{Handler: replyToBegin})
 		r, err := client.Call(testContext(t), &protocol.GlobalBegin{Name: "name"}, map[string]string{"k": "v"})
 		require.NoError(t, err)
 		assert.Equal(t, "name", r.Message.(*protocol.GlobalBeginResult).XID)

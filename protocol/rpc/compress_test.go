@@ -17,7 +17,7 @@ import (
 // packedFrame returns a frame with a compressed body, as a peer would send it.
 func packedFrame(tb testing.TB, kind, compressor byte, id int32, m protocol.Message) []byte {
 	tb.Helper()
-	body, err := pack(new(compress.Pool), frame.V1, encoding{codec: CodecSeata, compressor: compressor}, m)
+	body, err := encodeAndCompress(new(compress.Pool), frame.V1, encoding{codec: CodecSeata, compressor: compressor}, m)
 	require.NoError(tb, err)
 	b, err := frame.Append(nil, &frame.Frame{Version: frame.V1, MessageType: kind, Codec: CodecSeata, Compressor: compressor, ID: id, Body: body})
 	require.NoError(tb, err)
@@ -37,7 +37,7 @@ func readFrame(tb testing.TB, r io.Reader) (frame.Frame, protocol.Message) {
 	f, err := frame.Decode(b)
 	require.NoError(tb, err)
 	bodies := bodyReader{compressors: new(compress.Pool), limit: frame.MaxLen}
-	m, _, err := bodies.message(&f)
+	m, _, err := bodies.decodeMessage(&f)
 	require.NoError(tb, err)
 	return f, m
 }
@@ -47,7 +47,7 @@ func readFrame(tb testing.TB, r io.Reader) (frame.Frame, protocol.Message) {
 func TestAnswersAreCompressedAsTheRequestWas(t *testing.T) {
 	a, b := tcpPair(t)
 	defer b.Close()
-	c := start(t, a, Options{Handler: beginner})
+	c := start(t, a, Options{Handler: replyToBegin})
 	for i, compressor := range []byte{compress.Gzip, compress.None, compress.Zstd, compress.Gzip} {
 		// The second and later bodies reuse the decompression buffer of the first body.
 		name := strings.Repeat("name", 100*(4-i))

@@ -82,33 +82,33 @@ type Response struct {
 
 // Conn is a connection to a Seata peer, over which both sides can send requests. It is safe for concurrent use.
 type Conn struct {
-	nc   net.Conn
-	o    Options
-	done chan struct{}
-	wake chan struct{} // signals the writer that the queue has data; capacity 1
-	wg   sync.WaitGroup
+	netConn net.Conn
+	options Options
+	done    chan struct{}
+	wake    chan struct{} // signals the writer that the queue has data; capacity 1
+	wg      sync.WaitGroup
 
 	bodies bodyReader
 
 	bytesRead    atomic.Uint64
 	bytesWritten atomic.Uint64
 
-	calls   sync.Pool // a pool of *call
-	silence atomic.Pointer[silence]
+	callPool sync.Pool // a pool of *call
+	silence  atomic.Pointer[silence]
 
-	own     atomic.Pointer[encoding] // the encoding of outgoing requests
-	version atomic.Uint32            // the version of outgoing frames
+	requestEncoding atomic.Pointer[encoding] // the encoding of outgoing requests
+	version         atomic.Uint32            // the version of outgoing frames
 
 	// mu guards err, lastID, pending and queue.
 	mu      sync.Mutex
 	err     error // the reason for closing; nil while the connection is open
 	lastID  int32
 	pending map[int32]*call
-	queue   queue
+	queue   writeQueue
 
 	// unheard holds the result of Unheard, and readIdleLimit the limit set by LimitReadIdle, both as time.Duration
 	// values.
-	unheard, readIdle atomic.Int64
+	unheard, readIdleLimit atomic.Int64
 }
 
 // New takes ownership of nc, and starts the connection's goroutines. The caller must eventually call Close. If nc has a
@@ -130,18 +130,18 @@ func New(nc net.Conn, o Options) *Conn {
 		o.Codec = CodecSeata
 	}
 	c := &Conn{
-		nc:      nc,
+		netConn: nc,
 		bodies:  bodyReader{compressors: o.Compressors, limit: o.MaxFrame},
-		o:       o,
+		options: o,
 		done:    make(chan struct{}),
 		wake:    make(chan struct{}, 1),
 		pending: make(map[int32]*call),
 		lastID:  o.IDsAfter,
 	}
-	c.own.Store(&encoding{codec: o.Codec, compressor: o.Compressor})
+	c.requestEncoding.Store(&encoding{codec: o.Codec, compressor: o.Compressor})
 	c.version.Store(uint32(o.Version))
 	c.silence.Store(&silence{begun: make(chan struct{})})
-	c.calls.New = func() any { return &call{answered: make(chan struct{}, 1)} }
+	c.callPool.New = func() any { return &call{answered: make(chan struct{}, 1)} }
 	c.wg.Go(c.read)
 	c.wg.Go(c.write)
 	c.wg.Go(c.tick)
@@ -166,10 +166,10 @@ func (c *Conn) Close(cause error) {
 
 	close(c.done)
 	// The connection is being discarded, so an error from closing it is of no use.
-	if t, ok := c.nc.(causeCloser); ok {
+	if t, ok := c.netConn.(causeCloser); ok {
 		_ = t.CloseCause(cause)
 	} else {
-		_ = c.nc.Close()
+		_ = c.netConn.Close()
 	}
 }
 
@@ -196,28 +196,28 @@ func (c *Conn) Err() error {
 }
 
 // RemoteAddr returns the peer's address.
-func (c *Conn) RemoteAddr() net.Addr { return c.nc.RemoteAddr() }
+func (c *Conn) RemoteAddr() net.Addr { return c.netConn.RemoteAddr() }
 
 // LocalAddr returns the local address.
-func (c *Conn) LocalAddr() net.Addr { return c.nc.LocalAddr() }
+func (c *Conn) LocalAddr() net.Addr { return c.netConn.LocalAddr() }
 
 // SpeakAs makes later outgoing requests use the codec, the compressor and the Java package of the incoming request r.
 // The peer has used that encoding itself, so it can decode it.
 func (c *Conn) SpeakAs(r Request) {
-	c.own.Store(&encoding{r.Codec, r.Compressor, r.Names})
+	c.requestEncoding.Store(&encoding{r.Codec, r.Compressor, r.Names})
 }
 
 // Send sends a one-way request. A nil error means only that the message was queued. Any other error is an *Error.
 func (c *Conn) Send(m protocol.Message) error {
-	own := c.own.Load()
-	f, rest, err := c.frameOf(frame.OneWay, *own, m)
+	enc := c.requestEncoding.Load()
+	f, unencoded, err := c.prepareFrame(frame.OneWay, *enc, m)
 	if err != nil {
 		return &Error{Op: "send", Type: m.TypeCode(), Err: err}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f.ID = c.nextID()
-	if err := c.enqueue(&f, rest, own.names); err != nil {
+	if err := c.enqueue(&f, unencoded, enc.names); err != nil {
 		return &Error{Op: "send", Type: m.TypeCode(), Err: err}
 	}
 	return nil
@@ -227,7 +227,7 @@ func (c *Conn) Send(m protocol.Message) error {
 // merged request, set r.ID to the id of that part. A nil error means only that the response was queued. Any other error
 // is an *Error.
 func (c *Conn) Reply(r Request, m protocol.Message, head map[string]string) error {
-	f, rest, err := c.frameOf(frame.Response, encoding{r.Codec, r.Compressor, r.Names}, m)
+	f, unencoded, err := c.prepareFrame(frame.Response, encoding{r.Codec, r.Compressor, r.Names}, m)
 	if err != nil {
 		return &Error{Op: "reply", Type: m.TypeCode(), Err: err}
 	}
@@ -236,7 +236,7 @@ func (c *Conn) Reply(r Request, m protocol.Message, head map[string]string) erro
 	f.Head = head
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err := c.enqueue(&f, rest, r.Names); err != nil {
+	if err := c.enqueue(&f, unencoded, r.Names); err != nil {
 		return &Error{Op: "reply", Type: m.TypeCode(), Err: err}
 	}
 	return nil

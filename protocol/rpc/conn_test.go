@@ -76,7 +76,7 @@ func testContext(tb testing.TB) context.Context {
 }
 
 // replyToBegin is a handler that responds to every GlobalBegin, and uses the transaction's name as the XID.
-func beginner(c *Conn, r Request) {
+func replyToBegin(c *Conn, r Request) {
 	if m, ok := r.Message.(*protocol.GlobalBegin); ok {
 		_ = c.Reply(r, &protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: m.Name}, nil)
 	}
@@ -236,7 +236,7 @@ func TestSilence(t *testing.T) {
 		asked := time.Now()
 		c.Go(&protocol.GlobalBegin{}, 10*time.Hour, func(_ protocol.Message, err error) { answered <- err })
 		<-c.Silent() // the peer is not reading yet
-		assert.InDelta(t, 2*time.Second, time.Since(asked), float64(tickEvery))
+		assert.InDelta(t, 2*time.Second, time.Since(asked), float64(tickInterval))
 		start(t, peer, Options{Handler: slow})
 		time.Sleep(time.Hour)
 		require.False(t, silent(), "it answers heartbeats")
@@ -252,7 +252,7 @@ func TestAHeartbeatIsWhatJavaSends(t *testing.T) {
 		c := start(t, nc, Options{WriteIdle: 5 * time.Second})
 		started := time.Now()
 		assert.Equal(t, "dada0100000010001003010000000001", readHex(t, peer, 16))
-		assert.InDelta(t, 5*time.Second, time.Since(started), float64(tickEvery))
+		assert.InDelta(t, 5*time.Second, time.Since(started), float64(tickInterval))
 		writeHex(t, peer, "dada0100000010001004010000000001") // the peer's heartbeat response has no effect
 		writeHex(t, peer, "dada0100000010001003010000000007")
 		assert.Equal(t, "dada0100000010001004010000000007", readHex(t, peer, 16))
@@ -267,7 +267,7 @@ func TestAnIdlePeerIsDropped(t *testing.T) {
 		started := time.Now()
 		c := start(t, nc, Options{ReadIdle: 15 * time.Second})
 		<-c.Done()
-		assert.InDelta(t, 15*time.Second, time.Since(started), float64(tickEvery))
+		assert.InDelta(t, 15*time.Second, time.Since(started), float64(tickInterval))
 		require.ErrorIs(t, c.Err(), ErrIdle)
 	})
 }
@@ -283,7 +283,7 @@ func TestOurOwnPauseIsNotThePeersSilence(t *testing.T) {
 		c := start(t, nc, Options{ReadIdle: limit})
 		c.Go(&protocol.GlobalBegin{}, time.Second, func(protocol.Message, error) { time.Sleep(pause) }) // stalls the ticker's goroutine
 		<-c.Done()
-		assert.InDelta(t, pause+limit, time.Since(started), float64(2*tickEvery))
+		assert.InDelta(t, pause+limit, time.Since(started), float64(2*tickInterval))
 		require.ErrorIs(t, c.Err(), ErrIdle)
 	})
 }
@@ -376,7 +376,7 @@ func TestMessagesLargerThanTheReadBuffer(t *testing.T) {
 		m := r.Message.(*protocol.BranchRegister)
 		_ = c.Reply(r, &protocol.BranchRegisterResult{TxResult: protocol.OK(), BranchID: int64(len(m.LockKey))}, nil)
 	}})
-	for _, n := range []int{readBuffer - 100, readBuffer, 7 << 20} {
+	for _, n := range []int{readBufferBytes - 100, readBufferBytes, 7 << 20} {
 		r, err := client.Call(testContext(t), &protocol.BranchRegister{LockKey: strings.Repeat("k", n)}, nil)
 		require.NoError(t, err)
 		assert.Equal(t, int64(n), r.Message.(*protocol.BranchRegisterResult).BranchID)

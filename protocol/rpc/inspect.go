@@ -68,7 +68,7 @@ func (i *Inspector) Cut(b []byte) (int, error) {
 	if err != nil {
 		return 0, &FrameError{headerOffset(err, len(b)), err}
 	}
-	return enough(n, len(b)), nil
+	return lengthIfComplete(n, len(b)), nil
 }
 
 // cut0 implements Cut for version 0.
@@ -84,28 +84,28 @@ func cut0(b []byte) (int, error) {
 		return 0, &FrameError{headerOffset(err, len(b)), err}
 	}
 	if bodyLen != frame.Unmeasured {
-		return enough(frame.HeaderLen0+bodyLen, len(b)), nil
+		return lengthIfComplete(frame.HeaderLen0+bodyLen, len(b)), nil
 	}
 
 	// The header has no length, so the end of the body must be found by decoding it.
-	n, whole, err := measure0(&f, b)
+	n, complete, err := measure0(&f, b)
 	switch {
 	case err != nil:
 		return 0, &FrameError{frame.HeaderLen0, err}
 	case n > frame.MaxLen:
 		return 0, &FrameError{frame.HeaderLen0, fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, n, frame.MaxLen)}
-	case !whole:
+	case !complete:
 		return 0, nil
 	}
 	return n, nil
 }
 
 // lengthIfComplete returns frameLen if at least that many bytes are available, and 0 otherwise.
-func enough(n, there int) int {
-	if n > there {
+func lengthIfComplete(frameLen, available int) int {
+	if frameLen > available {
 		return 0
 	}
-	return n
+	return frameLen
 }
 
 // Decode decodes b, which must hold exactly one frame. For a heartbeat request or response, the message is a
@@ -151,16 +151,16 @@ func (i *Inspector) Append(dst []byte, h *Header, m protocol.Message) ([]byte, e
 	if f.MessageType > frame.HeartbeatResponse {
 		return dst, fmt.Errorf("%w: %d: want 0 (request), 1 (response), 2 (one-way request), 3 (ping) or 4 (pong)", ErrMessageType, f.MessageType)
 	}
-	_, beats := m.(*protocol.Heartbeat)
-	if beats != isHeartbeat(f.MessageType) {
+	_, isHeartbeatMessage := m.(*protocol.Heartbeat)
+	if isHeartbeatMessage != isHeartbeat(f.MessageType) {
 		return dst, fmt.Errorf("%w: %d does not go with a %v: 3 (ping) and 4 (pong) are those of heartbeats", ErrMessageType, f.MessageType, m.TypeCode())
 	}
-	if !beats {
+	if !isHeartbeatMessage {
 		var err error
 		if f.Version == frame.V0 && f.Codec == CodecSeata {
 			f.TypeCode = int16(m.TypeCode())
 		}
-		f.Body, err = pack(&i.compressors, f.Version, encoding{f.Codec, f.Compressor, h.Names}, m)
+		f.Body, err = encodeAndCompress(&i.compressors, f.Version, encoding{f.Codec, f.Compressor, h.Names}, m)
 		if err != nil {
 			return dst, err
 		}
@@ -178,30 +178,30 @@ func isHeartbeat(messageType byte) bool {
 // headerOffset returns the offset of the header field that err, an error from package frame, refers to. The result is
 // at most n, the length of the input.
 func headerOffset(err error, n int) int {
-	at := 0
+	offset := 0
 	switch {
 	case errors.Is(err, frame.ErrVersion):
-		at = versionOffset
+		offset = versionOffset
 	case errors.Is(err, frame.ErrLength), errors.Is(err, frame.ErrTooLarge):
-		at = frameLenOffset
+		offset = frameLenOffset
 	case errors.Is(err, frame.ErrHead):
-		at = frame.HeaderLen
+		offset = frame.HeaderLen
 	}
-	return min(at, n)
+	return min(offset, n)
 }
 
 // bodyOffset returns the position in an n-byte frame of an error that occurred while decoding its body. For an
 // unsupported compressor or codec, that is the header byte with its id.
 func bodyOffset(f *frame.Frame, n int, err error) int {
-	body := n - len(f.Body)
-	var at *codec.Error
+	bodyStart := n - len(f.Body)
+	var codecErr *codec.Error
 	switch {
-	case errors.As(err, &at) && f.Compressor == compress.None:
-		return body + at.Offset
+	case errors.As(err, &codecErr) && f.Compressor == compress.None:
+		return bodyStart + codecErr.Offset
 	case errors.Is(err, compress.ErrUnsupported):
 		return compressorOffset
 	case errors.Is(err, ErrCodec):
 		return codecOffset
 	}
-	return body
+	return bodyStart
 }

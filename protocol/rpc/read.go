@@ -11,9 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// readBuffer is the size of a connection's read buffer. Frames that fit into the buffer are decoded in place, without a
+// readBufferBytes is the size of a connection's read buffer. Frames that fit into the buffer are decoded in place, without a
 // copy.
-const readBuffer = 16 << 10
+const readBufferBytes = 16 << 10
 
 // read runs the reader goroutine. After the connection is closed, it fails all pending calls before it exits.
 func (c *Conn) read() {
@@ -24,7 +24,7 @@ func (c *Conn) read() {
 
 // readFrames reads and dispatches frames until an error occurs, and returns that error.
 func (c *Conn) readFrames() error {
-	r := bufio.NewReaderSize(countingReader{c}, readBuffer)
+	r := bufio.NewReaderSize(countingReader{c}, readBufferBytes)
 	readNextFrame, err := c.detectVersion(r)
 	if err != nil {
 		return err
@@ -41,7 +41,7 @@ func (c *Conn) readFrames() error {
 type countingReader struct{ c *Conn }
 
 func (r countingReader) Read(p []byte) (int, error) {
-	n, err := r.c.nc.Read(p)
+	n, err := r.c.netConn.Read(p)
 	r.c.bytesRead.Add(uint64(n))
 	return n, err
 }
@@ -72,7 +72,7 @@ func peekHeader(r *bufio.Reader, n int) ([]byte, error) {
 	case err == nil:
 		return header, nil
 	case len(header) > 0:
-		return nil, unexpected(err)
+		return nil, toUnexpectedEOF(err)
 	case errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("by the peer: %w", err)
 	}
@@ -85,7 +85,7 @@ func (c *Conn) readFrame(r *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	n, err := frame.Length(header, c.o.MaxFrame)
+	n, err := frame.Length(header, c.options.MaxFrame)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func (c *Conn) dispatchNext(r *bufio.Reader, n int) error {
 	if n <= r.Size() {
 		b, err := r.Peek(n)
 		if err != nil {
-			return unexpected(err)
+			return toUnexpectedEOF(err)
 		}
 		if err := c.dispatch(b); err != nil {
 			return err
@@ -107,13 +107,13 @@ func (c *Conn) dispatchNext(r *bufio.Reader, n int) error {
 	}
 	var large bytes.Buffer // grows as data arrives, so a false length cannot cause a large allocation
 	if _, err := io.CopyN(&large, r, int64(n)); err != nil {
-		return unexpected(err)
+		return toUnexpectedEOF(err)
 	}
 	return c.dispatch(large.Bytes())
 }
 
-// unexpected converts io.EOF to io.ErrUnexpectedEOF. It is used when the stream ends inside a frame.
-func unexpected(err error) error {
+// toUnexpectedEOF converts io.EOF to io.ErrUnexpectedEOF. It is used when the stream ends inside a frame.
+func toUnexpectedEOF(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.ErrUnexpectedEOF
 	}
@@ -136,14 +136,14 @@ func (c *Conn) dispatch(b []byte) error {
 	default:
 		return fmt.Errorf("%w: %d", ErrMessageType, f.MessageType)
 	}
-	m, names, err := c.bodies.message(&f)
+	m, names, err := c.bodies.decodeMessage(&f)
 	if err != nil {
 		return err
 	}
 	if f.MessageType == frame.Response {
-		c.answer(f.ID, Response{Message: m, Head: f.Head})
-	} else if c.o.Handler != nil {
-		c.o.Handler(c, Request{
+		c.deliverResponse(f.ID, Response{Message: m, Head: f.Head})
+	} else if c.options.Handler != nil {
+		c.options.Handler(c, Request{
 			ID: f.ID, idHigh: f.IDHigh, OneWay: f.MessageType == frame.OneWay,
 			Codec: f.Codec, Compressor: f.Compressor, Names: names, Head: f.Head, Message: m,
 		})
@@ -151,16 +151,16 @@ func (c *Conn) dispatch(b []byte) error {
 	return nil
 }
 
-// answer delivers a response to the call with the frame's id. A BatchResult is instead split up, and each part goes to
+// deliverResponse delivers a response to the call with the frame's id. A BatchResult is instead split up, and each part goes to
 // the call with that part's id. A MergedResult is not split up: it is the response to a whole Merged request, with the
 // results in the order of the request's parts.
-func (c *Conn) answer(id int32, r Response) {
+func (c *Conn) deliverResponse(id int32, r Response) {
 	batch, ok := r.Message.(*protocol.BatchResult)
 	if !ok {
-		c.resolve(id, r)
+		c.resolveOrReportStray(id, r)
 		return
 	}
 	for i, m := range batch.Messages {
-		c.resolve(batch.IDs[i], Response{Message: m, Head: r.Head})
+		c.resolveOrReportStray(batch.IDs[i], Response{Message: m, Head: r.Head})
 	}
 }

@@ -21,24 +21,24 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	f, n, err := frame.Header0(header)
+	f, bodyLen, err := frame.Header0(header)
 	if err != nil {
 		return err
 	}
-	if n != frame.Unmeasured {
-		return c.dispatchNext(r, frame.HeaderLen0+n)
+	if bodyLen != frame.Unmeasured {
+		return c.dispatchNext(r, frame.HeaderLen0+bodyLen)
 	}
 	for {
 		buffered, err := r.Peek(r.Buffered())
 		if err != nil {
-			return unexpected(err)
+			return toUnexpectedEOF(err)
 		}
 		frameLen, complete, err := measure0(&f, buffered)
 		switch {
 		case err != nil:
 			return &BodyError{Type: protocol.TypeCode(f.TypeCode), Codec: f.Codec, RequestID: f.ID, Err: err}
-		case frameLen > c.o.MaxFrame:
-			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, frameLen, c.o.MaxFrame)
+		case frameLen > c.options.MaxFrame:
+			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, frameLen, c.options.MaxFrame)
 		case complete:
 			return c.dispatchNext(r, frameLen)
 		case frameLen > r.Size():
@@ -46,14 +46,14 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 		}
 		// So far, frameLen is only a lower bound. Wait until that many bytes have arrived, and try again.
 		if _, err := r.Peek(frameLen); err != nil {
-			return unexpected(err)
+			return toUnexpectedEOF(err)
 		}
 	}
 }
 
 // measure0 determines the length of the version 0 frame at the start of b. If b holds the whole frame, complete is true
 // and n is the frame's length. Otherwise n is a lower bound for that length.
-func measure0(f *frame.Frame, b []byte) (n int, enough bool, err error) {
+func measure0(f *frame.Frame, b []byte) (n int, complete bool, err error) {
 	m, n, err := native.Next(protocol.TypeCode(f.TypeCode), b[frame.HeaderLen0:])
 	if err != nil {
 		return 0, false, err
@@ -68,17 +68,17 @@ func measure0(f *frame.Frame, b []byte) (n int, enough bool, err error) {
 func (c *Conn) readLarge0(r *bufio.Reader, f *frame.Frame, n int) error {
 	var large bytes.Buffer // grows as data arrives, so a false length cannot cause a large allocation
 	for {
-		if n > c.o.MaxFrame {
-			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, n, c.o.MaxFrame)
+		if n > c.options.MaxFrame {
+			return fmt.Errorf("%w: %d bytes or more, at most %d are allowed", frame.ErrTooLarge, n, c.options.MaxFrame)
 		}
 		if _, err := io.CopyN(&large, r, int64(n-large.Len())); err != nil {
-			return unexpected(err)
+			return toUnexpectedEOF(err)
 		}
-		atLeast, enough, err := measure0(f, large.Bytes())
+		atLeast, complete, err := measure0(f, large.Bytes())
 		switch {
 		case err != nil:
 			return &BodyError{Type: protocol.TypeCode(f.TypeCode), Codec: f.Codec, RequestID: f.ID, Err: err}
-		case enough:
+		case complete:
 			return c.dispatch(large.Bytes())
 		}
 		n = atLeast

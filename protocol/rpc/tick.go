@@ -10,56 +10,56 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// tickEvery is the ticker's interval, and therefore the resolution of all timeouts of a connection.
-const tickEvery = 200 * time.Millisecond
+// tickInterval is the ticker's interval, and therefore the resolution of all timeouts of a connection.
+const tickInterval = 200 * time.Millisecond
 
 // tick runs the ticker goroutine, which fails calls that have timed out, sends heartbeats, and detects a silent peer.
 func (c *Conn) tick() {
-	t := time.NewTicker(tickEvery)
+	t := time.NewTicker(tickInterval)
 	defer t.Stop()
 	started := time.Now()
-	read := idle{since: started}
-	written := idle{since: started}
-	pinged := started
+	reads := idleTracker{since: started}
+	writes := idleTracker{since: started}
+	lastPing := started
 	// unheard is the time since anything was received. unanswered is the part of that time during which calls have been
 	// pending. Both are counted in ticks instead of by the clock. A process that gets no CPU time misses ticks, so it
 	// does not mistake its own stall for a silent peer.
-	var unheard, owing time.Duration
+	var unheard, unanswered time.Duration
 	for {
 		select {
 		case <-c.done:
 			return
 		case now := <-t.C:
-			waiting := c.failOverdue(now)
+			callsPending := c.failOverdue(now)
 
-			silent := read.elapsed(&c.bytesRead, now)
-			heard := silent == 0 // bytes have arrived since the previous tick
-			unheard += tickEvery
+			readIdleFor := reads.elapsed(&c.bytesRead, now)
+			heard := readIdleFor == 0 // bytes have arrived since the previous tick
+			unheard += tickInterval
 			if heard {
 				unheard = 0
 			}
-			owing += tickEvery
-			if heard || !waiting {
-				owing = 0
+			unanswered += tickInterval
+			if heard || !callsPending {
+				unanswered = 0
 			}
-			c.checkLiveness(heard, owing)
+			c.checkLiveness(heard, unanswered)
 			c.unheard.Store(int64(unheard))
 
-			limit := cmp.Or(time.Duration(c.readIdle.Load()), c.o.ReadIdle)
+			limit := cmp.Or(time.Duration(c.readIdleLimit.Load()), c.options.ReadIdle)
 			if limit > 0 && unheard >= limit {
-				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, silent.Round(time.Millisecond), limit))
+				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, readIdleFor.Round(time.Millisecond), limit))
 				return
 			}
 
 			// Send a heartbeat also if this side is writing but receives nothing. Otherwise responses that take longer
 			// than ReadIdle would make the connection look dead.
-			quiet := max(written.elapsed(&c.bytesWritten, now), silent)
-			sincePing := now.Sub(pinged)
-			heartbeatDue := c.o.WriteIdle > 0 && min(quiet, sincePing) >= c.o.WriteIdle
-			probeDue := c.o.AnswerIdle > 0 && min(owing, sincePing) >= c.o.AnswerIdle/livenessProbes
+			idleFor := max(writes.elapsed(&c.bytesWritten, now), readIdleFor)
+			sincePing := now.Sub(lastPing)
+			heartbeatDue := c.options.WriteIdle > 0 && min(idleFor, sincePing) >= c.options.WriteIdle
+			probeDue := c.options.AnswerIdle > 0 && min(unanswered, sincePing) >= c.options.AnswerIdle/livenessProbes
 			if heartbeatDue || probeDue {
 				c.ping()
-				pinged = now
+				lastPing = now
 			}
 		}
 	}
@@ -72,19 +72,19 @@ const livenessProbes = 4
 // silence represents a period in which the peer is unresponsive: either the current period, or the next period if the
 // peer is responsive now. See Conn.Silent.
 type silence struct {
-	begun chan struct{} // closed when the silence begins
-	now   bool          // true once begun is closed; only the ticker uses it
+	begun  chan struct{} // closed when the silence begins
+	active bool          // true once begun is closed; only the ticker uses it
 }
 
 // checkLiveness updates the state that Silent reports. heard is true if anything was received since the last tick.
 // unanswered is how long calls have been pending without anything being received.
-func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
+func (c *Conn) checkLiveness(heard bool, unanswered time.Duration) {
 	s := c.silence.Load()
 	switch {
-	case s.now && heard:
+	case s.active && heard:
 		c.silence.Store(&silence{begun: make(chan struct{})})
-	case !s.now && c.o.AnswerIdle > 0 && owing >= c.o.AnswerIdle:
-		s.now = true
+	case !s.active && c.options.AnswerIdle > 0 && unanswered >= c.options.AnswerIdle:
+		s.active = true
 		close(s.begun)
 	}
 }
@@ -100,21 +100,21 @@ func (c *Conn) Unheard() time.Duration { return time.Duration(c.unheard.Load()) 
 
 // LimitReadIdle lowers Options.ReadIdle to d, or sets it if there is none.
 func (c *Conn) LimitReadIdle(d time.Duration) {
-	if c.o.ReadIdle != 0 {
-		d = min(d, c.o.ReadIdle)
+	if c.options.ReadIdle != 0 {
+		d = min(d, c.options.ReadIdle)
 	}
-	c.readIdle.Store(int64(d))
+	c.readIdleLimit.Store(int64(d))
 }
 
-// idle tracks how long a byte counter has been unchanged. The ticker samples the counter, so the clock need not be read
+// idleTracker tracks how long a byte counter has been unchanged. The ticker samples the counter, so the clock need not be read
 // for every message. The price is that the result is only as precise as the ticker.
-type idle struct {
+type idleTracker struct {
 	count uint64
 	since time.Time
 }
 
 // elapsed returns the time since the counter was last seen to change.
-func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
+func (i *idleTracker) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 	if n := counter.Load(); n != i.count {
 		i.count = n
 		i.since = now
@@ -127,7 +127,7 @@ func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 func (c *Conn) ping() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	request := frame.Frame{MessageType: frame.HeartbeatRequest, Codec: c.own.Load().codec, ID: c.nextID()}
+	request := frame.Frame{MessageType: frame.HeartbeatRequest, Codec: c.requestEncoding.Load().codec, ID: c.nextID()}
 	_ = c.enqueue(&request, nil, 0)
 }
 
@@ -135,8 +135,8 @@ func (c *Conn) ping() {
 func (c *Conn) pong(f *frame.Frame) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	answer := frame.Frame{MessageType: frame.HeartbeatResponse, Codec: f.Codec, ID: f.ID, IDHigh: f.IDHigh}
-	if err := c.enqueue(&answer, nil, 0); err != nil && !errors.Is(err, ErrOverloaded) {
+	response := frame.Frame{MessageType: frame.HeartbeatResponse, Codec: f.Codec, ID: f.ID, IDHigh: f.IDHigh}
+	if err := c.enqueue(&response, nil, 0); err != nil && !errors.Is(err, ErrOverloaded) {
 		return err
 	}
 	return nil

@@ -58,14 +58,14 @@ func frames2(tb testing.TB) [][]byte {
 }
 
 // loadVersions returns frames of versions 0 and 2.
-func loadVersions(tb testing.TB) []captured {
+func loadVersions(tb testing.TB) []capturedFrame {
 	tb.Helper()
-	var all []captured
+	var all []capturedFrame
 	for name, b := range loadFrames0(tb) {
-		all = append(all, captured{Name: name, Kind: int16(b[4])<<8 | int16(b[5]), bytes: b})
+		all = append(all, capturedFrame{Name: name, Kind: int16(b[4])<<8 | int16(b[5]), bytes: b})
 	}
 	for i, b := range frames2(tb) {
-		all = append(all, captured{Name: "version 2", Kind: int16(i), bytes: b})
+		all = append(all, capturedFrame{Name: "version 2", Kind: int16(i), bytes: b})
 	}
 	return all
 }
@@ -86,7 +86,7 @@ func expectHex(tb testing.TB, nc net.Conn, want string) {
 func TestVersion0IsAnsweredInKind(t *testing.T) {
 	a, b := tcpPair(t)
 	defer b.Close()
-	conn := start(t, a, Options{Handler: beginner})
+	conn := start(t, a, Options{Handler: replyToBegin})
 	frames := loadFrames0(t)
 	_, err := b.Write(bytes.Join([][]byte{
 		frames["GlobalBegin 0.6.1"], frames["HeartbeatRequest 0.6.1"], frames["GlobalBegin 0.6.1"],
@@ -148,7 +148,7 @@ func TestVersion0Large(t *testing.T) {
 	got := make(chan protocol.Message, 3)
 	conn := start(t, a, Options{MaxFrame: 1 << 20, Handler: func(_ *Conn, r Request) { got <- r.Message }})
 	large := &protocol.BranchRegister{
-		XID: "x", LockKey: strings.Repeat("k", 3*readBuffer), ApplicationData: strings.Repeat("d", readBuffer),
+		XID: "x", LockKey: strings.Repeat("k", 3*readBufferBytes), ApplicationData: strings.Repeat("d", readBufferBytes),
 	}
 	small := &protocol.GlobalBegin{Name: "n"}
 	var stream []byte

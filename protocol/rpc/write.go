@@ -12,31 +12,31 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
-// keepBytes is the largest queue buffer that is kept for reuse.
-const keepBytes = 1 << 20
+// maxRetainedQueueBytes is the largest queue buffer that is kept for reuse.
+const maxRetainedQueueBytes = 1 << 20
 
-// queue holds encoded frames until the writer takes them all at once. It alternates between two buffers: senders append
+// writeQueue holds encoded frames until the writer takes them all at once. It alternates between two buffers: senders append
 // to buf while the writer writes the previous buffer, which then becomes spare. Conn.mu guards the queue.
-type queue struct {
+type writeQueue struct {
 	buf   []byte
 	spare []byte
 	// taken is the total number of bytes that the writer has taken, and flushed is the total number that it has
 	// written.
 	taken, flushed uint64
-	waiters        []waiter
+	waiters        []flushWaiter
 }
 
-// waiter represents a pending Flush. Its channel is closed when all bytes before position have been written.
-type waiter struct {
+// flushWaiter represents a pending Flush. Its channel is closed when all bytes before position have been written.
+type flushWaiter struct {
 	position uint64
 	written  chan struct{}
 }
 
 // end returns the total number of bytes ever queued, which is the position of the next byte.
-func (q *queue) end() uint64 { return q.taken + uint64(len(q.buf)) }
+func (q *writeQueue) end() uint64 { return q.taken + uint64(len(q.buf)) }
 
 // take returns the queued bytes, and empties the queue.
-func (q *queue) take() []byte {
+func (q *writeQueue) take() []byte {
 	b := q.buf
 	q.buf = q.spare[:0]
 	q.spare = nil
@@ -44,11 +44,11 @@ func (q *queue) take() []byte {
 	return b
 }
 
-// wrote records that b, a buffer returned by take, has been written. It keeps the buffer for reuse, and wakes the
+// markWritten records that b, a buffer returned by take, has been written. It keeps the buffer for reuse, and wakes the
 // waiters whose bytes are now written.
-func (q *queue) wrote(b []byte) {
+func (q *writeQueue) markWritten(b []byte) {
 	q.flushed += uint64(len(b))
-	if cap(b) <= keepBytes {
+	if cap(b) <= maxRetainedQueueBytes {
 		q.spare = b
 	}
 	kept := q.waiters[:0]
@@ -80,9 +80,9 @@ func (c *Conn) enqueue(f *frame.Frame, m protocol.Message, names codec.Names) er
 	}
 
 	beingWritten := c.queue.taken - c.queue.flushed
-	waiting := beingWritten + uint64(len(buf))
-	if waiting > uint64(c.o.QueueBytes) {
-		return fmt.Errorf("%w: %d, at most %d are allowed", ErrOverloaded, waiting, c.o.QueueBytes)
+	unwritten := beingWritten + uint64(len(buf))
+	if unwritten > uint64(c.options.QueueBytes) {
+		return fmt.Errorf("%w: %d, at most %d are allowed", ErrOverloaded, unwritten, c.options.QueueBytes)
 	}
 	c.queue.buf = buf
 	if start == 0 { // otherwise, the sender of an earlier frame has already woken the writer
@@ -114,24 +114,24 @@ func appendFrame(dst []byte, f *frame.Frame, m protocol.Message, names codec.Nam
 }
 
 func appendBody(dst []byte, f *frame.Frame, m protocol.Message, names codec.Names) ([]byte, error) {
-	k, err := codingOf(f.Version, f.Codec)
+	funcs, err := codecFuncsOf(f.Version, f.Codec)
 	if err != nil {
 		return dst, err
 	}
-	return k.appendBody(dst, m, names)
+	return funcs.appendBody(dst, m, names)
 }
 
-// frameOf prepares a frame for m in the encoding e.
+// prepareFrame prepares a frame for m in the encoding e.
 //
 // Without a compressor, it returns m as unencoded, for enqueue to encode directly into the queue. With a compressor, it
 // builds the body itself, and unencoded is nil. Compression is slow, and doing it here, outside of c.mu, lets other
 // goroutines send meanwhile.
-func (c *Conn) frameOf(kind byte, e encoding, m protocol.Message) (f frame.Frame, rest protocol.Message, err error) {
-	f = frame.Frame{MessageType: kind, Codec: e.codec, Compressor: e.compressor}
+func (c *Conn) prepareFrame(messageType byte, e encoding, m protocol.Message) (f frame.Frame, unencoded protocol.Message, err error) {
+	f = frame.Frame{MessageType: messageType, Codec: e.codec, Compressor: e.compressor}
 	if e.compressor == compress.None {
 		return f, m, nil
 	}
-	f.Body, err = pack(c.o.Compressors, byte(c.version.Load()), e, m)
+	f.Body, err = encodeAndCompress(c.options.Compressors, byte(c.version.Load()), e, m)
 	return f, nil, err
 }
 
@@ -166,13 +166,13 @@ func (c *Conn) writeQueued() error {
 		if len(b) == 0 {
 			return nil
 		}
-		n, err := c.nc.Write(b)
+		n, err := c.netConn.Write(b)
 		c.bytesWritten.Add(uint64(n))
 		if err != nil {
 			return err
 		}
 		c.mu.Lock()
-		c.queue.wrote(b)
+		c.queue.markWritten(b)
 		c.mu.Unlock()
 	}
 }
@@ -189,7 +189,7 @@ func (c *Conn) Flush(ctx context.Context) error {
 		c.mu.Unlock()
 		return nil
 	}
-	w := waiter{position: c.queue.end(), written: make(chan struct{})}
+	w := flushWaiter{position: c.queue.end(), written: make(chan struct{})}
 	c.queue.waiters = append(c.queue.waiters, w)
 	c.mu.Unlock()
 	select {

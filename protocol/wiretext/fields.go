@@ -13,7 +13,7 @@ import (
 
 // displayNames maps Go field names in package protocol to the names that are displayed, which follow Seata's. Fields
 // that are not listed use their Go name in lower camel case, except for the fields in namesByType.
-var names = map[string]string{
+var displayNames = map[string]string{
 	"XID":           "xid",
 	"IDs":           "msgIds",
 	"Code":          "resultCode",
@@ -36,7 +36,7 @@ func nameOf(f reflect.StructField) string {
 	if name, ok := namesByType[f.Type]; ok {
 		return name
 	}
-	if name, ok := names[f.Name]; ok {
+	if name, ok := displayNames[f.Name]; ok {
 		return name
 	}
 	name := strings.ToLower(f.Name[:1]) + f.Name[1:]
@@ -48,17 +48,17 @@ func nameOf(f reflect.StructField) string {
 // that struct.
 func fields(m protocol.Message) iter.Seq2[string, reflect.Value] {
 	return func(yield func(string, reflect.Value) bool) {
-		walk(reflect.ValueOf(m).Elem(), yield)
+		yieldFields(reflect.ValueOf(m).Elem(), yield)
 	}
 }
 
 // yieldFields calls yield for each field of the struct v, including the fields of embedded structs. It returns false if
 // yield has stopped the iteration.
-func walk(v reflect.Value, yield func(string, reflect.Value) bool) bool {
+func yieldFields(v reflect.Value, yield func(string, reflect.Value) bool) bool {
 	for i := range v.NumField() {
 		field := v.Type().Field(i)
 		if field.Anonymous {
-			if !walk(v.Field(i), yield) {
+			if !yieldFields(v.Field(i), yield) {
 				return false
 			}
 			continue
@@ -70,8 +70,8 @@ func walk(v reflect.Value, yield func(string, reflect.Value) bool) bool {
 	return true
 }
 
-// isList reports whether the field holds messages.
-func isList(v reflect.Value) bool { return v.Type() == reflect.TypeFor[[]protocol.Message]() }
+// isMessageList reports whether the field holds messages.
+func isMessageList(v reflect.Value) bool { return v.Type() == reflect.TypeFor[[]protocol.Message]() }
 
 // nameOfValue returns the name of an enumeration value from package protocol. It returns "" if v is not an enumeration,
 // or if the value has no name.
@@ -93,21 +93,21 @@ func setByName(v reflect.Value, name string) error {
 		return fmt.Errorf("%q is no number", name)
 	}
 	// An enumeration has no list of its values, so try each small number in turn.
-	valid := make([]string, 0, 32)
+	validNames := make([]string, 0, 32)
 	probe := reflect.New(v.Type()).Elem()
 	for n := range math.MaxInt8 {
 		setNumber(probe, int64(n))
-		known := nameOfValue(probe)
-		if known == "" {
+		probeName := nameOfValue(probe)
+		if probeName == "" {
 			continue
 		}
-		if strings.EqualFold(known, name) {
+		if strings.EqualFold(probeName, name) {
 			v.Set(probe)
 			return nil
 		}
-		valid = append(valid, known)
+		validNames = append(validNames, probeName)
 	}
-	return fmt.Errorf("%q is none of %s, nor a number", name, strings.Join(valid, ", "))
+	return fmt.Errorf("%q is none of %s, nor a number", name, strings.Join(validNames, ", "))
 }
 
 // setNumber sets an integer of any size, and reports whether n fits.

@@ -36,8 +36,8 @@ type Body struct{ Message protocol.Message }
 // Translator converts between encoded frames and their JSON representation. The zero value is ready to use. A
 // Translator is not safe for concurrent use.
 type Translator struct {
-	inspector rpc.Inspector
-	again     []byte // the buffer in which Decode encodes a frame again
+	inspector      rpc.Inspector
+	reencodeBuffer []byte // the buffer in which Decode encodes a frame again
 }
 
 // Read decodes b, which must hold exactly one frame. It does not set Raw, so the result is suitable for display but may
@@ -69,11 +69,11 @@ func (t *Translator) reproduces(f *Frame, original []byte) bool {
 	if err != nil {
 		return false
 	}
-	t.again, err = t.Encode(t.again[:0], text)
+	t.reencodeBuffer, err = t.Encode(t.reencodeBuffer[:0], text)
 	if err != nil {
 		return false
 	}
-	return bytes.Equal(t.again, original)
+	return bytes.Equal(t.reencodeBuffer, original)
 }
 
 // frameOf builds a Frame from a decoded header and message. It leaves Raw empty.
@@ -83,15 +83,15 @@ func frameOf(h rpc.Header, m protocol.Message) *Frame {
 		RequestID: h.ID, HeadMap: make(map[string]string, len(h.Head)), Type: m.TypeCode().String(), Body: Body{m},
 	}
 	for _, key := range sortedKeys(h.Head) { // sorted for a stable result, because toValidUTF8 may make keys equal
-		f.HeadMap[valid(key)] = valid(h.Head[key])
+		f.HeadMap[toValidUTF8(key)] = toValidUTF8(h.Head[key])
 	}
 	return f
 }
 
 func sortedKeys(head map[string]string) []string { return slices.Sorted(maps.Keys(head)) }
 
-// valid replaces invalid UTF-8 in s, which JSON cannot represent.
-func valid(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
+// toValidUTF8 replaces invalid UTF-8 in s, which JSON cannot represent.
+func toValidUTF8(s string) string { return strings.ToValidUTF8(s, "\uFFFD") }
 
 // Encode is the inverse of Decode: it appends the frame that a JSON object describes to dst. Omitted members are zero,
 // with three exceptions: "version" and "codec" default to 1, and "message_type" is derived from "type". On an error,
@@ -101,14 +101,14 @@ func (t *Translator) Encode(dst []byte, object []byte) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
-	if o.raw != nil && t.saysTheSame(o) {
+	if o.raw != nil && t.rawMatchesMembers(o) {
 		return append(dst, o.raw...), nil
 	}
 	return t.inspector.Append(dst, &o.header, o.message)
 }
 
-// saysTheSame reports whether decoding o.raw gives the same header and message as the other members of o.
-func (t *Translator) saysTheSame(o *object) bool {
+// rawMatchesMembers reports whether decoding o.raw gives the same header and message as the other members of o.
+func (t *Translator) rawMatchesMembers(o *parsedFrame) bool {
 	h, m, err := t.inspector.Decode(o.raw)
 	if err != nil {
 		return false

@@ -22,7 +22,7 @@ import (
 
 // capturedFrame is a frame that Seata's Java implementation has sent, together with the values that Java's decoder read
 // from it.
-type captured struct {
+type capturedFrame struct {
 	Name        string
 	Seq         int            `json:"seq"`
 	Version     int            `json:"version"`
@@ -37,19 +37,19 @@ type captured struct {
 	bytes []byte
 }
 
-func loadCaptured(tb testing.TB) []captured {
+func loadCaptured(tb testing.TB) []capturedFrame {
 	tb.Helper()
 	files, err := filepath.Glob("../testdata/*.jsonl")
 	require.NoError(tb, err)
 	require.GreaterOrEqual(tb, len(files), 6)
-	var all []captured
+	var all []capturedFrame
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		require.NoError(tb, err)
 		lines := bufio.NewScanner(bytes.NewReader(data))
 		lines.Buffer(nil, 1<<20)
 		for lines.Scan() {
-			var c captured
+			var c capturedFrame
 			d := json.NewDecoder(bytes.NewReader(lines.Bytes()))
 			d.UseNumber()
 			require.NoError(tb, d.Decode(&c))
@@ -77,7 +77,7 @@ func TestCapturedFramesAreWhatJavaReadAndComeBack(t *testing.T) {
 		require.NoError(t, err, c.Name)
 		text, err := json.Marshal(f)
 		require.NoError(t, err)
-		got := parse(t, text)
+		got := parseJSON(t, text)
 		for name, want := range map[string]int{
 			"version": c.Version, "message_type": c.MessageType, "codec": c.Codec, "compressor": c.Compressor, "request_id": c.RequestID,
 		} {
@@ -89,7 +89,7 @@ func TestCapturedFramesAreWhatJavaReadAndComeBack(t *testing.T) {
 		}
 		decoded, err := json.Marshal(c.Decoded)
 		require.NoError(t, err)
-		compare(t, c.Name, parse(t, []byte(javaNames.Replace(string(decoded)))), got["body"].(map[string]any))
+		compare(t, c.Name, parseJSON(t, []byte(javaNames.Replace(string(decoded)))), got["body"].(map[string]any))
 
 		back, err := translator.Encode(nil, text)
 		require.NoError(t, err, "%s: %s", c.Name, text)
@@ -128,7 +128,7 @@ func TestAllFramesComeBack(t *testing.T) {
 	require.Greater(t, n, 1000)
 }
 
-func parse(t *testing.T, text []byte) (o map[string]any) {
+func parseJSON(t *testing.T, text []byte) (o map[string]any) {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	require.NoError(t, d.Decode(&o), "%s", text)

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// longText is the length in bytes at which a string in a line is truncated.
-const longText = 300
+// maxShownBytes is the length in bytes at which a string in a line is truncated.
+const maxShownBytes = 300
 
 // Lines formats the frame for people to read, with one line for each message. It shows names instead of numbers, omits
 // empty fields, and hides credentials. A merged message is followed by a line for each of its parts, with the part's
@@ -31,11 +31,11 @@ func (f *Frame) Lines() []string {
 		if ext.IsSecret(key) {
 			value = "***" // people share this output with others
 		}
-		fmt.Fprintf(&line, " head.%s=%s", word(key), word(value))
+		fmt.Fprintf(&line, " head.%s=%s", formatWord(key), formatWord(value))
 	}
 	writeFields(&line, m)
 	lines := []string{line.String()}
-	list, ids := parts(m)
+	list, ids := bundledMessages(m)
 	for i, part := range list {
 		line.Reset()
 		fmt.Fprintf(&line, "  %v", part.TypeCode())
@@ -52,7 +52,7 @@ func (f *Frame) Lines() []string {
 // hessian)".
 func (f *Frame) title() string {
 	notes := make([]string, 0, 4)
-	if f.Version != usualVersion {
+	if f.Version != defaultVersion {
 		notes = append(notes, fmt.Sprintf("version %d", f.Version))
 	}
 	if f.MessageType == frame.OneWay {
@@ -77,8 +77,8 @@ func (f *Frame) title() string {
 	return title
 }
 
-// parts returns the messages inside a merged message m, and their request ids if m has them.
-func parts(m protocol.Message) (list []protocol.Message, ids []int32) {
+// bundledMessages returns the messages inside a merged message m, and their request ids if m has them.
+func bundledMessages(m protocol.Message) (list []protocol.Message, ids []int32) {
 	for _, v := range fields(m) {
 		switch value := v.Interface().(type) {
 		case []protocol.Message:
@@ -98,11 +98,11 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 		if code, ok := v.Interface().(protocol.ResultCode); ok {
 			succeeded = code == protocol.ResultSuccess
 		}
-		_, exception := v.Interface().(protocol.ExceptionCode)
+		_, isException := v.Interface().(protocol.ExceptionCode)
 		switch {
-		case exception && succeeded && v.IsZero(): // omitted
+		case isException && succeeded && v.IsZero(): // omitted
 		case v.Kind() == reflect.Slice:
-			if isList(v) {
+			if isMessageList(v) {
 				fmt.Fprintf(line, " %s=%d", name, v.Len())
 			}
 		case v.Kind() == reflect.String:
@@ -111,7 +111,7 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 				text = protocol.HideCredentials(text) // people share this output with others
 			}
 			if text != "" {
-				fmt.Fprintf(line, " %s=%s", name, word(text))
+				fmt.Fprintf(line, " %s=%s", name, formatWord(text))
 			}
 		case nameOfValue(v) != "":
 			fmt.Fprintf(line, " %s=%s", name, nameOfValue(v))
@@ -123,16 +123,16 @@ func writeFields(line *strings.Builder, m protocol.Message) {
 
 // formatWord formats s as a single word of a line. It truncates a long string, and quotes a string that is empty or
 // contains spaces or special characters.
-func word(s string) string {
-	rest := ""
-	if len(s) > longText {
-		rest = fmt.Sprintf("…(%d bytes)", len(s))
-		s = clip.Bytes(s, longText)
+func formatWord(s string) string {
+	truncationNote := ""
+	if len(s) > maxShownBytes {
+		truncationNote = fmt.Sprintf("…(%d bytes)", len(s))
+		s = clip.Bytes(s, maxShownBytes)
 	}
 	if s == "" || strings.ContainsFunc(s, needsQuoting) {
 		s = strconv.Quote(s)
 	}
-	return s + rest
+	return s + truncationNote
 }
 
 // needsQuoting reports whether a string that contains r must be quoted to be readable as one word.

@@ -20,25 +20,25 @@ import (
 
 // The defaults for a frame's version and codec. Nearly all of Seata's frames use version 1 and the codec seata.
 const (
-	usualVersion = 1
-	usualCodec   = 1
+	defaultVersion = 1
+	defaultCodec   = 1
 )
 
-// object holds the parsed form of the JSON object that is passed to Encode.
-type object struct {
+// parsedFrame holds the parsed form of the JSON object that is passed to Encode.
+type parsedFrame struct {
 	header  rpc.Header
 	message protocol.Message
 	raw     []byte // nil if the object has no member "raw"
 }
 
-// members holds the unparsed members of a JSON object, by name.
-type members map[string]json.RawMessage
+// jsonMembers holds the unparsed members of a JSON object, by name.
+type jsonMembers map[string]json.RawMessage
 
 // parseObject parses the JSON description of a frame. Omitted members get their defaults, and unknown members are an
 // error.
-func parseObject(text []byte) (*object, error) {
-	var given members
-	if err := parse(text, &given); err != nil {
+func parseObject(text []byte) (*parsedFrame, error) {
+	var given jsonMembers
+	if err := parseJSON(text, &given); err != nil {
 		return nil, fmt.Errorf("no JSON object: %w", err)
 	}
 	if given == nil {
@@ -48,7 +48,7 @@ func parseObject(text []byte) (*object, error) {
 		return nil, fmt.Errorf("this is no frame but an error: %s", reason)
 	}
 
-	o := &object{header: rpc.Header{Version: usualVersion, Codec: usualCodec}}
+	o := &parsedFrame{header: rpc.Header{Version: defaultVersion, Codec: defaultCodec}}
 	kind, err := parseType(given)
 	if err != nil {
 		return nil, err
@@ -57,13 +57,13 @@ func parseObject(text []byte) (*object, error) {
 	if err != nil {
 		return nil, err
 	}
-	o.header.MessageType = usualMessageType(kind)
+	o.header.MessageType = defaultMessageType(kind)
 
 	if err := readHeaderNumbers(&o.header, given); err != nil {
 		return nil, err
 	}
 	if text, ok := given["head_map"]; ok {
-		if err := parse(text, &o.header.Head); err != nil {
+		if err := parseJSON(text, &o.header.Head); err != nil {
 			return nil, fmt.Errorf("head_map: want an object of texts: %w", err)
 		}
 	}
@@ -74,7 +74,7 @@ func parseObject(text []byte) (*object, error) {
 	}
 	if text, ok := given["raw"]; ok {
 		var digits string
-		if err := parse(text, &digits); err != nil {
+		if err := parseJSON(text, &digits); err != nil {
 			return nil, fmt.Errorf("raw: %w", err)
 		}
 		o.raw, err = hex.DecodeString(digits)
@@ -84,12 +84,12 @@ func parseObject(text []byte) (*object, error) {
 	}
 
 	// The members from "time" on describe where a frame was captured. They are accepted, but ignored.
-	return o, given.only("version", "message_type", "codec", "compressor", "request_id", "head_map", "type", "body", "raw",
+	return o, given.rejectUnknown("version", "message_type", "codec", "compressor", "request_id", "head_map", "type", "body", "raw",
 		"time", "connection", "direction", "from", "to", "line")
 }
 
 // readHeaderNumbers sets each numeric field of h for which the JSON object has a member.
-func readHeaderNumbers(h *rpc.Header, given members) error {
+func readHeaderNumbers(h *rpc.Header, given jsonMembers) error {
 	numbers := []struct {
 		member string
 		field  any // a pointer to a field of h
@@ -112,8 +112,8 @@ func readHeaderNumbers(h *rpc.Header, given members) error {
 	return nil
 }
 
-// only returns an error if the object has a member that is not listed in names.
-func (given members) only(names ...string) error {
+// rejectUnknown returns an error if the object has a member that is not listed in names.
+func (given jsonMembers) rejectUnknown(names ...string) error {
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if !slices.Contains(names, name) {
 			return fmt.Errorf("there is no member %q here; there are %s", name, strings.Join(names, ", "))
@@ -122,23 +122,23 @@ func (given members) only(names ...string) error {
 	return nil
 }
 
-func parseType(given members) (protocol.TypeCode, error) {
+func parseType(given jsonMembers) (protocol.TypeCode, error) {
 	text, ok := given["type"]
 	if !ok {
 		return 0, errors.New(`the member "type" is missing: it names the message, such as "GlobalBegin"`)
 	}
 	name := string(text)
 	if strings.HasPrefix(name, `"`) {
-		if err := parse(text, &name); err != nil {
+		if err := parseJSON(text, &name); err != nil {
 			return 0, fmt.Errorf("type: %w", err)
 		}
 	}
 	return typeByName(name)
 }
 
-// usualMessageType returns the frame's message type, such as request or response, with which Seata sends a message of
+// defaultMessageType returns the frame's message type, such as request or response, with which Seata sends a message of
 // the given kind.
-func usualMessageType(kind protocol.TypeCode) byte {
+func defaultMessageType(kind protocol.TypeCode) byte {
 	switch kind {
 	case protocol.TypeHeartbeat:
 		return frame.HeartbeatRequest
@@ -155,8 +155,8 @@ func usualMessageType(kind protocol.TypeCode) byte {
 
 // readBody sets the fields of m from a JSON object. Omitted fields stay zero.
 func readBody(m protocol.Message, text json.RawMessage) error {
-	var given members
-	if err := parse(text, &given); err != nil {
+	var given jsonMembers
+	if err := parseJSON(text, &given); err != nil {
 		return fmt.Errorf("want an object of its fields: %w", err)
 	}
 	var names []string
@@ -168,45 +168,45 @@ func readBody(m protocol.Message, text json.RawMessage) error {
 			}
 		}
 	}
-	return given.only(names...)
+	return given.rejectUnknown(names...)
 }
 
 func readValue(v reflect.Value, text json.RawMessage) error {
 	switch {
-	case isList(v):
+	case isMessageList(v):
 		list, err := readList(text)
 		v.Set(reflect.ValueOf(list))
 		return err
 	case v.CanInt(), v.CanUint():
 		return readNumber(v, text)
 	}
-	return parse(text, v.Addr().Interface())
+	return parseJSON(text, v.Addr().Interface())
 }
 
 // readNumber sets v from a JSON number, a quoted number, or the name of an enumeration value. Quoted numbers are
 // accepted because some tools cannot represent 64-bit integers. Null leaves v unchanged.
 func readNumber(v reflect.Value, text json.RawMessage) error {
-	word := string(text)
-	if strings.HasPrefix(word, `"`) {
-		if err := parse(text, &word); err != nil {
+	literal := string(text)
+	if strings.HasPrefix(literal, `"`) {
+		if err := parseJSON(text, &literal); err != nil {
 			return err
 		}
-	} else if word == "null" {
+	} else if literal == "null" {
 		return nil
 	}
-	n, err := strconv.ParseInt(word, 10, 64)
+	n, err := strconv.ParseInt(literal, 10, 64)
 	if err != nil && !errors.Is(err, strconv.ErrRange) {
-		return setByName(v, word) // the text is not a number, so it must be a name
+		return setByName(v, literal) // the text is not a number, so it must be a name
 	}
 	if err != nil || !setNumber(v, n) {
-		return fmt.Errorf("%s does not fit into %d bits", word, v.Type().Bits())
+		return fmt.Errorf("%s does not fit into %d bits", literal, v.Type().Bits())
 	}
 	return nil
 }
 
 func readList(text json.RawMessage) ([]protocol.Message, error) {
-	var given []members
-	if err := parse(text, &given); err != nil {
+	var given []jsonMembers
+	if err := parseJSON(text, &given); err != nil {
 		return nil, fmt.Errorf("want a list of objects: %w", err)
 	}
 	list := make([]protocol.Message, len(given))
@@ -221,7 +221,7 @@ func readList(text json.RawMessage) ([]protocol.Message, error) {
 }
 
 // readListItem parses one message inside a merged message. Its JSON object has the members "type" and "body".
-func readListItem(item members) (protocol.Message, error) {
+func readListItem(item jsonMembers) (protocol.Message, error) {
 	kind, err := parseType(item)
 	if err != nil {
 		return nil, err
@@ -235,14 +235,14 @@ func readListItem(item members) (protocol.Message, error) {
 			return nil, err
 		}
 	}
-	if err := item.only("type", "body"); err != nil {
+	if err := item.rejectUnknown("type", "body"); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
-// parse decodes text, which must be exactly one JSON value.
-func parse(text []byte, into any) error {
+// parseJSON decodes text, which must be exactly one JSON value.
+func parseJSON(text []byte, into any) error {
 	decoder := json.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(into); err != nil {
 		return err

@@ -33,7 +33,7 @@ func writeBody(out *bytes.Buffer, m protocol.Message) error {
 }
 
 func writeValue(out *bytes.Buffer, v reflect.Value) error {
-	if isList(v) {
+	if isMessageList(v) {
 		return writeList(out, v.Interface().([]protocol.Message))
 	}
 	value := v.Interface()
@@ -41,7 +41,7 @@ func writeValue(out *bytes.Buffer, v reflect.Value) error {
 	case nameOfValue(v) != "":
 		value = nameOfValue(v)
 	case v.Kind() == reflect.String:
-		value = valid(v.String())
+		value = toValidUTF8(v.String())
 	case v.Kind() == reflect.Slice && v.IsNil():
 		value = []int32{} // write missing request ids as [] instead of null
 	}

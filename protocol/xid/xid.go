@@ -78,15 +78,15 @@ func Parse(x string) (address string, id int64, err error) {
 func ID(x string) (id int64) {
 	// Read the digits from right to left, up to the last colon.
 	n := uint64(0)
-	unit := uint64(1)
+	placeValue := uint64(1)
 	i := len(x) - 1
 	for ; i >= 0 && x[i] != ':'; i-- {
 		digit := x[i] - '0'                                     // for any byte that is not a digit, the unsigned result is above 9
 		if digit > 9 || len(x)-i > len("9223372036854775807") { // an int64 has at most 19 digits
 			return 0
 		}
-		n += uint64(digit) * unit
-		unit *= 10
+		n += uint64(digit) * placeValue
+		placeValue *= 10
 	}
 	if i < 0 || n > math.MaxInt64 {
 		return 0
@@ -103,30 +103,30 @@ const ContextKey = "github.com/qiao-tx/qiao/protocol/xid"
 
 // contextValue is the value stored under ContextKey. The XID and the branch type are stored together, so that joining
 // another transaction also resets the branch type.
-type carried struct {
+type contextValue struct {
 	xid        string
 	branchType string
-	settles    string // the XID that was passed to Settling
+	onBehalfOf string // the XID that was passed to Settling
 }
 
-func with(ctx context.Context, c carried) context.Context {
+func withValue(ctx context.Context, c contextValue) context.Context {
 	return context.WithValue(connwait.Observe(ctx, c.xid), ContextKey, c) //lint:ignore SA1029 the key is the path of this package
 }
 
-func from(ctx context.Context) carried {
-	c, _ := ctx.Value(ContextKey).(carried)
+func valueFrom(ctx context.Context) contextValue {
+	c, _ := ctx.Value(ContextKey).(contextValue)
 	return c
 }
 
 // NewContext returns a context that carries the global transaction x. If x is empty, the result hides any transaction
 // in ctx, so work done with it is outside of that transaction.
 func NewContext(ctx context.Context, x string) context.Context {
-	return with(ctx, carried{xid: x})
+	return withValue(ctx, contextValue{xid: x})
 }
 
 // FromContext returns the XID that ctx carries, or "" outside a global
 // transaction.
-func FromContext(ctx context.Context) string { return from(ctx).xid }
+func FromContext(ctx context.Context) string { return valueFrom(ctx).xid }
 
 // WithBranchType returns a context for the same global transaction, whose work belongs to a branch of the given type,
 // such as [TypeTCC]. The types have Seata's names, as in Java's RootContext. The type prevents a double undo: the
@@ -137,25 +137,27 @@ func WithBranchType(ctx context.Context, branchType string) context.Context {
 	if x == "" {
 		return ctx
 	}
-	return with(ctx, carried{xid: x, branchType: branchType})
+	return withValue(ctx, contextValue{xid: x, branchType: branchType})
 }
 
 // Settling returns a context that is outside any global transaction, for work that is nevertheless done on behalf of
 // the transaction x. Such work is a confirm, a cancel or a compensation, or a write that a cancel or compensation will
 // undo. Checks of global row locks must not treat the locks of x as a conflict for this work: see [Owner].
-func Settling(ctx context.Context, x string) context.Context { return with(ctx, carried{settles: x}) }
+func Settling(ctx context.Context, x string) context.Context {
+	return withValue(ctx, contextValue{onBehalfOf: x})
+}
 
 // Owner returns the XID of the transaction on whose behalf ctx works: the XID that ctx carries, or else the XID that
 // was passed to Settling.
 func Owner(ctx context.Context) string {
-	c := from(ctx)
-	return cmp.Or(c.xid, c.settles)
+	c := valueFrom(ctx)
+	return cmp.Or(c.xid, c.onBehalfOf)
 }
 
 // BranchType returns the branch type that WithBranchType has set in ctx. If none is set, it returns Seata's default,
 // "AT". Outside a global transaction it returns "".
 func BranchType(ctx context.Context) string {
-	c := from(ctx)
+	c := valueFrom(ctx)
 	if c.xid != "" && c.branchType == "" {
 		return TypeAT
 	}

@@ -50,12 +50,12 @@ func WithCompensation(ctx context.Context) context.Context {
 	return context.WithValue(ctx, compensatedKey{}, ctx)
 }
 
-// inSagaStep implements Register for a call inside a saga step. It allows only compensable calls, and only under
+// registerInSagaStep implements Register for a call inside a saga step. It allows only compensable calls, and only under
 // WithCompensation.
 //
 // The branch is not registered with the coordinator. The coordinator would send no phase-two request for it, and
 // refuses new branches while it retries a saga.
-func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
+func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
 	if b.Type != protocol.TypeSagaAnnotation {
 		return ctx, errInSaga
 	}
@@ -67,7 +67,7 @@ func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
 		return ctx, fmt.Errorf("the saga's step is over: %w", err)
 	}
 	b.ID = 1 + rand.Int64N(math.MaxInt64) // The fence needs a distinct branch ID for each call.
-	return context.WithValue(WithBranch(ctx, b), sharingKey{}, &sharing{branch: b}), nil
+	return context.WithValue(WithBranch(ctx, b), shareStateKey{}, &shareState{branch: b}), nil
 }
 
 // Register registers a branch of the global transaction that ctx carries, and stores env and arg with the branch for
@@ -83,7 +83,7 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	}
 	b.ApplicationData = data
 	if xid.BranchType(ctx) == xid.TypeSaga {
-		return inSagaStep(ctx, b)
+		return registerInSagaStep(ctx, b)
 	}
 	scope := inflight.ScopeOf(ctx)
 	b.ID, err = c.RegisterBranch(ctx, rm.Registration{
@@ -93,8 +93,8 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 		return ctx, err
 	}
 	scope.Registered()
-	state := &sharing{coordinator: c, env: env, branch: b}
-	return context.WithValue(PhaseOne(ctx, b), sharingKey{}, state), nil
+	state := &shareState{coordinator: c, env: env, branch: b}
+	return context.WithValue(PhaseOne(ctx, b), shareStateKey{}, state), nil
 }
 
 // PhaseOne returns the context in which to run phase one of the registered branch b. AT and XA data sources do not
@@ -104,11 +104,11 @@ func PhaseOne(ctx context.Context, b rm.Branch) context.Context {
 	return WithBranch(xid.WithBranchType(ctx, b.Type.String()), b)
 }
 
-type sharingKey struct{}
+type shareStateKey struct{}
 
-// sharing is the context value that lets Share update a branch's argument during phase one. Its coordinator is nil
+// shareState is the context value that lets Share update a branch's argument during phase one. Its coordinator is nil
 // inside a saga step.
-type sharing struct {
+type shareState struct {
 	coordinator rm.Coordinator
 	env         Environment
 	branch      rm.Branch
@@ -121,7 +121,7 @@ type sharing struct {
 // Share returns the errors of rm.Coordinator.ReportBranch. If it fails, phase one must fail too. The equivalent in Java
 // is BusinessActionContextUtil.addContext.
 func Share[T any](ctx context.Context, arg T) error {
-	s, ok := ctx.Value(sharingKey{}).(*sharing)
+	s, ok := ctx.Value(shareStateKey{}).(*shareState)
 	current, inBranch := BranchFrom(ctx)
 	if !ok || !inBranch || current.ID != s.branch.ID {
 		return errors.New("share an argument with phase two: call it in phase one, with the context given there")
@@ -136,7 +136,7 @@ func Share[T any](ctx context.Context, arg T) error {
 }
 
 // reportArgument checks and encodes arg, and sends it to the coordinator as the branch's new application data.
-func (s *sharing) reportArgument(ctx context.Context, arg any) error {
+func (s *shareState) reportArgument(ctx context.Context, arg any) error {
 	if err := sharecheck.Check(ctx, s.branch.ID, arg); err != nil {
 		return err
 	}

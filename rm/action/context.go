@@ -34,7 +34,7 @@ const (
 )
 
 // reservedNames lists the names that an argument's fields must not have.
-var reserved = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry, keyConfirm, keyCancel, keyArgument}
+var reservedNames = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry, keyConfirm, keyCancel, keyArgument}
 
 // Environment is the metadata that an action context holds beside the argument.
 type Environment struct {
@@ -48,8 +48,8 @@ type Environment struct {
 	Started time.Time
 }
 
-// entries is the JSON form of an Environment.
-type entries struct {
+// environmentJSON is the JSON form of an Environment.
+type environmentJSON struct {
 	StartTime int64  `json:"action-start-time"`
 	Action    string `json:"actionName"`
 	Host      string `json:"host-name"`
@@ -70,16 +70,16 @@ func hostName() string {
 
 // Encode builds a branch's application data: {"actionContext":{...}}.
 func Encode(env Environment, arg any) (string, error) {
-	raw, err := exactjson.Marshal(arg)
+	argJSON, err := exactjson.Marshal(arg)
 	if err != nil {
 		return "", fmt.Errorf("argument of type %T: %w", arg, err)
 	}
-	if raw[0] != '{' { // the argument is not a JSON object, so wrap it in an object
-		raw = slices.Concat([]byte(`{"`+keyArgument+`":`), raw, []byte{'}'})
-	} else if name, taken := takenName(raw); taken {
+	if argJSON[0] != '{' { // the argument is not a JSON object, so wrap it in an object
+		argJSON = slices.Concat([]byte(`{"`+keyArgument+`":`), argJSON, []byte{'}'})
+	} else if name, taken := findReservedField(argJSON); taken {
 		return "", fmt.Errorf("argument of type %T: its field %q has a name that Seata uses itself; rename it", arg, name)
 	}
-	own, err := json.Marshal(entries{
+	metadata, err := json.Marshal(environmentJSON{
 		StartTime: env.Started.UnixMilli(), Action: env.Action, Host: hostName(),
 		Try: env.Try, Confirm: env.Confirm, Cancel: env.Cancel, Fenced: env.Fenced,
 	})
@@ -87,28 +87,28 @@ func Encode(env Environment, arg any) (string, error) {
 		return "", err
 	}
 	// metadata and argJSON are both JSON objects. Merge their entries into one object.
-	data := make([]byte, 0, len(own)+len(raw)+32)
+	data := make([]byte, 0, len(metadata)+len(argJSON)+32)
 	data = append(data, `{"`+keyActionContext+`":`...)
-	data = append(data, own[:len(own)-1]...) // without its closing brace
-	if len(raw) > len("{}") {
+	data = append(data, metadata[:len(metadata)-1]...) // without its closing brace
+	if len(argJSON) > len("{}") {
 		data = append(data, ',')
 	}
-	data = append(data, raw[1:]...) // without its opening brace
+	data = append(data, argJSON[1:]...) // without its opening brace
 	return string(append(data, '}')), nil
 }
 
-// takenName returns the name of a top-level field of the JSON object that collides with a reserved name. As an
+// findReservedField returns the name of a top-level field of the JSON object that collides with a reserved name. As an
 // optimization, it parses the object only if a reserved name occurs somewhere in its text.
-func takenName(object []byte) (string, bool) {
+func findReservedField(object []byte) (string, bool) {
 	occursInText := func(name string) bool { return bytes.Contains(object, []byte(`"`+name+`"`)) }
-	if !slices.ContainsFunc(reserved, occursInText) {
+	if !slices.ContainsFunc(reservedNames, occursInText) {
 		return "", false
 	}
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(object, &fields); err != nil {
 		return "", false // cannot happen: the caller has just marshaled the object
 	}
-	for _, name := range reserved {
+	for _, name := range reservedNames {
 		if _, taken := fields[name]; taken {
 			return name, true
 		}
@@ -155,19 +155,19 @@ func (c Context) Entries() (map[string]json.RawMessage, error) {
 // Started returns the time at which phase one began, by the clock of the process that ran it. It returns the zero time
 // if the context has no start time.
 func (c Context) Started() time.Time {
-	var told struct {
+	var metadata struct {
 		StartTime int64 `json:"action-start-time"`
 	}
 	if c == nil {
 		return time.Time{}
 	}
-	if err := json.Unmarshal(c, &told); err != nil {
+	if err := json.Unmarshal(c, &metadata); err != nil {
 		return time.Time{}
 	}
-	if told.StartTime <= 0 {
+	if metadata.StartTime <= 0 {
 		return time.Time{}
 	}
-	return time.UnixMilli(told.StartTime)
+	return time.UnixMilli(metadata.StartTime)
 }
 
 // Decode decodes the action's argument from c. A missing field keeps its zero value, just as a missing parameter is
@@ -182,7 +182,7 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 		return arg, nil
 	}
 	raw := []byte(c)
-	if !takesFields(reflect.TypeFor[T]()) || bytes.Contains(c, []byte(keyArgument)) {
+	if !decodesDirectly(reflect.TypeFor[T]()) || bytes.Contains(c, []byte(keyArgument)) {
 		raw, err = c.argument()
 		if err != nil {
 			return arg, fmt.Errorf("action context of the branch: %w", err)
@@ -195,10 +195,10 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 	return arg, nil
 }
 
-// takesFields reports whether an action context can be decoded directly into type t, without first removing the
+// decodesDirectly reports whether an action context can be decoded directly into type t, without first removing the
 // metadata. That is true for a struct that encoding/json fills field by field, if no field matches a reserved name.
 // Names are compared without regard to case, as in encoding/json.
-func takesFields(t reflect.Type) bool {
+func decodesDirectly(t reflect.Type) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -214,7 +214,7 @@ func takesFields(t reflect.Type) bool {
 		tagName, _, _ := strings.Cut(f.Tag.Get("json"), ",")
 		jsonName := cmp.Or(tagName, f.Name)
 		matchesField := func(name string) bool { return strings.EqualFold(name, jsonName) }
-		if f.Anonymous || slices.ContainsFunc(reserved, matchesField) {
+		if f.Anonymous || slices.ContainsFunc(reservedNames, matchesField) {
 			return false
 		}
 	}
@@ -227,10 +227,10 @@ func (c Context) argument() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if whole, ok := all[keyArgument]; ok {
-		return whole, nil
+	if wrapped, ok := all[keyArgument]; ok {
+		return wrapped, nil
 	}
-	for _, name := range reserved {
+	for _, name := range reservedNames {
 		delete(all, name)
 	}
 	return json.Marshal(all)

@@ -70,9 +70,9 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 // retry calls fn with exponential backoff until it succeeds, returns an unretryable error, or has used up its attempts,
 // or until ctx ends. started is the time of the try, or zero if that is unknown.
 func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Context) error) error {
-	first := cmp.Or(p.Retry.Wait, 100*time.Millisecond)
+	firstDelay := cmp.Or(p.Retry.Wait, 100*time.Millisecond)
 	for attempt := 1; ; attempt++ {
-		err := p.once(ctx, fn)
+		err := p.callWithTimeout(ctx, fn)
 		if err == nil {
 			return nil
 		}
@@ -83,15 +83,15 @@ func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Co
 		if attempt >= p.Retry.Attempts {
 			return p.applyGiveUp(err, started)
 		}
-		delay := backoff.Delay(attempt-1, first, math.MaxInt64)
+		delay := backoff.Delay(attempt-1, firstDelay, math.MaxInt64)
 		if sleepErr := sleep.For(ctx, delay); sleepErr != nil {
 			return p.applyGiveUp(err, started) // ctx has ended; report the error of fn, not that of ctx
 		}
 	}
 }
 
-// once makes one call of fn under the policy's timeout.
-func (p Policy) once(ctx context.Context, fn func(context.Context) error) error {
+// callWithTimeout makes one call of fn under the policy's timeout.
+func (p Policy) callWithTimeout(ctx context.Context, fn func(context.Context) error) error {
 	if p.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, p.Timeout)

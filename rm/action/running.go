@@ -23,7 +23,7 @@ type Running struct {
 	mu sync.Mutex
 	// cancels holds the cancel functions of each branch's running calls. They are stored as pointers because Go cannot
 	// compare functions.
-	ends map[branchID][]*context.CancelCauseFunc
+	cancels map[branchID][]*context.CancelCauseFunc
 }
 
 type branchID struct {
@@ -36,20 +36,20 @@ type branchID struct {
 // ends.
 func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error) error {
 	b, _ := BranchFrom(ctx)
-	at := branchID{b.XID, b.ID}
-	ctx, end := context.WithCancelCause(ctx)
+	key := branchID{b.XID, b.ID}
+	ctx, cancel := context.WithCancelCause(ctx)
 	r.mu.Lock()
-	if r.ends == nil {
-		r.ends = make(map[branchID][]*context.CancelCauseFunc)
+	if r.cancels == nil {
+		r.cancels = make(map[branchID][]*context.CancelCauseFunc)
 	}
-	r.ends[at] = append(r.ends[at], &end) // A caller may run the try of one branch twice.
+	r.cancels[key] = append(r.cancels[key], &cancel) // A caller may run the try of one branch twice.
 	r.mu.Unlock()
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.ends[at] = slices.DeleteFunc(r.ends[at], func(e *context.CancelCauseFunc) bool { return e == &end })
-		if len(r.ends[at]) == 0 {
-			delete(r.ends, at)
+		r.cancels[key] = slices.DeleteFunc(r.cancels[key], func(e *context.CancelCauseFunc) bool { return e == &cancel })
+		if len(r.cancels[key]) == 0 {
+			delete(r.cancels, key)
 		}
 	}()
 
@@ -70,8 +70,8 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 func (r *Running) End(b rm.Branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, end := range r.ends[branchID{b.XID, b.ID}] {
-		(*end)(ErrRolledBack)
+	for _, cancel := range r.cancels[branchID{b.XID, b.ID}] {
+		(*cancel)(ErrRolledBack)
 	}
 }
 

@@ -82,7 +82,7 @@ type Handle[T any] struct {
 	action      Action[T]
 	coordinator rm.Coordinator
 	running     *action.Running
-	tries       *tries
+	tries       *tryTracker
 }
 
 // Register registers the action with the coordinator, which can then ask this process to confirm and cancel the
@@ -93,7 +93,7 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 		return nil, err
 	}
 	running := new(action.Running)
-	tries := newTries()
+	tries := newTryTracker()
 	if err := c.RegisterResource(ctx, &resource[T]{a, running, tries}); err != nil {
 		return nil, fmt.Errorf("register TCC action %q: %w", a.Name, err)
 	}
@@ -159,7 +159,7 @@ func Unretryable(err error) error { return action.Unretryable(err) }
 type resource[T any] struct {
 	action  Action[T]
 	running *action.Running
-	tries   *tries
+	tries   *tryTracker
 }
 
 func (r *resource[T]) ID() string                      { return r.action.Name }

@@ -53,9 +53,9 @@ const (
 	tagParam = "tccParam"
 )
 
-// errFalse is the error for a Service method that returned false and a nil error. Qiao treats that result as a failure,
+// errReturnedFalse is the error for a Service method that returned false and a nil error. Qiao treats that result as a failure,
 // as Java does. seata-go treats it as success.
-var errFalse = errors.New("it returned false")
+var errReturnedFalse = errors.New("it returned false")
 
 // ServiceHandle is a registered Service.
 type ServiceHandle struct {
@@ -82,27 +82,31 @@ type fields map[string]json.RawMessage
 // RegisterService returns the errors of Register, or an error that names the invalid field of the struct.
 func RegisterService(ctx context.Context, c rm.Coordinator, service any) (*ServiceHandle, error) {
 	s, ok := service.(Service)
-	var takes reflect.Type // stays nil for a Service, which accepts any parameter
+	var paramType reflect.Type // stays nil for a Service, which accepts any parameter
 	if !ok {
 		tagged, err := parseTagged(service)
 		if err != nil {
 			return nil, fmt.Errorf("register TCC service %T: %w", service, err)
 		}
 		s = tagged
-		takes = tagged.paramType
+		paramType = tagged.paramType
 	}
 	handle, err := Register(ctx, c, Action[fields]{
 		Name: s.GetActionName(),
 		Try: func(ctx context.Context, _ fields) error {
 			return falseAsError(s.Prepare(ctx, ctx.Value(paramsKey{})))
 		},
-		Confirm: func(ctx context.Context, f fields) error { return falseAsError(s.Commit(ctx, contextOf(ctx, f))) },
-		Cancel:  func(ctx context.Context, f fields) error { return falseAsError(s.Rollback(ctx, contextOf(ctx, f))) },
+		Confirm: func(ctx context.Context, f fields) error {
+			return falseAsError(s.Commit(ctx, newBusinessActionContext(ctx, f)))
+		},
+		Cancel: func(ctx context.Context, f fields) error {
+			return falseAsError(s.Rollback(ctx, newBusinessActionContext(ctx, f)))
+		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &ServiceHandle{handle: handle, paramType: takes}, nil
+	return &ServiceHandle{handle: handle, paramType: paramType}, nil
 }
 
 // paramsKey is the context key that carries the original parameter to the service's Prepare, without a round trip
@@ -111,12 +115,12 @@ type paramsKey struct{}
 
 func falseAsError(ok bool, err error) error {
 	if err == nil && !ok {
-		return errFalse
+		return errReturnedFalse
 	}
 	return err
 }
 
-func contextOf(ctx context.Context, f fields) *BusinessActionContext {
+func newBusinessActionContext(ctx context.Context, f fields) *BusinessActionContext {
 	b, _ := BranchFrom(ctx)
 	options, _ := phasetwo.FromContext(ctx)
 	return &BusinessActionContext{XID: b.XID, BranchID: b.ID, ActionName: b.ResourceID, ActionContext: f, options: options}

@@ -87,8 +87,8 @@ func TestAServiceOfSeataGo(t *testing.T) {
 
 type phase2 = func(context.Context, *tcc.BusinessActionContext) (bool, error)
 
-// tagged is a participant that is written as a struct of tagged functions.
-type tagged struct {
+// taggedService is a participant that is written as a struct of tagged functions.
+type taggedService struct {
 	Reserve  func(context.Context, moved) (bool, error) `seataTwoPhaseAction:"prepare" seataTwoPhaseServiceName:"reserve"`
 	Take     phase2                                     `seataTwoPhaseAction:"commit"`
 	GiveBack phase2                                     `seataTwoPhaseAction:"rollback"`
@@ -104,7 +104,7 @@ func TestAServiceOfTags(t *testing.T) {
 			return true, nil
 		}
 	}
-	h, err := tcc.RegisterService(t.Context(), reg, &tagged{
+	h, err := tcc.RegisterService(t.Context(), reg, &taggedService{
 		Reserve: func(_ context.Context, m moved) (bool, error) {
 			called = append(called, "reserve "+m.Note)
 			return m.Note != "fail", nil
@@ -129,10 +129,10 @@ func TestServicesThatAreRefused(t *testing.T) {
 	good := func(context.Context, *tcc.BusinessActionContext) (bool, error) { return true, nil }
 	reserve := func(context.Context, moved) (bool, error) { return true, nil }
 	for want, service := range map[string]any{
-		"pointer to a struct":       tagged{},
-		"field Reserve: it is nil":  &tagged{},
-		"field Take: it is nil":     &tagged{Reserve: reserve},
-		"field GiveBack: it is nil": &tagged{Reserve: reserve, Take: good},
+		"pointer to a struct":       taggedService{},
+		"field Reserve: it is nil":  &taggedService{},
+		"field Take: it is nil":     &taggedService{Reserve: reserve},
+		"field GiveBack: it is nil": &taggedService{Reserve: reserve, Take: good},
 		`no field has the tag`:      &struct{}{},
 		`is "try": want prepare`: &struct {
 			A phase2 `seataTwoPhaseAction:"try"`

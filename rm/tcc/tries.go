@@ -21,13 +21,13 @@ var errTryPanicked = errors.New("it panicked")
 // tryTracker tracks the tries of one action in this process, so that a confirm can wait for tries that are still
 // running and can find out whether they failed. The commit itself cannot always wait for them, because the transaction
 // may have begun in another process, which does not know about them.
-type tries struct {
+type tryTracker struct {
 	mu sync.Mutex
 	// running holds the tries in progress. It is keyed by XID and not by branch, because a confirm request can arrive
 	// before the registration response that gives the try its branch ID.
 	running map[string]map[*attempt]struct{}
-	// open holds the cancel functions of successful tries whose contexts are still open.
-	open map[branchKey]context.CancelFunc
+	// openContexts holds the cancel functions of successful tries whose contexts are still open.
+	openContexts map[branchKey]context.CancelFunc
 	// failed holds the failed tries until their branches are canceled.
 	failed map[branchKey]*attempt
 }
@@ -42,29 +42,29 @@ type attempt struct {
 	branch branchKey
 	// isOnlyTry is true if this is certainly the branch's only try. It is false for TryIn, because the remote caller
 	// may have repeated a failed try successfully.
-	only bool
-	err  error
-	done chan struct{}
+	isOnlyTry bool
+	err       error
+	done      chan struct{}
 	// confirmArrived means that a confirm request for the transaction arrived while the try was running. tryTracker.mu
 	// guards confirmArrived and expiry.
-	overtaken bool
+	confirmArrived bool
 	// expiry removes a failed try from tryTracker.failed after maxRetention.
 	expiry *time.Timer
 }
 
-func newTries() *tries {
-	return &tries{
-		running: make(map[string]map[*attempt]struct{}),
-		open:    make(map[branchKey]context.CancelFunc),
-		failed:  make(map[branchKey]*attempt),
+func newTryTracker() *tryTracker {
+	return &tryTracker{
+		running:      make(map[string]map[*attempt]struct{}),
+		openContexts: make(map[branchKey]context.CancelFunc),
+		failed:       make(map[branchKey]*attempt),
 	}
 }
 
 // run runs a try in the global transaction globalXID. It calls enlist, which returns a context with the branch, and
 // passes that context to try. After a successful try, the context stays open until phase two, because objects that the
 // try has opened with it, such as sql.Rows, may still be in use.
-func (t *tries) run(x string, enlist func() (context.Context, error), try func(context.Context) error) error {
-	a := t.start(x)
+func (t *tryTracker) run(globalXID string, enlist func() (context.Context, error), try func(context.Context) error) error {
+	a := t.start(globalXID)
 	defer t.finish(a)
 	ctx, err := enlist()
 	if err != nil {
@@ -72,7 +72,7 @@ func (t *tries) run(x string, enlist func() (context.Context, error), try func(c
 	}
 	b, _ := BranchFrom(ctx)
 	a.branch.id = b.ID
-	a.only = b.ApplicationData != "" // The branch has application data only if this process registered it.
+	a.isOnlyTry = b.ApplicationData != "" // The branch has application data only if this process registered it.
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer func() {
@@ -87,27 +87,27 @@ func (t *tries) run(x string, enlist func() (context.Context, error), try func(c
 }
 
 // start records a running try. Its error starts as errTryPanicked, and run replaces it only if the try returns.
-func (t *tries) start(x string) *attempt {
-	a := &attempt{branch: branchKey{xid: x}, err: errTryPanicked, done: make(chan struct{})}
+func (t *tryTracker) start(globalXID string) *attempt {
+	a := &attempt{branch: branchKey{xid: globalXID}, err: errTryPanicked, done: make(chan struct{})}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.running[x] == nil {
-		t.running[x] = make(map[*attempt]struct{})
+	if t.running[globalXID] == nil {
+		t.running[globalXID] = make(map[*attempt]struct{})
 	}
-	t.running[x][a] = struct{}{}
+	t.running[globalXID][a] = struct{}{}
 	return a
 }
 
 // finish removes a try from the running tries, remembers it if it failed, and wakes the confirms that wait for it.
-func (t *tries) finish(a *attempt) {
+func (t *tryTracker) finish(a *attempt) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	x := a.branch.xid
-	delete(t.running[x], a)
-	if len(t.running[x]) == 0 {
-		delete(t.running, x)
+	globalXID := a.branch.xid
+	delete(t.running[globalXID], a)
+	if len(t.running[globalXID]) == 0 {
+		delete(t.running, globalXID)
 	}
-	if a.only && a.err != nil {
+	if a.isOnlyTry && a.err != nil {
 		t.failed[a.branch] = a
 		a.expiry = time.AfterFunc(maxRetention, func() { t.release(a.branch) })
 	}
@@ -116,13 +116,13 @@ func (t *tries) finish(a *attempt) {
 
 // keepOpen stores cancel, so that phase two can cancel the context of a successful try. The entry is removed when ctx
 // ends, and after maxRetention at the latest.
-func (t *tries) keepOpen(ctx context.Context, b branchKey, cancel context.CancelFunc) {
+func (t *tryTracker) keepOpen(ctx context.Context, b branchKey, cancel context.CancelFunc) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if earlier := t.open[b]; earlier != nil { // the caller has repeated the try
-		t.open[b] = func() { earlier(); cancel() }
+	if earlier := t.openContexts[b]; earlier != nil { // the caller has repeated the try
+		t.openContexts[b] = func() { earlier(); cancel() }
 	} else {
-		t.open[b] = cancel
+		t.openContexts[b] = cancel
 	}
 	limit := time.AfterFunc(maxRetention, cancel)
 	context.AfterFunc(ctx, func() {
@@ -132,10 +132,10 @@ func (t *tries) keepOpen(ctx context.Context, b branchKey, cancel context.Cancel
 }
 
 // release forgets the branch's try and cancels its context.
-func (t *tries) release(b branchKey) {
+func (t *tryTracker) release(b branchKey) {
 	t.mu.Lock()
-	cancel := t.open[b]
-	delete(t.open, b)
+	cancel := t.openContexts[b]
+	delete(t.openContexts, b)
 	if a := t.failed[b]; a != nil {
 		a.expiry.Stop()
 		delete(t.failed, b)
@@ -149,11 +149,11 @@ func (t *tries) release(b branchKey) {
 // await waits for the running tries of b's transaction. It returns an error if b must not be confirmed: either ctx
 // ended during the wait, or b's try was running when the confirm arrived and then failed. If the try had already failed
 // before, await only logs an error.
-func (t *tries) await(ctx context.Context, b rm.Branch) error {
+func (t *tryTracker) await(ctx context.Context, b rm.Branch) error {
 	t.mu.Lock()
 	var attempts []*attempt
 	for a := range t.running[b.XID] {
-		a.overtaken = true
+		a.confirmArrived = true
 		attempts = append(attempts, a)
 	}
 	t.mu.Unlock()
@@ -172,7 +172,7 @@ func (t *tries) await(ctx context.Context, b rm.Branch) error {
 	if failedTry == nil {
 		return nil
 	}
-	if failedTry.overtaken {
+	if failedTry.confirmArrived {
 		return Unretryable(fmt.Errorf("the transaction was committed while its try was running, and the try then failed "+
 			"(a service must wait for its tries before it answers): %w", failedTry.err))
 	}

@@ -23,7 +23,7 @@ type Case struct {
 // On implements saga.On.
 func On[T any](name string, payload *T) Case {
 	return Case{name, reflect.TypeFor[T](), func(c *Context, wait *machine.Row) error {
-		v, err := value[T](c, wait)
+		v, err := decodeResult[T](c, wait)
 		if payload != nil {
 			*payload = v
 		}
@@ -56,20 +56,20 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 		panic("saga: AwaitAny needs at least one case")
 	}
 
-	name := clip.Ellipsis(strings.Join(names, " or "), maxName)
-	cmd := &command{place: c.place(history.Wait, name), awaited: cases}
-	cmd.choose(names[0]) // the default until a signal arrives
+	name := clip.Ellipsis(strings.Join(names, " or "), maxNameLength)
+	cmd := &command{place: c.nextPlace(history.Wait, name), awaited: cases}
+	cmd.chooseSignal(names[0]) // the default until a signal arrives
 	input := map[string]any{}
 	for _, awaited := range cases {
 		input[cmd.fieldsKey(awaited.name)] = fieldsOf(awaited.payload)
 	}
 	cmd.input = input
 	if timeout != 0 {
-		cmd.due = c.s.run.now.Add(timeout)
+		cmd.due = c.co.run.now.Add(timeout)
 		input["until"] = cmd.due.UTC().Format(time.RFC3339Nano)
 	}
 
-	row := c.do(cmd)
+	row := c.issueAndWait(cmd)
 	if row.Status != machine.Succeeded {
 		return "", fmt.Errorf("%s: %w within %v", name, ErrNoSignal, timeout)
 	}
@@ -77,8 +77,8 @@ func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) 
 	return cmd.signal, received.receive(c, row)
 }
 
-// choose selects the named signal as the result of a wait. It returns false if the wait does not accept that name.
-func (cmd *command) choose(name string) bool {
+// chooseSignal selects the named signal as the result of a wait. It returns false if the wait does not accept that name.
+func (cmd *command) chooseSignal(name string) bool {
 	n := slices.IndexFunc(cmd.awaited, func(c Case) bool { return c.name == name })
 	if n < 0 {
 		return false
@@ -105,10 +105,10 @@ func (r *run) checkDeadline(cmd *command) error {
 		return nil
 	}
 	deadline := r.deadline
-	byCoordinator := r.inst.Started.Add(r.timeout)
-	if r.XID != "" && byCoordinator.Before(deadline) {
+	coordinatorDeadline := r.inst.Started.Add(r.timeout)
+	if r.XID != "" && coordinatorDeadline.Before(deadline) {
 		// The coordinator counts the timeout from the saga's start, and a restart does not extend it.
-		deadline = byCoordinator
+		deadline = coordinatorDeadline
 	}
 	length := cmd.due.Sub(r.now)
 	if length < r.timeout && cmd.due.Before(deadline) {

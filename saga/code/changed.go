@@ -27,30 +27,30 @@ func (e *ChangedError) Error() string {
 		return fmt.Sprintf("saga %s of %s, version %s: the code has changed: %s; run the code that it began with, "+
 			"and register the new code as another version", e.Saga, e.Flow, e.Version, e.Reason)
 	}
-	what := (&history.Difference{Logged: e.Logged, Found: e.Found}).Error()
+	difference := (&history.Difference{Logged: e.Logged, Found: e.Found}).Error()
 	if e.Reason != "" {
-		what += " (" + e.Reason + ")"
+		difference += " (" + e.Reason + ")"
 	}
 	return fmt.Sprintf("saga %s of %s, version %s: the code has changed: %v; run the code that it began with, register the new code as another version, or call Context.Version before the new code",
-		e.Saga, e.Flow, e.Version, what)
+		e.Saga, e.Flow, e.Version, difference)
 }
 
 func (e *ChangedError) Unwrap() error { return driver.ErrChanged }
 
-// changed converts a *history.Difference to a *ChangedError. It returns other errors, and nil, unchanged.
-func (r *run) changed(err error) error {
+// toChangedError converts a *history.Difference to a *ChangedError. It returns other errors, and nil, unchanged.
+func (r *run) toChangedError(err error) error {
 	var d *history.Difference
 	if errors.As(err, &d) {
 		return &ChangedError{Saga: r.inst.ID, Flow: r.program.Name, Version: r.program.Version, Logged: d.Logged, Found: d.Found,
-			Reason: r.hint}
+			Reason: r.changeHint}
 	}
 	return err
 }
 
-// refuse records a mismatch that a coroutine has found. The run stops with a ChangedError once the coroutines have
+// recordMismatch records a mismatch that a coroutine has found. The run stops with a ChangedError once the coroutines have
 // yielded.
-func (r *run) refuse(logged, found history.Place) {
-	r.refused = r.changed(&history.Difference{Logged: logged, Found: found})
+func (r *run) recordMismatch(logged, found history.Place) {
+	r.mismatchErr = r.toChangedError(&history.Difference{Logged: logged, Found: found})
 }
 
 // changedAt returns a ChangedError for an action that the code still reaches, but whose value or undo has changed. The
@@ -60,7 +60,7 @@ func (r *run) changedAt(at history.Place, format string, args ...any) *ChangedEr
 		Reason: fmt.Sprintf(format, args...)}
 }
 
-func (r *run) undoIsGone(cmd *command) *ChangedError {
+func (r *run) undoRemovedError(cmd *command) *ChangedError {
 	return r.changedAt(cmd.place, "%v had an undo, which is nil now", cmd.place)
 }
 

@@ -15,16 +15,16 @@ import (
 
 // Context is the first argument of a saga's function. Only that function may use it: steps and goroutines must not.
 // Each branch of a Group gets a separate Context.
-type Context struct{ s *coroutine }
+type Context struct{ co *coroutine }
 
 // ID returns the saga's ID. With a coordinator, it is the XID.
-func (c *Context) ID() string { return c.s.run.inst.ID }
+func (c *Context) ID() string { return c.co.run.inst.ID }
 
 // Now returns the time of the saga's last event, such as the end of a step. Unlike time.Now, it returns the same time
 // in a replay.
 func (c *Context) Now() time.Time {
-	c.s.checkCurrent()
-	return c.s.run.now
+	c.co.checkCurrent()
+	return c.co.run.now
 }
 
 // command is an action that the saga's function has requested and waits for: a step, a nested saga, a timer, a wait for
@@ -43,9 +43,9 @@ type command struct {
 	result reflect.Type
 	// causedSuspicion is true if this command's signal caused run.suspectedChange to be set. recordDecoding then logs
 	// no fields for it, so that later runs have the same suspicion.
-	suspect bool
+	causedSuspicion bool
 	// call makes the call of a step or of a nested saga.
-	do func(ctx context.Context) completion
+	call func(ctx context.Context) completion
 	// undo is the call's compensation, or nil if it has none.
 	undo func(ctx context.Context) error
 	// due is when a timer fires or a wait times out. It is zero if there is no such time.
@@ -62,7 +62,7 @@ type command struct {
 	launched bool
 	// mayHaveRun is true if the call may already have done its work, in an earlier run or in an attempt with an unknown
 	// outcome. A later failure then cannot prove that nothing was done.
-	repeats bool
+	mayHaveRun bool
 }
 
 // completion is the outcome of a command.
@@ -79,37 +79,37 @@ type completion struct {
 	fatal error
 }
 
-// do issues cmd, yields until it has ended, and returns its row.
-func (c *Context) do(cmd *command) *machine.Row {
-	cmd.waiting = []*coroutine{c.s}
-	c.s.run.issued = append(c.s.run.issued, cmd)
-	c.s.park()
+// issueAndWait issues cmd, yields until it has ended, and returns its row.
+func (c *Context) issueAndWait(cmd *command) *machine.Row {
+	cmd.waiting = []*coroutine{c.co}
+	c.co.run.issued = append(c.co.run.issued, cmd)
+	c.co.park()
 	return cmd.row
 }
 
-// place returns the identity of the coroutine's next command, and advances the coroutine's command counter.
-func (c *Context) place(kind history.Kind, name string) history.Place {
-	c.s.checkCurrent()
+// nextPlace returns the identity of the coroutine's next command, and advances the coroutine's command counter.
+func (c *Context) nextPlace(kind history.Kind, name string) history.Place {
+	c.co.checkCurrent()
 	checkName(name)
-	return history.Place{Path: history.ShortPath(c.s.next()), Kind: kind, Name: name}
+	return history.Place{Path: history.ShortPath(c.co.nextPath()), Kind: kind, Name: name}
 }
 
-// maxName bounds the name of a step or a signal, in bytes.
-const maxName = 100
+// maxNameLength bounds the name of a step or a signal, in bytes.
+const maxNameLength = 100
 
 func checkName(name string) {
-	if name == "" || len(name) > maxName {
-		panic(fmt.Sprintf("saga: the name %q: want 1 to %d bytes", name, maxName))
+	if name == "" || len(name) > maxNameLength {
+		panic(fmt.Sprintf("saga: the name %q: want 1 to %d bytes", name, maxNameLength))
 	}
 }
 
-// value decodes the result of a finished row. If the row has failed, it returns a *StepError.
-func value[T any](c *Context, r *machine.Row) (T, error) {
+// decodeResult decodes the result of a finished row. If the row has failed, it returns a *StepError.
+func decodeResult[T any](c *Context, r *machine.Row) (T, error) {
 	var v T
 	if r.Failure != nil {
-		return v, &StepError{Name: r.Name, failure: r.Failure, names: c.s.run.ErrorNames}
+		return v, &StepError{Name: r.Name, failure: r.Failure, names: c.co.run.ErrorNames}
 	}
-	if err := c.s.run.Unmarshal([]byte(history.Value(r)), &v); err != nil {
+	if err := c.co.run.Unmarshal([]byte(history.Value(r)), &v); err != nil {
 		return v, fmt.Errorf("%s: its result: %w", r.Name, err)
 	}
 	return v, nil
@@ -168,21 +168,21 @@ func Halt(err error) error {
 
 // Step implements saga.Step.
 func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
-	return step(c, name, nil, do, undo)
+	return runStep(c, name, nil, do, undo)
 }
 
 // runStep implements Step and StepWithRetry. retry is nil for a step that is not retried.
-func step[T any](c *Context, name string, retry *retryState, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
-	cmd := &command{place: c.place(history.Step, name), result: reflect.TypeFor[T](), retry: retry}
-	run := c.s.run
-	cmd.do = func(ctx context.Context) completion {
+func runStep[T any](c *Context, name string, retry *retryState, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
+	cmd := &command{place: c.nextPlace(history.Step, name), result: reflect.TypeFor[T](), retry: retry}
+	run := c.co.run
+	cmd.call = func(ctx context.Context) completion {
 		if undo != nil {
 			ctx = run.Compensated(ctx)
 		}
 		var text string
 		call := driver.CallOf(run.inst.ID, name, cmd.row.ID, false)
 		if retry != nil {
-			call.Attempt += retry.failed
+			call.Attempt += retry.failedAttempts
 		}
 		unencodable := false
 		err := run.Guard(ctx, call, "step "+name, func(ctx context.Context) error {
@@ -201,7 +201,7 @@ func step[T any](c *Context, name string, retry *retryState, do func(ctx context
 		end := completion{failure: run.FailureOf(err), status: machine.Unknown}
 		end.permanent = unencodable || errors.As(err, new(permanent))
 		// The step has certainly failed only if it did nothing, and no earlier call may have done its work.
-		if !cmd.repeats && (errors.As(err, new(notDone)) || driver.SaysNotSent(err)) {
+		if !cmd.mayHaveRun && (errors.As(err, new(notDone)) || driver.SaysNotSent(err)) {
 			end.status = machine.Failed
 		}
 		return end
@@ -217,7 +217,7 @@ func step[T any](c *Context, name string, retry *retryState, do func(ctx context
 			return undo(ctx, v)
 		}
 	}
-	return value[T](c, c.do(cmd))
+	return decodeResult[T](c, c.issueAndWait(cmd))
 }
 
 // Sleep pauses the saga for the duration d. The timer is logged, so it survives a restart.
@@ -228,24 +228,24 @@ func (c *Context) Until(t time.Time) {
 	if now := c.Now(); t.Before(now) { // This also replaces the zero time, which in command.due would mean "never".
 		t = now
 	}
-	cmd := &command{place: c.place(history.Timer, "sleep"), due: t}
+	cmd := &command{place: c.nextPlace(history.Timer, "sleep"), due: t}
 	cmd.input = map[string]any{"until": t.UTC().Format(time.RFC3339Nano)}
-	c.do(cmd)
+	c.issueAndWait(cmd)
 }
 
 // Call runs the program with the given key (name@version) as a nested saga, and returns its result.
 func Call[Out any](c *Context, key string, in any) (Out, error) {
-	cmd := &command{place: c.place(history.Child, key), result: reflect.TypeFor[Out]()}
+	cmd := &command{place: c.nextPlace(history.Child, key), result: reflect.TypeFor[Out]()}
 	text, err := JSON(in)
 	if err != nil {
 		var none Out
 		return none, err
 	}
-	run := c.s.run
+	run := c.co.run
 	cmd.input = map[string]any{codeIn: text}
-	cmd.do = func(ctx context.Context) completion { return run.runInner(ctx, cmd, key, text) }
-	cmd.undo = func(ctx context.Context) error { return run.undoInner(ctx, cmd, key) }
-	return value[Out](c, c.do(cmd))
+	cmd.call = func(ctx context.Context) completion { return run.runNested(ctx, cmd, key, text) }
+	cmd.undo = func(ctx context.Context) error { return run.undoNestedSaga(ctx, cmd, key) }
+	return decodeResult[Out](c, c.issueAndWait(cmd))
 }
 
 // JSON encodes a value for the log.
@@ -270,39 +270,39 @@ func JSON(v any) (string, error) {
 // oldest is the oldest version that the code still supports. A saga whose version is outside the range from oldest to
 // newest stops with ErrChanged.
 func (c *Context) Version(change string, oldest, newest int) int {
-	c.s.checkCurrent()
+	c.co.checkCurrent()
 	if change == "" || len(change) > 100 || oldest < 0 || oldest > newest {
 		panic(fmt.Sprintf("saga: Version(%q, %d, %d): want a name of 1 to 100 bytes and 0 ≤ oldest ≤ newest", change, oldest, newest))
 	}
-	r := c.s.run
-	n, known := r.versions[change]
+	r := c.co.run
+	version, cached := r.versions[change]
 	path := "version " + change
-	lookupFinished := r.all[path] != nil && r.open[path] == nil
-	isLive := !r.h.Behind() && !r.undoing // the replay is over, and the saga is going forward
+	lookupFinished := r.allCommands[path] != nil && r.openCommands[path] == nil
+	isLive := !r.history.Behind() && !r.undoing // the replay is over, and the saga is going forward
 	// If no case applies, the log has no row for this lookup, and the saga gets version 0.
 	switch {
-	case known:
+	case cached:
 	case lookupFinished:
 		// Another branch's lookup has finished, but that branch has not yet run to store the result in r.versions.
-		n, _ = value[int](c, r.all[path].row)
-	case r.h.Has(path) || isLive:
+		version, _ = decodeResult[int](c, r.allCommands[path].row)
+	case r.history.Has(path) || isLive:
 		cmd := &command{place: history.Place{Path: path, Kind: history.Version, Name: change}, value: fmt.Sprint(newest)}
-		n, _ = value[int](c, c.do(cmd))
+		version, _ = decodeResult[int](c, c.issueAndWait(cmd))
 	}
-	r.versions[change] = n
+	r.versions[change] = version
 
-	if n < oldest || n > newest {
-		if r.undoing && !r.h.Has(path) {
+	if version < oldest || version > newest {
+		if r.undoing && !r.history.Has(path) {
 			// Do not report changed code here. Either the saga was interrupted for an undo before it reached this call,
 			// or the replay will report that the function does not reach the rest of the log.
-			c.s.park()
+			c.co.park()
 		}
-		logged := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", n, change)}
+		logged := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", version, change)}
 		supported := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d to %d of %q", oldest, newest, change)}
-		r.refuse(logged, supported)
-		c.s.park() // never returns: the run unwinds the coroutine
+		r.recordMismatch(logged, supported)
+		c.co.park() // never returns: the run unwinds the coroutine
 	}
-	return n
+	return version
 }
 
 // pathOfUndo is the prefix of the path of a compensation's row. The path of the compensated step follows it.

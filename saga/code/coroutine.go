@@ -15,7 +15,7 @@ type coroutine struct {
 	// group that is the function's second action. It is empty for the saga's function itself.
 	path string
 	// actionCount counts the commands and groups that the coroutine has created.
-	n int
+	actionCount int
 	// resume wakes the coroutine. The value true makes it continue, and false makes it unwind.
 	resume chan bool
 	// groups lists the groups that this coroutine has created.
@@ -30,8 +30,8 @@ type coroutine struct {
 type unwound struct{}
 
 // spawn creates a coroutine for f and adds it to the ready queue. group is the Group that it belongs to, or nil.
-func (r *run) spawn(of *Group, path string, f func(c *Context) error) *coroutine {
-	s := &coroutine{run: r, group: of, path: path, resume: make(chan bool)}
+func (r *run) spawn(group *Group, path string, f func(c *Context) error) *coroutine {
+	s := &coroutine{run: r, group: group, path: path, resume: make(chan bool)}
 	r.coroutines = append(r.coroutines, s)
 	r.ready = append(r.ready, s)
 	go func() {
@@ -46,7 +46,7 @@ func (r *run) spawn(of *Group, path string, f func(c *Context) error) *coroutine
 		defer func() {
 			v := recover()
 			if !returned && v != any(unwound{}) {
-				s.err = r.panicked(v)
+				s.err = r.panicToError(v)
 			}
 		}()
 		if !<-s.resume {
@@ -69,8 +69,8 @@ func (s *coroutine) join() {
 	}
 }
 
-// panicked logs a panic of the saga's function and converts it to an error. v is nil after runtime.Goexit.
-func (r *run) panicked(v any) error {
+// panicToError logs a panic of the saga's function and converts it to an error. v is nil after runtime.Goexit.
+func (r *run) panicToError(v any) error {
 	if v == nil {
 		v = "runtime.Goexit"
 	}
@@ -91,17 +91,17 @@ func (r *run) runReady() {
 		}
 		// A branch has ended. If it was the last one, resume the coroutine that waits for the group.
 		g.running--
-		if g.running == 0 && g.waiting {
-			g.waiting = false
+		if g.running == 0 && g.parentWaiting {
+			g.parentWaiting = false
 			r.ready = append(r.ready, g.parent)
 		}
 	}
 }
 
 // switchTo transfers control to s, and returns when s yields or ends. If proceed is false, s unwinds.
-func (r *run) switchTo(s *coroutine, goOn bool) {
+func (r *run) switchTo(s *coroutine, proceed bool) {
 	r.current.Store(s)
-	s.resume <- goOn
+	s.resume <- proceed
 	<-r.yielded
 	r.current.Store(nil)
 }
@@ -136,14 +136,14 @@ func (s *coroutine) checkCurrent() {
 	}
 }
 
-// next returns the path for the coroutine's next command or group. For example, the third command of the branch "2.1"
+// nextPath returns the path for the coroutine's next command or group. For example, the third command of the branch "2.1"
 // has the path "2.1.3".
-func (s *coroutine) next() string {
-	s.n++
+func (s *coroutine) nextPath() string {
+	s.actionCount++
 	if s.path == "" {
-		return fmt.Sprint(s.n)
+		return fmt.Sprint(s.actionCount)
 	}
-	return fmt.Sprintf("%s.%d", s.path, s.n)
+	return fmt.Sprintf("%s.%d", s.path, s.actionCount)
 }
 
 // Group runs parts of a saga at the same time.
@@ -152,8 +152,8 @@ type Group struct {
 	path     string
 	branches []*coroutine
 	// running counts the branches that have not ended. parentWaiting is true while parent is parked in Wait.
-	running int
-	waiting bool
+	running       int
+	parentWaiting bool
 	// joined is the number of branches that had been started at the last Wait. The function has already received their
 	// errors, so join does not report them again.
 	joined int
@@ -162,9 +162,9 @@ type Group struct {
 // Group returns a new Group. The branches' functions take turns, so they may share variables. Only their steps, timers,
 // waits and nested sagas run concurrently.
 func (c *Context) Group() *Group {
-	c.s.checkCurrent()
-	g := &Group{parent: c.s, path: c.s.next()}
-	c.s.groups = append(c.s.groups, g)
+	c.co.checkCurrent()
+	g := &Group{parent: c.co, path: c.co.nextPath()}
+	c.co.groups = append(c.co.groups, g)
 	return g
 }
 
@@ -185,7 +185,7 @@ func (g *Group) Wait() error { return g.wait(0) }
 func (g *Group) wait(from int) error {
 	g.parent.checkCurrent()
 	if g.running > 0 {
-		g.waiting = true
+		g.parentWaiting = true
 		g.parent.park()
 	}
 	g.joined = len(g.branches)

@@ -13,9 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// returned ends the saga after its function has returned err. The saga succeeds if err is nil, halts if err is from
+// endAfterReturn ends the saga after its function has returned err. The saga succeeds if err is nil, halts if err is from
 // Halt, and is otherwise undone. A saga that was already being undone continues its undo, whatever err is.
-func (r *run) returned(ctx context.Context, err error) error {
+func (r *run) endAfterReturn(ctx context.Context, err error) error {
 	i := r.inst
 	switch {
 	case r.undoing:
@@ -36,16 +36,16 @@ func (r *run) returned(ctx context.Context, err error) error {
 	return r.fail(ctx)
 }
 
-// interrupted undoes a saga whose function has not returned, for example after a timeout or an undo request.
-func (r *run) interrupted(ctx context.Context) error {
+// undoAfterInterrupt undoes a saga whose function has not returned, for example after a timeout or an undo request.
+func (r *run) undoAfterInterrupt(ctx context.Context) error {
 	r.unwind()
 	if err := r.flush(ctx); err != nil {
 		return err
 	}
 	// Wait for the calls in flight and log their results, which determine the steps that must be undone.
-	for r.calls > 0 {
+	for r.callsInFlight > 0 {
 		end := <-r.results
-		r.calls--
+		r.callsInFlight--
 		if ctx.Err() != nil {
 			return driver.ErrClosed
 		}
@@ -58,7 +58,7 @@ func (r *run) interrupted(ctx context.Context) error {
 			return flushErr
 		}
 	}
-	if err := r.giveBackSignals(ctx); err != nil {
+	if err := r.markSignalsUnread(ctx); err != nil {
 		return err
 	}
 	if r.undoing {
@@ -71,7 +71,7 @@ func (r *run) interrupted(ctx context.Context) error {
 func (r *run) fail(ctx context.Context) error {
 	i := r.inst
 	i.Status = machine.Failed
-	todo, err := r.toUndo()
+	todo, err := r.commandsToUndo()
 	if err != nil {
 		if flushErr := r.flush(ctx); flushErr != nil {
 			return flushErr
@@ -85,19 +85,19 @@ func (r *run) fail(ctx context.Context) error {
 	return r.undo(ctx, i)
 }
 
-// toUndo returns the commands that must be undone, in reverse order of their start. It omits steps that never had an
+// commandsToUndo returns the commands that must be undone, in reverse order of their start. It omits steps that never had an
 // undo function. It returns a ChangedError if the code no longer has a logged step or that step's undo.
-func (r *run) toUndo() ([]*command, error) {
+func (r *run) commandsToUndo() ([]*command, error) {
 	var todo []*command
-	for _, row := range r.h.ToUndo() {
-		cmd := r.all[row.ServiceMethod]
+	for _, row := range r.history.ToUndo() {
+		cmd := r.allCommands[row.ServiceMethod]
 		if cmd == nil {
-			return nil, r.changed(&history.Difference{Logged: history.PlaceOf(row)})
+			return nil, r.toChangedError(&history.Difference{Logged: history.PlaceOf(row)})
 		}
 		if cmd.undo != nil {
 			todo = append(todo, cmd)
 		} else if row.ForUpdate {
-			return nil, r.undoIsGone(cmd)
+			return nil, r.undoRemovedError(cmd)
 		}
 	}
 	return todo, nil
@@ -106,18 +106,18 @@ func (r *run) toUndo() ([]*command, error) {
 // undo runs the compensations in reverse order, stops at the first failure, and ends the saga. If the log does not yet
 // say that the saga is being undone, the caller passes the instance as unloggedInstance, and it is written with the
 // first compensation. Otherwise unloggedInstance is nil.
-func (r *run) undo(ctx context.Context, note *machine.Instance) error {
-	todo, err := r.toUndo()
+func (r *run) undo(ctx context.Context, unloggedInstance *machine.Instance) error {
+	todo, err := r.commandsToUndo()
 	if err != nil {
 		return err
 	}
 	for _, cmd := range todo {
-		r.undone = cmd.row
-		row, err := r.beginUndo(ctx, cmd, note)
+		r.compensatingRow = cmd.row
+		row, err := r.beginUndo(ctx, cmd, unloggedInstance)
 		if err != nil {
 			return err
 		}
-		note = nil
+		unloggedInstance = nil
 		failed, err := r.endUndo(ctx, cmd, row)
 		if err != nil {
 			return err
@@ -134,29 +134,29 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 // beginUndo logs the start of cmd's compensation, and returns the compensation's row. Normally that is a new row. An
 // unfinished row from an earlier run is continued instead. After machine.MaxAttemptRows attempts, the last row is
 // reused, so that the log does not keep growing. See undo for unloggedInstance.
-func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instance) (*machine.Row, error) {
-	last := r.h.Undo(cmd.row)
+func (r *run) beginUndo(ctx context.Context, cmd *command, unloggedInstance *machine.Instance) (*machine.Row, error) {
+	last := r.history.Undo(cmd.row)
 	switch {
 	case last == nil: // this is the first attempt
-	case !last.Finished() && note != nil:
+	case !last.Finished() && unloggedInstance != nil:
 		// The undo of a step in doubt had already begun, and now the whole saga is being undone.
-		return last, r.write(ctx, &machine.Batch{Note: note})
+		return last, r.write(ctx, &machine.Batch{Note: unloggedInstance})
 	case !last.Finished():
 		return last, nil
-	case r.h.UndoAttempts(cmd.row) >= machine.MaxAttemptRows:
+	case r.history.UndoAttempts(cmd.row) >= machine.MaxAttemptRows:
 		reopen(last)
 		last.Input = map[string]any{keyAttemptAt: time.Now().UnixMilli()}
-		return last, r.writeUndoStart(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: note})
+		return last, r.writeUndoStart(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: unloggedInstance})
 	}
 
 	row := &machine.Row{ID: r.RowID(), InstanceID: r.inst.ID, Name: cmd.row.Name, Type: cmd.row.Type, ServiceName: r.program.Key(),
 		ServiceMethod: history.ShortPath(pathOfUndo + cmd.row.ServiceMethod), CompensatedFor: cmd.row.ID, ForUpdate: true,
 		Started: time.Now().UTC().Truncate(time.Millisecond), Status: machine.Running}
-	r.h.Number(row)
-	if err := r.writeUndoStart(ctx, &machine.Batch{Begun: []*machine.Row{row}, Note: note}); err != nil {
+	r.history.Number(row)
+	if err := r.writeUndoStart(ctx, &machine.Batch{Begun: []*machine.Row{row}, Note: unloggedInstance}); err != nil {
 		return nil, err
 	}
-	r.h.Add(row)
+	r.history.Add(row)
 	return row, nil
 }
 
@@ -188,22 +188,22 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 		}
 		return r.Guard(ctx, driver.CallOf(r.inst.ID, row.Name, cmd.row.ID, true), "step "+row.Name, cmd.undo)
 	})
-	why := <-result
-	var stopped fatal
+	undoErr := <-result
+	var engineErr fatal
 	switch {
 	case ctx.Err() != nil:
 		return false, driver.ErrClosed
-	case errors.As(why, &stopped):
-		return false, stopped.error
+	case errors.As(undoErr, &engineErr):
+		return false, engineErr.error
 	}
 	row.Status = machine.Succeeded
 	row.Failure = nil
-	if why != nil {
+	if undoErr != nil {
 		row.Status = machine.Failed
-		row.Failure = r.FailureOf(why)
+		row.Failure = r.FailureOf(undoErr)
 	}
-	r.h.End(row, time.Now(), "null")
-	return why != nil, r.write(ctx, &machine.Batch{Done: []*machine.Row{row}})
+	r.history.End(row, time.Now(), "null")
+	return undoErr != nil, r.write(ctx, &machine.Batch{Done: []*machine.Row{row}})
 }
 
 // finish logs the end of the saga.
@@ -248,20 +248,20 @@ func (r *run) endBatch() *machine.Batch {
 	return &machine.Batch{Finish: r.inst}
 }
 
-// runInner runs the nested saga of cmd to its end. It starts the saga, or resumes it if an earlier run has started it.
-func (r *run) runInner(ctx context.Context, cmd *command, key, in string) completion {
-	inner, err := r.loadInner(ctx, cmd, key)
+// runNested runs the nested saga of cmd to its end. It starts the saga, or resumes it if an earlier run has started it.
+func (r *run) runNested(ctx context.Context, cmd *command, key, in string) completion {
+	nested, err := r.loadNested(ctx, cmd, key)
 	if err != nil {
 		return completion{fatal: err}
 	}
-	if inner == nil {
+	if nested == nil {
 		return r.startNested(ctx, cmd, key, in)
 	}
-	inner, err = r.resumeInner(ctx, inner)
+	nested, err = r.resumeNested(ctx, nested)
 	if err != nil {
 		return completion{fatal: err}
 	}
-	return nestedCompletion(inner.inst)
+	return nestedCompletion(nested.inst)
 }
 
 // startNested logs a new nested saga for cmd, and runs it to its end.
@@ -280,9 +280,9 @@ func (r *run) startNested(ctx context.Context, cmd *command, key, in string) com
 		return completion{fatal: err}
 	}
 
-	nested := r.inner(p, inst, nil)
-	nested.first = true
-	if err := nested.run(ctx); err != nil {
+	nested := r.newNestedRun(p, inst, nil)
+	nested.startedSaga = true
+	if err := nested.execute(ctx); err != nil {
 		return completion{fatal: err}
 	}
 	return nestedCompletion(nested.inst)
@@ -305,66 +305,66 @@ func nestedCompletion(i *machine.Instance) completion {
 	return end
 }
 
-// resumeInner resumes a nested saga that an earlier run has started. A nested saga that has halted is continued as by
+// resumeNested resumes a nested saga that an earlier run has started. A nested saga that has halted is continued as by
 // Forward, because its parent is being continued. Any other saga that has ended is returned unchanged.
-func (r *run) resumeInner(ctx context.Context, inner *run) (*run, error) {
-	i := inner.inst
+func (r *run) resumeNested(ctx context.Context, nested *run) (*run, error) {
+	i := nested.inst
 	if i.Live {
-		return r.rerun(ctx, inner, restartBatch(i))
+		return r.restartNested(ctx, nested, restartBatch(i))
 	}
 	if i.Status != machine.Unknown || i.Compensation != "" {
-		return inner, nil
+		return nested, nil
 	}
 	halted := *i
-	b, err := r.e.forwardBatch(ctx, &machine.Log{Instance: i, Rows: inner.h.Rows()}, inner.program)
+	b, err := r.e.forwardBatch(ctx, &machine.Log{Instance: i, Rows: nested.history.Rows()}, nested.program)
 	if errors.Is(err, driver.ErrChanged) {
 		*i = halted // The saga cannot continue, so discard the changes that forwardBatch has made in memory.
-		return inner, nil
+		return nested, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	return r.rerun(ctx, inner, b)
+	return r.restartNested(ctx, nested, b)
 }
 
-// rerun restarts a nested saga by writing b, and runs it to its end.
-func (r *run) rerun(ctx context.Context, inner *run, b *machine.Batch) (*run, error) {
+// restartNested restarts a nested saga by writing b, and runs it to its end.
+func (r *run) restartNested(ctx context.Context, nested *run, b *machine.Batch) (*run, error) {
 	if err := r.Log().Write(ctx, b); err != nil {
 		return nil, err
 	}
-	inner = r.inner(inner.program, inner.inst, inner.h.Rows())
-	return inner, inner.run(ctx)
+	nested = r.newNestedRun(nested.program, nested.inst, nested.history.Rows())
+	return nested, nested.execute(ctx)
 }
 
-// undoInner undoes the nested saga that cmd has started.
-func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
-	inner, err := r.loadInner(ctx, cmd, key)
+// undoNestedSaga undoes the nested saga that cmd has started.
+func (r *run) undoNestedSaga(ctx context.Context, cmd *command, key string) error {
+	nested, err := r.loadNested(ctx, cmd, key)
 	if err != nil {
 		return fatal{err}
 	}
-	if inner == nil || inner.inst.Compensation == machine.Succeeded { // The nested saga never began, or is already undone.
+	if nested == nil || nested.inst.Compensation == machine.Succeeded { // The nested saga never began, or is already undone.
 		return nil
 	}
-	i := inner.inst
+	i := nested.inst
 	if i.Live && i.Compensation == "" {
 		// The log shows the nested saga as running. No other process can be running it, because this run owns its
 		// parent.
 		i.Status = machine.Failed
 	}
 	i.Compensation = machine.Running
-	inner, err = r.rerun(ctx, inner, restartBatch(i))
+	nested, err = r.restartNested(ctx, nested, restartBatch(i))
 	if err != nil {
 		return fatal{err}
 	}
-	if inner.inst.Compensation == machine.Failed {
-		return fmt.Errorf("in the nested saga %s %s", inner.inst.ID, cmp.Or(driver.NotUndone(inner.h.Rows()), "a step could not be undone"))
+	if nested.inst.Compensation == machine.Failed {
+		return fmt.Errorf("in the nested saga %s %s", nested.inst.ID, cmp.Or(driver.NotUndone(nested.history.Rows()), "a step could not be undone"))
 	}
 	return nil
 }
 
-// loadInner loads the nested saga that cmd has started, and returns a run for it. It returns nil if the saga has not
+// loadNested loads the nested saga that cmd has started, and returns a run for it. It returns nil if the saga has not
 // started.
-func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, error) {
+func (r *run) loadNested(ctx context.Context, cmd *command, key string) (*run, error) {
 	ids, err := r.Log().Children(ctx, driver.ChildOf(cmd.row))
 	if err != nil {
 		return nil, err
@@ -379,20 +379,20 @@ func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, er
 	if d.Type != sagalog.Code {
 		return nil, fmt.Errorf("saga %s: it is not one of %s", ids[0], key)
 	}
-	p := r.e.defined(d)
+	p := r.e.programFor(d)
 	if err := r.e.checkRegistered(p, ids[0]); err != nil {
 		return nil, err
 	}
-	return r.inner(p, log.Instance, log.Rows), nil
+	return r.newNestedRun(p, log.Instance, log.Rows), nil
 }
 
-// inner returns a run for a nested saga, which inherits the transaction, the deadline and the undo requests of r.
-func (r *run) inner(p *Program, i *machine.Instance, rows []*machine.Row) *run {
-	inner := r.e.newRun(p, i, rows)
-	inner.XID = r.XID
-	inner.Root = r.Root
-	inner.undoRequested = r.undoNested
-	inner.deadline = r.deadline
-	inner.timeout = r.timeout
-	return inner
+// newNestedRun returns a run for a nested saga, which inherits the transaction, the deadline and the undo requests of r.
+func (r *run) newNestedRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
+	nested := r.e.newRun(p, i, rows)
+	nested.XID = r.XID
+	nested.Root = r.Root
+	nested.undoRequested = r.undoNested
+	nested.deadline = r.deadline
+	nested.timeout = r.timeout
+	return nested
 }

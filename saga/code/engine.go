@@ -29,16 +29,16 @@ type Engine struct {
 	waiting map[string]listener
 	// watchOnce starts the background checks for signals from other processes and for unread signals, at the first
 	// Register.
-	watching sync.Once
+	watchOnce sync.Once
 	// signalChecks holds the ended sagas that still have to be checked for unread signals, by ID.
-	ended map[string]signalCheck
+	signalChecks map[string]signalCheck
 	// warnedWaits records the waits that checkDeadline has already warned about, by program and name.
 	warnedWaits sync.Map
 }
 
 // New returns an Engine.
 func New(d *driver.Driver) *Engine {
-	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}, ended: map[string]signalCheck{}}
+	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}, signalChecks: map[string]signalCheck{}}
 }
 
 // Program is one version of a saga's function. It is the form of a saga.Flow without type parameters.
@@ -83,7 +83,7 @@ func (e *Engine) Register(ctx context.Context, p *Program) error {
 		return fmt.Errorf("saga: register %s: %w", p.Key(), err)
 	}
 	p.id = d.ID
-	e.watching.Do(func() {
+	e.watchOnce.Do(func() {
 		e.watchSignals(ctx)
 		e.watchEnded(ctx)
 	})
@@ -102,9 +102,9 @@ func (e *Engine) program(key string) *Program {
 	return e.programs[key]
 }
 
-// defined returns the program for a stored definition. If the program is not registered in this process, it returns a
+// programFor returns the program for a stored definition. If the program is not registered in this process, it returns a
 // placeholder whose Run is nil.
-func (e *Engine) defined(d sagalog.Definition) *Program {
+func (e *Engine) programFor(d sagalog.Definition) *Program {
 	if p := e.program(d.Name); p != nil {
 		return p
 	}
@@ -113,10 +113,10 @@ func (e *Engine) defined(d sagalog.Definition) *Program {
 }
 
 // Able returns an error if this process does not have the code of a definition.
-func (e *Engine) Able(d sagalog.Definition) error { return e.checkRegistered(e.defined(d), d.ID) }
+func (e *Engine) Able(d sagalog.Definition) error { return e.checkRegistered(e.programFor(d), d.ID) }
 
 // TimeoutOf returns the timeout of a definition's sagas.
-func (e *Engine) TimeoutOf(d sagalog.Definition) time.Duration { return e.defined(d).Timeout }
+func (e *Engine) TimeoutOf(d sagalog.Definition) time.Duration { return e.programFor(d).Timeout }
 
 // checkRegistered returns ErrNotRegistered if p is a placeholder without code. id names the saga in the error's text.
 func (e *Engine) checkRegistered(p *Program, id string) error {
@@ -144,10 +144,10 @@ const (
 
 // Shown converts a saga's log to the driver.Saga that is returned to the application.
 func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) *driver.Saga {
-	return outcome(log.Instance, log.Rows, e.defined(d))
+	return sagaState(log.Instance, log.Rows, e.programFor(d))
 }
 
-func outcome(i *machine.Instance, rows []*machine.Row, p *Program) *driver.Saga {
+func sagaState(i *machine.Instance, rows []*machine.Row, p *Program) *driver.Saga {
 	return &driver.Saga{ID: i.ID, Machine: p.Key(), BusinessKey: i.BusinessKey, Status: i.Status, Compensation: i.Compensation,
 		Failure: i.Failure, Variables: i.EndParams, States: history.New(rows).Rows(), Running: i.Live}
 }
@@ -170,7 +170,7 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 		inst.StartParams[history.FullKey] = o.BusinessKey
 	}
 	r := e.newRun(p, inst, nil)
-	r.first = true
+	r.startedSaga = true
 
 	startCtx, release := driver.WhileStarting(life, ctx)
 	defer release()
@@ -189,15 +189,15 @@ func (e *Engine) newInstance(p *Program, id, in string) *machine.Instance {
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	inst := &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, Started: now, Updated: now, Status: machine.Running, Live: true,
 		StartParams: map[string]any{codeIn: in, codeTime: now.UnixMilli()}}
-	e.noteInput(inst, in, p.Input)
+	e.recordInputDecoding(inst, in, p.Input)
 	return inst
 }
 
 // launch executes r in the background. unanswered is the error of the saga's first write if the outcome of that write
 // is unknown, and otherwise nil.
 func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.Run {
-	run := e.Run(life, r.inst.ID, unanswered, func() error { return r.run(life) },
-		func() *driver.Saga { return outcome(r.inst, r.h.Rows(), r.program) })
+	run := e.Run(life, r.inst.ID, unanswered, func() error { return r.execute(life) },
+		func() *driver.Saga { return sagaState(r.inst, r.history.Rows(), r.program) })
 	run.Settled = r.replayed
 	return run
 }
@@ -205,7 +205,7 @@ func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.
 // Resume restarts a saga during recovery. It implements driver.Resume. The Run's Settled channel is closed when the
 // replay has reached the end of the log, so Recover does not have to wait for the saga to end.
 func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-	resume := e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) {
+	resume := e.resumeWith(func(log *machine.Log, _ *Program) (*machine.Batch, error) {
 		return restartBatch(log.Instance), nil
 	})
 	return resume(life, log, d)
@@ -213,7 +213,7 @@ func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Defini
 
 // Forward continues a saga. If the saga has halted, the step that failed last runs again.
 func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
-	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	return e.TakeUp(ctx, id, e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		return e.forwardBatch(ctx, log, p)
 	}))
 }
@@ -221,7 +221,7 @@ func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
 // Commit handles a coordinator's commit request. It is like Forward, except that a saga whose rollback has begun is
 // returned unchanged.
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
-	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	return e.TakeUp(ctx, id, e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if driver.InRollback(log.Instance) {
 			return nil, driver.Taken(log.Instance, p.Timeout)
 		}
@@ -248,10 +248,10 @@ func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program)
 
 // replayTo replays a saga up to the step in the row reopened, which is about to run once more. It fails if the log has
 // later actions that the function reaches only after that step's failure.
-func (e *Engine) replayTo(ctx context.Context, log *machine.Log, p *Program, again *machine.Row) (*run, error) {
+func (e *Engine) replayTo(ctx context.Context, log *machine.Log, p *Program, reopened *machine.Row) (*run, error) {
 	r := e.newRun(p, log.Instance, log.Rows)
 	if err := r.checkReplay(ctx); err != nil {
-		return nil, fmt.Errorf("%w; if the function came there because %q had failed, the saga can only be undone", err, again.Name)
+		return nil, fmt.Errorf("%w; if the function came there because %q had failed, the saga can only be undone", err, reopened.Name)
 	}
 	return r, nil
 }
@@ -272,7 +272,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 		}
 		// The run ended before it saw the request, so restart the saga to undo it.
 	}
-	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	return e.TakeUp(ctx, id, e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if !may(log.Instance) {
 			return nil, nil
 		}
@@ -283,7 +283,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 // CompensateExcept continues undoing a saga after an operator has undone one step by hand. step is the ID of that
 // step's row, and the step's last compensation must have failed. That compensation is logged as successful.
 func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver.Saga, error) {
-	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	return e.TakeUp(ctx, id, e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		undone := history.New(log.Rows).Undo(&machine.Row{ID: step})
 		if undone == nil || !undone.Finished() || undone.Status == machine.Succeeded {
 			return nil, fmt.Errorf("%w: no compensation of the step %s has failed", machine.ErrDenied, step)
@@ -304,19 +304,19 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 
 // resumeWith returns a driver.Resume that calls makeBatch, writes the restart batch that it returns, and runs the saga.
 // If makeBatch returns a nil batch, there is nothing to do, and the saga is returned unchanged.
-func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
+func (e *Engine) resumeWith(makeBatch func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
 	return func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		id := log.Instance.ID
-		p := e.defined(d)
+		p := e.programFor(d)
 		if err := e.checkRegistered(p, id); err != nil {
 			return nil, nil, err
 		}
-		b, err := begin(log, p)
+		b, err := makeBatch(log, p)
 		if err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
 		}
 		if b == nil {
-			return nil, outcome(log.Instance, log.Rows, p), nil
+			return nil, sagaState(log.Instance, log.Rows, p), nil
 		}
 		if err := e.restart(life, p, b); err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)

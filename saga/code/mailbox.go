@@ -76,7 +76,7 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 		return "", unnoticedSignalError(err)
 	}
 	write := func(b *machine.Batch) error { return e.Store.Write(ctx, b) }
-	if err := e.passOn(log.Instance, []*machine.Row{row}, write); err != nil {
+	if err := e.moveFromMailbox(log.Instance, []*machine.Row{row}, write); err != nil {
 		return "", unnoticedSignalError(err)
 	}
 	return log.Instance.ID, e.checkStillOpen(ctx, addressedTo(log.Instance, row), isNew)
@@ -103,14 +103,14 @@ func (e *Engine) signalAddresses(i *machine.Instance) []string {
 	return []string{i.ID, sagalog.Mailbox(i.Tenant, i.BusinessKey)}
 }
 
-// earlyOf returns the subset of signals that is still in the mailbox of i.
-func earlyOf(i *machine.Instance, signals []*machine.Row) []*machine.Row {
+// mailboxSignals returns the subset of signals that is still in the mailbox of i.
+func mailboxSignals(i *machine.Instance, signals []*machine.Row) []*machine.Row {
 	return slices.DeleteFunc(slices.Clone(signals), func(s *machine.Row) bool { return s.InstanceID == i.ID })
 }
 
-// passOn moves signals from a mailbox to their saga. A moved signal keeps its row ID, so the saga receives it only
+// moveFromMailbox moves signals from a mailbox to their saga. A moved signal keeps its row ID, so the saga receives it only
 // once. That holds even if several processes move it, or if the sender has repeated it with the same idempotency key.
-func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*machine.Batch) error) error {
+func (e *Engine) moveFromMailbox(i *machine.Instance, early []*machine.Row, write func(*machine.Batch) error) error {
 	for _, s := range early {
 		moved := *s
 		moved.Status = machine.Succeeded
@@ -128,8 +128,8 @@ func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*m
 
 // addressedTo returns a copy of a mailbox signal's row, to be inserted into the log of the saga i.
 func addressedTo(i *machine.Instance, early *machine.Row) *machine.Row {
-	own := *early
-	own.InstanceID = i.ID
-	own.BusinessKey = ""
-	return &own
+	copied := *early
+	copied.InstanceID = i.ID
+	copied.BusinessKey = ""
+	return &copied
 }

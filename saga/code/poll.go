@@ -23,14 +23,14 @@ type signalPoller struct {
 	// queue lists the instances that the current chunk-by-chunk pass has not read yet.
 	queue []string
 	// checkedUntil is the time up to which every signal is known to have been found, or to have a notice.
-	checked time.Time
+	checkedUntil time.Time
 	// fullPassPending is true if a read of all instances has failed, and must be repeated in the next round.
-	behind bool
+	fullPassPending bool
 }
 
 // watchSignals starts a signalPoller, which runs until the engine closes.
 func (e *Engine) watchSignals(ctx context.Context) {
-	p := &signalPoller{e: e, checked: time.Now()}
+	p := &signalPoller{e: e, checkedUntil: time.Now()}
 	e.Every(ctx, driver.PollInterval, func(ctx context.Context) bool {
 		_ = e.Poll(ctx, "signals from other processes", func() error { return p.poll(ctx) }) // Poll logs the error.
 		return true
@@ -39,17 +39,17 @@ func (e *Engine) watchSignals(ctx context.Context) {
 
 func (p *signalPoller) poll(ctx context.Context) error {
 	began := time.Now()
-	if p.behind || p.e.countWaiting() <= pollChunk {
+	if p.fullPassPending || p.e.countWaiting() <= pollChunk {
 		return p.readAll(ctx, began)
 	}
-	noticed, err := p.e.SignalsAreNoticed(ctx, p.checked)
+	noticed, err := p.e.SignalsAreNoticed(ctx, p.checkedUntil)
 	if err != nil {
 		return err
 	}
 	if !noticed {
 		return p.readAll(ctx, began)
 	}
-	p.checked = began
+	p.checkedUntil = began
 	if len(p.queue) == 0 {
 		p.queue = p.e.listWaiting()
 	}
@@ -59,20 +59,20 @@ func (p *signalPoller) poll(ctx context.Context) error {
 }
 
 func (p *signalPoller) readAll(ctx context.Context, began time.Time) error {
-	p.behind = true
+	p.fullPassPending = true
 	for ids := range slices.Chunk(p.e.listWaiting(), pollChunk) {
 		if err := p.read(ctx, ids); err != nil {
 			return err
 		}
 	}
-	p.behind = false
-	p.checked = began
+	p.fullPassPending = false
+	p.checkedUntil = began
 	return nil
 }
 
 // read queries the signals of the given instances, and wakes each instance that has a signal that it waits for.
 func (p *signalPoller) read(ctx context.Context, ids []string) error {
-	names := p.e.awaited(ids)
+	names := p.e.awaitedSignals(ids)
 	if len(names) == 0 {
 		return nil
 	}
@@ -95,8 +95,8 @@ func (e *Engine) listWaiting() []string {
 	return slices.Collect(maps.Keys(e.waiting))
 }
 
-// awaited returns the names of the signals that the given instances wait for, sorted and without duplicates.
-func (e *Engine) awaited(ids []string) (names []string) {
+// awaitedSignals returns the names of the signals that the given instances wait for, sorted and without duplicates.
+func (e *Engine) awaitedSignals(ids []string) (names []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, id := range ids {

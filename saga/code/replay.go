@@ -17,7 +17,7 @@ var errEndOfLog = errors.New("the end of the log")
 // Check replays a saga in a dry run, and returns an error if this engine could not continue or undo it. It calls no
 // step and writes nothing.
 func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definition) error {
-	p := e.defined(d)
+	p := e.programFor(d)
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
 		return err
 	}
@@ -35,9 +35,9 @@ func (r *run) dryRun(ctx context.Context) error {
 		return err
 	}
 
-	for _, cmd := range r.open {
+	for _, cmd := range r.openCommands {
 		for _, awaited := range cmd.awaited {
-			signal := history.NextSignal(r.h.Rows(), awaited.name)
+			signal := history.NextSignal(r.history.Rows(), awaited.name)
 			if signal == nil || r.undoing {
 				continue
 			}
@@ -47,37 +47,37 @@ func (r *run) dryRun(ctx context.Context) error {
 		}
 	}
 
-	todo, err := r.toUndo()
+	todo, err := r.commandsToUndo()
 	if err != nil {
 		return err
 	}
 	var nestedErrs error
 	for _, cmd := range todo {
 		if cmd.place.Kind == history.Child {
-			nestedErrs = errors.Join(nestedErrs, r.dryRunInner(ctx, cmd))
+			nestedErrs = errors.Join(nestedErrs, r.dryRunNested(ctx, cmd))
 		}
 	}
 	if nestedErrs != nil {
 		return nestedErrs
 	}
-	return r.suspect
+	return r.suspectedChange
 }
 
 // dryRunNested does a dry run of the nested saga of cmd. If that saga has not started, it only checks that its code is
 // registered.
-func (r *run) dryRunInner(ctx context.Context, cmd *command) error {
+func (r *run) dryRunNested(ctx context.Context, cmd *command) error {
 	wrap := func(err error) error { return fmt.Errorf("saga %s: nested %v: %w", r.inst.ID, cmd.place, err) }
-	inner, err := r.loadInner(ctx, cmd, cmd.place.Name)
+	nested, err := r.loadNested(ctx, cmd, cmd.place.Name)
 	if err != nil {
 		return wrap(err)
 	}
-	if inner == nil {
+	if nested == nil {
 		if r.e.program(cmd.place.Name) == nil {
 			return wrap(driver.ErrNotRegistered)
 		}
 		return nil
 	}
-	if err := inner.dryRun(ctx); err != nil {
+	if err := nested.dryRun(ctx); err != nil {
 		return wrap(err)
 	}
 	return nil

@@ -21,7 +21,7 @@ import (
 // step's row. The step is logged as successful, and the saga's function receives result, which is JSON, as the step's
 // result.
 func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*driver.Saga, error) {
-	resume := e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	resume := e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		b, err := e.operationBatch(log, p, false)
 		if err != nil {
 			return nil, err
@@ -38,16 +38,16 @@ func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*d
 			return nil, err
 		}
 		row.Status = machine.Succeeded
-		r.h.End(row, time.Now(), cmp.Or(result, "{}"))
+		r.history.End(row, time.Now(), cmp.Or(result, "{}"))
 		// Log the step as done, instead of running it again.
 		b.Done = b.Again
 		b.Again = nil
 		return b, e.Log().Takes(row.Output)
 	})
 
-	wait, stopWaiting := context.WithCancelCause(ctx)
+	waitCtx, stopWaiting := context.WithCancelCause(ctx)
 	defer stopWaiting(nil)
-	return e.TakeUp(wait, id, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
+	return e.TakeUp(waitCtx, id, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		run, saga, err := resume(life, log, d)
 		if run != nil {
 			time.AfterFunc(resolveWait, func() { stopWaiting(errors.New("its step is resolved")) })
@@ -68,7 +68,7 @@ func (r *run) checkSupplied(row *machine.Row, result string) error {
 		return fmt.Errorf("%w: a saga in code cannot go on without the result of a step; give --result in the form %s",
 			machine.ErrDenied, form)
 	}
-	if err := r.checkLossless(cmp.Or(result, "{}"), r.all[row.ServiceMethod].result); err != nil {
+	if err := r.checkLossless(cmp.Or(result, "{}"), r.allCommands[row.ServiceMethod].result); err != nil {
 		return fmt.Errorf("the result does not fit %s: %w; want the form %s", row.Name, err, cmp.Or(form, "{}"))
 	}
 	return nil
@@ -90,7 +90,7 @@ func (r *run) checkLossless(text string, t reflect.Type) error {
 // value of the result type as JSON, or a description of the type if that JSON would not help. It returns "" if the type
 // is an empty struct.
 func (r *run) resultForm(row *machine.Row) string {
-	t := r.all[row.ServiceMethod].result
+	t := r.allCommands[row.ServiceMethod].result
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
@@ -112,7 +112,7 @@ func (r *run) resultForm(row *machine.Row) string {
 // Inquire reports which step of a stopped saga an operator could do or undo by hand. It modifies log in memory, but
 // writes nothing to the store.
 func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
-	p := e.defined(d)
+	p := e.programFor(d)
 	h := history.New(log.Rows)
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
 		return report, err
@@ -120,7 +120,7 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	if log.Instance.Compensation != "" {
 		for _, row := range h.ToUndo() {
 			if undo := h.Undo(row); undo != nil && undo.Finished() {
-				report.Step = describe(log.Instance, h, row, true)
+				report.Step = describeStep(log.Instance, h, row, true)
 				break
 			}
 		}
@@ -140,19 +140,19 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	if err != nil {
 		return report, err
 	}
-	report.Step = describe(log.Instance, h, b.Again[0], false)
+	report.Step = describeStep(log.Instance, h, b.Again[0], false)
 	report.Step.Result = r.resultForm(b.Again[0])
 	return report, nil
 }
 
-// describe returns the description of a step, or of its compensation if undo is true, for an operator.
+// describeStep returns the description of a step, or of its compensation if undo is true, for an operator.
 //
 // A step is a closure, so its arguments are not logged. The description's Input instead has all the data that they can
 // be computed from: the saga's input and the results so far. The latest results come first, because a long text is
 // truncated.
-func describe(i *machine.Instance, h *history.History, step *machine.Row, undo bool) ext.Step {
+func describeStep(i *machine.Instance, h *history.History, step *machine.Row, undo bool) ext.Step {
 	in, _ := i.StartParams[codeIn].(string)
-	known := struct {
+	inputs := struct {
 		Saga    json.RawMessage              `json:"saga"`
 		Results []map[string]json.RawMessage `json:"results,omitempty"`
 	}{Saga: json.RawMessage(in)}
@@ -160,10 +160,10 @@ func describe(i *machine.Instance, h *history.History, step *machine.Row, undo b
 		value := history.Value(row)
 		hasResult := row.Status == machine.Succeeded && value != "" && value != "null"
 		if hasResult && history.Begun(row) <= history.Begun(step) {
-			known.Results = append(known.Results, map[string]json.RawMessage{row.Name: json.RawMessage(value)})
+			inputs.Results = append(inputs.Results, map[string]json.RawMessage{row.Name: json.RawMessage(value)})
 		}
 	}
-	input, _ := json.Marshal(known) // cannot fail: the parts were logged as valid JSON
+	input, _ := json.Marshal(inputs) // cannot fail: the parts were logged as valid JSON
 	s := ext.Step{
 		Branch: step.ID, Undo: undo, Nested: history.Kind(step.Type) == history.Child,
 		Name: step.Name, Key: driver.CallOf(i.ID, step.Name, step.ID, undo).Key, Input: string(input),
@@ -183,7 +183,7 @@ func Pending(rows []*machine.Row) (waits []string, calls []*machine.Row) {
 		case kind == history.Wait:
 			waits = append(waits, "the signal "+row.Name)
 		case kind == history.Timer:
-			waits = append(waits, "the time "+untilOf(row).Format(time.RFC3339))
+			waits = append(waits, "the time "+loggedDueTime(row).Format(time.RFC3339))
 		default:
 			calls = append(calls, row)
 		}

@@ -43,7 +43,7 @@ func StepWithRetry[T any](c *Context, name string, p RetryPolicy, do func(ctx co
 	p.MaxAttempts = cmp.Or(p.MaxAttempts, 5)
 	p.FirstDelay = cmp.Or(p.FirstDelay, time.Second)
 	p.MaxDelay = cmp.Or(p.MaxDelay, max(time.Minute, p.FirstDelay))
-	return step(c, name, &retryState{policy: p}, do, undo)
+	return runStep(c, name, &retryState{policy: p}, do, undo)
 }
 
 // retryState tracks the attempts of a step. All attempts share the step's row, which stays unfinished until the last
@@ -52,8 +52,8 @@ func StepWithRetry[T any](c *Context, name string, p RetryPolicy, do func(ctx co
 type retryState struct {
 	policy RetryPolicy
 	// failedAttempts counts the attempts that have failed, and nextAttempt is when the next attempt is due.
-	failed int
-	next   time.Time
+	failedAttempts int
+	nextAttempt    time.Time
 }
 
 // The keys under which a step's row stores its retryState in its input. The last error is stored only for diagnosis.
@@ -65,54 +65,54 @@ const (
 
 // restore reads the state that an earlier run has left in the step's row.
 func (s *retryState) restore(row *machine.Row) {
-	failed, logged := entry[int64](row.Input, keyFailedAttempts)
+	failed, logged := mapEntry[int64](row.Input, keyFailedAttempts)
 	if s == nil || !logged {
 		return
 	}
-	next, _ := entry[int64](row.Input, keyRetryAt)
-	s.failed = int(failed)
-	s.next = time.UnixMilli(next)
+	next, _ := mapEntry[int64](row.Input, keyRetryAt)
+	s.failedAttempts = int(failed)
+	s.nextAttempt = time.UnixMilli(next)
 }
 
-// backsOff reports whether the next attempt is not yet due.
-func (s *retryState) backsOff() bool { return s != nil && time.Now().Before(s.next) }
+// inBackoff reports whether the next attempt is not yet due.
+func (s *retryState) inBackoff() bool { return s != nil && time.Now().Before(s.nextAttempt) }
 
-// allows reports whether a step should be retried after an attempt with the outcome end.
-func (s *retryState) allows(end completion) bool {
+// shouldRetry reports whether a step should be retried after an attempt with the outcome end.
+func (s *retryState) shouldRetry(end completion) bool {
 	if s == nil || end.failure == nil || end.permanent {
 		return false
 	}
-	return s.failed+1 < s.policy.MaxAttempts
+	return s.failedAttempts+1 < s.policy.MaxAttempts
 }
 
 // scheduleRetry logs a failed attempt, and makes the step wait for the next.
 func (r *run) scheduleRetry(ctx context.Context, end completion) error {
 	cmd := end.command
 	s := end.command.retry
-	s.next = time.Now().Add(backoff.Delay(s.failed, s.policy.FirstDelay, s.policy.MaxDelay))
-	s.failed++
+	s.nextAttempt = time.Now().Add(backoff.Delay(s.failedAttempts, s.policy.FirstDelay, s.policy.MaxDelay))
+	s.failedAttempts++
 	cmd.launched = false
 	// If this attempt may have done its work, a later NotDone must not mark the step as not done.
-	cmd.repeats = cmd.repeats || end.status == machine.Unknown
-	cmd.row.Input = map[string]any{keyFailedAttempts: int64(s.failed), keyRetryAt: s.next.UnixMilli(),
+	cmd.mayHaveRun = cmd.mayHaveRun || end.status == machine.Unknown
+	cmd.row.Input = map[string]any{keyFailedAttempts: int64(s.failedAttempts), keyRetryAt: s.nextAttempt.UnixMilli(),
 		keyLastError: clip.Ellipsis(end.failure.Message, 500)}
-	r.Logger.Debug("saga: a step has failed, and will be retried", "saga", r.inst.ID, "step", cmd.place.Name, "attempt", s.failed, "at", s.next)
+	r.Logger.Debug("saga: a step has failed, and will be retried", "saga", r.inst.ID, "step", cmd.place.Name, "attempt", s.failedAttempts, "at", s.nextAttempt)
 	return r.write(ctx, &machine.Batch{Again: []*machine.Row{cmd.row}})
 }
 
 // nextRetry returns a channel that fires when the first back-off has passed, or nil if no step waits for a retry.
 func (r *run) nextRetry() <-chan time.Time {
-	var first *retryState
-	for _, cmd := range r.open {
+	var earliest *retryState
+	for _, cmd := range r.openCommands {
 		if cmd.retry == nil || cmd.launched {
 			continue
 		}
-		if first == nil || cmd.retry.next.Before(first.next) {
-			first = cmd.retry
+		if earliest == nil || cmd.retry.nextAttempt.Before(earliest.nextAttempt) {
+			earliest = cmd.retry
 		}
 	}
-	if first == nil {
+	if earliest == nil {
 		return nil
 	}
-	return time.After(time.Until(first.next))
+	return time.After(time.Until(earliest.nextAttempt))
 }

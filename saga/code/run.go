@@ -33,7 +33,7 @@ type run struct {
 	program *Program
 	inst    *machine.Instance
 	// history holds the saga's rows, and tracks how far the replay has come.
-	h *history.History
+	history *history.History
 	// deadline is when the saga times out.
 	deadline time.Time
 	// timeout is the timeout of the outermost saga.
@@ -60,9 +60,9 @@ type run struct {
 	issued []*command
 	// openCommands holds the unfinished commands, and allCommands holds every command that the function has reached.
 	// Both are keyed by path, which is also the ServiceMethod of a command's row.
-	open, all map[string]*command
+	openCommands, allCommands map[string]*command
 	// mismatchErr is a ChangedError that a coroutine has found, and that stops the run. See recordMismatch.
-	refused error
+	mismatchErr error
 	// out is the function's result, as JSON.
 	out string
 	// undoRequested is closed to interrupt the saga and undo it.
@@ -73,17 +73,17 @@ type run struct {
 	// and is stopped at the end of the log.
 	undoing bool
 	// compensatingRow is the row of the step whose compensation is in progress.
-	undone *machine.Row
+	compensatingRow *machine.Row
 	// startedSaga is true if this run has started the saga. The current code then wrote the whole log, so the input
 	// needs no check for changed types.
-	first bool
+	startedSaga bool
 	// dry is true for a dry run, which stops at the end of the log and neither writes nor calls anything.
 	dry bool
 	// suspectedChange describes a sign that the code may have changed. Only a dry run fails because of it, since the
 	// code may just as well be unchanged.
-	suspect error
+	suspectedChange error
 	// changeHint is a possible cause to add to the ChangedError if the function later departs from the log.
-	hint string
+	changeHint string
 	// warned holds the names of the actions that warn has already reported.
 	warned map[string]bool
 	// inbox has the signals that were read and not yet delivered, by name, oldest first.
@@ -92,7 +92,7 @@ type run struct {
 	// results receives the outcomes of the steps and nested sagas that are in flight.
 	results chan completion
 	// callsInFlight is the number of steps and nested sagas in flight.
-	calls int
+	callsInFlight int
 }
 
 // newRun returns a run for the instance i, whose log has the given rows. To receive undo requests, the instance must
@@ -103,7 +103,7 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 		e:           e,
 		program:     p,
 		inst:        i,
-		h:           history.New(rows),
+		history:     history.New(rows),
 		deadline:    time.Now().Add(p.Timeout),
 		timeout:     p.Timeout,
 		undoing:     i.Compensation != "",
@@ -113,11 +113,11 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 		undoNested: make(chan struct{}),
 		results:    make(chan completion),
 
-		versions: map[string]int{},
-		open:     map[string]*command{},
-		all:      map[string]*command{},
-		warned:   map[string]bool{},
-		inbox:    map[string][]*machine.Row{},
+		versions:     map[string]int{},
+		openCommands: map[string]*command{},
+		allCommands:  map[string]*command{},
+		warned:       map[string]bool{},
+		inbox:        map[string][]*machine.Row{},
 	}
 	r.endedBefore = slices.ContainsFunc(rows, func(row *machine.Row) bool {
 		// A crash can happen after the failed compensation is logged and before the end is. So the row alone does not
@@ -138,23 +138,23 @@ var errUndo = errors.New("the saga is undone")
 
 // execute runs the saga until it has ended, including any compensation. If execute returns an error, the saga has not
 // ended, and can be resumed from its log.
-func (r *run) run(ctx context.Context) error {
+func (r *run) execute(ctx context.Context) error {
 	ctx, stop := context.WithCancel(ctx)
-	calls, stopCalls := context.WithCancel(ctx)
+	callCtx, stopCalls := context.WithCancel(ctx)
 	defer stopCalls()
 	// Coroutines, calls and nested sagas must not outlive the run.
 	defer func() {
 		r.unwind()
 		stop()
-		for ; r.calls > 0; r.calls-- {
+		for ; r.callsInFlight > 0; r.callsInFlight-- {
 			<-r.results
 		}
 	}()
-	main, err := r.play(ctx, calls)
+	main, err := r.play(ctx, callCtx)
 	if errors.Is(err, errUndo) {
 		stopCalls()
 		close(r.undoNested)
-		return r.interrupted(ctx)
+		return r.undoAfterInterrupt(ctx)
 	}
 	if err != nil {
 		if flushErr := r.flush(ctx); flushErr != nil {
@@ -163,7 +163,7 @@ func (r *run) run(ctx context.Context) error {
 		return err
 	}
 	r.markReplayed()
-	return r.returned(ctx, main.err)
+	return r.endAfterReturn(ctx, main.err)
 }
 
 // checkReplay replays the function, and returns an error unless it reaches every action in the log. It writes nothing
@@ -179,10 +179,10 @@ func (r *run) checkReplay(ctx context.Context) error {
 
 // play runs the saga's function until it returns, and returns its coroutine. Steps run with callCtx, so that they can
 // be canceled separately from ctx. play returns errUndo if the function must be stopped to undo the saga.
-func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
+func (r *run) play(ctx, callCtx context.Context) (*coroutine, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
-	undoingEmptySaga := r.undoing && !r.h.Behind()
-	if !r.first && !undoingEmptySaga {
+	undoingEmptySaga := r.undoing && !r.history.Behind()
+	if !r.startedSaga && !undoingEmptySaga {
 		// Check that the current code can still decode the logged input. Skip the check when undoing a saga that has
 		// done nothing, which must always be possible.
 		if err := r.checkValue(history.Place{}, in, r.program.Input, r.inst.StartParams); err != nil {
@@ -198,65 +198,65 @@ func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 		return err
 	})
 	for !main.ended {
-		if err := r.advance(ctx, calls, main); err != nil {
+		if err := r.advance(ctx, callCtx, main); err != nil {
 			return nil, err
 		}
 	}
-	return main, r.changed(r.h.Complete())
+	return main, r.toChangedError(r.history.Complete())
 }
 
 // advance runs one iteration of the main loop. It runs the coroutines until they all wait, logs the commands that they
 // have issued, and delivers the next result.
-func (r *run) advance(ctx, calls context.Context, main *coroutine) error {
+func (r *run) advance(ctx, callCtx context.Context, main *coroutine) error {
 	r.runReady()
-	if r.refused != nil {
-		return r.refused
+	if r.mismatchErr != nil {
+		return r.mismatchErr
 	}
-	if err := r.begin(ctx); err != nil {
+	if err := r.logIssuedCommands(ctx); err != nil {
 		return err
 	}
 	if main.ended {
 		return nil
 	}
-	rows, err := r.nextResults(ctx, calls)
+	rows, err := r.nextResults(ctx, callCtx)
 	for _, row := range rows {
-		cmd := r.open[row.ServiceMethod]
-		delete(r.open, cmd.place.Path)
+		cmd := r.openCommands[row.ServiceMethod]
+		delete(r.openCommands, cmd.place.Path)
 		r.now = history.Ended(row)
 		r.ready = append(r.ready, cmd.waiting...)
 	}
 	return err
 }
 
-// begin processes the issued commands. A command that is already in the log is matched to its row, and a mismatch is a
+// logIssuedCommands processes the issued commands. A command that is already in the log is matched to its row, and a mismatch is a
 // ChangedError. The rows of all new commands are written in one batch.
-func (r *run) begin(ctx context.Context) error {
+func (r *run) logIssuedCommands(ctx context.Context) error {
 	var b machine.Batch
 	for _, cmd := range r.issued {
-		if r.undoing && !r.h.Has(cmd.place.Path) { // The saga was interrupted for an undo before it reached this command.
+		if r.undoing && !r.history.Has(cmd.place.Path) { // The saga was interrupted for an undo before it reached this command.
 			continue
 		}
-		if first := r.open[cmd.place.Path]; first != nil { // Branches that look up the same version share one row.
-			cmd.row = first.row
-			first.waiting = append(first.waiting, cmd.waiting...)
+		if existing := r.openCommands[cmd.place.Path]; existing != nil { // Branches that look up the same version share one row.
+			cmd.row = existing.row
+			existing.waiting = append(existing.waiting, cmd.waiting...)
 			continue
 		}
-		row, err := r.h.Visit(cmd.place)
+		row, err := r.history.Visit(cmd.place)
 		if err != nil {
-			return r.changed(err)
+			return r.toChangedError(err)
 		}
 		if row == nil && r.dry {
 			return errEndOfLog
 		}
-		r.open[cmd.place.Path] = cmd
-		r.all[cmd.place.Path] = cmd
+		r.openCommands[cmd.place.Path] = cmd
+		r.allCommands[cmd.place.Path] = cmd
 		cmd.row = row
 		if row != nil { // An earlier run has logged the command.
-			cmd.repeats = !row.Finished()
+			cmd.mayHaveRun = !row.Finished()
 			if row.ForUpdate && cmd.undo == nil {
-				r.warn(r.undoIsGone(cmd))
+				r.warn(r.undoRemovedError(cmd))
 			}
-			if until := untilOf(row); !until.IsZero() { // Keep the due time that was originally logged.
+			if until := loggedDueTime(row); !until.IsZero() { // Keep the due time that was originally logged.
 				cmd.due = until
 			}
 			cmd.retry.restore(row)
@@ -273,7 +273,7 @@ func (r *run) begin(ctx context.Context) error {
 		if err := r.assignID(ctx, cmd.row); err != nil {
 			return r.abortStep(err, cmd)
 		}
-		r.h.Number(cmd.row)
+		r.history.Number(cmd.row)
 		b.Begun = append(b.Begun, cmd.row)
 	}
 	r.issued = nil
@@ -281,8 +281,8 @@ func (r *run) begin(ctx context.Context) error {
 		return nil
 	}
 	for _, row := range b.Begun {
-		if cmd := r.open[row.ServiceMethod]; cmd.value != "" { // A version lookup completes immediately.
-			r.h.End(row, time.Now(), cmd.value)
+		if cmd := r.openCommands[row.ServiceMethod]; cmd.value != "" { // A version lookup completes immediately.
+			r.history.End(row, time.Now(), cmd.value)
 			row.Status = machine.Succeeded
 			b.Done = append(b.Done, row)
 		}
@@ -297,19 +297,19 @@ func (r *run) writeBegun(ctx context.Context, b *machine.Batch) error {
 	err := r.write(ctx, b)
 	if err == nil {
 		for _, row := range b.Begun {
-			r.h.Began(row)
+			r.history.Began(row)
 		}
 		return nil
 	}
 	for _, row := range b.Begun {
-		r.all[row.ServiceMethod].row = nil
+		r.allCommands[row.ServiceMethod].row = nil
 	}
 	switch {
 	case errors.Is(err, sagalog.ErrUndoRequested):
 		r.acceptUndo()
 		return errUndo
 	case errors.Is(err, sagalog.ErrValue):
-		return r.abortStep(err, r.open[b.Begun[0].ServiceMethod])
+		return r.abortStep(err, r.openCommands[b.Begun[0].ServiceMethod])
 	}
 	return err
 }
@@ -349,9 +349,9 @@ func (r *run) abortStep(err error, cmd *command) error {
 	return errUndo
 }
 
-// untilOf returns the logged due time of a timer or wait, or the zero time if the row has none.
-func untilOf(row *machine.Row) time.Time {
-	text, _ := entry[string](row.Input, "until")
+// loggedDueTime returns the logged due time of a timer or wait, or the zero time if the row has none.
+func loggedDueTime(row *machine.Row) time.Time {
+	text, _ := mapEntry[string](row.Input, "until")
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
 		return time.Time{}
@@ -361,21 +361,21 @@ func untilOf(row *machine.Row) time.Time {
 
 // nextResults returns the rows of the commands that end next. During a replay they come from the log. After the replay,
 // nextResults makes the pending calls, waits for one command to end, and records its result.
-func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
-	rows, err := r.h.NextEnds()
+func (r *run) nextResults(ctx, callCtx context.Context) ([]*machine.Row, error) {
+	rows, err := r.history.NextEnds()
 	if err != nil {
-		return nil, r.changed(err)
+		return nil, r.toChangedError(err)
 	}
 	for _, row := range rows {
-		if err := r.checkLogged(r.open[row.ServiceMethod]); err != nil {
+		if err := r.checkLogged(r.openCommands[row.ServiceMethod]); err != nil {
 			return nil, err
 		}
 	}
 	if len(rows) > 0 {
 		return rows, nil
 	}
-	if err := r.h.Complete(); err != nil {
-		return nil, r.changed(err)
+	if err := r.history.Complete(); err != nil {
+		return nil, r.toChangedError(err)
 	}
 	r.markReplayed()
 	if r.undoing {
@@ -384,7 +384,7 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	if r.dry {
 		return nil, errEndOfLog
 	}
-	end, err := r.nextCompletion(ctx, calls)
+	end, err := r.nextCompletion(ctx, callCtx)
 	if err != nil {
 		return nil, err
 	}
@@ -396,13 +396,13 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 
 // nextCompletion starts the calls that are due, and waits until a command has its final outcome. Failed attempts that
 // can be retried are handled here, and are not returned.
-func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
+func (r *run) nextCompletion(ctx, callCtx context.Context) (completion, error) {
 	// If a result is still held, the function has issued no new command whose batch could carry it. Write it now.
 	if err := r.flush(ctx); err != nil {
 		return completion{}, err
 	}
 	for {
-		r.launchDueCalls(ctx, calls)
+		r.launchDueCalls(ctx, callCtx)
 		end, err := r.await(ctx)
 		if err != nil {
 			return end, err
@@ -410,7 +410,7 @@ func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
 		if end.command == nil { // a retry is due
 			continue
 		}
-		if !end.command.retry.allows(end) {
+		if !end.command.retry.shouldRetry(end) {
 			return end, nil
 		}
 		if err := r.scheduleRetry(ctx, end); err != nil {
@@ -421,8 +421,8 @@ func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
 
 // launchDueCalls starts the open steps and nested sagas that are neither in flight nor in a backoff.
 func (r *run) launchDueCalls(ctx, callCtx context.Context) {
-	for _, cmd := range r.open {
-		if cmd.launched || cmd.do == nil || cmd.retry.backsOff() {
+	for _, cmd := range r.openCommands {
+		if cmd.launched || cmd.call == nil || cmd.retry.inBackoff() {
 			continue
 		}
 		if cmd.place.Kind == history.Child {
@@ -437,10 +437,10 @@ func (r *run) launchDueCalls(ctx, callCtx context.Context) {
 // launch starts cmd's call in a new goroutine, which sends the outcome to r.results.
 func (r *run) launch(ctx context.Context, cmd *command) {
 	cmd.launched = true
-	r.calls++
-	broken := completion{command: cmd, status: machine.Unknown, failure: r.FailureOf(driver.ErrBrokeOff)}
-	driver.Go(r.results, broken, func() completion {
-		end := cmd.do(ctx)
+	r.callsInFlight++
+	abortedCompletion := completion{command: cmd, status: machine.Unknown, failure: r.FailureOf(driver.ErrBrokeOff)}
+	driver.Go(r.results, abortedCompletion, func() completion {
+		end := cmd.call(ctx)
 		end.command = cmd
 		return end
 	})
@@ -454,7 +454,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 	}
 	cmd := end.command
 	row := end.command.row
-	if cmd.place.Kind == history.Child && cmd.repeats && end.status == machine.Succeeded {
+	if cmd.place.Kind == history.Child && cmd.mayHaveRun && end.status == machine.Succeeded {
 		// The nested saga may have ended in an earlier run, so its result may have been logged by older code.
 		if err := r.checkValue(cmd.place, end.value, cmd.result, nil); err != nil {
 			return err
@@ -463,12 +463,12 @@ func (r *run) record(ctx context.Context, end completion) error {
 
 	row.Status = end.status
 	row.Failure = end.failure
-	r.h.End(row, time.Now(), end.value)
+	r.history.End(row, time.Now(), end.value)
 	if err := r.Log().Takes(row.Output); err != nil {
 		// The log cannot store the result. Treat the step as in doubt, so that its undo gets the zero value.
 		row.Status = machine.Unknown
 		row.Failure = r.FailureOf(err)
-		r.h.End(row, time.Now(), "")
+		r.history.End(row, time.Now(), "")
 	}
 	if len(cmd.awaited) > 1 && end.signal != nil {
 		row.Output.(map[string]any)[keySignal] = end.signal.Name
@@ -476,7 +476,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 	if r.program.OnUnreadSignal != nil && end.signal != nil {
 		row.Output.(map[string]any)[keySignalRow] = end.signal.ID
 	}
-	r.noteReading(cmd)
+	r.recordDecoding(cmd)
 
 	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {
@@ -484,7 +484,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 		s.Ended = row.Ended
 		rows = append(rows, s)
 	}
-	repeatedCallSucceeded := cmd.repeats && cmd.do != nil && row.Status == machine.Succeeded
+	repeatedCallSucceeded := cmd.mayHaveRun && cmd.call != nil && row.Status == machine.Succeeded
 	if !repeatedCallSucceeded || r.ReportSuccess {
 		return r.hold(ctx, rows)
 	}
@@ -501,11 +501,11 @@ func (r *run) record(ctx context.Context, end completion) error {
 // command. It returns errUndo after the saga's timeout or an undo request, and driver.ErrClosed if the engine stops the
 // run.
 func (r *run) await(ctx context.Context) (completion, error) {
-	limit := time.NewTimer(time.Until(r.deadline))
-	defer limit.Stop()
+	deadlineTimer := time.NewTimer(time.Until(r.deadline))
+	defer deadlineTimer.Stop()
 	retryDue := r.nextRetry()
-	news := r.listen()
-	defer r.unlisten(news)
+	wake := r.listen()
+	defer r.unlisten(wake)
 	for {
 		end, wait, err := r.pollWaits(ctx)
 		if err != nil {
@@ -515,29 +515,29 @@ func (r *run) await(ctx context.Context) (completion, error) {
 			return end, nil
 		}
 
-		var park <-chan struct{}
-		if r.calls == 0 { // With no call in flight, nothing is lost by stopping as soon as the engine begins to close.
-			park = r.Parked()
+		var closing <-chan struct{}
+		if r.callsInFlight == 0 { // With no call in flight, nothing is lost by stopping as soon as the engine begins to close.
+			closing = r.Parked()
 		}
 		select {
 		case end = <-r.results:
-			r.calls--
+			r.callsInFlight--
 			if errors.Is(end.fatal, driver.ErrClosed) {
 				// A nested saga has stopped because the engine is closing. Keep waiting, as parallel steps may still
 				// finish.
 				end = completion{}
 			}
 		case <-time.After(wait):
-		case <-news:
+		case <-wake:
 		case <-retryDue:
 			return completion{}, nil
-		case <-limit.C:
+		case <-deadlineTimer.C:
 			r.inst.Failure = &machine.Failure{Class: "Timeout", Message: fmt.Sprintf("it has taken longer than %v", r.program.Timeout)}
 			return end, errUndo
 		case <-r.undoRequested:
 			r.inst.Failure = r.undoCause()
 			return end, errUndo
-		case <-park:
+		case <-closing:
 			return end, driver.ErrClosed
 		case <-ctx.Done():
 			return end, driver.ErrClosed

@@ -92,7 +92,7 @@ func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row
 	case refusesSignals(i) && o.Key == "":
 		return ErrEnded
 	case refusesSignals(i): // The signal has an idempotency key, so it may repeat a signal that the saga has received.
-		return e.undelivered(ctx, i.ID, row.ID)
+		return e.checkDelivered(ctx, i.ID, row.ID)
 	}
 	row.InstanceID = i.ID
 	row.ServiceName = d.Name
@@ -135,7 +135,7 @@ func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew boo
 	if !refusesSignals(i) {
 		return nil
 	}
-	err = e.undelivered(ctx, id, row.ID)
+	err = e.checkDelivered(ctx, id, row.ID)
 	if errors.Is(err, ErrEnded) && isNew {
 		// The sender gets ErrEnded and handles this signal, so mark it as failed to keep it from also being listed as
 		// unread. The row stays unfinished, because a finished row counts as delivered. If the write fails, the only
@@ -147,9 +147,9 @@ func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew boo
 	return err
 }
 
-// undelivered checks a signal for a saga that no longer accepts signals. It returns nil if the saga has received the
+// checkDelivered checks a signal for a saga that no longer accepts signals. It returns nil if the saga has received the
 // signal with this row ID, and otherwise ErrEnded.
-func (e *Engine) undelivered(ctx context.Context, id, rowID string) error {
+func (e *Engine) checkDelivered(ctx context.Context, id, rowID string) error {
 	log, err := e.Store.Load(ctx, id)
 	if err != nil {
 		return fmt.Errorf("the saga takes no more signals, and whether it has got this one is unknown: %w", err)

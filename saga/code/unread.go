@@ -41,15 +41,15 @@ const checkInterval = 900 * time.Millisecond
 const handlerRetryDelay = 5 * time.Second
 
 // keySignalRow is a key in the logged output of a wait. Its value is the row ID of the received signal, for
-// giveBackSignals. It is written only if the program has an OnUnreadSignal handler.
+// markSignalsUnread. It is written only if the program has an OnUnreadSignal handler.
 const keySignalRow = "signalRow"
 
-// giveBackSignals marks signals as unread again when a saga is interrupted before it could act on them. For example, it has
+// markSignalsUnread marks signals as unread again when a saga is interrupted before it could act on them. For example, it has
 // received a payment, but is cancelled before the step whose undo would refund that payment has begun.
-func (r *run) giveBackSignals(ctx context.Context) error {
+func (r *run) markSignalsUnread(ctx context.Context) error {
 	ids := map[string]bool{}
-	for _, wait := range r.h.Uncovered() {
-		if id, ok := entry[string](wait.Output, keySignalRow); ok {
+	for _, wait := range r.history.Uncovered() {
+		if id, ok := mapEntry[string](wait.Output, keySignalRow); ok {
 			ids[id] = true
 		}
 	}
@@ -77,7 +77,7 @@ func (r *run) giveBackSignals(ctx context.Context) error {
 // example when the node that ended the saga has died.
 func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	e.mu.Lock()
-	_, queued := e.ended[i.ID]
+	_, queued := e.signalChecks[i.ID]
 	e.mu.Unlock()
 	if queued {
 		return
@@ -88,7 +88,7 @@ func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 	if err != nil {
 		return
 	}
-	if p := e.defined(d); p.OnUnreadSignal != nil {
+	if p := e.programFor(d); p.OnUnreadSignal != nil {
 		e.queueSignalCheck(log.Instance, p, notice)
 	}
 }
@@ -96,7 +96,7 @@ func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice m
 func (e *Engine) queueSignalCheck(i *machine.Instance, p *Program, notice machine.Notice) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.ended[i.ID] = signalCheck{instance: &machine.Instance{ID: i.ID, Tenant: i.Tenant, BusinessKey: i.BusinessKey}, program: p, notice: notice}
+	e.signalChecks[i.ID] = signalCheck{instance: &machine.Instance{ID: i.ID, Tenant: i.Tenant, BusinessKey: i.BusinessKey}, program: p, notice: notice}
 }
 
 // watchEnded starts the background loop that runs the queued checks until the engine closes.
@@ -121,16 +121,16 @@ func (e *Engine) ReportUnread(ctx context.Context) {
 // checkEnded runs the queued checks for which due returns true. A check that fails stays in the queue.
 func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 	e.mu.Lock()
-	checks := slices.Collect(maps.Values(e.ended))
+	checks := slices.Collect(maps.Values(e.signalChecks))
 	e.mu.Unlock()
 	checks = slices.DeleteFunc(checks, func(c signalCheck) bool { return !due(c) })
 	slices.SortFunc(checks, func(a, b signalCheck) int { return strings.Compare(a.instance.ID, b.instance.ID) })
-	for some := range slices.Chunk(checks, pollChunk) {
-		unread, err := e.readUnread(ctx, some)
+	for chunk := range slices.Chunk(checks, pollChunk) {
+		unread, err := e.readUnread(ctx, chunk)
 		if err != nil {
 			return
 		}
-		for _, c := range some {
+		for _, c := range chunk {
 			var signals []*machine.Row
 			for _, address := range e.signalAddresses(c.instance) {
 				signals = append(signals, unread[address]...)
@@ -170,10 +170,10 @@ func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
 	defer e.mu.Unlock()
 	if err != nil {
 		c.notBefore = time.Now().Add(handlerRetryDelay)
-		e.ended[c.instance.ID] = c
+		e.signalChecks[c.instance.ID] = c
 		return
 	}
-	delete(e.ended, c.instance.ID)
+	delete(e.signalChecks, c.instance.ID)
 	if c.program.OnUnreadSignal != nil {
 		e.RemoveLater(c.notice)
 	}
@@ -182,8 +182,8 @@ func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
 // handleUnread passes a saga's unread signals to its handler, or logs them.
 func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*machine.Row) error {
 	i := c.instance
-	if early := earlyOf(i, signals); len(early) > 0 {
-		err := e.passOn(i, early, func(b *machine.Batch) error {
+	if early := mailboxSignals(i, signals); len(early) > 0 {
+		err := e.moveFromMailbox(i, early, func(b *machine.Batch) error {
 			b.Post = nil // The saga has ended, so it needs no notice to wake it.
 			return e.Store.Write(ctx, b)
 		})
@@ -210,12 +210,12 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 
 // callHandler gives one signal to the handler, and then marks it as skipped, so that it is neither handled nor listed again.
 func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row) error {
-	call, cancel := context.WithTimeout(xid.NewContext(ctx, ""), e.InvokeTimeout)
+	callCtx, cancel := context.WithTimeout(xid.NewContext(ctx, ""), e.InvokeTimeout)
 	defer cancel()
 	result := make(chan error)
 	driver.Go(result, driver.ErrBrokeOff, func() error {
 		return e.Protect(c.instance.ID, "OnUnreadSignal", func() error {
-			return c.program.OnUnreadSignal(call, sagalog.SignalOf(s, c.instance))
+			return c.program.OnUnreadSignal(callCtx, sagalog.SignalOf(s, c.instance))
 		})
 	})
 	if err := <-result; err != nil {

@@ -43,12 +43,12 @@ const (
 	keyWriteOnly = "writeOnly"
 )
 
-// maxFields is the maximum length of the value under keyFields, in bytes.
-const maxFields = 4000
+// maxFieldsLength is the maximum length of the value under keyFields, in bytes.
+const maxFieldsLength = 4000
 
-// fieldsOf returns the JSON field names of t as a comma-separated list, truncated to maxFields.
+// fieldsOf returns the JSON field names of t as a comma-separated list, truncated to maxFieldsLength.
 func fieldsOf(t reflect.Type) string {
-	return clip.Bytes(strings.Join(exactjson.Fields(t), ","), maxFields)
+	return clip.Bytes(strings.Join(exactjson.Fields(t), ","), maxFieldsLength)
 }
 
 // mainPackage returns the import path of the main package, so that typeID can distinguish the main packages of
@@ -83,8 +83,8 @@ func typeID(t reflect.Type) string {
 	return "type " + hex.EncodeToString(sum[:8])
 }
 
-// entry returns the value under key in a row's input or output map. It returns false if there is no value of type T.
-func entry[T any](params any, key string) (T, bool) {
+// mapEntry returns the value under key in a row's input or output map. It returns false if there is no value of type T.
+func mapEntry[T any](params any, key string) (T, bool) {
 	m, _ := params.(map[string]any)
 	v, ok := m[key].(T)
 	return v, ok
@@ -104,18 +104,18 @@ func (e *Engine) diff(id, text string, t reflect.Type) (d exactjson.Difference, 
 	return d, err
 }
 
-// moved reports whether d looks like a renamed or moved field: some data is not read, and some field gets no data.
-func moved(d exactjson.Difference) bool { return len(d.Unread) > 0 && len(d.Unset) > 0 }
+// looksRenamedOrMoved reports whether d looks like a renamed or moved field: some data is not read, and some field gets no data.
+func looksRenamedOrMoved(d exactjson.Difference) bool { return len(d.Unread) > 0 && len(d.Unset) > 0 }
 
-func (r *run) misread(at history.Place, t reflect.Type, d exactjson.Difference) *ChangedError {
-	return r.changedAt(at, "%s has %q, which %v does not read, and lacks %q", valueAt(at), d.Unread, t, d.Unset)
+func (r *run) renamedFieldError(at history.Place, t reflect.Type, d exactjson.Difference) *ChangedError {
+	return r.changedAt(at, "%s has %q, which %v does not read, and lacks %q", describeValue(at), d.Unread, t, d.Unset)
 }
 
-func (r *run) unreadable(at history.Place, t reflect.Type, err error) *ChangedError {
-	return r.changedAt(at, "%s cannot be read as %v: %v", valueAt(at), t, err)
+func (r *run) unreadableError(at history.Place, t reflect.Type, err error) *ChangedError {
+	return r.changedAt(at, "%s cannot be read as %v: %v", describeValue(at), t, err)
 }
 
-func valueAt(at history.Place) string {
+func describeValue(at history.Place) string {
 	if at.Kind == "" {
 		return "the logged input"
 	}
@@ -127,19 +127,19 @@ func valueAt(at history.Place) string {
 // params is the map that was logged with the value, which may list write-only members.
 func (r *run) checkValue(at history.Place, text string, t reflect.Type, params any) error {
 	d, err := r.e.diff(r.inst.ID, text, t)
-	writeOnly, known := entry[string](params, keyWriteOnly)
+	writeOnly, hasWriteOnlyList := mapEntry[string](params, keyWriteOnly)
 	neverRead := func(m exactjson.Member) bool { return strings.Contains(","+writeOnly, ","+m.String()+",") }
 	d.Unread = slices.DeleteFunc(d.Unread, neverRead)
 	d.Unset = slices.DeleteFunc(d.Unset, neverRead)
 	switch {
 	case err != nil:
-		return r.unreadable(at, t, err)
-	case moved(d) && (known || !d.MayBeWriteOnly()):
-		return r.misread(at, t, d)
+		return r.unreadableError(at, t, err)
+	case looksRenamedOrMoved(d) && (hasWriteOnlyList || !d.MayBeWriteOnly()):
+		return r.renamedFieldError(at, t, d)
 	case len(d.Altered) > 0:
-		return r.changedAt(at, "%s changes its value when it is read as %v, at %q", valueAt(at), t, d.Altered)
+		return r.changedAt(at, "%s changes its value when it is read as %v, at %q", describeValue(at), t, d.Altered)
 	case len(d.Unread) > 0:
-		r.warn(r.changedAt(at, "%s has %q, which %v does not read", valueAt(at), d.Unread, t))
+		r.warn(r.changedAt(at, "%s has %q, which %v does not read", describeValue(at), d.Unread, t))
 	}
 	return nil
 }
@@ -147,10 +147,10 @@ func (r *run) checkValue(at history.Place, text string, t reflect.Type, params a
 // checkLogged checks the result of a command that ended in an earlier run.
 func (r *run) checkLogged(cmd *command) error {
 	row := cmd.row
-	if name, ok := entry[string](row.Output, keySignal); ok && !cmd.choose(name) {
+	if name, ok := mapEntry[string](row.Output, keySignal); ok && !cmd.chooseSignal(name) {
 		return r.changedAt(cmd.place, "%v has received the signal %q, which it does not wait for now", cmd.place, name)
 	}
-	wasUnreadable, _ := entry[bool](row.Output, keyUnreadable)
+	wasUnreadable, _ := mapEntry[bool](row.Output, keyUnreadable)
 	if wasUnreadable || cmd.result == nil || row.Status != machine.Succeeded {
 		return nil
 	}
@@ -163,13 +163,13 @@ func (r *run) checkLogged(cmd *command) error {
 	if err == nil {
 		return r.checkFields(cmd, d)
 	}
-	changed := r.unreadable(cmd.place, cmd.result, err)
-	if _, wasRead := entry[string](row.Output, keyFields); wasRead {
+	changed := r.unreadableError(cmd.place, cmd.result, err)
+	if _, wasRead := mapEntry[string](row.Output, keyFields); wasRead {
 		return changed
 	}
 	// An earlier release delivered the signal, and logged no fields. Await may have failed to decode it then too, so
 	// only warn.
-	r.hint = changed.Reason
+	r.changeHint = changed.Reason
 	r.warn(changed)
 	return nil
 }
@@ -177,19 +177,19 @@ func (r *run) checkLogged(cmd *command) error {
 // checkPending checks a signal that is about to be delivered, and returns a ChangedError if the payload's type has
 // changed. A signal that was simply sent with the wrong type passes this check, and Await returns the decoding error.
 func (r *run) checkPending(cmd *command, signal *machine.Row) error {
-	cmd.choose(signal.Name)
+	cmd.chooseSignal(signal.Name)
 	text, _ := signal.Input.(string)
 	d, err := r.e.diff(r.inst.ID, text, cmd.result)
 	// The sender used the same named type, but perhaps from a different build.
 	sameType := signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result)
-	if sameType && moved(d) && !d.MayBeWriteOnly() {
-		return r.misread(cmd.place, cmd.result, d)
+	if sameType && looksRenamedOrMoved(d) && !d.MayBeWriteOnly() {
+		return r.renamedFieldError(cmd.place, cmd.result, d)
 	}
 	// Only a type mismatch proves a change. Other decoding errors, such as from a type that validates itself, can also
 	// occur within one build.
 	var typeErr *json.UnmarshalTypeError
 	if sameType && errors.As(err, &typeErr) && typeErr.Type.Kind() != reflect.Interface {
-		return r.unreadable(cmd.place, cmd.result, err)
+		return r.unreadableError(cmd.place, cmd.result, err)
 	}
 	return r.checkFields(cmd, d)
 }
@@ -198,36 +198,36 @@ func (r *run) checkPending(cmd *command, signal *machine.Row) error {
 // returns a ChangedError if data that the old type read is no longer read, and a new field gets no data. If the log
 // cannot prove a change, it logs a warning at most.
 func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
-	if !moved(d) {
+	if !looksRenamedOrMoved(d) {
 		return nil
 	}
-	fields, known := entry[string](cmd.row.Output, keyFields)
-	if !known {
-		fields, known = entry[string](cmd.row.Input, cmd.fieldsKey(cmd.signal))
+	fields, hasLoggedFields := mapEntry[string](cmd.row.Output, keyFields)
+	if !hasLoggedFields {
+		fields, hasLoggedFields = mapEntry[string](cmd.row.Input, cmd.fieldsKey(cmd.signal))
 	}
-	changed := r.misread(cmd.place, cmd.result, d)
-	before := strings.Split(fields, ",")
-	wasRead := func(m exactjson.Member) bool { return slices.Contains(before, strings.ToLower(m.String())) }
+	changed := r.renamedFieldError(cmd.place, cmd.result, d)
+	loggedFields := strings.Split(fields, ",")
+	wasRead := func(m exactjson.Member) bool { return slices.Contains(loggedFields, strings.ToLower(m.String())) }
 	isNew := func(m exactjson.Member) bool { return !wasRead(m) || slices.Contains(d.Unread, m) }
 	typeChanged := fields != fieldsOf(cmd.result)
 	if typeChanged && slices.ContainsFunc(d.Unread, wasRead) && slices.ContainsFunc(d.Unset, isNew) {
 		return changed
 	}
-	if !known || d.LooksRenamed() {
+	if !hasLoggedFields || d.LooksRenamed() {
 		r.warn(changed)
 	}
-	if !known && d.LooksRenamed() {
+	if !hasLoggedFields && d.LooksRenamed() {
 		// An earlier release logged the wait without its fields, so the code may or may not have changed.
-		r.suspect = changed
-		cmd.suspect = true
+		r.suspectedChange = changed
+		cmd.causedSuspicion = true
 	}
 	return nil
 }
 
-// noteReading records, in the output of a command that has just succeeded, how the current code decodes the result.
+// recordDecoding records, in the output of a command that has just succeeded, how the current code decodes the result.
 // Later runs compare against that record. It is omitted if the log has no space for it.
-func (r *run) noteReading(cmd *command) {
-	if cmd.result == nil || cmd.suspect || cmd.row.Status != machine.Succeeded {
+func (r *run) recordDecoding(cmd *command) {
+	if cmd.result == nil || cmd.causedSuspicion || cmd.row.Status != machine.Succeeded {
 		return
 	}
 	out := cmd.row.Output.(map[string]any)
@@ -247,8 +247,8 @@ func (r *run) noteReading(cmd *command) {
 	}
 }
 
-// noteInput records the write-only members of a new instance's input, as noteReading does for a result.
-func (e *Engine) noteInput(i *machine.Instance, in string, t reflect.Type) {
+// recordInputDecoding records the write-only members of a new instance's input, as recordDecoding does for a result.
+func (e *Engine) recordInputDecoding(i *machine.Instance, in string, t reflect.Type) {
 	if t == nil || !exactjson.HasLossy(t) {
 		return
 	}

@@ -23,40 +23,40 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 	}
 
 	// Find the timer or wait that is due first.
-	var first *command
-	for _, cmd := range r.open {
-		if !cmd.due.IsZero() && (first == nil || cmd.due.Before(first.due)) {
-			first = cmd
+	var earliest *command
+	for _, cmd := range r.openCommands {
+		if !cmd.due.IsZero() && (earliest == nil || cmd.due.Before(earliest.due)) {
+			earliest = cmd
 		}
 	}
-	expired := first != nil && !first.due.After(now)
+	expired := earliest != nil && !earliest.due.After(now)
 
 	// Find the oldest wait that has a signal. Skip signals that were sent after the expiry.
 	var receiver *command
-	var s *machine.Row
-	for _, cmd := range r.open {
+	var signal *machine.Row
+	for _, cmd := range r.openCommands {
 		next := r.nextSignal(cmd)
-		if next == nil || (expired && cameAfter(next, first)) {
+		if next == nil || (expired && cameAfter(next, earliest)) {
 			continue
 		}
 		if receiver == nil || history.Begun(cmd.row) < history.Begun(receiver.row) {
 			receiver = cmd
-			s = next
+			signal = next
 		}
 	}
 
 	switch {
 	case receiver != nil:
-		r.inbox[s.Name] = r.inbox[s.Name][1:]
-		text, _ := s.Input.(string)
-		return completion{command: receiver, value: text, status: machine.Succeeded, signal: s}, 0, r.checkPending(receiver, s)
-	case first == nil:
+		r.inbox[signal.Name] = r.inbox[signal.Name][1:]
+		text, _ := signal.Input.(string)
+		return completion{command: receiver, value: text, status: machine.Succeeded, signal: signal}, 0, r.checkPending(receiver, signal)
+	case earliest == nil:
 		return end, maxWait, nil
 	case !expired:
-		return end, min(time.Until(first.due), maxWait), nil
+		return end, min(time.Until(earliest.due), maxWait), nil
 	}
-	end = completion{command: first, value: "null", status: machine.Succeeded}
-	if len(first.awaited) > 0 { // An expired timer succeeds, but an expired wait fails.
+	end = completion{command: earliest, value: "null", status: machine.Succeeded}
+	if len(earliest.awaited) > 0 { // An expired timer succeeds, but an expired wait fails.
 		end.status = machine.Failed
 		end.failure = &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
 	}
@@ -85,9 +85,9 @@ func cameAfter(signal *machine.Row, cmd *command) bool {
 	return sent.After(cmd.due) && sent.After(cmd.row.Started)
 }
 
-// missing returns the names of the signals that the run waits for and does not have in its inbox.
-func (r *run) missing() (names []string) {
-	for _, cmd := range r.open {
+// missingSignals returns the names of the signals that the run waits for and does not have in its inbox.
+func (r *run) missingSignals() (names []string) {
+	for _, cmd := range r.openCommands {
 		for _, awaited := range cmd.awaited {
 			if len(r.inbox[awaited.name]) == 0 {
 				names = append(names, awaited.name)
@@ -101,13 +101,13 @@ func (r *run) missing() (names []string) {
 // fillInbox reads the awaited signals from the log into r.inbox. Signals that are still in the saga's mailbox are moved
 // to the saga first.
 func (r *run) fillInbox(ctx context.Context) error {
-	names := r.missing()
+	names := r.missingSignals()
 	if len(names) == 0 {
 		return nil
 	}
 	rows, err := r.Log().SignalsOf(ctx, r.e.signalAddresses(r.inst), names)
-	if early := earlyOf(r.inst, rows); len(early) > 0 {
-		if err := r.e.passOn(r.inst, early, func(b *machine.Batch) error { return r.write(ctx, b) }); err != nil {
+	if early := mailboxSignals(r.inst, rows); len(early) > 0 {
+		if err := r.e.moveFromMailbox(r.inst, early, func(b *machine.Batch) error { return r.write(ctx, b) }); err != nil {
 			return err
 		}
 		return r.fillInbox(ctx)
@@ -158,19 +158,19 @@ func (l listener) notify() {
 // listen registers the run as waiting for signals, and returns the channel on which notify wakes it. It returns nil if
 // the run waits for no signal.
 func (r *run) listen() chan struct{} {
-	names := r.missing()
+	names := r.missingSignals()
 	if len(names) == 0 {
 		return nil
 	}
-	news := make(chan struct{}, 1)
+	wake := make(chan struct{}, 1)
 	r.e.mu.Lock()
 	defer r.e.mu.Unlock()
-	r.e.waiting[r.inst.ID] = listener{names, news}
-	return news
+	r.e.waiting[r.inst.ID] = listener{names, wake}
+	return wake
 }
 
-func (r *run) unlisten(news chan struct{}) {
-	if news != nil {
+func (r *run) unlisten(wake chan struct{}) {
+	if wake != nil {
 		r.e.mu.Lock()
 		defer r.e.mu.Unlock()
 		delete(r.e.waiting, r.inst.ID)

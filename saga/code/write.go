@@ -73,14 +73,14 @@ func (r *run) write(ctx context.Context, b *machine.Batch) error {
 	if err != nil {
 		return err
 	}
-	all := *b
-	all.Done = slices.Concat(held, b.Done)
-	if all.Note == nil && all.Finish == nil {
+	combined := *b
+	combined.Done = slices.Concat(held, b.Done)
+	if combined.Note == nil && combined.Finish == nil {
 		// The guard makes the write fail if another run has taken over the instance, so that this run starts no further
 		// call.
-		all.Guard = r.inst
+		combined.Guard = r.inst
 	}
-	err = r.writeBatch(ctx, &all)
+	err = r.writeBatch(ctx, &combined)
 	// After these two errors, the run continues by undoing the saga. It still has to log the result, so hold the rows
 	// again.
 	if len(held) > 0 && (errors.Is(err, sagalog.ErrUndoRequested) || errors.Is(err, sagalog.ErrValue)) {
@@ -97,7 +97,7 @@ func (r *run) writeBatch(ctx context.Context, b *machine.Batch) error {
 			return nil
 		}
 		if row.IsCompensation() {
-			return r.undone
+			return r.compensatingRow
 		}
 		return row
 	})

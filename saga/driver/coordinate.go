@@ -26,23 +26,23 @@ const namePrefix = "$Saga_"
 //
 // logged is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
 // then the XID.
-func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout time.Duration) (id string, life context.Context, err error) {
+func (d *Driver) Begin(ctx context.Context, name string, logged bool, timeout time.Duration) (id string, runCtx context.Context, err error) {
 	id = sagalog.NewID(time.Now())
-	if d.Coordinator != nil && known {
+	if d.Coordinator != nil && logged {
 		id, err = d.Coordinator.Begin(ctx, namePrefix+name, timeout)
 		if err != nil {
 			return "", nil, err
 		}
 	}
-	life, err = d.Claim(ctx, id)
+	runCtx, err = d.Claim(ctx, id)
 	if err != nil {
-		d.abandon(ctx, id, known)
+		d.abandon(ctx, id, logged)
 		return id, nil, err
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.running[id].unlogged = !known
-	return id, life, nil
+	d.running[id].unlogged = !logged
+	return id, runCtx, nil
 }
 
 // rootID returns the id of the saga that an instance belongs to, which is the XID under a coordinator. For a top-level
@@ -61,7 +61,7 @@ func rootID(i *machine.Instance) string {
 // An id has the current time in milliseconds in its high bits, and a counter in its low bits.
 func (d *Driver) RowID() string {
 	const counterBits = 21
-	count := d.rows.Add(1) & (1<<counterBits - 1)
+	count := d.rowCounter.Add(1) & (1<<counterBits - 1)
 	millis := uint64(time.Now().UnixMilli())
 	return strconv.FormatUint(millis<<counterBits|count, 10)
 }
@@ -86,9 +86,9 @@ func (t Transaction) hasBranches() bool { return t.XID != "" && !t.NoBranches &&
 
 // TransactionOf returns the Transaction of an instance, whose definition has the given name. logged is true if the
 // instance is written to the log.
-func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Transaction {
+func (d *Driver) TransactionOf(i *machine.Instance, name string, logged bool) Transaction {
 	t := Transaction{Driver: d, Machine: name, Root: rootID(i)}
-	if d.Coordinator != nil && known {
+	if d.Coordinator != nil && logged {
 		t.XID = rootID(i)
 	}
 	return t
@@ -149,7 +149,7 @@ func (t Transaction) Branch(ctx context.Context, state, data string) (string, er
 
 // Write stores a batch in the log, and then reports the finished rows and the end of the saga to the coordinator. See
 // Tell for the other parameters.
-func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) error {
+func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.Duration, branchRowOf func(r *machine.Row) *machine.Row) error {
 	if b.Empty() {
 		return nil
 	}
@@ -157,14 +157,14 @@ func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.D
 	if err := t.Log().Write(ctx, b); err != nil {
 		return err
 	}
-	t.Tell(ctx, b, timeout, branch)
+	t.Tell(ctx, b, timeout, branchRowOf)
 	return nil
 }
 
 // PostWith adds a notice to a batch. It does nothing if the store does not support notices, or if the batch already
 // contains the notice.
 func (d *Driver) PostWith(b *machine.Batch, n machine.Notice) {
-	if d.board != nil && !slices.Contains(b.Post, n) {
+	if d.noticeBoard != nil && !slices.Contains(b.Post, n) {
 		b.Post = append(b.Post, n)
 	}
 }
@@ -174,11 +174,11 @@ func (d *Driver) PostWith(b *machine.Batch, n machine.Notice) {
 // saga, the batch also removes that request. Write calls AddNotices.
 func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 	i := b.Finish
-	if t.board == nil || i == nil || i.ParentID != "" {
+	if t.noticeBoard == nil || i == nil || i.ParentID != "" {
 		return
 	}
 	if t.reportsEnd(i, timeout) {
-		t.PostWith(b, unreported(i))
+		t.PostWith(b, unreportedNotice(i))
 	}
 	if t.retriesWithoutCoordinator(i) {
 		t.PostWith(b, machine.EndNotice(machine.RetryUndo, i))
@@ -193,11 +193,11 @@ func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 //
 // timeout is the saga's timeout. branchRowOf maps a finished row to the row whose id is the branch id, such as the
 // first attempt of a retried state. It returns nil if there is no branch to report.
-func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) {
+func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branchRowOf func(r *machine.Row) *machine.Row) {
 	if t.hasBranches() {
 		for _, r := range b.Done {
-			if first := branch(r); first != nil {
-				t.reportBranch(ctx, r, first)
+			if branchRow := branchRowOf(r); branchRow != nil {
+				t.reportBranch(ctx, r, branchRow)
 			}
 		}
 	}
@@ -208,26 +208,26 @@ func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Du
 
 // reportBranch reports the outcome of the finished row r as the status of its branch. branchRow is the row whose id is
 // the branch id.
-func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
+func (t Transaction) reportBranch(ctx context.Context, r, branchRow *machine.Row) {
 	status := branchStatus(r)
 	neverFailed := r.RetriedFor == "" && r.Failure == nil
 	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && neverFailed {
 		// A success needs no report, unless an earlier failure was reported for the branch.
 		return
 	}
-	t.report(ctx, first.ID, first.Name, status)
+	t.sendBranchStatus(ctx, branchRow.ID, branchRow.Name, status)
 }
 
 // ReportCorrected reports the success of a step or compensation whose branch may have been reported as failed before.
 func (t Transaction) ReportCorrected(ctx context.Context, r *machine.Row) {
 	if t.hasBranches() {
-		t.report(ctx, cmp.Or(r.CompensatedFor, r.ID), r.Name, branchStatus(r))
+		t.sendBranchStatus(ctx, cmp.Or(r.CompensatedFor, r.ID), r.Name, branchStatus(r))
 	}
 }
 
-// report sends the status of a branch to the coordinator. Branches only show progress, so an error is merely logged.
-func (t Transaction) report(ctx context.Context, branch, state string, status protocol.BranchStatus) {
-	id, err := strconv.ParseInt(branch, 10, 64)
+// sendBranchStatus sends the status of a branch to the coordinator. Branches only show progress, so an error is merely logged.
+func (t Transaction) sendBranchStatus(ctx context.Context, branchID, state string, status protocol.BranchStatus) {
+	id, err := strconv.ParseInt(branchID, 10, 64)
 	if err != nil { // The row was begun without a coordinator.
 		return
 	}

@@ -22,21 +22,21 @@ import (
 // driver either resumes it later or releases it, so that another node can adopt it.
 type Driver struct {
 	Config
-	// settles is true if the safeguard SettledSagas of preset 2 is on. See Config.Preset.
-	settles bool
-	// rows is the counter that makes the ids from RowID unique.
-	rows atomic.Uint64
+	// settlingEnabled is true if the safeguard SettledSagas of preset 2 is on. See Config.Preset.
+	settlingEnabled bool
+	// rowCounter is the counter that makes the ids from RowID unique.
+	rowCounter atomic.Uint64
 	// needsRescan is set when this node may own sagas that are not running, for example after an error of the log. The
 	// next search then lists the node's own sagas too.
 	needsRescan atomic.Bool
 	// branchesPausedUntil is the end of the latest branchPause. It is nil if the coordinator has always responded.
 	branchesPausedUntil atomic.Pointer[time.Time]
-	// board is the Store if it supports notices, and nil otherwise.
-	board sagalog.NoticeBoard
+	// noticeBoard is the Store if it supports notices, and nil otherwise.
+	noticeBoard sagalog.NoticeBoard
 	// noticesMissed is set when the notices of signals may have expired before this node read them.
 	noticesMissed atomic.Bool
 	failures      failures
-	reports       reports
+	reports       reportQueue
 	endWatch      endWatch
 	// stopObserving removes the log's backlog from the metrics.
 	stopObserving func()
@@ -57,8 +57,8 @@ type Driver struct {
 	idle map[string]time.Time
 	// releasing is a semaphore that serializes the calls of releaseIdle.
 	releasing chan struct{}
-	// park is closed when Close is called. See Parked.
-	park chan struct{}
+	// closingCh is closed when Close is called. See Parked.
+	closingCh chan struct{}
 	// work counts the active sagas and the background goroutines, for which Close waits.
 	work sync.WaitGroup
 }
@@ -76,9 +76,9 @@ type Life struct {
 	done chan struct{}
 	// unlogged is set if the saga is not written to the log, so that no other run could continue it.
 	unlogged bool
-	// missed is set if recovery skipped the saga because it was already active. The caller that activated the saga may
+	// skippedByRecovery is set if recovery skipped the saga because it was already active. The caller that activated the saga may
 	// fail to continue it, and the driver must then search for it again.
-	missed bool
+	skippedByRecovery bool
 	// ownedAt is the value of Instance.Updated with which this node became the saga's owner. It is zero if the node has
 	// not become the owner.
 	ownedAt time.Time
@@ -95,19 +95,19 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	settles, err := cfg.settlesSagas()
+	settlingEnabled, err := cfg.settlesSagas()
 	if err != nil {
 		return nil, err
 	}
 	d := &Driver{
-		Config:      cfg,
-		settles:     settles,
-		definitions: map[string]sagalog.Definition{},
-		running:     map[string]*Life{},
-		refused:     map[string]error{},
-		idle:        map[string]time.Time{},
-		releasing:   make(chan struct{}, 1),
-		park:        make(chan struct{}),
+		Config:          cfg,
+		settlingEnabled: settlingEnabled,
+		definitions:     map[string]sagalog.Definition{},
+		running:         map[string]*Life{},
+		refused:         map[string]error{},
+		idle:            map[string]time.Time{},
+		releasing:       make(chan struct{}, 1),
+		closingCh:       make(chan struct{}),
 	}
 	if store, ok := d.Store.(sagalog.Releaser); ok {
 		store.AdoptExcept(d.hasRefused)
@@ -118,11 +118,11 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 				"saga", i.ID, "business_key", i.BusinessKey, "last_resumed", i.Updated)
 		})
 	}
-	d.board, _ = d.Store.(sagalog.NoticeBoard)
+	d.noticeBoard, _ = d.Store.(sagalog.NoticeBoard)
 	d.failures = newFailures(d.Logger)
-	d.reports = reports{unsent: map[string]report{}}
+	d.reports = reportQueue{unsent: map[string]endReport{}}
 	d.stopObserving = func() {}
-	d.rows.Store(uint64(rand.Uint32())) // A random start keeps the row ids apart from the ids of other drivers.
+	d.rowCounter.Store(uint64(rand.Uint32())) // A random start keeps the row ids apart from the ids of other drivers.
 
 	// Wait for the next millisecond. Row ids contain the time, and a driver that has just closed may have used ids of
 	// this millisecond in the sagas that this driver will continue.
@@ -136,7 +136,7 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 }
 
 // SettlesSagas reports whether the behaviour of preset 2 is enabled. See Config.Preset.
-func (d *Driver) SettlesSagas() bool { return d.settles }
+func (d *Driver) SettlesSagas() bool { return d.settlingEnabled }
 
 // closeGrace is how long Close waits for cancelled calls to return, and for their sagas to be released.
 const closeGrace = time.Second
@@ -147,7 +147,7 @@ const closeGrace = time.Second
 func (d *Driver) Close(ctx context.Context) error {
 	d.mu.Lock()
 	if !d.closing {
-		close(d.park)
+		close(d.closingCh)
 		d.work.Go(d.releaseIdle)
 	}
 	d.closing = true
@@ -189,7 +189,7 @@ func (d *Driver) Close(ctx context.Context) error {
 
 // Parked returns a channel that is closed when the driver begins to close. A saga that is only waiting for a timer or
 // signal stops at that point, so that it does not delay Close.
-func (d *Driver) Parked() <-chan struct{} { return d.park }
+func (d *Driver) Parked() <-chan struct{} { return d.closingCh }
 
 func (d *Driver) isClosing() bool {
 	d.mu.Lock()
@@ -222,7 +222,7 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 		defer stop()
 		go func() { // Cancelling the context on Close also interrupts a read that hangs.
 			select {
-			case <-d.park:
+			case <-d.closingCh:
 				stop()
 			case <-ctx.Done():
 			}
@@ -253,10 +253,10 @@ func (d *Driver) Unmarshal(data []byte, into any) error {
 // Definition returns the definition with the given id, from the cache or else from the log.
 func (d *Driver) Definition(ctx context.Context, id string) (sagalog.Definition, error) {
 	d.mu.Lock()
-	known, ok := d.definitions[id]
+	cached, ok := d.definitions[id]
 	d.mu.Unlock()
 	if ok {
-		return known, nil
+		return cached, nil
 	}
 	found, err := d.Store.ByID(ctx, id)
 	if err != nil {
@@ -325,10 +325,10 @@ func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) 
 	if d.running[id] != nil {
 		return nil, fmt.Errorf("saga %s: %w", id, ErrRunning)
 	}
-	of, stop := context.WithCancel(context.WithoutCancel(ctx))
+	runCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	d.running[id] = &Life{stop: stop, done: make(chan struct{}), Undo: make(chan struct{})}
 	d.work.Add(1)
-	return of, nil
+	return runCtx, nil
 }
 
 // dropLife makes a saga inactive, wakes the callers of Ended, and returns the saga's Life.
@@ -348,8 +348,8 @@ func (d *Driver) dropLife(id string) *Life {
 func (d *Driver) Explain(id string, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if why := d.refused[id]; why != nil && errors.Is(err, ErrRunning) {
-		return fmt.Errorf("%w; this process could not go on with it: %w", err, why)
+	if refusal := d.refused[id]; refusal != nil && errors.Is(err, ErrRunning) {
+		return fmt.Errorf("%w; this process could not go on with it: %w", err, refusal)
 	}
 	return err
 }

@@ -71,12 +71,12 @@ const (
 // network error, in that order. RuntimeException and the name of the Go type are always added.
 func (d *Driver) FailureOf(err error) *machine.Failure {
 	f := &machine.Failure{Message: errdoc.Strip(err.Error())}
-	var known *machine.Failure
+	var failure *machine.Failure
 	var exception *Exception
 	var thrown *expression.Thrown
 	switch {
-	case errors.As(err, &known):
-		return known
+	case errors.As(err, &failure):
+		return failure
 	case errors.As(err, &exception):
 		f.Class = exception.Class
 		f.Also = append(f.Also, exception.Also...)
@@ -96,7 +96,7 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 		}
 	}
 	if f.Network == machine.NoNetwork {
-		networkClasses(f, err)
+		addNetworkClasses(f, err)
 	}
 
 	// Without a class of its own, the failure takes the first name. The other names go into Also, without duplicates.
@@ -110,7 +110,7 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 			f.Also = append(f.Also, name)
 		}
 	}
-	return javaerror.Fit(f, maxFailure)
+	return javaerror.Fit(f, maxFailureBytes)
 }
 
 // SaysNotSent reports whether err is an Exception with NotSent set. Only that flag proves that a local function did
@@ -120,12 +120,12 @@ func SaysNotSent(err error) bool {
 	return errors.As(err, &e) && e.NotSent
 }
 
-// maxFailure is the maximum size of an encoded error in the log, in bytes. It is a little less than the capacity of
+// maxFailureBytes is the maximum size of an encoded error in the log, in bytes. It is a little less than the capacity of
 // Seata's columns on MySQL. The message is meant for people, so it is truncated to fit.
-const maxFailure = 60_000
+const maxFailureBytes = 60_000
 
-// networkClasses sets f.Network and adds the matching Java class names to f, if err is a network error or a timeout.
-func networkClasses(f *machine.Failure, err error) {
+// addNetworkClasses sets f.Network and adds the matching Java class names to f, if err is a network error or a timeout.
+func addNetworkClasses(f *machine.Failure, err error) {
 	var dial *net.OpError
 	var timeout net.Error
 	switch {
@@ -144,16 +144,16 @@ func networkClasses(f *machine.Failure, err error) {
 // NotUndone describes the most recent failed compensation among the rows, as in "charge could not be undone: connection
 // refused". It returns "" if no compensation has failed.
 func NotUndone(rows []*machine.Row) string {
-	name, why := notUndone(rows)
-	if why == nil {
+	name, failure := lastFailedCompensation(rows)
+	if failure == nil {
 		return ""
 	}
-	return name + " could not be undone: " + why.Message
+	return name + " could not be undone: " + failure.Message
 }
 
-// notUndone finds the most recent failed compensation. It returns the name of the step that was to be undone, and the
+// lastFailedCompensation finds the most recent failed compensation. It returns the name of the step that was to be undone, and the
 // compensation's error.
-func notUndone(rows []*machine.Row) (name string, why *machine.Failure) {
+func lastFailedCompensation(rows []*machine.Row) (name string, failure *machine.Failure) {
 	for _, row := range slices.Backward(rows) {
 		if row.IsCompensation() && row.Status != machine.Succeeded && row.Failure != nil {
 			// In a state machine this is the name of the compensating state, so look for the row that it undoes.

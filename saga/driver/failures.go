@@ -48,17 +48,17 @@ func (f failures) clear() {
 // stallAfter is how long a read or write of the log may take before it counts as failing.
 const stallAfter = 10 * time.Second
 
-// unlessStalled calls f and returns its error. If f takes longer than stallAfter, the item is recorded in failures.log
+// trackStall calls f and returns its error. If f takes longer than stallAfter, the item is recorded in failures.log
 // while f keeps running. The caller must clear that record with Done.
-func (d *Driver) unlessStalled(ctx context.Context, item string, f func() error) error {
-	counted := make(chan struct{})
+func (d *Driver) trackStall(ctx context.Context, item string, f func() error) error {
+	stallRecorded := make(chan struct{})
 	timer := time.AfterFunc(stallAfter, func() {
-		defer close(counted)
+		defer close(stallRecorded)
 		d.failures.log.Failed(ctx, d.Application, item, "saga: the log does not answer", "for", item, "after", stallAfter)
 	})
 	err := f()
 	if !timer.Stop() {
-		<-counted
+		<-stallRecorded
 	}
 	return err
 }
@@ -66,7 +66,7 @@ func (d *Driver) unlessStalled(ctx context.Context, item string, f func() error)
 // Poll runs f as one round of a recurring task that reads the log, and returns f's error. While the task fails or
 // stalls, it is recorded under its name in failures.log.
 func (d *Driver) Poll(ctx context.Context, task string, f func() error) error {
-	err := d.unlessStalled(ctx, task, f)
+	err := d.trackStall(ctx, task, f)
 	switch {
 	case err == nil, errors.Is(err, sagalog.ErrClosed):
 		d.failures.log.Done(ctx, d.Application, task)
@@ -76,8 +76,8 @@ func (d *Driver) Poll(ctx context.Context, task string, f func() error) error {
 	return err
 }
 
-// brief shortens an error that may name thousands of sagas.
-func brief(err error) string { return clip.Prefix(err.Error(), 1000) }
+// truncateError shortens an error that may name thousands of sagas.
+func truncateError(err error) string { return clip.Prefix(err.Error(), 1000) }
 
 func compensationFailed(s machine.Status) bool { return s == machine.Failed || s == machine.Unknown }
 
@@ -87,10 +87,10 @@ func (d *Driver) trackCompensation(ctx context.Context, s *Saga) {
 		d.failures.compensations.Done(ctx, d.Application, s.ID)
 		return
 	}
-	step, why := notUndone(s.States)
-	why = cmp.Or(why, s.Failure, &machine.Failure{Message: "its compensation has not succeeded"})
+	step, failure := lastFailedCompensation(s.States)
+	failure = cmp.Or(failure, s.Failure, &machine.Failure{Message: "its compensation has not succeeded"})
 	d.failures.compensations.Failed(ctx, d.Application, s.ID, "saga: a step could not be undone",
-		"saga", s.ID, "business_key", s.BusinessKey, "step", step, "error", why.Message)
+		"saga", s.ID, "business_key", s.BusinessKey, "step", step, "error", failure.Message)
 }
 
 // TrackFollowUp records the outcome of work that remains after a saga has ended, such as handling an unread signal. A
@@ -112,7 +112,7 @@ func (d *Driver) forgetFinished(ctx context.Context) error {
 	d.mu.Unlock()
 	failed := d.failures.compensations.Items(d.Application)
 	ids := slices.Concat(refused, failed, slices.Collect(maps.Keys(idle)))
-	instances, err := d.instances(ctx, ids)
+	instances, err := d.readInstances(ctx, ids)
 	if err != nil {
 		return err
 	}
@@ -148,12 +148,12 @@ func (d *Driver) forgetFinished(ctx context.Context) error {
 // backlogTimeout is the timeout for reading the log during one collection of metrics.
 const backlogTimeout = 3 * time.Second
 
-// unowned returns the number and age of the sagas that no node runs. It is a backlog.Source for the metrics. It ignores
+// sampleUnowned returns the number and age of the sagas that no node runs. It is a backlog.Source for the metrics. It ignores
 // errors of the log, because the polls already report them.
-func (d *Driver) unowned(ctx context.Context) []backlog.Sample {
+func (d *Driver) sampleUnowned(ctx context.Context) []backlog.Sample {
 	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
 	defer cancel()
-	b, err := d.board.Backlog(ctx)
+	b, err := d.noticeBoard.Backlog(ctx)
 	if err != nil {
 		return nil
 	}

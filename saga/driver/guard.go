@@ -17,9 +17,9 @@ var ErrBrokeOff = errors.New("the code of the state ended its goroutine: runtime
 
 // Go runs call in a new goroutine and sends its result to results. If the goroutine exits before call returns, as with
 // runtime.Goexit, Go sends fallback instead, so that the receiver never waits forever.
-func Go[T any](results chan<- T, broken T, call func() T) {
+func Go[T any](results chan<- T, fallback T, call func() T) {
 	go func() {
-		result := broken
+		result := fallback
 		defer func() { results <- result }()
 		result = call()
 	}()
@@ -27,11 +27,11 @@ func Go[T any](results chan<- T, broken T, call func() T) {
 
 // Protect calls run, which is application code, and turns a panic into an error. id is the saga's id, and description
 // names the code in messages, as in "step charge".
-func (d *Driver) Protect(id, what string, run func() error) (err error) {
+func (d *Driver) Protect(id, description string, run func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
-			d.Logger.Error("saga: code of the application panicked", "saga", id, "code", what, "panic", v, "stack", string(debug.Stack()))
-			err = fmt.Errorf("%s panicked: %v", what, v)
+			d.Logger.Error("saga: code of the application panicked", "saga", id, "code", description, "panic", v, "stack", string(debug.Stack()))
+			err = fmt.Errorf("%s panicked: %v", description, v)
 		}
 	}()
 	return run()
@@ -39,7 +39,7 @@ func (d *Driver) Protect(id, what string, run func() error) (err error) {
 
 // Guard calls run, which is the application code of a step or compensation. The context of run carries the Call and the
 // XID, and has a timeout of Config.InvokeTimeout. A panic becomes an error, as in Protect.
-func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ctx context.Context) error) error {
+func (t Transaction) Guard(ctx context.Context, c Call, description string, run func(ctx context.Context) error) error {
 	if t.Closed() { // Close may already have returned, so no application code may start.
 		return ErrClosed
 	}
@@ -55,8 +55,8 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 	} else if xid.Owner(ctx) == "" {
 		ctx = xid.NewContext(ctx, "") // This makes a strict data source accept the step's writes although there is no XID.
 	}
-	call := func() error { return t.Protect(c.Instance, what, func() error { return run(ctx) }) }
-	if err := callfault.Inject(ctx, kindOf(ctx, c), c.State, func() { _ = call() }); err != nil {
+	call := func() error { return t.Protect(c.Instance, description, func() error { return run(ctx) }) }
+	if err := callfault.Inject(ctx, faultKindOf(ctx, c), c.State, func() { _ = call() }); err != nil {
 		return err
 	}
 	return call()
@@ -65,8 +65,8 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 // compensatedKey is the context key that marks a step as having a compensation. Its value is the saga's XID.
 type compensatedKey struct{}
 
-// kindOf classifies a call for the fault injection of tests.
-func kindOf(ctx context.Context, c Call) callfault.Kind {
+// faultKindOf classifies a call for the fault injection of tests.
+func faultKindOf(ctx context.Context, c Call) callfault.Kind {
 	switch {
 	case c.Compensates != "":
 		return callfault.Compensation

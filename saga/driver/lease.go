@@ -50,13 +50,13 @@ func (d *Driver) endLife(id string, err error) {
 	}
 
 	life := d.dropLife(id)
-	if transient || (err != nil && life.missed) {
+	if transient || (err != nil && life.skippedByRecovery) {
 		d.needsRescan.Store(true)
 	}
 }
 
-// decline releases a saga that was found for recovery, without trying to run it.
-func (d *Driver) decline(i *machine.Instance) {
+// releaseWithoutRunning releases a saga that was found for recovery, without trying to run it.
+func (d *Driver) releaseWithoutRunning(i *machine.Instance) {
 	d.mu.Lock()
 	if d.running[i.ID] == nil {
 		d.idle[i.ID] = i.Updated
@@ -76,9 +76,9 @@ func (d *Driver) releaseIdle() {
 	defer func() { <-d.releasing }()
 	batch := map[string]time.Time{}
 	d.mu.Lock()
-	for id, held := range d.idle {
+	for id, ownedAt := range d.idle {
 		if d.closing || d.refused[id] != nil {
-			batch[id] = held
+			batch[id] = ownedAt
 			delete(d.idle, id)
 		}
 	}

@@ -19,31 +19,31 @@ type Log struct{ d *Driver }
 // Log returns the store with retries, for use by running sagas.
 func (d *Driver) Log() Log { return Log{d} }
 
-// The backoff between attempts grows from firstLogWait to maxLogWait. At least logAttempts retries are made. After
+// The backoff between attempts grows from firstLogWait to maxLogWait. At least minLogRetries retries are made. After
 // that, a closing engine gives up at once, and an open engine gives up after Config.Timeout.
 const (
-	firstLogWait = 100 * time.Millisecond
-	maxLogWait   = 5 * time.Second
-	logAttempts  = 10
+	firstLogWait  = 100 * time.Millisecond
+	maxLogWait    = 5 * time.Second
+	minLogRetries = 10
 )
 
 // retry calls firstAttempt. After a transient error, it calls nextAttempt until that succeeds or the retries are
 // exhausted. There are two functions because a repeated write must check whether an earlier attempt took effect, and
 // the first attempt need not. id names the saga in log messages and metrics.
-func (l Log) retry(ctx context.Context, id string, first, again func() error) error {
+func (l Log) retry(ctx context.Context, id string, firstAttempt, nextAttempt func() error) error {
 	failing := l.d.failures.log
 	defer failing.Done(ctx, l.d.Application, id)
-	err := l.d.unlessStalled(ctx, id, first)
-	from := time.Now()
-	for n := 1; err != nil && !isPermanent(err) && ctx.Err() == nil; n++ {
-		if n > logAttempts && (l.d.isClosing() || time.Since(from) > l.d.Timeout) {
+	err := l.d.trackStall(ctx, id, firstAttempt)
+	firstFailedAt := time.Now()
+	for attempt := 1; err != nil && !isPermanent(err) && ctx.Err() == nil; attempt++ {
+		if attempt > minLogRetries && (l.d.isClosing() || time.Since(firstFailedAt) > l.d.Timeout) {
 			break
 		}
 		failing.Failed(ctx, l.d.Application, id, "saga: the log failed; trying again", "saga", id, "error", err)
-		if !Sleep(ctx, backoff.Delay(n-1, firstLogWait, maxLogWait)) {
+		if !Sleep(ctx, backoff.Delay(attempt-1, firstLogWait, maxLogWait)) {
 			break
 		}
-		err = l.d.unlessStalled(ctx, id, again)
+		err = l.d.trackStall(ctx, id, nextAttempt)
 	}
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ErrClosed) {
 		err = fmt.Errorf("%w: %w", ErrClosed, err)
@@ -78,7 +78,7 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 		if err != nil && !notInsertedYet {
 			return err
 		}
-		written, err := l.has(ctx, log, b)
+		written, err := l.wasWritten(ctx, log, b)
 		if err != nil {
 			return err
 		}
@@ -100,7 +100,7 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 //
 // A restart is normally recognized by the instance's new Updated time. But two nodes that restart a saga in the same
 // millisecond write the same time, so for a restart wasWritten also checks that this node is the owner.
-func (l Log) has(ctx context.Context, log *machine.Log, b *machine.Batch) (bool, error) {
+func (l Log) wasWritten(ctx context.Context, log *machine.Log, b *machine.Batch) (bool, error) {
 	if !b.In(log) {
 		return false, nil
 	}
@@ -134,10 +134,10 @@ func (l Log) Children(ctx context.Context, parentID string) (ids []string, err e
 }
 
 // Load calls Driver.Load with retries.
-func (l Log) Load(ctx context.Context, id string) (log *machine.Log, of sagalog.Definition, err error) {
-	read := func() error { log, of, err = l.d.Load(ctx, id); return err }
+func (l Log) Load(ctx context.Context, id string) (log *machine.Log, definition sagalog.Definition, err error) {
+	read := func() error { log, definition, err = l.d.Load(ctx, id); return err }
 	err = l.retry(ctx, id, read, read)
-	return log, of, err
+	return log, definition, err
 }
 
 // Signals calls Driver.Signals for one instance, with retries.
@@ -155,9 +155,9 @@ func (l Log) SignalsOf(ctx context.Context, ids, names []string) (rows []*machin
 
 // isPermanent reports whether a retry cannot help.
 func isPermanent(err error) bool {
-	for _, known := range []error{sagalog.ErrValue, sagalog.ErrTaken, sagalog.ErrFenced, sagalog.ErrExists, sagalog.ErrNotFound, sagalog.ErrUnreadable,
+	for _, permanent := range []error{sagalog.ErrValue, sagalog.ErrTaken, sagalog.ErrFenced, sagalog.ErrExists, sagalog.ErrNotFound, sagalog.ErrUnreadable,
 		sagalog.ErrUndoRequested, ErrFault, ErrClosed, ErrChanged, ErrNotRegistered, errUndefined} {
-		if errors.Is(err, known) {
+		if errors.Is(err, permanent) {
 			return true
 		}
 	}

@@ -49,13 +49,13 @@ type FollowUps interface {
 // (ownNotices) serves the sagas that run on this node. The slow loop (overdueNotices) handles the remaining notices.
 // WatchNotices does nothing if the store does not support notices.
 func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
-	if d.board == nil {
+	if d.noticeBoard == nil {
 		return
 	}
-	d.stopObserving = backlog.Observe(d.unowned)
+	d.stopObserving = backlog.Observe(d.sampleUnowned)
 	own := &ownNotices{d: d, engines: engines, lastRead: time.Now()}
 	d.Every(ctx, PollInterval, own.poll)
-	overdue := &overdueNotices{d: d, engines: engines, lastForgotten: time.Now(), retrying: make(chan struct{}, d.Parallel)}
+	overdue := &overdueNotices{d: d, engines: engines, lastForgotten: time.Now(), retrySlots: make(chan struct{}, d.Parallel)}
 	overdue.followUps, _ = engines.(FollowUps)
 	d.Every(ctx, reconcileInterval, overdue.reconcile)
 }
@@ -63,7 +63,7 @@ func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
 // SignalNotice returns the notice to write together with a signal, so that the node that runs the saga wakes it. It
 // returns nil if this process runs the saga, or if the store does not support notices.
 func (d *Driver) SignalNotice(id string) []machine.Notice {
-	if d.board == nil || d.Life(id) != nil {
+	if d.noticeBoard == nil || d.Life(id) != nil {
 		return nil
 	}
 	// The random tag, of 40 bits, distinguishes the notices of several signals to one saga.
@@ -75,21 +75,21 @@ func (d *Driver) SignalNotice(id string) []machine.Notice {
 // read. If not, the caller must poll the log for the signals themselves. That happens if a node of an earlier release,
 // which writes no notices, was alive, or if notices may have expired unread.
 func (d *Driver) SignalsAreNoticed(ctx context.Context, since time.Time) (bool, error) {
-	if d.board == nil || d.noticesMissed.Swap(false) {
+	if d.noticeBoard == nil || d.noticesMissed.Swap(false) {
 		return false, nil
 	}
-	return d.board.AllPostNotices(ctx, since)
+	return d.noticeBoard.AllPostNotices(ctx, since)
 }
 
-func (d *Driver) isIdle() bool {
+func (d *Driver) runsNoSagas() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return len(d.running) == 0
 }
 
-// instances reads instances by their ids.
-func (d *Driver) instances(ctx context.Context, ids []string) (map[string]*machine.Instance, error) {
-	all, err := d.board.Instances(ctx, ids)
+// readInstances reads instances by their ids.
+func (d *Driver) readInstances(ctx context.Context, ids []string) (map[string]*machine.Instance, error) {
+	all, err := d.noticeBoard.Instances(ctx, ids)
 	byID := make(map[string]*machine.Instance, len(all))
 	for _, i := range all {
 		byID[i.ID] = i
@@ -115,9 +115,9 @@ func (o *ownNotices) poll(ctx context.Context) bool {
 func (o *ownNotices) read(ctx context.Context) error {
 	d := o.d
 	var notices []machine.Notice
-	if !d.isIdle() {
+	if !d.runsNoSagas() {
 		var err error
-		notices, err = d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled)
+		notices, err = d.noticeBoard.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled)
 		if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (o *ownNotices) read(ctx context.Context) error {
 			delivered = append(delivered, n)
 		}
 	}
-	return errors.Join(d.board.RemoveNotices(ctx, delivered), d.removeAcknowledged(ctx))
+	return errors.Join(d.noticeBoard.RemoveNotices(ctx, delivered), d.removeAcknowledged(ctx))
 }
 
 // overdueNotices acts on the notices that were already in the log during its previous round. Usually the saga of an
@@ -148,19 +148,19 @@ type overdueNotices struct {
 	engines Engines
 	// followUps is engines if it implements FollowUps, and nil otherwise.
 	followUps FollowUps
-	// seen maps each notice of the previous round to the time when it was first read.
-	seen map[machine.Notice]time.Time
+	// firstSeen maps each notice of the previous round to the time when it was first read.
+	firstSeen map[machine.Notice]time.Time
 	// lastForgotten is when forgetFinished last ran.
 	lastForgotten time.Time
-	// retrying is a semaphore that limits the number of concurrent retries of compensations.
-	retrying chan struct{}
+	// retrySlots is a semaphore that limits the number of concurrent retries of compensations.
+	retrySlots chan struct{}
 }
 
 // reconcile runs one round, and reports whether the store is still open.
 func (o *overdueNotices) reconcile(ctx context.Context) bool {
-	var reports []report
+	var reports []endReport
 	err := o.d.Poll(ctx, "overdue notices", func() (err error) {
-		reports, err = o.settle(ctx)
+		reports, err = o.handleOverdue(ctx)
 		if err != nil {
 			return err
 		}
@@ -170,19 +170,19 @@ func (o *overdueNotices) reconcile(ctx context.Context) bool {
 		o.lastForgotten = time.Now()
 		return o.d.forgetFinished(ctx)
 	})
-	o.d.resend(ctx, reports)
+	o.d.resendReports(ctx, reports)
 	return !errors.Is(err, sagalog.ErrClosed)
 }
 
-// settle acts on the overdue notices. It removes obsolete notices, starts the requested undos of ended sagas, and
+// handleOverdue acts on the overdue notices. It removes obsolete notices, starts the requested undos of ended sagas, and
 // starts their follow-up work. It returns the reports that the caller must send to the coordinator.
-func (o *overdueNotices) settle(ctx context.Context) (reports []report, err error) {
+func (o *overdueNotices) handleOverdue(ctx context.Context) (reports []endReport, err error) {
 	d := o.d
 	overdue, obsolete, err := o.list(ctx)
 	if err != nil {
 		return nil, err
 	}
-	instances, err := d.instances(ctx, instancesOf(overdue))
+	instances, err := d.readInstances(ctx, instanceIDsOf(overdue))
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 		case o.mayReport(ctx, i):
 			r := reportOf(ctx, i, n)
 			r.retry = func() {
-				if n == unreported(i) {
+				if n == unreportedNotice(i) {
 					// The notice differs after StopRetries, or if it belongs to an earlier end of the saga. Neither
 					// case is retried.
 					o.retry(ctx, i, n)
@@ -217,7 +217,7 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 			reports = append(reports, r)
 		}
 	}
-	return reports, errors.Join(o.retryAll(ctx, retries, instances), d.board.RemoveNotices(ctx, obsolete))
+	return reports, errors.Join(o.retryAll(ctx, retries, instances), d.noticeBoard.RemoveNotices(ctx, obsolete))
 }
 
 // list reads the notices from the log, and returns the overdue and the obsolete notices. The notice of a signal is
@@ -229,8 +229,8 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 	d := o.d
 	// Take this list before reading the notices, so that the read includes the notice of every report that is still
 	// pending.
-	failing := d.failures.reports.Items(d.Application)
-	all, err := d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled, machine.Unreported,
+	failingReports := d.failures.reports.Items(d.Application)
+	all, err := d.noticeBoard.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled, machine.Unreported,
 		machine.RetryUndo, machine.CheckSignals)
 	if err != nil {
 		return nil, nil, err
@@ -241,48 +241,48 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 		return cmp.Or(cmp.Compare(a.Instance, b.Instance), cmp.Compare(b.Tag, a.Tag))
 	})
 	now := time.Now()
-	seen := make(map[machine.Notice]time.Time, len(all))
+	firstSeen := make(map[machine.Notice]time.Time, len(all))
 	// These sets hold the ids of the sagas for which the loop has already passed a notice of that kind.
-	unreported := map[string]bool{}
-	retried := map[string]bool{}
-	followedUp := map[string]bool{}
+	hasUnreported := map[string]bool{}
+	hasRetryUndo := map[string]bool{}
+	hasFollowUp := map[string]bool{}
 	for _, n := range all {
-		first, known := o.seen[n]
-		if !known {
-			first = now
+		firstSeenAt, seenBefore := o.firstSeen[n]
+		if !seenBefore {
+			firstSeenAt = now
 		}
-		seen[n] = first
-		expired := n.Kind == machine.Signalled && now.Sub(first) > signalExpiry
-		superseded := (n.Kind == machine.Unreported && unreported[n.Instance]) ||
-			(n.Kind == machine.RetryUndo && retried[n.Instance])
+		firstSeen[n] = firstSeenAt
+		expired := n.Kind == machine.Signalled && now.Sub(firstSeenAt) > signalExpiry
+		superseded := (n.Kind == machine.Unreported && hasUnreported[n.Instance]) ||
+			(n.Kind == machine.RetryUndo && hasRetryUndo[n.Instance])
 		switch {
 		case expired, superseded:
 			obsolete = append(obsolete, n)
-		case known && n.Kind != machine.Signalled:
+		case seenBefore && n.Kind != machine.Signalled:
 			overdue = append(overdue, n)
 		}
 		switch n.Kind {
 		case machine.Unreported:
-			unreported[n.Instance] = true
+			hasUnreported[n.Instance] = true
 		case machine.RetryUndo:
-			retried[n.Instance] = true
-			followedUp[n.Instance] = true
+			hasRetryUndo[n.Instance] = true
+			hasFollowUp[n.Instance] = true
 		case machine.CheckSignals:
-			followedUp[n.Instance] = true
+			hasFollowUp[n.Instance] = true
 		}
 	}
-	o.seen = seen
+	o.firstSeen = firstSeen
 
 	for _, id := range d.failures.followUps.Items(d.Application) {
-		if !followedUp[id] {
+		if !hasFollowUp[id] {
 			d.failures.followUps.Done(ctx, d.Application, id)
 		}
 	}
-	d.forgetReported(ctx, failing, unreported)
+	d.forgetReported(ctx, failingReports, hasUnreported)
 	return overdue, obsolete, nil
 }
 
-func instancesOf(notices []machine.Notice) (ids []string) {
+func instanceIDsOf(notices []machine.Notice) (ids []string) {
 	for _, n := range notices {
 		ids = append(ids, n.Instance)
 	}

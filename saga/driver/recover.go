@@ -36,7 +36,7 @@ func UnlessSucceeded(i *machine.Instance) bool {
 // TakeUp activates a saga that is not running in this process, continues it with resume, and waits for its end. If ctx
 // ends first, TakeUp returns an error and the saga keeps running.
 func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, error) {
-	life, err := d.Claim(ctx, id)
+	runCtx, err := d.Claim(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 		return nil, err
 	}
 	return inBackground(id, func() (*Saga, error) {
-		r, saga, err := resume(life, log, definition)
+		r, saga, err := resume(runCtx, log, definition)
 		if r == nil {
 			d.endLife(id, err)
 			return saga, d.Explain(id, err)
@@ -80,48 +80,48 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	d.failures.takeovers.Clear()
 
 	var own, adopted []*machine.Log
-	var ofOwn, ofDead error
-	var all sync.WaitGroup
-	all.Go(func() {
-		own, ofOwn = d.Store.Interrupted(ctx)
-		if ofOwn == nil {
-			ofOwn = d.recoverAll(ctx, own, resume)
+	var ownErr, adoptErr error
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		own, ownErr = d.Store.Interrupted(ctx)
+		if ownErr == nil {
+			ownErr = d.recoverAll(ctx, own, resume)
 		} else {
 			d.needsRescan.Store(true)
 		}
 	})
-	all.Go(func() { // Adoption takes a while if there are dead nodes, because it waits for a late heartbeat.
-		adopted, ofDead = d.adopt(ctx)
-		if ofDead != nil {
+	wg.Go(func() { // Adoption takes a while if there are dead nodes, because it waits for a late heartbeat.
+		adopted, adoptErr = d.adopt(ctx)
+		if adoptErr != nil {
 			d.needsRescan.Store(true)
 		}
 		d.startAdopting(context.WithoutCancel(ctx), resume)
-		ofDead = errors.Join(ofDead, d.recoverAll(ctx, adopted, resume))
+		adoptErr = errors.Join(adoptErr, d.recoverAll(ctx, adopted, resume))
 	})
-	all.Wait()
+	wg.Wait()
 
 	found := map[string]bool{}
 	for _, log := range slices.Concat(own, adopted) {
 		// Interrupted may list a saga that was just adopted, so count each id once.
 		found[log.Instance.ID] = true
 	}
-	return len(found), errors.Join(ofOwn, ofDead)
+	return len(found), errors.Join(ownErr, adoptErr)
 }
 
 // recoverAll recovers the given sagas, at most Config.Parallel at a time.
 func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Resume) error {
-	failed := make([]error, len(logs))
-	var all sync.WaitGroup
-	places := make(chan struct{}, d.Parallel)
+	errs := make([]error, len(logs))
+	var wg sync.WaitGroup
+	semaphore := make(chan struct{}, d.Parallel)
 	for i, log := range logs {
-		places <- struct{}{}
-		all.Go(func() {
-			defer func() { <-places }()
-			failed[i] = d.recoverOne(ctx, log, resume)
+		semaphore <- struct{}{}
+		wg.Go(func() {
+			defer func() { <-semaphore }()
+			errs[i] = d.recoverOne(ctx, log, resume)
 		})
 	}
-	all.Wait()
-	return errors.Join(failed...)
+	wg.Wait()
+	return errors.Join(errs...)
 }
 
 // recoverOne activates and resumes one saga. It releases the saga instead if this process has refused it before, or is
@@ -129,31 +129,31 @@ func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Res
 func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume) error {
 	id := log.Instance.ID
 	if d.hasRefused(id) {
-		d.decline(log.Instance)
+		d.releaseWithoutRunning(log.Instance)
 		return nil
 	}
-	life, err := d.Claim(ctx, id)
+	runCtx, err := d.Claim(ctx, id)
 	if errors.Is(err, ErrRunning) {
 		// The saga was started after the log was read, or another caller is checking whether to resume it.
-		d.markMissed(id)
+		d.markSkippedByRecovery(id)
 		return nil
 	}
 	if err != nil {
-		d.decline(log.Instance)
+		d.releaseWithoutRunning(log.Instance)
 		return err
 	}
 	d.markOwned(log.Instance)
-	_, err = inBackground(id, func() (*Saga, error) { return nil, d.recoverActive(life, log, resume) }).Wait(ctx)
+	_, err = inBackground(id, func() (*Saga, error) { return nil, d.recoverActive(runCtx, log, resume) }).Wait(ctx)
 	return err
 }
 
-// markMissed records that recovery has skipped a saga because it was active. If that activation ends with an error, or
+// markSkippedByRecovery records that recovery has skipped a saga because it was active. If that activation ends with an error, or
 // has already ended, the driver searches for the saga again.
-func (d *Driver) markMissed(id string) {
+func (d *Driver) markSkippedByRecovery(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l := d.running[id]; l != nil {
-		l.missed = true
+		l.skippedByRecovery = true
 	} else {
 		d.needsRescan.Store(true)
 	}
@@ -161,14 +161,14 @@ func (d *Driver) markMissed(id string) {
 
 // recoverActive resumes a saga that recoverOne has activated. It reloads the saga first, because the listed log may be
 // out of date. It returns when the run has stopped, or when Run.Settled is closed.
-func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Resume) error {
+func (d *Driver) recoverActive(runCtx context.Context, log *machine.Log, resume Resume) error {
 	id := log.Instance.ID
-	listed := log.Instance.Updated
-	log, definition, err := d.Load(life, id)
+	listedUpdated := log.Instance.Updated
+	log, definition, err := d.Load(runCtx, id)
 	if err != nil {
 		return d.giveUpRecovery(id, OutageOf(err))
 	}
-	if !log.Instance.Live || !log.Instance.Updated.Equal(listed) {
+	if !log.Instance.Live || !log.Instance.Updated.Equal(listedUpdated) {
 		// The saga has ended since it was listed, or another engine has taken it.
 		d.dropLife(id)
 		if log.Instance.Live { // The log may still name this node as the saga's owner.
@@ -177,7 +177,7 @@ func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Re
 		return nil
 	}
 
-	r, _, err := resume(life, log, definition)
+	r, _, err := resume(runCtx, log, definition)
 	if r == nil {
 		return d.giveUpRecovery(id, err)
 	}
@@ -244,11 +244,11 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 				d.Logger.Error("saga: this engine can run nothing any more; start it again", "error", err)
 				return
 			}
-			track(ctx, d.failures.log, d.Application, searchTask, err)
+			trackRecoveryTask(ctx, d.failures.log, d.Application, searchTask, err)
 			if len(logs) > 0 { // Recover in another goroutine: some sagas may take long, and more nodes may die meanwhile.
 				d.work.Go(func() {
 					err := d.recoverAll(ctx, logs, resume)
-					track(ctx, d.failures.takeovers, d.Application, "recovery", err)
+					trackRecoveryTask(ctx, d.failures.takeovers, d.Application, "recovery", err)
 				})
 			}
 		}
@@ -257,13 +257,13 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 
 const searchTask = "search"
 
-// track records in f whether a task of recovery has failed or succeeded.
-func track(ctx context.Context, f *backlog.Failures, resource, task string, err error) {
+// trackRecoveryTask records in f whether a task of recovery has failed or succeeded.
+func trackRecoveryTask(ctx context.Context, f *backlog.Failures, resource, task string, err error) {
 	switch {
 	case err == nil:
 		f.Done(ctx, resource, task)
 	case ctx.Err() == nil:
-		f.Failed(ctx, resource, task, "saga: interrupted sagas could not be continued", "error", brief(err))
+		f.Failed(ctx, resource, task, "saga: interrupted sagas could not be continued", "error", truncateError(err))
 	}
 }
 
@@ -291,7 +291,7 @@ func (d *Driver) adopt(ctx context.Context) ([]*machine.Log, error) {
 	const task = "takeover"
 	logs, err := d.Store.Adopt(ctx)
 	if errors.Is(err, sagalog.ErrNodeLocked) {
-		track(ctx, d.failures.takeovers, d.Application, task, err)
+		trackRecoveryTask(ctx, d.failures.takeovers, d.Application, task, err)
 		return logs, nil
 	}
 	d.failures.takeovers.Done(ctx, d.Application, task)

@@ -18,8 +18,8 @@ import (
 // If the log has an Unreported notice for the end, any node can repeat the report. Otherwise this process repeats it
 // from memory.
 
-// report describes the end of one saga for the coordinator.
-type report struct {
+// endReport describes the end of one saga for the coordinator.
+type endReport struct {
 	xid, businessKey string
 	status           protocol.GlobalStatus
 	cause            string
@@ -31,23 +31,25 @@ type report struct {
 	retry              func()
 }
 
-// reports holds the reports that must be repeated, and the notices that can be removed.
-type reports struct {
+// reportQueue holds the reports that must be repeated, and the notices that can be removed.
+type reportQueue struct {
 	mu sync.Mutex
 	// unsent holds the failed reports that have no notice in the log, by XID.
-	unsent map[string]report
+	unsent map[string]endReport
 	// acknowledged holds the notices whose work is done. They are collected so that one write removes many.
 	acknowledged []machine.Notice
-	// last is the XID that was retried last. The next round begins after it, so that a few failing reports cannot block
+	// lastRetriedXID is the XID that was retried last. The next round begins after it, so that a few failing reports cannot block
 	// the rest.
-	last string
-	// retrying ensures that the loop that resends the unsent reports is started only once.
-	retrying sync.Once
+	lastRetriedXID string
+	// startResending ensures that the loop that resends the unsent reports is started only once.
+	startResending sync.Once
 }
 
-// unreported returns the notice for the current end of an instance. The notice stays in the log until the coordinator
+// unreportedNotice returns the notice for the current end of an instance. The notice stays in the log until the coordinator
 // has acknowledged that end.
-func unreported(i *machine.Instance) machine.Notice { return machine.EndNotice(machine.Unreported, i) }
+func unreportedNotice(i *machine.Instance) machine.Notice {
+	return machine.EndNotice(machine.Unreported, i)
+}
 
 // reportsEnd reports whether the end of an instance must be sent to the coordinator. Only a top-level saga with an XID
 // is reported.
@@ -58,7 +60,7 @@ func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool
 	if t.XID == "" || i == nil || i.ParentID != "" {
 		return false
 	}
-	return time.Since(i.Updated) <= timeout || failedAfterSuccess(i, unreported(i))
+	return time.Since(i.Updated) <= timeout || failedAfterSuccess(i, unreportedNotice(i))
 }
 
 // reportEnd reports the end of a saga after b, the batch that contains the end, was written.
@@ -72,11 +74,11 @@ func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
 		ctx, cancel = context.WithTimeout(ctx, reportTimeout)
 		defer cancel()
 	}
-	t.send(ctx, r)
+	t.sendReport(ctx, r)
 }
 
-func reportOf(ctx context.Context, i *machine.Instance, notices ...machine.Notice) report {
-	return report{xid: i.ID, businessKey: i.BusinessKey, status: globalStatus(i), cause: causeOf(ctx, i),
+func reportOf(ctx context.Context, i *machine.Instance, notices ...machine.Notice) endReport {
+	return endReport{xid: i.ID, businessKey: i.BusinessKey, status: globalStatus(i), cause: causeOf(ctx, i),
 		notices: notices, failedAfterSuccess: failedAfterSuccess(i, notices...)}
 }
 
@@ -114,24 +116,24 @@ func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 const reportTimeout = 5 * time.Second
 
 // abandon ends the global transaction of a saga that could not be started. logged is as for Begin.
-func (d *Driver) abandon(ctx context.Context, id string, known bool) {
-	if d.Coordinator == nil || !known {
+func (d *Driver) abandon(ctx context.Context, id string, logged bool) {
+	if d.Coordinator == nil || !logged {
 		return
 	}
-	r := report{xid: id, status: protocol.StatusFinished, cause: "the saga did not start"}
+	r := endReport{xid: id, status: protocol.StatusFinished, cause: "the saga did not start"}
 	if ctx.Err() != nil { // The caller cannot wait, so report in the background.
 		d.retryLater(ctx, r)
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	d.send(ctx, r)
+	d.sendReport(ctx, r)
 }
 
-// send makes one attempt to deliver a report, and returns whether the coordinator has acknowledged it. A failed report
+// sendReport makes one attempt to deliver a report, and returns whether the coordinator has acknowledged it. A failed report
 // that has no notice in the log is queued in memory for a retry.
-func (d *Driver) send(ctx context.Context, r report) bool {
-	leavesRetry, err := d.callCoordinator(ctx, r)
+func (d *Driver) sendReport(ctx context.Context, r endReport) bool {
+	nodesMustRetry, err := d.callCoordinator(ctx, r)
 	if err != nil {
 		d.failures.reports.Failed(ctx, d.Application, r.xid, "saga: the coordinator was not told of the end; trying again",
 			"saga", r.xid, "business_key", r.businessKey, "error", err)
@@ -142,7 +144,7 @@ func (d *Driver) send(ctx context.Context, r report) bool {
 	}
 	d.failures.reports.Done(ctx, d.Application, r.xid)
 	switch {
-	case !leavesRetry:
+	case !nodesMustRetry:
 		d.acknowledge(r)
 	case r.retry != nil:
 		r.retry()
@@ -152,15 +154,15 @@ func (d *Driver) send(ctx context.Context, r report) bool {
 
 // callCoordinator makes the calls of one attempt to send a report. It reports whether the coordinator leaves the
 // retries of a failed compensation to the nodes.
-func (d *Driver) callCoordinator(ctx context.Context, r report) (bool, error) {
+func (d *Driver) callCoordinator(ctx context.Context, r endReport) (bool, error) {
 	if _, err := d.Coordinator.Report(txlabel.Cause.With(ctx, r.cause), r.xid, r.status); err != nil {
 		return false, err
 	}
-	return d.leavesRetry(ctx, r)
+	return d.coordinatorLeavesRetry(ctx, r)
 }
 
 // acknowledge stops the retries of a report, and queues its notices for removal.
-func (d *Driver) acknowledge(r report) {
+func (d *Driver) acknowledge(r endReport) {
 	d.reports.mu.Lock()
 	defer d.reports.mu.Unlock()
 	delete(d.reports.unsent, r.xid)
@@ -168,16 +170,16 @@ func (d *Driver) acknowledge(r report) {
 }
 
 // retryLater queues a report that has no notice in the log, and starts the loop that resends the queued reports.
-func (d *Driver) retryLater(ctx context.Context, r report) {
+func (d *Driver) retryLater(ctx context.Context, r endReport) {
 	d.reports.mu.Lock()
 	d.reports.unsent[r.xid] = r
 	d.reports.mu.Unlock()
-	d.reports.retrying.Do(func() {
+	d.reports.startResending.Do(func() {
 		d.Every(ctx, reconcileInterval, func(ctx context.Context) bool {
 			d.reports.mu.Lock()
 			unsent := slices.Collect(maps.Values(d.reports.unsent))
 			d.reports.mu.Unlock()
-			d.resend(ctx, unsent)
+			d.resendReports(ctx, unsent)
 			return true
 		})
 	})
@@ -187,22 +189,22 @@ func (d *Driver) retryLater(ctx context.Context, r report) {
 // an outage independent of the number of sagas.
 const maxFailedReports = 3
 
-// resend makes one round of retries. It sends the reports in the order of their XIDs, continuing after the XID at which
+// resendReports makes one round of retries. It sends the reports in the order of their XIDs, continuing after the XID at which
 // the previous round stopped.
-func (d *Driver) resend(ctx context.Context, all []report) {
-	slices.SortFunc(all, func(a, b report) int { return cmp.Compare(a.xid, b.xid) })
+func (d *Driver) resendReports(ctx context.Context, pending []endReport) {
+	slices.SortFunc(pending, func(a, b endReport) int { return cmp.Compare(a.xid, b.xid) })
 	d.reports.mu.Lock()
-	next := slices.IndexFunc(all, func(r report) bool { return r.xid > d.reports.last })
+	next := slices.IndexFunc(pending, func(r endReport) bool { return r.xid > d.reports.lastRetriedXID })
 	d.reports.mu.Unlock()
 	next = max(next, 0) // If no XID is greater, start from the beginning.
 
 	failed := 0
-	for _, r := range slices.Concat(all[next:], all[:next]) {
+	for _, r := range slices.Concat(pending[next:], pending[:next]) {
 		d.reports.mu.Lock()
-		d.reports.last = r.xid
+		d.reports.lastRetriedXID = r.xid
 		d.reports.mu.Unlock()
-		attempt, cancel := context.WithTimeout(ctx, reportTimeout)
-		if !d.send(attempt, r) {
+		attemptCtx, cancel := context.WithTimeout(ctx, reportTimeout)
+		if !d.sendReport(attemptCtx, r) {
 			failed++
 		}
 		cancel()
@@ -228,7 +230,7 @@ func (d *Driver) forgetReported(ctx context.Context, failing []string, pending m
 // RemoveLater queues notices whose work is done for removal. The next poll, within a second, removes all queued notices
 // in one write.
 func (d *Driver) RemoveLater(notices ...machine.Notice) {
-	if d.board == nil {
+	if d.noticeBoard == nil {
 		return
 	}
 	d.reports.mu.Lock()
@@ -246,7 +248,7 @@ func (d *Driver) removeAcknowledged(ctx context.Context) error {
 	if len(notices) == 0 {
 		return nil
 	}
-	return d.board.RemoveNotices(ctx, notices)
+	return d.noticeBoard.RemoveNotices(ctx, notices)
 }
 
 func (d *Driver) removeAcknowledgedOnClose() {

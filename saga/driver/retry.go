@@ -33,7 +33,7 @@ const (
 // there is no coordinator.
 func (d *Driver) retriesWithoutCoordinator(i *machine.Instance) bool {
 	attemptsOnlyOnce := d.CompensateOnce && i.Status == machine.Succeeded
-	return d.settles && d.Coordinator == nil && compensationFailed(i.Compensation) && !attemptsOnlyOnce
+	return d.settlingEnabled && d.Coordinator == nil && compensationFailed(i.Compensation) && !attemptsOnlyOnce
 }
 
 // statusReader is an optional extension of Coordinator that queries the status of a transaction. The response to Report
@@ -45,13 +45,13 @@ type statusReader interface {
 // failedAfterSuccess reports whether the saga has succeeded, a later compensation of it has failed, and notices
 // contains the Unreported notice of that end.
 func failedAfterSuccess(i *machine.Instance, notices ...machine.Notice) bool {
-	return i.Status == machine.Succeeded && compensationFailed(i.Compensation) && slices.Contains(notices, unreported(i))
+	return i.Status == machine.Succeeded && compensationFailed(i.Compensation) && slices.Contains(notices, unreportedNotice(i))
 }
 
-// leavesRetry reports whether the coordinator leaves the retries of a failed compensation to the nodes, which it does
+// coordinatorLeavesRetry reports whether the coordinator leaves the retries of a failed compensation to the nodes, which it does
 // if the global transaction has already ended. While the transaction is open, only the coordinator may retry, because
 // an operator may have stopped the retries there to repair the data by hand.
-func (d *Driver) leavesRetry(ctx context.Context, r report) (bool, error) {
+func (d *Driver) coordinatorLeavesRetry(ctx context.Context, r endReport) (bool, error) {
 	reader, ok := d.Coordinator.(statusReader)
 	if !ok || !r.failedAfterSuccess || d.CompensateOnce {
 		return false, nil
@@ -68,7 +68,7 @@ func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice,
 	if len(notices) == 0 {
 		return nil
 	}
-	current, err := o.d.board.Notices(ctx, machine.RetryUndo)
+	current, err := o.d.noticeBoard.Notices(ctx, machine.RetryUndo)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice,
 	for _, n := range current {
 		present[n] = true
 	}
-	if len(notices) > cap(o.retrying) {
+	if len(notices) > cap(o.retrySlots) {
 		// This round cannot start all retries. Shuffle them so that no saga is always left out.
 		rand.Shuffle(len(notices), func(a, b int) { notices[a], notices[b] = notices[b], notices[a] })
 	}
@@ -103,12 +103,12 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 	}
 
 	select {
-	case o.retrying <- struct{}{}:
+	case o.retrySlots <- struct{}{}:
 	default:
 		return
 	}
 	d.Background(func() {
-		defer func() { <-o.retrying }()
+		defer func() { <-o.retrySlots }()
 		ctx := context.WithoutCancel(ctx) // The attempt may last longer than this round.
 		log, _, err := d.Log().Load(ctx, i.ID)
 		if err != nil {
@@ -117,9 +117,9 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 		if log.Instance.Live || !log.Instance.Updated.Equal(i.Updated) {
 			return // The saga was restarted since it was listed. A later round looks at it again.
 		}
-		due, failed := nextRetry(log)
+		due, worthRetrying := nextRetry(log)
 		switch {
-		case !failed: // The compensation has succeeded meanwhile, or has stopped at a state that has no compensation.
+		case !worthRetrying: // The compensation has succeeded meanwhile, or has stopped at a state that has no compensation.
 			d.RemoveLater(notice)
 		case !time.Now().Before(due):
 			d.trackUndo(ctx, i, o.followUps.RetryUndo(ctx, log))
@@ -132,29 +132,29 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 //
 // worthRetrying is true if another attempt could undo more. That is the case if the undo of a step has failed, or if
 // the last attempt made progress and then stopped, as it does at the engine's timeout.
-func nextRetry(log *machine.Log) (due time.Time, failed bool) {
-	attempts := map[string]int{} // The key is the id of the row that could not be undone.
-	var last time.Time
+func nextRetry(log *machine.Log) (due time.Time, worthRetrying bool) {
+	failedAttempts := map[string]int{} // The key is the id of the row that could not be undone.
+	var lastFailedAt time.Time
 	for _, r := range log.Rows {
 		switch {
 		case !r.IsCompensation():
 		case r.Status == machine.Succeeded:
-			delete(attempts, r.CompensatedFor)
+			delete(failedAttempts, r.CompensatedFor)
 		default:
-			attempts[r.CompensatedFor]++
-			if at := cmp.Or(r.Ended, r.Started); at.After(last) {
-				last = at
+			failedAttempts[r.CompensatedFor]++
+			if at := cmp.Or(r.Ended, r.Started); at.After(lastFailedAt) {
+				lastFailedAt = at
 			}
 		}
 	}
 
-	if len(attempts) == 0 {
+	if len(failedAttempts) == 0 {
 		i := log.Instance
 		progressed := slices.ContainsFunc(log.Rows, func(r *machine.Row) bool {
 			return r.IsCompensation() && !r.Ended.Before(i.Updated) // The compensation ended in the latest run.
 		})
 		return time.Time{}, progressed && compensationFailed(i.Compensation)
 	}
-	most := slices.Max(slices.Collect(maps.Values(attempts)))
-	return last.Add(backoff.Delay(most-1, firstRetryDelay, maxRetryDelay)), true
+	mostAttempts := slices.Max(slices.Collect(maps.Values(failedAttempts)))
+	return lastFailedAt.Add(backoff.Delay(mostAttempts-1, firstRetryDelay, maxRetryDelay)), true
 }

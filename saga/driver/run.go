@@ -62,7 +62,7 @@ func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 //
 // unanswered is the error of the saga's first write if the outcome of that write is unknown, and nil otherwise. If it
 // is set, run is called only if the saga turns out to be in the log.
-func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, shown func() *Saga) *Run {
+func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, snapshot func() *Saga) *Run {
 	r := &Run{ID: id, done: make(chan struct{})}
 	life := d.Life(id)
 	d.forgetRefusal(ctx, id)
@@ -84,7 +84,7 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 			r.err = fmt.Errorf("saga %s: %w", id, sagalog.ErrFenced)
 		}
 		life.err = r.err
-		r.saga = shown()
+		r.saga = snapshot()
 		if r.err == nil || errors.Is(r.err, ErrFault) {
 			d.trackCompensation(ctx, r.saga)
 		}
@@ -98,8 +98,8 @@ const startGrace = 250 * time.Millisecond
 
 // WhileStarting returns the context to use until First has returned. It is derived from runCtx, the context of the run,
 // and is also cancelled startGrace after the caller's context ends. Call stop to release it.
-func WhileStarting(life, caller context.Context) (ctx context.Context, stop func()) {
-	ctx, cancel := context.WithCancelCause(life)
+func WhileStarting(runCtx, caller context.Context) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithCancelCause(runCtx)
 	unhook := context.AfterFunc(caller, func() {
 		if Sleep(ctx, startGrace) {
 			cancel(context.Cause(caller))
@@ -117,7 +117,7 @@ func WhileStarting(life, caller context.Context) (ctx context.Context, stop func
 // If the error is sagalog.ErrUnanswered, the outcome is unknown, and the caller passes the error to Run, which checks
 // whether the instance is in the log. After any other error the saga has not started: First ends its global transaction
 // and makes it inactive.
-func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error {
+func (d *Driver) First(ctx context.Context, b *machine.Batch, logged bool) error {
 	if b.Empty() {
 		return nil
 	}
@@ -132,7 +132,7 @@ func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error 
 		err = fmt.Errorf("%w: %w", sagalog.ErrUnanswered, err)
 	}
 	if !errors.Is(err, sagalog.ErrUnanswered) {
-		d.abandon(ctx, b.Instance().ID, known)
+		d.abandon(ctx, b.Instance().ID, logged)
 		d.dropLife(b.Instance().ID)
 	}
 	return err

@@ -39,11 +39,11 @@ func undoRequest(id string, kind machine.NoticeKind) machine.Notice {
 // RequestUndo stores a request to undo a running top-level saga, and reports whether it did. It returns false if the
 // saga has ended, if the store does not support notices, or if the engine that runs the saga does not read notices.
 func (d *Driver) RequestUndo(ctx context.Context, i *machine.Instance, kind machine.NoticeKind) (bool, error) {
-	if d.board == nil || i.ParentID != "" {
+	if d.noticeBoard == nil || i.ParentID != "" {
 		return false, nil
 	}
 	for i.Live {
-		stored, err := d.board.RequestUndo(ctx, i, undoRequest(i.ID, kind))
+		stored, err := d.noticeBoard.RequestUndo(ctx, i, undoRequest(i.ID, kind))
 		if !errors.Is(err, sagalog.ErrTaken) {
 			return stored, err
 		}
@@ -64,13 +64,13 @@ func (d *Driver) RequestUndo(ctx context.Context, i *machine.Instance, kind mach
 func (d *Driver) RemoveUndoRequest(ctx context.Context, id string) {
 	// The error can be ignored. A later round of overdueNotices finds nothing left to undo, and calls this method
 	// again.
-	_ = d.board.RemoveNotices(ctx, []machine.Notice{undoRequest(id, machine.UndoRequested)})
+	_ = d.noticeBoard.RemoveNotices(ctx, []machine.Notice{undoRequest(id, machine.UndoRequested)})
 }
 
 // UnlessUndoRequested makes a batch conditional: the log refuses it with sagalog.ErrUndoRequested if there is a request
 // to undo the saga.
 func (t Transaction) UnlessUndoRequested(b *machine.Batch) {
-	if t.board != nil {
+	if t.noticeBoard != nil {
 		request := undoRequest(t.Root, machine.UndoRequested)
 		b.Unless = &request
 	}

@@ -29,7 +29,7 @@ const (
 
 // AwaitEnd waits until the log shows that a saga has ended, whichever node runs it.
 func (d *Driver) AwaitEnd(ctx context.Context, id string) error {
-	for reads := 0; d.mayHaveEnded(ctx, id, reads); reads++ {
+	for reads := 0; d.waitForPossibleEnd(ctx, id, reads); reads++ {
 		i, err := d.Instance(ctx, id)
 		if err != nil {
 			return err
@@ -41,10 +41,10 @@ func (d *Driver) AwaitEnd(ctx context.Context, id string) error {
 	return fmt.Errorf("saga %s goes on: %w", id, context.Cause(ctx))
 }
 
-// mayHaveEnded waits until it is worth reading the saga again. reads is the number of earlier reads that found the saga
+// waitForPossibleEnd waits until it is worth reading the saga again. reads is the number of earlier reads that found the saga
 // running. It returns false if ctx ends first.
-func (d *Driver) mayHaveEnded(ctx context.Context, id string, reads int) bool {
-	if d.board == nil { // The store cannot read several instances at once, so each caller polls by itself.
+func (d *Driver) waitForPossibleEnd(ctx context.Context, id string, reads int) bool {
+	if d.noticeBoard == nil { // The store cannot read several instances at once, so each caller polls by itself.
 		return Sleep(ctx, backoff.Delay(reads, firstEndPoll, longestEndPoll))
 	}
 	wake := d.watchEnd(ctx, id)
@@ -94,7 +94,7 @@ func (d *Driver) pollEnds(ctx context.Context) {
 		w.mu.Unlock()
 		readCtx, cancel := context.WithTimeout(ctx, stallAfter)
 		distinctIDs := slices.Compact(slices.Sorted(maps.Values(waiters)))
-		instances, _ := d.instances(readCtx, distinctIDs)
+		instances, _ := d.readInstances(readCtx, distinctIDs)
 		cancel()
 		for wake, id := range waiters {
 			if i := instances[id]; i != nil && i.Live {

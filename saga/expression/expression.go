@@ -31,7 +31,7 @@ type Expression struct {
 // includes the position of the mistake.
 func Parse(text string) (*Expression, error) {
 	e := &Expression{Text: text}
-	kind, content, err := split(text)
+	kind, content, err := splitPrefix(text)
 	if err != nil {
 		return nil, err
 	}
@@ -54,9 +54,9 @@ func Parse(text string) (*Expression, error) {
 	return e, nil
 }
 
-// split separates the prefix of a text from its content. For example, "$Exception{java.io.IOException}" has the kind
+// splitPrefix separates the prefix of a text from its content. For example, "$Exception{java.io.IOException}" has the kind
 // "Exception" and the content "java.io.IOException". An ordinary expression has an empty kind.
-func split(text string) (kind, content string, err error) {
+func splitPrefix(text string) (kind, content string, err error) {
 	if !strings.HasPrefix(text, "$") {
 		return "", text, nil
 	}
@@ -80,8 +80,8 @@ func (e *Expression) Eval(root any) (any, error) {
 	if e.Kind != Evaluated {
 		return nil, fmt.Errorf("%q has no value of its own", e.Text)
 	}
-	w := &work{left: maxWork}
-	v, err := w.finish(run(e.tree, root, w))
+	w := &budget{remaining: maxWork}
+	v, err := w.finish(evaluateTree(e.tree, root, w))
 	if err != nil {
 		return nil, fmt.Errorf("%q: %w", e.Text, err)
 	}
@@ -101,12 +101,12 @@ func compile(text string) (node, error) {
 		return nil, err
 	}
 	p := &parser{source: text, tokens: tokens}
-	return p.whole()
+	return p.parseAll()
 }
 
 // evaluateTree evaluates a tree with root as both #root and #this, and charges the work to w.
-func run(tree node, root any, w *work) (any, error) {
-	root = operand(root)
-	v, err := tree(&scope{root: root, this: root, work: w})
-	return operand(v), err
+func evaluateTree(tree node, root any, w *budget) (any, error) {
+	root = toOperand(root)
+	v, err := tree(&scope{root: root, this: root, budget: w})
+	return toOperand(v), err
 }

@@ -7,9 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
-// operand normalizes a value like Plain, but keeps a fromtext.Scalar, so that operators can still use the text from
+// toOperand normalizes a value like Plain, but keeps a fromtext.Scalar, so that operators can still use the text from
 // which the value was parsed.
-func operand(v any) any {
+func toOperand(v any) any {
 	if isFromText(v) {
 		return v
 	}
@@ -21,17 +21,17 @@ func isFromText(v any) bool {
 	return ok
 }
 
-// arrivedAs reports whether v is a fromtext.Scalar that was parsed from the given text. Line breaks at the end of the
+// wasParsedFrom reports whether v is a fromtext.Scalar that was parsed from the given text. Line breaks at the end of the
 // text are ignored.
-func arrivedAs(v, text any) bool {
+func wasParsedFrom(v, text any) bool {
 	scalar, ok := v.(fromtext.Scalar)
 	s, isString := text.(string)
 	return ok && isString && scalar.Text == strings.TrimRight(s, "\r\n")
 }
 
-// equalities lists the operators and methods that compare with the function equal. They accept a fromtext.Scalar as it
+// equalityOperations lists the operators and methods that compare with the function equal. They accept a fromtext.Scalar as it
 // is, because equal checks both its value and its text.
-var equalities = []string{"==", "!=", "equals", "contains", "containsValue", "indexOf"}
+var equalityOperations = []string{"==", "!=", "equals", "contains", "containsValue", "indexOf"}
 
 // valueOrText wraps f, the operator or method with the given name, so that it accepts fromtext.Scalar arguments. The
 // wrapper calls f with their values first, and with their texts if that fails. For example, startsWith fails on the
@@ -41,7 +41,7 @@ func valueOrText(name string, f func(a []any) (any, error)) func(a []any) (any, 
 		if !slices.ContainsFunc(a, isFromText) {
 			return f(a)
 		}
-		if slices.Contains(equalities, name) {
+		if slices.Contains(equalityOperations, name) {
 			if v, err := f(a); err == nil {
 				return v, nil
 			}

@@ -14,11 +14,11 @@ import (
 type tokenKind uint8
 
 const (
-	end    tokenKind = iota // the end of the source
-	name                    // an identifier or keyword
-	number                  // a number literal
-	text                    // a string literal
-	sign                    // an operator or punctuation mark
+	tokenEnd    tokenKind = iota // the end of the source
+	tokenName                    // an identifier or keyword
+	tokenNumber                  // a number literal
+	tokenString                  // a string literal
+	tokenSign                    // an operator or punctuation mark
 )
 
 type token struct {
@@ -26,86 +26,86 @@ type token struct {
 	text   string
 	value  any // set for a number or a string literal
 	offset int
-	// line is set if a line break precedes the token. In a script, a line break ends a statement.
-	line bool
+	// afterNewline is set if a line break precedes the token. In a script, a line break ends a statement.
+	afterNewline bool
 }
 
 func (t token) String() string {
-	if t.kind == end {
+	if t.kind == tokenEnd {
 		return "the end"
 	}
 	return strconv.Quote(t.text)
 }
 
-// maxText is the maximum length of an expression or script, in bytes.
-const maxText = 64 << 10
+// maxSourceBytes is the maximum length of an expression or script, in bytes.
+const maxSourceBytes = 64 << 10
 
 type lexer struct {
 	source string
-	at     int
+	pos    int
 	groovy bool
 }
 
 // lex splits a SpEL expression, or a script if groovy is set, into tokens. The last token has the kind tokenEnd.
 func lex(source string, groovy bool) ([]token, error) {
-	if len(source) > maxText {
-		return nil, fmt.Errorf("%d bytes; an expression may have %d at most", len(source), maxText)
+	if len(source) > maxSourceBytes {
+		return nil, fmt.Errorf("%d bytes; an expression may have %d at most", len(source), maxSourceBytes)
 	}
 	l := &lexer{source: source, groovy: groovy}
 	var tokens []token
 	for {
-		line, err := l.space()
+		afterNewline, err := l.skipSpace()
 		if err != nil {
 			return nil, err
 		}
-		if l.at == len(source) {
-			return append(tokens, token{kind: end, offset: l.at, line: true}), nil
+		if l.pos == len(source) {
+			return append(tokens, token{kind: tokenEnd, offset: l.pos, afterNewline: true}), nil
 		}
 		t, err := l.next()
 		if err != nil {
 			return nil, err
 		}
-		t.line = line
+		t.afterNewline = afterNewline
 		tokens = append(tokens, t)
 	}
 }
 
-// space skips white space and, in a script, comments. It reports whether it has skipped a line break.
-func (l *lexer) space() (line bool, err error) {
-	for l.at < len(l.source) {
-		rest := l.source[l.at:]
+// skipSpace skips white space and, in a script, comments. It reports whether it has skipped a line break.
+func (l *lexer) skipSpace() (sawNewline bool, err error) {
+	for l.pos < len(l.source) {
+		rest := l.source[l.pos:]
 		switch {
 		case strings.IndexByte(" \t\r\n", rest[0]) >= 0:
-			line = line || rest[0] == '\n'
-			l.at++
+			sawNewline = sawNewline || rest[0] == '\n'
+			l.pos++
 		case l.groovy && strings.HasPrefix(rest, "//"):
 			if i := strings.IndexByte(rest, '\n'); i >= 0 {
-				l.at += i
+				l.pos += i
 			} else {
-				l.at = len(l.source)
+				l.pos = len(l.source)
 			}
 		case l.groovy && strings.HasPrefix(rest, "/*"):
 			i := strings.Index(rest, "*/")
 			if i < 0 {
-				return line, l.bad(l.at, "the comment is not closed")
+				return sawNewline, l.syntaxError(l.pos, "the comment is not closed")
 			}
-			l.at += i + 2
+			l.pos += i + 2
 		default:
-			return line, nil
+			return sawNewline, nil
 		}
 	}
-	return line, nil
+	return sawNewline, nil
 }
 
 // syntaxError returns a syntax error at the given byte offset.
-func (l *lexer) bad(at int, format string, args ...any) error {
-	column := utf8.RuneCountInString(l.source[:at]) + 1
+func (l *lexer) syntaxError(offset int, format string, args ...any) error {
+	column := utf8.RuneCountInString(l.source[:offset]) + 1
 	return fmt.Errorf("%q, character %d: %s", l.source, column, fmt.Sprintf(format, args...))
 }
 
 // next reads the token that begins at the current position.
 func (l *lexer) next() (token, error) {
-	start := l.at
+	start := l.pos
 	r, width := utf8.DecodeRuneInString(l.source[start:])
 	switch {
 	case unicode.IsLetter(r) || r == '_':
@@ -116,66 +116,66 @@ func (l *lexer) next() (token, error) {
 			}
 			width += w
 		}
-		l.at += width
-		return token{kind: name, text: l.source[start:l.at], offset: start}, nil
+		l.pos += width
+		return token{kind: tokenName, text: l.source[start:l.pos], offset: start}, nil
 	case r >= '0' && r <= '9':
-		return l.number()
+		return l.readNumber()
 	case r == '\'' || r == '"':
-		return l.text(byte(r))
+		return l.readString(byte(r))
 	}
-	for _, s := range l.signs() {
+	for _, s := range l.longSigns() {
 		if strings.HasPrefix(l.source[start:], s) {
-			l.at += len(s)
-			return token{kind: sign, text: s, offset: start}, nil
+			l.pos += len(s)
+			return token{kind: tokenSign, text: s, offset: start}, nil
 		}
 	}
 	if strings.IndexByte("+-*/%^!<>()[]{}.,?:#@=;", l.source[start]) < 0 {
-		return token{}, l.bad(start, "%q has no meaning here", string(r))
+		return token{}, l.syntaxError(start, "%q has no meaning here", string(r))
 	}
-	l.at++
-	return token{kind: sign, text: l.source[start:l.at], offset: start}, nil
+	l.pos++
+	return token{kind: tokenSign, text: l.source[start:l.pos], offset: start}, nil
 }
 
-// signs returns the dialect's operators that have several characters. Longer operators come before their prefixes.
-func (l *lexer) signs() []string {
+// longSigns returns the dialect's operators that have several characters. Longer operators come before their prefixes.
+func (l *lexer) longSigns() []string {
 	if l.groovy {
 		return []string{"?.", "?:", "==", "!=", "<=", ">=", "&&", "||", "**"}
 	}
 	return []string{".?[", ".![", ".^[", ".$[", "?.", "?:", "==", "!=", "<=", ">=", "&&", "||"}
 }
 
-// number reads a number such as 1, 1.5, 1e9 or 0x1F, with an optional Java suffix.
-func (l *lexer) number() (token, error) {
-	start := l.at
+// readNumber reads a number such as 1, 1.5, 1e9 or 0x1F, with an optional Java suffix.
+func (l *lexer) readNumber() (token, error) {
+	start := l.pos
 	s := l.source
-	t := token{kind: number, offset: start}
+	t := token{kind: tokenNumber, offset: start}
 	hexadecimal := len(s) > start+1 && s[start] == '0' && s[start+1]|lowerCaseBit == 'x'
 	if hexadecimal {
-		l.at += len("0x")
-		for l.at < len(s) && strings.IndexByte("0123456789abcdefABCDEF", s[l.at]) >= 0 {
-			l.at++
+		l.pos += len("0x")
+		for l.pos < len(s) && strings.IndexByte("0123456789abcdefABCDEF", s[l.pos]) >= 0 {
+			l.pos++
 		}
 	} else {
 		l.skipDigits()
-		hasFraction := l.at+1 < len(s) && s[l.at] == '.' && isDigit(s[l.at+1])
+		hasFraction := l.pos+1 < len(s) && s[l.pos] == '.' && isDigit(s[l.pos+1])
 		if hasFraction {
-			l.at++
+			l.pos++
 			l.skipDigits()
 		}
-		l.exponent()
+		l.skipExponent()
 	}
-	t.text = s[start:l.at]
+	t.text = s[start:l.pos]
 
 	if hexadecimal {
 		integer, err := strconv.ParseInt(t.text, 0, 64)
 		if err != nil {
-			return t, l.bad(start, "%q is no number of 64 bits", t.text)
+			return t, l.syntaxError(start, "%q is no number of 64 bits", t.text)
 		}
 		t.value = integer
 	} else {
 		t.value = exactjson.Number(json.Number(t.text))
 	}
-	return t, l.suffix(&t)
+	return t, l.readSuffix(&t)
 }
 
 // lowerCaseBit is the bit that turns an upper-case ASCII letter into lower case.
@@ -184,74 +184,74 @@ const lowerCaseBit = 0x20
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }
 
 func (l *lexer) skipDigits() {
-	for l.at < len(l.source) && isDigit(l.source[l.at]) {
-		l.at++
+	for l.pos < len(l.source) && isDigit(l.source[l.pos]) {
+		l.pos++
 	}
 }
 
 // skipExponent skips an exponent such as e9 or E-3. It skips nothing if no digit follows the e and its sign.
-func (l *lexer) exponent() {
+func (l *lexer) skipExponent() {
 	s := l.source
-	start := l.at
-	if l.at == len(s) || s[l.at]|lowerCaseBit != 'e' {
+	start := l.pos
+	if l.pos == len(s) || s[l.pos]|lowerCaseBit != 'e' {
 		return
 	}
-	l.at++
-	if l.at < len(s) && (s[l.at] == '+' || s[l.at] == '-') {
-		l.at++
+	l.pos++
+	if l.pos < len(s) && (s[l.pos] == '+' || s[l.pos] == '-') {
+		l.pos++
 	}
-	digitsStart := l.at
+	digitsStart := l.pos
 	l.skipDigits()
-	if l.at == digitsStart {
-		l.at = start
+	if l.pos == digitsStart {
+		l.pos = start
 	}
 }
 
-// suffix reads the Java suffix L, F or D after a number, in either case. F and D turn an integer into a float64.
-func (l *lexer) suffix(t *token) error {
-	if l.at == len(l.source) {
+// readSuffix reads the Java suffix L, F or D after a number, in either case. F and D turn an integer into a float64.
+func (l *lexer) readSuffix(t *token) error {
+	if l.pos == len(l.source) {
 		return nil
 	}
-	switch l.source[l.at] | lowerCaseBit {
+	switch l.source[l.pos] | lowerCaseBit {
 	case 'l':
-		l.at++
+		l.pos++
 	case 'f', 'd':
-		l.at++
-		if whole, ok := t.value.(int64); ok {
-			t.value = float64(whole)
+		l.pos++
+		if integer, ok := t.value.(int64); ok {
+			t.value = float64(integer)
 		}
 	}
-	if r, _ := utf8.DecodeRuneInString(l.source[l.at:]); unicode.IsLetter(r) {
-		return l.bad(t.offset, "a number must not be followed by %q", string(r))
+	if r, _ := utf8.DecodeRuneInString(l.source[l.pos:]); unicode.IsLetter(r) {
+		return l.syntaxError(t.offset, "a number must not be followed by %q", string(r))
 	}
 	return nil
 }
 
-// text reads a string literal. In an expression, a doubled quote stands for one quote. In a script, a backslash escapes
+// readString reads a string literal. In an expression, a doubled quote stands for one quote. In a script, a backslash escapes
 // the next character.
-func (l *lexer) text(quote byte) (token, error) {
-	start := l.at
+func (l *lexer) readString(quote byte) (token, error) {
+	start := l.pos
 	var b strings.Builder
-	for l.at++; l.at < len(l.source); l.at++ {
-		c := l.source[l.at]
-		isDoubled := l.at+1 < len(l.source) && l.source[l.at+1] == c
+	for l.pos++; l.pos < len(l.source); l.pos++ {
+		c := l.source[l.pos]
+		isDoubled := l.pos+1 < len(l.source) && l.source[l.pos+1] == c
 		switch {
 		case c == quote && !l.groovy && isDoubled:
 			b.WriteByte(c)
-			l.at++
+			l.pos++
 		case c == quote:
-			l.at++
-			return token{kind: text, text: l.source[start:l.at], value: b.String(), offset: start}, nil
-		case c == '\\' && l.groovy && l.at+1 < len(l.source):
-			l.at++
-			b.WriteByte(unescape(l.source[l.at]))
+			l.pos++
+			return token{kind: tokenString, text: l.source[start:l.pos], value: b.String(), offset: start}, nil
+		case c == '\\' && l.groovy && l.pos+1 < len(l.source):
+			l.pos++
+			b.WriteByte(unescape(l.source[l.pos]))
 		case c == '$' && l.groovy && quote == '"':
-			return token{}, l.bad(l.at, "a $ in a string is not supported; join strings with +")
+			return token{}, l.syntaxError(l.pos, "a $ in a string is not supported; join strings with +")
 		default:
 			b.WriteByte(c)
 		}
 	}
-	return token{}, l.bad(start, "the string is not closed")
+	return token{}, l.syntaxError(start, "the string is not closed")
 }
 
 func unescape(c byte) byte {

@@ -14,21 +14,21 @@ type nonFinite struct {
 	value float64
 }
 
-// orFloat wraps the operator op so that its errors carry the floating-point result if that is not finite (see
-// withFloat). The error of an operation on two integers is left as it is, because integers have no infinity.
-func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) func(a []any) (any, error) {
+// withFloatFallback wraps the operator op so that its errors carry the floating-point result if that is not finite (see
+// wrapIfNonFinite). The error of an operation on two integers is left as it is, because integers have no infinity.
+func withFloatFallback(op func(a []any) (any, error), float func(x, y float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		v, err := op(a)
 		if err == nil || (isInteger(a[0]) && isInteger(a[1])) {
 			return v, err
 		}
-		return nil, withFloat(err, a, float)
+		return nil, wrapIfNonFinite(err, a, float)
 	}
 }
 
-// withFloat wraps err in a nonFinite if an operand or the floating-point result is not finite. Otherwise it returns
+// wrapIfNonFinite wraps err in a nonFinite if an operand or the floating-point result is not finite. Otherwise it returns
 // err.
-func withFloat(err error, a []any, float func(x, y float64) float64) error {
+func wrapIfNonFinite(err error, a []any, float func(x, y float64) float64) error {
 	x, errX := toFloat(a[0])
 	y, errY := toFloat(a[1])
 	if errX != nil || errY != nil { // An operand is not a number that a float64 can hold.
@@ -43,7 +43,7 @@ func withFloat(err error, a []any, float func(x, y float64) float64) error {
 
 // tolerate replaces a nonFinite error with its floating-point value, so that the evaluation can continue. It remembers
 // the first of these errors for finish.
-func (w *work) tolerate(v any, err error) (any, error) {
+func (w *budget) tolerate(v any, err error) (any, error) {
 	if n, ok := err.(nonFinite); ok {
 		w.nonFinite = cmp.Or(w.nonFinite, n.error)
 		return n.value, nil
@@ -53,7 +53,7 @@ func (w *work) tolerate(v any, err error) (any, error) {
 
 // finish checks the result of a whole expression or script. If the result is not finite and tolerate has suppressed an
 // error, finish returns that error.
-func (w *work) finish(v any, err error) (any, error) {
+func (w *budget) finish(v any, err error) (any, error) {
 	if err == nil && w.nonFinite != nil && !Finite(v) {
 		return nil, w.nonFinite
 	}

@@ -36,9 +36,9 @@ func isNumber(v any) bool {
 }
 
 func isInteger(v any) bool {
-	n, isText := v.(json.Number)
+	n, isJSONNumber := v.(json.Number)
 	_, isInt := v.(int64)
-	return isInt || (isText && !strings.ContainsAny(n.String(), ".eE"))
+	return isInt || (isJSONNumber && !strings.ContainsAny(n.String(), ".eE"))
 }
 
 // numberText formats a number. It returns "" for any other value.
@@ -54,13 +54,13 @@ func numberText(v any) string {
 	return ""
 }
 
-// exact converts the decimal form of a number to a fraction, so that the float64 0.1 becomes exactly 1/10.
-func exact(v any) (*big.Rat, error) {
+// toRat converts the decimal form of a number to a fraction, so that the float64 0.1 becomes exactly 1/10.
+func toRat(v any) (*big.Rat, error) {
 	text := numberText(v)
 	digits, exponent, _ := strings.Cut(strings.ToLower(text), "e")
 	// The leading "0" makes a missing exponent count as zero.
-	power, err := strconv.Atoi("0" + strings.TrimLeft(exponent, "+-"))
-	if err != nil || power > maxDigits || len(digits) > maxDigits {
+	exponentValue, err := strconv.Atoi("0" + strings.TrimLeft(exponent, "+-"))
+	if err != nil || exponentValue > maxDigits || len(digits) > maxDigits {
 		return nil, fmt.Errorf("%s has more than %d digits", Describe(v), maxDigits)
 	}
 	r, ok := new(big.Rat).SetString(text)
@@ -72,13 +72,13 @@ func exact(v any) (*big.Rat, error) {
 
 // numberFromRat converts r, which must have a finite decimal form, to a number. If allowInteger is false, the number is
 // never an integer: 2 becomes 2.0.
-func result(r *big.Rat, whole bool) (any, error) {
+func numberFromRat(r *big.Rat, allowInteger bool) (any, error) {
 	places, _ := r.FloatPrec()
 	if places > maxDigits || r.Num().BitLen() > maxBits {
 		return nil, fmt.Errorf("the result has more than %d digits", maxDigits)
 	}
 	text := r.FloatString(places)
-	if places == 0 && !whole {
+	if places == 0 && !allowInteger {
 		text += ".0"
 	}
 	return exactjson.Number(json.Number(text)), nil
@@ -99,13 +99,13 @@ func wasRounded(v any) bool {
 
 // shorterResult returns the exact result of an operation on the operands a, unless an operand was rounded. In that case
 // it also computes the operation in float64 with floatOp, and returns the result with the shorter text.
-func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
+func shorterResult(exact any, a []any, floatOp func(x, y float64) float64) any {
 	if !wasRounded(a[0]) && !wasRounded(a[1]) {
 		return exact
 	}
 	x, _ := toFloat(a[0])
 	y, _ := toFloat(a[1])
-	f := of(x, y)
+	f := floatOp(x, y)
 	if math.IsInf(f, 0) || len(numberText(f)) >= len(numberText(exact)) {
 		return exact
 	}
@@ -115,38 +115,38 @@ func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 // arithmetic builds a binary operator from three implementations. intOp is the fast path for two int64 values, and
 // returns false if the result might overflow. exactOp is the exact operation. floatOp is used for rounded and
 // non-finite operands.
-func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a, b *big.Rat) *big.Rat, float func(a, b float64) float64) func(a []any) (any, error) {
+func arithmetic(sign string, intOp func(a, b int64) (int64, bool), exactOp func(z, a, b *big.Rat) *big.Rat, floatOp func(a, b float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		intX, xIsInt := a[0].(int64)
 		intY, yIsInt := a[1].(int64)
 		if xIsInt && yIsInt {
-			if z, fits := whole(intX, intY); fits {
+			if z, fits := intOp(intX, intY); fits {
 				return z, nil
 			}
 		}
 
-		x, y, err := operands(a, sign)
+		x, y, err := ratOperands(a, sign)
 		if err != nil {
-			return nil, withFloat(err, a, float)
+			return nil, wrapIfNonFinite(err, a, floatOp)
 		}
-		v, err := result(of(x, x, y), isInteger(a[0]) && isInteger(a[1]))
+		v, err := numberFromRat(exactOp(x, x, y), isInteger(a[0]) && isInteger(a[1]))
 		if err != nil {
 			return nil, err
 		}
-		return shorterResult(v, a, float), nil
+		return shorterResult(v, a, floatOp), nil
 	}
 }
 
-// operands converts the two operands of the operator sign to fractions.
-func operands(a []any, sign string) (x, y *big.Rat, err error) {
+// ratOperands converts the two operands of the operator sign to fractions.
+func ratOperands(a []any, sign string) (x, y *big.Rat, err error) {
 	if !isNumber(a[0]) || !isNumber(a[1]) {
 		return nil, nil, fmt.Errorf("%s %s %s: want numbers", Describe(a[0]), sign, Describe(a[1]))
 	}
-	x, err = exact(a[0])
+	x, err = toRat(a[0])
 	if err != nil {
 		return nil, nil, err
 	}
-	y, err = exact(a[1])
+	y, err = toRat(a[1])
 	return x, y, err
 }
 
@@ -177,19 +177,19 @@ func multiplyInts(a, b int64) (c int64, fits bool) {
 // divide implements SpEL's division, which follows Java. The quotient of two integers is truncated. Any other quotient
 // has the precision of a float64, and is infinite if a nonzero number is divided by zero.
 func divide(a []any) (any, error) {
-	whole := isInteger(a[0]) && isInteger(a[1])
-	x, y, err := operands(a, "/")
+	bothIntegers := isInteger(a[0]) && isInteger(a[1])
+	x, y, err := ratOperands(a, "/")
 	switch {
 	case err != nil:
 		return nil, err
-	case y.Sign() == 0 && (whole || x.Sign() == 0):
-		return nil, zero(a[0])
+	case y.Sign() == 0 && (bothIntegers || x.Sign() == 0):
+		return nil, divisionByZero(a[0])
 	case y.Sign() == 0:
 		return math.Inf(x.Sign()), nil
 	}
 	x.Quo(x, y)
-	if whole {
-		return result(truncated(x), true)
+	if bothIntegers {
+		return numberFromRat(truncated(x), true)
 	}
 	f, _ := x.Float64()
 	return shorterResult(f, a, divideFloats), nil
@@ -197,16 +197,16 @@ func divide(a []any) (any, error) {
 
 func divideFloats(x, y float64) float64 { return x / y }
 
-// quotient implements Groovy's division, which divides as BigDecimal does even for integers: 1 / 2 is 0.5. A quotient
+// groovyDivide implements Groovy's division, which divides as BigDecimal does even for integers: 1 / 2 is 0.5. A quotient
 // without a finite decimal form is rounded as in org.codehaus.groovy.runtime.typehandling.BigDecimalMath.
-func quotient(a []any) (any, error) {
-	const moreDigits, leastPlaces = 10, 10
-	x, y, err := operands(a, "/")
+func groovyDivide(a []any) (any, error) {
+	const extraPrecision, minPlaces = 10, 10
+	x, y, err := ratOperands(a, "/")
 	if err != nil {
 		return nil, err
 	}
 	if y.Sign() == 0 {
-		return nil, zero(a[0])
+		return nil, divisionByZero(a[0])
 	}
 	digitsX, placesX := countDigits(x)
 	digitsY, placesY := countDigits(y)
@@ -218,14 +218,14 @@ func quotient(a []any) (any, error) {
 			integerDigits = -leadingZeros(x)
 		}
 		// Round to the given number of significant digits, but to no more than maxPlaces digits after the point.
-		precision := max(digitsX, digitsY) + moreDigits
-		maxPlaces := max(placesX, placesY, leastPlaces)
+		precision := max(digitsX, digitsY) + extraPrecision
+		maxPlaces := max(placesX, placesY, minPlaces)
 		places := min(precision-integerDigits, maxPlaces)
 		if _, ok := x.SetString(x.FloatString(places)); !ok {
 			return nil, fmt.Errorf("%s / %s is no number", Describe(a[0]), Describe(a[1]))
 		}
 	}
-	v, err := result(x, placesX <= placesY)
+	v, err := numberFromRat(x, placesX <= placesY)
 	if err != nil {
 		return nil, err
 	}
@@ -253,19 +253,19 @@ func leadingZeros(r *big.Rat) (n int) {
 	return n
 }
 
-func zero(v any) error { return fmt.Errorf("division of %s by zero", Describe(v)) }
+func divisionByZero(v any) error { return fmt.Errorf("division of %s by zero", Describe(v)) }
 
 // remainder implements %. The result has the sign of the first operand.
 func remainder(a []any) (any, error) {
-	x, y, err := operands(a, "%")
+	x, y, err := ratOperands(a, "%")
 	if err != nil {
 		return nil, err
 	}
 	if y.Sign() == 0 {
-		return nil, zero(a[0])
+		return nil, divisionByZero(a[0])
 	}
 	times := truncated(new(big.Rat).Quo(x, y))
-	return result(x.Sub(x, times.Mul(times, y)), isInteger(a[0]) && isInteger(a[1]))
+	return numberFromRat(x.Sub(x, times.Mul(times, y)), isInteger(a[0]) && isInteger(a[1]))
 }
 
 func truncated(r *big.Rat) *big.Rat { return new(big.Rat).SetInt(new(big.Int).Quo(r.Num(), r.Denom())) }
@@ -273,16 +273,16 @@ func truncated(r *big.Rat) *big.Rat { return new(big.Rat).SetInt(new(big.Int).Qu
 // power raises the first operand to the second. The result is exact for integers with a non-negative exponent, and a
 // float64 otherwise.
 func power(a []any) (any, error) {
-	x, y, err := operands(a, "^")
+	x, y, err := ratOperands(a, "^")
 	if err != nil {
-		return nil, withFloat(err, a, math.Pow)
+		return nil, wrapIfNonFinite(err, a, math.Pow)
 	}
 	if isInteger(a[0]) && isInteger(a[1]) && y.Sign() >= 0 {
 		resultBits := new(big.Int).Mul(big.NewInt(int64(x.Num().BitLen())), y.Num())
 		if !y.Num().IsInt64() || resultBits.Cmp(big.NewInt(maxBits)) > 0 {
-			return nil, withFloat(errors.New("the result of ^ is too large"), a, math.Pow)
+			return nil, wrapIfNonFinite(errors.New("the result of ^ is too large"), a, math.Pow)
 		}
-		return result(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true)
+		return numberFromRat(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true)
 	}
 	base, _ := x.Float64()
 	exponent, _ := y.Float64()
@@ -305,14 +305,14 @@ func integerPower(a []any) (any, error) {
 	return v, nil
 }
 
-// rounded returns Math.ceil if up is true, and Math.floor otherwise. As in Java, the result is not of an integer type:
+// ceilOrFloor returns Math.ceil if up is true, and Math.floor otherwise. As in Java, the result is not of an integer type:
 // the floor of 2.5 is 2.0.
-func rounded(up bool) func(a []any) (any, error) {
-	return one(func(v any) (any, error) {
+func ceilOrFloor(up bool) func(a []any) (any, error) {
+	return withOneArgument(func(v any) (any, error) {
 		if !isNumber(v) {
 			return nil, fmt.Errorf("%s is no number", Describe(v))
 		}
-		r, err := exact(v)
+		r, err := toRat(v)
 		if f, ok := v.(float64); ok && !Finite(f) {
 			return nil, nonFinite{err, f}
 		}
@@ -328,17 +328,17 @@ func rounded(up bool) func(a []any) (any, error) {
 		if up {
 			r.Neg(r)
 		}
-		return result(r, false)
+		return numberFromRat(r, false)
 	})
 }
 
 // toInteger drops the fraction of a number.
 func toInteger(v any) (any, error) {
-	r, err := exact(v)
+	r, err := toRat(v)
 	if err != nil {
 		return nil, err
 	}
-	return result(truncated(r), true)
+	return numberFromRat(truncated(r), true)
 }
 
 func toFloat(v any) (float64, error) { return strconv.ParseFloat(numberText(v), 64) }

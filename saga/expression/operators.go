@@ -24,9 +24,9 @@ type operator struct {
 var springLevels = [][]operator{
 	{{"||", "or", nil}},
 	{{"&&", "and", nil}},
-	comparisons,
-	sums,
-	{{"*", "", multiply}, {"/", "div", orFloat(divide, divideFloats)}, {"%", "mod", orFloat(remainder, math.Mod)}},
+	comparisonOperators,
+	additiveOperators,
+	{{"*", "", multiply}, {"/", "div", withFloatFallback(divide, divideFloats)}, {"%", "mod", withFloatFallback(remainder, math.Mod)}},
 	{{"^", "", integerPower}},
 }
 
@@ -35,24 +35,24 @@ var groovyLevels = [][]operator{
 	{{"||", "", nil}},
 	{{"&&", "", nil}},
 	{{"^", "", exclusiveOr}},
-	comparisons,
-	sums,
-	{{"*", "", multiply}, {"/", "", orFloat(quotient, divideFloats)}, {"%", "", orFloat(remainder, math.Mod)}},
+	comparisonOperators,
+	additiveOperators,
+	{{"*", "", multiply}, {"/", "", withFloatFallback(groovyDivide, divideFloats)}, {"%", "", withFloatFallback(remainder, math.Mod)}},
 	{{"**", "", power}},
 }
 
 var (
-	comparisons = []operator{
+	comparisonOperators = []operator{
 		{"==", "eq", func(a []any) (any, error) { return equal(a[0], a[1]), nil }},
 		{"!=", "ne", func(a []any) (any, error) { return !equal(a[0], a[1]), nil }},
-		{"<=", "le", comparison(func(order int) bool { return order <= 0 })},
-		{">=", "ge", comparison(func(order int) bool { return order >= 0 })},
-		{"<", "lt", comparison(func(order int) bool { return order < 0 })},
-		{">", "gt", comparison(func(order int) bool { return order > 0 })},
+		{"<=", "le", comparisonOperator(func(order int) bool { return order <= 0 })},
+		{">=", "ge", comparisonOperator(func(order int) bool { return order >= 0 })},
+		{"<", "lt", comparisonOperator(func(order int) bool { return order < 0 })},
+		{">", "gt", comparisonOperator(func(order int) bool { return order > 0 })},
 		{"", "matches", matches},
 		{"", "between", between},
 	}
-	sums = []operator{{"+", "", add}, {"-", "", subtract}}
+	additiveOperators = []operator{{"+", "", addOrConcatenate}, {"-", "", subtract}}
 )
 
 // exclusiveOr implements Groovy's ^. In SpEL, the same sign means a power.
@@ -70,8 +70,8 @@ func exclusiveOr(a []any) (any, error) {
 	return nil, fmt.Errorf("%s ^ %s: want two integers or two booleans; a power is written as 2 ** 3", Describe(a[0]), Describe(a[1]))
 }
 
-// boolean converts a value to a boolean as Spring does. It accepts booleans and strings such as "yes" and "off".
-func boolean(v any) (bool, error) {
+// springBoolean converts a value to a boolean as Spring does. It accepts booleans and strings such as "yes" and "off".
+func springBoolean(v any) (bool, error) {
 	if b, ok := v.(bool); ok {
 		return b, nil
 	}
@@ -86,8 +86,8 @@ func boolean(v any) (bool, error) {
 	return false, fmt.Errorf("%s is no boolean", Describe(v))
 }
 
-// truth converts a value to a boolean as Groovy does: null, zero and an empty string, list or map are false.
-func truth(v any) bool {
+// groovyTruth converts a value to a boolean as Groovy does: null, zero and an empty string, list or map are false.
+func groovyTruth(v any) bool {
 	switch v := v.(type) {
 	case nil:
 		return false
@@ -102,7 +102,7 @@ func truth(v any) bool {
 // equal reports whether two values are deeply equal. Numbers are compared by value, whatever their types. A value that
 // was parsed from text also equals that text.
 func equal(a, b any) bool {
-	if arrivedAs(a, b) || arrivedAs(b, a) {
+	if wasParsedFrom(a, b) || wasParsedFrom(b, a) {
 		return true
 	}
 	a, b = Plain(a), Plain(b)
@@ -124,8 +124,8 @@ func equal(a, b any) bool {
 			return false
 		}
 		for key := range x {
-			other, there := y[key]
-			if !there || !equal(x[key], other) {
+			other, found := y[key]
+			if !found || !equal(x[key], other) {
 				return false
 			}
 		}
@@ -155,7 +155,7 @@ func compareNumbers(a, b any) int {
 }
 
 // comparisonOperator returns an operator that compares its two operands, and passes their order (-1, 0 or 1) to holds.
-func comparison(holds func(order int) bool) func(a []any) (any, error) {
+func comparisonOperator(holds func(order int) bool) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		order, err := compare(a[0], a[1])
 		return err == nil && holds(order), err
@@ -183,11 +183,11 @@ func compare(a, b any) (int, error) {
 	return strings.Compare(x, y), nil
 }
 
-// add implements +. If either operand is a string, it concatenates the operands as strings. Otherwise it adds them.
-func add(a []any) (any, error) {
-	_, left := a[0].(string)
-	_, right := a[1].(string)
-	if left || right {
+// addOrConcatenate implements +. If either operand is a string, it concatenates the operands as strings. Otherwise it adds them.
+func addOrConcatenate(a []any) (any, error) {
+	_, leftIsString := a[0].(string)
+	_, rightIsString := a[1].(string)
+	if leftIsString || rightIsString {
 		return Text(a[0]) + Text(a[1]), nil
 	}
 	return sum(a)

@@ -19,7 +19,7 @@ type scope struct {
 	// root is the value of #root. this is the value of #this, in which bare names and a leading [index] are looked up.
 	// It is the current element within a selection or projection, and the root elsewhere.
 	root, this any
-	work       *work
+	budget     *budget
 }
 
 func constant(v any) node { return func(*scope) (any, error) { return v, nil } }
@@ -33,25 +33,25 @@ func apply(name string, f func(a []any) (any, error), arguments ...node) node {
 		if err := s.evaluate(arguments, values); err != nil {
 			return nil, err
 		}
-		return s.work.tolerate(f(values))
+		return s.budget.tolerate(f(values))
 	}
 }
 
 // applyLookup is like apply, for an f that does not iterate over the list or map in its first argument. It does not
 // charge the size of that argument to the work budget, so reading from a large list stays cheap.
-func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
+func applyLookup(name string, f func(a []any) (any, error), arguments ...node) node {
 	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
-		in, err := arguments[0](s)
+		receiver, err := arguments[0](s)
 		if err != nil {
 			return nil, err
 		}
 		values := make([]any, len(arguments))
-		switch in.(type) {
+		switch receiver.(type) {
 		case []any, map[string]any:
-			values[0] = in
+			values[0] = receiver
 		default: // These are charged: a string must be scanned, and Plain copies slices and maps of other types.
-			if err := s.evaluate([]node{constant(in)}, values); err != nil {
+			if err := s.evaluate([]node{constant(receiver)}, values); err != nil {
 				return nil, err
 			}
 		}
@@ -62,8 +62,8 @@ func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 	}
 }
 
-// lookups lists the methods of lists and maps that take constant time, and are therefore compiled with lookUp.
-var lookups = []string{"size", "length", "isEmpty", "get", "getOrDefault", "containsKey"}
+// lookupMethods lists the methods of lists and maps that take constant time, and are therefore compiled with applyLookup.
+var lookupMethods = []string{"size", "length", "isEmpty", "get", "getOrDefault", "containsKey"}
 
 // evaluate evaluates the arguments into values, and charges their sizes to the work budget.
 func (s *scope) evaluate(arguments []node, values []any) error {
@@ -72,8 +72,8 @@ func (s *scope) evaluate(arguments []node, values []any) error {
 		if err != nil {
 			return err
 		}
-		values[i] = operand(v)
-		if err := s.work.spend(1 + size(Plain(values[i]))); err != nil {
+		values[i] = toOperand(v)
+		if err := s.budget.spend(1 + size(Plain(values[i]))); err != nil {
 			return err
 		}
 	}
@@ -85,82 +85,82 @@ func (s *scope) evaluate(arguments []node, values []any) error {
 type parser struct {
 	source string
 	tokens []token
-	at     int
+	pos    int
 	groovy bool
 	depth  int
 }
 
-func (p *parser) peek() token { return p.tokens[p.at] }
+func (p *parser) peek() token { return p.tokens[p.pos] }
 
 // take consumes the next token and returns it. At the end of the source, it keeps returning the end token.
 func (p *parser) take() token {
-	token := p.tokens[p.at]
-	if token.kind != end {
-		p.at++
+	token := p.tokens[p.pos]
+	if token.kind != tokenEnd {
+		p.pos++
 	}
 	return token
 }
 
 // nextIs reports whether the next token is one of the given signs. It does not consume the token.
-func (p *parser) is(signs ...string) bool {
+func (p *parser) nextIs(signs ...string) bool {
 	token := p.peek()
 	for _, s := range signs {
-		if token.kind == sign && token.text == s {
+		if token.kind == tokenSign && token.text == s {
 			return true
 		}
 	}
 	return false
 }
 
-// word reports whether the next token is the given SpEL keyword, such as "and" or "not", in any case.
-func (p *parser) word(word string) bool {
+// nextIsKeyword reports whether the next token is the given SpEL keyword, such as "and" or "not", in any case.
+func (p *parser) nextIsKeyword(word string) bool {
 	token := p.peek()
-	return !p.groovy && token.kind == name && strings.EqualFold(token.text, word)
+	return !p.groovy && token.kind == tokenName && strings.EqualFold(token.text, word)
 }
 
 // accept consumes the next token if it is the sign s, and reports whether it did.
 func (p *parser) accept(s string) bool {
-	if p.is(s) {
-		p.at++
+	if p.nextIs(s) {
+		p.pos++
 		return true
 	}
 	return false
 }
 
-// want consumes the sign s, or returns a syntax error if another token comes next.
-func (p *parser) want(s string) error {
+// expect consumes the sign s, or returns a syntax error if another token comes next.
+func (p *parser) expect(s string) error {
 	if !p.accept(s) {
-		return p.bad(p.peek(), "want %q, found %s", s, p.peek())
+		return p.syntaxError(p.peek(), "want %q, found %s", s, p.peek())
 	}
 	return nil
 }
 
-// bad returns a syntax error at the position of a token.
-func (p *parser) bad(at token, format string, args ...any) error {
+// syntaxError returns a syntax error at the position of a token.
+func (p *parser) syntaxError(at token, format string, args ...any) error {
 	column := utf8.RuneCountInString(p.source[:at.offset]) + 1
 	return fmt.Errorf("%q, character %d: %s", p.source, column, fmt.Sprintf(format, args...))
 }
 
-// deeper increments the nesting depth, and fails if it exceeds maxNesting. The caller must decrement depth afterwards.
-func (p *parser) deeper() error {
+// enterNesting increments the nesting depth, and fails if it exceeds maxNesting. The caller must decrement depth afterwards.
+func (p *parser) enterNesting() error {
 	p.depth++
 	if p.depth > maxNesting {
-		return p.bad(p.peek(), "nested more than %d deep", maxNesting)
+		return p.syntaxError(p.peek(), "nested more than %d deep", maxNesting)
 	}
 	return nil
 }
 
-// whole parses an expression that must span all remaining tokens.
-func (p *parser) whole() (node, error) {
+// parseAll parses an expression that must span all remaining tokens.
+func (p *parser) parseAll() (node, error) {
 	n, err := p.expression()
 	if err != nil {
 		return n, err
 	}
-	if p.is("=") {
-		return n, p.bad(p.peek(), "an assignment is not allowed; did you mean \"==\"?")
+	if p.nextIs("=") {
+		return n, p.syntaxError(p.peek(), "an assignment is not allowed; did you mean \"==\"?")
 	}
-	if p.peek().kind != end {
-		return n, p.bad(p.peek(), "%s is not expected here", p.peek())
+	if p.peek().kind != tokenEnd {
+		return n, p.syntaxError(p.peek(), "%s is not expected here", p.peek())
 	}
 	return n, nil
 }
@@ -168,7 +168,7 @@ func (p *parser) whole() (node, error) {
 // expression parses an expression, including the operators a ?: b and a ? b : c, which have the lowest precedence.
 func (p *parser) expression() (node, error) {
 	defer func() { p.depth-- }()
-	if err := p.deeper(); err != nil {
+	if err := p.enterNesting(); err != nil {
 		return nil, err
 	}
 	condition, err := p.binary(0)
@@ -177,11 +177,11 @@ func (p *parser) expression() (node, error) {
 	}
 	if p.accept("?:") {
 		otherwise, err := p.expression()
-		takes := isPresent
+		keepsLeft := isPresent
 		if p.groovy {
-			takes = truth
+			keepsLeft = groovyTruth
 		}
-		return elvis(condition, otherwise, takes), err
+		return elvis(condition, otherwise, keepsLeft), err
 	}
 	if !p.accept("?") {
 		return condition, nil
@@ -191,7 +191,7 @@ func (p *parser) expression() (node, error) {
 		return nil, err
 	}
 	no, err := p.expression()
-	return choice(p.truth(condition), yes, no), err
+	return ternary(p.asCondition(condition), yes, no), err
 }
 
 // expressionBefore parses an expression, and consumes the sign that must follow it.
@@ -200,14 +200,14 @@ func (p *parser) expressionBefore(closing string) (node, error) {
 	if err != nil {
 		return n, err
 	}
-	return n, p.want(closing)
+	return n, p.expect(closing)
 }
 
-// truth converts a node to a condition. Groovy accepts any value as a condition, but SpEL requires a boolean.
-func (p *parser) truth(n node) condition {
-	decide := boolean
+// asCondition converts a node to a condition. Groovy accepts any value as a condition, but SpEL requires a boolean.
+func (p *parser) asCondition(n node) condition {
+	decide := springBoolean
 	if p.groovy {
-		decide = func(v any) (bool, error) { return truth(v), nil }
+		decide = func(v any) (bool, error) { return groovyTruth(v), nil }
 	}
 	return func(s *scope) (bool, error) {
 		v, err := n(s)
@@ -229,7 +229,7 @@ func (p *parser) binary(level int) (node, error) {
 		return nil, err
 	}
 	for {
-		op, ok := p.operator(level)
+		op, ok := p.acceptOperator(level)
 		if !ok {
 			return left, nil
 		}
@@ -240,7 +240,7 @@ func (p *parser) binary(level int) (node, error) {
 		if op.compute != nil {
 			left = apply(op.sign, op.compute, left, right)
 		} else {
-			left = junction(p.truth(left), p.truth(right), op.sign == "||")
+			left = shortCircuit(p.asCondition(left), p.asCondition(right), op.sign == "||")
 		}
 	}
 }
@@ -253,15 +253,15 @@ func (p *parser) levels() [][]operator {
 }
 
 // acceptOperator consumes the next token if it is a binary operator of the given precedence level.
-func (p *parser) operator(level int) (operator, bool) {
-	if p.groovy && p.peek().line { // In a script, a new line begins a new statement.
+func (p *parser) acceptOperator(level int) (operator, bool) {
+	if p.groovy && p.peek().afterNewline { // In a script, a new line begins a new statement.
 		return operator{}, false
 	}
 	for _, op := range p.levels()[level] {
-		matchesSign := op.sign != "" && p.is(op.sign)
-		matchesWord := op.word != "" && p.word(op.word)
+		matchesSign := op.sign != "" && p.nextIs(op.sign)
+		matchesWord := op.word != "" && p.nextIsKeyword(op.word)
 		if matchesSign || matchesWord {
-			p.at++
+			p.pos++
 			return op, true
 		}
 	}
@@ -271,14 +271,14 @@ func (p *parser) operator(level int) (operator, bool) {
 // unary parses a value with its prefix operators, and with the properties, calls and indexes that follow it.
 func (p *parser) unary() (node, error) {
 	defer func() { p.depth-- }()
-	if err := p.deeper(); err != nil {
+	if err := p.enterNesting(); err != nil {
 		return nil, err
 	}
 	switch {
-	case p.is("!") || p.word("not"):
-		p.at++
+	case p.nextIs("!") || p.nextIsKeyword("not"):
+		p.pos++
 		x, err := p.unary()
-		return choice(p.truth(x), constant(false), constant(true)), err
+		return ternary(p.asCondition(x), constant(false), constant(true)), err
 	case p.accept("-"):
 		x, err := p.unary()
 		return apply("-", subtract, constant(int64(0)), x), err
@@ -305,22 +305,22 @@ func (p *parser) unary() (node, error) {
 // postfix parses one property, method call, index or selection after the value x. If none follows, it returns x, and
 // more is false.
 func (p *parser) postfix(x node) (n node, more bool, err error) {
-	if p.groovy && p.peek().line && !p.is(".", "?.") {
+	if p.groovy && p.peek().afterNewline && !p.nextIs(".", "?.") {
 		return x, false, nil
 	}
 	switch {
-	case p.accept("."), p.is("?."):
-		safe := p.accept("?.")
+	case p.accept("."), p.nextIs("?."):
+		nullSafe := p.accept("?.")
 		member := p.take()
-		if member.kind != name {
-			return nil, false, p.bad(member, "want the name of a property or method, found %s", member)
+		if member.kind != tokenName {
+			return nil, false, p.syntaxError(member, "want the name of a property or method, found %s", member)
 		}
-		n, err = p.member(x, member.text, safe)
+		n, err = p.member(x, member.text, nullSafe)
 		return n, true, err
 	case p.accept("["):
 		n, err = p.index(x)
 		return n, true, err
-	case p.is(".?[", ".![", ".^[", ".$["):
+	case p.nextIs(".?[", ".![", ".^[", ".$["):
 		n, err = p.selection(x, p.take().text)
 		return n, true, err
 	}
@@ -329,25 +329,25 @@ func (p *parser) postfix(x node) (n node, more bool, err error) {
 
 // member parses the rest of a property access or method call on x, whose name was already read. nullSafe is set for the
 // operator ?., which gives null if x is null.
-func (p *parser) member(x node, name string, safe bool) (node, error) {
+func (p *parser) member(x node, name string, nullSafe bool) (node, error) {
 	if !p.accept("(") {
-		return lookUp(name, func(a []any) (any, error) {
-			if safe && a[0] == nil {
+		return applyLookup(name, func(a []any) (any, error) {
+			if nullSafe && a[0] == nil {
 				return nil, nil
 			}
 			return property(a[0], name)
 		}, x), nil
 	}
 	arguments, err := p.list(")")
-	call := apply
-	if slices.Contains(lookups, name) {
-		call = lookUp
+	makeNode := apply
+	if slices.Contains(lookupMethods, name) {
+		makeNode = applyLookup
 	}
-	return call(name, func(a []any) (any, error) {
-		if safe && a[0] == nil {
+	return makeNode(name, func(a []any) (any, error) {
+		if nullSafe && a[0] == nil {
 			return nil, nil
 		}
-		return method(a[0], name, a[1:])
+		return callMethod(a[0], name, a[1:])
 	}, append([]node{x}, arguments...)...), err
 }
 
@@ -355,7 +355,7 @@ func (p *parser) member(x node, name string, safe bool) (node, error) {
 func (p *parser) list(closing string) (items []node, err error) {
 	for !p.accept(closing) {
 		if len(items) > 0 {
-			if err := p.want(","); err != nil {
+			if err := p.expect(","); err != nil {
 				return nil, err
 			}
 		}
@@ -370,26 +370,26 @@ func (p *parser) list(closing string) (items []node, err error) {
 
 // index parses the rest of x[key]. In SpEL, a bare word is a literal key, so [amount] means ['amount'].
 func (p *parser) index(x node) (node, error) {
-	at := func(a []any) (any, error) { return index(a[0], a[1]) }
+	elementAt := func(a []any) (any, error) { return index(a[0], a[1]) }
 	key := p.peek()
-	if !p.groovy && key.kind == name && p.secondIs("]") {
-		p.at += 2
-		return lookUp("[]", at, x, constant(key.text)), nil
+	if !p.groovy && key.kind == tokenName && p.secondIs("]") {
+		p.pos += 2
+		return applyLookup("[]", elementAt, x, constant(key.text)), nil
 	}
 	k, err := p.expressionBefore("]")
-	return lookUp("[]", at, x, k), err
+	return applyLookup("[]", elementAt, x, k), err
 }
 
 // selection parses the rest of a selection or projection on x. form is the opening sign, such as ".?[". The number of
 // tokens in the brackets is charged to the work budget for each element.
 func (p *parser) selection(x node, form string) (node, error) {
-	begin := p.at
+	begin := p.pos
 	inner, err := p.expressionBefore("]")
-	cost := p.at - begin
+	cost := p.pos - begin
 	if form == ".![" {
 		return project(x, inner, cost), err
 	}
-	return pick(x, p.truth(inner), form, cost), err
+	return selectElements(x, p.asCondition(inner), form, cost), err
 }
 
 // primary parses a value without operators: a literal, a name, a variable, a leading [index], or an expression in
@@ -397,12 +397,12 @@ func (p *parser) selection(x node, form string) (node, error) {
 func (p *parser) primary() (node, error) {
 	token := p.take()
 	switch token.kind {
-	case number, text:
+	case tokenNumber, tokenString:
 		return constant(token.value), nil
-	case name:
+	case tokenName:
 		return p.named(token)
-	case end:
-		return nil, p.bad(token, "the expression ends where a value is expected")
+	case tokenEnd:
+		return nil, p.syntaxError(token, "the expression ends where a value is expected")
 	}
 	switch token.text {
 	case "(":
@@ -413,19 +413,19 @@ func (p *parser) primary() (node, error) {
 		if p.groovy {
 			return p.collection("]")
 		}
-		return p.index(this)
+		return p.index(thisNode)
 	case "{":
 		if !p.groovy {
 			return p.collection("}")
 		}
 	case "@":
-		return nil, p.bad(token, "beans such as %q are not supported; pass the bean's value as a variable", "@…")
+		return nil, p.syntaxError(token, "beans such as %q are not supported; pass the bean's value as a variable", "@…")
 	}
-	return nil, p.bad(token, "%s is not expected here", token)
+	return nil, p.syntaxError(token, "%s is not expected here", token)
 }
 
 // thisNode is the node for #this.
-func this(s *scope) (any, error) { return s.this, nil }
+func thisNode(s *scope) (any, error) { return s.this, nil }
 
 // variable parses the name after a #.
 func (p *parser) variable() (node, error) {
@@ -434,9 +434,9 @@ func (p *parser) variable() (node, error) {
 	case "root":
 		return func(s *scope) (any, error) { return s.root, nil }, nil
 	case "this":
-		return this, nil
+		return thisNode, nil
 	}
-	return nil, p.bad(variable, "there is no variable #%s; want #root or #this", variable.text)
+	return nil, p.syntaxError(variable, "there is no variable #%s; want #root or #this", variable.text)
 }
 
 // named parses a value that begins with a word: a literal such as true or null, a static call, or a member of #this.
@@ -452,67 +452,67 @@ func (p *parser) named(token token) (node, error) {
 	case "null":
 		return constant(nil), nil
 	case "new":
-		return nil, p.bad(token, "a new object cannot be made in an expression")
+		return nil, p.syntaxError(token, "a new object cannot be made in an expression")
 	}
-	if token.text == "T" && !p.groovy && p.is("(") {
-		return p.static()
+	if token.text == "T" && !p.groovy && p.nextIs("(") {
+		return p.staticCall()
 	}
-	return p.member(this, token.text, false)
+	return p.member(thisNode, token.text, false)
 }
 
-// static parses the rest of T(class).method(arguments).
-func (p *parser) static() (node, error) {
+// staticCall parses the rest of T(class).method(arguments).
+func (p *parser) staticCall() (node, error) {
 	p.take()
 	var class []string
 	for !p.accept(")") {
 		part := p.take()
-		if part.kind == end {
-			return nil, p.bad(part, "want \")\" after the name of the class")
+		if part.kind == tokenEnd {
+			return nil, p.syntaxError(part, "want \")\" after the name of the class")
 		}
 		class = append(class, part.text)
 	}
-	if err := p.want("."); err != nil {
+	if err := p.expect("."); err != nil {
 		return nil, err
 	}
 	method := p.take()
-	if err := p.want("("); err != nil {
+	if err := p.expect("("); err != nil {
 		return nil, err
 	}
 	arguments, err := p.list(")")
 	if err != nil {
 		return nil, err
 	}
-	full := strings.TrimPrefix(strings.Join(class, ""), "java.lang.") + "." + method.text
-	if statics[full] == nil {
-		return nil, p.bad(method, "%s is not supported", full)
+	qualifiedName := strings.TrimPrefix(strings.Join(class, ""), "java.lang.") + "." + method.text
+	if staticMethods[qualifiedName] == nil {
+		return nil, p.syntaxError(method, "%s is not supported", qualifiedName)
 	}
-	return apply(full, statics[full], arguments...), nil
+	return apply(qualifiedName, staticMethods[qualifiedName], arguments...), nil
 }
 
 // collection parses the rest of a list or map literal: {1,2}, {a:1} or {:} in SpEL, and [1,2], [a:1] or [:] in a
 // script.
 func (p *parser) collection(closing string) (node, error) {
 	if p.accept(":") { // an empty map
-		return collect([]string{}, nil), p.want(closing)
+		return collectionLiteral([]string{}, nil), p.expect(closing)
 	}
-	if !p.keyed() {
+	if !p.nextIsMapKey() {
 		items, err := p.list(closing)
-		return collect(nil, items), err
+		return collectionLiteral(nil, items), err
 	}
 	keys := []string{}
 	items := []node{}
 	for !p.accept(closing) {
 		if len(items) > 0 {
-			if err := p.want(","); err != nil {
+			if err := p.expect(","); err != nil {
 				return nil, err
 			}
 		}
 		key := p.take()
 		word := key.text
-		if key.kind == text {
+		if key.kind == tokenString {
 			word = key.value.(string)
 		}
-		if err := p.want(":"); err != nil {
+		if err := p.expect(":"); err != nil {
 			return nil, err
 		}
 		item, err := p.expression()
@@ -522,17 +522,17 @@ func (p *parser) collection(closing string) (node, error) {
 		keys = append(keys, word)
 		items = append(items, item)
 	}
-	return collect(keys, items), nil
+	return collectionLiteral(keys, items), nil
 }
 
-// keyed reports whether a key and a colon come next.
-func (p *parser) keyed() bool {
+// nextIsMapKey reports whether a key and a colon come next.
+func (p *parser) nextIsMapKey() bool {
 	key := p.peek()
-	return (key.kind == name || key.kind == text) && p.secondIs(":")
+	return (key.kind == tokenName || key.kind == tokenString) && p.secondIs(":")
 }
 
 // secondIs reports whether the token after the next token is the sign s. The next token must not be the end.
 func (p *parser) secondIs(s string) bool {
-	second := p.tokens[p.at+1]
-	return second.kind == sign && second.text == s
+	second := p.tokens[p.pos+1]
+	return second.kind == tokenSign && second.text == s
 }

@@ -38,18 +38,18 @@ func ParseScript(source string) (*Script, error) {
 // its meaning in SpEL, a power.
 func UsesXOR(source string) bool {
 	tokens, _ := lex(source, true) // ParseScript reports the error
-	return slices.ContainsFunc(tokens, func(t token) bool { return t.kind == sign && t.text == "^" })
+	return slices.ContainsFunc(tokens, func(t token) bool { return t.kind == tokenSign && t.text == "^" })
 }
 
 // Run executes the script with the given variables, and does not modify them. The result is the value of the return
 // statement, or else of the last statement.
 func (s *Script) Run(variables map[string]any) (any, error) {
-	own := maps.Clone(variables)
-	if own == nil {
-		own = map[string]any{}
+	locals := maps.Clone(variables)
+	if locals == nil {
+		locals = map[string]any{}
 	}
-	w := &work{left: maxWork}
-	result, _, err := execute(s.body, own, w)
+	w := &budget{remaining: maxWork}
+	result, _, err := execute(s.body, locals, w)
 	return w.finish(result, err)
 }
 
@@ -65,11 +65,11 @@ type statement struct {
 }
 
 // execute runs a list of statements. returned is true if a return or an error has ended the script.
-func execute(body []statement, variables map[string]any, w *work) (result any, returned bool, err error) {
+func execute(body []statement, variables map[string]any, w *budget) (result any, returned bool, err error) {
 	for _, s := range body {
 		var v any
 		if s.value != nil {
-			v, err = run(s.value, variables, w)
+			v, err = evaluateTree(s.value, variables, w)
 			if err != nil {
 				return nil, true, err
 			}
@@ -85,7 +85,7 @@ func execute(body []statement, variables map[string]any, w *work) (result any, r
 			return nil, true, &Thrown{Class: s.class, Message: message}
 		case "if":
 			branch := s.no
-			if truth(Plain(v)) {
+			if groovyTruth(Plain(v)) {
 				branch = s.yes
 			}
 			result, returned, err = execute(branch, variables, w)
@@ -113,9 +113,9 @@ func (p *scriptParser) block(closing string) (body []statement, err error) {
 		for p.accept(";") { // Skip empty statements.
 			continue
 		}
-		if p.peek().kind == end {
+		if p.peek().kind == tokenEnd {
 			if closing != "" {
-				return nil, p.bad(p.peek(), "want %q", closing)
+				return nil, p.syntaxError(p.peek(), "want %q", closing)
 			}
 			return body, nil
 		}
@@ -130,10 +130,10 @@ func (p *scriptParser) block(closing string) (body []statement, err error) {
 		body = append(body, s)
 
 		// Every statement except an if must be followed by a semicolon, a line break or the end of the block.
-		atBlockEnd := closing != "" && p.is(closing)
-		terminated := p.is(";") || atBlockEnd || p.peek().line
+		atBlockEnd := closing != "" && p.nextIs(closing)
+		terminated := p.nextIs(";") || atBlockEnd || p.peek().afterNewline
 		if !terminated && s.kind != "if" {
-			return nil, p.bad(p.peek(), "%s is not expected here", p.peek())
+			return nil, p.syntaxError(p.peek(), "%s is not expected here", p.peek())
 		}
 	}
 }
@@ -146,36 +146,36 @@ func (p *scriptParser) statement() (statement, error) {
 	p.depth++
 	defer func() { p.depth-- }()
 	if p.depth > maxNesting {
-		return statement{}, p.bad(p.peek(), "nested more than %d deep", maxNesting)
+		return statement{}, p.syntaxError(p.peek(), "nested more than %d deep", maxNesting)
 	}
 	first := p.peek()
-	following := p.tokens[min(p.at+1, len(p.tokens)-1)]
+	following := p.tokens[min(p.pos+1, len(p.tokens)-1)]
 	switch {
-	case first.kind != name: // The statement is a bare expression, which is parsed below.
+	case first.kind != tokenName: // The statement is a bare expression, which is parsed below.
 	case first.text == "if":
 		p.take()
-		return p.conditional()
+		return p.ifStatement()
 	case first.text == "throw":
 		p.take()
 		return p.throw()
 	case first.text == "return":
 		p.take()
-		if p.is(";", "}") || p.peek().line {
+		if p.nextIs(";", "}") || p.peek().afterNewline {
 			return statement{kind: "return"}, nil
 		}
 		value, err := p.expression()
 		return statement{kind: "return", value: value}, err
 	case slices.Contains(unsupportedKeywords, first.text):
-		return statement{}, p.bad(first, "%q is not supported in a script; write a service for it", first.text)
-	case first.text == "def" && following.kind == name:
+		return statement{}, p.syntaxError(first, "%q is not supported in a script; write a service for it", first.text)
+	case first.text == "def" && following.kind == tokenName:
 		p.take()
 		variable := p.take().text
-		if err := p.want("="); err != nil {
+		if err := p.expect("="); err != nil {
 			return statement{}, err
 		}
 		value, err := p.expression()
 		return statement{variable: variable, value: value}, err
-	case following.kind == sign && following.text == "=":
+	case following.kind == tokenSign && following.text == "=":
 		p.take() // the variable
 		p.take() // the =
 		value, err := p.expression()
@@ -186,9 +186,9 @@ func (p *scriptParser) statement() (statement, error) {
 }
 
 // ifStatement parses the rest of an if statement, after the keyword.
-func (p *scriptParser) conditional() (statement, error) {
+func (p *scriptParser) ifStatement() (statement, error) {
 	s := statement{kind: "if"}
-	if err := p.want("("); err != nil {
+	if err := p.expect("("); err != nil {
 		return s, err
 	}
 	var err error
@@ -200,7 +200,7 @@ func (p *scriptParser) conditional() (statement, error) {
 	if err != nil {
 		return s, err
 	}
-	if next := p.peek(); next.kind == name && next.text == "else" {
+	if next := p.peek(); next.kind == tokenName && next.text == "else" {
 		p.take()
 		s.no, err = p.branch()
 	}
@@ -221,12 +221,12 @@ func (p *scriptParser) branch() ([]statement, error) {
 func (p *scriptParser) throw() (statement, error) {
 	s := statement{kind: "throw"}
 	if word := p.take(); word.text != "new" {
-		return s, p.bad(word, "want throw new …Exception(…)")
+		return s, p.syntaxError(word, "want throw new …Exception(…)")
 	}
 	for {
 		part := p.take()
-		if part.kind != name {
-			return s, p.bad(part, "want the name of an exception, found %s", part)
+		if part.kind != tokenName {
+			return s, p.syntaxError(part, "want the name of an exception, found %s", part)
 		}
 		s.class += part.text
 		if !p.accept(".") {
@@ -234,7 +234,7 @@ func (p *scriptParser) throw() (statement, error) {
 		}
 		s.class += "."
 	}
-	if err := p.want("("); err != nil {
+	if err := p.expect("("); err != nil {
 		return s, err
 	}
 	if p.accept(")") {
@@ -245,7 +245,7 @@ func (p *scriptParser) throw() (statement, error) {
 		return s, err
 	}
 	s.value = value
-	if err := p.want(")"); err != nil {
+	if err := p.expect(")"); err != nil {
 		return s, fmt.Errorf("%w; an exception takes one message", err)
 	}
 	return s, nil

@@ -92,7 +92,7 @@ func Text(v any) string {
 		return "[" + strings.Join(parts, ", ") + "]"
 	case map[string]any:
 		parts := make([]string, 0, len(v))
-		for _, key := range keys(v) {
+		for _, key := range sortedKeys(v) {
 			parts = append(parts, key+"="+Text(v[key]))
 		}
 		return "{" + strings.Join(parts, ", ") + "}"
@@ -126,7 +126,7 @@ func Describe(v any) string {
 	return fmt.Sprintf("a %T", v)
 }
 
-func keys(m map[string]any) []string {
+func sortedKeys(m map[string]any) []string {
 	all := make([]string, 0, len(m))
 	for key := range m {
 		all = append(all, key)
@@ -144,7 +144,7 @@ func property(v any, name string) (any, error) {
 		return v[name], nil
 	case []any, string:
 		if name == "size" || name == "length" {
-			return method(v, name, nil)
+			return callMethod(v, name, nil)
 		}
 	}
 	return nil, fmt.Errorf("%s has no %q", Describe(v), name)
@@ -168,7 +168,7 @@ func index(v, key any) (any, error) {
 		return v[i], nil
 	case string:
 		i, ok := Plain(key).(int64)
-		codeUnits := units(v)
+		codeUnits := toUTF16(v)
 		if ok && i >= 0 && i < int64(len(codeUnits)) {
 			return string(utf16.Decode(codeUnits[i : i+1])), nil
 		}
@@ -177,7 +177,7 @@ func index(v, key any) (any, error) {
 }
 
 // asList returns the elements of v for a selection or projection. It fails if v is not a list.
-func list(v any) ([]any, error) {
+func asList(v any) ([]any, error) {
 	switch v := Plain(v).(type) {
 	case nil:
 		return nil, fmt.Errorf("a selection from null")

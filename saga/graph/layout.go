@@ -10,9 +10,9 @@ import (
 // node is an element of the layout: the box of a state, the dot that marks the start, or a bend. A bend is an invisible
 // node that reserves room for an edge in a layer that the edge crosses.
 type node struct {
-	state *statelang.State // nil for the start dot and for bends
-	start bool
-	layer int
+	state   *statelang.State // nil for the start dot and for bends
+	isStart bool
+	layer   int
 	// x and y are the coordinates of the node's centre, and w and h are its size.
 	x, y float64
 	w, h float64
@@ -24,8 +24,8 @@ type edge struct {
 	bends    []*node
 	label    string
 	kind     string // "next", "catch" or "undo"
-	// back is set if the edge closes a cycle, and so does not lead downwards.
-	back bool
+	// isBack is set if the edge closes a cycle, and so does not lead downwards.
+	isBack bool
 }
 
 // layout holds the positions of a state machine's nodes and edges. The nodes are arranged in horizontal layers.
@@ -68,23 +68,23 @@ func arrange(m *statelang.Machine) *layout {
 	for _, name := range m.Order {
 		add(m.States[name])
 	}
-	dot := &node{start: true, w: 18, h: 18}
+	dot := &node{isStart: true, w: 18, h: 18}
 	l.nodes = append(l.nodes, dot)
 	l.edges = append(l.edges, &edge{from: dot, to: byName[m.StartState], kind: "next"})
 	for _, name := range m.Order {
-		l.connect(m.States[name], byName)
+		l.addEdges(m.States[name], byName)
 	}
 
-	l.rank(dot)
-	l.besideOwners()
-	l.bend()
-	l.order()
-	l.place()
+	l.assignLayers(dot)
+	l.placeCompensations()
+	l.addBends()
+	l.orderLayers()
+	l.assignCoordinates()
 	return l
 }
 
 // addEdges adds the edges that leave the state s.
-func (l *layout) connect(s *statelang.State, byName map[string]*node) {
+func (l *layout) addEdges(s *statelang.State, byName map[string]*node) {
 	from := byName[s.Name]
 	add := func(to, kind, label string) {
 		if n := byName[to]; n != nil {
@@ -97,36 +97,36 @@ func (l *layout) connect(s *statelang.State, byName map[string]*node) {
 	add(s.Default, "next", "otherwise")
 	add(s.Next, "next", "")
 	for _, c := range s.Catch {
-		add(c.Next, "catch", exceptions(c.Exceptions))
+		add(c.Next, "catch", shortClassNames(c.Exceptions))
 	}
 	if s.CompensateState != "" {
 		add(s.CompensateState, "undo", "")
 	}
 }
 
-// rank assigns each node to a layer, by the longest path that leads to it. A depth-first search first marks the edges
+// assignLayers assigns each node to a layer, by the longest path that leads to it. A depth-first search first marks the edges
 // that close a cycle as back edges, and these are ignored.
-func (l *layout) rank(dot *node) {
-	out := map[*node][]*edge{}
+func (l *layout) assignLayers(dot *node) {
+	outgoing := map[*node][]*edge{}
 	for _, e := range l.edges {
 		if e.kind != "undo" {
-			out[e.from] = append(out[e.from], e)
+			outgoing[e.from] = append(outgoing[e.from], e)
 		}
 	}
-	onWay := map[*node]bool{}
+	onStack := map[*node]bool{}
 	done := map[*node]bool{}
 	var sorted []*node
 	var visit func(n *node)
 	visit = func(n *node) {
-		onWay[n] = true
-		for _, e := range out[n] {
-			if onWay[e.to] {
-				e.back = true
+		onStack[n] = true
+		for _, e := range outgoing[n] {
+			if onStack[e.to] {
+				e.isBack = true
 			} else if !done[e.to] {
 				visit(e.to)
 			}
 		}
-		onWay[n] = false
+		onStack[n] = false
 		done[n] = true
 		sorted = append(sorted, n)
 	}
@@ -140,16 +140,16 @@ func (l *layout) rank(dot *node) {
 	// The reverse of the order in which the search has finished the nodes is a topological order.
 	slices.Reverse(sorted)
 	for _, n := range sorted {
-		for _, e := range out[n] {
-			if !e.back {
+		for _, e := range outgoing[n] {
+			if !e.isBack {
 				e.to.layer = max(e.to.layer, n.layer+1)
 			}
 		}
 	}
 }
 
-// besideOwners moves each compensation into the layer of the state that it undoes, and then fills l.layers.
-func (l *layout) besideOwners() {
+// placeCompensations moves each compensation into the layer of the state that it undoes, and then fills l.layers.
+func (l *layout) placeCompensations() {
 	for _, e := range l.edges {
 		if e.kind == "undo" && e.to.layer == 0 {
 			e.to.layer = e.from.layer
@@ -165,10 +165,10 @@ func (l *layout) besideOwners() {
 	}
 }
 
-// bend adds a bend to each edge for every layer that the edge crosses.
-func (l *layout) bend() {
+// addBends adds a bend to each edge for every layer that the edge crosses.
+func (l *layout) addBends() {
 	for _, e := range l.edges {
-		if e.kind == "undo" || e.back {
+		if e.kind == "undo" || e.isBack {
 			continue
 		}
 		for layer := e.from.layer + 1; layer < e.to.layer; layer++ {
@@ -187,23 +187,23 @@ func (l *layout) neighbours() map[*node][]*node {
 		all[b] = append(all[b], a)
 	}
 	for _, e := range l.edges {
-		if e.back {
+		if e.isBack {
 			continue
 		}
-		at := e.from
+		previous := e.from
 		for _, b := range e.bends {
-			join(at, b)
-			at = b
+			join(previous, b)
+			previous = b
 		}
-		join(at, e.to)
+		join(previous, e.to)
 	}
 	return all
 }
 
-// order reduces edge crossings by sorting each layer by the average position of each node's neighbours. It sweeps over
+// orderLayers reduces edge crossings by sorting each layer by the average position of each node's neighbours. It sweeps over
 // the layers several times, alternately downwards and upwards.
-func (l *layout) order() {
-	near := l.neighbours()
+func (l *layout) orderLayers() {
+	neighbours := l.neighbours()
 	l.spread()
 	const sweeps = 8
 	for sweep := range sweeps {
@@ -211,27 +211,27 @@ func (l *layout) order() {
 			if sweep%2 == 1 { // Sweep upwards.
 				i = len(l.layers) - 1 - i
 			}
-			middle := map[*node]float64{}
+			targetX := map[*node]float64{}
 			for _, n := range l.layers[i] {
-				middle[n] = average(n, near[n])
+				targetX[n] = averageX(n, neighbours[n])
 			}
 			layer := l.layers[i]
-			sort.SliceStable(layer, func(a, b int) bool { return middle[layer[a]] < middle[layer[b]] })
+			sort.SliceStable(layer, func(a, b int) bool { return targetX[layer[a]] < targetX[layer[b]] })
 			l.spread()
 		}
 	}
 }
 
 // averageX returns the average x coordinate of n's neighbours, or n's own if it has none.
-func average(n *node, near []*node) float64 {
-	if len(near) == 0 {
+func averageX(n *node, neighbours []*node) float64 {
+	if len(neighbours) == 0 {
 		return n.x
 	}
 	sum := 0.0
-	for _, other := range near {
+	for _, other := range neighbours {
 		sum += other.x
 	}
-	return sum / float64(len(near))
+	return sum / float64(len(neighbours))
 }
 
 // spread places the nodes of each layer side by side, centred on x = 0.
@@ -249,22 +249,22 @@ func (l *layout) spread() {
 	}
 }
 
-// place computes the final coordinates and the size of the image. It moves each node towards its neighbours as far as
+// assignCoordinates computes the final coordinates and the size of the image. It moves each node towards its neighbours as far as
 // the order within its layer allows, and then shifts all nodes inside the margins.
-func (l *layout) place() {
-	near := l.neighbours()
+func (l *layout) assignCoordinates() {
+	neighbours := l.neighbours()
 	const rounds = 30
 	for range rounds {
 		for _, layer := range l.layers {
 			for i, n := range layer {
-				want := average(n, near[n])
+				x := averageX(n, neighbours[n])
 				if i > 0 {
-					want = max(want, layer[i-1].x+(layer[i-1].w+n.w)/2+gapX)
+					x = max(x, layer[i-1].x+(layer[i-1].w+n.w)/2+gapX)
 				}
 				if i+1 < len(layer) {
-					want = min(want, layer[i+1].x-(layer[i+1].w+n.w)/2-gapX)
+					x = min(x, layer[i+1].x-(layer[i+1].w+n.w)/2-gapX)
 				}
-				n.x = want
+				n.x = x
 			}
 		}
 	}
@@ -290,12 +290,12 @@ func (l *layout) place() {
 		}
 	}
 
-	backs := 0
+	backEdges := 0
 	for _, e := range l.edges {
-		if e.back {
-			backs++
+		if e.isBack {
+			backEdges++
 		}
 	}
-	l.width = right - left + 2*margin + float64(backs)*backLaneWidth
+	l.width = right - left + 2*margin + float64(backEdges)*backLaneWidth
 	l.height = y - gapY + margin
 }

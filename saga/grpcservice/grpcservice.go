@@ -84,85 +84,85 @@ func New(cfg Config) (*Invoker, error) {
 func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	connection := i.connections[r.Service]
 	if connection == nil {
-		return nil, wrong(fmt.Errorf("%w %q: no connection; add it to grpcservice.Config.Connections", saga.ErrNoService, r.Service))
+		return nil, illegalArgument(fmt.Errorf("%w %q: no connection; add it to grpcservice.Config.Connections", saga.ErrNoService, r.Service))
 	}
 	var request any = map[string]any{}
 	if len(r.Input) > 0 && r.Input[0] != nil {
 		request = r.Input[0]
 	}
-	text, err := json.Marshal(request)
+	requestJSON, err := json.Marshal(request)
 	if err != nil {
-		return nil, wrong(err)
+		return nil, illegalArgument(err)
 	}
 	ctx = withCall(ctx, r.Call)
 	method := "/" + r.Service + "/" + r.Method
-	described, err := i.files.FindDescriptorByName(protoreflect.FullName(r.Service))
+	descriptor, err := i.files.FindDescriptorByName(protoreflect.FullName(r.Service))
 	if errors.Is(err, protoregistry.NotFound) {
-		return callJSON(ctx, connection, method, text)
+		return callJSON(ctx, connection, method, requestJSON)
 	}
-	service, ok := described.(protoreflect.ServiceDescriptor)
+	service, ok := descriptor.(protoreflect.ServiceDescriptor)
 	if err != nil || !ok {
-		return nil, wrong(fmt.Errorf("%q is no service in the descriptors", r.Service))
+		return nil, illegalArgument(fmt.Errorf("%q is no service in the descriptors", r.Service))
 	}
 	m := service.Methods().ByName(protoreflect.Name(r.Method))
 	if m == nil || m.IsStreamingClient() || m.IsStreamingServer() {
-		return nil, wrong(fmt.Errorf("%w: service %q has no unary method %q", saga.ErrNoService, r.Service, r.Method))
+		return nil, illegalArgument(fmt.Errorf("%w: service %q has no unary method %q", saga.ErrNoService, r.Service, r.Method))
 	}
-	return i.callProto(ctx, connection, method, m, text, withTexts(ctx, r.Input))
+	return i.callProto(ctx, connection, method, m, requestJSON, requestWithTexts(ctx, r.Input))
 }
 
-// wrong wraps an error in the configuration or the input, which has prevented the call.
-func wrong(err error) error {
+// illegalArgument wraps an error in the configuration or the input, which has prevented the call.
+func illegalArgument(err error) error {
 	return &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 }
 
 // callProto calls a method that has a descriptor. requestJSON is the request. If it does not match the request type,
 // fallback, which comes from requestWithTexts, is tried instead.
-func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, m protoreflect.MethodDescriptor, text, fallback []byte) (any, error) {
-	in := dynamicpb.NewMessage(m.Input())
-	out := dynamicpb.NewMessage(m.Output())
+func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, descriptor protoreflect.MethodDescriptor, requestJSON, fallback []byte) (any, error) {
+	in := dynamicpb.NewMessage(descriptor.Input())
+	out := dynamicpb.NewMessage(descriptor.Output())
 	types := dynamicpb.NewTypes(i.files)
 	options := protojson.UnmarshalOptions{Resolver: types}
-	if err := options.Unmarshal(text, in); err != nil {
+	if err := options.Unmarshal(requestJSON, in); err != nil {
 		fallbackMatches := fallback != nil && options.Unmarshal(fallback, in) == nil
 		if !fallbackMatches {
-			return nil, wrong(fmt.Errorf("%s: the input is no %s: %w", method, m.Input().FullName(), err))
+			return nil, illegalArgument(fmt.Errorf("%s: the input is no %s: %w", method, descriptor.Input().FullName(), err))
 		}
 	}
 
-	var reached peer.Peer
-	if err := c.Invoke(ctx, method, proto.Message(in), proto.Message(out), grpc.Peer(&reached)); err != nil {
-		return nil, statusError(method, err, reached)
+	var server peer.Peer
+	if err := c.Invoke(ctx, method, proto.Message(in), proto.Message(out), grpc.Peer(&server)); err != nil {
+		return nil, statusError(method, err, server)
 	}
-	answer, err := (protojson.MarshalOptions{Resolver: types, EmitDefaultValues: true}).Marshal(out)
+	response, err := (protojson.MarshalOptions{Resolver: types, EmitDefaultValues: true}).Marshal(out)
 	if err != nil {
 		return nil, fmt.Errorf("%s: the answer: %w", method, err)
 	}
-	if view, err := plain(method, answer); err == nil {
+	if view, err := decodeJSON(method, response); err == nil {
 		// Keep the response with its integers as strings, as the text view of the result. It is decoded twice because
 		// withNumbers modifies its argument.
 		fromtext.FromContext(ctx).SetResult(view)
 	}
-	v, err := plain(method, answer)
-	return withNumbers(v, m.Output()), err
+	v, err := decodeJSON(method, response)
+	return withNumbers(v, descriptor.Output()), err
 }
 
 // callJSON calls a method that has no descriptor, with JSON messages.
-func callJSON(ctx context.Context, c grpc.ClientConnInterface, method string, text []byte) (any, error) {
-	var answer []byte
-	var reached peer.Peer
-	if err := c.Invoke(ctx, method, text, &answer, grpc.ForceCodec(jsonCodec{}), grpc.Peer(&reached)); err != nil {
-		return nil, statusError(method, err, reached)
+func callJSON(ctx context.Context, c grpc.ClientConnInterface, method string, requestJSON []byte) (any, error) {
+	var response []byte
+	var server peer.Peer
+	if err := c.Invoke(ctx, method, requestJSON, &response, grpc.ForceCodec(jsonCodec{}), grpc.Peer(&server)); err != nil {
+		return nil, statusError(method, err, server)
 	}
-	return plain(method, answer)
+	return decodeJSON(method, response)
 }
 
-// plain decodes a JSON response without losing the digits of its numbers.
-func plain(method string, answer []byte) (any, error) {
-	if len(answer) == 0 {
+// decodeJSON decodes a JSON response without losing the digits of its numbers.
+func decodeJSON(method string, response []byte) (any, error) {
+	if len(response) == 0 {
 		return nil, nil
 	}
-	d := json.NewDecoder(strings.NewReader(string(answer)))
+	d := json.NewDecoder(strings.NewReader(string(response)))
 	d.UseNumber()
 	var v any
 	if err := d.Decode(&v); err != nil {
@@ -200,13 +200,13 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 //
 // The exception is marked NotSent only if dialing has failed and no peer was reached. The status alone does not prove
 // that, because a service that was reached may pass on the dial error of another service.
-func statusError(method string, err error, reached peer.Peer) error {
+func statusError(method string, err error, server peer.Peer) error {
 	const generalClass = "io.grpc.StatusRuntimeException"
 	s := status.Convert(err)
 	e := &saga.Exception{Class: "gRPC " + s.Code().String(), Also: []string{generalClass}, Message: method + ": " + s.Message(), Cause: err}
 	switch s.Code() {
 	case codes.Unavailable:
-		e.NotSent = reached.Addr == nil && strings.Contains(s.Message(), "while dialing")
+		e.NotSent = server.Addr == nil && strings.Contains(s.Message(), "while dialing")
 		e.NoAnswer = !e.NotSent
 	case codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
 		e.NoAnswer = true

@@ -14,7 +14,7 @@ import (
 func withNumbers(v any, m protoreflect.MessageDescriptor) any {
 	switch m.FullName() {
 	case "google.protobuf.Int64Value", "google.protobuf.UInt64Value":
-		return number(v)
+		return stringToNumber(v)
 	}
 	object, ok := v.(map[string]any)
 	if !ok {
@@ -22,52 +22,52 @@ func withNumbers(v any, m protoreflect.MessageDescriptor) any {
 	}
 	for i := range m.Fields().Len() {
 		field := m.Fields().Get(i)
-		item, there := object[field.JSONName()]
-		if !there {
+		item, found := object[field.JSONName()]
+		if !found {
 			continue
 		}
 		switch item := item.(type) {
 		case []any:
 			for n := range item {
-				item[n] = valueOf(item[n], field)
+				item[n] = fieldWithNumbers(item[n], field)
 			}
 		case map[string]any:
 			if !field.IsMap() {
-				valueOf(item, field) // The item is a nested message, which is converted in place.
+				fieldWithNumbers(item, field) // The item is a nested message, which is converted in place.
 				continue
 			}
 			for key := range item {
-				item[key] = valueOf(item[key], field.MapValue())
+				item[key] = fieldWithNumbers(item[key], field.MapValue())
 			}
 		default:
-			object[field.JSONName()] = valueOf(item, field)
+			object[field.JSONName()] = fieldWithNumbers(item, field)
 		}
 	}
 	return v
 }
 
-// valueOf applies the conversion of withNumbers to one value of a field.
-func valueOf(v any, field protoreflect.FieldDescriptor) any {
+// fieldWithNumbers applies the conversion of withNumbers to one value of a field.
+func fieldWithNumbers(v any, field protoreflect.FieldDescriptor) any {
 	switch field.Kind() {
 	case protoreflect.Int64Kind, protoreflect.Sint64Kind, protoreflect.Uint64Kind, protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind:
-		return number(v)
+		return stringToNumber(v)
 	case protoreflect.MessageKind, protoreflect.GroupKind:
 		return withNumbers(v, field.Message())
 	}
 	return v
 }
 
-func number(v any) any {
+func stringToNumber(v any) any {
 	if text, ok := v.(string); ok {
 		return json.Number(text)
 	}
 	return v
 }
 
-// withTexts encodes an alternative request, in which each value that originally arrived as text is a string again. That
-// is needed if the value is meant for a field of the type string. withTexts returns nil if no value of the input
+// requestWithTexts encodes an alternative request, in which each value that originally arrived as text is a string again. That
+// is needed if the value is meant for a field of the type string. requestWithTexts returns nil if no value of the input
 // arrived as text.
-func withTexts(ctx context.Context, input []any) []byte {
+func requestWithTexts(ctx context.Context, input []any) []byte {
 	// Join marks the values that arrived as text, and Split then returns a view of the input that has their texts.
 	marked := fromtext.Join(input, fromtext.FromContext(ctx).Input)
 	_, view := fromtext.Split(marked)

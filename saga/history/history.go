@@ -28,7 +28,7 @@ const (
 )
 
 // kindNames holds the names of the kinds for error messages.
-var words = map[Kind]string{Step: "step", Child: "saga", Timer: "timer", Wait: "wait for signal"}
+var kindNames = map[Kind]string{Step: "step", Child: "saga", Timer: "timer", Wait: "wait for signal"}
 
 // Place identifies an action of a saga's function.
 type Place struct {
@@ -57,7 +57,7 @@ func (p Place) String() string {
 	if p.Kind == Version {
 		return fmt.Sprintf("version %s", p.Name)
 	}
-	return fmt.Sprintf("%s %q at %s", words[p.Kind], p.Name, p.Path)
+	return fmt.Sprintf("%s %q at %s", kindNames[p.Kind], p.Name, p.Path)
 }
 
 // PlaceOf returns the action that a row records.
@@ -79,11 +79,11 @@ func (d *Difference) Error() string {
 // safe for concurrent use.
 type History struct {
 	rows []*machine.Row
-	// at maps a path to the row of its action.
-	at map[string]*machine.Row
-	// ends holds the finished rows whose results have not been delivered to the function yet, in the order in which
+	// byPath maps a path to the row of its action.
+	byPath map[string]*machine.Row
+	// undelivered holds the finished rows whose results have not been delivered to the function yet, in the order in which
 	// they finished.
-	ends []*machine.Row
+	undelivered []*machine.Row
 	// visited holds the rows of the actions that the function has reached. unvisited counts the logged actions that it
 	// has not reached.
 	visited   map[*machine.Row]bool
@@ -105,28 +105,28 @@ func (h *History) Number(r *machine.Row) {
 func (h *History) End(r *machine.Row, now time.Time, value string) {
 	h.seq++
 	r.Ended = now.UTC().Truncate(time.Millisecond)
-	r.Output = map[string]any{outEvent: h.seq, outTime: r.Ended.UnixMilli(), outValue: value}
+	r.Output = map[string]any{keyEndSeq: h.seq, keyEndTime: r.Ended.UnixMilli(), keyValue: value}
 }
 
 // The keys of Row.Output, which is stored in the column output_params.
 const (
-	outEvent = "event"
-	outTime  = "at" // milliseconds since 1970
-	outValue = "value"
+	keyEndSeq  = "event"
+	keyEndTime = "at" // milliseconds since 1970
+	keyValue   = "value"
 )
 
 // Value returns the result of a finished row, as JSON.
 func Value(r *machine.Row) string {
 	out, _ := r.Output.(map[string]any)
-	text, _ := out[outValue].(string)
+	text, _ := out[keyValue].(string)
 	return text
 }
 
 // Ended returns the time at which a row finished, as End has stored it in the row's output.
-func Ended(r *machine.Row) time.Time { return time.UnixMilli(number(r, outTime)).UTC() }
+func Ended(r *machine.Row) time.Time { return time.UnixMilli(outputInt(r, keyEndTime)).UTC() }
 
 // outputInt returns the integer that End has stored in a row's output under the given key, or 0.
-func number(r *machine.Row, key string) int64 {
+func outputInt(r *machine.Row, key string) int64 {
 	out, _ := r.Output.(map[string]any)
 	n, _ := out[key].(int64)
 	return n
@@ -142,7 +142,7 @@ func Begun(r *machine.Row) int64 {
 func New(rows []*machine.Row) *History {
 	rows = slices.Clone(rows)
 	slices.SortStableFunc(rows, func(a, b *machine.Row) int { return cmp.Compare(Begun(a), Begun(b)) })
-	h := &History{at: map[string]*machine.Row{}, visited: map[*machine.Row]bool{}, undos: map[string]*machine.Row{}}
+	h := &History{byPath: map[string]*machine.Row{}, visited: map[*machine.Row]bool{}, undos: map[string]*machine.Row{}}
 	for _, r := range rows {
 		if Kind(r.Type) == Version && h.Has(r.ServiceMethod) {
 			// Logs in format 1 have one version row for each branch that asked for the version at the same time.
@@ -154,10 +154,10 @@ func New(rows []*machine.Row) *History {
 		}
 		h.unvisited++
 		if r.Finished() {
-			h.ends = append(h.ends, r)
+			h.undelivered = append(h.undelivered, r)
 		}
 	}
-	slices.SortFunc(h.ends, func(a, b *machine.Row) int { return cmp.Compare(number(a, outEvent), number(b, outEvent)) })
+	slices.SortFunc(h.undelivered, func(a, b *machine.Row) int { return cmp.Compare(outputInt(a, keyEndSeq), outputInt(b, keyEndSeq)) })
 	return h
 }
 
@@ -167,12 +167,12 @@ func (h *History) Add(r *machine.Row) {
 	if Kind(r.Type) == Signal {
 		return
 	}
-	h.seq = max(h.seq, Begun(r), number(r, outEvent))
+	h.seq = max(h.seq, Begun(r), outputInt(r, keyEndSeq))
 	if r.IsCompensation() {
 		h.undos[r.CompensatedFor] = r
 		return
 	}
-	h.at[r.ServiceMethod] = r
+	h.byPath[r.ServiceMethod] = r
 }
 
 // Rows returns all rows, in the order of their start.
@@ -184,7 +184,7 @@ func (h *History) Began(r *machine.Row) {
 	h.Add(r)
 	h.visited[r] = true
 	if r.Finished() {
-		h.ends = append(h.ends, r)
+		h.undelivered = append(h.undelivered, r)
 	}
 }
 
@@ -193,10 +193,10 @@ func (h *History) Began(r *machine.Row) {
 // It returns a *Difference if the log has another action at the same path, or if the action is new although the replay
 // has not reached the end of the log.
 func (h *History) Visit(p Place) (*machine.Row, error) {
-	r := h.at[p.Path]
+	r := h.byPath[p.Path]
 	if r == nil {
 		if h.Behind() {
-			return nil, &Difference{Logged: PlaceOf(h.ahead()), Found: p}
+			return nil, &Difference{Logged: PlaceOf(h.firstUnreplayed()), Found: p}
 		}
 		return nil, nil
 	}
@@ -211,20 +211,20 @@ func (h *History) Visit(p Place) (*machine.Row, error) {
 }
 
 // Has reports whether the log has a row at a path.
-func (h *History) Has(path string) bool { return h.at[path] != nil }
+func (h *History) Has(path string) bool { return h.byPath[path] != nil }
 
 // Behind reports whether the replay has not reached the end of the log.
-func (h *History) Behind() bool { return len(h.ends) > 0 || h.unvisited > 0 }
+func (h *History) Behind() bool { return len(h.undelivered) > 0 || h.unvisited > 0 }
 
-// ahead returns the first row that the replay has not reached, or else the row of the next undelivered result. Behind
+// firstUnreplayed returns the first row that the replay has not reached, or else the row of the next undelivered result. Behind
 // must be true.
-func (h *History) ahead() *machine.Row {
+func (h *History) firstUnreplayed() *machine.Row {
 	for _, r := range h.rows {
 		if Kind(r.Type) != Signal && !r.IsCompensation() && !h.visited[r] {
 			return r
 		}
 	}
-	return h.ends[0]
+	return h.undelivered[0]
 }
 
 // NextEnds removes and returns the row of the next logged result to deliver, or nil if there is none. It returns a
@@ -233,23 +233,23 @@ func (h *History) ahead() *machine.Row {
 // Consecutive version rows, which were written together, are returned together. Otherwise a result could still be
 // undelivered when the function performs a new action, and Visit would report a Difference.
 func (h *History) NextEnds() ([]*machine.Row, error) {
-	if len(h.ends) == 0 {
+	if len(h.undelivered) == 0 {
 		return nil, nil
 	}
-	if r := h.ends[0]; !h.visited[r] {
+	if r := h.undelivered[0]; !h.visited[r] {
 		return nil, &Difference{Logged: PlaceOf(r)}
 	}
 	n := 1
-	if Kind(h.ends[0].Type) == Version {
-		for _, r := range h.ends[1:] {
+	if Kind(h.undelivered[0].Type) == Version {
+		for _, r := range h.undelivered[1:] {
 			if Kind(r.Type) != Version || !h.visited[r] {
 				break
 			}
 			n++
 		}
 	}
-	next := h.ends[:n]
-	h.ends = h.ends[n:]
+	next := h.undelivered[:n]
+	h.undelivered = h.undelivered[n:]
 	return next, nil
 }
 
@@ -258,7 +258,7 @@ func (h *History) Complete() error {
 	if !h.Behind() {
 		return nil
 	}
-	return &Difference{Logged: PlaceOf(h.ahead())}
+	return &Difference{Logged: PlaceOf(h.firstUnreplayed())}
 }
 
 // NextSignal returns the oldest undelivered signal with the given name, or nil.
@@ -313,7 +313,7 @@ func LastFailed(rows []*machine.Row) *machine.Row {
 		if !isStepOrChild(r) || !failed {
 			continue
 		}
-		if last == nil || number(r, outEvent) > number(last, outEvent) {
+		if last == nil || outputInt(r, keyEndSeq) > outputInt(last, keyEndSeq) {
 			last = r
 		}
 	}
@@ -332,17 +332,17 @@ func (h *History) InDoubt() []*machine.Row {
 // A wait is covered if a step with an undo began after the wait ended. A step in a parallel branch does not count, and
 // neither does a step that has certainly done nothing.
 func (h *History) Uncovered() (waits []*machine.Row) {
-	var later []*machine.Row
+	var laterUndoableSteps []*machine.Row
 	for _, r := range slices.Backward(h.rows) {
 		switch {
 		case r.IsCompensation():
 		case r.ForUpdate && r.Status != machine.Failed: // ForUpdate marks a step that has an undo.
-			later = append(later, r)
+			laterUndoableSteps = append(laterUndoableSteps, r)
 		case Kind(r.Type) == Wait && r.Status == machine.Succeeded:
 			covers := func(step *machine.Row) bool {
-				return Begun(step) > number(r, outEvent) && !parallel(r.ServiceMethod, step.ServiceMethod)
+				return Begun(step) > outputInt(r, keyEndSeq) && !inParallelBranches(r.ServiceMethod, step.ServiceMethod)
 			}
-			if !slices.ContainsFunc(later, covers) {
+			if !slices.ContainsFunc(laterUndoableSteps, covers) {
 				waits = append(waits, r)
 			}
 		}
@@ -350,9 +350,9 @@ func (h *History) Uncovered() (waits []*machine.Row) {
 	return waits
 }
 
-// parallel reports whether two paths lie in different branches of one group. The parts of a path alternate between the
+// inParallelBranches reports whether two paths lie in different branches of one group. The parts of a path alternate between the
 // number of an action and that of a branch, so "2.1.4" and "2.3.1" are parallel, but "2.1.4" and "3" are not.
-func parallel(a, b string) bool {
+func inParallelBranches(a, b string) bool {
 	first := strings.Split(a, ".")
 	second := strings.Split(b, ".")
 	for n := range min(len(first), len(second)) {

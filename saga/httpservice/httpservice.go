@@ -86,9 +86,9 @@ func New(cfg Config) *Invoker {
 		cfg.Client = &http.Client{Transport: redial.New(transport)}
 	}
 	if cfg.Client.CheckRedirect == nil {
-		own := *cfg.Client
-		own.CheckRedirect = checkRedirect
-		cfg.Client = &own
+		client := *cfg.Client
+		client.CheckRedirect = checkRedirect
+		cfg.Client = &client
 	}
 	if cfg.MaxBody <= 0 {
 		cfg.MaxBody = 1 << 20
@@ -98,7 +98,7 @@ func New(cfg Config) *Invoker {
 
 // Invoke implements saga.Invoker.
 func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
-	request, err := i.request(ctx, r)
+	request, err := i.newRequest(ctx, r)
 	if err != nil {
 		return nil, &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 	}
@@ -135,9 +135,9 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	}
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/") {
 		// Keep the body as the text view of the result, so that the body 0 equals both 0 and '0' in an expression.
-		fromtext.FromContext(ctx).SetResult(string(decode(response, body)))
+		fromtext.FromContext(ctx).SetResult(string(bodyToUTF8(response, body)))
 	}
-	return result(response, body)
+	return decodeResult(response, body)
 }
 
 // checkRedirect stops net/http from following a redirect that changes the method to GET. The service may not have done
@@ -155,10 +155,10 @@ func checkRedirect(r *http.Request, via []*http.Request) error {
 }
 
 // newRequest builds the HTTP request for a call, by the rules in the comment of Invoker.
-func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, error) {
+func (i *Invoker) newRequest(ctx context.Context, r saga.Request) (*http.Request, error) {
 	base := r.Service
-	if known, ok := i.cfg.Services[r.Service]; ok {
-		base = known
+	if configured, ok := i.cfg.Services[r.Service]; ok {
+		base = configured
 	}
 	target, err := url.Parse(base)
 	isHTTPURL := err == nil && (target.Scheme == "http" || target.Scheme == "https") && target.Host != ""
@@ -182,7 +182,7 @@ func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, e
 	if method == http.MethodGet || method == http.MethodDelete {
 		target.RawQuery = withQuery(target.Query(), r.Input).Encode()
 	} else {
-		body, err = encode(r.Input)
+		body, err = encodeBody(r.Input)
 		if err != nil {
 			return nil, err
 		}
@@ -213,7 +213,7 @@ func setHeaders(h http.Header, c saga.Call) {
 	}
 }
 
-func encode(input []any) ([]byte, error) {
+func encodeBody(input []any) ([]byte, error) {
 	switch len(input) {
 	case 0:
 		return []byte("{}"), nil
@@ -239,11 +239,11 @@ func withQuery(q url.Values, input []any) url.Values {
 	return q
 }
 
-// result decodes the body of a successful response. The Content-Type is unreliable, because net/http and other servers
+// decodeResult decodes the body of a successful response. The Content-Type is unreliable, because net/http and other servers
 // label JSON as text or not at all. So any body that is valid JSON is decoded as JSON. Any other body is returned as a
 // string if its Content-Type is text or missing, and is an error otherwise.
-func result(response *http.Response, body []byte) (any, error) {
-	text := decode(response, body)
+func decodeResult(response *http.Response, body []byte) (any, error) {
+	text := bodyToUTF8(response, body)
 	if len(bytes.TrimSpace(text)) == 0 {
 		return nil, nil
 	}
@@ -270,10 +270,10 @@ func decodeJSON(text []byte) (any, error) {
 	return v, err
 }
 
-// decode converts a body to UTF-8, from the charset in the Content-Type or the encoding that a byte order mark
+// bodyToUTF8 converts a body to UTF-8, from the charset in the Content-Type or the encoding that a byte order mark
 // indicates. A body that cannot be converted is returned unchanged instead of failing the call: the service has done
 // its work, and the saga may not need the response.
-func decode(response *http.Response, body []byte) []byte {
+func bodyToUTF8(response *http.Response, body []byte) []byte {
 	_, parameters, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
 	if e, err := htmlindex.Get(parameters["charset"]); err == nil && !utf8.Valid(body) {
 		if text, err := e.NewDecoder().Bytes(body); err == nil {
@@ -290,13 +290,13 @@ func decode(response *http.Response, body []byte) []byte {
 func statusError(request *http.Request, response *http.Response, body []byte) error {
 	code := strconv.Itoa(response.StatusCode)
 	e := &saga.Exception{Class: "HTTP " + code, Also: []string{"HTTP " + code[:1] + "xx"}}
-	body = decode(response, body)
-	var said struct{ Exception, Message string }
-	if err := json.Unmarshal(body, &said); err == nil && said.Exception != "" {
+	body = bodyToUTF8(response, body)
+	var errorBody struct{ Exception, Message string }
+	if err := json.Unmarshal(body, &errorBody); err == nil && errorBody.Exception != "" {
 		e.Also = append(e.Also, e.Class)
-		e.Class = said.Exception
+		e.Class = errorBody.Exception
 	}
-	e.Message = said.Message
+	e.Message = errorBody.Message
 	if e.Message == "" {
 		e.Message = fmt.Sprintf("%s %s: %s: %.200s", request.Method, request.URL.Redacted(), response.Status, body)
 	}

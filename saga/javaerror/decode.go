@@ -30,7 +30,7 @@ func readFailure(b []byte) (*machine.Failure, error) {
 	if !ok {
 		return nil, errNoException
 	}
-	r := &javaReader{b: []byte(rest)}
+	r := &javaReader{unread: []byte(rest)}
 	v := r.content(0)
 	if r.err != nil {
 		return nil, r.err
@@ -40,23 +40,23 @@ func readFailure(b []byte) (*machine.Failure, error) {
 		return nil, errNoException
 	}
 	f := &machine.Failure{Class: o.class.name}
-	for c := o.class.above; c != nil; c = c.above {
+	for c := o.class.super; c != nil; c = c.super {
 		f.Also = append(f.Also, c.name)
 	}
 	f.Message, _ = o.fields["detailMessage"].(string)
 	frames, _ := o.fields["stackTrace"].([]any)
-	ownNames(f, frames)
+	restoreFromFrames(f, frames)
 	return f, nil
 }
 
 var errNoException = errors.New("it is no serialized Java exception")
 
-// ownNames restores the class names, Network and Expired of f from the stack frames that Encode has written. It leaves
+// restoreFromFrames restores the class names, Network and Expired of f from the stack frames that Encode has written. It leaves
 // f unchanged if the frames are a real Java stack trace.
-func ownNames(f *machine.Failure, frames []any) {
+func restoreFromFrames(f *machine.Failure, frames []any) {
 	for i, v := range frames {
 		frame, _ := v.(*javaObject)
-		if frame == nil || frame.fields["methodName"] != nameFrame || frame.fields["fileName"] != nameFile {
+		if frame == nil || frame.fields["methodName"] != markerMethod || frame.fields["fileName"] != markerFile {
 			return
 		}
 		name, _ := frame.fields["declaringClass"].(string)
@@ -75,29 +75,29 @@ func ownNames(f *machine.Failure, frames []any) {
 
 // javaObject is a deserialized Java object. fields holds the fields of its class and of all its superclasses.
 type javaObject struct {
-	class  *javaDescription
+	class  *classDescriptor
 	fields map[string]any
 }
 
 // classDescriptor is a class descriptor of Java's serialization protocol. super is the descriptor of the superclass.
-type javaDescription struct {
+type classDescriptor struct {
 	name   string
 	flags  byte
 	fields []javaField
-	above  *javaDescription
+	super  *classDescriptor
 }
 
 // javaField describes a field of a class. typeCode is its Java type code, such as 'I' for int or 'L' for an object.
 type javaField struct {
-	kind byte
-	name string
+	typeCode byte
+	name     string
 }
 
 // javaReader parses Java's serialization protocol. It supports every exception that contains no Externalizable object.
 // It is safe on arbitrary input: it checks every length, and the size of its output is bounded by the size of its
 // input.
 type javaReader struct {
-	b []byte
+	unread []byte
 	// handles holds the values read so far, to which later parts of the stream refer by number.
 	handles []any
 	// err is the first error. Once it is set, reads return zeros.
@@ -117,12 +117,12 @@ func (r *javaReader) fail(format string, args ...any) {
 // take consumes and returns the next n bytes. After an error it returns up to 8 zero bytes, so that callers can decode
 // integers without a check.
 func (r *javaReader) take(n uint64) []byte {
-	if r.err != nil || n > uint64(len(r.b)) {
+	if r.err != nil || n > uint64(len(r.unread)) {
 		r.fail("it is cut off")
 		return make([]byte, min(n, 8))
 	}
-	part := r.b[:n]
-	r.b = r.b[n:]
+	part := r.unread[:n]
+	r.unread = r.unread[n:]
 	return part
 }
 
@@ -159,13 +159,13 @@ func (r *javaReader) content(depth int) any {
 		}
 		return r.handles[n]
 	case tcClassDesc:
-		return r.description(depth)
+		return r.newClassDescriptor(depth)
 	case tcString:
 		n := r.assignHandle("")
 		s := r.utf()
 		r.handles[n] = s
 		return s
-	case tcLong:
+	case tcLongString:
 		n := r.assignHandle("")
 		s := fromModifiedUTF8(r.take(r.u64()))
 		r.handles[n] = s
@@ -190,14 +190,14 @@ func (r *javaReader) content(depth int) any {
 }
 
 // class reads a value at a position where the protocol requires a class descriptor. It returns nil for any other value.
-func (r *javaReader) class(depth int) *javaDescription {
-	c, _ := r.content(depth + 1).(*javaDescription)
+func (r *javaReader) class(depth int) *classDescriptor {
+	c, _ := r.content(depth + 1).(*classDescriptor)
 	return c
 }
 
 // newClassDescriptor reads the body of a class descriptor, after its type code.
-func (r *javaReader) description(depth int) *javaDescription {
-	c := &javaDescription{name: r.utf()}
+func (r *javaReader) newClassDescriptor(depth int) *classDescriptor {
+	c := &classDescriptor{name: r.utf()}
 	r.take(8) // the serialVersionUID
 	r.assignHandle(c)
 	c.flags = r.u8()
@@ -206,25 +206,25 @@ func (r *javaReader) description(depth int) *javaDescription {
 		if r.err != nil {
 			break
 		}
-		f := javaField{kind: r.u8(), name: r.utf()}
-		if f.kind == 'L' || f.kind == '[' {
+		f := javaField{typeCode: r.u8(), name: r.utf()}
+		if f.typeCode == 'L' || f.typeCode == '[' {
 			r.content(depth + 1) // the type's name
 		}
 		c.fields = append(c.fields, f)
 	}
-	r.annotation(depth)
-	c.above = r.class(depth)
+	r.skipAnnotation(depth)
+	c.super = r.class(depth)
 	return c
 }
 
-// annotation skips the custom data that a class writes in addition to its fields, up to the end marker.
-func (r *javaReader) annotation(depth int) {
+// skipAnnotation skips the custom data that a class writes in addition to its fields, up to the end marker.
+func (r *javaReader) skipAnnotation(depth int) {
 	for r.err == nil {
-		if len(r.b) == 0 {
+		if len(r.unread) == 0 {
 			r.fail("it is cut off")
 			return
 		}
-		switch r.b[0] {
+		switch r.unread[0] {
 		case tcEndBlock:
 			r.u8()
 			return
@@ -244,8 +244,8 @@ func (r *javaReader) annotation(depth int) {
 func (r *javaReader) object(depth int) any {
 	o := &javaObject{class: r.class(depth), fields: map[string]any{}}
 	r.assignHandle(o)
-	var classes []*javaDescription
-	for c := o.class; c != nil; c = c.above {
+	var classes []*classDescriptor
+	for c := o.class; c != nil; c = c.super {
 		if len(classes) > maxJavaDepth {
 			r.fail("more than %d classes above each other", maxJavaDepth)
 			return nil
@@ -260,10 +260,10 @@ func (r *javaReader) object(depth int) any {
 			return nil
 		}
 		for _, f := range c.fields {
-			o.fields[f.name] = r.value(f.kind, depth)
+			o.fields[f.name] = r.value(f.typeCode, depth)
 		}
 		if c.flags&scWriteMethod != 0 {
-			r.annotation(depth)
+			r.skipAnnotation(depth)
 		}
 	}
 	return o
@@ -272,11 +272,11 @@ func (r *javaReader) object(depth int) any {
 // array reads the body of an array: its class, its length and its elements.
 func (r *javaReader) array(depth int) any {
 	c := r.class(depth)
-	at := r.assignHandle(nil)
+	handle := r.assignHandle(nil)
 	// The name of an array class is "[" followed by the type code of the elements, as in "[I".
-	kind := byte('L')
+	typeCode := byte('L')
 	if c != nil && len(c.name) > 1 {
-		kind = c.name[1]
+		typeCode = c.name[1]
 	}
 	var list []any
 	length := r.u32()
@@ -284,15 +284,15 @@ func (r *javaReader) array(depth int) any {
 		if r.err != nil {
 			break
 		}
-		list = append(list, r.value(kind, depth))
+		list = append(list, r.value(typeCode, depth))
 	}
-	r.handles[at] = list
+	r.handles[handle] = list
 	return list
 }
 
 // value reads an object's field or an array's element. typeCode is its Java type code, such as 'I' for int.
-func (r *javaReader) value(kind byte, depth int) any {
-	switch kind {
+func (r *javaReader) value(typeCode byte, depth int) any {
+	switch typeCode {
 	case 'B':
 		return int64(int8(r.u8()))
 	case 'Z':

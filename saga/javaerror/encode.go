@@ -17,18 +17,18 @@ const (
 	baseHandle = 0x7e0000
 
 	// The type codes (TC_…), each of which says what kind of value follows.
-	tcNull      = 0x70
-	tcReference = 0x71
-	tcClassDesc = 0x72
-	tcObject    = 0x73
-	tcString    = 0x74
-	tcArray     = 0x75
-	tcClass     = 0x76
-	tcBlock     = 0x77
-	tcEndBlock  = 0x78
-	tcBlockLong = 0x7a
-	tcLong      = 0x7c
-	tcEnum      = 0x7e
+	tcNull       = 0x70
+	tcReference  = 0x71
+	tcClassDesc  = 0x72
+	tcObject     = 0x73
+	tcString     = 0x74
+	tcArray      = 0x75
+	tcClass      = 0x76
+	tcBlock      = 0x77
+	tcEndBlock   = 0x78
+	tcBlockLong  = 0x7a
+	tcLongString = 0x7c
+	tcEnum       = 0x7e
 
 	// The flags of a class (SC_…). scWriteMethod means that the class writes custom data after its fields.
 	scWriteMethod  = 0x01
@@ -37,7 +37,7 @@ const (
 
 // markerMethod and markerFile are the method name and file name that mark a stack frame as written by Encode. The
 // declaring class of that frame is one of the Failure's class names.
-const nameFrame, nameFile = "isA", "qiao"
+const markerMethod, markerFile = "isA", "qiao"
 
 // javaWriter builds a stream in Java's serialization format.
 type javaWriter struct{ b []byte }
@@ -54,10 +54,10 @@ func (w *javaWriter) utf(s string) {
 }
 
 // stringObject writes a java.lang.String object.
-func (w *javaWriter) text(s string) {
+func (w *javaWriter) stringObject(s string) {
 	s = toModifiedUTF8(s)
 	if len(s) > 0xffff {
-		w.bytes(tcLong)
+		w.bytes(tcLongString)
 		w.u64(uint64(len(s)))
 		w.b = append(w.b, s...)
 		return
@@ -104,14 +104,14 @@ func (w *javaWriter) class(name string, version uint64, flags byte, fields ...st
 		fieldName, class, _ := strings.Cut(rest, " ")
 		w.utf(fieldName)
 		if class != "" {
-			w.text(class)
+			w.stringObject(class)
 		}
 	}
 	w.bytes(tcEndBlock)
 }
 
 // javaStringType is the type name of java.lang.String in a class descriptor.
-const javaText = "Ljava/lang/String;"
+const javaStringType = "Ljava/lang/String;"
 
 // Encode serializes f as a java.lang.RuntimeException, or returns nil if f is nil. Each class name of f becomes a stack
 // frame, whose line number encodes f.Network and f.Expired.
@@ -121,7 +121,7 @@ func Encode(f *machine.Failure) []byte {
 	}
 	w := &javaWriter{}
 	w.head()
-	w.text(f.Message)
+	w.stringObject(f.Message)
 	names := append([]string{f.Class}, f.Also...)
 	w.arrayHead(len(names))
 	for i, name := range names {
@@ -131,9 +131,9 @@ func Encode(f *machine.Failure) []byte {
 			line += expiredLine
 		}
 		w.u32(line)
-		w.text(name)
-		w.text(nameFile)
-		w.text(nameFrame)
+		w.stringObject(name)
+		w.stringObject(markerFile)
+		w.stringObject(markerMethod)
 	}
 	w.bytes(tcNull)     // no suppressed exceptions
 	w.bytes(tcEndBlock) // ends the data of Throwable's writeObject method
@@ -150,7 +150,7 @@ func (w *javaWriter) head() {
 	w.class("java.lang.RuntimeException", 0x9e5f06470a3483e5, scSerializable)
 	w.class("java.lang.Exception", 0xd0fd1f3e1a3b1cc4, scSerializable)
 	w.class("java.lang.Throwable", 0xd5c635273977b8cb, scSerializable|scWriteMethod,
-		"L cause Ljava/lang/Throwable;", "L detailMessage "+javaText,
+		"L cause Ljava/lang/Throwable;", "L detailMessage "+javaStringType,
 		"[ stackTrace [Ljava/lang/StackTraceElement;", "L suppressedExceptions Ljava/util/List;")
 	w.bytes(tcNull, tcNull) // no superclass, and no cause
 }
@@ -176,6 +176,6 @@ func (w *javaWriter) frameHead(first bool) {
 		return
 	}
 	w.class("java.lang.StackTraceElement", 0x6109c59a2636dd85, scSerializable,
-		"I lineNumber", "L declaringClass "+javaText, "L fileName "+javaText, "L methodName "+javaText)
+		"I lineNumber", "L declaringClass "+javaStringType, "L fileName "+javaStringType, "L methodName "+javaStringType)
 	w.bytes(tcNull)
 }

@@ -10,7 +10,7 @@ import (
 
 // When Fit shortens a Failure, it keeps at most maxNames names in Also, and at most maxNameBytes bytes of each class
 // name.
-const maxNames, maxName = 20, 500
+const maxNames, maxNameBytes = 20, 500
 
 // Fit returns a copy of f that Encode writes in at most limit bytes, and that Decode restores unchanged. It replaces
 // invalid UTF-8 in the message. If the Failure is too long, it shortens the class names and then the message.
@@ -18,31 +18,31 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	if f == nil {
 		return nil
 	}
-	own := *f
-	own.Message = valid(f.Message)
+	fitted := *f
+	fitted.Message = toValidUTF8(f.Message)
 
 	// Estimate the size first, so that a short Failure need not be encoded. The constants are upper bounds in bytes:
 	// for the header, for a frame's overhead, and for one byte of text in Java's modified UTF-8.
-	const head, frame, widest = 1000, 100, 3
-	size := head + widest*(len(f.Message)+len(f.Class))
+	const headerBytes, frameBytes, maxExpansion = 1000, 100, 3
+	sizeBound := headerBytes + maxExpansion*(len(f.Message)+len(f.Class))
 	for _, name := range f.Also {
-		size += frame + widest*len(name)
+		sizeBound += frameBytes + maxExpansion*len(name)
 	}
-	if size <= limit || len(Encode(&own)) <= limit {
-		return &own
+	if sizeBound <= limit || len(Encode(&fitted)) <= limit {
+		return &fitted
 	}
 
-	own.Class = clip.Bytes(f.Class, maxName)
-	own.Also = nil
+	fitted.Class = clip.Bytes(f.Class, maxNameBytes)
+	fitted.Also = nil
 	for _, name := range f.Also[:min(len(f.Also), maxNames)] {
-		own.Also = append(own.Also, clip.Bytes(name, maxName))
+		fitted.Also = append(fitted.Also, clip.Bytes(name, maxNameBytes))
 	}
-	if over := len(Encode(&own)) - limit; over > 0 {
+	if excess := len(Encode(&fitted)) - limit; excess > 0 {
 		note := fmt.Sprintf(" … (%d bytes in all)", len(f.Message))
-		room := len(toModifiedUTF8(own.Message)) - over - len(note)
-		own.Message = truncateEncoded(own.Message, room) + note
+		room := len(toModifiedUTF8(fitted.Message)) - excess - len(note)
+		fitted.Message = truncateEncoded(fitted.Message, room) + note
 	}
-	return &own
+	return &fitted
 }
 
 // truncateEncoded returns the longest prefix of text that takes at most n bytes in Java's modified UTF-8, in which some
@@ -57,8 +57,8 @@ func truncateEncoded(text string, n int) string {
 	return text
 }
 
-// valid replaces invalid UTF-8 with U+FFFD, as the log does.
-func valid(text string) string {
+// toValidUTF8 replaces invalid UTF-8 with U+FFFD, as the log does.
+func toValidUTF8(text string) string {
 	if utf8.ValidString(text) {
 		return text
 	}

@@ -13,29 +13,29 @@ import (
 
 // paymentFixture runs a machine in which each payment gets a generated number, its business key. A refund identifies
 // the payment by that number.
-type paying struct {
-	t  *testing.T
-	x  *machine.Execution
-	p  *machine.Program
-	of machine.Settings
+type paymentFixture struct {
+	t        *testing.T
+	x        *machine.Execution
+	p        *machine.Program
+	settings machine.Settings
 	// rows and numbers count the row ids and the payment numbers that have been generated.
 	rows, numbers int
 }
 
-func newPaying(t *testing.T, states string) *paying {
+func newPaymentFixture(t *testing.T, states string) *paymentFixture {
 	m, err := statelang.Parse([]byte(`{"Name": "m", "StartState": "Pay", "States": {` + states + `}}`))
 	require.NoError(t, err)
-	w := &paying{t: t}
+	w := &paymentFixture{t: t}
 	w.p, err = machine.Compile(m)
 	require.NoError(t, err)
-	w.of.NewID = func(string) string { w.numbers++; return fmt.Sprint("no", w.numbers) }
-	w.x = machine.New(w.p, w.of, &machine.Instance{ID: "i", StartParams: map[string]any{"items": []any{"a", "b"}}})
+	w.settings.NewID = func(string) string { w.numbers++; return fmt.Sprint("no", w.numbers) }
+	w.x = machine.New(w.p, w.settings, &machine.Instance{ID: "i", StartParams: map[string]any{"items": []any{"a", "b"}}})
 	return w
 }
 
 // call checks that all calls of a step belong to the named state, and assigns ids to their new rows. It returns the
 // first call and that call's first argument.
-func (w *paying) call(step machine.Step, name string) (c machine.Call, number any) {
+func (w *paymentFixture) call(step machine.Step, name string) (c machine.Call, number any) {
 	require.NotEmpty(w.t, step.Calls)
 	for _, c := range step.Calls {
 		require.Equal(w.t, name, c.State.Name)
@@ -47,13 +47,13 @@ func (w *paying) call(step machine.Step, name string) (c machine.Call, number an
 	return step.Calls[0], step.Calls[0].Input[0]
 }
 
-func (w *paying) answer(c machine.Call, f *machine.Failure) machine.Step {
+func (w *paymentFixture) answer(c machine.Call, f *machine.Failure) machine.Step {
 	return w.x.Returned(time.Now(), machine.Result{Row: c.Row, Output: map[string]any{"receipt": "of " + fmt.Sprint(c.Input[0])}, Failure: f})
 }
 
-func (w *paying) reload() {
+func (w *paymentFixture) reload() {
 	var err error
-	w.x, err = machine.Reload(w.p, w.of, &machine.Log{Instance: w.x.Instance, Rows: w.x.Rows})
+	w.x, err = machine.Reload(w.p, w.settings, &machine.Log{Instance: w.x.Instance, Rows: w.x.Rows})
 	require.NoError(w.t, err)
 }
 
@@ -73,7 +73,7 @@ func TestEachPaymentIsRefunded(t *testing.T) {
 	} {
 		for _, crash := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, crash), func(t *testing.T) {
-				w := newPaying(t, states)
+				w := newPaymentFixture(t, states)
 				pay, _ := w.call(w.x.Begin(time.Now()), "Pay")
 				pay, _ = w.call(w.answer(pay, nil), "Pay")
 				step := w.answer(pay, nil)
@@ -105,9 +105,9 @@ func TestWhatMayBePaidKeepsItsNumber(t *testing.T) {
 			number  string
 		}{"a crash": {nil, "no1"}, "no answer": {&machine.Failure{Class: "Late"}, "no1"}, "no connection": {away, "no2"}} {
 			t.Run(fmt.Sprint(name, update), func(t *testing.T) {
-				w := newPaying(t, payment+`"Next": "Undo"}, "Undo": {"Type": "CompensationTrigger"}, `+twice)
-				w.of.RetryUpdate = update
-				w.of.CompensateUpdate = update
+				w := newPaymentFixture(t, payment+`"Next": "Undo"}, "Undo": {"Type": "CompensationTrigger"}, `+twice)
+				w.settings.RetryUpdate = update
+				w.settings.CompensateUpdate = update
 				pay, _ := w.call(w.x.Begin(time.Now()), "Pay")
 				if again.failure != nil {
 					w.answer(pay, again.failure)
@@ -136,7 +136,7 @@ func TestWhatMayBePaidKeepsItsNumber(t *testing.T) {
 // A nested machine that a crash has interrupted keeps its number, because the number is the business key of the nested
 // instance that is resumed.
 func TestAMachineInsideKeepsItsNumber(t *testing.T) {
-	w := newPaying(t, `"Pay": {"Type": "SubStateMachine", "StateMachineName": "pay", "CompensateState": "Refund", "Input": ["$Sequence.PAY|SIMPLE"],
+	w := newPaymentFixture(t, `"Pay": {"Type": "SubStateMachine", "StateMachineName": "pay", "CompensateState": "Refund", "Input": ["$Sequence.PAY|SIMPLE"],
 		"Next": "Undo"}, "Undo": {"Type": "CompensationTrigger"}, `+refund)
 	_, first := w.call(w.x.Begin(time.Now()), "Pay")
 	w.reload()
@@ -150,9 +150,9 @@ func TestAMachineInsideKeepsItsNumber(t *testing.T) {
 // The refund of a loop element with an unknown outcome gets the saga's variables. That includes a variable that the
 // payment's output would have replaced.
 func TestARefundOfAnElementInDoubt(t *testing.T) {
-	w := newPaying(t, payment+`"Loop": {"Collection": "$.[items]"}, "Catch": [{"Exceptions": ["Late"], "Next": "Undo"}]},
+	w := newPaymentFixture(t, payment+`"Loop": {"Collection": "$.[items]"}, "Catch": [{"Exceptions": ["Late"], "Next": "Undo"}]},
 		"Undo": {"Type": "CompensationTrigger"}, `+refund)
-	w.x = machine.New(w.p, w.of, &machine.Instance{ID: "i", StartParams: map[string]any{"items": []any{"a"}, "receipt": "of the order"}})
+	w.x = machine.New(w.p, w.settings, &machine.Instance{ID: "i", StartParams: map[string]any{"items": []any{"a"}, "receipt": "of the order"}})
 	pay, _ := w.call(w.x.Begin(time.Now()), "Pay")
 	back, _ := w.call(w.x.Returned(time.Now(), machine.Result{Row: pay.Row, Failure: &machine.Failure{Class: "Late"}}), "Refund")
 	require.Equal(t, []any{"no1", "of the order"}, back.Input)
@@ -162,7 +162,7 @@ func TestARefundOfAnElementInDoubt(t *testing.T) {
 // visit has a different item at that index, it is a separate payment, and both payments are refunded.
 func TestTheNumbersOfALoop(t *testing.T) {
 	for item, refunds := range map[string][]string{"a": {"no1"}, "z": {"no2", "no1"}} {
-		w := newPaying(t, payment+`"Loop": {"Collection": "$.[items]"}, "Catch": [{"Exceptions": ["Late"], "Next": "Choose"}], "Next": "Undo"},
+		w := newPaymentFixture(t, payment+`"Loop": {"Collection": "$.[items]"}, "Catch": [{"Exceptions": ["Late"], "Next": "Choose"}], "Next": "Undo"},
 			"Choose": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "choose", "Input": [1], "Output": {"items": "$.#root"}, "Next": "Pay"},
 			"Undo": {"Type": "CompensationTrigger"}, `+refund)
 		w.call(w.x.Begin(time.Now()), "Pay")

@@ -20,31 +20,31 @@ type Program struct {
 // state is the definition of a state together with its parsed expressions.
 type state struct {
 	*statelang.State
-	input   []value
-	output  []output
-	status  []rule // the Status rules, in the order in which they are tried
-	written []rule // the same rules, in the order of the definition
+	input                []value
+	output               []namedValue
+	statusRules          []statusRule // the Status rules, in the order in which they are tried
+	statusRulesAsWritten []statusRule // the same rules, in the order of the definition
 	// choices are the alternatives of a Choice.
-	arms []arm
+	choices []choiceBranch
 	// items and condition are the Collection and the CompletionCondition of a Loop.
 	items     value
 	condition *expression.Expression
 }
 
-// output is a named value: an entry of a state's Output, or a field of an object.
-type output struct {
+// namedValue is a named value: an entry of a state's Output, or a field of an object.
+type namedValue struct {
 	name  string
 	value value
 }
 
-// rule is an entry of a state's Status. A run for which the condition holds gets the status.
-type rule struct {
+// statusRule is an entry of a state's Status. A run for which the condition holds gets the status.
+type statusRule struct {
 	when   *expression.Expression
 	status Status
 }
 
 // choiceBranch is one alternative of a Choice state. If the condition holds, the machine continues with the state next.
-type arm struct {
+type choiceBranch struct {
 	when *expression.Expression
 	next string
 }
@@ -85,21 +85,21 @@ func (c *compiler) state(s *statelang.State) *state {
 		compiled.input = append(compiled.input, c.value(fmt.Sprintf("%s.Input[%d]", s.Path, i), v))
 	}
 	for _, a := range s.Output {
-		compiled.output = append(compiled.output, output{a.Name, c.value(s.Path+".Output."+a.Name, a.Value)})
+		compiled.output = append(compiled.output, namedValue{a.Name, c.value(s.Path+".Output."+a.Name, a.Value)})
 	}
 	for _, r := range s.Status {
 		when := c.expression(s.Path+".Status["+strconv.Quote(r.Expression)+"]", r.Expression)
-		compiled.written = append(compiled.written, rule{when, Status(r.Status)})
+		compiled.statusRulesAsWritten = append(compiled.statusRulesAsWritten, statusRule{when, Status(r.Status)})
 	}
 	for _, i := range s.StatusOrder() {
-		compiled.status = append(compiled.status, compiled.written[i])
+		compiled.statusRules = append(compiled.statusRules, compiled.statusRulesAsWritten[i])
 	}
 	for i, b := range s.Choices {
 		if b.Expression == "" { // Seata's visual designer saves choices without an expression. They are never taken.
 			continue
 		}
 		when := c.expression(fmt.Sprintf("%s.Choices[%d].Expression", s.Path, i), b.Expression)
-		compiled.arms = append(compiled.arms, arm{when, b.Next})
+		compiled.choices = append(compiled.choices, choiceBranch{when, b.Next})
 	}
 	if l := s.Loop; l != nil {
 		compiled.items = c.value(s.Path+".Loop.Collection", l.Collection)
@@ -135,9 +135,9 @@ func (c *compiler) value(path string, v any) value {
 		}
 		return list
 	case map[string]any:
-		m := make([]output, 0, len(v))
+		m := make([]namedValue, 0, len(v))
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			m = append(m, output{key, c.value(path+"."+key, v[key])})
+			m = append(m, namedValue{key, c.value(path+"."+key, v[key])})
 		}
 		return m
 	}
@@ -163,7 +163,7 @@ func evaluate(v value, root any, sequence func(name string) string) (any, error)
 			list[i] = x
 		}
 		return list, nil
-	case []output:
+	case []namedValue:
 		m := make(map[string]any, len(v))
 		for _, item := range v {
 			x, err := evaluate(item.value, root, sequence)

@@ -17,7 +17,7 @@ import (
 const service = `"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "m"`
 
 // crashFixture drives the executions of one instance, whose first state is A, and keeps their log.
-type crashing struct {
+type crashFixture struct {
 	*machine.Execution
 	t       *testing.T
 	program *machine.Program
@@ -29,10 +29,10 @@ type crashing struct {
 
 // crashAt runs a machine until it is about to make the call named by stop. It then simulates a crash by reloading the
 // machine from its log.
-func crashAt(t *testing.T, stop, states string, answers map[string]machine.Result) *crashing {
+func crashAt(t *testing.T, stop, states string, answers map[string]machine.Result) *crashFixture {
 	m, err := statelang.Parse([]byte(`{"Name": "m", "StartState": "A", "States": {` + states + `}}`))
 	require.NoError(t, err)
-	w := &crashing{t: t, log: sagalog.NewMemory(), answers: answers}
+	w := &crashFixture{t: t, log: sagalog.NewMemory(), answers: answers}
 	w.program, err = machine.Compile(m)
 	require.NoError(t, err)
 	w.Execution = machine.New(w.program, settings(), &machine.Instance{ID: "i", StartParams: map[string]any{"items": []any{"a", "b"}}})
@@ -41,7 +41,7 @@ func crashAt(t *testing.T, stop, states string, answers map[string]machine.Resul
 	return w
 }
 
-func (w *crashing) reload() {
+func (w *crashFixture) reload() {
 	log, err := w.log.Load(w.t.Context(), "i")
 	require.NoError(w.t, err)
 	w.Execution, err = machine.Reload(w.program, settings(), log)
@@ -50,7 +50,7 @@ func (w *crashing) reload() {
 
 // drive makes the pending calls, the latest first, until the instance ends or the next call is stop. It returns the
 // calls that it has made, each as its state and input.
-func (w *crashing) drive(step machine.Step, stop string) (made []string) {
+func (w *crashFixture) drive(step machine.Step, stop string) (made []string) {
 	var open []machine.Call
 	for {
 		for _, c := range step.Calls {
@@ -80,7 +80,7 @@ func (w *crashing) drive(step machine.Step, stop string) (made []string) {
 }
 
 // finish checks that an operation has succeeded, and drives the instance from the operation's step to the end.
-func (w *crashing) finish(step machine.Step, err error) []string {
+func (w *crashFixture) finish(step machine.Step, err error) []string {
 	require.NoError(w.t, err)
 	return w.drive(step, "")
 }

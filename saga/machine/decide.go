@@ -17,13 +17,13 @@ func (x *Execution) decideTask(t *task) *Failure {
 	r := t.row
 	s := t.state
 	if s.Type != statelang.ScriptTask && !s.Async {
-		for _, rule := range s.status {
+		for _, rule := range s.statusRules {
 			holds, err := rule.holds(r)
 			if err != nil && r.Failure != nil { // The rule reads the result, but the failed call has none.
 				continue
 			}
 			if err != nil {
-				r.Status = doubtful(s)
+				r.Status = uninterpretableStatus(s)
 				return fault(fmt.Sprintf("state %s: Status: %v", s.Name, err))
 			}
 			if holds {
@@ -34,8 +34,8 @@ func (x *Execution) decideTask(t *task) *Failure {
 		if r.Status == Failed && s.CompensateState != "" && r.failsOnlyOutOfOrder(s) {
 			r.Status = Unknown
 		}
-		if len(s.status) > 0 && r.Failure == nil && r.Status == Running {
-			r.Status = doubtful(s)
+		if len(s.statusRules) > 0 && r.Failure == nil && r.Status == Running {
+			r.Status = uninterpretableStatus(s)
 			return fault(fmt.Sprintf("state %s: no rule of Status holds for its result", s.Name))
 		}
 	}
@@ -59,12 +59,12 @@ func (x *Execution) decideTask(t *task) *Failure {
 // order than they are written in. The author may have meant the written order, under which the run would be
 // compensated. The caller therefore treats the outcome as unknown.
 func (r *Row) failsOnlyOutOfOrder(s *state) bool {
-	return explains(s.status, r) && !explains(s.written, r)
+	return rulesExplainStatus(s.statusRules, r) && !rulesExplainStatus(s.statusRulesAsWritten, r)
 }
 
-// doubtful returns the status for a run whose result cannot be interpreted: Unknown if the state changes data, and
+// uninterpretableStatus returns the status for a run whose result cannot be interpreted: Unknown if the state changes data, and
 // Failed otherwise.
-func doubtful(s *state) Status {
+func uninterpretableStatus(s *state) Status {
 	if s.ForUpdate {
 		return Unknown
 	}
@@ -78,7 +78,7 @@ func (x *Execution) decideEnd() {
 	if i.Compensation == Running {
 		x.decideCompensation()
 	} else {
-		x.decideForward(x.failure, x.cameFromFail)
+		x.decideForward(x.failure, x.reachedFailState)
 	}
 	if i.Compensation != "" && x.mode == Forwarding && i.Status == Succeeded {
 		i.Compensation = Failed
@@ -100,26 +100,26 @@ func (x *Execution) decideCompensation() {
 	if i.Status == "" || i.Status == Running {
 		i.Status = Unknown
 	}
-	open := x.undo != nil && len(x.undo.stack) > 0
-	touched := false
-	failed := false
+	runsRemain := x.undo != nil && len(x.undo.stack) > 0
+	mayHaveUndoneRun := false
+	compensationFailed := false
 	for _, r := range x.Rows {
 		if !r.IsCompensation() || x.lastCompensationOf(r.CompensatedFor) != r {
 			continue
 		}
-		touched = touched || r.Status == Unknown || r.Status == Succeeded
+		mayHaveUndoneRun = mayHaveUndoneRun || r.Status == Unknown || r.Status == Succeeded
 		undone := x.Row(r.CompensatedFor)
 		// If Forward has repeated the run, the repetition is undone instead, so this compensation's failure does not
 		// count.
 		repeated := undone != nil && undone.Superseded
 		if r.Status != Succeeded && !repeated {
-			failed = true
+			compensationFailed = true
 		}
 	}
 	switch {
-	case open && touched, !open && failed:
+	case runsRemain && mayHaveUndoneRun, !runsRemain && compensationFailed:
 		i.Compensation = Unknown
-	case open:
+	case runsRemain:
 		i.Compensation = Failed
 	default:
 		i.Compensation = Succeeded
@@ -133,13 +133,13 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	if i.Status != "" && i.Status != Running {
 		return false
 	}
-	rows, cannot := x.ToCompensate()
-	hasWorkToUndo := len(rows) > 0 || cannot != nil
+	rows, undoFault := x.ToCompensate()
+	hasWorkToUndo := len(rows) > 0 || undoFault != nil
 	if i.Compensation == Succeeded && x.progressed && hasWorkToUndo {
 		// Forward has done new work since the compensation succeeded, so the instance is no longer fully undone.
 		i.Compensation = Failed
 	}
-	i.Status = x.fromRows(f)
+	i.Status = x.statusFromRows(f)
 	if !failed || i.Status != Succeeded {
 		return true
 	}
@@ -153,9 +153,9 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	return true
 }
 
-// hasChanged reports whether the run changes data if it succeeds. For a nested machine, that depends on the states that
+// changesData reports whether the run changes data if it succeeds. For a nested machine, that depends on the states that
 // it has run.
-func (r *Row) hasChanged() bool {
+func (r *Row) changesData() bool {
 	if !r.ForUpdate {
 		return false
 	}
@@ -171,13 +171,13 @@ func (r *Row) hasChanged() bool {
 func (x *Execution) HasChanged() bool {
 	return slices.ContainsFunc(x.Rows, func(r *Row) bool {
 		inEffect := !r.Superseded && !r.IsCompensation() && r.Compensation != Succeeded
-		return inEffect && r.Status == Succeeded && r.hasChanged()
+		return inEffect && r.Status == Succeeded && r.changesData()
 	})
 }
 
-// fromRows derives the instance's Status from its runs and the last error f. A failure gives Failed if no data can have
+// statusFromRows derives the instance's Status from its runs and the last error f. A failure gives Failed if no data can have
 // changed, and Unknown otherwise.
-func (x *Execution) fromRows(f *Failure) Status {
+func (x *Execution) statusFromRows(f *Failure) Status {
 	changed := false
 	failed := false
 	for _, r := range x.Rows {
@@ -188,7 +188,7 @@ func (x *Execution) fromRows(f *Failure) Status {
 		case Unknown:
 			return Unknown
 		case Succeeded:
-			changed = changed || r.hasChanged()
+			changed = changed || r.changesData()
 		case Skipped:
 		default:
 			failed = true

@@ -30,18 +30,18 @@ type Settings struct {
 // orderedAfter returns t, moved forward if necessary so that it sorts after previous when both are stored as local
 // times. If t is not later than previous, it becomes previous plus one millisecond. If the clocks were set back in
 // between, as at the end of daylight saving time, and t would then sort first, the repeated hour is added too.
-func (s *Settings) after(before, t time.Time) time.Time {
-	if !t.After(before) {
-		t = before.Add(time.Millisecond)
+func (s *Settings) orderedAfter(previous, t time.Time) time.Time {
+	if !t.After(previous) {
+		t = previous.Add(time.Millisecond)
 	}
 	if s.Location == nil {
 		return t
 	}
-	_, was := before.In(s.Location).Zone()
-	_, is := t.In(s.Location).Zone()
-	back := time.Duration(was-is) * time.Second
-	if back >= t.Sub(before) {
-		return t.Add(back)
+	_, previousOffset := previous.In(s.Location).Zone()
+	_, offset := t.In(s.Location).Zone()
+	clocksSetBack := time.Duration(previousOffset-offset) * time.Second
+	if clocksSetBack >= t.Sub(previous) {
+		return t.Add(clocksSetBack)
 	}
 	return t
 }
@@ -89,35 +89,35 @@ type Execution struct {
 	// now is the time of the current step, and step is the Step that is being built. See openStep.
 	now  time.Time
 	step Step
-	// before is a copy of the instance from the start of the current step. Interrupt restores the statuses from it.
-	before Instance
+	// instanceBeforeStep is a copy of the instance from the start of the current step. Interrupt restores the statuses from it.
+	instanceBeforeStep Instance
 
 	// tasks holds the calls in flight, by their rows.
 	tasks map[*Row]*task
-	// asyncs counts the asynchronous calls in flight. Only the end of the instance and the start of a compensation wait
+	// asyncsInFlight counts the asynchronous calls in flight. Only the end of the instance and the start of a compensation wait
 	// for them.
-	asyncs int
-	// passed counts the asynchronous states that the current step has started, in order to detect a cycle of them.
-	passed int
+	asyncsInFlight int
+	// asyncsInStep counts the asynchronous states that the current step has started, in order to detect a cycle of them.
+	asyncsInStep int
 	// failure is the last error of a task.
 	failure *Failure
 	// loop and undo are the loop and the compensation in progress, or nil.
 	loop *loop
-	undo *undoing
-	// inLoop is set if the next task is a loop that has already begun according to the log. beginLoop then reloads its
+	undo *compensation
+	// resumingLoop is set if the next task is a loop that has already begun according to the log. beginLoop then reloads its
 	// progress.
-	inLoop bool
-	// retried maps the name of a state to the row that the state's next run repeats.
-	retried map[string]*Row
-	// snapshot is set once the variables can no longer be rebuilt from the rows alone. From then on, batches carry a
+	resumingLoop bool
+	// rowsToRetry maps the name of a state to the row that the state's next run repeats.
+	rowsToRetry map[string]*Row
+	// needsSnapshot is set once the variables can no longer be rebuilt from the rows alone. From then on, batches carry a
 	// snapshot of the variables.
-	snapshot bool
+	needsSnapshot bool
 	// savedVars holds the variables of the last snapshot.
-	saved map[string]any
+	savedVars map[string]any
 	// snapshotDeferred is set if the current step needs no new snapshot.
-	deferred bool
-	// cameFromFail is set if the execution has reached a Fail state.
-	cameFromFail bool
+	snapshotDeferred bool
+	// reachedFailState is set if the execution has reached a Fail state.
+	reachedFailState bool
 	// progressed is set if a state has begun since the instance last ended.
 	progressed bool
 	// whenIdle, if not nil, is called as soon as no asynchronous call is in flight. It ends the instance or begins its
@@ -148,23 +148,23 @@ func New(p *Program, s Settings, inst *Instance) *Execution {
 }
 
 func newExecution(p *Program, s Settings, inst *Instance) *Execution {
-	return &Execution{Instance: inst, program: p, settings: s, tasks: map[*Row]*task{}, retried: map[string]*Row{}}
+	return &Execution{Instance: inst, program: p, settings: s, tasks: map[*Row]*task{}, rowsToRetry: map[string]*Row{}}
 }
 
 // withoutNull returns a copy of m without its nil values.
 func withoutNull(m map[string]any) map[string]any {
-	own := make(map[string]any, len(m))
+	copied := make(map[string]any, len(m))
 	for key, v := range m {
 		if v != nil {
-			own[key] = v
+			copied[key] = v
 		}
 	}
-	return own
+	return copied
 }
 
-// update assigns values to vars. A null value removes its variable, unless the machine has KeepVariablesOnNull, in
+// updateVars assigns values to vars. A null value removes its variable, unless the machine has KeepVariablesOnNull, in
 // which case the old value stays.
-func (x *Execution) update(vars, values map[string]any) {
+func (x *Execution) updateVars(vars, values map[string]any) {
 	for name, v := range values {
 		if v != nil {
 			vars[name] = v
@@ -185,15 +185,15 @@ func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 func (x *Execution) openStep(now time.Time) {
 	x.now = now.UTC().Truncate(time.Millisecond)
 	x.step = Step{}
-	x.passed = 0
-	x.deferred = false
-	x.before = *x.Instance
+	x.asyncsInStep = 0
+	x.snapshotDeferred = false
+	x.instanceBeforeStep = *x.Instance
 }
 
 // closeStep completes the current step and returns it. It adds a snapshot of the variables if necessary, and a Guard if
 // the batch has only rows. The batch is dropped if the machine is not logged.
 func (x *Execution) closeStep() Step {
-	if x.snapshot && !x.deferred && !x.ended && !x.step.Batch.Empty() {
+	if x.needsSnapshot && !x.snapshotDeferred && !x.ended && !x.step.Batch.Empty() {
 		x.saveVariables()
 		x.step.Batch.Note = x.Instance
 	}
@@ -247,23 +247,23 @@ func (x *Execution) enter(name string) {
 			x.end()
 			return
 		case statelang.Fail:
-			x.cameFromFail = true
-			x.set(VarErrorCode, s.ErrorCode)
-			x.set(VarErrorMessage, s.Message)
+			x.reachedFailState = true
+			x.setVarUnlessEmpty(VarErrorCode, s.ErrorCode)
+			x.setVarUnlessEmpty(VarErrorMessage, s.Message)
 			x.end()
 			return
 		case statelang.CompensationTrigger:
 			x.compensate(s.Name)
 			return
 		default:
-			x.begin(s)
+			x.beginTask(s)
 			return
 		}
 	}
 	x.fail(fault("the Choice states form a cycle"), true)
 }
 
-func (x *Execution) set(name string, v any) {
+func (x *Execution) setVarUnlessEmpty(name string, v any) {
 	if v != nil && v != "" {
 		x.vars[name] = v
 	}
@@ -272,14 +272,14 @@ func (x *Execution) set(name string, v any) {
 // choose evaluates a Choice state and returns the name of the next state. After a fault, it ends the instance and
 // returns "".
 func (x *Execution) choose(s *state) string {
-	for _, a := range s.arms {
-		holds, err := a.when.True(x.vars)
+	for _, choice := range s.choices {
+		holds, err := choice.when.True(x.vars)
 		if err != nil {
 			x.fail(fault(fmt.Sprintf("choice %s: %v", s.Name, err)), true)
 			return nothingToRunNext
 		}
 		if holds {
-			return a.next
+			return choice.next
 		}
 	}
 	if s.Default == "" {
@@ -288,8 +288,8 @@ func (x *Execution) choose(s *state) string {
 	return s.Default
 }
 
-// next continues with the named state, or ends the instance if the name is empty.
-func (x *Execution) next(name string) {
+// continueWith continues with the named state, or ends the instance if the name is empty.
+func (x *Execution) continueWith(name string) {
 	if name == nothingToRunNext {
 		x.end()
 		return
@@ -300,7 +300,7 @@ func (x *Execution) next(name string) {
 // afterAsyncs calls f as soon as no asynchronous call is in flight, which may be at once. The outcome of an
 // asynchronous call affects the instance's final status, and the call cannot be undone until it has returned.
 func (x *Execution) afterAsyncs(f func()) {
-	if x.asyncs > 0 {
+	if x.asyncsInFlight > 0 {
 		x.whenIdle = f
 		return
 	}
@@ -314,7 +314,7 @@ func (x *Execution) detachCalls() {
 		x.noteUnfinished(x.loop)
 	}
 	x.loop = nil
-	x.asyncs = len(x.tasks)
+	x.asyncsInFlight = len(x.tasks)
 	for _, t := range x.tasks {
 		t.async = true
 	}
@@ -337,14 +337,14 @@ func (x *Execution) end() {
 
 // fail ends the instance with the error f, once the asynchronous calls have returned. If isFault is set, f is a fault
 // of the machine, and is also returned in Step.Fault.
-func (x *Execution) fail(f *Failure, thrown bool) {
+func (x *Execution) fail(f *Failure, isFault bool) {
 	if x.ending() {
 		return
 	}
 	x.afterAsyncs(func() {
 		x.decideFailure(f)
 		x.Instance.Failure = f
-		if thrown {
+		if isFault {
 			x.step.Fault = f
 		}
 		x.finish()
@@ -366,13 +366,13 @@ func (x *Execution) finish() {
 	x.ended = true
 }
 
-// start marks a new row as running and appends it to Rows. Its start time is made later than the previous row's,
+// startRow marks a new row as running and appends it to Rows. Its start time is made later than the previous row's,
 // because Reload orders rows by that time and the tables store only milliseconds.
-func (x *Execution) start(r *Row) {
+func (x *Execution) startRow(r *Row) {
 	r.Started = x.now
 	r.Status = Running
 	if n := len(x.Rows); n > 0 {
-		r.Started = x.settings.after(x.Rows[n-1].Started, r.Started)
+		r.Started = x.settings.orderedAfter(x.Rows[n-1].Started, r.Started)
 	}
 	x.Rows = append(x.Rows, r)
 }
@@ -380,11 +380,11 @@ func (x *Execution) start(r *Row) {
 // Origin returns the first attempt in the chain of retries that r belongs to. That is r itself if r is not a retry.
 func (x *Execution) Origin(r *Row) *Row {
 	for r.RetriedFor != "" && r.RetriedFor != r.ID {
-		before := x.Row(r.RetriedFor)
-		if before == nil {
+		earlier := x.Row(r.RetriedFor)
+		if earlier == nil {
 			break
 		}
-		r = before
+		r = earlier
 	}
 	return r
 }
@@ -396,11 +396,11 @@ func (x *Execution) keyOrigin(r *Row) *Row {
 		r = x.Row(r.CompensatedFor)
 	}
 	for r.RetriedFor != "" && r.RetriedFor != r.ID {
-		before := x.Row(r.RetriedFor)
-		if before == nil || before.Compensation == Succeeded {
+		earlier := x.Row(r.RetriedFor)
+		if earlier == nil || earlier.Compensation == Succeeded {
 			break
 		}
-		r = before
+		r = earlier
 	}
 	return r
 }
@@ -408,9 +408,9 @@ func (x *Execution) keyOrigin(r *Row) *Row {
 // persisted reports whether the runs of a state are written to the log.
 func (x *Execution) persisted(s *state) bool { return s.Persist && x.program.Machine.Persist }
 
-// suffix returns the number after the last separator in a row's id, or 0 if there is none. The retries of row 17 have
+// idSuffix returns the number after the last separator in a row's id, or 0 if there is none. The retries of row 17 have
 // ids with ascending suffixes such as 17.1 and 17.2, and its compensations have ids such as 17-1 and 17-2.
-func suffix(id, separator string) int {
+func idSuffix(id, separator string) int {
 	i := strings.LastIndex(id, separator)
 	n := 0
 	if i > 0 {
@@ -431,10 +431,10 @@ func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
 	x.index = nil
 
 	// Forget the calls of the dropped rows, and the synchronous calls that the step would have made with existing rows.
-	begins := func(r *Row) bool { return slices.ContainsFunc(step.Calls, func(c Call) bool { return c.Row == r }) }
+	calledByStep := func(r *Row) bool { return slices.ContainsFunc(step.Calls, func(c Call) bool { return c.Row == r }) }
 	maps.DeleteFunc(x.tasks, func(r *Row, t *task) bool {
 		rowDropped := !slices.Contains(x.Rows, r)
-		return rowDropped || (!t.async && begins(r))
+		return rowDropped || (!t.async && calledByStep(r))
 	})
 	x.step.Calls = slices.DeleteFunc(x.step.Calls, func(c Call) bool { return x.tasks[c.Row] == nil })
 

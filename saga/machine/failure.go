@@ -51,7 +51,7 @@ func (f *Failure) Matches(name string) bool {
 // CaughtBy returns the next state of the first Catch clause of s that matches the error, or "" if no clause matches.
 func (f *Failure) CaughtBy(s *statelang.State) string {
 	for _, c := range s.Catch {
-		if f.isAny(c.Exceptions) {
+		if f.matchesAny(c.Exceptions) {
 			return c.Next
 		}
 	}
@@ -62,7 +62,7 @@ func (f *Failure) CaughtBy(s *statelang.State) string {
 // from a service.
 func (f *Failure) IsFault() bool { return f.Class == engineError }
 
-func (f *Failure) isAny(names []string) bool { return slices.ContainsFunc(names, f.Matches) }
+func (f *Failure) matchesAny(names []string) bool { return slices.ContainsFunc(names, f.Matches) }
 
 // engineError is the class of the errors that Seata's engine itself throws.
 const engineError = "org.apache.seata.saga.engine.exception.EngineExecutionException"
@@ -92,14 +92,14 @@ func (a *Attempts) Next(rules []statelang.Retry, f *Failure) (wait time.Duration
 		for len(*a) <= i {
 			*a = append(*a, 0)
 		}
-		n := (*a)[i]
-		if n >= r.MaxAttempts {
+		retries := (*a)[i]
+		if retries >= r.MaxAttempts {
 			return 0, false
 		}
 		(*a)[i]++
 		seconds := r.IntervalSeconds
-		if n > 0 {
-			seconds *= r.BackoffRate * float64(n)
+		if retries > 0 {
+			seconds *= r.BackoffRate * float64(retries)
 		}
 		return time.Duration(math.Min(seconds, maxRetryWaitSeconds) * float64(time.Second)), true
 	}
@@ -111,5 +111,5 @@ func matchesRetry(r statelang.Retry, f *Failure) bool {
 	if len(r.Exceptions) == 0 {
 		return f.Network != NoNetwork
 	}
-	return f.isAny(r.Exceptions)
+	return f.matchesAny(r.Exceptions)
 }

@@ -9,40 +9,40 @@ type rowIndex struct {
 	compensations map[string][]*Row
 	// rowsWithID is the number of rows that were added to byID, and rowsSeen the number that were added to the other
 	// maps. They can differ because a new row gets its id only after its step was returned.
-	identified, seen int
+	rowsWithID, rowsSeen int
 }
 
-// indexed returns the index, brought up to date with Rows.
-func (x *Execution) indexed() *rowIndex {
+// currentIndex returns the index, brought up to date with Rows.
+func (x *Execution) currentIndex() *rowIndex {
 	if x.index == nil {
 		x.index = &rowIndex{byID: map[string]*Row{}, lastByName: map[string]*Row{}, compensations: map[string][]*Row{}}
 	}
-	i := x.index
-	for _, r := range x.Rows[i.identified:] {
+	index := x.index
+	for _, r := range x.Rows[index.rowsWithID:] {
 		if r.ID == "" {
 			break
 		}
-		i.byID[r.ID] = r
-		i.identified++
+		index.byID[r.ID] = r
+		index.rowsWithID++
 	}
-	for _, r := range x.Rows[i.seen:] {
+	for _, r := range x.Rows[index.rowsSeen:] {
 		if r.IsCompensation() {
-			i.compensations[r.CompensatedFor] = append(i.compensations[r.CompensatedFor], r)
+			index.compensations[r.CompensatedFor] = append(index.compensations[r.CompensatedFor], r)
 		} else {
-			i.lastByName[r.Name] = r
+			index.lastByName[r.Name] = r
 		}
 	}
-	i.seen = len(x.Rows)
-	return i
+	index.rowsSeen = len(x.Rows)
+	return index
 }
 
 // Row returns the row with an id, or nil.
 func (x *Execution) Row(id string) *Row {
-	i := x.indexed()
-	if r := i.byID[id]; r != nil {
+	index := x.currentIndex()
+	if r := index.byID[id]; r != nil {
 		return r
 	}
-	for _, r := range x.Rows[i.identified:] {
+	for _, r := range x.Rows[index.rowsWithID:] {
 		if r.ID == id {
 			return r
 		}
@@ -50,9 +50,9 @@ func (x *Execution) Row(id string) *Row {
 	return nil
 }
 
-func (x *Execution) lastNamed(name string) *Row { return x.indexed().lastByName[name] }
+func (x *Execution) lastRunNamed(name string) *Row { return x.currentIndex().lastByName[name] }
 
-func (x *Execution) compensationsOf(id string) []*Row { return x.indexed().compensations[id] }
+func (x *Execution) compensationsOf(id string) []*Row { return x.currentIndex().compensations[id] }
 
 // lastCompensationOf returns the latest compensation of the run with the given id, or nil.
 func (x *Execution) lastCompensationOf(id string) *Row {

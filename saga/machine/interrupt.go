@@ -21,9 +21,9 @@ func (x *Execution) Advances(step Step) bool {
 // returned.
 func (x *Execution) Interrupt(now time.Time, step Step, cause *Failure) Step {
 	i := x.Instance
-	i.Status = cmp.Or(x.before.Status, Running)
-	i.Compensation = x.before.Compensation
-	i.Failure = x.before.Failure
+	i.Status = cmp.Or(x.instanceBeforeStep.Status, Running)
+	i.Compensation = x.instanceBeforeStep.Compensation
+	i.Failure = x.instanceBeforeStep.Failure
 	i.Live = true
 	i.Ended = time.Time{}
 	x.withdraw(step)
@@ -54,8 +54,8 @@ func (x *Execution) withdraw(step Step) {
 		r.Superseded = false
 	}
 	for _, r := range x.Rows {
-		if before := x.Row(r.RetriedFor); before != nil && before != r {
-			before.Superseded = true
+		if repeated := x.Row(r.RetriedFor); repeated != nil && repeated != r {
+			repeated.Superseded = true
 		}
 	}
 

@@ -148,7 +148,7 @@ func (b *Batch) In(log *Log) bool {
 		return false
 	}
 	// findRow returns an empty Row if the log has no row with the id.
-	row := func(id string) *Row {
+	findRow := func(id string) *Row {
 		for _, r := range log.Rows {
 			if r.ID == id {
 				return r
@@ -165,14 +165,14 @@ func (b *Batch) In(log *Log) bool {
 		// Another engine has taken over the instance, and its rows may have the same ids as the batch's.
 		return false
 	case len(b.Begun) > 0:
-		return row(b.Begun[0].ID).ID != ""
+		return findRow(b.Begun[0].ID).ID != ""
 	case b.Finish != nil:
 		return !log.Instance.Live
 	case len(b.Done) > 0:
-		r := row(b.Done[0].ID)
+		r := findRow(b.Done[0].ID)
 		return r.Finished() && r.Status == b.Done[0].Status
 	case len(b.Again) > 0:
-		r := row(b.Again[0].ID)
+		r := findRow(b.Again[0].ID)
 		if attempt, ok := b.Again[0].Input.(map[string]any); ok && !reflect.DeepEqual(r.Input, attempt) {
 			return false // For a retried step of a saga in code, the row stays unfinished and only its input changes.
 		}

@@ -30,15 +30,15 @@ type loop struct {
 // iteration records the run for one element of a loop.
 type iteration struct {
 	// row is nil if the run could not begin.
-	row    *Row
-	failed *Failure
+	row     *Row
+	failure *Failure
 	// catchTarget is the state to which a Catch routes the run's error, or "".
-	caught string
+	catchTarget string
 }
 
-// elements returns the list that a state loops over, or nil if the state does not loop. As in Seata, if the collection
+// loopElements returns the list that a state loops over, or nil if the state does not loop. As in Seata, if the collection
 // is empty or is not a list, the task runs once without an element.
-func (x *Execution) elements(s *state) []any {
+func (x *Execution) loopElements(s *state) []any {
 	if s.Loop == nil || s.Type == statelang.CompensateSubMachine || x.undo != nil {
 		return nil
 	}
@@ -56,17 +56,17 @@ func (x *Execution) beginLoop(s *state, items []any) {
 	for i := range items {
 		l.queue = append(l.queue, i)
 	}
-	if x.inLoop {
-		x.inLoop = false
+	if x.resumingLoop {
+		x.resumingLoop = false
 		x.reloadLoop(l)
 	}
-	x.loopNext()
+	x.advanceLoop()
 }
 
 // reloadLoop restores the progress of a loop from the log. Unfinished runs are repeated. Failed runs are repeated by
 // Forward, but keep their failure during a recovery.
 func (x *Execution) reloadLoop(l *loop) {
-	for _, r := range x.visit(l.state.Name) {
+	for _, r := range x.lastVisitRows(l.state.Name) {
 		_, n := r.State()
 		if n < 0 || n >= len(l.items) || r.Superseded {
 			continue
@@ -78,7 +78,7 @@ func (x *Execution) reloadLoop(l *loop) {
 		case r.Finished() && x.mode == Recovering:
 			l.failed = true
 			t := &task{state: l.state, row: r}
-			l.runs[n] = &iteration{row: r, failed: r.Failure, caught: x.caughtBy(t)}
+			l.runs[n] = &iteration{row: r, failure: r.Failure, catchTarget: x.caughtBy(t)}
 		default:
 			l.redo = append(l.redo, n)
 			l.runs[n] = &iteration{row: r}
@@ -87,37 +87,37 @@ func (x *Execution) reloadLoop(l *loop) {
 	l.queue = slices.DeleteFunc(l.queue, func(n int) bool { return l.runs[n] != nil })
 }
 
-// visit returns the rows of the machine's latest visit to a state, in the order of their start. A machine may enter a
+// lastVisitRows returns the rows of the machine's latest visit to a state, in the order of their start. A machine may enter a
 // looping state several times, and each visit leaves one row for each element and attempt.
-func (x *Execution) visit(name string) (rows []*Row) {
+func (x *Execution) lastVisitRows(name string) (rows []*Row) {
 	// retriedIDs maps a row's name to the id of the row that it retries. Any other row with that name belongs to an
 	// earlier visit.
-	repeated := map[string]string{}
-	begun := 0 // the number of collected rows, up to the earliest row that is for element 0
+	retriedIDs := map[string]string{}
+	visitLength := 0 // the number of collected rows, up to the earliest row that is for element 0
 	for _, r := range slices.Backward(x.Rows) {
-		of, element := r.State()
-		s := x.program.states[of]
+		stateName, element := r.State()
+		s := x.program.states[stateName]
 		isAsyncRun := element < 0 && s != nil && s.Async
 		if r.IsCompensation() || isAsyncRun {
 			continue
 		}
-		if of != name && len(rows) == 0 { // Skip the rows that came after the visit.
+		if stateName != name && len(rows) == 0 { // Skip the rows that came after the visit.
 			continue
 		}
-		if of != name {
+		if stateName != name {
 			break
 		}
-		if before, seen := repeated[r.Name]; seen && before != r.ID {
+		if retriedID, seen := retriedIDs[r.Name]; seen && retriedID != r.ID {
 			// Another visit came directly before this visit. Drop its rows.
-			if begun > 0 {
-				rows = rows[:begun]
+			if visitLength > 0 {
+				rows = rows[:visitLength]
 			}
 			break
 		}
-		repeated[r.Name] = r.RetriedFor
+		retriedIDs[r.Name] = r.RetriedFor
 		rows = append(rows, r)
 		if element <= 0 {
-			begun = len(rows)
+			visitLength = len(rows)
 		}
 	}
 	slices.Reverse(rows)
@@ -135,16 +135,16 @@ func (x *Execution) noteUnfinished(l *loop) {
 	}
 }
 
-// loopNext begins runs until Loop.Parallel are in flight or no more may begin. If no run is in flight after that, it
+// advanceLoop begins runs until Loop.Parallel are in flight or no more may begin. If no run is in flight after that, it
 // ends the loop.
-func (x *Execution) loopNext() {
+func (x *Execution) advanceLoop() {
 	l := x.loop
 	for l.active < l.state.Loop.Parallel && !x.ending() {
 		n, ok := x.takeNextElement(l)
 		if !ok {
 			break
 		}
-		x.loopLaunch(n)
+		x.launchElement(n)
 	}
 	if l.active == 0 && !x.ending() {
 		x.endLoop()
@@ -168,12 +168,12 @@ func (x *Execution) takeNextElement(l *loop) (index int, ok bool) {
 }
 
 // launchElement begins the run for the element with the index n. If the run cannot begin, the loop is marked as failed.
-func (x *Execution) loopLaunch(n int) {
+func (x *Execution) launchElement(n int) {
 	l := x.loop
 	t := &task{state: l.state, vars: withElement(l.state, x.vars, n, l.items[n]), element: n}
 	if f := x.launch(t); f != nil {
 		l.failed = true
-		l.runs[n] = &iteration{failed: f}
+		l.runs[n] = &iteration{failure: f}
 		return
 	}
 	l.active++
@@ -182,13 +182,13 @@ func (x *Execution) loopLaunch(n int) {
 
 // withElement returns a copy of vars with the loop's index variable and element variable set.
 func withElement(s *state, vars map[string]any, n int, element any) map[string]any {
-	own := maps.Clone(vars)
-	own[s.Loop.ElementIndex] = int64(n)
-	delete(own, s.Loop.ElementVariable)
+	copied := maps.Clone(vars)
+	copied[s.Loop.ElementIndex] = int64(n)
+	delete(copied, s.Loop.ElementVariable)
 	if element != nil {
-		own[s.Loop.ElementVariable] = element
+		copied[s.Loop.ElementVariable] = element
 	}
-	return own
+	return copied
 }
 
 // loopSatisfied reports whether the loop is complete, by its CompletionCondition or because all elements have
@@ -214,24 +214,24 @@ func (x *Execution) loopSatisfied() bool {
 
 // loopReturned records the end of one element's run, and continues the loop. catchTarget is the target of the matching
 // Catch, or "". machineFault is a fault of the machine, or nil.
-func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
+func (x *Execution) loopReturned(t *task, catchTarget string, machineFault *Failure) {
 	l := x.loop
 	l.active--
 	run := l.runs[t.element]
-	run.failed = t.row.Failure
-	run.caught = caught
-	if wrong != nil {
-		run.failed = wrong
-		run.caught = ""
+	run.failure = t.row.Failure
+	run.catchTarget = catchTarget
+	if machineFault != nil {
+		run.failure = machineFault
+		run.catchTarget = ""
 	}
 	switch {
-	case wrong != nil, t.row.Status != Succeeded:
+	case machineFault != nil, t.row.Status != Succeeded:
 		l.failed = true
 	default:
-		run.failed = nil
+		run.failure = nil
 		l.completed++
 	}
-	x.loopNext()
+	x.advanceLoop()
 }
 
 // endLoop collects the outputs of the runs in the variable loopResult, and continues after the loop.
@@ -244,29 +244,29 @@ func (x *Execution) endLoop() {
 	x.loop = nil
 	isTrigger := func(name string) bool { return x.program.states[name].Type == statelang.CompensationTrigger }
 	var results []any
-	route := ""
+	catchTarget := ""
 	var failure *Failure
 	for _, n := range slices.Sorted(maps.Keys(l.runs)) {
 		run := l.runs[n]
 		results = append(results, x.loopOutput(l.state, run.row))
 		if failure == nil {
-			failure = run.failed
+			failure = run.failure
 		}
-		if run.caught == "" {
+		if run.catchTarget == "" {
 			continue
 		}
-		if route == "" || (isTrigger(run.caught) && !isTrigger(route)) {
-			route = run.caught
+		if catchTarget == "" || (isTrigger(run.catchTarget) && !isTrigger(catchTarget)) {
+			catchTarget = run.catchTarget
 		}
 	}
 
 	x.vars[VarLoopResult] = results
 	x.keepElements(l)
-	x.snapshot = true
+	x.needsSnapshot = true
 	switch {
-	case route != "":
+	case catchTarget != "":
 		x.failure = failure
-		x.next(route)
+		x.continueWith(catchTarget)
 	case l.failed && failure != nil:
 		notBegun := func(run *iteration) bool { return run.row == nil }
 		if slices.ContainsFunc(slices.Collect(maps.Values(l.runs)), notBegun) {
@@ -274,7 +274,7 @@ func (x *Execution) endLoop() {
 		}
 		x.fail(failure, false)
 	default:
-		x.next(l.state.Next)
+		x.continueWith(l.state.Next)
 	}
 }
 
@@ -282,8 +282,8 @@ func (x *Execution) endLoop() {
 // and so does the retry of a run with an unknown outcome. The variable that held the list may have changed by then.
 func (x *Execution) keepElements(l *loop) {
 	kept := map[string]any{}
-	if before, ok := x.vars[VarElements].(map[string]any); ok {
-		maps.Copy(kept, before)
+	if earlier, ok := x.vars[VarElements].(map[string]any); ok {
+		maps.Copy(kept, earlier)
 	}
 	for n, run := range l.runs {
 		if run.row != nil && (l.state.CompensateState != "" || run.row.Status == Unknown) {
@@ -311,7 +311,7 @@ func (x *Execution) forAnotherItem(r *Row, n int) bool {
 
 // loopOutput returns the Output values of one run. If they cannot be evaluated, all of them are nil.
 func (x *Execution) loopOutput(s *state, r *Row) map[string]any {
-	values, err := x.outputs(s, r)
+	values, err := x.evaluateOutputs(s, r)
 	if err == nil {
 		return values
 	}

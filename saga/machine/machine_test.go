@@ -213,16 +213,16 @@ func TestCrashesChangeNothing(t *testing.T) {
 		assert.Equal(t, want.Instance.Status, got.Instance.Status)
 		assert.Equal(t, want.Instance.Compensation, got.Instance.Compensation)
 		assert.Equal(t, want.Instance.Failure, got.Instance.Failure)
-		assert.Equal(t, undone(want), undone(got), "what was undone, in its order")
+		assert.Equal(t, undoneStates(want), undoneStates(got), "what was undone, in its order")
 		if !anyLoop(p, want) { // Timing decides which elements of a failing loop are run.
-			assert.Equal(t, distinct(calm.calls), distinct(wild.calls))
+			assert.Equal(t, distinctCalls(calm.calls), distinctCalls(wild.calls))
 			assert.Equal(t, want.Variables(), got.Variables())
 		}
 	})
 }
 
 // undoneStates lists the compensation states that have succeeded, each once. It leaves out the rows of loop elements.
-func undone(x *machine.Execution) []string {
+func undoneStates(x *machine.Execution) []string {
 	var names []string
 	for _, r := range x.Rows {
 		name, element := r.State()
@@ -243,7 +243,7 @@ func anyLoop(p *machine.Program, _ *machine.Execution) bool {
 }
 
 // distinctCalls returns the sorted names of the calls, without duplicates and without row ids.
-func distinct(calls []string) []string {
+func distinctCalls(calls []string) []string {
 	var names []string
 	for _, c := range calls {
 		name, _, _ := strings.Cut(c, " of ")

@@ -31,9 +31,9 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	}
 
 	// Find the run to retry or skip.
-	last, err := x.lastForward(child)
+	last, err := x.runToForwardFrom(child)
 	if r := x.lastRun(); skip && r != nil && r.Type == statelang.SubStateMachine && r.Status == Failed {
-		// A failed nested machine can be skipped even if it has undone itself, although lastForward passes over it.
+		// A failed nested machine can be skipped even if it has undone itself, although runToForwardFrom passes over it.
 		last = r
 		err = nil
 	}
@@ -46,14 +46,14 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		return Step{}, fmt.Errorf("forward %s: the log has a state %q that machine %q does not have", i.ID, name, x.program.Machine.Name)
 	}
 	if element >= 0 && last.Status == Succeeded {
-		last = x.unsuccessful(name, last)
+		last = x.lastUnsuccessfulRun(name, last)
 	}
 
-	done := last.Status == Succeeded || s.resolvedManually(last)
+	stateDone := last.Status == Succeeded || s.resolvedManually(last)
 	if !skip && last.Status == Succeeded && x.vars[varUnfinished] == name {
-		done = false // The state is a loop, and some of its elements have not begun. See noteUnfinished.
+		stateDone = false // The state is a loop, and some of its elements have not begun. See noteUnfinished.
 	}
-	if done && s.Next == "" && i.Status != Running {
+	if stateDone && s.Next == "" && i.Status != Running {
 		return Step{}, ErrDone
 	}
 
@@ -61,24 +61,24 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	delete(x.vars, varUnfinished)
 	i.Status = Running
 	i.Failure = nil
-	if !skip && !done {
-		x.retried[name] = last
+	if !skip && !stateDone {
+		x.rowsToRetry[name] = last
 		last.Superseded = element < 0
 		x.resumeAsyncs()
-		x.inLoop = element >= 0
-		x.begin(s)
-		x.inLoop = false
+		x.resumingLoop = element >= 0
+		x.beginTask(s)
+		x.resumingLoop = false
 		return x.closeStep(), nil
 	}
-	if !done {
-		for _, r := range append(x.visit(name), last) { // Several runs of a loop may have failed.
+	if !stateDone {
+		for _, r := range append(x.lastVisitRows(name), last) { // Several runs of a loop may have failed.
 			if r.Status != Succeeded && r.Status != Skipped && !r.Superseded {
 				x.skipRun(s, r)
 			}
 		}
 	}
 	x.resumeAsyncs()
-	x.next(s.Next)
+	x.continueWith(s.Next)
 	return x.closeStep(), nil
 }
 
@@ -90,11 +90,11 @@ func (s *state) resolvedManually(r *Row) bool {
 	}
 	// Check the written order too. The row may come from Java's engine or from an earlier release, which try the rules
 	// in that order.
-	return !explains(s.status, r) && !explains(s.written, r)
+	return !rulesExplainStatus(s.statusRules, r) && !rulesExplainStatus(s.statusRulesAsWritten, r)
 }
 
-// explains reports whether the first rule that holds for r assigns the status that r has.
-func explains(rules []rule, r *Row) bool {
+// rulesExplainStatus reports whether the first rule that holds for r assigns the status that r has.
+func rulesExplainStatus(rules []statusRule, r *Row) bool {
 	for _, rule := range rules {
 		if holds, err := rule.holds(r); err == nil && holds {
 			return rule.status == r.Status
@@ -114,24 +114,24 @@ func (x *Execution) skipRun(s *state, r *Row) {
 	}
 }
 
-// lastForward returns the run from which Forward continues: the latest run that is not a compensation, and was neither
+// runToForwardFrom returns the run from which Forward continues: the latest run that is not a compensation, and was neither
 // repeated nor undone. It fails with ErrDenied if there is none, or if the compensation of that run has an unknown
 // outcome.
-func (x *Execution) lastForward(child func(origin *Row) (Status, error)) (*Row, error) {
+func (x *Execution) runToForwardFrom(child func(origin *Row) (Status, error)) (*Row, error) {
 	for n := len(x.Rows) - 1; n >= 0; n-- {
 		r := x.Rows[n]
 		if r.IsCompensation() || r.Superseded || r.Compensation == Succeeded {
 			continue
 		}
-		undone := r.Compensation
+		compensationStatus := r.Compensation
 		if r.Type == statelang.SubStateMachine && child != nil {
 			var err error
-			undone, err = child(x.Origin(r))
+			compensationStatus, err = child(x.Origin(r))
 			if err != nil {
 				return nil, fmt.Errorf("forward %s: state %s: %w", x.Instance.ID, r.Name, err)
 			}
 		}
-		switch undone {
+		switch compensationStatus {
 		case Succeeded:
 			continue
 		case Unknown:
@@ -142,8 +142,8 @@ func (x *Execution) lastForward(child func(origin *Row) (Status, error)) (*Row, 
 	return nil, fmt.Errorf("forward %s: %w: its log has no state to continue from; start a new instance", x.Instance.ID, ErrDenied)
 }
 
-// unsuccessful returns the latest run of the named looping state that has not succeeded, or last if there is none.
-func (x *Execution) unsuccessful(name string, last *Row) *Row {
+// lastUnsuccessfulRun returns the latest run of the named looping state that has not succeeded, or last if there is none.
+func (x *Execution) lastUnsuccessfulRun(name string, last *Row) *Row {
 	for i := len(x.Rows) - 1; i >= 0; i-- {
 		r := x.Rows[i]
 		stateName, _ := r.State()
@@ -173,13 +173,13 @@ func (x *Execution) Compensate(now time.Time, params map[string]any) (Step, erro
 // CompensateExcept continues a failed compensation after an operator has undone one run by hand. It marks that run's
 // failed compensation as succeeded, and undoes the remaining runs. id is the id of the run's first attempt.
 func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
-	undone := x.failedUndo(id)
-	if undone == nil {
+	failedCompensation := x.failedUndo(id)
+	if failedCompensation == nil {
 		return Step{}, fmt.Errorf("compensate %s: %w: no compensation of the run %s has failed", x.Instance.ID, ErrDenied, id)
 	}
 	x.restart(now, Compensating, nil)
-	x.resolveManually(undone)
-	x.Row(undone.CompensatedFor).Compensation = Succeeded
+	x.resolveManually(failedCompensation)
+	x.Row(failedCompensation.CompensatedFor).Compensation = Succeeded
 	x.Instance.Compensation = Running
 	x.compensate(externalTrigger)
 	return x.closeStep(), nil
@@ -206,7 +206,7 @@ func (x *Execution) failedUndo(id string) *Row {
 // child is as for Forward.
 func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *Row) (Status, error)) (Step, error) {
 	i := x.Instance
-	last, err := x.lastForward(child)
+	last, err := x.runToForwardFrom(child)
 	if err != nil {
 		return Step{}, err
 	}
@@ -222,7 +222,7 @@ func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *R
 	i.Status = Running
 	i.Failure = nil
 	x.resolveManually(last)
-	x.next(s.Next)
+	x.continueWith(s.Next)
 	return x.closeStep(), nil
 }
 
@@ -244,7 +244,7 @@ func (x *Execution) resolveManually(r *Row) {
 // child is as for Forward.
 func (x *Execution) Blocked(child func(origin *Row) (Status, error)) (failed, step, key *Row) {
 	if x.Instance.Compensation == "" {
-		last, err := x.lastForward(child)
+		last, err := x.runToForwardFrom(child)
 		if err != nil {
 			return nil, nil, nil
 		}

@@ -20,7 +20,7 @@ func (x *Execution) Outstanding() (calls []Call) {
 		if undo == nil {
 			continue
 		}
-		if input, err := evaluate(undo.input, x.varsOf(r, x.vars), noSequence); err == nil {
+		if input, err := evaluate(undo.input, x.compensationVars(r, x.vars), noSequence); err == nil {
 			calls = append(calls, Call{State: undo.State, Input: input.([]any)})
 		}
 	}
@@ -34,7 +34,7 @@ func (x *Execution) Ahead() (calls []Call) {
 		return nil
 	}
 	for _, name := range x.program.Machine.Order {
-		hasRun := x.lastNamed(name) != nil || x.lastNamed(name+loopMark+"0") != nil
+		hasRun := x.lastRunNamed(name) != nil || x.lastRunNamed(name+loopMark+"0") != nil
 		if hasRun {
 			continue
 		}

@@ -22,8 +22,8 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	x.Rows = log.Rows
 	slices.SortStableFunc(x.Rows, func(a, b *Row) int { return a.Started.Compare(b.Started) })
 	for _, r := range x.Rows {
-		if before := x.Row(r.RetriedFor); before != nil && before != r {
-			before.Superseded = true
+		if repeated := x.Row(r.RetriedFor); repeated != nil && repeated != r {
+			repeated.Superseded = true
 		}
 		if undone := x.Row(r.CompensatedFor); undone != nil {
 			undone.Compensation = r.Status
@@ -31,17 +31,17 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	}
 	if len(log.Instance.EndParams) > 0 {
 		x.vars = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText))
-		x.snapshot = true
+		x.needsSnapshot = true
 		// Other engines treat this start parameter as a variable, and so include it in their snapshots.
 		delete(x.vars, VarFields)
-		x.catchUp()
+		x.applyOutputsSinceSnapshot()
 		return x, nil
 	}
-	return x, x.replay()
+	return x, x.replayOutputs()
 }
 
-// replay rebuilds the variables from the start parameters and the logged outputs.
-func (x *Execution) replay() error {
+// replayOutputs rebuilds the variables from the start parameters and the logged outputs.
+func (x *Execution) replayOutputs() error {
 	x.vars = withoutNull(fromtext.Join(x.Instance.StartParams, x.Instance.StartText))
 	delete(x.vars, VarFields)
 	if x.Instance.BusinessKey != "" {
@@ -62,9 +62,9 @@ func (x *Execution) replay() error {
 		if r.Output == nil || !r.Finished() {
 			continue
 		}
-		if values, err := x.outputs(s, r); err == nil {
+		if values, err := x.evaluateOutputs(s, r); err == nil {
 			// If the outputs cannot be evaluated, the saga ended at this run without assigning them.
-			x.update(x.vars, values)
+			x.updateVars(x.vars, values)
 		}
 	}
 	return nil
@@ -77,9 +77,9 @@ func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	x.mode = mode
 	i := x.Instance
 	x.progressed = i.Status == Running
-	x.update(x.vars, params)
+	x.updateVars(x.vars, params)
 	if len(params) > 0 {
-		x.snapshot = true
+		x.needsSnapshot = true
 	}
 	x.step.Batch.Before = i.Updated
 	if !x.now.After(i.Updated) {
@@ -124,12 +124,12 @@ func (x *Execution) resumeAsyncs() {
 		input, logged := r.Input.([]any)
 		if !logged { // The input was too long for the log, so compute it again.
 			var err error
-			input, err = x.input(s, x.vars, r)
+			input, err = x.evaluateInput(s, x.vars, r)
 			if err != nil {
 				continue
 			}
 		}
-		x.asyncs++
+		x.asyncsInFlight++
 		x.tasks[r] = &task{state: s, row: r, vars: x.vars, element: -1, async: true}
 		x.step.Calls = append(x.step.Calls, Call{Kind: CallService, Row: r, State: s.State, Input: input, Origin: x.keyOrigin(r), Mode: x.mode})
 	}
@@ -143,7 +143,7 @@ func (x *Execution) resumeUndo() {
 		return
 	}
 	trigger, _ := x.vars[varCompensating].(string)
-	x.undo = &undoing{trigger: trigger, stack: rows}
+	x.undo = &compensation{trigger: trigger, stack: rows}
 	x.undoNext(nil)
 }
 
@@ -175,38 +175,38 @@ func (x *Execution) continueAfter(r *Row) {
 	case s == nil:
 		x.fail(fault(fmt.Sprintf("the log has a state %q that the machine does not have", name)), true)
 	case element >= 0:
-		if items := x.elements(s); len(items) > 0 {
-			x.inLoop = true
+		if items := x.loopElements(s); len(items) > 0 {
+			x.resumingLoop = true
 			x.beginLoop(s, items)
 			return
 		}
 		x.fail(fault(fmt.Sprintf("state %s: the list of its loop is not in the log", name)), true)
 	case s.Async && s.Type == statelang.ServiceTask:
-		x.next(s.Next)
+		x.continueWith(s.Next)
 	case !r.Finished():
-		x.retried[name] = r
-		x.begin(s)
+		x.rowsToRetry[name] = r
+		x.beginTask(s)
 	case s.resolvedManually(r):
-		x.next(s.Next)
+		x.continueWith(s.Next)
 	default:
-		x.route(&task{state: s, row: r, element: -1})
+		x.routeFinishedRun(&task{state: s, row: r, element: -1})
 	}
 }
 
-// route continues after a run that has finished according to the log. It goes to the target of a matching Catch or to
+// routeFinishedRun continues after a run that has finished according to the log. It goes to the target of a matching Catch or to
 // the next state, or it fails the instance.
-func (x *Execution) route(t *task) {
-	caught := x.caughtBy(t)
+func (x *Execution) routeFinishedRun(t *task) {
+	catchTarget := x.caughtBy(t)
 	failed := t.row.Failure != nil && t.row.Status != Succeeded
 	if failed {
 		x.failure = t.row.Failure
 	}
 	switch {
-	case failed && caught == "":
+	case failed && catchTarget == "":
 		x.fail(t.row.Failure, false)
-	case caught != "":
-		x.next(caught)
+	case catchTarget != "":
+		x.continueWith(catchTarget)
 	default:
-		x.next(t.state.Next)
+		x.continueWith(t.state.Next)
 	}
 }

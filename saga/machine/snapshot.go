@@ -9,8 +9,8 @@ import (
 
 // saveVariables stores a snapshot of the variables in Instance.EndParams, to be written with the instance.
 func (x *Execution) saveVariables() {
-	x.saved = maps.Clone(x.vars)
-	x.Instance.EndParams, x.Instance.EndText = fromtext.Split(x.saved)
+	x.savedVars = maps.Clone(x.vars)
+	x.Instance.EndParams, x.Instance.EndText = fromtext.Split(x.savedVars)
 }
 
 // snapshotCanWait reports whether the current step can omit its snapshot of the variables. ended is the run that has
@@ -24,23 +24,23 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 	calls := x.step.Calls
 	looping := l != nil && x.loop == l
 	undoing := len(calls) == 1 && x.undoesNextElement(ended, calls[0].Row)
-	if x.saved == nil || (!looping && !undoing) {
+	if x.savedVars == nil || (!looping && !undoing) {
 		return false
 	}
 	for _, c := range calls {
 		t := x.tasks[c.Row]
-		var stale map[string]any
+		var staleVars map[string]any
 		if looping {
-			stale = withElement(t.state, x.saved, t.element, l.items[t.element])
+			staleVars = withElement(t.state, x.savedVars, t.element, l.items[t.element])
 		} else {
-			stale = x.varsOf(x.Row(c.Row.CompensatedFor), x.saved)
+			staleVars = x.compensationVars(x.Row(c.Row.CompensatedFor), x.savedVars)
 		}
-		was, err := evaluate(t.state.input, stale, noSequence)
-		is, _ := evaluate(t.state.input, t.vars, noSequence) // This cannot fail, because launch has already evaluated it.
+		inputFromSnapshot, err := evaluate(t.state.input, staleVars, noSequence)
+		actualInput, _ := evaluate(t.state.input, t.vars, noSequence) // This cannot fail, because launch has already evaluated it.
 		if err != nil {
 			return false
 		}
-		if !reflect.DeepEqual(was, is) {
+		if !reflect.DeepEqual(inputFromSnapshot, actualInput) {
 			return false
 		}
 	}
@@ -66,10 +66,10 @@ func (x *Execution) undoesNextElement(done, next *Row) bool {
 	return state == nextState && 0 <= nextElement && nextElement < element
 }
 
-// catchUp brings the variables up to date after they were restored from a snapshot. If the instance was interrupted
+// applyOutputsSinceSnapshot brings the variables up to date after they were restored from a snapshot. If the instance was interrupted
 // while it was undoing a loop, the latest compensations have written no snapshot (see snapshotCanWait), so their
 // outputs are applied here.
-func (x *Execution) catchUp() {
+func (x *Execution) applyOutputsSinceSnapshot() {
 	last := len(x.Rows) - 1
 	if !x.Instance.Live || last < 0 || x.Rows[last].Finished() {
 		return
@@ -85,8 +85,8 @@ func (x *Execution) catchUp() {
 	}
 	for _, r := range x.Rows[from:last] {
 		if s := x.program.states[r.Name]; s != nil && r.Output != nil {
-			values, _ := x.outputs(s, r) // An error would already have ended the instance.
-			x.update(x.vars, values)
+			values, _ := x.evaluateOutputs(s, r) // An error would already have ended the instance.
+			x.updateVars(x.vars, values)
 		}
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// begin starts a task state: a single run, or a loop with one run for each element.
-func (x *Execution) begin(s *state) {
-	if items := x.elements(s); len(items) > 0 {
+// beginTask starts a task state: a single run, or a loop with one run for each element.
+func (x *Execution) beginTask(s *state) {
+	if items := x.loopElements(s); len(items) > 0 {
 		x.beginLoop(s, items)
 		return
 	}
@@ -36,7 +36,7 @@ func (x *Execution) launch(t *task) *Failure {
 	if s.Type != statelang.ScriptTask { // The run of a script is not logged.
 		x.linkToEarlierRun(t, r)
 	}
-	input, err := x.input(s, t.vars, r)
+	input, err := x.evaluateInput(s, t.vars, r)
 	if err != nil {
 		return fault(fmt.Sprintf("state %s: Input: %v", s.Name, err))
 	}
@@ -49,14 +49,14 @@ func (x *Execution) launch(t *task) *Failure {
 		call.Kind = CallScript
 	case statelang.CompensateSubMachine:
 		call.Kind = CallUndoMachine
-		r = x.record(t, r)
+		r = x.recordRun(t, r)
 		call.Origin = x.Origin(x.Row(r.CompensatedFor))
 	case statelang.SubStateMachine:
 		call.Kind = CallMachine
-		r = x.record(t, r)
+		r = x.recordRun(t, r)
 		call.Origin = x.Origin(r)
 	default:
-		r = x.record(t, r)
+		r = x.recordRun(t, r)
 		call.Origin = x.keyOrigin(r)
 	}
 	if r.BusinessKey != "" && t.element < 0 {
@@ -75,16 +75,16 @@ func (x *Execution) launch(t *task) *Failure {
 	return nil
 }
 
-// input evaluates the arguments of a run. The first id that a $Sequence expression generates becomes the run's business
+// evaluateInput evaluates the arguments of a run. The first id that a $Sequence expression generates becomes the run's business
 // key. If the run has inherited a business key from an earlier attempt, that expression gives the inherited key
 // instead.
-func (x *Execution) input(s *state, vars map[string]any, r *Row) ([]any, error) {
+func (x *Execution) evaluateInput(s *state, vars map[string]any, r *Row) ([]any, error) {
 	values := make([]any, 0, len(s.input))
-	known := r.BusinessKey
+	inheritedKey := r.BusinessKey
 	for _, v := range s.input {
 		value, err := evaluate(v, vars, func(name string) string {
-			if id := known; id != "" {
-				known = ""
+			if id := inheritedKey; id != "" {
+				inheritedKey = ""
 				return id
 			}
 			id := x.settings.NewID(name)
@@ -104,66 +104,66 @@ func (x *Execution) input(s *state, vars map[string]any, r *Row) ([]any, error) 
 // linkToEarlierRun links the new row r to the run that it undoes or repeats, if there is one. If an earlier attempt may
 // have done its work, r inherits its business key, because a service may detect duplicates by that key alone.
 func (x *Execution) linkToEarlierRun(t *task, r *Row) {
-	var before *Row
+	var earlier *Row
 	switch {
 	case x.undo != nil && x.undo.current != nil && t.state.ForCompensation:
 		r.CompensatedFor = x.undo.current.ID
-		before = x.lastCompensationOf(r.CompensatedFor)
+		earlier = x.lastCompensationOf(r.CompensatedFor)
 	case t.element >= 0:
 		r.Name += loopMark + strconv.Itoa(t.element)
-		before = x.lastNamed(r.Name)
-		if before != nil && x.forAnotherItem(before, t.element) {
+		earlier = x.lastRunNamed(r.Name)
+		if earlier != nil && x.forAnotherItem(earlier, t.element) {
 			return
 		}
-	case x.retried[r.Name] != nil:
-		before = x.retried[r.Name]
+	case x.rowsToRetry[r.Name] != nil:
+		earlier = x.rowsToRetry[r.Name]
 	case x.mode == Forwarding:
-		before = x.lastNamed(r.Name)
+		earlier = x.lastRunNamed(r.Name)
 	}
-	delete(x.retried, t.state.Name)
-	if before == nil {
+	delete(x.rowsToRetry, t.state.Name)
+	if earlier == nil {
 		return
 	}
-	if r.CompensatedFor == "" && !before.repeatable() {
+	if r.CompensatedFor == "" && !earlier.repeatable() {
 		return
 	}
 	if r.CompensatedFor == "" {
-		r.RetriedFor = before.ID
+		r.RetriedFor = earlier.ID
 	}
-	t.inDoubt = before.Status != Failed
+	t.inDoubt = earlier.Status != Failed
 	// The business key of a nested instance must be unique, so it is inherited only in a recovery, which continues the
 	// same instance. In other modes a new instance may be started.
-	mayBeInEffect := t.inDoubt && before.Compensation != Succeeded
+	mayBeInEffect := t.inDoubt && earlier.Compensation != Succeeded
 	if mayBeInEffect && (r.Type == statelang.ServiceTask || x.mode == Recovering) {
-		r.BusinessKey = before.BusinessKey
+		r.BusinessKey = earlier.BusinessKey
 	}
 }
 
-// record adds a run to Rows and to the batch, and returns its row. That is r, unless an earlier attempt's row is
+// recordRun adds a run to Rows and to the batch, and returns its row. That is r, unless an earlier attempt's row is
 // reused. A retry of row 17 gets the id 17.1, and its compensation gets 17-1. The row of a first attempt has no id yet.
-func (x *Execution) record(t *task, r *Row) *Row {
-	if used := x.reused(t.state, r); used != nil {
-		return x.reuse(t.state, used, r)
+func (x *Execution) recordRun(t *task, r *Row) *Row {
+	if existing := x.rowToReuse(t.state, r); existing != nil {
+		return x.reuseRow(t.state, existing, r)
 	}
 	switch {
 	case r.RetriedFor != "":
-		before := x.Row(r.RetriedFor)
-		before.Superseded = true
+		earlier := x.Row(r.RetriedFor)
+		earlier.Superseded = true
 		n := 1
-		for before.RetriedFor != "" {
-			n = max(n, suffix(before.ID, ".")) + 1
-			before = x.Row(before.RetriedFor)
+		for earlier.RetriedFor != "" {
+			n = max(n, idSuffix(earlier.ID, ".")) + 1
+			earlier = x.Row(earlier.RetriedFor)
 		}
-		r.ID = before.ID + "." + strconv.Itoa(n)
+		r.ID = earlier.ID + "." + strconv.Itoa(n)
 	case r.CompensatedFor != "":
 		n := 1
 		for _, other := range x.compensationsOf(r.CompensatedFor) {
-			n = max(n, suffix(other.ID, "-")) + 1
+			n = max(n, idSuffix(other.ID, "-")) + 1
 		}
 		r.ID = r.CompensatedFor + "-" + strconv.Itoa(n)
 		x.Row(r.CompensatedFor).Compensation = Running
 	}
-	x.start(r)
+	x.startRow(r)
 	if x.persisted(t.state) {
 		if x.undo == nil {
 			delete(x.vars, varCompensating)
@@ -177,10 +177,10 @@ func (x *Execution) record(t *task, r *Row) *Row {
 // attempts reuse the last row, so that a retry costs the same however many came before it.
 const MaxAttemptRows = 10
 
-// reused returns the earlier attempt's row that the new run r must reuse, or nil if r gets a new row. A row is reused
+// rowToReuse returns the earlier attempt's row that the new run r must reuse, or nil if r gets a new row. A row is reused
 // if RetryUpdate or CompensateUpdate is set, or to stay within MaxAttemptRows. The attempts of a state are counted by
 // the suffix of the last row's id.
-func (x *Execution) reused(s *state, r *Row) *Row {
+func (x *Execution) rowToReuse(s *state, r *Row) *Row {
 	m := x.program.Machine
 	_, element := r.State()
 	switch {
@@ -188,66 +188,66 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 		// A new visit of a loop needs new rows, because recovery expects the rows of one visit to be consecutive.
 		return nil
 	case r.RetriedFor != "":
-		before := x.Row(r.RetriedFor)
+		earlier := x.Row(r.RetriedFor)
 		// Recovery continues from the last row. So MaxAttemptRows applies only to the last row, or to the row of a
 		// loop's element.
-		limitApplies := element >= 0 || before == x.Rows[len(x.Rows)-1]
-		enough := limitApplies && suffix(before.ID, ".") >= MaxAttemptRows-1
-		updateInPlace := overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate)
-		if before.Compensation != Succeeded && (enough || updateInPlace) {
-			return before
+		limitApplies := element >= 0 || earlier == x.Rows[len(x.Rows)-1]
+		atRowLimit := limitApplies && idSuffix(earlier.ID, ".") >= MaxAttemptRows-1
+		updateInPlace := effectiveSetting(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate)
+		if earlier.Compensation != Succeeded && (atRowLimit || updateInPlace) {
+			return earlier
 		}
 	case r.CompensatedFor != "":
-		all := x.compensationsOf(r.CompensatedFor)
-		if len(all) >= MaxAttemptRows {
-			return all[len(all)-1]
+		compensations := x.compensationsOf(r.CompensatedFor)
+		if len(compensations) >= MaxAttemptRows {
+			return compensations[len(compensations)-1]
 		}
-		if len(all) > 0 && overridden(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate) {
-			return all[0]
+		if len(compensations) > 0 && effectiveSetting(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate) {
+			return compensations[0]
 		}
 	}
 	return nil
 }
 
 // effectiveSetting returns the last of the overrides that is not nil, or defaultValue if all are nil.
-func overridden(standard bool, answers ...*bool) bool {
-	for _, a := range answers {
-		if a != nil {
-			standard = *a
+func effectiveSetting(defaultValue bool, overrides ...*bool) bool {
+	for _, override := range overrides {
+		if override != nil {
+			defaultValue = *override
 		}
 	}
-	return standard
+	return defaultValue
 }
 
 // reuseRow resets the row existing for a new attempt, with the input and business key of r.
-func (x *Execution) reuse(s *state, used, r *Row) *Row {
-	used.Status = Running
-	used.Ended = time.Time{}
-	used.Failure = nil
-	used.Output = nil
-	used.OutputText = nil
-	used.Input = r.Input
-	used.BusinessKey = r.BusinessKey
-	used.Superseded = false
-	if used.CompensatedFor != "" {
-		x.Row(used.CompensatedFor).Compensation = Running
+func (x *Execution) reuseRow(s *state, existing, r *Row) *Row {
+	existing.Status = Running
+	existing.Ended = time.Time{}
+	existing.Failure = nil
+	existing.Output = nil
+	existing.OutputText = nil
+	existing.Input = r.Input
+	existing.BusinessKey = r.BusinessKey
+	existing.Superseded = false
+	if existing.CompensatedFor != "" {
+		x.Row(existing.CompensatedFor).Compensation = Running
 	}
 	if x.persisted(s) {
-		x.step.Batch.Again = append(x.step.Batch.Again, used)
+		x.step.Batch.Again = append(x.step.Batch.Again, existing)
 	}
-	return used
+	return existing
 }
 
 // continueAsync runs the state after an asynchronous call without waiting for it.
 func (x *Execution) continueAsync(t *task) {
-	x.asyncs++
-	x.passed++
-	if x.passed > len(x.program.states) {
+	x.asyncsInFlight++
+	x.asyncsInStep++
+	if x.asyncsInStep > len(x.program.states) {
 		// No variable has changed within this step, so the cycle would never end.
 		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true)
 		return
 	}
-	x.next(t.state.Next)
+	x.continueWith(t.state.Next)
 }
 
 // Returned passes the result of a call to the execution, and returns the next step. The result is ignored if the
@@ -262,9 +262,9 @@ func (x *Execution) Returned(now time.Time, result Result) Step {
 	if t.async {
 		x.asyncReturned(t, result)
 	} else {
-		before := x.loop
-		x.returned(t, result)
-		x.deferred = x.snapshotCanWait(t.row, before)
+		loopBefore := x.loop
+		x.syncReturned(t, result)
+		x.snapshotDeferred = x.snapshotCanWait(t.row, loopBefore)
 	}
 	return x.closeStep()
 }
@@ -272,17 +272,17 @@ func (x *Execution) Returned(now time.Time, result Result) Step {
 // asyncReturned records the result of an asynchronous call. As in Seata, the run of an asynchronous service succeeds
 // even if the service returns an error.
 func (x *Execution) asyncReturned(t *task, result Result) {
-	x.asyncs--
+	x.asyncsInFlight--
 	if t.element < 0 {
 		t.row.Status = Succeeded
 		t.row.Failure = result.Failure
 	} else { // The call belongs to a loop that was abandoned. See detachCalls.
 		_ = x.applyResult(t, result)
 	}
-	x.done(t)
-	if last := x.whenIdle; last != nil && x.asyncs == 0 {
+	x.finishRun(t)
+	if whenIdle := x.whenIdle; whenIdle != nil && x.asyncsInFlight == 0 {
 		x.whenIdle = nil
-		last()
+		whenIdle()
 	}
 }
 
@@ -300,19 +300,19 @@ func (x *Execution) applyResult(t *task, result Result) *Failure {
 	return x.decideTask(t)
 }
 
-// returned records the result of a synchronous call, and continues with the loop, the compensation or the next state.
-func (x *Execution) returned(t *task, result Result) {
+// syncReturned records the result of a synchronous call, and continues with the loop, the compensation or the next state.
+func (x *Execution) syncReturned(t *task, result Result) {
 	r := t.row
-	wrong := x.applyResult(t, result)
-	if wrong == nil && result.Output != nil {
-		wrong = x.assign(t)
+	machineFault := x.applyResult(t, result)
+	if machineFault == nil && result.Output != nil {
+		machineFault = x.assignOutputs(t)
 	}
 	if t.state.Type != statelang.ScriptTask {
-		x.done(t)
+		x.finishRun(t)
 	}
-	caught := x.caughtBy(t)
+	catchTarget := x.caughtBy(t)
 	if t.element >= 0 {
-		x.loopReturned(t, caught, wrong)
+		x.loopReturned(t, catchTarget, machineFault)
 		return
 	}
 	failed := r.Failure != nil && r.Status != Succeeded
@@ -320,21 +320,21 @@ func (x *Execution) returned(t *task, result Result) {
 		x.failure = r.Failure
 	}
 	switch {
-	case wrong != nil:
-		x.fail(wrong, true)
-	case failed && caught == "":
+	case machineFault != nil:
+		x.fail(machineFault, true)
+	case failed && catchTarget == "":
 		x.fail(r.Failure, false)
 	case x.undo != nil:
 		x.undoNext(r)
-	case caught != "":
-		x.next(caught)
+	case catchTarget != "":
+		x.continueWith(catchTarget)
 	default:
-		x.next(t.state.Next)
+		x.continueWith(t.state.Next)
 	}
 }
 
-// done marks a run as finished, and adds its row to the batch.
-func (x *Execution) done(t *task) {
+// finishRun marks a run as finished, and adds its row to the batch.
+func (x *Execution) finishRun(t *task) {
 	r := t.row
 	r.Ended = x.now
 	if r.Ended.Before(r.Started) {
@@ -348,10 +348,10 @@ func (x *Execution) done(t *task) {
 	}
 }
 
-// assign evaluates the state's Output on the run's result, and sets the variables that it names. It returns a fault if
+// assignOutputs evaluates the state's Output on the run's result, and sets the variables that it names. It returns a fault if
 // an expression cannot be evaluated.
-func (x *Execution) assign(t *task) *Failure {
-	values, err := x.outputs(t.state, t.row)
+func (x *Execution) assignOutputs(t *task) *Failure {
+	values, err := x.evaluateOutputs(t.state, t.row)
 	if err != nil {
 		return fault(fmt.Sprintf("state %s: Output: %v", t.state.Name, err))
 	}
@@ -359,15 +359,15 @@ func (x *Execution) assign(t *task) *Failure {
 		return nil
 	}
 	if len(values) > 0 && !x.persisted(t.state) {
-		x.snapshot = true
+		x.needsSnapshot = true
 	}
-	x.update(x.vars, values)
+	x.updateVars(x.vars, values)
 	return nil
 }
 
-// outputs evaluates the state's Output on the result of a run, and returns the values by variable name. r is nil if the
+// evaluateOutputs evaluates the state's Output on the result of a run, and returns the values by variable name. r is nil if the
 // run could not begin.
-func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
+func (x *Execution) evaluateOutputs(s *state, r *Row) (map[string]any, error) {
 	var result any
 	if r != nil {
 		result = r.result()
@@ -397,7 +397,7 @@ func (x *Execution) caughtBy(t *task) string {
 }
 
 // holds reports whether the condition of a Status rule is true for a run's result or error.
-func (r rule) holds(row *Row) (bool, error) {
+func (r statusRule) holds(row *Row) (bool, error) {
 	if r.when.Kind == expression.Exception {
 		return row.Failure != nil && row.Failure.Matches(r.when.Argument), nil
 	}

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// undoing tracks a compensation in progress. It undoes the runs one at a time, the latest first, and stops at the first
+// compensation tracks a compensation in progress. It undoes the runs one at a time, the latest first, and stops at the first
 // failure.
-type undoing struct {
+type compensation struct {
 	// trigger is the name of the CompensationTrigger state that has started the compensation, or externalTrigger if it
 	// was requested from outside the machine.
 	trigger string
@@ -50,17 +50,17 @@ func (x *Execution) compensate(trigger string) {
 func (x *Execution) beginUndo(trigger string) {
 	i := x.Instance
 	// The instance was interrupted before its end, for example by a crash.
-	stopped := trigger == externalTrigger && i.Status == Running
+	interrupted := trigger == externalTrigger && i.Status == Running
 	rows, f := x.ToCompensate()
 	if f != nil {
-		if stopped { // With the Status decided, fail attributes the error to the compensation.
+		if interrupted { // With the Status decided, fail attributes the error to the compensation.
 			i.Status = Unknown
 		}
 		x.fail(f, true)
 		return
 	}
 	if len(rows) == 0 {
-		if stopped {
+		if interrupted {
 			x.failure = fault("the saga was stopped before its end")
 		}
 		if trigger == externalTrigger && (i.Compensation == Failed || i.Compensation == Unknown) {
@@ -78,7 +78,7 @@ func (x *Execution) beginUndo(trigger string) {
 		i.Status = Unknown
 	}
 	i.Compensation = Running
-	x.undo = &undoing{trigger: trigger, stack: rows}
+	x.undo = &compensation{trigger: trigger, stack: rows}
 	x.noteCompensation()
 	x.undoNext(nil)
 }
@@ -89,7 +89,7 @@ func (x *Execution) noteCompensation() {
 	x.vars[varCompensating] = x.undo.trigger
 	x.saveVariables()
 	x.step.Batch.Note = x.Instance
-	x.snapshot = true
+	x.needsSnapshot = true
 }
 
 // undoNext begins to undo the next row. done is the compensation that has just finished, or nil. If done has not
@@ -111,7 +111,7 @@ func (x *Execution) undoNext(done *Row) {
 	if s := x.program.states[u.trigger]; s != nil {
 		next = s.Next
 	}
-	x.next(next)
+	x.continueWith(next)
 }
 
 // undoRow launches the CompensateState of the run r.
@@ -124,7 +124,7 @@ func (x *Execution) undoRow(r *Row) {
 		x.end()
 		return
 	}
-	if f := x.launch(&task{state: undo, vars: x.varsOf(r, x.vars), element: -1}); f != nil {
+	if f := x.launch(&task{state: undo, vars: x.compensationVars(r, x.vars), element: -1}); f != nil {
 		x.fail(f, true)
 	}
 }
@@ -135,16 +135,16 @@ func (x *Execution) undoRow(r *Row) {
 // If r's state has run several times, the result has the outputs of r instead of the outputs of the latest run. The
 // outputs of a loop's elements are never among the saga's variables, so for a loop there are no outputs of another run
 // to remove.
-func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
+func (x *Execution) compensationVars(r *Row, sagaVars map[string]any) map[string]any {
 	name, element := r.State()
 	s := x.program.states[name]
-	vars := maps.Clone(ofSaga)
-	otherOutput := func(o *Row) bool {
+	vars := maps.Clone(sagaVars)
+	isOtherRunWithOutput := func(o *Row) bool {
 		return o != r && o.Name == r.Name && o.Output != nil && !o.Superseded && !o.IsCompensation()
 	}
 	needsOwnOutputs := r.Output != nil
 	if element < 0 {
-		needsOwnOutputs = slices.ContainsFunc(x.Rows, otherOutput)
+		needsOwnOutputs = slices.ContainsFunc(x.Rows, isOtherRunWithOutput)
 	}
 	if needsOwnOutputs {
 		if r.Output == nil { // Even with KeepVariablesOnNull, this run must not be undone with the outputs of another run.
@@ -152,7 +152,7 @@ func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 				delete(vars, o.name)
 			}
 		}
-		x.update(vars, x.loopOutput(s, r))
+		x.updateVars(vars, x.loopOutput(s, r))
 	}
 	if element >= 0 && s.Loop != nil {
 		if v, ok := x.elementOf(r, s, element); ok {

@@ -57,7 +57,7 @@ func CountHalfUndone(ctx context.Context, cfg Config) (count int, example string
 	const query = "SELECT COUNT(*) AS sagas, MIN(id) AS example FROM {p}state_machine_inst " +
 		"WHERE parent_id IS NULL AND is_running = ? AND compensation_status IN (?, ?)"
 	args := []any{false, string(machine.Failed), string(machine.Unknown)}
-	err = s.each(ctx, query, args, func(r *record) error {
+	err = s.forEachRow(ctx, query, args, func(r *record) error {
 		count = int(r.number("sagas"))
 		example = r.text("example")
 		return nil
@@ -86,7 +86,7 @@ func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 			b.UnownedSince = i.Updated
 		}
 	}
-	requested, err := s.noticed(ctx, machine.UndoRequested, machine.TimedOut)
+	requested, err := s.instancesWithNotice(ctx, machine.UndoRequested, machine.TimedOut)
 	if err != nil {
 		return b, err
 	}
@@ -96,16 +96,16 @@ func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 }
 
 // countUnreported sets b.Unreported, b.UnreportedSince and b.FailedAfterSuccess. An outage of the coordinator can leave
-// a very large number of notices. So the function stops reading instances once it has a sample of purgeChunk sagas for
+// a very large number of notices. So the function stops reading instances once it has a sample of purgeChunkSize sagas for
 // UnreportedSince.
 func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
-	ids, err := s.noticed(ctx, machine.Unreported)
+	ids, err := s.instancesWithNotice(ctx, machine.Unreported)
 	if err != nil {
 		return err
 	}
 	b.Unreported = len(ids)
-	read := 0
-	for chunk := range slices.Chunk(ids, purgeChunk) {
+	instancesRead := 0
+	for chunk := range slices.Chunk(ids, purgeChunkSize) {
 		instances, err := s.Instances(ctx, chunk)
 		if err != nil {
 			return err
@@ -119,8 +119,8 @@ func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
 				b.UnreportedSince = i.Ended
 			}
 		}
-		read += len(chunk)
-		if read-b.FailedAfterSuccess >= purgeChunk {
+		instancesRead += len(chunk)
+		if instancesRead-b.FailedAfterSuccess >= purgeChunkSize {
 			break
 		}
 	}
@@ -136,19 +136,19 @@ func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err
 	if err != nil {
 		return 0, since, err
 	}
-	byName := map[string]time.Time{}
+	lastAliveByNode := map[string]time.Time{}
 	var names []string
 	for _, n := range nodes {
-		byName[n.node] = time.UnixMilli(n.until)
+		lastAliveByNode[n.node] = time.UnixMilli(n.aliveUntil)
 		names = append(names, n.node)
 	}
-	for some := range slices.Chunk(names, purgeChunk) {
-		in, args := inList(some)
+	for chunk := range slices.Chunk(names, purgeChunkSize) {
+		in, args := inList(chunk)
 		query := "SELECT o.node, COUNT(*) AS sagas FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id " +
 			"WHERE o.node IN " + in + " AND i.is_running = ? GROUP BY o.node"
-		err := s.each(ctx, query, append(args, true), func(r *record) error {
+		err := s.forEachRow(ctx, query, append(args, true), func(r *record) error {
 			count += int(r.number("sagas"))
-			if at := byName[r.text("node")]; since.IsZero() || at.Before(since) {
+			if at := lastAliveByNode[r.text("node")]; since.IsZero() || at.Before(since) {
 				since = at
 			}
 			return nil

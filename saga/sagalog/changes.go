@@ -27,7 +27,7 @@ type request struct {
 // requestOf converts a Batch to a request. It returns an error that wraps ErrValue if the tables cannot store one of
 // the Batch's values.
 func (s *SQL) requestOf(b *machine.Batch) (request, error) {
-	l := &changeList{s: s}
+	l := &requestBuilder{store: s}
 	if i := b.Guard; i != nil {
 		l.requireUnchanged(i, i.Updated)
 	}
@@ -39,7 +39,7 @@ func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	}
 	if i := b.Restart; i != nil {
 		l.requireUnchanged(i, b.Before)
-		l.add(restartInstance, true, s.stamp(i.Updated), string(i.Status), null(string(i.Compensation)), i.ID)
+		l.add(restartInstance, true, s.formatTime(i.Updated), string(i.Status), nullIfEmpty(string(i.Compensation)), i.ID)
 		if i.ParentID == "" {
 			l.add(dropOwner, i.ID)
 			l.add(insertOwner, i.ID, s.cfg.Node)
@@ -48,67 +48,67 @@ func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	if i := cmp.Or(b.Note, b.Finish); i != nil && b.Insert == nil && b.Restart == nil {
 		l.requireUnchanged(i, i.Updated)
 	}
-	l.rows(b)
+	l.addRows(b)
 	if i := b.Note; i != nil {
-		l.add(noteInstance, string(i.Status), null(string(i.Compensation)), l.endParams(i), s.failure(i.Failure), i.ID)
+		l.add(noteInstance, string(i.Status), nullIfEmpty(string(i.Compensation)), l.endParams(i), s.encodeFailure(i.Failure), i.ID)
 	}
 	if i := b.Finish; i != nil {
-		l.add(finishInstance, s.stamp(i.Ended), s.failure(i.Failure), l.endParams(i), string(i.Status),
-			null(string(i.Compensation)), false, i.ID)
+		l.add(finishInstance, s.formatTime(i.Ended), s.encodeFailure(i.Failure), l.endParams(i), string(i.Status),
+			nullIfEmpty(string(i.Compensation)), false, i.ID)
 		if i.ParentID == "" {
 			l.add(deleteOwner, i.ID)
 		}
 	}
-	l.notices(b)
+	l.addNotices(b)
 	return l.request, l.err
 }
 
-// changeList builds a request. It sets err if a value does not fit into the tables.
-type changeList struct {
-	s *SQL
+// requestBuilder builds a request. It sets err if a value does not fit into the tables.
+type requestBuilder struct {
+	store *SQL
 	request
 	err error
 }
 
 // add appends a change, and checks its arguments against the limits of the columns.
-func (l *changeList) add(kind changeKind, args ...any) {
+func (l *requestBuilder) add(kind changeKind, args ...any) {
 	l.changes = append(l.changes, change{kind, args})
-	l.err = errors.Join(l.err, l.s.checkLimits(kind, args))
+	l.err = errors.Join(l.err, l.store.checkLimits(kind, args))
 }
 
 // require appends a condition on the row with the given key.
-func (l *changeList) require(kind conditionKind, key ...any) {
+func (l *requestBuilder) require(kind conditionKind, key ...any) {
 	l.conditions = append(l.conditions, condition{kind, key})
 }
 
 // requireUnchanged adds the condition that the instance's gmt_updated still equals updated. Every restart changes that
 // column, so the request is refused if another run has restarted the instance in the meantime.
-func (l *changeList) requireUnchanged(i *machine.Instance, updated time.Time) {
-	l.require(instanceUnchanged, i.ID, l.s.stamp(updated))
+func (l *requestBuilder) requireUnchanged(i *machine.Instance, updated time.Time) {
+	l.require(instanceUnchanged, i.ID, l.store.formatTime(updated))
 }
 
 // insertInstance adds a new instance, on the condition that neither its id nor its business key is in use.
-func (l *changeList) insertInstance(i *machine.Instance) {
-	s := l.s
+func (l *requestBuilder) insertInstance(i *machine.Instance) {
+	s := l.store
 	key := l.storedKey(i)
 	l.require(instanceIsNew, i.ID)
 	if key != "" {
 		l.require(keyIsNew, key, i.Tenant)
 	}
-	l.add(insertInstance, i.ID, i.MachineID, i.Tenant, null(i.ParentID), s.stamp(i.Started), null(key),
-		l.withMarks("state_machine_inst.start_params", l.params(i.StartParams), i.StartParams, i.StartText),
-		true, string(machine.Running), nil, nil, nil, s.stamp(i.Updated), nil)
+	l.add(insertInstance, i.ID, i.MachineID, i.Tenant, nullIfEmpty(i.ParentID), s.formatTime(i.Started), nullIfEmpty(key),
+		l.withMarks("state_machine_inst.start_params", l.encodeParams(i.StartParams), i.StartParams, i.StartText),
+		true, string(machine.Running), nil, nil, nil, s.formatTime(i.Updated), nil)
 }
 
 // encode returns v as JSON text for a column, or nil for NULL. It records a failure in l.err.
-func (l *changeList) encode(v any) any {
-	text, err := l.s.encode(v)
+func (l *requestBuilder) encode(v any) any {
+	text, err := l.store.encode(v)
 	l.err = errors.Join(l.err, err)
-	return null(text)
+	return nullIfEmpty(text)
 }
 
 // encodeParams is like encode, but returns NULL for a nil map.
-func (l *changeList) params(m map[string]any) any {
+func (l *requestBuilder) encodeParams(m map[string]any) any {
 	if m == nil {
 		return nil
 	}
@@ -117,29 +117,29 @@ func (l *changeList) params(m map[string]any) any {
 
 // withMarks adds text marks to encoded, the JSON form of v (see markTexts). If the marks would make the value too long
 // for the column, it returns encoded unchanged.
-func (l *changeList) withMarks(column string, encoded, v, view any) any {
+func (l *requestBuilder) withMarks(column string, encoded, v, view any) any {
 	text, _ := encoded.(string)
-	text = l.s.markTexts(text, v, view)
-	width := l.s.limits.columns[l.s.cfg.TablePrefix+column]
+	text = l.store.markTexts(text, v, view)
+	width := l.store.limits.columns[l.store.cfg.TablePrefix+column]
 	if over, _ := width.excess(text); over > 0 {
 		return encoded
 	}
-	return null(text)
+	return nullIfEmpty(text)
 }
 
-// rows adds the changes and conditions for the step rows that the Batch begins, reuses or ends.
-func (l *changeList) rows(b *machine.Batch) {
-	s := l.s
+// addRows adds the changes and conditions for the step rows that the Batch begins, reuses or ends.
+func (l *requestBuilder) addRows(b *machine.Batch) {
+	s := l.store
 	table := s.cfg.TablePrefix + "state_inst."
 	begun := make(map[rowKey]bool, len(b.Begun))
 	for _, r := range b.Begun {
 		begun[rowKey{r.InstanceID, r.ID}] = true
 		l.require(rowIsNew, r.ID, r.InstanceID)
-		serviceName := null(s.limits.fitLabel(table+"service_name", r.ServiceName))
-		serviceType := null(s.limits.fitLabel(table+"service_type", r.ServiceType))
-		l.add(insertRow, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started),
-			serviceName, null(r.ServiceMethod), serviceType, r.ForUpdate, l.input(r), string(r.Status),
-			null(r.BusinessKey), null(r.CompensatedFor), null(r.RetriedFor), s.stamp(r.Started), nil)
+		serviceName := nullIfEmpty(s.limits.fitLabel(table+"service_name", r.ServiceName))
+		serviceType := nullIfEmpty(s.limits.fitLabel(table+"service_type", r.ServiceType))
+		l.add(insertRow, r.ID, r.InstanceID, r.Name, r.Type, s.formatTime(r.Started),
+			serviceName, nullIfEmpty(r.ServiceMethod), serviceType, r.ForUpdate, l.encodeInput(r), string(r.Status),
+			nullIfEmpty(r.BusinessKey), nullIfEmpty(r.CompensatedFor), nullIfEmpty(r.RetriedFor), s.formatTime(r.Started), nil)
 	}
 	for _, r := range slices.Concat(b.Again, b.Done) {
 		if !begun[rowKey{r.InstanceID, r.ID}] {
@@ -147,27 +147,27 @@ func (l *changeList) rows(b *machine.Batch) {
 		}
 	}
 	for _, r := range b.Again {
-		l.add(resetRow, string(r.Status), s.stamp(r.Started), nil, nil, nil, l.input(r),
-			null(r.BusinessKey), r.ID, r.InstanceID)
+		l.add(resetRow, string(r.Status), s.formatTime(r.Started), nil, nil, nil, l.encodeInput(r),
+			nullIfEmpty(r.BusinessKey), r.ID, r.InstanceID)
 	}
 	for _, r := range b.Done {
-		l.add(updateRow, s.stamp(r.Ended), s.failure(r.Failure),
+		l.add(updateRow, s.formatTime(r.Ended), s.encodeFailure(r.Failure),
 			string(r.Status), l.withMarks("state_inst.output_params", l.encode(r.Output), r.Output, r.OutputText),
-			s.stamp(r.Ended), r.ID, r.InstanceID)
+			s.formatTime(r.Ended), r.ID, r.InstanceID)
 	}
 }
 
-// input encodes the arguments of a step for the column input_params. The arguments of a call can be computed again, so
+// encodeInput encodes the arguments of a step for the column input_params. The arguments of a call can be computed again, so
 // if they are too long, a short note with their size is stored instead. The payload of a signal cannot be computed
 // again, and is never replaced.
-func (l *changeList) input(r *machine.Row) any {
+func (l *requestBuilder) encodeInput(r *machine.Row) any {
 	encoded := l.encode(r.Input)
 	text, ok := encoded.(string)
 	if !ok || history.Kind(r.Type) == history.Signal {
 		return encoded
 	}
-	width := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
-	if over, _ := width.excess(text); over > 0 || len(text) > l.s.limits.packet/2 {
+	width := l.store.limits.columns[l.store.cfg.TablePrefix+"state_inst.input_params"]
+	if over, _ := width.excess(text); over > 0 || len(text) > l.store.limits.packetBytes/2 {
 		return fmt.Sprintf(`"%d bytes, more than the log takes"`, len(text))
 	}
 	return encoded
@@ -187,40 +187,40 @@ const (
 
 // endParams returns the value of the column end_params. If the variables are too long for it, endParams adds the
 // changes that store them in overflow rows, and returns the marker object.
-func (l *changeList) endParams(i *machine.Instance) any {
-	text, _ := l.params(i.EndParams).(string)
-	text = l.s.markTexts(text, i.EndParams, i.EndText)
-	over, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_machine_inst.end_params"].excess(text)
-	maxBytes := l.s.limits.packet / 2
+func (l *requestBuilder) endParams(i *machine.Instance) any {
+	text, _ := l.encodeParams(i.EndParams).(string)
+	text = l.store.markTexts(text, i.EndParams, i.EndText)
+	over, _ := l.store.limits.columns[l.store.cfg.TablePrefix+"state_machine_inst.end_params"].excess(text)
+	maxBytes := l.store.limits.packetBytes / 2
 	if over == 0 && len(text) <= maxBytes {
-		return null(text)
+		return nullIfEmpty(text)
 	}
 
 	id := i.ID + overflowSuffix
 	l.add(dropOverflow, id)
-	w := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
+	width := l.store.limits.columns[l.store.cfg.TablePrefix+"state_inst.input_params"]
 	for n := 1; text != ""; n++ {
 		// Shorten the piece until it fits into both a network packet and the column.
 		piece := text
 		if len(piece) > maxBytes {
 			piece = clip.Prefix(piece, maxBytes)
 		}
-		for over, _ := w.excess(piece); over > 0; over, _ = w.excess(piece) {
+		for over, _ := width.excess(piece); over > 0; over, _ = width.excess(piece) {
 			piece = clip.Prefix(piece, len(piece)-over)
 		}
 		text = text[len(piece):]
-		l.add(insertRow, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.s.stamp(i.Started), nil, nil, nil, false, piece,
-			string(machine.Succeeded), nil, nil, nil, l.s.stamp(i.Started), nil)
+		l.add(insertRow, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.store.formatTime(i.Started), nil, nil, nil, false, piece,
+			string(machine.Succeeded), nil, nil, nil, l.store.formatTime(i.Started), nil)
 	}
-	if l.s.cfg.Jackson { // Jackson requires a class name even for an empty object.
+	if l.store.cfg.Jackson { // Jackson requires a class name even for an empty object.
 		return overflowMarker + `"@type":"java.util.LinkedHashMap"}`
 	}
 	return overflowMarker + "}"
 }
 
-// failure encodes an error for the column excep, and truncates its texts if they do not fit. It returns nil for NULL.
-func (s *SQL) failure(f *machine.Failure) any {
-	limit := s.limits.packet / 4
+// encodeFailure encodes an error for the column excep, and truncates its texts if they do not fit. It returns nil for NULL.
+func (s *SQL) encodeFailure(f *machine.Failure) any {
+	limit := s.limits.packetBytes / 4
 	if w := s.limits.columns[s.cfg.TablePrefix+"state_inst.excep"]; w.bytes > 0 {
 		limit = min(limit, w.bytes)
 	}
@@ -233,22 +233,22 @@ func (s *SQL) failure(f *machine.Failure) any {
 // checkLimits returns an error that wraps ErrValue if an argument is too long for its column, or if all arguments
 // together are too large for one network packet.
 func (s *SQL) checkLimits(kind changeKind, args []any) error {
-	f := templates[kind]
-	table := s.tableName(f.table)
-	for n, column := range f.columns {
+	tmpl := templates[kind]
+	table := s.tableName(tmpl.table)
+	for n, column := range tmpl.columns {
 		text, _ := args[n].(string)
 		if over, unit := s.limits.columns[table+"."+column].excess(text); over > 0 {
 			return fmt.Errorf("%w: %d %s too many for the column %s of %s", ErrValue, over, unit, column, table)
 		}
 	}
-	if n := size(args); n > s.limits.packet {
-		return fmt.Errorf("%w: %d bytes at once, and the server's max_allowed_packet leaves %d", ErrValue, n, s.limits.packet)
+	if n := estimateSize(args); n > s.limits.packetBytes {
+		return fmt.Errorf("%w: %d bytes at once, and the server's max_allowed_packet leaves %d", ErrValue, n, s.limits.packetBytes)
 	}
 	return nil
 }
 
-// size estimates how many bytes the arguments occupy in a network packet.
-func size(args []any) (n int) {
+// estimateSize estimates how many bytes the arguments occupy in a network packet.
+func estimateSize(args []any) (n int) {
 	for _, arg := range args {
 		switch v := arg.(type) {
 		case string:
@@ -260,16 +260,16 @@ func size(args []any) (n int) {
 	return n
 }
 
-// stamp formats a time for the tables, in the configured time zone. It returns nil, which is NULL, for the zero time.
-func (s *SQL) stamp(t time.Time) any {
+// formatTime formats a time for the tables, in the configured time zone. It returns nil, which is NULL, for the zero time.
+func (s *SQL) formatTime(t time.Time) any {
 	if t.IsZero() {
 		return nil
 	}
 	return t.In(s.cfg.Location).Format(timeLayout)
 }
 
-// null returns text, or nil, which is NULL, if text is empty.
-func null(text string) any {
+// nullIfEmpty returns text, or nil, which is NULL, if text is empty.
+func nullIfEmpty(text string) any {
 	if text == "" {
 		return nil
 	}

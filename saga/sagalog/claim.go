@@ -69,7 +69,7 @@ func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 	if err := s.lockAdopted(ctx); err != nil {
 		return err
 	}
-	defer s.adopted.changing.release()
+	defer s.adopted.changeLock.release()
 	s.adopted.add(ids)
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		if err := s.transfer(ctx, c, ids, from, s.cfg.Node); err != nil {
@@ -82,11 +82,11 @@ func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 }
 
 // releasedByOthers lists the sagas that other nodes have released and that this node may be able to run, ordered by id.
-func (s *SQL) releasedByOthers(ctx context.Context) (all []releasedSaga, err error) {
+func (s *SQL) releasedByOthers(ctx context.Context) (released []releasedSaga, err error) {
 	const query = "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON o.node = n.node " +
 		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? AND n.node <> ? AND n.node" + likePlaceholder
-	err = s.each(ctx, query, []any{true, s.placeholder()}, func(r *record) error {
-		all = append(all, releasedSaga{
+	err = s.forEachRow(ctx, query, []any{true, s.placeholder()}, func(r *record) error {
+		released = append(released, releasedSaga{
 			id:          r.text("id"),
 			definition:  r.text("machine_id"),
 			placeholder: r.text("node"),
@@ -97,14 +97,14 @@ func (s *SQL) releasedByOthers(ctx context.Context) (all []releasedSaga, err err
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(all, func(a, b releasedSaga) int { return cmp.Compare(a.id, b.id) })
+	slices.SortFunc(released, func(a, b releasedSaga) int { return cmp.Compare(a.id, b.id) })
 	refused := s.refused.Load()
-	able := map[string]bool{}
-	return slices.DeleteFunc(all, func(saga releasedSaga) bool {
-		if _, known := able[saga.definition]; !known {
-			able[saga.definition] = s.able(ctx, saga.definition)
+	canRun := map[string]bool{}
+	return slices.DeleteFunc(released, func(saga releasedSaga) bool {
+		if _, known := canRun[saga.definition]; !known {
+			canRun[saga.definition] = s.canRunDefinition(ctx, saga.definition)
 		}
-		if !able[saga.definition] {
+		if !canRun[saga.definition] {
 			return true
 		}
 		return refused != nil && (*refused)(saga.id)
@@ -143,7 +143,7 @@ func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 	now := time.Now()
 	const query = "SELECT n.node, n.epoch, n.alive_until, COUNT(o.node) AS sagas FROM qiao_saga_node n LEFT JOIN qiao_saga_owner o ON o.node = n.node " +
 		"WHERE n.alive_until > ? GROUP BY n.node, n.epoch, n.alive_until"
-	err := s.each(ctx, query, []any{now.Add(-s.cfg.Lease).UnixMilli()}, func(r *record) error {
+	err := s.forEachRow(ctx, query, []any{now.Add(-s.cfg.Lease).UnixMilli()}, func(r *record) error {
 		node := r.text("node")
 		if strings.HasPrefix(node, placeholderPrefix) {
 			releasing[node] = true

@@ -35,30 +35,30 @@ const (
 	conditionKinds
 )
 
-// rule describes how a kind of condition is checked, and which error is returned if it does not hold.
-type rule struct {
+// conditionRule describes how a kind of condition is checked, and which error is returned if it does not hold.
+type conditionRule struct {
 	table string
 	key   []string
-	// exists is true if the row must exist, and false if it must not.
-	exists bool
-	// implied is true if a unique index enforces the condition. The condition is then evaluated only to diagnose a
+	// mustExist is true if the row must exist, and false if it must not.
+	mustExist bool
+	// enforcedByIndex is true if a unique index enforces the condition. The condition is then evaluated only to diagnose a
 	// failed write.
-	implied bool
+	enforcedByIndex bool
 	// subject names the row in the error message. refusal is the error for a condition that does not hold.
 	subject string
 	refusal error
 }
 
-var rules = [conditionKinds]rule{
-	instanceUnchanged: {table: instanceTable, key: []string{"id", "gmt_updated"}, exists: true, subject: "instance", refusal: ErrTaken},
-	instanceRunning:   {table: instanceTable, key: []string{"id", "is_running"}, exists: true, subject: "instance", refusal: ErrTaken},
-	instanceIsNew:     {table: instanceTable, key: []string{"id"}, implied: true, subject: "instance", refusal: ErrExists},
-	keyIsNew:          {table: instanceTable, key: []string{"business_key", "tenant_id"}, implied: true, subject: "business key", refusal: ErrExists},
+var conditionRules = [conditionKinds]conditionRule{
+	instanceUnchanged: {table: instanceTable, key: []string{"id", "gmt_updated"}, mustExist: true, subject: "instance", refusal: ErrTaken},
+	instanceRunning:   {table: instanceTable, key: []string{"id", "is_running"}, mustExist: true, subject: "instance", refusal: ErrTaken},
+	instanceIsNew:     {table: instanceTable, key: []string{"id"}, enforcedByIndex: true, subject: "instance", refusal: ErrExists},
+	keyIsNew:          {table: instanceTable, key: []string{"business_key", "tenant_id"}, enforcedByIndex: true, subject: "business key", refusal: ErrExists},
 	shortKeyIsNew:     {table: instanceTable, key: []string{"business_key", "tenant_id"}, subject: "business key", refusal: ErrExists},
-	rowIsNew:          {table: rowTable, key: []string{"id", "machine_inst_id"}, implied: true, subject: "state row", refusal: ErrExists},
-	rowExists:         {table: rowTable, key: []string{"id", "machine_inst_id"}, exists: true, subject: "state row", refusal: ErrNotFound},
+	rowIsNew:          {table: rowTable, key: []string{"id", "machine_inst_id"}, enforcedByIndex: true, subject: "state row", refusal: ErrExists},
+	rowExists:         {table: rowTable, key: []string{"id", "machine_inst_id"}, mustExist: true, subject: "state row", refusal: ErrNotFound},
 	noUndoRequest:     {table: ownerTable, key: []string{"machine_inst_id"}, refusal: ErrUndoRequested},
-	nodeInEpoch:       {table: "qiao_saga_node", key: []string{"node", "epoch"}, exists: true, subject: "node", refusal: ErrFenced},
+	nodeInEpoch:       {table: "qiao_saga_node", key: []string{"node", "epoch"}, mustExist: true, subject: "node", refusal: ErrFenced},
 }
 
 // errCondition means that a condition of some request in a group did not hold, and that nothing was written.
@@ -66,7 +66,7 @@ var errCondition = errors.New("a condition of the write does not hold")
 
 // refusal returns the error to report to the caller when the condition does not hold.
 func (c condition) refusal() error {
-	r := rules[c.kind]
+	r := conditionRules[c.kind]
 	if r.subject == "" {
 		return r.refusal
 	}
@@ -80,7 +80,7 @@ func (s *SQL) conditionsOf(group []request, epoch int64) []condition {
 	var all []condition
 	for _, r := range group {
 		for _, c := range r.conditions {
-			if !rules[c.kind].implied {
+			if !conditionRules[c.kind].enforcedByIndex {
 				all = append(all, c)
 			}
 		}
@@ -106,9 +106,9 @@ const (
 	skipLocked   = " SKIP LOCKED"
 )
 
-// stages splits sorted conditions into at most two lists, to be checked by separate statements: first the conditions
+// splitIntoStages splits sorted conditions into at most two lists, to be checked by separate statements: first the conditions
 // that lock instances, and then the rest.
-func stages(conditions []condition) [][]condition {
+func splitIntoStages(conditions []condition) [][]condition {
 	n := slices.IndexFunc(conditions, func(c condition) bool { return c.kind > instanceRunning })
 	if n <= 0 {
 		return [][]condition{conditions}
@@ -130,9 +130,9 @@ func (s *SQL) lockClause(kind conditionKind, ifLocked string) string {
 
 // predicate returns the SQL expression that is true if a condition of the kind holds.
 func predicate(kind conditionKind, lockClause string) string {
-	r := rules[kind]
+	r := conditionRules[kind]
 	text := "EXISTS (SELECT 1 FROM " + r.table + " WHERE " + equalities(r.key, " AND ") + lockClause + ")"
-	if !r.exists {
+	if !r.mustExist {
 		return "NOT " + text
 	}
 	return text

@@ -76,7 +76,7 @@ func (c *connection) connect(ctx context.Context) error {
 // withConnection connects if necessary, and runs f. It drops the connection if f fails, unless the write was merely
 // refused. If a reused connection fails before any change was sent, the database has probably closed it while it was
 // idle. In that case f runs again on a new connection.
-func (c *connection) use(ctx context.Context, f func() error) error {
+func (c *connection) withConnection(ctx context.Context, f func() error) error {
 	reused := c.conn != nil
 	if err := c.connect(ctx); err != nil {
 		return err
@@ -91,7 +91,7 @@ func (c *connection) use(ctx context.Context, f func() error) error {
 	}
 	c.drop()
 	if reused && errors.Is(err, errNotBegun) {
-		return c.use(ctx, f)
+		return c.withConnection(ctx, f)
 	}
 	return err
 }
@@ -109,19 +109,19 @@ const (
 	packed writeMode = iota
 	// stepwise sends an ordinary transaction.
 	stepwise
-	// patient sends an ordinary transaction for a request that may have to wait for a lock. It locks the node's row
+	// lockNodeLast sends an ordinary transaction for a request that may have to wait for a lock. It locks the node's row
 	// only after making the changes, so that the wait does not block the heartbeat.
-	patient
+	lockNodeLast
 )
 
 // write stores all requests of the group atomically. It returns errCondition if one of their conditions does not hold.
 func (c *connection) write(ctx context.Context, group []request, epoch int64, mode writeMode) error {
 	s := c.store
-	err := c.use(ctx, func() error {
+	err := c.withConnection(ctx, func() error {
 		if mode != packed {
 			return c.transact(ctx, group, epoch, mode)
 		}
-		st, ok := s.pack(s.atOnce, group, epoch)
+		st, ok := s.pack(s.buildSingleStatement, group, epoch)
 		if !ok {
 			return c.transact(ctx, group, epoch, mode)
 		}
@@ -150,7 +150,7 @@ func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
 	if !errorReachesApplication {
 		return nil
 	}
-	ctx, cancel := c.limit(ctx)
+	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
 	if err := c.conn.PingContext(ctx); err != nil {
 		return fmt.Errorf("%w: %w", errNotBegun, err)
@@ -161,7 +161,7 @@ func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
 // sendPacked executes a single-statement write that was built by a oneStatement. It returns errCondition if a condition
 // did not hold, and an error that wraps ErrUnanswered if the outcome is unknown.
 func (c *connection) sendPacked(ctx context.Context, st statement) error {
-	ctx, cancel := c.limit(ctx)
+	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
 	prepared, err := c.prepare(ctx, st.text)
 	if err != nil {
@@ -184,22 +184,22 @@ func (c *connection) sendPacked(ctx context.Context, st statement) error {
 
 // transact writes a group with an ordinary transaction.
 func (c *connection) transact(ctx context.Context, group []request, epoch int64, mode writeMode) error {
-	before := c.store.conditionsOf(group, epoch)
-	var after []condition
-	if mode == patient {
-		last := len(before) - 1 // The last condition is nodeInEpoch.
-		after = before[last:]
-		before = before[:last]
+	checkedFirst := c.store.conditionsOf(group, epoch)
+	var checkedLast []condition
+	if mode == lockNodeLast {
+		last := len(checkedFirst) - 1 // The last condition is nodeInEpoch.
+		checkedLast = checkedFirst[last:]
+		checkedFirst = checkedFirst[:last]
 	}
-	checks := stages(before)
+	checks := splitIntoStages(checkedFirst)
 	ifLocked := waitForLocks
-	if mode == packed && c.store.upsertsRows && len(before) <= maxConditions {
-		checks = [][]condition{before}
+	if mode == packed && c.store.upsertsRows && len(checkedFirst) <= maxConditions {
+		checks = [][]condition{checkedFirst}
 		ifLocked = skipLocked
 	}
 	return c.inTransaction(ctx, func(ctx context.Context) error {
 		for _, stage := range checks {
-			if err := c.check(ctx, stage, ifLocked); err != nil {
+			if err := c.checkConditions(ctx, stage, ifLocked); err != nil {
 				return err
 			}
 		}
@@ -208,14 +208,14 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 				return err
 			}
 		}
-		return c.check(ctx, after, waitForLocks)
+		return c.checkConditions(ctx, checkedLast, waitForLocks)
 	})
 }
 
 // inTransaction runs f between BEGIN and COMMIT. Each of these two statements has its own statement timeout.
 func (c *connection) inTransaction(ctx context.Context, f func(context.Context) error) error {
 	exec := func(text string) error {
-		ctx, cancel := c.limit(ctx)
+		ctx, cancel := c.withStatementTimeout(ctx)
 		defer cancel()
 		_, err := c.conn.ExecContext(ctx, text)
 		return err
@@ -223,12 +223,12 @@ func (c *connection) inTransaction(ctx context.Context, f func(context.Context) 
 	return c.store.session.transact(exec, func() error { return f(ctx) })
 }
 
-// check locks the rows of the conditions, and returns errCondition unless they all hold.
-func (c *connection) check(ctx context.Context, conditions []condition, ifLocked string) error {
-	for some := range slices.Chunk(conditions, maxConditions) {
-		all := c.store.conjunction(some, ifLocked)
+// checkConditions locks the rows of the conditions, and returns errCondition unless they all hold.
+func (c *connection) checkConditions(ctx context.Context, conditions []condition, ifLocked string) error {
+	for chunk := range slices.Chunk(conditions, maxConditions) {
+		all := c.store.conjunction(chunk, ifLocked)
 		var holds bool
-		if err := c.scan(ctx, statement{"SELECT " + all.text, all.args}, &holds); err != nil {
+		if err := c.scanRow(ctx, statement{"SELECT " + all.text, all.args}, &holds); err != nil {
 			return err
 		}
 		if !holds {
@@ -242,35 +242,35 @@ func (c *connection) check(ctx context.Context, conditions []condition, ifLocked
 // maxConditions conditions. It returns one error per request, which is nil if the request's conditions hold. It also
 // returns the epoch that is stored in the node's row, or 0 if the node has no row.
 func (c *connection) diagnose(ctx context.Context, group []request) (refusals []error, epoch int64, err error) {
-	type owned struct {
+	type requestCondition struct {
 		condition
 		request int
 	}
-	var all []owned
+	var remaining []requestCondition
 	for n, r := range group {
 		for _, condition := range r.conditions {
-			all = append(all, owned{condition, n})
+			remaining = append(remaining, requestCondition{condition, n})
 		}
 	}
 	refusals = make([]error, len(group))
 	// At least one query is sent, even without conditions, because it also reads the epoch.
-	for first := true; first || len(all) > 0; first = false {
-		some := all[:min(len(all), maxConditions)]
-		all = all[len(some):]
+	for first := true; first || len(remaining) > 0; first = false {
+		chunk := remaining[:min(len(remaining), maxConditions)]
+		remaining = remaining[len(chunk):]
 		columns := []string{"COALESCE((SELECT epoch FROM qiao_saga_node WHERE node = ?), 0)"}
 		args := []any{c.store.cfg.Node}
-		holds := make([]bool, len(some))
+		holds := make([]bool, len(chunk))
 		into := []any{&epoch}
-		for n, o := range some {
+		for n, o := range chunk {
 			columns = append(columns, predicate(o.kind, ""))
 			args = append(args, o.key...)
 			into = append(into, &holds[n])
 		}
 		query := statement{"SELECT " + strings.Join(columns, ", "), args}
-		if err := c.use(ctx, func() error { return c.scan(ctx, query, into...) }); err != nil {
+		if err := c.withConnection(ctx, func() error { return c.scanRow(ctx, query, into...) }); err != nil {
 			return nil, 0, err
 		}
-		for n, o := range some {
+		for n, o := range chunk {
 			if !holds[n] && refusals[o.request] == nil {
 				refusals[o.request] = o.refusal()
 			}
@@ -283,8 +283,8 @@ func (c *connection) diagnose(ctx context.Context, group []request) (refusals []
 // its sagas forever, while heartbeats on another connection keep the node's lease alive.
 const statementTimeout = 30 * time.Second
 
-// limit returns a context with the timeout for one statement.
-func (c *connection) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+// withStatementTimeout returns a context with the timeout for one statement.
+func (c *connection) withStatementTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx = sqlctx.Bookkeeping(ctx)
 	if c.store.dialect == sqlite { // For SQLite, the application sets busy_timeout instead.
 		return ctx, func() {}
@@ -293,7 +293,7 @@ func (c *connection) limit(ctx context.Context) (context.Context, context.Cancel
 }
 
 func (c *connection) exec(ctx context.Context, st statement) (sql.Result, error) {
-	ctx, cancel := c.limit(ctx)
+	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
 	prepared, err := c.prepare(ctx, st.text)
 	if err != nil {
@@ -302,9 +302,9 @@ func (c *connection) exec(ctx context.Context, st statement) (sql.Result, error)
 	return prepared.ExecContext(ctx, st.args...)
 }
 
-// scan runs a query that returns one row.
-func (c *connection) scan(ctx context.Context, st statement, into ...any) error {
-	ctx, cancel := c.limit(ctx)
+// scanRow runs a query that returns one row.
+func (c *connection) scanRow(ctx context.Context, st statement, into ...any) error {
+	ctx, cancel := c.withStatementTimeout(ctx)
 	defer cancel()
 	prepared, err := c.prepare(ctx, st.text)
 	if err != nil {
@@ -314,31 +314,31 @@ func (c *connection) scan(ctx context.Context, st statement, into ...any) error 
 }
 
 // statementRunner executes one statement. It is either a *sql.Stmt or an unpreparedStatement.
-type runner interface {
+type statementRunner interface {
 	ExecContext(ctx context.Context, args ...any) (sql.Result, error)
 	QueryRowContext(ctx context.Context, args ...any) *sql.Row
 }
 
 // unpreparedStatement is a statementRunner that passes the SQL text to the driver, which decides whether to prepare it.
-type unprepared struct {
+type unpreparedStatement struct {
 	conn *sql.Conn
 	text string
 }
 
-func (u unprepared) ExecContext(ctx context.Context, args ...any) (sql.Result, error) {
+func (u unpreparedStatement) ExecContext(ctx context.Context, args ...any) (sql.Result, error) {
 	return u.conn.ExecContext(ctx, u.text, args...)
 }
 
-func (u unprepared) QueryRowContext(ctx context.Context, args ...any) *sql.Row {
+func (u unpreparedStatement) QueryRowContext(ctx context.Context, args ...any) *sql.Row {
 	return u.conn.QueryRowContext(ctx, u.text, args...)
 }
 
 // prepare returns a runner for a statement, using the connection's cache of prepared statements. On PostgreSQL it
 // prepares nothing. The pgx driver has its own cache, and users disable that cache behind a connection pooler that does
 // not support prepared statements.
-func (c *connection) prepare(ctx context.Context, text string) (runner, error) {
+func (c *connection) prepare(ctx context.Context, text string) (statementRunner, error) {
 	if c.store.dialect == postgresql {
-		return unprepared{c.conn, c.store.q(text)}, nil
+		return unpreparedStatement{c.conn, c.store.rewriteSQL(text)}, nil
 	}
 	for n, p := range slices.Backward(c.prepared) {
 		if p.text == text {
@@ -350,7 +350,7 @@ func (c *connection) prepare(ctx context.Context, text string) (runner, error) {
 		_ = c.prepared[0].Close()
 		c.prepared = slices.Delete(c.prepared, 0, 1)
 	}
-	st, err := c.conn.PrepareContext(ctx, c.store.q(text))
+	st, err := c.conn.PrepareContext(ctx, c.store.rewriteSQL(text))
 	if err != nil {
 		return nil, err
 	}

@@ -12,13 +12,13 @@ const (
 	// maxWriters limits the number of connections that write groups. With several connections, a write need not wait
 	// for the round trip of the previous write.
 	maxWriters = 4
-	// spareIdle is how long a spare connection may stay idle before it is closed.
-	spareIdle = 2 * time.Second
+	// spareIdleTimeout is how long a spare connection may stay idle before it is closed.
+	spareIdleTimeout = 2 * time.Second
 	// spareTimeout limits an attempt to open a spare connection. After a failed attempt, the next one starts only when
 	// this time has passed.
 	spareTimeout = time.Second
-	// heartbeatPatience is how long a heartbeat waits for an idle connection before a new connection is opened for it.
-	heartbeatPatience = 100 * time.Millisecond
+	// heartbeatConnectionWait is how long a heartbeat waits for an idle connection before a new connection is opened for it.
+	heartbeatConnectionWait = 100 * time.Millisecond
 	// slowRead is the duration after which a query is assumed to be waiting for a connection. That happens behind a
 	// connection pooler that has no free connections.
 	slowRead = 500 * time.Millisecond
@@ -36,10 +36,10 @@ const (
 // Only the goroutine in run accesses the fields. Each job (a group, a heartbeat or a connection attempt) runs in its
 // own goroutine, and reports back through the channel finished.
 type dispatcher struct {
-	s *SQL
+	store *SQL
 	// writerLimit is the maximum number of connections that write groups.
-	writers int
-	queue   []*entry
+	writerLimit int
+	queue       []*entry
 	// idle holds the connections that have no job. The most recently used connection is last.
 	idle []*connection
 	// open counts the idle connections and the connections that are running a job.
@@ -59,9 +59,9 @@ type dispatcher struct {
 	// these slots, they do not raise the store's peak number of connections.
 	readSlots int
 	// lastWaitCount is the last result of countWaits.
-	waits int64
-	// shortUntil is the end of the current shortagePause.
-	shortUntil time.Time
+	lastWaitCount int64
+	// shortageUntil is the end of the current shortagePause.
+	shortageUntil time.Time
 }
 
 func (s *SQL) newDispatcher() *dispatcher {
@@ -69,16 +69,16 @@ func (s *SQL) newDispatcher() *dispatcher {
 	if limit := s.cfg.DB.Stats().MaxOpenConnections; limit > 0 { // leave most of a limited pool to the application
 		writers = min(max(limit/4, 1), maxWriters)
 	}
-	if s.dialect == sqlite || s.shape.serializable {
+	if s.dialect == sqlite || s.traits.serializable {
 		writers = 1
 	}
 	return &dispatcher{
-		s:        s,
-		writers:  writers,
-		idle:     []*connection{s.newConnection()},
-		open:     1,
-		finished: make(chan func()),
-		waits:    s.countWaits(),
+		store:         s,
+		writerLimit:   writers,
+		idle:          []*connection{s.newConnection()},
+		open:          1,
+		finished:      make(chan func()),
+		lastWaitCount: s.countWaits(),
 	}
 }
 
@@ -86,24 +86,24 @@ func (s *SQL) newDispatcher() *dispatcher {
 // as waits.
 func (s *SQL) countWaits() int64 { return s.cfg.DB.Stats().WaitCount + s.slowReads.Load() }
 
-// allowed returns the number of connections that may write at the moment. The application and the store's reads have
+// allowedWriters returns the number of connections that may write at the moment. The application and the store's reads have
 // priority. If either has had to wait for a connection, only one writer is allowed for the next shortagePause, so the
 // spare connections are closed.
-func (d *dispatcher) allowed() int {
-	if waits := d.s.countWaits(); waits != d.waits {
-		d.waits = waits
-		d.shortUntil = time.Now().Add(shortagePause)
+func (d *dispatcher) allowedWriters() int {
+	if waits := d.store.countWaits(); waits != d.lastWaitCount {
+		d.lastWaitCount = waits
+		d.shortageUntil = time.Now().Add(shortagePause)
 	}
-	if time.Now().Before(d.shortUntil) {
+	if time.Now().Before(d.shortageUntil) {
 		return 1
 	}
-	return d.writers
+	return d.writerLimit
 }
 
 // takeReadSlot tries to take a slot of the read semaphore without blocking, and reports whether it succeeded.
 func (d *dispatcher) takeReadSlot() bool {
 	select {
-	case d.s.reading <- struct{}{}:
+	case d.store.readSemaphore <- struct{}{}:
 		d.readSlots++
 		return true
 	default:
@@ -114,30 +114,30 @@ func (d *dispatcher) takeReadSlot() bool {
 // run dispatches until ctx ends, and then closes all connections.
 func (d *dispatcher) run(ctx context.Context) {
 	defer d.close()
-	heartbeats := time.NewTicker(d.s.cfg.Lease / 3)
+	heartbeats := time.NewTicker(d.store.cfg.Lease / 3)
 	defer heartbeats.Stop()
-	var tidy, late <-chan time.Time
+	var closeSparesTimer, heartbeatLateTimer <-chan time.Time
 	for ctx.Err() == nil {
 		d.dispatch(ctx)
-		if d.open > 1 && tidy == nil {
-			tidy = time.After(spareIdle / 2)
+		if d.open > 1 && closeSparesTimer == nil {
+			closeSparesTimer = time.After(spareIdleTimeout / 2)
 		}
 		tick := heartbeats.C
 		if d.heartbeatDue || d.heartbeatRunning {
 			tick = nil
 		}
 		select {
-		case e := <-d.s.entries:
+		case e := <-d.store.entries:
 			d.queue = append(d.queue, e)
 		case finish := <-d.finished:
 			finish()
 		case <-tick:
 			d.heartbeatDue = true
-			late = time.After(min(heartbeatPatience, d.s.cfg.Lease/6))
-		case <-late:
+			heartbeatLateTimer = time.After(min(heartbeatConnectionWait, d.store.cfg.Lease/6))
+		case <-heartbeatLateTimer:
 			d.heartbeatLate = d.heartbeatDue
-		case <-tidy:
-			tidy = nil
+		case <-closeSparesTimer:
+			closeSparesTimer = nil
 			d.closeSpares()
 		case <-ctx.Done():
 		}
@@ -154,15 +154,15 @@ func (d *dispatcher) close() {
 		c.drop()
 	}
 	for range d.readSlots {
-		<-d.s.reading
+		<-d.store.readSemaphore
 	}
 }
 
 // dispatch assigns a due heartbeat and the queued entries to idle connections. If work remains, it may open a spare
 // connection.
 func (d *dispatcher) dispatch(ctx context.Context) {
-	for range len(d.s.entries) {
-		d.queue = append(d.queue, <-d.s.entries)
+	for range len(d.store.entries) {
+		d.queue = append(d.queue, <-d.store.entries)
 	}
 	if d.heartbeatDue && len(d.idle) > 0 {
 		d.startHeartbeat(ctx)
@@ -172,7 +172,7 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 	for len(d.queue) > 0 && len(d.idle) > 0 && !d.heartbeatRunning {
 		d.startGroup(ctx)
 	}
-	if len(d.idle) > 0 || d.connecting || d.s.dialect == sqlite {
+	if len(d.idle) > 0 || d.connecting || d.store.dialect == sqlite {
 		return
 	}
 	// A late heartbeat always gets a new connection. Queued entries get one only within the limits.
@@ -180,13 +180,13 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 		d.openSpare(ctx)
 		return
 	}
-	if len(d.queue) > 0 && d.open < d.allowed() && d.takeReadSlot() {
+	if len(d.queue) > 0 && d.open < d.allowedWriters() && d.takeReadSlot() {
 		d.openSpare(ctx)
 	}
 }
 
-// start runs a job on an idle connection. The function that the job returns runs in the dispatcher's goroutine.
-func (d *dispatcher) start(job func(*connection) (finish func())) {
+// startJob runs a job on an idle connection. The function that the job returns runs in the dispatcher's goroutine.
+func (d *dispatcher) startJob(job func(*connection) (finish func())) {
 	c := d.idle[len(d.idle)-1]
 	d.idle = d.idle[:len(d.idle)-1]
 	go func() {
@@ -203,7 +203,7 @@ func (d *dispatcher) start(job func(*connection) (finish func())) {
 func (d *dispatcher) takeBack(c *connection) {
 	if n := d.established(); n > 1 {
 		failed := c.conn == nil
-		if failed || (n > d.allowed() && !d.heartbeatDue) {
+		if failed || (n > d.allowedWriters() && !d.heartbeatDue) {
 			d.closeSpare(c)
 			return
 		}
@@ -226,17 +226,17 @@ func (d *dispatcher) closeSpare(c *connection) {
 	d.open--
 	if d.readSlots >= d.open {
 		d.readSlots--
-		<-d.s.reading
+		<-d.store.readSemaphore
 	}
-	d.s.stopped.Go(c.drop) // Closing may block on the network.
+	d.store.goroutines.Go(c.drop) // Closing may block on the network.
 }
 
-// closeSpares closes the spare connections that have been idle for spareIdle or that exceed the allowed number.
+// closeSpares closes the spare connections that have been idle for spareIdleTimeout or that exceed the allowed number.
 func (d *dispatcher) closeSpares() {
 	for d.established() > 1 && len(d.idle) > 0 {
 		oldest := d.idle[0]
-		tooMany := d.established() > d.allowed()
-		if !tooMany && time.Since(oldest.lastUsed) <= spareIdle {
+		tooMany := d.established() > d.allowedWriters()
+		if !tooMany && time.Since(oldest.lastUsed) <= spareIdleTimeout {
 			return
 		}
 		d.closeSpare(oldest)
@@ -249,8 +249,8 @@ func (d *dispatcher) closeSpares() {
 func (d *dispatcher) openSpare(ctx context.Context) {
 	d.connecting = true
 	d.open++
-	d.idle = append(d.idle, d.s.newConnection())
-	d.start(func(c *connection) func() {
+	d.idle = append(d.idle, d.store.newConnection())
+	d.startJob(func(c *connection) func() {
 		attempt, cancel := context.WithTimeout(ctx, spareTimeout)
 		defer cancel()
 		// Ping as well, because a connection pooler accepts the login at once. Only the first statement waits for a
@@ -267,7 +267,7 @@ func (d *dispatcher) startHeartbeat(ctx context.Context) {
 	d.heartbeatDue = false
 	d.heartbeatLate = false
 	d.heartbeatRunning = true
-	d.start(func(c *connection) func() {
+	d.startJob(func(c *connection) func() {
 		c.heartbeat(ctx)
 		return func() { d.heartbeatRunning = false }
 	})
@@ -277,14 +277,14 @@ func (d *dispatcher) startHeartbeat(ctx context.Context) {
 // the front of the queue.
 func (d *dispatcher) startGroup(ctx context.Context) {
 	// Read the epoch before any entry is marked as sending. If a caller then abandons its entry, the new epoch that
-	// awaitPendingCommit stores is certain to differ from this one, and fences the write off.
-	epoch, term := d.s.epochs.present()
+	// settleUnknownWrites stores is certain to differ from this one, and fences the write off.
+	epoch, term := d.store.epochs.currentAndTerm()
 	group := d.takeGroup(term)
 	if len(group) == 0 {
 		return
 	}
-	d.start(func(c *connection) func() {
-		again := c.attempt(ctx, group, epoch, packed)
+	d.startJob(func(c *connection) func() {
+		again := c.attemptGroup(ctx, group, epoch, packed)
 		return func() {
 			again = slices.DeleteFunc(again, func(e *entry) bool {
 				requeued := e.state.CompareAndSwap(sending, queued) // This fails if the entry was abandoned.
@@ -298,27 +298,27 @@ func (d *dispatcher) startGroup(ctx context.Context) {
 // takeGroup removes entries from the front of the queue, until it reaches an entry that does not fit into the group. It
 // drops abandoned entries, and fails the entries of an earlier term with ErrFenced.
 func (d *dispatcher) takeGroup(term int64) (group []*entry) {
-	limit := maxInFlight / d.writers
+	limit := maxInFlight / d.writerLimit
 	claimed := map[exclusiveKey]bool{}
 	var skipped []*entry
 	for ; len(d.queue) > 0 && len(skipped) < limit; d.queue = d.queue[1:] {
 		e := d.queue[0]
 		// On MySQL, only writes that change nothing but step rows can be sent as a single statement. Keep them apart
 		// from other writes, because a mixed group would need a full transaction.
-		if d.s.upsertsRows && len(group) > 0 && e.changesOnlyRows() != group[0].changesOnlyRows() {
+		if d.store.upsertsRows && len(group) > 0 && e.changesOnlyRows() != group[0].changesOnlyRows() {
 			skipped = append(skipped, e)
 			continue
 		}
 		if e.groupLimit > 0 {
 			limit = min(limit, e.groupLimit)
 		}
-		if len(group) >= limit || !claim(claimed, e.conditions) {
+		if len(group) >= limit || !claimExclusiveKeys(claimed, e.conditions) {
 			break
 		}
 		switch {
 		case !e.state.CompareAndSwap(queued, sending): // The entry was abandoned, so drop it.
 		case e.term != term:
-			e.done <- d.s.fenced()
+			e.done <- d.store.fencedError()
 		default:
 			group = append(group, e)
 		}
@@ -335,9 +335,9 @@ type exclusiveKey struct {
 	first, second any
 }
 
-// claim reports whether all exclusive keys of a request's conditions are still unused in the group. If so, it adds them
+// claimExclusiveKeys reports whether all exclusive keys of a request's conditions are still unused in the group. If so, it adds them
 // to claimed.
-func claim(claimed map[exclusiveKey]bool, conditions []condition) bool {
+func claimExclusiveKeys(claimed map[exclusiveKey]bool, conditions []condition) bool {
 	var keys []exclusiveKey
 	for _, c := range conditions {
 		switch c.kind {

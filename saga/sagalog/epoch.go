@@ -18,7 +18,7 @@ import (
 // The epoch is changed in these cases:
 //   - Another node takes over the sagas of this node.
 //   - A new process joins under the same node name.
-//   - The process itself has made a write with an unknown outcome (see awaitPendingCommit).
+//   - The process itself has made a write with an unknown outcome (see settleUnknownWrites).
 
 // The value of an epoch also advertises the process's capabilities to other nodes. It is a multiple of epochStep if the
 // process posts and reads notices. Qiao releases up to 0.4.0 do not, and increment their epochs by one. The epoch is a
@@ -49,7 +49,7 @@ const takenOver = 0
 // unknown outcome.
 type epochs struct {
 	// changeLock serializes the transactions that change the epoch.
-	changing lock
+	changeLock contextMutex
 	// returning is true if a call of Return has begun and is not known to have committed. It is guarded by changeLock.
 	returning bool
 
@@ -69,8 +69,8 @@ type epochs struct {
 // maxProposed limits the number of earlier proposals that epochs.proposed keeps.
 const maxProposed = 1024
 
-// present returns the current epoch and term.
-func (e *epochs) present() (epoch, term int64) {
+// currentAndTerm returns the current epoch and term.
+func (e *epochs) currentAndTerm() (epoch, term int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.current, e.term
@@ -110,7 +110,7 @@ func (e *epochs) nextTerm() {
 	e.term++
 }
 
-func (s *SQL) fenced() error { return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced) }
+func (s *SQL) fencedError() error { return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced) }
 
 // join registers this process under the node's name and takes its lease. This fences off any older process with the
 // same name.
@@ -120,10 +120,10 @@ func (s *SQL) join(ctx context.Context) error {
 
 // Return implements Returning.
 func (s *SQL) Return(ctx context.Context) error {
-	if err := s.epochs.changing.acquire(ctx); err != nil {
+	if err := s.epochs.changeLock.acquire(ctx); err != nil {
 		return err
 	}
-	defer s.epochs.changing.release()
+	defer s.epochs.changeLock.release()
 	err := s.beginEpoch(ctx, func(epoch, aliveUntil int64) error {
 		if aliveUntil != takenOver {
 			// The row is in use. That is acceptable only if an earlier Return of this process wrote it, and its outcome
@@ -148,26 +148,26 @@ func (s *SQL) Return(ctx context.Context) error {
 // count.
 func (s *SQL) noteOutcome(err error) {
 	if errors.Is(err, ErrUnanswered) {
-		s.doubts.Add(1)
+		s.unknownWrites.Add(1)
 	}
 }
 
-// awaitPendingCommit makes sure that no earlier write with an unknown outcome can still commit, so that a following
+// settleUnknownWrites makes sure that no earlier write with an unknown outcome can still commit, so that a following
 // read sees the final result. It does so by renewing the node's epoch. Waiting for the locks of these writes would not
 // be enough: a single-statement write can be delayed in the network, and commit much later.
-func (s *SQL) awaitPendingCommit(ctx context.Context) error {
-	needed := s.doubts.Load()
-	if needed <= s.settled.Load() {
+func (s *SQL) settleUnknownWrites(ctx context.Context) error {
+	unknownAtEntry := s.unknownWrites.Load()
+	if unknownAtEntry <= s.settledWrites.Load() {
 		return nil
 	}
-	if err := s.epochs.changing.acquire(ctx); err != nil {
+	if err := s.epochs.changeLock.acquire(ctx); err != nil {
 		return err
 	}
-	defer s.epochs.changing.release()
-	if needed <= s.settled.Load() {
+	defer s.epochs.changeLock.release()
+	if unknownAtEntry <= s.settledWrites.Load() {
 		return nil
 	}
-	doubts := s.doubts.Load()
+	unknownBeforeRenewal := s.unknownWrites.Load()
 	err := s.renewEpoch(ctx)
 	if err != nil && !errors.Is(err, ErrFenced) {
 		// If another process has changed the epoch (ErrFenced), that has settled the writes too.
@@ -175,7 +175,7 @@ func (s *SQL) awaitPendingCommit(ctx context.Context) error {
 		// own write has an unknown outcome.
 		return errors.Join(fmt.Errorf("saga log: settle a write with an unknown outcome: %v", err), context.Cause(ctx))
 	}
-	s.settled.Store(doubts)
+	s.settledWrites.Store(unknownBeforeRenewal)
 	return nil
 }
 
@@ -189,10 +189,10 @@ func (s *SQL) announceAdopting(ctx context.Context) error {
 	if announced {
 		return nil
 	}
-	if err := s.epochs.changing.acquire(ctx); err != nil {
+	if err := s.epochs.changeLock.acquire(ctx); err != nil {
 		return err
 	}
-	defer s.epochs.changing.release()
+	defer s.epochs.changeLock.release()
 	return s.renewEpoch(ctx)
 }
 
@@ -201,7 +201,7 @@ func (s *SQL) announceAdopting(ctx context.Context) error {
 func (s *SQL) renewEpoch(ctx context.Context) error {
 	return s.beginEpoch(ctx, func(epoch, _ int64) error {
 		if !s.epochs.confirm(epoch) {
-			return s.fenced()
+			return s.fencedError()
 		}
 		return nil
 	})
@@ -214,13 +214,13 @@ func (s *SQL) beginEpoch(ctx context.Context, allow func(epoch, aliveUntil int64
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		// Insert before selecting, because MySQL takes a gap lock when SELECT FOR UPDATE finds no row. Replicas that
 		// start at the same time would then deadlock when they insert into that gap.
-		_, err := c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?)"+s.ignoreDuplicate()),
+		_, err := c.ExecContext(ctx, s.rewriteSQL("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?)"+s.ignoreDuplicate()),
 			s.cfg.Node, takenOver)
 		if err != nil {
 			return err
 		}
 		var epoch, until int64
-		query := s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?" + s.forUpdate())
+		query := s.rewriteSQL("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?" + s.forUpdate())
 		err = c.QueryRowContext(ctx, query, s.cfg.Node).Scan(&epoch, &until)
 		if err != nil {
 			return err
@@ -229,7 +229,7 @@ func (s *SQL) beginEpoch(ctx context.Context, allow func(epoch, aliveUntil int64
 			return err
 		}
 		next = s.epochs.propose()
-		_, err = c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = ?, alive_until = ? WHERE node = ?"), next, s.aliveUntil(), s.cfg.Node)
+		_, err = c.ExecContext(ctx, s.rewriteSQL("UPDATE qiao_saga_node SET epoch = ?, alive_until = ? WHERE node = ?"), next, s.aliveUntil(), s.cfg.Node)
 		return err
 	})
 	if err != nil {
@@ -246,16 +246,16 @@ const epochQuery = "SELECT epoch FROM qiao_saga_node WHERE node = ?"
 
 // checkEpoch returns ErrFenced if another process has taken over this node's name or its sagas.
 func (s *SQL) checkEpoch(ctx context.Context) error {
-	own := false
-	err := s.each(ctx, epochQuery, []any{s.cfg.Node}, func(r *record) error {
-		own = s.epochs.confirm(r.number("epoch"))
+	isOwnEpoch := false
+	err := s.forEachRow(ctx, epochQuery, []any{s.cfg.Node}, func(r *record) error {
+		isOwnEpoch = s.epochs.confirm(r.number("epoch"))
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	if !own {
-		return s.fenced()
+	if !isOwnEpoch {
+		return s.fencedError()
 	}
 	return nil
 }
@@ -264,15 +264,15 @@ func (s *SQL) checkEpoch(ctx context.Context) error {
 // epoch cannot change until the transaction ends.
 func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 	var epoch int64
-	err := c.QueryRowContext(ctx, s.q(epochQuery+s.forShare()), s.cfg.Node).Scan(&epoch)
+	err := c.QueryRowContext(ctx, s.rewriteSQL(epochQuery+s.forShare()), s.cfg.Node).Scan(&epoch)
 	if errors.Is(err, sql.ErrNoRows) {
-		return s.fenced()
+		return s.fencedError()
 	}
 	if err != nil {
 		return err
 	}
 	if !s.epochs.confirm(epoch) {
-		return s.fenced()
+		return s.fencedError()
 	}
 	return nil
 }
@@ -282,7 +282,7 @@ func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 func (c *connection) heartbeat(ctx context.Context) {
 	s := c.store
 	for range 2 { // Try twice, because the connection may have been closed, or the epoch may have been renewed.
-		epoch, _ := s.epochs.present()
+		epoch, _ := s.epochs.currentAndTerm()
 		var renewed int64
 		renew := func(ctx context.Context) error {
 			result, err := c.exec(ctx, statement{"UPDATE qiao_saga_node SET alive_until = ? WHERE node = ? AND epoch = ?",
@@ -299,14 +299,14 @@ func (c *connection) heartbeat(ctx context.Context) {
 			}
 			// The node's row does not have this epoch. If this process has proposed the stored epoch, confirm makes it
 			// the current epoch for the next attempt.
-			err = c.scan(ctx, statement{epochQuery, []any{s.cfg.Node}}, &epoch)
+			err = c.scanRow(ctx, statement{epochQuery, []any{s.cfg.Node}}, &epoch)
 			s.epochs.confirm(epoch)
 			if errors.Is(err, sql.ErrNoRows) {
 				return nil
 			}
 			return err
 		}
-		err := c.use(ctx, func() error { return c.inTransaction(ctx, renew) })
+		err := c.withConnection(ctx, func() error { return c.inTransaction(ctx, renew) })
 		if err == nil && renewed > 0 {
 			return
 		}

@@ -25,12 +25,12 @@ func (s *SQL) markTexts(encoded string, v, view any) string {
 	if s.cfg.Jackson {
 		v = withClasses(v)
 	}
-	return s.limits.escaped(marked(v))
+	return s.limits.escaped(encodeWithMarks(v))
 }
 
-// marked encodes v as JSON with a textMark after each fromtext.Scalar. It builds the text by hand, because
+// encodeWithMarks encodes v as JSON with a textMark after each fromtext.Scalar. It builds the text by hand, because
 // encoding/json would remove the marks as white space.
-func marked(v any) string {
+func encodeWithMarks(v any) string {
 	var parts []string
 	switch v := v.(type) {
 	case nil:
@@ -39,12 +39,12 @@ func marked(v any) string {
 		return string([]rune(v.Text)) + textMark // The conversion makes the text valid UTF-8, like the Scalar's value.
 	case []any:
 		for _, item := range v {
-			parts = append(parts, marked(item))
+			parts = append(parts, encodeWithMarks(item))
 		}
 		return "[" + strings.Join(parts, ",") + "]"
 	case map[string]any:
 		for _, key := range slices.Sorted(maps.Keys(v)) {
-			parts = append(parts, marked(key)+":"+marked(v[key]))
+			parts = append(parts, encodeWithMarks(key)+":"+encodeWithMarks(v[key]))
 		}
 		return "{" + strings.Join(parts, ",") + "}"
 	}
@@ -52,9 +52,9 @@ func marked(v any) string {
 	return text.(string)
 }
 
-// markable matches every JSON string, and every other scalar that is followed by a textMark. It matches unmarked
+// markableToken matches every JSON string, and every other scalar that is followed by a textMark. It matches unmarked
 // strings too, so that it cannot match anything inside a string.
-var markable = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\t?|[\w.+-]+\t`)
+var markableToken = regexp.MustCompile(`"(?:[^"\\]|\\.)*"\t?|[\w.+-]+\t`)
 
 // textView decodes a JSON column into its text view: the same tree, with each marked value replaced by a string that
 // holds its JSON text. It returns nil if the column has no marks.
@@ -71,6 +71,6 @@ func (r *record) textView(column string) any {
 		return token
 	}
 	// The error is ignored here, because record.value reports it if the column is not valid JSON.
-	view, _ := decodeValue(markable.ReplaceAllStringFunc(text, quoteMarked))
+	view, _ := decodeValue(markableToken.ReplaceAllStringFunc(text, quoteMarked))
 	return view
 }

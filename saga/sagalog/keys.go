@@ -28,12 +28,12 @@ func shortKey(key string) string {
 }
 
 // storedKey returns the value for the column business_key of a new instance.
-func (l *changeList) storedKey(i *machine.Instance) string {
+func (l *requestBuilder) storedKey(i *machine.Instance) string {
 	key := i.BusinessKey
 	if key == "" || i.StartParams[history.FullKey] != key {
 		return key
 	}
-	excess, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_machine_inst.business_key"].excess(key)
+	excess, _ := l.store.limits.columns[l.store.cfg.TablePrefix+"state_machine_inst.business_key"].excess(key)
 	if excess == 0 {
 		// The column is wider than in Seata's schema. It may have been widened after a saga with this key was stored in
 		// the short form, so check for that duplicate too.

@@ -17,7 +17,7 @@ import (
 // and the orphans, which are running sagas without an owner.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 	starting := !s.epochs.isAdopting()
-	ids, locked, err := s.adopt(ctx)
+	ids, lockedNodes, err := s.adoptFromExpiredNodes(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: take over from nodes that have died: %w", err)
 	}
@@ -26,23 +26,23 @@ func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 		return nil, fmt.Errorf("saga log: claim released sagas: %w", err)
 	}
 	orphans, orphanErr := s.claimOrphans(ctx)
-	if err := s.forgetLost(ctx); err != nil {
+	if err := s.forgetLostAdoptions(ctx); err != nil {
 		return nil, err
 	}
 	logs, err := s.loadOwned(ctx, slices.Concat(ids, released, orphans))
 	switch {
 	case err != nil:
 		return nil, err
-	case len(locked) > 0:
-		return logs, fmt.Errorf("saga log: take over from %s: %w", strings.Join(locked, ", "), ErrNodeLocked)
+	case len(lockedNodes) > 0:
+		return logs, fmt.Errorf("saga log: take over from %s: %w", strings.Join(lockedNodes, ", "), ErrNodeLocked)
 	case orphanErr != nil:
 		return logs, fmt.Errorf("saga log: search for sagas without an owner: %w", orphanErr)
 	}
 	return logs, nil
 }
 
-// able reports whether the engine can run the sagas of the definition with the given id. See AdoptOnly.
-func (s *SQL) able(ctx context.Context, definition string) bool {
+// canRunDefinition reports whether the engine can run the sagas of the definition with the given id. See AdoptOnly.
+func (s *SQL) canRunDefinition(ctx context.Context, definition string) bool {
 	canRun := s.canRun.Load()
 	return canRun == nil || (*canRun)(ctx, definition)
 }
@@ -54,22 +54,22 @@ func (s *SQL) AdoptOnly(able func(ctx context.Context, definition string) bool) 
 
 // expiredNode is another node whose lease has expired. aliveUntil is the value of its column alive_until.
 type expiredNode struct {
-	node  string
-	until int64
+	node       string
+	aliveUntil int64
 }
 
 // adoptFromExpiredNodes takes over the sagas of nodes whose lease has expired, and returns the sagas' ids. It first
 // waits half a lease for a late heartbeat, because a node may only have been affected by a database outage or by clock
 // skew. lockedNodes names the nodes that could not be taken over because they are frozen in a transaction that locks
 // their row.
-func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
+func (s *SQL) adoptFromExpiredNodes(ctx context.Context) (ids, lockedNodes []string, err error) {
 	if err := s.checkEpoch(ctx); err != nil {
 		return nil, nil, err
 	}
 	if err := s.announceAdopting(ctx); err != nil {
 		return nil, nil, err
 	}
-	definitions, err := s.adoptable(ctx)
+	definitions, err := s.adoptableDefinitions(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -96,33 +96,33 @@ func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
 		taken, err := s.takeOver(ctx, n, definitions[n])
 		switch {
 		case sqlerr.LockTimeout(err):
-			locked = append(locked, n.node)
+			lockedNodes = append(lockedNodes, n.node)
 		case err != nil:
 			return nil, nil, err
 		default:
 			ids = append(ids, taken...)
 		}
 	}
-	return ids, locked, nil
+	return ids, lockedNodes, nil
 }
 
-// adoptable returns, for each expired node, the ids of the definitions that the node owns instances of and that this
+// adoptableDefinitions returns, for each expired node, the ids of the definitions that the node owns instances of and that this
 // node can run.
-func (s *SQL) adoptable(ctx context.Context) (map[expiredNode][]string, error) {
+func (s *SQL) adoptableDefinitions(ctx context.Context) (map[expiredNode][]string, error) {
 	nodes, err := s.expiredNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	definitions := map[expiredNode][]string{}
 	for _, n := range nodes {
-		all, err := s.column(ctx, "SELECT DISTINCT i.machine_id FROM qiao_saga_owner o "+
+		definitionIDs, err := s.queryStrings(ctx, "SELECT DISTINCT i.machine_id FROM qiao_saga_owner o "+
 			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ?", n.node)
 		if err != nil {
 			return nil, err
 		}
-		all = slices.DeleteFunc(all, func(id string) bool { return !s.able(ctx, id) })
-		if len(all) > 0 {
-			definitions[n] = all
+		definitionIDs = slices.DeleteFunc(definitionIDs, func(id string) bool { return !s.canRunDefinition(ctx, id) })
+		if len(definitionIDs) > 0 {
+			definitions[n] = definitionIDs
 		}
 	}
 	return definitions, nil
@@ -137,7 +137,7 @@ func (s *SQL) expiredNodes(ctx context.Context) ([]expiredNode, error) {
 
 // readNodes runs a query that selects the columns node and alive_until.
 func (s *SQL) readNodes(ctx context.Context, query string, args ...any) (nodes []expiredNode, err error) {
-	err = s.each(ctx, query, args, func(r *record) error {
+	err = s.forEachRow(ctx, query, args, func(r *record) error {
 		nodes = append(nodes, expiredNode{r.text("node"), r.number("alive_until")})
 		return nil
 	})
@@ -153,11 +153,11 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 	if err := s.lockAdopted(ctx); err != nil {
 		return nil, err
 	}
-	defer s.adopted.changing.release()
+	defer s.adopted.changeLock.release()
 	err = s.session.run(ctx, s.cfg.DB, func(ctx context.Context, c *sql.Conn) error {
 		now := time.Now().UnixMilli() // Store the time as the epoch, so that Purge can see how long the node has been gone.
-		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = CASE WHEN epoch < ? THEN ? ELSE epoch + 1 END, "+
-			"alive_until = ? WHERE node = ? AND alive_until = ?"), now, now, takenOver, from.node, from.until)
+		result, err := c.ExecContext(ctx, s.rewriteSQL("UPDATE qiao_saga_node SET epoch = CASE WHEN epoch < ? THEN ? ELSE epoch + 1 END, "+
+			"alive_until = ? WHERE node = ? AND alive_until = ?"), now, now, takenOver, from.node, from.aliveUntil)
 		if err != nil {
 			return err
 		}
@@ -170,7 +170,7 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 		}
 
 		in, args := inList(definitions)
-		query := s.q("SELECT o.machine_inst_id FROM qiao_saga_owner o " +
+		query := s.rewriteSQL("SELECT o.machine_inst_id FROM qiao_saga_owner o " +
 			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ? AND i.machine_id IN " + in)
 		ids, err = scanStrings(c.QueryContext(ctx, query, append([]any{from.node}, args...)...))
 		if err != nil {
@@ -189,9 +189,9 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 // transfer changes the owner of the given instances from one node to another. It skips the instances that from does not
 // own.
 func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to string) error {
-	for some := range slices.Chunk(ids, loadChunk) {
-		in, args := inList(some)
-		update := s.q("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN " + in)
+	for chunk := range slices.Chunk(ids, loadChunkSize) {
+		in, args := inList(chunk)
+		update := s.rewriteSQL("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN " + in)
 		if _, err := c.ExecContext(ctx, update, append([]any{to, from}, args...)...); err != nil {
 			return err
 		}
@@ -211,7 +211,7 @@ func (s *SQL) Interrupted(ctx context.Context) ([]*machine.Log, error) {
 
 // Owns implements Owner.
 func (s *SQL) Owns(ctx context.Context, id string) (bool, error) {
-	found, err := s.column(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node = ?", id, s.cfg.Node)
+	found, err := s.queryStrings(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node = ?", id, s.cfg.Node)
 	if err != nil {
 		return false, fmt.Errorf("saga log: owner of instance %s: %w", id, err)
 	}
@@ -221,7 +221,7 @@ func (s *SQL) Owns(ctx context.Context, id string) (bool, error) {
 // ownedIDs returns the ids of the sagas that belong to this node or to its placeholder. It returns none if this process
 // has been fenced off.
 func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
-	if err := s.awaitPendingCommit(ctx); err != nil {
+	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
 	ids, err := s.readOwnedIDs(ctx)
@@ -237,7 +237,7 @@ func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 // readOwnedIDs reads the ids for ownedIDs. It returns ErrFenced if this process has been fenced off by the end of the
 // read.
 func (s *SQL) readOwnedIDs(ctx context.Context) ([]string, error) {
-	ids, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?)", s.cfg.Node, s.placeholder())
+	ids, err := s.queryStrings(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?)", s.cfg.Node, s.placeholder())
 	if err != nil {
 		return nil, err
 	}
@@ -260,13 +260,13 @@ func (s *SQL) loadOwned(ctx context.Context, ids []string) ([]*machine.Log, erro
 	if len(logs) == 0 {
 		return nil, nil
 	}
-	own, err := s.ownedIDs(ctx)
+	owned, err := s.ownedIDs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	slices.Sort(own)
+	slices.Sort(owned)
 	return slices.DeleteFunc(logs, func(l *machine.Log) bool {
-		_, found := slices.BinarySearch(own, l.Instance.ID)
+		_, found := slices.BinarySearch(owned, l.Instance.ID)
 		return !found
 	}), nil
 }

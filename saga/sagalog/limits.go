@@ -14,49 +14,49 @@ import (
 // database when it opens, because an administrator may have widened the columns.
 type limits struct {
 	// columns holds the width of each column that has a limit. The key is "table.column".
-	columns map[string]width
+	columns map[string]columnWidth
 	// maxRune is the highest character that is written literally in JSON. Higher characters are written as \u escapes,
 	// which every character set can store and every JSON parser can read.
 	maxRune rune
 	// packetBytes is the maximum total size of one statement's parameters.
-	packet int
+	packetBytes int
 }
 
-// width is the capacity of a column, in characters or in bytes. Zero means no limit.
-type width struct{ characters, bytes int }
+// columnWidth is the capacity of a column, in characters or in bytes. Zero means no limit.
+type columnWidth struct{ characters, bytes int }
 
 // unlimited describes a database that accepts values of any size, with any characters.
-var unlimited = limits{maxRune: utf8.MaxRune, packet: math.MaxInt}
+var unlimited = limits{maxRune: utf8.MaxRune, packetBytes: math.MaxInt}
 
 // packetOverhead is the number of bytes in a MySQL packet that are reserved for everything except the parameters.
 const packetOverhead = 4096
 
 // readLimits reads the limits from the database's catalog. SQLite has none.
 func (s *SQL) readLimits(ctx context.Context) (limits, error) {
-	r := unlimited
-	r.columns = map[string]width{}
+	found := unlimited
+	found.columns = map[string]columnWidth{}
 	tables := []string{s.cfg.TablePrefix + "state_machine_def", s.cfg.TablePrefix + "state_machine_inst", s.cfg.TablePrefix + "state_inst"}
 	var err error
 	switch s.dialect {
 	case mysql:
-		err = s.readMySQLLimits(ctx, &r, tables)
+		err = s.readMySQLLimits(ctx, &found, tables)
 	case postgresql:
-		err = s.readPostgreSQLLimits(ctx, &r, tables)
+		err = s.readPostgreSQLLimits(ctx, &found, tables)
 	}
 	if err != nil {
-		return r, fmt.Errorf("saga log: read the lengths of the tables' columns: %w", err)
+		return found, fmt.Errorf("saga log: read the lengths of the tables' columns: %w", err)
 	}
-	return r, nil
+	return found, nil
 }
 
-func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) error {
-	var client string
-	err := s.cfg.DB.QueryRowContext(ctx, "SELECT @@max_allowed_packet, @@character_set_client").Scan(&r.packet, &client)
+func (s *SQL) readMySQLLimits(ctx context.Context, found *limits, tables []string) error {
+	var clientCharset string
+	err := s.cfg.DB.QueryRowContext(ctx, "SELECT @@max_allowed_packet, @@character_set_client").Scan(&found.packetBytes, &clientCharset)
 	if err != nil {
 		return err
 	}
-	r.packet = max(r.packet-packetOverhead, packetOverhead)
-	r.maxRune = maxRuneOf(client)
+	found.packetBytes = max(found.packetBytes-packetOverhead, packetOverhead)
+	found.maxRune = maxRuneOf(clientCharset)
 	for _, table := range tables {
 		schema, name, ok := strings.Cut(table, ".")
 		where := "table_schema = ? AND table_name = ?"
@@ -77,13 +77,13 @@ func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) e
 				_ = rows.Close()
 				return err
 			}
-			w := width{characters: int(min(characters, math.MaxInt32))}
+			w := columnWidth{characters: int(min(characters, math.MaxInt32))}
 			if !strings.HasSuffix(kind, "char") { // TEXT and BLOB columns are limited in bytes.
-				w = width{bytes: int(min(bytes, math.MaxInt32))}
+				w = columnWidth{bytes: int(min(bytes, math.MaxInt32))}
 			}
-			r.columns[table+"."+column] = w
+			found.columns[table+"."+column] = w
 			if charset != "binary" {
-				r.maxRune = min(r.maxRune, maxRuneOf(charset))
+				found.maxRune = min(found.maxRune, maxRuneOf(charset))
 			}
 		}
 		if err := rows.Err(); err != nil {
@@ -104,13 +104,13 @@ func maxRuneOf(charset string) rune {
 	return utf8.RuneSelf - 1
 }
 
-func (s *SQL) readPostgreSQLLimits(ctx context.Context, r *limits, tables []string) error {
+func (s *SQL) readPostgreSQLLimits(ctx context.Context, found *limits, tables []string) error {
 	var encoding string
 	if err := s.cfg.DB.QueryRowContext(ctx, "SELECT current_setting('server_encoding')").Scan(&encoding); err != nil {
 		return err
 	}
 	if encoding != "UTF8" {
-		r.maxRune = utf8.RuneSelf - 1
+		found.maxRune = utf8.RuneSelf - 1
 	}
 	for _, table := range tables {
 		rows, err := s.cfg.DB.QueryContext(ctx, "SELECT attname::text, atttypmod - 4 FROM pg_attribute "+
@@ -125,7 +125,7 @@ func (s *SQL) readPostgreSQLLimits(ctx context.Context, r *limits, tables []stri
 				_ = rows.Close()
 				return err
 			}
-			r.columns[table+"."+column] = width{characters: characters}
+			found.columns[table+"."+column] = columnWidth{characters: characters}
 		}
 		if err := rows.Err(); err != nil {
 			return err
@@ -136,7 +136,7 @@ func (s *SQL) readPostgreSQLLimits(ctx context.Context, r *limits, tables []stri
 
 // excess returns the amount by which text is too long for the column, and its unit: "characters" or "bytes". It returns
 // 0 if the text fits.
-func (w width) excess(text string) (n int, unit string) {
+func (w columnWidth) excess(text string) (n int, unit string) {
 	if w.characters > 0 && len(text) > w.characters {
 		if n := utf8.RuneCountInString(text) - w.characters; n > 0 {
 			return n, "characters"

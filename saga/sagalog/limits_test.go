@@ -25,7 +25,7 @@ func TestPackets(t *testing.T) {
 	s, err := OpenSQL(t.Context(), Config{DB: db})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()
-	s.limits.packet = 20_000
+	s.limits.packetBytes = 20_000
 	i := &machine.Instance{ID: "i", MachineID: "m", Tenant: "t", Started: time.Now(), Updated: time.Now().Truncate(time.Millisecond).UTC(), Live: true}
 	b := &machine.Batch{Insert: i}
 	for n := range 40 {
@@ -46,7 +46,7 @@ func TestPackets(t *testing.T) {
 		for _, c := range left[:n] {
 			all = append(all, c.args...)
 		}
-		assert.LessOrEqual(t, size(all), s.limits.packet)
+		assert.LessOrEqual(t, estimateSize(all), s.limits.packetBytes)
 	}
 	require.NoError(t, s.Write(t.Context(), b))
 	i.EndParams = map[string]any{"long": strings.Repeat("桥", 30_000)}

@@ -254,18 +254,18 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 				}
 				definitions[id] = d
 			}
-			found, matches := f.summarize(log, definitions[id])
+			summary, matches := f.summarize(log, definitions[id])
 			if !matches {
 				continue
 			}
-			if found.UndoFailure != "" {
+			if summary.UndoFailure != "" {
 				notices, err := readNotices()
 				if err != nil {
 					return err
 				}
-				found.Retrying = len(retriesOf(log.Instance, notices[found.ID])) > 0
+				summary.Retrying = len(retriesOf(log.Instance, notices[summary.ID])) > 0
 			}
-			if !yield(found) {
+			if !yield(summary) {
 				return nil
 			}
 		}
@@ -281,22 +281,22 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, error) {
 	where := []string{"1 = 1"}
 	var args []any
-	add := func(wanted bool, condition string, values ...any) {
+	addIf := func(wanted bool, condition string, values ...any) {
 		if wanted {
 			where = append(where, "("+strings.ReplaceAll(condition, "{ended}", "i.is_running = "+s.falseLiteral())+")")
 			args = append(args, values...)
 		}
 	}
 	const hasRow = "EXISTS (SELECT 1 FROM {p}state_inst r WHERE r.machine_inst_id = i.id AND "
-	add(before != "", "i.id < ?", before)
-	add(f.State != "", stateConditions[f.State])
-	add(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
-	add(f.BusinessKey != "", "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
-	add(f.Name != "", "i.machine_id IN (SELECT id FROM {p}state_machine_def WHERE SUBSTR(name, 1, "+
+	addIf(before != "", "i.id < ?", before)
+	addIf(f.State != "", stateConditions[f.State])
+	addIf(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
+	addIf(f.BusinessKey != "", "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
+	addIf(f.Name != "", "i.machine_id IN (SELECT id FROM {p}state_machine_def WHERE SUBSTR(name, 1, "+
 		fmt.Sprint(utf8.RuneCountInString(f.Name))+") = ?)", f.Name)
-	add(f.InDoubt, stateConditions[StateSucceeded]+" AND "+hasRow+"r.status = 'UN')")
-	add(f.UnreadSignals, "{ended} AND "+hasRow+"r.status = 'RU' AND r.type = 'Signal')")
-	return s.column(ctx, fmt.Sprintf("SELECT i.id FROM {p}state_machine_inst i WHERE %s ORDER BY i.id DESC LIMIT %d",
+	addIf(f.InDoubt, stateConditions[StateSucceeded]+" AND "+hasRow+"r.status = 'UN')")
+	addIf(f.UnreadSignals, "{ended} AND "+hasRow+"r.status = 'RU' AND r.type = 'Signal')")
+	return s.queryStrings(ctx, fmt.Sprintf("SELECT i.id FROM {p}state_machine_inst i WHERE %s ORDER BY i.id DESC LIMIT %d",
 		strings.Join(where, " AND "), listPage), args...)
 }
 

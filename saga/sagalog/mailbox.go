@@ -35,9 +35,9 @@ func Mailbox(tenant, businessKey string) string {
 
 // EarlySignals implements Lister.
 func (s *SQL) EarlySignals(ctx context.Context, tenant string) (all []Signal, err error) {
-	err = s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE "+isMailbox+" AND status = ? ORDER BY gmt_started, id",
+	err = s.forEachRow(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE "+isMailbox+" AND status = ? ORDER BY gmt_started, id",
 		[]any{string(machine.Running)}, func(r *record) error {
-			all = appendEarly(all, r.row(), tenant)
+			all = appendEarlySignal(all, r.row(), tenant)
 			return nil
 		})
 	if err != nil {
@@ -52,16 +52,16 @@ func (m *Memory) EarlySignals(_ context.Context, tenant string) (all []Signal, e
 	defer m.mu.Unlock()
 	for _, id := range slices.Sorted(maps.Keys(m.mailboxes)) {
 		for _, r := range m.mailboxes[id].Rows {
-			all = appendEarly(all, r, tenant)
+			all = appendEarlySignal(all, r, tenant)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b Signal) int { return a.Sent.Compare(b.Sent) })
 	return all, nil
 }
 
-// appendEarly appends the signal in a mailbox row to all, if the signal is still waiting and belongs to the tenant. An
+// appendEarlySignal appends the signal in a mailbox row to all, if the signal is still waiting and belongs to the tenant. An
 // empty tenant matches all rows.
-func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
+func appendEarlySignal(all []Signal, r *machine.Row, tenant string) []Signal {
 	otherTenant := tenant != "" && r.ServiceName != tenant
 	if r.Finished() || otherTenant {
 		return all
@@ -72,16 +72,16 @@ func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
 // purgeEarlySignals deletes the mailbox rows whose signals were passed on to their sagas before the given time. It
 // keeps a signal whose saga has never started, so that the signal can still be listed.
 func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
-	old := " AND status <> ? AND gmt_end < ?"
-	args := []any{string(machine.Running), s.stamp(before)}
-	mailboxes, err := s.column(ctx, "SELECT DISTINCT machine_inst_id FROM {p}state_inst WHERE "+isMailbox+old, args...)
+	isOld := " AND status <> ? AND gmt_end < ?"
+	args := []any{string(machine.Running), s.formatTime(before)}
+	mailboxes, err := s.queryStrings(ctx, "SELECT DISTINCT machine_inst_id FROM {p}state_inst WHERE "+isMailbox+isOld, args...)
 	if err != nil {
 		return err
 	}
-	for some := range slices.Chunk(mailboxes, purgeChunk) {
-		in, keys := inList(some)
+	for chunk := range slices.Chunk(mailboxes, purgeChunkSize) {
+		in, keys := inList(chunk)
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-			_, err := c.ExecContext(ctx, s.q("DELETE FROM {p}state_inst WHERE machine_inst_id IN "+in+old), append(keys, args...)...)
+			_, err := c.ExecContext(ctx, s.rewriteSQL("DELETE FROM {p}state_inst WHERE machine_inst_id IN "+in+isOld), append(keys, args...)...)
 			return err
 		})
 		if err != nil {

@@ -24,9 +24,9 @@ type Memory struct {
 	// children maps a ParentID to the ids of its instances, oldest first. The key "" lists the top-level sagas.
 	children map[string][]string
 	// rowIndexes maps an instance id and a row id to the row's index in Log.Rows.
-	rows map[rowKey]int
+	rowIndexes map[rowKey]int
 	// pendingSignals maps an instance id and a signal name to the indexes of the undelivered signals in Log.Rows.
-	pending map[rowKey]map[int]bool
+	pendingSignals map[rowKey]map[int]bool
 }
 
 // rowKey is a map key made of an instance id and either a row id or a signal name.
@@ -35,11 +35,11 @@ type rowKey struct{ instance, key string }
 // NewMemory returns an empty Memory.
 func NewMemory() *Memory {
 	return &Memory{
-		instances: map[string]*machine.Log{},
-		children:  map[string][]string{},
-		rows:      map[rowKey]int{},
-		pending:   map[rowKey]map[int]bool{},
-		mailboxes: map[string]*machine.Log{},
+		instances:      map[string]*machine.Log{},
+		children:       map[string][]string{},
+		rowIndexes:     map[rowKey]int{},
+		pendingSignals: map[rowKey]map[int]bool{},
+		mailboxes:      map[string]*machine.Log{},
 	}
 }
 
@@ -48,7 +48,7 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if i := b.Insert; i != nil {
-		if m.instances[i.ID] != nil || (i.BusinessKey != "" && m.find(i.Tenant, i.BusinessKey) != nil) {
+		if m.instances[i.ID] != nil || (i.BusinessKey != "" && m.findByBusinessKey(i.Tenant, i.BusinessKey) != nil) {
 			return fmt.Errorf("instance %s, business key %q: %w", i.ID, i.BusinessKey, ErrExists)
 		}
 		m.insert(i)
@@ -62,7 +62,7 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
 	for _, r := range b.Begun {
-		if _, known := m.rows[rowKey{r.InstanceID, r.ID}]; known {
+		if _, known := m.rowIndexes[rowKey{r.InstanceID, r.ID}]; known {
 			return fmt.Errorf("row %s of instance %s: %w", r.ID, r.InstanceID, ErrExists)
 		}
 	}
@@ -79,7 +79,7 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 	}
 	for _, list := range [][]*machine.Row{b.Begun, b.Again, b.Done} {
 		for _, r := range list {
-			m.put(r)
+			m.putRow(r)
 		}
 	}
 	return nil
@@ -90,23 +90,23 @@ func (m *Memory) updatedAt(id string, t time.Time) bool {
 	return m.instances[id].Instance.Updated.Equal(t)
 }
 
-// put inserts or replaces a copy of the row, and updates the indexes. If the row's instance does not exist, the row
+// putRow inserts or replaces a copy of the row, and updates the indexes. If the row's instance does not exist, the row
 // goes into a mailbox.
-func (m *Memory) put(r *machine.Row) {
+func (m *Memory) putRow(r *machine.Row) {
 	if m.logOf(r.InstanceID) == nil {
 		m.mailboxes[r.InstanceID] = &machine.Log{}
 	}
 	log := m.logOf(r.InstanceID)
-	own := *r
-	own.Superseded = false
-	own.Compensation = ""
-	n, known := m.rows[rowKey{r.InstanceID, r.ID}]
+	copied := *r
+	copied.Superseded = false
+	copied.Compensation = ""
+	index, known := m.rowIndexes[rowKey{r.InstanceID, r.ID}]
 	if !known {
-		n = len(log.Rows)
+		index = len(log.Rows)
 		log.Rows = append(log.Rows, nil)
-		m.rows[rowKey{r.InstanceID, r.ID}] = n
+		m.rowIndexes[rowKey{r.InstanceID, r.ID}] = index
 	}
-	log.Rows[n] = &own
+	log.Rows[index] = &copied
 
 	if history.Kind(r.Type) != history.Signal {
 		return
@@ -114,11 +114,11 @@ func (m *Memory) put(r *machine.Row) {
 	key := rowKey{r.InstanceID, r.Name}
 	switch {
 	case r.Status != machine.Running:
-		delete(m.pending[key], n)
-	case len(m.pending[key]) == 0:
-		m.pending[key] = map[int]bool{n: true}
+		delete(m.pendingSignals[key], index)
+	case len(m.pendingSignals[key]) == 0:
+		m.pendingSignals[key] = map[int]bool{index: true}
 	default:
-		m.pending[key][n] = true
+		m.pendingSignals[key][index] = true
 	}
 }
 
@@ -131,22 +131,22 @@ func (m *Memory) insert(i *machine.Instance) {
 }
 
 func copyInstance(i *machine.Instance) *machine.Instance {
-	own := *i
-	own.StartParams = maps.Clone(i.StartParams)
-	own.EndParams = maps.Clone(i.EndParams)
-	return &own
+	copied := *i
+	copied.StartParams = maps.Clone(i.StartParams)
+	copied.EndParams = maps.Clone(i.EndParams)
+	return &copied
 }
 
 func copyLog(log *machine.Log) *machine.Log {
-	own := &machine.Log{Instance: copyInstance(log.Instance)}
+	copied := &machine.Log{Instance: copyInstance(log.Instance)}
 	for _, r := range log.Rows {
 		row := *r
-		own.Rows = append(own.Rows, &row)
+		copied.Rows = append(copied.Rows, &row)
 	}
-	return own
+	return copied
 }
 
-func (m *Memory) find(tenant, key string) *machine.Log {
+func (m *Memory) findByBusinessKey(tenant, key string) *machine.Log {
 	for _, log := range m.instances {
 		if log.Instance.Tenant == tenant && log.Instance.BusinessKey == key {
 			return log
@@ -169,7 +169,7 @@ func (m *Memory) Load(_ context.Context, id string) (*machine.Log, error) {
 func (m *Memory) ByBusinessKey(_ context.Context, tenant, key string) (*machine.Log, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if log := m.find(tenant, key); log != nil {
+	if log := m.findByBusinessKey(tenant, key); log != nil {
 		return copyLog(log), nil
 	}
 	return nil, fmt.Errorf("business key %q: %w", key, ErrNotFound)
@@ -196,8 +196,8 @@ func (m *Memory) Signals(_ context.Context, ids []string) ([]*machine.Row, error
 		}
 		for _, r := range log.Rows {
 			if history.Kind(r.Type) == history.Signal && r.Status == machine.Running {
-				own := *r
-				rows = append(rows, &own)
+				copied := *r
+				rows = append(rows, &copied)
 			}
 		}
 	}

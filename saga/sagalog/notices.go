@@ -17,28 +17,28 @@ import (
 // This layout needs no new table, index or privilege. Earlier Qiao releases ignore these rows, because they refer to
 // neither an existing node nor an existing instance.
 
-// maxKey is the length of qiao_saga_owner.machine_inst_id.
-const maxKey = 128
+// maxNoticeKeyLength is the length of qiao_saga_owner.machine_inst_id.
+const maxNoticeKeyLength = 128
 
-// keyOf returns the primary key of a notice's row.
-func keyOf(n machine.Notice) string { return n.Instance + "#" + n.Tag }
+// noticeKey returns the primary key of a notice's row.
+func noticeKey(n machine.Notice) string { return n.Instance + "#" + n.Tag }
 
-// fits reports whether a notice's key fits into its column.
-func fits(n machine.Notice) bool { return len(keyOf(n)) <= maxKey }
+// noticeKeyFits reports whether a notice's key fits into its column.
+func noticeKeyFits(n machine.Notice) bool { return len(noticeKey(n)) <= maxNoticeKeyLength }
 
-// notices adds the changes and the condition for the notices of a Batch. It omits a notice whose key is too long. That
+// addNotices adds the changes and the condition for the notices of a Batch. It omits a notice whose key is too long. That
 // saga then runs as it would on a store without notices.
-func (l *changeList) notices(b *machine.Batch) {
+func (l *requestBuilder) addNotices(b *machine.Batch) {
 	for _, n := range b.Post {
-		if fits(n) {
-			l.add(insertNotice, keyOf(n), string(n.Kind))
+		if noticeKeyFits(n) {
+			l.add(insertNotice, noticeKey(n), string(n.Kind))
 		}
 	}
 	for _, n := range b.Remove {
-		l.add(deleteNotice, keyOf(n))
+		l.add(deleteNotice, noticeKey(n))
 	}
 	if n := b.Unless; n != nil {
-		l.require(noUndoRequest, keyOf(*n))
+		l.require(noUndoRequest, noticeKey(*n))
 	}
 }
 
@@ -54,7 +54,7 @@ func (s *SQL) Notices(ctx context.Context, kinds ...machine.NoticeKind) (all []m
 		quoted = append(quoted, "'"+strings.ReplaceAll(string(kind), "'", "''")+"'")
 	}
 	query := "SELECT machine_inst_id, node FROM qiao_saga_owner WHERE node IN (" + strings.Join(quoted, ", ") + ")"
-	err = s.each(ctx, query, nil, func(r *record) error {
+	err = s.forEachRow(ctx, query, nil, func(r *record) error {
 		key := r.text("machine_inst_id")
 		if at := strings.LastIndexByte(key, '#'); at >= 0 {
 			all = append(all, machine.Notice{Kind: machine.NoticeKind(r.text("node")), Instance: key[:at], Tag: key[at+1:]})
@@ -72,9 +72,9 @@ func (s *SQL) RemoveNotices(ctx context.Context, notices []machine.Notice) error
 	if s.isClosed() {
 		return ErrClosed
 	}
-	for some := range slices.Chunk(notices, maxInFlight) {
-		l := &changeList{s: s}
-		l.notices(&machine.Batch{Remove: some})
+	for chunk := range slices.Chunk(notices, maxInFlight) {
+		l := &requestBuilder{store: s}
+		l.addNotices(&machine.Batch{Remove: chunk})
 		if err := s.submit(ctx, l.request); err != nil {
 			return fmt.Errorf("remove notices: %w", err)
 		}
@@ -89,11 +89,11 @@ func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machi
 	// because its node has expired or has released it.
 	query := fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON n.node = o.node "+
 		"WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder)
-	readers, err := s.column(ctx, query, i.ID, time.Now().UnixMilli())
+	readers, err := s.queryStrings(ctx, query, i.ID, time.Now().UnixMilli())
 	if err != nil {
 		return false, fmt.Errorf("saga log: owner of instance %s: %w", i.ID, err)
 	}
-	if len(readers) == 0 || !fits(notice) {
+	if len(readers) == 0 || !noticeKeyFits(notice) {
 		return false, nil
 	}
 	r, err := s.requestOf(&machine.Batch{Guard: i, Post: []machine.Notice{notice}})
@@ -106,20 +106,20 @@ func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machi
 
 // AllPostNotices implements NoticeBoard.
 func (s *SQL) AllPostNotices(ctx context.Context, since time.Time) (bool, error) {
-	older, err := s.column(ctx, fmt.Sprintf("SELECT node FROM qiao_saga_node WHERE alive_until >= ? AND epoch %% %d <> 0 AND node NOT%s",
+	olderNodes, err := s.queryStrings(ctx, fmt.Sprintf("SELECT node FROM qiao_saga_node WHERE alive_until >= ? AND epoch %% %d <> 0 AND node NOT%s",
 		epochStep, likePlaceholder), since.UnixMilli())
 	if err != nil {
 		return false, fmt.Errorf("saga log: read nodes: %w", err)
 	}
-	return len(older) == 0, nil
+	return len(olderNodes) == 0, nil
 }
 
 // Instances implements NoticeBoard.
 func (s *SQL) Instances(ctx context.Context, ids []string) (all []*machine.Instance, err error) {
 	const columns = "id, machine_id, business_key, gmt_end, status, compensation_status, is_running, gmt_updated, excep"
-	for some := range slices.Chunk(ids, purgeChunk) {
-		in, args := inList(some)
-		err := s.each(ctx, "SELECT "+columns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
+	for chunk := range slices.Chunk(ids, purgeChunkSize) {
+		in, args := inList(chunk)
+		err := s.forEachRow(ctx, "SELECT "+columns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
 			all = append(all, r.instance())
 			return nil
 		})
@@ -130,8 +130,8 @@ func (s *SQL) Instances(ctx context.Context, ids []string) (all []*machine.Insta
 	return all, nil
 }
 
-// noticed returns the sorted ids of the instances that have a notice of one of the given kinds.
-func (s *SQL) noticed(ctx context.Context, kinds ...machine.NoticeKind) (ids []string, err error) {
+// instancesWithNotice returns the sorted ids of the instances that have a notice of one of the given kinds.
+func (s *SQL) instancesWithNotice(ctx context.Context, kinds ...machine.NoticeKind) (ids []string, err error) {
 	notices, err := s.Notices(ctx, kinds...)
 	for _, n := range notices {
 		ids = append(ids, n.Instance)

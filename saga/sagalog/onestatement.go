@@ -42,7 +42,7 @@ func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement,
 	if !ok {
 		return packed, false
 	}
-	return packed, len(packed.text)+size(packed.args) < s.limits.packet/2
+	return packed, len(packed.text)+estimateSize(packed.args) < s.limits.packetBytes/2
 }
 
 // chooseOneStatement sets s.buildSingleStatement to the first construct that the database supports, together with any
@@ -51,7 +51,7 @@ func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement,
 func (s *SQL) chooseOneStatement(ctx context.Context) {
 	c := s.newConnection()
 	defer c.drop()
-	understands := func(build oneStatement) bool {
+	supports := func(build oneStatement) bool {
 		row := &machine.Row{ID: "probe", InstanceID: "probe", Name: "probe", Started: time.Now(), Status: machine.Running}
 		probe, err := s.requestOf(&machine.Batch{Guard: &machine.Instance{ID: "probe"}, Begun: []*machine.Row{row}})
 		packed, ok := s.pack(build, []request{probe}, -1)
@@ -64,12 +64,12 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 		return errors.Is(c.sendPacked(ctx, packed), errCondition)
 	}
 
-	if !s.session.limited || !s.shape.standard {
+	if !s.session.hasTimeouts || !s.traits.standard {
 		return
 	}
 	if s.dialect == postgresql {
-		if understands(s.withQueries) {
-			s.atOnce = s.withQueries
+		if supports(s.withQueries) {
+			s.buildSingleStatement = s.withQueries
 		}
 		return
 	}
@@ -77,17 +77,17 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 		return
 	}
 	switch {
-	case understands(s.compoundStatement):
-		s.atOnce = s.compoundStatement
-	case understands(s.rowUpsert):
-		s.atOnce = s.rowUpsert
+	case supports(s.compoundStatement):
+		s.buildSingleStatement = s.compoundStatement
+	case supports(s.rowUpsert):
+		s.buildSingleStatement = s.rowUpsert
 		s.upsertsRows = true
 	}
 }
 
 // autocommits reports whether MySQL commits each statement outside of a transaction. A DSN can turn that off.
 func (s *SQL) autocommits(ctx context.Context) bool {
-	on, err := s.column(ctx, "SELECT @@autocommit")
+	on, err := s.queryStrings(ctx, "SELECT @@autocommit")
 	return err == nil && slices.Equal(on, []string{"1"})
 }
 
@@ -120,7 +120,7 @@ func (s *SQL) compoundStatement(group []request, conditions []condition) (statem
 	var text strings.Builder
 	var args []any
 	text.WriteString("BEGIN NOT ATOMIC DECLARE holds BOOL; DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ")
-	for _, stage := range stages(conditions) {
+	for _, stage := range splitIntoStages(conditions) {
 		check := s.conjunction(stage, waitForLocks)
 		fmt.Fprintf(&text, "SELECT %s INTO holds; IF NOT holds THEN SIGNAL SQLSTATE '45000' SET MYSQL_ERRNO = %d; END IF; ", check.text, mysqlNullRefused)
 		args = append(args, check.args...)
@@ -159,16 +159,16 @@ func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, boo
 			values["name"] = ""
 			values["gmt_started"] = values["gmt_updated"]
 		}
-		marks := make([]string, len(columns))
+		placeholders := make([]string, len(columns))
 		for n, column := range columns {
-			marks[n] = "?"
+			placeholders[n] = "?"
 			if column == "name" && len(rows) == 0 {
-				marks[n] = guard
+				placeholders[n] = guard
 				args = append(args, check.args...)
 			}
 			args = append(args, values[column])
 		}
-		rows = append(rows, "("+strings.Join(marks, ", ")+")")
+		rows = append(rows, "("+strings.Join(placeholders, ", ")+")")
 	}
 	// A row without gmt_end is a new row, and must not be a duplicate. If it is, the statement assigns NULL to status
 	// and so fails.
@@ -184,9 +184,9 @@ func (r request) changesOnlyRows() bool {
 }
 
 // valuesOf maps the column names of a change to its arguments.
-func valuesOf(c change) map[string]any { return named(templates[c.kind].fields(), c.args) }
+func valuesOf(c change) map[string]any { return valuesByColumn(templates[c.kind].fields(), c.args) }
 
-func named(columns []string, args []any) map[string]any {
+func valuesByColumn(columns []string, args []any) map[string]any {
 	values := make(map[string]any, len(columns))
 	for n, column := range columns {
 		values[column] = args[n]
@@ -233,44 +233,44 @@ func (s *SQL) withQueries(group []request, conditions []condition) (statement, b
 	if touchesARowTwice(byKind) { // The queries of a WITH statement run in no defined order.
 		return statement{}, false
 	}
-	var p jsonParameters
+	var params jsonParameters
 	text := fmt.Sprintf("WITH checked AS (SELECT set_config('lock_timeout', '%d', true) IS NOT NULL", lockTimeout.Milliseconds())
 	// The conditions are sorted by kind. Each iteration adds one check for all conditions of one kind.
 	for len(conditions) > 0 {
 		kind := conditions[0].kind
-		r := rules[kind]
+		rule := conditionRules[kind]
 		var keys []map[string]any
 		for len(conditions) > 0 && conditions[0].kind == kind {
-			keys = append(keys, named(r.key, conditions[0].key))
+			keys = append(keys, valuesByColumn(rule.key, conditions[0].key))
 			conditions = conditions[1:]
 		}
 		violated := " IS NOT NULL"
-		if r.exists {
+		if rule.mustExist {
 			violated = " IS NULL"
 		}
-		text += " AND NOT EXISTS (SELECT 1 FROM " + p.rows(r.table, keys) + " WHERE (SELECT 1 FROM " + r.table + " t WHERE " +
-			sameKey(r.key) + s.lockClause(kind, skipLocked) + ")" + violated + ")"
+		text += " AND NOT EXISTS (SELECT 1 FROM " + params.addRows(rule.table, keys) + " WHERE (SELECT 1 FROM " + rule.table + " t WHERE " +
+			sameKey(rule.key) + s.lockClause(kind, skipLocked) + ")" + violated + ")"
 	}
 	text += " AS holds)"
 
 	for kind, changes := range byKind {
 		if len(changes) > 0 {
-			text += fmt.Sprintf(", change%d AS (%s)", kind, s.modifyingQuery(&p, changes))
+			text += fmt.Sprintf(", change%d AS (%s)", kind, s.modifyingQuery(&params, changes))
 		}
 	}
-	return statement{text + " SELECT holds FROM checked", p.args}, !p.failed
+	return statement{text + " SELECT holds FROM checked", params.args}, !params.failed
 }
 
 // modifyingQuery returns the INSERT, UPDATE or DELETE of withQueries for changes of one kind. The query has no effect
 // unless the conditions hold.
-func (s *SQL) modifyingQuery(p *jsonParameters, changes []change) string {
+func (s *SQL) modifyingQuery(params *jsonParameters, changes []change) string {
 	kind := changes[0].kind
 	t := templates[kind]
 	var values []map[string]any
 	for _, c := range changes {
 		values = append(values, valuesOf(c))
 	}
-	source := p.rows(t.table, values) + " WHERE (SELECT holds FROM checked)"
+	source := params.addRows(t.table, values) + " WHERE (SELECT holds FROM checked)"
 	columns := strings.Join(t.columns, ", ")
 	if t.inserts() {
 		text := "INSERT INTO " + t.table + " (" + columns + ") SELECT " + columns + " FROM " + source
@@ -305,9 +305,9 @@ type jsonParameters struct {
 	failed bool
 }
 
-// rows adds the rows as one JSON parameter. It returns the FROM expression that reads the parameter back as rows with
+// addRows adds the rows as one JSON parameter. It returns the FROM expression that reads the parameter back as rows with
 // alias r, using the column types of the table.
-func (p *jsonParameters) rows(table string, rows []map[string]any) string {
+func (p *jsonParameters) addRows(table string, rows []map[string]any) string {
 	for _, row := range rows {
 		for column, value := range row {
 			switch v := value.(type) {

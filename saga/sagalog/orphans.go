@@ -23,7 +23,7 @@ import (
 // a Java engine has restarted.
 type adoptedSet struct {
 	// changeLock is held from the start of an adoption or a disowning until its commit.
-	changing lock
+	changeLock contextMutex
 
 	mu  sync.Mutex
 	ids map[string]bool
@@ -61,27 +61,27 @@ func (a *adoptedSet) list() []string {
 // lockAdopted acquires adopted.changeLock, and settles the writes with an unknown outcome. After it returns nil, no
 // write of an earlier holder of the lock can take effect.
 func (s *SQL) lockAdopted(ctx context.Context) error {
-	if err := s.adopted.changing.acquire(ctx); err != nil {
+	if err := s.adopted.changeLock.acquire(ctx); err != nil {
 		return err
 	}
-	if err := s.awaitPendingCommit(ctx); err != nil {
-		s.adopted.changing.release()
+	if err := s.settleUnknownWrites(ctx); err != nil {
+		s.adopted.changeLock.release()
 		return err
 	}
 	return nil
 }
 
-// forgetLost removes from the adopted set all sagas that this node does not own, for example because another node
+// forgetLostAdoptions removes from the adopted set all sagas that this node does not own, for example because another node
 // claimed them first.
-func (s *SQL) forgetLost(ctx context.Context) error {
+func (s *SQL) forgetLostAdoptions(ctx context.Context) error {
 	if err := s.lockAdopted(ctx); err != nil {
 		return err
 	}
-	defer s.adopted.changing.release()
-	for ids := range slices.Chunk(s.adopted.list(), purgeChunk) {
+	defer s.adopted.changeLock.release()
+	for ids := range slices.Chunk(s.adopted.list(), purgeChunkSize) {
 		in, args := inList(ids)
 		query := "SELECT machine_inst_id FROM qiao_saga_owner WHERE machine_inst_id IN " + in + " AND node = ?"
-		owned, err := s.column(ctx, query, append(args, s.cfg.Node)...)
+		owned, err := s.queryStrings(ctx, query, append(args, s.cfg.Node)...)
 		if err != nil {
 			return fmt.Errorf("saga log: read the owners of adopted sagas: %w", err)
 		}
@@ -102,32 +102,32 @@ func (s *SQL) forgetLost(ctx context.Context) error {
 // has lost its most recent writes, and the owner row is kept.
 func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
 	id := b.Instance().ID
-	known := b.Instance().Updated
+	expectedUpdated := b.Instance().Updated
 	if b.Restart != nil {
-		known = b.Before
+		expectedUpdated = b.Before
 	}
 	var updated time.Time
 	const query = "SELECT i.gmt_updated FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id " +
 		"WHERE o.machine_inst_id = ? AND o.node = ? AND NOT " + isCode
-	err := s.each(ctx, query, []any{id, s.cfg.Node}, func(r *record) error {
+	err := s.forEachRow(ctx, query, []any{id, s.cfg.Node}, func(r *record) error {
 		updated = r.time("gmt_updated")
 		return nil
 	})
 	if err != nil {
 		return
 	}
-	if !updated.After(known) {
+	if !updated.After(expectedUpdated) {
 		return
 	}
 
 	if err := s.lockAdopted(ctx); err != nil {
 		return
 	}
-	defer s.adopted.changing.release()
+	defer s.adopted.changeLock.release()
 	if s.adopted.has(id) {
 		return
 	}
-	l := &changeList{s: s}
+	l := &requestBuilder{store: s}
 	l.add(disown, id, s.cfg.Node)
 	_ = s.submit(ctx, l.request) // If this fails, the owner row stays, so the saga is not lost.
 }
@@ -146,19 +146,19 @@ type orphan struct {
 	inCode bool
 }
 
-// goID matches the ids that NewID generates.
-var goID = regexp.MustCompile(`^[0-9a-f]{26}$`)
+// generatedID matches the ids that NewID generates.
+var generatedID = regexp.MustCompile(`^[0-9a-f]{26}$`)
 
 // adoptable reports whether a Go engine should resume the orphan. That is the case for a saga in code, and for a state
 // machine whose id came from NewID. A state machine with another kind of id may have been started by Java. If it uses a
 // coordinator, the coordinator rolls it back after its timeout.
-func (o orphan) adoptable() bool { return o.inCode || goID.MatchString(o.ID) }
+func (o orphan) adoptable() bool { return o.inCode || generatedID.MatchString(o.ID) }
 
 // readOrphans lists the orphans among the instances that match an SQL condition.
 func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (all []orphan, err error) {
 	query := "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, " + isCode + " AS in_code FROM {p}state_machine_inst i WHERE " + condition +
 		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)"
-	err = s.each(ctx, query, append(args, true), func(r *record) error {
+	err = s.forEachRow(ctx, query, append(args, true), func(r *record) error {
 		o := orphan{r.instance(), r.flag("in_code")}
 		if o.inCode || time.Since(o.Updated) > javaTimeout {
 			all = append(all, o)
@@ -181,18 +181,18 @@ type orphanSearch struct {
 	// err is the error of the last scan. It is cleared once findOrphans has returned it.
 	err error
 	// nextScan is the earliest time for the next scan.
-	next time.Time
+	nextScan time.Time
 	// scanDone is closed when the current scan ends. It is nil between scans.
-	running chan struct{}
+	scanDone chan struct{}
 }
 
 const (
-	// scanPatience is how long findOrphans waits for a new scan before it uses the result of the previous scan.
-	scanPatience = time.Second
-	// The pause after a scan is scanRest times the scan's duration, but at least minScanPause and at most maxScanPause.
-	scanRest     = 1000
-	minScanPause = 10 * time.Second
-	maxScanPause = 6 * time.Hour
+	// orphanScanWait is how long findOrphans waits for a new scan before it uses the result of the previous scan.
+	orphanScanWait = time.Second
+	// The pause after a scan is scanPauseFactor times the scan's duration, but at least minScanPause and at most maxScanPause.
+	scanPauseFactor = 1000
+	minScanPause    = 10 * time.Second
+	maxScanPause    = 6 * time.Hour
 	// failedScanPause is the longest pause after a scan that has failed.
 	failedScanPause = 5 * time.Minute
 )
@@ -202,10 +202,10 @@ func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
 	if s.closed == nil { // The store is read-only, so the caller is a tool, which can wait for the full scan.
 		return s.readOrphans(ctx, "1 = 1", nil)
 	}
-	if running := s.startScan(ctx); running != nil {
+	if scanDone := s.startScan(ctx); scanDone != nil {
 		select {
-		case <-running:
-		case <-time.After(scanPatience):
+		case <-scanDone:
+		case <-time.After(orphanScanWait):
 		case <-ctx.Done():
 		}
 	}
@@ -217,8 +217,8 @@ func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
 	if err != nil {
 		return nil, err
 	}
-	for some := range slices.Chunk(ids, purgeChunk) {
-		in, args := inList(some)
+	for chunk := range slices.Chunk(ids, purgeChunkSize) {
+		in, args := inList(chunk)
 		found, err := s.readOrphans(ctx, "i.id IN "+in, args)
 		if err != nil {
 			return nil, err
@@ -231,35 +231,35 @@ func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
 // startScan starts a background scan if one is due, and returns a channel that is closed when the scan ends. It returns
 // nil if it starts no scan.
 func (s *SQL) startScan(ctx context.Context) <-chan struct{} {
-	o := &s.orphans
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if o.running != nil || time.Now().Before(o.next) || s.isClosed() {
+	search := &s.orphans
+	search.mu.Lock()
+	defer search.mu.Unlock()
+	if search.scanDone != nil || time.Now().Before(search.nextScan) || s.isClosed() {
 		return nil
 	}
-	o.running = make(chan struct{})
+	search.scanDone = make(chan struct{})
 	go func() {
 		ctx, cancel := s.whileOpen(context.WithoutCancel(ctx))
 		defer cancel()
 		began := time.Now()
 		found, err := s.readOrphans(ctx, "1 = 1", nil)
-		pause := min(max(scanRest*time.Since(began), minScanPause), maxScanPause)
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		close(o.running)
-		o.running = nil
-		o.err = err
+		pause := min(max(scanPauseFactor*time.Since(began), minScanPause), maxScanPause)
+		search.mu.Lock()
+		defer search.mu.Unlock()
+		close(search.scanDone)
+		search.scanDone = nil
+		search.err = err
 		if err != nil {
-			o.next = time.Now().Add(min(pause, failedScanPause))
+			search.nextScan = time.Now().Add(min(pause, failedScanPause))
 			return
 		}
-		o.next = time.Now().Add(pause)
-		o.ids = nil
+		search.nextScan = time.Now().Add(pause)
+		search.ids = nil
 		for _, orphan := range found {
-			o.ids = append(o.ids, orphan.ID)
+			search.ids = append(search.ids, orphan.ID)
 		}
 	}()
-	return o.running
+	return search.scanDone
 }
 
 // OnOrphan implements Owner.
@@ -273,7 +273,7 @@ func (s *SQL) claimOrphans(ctx context.Context) (ids []string, err error) {
 		return nil, err
 	}
 	for _, o := range orphans {
-		if !o.adoptable() || !s.able(ctx, o.MachineID) {
+		if !o.adoptable() || !s.canRunDefinition(ctx, o.MachineID) {
 			continue
 		}
 		err := s.claimOrphan(ctx, o.Instance)
@@ -295,14 +295,14 @@ func (s *SQL) claimOrphan(ctx context.Context, i *machine.Instance) error {
 	if err := s.lockAdopted(ctx); err != nil {
 		return err
 	}
-	defer s.adopted.changing.release()
+	defer s.adopted.changeLock.release()
 	s.adopted.add([]string{i.ID})
-	l := &changeList{s: s}
+	l := &requestBuilder{store: s}
 	l.requireUnchanged(i, i.Updated)
 	l.require(instanceRunning, i.ID, true)
 	// The node that lost the owner row may still be running the saga. Changing gmt_updated makes its further writes
 	// fail.
-	l.add(fenceInstance, s.stamp(i.Updated.Add(time.Millisecond)), i.ID)
+	l.add(fenceInstance, s.formatTime(i.Updated.Add(time.Millisecond)), i.ID)
 	l.add(insertOwner, i.ID, s.cfg.Node)
 	return s.submit(ctx, l.request)
 }

@@ -12,13 +12,13 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// purgeChunk is the number of instances that one transaction deletes, not counting nested instances. It is also the
+// purgeChunkSize is the number of instances that one transaction deletes, not counting nested instances. It is also the
 // number of keys in one IN list. With 200 or more keys, MySQL plans a query from average statistics, and these are
 // skewed because all NULLs in parent_id count as one frequent value.
-const purgeChunk = 150
+const purgeChunkSize = 150
 
 // purgePage is the number of instances that one query of Purge examines.
-const purgePage = 10 * purgeChunk
+const purgePage = 10 * purgeChunkSize
 
 // reportDelay is how long an "unreported" notice may remain after the saga's outcome was reported to the coordinator.
 // From a more recent notice, Purge cannot conclude whether the coordinator still needs the instance.
@@ -54,30 +54,30 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int, err error) {
 	var keep []string
 	if time.Since(before) > reportDelay {
-		keep, err = s.noticed(ctx, machine.Unreported, machine.UndoRequested)
+		keep, err = s.instancesWithNotice(ctx, machine.Unreported, machine.UndoRequested)
 		if err != nil {
 			return 0, err
 		}
 	}
-	followedUp, err := s.followedUp(ctx)
+	pending, err := s.instancesWithPendingWork(ctx)
 	if err != nil {
 		return 0, err
 	}
-	keep = append(keep, followedUp...)
+	keep = append(keep, pending...)
 
 	slices.Sort(keep)
 	// The condition is a CASE expression so that no database tries to use an index other than the primary key.
-	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
+	isOld := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
-	args := []any{s.stamp(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
-	page := fmt.Sprintf("SELECT id, %s AS is_old FROM {p}state_machine_inst WHERE id > ? ORDER BY id LIMIT %d", old, purgePage)
+	args := []any{s.formatTime(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
+	pageQuery := fmt.Sprintf("SELECT id, %s AS is_old FROM {p}state_machine_inst WHERE id > ? ORDER BY id LIMIT %d", isOld, purgePage)
 	last := "" // the id of the last instance that was examined
 	for {
 		var ids []string
-		more := false
-		err := s.each(ctx, page, append(args, last), func(r *record) error {
+		pageHasRows := false
+		err := s.forEachRow(ctx, pageQuery, append(args, last), func(r *record) error {
 			last = r.text("id")
-			more = true
+			pageHasRows = true
 			_, kept := slices.BinarySearch(keep, last)
 			if r.flag("is_old") && !kept {
 				ids = append(ids, last)
@@ -87,11 +87,11 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 		if err != nil {
 			return deleted, err
 		}
-		if !more {
+		if !pageHasRows {
 			return deleted, nil
 		}
-		for some := range slices.Chunk(ids, purgeChunk) {
-			n, err := s.deleteIf(ctx, some, old+" = 1", args)
+		for chunk := range slices.Chunk(ids, purgeChunkSize) {
+			n, err := s.deleteIf(ctx, chunk, isOld+" = 1", args)
 			if err != nil {
 				return deleted, err
 			}
@@ -100,20 +100,20 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 	}
 }
 
-// followedUp returns the ids of the finished instances that still have pending work: their compensation is being
+// instancesWithPendingWork returns the ids of the finished instances that still have pending work: their compensation is being
 // retried, or their unread signals are waiting for the handler. The result also includes all sagas that these instances
 // are nested in.
-func (s *SQL) followedUp(ctx context.Context) ([]string, error) {
-	ids, err := s.noticed(ctx, machine.RetryUndo, machine.CheckSignals)
+func (s *SQL) instancesWithPendingWork(ctx context.Context) ([]string, error) {
+	ids, err := s.instancesWithNotice(ctx, machine.RetryUndo, machine.CheckSignals)
 	if err != nil {
 		return nil, err
 	}
 	// The loop appends the parents to ids, so it also finds the parents of the parents.
-	for done := 0; done < len(ids); {
-		some := ids[done:min(done+purgeChunk, len(ids))]
-		done += len(some)
-		in, args := inList(some)
-		parents, err := s.column(ctx, "SELECT parent_id FROM {p}state_machine_inst WHERE parent_id IS NOT NULL AND id IN "+in, args...)
+	for examined := 0; examined < len(ids); {
+		chunk := ids[examined:min(examined+purgeChunkSize, len(ids))]
+		examined += len(chunk)
+		in, args := inList(chunk)
+		parents, err := s.queryStrings(ctx, "SELECT parent_id FROM {p}state_machine_inst WHERE parent_id IS NOT NULL AND id IN "+in, args...)
 		if err != nil {
 			return nil, err
 		}
@@ -127,8 +127,8 @@ func (s *SQL) followedUp(ctx context.Context) ([]string, error) {
 // Prune implements Pruner.
 func (s *SQL) Prune(ctx context.Context, ids []string) error {
 	undone := "parent_id IS NOT NULL AND is_running = " + s.falseLiteral() + " AND compensation_status = ?"
-	for some := range slices.Chunk(ids, purgeChunk) {
-		if _, err := s.deleteIf(ctx, some, undone, []any{string(machine.Succeeded)}); err != nil {
+	for chunk := range slices.Chunk(ids, purgeChunkSize) {
+		if _, err := s.deleteIf(ctx, chunk, undone, []any{string(machine.Succeeded)}); err != nil {
 			return fmt.Errorf("saga log: delete undone instances: %w", err)
 		}
 	}
@@ -146,7 +146,7 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 			}
 		}
 		in, keys := inList(ids)
-		query := s.q("SELECT id FROM {p}state_machine_inst WHERE id IN " + in + " AND " + condition + s.forUpdate())
+		query := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id IN " + in + " AND " + condition + s.forUpdate())
 		remaining, err := scanStrings(c.QueryContext(ctx, query, append(keys, args...)...))
 		deleted = len(remaining)
 		if err != nil {
@@ -171,58 +171,58 @@ func (s *SQL) falseLiteral() string {
 	return "0"
 }
 
-// deleteInstances deletes the first purgeChunk instances of ids, with their step rows, overflow rows and owner rows. It
+// deleteInstances deletes the first purgeChunkSize instances of ids, with their step rows, overflow rows and owner rows. It
 // returns the ids that remain to be deleted: the instances nested in the deleted ones, and the rest of ids.
 func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (rest []string, err error) {
-	n := min(len(ids), purgeChunk)
+	n := min(len(ids), purgeChunkSize)
 	in, args := inList(ids[:n])
-	inside, err := s.nestedInstances(ctx, c, ids[:n])
+	nested, err := s.nestedInstances(ctx, c, ids[:n])
 	if err != nil {
 		return nil, err
 	}
-	ends := make([]any, n)
+	overflowIDs := make([]any, n)
 	for i, id := range args {
-		ends[i] = id.(string) + overflowSuffix
+		overflowIDs[i] = id.(string) + overflowSuffix
 	}
 	deletions := []struct {
 		from string
 		args []any
 	}{
 		{"{p}state_inst WHERE machine_inst_id", args},
-		{"{p}state_inst WHERE machine_inst_id", ends},
+		{"{p}state_inst WHERE machine_inst_id", overflowIDs},
 		{"qiao_saga_owner WHERE machine_inst_id", args},
 		{"{p}state_machine_inst WHERE id", args},
 	}
 	for _, d := range deletions {
-		if _, err := c.ExecContext(ctx, s.q("DELETE FROM "+d.from+" IN "+in), d.args...); err != nil {
+		if _, err := c.ExecContext(ctx, s.rewriteSQL("DELETE FROM "+d.from+" IN "+in), d.args...); err != nil {
 			return nil, err
 		}
 	}
-	return append(inside, ids[n:]...), nil
+	return append(nested, ids[n:]...), nil
 }
 
 // nestedInstances returns the ids of the instances that steps of the given instances have started. It reads the
 // possible parent ids first and then looks them up, because a database may execute a join on a computed key as a table
 // scan.
-func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (inside []string, err error) {
+func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (nested []string, err error) {
 	key := "machine_inst_id || ':' || id"
 	if s.dialect == mysql {
 		key = "CONCAT(machine_inst_id, ':', id)"
 	}
 	in, args := inList(ids)
-	parents, err := scanStrings(c.QueryContext(ctx, s.q("SELECT "+key+" FROM {p}state_inst WHERE machine_inst_id IN "+in), args...))
+	parents, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT "+key+" FROM {p}state_inst WHERE machine_inst_id IN "+in), args...))
 	if err != nil {
 		return nil, err
 	}
-	for some := range slices.Chunk(parents, purgeChunk) {
-		in, args := inList(some)
-		found, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IN "+in), args...))
+	for chunk := range slices.Chunk(parents, purgeChunkSize) {
+		in, args := inList(chunk)
+		found, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE parent_id IN "+in), args...))
 		if err != nil {
 			return nil, err
 		}
-		inside = append(inside, found...)
+		nested = append(nested, found...)
 	}
-	return inside, nil
+	return nested, nil
 }
 
 // nodeGrace is the minimum time for which a node's row is kept after its last heartbeat. The node may only be
@@ -231,19 +231,19 @@ const nodeGrace = 24 * time.Hour
 
 // purgeNodes deletes the nodes that own no saga and have sent no heartbeat since the given time, nor within nodeGrace.
 func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
-	const idle = " AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = qiao_saga_node.node)"
+	const ownsNoSaga = " AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = qiao_saga_node.node)"
 	// The epoch of a node that was taken over is normally the time of the takeover. An epoch below this constant is
 	// only a counter. It is replaced with the current time, so the node's grace period starts with this call.
-	const counts = 1 << 32
+	const minTimestampEpoch = 1 << 32
 	now := time.Now()
-	limit := min(before.UnixMilli(), now.Add(-nodeGrace).UnixMilli())
+	cutoff := min(before.UnixMilli(), now.Add(-nodeGrace).UnixMilli())
 	type silentNode struct {
 		name         string
 		epoch, until int64
 	}
 	var nodes []silentNode
-	const query = "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)" + idle
-	err := s.each(ctx, query, []any{limit, takenOver, limit}, func(r *record) error {
+	const query = "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)" + ownsNoSaga
+	err := s.forEachRow(ctx, query, []any{cutoff, takenOver, cutoff}, func(r *record) error {
 		nodes = append(nodes, silentNode{r.text("node"), r.number("epoch"), r.number("alive_until")})
 		return nil
 	})
@@ -253,18 +253,18 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 	for _, n := range nodes { // Handle the nodes one by one, to avoid locking the row of a live node.
 		statement := "DELETE FROM qiao_saga_node"
 		args := []any{}
-		if n.until == takenOver && n.epoch < counts {
+		if n.until == takenOver && n.epoch < minTimestampEpoch {
 			statement = "UPDATE qiao_saga_node SET epoch = ?"
 			args = []any{now.UnixMilli()}
 		}
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 			// Every transaction that assigns an instance to the node locks this row, so the next statement sees all of
 			// the node's instances.
-			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), n.name))
+			_, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), n.name))
 			if err != nil {
 				return err
 			}
-			_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),
+			_, err = c.ExecContext(ctx, s.rewriteSQL(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+ownsNoSaga),
 				append(args, n.name, n.epoch, n.until)...)
 			return err
 		})

@@ -41,7 +41,7 @@ const rowColumns = "id, machine_inst_id, name, type, business_key, gmt_started, 
 
 // Load implements Store.
 func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
-	if err := s.awaitPendingCommit(ctx); err != nil {
+	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
 	logs, err := s.loadAll(ctx, []string{id}, false)
@@ -56,10 +56,10 @@ func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
 
 // ByBusinessKey implements Store.
 func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.Log, error) {
-	if err := s.awaitPendingCommit(ctx); err != nil {
+	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key IN (?, ?) AND tenant_id = ?", key, shortKey(key), tenant)
+	ids, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key IN (?, ?) AND tenant_id = ?", key, shortKey(key), tenant)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: business key %q: %w", key, err)
 	}
@@ -71,10 +71,10 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 
 // Children implements Store.
 func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
-	if err := s.awaitPendingCommit(ctx); err != nil {
+	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC", parentID)
+	ids, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC", parentID)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: instances of %s: %w", parentID, err)
 	}
@@ -84,12 +84,12 @@ func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
 // Signals implements Store.
 func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error) {
 	var all []*machine.Row
-	for chunk := range slices.Chunk(ids, loadChunk) {
+	for chunk := range slices.Chunk(ids, loadChunkSize) {
 		in, args := inList(chunk)
 		args = append(args, string(history.Signal), string(machine.Running))
 		query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + in +
 			" AND type = ? AND status = ? ORDER BY gmt_started, id"
-		err := s.each(ctx, query, args, func(r *record) error {
+		err := s.forEachRow(ctx, query, args, func(r *record) error {
 			all = append(all, r.row())
 			return nil
 		})
@@ -105,18 +105,18 @@ func inList(ids []string) (in string, args []any) {
 	for _, id := range ids {
 		args = append(args, id)
 	}
-	return "(" + repeat("?", ", ", len(ids)) + ")", args
+	return "(" + joinRepeated("?", ", ", len(ids)) + ")", args
 }
 
-// loadChunk is the number of instances that one SELECT reads.
-const loadChunk = 200
+// loadChunkSize is the number of instances that one SELECT reads.
+const loadChunkSize = 200
 
 // loadAll reads instances together with their step rows. If skipUnreadable is true, it omits unreadable values instead
 // of failing, so that one corrupt instance does not prevent the other instances from being loaded.
-func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
+func (s *SQL) loadAll(ctx context.Context, ids []string, skipUnreadable bool) ([]*machine.Log, error) {
 	var all []*machine.Log
-	for chunk := range slices.Chunk(ids, loadChunk) {
-		logs, err := s.loadChunk(ctx, chunk, partly)
+	for chunk := range slices.Chunk(ids, loadChunkSize) {
+		logs, err := s.loadChunk(ctx, chunk, skipUnreadable)
 		if err != nil {
 			return nil, fmt.Errorf("saga log: read instances: %w", err)
 		}
@@ -125,19 +125,19 @@ func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machin
 	return all, nil
 }
 
-func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
+func (s *SQL) loadChunk(ctx context.Context, ids []string, skipUnreadable bool) ([]*machine.Log, error) {
 	in, args := inList(ids)
 	byID := make(map[string]*machine.Log, len(ids))
 	var all []*machine.Log
-	var rest []string
-	err := s.each(ctx, "SELECT "+instanceColumns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
+	var overflowIDs []string
+	err := s.forEachRow(ctx, "SELECT "+instanceColumns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
 		log := &machine.Log{Instance: r.instance()}
 		if strings.HasPrefix(r.text("end_params"), overflowMarker) {
-			rest = append(rest, log.Instance.ID+overflowSuffix)
+			overflowIDs = append(overflowIDs, log.Instance.ID+overflowSuffix)
 		}
 		byID[log.Instance.ID] = log
 		all = append(all, log)
-		if partly {
+		if skipUnreadable {
 			r.err = nil
 		}
 		return nil
@@ -147,12 +147,12 @@ func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*mach
 	}
 
 	query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + in + " ORDER BY gmt_started, id"
-	err = s.each(ctx, query, args, func(r *record) error {
+	err = s.forEachRow(ctx, query, args, func(r *record) error {
 		row := r.row()
 		if log := byID[row.InstanceID]; log != nil {
 			log.Rows = append(log.Rows, row)
 		}
-		if partly {
+		if skipUnreadable {
 			r.err = nil
 		}
 		return nil
@@ -160,19 +160,19 @@ func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*mach
 	if err != nil {
 		return nil, err
 	}
-	return all, s.loadOverflow(ctx, byID, rest, partly)
+	return all, s.loadOverflow(ctx, byID, overflowIDs, skipUnreadable)
 }
 
 // loadOverflow reads the variables that were too long for the column end_params from their overflow rows, and stores
 // them in the instances of byID. Each of the ids ends in overflowSuffix.
-func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, ids []string, partly bool) error {
+func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, ids []string, skipUnreadable bool) error {
 	if len(ids) == 0 {
 		return nil
 	}
 	texts := map[string]string{}
 	in, args := inList(ids)
 	query := "SELECT id, machine_inst_id, input_params FROM {p}state_inst WHERE machine_inst_id IN " + in + " ORDER BY id"
-	err := s.each(ctx, query, args, func(r *record) error {
+	err := s.forEachRow(ctx, query, args, func(r *record) error {
 		texts[r.text("machine_inst_id")] += r.text("input_params")
 		return nil
 	})
@@ -184,7 +184,7 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 		i := byID[strings.TrimSuffix(id, overflowSuffix)].Instance
 		i.EndParams = r.params("end_params")
 		i.EndText = r.textView("end_params")
-		if r.err != nil && !partly {
+		if r.err != nil && !skipUnreadable {
 			return fmt.Errorf("instance %s: %w", i.ID, r.err)
 		}
 	}
@@ -195,13 +195,13 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 // allows maxReads concurrent queries. So f must not start another read, which could deadlock.
 func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Rows) error) error {
 	select {
-	case s.reading <- struct{}{}:
-		defer func() { <-s.reading }()
+	case s.readSemaphore <- struct{}{}:
+		defer func() { <-s.readSemaphore }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	slow := time.AfterFunc(slowRead, func() { s.slowReads.Add(1) })
-	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q(query), args...)
+	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.rewriteSQL(query), args...)
 	slow.Stop()
 	if err != nil {
 		return err
@@ -210,8 +210,8 @@ func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Ro
 	return f(rows)
 }
 
-// column runs a query with one result column, and returns the values as strings.
-func (s *SQL) column(ctx context.Context, query string, args ...any) (all []string, err error) {
+// queryStrings runs a query with one result column, and returns the values as strings.
+func (s *SQL) queryStrings(ctx context.Context, query string, args ...any) (all []string, err error) {
 	err = s.read(ctx, query, args, func(rows *sql.Rows) error {
 		all, err = scanStrings(rows, nil)
 		return err
@@ -219,8 +219,8 @@ func (s *SQL) column(ctx context.Context, query string, args ...any) (all []stri
 	return all, err
 }
 
-// each runs a query, and calls f for each row of the result. The record is reused, so f must not keep it.
-func (s *SQL) each(ctx context.Context, query string, args []any, f func(r *record) error) error {
+// forEachRow runs a query, and calls f for each row of the result. The record is reused, so f must not keep it.
+func (s *SQL) forEachRow(ctx context.Context, query string, args []any, f func(r *record) error) error {
 	return s.read(ctx, query, args, func(rows *sql.Rows) error { return s.scanRecords(rows, f) })
 }
 
@@ -284,7 +284,7 @@ func (r *record) bytes(column string) []byte {
 
 func (r *record) number(column string) int64 {
 	n, err := strconv.ParseInt(r.text(column), 10, 64)
-	r.fail(column, err)
+	r.noteError(column, err)
 	return n
 }
 
@@ -307,11 +307,11 @@ func (r *record) time(column string) time.Time {
 		return time.Date(v.Year(), v.Month(), v.Day(), v.Hour(), v.Minute(), v.Second(), v.Nanosecond(), r.location).UTC()
 	}
 	t, err := time.ParseInLocation("2006-01-02 15:04:05.999999", strings.Replace(r.text(column), "T", " ", 1), r.location)
-	r.fail(column, err)
+	r.noteError(column, err)
 	return t.UTC()
 }
 
-func (r *record) fail(column string, err error) {
+func (r *record) noteError(column string, err error) {
 	if err != nil && r.err == nil {
 		r.err = fmt.Errorf("%w: %s: %w", ErrUnreadable, column, err)
 	}
@@ -319,7 +319,7 @@ func (r *record) fail(column string, err error) {
 
 func (r *record) value(column string) any {
 	v, err := decodeValue(r.text(column))
-	r.fail(column, err)
+	r.noteError(column, err)
 	return v
 }
 
@@ -327,7 +327,7 @@ func (r *record) params(column string) map[string]any {
 	v := r.value(column)
 	m, ok := v.(map[string]any)
 	if v != nil && !ok {
-		r.fail(column, errors.New("want an object, {…}"))
+		r.noteError(column, errors.New("want an object, {…}"))
 	}
 	return m
 }
@@ -410,10 +410,10 @@ func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 
 // storeDefinition inserts a definition with the status "AC", which is Seata's code for an active definition.
 func (s *SQL) storeDefinition(ctx context.Context, d Definition) error {
-	l := &changeList{s: s}
+	l := &requestBuilder{store: s}
 	table := s.cfg.TablePrefix + "state_machine_def."
-	l.add(insertDefinition, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
-		d.Content, null(d.RecoverStrategy), null(s.limits.fitLabel(table+"comment_", d.Comment)))
+	l.add(insertDefinition, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.formatTime(d.Created), d.Version, d.Type,
+		d.Content, nullIfEmpty(d.RecoverStrategy), nullIfEmpty(s.limits.fitLabel(table+"comment_", d.Comment)))
 	if l.err != nil {
 		return l.err
 	}
@@ -422,29 +422,29 @@ func (s *SQL) storeDefinition(ctx context.Context, d Definition) error {
 
 // Newest implements Store.
 func (s *SQL) Newest(ctx context.Context, tenant, name string) (Definition, error) {
-	return s.definition(ctx, fmt.Sprintf("state machine %q of tenant %s", name, tenant),
+	return s.readDefinition(ctx, fmt.Sprintf("state machine %q of tenant %s", name, tenant),
 		"name = ? AND tenant_id = ? ORDER BY gmt_create DESC LIMIT 1", name, tenant)
 }
 
 // ByID implements Store.
 func (s *SQL) ByID(ctx context.Context, id string) (Definition, error) {
-	return s.definition(ctx, "state machine "+id, "id = ?", id)
+	return s.readDefinition(ctx, "state machine "+id, "id = ?", id)
 }
 
 // readDefinition reads the definition that an SQL condition selects. description names it in error messages.
-func (s *SQL) definition(ctx context.Context, what, where string, args ...any) (Definition, error) {
+func (s *SQL) readDefinition(ctx context.Context, description, where string, args ...any) (Definition, error) {
 	var found *Definition
-	err := s.each(ctx, "SELECT "+definitionColumns+" FROM {p}state_machine_def WHERE "+where, args, func(r *record) error {
+	err := s.forEachRow(ctx, "SELECT "+definitionColumns+" FROM {p}state_machine_def WHERE "+where, args, func(r *record) error {
 		found = &Definition{ID: r.text("id"), Name: r.text("name"), Tenant: r.text("tenant_id"), App: r.text("app_name"),
 			Comment: r.text("comment_"), Version: r.text("ver"), RecoverStrategy: r.text("recover_strategy"),
 			Content: r.text("content"), Type: r.text("type"), Created: r.time("gmt_create")}
 		return nil
 	})
 	if err != nil {
-		return Definition{}, fmt.Errorf("saga log: %s: %w", what, err)
+		return Definition{}, fmt.Errorf("saga log: %s: %w", description, err)
 	}
 	if found == nil {
-		return Definition{}, fmt.Errorf("saga log: %s: %w", what, ErrNotFound)
+		return Definition{}, fmt.Errorf("saga log: %s: %w", description, ErrNotFound)
 	}
 	return *found, nil
 }

@@ -36,7 +36,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 	if s.dialect == mysql {
 		upsert = "ON DUPLICATE KEY UPDATE"
 	}
-	if err := s.awaitPendingCommit(ctx); err != nil { // The next owner must not miss a late write of this node.
+	if err := s.settleUnknownWrites(ctx); err != nil { // The next owner must not miss a late write of this node.
 		return fmt.Errorf("saga log: release instances: %w", err)
 	}
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
@@ -44,18 +44,18 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 			return err
 		}
 		now := time.Now().UnixMilli()
-		_, err := c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?) "+
+		_, err := c.ExecContext(ctx, s.rewriteSQL("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?) "+
 			upsert+" alive_until = ?"), s.placeholder(), now, now)
 		if err != nil {
 			return err
 		}
-		for ids := range slices.Chunk(slices.Sorted(maps.Keys(instances)), loadChunk) {
+		for ids := range slices.Chunk(slices.Sorted(maps.Keys(instances)), loadChunkSize) {
 			var args []any
 			for _, id := range ids {
-				args = append(args, id, s.stamp(instances[id]))
+				args = append(args, id, s.formatTime(instances[id]))
 			}
-			where := repeat("id = ? AND gmt_updated = ?", " OR ", len(ids))
-			unchanged, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
+			where := joinRepeated("id = ? AND gmt_updated = ?", " OR ", len(ids))
+			unchanged, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
 			if err != nil {
 				return err
 			}
@@ -73,7 +73,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 
 // Released implements Releaser.
 func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
-	found, err := s.column(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder,
+	found, err := s.queryStrings(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder,
 		id, s.placeholder())
 	if err != nil {
 		return false, fmt.Errorf("saga log: owner of instance %s: %w", id, err)

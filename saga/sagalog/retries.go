@@ -96,14 +96,14 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 	}
 	var keys []string
 	for _, n := range retriesOf(i, notices[i.ID]) {
-		keys = append(keys, keyOf(n))
+		keys = append(keys, noticeKey(n))
 	}
 	if i.Live || StateOf(i) == StateUndone {
 		return false, nil
 	}
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		lockInstance := s.q("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.forUpdate())
-		unchanged, err := scanStrings(c.QueryContext(ctx, lockInstance, i.ID, s.stamp(i.Updated)))
+		lockInstance := s.rewriteSQL("SELECT id FROM {p}state_machine_inst WHERE id = ? AND gmt_updated = ?" + s.forUpdate())
+		unchanged, err := scanStrings(c.QueryContext(ctx, lockInstance, i.ID, s.formatTime(i.Updated)))
 		if err != nil {
 			return err
 		}
@@ -115,7 +115,7 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		}
 
 		in, args := inList(keys)
-		result, err := c.ExecContext(ctx, s.q("DELETE FROM qiao_saga_owner WHERE machine_inst_id IN "+in), args...)
+		result, err := c.ExecContext(ctx, s.rewriteSQL("DELETE FROM qiao_saga_owner WHERE machine_inst_id IN "+in), args...)
 		if err != nil {
 			return err
 		}
@@ -130,16 +130,16 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 
 		// While a step with an unknown outcome is being compensated, the instance remains marked as ended. Only the
 		// compensation's own row shows that an attempt is in progress.
-		undoing, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_inst WHERE machine_inst_id = ? AND status = ? "+
+		runningUndos, err := scanStrings(c.QueryContext(ctx, s.rewriteSQL("SELECT id FROM {p}state_inst WHERE machine_inst_id = ? AND status = ? "+
 			"AND state_id_compensated_for IS NOT NULL"), i.ID, string(machine.Running)))
 		if err != nil {
 			return err
 		}
-		if i.Compensation == "" && len(undoing) > 0 {
+		if i.Compensation == "" && len(runningUndos) > 0 {
 			return ErrTaken
 		}
-		fence := s.q("UPDATE {p}state_machine_inst SET gmt_updated = ? WHERE id = ?")
-		_, err = c.ExecContext(ctx, fence, s.stamp(i.Updated.Add(time.Millisecond)), i.ID)
+		fence := s.rewriteSQL("UPDATE {p}state_machine_inst SET gmt_updated = ? WHERE id = ?")
+		_, err = c.ExecContext(ctx, fence, s.formatTime(i.Updated.Add(time.Millisecond)), i.ID)
 		return err
 	})
 	if err != nil {

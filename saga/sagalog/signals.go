@@ -14,11 +14,11 @@ func (s *SQL) ReadsSignalsFor(store Store) bool { return store == s }
 
 // Instance implements SignalReader.
 func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance, err error) {
-	if err := s.awaitPendingCommit(ctx); err != nil {
+	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
 	const query = "SELECT id, machine_id, status, compensation_status, is_running FROM {p}state_machine_inst WHERE id = ?"
-	err = s.each(ctx, query, []any{id}, func(r *record) error {
+	err = s.forEachRow(ctx, query, []any{id}, func(r *record) error {
 		found = r.instance()
 		return nil
 	})
@@ -33,13 +33,13 @@ func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance,
 
 // SignalsNamed implements SignalReader.
 func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*machine.Row, err error) {
-	for ids := range slices.Chunk(ids, loadChunk) {
-		for names := range slices.Chunk(names, loadChunk) {
+	for ids := range slices.Chunk(ids, loadChunkSize) {
+		for names := range slices.Chunk(names, loadChunkSize) {
 			idList, idArgs := inList(ids)
 			nameList, nameArgs := inList(names)
 			query := "SELECT " + rowColumns + " FROM {p}state_inst WHERE machine_inst_id IN " + idList +
 				" AND name IN " + nameList + " AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id"
-			err := s.each(ctx, query, append(idArgs, nameArgs...), func(r *record) error {
+			err := s.forEachRow(ctx, query, append(idArgs, nameArgs...), func(r *record) error {
 				all = append(all, r.row())
 				return nil
 			})
@@ -70,9 +70,9 @@ func (m *Memory) SignalsNamed(_ context.Context, ids, names []string) (rows []*m
 	defer m.mu.Unlock()
 	for _, id := range ids {
 		for _, name := range names {
-			for _, n := range slices.Sorted(maps.Keys(m.pending[rowKey{id, name}])) {
-				own := *m.logOf(id).Rows[n]
-				rows = append(rows, &own)
+			for _, n := range slices.Sorted(maps.Keys(m.pendingSignals[rowKey{id, name}])) {
+				copied := *m.logOf(id).Rows[n]
+				rows = append(rows, &copied)
 			}
 		}
 	}

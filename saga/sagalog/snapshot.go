@@ -33,7 +33,7 @@ func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 		}
 	}
 
-	definitionIDs, err := s.column(ctx, "SELECT id FROM {p}state_machine_def ORDER BY gmt_create")
+	definitionIDs, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_def ORDER BY gmt_create")
 	if err != nil {
 		return nil, fmt.Errorf("saga log: definitions: %w", err)
 	}
@@ -60,7 +60,7 @@ func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []str
 		}
 		m.insert(log.Instance)
 		for _, r := range log.Rows {
-			m.put(r)
+			m.putRow(r)
 			if history.Kind(r.Type) == history.Child {
 				children, err := s.Children(ctx, r.InstanceID+":"+r.ID)
 				if err != nil {
@@ -76,7 +76,7 @@ func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []str
 // Unfinished returns the ids of the top-level instances, on any node, that are running, have an unknown outcome, or are
 // partly undone.
 func (s *SQL) Unfinished(ctx context.Context) ([]string, error) {
-	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
+	ids, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
 		"AND (is_running = ? OR compensation_status <> ? OR compensation_status IS NULL AND status = ?) ORDER BY id",
 		true, string(machine.Succeeded), string(machine.Unknown))
 	if err != nil {

@@ -99,26 +99,26 @@ type SQL struct {
 	dialect dialect
 	limits  limits
 	session session
-	shape   shape
-	// upsertsRows is true if atOnce is rowUpsert. This also proves that the server supports SKIP LOCKED.
+	traits  schemaTraits
+	// upsertsRows is true if buildSingleStatement is rowUpsert. This also proves that the server supports SKIP LOCKED.
 	upsertsRows bool
 	// slowReads counts the queries that took longer than slowRead, and so may have been waiting for a connection.
 	slowReads atomic.Int64
-	// atOnce builds the single statement that writes a whole group. It is nil if the database does not support one.
-	atOnce oneStatement
-	epochs epochs
+	// buildSingleStatement builds the single statement that writes a whole group. It is nil if the database does not support one.
+	buildSingleStatement oneStatement
+	epochs               epochs
 	// entries passes write requests to the dispatcher.
 	entries chan *entry
 	// adopted holds the sagas that this node has taken over and not yet restarted.
 	adopted adoptedSet
 	orphans orphanSearch
 	// readSemaphore limits the number of concurrent queries.
-	reading chan struct{}
+	readSemaphore chan struct{}
 	// lockRetrySemaphore limits the number of writes that are being retried after a lock timeout.
-	retrying chan struct{}
+	lockRetrySemaphore chan struct{}
 	// unknownWrites counts the writes that have returned with an unknown outcome. settledWrites counts how many of
 	// these writes can no longer commit late. See settleUnknownWrites.
-	doubts, settled atomic.Int64
+	unknownWrites, settledWrites atomic.Int64
 	// canRun is the callback that was passed to AdoptOnly.
 	canRun atomic.Pointer[func(context.Context, string) bool]
 	// refused is the callback that was passed to AdoptExcept.
@@ -127,8 +127,8 @@ type SQL struct {
 	closed <-chan struct{}
 	// stop ends the dispatcher. goroutines counts the dispatcher's goroutine and the goroutines that close its spare
 	// connections.
-	stop    context.CancelFunc
-	stopped sync.WaitGroup
+	stop       context.CancelFunc
+	goroutines sync.WaitGroup
 }
 
 // maxReads limits the number of concurrent queries, so that a recovery does not exhaust the database's connections when
@@ -140,9 +140,9 @@ func openReader(ctx context.Context, cfg Config) (*SQL, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	s := &SQL{cfg: cfg, limits: unlimited, reading: make(chan struct{}, maxReads)}
-	s.epochs.changing = newLock()
-	s.adopted.changing = newLock()
+	s := &SQL{cfg: cfg, limits: unlimited, readSemaphore: make(chan struct{}, maxReads)}
+	s.epochs.changeLock = newContextMutex()
+	s.adopted.changeLock = newContextMutex()
 	return s, s.probe(ctx)
 }
 
@@ -157,7 +157,7 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 		return nil, err
 	}
 	s.session = s.chooseSession(ctx)
-	s.shape, err = s.readShape(ctx)
+	s.traits, err = s.readSchemaTraits(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: read the keys and types of the tables: %w", err)
 	}
@@ -166,11 +166,11 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 		return nil, fmt.Errorf("saga log: node %s: %w", s.cfg.Node, err)
 	}
 	s.entries = make(chan *entry, 4096)
-	s.retrying = make(chan struct{}, 1)
-	life, stop := context.WithCancel(context.WithoutCancel(ctx))
-	s.closed = life.Done()
+	s.lockRetrySemaphore = make(chan struct{}, 1)
+	storeCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
+	s.closed = storeCtx.Done()
 	s.stop = stop
-	s.stopped.Go(func() { s.newDispatcher().run(life) })
+	s.goroutines.Go(func() { s.newDispatcher().run(storeCtx) })
 	return s, nil
 }
 
@@ -205,7 +205,7 @@ func (s *SQL) Close() error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		s.stopped.Wait()
+		s.goroutines.Wait()
 	}()
 	select {
 	case <-done:
@@ -234,9 +234,9 @@ func (s *SQL) probe(ctx context.Context) error {
 	return nil
 }
 
-// q adapts a statement to the database. It replaces {p} with the table prefix, and on PostgreSQL it replaces each ?
+// rewriteSQL adapts a statement to the database. It replaces {p} with the table prefix, and on PostgreSQL it replaces each ?
 // with a numbered parameter such as $1.
-func (s *SQL) q(statement string) string {
+func (s *SQL) rewriteSQL(statement string) string {
 	statement = strings.ReplaceAll(statement, "{p}", s.cfg.TablePrefix)
 	if s.dialect != postgresql {
 		return statement

@@ -109,8 +109,8 @@ func (s *SQL) statementsOf(group []request) (all []statement) {
 	return all
 }
 
-// maxRows limits the number of rows that one statement changes.
-const maxRows = 64
+// maxRowsPerStatement limits the number of rows that one statement changes.
+const maxRowsPerStatement = 64
 
 // rowsPerStatement returns how many of the leading changes fit into the next statement. All changes must have the same
 // kind.
@@ -119,13 +119,13 @@ func (s *SQL) rowsPerStatement(changes []change) int {
 		return 1
 	}
 	bytes := 0
-	for n, c := range changes[:min(len(changes), maxRows)] {
-		bytes += size(c.args)
-		if n > 0 && bytes > s.limits.packet/2 { // Use only half a packet, because an UPDATE repeats the keys.
+	for n, c := range changes[:min(len(changes), maxRowsPerStatement)] {
+		bytes += estimateSize(c.args)
+		if n > 0 && bytes > s.limits.packetBytes/2 { // Use only half a packet, because an UPDATE repeats the keys.
 			return n
 		}
 	}
-	return min(len(changes), maxRows)
+	return min(len(changes), maxRowsPerStatement)
 }
 
 // statementOf returns the statement for changes of one kind.
@@ -133,19 +133,19 @@ func (s *SQL) statementOf(changes []change) statement {
 	kind := changes[0].kind
 	t := templates[kind]
 	if t.inserts() {
-		row := "(" + repeat("?", ", ", len(t.columns)) + ")"
-		text := "INSERT INTO " + t.table + " (" + strings.Join(t.columns, ", ") + ") VALUES " + repeat(row, ", ", len(changes))
+		row := "(" + joinRepeated("?", ", ", len(t.columns)) + ")"
+		text := "INSERT INTO " + t.table + " (" + strings.Join(t.columns, ", ") + ") VALUES " + joinRepeated(row, ", ", len(changes))
 		if kind == insertNotice {
 			text += s.ignoreDuplicate()
 		}
 		return statement{text, argsFrom(changes, 0)}
 	}
-	where := " WHERE " + repeat(equalities(t.key, " AND "), " OR ", len(changes))
+	where := " WHERE " + joinRepeated(equalities(t.key, " AND "), " OR ", len(changes))
 	keys := argsFrom(changes, len(t.columns))
 	// For a list of keys, MySQL may prefer to scan a small table, and would then lock the rows of other nodes. The hint
 	// prevents that.
 	hint := ""
-	if s.dialect == mysql && s.shape.standard && len(changes) > 1 {
+	if s.dialect == mysql && s.traits.standard && len(changes) > 1 {
 		hint = " FORCE INDEX (PRIMARY)"
 	}
 	switch {
@@ -163,7 +163,7 @@ func (s *SQL) statementOf(changes []change) statement {
 // assignments returns the SET clause that gives several rows their own values, as in
 // "status = CASE WHEN id = ? THEN ? WHEN id = ? THEN ? ELSE status END".
 func assignments(t template, changes []change) statement {
-	cases := repeat("WHEN "+equalities(t.key, " AND ")+" THEN ?", " ", len(changes))
+	cases := joinRepeated("WHEN "+equalities(t.key, " AND ")+" THEN ?", " ", len(changes))
 	var clauses []string
 	var args []any
 	for n, column := range t.columns {
@@ -189,8 +189,8 @@ func equalities(columns []string, separator string) string {
 	return strings.Join(columns, " = ?"+separator) + " = ?"
 }
 
-// repeat joins n copies of a text.
-func repeat(text, separator string, n int) string {
+// joinRepeated joins n copies of a text.
+func joinRepeated(text, separator string, n int) string {
 	return strings.TrimSuffix(strings.Repeat(text+separator, n), separator)
 }
 

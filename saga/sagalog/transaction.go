@@ -34,31 +34,31 @@ type session struct {
 	setup string
 	begin string
 	// hasTimeouts is true if the database has accepted the idle timeout and the lock timeout.
-	limited bool
+	hasTimeouts bool
 }
 
 // chooseSession returns a session that sets the idle timeout and the lock timeout. If a proxy or a compatible database
 // rejects these settings, it returns a session without them.
 func (s *SQL) chooseSession(ctx context.Context) session {
 	var plain session
-	limited := session{limited: true}
+	withTimeouts := session{hasTimeouts: true}
 	switch s.dialect {
 	case sqlite:
 		return session{begin: "BEGIN IMMEDIATE"}
 	case mysql:
 		plain.begin = "START TRANSACTION"
-		limited.begin = plain.begin
-		limited.setup = fmt.Sprintf("SET SESSION wait_timeout = %d, innodb_lock_wait_timeout = %d", s.idleTimeout()/time.Second, lockTimeout/time.Second)
+		withTimeouts.begin = plain.begin
+		withTimeouts.setup = fmt.Sprintf("SET SESSION wait_timeout = %d, innodb_lock_wait_timeout = %d", s.idleTimeout()/time.Second, lockTimeout/time.Second)
 	case postgresql: // Use SET LOCAL, because a connection pooler passes the session on to other clients.
 		plain.begin = "BEGIN"
-		limited.begin = fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
+		withTimeouts.begin = fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
 			s.idleTimeout().Milliseconds(), lockTimeout.Milliseconds())
 	}
 	doNothing := func(context.Context, *sql.Conn) error { return nil }
-	if err := limited.run(ctx, s.cfg.DB, doNothing); err != nil {
+	if err := withTimeouts.run(ctx, s.cfg.DB, doNothing); err != nil {
 		return plain
 	}
-	return limited
+	return withTimeouts
 }
 
 // inTx runs f in a transaction on a separate connection, bypassing the dispatcher. It retries after a lock timeout or a
@@ -66,15 +66,15 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
 	for {
 		err := s.session.run(ctx, s.cfg.DB, f)
-		retryable := sqlerr.LockTimeout(err) || lostRace(err)
+		retryable := sqlerr.LockTimeout(err) || isDeadlockVictim(err)
 		if !retryable || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-// lostRace reports whether the database has rolled a transaction back in favour of a concurrent one.
-func lostRace(err error) bool { return sqlerr.Deadlock(err) && !errors.Is(err, ErrUnanswered) }
+// isDeadlockVictim reports whether the database has rolled a transaction back in favour of a concurrent one.
+func isDeadlockVictim(err error) bool { return sqlerr.Deadlock(err) && !errors.Is(err, ErrUnanswered) }
 
 // run takes a connection from the pool, and runs f in a transaction on it. It does not retry.
 func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *sql.Conn) error) error {
@@ -164,12 +164,12 @@ func (s *SQL) forShare() string {
 	return "" // SQLite has only one writer at a time.
 }
 
-// lock is a mutex whose waiters give up when their context ends. That makes it safe to hold during a database query.
-type lock chan struct{}
+// contextMutex is a mutex whose waiters give up when their context ends. That makes it safe to hold during a database query.
+type contextMutex chan struct{}
 
-func newLock() lock { return make(lock, 1) }
+func newContextMutex() contextMutex { return make(contextMutex, 1) }
 
-func (l lock) acquire(ctx context.Context) error {
+func (l contextMutex) acquire(ctx context.Context) error {
 	select {
 	case l <- struct{}{}:
 		return nil
@@ -178,4 +178,4 @@ func (l lock) acquire(ctx context.Context) error {
 	}
 }
 
-func (l lock) release() { <-l }
+func (l contextMutex) release() { <-l }

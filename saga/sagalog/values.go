@@ -74,7 +74,7 @@ func decodeValue(text string) (any, error) {
 	if text == "" {
 		return nil, nil
 	}
-	d := json.NewDecoder(bytes.NewReader(withoutSuffixes([]byte(text))))
+	d := json.NewDecoder(bytes.NewReader(withoutNumberSuffixes([]byte(text))))
 	d.UseNumber()
 	var v any
 	if err := d.Decode(&v); err != nil {
@@ -137,28 +137,28 @@ func isClass(s string) bool {
 	return false
 }
 
-// withoutSuffixes removes the type suffixes L, D, F, S and B that fastjson writes after numbers.
-func withoutSuffixes(b []byte) []byte {
+// withoutNumberSuffixes removes the type suffixes L, D, F, S and B that fastjson writes after numbers.
+func withoutNumberSuffixes(b []byte) []byte {
 	out := make([]byte, 0, len(b))
-	quoted := false
-	number := false
+	inString := false
+	inNumber := false
 	for i := 0; i < len(b); i++ {
 		c := b[i]
 		switch {
-		case quoted && c == '\\' && i+1 < len(b): // Copy the escaped character too, so that \" does not end the string.
+		case inString && c == '\\' && i+1 < len(b): // Copy the escaped character too, so that \" does not end the string.
 			out = append(out, c)
 			i++
 			c = b[i]
 		case c == '"':
-			quoted = !quoted
+			inString = !inString
 		}
-		if !quoted && number && strings.IndexByte("LDFSB", c) >= 0 {
-			number = false
+		if !inString && inNumber && strings.IndexByte("LDFSB", c) >= 0 {
+			inNumber = false
 			continue
 		}
 		digit := c >= '0' && c <= '9'
-		continuesNumber := number && strings.IndexByte(".Ee-+", c) >= 0
-		number = !quoted && (digit || continuesNumber)
+		continuesNumber := inNumber && strings.IndexByte(".Ee-+", c) >= 0
+		inNumber = !inString && (digit || continuesNumber)
 		out = append(out, c)
 	}
 	return out

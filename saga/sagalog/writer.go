@@ -65,7 +65,7 @@ func (s *SQL) Check(b *machine.Batch) error {
 // submit writes a request, and waits until it is durable or ctx ends. It first writes the request as part of a group.
 // After a lock timeout, it retries the request alone.
 func (s *SQL) submit(ctx context.Context, r request) error {
-	_, term := s.epochs.present()
+	_, term := s.epochs.currentAndTerm()
 	err := s.writeGrouped(ctx, r, term)
 	for sqlerr.LockTimeout(err) && !errors.Is(err, ErrUnanswered) {
 		err = s.writeAlone(ctx, r, term)
@@ -82,7 +82,7 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 	if ctx.Err() != nil {
 		// This check comes after the caller has read the term. So a context that ended before Return cannot write in
 		// the new term.
-		return notWritten(ctx)
+		return notWrittenError(ctx)
 	}
 	e := &entry{request: r, term: term, done: make(chan error, 1)}
 	select {
@@ -90,7 +90,7 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 	case <-s.closed:
 		return ErrClosed
 	case <-ctx.Done():
-		return notWritten(ctx)
+		return notWrittenError(ctx)
 	}
 
 	select {
@@ -113,7 +113,7 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 	if s.abandon(e) {
 		return fmt.Errorf("saga log: %w: %w", ErrUnanswered, context.Cause(ctx))
 	}
-	return notWritten(ctx)
+	return notWrittenError(ctx)
 }
 
 // abandon prevents any further sending of an entry. It reports whether the entry is being sent at this moment, in which
@@ -121,24 +121,24 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 func (s *SQL) abandon(e *entry) bool {
 	sent := e.state.Swap(abandoned) == sending
 	if sent {
-		s.doubts.Add(1)
+		s.unknownWrites.Add(1)
 	}
 	return sent
 }
 
-func notWritten(ctx context.Context) error {
+func notWrittenError(ctx context.Context) error {
 	return fmt.Errorf("saga log: %w: %w", ErrNotWritten, context.Cause(ctx))
 }
 
 // writeAlone writes a request on a separate connection, so that its wait for a lock does not delay other sagas.
 func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 	select {
-	case s.retrying <- struct{}{}:
-		defer func() { <-s.retrying }()
+	case s.lockRetrySemaphore <- struct{}{}:
+		defer func() { <-s.lockRetrySemaphore }()
 	case <-s.closed:
 		return ErrClosed
 	case <-ctx.Done():
-		return notWritten(ctx)
+		return notWrittenError(ctx)
 	}
 	ctx, cancel := s.whileOpen(ctx)
 	defer cancel()
@@ -146,17 +146,17 @@ func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 	defer c.drop()
 	e := &entry{request: r, term: term, done: make(chan error, 1)}
 	for {
-		epoch, currentTerm := s.epochs.present()
+		epoch, currentTerm := s.epochs.currentAndTerm()
 		if currentTerm != term {
-			return s.fenced()
+			return s.fencedError()
 		}
-		if again := c.attempt(ctx, []*entry{e}, epoch, patient); len(again) == 0 {
+		if again := c.attemptGroup(ctx, []*entry{e}, epoch, lockNodeLast); len(again) == 0 {
 			break
 		}
 	}
 	err := <-e.done
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ErrUnanswered) {
-		return notWritten(ctx)
+		return notWrittenError(ctx)
 	}
 	return err
 }
@@ -164,9 +164,9 @@ func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 // maxFailures is the maximum number of retries of an entry after failures that are unrelated to it, such as deadlocks.
 const maxFailures = 5
 
-// attempt tries once to write a group. It delivers the result to each entry whose outcome is final, and returns the
+// attemptGroup tries once to write a group. It delivers the result to each entry whose outcome is final, and returns the
 // entries that must be sent again.
-func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, mode writeMode) (again []*entry) {
+func (c *connection) attemptGroup(ctx context.Context, group []*entry, epoch int64, mode writeMode) (again []*entry) {
 	requests := make([]request, len(group))
 	for n, e := range group {
 		requests[n] = e.request
@@ -176,10 +176,10 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 	}
 	err := c.write(ctx, requests, epoch, mode)
 	if err == nil || ctx.Err() != nil {
-		return answer(group, err)
+		return completeGroup(group, err)
 	}
 	if sqlerr.LockTimeout(err) || sqlerr.IsAny(err, ErrUnanswered, errNoConnection, errNotBegun) {
-		return answer(group, err)
+		return completeGroup(group, err)
 	}
 	if !isRefusal(err) {
 		return retryOrSplit(group, err)
@@ -191,7 +191,7 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 		return retryOrSplit(group, err)
 	}
 	if !c.store.epochs.confirm(storedEpoch) {
-		return answer(group, c.store.fenced())
+		return completeGroup(group, c.store.fencedError())
 	}
 	if len(group) == 1 && errors.Is(refusals[0], ErrExists) && sqlerr.Duplicate(err) {
 		// Add the database's error only for a single request. In a larger group it may refer to another request.
@@ -216,7 +216,7 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 // example because the database rejects one of its values. Halving the group repeatedly isolates that entry in a few
 // rounds.
 func retryOrSplit(group []*entry, err error) (again []*entry) {
-	transient := lostRace(err) || errors.Is(err, errCondition)
+	transient := isDeadlockVictim(err) || errors.Is(err, errCondition)
 	for _, e := range group {
 		switch {
 		case transient && e.failures < maxFailures:
@@ -226,15 +226,15 @@ func retryOrSplit(group []*entry, err error) (again []*entry) {
 			e.groupLimit = (len(group) + 1) / 2
 			again = append(again, e)
 		default:
-			return answer(group, err)
+			return completeGroup(group, err)
 		}
 	}
 	return again
 }
 
-// answer converts err to one of the errors of a Store, and delivers it to all entries of the group. It always returns
+// completeGroup converts err to one of the errors of a Store, and delivers it to all entries of the group. It always returns
 // nil, so that callers can return it as the list of entries to send again.
-func answer(group []*entry, err error) []*entry {
+func completeGroup(group []*entry, err error) []*entry {
 	switch {
 	case err == nil, errors.Is(err, ErrFenced):
 	case errors.Is(err, ErrUnanswered):

@@ -51,7 +51,7 @@ type Machine struct {
 	Warnings []Problem
 
 	// locations maps JSON paths to their positions in the text.
-	places map[string]location
+	locations map[string]location
 }
 
 // location is a position in the text of a definition.
@@ -60,7 +60,7 @@ type location struct{ line, column int }
 // Problem returns a Problem with the given text for a JSON path in the machine, and fills in the path's line and
 // column.
 func (m *Machine) Problem(path, text string) Problem {
-	at := m.places[path]
+	at := m.locations[path]
 	return Problem{Path: path, Line: at.line, Column: at.column, Text: text}
 }
 
@@ -184,11 +184,11 @@ func (s *State) Successors() []Reference {
 	}
 	add("Next", s.Next)
 	for i, c := range s.Choices {
-		add(index("Choices", i)+".Next", c.Next)
+		add(elementPath("Choices", i)+".Next", c.Next)
 	}
 	add("Default", s.Default)
 	for i, c := range s.Catch {
-		add(index("Catch", i)+".Next", c.Next)
+		add(elementPath("Catch", i)+".Next", c.Next)
 	}
 	return all
 }

@@ -105,11 +105,11 @@ func (n *node) plain() any {
 	return n.value
 }
 
-// index returns the JSON path of element i of the array at path.
-func index(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
+// elementPath returns the JSON path of element i of the array at path.
+func elementPath(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
 
-// child returns the JSON path of a key of the object at path, such as $.States.Pay or $.States["a b"].
-func child(path, key string) string {
+// keyPath returns the JSON path of a key of the object at path, such as $.States.Pay or $.States["a b"].
+func keyPath(path, key string) string {
 	needsQuotes := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '_' && r != '-'
 	}
@@ -119,23 +119,23 @@ func child(path, key string) string {
 	return path + "[" + strconv.Quote(key) + "]"
 }
 
-// reader parses JSON text into a tree of nodes.
-type reader struct {
+// jsonReader parses JSON text into a tree of nodes.
+type jsonReader struct {
 	text    []byte
 	decoder *json.Decoder
 }
 
-// read parses JSON text into a tree of nodes. It stops at the first problem, and returns that problem.
-func read(text []byte) (*node, *Problem) {
+// readJSON parses JSON text into a tree of nodes. It stops at the first problem, and returns that problem.
+func readJSON(text []byte) (*node, *Problem) {
 	if len(text) > maxBytes {
 		return nil, &Problem{Path: "$", Text: fmt.Sprintf("%d bytes; a state machine may have %d at most", len(text), maxBytes)}
 	}
 	if len(bytes.TrimSpace(text)) == 0 {
 		return nil, &Problem{Path: "$", Line: 1, Column: 1, Text: "the text is empty; want a JSON object with Name, StartState and States"}
 	}
-	r := &reader{text: text, decoder: json.NewDecoder(bytes.NewReader(text))}
+	r := &jsonReader{text: text, decoder: json.NewDecoder(bytes.NewReader(text))}
 	r.decoder.UseNumber()
-	root, problem := r.value("$", 0)
+	root, problem := r.readValue("$", 0)
 	if problem != nil {
 		return nil, problem
 	}
@@ -145,14 +145,14 @@ func read(text []byte) (*node, *Problem) {
 	return root, nil
 }
 
-func (r *reader) problem(path string, offset int64, text string) *Problem {
-	line, column := place(r.text, offset)
+func (r *jsonReader) problem(path string, offset int64, text string) *Problem {
+	line, column := lineAndColumn(r.text, offset)
 	return &Problem{Path: path, Line: line, Column: column, Text: text}
 }
 
-// place converts a byte offset to a line and column. It first skips the white space, commas and colons that may precede
+// lineAndColumn converts a byte offset to a line and column. It first skips the white space, commas and colons that may precede
 // a value.
-func place(text []byte, offset int64) (line, column int) {
+func lineAndColumn(text []byte, offset int64) (line, column int) {
 	offset = min(offset, int64(len(text)))
 	for offset < int64(len(text)) && strings.IndexByte(" \t\r\n,:", text[offset]) >= 0 {
 		offset++
@@ -164,71 +164,71 @@ func place(text []byte, offset int64) (line, column int) {
 }
 
 // readValue parses the next JSON value. path is its JSON path, and depth is its level of nesting.
-func (r *reader) value(path string, depth int) (*node, *Problem) {
+func (r *jsonReader) readValue(path string, depth int) (*node, *Problem) {
 	n := &node{path: path, offset: r.decoder.InputOffset()}
 	if depth > maxDepth {
 		return nil, r.problem(path, n.offset, fmt.Sprintf("nested more than %d deep", maxDepth))
 	}
 	token, err := r.decoder.Token()
 	if err != nil {
-		return nil, r.syntax(path, n.offset, err)
+		return nil, r.syntaxProblem(path, n.offset, err)
 	}
 	switch token {
 	case json.Delim('{'):
 		n.kind = object
-		return n, r.object(n, depth)
+		return n, r.readObject(n, depth)
 	case json.Delim('['):
 		n.kind = array
-		return n, r.array(n, depth)
+		return n, r.readArray(n, depth)
 	}
 	n.value = token
 	return n, nil
 }
 
 // readObject parses the members and the closing brace of the object n.
-func (r *reader) object(n *node, depth int) *Problem {
+func (r *jsonReader) readObject(n *node, depth int) *Problem {
 	for r.decoder.More() {
 		at := r.decoder.InputOffset()
 		token, err := r.decoder.Token()
 		if err != nil {
-			return r.syntax(n.path, at, err)
+			return r.syntaxProblem(n.path, at, err)
 		}
 		key := token.(string) // the decoder accepts only strings as keys
 		if n.get(key) != nil {
-			return r.problem(child(n.path, key), at, "the key appears here twice; rename or remove one")
+			return r.problem(keyPath(n.path, key), at, "the key appears here twice; rename or remove one")
 		}
-		v, problem := r.value(child(n.path, key), depth+1)
+		v, problem := r.readValue(keyPath(n.path, key), depth+1)
 		if problem != nil {
 			return problem
 		}
 		n.members = append(n.members, member{key, v})
 	}
-	return r.close(n)
+	return r.readClosing(n)
 }
 
 // readArray parses the items and the closing bracket of the array n.
-func (r *reader) array(n *node, depth int) *Problem {
+func (r *jsonReader) readArray(n *node, depth int) *Problem {
 	for r.decoder.More() {
-		v, problem := r.value(index(n.path, len(n.items)), depth+1)
+		v, problem := r.readValue(elementPath(n.path, len(n.items)), depth+1)
 		if problem != nil {
 			return problem
 		}
 		n.items = append(n.items, v)
 	}
-	return r.close(n)
+	return r.readClosing(n)
 }
 
-// close consumes the closing brace or bracket of n.
-func (r *reader) close(n *node) *Problem {
+// readClosing consumes the closing brace or bracket of n.
+func (r *jsonReader) readClosing(n *node) *Problem {
 	at := r.decoder.InputOffset()
 	if _, err := r.decoder.Token(); err != nil {
-		return r.syntax(n.path, at, err)
+		return r.syntaxProblem(n.path, at, err)
 	}
 	return nil
 }
 
-// syntax converts an error of the JSON decoder to a Problem.
-func (r *reader) syntax(path string, offset int64, err error) *Problem {
+// syntaxProblem converts an error of the JSON decoder to a Problem.
+func (r *jsonReader) syntaxProblem(path string, offset int64, err error) *Problem {
 	var syntax *json.SyntaxError
 	if errors.As(err, &syntax) {
 		offset = max(syntax.Offset-1, 0)

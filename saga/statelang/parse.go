@@ -27,15 +27,15 @@ func Parse(data []byte) (*Machine, error) {
 	data = bytes.TrimPrefix(data, []byte("\uFEFF"))
 	m, _ := parse(bytes.ToValidUTF8(data, []byte("\uFFFD")))
 	other, _ := parse(bytes.ToValidUTF8(data, []byte("?")))
-	if m == nil || other == nil || !reflect.DeepEqual(behaviour(*m), behaviour(*other)) {
+	if m == nil || other == nil || !reflect.DeepEqual(behaviourOnly(*m), behaviourOnly(*other)) {
 		return nil, &Error{Problems: []Problem{{Path: "$", Text: err.Error()}}}
 	}
 	m.Warnings = append(m.Warnings, Problem{Path: "$", Text: err.Error()})
 	return m, nil
 }
 
-// behaviour returns a copy of m without the parts that do not affect execution, such as comments and warnings.
-func behaviour(m Machine) Machine {
+// behaviourOnly returns a copy of m without the parts that do not affect execution, such as comments and warnings.
+func behaviourOnly(m Machine) Machine {
 	states := make(map[string]*State, len(m.States))
 	for name, s := range m.States {
 		bare := *s
@@ -46,25 +46,25 @@ func behaviour(m Machine) Machine {
 	m.Comment = ""
 	m.Content = ""
 	m.Warnings = nil
-	m.places = nil
+	m.locations = nil
 	return m
 }
 
 // parse parses and validates a definition whose text is valid UTF-8.
 func parse(text []byte) (*Machine, error) {
-	plain := toStrictJSON(text)
-	root, problem := read(plain)
+	strictJSON := toStrictJSON(text)
+	root, problem := readJSON(strictJSON)
 	if problem != nil {
 		return nil, &Error{Problems: []Problem{*problem}}
 	}
-	p := &parser{text: plain}
+	p := &parser{text: strictJSON}
 	if root.kind == object && root.get("nodes") != nil && root.get("edges") != nil {
 		root = p.fromLayout(root)
 	}
-	m := p.machine(root)
-	if !p.laidOut {
-		m.places = map[string]location{}
-		p.locate(root, m.places)
+	m := p.parseMachine(root)
+	if !p.fromDiagram {
+		m.locations = map[string]location{}
+		p.locate(root, m.locations)
 	}
 	if len(p.problems) == 0 {
 		p.check(m)
@@ -87,49 +87,49 @@ func ParseStored(content string) (*Machine, error) { return Parse([]byte(string(
 type parser struct {
 	text []byte
 	// fromDiagram is true if the definition came from a designer diagram. Its problems then get no line numbers.
-	laidOut            bool
+	fromDiagram        bool
 	problems, warnings []Problem
 }
 
 // locate records the line and column of n and of all its descendants in locations.
-func (p *parser) locate(n *node, places map[string]location) {
-	line, column := place(p.text, n.offset)
-	places[n.path] = location{line, column}
+func (p *parser) locate(n *node, locations map[string]location) {
+	line, column := lineAndColumn(p.text, n.offset)
+	locations[n.path] = location{line, column}
 	for _, m := range n.members {
-		p.locate(m.node, places)
+		p.locate(m.node, locations)
 	}
 	for _, item := range n.items {
-		p.locate(item, places)
+		p.locate(item, locations)
 	}
 }
 
-// note appends a problem to list, which is p.problems or p.warnings. The problem gets the position of n, if there is
+// noteProblem appends a problem to list, which is p.problems or p.warnings. The problem gets the position of n, if there is
 // one.
-func (p *parser) note(list *[]Problem, path string, n *node, format string, args ...any) {
+func (p *parser) noteProblem(list *[]Problem, path string, n *node, format string, args ...any) {
 	problem := Problem{Path: path, Text: fmt.Sprintf(format, args...)}
-	if n != nil && !p.laidOut {
-		problem.Line, problem.Column = place(p.text, n.offset)
+	if n != nil && !p.fromDiagram {
+		problem.Line, problem.Column = lineAndColumn(p.text, n.offset)
 	}
 	*list = append(*list, problem)
 }
 
 func (p *parser) fail(n *node, format string, args ...any) {
-	p.note(&p.problems, n.path, n, format, args...)
+	p.noteProblem(&p.problems, n.path, n, format, args...)
 }
 
 // missing records the problem that the object parent lacks a required key.
 func (p *parser) missing(parent *node, key, format string, args ...any) {
-	p.note(&p.problems, child(parent.path, key), parent, format, args...)
+	p.noteProblem(&p.problems, keyPath(parent.path, key), parent, format, args...)
 }
 
 // parseMachine converts the root object of a definition.
-func (p *parser) machine(root *node) *Machine {
+func (p *parser) parseMachine(root *node) *Machine {
 	m := &Machine{States: map[string]*State{}}
 	if root.kind != object {
 		p.fail(root, "a state machine is a JSON object, {…}")
 		return m
 	}
-	f := p.fields(root)
+	f := p.newFieldReader(root)
 	m.Name = f.text("Name")
 	m.Comment = f.text("Comment")
 	m.Version = f.text("Version")
@@ -138,9 +138,9 @@ func (p *parser) machine(root *node) *Machine {
 	m.Persist = f.isTrueOrUnset("IsPersist")
 	m.RetryUpdate = f.flag("IsRetryPersistModeUpdate")
 	m.CompensateUpdate = f.flag("IsCompensatePersistModeUpdate")
-	m.KeepVariablesOnNull = f.is("KeepVariablesOnNull")
+	m.KeepVariablesOnNull = f.isTrue("KeepVariablesOnNull")
 	states := f.object("States")
-	f.done()
+	f.warnUnknownKeys()
 
 	if m.Name == "" {
 		p.missing(root, "Name", "missing; the machine is started by its name")
@@ -153,7 +153,7 @@ func (p *parser) machine(root *node) *Machine {
 		return m
 	}
 	for _, s := range states.members {
-		m.States[s.key] = p.state(s.key, s.node)
+		m.States[s.key] = p.parseState(s.key, s.node)
 		m.Order = append(m.Order, s.key)
 	}
 	p.joinCompensations(m)
@@ -186,14 +186,14 @@ var stateTypes = []string{ServiceTask, ScriptTask, SubStateMachine, CompensateSu
 	CompensationTrigger, Choice, Succeed, Fail}
 
 // parseState converts the object of one state. Its Type determines which keys are read.
-func (p *parser) state(name string, n *node) *State {
+func (p *parser) parseState(name string, n *node) *State {
 	s := &State{Name: name, Path: n.path}
 	if n.kind != object {
 		p.fail(n, "a state is a JSON object, {…}")
 		return s
 	}
-	f := p.fields(n)
-	defer f.done()
+	f := p.newFieldReader(n)
+	defer f.warnUnknownKeys()
 	s.Type = f.oneOf("Type", stateTypes...)
 	if n.get("Type") == nil {
 		p.missing(n, "Type", "missing; one of %s", strings.Join(stateTypes, ", "))
@@ -202,7 +202,7 @@ func (p *parser) state(name string, n *node) *State {
 	s.Next = f.text("Next")
 	f.ignore("Name", "style", "edge", "catch")
 	if s.IsTask() {
-		p.task(s, f)
+		p.parseTask(s, f)
 	}
 	switch s.Type {
 	case ServiceTask:
@@ -210,7 +210,7 @@ func (p *parser) state(name string, n *node) *State {
 		s.ServiceMethod = f.text("ServiceMethod")
 		s.ServiceType = f.text("ServiceType")
 		s.ParameterTypes = f.texts("ParameterTypes")
-		s.Async = f.is("IsAsync")
+		s.Async = f.isTrue("IsAsync")
 	case ScriptTask:
 		s.ScriptType = f.text("ScriptType")
 		s.ScriptContent = f.text("ScriptContent")
@@ -218,7 +218,7 @@ func (p *parser) state(name string, n *node) *State {
 			s.ScriptType = "groovy"
 		}
 		if s.ScriptType == "groovy" && expression.UsesXOR(s.ScriptContent) {
-			p.note(&p.warnings, child(n.path, "ScriptContent"), n.get("ScriptContent"),
+			p.noteProblem(&p.warnings, keyPath(n.path, "ScriptContent"), n.get("ScriptContent"),
 				"^ is the exclusive or in a script, so 10 ^ 2 is 8; write ** for a power")
 		}
 		s.Persist = false
@@ -232,7 +232,7 @@ func (p *parser) state(name string, n *node) *State {
 	case CompensateSubMachine:
 		s.ForCompensation = true
 	case Choice:
-		p.choice(s, f)
+		p.parseChoice(s, f)
 	case Fail:
 		s.ErrorCode = f.text("ErrorCode")
 		s.Message = f.text("Message")
@@ -241,10 +241,10 @@ func (p *parser) state(name string, n *node) *State {
 }
 
 // parseTask reads the keys that all kinds of tasks have in common.
-func (p *parser) task(s *State, f *fields) {
+func (p *parser) parseTask(s *State, f *fieldReader) {
 	s.CompensateState = f.text("CompensateState")
-	s.ForCompensation = f.is("IsForCompensation")
-	s.ForUpdate = f.is("IsForUpdate")
+	s.ForCompensation = f.isTrue("IsForCompensation")
+	s.ForUpdate = f.isTrue("IsForUpdate")
 	s.Persist = f.isTrueOrUnset("IsPersist")
 	s.RetryUpdate = f.flag("IsRetryPersistModeUpdate")
 	s.CompensateUpdate = f.flag("IsCompensatePersistModeUpdate")
@@ -267,29 +267,29 @@ func (p *parser) task(s *State, f *fields) {
 		}
 	}
 	if !s.Persist && (s.CompensateState != "" || s.ForUpdate) {
-		p.note(&p.warnings, child(f.node.path, "IsPersist"), f.node.get("IsPersist"),
+		p.noteProblem(&p.warnings, keyPath(f.node.path, "IsPersist"), f.node.get("IsPersist"),
 			"false, but the state changes data: after an interruption the saga runs it again and does not undo it")
 	}
 
 	for _, r := range f.objects("Retry") {
-		s.Retry = append(s.Retry, p.retry(r))
+		s.Retry = append(s.Retry, p.parseRetry(r))
 	}
 	for _, c := range f.objects("Catch") {
-		g := p.fields(c)
-		s.Catch = append(s.Catch, Catch{Exceptions: g.texts("Exceptions"), Next: g.text("Next")})
-		g.done()
+		catchFields := p.newFieldReader(c)
+		s.Catch = append(s.Catch, Catch{Exceptions: catchFields.texts("Exceptions"), Next: catchFields.text("Next")})
+		catchFields.warnUnknownKeys()
 		if c.get("Next") == nil {
 			p.missing(c, "Next", "missing; it names the state that the error leads to")
 		}
 	}
 	if l := f.object("Loop"); l != nil {
-		s.Loop = p.loop(l)
+		s.Loop = p.parseLoop(l)
 	}
 }
 
-func (p *parser) retry(n *node) Retry {
-	f := p.fields(n)
-	defer f.done()
+func (p *parser) parseRetry(n *node) Retry {
+	f := p.newFieldReader(n)
+	defer f.warnUnknownKeys()
 	r := Retry{
 		Exceptions:      f.texts("Exceptions"),
 		IntervalSeconds: f.number("IntervalSeconds", 0),
@@ -302,9 +302,9 @@ func (p *parser) retry(n *node) Retry {
 	return r
 }
 
-func (p *parser) loop(n *node) *Loop {
-	f := p.fields(n)
-	defer f.done()
+func (p *parser) parseLoop(n *node) *Loop {
+	f := p.newFieldReader(n)
+	defer f.warnUnknownKeys()
 	l := &Loop{
 		Parallel:            1,
 		Collection:          f.text("Collection"),
@@ -326,12 +326,12 @@ func (p *parser) loop(n *node) *Loop {
 	return l
 }
 
-func (p *parser) choice(s *State, f *fields) {
+func (p *parser) parseChoice(s *State, f *fieldReader) {
 	s.Default = f.text("Default")
 	for _, c := range f.objects("Choices") {
-		g := p.fields(c)
-		s.Choices = append(s.Choices, Branch{Expression: g.text("Expression"), Next: g.text("Next")})
-		g.done()
+		choiceFields := p.newFieldReader(c)
+		s.Choices = append(s.Choices, Branch{Expression: choiceFields.text("Expression"), Next: choiceFields.text("Next")})
+		choiceFields.warnUnknownKeys()
 		if c.get("Next") == nil {
 			p.missing(c, "Next", "missing; it names the state to go to if Expression is true")
 		}
@@ -343,18 +343,18 @@ func (p *parser) choice(s *State, f *fields) {
 
 // fieldReader reads the members of a JSON object by key, and records a problem if a value has the wrong type. It
 // remembers which keys were requested, so that warnUnknownKeys can warn about the other keys.
-type fields struct {
+type fieldReader struct {
 	*parser
 	node  *node
 	known map[string]bool
 }
 
-func (p *parser) fields(n *node) *fields {
-	return &fields{parser: p, node: n, known: map[string]bool{}}
+func (p *parser) newFieldReader(n *node) *fieldReader {
+	return &fieldReader{parser: p, node: n, known: map[string]bool{}}
 }
 
 // take marks key as known and returns its value. It returns nil if the key is absent or null.
-func (f *fields) take(key string) *node {
+func (f *fieldReader) take(key string) *node {
 	f.known[key] = true
 	n := f.node.get(key)
 	if n == nil {
@@ -366,13 +366,13 @@ func (f *fields) take(key string) *node {
 	return n
 }
 
-func (f *fields) ignore(keys ...string) {
+func (f *fieldReader) ignore(keys ...string) {
 	for _, key := range keys {
 		f.known[key] = true
 	}
 }
 
-func (f *fields) text(key string) string {
+func (f *fieldReader) text(key string) string {
 	n := f.take(key)
 	if n == nil {
 		return ""
@@ -385,7 +385,7 @@ func (f *fields) text(key string) string {
 }
 
 // oneOf returns the string value of key if it is among the allowed values, and "" otherwise.
-func (f *fields) oneOf(key string, allowed ...string) string {
+func (f *fieldReader) oneOf(key string, allowed ...string) string {
 	s := f.text(key)
 	if slices.Contains(allowed, s) {
 		return s
@@ -396,26 +396,26 @@ func (f *fields) oneOf(key string, allowed ...string) string {
 	return ""
 }
 
-func (f *fields) number(key string, otherwise float64) float64 {
+func (f *fieldReader) number(key string, defaultValue float64) float64 {
 	n := f.take(key)
 	if n == nil {
-		return otherwise
+		return defaultValue
 	}
 	if text, quoted := n.value.(string); quoted {
 		f.fail(n, "%.40q is a string; want a number from 0 to 1e9, without quotes", text)
-		return otherwise
+		return defaultValue
 	}
 	number, ok := n.value.(json.Number)
 	v, err := number.Float64()
 	if !ok || err != nil || v < 0 || v > 1e9 {
 		f.fail(n, "want a number from 0 to 1e9")
-		return otherwise
+		return defaultValue
 	}
 	return v
 }
 
 // flag returns a boolean value, or nil if the key is absent or invalid.
-func (f *fields) flag(key string) *bool {
+func (f *fieldReader) flag(key string) *bool {
 	n := f.take(key)
 	if n == nil {
 		return nil
@@ -431,24 +431,24 @@ func (f *fields) flag(key string) *bool {
 	return nil
 }
 
-// is reports whether key is present and true.
-func (f *fields) is(key string) bool {
+// isTrue reports whether key is present and true.
+func (f *fieldReader) isTrue(key string) bool {
 	b := f.flag(key)
 	return b != nil && *b
 }
 
 // isTrueOrUnset reads a boolean key whose default is true.
-func (f *fields) isTrueOrUnset(key string) bool {
+func (f *fieldReader) isTrueOrUnset(key string) bool {
 	b := f.flag(key)
 	return b == nil || *b
 }
 
-func (f *fields) object(key string) *node { return f.of(key, object, "an object, {…}") }
-func (f *fields) array(key string) *node  { return f.of(key, array, "a list, […]") }
+func (f *fieldReader) object(key string) *node { return f.takeKind(key, object, "an object, {…}") }
+func (f *fieldReader) array(key string) *node  { return f.takeKind(key, array, "a list, […]") }
 
 // takeKind returns the value of key if it has the kind k, and nil otherwise. want describes the kind in the problem's
 // text.
-func (f *fields) of(key string, k kind, want string) *node {
+func (f *fieldReader) takeKind(key string, k kind, want string) *node {
 	n := f.take(key)
 	if n != nil && n.kind != k {
 		f.fail(n, "want %s", want)
@@ -457,23 +457,23 @@ func (f *fields) of(key string, k kind, want string) *node {
 	return n
 }
 
-func (f *fields) objects(key string) []*node {
+func (f *fieldReader) objects(key string) []*node {
 	list := f.array(key)
 	if list == nil {
 		return nil
 	}
-	var good []*node
+	var objects []*node
 	for _, n := range list.items {
 		if n.kind != object {
 			f.fail(n, "want an object, {…}")
 			continue
 		}
-		good = append(good, n)
+		objects = append(objects, n)
 	}
-	return good
+	return objects
 }
 
-func (f *fields) texts(key string) []string {
+func (f *fieldReader) texts(key string) []string {
 	list := f.array(key)
 	if list == nil {
 		return nil
@@ -489,9 +489,9 @@ func (f *fields) texts(key string) []string {
 	return all
 }
 
-// done adds a warning for each key that the parser has not requested. Unknown keys are not errors, because published
+// warnUnknownKeys adds a warning for each key that the parser has not requested. Unknown keys are not errors, because published
 // machines contain some.
-func (f *fields) done() {
+func (f *fieldReader) warnUnknownKeys() {
 	for _, m := range f.node.members {
 		if f.known[m.key] {
 			continue
@@ -502,6 +502,6 @@ func (f *fields) done() {
 				hint = fmt.Sprintf("; did you mean %q?", key)
 			}
 		}
-		f.note(&f.warnings, m.path, m.node, "nothing reads this key%s", hint)
+		f.noteProblem(&f.warnings, m.path, m.node, "nothing reads this key%s", hint)
 	}
 }

@@ -27,8 +27,8 @@ type condition struct {
 	always bool
 }
 
-// constant matches expressions that consist only of literals and operators, such as "1 == 1".
-var constant = regexp.MustCompile(`(?i)^(\$\.)?(\btrue\b|\bfalse\b|[\d\s()=!<>])+$`)
+// constantExpression matches expressions that consist only of literals and operators, such as "1 == 1".
+var constantExpression = regexp.MustCompile(`(?i)^(\$\.)?(\btrue\b|\bfalse\b|[\d\s()=!<>])+$`)
 
 func conditionOf(text string) condition {
 	e, err := expression.Parse(text)
@@ -39,7 +39,7 @@ func conditionOf(text string) condition {
 		return condition{onError: true, everyError: IsAnyError(e.Argument)}
 	}
 	holds, _ := e.True(nil)
-	return condition{everyError: holds, always: holds && constant.MatchString(text)}
+	return condition{everyError: holds, always: holds && constantExpression.MatchString(text)}
 }
 
 // covers reports whether c holds whenever other does.
@@ -58,26 +58,26 @@ func (t *Task) conditions() (all []condition) {
 // Status is a JSON object, and tools may reorder its keys. A catch-all rule with the status UN normally keeps its
 // place, since a rule that was moved ahead of it could prevent a compensation.
 func (t *Task) StatusOrder() (order []int) {
-	when := t.conditions()
-	matters := slices.ContainsFunc(t.Status, func(r StatusRule) bool { return r.Status != t.Status[0].Status })
+	conditions := t.conditions()
+	statusesDiffer := slices.ContainsFunc(t.Status, func(r StatusRule) bool { return r.Status != t.Status[0].Status })
 	firstSuccess := slices.IndexFunc(t.Status, func(r StatusRule) bool { return r.Status == "SU" })
 	// canMoveBack reports whether rule j moves behind the rules that it hides.
-	yields := func(j int) bool {
+	canMoveBack := func(j int) bool {
 		switch t.Status[j].Status {
 		case "SU":
 			return true
 		case "UN":
-			return when[j].always && j < firstSuccess // otherwise the state could never succeed
+			return conditions[j].always && j < firstSuccess // otherwise the state could never succeed
 		}
 		// Seata's machines use the rule "#root == null": "FA" to treat errors as failures, so that rule keeps its
 		// place.
-		return when[j].always || when[j].onError
+		return conditions[j].always || conditions[j].onError
 	}
-	for i := range when {
+	for i := range conditions {
 		// Insert rule i before the first rule that hides it and that can move back.
 		at := slices.IndexFunc(order, func(j int) bool {
-			hides := when[j].covers(when[i]) && !when[i].covers(when[j])
-			return matters && yields(j) && hides
+			hides := conditions[j].covers(conditions[i]) && !conditions[i].covers(conditions[j])
+			return statusesDiffer && canMoveBack(j) && hides
 		})
 		if at < 0 {
 			at = len(order)
@@ -89,22 +89,22 @@ func (t *Task) StatusOrder() (order []int) {
 
 // checkStatus warns about each Status rule that an earlier rule in the text hides.
 func (p *parser) checkStatus(m *Machine, s *State) {
-	when := s.conditions()
+	conditions := s.conditions()
 	order := s.StatusOrder()
 	for i, r := range s.Status {
-		j := slices.IndexFunc(when[:i], func(c condition) bool { return c.covers(when[i]) })
+		j := slices.IndexFunc(conditions[:i], func(c condition) bool { return c.covers(conditions[i]) })
 		if j < 0 {
 			continue
 		}
 		triedEarlier := order[:slices.Index(order, i)]
-		stillHidden := slices.ContainsFunc(triedEarlier, func(k int) bool { return when[k].covers(when[i]) })
+		stillHidden := slices.ContainsFunc(triedEarlier, func(k int) bool { return conditions[k].covers(conditions[i]) })
 		effect := "Qiao tries this rule first, but Java's engine never reaches it"
 		if stillHidden {
 			effect = "this rule is never reached"
 		} else if r.Status == "FA" && s.Status[j].Status != "FA" && s.CompensateState != "" {
 			effect = "Qiao tries this rule first and takes its FA for UN, so that the step is compensated as in Java's engine, which never reaches it"
 		}
-		p.add(m, &p.warnings, child(s.Path+".Status", r.Expression),
+		p.addProblem(m, &p.warnings, keyPath(s.Path+".Status", r.Expression),
 			"the earlier rule %q holds whenever this one does: %s; move it up, or remove it", s.Status[j].Expression, effect)
 	}
 }
@@ -113,27 +113,27 @@ func (p *parser) checkStatus(m *Machine, s *State) {
 // order is the author's choice and is never changed.
 func (p *parser) checkLists(m *Machine, s *State) {
 	warn := func(key string) {
-		p.add(m, &p.warnings, s.Path+"."+key, "never reached, because earlier rules take all its cases; reorder the rules, or remove it")
+		p.addProblem(m, &p.warnings, s.Path+"."+key, "never reached, because earlier rules take all its cases; reorder the rules, or remove it")
 	}
-	always := false
+	earlierAlwaysHolds := false
 	seen := map[string]bool{}
 	for i, c := range s.Choices {
-		if c.Expression != "" && (always || seen[c.Expression]) {
-			warn(index("Choices", i))
+		if c.Expression != "" && (earlierAlwaysHolds || seen[c.Expression]) {
+			warn(elementPath("Choices", i))
 		}
-		always = always || conditionOf(c.Expression).always
+		earlierAlwaysHolds = earlierAlwaysHolds || conditionOf(c.Expression).always
 		seen[c.Expression] = true
 	}
-	if always && s.Default != "" {
+	if earlierAlwaysHolds && s.Default != "" {
 		warn("Default")
 	}
 
-	var caught, retried classes
+	var caught, retried matchedClasses
 	for i, c := range s.Catch {
 		if len(c.Exceptions) == 0 {
-			p.add(m, &p.warnings, index(s.Path+".Catch", i), `it has no Exceptions, and catches nothing; ["java.lang.Throwable"] catches every error`)
+			p.addProblem(m, &p.warnings, elementPath(s.Path+".Catch", i), `it has no Exceptions, and catches nothing; ["java.lang.Throwable"] catches every error`)
 		} else if !caught.add(c.Exceptions) {
-			warn(index("Catch", i))
+			warn(elementPath("Catch", i))
 		}
 	}
 	for i, r := range s.Retry {
@@ -141,19 +141,19 @@ func (p *parser) checkLists(m *Machine, s *State) {
 			r.Exceptions = []string{""} // represents network errors
 		}
 		if !retried.add(r.Exceptions) {
-			warn(index("Retry", i))
+			warn(elementPath("Retry", i))
 		}
 	}
 }
 
-// classes lists the exception classes that the preceding Catch or Retry rules match.
-type classes []string
+// matchedClasses lists the exception classes that the preceding Catch or Retry rules match.
+type matchedClasses []string
 
 // add appends the classes of the next rule. It reports whether they match any error that the preceding rules do not.
-func (c *classes) add(names []string) (further bool) {
+func (c *matchedClasses) add(names []string) (matchesMore bool) {
 	alreadyMatchesAll := slices.ContainsFunc(*c, IsAnyError)
 	hasNewClass := slices.ContainsFunc(names, func(name string) bool { return !slices.Contains(*c, name) })
-	further = !alreadyMatchesAll && hasNewClass
+	matchesMore = !alreadyMatchesAll && hasNewClass
 	*c = append(*c, names...)
-	return further
+	return matchesMore
 }

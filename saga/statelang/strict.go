@@ -9,7 +9,7 @@ func toStrictJSON(text []byte) []byte {
 	text = bytes.Clone(text)
 	comma := -1 // offset of the last comma, as long as only white space has followed it
 	for i := 0; i < len(text); i++ {
-		if n := comment(text[i:]); n > 0 {
+		if n := commentLength(text[i:]); n > 0 {
 			for j := i; j < i+n; j++ {
 				if text[j] != '\n' {
 					text[j] = ' '
@@ -40,8 +40,8 @@ func toStrictJSON(text []byte) []byte {
 	return text
 }
 
-// comment returns the length of the comment at the start of text, or 0 if there is none.
-func comment(text []byte) int {
+// commentLength returns the length of the comment at the start of text, or 0 if there is none.
+func commentLength(text []byte) int {
 	switch {
 	case bytes.HasPrefix(text, []byte("//")):
 		line, _, _ := bytes.Cut(text, []byte{'\n'})

@@ -25,12 +25,12 @@ type completion struct {
 // stopsFor reports whether err should stop the saga instead of failing the current state. A stopped saga is resumed
 // later, possibly on another node. A saga that is not logged cannot be resumed, so it is never stopped.
 func (t *runner) stopsFor(err error) bool {
-	return t.x.Machine().Persist && (driver.IsOutage(err) || errors.As(err, new(refusal)))
+	return t.execution.Machine().Persist && (driver.IsOutage(err) || errors.As(err, new(refusal)))
 }
 
 // call executes one call to a service, a script or a nested machine, and returns its outcome.
 func (t *runner) call(ctx context.Context, c machine.Call) completion {
-	if err := t.check(c); err != nil {
+	if err := t.checkCall(c); err != nil {
 		return completion{stop: err}
 	}
 	result := machine.Result{Row: c.Row}
@@ -42,13 +42,13 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 	case machine.CallUndoMachine:
 		return t.undoChild(ctx, c)
 	case machine.CallScript:
-		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
-			output, err = t.script(ctx, c)
+		err = t.Protect(t.execution.Instance.ID, codeOf(c.State.Name), func() (err error) {
+			output, err = t.runScript(ctx, c)
 			return err
 		})
 		output, view = fromtext.Split(output)
 	default:
-		output, view, err = t.service(ctx, c)
+		output, view, err = t.callService(ctx, c)
 		if _, refused := err.(refusal); refused {
 			return completion{stop: err}
 		}
@@ -59,7 +59,7 @@ func (t *runner) call(ctx context.Context, c machine.Call) completion {
 	}
 
 	// Converting the result may run application code, such as a MarshalJSON method.
-	err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
+	err = t.Protect(t.execution.Instance.ID, codeOf(c.State.Name), func() (err error) {
 		output, err = t.loggable(output)
 		result.Output = fromtext.Join(output, view)
 		return err
@@ -94,9 +94,9 @@ func (t *runner) loggable(output any) (any, error) {
 	return v, nil
 }
 
-// service calls a state's service, and retries according to the state's Retry rules. view is the text view of the
+// callService calls a state's service, and retries according to the state's Retry rules. view is the text view of the
 // result, which records the values that arrived as text (see package fromtext).
-func (t *runner) service(ctx context.Context, c machine.Call) (output, view any, err error) {
+func (t *runner) callService(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
 	if s.CompensateState != "" {
 		ctx = t.Compensated(ctx)
@@ -107,28 +107,28 @@ func (t *runner) service(ctx context.Context, c machine.Call) (output, view any,
 		Type:           s.ServiceType,
 		ParameterTypes: s.ParameterTypes,
 		Input:          c.Input,
-		Call:           driver.CallOf(t.x.Instance.ID, s.Name, c.Origin.ID, c.Row.CompensatedFor != ""),
+		Call:           driver.CallOf(t.execution.Instance.ID, s.Name, c.Origin.ID, c.Row.CompensatedFor != ""),
 	}
 	var attempts machine.Attempts
-	reached := false
+	mayHaveReachedService := false
 	for ; ; r.Call.Attempt++ {
-		output, view, err = t.attempt(ctx, r)
+		output, view, err = t.callServiceOnce(ctx, r)
 		if err == nil {
 			return output, view, nil
 		}
 		usesInvoker := t.Invokers[r.Type] != nil
-		if usesInvoker && errors.Is(err, driver.ErrNoService) && t.leavesToOthers(c) {
+		if usesInvoker && errors.Is(err, driver.ErrNoService) && t.refusesMissingService(c) {
 			return nil, nil, refusal{fmt.Errorf("state %s: %w", s.Name, err)}
 		}
 
 		// The failure may stay NotSent only if no attempt so far can have reached the service. A Go function has always
 		// been called, so its error counts as NotSent only if it says so explicitly.
 		f := *t.FailureOf(err)
-		if !reached {
+		if !mayHaveReachedService {
 			notSent := f.Network == machine.NotSent && (usesInvoker || driver.SaysNotSent(err))
-			reached = !notSent
+			mayHaveReachedService = !notSent
 		}
-		if reached && f.Network == machine.NotSent {
+		if mayHaveReachedService && f.Network == machine.NotSent {
 			f.Network = machine.NoAnswer
 		}
 
@@ -142,16 +142,16 @@ func (t *runner) service(ctx context.Context, c machine.Call) (output, view any,
 // codeOf describes a state's application code for error messages.
 func codeOf(state string) string { return "the code of state " + state }
 
-// attempt calls a service once, with a private copy of the arguments.
-func (t *runner) attempt(ctx context.Context, r driver.Request) (output, view any, err error) {
-	var answered atomic.Pointer[any] // atomic, because a service may use its context in several goroutines
-	texts := fromtext.Call{SetResult: func(view any) { answered.Store(&view) }}
+// callServiceOnce calls a service once, with a private copy of the arguments.
+func (t *runner) callServiceOnce(ctx context.Context, r driver.Request) (output, view any, err error) {
+	var resultView atomic.Pointer[any] // atomic, because a service may use its context in several goroutines
+	texts := fromtext.Call{SetResult: func(view any) { resultView.Store(&view) }}
 	r.Input, texts.Input = fromtext.Split(deepCopy(r.Input).([]any))
 	err = t.Guard(ctx, r.Call, codeOf(r.Call.State), func(ctx context.Context) (err error) {
 		output, err = t.invoke(fromtext.NewContext(ctx, texts), r)
 		return err
 	})
-	if v := answered.Load(); v != nil {
+	if v := resultView.Load(); v != nil {
 		view = *v
 	}
 	return output, view, err
@@ -162,17 +162,17 @@ func (t *runner) attempt(ctx context.Context, r driver.Request) (output, view an
 func deepCopy(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
-		own := maps.Clone(v)
-		for key, item := range own {
-			own[key] = deepCopy(item)
+		copied := maps.Clone(v)
+		for key, item := range copied {
+			copied[key] = deepCopy(item)
 		}
-		return own
+		return copied
 	case []any:
-		own := slices.Clone(v)
-		for i, item := range own {
-			own[i] = deepCopy(item)
+		copied := slices.Clone(v)
+		for i, item := range copied {
+			copied[i] = deepCopy(item)
 		}
-		return own
+		return copied
 	}
 	return v
 }
@@ -182,16 +182,16 @@ func (t *runner) invoke(ctx context.Context, r driver.Request) (any, error) {
 	if invoker := t.Invokers[r.Type]; invoker != nil {
 		return invoker.Invoke(ctx, r)
 	}
-	f, err := t.e.function(r.Service, r.Method)
+	f, err := t.engine.function(r.Service, r.Method)
 	if err != nil {
 		return nil, err
 	}
 	return f.invoke(ctx, r.Input, t.Unmarshal)
 }
 
-// script runs the script of a ScriptTask. As in Seata, the script's variables are the keys of the first Input element.
+// runScript runs the script of a ScriptTask. As in Seata, the script's variables are the keys of the first Input element.
 // A key that has no value becomes a variable that is null.
-func (t *runner) script(ctx context.Context, c machine.Call) (any, error) {
+func (t *runner) runScript(ctx context.Context, c machine.Call) (any, error) {
 	variables := map[string]any{}
 	if len(c.State.Input) > 0 {
 		names, _ := c.State.Input[0].(map[string]any)

@@ -21,21 +21,21 @@ type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// leavesToOthers reports whether a call whose service is missing should end in a refusal, which leaves the saga to
+// refusesMissingService reports whether a call whose service is missing should end in a refusal, which leaves the saga to
 // other nodes, instead of a failure. That applies to recoveries and compensations of a resumed saga. In a saga that is
 // being started or forwarded the call fails, so that the saga can still be undone if no node has the service.
-func (t *runner) leavesToOthers(c machine.Call) bool {
-	return t.earlier != nil && (c.Mode == machine.Recovering || c.State.ForCompensation)
+func (t *runner) refusesMissingService(c machine.Call) bool {
+	return t.previous != nil && (c.Mode == machine.Recovering || c.State.ForCompensation)
 }
 
-// check returns a refusal if this process lacks the code for a call, or if it would decode the call's values
+// checkCall returns a refusal if this process lacks the code for a call, or if it would decode the call's values
 // differently from the code that began the saga. It checks only sagas that were resumed from the log. c.Row is nil for
 // a future call that is being checked in advance.
-func (t *runner) check(c machine.Call) error {
-	if t.earlier == nil {
+func (t *runner) checkCall(c machine.Call) error {
+	if t.previous == nil {
 		return nil
 	}
-	f, err := t.e.functionOf(c.State)
+	f, err := t.engine.functionOf(c.State)
 	if f != nil {
 		err = t.checkTypes(c, f)
 		if err != nil {
@@ -49,9 +49,9 @@ func (t *runner) check(c machine.Call) error {
 	return nil
 }
 
-func (t *runner) checkAll(calls []machine.Call) error {
+func (t *runner) checkCalls(calls []machine.Call) error {
 	for _, c := range calls {
-		if err := t.check(c); err != nil {
+		if err := t.checkCall(c); err != nil {
 			return err
 		}
 	}
@@ -61,36 +61,36 @@ func (t *runner) checkAll(calls []machine.Call) error {
 // checkTypes returns an error if the Go types of f no longer match the saga's values, for example because a field was
 // renamed. If a rename is only suspected, it logs a warning instead, except in a dry run.
 func (t *runner) checkTypes(c machine.Call, f *function) error {
-	id := t.x.Instance.ID
-	m := t.x.Machine()
+	id := t.execution.Instance.ID
+	m := t.execution.Machine()
 	s := c.State
-	if name := t.earlier.lostResult(m, s, f); name != "" {
+	if name := t.previous.removedResultField(m, s, f); name != "" {
 		return fmt.Errorf("the saga's definition reads the field %q, which %v does not have", name, f.result)
 	}
 	// A call must be made if recovery makes it as a compensation, or to repeat an earlier attempt. Any other call with
 	// an undecodable argument simply fails, because its input may have been invalid from the start.
-	owed := c.Mode == machine.Recovering && (c.Row.IsCompensation() || c.Row.RetriedFor != "")
-	for i, in := range f.in[:min(len(f.in), len(c.Input))] {
-		d, err := t.e.diff(id, fromtext.Plain(c.Input[i]), in)
-		if err != nil && (owed || t.dryRun) {
-			return fmt.Errorf("argument %d cannot be read as %v: %w", i+1, in, err)
+	mustBeMade := c.Mode == machine.Recovering && (c.Row.IsCompensation() || c.Row.RetriedFor != "")
+	for i, paramType := range f.paramTypes[:min(len(f.paramTypes), len(c.Input))] {
+		diff, err := t.engine.diff(id, fromtext.Plain(c.Input[i]), paramType)
+		if err != nil && (mustBeMade || t.dryRun) {
+			return fmt.Errorf("argument %d cannot be read as %v: %w", i+1, paramType, err)
 		}
-		if len(d.Unread) == 0 || len(d.Unset) == 0 {
+		if len(diff.Unread) == 0 || len(diff.Unset) == 0 {
 			continue
 		}
-		misread := fmt.Errorf("argument %d has %q, which %v does not read, and lacks %q", i+1, d.Unread, in, d.Unset)
-		if t.earlier.renamed(s, f, i+1, d) {
+		misread := fmt.Errorf("argument %d has %q, which %v does not read, and lacks %q", i+1, diff.Unread, paramType, diff.Unset)
+		if t.previous.paramFieldRenamed(s, f, i+1, diff) {
 			return misread
 		}
-		if t.earlier.recorded(s) != nil {
+		if t.previous.recordedKeys(s) != nil {
 			continue
 		}
 
 		// The log does not record the function's earlier fields, so look for weaker evidence of a rename.
-		if t.e.renamedInDefinition(m, s, d) {
+		if t.engine.renamedInDefinition(m, s, diff) {
 			return misread
 		}
-		if !d.LooksRenamed() {
+		if !diff.LooksRenamed() {
 			continue
 		}
 		if t.dryRun {
@@ -114,7 +114,7 @@ func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definiti
 
 // checkLog implements Check for an instance and, recursively, for its nested instances. outer is nil for the top-level
 // instance.
-func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Definition, outer *build) error {
+func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Definition, outer *previousBuild) error {
 	x, err := e.reload(log, d)
 	if err != nil {
 		return err
@@ -123,20 +123,20 @@ func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Defin
 		return err
 	}
 	t := e.newRunner(x)
-	t.earlier = e.earlierBuild(x, outer)
+	t.previous = e.previousBuildOf(x, outer)
 	t.dryRun = true
-	all := []error{t.checkAll(append(x.Outstanding(), x.Ahead()...))}
+	errs := []error{t.checkCalls(append(x.Outstanding(), x.Ahead()...))}
 	for _, r := range x.Rows {
 		if r.Type != statelang.SubStateMachine || r.Superseded || r.Compensation == machine.Succeeded {
 			continue
 		}
-		all = append(all, e.checkChildLog(ctx, x.Origin(r), t.earlier))
+		errs = append(errs, e.checkChildLog(ctx, x.Origin(r), t.previous))
 	}
-	return errors.Join(all...)
+	return errors.Join(errs...)
 }
 
 // checkChildLog runs checkLog on the newest nested instance that the row origin has started, if there is one.
-func (e *Engine) checkChildLog(ctx context.Context, origin *machine.Row, outer *build) error {
+func (e *Engine) checkChildLog(ctx context.Context, origin *machine.Row, outer *previousBuild) error {
 	ids, err := e.Store.Children(ctx, driver.ChildOf(origin))
 	if len(ids) == 0 {
 		return err

@@ -18,12 +18,12 @@ import (
 // its calls, and passes their results back. A nested machine has its own runner.
 type runner struct {
 	driver.Transaction
-	e *Engine
-	x *machine.Execution
+	engine    *Engine
+	execution *machine.Execution
 	// depth is the nesting depth of the machine. It is 0 for a top-level saga.
 	depth int
 	// previous describes the code that ran the saga before. It is nil unless the saga was resumed from the log.
-	earlier *build
+	previous *previousBuild
 	// dryRun is set by Check. In a dry run, a merely suspected rename of a field is an error too.
 	dryRun bool
 }
@@ -32,15 +32,15 @@ type runner struct {
 const maxDepth = 100
 
 func (e *Engine) newRunner(x *machine.Execution) *runner {
-	return &runner{Transaction: e.TransactionOf(x.Instance, x.Machine().Name, x.Machine().Persist), e: e, x: x}
+	return &runner{Transaction: e.TransactionOf(x.Instance, x.Machine().Name, x.Machine().Persist), engine: e, execution: x}
 }
 
 // launch drives the instance in a new goroutine. The first step must already have been written. If the outcome of that
 // write is unknown, unknownWriteErr is its error, and the instance runs only if it is found in the log.
-func (t *runner) launch(life context.Context, step machine.Step, unanswered error) *driver.Run {
-	drive := func() error { return t.drive(life, step) }
-	currentSaga := func() *driver.Saga { return outcome(t.x) }
-	return t.Run(life, t.x.Instance.ID, unanswered, drive, currentSaga)
+func (t *runner) launch(runCtx context.Context, step machine.Step, unknownWriteErr error) *driver.Run {
+	drive := func() error { return t.drive(runCtx, step) }
+	currentSaga := func() *driver.Saga { return sagaOf(t.execution) }
+	return t.Run(runCtx, t.execution.Instance.ID, unknownWriteErr, drive, currentSaga)
 }
 
 // drive is the main loop. It starts the calls of a committed step, waits for one result, and commits the next step,
@@ -56,8 +56,8 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 	for !step.Ended {
 		active += len(step.Calls)
 		for _, c := range step.Calls {
-			broken := completion{Result: machine.Result{Row: c.Row, Failure: t.FailureOf(driver.ErrBrokeOff)}}
-			driver.Go(results, broken, func() completion { return t.call(ctx, c) })
+			resultIfAborted := completion{Result: machine.Result{Row: c.Row, Failure: t.FailureOf(driver.ErrBrokeOff)}}
+			driver.Go(results, resultIfAborted, func() completion { return t.call(ctx, c) })
 		}
 		result := <-results
 		active--
@@ -67,7 +67,7 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 		if result.stop != nil {
 			return result.stop
 		}
-		step = t.x.Returned(time.Now(), result.Result)
+		step = t.execution.Returned(time.Now(), result.Result)
 		if err := t.commit(ctx, &step); err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 	if !errors.Is(err, sagalog.ErrValue) || step.Batch.Insert != nil {
 		return err
 	}
-	*step = t.x.Refuse(time.Now(), *step, t.FailureOf(err))
+	*step = t.execution.Refuse(time.Now(), *step, t.FailureOf(err))
 	err = t.write(ctx, step)
 	if !errors.Is(err, sagalog.ErrValue) {
 		return err
@@ -100,7 +100,7 @@ func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 // write writes a step. If the step would advance the saga although an undo has been requested, write interrupts the
 // saga, and writes the resulting step instead.
 func (t *runner) write(ctx context.Context, step *machine.Step) error {
-	if t.x.Advances(*step) {
+	if t.execution.Advances(*step) {
 		t.UnlessUndoRequested(&step.Batch)
 	}
 	err := t.writeBatch(ctx, step)
@@ -108,16 +108,16 @@ func (t *runner) write(ctx context.Context, step *machine.Step) error {
 		return err
 	}
 	t.UndoRunning(t.Root, driver.RollbackRequested())
-	*step = t.x.Interrupt(time.Now(), *step, driver.RollbackRequested())
+	*step = t.execution.Interrupt(time.Now(), *step, driver.RollbackRequested())
 	t.assignIDs(ctx, step)
 	return t.writeBatch(ctx, step)
 }
 
 func (t *runner) writeBatch(ctx context.Context, step *machine.Step) error {
 	if step.Batch.Finish != nil {
-		ctx = txlabel.Cause.With(ctx, failedStep(t.x.Rows))
+		ctx = txlabel.Cause.With(ctx, failedStep(t.execution.Rows))
 	}
-	return t.Write(ctx, &step.Batch, t.Timeout, t.branch)
+	return t.Write(ctx, &step.Batch, t.Timeout, t.branchRow)
 }
 
 // failedStep describes the last forward step that failed, or returns "" if there is none. The instance's own Failure is
@@ -138,13 +138,13 @@ func failedStep(rows []*machine.Row) string {
 	return ""
 }
 
-// branch returns the row whose id is the coordinator's branch id for r. That is the row of the step's first attempt.
+// branchRow returns the row whose id is the coordinator's branch id for r. That is the row of the step's first attempt.
 // For a compensation, it is the first attempt of the step being undone.
-func (t *runner) branch(r *machine.Row) *machine.Row {
-	if undone := t.x.Row(r.CompensatedFor); undone != nil && r.IsCompensation() {
+func (t *runner) branchRow(r *machine.Row) *machine.Row {
+	if undone := t.execution.Row(r.CompensatedFor); undone != nil && r.IsCompensation() {
 		r = undone
 	}
-	return t.x.Origin(r)
+	return t.execution.Origin(r)
 }
 
 // assignIDs assigns ids to the step's new rows. With a coordinator, this registers a branch for each row. If an id
@@ -155,15 +155,15 @@ func (t *runner) assignIDs(ctx context.Context, step *machine.Step) {
 			continue
 		}
 		data := ""
-		if !slices.ContainsFunc(t.x.Rows, func(r *machine.Row) bool { return r.ID != "" }) {
+		if !slices.ContainsFunc(t.execution.Rows, func(r *machine.Row) bool { return r.ID != "" }) {
 			// The first branch carries the machine's outline.
-			data = outline(t.x.Machine()).ApplicationData()
+			data = outline(t.execution.Machine()).ApplicationData()
 		}
 		id, err := t.Branch(ctx, r.Name, data)
 		if err != nil {
 			f := t.FailureOf(err)
 			f.Message = fmt.Sprintf("state %s cannot begin: %s", r.Name, f.Message)
-			*step = t.x.Refuse(time.Now(), *step, f)
+			*step = t.execution.Refuse(time.Now(), *step, f)
 			return
 		}
 		r.ID = id

@@ -103,8 +103,8 @@ func (e *Engine) cache(p *program, newest bool) *program {
 	return p
 }
 
-// defined returns the cached program that this process uses for new sagas of the given name, or nil if there is none.
-func (e *Engine) defined(name string) *program {
+// cachedProgram returns the cached program that this process uses for new sagas of the given name, or nil if there is none.
+func (e *Engine) cachedProgram(name string) *program {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.newest[name]
@@ -112,8 +112,8 @@ func (e *Engine) defined(name string) *program {
 
 // programByName returns the program for new sagas of the given name. If it is not cached, the newest definition is
 // loaded from the store.
-func (e *Engine) named(ctx context.Context, name string) (*program, error) {
-	if p := e.defined(name); p != nil {
+func (e *Engine) programByName(ctx context.Context, name string) (*program, error) {
+	if p := e.cachedProgram(name); p != nil {
 		return p, nil
 	}
 	d, err := e.Store.Newest(ctx, e.Tenant, name)
@@ -123,11 +123,11 @@ func (e *Engine) named(ctx context.Context, name string) (*program, error) {
 	if err != nil {
 		return nil, driver.OutageOf(fmt.Errorf("saga: %w", err))
 	}
-	return e.compiled(d, true)
+	return e.programOf(d, true)
 }
 
-// compiled returns the program for a stored definition, compiling and caching it if necessary.
-func (e *Engine) compiled(d sagalog.Definition, newest bool) (*program, error) {
+// programOf returns the program for a stored definition, compiling and caching it if necessary.
+func (e *Engine) programOf(d sagalog.Definition, newest bool) (*program, error) {
 	e.mu.Lock()
 	p := e.programs[d.ID]
 	e.mu.Unlock()
@@ -154,20 +154,20 @@ func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) (*driver.Saga, er
 	if err != nil {
 		return nil, err
 	}
-	return outcome(x), nil
+	return sagaOf(x), nil
 }
 
 // reload rebuilds an execution from its log.
 func (e *Engine) reload(log *machine.Log, d sagalog.Definition) (*machine.Execution, error) {
-	p, err := e.compiled(d, false)
+	p, err := e.programOf(d, false)
 	if err != nil {
 		return nil, err
 	}
 	return machine.Reload(p.Program, e.settings(), log)
 }
 
-// outcome converts an execution to the form that is returned to applications.
-func outcome(x *machine.Execution) *driver.Saga {
+// sagaOf converts an execution to the form that is returned to applications.
+func sagaOf(x *machine.Execution) *driver.Saga {
 	i := x.Instance
 	variables := maps.Clone(x.Variables())
 	delete(variables, machine.VarElements)
@@ -187,44 +187,44 @@ func outcome(x *machine.Execution) *driver.Saga {
 // Start begins a saga, and runs it in the background. When Start returns without an error, the saga's first row is in
 // the log.
 func (e *Engine) Start(ctx context.Context, name string, params map[string]any, o driver.StartOptions) (*driver.Run, error) {
-	p, err := e.named(ctx, name)
+	p, err := e.programByName(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	fail := func(err error) error { return fmt.Errorf("saga: start %s: %w", name, err) }
+	wrapError := func(err error) error { return fmt.Errorf("saga: start %s: %w", name, err) }
 	if err := e.checkServices(p.Machine); err != nil {
-		return nil, fail(err)
+		return nil, wrapError(err)
 	}
 	variables, err := plainParams(params)
 	if err != nil {
-		return nil, fail(err)
+		return nil, wrapError(err)
 	}
 
 	persist := p.Machine.Persist
-	id, life, err := e.Begin(txlabel.Key.With(ctx, o.BusinessKey), p.Machine.Name, persist, e.Timeout)
+	id, runCtx, err := e.Begin(txlabel.Key.With(ctx, o.BusinessKey), p.Machine.Name, persist, e.Timeout)
 	if err != nil {
-		return nil, fail(err)
+		return nil, wrapError(err)
 	}
 	inst := &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, BusinessKey: o.BusinessKey, StartParams: variables}
 	t := e.newRunner(machine.New(p.Program, e.settings(), inst))
-	step := t.x.Begin(time.Now())
+	step := t.execution.Begin(time.Now())
 	e.recordFields(inst, p.Machine)
 
 	// Write the first step, and then run the saga in the background.
-	starting, started := driver.WhileStarting(life, ctx)
-	defer started()
-	t.assignIDs(starting, &step)
+	startCtx, finishStarting := driver.WhileStarting(runCtx, ctx)
+	defer finishStarting()
+	t.assignIDs(startCtx, &step)
 	t.AddNotices(&step.Batch, e.Timeout)
-	err = e.First(starting, &step.Batch, persist)
+	err = e.First(startCtx, &step.Batch, persist)
 	if errors.Is(err, sagalog.ErrUnanswered) {
-		t.launch(life, step, err)
-		return nil, fail(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
+		t.launch(runCtx, step, err)
+		return nil, wrapError(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
 	}
 	if err != nil {
-		return nil, fail(err)
+		return nil, wrapError(err)
 	}
-	t.Tell(starting, &step.Batch, e.Timeout, t.branch)
-	return t.launch(life, step, nil), nil
+	t.Tell(startCtx, &step.Batch, e.Timeout, t.branchRow)
+	return t.launch(runCtx, step, nil), nil
 }
 
 // settings returns the engine's settings that package machine needs.
@@ -245,7 +245,7 @@ func (e *Engine) settings() machine.Settings {
 // Able returns an error if this process cannot run a definition, for example because one of its services is not
 // registered.
 func (e *Engine) Able(ctx context.Context, d sagalog.Definition) error {
-	p, err := e.compiled(d, false)
+	p, err := e.programOf(d, false)
 	if err != nil {
 		return err
 	}
@@ -255,13 +255,13 @@ func (e *Engine) Able(ctx context.Context, d sagalog.Definition) error {
 // checkMachine runs checkServices on a machine and on all machines nested in it. It skips the machines whose names are
 // in seen.
 func (e *Engine) checkMachine(ctx context.Context, m *statelang.Machine, seen map[string]bool) error {
-	all := []error{e.checkServices(m)}
+	errs := []error{e.checkServices(m)}
 	for _, s := range m.States {
 		if s.Type == statelang.SubStateMachine {
-			all = append(all, e.checkNested(ctx, s, seen))
+			errs = append(errs, e.checkNested(ctx, s, seen))
 		}
 	}
-	return errors.Join(all...)
+	return errors.Join(errs...)
 }
 
 // checkNested runs checkMachine on the machine that the SubStateMachine state s runs, unless its name is in seen.
@@ -270,7 +270,7 @@ func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[s
 		return nil
 	}
 	seen[s.StateMachineName] = true
-	p, err := e.named(ctx, s.StateMachineName)
+	p, err := e.programByName(ctx, s.StateMachineName)
 	if errors.Is(err, sagalog.ErrNotFound) { // The state would fail on every node, so this is no reason to refuse the saga.
 		return nil
 	}
@@ -286,15 +286,15 @@ func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[s
 // checkResumable runs checkServices on an execution's machine, and on the nested machines that were running when it
 // stopped. If its functions were missing, a nested machine would fail although it may already have done its work.
 func (e *Engine) checkResumable(ctx context.Context, x *machine.Execution) error {
-	all := []error{e.checkServices(x.Machine())}
+	errs := []error{e.checkServices(x.Machine())}
 	seen := map[string]bool{}
 	for _, r := range x.Rows {
 		if r.Type == statelang.SubStateMachine && (!r.Finished() || r.Compensation == machine.Running) {
 			name, _ := r.State()
-			all = append(all, e.checkNested(ctx, x.Machine().States[name], seen))
+			errs = append(errs, e.checkNested(ctx, x.Machine().States[name], seen))
 		}
 	}
-	return errors.Join(all...)
+	return errors.Join(errs...)
 }
 
 // checkServices returns an error if a function that a machine calls is missing.

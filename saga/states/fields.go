@@ -27,7 +27,7 @@ func fieldKey(n int, field string) string { return fmt.Sprint(n, ":", strings.To
 
 // fieldsOf returns the fieldKey of every struct field in the result and the parameters of f.
 func fieldsOf(f *function) (keys []string) {
-	for n, t := range append([]reflect.Type{f.result}, f.in...) {
+	for n, t := range append([]reflect.Type{f.result}, f.paramTypes...) {
 		if t != nil {
 			for _, field := range exactjson.Fields(t) {
 				keys = append(keys, fieldKey(n, field))
@@ -47,9 +47,9 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	if len(fields) == 0 || !m.Persist {
 		return
 	}
-	bare := i.StartParams
+	originalParams := i.StartParams
 	i.StartParams = map[string]any{}
-	maps.Copy(i.StartParams, bare)
+	maps.Copy(i.StartParams, originalParams)
 	if passesAllVariables(m) {
 		// Java engines and the first Qiao releases would treat the record as a variable and pass it to the service,
 		// unless its value is null. So put the record into the parameter's name.
@@ -59,7 +59,7 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 		i.StartParams[machine.VarFields] = fields
 	}
 	if store, ok := e.Store.(sagalog.Checker); ok && store.Check(&machine.Batch{Insert: i}) != nil {
-		i.StartParams = bare
+		i.StartParams = originalParams
 	}
 }
 
@@ -97,7 +97,7 @@ func (e *Engine) collectFields(m *statelang.Machine, fields map[string]any, seen
 		if s.Type != statelang.SubStateMachine || seen[s.StateMachineName] {
 			continue
 		}
-		if inner := e.defined(s.StateMachineName); inner != nil {
+		if inner := e.cachedProgram(s.StateMachineName); inner != nil {
 			e.collectFields(inner.Machine, fields, seen)
 		}
 	}
@@ -105,7 +105,7 @@ func (e *Engine) collectFields(m *statelang.Machine, fields map[string]any, seen
 
 // previousBuild describes the version of the application that ran a saga before, as far as the log reveals it. It is
 // immutable after previousBuildOf returns it.
-type build struct {
+type previousBuild struct {
 	// fields is the record that recordFields stored. It is nil for sagas that were started by Java or by an earlier
 	// Qiao release.
 	fields map[string]any
@@ -117,11 +117,11 @@ type build struct {
 
 // previousBuildOf derives the previousBuild from the log of an execution. outer is the previousBuild of the enclosing
 // execution, or nil at the top level.
-func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
-	b := &build{lost: map[string]bool{}, gained: map[string]bool{}}
+func (e *Engine) previousBuildOf(x *machine.Execution, outer *previousBuild) *previousBuild {
+	b := &previousBuild{lost: map[string]bool{}, gained: map[string]bool{}}
 	b.fields = recordedFields(x.Instance.StartParams)
 	if outer != nil {
-		b = &build{fields: outer.fields, lost: maps.Clone(outer.lost), gained: maps.Clone(outer.gained)}
+		b = &previousBuild{fields: outer.fields, lost: maps.Clone(outer.lost), gained: maps.Clone(outer.gained)}
 	}
 	for _, r := range x.Rows {
 		f, _ := e.functionOf(&statelang.State{Type: r.Type, ServiceType: r.ServiceType, ServiceName: r.ServiceName, ServiceMethod: r.ServiceMethod})
@@ -158,23 +158,23 @@ func (e *Engine) diff(id string, value any, t reflect.Type) (d exactjson.Differe
 	return d, err
 }
 
-// recorded returns the field keys that a state's function had when the saga began, or nil if they are unknown.
-func (b *build) recorded(s *statelang.State) []string {
+// recordedKeys returns the field keys that a state's function had when the saga began, or nil if they are unknown.
+func (b *previousBuild) recordedKeys(s *statelang.State) []string {
 	if text, ok := b.fields[serviceOf(s)].(string); ok {
 		return strings.Split(text, ",")
 	}
 	return nil
 }
 
-// renamed reports whether a field of the n-th parameter of f has been renamed. That is the case if the parameter
+// paramFieldRenamed reports whether a field of the n-th parameter of f has been renamed. That is the case if the parameter
 // ignores data that it read when the saga began, and also has a new field that receives no data. It is also the case if
 // the same rename shows in the logged results.
-func (b *build) renamed(s *statelang.State, f *function, n int, d exactjson.Difference) bool {
-	before := b.recorded(s)
-	had := func(m exactjson.Member) bool { return slices.Contains(before, fieldKey(n, m.String())) }
-	isNew := func(m exactjson.Member) bool { return !had(m) || slices.Contains(d.Unread, m) }
-	fieldsChanged := !slices.Equal(before, f.fields)
-	if fieldsChanged && slices.ContainsFunc(d.Unread, had) && slices.ContainsFunc(d.Unset, isNew) {
+func (b *previousBuild) paramFieldRenamed(s *statelang.State, f *function, n int, d exactjson.Difference) bool {
+	recorded := b.recordedKeys(s)
+	wasRecorded := func(m exactjson.Member) bool { return slices.Contains(recorded, fieldKey(n, m.String())) }
+	isNew := func(m exactjson.Member) bool { return !wasRecorded(m) || slices.Contains(d.Unread, m) }
+	fieldsChanged := !slices.Equal(recorded, f.fields)
+	if fieldsChanged && slices.ContainsFunc(d.Unread, wasRecorded) && slices.ContainsFunc(d.Unset, isNew) {
 		return true
 	}
 
@@ -186,7 +186,7 @@ func (b *build) renamed(s *statelang.State, f *function, n int, d exactjson.Diff
 // renamedInDefinition reports whether the newest definition of the machine reveals a rename. It does if, in the state's
 // Input, it replaces a key that the parameter does not read with the name of a field that receives no data.
 func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d exactjson.Difference) bool {
-	newest := e.defined(m.Name)
+	newest := e.cachedProgram(m.Name)
 	if newest == nil || newest.Machine.States[s.Name] == nil {
 		return false
 	}
@@ -196,14 +196,14 @@ func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d
 			return mentions(fmt.Sprint(a.Input), `\b%s:`, m.Name) && !mentions(fmt.Sprint(b.Input), `\b%s:`, m.Name)
 		}
 	}
-	now := newest.Machine.States[s.Name]
-	return slices.ContainsFunc(d.Unread, onlyIn(s, now)) && slices.ContainsFunc(d.Unset, onlyIn(now, s))
+	newestState := newest.Machine.States[s.Name]
+	return slices.ContainsFunc(d.Unread, onlyIn(s, newestState)) && slices.ContainsFunc(d.Unset, onlyIn(newestState, s))
 }
 
-// lostResult returns the name of a field that the machine reads from f's result, but that has been removed from the
+// removedResultField returns the name of a field that the machine reads from f's result, but that has been removed from the
 // result type since the saga began. Reading that field would give null. It returns "" if there is no such field.
-func (b *build) lostResult(m *statelang.Machine, s *statelang.State, f *function) string {
-	for _, key := range b.recorded(s) {
+func (b *previousBuild) removedResultField(m *statelang.Machine, s *statelang.State, f *function) string {
+	for _, key := range b.recordedKeys(s) {
 		isResultField := strings.HasPrefix(key, fieldKey(0, ""))
 		if !isResultField || slices.Contains(f.fields, key) {
 			continue
@@ -216,15 +216,15 @@ func (b *build) lostResult(m *statelang.Machine, s *statelang.State, f *function
 		}
 
 		// The field is gone. Check whether an expression of the machine reads it.
-		readers := fmt.Sprint(s.Status)
+		expressions := fmt.Sprint(s.Status)
 		for _, a := range s.Output {
-			readers += fmt.Sprint(" ", a.Value)
+			expressions += fmt.Sprint(" ", a.Value)
 			if mentions(m.Content, `\[`+regexp.QuoteMeta(a.Name)+`\][^\s"]*\b(get|is)?%s\b`, name) {
 				// The machine reads the field through the output variable.
 				return name
 			}
 		}
-		if mentions(readers, `\b(get|is)?%s\b`, name) {
+		if mentions(expressions, `\b(get|is)?%s\b`, name) {
 			return name
 		}
 	}

@@ -16,14 +16,14 @@ import (
 
 // function is a Go function that is registered as a method of a service. State machines call it through reflection.
 type function struct {
-	call reflect.Value
+	fn reflect.Value
 	// paramTypes lists the parameter types, excluding the context.
-	in []reflect.Type
+	paramTypes []reflect.Type
 	// takesContext is true if the first parameter is a context.Context.
-	context bool
-	result  reflect.Type // nil if the function returns no result
+	takesContext bool
+	result       reflect.Type // nil if the function returns no result
 	// returnsError is true if the last return value is an error.
-	fails bool
+	returnsError bool
 	// fields lists the struct fields of the parameters and the result, in the format of fieldKey.
 	fields []string
 }
@@ -41,27 +41,27 @@ func newFunction(fn any) (*function, error) {
 		return nil, fmt.Errorf("%T is no function", fn)
 	}
 	t := v.Type()
-	f := &function{call: v}
+	f := &function{fn: v}
 	if t.IsVariadic() {
 		return nil, fmt.Errorf("%s: a variadic function cannot be a service", t)
 	}
 	for i := range t.NumIn() {
 		if i == 0 && t.In(0) == contextType {
-			f.context = true
+			f.takesContext = true
 			continue
 		}
-		f.in = append(f.in, t.In(i))
+		f.paramTypes = append(f.paramTypes, t.In(i))
 	}
-	out := t.NumOut()
-	f.fails = out > 0 && t.Out(out-1) == errorType
-	if f.fails {
-		out--
+	results := t.NumOut()
+	f.returnsError = results > 0 && t.Out(results-1) == errorType
+	if f.returnsError {
+		results--
 	}
-	if out == 1 {
+	if results == 1 {
 		f.result = t.Out(0)
 	}
 	f.fields = fieldsOf(f)
-	if out > 1 {
+	if results > 1 {
 		return nil, fmt.Errorf("%s: want at most one result and an error", t)
 	}
 	return f, nil
@@ -71,10 +71,10 @@ func newFunction(fn any) (*function, error) {
 // value.
 func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byte, any) error) (any, error) {
 	var args []reflect.Value
-	if f.context {
+	if f.takesContext {
 		args = append(args, reflect.ValueOf(ctx))
 	}
-	for i, t := range f.in {
+	for i, t := range f.paramTypes {
 		v := reflect.New(t).Elem()
 		if i < len(input) && input[i] != nil {
 			if err := assign(v, input[i], unmarshal); err != nil {
@@ -84,8 +84,8 @@ func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byt
 		}
 		args = append(args, v)
 	}
-	out := f.call.Call(args)
-	if f.fails {
+	out := f.fn.Call(args)
+	if f.returnsError {
 		if err, _ := out[len(out)-1].Interface().(error); err != nil {
 			return nil, err
 		}
@@ -112,11 +112,11 @@ func assign(v reflect.Value, value any, unmarshal func([]byte, any) error) error
 
 // plainParams returns a copy of params in the form that they would have after being read back from the log.
 func plainParams(params map[string]any) (map[string]any, error) {
-	own, err := plainCopy(params)
+	copied, err := plainCopy(params)
 	if err != nil {
 		return nil, fmt.Errorf("parameters: %w", err)
 	}
-	variables, _ := own.(map[string]any)
+	variables, _ := copied.(map[string]any)
 	return variables, nil
 }
 
@@ -150,11 +150,11 @@ func plainCopy(v any) (any, error) {
 		}
 		m := make(map[string]any, len(v))
 		for key, item := range v {
-			own, err := plainCopy(item)
+			copied, err := plainCopy(item)
 			if err != nil {
 				return nil, err
 			}
-			m[key] = own
+			m[key] = copied
 		}
 		return m, nil
 	case []any:
@@ -163,11 +163,11 @@ func plainCopy(v any) (any, error) {
 		}
 		list := make([]any, len(v))
 		for i, item := range v {
-			own, err := plainCopy(item)
+			copied, err := plainCopy(item)
 			if err != nil {
 				return nil, err
 			}
-			list[i] = own
+			list[i] = copied
 		}
 		return list, nil
 	}

@@ -26,7 +26,7 @@ func firstMap(input []any) map[string]any {
 // runChild executes a SubStateMachine state. It starts the nested machine, or continues the nested instance that an
 // earlier attempt of the state has started.
 func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
-	x, err := t.child(ctx, c)
+	x, err := t.startOrResumeChild(ctx, c)
 	if t.stopsFor(err) {
 		return completion{stop: err}
 	}
@@ -71,8 +71,8 @@ func childStatus(i *machine.Instance, mode machine.Mode) machine.Status {
 	return machine.Unknown
 }
 
-// child runs the nested execution to its end, and returns it. The execution may be nil if there is an error.
-func (t *runner) child(ctx context.Context, c machine.Call) (*machine.Execution, error) {
+// startOrResumeChild runs the nested execution to its end, and returns it. The execution may be nil if there is an error.
+func (t *runner) startOrResumeChild(ctx context.Context, c machine.Call) (*machine.Execution, error) {
 	if c.Mode == machine.Starting {
 		return t.startChild(ctx, c, nil)
 	}
@@ -98,25 +98,25 @@ func (t *runner) startChild(ctx context.Context, c machine.Call, undone []string
 	if t.depth >= maxDepth {
 		return nil, fmt.Errorf("machines are nested more than %d deep: does %s run itself by way of others?", maxDepth, c.State.StateMachineName)
 	}
-	p, err := t.e.named(ctx, c.State.StateMachineName)
+	p, err := t.engine.programByName(ctx, c.State.StateMachineName)
 	if err != nil {
 		return nil, err
 	}
-	if err := t.e.checkServices(p.Machine); err != nil {
-		if t.leavesToOthers(c) {
+	if err := t.engine.checkServices(p.Machine); err != nil {
+		if t.refusesMissingService(c) {
 			err = refusal{err}
 		}
 		return nil, err
 	}
-	inst := &machine.Instance{ID: sagalog.NewID(time.Now()), MachineID: p.id, Tenant: t.x.Instance.Tenant,
+	inst := &machine.Instance{ID: sagalog.NewID(time.Now()), MachineID: p.id, Tenant: t.execution.Instance.Tenant,
 		ParentID: driver.ChildOf(c.Origin), BusinessKey: c.Row.BusinessKey, StartParams: firstMap(c.Input)}
-	x := machine.New(p.Program, t.e.settings(), inst)
-	in := t.nested(x)
+	x := machine.New(p.Program, t.engine.settings(), inst)
+	childRunner := t.newChildRunner(x)
 	if len(undone) >= machine.MaxAttemptRows {
-		in.Repeated = true
+		childRunner.Repeated = true
 		t.prune(ctx, undone[machine.MaxAttemptRows-1:])
 	}
-	return in.run(ctx, x.Begin(time.Now()))
+	return childRunner.commitAndDrive(ctx, x.Begin(time.Now()))
 }
 
 // prune deletes nested instances that have been compensated. It only logs a failure, because the saga does not depend
@@ -137,7 +137,7 @@ func (t *runner) loadChild(ctx context.Context, id string) (*machine.Execution, 
 	if err != nil {
 		return nil, err
 	}
-	return t.e.reload(log, d)
+	return t.engine.reload(log, d)
 }
 
 // resumeChild continues an existing nested instance. It returns nil and no error if Forward finds that the instance has
@@ -151,36 +151,36 @@ func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*m
 	case c.Mode == machine.Forwarding && x.Instance.Compensation == machine.Succeeded:
 		return nil, nil
 	case c.Mode == machine.Forwarding:
-		step, err := x.Forward(time.Now(), firstMap(c.Input), false, t.e.childCompensation(ctx))
+		step, err := x.Forward(time.Now(), firstMap(c.Input), false, t.engine.childCompensation(ctx))
 		if errors.Is(err, machine.ErrDone) {
 			return x, nil
 		}
 		if err != nil {
 			return nil, err
 		}
-		return t.nested(x).run(ctx, step)
+		return t.newChildRunner(x).commitAndDrive(ctx, step)
 	case x.Instance.Live:
-		return t.nested(x).run(ctx, x.Resume(time.Now()))
+		return t.newChildRunner(x).commitAndDrive(ctx, x.Resume(time.Now()))
 	}
 	return x, nil
 }
 
-// nested returns a runner for the nested execution x. The nested execution runs inside the call that its parent makes.
-func (t *runner) nested(x *machine.Execution) *runner {
-	in := &runner{Transaction: t.Transaction, e: t.e, x: x, depth: t.depth + 1}
-	in.Machine = x.Machine().Name
-	if t.earlier != nil {
-		in.earlier = t.e.earlierBuild(x, t.earlier)
+// newChildRunner returns a runner for the nested execution x. The nested execution runs inside the call that its parent makes.
+func (t *runner) newChildRunner(x *machine.Execution) *runner {
+	childRunner := &runner{Transaction: t.Transaction, engine: t.engine, execution: x, depth: t.depth + 1}
+	childRunner.Machine = x.Machine().Name
+	if t.previous != nil {
+		childRunner.previous = t.engine.previousBuildOf(x, t.previous)
 	}
-	return in
+	return childRunner
 }
 
-// run commits a step, and drives the execution to its end.
-func (t *runner) run(ctx context.Context, step machine.Step) (*machine.Execution, error) {
+// commitAndDrive commits a step, and drives the execution to its end.
+func (t *runner) commitAndDrive(ctx context.Context, step machine.Step) (*machine.Execution, error) {
 	if err := t.commit(ctx, &step); err != nil {
 		return nil, err
 	}
-	return t.x, t.drive(ctx, step)
+	return t.execution, t.drive(ctx, step)
 }
 
 // undoChild compensates the nested machine that a SubStateMachine state has run.
@@ -226,7 +226,7 @@ func (t *runner) compensateChild(ctx context.Context, c machine.Call) (x *machin
 	if err != nil {
 		return x, false, err
 	}
-	x, err = t.nested(x).run(ctx, step)
+	x, err = t.newChildRunner(x).commitAndDrive(ctx, step)
 	return x, false, err
 }
 
@@ -235,7 +235,7 @@ func (t *runner) compensateChild(ctx context.Context, c machine.Call) (x *machin
 // logged.
 func (t *runner) checkNeverBegan(ctx context.Context, run *machine.Row) error {
 	name, _ := run.State()
-	p, err := t.e.named(ctx, t.x.Machine().States[name].StateMachineName)
+	p, err := t.engine.programByName(ctx, t.execution.Machine().States[name].StateMachineName)
 	if errors.Is(err, sagalog.ErrNotFound) {
 		return nil
 	}

@@ -92,49 +92,49 @@ func (e *Engine) checkNotCompensating(i *machine.Instance) error {
 // operate loads a saga that is not running, and runs an operation such as Forward or Compensate on it. begin returns
 // the operation's first step.
 func (e *Engine) operate(ctx context.Context, id string, params map[string]any, begin func(*machine.Execution, map[string]any) (machine.Step, error)) (*driver.Saga, error) {
-	own, err := plainParams(params)
+	copiedParams, err := plainParams(params)
 	if err != nil {
 		return nil, fmt.Errorf("saga %s: %w", id, err)
 	}
-	return e.TakeUp(ctx, id, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
+	return e.TakeUp(ctx, id, func(runCtx context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		if err := e.Busy(log.Instance, e.Timeout); err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
 		}
-		return e.resume(life, log, d, func(x *machine.Execution) (machine.Step, error) { return begin(x, own) })
+		return e.resume(runCtx, log, d, func(x *machine.Execution) (machine.Step, error) { return begin(x, copiedParams) })
 	})
 }
 
 // Resume continues a saga from its log after a crash. It has the type driver.Resume.
-func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-	return e.resume(life, log, d, func(x *machine.Execution) (machine.Step, error) { return x.Resume(time.Now()), nil })
+func (e *Engine) Resume(runCtx context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
+	return e.resume(runCtx, log, d, func(x *machine.Execution) (machine.Step, error) { return x.Resume(time.Now()), nil })
 }
 
 // resume rebuilds a saga from its log, checks that this process can run it, commits the first step that begin returns,
 // and launches the saga. If there is nothing to do, it returns the saga's current state instead of a Run.
-func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Definition, begin func(*machine.Execution) (machine.Step, error)) (*driver.Run, *driver.Saga, error) {
+func (e *Engine) resume(runCtx context.Context, log *machine.Log, d sagalog.Definition, begin func(*machine.Execution) (machine.Step, error)) (*driver.Run, *driver.Saga, error) {
 	x, err := e.reload(log, d)
 	if err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", log.Instance.ID, err)
 	}
-	if err := e.checkResumable(life, x); err != nil {
+	if err := e.checkResumable(runCtx, x); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", log.Instance.ID, err)
 	}
 
 	step, err := begin(x)
 	if errors.Is(err, machine.ErrDone) {
-		return nil, outcome(x), nil
+		return nil, sagaOf(x), nil
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 
 	t := e.newRunner(x)
-	t.earlier = e.earlierBuild(x, nil)
-	if err := t.checkAll(x.Outstanding()); err != nil {
+	t.previous = e.previousBuildOf(x, nil)
+	if err := t.checkCalls(x.Outstanding()); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
-	if err := t.commit(life, &step); err != nil {
+	if err := t.commit(runCtx, &step); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
-	return t.launch(life, step, nil), nil, nil
+	return t.launch(runCtx, step, nil), nil, nil
 }

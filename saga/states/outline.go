@@ -21,8 +21,8 @@ func outline(m *statelang.Machine) protocol.SagaOutline {
 		s := m.States[name]
 		next := []int{}
 		add := func(to string) {
-			if place := slices.Index(o.States, to); place >= 0 && !slices.Contains(next, place) {
-				next = append(next, place)
+			if index := slices.Index(o.States, to); index >= 0 && !slices.Contains(next, index) {
+				next = append(next, index)
 			}
 		}
 		add(s.Next)

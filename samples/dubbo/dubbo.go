@@ -29,8 +29,8 @@ import (
 	qiaodubbo "github.com/qiao-tx/qiao/client/dubbo"
 )
 
-// quiet restricts dubbo-go's loggers, which are very verbose, to serious errors.
-func quiet() {
+// quietLoggers restricts dubbo-go's loggers, which are very verbose, to serious errors.
+func quietLoggers() {
 	logger.SetLoggerLevel("fatal")
 	_ = getty.SetLoggerLevel(getty.LoggerLevelError) // fails only if getty's logger has been replaced
 }
@@ -40,65 +40,65 @@ type remote struct {
 	protocol, address string
 }
 
-// application returns the dubbo-go application settings. They select remote metadata storage, because without a
+// applicationConfig returns the dubbo-go application settings. They select remote metadata storage, because without a
 // registry dubbo-go's metadata service would otherwise listen on every network interface.
-func application() *global.ApplicationConfig {
+func applicationConfig() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "sample", MetadataType: constant.RemoteMetadataStorageType}
 }
 
 // serve starts a Dubbo server on a free loopback port, and waits until it is ready. handlers maps interface names to
 // their implementations.
 func serve(rpc string, handlers map[string]any) (remote, error) {
-	at := remote{protocol: constant.TriProtocol}
-	option := protocol.WithTriple()
+	endpoint := remote{protocol: constant.TriProtocol}
+	protocolOption := protocol.WithTriple()
 	if rpc == "dubbo" {
-		at.protocol = constant.DubboProtocol
-		option = protocol.WithDubbo()
+		endpoint.protocol = constant.DubboProtocol
+		protocolOption = protocol.WithDubbo()
 	}
 
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
-		return at, err
+		return endpoint, err
 	}
-	at.address = listener.Addr().String()
+	endpoint.address = listener.Addr().String()
 	port := listener.Addr().(*net.TCPAddr).Port
 	if err := listener.Close(); err != nil { // dubbo-go takes a port number, not a listener
-		return at, err
+		return endpoint, err
 	}
 
 	srv, err := server.NewServer(
-		server.SetServerApplication(application()),
-		server.WithServerProtocol(option.(protocol.ServerOption), protocol.WithIp("127.0.0.1"), protocol.WithPort(port)),
+		server.SetServerApplication(applicationConfig()),
+		server.WithServerProtocol(protocolOption.(protocol.ServerOption), protocol.WithIp("127.0.0.1"), protocol.WithPort(port)),
 		server.WithServerSerialization(constant.Hessian2Serialization),
 		server.WithServerFilter(qiaodubbo.ProviderFilters), // handlers join the caller's transaction
 	)
 	if err != nil {
-		return at, err
+		return endpoint, err
 	}
 	for name, handler := range handlers {
 		if err := srv.RegisterService(handler, server.WithInterface(name)); err != nil {
-			return at, fmt.Errorf("publish %s: %w", name, err)
+			return endpoint, fmt.Errorf("publish %s: %w", name, err)
 		}
 	}
 
 	// dubbo-go creates the protocol on first use, without a lock. Create it here, so that the server's goroutine does
 	// not race with clients.
-	extension.GetProtocol(at.protocol)
-	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve() }() // runs until the process exits, because dubbo-go's servers do not stop by themselves
-	for !published(srv, handlers) || !at.answers() {
+	extension.GetProtocol(endpoint.protocol)
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- srv.Serve() }() // runs until the process exits, because dubbo-go's servers do not stop by themselves
+	for !allPublished(srv, handlers) || !endpoint.acceptsConnections() {
 		select {
-		case err := <-ended:
-			return at, fmt.Errorf("the Dubbo server ended: %w", err)
+		case err := <-serveErr:
+			return endpoint, fmt.Errorf("the Dubbo server ended: %w", err)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
-	return at, nil
+	return endpoint, nil
 }
 
-// published reports whether all services are published. An open port does not prove that, because the port opens as
+// allPublished reports whether all services are published. An open port does not prove that, because the port opens as
 // soon as the first service is published.
-func published(srv *server.Server, handlers map[string]any) bool {
+func allPublished(srv *server.Server, handlers map[string]any) bool {
 	for name := range handlers {
 		if !srv.GetServiceOptionsByInterfaceName(name).IsExport() {
 			return false
@@ -107,8 +107,8 @@ func published(srv *server.Server, handlers map[string]any) bool {
 	return true
 }
 
-// answers reports whether the server accepts connections.
-func (r remote) answers() bool {
+// acceptsConnections reports whether the server accepts connections.
+func (r remote) acceptsConnections() bool {
 	conn, err := net.Dial("tcp", r.address)
 	return err == nil && conn.Close() == nil
 }
@@ -119,7 +119,7 @@ type withoutIDL struct{}
 
 // dial returns a connection to the named interface. Its calls propagate the transaction in their context.
 func (r remote) dial(name string) (*client.Connection, error) {
-	cli, err := client.NewClient(client.SetClientApplication(application()),
+	cli, err := client.NewClient(client.SetClientApplication(applicationConfig()),
 		client.WithClientFilter(qiaodubbo.ConsumerFilter)) // calls propagate the transaction
 	if err != nil {
 		return nil, err

@@ -15,7 +15,7 @@ import (
 func TestMain(m *testing.M) {
 	// This does the same as testenv.UsesTree, without importing the packages that testenv needs.
 	_ = os.Getenv("QIAO_TEST_TREE")
-	quiet()
+	quietLoggers()
 	// In dubbo-go, the reply to a heartbeat and the reply to a call write the same field without a lock, and the race
 	// detector reports that. Delay the first heartbeat until all tests have ended.
 	server := getty.GetDefaultServerConfig()

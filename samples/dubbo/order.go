@@ -23,8 +23,8 @@ import (
 
 const callTimeout = 5 * time.Second
 
-// orders is the order service. It begins the global transactions, and calls the stock and points services.
-type orders struct {
+// orderService is the order service. It begins the global transactions, and calls the stock and points services.
+type orderService struct {
 	tm            *tm.Manager
 	db            *sql.DB
 	stock, points *dubboclient.Connection
@@ -33,19 +33,19 @@ type orders struct {
 
 // place inserts an order, reserves its points and takes its pieces from the stock, in one global transaction. An error
 // in any step rolls back the earlier steps.
-func (o *orders) place(ctx context.Context, id, n int32) error {
+func (o *orderService) place(ctx context.Context, id, quantity int32) error {
 	return o.tm.Run(ctx, tm.Options{Name: "place-order"}, func(ctx context.Context) error {
-		fmt.Fprintf(o.out, "order %d of %d pieces: transaction %s\n", id, n, xid.FromContext(ctx))
-		if _, err := o.db.ExecContext(ctx, "INSERT INTO orders (id, item, n) VALUES (?, 'hat', ?)", id, n); err != nil {
+		fmt.Fprintf(o.out, "order %d of %d pieces: transaction %s\n", id, quantity, xid.FromContext(ctx))
+		if _, err := o.db.ExecContext(ctx, "INSERT INTO orders (id, item, n) VALUES (?, 'hat', ?)", id, quantity); err != nil {
 			return err
 		}
 		var granted bool
 		// Like a Java consumer, pass an empty action context. The provider fills it in.
-		if err := o.call(ctx, o.points, &granted, "Prepare", &qiaodubbo.BusinessActionContext{}, "ann", n); err != nil {
+		if err := o.call(ctx, o.points, &granted, "Prepare", &qiaodubbo.BusinessActionContext{}, "ann", quantity); err != nil {
 			return err
 		}
 		var left int32
-		if err := o.call(ctx, o.stock, &left, "Take", "hat", n); err != nil {
+		if err := o.call(ctx, o.stock, &left, "Take", "hat", quantity); err != nil {
 			return err
 		}
 		fmt.Fprintf(o.out, "  written; points reserved; %d left in stock\n", left)
@@ -55,12 +55,12 @@ func (o *orders) place(ctx context.Context, id, n int32) error {
 
 // call invokes a Dubbo method. It passes the timeout with each call, because with the dubbo protocol dubbo-go ignores
 // other timeout settings here.
-func (o *orders) call(ctx context.Context, c *dubboclient.Connection, reply any, method string, args ...any) error {
+func (o *orderService) call(ctx context.Context, c *dubboclient.Connection, reply any, method string, args ...any) error {
 	return c.CallUnary(ctx, args, reply, method, dubboclient.WithCallRequestTimeout(callTimeout))
 }
 
-// databases holds the statements that set up each service's database.
-var databases = map[string][]string{
+// setupStatements holds the statements that set up each service's database.
+var setupStatements = map[string][]string{
 	"orders": {"CREATE TABLE orders (id INTEGER PRIMARY KEY, item TEXT NOT NULL, n INTEGER NOT NULL)"},
 	"stock":  {"CREATE TABLE stock (item TEXT PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO stock VALUES ('hat', 10)"},
 	"points": {"CREATE TABLE points (customer TEXT PRIMARY KEY, pending INTEGER NOT NULL, total INTEGER NOT NULL)",
@@ -81,16 +81,16 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 	defer func() { err = errors.Join(err, c.Close(context.WithoutCancel(ctx))) }()
 
 	// The ordinary connections in plainDBs do not take part in global transactions.
-	plain := make(map[string]*sql.DB)
-	for name, ddl := range databases {
-		db, err := create(ctx, filepath.Join(dir, name+".db"), ddl)
+	plainDBs := make(map[string]*sql.DB)
+	for name, ddl := range setupStatements {
+		db, err := createDatabase(ctx, filepath.Join(dir, name+".db"), ddl)
 		if err != nil {
 			return fmt.Errorf("create database %s: %w", name, err)
 		}
 		defer db.Close()
-		plain[name] = db
+		plainDBs[name] = db
 	}
-	o, err := wire(ctx, out, rpc, c, dir, plain["points"])
+	o, err := startServices(ctx, out, rpc, c, dir, plainDBs["points"])
 	if err != nil {
 		return err
 	}
@@ -103,18 +103,18 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 		return errors.New("order 2 was placed, though the stock had only 3 pieces left")
 	}
 	fmt.Fprintf(out, "  rolled back: %v\n", err)
-	return audit(ctx, out, plain)
+	return audit(ctx, out, plainDBs)
 }
 
-// wire starts the stock and points services, and returns an order service that is connected to them.
-func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir string, pointsDB *sql.DB) (*orders, error) {
-	o := &orders{tm: c.TM(), out: out}
+// startServices starts the stock and points services, and returns an order service that is connected to them.
+func startServices(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir string, pointsDB *sql.DB) (*orderService, error) {
+	o := &orderService{tm: c.TM(), out: out}
 	var err error
-	o.db, err = open(ctx, c.RM(), dir, "orders")
+	o.db, err = openATDatabase(ctx, c.RM(), dir, "orders")
 	if err != nil {
 		return nil, err
 	}
-	stockDB, err := open(ctx, c.RM(), dir, "stock")
+	stockDB, err := openATDatabase(ctx, c.RM(), dir, "stock")
 	if err != nil {
 		return nil, err
 	}
@@ -123,15 +123,15 @@ func wire(ctx context.Context, out io.Writer, rpc string, c *client.Client, dir 
 		return nil, err
 	}
 
-	at, err := serve(rpc, map[string]any{stockInterface: &Stock{stockDB}, pointsInterface: points})
+	endpoint, err := serve(rpc, map[string]any{stockInterface: &Stock{stockDB}, pointsInterface: points})
 	if err != nil {
 		return nil, err
 	}
-	o.stock, err = at.dial(stockInterface)
+	o.stock, err = endpoint.dial(stockInterface)
 	if err != nil {
 		return nil, err
 	}
-	o.points, err = at.dial(pointsInterface)
+	o.points, err = endpoint.dial(pointsInterface)
 	return o, err
 }
 
@@ -139,8 +139,8 @@ func dsn(path string) string {
 	return "file:" + path + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(10000)"
 }
 
-// create creates a service's database, including the undo table that AT mode needs.
-func create(ctx context.Context, path string, ddl []string) (*sql.DB, error) {
+// createDatabase creates a service's database, including the undo table that AT mode needs.
+func createDatabase(ctx context.Context, path string, ddl []string) (*sql.DB, error) {
 	db, err := sql.Open("sqlite", dsn(path))
 	if err != nil {
 		return nil, err
@@ -153,19 +153,19 @@ func create(ctx context.Context, path string, ddl []string) (*sql.DB, error) {
 	return db, datasource.CreateUndoTable(ctx, db, schema.SQLite)
 }
 
-// open returns a database whose statements take part in global transactions.
-func open(ctx context.Context, c rm.Coordinator, dir, name string) (*sql.DB, error) {
+// openATDatabase returns a database whose statements take part in global transactions.
+func openATDatabase(ctx context.Context, c rm.Coordinator, dir, name string) (*sql.DB, error) {
 	return datasource.Open(ctx, c, datasource.Config{Driver: "sqlite", DSN: dsn(filepath.Join(dir, name+".db"))})
 }
 
 // audit checks that the three databases agree: the ordered quantity has left the stock, and has earned the same number
 // of points.
-func audit(ctx context.Context, out io.Writer, plain map[string]*sql.DB) error {
+func audit(ctx context.Context, out io.Writer, plainDBs map[string]*sql.DB) error {
 	var ordered, left, pending, total int
 	err := errors.Join(
-		plain["orders"].QueryRowContext(ctx, "SELECT SUM(n) FROM orders").Scan(&ordered),
-		plain["stock"].QueryRowContext(ctx, "SELECT n FROM stock").Scan(&left),
-		plain["points"].QueryRowContext(ctx, "SELECT pending, total FROM points").Scan(&pending, &total))
+		plainDBs["orders"].QueryRowContext(ctx, "SELECT SUM(n) FROM orders").Scan(&ordered),
+		plainDBs["stock"].QueryRowContext(ctx, "SELECT n FROM stock").Scan(&left),
+		plainDBs["points"].QueryRowContext(ctx, "SELECT pending, total FROM points").Scan(&pending, &total))
 	if err != nil {
 		return err
 	}

@@ -36,24 +36,24 @@ func sender(producer *kgo.Client) func(context.Context, []outbox.Message) error 
 // rounds splits messages into batches that are sent one after another. A key occurs at most once in a batch, so a
 // message cannot overtake an earlier message with the same key that has failed. For example, messages with the keys a,
 // a, b are sent as [a b] and then [a].
-func rounds(messages []outbox.Message) (all [][]*kgo.Record) {
-	earlier := map[string]int{}
+func rounds(messages []outbox.Message) (batches [][]*kgo.Record) {
+	countByKey := map[string]int{}
 	for _, m := range messages {
 		r := &kgo.Record{Topic: m.Topic, Value: m.Body, Headers: []kgo.RecordHeader{{Key: idHeader, Value: []byte(m.ID)}}}
 		for name, value := range m.Headers {
 			r.Headers = append(r.Headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 		}
-		round := earlier[m.Key]
+		round := countByKey[m.Key]
 		if m.Key != "" {
 			r.Key = []byte(m.Key)
-			earlier[m.Key]++
+			countByKey[m.Key]++
 		}
-		if round == len(all) {
-			all = append(all, nil)
+		if round == len(batches) {
+			batches = append(batches, nil)
 		}
-		all[round] = append(all[round], r)
+		batches[round] = append(batches[round], r)
 	}
-	return all
+	return batches
 }
 
 // consume polls for records, applies each record through the inbox, and then commits the offsets. The client must have
@@ -61,13 +61,13 @@ func rounds(messages []outbox.Message) (all [][]*kgo.Record) {
 //
 // After an error, close the client. A new client starts at the committed offsets, and the inbox skips the records that
 // were already applied.
-func consume(ctx context.Context, consumer *kgo.Client, box *outbox.Inbox, work func(*sql.Tx, *kgo.Record) error) error {
+func consume(ctx context.Context, consumer *kgo.Client, inbox *outbox.Inbox, work func(*sql.Tx, *kgo.Record) error) error {
 	fetches := consumer.PollFetches(ctx)
 	if err := fetches.Err(); err != nil {
 		return err
 	}
 	for _, r := range fetches.Records() {
-		if _, err := box.Apply(ctx, messageID(r), func(tx *sql.Tx) error { return work(tx, r) }); err != nil {
+		if _, err := inbox.Apply(ctx, messageID(r), func(tx *sql.Tx) error { return work(tx, r) }); err != nil {
 			return err
 		}
 	}

@@ -66,7 +66,7 @@ func TestOnKafka(t *testing.T) {
 		return
 	}
 	kafka := startKafka(t)
-	letters, err := run(t.Context(), options{coordinator: servertest.Start(t), broker: broker, twice: true})
+	letters, err := run(t.Context(), options{coordinator: servertest.Start(t), broker: broker, sendTwice: true})
 	require.NoError(t, err)
 	both := []string{"receipt", "reminder"}
 	require.Equal(t, map[string][]string{"1": both, "2": both, "3": both, "5": both, "6": both, "7": both}, letters)

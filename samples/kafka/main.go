@@ -26,14 +26,14 @@ import (
 
 type options struct {
 	coordinator, broker string
-	twice               bool
+	sendTwice           bool
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.coordinator, "coordinator", "127.0.0.1:8091", "`address` of a qiao server")
 	flag.StringVar(&o.broker, "broker", "127.0.0.1:9092", "`address` of a Kafka broker that creates topics on demand")
-	flag.BoolVar(&o.twice, "twice", false, "send every message twice, as a relay may after a crash")
+	flag.BoolVar(&o.sendTwice, "twice", false, "send every message twice, as a relay may after a crash")
 	asJSON := flag.Bool("json", false, "print the result as JSON")
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr, "Sends the messages of orders through Kafka.\n\nExample: go run . --broker 127.0.0.1:9092 --twice\n\nFlags:")
@@ -63,9 +63,9 @@ func printLetters(letters map[string][]string) {
 }
 
 // run places the orders and consumes their messages. It returns the letters that the consumer has written, by order ID.
-func run(ctx context.Context, o options) (map[string][]string, error) {
+func run(ctx context.Context, opts options) (map[string][]string, error) {
 	topic := "qiao-sample-" + rand.Text()
-	kafka, err := kgo.NewClient(kgo.SeedBrokers(o.broker), kgo.AllowAutoTopicCreation(),
+	kafka, err := kgo.NewClient(kgo.SeedBrokers(opts.broker), kgo.AllowAutoTopicCreation(),
 		kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit())
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	c, err := client.Open(ctx, client.Config{Addresses: []string{o.coordinator}, ApplicationID: "orders", Preset: 2})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{opts.coordinator}, ApplicationID: "orders", Preset: 2})
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +92,8 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 	defer c.Close(ctx)
 
 	send := sender(kafka)
-	relay, err := outbox.StartRelay(shop.out, outbox.RelayConfig{Send: func(ctx context.Context, messages []outbox.Message) error {
-		if o.twice {
+	relay, err := outbox.StartRelay(shop.outbox, outbox.RelayConfig{Send: func(ctx context.Context, messages []outbox.Message) error {
+		if opts.sendTwice {
 			messages = slices.Repeat(messages, 2)
 		}
 		return send(ctx, messages)

@@ -28,7 +28,7 @@ func sqliteDSN(dir, name string) string {
 type orders struct {
 	client *client.Client
 	db     *sql.DB
-	out    *outbox.Outbox
+	outbox *outbox.Outbox
 	topic  string
 }
 
@@ -53,7 +53,7 @@ func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orde
 	if err != nil {
 		return nil, err
 	}
-	o.out, err = outbox.Open(ctx, o.db, "sqlite")
+	o.outbox, err = outbox.Open(ctx, o.db, "sqlite")
 	if err != nil {
 		return nil, errors.Join(err, o.db.Close())
 	}
@@ -73,7 +73,7 @@ func (o *orders) place(ctx context.Context, id int) error {
 			return err
 		}
 		key := strconv.Itoa(id)
-		err = o.out.Put(ctx, tx,
+		err = o.outbox.Put(ctx, tx,
 			outbox.Message{Topic: o.topic, Key: key, Body: []byte("receipt")},
 			outbox.Message{Topic: o.topic, Key: key, Body: []byte("reminder"), Due: time.Now().Add(2 * time.Second)})
 		if err != nil {
@@ -91,7 +91,7 @@ func (o *orders) place(ctx context.Context, id int) error {
 
 // writeLetters is the consuming service. It stores one letter for each message, and returns the letters by order ID.
 // remaining is the number of messages to wait for.
-func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, n int) (map[string][]string, error) {
+func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, remaining int) (map[string][]string, error) {
 	db, err := sql.Open("sqlite", sqliteDSN(dir, "letters.db"))
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, n int) 
 	}
 
 	letters := map[string][]string{}
-	box, err := outbox.OpenInbox(ctx, db, "sqlite", "letters")
+	inbox, err := outbox.OpenInbox(ctx, db, "sqlite", "letters")
 	if err != nil {
 		return letters, err
 	}
@@ -111,12 +111,12 @@ func writeLetters(ctx context.Context, consumer *kgo.Client, dir string, n int) 
 		order := string(r.Key)
 		kind := string(r.Value)
 		letters[order] = append(letters[order], kind)
-		n--
+		remaining--
 		_, err := tx.ExecContext(ctx, "INSERT INTO letters (order_id, kind) VALUES (?, ?)", order, kind)
 		return err
 	}
-	for n > 0 {
-		if err := consume(ctx, consumer, box, writeLetter); err != nil {
+	for remaining > 0 {
+		if err := consume(ctx, consumer, inbox, writeLetter); err != nil {
 			return letters, err
 		}
 	}

@@ -24,7 +24,7 @@ func newAccountServer(db *sql.DB) *khttp.Server {
 		khttp.Filter(join),
 	)
 	server.Route("/").POST("/debit", handler(func(ctx context.Context, in *shoppb.Debiting) error {
-		return update(ctx, db, errNoMoney, "UPDATE accounts SET balance = balance - ? WHERE customer = ? AND balance >= ?",
+		return updateOrRefuse(ctx, db, errNoMoney, "UPDATE accounts SET balance = balance - ? WHERE customer = ? AND balance >= ?",
 			in.Amount, in.Customer, in.Amount)
 	}))
 	return server

@@ -9,7 +9,7 @@ import (
 //
 // Kratos has no SQL layer of its own. A service's data layer uses the *sql.DB from datasource.Open, directly or through
 // an ORM.
-func update(ctx context.Context, db *sql.DB, refusal error, query string, args ...any) error {
+func updateOrRefuse(ctx context.Context, db *sql.DB, refusal error, query string, args ...any) error {
 	result, err := db.ExecContext(ctx, query, args...)
 	if err != nil {
 		return err

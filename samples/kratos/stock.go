@@ -31,6 +31,6 @@ type stockService struct {
 }
 
 func (s *stockService) Take(ctx context.Context, in *shoppb.Taking) (*shoppb.Done, error) {
-	return &shoppb.Done{}, update(ctx, s.db, errNoStock,
+	return &shoppb.Done{}, updateOrRefuse(ctx, s.db, errNoStock,
 		"UPDATE stock SET quantity = quantity - ? WHERE item = ? AND quantity >= ?", in.Quantity, in.Item, in.Quantity)
 }

@@ -197,14 +197,14 @@ type endpoint func(*http.Request) (any, error)
 
 func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, maxBodySize)
-	answer, err := e(r)
-	var known *statusError
+	response, err := e(r)
+	var statusErr *statusError
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answer) // if the write fails, the caller repeats its request
-	case errors.As(err, &known):
-		http.Error(w, known.message, known.status)
+		_ = json.NewEncoder(w).Encode(response) // if the write fails, the caller repeats its request
+	case errors.As(err, &statusErr):
+		http.Error(w, statusErr.message, statusErr.status)
 	case errors.Is(err, sagalog.ErrNotFound):
 		http.Error(w, "no such order", http.StatusNotFound)
 	default:

@@ -14,14 +14,14 @@ type books struct {
 	// available is the number of lamps in stock.
 	available int
 	// journal counts how often each action was done.
-	journal map[entry]int
+	journal map[journalEntry]int
 }
 
-// entry is a row of the journal: an action, such as "refund", and the ID of the order or payment that it applied to.
-type entry struct{ action, subject string }
+// journalEntry is a row of the journal: an action, such as "refund", and the ID of the order or payment that it applied to.
+type journalEntry struct{ action, subject string }
 
 func readBooks(ctx context.Context, db *sql.DB) (books, error) {
-	b := books{journal: map[entry]int{}}
+	b := books{journal: map[journalEntry]int{}}
 	if err := db.QueryRowContext(ctx, "SELECT available FROM orders_stock").Scan(&b.available); err != nil {
 		return b, err
 	}
@@ -31,7 +31,7 @@ func readBooks(ctx context.Context, db *sql.DB) (books, error) {
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var e entry
+		var e journalEntry
 		if err := rows.Scan(&e.action, &e.subject); err != nil {
 			return b, err
 		}
@@ -40,7 +40,7 @@ func readBooks(ctx context.Context, db *sql.DB) (books, error) {
 	return b, rows.Err()
 }
 
-func (b books) count(action, subject string) int { return b.journal[entry{action, subject}] }
+func (b books) count(action, subject string) int { return b.journal[journalEntry{action, subject}] }
 
 // refunds returns how many refunds a customer has received.
 func (b books) refunds(c *customer) int {
@@ -57,10 +57,10 @@ func (b books) refunds(c *customer) int {
 //   - A successful order keeps its stock, its parcel and exactly one payment.
 //   - All other stock is released, and all other payments are refunded.
 func (b books) check(customers []*customer) error {
-	var faults []error
+	var violations []error
 	for e, times := range b.journal {
 		if times > 1 {
-			faults = append(faults, fmt.Errorf("%s of %s was done %d times", e.action, e.subject, times))
+			violations = append(violations, fmt.Errorf("%s of %s was done %d times", e.action, e.subject, times))
 		}
 	}
 
@@ -76,20 +76,20 @@ func (b books) check(customers []*customer) error {
 		parcels := b.count("ship", id) - b.count("recall", id)
 		payments := len(c.payments) - b.refunds(c)
 		if reservations != want || parcels != want || payments != want {
-			faults = append(faults, fmt.Errorf("order %s is %s, but keeps %d reservations, %d parcels and %d payments",
+			violations = append(violations, fmt.Errorf("order %s is %s, but keeps %d reservations, %d parcels and %d payments",
 				id, c.status.State, reservations, parcels, payments))
 		}
 		for _, p := range c.payments {
 			if b.count("refund", p.ID) == 0 && b.count("accept", p.ID) == 0 {
-				faults = append(faults, fmt.Errorf("%s of order %s was neither accepted nor refunded", p.ID, id))
+				violations = append(violations, fmt.Errorf("%s of order %s was neither accepted nor refunded", p.ID, id))
 			}
 		}
 	}
 
 	if b.available+sold != initialStock {
-		faults = append(faults, fmt.Errorf("%d lamps are available and %d sold, but there were %d", b.available, sold, initialStock))
+		violations = append(violations, fmt.Errorf("%d lamps are available and %d sold, but there were %d", b.available, sold, initialStock))
 	}
-	return errors.Join(faults...)
+	return errors.Join(violations...)
 }
 
 // summary returns the totals of the books in one line.

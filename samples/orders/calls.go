@@ -33,10 +33,10 @@ type serviceClient struct{ baseURL string }
 func (s *serviceClient) step(path string, body any) func(context.Context) (none, error) {
 	return func(ctx context.Context) (none, error) {
 		call, _ := saga.FromContext(ctx)
-		status, answer, err := send(ctx, http.MethodPost, s.baseURL+path, http.Header{headerKey: {call.Key}}, body)
+		status, responseBody, err := send(ctx, http.MethodPost, s.baseURL+path, http.Header{headerKey: {call.Key}}, body)
 		if status == http.StatusUnprocessableEntity {
 			// The service has refused and changed nothing, so neither a retry nor an undo is needed.
-			return none{}, saga.Permanent(saga.NotDone(errors.New(string(answer))))
+			return none{}, saga.Permanent(saga.NotDone(errors.New(string(responseBody))))
 		}
 		return none{}, err
 	}
@@ -61,7 +61,7 @@ func (s *serviceClient) refund(ctx context.Context, payment Payment) error {
 
 // send makes an HTTP request with a JSON body. It returns an error unless the status is 2xx. The status is 0 if no
 // complete response has arrived.
-func send(ctx context.Context, method, url string, header http.Header, body any) (status int, answer []byte, err error) {
+func send(ctx context.Context, method, url string, header http.Header, body any) (status int, responseBody []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	encoded, err := json.Marshal(body)
@@ -79,13 +79,13 @@ func send(ctx context.Context, method, url string, header http.Header, body any)
 		return 0, nil, err
 	}
 	defer response.Body.Close()
-	answer, err = io.ReadAll(response.Body)
+	responseBody, err = io.ReadAll(response.Body)
 	if err != nil {
 		return 0, nil, err
 	}
-	answer = bytes.TrimSpace(answer)
+	responseBody = bytes.TrimSpace(responseBody)
 	if response.StatusCode/100 != 2 {
-		return response.StatusCode, answer, fmt.Errorf("%s %s: %s: %s", method, url, response.Status, answer)
+		return response.StatusCode, responseBody, fmt.Errorf("%s %s: %s: %s", method, url, response.Status, responseBody)
 	}
-	return response.StatusCode, answer, nil
+	return response.StatusCode, responseBody, nil
 }

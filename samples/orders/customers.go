@@ -123,17 +123,17 @@ func placeAndSleepUntilExpiry(ctx context.Context, c *customer) {
 // between attempts, because immediate retries would keep overloaded replicas from recovering.
 //
 // request stores a failure in c.err, and does nothing if c.err is already set.
-func (c *customer) request(ctx context.Context, path string, body, answer any) {
+func (c *customer) request(ctx context.Context, path string, body, reply any) {
 	if c.err != nil {
 		return
 	}
-	pause := 50 * time.Millisecond
+	backoff := 50 * time.Millisecond
 	for {
 		c.nextReplica = (c.nextReplica + 1) % len(c.replicas)
 		status, text, err := send(ctx, http.MethodPost, c.replicas[c.nextReplica]+path, nil, body)
 		switch {
 		case err == nil:
-			c.err = json.Unmarshal(text, answer)
+			c.err = json.Unmarshal(text, reply)
 			return
 		case status == http.StatusConflict:
 			return // too late to cancel
@@ -141,8 +141,8 @@ func (c *customer) request(ctx context.Context, path string, body, answer any) {
 			c.err = fmt.Errorf("order %s, last seen as %q: %w", c.order.ID, c.status.State, err)
 			return
 		default:
-			sleep(ctx, pause+mathrand.N(pause))
-			pause = min(2*pause, 10*time.Second)
+			sleep(ctx, backoff+mathrand.N(backoff))
+			backoff = min(2*backoff, 10*time.Second)
 		}
 	}
 }
@@ -171,13 +171,13 @@ func listOrders(ctx context.Context, replica string, state sagalog.State) ([]Ord
 // checkList compares the orders that a replica has listed for a state with the responses that the customers have
 // received.
 func checkList(listed []OrderStatus, state sagalog.State, customers []*customer) error {
-	var faults []error
+	var violations []error
 	for _, c := range customers {
 		isListed := slices.Contains(listed, c.status)
 		shouldBeListed := c.status.State == state
 		if isListed != shouldBeListed {
-			faults = append(faults, fmt.Errorf("the list of %s orders contradicts the answer %+v", state, c.status))
+			violations = append(violations, fmt.Errorf("the list of %s orders contradicts the answer %+v", state, c.status))
 		}
 	}
-	return errors.Join(faults...)
+	return errors.Join(violations...)
 }

@@ -38,17 +38,17 @@ func TestWrongBooksAreNoticed(t *testing.T) {
 		payments: []Payment{{ID: "first"}, {ID: "second"}},
 		status:   OrderStatus{State: sagalog.StateSucceeded},
 	}}
-	exact := books{available: initialStock - 2, journal: map[entry]int{
+	exact := books{available: initialStock - 2, journal: map[journalEntry]int{
 		{"reserve", "order"}: 1, {"accept", "first"}: 1, {"refund", "second"}: 1, {"ship", "order"}: 1,
 	}}
 	require.NoError(t, exact.check(customers))
 
 	for name, spoil := range map[string]func(*books){
-		"lost payment":     func(b *books) { delete(b.journal, entry{"refund", "second"}) },
-		"double refund":    func(b *books) { b.journal[entry{"refund", "second"}]++ },
-		"free parcel":      func(b *books) { b.journal[entry{"refund", "first"}]++ },
-		"no parcel":        func(b *books) { delete(b.journal, entry{"ship", "order"}) },
-		"stock released":   func(b *books) { b.journal[entry{"release", "order"}]++ },
+		"lost payment":     func(b *books) { delete(b.journal, journalEntry{"refund", "second"}) },
+		"double refund":    func(b *books) { b.journal[journalEntry{"refund", "second"}]++ },
+		"free parcel":      func(b *books) { b.journal[journalEntry{"refund", "first"}]++ },
+		"no parcel":        func(b *books) { delete(b.journal, journalEntry{"ship", "order"}) },
+		"stock released":   func(b *books) { b.journal[journalEntry{"release", "order"}]++ },
 		"stock miscounted": func(b *books) { b.available-- },
 	} {
 		b := books{available: exact.available, journal: maps.Clone(exact.journal)}

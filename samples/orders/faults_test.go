@@ -42,7 +42,7 @@ const (
 	// orderInterval is the time between the arrivals of two customers.
 	orderInterval = 70 * time.Millisecond
 	// eventTimeout limits the wait for events that must happen. It only matters when the test fails.
-	patience = 3 * time.Minute
+	eventTimeout = 3 * time.Minute
 )
 
 func TestMain(m *testing.M) {
@@ -83,7 +83,7 @@ func playThroughFaults(t *testing.T, driver string, newDatabase func(testing.TB)
 	t.Cleanup(server.Close)
 	f := startFleet(t, driver, logDSN, server.URL)
 
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(orders)*orderInterval+patience)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(orders)*orderInterval+eventTimeout)
 	customers := make([]*customer, orders)
 	var playing sync.WaitGroup
 	defer playing.Wait()
@@ -115,7 +115,7 @@ func playThroughFaults(t *testing.T, driver string, newDatabase func(testing.TB)
 	// saga for a signal are ignored, because they may outlive the saga by a minute.
 	require.EventuallyWithT(t, func(t *assert.CollectT) {
 		assert.Zero(t, countRows(t, logDB, "qiao_saga_owner WHERE node <> '(signal)'"), "owner rows")
-	}, patience, 100*time.Millisecond)
+	}, eventTimeout, 100*time.Millisecond)
 	t.Logf("%d rounds of a freeze, a kill and a rolling deployment in %.0fs; %d service calls failed; "+
 		"the last order ended %.1fs later, and the last owner row was deleted after %.1fs more",
 		rounds, faultsEnded.Sub(began).Seconds(), gateway.failedCalls.Load(), customersEnded.Sub(faultsEnded).Seconds(), time.Since(customersEnded).Seconds())

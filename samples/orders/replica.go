@@ -37,9 +37,9 @@ func runReplica(ctx context.Context, db *sql.DB, listener net.Listener, cfg repl
 		return err
 	}
 	defer func() {
-		closing, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+		shutdownCtx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
-		err = errors.Join(err, engine.Close(closing))
+		err = errors.Join(err, engine.Close(shutdownCtx))
 	}()
 
 	services := &serviceClient{baseURL: cfg.servicesURL}
@@ -58,16 +58,16 @@ func runReplica(ctx context.Context, db *sql.DB, listener net.Listener, cfg repl
 // serve runs an HTTP server until ctx ends, and then lets its requests finish.
 func serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: callTimeout}
-	failed := make(chan error, 1)
-	go func() { failed <- server.Serve(listener) }()
+	serveErr := make(chan error, 1)
+	go func() { serveErr <- server.Serve(listener) }()
 	select {
-	case err := <-failed:
+	case err := <-serveErr:
 		return err
 	case <-ctx.Done():
 	}
-	closing, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
+	shutdownCtx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	if err := server.Shutdown(closing); err != nil {
+	if err := server.Shutdown(shutdownCtx); err != nil {
 		return server.Close() // the callers will repeat their requests on another replica
 	}
 	return nil

@@ -87,11 +87,11 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 		bank.Shards = append(bank.Shards, db)
 	}
 
-	if err := show(ctx, out, asJSON, bank, transfer{From: 0, To: 1, Amount: 30}); err != nil {
+	if err := transferAndPrint(ctx, out, asJSON, bank, transfer{From: 0, To: 1, Amount: 30}); err != nil {
 		return err
 	}
 	// Shard 0 commits the credit before shard 1 refuses the debit.
-	return show(ctx, out, asJSON, bank, transfer{From: 1, To: 0, Amount: 500})
+	return transferAndPrint(ctx, out, asJSON, bank, transfer{From: 1, To: 0, Amount: 500})
 }
 
 // migrate creates a shard's tables and its first account, if they are missing.
@@ -122,8 +122,8 @@ type transfer struct {
 	Balances [2]int `json:"balances"`
 }
 
-// show makes a transfer, and prints its outcome and the resulting balances.
-func show(ctx context.Context, out io.Writer, asJSON bool, bank Bank, t transfer) (err error) {
+// transferAndPrint makes a transfer, and prints its outcome and the resulting balances.
+func transferAndPrint(ctx context.Context, out io.Writer, asJSON bool, bank Bank, t transfer) (err error) {
 	err = bank.Transfer(ctx, t.From, t.To, t.Amount)
 	switch {
 	case err == nil:

@@ -84,8 +84,8 @@ Exit codes: 0 consistent, 1 failed or inconsistent, 2 the command line is wrong.
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg.Java = named(java)
-			return perform(cmd, cfg, asJSON)
+			cfg.Java = expandJavaServices(java)
+			return buildAndRun(cmd, cfg, asJSON)
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{fmt.Errorf("%w (see --help)", err)} })
@@ -101,8 +101,8 @@ Exit codes: 0 consistent, 1 failed or inconsistent, 2 the command line is wrong.
 	return cmd
 }
 
-// named returns the services that the --java flag names. It expands "all" to every service.
-func named(java []string) []string {
+// expandJavaServices returns the services that the --java flag names. It expands "all" to every service.
+func expandJavaServices(java []string) []string {
 	if len(java) == 1 && java[0] == "all" {
 		return service.Names
 	}
@@ -115,7 +115,7 @@ const programsVariable = "QIAO_SHOP_PROGRAMS"
 
 // buildAndRun builds the programs and runs the shop's scripted orders with them. If the shop needs a network namespace,
 // buildAndRun runs a second time inside it, and then finds the programs in programsVariable.
-func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
+func buildAndRun(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 	if built := os.Getenv(programsVariable); built != "" {
 		if err := json.Unmarshal([]byte(built), &cfg.Programs); err != nil {
 			return fmt.Errorf("%s: %w", programsVariable, err)
@@ -123,30 +123,30 @@ func perform(cmd *cobra.Command, cfg play.Config, asJSON bool) (err error) {
 		if cfg.NeedsIsolation() {
 			cfg.Host = child.IsolatedAddress
 		}
-		return show(cmd.Context(), cfg, asJSON, cmd.OutOrStdout(), cmd.ErrOrStderr())
+		return runStory(cmd.Context(), cfg, asJSON, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	}
 
 	if err := cfg.Check(); err != nil {
 		return err
 	}
-	bin, err := os.MkdirTemp("", "qiao-shop-bin-")
+	binDir, err := os.MkdirTemp("", "qiao-shop-bin-")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(bin)) }()
+	defer func() { err = errors.Join(err, os.RemoveAll(binDir)) }()
 	fmt.Fprintln(cmd.ErrOrStderr(), "building the programs")
-	cfg.Programs, err = play.Build(cmd.Context(), bin, cfg)
+	cfg.Programs, err = play.Build(cmd.Context(), binDir, cfg)
 	if err != nil {
 		return err
 	}
 	if cfg.NeedsIsolation() {
-		return isolate(cmd, cfg)
+		return rerunIsolated(cmd, cfg)
 	}
-	return show(cmd.Context(), cfg, asJSON, cmd.OutOrStdout(), cmd.ErrOrStderr())
+	return runStory(cmd.Context(), cfg, asJSON, cmd.OutOrStdout(), cmd.ErrOrStderr())
 }
 
-// isolate runs this program again with the same command line, inside a new network namespace.
-func isolate(cmd *cobra.Command, cfg play.Config) error {
+// rerunIsolated runs this program again with the same command line, inside a new network namespace.
+func rerunIsolated(cmd *cobra.Command, cfg play.Config) error {
 	self, err := os.Executable()
 	if err != nil {
 		return err
@@ -155,12 +155,12 @@ func isolate(cmd *cobra.Command, cfg play.Config) error {
 	if err != nil {
 		return err
 	}
-	again := exec.CommandContext(cmd.Context(), self, os.Args[1:]...)
-	again.Env = append(os.Environ(), programsVariable+"="+string(built))
-	again.Stdout = cmd.OutOrStdout()
-	again.Stderr = cmd.ErrOrStderr()
-	again.Cancel = func() error { return again.Process.Signal(os.Interrupt) }
-	err = child.Isolated(again)
+	rerun := exec.CommandContext(cmd.Context(), self, os.Args[1:]...)
+	rerun.Env = append(os.Environ(), programsVariable+"="+string(built))
+	rerun.Stdout = cmd.OutOrStdout()
+	rerun.Stderr = cmd.ErrOrStderr()
+	rerun.Cancel = func() error { return rerun.Process.Signal(os.Interrupt) }
+	err = child.Isolated(rerun)
 	if errors.Is(err, child.ErrNotIsolated) {
 		return fmt.Errorf("--java over %s: %w", cfg.RPC, err)
 	}
@@ -169,10 +169,10 @@ func isolate(cmd *cobra.Command, cfg play.Config) error {
 
 // runStory runs the scripted orders and prints their progress to out. With asJSON, the progress goes to errOut, and out
 // receives only the final report.
-func show(ctx context.Context, cfg play.Config, asJSON bool, out, notes io.Writer) error {
+func runStory(ctx context.Context, cfg play.Config, asJSON bool, out, errOut io.Writer) error {
 	cfg.Out = out
 	if asJSON {
-		cfg.Out = notes
+		cfg.Out = errOut
 	}
 	report, err := play.Run(ctx, cfg)
 	hasReport := err == nil || errors.Is(err, play.ErrInconsistent)

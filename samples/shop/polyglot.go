@@ -48,17 +48,17 @@ It needs Go, Python, pip, Node.js and npm.`,
 
 // runPolyglot builds the programs in Go, Python and TypeScript, and places the crowd's orders with them.
 func runPolyglot(cmd *cobra.Command, crowd play.Crowd) error {
-	bin, err := os.MkdirTemp("", "qiao-shop-bin-")
+	binDir, err := os.MkdirTemp("", "qiao-shop-bin-")
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(bin)
+	defer os.RemoveAll(binDir)
 	fmt.Fprintln(cmd.ErrOrStderr(), "building the programs")
 	crowd.Programs, err = play.BuildPolyglot(cmd.Context(), play.Programs{})
 	if err != nil {
 		return err
 	}
-	crowd.Programs, err = play.Build(cmd.Context(), bin, play.Config{Programs: crowd.Programs})
+	crowd.Programs, err = play.Build(cmd.Context(), binDir, play.Config{Programs: crowd.Programs})
 	if err != nil {
 		return err
 	}

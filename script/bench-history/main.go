@@ -32,11 +32,11 @@ import (
 
 func main() {
 	store := flag.String("store", "embedded", "embedded, mysql, postgresql or redis")
-	at := flag.String("at", "", "the DSN of the database, or the address of Redis")
+	address := flag.String("at", "", "the DSN of the database, or the address of Redis")
 	count := flag.Int("count", 1_000_000, "finished transactions")
 	flag.Parse()
 	ctx := context.Background()
-	blocks, release, err := open(ctx, *store, *at)
+	blocks, release, err := openArchive(ctx, *store, *address)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -47,20 +47,20 @@ func main() {
 }
 
 // openArchive opens the history's archive in the given kind of store. The caller must call release afterwards.
-func open(ctx context.Context, store, at string) (_ archive.Store, release func() error, err error) {
+func openArchive(ctx context.Context, store, address string) (_ archive.Store, release func() error, err error) {
 	switch store {
 	case "embedded":
 		dir, err := os.MkdirTemp("", "bench-history")
 		release = func() error { return os.RemoveAll(dir) }
 		return sqlite.New(filepath.Join(dir, "history.db"), 0, slog.Default()), release, err
 	case "redis":
-		s, err := redis.Open(ctx, redis.Config{Address: at})
+		s, err := redis.Open(ctx, redis.Config{Address: address})
 		if err != nil {
 			return nil, nil, err
 		}
 		return s.Archive(), s.Close, nil
 	}
-	s, err := sqldb.Open(ctx, sqldb.Config{Type: store, DSN: at, CreateTables: true})
+	s, err := sqldb.Open(ctx, sqldb.Config{Type: store, DSN: address, CreateTables: true})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -116,22 +116,22 @@ func searchByKey(ctx context.Context, h *history.History, key string) error {
 // fill records count finished orders with timestamps in the past, at a rate of 100 per second. One order in 50 is
 // rolled back.
 func fill(ctx context.Context, h *history.History, count int) error {
-	s := storage.State{
+	state := storage.State{
 		Global:   storage.Global{ApplicationID: "order-service", Group: "default", Name: "place order", TimeoutMillis: 60_000},
 		Branches: []storage.Branch{{ClientID: "order-service:10.0.0.7:4000"}, {ClientID: "stock-service:10.0.0.8:4000"}},
 	}
-	b := storage.Batch{At: time.Now().UnixMilli() - 10*int64(count), Finish: &storage.Tombstone{}}
+	batch := storage.Batch{At: time.Now().UnixMilli() - 10*int64(count), Finish: &storage.Tombstone{}}
 	for i := range count {
-		b.At += 10
-		b.XID = "10.0.0.5:8091:" + strconv.FormatInt(6_123_456_789_012_345_678+3*int64(i), 10)
-		s.Global.BeganAt = b.At - rand.Int64N(50)
-		b.Finish.Outcome = protocol.StatusCommitted
-		s.Global.Labels = storage.Labels("qiao:key=order-" + strconv.Itoa(i))
+		batch.At += 10
+		batch.XID = "10.0.0.5:8091:" + strconv.FormatInt(6_123_456_789_012_345_678+3*int64(i), 10)
+		state.Global.BeganAt = batch.At - rand.Int64N(50)
+		batch.Finish.Outcome = protocol.StatusCommitted
+		state.Global.Labels = storage.Labels("qiao:key=order-" + strconv.Itoa(i))
 		if i%50 == 0 {
-			b.Finish.Outcome = protocol.StatusRollbacked
-			s.Global.Labels = s.Global.Labels.With(storage.LabelCause, "sold out")
+			batch.Finish.Outcome = protocol.StatusRollbacked
+			state.Global.Labels = state.Global.Labels.With(storage.LabelCause, "sold out")
 		}
-		h.Finished(&s, &b)
+		h.Finished(&state, &batch)
 		if remaining := count - i; remaining%50_000 == 1 {
 			// A search waits until the history's write queue is empty. Search now and then, so that the writer can
 			// catch up.

@@ -20,13 +20,13 @@ import (
 type node struct {
 	name, address string
 	cmd           *exec.Cmd
-	in            io.Writer
-	out           io.Reader
+	stdin         io.Writer
+	stdout        io.Reader
 }
 
 // startCluster starts three nodes. If it fails, it still returns the nodes that it has started, and the caller must
 // stop them.
-func startCluster(dir, profiles string) ([]*node, error) {
+func startCluster(dir, profileDir string) ([]*node, error) {
 	nodes := []*node{{name: "a"}, {name: "b"}, {name: "c"}}
 	var members []string
 	for _, n := range nodes {
@@ -39,12 +39,12 @@ func startCluster(dir, profiles string) ([]*node, error) {
 		members = append(members, n.name+"="+n.address)
 	}
 	for i, n := range nodes {
-		n.cmd = exec.Command(os.Args[0], nodeCommand, profiles, "QIAO_DATA="+filepath.Join(dir, n.name),
+		n.cmd = exec.Command(os.Args[0], nodeCommand, profileDir, "QIAO_DATA="+filepath.Join(dir, n.name),
 			"QIAO_CLUSTER_NODES="+strings.Join(members, ","), "QIAO_CLUSTER_NODE="+n.name)
 		n.cmd.Stderr = os.Stderr
 		var inErr, outErr error
-		n.in, inErr = n.cmd.StdinPipe()
-		n.out, outErr = n.cmd.StdoutPipe()
+		n.stdin, inErr = n.cmd.StdinPipe()
+		n.stdout, outErr = n.cmd.StdoutPipe()
 		if err := errors.Join(inErr, outErr, n.cmd.Start()); err != nil {
 			return nodes[:i], err
 		}
@@ -61,10 +61,10 @@ func (n *node) stop() {
 // acknowledgement.
 func (n *node) toggleProfiles() error {
 	command := []byte{'\n'}
-	if _, err := n.in.Write(command); err != nil {
+	if _, err := n.stdin.Write(command); err != nil {
 		return err
 	}
-	_, err := n.out.Read(command)
+	_, err := n.stdout.Read(command)
 	return err
 }
 
@@ -86,16 +86,16 @@ func findLeader(ctx context.Context, nodes []*node) (int, error) {
 			_ = json.NewDecoder(response.Body).Decode(&status)
 			_ = response.Body.Close()
 		}
-		at := slices.IndexFunc(nodes, func(n *node) bool { return n.name == status.Leader })
-		if at >= 0 && at == last {
-			return at, nil
+		leaderIndex := slices.IndexFunc(nodes, func(n *node) bool { return n.name == status.Leader })
+		if leaderIndex >= 0 && leaderIndex == last {
+			return leaderIndex, nil
 		}
-		last = at
+		last = leaderIndex
 	}
 }
 
-// traffic returns the kernel's I/O counters of the leader and a follower, in bytes.
-func traffic(leader, follower *node) (map[string]float64, error) {
+// ioCounters returns the kernel's I/O counters of the leader and a follower, in bytes.
+func ioCounters(leader, follower *node) (map[string]float64, error) {
 	counts := make(map[string]float64)
 	for role, n := range map[string]*node{"leader": leader, "follower": follower} {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.cmd.Process.Pid))

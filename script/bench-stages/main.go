@@ -66,7 +66,7 @@ func main() {
 
 // measure starts a cluster, puts its leader under load, and returns the costs per transaction. If profileDir is not
 // empty, the leader's profiles are kept there.
-func measure(o load.Options, profiles string) (*result, error) {
+func measure(o load.Options, profileDir string) (*result, error) {
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer cancel()
 	dir, err := os.MkdirTemp("", "bench-stages")
@@ -74,24 +74,24 @@ func measure(o load.Options, profiles string) (*result, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if profiles == "" {
-		profiles = dir
+	if profileDir == "" {
+		profileDir = dir
 	}
-	nodes, err := startCluster(dir, profiles)
+	nodes, err := startCluster(dir, profileDir)
 	for _, n := range nodes {
 		defer n.stop()
 	}
 	if err != nil {
 		return nil, err
 	}
-	at, err := findLeader(ctx, nodes)
+	leaderIndex, err := findLeader(ctx, nodes)
 	if err != nil {
 		return nil, err
 	}
 
-	leader := nodes[at]
-	follower := nodes[(at+1)%len(nodes)]
-	before, err := traffic(leader, follower)
+	leader := nodes[leaderIndex]
+	follower := nodes[(leaderIndex+1)%len(nodes)]
+	before, err := ioCounters(leader, follower)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ func measure(o load.Options, profiles string) (*result, error) {
 	}
 
 	r := &result{Committed: report.Committed}
-	r.Bytes, err = traffic(leader, follower)
+	r.Bytes, err = ioCounters(leader, follower)
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +116,6 @@ func measure(o load.Options, profiles string) (*result, error) {
 	if err := leader.toggleProfiles(); err != nil {
 		return nil, err
 	}
-	r.Micros, err = stageTimes(ctx, filepath.Join(profiles, "cpu.pprof"), r.Committed)
+	r.Micros, err = stageTimes(ctx, filepath.Join(profileDir, "cpu.pprof"), r.Committed)
 	return r, err
 }

@@ -28,7 +28,7 @@ func serveNode(args []string) error {
 	if err != nil {
 		return err
 	}
-	go func() { log.Fatal(profile(args[0])) }()
+	go func() { log.Fatal(serveProfileCommands(args[0])) }()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
 	return daemon.Run(context.Background(), loaded.Config, logger, daemon.Parts{OpenStore: daemon.OpenEmbedded})
 }
@@ -36,7 +36,7 @@ func serveNode(args []string) error {
 // serveProfileCommands lets the parent process control profiling through standard input. One byte starts the profiles,
 // and the next byte saves them in dir. Each byte is echoed as an acknowledgement. The function returns when the input
 // ends, which makes the node exit, so no node outlives the benchmark.
-func profile(dir string) error {
+func serveProfileCommands(dir string) error {
 	var cpu bytes.Buffer
 	command := make([]byte, 1)
 	for start := true; ; start = !start {

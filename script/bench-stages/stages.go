@@ -41,9 +41,9 @@ var lockNames = map[string]string{
 var (
 	// methodFrame matches a call of a Qiao method in pprof's output. Its groups are the package's directory, the
 	// receiver type, the file and the line number.
-	method = regexp.MustCompile(`qiao-tx/qiao/([\w/]+)\.\(\*(\w+)\)\S* (\S+\.go):(\d+)`)
+	methodFrame = regexp.MustCompile(`qiao-tx/qiao/([\w/]+)\.\(\*(\w+)\)\S* (\S+\.go):(\d+)`)
 	// lockCall matches a line of source such as "s.mu.Lock()". Its groups are the mutex and the method.
-	lockOp = regexp.MustCompile(`^([\w.]+)\.(R?Lock|R?[uU]nlock)\(\)`)
+	lockCall = regexp.MustCompile(`^([\w.]+)\.(R?Lock|R?[uU]nlock)\(\)`)
 )
 
 // stageTimes divides a CPU profile among the stages and the locks, in microseconds per transaction.
@@ -55,23 +55,23 @@ func stageTimes(ctx context.Context, profile string, transactions uint64) (map[s
 		return nil, err
 	}
 	micros := make(map[string]float64)
-	files := make(sources)
+	files := make(sourceCache)
 	for _, stack := range regexp.MustCompile(`-+\+-+\n`).Split(string(out), -1) {
 		first, _, _ := strings.Cut(strings.TrimSpace(stack), " ")
 		spent, err := time.ParseDuration(first)
 		if err != nil {
 			continue // this is pprof's header, not a stack
 		}
-		in, err := files.locksHeld(stack)
+		activeStages, err := files.locksHeld(stack)
 		if err != nil {
 			return nil, err
 		}
 		for name, functions := range stages {
 			if containsAll(stack, functions) {
-				in[name] = true
+				activeStages[name] = true
 			}
 		}
-		for name := range in {
+		for name := range activeStages {
 			micros[name] += float64(spent.Microseconds()) / float64(transactions)
 		}
 	}
@@ -88,17 +88,17 @@ func containsAll(stack string, functions []string) bool {
 	return true
 }
 
-// sources caches the lines of source files, by path.
-type sources map[string][]string
+// sourceCache caches the lines of source files, by path.
+type sourceCache map[string][]string
 
 // locksHeld returns the locks that are held in a stack of the CPU profile. It finds them by reading the source of each
 // method on the stack, and names them after the method's receiver type.
 //
 // A mutex profile cannot provide this. It records only how long other goroutines waited for a lock, and with few CPUs
 // they hardly wait.
-func (s sources) locksHeld(stack string) (map[string]bool, error) {
+func (s sourceCache) locksHeld(stack string) (map[string]bool, error) {
 	held := make(map[string]bool)
-	for _, m := range method.FindAllStringSubmatch(stack, -1) {
+	for _, m := range methodFrame.FindAllStringSubmatch(stack, -1) {
 		frame, dir, receiver, fullPath, lineNumber := m[0], m[1], m[2], m[3], m[4]
 		file := path.Join(dir, path.Base(fullPath))
 		if strings.Contains(frame, ".func") {
@@ -118,7 +118,7 @@ func (s sources) locksHeld(stack string) (map[string]bool, error) {
 		}
 		line, _ := strconv.Atoi(lineNumber)
 		linesUpToCall := s[file][:min(line, len(s[file]))]
-		if lock := heldAtEnd(linesUpToCall); lock != "" {
+		if lock := mutexHeldAtEnd(linesUpToCall); lock != "" {
 			name := path.Base(dir) + "." + receiver + " " + lock
 			held["lock: "+cmp.Or(lockNames[name], name)] = true
 		}
@@ -126,9 +126,9 @@ func (s sources) locksHeld(stack string) (map[string]bool, error) {
 	return held, nil
 }
 
-// heldAtEnd returns the name of the mutex that is held at the last of the given source lines, or "" if there is none.
+// mutexHeldAtEnd returns the name of the mutex that is held at the last of the given source lines, or "" if there is none.
 // It searches backwards through the enclosing blocks, by indentation, for a Lock call that no Unlock follows.
-func heldAtEnd(lines []string) string {
+func mutexHeldAtEnd(lines []string) string {
 	last := len(lines) - 1
 	depth := math.MaxInt // the smallest indentation so far; 0 is the function's first line
 	for i := last; i >= 0 && depth > 0; i-- {
@@ -138,7 +138,7 @@ func heldAtEnd(lines []string) string {
 			continue // a blank line, or a block that does not enclose the last line
 		}
 		depth = indent
-		call := lockOp.FindStringSubmatch(code)
+		call := lockCall.FindStringSubmatch(code)
 		if call == nil {
 			continue
 		}

@@ -55,7 +55,7 @@ func run(source, target string) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", example, err)
 		}
-		if err := check(source, values); err != nil {
+		if err := lintChart(source, values); err != nil {
 			return fmt.Errorf("%s: %w", example, err)
 		}
 		text, err := render(c, values)
@@ -68,7 +68,7 @@ func run(source, target string) error {
 		}
 		fmt.Println("rendered", example)
 	}
-	sums, err := sumsOf(source)
+	sums, err := checksums(source)
 	if err != nil {
 		return err
 	}
@@ -80,8 +80,8 @@ func addTypes() error {
 	return errors.Join(certmanager.AddToScheme(scheme.Scheme), prometheus.AddToScheme(scheme.Scheme))
 }
 
-// check lints the chart as helm lint does, and treats warnings as errors.
-func check(source string, values map[string]any) error {
+// lintChart lints the chart as helm lint does, and treats warnings as errors.
+func lintChart(source string, values map[string]any) error {
 	var errs []error
 	for _, m := range lint.All(source, values, namespace, true).Messages {
 		if m.Severity >= support.WarningSev {
@@ -115,23 +115,23 @@ func render(c *chart.Chart, values map[string]any) ([]byte, error) {
 	strict := json.NewSerializerWithOptions(json.DefaultMetaFactory, scheme.Scheme, scheme.Scheme, json.SerializerOptions{Yaml: true, Strict: true})
 	for _, m := range manifests {
 		if _, _, err := strict.Decode([]byte(m.Content), nil, nil); err != nil {
-			return nil, errors.Join(fmt.Errorf("%s: %w", m.Name, err), notKnown(err))
+			return nil, errors.Join(fmt.Errorf("%s: %w", m.Name, err), unregisteredTypeHint(err))
 		}
 		fmt.Fprintf(&out, "---\n%s\n", strings.TrimSpace(m.Content))
 	}
 	return out.Bytes(), nil
 }
 
-// notKnown returns a hint for the developer if err is about an unregistered resource type, and nil otherwise.
-func notKnown(err error) error {
+// unregisteredTypeHint returns a hint for the developer if err is about an unregistered resource type, and nil otherwise.
+func unregisteredTypeHint(err error) error {
 	if runtime.IsNotRegisteredError(err) {
 		return errors.New("add its type to addTypes")
 	}
 	return nil
 }
 
-// sumsOf returns the checksums of the chart's files, in the format of sha256sum.
-func sumsOf(source string) ([]byte, error) {
+// checksums returns the checksums of the chart's files, in the format of sha256sum.
+func checksums(source string) ([]byte, error) {
 	var lines []string
 	err := filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() {

@@ -23,7 +23,7 @@ func Create(ctx context.Context, db *sql.DB, script string) error {
 	runErr := Run(ctx, db, script)
 	// Check the columns even if the script has failed, and prefer the more helpful ErrIncomplete to the script's error.
 	for _, statement := range Statements(script) {
-		table, columns := columnsOf(statement)
+		table, columns := parseCreateTable(statement)
 		if table == "" {
 			continue
 		}
@@ -41,8 +41,8 @@ func Create(ctx context.Context, db *sql.DB, script string) error {
 }
 
 // Ask runs a query, discards its rows, and returns its error. Callers use it to probe whether a table or column exists.
-func Ask(ctx context.Context, db *sql.DB, question string) error {
-	rows, err := db.QueryContext(ctx, question)
+func Ask(ctx context.Context, db *sql.DB, query string) error {
+	rows, err := db.QueryContext(ctx, query)
 	if err != nil {
 		return err
 	}
@@ -50,22 +50,22 @@ func Ask(ctx context.Context, db *sql.DB, question string) error {
 }
 
 var (
-	tableOf  = regexp.MustCompile(`^CREATE TABLE IF NOT EXISTS (\w+) \(`)
-	columnOf = regexp.MustCompile(`(?m)^ +([a-z]\w*) `) // skips constraints and keys, whose keywords are in upper case
+	createTablePattern = regexp.MustCompile(`^CREATE TABLE IF NOT EXISTS (\w+) \(`)
+	columnPattern      = regexp.MustCompile(`(?m)^ +([a-z]\w*) `) // skips constraints and keys, whose keywords are in upper case
 )
 
-// columnsOf parses a CREATE TABLE statement of Qiao's scripts, and returns the table's name and its comma-separated
+// parseCreateTable parses a CREATE TABLE statement of Qiao's scripts, and returns the table's name and its comma-separated
 // columns. For any other statement it returns empty strings.
-func columnsOf(statement string) (table, columns string) {
-	named := tableOf.FindStringSubmatch(statement)
-	if named == nil {
+func parseCreateTable(statement string) (table, columns string) {
+	match := createTablePattern.FindStringSubmatch(statement)
+	if match == nil {
 		return "", ""
 	}
 	var all []string
-	for _, column := range columnOf.FindAllStringSubmatch(statement, -1) {
+	for _, column := range columnPattern.FindAllStringSubmatch(statement, -1) {
 		all = append(all, column[1])
 	}
-	return named[1], strings.Join(all, ", ")
+	return match[1], strings.Join(all, ", ")
 }
 
 // Run runs the statements of a script in order. Several processes may run the same script at the same time.
@@ -103,12 +103,12 @@ func Statements(script string) []string {
 			text.WriteString(line)
 		}
 	}
-	var found []string
+	var statements []string
 	for statement := range strings.SplitSeq(text.String()+"\n", ";\n") {
 		statement = strings.TrimSpace(statement)
 		if statement != "" {
-			found = append(found, statement)
+			statements = append(statements, statement)
 		}
 	}
-	return found
+	return statements
 }

@@ -20,15 +20,17 @@ func openDatabase(ctx context.Context, c rm.Coordinator, mode service.Mode, dsn 
 	if mode != service.AT {
 		return nil, errors.New("the demo runs in mode at")
 	}
-	connector, err := at.Open(ctx, file(dsn), at.Config{Dialect: schema.SQLite, Coordinator: c})
+	connector, err := at.Open(ctx, sqliteConnector(dsn), at.Config{Dialect: schema.SQLite, Coordinator: c})
 	if err != nil {
 		return nil, err
 	}
 	return sql.OpenDB(connector), nil
 }
 
-// file is a driver.Connector for a SQLite file. Its value is the DSN.
-type file string
+// sqliteConnector is a driver.Connector for a SQLite file. Its value is the DSN.
+type sqliteConnector string
 
-func (f file) Connect(context.Context) (driver.Conn, error) { return f.Driver().Open(string(f)) }
-func (f file) Driver() driver.Driver                        { return new(sqlite.Driver) }
+func (f sqliteConnector) Connect(context.Context) (driver.Conn, error) {
+	return f.Driver().Open(string(f))
+}
+func (f sqliteConnector) Driver() driver.Driver { return new(sqlite.Driver) }

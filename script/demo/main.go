@@ -40,7 +40,7 @@ const (
 
 func run(ctx context.Context, args []string) error {
 	if len(args) > 0 && args[0] == coordinatorCommand {
-		return coordinator(ctx, args[1:])
+		return runCoordinator(ctx, args[1:])
 	}
 	if len(args) > 0 && args[0] == serviceCommand {
 		return service.Main(ctx, args[1:], os.Stdin, map[string]service.Transport{"http": service.HTTP{}}, openDatabase)
@@ -61,18 +61,18 @@ func run(ctx context.Context, args []string) error {
 	return play.RunCrowd(ctx, cfg)
 }
 
-// coordinator runs the coordinator until ctx ends or standard input is closed. The demo's main process holds the other
+// runCoordinator runs the coordinator until ctx ends or standard input is closed. The demo's main process holds the other
 // end of that pipe, so the coordinator does not outlive it.
-func coordinator(ctx context.Context, args []string) error {
-	given := map[string]string{}
+func runCoordinator(ctx context.Context, args []string) error {
+	flagValues := map[string]string{}
 	flags := flag.NewFlagSet(coordinatorCommand, flag.ContinueOnError)
 	for _, name := range []string{"listen", "data", "first-bytes-timeout", "read-idle-timeout"} {
-		flags.Func(name, "as of qiao server", func(value string) error { given[name] = value; return nil })
+		flags.Func(name, "as of qiao server", func(value string) error { flagValues[name] = value; return nil })
 	}
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	loaded, err := config.Load(config.Sources{Flags: given})
+	loaded, err := config.Load(config.Sources{Flags: flagValues})
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// parallel is how many mutants are built and run at once.
-const parallel = 2
+// workerCount is how many mutants are built and run at once.
+const workerCount = 2
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -32,11 +32,11 @@ func main() {
 // run tests the mutants whose names contain one of the words, or all mutants if there are no words. It prints a table
 // of the results, and returns an error that names the mutants that were not caught.
 func run(ctx context.Context, words []string, out io.Writer) error {
-	all, err := load()
+	all, err := loadMutants()
 	if err != nil {
 		return err
 	}
-	chosen := choose(all, words)
+	chosen := filterByName(all, words)
 	if len(chosen) == 0 {
 		return fmt.Errorf("no mutant's name contains %q", words)
 	}
@@ -47,7 +47,7 @@ func run(ctx context.Context, words []string, out io.Writer) error {
 	for _, m := range chosen {
 		// Check first that every mutant still applies. A full run takes an hour, so an outdated list should fail at
 		// once.
-		if _, err := m.source(root); err != nil {
+		if _, err := m.mutatedSource(root); err != nil {
 			return err
 		}
 	}
@@ -56,14 +56,14 @@ func run(ctx context.Context, words []string, out io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	b := &bench{root: root, dir: dir}
+	b := &builder{root: root, dir: dir}
 	began := time.Now()
-	verdicts, err := tryAll(ctx, b, chosen, out)
+	verdicts, err := testMutants(ctx, b, chosen, out)
 	return errors.Join(err, report(out, chosen, verdicts, time.Since(began)))
 }
 
 // filterByName returns the mutants whose names contain one of the words, or all mutants if there are no words.
-func choose(all []mutant, words []string) []mutant {
+func filterByName(all []mutant, words []string) []mutant {
 	if len(words) == 0 {
 		return all
 	}
@@ -87,29 +87,29 @@ func moduleRoot(ctx context.Context) (string, error) {
 	return filepath.Dir(strings.TrimSpace(string(mod))), nil
 }
 
-// tryAll tests the mutants on several workers, and prints a line as each mutant finishes. The verdicts are in the order
+// testMutants tests the mutants on several workers, and prints a line as each mutant finishes. The verdicts are in the order
 // of mutants.
-func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]verdict, error) {
+func testMutants(ctx context.Context, b *builder, mutants []mutant, out io.Writer) ([]verdict, error) {
 	verdicts := make([]verdict, len(mutants))
-	next := make(chan int)
+	indexes := make(chan int)
 	var workers sync.WaitGroup
 	var mu sync.Mutex
-	var failed []error
+	var errs []error
 	tried := 0
-	for range parallel {
+	for range workerCount {
 		workers.Go(func() {
-			for i := range next {
-				v, err := b.try(ctx, i, &mutants[i])
+			for i := range indexes {
+				v, err := b.testMutant(ctx, i, &mutants[i])
 				mu.Lock()
 				if err != nil {
-					failed = append(failed, err)
+					errs = append(errs, err)
 					// Show only the first line of the cause. The full error is returned at the end.
 					cause := cmp.Or(errors.Unwrap(err), err)
-					v.by, _, _ = strings.Cut(fmt.Sprint("NO VERDICT: ", cause), "\n")
+					v.detail, _, _ = strings.Cut(fmt.Sprint("NO VERDICT: ", cause), "\n")
 				}
 				verdicts[i] = v
 				tried++
-				fmt.Fprintf(out, "%2d/%d %5.1f s  %s: %.100s\n", tried, len(mutants), v.took.Seconds(), mutants[i].name, v.by)
+				fmt.Fprintf(out, "%2d/%d %5.1f s  %s: %.100s\n", tried, len(mutants), v.took.Seconds(), mutants[i].name, v.detail)
 				mu.Unlock()
 			}
 		})
@@ -118,11 +118,11 @@ func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]v
 		if ctx.Err() != nil {
 			break
 		}
-		next <- i
+		indexes <- i
 	}
-	close(next)
+	close(indexes)
 	workers.Wait()
-	return verdicts, errors.Join(append(failed, ctx.Err())...)
+	return verdicts, errors.Join(append(errs, ctx.Err())...)
 }
 
 // report prints the table of results. It returns an error if a mutant was not caught.
@@ -135,7 +135,7 @@ func report(out io.Writer, mutants []mutant, verdicts []verdict, took time.Durat
 		if !verdicts[i].caught {
 			survivors = append(survivors, m.name)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%.70s\n", m.name, m.file, strings.Join(m.suite, " "), verdicts[i].by)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%.70s\n", m.name, m.file, strings.Join(m.suite, " "), verdicts[i].detail)
 	}
 	if err := table.Flush(); err != nil {
 		return err

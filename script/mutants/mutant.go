@@ -35,8 +35,8 @@ type mutant struct {
 	old, new string
 }
 
-// load reads all lists, in the order of their names.
-func load() ([]mutant, error) {
+// loadMutants reads all lists, in the order of their names.
+func loadMutants() ([]mutant, error) {
 	names, err := fs.Glob(lists, "list/*.txt")
 	if err != nil {
 		return nil, err
@@ -47,11 +47,11 @@ func load() ([]mutant, error) {
 		if err != nil {
 			return nil, err
 		}
-		some, err := parse(name, string(text))
+		parsed, err := parse(name, string(text))
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, some...)
+		all = append(all, parsed...)
 	}
 	return all, nil
 }
@@ -59,9 +59,9 @@ func load() ([]mutant, error) {
 // parse parses one list of mutants. name is the file name for error messages.
 func parse(name, text string) ([]mutant, error) {
 	var all []mutant
-	number := 0
+	lineNumber := 0
 	for line := range strings.Lines(text) {
-		number++
+		lineNumber++
 		line = strings.TrimSuffix(line, "\n")
 		if line == "" || line[0] == '#' {
 			continue
@@ -70,8 +70,8 @@ func parse(name, text string) ([]mutant, error) {
 			all = append(all, mutant{name: title})
 			continue
 		}
-		if len(all) == 0 || !all[len(all)-1].take(line) {
-			return nil, fmt.Errorf("%s:%d: %q is no part of a mutant: want =, file, suite, or a line of the change", name, number, line)
+		if len(all) == 0 || !all[len(all)-1].parseLine(line) {
+			return nil, fmt.Errorf("%s:%d: %q is no part of a mutant: want =, file, suite, or a line of the change", name, lineNumber, line)
 		}
 	}
 	for _, m := range all {
@@ -82,8 +82,8 @@ func parse(name, text string) ([]mutant, error) {
 	return all, nil
 }
 
-// take adds a line of the list to the mutant, and reports whether the line was valid.
-func (m *mutant) take(line string) bool {
+// parseLine adds a line of the list to the mutant, and reports whether the line was valid.
+func (m *mutant) parseLine(line string) bool {
 	rest := line[1:] + "\n"
 	switch {
 	case strings.HasPrefix(line, "file "):
@@ -103,14 +103,14 @@ func (m *mutant) take(line string) bool {
 	return true
 }
 
-// source returns the contents of the mutant's file with the change applied.
-func (m *mutant) source(root string) (string, error) {
-	have, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(m.file)))
+// mutatedSource returns the contents of the mutant's file with the change applied.
+func (m *mutant) mutatedSource(root string) (string, error) {
+	original, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(m.file)))
 	if err != nil {
 		return "", err
 	}
 	// Match whole lines only. The added newline lets the file's first line match too.
-	text := "\n" + string(have)
+	text := "\n" + string(original)
 	if n := strings.Count(text, "\n"+m.old); n != 1 {
 		return "", fmt.Errorf("mutant %q fits %s at %d places, want one: bring script/mutants/list up to date", m.name, m.file, n)
 	}

@@ -21,14 +21,14 @@ const root = "../.."
 
 // Every mutant in the lists must still apply to its source file, and must have a unique name.
 func TestTheListFitsTheSource(t *testing.T) {
-	all, err := load()
+	all, err := loadMutants()
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, len(all), 25)
 	names := make(map[string]bool)
 	for _, m := range all {
 		require.False(t, names[m.name], "two mutants are called %q", m.name)
 		names[m.name] = true
-		_, err := m.source(root)
+		_, err := m.mutatedSource(root)
 		require.NoError(t, err)
 	}
 }
@@ -47,7 +47,7 @@ func TestWhatASuiteSaw(t *testing.T) {
 		"--- FAIL: TestStories (0.1s)\n    --- FAIL: TestStories/tasks (0.1s)\nFAIL\n":                                                                       "TestStories/tasks",
 		"panic: boom\n\ngoroutine 7 [running]:\n": "panic: boom",
 	} {
-		require.Equal(t, want, complaint(output))
+		require.Equal(t, want, firstFailure(output))
 	}
 }
 
@@ -55,7 +55,7 @@ func TestWhatASuiteSaw(t *testing.T) {
 func TestSurvivorsAreReported(t *testing.T) {
 	testenv.Integration(t)
 	m := changeOf("mode.go", "package txn\n", "package txn // unchanged\n")
-	v, err := newBench(t).try(t.Context(), 0, &m)
+	v, err := newBuilder(t).testMutant(t.Context(), 0, &m)
 	require.NoError(t, err)
 	require.False(t, v.caught)
 	require.ErrorContains(t, report(io.Discard, []mutant{m}, []verdict{v}, 0), m.name)
@@ -64,12 +64,12 @@ func TestSurvivorsAreReported(t *testing.T) {
 // A mutant that does not compile or does not apply gets no verdict, and neither does a suite that runs no test.
 func TestNoVerdict(t *testing.T) {
 	testenv.Integration(t)
-	b := newBench(t)
+	b := newBuilder(t)
 	m := changeOf("phase.go", "\tfinished\n", "")
-	_, err := b.try(t.Context(), 0, &m)
+	_, err := b.testMutant(t.Context(), 0, &m)
 	require.ErrorContains(t, err, "undefined: finished")
 	m = changeOf("phase.go", "no such line\n", "")
-	_, err = b.try(t.Context(), 0, &m)
+	_, err = b.testMutant(t.Context(), 0, &m)
 	require.ErrorContains(t, err, "at 0 places")
 	_, err = b.runOriginal(t.Context(), []string{"./server/txn", "-run", "TestNoSuch"})
 	require.ErrorContains(t, err, "runs no test")
@@ -108,10 +108,10 @@ func changeOf(file, old, changed string) mutant {
 	}
 }
 
-func newBench(t *testing.T) *bench {
+func newBuilder(t *testing.T) *builder {
 	root, err := moduleRoot(t.Context())
 	require.NoError(t, err)
-	return &bench{root: root, dir: t.TempDir()}
+	return &builder{root: root, dir: t.TempDir()}
 }
 
 // parse rejects a malformed or incomplete list, and its error names the file.

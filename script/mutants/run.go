@@ -22,8 +22,8 @@ import (
 // its suite hang gets no verdict, because no assertion has detected it.
 const suiteTimeout = 10 * time.Minute
 
-// bench builds and runs test suites, with and without mutants.
-type bench struct {
+// builder builds and runs test suites, with and without mutants.
+type builder struct {
 	root string // root directory of the module
 	dir  string // temporary directory for mutated sources and test binaries
 	// originals maps the path of each unmutated test binary to a function that builds it once.
@@ -34,15 +34,15 @@ type bench struct {
 type verdict struct {
 	caught bool
 	// detail names the failure that caught the mutant, or says why it was not caught.
-	by   string
-	took time.Duration
+	detail string
+	took   time.Duration
 }
 
-// try builds the suite with the mutant and runs it. An error means that there is no verdict: the mutant does not apply
+// testMutant builds the suite with the mutant and runs it. An error means that there is no verdict: the mutant does not apply
 // or does not compile, or the suite's result cannot be trusted.
-func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error) {
+func (b *builder) testMutant(ctx context.Context, number int, m *mutant) (verdict, error) {
 	began := time.Now()
-	source, err := m.source(b.root)
+	source, err := m.mutatedSource(b.root)
 	if err != nil {
 		return verdict{}, err
 	}
@@ -74,18 +74,18 @@ func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error)
 	return v, nil
 }
 
-// runner runs a suite. It returns the suite's output if the suite failed, and "" if it passed.
-type runner func(suite []string) (string, error)
+// suiteRunner runs a suite. It returns the suite's output if the suite failed, and "" if it passed.
+type suiteRunner func(suite []string) (string, error)
 
 // judge decides whether a suite catches a mutant. The suite must fail with the mutant, then pass without it, and then
 // fail with it again. This rules out a suite that always fails, or that fails because the machine is busy.
-func judge(suite []string, mutated, original runner) (verdict, error) {
+func judge(suite []string, mutated, original suiteRunner) (verdict, error) {
 	output, err := mutated(suite)
 	if err != nil {
-		return verdict{by: "NOT CAUGHT"}, err
+		return verdict{detail: "NOT CAUGHT"}, err
 	}
 	if output == "" {
-		return verdict{by: "NOT CAUGHT"}, nil
+		return verdict{detail: "NOT CAUGHT"}, nil
 	}
 	if m := replayLine.FindStringSubmatch(output); m != nil {
 		suite = append(slices.Clone(suite), "-seed", m[1])
@@ -99,7 +99,7 @@ func judge(suite []string, mutated, original runner) (verdict, error) {
 		return verdict{}, fmt.Errorf("%s fails without a mutant:\n%s", strings.Join(suite, " "), originalOutput)
 	}
 
-	unconfirmed := verdict{by: "NOT CAUGHT: only the first of two runs failed, at " + complaint(output)}
+	unconfirmed := verdict{detail: "NOT CAUGHT: only the first of two runs failed, at " + firstFailure(output)}
 	secondOutput, err := mutated(suite)
 	if err != nil {
 		return unconfirmed, err
@@ -107,11 +107,11 @@ func judge(suite []string, mutated, original runner) (verdict, error) {
 	if secondOutput == "" {
 		return unconfirmed, nil
 	}
-	return verdict{caught: true, by: complaint(output)}, nil
+	return verdict{caught: true, detail: firstFailure(output)}, nil
 }
 
 // runOriginal runs a suite without a mutant. Each package is built once.
-func (b *bench) runOriginal(ctx context.Context, suite []string) (string, error) {
+func (b *builder) runOriginal(ctx context.Context, suite []string) (string, error) {
 	binary := filepath.Join(b.dir, url.PathEscape(suite[0])+".test")
 	cached, _ := b.originals.LoadOrStore(binary, sync.OnceValue(func() error { return b.build(ctx, binary, suite[0]) }))
 	buildOnce := cached.(func() error)
@@ -122,7 +122,7 @@ func (b *bench) runOriginal(ctx context.Context, suite []string) (string, error)
 }
 
 // build compiles the tests of the package pkg to the file binary.
-func (b *bench) build(ctx context.Context, binary, pkg string, flags ...string) error {
+func (b *builder) build(ctx context.Context, binary, pkg string, flags ...string) error {
 	build := exec.CommandContext(ctx, "go", slices.Concat([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary}, flags, []string{pkg})...)
 	build.Dir = b.root
 	if output, err := build.CombinedOutput(); err != nil {
@@ -132,7 +132,7 @@ func (b *bench) build(ctx context.Context, binary, pkg string, flags ...string) 
 }
 
 // run runs a suite's test binary. Like a runner, it returns the output if the suite failed, and "" if it passed.
-func (b *bench) run(ctx context.Context, binary string, suite []string) (string, error) {
+func (b *builder) run(ctx context.Context, binary string, suite []string) (string, error) {
 	args := []string{"-test.failfast", "-test.timeout", suiteTimeout.String()}
 	for _, a := range suite[1:] {
 		if a == "-run" {
@@ -143,17 +143,17 @@ func (b *bench) run(ctx context.Context, binary string, suite []string) (string,
 	test := exec.CommandContext(ctx, binary, args...)
 	test.Dir = filepath.Join(b.root, filepath.FromSlash(suite[0]))
 	output, err := test.CombinedOutput()
-	var failed *exec.ExitError
+	var exitErr *exec.ExitError
 	if err == nil {
 		if bytes.Contains(output, []byte("no tests to run")) {
 			return "", fmt.Errorf("%s runs no test", strings.Join(suite, " "))
 		}
 		return "", nil
 	}
-	if !errors.As(err, &failed) || ctx.Err() != nil {
+	if !errors.As(err, &exitErr) || ctx.Err() != nil {
 		return "", fmt.Errorf("run %s: %w", suite[0], errors.Join(ctx.Err(), err))
 	}
-	return string(output), checkFailure(string(output), failed)
+	return string(output), checkFailure(string(output), exitErr)
 }
 
 // checkFailure returns an error for a suite that has run out of time or resources, or was killed.
@@ -161,7 +161,7 @@ func checkFailure(output string, exit error) error {
 	if line := exhaustedLine.FindString(output); line != "" {
 		return fmt.Errorf("the suite did not finish: %s", line)
 	}
-	if complaint(output) == "" {
+	if firstFailure(output) == "" {
 		return fmt.Errorf("the suite ended without a failed test: %w\n%s", exit, output)
 	}
 	return nil
@@ -176,9 +176,9 @@ var (
 	exhaustedLine = regexp.MustCompile(`(?m)^(panic: test timed out|fatal error: .*(out of|cannot allocate) memory|runtime: failed to create new OS thread).*`)
 )
 
-// complaint returns a short description of the first failure in a suite's output: a simulator seed, a test name or a
+// firstFailure returns a short description of the first failure in a suite's output: a simulator seed, a test name or a
 // panic. It returns "" if it finds none.
-func complaint(output string) string {
+func firstFailure(output string) string {
 	if m := seedLine.FindStringSubmatch(output); m != nil {
 		return "seed " + m[1] + ", " + m[2]
 	}

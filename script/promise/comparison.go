@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// comparisons returns the comparison suites for a release. Unlike the other suites, they come from the working tree.
+// comparisonSuites returns the comparison suites for a release. Unlike the other suites, they come from the working tree.
 // They give the same input to the release and to the current code, and compare the results.
-func comparisons(commit string) []*suite {
+func comparisonSuites(commit string) []*suite {
 	args := []string{"-release", commit}
 	return []*suite{
 		{Package: "test/commands", Commit: commit, tree: workingTree, tests: []string{"TestCommands"}, args: args},
 		// This suite runs alone, because it counts a slow case as a failure.
-		{Package: "test/differential", Commit: commit, tree: workingTree, tests: []string{"TestNoRegressions"}, args: args, alone: true},
+		{Package: "test/differential", Commit: commit, tree: workingTree, tests: []string{"TestNoRegressions"}, args: args, runsAlone: true},
 	}
 }
 

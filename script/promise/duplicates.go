@@ -25,21 +25,21 @@ func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 				continue
 			}
 			if changedOnly {
-				present, err := fingerprints(s.Package)
+				current, err := fingerprints(s.Package)
 				if err != nil {
 					return err
 				}
-				for _, f := range present {
+				for _, f := range current {
 					reasons[test{s.Package, f}] = "unchanged in the working tree"
 				}
 			}
-			own, err := fingerprints(filepath.Join(s.tree, s.Package))
+			fingerprintByTest, err := fingerprints(filepath.Join(s.tree, s.Package))
 			if err != nil {
 				return err
 			}
 			var kept []string
 			for _, name := range s.tests {
-				f, hasFingerprint := own[name]
+				f, hasFingerprint := fingerprintByTest[name]
 				if !hasFingerprint || s.hasDifference(name) {
 					kept = append(kept, name)
 					continue

@@ -27,7 +27,7 @@ func Example() {
 // releaseWith returns a release with one package, named a, whose test file has the given source.
 func releaseWith(t *testing.T, commit, source string) *release {
 	tree := t.TempDir()
-	require.NoError(t, write(tree, "a/a_test.go", []byte(source)))
+	require.NoError(t, writeFile(tree, "a/a_test.go", []byte(source)))
 	return &release{Commit: commit, Suites: []*suite{{Package: "a", tree: tree, tests: []string{"TestA", "TestFiles", "Example"}}}}
 }
 
@@ -52,15 +52,15 @@ func TestAnOlderTestRunsIfAnythingThatItUsesDiffers(t *testing.T) {
 func TestOnlyATestThatRunsStandsForAnother(t *testing.T) {
 	last := releaseWith(t, "v2", duplicatedSource)
 	older := releaseWith(t, "v1", duplicatedSource)
-	require.NoError(t, last.expect(expectations{LeftOut: []omission{{Package: "a", Tests: []string{"Example"}}}}))
-	require.NoError(t, older.expect(expectations{Differences: []difference{{Package: "a", Tests: []string{"TestA/x"}}}}))
+	require.NoError(t, last.applyExpectations(expectations{LeftOut: []omission{{Package: "a", Tests: []string{"Example"}}}}))
+	require.NoError(t, older.applyExpectations(expectations{Differences: []difference{{Package: "a", Tests: []string{"TestA/x"}}}}))
 	require.NoError(t, leaveOutDuplicates([]*release{last, older}, false))
 	assert.Equal(t, []string{"TestA", "TestFiles", "Example"}, older.Suites[0].tests)
 }
 
 func TestChangedOnlyComparesWithTheWorkingTree(t *testing.T) {
 	t.Chdir(t.TempDir())
-	require.NoError(t, write(".", "a/a_test.go", []byte(strings.Replace(duplicatedSource, "= 1", "= 2", 1))))
+	require.NoError(t, writeFile(".", "a/a_test.go", []byte(strings.Replace(duplicatedSource, "= 1", "= 2", 1))))
 	r := releaseWith(t, "v1", duplicatedSource)
 	require.NoError(t, leaveOutDuplicates([]*release{r}, true))
 	assert.Equal(t, []string{"TestA", "TestFiles"}, r.Suites[0].tests)

@@ -101,10 +101,10 @@ func matchTest(name, pattern string) bool {
 // matchPackage reports whether a directory matches one of the patterns, such as tm or ./saga/....
 func matchPackage(dir string, patterns ...string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		prefix, below := strings.CutSuffix(path.Clean(pattern), "...")
+		prefix, recursive := strings.CutSuffix(path.Clean(pattern), "...")
 		if dir == prefix {
 			return true
 		}
-		return below && strings.HasPrefix(dir+"/", prefix)
+		return recursive && strings.HasPrefix(dir+"/", prefix)
 	})
 }

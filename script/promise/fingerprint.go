@@ -21,9 +21,9 @@ import (
 type fingerprint [sha256.Size]byte
 
 var (
-	word = regexp.MustCompile(`[A-Za-z_]\w*`)
-	// readsFiles matches source whose meaning depends on files, which may differ between releases.
-	readsFiles = regexp.MustCompile(`testdata|\.\./|"\.\."|_test\.go|go:embed`)
+	wordPattern = regexp.MustCompile(`[A-Za-z_]\w*`)
+	// fileAccessPattern matches source whose meaning depends on files, which may differ between releases.
+	fileAccessPattern = regexp.MustCompile(`testdata|\.\./|"\.\."|_test\.go|go:embed`)
 )
 
 // fingerprints returns the fingerprint of each test in a directory, by test name. A test that reads files gets no
@@ -34,14 +34,14 @@ func fingerprints(dir string) (map[string]fingerprint, error) {
 		return nil, err
 	}
 	found := map[string]fingerprint{}
-	for _, d := range packages {
-		for name := range d {
-			if !testFunction.MatchString(name) && !strings.HasPrefix(name, "Example") {
+	for _, decls := range packages {
+		for name := range decls {
+			if !testNamePattern.MatchString(name) && !strings.HasPrefix(name, "Example") {
 				continue
 			}
 			var sources []string
 			stable := true
-			for decl := range d.reachableFrom(name, "TestMain", "init") {
+			for decl := range decls.reachableFrom(name, "TestMain", "init") {
 				sources = append(sources, decl.source)
 				stable = stable && !decl.readsFiles
 			}
@@ -101,17 +101,17 @@ func readTestFiles(dir string) (map[string]declarations, error) {
 		if packages[file.Name.Name] == nil {
 			packages[file.Name.Name] = declarations{}
 		}
-		d := packages[file.Name.Name]
+		decls := packages[file.Name.Name]
 		start := file.Name.End() // where the next declaration starts, including its directives
 		for _, decl := range file.Decls {
 			text := source[files.Position(start).Offset:files.Position(decl.End()).Offset]
 			start = decl.End()
-			for _, name := range namesOf(decl) {
-				normalized := tokens(text, strings.HasPrefix(name, "Example"))
-				d[name] = append(d[name], &declaration{
+			for _, name := range declaredNames(decl) {
+				normalized := normalizeSource(text, strings.HasPrefix(name, "Example"))
+				decls[name] = append(decls[name], &declaration{
 					source:     normalized,
-					mentions:   word.FindAllString(normalized, -1),
-					readsFiles: readsFiles.MatchString(normalized),
+					mentions:   wordPattern.FindAllString(normalized, -1),
+					readsFiles: fileAccessPattern.MatchString(normalized),
 				})
 			}
 		}
@@ -119,8 +119,8 @@ func readTestFiles(dir string) (map[string]declarations, error) {
 	return packages, nil
 }
 
-// namesOf returns the names by which other code can refer to a declaration.
-func namesOf(decl ast.Decl) (names []string) {
+// declaredNames returns the names by which other code can refer to a declaration.
+func declaredNames(decl ast.Decl) (names []string) {
 	switch decl := decl.(type) {
 	case *ast.FuncDecl:
 		if decl.Recv == nil || !decl.Name.IsExported() {
@@ -147,9 +147,9 @@ func namesOf(decl ast.Decl) (names []string) {
 	return names
 }
 
-// tokens returns the tokens of source as text, so that formatting does not affect a fingerprint. It drops comments
+// normalizeSource returns the tokens of source as text, so that formatting does not affect a fingerprint. It drops comments
 // other than //go: directives. In an example it keeps all comments, because they contain the expected output.
-func tokens(source []byte, example bool) string {
+func normalizeSource(source []byte, example bool) string {
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(source)), source, nil, scanner.ScanComments)
 	var text strings.Builder

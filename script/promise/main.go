@@ -85,11 +85,11 @@ func run(ctx context.Context, o options) error {
 	} else {
 		defer os.RemoveAll(scratch)
 	}
-	releases, err := prepare(ctx, scratch, o)
+	releases, err := prepareReleases(ctx, scratch, o)
 	if err != nil {
 		return err
 	}
-	qiao, err := presentProgram()
+	qiao, err := currentBinaryPath()
 	if err != nil {
 		return err
 	}
@@ -139,8 +139,8 @@ func claimTrees() (dir string, unlock func(), err error) {
 	return dir, unlock, nil
 }
 
-// prepare builds the tree of each selected release below scratch, and returns the releases newest first.
-func prepare(ctx context.Context, scratch string, o options) (releases []*release, err error) {
+// prepareReleases builds the tree of each selected release below scratch, and returns the releases newest first.
+func prepareReleases(ctx context.Context, scratch string, o options) (releases []*release, err error) {
 	known, err := supported.Releases(".")
 	if err != nil {
 		return nil, fmt.Errorf("run this at the root of the repository: %w", err)
@@ -160,7 +160,7 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 		}
 		r := &release{Commit: commit}
 		if commit == known[0] { // only the newest release is compared with the working tree
-			r.Suites = comparisons(commit)
+			r.Suites = comparisonSuites(commit)
 		}
 		if err := r.checkOut(ctx, filepath.Join(scratch, commit), o.packages); err != nil {
 			return nil, fmt.Errorf("release %s: %w", commit, err)

@@ -102,7 +102,7 @@ func TestInvalidEntriesAreRejected(t *testing.T) {
 	} {
 		e, err := parseExpectations([]byte(text))
 		if err == nil {
-			err = (&release{Suites: []*suite{{Package: "tm", tests: []string{"A"}}}}).expect(e)
+			err = (&release{Suites: []*suite{{Package: "tm", tests: []string{"A"}}}}).applyExpectations(e)
 		}
 		assert.ErrorContains(t, err, want, text)
 	}
@@ -114,7 +114,7 @@ func inRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
 	writeAll := func(files map[string]string) {
 		for name, text := range files {
-			require.NoError(t, write(".", name, []byte(strings.ReplaceAll(text, `"m/`, importPrefix))))
+			require.NoError(t, writeFile(".", name, []byte(strings.ReplaceAll(text, `"m/`, importPrefix))))
 		}
 	}
 	writeAll(map[string]string{
@@ -163,7 +163,7 @@ func TestOldTestsRunAgainstThePresentCode(t *testing.T) {
 	trees, unlock, err := claimTrees()
 	require.NoError(t, err)
 	defer unlock()
-	releases, err := prepare(t.Context(), trees, options{})
+	releases, err := prepareReleases(t.Context(), trees, options{})
 	require.NoError(t, err)
 	var out strings.Builder
 	releases[0].Suites = slices.DeleteFunc(releases[0].Suites, (*suite).isComparison)
@@ -182,7 +182,7 @@ func TestTreesKeepTheirDirectory(t *testing.T) {
 	t.Chdir(t.TempDir())
 	first, unlock, err := claimTrees()
 	require.NoError(t, err)
-	require.NoError(t, write(first, "v1/stale.go", nil))
+	require.NoError(t, writeFile(first, "v1/stale.go", nil))
 	_, _, err = claimTrees()
 	require.ErrorContains(t, err, "the other make promise")
 	unlock()
@@ -196,12 +196,12 @@ func TestTreesKeepTheirDirectory(t *testing.T) {
 
 func TestFilters(t *testing.T) {
 	inRepository(t)
-	releases, err := prepare(t.Context(), t.TempDir(), options{packages: []string{"./a", "samples/..."}})
+	releases, err := prepareReleases(t.Context(), t.TempDir(), options{packages: []string{"./a", "samples/..."}})
 	require.NoError(t, err)
 	assert.Len(t, releases[0].Suites, 2)
 	assert.Equal(t, 1, releases[0].WhiteBox)
-	_, err = prepare(t.Context(), t.TempDir(), options{packages: []string{"a", "c"}})
+	_, err = prepareReleases(t.Context(), t.TempDir(), options{packages: []string{"a", "c"}})
 	assert.ErrorContains(t, err, "c has no black-box tests")
-	_, err = prepare(t.Context(), t.TempDir(), options{releases: []string{"v2"}})
+	_, err = prepareReleases(t.Context(), t.TempDir(), options{releases: []string{"v2"}})
 	assert.ErrorContains(t, err, `unknown release "v2": want v1`)
 }

@@ -34,24 +34,24 @@ type release struct {
 // checkOut builds the release's tree, and selects the black-box tests of the given packages. If packages is empty, it
 // selects all packages.
 func (r *release) checkOut(ctx context.Context, tree string, packages []string) error {
-	stem := "script/promise/releases/" + r.Commit
-	text, err := os.ReadFile(stem + ".yaml")
+	pathPrefix := "script/promise/releases/" + r.Commit
+	text, err := os.ReadFile(pathPrefix + ".yaml")
 	if err != nil {
 		return err
 	}
 	expected, err := parseExpectations(text)
 	if err != nil {
-		return fmt.Errorf("%s.yaml: %w", stem, err)
+		return fmt.Errorf("%s.yaml: %w", pathPrefix, err)
 	}
-	offered, err := supported.Packages(".")
+	supportedPackages, err := supported.Packages(".")
 	if err != nil {
 		return err
 	}
-	files, err := combine(ctx, r.Commit, tree, expected.Shared)
+	files, err := writeCombinedTree(ctx, r.Commit, tree, expected.Shared)
 	if err != nil {
 		return err
 	}
-	if err := applyPatch(ctx, tree, stem+".patch"); err != nil {
+	if err := applyPatch(ctx, tree, pathPrefix+".patch"); err != nil {
 		return err
 	}
 
@@ -74,10 +74,10 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 		}
 		// A sample is a user's program, so all its tests see Qiao from outside.
 		inSample := matchPackage(dir, "samples/...")
-		usesPublicAPI := external && slices.Contains(offered, dir)
+		usesPublicAPI := external && slices.Contains(supportedPackages, dir)
 		listedAsBlackBox := slices.ContainsFunc(expected.BlackBox, func(pattern string) bool { return matchTest(name, pattern) })
 		if inSample || usesPublicAPI || listedAsBlackBox {
-			r.add(tree, dir, tests)
+			r.addTests(tree, dir, tests)
 			continue
 		}
 		if selected(dir) {
@@ -88,8 +88,8 @@ func (r *release) checkOut(ctx context.Context, tree string, packages []string) 
 		}
 	}
 
-	if err := r.expect(expected); err != nil {
-		return fmt.Errorf("%s.yaml: %w", stem, err)
+	if err := r.applyExpectations(expected); err != nil {
+		return fmt.Errorf("%s.yaml: %w", pathPrefix, err)
 	}
 	r.Suites = slices.DeleteFunc(r.Suites, func(s *suite) bool { return !selected(s.Package) })
 	return nil
@@ -106,7 +106,7 @@ func isSupportFile(name string) bool {
 }
 
 // findSuite returns the suite of the package in dir, or nil if there is none.
-func (r *release) suite(dir string) *suite {
+func (r *release) findSuite(dir string) *suite {
 	if i := slices.IndexFunc(r.Suites, func(s *suite) bool { return s.Package == dir }); i >= 0 {
 		return r.Suites[i]
 	}
@@ -114,8 +114,8 @@ func (r *release) suite(dir string) *suite {
 }
 
 // addTests adds tests to the suite of the package in dir, and creates the suite if necessary.
-func (r *release) add(tree, dir string, tests []string) {
-	s := r.suite(dir)
+func (r *release) addTests(tree, dir string, tests []string) {
+	s := r.findSuite(dir)
 	if s == nil {
 		s = &suite{Package: dir, Commit: r.Commit, tree: tree}
 		r.Suites = append(r.Suites, s)
@@ -123,11 +123,11 @@ func (r *release) add(tree, dir string, tests []string) {
 	s.tests = append(s.tests, tests...)
 }
 
-// expect assigns the omissions and differences in e to their suites. It returns an error for an entry that could never
+// applyExpectations assigns the omissions and differences in e to their suites. It returns an error for an entry that could never
 // apply.
-func (r *release) expect(e expectations) error {
+func (r *release) applyExpectations(e expectations) error {
 	for _, o := range e.LeftOut {
-		s := r.suite(o.Package)
+		s := r.findSuite(o.Package)
 		if s == nil {
 			return fmt.Errorf("%q has no black-box tests to leave out", o.Package)
 		}
@@ -136,7 +136,7 @@ func (r *release) expect(e expectations) error {
 		}
 	}
 	for _, d := range e.Differences {
-		s := r.suite(d.Package)
+		s := r.findSuite(d.Package)
 		if s == nil || len(s.tests) == 0 {
 			return fmt.Errorf("%q has a difference, but no tests that run", d.Package)
 		}
@@ -149,7 +149,7 @@ func (r *release) failed() bool {
 	return slices.ContainsFunc(r.Suites, func(s *suite) bool { return len(s.Problems) > 0 })
 }
 
-var testFunction = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
+var testNamePattern = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
 
 // declaredTests returns the functions of a file that go test runs on this platform,
 // and reports whether the file belongs to an external test package.
@@ -167,7 +167,7 @@ func declaredTests(name string) (tests []string, external bool, err error) {
 		if !ok || f.Recv != nil {
 			continue
 		}
-		if f.Name.Name != "TestMain" && testFunction.MatchString(f.Name.Name) {
+		if f.Name.Name != "TestMain" && testNamePattern.MatchString(f.Name.Name) {
 			tests = append(tests, f.Name.Name)
 		}
 	}

@@ -22,7 +22,7 @@ type report struct {
 }
 
 // printSuite prints a suite's flaky and failed tests. As JSON, it prints all of the suite's results.
-func (p report) suite(s *suite) {
+func (p report) printSuite(s *suite) {
 	if p.json {
 		_ = json.NewEncoder(p.w).Encode(s)
 		return
@@ -36,7 +36,7 @@ func (p report) suite(s *suite) {
 }
 
 // printRelease prints a release's totals, and counts its expected differences and omitted tests by reason.
-func (p report) release(r *release) {
+func (p report) printRelease(r *release) {
 	counts := map[string]int{"left out: white-box": r.WhiteBox, "reworded messages": r.Reworded}
 	for _, s := range r.Suites {
 		for _, n := range s.Expected {

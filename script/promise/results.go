@@ -53,8 +53,8 @@ func (r results) failed(name string) bool {
 	return r.action[name] != "pass" && r.action[name] != "skip"
 }
 
-// assertion is the text with which each of testify's failure messages begins.
-const assertion = "Error Trace:"
+// assertionMarker is the text with which each of testify's failure messages begins.
+const assertionMarker = "Error Trace:"
 
 // failures returns the failures of a top-level test and its subtests, one for each failed assertion.
 func (r results) failures(test string) (found []note) {
@@ -71,7 +71,7 @@ func (r results) failures(test string) (found []note) {
 	slices.Sort(failed)
 	for _, name := range failed {
 		text := string(r.output[name])
-		assertions := strings.Split(text, assertion)[1:]
+		assertions := strings.Split(text, assertionMarker)[1:]
 		for _, message := range assertions {
 			found = append(found, note{name, strings.TrimSpace(message)})
 		}

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// generated is the sample whose generated code is not committed, so go generate must run before its tests.
-const generated = "samples/orms/withent"
+// sampleWithGeneratedCode is the sample whose generated code is not committed, so go generate must run before its tests.
+const sampleWithGeneratedCode = "samples/orms/withent"
 
 // runner runs suites with the go command.
 type runner struct {
@@ -36,16 +36,16 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	slices.SortStableFunc(suites, func(a, b *suite) int { return len(b.tests) - len(a.tests) })
 	log.Printf("checking %d packages, %d at a time", len(suites), r.jobs)
 	// Move the suite that must run alone to the end.
-	if i := slices.IndexFunc(suites, func(s *suite) bool { return s.alone }); i >= 0 {
+	if i := slices.IndexFunc(suites, func(s *suite) bool { return s.runsAlone }); i >= 0 {
 		suites = slices.Concat(suites[:i], suites[i+1:], suites[i:i+1])
 	}
 
-	var printing sync.Mutex // also guards done
+	var printMu sync.Mutex // also guards done
 	done := 0
 	var group errgroup.Group
 	group.SetLimit(r.jobs)
 	for _, s := range suites {
-		if s.alone {
+		if s.runsAlone {
 			_ = group.Wait()
 		}
 		group.Go(func() error {
@@ -54,12 +54,12 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 				s.Problems = append(s.Problems, note{Text: err.Error()})
 			}
 			s.Seconds = time.Since(start).Round(time.Second).Seconds()
-			printing.Lock()
-			defer printing.Unlock()
+			printMu.Lock()
+			defer printMu.Unlock()
 			done++
 			if ctx.Err() == nil {
 				log.Printf("[%d/%d] %s %s: %s (%.0f s)", done, len(suites), s.Commit, s.Package, summary(s), s.Seconds)
-				r.report.suite(s)
+				r.report.printSuite(s)
 			}
 			return nil
 		})
@@ -67,7 +67,7 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	_ = group.Wait() // errors are recorded in each suite's Problems
 	if ctx.Err() == nil {
 		for _, release := range releases {
-			r.report.release(release)
+			r.report.printRelease(release)
 		}
 	}
 }
@@ -79,7 +79,7 @@ func (r runner) run(ctx context.Context, s *suite) error {
 		cmd.Env = append(cmd.Env, r.env...)
 		return output(cmd)
 	}
-	if s.Package == generated {
+	if s.Package == sampleWithGeneratedCode {
 		if _, err := goCommand("generate"); err != nil {
 			return err
 		}
@@ -89,8 +89,8 @@ func (r runner) run(ctx context.Context, s *suite) error {
 		return err
 	}
 	s.check(func(tests []string) results {
-		only := "-run=^(" + strings.Join(tests, "|") + ")$"
-		args := append([]string{"test", "-json", "-vet=off", "-count=1", "-timeout=30m", only}, s.args...)
+		runFlag := "-run=^(" + strings.Join(tests, "|") + ")$"
+		args := append([]string{"test", "-json", "-vet=off", "-count=1", "-timeout=30m", runFlag}, s.args...)
 		events, exitErr := goCommand(args...)
 		return parseResults(events, exitErr)
 	})

@@ -24,7 +24,7 @@ type suite struct {
 	args        []string // extra arguments for go test
 	differences []difference
 	omitted     bool // the whole package is left out
-	alone       bool // the suite runs last, with no other suite in parallel
+	runsAlone   bool // the suite runs last, with no other suite in parallel
 }
 
 // note is a message about a test or, if Test is empty, about its package.
@@ -68,7 +68,7 @@ func (s *suite) check(goTest func(tests []string) results) {
 	}
 	var retry []string
 	for _, test := range s.tests {
-		if len(s.unlisted(first, test)) > 0 {
+		if len(s.unexpectedFailures(first, test)) > 0 {
 			retry = append(retry, test)
 		} else {
 			s.record(first, test)
@@ -82,8 +82,8 @@ func (s *suite) check(goTest func(tests []string) results) {
 		for _, test := range retry {
 			s.record(second, test)
 			ranFirstTime := first.action[test] != ""
-			if ranFirstTime && len(s.unlisted(second, test)) == 0 {
-				s.Flaky = append(s.Flaky, s.unlisted(first, test)...)
+			if ranFirstTime && len(s.unexpectedFailures(second, test)) == 0 {
+				s.Flaky = append(s.Flaky, s.unexpectedFailures(first, test)...)
 			}
 		}
 	}
@@ -112,23 +112,23 @@ func (s *suite) record(r results, test string) {
 		s.LeftOut = append(s.LeftOut, note{test, "skipped by the release itself"})
 	}
 	for _, failure := range r.failures(test) {
-		if reason, ok := s.explain(failure); ok && !slices.Contains(s.Expected, note{failure.Test, reason}) {
+		if reason, ok := s.expectedReason(failure); ok && !slices.Contains(s.Expected, note{failure.Test, reason}) {
 			s.Expected = append(s.Expected, note{failure.Test, reason})
 		}
 	}
-	s.Problems = append(s.Problems, s.unlisted(r, test)...)
+	s.Problems = append(s.Problems, s.unexpectedFailures(r, test)...)
 }
 
-// unlisted returns the failures of a top-level test that no expected difference explains.
-func (s *suite) unlisted(r results, test string) []note {
+// unexpectedFailures returns the failures of a top-level test that no expected difference explains.
+func (s *suite) unexpectedFailures(r results, test string) []note {
 	return slices.DeleteFunc(r.failures(test), func(failure note) bool {
-		_, ok := s.explain(failure)
+		_, ok := s.expectedReason(failure)
 		return ok
 	})
 }
 
-// explain returns the reason of the expected difference that matches a failure, if there is one.
-func (s *suite) explain(failure note) (reason string, ok bool) {
+// expectedReason returns the reason of the expected difference that matches a failure, if there is one.
+func (s *suite) expectedReason(failure note) (reason string, ok bool) {
 	for _, d := range s.differences {
 		named := slices.ContainsFunc(d.Tests, func(pattern string) bool { return matchTest(failure.Test, pattern) })
 		if named && d.Output.MatchString(failure.Text) {

@@ -22,24 +22,24 @@ import (
 // A release's internal packages, which include its test helpers, are copied to internal/release/. There they do not
 // collide with the current internal packages.
 const (
-	internal        = "internal/"
-	releaseInternal = "internal/release/"
-	importPrefix    = `"github.com/qiao-tx/qiao/`
+	internalPrefix        = "internal/"
+	releaseInternalPrefix = "internal/release/"
+	importPrefix          = `"github.com/qiao-tx/qiao/`
 )
 
-// relocation returns a replacer that rewrites the paths of internal packages in a release's files. Shared packages get
-// their current path (see expectations.Shared), and all other internal packages move to releaseInternal.
-func relocation(shared map[string]string) (*strings.Replacer, error) {
+// newRelocator returns a replacer that rewrites the paths of internal packages in a release's files. Shared packages get
+// their current path (see expectations.Shared), and all other internal packages move to releaseInternalPrefix.
+func newRelocator(shared map[string]string) (*strings.Replacer, error) {
 	var pairs []string
-	for was, now := range shared {
-		if _, err := os.Stat(now); err != nil {
-			return nil, fmt.Errorf("give the present path of %s under the key shared: %w", was, err)
+	for oldPath, newPath := range shared {
+		if _, err := os.Stat(newPath); err != nil {
+			return nil, fmt.Errorf("give the present path of %s under the key shared: %w", oldPath, err)
 		}
-		pairs = append(pairs, importPrefix+was+`"`, path.Base(was)+" "+importPrefix+now+`"`)
+		pairs = append(pairs, importPrefix+oldPath+`"`, path.Base(oldPath)+" "+importPrefix+newPath+`"`)
 	}
 	pairs = append(pairs,
-		importPrefix+internal, importPrefix+releaseInternal,
-		"../"+internal, "../"+releaseInternal,
+		importPrefix+internalPrefix, importPrefix+releaseInternalPrefix,
+		"../"+internalPrefix, "../"+releaseInternalPrefix,
 	)
 	return strings.NewReplacer(pairs...), nil
 }
@@ -47,7 +47,7 @@ func relocation(shared map[string]string) (*strings.Replacer, error) {
 // forwarderSource is the source of cmd/qiao in a combined tree. That program only runs the binary at currentBinaryPath.
 //
 //go:embed testdata/qiao.go
-var forwarder string
+var forwarderSource string
 
 // fromRelease reports whether the combined tree takes a file from the release instead of the working tree. That
 // includes the docs, because some tests read them.
@@ -59,23 +59,23 @@ func fromRelease(name string) bool {
 		return false
 	}
 	return strings.HasSuffix(name, "_test.go") || strings.Contains(name, "/testdata/") ||
-		matchPackage(name, "samples/...", "docs/...", releaseInternal+"...", "client/dubbo/internal/testdubbo/...")
+		matchPackage(name, "samples/...", "docs/...", releaseInternalPrefix+"...", "client/dubbo/internal/testdubbo/...")
 }
 
-// presentProgram returns the path of the qiao binary that is built from the working tree. The binary is kept between
+// currentBinaryPath returns the path of the qiao binary that is built from the working tree. The binary is kept between
 // runs, so that the next run need not link it again.
-func presentProgram() (string, error) { return filepath.Abs(".cache/promise/qiao") }
+func currentBinaryPath() (string, error) { return filepath.Abs(".cache/promise/qiao") }
 
-// combine writes the working tree's code and the release's tests and samples to tree.
+// writeCombinedTree writes the working tree's code and the release's tests and samples to tree.
 // It returns the names of the release's files.
-func combine(ctx context.Context, commit, tree string, shared map[string]string) (names []string, err error) {
-	relocate, err := relocation(shared)
+func writeCombinedTree(ctx context.Context, commit, tree string, shared map[string]string) (names []string, err error) {
+	relocate, err := newRelocator(shared)
 	if err != nil {
 		return nil, err
 	}
-	qiao, err := presentProgram()
-	program := fmt.Appendf(nil, "%s\nconst presentProgram = %q\n", forwarder, qiao)
-	if err := errors.Join(err, copyPresent(ctx, tree), write(tree, "cmd/qiao/main.go", program)); err != nil {
+	qiao, err := currentBinaryPath()
+	program := fmt.Appendf(nil, "%s\nconst presentProgram = %q\n", forwarderSource, qiao)
+	if err := errors.Join(err, copyWorkingTree(ctx, tree), writeFile(tree, "cmd/qiao/main.go", program)); err != nil {
 		return nil, err
 	}
 	archive, err := output(command(ctx, ".", "git", "archive", commit))
@@ -92,8 +92,8 @@ func combine(ctx context.Context, commit, tree string, shared map[string]string)
 			return nil, err
 		}
 		name := file.Name
-		if rest, ok := strings.CutPrefix(name, internal); ok {
-			name = releaseInternal + rest
+		if rest, ok := strings.CutPrefix(name, internalPrefix); ok {
+			name = releaseInternalPrefix + rest
 		}
 		if file.Typeflag != tar.TypeReg || !fromRelease(name) {
 			continue
@@ -102,16 +102,16 @@ func combine(ctx context.Context, commit, tree string, shared map[string]string)
 		if path.Ext(name) == ".go" {
 			content = []byte(relocate.Replace(string(content)))
 		}
-		if err := errors.Join(err, write(tree, name, content)); err != nil {
+		if err := errors.Join(err, writeFile(tree, name, content)); err != nil {
 			return nil, err
 		}
 		names = append(names, name)
 	}
 }
 
-// copyPresent copies the working tree to tree, including uncommitted changes. It skips cmd/qiao and the files that come
+// copyWorkingTree copies the working tree to tree, including uncommitted changes. It skips cmd/qiao and the files that come
 // from the release.
-func copyPresent(ctx context.Context, tree string) error {
+func copyWorkingTree(ctx context.Context, tree string) error {
 	names, err := output(command(ctx, ".", "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"))
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func copyPresent(ctx context.Context, tree string) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue // deleted, and not yet committed
 		}
-		if err := errors.Join(err, write(tree, name, content)); err != nil {
+		if err := errors.Join(err, writeFile(tree, name, content)); err != nil {
 			return err
 		}
 	}
@@ -132,7 +132,7 @@ func copyPresent(ctx context.Context, tree string) error {
 }
 
 // writeFile writes the file name below tree, and creates its directory if necessary.
-func write(tree, name string, content []byte) error {
+func writeFile(tree, name string, content []byte) error {
 	name = filepath.Join(tree, name)
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 		return err
@@ -154,7 +154,7 @@ func reword(tree string, names []string, dir string, messages map[string]string)
 				delete(unused, old)
 			}
 		}
-		if err := errors.Join(err, write(tree, name, content)); err != nil {
+		if err := errors.Join(err, writeFile(tree, name, content)); err != nil {
 			return err
 		}
 	}

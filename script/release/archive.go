@@ -18,20 +18,20 @@ type entry struct {
 	content []byte
 }
 
-// archive writes a platform's archive to dir: a zip file for Windows, and a tar.gz file otherwise. It contains the
+// writeArchive writes a platform's archive to dir: a zip file for Windows, and a tar.gz file otherwise. It contains the
 // programs, the license, the README, the changelog and the sample configuration.
-func (s source) archive(p platform, programs []string, dir string) error {
-	what := p.os + "_" + p.arch
-	top := strings.TrimSuffix(s.name(what, ""), ".")
+func (s source) writeArchive(p platform, programs []string, dir string) error {
+	variant := p.os + "_" + p.arch
+	topDir := strings.TrimSuffix(s.fileName(variant, ""), ".")
 	var entries []entry
 	var files []string // files[i] is the path from which entries[i] gets its content
 	for _, program := range programs {
 		files = append(files, program)
-		entries = append(entries, entry{path.Join(top, filepath.Base(program)), 0o755, nil})
+		entries = append(entries, entry{path.Join(topDir, filepath.Base(program)), 0o755, nil})
 	}
 	for _, name := range []string{"LICENSE", "README.md", "CHANGELOG.md", "packaging/qiao.yaml"} {
 		files = append(files, filepath.Join(s.dir, name))
-		entries = append(entries, entry{path.Join(top, path.Base(name)), 0o644, nil})
+		entries = append(entries, entry{path.Join(topDir, path.Base(name)), 0o644, nil})
 	}
 	for i, file := range files {
 		var err error
@@ -41,34 +41,34 @@ func (s source) archive(p platform, programs []string, dir string) error {
 		}
 	}
 
-	form := ".tar.gz"
-	pack := tarGz
+	extension := ".tar.gz"
+	pack := packTarGz
 	if p.os == "windows" {
-		form = ".zip"
-		pack = zipped
+		extension = ".zip"
+		pack = packZip
 	}
 	content, err := pack(entries, s.time)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(filepath.Join(dir, s.name(what, form)), content, 0o644)
+	return os.WriteFile(filepath.Join(dir, s.fileName(variant, extension)), content, 0o644)
 }
 
-func tarGz(entries []entry, when time.Time) ([]byte, error) {
+func packTarGz(entries []entry, modTime time.Time) ([]byte, error) {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
-	if err := tarTo(z, entries, when); err != nil {
+	if err := writeTar(z, entries, modTime); err != nil {
 		return nil, err
 	}
 	err := z.Close()
 	return b.Bytes(), err
 }
 
-func zipped(entries []entry, when time.Time) ([]byte, error) {
+func packZip(entries []entry, modTime time.Time) ([]byte, error) {
 	var b bytes.Buffer
 	z := zip.NewWriter(&b)
 	for _, e := range entries {
-		h := &zip.FileHeader{Name: e.name, Method: zip.Deflate, Modified: when}
+		h := &zip.FileHeader{Name: e.name, Method: zip.Deflate, Modified: modTime}
 		h.SetMode(os.FileMode(e.mode))
 		w, err := z.CreateHeader(h)
 		if err != nil {

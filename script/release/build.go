@@ -32,8 +32,8 @@ type source struct {
 
 // fileName returns the name of a release file. For example, fileName("linux_amd64", ".deb") returns
 // "qiao_1.2.3_linux_amd64.deb".
-func (s source) name(what, form string) string {
-	return "qiao_" + strings.TrimPrefix(s.version, "v") + "_" + what + form
+func (s source) fileName(variant, extension string) string {
+	return "qiao_" + strings.TrimPrefix(s.version, "v") + "_" + variant + extension
 }
 
 // build writes the files of a release to the directory dist, and replaces its previous contents. It builds from a
@@ -68,20 +68,20 @@ func build(ctx context.Context, root, version string, chosen []platform) (err er
 
 	fmt.Printf("%v: packing\n", time.Since(start).Round(time.Second))
 	for p, files := range programs {
-		if err := errors.Join(src.archive(p, files, dir), src.bills(p, files, dir)); err != nil {
+		if err := errors.Join(src.writeArchive(p, files, dir), src.writeSBOMs(p, files, dir)); err != nil {
 			return err
 		}
 		if p.os != "linux" {
 			continue
 		}
-		if err := src.packages(ctx, p, files, dir); err != nil {
+		if err := src.writeLinuxPackages(ctx, p, files, dir); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(src.image(programs, dir), src.chart(dir), src.starter(ctx, dir)); err != nil {
+	if err := errors.Join(src.writeImage(programs, dir), src.writeChart(dir), src.writeStarterJars(ctx, dir)); err != nil {
 		return err
 	}
-	return sums(dir)
+	return writeChecksums(dir)
 }
 
 // checkOut clones the tree at the version's tag, or at HEAD if there is none yet.
@@ -136,8 +136,8 @@ func (s source) compile(ctx context.Context, p platform, work string) (programs 
 	return programs, nil
 }
 
-// sums writes the file SHA256SUMS for all files in dir, in the format that sha256sum -c reads.
-func sums(dir string) error {
+// writeChecksums writes the file SHA256SUMS for all files in dir, in the format that sha256sum -c reads.
+func writeChecksums(dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return err

@@ -27,12 +27,12 @@ import (
 // smallTree creates a repository that has all the files that a release needs, and tiny programs that compile quickly.
 func smallTree(t *testing.T) string {
 	root, repository := treeRoot(t), t.TempDir()
-	identify(t)
+	setGitIdentity(t)
 	for _, dir := range []string{"packaging", "charts/qiao"} {
 		require.NoError(t, os.CopyFS(filepath.Join(repository, dir), os.DirFS(filepath.Join(root, dir))))
 	}
 	for name, content := range map[string]string{
-		"go.mod": "module " + ours + "\n\ngo 1.26.0\n", "LICENSE": "free", "README.md": "read", "CHANGELOG.md": "changes",
+		"go.mod": "module " + rootModule + "\n\ngo 1.26.0\n", "LICENSE": "free", "README.md": "read", "CHANGELOG.md": "changes",
 		"script/monitoring/alerts.yml": "groups: []", "script/monitoring/dashboard.json": "{}",
 		"client/rocketmq/qiao-relay/main.go": "package main\n\nfunc main() {}\n",
 		"cmd/qiao/main.go":                   "package main\n\nfunc main() { println(\"here\") }\n",
@@ -48,7 +48,7 @@ func smallTree(t *testing.T) string {
 }
 
 // setGitIdentity sets the author and committer that Git needs for a commit.
-func identify(t *testing.T) {
+func setGitIdentity(t *testing.T) {
 	for _, who := range []string{"AUTHOR", "COMMITTER"} {
 		t.Setenv("GIT_"+who+"_NAME", "test")
 		t.Setenv("GIT_"+who+"_EMAIL", "test@example.com")
@@ -71,14 +71,14 @@ func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 		info, err := buildinfo.ReadFile(programs[0])
 		require.NoError(t, err)
 		require.Equal(t, version, info.Main.Version)
-		require.NoError(t, src.archive(p, programs, dir))
-		require.NoError(t, src.image(map[platform][]string{p: programs}, dir))
-		require.NoError(t, src.bills(p, programs, dir))
-		require.NoError(t, src.chart(dir))
+		require.NoError(t, src.writeArchive(p, programs, dir))
+		require.NoError(t, src.writeImage(map[platform][]string{p: programs}, dir))
+		require.NoError(t, src.writeSBOMs(p, programs, dir))
+		require.NoError(t, src.writeChart(dir))
 		if *long {
-			require.NoError(t, src.packages(t.Context(), p, programs, dir))
+			require.NoError(t, src.writeLinuxPackages(t.Context(), p, programs, dir))
 		}
-		require.NoError(t, sums(dir))
+		require.NoError(t, writeChecksums(dir))
 		files := map[string]string{}
 		entries, err := os.ReadDir(dir)
 		require.NoError(t, err)
@@ -96,15 +96,15 @@ func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 			assert.True(t, first[name] == content, "%s differs", name) // assert.Equal would print the whole file
 		}
 	}
-	archived := unpacked(t, first["qiao_0.9.1_linux_amd64.tar.gz"])
+	archived := unpackTarGz(t, first["qiao_0.9.1_linux_amd64.tar.gz"])
 	const top = "qiao_0.9.1_linux_amd64/"
 	assert.ElementsMatch(t, []string{top + "qiao", top + "qiao-relay", top + "LICENSE", top + "README.md", top + "CHANGELOG.md", top + "qiao.yaml"}, slices.Collect(maps.Keys(archived)))
-	chart := unpacked(t, first["qiao_0.9.1_chart.tgz"])
+	chart := unpackTarGz(t, first["qiao_0.9.1_chart.tgz"])
 	assert.Contains(t, chart["qiao/Chart.yaml"], "\nversion: 0.9.1\nappVersion: 0.9.1\n")
 	assert.Equal(t, "groups: []", chart["qiao/alerts.yml"], "the file, not the link")
 	checkImage(t, first["qiao_0.9.1_image.tar"])
-	checkBill(t, first["qiao_0.9.1_linux_amd64.cdx.json"])
-	checkBill(t, first["qiao-relay_0.9.1_linux_amd64.cdx.json"])
+	checkSBOM(t, first["qiao_0.9.1_linux_amd64.cdx.json"])
+	checkSBOM(t, first["qiao-relay_0.9.1_linux_amd64.cdx.json"])
 	checked := exec.CommandContext(t.Context(), "sha256sum", "--check", "--ignore-missing")
 	checked.Stdin = strings.NewReader(first["SHA256SUMS"])
 	checked.Dir = t.TempDir()
@@ -114,7 +114,7 @@ func TestFilesAreTheSameWhereverTheyAreBuilt(t *testing.T) {
 }
 
 // unpackTarGz returns the contents of an archive's files, by name.
-func unpacked(t *testing.T, content string) map[string]string {
+func unpackTarGz(t *testing.T, content string) map[string]string {
 	z, err := gzip.NewReader(strings.NewReader(content))
 	require.NoError(t, err)
 	files := map[string]string{}
@@ -131,10 +131,10 @@ func unpacked(t *testing.T, content string) map[string]string {
 }
 
 // checkSBOM parses a bill of materials as other tools would. The test's program depends only on the standard library.
-func checkBill(t *testing.T, content string) {
+func checkSBOM(t *testing.T, content string) {
 	var bom cdx.BOM
 	require.NoError(t, cdx.NewBOMDecoder(strings.NewReader(content), cdx.BOMFileFormatJSON).Decode(&bom))
-	assert.Equal(t, ours, bom.Metadata.Component.Name)
+	assert.Equal(t, rootModule, bom.Metadata.Component.Name)
 	assert.Equal(t, version, bom.Metadata.Component.Version)
 	require.Len(t, *bom.Components, 1)
 	assert.Equal(t, "std", (*bom.Components)[0].Name)

@@ -40,7 +40,7 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) error {
-	if len(args) < 2 || !valid(args[1]) {
+	if len(args) < 2 || !isValidVersion(args[1]) {
 		return errors.New(usage)
 	}
 	root, err := output(ctx, "", "git", "rev-parse", "--show-toplevel")
@@ -49,7 +49,7 @@ func run(ctx context.Context, args []string) error {
 	}
 	switch {
 	case args[0] == "tag" && len(args) == 2:
-		return tag(ctx, root, args[1])
+		return tagRelease(ctx, root, args[1])
 	case args[0] == "build":
 		chosen := platforms
 		if len(args) > 2 {
@@ -67,8 +67,8 @@ func run(ctx context.Context, args []string) error {
 	return errors.New(usage)
 }
 
-// valid reports whether version is a canonical semantic version, which Go, Debian and RPM all accept.
-func valid(version string) bool {
+// isValidVersion reports whether version is a canonical semantic version, which Go, Debian and RPM all accept.
+func isValidVersion(version string) bool {
 	return semver.IsValid(version) && semver.Canonical(version) == version
 }
 

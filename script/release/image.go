@@ -23,19 +23,19 @@ import (
 // imageUser is the user and group of the server in its container. It owns the data directory.
 const imageUser = 65532
 
-// image writes the container image as an OCI archive, with an index that lists one image for each Linux platform. An
+// writeImage writes the container image as an OCI archive, with an index that lists one image for each Linux platform. An
 // image contains only the programs, the public CA certificates, the server's user, and directories for data.
-func (s source) image(programs map[platform][]string, dir string) error {
+func (s source) writeImage(programs map[platform][]string, dir string) error {
 	index := v1.ImageIndex(mutate.IndexMediaType(empty.Index, types.OCIImageIndex))
 	for _, p := range platforms {
 		if p.os != "linux" || programs[p] == nil {
 			continue
 		}
-		one, err := s.imageOf(p, programs[p])
+		image, err := s.platformImage(p, programs[p])
 		if err != nil {
 			return err
 		}
-		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: one, Descriptor: v1.Descriptor{
+		index = mutate.AppendManifests(index, mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{
 			Platform: &v1.Platform{OS: p.os, Architecture: p.arch},
 		}})
 	}
@@ -56,11 +56,11 @@ func (s source) image(programs map[platform][]string, dir string) error {
 	})); err != nil {
 		return err
 	}
-	return s.tarDirectory(work, filepath.Join(dir, s.name("image", ".tar")))
+	return s.tarDirectory(work, filepath.Join(dir, s.fileName("image", ".tar")))
 }
 
 // platformImage returns the image for one platform. It has two layers: the base files, and the programs.
-func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
+func (s source) platformImage(p platform, programs []string) (v1.Image, error) {
 	usr := []entry{{"usr/", 0o755, nil}, {"usr/bin/", 0o755, nil}}
 	for _, program := range programs {
 		content, err := os.ReadFile(program)
@@ -75,7 +75,7 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 		{"etc/group", 0o644, []byte("qiao:x:65532:\n")},
 		{"etc/ssl/", 0o755, nil},
 		{"etc/ssl/certs/", 0o755, nil},
-		{"etc/ssl/certs/ca-certificates.crt", 0o644, authorities()},
+		{"etc/ssl/certs/ca-certificates.crt", 0o644, caCertificates()},
 		{"tmp/", 0o1777, nil},
 		{"var/", 0o755, nil},
 		{"var/lib/", 0o755, nil},
@@ -85,7 +85,7 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 	var layers []v1.Layer
 	for _, entries := range [][]entry{base, usr} {
 		var b bytes.Buffer
-		if err := tarTo(&b, entries, s.time); err != nil {
+		if err := writeTar(&b, entries, s.time); err != nil {
 			return nil, err
 		}
 		layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(b.Bytes())), nil },
@@ -118,14 +118,14 @@ func (s source) imageOf(p platform, programs []string) (v1.Image, error) {
 		Volumes: map[string]struct{}{"/var/lib/qiao": {}}, ExposedPorts: map[string]struct{}{"8091/tcp": {}},
 		Labels: map[string]string{
 			"org.opencontainers.image.title": "Qiao", "org.opencontainers.image.version": strings.TrimPrefix(s.version, "v"),
-			"org.opencontainers.image.source": "https://" + ours, "org.opencontainers.image.licenses": "Apache-2.0",
+			"org.opencontainers.image.source": "https://" + rootModule, "org.opencontainers.image.licenses": "Apache-2.0",
 		},
 	}
 	return mutate.ConfigFile(image, config)
 }
 
-// authorities returns the certificates of the public authorities on Mozilla's list, as a PEM file.
-func authorities() []byte {
+// caCertificates returns the certificates of the public authorities on Mozilla's list, as a PEM file.
+func caCertificates() []byte {
 	var b bytes.Buffer
 	for root := range bundle.Roots() {
 		if root.Constraint == nil { // skip constrained roots, as a PEM file cannot express the constraint
@@ -135,11 +135,11 @@ func authorities() []byte {
 	return b.Bytes()
 }
 
-// tarTo writes the entries to w as a tar archive. An entry whose name ends with a slash is a directory.
-func tarTo(w io.Writer, entries []entry, when time.Time) error {
+// writeTar writes the entries to w as a tar archive. An entry whose name ends with a slash is a directory.
+func writeTar(w io.Writer, entries []entry, modTime time.Time) error {
 	t := tar.NewWriter(w)
 	for _, e := range entries {
-		h := &tar.Header{Name: e.name, Mode: e.mode, Size: int64(len(e.content)), ModTime: when, Typeflag: tar.TypeReg, Format: tar.FormatPAX}
+		h := &tar.Header{Name: e.name, Mode: e.mode, Size: int64(len(e.content)), ModTime: modTime, Typeflag: tar.TypeReg, Format: tar.FormatPAX}
 		if strings.HasSuffix(e.name, "/") {
 			h.Typeflag = tar.TypeDir
 		}
@@ -159,26 +159,26 @@ func tarTo(w io.Writer, entries []entry, when time.Time) error {
 // tarDirectory packs the files below dir into the tar archive file, sorted by name.
 func (s source) tarDirectory(dir, file string) error {
 	var entries []entry
-	err := filepath.WalkDir(dir, func(name string, found fs.DirEntry, err error) error {
+	err := filepath.WalkDir(dir, func(name string, dirEntry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if found.IsDir() {
+		if dirEntry.IsDir() {
 			return nil
 		}
 		content, err := os.ReadFile(name)
 		if err != nil {
 			return err
 		}
-		within, err := filepath.Rel(dir, name)
-		entries = append(entries, entry{filepath.ToSlash(within), 0o644, content})
+		relative, err := filepath.Rel(dir, name)
+		entries = append(entries, entry{filepath.ToSlash(relative), 0o644, content})
 		return err
 	})
 	if err != nil {
 		return err
 	}
 	var b bytes.Buffer
-	if err := tarTo(&b, entries, s.time); err != nil {
+	if err := writeTar(&b, entries, s.time); err != nil {
 		return err
 	}
 	return os.WriteFile(file, b.Bytes(), 0o644)

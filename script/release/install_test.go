@@ -38,8 +38,8 @@ func TestPackageInstalls(t *testing.T) {
 	p := platform{"linux", "amd64"}
 	programs, err := src.compile(t.Context(), p, dir)
 	require.NoError(t, err)
-	require.NoError(t, src.packages(t.Context(), p, programs, dir))
-	file := filepath.Join(dir, src.name("linux_amd64", ".deb"))
+	require.NoError(t, src.writeLinuxPackages(t.Context(), p, programs, dir))
+	file := filepath.Join(dir, src.fileName("linux_amd64", ".deb"))
 	text, err = exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "bash", "testdata/installs.sh", file).CombinedOutput()
 	t.Logf("%s", text)
 	require.NoError(t, err, "it needs root, and a Debian with systemd")

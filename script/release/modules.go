@@ -12,8 +12,8 @@ import (
 	"golang.org/x/mod/modfile"
 )
 
-// ours is the path of Qiao's root module.
-const ours = "github.com/qiao-tx/qiao"
+// rootModule is the path of Qiao's root module.
+const rootModule = "github.com/qiao-tx/qiao"
 
 // module is one Go module of the repository, with its parsed go.mod.
 type module struct {
@@ -45,26 +45,26 @@ func findModules(ctx context.Context, root string) ([]module, error) {
 	return modules, nil
 }
 
-// public reports whether users download the module, so that it needs a tag. The modules below test, samples and script
+// isPublic reports whether users download the module, so that it needs a tag. The modules below test, samples and script
 // are used only inside the repository, where replace directives locate them.
-func (m module) public() bool {
+func (m module) isPublic() bool {
 	first, _, _ := strings.Cut(m.dir, "/")
 	return first != "test" && first != "samples" && first != "script"
 }
 
-// tagOf returns the Git tag under which Go looks for a version of the module, such as "client/rocketmq/v1.2.3".
-func (m module) tagOf(version string) string { return path.Join(m.dir, version) }
+// tagName returns the Git tag under which Go looks for a version of the module, such as "client/rocketmq/v1.2.3".
+func (m module) tagName(version string) string { return path.Join(m.dir, version) }
 
-// nameVersion updates the go.mod files so that Qiao's modules require each other at the given version. It returns the
+// requireVersion updates the go.mod files so that Qiao's modules require each other at the given version. It returns the
 // files that it has changed.
 //
 // Inside the repository, replace directives connect the modules. But Go ignores these directives in a downloaded
 // module, and uses the required version.
-func nameVersion(root string, modules []module, version string) (changed []string, err error) {
+func requireVersion(root string, modules []module, version string) (changed []string, err error) {
 	for _, m := range modules {
 		before := modfile.Format(m.file.Syntax)
 		for _, r := range m.file.Require {
-			if r.Mod.Path == ours || strings.HasPrefix(r.Mod.Path, ours+"/") {
+			if r.Mod.Path == rootModule || strings.HasPrefix(r.Mod.Path, rootModule+"/") {
 				if err := m.file.AddRequire(r.Mod.Path, version); err != nil {
 					return nil, err
 				}
@@ -83,8 +83,8 @@ func nameVersion(root string, modules []module, version string) (changed []strin
 	return changed, nil
 }
 
-// tag commits the version in every go.mod, and tags this commit for each public module.
-func tag(ctx context.Context, root, version string) error {
+// tagRelease commits the version in every go.mod, and tags this commit for each public module.
+func tagRelease(ctx context.Context, root, version string) error {
 	dirty, err := output(ctx, root, "git", "status", "--porcelain")
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func tag(ctx context.Context, root, version string) error {
 	if err != nil || existingTags != "" {
 		return errors.Join(err, fmt.Errorf("%s is tagged already; a version that somebody may have fetched cannot change: choose the next one", version))
 	}
-	changed, err := nameVersion(root, modules, version)
+	changed, err := requireVersion(root, modules, version)
 	if err != nil {
 		return err
 	}
@@ -110,13 +110,13 @@ func tag(ctx context.Context, root, version string) error {
 		}
 	}
 	for _, m := range modules {
-		if !m.public() {
+		if !m.isPublic() {
 			continue
 		}
-		if _, err := output(ctx, root, "git", "tag", "-a", "-m", "Release "+version, m.tagOf(version)); err != nil {
+		if _, err := output(ctx, root, "git", "tag", "-a", "-m", "Release "+version, m.tagName(version)); err != nil {
 			return err
 		}
-		fmt.Println("tagged", m.tagOf(version))
+		fmt.Println("tagged", m.tagName(version))
 	}
 	fmt.Printf("next: make release VERSION=%s, then git push --follow-tags\n", version)
 	return nil

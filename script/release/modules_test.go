@@ -24,7 +24,7 @@ func TestModulesRequireVersionsThatExist(t *testing.T) {
 	require.NoError(t, err)
 	for _, m := range modules {
 		for _, r := range m.file.Require {
-			if strings.HasPrefix(r.Mod.Path, ours) {
+			if strings.HasPrefix(r.Mod.Path, rootModule) {
 				assert.NotEqual(t, "v0.0.0", r.Mod.Version, "%s/go.mod: no commit has this version; name a release, or a commit of main (go help modules)", m.dir)
 			}
 		}
@@ -40,21 +40,21 @@ func TestEveryModuleCanBeFetchedFirst(t *testing.T) {
 	require.NoError(t, err)
 	fetched := 0
 	for _, m := range modules {
-		if !m.public() {
+		if !m.isPublic() {
 			continue
 		}
 		fetched++
 		if m.dir == "client/pixiu" && !*long { // its libraries are hundreds of megabytes
 			continue
 		}
-		dir, name := t.TempDir(), path.Join(ours, m.dir)
+		dir, name := t.TempDir(), path.Join(rootModule, m.dir)
 		fetch := func(args ...string) string {
 			cmd := exec.CommandContext(t.Context(), "go", args...)
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(),
 				"GOMODCACHE="+cache, "GOFLAGS=-mod=mod -modcacherw -trimpath", "GOWORK=off", "GOBIN="+dir,
-				"GOPRIVATE="+ours, // bypasses the proxy and the checksum database for Qiao
-				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+repository+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+ours,
+				"GOPRIVATE="+rootModule, // bypasses the proxy and the checksum database for Qiao
+				"GIT_CONFIG_COUNT=1", "GIT_CONFIG_KEY_0=url.file://"+repository+".insteadOf", "GIT_CONFIG_VALUE_0=https://"+rootModule,
 			)
 			text, err := cmd.CombinedOutput()
 			require.NoError(t, err, "go %s: %s", strings.Join(args, " "), text)
@@ -63,15 +63,15 @@ func TestEveryModuleCanBeFetchedFirst(t *testing.T) {
 		fetch("mod", "init", "example.com/user")
 		fetch("get", name+"@"+version)
 		if m.dir != "." {
-			assert.Equal(t, ours+" "+version+"\n", fetch("list", "-m", ours))
+			assert.Equal(t, rootModule+" "+version+"\n", fetch("list", "-m", rootModule))
 		}
 		if !*long {
 			continue
 		}
 		use := name
 		if m.dir == "." {
-			use = ours + "/client"
-			fetch("install", ours+"/cmd/qiao@"+version)
+			use = rootModule + "/client"
+			fetch("install", rootModule+"/cmd/qiao@"+version)
 			text, err := exec.CommandContext(t.Context(), filepath.Join(dir, "qiao"), "version").Output()
 			require.NoError(t, err)
 			assert.Contains(t, string(text), "qiao "+version+"\n")
@@ -98,7 +98,7 @@ func git(t *testing.T, dir string, args ...string) string {
 // taggedCopy creates a repository with the current files of the working tree, and tags it as a release.
 func taggedCopy(t *testing.T) string {
 	root, repository := treeRoot(t), t.TempDir()
-	identify(t)
+	setGitIdentity(t)
 	for name := range strings.SplitSeq(git(t, root, "ls-files", "-z", "--cached", "--others", "--exclude-standard"), "\x00") {
 		if !*long && (strings.Contains(name, "testdata/") || strings.HasSuffix(name, "_test.go")) {
 			continue // tests are half of the bytes, and users of a module do not compile them
@@ -115,8 +115,8 @@ func taggedCopy(t *testing.T) string {
 	git(t, repository, "init", "--quiet")
 	git(t, repository, "add", "--all")
 	git(t, repository, "commit", "--quiet", "-m", "copy")
-	require.NoError(t, tag(t.Context(), repository, version))
-	require.ErrorContains(t, tag(t.Context(), repository, version), "is tagged already")
+	require.NoError(t, tagRelease(t.Context(), repository, version))
+	require.ErrorContains(t, tagRelease(t.Context(), repository, version), "is tagged already")
 	return repository
 }
 
@@ -146,7 +146,7 @@ func TestVersionsAreChecked(t *testing.T) {
 	for _, args := range [][]string{nil, {"tag"}, {"tag", "1.2.3"}, {"tag", "v1.2"}, {"build", "v1.2.3+x"}, {"push", "v1.2.3"}, {"tag", "v1.2.3", "x"}} {
 		assert.ErrorContains(t, run(t.Context(), args), "want one of", "%q", args)
 	}
-	assert.True(t, valid("v1.3.0-rc.1"))
-	assert.Equal(t, "v1.0.0", module{dir: "."}.tagOf("v1.0.0"))
-	assert.Equal(t, "client/gin/v1.0.0", module{dir: "client/gin"}.tagOf("v1.0.0"))
+	assert.True(t, isValidVersion("v1.3.0-rc.1"))
+	assert.Equal(t, "v1.0.0", module{dir: "."}.tagName("v1.0.0"))
+	assert.Equal(t, "client/gin/v1.0.0", module{dir: "client/gin"}.tagName("v1.0.0"))
 }

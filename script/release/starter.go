@@ -16,13 +16,13 @@ var starterModules = map[string]string{
 	"qiao-spring-boot-starter-io-seata": "java/io-seata",
 }
 
-// cloneVersion is the placeholder version that the starter's POMs have in the repository. It also appears where one
+// placeholderVersion is the placeholder version that the starter's POMs have in the repository. It also appears where one
 // module depends on the other.
-const cloneVersion = "<version>0-SNAPSHOT</version>"
+const placeholderVersion = "<version>0-SNAPSHOT</version>"
 
-// starter builds the jars of the Spring Boot starter. Each has its POM inside, so `mvn install:install-file` needs nothing
+// writeStarterJars builds the jars of the Spring Boot starter. Each has its POM inside, so `mvn install:install-file` needs nothing
 // else. The other files of a release need only Go, so without Maven the jars are left out.
-func (s source) starter(ctx context.Context, dir string) error {
+func (s source) writeStarterJars(ctx context.Context, dir string) error {
 	if _, err := exec.LookPath("mvn"); err != nil {
 		fmt.Println("WARNING: the release lacks the Spring Boot starter: install Maven and a JDK 17, and build again")
 		return nil
@@ -55,5 +55,5 @@ func setMavenVersion(file, version string) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(file, []byte(strings.ReplaceAll(string(pom), cloneVersion, "<version>"+version+"</version>")), 0o644)
+	return os.WriteFile(file, []byte(strings.ReplaceAll(string(pom), placeholderVersion, "<version>"+version+"</version>")), 0o644)
 }

@@ -25,7 +25,7 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 		assert.Contains(t, dependency, own)
 	}
 	for artifact, module := range starterModules {
-		assert.Regexp(t, "<artifactId>"+artifact+"</artifactId>\\s*"+cloneVersion, read(t, root, module, "pom.xml"))
+		assert.Regexp(t, "<artifactId>"+artifact+"</artifactId>\\s*"+placeholderVersion, read(t, root, module, "pom.xml"))
 	}
 	if !*long {
 		return
@@ -53,7 +53,7 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 
 func TestAReleaseNeedsNoMaven(t *testing.T) {
 	t.Setenv("PATH", "")
-	require.NoError(t, source{dir: t.TempDir(), version: version}.starter(t.Context(), t.TempDir()))
+	require.NoError(t, source{dir: t.TempDir(), version: version}.writeStarterJars(t.Context(), t.TempDir()))
 }
 
 func read(t *testing.T, path ...string) string {
@@ -71,7 +71,7 @@ func releasedJars(t *testing.T, repository string) (dir string) {
 	src, err := checkOut(t.Context(), repository, version, filepath.Join(t.TempDir(), "source"))
 	require.NoError(t, err)
 	dir = t.TempDir()
-	require.NoError(t, src.starter(t.Context(), dir))
+	require.NoError(t, src.writeStarterJars(t.Context(), dir))
 	return dir
 }
 

@@ -69,10 +69,10 @@ func TestFaultsOfSampleConfigsAreFound(t *testing.T) {
 
 // sampleConfig is a Config literal that the documentation shows.
 type sampleConfig struct {
-	file      string
-	line      int
-	frontDoor bool              // true for a qiao.Config, which needs no Preset
-	literal   *ast.CompositeLit // nil if it does not parse
+	file         string
+	line         int
+	isQiaoConfig bool              // true for a qiao.Config, which needs no Preset
+	literal      *ast.CompositeLit // nil if it does not parse
 }
 
 var (
@@ -88,7 +88,7 @@ func sampleConfigs(t *testing.T, tree fs.FS) (samples []sampleConfig) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && skipped(name):
+		case entry.IsDir() && isExemptDir(name):
 			return fs.SkipDir
 		case !entry.Type().IsRegular(), !isPage && path.Ext(name) != ".go":
 			return nil
@@ -107,7 +107,7 @@ func sampleConfigs(t *testing.T, tree fs.FS) (samples []sampleConfig) {
 func configsInText(file string, firstLine int, text string) (samples []sampleConfig) {
 	for _, at := range configStart.FindAllStringIndex(text, -1) {
 		rest := text[at[0]:]
-		sample := sampleConfig{file: file, line: firstLine + strings.Count(text[:at[0]], "\n"), frontDoor: strings.HasPrefix(rest, "qiao")}
+		sample := sampleConfig{file: file, line: firstLine + strings.Count(text[:at[0]], "\n"), isQiaoConfig: strings.HasPrefix(rest, "qiao")}
 		for end := 0; end < len(rest) && sample.literal == nil; end++ { // the literal ends at the first brace where it parses
 			if rest[end] != '}' {
 				continue
@@ -195,7 +195,7 @@ func (s sampleConfig) open(ctx context.Context, address string) error {
 	}
 	cfg.DoNotWait, cfg.Logger = true, slog.New(slog.DiscardHandler)
 
-	if s.frontDoor {
+	if s.isQiaoConfig {
 		app, err := qiao.ConnectWith(ctx, cfg)
 		if err != nil {
 			return err

@@ -13,7 +13,7 @@ var mayNameDatabases = regexp.MustCompile(
 
 // checkDialects reports uses of schema.MySQL, schema.PostgreSQL and schema.SQLite in the other files under datasource/.
 // Database-specific behaviour belongs in dialect.Dialect, not in conditionals spread over AT mode.
-func (t *tally) checkDialects(file sourceFile) {
+func (t *checker) checkDialects(file sourceFile) {
 	if !strings.HasPrefix(file.name, "datasource/") || mayNameDatabases.MatchString(file.name) {
 		return
 	}
@@ -24,7 +24,7 @@ func (t *tally) checkDialects(file sourceFile) {
 		}
 		namesDatabase := isSelector(e, "schema", "MySQL") || isSelector(e, "schema", "PostgreSQL") || isSelector(e, "schema", "SQLite")
 		if namesDatabase {
-			t.add(file.name, t.line(n.Pos()), "dialects", "it names a database: ask dialect.Dialect for the behaviour instead")
+			t.report(file.name, t.line(n.Pos()), "dialects", "it names a database: ask dialect.Dialect for the behaviour instead")
 		}
 		return true
 	})

@@ -14,7 +14,7 @@ import (
 
 // versionPhrases holds the phrases in which docs/ecosystem.md names the version of a dependency. The outer key is the
 // directory of the module that requires the dependency, and the inner key is the dependency's module path.
-var stated = map[string]map[string]string{
+var versionPhrases = map[string]map[string]string{
 	".": {
 		"google.golang.org/grpc": "grpc-go %s", "go.opentelemetry.io/otel/sdk": "OpenTelemetry's SDK %s",
 		"github.com/go-sql-driver/mysql": "go-sql-driver/mysql %s", "github.com/jackc/pgx/v5": "pgx %s",
@@ -42,7 +42,7 @@ func TestTheEcosystemIsAsItsPageSays(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(root, "docs/ecosystem.md"))
 	require.NoError(t, err)
 	page := string(text)
-	for module, versions := range stated {
+	for module, versions := range versionPhrases {
 		text, err := os.ReadFile(filepath.Join(root, module, "go.mod"))
 		require.NoError(t, err)
 		file, err := modfile.Parse(module, text, nil)

@@ -315,7 +315,7 @@ func brokenPointers(t *testing.T, tree fs.FS) (broken []string) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && (skipped(name) || name == "script/promise/releases"):
+		case entry.IsDir() && (isExemptDir(name) || name == "script/promise/releases"):
 			return fs.SkipDir
 		case !entry.Type().IsRegular(), path.Ext(name) == ".md", strings.HasSuffix(name, "_test.go"):
 			return nil

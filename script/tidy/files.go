@@ -20,51 +20,51 @@ const (
 // explains why importing the package needs a side effect.
 const initMarker = "//tidy:init "
 
-// emptyNames lists the names that files and directories may not have, because they say nothing about the contents.
-var emptyNames = []string{"util", "utils", "common", "base", "impl", "helper", "helpers", "types", "misc"}
+// vagueNames lists the names that files and directories may not have, because they say nothing about the contents.
+var vagueNames = []string{"util", "utils", "common", "base", "impl", "helper", "helpers", "types", "misc"}
 
 // machinePath matches absolute paths inside a user's home directory. The expression is assembled from pieces so that it
 // does not match its own source.
 var machinePath = regexp.MustCompile(`(?:^|[^\w.])(/(?:` + strings.Join([]string{`root/`, `home/\w+/`, `Users/\w+/`}, "|") + `))`)
 
 // checkText reports machine-specific paths in a text file.
-func (t *tally) checkText(name string, text []byte) {
+func (t *checker) checkText(name string, text []byte) {
 	if bytes.IndexByte(text, 0) >= 0 {
 		return // a binary file
 	}
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		if found := machinePath.FindSubmatch(line); found != nil {
-			t.add(name, i+1, "path", "%q exists on one machine only", found[1])
+			t.report(name, i+1, "path", "%q exists on one machine only", found[1])
 		}
 	}
 }
 
 // checkName reports a Go file whose name, or one of whose directories, is in vagueNames.
-func (t *tally) checkName(name string) {
+func (t *checker) checkName(name string) {
 	stem := strings.TrimSuffix(strings.TrimSuffix(path.Base(name), ".go"), "_test")
 	for _, part := range append(strings.Split(path.Dir(name), "/"), stem) {
-		if slices.Contains(emptyNames, part) {
-			t.add(name, 0, "name", "%q says nothing about what it holds", part)
+		if slices.Contains(vagueNames, part) {
+			t.report(name, 0, "name", "%q says nothing about what it holds", part)
 		}
 	}
 }
 
 // checkFile applies the style rules to one Go file, unless the file is generated.
-func (t *tally) checkFile(file sourceFile) {
+func (t *checker) checkFile(file sourceFile) {
 	if ast.IsGenerated(file.ast) {
 		return
 	}
 	lines := t.fset.File(file.ast.Pos()).LineCount()
-	if lines > maxFileLines && !fileHasReason(file.ast) {
-		t.add(file.name, 0, "long", "%d lines, over %d: divide it or say why in a %q comment above the package clause", lines, maxFileLines, longMarker+"reason")
+	if lines > maxFileLines && !hasLongMarker(file.ast) {
+		t.report(file.name, 0, "long", "%d lines, over %d: divide it or say why in a %q comment above the package clause", lines, maxFileLines, longMarker+"reason")
 	}
 	for _, decl := range file.ast.Decls {
 		if fn, ok := decl.(*ast.FuncDecl); ok {
-			t.checkFunction(file, fn)
+			t.checkInit(file, fn)
 		}
 	}
 	t.checkHeaders(file)
-	if file.test {
+	if file.isTest {
 		t.checkSleeps(file)
 	}
 	ast.Inspect(file.ast, func(n ast.Node) bool {
@@ -79,34 +79,34 @@ func (t *tally) checkFile(file sourceFile) {
 }
 
 // checkInit reports an init function whose doc comment lacks initMarker.
-func (t *tally) checkFunction(file sourceFile, fn *ast.FuncDecl) {
+func (t *checker) checkInit(file sourceFile, fn *ast.FuncDecl) {
 	if fn.Name.Name == "init" && fn.Recv == nil && !hasReason(fn.Doc, initMarker) {
-		t.add(file.name, t.line(fn.Pos()), "init", "an import must not do anything: let the caller call, or say why in a %q comment", initMarker+"reason")
+		t.report(file.name, t.line(fn.Pos()), "init", "an import must not do anything: let the caller call, or say why in a %q comment", initMarker+"reason")
 	}
 }
 
 // checkFields reports struct fields that store a context.Context, except in tests.
-func (t *tally) checkFields(file sourceFile, s *ast.StructType) {
-	if file.test {
+func (t *checker) checkFields(file sourceFile, s *ast.StructType) {
+	if file.isTest {
 		return
 	}
 	for _, field := range s.Fields.List {
 		embedded := len(field.Names) == 0 // a struct that embeds a context is itself a context
 		if isSelector(field.Type, "context", "Context") && !embedded {
-			t.add(file.name, t.line(field.Pos()), "context", "a context is an argument, never stored")
+			t.report(file.name, t.line(field.Pos()), "context", "a context is an argument, never stored")
 		}
 	}
 }
 
 // checkSelector reports time.Sleep in library code, and t.Skip in tests.
-func (t *tally) checkSelector(file sourceFile, n *ast.SelectorExpr) {
+func (t *checker) checkSelector(file sourceFile, n *ast.SelectorExpr) {
 	line := t.line(n.Pos())
-	isLibraryCode := !file.test && !strings.HasPrefix(file.name, "cmd/")
+	isLibraryCode := !file.isTest && !strings.HasPrefix(file.name, "cmd/")
 	switch {
 	case isLibraryCode && isSelector(n, "time", "Sleep"):
-		t.add(file.name, line, "sleep", "time.Sleep cannot be cancelled: wait on a timer and the context")
-	case file.test && isSkip(n):
-		t.add(file.name, line, "skip", "a test runs or fails; what a machine may lack is for internal/testing/testenv to judge")
+		t.report(file.name, line, "sleep", "time.Sleep cannot be cancelled: wait on a timer and the context")
+	case file.isTest && isSkip(n):
+		t.report(file.name, line, "skip", "a test runs or fails; what a machine may lack is for internal/testing/testenv to judge")
 	}
 }
 
@@ -125,7 +125,7 @@ func isSelector(n ast.Expr, pkg, name string) bool {
 }
 
 // hasLongMarker reports whether a comment above the package clause gives a reason for the file's length.
-func fileHasReason(file *ast.File) bool {
+func hasLongMarker(file *ast.File) bool {
 	for _, group := range file.Comments {
 		if group.Pos() < file.Package && hasReason(group, longMarker) {
 			return true

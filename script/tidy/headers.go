@@ -6,9 +6,9 @@ import (
 )
 
 // checkHeaders reports each assignment in the header of an if or switch statement.
-func (t *tally) checkHeaders(file sourceFile) {
+func (t *checker) checkHeaders(file sourceFile) {
 	for _, statement := range headerAssignments(file.ast) {
-		t.add(file.name, t.line(statement.Pos()), "header",
+		t.report(file.name, t.line(statement.Pos()), "header",
 			"assign in a statement of its own before the if or switch, or declare a variable with :=")
 	}
 }

@@ -6,7 +6,7 @@ import (
 )
 
 // headKeys returns the names and the quoted values of package protocol's Head constants.
-func (t *tally) headKeys() map[string]bool {
+func (t *checker) headKeys() map[string]bool {
 	keys := map[string]bool{}
 	if t.packages["protocol"] == nil {
 		return keys
@@ -33,7 +33,7 @@ func (t *tally) headKeys() map[string]bool {
 
 // checkHeadKeys reports uses of the keys of the head map outside protocol/ext and protocol/keys.go. The head map holds
 // the key-value headers of a Seata message. Other packages must access it through the types of protocol/ext.
-func (t *tally) checkHeadKeys(file sourceFile, keys map[string]bool) {
+func (t *checker) checkHeadKeys(file sourceFile, keys map[string]bool) {
 	if strings.HasPrefix(file.name, "protocol/ext/") || file.name == "protocol/keys.go" {
 		return
 	}
@@ -46,7 +46,7 @@ func (t *tally) checkHeadKeys(file sourceFile, keys map[string]bool) {
 			word = n.Value
 		}
 		if keys[word] {
-			t.add(file.name, t.line(n.Pos()), "head", "%s is a key of the head map: use a type of protocol/ext", word)
+			t.report(file.name, t.line(n.Pos()), "head", "%s is a key of the head map: use a type of protocol/ext", word)
 		}
 	}
 }

@@ -44,7 +44,7 @@ func brokenLinks(t *testing.T, tree fs.FS) (broken []string) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && skipped(name):
+		case entry.IsDir() && isExemptDir(name):
 			return fs.SkipDir
 		case path.Ext(name) != ".md":
 			return nil

@@ -10,19 +10,19 @@ import (
 )
 
 // setPackages indexes the table of packages by path, and reports duplicate rows.
-func (t *tally) setPackages(rows []Package) {
+func (t *checker) setPackages(rows []Package) {
 	t.rows = make(map[string]Package, len(rows))
 	for _, row := range rows {
-		if _, twice := t.rows[row.Path]; twice {
-			t.add(row.Path, 0, "layers", "the table has two rows for it")
+		if _, duplicate := t.rows[row.Path]; duplicate {
+			t.report(row.Path, 0, "layers", "the table has two rows for it")
 		}
 		t.rows[row.Path] = row
 	}
 }
 
-// mayImport returns the set of packages that row's package may import: the transitive closure of row.Imports, plus a
+// allowedImports returns the set of packages that row's package may import: the transitive closure of row.Imports, plus a
 // few small helper packages that are available everywhere.
-func (t *tally) mayImport(row Package) map[string]bool {
+func (t *checker) allowedImports(row Package) map[string]bool {
 	allowed := map[string]bool{
 		"internal/backoff": true, "internal/clip": true, "internal/errdoc": true,
 		"internal/placeholder": true, "internal/redact": true, "internal/sqlerr": true, "internal/sleep": !row.Pure,
@@ -41,23 +41,23 @@ func (t *tally) mayImport(row Package) map[string]bool {
 }
 
 // checkPackages applies the rules that need the whole tree, and checks that the table of packages matches the tree.
-func (t *tally) checkPackages() {
+func (t *checker) checkPackages() {
 	headKeys := t.headKeys()
 	for _, dir := range slices.Sorted(maps.Keys(t.packages)) {
 		p := t.packages[dir]
-		hasHandwrittenCode := slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.test && !ast.IsGenerated(f.ast) })
+		hasHandwrittenCode := slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.isTest && !ast.IsGenerated(f.ast) })
 		if !hasHandwrittenCode {
 			continue // the package has only generated code or tests
 		}
 		t.checkDoc(dir, p)
 		row, ok := t.rows[dir]
 		if !ok {
-			t.add(dir, 0, "layers", "the package is not in the table: give it a row in script/tidy/layers.go")
+			t.report(dir, 0, "layers", "the package is not in the table: give it a row in script/tidy/layers.go")
 			continue
 		}
-		allowed := t.mayImport(row)
+		allowed := t.allowedImports(row)
 		for _, file := range p.files {
-			if file.test {
+			if file.isTest {
 				continue
 			}
 			t.checkImports(file, allowed)
@@ -70,23 +70,23 @@ func (t *tally) checkPackages() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.rows)) {
 		if t.packages[name] == nil {
-			t.add(name, 0, "layers", "the table has a row for it, the tree has no such package")
+			t.report(name, 0, "layers", "the table has a row for it, the tree has no such package")
 		}
 	}
 }
 
-func (t *tally) checkDoc(dir string, p *pkg) {
+func (t *checker) checkDoc(dir string, p *parsedPackage) {
 	if strings.TrimSpace(p.doc) == "" {
-		t.add(dir, 0, "doc", "the package has no comment: say what it is for")
+		t.report(dir, 0, "doc", "the package has no comment: say what it is for")
 	}
 }
 
 // checkImports reports the imports of this project's packages that are not in allowed.
-func (t *tally) checkImports(file sourceFile, allowed map[string]bool) {
+func (t *checker) checkImports(file sourceFile, allowed map[string]bool) {
 	for _, spec := range file.ast.Imports {
-		row, ours := strings.CutPrefix(importPath(spec), t.module+"/")
-		if ours && !allowed[row] && !allowed["*"] {
-			t.add(file.name, t.line(spec.Pos()), "imports", "%s may not import %s", path.Dir(file.name), row)
+		imported, inModule := strings.CutPrefix(importPath(spec), t.module+"/")
+		if inModule && !allowed[imported] && !allowed["*"] {
+			t.report(file.name, t.line(spec.Pos()), "imports", "%s may not import %s", path.Dir(file.name), imported)
 		}
 	}
 }

@@ -20,28 +20,28 @@ var impureCalls = map[string][]string{
 }
 
 // checkPurity reports the imports, calls, goroutines and channels that a pure package may not use. See Package.Pure.
-func (t *tally) checkPurity(file sourceFile) {
+func (t *checker) checkPurity(file sourceFile) {
 	for _, spec := range file.ast.Imports {
 		if name := importPath(spec); slices.Contains(impureImports, name) {
-			t.add(file.name, t.line(spec.Pos()), "purity", "a pure package may not import %s", name)
+			t.report(file.name, t.line(spec.Pos()), "purity", "a pure package may not import %s", name)
 		}
 	}
-	impure := func(n ast.Node, what string) {
-		t.add(file.name, t.line(n.Pos()), "purity", "a pure package has no %s", what)
+	reportImpure := func(n ast.Node, feature string) {
+		t.report(file.name, t.line(n.Pos()), "purity", "a pure package has no %s", feature)
 	}
 	ast.Inspect(file.ast, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.GoStmt:
-			impure(n, "goroutine")
+			reportImpure(n, "goroutine")
 		case *ast.ChanType:
-			impure(n, "channel")
+			reportImpure(n, "channel")
 		case *ast.SelectorExpr:
 			if pkg, ok := n.X.(*ast.Ident); ok && slices.Contains(impureCalls[pkg.Name], n.Sel.Name) {
-				impure(n, pkg.Name+"."+n.Sel.Name)
+				reportImpure(n, pkg.Name+"."+n.Sel.Name)
 			}
 		case *ast.UnaryExpr:
 			if n.Op == token.ARROW {
-				impure(n, "channel")
+				reportImpure(n, "channel")
 			}
 		}
 		return true

@@ -12,7 +12,7 @@ import (
 //   - a pause in a loop that polls for an event;
 //   - a file that imports testing/synctest, whose fake clock takes no real time;
 //   - a sleep with a comment at the end of the line that explains it.
-func (t *tally) checkSleeps(file sourceFile) {
+func (t *checker) checkSleeps(file sourceFile) {
 	if slices.ContainsFunc(file.ast.Imports, func(spec *ast.ImportSpec) bool { return importPath(spec) == "testing/synctest" }) {
 		return
 	}
@@ -28,22 +28,22 @@ func (t *tally) checkSleeps(file sourceFile) {
 				allowed[t.line(n.Comm.Pos())] = true
 			}
 		case *ast.ForStmt:
-			for _, pause := range pauses(n) {
+			for _, pause := range pollingStatements(n) {
 				allowed[t.line(pause.Pos())] = true
 			}
 		case *ast.ExprStmt:
 			if line := t.line(n.Pos()); isSleep(n.X) && !allowed[line] {
-				t.add(file.name, line, "sleep", "wait for an event, or say at the end of the line why it takes time")
+				t.report(file.name, line, "sleep", "wait for an event, or say at the end of the line why it takes time")
 			}
 		}
 		return true
 	})
 }
 
-// pauses returns the statements of a polling loop that run between two checks of its condition. It returns nil for a
+// pollingStatements returns the statements of a polling loop that run between two checks of its condition. It returns nil for a
 // counting loop, such as "for i := 0; i < n; i++".
-func pauses(loop *ast.ForStmt) []ast.Stmt {
-	if _, counts := loop.Post.(*ast.IncDecStmt); counts {
+func pollingStatements(loop *ast.ForStmt) []ast.Stmt {
+	if _, isCountingLoop := loop.Post.(*ast.IncDecStmt); isCountingLoop {
 		return nil
 	}
 	var all []ast.Stmt

@@ -14,12 +14,12 @@ import (
 )
 
 // goCodeBlock matches a fenced block of Go code in a Markdown page.
-var fence = regexp.MustCompile("(?ms)^```go[^\n]*\n(.*?)^```$")
+var goCodeBlock = regexp.MustCompile("(?ms)^```go[^\n]*\n(.*?)^```$")
 
 // programs returns the code blocks of a page that are complete files, which means that they begin with a package
 // clause.
 func programs(page string) (found []string) {
-	for _, block := range fence.FindAllStringSubmatch(page, -1) {
+	for _, block := range goCodeBlock.FindAllStringSubmatch(page, -1) {
 		if strings.HasPrefix(block[1], "package ") {
 			found = append(found, block[1])
 		}
@@ -36,7 +36,7 @@ func TestProgramsInDocsCompile(t *testing.T) {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
 		for _, program := range programs(string(text)) {
-			require.NoError(t, compiles(t, program), "%s:\n%s", page, program)
+			require.NoError(t, typeCheck(t, program), "%s:\n%s", page, program)
 		}
 	}
 }
@@ -49,15 +49,15 @@ func TestProgramsAreToldFromFragments(t *testing.T) {
 		"```go\npackage main\n\nfunc main() { tm.Run() }\n```\n"
 	found := programs(page)
 	require.Len(t, found, 2)
-	require.NoError(t, compiles(t, found[0]))
-	require.ErrorContains(t, compiles(t, found[1]), "undefined: tm")
+	require.NoError(t, typeCheck(t, found[0]))
+	require.ErrorContains(t, typeCheck(t, found[1]), "undefined: tm")
 }
 
 // typeCheck type-checks a program in a separate module, as a user's compiler would.
-func compiles(t *testing.T, program string) error {
+func typeCheck(t *testing.T, program string) error {
 	vet := exec.Command("go", "vet", "-mod=mod", ".")
 	testenv.UsesTree()
-	vet.Dir = service(t, program)
+	vet.Dir = writeServiceModule(t, program)
 	vet.Env = append(os.Environ(), "GOWORK=off", "GOPROXY=off")
 	out, err := vet.CombinedOutput()
 	if err != nil {

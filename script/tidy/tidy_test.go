@@ -35,7 +35,7 @@ func TestRules(t *testing.T) {
 				row.Path, row.Pure = strings.CutSuffix(arg.Key, "!")
 				rows = append(rows, row)
 			}
-			findings, err := Check(files(d.Input), "example.org/m", rows)
+			findings, err := Check(parseFixtureTree(d.Input), "example.org/m", rows)
 			require.NoError(t, err)
 			var b strings.Builder
 			for _, f := range findings {
@@ -51,7 +51,7 @@ func TestRules(t *testing.T) {
 
 // parseFixtureTree builds a file tree from input in which each file starts with a line "-- name --". A line such as
 // "@80" stands for 80 empty lines.
-func files(input string) fs.FS {
+func parseFixtureTree(input string) fs.FS {
 	tree := fstest.MapFS{}
 	var name string
 	for line := range strings.Lines(input) {

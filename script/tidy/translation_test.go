@@ -18,17 +18,17 @@ var translated = flag.Bool("translated", false, "all translated pages are up to 
 
 // originMarker matches the first line of a translated page. That line names the original page, and gives a prefix of
 // the SHA-256 hash of the text that was translated.
-var origin = regexp.MustCompile(`^<!-- translated from (\S+) ([0-9a-f]{12}) -->\n`)
+var originMarker = regexp.MustCompile(`^<!-- translated from (\S+) ([0-9a-f]{12}) -->\n`)
 
 // generatedSection matches a section of an original page that a test generates. A translation only links to such a
 // section.
-var generated = regexp.MustCompile(`(?s)(<!-- [^\n]*: (?:written|generated) by ).*?(<!-- end of )`)
+var generatedSection = regexp.MustCompile(`(?s)(<!-- [^\n]*: (?:written|generated) by ).*?(<!-- end of )`)
 
 // outline counts the parts of a page that an abridged translation would lack.
 type outline struct{ headings, codeFences, tableRows int }
 
 func outlineOf(page []byte) outline {
-	page = generated.ReplaceAll(page, nil)
+	page = generatedSection.ReplaceAll(page, nil)
 	count := func(start string) int { return bytes.Count(append([]byte("\n"), page...), []byte("\n"+start)) }
 	return outline{count("#"), count("```"), count("|")}
 }
@@ -42,12 +42,12 @@ func TestTranslationsAreUpToDate(t *testing.T) {
 	for _, page := range pages {
 		text, err := os.ReadFile(page)
 		require.NoError(t, err)
-		mark := origin.FindSubmatch(text)
+		mark := originMarker.FindSubmatch(text)
 		require.NotNil(t, mark, "%s must begin with <!-- translated from PAGE 000000000000 -->", page)
 		original, err := os.ReadFile(filepath.Join(root, string(mark[1])))
 		require.NoError(t, err)
 		assert.Equal(t, outlineOf(original), outlineOf(text), "%s must translate all of %s", filepath.Base(page), mark[1])
-		sum := fmt.Sprintf("%x", sha256.Sum256(generated.ReplaceAll(original, []byte("$1$2"))))[:12]
+		sum := fmt.Sprintf("%x", sha256.Sum256(generatedSection.ReplaceAll(original, []byte("$1$2"))))[:12]
 		switch {
 		case sum == string(mark[2]):
 		case *translated:

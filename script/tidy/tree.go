@@ -50,24 +50,24 @@ func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 }
 
 // readTree parses the tree, and applies the rules that look at one file.
-func readTree(tree fs.FS) (*tally, error) {
-	t := &tally{fset: token.NewFileSet(), packages: map[string]*pkg{}}
+func readTree(tree fs.FS) (*checker, error) {
+	t := &checker{fset: token.NewFileSet(), packages: map[string]*parsedPackage{}}
 	return t, fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && skipped(name):
+		case entry.IsDir() && isExemptDir(name):
 			return fs.SkipDir
 		case !entry.Type().IsRegular(): // a symlink may point outside the tree
 			return nil
 		}
-		return t.read(tree, name)
+		return t.readFile(tree, name)
 	})
 }
 
-// skipped reports whether dir is exempt from the checks. Such directories hold either files that we did not write, or
+// isExemptDir reports whether dir is exempt from the checks. Such directories hold either files that we did not write, or
 // test fixtures, which break the rules on purpose.
-func skipped(dir string) bool {
+func isExemptDir(dir string) bool {
 	switch path.Base(dir) {
 	case ".git", ".cache", "bin", "testdata", "node_modules", "target":
 		return true
@@ -75,36 +75,36 @@ func skipped(dir string) bool {
 	return false
 }
 
-// pkg holds a package's parsed files and its package comment, for the rules that apply to whole packages.
-type pkg struct {
+// parsedPackage holds a package's parsed files and its package comment, for the rules that apply to whole packages.
+type parsedPackage struct {
 	files []sourceFile
 	doc   string
 }
 
 type sourceFile struct {
-	name string
-	ast  *ast.File
-	test bool
+	name   string
+	ast    *ast.File
+	isTest bool
 }
 
-// tally holds the state of one Check: the parsed packages and the findings so far. The rules are its methods.
-type tally struct {
+// checker holds the state of one Check: the parsed packages and the findings so far. The rules are its methods.
+type checker struct {
 	module   string
 	rows     map[string]Package
 	fset     *token.FileSet
-	packages map[string]*pkg
+	packages map[string]*parsedPackage
 	findings []Finding
 }
 
-func (t *tally) add(file string, line int, rule, text string, args ...any) {
+func (t *checker) report(file string, line int, rule, text string, args ...any) {
 	t.findings = append(t.findings, Finding{file, line, rule, fmt.Sprintf(text, args...)})
 }
 
-func (t *tally) line(pos token.Pos) int { return t.fset.Position(pos).Line }
+func (t *checker) line(pos token.Pos) int { return t.fset.Position(pos).Line }
 
 // readFile checks the text of one file. If it is a Go file, readFile also parses it, adds it to its package, and
 // applies the style rules.
-func (t *tally) read(tree fs.FS, name string) error {
+func (t *checker) readFile(tree fs.FS, name string) error {
 	text, err := fs.ReadFile(tree, name)
 	if err != nil {
 		return err
@@ -117,15 +117,15 @@ func (t *tally) read(tree fs.FS, name string) error {
 	if err != nil {
 		return err
 	}
-	source := sourceFile{name: name, ast: file, test: strings.HasSuffix(name, "_test.go")}
+	source := sourceFile{name: name, ast: file, isTest: strings.HasSuffix(name, "_test.go")}
 	dir := path.Dir(name)
 	p := t.packages[dir]
 	if p == nil {
-		p = &pkg{}
+		p = &parsedPackage{}
 		t.packages[dir] = p
 	}
 	p.files = append(p.files, source)
-	if !source.test && file.Doc != nil {
+	if !source.isTest && file.Doc != nil {
 		p.doc += file.Doc.Text()
 	}
 	t.checkName(name)

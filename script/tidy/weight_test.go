@@ -17,12 +17,12 @@ import (
 
 // heavyPackages matches the packages that a service must not link just because it uses the SDK: server packages, Raft,
 // etcd, gRPC, the console, and databases that the service does not use.
-var heavy = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|test|internal/(testing|build|child|scrape|wiretap))(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
+var heavyPackages = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|test|internal/(testing|build|child|scrape|wiretap))(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
 
 // TestServiceLinksOnlyTheSDK checks the packages that a program in a separate module links when it uses the SDK with
 // MySQL.
 func TestServiceLinksOnlyTheSDK(t *testing.T) {
-	dir := service(t, `package main
+	dir := writeServiceModule(t, `package main
 
 import (
 	"bytes"
@@ -50,7 +50,7 @@ func main() {}
 	packages := strings.Fields(string(out))
 	require.Contains(t, packages, module+"/datasource")
 	for _, name := range packages {
-		if heavy.MatchString(name) && !strings.HasSuffix(name, "/dialect/sqlite") {
+		if heavyPackages.MatchString(name) && !strings.HasSuffix(name, "/dialect/sqlite") {
 			t.Errorf("a service that uses the SDK with MySQL links %s", name)
 		}
 	}
@@ -58,7 +58,7 @@ func main() {}
 
 // writeServiceModule writes a program into a separate module that depends on this tree, and returns the module's
 // directory.
-func service(t *testing.T, program string) string {
+func writeServiceModule(t *testing.T, program string) string {
 	t.Helper()
 	tree, err := filepath.Abs(root)
 	require.NoError(t, err)
@@ -77,7 +77,7 @@ func service(t *testing.T, program string) string {
 }
 
 // linkedPackages lists the dependencies of the tree's packages in args. format is a template for go list -f.
-func linked(t *testing.T, format string, args ...string) []string {
+func linkedPackages(t *testing.T, format string, args ...string) []string {
 	t.Helper()
 	testenv.UsesTree()
 	out, err := exec.Command("go", append([]string{"-C", root, "list", "-deps", "-f", format}, args...)...).Output()
@@ -87,15 +87,15 @@ func linked(t *testing.T, format string, args ...string) []string {
 
 func TestBuildTagDropsMySQLsParser(t *testing.T) {
 	const modules, parser = "{{with .Module}}{{.Path}}{{end}}", "github.com/pingcap/tidb/pkg/parser"
-	require.Contains(t, linked(t, modules, "./datasource"), parser)
+	require.Contains(t, linkedPackages(t, modules, "./datasource"), parser)
 	const tag = "-tags=qiao_no_mysql_parser"
-	require.NotContains(t, linked(t, modules, tag, "./datasource/pgx", "./outbox", "./rm/...", "./saga/..."), parser)
-	rest := linked(t, modules, tag, "./client", "./datasource")
+	require.NotContains(t, linkedPackages(t, modules, tag, "./datasource/pgx", "./outbox", "./rm/...", "./saga/..."), parser)
+	rest := linkedPackages(t, modules, tag, "./client", "./datasource")
 	require.LessOrEqual(t, len(rest), 21, "docs/installing.md has this number: %s", rest)
 }
 
 func TestOutboxDoesNotLinkAT(t *testing.T) {
-	packages := linked(t, "{{.ImportPath}}", "./outbox")
+	packages := linkedPackages(t, "{{.ImportPath}}", "./outbox")
 	require.NotRegexp(t, `/datasource/(at|internal|meta|sqlparse)\b`, strings.Join(packages, "\n"))
 	require.Contains(t, packages, "github.com/go-sql-driver/mysql", "programs may rely on it to register the driver")
 }

@@ -52,14 +52,14 @@ type Config struct {
 // Accounts caches a snapshot of it for up to a second, so that most requests are authenticated without a read. It is
 // safe for concurrent use.
 type Accounts struct {
-	cfg     Config
-	hashing hasher
-	guesses loginLimiter
-	first   bootstrapToken
+	cfg       Config
+	hasher    hasher
+	limiter   loginLimiter
+	bootstrap bootstrapToken
 
 	mu sync.Mutex
 	// cached is the cached snapshot, or nil. It is guarded by mu.
-	seen *view
+	cached *snapshot
 }
 
 // New returns an Accounts for cfg. Call Begin before using it.
@@ -71,89 +71,89 @@ func New(cfg Config) *Accounts {
 		cfg.HashMemory = hashMemory
 	}
 	const maxConcurrentHashes = 2
-	return &Accounts{cfg: cfg, hashing: hasher{places: make(chan struct{}, maxConcurrentHashes), memory: cfg.HashMemory}}
+	return &Accounts{cfg: cfg, hasher: hasher{slots: make(chan struct{}, maxConcurrentHashes), memory: cfg.HashMemory}}
 }
 
-// view is an immutable snapshot of the accounts, sessions and tokens in the store.
-type view struct {
-	at     time.Time
-	text   string // the stored JSON of document, for compare-and-swap
-	people users
+// snapshot is an immutable snapshot of the accounts, sessions and tokens in the store.
+type snapshot struct {
+	readAt      time.Time
+	rawDocument string // the stored JSON of document, for compare-and-swap
+	document    accountsDocument
 	// sessions and tokens are keyed by the digest of their secret.
 	sessions map[string]session
 	tokens   map[string]token
 	// rawNotes holds the stored JSON of each session and token under the same key, for compare-and-swap.
-	texts map[string]string
+	rawNotes map[string]string
 }
 
 const (
 	// maxSnapshotAge is the maximum age of a cached snapshot. A session that is revoked on another server stays valid
 	// here for up to this long.
-	fresh = time.Second
+	maxSnapshotAge = time.Second
 	// maxFollowerLag is how long a follower may take to see another server's write.
-	lag = 500 * time.Millisecond
+	maxFollowerLag = 500 * time.Millisecond
 	// retryDelay is the delay between retries of a read or a write.
-	lagStep = 20 * time.Millisecond
+	retryDelay = 20 * time.Millisecond
 	// writeTimeout limits how long a write is retried, either after conflicts with concurrent changes or while the
 	// cluster has no leader.
-	patience = 5 * time.Second
+	writeTimeout = 5 * time.Second
 )
 
-// viewAfter returns a snapshot that was read after since. It uses the cached snapshot if that is new enough, and
+// snapshotAfter returns a snapshot that was read after since. It uses the cached snapshot if that is new enough, and
 // otherwise reads the store.
-func (a *Accounts) viewAfter(ctx context.Context, since time.Time) (*view, error) {
+func (a *Accounts) snapshotAfter(ctx context.Context, since time.Time) (*snapshot, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.seen != nil && a.seen.at.After(since) {
-		return a.seen, nil
+	if a.cached != nil && a.cached.readAt.After(since) {
+		return a.cached, nil
 	}
-	v := &view{at: a.cfg.Clock(), texts: make(map[string]string)}
+	v := &snapshot{readAt: a.cfg.Clock(), rawNotes: make(map[string]string)}
 	notes, err := a.cfg.Store.Notes(ctx, storage.NotePeople)
 	if err != nil {
 		return nil, unavailable(err)
 	}
 	for _, n := range notes {
-		if n.Key == peopleKey {
-			v.text = n.Value
+		if n.Key == documentKey {
+			v.rawDocument = n.Value
 		}
 	}
-	v.people, err = readPeople(v.text)
+	v.document, err = decodeDocument(v.rawDocument)
 	if err != nil {
 		return nil, err
 	}
-	v.sessions, err = readAll[session](ctx, a.cfg.Store, storage.NoteSession, v.texts)
+	v.sessions, err = decodeNotes[session](ctx, a.cfg.Store, storage.NoteSession, v.rawNotes)
 	if err != nil {
 		return nil, err
 	}
-	v.tokens, err = readAll[token](ctx, a.cfg.Store, storage.NoteToken, v.texts)
+	v.tokens, err = decodeNotes[token](ctx, a.cfg.Store, storage.NoteToken, v.rawNotes)
 	if err != nil {
 		return nil, err
 	}
-	a.seen = v
+	a.cached = v
 	return v, nil
 }
 
 // recentSnapshot returns a snapshot that is at most a second old (see maxSnapshotAge).
-func (a *Accounts) recent(ctx context.Context) (*view, error) {
-	return a.viewAfter(ctx, a.cfg.Clock().Add(-fresh))
+func (a *Accounts) recentSnapshot(ctx context.Context) (*snapshot, error) {
+	return a.snapshotAfter(ctx, a.cfg.Clock().Add(-maxSnapshotAge))
 }
 
-// latest discards the cached snapshot, however new it is, and reads the store again. Use it when the cache may be
+// reloadSnapshot discards the cached snapshot, however new it is, and reads the store again. Use it when the cache may be
 // stale, for example after a write or a failed compare-and-swap.
-func (a *Accounts) latest(ctx context.Context) (*view, error) {
-	a.forget()
-	return a.viewAfter(ctx, time.Time{})
+func (a *Accounts) reloadSnapshot(ctx context.Context) (*snapshot, error) {
+	a.invalidateCache()
+	return a.snapshotAfter(ctx, time.Time{})
 }
 
-// forget discards the cached snapshot.
-func (a *Accounts) forget() {
+// invalidateCache discards the cached snapshot.
+func (a *Accounts) invalidateCache() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.seen = nil
+	a.cached = nil
 }
 
 // decodeNotes decodes all notes of a kind, and returns them by key. It also adds their raw JSON to rawNotes.
-func readAll[T any](ctx context.Context, store Store, kind string, texts map[string]string) (map[string]T, error) {
+func decodeNotes[T any](ctx context.Context, store Store, kind string, rawNotes map[string]string) (map[string]T, error) {
 	notes, err := store.Notes(ctx, kind)
 	if err != nil {
 		return nil, unavailable(err)
@@ -165,7 +165,7 @@ func readAll[T any](ctx context.Context, store Store, kind string, texts map[str
 			return nil, fmt.Errorf("read a %s in the store: %w", kind, err)
 		}
 		all[n.Key] = v
-		texts[n.Key] = n.Value
+		rawNotes[n.Key] = n.Value
 	}
 	return all, nil
 }
@@ -195,45 +195,45 @@ func (a *Accounts) swap(ctx context.Context, kind, key, old string, value any) e
 // edit applies change to the accounts document, and writes r to the audit log. If the document is modified
 // concurrently, edit reads it again and repeats change. It continues even if the caller's context is cancelled, so that
 // a client that disconnects does not leave the change half recorded.
-func (a *Accounts) edit(asked context.Context, r operator.Record, change func(users) (users, error)) error {
-	whole := context.WithoutCancel(asked)
-	ctx, cancel := context.WithTimeout(whole, patience)
+func (a *Accounts) edit(callerCtx context.Context, r operator.Record, change func(accountsDocument) (accountsDocument, error)) error {
+	detachedCtx := context.WithoutCancel(callerCtx)
+	ctx, cancel := context.WithTimeout(detachedCtx, writeTimeout)
 	defer cancel()
 	r.At = a.now()
 	for {
-		v, err := a.latest(ctx)
+		v, err := a.reloadSnapshot(ctx)
 		if err != nil {
 			return err
 		}
-		next, err := change(v.people)
+		next, err := change(v.document)
 		if err != nil {
 			return err
 		}
 		// The new document replaces the previous change's audit record, so that record must be in the audit log first.
-		if err := a.flushAudit(ctx, v.people); err != nil {
+		if err := a.flushAudit(ctx, v.document); err != nil {
 			return err
 		}
 
-		r.Before = string(v.people.Accounts[r.Account].Role)
+		r.Before = string(v.document.Accounts[r.Account].Role)
 		r.After = string(next.Accounts[r.Account].Role)
 		next.Last = &r
 		n, err := next.note()
 		if err != nil {
 			return err
 		}
-		err = withRetry(ctx, func(ctx context.Context) error { return a.cfg.Store.SwapNote(ctx, v.text, n) })
+		err = withRetry(ctx, func(ctx context.Context) error { return a.cfg.Store.SwapNote(ctx, v.rawDocument, n) })
 		if err == nil {
-			if err := a.flushAudit(whole, next); err != nil {
+			if err := a.flushAudit(detachedCtx, next); err != nil {
 				a.cfg.Logger.Warn("a change of an account is not in the audit record yet; the next change or start writes it", "account", r.Account, "error", err)
 			}
-			a.forget()
+			a.invalidateCache()
 			return nil
 		}
 		if !errors.Is(err, storage.ErrMoved) {
 			return unavailable(err)
 		}
 		// Another change has won the compare-and-swap. Try again, unless the timeout has expired.
-		if sleep.For(ctx, lagStep) != nil {
+		if sleep.For(ctx, retryDelay) != nil {
 			return unavailable(err)
 		}
 	}
@@ -241,9 +241,9 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(us
 
 // withRetry calls audit.Insist with a timeout that is short enough for a waiting user.
 func withRetry(ctx context.Context, write func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
-	return audit.Insist(ctx, lagStep, write)
+	return audit.Insist(ctx, retryDelay, write)
 }
 
 // Protected reports whether users must log in. That is the case if an account exists, or if an external identity
@@ -252,66 +252,66 @@ func (a *Accounts) Protected(ctx context.Context) (bool, error) {
 	if a.cfg.SignOn {
 		return true, nil
 	}
-	v, err := a.recent(ctx)
+	v, err := a.recentSnapshot(ctx)
 	if err != nil {
 		return true, err
 	}
-	return len(v.people.Accounts) > 0, nil
+	return len(v.document.Accounts) > 0, nil
 }
 
 // List returns the accounts, sorted by name.
 func (a *Accounts) List(ctx context.Context) ([]operator.Account, error) {
-	v, err := a.latest(ctx)
+	v, err := a.reloadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	open := make(map[string]int)
+	sessionCounts := make(map[string]int)
 	for _, s := range v.sessions {
 		isLocal := s.Key != ""
 		if s.valid(v, a.cfg.Clock(), a.cfg.Idle) && isLocal {
-			open[s.Name]++
+			sessionCounts[s.Name]++
 		}
 	}
 	list := []operator.Account{}
-	for _, name := range sorted(v.people.Accounts) {
-		of := v.people.Accounts[name]
-		list = append(list, operator.Account{Name: name, Role: of.Role, Revision: of.Revision, Sessions: open[name]})
+	for _, name := range sortedKeys(v.document.Accounts) {
+		stored := v.document.Accounts[name]
+		list = append(list, operator.Account{Name: name, Role: stored.Role, Revision: stored.Revision, Sessions: sessionCounts[name]})
 	}
 	return list, nil
 }
 
 // Add creates an account.
 func (a *Accounts) Add(ctx context.Context, by By, n operator.NewAccount) error {
-	made, err := a.newAccount(ctx, n)
+	created, err := a.newAccount(ctx, n)
 	if err != nil {
 		return err
 	}
-	err = a.edit(ctx, by.auditRecord(operator.AddAccount, made.name), func(p users) (users, error) { return p.add(made.name, made.account) })
-	return a.logChange(err, "an account was added", "account", made.name, "role", n.Role, "by", by.Name)
+	err = a.edit(ctx, by.auditRecord(operator.AddAccount, created.name), func(p accountsDocument) (accountsDocument, error) { return p.add(created.name, created.account) })
+	return a.logChange(err, "an account was added", "account", created.name, "role", n.Role, "by", by.Name)
 }
 
-// named is an account with its name.
-type named struct {
+// namedAccount is an account with its name.
+type namedAccount struct {
 	name string
 	account
 }
 
 // newAccount validates n and hashes its password. It does not store the account.
-func (a *Accounts) newAccount(ctx context.Context, n operator.NewAccount) (made named, err error) {
-	made.name, err = nameOf(n.Name)
+func (a *Accounts) newAccount(ctx context.Context, n operator.NewAccount) (created namedAccount, err error) {
+	created.name, err = canonicalName(n.Name)
 	if err != nil {
-		return made, err
+		return created, err
 	}
-	if made.name == "." || made.name == ".." {
-		return made, bad("add a letter or a digit", "no address in a URL can end with the name "+made.name+", so nobody could remove the account")
+	if created.name == "." || created.name == ".." {
+		return created, badRequest("add a letter or a digit", "no address in a URL can end with the name "+created.name+", so nobody could remove the account")
 	}
 	if err := checkRole(n.Role); err != nil {
-		return made, err
+		return created, err
 	}
-	made.Role = n.Role
-	made.Key = newSecret()[:keyLength]
-	made.Password, err = a.hashing.hash(ctx, n.Password)
-	return made, err
+	created.Role = n.Role
+	created.Key = newSecret()[:keyLength]
+	created.Password, err = a.hasher.hash(ctx, n.Password)
+	return created, err
 }
 
 // keyLength is the length of account.Key. The key only distinguishes successive passwords of an account, and is not
@@ -320,12 +320,12 @@ const keyLength = 10
 
 // Change changes an account's role, its password, or both.
 func (a *Accounts) Change(ctx context.Context, by By, name string, c operator.AccountChange) error {
-	name, err := nameOf(name)
+	name, err := canonicalName(name)
 	if err != nil {
 		return err
 	}
 	if c.Role == "" && c.Password == "" {
-		return bad("give a role, a password or both", "there is nothing to change")
+		return badRequest("give a role, a password or both", "there is nothing to change")
 	}
 	if c.Role != "" {
 		if err := checkRole(c.Role); err != nil {
@@ -336,42 +336,44 @@ func (a *Accounts) Change(ctx context.Context, by By, name string, c operator.Ac
 	key := ""
 	kind := operator.ChangeRole
 	if c.Password != "" {
-		hash, err = a.hashing.hash(ctx, c.Password)
+		hash, err = a.hasher.hash(ctx, c.Password)
 		if err != nil {
 			return err
 		}
 		key = newSecret()[:keyLength]
 		kind = operator.ChangePassword
 	}
-	err = a.edit(ctx, by.auditRecord(kind, name), func(p users) (users, error) { return p.change(name, c.Revision, c.Role, hash, key) })
+	err = a.edit(ctx, by.auditRecord(kind, name), func(p accountsDocument) (accountsDocument, error) {
+		return p.change(name, c.Revision, c.Role, hash, key)
+	})
 	return a.logChange(err, "an account was changed", "account", name, "role", c.Role, "password", c.Password != "", "by", by.Name)
 }
 
 // SetPassword changes the caller's own password, after verifying the old password. This invalidates all of the user's
 // sessions and tokens.
 func (a *Accounts) SetPassword(ctx context.Context, by By, n operator.NewPassword) error {
-	known, err := a.check(ctx, by.Name, n.Old, by.From)
+	verified, err := a.verifyPassword(ctx, by.Name, n.Old, by.From)
 	if err != nil {
 		return err
 	}
-	return a.Change(ctx, by, by.Name, operator.AccountChange{Password: n.New, Revision: known.Revision})
+	return a.Change(ctx, by, by.Name, operator.AccountChange{Password: n.New, Revision: verified.Revision})
 }
 
 // Remove deletes an account, which invalidates its sessions and tokens. Unless revision is 0, it must match the
 // account's current revision.
 func (a *Accounts) Remove(ctx context.Context, by By, name string, revision uint64) error {
-	name, err := nameOf(name)
+	name, err := canonicalName(name)
 	if err != nil {
 		return err
 	}
-	err = a.edit(ctx, by.auditRecord(operator.RemoveAccount, name), func(p users) (users, error) { return p.remove(name, revision) })
+	err = a.edit(ctx, by.auditRecord(operator.RemoveAccount, name), func(p accountsDocument) (accountsDocument, error) { return p.remove(name, revision) })
 	return a.logChange(err, "an account was removed", "account", name, "by", by.Name)
 }
 
 // logChange logs a change if err is nil. It returns err.
-func (a *Accounts) logChange(err error, what string, about ...any) error {
+func (a *Accounts) logChange(err error, message string, attrs ...any) error {
 	if err == nil {
-		a.cfg.Logger.Info(what, about...)
+		a.cfg.Logger.Info(message, attrs...)
 	}
 	return err
 }

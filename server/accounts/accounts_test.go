@@ -27,9 +27,9 @@ type world struct {
 }
 
 const (
-	home, elsewhere = "10.0.0.7:4000", "10.0.0.8:4000"
-	good            = "correct horse battery"
-	other           = "another long password"
+	homeAddress, otherAddress = "10.0.0.7:4000", "10.0.0.8:4000"
+	goodPassword              = "correct horse battery"
+	otherPassword             = "another long password"
 )
 
 func newWorld(t *testing.T) *world {
@@ -50,14 +50,14 @@ func (w *world) server(change ...func(*Config)) *Accounts {
 }
 
 // addAccounts adds an account for each name in roles. Each account has the password goodPassword.
-func (w *world) with(a *Accounts, roles map[string]operator.Role) {
+func (w *world) addAccounts(a *Accounts, roles map[string]operator.Role) {
 	for name, role := range roles {
-		require.NoError(w, a.Add(w.Context(), By{"test", home}, operator.NewAccount{Name: name, Role: role, Password: good}))
+		require.NoError(w, a.Add(w.Context(), By{"test", homeAddress}, operator.NewAccount{Name: name, Role: role, Password: goodPassword}))
 	}
 }
 
 func (w *world) login(a *Accounts, name string) string {
-	secret, err := a.Login(w.Context(), operator.Login{Name: name, Password: good}, home)
+	secret, err := a.Login(w.Context(), operator.Login{Name: name, Password: goodPassword}, homeAddress)
 	require.NoError(w, err)
 	return secret
 }
@@ -70,7 +70,7 @@ func (w *world) person(a *Accounts, name string) Person {
 }
 
 // requireRefused checks that err is an API error with the given code, and that it has a remedy.
-func refused(t *testing.T, code string, err error) {
+func requireRefused(t *testing.T, code string, err error) {
 	t.Helper()
 	var e *operator.Error
 	require.ErrorAs(t, err, &e)
@@ -93,16 +93,16 @@ func TestFirstAccount(t *testing.T) {
 		return strings.TrimSpace(string(text))
 	}
 	token, file := read(one), one.FirstToken()
-	first := operator.FirstAccount{Token: "guessed", Name: "Ann", Password: good}
-	refused(t, operator.CodeForbidden, one.AddFirst(t.Context(), first, home))
+	first := operator.FirstAccount{Token: "guessed", Name: "Ann", Password: goodPassword}
+	requireRefused(t, operator.CodeForbidden, one.AddFirst(t.Context(), first, homeAddress))
 	first.Token = token
-	refused(t, operator.CodeForbidden, two.AddFirst(t.Context(), first, home))
-	require.NoError(t, one.AddFirst(t.Context(), first, home))
+	requireRefused(t, operator.CodeForbidden, two.AddFirst(t.Context(), first, homeAddress))
+	require.NoError(t, one.AddFirst(t.Context(), first, homeAddress))
 	require.NoFileExists(t, file)
 	require.Empty(t, one.FirstToken())
-	refused(t, operator.CodeRefused, one.AddFirst(t.Context(), first, home))
+	requireRefused(t, operator.CodeRefused, one.AddFirst(t.Context(), first, homeAddress))
 	first.Token, first.Name = read(two), "eve"
-	refused(t, operator.CodeRefused, two.AddFirst(t.Context(), first, home))
+	requireRefused(t, operator.CodeRefused, two.AddFirst(t.Context(), first, homeAddress))
 
 	who := w.person(two, "ann")
 	require.True(t, who.Local())
@@ -112,19 +112,19 @@ func TestFirstAccount(t *testing.T) {
 	require.Empty(t, again.FirstToken())
 	rescue := w.server(func(c *Config) { c.Recover = true })
 	first.Token = read(rescue)
-	require.NoError(t, rescue.AddFirst(t.Context(), first, home), "nobody knows a password any more")
+	require.NoError(t, rescue.AddFirst(t.Context(), first, homeAddress), "nobody knows a password any more")
 	w.login(one, "eve")
 }
 
 // initiallyUnavailableStore is a store whose first few writes fail with ErrUnavailable.
-type away struct {
+type initiallyUnavailableStore struct {
 	*memory.Store
-	times int
+	failuresLeft int
 }
 
-func (a *away) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	a.times--
-	if a.times >= 0 {
+func (a *initiallyUnavailableStore) SwapNote(ctx context.Context, old string, n storage.Note) error {
+	a.failuresLeft--
+	if a.failuresLeft >= 0 {
 		return storage.ErrUnavailable
 	}
 	return a.Store.SwapNote(ctx, old, n)
@@ -134,24 +134,24 @@ func (a *away) SwapNote(ctx context.Context, old string, n storage.Note) error {
 func TestTheFirstTokenWaitsForTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.with(w.server(), map[string]operator.Role{"ann": operator.Administer})
-		rescue := w.server(func(c *Config) { c.Recover, c.Store = true, &away{w.store, 3} })
+		w.addAccounts(w.server(), map[string]operator.Role{"ann": operator.Administer})
+		rescue := w.server(func(c *Config) { c.Recover, c.Store = true, &initiallyUnavailableStore{w.store, 3} })
 		require.FileExists(t, rescue.FirstToken())
 	})
 }
 
 // unreadableStore is a store whose reads fail after the first write of an account, a session or a token.
-type deaf struct {
+type unreadableStore struct {
 	*memory.Store
 	written bool
 }
 
-func (d *deaf) SwapNote(ctx context.Context, old string, n storage.Note) error {
+func (d *unreadableStore) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	d.written = d.written || n.Kind != storage.NoteAudit
 	return d.Store.SwapNote(ctx, old, n)
 }
 
-func (d *deaf) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
+func (d *unreadableStore) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 	if d.written {
 		return nil, storage.ErrUnavailable
 	}
@@ -162,8 +162,8 @@ func (d *deaf) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 func TestAChangeThatWasMadeDoesNotFail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		store := &deaf{Store: w.store}
-		w.with(w.server(func(c *Config) { c.Store = store }), map[string]operator.Role{"ann": operator.Administer})
+		store := &unreadableStore{Store: w.store}
+		w.addAccounts(w.server(func(c *Config) { c.Store = store }), map[string]operator.Role{"ann": operator.Administer})
 		store.written = false
 		w.login(w.server(func(c *Config) { c.Store = store }), "ann")
 	})
@@ -174,23 +174,23 @@ func TestAChangeThatWasMadeDoesNotFail(t *testing.T) {
 func TestPasswordsAreHashed(t *testing.T) {
 	w := newWorld(t)
 	a := w.server(func(c *Config) { c.HashMemory = 0 })
-	w.with(a, map[string]operator.Role{"ann": operator.Administer})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer})
 	w.login(a, "ann")
-	v, err := a.latest(t.Context())
+	v, err := a.reloadSnapshot(t.Context())
 	require.NoError(t, err)
 	const cost = "$argon2id$v=19$m=19456,t=2,p=1$"
-	require.Contains(t, v.people.Accounts["ann"].Password, cost)
-	require.Contains(t, a.hashing.dummyHash(), cost)
+	require.Contains(t, v.document.Accounts["ann"].Password, cost)
+	require.Contains(t, a.hasher.dummyHash(), cost)
 }
 
 func TestSessions(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.server(), w.server()
-	w.with(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Read})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Read})
 	knows := func(s *Accounts, secret string, active bool) bool {
 		p, err := s.Session(t.Context(), secret, active)
 		if err != nil {
-			refused(t, operator.CodeLogin, err)
+			requireRefused(t, operator.CodeLogin, err)
 			return false
 		}
 		require.Equal(t, "bob", p.Name)
@@ -220,7 +220,7 @@ func TestSessions(t *testing.T) {
 	require.True(t, knows(b, secret, false))
 	require.NoError(t, a.Logout(t.Context(), secret))
 	require.False(t, knows(a, secret, true))
-	w.now = w.now.Add(fresh + 1)
+	w.now = w.now.Add(maxSnapshotAge + 1)
 	require.False(t, knows(b, secret, true), "a second later everywhere")
 
 	first := w.login(a, "bob")
@@ -241,22 +241,22 @@ func TestSessions(t *testing.T) {
 func TestChangedPassword(t *testing.T) {
 	w := newWorld(t)
 	a := w.server()
-	w.with(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
 	secret := w.login(a, "bob")
 	bob, err := a.Session(t.Context(), secret, true)
 	require.NoError(t, err)
-	token, err := a.MakeToken(t.Context(), bob, home, operator.NewToken{About: "a script"})
+	token, err := a.MakeToken(t.Context(), bob, homeAddress, operator.NewToken{About: "a script"})
 	require.NoError(t, err)
-	refused(t, operator.CodeLogin, a.SetPassword(t.Context(), By{"bob", home}, operator.NewPassword{Old: other, New: other}))
-	refused(t, operator.CodeBadRequest, a.SetPassword(t.Context(), By{"bob", home}, operator.NewPassword{Old: good, New: "short"}))
+	requireRefused(t, operator.CodeLogin, a.SetPassword(t.Context(), By{"bob", homeAddress}, operator.NewPassword{Old: otherPassword, New: otherPassword}))
+	requireRefused(t, operator.CodeBadRequest, a.SetPassword(t.Context(), By{"bob", homeAddress}, operator.NewPassword{Old: goodPassword, New: "short"}))
 	_, err = a.Token(t.Context(), token.Secret)
 	require.NoError(t, err)
-	require.NoError(t, a.SetPassword(t.Context(), By{"bob", home}, operator.NewPassword{Old: good, New: other}))
+	require.NoError(t, a.SetPassword(t.Context(), By{"bob", homeAddress}, operator.NewPassword{Old: goodPassword, New: otherPassword}))
 	_, err = a.Token(t.Context(), token.Secret)
-	refused(t, operator.CodeLogin, err)
+	requireRefused(t, operator.CodeLogin, err)
 	_, err = a.Session(t.Context(), secret, true)
-	refused(t, operator.CodeLogin, err)
-	_, err = a.Login(t.Context(), operator.Login{Name: "bob", Password: other}, home)
+	requireRefused(t, operator.CodeLogin, err)
+	_, err = a.Login(t.Context(), operator.Login{Name: "bob", Password: otherPassword}, homeAddress)
 	require.NoError(t, err)
 }
 
@@ -266,33 +266,35 @@ func TestAPasswordThatChangesMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.server(), w.server()
-		w.with(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
+		w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
 		bob := w.person(a, "bob")
-		for range cap(a.hashing.places) {
-			a.hashing.places <- struct{}{}
+		for range cap(a.hasher.slots) {
+			a.hasher.slots <- struct{}{}
 		}
 		secret := ""
 		var login, change error
-		go func() { secret, login = a.Login(t.Context(), operator.Login{Name: "bob", Password: good}, home) }()
 		go func() {
-			change = a.SetPassword(t.Context(), By{"bob", home}, operator.NewPassword{Old: good, New: good + "2"})
+			secret, login = a.Login(t.Context(), operator.Login{Name: "bob", Password: goodPassword}, homeAddress)
+		}()
+		go func() {
+			change = a.SetPassword(t.Context(), By{"bob", homeAddress}, operator.NewPassword{Old: goodPassword, New: goodPassword + "2"})
 		}()
 		synctest.Wait() // until both goroutines have read the stored password hash
-		require.NoError(t, b.Change(t.Context(), By{"ann", home}, "bob", operator.AccountChange{Password: other}))
-		w.now = w.now.Add(fresh + 1) // makes server a read the store again
-		for range cap(a.hashing.places) {
-			<-a.hashing.places
+		require.NoError(t, b.Change(t.Context(), By{"ann", homeAddress}, "bob", operator.AccountChange{Password: otherPassword}))
+		w.now = w.now.Add(maxSnapshotAge + 1) // makes server a read the store again
+		for range cap(a.hasher.slots) {
+			<-a.hasher.slots
 		}
 		synctest.Wait()
 		require.NoError(t, login)
-		refused(t, operator.CodeConflict, change)
+		requireRefused(t, operator.CodeConflict, change)
 		_, err := b.Session(t.Context(), secret, false)
-		refused(t, operator.CodeLogin, err)
-		_, err = a.MakeToken(t.Context(), bob, home, operator.NewToken{About: "a longer life"})
-		refused(t, operator.CodeLogin, err)
-		require.NoError(t, a.Remove(t.Context(), By{"ann", home}, "bob", 0))
-		_, err = a.MakeToken(t.Context(), bob, home, operator.NewToken{About: "a longer life"})
-		refused(t, operator.CodeLogin, err)
+		requireRefused(t, operator.CodeLogin, err)
+		_, err = a.MakeToken(t.Context(), bob, homeAddress, operator.NewToken{About: "a longer life"})
+		requireRefused(t, operator.CodeLogin, err)
+		require.NoError(t, a.Remove(t.Context(), By{"ann", homeAddress}, "bob", 0))
+		_, err = a.MakeToken(t.Context(), bob, homeAddress, operator.NewToken{About: "a longer life"})
+		requireRefused(t, operator.CodeLogin, err)
 	})
 }
 
@@ -300,7 +302,7 @@ func TestAPasswordThatChangesMeanwhile(t *testing.T) {
 func TestTheSameNameElsewhere(t *testing.T) {
 	w := newWorld(t)
 	a := w.server(func(c *Config) { c.SignOn = true })
-	w.with(a, map[string]operator.Role{"ann": operator.Administer})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer})
 	secret := w.login(a, "ann")
 	for range maxSessions {
 		w.now = w.now.Add(time.Second)
@@ -314,13 +316,13 @@ func TestTheSameNameElsewhere(t *testing.T) {
 // A login that fails because the store is unavailable must not count towards the login rate limit.
 func TestLoginsWithoutTheStoreAreNoGuesses(t *testing.T) {
 	w := newWorld(t)
-	store := &deaf{Store: w.store}
+	store := &unreadableStore{Store: w.store}
 	a := w.server(func(c *Config) { c.Store = store })
-	w.with(w.server(), map[string]operator.Role{"ann": operator.Administer})
+	w.addAccounts(w.server(), map[string]operator.Role{"ann": operator.Administer})
 	store.written = true
-	for range freeOfAddress + 1 {
-		_, err := a.Login(t.Context(), operator.Login{Name: "ann", Password: good}, home)
-		refused(t, operator.CodeUnavailable, err)
+	for range freeFailuresPerAddress + 1 {
+		_, err := a.Login(t.Context(), operator.Login{Name: "ann", Password: goodPassword}, homeAddress)
+		requireRefused(t, operator.CodeUnavailable, err)
 	}
 	store.written = false
 	w.login(a, "ann")
@@ -330,31 +332,31 @@ func TestLoginsWithoutTheStoreAreNoGuesses(t *testing.T) {
 func TestGuessing(t *testing.T) {
 	w := newWorld(t)
 	a := w.server()
-	w.with(a, map[string]operator.Role{"ann": operator.Administer})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer})
 	guess := func(name string) error {
-		_, err := a.Login(t.Context(), operator.Login{Name: name, Password: other}, elsewhere)
+		_, err := a.Login(t.Context(), operator.Login{Name: name, Password: otherPassword}, otherAddress)
 		return err
 	}
-	for range freeFailures {
-		refused(t, operator.CodeLogin, guess("ann"))
+	for range freeFailuresPerAccount {
+		requireRefused(t, operator.CodeLogin, guess("ann"))
 	}
-	refused(t, operator.CodeTooMany, guess("ann"))
+	requireRefused(t, operator.CodeTooMany, guess("ann"))
 	w.login(a, "ann")
 	w.now = w.now.Add(time.Second)
-	refused(t, operator.CodeLogin, guess("ann"))
+	requireRefused(t, operator.CodeLogin, guess("ann"))
 	w.now = w.now.Add(time.Second)
-	refused(t, operator.CodeTooMany, guess("ann"))
-	for i := range freeOfAddress - freeFailures - 1 {
-		refused(t, operator.CodeLogin, guess(fmt.Sprint("nobody", i)))
+	requireRefused(t, operator.CodeTooMany, guess("ann"))
+	for i := range freeFailuresPerAddress - freeFailuresPerAccount - 1 {
+		requireRefused(t, operator.CodeLogin, guess(fmt.Sprint("nobody", i)))
 	}
-	refused(t, operator.CodeTooMany, guess("one more"))
-	w.now = w.now.Add(forgotten + 1)
-	refused(t, operator.CodeLogin, guess("ann"))
+	requireRefused(t, operator.CodeTooMany, guess("one more"))
+	w.now = w.now.Add(failureTTL + 1)
+	requireRefused(t, operator.CodeLogin, guess("ann"))
 
-	for i := range maxGuessers {
-		require.NoError(t, a.guesses.begin(w.now, "x", fmt.Sprintf("[2001:db8:%x::1]:1", i)))
+	for i := range maxCounters {
+		require.NoError(t, a.limiter.begin(w.now, "x", fmt.Sprintf("[2001:db8:%x::1]:1", i)))
 	}
-	require.LessOrEqual(t, len(a.guesses.tries), maxGuessers+1)
+	require.LessOrEqual(t, len(a.limiter.counters), maxCounters+1)
 }
 
 // Users may share an address, for example behind a proxy. Their successful logins must not keep that address's old
@@ -362,16 +364,16 @@ func TestGuessing(t *testing.T) {
 func TestFailuresAreForgottenWherePeopleLogIn(t *testing.T) {
 	w := newWorld(t)
 	a := w.server()
-	w.with(a, map[string]operator.Role{"ann": operator.Administer})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer})
 	mistype := func(name string) {
-		_, err := a.Login(t.Context(), operator.Login{Name: name, Password: other}, home)
-		refused(t, operator.CodeLogin, err)
+		_, err := a.Login(t.Context(), operator.Login{Name: name, Password: otherPassword}, homeAddress)
+		requireRefused(t, operator.CodeLogin, err)
 	}
-	for i := range freeOfAddress - 1 {
+	for i := range freeFailuresPerAddress - 1 {
 		mistype(fmt.Sprint("nobody", i))
 	}
 	for range 3 {
-		w.now = w.now.Add(forgotten - time.Minute)
+		w.now = w.now.Add(failureTTL - time.Minute)
 		w.login(a, "ann")
 	}
 	mistype("bob")
@@ -381,21 +383,21 @@ func TestFailuresAreForgottenWherePeopleLogIn(t *testing.T) {
 func TestTokens(t *testing.T) {
 	w := newWorld(t)
 	a := w.server(func(c *Config) { c.SignOn = true })
-	w.with(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer, "bob": operator.Operate})
 	ann, bob := w.person(a, "ann"), w.person(a, "bob")
 	guest := Person{Name: "bob", Role: operator.Read} // an external user with the same name as a local account
 	make := func(p Person, n operator.NewToken) operator.MadeToken {
 		n.About = "a script"
-		made, err := a.MakeToken(t.Context(), p, home, n)
+		made, err := a.MakeToken(t.Context(), p, homeAddress, n)
 		require.NoError(t, err)
 		return made
 	}
 	for _, wrong := range []operator.NewToken{{}, {About: "x", Days: -1}, {About: "x", Days: 367}, {About: "x", Role: "root"}} {
-		_, err := a.MakeToken(t.Context(), bob, home, wrong)
-		refused(t, operator.CodeBadRequest, err)
+		_, err := a.MakeToken(t.Context(), bob, homeAddress, wrong)
+		requireRefused(t, operator.CodeBadRequest, err)
 	}
-	_, err := a.MakeToken(t.Context(), bob, home, operator.NewToken{About: "x", Role: operator.Administer})
-	refused(t, operator.CodeForbidden, err)
+	_, err := a.MakeToken(t.Context(), bob, homeAddress, operator.NewToken{About: "x", Role: operator.Administer})
+	requireRefused(t, operator.CodeForbidden, err)
 
 	acting := make(bob, operator.NewToken{Days: 2})
 	reading := make(bob, operator.NewToken{Role: operator.Read})
@@ -403,7 +405,7 @@ func TestTokens(t *testing.T) {
 	who := func(m operator.MadeToken) operator.Role {
 		p, err := a.Token(t.Context(), m.Secret)
 		if err != nil {
-			refused(t, operator.CodeLogin, err)
+			requireRefused(t, operator.CodeLogin, err)
 		}
 		return p.Role
 	}
@@ -414,68 +416,68 @@ func TestTokens(t *testing.T) {
 		return len(list)
 	}
 	require.Equal(t, []int{3, 2, 1}, []int{count(ann), count(bob), count(guest)})
-	refused(t, operator.CodeNotFound, a.RemoveToken(t.Context(), guest, home, acting.ID))
+	requireRefused(t, operator.CodeNotFound, a.RemoveToken(t.Context(), guest, homeAddress, acting.ID))
 	script, err := a.Token(t.Context(), reading.Secret)
 	require.NoError(t, err)
 	require.Equal(t, 1, count(script))
-	refused(t, operator.CodeNotFound, a.RemoveToken(t.Context(), script, home, acting.ID))
+	requireRefused(t, operator.CodeNotFound, a.RemoveToken(t.Context(), script, homeAddress, acting.ID))
 	_, err = w.server().Token(t.Context(), guests.Secret)
-	refused(t, operator.CodeLogin, err) // a server without SignOn rejects an external user's token
-	require.NoError(t, a.Change(t.Context(), By{"ann", home}, "bob", operator.AccountChange{Role: operator.Read}))
+	requireRefused(t, operator.CodeLogin, err) // a server without SignOn rejects an external user's token
+	require.NoError(t, a.Change(t.Context(), By{"ann", homeAddress}, "bob", operator.AccountChange{Role: operator.Read}))
 	require.Equal(t, operator.Read, who(acting), "no more than its person")
 	w.now = w.now.AddDate(0, 0, 2)
 	require.Empty(t, who(acting), "it has ended")
-	require.NoError(t, a.RemoveToken(t.Context(), ann, home, guests.ID))
+	require.NoError(t, a.RemoveToken(t.Context(), ann, homeAddress, guests.ID))
 	require.Empty(t, who(guests))
-	require.NoError(t, a.Remove(t.Context(), By{"ann", home}, "bob", 0))
-	w.with(a, map[string]operator.Role{"bob": operator.Operate})
+	require.NoError(t, a.Remove(t.Context(), By{"ann", homeAddress}, "bob", 0))
+	w.addAccounts(a, map[string]operator.Role{"bob": operator.Operate})
 	require.Empty(t, who(reading), "it was another Bob's")
 }
 
 func TestChangesOfAccounts(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.server(), w.server()
-	w.with(a, map[string]operator.Role{"ann": operator.Administer})
-	add := func(n operator.NewAccount) error { return a.Add(t.Context(), By{"ann", home}, n) }
-	refused(t, operator.CodeConflict, add(operator.NewAccount{Name: "ANN", Role: operator.Read, Password: good}))
-	refused(t, operator.CodeBadRequest, add(operator.NewAccount{Name: "bob", Role: "boss", Password: good}))
-	refused(t, operator.CodeBadRequest, add(operator.NewAccount{Name: "bob", Role: operator.Read, Password: "short"}))
+	w.addAccounts(a, map[string]operator.Role{"ann": operator.Administer})
+	add := func(n operator.NewAccount) error { return a.Add(t.Context(), By{"ann", homeAddress}, n) }
+	requireRefused(t, operator.CodeConflict, add(operator.NewAccount{Name: "ANN", Role: operator.Read, Password: goodPassword}))
+	requireRefused(t, operator.CodeBadRequest, add(operator.NewAccount{Name: "bob", Role: "boss", Password: goodPassword}))
+	requireRefused(t, operator.CodeBadRequest, add(operator.NewAccount{Name: "bob", Role: operator.Read, Password: "short"}))
 	for _, name := range []string{"", "a b", "a\x1b[1m", strings.Repeat("a", 65)} {
-		refused(t, operator.CodeBadRequest, add(operator.NewAccount{Name: name, Role: operator.Read, Password: good}))
+		requireRefused(t, operator.CodeBadRequest, add(operator.NewAccount{Name: name, Role: operator.Read, Password: goodPassword}))
 	}
-	refused(t, operator.CodeRefused, a.Change(t.Context(), By{"ann", home}, "ann", operator.AccountChange{Role: operator.Read}))
-	refused(t, operator.CodeRefused, a.Remove(t.Context(), By{"ann", home}, "ann", 0))
-	refused(t, operator.CodeNotFound, a.Remove(t.Context(), By{"ann", home}, "zoe", 0))
-	refused(t, operator.CodeBadRequest, a.Change(t.Context(), By{"ann", home}, "ann", operator.AccountChange{}))
+	requireRefused(t, operator.CodeRefused, a.Change(t.Context(), By{"ann", homeAddress}, "ann", operator.AccountChange{Role: operator.Read}))
+	requireRefused(t, operator.CodeRefused, a.Remove(t.Context(), By{"ann", homeAddress}, "ann", 0))
+	requireRefused(t, operator.CodeNotFound, a.Remove(t.Context(), By{"ann", homeAddress}, "zoe", 0))
+	requireRefused(t, operator.CodeBadRequest, a.Change(t.Context(), By{"ann", homeAddress}, "ann", operator.AccountChange{}))
 
-	w.with(a, map[string]operator.Role{"王伟": operator.Administer})
-	require.NoError(t, a.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Operate, Revision: 1}))
-	refused(t, operator.CodeConflict, b.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Read, Revision: 1}))
+	w.addAccounts(a, map[string]operator.Role{"王伟": operator.Administer})
+	require.NoError(t, a.Change(t.Context(), By{"ann", homeAddress}, "王伟", operator.AccountChange{Role: operator.Operate, Revision: 1}))
+	requireRefused(t, operator.CodeConflict, b.Change(t.Context(), By{"ann", homeAddress}, "王伟", operator.AccountChange{Role: operator.Read, Revision: 1}))
 
 	// Two administrators demote each other at the same time. One of them must remain an administrator.
-	require.NoError(t, a.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Administer}))
+	require.NoError(t, a.Change(t.Context(), By{"ann", homeAddress}, "王伟", operator.AccountChange{Role: operator.Administer}))
 	outcomes := make(chan error, 2)
 	go func() {
-		outcomes <- a.Change(t.Context(), By{"ann", home}, "王伟", operator.AccountChange{Role: operator.Read})
+		outcomes <- a.Change(t.Context(), By{"ann", homeAddress}, "王伟", operator.AccountChange{Role: operator.Read})
 	}()
 	go func() {
-		outcomes <- b.Change(t.Context(), By{"王伟", home}, "ann", operator.AccountChange{Role: operator.Read})
+		outcomes <- b.Change(t.Context(), By{"王伟", homeAddress}, "ann", operator.AccountChange{Role: operator.Read})
 	}()
 	first, second := <-outcomes, <-outcomes
 	if first == nil {
 		first, second = second, first
 	}
 	require.NoError(t, second)
-	refused(t, operator.CodeRefused, first)
+	requireRefused(t, operator.CodeRefused, first)
 }
 
 // auditFailingStore is a store that rejects new audit records while fails is true.
-type failing struct {
+type auditFailingStore struct {
 	*memory.Store
 	fails bool
 }
 
-func (f *failing) SwapNote(ctx context.Context, old string, n storage.Note) error {
+func (f *auditFailingStore) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	if f.fails && n.Kind == storage.NoteAudit && f.Note(n.Kind, n.Key) == "" {
 		return storage.ErrUnavailable
 	}
@@ -487,19 +489,19 @@ func (f *failing) SwapNote(ctx context.Context, old string, n storage.Note) erro
 func TestChangesAreOnRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		store := &failing{Store: w.store}
+		store := &auditFailingStore{Store: w.store}
 		a := w.server(func(c *Config) { c.Store = store })
-		ann := By{"ann", home}
+		ann := By{"ann", homeAddress}
 		token, err := os.ReadFile(a.FirstToken())
 		require.NoError(t, err)
-		require.NoError(t, a.AddFirst(t.Context(), operator.FirstAccount{Token: strings.TrimSpace(string(token)), Name: "ann", Password: good}, home))
-		require.NoError(t, a.Add(t.Context(), ann, operator.NewAccount{Name: "bob", Role: operator.Read, Password: good}))
+		require.NoError(t, a.AddFirst(t.Context(), operator.FirstAccount{Token: strings.TrimSpace(string(token)), Name: "ann", Password: goodPassword}, homeAddress))
+		require.NoError(t, a.Add(t.Context(), ann, operator.NewAccount{Name: "bob", Role: operator.Read, Password: goodPassword}))
 		require.NoError(t, a.Change(t.Context(), ann, "bob", operator.AccountChange{Role: operator.Operate}))
-		made, err := a.MakeToken(t.Context(), w.person(a, "bob"), elsewhere, operator.NewToken{About: "nightly report", Role: operator.Read})
+		made, err := a.MakeToken(t.Context(), w.person(a, "bob"), otherAddress, operator.NewToken{About: "nightly report", Role: operator.Read})
 		require.NoError(t, err)
-		require.NoError(t, a.EndToken(t.Context(), made.Secret, elsewhere))
-		require.NoError(t, a.SetPassword(t.Context(), By{"bob", elsewhere}, operator.NewPassword{Old: good, New: other}))
-		refused(t, operator.CodeRefused, a.Remove(t.Context(), ann, "ann", 0))
+		require.NoError(t, a.EndToken(t.Context(), made.Secret, otherAddress))
+		require.NoError(t, a.SetPassword(t.Context(), By{"bob", otherAddress}, operator.NewPassword{Old: goodPassword, New: otherPassword}))
+		requireRefused(t, operator.CodeRefused, a.Remove(t.Context(), ann, "ann", 0))
 		store.fails = true
 		require.NoError(t, a.Remove(t.Context(), ann, "bob", 0))
 		store.fails = false
@@ -521,7 +523,7 @@ func TestChangesAreOnRecord(t *testing.T) {
 		notes, err := store.Notes(t.Context(), storage.NoteAudit)
 		require.NoError(t, err)
 		text := fmt.Sprint(notes)
-		for _, secret := range []string{good, other, made.Secret, digest(made.Secret), "argon2"} {
+		for _, secret := range []string{goodPassword, otherPassword, made.Secret, digest(made.Secret), "argon2"} {
 			require.NotContains(t, text, secret)
 		}
 	})
@@ -529,20 +531,20 @@ func TestChangesAreOnRecord(t *testing.T) {
 
 // leaderChangingStore simulates a cluster whose leader changes after each new write. The write succeeds, but its reply
 // is lost.
-type restless struct {
+type leaderChangingStore struct {
 	*memory.Store
-	told map[string]bool
-	left func()
+	seenWrites       map[string]bool
+	disconnectCaller func()
 }
 
-func (r *restless) SwapNote(ctx context.Context, old string, n storage.Note) error {
+func (r *leaderChangingStore) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	err := r.Store.SwapNote(ctx, old, n)
-	if text := n.Key + n.Value; !r.told[text] {
-		r.told[text] = true
-		r.left()
+	if text := n.Key + n.Value; !r.seenWrites[text] {
+		r.seenWrites[text] = true
+		r.disconnectCaller()
 		return storage.ErrUnknown
 	}
 	return err
@@ -552,12 +554,12 @@ func (r *restless) SwapNote(ctx context.Context, old string, n storage.Note) err
 func TestChangesAreOnRecordWhoeverLeads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		w.with(w.server(), map[string]operator.Role{"ann": operator.Administer, "bob": operator.Read})
-		store := &restless{w.store, make(map[string]bool), func() {}}
+		w.addAccounts(w.server(), map[string]operator.Role{"ann": operator.Administer, "bob": operator.Read})
+		store := &leaderChangingStore{w.store, make(map[string]bool), func() {}}
 		a := w.server(func(c *Config) { c.Store = store })
 		var ctx context.Context
-		ctx, store.left = context.WithCancel(t.Context())
-		require.NoError(t, a.Change(ctx, By{"ann", home}, "bob", operator.AccountChange{Role: operator.Operate}))
+		ctx, store.disconnectCaller = context.WithCancel(t.Context())
+		require.NoError(t, a.Change(ctx, By{"ann", homeAddress}, "bob", operator.AccountChange{Role: operator.Operate}))
 		require.Error(t, ctx.Err())
 		records, err := audit.List(t.Context(), w.store, "")
 		require.NoError(t, err)

@@ -30,18 +30,18 @@ func (a *Accounts) Begin(ctx context.Context) error {
 		return err
 	}
 	path := a.cfg.FirstToken
-	if len(v.people.Accounts) > 0 && !a.cfg.Recover {
-		return a.removeToken()
+	if len(v.document.Accounts) > 0 && !a.cfg.Recover {
+		return a.removeBootstrapTokenFile()
 	}
 	// Lock before writing the file, so that a client that has read the file cannot use the token before the server
 	// knows it.
-	a.first.mu.Lock()
-	defer a.first.mu.Unlock()
+	a.bootstrap.mu.Lock()
+	defer a.bootstrap.mu.Unlock()
 	token := newSecret()
 	if err := writeSecret(path, token); err != nil {
 		return fmt.Errorf("write the token for the first account: %w; let the server's user write the file, or set accounts.first-token-file", err)
 	}
-	a.first.token = token
+	a.bootstrap.token = token
 	if a.cfg.Recover {
 		a.cfg.Logger.Warn("wrote a token that creates another administrator; start the server without accounts.recover next time", "file", path)
 	}
@@ -49,7 +49,7 @@ func (a *Accounts) Begin(ctx context.Context) error {
 }
 
 // awaitStore calls reloadAndFlushAudit. While the store is unavailable, it retries until ctx is done.
-func (a *Accounts) awaitStore(ctx context.Context) (*view, error) {
+func (a *Accounts) awaitStore(ctx context.Context) (*snapshot, error) {
 	for {
 		v, err := a.reloadAndFlushAudit(ctx)
 		apiErr, ok := errors.AsType[*operator.Error](err)
@@ -57,7 +57,7 @@ func (a *Accounts) awaitStore(ctx context.Context) (*view, error) {
 			return v, err
 		}
 		select {
-		case <-time.After(lag):
+		case <-time.After(maxFollowerLag):
 		case <-ctx.Done():
 			return nil, err
 		}
@@ -65,12 +65,12 @@ func (a *Accounts) awaitStore(ctx context.Context) (*view, error) {
 }
 
 // reloadAndFlushAudit reads a new snapshot, and makes sure that the latest account change is in the audit log.
-func (a *Accounts) reloadAndFlushAudit(ctx context.Context) (*view, error) {
-	v, err := a.latest(ctx)
+func (a *Accounts) reloadAndFlushAudit(ctx context.Context) (*snapshot, error) {
+	v, err := a.reloadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := a.flushAudit(ctx, v.people); err != nil {
+	if err := a.flushAudit(ctx, v.document); err != nil {
 		return nil, err
 	}
 	return v, nil
@@ -95,7 +95,7 @@ func writeSecret(path, text string) error {
 	return nil
 }
 
-func (a *Accounts) removeToken() error {
+func (a *Accounts) removeBootstrapTokenFile() error {
 	if err := os.Remove(a.cfg.FirstToken); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove the token for the first account, which is of no use any more: %w", err)
 	}
@@ -104,9 +104,9 @@ func (a *Accounts) removeToken() error {
 
 // FirstToken returns the path of the file that holds the bootstrap token, or "" if this server has no usable token.
 func (a *Accounts) FirstToken() string {
-	a.first.mu.Lock()
-	defer a.first.mu.Unlock()
-	if a.first.token == "" {
+	a.bootstrap.mu.Lock()
+	defer a.bootstrap.mu.Unlock()
+	if a.bootstrap.token == "" {
 		return ""
 	}
 	return a.cfg.FirstToken
@@ -115,37 +115,37 @@ func (a *Accounts) FirstToken() string {
 // AddFirst creates an administrator if n has the correct bootstrap token. The token can be used only once. from is the
 // client's address.
 func (a *Accounts) AddFirst(ctx context.Context, n operator.FirstAccount, from string) error {
-	if err := a.guesses.begin(a.cfg.Clock(), "", from); err != nil {
+	if err := a.limiter.begin(a.cfg.Clock(), "", from); err != nil {
 		return err
 	}
-	made, err := a.newAccount(ctx, operator.NewAccount{Name: n.Name, Role: operator.Administer, Password: n.Password})
+	created, err := a.newAccount(ctx, operator.NewAccount{Name: n.Name, Role: operator.Administer, Password: n.Password})
 	if err != nil {
 		return err
 	}
-	a.first.mu.Lock()
-	defer a.first.mu.Unlock()
-	if a.first.token == "" {
+	a.bootstrap.mu.Lock()
+	defer a.bootstrap.mu.Unlock()
+	if a.bootstrap.token == "" {
 		return &operator.Error{Code: operator.CodeRefused, Message: "the first account is there already", Remedy: "log in, or ask an administrator for an account"}
 	}
-	if subtle.ConstantTimeCompare([]byte(a.first.token), []byte(n.Token)) != 1 {
+	if subtle.ConstantTimeCompare([]byte(a.bootstrap.token), []byte(n.Token)) != 1 {
 		return &operator.Error{
 			Code: operator.CodeForbidden, Message: "this is not the token that this server has left for the first account",
 			Remedy: "read it on the server's machine, from " + a.cfg.FirstToken + "; each server has its own",
 		}
 	}
-	err = a.edit(ctx, By{made.name, from}.auditRecord(operator.AddAccount, made.name), func(p users) (users, error) {
+	err = a.edit(ctx, By{created.name, from}.auditRecord(operator.AddAccount, created.name), func(p accountsDocument) (accountsDocument, error) {
 		if len(p.Accounts) > 0 && !a.cfg.Recover {
 			return p, &operator.Error{Code: operator.CodeRefused, Message: "the first account is there already", Remedy: "log in, or ask an administrator for an account"}
 		}
-		return p.add(made.name, made.account)
+		return p.add(created.name, created.account)
 	})
 	if err != nil {
 		return err
 	}
-	a.guesses.succeeded("", from)
-	a.first.token = ""
-	if err := a.removeToken(); err != nil {
+	a.limiter.succeeded("", from)
+	a.bootstrap.token = ""
+	if err := a.removeBootstrapTokenFile(); err != nil {
 		a.cfg.Logger.Warn("the file with the used token for the first account could not be removed", "error", err)
 	}
-	return a.logChange(nil, "an administrator was made with the server's token", "account", made.name, "from", from)
+	return a.logChange(nil, "an administrator was made with the server's token", "account", created.name, "from", from)
 }

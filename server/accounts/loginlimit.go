@@ -13,20 +13,20 @@ import (
 const (
 	// A client address may fail freeFailuresPerAccount times for one account, or freeFailuresPerAddress times in total,
 	// before it has to wait. The wait starts at one second and doubles with each further failure, up to maxLoginDelay.
-	freeFailures  = 5
-	freeOfAddress = 20
-	longestWait   = 5 * time.Minute
+	freeFailuresPerAccount = 5
+	freeFailuresPerAddress = 20
+	maxLoginDelay          = 5 * time.Minute
 	// failureTTL is the time after the last failure at which a failure count is reset.
-	forgotten = 30 * time.Minute
-	// maxGuessers limits the number of counters that the limiter keeps in memory.
-	maxGuessers = 20_000
+	failureTTL = 30 * time.Minute
+	// maxCounters limits the number of counters that the limiter keeps in memory.
+	maxCounters = 20_000
 )
 
 // loginLimiter limits the rate at which passwords can be guessed. It counts failures per combination of account and
 // client address, so that an attacker at another address cannot lock out the account's owner.
 type loginLimiter struct {
-	mu    sync.Mutex
-	tries map[loginKey]*tries
+	mu       sync.Mutex
+	counters map[loginKey]*failureCounter
 }
 
 // loginKey identifies a failure counter by client network and account name. An empty name stands for the network's
@@ -36,36 +36,36 @@ type loginKey struct {
 	name string
 }
 
-// tries counts the failed logins for one loginKey.
-type tries struct {
+// failureCounter counts the failed logins for one loginKey.
+type failureCounter struct {
 	failures int
 	// last is the time of the latest failure. previous is the time of the failure before that, which undo restores.
-	last, before time.Time
+	last, previous time.Time
 }
 
 // undo removes the latest attempt from the failure count.
-func (t *tries) undo() {
+func (t *failureCounter) undo() {
 	t.failures--
-	t.last = t.before
+	t.last = t.previous
 }
 
-// wait returns the minimum delay between the last failure and the next attempt. free is the number of failures at which
+// delay returns the minimum delay between the last failure and the next attempt. free is the number of failures at which
 // delays begin. t may be nil.
-func (t *tries) wait(free int) time.Duration {
+func (t *failureCounter) delay(free int) time.Duration {
 	if t == nil || t.failures < free {
 		return 0
 	}
-	return backoff.Delay(t.failures-free, time.Second, longestWait)
+	return backoff.Delay(t.failures-free, time.Second, maxLoginDelay)
 }
 
 // networkOf returns the network under which a client's failures are counted: the address itself for IPv4, and its /64
 // for IPv6, because a single user typically controls at least a whole /64.
 func networkOf(from string) netip.Prefix {
-	at, err := netip.ParseAddrPort(from)
+	addr, err := netip.ParseAddrPort(from)
 	if err != nil {
 		return netip.Prefix{}
 	}
-	ip := at.Addr().Unmap().WithZone("")
+	ip := addr.Addr().Unmap().WithZone("")
 	bits := 32
 	if ip.Is6() {
 		bits = 64
@@ -82,18 +82,18 @@ func (g *loginLimiter) begin(now time.Time, name, from string) error {
 	network := networkOf(from)
 	// The attempt counts for two keys, each with its number of free failures. If name is empty, the keys are the same,
 	// and the address's limit applies.
-	both := map[loginKey]int{{network, name}: freeFailures, {network, ""}: freeOfAddress}
-	for of, free := range both {
-		t := g.tries[of]
+	freeFailuresByKey := map[loginKey]int{{network, name}: freeFailuresPerAccount, {network, ""}: freeFailuresPerAddress}
+	for key, free := range freeFailuresByKey {
+		t := g.counters[key]
 		if t == nil {
 			continue
 		}
 		elapsed := now.Sub(t.last)
-		if elapsed > forgotten {
-			delete(g.tries, of)
+		if elapsed > failureTTL {
+			delete(g.counters, key)
 			continue
 		}
-		if left := t.wait(free) - elapsed; left > 0 {
+		if left := t.delay(free) - elapsed; left > 0 {
 			return &operator.Error{
 				Code: operator.CodeTooMany, Message: "too many logins from this address have failed",
 				Remedy: fmt.Sprintf("try again in %v", max(left.Round(time.Second), time.Second)),
@@ -102,31 +102,31 @@ func (g *loginLimiter) begin(now time.Time, name, from string) error {
 	}
 
 	g.evict(now)
-	for key := range both {
-		if g.tries[key] == nil {
-			g.tries[key] = &tries{}
+	for key := range freeFailuresByKey {
+		if g.counters[key] == nil {
+			g.counters[key] = &failureCounter{}
 		}
-		t := g.tries[key]
+		t := g.counters[key]
 		t.failures++
-		t.before = t.last
+		t.previous = t.last
 		t.last = now
 	}
 	return nil
 }
 
-// evict makes room when the limiter holds maxGuessers counters. It removes expired counters first, and then the oldest,
+// evict makes room when the limiter holds maxCounters counters. It removes expired counters first, and then the oldest,
 // until at most half of that number remain.
 func (g *loginLimiter) evict(now time.Time) {
-	if g.tries == nil {
-		g.tries = make(map[loginKey]*tries)
+	if g.counters == nil {
+		g.counters = make(map[loginKey]*failureCounter)
 	}
-	if len(g.tries) < maxGuessers {
+	if len(g.counters) < maxCounters {
 		return
 	}
-	for age := forgotten; len(g.tries) > maxGuessers/2; age /= 2 {
-		for of, t := range g.tries {
+	for age := failureTTL; len(g.counters) > maxCounters/2; age /= 2 {
+		for key, t := range g.counters {
 			if now.Sub(t.last) >= age {
-				delete(g.tries, of)
+				delete(g.counters, key)
 			}
 		}
 	}
@@ -138,8 +138,8 @@ func (g *loginLimiter) cancelAttempt(name, from string) {
 	defer g.mu.Unlock()
 	network := networkOf(from)
 	// The keys are in a set, so that the attempt is undone only once if name is empty.
-	for of := range map[loginKey]bool{{network, name}: true, {network, ""}: true} {
-		if t := g.tries[of]; t != nil {
+	for key := range map[loginKey]bool{{network, name}: true, {network, ""}: true} {
+		if t := g.counters[key]; t != nil {
 			t.undo()
 		}
 	}
@@ -151,8 +151,8 @@ func (g *loginLimiter) succeeded(name, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
-	delete(g.tries, loginKey{network, name})
-	if t := g.tries[loginKey{network, ""}]; t != nil {
+	delete(g.counters, loginKey{network, name})
+	if t := g.counters[loginKey{network, ""}]; t != nil {
 		t.undo()
 	}
 }

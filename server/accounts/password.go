@@ -24,23 +24,23 @@ const (
 	hashBytes   = 32
 	saltBytes   = 16
 
-	minPassword = 12
-	maxPassword = 256
+	minPasswordChars = 12
+	maxPasswordBytes = 256
 )
 
 // hasher computes password hashes. It limits how many are computed concurrently, so that logins cannot take the memory
 // and CPU time that transactions need.
 type hasher struct {
 	// slots is a semaphore with one slot per concurrent hash.
-	places chan struct{}
+	slots  chan struct{}
 	memory uint32 // KiB for each new hash
 }
 
-// do waits for a free slot, and then computes an argon2id hash.
-func (h hasher) do(ctx context.Context, password string, salt []byte, memory, passes uint32, bytes int) ([]byte, error) {
+// compute waits for a free slot, and then computes an argon2id hash.
+func (h hasher) compute(ctx context.Context, password string, salt []byte, memory, passes uint32, bytes int) ([]byte, error) {
 	select {
-	case h.places <- struct{}{}:
-		defer func() { <-h.places }()
+	case h.slots <- struct{}{}:
+		defer func() { <-h.slots }()
 		return argon2.IDKey([]byte(password), salt, passes, memory, hashThreads, uint32(bytes)), nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("wait for other logins: %w", ctx.Err())
@@ -49,33 +49,33 @@ func (h hasher) do(ctx context.Context, password string, salt []byte, memory, pa
 
 // hash validates a new password, and returns its salted hash in the stored format.
 func (h hasher) hash(ctx context.Context, password string) (string, error) {
-	known, err := precis.OpaqueString.String(password)
+	normalized, err := precis.OpaqueString.String(password)
 	n := utf8.RuneCountInString(password)
 	switch {
 	case err != nil && n > 0:
-		return "", bad("use letters, digits, spaces and signs", "the password has characters that cannot be typed everywhere")
-	case n < minPassword || len(password) > maxPassword:
-		return "", bad("use a long one; several words are easy to remember",
-			fmt.Sprintf("the password has %d characters; it must have at least %d, and at most %d bytes", n, minPassword, maxPassword))
+		return "", badRequest("use letters, digits, spaces and signs", "the password has characters that cannot be typed everywhere")
+	case n < minPasswordChars || len(password) > maxPasswordBytes:
+		return "", badRequest("use a long one; several words are easy to remember",
+			fmt.Sprintf("the password has %d characters; it must have at least %d, and at most %d bytes", n, minPasswordChars, maxPasswordBytes))
 	}
 	salt := make([]byte, saltBytes)
 	_, _ = rand.Read(salt) // never fails
-	sum, err := h.do(ctx, known, salt, h.memory, hashPasses, hashBytes)
+	sum, err := h.compute(ctx, normalized, salt, h.memory, hashPasses, hashBytes)
 	if err != nil {
 		return "", err
 	}
 	encode := base64.RawStdEncoding.EncodeToString
-	return h.text(encode(salt), encode(sum)), nil
+	return h.format(encode(salt), encode(sum)), nil
 }
 
-// text formats a hash for storage. The format includes the cost parameters with which the hash was computed.
-func (h hasher) text(salt, sum string) string {
+// format formats a hash for storage. The format includes the cost parameters with which the hash was computed.
+func (h hasher) format(salt, sum string) string {
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memory, hashPasses, hashThreads, salt, sum)
 }
 
 // dummyHash returns a hash to check the password against when the account does not exist. The response then takes as
 // long as for an existing account, so its timing does not reveal which names exist.
-func (h hasher) dummyHash() string { return h.text(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
+func (h hasher) dummyHash() string { return h.format(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
 
 // matches reports whether password matches a stored hash.
 func (h hasher) matches(ctx context.Context, hash, password string) (bool, error) {
@@ -83,11 +83,11 @@ func (h hasher) matches(ctx context.Context, hash, password string) (bool, error
 	if !ok {
 		return false, fmt.Errorf("a password in the store has an unknown form")
 	}
-	known, err := precis.OpaqueString.String(password)
-	if err != nil || len(password) > maxPassword {
-		known = "" // matches no account, since passwords cannot be empty
+	normalized, err := precis.OpaqueString.String(password)
+	if err != nil || len(password) > maxPasswordBytes {
+		normalized = "" // matches no account, since passwords cannot be empty
 	}
-	got, err := h.do(ctx, known, stored.salt, stored.memory, stored.passes, len(stored.sum))
+	got, err := h.compute(ctx, normalized, stored.salt, stored.memory, stored.passes, len(stored.sum))
 	if err != nil {
 		return false, err
 	}

@@ -44,12 +44,12 @@ const maxSessions = 20
 
 // person returns the user to whom a session or token with the given fields belongs. It returns false if the account has
 // since been removed or its password has changed. An empty key means an external user, who has no account to check.
-func (v *view) person(name, key string, role operator.Role) (Person, bool) {
+func (v *snapshot) person(name, key string, role operator.Role) (Person, bool) {
 	if key == "" {
 		return Person{Name: name, Role: role}, true
 	}
-	a, there := v.people.Accounts[name]
-	if !there || a.Key != key {
+	a, exists := v.document.Accounts[name]
+	if !exists || a.Key != key {
 		return Person{}, false
 	}
 	if role == "" || !a.Role.Includes(role) {
@@ -60,79 +60,79 @@ func (v *view) person(name, key string, role operator.Role) (Person, bool) {
 
 // valid reports whether the session's user still exists with the same password, and the session has reached neither its
 // maximum lifetime nor its idle timeout.
-func (s session) valid(v *view, now time.Time, idle time.Duration) bool {
-	_, there := v.person(s.Name, s.Key, s.Role)
-	return there && now.Unix() < s.Ends && now.Unix() < s.Used+int64(idle.Seconds())
+func (s session) valid(v *snapshot, now time.Time, idle time.Duration) bool {
+	_, userExists := v.person(s.Name, s.Key, s.Role)
+	return userExists && now.Unix() < s.Ends && now.Unix() < s.Used+int64(idle.Seconds())
 }
 
 var (
-	errEnded = &operator.Error{Code: operator.CodeLogin, Message: "the session has ended", Remedy: "log in again"}
-	errToken = &operator.Error{
+	errSessionEnded = &operator.Error{Code: operator.CodeLogin, Message: "the session has ended", Remedy: "log in again"}
+	errInvalidToken = &operator.Error{
 		Code: operator.CodeLogin, Message: "the access token is unknown or has ended, or its person's password was changed",
 		Remedy: "make another one at the console, or with qiao login",
 	}
-	errWrong = &operator.Error{Code: operator.CodeLogin, Message: "the name or the password is wrong", Remedy: "try again; an administrator can set another password"}
+	errWrongCredentials = &operator.Error{Code: operator.CodeLogin, Message: "the name or the password is wrong", Remedy: "try again; an administrator can set another password"}
 )
 
 // Login verifies a name and password, opens a session, and returns the session's secret. from is the client's address.
 func (a *Accounts) Login(ctx context.Context, l operator.Login, from string) (secret string, err error) {
-	known, err := a.check(ctx, l.Name, l.Password, from)
+	verified, err := a.verifyPassword(ctx, l.Name, l.Password, from)
 	if err != nil {
 		return "", err
 	}
-	return a.open(ctx, session{Name: known.name, Key: known.Key})
+	return a.openSession(ctx, session{Name: verified.name, Key: verified.Key})
 }
 
 // LoginElsewhere opens a session for a user whom an external identity provider has authenticated, and returns the
 // session's secret.
 func (a *Accounts) LoginElsewhere(ctx context.Context, name string, role operator.Role) (secret string, err error) {
-	return a.open(ctx, session{Name: name, Role: role})
+	return a.openSession(ctx, session{Name: name, Role: role})
 }
 
 // verifyPassword verifies a name and password, subject to the login rate limit, and returns the account. The account
 // may have been modified by the time it returns.
-func (a *Accounts) check(ctx context.Context, name, password, from string) (known named, err error) {
-	known.name, err = nameOf(name)
+func (a *Accounts) verifyPassword(ctx context.Context, name, password, from string) (user namedAccount, err error) {
+	user.name, err = canonicalName(name)
 	if err != nil {
-		known.name = "" // no account has an invalid name
+		user.name = "" // no account has an invalid name
 	}
-	if err := a.guesses.begin(a.cfg.Clock(), known.name, from); err != nil {
-		return known, err
+	if err := a.limiter.begin(a.cfg.Clock(), user.name, from); err != nil {
+		return user, err
 	}
-	v, err := a.latest(ctx)
+	v, err := a.reloadSnapshot(ctx)
 	if err != nil {
-		a.guesses.cancelAttempt(known.name, from) // the password was not checked
-		return known, err
+		a.limiter.cancelAttempt(user.name, from) // the password was not checked
+		return user, err
 	}
-	of, there := v.people.Accounts[known.name]
-	right, err := a.hashing.matches(ctx, cmp.Or(of.Password, a.hashing.dummyHash()), password)
+	stored, exists := v.document.Accounts[user.name]
+	passwordMatches, err := a.hasher.matches(ctx, cmp.Or(stored.Password, a.hasher.dummyHash()), password)
 	if err != nil {
-		return known, err
+		return user, err
 	}
-	if !right || !there {
-		a.cfg.Logger.Warn("a login failed", "account", known.name, "from", from)
-		return known, errWrong
+	if !passwordMatches || !exists {
+		a.cfg.Logger.Warn("a login failed", "account", user.name, "from", from)
+		return user, errWrongCredentials
 	}
-	a.guesses.succeeded(known.name, from)
-	known.account = of
-	return known, nil
+	a.limiter.succeeded(user.name, from)
+	user.account = stored
+	return user, nil
 }
 
-// open stores a new session and returns its secret. It first deletes expired sessions and tokens.
-func (a *Accounts) open(ctx context.Context, s session) (secret string, err error) {
-	v, err := a.recent(ctx)
+// openSession stores a new session and returns its secret. It first deletes expired sessions and tokens.
+func (a *Accounts) openSession(ctx context.Context, s session) (secret string, err error) {
+	v, err := a.recentSnapshot(ctx)
 	if err != nil {
 		return "", err
 	}
 	now := a.cfg.Clock()
-	for _, key := range overdue(v, &s, now, a.cfg.Idle) {
-		if err := a.end(ctx, v, storage.NoteSession, key); err != nil {
+	for _, key := range sessionsToEvict(v, &s, now, a.cfg.Idle) {
+		if err := a.deleteIfUnchanged(ctx, v, storage.NoteSession, key); err != nil {
 			return "", err
 		}
 	}
 	for key, t := range v.tokens {
 		if !t.valid(v, now) {
-			if err := a.end(ctx, v, storage.NoteToken, key); err != nil {
+			if err := a.deleteIfUnchanged(ctx, v, storage.NoteToken, key); err != nil {
 				return "", err
 			}
 		}
@@ -143,32 +143,32 @@ func (a *Accounts) open(ctx context.Context, s session) (secret string, err erro
 	if err := a.swap(ctx, storage.NoteSession, digest(secret), "", s); err != nil {
 		return "", unavailable(err)
 	}
-	a.forget()
+	a.invalidateCache()
 	return secret, nil
 }
 
-// overdue returns the keys of the sessions to delete before next is opened. These are all invalid sessions, and as many
+// sessionsToEvict returns the keys of the sessions to delete before next is opened. These are all invalid sessions, and as many
 // of the same user's least recently used sessions as is necessary to stay within maxSessions.
-func overdue(v *view, next *session, now time.Time, idle time.Duration) (gone []string) {
-	var own []string
-	for _, key := range sorted(v.sessions) {
+func sessionsToEvict(v *snapshot, next *session, now time.Time, idle time.Duration) (evicted []string) {
+	var sameUser []string
+	for _, key := range sortedKeys(v.sessions) {
 		s := v.sessions[key]
 		switch {
 		case !s.valid(v, now, idle):
-			gone = append(gone, key)
+			evicted = append(evicted, key)
 		case s.Name == next.Name && s.Key == next.Key:
-			own = append(own, key)
+			sameUser = append(sameUser, key)
 		}
 	}
-	slices.SortStableFunc(own, func(a, b string) int { return cmp.Compare(v.sessions[a].Used, v.sessions[b].Used) })
-	excess := max(0, len(own)+1-maxSessions) // the 1 stands for next
-	return append(gone, own[:excess]...)
+	slices.SortStableFunc(sameUser, func(a, b string) int { return cmp.Compare(v.sessions[a].Used, v.sessions[b].Used) })
+	excess := max(0, len(sameUser)+1-maxSessions) // the 1 stands for next
+	return append(evicted, sameUser[:excess]...)
 }
 
-// end deletes a session or token if it is unchanged since the snapshot v. It is not an error if it has been deleted or
+// deleteIfUnchanged deletes a session or token if it is unchanged since the snapshot v. It is not an error if it has been deleted or
 // renewed in the meantime.
-func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
-	if err := a.swap(ctx, kind, key, v.texts[key], nil); err != nil && !errors.Is(err, storage.ErrMoved) {
+func (a *Accounts) deleteIfUnchanged(ctx context.Context, v *snapshot, kind, key string) error {
+	if err := a.swap(ctx, kind, key, v.rawNotes[key], nil); err != nil && !errors.Is(err, storage.ErrMoved) {
 		return unavailable(err)
 	}
 	return nil
@@ -178,7 +178,7 @@ func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
 // and postpones the session's idle timeout.
 func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Person, error) {
 	key := digest(secret)
-	v, err := a.viewWith(ctx, func(v *view) bool {
+	v, err := a.awaitSnapshot(ctx, func(v *snapshot) bool {
 		_, found := v.sessions[key]
 		return found
 	})
@@ -188,10 +188,10 @@ func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Per
 	s, found := v.sessions[key]
 	now := a.cfg.Clock()
 	if !found || !s.valid(v, now, a.cfg.Idle) {
-		return Person{}, errEnded
+		return Person{}, errSessionEnded
 	}
 	if isExternal := s.Key == ""; isExternal && !a.cfg.SignOn {
-		return Person{}, errEnded
+		return Person{}, errSessionEnded
 	}
 
 	// Store the activity only after a tenth of the idle timeout has passed, so that most requests need no write.
@@ -205,20 +205,20 @@ func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Per
 }
 
 // renew stores a session's new activity time. A failure is only logged, because the next request tries again.
-func (a *Accounts) renew(ctx context.Context, v *view, key string, s session) {
-	err := a.swap(ctx, storage.NoteSession, key, v.texts[key], s)
+func (a *Accounts) renew(ctx context.Context, v *snapshot, key string, s session) {
+	err := a.swap(ctx, storage.NoteSession, key, v.rawNotes[key], s)
 	if err != nil && !errors.Is(err, storage.ErrMoved) {
 		a.cfg.Logger.Warn("a session could not be renewed", "account", s.Name, "error", err)
 	}
-	a.forget()
+	a.invalidateCache()
 }
 
 // awaitSnapshot returns a snapshot that satisfies has, if it can get one. Another server may have created a session or
 // token a moment ago, so a miss in the cached snapshot makes it read the store again. If Config.Lags is set, it keeps
 // polling for up to maxFollowerLag. In the end it returns the last snapshot even if has is false.
-func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, error) {
+func (a *Accounts) awaitSnapshot(ctx context.Context, has func(*snapshot) bool) (*snapshot, error) {
 	began := a.cfg.Clock()
-	v, err := a.recent(ctx)
+	v, err := a.recentSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -226,7 +226,7 @@ func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, e
 		return v, nil
 	}
 
-	v, err = a.viewAfter(ctx, began)
+	v, err = a.snapshotAfter(ctx, began)
 	if err != nil {
 		return nil, err
 	}
@@ -234,12 +234,12 @@ func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, e
 		return v, nil
 	}
 
-	deadline := time.Now().Add(lag)
+	deadline := time.Now().Add(maxFollowerLag)
 	for !has(v) && time.Now().Before(deadline) {
-		if sleep.For(ctx, lagStep) != nil {
+		if sleep.For(ctx, retryDelay) != nil {
 			return nil, ctx.Err()
 		}
-		v, err = a.latest(ctx)
+		v, err = a.reloadSnapshot(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -256,17 +256,17 @@ func (a *Accounts) Logout(ctx context.Context, secret string) error {
 // session alive.
 func (a *Accounts) revoke(ctx context.Context, kind, key string) error {
 	for {
-		v, err := a.latest(ctx)
+		v, err := a.reloadSnapshot(ctx)
 		if err != nil {
 			return err
 		}
-		if v.texts[key] == "" {
+		if v.rawNotes[key] == "" {
 			return nil // the note is gone
 		}
-		if err := a.end(ctx, v, kind, key); err != nil {
+		if err := a.deleteIfUnchanged(ctx, v, kind, key); err != nil {
 			return err
 		}
 	}
 }
 
-func sorted[T any](all map[string]T) []string { return slices.Sorted(maps.Keys(all)) }
+func sortedKeys[T any](all map[string]T) []string { return slices.Sorted(maps.Keys(all)) }

@@ -31,28 +31,28 @@ const (
 	idLength = 12
 
 	// The default and the maximum lifetime of a token.
-	usualDays = 90
-	maxDays   = 366
+	defaultTokenDays = 90
+	maxTokenDays     = 366
 
-	maxTokens = 50  // per user
-	maxAbout  = 200 // limits the description in token.About
+	maxTokens     = 50  // per user
+	maxAboutBytes = 200 // limits the description in token.About
 )
 
 // valid reports whether the token's owner still exists with the same password, and the token has not expired.
-func (t token) valid(v *view, now time.Time) bool {
-	_, there := v.person(t.Name, t.Key, t.Role)
-	return there && now.Unix() < t.Ends
+func (t token) valid(v *snapshot, now time.Time) bool {
+	_, ownerExists := v.person(t.Name, t.Key, t.Role)
+	return ownerExists && now.Unix() < t.Ends
 }
 
-// public converts the token stored under key to its API representation.
-func (t token) public(key string) operator.Token {
+// toAPI converts the token stored under key to its API representation.
+func (t token) toAPI(key string) operator.Token {
 	return operator.Token{ID: key[:idLength], About: t.About, Name: t.Name, Role: t.Role, Made: time.Unix(t.Made, 0).UTC(), Ends: time.Unix(t.Ends, 0).UTC()}
 }
 
 // Token returns the user who owns the access token with the given secret.
 func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	key := digest(secret)
-	v, err := a.viewWith(ctx, func(v *view) bool {
+	v, err := a.awaitSnapshot(ctx, func(v *snapshot) bool {
 		_, found := v.tokens[key]
 		return found
 	})
@@ -61,10 +61,10 @@ func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	}
 	t, found := v.tokens[key]
 	if !found || !t.valid(v, a.cfg.Clock()) {
-		return Person{}, errToken
+		return Person{}, errInvalidToken
 	}
 	if isExternal := t.Key == ""; isExternal && !a.cfg.SignOn {
-		return Person{}, errToken
+		return Person{}, errInvalidToken
 	}
 	p, _ := v.person(t.Name, t.Key, t.Role)
 	p.Token = true
@@ -75,47 +75,47 @@ func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 // the audit log.
 func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n operator.NewToken) (made operator.MadeToken, err error) {
 	role := cmp.Or(n.Role, p.Role)
-	days := cmp.Or(n.Days, usualDays)
+	days := cmp.Or(n.Days, defaultTokenDays)
 	if err := checkRole(role); err != nil {
 		return made, err
 	}
 	switch {
 	case !p.Role.Includes(role):
 		return made, &operator.Error{Code: operator.CodeForbidden, Message: fmt.Sprintf("your role is %s, and a token cannot have more", p.Role), Remedy: "make one with your role"}
-	case days < 1 || days > maxDays:
-		return made, bad(fmt.Sprintf("choose 1 to %d days", maxDays), fmt.Sprintf("a token cannot be valid for %d days", days))
-	case strings.TrimSpace(n.About) == "" || len(n.About) > maxAbout || !utf8.ValidString(n.About):
-		return made, bad(fmt.Sprintf("describe the purpose of the token in up to %d bytes", maxAbout), "the token does not say what it is for")
+	case days < 1 || days > maxTokenDays:
+		return made, badRequest(fmt.Sprintf("choose 1 to %d days", maxTokenDays), fmt.Sprintf("a token cannot be valid for %d days", days))
+	case strings.TrimSpace(n.About) == "" || len(n.About) > maxAboutBytes || !utf8.ValidString(n.About):
+		return made, badRequest(fmt.Sprintf("describe the purpose of the token in up to %d bytes", maxAboutBytes), "the token does not say what it is for")
 	}
 
-	v, err := a.recent(ctx)
+	v, err := a.recentSnapshot(ctx)
 	if err != nil {
 		return made, err
 	}
-	if _, there := v.person(p.Name, p.key, role); !there {
-		return made, errEnded
+	if _, exists := v.person(p.Name, p.key, role); !exists {
+		return made, errSessionEnded
 	}
 	t := token{Name: p.Name, Key: p.key, Role: role, About: n.About, Made: a.cfg.Clock().Unix(), Ends: a.cfg.Clock().AddDate(0, 0, days).Unix()}
-	own := 0
+	tokenCount := 0
 	for _, other := range v.tokens {
 		if other.Name == p.Name && other.Key == p.key && other.valid(v, a.cfg.Clock()) {
-			own++
+			tokenCount++
 		}
 	}
-	if own >= maxTokens {
-		return made, &operator.Error{Code: operator.CodeRefused, Message: fmt.Sprintf("you have %d access tokens, and no more are possible", own), Remedy: "remove those that nothing uses"}
+	if tokenCount >= maxTokens {
+		return made, &operator.Error{Code: operator.CodeRefused, Message: fmt.Sprintf("you have %d access tokens, and no more are possible", tokenCount), Remedy: "remove those that nothing uses"}
 	}
 
 	made.Secret = tokenPrefix + newSecret()
 	key := digest(made.Secret)
-	made.Token = t.public(key)
+	made.Token = t.toAPI(key)
 	if err := a.recordToken(ctx, By{p.Name, from}, operator.AddToken, t, made.ID); err != nil {
 		return made, err
 	}
 	if err := a.swap(ctx, storage.NoteToken, key, "", t); err != nil {
 		return made, unavailable(err)
 	}
-	a.forget()
+	a.invalidateCache()
 	return made, a.logChange(nil, "an access token was made", "account", p.Name, "token", made.ID, "role", role, "ends", made.Ends)
 }
 
@@ -123,14 +123,14 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 // Other users see only the tokens that they created. If a non-administrator authenticated with an access token, tokens
 // with a higher role than that token are left out.
 func (a *Accounts) Tokens(ctx context.Context, p Person) ([]operator.Token, error) {
-	v, err := a.latest(ctx)
+	v, err := a.reloadSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	list := []operator.Token{}
 	for key, t := range v.tokens {
 		if t.valid(v, a.cfg.Clock()) && v.mayRemove(p, t) {
-			list = append(list, t.public(key))
+			list = append(list, t.toAPI(key))
 		}
 	}
 	slices.SortFunc(list, func(a, b operator.Token) int { return cmp.Or(a.Ends.Compare(b.Ends), cmp.Compare(a.ID, b.ID)) })
@@ -138,7 +138,7 @@ func (a *Accounts) Tokens(ctx context.Context, p Person) ([]operator.Token, erro
 }
 
 // mayRemove reports whether p may remove the token t. Tokens describes the rule.
-func (v *view) mayRemove(p Person, t token) bool {
+func (v *snapshot) mayRemove(p Person, t token) bool {
 	if p.Role == operator.Administer {
 		return true
 	}
@@ -156,12 +156,12 @@ func (v *view) mayRemove(p Person, t token) bool {
 // EndToken revokes the access token with the given secret. An unknown secret is not an error.
 func (a *Accounts) EndToken(ctx context.Context, secret, from string) error {
 	key := digest(secret)
-	v, err := a.latest(ctx)
+	v, err := a.reloadSnapshot(ctx)
 	if err != nil {
 		return err
 	}
-	t, there := v.tokens[key]
-	if !there {
+	t, found := v.tokens[key]
+	if !found {
 		return nil
 	}
 	return a.endToken(ctx, By{t.Name, from}, key, t)
@@ -178,7 +178,7 @@ func (a *Accounts) endToken(ctx context.Context, by By, key string, t token) err
 // RemoveToken revokes the access token with the given public id, if p may remove it. from is the client's address, for
 // the audit log.
 func (a *Accounts) RemoveToken(ctx context.Context, p Person, from, id string) error {
-	v, err := a.latest(ctx)
+	v, err := a.reloadSnapshot(ctx)
 	if err != nil {
 		return err
 	}

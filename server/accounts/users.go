@@ -15,14 +15,14 @@ import (
 
 const (
 	// maxAccounts keeps the accounts document small, because every change rewrites all of it.
-	maxAccounts = 500
-	maxName     = 64
+	maxAccounts  = 500
+	maxNameBytes = 64
 )
 
-// users is the accounts document, which holds all accounts in a single note. The note is updated by compare-and-swap.
+// accountsDocument is the accounts document, which holds all accounts in a single note. The note is updated by compare-and-swap.
 // Rules that span several accounts, such as "at least one administrator remains", therefore hold even under concurrent
 // changes.
-type users struct {
+type accountsDocument struct {
 	// Revision increases with every change, so that no two versions of the document have the same text.
 	Revision uint64             `json:"revision"`
 	Accounts map[string]account `json:"accounts"`
@@ -40,11 +40,11 @@ type account struct {
 	Key string `json:"key"`
 }
 
-// peopleKey is the key of the note that holds the accounts document.
-const peopleKey = "people"
+// documentKey is the key of the note that holds the accounts document.
+const documentKey = "people"
 
 // decodeDocument decodes the accounts document. An empty value gives a document without accounts.
-func readPeople(value string) (p users, err error) {
+func decodeDocument(value string) (p accountsDocument, err error) {
 	if value == "" {
 		return p, nil
 	}
@@ -55,30 +55,30 @@ func readPeople(value string) (p users, err error) {
 }
 
 // note encodes the document for the store.
-func (p users) note() (storage.Note, error) {
+func (p accountsDocument) note() (storage.Note, error) {
 	value, err := json.Marshal(p)
-	return storage.Note{Kind: storage.NotePeople, Key: peopleKey, Value: storage.ASCII(string(value))}, err
+	return storage.Note{Kind: storage.NotePeople, Key: documentKey, Value: storage.ASCII(string(value))}, err
 }
 
-// nameOf validates an account name and returns its canonical form. For example, "Ann" and "ann" are the same account.
-func nameOf(name string) (string, error) {
-	known, err := precis.UsernameCaseMapped.String(name)
-	if err != nil || known == "" || len(known) > maxName {
-		return "", bad("use up to 64 letters, digits and characters such as . - _ @, without spaces", fmt.Sprintf("%.100q cannot be the name of an account", name))
+// canonicalName validates an account name and returns its canonical form. For example, "Ann" and "ann" are the same account.
+func canonicalName(name string) (string, error) {
+	canonical, err := precis.UsernameCaseMapped.String(name)
+	if err != nil || canonical == "" || len(canonical) > maxNameBytes {
+		return "", badRequest("use up to 64 letters, digits and characters such as . - _ @, without spaces", fmt.Sprintf("%.100q cannot be the name of an account", name))
 	}
-	return known, nil
+	return canonical, nil
 }
 
 func checkRole(r operator.Role) error {
 	if !slices.Contains(operator.Roles, r) {
-		return bad("there are read, operate and administer", fmt.Sprintf("there is no role %.40q", string(r)))
+		return badRequest("there are read, operate and administer", fmt.Sprintf("there is no role %.40q", string(r)))
 	}
 	return nil
 }
 
-// with returns the next revision of the document, in which the named account is added or replaced. If a is nil, the
+// withAccount returns the next revision of the document, in which the named account is added or replaced. If a is nil, the
 // account is removed. p is not modified.
-func (p users) with(name string, a *account) users {
+func (p accountsDocument) withAccount(name string, a *account) accountsDocument {
 	p.Accounts = maps.Clone(p.Accounts)
 	if p.Accounts == nil {
 		p.Accounts = make(map[string]account)
@@ -91,8 +91,8 @@ func (p users) with(name string, a *account) users {
 	return p
 }
 
-func (p users) add(name string, a account) (users, error) {
-	if _, there := p.Accounts[name]; there {
+func (p accountsDocument) add(name string, a account) (accountsDocument, error) {
+	if _, exists := p.Accounts[name]; exists {
 		return p, conflict("choose another name, or change the account", "there is an account "+name+" already")
 	}
 	if len(p.Accounts) >= maxAccounts {
@@ -102,14 +102,14 @@ func (p users) add(name string, a account) (users, error) {
 		}
 	}
 	a.Revision = 1
-	return p.with(name, &a), nil
+	return p.withAccount(name, &a), nil
 }
 
 // find returns an account that is about to be changed. revision is the account's revision that the caller last saw;
 // find returns a conflict error if the account has changed since. A revision of 0 skips that check.
-func (p users) find(name string, revision uint64) (account, error) {
-	a, there := p.Accounts[name]
-	if !there {
+func (p accountsDocument) find(name string, revision uint64) (account, error) {
+	a, exists := p.Accounts[name]
+	if !exists {
 		return a, &operator.Error{Code: operator.CodeNotFound, Message: "there is no account " + name, Remedy: "see the list of accounts"}
 	}
 	if revision != 0 && revision != a.Revision {
@@ -120,8 +120,8 @@ func (p users) find(name string, revision uint64) (account, error) {
 
 // change returns the document with an account updated. An empty role, password or key keeps the old value. revision is
 // the expected revision, as for find.
-func (p users) change(name string, seen uint64, role operator.Role, password, key string) (users, error) {
-	a, err := p.find(name, seen)
+func (p accountsDocument) change(name string, revision uint64, role operator.Role, password, key string) (accountsDocument, error) {
+	a, err := p.find(name, revision)
 	if err != nil {
 		return p, err
 	}
@@ -129,18 +129,18 @@ func (p users) change(name string, seen uint64, role operator.Role, password, ke
 	a.Role = cmp.Or(role, a.Role)
 	a.Password = cmp.Or(password, a.Password)
 	a.Key = cmp.Or(key, a.Key)
-	return p.with(name, &a).requireAdmin()
+	return p.withAccount(name, &a).requireAdmin()
 }
 
-func (p users) remove(name string, seen uint64) (users, error) {
-	if _, err := p.find(name, seen); err != nil {
+func (p accountsDocument) remove(name string, revision uint64) (accountsDocument, error) {
+	if _, err := p.find(name, revision); err != nil {
 		return p, err
 	}
-	return p.with(name, nil).requireAdmin()
+	return p.withAccount(name, nil).requireAdmin()
 }
 
 // requireAdmin returns p, and an error if p contains no administrator.
-func (p users) requireAdmin() (users, error) {
+func (p accountsDocument) requireAdmin() (accountsDocument, error) {
 	for _, a := range p.Accounts {
 		if a.Role == operator.Administer {
 			return p, nil
@@ -152,7 +152,7 @@ func (p users) requireAdmin() (users, error) {
 	}
 }
 
-func bad(remedy, message string) error {
+func badRequest(remedy, message string) error {
 	return &operator.Error{Code: operator.CodeBadRequest, Message: message, Remedy: remedy}
 }
 

@@ -22,7 +22,7 @@ type Advice struct {
 // adviser holds the arguments of Advise, and the Advice that is being built.
 type adviser struct {
 	Advice
-	s         *storage.State
+	state     *storage.State
 	now       int64
 	connected func(*storage.Branch) bool
 	report    ext.Report
@@ -32,10 +32,10 @@ type adviser struct {
 // whether a client is connected that could receive a branch's phase-two request. report is the service's own account of
 // its work, as returned by Coordinator.Examine.
 func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report ext.Report) Advice {
-	a := adviser{Advice: Advice{Actions: []operator.Offer{}}, s: s, now: now, connected: connected, report: report}
-	b := txn.Blocking(s)
+	a := adviser{Advice: Advice{Actions: []operator.Offer{}}, state: s, now: now, connected: connected, report: report}
+	blocking := txn.Blocking(s)
 	for _, kind := range []operator.Kind{operator.Retry, operator.Resume, operator.Stop, operator.Rollback} {
-		if possible(s, now, txn.Operate{Ask: asks[kind]}) && !a.futile(kind, b) {
+		if wouldAccept(s, now, txn.Operate{Ask: askByKind[kind]}) && !a.isFutile(kind, blocking) {
 			a.Actions = append(a.Actions, operator.Offer{
 				Kind: kind, Consequence: consequence(s, kind), Command: fmt.Sprintf("qiao tx %s %s --reason '…'", kind, s.XID),
 			})
@@ -43,15 +43,15 @@ func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, r
 	}
 	decided := s.Global.Status != protocol.StatusBegin
 	sagaIsWaiting := report.Awaits != "" // for a signal or a timer
-	if b != nil && decided && !sagaIsWaiting {
-		a.manual(b)
+	if blocking != nil && decided && !sagaIsWaiting {
+		a.adviseManualRepair(blocking)
 	}
 	return a.Advice
 }
 
-// futile reports whether an action would achieve nothing at the service, although the coordinator would accept it. b is
+// isFutile reports whether an action would achieve nothing at the service, although the coordinator would accept it. b is
 // the branch that blocks the transaction, or nil.
-func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
+func (a *adviser) isFutile(kind operator.Kind, b *storage.Branch) bool {
 	switch kind {
 	case operator.Rollback:
 		return a.report.NoUndo
@@ -60,20 +60,20 @@ func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
 	}
 
 	// The remaining actions are Retry and Resume.
-	if txn.Commits(a.s) {
+	if txn.Commits(a.state) {
 		if a.report.NoForward {
 			return true // the saga engine would refuse to continue
 		}
-		if a.report.Awaits != "" && !txn.Parked(a.s) {
+		if a.report.Awaits != "" && !txn.Parked(a.state) {
 			return true // the saga is waiting for a signal or a timer
 		}
 	}
 	// A retry is pointless for a disconnected service, which gets its request as soon as it connects.
-	return b != nil && !txn.Parked(a.s) && !a.connected(b)
+	return b != nil && !txn.Parked(a.state) && !a.connected(b)
 }
 
-// possible reports whether the transaction's state machine would accept e. It runs one step and discards the result.
-func possible(s *storage.State, now int64, e txn.Operate) bool {
+// wouldAccept reports whether the transaction's state machine would accept e. It runs one step and discards the result.
+func wouldAccept(s *storage.State, now int64, e txn.Operate) bool {
 	_, effects, err := txn.Machine{}.WithDefaults().Step(*s, now, e)
 	if err != nil {
 		return false
@@ -88,17 +88,17 @@ func possible(s *storage.State, now int64, e txn.Operate) bool {
 
 // consequence describes the effect of an action, for display to the operator.
 func consequence(s *storage.State, kind operator.Kind) string {
-	way := "commit"
+	direction := "commit"
 	if !txn.Commits(s) {
-		way = "roll back"
+		direction = "roll back"
 	}
 	switch kind {
 	case operator.Retry:
-		return "The services are told again, now, to " + way + " the branches that are left." + beforeRetry(s)
+		return "The services are told again, now, to " + direction + " the branches that are left." + repairBeforeRetry(s)
 	case operator.Resume:
-		return "The services are told again to " + way + " the branches that are left, now and until they have."
+		return "The services are told again to " + direction + " the branches that are left, now and until they have."
 	case operator.Stop:
-		return "The services are not told to " + way + " the branches that are left until the retries are resumed. Rows that are locked stay locked."
+		return "The services are not told to " + direction + " the branches that are left until the retries are resumed. Rows that are locked stay locked."
 	}
 	// The remaining action is Rollback.
 	if txn.Commits(s) {
@@ -107,9 +107,9 @@ func consequence(s *storage.State, kind operator.Kind) string {
 	return "All changes of the transaction are undone, and its rows are free afterwards. It cannot be committed any more."
 }
 
-// beforeRetry returns a sentence about the repair that must precede a retry, if the services would otherwise fail
+// repairBeforeRetry returns a sentence about the repair that must precede a retry, if the services would otherwise fail
 // again. It returns "" if none is needed.
-func beforeRetry(s *storage.State) string {
+func repairBeforeRetry(s *storage.State) string {
 	for _, p := range txn.Problems(s) {
 		b := s.Branch(p.Branch)
 		if b == nil || p.Status == protocol.BranchUnknown || b.Type == protocol.TypeSaga {

@@ -10,25 +10,25 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-var asks = map[operator.Kind]txn.Ask{
+var askByKind = map[operator.Kind]txn.Ask{
 	operator.Retry: txn.AskRetry, operator.Stop: txn.AskStop, operator.Resume: txn.AskResume,
 	operator.Rollback: txn.AskRollback, operator.Resolve: txn.AskResolve,
 }
 
 // AskOf returns the state machine's name for an action.
-func AskOf(kind operator.Kind) txn.Ask { return asks[kind] }
+func AskOf(kind operator.Kind) txn.Ask { return askByKind[kind] }
 
 // Length limits for the text fields of an action, in bytes.
 const (
-	maxReason = 2000
-	maxWho    = 200
-	maxResult = 8000
+	maxReasonBytes = 2000
+	maxWhoBytes    = 200
+	maxResultBytes = 8000
 )
 
 // Check validates an action on the transaction with XID x. It trims white space from the action's Reason and Who. If
 // the action is malformed, the error says how to correct it.
 func Check(x string, a *operator.Action) error {
-	bad := func(remedy, message string) error {
+	badRequest := func(remedy, message string) error {
 		return &operator.Error{Code: operator.CodeBadRequest, Message: message, Remedy: remedy}
 	}
 	a.Reason = strings.TrimSpace(a.Reason)
@@ -36,21 +36,21 @@ func Check(x string, a *operator.Action) error {
 	_, _, err := xid.Parse(x)
 	switch {
 	case err != nil:
-		return bad("an XID has the form host:port:number, as in the services' logs; qiao tx show finds it by a business key", err.Error())
-	case asks[a.Kind] == 0:
-		return bad("use retry, stop, resume, rollback or resolve", fmt.Sprintf("there is no action %.80q", a.Kind))
+		return badRequest("an XID has the form host:port:number, as in the services' logs; qiao tx show finds it by a business key", err.Error())
+	case askByKind[a.Kind] == 0:
+		return badRequest("use retry, stop, resume, rollback or resolve", fmt.Sprintf("there is no action %.80q", a.Kind))
 	case a.Reason == "":
-		return bad("say why: others will read it", "the reason is missing")
-	case len(a.Reason) > maxReason || len(a.Who) > maxWho:
-		return bad(fmt.Sprintf("at most %d and %d bytes are kept", maxReason, maxWho), "the reason or the name is too long")
+		return badRequest("say why: others will read it", "the reason is missing")
+	case len(a.Reason) > maxReasonBytes || len(a.Who) > maxWhoBytes:
+		return badRequest(fmt.Sprintf("at most %d and %d bytes are kept", maxReasonBytes, maxWhoBytes), "the reason or the name is too long")
 	case (a.Kind == operator.Resolve) != (a.Branch != 0):
-		return bad("name the branch for resolve, and for nothing else", "the action and the branch do not fit together")
+		return badRequest("name the branch for resolve, and for nothing else", "the action and the branch do not fit together")
 	case a.Result != "" && a.Kind != operator.Resolve:
-		return bad("leave the result out", "only resolve takes a result")
-	case len(a.Result) > maxResult:
-		return bad(fmt.Sprintf("at most %d bytes are allowed", maxResult), "the result is too long")
+		return badRequest("leave the result out", "only resolve takes a result")
+	case len(a.Result) > maxResultBytes:
+		return badRequest(fmt.Sprintf("at most %d bytes are allowed", maxResultBytes), "the result is too long")
 	case a.Result != "" && !json.Valid([]byte(a.Result)):
-		return bad(`write it as qiao tx show describes it; a string needs its quotes, as in '"ch_17"'`, "the result is not JSON")
+		return badRequest(`write it as qiao tx show describes it; a string needs its quotes, as in '"ch_17"'`, "the result is not JSON")
 	}
 	return nil
 }

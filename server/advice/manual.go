@@ -29,30 +29,30 @@ const (
 		"resolve the branch once that is offered."
 )
 
-// manual adds advice on how to finish the blocking branch b by hand. It either offers the resolve action, with which an
+// adviseManualRepair adds advice on how to finish the blocking branch b by hand. It either offers the resolve action, with which an
 // operator declares the branch done, or explains why that is not safe yet.
-func (a *adviser) manual(b *storage.Branch) {
+func (a *adviser) adviseManualRepair(b *storage.Branch) {
 	switch {
-	case b.Type == protocol.TypeAT && txn.Commits(a.s):
-		a.resolve(b.ID, nil, "The branch is committed, and only its undo record is left. It ends without deleting that.")
+	case b.Type == protocol.TypeAT && txn.Commits(a.state):
+		a.offerResolve(b.ID, nil, "The branch is committed, and only its undo record is left. It ends without deleting that.")
 	case b.Type == protocol.TypeAT && !a.hasProblem(b, txn.Problem.Final):
 		// The service will finish the branch without help.
-	case !txn.Parked(a.s):
+	case !txn.Parked(a.state):
 		a.Note = stopFirst
 	case a.report.Busy:
 		a.Note = stillBusy + " " + alreadyDone
 		a.InFlight = true
 	case b.Type == protocol.TypeSaga:
-		a.manualStep(b)
+		a.adviseSagaRepair(b)
 	case b.Type == protocol.TypeAT || b.Type == protocol.TypeXA:
-		a.manualInDatabase(b)
+		a.adviseDatabaseRepair(b)
 	default:
-		a.manualAction(b)
+		a.adviseTCCRepair(b)
 	}
 }
 
-// manualStep adds the advice for the failed step of a saga. saga is the placeholder branch that represents all steps.
-func (a *adviser) manualStep(saga *storage.Branch) {
+// adviseSagaRepair adds the advice for the failed step of a saga. saga is the placeholder branch that represents all steps.
+func (a *adviser) adviseSagaRepair(saga *storage.Branch) {
 	step := a.report.Step
 	id, _ := strconv.ParseInt(step.Branch, 10, 64)
 	work := &operator.Work{Call: step.Name, IdempotencyKey: step.Key, Input: step.Input, Result: step.Result}
@@ -60,28 +60,28 @@ func (a *adviser) manualStep(saga *storage.Branch) {
 	if step.Nested {
 		nested = "The step is a nested saga: this applies to the call that fails in it, and to all its calls that would follow. "
 	}
-	wrongDirection := step.Undo == txn.Commits(a.s) // the step undoes although the saga commits, or the reverse
+	wrongDirection := step.Undo == txn.Commits(a.state) // the step undoes although the saga commits, or the reverse
 	switch {
 	case !a.connected(saga):
 		a.Note = "Start the saga's application, and look again: only its log shows what is left to do. " + alreadyDone
 	case a.report.Error != "":
 		a.Note = cannotTell + alreadyDone + " Otherwise remove the cause, and let the retries go on.\n" + a.report.Error
-	case a.s.Branch(id) == nil || wrongDirection:
+	case a.state.Branch(id) == nil || wrongDirection:
 		a.Note = "The saga has no step that can be resolved by hand."
 	case step.Undo:
-		a.resolve(id, work, "First check that the step took effect: if it did not, only resolve it. "+
+		a.offerResolve(id, work, "First check that the step took effect: if it did not, only resolve it. "+
 			"Undo the step by hand, then resolve it. "+nested+checkFirst+"The saga undoes the steps before it.")
 	default:
-		a.resolve(id, work, "Do the step by hand, then resolve it. "+nested+checkFirst+"The saga goes on after it.")
+		a.offerResolve(id, work, "Do the step by hand, then resolve it. "+nested+checkFirst+"The saga goes on after it.")
 	}
 }
 
-// manualAction adds the advice for a TCC branch or a compensable call. If the service has a fence (a table that lets
+// adviseTCCRepair adds the advice for a TCC branch or a compensable call. If the service has a fence (a table that lets
 // each phase run at most once), the advice includes an SQL statement that marks the branch as finished in that table.
-func (a *adviser) manualAction(b *storage.Branch) {
+func (a *adviser) adviseTCCRepair(b *storage.Branch) {
 	const (
-		ends      = "The branch counts as done, and its service gets no further request for it."
-		ifChanged = "Only if it changes a row, do the call's work by hand. " +
+		branchEnds = "The branch counts as done, and its service gets no further request for it."
+		ifChanged  = "Only if it changes a row, do the call's work by hand. " +
 			"Otherwise the branch has ended, or was never tried: compare the service's data with the decision. "
 		byFence = "Run the statement in the service's database. " + ifChanged
 		// A branch is registered before its try runs, so the try may never have run.
@@ -89,23 +89,23 @@ func (a *adviser) manualAction(b *storage.Branch) {
 		stopAll  = "If the cause cannot be removed, stop all processes that serve the branch, and look again."
 	)
 	call := "cancel"
-	if txn.Commits(a.s) {
+	if txn.Commits(a.state) {
 		call = "confirm"
 	} else if b.Type == protocol.TypeSagaAnnotation {
 		call = "compensate"
 	}
 	work := &operator.Work{
 		Call:           protocol.HideCredentials(b.ResourceID) + " (" + call + ")",
-		IdempotencyKey: fmt.Sprintf("xid %s, branch %d", a.s.XID, b.ID),
-		Input:          Argument(b), Statement: txn.FenceStatement(a.s, b),
+		IdempotencyKey: fmt.Sprintf("xid %s, branch %d", a.state.XID, b.ID),
+		Input:          Argument(b), Statement: txn.FenceStatement(a.state, b),
 	}
 
-	how := wasTried + "Do the call's work by hand, then resolve the branch. " + checkFirst
+	instructions := wasTried + "Do the call's work by hand, then resolve the branch. " + checkFirst
 	if txn.HasFence(b) {
-		how = byFence + "Then resolve the branch. "
+		instructions = byFence + "Then resolve the branch. "
 	} else if work.Statement != "" {
-		how = "If the service has a fence table, run the statement in its database. " + ifChanged +
-			"Then resolve the branch. Without a fence table, do the following instead. " + how
+		instructions = "If the service has a fence table, run the statement in its database. " + ifChanged +
+			"Then resolve the branch. Without a fence table, do the following instead. " + instructions
 	}
 
 	unanswered := a.hasProblem(b, func(p txn.Problem) bool { return p.Status == protocol.BranchUnknown })
@@ -119,50 +119,50 @@ func (a *adviser) manualAction(b *storage.Branch) {
 	case a.report.Error != "":
 		a.Note = cannotTell + stopAll + " " + alreadyDone + "\n" + a.report.Error
 	case !a.connected(b), unanswered && protocol.IsHTTPClient(b.ClientID):
-		a.resolve(b.ID, work, "Make sure that the service's processes have ended, and are not just cut off. "+how+ends)
+		a.offerResolve(b.ID, work, "Make sure that the service's processes have ended, and are not just cut off. "+instructions+branchEnds)
 	case unanswered && work.Statement == "":
 		a.Note = "The last request was not answered, and may have succeeded: let the retries go on to find out. " + stopAll
-		a.resolve(b.ID, nil, "Only if you have already done its work by hand. "+ends)
+		a.offerResolve(b.ID, nil, "Only if you have already done its work by hand. "+branchEnds)
 	default:
-		a.resolve(b.ID, work, how+ends)
+		a.offerResolve(b.ID, work, instructions+branchEnds)
 	}
 }
 
-// manualInDatabase adds the advice for an AT or XA branch. It offers nothing while the service is disconnected, because
+// adviseDatabaseRepair adds the advice for an AT or XA branch. It offers nothing while the service is disconnected, because
 // the service has to verify the repair.
-func (a *adviser) manualInDatabase(b *storage.Branch) {
-	const verifies = "XA RECOVER or pg_prepared_xacts lists it. The service checks that it is gone."
+func (a *adviser) adviseDatabaseRepair(b *storage.Branch) {
+	const howVerified = "XA RECOVER or pg_prepared_xacts lists it. The service checks that it is gone."
 	if !a.connected(b) {
 		return
 	}
 	switch {
-	case b.Type == protocol.TypeAT && a.hasProblem(b, foundUndone):
-		a.resolve(b.ID, nil, "This accepts the rows that are already as they were before, and rolls back the rest of the branch. "+
+	case b.Type == protocol.TypeAT && a.hasProblem(b, rowsAlreadyUndone):
+		a.offerResolve(b.ID, nil, "This accepts the rows that are already as they were before, and rolls back the rest of the branch. "+
 			"If another writer's change has made them so by chance, that change is lost.")
 	case b.Type == protocol.TypeAT:
-		a.resolve(b.ID, &operator.Work{Statement: deleteUndo(a.s.XID, b)},
+		a.offerResolve(b.ID, &operator.Work{Statement: deleteUndoSQL(a.state.XID, b)},
 			"This keeps all rows of the branch as they are now, which may be half of a transaction. "+
 				"Run the statement in the service's database. Then resolve the branch. Its locks are released.")
-	case txn.Commits(a.s):
-		a.resolve(b.ID, nil, "Commit the prepared branch in its database, then resolve it. "+verifies)
+	case txn.Commits(a.state):
+		a.offerResolve(b.ID, nil, "Commit the prepared branch in its database, then resolve it. "+howVerified)
 	default:
-		a.resolve(b.ID, nil, "Roll back the prepared branch in its database, then resolve it. "+verifies)
+		a.offerResolve(b.ID, nil, "Roll back the prepared branch in its database, then resolve it. "+howVerified)
 	}
 }
 
-// foundUndone reports whether a rollback stopped at rows that already have the values from before their statement.
-func foundUndone(p txn.Problem) bool {
+// rowsAlreadyUndone reports whether a rollback stopped at rows that already have the values from before their statement.
+func rowsAlreadyUndone(p txn.Problem) bool {
 	d := rowdiff.Decode(p.Rows)
 	return d != nil && d.Undone
 }
 
-// resolve offers to resolve a branch, if the state machine would accept that. work describes the manual work to do
+// offerResolve offers to resolve a branch, if the state machine would accept that. work describes the manual work to do
 // first, and may be nil.
-func (a *adviser) resolve(branch int64, work *operator.Work, consequence string) {
-	if !possible(a.s, a.now, txn.Operate{Ask: txn.AskResolve, Branch: branch, Reachable: txn.IsSaga(a.s)}) {
+func (a *adviser) offerResolve(branch int64, work *operator.Work, consequence string) {
+	if !wouldAccept(a.state, a.now, txn.Operate{Ask: txn.AskResolve, Branch: branch, Reachable: txn.IsSaga(a.state)}) {
 		return
 	}
-	command := fmt.Sprintf("qiao tx resolve %s %d --reason '…'", a.s.XID, branch)
+	command := fmt.Sprintf("qiao tx resolve %s %d --reason '…'", a.state.XID, branch)
 	if work != nil && work.Result != "" {
 		command += " --result '…'"
 	}
@@ -175,11 +175,11 @@ func (a *adviser) resolve(branch int64, work *operator.Work, consequence string)
 }
 
 // hasProblem reports whether branch b has a problem that satisfies match.
-func (a *adviser) hasProblem(b *storage.Branch, is func(txn.Problem) bool) bool {
-	return slices.ContainsFunc(txn.Problems(a.s), func(p txn.Problem) bool { return p.Branch == b.ID && is(p) })
+func (a *adviser) hasProblem(b *storage.Branch, match func(txn.Problem) bool) bool {
+	return slices.ContainsFunc(txn.Problems(a.state), func(p txn.Problem) bool { return p.Branch == b.ID && match(p) })
 }
 
 // deleteUndoSQL returns the statement that deletes the undo record of branch b.
-func deleteUndo(x string, b *storage.Branch) string {
+func deleteUndoSQL(x string, b *storage.Branch) string {
 	return fmt.Sprintf("DELETE FROM undo_log WHERE xid = '%s' AND branch_id = %d", strings.ReplaceAll(x, "'", "''"), b.ID)
 }

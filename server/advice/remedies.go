@@ -38,10 +38,10 @@ func Refused(r *txn.Refusal) error {
 // Unresolved returns the error for a resolve action after which branch b still has problem p. served is true if the
 // branch's service is connected.
 func Unresolved(s *storage.State, b *storage.Branch, p txn.Problem, served bool) error {
-	why := strings.ReplaceAll(p.Why(), b.ResourceID, protocol.HideCredentials(b.ResourceID))
+	cause := strings.ReplaceAll(p.Why(), b.ResourceID, protocol.HideCredentials(b.ResourceID))
 	return &operator.Error{
-		Code: operator.CodeRefused, Message: fmt.Sprintf("branch %d is not repaired, according to its service: %s", b.ID, why),
-		Remedy: remedyOf(s, b, p, served),
+		Code: operator.CodeRefused, Message: fmt.Sprintf("branch %d is not repaired, according to its service: %s", b.ID, cause),
+		Remedy: repairRemedy(s, b, p, served),
 	}
 }
 
@@ -57,7 +57,7 @@ func Unanswered(x string, branch int64) error {
 //
 // It suggests manual work only if the service cannot finish the branch by itself. For example, an operator who deleted
 // an undo record merely because the service is down would keep half of a transaction that is being rolled back.
-func remedyOf(s *storage.State, b *storage.Branch, p txn.Problem, served bool) string {
+func repairRemedy(s *storage.State, b *storage.Branch, p txn.Problem, served bool) string {
 	switch {
 	case b.Type == protocol.TypeSaga && txn.IsStopped(s):
 		return "the retries stay stopped; see what is missing, and resolve it again: " + Show(s.XID)
@@ -72,5 +72,5 @@ func remedyOf(s *storage.State, b *storage.Branch, p txn.Problem, served bool) s
 		return "remove the cause: the service gets its order again, and ends the branch by itself"
 	}
 	return "to keep all rows of the branch as they are now, which may be half of what it has done, delete its undo record in its database, then resolve it again: " +
-		deleteUndo(s.XID, b)
+		deleteUndoSQL(s.XID, b)
 }

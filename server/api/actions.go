@@ -8,44 +8,44 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// actWait limits how long a request waits for an action that depends on services. The action itself continues after
+// actionTimeout limits how long a request waits for an action that depends on services. The action itself continues after
 // this timeout. The limit is needed because the connection is closed after 30 seconds, and the client would then assume
 // that the server is dead.
-const actWait = 25 * time.Second
+const actionTimeout = 25 * time.Second
 
 // act performs an operator's action on a transaction, and returns the transaction's details afterwards.
 func (s *Server) act(ctx context.Context, q *request) (any, error) {
 	action := *q.body.(*operator.Action)
-	if q.who.Name != "" {
-		action.Who = q.who.Name
+	if q.user.Name != "" {
+		action.Who = q.user.Name
 	}
-	actionCtx, cancel := context.WithTimeout(ctx, actWait)
+	actionCtx, cancel := context.WithTimeout(ctx, actionTimeout)
 	defer cancel()
-	if err := s.cfg.Coordinator.Operate(actionCtx, q.xid, action, q.from); err != nil {
+	if err := s.cfg.Coordinator.Operate(actionCtx, q.xid, action, q.remoteAddr); err != nil {
 		return nil, err
 	}
 
 	var answer any
 	var err error
-	if s.follows() {
-		leader := s.colleagues.client(s.cfg.Cluster.Leader())
+	if s.isFollower() {
+		leader := s.peerClient.forNode(s.cfg.Cluster.Leader())
 		leader.HTTP.Timeout = max(leader.HTTP.Timeout, leaderTimeout) // the leader may query the services
 		answer, err = leader.Transaction(ctx, q.xid)
 	} else {
 		answer, err = s.transaction(ctx, q)
 	}
 	if err != nil { // The action has been carried out, so the error must not make the caller repeat it.
-		return nil, failed(operator.CodeUnavailable, "look at it in a moment: qiao tx show "+q.xid, "the action was carried out, but the transaction's current status is not known: "+err.Error())
+		return nil, apiError(operator.CodeUnavailable, "look at it in a moment: qiao tx show "+q.xid, "the action was carried out, but the transaction's current status is not known: "+err.Error())
 	}
 	return answer, nil
 }
 
-// maxRecords is the number of audit records per page.
-const maxRecords = 100
+// auditPageSize is the number of audit records per page.
+const auditPageSize = 100
 
 // audit returns a page of the audit log.
 func (s *Server) audit(ctx context.Context, q *request) (any, error) {
-	records, err := s.records(ctx, q.text("xid"))
+	records, err := s.auditRecords(ctx, q.text("xid"))
 	if err != nil {
 		return nil, err
 	}
@@ -53,11 +53,11 @@ func (s *Server) audit(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return pageOf(records, from, maxRecords), nil
+	return pageOf(records, from, auditPageSize), nil
 }
 
-// records returns the audit records of the transaction x, or all records if x is empty.
-func (s *Server) records(ctx context.Context, x string) ([]operator.Record, error) {
+// auditRecords returns the audit records of the transaction x, or all records if x is empty.
+func (s *Server) auditRecords(ctx context.Context, x string) ([]operator.Record, error) {
 	if notes, ok := s.cfg.Store.(audit.Store); ok {
 		return audit.List(ctx, notes, x)
 	}

@@ -17,7 +17,7 @@ import (
 
 func TestAction(t *testing.T) {
 	var did []string
-	w := newWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = fakeCoordinator{actions: &did} })
 	x := w.begin(nil)
 	path := Prefix + "transactions/" + x + "/actions"
 	status, answer := w.do(http.MethodPost, path, `{"action":"resolve","branch":"7","reason":"<b>paid</b>","who":"ann","revision":3}`, "Content-Type: application/json")
@@ -29,15 +29,15 @@ func TestAction(t *testing.T) {
 }
 
 // unavailableStore is a store whose transactions cannot be loaded.
-type unread struct{ storage.Store }
+type unavailableStore struct{ storage.Store }
 
-func (unread) Load(context.Context, string) (storage.State, error) {
+func (unavailableStore) Load(context.Context, string) (storage.State, error) {
 	return storage.State{}, storage.ErrUnavailable
 }
 
 func TestAnActionWhoseEffectIsNotSeen(t *testing.T) {
 	var did []string
-	w := newWorld(t, func(c *Config) { c.Coordinator, c.Store = decider{did: &did}, unread{c.Store} })
+	w := newWorld(t, func(c *Config) { c.Coordinator, c.Store = fakeCoordinator{actions: &did}, unavailableStore{c.Store} })
 	_, err := w.Act(t.Context(), node+":7", operator.Action{Kind: operator.Retry, Reason: "r"})
 	require.ErrorContains(t, err, "the action was carried out")
 	require.Len(t, did, 1)
@@ -46,7 +46,7 @@ func TestAnActionWhoseEffectIsNotSeen(t *testing.T) {
 // A refused request must not reach the coordinator.
 func TestRefusedActions(t *testing.T) {
 	var did []string
-	w := newWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = fakeCoordinator{actions: &did} })
 	path := Prefix + "transactions/" + w.begin(nil) + "/actions"
 	const retry, kind = `{"action":"retry","reason":"r"}`, "Content-Type: application/json; charset=utf-8"
 	for name, test := range map[string]struct {
@@ -63,7 +63,7 @@ func TestRefusedActions(t *testing.T) {
 		"an unknown name": {`{"action":"retry","reason":"r","force":true}`, []string{kind}, http.StatusBadRequest},
 		"two values":      {retry + retry, []string{kind}, http.StatusBadRequest},
 		"nothing":         {"", []string{kind}, http.StatusBadRequest},
-		"too long":        {`{"reason":"` + strings.Repeat("x", maxBody) + `"}`, []string{kind}, http.StatusRequestEntityTooLarge},
+		"too long":        {`{"reason":"` + strings.Repeat("x", maxBodyBytes) + `"}`, []string{kind}, http.StatusRequestEntityTooLarge},
 	} {
 		t.Run(name, func(t *testing.T) {
 			status, answer := w.do(http.MethodPost, path, test.body, test.header...)
@@ -79,15 +79,15 @@ func TestRefusedActions(t *testing.T) {
 
 func TestCoordinatorsRefusalIsPassedOn(t *testing.T) {
 	refusal := &operator.Error{Code: operator.CodeConflict, Message: "it has moved on", Remedy: "look again"}
-	w := newWorld(t, func(c *Config) { c.Coordinator = decider{refuse: refusal} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = fakeCoordinator{refuseWith: refusal} })
 	_, err := w.Act(t.Context(), w.begin(nil), operator.Action{Kind: operator.Retry, Reason: "r"})
 	require.Equal(t, refusal, err)
 }
 
 // slowCoordinator is a coordinator whose actions take a minute, as if its services were slow.
-type slow struct{ decider }
+type slowCoordinator struct{ fakeCoordinator }
 
-func (slow) Operate(ctx context.Context, _ string, _ operator.Action, _ string) error {
+func (slowCoordinator) Operate(ctx context.Context, _ string, _ operator.Action, _ string) error {
 	select {
 	case <-time.After(time.Minute):
 		return nil
@@ -100,7 +100,7 @@ func (slow) Operate(ctx context.Context, _ string, _ operator.Action, _ string) 
 // server has died.
 func TestAnActionIsAnsweredBeforeItsConnectionEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, api: New(Config{Coordinator: slow{}, Store: memory.New()})}
+		w := &world{t: t, api: New(Config{Coordinator: slowCoordinator{}, Store: memory.New()})}
 		began := time.Now()
 		status, answer := w.do(http.MethodPost, Prefix+"transactions/"+node+":7/actions", `{"action":"retry","reason":"r"}`, "Content-Type: application/json")
 		require.Less(t, time.Since(began), 30*time.Second)

@@ -23,8 +23,8 @@ const (
 type activityLog struct {
 	mu sync.Mutex
 	// lastSample holds the values of the coordinator's counters at the previous sample.
-	counted   coordinator.Stats
-	intervals []operator.Interval
+	lastSample coordinator.Stats
+	intervals  []operator.Interval
 }
 
 // RecordActivity samples the coordinator's counters for the console's charts until ctx ends.
@@ -48,8 +48,8 @@ func (s *Server) RecordActivity(ctx context.Context) {
 
 // backlog returns the number of open transactions and of locked rows.
 func (s *Server) backlog() *operator.Backlog {
-	held := s.storeCounts()
-	return &operator.Backlog{Open: held.Globals, Locks: held.Locks}
+	counts := s.storeCounts()
+	return &operator.Backlog{Open: counts.Globals, Locks: counts.Locks}
 }
 
 // sampleActivity brings the log up to date, and returns a copy of its intervals. backlog may be nil.
@@ -60,7 +60,7 @@ func (s *Server) sampleActivity(backlog *operator.Backlog) []operator.Interval {
 
 	start := time.Now().Truncate(activityInterval).UTC()
 	counts := s.cfg.Coordinator.Stats()
-	growth := growthSince(&l.counted, &counts)
+	growth := growthSince(&l.lastSample, &counts)
 	growth.Start = start
 	if len(l.intervals) > 0 { // The growth belongs to the interval of the previous sample, which may have just ended.
 		growth.Start = l.intervals[len(l.intervals)-1].Start
@@ -75,25 +75,25 @@ func (s *Server) sampleActivity(backlog *operator.Backlog) []operator.Interval {
 }
 
 // growthSince returns the increase of each counter from previous to current, and advances previous to current.
-func growthSince(counted, now *coordinator.Stats) operator.Interval {
+func growthSince(previous, current *coordinator.Stats) operator.Interval {
 	advance := func(before *uint64, after uint64) uint64 {
 		growth := after - min(*before, after)
 		*before += growth
 		return growth
 	}
-	i := operator.Interval{
-		Begun: advance(&counted.Begun, now.Begun), Committed: advance(&counted.Committed, now.Committed),
-		RolledBack: advance(&counted.RolledBack, now.RolledBack), TimedOut: advance(&counted.TimedOut, now.TimedOut),
-		Conflicts: advance(&counted.LockConflicts, now.LockConflicts),
+	interval := operator.Interval{
+		Begun: advance(&previous.Begun, current.Begun), Committed: advance(&previous.Committed, current.Committed),
+		RolledBack: advance(&previous.RolledBack, current.RolledBack), TimedOut: advance(&previous.TimedOut, current.TimedOut),
+		Conflicts: advance(&previous.LockConflicts, current.LockConflicts),
 	}
 	var times coordinator.Times
-	for bucket, n := range now.BeginTimes {
-		times[bucket] = advance(&counted.BeginTimes[bucket], n)
+	for bucket, n := range current.BeginTimes {
+		times[bucket] = advance(&previous.BeginTimes[bucket], n)
 		if times[bucket] > 0 {
-			i.BeginTimes = times[:bucket+1] // omit the empty buckets at the end
+			interval.BeginTimes = times[:bucket+1] // omit the empty buckets at the end
 		}
 	}
-	return i
+	return interval
 }
 
 // addInterval adds the counts in more to the interval with the same start time. If list has no such interval, it
@@ -123,26 +123,26 @@ func addInterval(list []operator.Interval, more operator.Interval) []operator.In
 
 // activity returns the counts for the last hour, summed over all nodes.
 func (s *Server) activity(ctx context.Context, q *request) (any, error) {
-	a := operator.Activity{Seconds: int(activityInterval / time.Second)}
+	total := operator.Activity{Seconds: int(activityInterval / time.Second)}
 	fetch := func(ctx context.Context, c *operator.Client) (operator.Activity, error) { return c.Activity(ctx) }
-	for _, p := range gather(ctx, s, q, fetch) {
+	for _, p := range queryPeers(ctx, s, q, fetch) {
 		if p.err != nil {
-			a.Missing = append(a.Missing, p.node)
+			total.Missing = append(total.Missing, p.node)
 			continue
 		}
 		for _, i := range p.value.Intervals {
-			a.Intervals = addInterval(a.Intervals, i)
+			total.Intervals = addInterval(total.Intervals, i)
 		}
 	}
 
 	var backlog *operator.Backlog
-	if !q.node {
+	if !q.fromPeer {
 		backlog = s.backlog()
 	}
 	for _, i := range s.sampleActivity(backlog) {
 		// Add this node last, so that its backlog takes precedence, as it does in the overview.
-		a.Intervals = addInterval(a.Intervals, i)
+		total.Intervals = addInterval(total.Intervals, i)
 	}
-	a.Now = time.Now().UTC()
-	return a, nil
+	total.Now = time.Now().UTC()
+	return total, nil
 }

@@ -18,28 +18,28 @@ type examiner interface {
 }
 
 // advise adds to details the actions that the operator can take, and the data needed for a manual repair.
-func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d *operator.Details) {
+func (s *Server) advise(ctx context.Context, q *request, state *storage.State, details *operator.Details) {
 	report := ext.Report{Error: "this server cannot ask its clients"}
 	if c, ok := s.cfg.Coordinator.(examiner); ok {
 		report = c.Examine(ctx, state)
 	}
 
-	connected := func(b *storage.Branch) bool { return s.connected(state, b) }
-	a := advice.Advise(state, time.Now().UnixMilli(), connected, report)
-	d.Actions = a.Actions
-	d.Advice = a.Note
-	d.InFlight = a.InFlight
-	d.Awaits = report.Awaits
+	connected := func(b *storage.Branch) bool { return s.isReceiverConnected(state, b) }
+	advised := advice.Advise(state, time.Now().UnixMilli(), connected, report)
+	details.Actions = advised.Actions
+	details.Advice = advised.Note
+	details.InFlight = advised.InFlight
+	details.Awaits = report.Awaits
 	if report.Failed {
-		d.InquiryError = report.Error
+		details.InquiryError = report.Error
 	}
-	if d.Awaits != "" && len(d.Sagas) > 0 {
-		markPassed(d.Sagas[len(d.Sagas)-1].States)
+	if details.Awaits != "" && len(details.Sagas) > 0 {
+		markPassed(details.Sagas[len(details.Sagas)-1].States)
 	}
 
-	addArguments(state, d)
+	addArguments(state, details)
 	if !s.maySeeInputs(q) {
-		hideInputs(d)
+		hideInputs(details)
 	}
 }
 
@@ -61,8 +61,8 @@ func addArguments(state *storage.State, d *operator.Details) {
 // no accounts, that role depends on the caller's address. A request forwarded by another node has lost that address, so
 // it is not granted access.
 func (s *Server) maySeeInputs(q *request) bool {
-	who, err := s.authorize(q.request, operator.Operate)
-	return err == nil && (!q.node || who.Name != "")
+	who, err := s.authorize(q.httpRequest, operator.Operate)
+	return err == nil && (!q.fromPeer || who.Name != "")
 }
 
 // hideInputs removes the arguments of calls from d, and sets d.InputsHidden if there were any.

@@ -30,10 +30,10 @@ func TestArgumentsNeedTheRoleOperate(t *testing.T) {
 	}
 	protected, tokens := newProtectedWorld(t)
 	require.Equal(t, 2, shown(protected, tokens[operator.Operate]))
-	require.Equal(t, 2, shown(protected, tokens[operator.Operate], headAsked+": b"))
+	require.Equal(t, 2, shown(protected, tokens[operator.Operate], headerAskedBy+": b"))
 	require.Zero(t, shown(protected, tokens[operator.Read]))
 	open := newWorld(t)
 	require.Equal(t, 2, shown(open))
 	require.Zero(t, shown(open, "From: 10.0.0.9:50000"))
-	require.Zero(t, shown(open, headAsked+": b"), "a node on this machine may ask for anybody")
+	require.Zero(t, shown(open, headerAskedBy+": b"), "a node on this machine may ask for anybody")
 }

@@ -38,92 +38,92 @@ type Gateway interface {
 
 // roleApplication is a pseudo-role for route.requiredRole. It marks the routes that are called by applications instead
 // of users.
-const application operator.Role = "application"
+const roleApplication operator.Role = "application"
 
 const (
-	headerApplication = "Qiao-Application"
-	headerKey         = "Idempotency-Key"
-	maxKey            = 255
+	headerApplication      = "Qiao-Application"
+	headerIdempotencyKey   = "Idempotency-Key"
+	maxIdempotencyKeyBytes = 255
 	// requestTimeout leaves enough time to send a response before the HTTP server's write timeout.
 	requestTimeout = 28 * time.Second
 )
 
 // serveApplication handles one request from an application.
-func (s *Server) serveApplication(w http.ResponseWriter, h *http.Request, r *route) {
-	q, err := s.readApplication(w, h, r)
+func (s *Server) serveApplication(w http.ResponseWriter, httpReq *http.Request, r *route) {
+	q, err := s.readApplicationRequest(w, httpReq, r)
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(h.Context(), requestTimeout)
+	ctx, cancel := context.WithTimeout(httpReq.Context(), requestTimeout)
 	defer cancel()
-	answer, err := r.answer(s, ctx, q)
+	result, err := r.handler(s, ctx, q)
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
-	s.write(w, http.StatusOK, answer)
+	s.writeJSON(w, http.StatusOK, result)
 }
 
-// readApplication authenticates and validates an application's request.
-func (s *Server) readApplication(w http.ResponseWriter, h *http.Request, r *route) (*request, error) {
-	from, err := s.authenticateApplication(h)
+// readApplicationRequest authenticates and validates an application's request.
+func (s *Server) readApplicationRequest(w http.ResponseWriter, httpReq *http.Request, r *route) (*request, error) {
+	caller, err := s.authenticateApplication(httpReq)
 	if err != nil {
 		return nil, err
 	}
-	q, err := r.read(w, h)
+	q, err := r.readRequest(w, httpReq)
 	if err != nil {
 		return nil, err
 	}
-	q.caller = from
+	q.caller = caller
 	if q.xid != "" {
 		if _, _, err := xid.Parse(q.xid); err != nil || !isVisibleASCII(q.xid) {
-			return nil, bad("use the xid that the begin has returned", fmt.Sprintf("%.80q is not of the form host:port:number", q.xid))
+			return nil, badRequest("use the xid that the begin has returned", fmt.Sprintf("%.80q is not of the form host:port:number", q.xid))
 		}
 	}
-	if !r.keyed {
+	if !r.needsIdempotencyKey {
 		return q, nil
 	}
 
-	keys := h.Header.Values(headerKey)
-	if len(keys) != 1 || keys[0] == "" || len(keys[0]) > maxKey {
-		return nil, bad("choose a new text for each request, such as a UUID, and the same when you repeat it",
-			fmt.Sprintf("the request needs one header %s of 1 to %d bytes", headerKey, maxKey))
+	keys := httpReq.Header.Values(headerIdempotencyKey)
+	if len(keys) != 1 || keys[0] == "" || len(keys[0]) > maxIdempotencyKeyBytes {
+		return nil, badRequest("choose a new text for each request, such as a UUID, and the same when you repeat it",
+			fmt.Sprintf("the request needs one header %s of 1 to %d bytes", headerIdempotencyKey, maxIdempotencyKeyBytes))
 	}
-	sum := sha256.Sum256([]byte(from.ApplicationID + ":" + keys[0]))
-	q.key = [16]byte(sum[:])
+	sum := sha256.Sum256([]byte(caller.ApplicationID + ":" + keys[0]))
+	q.keyHash = [16]byte(sum[:])
 	if err := s.cfg.Applications.Supported(); err != nil {
-		return nil, failed(operator.CodeUnavailable, "upgrade and start every node, each with http.allow", err.Error())
+		return nil, apiError(operator.CodeUnavailable, "upgrade and start every node, each with http.allow", err.Error())
 	}
 	return q, nil
 }
 
 // authenticateApplication identifies the application that sent a request. It refuses all requests from web pages.
-func (s *Server) authenticateApplication(h *http.Request) (from coordinator.Caller, err error) {
-	name := h.Header.Get(headerApplication)
+func (s *Server) authenticateApplication(httpReq *http.Request) (caller coordinator.Caller, err error) {
+	name := httpReq.Header.Get(headerApplication)
 	switch {
 	case s.cfg.Applications == nil:
-		return from, failed(operator.CodeForbidden, "set http.allow and http.secret-file: see docs/http.md",
+		return caller, apiError(operator.CodeForbidden, "set http.allow and http.secret-file: see docs/http.md",
 			"transactions over HTTP are turned off on this server")
-	case h.Header.Get("Origin") != "" || h.Header.Get("Sec-Fetch-Site") != "":
+	case httpReq.Header.Get("Origin") != "" || httpReq.Header.Get("Sec-Fetch-Site") != "":
 		// Reject even same-origin requests, because a web page can obtain the same origin by DNS rebinding.
-		return from, failed(operator.CodeForbidden, "send the request from a service, without Origin and Sec-Fetch-Site",
+		return caller, apiError(operator.CodeForbidden, "send the request from a service, without Origin and Sec-Fetch-Site",
 			"web pages cannot take part in transactions")
-	case !isName(name):
-		return from, bad(nameRule, "the header "+headerApplication+" must have the id of the calling application")
+	case !isValidName(name):
+		return caller, badRequest(nameRule, "the header "+headerApplication+" must have the id of the calling application")
 	}
-	from, err = s.cfg.Applications.Gateway.Authenticate(h, name)
+	caller, err = s.cfg.Applications.Gateway.Authenticate(httpReq, name)
 	if err != nil {
-		return from, failed(operator.CodeLogin,
+		return caller, apiError(operator.CodeLogin,
 			"send Authorization: Bearer with the application's token in the server's credentials-file, or its certificate", err.Error())
 	}
-	return from, nil
+	return caller, nil
 }
 
 const nameRule = "use 1 to 64 letters, digits and - . _"
 
 // isValidName reports whether text is allowed as the id of an application or the name of an action.
-func isName(text string) bool {
+func isValidName(text string) bool {
 	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._"
 	return text != "" && len(text) <= 64 && strings.TrimLeft(text, allowed) == ""
 }
@@ -150,7 +150,7 @@ func (s *Server) submit(ctx context.Context, q *request, m protocol.Message, hea
 	case a := <-answered:
 		return a.m, a.head, q.errorOf(a.m, a.head)
 	case <-ctx.Done():
-		return nil, nil, failed(operator.CodeUnavailable, repeatUnchanged, "the request has not ended in time, and may yet take effect")
+		return nil, nil, apiError(operator.CodeUnavailable, repeatUnchanged, "the request has not ended in time, and may yet take effect")
 	}
 }
 
@@ -164,13 +164,13 @@ func (q *request) errorOf(m protocol.Message, head map[string]string) error {
 	case result.Exception == protocol.ExceptionGlobalTransactionNotExist:
 		return notFound("do not run the try", result.Message)
 	case result.Exception == protocol.ExceptionGlobalTransactionNotActive:
-		return failed(operator.CodeConflict, "do not run the try", result.Message)
+		return apiError(operator.CodeConflict, "do not run the try", result.Message)
 	case ext.ParseFailure(head).Final:
-		return failed(operator.CodeRefused, "", result.Message)
+		return apiError(operator.CodeRefused, "", result.Message)
 	}
-	q.reply.Set("Retry-After", "1")
+	q.responseHeader.Set("Retry-After", "1")
 	if ext.ParseFailure(head).Busy.Valid {
-		return failed(operator.CodeTooMany, repeatUnchanged, result.Message)
+		return apiError(operator.CodeTooMany, repeatUnchanged, result.Message)
 	}
-	return failed(operator.CodeUnavailable, repeatUnchanged, result.Message)
+	return apiError(operator.CodeUnavailable, repeatUnchanged, result.Message)
 }

@@ -26,24 +26,24 @@ func applicationRoutes() []route {
 	return []route{
 		{
 			method: http.MethodPost, path: "transactions", summary: "Begin a transaction; a repeat returns the same one, as it is now",
-			needs: application, keyed: true, body: operator.NewTransaction{}, result: operator.Progress{}, answer: (*Server).begin,
+			requiredRole: roleApplication, needsIdempotencyKey: true, body: operator.NewTransaction{}, result: operator.Progress{}, handler: (*Server).begin,
 		},
 		{
 			method: http.MethodPost, path: "transactions/{xid}/branches", summary: "Enlist a branch before its try; 409 if the transaction is decided",
-			needs: application, keyed: true, body: operator.NewBranch{}, result: operator.Enlisted{}, answer: (*Server).enlist,
+			requiredRole: roleApplication, needsIdempotencyKey: true, body: operator.NewBranch{}, result: operator.Enlisted{}, handler: (*Server).enlist,
 		},
 		{
 			method: http.MethodPost, path: "transactions/{xid}/commit", summary: "Commit; 409 if the decision is to roll back",
-			needs: application, result: operator.Progress{}, answer: (*Server).commit,
+			requiredRole: roleApplication, result: operator.Progress{}, handler: (*Server).commit,
 		},
 		{
 			method: http.MethodPost, path: "transactions/{xid}/rollback", summary: "Roll back; 409 if the decision is to commit",
-			needs: application, body: operator.RollbackRequest{}, optionalBody: true, result: operator.Progress{}, answer: (*Server).rollback,
+			requiredRole: roleApplication, body: operator.RollbackRequest{}, optionalBody: true, result: operator.Progress{}, handler: (*Server).rollback,
 		},
 		{
 			method: http.MethodGet, path: "transactions/{xid}/outcome", summary: "The decision, and whether all branches have carried it out",
-			needs: application, result: operator.Progress{}, answer: (*Server).awaitOutcome,
-			parameters: []parameter{{"wait", period, "how long to wait until the transaction is done; more than 25s counts as 25s"}},
+			requiredRole: roleApplication, result: operator.Progress{}, handler: (*Server).awaitOutcome,
+			parameters: []parameter{{"wait", durationParam, "how long to wait until the transaction is done; more than 25s counts as 25s"}},
 		},
 	}
 }
@@ -57,25 +57,25 @@ const (
 // begin starts a global transaction. A repeated request with the same idempotency key returns the existing transaction.
 // A digest of the body is stored with the key, to detect a key that is reused for a different request.
 func (s *Server) begin(ctx context.Context, q *request) (any, error) {
-	t := q.body.(*operator.NewTransaction)
+	body := q.body.(*operator.NewTransaction)
 	switch {
-	case t.Name == "" || len(t.Name) > maxTransactionName || strings.ContainsFunc(t.Name, unicode.IsControl):
-		return nil, bad(fmt.Sprintf("use 1 to %d bytes without control characters", maxTransactionName), "name is missing or invalid")
-	case txn.IsSaga(&storage.State{Global: storage.Global{Name: t.Name}}):
-		return nil, bad("choose another name", "names that begin with $Saga_ are reserved")
-	case len(t.BusinessKey) > protocol.MaxBusinessKey:
-		return nil, bad(fmt.Sprintf("use at most %d bytes", protocol.MaxBusinessKey), "businessKey is too long")
-	case t.TimeoutMillis < 0 || t.TimeoutMillis > math.MaxInt32:
-		return nil, bad(fmt.Sprintf("use 1 to %d", math.MaxInt32), "timeoutMillis is out of range")
+	case body.Name == "" || len(body.Name) > maxTransactionName || strings.ContainsFunc(body.Name, unicode.IsControl):
+		return nil, badRequest(fmt.Sprintf("use 1 to %d bytes without control characters", maxTransactionName), "name is missing or invalid")
+	case txn.IsSaga(&storage.State{Global: storage.Global{Name: body.Name}}):
+		return nil, badRequest("choose another name", "names that begin with $Saga_ are reserved")
+	case len(body.BusinessKey) > protocol.MaxBusinessKey:
+		return nil, badRequest(fmt.Sprintf("use at most %d bytes", protocol.MaxBusinessKey), "businessKey is too long")
+	case body.TimeoutMillis < 0 || body.TimeoutMillis > math.MaxInt32:
+		return nil, badRequest(fmt.Sprintf("use 1 to %d", math.MaxInt32), "timeoutMillis is out of range")
 	}
 
-	timeout := cmp.Or(t.TimeoutMillis, defaultTimeoutMillis)
-	digest := sha256.Sum256(fmt.Appendf(nil, "%d\n%s\n%s", timeout, t.Name, t.BusinessKey))
-	record := storage.Claim{
-		Key: q.key, Digest: [8]byte(digest[:]), ExpiresAt: time.Now().Add(s.cfg.Applications.KeyRetention).UnixMilli() + timeout,
+	timeout := cmp.Or(body.TimeoutMillis, defaultTimeoutMillis)
+	digest := sha256.Sum256(fmt.Appendf(nil, "%d\n%s\n%s", timeout, body.Name, body.BusinessKey))
+	claim := storage.Claim{
+		Key: q.keyHash, Digest: [8]byte(digest[:]), ExpiresAt: time.Now().Add(s.cfg.Applications.KeyRetention).UnixMilli() + timeout,
 	}
-	m, head, err := s.submit(ctx, q, &protocol.GlobalBegin{Name: t.Name, TimeoutMillis: int32(timeout)},
-		ext.Begin{Idempotency: record.String(), BusinessKey: t.BusinessKey}.Head())
+	m, head, err := s.submit(ctx, q, &protocol.GlobalBegin{Name: body.Name, TimeoutMillis: int32(timeout)},
+		ext.Begin{Idempotency: claim.String(), BusinessKey: body.BusinessKey}.Head())
 	if err != nil {
 		return nil, err
 	}
@@ -85,8 +85,8 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	if !repeated {
 		return progressOf(q.xid, protocol.StatusBegin)
 	}
-	if earlier.Digest != record.Digest {
-		return nil, failed(operator.CodeRefused, "repeat that request unchanged, or use a new key",
+	if earlier.Digest != claim.Digest {
+		return nil, apiError(operator.CodeRefused, "repeat that request unchanged, or use a new key",
 			"the idempotency key has begun "+q.xid+" with a different request")
 	}
 	return s.progress(ctx, q)
@@ -94,15 +94,15 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 
 // enlist registers a branch whose phase two the coordinator will deliver by calling the branch's URLs.
 func (s *Server) enlist(ctx context.Context, q *request) (any, error) {
-	b := q.body.(*operator.NewBranch)
-	if !isName(b.Action) {
-		return nil, bad(nameRule, "action is missing or invalid")
+	branch := q.body.(*operator.NewBranch)
+	if !isValidName(branch.Action) {
+		return nil, badRequest(nameRule, "action is missing or invalid")
 	}
-	registration, err := s.cfg.Applications.Callbacks.Registration(q.xid, b)
+	registration, err := s.cfg.Applications.Callbacks.Registration(q.xid, branch)
 	if err != nil {
-		return nil, bad("correct the branch; the server's setting http.allow lists the URLs that it may have", err.Error())
+		return nil, badRequest("correct the branch; the server's setting http.allow lists the URLs that it may have", err.Error())
 	}
-	m, _, err := s.submit(ctx, q, registration, ext.Register{RequestKey: hex.EncodeToString(q.key[:])}.Head())
+	m, _, err := s.submit(ctx, q, registration, ext.Register{RequestKey: hex.EncodeToString(q.keyHash[:])}.Head())
 	if err != nil {
 		return nil, err
 	}
@@ -132,7 +132,7 @@ func (s *Server) decide(ctx context.Context, q *request, want operator.Decision,
 		return p, err
 	}
 	if p.Decision != want {
-		return p, failed(operator.CodeConflict, "the decision is final",
+		return p, apiError(operator.CodeConflict, "the decision is final",
 			fmt.Sprintf("the decision on %s is %s: it is %s", q.xid, p.Decision, p.Status))
 	}
 	return p, nil
@@ -141,21 +141,21 @@ func (s *Server) decide(ctx context.Context, q *request, want operator.Decision,
 // awaitOutcome returns the transaction's progress once it has finished, or when the requested waiting time is over. It
 // polls, because the transaction may be finished by any node.
 func (s *Server) awaitOutcome(ctx context.Context, q *request) (any, error) {
-	until := time.Now().Add(min(q.period("wait"), maxOutcomeWait))
+	deadline := time.Now().Add(min(q.duration("wait"), maxOutcomeWait))
 	for attempt := 0; ; attempt++ {
 		p, err := s.progress(ctx, q)
 		if err != nil {
 			return p, err
 		}
-		left := time.Until(until)
-		if p.Done || left <= 0 {
+		remaining := time.Until(deadline)
+		if p.Done || remaining <= 0 {
 			return p, nil
 		}
 		if s.cfg.Ready() != nil { // this server is not ready, so it must not keep the caller waiting
 			return p, nil
 		}
 		delay := backoff.Delay(attempt, 10*time.Millisecond, 500*time.Millisecond)
-		if sleep.For(ctx, min(left, delay)) != nil {
+		if sleep.For(ctx, min(remaining, delay)) != nil {
 			return p, nil
 		}
 	}
@@ -193,7 +193,7 @@ func progressOf(x string, status protocol.GlobalStatus) (operator.Progress, erro
 		return p, notFound("it may have committed or rolled back: look at its participants' data, or at qiao tx show",
 			"the transaction "+x+" ended longer ago than the setting retention, or was never begun here")
 	default:
-		return p, failed(operator.CodeUnavailable, repeatUnchanged, "the status of "+x+" is "+p.Status)
+		return p, apiError(operator.CodeUnavailable, repeatUnchanged, "the status of "+x+" is "+p.Status)
 	}
 	return p, nil
 }

@@ -11,12 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// cookie is the name of the cookie that holds the secret of a browser session.
-const cookie = "qiao_session"
+// sessionCookieName is the name of the cookie that holds the secret of a browser session.
+const sessionCookieName = "qiao_session"
 
-// headActive is the header that the console sets after the user has interacted with the page. A GET request without it
+// headerActive is the header that the console sets after the user has interacted with the page. A GET request without it
 // does not count as activity, so a page that merely refreshes itself does not keep the session alive.
-const headActive = "Qiao-Active"
+const headerActive = "Qiao-Active"
 
 // credentials holds a request's authentication headers. They are forwarded so that another node can authenticate the
 // same user.
@@ -26,12 +26,12 @@ type credentialsKey struct{}
 
 // withCredentials stores the caller's credentials in the request's context, so that requests to other nodes can be made
 // on the caller's behalf.
-func withCredentials(h *http.Request) *http.Request {
-	c := credentials{authorization: h.Header.Get("Authorization")}
-	if own, err := h.Cookie(cookie); err == nil {
-		c.cookie = own.String()
+func withCredentials(httpReq *http.Request) *http.Request {
+	c := credentials{authorization: httpReq.Header.Get("Authorization")}
+	if session, err := httpReq.Cookie(sessionCookieName); err == nil {
+		c.cookie = session.String()
 	}
-	return h.WithContext(context.WithValue(h.Context(), credentialsKey{}, c))
+	return httpReq.WithContext(context.WithValue(httpReq.Context(), credentialsKey{}, c))
 }
 
 // forwardCredentials copies the credentials from r's context to the headers of r, an outgoing request to another node.
@@ -47,20 +47,20 @@ func forwardCredentials(r *http.Request) {
 
 // Admitted reports whether the caller has requiredRole. If not, it writes an error response to w. If the server does
 // not require a login, every caller is admitted.
-func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator.Role) bool {
+func (s *Server) Admitted(w http.ResponseWriter, httpReq *http.Request, requiredRole operator.Role) bool {
 	if s.cfg.Accounts == nil {
 		return true
 	}
-	protected, err := s.cfg.Accounts.Protected(h.Context())
+	protected, err := s.cfg.Accounts.Protected(httpReq.Context())
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return false
 	}
 	if !protected {
 		return true
 	}
-	if _, err := s.authorize(h, needs); err != nil {
-		s.fail(w, err)
+	if _, err := s.authorize(httpReq, requiredRole); err != nil {
+		s.writeError(w, err)
 		return false
 	}
 	return true
@@ -69,72 +69,72 @@ func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator
 // authorize identifies the caller and checks that the caller has requiredRole. All access decisions for operators go
 // through it. If the server does not require a login, the decision is left to authorizeWithoutAccounts, and the
 // returned Person may be empty. The error explains why access is denied.
-func (s *Server) authorize(h *http.Request, needs operator.Role) (accounts.Person, error) {
+func (s *Server) authorize(httpReq *http.Request, requiredRole operator.Role) (accounts.Person, error) {
 	if s.cfg.Accounts == nil {
-		return accounts.Person{}, s.allow(h, needs)
+		return accounts.Person{}, s.authorizeWithoutAccounts(httpReq, requiredRole)
 	}
-	protected, err := s.cfg.Accounts.Protected(h.Context())
-	if err != nil && needs != anyone {
+	protected, err := s.cfg.Accounts.Protected(httpReq.Context())
+	if err != nil && requiredRole != roleAnyone {
 		return accounts.Person{}, err
 	}
-	if !protected && needs != anyone {
-		return accounts.Person{}, s.allow(h, needs)
+	if !protected && requiredRole != roleAnyone {
+		return accounts.Person{}, s.authorizeWithoutAccounts(httpReq, requiredRole)
 	}
 
-	who, err := s.authenticate(h)
+	who, err := s.authenticate(httpReq)
 	switch {
-	case needs == anyone: // the route requires no login, so a failed authentication does not matter
-		return who, sameSite(h)
+	case requiredRole == roleAnyone: // the route requires no login, so a failed authentication does not matter
+		return who, checkSameSite(httpReq)
 	case err != nil:
 		return who, err
-	case !who.Role.Includes(needs):
-		return who, failed(operator.CodeForbidden, "ask an administrator for the role "+string(needs),
-			"this needs the role "+string(needs)+", and "+who.Name+" has "+string(who.Role))
+	case !who.Role.Includes(requiredRole):
+		return who, apiError(operator.CodeForbidden, "ask an administrator for the role "+string(requiredRole),
+			"this needs the role "+string(requiredRole)+", and "+who.Name+" has "+string(who.Role))
 	}
-	return who, sameSite(h)
+	return who, checkSameSite(httpReq)
 }
 
-// sameSite protects against cross-site request forgery: it rejects a state-changing request that a browser sends for
+// checkSameSite protects against cross-site request forgery: it rejects a state-changing request that a browser sends for
 // another site's page. Requests with a bearer token come from programs, and are exempt.
-func sameSite(h *http.Request) error {
-	if bearer(h) == "" && new(http.CrossOriginProtection).Check(h) != nil {
-		return failed(operator.CodeForbidden, "use the console of this server, or the command qiao", "actions are not taken from other web pages")
+func checkSameSite(httpReq *http.Request) error {
+	if bearerToken(httpReq) == "" && new(http.CrossOriginProtection).Check(httpReq) != nil {
+		return apiError(operator.CodeForbidden, "use the console of this server, or the command qiao", "actions are not taken from other web pages")
 	}
 	return nil
 }
 
 // bearerToken returns the token in the request's Authorization header, or "" if there is none.
-func bearer(h *http.Request) string {
-	kind, secret, _ := strings.Cut(h.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(kind, "Bearer") {
+func bearerToken(httpReq *http.Request) string {
+	scheme, secret, _ := strings.Cut(httpReq.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
 		return ""
 	}
 	return strings.TrimSpace(secret)
 }
 
 // authenticate identifies the caller by the bearer token, or else by the session cookie.
-func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) {
-	if secret := bearer(h); secret != "" {
-		return s.cfg.Accounts.Token(h.Context(), secret)
+func (s *Server) authenticate(httpReq *http.Request) (who accounts.Person, err error) {
+	if secret := bearerToken(httpReq); secret != "" {
+		return s.cfg.Accounts.Token(httpReq.Context(), secret)
 	}
-	own, err := h.Cookie(cookie)
-	if err != nil || own.Value == "" {
-		return who, failed(operator.CodeLogin, "log in at the console, or with qiao login", "this server requires a login")
+	session, err := httpReq.Cookie(sessionCookieName)
+	if err != nil || session.Value == "" {
+		return who, apiError(operator.CodeLogin, "log in at the console, or with qiao login", "this server requires a login")
 	}
-	countsAsActivity := h.Method != http.MethodGet || h.Header.Get(headActive) != ""
-	return s.cfg.Accounts.Session(h.Context(), own.Value, countsAsActivity)
+	countsAsActivity := httpReq.Method != http.MethodGet || httpReq.Header.Get(headerActive) != ""
+	return s.cfg.Accounts.Session(httpReq.Context(), session.Value, countsAsActivity)
 }
 
-// secure reports whether the browser connects over TLS, either to this server or to a proxy in front of it.
-func (s *Server) secure(h *http.Request) bool {
-	return s.cfg.Secure || h.Header.Get("X-Forwarded-Proto") == "https"
+// usesTLS reports whether the browser connects over TLS, either to this server or to a proxy in front of it.
+func (s *Server) usesTLS(httpReq *http.Request) bool {
+	return s.cfg.Secure || httpReq.Header.Get("X-Forwarded-Proto") == "https"
 }
 
 // sessionCookie returns the Set-Cookie value for a session. If secret is empty, the value deletes the cookie.
-func (s *Server) sessionCookie(h *http.Request, secret string) string {
+func (s *Server) sessionCookie(httpReq *http.Request, secret string) string {
 	c := http.Cookie{
-		Name: cookie, Value: secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
-		Secure: s.secure(h),
+		Name: sessionCookieName, Value: secret, Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode,
+		Secure: s.usesTLS(httpReq),
 	}
 	if secret == "" {
 		c.MaxAge = -1
@@ -152,17 +152,17 @@ func (s *Server) self(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	return operator.Self{
-		Protected: protected, SignOn: s.signOnPage(), Name: q.who.Name, Role: q.who.Role, Local: q.who.Local(), FirstToken: s.cfg.Accounts.FirstToken(),
+		Protected: protected, SignOn: s.signOnPage(), Name: q.user.Name, Role: q.user.Role, Local: q.user.Local(), FirstToken: s.cfg.Accounts.FirstToken(),
 	}, nil
 }
 
 func (s *Server) login(ctx context.Context, q *request) (any, error) {
-	secret, err := s.cfg.Accounts.Login(ctx, *q.body.(*operator.Login), q.from)
+	secret, err := s.cfg.Accounts.Login(ctx, *q.body.(*operator.Login), q.remoteAddr)
 	if err != nil {
 		return nil, err
 	}
-	q.reply.Set("Set-Cookie", s.sessionCookie(q.request, secret))
-	q.who, err = s.cfg.Accounts.Session(ctx, secret, false)
+	q.responseHeader.Set("Set-Cookie", s.sessionCookie(q.httpRequest, secret))
+	q.user, err = s.cfg.Accounts.Session(ctx, secret, false)
 	if err != nil {
 		return nil, err
 	}
@@ -170,22 +170,22 @@ func (s *Server) login(ctx context.Context, q *request) (any, error) {
 }
 
 func (s *Server) logout(ctx context.Context, q *request) (any, error) {
-	if secret := bearer(q.request); secret != "" {
-		return done(s.cfg.Accounts.EndToken(ctx, secret, q.from))
+	if secret := bearerToken(q.httpRequest); secret != "" {
+		return doneOrError(s.cfg.Accounts.EndToken(ctx, secret, q.remoteAddr))
 	}
-	q.reply.Set("Set-Cookie", s.sessionCookie(q.request, ""))
-	own, err := q.request.Cookie(cookie)
+	q.responseHeader.Set("Set-Cookie", s.sessionCookie(q.httpRequest, ""))
+	session, err := q.httpRequest.Cookie(sessionCookieName)
 	if err != nil {
 		return operator.Done{Done: true}, nil
 	}
-	return done(s.cfg.Accounts.Logout(ctx, own.Value))
+	return doneOrError(s.cfg.Accounts.Logout(ctx, session.Value))
 }
 
-// by returns the caller's name and address, for the audit log.
-func (q *request) by() accounts.By { return accounts.By{Name: q.who.Name, From: q.from} }
+// actor returns the caller's name and address, for the audit log.
+func (q *request) actor() accounts.By { return accounts.By{Name: q.user.Name, From: q.remoteAddr} }
 
 // doneOrError returns the handler result of an action that has no response data: operator.Done, unless err is not nil.
-func done(err error) (any, error) {
+func doneOrError(err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -193,14 +193,14 @@ func done(err error) (any, error) {
 }
 
 func (s *Server) setPassword(ctx context.Context, q *request) (any, error) {
-	if !q.who.Local() || q.who.Token {
-		return nil, failed(operator.CodeForbidden, "log in with the name and the password of an account at this server", "only a person who logged in with a password can change it")
+	if !q.user.Local() || q.user.Token {
+		return nil, apiError(operator.CodeForbidden, "log in with the name and the password of an account at this server", "only a person who logged in with a password can change it")
 	}
-	return done(s.cfg.Accounts.SetPassword(ctx, q.by(), *q.body.(*operator.NewPassword)))
+	return doneOrError(s.cfg.Accounts.SetPassword(ctx, q.actor(), *q.body.(*operator.NewPassword)))
 }
 
-func (s *Server) addFirst(ctx context.Context, q *request) (any, error) {
-	return done(s.cfg.Accounts.AddFirst(ctx, *q.body.(*operator.FirstAccount), q.from))
+func (s *Server) addFirstAccount(ctx context.Context, q *request) (any, error) {
+	return doneOrError(s.cfg.Accounts.AddFirst(ctx, *q.body.(*operator.FirstAccount), q.remoteAddr))
 }
 
 func (s *Server) accounts(ctx context.Context, _ *request) (any, error) {
@@ -210,41 +210,41 @@ func (s *Server) accounts(ctx context.Context, _ *request) (any, error) {
 
 // errNoAccount is returned to an anonymous caller who tries to add an account or a token before the first account
 // exists.
-var errNoAccount = failed(operator.CodeRefused, "make the first one on the server's machine: qiao account first --help", "there is no account yet")
+var errNoAccount = apiError(operator.CodeRefused, "make the first one on the server's machine: qiao account first --help", "there is no account yet")
 
 func (s *Server) addAccount(ctx context.Context, q *request) (any, error) {
-	if q.who.Name == "" {
+	if q.user.Name == "" {
 		return nil, errNoAccount
 	}
-	return done(s.cfg.Accounts.Add(ctx, q.by(), *q.body.(*operator.NewAccount)))
+	return doneOrError(s.cfg.Accounts.Add(ctx, q.actor(), *q.body.(*operator.NewAccount)))
 }
 
 func (s *Server) changeAccount(ctx context.Context, q *request) (any, error) {
-	return done(s.cfg.Accounts.Change(ctx, q.by(), q.request.PathValue("name"), *q.body.(*operator.AccountChange)))
+	return doneOrError(s.cfg.Accounts.Change(ctx, q.actor(), q.httpRequest.PathValue("name"), *q.body.(*operator.AccountChange)))
 }
 
 func (s *Server) removeAccount(ctx context.Context, q *request) (any, error) {
-	return done(s.cfg.Accounts.Remove(ctx, q.by(), q.request.PathValue("name"), uint64(q.number("revision", 0))))
+	return doneOrError(s.cfg.Accounts.Remove(ctx, q.actor(), q.httpRequest.PathValue("name"), uint64(q.number("revision", 0))))
 }
 
 func (s *Server) tokens(ctx context.Context, q *request) (any, error) {
-	list, err := s.cfg.Accounts.Tokens(ctx, q.who)
+	list, err := s.cfg.Accounts.Tokens(ctx, q.user)
 	return operator.Page[operator.Token]{Items: list}, err
 }
 
 func (s *Server) makeToken(ctx context.Context, q *request) (any, error) {
-	if q.who.Name == "" {
+	if q.user.Name == "" {
 		return nil, errNoAccount
 	}
-	if q.who.Token {
-		return nil, failed(operator.CodeForbidden, "log in with name and password", "an access token cannot make another one")
+	if q.user.Token {
+		return nil, apiError(operator.CodeForbidden, "log in with name and password", "an access token cannot make another one")
 	}
-	made, err := s.cfg.Accounts.MakeToken(ctx, q.who, q.from, *q.body.(*operator.NewToken))
+	made, err := s.cfg.Accounts.MakeToken(ctx, q.user, q.remoteAddr, *q.body.(*operator.NewToken))
 	return made, err
 }
 
 func (s *Server) removeToken(ctx context.Context, q *request) (any, error) {
-	return done(s.cfg.Accounts.RemoveToken(ctx, q.who, q.from, q.request.PathValue("id")))
+	return doneOrError(s.cfg.Accounts.RemoveToken(ctx, q.user, q.remoteAddr, q.httpRequest.PathValue("id")))
 }
 
 // SignOn logs users in through an OpenID Connect provider. Begin returns the provider's URL and the state of the login.
@@ -275,43 +275,43 @@ func (s *Server) signOnPage() string {
 
 var errNoSignOn = notFound("log in with name and password", "people cannot log in with OpenID Connect here")
 
-// signOn starts an OpenID Connect login.
-func (s *Server) signOn(ctx context.Context, q *request) (any, error) {
+// beginSignOn starts an OpenID Connect login.
+func (s *Server) beginSignOn(ctx context.Context, q *request) (any, error) {
 	if s.cfg.SignOn == nil {
 		return nil, errNoSignOn
 	}
-	address, kept, err := s.cfg.SignOn.Begin(ctx)
+	address, loginState, err := s.cfg.SignOn.Begin(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return s.toProvider(q, address, kept), nil
+	return s.redirectToProvider(q, address, loginState), nil
 }
 
 // redirectToProvider redirects the browser to the identity provider, and stores loginState in a cookie.
-func (s *Server) toProvider(q *request, address, kept string) redirect {
+func (s *Server) redirectToProvider(q *request, address, loginState string) redirect {
 	// Use SameSite=Lax, because the browser would not send a Strict cookie when the provider redirects back to us.
-	c := http.Cookie{Name: signOnCookie, Value: kept, Path: "/", MaxAge: signOnSeconds, HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: s.secure(q.request)}
-	q.reply.Set("Set-Cookie", c.String())
+	c := http.Cookie{Name: signOnCookie, Value: loginState, Path: "/", MaxAge: signOnSeconds, HttpOnly: true, SameSite: http.SameSiteLaxMode, Secure: s.usesTLS(q.httpRequest)}
+	q.responseHeader.Set("Set-Cookie", c.String())
 	return redirect(address)
 }
 
-// signedOn handles the redirect back from the identity provider. It opens a session and sends the browser to the
+// finishSignOn handles the redirect back from the identity provider. It opens a session and sends the browser to the
 // console.
-func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
+func (s *Server) finishSignOn(ctx context.Context, q *request) (any, error) {
 	if s.cfg.SignOn == nil {
 		return nil, errNoSignOn
 	}
-	kept := ""
-	if own, err := q.request.Cookie(signOnCookie); err == nil {
-		kept = own.Value
+	loginState := ""
+	if stateCookie, err := q.httpRequest.Cookie(signOnCookie); err == nil {
+		loginState = stateCookie.Value
 	}
-	name, role, err := s.cfg.SignOn.End(ctx, kept, q.values)
-	var again interface {
+	name, role, err := s.cfg.SignOn.End(ctx, loginState, q.query)
+	var retryable interface {
 		Retry() (address, loginState string)
 	}
-	if errors.As(err, &again) {
-		address, retryState := again.Retry()
-		return s.toProvider(q, address, retryState), nil
+	if errors.As(err, &retryable) {
+		address, retryState := retryable.Retry()
+		return s.redirectToProvider(q, address, retryState), nil
 	}
 	if err != nil {
 		return nil, err
@@ -321,8 +321,8 @@ func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.reply.Add("Set-Cookie", s.sessionCookie(q.request, secret))
-	q.reply.Add("Set-Cookie", (&http.Cookie{Name: signOnCookie, Path: "/", MaxAge: -1}).String())
+	q.responseHeader.Add("Set-Cookie", s.sessionCookie(q.httpRequest, secret))
+	q.responseHeader.Add("Set-Cookie", (&http.Cookie{Name: signOnCookie, Path: "/", MaxAge: -1}).String())
 	return redirect("../../../"), nil // the console's root, relative to /api/v2/session/signed-on
 }
 
@@ -331,60 +331,60 @@ func accountRoutes() []route {
 	return []route{
 		{
 			method: http.MethodGet, path: "session", summary: "The caller's identity, and whether people have to log in",
-			needs: anyone, result: operator.Self{}, answer: (*Server).self,
+			requiredRole: roleAnyone, result: operator.Self{}, handler: (*Server).self,
 		},
 		{
 			method: http.MethodPost, path: "session", summary: "Log in; the answer sets a cookie",
-			needs: anyone, people: true, body: operator.Login{}, result: operator.Self{}, answer: (*Server).login,
+			requiredRole: roleAnyone, needsAccounts: true, body: operator.Login{}, result: operator.Self{}, handler: (*Server).login,
 		},
 		{
 			method: http.MethodDelete, path: "session", summary: "Log out; if the request has an access token, revoke that token",
-			needs: anyone, people: true, result: operator.Done{}, answer: (*Server).logout,
+			requiredRole: roleAnyone, needsAccounts: true, result: operator.Done{}, handler: (*Server).logout,
 		},
 		{
 			method: http.MethodGet, path: signOnPath, summary: "Leads a browser to the OpenID Connect provider",
-			needs: anyone, people: true, result: redirect(""), answer: (*Server).signOn,
+			requiredRole: roleAnyone, needsAccounts: true, result: redirect(""), handler: (*Server).beginSignOn,
 		},
 		{
 			method: http.MethodGet, path: "session/signed-on", summary: "The address to which the provider redirects the browser; redirects to the console",
-			needs: anyone, people: true, foreign: true, result: redirect(""), answer: (*Server).signedOn,
+			requiredRole: roleAnyone, needsAccounts: true, uncheckedParameters: true, result: redirect(""), handler: (*Server).finishSignOn,
 		},
 		{
 			method: http.MethodPut, path: "session/password", summary: "Change one's own password, which ends one's sessions and access tokens",
-			needs: operator.Read, people: true, body: operator.NewPassword{}, result: operator.Done{}, answer: (*Server).setPassword,
+			requiredRole: operator.Read, needsAccounts: true, body: operator.NewPassword{}, result: operator.Done{}, handler: (*Server).setPassword,
 		},
 		{
 			method: http.MethodPost, path: "accounts/first", summary: "Make the first account, an administrator, with the token that the server left in a file",
-			needs: anyone, people: true, body: operator.FirstAccount{}, result: operator.Done{}, answer: (*Server).addFirst,
+			requiredRole: roleAnyone, needsAccounts: true, body: operator.FirstAccount{}, result: operator.Done{}, handler: (*Server).addFirstAccount,
 		},
 		{
 			method: http.MethodGet, path: "accounts", summary: "The accounts of people, in the order of their names",
-			needs: operator.Administer, people: true, result: operator.Page[operator.Account]{}, answer: (*Server).accounts,
+			requiredRole: operator.Administer, needsAccounts: true, result: operator.Page[operator.Account]{}, handler: (*Server).accounts,
 		},
 		{
 			method: http.MethodPost, path: "accounts", summary: "Add an account",
-			needs: operator.Administer, people: true, body: operator.NewAccount{}, result: operator.Done{}, answer: (*Server).addAccount,
+			requiredRole: operator.Administer, needsAccounts: true, body: operator.NewAccount{}, result: operator.Done{}, handler: (*Server).addAccount,
 		},
 		{
 			method: http.MethodPatch, path: "accounts/{name}", summary: "Change the role or the password of an account",
-			needs: operator.Administer, people: true, body: operator.AccountChange{}, result: operator.Done{}, answer: (*Server).changeAccount,
+			requiredRole: operator.Administer, needsAccounts: true, body: operator.AccountChange{}, result: operator.Done{}, handler: (*Server).changeAccount,
 		},
 		{
 			method: http.MethodDelete, path: "accounts/{name}", summary: "Remove an account, with its sessions and access tokens",
-			needs: operator.Administer, people: true, result: operator.Done{}, answer: (*Server).removeAccount,
-			parameters: []parameter{{"revision", number, "the revision of the account that the administrator has seen"}},
+			requiredRole: operator.Administer, needsAccounts: true, result: operator.Done{}, handler: (*Server).removeAccount,
+			parameters: []parameter{{"revision", numberParam, "the revision of the account that the administrator has seen"}},
 		},
 		{
 			method: http.MethodGet, path: "tokens", summary: "One's own access tokens, and for an administrator all, without their secrets",
-			needs: operator.Read, people: true, result: operator.Page[operator.Token]{}, answer: (*Server).tokens,
+			requiredRole: operator.Read, needsAccounts: true, result: operator.Page[operator.Token]{}, handler: (*Server).tokens,
 		},
 		{
 			method: http.MethodPost, path: "tokens", summary: "Make an access token for commands and scripts; only this answer has its secret",
-			needs: operator.Read, people: true, body: operator.NewToken{}, result: operator.MadeToken{}, answer: (*Server).makeToken,
+			requiredRole: operator.Read, needsAccounts: true, body: operator.NewToken{}, result: operator.MadeToken{}, handler: (*Server).makeToken,
 		},
 		{
 			method: http.MethodDelete, path: "tokens/{id}", summary: "Remove an access token",
-			needs: operator.Read, people: true, result: operator.Done{}, answer: (*Server).removeToken,
+			requiredRole: operator.Read, needsAccounts: true, result: operator.Done{}, handler: (*Server).removeToken,
 		},
 	}
 }

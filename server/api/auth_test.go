@@ -48,23 +48,23 @@ func newProtectedWorld(t testing.TB, change ...func(*Config)) (w *world, tokens 
 // Each route requires a role, and refuses callers who have a lower role.
 func TestEachPathNeedsItsRole(t *testing.T) {
 	var did []string
-	w, tokens := newProtectedWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
+	w, tokens := newProtectedWorld(t, func(c *Config) { c.Coordinator = fakeCoordinator{actions: &did} })
 	const kind = "Content-Type: application/json"
 	for _, r := range routes() {
 		t.Run(r.name(), func(t *testing.T) {
 			path := Prefix + strings.NewReplacer("{xid}", "a:1:1", "{name}", "nobody", "{id}", "0").Replace(r.path)
-			if r.needs == anyone {
+			if r.requiredRole == roleAnyone {
 				require.Contains(t, []string{"session", "session/sign-on", "session/signed-on", "accounts/first"}, r.path, "only these are for everybody")
 				return
 			}
-			require.Contains(t, operator.Roles, r.needs)
+			require.Contains(t, operator.Roles, r.requiredRole)
 			for header, want := range map[string]int{kind: http.StatusUnauthorized, "Authorization: Bearer qiao_guessed": http.StatusUnauthorized} {
 				status, answer := w.do(r.method, path, "{}", header)
 				require.Equal(t, want, status, answer)
 			}
 			for _, role := range operator.Roles {
 				status, answer := w.do(r.method, path, "{}", tokens[role], kind)
-				if role.Includes(r.needs) {
+				if role.Includes(r.requiredRole) {
 					require.NotEqual(t, http.StatusUnauthorized, status, answer)
 					require.NotContains(t, answer, "this needs the role")
 				} else {
@@ -82,14 +82,14 @@ func TestEachPathNeedsItsRole(t *testing.T) {
 			require.Equal(t, role.Includes(needs), status == http.StatusOK, "%s with %s", path, role)
 		}
 	}
-	require.True(t, w.api.Admitted(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil), anyone))
+	require.True(t, w.api.Admitted(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil), roleAnyone))
 	require.False(t, w.api.Admitted(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil), operator.Read))
 }
 
 // The audit record names the caller's account, even if the request body names another user.
 func TestActionsNameTheAccount(t *testing.T) {
 	var did []string
-	w, tokens := newProtectedWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
+	w, tokens := newProtectedWorld(t, func(c *Config) { c.Coordinator = fakeCoordinator{actions: &did} })
 	x := w.begin(nil)
 	status, answer := w.do(http.MethodPost, Prefix+"transactions/"+x+"/actions", `{"action":"retry","reason":"r","who":"somebody else"}`,
 		"Content-Type: application/json", tokens[operator.Operate], "From: 10.0.0.7:400", "Host: tc.example")
@@ -187,7 +187,7 @@ func TestCookie(t *testing.T) {
 func TestOtherNodesKnowWhoAsks(t *testing.T) {
 	w, tokens := newProtectedWorld(t)
 	follower := newWorld(t, func(c *Config) {
-		c.Address, c.Accounts, c.Cluster = "10.0.0.2:8091", w.api.cfg.Accounts, position{leader: w.server.Listener.Addr().String()}
+		c.Address, c.Accounts, c.Cluster = "10.0.0.2:8091", w.api.cfg.Accounts, fakeCluster{leader: w.server.Listener.Addr().String()}
 	})
 	status, answer := follower.do(http.MethodGet, Prefix+"transactions", "", tokens[operator.Read])
 	require.Equal(t, http.StatusOK, status, answer)
@@ -196,13 +196,13 @@ func TestOtherNodesKnowWhoAsks(t *testing.T) {
 }
 
 // fakeIdentityProvider is an OpenID Connect provider with a single user, whose authorization code is 1.
-type elsewhere struct{}
+type fakeIdentityProvider struct{}
 
-func (elsewhere) Begin(context.Context) (address, kept string, err error) {
+func (fakeIdentityProvider) Begin(context.Context) (address, kept string, err error) {
 	return "https://login.example/", "kept", nil
 }
 
-func (elsewhere) End(_ context.Context, kept string, query url.Values) (name string, role operator.Role, err error) {
+func (fakeIdentityProvider) End(_ context.Context, kept string, query url.Values) (name string, role operator.Role, err error) {
 	if query.Has("error") {
 		return "", "", loginAgain{}
 	}
@@ -217,7 +217,7 @@ type loginAgain struct{ error }
 func (loginAgain) Retry() (address, kept string) { return "https://login.example/again", "kept" }
 
 func TestLoginElsewhere(t *testing.T) {
-	w, _ := newProtectedWorld(t, func(c *Config) { c.SignOn = elsewhere{} })
+	w, _ := newProtectedWorld(t, func(c *Config) { c.SignOn = fakeIdentityProvider{} })
 	c := w.browser(t)
 	c.HTTP.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	get := func(path string) *http.Response {

@@ -18,20 +18,20 @@ type Download interface {
 // backup returns a backup of the whole store as a Download.
 func (s *Server) backup(context.Context, *request) (any, error) {
 	if s.cfg.Backup == nil {
-		return nil, failed(operator.CodeRefused, "back it up with the tools of that database: see docs/upgrading.md",
+		return nil, apiError(operator.CodeRefused, "back it up with the tools of that database: see docs/upgrading.md",
 			"the transactions of this server are in "+s.cfg.Place)
 	}
 	if err := s.cfg.Ready(); err != nil {
-		return nil, failed(operator.CodeUnavailable, "ask again, or another node", "this server is not ready: "+err.Error())
+		return nil, apiError(operator.CodeUnavailable, "ask again, or another node", "this server is not ready: "+err.Error())
 	}
 	return s.cfg.Backup()
 }
 
-// downloadPause is how long a client may take to receive one chunk of a download.
-const downloadPause = time.Minute
+// downloadWriteTimeout is how long a client may take to receive one chunk of a download.
+const downloadWriteTimeout = time.Minute
 
-// send streams a file to the client. A backup ends with a checksum, which lets the client verify that it is complete.
-func (s *Server) send(w http.ResponseWriter, d Download) {
+// sendDownload streams a file to the client. A backup ends with a checksum, which lets the client verify that it is complete.
+func (s *Server) sendDownload(w http.ResponseWriter, d Download) {
 	defer d.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
 	if _, err := d.WriteTo(&deadlineWriter{w, http.NewResponseController(w)}); err != nil {
@@ -44,11 +44,11 @@ func (s *Server) send(w http.ResponseWriter, d Download) {
 // time, as long as the client keeps reading.
 type deadlineWriter struct {
 	http.ResponseWriter
-	connection *http.ResponseController
+	controller *http.ResponseController
 }
 
-func (p *deadlineWriter) Write(b []byte) (int, error) {
+func (w *deadlineWriter) Write(b []byte) (int, error) {
 	// The error can be ignored: a connection that does not support deadlines has none to extend.
-	_ = p.connection.SetWriteDeadline(time.Now().Add(downloadPause))
-	return p.ResponseWriter.Write(b)
+	_ = w.controller.SetWriteDeadline(time.Now().Add(downloadWriteTimeout))
+	return w.ResponseWriter.Write(b)
 }

@@ -14,25 +14,25 @@ import (
 )
 
 // fakeDownload is a Download that writes the given number of bytes, and then returns err.
-type file struct {
+type fakeDownload struct {
 	bytes  int
 	err    error
 	closed *bool
 }
 
-func (f file) WriteTo(w io.Writer) (int64, error) {
+func (f fakeDownload) WriteTo(w io.Writer) (int64, error) {
 	n, err := w.Write(make([]byte, f.bytes))
 	return int64(n), errors.Join(err, f.err)
 }
 
-func (f file) Close() error {
+func (f fakeDownload) Close() error {
 	*f.closed = true
 	return nil
 }
 
 func TestBackup(t *testing.T) {
 	closed := false
-	f := file{bytes: 1 << 20, closed: &closed}
+	f := fakeDownload{bytes: 1 << 20, closed: &closed}
 	ready := error(nil)
 	w := newWorld(t, func(c *Config) {
 		c.Backup = func() (Download, error) { return f, nil }

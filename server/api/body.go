@@ -24,33 +24,33 @@ import (
 
 // readBody decodes the request's JSON body into the struct that into points to. Its errors never quote a value, because
 // the value may be a secret.
-func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error {
-	data, err := io.ReadAll(http.MaxBytesReader(w, h.Body, maxBody))
+func (r *route) readBody(w http.ResponseWriter, httpReq *http.Request, into any) error {
+	data, err := io.ReadAll(http.MaxBytesReader(w, httpReq.Body, maxBodyBytes))
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return &failure{http.StatusRequestEntityTooLarge, operator.Error{
-			Code: operator.CodeBadRequest, Message: fmt.Sprintf("the request's body has more than %d bytes", maxBody), Remedy: "shorten its texts",
+			Code: operator.CodeBadRequest, Message: fmt.Sprintf("the request's body has more than %d bytes", maxBodyBytes), Remedy: "shorten its texts",
 		}}
 	}
 	if err != nil {
-		return bad("check its Content-Length, and send it again", "the request's body did not arrive in full")
+		return badRequest("check its Content-Length, and send it again", "the request's body did not arrive in full")
 	}
 
-	_, parameters, _ := mime.ParseMediaType(h.Header.Get("Content-Type"))
+	_, parameters, _ := mime.ParseMediaType(httpReq.Header.Get("Content-Type"))
 	body, err := toUTF8(data, parameters["charset"])
 	switch {
 	case r.optionalBody && err == nil && len(bytes.TrimSpace(body)) == 0:
 		return nil
-	case !isJSON(h):
+	case !isJSON(httpReq):
 		return &failure{http.StatusUnsupportedMediaType, operator.Error{
 			Code: operator.CodeBadRequest, Message: "the request does not say that its body is JSON", Remedy: "send the header Content-Type: application/json",
 		}}
 	case err != nil && r.optionalBody: // a badly encoded cause must not prevent a rollback
 		body = data
 	case err != nil:
-		return bad("send it uncompressed in UTF-8, or name its encoding, as in Content-Type: application/json; charset=GBK", err.Error())
+		return badRequest("send it uncompressed in UTF-8, or name its encoding, as in Content-Type: application/json; charset=GBK", err.Error())
 	}
 	if err := decodeObject(body, into); err != nil {
-		return bad("see "+Prefix+"openapi.json for its form", "the request's body cannot be read: "+err.Error())
+		return badRequest("see "+Prefix+"openapi.json for its form", "the request's body cannot be read: "+err.Error())
 	}
 	return nil
 }
@@ -95,9 +95,9 @@ func codePage(charset string) encoding.Encoding {
 // Only multi-byte code pages such as GBK produce valid UTF-8 by chance. When they do, the result nearly always consists
 // of two-byte characters that do not form a word. In every other case the declaration is assumed to be wrong.
 func mislabelled(data, detected []byte, declared encoding.Encoding) bool {
-	_, singleBytes := declared.(*charmap.Charmap)
-	longRunes := bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
-	return singleBytes || !bytes.Equal(data, detected) || longRunes || alphabeticWord.Match(data)
+	_, isSingleByteCharset := declared.(*charmap.Charmap)
+	hasLongRunes := bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
+	return isSingleByteCharset || !bytes.Equal(data, detected) || hasLongRunes || alphabeticWord.Match(data)
 }
 
 const accented = `[À-ÖØ-öø-žȘ-ț]`
@@ -137,8 +137,8 @@ func decodeObject(body []byte, into any) error {
 
 // checkSyntax returns an error if body is not valid JSON. The error gives the position, but does not quote the body.
 func checkSyntax(body []byte) error {
-	var syntax *json.SyntaxError
-	if !errors.As(json.Unmarshal(body, new(json.RawMessage)), &syntax) {
+	var syntaxErr *json.SyntaxError
+	if !errors.As(json.Unmarshal(body, new(json.RawMessage)), &syntaxErr) {
 		return nil
 	}
 
@@ -150,7 +150,7 @@ func checkSyntax(body []byte) error {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return errors.New("it ends before its JSON is complete")
 	}
-	lines := bytes.Split(body[:max(syntax.Offset-1, 0)], []byte("\n"))
+	lines := bytes.Split(body[:max(syntaxErr.Offset-1, 0)], []byte("\n"))
 	return fmt.Errorf("it is not valid JSON at line %d, column %d: check the double quotes and commas there",
 		len(lines), utf8.RuneCount(lines[len(lines)-1])+1)
 }

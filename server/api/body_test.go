@@ -26,7 +26,7 @@ func sendChunked(r route, charset, body string) (any, error) {
 	if body != "" {
 		h.Header.Set("Content-Type", "application/json"+charset)
 	}
-	q, err := r.read(httptest.NewRecorder(), h)
+	q, err := r.readRequest(httptest.NewRecorder(), h)
 	if err != nil {
 		return nil, err
 	}

@@ -13,29 +13,29 @@ import (
 )
 
 // roleAnyone is a pseudo-role for route.requiredRole. It marks the routes that require no login.
-const anyone operator.Role = "anyone"
+const roleAnyone operator.Role = "anyone"
 
-// allow authorizes a request on a server that has no accounts. Anyone who can reach the port may read. Changes are
+// authorizeWithoutAccounts authorizes a request on a server that has no accounts. Anyone who can reach the port may read. Changes are
 // accepted only from the server's own machine, and not from another site's page that is open in a browser on that
 // machine.
-func (s *Server) allow(r *http.Request, needs operator.Role) error {
-	if needs == anyone || needs == operator.Read {
+func (s *Server) authorizeWithoutAccounts(r *http.Request, requiredRole operator.Role) error {
+	if requiredRole == roleAnyone || requiredRole == operator.Read {
 		return nil
 	}
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
 	if loopback.Proxied(from.Addr(), s.cfg.DistrustLoopback) {
-		return failed(operator.CodeForbidden, "make accounts: qiao account first --help",
+		return apiError(operator.CodeForbidden, "make accounts: qiao account first --help",
 			"actions need an account when they come through a sidecar, or when distrust-loopback is set")
 	}
-	const here = "run the command on the server's own machine, for example over ssh, or make accounts: qiao account first --help"
+	const remedy = "run the command on the server's own machine, for example over ssh, or make accounts: qiao account first --help"
 	if !fromLoopback(r) {
-		return failed(operator.CodeForbidden, here, "actions are taken from the server's own machine only, as long as there are no accounts")
+		return apiError(operator.CodeForbidden, remedy, "actions are taken from the server's own machine only, as long as there are no accounts")
 	}
 	if !isLoopback(hostOf(r.Host)) {
-		return failed(operator.CodeForbidden, "use the address 127.0.0.1 or the name localhost", "the request is not addressed to this machine by a loopback address")
+		return apiError(operator.CodeForbidden, "use the address 127.0.0.1 or the name localhost", "the request is not addressed to this machine by a loopback address")
 	}
 	if !sameOrigin(r) {
-		return failed(operator.CodeForbidden, "use the console of this server, or the command qiao tx", "actions are not taken from other web pages")
+		return apiError(operator.CodeForbidden, "use the console of this server, or the command qiao tx", "actions are not taken from other web pages")
 	}
 	return nil
 }

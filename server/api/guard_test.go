@@ -51,11 +51,11 @@ func TestWhoMayAct(t *testing.T) {
 					r.Header.Set(name, value)
 				}
 			}
-			require.NoError(t, new(Server).allow(r, operator.Read), "a question")
+			require.NoError(t, new(Server).authorizeWithoutAccounts(r, operator.Read), "a question")
 			distrusting := Server{cfg: Config{DistrustLoopback: true}}
-			require.NoError(t, distrusting.allow(r, operator.Read))
-			require.Error(t, distrusting.allow(r, operator.Operate))
-			if err := new(Server).allow(r, operator.Operate); test.may {
+			require.NoError(t, distrusting.authorizeWithoutAccounts(r, operator.Read))
+			require.Error(t, distrusting.authorizeWithoutAccounts(r, operator.Operate))
+			if err := new(Server).authorizeWithoutAccounts(r, operator.Operate); test.may {
 				require.NoError(t, err)
 			} else {
 				require.Equal(t, http.StatusForbidden, failureOf(err).status)

@@ -34,15 +34,15 @@ type keyCache struct {
 // keyLookup is the result of the latest search for a transaction. key may be empty even if found is true, because
 // business keys are optional.
 type keyLookup struct {
-	key   string
-	found bool
-	at    time.Time
+	key        string
+	found      bool
+	searchedAt time.Time
 }
 
-// due reports whether it is time to search again for the transaction of a hazard that was reported at the given time.
+// isDue reports whether it is time to search again for the transaction of a hazard that was reported at the given time.
 // The interval between searches doubles each time, because the transaction may never be found.
-func (l keyLookup) due(reported time.Time) bool {
-	return !l.found && (l.at.IsZero() || time.Since(l.at) >= l.at.Sub(reported))
+func (l keyLookup) isDue(reported time.Time) bool {
+	return !l.found && (l.searchedAt.IsZero() || time.Since(l.searchedAt) >= l.searchedAt.Sub(reported))
 }
 
 func (s *Server) recentHazards() []operator.Hazards {
@@ -53,45 +53,45 @@ func (s *Server) recentHazards() []operator.Hazards {
 }
 
 // addBusinessKeys fills in the missing business keys of the hazard examples in groups.
-func (s *Server) addBusinessKeys(ctx context.Context, all []operator.Hazards) {
+func (s *Server) addBusinessKeys(ctx context.Context, groups []operator.Hazards) {
 	ctx, cancel := context.WithTimeout(ctx, keyLookupTime)
 	defer cancel()
-	s.keys.mu.Lock()
-	earlier := s.keys.lookups
-	s.keys.mu.Unlock()
+	s.businessKeys.mu.Lock()
+	cached := s.businessKeys.lookups
+	s.businessKeys.mu.Unlock()
 
 	lookups := map[string]keyLookup{}
-	for _, kind := range all {
-		for i := range kind.Examples {
-			e := &kind.Examples[i]
-			if e.Key != "" {
+	for _, group := range groups {
+		for i := range group.Examples {
+			example := &group.Examples[i]
+			if example.Key != "" {
 				continue
 			}
-			if _, _, err := xid.Parse(e.XID); err != nil {
+			if _, _, err := xid.Parse(example.XID); err != nil {
 				continue
 			}
-			l, seen := lookups[e.XID]
+			lookup, seen := lookups[example.XID]
 			if !seen {
-				l = earlier[e.XID]
+				lookup = cached[example.XID]
 			}
-			if !seen && l.due(e.At) && ctx.Err() == nil {
-				l.at = time.Now()
-				l.key, l.found = s.businessKey(ctx, e.XID, e.At)
+			if !seen && lookup.isDue(example.At) && ctx.Err() == nil {
+				lookup.searchedAt = time.Now()
+				lookup.key, lookup.found = s.businessKey(ctx, example.XID, example.At)
 			}
-			lookups[e.XID] = l
-			e.Key = l.key
+			lookups[example.XID] = lookup
+			example.Key = lookup.key
 		}
 	}
 
-	s.keys.mu.Lock()
-	defer s.keys.mu.Unlock()
-	s.keys.lookups = lookups
+	s.businessKeys.mu.Lock()
+	defer s.businessKeys.mu.Unlock()
+	s.businessKeys.lookups = lookups
 }
 
 // businessKey returns the business key of transaction x. It searches the open transactions and this node's history; a
 // follower asks the leader for the open transactions. Errors count as not found, because they are reported elsewhere.
 func (s *Server) businessKey(ctx context.Context, x string, reported time.Time) (key string, found bool) {
-	if !s.follows() {
+	if !s.isFollower() {
 		if state, err := s.cfg.Store.Load(ctx, x); err == nil && state.Exists() && !state.Finished() {
 			return state.Global.BusinessKey(), true
 		}
@@ -102,8 +102,8 @@ func (s *Server) businessKey(ctx context.Context, x string, reported time.Time) 
 			return page.Items[0].Key, true
 		}
 	}
-	if s.follows() && s.cfg.Cluster.Leader() != "" {
-		page, err := s.colleagues.client(s.cfg.Cluster.Leader()).Transactions(ctx, operator.Filter{XID: x, Limit: 1})
+	if s.isFollower() && s.cfg.Cluster.Leader() != "" {
+		page, err := s.peerClient.forNode(s.cfg.Cluster.Leader()).Transactions(ctx, operator.Filter{XID: x, Limit: 1})
 		if err == nil && len(page.Items) > 0 && page.Items[0].XID == x {
 			return page.Items[0].Key, true
 		}

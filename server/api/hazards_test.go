@@ -17,12 +17,12 @@ import (
 )
 
 // loadCountingStore is a store that counts the calls of Load.
-type countedLoads struct {
+type loadCountingStore struct {
 	storage.Store
 	loads *int
 }
 
-func (s countedLoads) Load(ctx context.Context, x string) (storage.State, error) {
+func (s loadCountingStore) Load(ctx context.Context, x string) (storage.State, error) {
 	*s.loads++
 	return s.Store.Load(ctx, x)
 }
@@ -32,7 +32,7 @@ func TestTheBusinessKeyOfAReportIsLookedUpOnce(t *testing.T) {
 	recorder := hazards.New(slog.New(slog.DiscardHandler), func() time.Time { return time.Now().Add(-time.Hour) })
 	w := newWorld(t, func(cfg *Config) {
 		cfg.Hazards = recorder
-		cfg.Store = countedLoads{cfg.Store, &loads}
+		cfg.Store = loadCountingStore{cfg.Store, &loads}
 	})
 	x := w.begin(func(g *storage.Global) { g.Labels = g.Labels.With(storage.LabelKey, "order-7") })
 	for _, reported := range []string{"no XID", node + ":5", x, x} {

@@ -18,24 +18,24 @@ import (
 func historyRoute() route {
 	return route{
 		method: http.MethodGet, path: "history", summary: "The finished transactions, the latest first, and how far back they reach",
-		needs: operator.Read, result: operator.History{}, answer: (*Server).history,
+		requiredRole: operator.Read, result: operator.History{}, handler: (*Server).history,
 		parameters: []parameter{
-			{"key", text, "the business key of the transaction; the abandoned starts of sagas are then listed last, as with search"},
-			{"name", text, "its name"},
-			{"search", text, "its business key or the end of that, or a part of its name in any letter case"},
-			{"xid", text, "its XID"},
-			{"application", text, "the application that began it"},
-			{"group", text, "its transaction group"},
-			{"service", text, "an application that began it or registered a branch"},
-			{"resource", text, "the resource of one of its branches; a transaction whose resources are unknown matches, too"},
-			{"status", text, "outcomes by their names, with commas between"},
-			{"failed", yesNo, "true: only those that were not committed"},
-			{"cause", text, "a part of the cause of its rollback, in any letter case"},
-			{"causeId", text, "the id of a cause from the path rollbacks"},
-			{"warning", text, "only those with a hazard of this kind; any for all kinds, damage for all but harmless refusals and unverified calls"},
-			{"since", text, "it ended at or after this time, in RFC 3339"},
-			{"until", text, "it ended before this time, in RFC 3339"},
-			{"beganBefore", text, "it began before this time, in RFC 3339"},
+			{"key", textParam, "the business key of the transaction; the abandoned starts of sagas are then listed last, as with search"},
+			{"name", textParam, "its name"},
+			{"search", textParam, "its business key or the end of that, or a part of its name in any letter case"},
+			{"xid", textParam, "its XID"},
+			{"application", textParam, "the application that began it"},
+			{"group", textParam, "its transaction group"},
+			{"service", textParam, "an application that began it or registered a branch"},
+			{"resource", textParam, "the resource of one of its branches; a transaction whose resources are unknown matches, too"},
+			{"status", textParam, "outcomes by their names, with commas between"},
+			{"failed", boolParam, "true: only those that were not committed"},
+			{"cause", textParam, "a part of the cause of its rollback, in any letter case"},
+			{"causeId", textParam, "the id of a cause from the path rollbacks"},
+			{"warning", textParam, "only those with a hazard of this kind; any for all kinds, damage for all but harmless refusals and unverified calls"},
+			{"since", textParam, "it ended at or after this time, in RFC 3339"},
+			{"until", textParam, "it ended before this time, in RFC 3339"},
+			{"beganBefore", textParam, "it began before this time, in RFC 3339"},
 			limitParameter, cursorParameter,
 		},
 	}
@@ -48,13 +48,13 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	f := operator.HistoryFilter{
-		XID: common.x, Key: common.key, Name: common.name, Search: common.search, Application: common.application,
-		Group: common.group, Service: q.text("service"), Cause: q.text("cause"), Failed: q.yes("failed"), Cursor: q.text("cursor"),
+		XID: common.xidPrefix, Key: common.key, Name: common.name, Search: common.search, Application: common.application,
+		Group: common.group, Service: q.text("service"), Cause: q.text("cause"), Failed: q.isTrue("failed"), Cursor: q.text("cursor"),
 		Resource: q.text("resource"), Warning: q.text("warning"), CauseID: q.text("causeId"),
 	}
 	known := history.WarningFilters()
 	if f.Warning != "" && !slices.Contains(known, f.Warning) {
-		return nil, bad("give one of "+strings.Join(known, ", "), fmt.Sprintf("warning=%.80q is not valid", f.Warning))
+		return nil, badRequest("give one of "+strings.Join(known, ", "), fmt.Sprintf("warning=%.80q is not valid", f.Warning))
 	}
 	for _, status := range common.statuses {
 		f.Statuses = append(f.Statuses, status.String())
@@ -62,7 +62,7 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 	timeParameters := map[string]*time.Time{"since": &f.Since, "until": &f.Until, "beganBefore": &f.BeganBefore}
 	for name, at := range timeParameters {
 		if value := q.text(name); value != "" && at.UnmarshalText([]byte(value)) != nil {
-			return nil, bad("give a time such as 2026-01-31T14:00:00Z", fmt.Sprintf("%s=%.80q is not valid", name, value))
+			return nil, badRequest("give a time such as 2026-01-31T14:00:00Z", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}
 	}
 	f.Limit, err = q.limit()
@@ -79,20 +79,20 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 		return operator.History{Items: []operator.Finished{}, Coverage: operator.Coverage{Off: true}}, nil
 	}
 	var pages []operator.History
-	own, err := s.cfg.History.Search(ctx, f)
+	local, err := s.cfg.History.Search(ctx, f)
 	switch {
 	case errors.Is(err, history.ErrCursor):
-		return own, errCursor
+		return local, errCursor
 	case err != nil: // the other nodes may still be able to answer
-	case s.suffices(&f, &own):
-		return own, nil
+	case s.isLocalPageComplete(&f, &local):
+		return local, nil
 	default:
-		s.addLeaderlessGap(&own.Coverage)
-		pages = append(pages, own)
+		s.addLeaderlessGap(&local.Coverage)
+		pages = append(pages, local)
 	}
 
 	search := func(ctx context.Context, c *operator.Client) (operator.History, error) { return c.History(ctx, f) }
-	for _, p := range gather(ctx, s, q, search) {
+	for _, p := range queryPeers(ctx, s, q, search) {
 		if p.err == nil && !p.value.Coverage.Off {
 			pages = append(pages, p.value)
 		} else if errors.Is(p.err, context.DeadlineExceeded) {
@@ -100,13 +100,13 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 		}
 	}
 	if len(pages) == 0 {
-		return own, historyUnreadable(err)
+		return local, historyUnreadable(err)
 	}
 	return history.Merge(pages, &f), nil
 }
 
 func historyUnreadable(err error) error {
-	return failed(operator.CodeUnavailable, "transactions are not affected; see qiao doctor", "the history cannot be read: "+err.Error())
+	return apiError(operator.CodeUnavailable, "transactions are not affected; see qiao doctor", "the history cannot be read: "+err.Error())
 }
 
 // addLeaderlessGap marks the time since the last record as a gap in the history if this node knows of no leader. The
@@ -117,8 +117,8 @@ func (s *Server) addLeaderlessGap(c *operator.Coverage) {
 	}
 }
 
-// suffices reports whether this node's page of results is complete, so that the other nodes need not be queried.
-func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool {
+// isLocalPageComplete reports whether this node's page of results is complete, so that the other nodes need not be queried.
+func (s *Server) isLocalPageComplete(f *operator.HistoryFilter, local *operator.History) bool {
 	if s.cfg.Cluster != nil {
 		// In a cluster, a hazard is recorded only in the history of the node that learned of it. So the other nodes are
 		// queried, unless one of them has timed out in the last minute and the search is not for hazards.
@@ -130,7 +130,7 @@ func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool
 	}
 	switch {
 	case f.XID != "":
-		return len(own.Items) > 0
+		return len(local.Items) > 0
 	case s.cfg.Cluster == nil:
 		// A search by business key may be for a transaction that has just finished, and whose record is still queued on
 		// another node.
@@ -140,34 +140,34 @@ func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool
 	// Each cluster node has its own copy of the history, with its own start, end and gaps. A full page from the middle
 	// of this node's copy is complete, so an export need not wait for a node that is down. This does not apply to a
 	// search by key, whose pages are not strictly ordered by time.
-	isFullMiddlePage := f.Cursor != "" && own.Next != "" && len(own.Items) == f.Limit
-	if !isFullMiddlePage || f.ByKey() || len(own.Coverage.Gaps) > 0 {
+	isFullMiddlePage := f.Cursor != "" && local.Next != "" && len(local.Items) == f.Limit
+	if !isFullMiddlePage || f.ByKey() || len(local.Coverage.Gaps) > 0 {
 		return false
 	}
-	newest, oldest := own.Items[0].Ended, own.Items[f.Limit-1].Ended
-	return oldest.After(own.Coverage.CommittedSince) && newest.Before(s.cfg.History.Unseen().From)
+	newest, oldest := local.Items[0].Ended, local.Items[f.Limit-1].Ended
+	return oldest.After(local.Coverage.CommittedSince) && newest.Before(s.cfg.History.Unseen().From)
 }
 
-// lookupTimeout limits the time spent reading the history, for the details of one transaction or for a summary of
+// historyLookupTimeout limits the time spent reading the history, for the details of one transaction or for a summary of
 // rollbacks.
-const lookupTimeout = 3 * time.Second
+const historyLookupTimeout = 3 * time.Second
 
 // finishedDetails returns the details of a transaction that is no longer open. It prefers the record in the history,
 // and falls back to the outcome in state. notFoundErr is the store's "not found" error if the store does not have the
 // outcome either, and is returned when the history has no record.
-func (s *Server) finished(ctx context.Context, q *request, state *storage.State, unknown error) (any, error) {
-	f := operator.Finished{XID: q.xid, Status: state.Outcome.String()}
-	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
+func (s *Server) finishedDetails(ctx context.Context, q *request, state *storage.State, notFoundErr error) (any, error) {
+	record := operator.Finished{XID: q.xid, Status: state.Outcome.String()}
+	lookupCtx, cancel := context.WithTimeout(ctx, historyLookupTimeout)
 	defer cancel()
 	// Use an empty request, because a request that a follower has forwarded would not be sent on to other nodes.
-	page, err := s.searchHistory(lookup, &request{}, operator.HistoryFilter{XID: q.xid, Limit: 1})
+	page, err := s.searchHistory(lookupCtx, &request{}, operator.HistoryFilter{XID: q.xid, Limit: 1})
 	if err == nil && len(page.Items) > 0 {
-		f = page.Items[0]
-	} else if unknown != nil {
-		return nil, unknown
+		record = page.Items[0]
+	} else if notFoundErr != nil {
+		return nil, notFoundErr
 	}
-	d := f.Details()
+	d := record.Details()
 	d.Revision = txn.Version(state)
-	d.Audit, err = s.records(ctx, q.xid)
+	d.Audit, err = s.auditRecords(ctx, q.xid)
 	return d, err
 }

@@ -22,27 +22,29 @@ func (f *lockFilter) selects(table, key string) bool {
 // lockCursor is a position in the list of locks. The list continues at the transaction with the id transactionID, after
 // skipping the first skipRows of its rows. If that transaction has ended, the list continues at the next transaction.
 type lockCursor struct {
-	at   int64
-	rows int
+	transactionID int64
+	skipRows      int
 }
 
-// place parses the request's cursor parameter as a lockCursor.
-func (q *request) place() (p lockCursor, err error) {
+// lockCursor parses the request's cursor parameter as a lockCursor.
+func (q *request) lockCursor() (cursor lockCursor, err error) {
 	text := q.text("cursor")
 	if text == "" {
-		return p, nil
+		return cursor, nil
 	}
-	at, rows, _ := strings.Cut(text, "-")
+	id, rows, _ := strings.Cut(text, "-")
 	var idErr, rowsErr error
-	p.at, idErr = strconv.ParseInt(at, 10, 64)
-	p.rows, rowsErr = strconv.Atoi(rows)
-	if idErr != nil || rowsErr != nil || p.at <= 0 || p.rows < 0 {
-		return p, errCursor
+	cursor.transactionID, idErr = strconv.ParseInt(id, 10, 64)
+	cursor.skipRows, rowsErr = strconv.Atoi(rows)
+	if idErr != nil || rowsErr != nil || cursor.transactionID <= 0 || cursor.skipRows < 0 {
+		return cursor, errCursor
 	}
-	return p, nil
+	return cursor, nil
 }
 
-func (p lockCursor) String() string { return strconv.FormatInt(p.at, 10) + "-" + strconv.Itoa(p.rows) }
+func (c lockCursor) String() string {
+	return strconv.FormatInt(c.transactionID, 10) + "-" + strconv.Itoa(c.skipRows)
+}
 
 // locks returns a page of the locked rows.
 func (s *Server) locks(ctx context.Context, q *request) (any, error) {
@@ -51,24 +53,24 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	from, err := q.place()
+	cursor, err := q.lockCursor()
 	if err != nil {
 		return nil, err
 	}
-	list := &lockList{filter: f, limit: limit, from: from, page: operator.Page[operator.Lock]{Items: []operator.Lock{}}}
+	builder := &lockPageBuilder{filter: f, limit: limit, cursor: cursor, page: operator.Page[operator.Lock]{Items: []operator.Lock{}}}
 
 	// If the request names a transaction, only that transaction has to be read.
 	if x := q.text("xid"); x != "" {
 		state, err := s.cfg.Store.Load(ctx, x)
 		if err == nil && !state.Finished() {
-			list.add(&state)
+			builder.add(&state)
 		}
-		return s.withWaiters(ctx, q, list.page), err
+		return s.withWaiters(ctx, q, builder.page), err
 	}
 
 	// If the request names a row, try to find its holder without a scan.
-	if f.table != "" && f.key != "" && from == (lockCursor{}) {
-		found, err := s.lockOf(ctx, f)
+	if f.table != "" && f.key != "" && cursor == (lockCursor{}) {
+		found, err := s.findRowHolders(ctx, f)
 		if err != nil {
 			return operator.Page[operator.Lock]{}, err
 		}
@@ -77,12 +79,12 @@ func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 		}
 	}
 
-	next, err := s.scan(ctx, max(0, from.at-1), list.add)
-	if list.page.Next == "" && next != "" { // the scan reached its limit before the page was full
+	next, err := s.scan(ctx, max(0, cursor.transactionID-1), builder.add)
+	if builder.page.Next == "" && next != "" { // the scan reached its limit before the page was full
 		id, _ := strconv.ParseInt(next, 10, 64)
-		list.page.Next = lockCursor{at: id + 1}.String()
+		builder.page.Next = lockCursor{transactionID: id + 1}.String()
 	}
-	return s.withWaiters(ctx, q, list.page), err
+	return s.withWaiters(ctx, q, builder.page), err
 }
 
 // withWaiters fills in the number of transactions that wait for each row of the page.
@@ -107,9 +109,9 @@ func (s *Server) waits(ctx context.Context, q *request) (any, error) {
 	return operator.Page[operator.Wait]{Items: s.waitsOf(ctx, q, "")}, nil
 }
 
-// lockOf finds the holder of a single row without scanning the transactions. It checks every resource that matches f
+// findRowHolders finds the holder of a single row without scanning the transactions. It checks every resource that matches f
 // and has a connected client.
-func (s *Server) lockOf(ctx context.Context, f lockFilter) ([]operator.Lock, error) {
+func (s *Server) findRowHolders(ctx context.Context, f lockFilter) ([]operator.Lock, error) {
 	var found []operator.Lock
 	for _, resource := range s.cfg.Peers.Served() {
 		if f.resource != "" && !sameResource(f.resource, resource) {
@@ -129,22 +131,22 @@ func (s *Server) lockOf(ctx context.Context, f lockFilter) ([]operator.Lock, err
 	return found, nil
 }
 
-// lockList accumulates a page of locks during a scan of the transactions.
-type lockList struct {
+// lockPageBuilder accumulates a page of locks during a scan of the transactions.
+type lockPageBuilder struct {
 	filter lockFilter
 	limit  int
-	from   lockCursor
+	cursor lockCursor
 	page   operator.Page[operator.Lock]
 }
 
 var errPageFull = errors.New("the page is full")
 
 // add adds the rows that a transaction has locked. It returns false when the page is full.
-func (l *lockList) add(state *storage.State) bool {
+func (l *lockPageBuilder) add(state *storage.State) bool {
 	skip := 0 // rows that earlier pages have covered
 	seen := 0
-	if state.Global.ID == l.from.at {
-		skip = l.from.rows
+	if state.Global.ID == l.cursor.transactionID {
+		skip = l.cursor.skipRows
 	}
 	for i := range state.Branches {
 		b := &state.Branches[i]

@@ -12,7 +12,7 @@ import (
 
 // parseMembers builds a list of members from a text such as "a leader, b follower away". A member is reachable unless
 // it is marked as away.
-func nodes(text string) (all []operator.Member) {
+func parseMembers(text string) (all []operator.Member) {
 	for part := range strings.SplitSeq(text, ", ") {
 		words := strings.Fields(part)
 		all = append(all, operator.Member{Name: words[0], Address: words[0] + ":8091", Role: operator.Position(words[1]), Answers: len(words) == 2})
@@ -53,7 +53,9 @@ func TestWhatWouldHarmAClusterIsRefused(t *testing.T) {
 	} {
 		t.Run(string(test.kind)+" "+test.name+" of "+test.nodes, func(t *testing.T) {
 			var changes []string
-			w := newWorld(t, func(c *Config) { c.Cluster = position{leads: true, members: nodes(test.nodes), changes: &changes} })
+			w := newWorld(t, func(c *Config) {
+				c.Cluster = fakeCluster{leads: true, members: parseMembers(test.nodes), changes: &changes}
+			})
 			err := w.ActOnMember(t.Context(), cmp.Or(test.name, "?"), operator.MemberAction{Kind: test.kind, Address: test.to, Who: "Li"})
 			if test.code == "" {
 				require.NoError(t, err)
@@ -73,14 +75,14 @@ func TestWhatWouldHarmAClusterIsRefused(t *testing.T) {
 func TestAnyNodeChangesTheMembers(t *testing.T) {
 	var changes []string
 	leader := newWorld(t, func(c *Config) {
-		c.Cluster = position{leads: true, members: nodes("a leader, b follower"), changes: &changes}
+		c.Cluster = fakeCluster{leads: true, members: parseMembers("a leader, b follower"), changes: &changes}
 	})
 	follower := newWorld(t, func(c *Config) {
-		c.Cluster = position{leader: leader.server.Listener.Addr().String(), changes: &changes}
+		c.Cluster = fakeCluster{leader: leader.server.Listener.Addr().String(), changes: &changes}
 	})
 	page, err := follower.Members(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, nodes("a leader, b follower"), page.Items)
+	require.Equal(t, parseMembers("a leader, b follower"), page.Items)
 	require.NoError(t, follower.ActOnMember(t.Context(), "c", operator.MemberAction{Kind: operator.AddNode, Address: "c:8091"}))
 	require.Error(t, follower.ActOnMember(t.Context(), "b", operator.MemberAction{Kind: operator.AddNode, Address: "b:8091"}))
 	require.Equal(t, []string{"add-node c c:8091 by "}, changes)
@@ -90,6 +92,6 @@ func TestAnyNodeChangesTheMembers(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, page.Items)
 	require.ErrorContains(t, alone.ActOnMember(t.Context(), "c", operator.MemberAction{Kind: operator.AddNode, Address: "c:8091"}), "no node of a cluster")
-	cut := newWorld(t, func(c *Config) { c.Cluster = position{} })
+	cut := newWorld(t, func(c *Config) { c.Cluster = fakeCluster{} })
 	require.ErrorContains(t, cut.ActOnMember(t.Context(), "c", operator.MemberAction{Kind: operator.AddNode, Address: "c:8091"}), "no leader")
 }

@@ -27,9 +27,9 @@ type Cluster interface {
 	Change(ctx context.Context, name string, a operator.MemberAction, from string) error
 }
 
-// headAsked is the header that marks a request from another node. The receiver responds from its own data, instead of
+// headerAskedBy is the header that marks a request from another node. The receiver responds from its own data, instead of
 // forwarding the request or merging the results of all nodes.
-const headAsked = "Qiao-Asked-By"
+const headerAskedBy = "Qiao-Asked-By"
 
 const (
 	// leaderTimeout is the timeout for a request that is forwarded to the leader. nodeTimeout is the timeout for
@@ -38,18 +38,18 @@ const (
 	nodeTimeout   = 2 * time.Second
 )
 
-// peerClient sends API requests to the other nodes. It marks each request with headAsked, and adds the original
+// peerClient sends API requests to the other nodes. It marks each request with headerAskedBy, and adds the original
 // caller's credentials.
 type peerClient struct {
-	self string
-	http *http.Transport
+	self      string
+	transport *http.Transport
 	// timeout is the timeout for one request, normally nodeTimeout.
 	timeout time.Duration
 }
 
-// newColleagues returns a peerClient that connects through dial. If the servers use TLS, dial provides it, even though
+// newPeerClient returns a peerClient that connects through dial. If the servers use TLS, dial provides it, even though
 // the URLs start with "http://".
-func newColleagues(self string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *peerClient {
+func newPeerClient(self string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *peerClient {
 	// The transport deliberately uses no HTTP proxy.
 	return &peerClient{self, &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 4, IdleConnTimeout: 30 * time.Second}, nodeTimeout}
 }
@@ -57,49 +57,49 @@ func newColleagues(self string, dial func(ctx context.Context, network, address 
 // RoundTrip implements http.RoundTripper.
 func (c *peerClient) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
-	r.Header.Set(headAsked, c.self)
+	r.Header.Set(headerAskedBy, c.self)
 	forwardCredentials(r)
-	return c.http.RoundTrip(r)
+	return c.transport.RoundTrip(r)
 }
 
-func (c *peerClient) client(node string) *operator.Client {
+func (c *peerClient) forNode(node string) *operator.Client {
 	return &operator.Client{Server: node, HTTP: &http.Client{Transport: c, Timeout: c.timeout}}
 }
 
-// askLeader forwards a GET request to the cluster's leader, and copies the response to w.
-func (s *Server) askLeader(w http.ResponseWriter, h *http.Request) {
-	const again = "ask again; if it lasts, start nodes until more than half of all are connected"
+// forwardToLeader forwards a GET request to the cluster's leader, and copies the response to w.
+func (s *Server) forwardToLeader(w http.ResponseWriter, httpReq *http.Request) {
+	const remedy = "ask again; if it lasts, start nodes until more than half of all are connected"
 	leader := s.cfg.Cluster.Leader()
 	switch {
-	case h.Header.Get(headAsked) != "":
-		s.fail(w, failed(operator.CodeUnavailable, again, "this node does not lead the cluster any more"))
+	case httpReq.Header.Get(headerAskedBy) != "":
+		s.writeError(w, apiError(operator.CodeUnavailable, remedy, "this node does not lead the cluster any more"))
 		return
 	case leader == "" || leader == s.cfg.Address:
-		s.fail(w, failed(operator.CodeUnavailable, again, "the cluster has no leader now"))
+		s.writeError(w, apiError(operator.CodeUnavailable, remedy, "the cluster has no leader now"))
 		return
 	}
 
-	r, err := http.NewRequestWithContext(h.Context(), http.MethodGet, "http://"+leader+h.URL.RequestURI(), nil)
+	r, err := http.NewRequestWithContext(httpReq.Context(), http.MethodGet, "http://"+leader+httpReq.URL.RequestURI(), nil)
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
-	client := &http.Client{Transport: s.colleagues, Timeout: leaderTimeout}
-	answer, err := client.Do(r)
+	client := &http.Client{Transport: s.peerClient, Timeout: leaderTimeout}
+	response, err := client.Do(r)
 	if err != nil {
-		s.fail(w, failed(operator.CodeUnavailable, "ask the leader itself, at "+leader, "the leader of the cluster did not answer: "+err.Error()))
+		s.writeError(w, apiError(operator.CodeUnavailable, "ask the leader itself, at "+leader, "the leader of the cluster did not answer: "+err.Error()))
 		return
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(answer.StatusCode)
+	w.WriteHeader(response.StatusCode)
 	// The error can be ignored. Either the client has disconnected, or it receives a truncated body, which it will
 	// reject as invalid JSON.
-	_, _ = io.Copy(w, io.LimitReader(answer.Body, operator.MaxAnswer))
+	_, _ = io.Copy(w, io.LimitReader(response.Body, operator.MaxAnswer))
 }
 
-// part holds one node's contribution to a merged response, or the error from querying that node.
-type part[T any] struct {
+// peerResult holds one node's contribution to a merged response, or the error from querying that node.
+type peerResult[T any] struct {
 	node  string
 	value T
 	err   error
@@ -107,22 +107,22 @@ type part[T any] struct {
 
 // queryPeers calls query for all other nodes in parallel, and returns their results. It returns nil if q itself comes
 // from another node, which merges the results on its own.
-func gather[T any](ctx context.Context, s *Server, q *request, ask func(context.Context, *operator.Client) (T, error)) []part[T] {
-	if s.cfg.Nodes == nil || q.node {
+func queryPeers[T any](ctx context.Context, s *Server, q *request, query func(context.Context, *operator.Client) (T, error)) []peerResult[T] {
+	if s.cfg.Nodes == nil || q.fromPeer {
 		return nil
 	}
-	var parts []part[T]
+	var results []peerResult[T]
 	for _, n := range s.cfg.Nodes() {
 		if n.Address != s.cfg.Address {
-			parts = append(parts, part[T]{node: n.Address})
+			results = append(results, peerResult[T]{node: n.Address})
 		}
 	}
-	var asking sync.WaitGroup
-	for i := range parts {
-		asking.Go(func() { parts[i].value, parts[i].err = ask(ctx, s.colleagues.client(parts[i].node)) })
+	var wg sync.WaitGroup
+	for i := range results {
+		wg.Go(func() { results[i].value, results[i].err = query(ctx, s.peerClient.forNode(results[i].node)) })
 	}
-	asking.Wait()
-	return parts
+	wg.Wait()
+	return results
 }
 
 // needsPeerDiagnostics reports whether other nodes may know of waiting or stuck transactions that this node does not.
@@ -137,7 +137,7 @@ func (s *Server) waitsOf(ctx context.Context, q *request, x string) []operator.W
 		fetch := func(ctx context.Context, c *operator.Client) (operator.Page[operator.Wait], error) {
 			return c.Waits(ctx)
 		}
-		for _, p := range gather(ctx, s, q, fetch) {
+		for _, p := range queryPeers(ctx, s, q, fetch) {
 			all = append(all, p.value.Items...)
 		}
 	}

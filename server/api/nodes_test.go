@@ -18,26 +18,26 @@ import (
 )
 
 // fakeCluster is a Cluster with a fixed leader and fixed members. It records requested changes.
-type position struct {
+type fakeCluster struct {
 	leads   bool
 	leader  string
 	members []operator.Member
 	changes *[]string
 }
 
-func (p position) Leads() bool    { return p.leads }
-func (p position) Leader() string { return p.leader }
+func (p fakeCluster) Leads() bool    { return p.leads }
+func (p fakeCluster) Leader() string { return p.leader }
 
-func (p position) Members(context.Context) ([]operator.Member, error) { return p.members, nil }
+func (p fakeCluster) Members(context.Context) ([]operator.Member, error) { return p.members, nil }
 
-func (p position) Change(_ context.Context, name string, a operator.MemberAction, _ string) error {
+func (p fakeCluster) Change(_ context.Context, name string, a operator.MemberAction, _ string) error {
 	*p.changes = append(*p.changes, fmt.Sprint(a.Kind, " ", name, " ", a.Address, " by ", a.Who))
 	return nil
 }
 
 func TestStuckTransactions(t *testing.T) {
 	var known coordinator.Trouble
-	w := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = troubledCoordinator{&known} })
 	var want []string
 	for i := range 5 {
 		w.begin(nil)
@@ -70,11 +70,11 @@ func TestStuckTransactions(t *testing.T) {
 // If a node is slow to load the stuck transactions, it replies in time with a shorter page and a cursor for the rest.
 func TestASlowStoreShortensThePage(t *testing.T) {
 	var known coordinator.Trouble
-	w := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = troubledCoordinator{&known} })
 	for range 3 {
 		known.Parked = append(known.Parked, w.begin(func(g *storage.Global) { g.Status = protocol.StatusRollbackFailed }))
 	}
-	w.api.colleagues.timeout = 0 // the time limit expires immediately
+	w.api.peerClient.timeout = 0 // the time limit expires immediately
 	f := operator.Filter{Stuck: true}
 	for i, x := range known.Parked {
 		page, err := w.Transactions(t.Context(), f)
@@ -88,7 +88,7 @@ func TestASlowStoreShortensThePage(t *testing.T) {
 // A transaction that its application has forgotten counts as stuck when other transactions are refused its rows.
 func TestWhatKeepsOthersWaitingIsStuck(t *testing.T) {
 	var known coordinator.Trouble
-	w := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = troubledCoordinator{&known} })
 	long := func(status protocol.GlobalStatus) func(*storage.Global) {
 		return func(g *storage.Global) { g.Status, g.BeganAt = status, g.BeganAt-60_000 }
 	}
@@ -152,10 +152,10 @@ func TestWhatLingersIsStuck(t *testing.T) {
 func TestNodesTellTogetherWhatIsStuck(t *testing.T) {
 	var nodes []storage.Node
 	var known coordinator.Trouble
-	other := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
+	other := newWorld(t, func(c *Config) { c.Coordinator = troubledCoordinator{&known} })
 	address := other.server.Listener.Addr().String()
 	nodes = []storage.Node{{Address: node}, {Address: address}}
-	scans := new(countedScans)
+	scans := new(scanCountingStore)
 	w := newWorld(t, func(c *Config) {
 		scans.Store = other.store
 		c.Store = scans
@@ -179,19 +179,19 @@ func TestNodesTellTogetherWhatIsStuck(t *testing.T) {
 }
 
 // scanCountingStore is a store that counts the calls of Scan.
-type countedScans struct {
+type scanCountingStore struct {
 	storage.Store
 	n atomic.Int32
 }
 
-func (s *countedScans) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+func (s *scanCountingStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	s.n.Add(1)
 	return s.Store.Scan(ctx, after, f)
 }
 
 func TestManyTimeOutsAreATrouble(t *testing.T) {
 	var known coordinator.Trouble
-	w := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = troubledCoordinator{&known} })
 	for _, test := range []struct {
 		late, warnings int
 		begun          uint64
@@ -214,10 +214,10 @@ func TestTimeOutsAreComparedWithWhatAllHaveBegun(t *testing.T) {
 	var nodes []storage.Node
 	all := func(c *Config) { c.Nodes = func() []storage.Node { return nodes } }
 	busy := coordinator.Trouble{Late: coordinator.Late{Begun: 1000}}
-	other := newWorld(t, all, func(c *Config) { c.Coordinator = troubled{&busy} })
+	other := newWorld(t, all, func(c *Config) { c.Coordinator = troubledCoordinator{&busy} })
 	nodes = []storage.Node{{Address: node}, {Address: other.server.Listener.Addr().String()}}
 	idle := coordinator.Trouble{Late: coordinator.Late{Count: 1}}
-	w := newWorld(t, all, func(c *Config) { c.Coordinator = troubled{&idle} })
+	w := newWorld(t, all, func(c *Config) { c.Coordinator = troubledCoordinator{&idle} })
 	o, err := w.Overview(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, o.Warnings)
@@ -232,24 +232,24 @@ func TestTimeOutsAreComparedWithWhatAllHaveBegun(t *testing.T) {
 // Blocking must not hang then.
 func TestBlockingDoesNotWaitForTheStore(t *testing.T) {
 	known := coordinator.Trouble{Blockers: []coordinator.Blocker{{XID: "a"}, {XID: "b"}}}
-	w := newWorld(t, func(c *Config) { c.Coordinator, c.Store = troubled{&known}, silent{c.Store} })
+	w := newWorld(t, func(c *Config) { c.Coordinator, c.Store = troubledCoordinator{&known}, hangingStore{c.Store} })
 	require.Zero(t, w.api.Blocking(context.Background()))
 }
 
 // hangingStore is a store that does not respond.
-type silent struct{ storage.Store }
+type hangingStore struct{ storage.Store }
 
-func (silent) Load(ctx context.Context, _ string) (storage.State, error) {
+func (hangingStore) Load(ctx context.Context, _ string) (storage.State, error) {
 	<-ctx.Done()
 	return storage.State{}, ctx.Err()
 }
 
 // troubledCoordinator is a coordinator whose diagnostics the test can change while it runs.
-type troubled struct{ now *coordinator.Trouble }
+type troubledCoordinator struct{ now *coordinator.Trouble }
 
-func (c troubled) Stats() coordinator.Stats     { return coordinator.Stats{Begun: 1} }
-func (c troubled) Trouble() coordinator.Trouble { return *c.now }
-func (c troubled) Operate(_ context.Context, _ string, _ operator.Action, _ string) error {
+func (c troubledCoordinator) Stats() coordinator.Stats     { return coordinator.Stats{Begun: 1} }
+func (c troubledCoordinator) Trouble() coordinator.Trouble { return *c.now }
+func (c troubledCoordinator) Operate(_ context.Context, _ string, _ operator.Action, _ string) error {
 	return nil
 }
 
@@ -262,7 +262,7 @@ func TestNodesAnswerTogether(t *testing.T) {
 	away := operator.Away{Resource: "db", Since: since, Transactions: 1, XID: "a:1:5", Reason: "away"}
 	other := newWorld(t, func(c *Config) {
 		c.Nodes = all
-		c.Coordinator = troubled{&coordinator.Trouble{
+		c.Coordinator = troubledCoordinator{&coordinator.Trouble{
 			HotRows:  []operator.HotRow{{Key: "1", Conflicts: 2}},
 			Retrying: []string{"a:1:5"}, Away: []operator.Away{away}, Waits: []operator.Wait{{XID: "a:1:6", For: "a:1:5", Resource: "db", Table: "t", Key: "1", Since: since}},
 		}}
@@ -293,10 +293,10 @@ func TestNodesAnswerTogether(t *testing.T) {
 
 // A follower forwards queries to the leader. A query that another node has forwarded is not forwarded again.
 func TestFollowerAsksTheLeader(t *testing.T) {
-	leader := newWorld(t, func(c *Config) { c.Cluster = position{leads: true} })
+	leader := newWorld(t, func(c *Config) { c.Cluster = fakeCluster{leads: true} })
 	x := leader.begin(nil)
 	follower := newWorld(t, func(c *Config) {
-		c.Address, c.Cluster = "10.0.0.2:8091", position{leader: leader.server.Listener.Addr().String()}
+		c.Address, c.Cluster = "10.0.0.2:8091", fakeCluster{leader: leader.server.Listener.Addr().String()}
 	})
 	page, err := follower.Transactions(t.Context(), operator.Filter{Application: "shop"})
 	require.NoError(t, err)
@@ -305,12 +305,12 @@ func TestFollowerAsksTheLeader(t *testing.T) {
 	require.ErrorContains(t, err, "there is no transaction a:1:5")
 
 	lost := newWorld(t, func(c *Config) {
-		c.Address, c.Cluster = "10.0.0.2:8091", position{leader: follower.server.Listener.Addr().String()}
+		c.Address, c.Cluster = "10.0.0.2:8091", fakeCluster{leader: follower.server.Listener.Addr().String()}
 	})
 	status, answer := lost.do(http.MethodGet, Prefix+"transactions", "")
 	require.Equal(t, http.StatusServiceUnavailable, status)
 	require.Contains(t, answer, "does not lead the cluster any more")
-	alone := newWorld(t, func(c *Config) { c.Cluster = position{} })
+	alone := newWorld(t, func(c *Config) { c.Cluster = fakeCluster{} })
 	_, err = alone.Locks(t.Context(), operator.LockFilter{})
 	require.ErrorContains(t, err, "no leader")
 	_, err = alone.Overview(t.Context())
@@ -337,10 +337,10 @@ func TestPagesOfNodesAreMerged(t *testing.T) {
 // filter itself.
 func TestWhatIsStuckAtAnotherNodeIsFoundByItsKey(t *testing.T) {
 	var known coordinator.Trouble
-	other := newWorld(t, func(c *Config) { c.Coordinator = troubled{&known} })
+	other := newWorld(t, func(c *Config) { c.Coordinator = troubledCoordinator{&known} })
 	nodes := []storage.Node{{Address: node}, {Address: other.server.Listener.Addr().String()}}
 	w := newWorld(t, func(c *Config) { c.Store, c.Nodes = other.store, func() []storage.Node { return nodes } })
-	w.api.colleagues.timeout = time.Minute
+	w.api.peerClient.timeout = time.Minute
 	for _, key := range []string{"4711", "47", ""} {
 		known.Parked = append(known.Parked, other.begin(func(g *storage.Global) {
 			g.Status, g.Labels = protocol.StatusRollbackFailed, g.Labels.With(storage.LabelKey, key)

@@ -6,10 +6,10 @@ import (
 	"encoding/json"
 )
 
-// document is the OpenAPI 3.1 description of the API. A test generates it from the route tables and the types of
+// openAPIDocument is the OpenAPI 3.1 description of the API. A test generates it from the route tables and the types of
 // package operator; run make docs to update it.
 //
 //go:embed openapi.json
-var document json.RawMessage
+var openAPIDocument json.RawMessage
 
-func (s *Server) openAPI(context.Context, *request) (any, error) { return document, nil }
+func (s *Server) openAPI(context.Context, *request) (any, error) { return openAPIDocument, nil }

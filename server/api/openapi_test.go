@@ -25,7 +25,7 @@ var rewrite = flag.Bool("rewrite", false, "write openapi.json instead of compari
 // openapi.json must match the routes that the server has, and the types of their responses.
 func TestDocumentDescribesTheRoutes(t *testing.T) {
 	const path = "openapi.json"
-	text, err := json.MarshalIndent(newDescription(t).all(), "", "  ")
+	text, err := json.MarshalIndent(newDocumentBuilder(t).all(), "", "  ")
 	require.NoError(t, err)
 	text = append(text, '\n')
 	if *rewrite {
@@ -39,29 +39,29 @@ func TestDocumentDescribesTheRoutes(t *testing.T) {
 type object = map[string]any
 
 // documentBuilder generates the OpenAPI document.
-type description struct {
+type documentBuilder struct {
 	t *testing.T
 	// comments holds the doc comments of package operator, under the keys "Type" and "Type.Field".
 	comments map[string]string
 	// enumValues holds the values of the constants of each type that has constants.
-	words   map[string][]string
-	schemas object
+	enumValues map[string][]string
+	schemas    object
 }
 
-func newDescription(t *testing.T) *description {
-	d := &description{t: t, comments: map[string]string{}, words: map[string][]string{}, schemas: object{}}
+func newDocumentBuilder(t *testing.T) *documentBuilder {
+	d := &documentBuilder{t: t, comments: map[string]string{}, enumValues: map[string][]string{}, schemas: object{}}
 	files, err := filepath.Glob("../operator/*.go")
 	require.NoError(t, err)
 	for _, name := range append(files, "../../internal/rowdiff/rowdiff.go") {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments|parser.SkipObjectResolution)
 		require.NoError(t, err)
-		ast.Inspect(file, d.read)
+		ast.Inspect(file, d.collect)
 	}
 	return d
 }
 
 // collect is a visitor for ast.Inspect that records doc comments and constants.
-func (d *description) read(n ast.Node) bool {
+func (d *documentBuilder) collect(n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.GenDecl:
 		for _, spec := range n.Specs {
@@ -89,7 +89,7 @@ func (d *description) read(n ast.Node) bool {
 		if of, ok := n.Type.(*ast.Ident); ok && len(n.Values) == 1 {
 			value, err := strconv.Unquote(n.Values[0].(*ast.BasicLit).Value)
 			require.NoError(d.t, err)
-			d.words[of.Name] = append(d.words[of.Name], value)
+			d.enumValues[of.Name] = append(d.enumValues[of.Name], value)
 		}
 	}
 	return true
@@ -102,7 +102,7 @@ func sentence(c *ast.CommentGroup) string {
 	return strings.Join(strings.Fields(c.Text()), " ")
 }
 
-func (d *description) all() object {
+func (d *documentBuilder) all() object {
 	paths := object{}
 	for _, r := range append(routes(), applicationRoutes()...) {
 		at, _ := paths[Prefix+r.path].(object)
@@ -128,7 +128,7 @@ func (d *description) all() object {
 		"paths": paths,
 		"components": object{"schemas": d.schemas, "securitySchemes": object{
 			"token":   object{"type": "http", "scheme": "bearer"},
-			"session": object{"type": "apiKey", "in": "cookie", "name": cookie},
+			"session": object{"type": "apiKey", "in": "cookie", "name": sessionCookieName},
 		}},
 	}
 }
@@ -137,7 +137,7 @@ var pathParameters = map[string]string{
 	"xid": "the transaction's XID, host:port:number", "name": "the name of the account", "id": "the id of the access token",
 }
 
-func (d *description) operation(r *route) object {
+func (d *documentBuilder) operation(r *route) object {
 	parameters := []object{}
 	for name, about := range pathParameters {
 		if strings.Contains(r.path, "{"+name+"}") {
@@ -147,11 +147,11 @@ func (d *description) operation(r *route) object {
 		}
 	}
 	for _, p := range r.parameters {
-		schema := map[kind]object{
-			text: {"type": "string", "maxLength": maxParameter}, number: {"type": "integer", "minimum": 1},
-			yesNo: {"type": "boolean"}, period: {"type": "string", "examples": []string{"90s"}},
+		schema := map[parameterKind]object{
+			textParam: {"type": "string", "maxLength": maxParameterBytes}, numberParam: {"type": "integer", "minimum": 1},
+			boolParam: {"type": "boolean"}, durationParam: {"type": "string", "examples": []string{"90s"}},
 		}[p.kind]
-		parameters = append(parameters, object{"name": p.name, "in": "query", "description": p.about, "schema": schema})
+		parameters = append(parameters, object{"name": p.name, "in": "query", "description": p.description, "schema": schema})
 	}
 	body := func(about string, v any) object {
 		return object{"description": about, "content": object{"application/json": object{"schema": d.schema(reflect.TypeOf(v), "")}}}
@@ -161,7 +161,7 @@ func (d *description) operation(r *route) object {
 		answer = body("the answer", r.result)
 	}
 	o := object{
-		"operationId": r.name(), "summary": r.summary, "parameters": parameters, "x-role": string(r.needs),
+		"operationId": r.name(), "summary": r.summary, "parameters": parameters, "x-role": string(r.requiredRole),
 		"security":  []object{{"token": []string{}}, {"session": []string{}}, {}},
 		"responses": object{"200": answer, "default": body("why there is none", operator.Error{})},
 	}
@@ -173,10 +173,10 @@ func (d *description) operation(r *route) object {
 		request["required"] = !r.optionalBody
 		o["requestBody"] = request
 	}
-	if r.needs == application {
+	if r.requiredRole == roleApplication {
 		parameters = append(parameters, requiredHeader(headerApplication, "the id of the calling application", 64))
-		if r.keyed {
-			parameters = append(parameters, requiredHeader(headerKey, "new for each request, the same for its repeats; 422 with another body", maxKey))
+		if r.needsIdempotencyKey {
+			parameters = append(parameters, requiredHeader(headerIdempotencyKey, "new for each request, the same for its repeats; 422 with another body", maxIdempotencyKeyBytes))
 		}
 		o["parameters"], o["security"] = parameters, []object{{"token": []string{}}, {}}
 	}
@@ -198,7 +198,7 @@ func (r *route) name() string {
 }
 
 // schema returns the JSON schema of type t. about is the doc comment of the field that has this type.
-func (d *description) schema(t reflect.Type, about string) object {
+func (d *documentBuilder) schema(t reflect.Type, about string) object {
 	s := object{}
 	switch {
 	case t == reflect.TypeFor[time.Time]():
@@ -215,7 +215,7 @@ func (d *description) schema(t reflect.Type, about string) object {
 		s = object{"$ref": "#/components/schemas/" + d.define(t)}
 	case t.Kind() == reflect.String:
 		s["type"] = "string"
-		if words := d.words[t.Name()]; words != nil {
+		if words := d.enumValues[t.Name()]; words != nil {
 			s["enum"] = words
 		}
 	case t.Kind() == reflect.Bool:
@@ -231,7 +231,7 @@ func (d *description) schema(t reflect.Type, about string) object {
 }
 
 // define adds the schema of a struct type to the document, and returns the schema's name.
-func (d *description) define(t reflect.Type) string {
+func (d *documentBuilder) define(t reflect.Type) string {
 	name := t.Name()
 	if generic, of, ok := strings.Cut(name, "["); ok {
 		name = strings.TrimSuffix(of[strings.LastIndexByte(of, '.')+1:], "]") + generic
@@ -274,7 +274,7 @@ func (d *description) define(t reflect.Type) string {
 func TestDocumentIsServed(t *testing.T) {
 	status, answer := newWorld(t).do(http.MethodGet, Prefix+"openapi.json", "")
 	require.Equal(t, http.StatusOK, status)
-	require.JSONEq(t, string(document), answer)
+	require.JSONEq(t, string(openAPIDocument), answer)
 }
 
 // Each GET route responds with a value of the type that the document describes, without any additional fields.

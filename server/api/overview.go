@@ -21,73 +21,73 @@ import (
 // nodes.
 func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	counts := s.cfg.Coordinator.Stats()
-	held := s.storeCounts()
+	stored := s.storeCounts()
 	trouble := s.cfg.Coordinator.Trouble()
-	o := operator.Overview{
+	result := operator.Overview{
 		Version: s.cfg.Build.Version, Commit: s.cfg.Build.Commit, Node: s.cfg.Address, Store: s.cfg.Place,
 		Started: s.started.UTC(), Now: time.Now().UTC(), Ready: "ok",
-		Open: held.Globals, Branches: held.Branches, Locks: held.Locks,
+		Open: stored.Globals, Branches: stored.Branches, Locks: stored.Locks,
 		Begun: counts.Begun, Committed: counts.Committed, RolledBack: counts.RolledBack, TimedOut: counts.TimedOut, Conflicts: counts.LockConflicts,
-		BeginTimes:  timesOf(counts.BeginTimes),
-		ForOperator: len(trouble.Parked), Retrying: len(trouble.Retrying), Blocking: len(s.blocking(ctx, &trouble)),
-		TimeOuts: timeOuts(&trouble.Late), Nodes: s.nodes(), Away: append([]operator.Away{}, trouble.Away...),
+		BeginTimes:  latencyBuckets(counts.BeginTimes),
+		ForOperator: len(trouble.Parked), Retrying: len(trouble.Retrying), Blocking: len(s.findBlockers(ctx, &trouble)),
+		TimeOuts: summarizeTimeouts(&trouble.Late), Nodes: s.nodes(), Away: append([]operator.Away{}, trouble.Away...),
 		HotRows: trouble.HotRows, Warnings: []operator.Warning{}, Hazards: s.recentHazards(),
 	}
 	if s.cfg.Notices != nil {
-		o.Notices = s.cfg.Notices()
+		result.Notices = s.cfg.Notices()
 	}
 	if s.cfg.Warnings != nil {
-		o.Warnings = append(o.Warnings, s.cfg.Warnings()...)
+		result.Warnings = append(result.Warnings, s.cfg.Warnings()...)
 	}
 	if err := s.cfg.Ready(); err != nil {
-		o.Ready = err.Error()
+		result.Ready = err.Error()
 	}
 
-	oldest, lingering := s.longRunning(ctx, q)
-	o.Lingering = len(lingering)
+	oldest, lingering := s.findLongRunning(ctx, q)
+	result.Lingering = len(lingering)
 	if oldest != nil {
 		t := s.summary(oldest)
-		o.Oldest = &t
+		result.Oldest = &t
 	}
-	if held.Damaged > 0 {
-		o.Warnings = append(o.Warnings, operator.Warning{
+	if stored.Damaged > 0 {
+		result.Warnings = append(result.Warnings, operator.Warning{
 			Node:   s.cfg.Address,
-			Found:  fmt.Sprintf("transactions whose records in the store were edited and are invalid: %d. They wait, and keep their locks", held.Damaged),
+			Found:  fmt.Sprintf("transactions whose records in the store were edited and are invalid: %d. They wait, and keep their locks", stored.Damaged),
 			Remedy: "correct the records, which the log of this server names",
 		})
 	}
 
 	// Add the figures of the other nodes, and note which nodes have a problem.
 	fetch := func(ctx context.Context, c *operator.Client) (operator.Overview, error) { return c.Overview(ctx) }
-	for _, p := range gather(ctx, s, q, fetch) {
-		i := slices.IndexFunc(o.Nodes, func(n operator.Node) bool { return n.Address == p.node })
+	for _, p := range queryPeers(ctx, s, q, fetch) {
+		i := slices.IndexFunc(result.Nodes, func(n operator.Node) bool { return n.Address == p.node })
 		switch {
 		case i < 0: // the node has just left
 		case p.err != nil:
-			o.Nodes[i].Problem = p.err.Error()
+			result.Nodes[i].Problem = p.err.Error()
 			var apiErr *operator.Error
 			if errors.As(p.err, &apiErr) {
-				o.Nodes[i].Problem = apiErr.Message // omit the remedy, which addresses that node's client
+				result.Nodes[i].Problem = apiErr.Message // omit the remedy, which addresses that node's client
 			}
 		case p.value.Ready != "ok":
-			o.Nodes[i].Problem = p.value.Ready
+			result.Nodes[i].Problem = p.value.Ready
 		}
 		if p.err == nil {
-			add(&o, &p.value)
+			mergeOverview(&result, &p.value)
 		}
 	}
 
-	if !q.node {
+	if !q.fromPeer {
 		// Only the node that merges the results does this. The timeout rate must be judged over all nodes, because
 		// nodes that share a store time out each other's transactions.
-		o.Warnings = append(o.Warnings, manyTimeOuts(&o.TimeOuts)...)
-		s.addBusinessKeys(ctx, o.Hazards)
+		result.Warnings = append(result.Warnings, timeoutRateWarning(&result.TimeOuts)...)
+		s.addBusinessKeys(ctx, result.Hazards)
 	}
-	return o, nil
+	return result, nil
 }
 
-// timesOf converts a latency histogram to its API form. The last bucket has no upper bound, which is represented as 0.
-func timesOf(counts coordinator.Times) []operator.Times {
+// latencyBuckets converts a latency histogram to its API form. The last bucket has no upper bound, which is represented as 0.
+func latencyBuckets(counts coordinator.Times) []operator.Times {
 	times := make([]operator.Times, len(counts))
 	for i, n := range counts {
 		times[i] = operator.Times{Micros: coordinator.TimesBound(i).Microseconds(), Count: n}
@@ -98,14 +98,14 @@ func timesOf(counts coordinator.Times) []operator.Times {
 
 // cachedCounts caches the store's statistics.
 type cachedCounts struct {
-	mu    sync.Mutex
-	held  storage.Stats
-	until time.Time
+	mu      sync.Mutex
+	stats   storage.Stats
+	expires time.Time
 }
 
-// countShare limits the load of counting, for which a database has to read a whole index. A result is cached for
-// countShare times as long as it took to compute, so counting takes at most about 2% of the time.
-const countShare = 50
+// countCacheFactor limits the load of counting, for which a database has to read a whole index. A result is cached for
+// countCacheFactor times as long as it took to compute, so counting takes at most about 2% of the time.
+const countCacheFactor = 50
 
 // storeCounts returns the store's statistics. They are current for an in-memory store, and may come from the cache for
 // a store that has to count.
@@ -113,55 +113,55 @@ func (s *Server) storeCounts() storage.Stats {
 	if s.cfg.Store.ReadsAtOnce() {
 		return s.cfg.Store.Stats()
 	}
-	t := &s.tally
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if began := time.Now(); began.After(t.until) {
-		t.held = s.cfg.Store.Stats()
-		t.until = time.Now().Add(countShare * time.Since(began))
+	cache := &s.countsCache
+	cache.mu.Lock()
+	defer cache.mu.Unlock()
+	if began := time.Now(); began.After(cache.expires) {
+		cache.stats = s.cfg.Store.Stats()
+		cache.expires = time.Now().Add(countCacheFactor * time.Since(began))
 	}
-	return t.held
+	return cache.stats
 }
 
-// add merges another node's overview into o.
-func add(o, part *operator.Overview) {
-	o.Begun += part.Begun
-	o.Committed += part.Committed
-	o.RolledBack += part.RolledBack
-	o.TimedOut += part.TimedOut
-	o.Conflicts += part.Conflicts
-	if len(part.BeginTimes) == len(o.BeginTimes) { // another version may use different buckets
+// mergeOverview merges another node's overview into o.
+func mergeOverview(o, other *operator.Overview) {
+	o.Begun += other.Begun
+	o.Committed += other.Committed
+	o.RolledBack += other.RolledBack
+	o.TimedOut += other.TimedOut
+	o.Conflicts += other.Conflicts
+	if len(other.BeginTimes) == len(o.BeginTimes) { // another version may use different buckets
 		for i := range o.BeginTimes {
-			o.BeginTimes[i].Count += part.BeginTimes[i].Count
+			o.BeginTimes[i].Count += other.BeginTimes[i].Count
 		}
 	}
 	o.TimeOuts = operator.TimeOuts{
-		Count: o.TimeOuts.Count + part.TimeOuts.Count, Begun: o.TimeOuts.Begun + part.TimeOuts.Begun,
-		Last: cmp.Or(o.TimeOuts.Last, part.TimeOuts.Last),
+		Count: o.TimeOuts.Count + other.TimeOuts.Count, Begun: o.TimeOuts.Begun + other.TimeOuts.Begun,
+		Last: cmp.Or(o.TimeOuts.Last, other.TimeOuts.Last),
 	}
-	o.Retrying += part.Retrying
-	o.Blocking = max(o.Blocking, part.Blocking)          // several nodes may report the same blocker
-	o.Lingering = max(o.Lingering, part.Lingering)       // only a cluster's leader sees these
-	o.ForOperator = max(o.ForOperator, part.ForOperator) // each node finds most of these at startup
+	o.Retrying += other.Retrying
+	o.Blocking = max(o.Blocking, other.Blocking)          // several nodes may report the same blocker
+	o.Lingering = max(o.Lingering, other.Lingering)       // only a cluster's leader sees these
+	o.ForOperator = max(o.ForOperator, other.ForOperator) // each node finds most of these at startup
 
-	for _, n := range part.Notices {
+	for _, n := range other.Notices {
 		if !slices.Contains(o.Notices, n) { // every node may report the same service
 			o.Notices = append(o.Notices, n)
 		}
 	}
-	o.Hazards = hazards.Merge(o.Hazards, part.Hazards...)
-	for _, w := range part.Warnings {
+	o.Hazards = hazards.Merge(o.Hazards, other.Hazards...)
+	for _, w := range other.Warnings {
 		if w.Node != "" || !slices.Contains(o.Warnings, w) { // every node may warn about the same service
 			o.Warnings = append(o.Warnings, w)
 		}
 	}
 
 	if o.Oldest == nil {
-		o.Oldest = part.Oldest
+		o.Oldest = other.Oldest
 	}
-	o.HotRows = operator.Hottest(slices.Concat(o.HotRows, part.HotRows))
+	o.HotRows = operator.Hottest(slices.Concat(o.HotRows, other.HotRows))
 	// Merge the lists of resources that are not carrying out their phase-two requests.
-	for _, away := range part.Away {
+	for _, away := range other.Away {
 		i := slices.IndexFunc(o.Away, func(a operator.Away) bool { return a.Resource == away.Resource })
 		if i < 0 {
 			o.Away = append(o.Away, away)
@@ -218,7 +218,7 @@ func (s *Server) services(ctx context.Context, q *request) (any, error) {
 	fetch := func(ctx context.Context, c *operator.Client) (operator.Page[operator.Service], error) {
 		return c.Services(ctx)
 	}
-	for _, p := range gather(ctx, s, q, fetch) {
+	for _, p := range queryPeers(ctx, s, q, fetch) {
 		items = append(items, p.value.Items...)
 	}
 	return operator.Page[operator.Service]{Items: items}, nil

@@ -33,14 +33,14 @@ func nextWithDigits(after int64, digits string) int64 {
 	}
 }
 
-// digitsOf returns the part of an XID prefix that belongs to the transaction id. For example, it returns "46" for
+// idDigitsOf returns the part of an XID prefix that belongs to the transaction id. For example, it returns "46" for
 // "10.0.0.1:8091:46". It returns "" if the prefix ends before the id.
-func digitsOf(prefix string) string {
-	end := ":" // the separator after the host
+func idDigitsOf(prefix string) string {
+	hostEnd := ":" // the separator after the host
 	if strings.HasPrefix(prefix, "[") {
-		end = "]:"
+		hostEnd = "]:"
 	}
-	_, rest, _ := strings.Cut(prefix, end)
+	_, rest, _ := strings.Cut(prefix, hostEnd)
 	if i := strings.LastIndexByte(rest, ':'); i >= 0 {
 		return rest[i+1:]
 	}

@@ -39,7 +39,7 @@ func TestDigitsOf(t *testing.T) {
 	for prefix, want := range map[string]string{
 		"": "", "10.0.0.1": "", "10.0.0.1:80": "", "10.0.0.1:8091:": "", "10.0.0.1:8091:46": "46", "[::1]:80": "", "[::1]:8091:46": "46", "[::": "",
 	} {
-		require.Equal(t, want, digitsOf(prefix), prefix)
+		require.Equal(t, want, idDigitsOf(prefix), prefix)
 	}
 }
 

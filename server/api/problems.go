@@ -20,13 +20,13 @@ import (
 )
 
 var (
-	// variable matches the parts of an error message that vary between errors with the same cause: UUIDs, and words
+	// variableParts matches the parts of an error message that vary between errors with the same cause: UUIDs, and words
 	// that contain digits.
-	variable = regexp.MustCompile(`\w{8}(-\w{4}){3}-\w{12}|\w*\d\w*`)
-	// dirtyTable extracts the table name from the error of a dirty rollback, which is a rollback that found its rows
+	variableParts = regexp.MustCompile(`\w{8}(-\w{4}){3}-\w{12}|\w*\d\w*`)
+	// dirtyTablePattern extracts the table name from the error of a dirty rollback, which is a rollback that found its rows
 	// changed by another writer. All releases of the SDK use the same wording.
-	dirtyTable = regexp.MustCompile(`the rows were changed by others since .*?: table (.*?), row `)
-	problemID  = regexp.MustCompile(`^[0-9a-f]{8}$`)
+	dirtyTablePattern = regexp.MustCompile(`the rows were changed by others since .*?: table (.*?), row `)
+	problemIDPattern  = regexp.MustCompile(`^[0-9a-f]{8}$`)
 
 	problemKinds = []string{
 		operator.ProblemRowsChanged, operator.ProblemFailed, operator.ProblemStopped, operator.ProblemDisconnected,
@@ -37,12 +37,12 @@ var (
 // problemOf classifies a stuck transaction. Transactions that are stuck for the same reason get the same problem ID, so
 // that operators can list and handle them as a group.
 func problemOf(state *storage.State, item *operator.Transaction) operator.Problem {
-	return problemAt(state, item, (*storage.Branch).Service)
+	return problemForService(state, item, (*storage.Branch).Service)
 }
 
 // problemForService implements problemOf. service returns the name of the service to which a failing branch is
 // attributed.
-func problemAt(state *storage.State, item *operator.Transaction, service func(*storage.Branch) string) operator.Problem {
+func problemForService(state *storage.State, item *operator.Transaction, service func(*storage.Branch) string) operator.Problem {
 	g := &state.Global
 	p := operator.Problem{Service: g.ApplicationID}
 	cause := mainProblem(state)
@@ -84,7 +84,7 @@ func problemAt(state *storage.State, item *operator.Transaction, service func(*s
 
 	// Users' scripts store problem IDs, so the hashed text must not change.
 	sum := sha256.Sum256(fmt.Appendf(nil, `{"" %q %q %q %q} %t %s`,
-		p.Kind, p.Service, p.Resource, p.Table, txn.Commits(state), variable.ReplaceAllString(message, "0")))
+		p.Kind, p.Service, p.Resource, p.Table, txn.Commits(state), variableParts.ReplaceAllString(message, "0")))
 	p.ID = fmt.Sprintf("%x", sum[:4])
 	return p
 }
@@ -99,7 +99,7 @@ func changedTable(report, message string) string {
 		}
 		return row.Schema + "." + row.Table
 	}
-	if match := dirtyTable.FindStringSubmatch(message); match != nil {
+	if match := dirtyTablePattern.FindStringSubmatch(message); match != nil {
 		return match[1]
 	}
 	return ""
@@ -133,8 +133,8 @@ type problemFilter struct {
 func (q *request) problemFilter() (problemFilter, error) {
 	f := problemFilter{q.text("problem"), q.text("service"), q.text("table")}
 	for name := range strings.SplitSeq(f.problems, ",") {
-		if f.problems != "" && !slices.Contains(problemKinds, name) && !problemID.MatchString(name) {
-			return f, bad("give an ID from qiao tx problems, or one of "+strings.Join(problemKinds, ", "),
+		if f.problems != "" && !slices.Contains(problemKinds, name) && !problemIDPattern.MatchString(name) {
+			return f, badRequest("give an ID from qiao tx problems, or one of "+strings.Join(problemKinds, ", "),
 				fmt.Sprintf("there is no problem %.80q", name))
 		}
 	}
@@ -149,7 +149,7 @@ func (f problemFilter) selects(state *storage.State, item *operator.Transaction)
 	names := []string{p.Kind, p.ID}
 	if p.EnlistedBy != "" {
 		services = append(services, p.EnlistedBy)
-		names = append(names, problemAt(state, item, (*storage.Branch).Application).ID)
+		names = append(names, problemForService(state, item, (*storage.Branch).Application).ID)
 	}
 
 	isListed := slices.ContainsFunc(strings.Split(f.problems, ","), func(name string) bool { return slices.Contains(names, name) })
@@ -159,8 +159,8 @@ func (f problemFilter) selects(state *storage.State, item *operator.Transaction)
 	return problemMatches && serviceMatches && tableMatches
 }
 
-// stuckTime is how long one request may page through the stuck transactions.
-const stuckTime = 5 * time.Second
+// stuckListTimeout is how long one request may page through the stuck transactions.
+const stuckListTimeout = 5 * time.Second
 
 // allStuck lists the stuck transactions that match the request's filter. more is true if the list was cut short by the
 // size or time limit.
@@ -172,8 +172,8 @@ func (s *Server) allStuck(ctx context.Context, q *request) (all []operator.Trans
 
 	var after int64
 	began := time.Now()
-	for len(all) < operator.MaxBulk && time.Since(began) < stuckTime {
-		page, err := s.stuck(ctx, q, &f, after, min(operator.MaxPage, operator.MaxBulk-len(all)))
+	for len(all) < operator.MaxBulk && time.Since(began) < stuckListTimeout {
+		page, err := s.stuckPage(ctx, q, &f, after, min(operator.MaxPage, operator.MaxBulk-len(all)))
 		all = append(all, page.Items...)
 		if err != nil {
 			return all, false, err

@@ -181,7 +181,7 @@ func TestBadQuestions(t *testing.T) {
 		decode(t, answer, &e)
 		require.Contains(t, e.Code+": "+e.Message, want, path)
 		require.NotEmpty(t, e.Remedy, path)
-		require.Equal(t, statusOf[e.Code], status, path)
+		require.Equal(t, httpStatusByCode[e.Code], status, path)
 	}
 	status, _ := w.do(http.MethodDelete, Prefix+"locks", "")
 	require.Equal(t, http.StatusMethodNotAllowed, status)

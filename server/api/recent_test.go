@@ -21,12 +21,12 @@ import (
 )
 
 // steadyCoordinator is a coordinator that begins and rolls back one transaction per second.
-type steady struct {
-	decider
+type steadyCoordinator struct {
+	fakeCoordinator
 	started time.Time
 }
 
-func (s steady) Stats() coordinator.Stats {
+func (s steadyCoordinator) Stats() coordinator.Stats {
 	n := uint64(time.Since(s.started) / time.Second)
 	return coordinator.Stats{Begun: n, RolledBack: n, BeginTimes: coordinator.Times{1: n}}
 }
@@ -39,7 +39,7 @@ func (remoteStore) Stats() storage.Stats { return storage.Stats{Globals: 2, Lock
 
 func TestTheFirstRequestGetsTheLastHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Store: remoteStore{}, Coordinator: steady{started: time.Now()}})
+		s := New(Config{Store: remoteStore{}, Coordinator: steadyCoordinator{started: time.Now()}})
 		go s.RecordActivity(t.Context())
 		time.Sleep(2*time.Hour + 4*time.Second)
 		answer, err := s.activity(t.Context(), &request{})
@@ -105,7 +105,7 @@ func TestANewNodeShowsTheRollbacksOfAnotherCopy(t *testing.T) {
 
 	ended := time.Now().UnixMilli()
 	w := newWorld(t, withRollbacks(t, 1, ended), withNodes(newWorld(t, withRollbacks(t, 3, ended)).server, off.server),
-		func(c *Config) { c.Cluster = position{leads: true, leader: node} })
+		func(c *Config) { c.Cluster = fakeCluster{leads: true, leader: node} })
 	require.EventuallyWithT(t, func(c *assert.CollectT) { // on a busy machine, a summary can be partial
 		r, err := w.Rollbacks(t.Context())
 		require.NoError(c, err)

@@ -18,15 +18,15 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	listParameters := map[string]*[]string{"amounts": &options.Amounts, "values": &options.Values}
 	for name, list := range listParameters {
 		if text := q.text(name); text != "" && json.Unmarshal([]byte(text), list) != nil {
-			return nil, bad(`give a JSON array such as ["stock.count"]`, "the parameter "+name+" cannot be read")
+			return nil, badRequest(`give a JSON array such as ["stock.count"]`, "the parameter "+name+" cannot be read")
 		}
 	}
 
-	find := s.openReports
-	if q.yes("audit") {
-		find = s.auditReports
+	findReports := s.openReports
+	if q.isTrue("audit") {
+		findReports = s.auditReports
 	}
-	reports, more, err := find(ctx, q)
+	reports, more, err := findReports(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	slices.Sort(resources)
 	resources = slices.Compact(resources)
 	if len(resources) > 1 {
-		return nil, bad("choose one resource: "+strings.Join(resources, ", "), "a script is for one database, and these rows are in several")
+		return nil, badRequest("choose one resource: "+strings.Join(resources, ", "), "a script is for one database, and these rows are in several")
 	}
 
 	repair := repairsql.Script(reports, options)
@@ -60,9 +60,9 @@ func (s *Server) openReports(ctx context.Context, q *request) (reports []repairs
 	if err != nil {
 		return nil, false, err
 	}
-	past := map[string][]repairsql.Report{}
+	pastByXID := map[string][]repairsql.Report{}
 	for _, r := range recorded {
-		past[r.XID] = append(past[r.XID], r)
+		pastByXID[r.XID] = append(pastByXID[r.XID], r)
 	}
 
 	for _, item := range stuck {
@@ -78,7 +78,7 @@ func (s *Server) openReports(ctx context.Context, q *request) (reports []repairs
 			latest = &operator.BranchDifferences{Resource: item.Problem.Resource}
 		}
 		reports = append(reports, repairsql.Report{XID: item.XID, BranchDifferences: *latest})
-		for _, r := range past[item.XID] {
+		for _, r := range pastByXID[item.XID] {
 			if r.Resource == latest.Resource && r.ID != latest.ID {
 				reports = append(reports, r)
 			}
@@ -89,9 +89,9 @@ func (s *Server) openReports(ctx context.Context, q *request) (reports []repairs
 
 // auditReports returns reports from the audit log only, so it also covers transactions that have ended.
 func (s *Server) auditReports(ctx context.Context, q *request) (reports []repairsql.Report, more bool, err error) {
-	for name := range q.values {
+	for name := range q.query {
 		if !slices.Contains([]string{"audit", "xid", "resource", "amounts", "values"}, name) {
-			return nil, false, bad("select by xid or resource", "the audit record cannot be filtered by "+name)
+			return nil, false, badRequest("select by xid or resource", "the audit record cannot be filtered by "+name)
 		}
 	}
 	reports, err = s.recordedReports(ctx, q.text("xid"))
@@ -101,7 +101,7 @@ func (s *Server) auditReports(ctx context.Context, q *request) (reports []repair
 // recordedReports returns the reports that the audit log holds for transaction x, or for all transactions if x is
 // empty.
 func (s *Server) recordedReports(ctx context.Context, x string) (reports []repairsql.Report, err error) {
-	records, err := s.records(ctx, x)
+	records, err := s.auditRecords(ctx, x)
 	for _, r := range records {
 		if r.Differences != nil {
 			reports = append(reports, repairsql.Report{XID: r.XID, BranchDifferences: *r.Differences, Past: true})

@@ -12,10 +12,10 @@ const (
 	// summaryBudget is how long a summary may spend reading the history. It is less than nodeTimeout, so that a summary
 	// requested by another node arrives in time.
 	summaryBudget = time.Second
-	// A summary is reused for summaryReuse times as long as it took, up to maxSummaryAge. That bounds the load on the
+	// A summary is reused for summaryCacheFactor times as long as it took, up to maxSummaryAge. That bounds the load on the
 	// history, however many consoles are open.
-	summaryReuse  = 20
-	maxSummaryAge = 30 * time.Second
+	summaryCacheFactor = 20
+	maxSummaryAge      = 30 * time.Second
 )
 
 // cachedRollbacks caches this node's latest summary of rollbacks, or the error from computing it.
@@ -23,7 +23,7 @@ type cachedRollbacks struct {
 	mu      sync.Mutex
 	summary operator.Rollbacks
 	err     error
-	until   time.Time
+	expires time.Time
 }
 
 // rollbacks returns the rollbacks of the last hour, grouped by cause. The nodes' counts are never summed, because the
@@ -35,11 +35,11 @@ func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 			Since: time.Now().Add(-recentPeriod).UTC(), Causes: []operator.RollbackCause{}, Coverage: operator.Coverage{Off: true},
 		}, nil
 	}
-	best, err := s.ownRollbacks(ctx)
+	best, err := s.localRollbacks(ctx)
 	complete := err == nil && len(best.Coverage.Gaps) == 0 && !best.Coverage.FailedSince.After(best.Since)
 	if s.cfg.Cluster != nil && !complete {
 		fetch := func(ctx context.Context, c *operator.Client) (operator.Rollbacks, error) { return c.Rollbacks(ctx) }
-		for _, p := range gather(ctx, s, q, fetch) {
+		for _, p := range queryPeers(ctx, s, q, fetch) {
 			if p.err != nil || p.value.Coverage.Off {
 				continue
 			}
@@ -56,20 +56,20 @@ func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 	return best, nil
 }
 
-// ownRollbacks returns the summary of this node's history, from the cache if it has not expired.
-func (s *Server) ownRollbacks(ctx context.Context) (operator.Rollbacks, error) {
+// localRollbacks returns the summary of this node's history, from the cache if it has not expired.
+func (s *Server) localRollbacks(ctx context.Context) (operator.Rollbacks, error) {
 	c := &s.recentRollbacks
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	began := time.Now()
-	if began.Before(c.until) {
+	if began.Before(c.expires) {
 		return c.summary, c.err
 	}
 	// Other requests share the result, so the cancellation of this request must not abort the query.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), historyLookupTimeout)
 	defer cancel()
 	c.summary, c.err = s.cfg.History.Rollbacks(ctx, began.Add(-recentPeriod), summaryBudget)
 	s.addLeaderlessGap(&c.summary.Coverage)
-	c.until = time.Now().Add(min(summaryReuse*time.Since(began), maxSummaryAge))
+	c.expires = time.Now().Add(min(summaryCacheFactor*time.Since(began), maxSummaryAge))
 	return c.summary, c.err
 }

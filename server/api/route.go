@@ -25,113 +25,113 @@ type route struct {
 	path    string
 	summary string
 	// requiredRole is the role that the caller must have, or one of the pseudo-roles roleAnyone and roleApplication.
-	needs operator.Role
-	// people is true if the endpoint exists only on servers that support accounts.
-	people bool
-	// leader is true if a follower in a cluster forwards the request to the leader.
-	leader     bool
+	requiredRole operator.Role
+	// needsAccounts is true if the endpoint exists only on servers that support accounts.
+	needsAccounts bool
+	// leaderOnly is true if a follower in a cluster forwards the request to the leader.
+	leaderOnly bool
 	parameters []parameter
-	// foreign is true if a third party, such as an identity provider, chooses the query parameters. They are then not
+	// uncheckedParameters is true if a third party, such as an identity provider, chooses the query parameters. They are then not
 	// validated.
-	foreign bool
+	uncheckedParameters bool
 	// needsIdempotencyKey is true if the request must have an Idempotency-Key header.
-	keyed bool
+	needsIdempotencyKey bool
 	// optionalBody is true if the request body may be empty.
 	optionalBody bool
 	// body and result are zero values of the request and response types. body is nil if the request has no body. result
 	// is nil if the response is a Download.
 	body, result any
-	// answer is the endpoint's handler.
-	answer func(*Server, context.Context, *request) (any, error)
+	// handler is the endpoint's handler.
+	handler func(*Server, context.Context, *request) (any, error)
 }
 
 // parameter describes a query parameter. Its description appears in the OpenAPI document.
 type parameter struct {
-	name  string
-	kind  kind
-	about string
+	name        string
+	kind        parameterKind
+	description string
 }
 
-// kind is the type of a query parameter's value.
-type kind int
+// parameterKind is the type of a query parameter's value.
+type parameterKind int
 
 const (
-	text kind = iota
-	number
-	yesNo
-	period
+	textParam parameterKind = iota
+	numberParam
+	boolParam
+	durationParam
 )
 
 const (
-	// maxParameter and maxBody are the maximum sizes of a parameter's value and of a request body, in bytes.
-	maxParameter = 4096
-	maxBody      = 64 << 10
+	// maxParameterBytes and maxBodyBytes are the maximum sizes of a parameter's value and of a request body, in bytes.
+	maxParameterBytes = 4096
+	maxBodyBytes      = 64 << 10
 )
 
 // request is a validated HTTP request.
 type request struct {
-	request *http.Request
-	// reply holds the response headers.
-	reply http.Header
-	// who is the authenticated user. It is empty for an anonymous request.
-	who accounts.Person
+	httpRequest *http.Request
+	// responseHeader holds the response headers.
+	responseHeader http.Header
+	// user is the authenticated user. It is empty for an anonymous request.
+	user accounts.Person
 	// caller is the authenticated application, on application routes.
 	caller coordinator.Caller
 	// keyHash is a hash of the application's id and the request's idempotency key.
-	key [16]byte
-	// from is the client's address.
-	from string
-	// node is true if the request comes from another node, which wants only this node's own data.
-	node bool
+	keyHash [16]byte
+	// remoteAddr is the client's address.
+	remoteAddr string
+	// fromPeer is true if the request comes from another node, which wants only this node's own data.
+	fromPeer bool
 	// xid is the value of the {xid} wildcard in the path.
-	xid    string
-	values url.Values
+	xid   string
+	query url.Values
 	// body points to a value of the type of route.body.
 	body any
 }
 
-func (q *request) text(name string) string { return q.values.Get(name) }
+func (q *request) text(name string) string { return q.query.Get(name) }
 
-func (q *request) number(name string, otherwise int) int {
-	if n, err := strconv.Atoi(q.values.Get(name)); err == nil {
+func (q *request) number(name string, fallback int) int {
+	if n, err := strconv.Atoi(q.query.Get(name)); err == nil {
 		return n
 	}
-	return otherwise
+	return fallback
 }
 
-func (q *request) yes(name string) bool { return q.values.Get(name) == "true" }
+func (q *request) isTrue(name string) bool { return q.query.Get(name) == "true" }
 
-func (q *request) period(name string) time.Duration {
-	d, _ := duration.Parse(q.values.Get(name)) // route.checkParameter has validated the value
+func (q *request) duration(name string) time.Duration {
+	d, _ := duration.Parse(q.query.Get(name)) // route.checkParameter has validated the value
 	return d
 }
 
-// read validates the query parameters and decodes the body. Every error that it returns is a client error, to be sent
+// readRequest validates the query parameters and decodes the body. Every error that it returns is a client error, to be sent
 // in the response.
-func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
+func (r *route) readRequest(w http.ResponseWriter, httpReq *http.Request) (*request, error) {
 	q := &request{
-		request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"),
-		node: h.Header.Get(headAsked) != "",
+		httpRequest: httpReq, responseHeader: w.Header(), remoteAddr: httpReq.RemoteAddr, xid: httpReq.PathValue("xid"),
+		fromPeer: httpReq.Header.Get(headerAskedBy) != "",
 	}
 	var err error
-	q.values, err = url.ParseQuery(h.URL.RawQuery)
+	q.query, err = url.ParseQuery(httpReq.URL.RawQuery)
 	if err != nil {
-		return nil, bad("escape the values as in a URL", "the query cannot be read: "+err.Error())
+		return nil, badRequest("escape the values as in a URL", "the query cannot be read: "+err.Error())
 	}
-	for name, all := range q.values {
-		if err := r.check(name, all); err != nil && !r.foreign {
+	for name, values := range q.query {
+		if err := r.checkParameter(name, values); err != nil && !r.uncheckedParameters {
 			return nil, err
 		}
 	}
 	if r.body != nil {
 		q.body = reflect.New(reflect.TypeOf(r.body)).Interface()
-		return q, r.readBody(w, h, q.body)
+		return q, r.readBody(w, httpReq, q.body)
 	}
 	return q, nil
 }
 
-// check validates the values given for one query parameter.
-func (r *route) check(name string, all []string) error {
+// checkParameter validates the values given for one query parameter.
+func (r *route) checkParameter(name string, values []string) error {
 	i := slices.IndexFunc(r.parameters, func(p parameter) bool { return p.name == name })
 	if i < 0 {
 		var known []string
@@ -142,32 +142,32 @@ func (r *route) check(name string, all []string) error {
 		if len(known) > 0 {
 			remedy = "there are " + strings.Join(known, ", ")
 		}
-		return bad(remedy, fmt.Sprintf("there is no parameter %.80q here", name))
+		return badRequest(remedy, fmt.Sprintf("there is no parameter %.80q here", name))
 	}
 
-	if len(all) > 1 {
-		return bad("give it once", "the parameter "+name+" is there more than once")
+	if len(values) > 1 {
+		return badRequest("give it once", "the parameter "+name+" is there more than once")
 	}
-	value := all[0]
-	if len(value) > maxParameter {
-		return bad("", fmt.Sprintf("the parameter %s has %d bytes, at most %d are allowed", name, len(value), maxParameter))
+	value := values[0]
+	if len(value) > maxParameterBytes {
+		return badRequest("", fmt.Sprintf("the parameter %s has %d bytes, at most %d are allowed", name, len(value), maxParameterBytes))
 	}
 	if value == "" {
 		return nil
 	}
 
 	switch r.parameters[i].kind {
-	case number:
+	case numberParam:
 		if n, err := strconv.Atoi(value); err != nil || n < 1 {
-			return bad("give a whole number above 0", fmt.Sprintf("%s=%.80q is not valid", name, value))
+			return badRequest("give a whole number above 0", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}
-	case yesNo:
+	case boolParam:
 		if value != "true" && value != "false" {
-			return bad("give true or false", fmt.Sprintf("%s=%.80q is neither", name, value))
+			return badRequest("give true or false", fmt.Sprintf("%s=%.80q is neither", name, value))
 		}
-	case period:
+	case durationParam:
 		if d, ok := duration.Parse(value); !ok || d < 0 {
-			return bad("give a duration such as 90s or 1h30m", fmt.Sprintf("%s=%.80q is not valid", name, value))
+			return badRequest("give a duration such as 90s or 1h30m", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}
 	}
 	return nil

@@ -19,22 +19,22 @@ import (
 func sagasOf(state *storage.State) (sagas []operator.Saga) {
 	for i := range state.Branches {
 		b := &state.Branches[i]
-		name, first, isState := strings.Cut(b.ResourceID, "#")
+		machine, firstState, isState := strings.Cut(b.ResourceID, "#")
 		if b.Type != protocol.TypeSaga || !isState {
 			continue
 		}
-		alreadyListed := slices.ContainsFunc(sagas, func(s operator.Saga) bool { return s.Machine == name })
+		alreadyListed := slices.ContainsFunc(sagas, func(s operator.Saga) bool { return s.Machine == machine })
 		if alreadyListed {
 			continue
 		}
 
-		saga := operator.Saga{Machine: name, States: []operator.SagaState{{Name: first, Next: []string{}}}}
+		saga := operator.Saga{Machine: machine, States: []operator.SagaState{{Name: firstState, Next: []string{}}}}
 		if outline, ok := protocol.ParseSagaOutline(b.ApplicationData); ok {
 			saga.Complete = true
 			saga.States = statesOf(&outline)
 		}
 		saga.States = markStates(saga, state.Branches[i:])
-		if i > 0 && over(sagas, name, state.Branches[i-1].ResourceID) {
+		if i > 0 && nestedSagaFinished(sagas, machine, state.Branches[i-1].ResourceID) {
 			markPassed(saga.States)
 		}
 		sagas = append(sagas, saga)
@@ -55,14 +55,14 @@ func markPassed(states []operator.SagaState) {
 // nestedSagaFinished reports whether the nested machine has finished, which is the case when an enclosing saga has
 // passed the state that ran it. In a saga written in code, that state has the same name as the nested machine.
 // Otherwise it is the state that started just before the nested machine, whose resource id is previousResource.
-func over(around []operator.Saga, name, before string) bool {
+func nestedSagaFinished(enclosing []operator.Saga, machine, previousResource string) bool {
 	passed := false
-	for _, saga := range around {
+	for _, saga := range enclosing {
 		for _, s := range saga.States {
-			if s.Name == name {
+			if s.Name == machine {
 				return s.Standing == operator.SagaPassed
 			}
-			if saga.Machine+"#"+s.Name == before && s.Standing == operator.SagaPassed {
+			if saga.Machine+"#"+s.Name == previousResource && s.Standing == operator.SagaPassed {
 				passed = true
 			}
 		}
@@ -93,29 +93,29 @@ func statesOf(o *protocol.SagaOutline) (states []operator.SagaState) {
 // sequence of runs.
 func markStates(saga operator.Saga, branches []storage.Branch) []operator.SagaState {
 	states := saga.States
-	last := -1
+	previous := -1
 	for i := range branches {
-		name, ran, _ := strings.Cut(branches[i].ResourceID, "#")
-		if branches[i].Type != protocol.TypeSaga || name != saga.Machine {
+		machine, stateName, _ := strings.Cut(branches[i].ResourceID, "#")
+		if branches[i].Type != protocol.TypeSaga || machine != saga.Machine {
 			continue
 		}
-		at := slices.IndexFunc(states, func(s operator.SagaState) bool { return s.Name == ran })
-		if at < 0 {
-			at = len(states)
-			states = append(states, operator.SagaState{Name: ran, Next: []string{}})
+		current := slices.IndexFunc(states, func(s operator.SagaState) bool { return s.Name == stateName })
+		if current < 0 {
+			current = len(states)
+			states = append(states, operator.SagaState{Name: stateName, Next: []string{}})
 		}
-		if last >= 0 {
-			isNewTransition := !saga.Complete && last != at && !slices.Contains(states[last].Next, ran)
+		if previous >= 0 {
+			isNewTransition := !saga.Complete && previous != current && !slices.Contains(states[previous].Next, stateName)
 			if isNewTransition {
-				states[last].Next = append(states[last].Next, ran)
+				states[previous].Next = append(states[previous].Next, stateName)
 			}
-			if states[last].Standing == operator.SagaHere {
-				states[last].Standing = operator.SagaPassed
+			if states[previous].Standing == operator.SagaHere {
+				states[previous].Standing = operator.SagaPassed
 			}
 		}
-		states[at].Runs++
-		states[at].Standing = stateStatus(&branches[i])
-		last = at
+		states[current].Runs++
+		states[current].Standing = stateStatus(&branches[i])
+		previous = current
 	}
 	return states
 }

@@ -102,91 +102,91 @@ var seataActions = map[string]operator.Kind{
 }
 
 const (
-	notByForce = "nothing is deleted by force here, as rows would stay half changed: see what the transaction waits for with qiao tx show, " +
+	noForcedDeletion = "nothing is deleted by force here, as rows would stay half changed: see what the transaction waits for with qiao tx show, " +
 		"correct the data of the branch, and end it with qiao tx resolve"
-	notOneBranch = "retries are stopped and resumed for a whole transaction: use globalSession/stopGlobalSession and startGlobalSession"
+	noSingleBranchRetries = "retries are stopped and resumed for a whole transaction: use globalSession/stopGlobalSession and startGlobalSession"
 )
 
 // seataRefusals maps the endpoints that Qiao refuses to the explanation that it returns.
 var seataRefusals = map[string]string{
-	"DELETE globalSession/forceDeleteGlobalSession": notByForce,
-	"DELETE branchSession/forceDeleteBranchSession": notByForce,
-	"DELETE globalLock/delete":                      notByForce,
-	"PUT branchSession/stopBranchSession":           notOneBranch,
-	"PUT branchSession/startBranchSession":          notOneBranch,
+	"DELETE globalSession/forceDeleteGlobalSession": noForcedDeletion,
+	"DELETE branchSession/forceDeleteBranchSession": noForcedDeletion,
+	"DELETE globalLock/delete":                      noForcedDeletion,
+	"PUT branchSession/stopBranchSession":           noSingleBranchRetries,
+	"PUT branchSession/startBranchSession":          noSingleBranchRetries,
 }
 
-// seata handles the requests under SeataPrefix.
-func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
-	asked := h.Method + " " + strings.TrimPrefix(h.URL.Path, SeataPrefix)
-	questions := map[string]func(context.Context, url.Values) (any, error){
-		"GET globalSession/query": s.seataSessions, "GET globalLock/query": s.seataLocks, "GET globalLock/check": s.seataHolds,
+// serveSeata handles the requests under SeataPrefix.
+func (s *Server) serveSeata(w http.ResponseWriter, httpReq *http.Request) {
+	endpoint := httpReq.Method + " " + strings.TrimPrefix(httpReq.URL.Path, SeataPrefix)
+	queries := map[string]func(context.Context, url.Values) (any, error){
+		"GET globalSession/query": s.seataSessions, "GET globalLock/query": s.seataLocks, "GET globalLock/check": s.seataCheckLock,
 	}
-	if answer := questions[asked]; answer != nil {
-		if _, err := s.authorize(h, operator.Read); err != nil {
-			s.seataAnswer(w, nil, err)
+	if handler := queries[endpoint]; handler != nil {
+		if _, err := s.authorize(httpReq, operator.Read); err != nil {
+			s.writeSeataResult(w, nil, err)
 			return
 		}
-		if s.follows() {
-			s.askLeader(w, h)
+		if s.isFollower() {
+			s.forwardToLeader(w, httpReq)
 			return
 		}
-		value, err := answer(h.Context(), h.URL.Query())
-		s.seataAnswer(w, value, err)
+		value, err := handler(httpReq.Context(), httpReq.URL.Query())
+		s.writeSeataResult(w, value, err)
 		return
 	}
 
-	kind, known := seataActions[asked]
-	refusal := seataRefusals[asked]
-	if !known && refusal == "" {
-		s.fail(w, notFound("see "+Prefix+"openapi.json for what there is", "there is no such path"))
+	kind, isAction := seataActions[endpoint]
+	refusal := seataRefusals[endpoint]
+	if !isAction && refusal == "" {
+		s.writeError(w, notFound("see "+Prefix+"openapi.json for what there is", "there is no such path"))
 		return
 	}
-	who, err := s.authorize(h, operator.Operate)
+	who, err := s.authorize(httpReq, operator.Operate)
 	if err != nil {
-		s.seataAnswer(w, nil, err)
+		s.writeSeataResult(w, nil, err)
 		return
 	}
 	if refusal != "" {
-		s.seataAnswer(w, nil, errors.New(refusal))
+		s.writeSeataResult(w, nil, errors.New(refusal))
 		return
 	}
-	err = s.seataAct(h, who, kind, strings.Contains(asked, "delete"))
-	s.seataAnswer(w, seataSingle{seataResult: seataOK}, err)
+	err = s.seataAct(httpReq, who, kind, strings.Contains(endpoint, "delete"))
+	s.writeSeataResult(w, seataSingle{seataResult: seataOK}, err)
 }
 
-// seataAnswer writes value, or err if it is not nil. Like Seata's coordinator, it reports an error in the body, with
+// writeSeataResult writes value, or err if it is not nil. Like Seata's coordinator, it reports an error in the body, with
 // status 200. Only authentication and authorization failures keep their HTTP status.
-func (s *Server) seataAnswer(w http.ResponseWriter, value any, err error) {
+func (s *Server) writeSeataResult(w http.ResponseWriter, value any, err error) {
 	if err == nil {
-		s.write(w, http.StatusOK, value)
+		s.writeJSON(w, http.StatusOK, value)
 		return
 	}
 	status := http.StatusOK
 	if code := failureOf(err).status; code == http.StatusForbidden || code == http.StatusUnauthorized {
 		status = code
 	}
-	s.write(w, status, seataSingle{seataResult: seataResult{"500", err.Error(), false}})
+	s.writeJSON(w, status, seataSingle{seataResult: seataResult{"500", err.Error(), false}})
 }
 
 // seataAct performs the operator action for a request from Seata's console. A delete request (isDelete) fails if the
 // transaction or branch still exists afterwards.
-func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Kind, ends bool) error {
-	query := h.URL.Query()
+func (s *Server) seataAct(httpReq *http.Request, who accounts.Person, kind operator.Kind, isDelete bool) error {
+	query := httpReq.URL.Query()
 	action := operator.Action{Kind: kind, Reason: "asked for through Seata's console API"}
-	q := &request{request: h, who: who, from: h.RemoteAddr, xid: query.Get("xid"), body: &action}
+	q := &request{httpRequest: httpReq, user: who, remoteAddr: httpReq.RemoteAddr, xid: query.Get("xid"), body: &action}
 	if kind == operator.Resolve {
 		id, err := strconv.ParseInt(query.Get("branchId"), 10, 64)
 		if err != nil {
-			return bad("give branchId, a number", "the branch is not named")
+			return badRequest("give branchId, a number", "the branch is not named")
 		}
 		action.Branch = id
 	}
-	answer, err := s.act(h.Context(), q)
+	answer, err := s.act(httpReq.Context(), q)
 	if err != nil {
 		return err
 	}
-	mustEnd := ends && kind != operator.Resolve
+	mustEnd := isDelete && kind != operator.Resolve
 	if d, ok := answer.(operator.Details); ok && mustEnd && d.Phase != operator.Ended {
 		return errors.New("the transaction has not ended: " + d.Reason + "; qiao tx show " + d.XID + " tells what can be done")
 	}
@@ -195,16 +195,16 @@ func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Ki
 
 // seataMatch returns a predicate that filters transactions by Seata's query parameters. Most of the parameters match
 // substrings.
-func seataMatch(v url.Values) func(*storage.State) bool {
-	status := v.Get("status")
-	from, _ := strconv.ParseInt(v.Get("timeStart"), 10, 64)
-	to, _ := strconv.ParseInt(v.Get("timeEnd"), 10, 64)
+func seataMatch(query url.Values) func(*storage.State) bool {
+	status := query.Get("status")
+	from, _ := strconv.ParseInt(query.Get("timeStart"), 10, 64)
+	to, _ := strconv.ParseInt(query.Get("timeEnd"), 10, 64)
 	return func(s *storage.State) bool {
 		g := &s.Global
-		textsMatch := strings.Contains(s.XID, v.Get("xid")) &&
-			strings.Contains(g.ApplicationID, v.Get("applicationId")) &&
-			strings.Contains(g.Name, v.Get("transactionName")) &&
-			strings.Contains(g.Group, v.Get("vgroup"))
+		textsMatch := strings.Contains(s.XID, query.Get("xid")) &&
+			strings.Contains(g.ApplicationID, query.Get("applicationId")) &&
+			strings.Contains(g.Name, query.Get("transactionName")) &&
+			strings.Contains(g.Group, query.Get("vgroup"))
 		if !textsMatch {
 			return false
 		}
@@ -218,13 +218,13 @@ func seataMatch(v url.Values) func(*storage.State) bool {
 // seataList builds a page in Seata's format, from the items that emitItems produces for each transaction. Seata uses
 // page numbers and a total instead of a cursor, so each request scans from the start. The pages and the total cover
 // only as many transactions as one scan may examine.
-func (s *Server) seataList(ctx context.Context, v url.Values, items func(*storage.State, func(any))) (any, error) {
-	number := atLeast(v.Get("pageNum"), 1, 1)
-	size := min(atLeast(v.Get("pageSize"), 1, 20), operator.MaxPage)
-	page := seataPage{seataResult: seataOK, PageNum: number, CurrPage: number, PageSize: size, Data: []any{}}
+func (s *Server) seataList(ctx context.Context, query url.Values, emitItems func(*storage.State, func(any))) (any, error) {
+	pageNumber := parseIntAtLeast(query.Get("pageNum"), 1, 1)
+	pageSize := min(parseIntAtLeast(query.Get("pageSize"), 1, 20), operator.MaxPage)
+	page := seataPage{seataResult: seataOK, PageNum: pageNumber, CurrPage: pageNumber, PageSize: pageSize, Data: []any{}}
 	next, err := s.scan(ctx, 0, func(state *storage.State) bool {
-		items(state, func(item any) {
-			if page.Total/size == number-1 { // the item is on the requested page
+		emitItems(state, func(item any) {
+			if page.Total/pageSize == pageNumber-1 { // the item is on the requested page
 				page.Data = append(page.Data, item)
 			}
 			page.Total++
@@ -234,35 +234,35 @@ func (s *Server) seataList(ctx context.Context, v url.Values, items func(*storag
 	if next != "" {
 		page.Message = "there are more than were looked at: narrow the search, or ask " + Prefix
 	}
-	page.Pages = (page.Total + size - 1) / size
+	page.Pages = (page.Total + pageSize - 1) / pageSize
 	return page, err
 }
 
 // parseIntAtLeast parses text as an integer. It returns fallback if text is invalid or less than minimum.
-func atLeast(text string, least, otherwise int) int {
-	if n, err := strconv.Atoi(text); err == nil && n >= least {
+func parseIntAtLeast(text string, minimum, fallback int) int {
+	if n, err := strconv.Atoi(text); err == nil && n >= minimum {
 		return n
 	}
-	return otherwise
+	return fallback
 }
 
-func (s *Server) seataSessions(ctx context.Context, v url.Values) (any, error) {
-	selects := seataMatch(v)
-	return s.seataList(ctx, v, func(state *storage.State, add func(any)) {
+func (s *Server) seataSessions(ctx context.Context, query url.Values) (any, error) {
+	selects := seataMatch(query)
+	return s.seataList(ctx, query, func(state *storage.State, add func(any)) {
 		if selects(state) {
-			add(seataSessionOf(state, v.Get("withBranch") == "true"))
+			add(seataSessionOf(state, query.Get("withBranch") == "true"))
 		}
 	})
 }
 
-func seataSessionOf(state *storage.State, branches bool) seataSession {
+func seataSessionOf(state *storage.State, withBranches bool) seataSession {
 	g := &state.Global
 	id := strconv.FormatInt(g.ID, 10)
 	session := seataSession{
 		XID: state.XID, TransactionID: id, Status: int(txn.Status(state)), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
 		Timeout: g.Timeout(), BeginTime: g.BeganAt, Created: g.BeganAt, Modified: g.BeganAt, Branches: []seataBranch{},
 	}
-	if !branches {
+	if !withBranches {
 		return session
 	}
 	for i := range state.Branches {
@@ -275,22 +275,22 @@ func seataSessionOf(state *storage.State, branches bool) seataSession {
 	return session
 }
 
-func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
-	selects := seataMatch(url.Values{"xid": v["xid"], "timeStart": v["timeStart"], "timeEnd": v["timeEnd"]})
-	return s.seataList(ctx, v, func(state *storage.State, add func(any)) {
+func (s *Server) seataLocks(ctx context.Context, query url.Values) (any, error) {
+	selects := seataMatch(url.Values{"xid": query["xid"], "timeStart": query["timeStart"], "timeEnd": query["timeEnd"]})
+	return s.seataList(ctx, query, func(state *storage.State, add func(any)) {
 		id := strconv.FormatInt(state.Global.ID, 10)
-		if !selects(state) || !strings.Contains(id, v.Get("transactionId")) {
+		if !selects(state) || !strings.Contains(id, query.Get("transactionId")) {
 			return
 		}
 		for i := range state.Branches {
 			b := &state.Branches[i]
 			branch := strconv.FormatInt(b.ID, 10)
 			resource := protocol.HideCredentials(b.ResourceID)
-			if !b.Locked || !strings.Contains(branch, v.Get("branchId")) || !strings.Contains(resource, v.Get("resourceId")) {
+			if !b.Locked || !strings.Contains(branch, query.Get("branchId")) || !strings.Contains(resource, query.Get("resourceId")) {
 				continue
 			}
 			_ = storage.EachRow(b.LockKey, func(table, key string) error { // the lock key was validated before it was stored
-				if strings.Contains(table, v.Get("tableName")) && (v.Get("pk") == "" || key == v.Get("pk")) {
+				if strings.Contains(table, query.Get("tableName")) && (query.Get("pk") == "" || key == query.Get("pk")) {
 					add(seataLock{
 						XID: state.XID, TransactionID: id, BranchID: branch, Resource: resource, Table: table, Key: key,
 						RowKey: string(storage.NewRowKey(resource, table, key)), Created: b.RegisteredAt, Modified: b.RegisteredAt,
@@ -302,13 +302,13 @@ func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
 	})
 }
 
-// seataHolds reports whether a branch holds locks.
-func (s *Server) seataHolds(ctx context.Context, v url.Values) (any, error) {
-	state, err := s.load(ctx, &request{xid: v.Get("xid")})
+// seataCheckLock reports whether a branch holds locks.
+func (s *Server) seataCheckLock(ctx context.Context, query url.Values) (any, error) {
+	state, err := s.loadTransaction(ctx, &request{xid: query.Get("xid")})
 	if err != nil {
 		return nil, err
 	}
-	id, _ := strconv.ParseInt(v.Get("branchId"), 10, 64)
+	id, _ := strconv.ParseInt(query.Get("branchId"), 10, 64)
 	b := state.Branch(id)
 	return seataSingle{seataOK, b != nil && countRows(b) > 0}, nil
 }

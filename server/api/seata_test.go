@@ -54,7 +54,7 @@ func TestSeatasQueries(t *testing.T) {
 // A request that modifies a transaction is either mapped to an operator action or refused. Nothing is deleted by force.
 func TestSeatasActions(t *testing.T) {
 	var did []string
-	w := newWorld(t, func(c *Config) { c.Coordinator = decider{did: &did} })
+	w := newWorld(t, func(c *Config) { c.Coordinator = fakeCoordinator{actions: &did} })
 	x := w.begin(nil)
 	act := func(method, path string, header ...string) (status int, success bool, message string) {
 		status, answer := w.do(method, SeataPrefix+path, "", header...)

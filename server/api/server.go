@@ -84,10 +84,10 @@ type Server struct {
 	cfg     Config
 	started time.Time
 	mux     *http.ServeMux
-	// colleagues sends requests to the other nodes.
-	colleagues *peerClient
-	tally      cachedCounts
-	keys       keyCache
+	// peerClient sends requests to the other nodes.
+	peerClient   *peerClient
+	countsCache  cachedCounts
+	businessKeys keyCache
 	// historyTimedOut is the last time at which a history search on another node timed out, in Unix seconds.
 	historyTimedOut atomic.Int64
 	recentActivity  activityLog
@@ -96,20 +96,20 @@ type Server struct {
 
 // New returns a Server with all routes registered.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, started: time.Now(), mux: http.NewServeMux(), colleagues: newColleagues(cfg.Address, cfg.Dial)}
+	s := &Server{cfg: cfg, started: time.Now(), mux: http.NewServeMux(), peerClient: newPeerClient(cfg.Address, cfg.Dial)}
 	for _, r := range routes() {
-		s.mux.HandleFunc(r.method+" "+Prefix+r.path, func(w http.ResponseWriter, h *http.Request) { s.serve(w, h, &r) })
+		s.mux.HandleFunc(r.method+" "+Prefix+r.path, func(w http.ResponseWriter, httpReq *http.Request) { s.serve(w, httpReq, &r) })
 	}
 	for _, r := range applicationRoutes() {
-		s.mux.HandleFunc(r.method+" "+Prefix+r.path, func(w http.ResponseWriter, h *http.Request) { s.serveApplication(w, h, &r) })
+		s.mux.HandleFunc(r.method+" "+Prefix+r.path, func(w http.ResponseWriter, httpReq *http.Request) { s.serveApplication(w, httpReq, &r) })
 	}
-	s.mux.HandleFunc(SeataPrefix, s.seata)
-	s.mux.HandleFunc("/", s.unknown)
+	s.mux.HandleFunc(SeataPrefix, s.serveSeata)
+	s.mux.HandleFunc("/", s.serveUnknownRoute)
 	return s
 }
 
 // Close closes the idle connections to other nodes.
-func (s *Server) Close() { s.colleagues.http.CloseIdleConnections() }
+func (s *Server) Close() { s.peerClient.transport.CloseIdleConnections() }
 
 // ServeHTTP implements http.Handler.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -120,81 +120,81 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve handles one request to the operator API. It authorizes and validates the request, then forwards it to the
 // leader or calls the route's handler, and writes the result.
-func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
-	who, err := s.authorize(h, r.needs)
+func (s *Server) serve(w http.ResponseWriter, httpReq *http.Request, r *route) {
+	who, err := s.authorize(httpReq, r.requiredRole)
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
-	if r.people && s.cfg.Accounts == nil {
-		s.fail(w, notFound("use a server that qiao server starts", "this server has no accounts"))
+	if r.needsAccounts && s.cfg.Accounts == nil {
+		s.writeError(w, notFound("use a server that qiao server starts", "this server has no accounts"))
 		return
 	}
-	q, err := r.read(w, h)
+	q, err := r.readRequest(w, httpReq)
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
-	q.who = who
+	q.user = who
 
-	if r.leader && s.follows() {
-		s.askLeader(w, h)
+	if r.leaderOnly && s.isFollower() {
+		s.forwardToLeader(w, httpReq)
 		return
 	}
 	if r.result == nil { // a download's duration depends on its size
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{})
 	}
-	answer, err := r.answer(s, h.Context(), q)
+	result, err := r.handler(s, httpReq.Context(), q)
 	if err != nil {
-		s.fail(w, err)
+		s.writeError(w, err)
 		return
 	}
 
-	if d, ok := answer.(Download); ok {
-		s.send(w, d)
+	if d, ok := result.(Download); ok {
+		s.sendDownload(w, d)
 		return
 	}
-	if to, leads := answer.(redirect); leads {
+	if location, isRedirect := result.(redirect); isRedirect {
 		// The URL may be relative, because a proxy may serve the API under a path prefix.
-		w.Header().Set("Location", string(to))
+		w.Header().Set("Location", string(location))
 		w.WriteHeader(http.StatusFound)
 		return
 	}
-	s.write(w, http.StatusOK, answer)
+	s.writeJSON(w, http.StatusOK, result)
 }
 
-// follows reports whether this server is a cluster node other than the leader. It is also true while the cluster has no
+// isFollower reports whether this server is a cluster node other than the leader. It is also true while the cluster has no
 // leader.
-func (s *Server) follows() bool { return s.cfg.Cluster != nil && !s.cfg.Cluster.Leads() }
+func (s *Server) isFollower() bool { return s.cfg.Cluster != nil && !s.cfg.Cluster.Leads() }
 
-// unknown handles requests for paths and methods that do not exist.
-func (s *Server) unknown(w http.ResponseWriter, h *http.Request) {
+// serveUnknownRoute handles requests for paths and methods that do not exist.
+func (s *Server) serveUnknownRoute(w http.ResponseWriter, httpReq *http.Request) {
 	var methods []string
 	for _, r := range append(routes(), applicationRoutes()...) {
-		if r.matches(h.URL.Path) {
+		if r.matches(httpReq.URL.Path) {
 			methods = append(methods, r.method)
 		}
 	}
 	if len(methods) > 0 {
 		w.Header().Set("Allow", strings.Join(methods, ", "))
-		s.fail(w, &failure{http.StatusMethodNotAllowed, operator.Error{
-			Code: operator.CodeBadRequest, Message: "the method " + h.Method + " is not possible here", Remedy: "use " + strings.Join(methods, " or "),
+		s.writeError(w, &failure{http.StatusMethodNotAllowed, operator.Error{
+			Code: operator.CodeBadRequest, Message: "the method " + httpReq.Method + " is not possible here", Remedy: "use " + strings.Join(methods, " or "),
 		}})
 		return
 	}
-	s.fail(w, notFound("see "+Prefix+"openapi.json for what there is", "there is no such path"))
+	s.writeError(w, notFound("see "+Prefix+"openapi.json for what there is", "there is no such path"))
 }
 
-// fail writes an error response, and logs internal errors.
-func (s *Server) fail(w http.ResponseWriter, err error) {
+// writeError writes an error response, and logs internal errors.
+func (s *Server) writeError(w http.ResponseWriter, err error) {
 	f := failureOf(err)
 	if f.status == http.StatusInternalServerError {
 		s.cfg.Logger.Error("a request of an operator failed", "error", err)
 	}
-	s.write(w, f.status, &f.body)
+	s.writeJSON(w, f.status, &f.body)
 }
 
-func (s *Server) write(w http.ResponseWriter, status int, v any) {
+func (s *Server) writeJSON(w http.ResponseWriter, status int, v any) {
 	text, err := json.Marshal(v)
 	if err != nil {
 		s.cfg.Logger.Error("an answer to an operator cannot be encoded", "error", err)
@@ -215,19 +215,21 @@ type failure struct {
 
 func (f *failure) Error() string { return f.body.Error() }
 
-var statusOf = map[string]int{
+var httpStatusByCode = map[string]int{
 	operator.CodeBadRequest: http.StatusBadRequest, operator.CodeNotFound: http.StatusNotFound, operator.CodeConflict: http.StatusConflict,
 	operator.CodeRefused: http.StatusUnprocessableEntity, operator.CodeForbidden: http.StatusForbidden,
 	operator.CodeLogin: http.StatusUnauthorized, operator.CodeTooMany: http.StatusTooManyRequests, operator.CodeUnavailable: http.StatusServiceUnavailable,
 }
 
-// failed returns an API error with the HTTP status for code. remedy suggests to the caller how to fix the problem.
-func failed(code, remedy, message string) error {
-	return &failure{statusOf[code], operator.Error{Code: code, Message: message, Remedy: remedy}}
+// apiError returns an API error with the HTTP status for code. remedy suggests to the caller how to fix the problem.
+func apiError(code, remedy, message string) error {
+	return &failure{httpStatusByCode[code], operator.Error{Code: code, Message: message, Remedy: remedy}}
 }
 
-func bad(remedy, message string) error      { return failed(operator.CodeBadRequest, remedy, message) }
-func notFound(remedy, message string) error { return failed(operator.CodeNotFound, remedy, message) }
+func badRequest(remedy, message string) error {
+	return apiError(operator.CodeBadRequest, remedy, message)
+}
+func notFound(remedy, message string) error { return apiError(operator.CodeNotFound, remedy, message) }
 
 // failureOf converts any error to an error response. Unrecognized errors get status 500.
 func failureOf(err error) *failure {
@@ -236,8 +238,8 @@ func failureOf(err error) *failure {
 	switch {
 	case errors.As(err, &f):
 		return f
-	case errors.As(err, &e) && statusOf[e.Code] != 0:
-		return &failure{statusOf[e.Code], *e}
+	case errors.As(err, &e) && httpStatusByCode[e.Code] != 0:
+		return &failure{httpStatusByCode[e.Code], *e}
 	case errors.Is(err, storage.ErrDamaged):
 		return &failure{http.StatusConflict, operator.Error{
 			Code: operator.CodeConflict, Message: err.Error(), Remedy: "correct the record in the store; the server notices within a second",

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// stuck returns a page of the stuck transactions with ids greater than after. A transaction is stuck if it:
+// stuckPage returns a page of the stuck transactions with ids greater than after. A transaction is stuck if it:
 //
 //   - waits for an operator;
 //   - waits for a service to complete phase two;
@@ -27,8 +27,8 @@ import (
 //
 // The coordinators already track nearly all of these, so there is no need to scan every transaction. If nodes share a
 // store, the pages of all nodes are merged.
-func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, limit int) (page operator.Page[operator.Transaction], err error) {
-	page, err = s.ownStuck(ctx, q, f, after, limit)
+func (s *Server) stuckPage(ctx context.Context, q *request, f *filter, after int64, limit int) (page operator.Page[operator.Transaction], err error) {
+	page, err = s.localStuckPage(ctx, q, f, after, limit)
 	if err != nil {
 		return page, err
 	}
@@ -36,22 +36,22 @@ func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, 
 		return page, nil
 	}
 
-	asked := operator.Filter{
-		Application: f.application, Group: f.group, Name: f.name, Resource: f.resource, XID: f.x, OlderThan: q.period("olderThan"),
+	peerFilter := operator.Filter{
+		Application: f.application, Group: f.group, Name: f.name, Resource: f.resource, XID: f.xidPrefix, OlderThan: q.duration("olderThan"),
 		Stuck: true, Limit: limit,
 	}
 	if after > 0 {
-		asked.Cursor = strconv.FormatInt(after, 10)
+		peerFilter.Cursor = strconv.FormatInt(after, 10)
 	}
 	for _, status := range f.statuses {
-		asked.Statuses = append(asked.Statuses, status.String())
+		peerFilter.Statuses = append(peerFilter.Statuses, status.String())
 	}
 	fetch := func(ctx context.Context, c *operator.Client) (operator.Page[operator.Transaction], error) {
-		return c.Transactions(ctx, asked)
+		return c.Transactions(ctx, peerFilter)
 	}
 
 	var pages []operator.Page[operator.Transaction]
-	for _, p := range gather(ctx, s, q, fetch) {
+	for _, p := range queryPeers(ctx, s, q, fetch) {
 		p.value.Items, err = s.refilter(ctx, f, p.value.Items)
 		if err != nil {
 			return page, err
@@ -80,34 +80,34 @@ func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Trans
 	return selected, nil
 }
 
-// ownStuck returns a page of the stuck transactions that this node knows of.
-func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int64, limit int) (operator.Page[operator.Transaction], error) {
+// localStuckPage returns a page of the stuck transactions that this node knows of.
+func (s *Server) localStuckPage(ctx context.Context, q *request, f *filter, after int64, limit int) (operator.Page[operator.Transaction], error) {
 	began := time.Now()
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
 	trouble := s.cfg.Coordinator.Trouble()
-	blocking := s.blocking(ctx, &trouble)
-	_, lingering := s.longRunning(ctx, q)
+	blocking := s.findBlockers(ctx, &trouble)
+	_, lingering := s.findLongRunning(ctx, q)
 
 	// Collect the ids of the candidates after the cursor, in order and without duplicates.
 	candidates := slices.Concat(trouble.Parked, trouble.Retrying, slices.Collect(maps.Keys(blocking)), slices.Collect(maps.Keys(lingering)))
 	var ids []int64
-	xids := make(map[int64]string)
+	xidByID := make(map[int64]string)
 	for _, x := range candidates {
-		if _, id, err := xid.Parse(x); err == nil && id > after && xids[id] == "" {
+		if _, id, err := xid.Parse(x); err == nil && id > after && xidByID[id] == "" {
 			ids = append(ids, id)
-			xids[id] = x
+			xidByID[id] = x
 		}
 	}
 	slices.Sort(ids)
 
 	for i, id := range ids {
 		// End the page early enough that a requesting node does not time out and lose it.
-		late := i > 0 && time.Since(began) >= s.colleagues.timeout/2
-		if i == s.scanLimit() || len(page.Items) == limit || late {
+		outOfTime := i > 0 && time.Since(began) >= s.peerClient.timeout/2
+		if i == s.scanLimit() || len(page.Items) == limit || outOfTime {
 			page.Next = strconv.FormatInt(ids[i-1], 10)
 			break
 		}
-		state, err := s.cfg.Store.Load(ctx, xids[id])
+		state, err := s.cfg.Store.Load(ctx, xidByID[id])
 		if errors.Is(err, storage.ErrDamaged) {
 			continue // the damage is reported in the log
 		}
@@ -133,47 +133,47 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 }
 
 const (
-	// blocksAfter is the minimum age at which a transaction can count as blocking or lingering. Short waits are normal:
+	// minStuckAge is the minimum age at which a transaction can count as blocking or lingering. Short waits are normal:
 	// by default a client waits up to 3 s for a row, and a busy row is always locked by some transaction.
-	blocksAfter = 10 * time.Second
+	minStuckAge = 10 * time.Second
 	// maxBlocking limits how many blocking transactions are examined. An operator who has dealt with them sees the next
 	// ones on the next request.
 	maxBlocking = 10
-	// blockingWait is the total timeout for loading these transactions from the store. It is short because the caller
+	// stuckLookupTimeout is the total timeout for loading these transactions from the store. It is short because the caller
 	// needs the rest of the response too, especially when the store is not responding.
-	blockingWait = time.Second
+	stuckLookupTimeout = time.Second
 )
 
 // Blocking returns the number of undecided transactions that keep other transactions waiting, as far as this server
 // knows.
 func (s *Server) Blocking(ctx context.Context) int {
 	trouble := s.cfg.Coordinator.Trouble()
-	return len(s.blocking(ctx, &trouble))
+	return len(s.findBlockers(ctx, &trouble))
 }
 
-// blocking finds the undecided transactions that keep other transactions waiting. It returns a description of each, by
+// findBlockers finds the undecided transactions that keep other transactions waiting. It returns a description of each, by
 // XID.
-func (s *Server) blocking(ctx context.Context, trouble *coordinator.Trouble) map[string]string {
-	ctx, cancel := context.WithTimeout(ctx, blockingWait)
+func (s *Server) findBlockers(ctx context.Context, trouble *coordinator.Trouble) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, stuckLookupTimeout)
 	defer cancel()
-	how := make(map[string]string)
+	descriptions := make(map[string]string)
 	for _, b := range trouble.Blockers[:min(len(trouble.Blockers), maxBlocking)] {
 		state, err := s.cfg.Store.Load(ctx, b.XID)
 		if err != nil {
 			continue // store failures are reported elsewhere
 		}
 		if state.Exists() && phaseOf(&state) == operator.Open && isOld(&state) {
-			how[b.XID] = blocks(&b)
+			descriptions[b.XID] = describeBlocker(&b)
 		}
 	}
-	return how
+	return descriptions
 }
 
-// blocks describes how a transaction keeps other transactions waiting.
-func blocks(b *coordinator.Blocker) string {
+// describeBlocker describes how a transaction keeps other transactions waiting.
+func describeBlocker(b *coordinator.Blocker) string {
 	resource, table, key := b.Row.Split()
 	return fmt.Sprintf("it is not decided, and others wait in vain for its rows: %d requests were refused, the last one %s ago for %s:%s of %s",
-		b.Refused, time.Since(moment(b.Last)).Round(time.Second), table, key, protocol.HideCredentials(resource))
+		b.Refused, time.Since(timeFromMillis(b.Last)).Round(time.Second), table, key, protocol.HideCredentials(resource))
 }
 
 // describeDisconnected returns a remark to append to a description if the application that must decide the transaction
@@ -187,22 +187,24 @@ func (s *Server) describeDisconnected(state *storage.State) string {
 }
 
 // isOld reports whether a transaction is old enough to count as blocking or lingering.
-func isOld(state *storage.State) bool { return time.Since(moment(state.Global.BeganAt)) >= blocksAfter }
+func isOld(state *storage.State) bool {
+	return time.Since(timeFromMillis(state.Global.BeganAt)) >= minStuckAge
+}
 
-// longRunning scans the store for the oldest open transaction and for lingering transactions. It returns a description
+// findLongRunning scans the store for the oldest open transaction and for lingering transactions. It returns a description
 // of each lingering transaction's progress, by XID. A scan is needed because a service can hang, for example on a lock
 // in its database, without the coordinator noticing.
 //
 // If nodes share a store, only the node that received the operator's request scans it.
-func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.State, lingering map[string]string) {
-	if q.node && s.needsPeerDiagnostics() {
+func (s *Server) findLongRunning(ctx context.Context, q *request) (oldest *storage.State, lingering map[string]string) {
+	if q.fromPeer && s.needsPeerDiagnostics() {
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, blockingWait)
+	ctx, cancel := context.WithTimeout(ctx, stuckLookupTimeout)
 	defer cancel()
 	lingering = make(map[string]string)
 	began := time.Now()
-	left := s.scanLimit()
+	scanBudget := s.scanLimit()
 
 	// Each iteration scans the id range of one worker, and sets more if the next range has to be scanned.
 	var after int64
@@ -217,11 +219,11 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 			if lingers(&state) {
 				lingering[state.XID] = describeProgress(&state)
 			}
-			left--
-			if left%clockEvery == 0 && time.Since(began) > pageTime {
-				left = 0
+			scanBudget--
+			if scanBudget%clockCheckInterval == 0 && time.Since(began) > maxScanTime {
+				scanBudget = 0
 			}
-			if left > 0 && isOld(&state) {
+			if scanBudget > 0 && isOld(&state) {
 				return true
 			}
 			// Skip to the next worker's id range. Within one range, ids are ordered by time, so the remaining
@@ -234,14 +236,14 @@ func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.S
 	return oldest, lingering
 }
 
-// lingers reports whether a transaction is undecided after half of its timeout, and at least blocksAfter old.
+// lingers reports whether a transaction is undecided after half of its timeout, and at least minStuckAge old.
 func lingers(state *storage.State) bool {
 	return isOld(state) && txn.Lingers(state, time.Now().UnixMilli())
 }
 
 // describeProgress describes an undecided transaction's remaining time and latest branch.
 func describeProgress(state *storage.State) string {
-	ago := func(millis int64) time.Duration { return time.Since(moment(millis)).Round(time.Second) }
+	ago := func(millis int64) time.Duration { return time.Since(timeFromMillis(millis)).Round(time.Second) }
 	end := "will be over in " + (-ago(state.Global.Deadline())).String()
 	if late := ago(state.Global.Deadline()); late >= 0 {
 		end = "has been over for " + late.String()
@@ -260,23 +262,23 @@ func lastBranch(state *storage.State) (last *storage.Branch) {
 	return last
 }
 
-// timeOuts summarizes the transactions that this node has recently timed out.
-func timeOuts(late *coordinator.Late) operator.TimeOuts {
+// summarizeTimeouts summarizes the transactions that this node has recently timed out.
+func summarizeTimeouts(late *coordinator.Late) operator.TimeOuts {
 	t := operator.TimeOuts{Count: late.Count, Begun: late.Begun}
 	if t.Count == 0 {
 		return t
 	}
-	far := "before its first branch"
+	progress := "before its first branch"
 	if b := lastBranch(&late.Last); b != nil {
-		far = "after its branch for " + protocol.HideCredentials(b.ResourceID)
+		progress = "after its branch for " + protocol.HideCredentials(b.ResourceID)
 	}
-	t.Last = fmt.Sprintf("%s of %s, %s (%s)", cmp.Or(late.Last.Global.Name, "one without a name"), late.Last.Global.ApplicationID, far, late.Last.XID)
+	t.Last = fmt.Sprintf("%s of %s, %s (%s)", cmp.Or(late.Last.Global.Name, "one without a name"), late.Last.Global.ApplicationID, progress, late.Last.XID)
 	return t
 }
 
-// manyTimeOuts returns a warning if at least one in timeOutsShare transactions has timed out.
-func manyTimeOuts(t *operator.TimeOuts) []operator.Warning {
-	if t.Count == 0 || uint64(t.Count)*timeOutsShare < t.Begun {
+// timeoutRateWarning returns a warning if at least one in timeoutWarningRatio transactions has timed out.
+func timeoutRateWarning(t *operator.TimeOuts) []operator.Warning {
+	if t.Count == 0 || uint64(t.Count)*timeoutWarningRatio < t.Begun {
 		return nil
 	}
 	return []operator.Warning{{
@@ -287,27 +289,27 @@ func manyTimeOuts(t *operator.TimeOuts) []operator.Warning {
 	}}
 }
 
-// timeOutsShare sets the threshold for the warning about timeouts: one in this many transactions.
-const timeOutsShare = 100
+// timeoutWarningRatio sets the threshold for the warning about timeouts: one in this many transactions.
+const timeoutWarningRatio = 100
 
 // mergePages merges the pages of several nodes into one page without duplicates. Each page must be sorted by id. The
 // result stops at the lowest cursor of any page, because that node may have more transactions beyond it.
 func mergePages(pages []operator.Page[operator.Transaction], limit int) operator.Page[operator.Transaction] {
 	all := []operator.Transaction{}
-	end := int64(0) // the lowest cursor, or 0 if all pages are complete
+	lowestCursor := int64(0) // the lowest cursor, or 0 if all pages are complete
 	for _, p := range pages {
 		all = append(all, p.Items...)
-		if next, err := strconv.ParseInt(p.Next, 10, 64); err == nil && (end == 0 || next < end) {
-			end = next
+		if next, err := strconv.ParseInt(p.Next, 10, 64); err == nil && (lowestCursor == 0 || next < lowestCursor) {
+			lowestCursor = next
 		}
 	}
 	slices.SortStableFunc(all, func(a, b operator.Transaction) int { return cmp.Compare(idOf(a.XID), idOf(b.XID)) })
 	all = slices.CompactFunc(all, func(a, b operator.Transaction) bool { return a.XID == b.XID })
 
 	merged := operator.Page[operator.Transaction]{Items: all}
-	if end > 0 {
-		merged.Items = slices.DeleteFunc(all, func(t operator.Transaction) bool { return idOf(t.XID) > end })
-		merged.Next = strconv.FormatInt(end, 10)
+	if lowestCursor > 0 {
+		merged.Items = slices.DeleteFunc(all, func(t operator.Transaction) bool { return idOf(t.XID) > lowestCursor })
+		merged.Next = strconv.FormatInt(lowestCursor, 10)
 	}
 	if len(merged.Items) > limit {
 		merged.Items = merged.Items[:limit]

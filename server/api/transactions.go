@@ -21,20 +21,20 @@ import (
 
 const (
 	defaultLimit = 50
-	// examineNear and examineFar limit how many transactions are examined for one page. examineNear applies to an
-	// in-memory store, and examineFar to a store on another server.
-	examineNear = 20_000
-	examineFar  = 1_000
+	// scanLimitLocal and scanLimitRemote limit how many transactions are examined for one page. scanLimitLocal applies to an
+	// in-memory store, and scanLimitRemote to a store on another server.
+	scanLimitLocal  = 20_000
+	scanLimitRemote = 1_000
 	// A scan also stops after maxScanTime. It reads the clock once every clockCheckInterval transactions.
-	pageTime   = 30 * time.Millisecond
-	clockEvery = 250
+	maxScanTime        = 30 * time.Millisecond
+	clockCheckInterval = 250
 )
 
 // limit returns the requested page size, or defaultLimit.
 func (q *request) limit() (int, error) {
 	n := q.number("limit", defaultLimit)
 	if n > operator.MaxPage {
-		return 0, bad("ask for several pages", fmt.Sprintf("limit=%d: at most %d items fit on a page", n, operator.MaxPage))
+		return 0, badRequest("ask for several pages", fmt.Sprintf("limit=%d: at most %d items fit on a page", n, operator.MaxPage))
 	}
 	return n, nil
 }
@@ -42,13 +42,13 @@ func (q *request) limit() (int, error) {
 // scanLimit returns the maximum number of transactions to examine for one page.
 func (s *Server) scanLimit() int {
 	if s.cfg.Store.ReadsAtOnce() {
-		return examineNear
+		return scanLimitLocal
 	}
-	return examineFar
+	return scanLimitRemote
 }
 
 // errCursor is returned for a cursor that did not come from a previous page.
-var errCursor = bad("take next of the page before, or leave the cursor out to begin anew", "the cursor is none of this list")
+var errCursor = badRequest("take next of the page before, or leave the cursor out to begin anew", "the cursor is none of this list")
 
 // idCursor parses the cursor of a list that is ordered by transaction id. The page starts after the returned id.
 func (q *request) idCursor() (after int64, err error) {
@@ -88,28 +88,28 @@ func pageOf[T any](all []T, from, limit int) operator.Page[T] {
 
 // filter holds the criteria that select transactions. Empty fields match everything.
 type filter struct {
-	statuses                              []protocol.GlobalStatus
-	application, group, name, resource, x string
-	key, search                           string
-	// before is the latest begin time that matches, in Unix milliseconds. 0 matches any time.
-	before  int64
-	problem problemFilter
+	statuses                                      []protocol.GlobalStatus
+	application, group, name, resource, xidPrefix string
+	key, search                                   string
+	// beganBefore is the latest begin time that matches, in Unix milliseconds. 0 matches any time.
+	beganBefore int64
+	problem     problemFilter
 }
 
 // filter builds a filter from the request's query parameters.
 func (q *request) filter() (f filter, err error) {
 	f = filter{
 		application: q.text("application"), group: q.text("group"), name: q.text("name"), resource: q.text("resource"),
-		x: q.text("xid"), key: q.text("key"), search: q.text("search"),
+		xidPrefix: q.text("xid"), key: q.text("key"), search: q.text("search"),
 	}
-	if age := q.period("olderThan"); age > 0 {
-		f.before = time.Now().Add(-age).UnixMilli()
+	if age := q.duration("olderThan"); age > 0 {
+		f.beganBefore = time.Now().Add(-age).UnixMilli()
 	}
 	if list := q.text("status"); list != "" {
 		for name := range strings.SplitSeq(list, ",") {
 			status, ok := statusNamed(strings.TrimSpace(name))
 			if !ok {
-				return f, bad("the statuses are "+strings.Join(statusNames(), ", "), fmt.Sprintf("there is no status %.80q", name))
+				return f, badRequest("the statuses are "+strings.Join(statusNames(), ", "), fmt.Sprintf("there is no status %.80q", name))
 			}
 			f.statuses = append(f.statuses, status)
 		}
@@ -144,8 +144,8 @@ func (f *filter) selects(s *storage.State) bool {
 		(f.name == "" || f.name == g.Name) &&
 		(f.key == "" || hasKey(g, f.key)) &&
 		(f.search == "" || matchesSearch(g, f.search)) &&
-		(f.before == 0 || g.BeganAt <= f.before) &&
-		strings.HasPrefix(s.XID, f.x) &&
+		(f.beganBefore == 0 || g.BeganAt <= f.beganBefore) &&
+		strings.HasPrefix(s.XID, f.xidPrefix) &&
 		(f.resource == "" || usesResource(s, f.resource))
 }
 
@@ -167,8 +167,8 @@ func hasKey(g *storage.Global, key string) bool {
 
 // sameResource reports whether requested refers to the resource id. The API shows resource ids with their credentials
 // hidden, so that form matches too.
-func sameResource(asked, id string) bool {
-	return asked == id || asked == protocol.HideCredentials(id)
+func sameResource(requested, id string) bool {
+	return requested == id || requested == protocol.HideCredentials(id)
 }
 
 // transactions returns a page of the open transactions.
@@ -185,15 +185,15 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if q.yes("stuck") || f.problem != (problemFilter{}) {
-		return s.stuck(ctx, q, &f, after, limit)
+	if q.isTrue("stuck") || f.problem != (problemFilter{}) {
+		return s.stuckPage(ctx, q, &f, after, limit)
 	}
 
 	page := operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
-	_, _, parseErr := xid.Parse(f.x)
+	_, _, parseErr := xid.Parse(f.xidPrefix)
 	if parseErr == nil && after == 0 {
 		// If the filter parses as an XID, it is usually complete, so try a direct lookup before a prefix search.
-		state, err := s.cfg.Store.Load(ctx, f.x)
+		state, err := s.cfg.Store.Load(ctx, f.xidPrefix)
 		if err != nil {
 			return nil, err
 		}
@@ -211,7 +211,7 @@ func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 // search fills page with up to limit transactions that match f and have ids greater than after. If f has an XID prefix,
 // search skips the id ranges that cannot match it.
 func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, page *operator.Page[operator.Transaction]) (err error) {
-	digits := digitsOf(f.x)
+	digits := idDigitsOf(f.xidPrefix)
 	for {
 		if digits != "" {
 			first := nextWithDigits(after, digits)
@@ -220,10 +220,10 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 			}
 			after = first - 1
 		}
-		passed := int64(0) // the first id found beyond the current matching range
+		beyondRange := int64(0) // the first id found beyond the current matching range
 		page.Next, err = s.scan(ctx, after, func(state *storage.State) bool {
 			if !strings.HasPrefix(strconv.FormatInt(state.Global.ID, 10), digits) {
-				passed = state.Global.ID
+				beyondRange = state.Global.ID
 				return false
 			}
 			if f.selects(state) {
@@ -234,26 +234,26 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 		if err != nil {
 			return err
 		}
-		if passed == 0 { // the page is full, or the scan has reached its limit or the end of the store
+		if beyondRange == 0 { // the page is full, or the scan has reached its limit or the end of the store
 			return nil
 		}
-		after = passed
+		after = beyondRange
 		page.Next = ""
 	}
 }
 
 // scan calls visit for each transaction with an id greater than after. It stops when visit returns false, or when it
 // reaches scanLimit or maxScanTime. It returns the cursor for the next page, or "" if it reached the end.
-func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) bool) (next string, err error) {
+func (s *Server) scan(ctx context.Context, after int64, visit func(*storage.State) bool) (next string, err error) {
 	began := time.Now()
-	left := s.scanLimit()
+	scanBudget := s.scanLimit()
 	err = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {
-		left--
-		if left%clockEvery == 0 && time.Since(began) > pageTime {
-			left = 0
+		scanBudget--
+		if scanBudget%clockCheckInterval == 0 && time.Since(began) > maxScanTime {
+			scanBudget = 0
 		}
-		wantsMore := f(&state)
-		if !wantsMore || left <= 0 {
+		wantsMore := visit(&state)
+		if !wantsMore || scanBudget <= 0 {
 			next = strconv.FormatInt(state.Global.ID, 10)
 			return false
 		}
@@ -270,12 +270,12 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 	g := &state.Global
 	t := operator.Transaction{
 		XID: state.XID, Status: txn.Status(state).String(), Phase: phaseOf(state), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
-		Began: moment(g.BeganAt), Deadline: moment(g.Deadline()), Attempts: txn.Attempts(state), Stopped: txn.IsStopped(state),
+		Began: timeFromMillis(g.BeganAt), Deadline: timeFromMillis(g.Deadline()), Attempts: txn.Attempts(state), Stopped: txn.IsStopped(state),
 		Reason: redact(reasonOf(state), state), RetryOf: g.Labels.Get(storage.LabelRetryOf),
-		Key: g.BusinessKey(), Cause: redact(g.RollbackCause(), state), FailingSince: moment(txn.FailingSince(state)),
+		Key: g.BusinessKey(), Cause: redact(g.RollbackCause(), state), FailingSince: timeFromMillis(txn.FailingSince(state)),
 	}
 	if txn.InPhaseTwo(g.Status) && g.DueAt > 0 {
-		due := moment(g.DueAt)
+		due := timeFromMillis(g.DueAt)
 		t.Next = &due
 	}
 	for b := range branchesOf(state) {
@@ -317,8 +317,8 @@ func phaseOf(state *storage.State) operator.Phase {
 	return operator.Open
 }
 
-// moment converts Unix milliseconds to a time in UTC. It converts 0 to the zero time.
-func moment(millis int64) time.Time {
+// timeFromMillis converts Unix milliseconds to a time in UTC. It converts 0 to the zero time.
+func timeFromMillis(millis int64) time.Time {
 	if millis == 0 {
 		return time.Time{}
 	}
@@ -355,47 +355,47 @@ func countRows(b *storage.Branch) (n int) {
 
 // transaction returns the full details of one transaction, open or finished.
 func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
-	state, err := s.load(ctx, q)
+	state, err := s.loadTransaction(ctx, q)
 	notInStore := err != nil && failureOf(err).body.Code == operator.CodeNotFound
 	if state.Finished() || notInStore {
-		return s.finished(ctx, q, &state, err)
+		return s.finishedDetails(ctx, q, &state, err)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	d := operator.Details{
+	details := operator.Details{
 		Transaction: s.summary(&state), Revision: txn.Version(&state), Parts: []operator.Branch{},
 		Sagas: sagasOf(&state), Waiting: s.waitsOf(ctx, q, q.xid),
 	}
-	if d.Phase == operator.Open {
+	if details.Phase == operator.Open {
 		trouble := s.cfg.Coordinator.Trouble()
 		i := slices.IndexFunc(trouble.Blockers, func(b coordinator.Blocker) bool { return b.XID == q.xid })
 		if i >= 0 {
-			d.Reason = blocks(&trouble.Blockers[i]) + s.describeDisconnected(&state)
+			details.Reason = describeBlocker(&trouble.Blockers[i]) + s.describeDisconnected(&state)
 		} else if lingers(&state) {
-			d.Reason = describeProgress(&state) + s.describeDisconnected(&state)
+			details.Reason = describeProgress(&state) + s.describeDisconnected(&state)
 		}
 	}
 
-	d.Audit, err = s.records(ctx, q.xid)
+	details.Audit, err = s.auditRecords(ctx, q.xid)
 	if err != nil {
 		return nil, err
 	}
-	d.Differences = coordinator.Differences(&state)
+	details.Differences = coordinator.Differences(&state)
 	problems := txn.Problems(&state)
 	for b := range branchesOf(&state) {
-		d.Parts = append(d.Parts, s.branch(&state, b, problems))
+		details.Parts = append(details.Parts, s.branchDetails(&state, b, problems))
 	}
-	d.Progress = history.Progress(ctx, s.cfg.History, &state, s.recentHazards())
-	s.advise(ctx, q, &state, &d)
-	return d, nil
+	details.Progress = history.Progress(ctx, s.cfg.History, &state, s.recentHazards())
+	s.advise(ctx, q, &state, &details)
+	return details, nil
 }
 
-// load reads the transaction q.xid from the store. It returns a "not found" error if the transaction does not exist.
-func (s *Server) load(ctx context.Context, q *request) (state storage.State, err error) {
+// loadTransaction reads the transaction q.xid from the store. It returns a "not found" error if the transaction does not exist.
+func (s *Server) loadTransaction(ctx context.Context, q *request) (state storage.State, err error) {
 	if _, _, err := xid.Parse(q.xid); err != nil {
-		return state, bad("an XID has the form host:port:number, as in the services' logs", err.Error())
+		return state, badRequest("an XID has the form host:port:number, as in the services' logs", err.Error())
 	}
 	state, err = s.cfg.Store.Load(ctx, q.xid)
 	switch {
@@ -411,17 +411,17 @@ func (s *Server) load(ctx context.Context, q *request) (state storage.State, err
 // maxLocksListed limits how many locked rows are listed for one branch.
 const maxLocksListed = 100
 
-// branch converts a branch to its API form. If the branch has an entry in problems, the result includes that error.
-func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.Problem) operator.Branch {
+// branchDetails converts a branch to its API form. If the branch has an entry in problems, the result includes that error.
+func (s *Server) branchDetails(state *storage.State, b *storage.Branch, problems []txn.Problem) operator.Branch {
 	shown := operator.Branch{
 		ID: b.ID, Type: b.Type.String(), Status: b.Status.String(), Resource: protocol.HideCredentials(b.ResourceID), Client: b.ClientID,
-		Service: b.Service(), Registered: moment(b.RegisteredAt), Connected: s.connected(state, b), Locks: []string{},
+		Service: b.Service(), Registered: timeFromMillis(b.RegisteredAt), Connected: s.isReceiverConnected(state, b), Locks: []string{},
 		Gone: b.ClientID != "" && !protocol.IsHTTPClient(b.ClientID) && !s.cfg.Peers.Has(b.ClientID),
 		Call: txn.CallOf(state.Global.Labels, b), Offending: txn.Offends(state.Global.Labels, b),
 	}
 	for _, p := range problems {
 		if p.Branch == b.ID {
-			at := moment(p.At)
+			at := timeFromMillis(p.At)
 			shown.Error = redact(p.Why(), state)
 			shown.ErrorAt = &at
 			if p.Status != protocol.BranchUnknown {
@@ -442,7 +442,7 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 	return shown
 }
 
-// connected reports whether a client is connected that could receive the branch's phase-two request.
-func (s *Server) connected(state *storage.State, b *storage.Branch) bool {
+// isReceiverConnected reports whether a client is connected that could receive the branch's phase-two request.
+func (s *Server) isReceiverConnected(state *storage.State, b *storage.Branch) bool {
 	return s.cfg.Peers.Serves(txn.Receiver(state, b))
 }

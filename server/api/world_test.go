@@ -45,13 +45,13 @@ func newWorld(t testing.TB, change ...func(*Config)) *world {
 	w := &world{t: t, store: memory.New(), peers: peers.New(logger), ids: 1000}
 	cfg := Config{
 		Address: node, Store: w.store, Peers: w.peers, Logger: logger, Build: build.Info{Version: "1"}, Place: "memory",
-		Ready: func() error { return nil }, Coordinator: decider{},
+		Ready: func() error { return nil }, Coordinator: fakeCoordinator{},
 	}
 	for _, f := range change {
 		f(&cfg)
 	}
 	w.api = New(cfg)
-	w.api.colleagues.timeout = time.Minute // long enough that only a hang reaches it
+	w.api.peerClient.timeout = time.Minute // long enough that only a hang reaches it
 	w.server = httptest.NewServer(w.api)
 	w.Client = &operator.Client{Server: w.server.URL, HTTP: w.server.Client()}
 	t.Cleanup(func() {
@@ -62,21 +62,21 @@ func newWorld(t testing.TB, change ...func(*Config)) *world {
 }
 
 // fakeCoordinator is a coordinator with fixed diagnostics. It records each action in actions, unless refuseWith is set.
-type decider struct {
-	trouble coordinator.Trouble
-	refuse  error
-	did     *[]string
+type fakeCoordinator struct {
+	trouble    coordinator.Trouble
+	refuseWith error
+	actions    *[]string
 }
 
-func (decider) Stats() coordinator.Stats { return coordinator.Stats{Begun: 1} }
+func (fakeCoordinator) Stats() coordinator.Stats { return coordinator.Stats{Begun: 1} }
 
-func (d decider) Trouble() coordinator.Trouble { return d.trouble }
+func (d fakeCoordinator) Trouble() coordinator.Trouble { return d.trouble }
 
-func (d decider) Operate(_ context.Context, x string, a operator.Action, from string) error {
-	if d.refuse == nil {
-		*d.did = append(*d.did, fmt.Sprintln(a.Kind, x, a.Branch, a.Revision, a.Reason, a.Who, from))
+func (d fakeCoordinator) Operate(_ context.Context, x string, a operator.Action, from string) error {
+	if d.refuseWith == nil {
+		*d.actions = append(*d.actions, fmt.Sprintln(a.Kind, x, a.Branch, a.Revision, a.Reason, a.Who, from))
 	}
-	return d.refuse
+	return d.refuseWith
 }
 
 // begin stores a new transaction and returns its XID. It adds one branch of the resource "db" for each lock key.

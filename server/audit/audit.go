@@ -53,31 +53,31 @@ func List(ctx context.Context, store Store, xid string) ([]operator.Record, erro
 
 // noteKey returns the key of a record's note. It starts with a zero-padded timestamp, so that keys sort by time.
 // subject is the transaction, account or node that the record concerns.
-func key(at time.Time, about, tell string) string {
-	return fmt.Sprintf("%013d %s@%s", at.UnixMilli(), about, tell)
+func noteKey(at time.Time, subject, discriminator string) string {
+	return fmt.Sprintf("%013d %s@%s", at.UnixMilli(), subject, discriminator)
 }
 
 // Note encodes a record as a note for the store. discriminator becomes part of the key. It must distinguish the record
 // from other records with the same timestamp and the same transaction, account or node.
-func Note(r operator.Record, tell string) storage.Note {
+func Note(r operator.Record, discriminator string) storage.Note {
 	value, err := json.Marshal(r)
 	if err != nil { // cannot happen: r holds only strings, numbers and a valid time
 		panic(fmt.Sprintf("audit: encode a record: %v", err))
 	}
 	subject := r.XID + r.Account + r.Node
-	return storage.Note{Kind: storage.NoteAudit, Key: key(r.At, subject, tell), Value: storage.ASCII(string(value))}
+	return storage.Note{Kind: storage.NoteAudit, Key: noteKey(r.At, subject, discriminator), Value: storage.ASCII(string(value))}
 }
 
 // Insist calls write until it succeeds, and waits for interval between attempts. It retries only if the store is
 // unavailable or the outcome is unknown, because the cluster may be about to elect a new leader. It returns any other
 // error immediately, and the last error when ctx is done. write must be idempotent.
-func Insist(ctx context.Context, every time.Duration, write func(context.Context) error) error {
+func Insist(ctx context.Context, interval time.Duration, write func(context.Context) error) error {
 	for {
 		err := write(ctx)
 		if !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrUnknown) {
 			return err
 		}
-		if sleep.For(ctx, every) != nil {
+		if sleep.For(ctx, interval) != nil {
 			return err
 		}
 	}
@@ -89,16 +89,16 @@ type Writer interface {
 	SwapNote(ctx context.Context, old string, n storage.Note) error
 }
 
-// maxOutdated limits how many records one Write deletes.
-const maxOutdated = 10
+// maxDeletionsPerWrite limits how many records one Write deletes.
+const maxDeletionsPerWrite = 10
 
 // Write adds a record to the audit log, and deletes a few outdated records. It is idempotent: writing the same r and
 // discriminator again adds no duplicate. See Note for the meaning of discriminator.
-func Write(ctx context.Context, store Writer, r operator.Record, tell string) error {
-	if err := store.SwapNote(ctx, "", Note(r, tell)); err != nil {
+func Write(ctx context.Context, store Writer, r operator.Record, discriminator string) error {
+	if err := store.SwapNote(ctx, "", Note(r, discriminator)); err != nil {
 		return err
 	}
-	outdated, err := Outdated(ctx, store, r.At, maxOutdated)
+	outdated, err := Outdated(ctx, store, r.At, maxDeletionsPerWrite)
 	if err != nil {
 		return err
 	}
@@ -119,10 +119,10 @@ func Outdated(ctx context.Context, store Store, now time.Time, limit int) ([]sto
 	if err != nil {
 		return nil, err
 	}
-	oldest := key(now.Add(-Keep), "", "")
+	cutoffKey := noteKey(now.Add(-Keep), "", "")
 	end := 0
 	for end < min(limit, len(notes)) {
-		expired := notes[end].Key < oldest
+		expired := notes[end].Key < cutoffKey
 		logIsFull := len(notes)-end >= maxRecords
 		if !expired && !logIsFull {
 			break

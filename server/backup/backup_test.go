@@ -28,39 +28,39 @@ var (
 )
 
 // latestID is the highest id that the store from filledStore has used.
-var latest = storage.SequenceAt(at) + 5000
+var latestID = storage.SequenceAt(at) + 5000
 
 // filledStore returns a store with transactions in several states. Each open transaction has a locked row.
-func filled(t *testing.T) *memory.Store {
+func filledStore(t *testing.T) *memory.Store {
 	t.Helper()
 	s := memory.New()
 	apply := func(b *storage.Batch) { require.NoError(t, s.Apply(t.Context(), b)) }
 	for i, status := range []protocol.GlobalStatus{
 		protocol.StatusBegin, protocol.StatusCommitRetrying, protocol.StatusRollbackRetrying, protocol.StatusRollbackFailed,
 	} {
-		id := latest - 100 + int64(i)*2
+		id := latestID - 100 + int64(i)*2
 		apply(&storage.Batch{XID: xid.New("tc:8091", id), At: at.UnixMilli(), Global: &storage.Global{
 			ID: id, Status: status, Name: "buy", BeganAt: at.UnixMilli(), TimeoutMillis: 1000, DueAt: at.UnixMilli() + 1000,
 		}, Add: []storage.Branch{{ID: id + 1, ResourceID: "db", LockKey: fmt.Sprint("t:", i), Locked: true}}})
 	}
-	apply(storage.Outcome{ID: latest - 50, Tombstone: storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: now.UnixMilli() + 60_000}}.Whole())
-	apply(storage.Used(latest))
+	apply(storage.Outcome{ID: latestID - 50, Tombstone: storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: now.UnixMilli() + 60_000}}.Whole())
+	apply(storage.Used(latestID))
 	require.NoError(t, s.PutNote(t.Context(), storage.Group{Name: "g", Namespace: "public", Cluster: "default"}.Note()))
 	return s
 }
 
 // writeBackup writes a backup of filledStore, and returns the file's path and content.
-func written(t *testing.T) (path string, content []byte) {
+func writeBackup(t *testing.T) (path string, content []byte) {
 	t.Helper()
 	var b bytes.Buffer
-	require.NoError(t, Write(&b, Head{At: at, Source: "dir:/old", Version: "1"}, Content(filled(t))))
+	require.NoError(t, Write(&b, Head{At: at, Source: "dir:/old", Version: "1"}, Content(filledStore(t))))
 	path = filepath.Join(t.TempDir(), "backup")
 	require.NoError(t, os.WriteFile(path, b.Bytes(), 0o600))
 	return path, b.Bytes()
 }
 
 func TestRestore(t *testing.T) {
-	path, _ := written(t)
+	path, _ := writeBackup(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	progress := new(move.Progress)
 	head, content, err := Restore(t.Context(), path, dir, Options{Now: now, Progress: progress})
@@ -84,8 +84,8 @@ func TestRestore(t *testing.T) {
 	require.Empty(t, due, "nothing times out")
 	last, err := store.LastID(t.Context())
 	require.NoError(t, err)
-	require.Greater(t, last, latest+now.Sub(at).Milliseconds()*4096)
-	ended, err := store.Load(t.Context(), xid.New("tc:8091", latest-50))
+	require.Greater(t, last, latestID+now.Sub(at).Milliseconds()*4096)
+	ended, err := store.Load(t.Context(), xid.New("tc:8091", latestID-50))
 	require.NoError(t, err)
 	require.Equal(t, protocol.StatusCommitted, ended.Outcome)
 
@@ -94,7 +94,7 @@ func TestRestore(t *testing.T) {
 }
 
 func TestRestoreNeedsTheTime(t *testing.T) {
-	path, _ := written(t)
+	path, _ := writeBackup(t)
 	for _, wrong := range []time.Time{at.Add(-time.Hour), at.AddDate(200, 0, 0)} {
 		_, _, err := Restore(t.Context(), path, t.TempDir(), Options{Now: wrong})
 		require.ErrorContains(t, err, "clock")
@@ -103,7 +103,7 @@ func TestRestoreNeedsTheTime(t *testing.T) {
 
 // A backup is refused if it was truncated or changed at any position.
 func TestDamagedBackupsAreRefused(t *testing.T) {
-	path, whole := written(t)
+	path, whole := writeBackup(t)
 	refuse := func(content []byte, what string, i int) {
 		require.NoError(t, os.WriteFile(path, content, 0o600))
 		_, err := Check(path, nil)

@@ -22,10 +22,10 @@ import (
 //   - the store's content, as written by memory.Snapshot;
 //   - a final line with the SHA-256 checksum of everything before it, in hexadecimal.
 const (
-	magic     = "qiao backup 1\n"
-	anyMagic  = "qiao backup "
-	endBytes  = len("\n") + 2*sha256.Size + len("\n")
-	longestID = 4096 // maximum length of the Head line, in bytes
+	magic        = "qiao backup 1\n"
+	magicPrefix  = "qiao backup "
+	trailerBytes = len("\n") + 2*sha256.Size + len("\n")
+	maxHeadBytes = 4096 // maximum length of the Head line, in bytes
 )
 
 // Head holds the metadata of a backup.
@@ -82,7 +82,7 @@ func Check(path string, progress func(done, total int64)) (Head, error) {
 		return Head{}, err
 	}
 	defer file.Close()
-	head, _, err := check(file, progress)
+	head, _, err := verify(file, progress)
 	return head, err
 }
 
@@ -93,7 +93,7 @@ func Read(path string, progress func(done, total int64)) (Head, *memory.Store, e
 		return Head{}, nil, err
 	}
 	defer file.Close()
-	head, content, err := check(file, progress)
+	head, content, err := verify(file, progress)
 	if err != nil {
 		return head, nil, err
 	}
@@ -104,10 +104,10 @@ func Read(path string, progress func(done, total int64)) (Head, *memory.Store, e
 	return head, store, nil
 }
 
-// check verifies the format and the checksum of a backup. It returns the metadata and a reader for the content section
+// verify verifies the format and the checksum of a backup. It returns the metadata and a reader for the content section
 // of the file.
-func check(file *os.File, progress func(done, total int64)) (head Head, content io.Reader, err error) {
-	bad := func(format string, args ...any) (Head, io.Reader, error) {
+func verify(file *os.File, progress func(done, total int64)) (head Head, content io.Reader, err error) {
+	reject := func(format string, args ...any) (Head, io.Reader, error) {
 		return head, nil, fmt.Errorf("%w: %s %s", ErrBad, file.Name(), fmt.Sprintf(format, args...))
 	}
 	info, err := file.Stat()
@@ -115,58 +115,58 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 		return head, nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return bad("is no file")
+		return reject("is no file")
 	}
 
 	// Read the first two lines: the magic and the head.
-	end := info.Size() - int64(endBytes)
-	whole := io.NewSectionReader(file, 0, max(end, 0))
-	begins := bufio.NewReaderSize(whole, longestID)
-	start, _ := begins.ReadSlice('\n') // Read at most one buffer, because a file that is not a backup may have no line break.
-	first := string(start)
-	line, lineErr := begins.ReadSlice('\n')
+	trailerOffset := info.Size() - int64(trailerBytes)
+	checksummed := io.NewSectionReader(file, 0, max(trailerOffset, 0))
+	lines := bufio.NewReaderSize(checksummed, maxHeadBytes)
+	magicBytes, _ := lines.ReadSlice('\n') // Read at most one buffer, because a file that is not a backup may have no line break.
+	magicLine := string(magicBytes)
+	headLine, lineErr := lines.ReadSlice('\n')
 	switch {
-	case !strings.HasPrefix(first, anyMagic):
-		return bad("does not begin as a backup does, with %q", strings.TrimSpace(magic))
-	case first != magic:
-		return bad("begins with %.40q, and this program knows %q: use the version of the program that wrote it", strings.TrimSpace(first), strings.TrimSpace(magic))
+	case !strings.HasPrefix(magicLine, magicPrefix):
+		return reject("does not begin as a backup does, with %q", strings.TrimSpace(magic))
+	case magicLine != magic:
+		return reject("begins with %.40q, and this program knows %q: use the version of the program that wrote it", strings.TrimSpace(magicLine), strings.TrimSpace(magic))
 	case lineErr != nil:
-		return bad("is incomplete: it ends after %d bytes", info.Size())
+		return reject("is incomplete: it ends after %d bytes", info.Size())
 	}
 	// Report a malformed head only after the checksum has been verified, because damage is the more likely cause.
-	headErr := json.Unmarshal(line, &head)
-	at := int64(len(first) + len(line))
+	headErr := json.Unmarshal(headLine, &head)
+	contentOffset := int64(len(magicLine) + len(headLine))
 
 	// Compute the checksum, and compare it with the trailer.
 	sum := sha256.New()
-	_, _ = whole.Seek(0, io.SeekStart) // seeking to the start cannot fail
-	if _, err := io.Copy(sum, &counted{whole, info.Size(), progress}); err != nil {
+	_, _ = checksummed.Seek(0, io.SeekStart) // seeking to the start cannot fail
+	if _, err := io.Copy(sum, &progressReader{checksummed, info.Size(), progress}); err != nil {
 		return head, nil, fmt.Errorf("read %s: %w", file.Name(), err)
 	}
-	last := make([]byte, endBytes)
-	if _, err := file.ReadAt(last, end); err != nil {
+	trailer := make([]byte, trailerBytes)
+	if _, err := file.ReadAt(trailer, trailerOffset); err != nil {
 		return head, nil, fmt.Errorf("read %s: %w", file.Name(), err)
 	}
-	want, hexErr := hex.DecodeString(string(bytes.TrimSpace(last)))
+	want, hexErr := hex.DecodeString(string(bytes.TrimSpace(trailer)))
 	switch {
-	case hexErr != nil || last[0] != '\n' || last[endBytes-1] != '\n':
-		return bad("is incomplete: it does not end with a checksum. The backup was interrupted, or the file was cut off after %d bytes", info.Size())
+	case hexErr != nil || trailer[0] != '\n' || trailer[trailerBytes-1] != '\n':
+		return reject("is incomplete: it does not end with a checksum. The backup was interrupted, or the file was cut off after %d bytes", info.Size())
 	case !bytes.Equal(sum.Sum(nil), want):
-		return bad("has changed since it was written: its checksum is %x, and it ends with %x", sum.Sum(nil), want)
+		return reject("has changed since it was written: its checksum is %x, and it ends with %x", sum.Sum(nil), want)
 	case headErr != nil:
-		return bad("has a second line that is no JSON object: %v", headErr)
+		return reject("has a second line that is no JSON object: %v", headErr)
 	}
-	return head, io.NewSectionReader(file, at, end-at), nil
+	return head, io.NewSectionReader(file, contentOffset, trailerOffset-contentOffset), nil
 }
 
-// counted is a reader that calls a progress callback after each read.
-type counted struct {
+// progressReader is a reader that calls a progress callback after each read.
+type progressReader struct {
 	*io.SectionReader
 	total    int64
 	progress func(done, total int64)
 }
 
-func (c *counted) Read(p []byte) (int, error) {
+func (c *progressReader) Read(p []byte) (int, error) {
 	n, err := c.SectionReader.Read(p)
 	if c.progress != nil {
 		at, _ := c.Seek(0, io.SeekCurrent) // querying the position cannot fail

@@ -33,7 +33,7 @@ func Restore(ctx context.Context, file, dir string, o Options) (head Head, conte
 	if err != nil {
 		return head, content, err
 	}
-	source, err := restored(ctx, store, head.At, o.Now)
+	source, err := newRestoredView(ctx, store, head.At, o.Now)
 	if err != nil {
 		return head, content, err
 	}
@@ -48,44 +48,44 @@ func Restore(ctx context.Context, file, dir string, o Options) (head Head, conte
 	return head, content, err
 }
 
-// afterwards is a view of a backup's content with the changes that a restore makes: transactions and their locks are
+// restoredView is a view of a backup's content with the changes that a restore makes: transactions and their locks are
 // marked as restored, and the last id is raised. Restore copies this view into the new store.
-type afterwards struct {
+type restoredView struct {
 	*memory.Store
-	at     time.Time
-	lastID int64
+	takenAt time.Time
+	lastID  int64
 }
 
 // newRestoredView returns the restored view of a backup. It fails if the clock is evidently wrong, because the new ids
 // depend on it.
-func restored(ctx context.Context, store *memory.Store, at, now time.Time) (*afterwards, error) {
-	if now.Before(at) {
+func newRestoredView(ctx context.Context, store *memory.Store, takenAt, now time.Time) (*restoredView, error) {
+	if now.Before(takenAt) {
 		return nil, fmt.Errorf("the backup is of %s, and the clock of this machine says %s: correct it, as new ids begin at the time",
-			at.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+			takenAt.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	last, err := store.LastID(ctx)
 	if err != nil {
 		return nil, err
 	}
-	next := storage.SequenceSince(last, at, now)
+	next := storage.SequenceSince(last, takenAt, now)
 	if next>>storage.SequenceBits != 0 { // the sequence number has overflowed
 		return nil, fmt.Errorf("no ids are left at %s: correct the clock of this machine", now.UTC().Format(time.RFC3339))
 	}
-	return &afterwards{store, at, next}, nil
+	return &restoredView{store, takenAt, next}, nil
 }
 
 // Scan implements storage.Store.
-func (a *afterwards) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	return a.Store.Scan(ctx, after, func(s storage.State) bool { return f(txn.Restored(s, a.at)) })
+func (v *restoredView) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+	return v.Store.Scan(ctx, after, func(s storage.State) bool { return f(txn.Restored(s, v.takenAt)) })
 }
 
 // ScanLocks implements storage.Store.
-func (a *afterwards) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
-	return a.Store.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool {
+func (v *restoredView) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
+	return v.Store.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool {
 		l.Status = txn.RestoredStatus(l.Status)
 		return f(row, l)
 	})
 }
 
 // LastID implements storage.Store.
-func (a *afterwards) LastID(context.Context) (int64, error) { return a.lastID, nil }
+func (v *restoredView) LastID(context.Context) (int64, error) { return v.lastID, nil }

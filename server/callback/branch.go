@@ -21,9 +21,9 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// stored is the application data of an HTTP branch, which is stored as JSON. A compensable branch has its compensation
+// branchData is the application data of an HTTP branch, which is stored as JSON. A compensable branch has its compensation
 // URL in Cancel, and no Confirm.
-type stored struct {
+type branchData struct {
 	Confirm string          `json:"confirm,omitempty"`
 	Cancel  string          `json:"cancel"`
 	Body    json.RawMessage `json:"body,omitempty"`
@@ -40,14 +40,14 @@ type stored struct {
 //     without a header such as the tenant, the participant might not find the branch's work and treat the call as an
 //     empty rollback.
 type withHeaders struct {
-	Context *stored `json:"actionContext"`
+	Context *branchData `json:"actionContext"`
 }
 
 // encode returns the branch's application data as JSON.
-func (s *stored) encode() (string, error) {
-	var data any = s
-	if len(s.Headers) > 0 {
-		data = withHeaders{s}
+func (d *branchData) encode() (string, error) {
+	var data any = d
+	if len(d.Headers) > 0 {
+		data = withHeaders{d}
 	}
 	var text strings.Builder
 	encoder := json.NewEncoder(&text)
@@ -64,16 +64,16 @@ func (s *stored) encode() (string, error) {
 	return encoded, nil
 }
 
-// decode parses the application data of a branch, with or without the withHeaders wrapper.
-func decode(text string) (*stored, error) {
+// decodeBranchData parses the application data of a branch, with or without the withHeaders wrapper.
+func decodeBranchData(text string) (*branchData, error) {
 	var either struct {
-		stored
+		branchData
 		withHeaders
 	}
 	if err := json.Unmarshal([]byte(text), &either); err != nil {
 		return nil, fmt.Errorf("the branch's application data was changed in the store: %w", err)
 	}
-	return cmp.Or(either.Context, &either.stored), nil
+	return cmp.Or(either.Context, &either.branchData), nil
 }
 
 // Registration validates the URLs and headers of a new branch, and returns the request that registers the branch in the
@@ -88,7 +88,7 @@ func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.Branch
 		return nil, errors.New("body is not UTF-8")
 	}
 
-	data := stored{Confirm: b.Confirm, Cancel: b.Cancel, Body: b.Body, HeaderNames: slices.Sorted(maps.Keys(headers)), Headers: headers}
+	data := branchData{Confirm: b.Confirm, Cancel: b.Cancel, Body: b.Body, HeaderNames: slices.Sorted(maps.Keys(headers)), Headers: headers}
 	isTCC := b.Compensate == "" && b.Confirm != "" && b.Cancel != ""
 	isCompensable := b.Compensate != "" && b.Confirm == "" && b.Cancel == ""
 	if !isTCC && !isCompensable {

@@ -19,10 +19,10 @@ import (
 )
 
 const (
-	// maxAnswer limits how many bytes of a response's header, and of its body, are read. maxReason limits how many
+	// maxResponseBytes limits how many bytes of a response's header, and of its body, are read. maxReasonBytes limits how many
 	// bytes of an error response are shown to operators.
-	maxAnswer = 64 << 10
-	maxReason = 400
+	maxResponseBytes = 64 << 10
+	maxReasonBytes   = 400
 	// connectTimeout limits a connection attempt. It is needed because net/http keeps dialing after the request has
 	// timed out.
 	connectTimeout = 10 * time.Second
@@ -42,10 +42,10 @@ type Client struct {
 
 // New returns a Client that calls only URLs that the allow-list permits, and signs each call with all of the secrets.
 // tlsConfig is the TLS configuration for https URLs, and may be nil.
-func New(allow allowlist.List, secrets []string, secure *tls.Config) *Client {
+func New(allow allowlist.List, secrets []string, tlsConfig *tls.Config) *Client {
 	return &Client{allow: allow, secrets: secrets, transport: &http.Transport{
 		DialContext: (&net.Dialer{Timeout: connectTimeout}).DialContext, TLSHandshakeTimeout: connectTimeout,
-		TLSClientConfig: secure, DisableCompression: true, MaxResponseHeaderBytes: maxAnswer,
+		TLSClientConfig: tlsConfig, DisableCompression: true, MaxResponseHeaderBytes: maxResponseBytes,
 		MaxConnsPerHost: 2048, MaxIdleConnsPerHost: 256, IdleConnTimeout: time.Minute,
 	}}
 }
@@ -61,9 +61,9 @@ func (c *Client) Send(request protocol.Message, timeout time.Duration, done func
 		defer cancel()
 		switch m := request.(type) {
 		case *protocol.BranchCommit:
-			done(&protocol.BranchCommitResult{BranchOutcome: c.end(ctx, &m.BranchOrder, confirmOp)}, nil)
+			done(&protocol.BranchCommitResult{BranchOutcome: c.finishBranch(ctx, &m.BranchOrder, confirmOp)}, nil)
 		case *protocol.BranchRollback:
-			done(&protocol.BranchRollbackResult{BranchOutcome: c.end(ctx, &m.BranchOrder, cancelOp)}, nil)
+			done(&protocol.BranchRollbackResult{BranchOutcome: c.finishBranch(ctx, &m.BranchOrder, cancelOp)}, nil)
 		default:
 			done(nil, fmt.Errorf("%T is no phase-two request", request))
 		}
@@ -73,27 +73,27 @@ func (c *Client) Send(request protocol.Message, timeout time.Duration, done func
 // operation describes a confirm or a cancel call. name is the value of the Qiao-Op header. The other fields are the
 // branch statuses to report after a success, a retryable failure and a permanent refusal.
 type operation struct {
-	name                 string
-	done, retry, refused protocol.BranchStatus
+	name                                      string
+	successStatus, retryStatus, refusedStatus protocol.BranchStatus
 }
 
 var (
 	confirmOp = operation{
-		name:    "confirm",
-		done:    protocol.BranchPhaseTwoCommitted,
-		retry:   protocol.BranchPhaseTwoCommitFailedRetryable,
-		refused: protocol.BranchPhaseTwoCommitFailedUnretryable,
+		name:          "confirm",
+		successStatus: protocol.BranchPhaseTwoCommitted,
+		retryStatus:   protocol.BranchPhaseTwoCommitFailedRetryable,
+		refusedStatus: protocol.BranchPhaseTwoCommitFailedUnretryable,
 	}
 	cancelOp = operation{
-		name:    "cancel",
-		done:    protocol.BranchPhaseTwoRollbacked,
-		retry:   protocol.BranchPhaseTwoRollbackFailedRetryable,
-		refused: protocol.BranchPhaseTwoRollbackFailedUnretryable,
+		name:          "cancel",
+		successStatus: protocol.BranchPhaseTwoRollbacked,
+		retryStatus:   protocol.BranchPhaseTwoRollbackFailedRetryable,
+		refusedStatus: protocol.BranchPhaseTwoRollbackFailedUnretryable,
 	}
 )
 
-// end calls the participant, and converts the result into the reply that a resource manager would send.
-func (c *Client) end(ctx context.Context, b *protocol.BranchOrder, op operation) protocol.BranchOutcome {
+// finishBranch calls the participant, and converts the result into the reply that a resource manager would send.
+func (c *Client) finishBranch(ctx context.Context, b *protocol.BranchOrder, op operation) protocol.BranchOutcome {
 	outcome := protocol.BranchOutcome{TxResult: protocol.OK(), XID: b.XID, BranchID: b.BranchID}
 	var err error
 	outcome.Status, err = c.call(ctx, b, op)
@@ -108,39 +108,39 @@ func (c *Client) end(ctx context.Context, b *protocol.BranchOrder, op operation)
 // call makes the HTTP request and maps the response to a branch status. It returns BranchUnknown if the participant may
 // still be working on the request.
 func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation) (protocol.BranchStatus, error) {
-	data, err := decode(b.ApplicationData)
+	data, err := decodeBranchData(b.ApplicationData)
 	if err != nil {
-		return op.retry, err
+		return op.retryStatus, err
 	}
-	r, err := c.request(ctx, b, data, op)
+	r, err := c.newRequest(ctx, b, data, op)
 	if err != nil {
-		return op.retry, err
+		return op.retryStatus, err
 	}
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
 		// Mask the error too, because it may quote a malformed response.
-		return protocol.BranchUnknown, fmt.Errorf("no answer from %s%s: %s", r.URL.Host, r.URL.Path, mask(err.Error(), data.Headers))
+		return protocol.BranchUnknown, fmt.Errorf("no answer from %s%s: %s", r.URL.Host, r.URL.Path, maskHeaderValues(err.Error(), data.Headers))
 	}
 	defer response.Body.Close()
 
 	// Ignore read errors, because only the status code decides the outcome.
-	body, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
-	status := op.retry
+	body, _ := io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
+	status := op.retryStatus
 	switch code := response.StatusCode; {
 	case code/100 == 2:
-		return op.done, nil
+		return op.successStatus, nil
 	case code/100 == 3:
 		body = []byte("redirects are not followed: serve the URL as it was enlisted")
 	case code == http.StatusConflict:
-		status = op.refused
+		status = op.refusedStatus
 	case code > http.StatusNotImplemented: // 502 and above: a proxy has given up waiting
 		status = protocol.BranchUnknown
 	}
-	return status, fmt.Errorf("%s%s answered %d: %q", r.URL.Host, r.URL.Path, response.StatusCode, mask(string(body), data.Headers))
+	return status, fmt.Errorf("%s%s answered %d: %q", r.URL.Host, r.URL.Path, response.StatusCode, maskHeaderValues(string(body), data.Headers))
 }
 
-// request builds the signed HTTP request for an operation on a branch.
-func (c *Client) request(ctx context.Context, b *protocol.BranchOrder, data *stored, op operation) (*http.Request, error) {
+// newRequest builds the signed HTTP request for an operation on a branch.
+func (c *Client) newRequest(ctx context.Context, b *protocol.BranchOrder, data *branchData, op operation) (*http.Request, error) {
 	target := data.Cancel
 	if op == confirmOp {
 		target = data.Confirm

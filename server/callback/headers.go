@@ -15,12 +15,12 @@ const (
 var (
 	headerName  = regexp.MustCompile(`^[\w-]{1,64}$`)
 	headerValue = regexp.MustCompile(`^[ -~]*$`)
-	// reserved matches the headers that a branch must not set: Qiao's headers, transport headers, and headers that
+	// reservedHeader matches the headers that a branch must not set: Qiao's headers, transport headers, and headers that
 	// could make a proxy or framework route the call to a target outside the allow-list.
-	reserved = regexp.MustCompile(`(?i)^(qiao-.*|tx-xid|tx-branch-type|idempotency-key|user-agent|` +
+	reservedHeader = regexp.MustCompile(`(?i)^(qiao-.*|tx-xid|tx-branch-type|idempotency-key|user-agent|` +
 		`host|content-.*|connection|keep-alive|te|trailer|transfer-encoding|accept-encoding|upgrade|http2-settings|expect|proxy(-.*)?|` +
 		`via|forwarded|x-forwarded-.*|x-real-ip|x-(original|rewrite)-ur[il]|x-http-method.*|x-method-override|x-envoy-.*)$`)
-	word = regexp.MustCompile(`[[:alnum:]]+`)
+	wordPattern = regexp.MustCompile(`[[:alnum:]]+`)
 )
 
 // checkHeaders validates a branch's custom headers and returns them with canonical names. Its errors never quote a
@@ -34,7 +34,7 @@ func checkHeaders(given map[string]string) (map[string]string, error) {
 		switch {
 		case !headerName.MatchString(name): // Do not quote the name: it may be a whole header line, including the value.
 			return nil, fmt.Errorf("a name of %d bytes is invalid: use 1 to 64 letters, digits and - _", len(name))
-		case reserved.MatchString(strings.ReplaceAll(name, "_", "-")): // CGI and WSGI treat _ and - alike
+		case reservedHeader.MatchString(strings.ReplaceAll(name, "_", "-")): // CGI and WSGI treat _ and - alike
 			return nil, fmt.Errorf("%s belongs to Qiao, the transport or proxies: leave it out", name)
 		case repeated:
 			return nil, fmt.Errorf("%s is there twice: join its values with a comma", name)
@@ -50,19 +50,19 @@ func checkHeaders(given map[string]string) (map[string]string, error) {
 	return headers, nil
 }
 
-// mask prepares a participant's error text for operators. It replaces every occurrence of a header value with
-// asterisks, and truncates the text to maxReason bytes.
+// maskHeaderValues prepares a participant's error text for operators. It replaces every occurrence of a header value with
+// asterisks, and truncates the text to maxReasonBytes bytes.
 //
 // It also masks each word of a value separately, because error pages escape punctuation, and may quote a token without
 // its scheme ("abc123" from "Bearer abc123").
-func mask(text string, headers map[string]string) string {
+func maskHeaderValues(text string, headers map[string]string) string {
 	const shortWord = 3 // Words up to this length are masked only as whole words, because they occur inside many other words.
 
 	// Mask before the final truncation, so that a value that crosses the limit is still recognized.
-	text = text[:min(len(text), maxReason+maxHeaderBytes)]
+	text = text[:min(len(text), maxReasonBytes+maxHeaderBytes)]
 	var patterns []string
 	for _, value := range headers {
-		for _, part := range append(word.FindAllString(value, -1), strings.TrimSpace(value)) {
+		for _, part := range append(wordPattern.FindAllString(value, -1), strings.TrimSpace(value)) {
 			if len(part) > shortWord {
 				patterns = append(patterns, regexp.QuoteMeta(part))
 			} else {
@@ -75,5 +75,5 @@ func mask(text string, headers map[string]string) string {
 		values.Longest()
 		text = values.ReplaceAllStringFunc(text, func(found string) string { return strings.Repeat("*", len(found)) })
 	}
-	return strings.ToValidUTF8(strings.TrimSpace(text[:min(len(text), maxReason)]), "")
+	return strings.ToValidUTF8(strings.TrimSpace(text[:min(len(text), maxReasonBytes)]), "")
 }

@@ -36,14 +36,14 @@ func TestHeadersAreChecked(t *testing.T) {
 
 func TestValuesInAnswersAreMasked(t *testing.T) {
 	headers := map[string]string{"Tenant": "t", "Authorization": "Bearer hush/hushed", "Empty": ""}
-	padding := strings.Repeat(".", maxReason-2)
+	padding := strings.Repeat(".", maxReasonBytes-2)
 	for text, want := range map[string]string{
 		"no tenant 't'":       "no tenant '*'",
 		"token=hush%2FHUSHED": "token=****%2F******",
 		`"hush\/hushed"`:      `"****\/******"`,
 		padding + "hush":      padding + "**",
 	} {
-		assert.Equal(t, want, mask(text, headers))
+		assert.Equal(t, want, maskHeaderValues(text, headers))
 	}
 }
 

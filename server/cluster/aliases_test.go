@@ -14,7 +14,7 @@ import (
 func TestAnIdleServiceAtAnotherNodeIsAskedForItsDatabase(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	locate := func(c *client, application, resource, database string) {
 		hello := ext.Hello{Capabilities: ext.Client | ext.Listed, Databases: database, Servers: "server@0"}
 		who := protocol.Identity{Version: "2.5.0", ApplicationID: application, Group: "g"}

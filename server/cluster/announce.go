@@ -18,16 +18,16 @@ import (
 )
 
 const (
-	// announcing limits the number of unacknowledged announcements on a link.
-	announcing = 64
+	// maxPendingAnnouncements limits the number of unacknowledged announcements on a link.
+	maxPendingAnnouncements = 64
 	// announceTimeout is how long the remote node may take to acknowledge an announcement. After that, the link is
 	// closed.
 	announceTimeout = 10 * time.Second
-	// announceMax is the maximum number of resources in one announcement.
-	announceMax = 500
-	// maxLocations limits the size in bytes of each list in ext.Hello, so that an announcement's head map fits into a
+	// maxResourcesPerAnnouncement is the maximum number of resources in one announcement.
+	maxResourcesPerAnnouncement = 500
+	// maxLocationsBytes limits the size in bytes of each list in ext.Hello, so that an announcement's head map fits into a
 	// frame.
-	maxLocations = 24 << 10
+	maxLocationsBytes = 24 << 10
 )
 
 // announcer keeps the remote node of one link informed about the resource managers that are connected to this node. It
@@ -38,13 +38,13 @@ type announcer struct {
 
 	mu sync.Mutex
 	// announced maps the number of a channel (a client's connection) to the state that was last announced for it.
-	announced map[uint64]*announced
+	announced map[uint64]*announcedRM
 }
 
-// announced is the state of a local resource manager as it was last sent to the remote node.
-type announced struct {
+// announcedRM is the state of a local resource manager as it was last sent to the remote node.
+type announcedRM struct {
 	channel   *peers.Channel
-	who       protocol.Identity
+	identity  protocol.Identity
 	address   netip.AddrPort
 	resources []string
 	locations map[string]peers.Location
@@ -52,8 +52,8 @@ type announced struct {
 }
 
 // sameClient reports whether rm still has the identity with which it was announced.
-func (a *announced) sameClient(rm peers.LocalRM) bool {
-	return a.who == rm.Who && a.address == rm.Address && a.unnamed == rm.Unnamed
+func (a *announcedRM) sameClient(rm peers.LocalRM) bool {
+	return a.identity == rm.Who && a.address == rm.Address && a.unnamed == rm.Unnamed
 }
 
 // announce sends all local resource managers to the remote node, and then every change, until the link closes or ctx is
@@ -61,7 +61,7 @@ func (a *announced) sameClient(rm peers.LocalRM) bool {
 func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 	watch := a.mesh.cfg.Peers.Watch()
 	defer watch.Close()
-	window := make(chan struct{}, announcing) // a semaphore with one slot for each unacknowledged announcement
+	window := make(chan struct{}, maxPendingAnnouncements) // a semaphore with one slot for each unacknowledged announcement
 	for {
 		select {
 		case <-ctx.Done():
@@ -71,25 +71,25 @@ func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 		case <-watch.Changed():
 		}
 		for _, rm := range watch.Take() {
-			for _, m := range a.diff(rm) {
+			for _, message := range a.diff(rm) {
 				select {
 				case window <- struct{}{}:
 				case <-conn.Done():
 					return conn.Err()
 				}
-				head := withLocations(headOf(rm), rm, m)
-				conn.Ask(m, head, announceTimeout, func(r rpc.Response, err error) {
+				head := withLocations(channelHead(rm), rm, message)
+				conn.Ask(message, head, announceTimeout, func(r rpc.Response, err error) {
 					<-window
-					a.answered(conn, m, r, err)
+					a.handleResponse(conn, message, r, err)
 				})
 			}
 		}
 	}
 }
 
-// answered handles the response to an announcement. If the announcement may have been lost, it closes the connection,
+// handleResponse handles the response to an announcement. If the announcement may have been lost, it closes the connection,
 // so that the next connection announces everything again.
-func (a *announcer) answered(conn *rpc.Conn, m protocol.Message, r rpc.Response, err error) {
+func (a *announcer) handleResponse(conn *rpc.Conn, m protocol.Message, r rpc.Response, err error) {
 	if err != nil {
 		conn.Close(fmt.Errorf("an announcement was not answered: %w", err))
 		return
@@ -110,8 +110,8 @@ func (a *announcer) answered(conn *rpc.Conn, m protocol.Message, r rpc.Response,
 	}
 }
 
-// headOf returns the head map that identifies a resource manager in an announcement.
-func headOf(rm peers.LocalRM) map[string]string {
+// channelHead returns the head map that identifies a resource manager in an announcement.
+func channelHead(rm peers.LocalRM) map[string]string {
 	return ext.Channel{
 		Number: rm.Channel.Number(), Address: rm.Address, Unnamed: rm.Unnamed, Capabilities: rm.Channel.Capabilities() | ext.Listed,
 	}.Head()
@@ -130,13 +130,13 @@ func withLocations(head map[string]string, rm peers.LocalRM, m protocol.Message)
 		servers = append(servers, rm.Locations[resource].Server.Text(time.Now()))
 	}
 	// A list that is too long for a frame is left out.
-	list := func(texts []string) string {
-		if all := strings.Join(texts, ","); len(all) <= maxLocations {
+	joinIfFits := func(texts []string) string {
+		if all := strings.Join(texts, ","); len(all) <= maxLocationsBytes {
 			return all
 		}
 		return ""
 	}
-	maps.Copy(head, ext.Hello{Databases: list(databases), Servers: list(servers)}.Head())
+	maps.Copy(head, ext.Hello{Databases: joinIfFits(databases), Servers: joinIfFits(servers)}.Head())
 	return head
 }
 
@@ -146,41 +146,41 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	number := rm.Channel.Number()
-	before := a.announced[number]
-	var news []protocol.Message
+	previous := a.announced[number]
+	var messages []protocol.Message
 
 	// Withdraw the resource manager if it has left, or if it must be announced again with a new identity.
-	if before != nil && (rm.Gone || !before.sameClient(rm)) {
-		news = append(news, &protocol.UnregisterRM{Identity: before.who})
+	if previous != nil && (rm.Gone || !previous.sameClient(rm)) {
+		messages = append(messages, &protocol.UnregisterRM{Identity: previous.identity})
 		delete(a.announced, number)
-		before = nil
+		previous = nil
 	}
 	if rm.Gone {
-		return news
+		return messages
 	}
 
 	// A resource whose location has changed does not count as unchanged, so it is announced again.
-	var known, current []string
-	if before != nil {
-		known = before.resources
-		current = slices.DeleteFunc(slices.Clone(known), func(id string) bool { return before.locations[id] != rm.Locations[id] })
+	var announcedBefore, unchanged []string
+	if previous != nil {
+		announcedBefore = previous.resources
+		unchanged = slices.DeleteFunc(slices.Clone(announcedBefore), func(id string) bool { return previous.locations[id] != rm.Locations[id] })
 	}
-	a.announced[number] = &announced{
-		channel: rm.Channel, who: rm.Who, address: rm.Address, resources: rm.Resources, locations: rm.Locations, unnamed: rm.Unnamed,
+	a.announced[number] = &announcedRM{
+		channel: rm.Channel, identity: rm.Who, address: rm.Address, resources: rm.Resources, locations: rm.Locations, unnamed: rm.Unnamed,
 	}
-	added := difference(rm.Resources, current)
-	removed := difference(known, rm.Resources)
+	added := difference(rm.Resources, unchanged)
+	removed := difference(announcedBefore, rm.Resources)
 
-	for part := range slices.Chunk(removed, announceMax) {
-		news = append(news, &protocol.UnregisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
+	for part := range slices.Chunk(removed, maxResourcesPerAnnouncement) {
+		messages = append(messages, &protocol.UnregisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
 	}
-	for part := range slices.Chunk(added, announceMax) {
-		news = append(news, &protocol.RegisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
+	for part := range slices.Chunk(added, maxResourcesPerAnnouncement) {
+		messages = append(messages, &protocol.RegisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
 	}
-	if before == nil && len(added) == 0 { // a new resource manager is announced even if it has no resources
-		news = append(news, &protocol.RegisterRM{Identity: rm.Who})
+	if previous == nil && len(added) == 0 { // a new resource manager is announced even if it has no resources
+		messages = append(messages, &protocol.RegisterRM{Identity: rm.Who})
 	}
-	return news
+	return messages
 }
 
 // difference returns the elements of a that are not in b.
@@ -195,7 +195,7 @@ func difference(a, b []string) []string {
 // relayPhaseTwo passes a phase-two request from the remote node to the local resource manager that its head map names,
 // and sends the response back. It runs on the link's reader goroutine and does not block.
 func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
-	undelivered := noOutcome(r.Message)
+	undelivered := undeliveredResponse(r.Message)
 	channel, err := ext.ParseChannel(r.Head)
 	if err != nil {
 		conn.Close(err)
@@ -220,14 +220,14 @@ func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	}
 
 	a.mu.Lock()
-	to := a.announced[channel.Number]
+	target := a.announced[channel.Number]
 	a.mu.Unlock()
-	if to == nil {
+	if target == nil {
 		reply(undelivered, ext.Undelivered{Reason: "the client has left the node", Gone: true}.Head())
 		return
 	}
 	a.mesh.stats.carried.Add(1)
-	to.channel.Order(r.Message, a.mesh.cfg.AnswerTimeout, func(answer protocol.Message, err error) {
+	target.channel.Order(r.Message, a.mesh.cfg.AnswerTimeout, func(answer protocol.Message, err error) {
 		if err != nil {
 			reply(undelivered, undeliveredHead(err))
 			return
@@ -239,27 +239,27 @@ func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 // undeliveredHead returns the head map that reports why a phase-two request got no response.
 func undeliveredHead(err error) map[string]string {
 	const maxReason = 1024
-	why := err.Error()
-	if len(why) > maxReason {
-		why = strings.ToValidUTF8(why[:maxReason], "")
+	reason := err.Error()
+	if len(reason) > maxReason {
+		reason = strings.ToValidUTF8(reason[:maxReason], "")
 	}
-	return ext.Undelivered{Reason: why}.Head()
+	return ext.Undelivered{Reason: reason}.Head()
 }
 
 // undeliveredResponse returns the placeholder response body that is sent with ext.Undelivered. It returns nil if
 // request is not a phase-two request.
-func noOutcome(order protocol.Message) protocol.Message {
-	none := func(o *protocol.BranchOrder) protocol.BranchOutcome {
+func undeliveredResponse(request protocol.Message) protocol.Message {
+	unknownOutcome := func(o *protocol.BranchOrder) protocol.BranchOutcome {
 		return protocol.BranchOutcome{
 			TxResult: protocol.Failure(protocol.ExceptionUnknown, "the order was not delivered"),
 			XID:      o.XID, BranchID: o.BranchID, Status: protocol.BranchUnknown,
 		}
 	}
-	switch o := order.(type) {
+	switch o := request.(type) {
 	case *protocol.BranchCommit:
-		return &protocol.BranchCommitResult{BranchOutcome: none(&o.BranchOrder)}
+		return &protocol.BranchCommitResult{BranchOutcome: unknownOutcome(&o.BranchOrder)}
 	case *protocol.BranchRollback:
-		return &protocol.BranchRollbackResult{BranchOutcome: none(&o.BranchOrder)}
+		return &protocol.BranchRollbackResult{BranchOutcome: unknownOutcome(&o.BranchOrder)}
 	}
 	return nil
 }

@@ -19,16 +19,16 @@ import (
 )
 
 // silentClient is a client that never responds to a request.
-type deaf struct{}
+type silentClient struct{}
 
-func (deaf) Go(_ protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
+func (silentClient) Go(_ protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
 	done(nil, errors.New("deaf"))
 }
-func (deaf) Send(protocol.Message) error { return errors.New("deaf") }
+func (silentClient) Send(protocol.Message) error { return errors.New("deaf") }
 
 // resourcesByClient returns the resources that each client serves, by client id. It covers the local clients in r, and
 // channels.
-func served(r *peers.Registry, channels map[uint64]*peers.Channel) map[string][]string {
+func resourcesByClient(r *peers.Registry, channels map[uint64]*peers.Channel) map[string][]string {
 	w := r.Watch()
 	defer w.Close()
 	all := make(map[string][]string)
@@ -49,13 +49,13 @@ func TestAnnouncementsAddUp(t *testing.T) {
 		there := peers.New(slog.New(slog.DiscardHandler))
 		watch := here.Watch()
 		defer watch.Close()
-		a := &announcer{mesh: New(Config{Peers: here}), announced: make(map[uint64]*announced)}
+		a := &announcer{mesh: New(Config{Peers: here}), announced: make(map[uint64]*announcedRM)}
 		open := make(map[int]*peers.Channel)
 		known := make(map[uint64]*peers.Channel)
 		tell := func() {
 			for _, rm := range watch.Take() {
 				for _, m := range a.diff(rm) {
-					hear(t, there, known, rm, m)
+					applyAnnouncement(t, there, known, rm, m)
 				}
 			}
 		}
@@ -64,7 +64,7 @@ func TestAnnouncementsAddUp(t *testing.T) {
 			port := rapid.IntRange(1, 4).Draw(t, "client")
 			c := open[port]
 			if c == nil {
-				c = here.Open(deaf{}, netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(port)))
+				c = here.Open(silentClient{}, netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(port)))
 				open[port] = c
 			}
 			who := &protocol.Identity{Version: "1.5.2", ApplicationID: rapid.SampledFrom([]string{"x", "y"}).Draw(t, "application"), Group: "g"}
@@ -86,20 +86,20 @@ func TestAnnouncementsAddUp(t *testing.T) {
 			}
 		}
 		tell()
-		require.Equal(t, served(here, nil), served(there, known))
+		require.Equal(t, resourcesByClient(here, nil), resourcesByClient(there, known))
 		require.Equal(t, slices.Sorted(maps.Keys(known)), slices.Sorted(maps.Keys(a.announced)))
 	})
 }
 
 // applyAnnouncement applies an announcement to the registry there, as the accepting side of a link does.
-func hear(t *rapid.T, there *peers.Registry, known map[uint64]*peers.Channel, rm peers.LocalRM, m protocol.Message) {
+func applyAnnouncement(t *rapid.T, there *peers.Registry, known map[uint64]*peers.Channel, rm peers.LocalRM, m protocol.Message) {
 	number := rm.Channel.Number()
 	switch m := m.(type) {
 	case *protocol.RegisterRM:
 		if known[number] == nil {
-			announced, err := ext.ParseChannel(headOf(rm))
+			announced, err := ext.ParseChannel(channelHead(rm))
 			require.NoError(t, err)
-			known[number] = there.OpenRemote("here", deaf{}, announced.Address)
+			known[number] = there.OpenRemote("here", silentClient{}, announced.Address)
 		}
 		_, err := known[number].RegisterRM(&m.Identity, m.ResourceIDs, false)
 		require.NoError(t, err)
@@ -119,10 +119,10 @@ func TestManyResourcesAreAnnouncedInParts(t *testing.T) {
 	here := peers.New(slog.New(slog.DiscardHandler))
 	watch := here.Watch()
 	defer watch.Close()
-	a := &announcer{mesh: New(Config{Peers: here}), announced: make(map[uint64]*announced)}
-	c := here.Open(deaf{}, netip.MustParseAddrPort("10.0.0.1:1"))
+	a := &announcer{mesh: New(Config{Peers: here}), announced: make(map[uint64]*announcedRM)}
+	c := here.Open(silentClient{}, netip.MustParseAddrPort("10.0.0.1:1"))
 	var all string
-	for i := range 2*announceMax + 1 {
+	for i := range 2*maxResourcesPerAnnouncement + 1 {
 		all += fmt.Sprintf("resource-%d,", i)
 	}
 	_, err := c.RegisterRM(&protocol.Identity{Version: "2.5.0", ApplicationID: "x"}, all, false)

@@ -22,15 +22,15 @@ import (
 )
 
 // instantCoordinator responds to every request immediately.
-type prompt struct{}
+type instantCoordinator struct{}
 
-func (prompt) Handle(_ coordinator.Caller, _ protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
+func (instantCoordinator) Handle(_ coordinator.Caller, _ protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
 	reply(&protocol.BranchRegisterResult{TxResult: protocol.OK(), BranchID: 1}, nil)
 	return true
 }
 
-func (prompt) ResourceUp(string)    {}
-func (prompt) ApplicationUp(string) {}
+func (instantCoordinator) ResourceUp(string)    {}
+func (instantCoordinator) ApplicationUp(string) {}
 
 // BenchmarkForward measures the cost of a forwarded request for both nodes, with 64 requests in flight. For comparison,
 // it also measures a plain RPC call with the same message.
@@ -41,7 +41,7 @@ func BenchmarkForward(b *testing.B) {
 	address := l.Addr().String()
 	list := func() []storage.Node { return []storage.Node{{Address: address}} }
 	mesh := func(own string) *cluster.Mesh {
-		return cluster.New(cluster.Config{Address: own, Nodes: list, Peers: peers.New(logger), Requests: prompt{}, Logger: logger})
+		return cluster.New(cluster.Config{Address: own, Nodes: list, Peers: peers.New(logger), Requests: instantCoordinator{}, Logger: logger})
 	}
 	far, near := mesh(address), mesh("near")
 	var running sync.WaitGroup
@@ -70,7 +70,7 @@ func BenchmarkForward(b *testing.B) {
 		defer conn.Close(nil)
 		b.ReportAllocs()
 		pipelined(b, func(done func(error)) {
-			conn.Go(request, patience, func(_ protocol.Message, err error) { done(err) })
+			conn.Go(request, waitTimeout, func(_ protocol.Message, err error) { done(err) })
 		})
 	})
 	cancel()

@@ -27,18 +27,18 @@ import (
 )
 
 // fakeNode is the accepting side of a link, controlled by the test.
-type farNode struct {
-	address string
-	conn    *rpc.Conn
-	told    chan rpc.Request
+type fakeNode struct {
+	address       string
+	conn          *rpc.Conn
+	announcements chan rpc.Request
 }
 
 // startFakeNode adds a fake node to the node list, and accepts the link from the world's only real node.
-func (w *world) playNode() *farNode {
+func (w *world) startFakeNode() *fakeNode {
 	w.t.Helper()
 	l, err := net.Listen("tcp", testenv.FreeAddress(w.t)) // the real node keeps dialing this address after the listener is closed
 	require.NoError(w.t, err)
-	f := &farNode{address: l.Addr().String(), told: make(chan rpc.Request, 100)}
+	f := &fakeNode{address: l.Addr().String(), announcements: make(chan rpc.Request, 100)}
 	w.list(f.address)
 	nc, err := l.Accept()
 	require.NoError(w.t, err)
@@ -57,20 +57,20 @@ func (w *world) playNode() *farNode {
 		if err != nil {
 			conn.Close(err)
 		}
-		f.told <- r
+		f.announcements <- r
 	}})
 	w.t.Cleanup(func() {
 		f.conn.Close(nil)
 		f.conn.Wait()
 	})
-	require.IsType(w.t, &protocol.RegisterTM{}, (<-f.told).Message)
+	require.IsType(w.t, &protocol.RegisterTM{}, (<-f.announcements).Message)
 	return f
 }
 
 // sendPhaseTwo sends a phase-two request for the given channel over the link, and returns the response.
-func (f *farNode) order(channel string, m protocol.Message) rpc.Response {
+func (f *fakeNode) sendPhaseTwo(channel string, m protocol.Message) rpc.Response {
 	answers := make(chan rpc.Response, 1)
-	f.conn.Ask(m, map[string]string{protocol.HeadChannel: channel}, patience, func(r rpc.Response, err error) {
+	f.conn.Ask(m, map[string]string{protocol.HeadChannel: channel}, waitTimeout, func(r rpc.Response, err error) {
 		if err != nil {
 			r = rpc.Response{Head: map[string]string{"error": err.Error()}}
 		}
@@ -84,46 +84,46 @@ func (f *farNode) order(channel string, m protocol.Message) rpc.Response {
 func TestOrdersThatGetNoAnswer(t *testing.T) {
 	w := newWorld(t)
 	a := w.start()
-	far := w.playNode()
+	far := w.startFakeNode()
 	rm := a.client("shop", stock)
-	told := <-far.told
+	told := <-far.announcements
 	channel := told.Head[protocol.HeadChannel]
 	require.Equal(t, rm.conn.LocalAddr().String(), told.Head[protocol.HeadAddress])
 	order := &protocol.BranchRollback{BranchOrder: protocol.BranchOrder{XID: "x", BranchID: 7, ResourceID: stock}}
 
-	r := far.order("999", order)
+	r := far.sendPhaseTwo("999", order)
 	require.Contains(t, r.Head, protocol.HeadGone)
 	require.Contains(t, r.Head, protocol.HeadUndelivered)
 	require.Equal(t, protocol.BranchUnknown, r.Message.(*protocol.BranchRollbackResult).Status)
 
 	answers := make(chan rpc.Response, 1)
-	go func() { answers <- far.order(channel, order) }()
+	go func() { answers <- far.sendPhaseTwo(channel, order) }()
 	long := &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{TxResult: protocol.OK(), XID: strings.Repeat("x", 1000), BranchID: 7}}
 	require.NoError(t, rm.conn.Reply(<-rm.orders, long, nil))
 	require.Equal(t, long.XID, (<-answers).Message.(*protocol.BranchRollbackResult).XID, "what it is worth is for the far end to see")
 
-	go func() { answers <- far.order(channel, order) }()
+	go func() { answers <- far.sendPhaseTwo(channel, order) }()
 	<-rm.orders
 	rm.end()
 	r = <-answers
 	require.NotContains(t, r.Head, protocol.HeadGone, "the client had the order")
 	require.Contains(t, r.Head[protocol.HeadUndelivered], "closed")
-	gone := <-far.told
+	gone := <-far.announcements
 	require.Equal(t, "", gone.Message.(*protocol.UnregisterRM).ResourceIDs)
 	require.Equal(t, channel, gone.Head[protocol.HeadChannel])
-	require.Contains(t, far.order(channel, order).Head, protocol.HeadGone)
+	require.Contains(t, far.sendPhaseTwo(channel, order).Head, protocol.HeadGone)
 
-	require.Contains(t, far.order(channel, &protocol.GlobalBegin{}).Head["error"], "closed", "no order")
+	require.Contains(t, far.sendPhaseTwo(channel, &protocol.GlobalBegin{}).Head["error"], "closed", "no order")
 }
 
 // If a client has left another node, its phase-two request immediately goes to the next best client.
 func TestNextBestAtOnce(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	rm := a.client("shop", stock)
 	tm := b.client("shop", stock)
-	b.knows(1)
+	b.waitForRemoteRMs(1)
 	x := tm.begin()
 	branch := rm.register(x, stock, "t:1")
 	// Delay the announcement on the link, so that b does not learn that the client has left.
@@ -138,7 +138,7 @@ func TestNextBestAtOnce(t *testing.T) {
 	tm.commit(x)
 	eventually(t, func() bool { return b.Stats().Relayed == 1 })
 	close(held)
-	require.Equal(t, branch, tm.order())
+	require.Equal(t, branch, tm.completePhaseTwo())
 	tm.is(x, protocol.StatusCommitted)
 }
 
@@ -207,7 +207,7 @@ func acceptLink(t *testing.T, nc net.Conn, address string) {
 		Head: map[string]string{protocol.HeadNode: address}, Body: answer,
 	})
 	require.NoError(t, err)
-	require.NoError(t, nc.SetWriteDeadline(time.Now().Add(patience)))
+	require.NoError(t, nc.SetWriteDeadline(time.Now().Add(waitTimeout)))
 	_, err = nc.Write(b)
 	require.NoError(t, err)
 }
@@ -238,15 +238,15 @@ func TestNewLinkEndsTheOldOne(t *testing.T) {
 	old := open()
 	announce(old, "1")
 	announce(old, "2")
-	b.knows(2)
+	b.waitForRemoteRMs(2)
 	again := open()
 	<-old.Done()
-	b.knows(0)
+	b.waitForRemoteRMs(0)
 	announce(again, "1")
-	b.knows(1)
+	b.waitForRemoteRMs(1)
 	require.Equal(t, 1, b.Stats().Guests)
 	again.Close(errors.New("the test ends it"))
-	b.knows(0)
+	b.waitForRemoteRMs(0)
 	require.Equal(t, 0, b.Stats().Guests)
 }
 

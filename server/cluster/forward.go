@@ -34,10 +34,10 @@ func (m *Mesh) Forward(node string, from coordinator.Caller, request protocol.Me
 	}
 
 	m.stats.forwarded.Add(1)
-	all := make(ext.Head, len(head)+4) // allocated here so that it stays on the stack
-	maps.Copy(all, head)
-	ext.Forwarded{ClientID: from.ClientID, Group: from.Group, Extended: from.Qiao, OwnOnly: from.OwnOnly}.Set(all)
-	conn.Ask(request, all, m.cfg.ForwardTimeout, func(r rpc.Response, err error) {
+	forwardedHead := make(ext.Head, len(head)+4) // allocated here so that it stays on the stack
+	maps.Copy(forwardedHead, head)
+	ext.Forwarded{ClientID: from.ClientID, Group: from.Group, Extended: from.Qiao, OwnOnly: from.OwnOnly}.Set(forwardedHead)
+	conn.Ask(request, forwardedHead, m.cfg.ForwardTimeout, func(r rpc.Response, err error) {
 		if err != nil {
 			err = fmt.Errorf("node %s: %w", node, err)
 		}

@@ -17,17 +17,17 @@ import (
 )
 
 // forwardResult holds the values that Forward has passed to its callback.
-type answer struct {
+type forwardResult struct {
 	message protocol.Message
 	head    map[string]string
 	err     error
 }
 
 // forward sends a request from one node to another, and waits for the result.
-func forward(from *node, to string, caller coordinator.Caller, m protocol.Message, head map[string]string) answer {
-	answers := make(chan answer, 2)
+func forward(from *node, to string, caller coordinator.Caller, m protocol.Message, head map[string]string) forwardResult {
+	answers := make(chan forwardResult, 2)
 	from.Forward(to, caller, m, head, func(m protocol.Message, head map[string]string, err error) {
-		answers <- answer{m, head, err}
+		answers <- forwardResult{m, head, err}
 	})
 	return <-answers
 }
@@ -36,7 +36,7 @@ func forward(from *node, to string, caller coordinator.Caller, m protocol.Messag
 func TestForwardedRequestIsTheClients(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	caller := coordinator.Caller{ClientID: "team:shop:10.0.0.1:4711", ApplicationID: "team:shop", Group: "g1", Qiao: true}
 	begun := forward(a, b.address, caller, &protocol.GlobalBegin{Name: "buy", TimeoutMillis: 60_000}, nil)
 	require.NoError(t, begun.err)
@@ -75,7 +75,7 @@ func TestForwardedRequestIsTheClients(t *testing.T) {
 func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	for i, can := range []ext.Capabilities{0, ext.Extended | ext.Listed, ext.Extended, ext.Client} {
 		name := strconv.Itoa(i)
 		c := a.client(name, "")
@@ -83,7 +83,7 @@ func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
 			Identity: protocol.Identity{Version: "2.5.0", ApplicationID: name}, ResourceIDs: name,
 		}, ext.Hello{Capabilities: can}.Head())
 		require.NoError(t, err)
-		b.knows(i + 1)
+		b.waitForRemoteRMs(i + 1)
 		reports := make(chan ext.Report, 1)
 		go func() { reports <- b.peers.Inquire(ext.Inquiry{Resource: name}, "") }()
 		if can == ext.Client || can == ext.Extended { // an older SDK announces only ext.Extended
@@ -101,7 +101,7 @@ func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
 func TestForwardTellsWhetherItWasSent(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	status := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: "x"}}
 	lost := forward(a, "nobody.test:1", coordinator.Caller{}, status, nil)
 	require.ErrorIs(t, lost.err, cluster.ErrNotLinked)
@@ -116,7 +116,7 @@ func TestForwardTellsWhetherItWasSent(t *testing.T) {
 	lost = forward(a, b.address, coordinator.Caller{ClientID: "a"}, status, nil)
 	require.Error(t, lost.err)
 	require.False(t, cluster.Unsent(lost.err))
-	linked(a, b)
+	waitLinked(a, b)
 	b.stop()
 	eventually(t, func() bool { return cluster.Unsent(forward(a, b.address, coordinator.Caller{}, status, nil).err) })
 }
@@ -125,20 +125,20 @@ func TestForwardTellsWhetherItWasSent(t *testing.T) {
 func TestForwardedRequestsArePipelined(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	rm := b.client("shop", stock+",action")
 	x := rm.begin()
 	r := call[*protocol.BranchRegisterResult](rm, &protocol.BranchRegister{XID: x, Type: protocol.TypeTCC, ResourceID: "action"})
 	require.Equal(t, protocol.ResultSuccess, r.Code)
-	committed := make(chan answer, 1)
+	committed := make(chan forwardResult, 1)
 	a.Forward(b.address, coordinator.Caller{ClientID: "a:10.0.0.1:1"}, &protocol.GlobalCommit{Global: protocol.Global{XID: x}}, nil,
-		func(m protocol.Message, head map[string]string, err error) { committed <- answer{m, head, err} })
+		func(m protocol.Message, head map[string]string, err error) { committed <- forwardResult{m, head, err} })
 	const many = 1000
-	begun := make(chan answer, many)
+	begun := make(chan forwardResult, many)
 	for i := range many {
 		caller := coordinator.Caller{ClientID: fmt.Sprintf("a:10.0.0.1:%d", i+1)}
 		a.Forward(b.address, caller, &protocol.GlobalBegin{TimeoutMillis: 60_000}, nil,
-			func(m protocol.Message, head map[string]string, err error) { begun <- answer{m, head, err} })
+			func(m protocol.Message, head map[string]string, err error) { begun <- forwardResult{m, head, err} })
 	}
 	seen := make(map[string]bool)
 	for range many {
@@ -148,7 +148,7 @@ func TestForwardedRequestsArePipelined(t *testing.T) {
 	}
 	require.Len(t, seen, many)
 	require.Empty(t, committed, "it waits for the resource manager")
-	rm.order()
+	rm.completePhaseTwo()
 	require.Equal(t, protocol.StatusCommitted, (<-committed).message.(*protocol.GlobalCommitResult).Status)
 }
 
@@ -160,9 +160,9 @@ func TestNodesReachedByMistake(t *testing.T) {
 		a := w.start()
 		address := listen(w, a)
 		w.list(address)
-		eventually(t, func() bool { return a.said(want) > 0 }, "%s", a.log)
+		eventually(t, func() bool { return a.countInLog(want) > 0 }, "%s", a.log)
 		eventually(t, func() bool { return a.Stats().Nodes == 1 && a.Stats().Links == 0 })
-		require.Equal(t, 1, a.said("cannot link to another coordinator"))
+		require.Equal(t, 1, a.countInLog("cannot link to another coordinator"))
 	}
 	alias := func(w *world, to string) string {
 		r := relay.New(w.t)

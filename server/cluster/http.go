@@ -7,7 +7,7 @@ package cluster
 func (m *Mesh) WithoutHTTP() (refusing, unreached string) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if !m.followed {
+	if !m.linksSynced {
 		return "", m.cfg.Address
 	}
 	for address, l := range m.links {

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// maxRemote limits the number of resource managers that one node may announce.
-const maxRemote = 100_000
+// maxRemoteRMs limits the number of resource managers that one node may announce.
+const maxRemoteRMs = 100_000
 
 // errReplaced is the reason for closing a link when the same node opens a new link.
 var errReplaced = errors.New("the node has opened a new link")
@@ -23,12 +23,12 @@ var errReplaced = errors.New("the node has opened a new link")
 // requests, and adds the resource managers that it announces to the peers.Registry, so that the local coordinator can
 // send them phase-two requests.
 type Guest struct {
-	mesh *Mesh
-	conn *rpc.Conn
-	node string
-	can  ext.Capabilities
+	mesh         *Mesh
+	conn         *rpc.Conn
+	node         string
+	capabilities ext.Capabilities
 	// callers is used only by the connection's reader goroutine, so it needs no lock.
-	callers callers
+	callers callerCache
 
 	mu sync.Mutex
 	// channels holds the announced resource managers, keyed by their channel numbers at the other node. It is nil after
@@ -49,34 +49,34 @@ func IsNode(head map[string]string) bool {
 func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 	hello, _ := ext.ParseLink(r.Head)
 	from := hello.Node
-	if err := m.refuses(from, hello.Meant, hello.Member); err != nil {
+	if err := m.checkLink(from, hello.Meant, hello.Member); err != nil {
 		Refuse(conn, r, err)
 		return nil
 	}
 
 	g := &Guest{
-		mesh: m, conn: conn, node: from, can: hello.Capabilities,
-		callers: make(callers), channels: make(map[uint64]*peers.Channel),
+		mesh: m, conn: conn, node: from, capabilities: hello.Capabilities,
+		callers: make(callerCache), channels: make(map[uint64]*peers.Channel),
 	}
-	if g.can.Has(ext.CanKeepAlive) {
+	if g.capabilities.Has(ext.CanKeepAlive) {
 		// Close the link if the node falls silent. Its clients will have moved to other nodes, so phase-two requests
 		// must no longer be routed through it.
-		conn.LimitReadIdle(linkIdle)
+		conn.LimitReadIdle(linkIdleTimeout)
 	}
 
 	m.mu.Lock()
-	old := m.guests[from]
+	oldGuest := m.guests[from]
 	m.guests[from] = g
-	l := m.links[from]
+	outgoing := m.links[from]
 	m.mu.Unlock()
-	if old != nil {
+	if oldGuest != nil {
 		// Fail the requests in flight on the old link before the new link announces its resource managers.
-		old.conn.Close(errReplaced)
-		old.conn.Wait()
-		old.Close()
+		oldGuest.conn.Close(errReplaced)
+		oldGuest.conn.Wait()
+		oldGuest.Close()
 	}
-	if l != nil {
-		l.wakeUp()
+	if outgoing != nil {
+		outgoing.wakeUp()
 	}
 
 	m.cfg.Logger.Debug("another coordinator opened a link", "node", from, "from", conn.RemoteAddr())
@@ -89,24 +89,24 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 
 // checkLink returns the reason to refuse a link, or nil. from is the dialer's address. wantAddress and wantName are the
 // address and the cluster node name that the dialer expects to reach.
-func (m *Mesh) refuses(from, meant, member string) error {
+func (m *Mesh) checkLink(from, wantAddress, wantName string) error {
 	switch {
 	case from == m.cfg.Address:
 		return fmt.Errorf("the coordinator at %s has reached itself, or another one has its address; give each an address of its own (advertise)", from)
-	case member != "" && m.cfg.Name != "": // in a Raft cluster, the name identifies the node
-		if member != m.cfg.Name {
-			return fmt.Errorf("this is the node %s of the cluster, and not %.64s", m.cfg.Name, member)
+	case wantName != "" && m.cfg.Name != "": // in a Raft cluster, the name identifies the node
+		if wantName != m.cfg.Name {
+			return fmt.Errorf("this is the node %s of the cluster, and not %.64s", m.cfg.Name, wantName)
 		}
-	case meant != m.cfg.Address:
-		return fmt.Errorf("this is the coordinator %s, and not %s", m.cfg.Address, meant)
+	case wantAddress != m.cfg.Address:
+		return fmt.Errorf("this is the coordinator %s, and not %s", m.cfg.Address, wantAddress)
 	}
 	return nil
 }
 
 // Refuse replies to a request to open a link with a failure that gives the reason.
-func Refuse(conn *rpc.Conn, r rpc.Request, why error) {
+func Refuse(conn *rpc.Conn, r rpc.Request, reason error) {
 	err := conn.Reply(r, &protocol.RegisterTMResult{
-		Result: protocol.Result{Code: protocol.ResultFailed, Message: why.Error()}, Version: protocol.SeataVersion,
+		Result: protocol.Result{Code: protocol.ResultFailed, Message: reason.Error()}, Version: protocol.SeataVersion,
 	}, nil)
 	if err != nil {
 		conn.Close(err)
@@ -139,7 +139,7 @@ func (g *Guest) Handle(r rpc.Request) {
 	default:
 		g.mesh.stats.taken.Add(1)
 		reply := func(answer protocol.Message, head map[string]string) { g.reply(r, answer, head) }
-		handled := g.mesh.cfg.Requests.Handle(g.callers.of(r.Head), m, r.Head, reply)
+		handled := g.mesh.cfg.Requests.Handle(g.callers.lookup(r.Head), m, r.Head, reply)
 		if !handled {
 			g.conn.Close(fmt.Errorf("another node sent a message that is not a request to a coordinator: %T", m))
 		}
@@ -161,7 +161,7 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 		g.conn.Close(err)
 		return
 	}
-	c, err := g.channel(announced.Number, announced.Address)
+	c, err := g.getOrCreateChannel(announced.Number, announced.Address)
 	if err != nil {
 		g.conn.Close(err)
 		return
@@ -201,8 +201,8 @@ func registerResources(c *peers.Channel, m *protocol.RegisterRM, unnamed bool) (
 	return added, nil
 }
 
-// channel returns the channel with the given number, and creates it if necessary. It returns nil after Close.
-func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, error) {
+// getOrCreateChannel returns the channel with the given number, and creates it if necessary. It returns nil after Close.
+func (g *Guest) getOrCreateChannel(number uint64, address netip.AddrPort) (*peers.Channel, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.channels == nil {
@@ -211,8 +211,8 @@ func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, 
 	if c := g.channels[number]; c != nil {
 		return c, nil
 	}
-	if len(g.channels) >= maxRemote {
-		return nil, fmt.Errorf("node %s announces more than %d resource managers", g.node, maxRemote)
+	if len(g.channels) >= maxRemoteRMs {
+		return nil, fmt.Errorf("node %s announces more than %d resource managers", g.node, maxRemoteRMs)
 	}
 	route := &remoteRoute{guest: g, head: ext.Channel{Number: number}.Head()}
 	c := g.mesh.cfg.Peers.OpenRemote(g.node, route, address)
@@ -252,10 +252,10 @@ type remoteRoute struct {
 }
 
 // Go implements peers.Carrier.
-func (w *remoteRoute) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
-	g := w.guest
+func (route *remoteRoute) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
+	g := route.guest
 	g.mesh.stats.relayed.Add(1)
-	g.conn.Ask(m, w.head, timeout, func(r rpc.Response, err error) {
+	g.conn.Ask(m, route.head, timeout, func(r rpc.Response, err error) {
 		answer, err := relayedResponse(r, err)
 		if err != nil {
 			done(nil, fmt.Errorf("by way of node %s: %w", g.node, err))

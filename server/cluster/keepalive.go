@@ -14,9 +14,9 @@ const suspectAfter = 2500 * time.Millisecond
 
 // RelayKeepAlive forwards a client's keep-alive to all other nodes. Keep-alives renew the lease that shows that a
 // transaction's initiator is still running, and on a shared store any node may hold that lease.
-func (m *Mesh) RelayKeepAlive(from coordinator.Caller, e ext.KeepAlive) {
+func (m *Mesh) RelayKeepAlive(from coordinator.Caller, keepAlive ext.KeepAlive) {
 	for _, node := range m.cfg.Nodes() { // Forward skips this node, which has no link to itself.
-		m.Forward(node.Address, from, &protocol.GlobalLockQuery{}, e.Head(), func(protocol.Message, ext.Head, error) {})
+		m.Forward(node.Address, from, &protocol.GlobalLockQuery{}, keepAlive.Head(), func(protocol.Message, ext.Head, error) {})
 	}
 }
 
@@ -32,7 +32,7 @@ func (m *Mesh) MissesKeepAlives() bool {
 			continue
 		}
 		g := m.guests[node.Address]
-		relaysKeepAlives := g != nil && g.can.Has(ext.CanKeepAlive)
+		relaysKeepAlives := g != nil && g.capabilities.Has(ext.CanKeepAlive)
 		if !relaysKeepAlives || g.conn.Unheard() >= suspectAfter {
 			return true
 		}

@@ -46,11 +46,11 @@ func TestKeepAlivesAreRelayedAndSilenceDisconnects(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	a, b := w.start(), w.start()
-	linked(a, b)
+	waitLinked(a, b)
 	conn := a.silentPeer(&protocol.RegisterRM{Identity: protocol.Identity{Version: protocol.SeataVersion, ApplicationID: "shop"}},
 		ext.Hello{Capabilities: ext.Client | ext.CanKeepAlive}.Head())
 	_, err := conn.Call(t.Context(), &protocol.GlobalLockQuery{}, ext.KeepAlive{XIDs: b.address + ":1"}.Head())
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return b.Stats().Taken == 1 && conn.Err() != nil }, patience/3, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return b.Stats().Taken == 1 && conn.Err() != nil }, waitTimeout/3, 20*time.Millisecond)
 	require.Zero(t, a.Stats().Taken, "it must not come back")
 }

@@ -23,8 +23,8 @@ const (
 	// heartbeatInterval is the idle time after which the dialer sends a heartbeat. The remote node may close a
 	// connection that is silent for a few seconds. linkIdleTimeout is how long either side waits for incoming data
 	// before it closes the link.
-	heartbeat = time.Second
-	linkIdle  = 5 * time.Second
+	heartbeatInterval = time.Second
+	linkIdleTimeout   = 5 * time.Second
 )
 
 // link is this node's outgoing connection to another node. It reconnects automatically for as long as the node is
@@ -33,7 +33,7 @@ type link struct {
 	mesh    *Mesh
 	address string
 	name    string // the node's name in a Raft cluster, otherwise empty
-	end     context.CancelFunc
+	cancel  context.CancelFunc
 	// retry is signaled when the remote node connects to this node, to end the backoff early.
 	retry chan struct{}
 	// conn is nil while the node cannot be reached.
@@ -46,28 +46,28 @@ type link struct {
 // run keeps the link connected until ctx is canceled, and reconnects with exponential backoff.
 func (l *link) run(ctx context.Context) {
 	logger := l.mesh.cfg.Logger.With("node", l.address)
-	told := false // whether the current outage has been logged
+	outageLogged := false // whether the current outage has been logged
 	for attempt := 0; ; attempt++ {
-		var up time.Time // zero unless this attempt connects
+		var connectedAt time.Time // zero unless this attempt connects
 		err := l.serve(ctx, func() {
-			up = time.Now()
-			told = false
+			connectedAt = time.Now()
+			outageLogged = false
 			logger.Info("linked to another coordinator")
 		})
 		// Reset the backoff only after a connection that lasted, so that a link that keeps breaking is retried less and
 		// less often.
-		if !up.IsZero() && time.Since(up) > l.mesh.cfg.RetryMax {
+		if !connectedAt.IsZero() && time.Since(connectedAt) > l.mesh.cfg.RetryMax {
 			attempt = 0
 		}
 		switch {
 		case ctx.Err() != nil:
 			return
-		case !up.IsZero():
+		case !connectedAt.IsZero():
 			logger.Warn("the link to another coordinator ended; trying again", "reason", err)
-			told = true
-		case !told:
+			outageLogged = true
+		case !outageLogged:
 			logger.Warn("cannot link to another coordinator, whose clients get no orders from this one meanwhile; trying again", "reason", err)
-			told = true
+			outageLogged = true
 		}
 
 		pause := backoff.Delay(attempt, retryMin, l.mesh.cfg.RetryMax)
@@ -91,25 +91,25 @@ func (l *link) wakeUp() {
 
 // serve runs one connection. It dials, performs the handshake, calls onConnected, and then sends announcements until
 // the connection ends. It returns the reason why the connection ended.
-func (l *link) serve(ctx context.Context, up func()) error {
-	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
+func (l *link) serve(ctx context.Context, onConnected func()) error {
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	nc, err := l.mesh.cfg.Dial(dialing, "tcp", l.address)
+	nc, err := l.mesh.cfg.Dial(dialCtx, "tcp", l.address)
 	if err != nil {
 		return err
 	}
-	a := &announcer{mesh: l.mesh, announced: make(map[uint64]*announced)}
+	a := &announcer{mesh: l.mesh, announced: make(map[uint64]*announcedRM)}
 	// Use version 2 frames, in which a refusal can include its reason.
-	conn := rpc.New(nc, rpc.Options{Handler: a.relayPhaseTwo, WriteIdle: heartbeat, ReadIdle: linkIdle, Version: frame.V2})
+	conn := rpc.New(nc, rpc.Options{Handler: a.relayPhaseTwo, WriteIdle: heartbeatInterval, ReadIdle: linkIdleTimeout, Version: frame.V2})
 	defer conn.Wait()
 	defer conn.Close(nil)
-	if err := l.handshake(dialing, conn); err != nil {
+	if err := l.handshake(dialCtx, conn); err != nil {
 		return err
 	}
 
 	l.conn.Store(conn)
 	defer l.conn.Store(nil)
-	up()
+	onConnected()
 	err = a.announce(ctx, conn)
 	if errors.Is(err, rpc.ErrClosed) {
 		return conn.Err()

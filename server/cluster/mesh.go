@@ -59,8 +59,8 @@ type Mesh struct {
 
 	mu    sync.RWMutex
 	links map[string]*link
-	// followed is true once links has been filled from the node list.
-	followed bool
+	// linksSynced is true once links has been filled from the node list.
+	linksSynced bool
 	// guests holds the incoming links, keyed by the other node's address.
 	guests map[string]*Guest
 }
@@ -113,7 +113,7 @@ func (m *Mesh) Run(ctx context.Context) {
 	tick := time.NewTicker(m.cfg.PollEvery)
 	defer tick.Stop()
 	for {
-		m.follow(ctx, &running)
+		m.syncLinks(ctx, &running)
 		select {
 		case <-ctx.Done():
 			return
@@ -122,8 +122,8 @@ func (m *Mesh) Run(ctx context.Context) {
 	}
 }
 
-// follow reads the node list, opens links to new nodes, and closes the links to nodes that were removed or renamed.
-func (m *Mesh) follow(ctx context.Context, running *sync.WaitGroup) {
+// syncLinks reads the node list, opens links to new nodes, and closes the links to nodes that were removed or renamed.
+func (m *Mesh) syncLinks(ctx context.Context, running *sync.WaitGroup) {
 	listed := make(map[string]storage.Node)
 	for _, node := range m.cfg.Nodes() {
 		if node.Address != "" && node.Address != m.cfg.Address {
@@ -133,23 +133,23 @@ func (m *Mesh) follow(ctx context.Context, running *sync.WaitGroup) {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.followed = true
+	m.linksSynced = true
 	for address, l := range m.links {
-		if node, is := listed[address]; !is || node.Name != l.name {
+		if node, isListed := listed[address]; !isListed || node.Name != l.name {
 			delete(m.links, address)
-			l.end()
+			l.cancel()
 		}
 	}
 	for address, node := range listed {
 		if m.links[address] != nil {
 			continue
 		}
-		own, end := context.WithCancel(ctx)
-		l := &link{mesh: m, address: address, name: node.Name, end: end, retry: make(chan struct{}, 1)}
+		linkCtx, cancel := context.WithCancel(ctx)
+		l := &link{mesh: m, address: address, name: node.Name, cancel: cancel, retry: make(chan struct{}, 1)}
 		m.links[address] = l
 		running.Go(func() {
-			defer end()
-			l.run(own)
+			defer cancel()
+			l.run(linkCtx)
 		})
 	}
 }

@@ -30,7 +30,7 @@ import (
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // waitTimeout limits every wait in these tests. It is reached only if something is wrong.
-const patience = time.Minute
+const waitTimeout = time.Minute
 
 // world is the test fixture: several nodes that share one store, all in this process.
 type world struct {
@@ -95,7 +95,7 @@ func (w *world) startAt(r *relay.Relay) *node {
 	n.peers = peers.New(logger)
 	n.coordinator, err = coordinator.New(w.t.Context(), coordinator.Config{
 		Store: w.store, Dispatcher: n.peers, Address: n.address, WorkerID: len(w.nodes()), Logger: logger,
-		PollEvery: 5 * time.Millisecond, AnswerTimeout: patience,
+		PollEvery: 5 * time.Millisecond, AnswerTimeout: waitTimeout,
 		// Disable timed retries, so that a request is retried only because of an event, such as an announcement.
 		Machine: txn.Machine{RetryMillis: time.Hour.Milliseconds(), RetryMaxMillis: time.Hour.Milliseconds(), AnswerMillis: time.Hour.Milliseconds()},
 	})
@@ -108,7 +108,7 @@ func (w *world) startAt(r *relay.Relay) *node {
 	server := gateway.New(gateway.Config{
 		Coordinator: n.coordinator, Peers: n.peers, Mesh: n.Mesh, Logger: logger,
 		StoreStats: w.store.Stats, Health: func() error { return nil },
-		MaxConnections: 1000, MaxRequests: 1000, FirstBytesTimeout: patience, ReadIdleTimeout: patience,
+		MaxConnections: 1000, MaxRequests: 1000, FirstBytesTimeout: waitTimeout, ReadIdleTimeout: waitTimeout,
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -119,7 +119,7 @@ func (w *world) startAt(r *relay.Relay) *node {
 		}
 	})
 	n.stop = sync.OnceFunc(func() {
-		closing, done := context.WithTimeout(context.Background(), patience)
+		closing, done := context.WithTimeout(context.Background(), waitTimeout)
 		defer done()
 		if err := server.Close(closing); err != nil {
 			w.t.Error(err)
@@ -135,11 +135,11 @@ func (w *world) startAt(r *relay.Relay) *node {
 // eventually waits until condition is true, and fails the test after waitTimeout.
 func eventually(t *testing.T, condition func() bool, why ...any) {
 	t.Helper()
-	require.Eventually(t, condition, patience, time.Millisecond, why...)
+	require.Eventually(t, condition, waitTimeout, time.Millisecond, why...)
 }
 
 // waitLinked waits until each of the nodes has a link to and from every other node.
-func linked(nodes ...*node) {
+func waitLinked(nodes ...*node) {
 	for _, n := range nodes {
 		n.t.Helper()
 		eventually(n.t, func() bool {
@@ -150,7 +150,7 @@ func linked(nodes ...*node) {
 }
 
 // waitForRemoteRMs waits until the node knows exactly the given number of resource managers at other nodes.
-func (n *node) knows(remote int) {
+func (n *node) waitForRemoteRMs(remote int) {
 	n.t.Helper()
 	eventually(n.t, func() bool { return n.peers.Stats().Remote == remote }, "it should know %d resource managers elsewhere", remote)
 }
@@ -185,7 +185,7 @@ func (c *client) end() {
 
 func call[A protocol.Message](c *client, m protocol.Message) A {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	r, err := c.conn.Call(ctx, m, nil)
 	require.NoError(c.t, err)
@@ -215,7 +215,7 @@ func (c *client) commit(x string) {
 }
 
 func (c *client) rollback(x string) { // does not wait, because the reply comes only after the branches have responded
-	c.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: x}}, patience, func(protocol.Message, error) {})
+	c.conn.Go(&protocol.GlobalRollback{Global: protocol.Global{XID: x}}, waitTimeout, func(protocol.Message, error) {})
 }
 
 func (c *client) is(x string, s protocol.GlobalStatus) {
@@ -226,21 +226,21 @@ func (c *client) is(x string, s protocol.GlobalStatus) {
 }
 
 // completePhaseTwo waits for a phase-two request, replies that it has succeeded, and returns the id of its branch.
-func (c *client) order() int64 {
+func (c *client) completePhaseTwo() int64 {
 	c.t.Helper()
 	select {
 	case r := <-c.orders:
-		m, branch := done(r.Message)
+		m, branch := successResponse(r.Message)
 		require.NoError(c.t, c.conn.Reply(r, m, nil))
 		return branch
-	case <-time.After(patience):
+	case <-time.After(waitTimeout):
 		c.t.Fatal("no order came")
 		return 0
 	}
 }
 
 // successResponse returns the response that reports the success of a phase-two request, and the id of its branch.
-func done(order protocol.Message) (protocol.Message, int64) {
+func successResponse(order protocol.Message) (protocol.Message, int64) {
 	outcome := func(o protocol.BranchOrder, s protocol.BranchStatus) protocol.BranchOutcome {
 		return protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID, Status: s}
 	}
@@ -254,4 +254,4 @@ func done(order protocol.Message) (protocol.Message, int64) {
 }
 
 // countInLog returns how often text occurs in the node's log.
-func (n *node) said(text string) int { return strings.Count(n.log.String(), text) }
+func (n *node) countInLog(text string) int { return strings.Count(n.log.String(), text) }

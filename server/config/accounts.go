@@ -31,16 +31,16 @@ func defaultAccounts() Accounts {
 
 func (a *Accounts) settings() []Setting {
 	return []Setting{
-		{"accounts.first-token-file", "file to which the server writes the token for creating the first account; default: first-account-token in the data directory", text(&a.FirstTokenFile), nil},
-		{"accounts.recover", "write a token for creating another administrator even if accounts exist; use it when nobody can log in", yesNo(&a.Recover), nil},
-		{"accounts.session-idle", "idle timeout of a login session", period(&a.SessionIdle), nil},
-		{"accounts.session-longest", "maximum lifetime of a login session", period(&a.SessionLongest), nil},
-		{"accounts.protect", "comma-separated paths that require an access token once accounts exist; choose from " + strings.Join(Monitoring, ", "), list(&a.Protect), nil},
+		{"accounts.first-token-file", "file to which the server writes the token for creating the first account; default: first-account-token in the data directory", asText(&a.FirstTokenFile), nil},
+		{"accounts.recover", "write a token for creating another administrator even if accounts exist; use it when nobody can log in", asBool(&a.Recover), nil},
+		{"accounts.session-idle", "idle timeout of a login session", asDuration(&a.SessionIdle), nil},
+		{"accounts.session-longest", "maximum lifetime of a login session", asDuration(&a.SessionLongest), nil},
+		{"accounts.protect", "comma-separated paths that require an access token once accounts exist; choose from " + strings.Join(Monitoring, ", "), asList(&a.Protect), nil},
 	}
 }
 
 // Protected returns the paths in Protect.
-func (a *Accounts) Protected() []string { return listed(a.Protect) }
+func (a *Accounts) Protected() []string { return splitList(a.Protect) }
 
 // FirstToken returns the path of the file for the token that creates the first account.
 func (c *Config) FirstToken() string {

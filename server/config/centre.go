@@ -23,9 +23,9 @@ type Centre struct {
 
 func (c *Centre) settings() []Setting {
 	return append([]Setting{
-		{"config.centre", "Seata configuration centre to take settings from (docs/centres.md): zookeeper://host:port,host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path; empty for none", text(&c.Address), nil},
-		{"config.username", "user of the configuration centre", text(&c.Username), nil},
-		{"config.password-file", "file with the password of config.username, or with a Consul ACL token or the secret of an Apollo access key, which need no user", text(&c.PasswordFile), nil},
+		{"config.centre", "Seata configuration centre to take settings from (docs/centres.md): zookeeper://host:port,host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path; empty for none", asText(&c.Address), nil},
+		{"config.username", "user of the configuration centre", asText(&c.Username), nil},
+		{"config.password-file", "file with the password of config.username, or with a Consul ACL token or the secret of an Apollo access key, which need no user", asText(&c.PasswordFile), nil},
 	}, c.Secure.settings("config", "the configuration centre")...)
 }
 
@@ -45,7 +45,7 @@ var placeParameters = map[string][]string{"nacos": {"namespace", "group"}, "apol
 
 // Place parses and validates Address.
 func (c *Centre) Place() (Place, error) {
-	system, rest, ok := strings.Cut(c.Address, "://")
+	system, rest, hasScheme := strings.Cut(c.Address, "://")
 	hosts, document, _ := strings.Cut(rest, "/")
 	p := Place{System: system, Hosts: hosts, In: map[string]string{}}
 	if strings.Contains(hosts, "@") {
@@ -56,7 +56,7 @@ func (c *Centre) Place() (Place, error) {
 	if placeParameters[system] != nil {
 		document, query, _ = strings.Cut(document, "?")
 	}
-	document, unescaped := url.PathUnescape(document)
+	document, unescapeErr := url.PathUnescape(document)
 	values, err := url.ParseQuery(query)
 	for name := range values {
 		p.In[name] = values.Get(name)
@@ -68,7 +68,7 @@ func (c *Centre) Place() (Place, error) {
 	// A malformed address takes precedence over an error in the query.
 	knownSystem := slices.Contains([]string{"zookeeper", "etcd", "nacos", "consul", "apollo", "file"}, system)
 	switch {
-	case !ok || unescaped != nil || !knownSystem:
+	case !hasScheme || unescapeErr != nil || !knownSystem:
 		err = errors.New("want zookeeper://host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path")
 	case system == "file" && (hosts != "" || document == ""):
 		err = errors.New("want file:///path/of/seata.properties")
@@ -86,9 +86,9 @@ func (c *Centre) Place() (Place, error) {
 	return p, nil
 }
 
-// userless lists the systems that authenticate with a secret but no user name. The values are parts of an error message
+// secretOnlySystems lists the systems that authenticate with a secret but no user name. The values are parts of an error message
 // that name the secret.
-var userless = map[string]string{"consul": "Consul: give its ACL token", "apollo": "Apollo: give the secret of its access key"}
+var secretOnlySystems = map[string]string{"consul": "Consul: give its ACL token", "apollo": "Apollo: give the secret of its access key"}
 
 func (c *Centre) validate() error {
 	if c.Address == "" {
@@ -97,16 +97,16 @@ func (c *Centre) validate() error {
 		}
 		return nil
 	}
-	at, err := c.Place()
+	place, err := c.Place()
 	if err != nil {
 		return err
 	}
-	secret := userless[at.System]
-	if secret != "" && c.Username != "" {
-		return fmt.Errorf("config.username is not for %s in config.password-file alone", secret)
+	secretHint := secretOnlySystems[place.System]
+	if secretHint != "" && c.Username != "" {
+		return fmt.Errorf("config.username is not for %s in config.password-file alone", secretHint)
 	}
 	onlyOneGiven := (c.Username == "") != (c.PasswordFile == "")
-	if secret == "" && onlyOneGiven {
+	if secretHint == "" && onlyOneGiven {
 		return errors.New("config.username and config.password-file belong together: give both or neither")
 	}
 	return c.Secure.validate("config")
@@ -151,21 +151,21 @@ func FromCentre(key string) string { return centreSettings[key] }
 
 // Adopt returns a copy of c in which the settings that take effect AtOnce have their values from next.
 func (c Config) Adopt(next Config) Config {
-	to := Settings(&next)
+	nextSettings := Settings(&next)
 	for i, s := range Settings(&c) {
 		if FromCentre(s.Key) == AtOnce {
-			_ = s.Set(to[i].String()) // Set always accepts the output of String
+			_ = s.Set(nextSettings[i].String()) // Set always accepts the output of String
 		}
 	}
 	return c
 }
 
-// ownPrefix distinguishes Qiao's keys from Seata's keys in a configuration centre.
-const ownPrefix = "qiao."
+// qiaoKeyPrefix distinguishes Qiao's keys from Seata's keys in a configuration centre.
+const qiaoKeyPrefix = "qiao."
 
 // ForServer reports whether a key in a configuration centre can affect a server's settings.
 func ForServer(key string) bool {
-	return strings.HasPrefix(centre.Plain(key), ownPrefix) || centre.Find(key).Server != ""
+	return strings.HasPrefix(centre.Plain(key), qiaoKeyPrefix) || centre.Find(key).Server != ""
 }
 
 // KeysInCentre returns the keys to fetch from a configuration centre that cannot list its keys.
@@ -176,7 +176,7 @@ func KeysInCentre(map[string]string) (keys []string) {
 		}
 	}
 	for setting := range centreSettings {
-		keys = append(keys, ownPrefix+setting)
+		keys = append(keys, qiaoKeyPrefix+setting)
 	}
 	return keys
 }
@@ -184,26 +184,26 @@ func KeysInCentre(map[string]string) (keys []string) {
 // applyCentre applies the values from a configuration centre. place names the centre in messages. A key with Qiao's
 // prefix causes a warning if it is unknown or not allowed in a centre. Other unusable keys are silently ignored.
 func (l *Loaded) applyCentre(place string, values map[string]string, settings []Setting) error {
-	names := fileNames(settings)
+	names := targetsByName(settings)
 	var errs []error
 	for _, key := range sortedKeys(values) {
 		name := key
-		own := false
-		if plain := centre.Plain(key); strings.HasPrefix(plain, ownPrefix) {
-			name = strings.TrimPrefix(plain, ownPrefix)
-			own = true
+		hasQiaoPrefix := false
+		if plain := centre.Plain(key); strings.HasPrefix(plain, qiaoKeyPrefix) {
+			name = strings.TrimPrefix(plain, qiaoKeyPrefix)
+			hasQiaoPrefix = true
 		}
-		target, known := names[canonical(name)]
+		target, known := names[canonicalKey(name)]
 		switch {
-		case own && !known:
+		case hasQiaoPrefix && !known:
 			l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s names no setting and is ignored", place, key))
-		case own && FromCentre(target.setting) == "":
+		case hasQiaoPrefix && FromCentre(target.settingKey) == "":
 			l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s is ignored: each server has it in its own file, its environment or a flag", place, key))
-		case known && FromCentre(target.setting) != "":
+		case known && FromCentre(target.settingKey) != "":
 			if err := target.value.Set(values[key]); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", key, err)) // the caller adds the centre's name
 			}
-			l.origin[target.setting] = place + ": " + key
+			l.origin[target.settingKey] = place + ": " + key
 		}
 	}
 	return errors.Join(errs...)

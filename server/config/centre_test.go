@@ -17,7 +17,7 @@ func TestKeysForServers(t *testing.T) {
 	defaults := Default()
 	settings := Settings(&defaults)
 	for _, s := range settings {
-		for _, alias := range s.seata {
+		for _, alias := range s.seataAliases {
 			of := centre.Find(alias.name).Server
 			if FromCentre(s.Key) == "" {
 				assert.Empty(t, of, "%s is no setting of a centre", alias.name)
@@ -26,10 +26,10 @@ func TestKeysForServers(t *testing.T) {
 			}
 		}
 	}
-	names := fileNames(settings)
+	names := targetsByName(settings)
 	for _, k := range centre.Keys() {
 		if k.Server != "" {
-			assert.Equal(t, k.Server, names[canonical(k.Name)].setting, k.Name)
+			assert.Equal(t, k.Server, names[canonicalKey(k.Name)].settingKey, k.Name)
 		}
 	}
 	known := make(map[string]bool)

@@ -70,14 +70,14 @@ func (c Config) ForNode(network Network) (_ Config, warning string, err error) {
 	if err != nil {
 		return c, "", err
 	}
-	self, err := c.Cluster.self(nodes, network.Cards)
+	self, err := c.Cluster.findSelf(nodes, network.Cards)
 	if err != nil {
 		return c, "", err
 	}
 	c.Cluster.Node = self.Name
 	c.Advertise = self.Address
 	if c.Listen == Default().Listen {
-		c.Listen, warning = self.listen(nodes, network)
+		c.Listen, warning = self.listenAddress(nodes, network)
 	}
 	return c, warning, c.validateListen()
 }
@@ -90,42 +90,42 @@ type Network struct {
 	Lookup func(host string) ([]netip.Addr, error)
 }
 
-// listen returns the address on which the node must listen so that the other nodes can connect to n.Address.
+// listenAddress returns the address on which the node must listen so that the other nodes can connect to n.Address.
 //
 // Usually that is n.Address itself, or the local address to which its host name resolves. But on the node's machine,
 // the name often resolves to 127.0.1.1 (Debian's /etc/hosts), to a service in front of the node, or to nothing yet
 // (Kubernetes). The node then listens on all interfaces, with a warning.
-func (n ClusterNode) listen(nodes []ClusterNode, network Network) (address, warning string) {
+func (n ClusterNode) listenAddress(nodes []ClusterNode, network Network) (address, warning string) {
 	host, port, _ := net.SplitHostPort(n.Address) // List has validated the address
 	_, parseErr := netip.ParseAddr(host)
 	hostIsIP := parseErr == nil
-	elsewhere := func(other ClusterNode) bool {
+	isOnOtherHost := func(other ClusterNode) bool {
 		otherHost, _, _ := net.SplitHostPort(other.Address)
 		return otherHost != host
 	}
-	if hostIsIP || isLoopback(host) || !slices.ContainsFunc(nodes, elsewhere) {
+	if hostIsIP || isLoopback(host) || !slices.ContainsFunc(nodes, isOnOtherHost) {
 		return n.Address, ""
 	}
 
 	found, err := network.Lookup(host)
-	cards, _ := network.Cards() // after an error, no address counts as local
+	interfaces, _ := network.Cards() // after an error, no address counts as local
 	for _, ip := range found {
 		local := net.JoinHostPort(ip.Unmap().String(), port)
-		if !ip.Unmap().IsLoopback() && isHere(local, cards) {
+		if !ip.Unmap().IsLoopback() && isLocalAddress(local, interfaces) {
 			return local, ""
 		}
 	}
 
-	means := fmt.Sprint(found)
+	lookupResult := fmt.Sprint(found)
 	if err != nil {
-		means = err.Error()
+		lookupResult = err.Error()
 	}
 	return net.JoinHostPort("", port), fmt.Sprintf("on this machine the name of node %s, %s, resolves to no address that the other nodes can reach: %s; "+
-		"listening on all addresses; name one with listen", n.Name, host, means)
+		"listening on all addresses; name one with listen", n.Name, host, lookupResult)
 }
 
-// self finds this server among the nodes, by c.Node if that is set, and otherwise by the machine's addresses.
-func (c *Cluster) self(nodes []ClusterNode, cards func() ([]net.Addr, error)) (ClusterNode, error) {
+// findSelf finds this server among the nodes, by c.Node if that is set, and otherwise by the machine's addresses.
+func (c *Cluster) findSelf(nodes []ClusterNode, listInterfaces func() ([]net.Addr, error)) (ClusterNode, error) {
 	if c.Node != "" {
 		for _, n := range nodes {
 			if n.Name == c.Node {
@@ -135,30 +135,30 @@ func (c *Cluster) self(nodes []ClusterNode, cards func() ([]net.Addr, error)) (C
 		return ClusterNode{}, fmt.Errorf("cluster.node %q is not in cluster.nodes: %s", c.Node, c.Nodes)
 	}
 
-	addresses, err := cards()
+	addresses, err := listInterfaces()
 	if err != nil {
 		return ClusterNode{}, fmt.Errorf("find out which of cluster.nodes this machine is: %w; name it with cluster.node", err)
 	}
-	var here []ClusterNode
+	var localNodes []ClusterNode
 	for _, n := range nodes {
-		if isHere(n.Address, addresses) {
-			here = append(here, n)
+		if isLocalAddress(n.Address, addresses) {
+			localNodes = append(localNodes, n)
 		}
 	}
-	if len(here) != 1 {
-		return ClusterNode{}, fmt.Errorf("%d of cluster.nodes have an address of this machine: %s; name this node with cluster.node", len(here), c.Nodes)
+	if len(localNodes) != 1 {
+		return ClusterNode{}, fmt.Errorf("%d of cluster.nodes have an address of this machine: %s; name this node with cluster.node", len(localNodes), c.Nodes)
 	}
-	return here[0], nil
+	return localNodes[0], nil
 }
 
-// isHere reports whether address is an ip:port on one of this machine's interfaces. It returns false for a host name,
+// isLocalAddress reports whether address is an ip:port on one of this machine's interfaces. It returns false for a host name,
 // because the resolution of a name depends on the network and may change.
-func isHere(address string, cards []net.Addr) bool {
+func isLocalAddress(address string, interfaces []net.Addr) bool {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return false
 	}
-	for _, card := range cards {
+	for _, card := range interfaces {
 		if prefix, err := netip.ParsePrefix(card.String()); err == nil && prefix.Addr().Unmap() == at.Addr().Unmap() {
 			return true
 		}

@@ -202,27 +202,27 @@ func Default() Config {
 // Validate checks the settings without accessing files or the network. It returns all errors that it finds, joined.
 func (c *Config) Validate() error {
 	var errs []error
-	bad := func(when bool, format string, args ...any) {
-		if when {
+	rejectIf := func(invalid bool, format string, args ...any) {
+		if invalid {
 			errs = append(errs, fmt.Errorf(format, args...))
 		}
 	}
 
 	errs = append(errs, c.validateListen())
-	bad(c.SecondPort < 0 || c.SecondPort > 65535, "second-port %d: want 1 to 65535, or 0 for none", c.SecondPort)
-	bad(c.Data == "", "data: the directory of the store must be named")
-	bad(c.DiskReserveMiB < 0 || c.DiskReserveMiB > 1<<30, "disk-reserve-mib %d: want 0 to 2^30", c.DiskReserveMiB)
+	rejectIf(c.SecondPort < 0 || c.SecondPort > 65535, "second-port %d: want 1 to 65535, or 0 for none", c.SecondPort)
+	rejectIf(c.Data == "", "data: the directory of the store must be named")
+	rejectIf(c.DiskReserveMiB < 0 || c.DiskReserveMiB > 1<<30, "disk-reserve-mib %d: want 0 to 2^30", c.DiskReserveMiB)
 	errs = append(errs, c.validateStore(), c.validateCluster(), c.validateTLS(),
 		c.Centre.validate(), c.Accounts.validate(), c.SignOn.validate(), c.HTTP.validate())
-	bad(!oneOf(c.LogFormat, "text", "json"), "log.format %q: want text or json", c.LogFormat)
-	bad(!oneOf(c.LogLevel, "debug", "info", "warn", "error"), "log.level %q: want debug, info, warn or error", c.LogLevel)
-	bad(c.MaxConnections < 1, "max-connections %d: want at least 1", c.MaxConnections)
-	bad(c.MaxRequests < 1, "max-requests %d: want at least 1", c.MaxRequests)
-	bad(c.MaxApplicationRequests < 1, "max-application-requests %d: want at least 1", c.MaxApplicationRequests)
-	bad(c.MaxBranches < 1, "max-branches %d: want at least 1", c.MaxBranches)
-	bad(c.ReadIdleTimeout != 0 && c.ReadIdleTimeout < time.Second,
+	rejectIf(!oneOf(c.LogFormat, "text", "json"), "log.format %q: want text or json", c.LogFormat)
+	rejectIf(!oneOf(c.LogLevel, "debug", "info", "warn", "error"), "log.level %q: want debug, info, warn or error", c.LogLevel)
+	rejectIf(c.MaxConnections < 1, "max-connections %d: want at least 1", c.MaxConnections)
+	rejectIf(c.MaxRequests < 1, "max-requests %d: want at least 1", c.MaxRequests)
+	rejectIf(c.MaxApplicationRequests < 1, "max-application-requests %d: want at least 1", c.MaxApplicationRequests)
+	rejectIf(c.MaxBranches < 1, "max-branches %d: want at least 1", c.MaxBranches)
+	rejectIf(c.ReadIdleTimeout != 0 && c.ReadIdleTimeout < time.Second,
 		"read-idle-timeout %v: want at least 1s, or 0 for never; clients send a heartbeat every 5 to 10 seconds", c.ReadIdleTimeout)
-	bad(c.UndoSaveDays < 1 || c.UndoSaveDays > 32767, "undo.save-days %d: want 1 to 32767", c.UndoSaveDays)
+	rejectIf(c.UndoSaveDays < 1 || c.UndoSaveDays > 32767, "undo.save-days %d: want 1 to 32767", c.UndoSaveDays)
 	errs = append(errs, c.validateRegistry(), c.validateGroups(), c.History.validate())
 
 	durations := []struct {
@@ -238,14 +238,14 @@ func (c *Config) Validate() error {
 		{"undo.delete-period", c.UndoDeletePeriod},
 	}
 	for _, d := range durations {
-		bad(d.value < time.Millisecond, "%s %v: want at least 1ms", d.key, d.value)
+		rejectIf(d.value < time.Millisecond, "%s %v: want at least 1ms", d.key, d.value)
 	}
-	bad(c.Retention != 0 && c.Retention < time.Millisecond, "retention %v: want at least 1ms, or 0 for as long as suits the store", c.Retention)
-	const shortest = 100 * time.Millisecond
+	rejectIf(c.Retention != 0 && c.Retention < time.Millisecond, "retention %v: want at least 1ms, or 0 for as long as suits the store", c.Retention)
+	const minAnswerTimeout = 100 * time.Millisecond
 	// An answer-timeout below 1 ms has already been reported above.
-	bad(c.AnswerTimeout >= time.Millisecond && c.AnswerTimeout < shortest,
-		"answer-timeout %v: want at least %v; a number without a unit is milliseconds", c.AnswerTimeout, shortest)
-	bad(c.RetryMax < c.RetryAfter, "retry-max %v is below retry-after %v", c.RetryMax, c.RetryAfter)
+	rejectIf(c.AnswerTimeout >= time.Millisecond && c.AnswerTimeout < minAnswerTimeout,
+		"answer-timeout %v: want at least %v; a number without a unit is milliseconds", c.AnswerTimeout, minAnswerTimeout)
+	rejectIf(c.RetryMax < c.RetryAfter, "retry-max %v is below retry-after %v", c.RetryMax, c.RetryAfter)
 	return errors.Join(errs...)
 }
 

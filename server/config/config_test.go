@@ -327,12 +327,12 @@ func TestNamesAreDistinct(t *testing.T) {
 	c := Default()
 	names := make(map[string]string)
 	add := func(name string) {
-		require.Empty(t, names[canonical(name)], "%s and %s are one name", name, names[canonical(name)])
-		names[canonical(name)] = name
+		require.Empty(t, names[canonicalKey(name)], "%s and %s are one name", name, names[canonicalKey(name)])
+		names[canonicalKey(name)] = name
 	}
 	for _, s := range Settings(&c) {
 		add(s.Key)
-		for _, alias := range s.seata {
+		for _, alias := range s.seataAliases {
 			add(alias.name)
 		}
 	}

@@ -21,9 +21,9 @@ type Consul struct {
 
 func (c *Consul) settings() []Setting {
 	return slices.Concat([]Setting{
-		{"registry.consul.server-addr", "Consul agent to register with, as the host:port of its HTTP API", text(&c.ServerAddr), nil},
-		{"registry.consul.cluster", "name of the Seata cluster to register in, which is the service name in Consul", text(&c.Cluster), nil},
-		{"registry.consul.acl-token-file", "file with an ACL token that may write this service, if Consul requires one", text(&c.ACLTokenFile), nil},
-		{"registry.consul.check-ttl", "how long a server stays registered after it has died", period(&c.CheckTTL), nil},
+		{"registry.consul.server-addr", "Consul agent to register with, as the host:port of its HTTP API", asText(&c.ServerAddr), nil},
+		{"registry.consul.cluster", "name of the Seata cluster to register in, which is the service name in Consul", asText(&c.Cluster), nil},
+		{"registry.consul.acl-token-file", "file with an ACL token that may write this service, if Consul requires one", asText(&c.ACLTokenFile), nil},
+		{"registry.consul.check-ttl", "how long a server stays registered after it has died", asDuration(&c.CheckTTL), nil},
 	}, c.Secure.settings("registry.consul", "Consul"))
 }

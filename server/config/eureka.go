@@ -23,11 +23,11 @@ type Eureka struct {
 
 func (e *Eureka) settings() []Setting {
 	return slices.Concat([]Setting{
-		{"registry.eureka.service-url", "Eureka servers, comma-separated, each as http://host:8761/eureka", list(&e.ServiceURL), nil},
-		{"registry.eureka.application", "name of the Seata cluster to register in, which is the application name in Eureka", text(&e.Application), nil},
-		{"registry.eureka.username", "user, if Eureka requires basic authentication", text(&e.Username), nil},
-		{"registry.eureka.password-file", "file with the Eureka user's password", text(&e.PasswordFile), nil},
-		{"registry.eureka.lease-ttl", "duration of the server's lease in Eureka; the server renews it three times in that period", period(&e.LeaseTTL), nil},
+		{"registry.eureka.service-url", "Eureka servers, comma-separated, each as http://host:8761/eureka", asList(&e.ServiceURL), nil},
+		{"registry.eureka.application", "name of the Seata cluster to register in, which is the application name in Eureka", asText(&e.Application), nil},
+		{"registry.eureka.username", "user, if Eureka requires basic authentication", asText(&e.Username), nil},
+		{"registry.eureka.password-file", "file with the Eureka user's password", asText(&e.PasswordFile), nil},
+		{"registry.eureka.lease-ttl", "duration of the server's lease in Eureka; the server renews it three times in that period", asDuration(&e.LeaseTTL), nil},
 	}, e.Secure.settings("registry.eureka", "Eureka"))
 }
 

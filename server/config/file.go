@@ -45,9 +45,9 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 		return fmt.Errorf("%s: %w%s", path, err, textfile.YAMLHint(content, err))
 	}
 
-	names := fileNames(settings)
-	entries = l.settleServerPort(path, entries, names)
-	seen := make(map[string]int)
+	names := targetsByName(settings)
+	entries = l.interpretServerPort(path, entries, names)
+	lineBySetting := make(map[string]int)
 	var errs []error
 	fail := func(e fileEntry, format string, args ...any) {
 		errs = append(errs, fmt.Errorf("%s:%d: %w", path, e.line, fmt.Errorf(format, args...)))
@@ -57,21 +57,21 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 			fail(e, "too many errors; check that it is the right file")
 			break
 		}
-		target, ok := names[canonical(e.key)]
+		target, ok := names[canonicalKey(e.key)]
 		if !ok {
-			if near, ok := nearest(e.key, displayNames(names)); ok {
-				fail(e, "there is no setting %q; did you mean %q?", e.key, near)
+			if suggestion, ok := closestName(e.key, displayNames(names)); ok {
+				fail(e, "there is no setting %q; did you mean %q?", e.key, suggestion)
 			} else {
 				fail(e, "there is no setting %q; \"qiao server --print-config\" lists all", e.key)
 			}
 			continue
 		}
-		if line, twice := seen[target.setting]; twice {
-			fail(e, "%s is set a second time; line %d sets it already", target.setting, line)
+		if line, isDuplicate := lineBySetting[target.settingKey]; isDuplicate {
+			fail(e, "%s is set a second time; line %d sets it already", target.settingKey, line)
 			continue
 		}
-		seen[target.setting] = e.line
-		l.origin[target.setting] = path + ":" + strconv.Itoa(e.line)
+		lineBySetting[target.settingKey] = e.line
+		l.origin[target.settingKey] = path + ":" + strconv.Itoa(e.line)
 		if err := e.assign(target.value); err != nil {
 			fail(e, "%s: %w", e.key, err)
 		}
@@ -86,16 +86,16 @@ const maxSettingBytes = 1 << 20
 // checkSize returns an error if content is larger than maxSettingBytes, not counting comment lines.
 func checkSize(content []byte) error {
 	size := 0
-	number := 0
+	lineNumber := 0
 	for line := range bytes.Lines(content) {
-		number++
+		lineNumber++
 		line = bytes.TrimSpace(line)
 		if !bytes.HasPrefix(line, []byte("#")) {
 			size += len(line)
 		}
 		if size > maxSettingBytes {
 			return fmt.Errorf("line %d: the file is too large (over %d MiB without comments): check that it is the right file",
-				number, maxSettingBytes>>20)
+				lineNumber, maxSettingBytes>>20)
 		}
 	}
 	return nil
@@ -162,21 +162,21 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 // fileTarget is the setting to which a name in the file refers. name is Qiao's key or one of Seata's aliases, and
 // settingKey is always Qiao's key.
 type fileTarget struct {
-	name, setting string
-	value         Value
+	name, settingKey string
+	value            Value
 }
 
-// fileNames returns every name that a file may use, keyed by its canonical form.
-func fileNames(settings []Setting) map[string]fileTarget {
+// targetsByName returns every name that a file may use, keyed by its canonical form.
+func targetsByName(settings []Setting) map[string]fileTarget {
 	names := make(map[string]fileTarget)
 	for _, s := range settings {
-		names[canonical(s.Key)] = fileTarget{name: s.Key, setting: s.Key, value: s.Value}
-		for _, alias := range s.seata {
+		names[canonicalKey(s.Key)] = fileTarget{name: s.Key, settingKey: s.Key, value: s.Value}
+		for _, alias := range s.seataAliases {
 			value := alias.value
 			if value == nil {
 				value = s.Value
 			}
-			names[canonical(alias.name)] = fileTarget{name: alias.name, setting: s.Key, value: value}
+			names[canonicalKey(alias.name)] = fileTarget{name: alias.name, settingKey: s.Key, value: value}
 		}
 	}
 	return names
@@ -200,26 +200,26 @@ func envNames(settings []Setting) []string {
 	return names
 }
 
-// canonical normalizes a key, so that log.format, logFormat and log-format are equal. It also removes the prefix
+// canonicalKey normalizes a key, so that log.format, logFormat and log-format are equal. It also removes the prefix
 // "seata.", under which Seata's application.yml has its keys.
-func canonical(key string) string {
+func canonicalKey(key string) string {
 	key = strings.TrimPrefix(strings.ToLower(key), "seata.")
 	return strings.NewReplacer(".", "", "-", "", "_", "").Replace(key)
 }
 
-// nearest returns the candidate that is most similar to name, for a "did you mean" hint. It returns false if no
+// closestName returns the candidate that is most similar to name, for a "did you mean" hint. It returns false if no
 // candidate is close enough for name to be a typo.
-func nearest(name string, candidates []string) (string, bool) {
-	name = canonical(name)
+func closestName(name string, candidates []string) (string, bool) {
+	name = canonicalKey(name)
 	for _, c := range candidates { // For example, suggest store.db.password-file for Seata's store.db.password.
-		if canonical(c) == name+"file" {
+		if canonicalKey(c) == name+"file" {
 			return c, true
 		}
 	}
 	best := ""
 	bestEdits := max(2, len(name)/4) + 1 // accept 2 edits, or one for every 4 characters of a long name
 	for _, c := range candidates {
-		if n := editDistance(name, canonical(c)); n < bestEdits {
+		if n := editDistance(name, canonicalKey(c)); n < bestEdits {
 			best = c
 			bestEdits = n
 		}

@@ -24,12 +24,12 @@ type HTTP struct {
 func (h *HTTP) settings() []Setting {
 	return []Setting{
 		{"http.allow", "comma-separated prefixes of the URLs that the server may call for branches, such as http://stock:8080/tcc/; " +
-			"empty turns transactions over HTTP off (docs/http.md)", list(&h.Allow), nil},
-		{"http.secret-file", "file with the secrets for signing the server's calls to HTTP branches, one on each line", text(&h.SecretFile), nil},
-		{"http.ca-file", "CA certificates, in PEM, for verifying HTTPS participants; default: the system's", text(&h.CAFile), nil},
-		{"http.cert-file", "certificate to present to https participants, in PEM", text(&h.CertFile), nil},
-		{"http.key-file", "the private key of http.cert-file, in PEM", text(&h.KeyFile), nil},
-		{"http.key-retention", "how long the idempotency key of a begin request is kept after its transaction's timeout", period(&h.KeyRetention), nil},
+			"empty turns transactions over HTTP off (docs/http.md)", asList(&h.Allow), nil},
+		{"http.secret-file", "file with the secrets for signing the server's calls to HTTP branches, one on each line", asText(&h.SecretFile), nil},
+		{"http.ca-file", "CA certificates, in PEM, for verifying HTTPS participants; default: the system's", asText(&h.CAFile), nil},
+		{"http.cert-file", "certificate to present to https participants, in PEM", asText(&h.CertFile), nil},
+		{"http.key-file", "the private key of http.cert-file, in PEM", asText(&h.KeyFile), nil},
+		{"http.key-retention", "how long the idempotency key of a begin request is kept after its transaction's timeout", asDuration(&h.KeyRetention), nil},
 	}
 }
 

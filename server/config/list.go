@@ -10,9 +10,9 @@ import (
 
 type listValue struct{ textValue }
 
-// list returns a Value for a list setting. It accepts comma-separated items, one item per line, or a JSON or YAML list.
+// asList returns a Value for a list setting. It accepts comma-separated items, one item per line, or a JSON or YAML list.
 // It stores the items in p as a comma-separated string.
-func list(p *string) Value { return listValue{textValue{p}} }
+func asList(p *string) Value { return listValue{textValue{p}} }
 
 func (v listValue) Set(s string) error {
 	var items []string
@@ -20,7 +20,7 @@ func (v listValue) Set(s string) error {
 	case json.Unmarshal([]byte(s), &items) == nil && items != nil:
 		return v.setItems(items)
 	case strings.Contains(s, "\n"):
-		return v.setItems(listed(strings.ReplaceAll(s, "\n", ",")))
+		return v.setItems(splitList(strings.ReplaceAll(s, "\n", ",")))
 	}
 	return v.textValue.Set(s)
 }

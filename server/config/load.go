@@ -36,7 +36,7 @@ type Loaded struct {
 	origin map[string]string
 	// portWarning describes how Seata's server.port was interpreted, and portOrigin is the file:line of that key. Load
 	// issues the warning only if no later source has overridden the listen address.
-	assumed, assumedAt string
+	portWarning, portOrigin string
 	// consolePort is the value of server.port if that is one of Seata's console ports.
 	consolePort int
 }
@@ -79,16 +79,16 @@ func Load(src Sources) (*Loaded, error) {
 			return nil, err
 		}
 	}
-	if err := errors.Join(l.takeEnvironment(env, settings), l.takeFlags(src.Flags, settings)); err != nil {
+	if err := errors.Join(l.applyEnvironment(env, settings), l.applyFlags(src.Flags, settings)); err != nil {
 		return nil, err
 	}
 
 	// The interpretation of Seata's server.port matters only if that key still determines the listen address.
-	if l.assumed != "" && l.origin["listen"] == l.assumedAt {
-		l.Warnings = append(l.Warnings, l.assumed)
-		if l.consolePort != 0 && l.origin[secondPort] == "" {
+	if l.portWarning != "" && l.origin["listen"] == l.portOrigin {
+		l.Warnings = append(l.Warnings, l.portWarning)
+		if l.consolePort != 0 && l.origin[secondPortKey] == "" {
 			l.SecondPort = l.consolePort
-			l.origin[secondPort] = l.assumedAt
+			l.origin[secondPortKey] = l.portOrigin
 		}
 	}
 
@@ -102,23 +102,23 @@ func Load(src Sources) (*Loaded, error) {
 // warnOfUnused warns if a store or a Redis mode is configured but was not selected, for example if store.db.user is set
 // without store.mode. Otherwise the server would silently keep its transactions somewhere else.
 func (l *Loaded) warnOfUnused(settings []Setting) {
-	unused := func(section, chosenBy, choice string) {
+	warnIfUnselected := func(section, selectorKey, choice string) {
 		i := slices.IndexFunc(settings, func(s Setting) bool { return strings.HasPrefix(s.Key, section) && l.origin[s.Key] != "" })
-		if i >= 0 && l.origin[chosenBy] == "" {
+		if i >= 0 && l.origin[selectorKey] == "" {
 			key := settings[i].Key
-			l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s has no effect, as %s is not set; set it to %s to use it", l.origin[key], key, chosenBy, choice))
+			l.Warnings = append(l.Warnings, fmt.Sprintf("%s: %s has no effect, as %s is not set; set it to %s to use it", l.origin[key], key, selectorKey, choice))
 		}
 	}
-	unused("store.db.", "store.mode", "db")
-	unused("store.redis.", "store.mode", "redis")
+	warnIfUnselected("store.db.", "store.mode", "db")
+	warnIfUnselected("store.redis.", "store.mode", "redis")
 	if l.StoreMode == "redis" {
-		unused("store.redis.sentinel.", "store.redis.mode", "sentinel")
-		unused("store.redis.cluster.", "store.redis.mode", "cluster")
+		warnIfUnselected("store.redis.sentinel.", "store.redis.mode", "sentinel")
+		warnIfUnselected("store.redis.cluster.", "store.redis.mode", "cluster")
 	}
 }
 
-// takeEnvironment applies the QIAO_ variables in env, and warns about unknown variables. It modifies env.
-func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) error {
+// applyEnvironment applies the QIAO_ variables in env, and warns about unknown variables. It modifies env.
+func (l *Loaded) applyEnvironment(env map[string]string, settings []Setting) error {
 	var errs []error
 	for _, s := range settings {
 		value, ok := env[s.Env()]
@@ -140,28 +140,28 @@ func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) erro
 		delete(env, Env("client-tls-"+file+"-file"))
 	}
 	for _, name := range sortedKeys(env) {
-		if ofKubernetes(name, env[name]) {
+		if setByKubernetes(name, env[name]) {
 			continue
 		}
 		warning := "environment variable " + name + " names no setting and is ignored"
-		if near, ok := nearest(name, envNames(settings)); ok {
-			warning += "; did you mean " + near + "?"
+		if suggestion, ok := closestName(name, envNames(settings)); ok {
+			warning += "; did you mean " + suggestion + "?"
 		}
 		l.Warnings = append(l.Warnings, warning)
 	}
 	return errors.Join(errs...)
 }
 
-// portOfService matches the names of the variables with which Kubernetes describes a port of a service, such as
+// servicePortVariable matches the names of the variables with which Kubernetes describes a port of a service, such as
 // QIAO_PORT_8091_TCP_ADDR.
-var portOfService = regexp.MustCompile(`_PORT_\d+_(TCP|UDP|SCTP)`)
+var servicePortVariable = regexp.MustCompile(`_PORT_\d+_(TCP|UDP|SCTP)`)
 
-// ofKubernetes reports whether a variable looks as if Kubernetes has set it. Every pod gets variables for each service,
+// setByKubernetes reports whether a variable looks as if Kubernetes has set it. Every pod gets variables for each service,
 // so a service named qiao produces variables with the prefix QIAO_.
-func ofKubernetes(name, value string) bool {
+func setByKubernetes(name, value string) bool {
 	describesService := strings.HasSuffix(name, "_SERVICE_HOST") || strings.Contains(name, "_SERVICE_PORT")
 	isPortURL := strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://") // such as QIAO_PORT=tcp://10.0.0.1:8091
-	return describesService || isPortURL || portOfService.MatchString(name)
+	return describesService || isPortURL || servicePortVariable.MatchString(name)
 }
 
 // unquoted removes the quotes that Docker's --env-file leaves around a value.
@@ -177,7 +177,7 @@ func unquoted(value string) string {
 	return value
 }
 
-func (l *Loaded) takeFlags(flags map[string]string, settings []Setting) error {
+func (l *Loaded) applyFlags(flags map[string]string, settings []Setting) error {
 	var errs []error
 	for _, s := range settings {
 		value, ok := flags[s.Flag()]

@@ -21,13 +21,13 @@ type NamingServer struct {
 // prefix of later versions, registry.seata, is accepted as an alias.
 func (c *Config) namingServerSettings() []Setting {
 	n := &c.NamingServer
-	later := func(name string) []seataKey { return []seataKey{{name: "registry.seata." + name}} }
+	newerAlias := func(name string) []seataKey { return []seataKey{{name: "registry.seata." + name}} }
 	return slices.Concat([]Setting{
-		{"registry.namingserver.namespace", "namespace in Seata's naming server, in which /vgroup/v1/addVGroup maps transaction groups to a cluster", text(&c.Namespace), later("namespace")},
-		{"registry.namingserver.cluster", "name of the Seata cluster to register in at the naming server, and to which /vgroup/v1/addVGroup maps transaction groups", text(&c.NamingCluster), later("cluster")},
-		{"registry.namingserver.server-addr", "Seata's naming servers (registry.type seata), comma-separated, each host:port", list(&n.ServerAddr), later("server-addr")},
-		{"registry.namingserver.username", "user of the naming servers, if they require authentication", text(&n.Username), later("username")},
-		{"registry.namingserver.password-file", "file with that user's password", text(&n.PasswordFile), nil},
-		{"registry.namingserver.heartbeat-period", "interval between heartbeats to the naming servers", period(&n.Heartbeat), later("heartbeat-period")},
+		{"registry.namingserver.namespace", "namespace in Seata's naming server, in which /vgroup/v1/addVGroup maps transaction groups to a cluster", asText(&c.Namespace), newerAlias("namespace")},
+		{"registry.namingserver.cluster", "name of the Seata cluster to register in at the naming server, and to which /vgroup/v1/addVGroup maps transaction groups", asText(&c.NamingCluster), newerAlias("cluster")},
+		{"registry.namingserver.server-addr", "Seata's naming servers (registry.type seata), comma-separated, each host:port", asList(&n.ServerAddr), newerAlias("server-addr")},
+		{"registry.namingserver.username", "user of the naming servers, if they require authentication", asText(&n.Username), newerAlias("username")},
+		{"registry.namingserver.password-file", "file with that user's password", asText(&n.PasswordFile), nil},
+		{"registry.namingserver.heartbeat-period", "interval between heartbeats to the naming servers", asDuration(&n.Heartbeat), newerAlias("heartbeat-period")},
 	}, n.Secure.settings("registry.namingserver", "the naming servers"))
 }

@@ -61,23 +61,23 @@ func (r *Redis) settings() []Setting {
 		return keys
 	}
 	return slices.Concat([]Setting{
-		{"store.redis.mode", "how Redis is deployed: single, sentinel or cluster", word(&r.Mode), nil},
-		{"store.redis.single.host", "Redis host, in mode single", text(&r.Host), seata("store.redis.host")},
-		{"store.redis.single.port", "Redis port, in mode single", number(&r.Port), seata("store.redis.port")},
-		{"store.redis.sentinel.master-name", "master name that is configured in Redis Sentinel", text(&r.MasterName), nil},
-		{"store.redis.sentinel.sentinel-hosts", "the sentinels, as comma-separated host:port", list(&r.SentinelHosts), nil},
-		{"store.redis.sentinel.user", "user of the sentinels, if they require authentication", text(&r.SentinelUser), nil},
-		{"store.redis.sentinel.password-file", "file with the sentinel user's password", text(&r.SentinelPasswordFile), nil},
-		{"store.redis.cluster.nodes", "seed nodes of the Redis Cluster, as comma-separated host:port", list(&r.ClusterNodes), nil},
-		{"store.redis.cluster.hash-tag", "hash tag in every key, which keeps all keys in one shard of the cluster", text(&r.HashTag), nil},
-		{"store.redis.database", "Redis database number; Redis Cluster has only database 0", number(&r.Database), nil},
-		{"store.redis.user", "Redis user; default: Redis's default user", text(&r.User), nil},
-		{"store.redis.password-file", "file with the Redis user's password", text(&r.PasswordFile), nil},
+		{"store.redis.mode", "how Redis is deployed: single, sentinel or cluster", asKeyword(&r.Mode), nil},
+		{"store.redis.single.host", "Redis host, in mode single", asText(&r.Host), seata("store.redis.host")},
+		{"store.redis.single.port", "Redis port, in mode single", asInt(&r.Port), seata("store.redis.port")},
+		{"store.redis.sentinel.master-name", "master name that is configured in Redis Sentinel", asText(&r.MasterName), nil},
+		{"store.redis.sentinel.sentinel-hosts", "the sentinels, as comma-separated host:port", asList(&r.SentinelHosts), nil},
+		{"store.redis.sentinel.user", "user of the sentinels, if they require authentication", asText(&r.SentinelUser), nil},
+		{"store.redis.sentinel.password-file", "file with the sentinel user's password", asText(&r.SentinelPasswordFile), nil},
+		{"store.redis.cluster.nodes", "seed nodes of the Redis Cluster, as comma-separated host:port", asList(&r.ClusterNodes), nil},
+		{"store.redis.cluster.hash-tag", "hash tag in every key, which keeps all keys in one shard of the cluster", asText(&r.HashTag), nil},
+		{"store.redis.database", "Redis database number; Redis Cluster has only database 0", asInt(&r.Database), nil},
+		{"store.redis.user", "Redis user; default: Redis's default user", asText(&r.User), nil},
+		{"store.redis.password-file", "file with the Redis user's password", asText(&r.PasswordFile), nil},
 	}, r.Secure.settings("store.redis", "Redis"), []Setting{
-		{"store.redis.connections", "number of Redis connections for writes; reads use up to 16 additional connections", number(&r.Connections), nil},
+		{"store.redis.connections", "number of Redis connections for writes; reads use up to 16 additional connections", asInt(&r.Connections), nil},
 		{"store.redis.wait-replicas", "number of replicas that must have a write before it is acknowledged; 0 waits for none; with Sentinel use all, which waits for every replica that could be promoted", waitReplicasValue{r}, nil},
-		{"store.redis.wait-timeout", "timeout for store.redis.wait-replicas; after it the request fails, and the outcome of the write is unknown", period(&r.WaitTimeout), nil},
-		{"store.redis.node-lease", "how long an unresponsive server keeps its worker ID and its share of the timeouts and retries", period(&r.NodeLease), nil},
+		{"store.redis.wait-timeout", "timeout for store.redis.wait-replicas; after it the request fails, and the outcome of the write is unknown", asDuration(&r.WaitTimeout), nil},
+		{"store.redis.node-lease", "how long an unresponsive server keeps its worker ID and its share of the timeouts and retries", asDuration(&r.NodeLease), nil},
 	})
 }
 
@@ -90,7 +90,7 @@ func (v waitReplicasValue) Set(s string) error {
 		v.r.WaitAllReplicas = true
 		return nil
 	}
-	if err := number(&v.r.WaitReplicas).Set(s); err != nil {
+	if err := asInt(&v.r.WaitReplicas).Set(s); err != nil {
 		return fmt.Errorf("%q is neither a whole number nor all", s)
 	}
 	v.r.WaitAllReplicas = false

@@ -16,7 +16,7 @@ var update = flag.Bool("update", false, "write the table of settings into the do
 
 // checkDocSection compares the generated section of a documentation page with text. With the flag -update, it writes
 // text into that section instead.
-func compare(t *testing.T, page, name, text string) {
+func checkDocSection(t *testing.T, page, name, text string) {
 	t.Helper()
 	path := "../../docs/" + page
 	begin := "<!-- " + name + ": written by go test ./server/config -update -->\n"
@@ -41,7 +41,7 @@ func TestDocumentationListsAllSettings(t *testing.T) {
 	defaults := Default()
 	for _, s := range Settings(&defaults) {
 		var seata []string
-		for _, alias := range s.seata {
+		for _, alias := range s.seataAliases {
 			seata = append(seata, "`"+alias.name+"`")
 		}
 		value := s.String()
@@ -50,7 +50,7 @@ func TestDocumentationListsAllSettings(t *testing.T) {
 		}
 		fmt.Fprintf(&table, "| `%s` | %s | %s | %s |\n", s.Key, value, s.Usage, strings.Join(seata, ", "))
 	}
-	compare(t, "configuration.md", "settings", table.String())
+	checkDocSection(t, "configuration.md", "settings", table.String())
 }
 
 // The documentation describes the effect of each Seata key in a configuration centre, and lists the Qiao settings that
@@ -86,7 +86,7 @@ func TestDocumentationListsWhatACentreMayHave(t *testing.T) {
 			fmt.Fprintf(&own, "| `qiao.%s` | %s |\n", s.Key, when)
 		}
 	}
-	compare(t, "centres.md", "used keys", used.String())
-	compare(t, "centres.md", "unused keys", unused.String())
-	compare(t, "centres.md", "own keys", own.String())
+	checkDocSection(t, "centres.md", "used keys", used.String())
+	checkDocSection(t, "centres.md", "unused keys", unused.String())
+	checkDocSection(t, "centres.md", "own keys", own.String())
 }

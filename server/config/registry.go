@@ -54,30 +54,30 @@ func (c *Config) registrySettings() []Setting {
 	zk := &c.ZooKeeper
 	redis := &c.RedisRegistry
 	return slices.Concat([]Setting{
-		{"registry.type", "registry that this server registers itself in: file or raft (none), etcd3, zk (ZooKeeper), redis, nacos, consul, eureka or seata (Seata's naming server)", word(&c.RegistryType), nil},
-		{"registry.wait", "fail the start if the server cannot register within this time; 0 starts at once and keeps trying", period(&c.RegistryWait), nil},
-		{"registry.leave-wait", "how long a stopping server keeps serving after it has left the registry, so that clients can switch to others", period(&c.RegistryLeaveWait),
-			[]seataKey{{"transport.shutdown.wait", secondsOf(&c.RegistryLeaveWait)}}},
+		{"registry.type", "registry that this server registers itself in: file or raft (none), etcd3, zk (ZooKeeper), redis, nacos, consul, eureka or seata (Seata's naming server)", asKeyword(&c.RegistryType), nil},
+		{"registry.wait", "fail the start if the server cannot register within this time; 0 starts at once and keeps trying", asDuration(&c.RegistryWait), nil},
+		{"registry.leave-wait", "how long a stopping server keeps serving after it has left the registry, so that clients can switch to others", asDuration(&c.RegistryLeaveWait),
+			[]seataKey{{"transport.shutdown.wait", asSeconds(&c.RegistryLeaveWait)}}},
 	}, c.namingServerSettings(), []Setting{
-		{"registry.etcd3.server-addr", "endpoints of etcd, comma-separated, each http://host:port or https://host:port", list(&c.Etcd.ServerAddr), nil},
-		{"registry.etcd3.cluster", "name of the Seata cluster to register in", text(&c.Etcd.Cluster), nil},
-		{"registry.etcd3.username", "etcd user, if etcd requires authentication", text(&c.Etcd.Username), nil},
-		{"registry.etcd3.password-file", "file with the etcd user's password", text(&c.Etcd.PasswordFile), nil},
-		{"registry.etcd3.ca-file", "CA certificates that etcd's certificate is checked against, in PEM; default: the system's", text(&c.Etcd.CAFile), nil},
-		{"registry.etcd3.cert-file", "client certificate for etcd, in PEM", text(&c.Etcd.CertFile), nil},
-		{"registry.etcd3.key-file", "private key of the client certificate, in PEM", text(&c.Etcd.KeyFile), nil},
-		{"registry.etcd3.lease-ttl", "how long a server stays registered after it has died, in whole seconds", period(&c.Etcd.LeaseTTL), nil},
-		{"registry.zk.server-addr", "ZooKeeper servers, comma-separated, each host:port; a root path may follow the last server", list(&zk.ServerAddr), nil},
-		{"registry.zk.cluster", "name of the Seata cluster to register in", text(&zk.Cluster), nil},
-		{"registry.zk.username", "user for ZooKeeper's digest authentication", text(&zk.Username), nil},
-		{"registry.zk.password-file", "file with that user's password", text(&zk.PasswordFile), nil},
-		{"registry.zk.session-timeout", "how long a server stays registered after it has died", period(&zk.SessionTimeout), nil},
+		{"registry.etcd3.server-addr", "endpoints of etcd, comma-separated, each http://host:port or https://host:port", asList(&c.Etcd.ServerAddr), nil},
+		{"registry.etcd3.cluster", "name of the Seata cluster to register in", asText(&c.Etcd.Cluster), nil},
+		{"registry.etcd3.username", "etcd user, if etcd requires authentication", asText(&c.Etcd.Username), nil},
+		{"registry.etcd3.password-file", "file with the etcd user's password", asText(&c.Etcd.PasswordFile), nil},
+		{"registry.etcd3.ca-file", "CA certificates that etcd's certificate is checked against, in PEM; default: the system's", asText(&c.Etcd.CAFile), nil},
+		{"registry.etcd3.cert-file", "client certificate for etcd, in PEM", asText(&c.Etcd.CertFile), nil},
+		{"registry.etcd3.key-file", "private key of the client certificate, in PEM", asText(&c.Etcd.KeyFile), nil},
+		{"registry.etcd3.lease-ttl", "how long a server stays registered after it has died, in whole seconds", asDuration(&c.Etcd.LeaseTTL), nil},
+		{"registry.zk.server-addr", "ZooKeeper servers, comma-separated, each host:port; a root path may follow the last server", asList(&zk.ServerAddr), nil},
+		{"registry.zk.cluster", "name of the Seata cluster to register in", asText(&zk.Cluster), nil},
+		{"registry.zk.username", "user for ZooKeeper's digest authentication", asText(&zk.Username), nil},
+		{"registry.zk.password-file", "file with that user's password", asText(&zk.PasswordFile), nil},
+		{"registry.zk.session-timeout", "how long a server stays registered after it has died", asDuration(&zk.SessionTimeout), nil},
 	}, zk.Secure.settings("registry.zk", "ZooKeeper"), []Setting{
-		{"registry.redis.server-addr", "Redis to register in, as host:port", text(&redis.ServerAddr), nil},
-		{"registry.redis.db", "Redis database number", number(&redis.Database), nil},
-		{"registry.redis.cluster", "name of the Seata cluster to register in", text(&redis.Cluster), nil},
-		{"registry.redis.username", "Redis user; default: Redis's default user", text(&redis.Username), nil},
-		{"registry.redis.password-file", "file with the Redis user's password", text(&redis.PasswordFile), nil},
+		{"registry.redis.server-addr", "Redis to register in, as host:port", asText(&redis.ServerAddr), nil},
+		{"registry.redis.db", "Redis database number", asInt(&redis.Database), nil},
+		{"registry.redis.cluster", "name of the Seata cluster to register in", asText(&redis.Cluster), nil},
+		{"registry.redis.username", "Redis user; default: Redis's default user", asText(&redis.Username), nil},
+		{"registry.redis.password-file", "file with the Redis user's password", asText(&redis.PasswordFile), nil},
 	}, redis.Secure.settings("registry.redis", "Redis"))
 }
 
@@ -87,7 +87,7 @@ func (c *Config) validateRegistry() error {
 		return fmt.Errorf("registry.wait %v and registry.leave-wait %v: want 0 or more", c.RegistryWait, c.RegistryLeaveWait)
 	}
 	// The types file and raft need no settings. Every server responds to clients that use Seata's raft registry.
-	known := strings.EqualFold(c.RegistryType, "file") || strings.EqualFold(c.RegistryType, "raft")
+	knownType := strings.EqualFold(c.RegistryType, "file") || strings.EqualFold(c.RegistryType, "raft")
 
 	// section is the registry's part of the setting keys, and addressExample shows the form of its address.
 	registries := []struct{ kind, section, address, addressExample, user, password string }{
@@ -110,7 +110,7 @@ func (c *Config) validateRegistry() error {
 			}
 			continue
 		}
-		known = true
+		knownType = true
 		switch {
 		case r.address == "":
 			return fmt.Errorf("registry.%s is missing: it says where the registry is, as %s", key, r.addressExample)
@@ -120,7 +120,7 @@ func (c *Config) validateRegistry() error {
 	}
 
 	switch {
-	case !known:
+	case !knownType:
 		return fmt.Errorf("registry.type %q: want file, etcd3, zk, redis, nacos, consul, eureka or seata; this release knows no other registry", c.RegistryType)
 	case (c.Etcd.CertFile == "") != (c.Etcd.KeyFile == ""):
 		return errors.New("registry.etcd3.cert-file and registry.etcd3.key-file: give both or neither")

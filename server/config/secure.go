@@ -11,12 +11,12 @@ type Secure struct {
 }
 
 // settings binds the TLS keys under prefix. service is the name of the service in the help texts.
-func (s *Secure) settings(prefix, of string) []Setting {
+func (s *Secure) settings(prefix, service string) []Setting {
 	return []Setting{
-		{prefix + ".tls", "connect to " + of + " with TLS", yesNo(&s.TLS), nil},
-		{prefix + ".ca-file", "CA certificates, in PEM, for verifying " + of + "; default: the system's", text(&s.CAFile), nil},
-		{prefix + ".cert-file", "certificate to present to " + of + ", in PEM", text(&s.CertFile), nil},
-		{prefix + ".key-file", "the private key of " + prefix + ".cert-file, in PEM", text(&s.KeyFile), nil},
+		{prefix + ".tls", "connect to " + service + " with TLS", asBool(&s.TLS), nil},
+		{prefix + ".ca-file", "CA certificates, in PEM, for verifying " + service + "; default: the system's", asText(&s.CAFile), nil},
+		{prefix + ".cert-file", "certificate to present to " + service + ", in PEM", asText(&s.CertFile), nil},
+		{prefix + ".key-file", "the private key of " + prefix + ".cert-file, in PEM", asText(&s.KeyFile), nil},
 	}
 }
 

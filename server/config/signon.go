@@ -26,23 +26,23 @@ type SignOn struct {
 }
 
 func (s *SignOn) settings() []Setting {
-	gives := "comma-separated values of sign-on.role-claim that give the role "
+	roleHelp := "comma-separated values of sign-on.role-claim that give the role "
 	return []Setting{
-		{"sign-on.issuer", "issuer URL of the OpenID Connect provider for single sign-on; empty for none", text(&s.Issuer), nil},
-		{"sign-on.client-id", "this server's client id at the provider", text(&s.ClientID), nil},
-		{"sign-on.client-secret-file", "file with the client's secret; empty for a public client", text(&s.ClientSecretFile), nil},
-		{"sign-on.url", "address at which browsers reach the console; the provider must allow /api/v2/session/signed-on below it as a redirect URI", text(&s.URL), nil},
-		{"sign-on.scopes", "comma-separated scopes to ask the provider for", list(&s.Scopes), nil},
-		{"sign-on.name-claim", "claim that holds the user's name", text(&s.NameClaim), nil},
-		{"sign-on.role-claim", "claim, a string or a list, that determines the user's role; a.b means the claim b nested in a", text(&s.RoleClaim), nil},
-		{"sign-on.read", gives + "read; * for every user of the provider", list(&s.Read), nil},
-		{"sign-on.operate", gives + "operate", list(&s.Operate), nil},
-		{"sign-on.administer", gives + "administer", list(&s.Administer), nil},
+		{"sign-on.issuer", "issuer URL of the OpenID Connect provider for single sign-on; empty for none", asText(&s.Issuer), nil},
+		{"sign-on.client-id", "this server's client id at the provider", asText(&s.ClientID), nil},
+		{"sign-on.client-secret-file", "file with the client's secret; empty for a public client", asText(&s.ClientSecretFile), nil},
+		{"sign-on.url", "address at which browsers reach the console; the provider must allow /api/v2/session/signed-on below it as a redirect URI", asText(&s.URL), nil},
+		{"sign-on.scopes", "comma-separated scopes to ask the provider for", asList(&s.Scopes), nil},
+		{"sign-on.name-claim", "claim that holds the user's name", asText(&s.NameClaim), nil},
+		{"sign-on.role-claim", "claim, a string or a list, that determines the user's role; a.b means the claim b nested in a", asText(&s.RoleClaim), nil},
+		{"sign-on.read", roleHelp + "read; * for every user of the provider", asList(&s.Read), nil},
+		{"sign-on.operate", roleHelp + "operate", asList(&s.Operate), nil},
+		{"sign-on.administer", roleHelp + "administer", asList(&s.Administer), nil},
 	}
 }
 
-// listed splits a comma-separated text. It trims spaces and drops empty items.
-func listed(text string) (all []string) {
+// splitList splits a comma-separated text. It trims spaces and drops empty items.
+func splitList(text string) (all []string) {
 	for part := range strings.SplitSeq(text, ",") {
 		part = strings.TrimSpace(part)
 		if part != "" {
@@ -54,11 +54,11 @@ func listed(text string) (all []string) {
 
 // Roles returns, for each role, the values of RoleClaim that grant it.
 func (s *SignOn) Roles() map[operator.Role][]string {
-	return map[operator.Role][]string{operator.Read: listed(s.Read), operator.Operate: listed(s.Operate), operator.Administer: listed(s.Administer)}
+	return map[operator.Role][]string{operator.Read: splitList(s.Read), operator.Operate: splitList(s.Operate), operator.Administer: splitList(s.Administer)}
 }
 
 // ScopeList returns Scopes as a slice.
-func (s *SignOn) ScopeList() []string { return listed(s.Scopes) }
+func (s *SignOn) ScopeList() []string { return splitList(s.Scopes) }
 
 // Return returns the redirect URI, to which the provider sends the browser after a login.
 func (s *SignOn) Return() string { return strings.TrimSuffix(s.URL, "/") + "/api/v2/session/signed-on" }

@@ -19,7 +19,7 @@ import (
 
 // installTools installs the npm packages in package-lock.json, and links them into the directory where Node.js looks
 // for them. The installation is cached for each version of that file.
-func tools(t *testing.T) {
+func installTools(t *testing.T) {
 	t.Helper()
 	if _, err := exec.LookPath("npm"); err != nil {
 		testenv.Missing(t, "Node.js", "apt-get install nodejs npm")
@@ -52,7 +52,7 @@ func tools(t *testing.T) {
 }
 
 // findBrowser returns the path of Chromium. It prefers the headless shell, which does not have to set up windows.
-func browser(t *testing.T) string {
+func findBrowser(t *testing.T) string {
 	t.Helper()
 	for _, name := range []string{"chromium-headless-shell", "chromium"} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -75,20 +75,20 @@ func run(t *testing.T, environment []string, command ...string) {
 
 func TestPages(t *testing.T) {
 	testenv.Integration(t)
-	tools(t)
+	installTools(t)
 	require.NoError(t, os.WriteFile(filepath.Join("dev", "operator.d.ts"), []byte(declarations()), 0o644))
 	t.Run("types", func(t *testing.T) { run(t, nil, "node", "dev/node_modules/typescript/bin/tsc", "-p", "dev") })
 	t.Run("lint", func(t *testing.T) {
 		run(t, nil, "node", "dev/node_modules/eslint/bin/eslint.js", "--config", "dev/eslint.config.js", "--max-warnings", "0", "web", "dev")
 	})
 	t.Run("browser", func(t *testing.T) {
-		chromium := browser(t)
+		chromium := findBrowser(t)
 		mux := http.NewServeMux()
 		mux.Handle("/api/", newFake().handler())
 		mux.Handle("/", console.Handler())
 		server := httptest.NewServer(mux)
 		defer server.Close()
-		people := peoplesServer(t)
+		people := serverWithAccounts(t)
 		defer people.Close()
 		tests, err := filepath.Glob("dev/*.test.js")
 		require.NoError(t, err)

@@ -26,7 +26,7 @@ var dirtyRollbacks = flag.Int("dirty", 55, "how many dirty rollbacks are repaire
 
 func TestManyDirtyRollbacksInTheConsole(t *testing.T) {
 	testenv.Integration(t)
-	tools(t)
+	installTools(t)
 	w := &world{T: t, address: servertest.Start(t), driver: "pgx"}
 	stock := w.books("stock", testenv.PostgreSQL(t), schema.PostgreSQL)
 	c, db := w.service(stock)
@@ -50,7 +50,7 @@ func TestManyDirtyRollbacksInTheConsole(t *testing.T) {
 	})
 	outside := httptest.NewServer(mux)
 	defer outside.Close()
-	run(t, []string{"CONSOLE=http://" + w.address, "OUTSIDE=" + outside.URL, "CHROMIUM=" + browser(t), fmt.Sprint("DIRTY=", *dirtyRollbacks)},
+	run(t, []string{"CONSOLE=http://" + w.address, "OUTSIDE=" + outside.URL, "CHROMIUM=" + findBrowser(t), fmt.Sprint("DIRTY=", *dirtyRollbacks)},
 		"node", "--test", "dev/bulk.js")
 	var right int
 	require.NoError(t, stock.plain.QueryRow("SELECT COUNT(*) FROM stock WHERE amount = CASE item WHEN '0' THEN 157 ELSE 150 END").Scan(&right))

@@ -15,21 +15,21 @@ import (
 //go:embed web
 var web embed.FS
 
-// policy is the Content-Security-Policy of the console. It lets the pages contact only this server, and forbids other
+// contentSecurityPolicy is the Content-Security-Policy of the console. It lets the pages contact only this server, and forbids other
 // sites to show them in a frame. Browsers that support Trusted Types also reject every assignment of a string as HTML.
-const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
 
-// file is an embedded file with its Content-Type and ETag.
-type file struct {
+// asset is an embedded file with its Content-Type and ETag.
+type asset struct {
 	content   []byte
 	mediaType string
-	tag       string
+	etag      string
 }
 
 // Handler returns a handler that serves the console's page at / and /console, and its assets under /console/.
 func Handler() http.Handler {
-	files := load()
+	files := loadAssets()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		name := strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/console"), "/")
 		if r.URL.Path == "/console/" {
@@ -46,21 +46,21 @@ func Handler() http.Handler {
 		}
 
 		header := w.Header()
-		header.Set("Content-Security-Policy", policy)
+		header.Set("Content-Security-Policy", contentSecurityPolicy)
 		header.Set("X-Content-Type-Options", "nosniff")
 		header.Set("X-Frame-Options", "DENY")
 		header.Set("Referrer-Policy", "no-referrer")
 		header.Set("Cache-Control", "no-cache") // Browsers revalidate each time, and get a 304 if the file is unchanged.
-		header.Set("ETag", f.tag)
+		header.Set("ETag", f.etag)
 		header.Set("Content-Type", f.mediaType)
 		http.ServeContent(w, r, name, time.Time{}, bytes.NewReader(f.content))
 	})
 }
 
-// load returns the embedded files, keyed by their path below web. The files are part of the program, so an error is a
+// loadAssets returns the embedded files, keyed by their path below web. The files are part of the program, so an error is a
 // bug and causes a panic.
-func load() map[string]file {
-	files := map[string]file{}
+func loadAssets() map[string]asset {
+	files := map[string]asset{}
 	err := fs.WalkDir(web, "web", func(name string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -73,8 +73,8 @@ func load() map[string]file {
 			return err
 		}
 		sum := sha256.Sum256(content)
-		files[strings.TrimPrefix(name, "web/")] = file{
-			content: content, mediaType: mediaType(name), tag: `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`,
+		files[strings.TrimPrefix(name, "web/")] = asset{
+			content: content, mediaType: mediaType(name), etag: `"` + base64.RawURLEncoding.EncodeToString(sum[:12]) + `"`,
 		}
 		return nil
 	})

@@ -16,7 +16,7 @@ import (
 type item struct{}
 
 // apiTypes lists the top-level request and response types of the API. All other types are reached through their fields.
-var shapes = []any{
+var apiTypes = []any{
 	operator.Overview{}, operator.Details{}, operator.Page[item]{}, operator.Lock{}, operator.Service{}, operator.Setting{},
 	operator.Member{}, operator.Action{}, operator.Record{}, operator.Error{},
 	operator.Problems{}, operator.Repair{}, operator.History{}, operator.Activity{}, operator.Rollbacks{},
@@ -26,7 +26,7 @@ var shapes = []any{
 // declarations returns the TypeScript declarations of the API's types.
 func declarations() string {
 	d := &declarer{seen: map[reflect.Type]bool{reflect.TypeFor[item](): true, reflect.TypeFor[time.Time](): true}}
-	for _, s := range shapes {
+	for _, s := range apiTypes {
 		d.declare(reflect.TypeOf(s))
 	}
 	return "// Written by go test from package server/operator.\ndeclare namespace operator {\n" + d.text.String() + "}\n"
@@ -55,7 +55,7 @@ func (d *declarer) declare(t reflect.Type) {
 		if strings.Contains(options, "omitempty") || strings.Contains(options, "omitzero") {
 			key += "?"
 		}
-		value := d.value(f.Type)
+		value := d.typeScriptType(f.Type)
 		if strings.Contains(options, "string") {
 			value = "string"
 		}
@@ -65,14 +65,14 @@ func (d *declarer) declare(t reflect.Type) {
 }
 
 // typeScriptType returns the TypeScript type of the JSON encoding of t.
-func (d *declarer) value(t reflect.Type) string {
+func (d *declarer) typeScriptType(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:
-		return d.value(t.Elem())
+		return d.typeScriptType(t.Elem())
 	case reflect.Slice:
-		return d.value(t.Elem()) + "[]"
+		return d.typeScriptType(t.Elem()) + "[]"
 	case reflect.Map:
-		return "Record<string, " + d.value(t.Elem()) + ">"
+		return "Record<string, " + d.typeScriptType(t.Elem()) + ">"
 	case reflect.String:
 		return "string"
 	case reflect.Bool:

@@ -20,8 +20,8 @@ import (
 // dev/failures.js opens the console of a real server after 301 of 400 orders have failed.
 func TestFailedOrdersInTheConsole(t *testing.T) {
 	testenv.Integration(t)
-	tools(t)
-	chromium := browser(t)
+	installTools(t)
+	chromium := findBrowser(t)
 	server := testenv.Qiao(t, "--disk-reserve-mib", "0")
 	s := &shop{world: &world{T: t, address: server.Address(), driver: "pgx"}}
 	orders := s.open("orders", 2)
@@ -45,7 +45,7 @@ func TestFailedOrdersInTheConsole(t *testing.T) {
 
 // readAndWrite runs a plain query, a locking query and an update, each on a different row, and then rolls the
 // transaction back. It returns the XID.
-func (s *shop) readAndWrite(b *books, preset int) string {
+func (s *shop) readAndWrite(b *serviceDB, preset int) string {
 	c := s.open(b.service, preset)
 	db, err := datasource.Open(s.Context(), c.RM(), datasource.Config{Driver: s.driver, DSN: b.dsn})
 	require.NoError(s, err)

@@ -33,7 +33,7 @@ func (f *fake) finished() []operator.Details {
 	}
 	return []operator.Details{
 		kept("tc:8091:1", "place order", "order-900", "sold out", false, "order-service", "stock-service"),
-		kept("tc:8091:2", markup, wild, wild, true, wild, markup),
+		kept("tc:8091:2", markup, hostileText, hostileText, true, hostileText, markup),
 		kept("tc:8091:4", "$Saga_return", "return-order-900", "Traceback:"+strings.Repeat("\n  a frame", 80), false, "shop", "shop"),
 		{Transaction: operator.Transaction{XID: "tc:8091:3", Status: "Committed", Phase: operator.Ended}},
 	}
@@ -63,7 +63,7 @@ func (f *fake) rollbacks() operator.Rollbacks {
 	for _, d := range f.finished() {
 		r.Causes = append(r.Causes, operator.RollbackCause{ID: d.XID, Count: 9000, Names: []string{d.Name}, XID: d.XID, Ended: r.Since, Message: d.Cause})
 	}
-	r.Causes = append(r.Causes, operator.RollbackCause{ID: "1", Count: 1, Names: []string{wild}, XID: "tc:8091:2", Ended: r.Since, Message: markup})
+	r.Causes = append(r.Causes, operator.RollbackCause{ID: "1", Count: 1, Names: []string{hostileText}, XID: "tc:8091:2", Ended: r.Since, Message: markup})
 	return r
 }
 

@@ -26,9 +26,9 @@ const (
 
 // hostileText is a user-supplied text that could break a page in several ways: it has markup, control characters and a
 // very long word.
-var wild = markup + "\x1b[2J\a\u202e" + strings.Repeat("x", 300)
+var hostileText = markup + "\x1b[2J\a\u202e" + strings.Repeat("x", 300)
 
-var wildSubject = operator.HazardSubject{Key: wild, Service: wild, Call: wild, Table: wild, Branch: 7214093882801}
+var wildSubject = operator.HazardSubject{Key: hostileText, Service: hostileText, Call: hostileText, Table: hostileText, Branch: 7214093882801}
 
 // fake is a fake API server. Its transactions wait for a service, for an operator and for each other.
 type fake struct {
@@ -45,7 +45,7 @@ func newFake() *fake {
 	f.audit = []operator.Record{{
 		At: f.ago(4 * time.Minute), XID: dirty, Kind: operator.Retry, Reason: "the row was corrected", Who: "Li Na", From: "127.0.0.1:50122",
 		Before: "RollbackFailed", After: "RollbackFailed",
-	}, {At: f.ago(2 * time.Minute), XID: hostile, Kind: operator.Retry, Reason: wild, Who: wild, From: "127.0.0.1:50122", Before: "Begin", After: "Begin"}}
+	}, {At: f.ago(2 * time.Minute), XID: hostile, Kind: operator.Retry, Reason: hostileText, Who: hostileText, From: "127.0.0.1:50122", Before: "Begin", After: "Begin"}}
 	return f
 }
 
@@ -120,25 +120,25 @@ func (f *fake) hung() operator.Details {
 func (f *fake) hostile() operator.Details {
 	return operator.Details{
 		Transaction: operator.Transaction{
-			Key: wild, Cause: wild, RetryOf: markup,
+			Key: hostileText, Cause: hostileText, RetryOf: markup,
 			XID: hostile, Status: "Begin", Phase: operator.Open, Application: markup, Group: markup, Name: markup, Began: f.ago(9 * time.Second), Deadline: time.Now().Add(51 * time.Second),
 			Reason: markup, Branches: 1, Locks: 1,
 		},
 		Revision: 3,
 		Parts: []operator.Branch{{
 			ID: 7214093882801, Type: "AT", Status: "Registered", Resource: markup, Client: markup, Registered: f.ago(8 * time.Second), Connected: true,
-			Locks: []string{"notes:" + wild}, LockCount: 1, Error: wild,
+			Locks: []string{"notes:" + hostileText}, LockCount: 1, Error: hostileText,
 		}},
 		Progress: &operator.Timeline{
 			RetriedBy: markup,
-			Hazards:   []operator.TimelineHazard{{At: f.ago(time.Second), Kind: markup, Cause: wild, Remedy: wild, HazardSubject: wildSubject}},
+			Hazards:   []operator.TimelineHazard{{At: f.ago(time.Second), Kind: markup, Cause: hostileText, Remedy: hostileText, HazardSubject: wildSubject}},
 			Events: []operator.Event{
-				{At: f.ago(8 * time.Second), Kind: operator.EventRegistered, Branch: 7214093882801, Type: "AT", Service: wild, Tables: []string{wild}, Call: wild},
+				{At: f.ago(8 * time.Second), Kind: operator.EventRegistered, Branch: 7214093882801, Type: "AT", Service: hostileText, Tables: []string{hostileText}, Call: hostileText},
 				{At: f.ago(7 * time.Second), Kind: operator.EventHandlerFailed, Service: markup, Call: markup, Offending: true},
 			},
 		},
-		Sagas:   []operator.Saga{{Machine: wild, States: []operator.SagaState{{Name: wild, Next: []string{}, Undo: wild, Runs: 1, Standing: operator.SagaHere}}}},
-		Waiting: []operator.Wait{{XID: selling, For: hostile, Resource: markup, Table: wild, Key: wild, Since: f.ago(time.Second)}},
+		Sagas:   []operator.Saga{{Machine: hostileText, States: []operator.SagaState{{Name: hostileText, Next: []string{}, Undo: hostileText, Runs: 1, Standing: operator.SagaHere}}}},
+		Waiting: []operator.Wait{{XID: selling, For: hostile, Resource: markup, Table: hostileText, Key: hostileText, Since: f.ago(time.Second)}},
 		Actions: []operator.Offer{{Kind: operator.Rollback, Consequence: markup, Command: markup}},
 	}
 }
@@ -222,25 +222,25 @@ func (f *fake) overview() operator.Overview {
 		Version: "1.4.0", Node: "192.168.10.5:8091", Store: "raft in /var/lib/qiao", Started: f.started, Now: time.Now(), Ready: "ok",
 		Open: int64(len(f.open)) + int64(wave), Branches: 9, Locks: 7, Begun: 90_000 + f.asked*140 + wave*20, Committed: 88_000 + f.asked*130 + wave*20,
 		RolledBack: 1200 + f.asked*8, TimedOut: 31, Conflicts: 400 + f.asked*3, ForOperator: 1, Retrying: 1, Blocking: 1,
-		Warnings: []operator.Warning{{Node: "192.168.10.6:8091", Found: "600 MiB are free at /var/lib/qiao: " + wild, Remedy: "make room"}},
+		Warnings: []operator.Warning{{Node: "192.168.10.6:8091", Found: "600 MiB are free at /var/lib/qiao: " + hostileText, Remedy: "make room"}},
 		Hazards: []operator.Hazards{{
 			Kind: "late-write", Count: 2, Active: true, Remedy: "use tm.Go",
-			Examples: []operator.Hazard{{At: time.Now(), Application: wild, XID: wild, Cause: wild, HazardSubject: wildSubject}, {At: time.Now(), Cause: "no XID"}},
+			Examples: []operator.Hazard{{At: time.Now(), Application: hostileText, XID: hostileText, Cause: hostileText, HazardSubject: wildSubject}, {At: time.Now(), Cause: "no XID"}},
 		}, {
-			Kind: "refused-commit", Count: 1, Harmless: true, Examples: []operator.Hazard{{At: time.Now(), XID: wild, Cause: markup}},
+			Kind: "refused-commit", Count: 1, Harmless: true, Examples: []operator.Hazard{{At: time.Now(), XID: hostileText, Cause: markup}},
 		}},
 		BeginTimes: []operator.Times{{Micros: 800, Count: 40_000 + f.asked*100}, {Micros: 1600, Count: f.asked * 39}, {Count: f.asked}},
 		Nodes: []operator.Node{
 			{Address: "192.168.10.5:8091", Role: "leader", Self: true},
 			{Address: "192.168.10.6:8091", Role: "follower"},
-			{Address: "192.168.10.7:8091", Role: "follower", Problem: "it has not answered for 2 min: " + wild},
+			{Address: "192.168.10.7:8091", Role: "follower", Problem: "it has not answered for 2 min: " + hostileText},
 		},
 		HotRows: []operator.HotRow{
 			{Resource: "jdbc:mysql://stock-db:3306/stock", Table: "stock", Key: "1042", Conflicts: 310, WaitedMillis: 74_000, Counters: "stock.n, stock.sold up", CounterCondition: ext.CounterCondition},
 			{Resource: "jdbc:mysql://seat-db:3306/seat", Table: "seat", Key: "12", Conflicts: 9, WaitedMillis: 800},
-			{Resource: markup, Table: wild, Key: wild, Conflicts: 1, Counters: wild},
+			{Resource: markup, Table: hostileText, Key: hostileText, Conflicts: 1, Counters: hostileText},
 		},
-		Away: []operator.Away{{Resource: "jdbc:mysql://stock-db:3306/stock", Since: f.ago(11 * time.Minute), Transactions: 1, XID: away, Reason: "no client of it is connected; stock-service was the last, until 11 min ago"}, {Resource: wild, Since: f.ago(time.Minute), Transactions: 1, XID: hostile, Reason: wild}},
+		Away: []operator.Away{{Resource: "jdbc:mysql://stock-db:3306/stock", Since: f.ago(11 * time.Minute), Transactions: 1, XID: away, Reason: "no client of it is connected; stock-service was the last, until 11 min ago"}, {Resource: hostileText, Since: f.ago(time.Minute), Transactions: 1, XID: hostile, Reason: hostileText}},
 	}
 	if len(f.open) > 0 {
 		o.Oldest = &f.open[0].Transaction
@@ -342,7 +342,7 @@ func (f *fake) services() operator.Page[operator.Service] {
 	return operator.Page[operator.Service]{Items: []operator.Service{
 		{Application: "order-service", Group: "shop", Address: "192.168.10.20:51004", Version: "2.6.0", Node: "192.168.10.5:8091", Begins: true, Resources: []string{"jdbc:mysql://order-db:3306/orders"}, Since: f.ago(50 * time.Hour)},
 		{Application: "account-service", Group: "shop", Address: "192.168.10.23:33871", Version: "1.8.0", Node: "192.168.10.6:8091", Resources: []string{"jdbc:postgresql://account-db:5432/account", "reserveSeats"}, Since: f.ago(5 * time.Hour)},
-		{Application: wild, Group: wild, Address: "192.168.10.24:33871", Version: markup, Node: "192.168.10.6:8091", Begins: true, Resources: []string{wild}, Since: f.ago(3 * time.Minute)},
+		{Application: hostileText, Group: hostileText, Address: "192.168.10.24:33871", Version: markup, Node: "192.168.10.6:8091", Begins: true, Resources: []string{hostileText}, Since: f.ago(3 * time.Minute)},
 	}}
 }
 
@@ -352,5 +352,5 @@ var settings = operator.Page[operator.Setting]{Items: []operator.Setting{
 	{Name: "store.db.url", Value: "", From: "default"},
 	{Name: "answer-timeout", Value: "15s", From: "qiao.properties:12"},
 	{Name: "retry-max", Value: "1m0s", From: "QIAO_RETRY_MAX"},
-	{Name: "registry.file.name", Value: wild, From: wild},
+	{Name: "registry.file.name", Value: hostileText, From: hostileText},
 }}

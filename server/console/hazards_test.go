@@ -35,8 +35,8 @@ import (
 // no lower-case words, so any lower-case word on a Chinese page is an untranslated text of Qiao.
 func TestHazardsInTheConsole(t *testing.T) {
 	testenv.Integration(t)
-	tools(t)
-	chromium := browser(t)
+	installTools(t)
+	chromium := findBrowser(t)
 	server := testenv.Qiao(t, "--disk-reserve-mib", "0") // otherwise a full disk would add a warning
 	s := newShop(&world{T: t, address: server.Address(), driver: "pgx"})
 	for i := range 20 {

@@ -38,8 +38,8 @@ var every = flag.Bool("every", false, "end what hangs in the console on every da
 // dev/oncall.js finds and ends them. Afterwards the databases must have the correct values.
 func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 	testenv.Integration(t)
-	tools(t)
-	chromium := browser(t)
+	installTools(t)
+	chromium := findBrowser(t)
 	for _, database := range []struct {
 		driver  string
 		dialect schema.Dialect
@@ -66,10 +66,10 @@ func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 			defer outside.Close()
 			c, db := w.service(stock)
 			hung := w.hungTry(c, f)
-			answer, err := json.Marshal(map[string]string{"dirty": w.dirty(c, db, stock.plain), "away": w.away(c, warehouse), "hung": hung, "halted": w.halted(c)})
+			answer, err := json.Marshal(map[string]string{"dirty": w.leaveDirtyRollback(c, db, stock.plain), "away": w.leaveDeadService(c, warehouse), "hung": hung, "halted": w.leaveHaltedSaga(c)})
 			require.NoError(t, err)
 			run(t, []string{"CONSOLE=http://" + w.address, "OUTSIDE=" + outside.URL, "CHROMIUM=" + chromium, "HANGING=" + string(answer)}, "node", "--test", "dev/oncall.js")
-			for _, b := range []*books{stock, warehouse} {
+			for _, b := range []*serviceDB{stock, warehouse} {
 				var sum int
 				require.NoError(t, b.plain.QueryRow("SELECT SUM(amount) FROM stock").Scan(&sum))
 				require.Equal(t, 200, sum)
@@ -84,7 +84,7 @@ type world struct {
 }
 
 // serviceDB is the database of a service. plain accesses it directly, outside of any global transaction.
-type books struct {
+type serviceDB struct {
 	service, dsn string
 	plain        *sql.DB
 }
@@ -94,7 +94,7 @@ func (w *world) exec(db *sql.DB, statement string) {
 	assert.NoError(w, err, statement)
 }
 
-func (w *world) books(service, dsn string, dialect schema.Dialect) *books {
+func (w *world) books(service, dsn string, dialect schema.Dialect) *serviceDB {
 	db, err := sql.Open(w.driver, dsn)
 	require.NoError(w, err)
 	w.Cleanup(func() { _ = db.Close() })
@@ -102,11 +102,11 @@ func (w *world) books(service, dsn string, dialect schema.Dialect) *books {
 	w.exec(db, "INSERT INTO stock VALUES ('nail', 100), ('cap', 100)")
 	require.NoError(w, datasource.CreateUndoTable(w.Context(), db, dialect))
 	require.NoError(w, fence.CreateTable(w.Context(), db, w.driver))
-	return &books{service, dsn, db}
+	return &serviceDB{service, dsn, db}
 }
 
 // service simulates the start of a service's process: it opens a new client and the service's database.
-func (w *world) service(b *books) (*client.Client, *sql.DB) {
+func (w *world) service(b *serviceDB) (*client.Client, *sql.DB) {
 	c, err := client.Open(w.Context(), client.Config{Addresses: []string{w.address}, ApplicationID: b.service})
 	require.NoError(w, err)
 	db, err := datasource.Open(w.Context(), c.RM(), datasource.Config{Driver: w.driver, DSN: b.dsn})
@@ -116,7 +116,7 @@ func (w *world) service(b *books) (*client.Client, *sql.DB) {
 }
 
 // leaveDirtyRollback creates a transaction whose rollback stops, because another writer has changed its row.
-func (w *world) dirty(c *client.Client, db, plain *sql.DB) (x string) {
+func (w *world) leaveDirtyRollback(c *client.Client, db, plain *sql.DB) (x string) {
 	err := c.TM().Run(w.Context(), tm.Options{Name: "order nails"}, func(ctx context.Context) error {
 		x = xid.FromContext(ctx)
 		_, err := db.ExecContext(ctx, "UPDATE stock SET amount = amount - 1 WHERE item = 'nail'")
@@ -128,7 +128,7 @@ func (w *world) dirty(c *client.Client, db, plain *sql.DB) (x string) {
 }
 
 // leaveDeadService creates an open transaction with a branch whose service has died.
-func (w *world) away(caller *client.Client, b *books) string {
+func (w *world) leaveDeadService(caller *client.Client, b *serviceDB) string {
 	c, err := client.Open(w.Context(), client.Config{Addresses: []string{w.address}, ApplicationID: b.service})
 	require.NoError(w, err)
 	db, err := datasource.Open(w.Context(), c.RM(), datasource.Config{Driver: w.driver, DSN: b.dsn})
@@ -171,7 +171,7 @@ func (w *world) hungTry(c *client.Client, f *fence.Fence) string {
 
 // leaveHaltedSaga creates a saga, written in code, that halts because a step fails. The operator must supply "ch_1" as
 // the result of that step.
-func (w *world) halted(c *client.Client) string {
+func (w *world) leaveHaltedSaga(c *client.Client) string {
 	engine, err := saga.Open(w.Context(), saga.Config{Store: sagalog.NewMemory(), Coordinator: c.Saga()})
 	require.NoError(w, err)
 	order := saga.Code("order", "1", func(c *saga.Context, _ string) (string, error) {

@@ -24,16 +24,16 @@ import (
 const password = "correct horse battery"
 
 // idleCoordinator is a coordinator without transactions.
-type idle struct{}
+type idleCoordinator struct{}
 
-func (idle) Stats() coordinator.Stats     { return coordinator.Stats{} }
-func (idle) Trouble() coordinator.Trouble { return coordinator.Trouble{} }
-func (idle) Operate(context.Context, string, operator.Action, string) error {
+func (idleCoordinator) Stats() coordinator.Stats     { return coordinator.Stats{} }
+func (idleCoordinator) Trouble() coordinator.Trouble { return coordinator.Trouble{} }
+func (idleCoordinator) Operate(context.Context, string, operator.Action, string) error {
 	return nil
 }
 
 // serverWithAccounts starts a server with the production API and the console, and with one account.
-func peoplesServer(t *testing.T) *httptest.Server {
+func serverWithAccounts(t *testing.T) *httptest.Server {
 	logger := slog.New(slog.DiscardHandler)
 	store := memory.New()
 	people := accounts.New(accounts.Config{
@@ -42,7 +42,7 @@ func peoplesServer(t *testing.T) *httptest.Server {
 	require.NoError(t, people.Add(t.Context(), accounts.By{Name: "test"}, operator.NewAccount{Name: "ann", Role: operator.Administer, Password: password}))
 	mux := http.NewServeMux()
 	answers := api.New(api.Config{
-		Address: "127.0.0.1:8091", Store: store, Coordinator: idle{}, Peers: peers.New(logger), Accounts: people, Logger: logger,
+		Address: "127.0.0.1:8091", Store: store, Coordinator: idleCoordinator{}, Peers: peers.New(logger), Accounts: people, Logger: logger,
 		Ready: func() error { return nil }, Place: "memory",
 	})
 	mux.Handle("/api/", answers)

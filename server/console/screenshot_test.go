@@ -31,10 +31,10 @@ func TestScreenshot(t *testing.T) {
 	if *screenshot == "" {
 		testenv.LeftTo(t, "make screenshot")
 	}
-	tools(t)
-	chromium := browser(t)
+	installTools(t)
+	chromium := findBrowser(t)
 	s := &shop{world: &world{T: t, address: testenv.Qiao(t, "--disk-reserve-mib", "0").Address(), driver: "sqlite"}}
-	stock := &books{service: "stock", dsn: "file:" + filepath.Join(t.TempDir(), "stock.db") + "?_pragma=busy_timeout(10000)"}
+	stock := &serviceDB{service: "stock", dsn: "file:" + filepath.Join(t.TempDir(), "stock.db") + "?_pragma=busy_timeout(10000)"}
 	plain, err := sql.Open(s.driver, stock.dsn)
 	require.NoError(t, err)
 	defer plain.Close()

@@ -74,7 +74,7 @@ func shownTexts(t *testing.T) (all []string) {
 		if !reports[dir] {
 			continue
 		}
-		f := flow{seen: map[ast.Node]bool{}}
+		f := literalCollector{seen: map[ast.Node]bool{}}
 		for _, file := range files {
 			f.decls = append(f.decls, file.Decls...)
 		}
@@ -129,13 +129,13 @@ func nameOf(e ast.Expr) string {
 
 // literalCollector collects the string literals from which expressions are built. It follows local variables,
 // constants, errors and functions within one package, by their names.
-type flow struct {
+type literalCollector struct {
 	decls []ast.Decl
 	seen  map[ast.Node]bool
 	texts []string
 }
 
-func (f *flow) follow(scope ast.Decl, values ...ast.Expr) {
+func (f *literalCollector) follow(scope ast.Decl, values ...ast.Expr) {
 	for _, value := range values {
 		ast.Inspect(value, func(n ast.Node) bool {
 			if f.seen[n] {
@@ -150,7 +150,7 @@ func (f *flow) follow(scope ast.Decl, values ...ast.Expr) {
 				f.follow(scope, n.X)
 				return false
 			case *ast.Ident:
-				f.define(scope, n.Name)
+				f.followDefinitions(scope, n.Name)
 			}
 			return true
 		})
@@ -158,7 +158,7 @@ func (f *flow) follow(scope ast.Decl, values ...ast.Expr) {
 }
 
 // followDefinitions follows the values that are assigned to name, in scope or at package level.
-func (f *flow) define(scope ast.Decl, name string) {
+func (f *literalCollector) followDefinitions(scope ast.Decl, name string) {
 	for n := range ast.Preorder(scope) {
 		switch n := n.(type) {
 		case *ast.AssignStmt:
@@ -194,7 +194,7 @@ func returnsText(function *ast.FuncDecl) bool {
 	return results != nil && nameOf(results.List[0].Type) == "string"
 }
 
-func (f *flow) results(function *ast.FuncDecl) {
+func (f *literalCollector) results(function *ast.FuncDecl) {
 	for n := range ast.Preorder(function) {
 		if r, ok := n.(*ast.ReturnStmt); ok {
 			f.follow(function, r.Results...)

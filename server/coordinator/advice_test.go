@@ -50,7 +50,7 @@ func TestAHotRowHasTheAdviceOfMostWaiters(t *testing.T) {
 		assert.Empty(t, after(strings.Repeat("n", 257)))
 		assert.Equal(t, "t.n", after("t.n up", "t.n", "t.n", "t.n", "", "t.n up"))
 
-		elapse(2 * hotWindow * time.Millisecond)
+		elapse(2 * hotPeriodMillis * time.Millisecond)
 		b.store.shares = false
 		assert.Empty(t, after("t.n"), "the earlier advice has expired, and this store cannot share locks")
 	})

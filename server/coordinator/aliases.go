@@ -67,11 +67,11 @@ func (r *lockRequest) rowKeys() ([]storage.RowKey, error) {
 
 func (r *lockRequest) appendAliasRows(rows []storage.RowKey) ([]storage.RowKey, error) {
 	for _, alias := range r.Aliases {
-		more, err := storage.RowKeys(alias, r.lockKey)
+		aliasRows, err := storage.RowKeys(alias, r.lockKey)
 		if err != nil {
 			return nil, err
 		}
-		rows = append(rows, more...)
+		rows = append(rows, aliasRows...)
 	}
 	return rows, nil
 }
@@ -91,7 +91,7 @@ func (r *registration) checkAliases(ctx context.Context) error {
 // ownsUnderOwnID reports whether held is a lock under an alias, on a row that the request's transaction has already
 // locked exclusively under its own resource id. The caller ignores that lock. Writers in two clones of a database can
 // register the same row at the same time, and would otherwise wait for each other.
-func (r *lockRequest) ownsBeside(ctx context.Context, held *storage.LockHeld) bool {
+func (r *lockRequest) ownsUnderOwnID(ctx context.Context, held *storage.LockHeld) bool {
 	if !r.UnderAlias(held.Key) {
 		return false
 	}

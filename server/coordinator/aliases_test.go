@@ -80,7 +80,7 @@ func TestAliasesHaveOneQueue(t *testing.T) {
 func TestDebitsShareARowAcrossAliases(t *testing.T) {
 	withAliases(t, func(t *testing.T, b *bench) {
 		b.store.shares = true
-		code, _ := b.wants(ours, b.begin(time.Minute), "copy", "t:1", map[string]string{protocol.HeadShared: "3"})
+		code, _ := b.tryRegister(ours, b.begin(time.Minute), "copy", "t:1", map[string]string{protocol.HeadShared: "3"})
 		require.Zero(t, code)
 		b.sharer()
 		require.Zero(t, b.reserveInCopy(b.begin(time.Minute)).times(), "a writer waits")

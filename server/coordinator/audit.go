@@ -17,20 +17,20 @@ import (
 // SwapNote replaces a note (a key-value record in the store) if its current value is old. See storage.Movable. It
 // returns storage.ErrUnfit if the store does not support notes.
 func (c *Coordinator) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	store, keeps := c.cfg.Store.(interface {
+	store, ok := c.cfg.Store.(interface {
 		SwapNote(ctx context.Context, old string, n storage.Note) error
 	})
-	if !keeps {
+	if !ok {
 		return fmt.Errorf("%w: it keeps no notes", storage.ErrUnfit)
 	}
 	return store.SwapNote(ctx, old, n)
 }
 
-// recordOf builds the audit record of an operator's action. The record is written as a note in the same Batch as the
+// auditRecord builds the audit record of an operator's action. The record is written as a note in the same Batch as the
 // action.
-func recordOf(x string, a *operator.Action, from string, d txn.Deed) storage.Note {
+func auditRecord(xid string, a *operator.Action, from string, d txn.Deed) storage.Note {
 	return audit.Note(operator.Record{
-		At: time.UnixMilli(d.At).UTC(), XID: x, Kind: a.Kind, Branch: a.Branch, Reason: a.Reason, Who: a.Who, From: from,
+		At: time.UnixMilli(d.At).UTC(), XID: xid, Kind: a.Kind, Branch: a.Branch, Reason: a.Reason, Who: a.Who, From: from,
 		Before: d.Before.String(), After: d.After.String(), Differences: Differences(d.State),
 	}, strconv.FormatUint(d.Revision, 10))
 }
@@ -40,16 +40,16 @@ func recordOf(x string, a *operator.Action, from string, d txn.Deed) storage.Not
 func Differences(s *storage.State) *operator.BranchDifferences {
 	for _, p := range txn.Problems(s) {
 		b := s.Branch(p.Branch)
-		d := rowdiff.Decode(p.Rows)
-		if b != nil && b.Type == protocol.TypeAT && d != nil {
-			return &operator.BranchDifferences{Branch: b.ID, Resource: protocol.HideCredentials(b.ResourceID), Differences: *d}
+		differences := rowdiff.Decode(p.Rows)
+		if b != nil && b.Type == protocol.TypeAT && differences != nil {
+			return &operator.BranchDifferences{Branch: b.ID, Resource: protocol.HideCredentials(b.ResourceID), Differences: *differences}
 		}
 	}
 	return nil
 }
 
-// maxOutdated limits the number of old audit records that one action deletes.
-const maxOutdated = 100
+// maxOutdatedRecords limits the number of old audit records that one action deletes.
+const maxOutdatedRecords = 100
 
 // outdatedRecords returns deletions (notes without a value) for the audit records that exceed the limits on age or
 // number.
@@ -58,10 +58,10 @@ func (c *Coordinator) outdatedRecords(ctx context.Context) ([]storage.Note, erro
 	if !ok {
 		return nil, nil
 	}
-	outdated, err := audit.Outdated(ctx, store, c.cfg.Clock(), maxOutdated)
-	gone := make([]storage.Note, len(outdated))
+	outdated, err := audit.Outdated(ctx, store, c.cfg.Clock(), maxOutdatedRecords)
+	deletions := make([]storage.Note, len(outdated))
 	for i, n := range outdated {
-		gone[i] = storage.Note{Kind: n.Kind, Key: n.Key}
+		deletions[i] = storage.Note{Kind: n.Kind, Key: n.Key}
 	}
-	return gone, err
+	return deletions, err
 }

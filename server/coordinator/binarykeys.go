@@ -28,36 +28,36 @@ func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 	if from.Qiao || !strings.Contains(lockKey, "[") {
 		return lockKey, 0
 	}
-	all := arraysInHex(lockKey, 0)
-	if all == lockKey {
+	hexKey := arraysInHex(lockKey, 0)
+	if hexKey == lockKey {
 		return lockKey, 0
 	}
 	// A one-element array such as "[5]" may also be a text key, and is not split. So also lock the original spelling
 	// exclusively.
-	if some := arraysInHex(lockKey, 2); some != all {
-		all += ";" + some
+	if multiByteHexKey := arraysInHex(lockKey, 2); multiByteHexKey != hexKey {
+		hexKey += ";" + multiByteHexKey
 	}
 	pieces, err := distinctRows(lockKey)
 	if err != nil {
 		return lockKey, 0 // the store will report the malformed key
 	}
-	return pieces + ";" + all, len(pieces)
+	return pieces + ";" + hexKey, len(pieces)
 }
 
 // withoutLongestNames rebuilds key without the longest of the row names that withBinaryKeys has added to the original
 // lock key. It is used when the store rejects a name as too long.
 func withoutLongestNames(key, original string) string {
 	type rowName struct{ table, pk string }
-	own := map[rowName]bool{}
+	inOriginal := map[rowName]bool{}
 	_ = storage.EachRow(original, func(table, pk string) error {
-		own[rowName{table, pk}] = true
+		inOriginal[rowName{table, pk}] = true
 		return nil
 	})
 
 	longest := 0
 	var added []rowName
 	_ = storage.EachRow(key, func(table, pk string) error {
-		if row := (rowName{table, pk}); !own[row] {
+		if row := (rowName{table, pk}); !inOriginal[row] {
 			added = append(added, row)
 			longest = max(longest, len(pk))
 		}
@@ -77,19 +77,19 @@ func withoutLongestNames(key, original string) string {
 // -101]" as "0x019b".
 func arraysInHex(lockKey string, minBytes int) string {
 	var out []byte
-	done := 0
-	for _, at := range javaBytes.FindAllStringIndex(lockKey, -1) {
-		start := at[0] + 1 // skip the separator before the array
-		end := at[1]
+	copiedUpTo := 0
+	for _, match := range javaBytes.FindAllStringIndex(lockKey, -1) {
+		start := match[0] + 1 // skip the separator before the array
+		end := match[1]
 		value, ok := parseBytes(lockKey[start+1 : end-1])
 		endsColumn := end == len(lockKey) || strings.IndexByte(",_;", lockKey[end]) >= 0
 		if ok && len(value) >= minBytes && endsColumn {
-			out = append(out, lockKey[done:start]...)
+			out = append(out, lockKey[copiedUpTo:start]...)
 			out = hex.AppendEncode(append(out, "0x"...), value)
-			done = end
+			copiedUpTo = end
 		}
 	}
-	return string(out) + lockKey[done:]
+	return string(out) + lockKey[copiedUpTo:]
 }
 
 // parseBytes parses a list of Java's signed bytes, such as "1, -101".
@@ -109,21 +109,21 @@ func parseBytes(list string) (value []byte, ok bool) {
 func distinctRows(lockKey string) (string, error) {
 	var out strings.Builder
 	seen := map[[2]string]bool{}
-	last := ""
+	lastTable := ""
 	err := storage.EachRow(lockKey, func(table, pk string) error {
 		switch {
 		case seen[[2]string{table, pk}]:
 			return nil
 		case out.Len() == 0:
 			out.WriteString(table + ":")
-		case table != last:
+		case table != lastTable:
 			out.WriteString(";" + table + ":")
 		default:
 			out.WriteByte(',')
 		}
 		out.WriteString(pk)
 		seen[[2]string{table, pk}] = true
-		last = table
+		lastTable = table
 		return nil
 	})
 	return out.String(), err

@@ -51,7 +51,7 @@ func TestBinaryKeys(t *testing.T) {
 		{"t:[B@1b6d3586,[B@4554617c", writer{java, "t:[B@4554617c"}, true},
 	}
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		b.store.shares = !b.c.sharesStore()
 		for _, c := range cases {
 			if !c.conflict && !b.store.shares {
@@ -59,10 +59,10 @@ func TestBinaryKeys(t *testing.T) {
 			}
 			for _, pair := range [][2]writer{{{java, c.key}, c.other}, {c.other, {java, c.key}}} {
 				first, second, x, y := pair[0], pair[1], b.begin(time.Minute), b.begin(time.Minute)
-				code, _ := b.wants(first.from, x, "db", first.key, nil)
+				code, _ := b.tryRegister(first.from, x, "db", first.key, nil)
 				require.Zero(t, code, "the locks of earlier cases are released")
 				free := b.ask(second.from, &protocol.GlobalLockQuery{XID: y, ResourceID: "db", LockKey: second.key}).granted()
-				code, _ = b.wants(second.from, y, "db", second.key, nil)
+				code, _ = b.tryRegister(second.from, y, "db", second.key, nil)
 				assert.Equal(t, [2]bool{c.conflict, c.conflict}, [2]bool{!free, code != 0}, "%.40s after %.40s", second.key, first.key)
 				b.ask(java, rollbackOf(y))
 				b.ask(java, commitOf(x))
@@ -72,7 +72,7 @@ func TestBinaryKeys(t *testing.T) {
 }
 
 func TestBinaryKeysThatAreTooLongForTheStore(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		b.store.onApply(func(batch *storage.Batch) error {
 			if len(batch.Add) > 0 && strings.Contains(batch.Add[0].LockKey, "0x010203") {
@@ -81,9 +81,9 @@ func TestBinaryKeysThatAreTooLongForTheStore(t *testing.T) {
 			return nil
 		})
 		b.register(x, protocol.TypeAT, "db", "line:[1, 2, 3];stock:[4, 5]")
-		code, _ := b.wants(java, b.begin(time.Minute), "db", "line:[1, 2, 3]", nil)
+		code, _ := b.tryRegister(java, b.begin(time.Minute), "db", "line:[1, 2, 3]", nil)
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code)
-		code, _ = b.wants(ours, b.begin(time.Minute), "db", "stock:0x0405", nil)
+		code, _ = b.tryRegister(ours, b.begin(time.Minute), "db", "stock:0x0405", nil)
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code, "the name that fits is locked")
 	})
 }

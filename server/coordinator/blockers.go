@@ -19,8 +19,8 @@ type Blocker struct {
 }
 
 const (
-	// blocksFor is how long a refusal is remembered, in milliseconds.
-	blocksFor = 60_000
+	// blockerRetentionMillis is how long a refusal is remembered, in milliseconds.
+	blockerRetentionMillis = 60_000
 	// maxBlockers limits the number of blockers that are tracked.
 	maxBlockers = 100
 )
@@ -31,21 +31,21 @@ const (
 type blockers map[string]Blocker
 
 // recordRefusal records that a request was refused because of the given lock, and has stopped waiting for it.
-func (b blockers) refused(held *storage.LockHeld, now int64) {
-	one, known := b[held.Holder.XID]
+func (b blockers) recordRefusal(held *storage.LockHeld, now int64) {
+	blocker, known := b[held.Holder.XID]
 	if known || len(b) < maxBlockers {
-		b[held.Holder.XID] = Blocker{XID: held.Holder.XID, Refused: one.Refused + 1, Last: now, Row: held.Key}
+		b[held.Holder.XID] = Blocker{XID: held.Holder.XID, Refused: blocker.Refused + 1, Last: now, Row: held.Key}
 		return
 	}
 	// The table is full, so decrement every count instead of adding an entry. This evicts the many transactions that
 	// hold a busy row only briefly. A transaction that causes more than 1/maxBlockers of all refusals is never evicted
 	// (Misra and Gries, Finding repeated elements, 1982).
-	for x, one := range b {
-		one.Refused--
-		if one.Refused == 0 {
-			delete(b, x)
+	for xid, blocker := range b {
+		blocker.Refused--
+		if blocker.Refused == 0 {
+			delete(b, xid)
 		} else {
-			b[x] = one
+			b[xid] = blocker
 		}
 	}
 }
@@ -53,8 +53,8 @@ func (b blockers) refused(held *storage.LockHeld, now int64) {
 // list drops expired entries, and returns the remaining blockers with the most refusals first. Some of these
 // transactions may have ended already.
 func (b blockers) list(now int64) []Blocker {
-	maps.DeleteFunc(b, func(_ string, one Blocker) bool { return now-one.Last > blocksFor })
-	return slices.SortedFunc(maps.Values(b), func(one, other Blocker) int {
-		return cmp.Or(cmp.Compare(other.Refused, one.Refused), cmp.Compare(one.XID, other.XID))
+	maps.DeleteFunc(b, func(_ string, blocker Blocker) bool { return now-blocker.Last > blockerRetentionMillis })
+	return slices.SortedFunc(maps.Values(b), func(blocker, other Blocker) int {
+		return cmp.Or(cmp.Compare(other.Refused, blocker.Refused), cmp.Compare(blocker.XID, other.XID))
 	})
 }

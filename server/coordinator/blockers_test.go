@@ -15,7 +15,7 @@ import (
 func TestWhoIsMetOftenIsRemembered(t *testing.T) {
 	b := make(blockers)
 	refused := func(x string, now int64) {
-		b.refused(&storage.LockHeld{Key: storage.NewRowKey("db", "t", "1"), Holder: storage.Lock{XID: x}}, now)
+		b.recordRefusal(&storage.LockHeld{Key: storage.NewRowKey("db", "t", "1"), Holder: storage.Lock{XID: x}}, now)
 	}
 	for i := range 10_000 {
 		refused(fmt.Sprint("a:1:", i+10), int64(i))
@@ -27,7 +27,7 @@ func TestWhoIsMetOftenIsRemembered(t *testing.T) {
 	all := b.list(10_000)
 	require.Equal(t, "a:1:1", all[0].XID)
 	require.Greater(t, all[0].Refused, 50)
-	require.Empty(t, b.list(10_000+blocksFor))
+	require.Empty(t, b.list(10_000+blockerRetentionMillis))
 }
 
 // Refusals of Java clients and of Qiao's clients both count for the transaction that holds the row.
@@ -37,7 +37,7 @@ func TestRefusalsAreTrouble(t *testing.T) {
 		other := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "db", "t:1")
 		for _, from := range []Caller{java, ours} {
-			code, _ := b.wants(from, other, "db", "t:1", nil)
+			code, _ := b.tryRegister(from, other, "db", "t:1", nil)
 			require.Equal(t, protocol.ExceptionLockKeyConflict, code)
 		}
 		blockers := b.c.Trouble().Blockers

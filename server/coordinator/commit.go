@@ -13,19 +13,19 @@ type commitRequest struct {
 	c *Coordinator
 	// qiao and http say which kind of client has asked. hasReceipt is true if the request included a receipt, the list
 	// of work that the initiator expects to commit.
-	qiao, http, receipt bool
+	qiao, http, hasReceipt bool
 	// mismatch describes how the receipt differs from the registered branches. It is set at the decision, which may be
 	// long before the reply.
 	mismatch txn.Mismatch
 	reply    Replier
 }
 
-func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, more ext.Commit, reply Replier) {
+func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, extension ext.Commit, reply Replier) {
 	e := txn.Commit{
-		Only: from.decides(), Receipt: more.Receipt, Checked: more.Checked, Calls: more.Calls, RollbackOnXAFailure: more.RollbackOnXAFailure,
-		Periods: more.Periods, RollbackOnFailedCalls: more.RollbackOnFailedCalls,
+		Only: from.restrictedTo(), Receipt: extension.Receipt, Checked: extension.Checked, Calls: extension.Calls, RollbackOnXAFailure: extension.RollbackOnXAFailure,
+		Periods: extension.Periods, RollbackOnFailedCalls: extension.RollbackOnFailedCalls,
 	}
-	c.enqueue(m.XID, e, &commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), receipt: more.Receipt != nil, reply: reply})
+	c.enqueue(m.XID, e, &commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), hasReceipt: extension.Receipt != nil, reply: reply})
 }
 
 func (q *commitRequest) onReply(r txn.Reply, err error) {
@@ -33,13 +33,13 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 	if err != nil || r.Refused != nil {
 		// Java's transaction manager reads only the status, and ignores the result code. StatusFinished makes it report
 		// an error.
-		result := &protocol.GlobalCommitResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished}
-		q.reply(result, c.refusal(q.qiao, q.http, r, err))
+		result := &protocol.GlobalCommitResult{TxResult: c.txResult(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished}
+		q.reply(result, c.refusalHead(q.qiao, q.http, r, err))
 		return
 	}
-	neverCommitted := r.Status == protocol.StatusFinished && c.queue != nil
-	head := outcomeHead(q.qiao || q.receipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
-	if q.receipt {
+	neverCommitted := r.Status == protocol.StatusFinished && c.orderedStore != nil
+	head := outcomeHead(q.qiao || q.hasReceipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
+	if q.hasReceipt {
 		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call}.Head())
 	}
 	q.reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)

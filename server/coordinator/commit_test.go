@@ -51,8 +51,8 @@ func TestReceiptIsComparedWithABranchOfTheSameBatch(t *testing.T) {
 }
 
 func TestReceiptIsComparedWithABranchOfAnotherNode(t *testing.T) {
-	withOthers(t, shortTimes, func(t *testing.T, b *bench) {
-		b.rms.answerWith((*ordered).done)
+	withSharedStore(t, shortTimes, func(t *testing.T, b *bench) {
+		b.rms.answerWith((*receivedRequest).done)
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 2})
 		defer other.Close()
 		x := b.begin(time.Minute) // the first node caches the transaction's state without branches

@@ -144,18 +144,18 @@ func setDefault[T ~int | ~int64](field *T, value T) {
 // Coordinator decides the global transactions of one node. Create it with New, call Start, and pass client requests to
 // Handle. It is safe for concurrent use.
 type Coordinator struct {
-	cfg    Config
-	ids    *ids
-	seed   maphash.Seed
-	lanes  [laneShards]laneShard
-	queues phaseTwoQueues
-	due    dueLoop
-	waits  waits
-	locks  lockWaits
-	dirty  dirtyRows
-	parked parked
-	late   timeOuts
-	stats  counters
+	cfg           Config
+	ids           *ids
+	seed          maphash.Seed
+	lanes         [laneShards]laneShard
+	queues        phaseTwoQueues
+	due           dueLoop
+	resourceWaits resourceWaits
+	locks         lockWaits
+	dirty         dirtyRows
+	parked        parked
+	timeouts      timeoutTracker
+	stats         counters
 
 	reads      readMemory
 	readLocks  readLocks
@@ -165,20 +165,20 @@ type Coordinator struct {
 	inquiries chan struct{}
 
 	// readsInline is true if reads from the store never block, so that they need no separate goroutine.
-	near bool
+	readsInline bool
 	// orderedStore is the store if it writes Batches in order, as the embedded log does. Otherwise it is nil.
-	queue storage.Queue
+	orderedStore storage.Queue
 
-	unused sync.Pool // recycled *lane values
+	lanePool sync.Pool // recycled *lane values
 
 	draining atomic.Bool
 	closing  chan struct{}
-	runners  *workerPool
+	workers  *workerPool
 	// work counts running lanes, queries and background loops. No new work starts once stopped is set. stopMu guards
 	// stopped.
-	work     sync.WaitGroup
-	stopping sync.RWMutex
-	stopped  bool
+	work    sync.WaitGroup
+	stopMu  sync.RWMutex
+	stopped bool
 }
 
 // New returns a Coordinator. It handles no timeouts or retries until Start is called.
@@ -198,18 +198,18 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	for i := range c.lanes {
 		c.lanes[i].lanes = make(map[string]*lane)
 	}
-	c.near = cfg.Store.ReadsAtOnce()
-	c.queue, _ = cfg.Store.(storage.Queue)
-	c.unused.New = c.newLane
-	c.runners = newRunners()
+	c.readsInline = cfg.Store.ReadsAtOnce()
+	c.orderedStore, _ = cfg.Store.(storage.Queue)
+	c.lanePool.New = c.newLane
+	c.workers = newWorkerPool()
 	if c.cfg.Spawn == nil {
-		c.cfg.Spawn = c.runners.spawn
+		c.cfg.Spawn = c.workers.spawn
 	}
 	c.queues.init(cfg)
 	c.due.init()
 	c.dirty.init(c.cfg.Clock())
 	c.reads.Memory = readset.New(c.ids.counter.Load(), cfg.ReadMemory)
-	c.waits.resources = make(map[string]*wait)
+	c.resourceWaits.resources = make(map[string]*resourceWait)
 	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)
 	c.failing.xids = make(map[string]failingTransaction)
@@ -223,8 +223,8 @@ func (c *Coordinator) Start(ctx context.Context) error {
 	if err := c.Resume(ctx); err != nil {
 		return err
 	}
-	c.stopping.RLock()
-	defer c.stopping.RUnlock()
+	c.stopMu.RLock()
+	defer c.stopMu.RUnlock()
 	if c.stopped {
 		return errStopped
 	}
@@ -262,17 +262,17 @@ var errDecided = errors.New("the transaction is decided, but this node cannot re
 // Clients that are waiting for phase two get an error, and so does every later request that needs a decision.
 func (c *Coordinator) Close() {
 	c.draining.Store(true)
-	c.stopping.Lock()
-	first := !c.stopped
+	c.stopMu.Lock()
+	firstClose := !c.stopped
 	c.stopped = true
-	c.stopping.Unlock()
-	if first {
+	c.stopMu.Unlock()
+	if firstClose {
 		close(c.closing)
 	}
 	c.work.Wait()
-	if first {
+	if firstClose {
 		// Close the pool only after Wait, because work that beginWork has admitted may still call spawn.
-		c.runners.close()
+		c.workers.close()
 	}
 	for i := range c.lanes {
 		c.lanes[i].abandonAll()
@@ -282,9 +282,9 @@ func (c *Coordinator) Close() {
 
 // beginWork registers a unit of work that Close waits for. The caller must call c.work.Done when it has finished. After
 // Close, beginWork registers nothing and returns false.
-func (c *Coordinator) enter() bool {
-	c.stopping.RLock()
-	defer c.stopping.RUnlock()
+func (c *Coordinator) beginWork() bool {
+	c.stopMu.RLock()
+	defer c.stopMu.RUnlock()
 	if !c.stopped {
 		c.work.Add(1)
 	}

@@ -31,7 +31,7 @@ func TestConfigIsChecked(t *testing.T) {
 		"address no port":   func(c *Config) { c.Address = "host" },
 		"worker too high":   func(c *Config) { c.WorkerID = 1024 },
 		"worker too low":    func(c *Config) { c.WorkerID = -1 },
-		"store not working": func(c *Config) { c.Store = &gate{Store: closedStore(t)} },
+		"store not working": func(c *Config) { c.Store = &gatedStore{Store: closedStore(t)} },
 	} {
 		cfg := good
 		change(&cfg)
@@ -49,15 +49,15 @@ func closedStore(t *testing.T) storage.Store {
 // A new id is higher than every id that any node has stored, even if the clock was set back (I8).
 func TestIDsAreNotReused(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	g := newIDs(func() int { return 3 }, at(now), 0)
+	g := newIDs(func() int { return 3 }, fixedClock(now), 0)
 	first := g.next()
 	assert.EqualValues(t, 3, first>>storage.SequenceBits)
 	second := g.next()
 	assert.Greater(t, second, first)
 
-	setBack := newIDs(func() int { return 3 }, at(now.Add(-time.Hour)), second)
+	setBack := newIDs(func() int { return 3 }, fixedClock(now.Add(-time.Hour)), second)
 	assert.Greater(t, setBack.next(), second)
-	other := newIDs(func() int { return 1 }, at(now.Add(-time.Hour)), second)
+	other := newIDs(func() int { return 1 }, fixedClock(now.Add(-time.Hour)), second)
 	assert.Equal(t, second, storage.LaterID(second, other.next()-1), "the latest of another node counts as well")
 
 	var mu sync.Mutex
@@ -223,7 +223,7 @@ func TestTableQuery(t *testing.T) {
 // The due-loop retries a transaction that is due until the store stops failing.
 func TestDueLoopSurvivesTheStore(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		xid := b.begin(time.Second)
 		b.register(xid, protocol.TypeAT, "db", "t:1")
 		failures := 0
@@ -245,13 +245,13 @@ func TestAClockThatIsSetBackDelaysNoDecision(t *testing.T) {
 	var back atomic.Int64
 	clock := func() time.Time { return time.Now().Add(-time.Duration(back.Load())) }
 	inBubble(t, Config{Clock: clock}, func(t *testing.T, b *bench) {
-		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("away")) })
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(nil, errors.New("away")) })
 		xid := b.begin(time.Minute)
 		b.register(xid, protocol.TypeAT, "db", "t:1")
 		b.ask(java, rollbackOf(xid))
 		time.Sleep(time.Second)
 		back.Add(int64(8 * time.Hour))
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		require.Equal(t, protocol.StatusRollbacked, b.status(xid))
@@ -259,7 +259,7 @@ func TestAClockThatIsSetBackDelaysNoDecision(t *testing.T) {
 }
 
 // fixedClock returns a clock that always reports the given time.
-func at(now time.Time) func() time.Time { return func() time.Time { return now } }
+func fixedClock(now time.Time) func() time.Time { return func() time.Time { return now } }
 
 // A node on a shared store takes another worker id when it has lost its own. Its ids must then be higher than the ids
 // of that worker id's previous owner.
@@ -267,7 +267,7 @@ func TestIDsOfAWorkerThatAnotherNodeWas(t *testing.T) {
 	now := time.Now()
 	worker := 0
 	g := newIDs(func() int { return worker }, func() time.Time { return now }, 0)
-	used := newIDs(func() int { return 1 }, at(now.Add(time.Second)), 0).next()
+	used := newIDs(func() int { return 1 }, fixedClock(now.Add(time.Second)), 0).next()
 	now = now.Add(time.Minute)
 	worker = 1
 	require.Greater(t, g.next(), used)

@@ -28,24 +28,24 @@ type decisionQuery struct {
 }
 
 func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Head) *decisionQuery {
-	more := ext.ParseCheckDecided(head)
+	extension := ext.ParseCheckDecided(head)
 	c.noteTables(m.ResourceID, m.LockKey, false)
-	q := &decisionQuery{lockRequest: c.requestFor(m.ResourceID, m.LockKey, nil), cursor: more.Cursor}
+	q := &decisionQuery{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, nil), cursor: extension.Cursor}
 	q.XID = m.XID
-	q.share(c.sharing(m.LockKey, more.Shared, more.Groups))
+	q.share(c.allowedSharing(m.LockKey, extension.Shared, extension.Groups))
 	return q
 }
 
 func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
 	q := c.newDecisionQuery(m, head)
-	answerHere := func() { c.query(func(ctx context.Context) { reply(q.answer(ctx)) }) }
+	answerHere := func() { c.runRead(func(ctx context.Context) { reply(q.answer(ctx)) }) }
 	// Forward a waiting query to the arbiter. Only the arbiter knows which transactions wait for the client, and can
 	// detect a deadlock.
 	hasArbiter := c.sharesStore() && c.cfg.Arbiter != nil
-	if q.waits() && hasArbiter && !ext.IsForwarded(head) {
-		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
-			if err == nil && ext.OpCheckDecided.Confirmed(got) {
-				reply(answer, got)
+	if q.isWaiting() && hasArbiter && !ext.IsForwarded(head) {
+		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, answerHead map[string]string, err error) {
+			if err == nil && ext.OpCheckDecided.Confirmed(answerHead) {
+				reply(answer, answerHead)
 			} else {
 				answerHere()
 			}
@@ -57,8 +57,8 @@ func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, hea
 	answerHere()
 }
 
-// waits reports whether this is a repeated request, from a client that has already met a lock and waits for its holder.
-func (q *decisionQuery) waits() bool { return q.cursor != 0 }
+// isWaiting reports whether this is a repeated request, from a client that has already met a lock and waits for its holder.
+func (q *decisionQuery) isWaiting() bool { return q.cursor != 0 }
 
 func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head) {
 	decided, held, err := q.check(ctx)
@@ -77,7 +77,7 @@ func (q *decisionQuery) check(ctx context.Context) (ext.Decided, *storage.LockHe
 	if err != nil {
 		return decided, nil, err
 	}
-	ignores := q.cameLater
+	ignores := q.holderBeganLater
 	var counters map[storage.RowKey]bool
 	if q.forRead {
 		ignores = q.unseenByRead(ctx, cmp.Or(q.cursor, decided.Cursor))
@@ -101,7 +101,7 @@ func (q *decisionQuery) result(ctx context.Context, decided ext.Decided, held *s
 	if held == nil {
 		return result, head
 	}
-	maps.Copy(head, q.c.holderAndRow(true, held, q.reasonToYield(ctx, held)))
+	maps.Copy(head, q.c.conflictHeadWithRow(true, held, q.reasonToYield(ctx, held)))
 	if q.forRead { // A read waits only for changed rows, so replace the message by one without the advice about read locks.
 		maps.Copy(head, ext.Conflict{Message: lockqueue.ConflictText(held)}.Head())
 	}
@@ -119,13 +119,13 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 		return b != nil && b.ID&sequenceMask <= cursor && !ext.LocksOnly(b.ApplicationData)
 	}
 	// The map caches, for each holder's XID, the sorted hashes of the rows that its visible branches have changed.
-	changedBy := map[string][]uint64{}
+	changedRowsByXID := map[string][]uint64{}
 	return func(held *storage.LockHeld) bool {
 		if held.Holder.Shared {
-			return q.cameLater(held)
+			return q.holderBeganLater(held)
 		}
-		changed, known := changedBy[held.Holder.XID]
-		if !known {
+		changed, cached := changedRowsByXID[held.Holder.XID]
+		if !cached {
 			s, err := q.c.cfg.Store.Load(ctx, held.Holder.XID)
 			if err != nil {
 				return false
@@ -136,11 +136,11 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 			for i := range s.Branches {
 				// The lock names only one branch, but other branches of the holder may have changed the row.
 				if visible(&s.Branches[i]) {
-					changed = appendRows(changed, &s.Branches[i])
+					changed = appendChangedRows(changed, &s.Branches[i])
 				}
 			}
 			slices.Sort(changed)
-			changedBy[held.Holder.XID] = changed
+			changedRowsByXID[held.Holder.XID] = changed
 		}
 		_, table, pk := held.Key.Split()
 		_, found := slices.BinarySearchFunc(changed, rowHash(table, pk), func(row, want uint64) int {
@@ -150,17 +150,17 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 	}
 }
 
-// cameLater reports whether the lock's holder began after the client's first request, so that the client's statement
+// holderBeganLater reports whether the lock's holder began after the client's first request, so that the client's statement
 // cannot depend on it. Without this rule, the client could wait forever for a row that passes from one writer to the
 // next. For a shared lock, the store returns the earliest holder, so checking that holder is enough.
-func (q *decisionQuery) cameLater(held *storage.LockHeld) bool {
-	return q.waits() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
+func (q *decisionQuery) holderBeganLater(held *storage.LockHeld) bool {
+	return q.isWaiting() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
 }
 
 // reasonToYield records the client's wait for deadlock detection. It returns a non-empty reason if the client must stop
 // waiting, because the wait could never end or could make another transaction fail.
 func (q *decisionQuery) reasonToYield(ctx context.Context, held *storage.LockHeld) string {
-	if !q.waits() || q.XID == "" {
+	if !q.isWaiting() || q.XID == "" {
 		return ""
 	}
 	if held.Holder.Status == protocol.StatusBegin && q.c.isBlockedBy(ctx, held.Holder.XID, q.XID) {

@@ -34,7 +34,7 @@ func (b *bench) checkDecided(x, rows string, q ext.CheckDecided) decisions {
 func (b *bench) holder(lockKeys ...string) string {
 	x := b.begin(time.Hour)
 	for _, rows := range lockKeys {
-		code, _ := b.wants(ours, x, "db", rows, map[string]string{protocol.HeadWait: "0"})
+		code, _ := b.tryRegister(ours, x, "db", rows, map[string]string{protocol.HeadWait: "0"})
 		require.Zero(b.t, code)
 	}
 	return x
@@ -50,7 +50,7 @@ func TestDirtyValuesAreRemembered(t *testing.T) {
 		b.ask(ours, rollbackOf(undone))
 		require.True(t, b.checkDecided(asker, "t:1", ext.CheckDecided{}).rollsBack)
 		b.rms.taken()[0].done()
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		b.ask(ours, commitOf(committed))
 		elapse(time.Second)
 		require.Equal(t, time.Second, cleanFor("t:9,1"), "rolled back")
@@ -79,7 +79,7 @@ func TestForgottenDirtyValuesShortenTheProof(t *testing.T) {
 }
 
 func TestANodeOnASharedStoreProvesNothing(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		elapse(time.Minute)
 		require.Zero(t, b.checkDecided(b.begin(time.Minute), "t:1", ext.CheckDecided{}).CleanFor)
 	})
@@ -99,7 +99,7 @@ func TestAWaitForDecisionsLeavesNoTrace(t *testing.T) {
 
 func TestLaterHoldersDoNotProlongAWaitForDecisions(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		asker := b.begin(time.Minute)
 		one := b.sharer()
 		two := b.sharer()

@@ -36,51 +36,51 @@ func (c *Coordinator) Trouble() Trouble {
 	t.Parked = slices.Collect(maps.Keys(c.parked.xids))
 	c.parked.mu.Unlock()
 	slices.Sort(t.Parked)
-	t.Away, t.Retrying = c.waits.list()
+	t.Away, t.Retrying = c.resourceWaits.list()
 	t.Waits, t.Blockers = c.locks.list(c.nowMillis())
 	t.HotRows = c.locks.hotRows(c.nowMillis())
-	t.Late = c.late.list(c.stats.begun.Load())
+	t.Late = c.timeouts.list(c.stats.begun.Load())
 	return t
 }
 
 // list returns a summary of each resource that transactions wait for, and the sorted XIDs of all these transactions.
-func (w *waits) list() (away []operator.Away, xids []string) {
+func (w *resourceWaits) list() (away []operator.Away, xids []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for resource, of := range w.resources {
-		if len(of.xids) == 0 {
+	for resource, waiting := range w.resources {
+		if len(waiting.xids) == 0 {
 			continue
 		}
-		shown := protocol.HideCredentials(resource)
-		first := slices.Min(slices.Collect(maps.Keys(of.xids)))
-		application := (&storage.Branch{ClientID: of.xids[first].client, ResourceID: resource}).Service()
+		redacted := protocol.HideCredentials(resource)
+		firstXID := slices.Min(slices.Collect(maps.Keys(waiting.xids)))
+		application := (&storage.Branch{ClientID: waiting.xids[firstXID].client, ResourceID: resource}).Service()
 		if application == "" && strings.Contains(resource, "#") {
 			// A saga's resource id is application#group, and any saga engine of that application accepts its phase-two
 			// requests.
 			application, _, _ = strings.Cut(resource, "#")
 		}
 		away = append(away, operator.Away{
-			Resource: shown, Since: of.since.UTC(), Transactions: len(of.xids), XID: first, Application: application,
-			Reason: strings.ReplaceAll(of.xids[first].reason, resource, shown),
+			Resource: redacted, Since: waiting.since.UTC(), Transactions: len(waiting.xids), XID: firstXID, Application: application,
+			Reason: strings.ReplaceAll(waiting.xids[firstXID].reason, resource, redacted),
 		})
-		xids = slices.AppendSeq(xids, maps.Keys(of.xids))
+		xids = slices.AppendSeq(xids, maps.Keys(waiting.xids))
 	}
 	slices.SortFunc(away, func(a, b operator.Away) int { return cmp.Compare(a.Resource, b.Resource) })
 	slices.Sort(xids)
 	return away, slices.Compact(xids)
 }
 
-func (l *lockWaits) list(now int64) (waits []operator.Wait, met []Blocker) {
+func (l *lockWaits) list(now int64) (waits []operator.Wait, blocking []Blocker) {
 	l.mu.Lock()
-	all := l.queue.Waits(now)
-	met = l.blockers.list(now)
+	queueWaits := l.queue.Waits(now)
+	blocking = l.blockers.list(now)
 	l.mu.Unlock()
-	for _, one := range all {
-		resource, table, key := storage.RowKey(one.Key).Split()
+	for _, lockWait := range queueWaits {
+		resource, table, key := storage.RowKey(lockWait.Key).Split()
 		waits = append(waits, operator.Wait{
-			XID: one.Waiter, For: one.Holder, Resource: protocol.HideCredentials(resource), Table: table, Key: key,
-			Since: time.UnixMilli(one.Since).UTC(),
+			XID: lockWait.Waiter, For: lockWait.Holder, Resource: protocol.HideCredentials(resource), Table: table, Key: key,
+			Since: time.UnixMilli(lockWait.Since).UTC(),
 		})
 	}
-	return waits, met
+	return waits, blocking
 }

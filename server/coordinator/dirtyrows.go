@@ -49,14 +49,14 @@ func (d *dirtyRows) init(now time.Time) {
 
 // noteRelease records the dirty rows that the transition from the state before to the state next releases. Call it
 // before the Batch is submitted, so that a reader that finds a row unlocked also finds the record.
-func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time) {
+func (d *dirtyRows) noteRelease(before, next *storage.State, clock func() time.Time) {
 	var rows []uint64
-	commits := txn.Status(was) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next))
+	commits := txn.Status(before) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next))
 	if commits {
-		rows = rewrittenRows(was)
+		rows = rewrittenRows(before)
 	} else {
-		for b := range releasedBranches(was, next) {
-			rows = appendRows(rows, b)
+		for b := range releasedBranches(before, next) {
+			rows = appendChangedRows(rows, b)
 		}
 	}
 	if len(rows) == 0 {
@@ -76,8 +76,8 @@ func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time
 	}
 }
 
-// appendRows appends the hashes of the rows that b has changed.
-func appendRows(rows []uint64, b *storage.Branch) []uint64 {
+// appendChangedRows appends the hashes of the rows that b has changed.
+func appendChangedRows(rows []uint64, b *storage.Branch) []uint64 {
 	if ext.LocksOnly(b.ApplicationData) { // the branch has locked rows without changing them
 		return rows
 	}
@@ -95,13 +95,13 @@ func appendRows(rows []uint64, b *storage.Branch) []uint64 {
 
 // releasedBranches yields the branches that have changed rows, and that lose their locks in the transition from the
 // state before to the state next.
-func releasedBranches(was, next *storage.State) iter.Seq[*storage.Branch] {
+func releasedBranches(before, next *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
-		for i := range was.Branches {
-			b := &was.Branches[i]
+		for i := range before.Branches {
+			b := &before.Branches[i]
 			// A rollback removes branches from the end, so the remaining branches keep their indexes.
-			keeps := i < len(next.Branches) && next.Branches[i].ID == b.ID && next.Branches[i].Locked
-			if !b.Locked || keeps || ext.LocksOnly(b.ApplicationData) {
+			keepsLocks := i < len(next.Branches) && next.Branches[i].ID == b.ID && next.Branches[i].Locked
+			if !b.Locked || keepsLocks || ext.LocksOnly(b.ApplicationData) {
 				continue
 			}
 			if !yield(b) {
@@ -118,7 +118,7 @@ func rewrittenRows(s *storage.State) (rewritten []uint64) {
 	rows := buffer[:0]
 	for i := range s.Branches {
 		if b := &s.Branches[i]; b.Locked && len(s.Branches) > 1 {
-			rows = appendRows(rows, b)
+			rows = appendChangedRows(rows, b)
 		}
 	}
 	slices.Sort(rows)

@@ -29,31 +29,31 @@ type dueLoop struct {
 	forced []string
 	// lastStoreFailure is the time of the store's last failure. suppressedFailures counts the failures that alarm has
 	// suppressed since the last log message.
-	troubled time.Time
-	silent   int
-	alarm    Alarm
+	lastStoreFailure   time.Time
+	suppressedFailures int
+	alarm              Alarm
 	// lastPoll is the time of the last Poll, in Unix milliseconds.
-	looked atomic.Int64
+	lastPoll atomic.Int64
 }
 
 // logStoreFailure logs a failure of the store, with a rate limit.
-func (c *Coordinator) logStoreFailure(message string, err error, more ...any) {
+func (c *Coordinator) logStoreFailure(message string, err error, attrs ...any) {
 	if c.cfg.Leads && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrLeadLost)) {
 		return // This node has lost the leadership, which the store reports itself.
 	}
 	d := &c.due
 	now := c.cfg.Clock()
 	d.mu.Lock()
-	d.troubled = now
+	d.lastStoreFailure = now
 	if !d.alarm.Ring(now) {
-		d.silent++
+		d.suppressedFailures++
 		d.mu.Unlock()
 		return
 	}
-	silent := d.silent
-	d.silent = 0
+	suppressed := d.suppressedFailures
+	d.suppressedFailures = 0
 	d.mu.Unlock()
-	c.cfg.Logger.Error(message, append(more, "error", err, "untold_failures", silent)...)
+	c.cfg.Logger.Error(message, append(attrs, "error", err, "untold_failures", suppressed)...)
 }
 
 // storeRecoveredAfter is how long the store must work before it counts as recovered.
@@ -63,14 +63,14 @@ const storeRecoveredAfter = 5 * time.Second
 func (c *Coordinator) logStoreRecovery(now time.Time) {
 	d := &c.due
 	d.mu.Lock()
-	over := now.Sub(d.troubled) >= storeRecoveredAfter && d.alarm.End()
-	silent := d.silent
-	if over {
-		d.silent = 0
+	recovered := now.Sub(d.lastStoreFailure) >= storeRecoveredAfter && d.alarm.End()
+	suppressed := d.suppressedFailures
+	if recovered {
+		d.suppressedFailures = 0
 	}
 	d.mu.Unlock()
-	if over {
-		c.cfg.Logger.Info("the store answers again", "untold_failures", silent)
+	if recovered {
+		c.cfg.Logger.Info("the store answers again", "untold_failures", suppressed)
 	}
 }
 
@@ -80,16 +80,18 @@ func (d *dueLoop) init() {
 
 // ResourceUp reports that a resource manager has registered the resource. Transactions that wait for the resource are
 // retried at the next Poll, without their backoff.
-func (c *Coordinator) ResourceUp(resourceID string) { c.tryAgain(c.waits.up(resourceID)) }
+func (c *Coordinator) ResourceUp(resourceID string) {
+	c.forceTicks(c.resourceWaits.resourceUp(resourceID))
+}
 
 // ApplicationUp reports that a client of the application has registered without naming its resources. Transactions that
 // wait for any resource of the application are retried at the next Poll, without their backoff.
 func (c *Coordinator) ApplicationUp(applicationID string) {
-	c.tryAgain(c.waits.upOf(applicationID))
+	c.forceTicks(c.resourceWaits.applicationUp(applicationID))
 }
 
 // forceTicks makes the next Poll send a Tick to these transactions, even if they are not due.
-func (c *Coordinator) tryAgain(xids []string) {
+func (c *Coordinator) forceTicks(xids []string) {
 	d := &c.due
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -105,10 +107,10 @@ func (c *Coordinator) tryAgain(xids []string) {
 // become due.
 func (c *Coordinator) Resume(ctx context.Context) error {
 	d := &c.due
-	found := 0
+	parkedCount := 0
 	err := c.cfg.Store.Scan(ctx, 0, func(s storage.State) bool {
-		if c.parked.found(&s) {
-			found++
+		if c.parked.addIfParked(&s) {
+			parkedCount++
 		}
 		c.rememberDatabases(&s)
 		resumesHere := c.cfg.Sole || c.cfg.Leads || strings.HasPrefix(s.XID, c.cfg.Address+":")
@@ -122,7 +124,7 @@ func (c *Coordinator) Resume(ctx context.Context) error {
 	if err != nil && !errors.Is(err, storage.ErrDamaged) { // The store reports damaged transactions itself.
 		return fmt.Errorf("coordinator: find the transactions to resume: %w", err)
 	}
-	c.stats.found.Store(uint64(found))
+	c.stats.found.Store(uint64(parkedCount))
 	return nil
 }
 
@@ -142,9 +144,9 @@ func (c *Coordinator) runDueLoop() {
 	}
 }
 
-// setBackMillis is the largest backward jump of the clock that Poll ignores. After a larger jump it calls Resume, so
+// maxClockSetBackMillis is the largest backward jump of the clock that Poll ignores. After a larger jump it calls Resume, so
 // that retries need not wait until the clock has caught up.
-const setBackMillis = 1000
+const maxClockSetBackMillis = 1000
 
 // Poll runs one iteration of the due-loop. It sends a Tick to each transaction that is due, expires lock waits, and
 // sends the current status to clients that have waited too long for phase two. It does not wait for the Ticks to
@@ -159,34 +161,34 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	c.failing.sweep(now)
 
 	d := &c.due
-	if now < d.looked.Load()-setBackMillis {
+	if now < d.lastPoll.Load()-maxClockSetBackMillis {
 		if err := c.Resume(ctx); err != nil {
 			return err
 		}
 	}
-	d.looked.Store(now)
+	d.lastPoll.Store(now)
 
 	// Forced Ticks come first. Transactions that are due get the remaining slots.
 	d.mu.Lock()
-	room := max(0, maxTicking-len(d.ticking))
-	n := min(room, len(d.forced))
-	forced := d.forced[:n:n]
-	d.forced = d.forced[n:]
+	freeSlots := max(0, maxTicking-len(d.ticking))
+	forcedCount := min(freeSlots, len(d.forced))
+	forced := d.forced[:forcedCount:forcedCount]
+	d.forced = d.forced[forcedCount:]
 	d.mu.Unlock()
-	for _, x := range forced {
-		c.tick(x, true)
+	for _, xid := range forced {
+		c.tick(xid, true)
 	}
-	room -= n
-	if room == 0 {
+	freeSlots -= forcedCount
+	if freeSlots == 0 {
 		return nil
 	}
-	due, err := c.cfg.Store.Due(ctx, now, room)
+	due, err := c.cfg.Store.Due(ctx, now, freeSlots)
 	if err != nil {
 		return err
 	}
 	c.logStoreRecovery(c.cfg.Clock())
-	for _, x := range due {
-		c.tick(x, false)
+	for _, xid := range due {
+		c.tick(xid, false)
 	}
 	return nil
 }
@@ -195,42 +197,42 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 // and timeouts.
 func (c *Coordinator) logConditions() {
 	now := c.cfg.Clock()
-	c.waits.logSummary(now, takenOverAfter(c.cfg.Current.Load()), c.cfg.Logger)
-	c.inherit()
+	c.resourceWaits.logSummary(now, takenOverAfter(c.cfg.Current.Load()), c.cfg.Logger)
+	c.adoptParked()
 	c.checkParked(now)
 	c.logParked(now)
-	c.late.logSummary(now, c.stats.begun.Load(), c.cfg.Logger)
+	c.timeouts.logSummary(now, c.stats.begun.Load(), c.cfg.Logger)
 }
 
 // tick submits a Tick for the transaction, unless a Tick is already in progress.
-func (c *Coordinator) tick(x string, forced bool) {
+func (c *Coordinator) tick(xid string, forced bool) {
 	d := &c.due
 	d.mu.Lock()
-	_, under := d.ticking[x]
-	d.ticking[x] = struct{}{}
+	_, inProgress := d.ticking[xid]
+	d.ticking[xid] = struct{}{}
 	d.mu.Unlock()
-	if under {
+	if inProgress {
 		return
 	}
-	c.submit(x, txn.Tick{Forced: forced}, func(_ txn.Reply, err error) {
+	c.submit(xid, txn.Tick{Forced: forced}, func(_ txn.Reply, err error) {
 		d.mu.Lock()
-		delete(d.ticking, x)
+		delete(d.ticking, xid)
 		d.mu.Unlock()
 		if err != nil && !errors.Is(err, storage.ErrDamaged) {
-			c.logStoreFailure("a transaction that is due could not be continued; trying again", err, "xid", x)
+			c.logStoreFailure("a transaction that is due could not be continued; trying again", err, "xid", xid)
 		}
 	})
 }
 
 // expireWaiters makes the next Poll send the current status to the clients that wait for the first round of phase two.
 // It is called when the round's results could not be stored, because the retry would keep the clients waiting too long.
-func (c *Coordinator) expireWaiters(x string) {
-	s := c.shard(x)
+func (c *Coordinator) expireWaiters(xid string) {
+	s := c.shard(xid)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := s.lanes[x]; l != nil {
+	if l := s.lanes[xid]; l != nil {
 		for i := range l.waiters {
-			l.waiters[i].until = 0
+			l.waiters[i].deadline = 0
 		}
 	}
 }
@@ -242,25 +244,25 @@ func (c *Coordinator) answerOverdue(now int64) {
 	for i := range c.lanes {
 		s := &c.lanes[i]
 		s.mu.Lock()
-		for x, l := range s.lanes {
-			late := func(w waiter) bool { return w.until <= now }
-			if !slices.ContainsFunc(l.waiters, late) {
+		for xid, l := range s.lanes {
+			isOverdue := func(w waiter) bool { return w.deadline <= now }
+			if !slices.ContainsFunc(l.waiters, isOverdue) {
 				continue
 			}
 			for _, w := range l.waiters {
-				if late(w) {
-					overdue[x] = append(overdue[x], w)
+				if isOverdue(w) {
+					overdue[xid] = append(overdue[xid], w)
 				}
 			}
-			l.waiters = slices.DeleteFunc(l.waiters, late)
+			l.waiters = slices.DeleteFunc(l.waiters, isOverdue)
 			s.markIdle(l)
 		}
 		s.mu.Unlock()
 	}
 	// Sort the XIDs, because server/sim needs a deterministic order.
-	for _, x := range slices.Sorted(maps.Keys(overdue)) {
+	for _, xid := range slices.Sorted(maps.Keys(overdue)) {
 		// Use runRead, so that a slow store does not block the due-loop.
-		c.query(func(ctx context.Context) { c.answerStatus(ctx, x, overdue[x]) })
+		c.runRead(func(ctx context.Context) { c.answerStatus(ctx, xid, overdue[xid]) })
 	}
 }
 
@@ -269,17 +271,17 @@ func (c *Coordinator) answerOverdue(now int64) {
 // If the store fails, it sends the status at the time of the decision instead of an error. A Java client would take an
 // error for a failed commit, and its user would repeat the work. A leader does return an error, because the request is
 // then retried at the next leader.
-func (c *Coordinator) answerStatus(ctx context.Context, x string, waiters []waiter) {
-	s, err := c.cfg.Store.Load(ctx, x)
+func (c *Coordinator) answerStatus(ctx context.Context, xid string, waiters []waiter) {
+	s, err := c.cfg.Store.Load(ctx, xid)
 	for _, w := range waiters {
 		switch {
 		case err == nil:
-			w.from.onReply(txn.Reply{Status: txn.Status(&s)}, nil)
+			w.handler.onReply(txn.Reply{Status: txn.Status(&s)}, nil)
 		case c.cfg.Leads:
 			// Do not wrap err, which may claim that the request had no effect.
-			w.from.onReply(txn.Reply{}, fmt.Errorf("%w: %v", errDecided, err))
+			w.handler.onReply(txn.Reply{}, fmt.Errorf("%w: %v", errDecided, err))
 		default:
-			w.from.onReply(txn.Reply{Status: w.decided}, nil)
+			w.handler.onReply(txn.Reply{Status: w.decided}, nil)
 		}
 	}
 }

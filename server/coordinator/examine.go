@@ -42,29 +42,29 @@ func (c *Coordinator) Examine(ctx context.Context, s *storage.State) ext.Report 
 // It checks the stages in the order in which a request passes through them: the coordinator, the client, and finally
 // the stored result. So a request cannot move between two checks unnoticed. No new request starts while the transaction
 // is parked.
-func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *storage.Branch) (r ext.Report) {
-	if c.awaitsAnswers(s.XID) || c.othersMayAwaitAnswers(ctx, s) {
+func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *storage.Branch) (report ext.Report) {
+	if c.awaitsResponses(s.XID) || c.othersMayAwaitResponses(ctx, s) {
 		return ext.Report{Busy: true}
 	}
 	if b.Type != protocol.TypeAT && b.Type != protocol.TypeXA {
 		// AT and XA need no inquiry, because the database lets only one caller end the branch.
-		r = c.inquire(s, b)
+		report = c.inquire(s, b)
 	}
-	now, err := c.cfg.Store.Load(ctx, s.XID)
-	mayHaveChanged := err != nil || now.Revision != s.Revision
+	current, err := c.cfg.Store.Load(ctx, s.XID)
+	mayHaveChanged := err != nil || current.Revision != s.Revision
 	if mayHaveChanged {
-		r.Busy = true
+		report.Busy = true
 	}
-	return r
+	return report
 }
 
 func (c *Coordinator) inquire(s *storage.State, b *storage.Branch) ext.Report {
-	clients, ok := c.cfg.Dispatcher.(Inquirer)
+	inquirer, ok := c.cfg.Dispatcher.(Inquirer)
 	if !ok {
 		return ext.Report{Error: "this server cannot ask its clients"}
 	}
 	resource, client, _ := txn.Receiver(s, b)
-	return clients.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: b.Type}, client)
+	return inquirer.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: b.Type}, client)
 }
 
 // mayBeWaitingSaga reports whether the response to a commit request could come from a saga that has resumed and is now
@@ -76,76 +76,76 @@ func mayBeWaitingSaga(o *txn.Order, s protocol.BranchStatus) bool {
 }
 
 const (
-	// maxInquiries limits the concurrent inquiries of checkWaiting, because each inquiry reads the saga's log in every
+	// maxInquiries limits the concurrent inquiries of checkSagaWaiting, because each inquiry reads the saga's log in every
 	// process of the application.
 	maxInquiries = 8
-	// inquiryQueueTime is how long checkWaiting waits for a free slot. After that, the phase-two request counts as
+	// inquiryQueueTime is how long checkSagaWaiting waits for a free slot. After that, the phase-two request counts as
 	// failed.
 	inquiryQueueTime = 5 * time.Second
 )
 
 // checkSagaWaiting asks a saga's application whether the saga is waiting or making progress, rather than failing. It
 // returns the answer with SagaWaits set accordingly.
-func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer) txn.Answer {
+func (c *Coordinator) checkSagaWaiting(inquirer Inquirer, o *txn.Order, answer txn.Answer) txn.Answer {
 	select {
 	case c.inquiries <- struct{}{}:
-		report := clients.Inquire(ext.Inquiry{XID: o.XID, Resource: o.ResourceID, Type: o.Type}, o.ClientID)
-		a.SagaWaits = report.Awaits != "" || report.Advances
+		report := inquirer.Inquire(ext.Inquiry{XID: o.XID, Resource: o.ResourceID, Type: o.Type}, o.ClientID)
+		answer.SagaWaits = report.Awaits != "" || report.Advances
 		<-c.inquiries
 	case <-time.After(inquiryQueueTime):
 	case <-c.closing:
 	}
-	return a
+	return answer
 }
 
 // countRound adds delta to the number of the transaction's open rounds. A round is open from the time that it is sent
 // until the lane has handled its responses.
-func (c *Coordinator) countRound(x string, delta int) {
-	s := c.shard(x)
+func (c *Coordinator) countRound(xid string, delta int) {
+	s := c.shard(xid)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.rounds == nil {
 		s.rounds = map[string]int{}
 	}
-	s.rounds[x] += delta
-	if s.rounds[x] == 0 {
-		delete(s.rounds, x)
+	s.rounds[xid] += delta
+	if s.rounds[xid] == 0 {
+		delete(s.rounds, xid)
 	}
 }
 
-// laneWait is the timeout of awaitLane. It is needed because a lane may be waiting for a slow store.
-const laneWait = time.Second
+// awaitLaneTimeout is the timeout of awaitLane. It is needed because a lane may be waiting for a slow store.
+const awaitLaneTimeout = time.Second
 
 // awaitLane waits until the transaction's lane stops running. A lane sends its replies before it stops. Without this
 // wait, a client that examines the transaction right after a reply could see the running lane as a call in flight.
-func (c *Coordinator) awaitLane(ctx context.Context, x string) {
-	stopped := c.shard(x).whenStopped(x)
+func (c *Coordinator) awaitLane(ctx context.Context, xid string) {
+	stopped := c.shard(xid).whenStopped(xid)
 	if stopped == nil {
 		return
 	}
 	select {
 	case <-stopped:
 	case <-ctx.Done():
-	case <-time.After(laneWait):
+	case <-time.After(awaitLaneTimeout):
 	}
 }
 
-// awaitsAnswers reports whether the transaction has an open round or a running lane on this node.
-func (c *Coordinator) awaitsAnswers(x string) bool {
-	s := c.shard(x)
+// awaitsResponses reports whether the transaction has an open round or a running lane on this node.
+func (c *Coordinator) awaitsResponses(xid string) bool {
+	s := c.shard(xid)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.rounds[x] > 0 {
+	if s.rounds[xid] > 0 {
 		return true
 	}
-	l := s.lanes[x]
+	l := s.lanes[xid]
 	return l != nil && l.running
 }
 
-// othersMayAwaitAnswers reports whether another node on a shared store may still be waiting for responses to a round
+// othersMayAwaitResponses reports whether another node on a shared store may still be waiting for responses to a round
 // that it sent before an operator stopped the retries. It assumes so if the stop is more recent than the timeout of a
 // round.
-func (c *Coordinator) othersMayAwaitAnswers(ctx context.Context, s *storage.State) bool {
+func (c *Coordinator) othersMayAwaitResponses(ctx context.Context, s *storage.State) bool {
 	shared, isShared := c.cfg.Store.(storage.Shared)
 	notes, hasNotes := c.cfg.Store.(audit.Store)
 	if c.cfg.Leads || !isShared || !hasNotes || len(shared.Nodes()) < 2 {

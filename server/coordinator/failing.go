@@ -18,9 +18,9 @@ type failingTransactions struct {
 	// size is len(xids). While it is 0, healthy transactions need not lock mu.
 	size atomic.Int64
 
-	mu    sync.Mutex
-	xids  map[string]failingTransaction
-	swept int64
+	mu        sync.Mutex
+	xids      map[string]failingTransaction
+	lastSweep int64
 }
 
 // failingTransaction is an entry of failingTransactions. Its times are in Unix milliseconds.
@@ -40,7 +40,7 @@ const (
 )
 
 // trackFailure adds the transaction to c.failing, or removes it. s is its state after a Batch of this node.
-func (c *Coordinator) trackFailure(x string, s *storage.State) {
+func (c *Coordinator) trackFailure(xid string, s *storage.State) {
 	f := &c.failing
 	since := txn.FailingSince(s)
 	if since == 0 && f.size.Load() == 0 {
@@ -53,9 +53,9 @@ func (c *Coordinator) trackFailure(x string, s *storage.State) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if since == 0 {
-		delete(f.xids, x)
+		delete(f.xids, xid)
 	} else {
-		f.xids[x] = failingTransaction{since: since, until: until}
+		f.xids[xid] = failingTransaction{since: since, until: until}
 	}
 	f.size.Store(int64(len(f.xids)))
 }
@@ -64,10 +64,10 @@ func (c *Coordinator) trackFailure(x string, s *storage.State) {
 func (f *failingTransactions) sweep(now int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if now-f.swept < sweepMillis {
+	if now-f.lastSweep < sweepMillis {
 		return
 	}
-	f.swept = now
+	f.lastSweep = now
 	maps.DeleteFunc(f.xids, func(_ string, t failingTransaction) bool { return t.until < now })
 	f.size.Store(int64(len(f.xids)))
 }

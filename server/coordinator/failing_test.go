@@ -26,7 +26,7 @@ func (b *bench) requireFailing(count int, age time.Duration) {
 	require.InDelta(b.t, age.Seconds(), s.FailingFor.Seconds(), 20)
 }
 
-func refuse(o *ordered) {
+func refuse(o *receivedRequest) {
 	if _, commits := o.message.(*protocol.BranchCommit); commits {
 		o.answer(o.result(protocol.BranchPhaseTwoCommitFailedRetryable), nil)
 	} else {
@@ -34,10 +34,10 @@ func refuse(o *ordered) {
 	}
 }
 
-var failures = map[string]func(*ordered){
+var failures = map[string]func(*receivedRequest){
 	"error":     refuse,
-	"silence":   func(*ordered) {},
-	"no client": func(o *ordered) { o.answer(nil, errors.New("no client")) },
+	"silence":   func(*receivedRequest) {},
+	"no client": func(o *receivedRequest) { o.answer(nil, errors.New("no client")) },
 }
 
 func TestFailingPhaseTwoHasAnAge(t *testing.T) {
@@ -74,7 +74,7 @@ func TestFailingPhaseTwoHasAnAge(t *testing.T) {
 				time.Sleep(time.Minute)
 				b.requireFailing(2, 11*time.Minute)
 
-				b.rms.answerWith((*ordered).done)
+				b.rms.answerWith((*receivedRequest).done)
 				time.Sleep(time.Minute)
 				b.requireFailing(0, 0)
 			})
@@ -86,7 +86,7 @@ func TestFailingPhaseTwoHasAnAge(t *testing.T) {
 // transaction.
 func TestNodesOfAStoreCountEachFailureOnce(t *testing.T) {
 	cfg := Config{PollEvery: time.Second}
-	withOthers(t, cfg, func(t *testing.T, b *bench) {
+	withSharedStore(t, cfg, func(t *testing.T, b *bench) {
 		b.rms.answerWith(refuse)
 		x := b.begin(time.Minute)
 		b.register(x, protocol.TypeTCC, "db", "")
@@ -114,7 +114,7 @@ func TestNodesOfAStoreCountEachFailureOnce(t *testing.T) {
 }
 
 // sagaEngines simulates resource managers that also respond to inquiries.
-type engines struct {
+type sagaEngines struct {
 	*managers
 	waits, advances atomic.Bool
 	// delay is how long the response to an inquiry takes.
@@ -122,7 +122,7 @@ type engines struct {
 	asked, running, peak atomic.Int64
 }
 
-func (e *engines) Inquire(ext.Inquiry, string) ext.Report {
+func (e *sagaEngines) Inquire(ext.Inquiry, string) ext.Report {
 	e.asked.Add(1)
 	if n := e.running.Add(1); n > e.peak.Load() {
 		e.peak.Store(n)
@@ -136,8 +136,8 @@ func (e *engines) Inquire(ext.Inquiry, string) ext.Report {
 }
 
 // withEngines replaces the coordinator by a new coordinator whose Dispatcher supports inquiries.
-func (b *bench) withEngines(delay time.Duration) *engines {
-	e := &engines{managers: b.rms, delay: delay}
+func (b *bench) withEngines(delay time.Duration) *sagaEngines {
+	e := &sagaEngines{managers: b.rms, delay: delay}
 	b.c.Close()
 	cfg := b.c.cfg
 	cfg.Dispatcher = e

@@ -143,10 +143,10 @@ func (f *fastPath) grant(r *lockRequest, leaseEnd int64) bool {
 }
 
 // remove removes the matching requests of one transaction, and reports whether there were any.
-func (f *fastPath) remove(x string, match func(*lockRequest) bool) bool {
-	s := lockShard(&f.transactions, x)
+func (f *fastPath) remove(xid string, match func(*lockRequest) bool) bool {
+	s := lockShard(&f.transactions, xid)
 	defer s.mu.Unlock()
-	return f.removeFrom(s, x, s.entries[x], match)
+	return f.removeFrom(s, xid, s.entries[xid], match)
 }
 
 // removeAll removes the matching requests of all transactions.
@@ -154,29 +154,29 @@ func (f *fastPath) removeAll(match func(*lockRequest) bool) {
 	for i := range f.transactions {
 		s := &f.transactions[i]
 		s.mu.Lock()
-		for x, requests := range s.entries {
-			f.removeFrom(s, x, requests, match)
+		for xid, requests := range s.entries {
+			f.removeFrom(s, xid, requests, match)
 		}
 		s.mu.Unlock()
 	}
 }
 
 // removeFrom implements remove. The caller must hold s.mu.
-func (f *fastPath) removeFrom(s *fastShard[[]*lockRequest], x string, requests []*lockRequest, match func(*lockRequest) bool) bool {
-	rest := slices.DeleteFunc(requests, func(r *lockRequest) bool {
+func (f *fastPath) removeFrom(s *fastShard[[]*lockRequest], xid string, requests []*lockRequest, match func(*lockRequest) bool) bool {
+	remaining := slices.DeleteFunc(requests, func(r *lockRequest) bool {
 		if match(r) {
 			r.fast = fastRemoved
 			f.disown(r, r.Rows)
 		}
 		return r.fast == fastRemoved
 	})
-	switch len(rest) {
+	switch len(remaining) {
 	case len(requests):
 		return false
 	case 0:
-		delete(s.entries, x)
+		delete(s.entries, xid)
 	default:
-		s.entries[x] = rest
+		s.entries[xid] = remaining
 	}
 	return true
 }
@@ -185,21 +185,21 @@ func (f *fastPath) removeFrom(s *fastShard[[]*lockRequest], x string, requests [
 // the fast path. The caller must hold l.mu.
 func (l *lockWaits) promote(r *lockRequest) fastState {
 	s := lockShard(&l.fast.transactions, r.XID)
-	was := r.fast
-	if was == notFast || was == fastRemoved {
+	previous := r.fast
+	if previous == notFast || previous == fastRemoved {
 		s.mu.Unlock()
-		return was
+		return previous
 	}
 	for _, row := range r.Rows {
 		l.fast.countQueued(row, 1)
 	}
 	l.fast.removeFrom(s, r.XID, s.entries[r.XID], r.is)
 	r.fast = notFast
-	l.queue.Step(lockqueue.Adopt{Waiter: &r.Waiter, Granted: was == fastGranted})
-	l.some.Add(1) // Count r before unlocking the shard, so that a release that no longer finds it there looks in the queue.
+	l.queue.Step(lockqueue.Adopt{Waiter: &r.Waiter, Granted: previous == fastGranted})
+	l.queueLen.Add(1) // Count r before unlocking the shard, so that a release that no longer finds it there looks in the queue.
 	s.mu.Unlock()
 	l.promoteOwners(r.Rows, 0) // Also promote the reservations that r relied on.
-	return was
+	return previous
 }
 
 // promoteOwners adds n to the number of queued requests for each row, and moves the rows' fast-path owners to the lock

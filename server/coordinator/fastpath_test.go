@@ -21,7 +21,7 @@ import (
 func (b *bench) requireNoRequests() {
 	b.t.Helper()
 	synctest.Wait()
-	require.Zero(b.t, b.c.locks.some.Load())
+	require.Zero(b.t, b.c.locks.queueLen.Load())
 	for i := range fastShards {
 		require.Empty(b.t, b.c.locks.fast.transactions[i].entries)
 		require.Empty(b.t, b.c.locks.fast.rows[i].entries)
@@ -41,7 +41,7 @@ func TestAnUncontendedReservationStaysOutOfTheQueue(t *testing.T) {
 			inBubble(t, Config{}, func(t *testing.T, b *bench) {
 				x, turn := b.queueFor("t:1,2")
 				require.True(t, turn.granted())
-				require.Zero(t, b.c.locks.some.Load())
+				require.Zero(t, b.c.locks.queueLen.Load())
 				end(b, x)
 				b.requireNoRequests()
 			})
@@ -55,7 +55,7 @@ func TestALargeTransactionOverflowsIntoTheQueue(t *testing.T) {
 		for row := range maxFastRequests + 5 {
 			require.True(t, b.reserve(x, fmt.Sprint("t:", row), "0", holding).granted())
 		}
-		require.EqualValues(t, 5, b.c.locks.some.Load())
+		require.EqualValues(t, 5, b.c.locks.queueLen.Load())
 		b.registerReserved(x, "t:0,35")
 		b.requireNoRequests()
 	})
@@ -64,7 +64,7 @@ func TestALargeTransactionOverflowsIntoTheQueue(t *testing.T) {
 func TestALockQueryWaitsForAReservationOnTheFastPath(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
 		x, _ := b.queueFor("t:1")
-		query := b.askWith(ours, &protocol.GlobalLockQuery{ResourceID: "db", LockKey: "t:1"}, seconds)
+		query := b.askWith(ours, &protocol.GlobalLockQuery{ResourceID: "db", LockKey: "t:1"}, waitFiveSeconds)
 		require.Zero(t, query.times())
 		b.release(x, protocol.ReleaseHolder)
 		require.True(t, query.granted())

@@ -31,25 +31,25 @@ type Caller struct {
 
 func (from *Caller) overHTTP() bool { return protocol.IsHTTPClient(from.ClientID) }
 
-// decides returns the only application whose transactions the client may decide, or "" if it is not restricted.
-func (from *Caller) decides() string {
+// restrictedTo returns the only application whose transactions the client may decide, or "" if it is not restricted.
+func (from *Caller) restrictedTo() string {
 	if from.OwnOnly {
 		return from.ApplicationID
 	}
 	return ""
 }
 
-// failure returns the head map for a response to a request that failed with err, or nil if none is needed. The head map
+// failureHead returns the head map for a response to a request that failed with err, or nil if none is needed. The head map
 // distinguishes a request that had no effect from a request that may have been written. Qiao's clients (qiao is
 // Caller.Qiao) and nodes that forward to a leader use it to decide whether to retry.
-func (c *Coordinator) failure(qiao bool, err error) map[string]string {
+func (c *Coordinator) failureHead(qiao bool, err error) map[string]string {
 	if err == nil {
 		return nil
 	}
 	if !qiao && !c.cfg.Leads {
 		return nil
 	}
-	done := protocol.MaybeWritten
+	writeState := protocol.MaybeWritten
 	var held *storage.LockHeld
 	switch {
 	case errors.As(err, &held), errors.Is(err, storage.ErrInvalidBatch), errors.Is(err, storage.ErrMoved), errors.Is(err, storage.ErrUnfit):
@@ -60,28 +60,28 @@ func (c *Coordinator) failure(qiao bool, err error) map[string]string {
 		}
 		return ext.Failure{Store: protocol.Unwritten}.Head()
 	case errors.Is(err, storage.ErrUnavailable), errors.Is(err, storage.ErrClosed), errors.Is(err, errStopped):
-		done = protocol.Unwritten
+		writeState = protocol.Unwritten
 	}
-	var f ext.Failure
+	var failure ext.Failure
 	if qiao {
-		f.Store = done
+		failure.Store = writeState
 	}
 	if c.cfg.Leads {
-		f.Again = done
+		failure.Again = writeState
 	}
-	return f.Head()
+	return failure.Head()
 }
 
 // refusalHead is like failureHead, but also handles a permanent refusal by the state machine or the store. An HTTP
 // client learns that a retry is useless, and a Qiao client gets an error code.
-func (c *Coordinator) refusal(qiao, http bool, r txn.Reply, err error) map[string]string {
+func (c *Coordinator) refusalHead(qiao, http bool, r txn.Reply, err error) map[string]string {
 	switch {
 	case http && (r.Refused != nil || errors.Is(err, storage.ErrUnfit)):
 		return ext.Failure{Final: true}.Head()
 	case qiao && r.Refused != nil && err == nil:
 		return ext.Failure{Code: cmp.Or(r.Refused.Detail, ext.CodeRefused)}.Head()
 	}
-	return c.failure(qiao, err)
+	return c.failureHead(qiao, err)
 }
 
 // Replier is the callback that receives the response to a request, with its head map. It is called once, and must not
@@ -104,7 +104,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 	case *protocol.GlobalReport:
 		c.report(from, m, ext.ParseRollback(head), reply)
 	case *protocol.GlobalStatusRequest:
-		c.query(func(ctx context.Context) { c.globalStatus(ctx, from.Qiao, m, reply) })
+		c.runRead(func(ctx context.Context) { c.globalStatus(ctx, from.Qiao, m, reply) })
 	case *protocol.BranchRegister:
 		c.register(from, m, ext.ParseRegister(head), reply)
 	case *protocol.BranchReport:
@@ -123,15 +123,15 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 			c.checkDecided(from, m, head, reply)
 		case ext.OpCheckRead:
 			q := c.newDecisionQuery(m, head)
-			c.query(func(ctx context.Context) { reply(c.checkRead(ctx, m, q)) })
+			c.runRead(func(ctx context.Context) { reply(c.checkRead(ctx, m, q)) })
 		case ext.OpCheckWrites:
-			c.query(func(ctx context.Context) { reply(c.checkWrites(ctx, m)) })
+			c.runRead(func(ctx context.Context) { reply(c.checkWrites(ctx, m)) })
 		case ext.OpKeepAlive:
 			c.keepAlive(from, ext.ParseKeepAlive(head), reply)
 		case ext.OpCheckTables:
 			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
 		default:
-			c.query(func(context.Context) { c.lockQuery(from, m, ext.ParseCheckRows(head), reply) })
+			c.runRead(func(context.Context) { c.lockQuery(from, m, ext.ParseCheckRows(head), reply) })
 		}
 	default:
 		return false
@@ -139,9 +139,9 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 	return true
 }
 
-func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin, reply Replier) {
+func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, extension ext.Begin, reply Replier) {
 	if c.draining.Load() {
-		head := c.failure(from.Qiao, errStopped)
+		head := c.failureHead(from.Qiao, errStopped)
 		if from.Qiao && !c.cfg.Leads {
 			// A leader does not set Leaving, because the client may be connected to a follower that keeps running.
 			head = ext.Failure{Store: protocol.Unwritten, Leaving: true}.Head()
@@ -152,26 +152,26 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 	}
 
 	id := c.ids.next()
-	key := protocol.Truncate(more.BusinessKey, protocol.MaxBusinessKey)
+	businessKey := protocol.Truncate(extension.BusinessKey, protocol.MaxBusinessKey)
 	var labels storage.Labels
 	if from.overHTTP() {
-		labels = labels.With(storage.LabelClaim, more.Idempotency)
+		labels = labels.With(storage.LabelClaim, extension.Idempotency)
 	}
-	long := more.LongTimeout(m.TimeoutMillis)
-	if long.Valid {
-		labels = labels.With(storage.LabelTimeout, strconv.FormatInt(long.N, 10))
+	longTimeout := extension.LongTimeout(m.TimeoutMillis)
+	if longTimeout.Valid {
+		labels = labels.With(storage.LabelTimeout, strconv.FormatInt(longTimeout.N, 10))
 	}
-	labels = withXIDLabel(labels, storage.LabelRetryOf, more.RetryOf)
-	labels = withXIDLabel(labels, storage.LabelInside, more.Inside)
+	labels = withXIDLabel(labels, storage.LabelRetryOf, extension.RetryOf)
+	labels = withXIDLabel(labels, storage.LabelInside, extension.Inside)
 
 	b := &beginRequest{
-		c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, long: long, asked: c.cfg.Clock(), reply: reply,
+		c: c, qiao: from.Qiao, http: from.overHTTP(), checked: extension.Checked, longTimeout: longTimeout, receivedAt: c.cfg.Clock(), reply: reply,
 		event: txn.Begin{
 			XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
-			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),
+			Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, businessKey),
 		},
 	}
-	if more.KeepAlive {
+	if extension.KeepAlive {
 		b.lease = new(from.lease())
 	}
 	c.enqueue(b.event.XID, &b.event, b)
@@ -196,62 +196,62 @@ type beginRequest struct {
 	http    bool
 	checked bool
 	// longTimeout is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
-	long ext.Millis
+	longTimeout ext.Millis
 	// lease is set if the client has promised to send keep-alives. See initiators.
-	lease *initiatorLease
-	asked time.Time
-	reply Replier
+	lease      *initiatorLease
+	receivedAt time.Time
+	reply      Replier
 }
 
 func (b *beginRequest) onReply(r txn.Reply, err error) {
 	c := b.c
-	c.stats.begins.add(c.cfg.Clock().Sub(b.asked))
-	if taken, ok := errors.AsType[*storage.Claimed](err); ok {
+	c.stats.begins.add(c.cfg.Clock().Sub(b.receivedAt))
+	if claimed, ok := errors.AsType[*storage.Claimed](err); ok {
 		// An earlier begin has used the same idempotency key, so reply with the XID of that transaction.
-		b.reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: taken.Earlier.XID},
-			ext.Begin{Idempotency: taken.Earlier.String()}.Head())
+		b.reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: claimed.Earlier.XID},
+			ext.Begin{Idempotency: claimed.Earlier.String()}.Head())
 		return
 	}
-	result := &protocol.GlobalBeginResult{TxResult: c.head(r, err, protocol.ExceptionBeginFailed)}
+	result := &protocol.GlobalBeginResult{TxResult: c.txResult(r, err, protocol.ExceptionBeginFailed)}
 	if result.Code == protocol.ResultSuccess {
 		c.stats.begun.Add(1)
 		result.XID = b.event.XID
 		if b.lease != nil { // Start the lease only now, because the write may have taken a long time.
 			c.initiators.renew(result.XID, *b.lease)
 		}
-		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked}, Timeout: b.long}.Head())
+		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked}, Timeout: b.longTimeout}.Head())
 		return
 	}
 	// Pass an empty Reply, so that a refusal is not reported as permanent: if the XID was in use, a retry gets a new
 	// XID.
-	b.reply(result, c.refusal(b.qiao, b.http, txn.Reply{}, err))
+	b.reply(result, c.refusalHead(b.qiao, b.http, txn.Reply{}, err))
 }
 
-func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext.Rollback, reply Replier) {
+func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, extension ext.Rollback, reply Replier) {
 	qiao := from.Qiao
 	http := from.overHTTP()
 	// The reply includes the conflict that made the transaction fail, if this node knows of a conflict.
-	refused := cmp.Or(c.locks.refusal(m.XID), c.failedCheck(m.XID))
-	e := txn.Rollback{Only: from.decides(), Late: more.Late, Cause: more.Cause}
+	conflict := cmp.Or(c.locks.refusal(m.XID), c.failedCheck(m.XID))
+	e := txn.Rollback{Only: from.restrictedTo(), Late: extension.Late, Cause: extension.Cause}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
-		result := &protocol.GlobalRollbackResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
+		result := &protocol.GlobalRollbackResult{TxResult: c.txResult(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
 		if err != nil || r.Refused != nil {
 			// Java reports UnKnown neither as a completed nor as a failed rollback.
 			result.Status = protocol.StatusUnKnown
-			reply(result, c.refusal(qiao, http, r, err))
+			reply(result, c.refusalHead(qiao, http, r, err))
 			return
 		}
-		reply(result, outcomeHead(qiao, ext.Outcome{Status: r.Status, Conflict: refused}))
+		reply(result, outcomeHead(qiao, ext.Outcome{Status: r.Status, Conflict: conflict}))
 	})
 }
 
 // report handles a GlobalReport, with which a saga engine reports the status of its saga.
-func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, more ext.Rollback, reply Replier) {
+func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, extension ext.Rollback, reply Replier) {
 	qiao := from.Qiao
-	e := txn.SagaReport{Status: m.Status, Only: from.decides(), Cause: more.Cause}
+	e := txn.SagaReport{Status: m.Status, Only: from.restrictedTo(), Cause: extension.Cause}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
-		result := &protocol.GlobalReportResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
-		reply(result, c.failure(qiao, err))
+		result := &protocol.GlobalReportResult{TxResult: c.txResult(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
+		reply(result, c.failureHead(qiao, err))
 	})
 }
 
@@ -275,23 +275,23 @@ type registration struct {
 	qiao  bool
 }
 
-func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext.Register, reply Replier) {
-	key, pieces := withBinaryKeys(from, m.LockKey)
-	if pieces > 0 {
-		more.Shared = pieces
-		more.Groups = ""
+func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, extension ext.Register, reply Replier) {
+	key, sharedPrefixLen := withBinaryKeys(from, m.LockKey)
+	if sharedPrefixLen > 0 {
+		extension.Shared = sharedPrefixLen
+		extension.Groups = ""
 	}
 	c.noteBranch(m.ResourceID, key, m.ApplicationData)
 	r := &registration{
-		lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait, reply),
+		lockRequest: c.newLockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, extension.Wait, reply),
 		m:           m, qiao: from.Qiao,
 		event: txn.Register{
 			Type: m.Type, ResourceID: m.ResourceID, ClientID: from.ClientID,
-			LockKey: key, ApplicationData: m.ApplicationData, RequestKey: more.RequestKey,
+			LockKey: key, ApplicationData: m.ApplicationData, RequestKey: extension.RequestKey,
 		},
 	}
-	r.asker = r
-	r.event.Shared, r.event.Groups = c.sharing(key, more.Shared, more.Groups)
+	r.requester = r
+	r.event.Shared, r.event.Groups = c.allowedSharing(key, extension.Shared, extension.Groups)
 	r.share(r.event.Shared, r.event.Groups)
 	r.start(m.Type == protocol.TypeAT && c.locks.reserving())
 }
@@ -301,7 +301,7 @@ func (r *registration) try() {
 		r.submit()
 		return
 	}
-	r.c.query(func(ctx context.Context) {
+	r.c.runRead(func(ctx context.Context) {
 		if err := r.checkAliases(ctx); err != nil {
 			r.onReply(txn.Reply{}, err)
 		} else {
@@ -329,8 +329,8 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 		r.try()
 		return
 	}
-	result := &protocol.BranchRegisterResult{TxResult: r.c.head(answer, err, protocol.ExceptionBranchRegisterFailed), BranchID: answer.BranchID}
-	head := r.c.refusal(r.qiao, protocol.IsHTTPClient(r.event.ClientID), answer, err)
+	result := &protocol.BranchRegisterResult{TxResult: r.c.txResult(answer, err, protocol.ExceptionBranchRegisterFailed), BranchID: answer.BranchID}
+	head := r.c.refusalHead(r.qiao, protocol.IsHTTPClient(r.event.ClientID), answer, err)
 	if result.Code == protocol.ResultSuccess {
 		r.c.stats.branches.Add(1)
 		if isReadLock(r.m.Type, r.m.ApplicationData) {
@@ -362,7 +362,7 @@ func (r *registration) refuse(held *storage.LockHeld, deadlock string) {
 	if !r.Kind.Polls() { // A polling client will retry, and keeps the rows locked in its database, so its reservations stay.
 		r.endReservations()
 	}
-	r.reply(&protocol.BranchRegisterResult{TxResult: r.conflict(held, deadlock)}, r.c.holder(r.qiao, held, deadlock))
+	r.reply(&protocol.BranchRegisterResult{TxResult: r.conflictResult(held, deadlock)}, r.c.conflictHead(r.qiao, held, deadlock))
 }
 
 func (c *Coordinator) reportBranch(from Caller, m *protocol.BranchReport, reply Replier) {
@@ -375,14 +375,14 @@ func (c *Coordinator) reportBranch(from Caller, m *protocol.BranchReport, reply 
 		Shares: qiao && m.Status == protocol.BranchRegistered && m.ApplicationData != "",
 	}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
-		reply(&protocol.BranchReportResult{TxResult: c.head(r, err, protocol.ExceptionBranchReportFailed)}, c.failure(qiao, err))
+		reply(&protocol.BranchReportResult{TxResult: c.txResult(r, err, protocol.ExceptionBranchReportFailed)}, c.failureHead(qiao, err))
 	})
 }
 
-// query runs a function that reads from the store. It runs the function inline if reads never block, and otherwise on
+// runRead runs a function that reads from the store. It runs the function inline if reads never block, and otherwise on
 // another goroutine. The function also runs after Close: the store then either still works, or returns its own error.
-func (c *Coordinator) query(read func(context.Context)) {
-	if c.near {
+func (c *Coordinator) runRead(read func(context.Context)) {
+	if c.readsInline {
 		read(context.Background())
 		return
 	}
@@ -392,7 +392,7 @@ func (c *Coordinator) query(read func(context.Context)) {
 // runAsync runs read on another goroutine, for which Close waits. After Close, it runs read inline.
 func (c *Coordinator) runAsync(read func(context.Context)) {
 	ctx := context.Background()
-	if !c.enter() {
+	if !c.beginWork() {
 		read(ctx)
 		return
 	}
@@ -404,33 +404,33 @@ func (c *Coordinator) runAsync(read func(context.Context)) {
 
 func (c *Coordinator) globalStatus(ctx context.Context, qiao bool, m *protocol.GlobalStatusRequest, reply Replier) {
 	s, err := c.currentState(ctx, m.XID)
-	result := &protocol.GlobalStatusResult{TxResult: c.head(txn.Reply{}, err, protocol.ExceptionFailedStore)}
+	result := &protocol.GlobalStatusResult{TxResult: c.txResult(txn.Reply{}, err, protocol.ExceptionFailedStore)}
 	if err == nil {
 		result.Status = compatibleStatus(qiao, txn.Status(&s))
 	}
-	reply(result, c.failure(qiao, err))
+	reply(result, c.failureHead(qiao, err))
 }
 
-// lockQuestion holds the state of a plain GlobalLockQuery, which asks whether rows are free of other transactions'
+// lockQueryRequest holds the state of a plain GlobalLockQuery, which asks whether rows are free of other transactions'
 // locks. It implements lockRequester.
-type lockQuestion struct {
+type lockQueryRequest struct {
 	lockRequest
 	qiao bool
 }
 
-func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more ext.CheckRows, reply Replier) {
-	key, pieces := withBinaryKeys(from, m.LockKey)
+func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, extension ext.CheckRows, reply Replier) {
+	key, sharedPrefixLen := withBinaryKeys(from, m.LockKey)
 	if from.Qiao {
 		c.noteTables(m.ResourceID, key, false)
 	}
-	q := &lockQuestion{lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait, reply), qiao: from.Qiao}
-	q.asker = q
-	q.share(c.sharing(key, pieces, ""))
+	q := &lockQueryRequest{lockRequest: c.newLockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, extension.Wait, reply), qiao: from.Qiao}
+	q.requester = q
+	q.share(c.allowedSharing(key, sharedPrefixLen, ""))
 	q.start(q.Kind == lockqueue.YieldingPoller && c.locks.reserving())
 }
 
 // checkLocks returns the first lock that conflicts with the query, as a *storage.LockHeld.
-func (q *lockQuestion) checkLocks() error {
+func (q *lockQueryRequest) checkLocks() error {
 	rows, err := q.rowKeys()
 	if err != nil {
 		return err
@@ -439,7 +439,7 @@ func (q *lockQuestion) checkLocks() error {
 	return q.firstConflict(context.Background(), rows, nil)
 }
 
-func (q *lockQuestion) try() {
+func (q *lockQueryRequest) try() {
 	err := q.checkLocks()
 	if held := lockHeld(err); held != nil {
 		q.onConflict(held)
@@ -452,23 +452,23 @@ func (q *lockQuestion) try() {
 		// A client that has waited will run its statement again. Grant it the rows, so that other requests wait until
 		// it has registered its branch.
 		mayBeGranted := q.queued && q.XID != ""
-		if mayBeGranted && (!q.Kind.Polls() || q.readsHotRow()) {
+		if mayBeGranted && (!q.Kind.Polls() || q.shouldGrantPoller()) {
 			q.grant()
 			return
 		}
 	}
 	q.reply(&protocol.GlobalLockQueryResult{
-		TxResult: q.c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
-	}, q.c.failure(q.qiao, err))
+		TxResult: q.c.txResult(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
+	}, q.c.failureHead(q.qiao, err))
 	q.leave()
 }
 
-func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
+func (q *lockQueryRequest) refuse(held *storage.LockHeld, deadlock string) {
 	result := protocol.OK()
 	if q.Obstructs(held) {
 		result.Exception = protocol.ExceptionLockKeyConflictFailFast
 	}
-	q.reply(&protocol.GlobalLockQueryResult{TxResult: result, Lockable: false}, q.c.holderAndRow(q.qiao, held, deadlock))
+	q.reply(&protocol.GlobalLockQueryResult{TxResult: result, Lockable: false}, q.c.conflictHeadWithRow(q.qiao, held, deadlock))
 }
 
 // tableQuery handles an ext.CheckTables. The reply is lockable unless another transaction holds a lock on any row of
@@ -483,22 +483,22 @@ func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuer
 	}
 	var held *storage.LockHeld
 	if errors.As(err, &held) {
-		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, ext.OpCheckTables.Confirm(c.holder(true, held, "")))
+		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, ext.OpCheckTables.Confirm(c.conflictHead(true, held, "")))
 		return
 	}
-	head := c.failure(true, err)
+	head := c.failureHead(true, err)
 	if err == nil {
 		head = ext.OpCheckTables.Confirm(nil)
 	}
 	reply(&protocol.GlobalLockQueryResult{
-		TxResult: c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
+		TxResult: c.txResult(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
 	}, head)
 }
 
-// head returns the result code and message for the body of a response (not its head map). The result is a success, the
+// txResult returns the result code and message for the body of a response (not its head map). The result is a success, the
 // state machine's refusal, or err with the given exception code. After err, it may be unknown whether the request took
 // effect.
-func (c *Coordinator) head(r txn.Reply, err error, code protocol.ExceptionCode) protocol.TxResult {
+func (c *Coordinator) txResult(r txn.Reply, err error, code protocol.ExceptionCode) protocol.TxResult {
 	if err == nil && r.Refused == nil {
 		return protocol.OK()
 	}
@@ -509,10 +509,10 @@ func (c *Coordinator) head(r txn.Reply, err error, code protocol.ExceptionCode) 
 	return protocol.Failure(r.Refused.Code, r.Refused.Message)
 }
 
-// conflict returns the result for a registration that has met another transaction's lock. The message names the holder,
+// conflictResult returns the result for a registration that has met another transaction's lock. The message names the holder,
 // for clients that do not read the head map. If deadlock is not empty, it becomes the message, and the exception code
 // makes the client fail immediately instead of retrying.
-func (r *registration) conflict(held *storage.LockHeld, deadlock string) protocol.TxResult {
+func (r *registration) conflictResult(held *storage.LockHeld, deadlock string) protocol.TxResult {
 	if deadlock != "" {
 		return protocol.Failure(protocol.ExceptionLockKeyConflictFailFast, deadlock)
 	}
@@ -523,8 +523,8 @@ func (r *registration) conflict(held *storage.LockHeld, deadlock string) protoco
 	return protocol.Failure(code, fmt.Sprintf("global lock acquire failed, xid = %s: %s", r.XID, r.c.readLocks.explain(lockqueue.ConflictText(held), held)))
 }
 
-// holder returns the head map that describes a lock conflict to a Qiao client. It returns nil for other clients.
-func (c *Coordinator) holder(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
+// conflictHead returns the head map that describes a lock conflict to a Qiao client. It returns nil for other clients.
+func (c *Coordinator) conflictHead(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
 	if !qiao {
 		return nil
 	}
@@ -537,7 +537,7 @@ func (c *Coordinator) holder(qiao bool, held *storage.LockHeld, deadlock string)
 
 // conflictHeadWithRow is like conflictHead, but always includes a message that names the row. It is used for lock
 // queries, whose response body has no text for that.
-func (c *Coordinator) holderAndRow(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
+func (c *Coordinator) conflictHeadWithRow(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
 	if !qiao {
 		return nil
 	}

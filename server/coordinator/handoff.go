@@ -12,43 +12,43 @@ import (
 // This is safe because a reservation guarantees nothing. Registrations and lock queries still wait for the store, and
 // run into the lock if the commit is lost.
 
-// handsOff reports whether the lane's Batch allows a handoff. It must be a commit, the lock queue must not be empty,
+// allowsHandoff reports whether the lane's Batch allows a handoff. It must be a commit, the lock queue must not be empty,
 // and the store must write in order.
-func (l *lane) handsOff() bool {
+func (l *lane) allowsHandoff() bool {
 	f := &l.run.folded
-	return l.c.queue != nil && f.batch.UnlockAll &&
-		l.c.locks.some.Load() > 0 && !txn.RollingBack(txn.Status(f.next))
+	return l.c.orderedStore != nil && f.batch.UnlockAll &&
+		l.c.locks.queueLen.Load() > 0 && !txn.RollingBack(txn.Status(f.next))
 }
 
-// submitCommit submits a Batch for which handsOff is true, and lets waiting reservations proceed. It must not read the
+// submitCommit submits a Batch for which allowsHandoff is true, and lets waiting reservations proceed. It must not read the
 // lane after a successful Submit, because the callback may already have continued or recycled it.
 func (l *lane) submitCommit() error {
 	locks := &l.c.locks
-	x := l.xid
-	locks.committing.Store(x, nil)
+	xid := l.xid
+	locks.committing.Store(xid, nil)
 	err := l.c.cfg.Store.Submit(l.run.folded.batch, func(err error) {
-		locks.committing.Delete(x)
-		l.applied(err)
+		locks.committing.Delete(xid)
+		l.onApplied(err)
 	})
 	if err != nil {
-		locks.committing.Delete(x)
+		locks.committing.Delete(xid)
 		return err
 	}
-	locks.step(lockqueue.Committing{XID: x})
+	locks.step(lockqueue.Committing{XID: xid})
 	return nil
 }
 
 // releasing reports whether held is an exclusive lock whose holder's commit is being written, so that the row is about
 // to be free.
 func (l *lockWaits) releasing(held *storage.LockHeld) bool {
-	_, is := l.committing.Load(held.Holder.XID)
-	return is && !held.Holder.Shared
+	_, committing := l.committing.Load(held.Holder.XID)
+	return committing && !held.Holder.Shared
 }
 
 // prepareHandoff returns the handoff state of the lock held, which the queue needs in order to handle a conflict. If
 // the row's grant is on the fast path, it first moves the grant to the queue. The caller must hold lockWaits.mu.
 func (r *lockRequest) prepareHandoff(held *storage.LockHeld) lockqueue.Handoff {
-	if r.c.queue == nil || !r.MayAwaitHandoff(held) {
+	if r.c.orderedStore == nil || !r.MayAwaitHandoff(held) {
 		return lockqueue.NoHandoff
 	}
 	r.c.locks.promoteOwners([]storage.RowKey{held.Key}, 0)

@@ -13,8 +13,8 @@ import (
 func TestTheNextWriterStartsWhileACommitIsWritten(t *testing.T) {
 	for name, lost := range map[string]error{"written": nil, "lost": storage.ErrUnavailable} {
 		t.Run(name, func(t *testing.T) {
-			store := &line{Store: memory.New()}
-			b := inOrder(t, store)
+			store := &orderedTestStore{Store: memory.New()}
+			b := newOrderedBench(t, store)
 			holder := b.beginNow()
 			next := b.beginNow()
 			last := b.beginNow()
@@ -51,8 +51,8 @@ func TestTheNextWriterStartsWhileACommitIsWritten(t *testing.T) {
 // holder's commit is being written, the writer would go to the end of the queue.
 func TestAWriterKeepsItsTurnUntilTheCommitIsWritten(t *testing.T) {
 	for _, rows := range []string{"t:1", "t:1,2"} {
-		store := &line{Store: memory.New()}
-		b := inOrder(t, store)
+		store := &orderedTestStore{Store: memory.New()}
+		b := newOrderedBench(t, store)
 		holder, next := b.beginNow(), b.beginNow()
 		b.post(b.c, ours, &protocol.BranchRegister{XID: holder, ResourceID: "db", LockKey: "t:1"}, nil)
 		store.write(nil)
@@ -77,8 +77,8 @@ func TestAWriterKeepsItsTurnUntilTheCommitIsWritten(t *testing.T) {
 // lock is being written, because it would then fail at its local commit instead of queueing.
 func TestAReservationWaitsForARegistrationThatIsBeingWritten(t *testing.T) {
 	for _, lost := range []error{nil, storage.ErrUnavailable} {
-		store := &line{Store: memory.New()}
-		b := inOrder(t, store)
+		store := &orderedTestStore{Store: memory.New()}
+		b := newOrderedBench(t, store)
 		awaited := b.beginNow()
 		waiter := b.beginNow()
 		writer := b.beginNow()

@@ -27,7 +27,7 @@ var (
 // uses the bubble's fake clock.
 type bench struct {
 	t     *testing.T
-	store *gate
+	store *gatedStore
 	rms   *managers
 	c     *Coordinator
 }
@@ -35,14 +35,14 @@ type bench struct {
 // inBubble runs the test with a shared store, as withSharedStore does. It then runs the test with a sole coordinator,
 // which can trust its cached states.
 func inBubble(t *testing.T, cfg Config, test func(t *testing.T, b *bench)) {
-	withOthers(t, cfg, test)
+	withSharedStore(t, cfg, test)
 	cfg.Sole = true
 	inBubbles(t, cfg, test, map[string]bool{"sole": true})
 }
 
 // withSharedStore runs the test with a store that other nodes may change: once with reads that never block, and once
 // with reads that may block.
-func withOthers(t *testing.T, cfg Config, test func(t *testing.T, b *bench)) {
+func withSharedStore(t *testing.T, cfg Config, test func(t *testing.T, b *bench)) {
 	inBubbles(t, cfg, test, map[string]bool{"nothing waits": true, "reads wait": false})
 }
 
@@ -50,7 +50,7 @@ func inBubbles(t *testing.T, cfg Config, test func(t *testing.T, b *bench), near
 	for name, near := range near {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := &bench{t: t, store: &gate{Store: memory.New(), near: near}, rms: &managers{}}
+				b := &bench{t: t, store: &gatedStore{Store: memory.New(), readsInline: near}, rms: &managers{}}
 				b.c = b.node(cfg)
 				test(t, b)
 				b.store.open()
@@ -158,10 +158,10 @@ func (b *bench) status(xid string) protocol.GlobalStatus {
 
 // gatedStore is a store whose Batches the test can delay or fail. Its readsInline field says whether its reads never
 // block.
-type gate struct {
+type gatedStore struct {
 	storage.Store
-	near bool
-	mu   sync.Mutex
+	readsInline bool
+	mu          sync.Mutex
 	// shut, if not nil, delays all Batches until the channel is closed.
 	shut chan struct{}
 	// before is called before each Batch. If it returns an error, the Batch fails with that error.
@@ -178,13 +178,13 @@ type gate struct {
 }
 
 // Nodes implements storage.Shared.
-func (g *gate) Nodes() []storage.Node {
+func (g *gatedStore) Nodes() []storage.Node {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.nodes
 }
 
-func (g *gate) Load(ctx context.Context, xid string) (storage.State, error) {
+func (g *gatedStore) Load(ctx context.Context, xid string) (storage.State, error) {
 	g.mu.Lock()
 	g.loads++
 	reading := g.reading
@@ -198,7 +198,7 @@ func (g *gate) Load(ctx context.Context, xid string) (storage.State, error) {
 }
 
 // loaded returns the number of Loads since its last call.
-func (g *gate) loaded() int {
+func (g *gatedStore) loaded() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	n := g.loads
@@ -206,7 +206,7 @@ func (g *gate) loaded() int {
 	return n
 }
 
-func (g *gate) apply(b *storage.Batch) error {
+func (g *gatedStore) apply(b *storage.Batch) error {
 	g.mu.Lock()
 	shut := g.shut
 	before := g.before
@@ -228,10 +228,10 @@ func (g *gate) apply(b *storage.Batch) error {
 	return err
 }
 
-func (g *gate) ReadsAtOnce() bool { return g.near }
+func (g *gatedStore) ReadsAtOnce() bool { return g.readsInline }
 
 // Submit returns an error immediately if it can already see that the Batch must be refused, as the default store does.
-func (g *gate) Submit(b *storage.Batch, done func(error)) error {
+func (g *gatedStore) Submit(b *storage.Batch, done func(error)) error {
 	g.mu.Lock()
 	open := g.shut == nil && g.before == nil
 	g.mu.Unlock()
@@ -244,13 +244,13 @@ func (g *gate) Submit(b *storage.Batch, done func(error)) error {
 	return nil
 }
 
-func (g *gate) close() {
+func (g *gatedStore) close() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.shut = make(chan struct{})
 }
 
-func (g *gate) open() {
+func (g *gatedStore) open() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.shut != nil {
@@ -259,13 +259,13 @@ func (g *gate) open() {
 	}
 }
 
-func (g *gate) onApply(f func(b *storage.Batch) error) {
+func (g *gatedStore) onApply(f func(b *storage.Batch) error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.before = f
 }
 
-func (g *gate) onLoad(f func() error) {
+func (g *gatedStore) onLoad(f func() error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.reading = f
@@ -274,12 +274,12 @@ func (g *gate) onLoad(f func() error) {
 // managers simulates the resource managers, and records the phase-two requests that they receive. If respond is set, it
 // is called immediately for each request.
 type managers struct {
-	mu     sync.Mutex
-	orders []*ordered
-	obey   func(o *ordered)
+	mu      sync.Mutex
+	orders  []*receivedRequest
+	respond func(o *receivedRequest)
 }
 
-type ordered struct {
+type receivedRequest struct {
 	resource, client string
 	message          protocol.Message
 	answer           func(protocol.Message, error)
@@ -289,27 +289,27 @@ type ordered struct {
 func (r *managers) Send(resource, client string, _ txn.Reach, m protocol.Message, timeout time.Duration,
 	done func(protocol.Message, error)) {
 	var once sync.Once
-	o := &ordered{resource: resource, client: client, message: m}
+	o := &receivedRequest{resource: resource, client: client, message: m}
 	o.answer = func(m protocol.Message, err error) { once.Do(func() { done(m, err) }) }
 	time.AfterFunc(timeout, func() { o.answer(nil, context.DeadlineExceeded) })
 	r.mu.Lock()
 	r.orders = append(r.orders, o)
-	obey := r.obey
+	respond := r.respond
 	r.mu.Unlock()
-	if obey != nil {
-		go obey(o)
+	if respond != nil {
+		go respond(o)
 	}
 }
 
 // answerWith sets the function that responds to all later phase-two requests.
-func (r *managers) answerWith(obey func(o *ordered)) {
+func (r *managers) answerWith(respond func(o *receivedRequest)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.obey = obey
+	r.respond = respond
 }
 
 // taken returns the phase-two requests that have arrived since its last call.
-func (r *managers) taken() []*ordered {
+func (r *managers) taken() []*receivedRequest {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	taken := r.orders
@@ -318,10 +318,10 @@ func (r *managers) taken() []*ordered {
 }
 
 // done responds that the phase-two request has succeeded.
-func (o *ordered) done() { o.answer(o.result(protocol.BranchUnknown), nil) }
+func (o *receivedRequest) done() { o.answer(o.result(protocol.BranchUnknown), nil) }
 
 // result builds the response with the status s. Pass BranchUnknown to get the status for success.
-func (o *ordered) result(s protocol.BranchStatus) protocol.Message {
+func (o *receivedRequest) result(s protocol.BranchStatus) protocol.Message {
 	switch m := o.message.(type) {
 	case *protocol.BranchCommit:
 		if s == protocol.BranchUnknown {

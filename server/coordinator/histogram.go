@@ -10,11 +10,11 @@ import (
 // bucket. The last bucket counts all longer durations.
 type Times [18]uint64
 
-// shortestTime is the upper bound of the first bucket. The bound doubles with each bucket.
-const shortestTime = 100 * time.Microsecond
+// firstBucketBound is the upper bound of the first bucket. The bound doubles with each bucket.
+const firstBucketBound = 100 * time.Microsecond
 
 // TimesBound returns the exclusive upper bound of bucket i of Times.
-func TimesBound(i int) time.Duration { return shortestTime << i }
+func TimesBound(i int) time.Duration { return firstBucketBound << i }
 
 // Plus returns the sum of t and the counts of an earlier period.
 func (t Times) Plus(earlier Times) Times {
@@ -32,12 +32,12 @@ type histogram struct {
 
 func (t *histogram) add(d time.Duration) {
 	d = max(d, 0) // negative if the clock was set back
-	bucket := min(bits.Len64(uint64(d/shortestTime)), len(t.counts)-1)
+	bucket := min(bits.Len64(uint64(d/firstBucketBound)), len(t.counts)-1)
 	t.counts[bucket].Add(1)
 	t.sum.Add(int64(d))
 }
 
-func (t *histogram) now() (times Times, sum time.Duration) {
+func (t *histogram) snapshot() (times Times, sum time.Duration) {
 	for i := range t.counts {
 		times[i] = t.counts[i].Load()
 	}

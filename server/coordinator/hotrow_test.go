@@ -134,7 +134,7 @@ func (s sales) failures() float64 { return float64(s.failed) / float64(max(s.ser
 
 // sell runs the teams concurrently. A tenth of their purchases roll back.
 func (r *hotRow) sell(duration time.Duration, teams ...team) []sales {
-	r.b.rms.answerWith(func(o *ordered) {
+	r.b.rms.answerWith(func(o *receivedRequest) {
 		if _, undoes := o.message.(*protocol.BranchRollback); undoes {
 			r.local <- struct{}{}
 			time.Sleep(3 * time.Millisecond) // in the bubble's time

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// hotWindow is the length of a period of hotRows, in milliseconds.
-	hotWindow = 60_000
+	// hotPeriodMillis is the length of a period of hotRows, in milliseconds.
+	hotPeriodMillis = 60_000
 	// maxHotRows limits the number of rows that are tracked in one period.
 	maxHotRows = 200
 )
@@ -25,7 +25,7 @@ type hotRows struct {
 
 // contention holds the statistics of one row in one period. waitedMillis is the total time that requests have waited.
 type contention struct {
-	conflicts, millis int64
+	conflicts, waitedMillis int64
 	// weight rises with each conflict, and falls whenever another row does not fit into the table. At 0, the row is
 	// evicted.
 	weight int64
@@ -33,14 +33,14 @@ type contention struct {
 	// ext.Reserve.Counters). It is the current candidate of the majority vote in voteForCounters, and voteLead is that
 	// candidate's count.
 	counters string
-	lead     int64
+	voteLead int64
 	// heldByRead is true if a conflict on this row was with a read lock.
 	heldByRead bool
 }
 
 // advance starts a new period if now lies outside the current period.
 func (h *hotRows) advance(now int64) {
-	period := now / hotWindow
+	period := now / hotPeriodMillis
 	if period == h.period && h.current != nil {
 		return
 	}
@@ -55,8 +55,8 @@ func (h *hotRows) advance(now int64) {
 // add counts a conflict on a row. since is when the request began to wait, or 0 if it was refused without waiting.
 func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	h.advance(now)
-	one := h.current[row]
-	if one == nil && len(h.current) == maxHotRows {
+	stats := h.current[row]
+	if stats == nil && len(h.current) == maxHotRows {
 		for row, other := range h.current {
 			other.weight--
 			if other.weight == 0 {
@@ -65,40 +65,40 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 		}
 		return
 	}
-	if one == nil {
-		one = new(contention)
+	if stats == nil {
+		stats = new(contention)
 		// Clone the key, because it shares its memory with the request's other rows.
-		h.current[storage.RowKey(strings.Clone(string(row)))] = one
+		h.current[storage.RowKey(strings.Clone(string(row)))] = stats
 	}
-	one.conflicts++
-	one.weight++
+	stats.conflicts++
+	stats.weight++
 	if since != 0 {
-		one.millis += max(now-since, 0)
+		stats.waitedMillis += max(now-since, 0)
 	}
 }
 
 // voteForCounters records a request's suggestion of counters for a row. Call it after add. Debits and credits of the
 // same row make opposite suggestions, so the prevailing suggestion is picked with the Boyer-Moore majority vote.
-func (h *hotRows) advise(row storage.RowKey, counters string) {
-	one := h.current[row]
-	if one == nil || counters == "" {
+func (h *hotRows) voteForCounters(row storage.RowKey, counters string) {
+	stats := h.current[row]
+	if stats == nil || counters == "" {
 		return
 	}
 	switch {
-	case one.counters == counters:
-		one.lead++
-	case one.lead > 0:
-		one.lead--
+	case stats.counters == counters:
+		stats.voteLead++
+	case stats.voteLead > 0:
+		stats.voteLead--
 	default:
-		one.counters = strings.Clone(counters) // clone it, so that the request's frame can be freed
-		one.lead = 1
+		stats.counters = strings.Clone(counters) // clone it, so that the request's frame can be freed
+		stats.voteLead = 1
 	}
 }
 
 // noteReadLock records that a conflict was with a read lock. Call it after add.
 func (h *hotRows) noteReadLock(row storage.RowKey) {
-	if one := h.current[row]; one != nil {
-		one.heldByRead = true
+	if stats := h.current[row]; stats != nil {
+		stats.heldByRead = true
 	}
 }
 
@@ -106,14 +106,14 @@ func (l *lockWaits) hotRows(now int64) (rows []operator.HotRow) {
 	l.mu.Lock()
 	l.hot.advance(now)
 	for _, period := range []map[storage.RowKey]*contention{l.hot.previous, l.hot.current} {
-		for row, one := range period {
+		for row, stats := range period {
 			resource, table, key := row.Split()
 			hot := operator.HotRow{
-				Resource: protocol.HideCredentials(resource), Table: table, Key: key, Conflicts: one.conflicts, WaitedMillis: one.millis,
-				HeldByRead: one.heldByRead,
+				Resource: protocol.HideCredentials(resource), Table: table, Key: key, Conflicts: stats.conflicts, WaitedMillis: stats.waitedMillis,
+				HeldByRead: stats.heldByRead,
 			}
-			if one.counters != "" {
-				hot.Counters = one.counters
+			if stats.counters != "" {
+				hot.Counters = stats.counters
 				hot.CounterCondition = ext.CounterCondition
 			}
 			rows = append(rows, hot)

@@ -24,7 +24,7 @@ type ids struct {
 	worker func() int
 	clock  func() time.Time
 	// lastWorker is the worker id of the latest id, and counter is its sequence number.
-	was, counter atomic.Int64
+	lastWorker, counter atomic.Int64
 	// reserved is the end of the durably reserved ranges. Every later coordinator starts above it. reserving is true
 	// while a reservation is being written.
 	reserved  atomic.Int64
@@ -35,14 +35,14 @@ type ids struct {
 // after it has been stored or reserved, so ids do not repeat even if the clock is set back.
 func newIDs(worker func() int, clock func() time.Time, last int64) *ids {
 	g := &ids{worker: worker, clock: clock}
-	g.was.Store(int64(worker()))
+	g.lastWorker.Store(int64(worker()))
 	g.counter.Store(max(storage.SequenceAt(clock()), last&sequenceMask))
 	return g
 }
 
 func (g *ids) next() int64 {
 	worker := int64(g.worker())
-	if worker != g.was.Load() {
+	if worker != g.lastWorker.Load() {
 		// The worker id has changed. Its previous owner may have started later than this node, and used higher sequence
 		// numbers, so advance the counter to the current time.
 		now := storage.SequenceAt(g.clock())
@@ -52,7 +52,7 @@ func (g *ids) next() int64 {
 				break
 			}
 		}
-		g.was.Store(worker)
+		g.lastWorker.Store(worker)
 	}
 	n := g.counter.Add(1)
 	if n%idRange == idRange-1 { // The last number of a range is used only to mark the range in the store.
@@ -61,9 +61,9 @@ func (g *ids) next() int64 {
 	return worker<<storage.SequenceBits | n
 }
 
-// reserved reports whether id lies in a durably reserved range, so that it can be given to a client before its
+// isIDReserved reports whether id lies in a durably reserved range, so that it can be given to a client before its
 // transaction is stored. When less than one range is left, it starts reserving the next range in the background.
-func (c *Coordinator) reserved(id int64) bool {
+func (c *Coordinator) isIDReserved(id int64) bool {
 	g := c.ids
 	sequence := id & sequenceMask
 	reserved := g.reserved.Load()

@@ -28,7 +28,7 @@ type initiators struct {
 	leases map[string]initiatorLease
 	// listened is the clock by which leases expire. It advances only while this node is able to receive keep-alives.
 	listened time.Duration
-	polled   time.Time
+	lastPoll time.Time
 }
 
 type initiatorLease struct {
@@ -36,7 +36,7 @@ type initiatorLease struct {
 	renewed time.Duration
 	// client is the initiator's client id. restrictedTo is passed as txn.Rollback.Only, so that a restricted client
 	// cannot use a lease to end another application's transaction.
-	client, only string
+	client, restrictedTo string
 }
 
 const (
@@ -48,23 +48,23 @@ const (
 )
 
 // renew grants or extends a lease.
-func (in *initiators) renew(x string, l initiatorLease) {
+func (in *initiators) renew(xid string, l initiatorLease) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if !in.used.Swap(true) {
 		in.leases = make(map[string]initiatorLease)
 	}
-	if _, has := in.leases[x]; has || len(in.leases) < maxLeases {
+	if _, has := in.leases[xid]; has || len(in.leases) < maxLeases {
 		l.renewed = in.listened
-		in.leases[x] = l
+		in.leases[xid] = l
 	}
 }
 
-func (in *initiators) forget(x string) {
+func (in *initiators) forget(xid string) {
 	if in.used.Load() {
 		in.mu.Lock()
 		defer in.mu.Unlock()
-		delete(in.leases, x)
+		delete(in.leases, xid)
 	}
 }
 
@@ -73,23 +73,23 @@ func (in *initiators) forget(x string) {
 func (in *initiators) expire(now time.Time, mayMiss bool) map[string]initiatorLease {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.listened += min(max(now.Sub(in.polled), 0), maxPollGap)
-	in.polled = now
+	in.listened += min(max(now.Sub(in.lastPoll), 0), maxPollGap)
+	in.lastPoll = now
 	if mayMiss {
 		clear(in.leases)
 	}
 	expired := make(map[string]initiatorLease)
-	for x, l := range in.leases {
+	for xid, l := range in.leases {
 		if in.listened-l.renewed > ext.GoneAfter && len(expired) < maxTicking {
-			expired[x] = l
-			delete(in.leases, x)
+			expired[xid] = l
+			delete(in.leases, xid)
 		}
 	}
 	return expired
 }
 
 func (from *Caller) lease() initiatorLease {
-	return initiatorLease{client: from.ClientID, only: from.decides()}
+	return initiatorLease{client: from.ClientID, restrictedTo: from.restrictedTo()}
 }
 
 func (c *Coordinator) keepAlive(from Caller, e ext.KeepAlive, reply Replier) {
@@ -109,12 +109,12 @@ func (c *Coordinator) rollBackAbandoned() {
 	}
 	mayMiss := c.draining.Load() || (c.cfg.MissesKeepAlives != nil && c.cfg.MissesKeepAlives())
 	expired := c.initiators.expire(c.cfg.Clock(), mayMiss)
-	for _, x := range slices.Sorted(maps.Keys(expired)) { // server/sim needs a deterministic order
-		l := expired[x]
+	for _, xid := range slices.Sorted(maps.Keys(expired)) { // server/sim needs a deterministic order
+		l := expired[xid]
 		cause := fmt.Sprintf("its initiator is gone: nothing was heard from %s for %v", l.client, ext.GoneAfter)
-		c.submit(x, txn.Rollback{Only: l.only, Late: true, Cause: cause}, func(_ txn.Reply, err error) {
+		c.submit(xid, txn.Rollback{Only: l.restrictedTo, Late: true, Cause: cause}, func(_ txn.Reply, err error) {
 			if err != nil {
-				c.initiators.renew(x, l)
+				c.initiators.renew(xid, l)
 			}
 		})
 	}

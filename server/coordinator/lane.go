@@ -56,8 +56,8 @@ type lane struct {
 
 // call is a queued event, together with the handler for its reply.
 type call struct {
-	event txn.Event
-	from  replyHandler
+	event   txn.Event
+	handler replyHandler
 }
 
 // replyHandler receives the reply to an event, or the error that prevented a decision.
@@ -72,57 +72,57 @@ func (f replyFunc) onReply(r txn.Reply, err error) { f(r, err) }
 
 // waiter is a commit or rollback request that waits for the first round of phase two.
 type waiter struct {
-	from replyHandler
+	handler replyHandler
 	// deadline is the latest time for the reply, in Unix milliseconds.
-	until int64
+	deadline int64
 	// decided is the transaction's status right after the decision.
 	decided protocol.GlobalStatus
 }
 
-func (c *Coordinator) shard(x string) *laneShard {
-	return &c.lanes[maphash.String(c.seed, x)%laneShards]
+func (c *Coordinator) shard(xid string) *laneShard {
+	return &c.lanes[maphash.String(c.seed, xid)%laneShards]
 }
 
 // newLane allocates a lane. It is the New function of c.lanePool.
 func (c *Coordinator) newLane() any {
 	l := &lane{c: c}
-	l.run.applied = l.applied
-	l.run.ended = l.beginEnded
+	l.run.onApplied = l.onApplied
+	l.run.onBeginWritten = l.onBeginWritten
 	return l
 }
 
 // submit is like enqueue, but takes a callback function.
-func (c *Coordinator) submit(x string, e txn.Event, done func(txn.Reply, error)) {
-	c.enqueue(x, e, replyFunc(done))
+func (c *Coordinator) submit(xid string, e txn.Event, done func(txn.Reply, error)) {
+	c.enqueue(xid, e, replyFunc(done))
 }
 
 // enqueue adds an event to the transaction's lane. If the lane is not already running, enqueue serves it on the calling
 // goroutine until it would have to wait for the store.
-func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
-	s := c.shard(x)
+func (c *Coordinator) enqueue(xid string, e txn.Event, handler replyHandler) {
+	s := c.shard(xid)
 	s.mu.Lock()
-	l := s.lanes[x]
+	l := s.lanes[xid]
 	if l == nil {
-		l = c.unused.Get().(*lane)
+		l = c.lanePool.Get().(*lane)
 		l.shard = s
-		l.xid = x
-		s.lanes[x] = l
+		l.xid = xid
+		s.lanes[xid] = l
 	}
-	l.queue = append(l.queue, call{event: e, from: from})
-	start := !l.running
+	l.queue = append(l.queue, call{event: e, handler: handler})
+	mustStart := !l.running
 	l.running = true
 	s.markActive(l)
-	entered := start && c.enter()
-	if entered {
-		l.pick()
+	admitted := mustStart && c.beginWork()
+	if admitted {
+		l.moveQueuedCalls()
 	}
 	s.mu.Unlock()
 
-	if !start {
+	if !mustStart {
 		return // The goroutine that is serving the lane will take the event.
 	}
-	if !entered { // The Coordinator is closed.
-		s.abandon(x)
+	if !admitted { // The Coordinator is closed.
+		s.abandon(xid)
 		return
 	}
 	if l.decide() {
@@ -130,24 +130,24 @@ func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 	}
 }
 
-// pick moves the queued calls into l.run. The caller must hold the shard's mutex.
-func (l *lane) pick() {
+// moveQueuedCalls moves the queued calls into l.run. The caller must hold the shard's mutex.
+func (l *lane) moveQueuedCalls() {
 	r := &l.run
 	clear(r.calls)
 	r.calls, l.queue = l.queue, r.calls[:0] // Swap the slices, so that both are reused.
 	// Treat a known state as possibly stale. The new calls may have arrived after the lane's last Batch. This process
 	// may have stalled since then, while another node changed the transaction.
-	r.remembered = r.state != nil
+	r.maybeStale = r.state != nil
 }
 
-// take moves the queued calls into l.run. If there are none, it stops the lane and returns false. The caller must then
+// takeCallsOrStop moves the queued calls into l.run. If there are none, it stops the lane and returns false. The caller must then
 // no longer use the lane.
-func (l *lane) take() bool {
+func (l *lane) takeCallsOrStop() bool {
 	r := &l.run
 	s := l.shard
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l.pick()
+	l.moveQueuedCalls()
 	if len(r.calls) > 0 {
 		return true
 	}
@@ -159,16 +159,16 @@ func (l *lane) take() bool {
 	if r.state != nil && (!r.state.Exists() || r.state.Finished()) {
 		r.state = nil
 	}
-	r.remembered = r.state != nil
+	r.maybeStale = r.state != nil
 	s.markIdle(l)
 	return false
 }
 
 // whenStopped returns a channel that is closed when the transaction's lane stops running, or nil if it does not run.
-func (s *laneShard) whenStopped(x string) <-chan struct{} {
+func (s *laneShard) whenStopped(xid string) <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l := s.lanes[x]
+	l := s.lanes[xid]
 	if l == nil || !l.running {
 		return nil
 	}
@@ -221,90 +221,90 @@ func (s *laneShard) anyIdle() *lane {
 	panic("coordinator: the count of idle transaction queues is higher than their number")
 }
 
-// keptCalls limits the capacity of the call slices in a recycled lane. A lane with larger slices is not reused.
-const keptCalls = 64
+// maxRecycledCalls limits the capacity of the call slices in a recycled lane. A lane with larger slices is not reused.
+const maxRecycledCalls = 64
 
 // recycle returns an unreferenced lane to the pool.
 func (l *lane) recycle() {
-	if cap(l.run.calls)+cap(l.queue) > keptCalls {
+	if cap(l.run.calls)+cap(l.queue) > maxRecycledCalls {
 		return
 	}
 	r := &l.run
 	r.stepper.Reset()
 	r.state = nil
-	r.expected = nil
+	r.expectedResponses = nil
 	r.folded = folded{effects: r.folded.effects[:0]}
 	l.shard = nil
 	l.xid = ""
 	l.waiters = nil
-	l.c.unused.Put(l)
+	l.c.lanePool.Put(l)
 }
 
 // abandon removes the transaction's lane after Close, and fails its queued calls and its waiters. No goroutine may be
 // serving that lane. Other lanes may still be running, and Close waits for them.
-func (s *laneShard) abandon(x string) {
+func (s *laneShard) abandon(xid string) {
 	s.mu.Lock()
-	l := s.lanes[x]
-	delete(s.lanes, x)
+	l := s.lanes[xid]
+	delete(s.lanes, xid)
 	s.mu.Unlock()
 	if l == nil {
 		return
 	}
-	fail(l.queue, errStopped)
+	failCalls(l.queue, errStopped)
 	for _, w := range l.waiters {
-		w.from.onReply(txn.Reply{}, errDecided)
+		w.handler.onReply(txn.Reply{}, errDecided)
 	}
 }
 
 // abandonAll abandons every lane of the shard.
 func (s *laneShard) abandonAll() {
 	s.mu.Lock()
-	left := slices.Collect(maps.Keys(s.lanes))
+	xids := slices.Collect(maps.Keys(s.lanes))
 	s.mu.Unlock()
-	for _, x := range left {
-		s.abandon(x)
+	for _, xid := range xids {
+		s.abandon(xid)
 	}
 }
 
-// await postpones the reply to a call until the first round of phase two has ended, or Config.CallerTimeout has passed.
-func (l *lane) await(one call) {
-	until := l.c.nowMillis() + l.c.cfg.CallerTimeout.Milliseconds()
+// addWaiter postpones the reply to a call until the first round of phase two has ended, or Config.CallerTimeout has passed.
+func (l *lane) addWaiter(pending call) {
+	deadline := l.c.nowMillis() + l.c.cfg.CallerTimeout.Milliseconds()
 	decided := txn.Status(l.run.folded.next)
 	l.shard.mu.Lock()
 	defer l.shard.mu.Unlock()
-	l.waiters = append(l.waiters, waiter{one.from, until, decided})
+	l.waiters = append(l.waiters, waiter{pending.handler, deadline, decided})
 }
 
-// settle sends status to all clients that wait for phase two.
-func (l *lane) settle(status protocol.GlobalStatus) {
+// replyToWaiters sends status to all clients that wait for phase two.
+func (l *lane) replyToWaiters(status protocol.GlobalStatus) {
 	l.shard.mu.Lock()
 	waiters := l.waiters
 	l.waiters = nil
 	l.shard.mu.Unlock()
 	for _, w := range waiters {
-		w.from.onReply(txn.Reply{Status: status}, nil)
+		w.handler.onReply(txn.Reply{Status: status}, nil)
 	}
 }
 
 // businessKey returns the business key (the application's name for the transaction) from the lane's latest state.
 func (l *lane) businessKey() string { return l.run.folded.next.Global.BusinessKey() }
 
-// ended handles a transaction that has finished, or that has failed and waits for an operator.
-func (l *lane) ended(e txn.Ended) {
+// onEnded handles a transaction that has finished, or that has failed and waits for an operator.
+func (l *lane) onEnded(e txn.Ended) {
 	c := l.c
-	x := l.xid
+	xid := l.xid
 	c.stats.ended(e.Status)
 	if e.Evidence == "" && !hasFailed(e.Status) {
-		c.parked.remove(x)
+		c.parked.remove(xid)
 	} else {
-		c.parked.add(x, l.businessKey(), e.Evidence)
+		c.parked.add(xid, l.businessKey(), e.Evidence)
 		c.parked.markLogged(c.cfg.Clock())
 		c.cfg.Logger.Error("global transaction waits for an operator",
-			"xid", x, "status", e.Status.String(), "reason", redact.Text(txn.Reason(e.Evidence)), "see", advice.Show(x),
+			"xid", xid, "status", e.Status.String(), "reason", redact.Text(txn.Reason(e.Evidence)), "see", advice.Show(xid),
 			"business_key", l.businessKey())
 	}
 	// Reply last. A client that learns of the failure may immediately list the transactions that wait for an operator.
-	l.settle(e.Status)
+	l.replyToWaiters(e.Status)
 }
 
 // busy reports whether any request is in progress.

@@ -173,7 +173,7 @@ func TestADecisionOutlivesTheStoresFailure(t *testing.T) {
 // A store that has resent a Batch may mistake the result of its first attempt for another node's change. If the
 // transaction then cannot be loaded, the reply must not claim that nothing was written.
 func TestADecisionThatMayHaveBeenMade(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
 		b.register(xid, protocol.TypeAT, "db", "t:1")
 		b.store.onApply(func(batch *storage.Batch) error {
@@ -192,7 +192,7 @@ func TestADecisionThatMayHaveBeenMade(t *testing.T) {
 // The reply must also not claim that nothing was written if the store fails while the requests of the same Batch are
 // decided again.
 func TestADecisionThatMayHaveBeenMadeBesideAReport(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
 		report := &protocol.BranchReport{XID: xid, BranchID: b.register(xid, protocol.TypeAT, "db", "t:1"), Status: protocol.BranchPhaseOneDone}
 		b.store.close()
@@ -242,7 +242,7 @@ func TestARefusedRegistrationIsAlone(t *testing.T) {
 // A Java coordinator on the same tables removes a branch without raising the revision. This node's cached state then
 // contradicts the store, and must be loaded again.
 func TestAContradictedStateIsLoadedAgain(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
 		report := &protocol.BranchReport{XID: xid, BranchID: b.register(xid, protocol.TypeAT, "db", "t:1"), Status: protocol.BranchPhaseOneDone}
 		b.store.onApply(func(*storage.Batch) error { return storage.ErrInvalidBatch })
@@ -257,7 +257,7 @@ func TestAContradictedStateIsLoadedAgain(t *testing.T) {
 // Another node may change a transaction between this node's load and its write. This node then decides again from the
 // current state.
 func TestAnotherNodeIsFaster(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 1})
 		defer other.Close()
 		xid := b.begin(time.Minute)
@@ -284,7 +284,7 @@ func TestAnotherNodeIsFaster(t *testing.T) {
 // The store's response to a registration is lost, and another node changes the transaction before the Batch is resent.
 // The coordinator must recognize the stored branch as the requested branch.
 func TestARegistrationThatMovedTheTransactionItself(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		other := b.node(Config{Address: "10.0.0.2:8091", WorkerID: 1})
 		defer other.Close()
 		xid := b.begin(time.Minute)
@@ -312,7 +312,7 @@ func TestEndlessMovesEnd(t *testing.T) {
 		b.store.onApply(func(*storage.Batch) error { return storage.ErrMoved })
 		r := b.ask(java, commitOf(xid)).message().(*protocol.GlobalCommitResult)
 		require.Equal(t, protocol.ResultFailed, r.Code)
-		require.EqualValues(t, maxMoves, b.c.Stats().Moved)
+		require.EqualValues(t, maxRevisionConflicts, b.c.Stats().Moved)
 		b.store.onApply(nil)
 	})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-func (g *gate) GroupsLocks() bool { return g.groups }
+func (g *gatedStore) GroupsLocks() bool { return g.groups }
 
 func (b *bench) reserveInGroup(x, groups string) *answer {
 	return b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1"},
@@ -18,7 +18,7 @@ func (b *bench) reserveInGroup(x, groups string) *answer {
 }
 
 func (b *bench) registerInGroup(x, rows, groups string) protocol.ExceptionCode {
-	code, _ := b.wants(ours, x, "db", rows,
+	code, _ := b.tryRegister(ours, x, "db", rows,
 		map[string]string{protocol.HeadRequest: "h" + x, protocol.HeadWait: "0", protocol.HeadLockGroups: groups})
 	return code
 }

@@ -22,13 +22,13 @@ func withQueue(t *testing.T, test func(t *testing.T, b *bench)) {
 	}
 }
 
-var seconds = map[string]string{protocol.HeadWait: "5000"}
+var waitFiveSeconds = map[string]string{protocol.HeadWait: "5000"}
 
 // waitFor begins a transaction, and registers a branch that is willing to wait for the rows.
 func (b *bench) waitFor(rows string) (x string, a *answer) {
 	b.t.Helper()
 	x = b.begin(time.Minute)
-	return x, b.askWith(ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: rows}, seconds)
+	return x, b.askWith(ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: rows}, waitFiveSeconds)
 }
 
 func (a *answer) code() protocol.ExceptionCode {
@@ -76,7 +76,7 @@ func TestOneThatNeedsSeveralRowsIsNotStarved(t *testing.T) {
 		_, both := b.waitFor("t:1,2,3")
 		third, late := b.waitFor("t:3")
 		require.Zero(t, late.times(), "the row is free, and another came first")
-		more := b.askWith(ours, &protocol.BranchRegister{XID: one, ResourceID: "db", LockKey: "t:3"}, seconds)
+		more := b.askWith(ours, &protocol.BranchRegister{XID: one, ResourceID: "db", LockKey: "t:3"}, waitFiveSeconds)
 		require.Equal(t, protocol.ResultSuccess, more.message().(*protocol.BranchRegisterResult).Code, "others wait for this one")
 		b.ask(ours, commitOf(one))
 		require.Zero(t, both.times()+late.times())
@@ -117,8 +117,8 @@ func TestAWaiterWithLocalLocksDoesNotWaitForARollback(t *testing.T) {
 		holder := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "db", "t:1")
 		x := b.begin(time.Minute)
-		a := b.askWith(ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: "t:1", ApplicationData: `{"autoCommit":false}`}, seconds)
-		query := b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1", ApplicationData: `{"autoCommit":false}`}, seconds)
+		a := b.askWith(ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: "t:1", ApplicationData: `{"autoCommit":false}`}, waitFiveSeconds)
+		query := b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1", ApplicationData: `{"autoCommit":false}`}, waitFiveSeconds)
 		_, without := b.waitFor("t:1")
 		require.Zero(t, a.times()+query.times())
 		b.ask(ours, rollbackOf(holder)) // the phase-two request gets no response
@@ -141,7 +141,7 @@ func TestALockQueryKeepsItsPlace(t *testing.T) {
 				holder := b.begin(time.Minute)
 				b.register(holder, protocol.TypeAT, "db", "t:1")
 				x := b.begin(time.Minute)
-				query := b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1"}, seconds)
+				query := b.askWith(ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: "t:1"}, waitFiveSeconds)
 				y, next := b.waitFor("t:1")
 				require.Zero(t, query.times())
 				b.ask(ours, commitOf(holder))
@@ -177,7 +177,7 @@ func TestAClosedCoordinatorAnswersItsWaiters(t *testing.T) {
 
 // On a shared store, a registration does not wait in the coordinator. It is refused, and the client retries.
 func TestWhereOthersReleaseLocksNobodyIsKept(t *testing.T) {
-	withOthers(t, Config{}, func(t *testing.T, b *bench) {
+	withSharedStore(t, Config{}, func(t *testing.T, b *bench) {
 		b.register(b.begin(time.Minute), protocol.TypeAT, "db", "t:1")
 		_, a := b.waitFor("t:1")
 		require.Equal(t, protocol.ExceptionLockKeyConflict, a.code())

@@ -20,7 +20,7 @@ type lockRequest struct {
 	lockqueue.Waiter
 	c                 *Coordinator
 	resource, lockKey string
-	asker             lockRequester
+	requester         lockRequester
 	reply             Replier
 	// queued is true if the request is tried from the lock queue or the fast path, rather than directly. Only the
 	// goroutine that runs the try may access it.
@@ -52,22 +52,22 @@ func requestOf(w *lockqueue.Waiter) *lockRequest { return w.Request.(*lockReques
 func (c *Coordinator) sharesStore() bool { return !c.cfg.Sole && !c.cfg.Leads }
 
 // baseLockRequest returns a lockRequest with only the fields that all kinds of requests have in common.
-func (c *Coordinator) requestFor(resource, lockKey string, reply Replier) lockRequest {
+func (c *Coordinator) baseLockRequest(resource, lockKey string, reply Replier) lockRequest {
 	return lockRequest{Waiter: lockqueue.Waiter{Aliases: c.aliases(resource)}, c: c, resource: resource, lockKey: lockKey, reply: reply}
 }
 
-// lockRequest prepares a registration or a lock query, and chooses its kind in the lock queue. On a shared store these
+// newLockRequest prepares a registration or a lock query, and chooses its kind in the lock queue. On a shared store these
 // requests never wait in the coordinator: the client retries instead.
-func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, applicationData string, wait ext.Millis, reply Replier) lockRequest {
-	r := c.requestFor(resource, lockKey, reply)
-	r.XID = x
+func (c *Coordinator) newLockRequest(from Caller, xid, resource, lockKey, applicationData string, wait ext.Millis, reply Replier) lockRequest {
+	r := c.baseLockRequest(resource, lockKey, reply)
+	r.XID = xid
 	keepsRows := ext.HoldsLocks(applicationData)
 	if keepsRows {
 		r.LocalLocks = lockqueue.TheseRows
 	}
 	seataClient := !from.Qiao && !from.overHTTP()
 	switch {
-	case !wait.Valid && !keepsRows && x != "" && seataClient:
+	case !wait.Valid && !keepsRows && xid != "" && seataClient:
 		r.Kind = lockqueue.YieldingPoller
 	case !wait.Valid || (wait.N > 0 && c.sharesStore()):
 		r.Kind = lockqueue.Poller
@@ -94,13 +94,13 @@ func (r *lockRequest) waitFor(millis int64) {
 // start begins to process the request. It tries the request immediately, unless it must queue behind earlier requests
 // for the same rows. If alwaysTrack is true, the request is entered in the fast path or the lock queue even if no other
 // request wants its rows, so that they are not granted to another transaction during the try. See lockqueue.Arrive.
-func (r *lockRequest) start(always bool) {
+func (r *lockRequest) start(alwaysTrack bool) {
 	l := &r.c.locks
 	r.Request = r
-	if !always {
+	if !alwaysTrack {
 		cannotWait := r.AnswerBy == 0
 		if cannotWait || l.unused() {
-			r.asker.try()
+			r.requester.try()
 			return
 		}
 	}
@@ -108,16 +108,16 @@ func (r *lockRequest) start(always bool) {
 	var err error
 	r.Rows, err = r.rowKeys()
 	if err != nil {
-		r.asker.try() // the store will report the malformed key
+		r.requester.try() // the store will report the malformed key
 		return
 	}
-	_, isQuery := r.asker.(*lockQuestion)
-	mayUseFastPath := always && !isQuery && r.Shared == nil
+	_, isQuery := r.requester.(*lockQueryRequest)
+	mayUseFastPath := alwaysTrack && !isQuery && r.Shared == nil
 	if mayUseFastPath && l.fast.add(r) {
-		r.asker.try()
+		r.requester.try()
 		return
 	}
-	arrive := lockqueue.Arrive{Waiter: &r.Waiter, Always: always, Now: r.c.nowMillis()}
+	arrive := lockqueue.Arrive{Waiter: &r.Waiter, Always: alwaysTrack, Now: r.c.nowMillis()}
 	l.mu.Lock()
 	l.promoteOwners(r.Rows, 0)
 	l.stepAndUnlock(arrive)
@@ -136,13 +136,13 @@ func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, 
 		if held == nil {
 			return false
 		}
-		return r.sharesWith(held) || (ignores != nil && ignores(held)) || r.ownsBeside(ctx, held)
+		return r.sharesWith(held) || (ignores != nil && ignores(held)) || r.ownsUnderOwnID(ctx, held)
 	}
 	err := r.c.cfg.Store.CheckLocks(ctx, r.XID, rows)
 	if !exempt(err) {
 		return err
 	}
-	if len(rows) > maxSingleChecks && !r.c.near {
+	if len(rows) > maxSingleChecks && !r.c.readsInline {
 		// Too many round trips. Report the harmless conflict, although the client then waits unnecessarily.
 		return err
 	}
@@ -177,7 +177,7 @@ func (r *lockRequest) grant() {
 		l.step(lockqueue.Free{Waiter: &r.Waiter, Now: now})
 		return
 	}
-	if l.refused.Load() > 0 {
+	if l.refusalCount.Load() > 0 {
 		l.step(lockqueue.GrantedElsewhere{XID: r.XID})
 	}
 	r.answerGranted()
@@ -192,14 +192,14 @@ func (r *lockRequest) answerGranted() {
 func (r *lockRequest) leave() {
 	l := &r.c.locks
 	inQueue := r.queued && !l.fast.remove(r.XID, r.is)
-	if inQueue || l.some.Load() > 0 || l.refused.Load() > 0 {
+	if inQueue || l.queueLen.Load() > 0 || l.refusalCount.Load() > 0 {
 		l.step(lockqueue.Leave{Waiter: &r.Waiter})
 	}
 }
 
-// readsHotRow reports whether a poller that has found its rows free should get a grant, which keeps the rows for it
+// shouldGrantPoller reports whether a poller that has found its rows free should get a grant, which keeps the rows for it
 // until it registers its branch. That is done only for contended rows.
-func (r *lockRequest) readsHotRow() bool {
+func (r *lockRequest) shouldGrantPoller() bool {
 	l := &r.c.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()

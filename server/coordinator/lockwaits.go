@@ -19,7 +19,7 @@ type lockWaits struct {
 	c *Coordinator
 	// queueLen and refusalCount mirror the queue's Len and Refusals, so that they can be read without the mutex. Most
 	// of the time both are 0.
-	some, refused atomic.Int64
+	queueLen, refusalCount atomic.Int64
 	// reservedAt is the time of this node's last reservation, in Unix milliseconds. It is reset to 0 after reservingFor
 	// without a reservation.
 	reservedAt atomic.Int64
@@ -57,7 +57,7 @@ func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 	for i := 0; i < len(effects); i++ {
 		switch e := &effects[i]; e.Action {
 		case lockqueue.Enter:
-			l.makeWay(e.Waiter)
+			l.promoteForWaiter(e.Waiter)
 			effects = append(effects, l.queue.Step(lockqueue.Enqueue{Waiter: e.Waiter})...)
 		case lockqueue.Exit:
 			l.fast.dequeued(e.Waiter)
@@ -69,8 +69,8 @@ func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 			yield = e.Reason
 		}
 	}
-	l.some.Store(int64(l.queue.Len()))
-	l.refused.Store(int64(l.queue.Refusals()))
+	l.queueLen.Store(int64(l.queue.Len()))
+	l.refusalCount.Store(int64(l.queue.Refusals()))
 	l.mu.Unlock()
 	for i := range effects {
 		l.carryOut(&effects[i])
@@ -78,9 +78,9 @@ func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 	return yield
 }
 
-// makeWay prepares for a waiter that enters the queue: it moves the fast-path requests for the same rows into the queue
+// promoteForWaiter prepares for a waiter that enters the queue: it moves the fast-path requests for the same rows into the queue
 // first. The caller must hold l.mu.
-func (l *lockWaits) makeWay(w *lockqueue.Waiter) {
+func (l *lockWaits) promoteForWaiter(w *lockqueue.Waiter) {
 	if w.Kind == lockqueue.Placeholder {
 		// Act as if there were a reservation. Otherwise registrations that do not wait would bypass the queue.
 		l.reservedAt.Store(w.Since)
@@ -99,7 +99,7 @@ func (l *lockWaits) countWait(w *lockqueue.Waiter, row storage.RowKey) {
 	}
 	if w.Kind == lockqueue.Reservation {
 		requestOf(w).waited = true
-		l.hot.advise(row, requestOf(w).counters)
+		l.hot.voteForCounters(row, requestOf(w).counters)
 	}
 }
 
@@ -109,13 +109,13 @@ func (l *lockWaits) countRefusal(w *lockqueue.Waiter, held *storage.LockHeld) {
 		return
 	}
 	now := l.c.nowMillis()
-	l.blockers.refused(held, now)
+	l.blockers.recordRefusal(held, now)
 	l.hot.add(held.Key, w.Since, now)
 	if l.c.readLocks.originOf(held) == fromRead {
 		l.hot.noteReadLock(held.Key)
 	}
 	if w.Kind == lockqueue.Reservation {
-		l.hot.advise(held.Key, requestOf(w).counters)
+		l.hot.voteForCounters(held.Key, requestOf(w).counters)
 	}
 }
 
@@ -131,19 +131,19 @@ func (l *lockWaits) carryOut(e *lockqueue.Effect) {
 		if w.Kind == lockqueue.Placeholder {
 			l.tryPlaceholder(w)
 		} else {
-			requestOf(w).asker.try()
+			requestOf(w).requester.try()
 		}
 	case lockqueue.Grant:
 		requestOf(w).answerGranted()
 	case lockqueue.Refuse:
-		requestOf(w).asker.refuse(e.Held, l.c.readLocks.explain(e.Reason, e.Held))
+		requestOf(w).requester.refuse(e.Held, l.c.readLocks.explain(e.Reason, e.Held))
 	}
 }
 
 // tryPlaceholder checks the store for a placeholder, which keeps a refused poller's place in the queue until the poller
 // retries.
 func (l *lockWaits) tryPlaceholder(w *lockqueue.Waiter) {
-	l.c.query(func(ctx context.Context) {
+	l.c.runRead(func(ctx context.Context) {
 		if held := lockHeld(l.c.cfg.Store.CheckLocks(ctx, w.XID, w.Rows)); held != nil {
 			l.step(lockqueue.Conflict{Waiter: w, Held: held, Now: l.c.nowMillis()})
 		} else { // Ignore a store error here. The poller will get it with its next request.
@@ -156,31 +156,31 @@ func (l *lockWaits) tryPlaceholder(w *lockqueue.Waiter) {
 func (l *lockWaits) reserving() bool { return l.reservedAt.Load() != 0 }
 
 // unused reports whether the lock queue is empty and no reservation has arrived recently.
-func (l *lockWaits) unused() bool { return l.some.Load() == 0 && !l.reserving() }
+func (l *lockWaits) unused() bool { return l.queueLen.Load() == 0 && !l.reserving() }
 
 // released ends the reservations of a transaction, and wakes the requests that wait for it. Call it when the
 // transaction is decided, and whenever it releases locks.
-func (l *lockWaits) released(x string) {
+func (l *lockWaits) released(xid string) {
 	if l.reserving() {
-		l.fast.remove(x, func(r *lockRequest) bool { return r.Kind == lockqueue.Reservation })
+		l.fast.remove(xid, func(r *lockRequest) bool { return r.Kind == lockqueue.Reservation })
 	}
-	if l.some.Load() > 0 {
-		l.step(lockqueue.Released{XID: x})
+	if l.queueLen.Load() > 0 {
+		l.step(lockqueue.Released{XID: xid})
 	}
 }
 
 // releaseHolder ends the reservations of one local transaction, named holder, in the global transaction xid. Outside a
 // global transaction, xid is empty.
-func (l *lockWaits) releaseHolder(x, holder string) {
+func (l *lockWaits) releaseHolder(xid, holder string) {
 	if holder == "" {
 		return
 	}
-	x = cmp.Or(x, holder)
+	xid = cmp.Or(xid, holder)
 	if l.reserving() {
-		l.fast.remove(x, func(r *lockRequest) bool { return r.Holder == holder })
+		l.fast.remove(xid, func(r *lockRequest) bool { return r.Holder == holder })
 	}
-	if l.some.Load() > 0 {
-		l.step(lockqueue.ReleaseHolder{XID: x, Holder: holder})
+	if l.queueLen.Load() > 0 {
+		l.step(lockqueue.ReleaseHolder{XID: xid, Holder: holder})
 	}
 }
 
@@ -209,13 +209,13 @@ func (l *lockWaits) close() {
 
 // refusal returns the conflict that caused the transaction's last lock request to be refused, or the zero Conflict if
 // there is none.
-func (l *lockWaits) refusal(x string) ext.Conflict {
-	if l.refused.Load() == 0 {
+func (l *lockWaits) refusal(xid string) ext.Conflict {
+	if l.refusalCount.Load() == 0 {
 		return ext.Conflict{}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.queue.Refusal(x)
+	return l.queue.Refusal(xid)
 }
 
 // waiting reports whether any request in the queue is waiting for its reply.
@@ -225,7 +225,7 @@ func (l *lockWaits) waiting() bool {
 	return l.queue.Waiting()
 }
 
-// frees reports whether a Batch releases locks.
-func frees(b *storage.Batch) bool {
+// releasesLocks reports whether a Batch releases locks.
+func releasesLocks(b *storage.Batch) bool {
 	return b != nil && (b.UnlockAll || len(b.Unlock) > 0 || len(b.Remove) > 0 || b.Finish != nil)
 }

@@ -16,7 +16,7 @@ import (
 
 // tryRegister registers a branch for a row, as a client that retries instead of waiting does. It returns the exception
 // code of the reply, which is 0 after a success.
-func (b *bench) wants(from Caller, x, resource, row string, head map[string]string) (protocol.ExceptionCode, *answer) {
+func (b *bench) tryRegister(from Caller, x, resource, row string, head map[string]string) (protocol.ExceptionCode, *answer) {
 	b.t.Helper()
 	a := b.askWith(from, &protocol.BranchRegister{XID: x, ResourceID: resource, LockKey: row}, head)
 	return a.message().(*protocol.BranchRegisterResult).Exception, a
@@ -28,7 +28,7 @@ func TestADeadlockIsToldToTheOneThatClosesIt(t *testing.T) {
 	for _, n := range []int{2, 3, 7} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
 			inBubble(t, Config{}, func(t *testing.T, b *bench) {
-				b.rms.answerWith((*ordered).done)
+				b.rms.answerWith((*receivedRequest).done)
 				xids := make([]string, n)
 				for i := range xids {
 					xids[i] = b.begin(time.Minute)
@@ -37,17 +37,17 @@ func TestADeadlockIsToldToTheOneThatClosesIt(t *testing.T) {
 				next := func(i int) string { return fmt.Sprint("db", (i+1)%n) }
 				for range 3 { // the clients keep retrying
 					for i, x := range xids[:n-1] {
-						code, a := b.wants(ours, x, next(i), "t:1", nil)
+						code, a := b.tryRegister(ours, x, next(i), "t:1", nil)
 						require.Equal(t, protocol.ExceptionLockKeyConflict, code)
 						require.NotContains(t, a.head(), protocol.HeadDeadlock)
 					}
 					victim := xids[n-1]
-					code, a := b.wants(ours, victim, next(n-1), "t:1", nil)
+					code, a := b.tryRegister(ours, victim, next(n-1), "t:1", nil)
 					require.Equal(t, protocol.ExceptionLockKeyConflictFailFast, code)
 					text := a.head()[protocol.HeadDeadlock]
 					require.True(t, strings.HasPrefix(text, "deadlock: "+victim+" waits for row t:1 of db0, locked by "+xids[0]), text)
 					require.Equal(t, text, a.message().(*protocol.BranchRegisterResult).Message)
-					code, a = b.wants(java, victim, next(n-1), "t:1", nil)
+					code, a = b.tryRegister(java, victim, next(n-1), "t:1", nil)
 					require.Equal(t, protocol.ExceptionLockKeyConflictFailFast, code)
 					require.Nil(t, a.head())
 				}
@@ -107,7 +107,7 @@ func TestAWaitThatIsOverMakesNoDeadlock(t *testing.T) {
 				if c.end != nil {
 					c.end(b, one)
 				}
-				code, _ := b.wants(ours, other, "db", "t:1", nil)
+				code, _ := b.tryRegister(ours, other, "db", "t:1", nil)
 				assert.Equal(t, protocol.ExceptionLockKeyConflict, code)
 			})
 		})
@@ -122,10 +122,10 @@ func TestADecidedTransactionIsInNoDeadlock(t *testing.T) {
 			xids = append(xids, b.begin(time.Minute))
 			b.register(xids[len(xids)-1], protocol.TypeAT, "db", row)
 		}
-		b.wants(ours, xids[0], "db", "t:1", nil)
-		b.wants(ours, xids[1], "db", "t:2", nil)
+		b.tryRegister(ours, xids[0], "db", "t:1", nil)
+		b.tryRegister(ours, xids[1], "db", "t:2", nil)
 		b.ask(ours, rollbackOf(xids[1])) // it keeps its locks, because the phase-two request gets no response
-		code, _ := b.wants(ours, xids[2], "db", "t:0", nil)
+		code, _ := b.tryRegister(ours, xids[2], "db", "t:0", nil)
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code)
 	})
 }
@@ -139,7 +139,7 @@ func TestACommittedTransactionIsInNoDeadlock(t *testing.T) {
 		b.register(one, protocol.TypeAT, "db", "t:1")
 		b.register(one, protocol.TypeTCC, "pay", "")
 		b.register(other, protocol.TypeAT, "db", "t:2")
-		b.wants(ours, other, "db", "t:1", nil)
+		b.tryRegister(ours, other, "db", "t:1", nil)
 		b.ask(ours, commitOf(one)) // the phase-two request of the TCC branch gets no response
 		a := b.ask(ours, &protocol.GlobalLockQuery{XID: one, ResourceID: "db", LockKey: "t:2"})
 		require.Equal(t, other, a.head()[protocol.HeadHolder])
@@ -150,24 +150,24 @@ func TestACommittedTransactionIsInNoDeadlock(t *testing.T) {
 // The reply to a rollback names the lock that was refused to another service of the same transaction.
 func TestARollbackTellsOfARefusedLock(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		holder := b.begin(time.Minute)
 		b.register(holder, protocol.TypeAT, "db", "t:1")
 
 		refused := b.begin(time.Minute)
 		b.register(refused, protocol.TypeAT, "db", "t:2")
-		b.wants(ours, refused, "db", "t:1", nil)
+		b.tryRegister(ours, refused, "db", "t:1", nil)
 		head := b.ask(ours, rollbackOf(refused)).head()
 		require.Equal(t, holder, head[protocol.HeadHolder])
 		require.Contains(t, head[protocol.HeadConflict], "row t:1 of db is locked by global transaction "+holder)
 
 		later := b.begin(time.Minute) // this transaction finally gets its lock, and fails for another reason
-		b.wants(ours, later, "db", "t:1", nil)
+		b.tryRegister(ours, later, "db", "t:1", nil)
 		b.register(later, protocol.TypeAT, "db", "t:3")
 		require.NotContains(t, b.ask(ours, rollbackOf(later)).head(), protocol.HeadConflict)
 
 		other := b.begin(time.Minute)
-		b.wants(ours, other, "db", "t:1", nil)
+		b.tryRegister(ours, other, "db", "t:1", nil)
 		require.Nil(t, b.ask(java, rollbackOf(other)).head())
 		require.Empty(t, b.c.locks.queue.Refusals())
 	})

@@ -53,16 +53,16 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 			}
 		}
 
-		var key string
+		var businessKey string
 		e.Record = func(d txn.Deed) []storage.Note {
-			key = d.State.Global.BusinessKey()
-			return append([]storage.Note{recordOf(x, &a, from, d)}, outdated...)
+			businessKey = d.State.Global.BusinessKey()
+			return append([]storage.Note{auditRecord(x, &a, from, d)}, outdated...)
 		}
 		began := c.nowMillis()
 		c.submit(x, e, func(r txn.Reply, err error) {
 			if err == nil && r.Refused == nil {
 				c.cfg.Logger.Info("an operator has acted on a global transaction", "xid", x, "action", string(a.Kind), "branch", a.Branch,
-					"reason", a.Reason, "who", a.Who, "from", from, "status", r.Status.String(), "business_key", key)
+					"reason", a.Reason, "who", a.Who, "from", from, "status", r.Status.String(), "business_key", businessKey)
 			}
 			switch {
 			case err != nil:
@@ -70,7 +70,7 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 			case r.Refused != nil:
 				done(advice.Refused(r.Refused))
 			case a.Kind == operator.Resolve:
-				c.query(func(ctx context.Context) { done(c.checkResolved(ctx, x, a.Branch, began)) })
+				c.runRead(func(ctx context.Context) { done(c.checkResolved(ctx, x, a.Branch, began)) })
 			default:
 				done(nil)
 			}
@@ -86,8 +86,8 @@ type Reacher interface {
 
 // prepareResolve validates a Resolve action, with which an operator declares that a branch was repaired by hand. It
 // sets e.Reachable if a connected process may still execute a phase-two request for the branch.
-func (c *Coordinator) prepareResolve(ctx context.Context, x string, e *txn.Operate) error {
-	s, err := c.cfg.Store.Load(ctx, x)
+func (c *Coordinator) prepareResolve(ctx context.Context, xid string, e *txn.Operate) error {
+	s, err := c.cfg.Store.Load(ctx, xid)
 	if err != nil {
 		return err
 	}
@@ -100,28 +100,28 @@ func (c *Coordinator) prepareResolve(ctx context.Context, x string, e *txn.Opera
 			Code: operator.CodeBadRequest, Message: "only a step of a saga that goes forward has a result", Remedy: "leave the result out",
 		}
 	}
-	e.Reachable = c.served(&s, b)
+	e.Reachable = c.isServed(&s, b)
 	isTCCOrAnnotated := b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation
 	if e.Reachable && txn.Parked(&s) && isTCCOrAnnotated {
-		r := c.examineParked(ctx, &s, b)
-		e.Reachable = r.Busy || r.Error != ""
+		report := c.examineParked(ctx, &s, b)
+		e.Reachable = report.Busy || report.Error != ""
 		// The report is valid only while the transaction stays parked, so make the action fail if the version changes.
 		e.Seen = cmp.Or(e.Seen, txn.Version(&s))
 	}
 	return nil
 }
 
-// served reports whether a connected client would receive a phase-two request for the branch. It assumes so if the
+// isServed reports whether a connected client would receive a phase-two request for the branch. It assumes so if the
 // Dispatcher is not a Reacher.
-func (c *Coordinator) served(s *storage.State, b *storage.Branch) bool {
-	connected, knows := c.cfg.Dispatcher.(Reacher)
-	return !knows || connected.Serves(txn.Receiver(s, b))
+func (c *Coordinator) isServed(s *storage.State, b *storage.Branch) bool {
+	reacher, ok := c.cfg.Dispatcher.(Reacher)
+	return !ok || reacher.Serves(txn.Receiver(s, b))
 }
 
 // checkResolved returns nil if a Resolve action has removed the branch as an obstacle. Otherwise it returns the reason:
 // the participant still reports a problem, or it has not responded since the action began (in Unix milliseconds).
-func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began int64) error {
-	s, err := c.cfg.Store.Load(ctx, x)
+func (c *Coordinator) checkResolved(ctx context.Context, xid string, branch, began int64) error {
+	s, err := c.cfg.Store.Load(ctx, xid)
 	if err != nil {
 		return err
 	}
@@ -129,21 +129,21 @@ func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began
 	if b == nil {
 		return nil // The branch is gone.
 	}
-	about := branch
+	problemBranch := branch
 	if b.Type == protocol.TypeSaga {
-		about = protocol.WholeSaga
+		problemBranch = protocol.WholeSaga
 	}
-	isSagaStep := about != branch
+	isSagaStep := problemBranch != branch
 	if isSagaStep && !stepFails(&s, b) && !txn.IsStopped(&s) {
 		// The step no longer fails. A failure of the next step is not this action's error.
 		return nil
 	}
 	for _, p := range txn.Problems(&s) {
-		if p.Branch == about && p.At >= began/1000*1000 { // p.At is stored in whole seconds
-			return advice.Unresolved(&s, b, p, c.served(&s, b))
+		if p.Branch == problemBranch && p.At >= began/1000*1000 { // p.At is stored in whole seconds
+			return advice.Unresolved(&s, b, p, c.isServed(&s, b))
 		}
 	}
-	return advice.Unanswered(x, branch)
+	return advice.Unanswered(xid, branch)
 }
 
 // stepFails reports whether b is a saga step that is failing: in its forward action if the saga commits, or in its

@@ -48,7 +48,7 @@ func requireRefused(t *testing.T, code string, err error) *operator.Error {
 }
 
 // respondDirtyRollback responds that the branch cannot be rolled back, because its rows were changed.
-func dirty(o *ordered) {
+func respondDirtyRollback(o *receivedRequest) {
 	m := o.result(protocol.BranchPhaseTwoRollbackFailedUnretryable).(*protocol.BranchRollbackResult)
 	m.Message = "row 7 was changed\nrow 8 was changed"
 	o.answer(m, nil)
@@ -66,7 +66,7 @@ func TestAnOperatorResolvesADirtyRollback(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		id := b.register(x, protocol.TypeAT, "db", "t:7")
-		b.rms.answerWith(dirty)
+		b.rms.answerWith(respondDirtyRollback)
 		b.ask(java, rollbackOf(x))
 		require.Equal(t, protocol.StatusRollbackFailed, b.status(x))
 		s := b.load(x)
@@ -82,7 +82,7 @@ func TestAnOperatorResolvesADirtyRollback(t *testing.T) {
 		require.Contains(t, e.Remedy, fmt.Sprintf("DELETE FROM undo_log WHERE xid = '%s' AND branch_id = %d", x, id))
 		require.NotEmpty(t, b.load(x).Branches, "it keeps its locks")
 
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		require.NoError(t, b.operate(x, operator.Action{Kind: operator.Resolve, Branch: id, Revision: seen, Who: "ann", Reason: "kept the row, 好"}))
 		require.Equal(t, protocol.StatusRollbacked, b.status(x))
 		require.Empty(t, b.c.Trouble().Parked)
@@ -105,7 +105,7 @@ func TestAnOperatorResolvesABranchWhoseDatabaseIsGone(t *testing.T) {
 		x := b.begin(time.Minute)
 		b.ask(java, &protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:7", ApplicationData: `{"qiao-origin":{}}`})
 		resolve := operator.Action{Kind: operator.Resolve, Branch: b.load(x).Branches[0].ID}
-		b.rms.answerWith(func(o *ordered) {
+		b.rms.answerWith(func(o *receivedRequest) {
 			if o.message.(*protocol.BranchRollback).ApplicationData == `{"qiao-resolved":true}` {
 				o.done()
 			} else {
@@ -125,7 +125,7 @@ func TestAnOperatorStopsAndResumesRetries(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		b.register(x, protocol.TypeTCC, "credit", "")
-		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no client")) })
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(nil, errors.New("no client")) })
 		b.ask(java, commitOf(x))
 		requireRefused(t, operator.CodeRefused, b.operate(x, operator.Action{Kind: operator.Rollback}))
 		requireRefused(t, operator.CodeRefused, b.operate(x, operator.Action{Kind: operator.Resume}))
@@ -141,7 +141,7 @@ func TestAnOperatorStopsAndResumesRetries(t *testing.T) {
 		require.Empty(t, b.rms.taken(), "nobody is asked meanwhile")
 		requireRefused(t, operator.CodeRefused, b.operate(x, operator.Action{Kind: operator.Retry}))
 
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		require.NoError(t, b.operate(x, operator.Action{Kind: operator.Resume}))
 		require.Equal(t, protocol.StatusCommitted, b.status(x))
 	})
@@ -162,18 +162,18 @@ func TestAnAnswerComesAfterWhatPeopleSee(t *testing.T) {
 		}
 		x := b.begin(time.Minute)
 		b.register(x, protocol.TypeAT, "db", "t:7")
-		b.rms.answerWith(dirty)
+		b.rms.answerWith(respondDirtyRollback)
 		require.True(t, b.c.Handle(java, rollbackOf(x), nil, look))
 		synctest.Wait()
 		require.Equal(t, []string{x}, seen.Parked)
-		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("away")) })
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(nil, errors.New("away")) })
 		act(x, operator.Retry)
 		require.Empty(t, seen.Parked)
 		require.Equal(t, []string{x}, seen.Retrying)
 		act(x, operator.Stop)
 		require.Equal(t, []string{x}, seen.Parked)
 		require.Empty(t, seen.Retrying)
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		act(x, operator.Resume)
 		require.Empty(t, seen.Parked)
 		require.Empty(t, seen.Retrying)
@@ -186,7 +186,7 @@ func TestNoCallIsInFlightAfterTheAnswerToARetry(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		b.register(x, protocol.TypeAT, "db", "t:7")
-		b.rms.answerWith(dirty)
+		b.rms.answerWith(respondDirtyRollback)
 		b.ask(java, rollbackOf(x))
 		examined := make(chan ext.Report, 1)
 		b.c.Act(x, operator.Action{Kind: operator.Retry, Reason: "it hangs"}, "127.0.0.1:999", func(error) {
@@ -207,7 +207,7 @@ func TestAnOperatorRollsBack(t *testing.T) {
 		for _, a := range []operator.Action{{Kind: operator.Retry}, {Kind: operator.Stop}, {Kind: operator.Resolve, Branch: id}} {
 			requireRefused(t, operator.CodeRefused, b.operate(x, a))
 		}
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		require.NoError(t, b.operate(x, operator.Action{Kind: operator.Rollback}))
 		require.Equal(t, protocol.StatusRollbacked, b.status(x))
 		require.Equal(t, protocol.StatusTimeoutRollbacked, b.ask(java, commitOf(x)).message().(*protocol.GlobalCommitResult).Status)
@@ -230,7 +230,7 @@ func TestAResolutionWithoutAnAnswer(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		id := b.register(x, protocol.TypeAT, "db", "t:7")
-		b.rms.answerWith(dirty)
+		b.rms.answerWith(respondDirtyRollback)
 		b.ask(java, rollbackOf(x))
 		b.rms.answerWith(nil)
 		time.Sleep(time.Minute)
@@ -260,15 +260,15 @@ func TestAResolutionThatNeedsTheService(t *testing.T) {
 			}
 			return remedy
 		}
-		b.rms.answerWith(func(o *ordered) { o.answer(o.result(protocol.BranchPhaseTwoRollbackFailedRetryable), nil) })
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(o.result(protocol.BranchPhaseTwoRollbackFailedRetryable), nil) })
 		require.Equal(t, "remove the cause: the service gets its order again, and ends the branch by itself", refusal("t:1"))
-		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no connected client serves the resource")) })
-		b.c.cfg.Dispatcher = abandoned{b.c.cfg.Dispatcher}
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(nil, errors.New("no connected client serves the resource")) })
+		b.c.cfg.Dispatcher = disconnectedDispatcher{b.c.cfg.Dispatcher}
 		require.Equal(t, "start the service: it gets its order within a second, and ends the branch by itself", refusal("t:2"))
 	})
 }
 
 // disconnectedDispatcher is a Dispatcher to which no service is connected.
-type abandoned struct{ Dispatcher }
+type disconnectedDispatcher struct{ Dispatcher }
 
-func (abandoned) Serves(string, string, txn.Reach) bool { return false }
+func (disconnectedDispatcher) Serves(string, string, txn.Reach) bool { return false }

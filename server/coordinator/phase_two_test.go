@@ -49,7 +49,7 @@ func TestDirtyUndoSettlesTheCaller(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
 		xid := b.begin(time.Minute)
 		b.register(xid, protocol.TypeAT, "db", "t:1")
-		b.rms.answerWith(func(o *ordered) {
+		b.rms.answerWith(func(o *receivedRequest) {
 			o.answer(o.result(protocol.BranchPhaseTwoRollbackFailedUnretryable), nil)
 		})
 		a := b.ask(java, rollbackOf(xid)).message().(*protocol.GlobalRollbackResult)
@@ -68,7 +68,7 @@ func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
 		protocol.BranchPhaseTwoRollbacked:                protocol.StatusRollbacked,
 		protocol.BranchPhaseTwoRollbackFailedUnretryable: protocol.StatusRollbackFailed,
 	} {
-		withOthers(t, shortTimes, func(t *testing.T, b *bench) {
+		withSharedStore(t, shortTimes, func(t *testing.T, b *bench) {
 			other := b.node(shortTimes)
 			defer other.Close()
 			xid := b.begin(time.Minute)
@@ -118,7 +118,7 @@ func TestCallerWaitsWhileItsOwnServerGivesOrders(t *testing.T) {
 		orders[0].done()
 		synctest.Wait()
 	}
-	withOthers(t, shortTimes, func(t *testing.T, b *bench) {
+	withSharedStore(t, shortTimes, func(t *testing.T, b *bench) {
 		other := b.node(shortTimes)
 		defer other.Close()
 		a, xid := rollBackTwice(t, b, other)
@@ -181,7 +181,7 @@ func TestTheDueLoopDoesNotWaitForAnswers(t *testing.T) {
 // An undecided transaction is rolled back at its timeout, without any request from a client.
 func TestTimeOutRollsBack(t *testing.T) {
 	inBubble(t, Config{}, func(t *testing.T, b *bench) {
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		xid := b.begin(5 * time.Second)
 		b.register(xid, protocol.TypeAT, "db", "t:1")
 		time.Sleep(4900 * time.Millisecond)
@@ -198,7 +198,7 @@ func TestTimeOutRollsBack(t *testing.T) {
 // the request immediately.
 func TestUnansweredOrdersAreRepeated(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
-		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no channel")) })
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(nil, errors.New("no channel")) })
 		xid := b.begin(time.Minute)
 		b.register(xid, protocol.TypeTCC, "credit", "")
 		a := b.ask(java, commitOf(xid))
@@ -209,7 +209,7 @@ func TestUnansweredOrdersAreRepeated(t *testing.T) {
 		require.Len(t, b.rms.taken(), 4)
 		require.EqualValues(t, 4, b.c.Stats().Unanswered)
 
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		b.c.ResourceUp("another")
 		time.Sleep(200 * time.Millisecond)
 		synctest.Wait()
@@ -225,7 +225,7 @@ func TestUnansweredOrdersAreRepeated(t *testing.T) {
 // If a service starts another process while a confirm is in flight, the confirm is not sent a second time.
 func TestAnOrderUnderWayIsNotRepeatedForAnotherProcess(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
-		b.rms.answerWith(func(o *ordered) { o.answer(nil, errors.New("no channel")) })
+		b.rms.answerWith(func(o *receivedRequest) { o.answer(nil, errors.New("no channel")) })
 		xid := b.begin(time.Minute)
 		b.register(xid, protocol.TypeTCC, "credit", "")
 		b.ask(java, commitOf(xid))
@@ -235,7 +235,7 @@ func TestAnOrderUnderWayIsNotRepeatedForAnotherProcess(t *testing.T) {
 		synctest.Wait()
 		again := b.rms.taken()
 		require.Len(t, again, 1)
-		comes := func() []*ordered {
+		comes := func() []*receivedRequest {
 			b.c.ResourceUp("credit")
 			time.Sleep(200 * time.Millisecond)
 			synctest.Wait()
@@ -298,7 +298,7 @@ func TestASlowResourceManagerDelaysOnlyItself(t *testing.T) {
 		synctest.Wait()
 		require.Len(t, b.rms.taken(), 1, "its place goes to the next")
 
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		slow[1].done() // far too late
@@ -377,10 +377,10 @@ func TestABranchOfXAIsNeverGivenUp(t *testing.T) {
 		} {
 			xid := xidOf(decide)
 			b.register(xid, protocol.TypeXA, "db", "")
-			b.rms.answerWith(func(o *ordered) { o.answer(o.result(never), nil) })
+			b.rms.answerWith(func(o *receivedRequest) { o.answer(o.result(never), nil) })
 			b.ask(java, decide)
 			require.True(t, txn.InPhaseTwo(b.status(xid)), "%s", b.status(xid))
-			b.rms.answerWith((*ordered).done)
+			b.rms.answerWith((*receivedRequest).done)
 			b.c.ResourceUp("db")
 			time.Sleep(200 * time.Millisecond)
 			synctest.Wait()
@@ -454,7 +454,7 @@ func TestOrdersAreWithheldAfterAStandstill(t *testing.T) {
 		require.Empty(t, b.rms.taken())
 		require.EqualValues(t, 1, b.c.Stats().Withheld)
 
-		b.rms.answerWith((*ordered).done)
+		b.rms.answerWith((*receivedRequest).done)
 		time.Sleep(cfg.PollEvery)
 		synctest.Wait()
 		require.Len(t, b.rms.taken(), 1)
@@ -474,7 +474,7 @@ func TestOnlyOverdueCallersAreAnswered(t *testing.T) {
 		s.mu.Lock()
 		l := s.lanes[xid]
 		s.mu.Unlock()
-		l.await(call{from: replyFunc(func(r txn.Reply, err error) {
+		l.addWaiter(call{handler: replyFunc(func(r txn.Reply, err error) {
 			second.take(&protocol.GlobalCommitResult{Status: r.Status}, nil)
 		})})
 		time.Sleep(1500 * time.Millisecond)

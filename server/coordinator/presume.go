@@ -15,29 +15,29 @@ import (
 //   - Every read on this node sees a begin that is still being written (see currentState).
 //   - The id is durably reserved first, so that no other transaction can ever get it.
 
-// presume applies presumed abort to the lane's Batch, if the Batch begins a transaction that may be lost. It queues the
+// acknowledgeBeginEarly applies presumed abort to the lane's Batch, if the Batch begins a transaction that may be lost. It queues the
 // write, and sends the replies without waiting for it. It returns false if the Batch must be submitted normally.
-func (l *lane) presume() bool {
+func (l *lane) acknowledgeBeginEarly() bool {
 	r := &l.run
 	next := r.folded.next
 	isBegin := !r.state.Exists()
-	if l.c.queue == nil || !isBegin || !txn.MayBeLost(next) {
+	if l.c.orderedStore == nil || !isBegin || !txn.MayBeLost(next) {
 		return false
 	}
-	if !l.c.reserved(next.Global.ID) {
+	if !l.c.isIDReserved(next.Global.ID) {
 		return false
 	}
 	l.begun.Store(next)
-	if err := l.c.queue.Enqueue(r.folded.batch, r.ended); err != nil {
+	if err := l.c.orderedStore.Enqueue(r.folded.batch, r.onBeginWritten); err != nil {
 		l.begun.Store(nil)
 		return false
 	}
-	return l.outcome(nil)
+	return l.handleStoreResult(nil)
 }
 
 // onBeginWritten is the store's callback for a begin that acknowledgeBeginEarly has queued. It ignores the error: if
 // the begin was lost, the transaction's next request finds that out from the store.
-func (l *lane) beginEnded(error) {
+func (l *lane) onBeginWritten(error) {
 	s := l.shard
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,23 +49,23 @@ func (l *lane) beginEnded(error) {
 
 // currentState loads a transaction. Unlike Store.Load, it also finds a transaction whose begin is acknowledged but not
 // yet durable.
-func (c *Coordinator) currentState(ctx context.Context, x string) (storage.State, error) {
+func (c *Coordinator) currentState(ctx context.Context, xid string) (storage.State, error) {
 	var begun *storage.State
-	if c.queue != nil {
-		s := c.shard(x)
+	if c.orderedStore != nil {
+		s := c.shard(xid)
 		s.mu.Lock()
-		if l := s.lanes[x]; l != nil {
+		if l := s.lanes[xid]; l != nil {
 			begun = l.begun.Load()
 		}
 		s.mu.Unlock()
 	}
-	return c.loadAfter(ctx, x, begun)
+	return c.loadOrBegun(ctx, xid, begun)
 }
 
-// loadAfter loads a transaction, and falls back to begun if the store does not have it yet. The caller must read begun
+// loadOrBegun loads a transaction, and falls back to begun if the store does not have it yet. The caller must read begun
 // from the lane before the load, or it could miss a begin that becomes durable in between.
-func (c *Coordinator) loadAfter(ctx context.Context, x string, begun *storage.State) (storage.State, error) {
-	s, err := c.cfg.Store.Load(ctx, x)
+func (c *Coordinator) loadOrBegun(ctx context.Context, xid string, begun *storage.State) (storage.State, error) {
+	s, err := c.cfg.Store.Load(ctx, xid)
 	if err == nil && begun != nil && !s.Exists() {
 		return *begun, nil
 	}

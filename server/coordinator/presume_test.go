@@ -14,7 +14,7 @@ import (
 )
 
 // orderedTestStore is a store that writes Batches in order, and only when the test calls write.
-type line struct {
+type orderedTestStore struct {
 	*memory.Store
 	behind  bool
 	waiting []func(lost error)
@@ -22,9 +22,9 @@ type line struct {
 	queued int
 }
 
-var _ storage.Queue = (*line)(nil)
+var _ storage.Queue = (*orderedTestStore)(nil)
 
-func (l *line) Submit(b *storage.Batch, done func(error)) error {
+func (l *orderedTestStore) Submit(b *storage.Batch, done func(error)) error {
 	l.waiting = append(l.waiting, func(lost error) {
 		if lost == nil {
 			lost = l.Apply(context.Background(), b)
@@ -34,7 +34,7 @@ func (l *line) Submit(b *storage.Batch, done func(error)) error {
 	return nil
 }
 
-func (l *line) Enqueue(b *storage.Batch, done func(error)) error {
+func (l *orderedTestStore) Enqueue(b *storage.Batch, done func(error)) error {
 	if l.behind {
 		return errors.New("the log is behind")
 	}
@@ -43,7 +43,7 @@ func (l *line) Enqueue(b *storage.Batch, done func(error)) error {
 }
 
 // write completes all waiting Batches. If lost is not nil, they are lost with that error instead of being written.
-func (l *line) write(lost error) {
+func (l *orderedTestStore) write(lost error) {
 	for len(l.waiting) > 0 {
 		next := l.waiting[0]
 		l.waiting = l.waiting[1:]
@@ -53,7 +53,7 @@ func (l *line) write(lost error) {
 
 // newOrderedBench returns a bench whose coordinator uses the store, and has already reserved a range of ids. Its clock
 // stands still, and it runs no background loops.
-func inOrder(t *testing.T, store *line) *bench {
+func newOrderedBench(t *testing.T, store *orderedTestStore) *bench {
 	c, err := New(t.Context(), Config{
 		Store: store, Dispatcher: &managers{}, Address: "10.0.0.1:8091", Sole: true, Clock: func() time.Time { return time.UnixMilli(1_800_000_000_000) },
 	})
@@ -89,8 +89,8 @@ func (b *bench) statusNow(x string) protocol.GlobalStatus {
 
 // A begin gets its reply immediately, and is written before the transaction's later requests.
 func TestABeginIsNotWaitedFor(t *testing.T) {
-	store := &line{Store: memory.New()}
-	b := inOrder(t, store)
+	store := &orderedTestStore{Store: memory.New()}
+	b := newOrderedBench(t, store)
 	x := b.beginNow()
 	require.Equal(t, protocol.StatusBegin, b.statusNow(x))
 	branch := b.post(b.c, ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: "t:1"}, nil)
@@ -105,8 +105,8 @@ func TestABeginIsNotWaitedFor(t *testing.T) {
 
 // If a begin is lost, the transaction does not exist, and none of its later requests is written.
 func TestALostBegin(t *testing.T) {
-	store := &line{Store: memory.New()}
-	b := inOrder(t, store)
+	store := &orderedTestStore{Store: memory.New()}
+	b := newOrderedBench(t, store)
 	x := b.beginNow()
 	store.write(storage.ErrUnavailable)
 	branch := b.post(b.c, ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: "t:1"}, nil)
@@ -122,8 +122,8 @@ func TestALostBegin(t *testing.T) {
 // Batches are written immediately: transactions wait for the locks of a rollback, and the client waits for the end of a
 // TCC transaction.
 func TestTheEndOfACommitIsNotWaitedFor(t *testing.T) {
-	store := &line{Store: memory.New()}
-	b := inOrder(t, store)
+	store := &orderedTestStore{Store: memory.New()}
+	b := newOrderedBench(t, store)
 	for _, test := range []struct {
 		name   string
 		branch protocol.BranchType
@@ -155,8 +155,8 @@ func TestTheEndOfACommitIsNotWaitedFor(t *testing.T) {
 // A begin waits for the store in two cases. A saga has something to lose as soon as it begins, and a log that has
 // fallen behind accepts no queued begins.
 func TestBeginsThatAreWaitedFor(t *testing.T) {
-	store := &line{Store: memory.New()}
-	b := inOrder(t, store)
+	store := &orderedTestStore{Store: memory.New()}
+	b := newOrderedBench(t, store)
 	saga := b.post(b.c, ours, &protocol.GlobalBegin{Name: "$Saga_order"}, nil)
 	store.behind = true
 	other := b.post(b.c, ours, &protocol.GlobalBegin{}, nil)
@@ -167,10 +167,10 @@ func TestBeginsThatAreWaitedFor(t *testing.T) {
 
 // An id that a client has received is never used again, even if nothing was stored under it and the clock was set back.
 func TestIDsOfLostBegins(t *testing.T) {
-	store := &line{Store: memory.New()}
+	store := &orderedTestStore{Store: memory.New()}
 	given := map[string]bool{}
 	for range 3 {
-		b := inOrder(t, store)
+		b := newOrderedBench(t, store)
 		for range 10 {
 			x := b.beginNow()
 			require.False(t, given[x], x)
@@ -182,6 +182,6 @@ func TestIDsOfLostBegins(t *testing.T) {
 
 // The numbers that mark the reserved ranges are never used as ids.
 func TestIDsLeaveOutTheMarks(t *testing.T) {
-	g := newIDs(func() int { return 3 }, at(time.UnixMilli(0)), 5*idRange-3)
+	g := newIDs(func() int { return 3 }, fixedClock(time.UnixMilli(0)), 5*idRange-3)
 	require.Equal(t, []int64{3<<storage.SequenceBits | 5*idRange - 2, 3<<storage.SequenceBits | 5*idRange}, []int64{g.next(), g.next()})
 }

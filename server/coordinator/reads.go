@@ -108,15 +108,15 @@ func (c *Coordinator) resourcesOf(m *protocol.GlobalLockQuery) []string {
 }
 
 func (c *Coordinator) failedQuery(err error) (protocol.Message, ext.Head) {
-	return &protocol.GlobalLockQueryResult{TxResult: c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed)}, c.failure(true, err)
+	return &protocol.GlobalLockQueryResult{TxResult: c.txResult(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed)}, c.failureHead(true, err)
 }
 
 func refusedQuery(code protocol.ExceptionCode, format string, args ...any) (protocol.Message, ext.Head) {
 	return &protocol.GlobalLockQueryResult{TxResult: protocol.Failure(code, fmt.Sprintf(format, args...))}, nil
 }
 
-func lockable(is bool) *protocol.GlobalLockQueryResult {
-	return &protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: is}
+func lockable(value bool) *protocol.GlobalLockQueryResult {
+	return &protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: value}
 }
 
 // checkRead handles an ext.CheckRead.
@@ -246,10 +246,10 @@ func parseWrites(data string) (writes ext.CheckWrites, err error) {
 
 // revertWrites undoes the effect of a branch's writes on the recorded reads. It is called when the branch's local
 // transaction has rolled back.
-func (c *Coordinator) revertWrites(x string, branchID int64) {
+func (c *Coordinator) revertWrites(xid string, branchID int64) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
-	c.reads.Revert(sequenceOf(x), branchID)
+	c.reads.Revert(sequenceOf(xid), branchID)
 }
 
 // mayHaveRead reports whether the transaction may have read one of the branch's tables. The result is sent as
@@ -266,33 +266,33 @@ func (c *Coordinator) mayHaveRead(m *protocol.BranchRegister) bool {
 
 // noteWriter records that a transaction, or a writer outside a global transaction, may have changed the rows of
 // lockKey. It must be called before the rows are released.
-func (c *Coordinator) noteWriter(x, lockKey string) {
-	writer := sequenceOf(x)
+func (c *Coordinator) noteWriter(xid, lockKey string) {
+	writer := sequenceOf(xid)
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	c.reads.NoteWriter(writer, lockKey, c.ids.counter.Load())
 }
 
 // noteCheck records the outcome of a transaction's latest check. conflict is zero after a success.
-func (c *Coordinator) noteCheck(x string, conflict ext.Conflict) {
+func (c *Coordinator) noteCheck(xid string, conflict ext.Conflict) {
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	if conflict.Message == "" {
-		c.reads.conflicts.Delete(sequenceOf(x))
+		c.reads.conflicts.Delete(sequenceOf(xid))
 	} else {
-		c.reads.conflicts.PutBounded(sequenceOf(x), conflict, conflictsPerGeneration)
+		c.reads.conflicts.PutBounded(sequenceOf(xid), conflict, conflictsPerGeneration)
 	}
 }
 
 // failedCheck returns the conflict of the transaction's latest check, or the zero Conflict if that check succeeded.
-func (c *Coordinator) failedCheck(x string) ext.Conflict {
+func (c *Coordinator) failedCheck(xid string) ext.Conflict {
 	c.reads.Lock()
 	defer c.reads.Unlock()
-	return c.reads.conflicts.Get(sequenceOf(x))
+	return c.reads.conflicts.Get(sequenceOf(xid))
 }
 
-func (c *Coordinator) forgetReads(x string) {
-	transaction := sequenceOf(x)
+func (c *Coordinator) forgetReads(xid string) {
+	transaction := sequenceOf(xid)
 	c.reads.Lock()
 	defer c.reads.Unlock()
 	c.reads.End(transaction)

@@ -51,9 +51,9 @@ func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map
 
 // reserveAtArbiter forwards a reservation to the arbiter. It returns false if this node is the arbiter.
 func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) bool {
-	return c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
+	return c.cfg.Arbiter(from, m, head, func(answer protocol.Message, answerHead map[string]string, err error) {
 		result, _ := answer.(*protocol.GlobalLockQueryResult)
-		conflict := ext.ParseConflict(got)
+		conflict := ext.ParseConflict(answerHead)
 		explained := result != nil && (result.Lockable || conflict.Message != "")
 		if err != nil || !explained {
 			// The arbiter is unreachable, or runs an older version, so reserve locally.
@@ -63,37 +63,37 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 		if conflict.Message != "" { // Keep the conflict for the reply to the rollback, which the client sends to this node.
 			c.locks.step(lockqueue.RefusedElsewhere{XID: m.XID, Conflict: conflict, Now: c.nowMillis()})
 		}
-		reply(answer, got)
+		reply(answer, answerHead)
 	})
 }
 
-func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more ext.Reserve, reply Replier) {
-	r := &reservation{lockRequest: c.requestFor(m.ResourceID, m.LockKey, reply), m: m}
+func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, extension ext.Reserve, reply Replier) {
+	r := &reservation{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, reply), m: m}
 	r.Kind = lockqueue.Reservation
-	r.Holder = more.Holder
-	r.Revocable = strings.HasPrefix(more.Holder, ext.ReadHolderPrefix)
+	r.Holder = extension.Holder
+	r.Revocable = strings.HasPrefix(extension.Holder, ext.ReadHolderPrefix)
 	r.Client = from.ClientID
 	if ext.HoldsLocks(m.ApplicationData) {
 		r.LocalLocks = lockqueue.OtherRows
 	}
 	r.XID = cmp.Or(m.XID, r.Holder) // Outside a global transaction, the name of the local transaction serves as the XID.
-	r.waitFor(more.Wait.N)
-	r.asker = r
-	if more.Counters != "" && storage.SharesLocks(c.cfg.Store) {
-		r.counters = more.Counters
+	r.waitFor(extension.Wait.N)
+	r.requester = r
+	if extension.Counters != "" && storage.SharesLocks(c.cfg.Store) {
+		r.counters = extension.Counters
 	}
-	r.share(c.sharing(m.LockKey, more.Shared, more.Groups))
+	r.share(c.allowedSharing(m.LockKey, extension.Shared, extension.Groups))
 	r.start(true)
 }
 
-func (r *reservation) try() { r.c.query(r.check) }
+func (r *reservation) try() { r.c.runRead(r.check) }
 
 // check is one try of the reservation. It grants the rows unless the store has a conflicting lock.
 func (r *reservation) check(ctx context.Context) {
 	err := storage.CheckRows(r.resource, r.lockKey)
 	select {
 	case <-r.c.closing:
-		r.reply(Elsewhere(r.m, errStopped.Error()), r.c.failure(true, errStopped))
+		r.reply(Elsewhere(r.m, errStopped.Error()), r.c.failureHead(true, errStopped))
 		r.leave()
 		return
 	default:
@@ -130,18 +130,18 @@ func (r *reservation) refuse(held *storage.LockHeld, deadlock string) {
 }
 
 // release handles an ext.Release.
-func (c *Coordinator) release(from Caller, x string, head map[string]string, reply Replier) {
+func (c *Coordinator) release(from Caller, xid string, head map[string]string, reply Replier) {
 	release := ext.ParseRelease(head)
 	switch release.Scope {
 	case protocol.ReleaseHolder:
-		c.locks.releaseHolder(x, release.Holder)
+		c.locks.releaseHolder(xid, release.Holder)
 	case protocol.ReleaseTransaction:
-		c.locks.released(x)
+		c.locks.released(xid)
 	case protocol.ReleaseConnection:
 		c.locks.disconnect(from.ClientID)
 	}
 	if !ext.IsForwarded(head) {
-		c.tellArbiter(from, x, release.Scope, release.Holder)
+		c.releaseAtArbiter(from, xid, release.Scope, release.Holder)
 	}
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
 }
@@ -151,7 +151,7 @@ func (c *Coordinator) release(from Caller, x string, head map[string]string, rep
 func (r *registration) endReservations() {
 	if holder := r.event.Key(); holder != "" && r.event.Type == protocol.TypeAT {
 		r.c.locks.releaseHolder(r.XID, holder)
-		r.c.tellArbiter(Caller{}, r.XID, protocol.ReleaseHolder, holder)
+		r.c.releaseAtArbiter(Caller{}, r.XID, protocol.ReleaseHolder, holder)
 	}
 }
 
@@ -160,15 +160,15 @@ func (r *registration) endReservations() {
 //
 // The release of a whole transaction is sent only if this node has seen reservations recently. That saves a message per
 // decision when clients do not reserve.
-func (c *Coordinator) tellArbiter(from Caller, x, what, holder string) {
+func (c *Coordinator) releaseAtArbiter(from Caller, xid, scope, holder string) {
 	if !c.sharesStore() || c.cfg.Arbiter == nil {
 		return
 	}
-	if what == protocol.ReleaseTransaction && !c.locks.reserving() {
+	if scope == protocol.ReleaseTransaction && !c.locks.reserving() {
 		return
 	}
-	head := ext.Release{Scope: what, Holder: holder}.Head()
-	c.cfg.Arbiter(from, &protocol.GlobalLockQuery{XID: x}, head, func(protocol.Message, map[string]string, error) {})
+	head := ext.Release{Scope: scope, Holder: holder}.Head()
+	c.cfg.Arbiter(from, &protocol.GlobalLockQuery{XID: xid}, head, func(protocol.Message, map[string]string, error) {})
 }
 
 // recheckLocks calls RecheckLocks periodically until the Coordinator closes. It detects locks that other nodes have

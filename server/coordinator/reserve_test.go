@@ -28,7 +28,7 @@ func (b *bench) queueFor(rows string) (string, *answer) {
 
 func (b *bench) registerReserved(x, rows string) {
 	b.t.Helper()
-	code, _ := b.wants(ours, x, "db", rows, map[string]string{protocol.HeadRequest: "h" + x, protocol.HeadWait: "0"})
+	code, _ := b.tryRegister(ours, x, "db", rows, map[string]string{protocol.HeadRequest: "h" + x, protocol.HeadWait: "0"})
 	require.Zero(b.t, code)
 }
 
@@ -113,13 +113,13 @@ func TestOnlyRegistrationsThatKeepTheRowOvertake(t *testing.T) {
 	withQueue(t, func(t *testing.T, b *bench) {
 		b.queueFor("t:1,2,3")
 		b.queueFor("t:1,2,3")
-		code, _ := b.wants(ours, b.begin(time.Minute), "db", "t:1", map[string]string{protocol.HeadWait: "0"})
+		code, _ := b.tryRegister(ours, b.begin(time.Minute), "db", "t:1", map[string]string{protocol.HeadWait: "0"})
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code)
 		_, patient := b.waitFor("t:1")
 		require.Zero(t, patient.times())
 		require.Zero(t, b.ask(java, &protocol.BranchRegister{XID: b.begin(time.Minute), ResourceID: "db", LockKey: "t:2", ApplicationData: holding}).code())
 		older := &protocol.BranchRegister{XID: b.begin(time.Minute), ResourceID: "db", LockKey: "t:3", ApplicationData: holding}
-		require.Zero(t, b.askWith(ours, older, seconds).code())
+		require.Zero(t, b.askWith(ours, older, waitFiveSeconds).code())
 	})
 }
 
@@ -170,8 +170,8 @@ func TestHotRowsAreBounded(t *testing.T) {
 		}
 		require.LessOrEqual(t, len(l.hot.current), maxHotRows)
 	}
-	first := l.hotRows(hotWindow)[0]
+	first := l.hotRows(hotPeriodMillis)[0]
 	require.Equal(t, "hot", first.Key)
 	require.Equal(t, 3*first.Conflicts, first.WaitedMillis)
-	require.Empty(t, l.hotRows(2*hotWindow))
+	require.Empty(t, l.hotRows(2*hotPeriodMillis))
 }

@@ -13,60 +13,60 @@ import (
 // passes them to the transaction's lane as one event, so that one Batch records them all. It is safe to lose that
 // Batch, because the requests are then sent again.
 type round struct {
-	c   *Coordinator
-	xid string
-	key string // the business key, for the log
+	c           *Coordinator
+	xid         string
+	businessKey string // the business key, for the log
 
 	mu          sync.Mutex
 	outstanding int
 	answers     txn.Answers
 }
 
-// dispatch starts a round for s. It returns the event that will deliver the round's responses to the lane.
-func (c *Coordinator) dispatch(x, key string, s txn.Send) txn.Event {
+// startRound starts a round for s. It returns the event that will deliver the round's responses to the lane.
+func (c *Coordinator) startRound(xid, businessKey string, s txn.Send) txn.Event {
 	r := &round{
-		c: c, xid: x, key: key, outstanding: len(s.Orders),
+		c: c, xid: xid, businessKey: businessKey, outstanding: len(s.Orders),
 		answers: txn.Answers{Rollback: s.Rollback, First: s.First, Answers: make([]txn.Answer, 0, len(s.Orders))},
 	}
 	if len(s.Orders) > 0 {
-		c.countRound(x, 1)
+		c.countRound(xid, 1)
 	}
 	c.stats.orders.Add(uint64(len(s.Orders)))
 	for i := range s.Orders {
-		c.waits.markSent(s.Orders[i].ResourceID, x)
+		c.resourceWaits.markSent(s.Orders[i].ResourceID, xid)
 		c.queues.send(&s.Orders[i], r)
 	}
 	return &r.answers
 }
 
-// end handles the response to one phase-two request, or the error if there was no response. For a saga that may only be
+// onResponse handles the response to one phase-two request, or the error if there was no response. For a saga that may only be
 // waiting, it first asks the saga's application.
-func (r *round) end(o *txn.Order, m protocol.Message, err error) {
+func (r *round) onResponse(o *txn.Order, m protocol.Message, err error) {
 	a := classifyResponse(o, r.answers.Rollback, m, err)
-	clients, canAsk := r.c.cfg.Dispatcher.(Inquirer)
+	inquirer, canAsk := r.c.cfg.Dispatcher.(Inquirer)
 	if !canAsk || r.answers.Rollback || !mayBeWaitingSaga(o, a.Status) {
 		r.record(o, a)
 		return
 	}
-	r.c.runAsync(func(context.Context) { r.record(o, r.c.checkWaiting(clients, o, a)) })
+	r.c.runAsync(func(context.Context) { r.record(o, r.c.checkSagaWaiting(inquirer, o, a)) })
 }
 
 // record updates c.resourceWaits and the statistics with a response, and adds the response to the round.
 func (r *round) record(o *txn.Order, a txn.Answer) {
 	c := r.c
-	if isDone(a.Status) || a.SagaWaits {
-		c.waits.remove(o.ResourceID, r.xid)
+	if isFinal(a.Status) || a.SagaWaits {
+		c.resourceWaits.remove(o.ResourceID, r.xid)
 	} else {
-		c.waits.add(c.cfg.Clock(), o.ResourceID, r.xid, r.key, o.ClientID, txn.Problem{Status: a.Status, Text: a.Reason}.Why())
+		c.resourceWaits.add(c.cfg.Clock(), o.ResourceID, r.xid, r.businessKey, o.ClientID, txn.Problem{Status: a.Status, Text: a.Reason}.Why())
 	}
 	if a.Status == protocol.BranchUnknown && !a.SagaWaits {
 		c.stats.unanswered.Add(1)
 	}
-	r.answered(a)
+	r.addResponse(a)
 }
 
-// isDone reports whether a branch status is final: the phase-two request has succeeded, or has failed permanently.
-func isDone(s protocol.BranchStatus) bool {
+// isFinal reports whether a branch status is final: the phase-two request has succeeded, or has failed permanently.
+func isFinal(s protocol.BranchStatus) bool {
 	switch s {
 	case protocol.BranchPhaseTwoCommitted, protocol.BranchPhaseTwoRollbacked,
 		protocol.BranchPhaseTwoCommitFailedUnretryable, protocol.BranchPhaseTwoRollbackFailedUnretryable:
@@ -75,8 +75,8 @@ func isDone(s protocol.BranchStatus) bool {
 	return false
 }
 
-// answered adds a response to the round. After the last response, it enqueues the round's event.
-func (r *round) answered(a txn.Answer) {
+// addResponse adds a response to the round. After the last response, it enqueues the round's event.
+func (r *round) addResponse(a txn.Answer) {
 	r.mu.Lock()
 	r.answers.Answers = append(r.answers.Answers, a)
 	r.outstanding--
@@ -122,16 +122,16 @@ func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error
 		a.Status = outcome.Status
 		a.Reason = outcome.Message
 	}
-	if retryable, never := notForXA[a.Status]; never && o.Type == protocol.TypeXA {
+	if retryable, permanent := retryableForXA[a.Status]; permanent && o.Type == protocol.TypeXA {
 		a.Status = retryable
 	}
 	return a
 }
 
-// notForXA maps the permanent failure statuses to their retryable counterparts. It applies to XA branches, because a
+// retryableForXA maps the permanent failure statuses to their retryable counterparts. It applies to XA branches, because a
 // prepared XA branch can always be completed eventually. Seata's clients wrongly report a permanent failure when their
 // database does not respond (seata-go), or when they lack the resource although another process has it (Java).
-var notForXA = map[protocol.BranchStatus]protocol.BranchStatus{
+var retryableForXA = map[protocol.BranchStatus]protocol.BranchStatus{
 	protocol.BranchPhaseTwoCommitFailedUnretryable:   protocol.BranchPhaseTwoCommitFailedRetryable,
 	protocol.BranchPhaseTwoRollbackFailedUnretryable: protocol.BranchPhaseTwoRollbackFailedRetryable,
 }

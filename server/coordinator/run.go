@@ -25,30 +25,30 @@ type run struct {
 	// maybeStale is true if state was cached from earlier calls. Writing from a stale state is safe, because the store
 	// refuses the Batch if another node has changed the transaction. A reply without a Batch has no such check, so the
 	// state must be loaded again first.
-	remembered bool
+	maybeStale bool
 	calls      []call
 	// retrySingly holds the calls of a combined Batch that was refused, for example because of a lock conflict. They
 	// are decided again one by one, so that one registration's conflict does not fail the other calls.
-	apart   []call
-	stepper txn.Stepper
-	folded  folded
+	retrySingly []call
+	stepper     txn.Stepper
+	folded      folded
 	// revisionConflicts counts how often the current calls were decided again because another node had changed the
 	// transaction first (storage.ErrMoved).
-	moves int
+	revisionConflicts int
 	// expectedResponses is the event that will deliver the responses of the latest round that this node has sent.
-	expected txn.Event
+	expectedResponses txn.Event
 	// onApplied and onBeginWritten are the lane's methods of the same names. The method values are stored to avoid an
 	// allocation per Batch.
-	applied, ended func(error)
+	onApplied, onBeginWritten func(error)
 }
 
 // maxRevisionConflicts is the limit of run.revisionConflicts, at which the calls fail.
-const maxMoves = 100
+const maxRevisionConflicts = 100
 
 // serve decides the lane's queued calls, one Batch at a time, until the queue is empty. It returns early when it would
 // have to wait for the store; onApplied or loadFirst then continues.
 func (l *lane) serve() {
-	for l.next() {
+	for l.selectCalls() {
 		if !l.decide() {
 			return
 		}
@@ -58,22 +58,22 @@ func (l *lane) serve() {
 
 // selectCalls selects the calls to decide: one call from run.retrySingly if there is any, and otherwise all queued
 // calls. It returns false if there are none, and the lane has stopped.
-func (l *lane) next() bool {
+func (l *lane) selectCalls() bool {
 	r := &l.run
-	r.moves = 0
-	if len(r.apart) > 0 {
-		r.calls = append(r.calls[:0], r.apart[0])
-		r.apart = r.apart[1:]
+	r.revisionConflicts = 0
+	if len(r.retrySingly) > 0 {
+		r.calls = append(r.calls[:0], r.retrySingly[0])
+		r.retrySingly = r.retrySingly[1:]
 		return true
 	}
-	r.apart = nil
-	return l.take()
+	r.retrySingly = nil
+	return l.takeCallsOrStop()
 }
 
-// applied is the store's callback for the lane's Batch. It handles the result, and continues to serve the lane.
-func (l *lane) applied(err error) {
-	decided := l.outcome(err)
-	if err == nil && l.c.queue != nil {
+// onApplied is the store's callback for the lane's Batch. It handles the result, and continues to serve the lane.
+func (l *lane) onApplied(err error) {
+	decided := l.handleStoreResult(err)
+	if err == nil && l.c.orderedStore != nil {
 		l.run.stepper.Reuse()
 	}
 	if decided || l.decide() {
@@ -90,35 +90,35 @@ func (l *lane) applied(err error) {
 func (l *lane) decide() bool {
 	r := &l.run
 	for {
-		if l.hasToLoad() && !l.c.near {
+		if l.hasToLoad() && !l.c.readsInline {
 			l.c.cfg.Spawn(l.loadFirst)
 			return false
 		}
 		if err := l.load(); err != nil {
-			fail(r.calls, err)
+			failCalls(r.calls, err)
 			return true
 		}
 		if err := l.fold(); err != nil {
-			fail(r.calls, err)
+			failCalls(r.calls, err)
 			return true
 		}
 		if r.folded.batch == nil {
-			if r.remembered && !l.c.cfg.Sole {
+			if r.maybeStale && !l.c.cfg.Sole {
 				// No write will verify the cached state, so load the state and decide again.
 				r.state = nil
 				continue
 			}
-			l.release()
+			l.runEffects()
 			return true
 		}
-		if l.presume() {
+		if l.acknowledgeBeginEarly() {
 			return true
 		}
 		err := l.submit()
 		if err == nil {
 			return false // The store's callback continues the lane.
 		}
-		if l.outcome(err) {
+		if l.handleStoreResult(err) {
 			return true
 		}
 	}
@@ -130,29 +130,29 @@ func (l *lane) decide() bool {
 func (l *lane) submit() error {
 	r := &l.run
 	c := l.c
-	if !c.sharesStore() && frees(r.folded.batch) {
+	if !c.sharesStore() && releasesLocks(r.folded.batch) {
 		c.dirty.noteRelease(r.state, r.folded.next, c.cfg.Clock)
 		for b := range releasedBranches(r.state, r.folded.next) {
 			c.noteWriter(l.xid, b.LockKey)
 		}
 	}
-	if c.queue != nil && txn.Unawaited(r.state) {
-		if err := c.queue.Enqueue(r.folded.batch, r.applied); err == nil {
+	if c.orderedStore != nil && txn.Unawaited(r.state) {
+		if err := c.orderedStore.Enqueue(r.folded.batch, r.onApplied); err == nil {
 			return nil
 		}
 	}
-	if l.handsOff() {
+	if l.allowsHandoff() {
 		return l.submitCommit()
 	}
-	return c.cfg.Store.Submit(r.folded.batch, r.applied)
+	return c.cfg.Store.Submit(r.folded.batch, r.onApplied)
 }
 
-// outcome handles the store's result for the Batch. It returns false if the calls must be decided again from a freshly
+// handleStoreResult handles the store's result for the Batch. It returns false if the calls must be decided again from a freshly
 // loaded state.
-func (l *lane) outcome(err error) bool {
+func (l *lane) handleStoreResult(err error) bool {
 	r := &l.run
 	stats := &l.c.stats
-	l.record(err)
+	l.notifyRecorder(err)
 	if errors.Is(err, storage.ErrInvalidBatch) {
 		// Discard the cached state. Another program may have changed the transaction without raising its revision.
 		r.state = nil
@@ -161,21 +161,21 @@ func (l *lane) outcome(err error) bool {
 	case err == nil:
 		stats.batches.Add(1)
 		r.state = r.folded.next
-		r.remembered = false
-		l.release()
+		r.maybeStale = false
+		l.runEffects()
 	case errors.Is(err, storage.ErrMoved):
 		stats.moved.Add(1)
 		r.state = nil
-		r.moves++
-		if r.moves < maxMoves {
+		r.revisionConflicts++
+		if r.revisionConflicts < maxRevisionConflicts {
 			return false
 		}
-		tooOften := fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxMoves, storage.ErrUnavailable)
-		fail(r.calls, l.callerError(tooOften))
+		tooOften := fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxRevisionConflicts, storage.ErrUnavailable)
+		failCalls(r.calls, l.callerError(tooOften))
 	case len(r.calls) > 1 && isConflict(err):
-		r.apart = append(r.apart, r.calls...)
+		r.retrySingly = append(r.retrySingly, r.calls...)
 	default:
-		fail(r.calls, l.callerError(err))
+		failCalls(r.calls, l.callerError(err))
 		if !isConflict(err) {
 			r.state = nil
 		}
@@ -183,8 +183,8 @@ func (l *lane) outcome(err error) bool {
 	return true
 }
 
-// record notifies the Recorder of the Batch and its result.
-func (l *lane) record(err error) {
+// notifyRecorder notifies the Recorder of the Batch and its result.
+func (l *lane) notifyRecorder(err error) {
 	recorder := l.c.cfg.Recorder
 	b := l.run.folded.batch
 	if recorder == nil || b == nil {
@@ -207,7 +207,7 @@ func (l *lane) record(err error) {
 // After storage.ErrMoved, it is possible that the calls' own first Batch has changed the transaction (see
 // storage.Store.Submit). An error that promises that nothing was written is then converted to storage.ErrUnknown.
 func (l *lane) callerError(err error) error {
-	mayHaveWritten := l.run.moves > 0 && l.c.queue == nil
+	mayHaveWritten := l.run.revisionConflicts > 0 && l.c.orderedStore == nil
 	if mayHaveWritten && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrClosed)) {
 		return fmt.Errorf("%w: %v", storage.ErrUnknown, err) // Do not wrap err, which promises that nothing was written.
 	}
@@ -225,7 +225,7 @@ func isConflict(err error) bool {
 // load blocks.
 func (l *lane) loadFirst() {
 	if err := l.load(); err != nil {
-		fail(l.run.calls, err)
+		failCalls(l.run.calls, err)
 	} else if !l.decide() {
 		return
 	}
@@ -241,7 +241,7 @@ func (l *lane) hasToLoad() bool {
 	// A begin needs no load, because its XID is new. If the XID does exist, the store returns ErrMoved, and the next
 	// attempt loads it.
 	_, begins := r.calls[0].event.(*txn.Begin)
-	return !begins || r.moves > 0
+	return !begins || r.revisionConflicts > 0
 }
 
 // load ensures that run.state is set.
@@ -253,14 +253,14 @@ func (l *lane) load() error {
 	r.loaded = storage.State{}
 	if l.hasToLoad() {
 		var err error
-		r.loaded, err = l.c.loadAfter(context.Background(), l.xid, l.begun.Load())
+		r.loaded, err = l.c.loadOrBegun(context.Background(), l.xid, l.begun.Load())
 		if err != nil {
 			return fmt.Errorf("load %s: %w", l.xid, l.callerError(err))
 		}
 	}
 	r.loaded.XID = l.xid
 	r.state = &r.loaded
-	r.remembered = false
+	r.maybeStale = false
 	return nil
 }
 
@@ -268,14 +268,14 @@ func (l *lane) load() error {
 // merges the calls' changes, and is nil if nothing changes. next is the state after batch, and effects holds the
 // effects of each call.
 type folded struct {
-	at      int64
-	batch   *storage.Batch
-	next    *storage.State
-	effects []released
+	decidedAt int64
+	batch     *storage.Batch
+	next      *storage.State
+	effects   []callEffects
 }
 
-// released holds the effects of one call until the Batch is durable.
-type released struct {
+// callEffects holds the effects of one call until the Batch is durable.
+type callEffects struct {
 	call    call
 	effects []txn.Effect
 }
@@ -285,15 +285,15 @@ func (l *lane) fold() error {
 	r := &l.run
 	r.stepper.Reset()
 	f := &r.folded
-	*f = folded{at: l.c.nowMillis(), next: r.state, effects: f.effects[:0]}
+	*f = folded{decidedAt: l.c.nowMillis(), next: r.state, effects: f.effects[:0]}
 	machine := l.c.cfg.Current.Load()
-	for _, one := range r.calls {
-		t, err := r.stepper.Step(machine, f.next, f.at, one.event)
+	for _, current := range r.calls {
+		t, err := r.stepper.Step(machine, f.next, f.decidedAt, current.event)
 		if err != nil {
 			return err
 		}
 		f.next = t.Next
-		f.effects = append(f.effects, released{one, t.Effects})
+		f.effects = append(f.effects, callEffects{current, t.Effects})
 		switch {
 		case f.batch == nil:
 			f.batch = t.Batch
@@ -302,7 +302,7 @@ func (l *lane) fold() error {
 		}
 	}
 	if len(r.calls) > 1 {
-		f.withdraw(txn.Status(f.next))
+		f.dropObsoleteSends(txn.Status(f.next))
 		if f.batch != nil {
 			next := *f.next
 			next.Revision = r.state.Revision + 1 // the merged Batch raises the revision only once
@@ -313,13 +313,13 @@ func (l *lane) fold() error {
 	return nil
 }
 
-// withdraw removes phase-two requests that a later event in the same fold has made obsolete. status is the
+// dropObsoleteSends removes phase-two requests that a later event in the same fold has made obsolete. status is the
 // transaction's status after all events.
 //
 // For example, a saga's client may reverse or end the saga in the same Batch as the decision. Or a branch's response
 // may arrive together with the Tick that would repeat its request.
-func (f *folded) withdraw(status protocol.GlobalStatus) {
-	left := func(o txn.Order) bool {
+func (f *folded) dropObsoleteSends(status protocol.GlobalStatus) {
+	stillNeeded := func(o txn.Order) bool {
 		return !f.next.Finished() && (o.Type == protocol.TypeSaga || f.next.Branch(o.BranchID) != nil)
 	}
 	for i := range f.effects {
@@ -329,56 +329,56 @@ func (f *folded) withdraw(status protocol.GlobalStatus) {
 				return false
 			}
 			sameDirection := txn.InPhaseTwo(status) && s.Rollback == txn.RollingBack(status)
-			return !sameDirection || !slices.ContainsFunc(s.Orders, left)
+			return !sameDirection || !slices.ContainsFunc(s.Orders, stillNeeded)
 		})
 	}
 }
 
 // runEffects executes the effects of the current calls: replies, phase-two requests and bookkeeping. The Batch that
 // caused them must be durable, or be queued by acknowledgeBeginEarly.
-func (l *lane) release() {
+func (l *lane) runEffects() {
 	f := &l.run.folded
-	moved := frees(f.batch)
+	wakesLockWaiters := releasesLocks(f.batch)
 	if f.batch != nil || f.next.Finished() {
 		l.c.trackFailure(l.xid, f.next)
 	}
 	status := f.next.Global.Status
 	if f.next.Finished() || (status != protocol.StatusBegin && !txn.InPhaseTwo(status)) {
-		l.c.waits.forget(l.xid) // Do this for a finished transaction too, because a late response may have added it again.
+		l.c.resourceWaits.forget(l.xid) // Do this for a finished transaction too, because a late response may have added it again.
 	}
 
-	for _, r := range f.effects {
+	for _, pending := range f.effects {
 		replied := false
-		for _, e := range r.effects {
+		for _, e := range pending.effects {
 			switch e := e.(type) {
 			case txn.Reply:
-				r.call.answer(e, nil)
+				pending.call.answer(e, nil)
 				replied = true
 			case txn.Wait:
-				l.await(r.call)
+				l.addWaiter(pending.call)
 				replied = true
 			case txn.Settled:
-				l.settle(e.Status)
+				l.replyToWaiters(e.Status)
 			case txn.Send:
-				l.sendPhaseTwo(e, f.at)
+				l.sendPhaseTwo(e, f.decidedAt)
 			case txn.Decided:
 				l.c.initiators.forget(l.xid)
 				l.c.forgetReads(l.xid)
 				l.c.locks.step(lockqueue.Decided{XID: l.xid, Status: e.Status})
-				moved = true
-				late := isLate(r.call.event, e.Status)
+				wakesLockWaiters = true
+				late := isTimeoutRollback(pending.call.event, e.Status)
 				l.c.stats.decided(e.Status, late)
 				if late {
-					l.c.late.add(l.run.state)
+					l.c.timeouts.add(l.run.state)
 				}
 			case txn.Lost:
 				l.c.Hazard(l.run.state.Global.ApplicationID, e.Hazard(l.xid))
 			case txn.Hazard:
 				l.c.Hazard(l.run.state.Global.ApplicationID, ext.Hazard(e))
 			case txn.Mismatch:
-				r.call.from.(*commitRequest).mismatch = e
+				pending.call.handler.(*commitRequest).mismatch = e
 			case txn.Ended:
-				l.ended(e)
+				l.onEnded(e)
 			case txn.Stopped:
 				l.c.parked.add(l.xid, l.businessKey(), "its retries were stopped by an operator")
 			case txn.Resumed:
@@ -386,22 +386,22 @@ func (l *lane) release() {
 			}
 		}
 		if !replied {
-			r.call.answer(txn.Reply{}, nil)
+			pending.call.answer(txn.Reply{}, nil)
 		}
 		// The responses of the latest round have not started another round, so reply to any remaining waiters. If
 		// another node has advanced the transaction first, no later event on this node would wake them.
-		if r.call.event == l.run.expected {
-			l.run.expected = nil
-			l.settle(txn.Status(f.next))
+		if pending.call.event == l.run.expectedResponses {
+			l.run.expectedResponses = nil
+			l.replyToWaiters(txn.Status(f.next))
 		}
 	}
 
 	clear(f.effects)
 	f.batch = nil
 	l.run.stepper.Reset()
-	if moved {
+	if wakesLockWaiters {
 		l.c.locks.released(l.xid)
-		l.c.tellArbiter(Caller{}, l.xid, protocol.ReleaseTransaction, "")
+		l.c.releaseAtArbiter(Caller{}, l.xid, protocol.ReleaseTransaction, "")
 	}
 }
 
@@ -414,12 +414,12 @@ func (l *lane) sendPhaseTwo(s txn.Send, decidedAt int64) {
 		c.stats.withheld.Add(uint64(len(s.Orders)))
 		return
 	}
-	l.run.expected = c.dispatch(l.xid, l.businessKey(), s)
+	l.run.expectedResponses = c.startRound(l.xid, l.businessKey(), s)
 }
 
-func (one call) answer(r txn.Reply, err error) { one.from.onReply(r, err) }
+func (one call) answer(r txn.Reply, err error) { one.handler.onReply(r, err) }
 
-func fail(calls []call, err error) {
+func failCalls(calls []call, err error) {
 	for _, one := range calls {
 		one.answer(txn.Reply{}, err)
 	}

@@ -13,27 +13,27 @@ const maxSharedKey = 32 << 10
 // maxLockGroups limits the length of a request's list of lock groups, because the list is scanned for each row.
 const maxLockGroups = 1 << 10
 
-// sharing validates a request for shared locks, and returns the part that is granted.
+// allowedSharing validates a request for shared locks, and returns the part that is granted.
 //
 // Several transactions can hold a shared lock on a row at once, for example to debit the same counter. prefix is the
 // length of the part of lockKey whose rows are to be shared. groups marks further parts, whose rows are shared only
 // with transactions in the same lock group. If a part is invalid, or the store does not support it, its rows get
 // exclusive locks, which is always safe.
-func (c *Coordinator) sharing(lockKey string, prefix int, groups protocol.LockGroups) (int, protocol.LockGroups) {
+func (c *Coordinator) allowedSharing(lockKey string, prefix int, groups protocol.LockGroups) (int, protocol.LockGroups) {
 	if prefix == 0 && groups == "" {
 		return 0, "" // The client has not asked for shared locks.
 	}
 	if prefix > len(lockKey) || len(lockKey) >= maxSharedKey || !storage.SharesLocks(c.cfg.Store) {
 		return 0, ""
 	}
-	last := prefix
+	previousEnd := prefix
 	for end := range groups.All() {
-		if end <= last || end > len(lockKey) {
+		if end <= previousEnd || end > len(lockKey) {
 			return prefix, ""
 		}
-		last = end
+		previousEnd = end
 	}
-	if last == prefix || len(groups) > maxLockGroups || !storage.GroupsLocks(c.cfg.Store) {
+	if previousEnd == prefix || len(groups) > maxLockGroups || !storage.GroupsLocks(c.cfg.Store) {
 		return prefix, ""
 	}
 	return prefix, groups
@@ -68,7 +68,7 @@ func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
 }
 
 func (r *lockRequest) markRow(row storage.RowKey, group string, shared bool) {
-	if earlier, named := r.Shared[row]; named {
+	if earlier, seen := r.Shared[row]; seen {
 		shared = shared && earlier && group == r.Groups[row]
 	}
 	r.Shared[row] = shared

@@ -9,7 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-func (g *gate) SharesLocks() bool { return g.shares }
+func (g *gatedStore) SharesLocks() bool { return g.shares }
 
 func withSharing(t *testing.T, test func(t *testing.T, b *bench)) {
 	withQueue(t, func(t *testing.T, b *bench) {
@@ -24,7 +24,7 @@ func (b *bench) reserveShared(x string) *answer {
 }
 
 func (b *bench) registerShared(x, rows, prefix string) protocol.ExceptionCode {
-	code, _ := b.wants(ours, x, "db", rows,
+	code, _ := b.tryRegister(ours, x, "db", rows,
 		map[string]string{protocol.HeadRequest: "h" + x, protocol.HeadWait: "0", protocol.HeadShared: prefix})
 	return code
 }
@@ -61,7 +61,7 @@ func TestSharersDoNotStarveAPollingWriter(t *testing.T) {
 	withSharing(t, func(t *testing.T, b *bench) {
 		one, writer := b.sharer(), b.begin(time.Minute)
 		poll := func() protocol.ExceptionCode {
-			code, _ := b.wants(java, writer, "db", "t:1", nil)
+			code, _ := b.tryRegister(java, writer, "db", "t:1", nil)
 			return code
 		}
 		require.Equal(t, protocol.ExceptionLockKeyConflict, poll())

@@ -110,9 +110,9 @@ func (c *Coordinator) Stats() Stats {
 	ticking := len(c.due.ticking)
 	c.due.mu.Unlock()
 	failing, failingFor := c.failing.summary(c.nowMillis())
-	times, time := n.begins.now()
+	beginTimes, beginTime := n.begins.snapshot()
 	return Stats{
-		BeginTimes: times, BeginTime: time,
+		BeginTimes: beginTimes, BeginTime: beginTime,
 		Begun: n.begun.Load(), Committed: n.committed.Load(), RolledBack: n.rolledBack.Load(),
 		TimedOut: n.timedOut.Load(), Parked: n.parked.Load(), NewlyParked: n.parked.Load(), Found: n.found.Load(),
 		Branches: n.branches.Load(), LockConflicts: n.conflicts.Load(), Refused: n.refused.Load(),

@@ -11,20 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// timeOuts tracks the transactions that were rolled back because they timed out, for logs and diagnostics. The
+// timeoutTracker tracks the transactions that were rolled back because they timed out, for logs and diagnostics. The
 // applications may never report these timeouts themselves, because a service has died or is blocked on a database lock.
-type timeOuts struct {
+type timeoutTracker struct {
 	mu sync.Mutex
 	// count is the total number of timeouts. unlogged is the number of timeouts since the last log message.
-	count, untold int
-	last          storage.State
-	alarm         Alarm
+	count, unlogged int
+	last            storage.State
+	alarm           Alarm
 	// samples holds samples of the totals from the last LateFor, oldest first.
-	lately []lateCount
+	samples []timeoutSample
 }
 
-// lateCount is a sample of the total numbers of timed-out and of begun transactions.
-type lateCount struct {
+// timeoutSample is a sample of the total numbers of timed-out and of begun transactions.
+type timeoutSample struct {
 	at    time.Time
 	count int
 	begun uint64
@@ -33,8 +33,8 @@ type lateCount struct {
 const (
 	// LateFor is the period that Late covers.
 	LateFor = 5 * time.Minute
-	// lateEvery is the interval between samples.
-	lateEvery = 10 * time.Second
+	// timeoutSampleInterval is the interval between samples.
+	timeoutSampleInterval = 10 * time.Second
 )
 
 // Late summarizes the transactions that were rolled back in the last LateFor because they timed out.
@@ -46,46 +46,46 @@ type Late struct {
 	Last storage.State
 }
 
-// isLate reports whether the decision that e has caused is a rollback because of a timeout. This includes rollback
+// isTimeoutRollback reports whether the decision that e has caused is a rollback because of a timeout. This includes rollback
 // requests that are marked as Late: the Go SDK requests the rollback of a timed-out transaction before the coordinator
 // would start it.
-func isLate(e txn.Event, decided protocol.GlobalStatus) bool {
+func isTimeoutRollback(e txn.Event, decided protocol.GlobalStatus) bool {
 	switch decided {
 	case protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbacked:
 		return true
 	case protocol.StatusRollbacking, protocol.StatusRollbacked:
-		asked, is := e.(txn.Rollback)
-		return is && asked.Late
+		rollback, ok := e.(txn.Rollback)
+		return ok && rollback.Late
 	}
 	return false
 }
 
 // add records a transaction that has timed out.
-func (t *timeOuts) add(s *storage.State) {
+func (t *timeoutTracker) add(s *storage.State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.count++
-	t.untold++
+	t.unlogged++
 	t.last = *s
 }
 
 // logSummary takes a sample if it is due, and logs a rate-limited warning about new timeouts. begun is the total number
 // of begun transactions.
-func (t *timeOuts) logSummary(now time.Time, begun uint64, log *slog.Logger) {
+func (t *timeoutTracker) logSummary(now time.Time, begun uint64, log *slog.Logger) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if n := len(t.lately); n == 0 || now.Sub(t.lately[n-1].at) >= lateEvery {
-		t.lately = slices.DeleteFunc(t.lately, func(c lateCount) bool { return now.Sub(c.at) > LateFor })
-		t.lately = append(t.lately, lateCount{now, t.count, begun})
+	if n := len(t.samples); n == 0 || now.Sub(t.samples[n-1].at) >= timeoutSampleInterval {
+		t.samples = slices.DeleteFunc(t.samples, func(c timeoutSample) bool { return now.Sub(c.at) > LateFor })
+		t.samples = append(t.samples, timeoutSample{now, t.count, begun})
 	}
 	switch {
-	case t.untold > 0:
+	case t.unlogged > 0:
 		if t.alarm.Ring(now) {
 			g := &t.last.Global
 			log.Warn("global transactions were rolled back because they took too long: a service has died or hangs, perhaps for a lock in its database",
-				"transactions", t.untold, "xid", t.last.XID, "name", g.Name, "application", g.ApplicationID,
+				"transactions", t.unlogged, "xid", t.last.XID, "name", g.Name, "application", g.ApplicationID,
 				"business_key", g.BusinessKey())
-			t.untold = 0
+			t.unlogged = 0
 		}
 	case t.alarm.Silent(now):
 		t.alarm = Alarm{}
@@ -95,12 +95,12 @@ func (t *timeOuts) logSummary(now time.Time, begun uint64, log *slog.Logger) {
 }
 
 // list summarizes the timeouts since the oldest sample.
-func (t *timeOuts) list(begun uint64) (l Late) {
+func (t *timeoutTracker) list(begun uint64) (l Late) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.lately) == 0 {
+	if len(t.samples) == 0 {
 		return l
 	}
-	since := t.lately[0]
-	return Late{Count: t.count - since.count, Begun: begun - since.begun, Last: t.last}
+	oldest := t.samples[0]
+	return Late{Count: t.count - oldest.count, Begun: begun - oldest.begun, Last: t.last}
 }

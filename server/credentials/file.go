@@ -28,14 +28,14 @@ func Read(text []byte, environment func(name string) (value string, set bool)) (
 		return NewBook(nil)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w%s", withoutValues(err), textfile.YAMLHint(text, err))
+		return nil, fmt.Errorf("%w%s", redactYAMLError(err), textfile.YAMLHint(text, err))
 	}
 
 	r := reader{environment}
 	var programs []Program
-	err = each(document.Content[0], "want the names of applications, each with its credentials", func(name, entry *yaml.Node) error {
+	err = eachEntry(document.Content[0], "want the names of applications, each with its credentials", func(name, entry *yaml.Node) error {
 		p := Program{Application: name.Value}
-		err := each(entry, "want tokens, certificates or keys", func(key, value *yaml.Node) error { return r.field(&p, key, value) })
+		err := eachEntry(entry, "want tokens, certificates or keys", func(key, value *yaml.Node) error { return r.decodeField(&p, key, value) })
 		programs = append(programs, p)
 		return err
 	})
@@ -45,13 +45,13 @@ func Read(text []byte, environment func(name string) (value string, set bool)) (
 	return NewBook(programs)
 }
 
-// position matches the line number in an error of the YAML parser. Only this part is reported, because the rest of the
+// yamlErrorLine matches the line number in an error of the YAML parser. Only this part is reported, because the rest of the
 // message may quote a secret.
-var position = regexp.MustCompile(`line \d+`)
+var yamlErrorLine = regexp.MustCompile(`line \d+`)
 
-func withoutValues(err error) error {
-	if at := position.FindString(err.Error()); at != "" {
-		return fmt.Errorf("%s is no valid YAML", at)
+func redactYAMLError(err error) error {
+	if line := yamlErrorLine.FindString(err.Error()); line != "" {
+		return fmt.Errorf("%s is no valid YAML", line)
 	}
 	return errors.New("it is no valid YAML")
 }
@@ -61,16 +61,16 @@ type reader struct {
 	environment func(string) (string, bool)
 }
 
-func (r reader) field(p *Program, key, value *yaml.Node) (err error) {
+func (r reader) decodeField(p *Program, key, value *yaml.Node) (err error) {
 	switch key.Value {
 	case "tokens":
-		p.Tokens, err = r.list(value)
+		p.Tokens, err = r.decodeList(value)
 	case "certificates":
-		p.Certificates, err = r.list(value)
+		p.Certificates, err = r.decodeList(value)
 	case "keys":
 		p.Keys = make(map[string]string)
-		err = each(value, "want accessKey: secretKey", func(access, secret *yaml.Node) (err error) {
-			p.Keys[access.Value], err = r.text(secret)
+		err = eachEntry(value, "want accessKey: secretKey", func(access, secret *yaml.Node) (err error) {
+			p.Keys[access.Value], err = r.decodeString(secret)
 			return err
 		})
 	case "own-transactions-only":
@@ -84,8 +84,8 @@ func (r reader) field(p *Program, key, value *yaml.Node) (err error) {
 	return err
 }
 
-// list decodes a single string or a list of strings.
-func (r reader) list(node *yaml.Node) ([]string, error) {
+// decodeList decodes a single string or a list of strings.
+func (r reader) decodeList(node *yaml.Node) ([]string, error) {
 	nodes := []*yaml.Node{node}
 	if node.Kind == yaml.SequenceNode {
 		nodes = node.Content
@@ -93,7 +93,7 @@ func (r reader) list(node *yaml.Node) ([]string, error) {
 	all := make([]string, len(nodes))
 	for i, n := range nodes {
 		var err error
-		all[i], err = r.text(n)
+		all[i], err = r.decodeString(n)
 		if err != nil {
 			return nil, err
 		}
@@ -101,8 +101,8 @@ func (r reader) list(node *yaml.Node) ([]string, error) {
 	return all, nil
 }
 
-// text decodes a string. If the whole string has the form ${NAME}, it returns the value of that environment variable.
-func (r reader) text(node *yaml.Node) (string, error) {
+// decodeString decodes a string. If the whole string has the form ${NAME}, it returns the value of that environment variable.
+func (r reader) decodeString(node *yaml.Node) (string, error) {
 	if node.Kind != yaml.ScalarNode || node.Tag == "!!null" {
 		return "", fmt.Errorf("line %d: want a text", node.Line)
 	}
@@ -121,7 +121,7 @@ func (r reader) text(node *yaml.Node) (string, error) {
 
 // eachEntry calls visit for every entry of a YAML mapping. A null node counts as an empty mapping. For any other node,
 // eachEntry returns an error with the message want.
-func each(node *yaml.Node, want string, do func(key, value *yaml.Node) error) error {
+func eachEntry(node *yaml.Node, want string, visit func(key, value *yaml.Node) error) error {
 	if node.Kind == yaml.ScalarNode && node.Tag == "!!null" {
 		return nil
 	}
@@ -129,7 +129,7 @@ func each(node *yaml.Node, want string, do func(key, value *yaml.Node) error) er
 		return fmt.Errorf("line %d: %s", node.Line, want)
 	}
 	for i := 0; i+1 < len(node.Content); i += 2 {
-		if err := do(node.Content[i], node.Content[i+1]); err != nil {
+		if err := visit(node.Content[i], node.Content[i+1]); err != nil {
 			return err
 		}
 	}

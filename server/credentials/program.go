@@ -29,8 +29,8 @@ type Program struct {
 	OwnOnly bool
 }
 
-// minToken is the minimum length of a token. A shorter token could be guessed.
-const minToken = 16
+// minTokenLen is the minimum length of a token. A shorter token could be guessed.
+const minTokenLen = 16
 
 // Book holds the credentials of all applications that may use a server. It is immutable.
 type Book struct{ programs map[string]Program }
@@ -46,9 +46,9 @@ func NewBook(programs []Program) (*Book, error) {
 			return nil, fmt.Errorf("the application %s is listed twice", p.Application)
 		}
 		for i, token := range p.Tokens {
-			if len(token) < minToken {
+			if len(token) < minTokenLen {
 				return nil, fmt.Errorf("token %d of the application %s has %d characters: want at least %d that nobody can guess, as from openssl rand -hex 32",
-					i+1, p.Application, len(token), minToken)
+					i+1, p.Application, len(token), minTokenLen)
 			}
 		}
 		if slices.Contains(p.Certificates, "") {
@@ -69,14 +69,14 @@ func NewBook(programs []Program) (*Book, error) {
 func (b *Book) Since(earlier *Book) string {
 	var changes []string
 	for name, p := range b.programs {
-		if old, there := earlier.programs[name]; !there {
+		if old, found := earlier.programs[name]; !found {
 			changes = append(changes, name+" added")
 		} else if !reflect.DeepEqual(old, p) {
 			changes = append(changes, name+" changed")
 		}
 	}
 	for name := range earlier.programs {
-		if _, there := b.programs[name]; !there {
+		if _, found := b.programs[name]; !found {
 			changes = append(changes, name+" removed")
 		}
 	}
@@ -115,7 +115,7 @@ type Principal struct {
 	Beside bool
 }
 
-var errNothing = errors.New("it presents no credentials; set Token in client.Config, connect with TLS and a certificate, " +
+var errNoCredentials = errors.New("it presents no credentials; set Token in client.Config, connect with TLS and a certificate, " +
 	"or give Seata's Java client its accessKey and secretKey")
 
 // Identify authenticates a connection. It returns the application, or an error that explains why the proof was
@@ -125,41 +125,41 @@ func (b *Book) Identify(p Proof) (Principal, error) {
 	if !listed {
 		return Principal{}, fmt.Errorf("this server has no credentials for an application %q: add them to its credentials-file, or correct the application's id", p.Application)
 	}
-	known := Principal{Application: p.Application, OwnOnly: program.OwnOnly}
+	principal := Principal{Application: p.Application, OwnOnly: program.OwnOnly}
 	if program.hasCertificate(p.Certificate) || program.hasToken(p.Token) {
-		return known, nil
+		return principal, nil
 	}
-	signed := errNothing
+	signatureErr := errNoCredentials
 	if p.Signature != "" {
-		signed = program.signed(p)
-		if signed == nil {
-			return known, nil
+		signatureErr = program.verifySignature(p)
+		if signatureErr == nil {
+			return principal, nil
 		}
 	}
 	trustsAddress := p.Beside && !(p.Proxied && p.DistrustProxy)
 	presentsSecret := p.Token != "" || p.Signature != ""
 	if trustsAddress && !presentsSecret {
-		known.Beside = true
-		return known, nil
+		principal.Beside = true
+		return principal, nil
 	}
-	return Principal{}, fmt.Errorf("the application %s presents credentials that are not listed for it: %w", p.Application, program.why(p, signed))
+	return Principal{}, fmt.Errorf("the application %s presents credentials that are not listed for it: %w", p.Application, program.rejectionReason(p, signatureErr))
 }
 
 // rejectionReason returns the most helpful reason for rejecting a proof. signatureErr is the error from the check of
 // the signature.
-func (program *Program) why(p Proof, signed error) error {
+func (program *Program) rejectionReason(p Proof, signatureErr error) error {
 	switch {
 	case p.Token != "":
 		return errors.New("its token is not among those in the server's credentials-file; it may have been replaced")
-	case !errors.Is(signed, errNothing):
-		return signed
+	case !errors.Is(signatureErr, errNoCredentials):
+		return signatureErr
 	case p.Certificate != nil:
 		return fmt.Errorf("the certificate of %s is not among those in the server's credentials-file", nameOf(p.Certificate))
 	case p.Proxied && p.DistrustProxy && p.Signature == "":
 		return fmt.Errorf("%w; a Java resource manager is known by its address, which the server's sidecar hides: "+
-			"have the sidecar keep source addresses, or exempt this port from it", signed)
+			"have the sidecar keep source addresses, or exempt this port from it", signatureErr)
 	}
-	return signed
+	return signatureErr
 }
 
 func (program *Program) hasToken(token string) bool {

@@ -22,7 +22,7 @@ var signedAt = time.UnixMilli(1700000000000)
 
 // javaSignature is the signature that Seata 1.8.0 computes with the secret key mySecret, for the group default_tx_group
 // at 10.0.0.7 (io.seata.core.auth.RamSignAdapter).
-const javas = "vGP3I6DndjamO6Nb6k8TL87TcaipDXfPoHuZVTKFvGg="
+const javaSignature = "vGP3I6DndjamO6Nb6k8TL87TcaipDXfPoHuZVTKFvGg="
 
 func signature(access, digest string) string {
 	return fmt.Sprintf("ak=%s\ndigest=%s\ntimestamp=1700000000000\nauthVersion=V4\n", access, digest)
@@ -63,11 +63,11 @@ func TestWhoIsKnown(t *testing.T) {
 		"a foreign certificate":   {Proof{Application: "shop", Certificate: &x509.Certificate{DNSNames: []string{"x.internal"}}}, shop, `the certificate of "x.internal" is not among`},
 		"beside another":          {Proof{Application: "shop", Beside: true}, Principal{Application: "shop", OwnOnly: true, Beside: true}, ""},
 		"wrong beside another":    {Proof{Application: "shop", Beside: true, Token: "wrong"}, shop, "its token is not among those"},
-		"Java's signature":        {Proof{Application: "shop", Signature: signature("AK1", javas)}, shop, ""},
+		"Java's signature":        {Proof{Application: "shop", Signature: signature("AK1", javaSignature)}, shop, ""},
 		"Java without keys":       {Proof{Application: "shop", Signature: signature("null", "default_tx_group,10.0.0.7,1700000000000")}, shop, "it presents no credentials"},
-		"another secret key":      {Proof{Application: "shop", Signature: signature("AK1", "x"+javas)}, shop, `its secretKey is not that of the accessKey "AK1"`},
-		"another access key":      {Proof{Application: "shop", Signature: signature("AK2", javas)}, shop, `its accessKey "AK2" is not among`},
-		"a clock that is behind": {Proof{Application: "shop", Signature: signature("AK1", javas), At: signedAt.Add(10 * time.Minute)}, shop,
+		"another secret key":      {Proof{Application: "shop", Signature: signature("AK1", "x"+javaSignature)}, shop, `its secretKey is not that of the accessKey "AK1"`},
+		"another access key":      {Proof{Application: "shop", Signature: signature("AK2", javaSignature)}, shop, `its accessKey "AK2" is not among`},
+		"a clock that is behind": {Proof{Application: "shop", Signature: signature("AK1", javaSignature), At: signedAt.Add(10 * time.Minute)}, shop,
 			"its clock differs from the server's by 10m0s"},
 		"an unsigned signature": {Proof{Application: "shop", Signature: "ak=AK1\ntimestamp=1700000000000\n"}, shop, `its signature is of version ""`},
 	} {
@@ -130,7 +130,7 @@ func TestChangesNameApplications(t *testing.T) {
 
 func TestBehindASidecar(t *testing.T) {
 	p := Proof{
-		Application: "shop", Group: "default_tx_group", Signature: signature("AK1", javas) + "\nip=10.0.0.7\n",
+		Application: "shop", Group: "default_tx_group", Signature: signature("AK1", javaSignature) + "\nip=10.0.0.7\n",
 		Addresses: []string{"127.0.0.6"}, At: signedAt,
 	}
 	_, err := shops(t).Identify(p)
@@ -140,7 +140,7 @@ func TestBehindASidecar(t *testing.T) {
 	require.NoError(t, err)
 	_, err = shops(t).Identify(Proof{Application: "shop", Proxied: true, Beside: true})
 	require.NoError(t, err, "its resource manager")
-	p.Signature = signature("AK1", "x"+javas) + "\nip=10.0.0.7\n"
+	p.Signature = signature("AK1", "x"+javaSignature) + "\nip=10.0.0.7\n"
 	_, err = shops(t).Identify(p)
 	require.ErrorContains(t, err, "secretKey")
 }

@@ -22,8 +22,8 @@ import (
 // captured on the network stays valid for the same time.
 const clockTolerance = 5 * time.Minute
 
-// signed returns nil if the proof was signed with one of the program's keys, and otherwise an error with the reason.
-func (program *Program) signed(p Proof) error {
+// verifySignature returns nil if the proof was signed with one of the program's keys, and otherwise an error with the reason.
+func (program *Program) verifySignature(p Proof) error {
 	fields := make(map[string]string)
 	for line := range strings.SplitSeq(p.Signature, "\n") {
 		name, value, _ := strings.Cut(line, "=")
@@ -31,7 +31,7 @@ func (program *Program) signed(p Proof) error {
 	}
 	access := fields["ak"]
 	if access == "" || access == "null" { // Java sends "null" if it has no key
-		return errNothing
+		return errNoCredentials
 	}
 	secret, known := program.Keys[access]
 	if !known {
@@ -41,9 +41,9 @@ func (program *Program) signed(p Proof) error {
 	if err != nil {
 		return errors.New("its signature has no time")
 	}
-	at := time.UnixMilli(millis)
-	if off := p.At.Sub(at).Abs(); off > clockTolerance {
-		return fmt.Errorf("its clock differs from the server's by %v, and at most %v are allowed: correct the clock that is wrong", off.Round(time.Second), clockTolerance)
+	signedTime := time.UnixMilli(millis)
+	if skew := p.At.Sub(signedTime).Abs(); skew > clockTolerance {
+		return fmt.Errorf("its clock differs from the server's by %v, and at most %v are allowed: correct the clock that is wrong", skew.Round(time.Second), clockTolerance)
 	}
 	sign, known := signers[fields["authVersion"]]
 	if !known {
@@ -55,7 +55,7 @@ func (program *Program) signed(p Proof) error {
 	}
 	for _, address := range addresses {
 		text := p.Group + "," + address + "," + fields["timestamp"]
-		if hmac.Equal([]byte(sign(text, secret, at)), []byte(fields["digest"])) {
+		if hmac.Equal([]byte(sign(text, secret, signedTime)), []byte(fields["digest"])) {
 			return nil
 		}
 	}
@@ -73,8 +73,8 @@ var signers = map[string]func(text, secret string, at time.Time) string{
 	},
 }
 
-func mac(of func() hash.Hash, key []byte, text string) []byte {
-	m := hmac.New(of, key)
+func mac(newHash func() hash.Hash, key []byte, text string) []byte {
+	m := hmac.New(newHash, key)
 	m.Write([]byte(text))
 	return m.Sum(nil)
 }

@@ -22,10 +22,10 @@ func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 		Logger: s.logger, Idle: s.cfg.Accounts.SessionIdle, Longest: s.cfg.Accounts.SessionLongest,
 		FirstToken: s.cfg.FirstToken(), Recover: s.cfg.Accounts.Recover, SignOn: s.cfg.SignOn.Issuer != "",
 	}
-	if router, follows := s.decider.(*lead.Router); follows {
+	if router, inCluster := s.decider.(*lead.Router); inCluster {
 		s.notes = clusterNotes{router, s.node}
 		cfg.Lags = true
-	} else if store, keeps := s.store.(accounts.Store); keeps {
+	} else if store, ok := s.store.(accounts.Store); ok {
 		s.notes = store
 	} else {
 		return nil
@@ -34,16 +34,16 @@ func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 	return accounts.New(cfg)
 }
 
-// programsChanged is called after the credentials file has changed. It closes the connections whose credentials are no
+// onCredentialsChanged is called after the credentials file has changed. It closes the connections whose credentials are no
 // longer valid, and writes the changes to the audit record.
-func (s *coordinatorServer) programsChanged(ctx context.Context, changes string) {
+func (s *coordinatorServer) onCredentialsChanged(ctx context.Context, changes string) {
 	s.gateway.CheckPrograms()
 	if s.notes == nil {
 		return
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	r := operator.Record{At: now, Kind: operator.ChangeCredentials, Reason: changes, From: s.address}
-	if err := withRetry(ctx, func() error { return audit.Write(ctx, s.notes, r, s.address) }); err != nil {
+	if err := retryNoteWrite(ctx, func() error { return audit.Write(ctx, s.notes, r, s.address) }); err != nil {
 		s.logger.Warn("the changed credentials are not in the audit record", "changes", changes, "error", err)
 	}
 }
@@ -68,12 +68,12 @@ func (s *coordinatorServer) beginAccounts(ctx context.Context) {
 // the store keeps beside the transactions. Reads use this node's replica and may lag. Writes are forwarded to the
 // leader.
 type clusterNotes struct {
-	router *lead.Router
-	own    *replica.Store
+	router       *lead.Router
+	localReplica *replica.Store
 }
 
 func (c clusterNotes) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
-	return c.own.Notes(ctx, kind)
+	return c.localReplica.Notes(ctx, kind)
 }
 
 // replicationTimeout is how long SwapNote waits for a note that the leader has written to reach this node. Replication
@@ -90,7 +90,7 @@ func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) 
 		return nil
 	}
 	deadline := time.Now().Add(replicationTimeout)
-	for c.own.Note(n.Kind, n.Key) == old && time.Now().Before(deadline) {
+	for c.localReplica.Note(n.Kind, n.Key) == old && time.Now().Before(deadline) {
 		if sleep.For(ctx, 5*time.Millisecond) != nil {
 			return nil // The write succeeded; only the wait was canceled.
 		}
@@ -100,8 +100,8 @@ func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) 
 
 // PutNote implements gateway.GroupStore.
 func (c clusterNotes) PutNote(ctx context.Context, n storage.Note) error {
-	return withRetry(ctx, func() error {
-		err := c.SwapNote(ctx, c.own.Note(n.Kind, n.Key), n)
+	return retryNoteWrite(ctx, func() error {
+		err := c.SwapNote(ctx, c.localReplica.Note(n.Kind, n.Key), n)
 		if errors.Is(err, storage.ErrMoved) {
 			err = fmt.Errorf("%w: this node has not caught up with the leader yet", storage.ErrUnavailable)
 		}

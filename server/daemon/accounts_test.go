@@ -32,7 +32,7 @@ func TestChangedCredentialsAreOnRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		notes := &leaderless{memory.New(), 3}
 		s := &coordinatorServer{gateway: new(gateway.Server), notes: notes, address: "10.0.0.1:8091"}
-		s.programsChanged(t.Context(), "shop added")
+		s.onCredentialsChanged(t.Context(), "shop added")
 		records, err := audit.List(t.Context(), notes, "")
 		require.NoError(t, err)
 		require.Len(t, records, 1)

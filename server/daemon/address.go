@@ -68,34 +68,34 @@ func listenAll(cfg *config.Config, logger *slog.Logger) ([]net.Listener, error) 
 // advertisedAddress returns the host:port at which clients and other servers reach this server. It uses the advertise
 // setting if that is not empty, and otherwise the listening address. If the server listens on a wildcard such as
 // 0.0.0.0, it picks one of the addresses that interfaceAddrs returns.
-func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net.Addr, error)) (string, error) {
-	at, err := netip.ParseAddrPort(listening.String())
+func advertisedAddress(advertise string, listening net.Addr, interfaceAddrs func() ([]net.Addr, error)) (string, error) {
+	bound, err := netip.ParseAddrPort(listening.String())
 	if err != nil {
 		return "", fmt.Errorf("advertise: %w", err)
 	}
-	port := strconv.Itoa(int(at.Port()))
+	port := strconv.Itoa(int(bound.Port()))
 	var address string
 	switch {
-	case advertise == "" && at.Addr().IsUnspecified():
-		host, err := firstAddress(cards)
+	case advertise == "" && bound.Addr().IsUnspecified():
+		host, err := firstAddress(interfaceAddrs)
 		if err != nil {
 			return "", err
 		}
 		address = net.JoinHostPort(host, port)
 	case advertise == "":
-		address = net.JoinHostPort(at.Addr().Unmap().String(), port)
+		address = net.JoinHostPort(bound.Addr().Unmap().String(), port)
 	default:
-		host, ownPort, err := net.SplitHostPort(advertise)
+		host, advertisedPort, err := net.SplitHostPort(advertise)
 		if err != nil {
 			host = strings.Trim(advertise, "[]")
-			ownPort = port
+			advertisedPort = port
 		}
-		n, err := strconv.ParseUint(ownPort, 10, 16)
+		n, err := strconv.ParseUint(advertisedPort, 10, 16)
 		validPort := err == nil && n != 0
 		if !validPort || !reachableHost(host) {
 			return "", fmt.Errorf("advertise %q: want a host name or address that clients can reach, with or without a port", advertise)
 		}
-		address = net.JoinHostPort(host, ownPort)
+		address = net.JoinHostPort(host, advertisedPort)
 	}
 	return address, nil
 }
@@ -107,28 +107,28 @@ func advertisedAddress(advertise string, listening net.Addr, cards func() ([]net
 // Kubernetes cluster. A prefix that does not resolve does no harm: clients read it only to prefer the server that began
 // a transaction, and use any other server if they cannot find that one.
 func addressInXIDs(address string) string {
-	room := xid.MaxLen - len(xid.New("", math.MaxInt64))
+	maxLen := xid.MaxLen - len(xid.New("", math.MaxInt64))
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return address
 	}
-	if len(address) <= room {
+	if len(address) <= maxLen {
 		return address
 	}
 	if strings.Contains(host, ":") { // IPv6, which Seata writes without brackets
 		plain := host + ":" + port
-		return plain[max(0, len(plain)-room):]
+		return plain[max(0, len(plain)-maxLen):]
 	}
-	room -= len(net.JoinHostPort("", port))
-	short := host[:room]
-	if end := strings.LastIndexByte(host[:room+1], '.'); end > 0 {
+	maxLen -= len(net.JoinHostPort("", port))
+	short := host[:maxLen]
+	if end := strings.LastIndexByte(host[:maxLen+1], '.'); end > 0 {
 		short = host[:end]
 	}
 	return net.JoinHostPort(strings.TrimRight(short, "-."), port)
 }
 
-// longestHost is the maximum length of a DNS name.
-const longestHost = 253
+// maxHostLen is the maximum length of a DNS name.
+const maxHostLen = 253
 
 // reachableHost reports whether clients could connect to host. It accepts a unicast IP address, or a string that looks
 // like a host name. It does no DNS lookup.
@@ -136,13 +136,13 @@ func reachableHost(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return !ip.IsUnspecified() && !ip.IsMulticast()
 	}
-	return host != "" && len(host) <= longestHost && !strings.ContainsAny(host, " \t\r\n/@,;#^:[]")
+	return host != "" && len(host) <= maxHostLen && !strings.ContainsAny(host, " \t\r\n/@,;#^:[]")
 }
 
 // firstAddress returns the first global unicast address among the addresses that interfaceAddrs returns. It prefers
 // IPv4 to IPv6.
-func firstAddress(cards func() ([]net.Addr, error)) (string, error) {
-	all, err := cards()
+func firstAddress(interfaceAddrs func() ([]net.Addr, error)) (string, error) {
+	all, err := interfaceAddrs()
 	if err != nil {
 		return "", fmt.Errorf("find an address to advertise: %w; name one with --advertise", err)
 	}

@@ -30,7 +30,7 @@ type announcement struct {
 	address  string
 	sole     bool // sole is true if no other server uses this server's store.
 	cancel   context.CancelFunc
-	states   chan error // results holds the latest result of registering: nil for success, or the error.
+	results  chan error // results holds the latest result of registering: nil for success, or the error.
 	listed   bool       // listed is true if the latest attempt succeeded. Read it only after receiving from ended.
 	// ended receives the result of Registry.Announce when that returns.
 	ended chan error
@@ -39,20 +39,20 @@ type announcement struct {
 // announce starts a goroutine that keeps the server listed under address. The goroutine outlives ctx, and runs until
 // withdraw is called. sole says that no other server uses this server's store.
 func announce(ctx context.Context, r Registry, address string, sole bool, logger *slog.Logger) *announcement {
-	a := &announcement{registry: r, logger: logger, address: address, sole: sole, states: make(chan error, 1), ended: make(chan error, 1)}
-	if onThisMachine(address) {
+	a := &announcement{registry: r, logger: logger, address: address, sole: sole, results: make(chan error, 1), ended: make(chan error, 1)}
+	if isLoopback(address) {
 		logger.Warn("the registry lists this server under an address that only this machine can reach; name another with --advertise", "address", address)
 	}
 	ctx, a.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	go func() { // withdraw waits for this goroutine.
-		a.ended <- r.Announce(ctx, address, func(err error) { a.note(ctx, err) })
+		a.ended <- r.Announce(ctx, address, func(err error) { a.recordResult(ctx, err) })
 	}()
 	return a
 }
 
-// note logs the result of an attempt to register, and passes it to awaitListed. It replaces an earlier result that has
+// recordResult logs the result of an attempt to register, and passes it to awaitListed. It replaces an earlier result that has
 // not been received yet.
-func (a *announcement) note(ctx context.Context, err error) {
+func (a *announcement) recordResult(ctx context.Context, err error) {
 	if err == nil {
 		a.logger.Info("listed in the registry", "address", a.address)
 		a.warnOfOthers(ctx)
@@ -61,10 +61,10 @@ func (a *announcement) note(ctx context.Context, err error) {
 	}
 	a.listed = err == nil
 	select {
-	case <-a.states:
+	case <-a.results:
 	default:
 	}
-	a.states <- err
+	a.results <- err
 }
 
 // warnOfOthers logs a warning if the registry lists other servers although this server does not share its store.
@@ -84,19 +84,19 @@ func (a *announcement) warnOfOthers(ctx context.Context) {
 // all keys in Redis.
 func throttledRead(read func(context.Context) ([]string, error)) func(context.Context) ([]string, error) {
 	var mu sync.Mutex
-	var last []string
-	var next time.Time
+	var cached []string
+	var cachedUntil time.Time
 	return func(ctx context.Context) ([]string, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		begun := time.Now()
-		if begun.Before(next) {
-			return last, nil
+		if begun.Before(cachedUntil) {
+			return cached, nil
 		}
 		names, err := read(ctx)
 		if err == nil {
-			last = names
-			next = time.Now().Add(20 * time.Since(begun))
+			cached = names
+			cachedUntil = time.Now().Add(20 * time.Since(begun))
 		}
 		return names, err
 	}
@@ -107,20 +107,20 @@ func throttledRead(read func(context.Context) ([]string, error)) func(context.Co
 func (a *announcement) awaitListed(ctx context.Context, wait time.Duration) error {
 	timeout := time.NewTimer(wait)
 	defer timeout.Stop()
-	var why error
+	var cause error
 	for {
 		select {
-		case why = <-a.states:
-			if why == nil {
+		case cause = <-a.results:
+			if cause == nil {
 				return nil
 			}
 		case <-ctx.Done():
 			return nil // The server was asked to stop, which is not a failure.
 		case <-timeout.C:
-			if why == nil {
-				why = errors.New("the registry has not answered")
+			if cause == nil {
+				cause = errors.New("the registry has not answered")
 			}
-			return fmt.Errorf("not listed in the registry within %v: %w; correct that, or omit registry.wait to start without being listed", wait, why)
+			return fmt.Errorf("not listed in the registry within %v: %w; correct that, or omit registry.wait to start without being listed", wait, cause)
 		}
 	}
 }
@@ -160,13 +160,13 @@ func (a *announcement) awaitEnd(ctx context.Context) error {
 	case <-ctx.Done():
 	}
 	// Closing makes pending calls to etcd fail.
-	impatient := time.AfterFunc(deregisterTimeout, func() { _ = a.registry.Close() })
-	defer impatient.Stop()
+	closeTimer := time.AfterFunc(deregisterTimeout, func() { _ = a.registry.Close() })
+	defer closeTimer.Stop()
 	return <-a.ended
 }
 
-// onThisMachine reports whether only this machine can reach the address.
-func onThisMachine(address string) bool {
+// isLoopback reports whether only this machine can reach the address.
+func isLoopback(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
 		return false

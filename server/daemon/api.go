@@ -18,16 +18,16 @@ func (s *coordinatorServer) apiConfig(address string) api.Config {
 		Accounts: s.accounts, Secure: s.cfg.TLS.On(), Settings: s.settings, DistrustLoopback: s.cfg.DistrustLoopback,
 	}
 	if s.cfg.SignOn.Issuer != "" {
-		a.SignOn = signon.New(signOnOf(&s.cfg.SignOn, s.logger))
+		a.SignOn = signon.New(signOnConfig(&s.cfg.SignOn, s.logger))
 	}
 	if s.node != nil {
-		a.Cluster = leadership{s.node, s.notes}
+		a.Cluster = clusterAdmin{s.node, s.notes}
 	}
 	return a
 }
 
-// signOnOf converts the single sign-on settings to the configuration of package signon.
-func signOnOf(c *config.SignOn, logger *slog.Logger) signon.Config {
+// signOnConfig converts the single sign-on settings to the configuration of package signon.
+func signOnConfig(c *config.SignOn, logger *slog.Logger) signon.Config {
 	return signon.Config{
 		Issuer: c.Issuer, ClientID: c.ClientID, SecretFile: c.ClientSecretFile, Return: c.Return(), Scopes: c.ScopeList(),
 		NameClaim: c.NameClaim, RoleClaim: c.RoleClaim, Roles: c.Roles(),

@@ -18,10 +18,10 @@ type Change struct {
 	Origin func(key string) string
 }
 
-// change applies the settings of c that can change at run time. The other settings take effect at the next start.
-func (s *coordinatorServer) change(c Change) {
-	cfg := s.inForce.Load().Adopt(c.Config)
-	s.inForce.Store(&Change{cfg, c.Origin})
+// applyChange applies the settings of c that can change at run time. The other settings take effect at the next start.
+func (s *coordinatorServer) applyChange(c Change) {
+	cfg := s.currentConfig.Load().Adopt(c.Config)
+	s.currentConfig.Store(&Change{cfg, c.Origin})
 	machine := machineOf(&cfg)
 	s.machine.Store(&machine)
 	s.gateway.SetLimits(gateway.Config{
@@ -51,10 +51,10 @@ func machineOf(cfg *config.Config) txn.Machine {
 
 // settings lists the settings that are in effect, with the source of each, for display to operators.
 func (s *coordinatorServer) settings() (all []operator.Setting) {
-	now := *s.inForce.Load()
-	for _, setting := range config.Settings(&now.Config) {
+	current := *s.currentConfig.Load()
+	for _, setting := range config.Settings(&current.Config) {
 		from := ""
-		origin := now.Origin
+		origin := current.Origin
 		if config.FromCentre(setting.Key) != config.AtOnce {
 			origin = s.origin // This setting still has its value from startup.
 		}

@@ -19,7 +19,7 @@ func TestAChangedSettingThatWaitsIsNotShown(t *testing.T) {
 	next := cfg
 	next.RetryAfter = time.Second
 	next.AnswerTimeout = time.Minute
-	s.inForce.Store(&Change{cfg.Adopt(next), from("qiao.yaml:1")})
+	s.currentConfig.Store(&Change{cfg.Adopt(next), from("qiao.yaml:1")})
 	shown := make(map[string]string)
 	for _, setting := range s.settings() {
 		shown[setting.Name] = setting.Value + " from " + setting.From

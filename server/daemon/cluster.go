@@ -67,20 +67,20 @@ func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, erro
 type election struct {
 	store *replica.Store
 	// legacy supplies the leader's address during an upgrade, while nodes of an earlier release lead.
-	earlier *legacyLeader
+	legacy *legacyLeader
 }
 
 func (e election) Lead(ctx context.Context) (lead.Term, error) {
-	leads, err := e.store.Lead(ctx)
+	term, err := e.store.Lead(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return leads, nil
+	return term, nil
 }
 
 func (e election) Leader() (string, <-chan struct{}) {
 	leader, changed := e.store.Leader()
-	return cmp.Or(leader.Address, e.earlier.address()), changed
+	return cmp.Or(leader.Address, e.legacy.address()), changed
 }
 
 // joinCluster sets up the server as a node of a Raft cluster. Its decider is a lead.Router, which runs a coordinator
@@ -89,18 +89,18 @@ func (e election) Leader() (string, <-chan struct{}) {
 // base is the template for the configuration of each term's coordinator. address is this node's address in the member
 // list.
 func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.Config, address string) {
-	s.earlier = &legacyLeader{store: store, logger: s.logger}
+	s.legacyLeader = &legacyLeader{store: store, logger: s.logger}
 	router := lead.New(lead.Config{
-		Address: address, Election: election{store, s.earlier}, Logger: s.logger,
+		Address: address, Election: election{store, s.legacyLeader}, Logger: s.logger,
 		Coordinator: func(ctx context.Context, t lead.Term) (*coordinator.Coordinator, error) {
 			if err := s.awaitCompleteCopy(ctx, store, t); err != nil {
 				return nil, err
 			}
-			of := base
-			of.Store = t
-			of.Dispatcher = lead.Fenced(base.Dispatcher, t)
-			of.Leads = true
-			c, err := coordinator.New(ctx, of)
+			termConfig := base
+			termConfig.Store = t
+			termConfig.Dispatcher = lead.Fenced(base.Dispatcher, t)
+			termConfig.Leads = true
+			c, err := coordinator.New(ctx, termConfig)
 			if err != nil {
 				return nil, err
 			}
@@ -116,9 +116,9 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 		Unsent: cluster.Unsent,
 	})
 	s.decider = router
-	s.run = router.Run
+	s.runRouter = router.Run
 	s.resign = store.Resign
-	s.here = router.Here()
+	s.forwardedHandler = router.Here()
 	s.nodes = func() []storage.Node {
 		var all []storage.Node
 		for _, m := range store.Members() {
@@ -139,8 +139,8 @@ func (s *coordinatorServer) awaitCompleteCopy(ctx context.Context, store *replic
 		return nil
 	}
 	s.logger.Error("nothing is decided; stop the servers of the cluster, and see qiao store copy --help", "error", err)
-	s.half.Store(&err)
-	defer s.half.Store(nil)
+	s.unfinishedCopyErr.Store(&err)
+	defer s.unfinishedCopyErr.Store(nil)
 	select {
 	case <-t.Ended():
 	case <-ctx.Done():
@@ -172,15 +172,15 @@ func clusterMetrics(role func() replica.Role) []prometheus.Collector {
 	gauge := func(name, help string, value func(replica.Role) float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "qiao_cluster_" + name, Help: help}, func() float64 { return value(role()) })
 	}
-	is := func(b bool) float64 {
+	boolToFloat := func(b bool) float64 {
 		if b {
 			return 1
 		}
 		return 0
 	}
 	return []prometheus.Collector{
-		gauge("leads", "1 while this node leads the cluster.", func(r replica.Role) float64 { return is(r.Leader == r.Name) }),
-		gauge("has_leader", "1 while this node knows who leads the cluster.", func(r replica.Role) float64 { return is(r.Leader != "") }),
+		gauge("leads", "1 while this node leads the cluster.", func(r replica.Role) float64 { return boolToFloat(r.Leader == r.Name) }),
+		gauge("has_leader", "1 while this node knows who leads the cluster.", func(r replica.Role) float64 { return boolToFloat(r.Leader != "") }),
 		gauge("term", "Number of the present leadership.", func(r replica.Role) float64 { return float64(r.Term) }),
 		gauge("log_last", "Last entry of the log at this node.", func(r replica.Role) float64 { return float64(r.Last) }),
 		gauge("log_applied", "Last entry of the log that this node has applied.", func(r replica.Role) float64 { return float64(r.Applied) }),

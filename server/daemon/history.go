@@ -19,20 +19,20 @@ import (
 const (
 	historyFile = "history.db"
 	// The default size limits of the history of finished transactions, in MiB.
-	historyOnDisk, historyInRedis = 256, 32
+	historyOnDiskMiB, historyInRedisMiB = 256, 32
 	// historyMarginMiB is the disk space that the history leaves free in addition to the disk reserve. It equals two
 	// segments of the log.
 	historyMarginMiB = 128
 )
 
-func historyConfig(cfg *config.Config, in archive.Store, logger *slog.Logger) history.Config {
-	mib := historyOnDisk
+func historyConfig(cfg *config.Config, store archive.Store, logger *slog.Logger) history.Config {
+	mib := historyOnDiskMiB
 	if strings.EqualFold(cfg.StoreMode, "redis") {
-		mib = historyInRedis
+		mib = historyInRedisMiB
 	}
 	h := cfg.History
 	return history.Config{
-		Archive: in, Keep: h.Keep, KeepFailed: h.KeepFailed, MaxBytes: int64(cmp.Or(h.MaxMiB, mib)) << 20, Logger: logger,
+		Archive: store, Keep: h.Keep, KeepFailed: h.KeepFailed, MaxBytes: int64(cmp.Or(h.MaxMiB, mib)) << 20, Logger: logger,
 	}
 }
 

@@ -25,8 +25,8 @@ import (
 
 // Limits for http.secret-file: the minimum length of a secret, and the maximum number of secrets.
 const (
-	minSecret  = 32
-	maxSecrets = 8
+	minSecretLen = 32
+	maxSecrets   = 8
 )
 
 // openCallbacks creates the client that carries out phase two of branches that were enlisted over HTTP, by calling
@@ -44,20 +44,20 @@ func openCallbacks(cfg *config.HTTP, logger *slog.Logger) (*callback.Client, err
 		return nil, fmt.Errorf("http.secret-file: %w", err)
 	}
 	secrets := strings.Fields(strings.TrimPrefix(string(text), "\ufeff"))
-	hasShortSecret := slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecret })
+	hasShortSecret := slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecretLen })
 	if len(secrets) == 0 || len(secrets) > maxSecrets || hasShortSecret {
 		return nil, fmt.Errorf("http.secret-file %s: want 1 to %d lines of at least %d characters without spaces, as from openssl rand -hex 32",
-			cfg.SecretFile, maxSecrets, minSecret)
+			cfg.SecretFile, maxSecrets, minSecretLen)
 	}
-	var secure *tls.Config
+	var tlsConfig *tls.Config
 	if cfg.CAFile != "" || cfg.CertFile != "" {
 		source, err := certs.Open(certs.Files{Cert: cfg.CertFile, Key: cfg.KeyFile, CA: cfg.CAFile}, logger)
 		if err != nil {
 			return nil, fmt.Errorf("http.ca-file, cert-file and key-file: %w", err)
 		}
-		secure = source.Lasting()
+		tlsConfig = source.Lasting()
 	}
-	return callback.New(allow, secrets, secure), nil
+	return callback.New(allow, secrets, tlsConfig), nil
 }
 
 // applications returns the API's configuration for transactions over HTTP, or nil if they are disabled. The caller must

@@ -37,10 +37,10 @@ func (e *legacyLeader) follow(ctx context.Context, client *http.Client) {
 	for {
 		found := ""
 		if leader, _ := e.store.Leader(); leader.Name == "" {
-			others := e.store.Earlier()
-			areMajority := 2*len(others) > len(e.store.Members())
+			legacyNodes := e.store.Earlier()
+			areMajority := 2*len(legacyNodes) > len(e.store.Members())
 			if areMajority {
-				found = leaderAmong(ctx, client, others)
+				found = leaderAmong(ctx, client, legacyNodes)
 			}
 		}
 		if found != e.address() {
@@ -61,7 +61,7 @@ func (e *legacyLeader) follow(ctx context.Context, client *http.Client) {
 // leader, or "".
 func leaderAmong(ctx context.Context, client *http.Client, nodes []replica.Member) string {
 	for _, node := range nodes {
-		if _, err := appliedAt(ctx, client, node); err == nil {
+		if _, err := leaderAppliedIndex(ctx, client, node); err == nil {
 			return node.Address
 		}
 	}

@@ -16,27 +16,27 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// leadership adapts the replicated store to the api.Cluster interface, through which operators list and change the
+// clusterAdmin adapts the replicated store to the api.Cluster interface, through which operators list and change the
 // members of a cluster.
-type leadership struct {
+type clusterAdmin struct {
 	store *replica.Store
 	notes accounts.Store
 }
 
 // Leads implements api.Cluster.
-func (l leadership) Leads() bool {
+func (l clusterAdmin) Leads() bool {
 	role := l.store.Role()
 	return role.Leader == role.Name
 }
 
 // Leader implements api.Cluster.
-func (l leadership) Leader() string {
+func (l clusterAdmin) Leader() string {
 	leader, _ := l.store.Leader()
 	return leader.Address
 }
 
 // Members implements api.Cluster.
-func (l leadership) Members(ctx context.Context) ([]operator.Member, error) {
+func (l clusterAdmin) Members(ctx context.Context) ([]operator.Member, error) {
 	parts, err := l.store.Parts(ctx)
 	all := make([]operator.Member, len(parts))
 	for i, p := range parts {
@@ -63,7 +63,7 @@ func roleOf(p *replica.Part) operator.Position {
 // Change implements api.Cluster. It requests a change of membership or a transfer of leadership, and writes an audit
 // record. The request (a "wish") is stored as a note, which the leader then carries out. So any node can accept the
 // request, and it reaches the next leader too.
-func (l leadership) Change(ctx context.Context, name string, a operator.MemberAction, from string) error {
+func (l clusterAdmin) Change(ctx context.Context, name string, a operator.MemberAction, from string) error {
 	r := operator.Record{At: time.Now().UTC().Truncate(time.Millisecond), Node: name, Kind: a.Kind, Who: a.Who, From: from, After: a.Address}
 	var wish storage.Note
 	var before string
@@ -73,14 +73,14 @@ func (l leadership) Change(ctx context.Context, name string, a operator.MemberAc
 		wish, before = l.store.WishMember(name, a.Address)
 		r.Before = before
 	}
-	err := withRetry(ctx, func() error { return l.notes.SwapNote(ctx, before, wish) })
+	err := retryNoteWrite(ctx, func() error { return l.notes.SwapNote(ctx, before, wish) })
 	if errors.Is(err, storage.ErrMoved) {
 		return &operator.Error{Code: operator.CodeConflict, Message: "somebody else has just changed the cluster, so nothing was done", Remedy: "see qiao cluster status, and try again"}
 	}
 	if err != nil {
 		return err
 	}
-	if err := withRetry(ctx, func() error { return audit.Write(ctx, l.notes, r, name) }); err != nil {
+	if err := retryNoteWrite(ctx, func() error { return audit.Write(ctx, l.notes, r, name) }); err != nil {
 		return fmt.Errorf("the cluster carries out the change, but the audit record was not written: %w", err)
 	}
 	return nil
@@ -90,9 +90,9 @@ func (l leadership) Change(ctx context.Context, name string, a operator.MemberAc
 // itself move the leadership to another node.
 const noteRetryTimeout = 10 * time.Second
 
-// withRetry calls write, and retries it with audit.Insist for up to noteRetryTimeout while the store is unavailable or
+// retryNoteWrite calls write, and retries it with audit.Insist for up to noteRetryTimeout while the store is unavailable or
 // the outcome is unknown. The timeout does not interrupt a write in progress.
-func withRetry(ctx context.Context, write func() error) error {
+func retryNoteWrite(ctx context.Context, write func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, noteRetryTimeout)
 	defer cancel()
 	return audit.Insist(ctx, catchUpEvery, func(context.Context) error { return write() })
@@ -102,26 +102,26 @@ func withRetry(ctx context.Context, write func() error) error {
 func (s *coordinatorServer) compareMembers() {
 	listed, _ := s.cfg.Cluster.List() // The configuration has been validated.
 	members := s.node.Members()
-	missing := []string{}
+	addCommands := []string{}
 	same := len(listed) == len(members)
 	for _, n := range listed {
 		if !slices.Contains(members, replica.Member{Name: n.Name, Address: n.Address}) {
 			same = false
 		}
 		if !slices.ContainsFunc(members, func(m replica.Member) bool { return m.Name == n.Name }) {
-			missing = append(missing, "qiao cluster add "+n.Name+"="+n.Address)
+			addCommands = append(addCommands, "qiao cluster add "+n.Name+"="+n.Address)
 		}
 	}
 	if same {
 		return
 	}
-	var now []string
+	var actual []string
 	for _, m := range members {
-		now = append(now, m.Name+"="+m.Address)
+		actual = append(actual, m.Name+"="+m.Address)
 	}
 	remedy := "at your leisure, set cluster.nodes to the members"
-	if len(missing) > 0 {
-		remedy = "if the others are to take part, run: " + strings.Join(missing, "; ")
+	if len(addCommands) > 0 {
+		remedy = "if the others are to take part, run: " + strings.Join(addCommands, "; ")
 	}
-	s.logger.Warn("cluster.nodes differs from the cluster's members; the setting only bootstraps a cluster, which then keeps its own list", "members", strings.Join(now, ","), "remedy", remedy)
+	s.logger.Warn("cluster.nodes differs from the cluster's members; the setting only bootstraps a cluster, which then keeps its own list", "members", strings.Join(actual, ","), "remedy", remedy)
 }

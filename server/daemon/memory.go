@@ -13,15 +13,15 @@ const (
 	memoryShare = 0.9
 	// ballastDivisor caps the heap ballast (see heapBallast) at 1/ballastDivisor of the memory limit, because the
 	// ballast counts toward that limit.
-	floorShare = 16
+	ballastDivisor = 16
 )
 
-// boundMemory sets Go's memory limit from the container's limit, beyond which the process would be killed. It changes
+// setMemoryLimit sets Go's memory limit from the container's limit, beyond which the process would be killed. It changes
 // nothing if GOMEMLIMIT is set or the container has no limit. It returns the limit in effect, in bytes, or
 // math.MaxInt64 if there is none.
 //
 // The store refuses new work when memory use approaches this limit.
-func boundMemory(log *slog.Logger) (limit int64) {
+func setMemoryLimit(log *slog.Logger) (limit int64) {
 	if _, err := memlimit.Set(memlimit.WithProvider(memlimit.FromCgroup), memlimit.WithRatio(memoryShare)); err != nil {
 		log.Debug("no limit on memory was found", "reason", err)
 	}

@@ -37,7 +37,7 @@ func (s *coordinatorServer) ready() error {
 	}
 	role := s.node.Role()
 	switch {
-	case role.Leader == "" && s.earlier.address() != "":
+	case role.Leader == "" && s.legacyLeader.address() != "":
 		return nil // Nodes of an earlier release lead. This node can only forward requests until the next node is upgraded.
 	case s.node.Recovering():
 		return errors.New("this node is recovering (cluster.recover), and waits for the other nodes")
@@ -65,7 +65,7 @@ func (s *coordinatorServer) watchLeader(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	var alarm coordinator.Alarm
-	led := time.Now() // when a leader was last known
+	leaderLastSeen := time.Now() // when a leader was last known
 	for {
 		select {
 		case <-ctx.Done():
@@ -74,23 +74,23 @@ func (s *coordinatorServer) watchLeader(ctx context.Context) {
 		}
 		now := time.Now()
 		leader, _ := s.node.Leader()
-		lasts := now.Sub(led).Round(time.Second)
+		leaderlessFor := now.Sub(leaderLastSeen).Round(time.Second)
 		switch {
-		case s.earlier.address() != "":
-			led = now
+		case s.legacyLeader.address() != "":
+			leaderLastSeen = now
 		case leader.Name != "":
 			if alarm.End() {
-				s.logger.Info("the cluster has a leader again", "leader", leader.Name, "after", lasts)
+				s.logger.Info("the cluster has a leader again", "leader", leader.Name, "after", leaderlessFor)
 			}
-			led = now
-		case lasts >= leaderlessAfter && alarm.Ring(now):
-			var away []string
+			leaderLastSeen = now
+		case leaderlessFor >= leaderlessAfter && alarm.Ring(now):
+			var unreachable []string
 			for name, why := range s.node.Away() {
-				away = append(away, name+": "+why.Error())
+				unreachable = append(unreachable, name+": "+why.Error())
 			}
-			slices.Sort(away)
+			slices.Sort(unreachable)
 			s.logger.Warn("this node knows of no leader of the cluster: nothing is decided until more than half of the nodes that vote are connected; if disks were lost, docs/cluster.md says how to go on",
-				"node", s.cfg.Cluster.Node, "not connected", strings.Join(away, "; "), "since", lasts)
+				"node", s.cfg.Cluster.Node, "not connected", strings.Join(unreachable, "; "), "since", leaderlessFor)
 		}
 	}
 }
@@ -109,11 +109,11 @@ func (s *coordinatorServer) catchUp(ctx context.Context) {
 
 // awaitLeadersLog waits until this cluster node has applied every log entry that was acknowledged before the call, and
 // condition returns true. It returns the leader, which may be this node. It fails only if ctx ends.
-func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bool) (replica.Member, error) {
-	leaders := s.clientForNodes()
+func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, condition func() bool) (replica.Member, error) {
+	client := s.clientForNodes()
 	tick := time.NewTicker(catchUpEvery)
 	defer tick.Stop()
-	var of string // the name of the leader that reported target
+	var targetLeader string // the name of the leader that reported target
 	// target is the log index that this node must apply.
 	var target uint64
 	for {
@@ -121,16 +121,16 @@ func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bo
 		role := s.node.Role()
 		hasLeader := leader.Name != ""
 		leads := leader.Name == role.Name
-		if hasLeader && !leads && leader.Name != of {
-			if applied, err := appliedAt(ctx, leaders, leader); err == nil {
-				of = leader.Name
+		if hasLeader && !leads && leader.Name != targetLeader {
+			if applied, err := leaderAppliedIndex(ctx, client, leader); err == nil {
+				targetLeader = leader.Name
 				target = applied
 			} else {
 				s.logger.Debug("the leader does not tell which log entry it has applied", "leader", leader.Name, "error", err)
 			}
 		}
-		reachedTarget := leader.Name == of && role.Applied >= target
-		if hasLeader && (leads || reachedTarget) && holds() {
+		reachedTarget := leader.Name == targetLeader && role.Applied >= target
+		if hasLeader && (leads || reachedTarget) && condition() {
 			return leader, nil
 		}
 		select {
@@ -147,29 +147,29 @@ func (s *coordinatorServer) clientForNodes() *http.Client {
 	return &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: nodeDialer(s.certificates)}}
 }
 
-// appliedAt asks leader for the index of the last log entry with Batches that it has applied. No later entry has been
+// leaderAppliedIndex asks leader for the index of the last log entry with Batches that it has applied. No later entry has been
 // acknowledged to a client. It fails if that node is not the leader, or if its lease has expired.
-func appliedAt(ctx context.Context, client *http.Client, leader replica.Member) (uint64, error) {
+func leaderAppliedIndex(ctx context.Context, client *http.Client, leader replica.Member) (uint64, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+leader.Address+"/cluster", nil)
 	if err != nil {
 		return 0, err
 	}
-	answer, err := client.Do(request)
+	response, err := client.Do(request)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { _ = answer.Body.Close() }()
-	var is Standing
-	if err := json.NewDecoder(answer.Body).Decode(&is); err != nil {
+	defer func() { _ = response.Body.Close() }()
+	var standing Standing
+	if err := json.NewDecoder(response.Body).Decode(&standing); err != nil {
 		return 0, err
 	}
-	if is.Leader != leader.Name || is.Node != leader.Name {
-		return 0, fmt.Errorf("node %s says that %q leads", is.Node, is.Leader)
+	if standing.Leader != leader.Name || standing.Node != leader.Name {
+		return 0, fmt.Errorf("node %s says that %q leads", standing.Node, standing.Leader)
 	}
-	if is.LeaseExpired {
-		return 0, fmt.Errorf("the lease of node %s has expired, so another node may lead", is.Node)
+	if standing.LeaseExpired {
+		return 0, fmt.Errorf("the lease of node %s has expired, so another node may lead", standing.Node)
 	}
-	return is.Applied, nil
+	return standing.Applied, nil
 }
 
 // watchDisk disconnects the clients while this node is the leader and its disk hangs. Their requests would otherwise

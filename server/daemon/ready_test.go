@@ -20,7 +20,7 @@ func TestOnlyALeaderWithALeaseTellsTheLastEntry(t *testing.T) {
 			assert.NoError(t, json.NewEncoder(w).Encode(is))
 		}))
 		defer node.Close()
-		return appliedAt(t.Context(), node.Client(), replica.Member{Name: "a", Address: node.Listener.Addr().String()})
+		return leaderAppliedIndex(t.Context(), node.Client(), replica.Member{Name: "a", Address: node.Listener.Addr().String()})
 	}
 	applied, err := ask(Standing{Node: "a", Leader: "a", Applied: 42})
 	require.NoError(t, err)

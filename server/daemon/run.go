@@ -61,14 +61,14 @@ type decider interface {
 type coordinatorServer struct {
 	cfg config.Config // the configuration at startup
 	// currentConfig is the current configuration, including changes made at run time.
-	inForce atomic.Pointer[Change]
+	currentConfig atomic.Pointer[Change]
 	// machine is the state machine with the current settings. The coordinator reads it through this pointer.
 	machine atomic.Pointer[txn.Machine]
 	hazards *hazards.Recorder
 	// origin is Parts.Origin.
 	origin func(key string) string
 	// configWarnings is Parts.Warnings.
-	configured func() []operator.Warning
+	configWarnings func() []operator.Warning
 	// address is where clients and other nodes reach this server.
 	address string
 	logger  *slog.Logger
@@ -83,7 +83,7 @@ type coordinatorServer struct {
 	// certificates is nil if the port does not use TLS.
 	certificates *certs.Source
 	// credentialsFile is nil if every client may register.
-	programs *programs
+	credentialsFile *credentialsFile
 	// callbacks carries out phase two of the branches that were enlisted over HTTP.
 	callbacks *callback.Client
 	// httpNoted is set once the store records that all nodes serve transactions over HTTP. See noteHTTP.
@@ -92,21 +92,21 @@ type coordinatorServer struct {
 	notes   accounts.Store
 	decider decider
 	// forwardedHandler handles the requests that other nodes forward to this node. It is nil for a single server.
-	here cluster.Requests
+	forwardedHandler cluster.Requests
 	// nodes lists the nodes of the cluster or shared store. It is nil for a single server.
 	nodes func() []storage.Node
 	// node is the replicated store. It and the next three fields are set only in a Raft cluster.
-	node    *replica.Store
-	earlier *legacyLeader
+	node         *replica.Store
+	legacyLeader *legacyLeader
 	// runRouter runs the lead.Router until the context ends.
-	run func(context.Context)
+	runRouter func(context.Context)
 	// resign transfers the leadership to another node.
 	resign func(context.Context) error
 	// unfinishedCopyErr is set while this node leads a store that holds an unfinished copy.
-	half atomic.Pointer[error]
+	unfinishedCopyErr atomic.Pointer[error]
 
-	readiness readiness
-	close     func() // closes the decider; may be nil
+	readiness    readiness
+	closeDecider func() // closes the decider; may be nil
 	// mesh holds the links to the other nodes. It is nil for a single server.
 	mesh *cluster.Mesh
 	// accounts is nil if the store cannot hold accounts.
@@ -122,17 +122,17 @@ type coordinatorServer struct {
 	served chan error
 }
 
-// heapFloor is the size of a heap ballast, an unused allocation that makes the garbage collector wait until about this
+// heapBallast is the size of a heap ballast, an unused allocation that makes the garbage collector wait until about this
 // much garbage has accumulated. A coordinator has a small live heap but allocates a lot. Without the ballast it would
 // collect a few megabytes many times a second.
-const heapFloor = 64 << 20
+const heapBallast = 64 << 20
 
 // Run starts a server and serves until ctx ends, the store fails, or a listener fails. When ctx ends, it waits for the
 // requests in progress before it returns. An interrupt or SIGTERM during that wait makes it stop immediately.
 func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts) error {
 	// The ballast is never written, so it uses address space but no physical memory.
-	floor := make([]byte, min(heapFloor, boundMemory(logger)/floorShare))
-	defer runtime.KeepAlive(floor)
+	ballast := make([]byte, min(heapBallast, setMemoryLimit(logger)/ballastDivisor))
+	defer runtime.KeepAlive(ballast)
 	cfg, err := ForCluster(cfg, logger)
 	if err != nil {
 		return err
@@ -181,16 +181,16 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 
 	notifySystemd(systemd.SdNotifyStopping, logger)
 	// The drain outlives ctx. It is cut short by a second signal, or by a failure.
-	patience, done := context.WithCancel(context.WithoutCancel(ctx))
-	defer done()
-	patience, release := signal.NotifyContext(patience, os.Interrupt, syscall.SIGTERM)
-	defer release()
+	drainCtx, cancelDrain := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancelDrain()
+	drainCtx, stopNotifying := signal.NotifyContext(drainCtx, os.Interrupt, syscall.SIGTERM)
+	defer stopNotifying()
 	// Restore the default handlers after the second signal, so that a third signal kills the process.
-	defer context.AfterFunc(patience, func() { signal.Reset(os.Interrupt, syscall.SIGTERM) })()
+	defer context.AfterFunc(drainCtx, func() { signal.Reset(os.Interrupt, syscall.SIGTERM) })()
 	if failure != nil {
-		done() // Do not drain: no request can be answered any more.
+		cancelDrain() // Do not drain: no request can be answered any more.
 	}
-	err = s.stop(patience)
+	err = s.stop(drainCtx)
 	logger.Info("stopped")
 	if failure != nil {
 		if err != nil {
@@ -202,12 +202,12 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 }
 
 // startServer opens the store, creates the other components, and starts serving the listeners.
-func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, listeners []net.Listener, with Parts) (*coordinatorServer, error) {
+func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, listeners []net.Listener, parts Parts) (*coordinatorServer, error) {
 	address, err := advertisedAddress(cfg.Advertise, listeners[0].Addr(), net.InterfaceAddrs)
 	if err != nil {
 		return nil, err
 	}
-	known, err := openPrograms(cfg.CredentialsFile, logger)
+	credsFile, err := openCredentialsFile(cfg.CredentialsFile, logger)
 	if err != nil {
 		return nil, err
 	}
@@ -216,13 +216,13 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 		return nil, err
 	}
 	var registry Registry
-	if with.OpenRegistry != nil {
-		registry, err = with.OpenRegistry(&cfg, logger)
+	if parts.OpenRegistry != nil {
+		registry, err = parts.OpenRegistry(&cfg, logger)
 		if err != nil {
 			return nil, err
 		}
 	}
-	opened, err := with.OpenStore(ctx, &cfg, address, logger)
+	opened, err := parts.OpenStore(ctx, &cfg, address, logger)
 	if err != nil {
 		return nil, err
 	}
@@ -237,15 +237,15 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 
 	s := &coordinatorServer{
 		cfg: cfg, address: address, logger: logger, store: store, storePlace: opened.Place,
-		peers: peers.New(logger), certificates: certificates, programs: known,
-		served: make(chan error, len(listeners)), origin: with.Origin, configured: with.Warnings, callbacks: callbacks,
+		peers: peers.New(logger), certificates: certificates, credentialsFile: credsFile,
+		served: make(chan error, len(listeners)), origin: parts.Origin, configWarnings: parts.Warnings, callbacks: callbacks,
 		hazards: hazards.New(logger, time.Now),
 	}
 	s.hazards.WordRemediesFor(s.peers.ClientKindOf)
-	s.inForce.Store(&Change{cfg, with.Origin})
+	s.currentConfig.Store(&Change{cfg, parts.Origin})
 	machine := machineOf(&cfg)
 	s.machine.Store(&machine)
-	if err := s.decide(ctx, opened, address); err != nil {
+	if err := s.createDecider(ctx, opened, address); err != nil {
 		return nil, errors.Join(err, s.closeStore())
 	}
 	s.accounts = s.openAccounts()
@@ -253,14 +253,14 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 
 	background := s.start(ctx, listeners)
 	s.work.Go(func() { s.api.RecordActivity(background) })
-	if with.Follow != nil {
-		s.work.Go(func() { with.Follow(background, s.change) })
+	if parts.Follow != nil {
+		s.work.Go(func() { parts.Follow(background, s.applyChange) })
 	}
-	running := build.Read()
+	buildInfo := build.Read()
 	logger.Info("serving", "address", listeners[0].Addr().String(), "advertised", address, "store", opened.Place,
-		"version", running.Version, "commit", running.Commit, "go", running.Go, "platform", running.Platform)
+		"version", buildInfo.Version, "commit", buildInfo.Commit, "go", buildInfo.Go, "platform", buildInfo.Platform)
 	if registry != nil {
-		if r, wants := registry.(naming.Grouped); wants {
+		if r, ok := registry.(naming.Grouped); ok {
 			r.ServeGroups(throttledRead(s.groups().Served))
 		}
 		s.announcement = announce(background, registry, address, opened.Sole, logger)
@@ -279,9 +279,9 @@ func (s *coordinatorServer) openGateway() {
 	}
 }
 
-// decide creates s.decider on top of the opened store. If there can be other nodes, it also creates the mesh of links
+// createDecider creates s.decider on top of the opened store. If there can be other nodes, it also creates the mesh of links
 // to them.
-func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address string) error {
+func (s *coordinatorServer) createDecider(ctx context.Context, opened Opened, address string) error {
 	cfg := &s.cfg
 	base := coordinator.Config{
 		Store: s.store, Sole: opened.Sole, Dispatcher: dispatcher{s.peers, s}, Address: addressInXIDs(address),
@@ -302,16 +302,16 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 			return err
 		}
 		s.decider = c
-		s.close = c.Close
+		s.closeDecider = c.Close
 		if shared, ok := s.store.(storage.Shared); ok {
-			s.here = c
+			s.forwardedHandler = c
 			s.nodes = shared.Nodes
 		}
 	}
 	if s.nodes != nil {
 		s.mesh = cluster.New(cluster.Config{
 			Address: address, Name: cfg.Cluster.Node, Nodes: s.nodes, Peers: s.peers,
-			Requests: limited{s.here, s}, Logger: s.logger, AnswerTimeout: cfg.AnswerTimeout,
+			Requests: admissionLimitedRequests{s.forwardedHandler, s}, Logger: s.logger, AnswerTimeout: cfg.AnswerTimeout,
 			Dial: nodeDialer(s.certificates), ServesHTTP: cfg.HTTP.Allow != "",
 		})
 	}
@@ -369,14 +369,14 @@ func (o dispatcher) missesNode() bool {
 	return s.Guests < s.Nodes
 }
 
-// limited applies the gateway's admission control to the requests that other nodes forward, as for the requests of
+// admissionLimitedRequests applies the gateway's admission control to the requests that other nodes forward, as for the requests of
 // local clients.
-type limited struct {
+type admissionLimitedRequests struct {
 	cluster.Requests
 	server *coordinatorServer
 }
 
-func (l limited) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
+func (l admissionLimitedRequests) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	return l.server.gateway.Pass(l.Requests.Handle, from, m, head, reply)
 }
 
@@ -394,7 +394,7 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 	g := gateway.Config{
 		Groups:      s.groups(),
 		Coordinator: s.decider, Peers: s.peers, Mesh: s.mesh, StoreStats: s.store.Stats, Health: s.health, Ready: s.ready, API: s.api, Console: console.Handler(),
-		Logger: s.logger, Build: build.Read(), TLS: securedBy(cfg, s.certificates, s.nodes),
+		Logger: s.logger, Build: build.Read(), TLS: gatewayTLSConfig(cfg, s.certificates, s.nodes),
 		Admit: s.api.Admitted, Protected: cfg.Accounts.Protected(), Topology: s.topology, DistrustLoopback: cfg.DistrustLoopback,
 		MaxConnections: cfg.MaxConnections, MaxRequests: cfg.MaxRequests,
 		MaxApplicationRequests: cfg.MaxApplicationRequests, OverloadLatency: cfg.OverloadLatency,
@@ -404,8 +404,8 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 	if store, ok := s.store.(interface{ Behind() time.Duration }); ok {
 		g.StoreBehind = store.Behind
 	}
-	if s.programs != nil {
-		g.Programs = s.programs.book.Load
+	if s.credentialsFile != nil {
+		g.Programs = s.credentialsFile.book.Load
 	}
 	g.Collectors = []prometheus.Collector{
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{
@@ -431,8 +431,8 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 // health implements the check behind /health. It returns the reason why this server cannot work, temporarily or
 // permanently, or nil.
 func (s *coordinatorServer) health() error {
-	if half := s.half.Load(); half != nil {
-		return *half
+	if copyErr := s.unfinishedCopyErr.Load(); copyErr != nil {
+		return *copyErr
 	}
 	if store, ok := s.store.(interface{ Ready() error }); ok {
 		return store.Ready()
@@ -448,23 +448,23 @@ func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener)
 	for _, l := range listeners {
 		s.work.Go(func() { s.served <- s.gateway.Serve(l) })
 	}
-	if s.programs != nil {
-		onChange := func(changes string) { s.programsChanged(background, changes) }
-		s.work.Go(func() { s.programs.follow(background, onChange) })
+	if s.credentialsFile != nil {
+		onChange := func(changes string) { s.onCredentialsChanged(background, changes) }
+		s.work.Go(func() { s.credentialsFile.follow(background, onChange) })
 	}
 	if s.mesh != nil {
 		s.work.Go(func() { s.mesh.Run(background) })
 	}
 	s.work.Go(func() { s.noteHTTP(background) })
 	s.work.Go(func() { s.beginAccounts(background) })
-	if s.run != nil {
-		s.work.Go(func() { s.run(background) })
+	if s.runRouter != nil {
+		s.work.Go(func() { s.runRouter(background) })
 	}
 	if s.node != nil {
 		s.work.Go(func() { s.catchUp(background) })
 		s.work.Go(func() { s.watchLeader(background) })
 		s.work.Go(func() { s.watchDisk(background) })
-		s.work.Go(func() { s.earlier.follow(background, s.clientForNodes()) })
+		s.work.Go(func() { s.legacyLeader.follow(background, s.clientForNodes()) })
 	}
 	s.work.Go(func() { s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, s.undoDays) })
 	return background

@@ -36,9 +36,9 @@ func nodeDialer(source *certs.Source) dialer {
 	return source.Dial
 }
 
-// securedBy returns the gateway's TLS configuration. nodes lists the current nodes, against whose hosts a certificate
+// gatewayTLSConfig returns the gateway's TLS configuration. nodes lists the current nodes, against whose hosts a certificate
 // is checked when a peer claims to be a node. It may be nil.
-func securedBy(cfg *config.Config, source *certs.Source, nodes func() []storage.Node) gateway.TLS {
+func gatewayTLSConfig(cfg *config.Config, source *certs.Source, nodes func() []storage.Node) gateway.TLS {
 	if source == nil {
 		return gateway.TLS{}
 	}
@@ -104,9 +104,9 @@ func onlyNodes(l net.Listener, cfg *config.Config, source *certs.Source) (net.Li
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	port := source.Server(cfg.TLS.CAFile != "")
+	tlsConfig := source.Server(cfg.TLS.CAFile != "")
 	if cfg.TLS.CAFile != "" {
-		port.VerifyConnection = func(c tls.ConnectionState) error {
+		tlsConfig.VerifyConnection = func(c tls.ConnectionState) error {
 			var hosts []string
 			for _, m := range members {
 				hosts = append(hosts, hostOf(m.Address))
@@ -114,5 +114,5 @@ func onlyNodes(l net.Listener, cfg *config.Config, source *certs.Source) (net.Li
 			return credentials.CheckNode(certs.Presented(c), hosts)
 		}
 	}
-	return tls.NewListener(l, port), nil
+	return tls.NewListener(l, tlsConfig), nil
 }

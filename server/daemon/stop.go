@@ -88,9 +88,9 @@ func (s *coordinatorServer) handOver(ctx context.Context) {
 		return role.Leader == role.Name
 	}
 	mayFollowLeader := func(c peers.Client) bool { return !c.Qiao && c.Version >= peers.NewVersion(2, 0, 0) }
-	led := leads()
+	wasLeader := leads()
 	s.resignLeadership(ctx)
-	if !led || leads() || !slices.ContainsFunc(s.peers.Clients(), mayFollowLeader) {
+	if !wasLeader || leads() || !slices.ContainsFunc(s.peers.Clients(), mayFollowLeader) {
 		return
 	}
 	wait := s.cfg.RegistryLeaveWait
@@ -120,8 +120,8 @@ func (s *coordinatorServer) stopServing(ctx context.Context) {
 	s.api.Close()
 	s.cancel()
 	s.work.Wait()
-	if s.close != nil {
-		s.close()
+	if s.closeDecider != nil {
+		s.closeDecider()
 	}
 	s.callbacks.Close()
 }

@@ -75,15 +75,15 @@ func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.
 		}
 	}
 	var observer replica.Observer
-	finished := embeddedHistory(cfg, logger)
-	if finished != nil {
-		observer = finished
+	txHistory := embeddedHistory(cfg, logger)
+	if txHistory != nil {
+		observer = txHistory
 	}
 	store, err := openLog(cfg, replica.Serve, source, observer, logger)
 	if err != nil {
 		return Opened{}, err
 	}
-	opened := Opened{Store: store, WorkerID: store.Identity().WorkerID, Sole: true, Place: cfg.Data, certificates: source, history: finished}
+	opened := Opened{Store: store, WorkerID: store.Identity().WorkerID, Sole: true, Place: cfg.Data, certificates: source, history: txHistory}
 	if len(store.Members()) > 0 {
 		opened.Sole = false
 		opened.Node = store
@@ -97,34 +97,34 @@ func openLog(cfg *config.Config, duty replica.Duty, source *certs.Source, observ
 	if reserve == 0 {
 		reserve = -1 // In package replica, a negative value means no reserve.
 	}
-	of, err := clusterOf(cfg, source)
+	clusterConfig, err := clusterOf(cfg, source)
 	if err != nil {
 		return nil, err
 	}
-	if of != nil {
-		of.Duty = duty
+	if clusterConfig != nil {
+		clusterConfig.Duty = duty
 	}
-	return replica.Open(replica.Config{Dir: cfg.Data, Logger: logger, ReserveBytes: reserve, Cluster: of, Observer: observer})
+	return replica.Open(replica.Config{Dir: cfg.Data, Logger: logger, ReserveBytes: reserve, Cluster: clusterConfig, Observer: observer})
 }
 
 const (
-	// storePatience is how long a starting server waits for a store that was opened but does not respond, such as an
+	// storeStartTimeout is how long a starting server waits for a store that was opened but does not respond, such as an
 	// overloaded database.
-	storePatience = time.Minute
-	storePause    = time.Second
+	storeStartTimeout  = time.Minute
+	storeRetryInterval = time.Second
 )
 
-// startWhenStoreAnswers starts the coordinator. While the store is unavailable, it retries every storePause, for up to
-// storePatience.
+// startWhenStoreAnswers starts the coordinator. While the store is unavailable, it retries every storeRetryInterval, for up to
+// storeStartTimeout.
 func (s *coordinatorServer) startWhenStoreAnswers(ctx context.Context, c *coordinator.Coordinator) error {
 	began := time.Now()
 	for {
 		err := c.Start(ctx)
-		if !errors.Is(err, storage.ErrUnavailable) || time.Since(began) > storePatience {
+		if !errors.Is(err, storage.ErrUnavailable) || time.Since(began) > storeStartTimeout {
 			return err
 		}
 		s.logger.Warn("the store does not answer; the server starts when it does", "error", err)
-		if sleep.For(ctx, storePause) != nil {
+		if sleep.For(ctx, storeRetryInterval) != nil {
 			return err
 		}
 	}

@@ -17,9 +17,9 @@ import (
 //
 // Every node of a cluster sends the deletion request to its own clients, because a resource may have no client that is
 // connected to the leader.
-func (s *coordinatorServer) undoDays(ctx context.Context) (days int16, told bool) {
+func (s *coordinatorServer) undoDays(ctx context.Context) (days int16, ok bool) {
 	scan := s.store.Scan
-	asked := time.Now()
+	startedAt := time.Now()
 	if s.node != nil {
 		// A lagging follower, or a store with an unfinished copy, may be missing an old transaction that is still open.
 		// So wait until the local state is complete.
@@ -31,7 +31,7 @@ func (s *coordinatorServer) undoDays(ctx context.Context) (days int16, told bool
 			scan = s.node.ScanApplied
 		}
 	}
-	return undoDaysOf(ctx, scan, s.cfg.UndoSaveDays, asked)
+	return undoDaysOf(ctx, scan, s.cfg.UndoSaveDays, startedAt)
 }
 
 // scanner lists the open transactions, as storage.Store's Scan does.
@@ -43,8 +43,8 @@ type scanner func(ctx context.Context, after int64, f func(storage.State) bool) 
 //
 // The scan may miss transactions that began after completeUntil, so that time counts as the start of a transaction too.
 // ok is false if the scan fails.
-func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Time) (days int16, told bool) {
-	oldest := complete.Round(0) // Use the wall clock, which keeps running while the machine is suspended.
+func undoDaysOf(ctx context.Context, scan scanner, setting int, completeUntil time.Time) (days int16, ok bool) {
+	oldest := completeUntil.Round(0) // Use the wall clock, which keeps running while the machine is suspended.
 	err := scan(ctx, 0, func(s storage.State) bool {
 		if began := time.UnixMilli(s.Global.BeganAt); began.Before(oldest) && mayHaveUndoRecords(&s) {
 			oldest = began

@@ -70,17 +70,17 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 	if err := s.allServeHTTP(); err != nil && s.cfg.HTTP.Allow != "" {
 		warn("upgrade and start every node, each with http.allow", "begins and branches over HTTP are refused: %v", err)
 	}
-	if s.configured != nil {
-		for _, w := range s.configured() {
+	if s.configWarnings != nil {
+		for _, w := range s.configWarnings() {
 			warn(w.Remedy, "%s", w.Found)
 		}
 	}
-	for _, r := range s.refused() {
+	for _, r := range s.refusedApplications() {
 		warn("give it the credentials that the server's credentials-file lists for it, or correct that file; it then reconnects by itself",
 			"it refuses %.100s at %s, whose transactions wait: %v", r.Application, r.From, r.Why)
 	}
 	doubles := s.peers.Doubles()
-	for _, d := range doubles[:min(len(doubles), maxDoubles)] {
+	for _, d := range doubles[:min(len(doubles), maxAliasWarnings)] {
 		all = append(all, aliasWarning(d))
 	}
 	return all
@@ -91,7 +91,7 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 // resource.
 func (s *coordinatorServer) notices() (all []operator.Warning) {
 	namesakes := s.peers.Namesakes()
-	for _, n := range namesakes[:min(len(namesakes), maxDoubles)] {
+	for _, n := range namesakes[:min(len(namesakes), maxAliasWarnings)] {
 		all = append(all, namesakeNotice(n))
 	}
 	if s.history == nil {
@@ -106,18 +106,18 @@ func (s *coordinatorServer) notices() (all []operator.Warning) {
 	return all
 }
 
-// refused lists the applications whose registrations the gateway refuses. It returns nil during startup, before the
+// refusedApplications lists the applications whose registrations the gateway refuses. It returns nil during startup, before the
 // gateway exists.
-func (s *coordinatorServer) refused() []gateway.Refused {
+func (s *coordinatorServer) refusedApplications() []gateway.Refused {
 	if s.gateway == nil {
 		return nil
 	}
 	return s.gateway.Refused()
 }
 
-// maxDoubles is the maximum number of warnings about databases with several names. It also limits the notices about
+// maxAliasWarnings is the maximum number of warnings about databases with several names. It also limits the notices about
 // names that several databases share.
-const maxDoubles = 10
+const maxAliasWarnings = 10
 
 // aliasWarning builds the warning about one database that services register under two different resource ids.
 func aliasWarning(d peers.Double) operator.Warning {

@@ -41,12 +41,12 @@ func TestWarnings(t *testing.T) {
 	}
 	s.certificates = nil
 
-	s.configured = func() []operator.Warning {
+	s.configWarnings = func() []operator.Warning {
 		return []operator.Warning{{Found: "50% of it is wrong", Remedy: "correct it"}}
 	}
 	require.Equal(t, []operator.Warning{{Node: "10.0.0.1:8091", Found: "50% of it is wrong", Remedy: "correct it"}}, s.warnings())
 
-	s.configured = nil
+	s.configWarnings = nil
 	for i, name := range []string{"root:secret@tcp(db)/shop", "jdbc:mysql://db/shop"} {
 		c := s.peers.Open(nil, netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(i+1)))
 		_, err := c.RegisterRM(&protocol.Identity{ApplicationID: "order"}, name, false)
@@ -63,7 +63,7 @@ func TestSettingsAreShownWithoutSecrets(t *testing.T) {
 	cfg := config.Default()
 	cfg.DB.URL = "jdbc:postgresql://db:5432/qiao?user=qiao&password=swordfish"
 	s := &coordinatorServer{}
-	s.inForce.Store(&Change{Config: cfg})
+	s.currentConfig.Store(&Change{Config: cfg})
 	shown := fmt.Sprint(s.settings())
 	require.Contains(t, shown, "jdbc:postgresql://db:5432/qiao?user=***&password=***")
 	require.NotContains(t, shown, "swordfish")

@@ -30,14 +30,14 @@ type Wait struct {
 // Graph is empty and ready to use. It is not safe for concurrent use.
 type Graph struct {
 	// waits maps each waiter to its waits, oldest first.
-	waits map[string][]timed
+	waits map[string][]expiringWait
 	// waiters maps each holder to its waiters, as an index for Release. It may contain waiters whose waits have ended
 	// since the last Expire.
 	waiters map[string][]string
 }
 
-// timed is a Wait with its expiry time.
-type timed struct {
+// expiringWait is a Wait with its expiry time.
+type expiringWait struct {
 	Wait
 	// until is the time at which the wait expires, unless it is ended earlier.
 	until int64
@@ -49,7 +49,7 @@ type timed struct {
 // If w would close a cycle, Add does not record w, and returns the cycle with w as its first element. The caller must
 // then end that wait. The other transactions in the cycle keep waiting, each for the next one.
 func (g *Graph) Add(w Wait, now, until int64) []Wait {
-	if path := g.path(w.Holder, w.Waiter, now, w.Optional); path != nil {
+	if path := g.findPath(w.Holder, w.Waiter, now, w.Optional); path != nil {
 		g.remove(w.Waiter, w.Row)
 		return append([]Wait{w}, path...)
 	}
@@ -58,7 +58,7 @@ func (g *Graph) Add(w Wait, now, until int64) []Wait {
 		return nil
 	}
 	if g.waits == nil {
-		g.waits = make(map[string][]timed)
+		g.waits = make(map[string][]expiringWait)
 		g.waiters = make(map[string][]string)
 	}
 	waits := g.waits[w.Waiter]
@@ -66,63 +66,63 @@ func (g *Graph) Add(w Wait, now, until int64) []Wait {
 	for i := range waits {
 		if waits[i].Row == w.Row {
 			if waits[i].Holder != w.Holder {
-				g.index(w)
+				g.addToIndex(w)
 			}
 			w.Since = waits[i].Since
-			waits[i] = timed{w, until}
+			waits[i] = expiringWait{w, until}
 			return nil
 		}
 	}
-	g.waits[w.Waiter] = append(waits, timed{w, until})
-	g.index(w)
+	g.waits[w.Waiter] = append(waits, expiringWait{w, until})
+	g.addToIndex(w)
 	return nil
 }
 
-func (g *Graph) index(w Wait) { g.waiters[w.Holder] = append(g.waiters[w.Holder], w.Waiter) }
+func (g *Graph) addToIndex(w Wait) { g.waiters[w.Holder] = append(g.waiters[w.Holder], w.Waiter) }
 
-// path returns the shortest chain of unexpired waits that leads from one transaction to another, or nil if there is
+// findPath returns the shortest chain of unexpired waits that leads from one transaction to another, or nil if there is
 // none. It follows optional waits only if withOptional is set.
-func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
+func (g *Graph) findPath(from, to string, now int64, withOptional bool) []Wait {
 	if len(g.waits[from]) == 0 {
 		return nil
 	}
 	// This is a breadth-first search. reachedBy maps each transaction to the wait through which the search first
 	// reached it.
-	came := map[string]Wait{from: {}}
-	for next := []string{from}; len(next) > 0; next = next[1:] {
-		for _, w := range g.waits[next[0]] {
-			_, visited := came[w.Holder]
+	reachedBy := map[string]Wait{from: {}}
+	for queue := []string{from}; len(queue) > 0; queue = queue[1:] {
+		for _, w := range g.waits[queue[0]] {
+			_, visited := reachedBy[w.Holder]
 			expired := w.until <= now
 			if visited || expired || (w.Optional && !withOptional) {
 				continue
 			}
-			came[w.Holder] = w.Wait
+			reachedBy[w.Holder] = w.Wait
 			if w.Holder == to {
-				return chain(came, from, to)
+				return tracePath(reachedBy, from, to)
 			}
-			next = append(next, w.Holder)
+			queue = append(queue, w.Holder)
 		}
 	}
 	return nil
 }
 
 // tracePath reconstructs the path that the search in findPath has found, by following reachedBy backwards.
-func chain(came map[string]Wait, from, to string) []Wait {
-	var back []Wait
-	for at := to; at != from; at = came[at].Waiter {
-		back = append(back, came[at])
+func tracePath(reachedBy map[string]Wait, from, to string) []Wait {
+	var path []Wait
+	for at := to; at != from; at = reachedBy[at].Waiter {
+		path = append(path, reachedBy[at])
 	}
-	slices.Reverse(back)
-	return back
+	slices.Reverse(path)
+	return path
 }
 
 func (g *Graph) remove(waiter, row string) {
-	g.keep(waiter, func(w timed) bool { return w.Row != row })
+	g.filterWaits(waiter, func(w expiringWait) bool { return w.Row != row })
 }
 
-// keep removes the waits of waiter for which wanted returns false.
-func (g *Graph) keep(waiter string, wanted func(timed) bool) {
-	waits := slices.DeleteFunc(g.waits[waiter], func(w timed) bool { return !wanted(w) })
+// filterWaits removes the waits of waiter for which wanted returns false.
+func (g *Graph) filterWaits(waiter string, wanted func(expiringWait) bool) {
+	waits := slices.DeleteFunc(g.waits[waiter], func(w expiringWait) bool { return !wanted(w) })
 	if len(waits) == 0 {
 		delete(g.waits, waiter)
 	} else {
@@ -132,7 +132,7 @@ func (g *Graph) keep(waiter string, wanted func(timed) bool) {
 
 // End removes the wait of waiter for the row with the given Key.
 func (g *Graph) End(waiter, key string) {
-	g.keep(waiter, func(w timed) bool { return w.Key != key })
+	g.filterWaits(waiter, func(w expiringWait) bool { return w.Key != key })
 }
 
 // Forget removes all waits of waiter. Call it when the transaction has obtained its rows or has been decided.
@@ -143,7 +143,7 @@ func (g *Graph) Forget(waiter string) { delete(g.waits, waiter) }
 // rows.
 func (g *Graph) Release(holder string) {
 	for _, waiter := range g.waiters[holder] {
-		g.keep(waiter, func(w timed) bool { return w.Holder != holder })
+		g.filterWaits(waiter, func(w expiringWait) bool { return w.Holder != holder })
 	}
 	delete(g.waiters, holder)
 }
@@ -151,12 +151,12 @@ func (g *Graph) Release(holder string) {
 // Expire removes the waits that have expired, and rebuilds the index of waiters.
 func (g *Graph) Expire(now int64) {
 	for waiter := range g.waits {
-		g.keep(waiter, func(w timed) bool { return w.until > now })
+		g.filterWaits(waiter, func(w expiringWait) bool { return w.until > now })
 	}
 	clear(g.waiters)
 	for _, waits := range g.waits {
 		for _, w := range waits {
-			g.index(w.Wait)
+			g.addToIndex(w.Wait)
 		}
 	}
 }
@@ -176,8 +176,8 @@ func (g *Graph) Waits(now int64) (all []Wait) {
 // Empty reports whether the graph contains no waits. Expired waits count until they are removed.
 func (g *Graph) Empty() bool { return len(g.waits) == 0 }
 
-// maxTold is the maximum number of waits that Describe lists.
-const maxTold = 8
+// maxDescribedWaits is the maximum number of waits that Describe lists.
+const maxDescribedWaits = 8
 
 // Describe returns the error message for the first transaction of a cycle. The message lists the waits, and advises
 // rolling that transaction back and running it again.
@@ -185,7 +185,7 @@ func Describe(cycle []Wait) string {
 	var text strings.Builder
 	text.WriteString("deadlock: ")
 	for i, w := range cycle {
-		if i == maxTold {
+		if i == maxDescribedWaits {
 			fmt.Fprintf(&text, "and so on, over %d transactions; ", len(cycle))
 			break
 		}

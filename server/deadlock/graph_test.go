@@ -58,7 +58,7 @@ func TestNoCycleIsRemembered(t *testing.T) {
 				require.Equal(t, cycle[i].Holder, cycle[(i+1)%len(cycle)].Waiter, "seed %d: %v", seed, cycle)
 			}
 			for waiter := range g.waits {
-				require.Nil(t, g.path(waiter, waiter, now, true), "seed %d", seed)
+				require.Nil(t, g.findPath(waiter, waiter, now, true), "seed %d", seed)
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func TestACommitDoesNotLookAtWhoWaitsForOthers(t *testing.T) {
 	// The index does not have these waits, so only a walk over all waiters would end them.
 	unlisted := []Wait{wait("a", "holder"), wait("b", "holder without listed waiters")}
 	for _, w := range unlisted {
-		g.waits[w.Waiter] = []timed{{w, 100}}
+		g.waits[w.Waiter] = []expiringWait{{w, 100}}
 	}
 	for _, w := range unlisted {
 		g.Release(w.Holder)

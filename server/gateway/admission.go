@@ -59,39 +59,39 @@ type admissionControl struct {
 	storeDelay func() time.Duration
 
 	// Measurements since the last call of sample:
-	reads   atomic.Int64 // number of timed reads from connections
-	waited  atomic.Int64 // total time that their data had waited to be read, in nanoseconds
-	ended   atomic.Int64 // number of transactions that ended
-	stalled atomic.Int64 // longest time without progress in the server or store, in nanoseconds
+	reads          atomic.Int64 // number of timed reads from connections
+	totalReadDelay atomic.Int64 // total time that their data had waited to be read, in nanoseconds
+	ended          atomic.Int64 // number of transactions that ended
+	longestStall   atomic.Int64 // longest time without progress in the server or store, in nanoseconds
 
 	lastRead, lastAnswer atomic.Int64 // for detectStall, in Unix nanoseconds
 	inFlight             atomic.Int64 // requests in progress, other than begins
 
 	// mu guards the fields below.
-	mu        sync.Mutex
-	bound     time.Duration // Config.OverloadLatency; 0 admits every begin immediately
-	backlog   int           // maximum number of begins that may wait out a burst
-	sampledAt time.Time
-	delay     time.Duration // smoothed queueing delay
-	stall     time.Duration // length of the recent stall; decays over time
-	refused   time.Time     // time of the last refusal
+	mu           sync.Mutex
+	latencyBound time.Duration // Config.OverloadLatency; 0 admits every begin immediately
+	maxBacklog   int           // maximum number of begins that may wait out a burst
+	sampledAt    time.Time
+	delay        time.Duration // smoothed queueing delay
+	stall        time.Duration // length of the recent stall; decays over time
+	lastRefusal  time.Time     // time of the last refusal
 	// lastQueuedRefusal is the time of the last refusal of a queued begin. It limits logging.
-	reported time.Time
+	lastQueuedRefusal time.Time
 	// lastFinalRefusal is the time of the last refusal of a begin that its client does not retry.
-	shed       time.Time
-	rate       float64 // transactions ended per second, averaged over rateWindow
-	steadyRate float64 // the same, averaged over ten times as long
-	peakRate   float64 // highest recent steadyRate; decays over time
+	lastFinalRefusal time.Time
+	rate             float64 // transactions ended per second, averaged over rateWindow
+	steadyRate       float64 // the same, averaged over ten times as long
+	peakRate         float64 // highest recent steadyRate; decays over time
 
-	queues   map[origin]*beginQueue
-	queued   int           // number of begins in all queues
-	since    time.Time     // when begins started to queue
-	served   float64       // fair queueing tag of the begin admitted last
-	tickedAt time.Time     // time of the last tick
-	late     time.Duration // how late that tick ran, a measure of the wait for a CPU
-	freed    float64       // transactions that have ended since that tick
-	tokens   float64       // number of begins that may be admitted now
-	probe    float64       // tokens added per second even if no transaction ends
+	queues         map[origin]*beginQueue
+	queued         int           // number of begins in all queues
+	queueingSince  time.Time     // when begins started to queue
+	lastTag        float64       // fair queueing tag of the begin admitted last
+	tickedAt       time.Time     // time of the last tick
+	tickLateness   time.Duration // how late that tick ran, a measure of the wait for a CPU
+	endedSinceTick float64       // transactions that have ended since that tick
+	tokens         float64       // number of begins that may be admitted now
+	probeRate      float64       // tokens added per second even if no transaction ends
 }
 
 // origin identifies the sender of a begin. Each origin has a separate queue.
@@ -110,34 +110,34 @@ type beginQueue struct {
 
 // pendingBegin is a begin that waits for admission.
 type pendingBegin struct {
-	since time.Time
+	queuedAt time.Time
 	// start starts the transaction if admitted is true, and otherwise sends the refusal.
-	begin func(admitted bool)
+	start func(admitted bool)
 }
 
-func newAdmissionControl(bound time.Duration, behind func() time.Duration) *admissionControl {
-	return &admissionControl{bound: bound, storeDelay: behind, queues: make(map[origin]*beginQueue)}
+func newAdmissionControl(bound time.Duration, storeDelay func() time.Duration) *admissionControl {
+	return &admissionControl{latencyBound: bound, storeDelay: storeDelay, queues: make(map[origin]*beginQueue)}
 }
 
 // configure changes the latency bound and the maximum backlog.
-func (p *admissionControl) set(bound time.Duration, backlog int) {
+func (p *admissionControl) configure(bound time.Duration, backlog int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.bound = bound
-	p.backlog = backlog
+	p.latencyBound = bound
+	p.maxBacklog = backlog
 }
 
 // latency returns the current bound.
 func (p *admissionControl) latency() time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.bound
+	return p.latencyBound
 }
 
-// read records that data had waited for the given time before the server read it from a connection.
-func (p *admissionControl) read(waited time.Duration, now time.Time) {
+// recordRead records that data had waited for the given time before the server read it from a connection.
+func (p *admissionControl) recordRead(waited time.Duration, now time.Time) {
 	p.reads.Add(1)
-	p.waited.Add(int64(waited))
+	p.totalReadDelay.Add(int64(waited))
 	p.detectStall(waited, &p.lastRead, now)
 }
 
@@ -146,14 +146,14 @@ func (p *admissionControl) requestStarted() { p.inFlight.Add(1) }
 
 // requestDone records that a request reported to requestStarted has finished after the duration d. endedTx says whether
 // the request ended its transaction.
-func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool) {
+func (p *admissionControl) requestDone(d time.Duration, now time.Time, endedTx bool) {
 	if p.inFlight.Add(-1) < maxSavedTokens {
 		// With few requests in progress, a long duration is no sign of a stall. They may have waited for a row lock or
 		// for a participating service.
 		d = 0
 	}
 	p.detectStall(d, &p.lastAnswer, now)
-	if ends {
+	if endedTx {
 		p.ended.Add(1)
 	}
 }
@@ -161,35 +161,35 @@ func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool
 // detectStall measures a stall: the part of a wait during which the server served nothing else. last holds the time of
 // the previous event of the same kind, and is updated.
 func (p *admissionControl) detectStall(waited time.Duration, last *atomic.Int64, now time.Time) {
-	moment := now.UnixNano()
-	sincePrevious := moment - last.Swap(moment)
+	nowNanos := now.UnixNano()
+	sincePrevious := nowNanos - last.Swap(nowNanos)
 	stall := min(int64(waited), sincePrevious)
-	if stall > p.stalled.Load() {
-		p.stalled.Store(stall) // This may overwrite a concurrent measurement, but that one is about as long.
+	if stall > p.longestStall.Load() {
+		p.longestStall.Store(stall) // This may overwrite a concurrent measurement, but that one is about as long.
 	}
 }
 
 // noRecentRefusal reports whether no begin has been refused within overloadCooldown.
 func (p *admissionControl) noRecentRefusal(now time.Time) bool {
-	return now.Sub(p.refused) > overloadCooldown
+	return now.Sub(p.lastRefusal) > overloadCooldown
 }
 
 // treatsAsBurst reports whether the begins in queue are treated as a temporary burst, and so must not be refused. This
 // applies only to clients that do not retry. It stops applying when the backlog is full or the oldest begin has waited
 // too long. It also does not apply for burstQuiet after a refusal of a non-retrying client.
-func (p *admissionControl) absorbs(from origin, l *beginQueue, now time.Time) bool {
-	if from.retries || now.Sub(p.shed) <= burstQuiet || p.queued > p.backlog {
+func (p *admissionControl) treatsAsBurst(from origin, queue *beginQueue, now time.Time) bool {
+	if from.retries || now.Sub(p.lastFinalRefusal) <= burstQuiet || p.queued > p.maxBacklog {
 		return false
 	}
-	maxWait := min(burstFactor*p.bound, longestBurst)
-	return len(l.waiting) == 0 || now.Sub(l.waiting[0].since) <= maxWait
+	maxWait := min(burstFactor*p.latencyBound, longestBurst)
+	return len(queue.waiting) == 0 || now.Sub(queue.waiting[0].queuedAt) <= maxWait
 }
 
 // noteRefusal records that a begin was refused.
 func (p *admissionControl) noteRefusal(from origin, now time.Time) {
-	p.refused = now
+	p.lastRefusal = now
 	if !from.retries {
-		p.shed = now
+		p.lastFinalRefusal = now
 	}
 }
 
@@ -197,10 +197,10 @@ func (p *admissionControl) noteRefusal(from origin, now time.Time) {
 type admitResult int
 
 const (
-	begins     admitResult = iota // the caller must begin the transaction now
-	waits                         // queued; a later tick decides
-	waitsFirst                    // queued as the only begin; the caller must call tick until no begin waits
-	isRefused
+	admitNow         admitResult = iota // the caller must begin the transaction now
+	admitQueued                         // queued; a later tick decides
+	admitQueuedFirst                    // queued as the only begin; the caller must call tick until no begin waits
+	admitRefused
 )
 
 // admit decides whether a new transaction begins now, is queued or is refused. It never calls begin itself. A queued
@@ -210,109 +210,109 @@ func (p *admissionControl) admit(from origin, now time.Time, begin func(admitted
 	defer p.mu.Unlock()
 	p.sample(now)
 	calm := p.noRecentRefusal(now)
-	disabled := p.bound == 0
-	keepsUp := p.queued == 0 && calm && p.delay <= p.bound/targetDelayDivisor
+	disabled := p.latencyBound == 0
+	keepsUp := p.queued == 0 && calm && p.delay <= p.latencyBound/targetDelayDivisor
 	if disabled || keepsUp {
-		return begins
+		return admitNow
 	}
 
-	l := p.queues[from]
-	if l == nil {
-		l = new(beginQueue)
-		p.queues[from] = l
+	queue := p.queues[from]
+	if queue == nil {
+		queue = new(beginQueue)
+		p.queues[from] = queue
 	}
-	if len(l.waiting) == 0 {
+	if len(queue.waiting) == 0 {
 		// An application gets no credit for the time in which its queue was empty.
-		l.tag = max(l.tag, p.served)
+		queue.tag = max(queue.tag, p.lastTag)
 	}
-	if !calm && len(l.waiting) >= p.queueLimit() && !p.absorbs(from, l, now) {
+	if !calm && len(queue.waiting) >= p.queueLimit() && !p.treatsAsBurst(from, queue, now) {
 		p.noteRefusal(from, now)
-		return isRefused
+		return admitRefused
 	}
-	l.waiting = append(l.waiting, pendingBegin{now, begin})
+	queue.waiting = append(queue.waiting, pendingBegin{now, begin})
 	p.queued++
 	if p.queued > 1 {
-		return waits
+		return admitQueued
 	}
 
 	// This is the only queued begin, so the ticks start now.
 	p.tickedAt = now
 	if calm {
-		p.since = now
-		p.freed = 0
+		p.queueingSince = now
+		p.endedSinceTick = 0
 		p.tokens = 1
-		p.probe = minAdmitRate
+		p.probeRate = minAdmitRate
 	}
-	return waitsFirst
+	return admitQueuedFirst
 }
 
-// endsIn estimates how many transactions end within the duration d.
-func (p *admissionControl) endsIn(d time.Duration) float64 {
+// expectedEnds estimates how many transactions end within the duration d.
+func (p *admissionControl) expectedEnds(d time.Duration) float64 {
 	return maxSavedTokens + max(p.rate, p.peakRate)*d.Seconds()
 }
 
 // sample updates the estimates of queueing delay and throughput.
 func (p *admissionControl) sample(now time.Time) {
-	since := now.Sub(p.sampledAt)
-	if since < admitInterval {
+	elapsed := now.Sub(p.sampledAt)
+	if elapsed < admitInterval {
 		return
 	}
 	p.sampledAt = now
 
 	// The queueing delay is the sum of the waits for a CPU, for reading a request, and for the store.
-	delay := p.late
+	delay := p.tickLateness
 	if reads := p.reads.Swap(0); reads > 0 {
-		delay += time.Duration(p.waited.Swap(0) / reads)
+		delay += time.Duration(p.totalReadDelay.Swap(0) / reads)
 	}
 	if p.storeDelay != nil {
 		delay += p.storeDelay()
 	}
 	p.delay = (p.delay + delay) / 2
-	p.stall = min(max(time.Duration(p.stalled.Swap(0)), p.stall-since/2), maxStall)
+	p.stall = min(max(time.Duration(p.longestStall.Swap(0)), p.stall-elapsed/2), maxStall)
 
 	// The rates are moving averages of the transactions that end per second.
 	ended := float64(p.ended.Swap(0))
-	seconds := min(since, time.Second).Seconds()
-	p.freed += ended
+	seconds := min(elapsed, time.Second).Seconds()
+	p.endedSinceTick += ended
 	p.rate += (ended - p.rate*seconds) / max(seconds, rateWindow.Seconds())
 	p.steadyRate += (ended - p.steadyRate*seconds) / max(seconds, 10*rateWindow.Seconds())
-	fade := peakDecay
-	if p.delay > p.bound/2 {
-		fade = overloadedPeakDecay
+	decay := peakDecay
+	if p.delay > p.latencyBound/2 {
+		decay = overloadedPeakDecay
 	}
-	p.peakRate = max(p.steadyRate, p.peakRate*(1-fade*seconds))
+	p.peakRate = max(p.steadyRate, p.peakRate*(1-decay*seconds))
 }
 
-// decision is the result of a tick. It lists the queued begins to admit and the begins to refuse.
-type decision struct {
-	begin, refuse []pendingBegin
-	more          bool // some begins are still queued
-	overload      bool // these are the first refusals within overloadLogInterval
+// tickResult is the result of a tick. It lists the queued begins to admit and the begins to refuse.
+type tickResult struct {
+	admitted, refused []pendingBegin
+	stillQueued       bool // some begins are still queued
+	newOverload       bool // these are the first refusals within overloadLogInterval
 }
 
 // tick removes begins from the queues, and returns them for the caller to start or refuse. It must be called every
 // admitInterval while begins are queued.
-func (p *admissionControl) tick(now time.Time) (d decision) {
+func (p *admissionControl) tick(now time.Time) (d tickResult) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	since := now.Sub(p.tickedAt)
+	elapsed := now.Sub(p.tickedAt)
 	p.tickedAt = now
-	p.late = max(0, since-admitInterval)
+	p.tickLateness = max(0, elapsed-admitInterval)
 	p.sample(now)
-	p.refill(since.Seconds())
-	for p.queued > 0 && (p.tokens >= 1 || p.bound == 0) {
-		d.begin = append(d.begin, p.next())
+	p.refill(elapsed.Seconds())
+	for p.queued > 0 && (p.tokens >= 1 || p.latencyBound == 0) {
+		d.admitted = append(d.admitted, p.dequeue())
 		p.tokens--
 	}
-	d.refuse = p.refuse(now)
-	if len(d.refuse) > 0 {
-		d.overload = now.Sub(p.reported) > overloadLogInterval
-		p.reported = now
+	d.refused = p.dequeueRefused(now)
+	if len(d.refused) > 0 {
+		d.newOverload = now.Sub(p.lastQueuedRefusal) > overloadLogInterval
+		p.lastQueuedRefusal = now
 	}
-	d.more = p.queued > 0
-	if !d.more {
+	d.stillQueued = p.queued > 0
+	if !d.stillQueued {
 		clear(p.queues)
-		p.late = 0 // Without ticks, this value would become stale.
+		p.tickLateness = 0 // Without ticks, this value would become stale.
 	}
 	return d
 }
@@ -322,36 +322,36 @@ func (p *admissionControl) tick(now time.Time) (d decision) {
 // Each transaction that ended yields two tokens at zero delay, one token at the target delay, and none at twice the
 // target. The probe rate is added to that, and grows exponentially while the delay stays within the target. The total
 // is at least peakRateShare of the peak throughput.
-func (p *admissionControl) refill(since float64) {
-	aim := p.bound / targetDelayDivisor
-	if p.delay <= aim {
-		p.probe *= 1 + 2*since
+func (p *admissionControl) refill(seconds float64) {
+	targetDelay := p.latencyBound / targetDelayDivisor
+	if p.delay <= targetDelay {
+		p.probeRate *= 1 + 2*seconds
 	} else {
-		p.probe = minAdmitRate
+		p.probeRate = minAdmitRate
 	}
-	tokensPerEnd := max(0, 2-float64(p.delay)/float64(max(1, aim)))
-	earned := tokensPerEnd*p.freed + p.probe*since
-	guaranteed := peakRateShare * p.peakRate * min(since, 4*admitInterval.Seconds())
+	tokensPerEnd := max(0, 2-float64(p.delay)/float64(max(1, targetDelay)))
+	earned := tokensPerEnd*p.endedSinceTick + p.probeRate*seconds
+	guaranteed := peakRateShare * p.peakRate * min(seconds, 4*admitInterval.Seconds())
 	p.tokens = min(p.tokens, maxSavedTokens) + max(earned, guaranteed)
-	p.freed = 0
+	p.endedSinceTick = 0
 }
 
-// next removes and returns the first begin of the queue with the lowest tag. Of queues with equal tags, it picks the
+// dequeue removes and returns the first begin of the queue with the lowest tag. Of queues with equal tags, it picks the
 // queue that has waited longest. At least one begin must be queued.
-func (p *admissionControl) next() pendingBegin {
+func (p *admissionControl) dequeue() pendingBegin {
 	var first *beginQueue
-	for _, l := range p.queues {
-		if len(l.waiting) == 0 {
+	for _, queue := range p.queues {
+		if len(queue.waiting) == 0 {
 			continue
 		}
-		if first == nil || l.servedBefore(first) {
-			first = l
+		if first == nil || queue.servedBefore(first) {
+			first = queue
 		}
 	}
 	b := first.waiting[0]
 	first.waiting = first.waiting[1:]
 	p.queued--
-	p.served = first.tag
+	p.lastTag = first.tag
 	first.tag++
 	return b
 }
@@ -359,38 +359,38 @@ func (p *admissionControl) next() pendingBegin {
 // servedBefore reports whether q has its turn before other. Neither queue may be empty.
 func (q *beginQueue) servedBefore(other *beginQueue) bool {
 	if q.tag == other.tag {
-		return q.waiting[0].since.Before(other.waiting[0].since)
+		return q.waiting[0].queuedAt.Before(other.waiting[0].queuedAt)
 	}
 	return q.tag < other.tag
 }
 
-// refuse removes and returns the begins that have waited too long. Under overload it also removes the oldest begins of
+// dequeueRefused removes and returns the begins that have waited too long. Under overload it also removes the oldest begins of
 // each queue that exceeds queueLimit.
-func (p *admissionControl) refuse(now time.Time) (refused []pendingBegin) {
-	patience := p.bound
-	share := p.queued
+func (p *admissionControl) dequeueRefused(now time.Time) (refused []pendingBegin) {
+	maxWait := p.latencyBound
+	maxLength := p.queued
 	switch {
-	case p.noRecentRefusal(now) && p.stall > p.bound: // The server is catching up after a stall.
-		patience = 2 * p.stall
+	case p.noRecentRefusal(now) && p.stall > p.latencyBound: // The server is catching up after a stall.
+		maxWait = 2 * p.stall
 	case !p.noRecentRefusal(now), p.backlogExceedsBound(now):
-		share = p.queueLimit()
+		maxLength = p.queueLimit()
 	}
-	for from, l := range p.queues {
-		if p.absorbs(from, l, now) {
+	for from, queue := range p.queues {
+		if p.treatsAsBurst(from, queue, now) {
 			continue
 		}
 		n := 0
-		for n < len(l.waiting) {
-			queueTooLong := len(l.waiting)-n > share
-			waitedTooLong := now.Sub(l.waiting[n].since) > patience
+		for n < len(queue.waiting) {
+			queueTooLong := len(queue.waiting)-n > maxLength
+			waitedTooLong := now.Sub(queue.waiting[n].queuedAt) > maxWait
 			if !queueTooLong && !waitedTooLong {
 				break
 			}
 			p.noteRefusal(from, now)
 			n++
 		}
-		refused = append(refused, l.waiting[:n]...)
-		l.waiting = l.waiting[n:]
+		refused = append(refused, queue.waiting[:n]...)
+		queue.waiting = queue.waiting[n:]
 	}
 	p.queued -= len(refused)
 	return refused
@@ -399,10 +399,10 @@ func (p *admissionControl) refuse(now time.Time) (refused []pendingBegin) {
 // queueLimit returns the maximum length of each queue under overload. Together, the queues hold as many begins as
 // transactions end within the target delay.
 func (p *admissionControl) queueLimit() int {
-	return max(3, int(p.endsIn(p.bound/targetDelayDivisor))/max(1, len(p.queues)))
+	return max(3, int(p.expectedEnds(p.latencyBound/targetDelayDivisor))/max(1, len(p.queues)))
 }
 
 // backlogExceedsBound reports whether so many begins are queued that the last one would wait longer than the bound.
 func (p *admissionControl) backlogExceedsBound(now time.Time) bool {
-	return now.Sub(p.since) > p.bound/3 && float64(p.queued) > p.endsIn(p.bound)
+	return now.Sub(p.queueingSince) > p.latencyBound/3 && float64(p.queued) > p.expectedEnds(p.latencyBound)
 }

@@ -22,7 +22,7 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 		admission.requestStarted()
 		ok := handle(from, m, head, func(answer protocol.Message, head map[string]string) {
 			now := time.Now()
-			admission.requestDone(now.Sub(began), now, ends(m))
+			admission.requestDone(now.Sub(began), now, endsTransaction(m))
 			reply(answer, head)
 		})
 		if !ok {
@@ -37,21 +37,21 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 			return
 		}
 		s.limits.all.refused.Add(1)
-		busy(from.Qiao, m, "the coordinator is overloaded and takes fewer new transactions than are asked for", reply)
+		replyBusy(from.Qiao, m, "the coordinator is overloaded and takes fewer new transactions than are asked for", reply)
 	}
 	switch admission.admit(origin{from.ApplicationID, from.Qiao}, time.Now(), begin) {
-	case begins:
+	case admitNow:
 		begin(true)
-	case isRefused:
+	case admitRefused:
 		begin(false)
-	case waitsFirst:
-		s.work.Go(s.runAdmission)
+	case admitQueuedFirst:
+		s.goroutines.Go(s.runAdmission)
 	}
 	return true
 }
 
-// ends reports whether a request asks for the end of a transaction.
-func ends(m protocol.Message) bool {
+// endsTransaction reports whether a request asks for the end of a transaction.
+func endsTransaction(m protocol.Message) bool {
 	switch m.(type) {
 	case *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport:
 		return true
@@ -65,18 +65,18 @@ func (s *Server) runAdmission() {
 	defer ticker.Stop()
 	for {
 		<-ticker.C
-		d := s.limits.begins.tick(time.Now())
-		if d.overload {
+		result := s.limits.begins.tick(time.Now())
+		if result.newOverload {
 			s.cfg.Logger.Error("the server is overloaded: new transactions would wait for longer than overload-latency, so some are refused",
 				"overload_latency", s.limits.begins.latency(), "remedy", s.cfg.OverloadRemedy)
 		}
-		for _, b := range d.begin {
-			b.begin(true)
+		for _, b := range result.admitted {
+			b.start(true)
 		}
-		for _, b := range d.refuse {
-			b.begin(false)
+		for _, b := range result.refused {
+			b.start(false)
 		}
-		if !d.more {
+		if !result.stillQueued {
 			return
 		}
 	}

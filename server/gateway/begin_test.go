@@ -29,7 +29,7 @@ func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
 				reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: "x"}, nil)
 				return true
 			}
-			return status(from, m, head, reply)
+			return answerStatus(from, m, head, reply)
 		}
 		ours, theirs := net.Pipe()
 		pipes.give(theirs)
@@ -104,7 +104,7 @@ func TestRefusedBeginsAreReportedForAWhile(t *testing.T) {
 			series, recent := s.RefusedBegins()
 			require.True(t, recent)
 			require.Equal(t, RefusedBegins{2, time.Now(), time.Now(), "order", "no leader"}, series)
-			time.Sleep(refusedFor + time.Second)
+			time.Sleep(recentRefusalWindow + time.Second)
 		}
 		require.EqualValues(t, 4, s.beginRefusals.count())
 	})

@@ -44,7 +44,7 @@ type limitedConn struct {
 	net.Conn
 	timed *timedReader // nil if the system does not report when data arrived
 	// release frees the slot. It is safe to call more than once.
-	leave func()
+	release func()
 }
 
 func (c *limitedConn) Read(p []byte) (int, error) {
@@ -55,7 +55,7 @@ func (c *limitedConn) Read(p []byte) (int, error) {
 }
 
 func (c *limitedConn) Close() error {
-	defer c.leave()
+	defer c.release()
 	return c.Conn.Close()
 }
 

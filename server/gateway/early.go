@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// maxEarly is the maximum number of requests that may wait for one connection's registration.
-	maxEarly = 16
+	// maxEarlyRequests is the maximum number of requests that may wait for one connection's registration.
+	maxEarlyRequests = 16
 	// maxEarlyText is the maximum total size of the lock keys and application data in a waiting request, in bytes.
 	maxEarlyText = 64 << 10
 )
@@ -22,19 +22,19 @@ type earlyRequests struct {
 	timer    *time.Timer // the deadline for registering; started by the first request
 }
 
-// end stops the registration timer after the connection has ended. The buffered requests are never handled.
-func (e *earlyRequests) end() {
+// stopTimer stops the registration timer after the connection has ended. The buffered requests are never handled.
+func (e *earlyRequests) stopTimer() {
 	if e.timer != nil {
 		e.timer.Stop()
 	}
 }
 
-// keepEarly buffers a request until its client has registered. The client is disconnected if it does not register
+// bufferEarly buffers a request until its client has registered. The client is disconnected if it does not register
 // within Config.RegistrationWait, or exceeds the buffer's limits. Seata's Java server disconnects such a client
 // immediately.
-func (s *session) keepEarly(r rpc.Request) {
+func (s *session) bufferEarly(r rpc.Request) {
 	e := &s.early
-	if len(e.requests) == maxEarly || !isShort(r.Message) {
+	if len(e.requests) == maxEarlyRequests || !canBuffer(r.Message) {
 		s.refuse(errUnregistered, r.Message)
 		return
 	}
@@ -48,25 +48,25 @@ func (s *session) keepEarly(r rpc.Request) {
 	}
 }
 
-// isShort reports whether m is a request that is small enough to be buffered.
-func isShort(m protocol.Message) bool {
-	text := 0
+// canBuffer reports whether m is a request that is small enough to be buffered.
+func canBuffer(m protocol.Message) bool {
+	textSize := 0
 	switch m := m.(type) {
 	case *protocol.BranchRegister:
-		text = len(m.LockKey) + len(m.ApplicationData)
+		textSize = len(m.LockKey) + len(m.ApplicationData)
 	case *protocol.GlobalLockQuery:
-		text = len(m.LockKey) + len(m.ApplicationData)
+		textSize = len(m.LockKey) + len(m.ApplicationData)
 	case *protocol.BranchReport:
-		text = len(m.ApplicationData)
+		textSize = len(m.ApplicationData)
 	}
-	return text <= maxEarlyText && coordinator.IsRequest(m)
+	return textSize <= maxEarlyText && coordinator.IsRequest(m)
 }
 
 // handleEarly handles the buffered requests, after the client has registered.
 func (s *session) handleEarly() {
-	kept := s.early.requests
+	buffered := s.early.requests
 	s.early.requests = nil
-	for _, r := range kept {
+	for _, r := range buffered {
 		s.handle(s.conn, r)
 	}
 }

@@ -35,8 +35,8 @@ func (g Groups) Served(ctx context.Context) (names []string, err error) {
 	}
 	notes, err := g.Store.Notes(ctx, storage.NoteGroup)
 	for _, n := range notes {
-		group, e := storage.ParseGroup(n)
-		err = errors.Join(err, e)
+		group, parseErr := storage.ParseGroup(n)
+		err = errors.Join(err, parseErr)
 		if group.Namespace == g.Namespace && group.Cluster == g.Cluster {
 			names = append(names, group.Name)
 		}
@@ -70,7 +70,7 @@ var errNoGroups = errors.New("this server's store keeps no transaction groups")
 // is required but not stored, as in Seata's table.
 func (s *Server) addGroup(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has("unit") {
-		answerGroups(w, http.StatusBadRequest, nil, errors.New("unit is missing"))
+		writeGroupResult(w, http.StatusBadRequest, nil, errors.New("unit is missing"))
 		return
 	}
 	s.putGroup(w, r, "add", storage.Group.Note)
@@ -84,45 +84,45 @@ func (s *Server) removeGroup(w http.ResponseWriter, r *http.Request) {
 
 // putGroup implements addGroup and removeGroup. makeNote builds the note to store, and verb names the operation in
 // messages.
-func (s *Server) putGroup(w http.ResponseWriter, r *http.Request, verb string, note func(storage.Group) storage.Note) {
+func (s *Server) putGroup(w http.ResponseWriter, r *http.Request, verb string, makeNote func(storage.Group) storage.Note) {
 	name := r.URL.Query().Get("vGroup")
 	if err := checkGroupName(name); err != nil {
-		answerGroups(w, http.StatusBadRequest, nil, err)
+		writeGroupResult(w, http.StatusBadRequest, nil, err)
 		return
 	}
 	if s.cfg.Groups.Store == nil {
-		answerGroups(w, http.StatusNotImplemented, nil, errNoGroups)
+		writeGroupResult(w, http.StatusNotImplemented, nil, errNoGroups)
 		return
 	}
 	g := storage.Group{Name: name, Namespace: s.cfg.Groups.Namespace, Cluster: s.cfg.Groups.Cluster}
-	if err := s.cfg.Groups.Store.PutNote(r.Context(), note(g)); err != nil {
-		answerGroups(w, http.StatusInternalServerError, nil, fmt.Errorf("%s vGroup failed! %w", verb, err))
+	if err := s.cfg.Groups.Store.PutNote(r.Context(), makeNote(g)); err != nil {
+		writeGroupResult(w, http.StatusInternalServerError, nil, fmt.Errorf("%s vGroup failed! %w", verb, err))
 		return
 	}
 	s.cfg.Logger.Info("transaction group: "+verb, "group", g.Name, "namespace", g.Namespace, "cluster", g.Cluster,
 		"unit", r.URL.Query().Get("unit"), "from", r.RemoteAddr)
-	answerGroups(w, http.StatusOK, nil, nil)
+	writeGroupResult(w, http.StatusOK, nil, nil)
 }
 
 // listGroups responds with all groups in the store, including those of other clusters. Seata has no such endpoint: it
 // reports its groups only to its naming server.
 func (s *Server) listGroups(w http.ResponseWriter, r *http.Request) {
 	if s.cfg.Groups.Store == nil {
-		answerGroups(w, http.StatusNotImplemented, nil, errNoGroups)
+		writeGroupResult(w, http.StatusNotImplemented, nil, errNoGroups)
 		return
 	}
 	notes, err := s.cfg.Groups.Store.Notes(r.Context(), storage.NoteGroup)
 	list := []groupMapping{}
 	for _, n := range notes {
-		g, e := storage.ParseGroup(n)
-		err = errors.Join(err, e)
+		g, parseErr := storage.ParseGroup(n)
+		err = errors.Join(err, parseErr)
 		list = append(list, groupMapping{Group: g.Name, Namespace: g.Namespace, Cluster: g.Cluster})
 	}
 	if err != nil {
-		answerGroups(w, http.StatusInternalServerError, nil, err)
+		writeGroupResult(w, http.StatusInternalServerError, nil, err)
 		return
 	}
-	answerGroups(w, http.StatusOK, list, nil)
+	writeGroupResult(w, http.StatusOK, list, nil)
 }
 
 func checkGroupName(name string) error {
@@ -138,7 +138,7 @@ func checkGroupName(name string) error {
 }
 
 // writeGroupResult writes the response of a group endpoint in Seata's format. err is nil for a success.
-func answerGroups(w http.ResponseWriter, code int, list []groupMapping, err error) {
+func writeGroupResult(w http.ResponseWriter, code int, list []groupMapping, err error) {
 	result := groupResult{Code: fmt.Sprint(code), Message: "success", Success: err == nil, Data: list}
 	if err != nil {
 		result.Message = err.Error()

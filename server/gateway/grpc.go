@@ -12,14 +12,14 @@ func (s *Server) serveGRPC(nc net.Conn) {
 	certificate := certificateOf(nc)
 	c := grpc.NewCarrier(nc, grpc.Options{Accept: func(stream net.Conn) { s.serveStream(stream, certificate) }, Idle: s.cfg.FirstBytesTimeout})
 	s.mu.Lock()
-	s.carriers[c] = struct{}{}
+	s.grpcConns[c] = struct{}{}
 	if s.stopped {
 		c.Close()
 	}
 	s.mu.Unlock()
 	err := c.Serve()
 	s.mu.Lock()
-	delete(s.carriers, c)
+	delete(s.grpcConns, c)
 	s.mu.Unlock()
 	if err != nil {
 		s.logEnd("a gRPC connection ended", nc, err)
@@ -29,9 +29,9 @@ func (s *Server) serveGRPC(nc net.Conn) {
 // serveStream serves one gRPC stream. Seata treats a stream like a connection, so each stream counts toward the
 // connection limit, in addition to the TCP connection that carries it.
 func (s *Server) serveStream(stream net.Conn, certificate *x509.Certificate) {
-	if !s.enter(stream) {
+	if !s.acquireConnSlot(stream) {
 		if t, ok := stream.(interface{ CloseCause(error) error }); ok {
-			_ = t.CloseCause(errTooMany)
+			_ = t.CloseCause(errTooManyConnections)
 		}
 		return
 	}

@@ -22,14 +22,14 @@ import (
 const sendRequest = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
 
 // rawCodec is a gRPC codec that passes the bytes of messages through unchanged.
-type untouched struct{}
+type rawCodec struct{}
 
-func (untouched) Marshal(v any) ([]byte, error) { return v.([]byte), nil }
-func (untouched) Unmarshal(b []byte, v any) error {
+func (rawCodec) Marshal(v any) ([]byte, error) { return v.([]byte), nil }
+func (rawCodec) Unmarshal(b []byte, v any) error {
 	*v.(*[]byte) = append([]byte(nil), b...)
 	return nil
 }
-func (untouched) Name() string { return "proto" }
+func (rawCodec) Name() string { return "proto" }
 
 // channel is a client stream of the gRPC library.
 type channel struct {
@@ -49,7 +49,7 @@ func (w *world) channel(conn *grpc.ClientConn) *channel {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	w.t.Cleanup(cancel)
-	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, sendRequest, grpc.ForceCodec(untouched{}))
+	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, sendRequest, grpc.ForceCodec(rawCodec{}))
 	require.NoError(w.t, err)
 	return &channel{s, w.t}
 }
@@ -181,7 +181,7 @@ func TestGRPCConnectionWithoutAChannel(t *testing.T) {
 	require.Eventually(t, func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		return len(w.carriers) == 1
+		return len(w.grpcConns) == 1
 	}, patience, time.Millisecond)
 	began := time.Now()
 	w.end()

@@ -8,14 +8,14 @@ import (
 // handoff is a net.Listener that yields connections that have already been accepted elsewhere. The gateway uses it to
 // pass the connections that it has recognized as HTTP to an http.Server.
 type handoff struct {
-	conns chan net.Conn
-	ended chan struct{}
-	end   func()
+	conns     chan net.Conn
+	closed    chan struct{}
+	closeOnce func()
 }
 
 func newHandoff() *handoff {
-	h := &handoff{conns: make(chan net.Conn), ended: make(chan struct{})}
-	h.end = sync.OnceFunc(func() { close(h.ended) })
+	h := &handoff{conns: make(chan net.Conn), closed: make(chan struct{})}
+	h.closeOnce = sync.OnceFunc(func() { close(h.closed) })
 	return h
 }
 
@@ -23,7 +23,7 @@ func newHandoff() *handoff {
 func (h *handoff) give(nc net.Conn) {
 	select {
 	case h.conns <- nc:
-	case <-h.ended:
+	case <-h.closed:
 		_ = nc.Close()
 	}
 }
@@ -32,13 +32,13 @@ func (h *handoff) Accept() (net.Conn, error) {
 	select {
 	case nc := <-h.conns:
 		return nc, nil
-	case <-h.ended:
+	case <-h.closed:
 		return nil, net.ErrClosed
 	}
 }
 
 func (h *handoff) Close() error {
-	h.end()
+	h.closeOnce()
 	return nil
 }
 

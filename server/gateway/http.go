@@ -18,59 +18,59 @@ import (
 // endpoint is an HTTP route, with the role that a caller needs once the server has accounts.
 type endpoint struct {
 	pattern string
-	needs   operator.Role
-	answer  http.Handler
+	role    operator.Role
+	handler http.Handler
 }
 
 // Pseudo-roles for endpoints that need no account.
 const (
 	// roleMonitoring allows every caller, unless the path is listed in Config.Protected. Then the role Read is
 	// required.
-	monitored operator.Role = "monitored"
+	roleMonitoring operator.Role = "monitored"
 	// roleOpen means that the gateway checks nothing. Either the endpoint is public, or its handler does its own
 	// authorization.
-	open operator.Role = "open"
+	roleOpen operator.Role = "open"
 )
 
 // endpoints lists the server's HTTP routes. /cluster is open because the nodes request it from each other. The console
 // is open because its pages contain no data.
 func (s *Server) endpoints() []endpoint {
 	all := []endpoint{
-		{"GET /live", open, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })},
-		{"GET /health", monitored, http.HandlerFunc(s.health)},
-		{"GET /ready", monitored, http.HandlerFunc(s.ready)},
-		{"GET /version", monitored, http.HandlerFunc(s.version)},
-		{"GET /metrics", monitored, promhttp.HandlerFor(s.newMetrics(), promhttp.HandlerOpts{})},
+		{"GET /live", roleOpen, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })},
+		{"GET /health", roleMonitoring, http.HandlerFunc(s.health)},
+		{"GET /ready", roleMonitoring, http.HandlerFunc(s.ready)},
+		{"GET /version", roleMonitoring, http.HandlerFunc(s.version)},
+		{"GET /metrics", roleMonitoring, promhttp.HandlerFor(s.newMetrics(), promhttp.HandlerOpts{})},
 		{"GET /vgroup/v1/addVGroup", operator.Operate, http.HandlerFunc(s.addGroup)},
 		{"GET /vgroup/v1/removeVGroup", operator.Operate, http.HandlerFunc(s.removeGroup)},
 		{"GET /vgroup/v1/vGroups", operator.Read, http.HandlerFunc(s.listGroups)},
 	}
 	if standing := s.cfg.Standing; standing != nil {
 		serveStanding := func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, standing()) }
-		all = append(all, endpoint{"GET /cluster", open, http.HandlerFunc(serveStanding)})
+		all = append(all, endpoint{"GET /cluster", roleOpen, http.HandlerFunc(serveStanding)})
 	}
 	if s.cfg.API != nil {
-		all = append(all, endpoint{"/api/", open, s.cfg.API})
+		all = append(all, endpoint{"/api/", roleOpen, s.cfg.API})
 	}
 	if pages := s.cfg.Console; pages != nil {
-		all = append(all, endpoint{"GET /{$}", open, pages}, endpoint{"GET /console", open, pages}, endpoint{"GET /console/", open, pages})
+		all = append(all, endpoint{"GET /{$}", roleOpen, pages}, endpoint{"GET /console", roleOpen, pages}, endpoint{"GET /console/", roleOpen, pages})
 	}
 	return append(all, s.registryEndpoints()...)
 }
 
-// guarded returns the handler of e, wrapped in a check of the caller's role if e requires one.
-func (s *Server) guarded(e endpoint) http.Handler {
-	needs := e.needs
+// withRoleCheck returns the handler of e, wrapped in a check of the caller's role if e requires one.
+func (s *Server) withRoleCheck(e endpoint) http.Handler {
+	needs := e.role
 	_, path, _ := strings.Cut(e.pattern, " ")
-	if needs == monitored && slices.Contains(s.cfg.Protected, path) {
+	if needs == roleMonitoring && slices.Contains(s.cfg.Protected, path) {
 		needs = operator.Read
 	}
-	if needs == monitored || needs == open || s.cfg.Admit == nil {
-		return e.answer
+	if needs == roleMonitoring || needs == roleOpen || s.cfg.Admit == nil {
+		return e.handler
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if s.cfg.Admit(w, r, needs) {
-			e.answer.ServeHTTP(w, r)
+			e.handler.ServeHTTP(w, r)
 		}
 	})
 }
@@ -78,11 +78,11 @@ func (s *Server) guarded(e endpoint) http.Handler {
 func (s *Server) newHTTPServer() *http.Server {
 	mux := http.NewServeMux()
 	for _, e := range s.endpoints() {
-		mux.Handle(e.pattern, s.guarded(e))
+		mux.Handle(e.pattern, s.withRoleCheck(e))
 	}
 	return &http.Server{
-		Handler:           s.admitsProbes(mux),
-		ConnContext:       s.withRefusal,
+		Handler:           s.withTLSPolicy(mux),
+		ConnContext:       s.connContext,
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      30 * time.Second,

@@ -35,25 +35,25 @@ type clientOrigin struct {
 
 // certificateOf returns the certificate that the peer of nc presented, or nil.
 func certificateOf(nc net.Conn) *x509.Certificate {
-	if c := secured(nc); c != nil {
+	if c := tlsConnOf(nc); c != nil {
 		return certs.Presented(c.ConnectionState())
 	}
 	return nil
 }
 
-// identify authenticates a registration request, and returns an error if it must be refused. Once a connection is
+// authenticate authenticates a registration request, and returns an error if it must be refused. Once a connection is
 // authenticated for an application, its further registrations for that application need no token or signature.
-func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
+func (s *session) authenticate(r rpc.Request, identity *protocol.Identity) error {
 	if s.server.cfg.Programs == nil {
 		return nil
 	}
 	p := credentials.Proof{
-		Application:   who.ApplicationID,
-		Group:         who.Group,
+		Application:   identity.ApplicationID,
+		Group:         identity.Group,
 		Certificate:   s.certificate,
 		Token:         ext.ParseHello(r.Head).Token,
-		Signature:     who.ExtraData,
-		Addresses:     s.server.ownNames(s.from),
+		Signature:     identity.ExtraData,
+		Addresses:     s.server.clientAddresses(s.from),
 		Proxied:       s.server.proxied(s.from),
 		DistrustProxy: s.server.cfg.DistrustLoopback,
 		At:            time.Now(),
@@ -61,7 +61,7 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 	if s.relayed {
 		p.Signature = "" // A signature is bound to an address, and all clients of a relay share the relay's address.
 	}
-	current := s.known.Load()
+	current := s.authenticated.Load()
 	sameApplication := current != nil && current.proof.Application == p.Application
 	if sameApplication && p.Token == "" && p.Signature == "" {
 		return nil
@@ -78,25 +78,25 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at := clientOrigin{p.Application, ses.from}
-	p.Beside = !ses.relayed && s.beside[at] > 0
+	client := clientOrigin{p.Application, ses.from}
+	p.Beside = !ses.relayed && s.vouchers[client] > 0
 	principal, err := s.cfg.Programs().Identify(p)
 	if err != nil {
-		s.recordRefusal(at, err, p.At)
+		s.recordRefusal(client, err, p.At)
 		return err
 	}
-	delete(s.refused, at)
+	delete(s.refused, client)
 	if principal.Beside {
 		s.warnOfSidecar(ses.from)
 	}
-	s.note(ses, &authenticatedProgram{principal, p})
+	s.setIdentity(ses, &authenticatedProgram{principal, p})
 	return nil
 }
 
 // recordRefusal remembers a refused registration, unless maxRefused other recent refusals are already remembered. The
 // caller must hold s.mu.
 func (s *Server) recordRefusal(client clientOrigin, why error, now time.Time) {
-	maps.DeleteFunc(s.refused, func(_ clientOrigin, r Refused) bool { return r.past() })
+	maps.DeleteFunc(s.refused, func(_ clientOrigin, r Refused) bool { return r.expired() })
 	previous, repeated := s.refused[client]
 	if !repeated && len(s.refused) >= maxRefused {
 		return
@@ -120,8 +120,8 @@ type Refused struct {
 }
 
 const (
-	// refusedFor is how long a refusal counts as recent. Refused clients retry every 5 s (Qiao's) or 10 s (Seata's).
-	refusedFor = 30 * time.Second
+	// recentRefusalWindow is how long a refusal counts as recent. Refused clients retry every 5 s (Qiao's) or 10 s (Seata's).
+	recentRefusalWindow = 30 * time.Second
 	// maxRefused is the maximum number of refusals that are remembered. A limit is needed because anyone who can
 	// connect can cause them.
 	maxRefused = 10
@@ -129,27 +129,27 @@ const (
 
 // shouldLogRefusal rate-limits the log messages about a refused application, which retries every few seconds until its
 // credentials are fixed. It reports whether this refusal should be logged.
-func (s *Server) shouldLogRefusal(at clientOrigin) bool {
+func (s *Server) shouldLogRefusal(client clientOrigin) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r, known := s.refused[at]
+	r, known := s.refused[client]
 	if !known {
 		return true
 	}
-	rings := r.alarm.Ring(time.Now())
-	s.refused[at] = r
-	return rings
+	shouldLog := r.alarm.Ring(time.Now())
+	s.refused[client] = r
+	return shouldLog
 }
 
-// past reports whether the refusal is too old to be listed.
-func (r *Refused) past() bool { return time.Since(r.at) > refusedFor }
+// expired reports whether the refusal is too old to be listed.
+func (r *Refused) expired() bool { return time.Since(r.at) > recentRefusalWindow }
 
 // Refused lists the applications whose registration was recently refused, sorted by name and address.
 func (s *Server) Refused() (all []Refused) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range s.refused {
-		if !r.past() {
+		if !r.expired() {
 			all = append(all, r)
 		}
 	}
@@ -161,26 +161,26 @@ func (s *Server) Refused() (all []Refused) {
 
 // setIdentity sets the identity of a session. If the session presented credentials itself and is not relayed,
 // setIdentity also counts it in s.vouchers. The caller must hold s.mu.
-func (s *Server) note(ses *session, is *authenticatedProgram) {
-	s.uncount(ses)
-	ses.known.Store(is)
-	if !is.principal.Beside && !ses.relayed {
-		s.beside[clientOrigin{is.proof.Application, ses.from}]++
-		ses.counted = true
+func (s *Server) setIdentity(ses *session, program *authenticatedProgram) {
+	s.stopVouching(ses)
+	ses.authenticated.Store(program)
+	if !program.principal.Beside && !ses.relayed {
+		s.vouchers[clientOrigin{program.proof.Application, ses.from}]++
+		ses.vouching = true
 	}
 }
 
 // stopVouching removes a session from s.vouchers, so that it no longer vouches for other connections from its address.
 // The caller must hold s.mu.
-func (s *Server) uncount(ses *session) {
-	if !ses.counted {
+func (s *Server) stopVouching(ses *session) {
+	if !ses.vouching {
 		return
 	}
-	ses.counted = false
-	at := clientOrigin{ses.known.Load().proof.Application, ses.from}
-	s.beside[at]--
-	if s.beside[at] == 0 {
-		delete(s.beside, at)
+	ses.vouching = false
+	client := clientOrigin{ses.authenticated.Load().proof.Application, ses.from}
+	s.vouchers[client]--
+	if s.vouchers[client] == 0 {
+		delete(s.vouchers, client)
 	}
 }
 
@@ -189,27 +189,27 @@ func (s *Server) uncount(ses *session) {
 // has changed.
 func (s *Server) CheckPrograms() {
 	s.mu.Lock()
-	ended := make(map[*session]error)
+	revoked := make(map[*session]error)
 	// Sessions that were admitted beside another session depend on it, so check them in a second pass.
-	for _, besides := range []bool{false, true} {
+	for _, admittedBeside := range []bool{false, true} {
 		for ses := range s.sessions {
-			is := ses.known.Load()
-			if is == nil || is.principal.Beside != besides {
+			program := ses.authenticated.Load()
+			if program == nil || program.principal.Beside != admittedBeside {
 				continue
 			}
-			p := is.proof
-			p.Beside = besides && s.beside[clientOrigin{p.Application, ses.from}] > 0
+			p := program.proof
+			p.Beside = admittedBeside && s.vouchers[clientOrigin{p.Application, ses.from}] > 0
 			principal, err := s.cfg.Programs().Identify(p)
 			if err != nil {
-				s.uncount(ses)
-				ended[ses] = err
+				s.stopVouching(ses)
+				revoked[ses] = err
 				continue
 			}
-			s.note(ses, &authenticatedProgram{principal, p})
+			s.setIdentity(ses, &authenticatedProgram{principal, p})
 		}
 	}
 	s.mu.Unlock()
-	for ses, why := range ended {
+	for ses, why := range revoked {
 		ses.conn.Close(fmt.Errorf("%w: %w", errRevoked, why))
 	}
 }
@@ -227,21 +227,21 @@ func (s *Server) warnOfSidecar(peer netip.Addr) {
 	}
 }
 
-// ownNames returns the addresses that a client that connects from the address from may consider its own, for checking
+// clientAddresses returns the addresses that a client that connects from the address from may consider its own, for checking
 // its signature. For a client on this machine, these include the addresses of all network interfaces.
-func (s *Server) ownNames(from netip.Addr) []string {
-	names := []string{from.String()}
+func (s *Server) clientAddresses(from netip.Addr) []string {
+	addresses := []string{from.String()}
 	if !from.IsLoopback() {
-		return names
+		return addresses
 	}
-	cards, err := net.InterfaceAddrs()
+	interfaceAddrs, err := net.InterfaceAddrs()
 	if err != nil {
-		return names
+		return addresses
 	}
-	for _, card := range cards {
-		if network, ok := card.(*net.IPNet); ok {
-			names = append(names, network.IP.String())
+	for _, addr := range interfaceAddrs {
+		if network, ok := addr.(*net.IPNet); ok {
+			addresses = append(addresses, network.IP.String())
 		}
 	}
-	return names
+	return addresses
 }

@@ -59,7 +59,7 @@ func TestATokenAdmitsItsApplication(t *testing.T) {
 	callers := make(chan coordinator.Caller, 1)
 	w.coordinator.handle = func(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 		callers <- from
-		return status(from, m, head, reply)
+		return answerStatus(from, m, head, reply)
 	}
 	c := w.dial()
 	_, identified := c.presents(shopToken)

@@ -26,28 +26,28 @@ type limits struct {
 
 // set changes the limits. Its arguments are MaxRequests, MaxApplicationRequests and OverloadLatency of Config. Requests
 // in progress are not affected.
-func (l *limits) set(requests, ofApplication int, overload time.Duration) {
-	perApplication := cmp.Or(ofApplication, requests)
+func (l *limits) set(requests, applicationRequests int, overloadLatency time.Duration) {
+	perApplication := cmp.Or(applicationRequests, requests)
 	l.all.limit.Store(int64(requests))
 	l.applications.mu.Lock()
 	l.applications.limit = perApplication
 	l.applications.mu.Unlock()
 	// Queued begins count as requests in progress. Give them only half of the limit, so that they cannot crowd out the
 	// requests of open transactions.
-	l.begins.set(overload, min(requests, perApplication)/2)
+	l.begins.configure(overloadLatency, min(requests, perApplication)/2)
 }
 
-// busyFor is the minimum backoff that a refusal asks of a client.
-const busyFor = 200 * time.Millisecond
+// busyBackoff is the minimum backoff that a refusal asks of a client.
+const busyBackoff = 200 * time.Millisecond
 
 // quotas limits the number of requests in progress for each application.
 type quotas struct {
 	mu    sync.Mutex
 	limit int
-	// of maps an application's id to its counter.
-	of map[string]*appQuota
-	// most is the size of the map at which the entries of idle applications are removed.
-	most int
+	// byApplication maps an application's id to its counter.
+	byApplication map[string]*appQuota
+	// sweepAt is the size of the map at which the entries of idle applications are removed.
+	sweepAt int
 }
 
 // appQuota counts the requests in progress of one application. quotas.mu guards it.
@@ -58,41 +58,41 @@ const quotaSweepThreshold = 100
 
 // acquire counts a new request of application, and returns the counter to pass to release. The counter is nil if the
 // application has reached the limit, which acquire returns too.
-func (s *quotas) enter(application string) (one *appQuota, limit int) {
+func (s *quotas) acquire(application string) (counter *appQuota, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	one = s.of[application]
-	if one == nil {
-		if len(s.of) >= s.most {
-			maps.DeleteFunc(s.of, func(_ string, other *appQuota) bool { return other.requests == 0 })
-			s.most = quotaSweepThreshold + 2*len(s.of)
+	counter = s.byApplication[application]
+	if counter == nil {
+		if len(s.byApplication) >= s.sweepAt {
+			maps.DeleteFunc(s.byApplication, func(_ string, other *appQuota) bool { return other.requests == 0 })
+			s.sweepAt = quotaSweepThreshold + 2*len(s.byApplication)
 		}
-		one = new(appQuota)
-		s.of[application] = one
+		counter = new(appQuota)
+		s.byApplication[application] = counter
 	}
-	if one.requests >= s.limit {
+	if counter.requests >= s.limit {
 		return nil, s.limit
 	}
-	one.requests++
-	return one, s.limit
+	counter.requests++
+	return counter, s.limit
 }
 
-func (s *quotas) leave(one *appQuota) {
+func (s *quotas) release(counter *appQuota) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	one.requests--
+	counter.requests--
 }
 
 // admittedRequest holds the slots that a request occupies in the total limit and in its application's quota.
 type admittedRequest struct {
 	limits *limits
-	share  *appQuota
+	quota  *appQuota
 }
 
-// leave frees the request's slots. Call it once, when the request is answered.
-func (i admittedRequest) leave() {
-	i.limits.applications.leave(i.share)
-	i.limits.all.release()
+// release frees the request's slots. Call it once, when the request is answered.
+func (r admittedRequest) release() {
+	r.limits.applications.release(r.quota)
+	r.limits.all.release()
 }
 
 // Request passes a request of an authenticated client to the coordinator, or replies with a failure if a limit is
@@ -107,54 +107,54 @@ func (s *Server) request(from coordinator.Caller, m protocol.Message, head map[s
 	if _, isBegin := m.(*protocol.GlobalBegin); isBegin {
 		reply = s.beginRefusals.watch(from.ApplicationID, reply)
 	}
-	in, refusal := s.admitRequest(&from)
+	slots, refusal := s.admitRequest(&from)
 	if refusal != "" {
-		return busy(from.Qiao, m, refusal, reply)
+		return replyBusy(from.Qiao, m, refusal, reply)
 	}
 	ok := s.Pass(s.handle, from, m, head, func(answer protocol.Message, head map[string]string) {
-		in.leave()
+		slots.release()
 		if id != nil {
-			answer = forVersion(id.Version, answer)
+			answer = adaptResponse(id.Version, answer)
 		}
 		reply(answer, head)
 	})
 	if !ok {
-		in.leave()
+		slots.release()
 	}
 	return ok
 }
 
 // admitRequest acquires the slots for a request. If a limit is exceeded, it returns the reason in refusal, which is
 // otherwise empty.
-func (s *Server) admitRequest(id *coordinator.Caller) (in admittedRequest, refusal string) {
+func (s *Server) admitRequest(from *coordinator.Caller) (slots admittedRequest, refusal string) {
 	l := &s.limits
 	log := s.cfg.Logger
 	ok, first := l.all.acquire()
 	if !ok {
 		if first {
 			log.Error("too many requests under way: further ones fail at once; raise max-requests if the server and its store keep up",
-				"limit", l.all.limit.Load(), "client", id.ClientID, "otherwise", s.cfg.OverloadRemedy)
+				"limit", l.all.limit.Load(), "client", from.ClientID, "otherwise", s.cfg.OverloadRemedy)
 		}
-		return in, fmt.Sprintf("the coordinator is overloaded: %d requests are under way", l.all.limit.Load())
+		return slots, fmt.Sprintf("the coordinator is overloaded: %d requests are under way", l.all.limit.Load())
 	}
-	share, limit := l.applications.enter(id.ApplicationID)
-	if share == nil {
+	counter, limit := l.applications.acquire(from.ApplicationID)
+	if counter == nil {
 		l.all.refuse()
-		return in, fmt.Sprintf("%d requests of the application %q are under way, as many as one application may have", limit, id.ApplicationID)
+		return slots, fmt.Sprintf("%d requests of the application %q are under way, as many as one application may have", limit, from.ApplicationID)
 	}
-	return admittedRequest{l, share}, ""
+	return admittedRequest{l, counter}, ""
 }
 
 // replyBusy replies to m with a failure that gives why as the reason. If the client is Qiao's, the reply also carries a
 // backoff time. replyBusy returns false, without replying, if m is not a request.
-func busy(qiao bool, m protocol.Message, why string, reply coordinator.Replier) bool {
+func replyBusy(qiao bool, m protocol.Message, why string, reply coordinator.Replier) bool {
 	answer := coordinator.Failed(m, why+"; nothing was done, try again later")
 	if answer == nil {
 		return false
 	}
 	var head map[string]string
 	if qiao {
-		head = ext.Failure{Busy: ext.MillisOf(busyFor)}.Head()
+		head = ext.Failure{Busy: ext.MillisOf(busyBackoff)}.Head()
 	}
 	reply(answer, head)
 	return true

@@ -14,26 +14,26 @@ var (
 	versionSingle = peers.NewVersion(2, 3, 0)
 )
 
-// merged handles a merged request, a frame in which a Seata client has batched several requests. The requests run
+// handleMerged handles a merged request, a frame in which a Seata client has batched several requests. The requests run
 // concurrently. The form of the responses depends on the client's version:
 //   - From 2.3.0, each request gets a separate response.
 //   - From 1.5.0, if Config.BatchResponses is set, each request gets a separate BatchResult.
 //   - Otherwise one MergedResult carries all responses, in the order of the requests.
-func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) {
+func (s *session) handleMerged(id *peers.Identity, r rpc.Request, m *protocol.Merged) {
 	single := id.Version >= versionSingle
 	batch := id.Version >= versionBatch && s.server.cfg.BatchResponses
 	hasIDs := len(m.IDs) == len(m.Messages) // A separate response needs the message id of its request.
 	if hasIDs && (single || batch) {
 		for i, part := range m.Messages {
-			to := r
+			replyTo := r
 			if single {
-				to.ID = m.IDs[i]
+				replyTo.ID = m.IDs[i]
 			}
-			s.part(id, part, func(answer protocol.Message, head map[string]string) {
+			s.handleMergedPart(id, part, func(answer protocol.Message, head map[string]string) {
 				if !single {
 					answer = &protocol.BatchResult{Messages: []protocol.Message{answer}, IDs: m.IDs[i : i+1]}
 				}
-				s.reply(to, answer, head)
+				s.reply(replyTo, answer, head)
 			})
 		}
 		return
@@ -48,7 +48,7 @@ func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) 
 	var missing atomic.Int64
 	missing.Store(int64(len(answers)))
 	for i, part := range m.Messages {
-		s.part(id, part, func(answer protocol.Message, _ map[string]string) {
+		s.handleMergedPart(id, part, func(answer protocol.Message, _ map[string]string) {
 			answers[i] = answer
 			if missing.Add(-1) == 0 {
 				s.reply(r, &protocol.MergedResult{Messages: answers}, nil)
@@ -57,9 +57,9 @@ func (s *session) merged(id *peers.Identity, r rpc.Request, m *protocol.Merged) 
 	}
 }
 
-// part handles one of the requests in a merged request. The frame's head map is not passed on, because it describes the
+// handleMergedPart handles one of the requests in a merged request. The frame's head map is not passed on, because it describes the
 // frame rather than this request.
-func (s *session) part(id *peers.Identity, m protocol.Message, reply func(protocol.Message, map[string]string)) {
+func (s *session) handleMergedPart(id *peers.Identity, m protocol.Message, reply func(protocol.Message, map[string]string)) {
 	if !s.request(id, m, nil, reply) {
 		s.refuse(errNoRequest, m)
 	}

@@ -18,7 +18,7 @@ import (
 
 // registerAsNode registers as the node "b", which wants to reach the node at the address meant. It returns the
 // response.
-func (c *client) nodeOf(meant string) *protocol.RegisterTMResult {
+func (c *client) registerAsNode(meant string) *protocol.RegisterTMResult {
 	c.t.Helper()
 	c.send(frame.Request, 1, &protocol.RegisterTM{}, map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: meant})
 	_, m := c.receive()
@@ -27,7 +27,7 @@ func (c *client) nodeOf(meant string) *protocol.RegisterTMResult {
 
 func withMesh(handle func(coordinator.Caller, protocol.Message, map[string]string, coordinator.Replier) bool) func(*Config) {
 	return func(cfg *Config) {
-		cfg.Coordinator.(*scripted).handle = handle
+		cfg.Coordinator.(*fakeCoordinator).handle = handle
 		cfg.Mesh = cluster.New(cluster.Config{
 			Address: "a", Nodes: func() []storage.Node { return nil }, Peers: cfg.Peers, Requests: cfg.Coordinator, Logger: cfg.Logger,
 		})
@@ -50,7 +50,7 @@ func TestForwardedRequestsAreNotAdmittedTwice(t *testing.T) {
 	own.send(frame.Request, 2, &protocol.GlobalStatusRequest{}, nil)
 	first := <-replies
 	node := w.dial()
-	require.True(t, node.nodeOf("a").Identified)
+	require.True(t, node.registerAsNode("a").Identified)
 	node.send(frame.Request, 7, &protocol.GlobalStatusRequest{}, map[string]string{protocol.HeadClient: "app:10.0.0.1:1"})
 	(<-replies)(&protocol.GlobalStatusResult{TxResult: protocol.OK()}, map[string]string{"k": "v"})
 	f, m := node.receive()
@@ -110,7 +110,7 @@ func TestWhichNodeALinkIsMeantFor(t *testing.T) {
 func TestClientsDoNotKeepOtherNodesOut(t *testing.T) {
 	stores := make(chan net.Conn, 1)
 	w := newWorld(t, func(cfg *Config) {
-		withMesh(status)(cfg)
+		withMesh(answerStatus)(cfg)
 		cfg.MaxConnections = 1
 		cfg.Store = func(nc net.Conn) error { stores <- nc; return nil }
 	})
@@ -123,7 +123,7 @@ func TestClientsDoNotKeepOtherNodesOut(t *testing.T) {
 	pages := w.dial()
 	pages.write([]byte("GET /live HTTP/1.1\r\n\r\n"))
 	pages.closedByServer()
-	require.True(t, w.dial().nodeOf("a").Identified)
+	require.True(t, w.dial().registerAsNode("a").Identified)
 	w.dial().write([]byte("qiao-raft "))
 	require.NoError(t, (<-stores).Close())
 	w.eventuallyLogs("too many connections")
@@ -134,9 +134,9 @@ func TestClientsDoNotKeepOtherNodesOut(t *testing.T) {
 // An invalid link from another node is either refused in the response to its registration, or closed.
 func TestNodesThatAreRefused(t *testing.T) {
 	alone := newWorld(t, nil)
-	require.False(t, alone.dial().nodeOf("a").Identified)
-	w := newWorld(t, withMesh(status))
-	require.False(t, w.dial().nodeOf("c").Identified)
+	require.False(t, alone.dial().registerAsNode("a").Identified)
+	w := newWorld(t, withMesh(answerStatus))
+	require.False(t, w.dial().registerAsNode("c").Identified)
 	c := w.dial()
 	c.registerTM("2.5.0")
 	c.send(frame.Request, 2, &protocol.RegisterTM{}, map[string]string{protocol.HeadNode: "b", protocol.HeadMeant: "a"})
@@ -149,12 +149,12 @@ func TestNodesThatAreRefused(t *testing.T) {
 		&protocol.Merged{Messages: []protocol.Message{}}, // nodes do not merge requests
 	} {
 		node := w.dial()
-		require.True(t, node.nodeOf("a").Identified)
+		require.True(t, node.registerAsNode("a").Identified)
 		node.send(frame.Request, 2, m, nil)
 		node.closedByServer()
 	}
 	node := w.dial()
-	require.True(t, node.nodeOf("a").Identified)
+	require.True(t, node.registerAsNode("a").Identified)
 	node.send(frame.Request, 2, &protocol.RegisterRM{ResourceIDs: "db"}, map[string]string{protocol.HeadChannel: "1", protocol.HeadAddress: "nowhere"})
 	node.closedByServer()
 	w.eventuallyLogs("nowhere")

@@ -55,9 +55,9 @@ func (s *Server) registryEndpoints() []endpoint {
 		return nil
 	}
 	return []endpoint{
-		{"GET " + nodesPath, open, http.HandlerFunc(s.listNodes)},
-		{"POST " + watchPath, open, http.HandlerFunc(s.watchNodes)},
-		{"POST " + loginPath, open, http.HandlerFunc(s.registryLogin)},
+		{"GET " + nodesPath, roleOpen, http.HandlerFunc(s.listNodes)},
+		{"POST " + watchPath, roleOpen, http.HandlerFunc(s.watchNodes)},
+		{"POST " + loginPath, roleOpen, http.HandlerFunc(s.registryLogin)},
 	}
 }
 
@@ -65,7 +65,7 @@ func (s *Server) registryEndpoints() []endpoint {
 // Seata's protocol on this connection. Such requests are served without TLS, because Java's clients do not use TLS for
 // them either.
 func (s *Server) isClientLookup(r *http.Request) bool {
-	admitted, _ := r.Context().Value(seataAdmitted{}).(bool)
+	admitted, _ := r.Context().Value(seataAdmittedKey{}).(bool)
 	return admitted && slices.ContainsFunc(s.registryEndpoints(), func(e endpoint) bool {
 		return e.pattern == r.Method+" "+r.URL.EscapedPath()
 	})
@@ -113,13 +113,13 @@ func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 // seataNode returns the JSON description of a node. It has only the fields that Seata 2.0.0 knows, because clients
 // reject unknown fields.
 func seataNode(address, group, role string) any {
-	host, number, _ := net.SplitHostPort(address) // validated when the node started
-	port, _ := strconv.Atoi(number)
-	at := map[string]any{"host": host, "port": port}
+	host, portText, _ := net.SplitHostPort(address) // validated when the node started
+	port, _ := strconv.Atoi(portText)
+	hostPort := map[string]any{"host": host, "port": port}
 	// Clients with registry.preferredNetworks read only the external addresses.
 	external := []any{map[string]any{"host": host, "controlPort": port, "transactionPort": port}}
 	return map[string]any{
-		"control": at, "transaction": at, "group": group, "role": role, "metadata": map[string]any{"external": external},
+		"control": hostPort, "transaction": hostPort, "group": group, "role": role, "metadata": map[string]any{"external": external},
 	}
 }
 
@@ -147,13 +147,13 @@ func (s *Server) watchNodes(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Connection", "close")
 			return
 		}
-		now := s.cfg.Topology()
-		if now.leaderless() {
+		current := s.cfg.Topology()
+		if current.leaderless() {
 			// Send the client to another node. This one may be partitioned, and would then never learn of the next
 			// leader.
 			break
 		}
-		if now.Term != term || now.Leader != before.Leader || !slices.Equal(now.Nodes, before.Nodes) {
+		if current.Term != term || current.Leader != before.Leader || !slices.Equal(current.Nodes, before.Nodes) {
 			return // The status defaults to 200.
 		}
 	}

@@ -22,13 +22,13 @@ type timedReader struct {
 	net.Conn
 	raw syscall.RawConn
 	// onDelay is called with each measurement.
-	waited func(d time.Duration, now time.Time)
-	reads  atomic.Uint32
+	onDelay func(d time.Duration, now time.Time)
+	reads   atomic.Uint32
 }
 
 // newTimedReader enables receive timestamps on nc and wraps it. It returns nil if nc is not a TCP connection, or if the
 // timestamps cannot be enabled.
-func newTimedReader(nc net.Conn, waited func(d time.Duration, now time.Time)) *timedReader {
+func newTimedReader(nc net.Conn, onDelay func(d time.Duration, now time.Time)) *timedReader {
 	tcp, ok := nc.(*net.TCPConn)
 	if !ok {
 		return nil
@@ -37,41 +37,41 @@ func newTimedReader(nc net.Conn, waited func(d time.Duration, now time.Time)) *t
 	if err != nil {
 		return nil
 	}
-	refused := errors.New("the connection is closed")
-	err = raw.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1) })
-	if err != nil || refused != nil {
+	sockoptErr := errors.New("the connection is closed")
+	err = raw.Control(func(fd uintptr) { sockoptErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_TIMESTAMPNS, 1) })
+	if err != nil || sockoptErr != nil {
 		return nil
 	}
-	return &timedReader{Conn: nc, raw: raw, waited: waited}
+	return &timedReader{Conn: nc, raw: raw, onDelay: onDelay}
 }
 
 func (r *timedReader) Read(p []byte) (int, error) {
 	if r.reads.Add(1)%timedEvery == 0 {
-		r.look()
+		r.measureDelay()
 	}
 	return r.Conn.Read(p)
 }
 
 // measureDelay blocks until data is available, peeks at its receive timestamp, and reports the delay to r.onDelay. It
 // ignores connection errors, and leaves them to the Read that follows.
-func (r *timedReader) look() {
+func (r *timedReader) measureDelay() {
 	var arrived time.Time
 	err := r.raw.Read(func(fd uintptr) (done bool) {
 		var first [1]byte
 		var control [64]byte
 		_, n, _, _, err := unix.Recvmsg(int(fd), first[:], control[:], unix.MSG_PEEK)
 		if err == nil {
-			arrived = arrival(control[:n])
+			arrived = arrivalTime(control[:n])
 		}
 		return !errors.Is(err, unix.EAGAIN)
 	})
 	if now := time.Now(); err == nil && !arrived.IsZero() {
-		r.waited(max(0, now.Sub(arrived)), now)
+		r.onDelay(max(0, now.Sub(arrived)), now)
 	}
 }
 
-// arrival extracts the receive timestamp from a socket control message. It returns the zero time if there is none.
-func arrival(control []byte) time.Time {
+// arrivalTime extracts the receive timestamp from a socket control message. It returns the zero time if there is none.
+func arrivalTime(control []byte) time.Time {
 	if len(control) == 0 {
 		return time.Time{}
 	}

@@ -39,7 +39,7 @@ func (b *beginRefusals) add(application, reason string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
-	if now.Sub(b.series.Last) > refusedFor {
+	if now.Sub(b.series.Last) > recentRefusalWindow {
 		b.series = RefusedBegins{First: now}
 	}
 	b.total++
@@ -60,5 +60,5 @@ func (s *Server) RefusedBegins() (RefusedBegins, bool) {
 	b := &s.beginRefusals
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.series, time.Since(b.series.Last) <= refusedFor
+	return b.series, time.Since(b.series.Last) <= recentRefusalWindow
 }

@@ -18,9 +18,9 @@ var (
 	errRelayedProtocol  = errors.New("a relay serves only clients of Seata's protocol over TCP: connect directly")
 )
 
-// secureRelayed completes the TLS handshake of a connection whose relay preface has been read. A relayed client must
+// handshakeRelayed completes the TLS handshake of a connection whose relay preface has been read. A relayed client must
 // use Seata's protocol inside TLS.
-func (s *Server) secureRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
+func (s *Server) handshakeRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
 	spoken, c, err := sniff(nc, s.cfg.FirstBytesTimeout)
 	if err != nil {
 		return spoken, nil, err
@@ -28,7 +28,7 @@ func (s *Server) secureRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
 	if spoken != speaksTLS {
 		return spoken, nil, errRelayedPlain
 	}
-	spoken, c, err = s.secure(relayedConn{c})
+	spoken, c, err = s.handshakeTLS(relayedConn{c})
 	if err != nil {
 		return spoken, c, err
 	}
@@ -38,9 +38,9 @@ func (s *Server) secureRelayed(nc net.Conn) (wireProtocol, net.Conn, error) {
 	return spoken, c, nil
 }
 
-// isRelayed reports whether nc was returned by secureRelayed.
+// isRelayed reports whether nc was returned by handshakeRelayed.
 func isRelayed(nc net.Conn) (relayed bool) {
-	if c := secured(nc); c != nil {
+	if c := tlsConnOf(nc); c != nil {
 		_, relayed = c.NetConn().(relayedConn)
 	}
 	return relayed

@@ -70,5 +70,5 @@ func TestRelayedClientsAreNotLocal(t *testing.T) {
 			require.Empty(t, answer, request)
 		}
 	}
-	require.ErrorIs(t, new(Server).admitsNode(tls.Server(relayedConn{}, nil)), errRelayedProtocol)
+	require.ErrorIs(t, new(Server).checkNode(tls.Server(relayedConn{}, nil)), errRelayedProtocol)
 }

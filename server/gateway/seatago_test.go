@@ -36,7 +36,7 @@ func TestRequestsBeforeTheRegistrationAreAnsweredAfterIt(t *testing.T) {
 func TestRequestsBeforeTheRegistrationAreCapped(t *testing.T) {
 	w := newWorld(t, func(cfg *Config) { cfg.RegistrationWait = patience })
 	many := w.dial()
-	for id := range int32(maxEarly + 1) {
+	for id := range int32(maxEarlyRequests + 1) {
 		many.send(frame.Request, id+1, statusRequest, nil)
 	}
 	many.closedByServer()

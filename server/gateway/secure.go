@@ -36,16 +36,16 @@ type TLS struct {
 }
 
 var (
-	errNoTLS = errors.New("it speaks TLS, but this server has no certificate: set tls.cert-file and tls.key-file, or connect without TLS")
-	errPlain = errors.New("this server wants TLS: connect with it (client.Config.TLS, https://, or --tls-ca-file of qiao's commands); Seata's clients may do without it if tls.plain-from has their network")
-	errNest  = errors.New("it speaks TLS within TLS")
+	errNoTLS       = errors.New("it speaks TLS, but this server has no certificate: set tls.cert-file and tls.key-file, or connect without TLS")
+	errTLSRequired = errors.New("this server wants TLS: connect with it (client.Config.TLS, https://, or --tls-ca-file of qiao's commands); Seata's clients may do without it if tls.plain-from has their network")
+	errNestedTLS   = errors.New("it speaks TLS within TLS")
 )
 
-// secure completes the TLS handshake on nc. It returns the protocol that is used inside TLS, and the decrypted
+// handshakeTLS completes the TLS handshake on nc. It returns the protocol that is used inside TLS, and the decrypted
 // connection.
-func (s *Server) secure(nc net.Conn) (wireProtocol, net.Conn, error) {
+func (s *Server) handshakeTLS(nc net.Conn) (wireProtocol, net.Conn, error) {
 	if s.cfg.TLS.Config == nil {
-		turnAwayHTTP(nc, errNoTLS) // Any response that is not TLS shows the client that this server has no TLS.
+		rejectHTTP(nc, errNoTLS) // Any response that is not TLS shows the client that this server has no TLS.
 		return speaksTLS, nil, errNoTLS
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.FirstBytesTimeout)
@@ -56,14 +56,14 @@ func (s *Server) secure(nc net.Conn) (wireProtocol, net.Conn, error) {
 		drain(nc)
 		return speaksTLS, nil, fmt.Errorf("the TLS handshake failed: %w", certs.ExplainClient(err))
 	}
-	what, inner, err := sniff(c, s.cfg.FirstBytesTimeout)
+	spoken, inner, err := sniff(c, s.cfg.FirstBytesTimeout)
 	if err != nil {
-		return what, inner, err
+		return spoken, inner, err
 	}
-	if what == speaksTLS {
-		return what, inner, errNest
+	if spoken == speaksTLS {
+		return spoken, inner, errNestedTLS
 	}
-	return what, inner, nil
+	return spoken, inner, nil
 }
 
 // recentFailures keeps a peer that retries several times a second from flooding the log.
@@ -90,19 +90,19 @@ func (r *recentFailures) isNew(peer netip.Addr, err error) bool {
 
 // checkTLSPolicy applies the TLS policy to a connection that uses the protocol spoken. It returns nil if the connection
 // may be served, and otherwise the reason.
-func (s *Server) admits(what wireProtocol, nc net.Conn) error {
+func (s *Server) checkTLSPolicy(spoken wireProtocol, nc net.Conn) error {
 	if s.cfg.TLS.Config == nil {
 		return nil
 	}
-	if secured(nc) == nil {
+	if tlsConnOf(nc) == nil {
 		from := remoteOf(nc).Addr().Unmap()
 		listed := slices.ContainsFunc(s.cfg.TLS.Plain, func(p netip.Prefix) bool { return p.Contains(from) })
-		isClientProtocol := what == speaksSeata || what == speaksHTTP2 // gRPC uses HTTP/2
+		isClientProtocol := spoken == speaksSeata || spoken == speaksHTTP2 // gRPC uses HTTP/2
 		if !listed || !isClientProtocol {
-			return errPlain
+			return errTLSRequired
 		}
 		if s.cfg.TLS.NoPlainProxies && s.proxied(from) {
-			return fmt.Errorf("%w; to admit all clients of the proxy at %s, name that address there", errPlain, from)
+			return fmt.Errorf("%w; to admit all clients of the proxy at %s, name that address there", errTLSRequired, from)
 		}
 		s.warnOfSidecar(from)
 		return nil
@@ -110,16 +110,16 @@ func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	if isRelayed(nc) && s.cfg.Programs == nil {
 		return errRelayedAnonymous
 	}
-	if what == speaksNode {
-		return s.admitsNode(nc)
+	if spoken == speaksNode {
+		return s.checkNode(nc)
 	}
 	return nil
 }
 
-// admitsNode returns an error if nc may not act as a connection of another node. If applications need credentials, a
+// checkNode returns an error if nc may not act as a connection of another node. If applications need credentials, a
 // node always needs a certificate, because a node can forward requests in the name of any application.
-func (s *Server) admitsNode(nc net.Conn) error {
-	c := secured(nc)
+func (s *Server) checkNode(nc net.Conn) error {
+	c := tlsConnOf(nc)
 	switch {
 	case isRelayed(nc):
 		return errRelayedProtocol
@@ -131,8 +131,8 @@ func (s *Server) admitsNode(nc net.Conn) error {
 	return nil
 }
 
-// secured returns the TLS connection underneath a connection that sniff returned, or nil if it is not encrypted.
-func secured(nc net.Conn) *tls.Conn {
+// tlsConnOf returns the TLS connection underneath a connection that sniff returned, or nil if it is not encrypted.
+func tlsConnOf(nc net.Conn) *tls.Conn {
 	if r, ok := nc.(*peekedConn); ok {
 		nc = r.Conn
 	}
@@ -141,9 +141,9 @@ func secured(nc net.Conn) *tls.Conn {
 }
 
 // reject logs why a connection is refused, and closes it. A client of Seata's protocol is sent the reason first.
-func (s *Server) reject(what wireProtocol, nc net.Conn, why error) {
+func (s *Server) reject(spoken wireProtocol, nc net.Conn, why error) {
 	s.logEnd("refused a connection", nc, why)
-	switch what {
+	switch spoken {
 	case speaksSeata:
 		rejectSeata(nc, why)
 	default:
@@ -153,29 +153,29 @@ func (s *Server) reject(what wireProtocol, nc net.Conn, why error) {
 
 // refusalKey is a key in the context of an HTTP connection. Its value is the error with which checkTLSPolicy refused
 // the connection, if it did.
-type refusal struct{}
+type refusalKey struct{}
 
 // seataAdmittedKey is a key in the context of an HTTP connection. Its value is true if checkTLSPolicy would allow
 // Seata's protocol on this connection. See isClientLookup.
-type seataAdmitted struct{}
+type seataAdmittedKey struct{}
 
 // connContext implements http.Server.ConnContext. It stores the client's certificate and the results of checkTLSPolicy
 // in the connection's context.
-func (s *Server) withRefusal(ctx context.Context, nc net.Conn) context.Context {
-	ctx = context.WithValue(ctx, seataAdmitted{}, s.admits(speaksSeata, nc) == nil)
+func (s *Server) connContext(ctx context.Context, nc net.Conn) context.Context {
+	ctx = context.WithValue(ctx, seataAdmittedKey{}, s.checkTLSPolicy(speaksSeata, nc) == nil)
 	ctx = context.WithValue(ctx, certificateKey{}, certificateOf(nc))
-	return context.WithValue(ctx, refusal{}, s.admits(speaksHTTP, nc))
+	return context.WithValue(ctx, refusalKey{}, s.checkTLSPolicy(speaksHTTP, nc))
 }
 
 // withTLSPolicy wraps next to enforce the TLS policy for HTTP. A connection that the policy refuses may still use the
 // health endpoints, because probes such as those of Kubernetes have no certificate. It may also make the registry
 // lookups that isClientLookup allows. Other requests get status 400 with the reason.
-func (s *Server) admitsProbes(pages http.Handler) http.Handler {
+func (s *Server) withTLSPolicy(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		why, refused := r.Context().Value(refusal{}).(error)
+		why, refused := r.Context().Value(refusalKey{}).(error)
 		isProbe := slices.Contains([]string{"/live", "/health", "/ready"}, r.URL.Path)
 		if !refused || isProbe || s.isClientLookup(r) {
-			pages.ServeHTTP(w, r)
+			next.ServeHTTP(w, r)
 			return
 		}
 		s.cfg.Logger.Warn("refused a request", "client", r.RemoteAddr, "path", r.URL.Path, "reason", why)
@@ -187,8 +187,8 @@ func (s *Server) admitsProbes(pages http.Handler) http.Handler {
 // rejectLinger is how long a refused client has to read the reason.
 const rejectLinger = 2 * time.Second
 
-// turnAwayHTTP writes a plain HTTP 400 response with the reason, and closes the connection.
-func turnAwayHTTP(nc net.Conn, why error) {
+// rejectHTTP writes a plain HTTP 400 response with the reason, and closes the connection.
+func rejectHTTP(nc net.Conn, why error) {
 	defer nc.Close()
 	if err := nc.SetDeadline(time.Now().Add(rejectLinger)); err != nil {
 		return
@@ -210,8 +210,8 @@ func drain(nc net.Conn) {
 // rejectSeata refuses a client of Seata's protocol. Every client begins with a registration, so it replies to that with
 // a failure that contains the reason. It closes the connection after rejectLinger at the latest.
 func rejectSeata(nc net.Conn, why error) {
-	end := time.AfterFunc(rejectLinger, func() { _ = nc.Close() })
-	defer end.Stop()
+	closeTimer := time.AfterFunc(rejectLinger, func() { _ = nc.Close() })
+	defer closeTimer.Stop()
 	conn := rpc.New(nc, rpc.Options{Handler: func(c *rpc.Conn, r rpc.Request) {
 		result := protocol.Result{Code: protocol.ResultFailed, Message: why.Error()}
 		var answer protocol.Message
@@ -224,7 +224,7 @@ func rejectSeata(nc net.Conn, why error) {
 			c.Close(why)
 			return
 		}
-		if err := c.Reply(r, answer, welcome(r, 0, why.Error())); err != nil {
+		if err := c.Reply(r, answer, welcomeHead(r, 0, why.Error())); err != nil {
 			c.Close(err)
 		}
 	}})

@@ -230,11 +230,11 @@ func TestPlainTextThroughASidecar(t *testing.T) {
 	s := Server{cfg: Config{TLS: TLS{Config: new(tls.Config), Plain: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}}}
 	var log strings.Builder
 	s.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	require.NoError(t, s.admits(speaksSeata, istio))
+	require.NoError(t, s.checkTLSPolicy(speaksSeata, istio))
 	require.Contains(t, log.String(), "distrust-loopback")
 	s.cfg.TLS.NoPlainProxies = true
-	require.ErrorIs(t, s.admits(speaksSeata, istio), errPlain)
-	require.NoError(t, s.admits(speaksSeata, local))
+	require.ErrorIs(t, s.checkTLSPolicy(speaksSeata, istio), errTLSRequired)
+	require.NoError(t, s.checkTLSPolicy(speaksSeata, local))
 	s.cfg.DistrustLoopback = true
-	require.ErrorIs(t, s.admits(speaksSeata, local), errPlain)
+	require.ErrorIs(t, s.checkTLSPolicy(speaksSeata, local), errTLSRequired)
 }

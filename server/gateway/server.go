@@ -130,31 +130,31 @@ type Server struct {
 	warnedOfSidecar atomic.Bool
 	handoff         *handoff // passes HTTP connections to http
 	connections     concurrencyLimit
-	beyond          concurrencyLimit // extra slots for other nodes; see admitConn
+	nodeConnections concurrencyLimit // extra slots for other nodes; see admitConn
 	limits          limits
 	beginRefusals   beginRefusals
 	tlsFailures     recentFailures
 	compressors     compress.Pool // for clients that use compression
-	// orders assigns each connection the message ids for its phase-two requests.
-	orders ranges
+	// idRanges assigns each connection the message ids for its phase-two requests.
+	idRanges messageIDRanges
 
 	mu        sync.Mutex
 	listeners []net.Listener
 	// sniffing holds the connections whose protocol is not known yet.
 	sniffing map[net.Conn]struct{}
-	// carriers holds the gRPC connections. Each of their streams is a session.
-	carriers map[*grpc.Carrier]struct{}
+	// grpcConns holds the gRPC connections. Each of their streams is a session.
+	grpcConns map[*grpc.Carrier]struct{}
 	// sessions holds the connections and streams that use Seata's protocol.
 	sessions map[*session]struct{}
 	// vouchers counts, for each application and address, the sessions that have presented credentials. Such a session
 	// vouches for the other connections from that application and address. See admitProgram.
-	beside map[clientOrigin]int
+	vouchers map[clientOrigin]int
 	// refused holds the recently refused registrations.
 	refused map[clientOrigin]Refused
 	stopped bool
 
-	stop chan struct{}  // closed by Stop
-	work sync.WaitGroup // the goroutines that Serve started
+	stop       chan struct{}  // closed by Stop
+	goroutines sync.WaitGroup // the goroutines that Serve started
 }
 
 // New returns a Server that is ready for [Server.Serve].
@@ -168,19 +168,19 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, handle: cfg.Coordinator.Handle,
 		limits: limits{
-			applications: quotas{of: make(map[string]*appQuota)},
+			applications: quotas{byApplication: make(map[string]*appQuota)},
 			begins:       newAdmissionControl(cfg.OverloadLatency, cfg.StoreBehind),
 		},
-		sniffing: make(map[net.Conn]struct{}),
-		carriers: make(map[*grpc.Carrier]struct{}),
-		sessions: make(map[*session]struct{}),
-		beside:   make(map[clientOrigin]int),
-		refused:  make(map[clientOrigin]Refused),
-		handoff:  newHandoff(),
-		stop:     make(chan struct{}),
+		sniffing:  make(map[net.Conn]struct{}),
+		grpcConns: make(map[*grpc.Carrier]struct{}),
+		sessions:  make(map[*session]struct{}),
+		vouchers:  make(map[clientOrigin]int),
+		refused:   make(map[clientOrigin]Refused),
+		handoff:   newHandoff(),
+		stop:      make(chan struct{}),
 	}
 	if cfg.Mesh != nil || cfg.Store != nil {
-		s.beyond.limit.Store(maxBeyond)
+		s.nodeConnections.limit.Store(maxExtraNodeConns)
 	}
 	s.SetLimits(cfg)
 	s.http = s.newHTTPServer()
@@ -200,26 +200,26 @@ func (s *Server) SetLimits(cfg Config) {
 // nodes stay open.
 func (s *Server) SendAway() (clients int) {
 	s.mu.Lock()
-	var away []*session
+	var registered []*session
 	for ses := range s.sessions {
 		if ses.channel.Identity() != nil {
-			away = append(away, ses)
+			registered = append(registered, ses)
 		}
 	}
 	s.mu.Unlock()
-	for _, ses := range away { // Do not hold the lock here: closing a TLS connection may block until the client reads.
+	for _, ses := range registered { // Do not hold the lock here: closing a TLS connection may block until the client reads.
 		ses.endWithReset()
 		ses.conn.Close(errOutside)
 	}
-	return len(away)
+	return len(registered)
 }
 
 // Errors with which the server itself ends connections.
 var (
-	errShutdown     = fmt.Errorf("%w: the server shuts down", grpc.ErrUnavailable)
-	errTooMany      = fmt.Errorf("%w: too many connections", grpc.ErrUnavailable)
-	errUnregistered = errors.New("a request came before any registration")
-	errNoRequest    = errors.New("the message is not a request to a coordinator")
+	errShutdown           = fmt.Errorf("%w: the server shuts down", grpc.ErrUnavailable)
+	errTooManyConnections = fmt.Errorf("%w: too many connections", grpc.ErrUnavailable)
+	errUnregistered       = errors.New("a request came before any registration")
+	errNoRequest          = errors.New("the message is not a request to a coordinator")
 
 	errRevoked = errors.New("the credentials with which this program registered are not valid any more")
 
@@ -239,7 +239,7 @@ func (s *Server) Serve(l net.Listener) error {
 	}
 	s.listeners = append(s.listeners, l)
 	if len(s.listeners) == 1 {
-		s.work.Go(func() {
+		s.goroutines.Go(func() {
 			// Serve returns ErrServerClosed after Close.
 			_ = s.http.Serve(s.handoff)
 		})
@@ -277,29 +277,29 @@ func (s *Server) accept(l net.Listener) error {
 			continue
 		}
 		failures = 0
-		s.admit(nc)
+		s.admitConn(nc)
 	}
 }
 
-// maxBeyond is the number of connections that are accepted beyond MaxConnections, to see whether they come from other
+// maxExtraNodeConns is the number of connections that are accepted beyond MaxConnections, to see whether they come from other
 // nodes. Only the connections of nodes are kept.
-const maxBeyond = 100
+const maxExtraNodeConns = 100
 
-// admit starts a goroutine that serves nc, or closes nc if there are too many connections. Beyond the limit it still
+// admitConn starts a goroutine that serves nc, or closes nc if there are too many connections. Beyond the limit it still
 // accepts a few, in case they come from other nodes. Those must be able to connect however many clients there are, or
 // the cluster could lose its majority.
-func (s *Server) admit(nc net.Conn) {
-	inside := &s.connections
+func (s *Server) admitConn(nc net.Conn) {
+	slots := &s.connections
 	onlyNode := false
-	if !s.enter(nc) {
-		inside = &s.beyond
+	if !s.acquireConnSlot(nc) {
+		slots = &s.nodeConnections
 		onlyNode = true
-		if ok, _ := inside.acquire(); !ok {
+		if ok, _ := slots.acquire(); !ok {
 			_ = nc.Close()
 			return
 		}
 	}
-	c := &limitedConn{Conn: nc, timed: newTimedReader(nc, s.limits.begins.read), leave: sync.OnceFunc(inside.release)}
+	c := &limitedConn{Conn: nc, timed: newTimedReader(nc, s.limits.begins.recordRead), release: sync.OnceFunc(slots.release)}
 	s.mu.Lock()
 	if s.stopped {
 		s.mu.Unlock()
@@ -307,13 +307,13 @@ func (s *Server) admit(nc net.Conn) {
 		return
 	}
 	s.sniffing[c] = struct{}{}
-	s.work.Go(func() { s.serve(c, onlyNode) })
+	s.goroutines.Go(func() { s.serve(c, onlyNode) })
 	s.mu.Unlock()
 }
 
 // acquireConnSlot acquires a slot for nc within the connection limit, and reports whether one was free. It logs the
 // first of a series of refusals.
-func (s *Server) enter(nc net.Conn) bool {
+func (s *Server) acquireConnSlot(nc net.Conn) bool {
 	ok, first := s.connections.acquire()
 	if first {
 		s.cfg.Logger.Error("too many connections: further ones are closed at once; raise max-connections or look for clients that leak them",
@@ -332,14 +332,14 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 	// Another node uses either Raft's protocol or Seata's. For Seata's, session.handle checks that the peer is a node.
 	mayBeNode := spoken == speaksNode || spoken == speaksSeata
 	if err == nil && onlyNode && !mayBeNode {
-		err = errTooMany
+		err = errTooManyConnections
 	}
 	if err != nil {
 		s.logEnd("closed a connection before its protocol was known", nc, err)
 		_ = nc.Close()
 		return
 	}
-	why := s.admits(spoken, c)
+	why := s.checkTLSPolicy(spoken, c)
 	if why != nil && spoken != speaksHTTP { // For HTTP, withTLSPolicy decides for each request.
 		s.reject(spoken, c, why)
 		return
@@ -365,9 +365,9 @@ func (s *Server) detectProtocol(nc net.Conn) (wireProtocol, net.Conn, error) {
 	}
 	switch spoken {
 	case speaksTLS:
-		return s.secure(c)
+		return s.handshakeTLS(c)
 	case speaksRelay:
-		return s.secureRelayed(nc) // Pass nc, because c would replay the relay's preface.
+		return s.handshakeRelayed(nc) // Pass nc, because c would replay the relay's preface.
 	default:
 		return spoken, c, nil
 	}
@@ -395,14 +395,14 @@ func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Cer
 		transport:    transport,
 		from:         remoteOf(nc).Addr().Unmap(),
 		certificate:  certificate,
-		admitsNode:   func() error { return s.admitsNode(nc) },
+		checkNode:    func() error { return s.checkNode(nc) },
 		endWithReset: func() { _ = setLinger(nc, 0) },
 		ready:        make(chan struct{}),
 	}
 	ses.relayed = isRelayed(nc)
 	ses.conn = rpc.New(nc, rpc.Options{
 		Handler: ses.handle, ReadIdle: s.cfg.ReadIdleTimeout, Compressors: &s.compressors,
-		IDsAfter: s.orders.next(), Stray: ses.stray,
+		IDsAfter: s.idRanges.next(), Stray: ses.routeStray,
 	})
 	ses.channel = s.cfg.Peers.Open(ses.conn, remoteOf(nc))
 	s.mu.Lock()
@@ -418,13 +418,13 @@ func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Cer
 	<-ses.conn.Done()
 	ses.channel.Close()
 	ses.conn.Wait()
-	ses.early.end()
+	ses.early.stopTimer()
 	ses.endReservations()
 	if ses.guest != nil {
 		ses.guest.Close()
 	}
 	s.mu.Lock()
-	s.uncount(ses)
+	s.stopVouching(ses)
 	delete(s.sessions, ses)
 	s.mu.Unlock()
 	s.logEnd("a connection ended", nc, ses.conn.Err(), "application", ses.application())
@@ -494,7 +494,7 @@ func (s *Server) closeConnections(ctx context.Context) error {
 		ses.conn.Close(errShutdown)
 	}
 	s.mu.Lock()
-	for c := range s.carriers {
+	for c := range s.grpcConns {
 		c.Close()
 	}
 	s.mu.Unlock()
@@ -502,9 +502,9 @@ func (s *Server) closeConnections(ctx context.Context) error {
 	if err != nil {
 		err = errors.Join(err, s.http.Close())
 	}
-	s.handoff.end()
-	s.limits.begins.set(0, 0) // Disable admission control, so that the queued begins are released.
-	s.work.Wait()
+	s.handoff.closeOnce()
+	s.limits.begins.configure(0, 0) // Disable admission control, so that the queued begins are released.
+	s.goroutines.Wait()
 	if lost > 0 {
 		err = errors.Join(err, fmt.Errorf("answers to %d clients may be lost: %w", lost, ctx.Err()))
 	}

@@ -35,15 +35,15 @@ type session struct {
 	relayed bool
 	// certificate is the client's TLS certificate, or nil.
 	certificate *x509.Certificate
-	// known is the authenticated application. It is nil before the registration, and always nil without
+	// authenticated is the authenticated application. It is nil before the registration, and always nil without
 	// Config.Programs. Writes must hold Server.mu.
-	known atomic.Pointer[authenticatedProgram]
+	authenticated atomic.Pointer[authenticatedProgram]
 	// vouching is true while the session is counted in Server.vouchers. Server.mu guards it.
-	counted bool
+	vouching bool
 	// onlyNode is true if the connection exceeds the connection limit, and may stay only if the peer is another node.
 	onlyNode bool
-	// admitsNode returns an error if the peer may not register as another node.
-	admitsNode func() error
+	// checkNode returns an error if the peer may not register as another node.
+	checkNode func() error
 	// endWithReset makes the connection end with a TCP reset, even if this process is killed. seata-go reconnects only
 	// after a reset. After an orderly close it gives up permanently.
 	endWithReset func()
@@ -53,8 +53,8 @@ type session struct {
 	guest *cluster.Guest
 	// early buffers the requests that arrive before the registration.
 	early earlyRequests
-	// reserver is the client id under which this session has reserved rows, or "" if it has not.
-	reserver string
+	// reservingClientID is the client id under which this session has reserved rows, or "" if it has not.
+	reservingClientID string
 }
 
 // handle dispatches one incoming message. It runs on the connection's reader goroutine, and does not block.
@@ -65,7 +65,7 @@ func (s *session) handle(_ *rpc.Conn, r rpc.Request) {
 		return
 	}
 	if s.onlyNode && !cluster.IsNode(r.Head) {
-		s.conn.Close(errTooMany)
+		s.conn.Close(errTooManyConnections)
 		return
 	}
 	switch m := r.Message.(type) {
@@ -78,11 +78,11 @@ func (s *session) handle(_ *rpc.Conn, r rpc.Request) {
 	default:
 		id := s.channel.Identity()
 		if id == nil {
-			s.keepEarly(r)
+			s.bufferEarly(r)
 			return
 		}
 		if merged, ok := m.(*protocol.Merged); ok {
-			s.merged(id, r, merged)
+			s.handleMerged(id, r, merged)
 			return
 		}
 		ok := s.request(id, m, r.Head, func(answer protocol.Message, head map[string]string) {
@@ -102,10 +102,10 @@ func (s *session) refuse(why error, m protocol.Message) {
 // request handles one request of a registered client. It answers a few of Qiao's extensions itself, and passes the rest
 // to the coordinator. It returns false, without replying, if m is not a request.
 func (s *session) request(id *peers.Identity, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
-	s.prove(id, m)
+	s.registerImpliedResource(id, m)
 	from := coordinator.Caller{ClientID: id.ClientID, ApplicationID: id.ApplicationID, Group: id.Group, Qiao: id.Qiao}
-	if is := s.known.Load(); is != nil {
-		from.OwnOnly = is.principal.OwnOnly
+	if program := s.authenticated.Load(); program != nil {
+		from.OwnOnly = program.principal.OwnOnly
 	} else if action, ok := actionOfConsumer(id, m); ok {
 		// This is done only on a server without credentials. With credentials, an application must not be able to
 		// trigger phase two of another application's actions.
@@ -117,7 +117,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	if query, ok := m.(*protocol.GlobalLockQuery); ok {
 		switch op := ext.OpOf(head); {
 		case op == ext.OpReserve:
-			s.reserver = from.ClientID
+			s.reservingClientID = from.ClientID
 		case op == ext.OpKeepAlive: // Keep-alives bypass the limits. Otherwise an overload would make transactions roll back.
 			if s.server.sharesStore() {
 				s.server.cfg.Mesh.RelayKeepAlive(from, ext.ParseKeepAlive(head))
@@ -157,8 +157,8 @@ func (s *Server) sharesStore() bool { return s.cfg.Mesh != nil && s.cfg.Store ==
 // endReservations releases the client's row reservations after its connection has ended. The request goes through the
 // coordinator, because another node may keep the reservations.
 func (s *session) endReservations() {
-	if s.reserver != "" {
-		s.server.handle(coordinator.Caller{ClientID: s.reserver, Qiao: true}, &protocol.GlobalLockQuery{},
+	if s.reservingClientID != "" {
+		s.server.handle(coordinator.Caller{ClientID: s.reservingClientID, Qiao: true}, &protocol.GlobalLockQuery{},
 			ext.Release{Scope: protocol.ReleaseConnection}.Head(), func(protocol.Message, map[string]string) {})
 	}
 }
@@ -190,26 +190,26 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 		s.registerNode(r)
 		return
 	}
-	if s.turnAway() {
+	if s.closeIfOutside() {
 		return
 	}
-	if err := s.identify(r, &m.Identity); err != nil {
+	if err := s.authenticate(r, &m.Identity); err != nil {
 		s.logRefusal(&m.Identity, err)
-		s.reply(r, &protocol.RegisterTMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, err.Error()))
+		s.reply(r, &protocol.RegisterTMResult{Result: failed(err), Version: protocol.SeataVersion}, welcomeHead(r, ext.Extended, err.Error()))
 		return
 	}
-	can := ext.ParseHello(r.Head).Capabilities
-	if can.Has(ext.SeataUndo) { // Java's transaction manager uses a separate connection, on which it sends no RegisterRM.
-		s.channel.SetCapabilities(can)
+	capabilities := ext.ParseHello(r.Head).Capabilities
+	if capabilities.Has(ext.SeataUndo) { // Java's transaction manager uses a separate connection, on which it sends no RegisterRM.
+		s.channel.SetCapabilities(capabilities)
 	}
-	qiao := can.GoSDK()
-	if err := s.channel.RegisterTM(&m.Identity, qiao); err != nil {
+	isGoSDK := capabilities.GoSDK()
+	if err := s.channel.RegisterTM(&m.Identity, isGoSDK); err != nil {
 		return // The connection has ended.
 	}
 	// Only seata-go registers without waiting for the response. It is also treated as a resource manager that does not
 	// name its resources.
-	unnamed := r.OneWay && !qiao
-	if unnamed {
+	isSeataGo := r.OneWay && !isGoSDK
+	if isSeataGo {
 		if err := s.channel.RegisterUnnamed(&m.Identity); err != nil {
 			return
 		}
@@ -217,17 +217,17 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	}
 	s.conn.SpeakAs(r)
 	s.logRegistration("a transaction manager registered", &m.Identity)
-	head := welcome(r, s.server.capabilities(), "")
+	head := welcomeHead(r, s.server.capabilities(), "")
 	s.reply(r, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, head)
-	if unnamed {
+	if isSeataGo {
 		s.server.cfg.Coordinator.ApplicationUp(m.ApplicationID)
 	}
 	s.handleEarly()
 }
 
-// turnAway closes the connection if Config.Outside says that this node cannot serve clients, and reports whether it did
+// closeIfOutside closes the connection if Config.Outside says that this node cannot serve clients, and reports whether it did
 // so. The client then reconnects, preferably to another node.
-func (s *session) turnAway() bool {
+func (s *session) closeIfOutside() bool {
 	if outside := s.server.cfg.Outside; outside == nil || !outside() {
 		return false
 	}
@@ -243,7 +243,7 @@ func (s *session) registerNode(r rpc.Request) {
 		s.refuse(errBothClientAndNode, r.Message)
 		return
 	}
-	if err := s.admitsNode(); err != nil {
+	if err := s.checkNode(); err != nil {
 		s.server.cfg.Logger.Warn("refused a link of another node", "client", s.conn.RemoteAddr(), "reason", err)
 		cluster.Refuse(s.conn, r, err)
 		return
@@ -257,12 +257,12 @@ func (s *session) registerNode(r rpc.Request) {
 
 // registerRM handles the registration of a resource manager, which may be repeated on the same connection.
 func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
-	if s.turnAway() {
+	if s.closeIfOutside() {
 		return
 	}
-	if err := s.identify(r, &m.Identity); err != nil {
+	if err := s.authenticate(r, &m.Identity); err != nil {
 		s.logRefusal(&m.Identity, err)
-		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, err.Error()))
+		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcomeHead(r, ext.Extended, err.Error()))
 		return
 	}
 	hello := ext.ParseHello(r.Head)
@@ -279,7 +279,7 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	case err != nil:
 		s.server.cfg.Logger.Warn("refused to register a resource manager", "client", s.conn.RemoteAddr(),
 			"application", m.ApplicationID, "error", err)
-		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
+		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcomeHead(r, ext.Extended, ""))
 		return
 	}
 	for _, h := range s.channel.Observe(m.ResourceIDs, hello) {
@@ -296,35 +296,35 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 		s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
 	}
 	// Java sends no RegisterTM on this connection, so it must learn the capabilities here.
-	can := ext.Extended | s.server.capabilities().If(hello.Capabilities.Has(ext.SeataUndo))
-	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, can, ""))
+	capabilities := ext.Extended | s.server.capabilities().If(hello.Capabilities.Has(ext.SeataUndo))
+	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcomeHead(r, capabilities, ""))
 	for _, resource := range added {
 		s.server.cfg.Coordinator.ResourceUp(resource)
 	}
 	s.handleEarly()
 }
 
-// prove registers the client as a resource manager of the resource that request m names, unless it is registered
+// registerImpliedResource registers the client as a resource manager of the resource that request m names, unless it is registered
 // already. Java's clients need this for a resource id with a comma, which their registration splits (see
 // peers.Channel.Prove).
 //
 // Qiao's clients are skipped, because they register every resource. So are saga branches, whose resource id names a
 // step.
-func (s *session) prove(id *peers.Identity, m protocol.Message) {
-	var of protocol.BranchType
+func (s *session) registerImpliedResource(id *peers.Identity, m protocol.Message) {
+	var branchType protocol.BranchType
 	var resource string
 	switch m := m.(type) {
 	case *protocol.BranchRegister:
-		of = m.Type
+		branchType = m.Type
 		resource = m.ResourceID
 	case *protocol.BranchReport:
-		of = m.Type
+		branchType = m.Type
 		resource = m.ResourceID
 	case *protocol.GlobalLockQuery:
-		of = m.Type
+		branchType = m.Type
 		resource = m.ResourceID
 	}
-	if id.Qiao || of == protocol.TypeSaga || !s.channel.Prove(of, resource) {
+	if id.Qiao || branchType == protocol.TypeSaga || !s.channel.Prove(branchType, resource) {
 		return
 	}
 	s.server.cfg.Logger.Info("a client is treated as the resource manager of a resource that its request names", "client", s.conn.RemoteAddr(), "transport", s.transport,
@@ -335,7 +335,7 @@ func (s *session) prove(id *peers.Identity, m protocol.Message) {
 func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 	s.channel.Unregister(m.ResourceIDs)
 	s.logRegistration("a resource manager withdrew resources", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
-	s.reply(r, &protocol.UnregisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
+	s.reply(r, &protocol.UnregisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcomeHead(r, ext.Extended, ""))
 }
 
 // capabilities returns the protocol extensions that the server announces to clients.
@@ -345,13 +345,13 @@ func (s *Server) capabilities() ext.Capabilities {
 	return always | ext.ReserveFirst.If(s.sharesStore()) | reports.If(s.cfg.Hazards != nil) | ext.CanIdentify.If(s.cfg.Identify != nil)
 }
 
-// welcome returns the head map for the response to the registration r, with the server's capabilities and the reason
+// welcomeHead returns the head map for the response to the registration r, with the server's capabilities and the reason
 // for a refusal, if any. It returns nil for a client that does not use Qiao's extensions.
-func welcome(r rpc.Request, can ext.Capabilities, refusal string) map[string]string {
+func welcomeHead(r rpc.Request, capabilities ext.Capabilities, refusal string) map[string]string {
 	if !ext.ParseHello(r.Head).Capabilities.SpeaksExtensions() {
 		return nil
 	}
-	return ext.Welcome{Capabilities: can, Reason: refusal}.Head()
+	return ext.Welcome{Capabilities: capabilities, Reason: refusal}.Head()
 }
 
 func succeeded() protocol.Result { return protocol.Result{Code: protocol.ResultSuccess} }
@@ -367,17 +367,17 @@ func (s *session) application() string {
 	return ""
 }
 
-func (s *session) logRefusal(who *protocol.Identity, why error) {
-	if !s.server.shouldLogRefusal(clientOrigin{who.ApplicationID, s.from}) {
+func (s *session) logRefusal(identity *protocol.Identity, why error) {
+	if !s.server.shouldLogRefusal(clientOrigin{identity.ApplicationID, s.from}) {
 		return
 	}
 	s.server.cfg.Logger.Warn("refused to register a program", "client", s.conn.RemoteAddr(), "transport", s.transport,
-		"application", who.ApplicationID, "reason", why)
+		"application", identity.ApplicationID, "reason", why)
 }
 
-func (s *session) logRegistration(message string, who *protocol.Identity, more ...any) {
+func (s *session) logRegistration(message string, identity *protocol.Identity, more ...any) {
 	s.server.cfg.Logger.Info(message, append([]any{"client", s.conn.RemoteAddr(), "transport", s.transport,
-		"application", who.ApplicationID, "group", who.Group, "version", who.Version}, more...)...)
+		"application", identity.ApplicationID, "group", identity.Group, "version", identity.Version}, more...)...)
 }
 
 // logEnd logs why a connection ended. It uses the debug level if the peer closed the connection, the server is shutting
@@ -385,7 +385,7 @@ func (s *session) logRegistration(message string, who *protocol.Identity, more .
 func (s *Server) logEnd(message string, nc net.Conn, err error, more ...any) {
 	args := append([]any{"client", nc.RemoteAddr(), "reason", err}, more...)
 	switch {
-	case errors.Is(err, errShutdown), errors.Is(err, errTooMany), errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed),
+	case errors.Is(err, errShutdown), errors.Is(err, errTooManyConnections), errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed),
 		errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
 		s.cfg.Logger.Debug(message, args...)
 	case errors.As(err, new(*certs.Error)) && !s.tlsFailures.isNew(remoteOf(nc).Addr(), err):

@@ -48,8 +48,8 @@ var prefaces = []struct {
 const longestPreface = 16
 
 var (
-	errForeign = errors.New("it speaks neither Seata's protocol nor HTTP")
-	errSilent  = errors.New("it did not show its protocol in time")
+	errUnknownProtocol = errors.New("it speaks neither Seata's protocol nor HTTP")
+	errSniffTimeout    = errors.New("it did not show its protocol in time")
 )
 
 // sniff reads from nc until it can identify the protocol, for at most timeout. It returns a connection that replays the
@@ -63,47 +63,47 @@ func sniff(nc net.Conn, timeout time.Duration) (wireProtocol, net.Conn, error) {
 	for n < len(buf) {
 		got, err := nc.Read(buf[n:])
 		n += got
-		what, open := match(buf[:n])
+		spoken, needsMore := matchPreface(buf[:n])
 		switch {
-		case what != speaksUnknown:
-			return what, &peekedConn{Conn: nc, read: buf[:n]}, nc.SetReadDeadline(time.Time{})
-		case !open:
-			return what, nil, fmt.Errorf("%w: it begins with %q", errForeign, buf[:n])
+		case spoken != speaksUnknown:
+			return spoken, &peekedConn{Conn: nc, unread: buf[:n]}, nc.SetReadDeadline(time.Time{})
+		case !needsMore:
+			return spoken, nil, fmt.Errorf("%w: it begins with %q", errUnknownProtocol, buf[:n])
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return what, nil, fmt.Errorf("%w, %v: got %q", errSilent, timeout, buf[:n])
+			return spoken, nil, fmt.Errorf("%w, %v: got %q", errSniffTimeout, timeout, buf[:n])
 		case err != nil:
-			return what, nil, err
+			return spoken, nil, err
 		}
 	}
-	return speaksUnknown, nil, fmt.Errorf("%w: it begins with %q", errForeign, buf[:n])
+	return speaksUnknown, nil, fmt.Errorf("%w: it begins with %q", errUnknownProtocol, buf[:n])
 }
 
 // matchPreface returns the protocol whose preface is at the start of received. If there is none, needsMore reports
 // whether more bytes could still complete a preface.
-func match(read []byte) (what wireProtocol, open bool) {
-	for _, o := range prefaces {
+func matchPreface(received []byte) (spoken wireProtocol, needsMore bool) {
+	for _, preface := range prefaces {
 		switch {
-		case bytes.HasPrefix(read, []byte(o.bytes)):
-			return o.spoken, false
-		case strings.HasPrefix(o.bytes, string(read)):
-			open = true
+		case bytes.HasPrefix(received, []byte(preface.bytes)):
+			return preface.spoken, false
+		case strings.HasPrefix(preface.bytes, string(received)):
+			needsMore = true
 		}
 	}
-	return speaksUnknown, open
+	return speaksUnknown, needsMore
 }
 
 // peekedConn is a connection whose first bytes have been read by sniff. Read returns those bytes first.
 type peekedConn struct {
 	net.Conn
-	read []byte
+	unread []byte
 }
 
 func (c *peekedConn) Read(p []byte) (int, error) {
-	if len(c.read) == 0 {
+	if len(c.unread) == 0 {
 		return c.Conn.Read(p)
 	}
-	n := copy(p, c.read)
-	c.read = c.read[n:]
+	n := copy(p, c.unread)
+	c.unread = c.unread[n:]
 	return n, nil
 }
 

@@ -15,34 +15,34 @@ const (
 	// firstOrderID keeps the message ids of phase-two requests far from the ids of a client's own requests. See
 	// rpc.Options.IDsAfter.
 	firstOrderID = 1 << 30
-	// ordersApart is the distance between the first ids of two connections, so that the id of a response identifies its
+	// idRangeSize is the distance between the first ids of two connections, so that the id of a response identifies its
 	// request across connections.
-	ordersApart = 1 << 20
+	idRangeSize = 1 << 20
 )
 
 // messageIDRanges assigns each connection a separate range of message ids. The ranges are reused after 1,024
 // connections.
-type ranges struct{ given atomic.Uint32 }
+type messageIDRanges struct{ assigned atomic.Uint32 }
 
 // next returns the start of the range for a new connection.
-func (r *ranges) next() int32 {
-	const rangeCount = firstOrderID / ordersApart
-	index := (r.given.Add(1) - 1) % rangeCount
-	return firstOrderID + int32(index)*ordersApart
+func (r *messageIDRanges) next() int32 {
+	const rangeCount = firstOrderID / idRangeSize
+	index := (r.assigned.Add(1) - 1) % rangeCount
+	return firstOrderID + int32(index)*idRangeSize
 }
 
 // routeStray handles a response for which no request is pending on this connection. If it is a phase-two response,
 // routeStray offers it to the other connections of the same application and address, until one of them has a pending
 // request with that id.
-func (s *session) stray(id int32, r rpc.Response) {
+func (s *session) routeStray(id int32, r rpc.Response) {
 	<-s.ready
 	switch r.Message.(type) {
 	case *protocol.BranchCommitResult, *protocol.BranchRollbackResult:
 	default:
 		return
 	}
-	me := s.channel.Identity()
-	if me == nil || me.Qiao {
+	identity := s.channel.Identity()
+	if identity == nil || identity.Qiao {
 		return
 	}
 	var others []*session
@@ -54,8 +54,8 @@ func (s *session) stray(id int32, r rpc.Response) {
 	}
 	s.server.mu.Unlock()
 	for _, other := range others {
-		its := other.channel.Identity()
-		if its == nil || its.ApplicationID != me.ApplicationID {
+		otherIdentity := other.channel.Identity()
+		if otherIdentity == nil || otherIdentity.ApplicationID != identity.ApplicationID {
 			continue
 		}
 		if other.conn.Resolve(id, r) {

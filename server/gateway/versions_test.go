@@ -20,7 +20,7 @@ import (
 )
 
 // framesV0 returns the frames of protocol version 0 that Java's encoders wrote, keyed by name and Seata version.
-func frames0(t *testing.T) map[string][]byte {
+func framesV0(t *testing.T) map[string][]byte {
 	t.Helper()
 	f, err := os.Open("../../protocol/testdata/v0/frames.jsonl")
 	require.NoError(t, err)
@@ -38,7 +38,7 @@ func frames0(t *testing.T) map[string][]byte {
 }
 
 // receiveV0 reads as many bytes as want has, and checks that they equal want.
-func (c *client) receive0(want []byte) {
+func (c *client) receiveV0(want []byte) {
 	c.t.Helper()
 	b := make([]byte, len(want))
 	_, err := io.ReadFull(c, b)
@@ -65,14 +65,14 @@ func TestVersion0Client(t *testing.T) {
 		reply(answers[m.TypeCode()], nil)
 		return from.ApplicationID == "app" && answers[m.TypeCode()] != nil
 	}
-	frames := frames0(t)
+	frames := framesV0(t)
 	c := w.dial()
 	// Write all frames at once, to test that the server can split them although they have no length field.
 	c.write(bytes.Join([][]byte{
 		frames["HeartbeatRequest 0.6.1"], frames["RegisterTM 0.6.1"], frames["RegisterRM 0.6.1"], frames["Merged 0.6.1"],
 	}, nil))
 	for _, name := range []string{"HeartbeatResponse", "RegisterTMResult", "RegisterRMResult", "MergedResult"} {
-		c.receive0(frames[name+" 2.5.0"])
+		c.receiveV0(frames[name+" 2.5.0"])
 	}
 	require.Equal(t, []string{"jdbc:mysql://192.0.2.2:3306/a", "jdbc:mysql://192.0.2.2:3306/b"}, w.coordinator.resourcesUp())
 
@@ -90,7 +90,7 @@ func TestVersion0Client(t *testing.T) {
 	for _, frame := range [][]byte{order, outcome} { // Set the request id in both frames.
 		binary.BigEndian.PutUint32(frame[10:], firstOrderID+1)
 	}
-	c.receive0(order)
+	c.receiveV0(order)
 	c.write(outcome)
 	require.Equal(t, protocol.BranchPhaseTwoCommitted, (<-done).(*protocol.BranchCommitResult).Status)
 }
@@ -98,7 +98,7 @@ func TestVersion0Client(t *testing.T) {
 func TestVersion0RequestNeedsRegistration(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()
-	c.write(frames0(t)["GlobalBegin 0.6.1"])
+	c.write(framesV0(t)["GlobalBegin 0.6.1"])
 	c.closedByServer()
 	w.eventuallyLogs("a request came before any registration")
 }

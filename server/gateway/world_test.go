@@ -30,40 +30,40 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 const patience = time.Minute
 
 // fakeCoordinator is a coordinator whose responses the test supplies.
-type scripted struct {
+type fakeCoordinator struct {
 	mu     sync.Mutex
 	handle func(coordinator.Caller, protocol.Message, map[string]string, coordinator.Replier) bool
 	up     []string
 }
 
-func (s *scripted) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
+func (s *fakeCoordinator) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	s.mu.Lock()
 	handle := s.handle
 	s.mu.Unlock()
 	return handle(from, m, head, reply)
 }
 
-func (s *scripted) ResourceUp(resource string) {
+func (s *fakeCoordinator) ResourceUp(resource string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.up = append(s.up, resource)
 }
 
-func (s *scripted) ApplicationUp(application string) { s.ResourceUp("any of " + application) }
+func (s *fakeCoordinator) ApplicationUp(application string) { s.ResourceUp("any of " + application) }
 
-func (s *scripted) resourcesUp() []string {
+func (s *fakeCoordinator) resourcesUp() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]string(nil), s.up...)
 }
 
-func (s *scripted) Stats() coordinator.Stats { return coordinator.Stats{Begun: 42} }
+func (s *fakeCoordinator) Stats() coordinator.Stats { return coordinator.Stats{Begun: 42} }
 
 // world is a test server with a separate port, a fake coordinator and a captured log.
 type world struct {
 	*Server
 	t           *testing.T
-	coordinator *scripted
+	coordinator *fakeCoordinator
 	log         *syncbuf.Buffer
 	address     string
 	served      chan error
@@ -71,7 +71,7 @@ type world struct {
 
 // answerStatus is a handler that responds to a GlobalStatusRequest and recognizes no other request. That is enough for
 // most tests.
-func status(_ coordinator.Caller, m protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
+func answerStatus(_ coordinator.Caller, m protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
 	if _, ok := m.(*protocol.GlobalStatusRequest); !ok {
 		return false
 	}
@@ -88,7 +88,7 @@ func newWorld(t *testing.T, adjust func(*Config)) *world {
 
 func newWorldOn(t *testing.T, l net.Listener, adjust func(*Config)) *world {
 	t.Helper()
-	w := &world{t: t, coordinator: &scripted{handle: status}, log: &syncbuf.Buffer{}, served: make(chan error, 1)}
+	w := &world{t: t, coordinator: &fakeCoordinator{handle: answerStatus}, log: &syncbuf.Buffer{}, served: make(chan error, 1)}
 	logger := slog.New(slog.NewTextHandler(w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	cfg := Config{
 		Coordinator: w.coordinator, Peers: peers.New(logger), Logger: logger,

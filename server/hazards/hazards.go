@@ -22,19 +22,19 @@ const (
 	// activeFor is how long a kind of hazard counts as active after its latest occurrence. It equals the time range of
 	// the Prometheus alert QiaoHazard.
 	activeFor = time.Hour
-	// keptFor is how long an example of a hazard is kept.
-	keptFor = 24 * time.Hour
+	// exampleRetention is how long an example of a hazard is kept.
+	exampleRetention = 24 * time.Hour
 
-	// maxName is the length to which an application's name and an unknown kind are clipped.
-	maxName = 100
+	// maxNameLength is the length to which an application's name and an unknown kind are clipped.
+	maxNameLength = 100
 )
 
 // Recorder collects the hazards of one node. It belongs to the node rather than to the coordinator, because a cluster
 // node replaces its coordinator with each term as leader. It is safe for concurrent use.
 type Recorder struct {
-	log   *slog.Logger
-	now   func() time.Time
-	limit hazard.Limiter
+	log        *slog.Logger
+	now        func() time.Time
+	logLimiter hazard.Limiter
 	// observer is set by Observe, and may be nil.
 	observer func(application string, h ext.Hazard)
 	// clientKindOf is set by WordRemediesFor, and may be nil.
@@ -58,8 +58,8 @@ func (r *Recorder) Observe(f func(application string, h ext.Hazard)) { r.observe
 // application uses. f returns that kind. Call it before the first Add.
 func (r *Recorder) WordRemediesFor(f func(application string) ext.ClientKind) { r.clientKindOf = f }
 
-// addressee returns the kind of client used by the service that must apply the remedy for h.
-func (r *Recorder) addressee(application string, h ext.Hazard) ext.ClientKind {
+// remedyClientKind returns the kind of client used by the service that must apply the remedy for h.
+func (r *Recorder) remedyClientKind(application string, h ext.Hazard) ext.ClientKind {
 	if r.clientKindOf == nil {
 		return ""
 	}
@@ -73,19 +73,19 @@ func (r *Recorder) addressee(application string, h ext.Hazard) ext.ClientKind {
 func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	if h.Kind.Remedy() == "" {
 		// Map unknown kinds to HazardOther, so that clients cannot create new label values in the metric.
-		h.Cause = clip.Ellipsis(string(h.Kind), maxName) + ": " + h.Cause
+		h.Cause = clip.Ellipsis(string(h.Kind), maxNameLength) + ": " + h.Cause
 		h.Kind = ext.HazardOther
 	}
 	h = hazard.Clip(h)
-	application = clip.Ellipsis(application, maxName)
+	application = clip.Ellipsis(application, maxNameLength)
 	now := r.now().UTC()
 	// Healthy systems with Java services report unverified calls all the time. So these are counted and passed to the
 	// observer, but not logged or listed.
 	timelineOnly := h.Kind == ext.HazardUnverifiedCall
 	var client ext.ClientKind
 	if !timelineOnly {
-		client = r.addressee(application, h)
-		r.limit.LogFor(context.Background(), r.log, now, hazard.Counted{Hazard: h, Count: count}, client, "application", application)
+		client = r.remedyClientKind(application, h)
+		r.logLimiter.LogFor(context.Background(), r.log, now, hazard.Counted{Hazard: h, Count: count}, client, "application", application)
 	}
 	if r.observer != nil {
 		r.observer(application, h)
@@ -122,13 +122,13 @@ func (r *Recorder) Recent() []operator.Hazards {
 	return Merge(nil, r.recent...)
 }
 
-// expire updates the Active flags, and drops examples that are older than keptFor. The caller must hold r.mu.
+// expire updates the Active flags, and drops examples that are older than exampleRetention. The caller must hold r.mu.
 func (r *Recorder) expire(now time.Time) {
 	for i := range r.recent {
 		h := &r.recent[i]
 		latest := h.Examples[0].At // The examples are sorted newest first.
 		h.Active = now.Sub(latest) < activeFor && !ext.HazardKind(h.Kind).Advisory()
-		h.Examples = slices.DeleteFunc(h.Examples, func(e operator.Hazard) bool { return now.Sub(e.At) >= keptFor })
+		h.Examples = slices.DeleteFunc(h.Examples, func(e operator.Hazard) bool { return now.Sub(e.At) >= exampleRetention })
 	}
 	r.recent = slices.DeleteFunc(r.recent, func(h operator.Hazards) bool { return len(h.Examples) == 0 })
 }

@@ -33,7 +33,7 @@ func TestAFloodIsCountedAndAgesOut(t *testing.T) {
 
 	now = now.Add(activeFor)
 	require.False(t, r.Recent()[0].Active)
-	now = now.Add(keptFor)
+	now = now.Add(exampleRetention)
 	require.Empty(t, r.Recent())
 	require.EqualValues(t, 201, r.Total(ext.HazardLateWrite))
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
-func benchOn(t *testing.T, store archive.Store) *bench {
-	b := newBench(t)
+func benchOn(t *testing.T, store archive.Store) *testHistory {
+	b := newTestHistory(t)
 	b.cfg.Archive = store
 	b.restart()
 	return b
 }
 
-func (b *bench) searchesAndPrunes() {
+func (b *testHistory) searchesAndPrunes() {
 	b.finish(0, 5000, ago(time.Hour))
 	require.Equal(b.t, 5000, len(b.all(operator.HistoryFilter{}).Items))
 	for order := 1; order < 5000; order += 333 {

@@ -29,14 +29,14 @@ const (
 	firstBlockID = 1 << 48
 )
 
-// idAt returns the smallest block id for a time in Unix milliseconds.
-func idAt(millis int64) int64 {
+// firstIDAt returns the smallest block id for a time in Unix milliseconds.
+func firstIDAt(millis int64) int64 {
 	const maxMillis = 1<<(63-serialBits) - 1
 	return min(max(millis, 0), maxMillis) << serialBits
 }
 
 // latestTime returns the time of the latest record in b, in Unix milliseconds. It is the inverse of firstIDAt.
-func lastOf(b *archive.Block) int64 { return b.ID >> serialBits }
+func latestTime(b *archive.Block) int64 { return b.ID >> serialBits }
 
 // Serial numbers start at a random value, so that nodes that share a database are unlikely to use the same block id.
 var (
@@ -75,8 +75,8 @@ func (c *chunk) accepts(first, last int64) bool {
 	return len(c.raw) < blockBytes && span < blockSpan
 }
 
-// added updates the count and the time range, after records have been appended to raw.
-func (c *chunk) added(count, first, last int64) {
+// noteAppended updates the count and the time range, after records have been appended to raw.
+func (c *chunk) noteAppended(count, first, last int64) {
 	if c.count == 0 {
 		c.first = first
 	}
@@ -85,9 +85,9 @@ func (c *chunk) added(count, first, last int64) {
 	c.last = max(c.last, last)
 }
 
-// block compresses the chunk into a block. The block's Bloom filter contains the values that searches match exactly:
+// toBlock compresses the chunk into a block. The block's Bloom filter contains the values that searches match exactly:
 // XIDs, business keys, transaction names and services.
-func (c *chunk) block() archive.Block {
+func (c *chunk) toBlock() archive.Block {
 	terms := make([]archive.Term, 0, 2*c.count+16)
 	// recent is a small cache that drops most repeated terms.
 	var recent [256]archive.Term
@@ -119,7 +119,7 @@ func (c *chunk) block() archive.Block {
 
 	serial := (firstSerial + serials.Add(1)) & (1<<serialBits - 1)
 	b := archive.Block{
-		ID:     idAt(c.last) | serial,
+		ID:     firstIDAt(c.last) | serial,
 		First:  c.first,
 		Class:  c.class,
 		Filter: archive.NewFilter(terms),

@@ -12,16 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// heartbeat is the interval, in milliseconds, at which an idle node of a shared store renews its checkpoint.
-const heartbeat = 10_000
+// heartbeatMillis is the interval, in milliseconds, at which an idle node of a shared store renews its checkpoint.
+const heartbeatMillis = 10_000
 
 // checkpoint describes the completeness of the history as one node knows it, so that a search can report which periods
 // may be missing. Each node stores its checkpoint in the archive, as JSON.
 type checkpoint struct {
 	Node string `json:"node,omitempty"`
 	// Since is, for each class, the time from which the history is complete except for Gaps.
-	Since [classes]int64 `json:"since"`
-	Gaps  []operator.Gap `json:"gaps,omitempty"`
+	Since [numClasses]int64 `json:"since"`
+	Gaps  []operator.Gap    `json:"gaps,omitempty"`
 	// Reached is the position up to which the node has written its records.
 	Reached position `json:"reached"`
 	// Running is true while a node of a shared store runs. It may then have queued records that a crash would lose,
@@ -29,9 +29,9 @@ type checkpoint struct {
 	Running bool `json:"running,omitempty"`
 }
 
-// block returns an empty block with the id under which the checkpoint is stored. The id is a hash of the node's
+// emptyBlock returns an empty block with the id under which the checkpoint is stored. The id is a hash of the node's
 // address.
-func (c *checkpoint) block() archive.Block {
+func (c *checkpoint) emptyBlock() archive.Block {
 	return archive.Block{ID: int64(archive.TermOf(c.Node)%(firstBlockID-1)) + 1}
 }
 
@@ -49,9 +49,9 @@ func (c *checkpoint) absorb(other *checkpoint, alive bool) {
 	switch {
 	case !other.Running: // The node cannot have lost any queued records.
 	case !alive:
-		c.Gaps = addGap(c.Gaps, gap(from, now, operator.GapStopped))
-	case now-from > 3*heartbeat:
-		c.Gaps = addGap(c.Gaps, gap(from, now, operator.GapUnwritten))
+		c.Gaps = addGap(c.Gaps, newGap(from, now, operator.GapStopped))
+	case now-from > 3*heartbeatMillis:
+		c.Gaps = addGap(c.Gaps, newGap(from, now, operator.GapUnwritten))
 	}
 }
 
@@ -80,22 +80,22 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 		}
 	}
 	isOwn := func(c checkpoint) bool { return c.Node == h.cfg.Node }
-	own := slices.IndexFunc(all, isOwn)
+	ownIndex := slices.IndexFunc(all, isOwn)
 	switch now := time.Now().UnixMilli(); {
-	case w.own == nil:
-		w.own = &checkpoint{Node: h.cfg.Node, Since: [classes]int64{w.opened, w.opened}, Reached: position{Time: w.opened}}
+	case w.checkpoint == nil:
+		w.checkpoint = &checkpoint{Node: h.cfg.Node, Since: [numClasses]int64{w.opened, w.opened}, Reached: position{Time: w.opened}}
 		if len(all) > 0 {
-			w.own.Since = all[0].Since
+			w.checkpoint.Since = all[0].Since
 		}
-		if own >= 0 {
-			w.own.absorb(&all[own], false)
-			w.own.Reached = all[own].Reached
+		if ownIndex >= 0 {
+			w.checkpoint.absorb(&all[ownIndex], false)
+			w.checkpoint.Reached = all[ownIndex].Reached
 			h.mu.Lock()
-			h.resumed = w.own.Reached
+			h.resumed = w.checkpoint.Reached
 			h.mu.Unlock()
 		}
 	case len(all) == 0 && w.saved != nil: // The archive was emptied, or was replaced after damage.
-		w.own.Since = [classes]int64{now, now}
+		w.checkpoint.Since = [numClasses]int64{now, now}
 		w.saved = nil
 		w.prunedAt = time.Time{}
 	}
@@ -104,8 +104,8 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 
 // saveCheckpoint writes w.checkpoint to the archive if it has changed.
 func (w *writer) saveCheckpoint(ctx context.Context) (err error) {
-	b := w.own.block()
-	b.Data, err = json.Marshal(w.own)
+	b := w.checkpoint.emptyBlock()
+	b.Data, err = json.Marshal(w.checkpoint)
 	if err != nil {
 		return err
 	}
@@ -142,9 +142,9 @@ func (w *writer) adoptCheckpoints(ctx context.Context) error {
 		if w.h.cfg.isAlive(c.Node) {
 			continue
 		}
-		if time.Now().UnixMilli()-c.Reached.Time > 2*heartbeat {
-			w.own.absorb(c, false)
-			gone = append(gone, c.block())
+		if time.Now().UnixMilli()-c.Reached.Time > 2*heartbeatMillis {
+			w.checkpoint.absorb(c, false)
+			gone = append(gone, c.emptyBlock())
 		}
 	}
 	if len(gone) == 0 {

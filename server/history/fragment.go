@@ -10,12 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// fragment encodes entries as a fragment, which is a part of one transaction's timeline. A fragment is either stored
+// newFragment encodes entries as a fragment, which is a part of one transaction's timeline. A fragment is either stored
 // directly before its transaction's record ("attached"), or in a separate block ("loose").
 //
 // A fragment has the form of a record without an end time, so that the searches of every release skip it. Its name
 // field holds the encoded entries.
-func fragment(xid string, entries []entry) record {
+func newFragment(xid string, entries []entry) record {
 	raw := make([]byte, 0, 96*len(entries))
 	for i := range entries {
 		raw = entries[i].appendTo(raw)
@@ -25,12 +25,12 @@ func fragment(xid string, entries []entry) record {
 
 func (r *record) isFragment() bool { return r.ended == 0 }
 
-// Limits for a timeline, and for each of its fragments. maxName and maxDetail are lengths of texts.
+// Limits for a timeline, and for each of its fragments. maxNameLength and maxDetailLength are lengths of texts.
 const (
-	maxEvents  = 200
-	maxHazards = 10
-	maxName    = 200
-	maxDetail  = 500
+	maxEvents       = 200
+	maxHazards      = 10
+	maxNameLength   = 200
+	maxDetailLength = 500
 )
 
 // Kinds of entry that carry information about a timeline, but do not appear as events in it.

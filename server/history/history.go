@@ -40,8 +40,8 @@ type Config struct {
 const (
 	flushEvery = time.Second
 	// flushTimeout is the timeout of one flush. openCloseTimeout is how long Open and Close wait for the archive.
-	flushTimeout = 10 * time.Second
-	patience     = 3 * time.Second
+	flushTimeout     = 10 * time.Second
+	openCloseTimeout = 3 * time.Second
 	// maxQueue limits the size of the unwritten records, in bytes. The limit is 1/queueShare of the process's memory
 	// limit if that is less.
 	maxQueue   = 16 << 20
@@ -69,15 +69,15 @@ type History struct {
 	stop    func()
 	stopped chan struct{}
 
-	// turn is a lock that guards the archive and the writer. It is a channel so that the wait for it can be canceled.
+	// archiveLock is a lock that guards the archive and the writer. It is a channel so that the wait for it can be canceled.
 	// See withArchive.
-	turn   chan struct{}
-	writer writer
+	archiveLock chan struct{}
+	writer      writer
 
 	// mu guards the fields below. It is never held during I/O.
 	mu sync.Mutex
 	// queue holds the unwritten chunks of each class.
-	queue   [loose + 1][]*chunk
+	queue   [classLoose + 1][]*chunk
 	queued  int // bytes in queue, plus those being written
 	stats   Stats
 	gaps    []operator.Gap    // not yet passed to the writer
@@ -100,12 +100,12 @@ type position struct {
 func New(cfg Config) *History {
 	memoryLimit := debug.SetMemoryLimit(-1) // A negative value only reads the limit.
 	h := &History{
-		cfg:      cfg,
-		maxQueue: int(min(maxQueue, memoryLimit/queueShare)),
-		traces:   map[string]*trace{},
-		wake:     make(chan struct{}, 1),
-		stopped:  make(chan struct{}),
-		turn:     make(chan struct{}, 1),
+		cfg:         cfg,
+		maxQueue:    int(min(maxQueue, memoryLimit/queueShare)),
+		traces:      map[string]*trace{},
+		wake:        make(chan struct{}, 1),
+		stopped:     make(chan struct{}),
+		archiveLock: make(chan struct{}, 1),
 	}
 	h.writer = writer{h: h, opened: time.Now().UnixMilli()}
 	return h
@@ -114,7 +114,7 @@ func New(cfg Config) *History {
 // Open starts the background writer, and waits briefly for its first flush. Errors of the archive are logged, and the
 // writer retries.
 func (h *History) Open() {
-	life, stop := context.WithCancel(context.Background())
+	ctx, stop := context.WithCancel(context.Background())
 	h.stop = stop
 	loaded := make(chan struct{})
 	go func() {
@@ -123,14 +123,14 @@ func (h *History) Open() {
 		close(loaded)
 		ticks := time.NewTicker(flushEvery)
 		defer ticks.Stop()
-		for last := false; !last; {
+		for final := false; !final; {
 			select {
 			case <-ticks.C:
 			case <-h.wake:
-			case <-life.Done():
-				last = true
+			case <-ctx.Done():
+				final = true
 			}
-			h.flush(last)
+			h.flush(final)
 		}
 	}()
 	awaitBriefly(loaded)
@@ -146,7 +146,7 @@ func (h *History) Close() {
 func awaitBriefly(done <-chan struct{}) {
 	select {
 	case <-done:
-	case <-time.After(patience):
+	case <-time.After(openCloseTimeout):
 	}
 }
 
@@ -161,7 +161,7 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	h.recordRetry(before, b)
 	class := r.class()
 	limit := h.maxQueue
-	if class == committed {
+	if class == classCommitted {
 		limit -= limit / 4 // Reserve a quarter of the queue for failed transactions.
 	}
 	h.mu.Lock()
@@ -175,16 +175,16 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	h.seen.Time = max(h.seen.Time, r.ended)
 	if h.queued >= limit {
 		h.stats.Dropped++
-		h.gaps = addGap(h.gaps, gap(r.ended, r.ended, operator.GapUnwritten))
+		h.gaps = addGap(h.gaps, newGap(r.ended, r.ended, operator.GapUnwritten))
 		return
 	}
 	c := h.chunkFor(class, r.ended)
-	if h.keeps(t, r.ended) {
+	if h.shouldKeepTimeline(t, r.ended) {
 		t.observe(before, b)
 		h.appendTo(c, new(t.encode(r.xid)))
 	}
 	h.appendTo(c, &r)
-	c.added(1, r.ended, r.ended)
+	c.noteAppended(1, r.ended, r.ended)
 }
 
 // appendTo encodes a record into a chunk of the queue. The caller must hold h.mu.
@@ -198,23 +198,23 @@ func (h *History) appendTo(c *chunk, r *record) {
 func (h *History) InDoubt(b *storage.Batch) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.gaps = addGap(h.gaps, gap(b.At, b.At, operator.GapUnwritten))
+	h.gaps = addGap(h.gaps, newGap(b.At, b.At, operator.GapUnwritten))
 }
 
 // chunkFor returns the queued chunk to which the next record of a class is appended, and starts a new chunk if
 // necessary. In that case it wakes the writer if the queue is filling. The caller must hold h.mu.
 func (h *History) chunkFor(class int, ended int64) *chunk {
 	queue := h.queue[class]
-	var c *chunk
+	var previous *chunk
 	if len(queue) > 0 {
-		c = queue[len(queue)-1]
-		if c.accepts(ended, ended) {
-			return c
+		previous = queue[len(queue)-1]
+		if previous.accepts(ended, ended) {
+			return previous
 		}
 	}
 	next := &chunk{class: class}
-	if c != nil {
-		next.raw = make([]byte, 0, len(c.raw)+maxText)
+	if previous != nil {
+		next.raw = make([]byte, 0, len(previous.raw)+maxTextLength)
 	}
 	h.queue[class] = append(queue, next)
 	if h.queued >= h.maxQueue/16 && h.stats.Err == nil {
@@ -255,7 +255,7 @@ func (h *History) Unseen() operator.Gap {
 func (h *History) unseen() operator.Gap {
 	lastRecord := max(h.seen.Time, h.resumed.Time)
 	from := cmp.Or(lastRecord, h.writer.opened-1) // Without any record, start just before the history was opened.
-	return gap(from, time.Now().UnixMilli(), operator.GapStopped)
+	return newGap(from, time.Now().UnixMilli(), operator.GapStopped)
 }
 
 // Stats returns the current statistics.
@@ -269,7 +269,7 @@ func (h *History) Stats() Stats {
 // because damaged history data must not crash the server.
 func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 	select {
-	case h.turn <- struct{}{}:
+	case h.archiveLock <- struct{}{}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -277,7 +277,7 @@ func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("panic: %v", p)
 		}
-		<-h.turn
+		<-h.archiveLock
 	}()
 	// SQLite uses unsafe pointers, so make memory faults recoverable too.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -289,24 +289,24 @@ func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 
 // flush runs one round of the writer and updates the statistics. It logs when writing starts to fail, and when it
 // recovers. final is true for the last flush, which also closes the archive.
-func (h *History) flush(last bool) {
+func (h *History) flush(final bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), flushTimeout)
 	defer cancel()
 	var bytes int64
 	err := h.withArchive(ctx, func() error {
-		defer func() { bytes = h.writer.used }()
-		h.spillTraces(last) // Do this while holding archiveLock, so that no search misses the traces that are being moved.
-		return h.writer.flush(ctx, last)
+		defer func() { bytes = h.writer.usedBytes }()
+		h.spillTraces(final) // Do this while holding archiveLock, so that no search misses the traces that are being moved.
+		return h.writer.flush(ctx, final)
 	})
 	h.mu.Lock()
-	was := h.stats.Err
+	previousErr := h.stats.Err
 	h.stats.Err = err
 	h.stats.Bytes = bytes
 	h.mu.Unlock()
 	switch {
-	case err != nil && was == nil:
+	case err != nil && previousErr == nil:
 		h.cfg.Logger.Warn("the history of finished transactions cannot be written; transactions are not affected", "error", err)
-	case err == nil && was != nil:
+	case err == nil && previousErr != nil:
 		h.cfg.Logger.Info("the history of finished transactions is written again")
 	}
 }

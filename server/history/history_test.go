@@ -25,7 +25,7 @@ import (
 const day = 24 * time.Hour
 
 // testHistory is a History that the test flushes itself. Its archive counts reads and can be made to fail.
-type bench struct {
+type testHistory struct {
 	*History
 	t      *testing.T
 	path   string
@@ -53,8 +53,8 @@ func (f *faulty) Put(ctx context.Context, b *archive.Block) error {
 
 func (f *faulty) Spare(context.Context) (int64, error) { return f.spare, nil }
 
-func newBench(t *testing.T) *bench {
-	b := &bench{t: t, path: filepath.Join(t.TempDir(), "history ?#%.db")}
+func newTestHistory(t *testing.T) *testHistory {
+	b := &testHistory{t: t, path: filepath.Join(t.TempDir(), "history ?#%.db")}
 	b.faults = &faulty{Store: sqlite.New(b.path, 0, slog.New(slog.DiscardHandler)), spare: archive.Unlimited}
 	t.Cleanup(func() { require.NoError(t, b.faults.Close()) })
 	b.History = New(Config{Archive: b.faults, Keep: 7 * day, KeepFailed: 30 * day, MaxBytes: 1 << 30, Logger: slog.New(slog.DiscardHandler)})
@@ -64,7 +64,7 @@ func newBench(t *testing.T) *bench {
 }
 
 // restart simulates a crash: it discards everything in memory and reopens the archive.
-func (b *bench) restart() {
+func (b *testHistory) restart() {
 	require.NoError(b.t, b.faults.Close())
 	b.History = New(b.cfg)
 	b.flush(false)
@@ -74,7 +74,7 @@ func ago(d time.Duration) int64 { return time.Now().Add(-d).UnixMilli() }
 
 // finish records the orders with numbers in [from, to), three for each millisecond. Every hundredth order is rolled
 // back.
-func (b *bench) finish(from, to int, at int64) {
+func (b *testHistory) finish(from, to int, at int64) {
 	for i := from; i < to; i++ {
 		s := storage.State{
 			Global:   storage.Global{ApplicationID: "shop", Group: "g", Name: "placeOrder(int)", BeganAt: at - 5},
@@ -90,7 +90,7 @@ func (b *bench) finish(from, to int, at int64) {
 }
 
 // all searches with f, and returns the items of all pages.
-func (b *bench) all(f operator.HistoryFilter) (all operator.History) {
+func (b *testHistory) all(f operator.HistoryFilter) (all operator.History) {
 	b.t.Helper()
 	for f.Limit = operator.MaxPage; ; {
 		page, err := b.Search(b.t.Context(), f)
@@ -104,16 +104,16 @@ func (b *bench) all(f operator.HistoryFilter) (all operator.History) {
 	}
 }
 
-func (b *bench) has(order int) bool {
+func (b *testHistory) has(order int) bool {
 	return len(b.all(operator.HistoryFilter{Key: fmt.Sprint("order-", order)}).Items) == 1
 }
 
-func (b *bench) gaps() []operator.Gap {
+func (b *testHistory) gaps() []operator.Gap {
 	return b.all(operator.HistoryFilter{Key: "none"}).Coverage.Gaps
 }
 
 func TestEveryConditionSelects(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	b.finish(0, 3000, at)
 	b.finish(1000, 2000, at) // Record duplicates, as after a lost response from the database.
@@ -136,7 +136,7 @@ func TestEveryConditionSelects(t *testing.T) {
 }
 
 func TestASearchByKeyReadsFewBlocks(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	b.finish(0, 50_000, ago(time.Hour))
 	b.flush(false)
 	b.faults.reads = 0
@@ -145,7 +145,7 @@ func TestASearchByKeyReadsFewBlocks(t *testing.T) {
 }
 
 func TestAQuietServerMergesItsBlocks(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	for i := range maxParts + 10 {
 		b.finish(i, i+1, at)
@@ -154,12 +154,12 @@ func TestAQuietServerMergesItsBlocks(t *testing.T) {
 	b.restart()
 	blocks, _, err := b.writer.inventory(t.Context())
 	require.NoError(t, err)
-	require.Less(t, len(blocks[committed]), 10)
+	require.Less(t, len(blocks[classCommitted]), 10)
 	require.Len(t, b.all(operator.HistoryFilter{}).Items, maxParts+10)
 }
 
 func TestFailuresOutliveSuccessesByAge(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	b.finish(0, 2, ago(31*day))
 	b.finish(100, 102, ago(8*day))
 	b.flush(false)
@@ -169,7 +169,7 @@ func TestFailuresOutliveSuccessesByAge(t *testing.T) {
 }
 
 func TestSizeAndSpaceBoundIt(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	b.cfg.MaxBytes = 2 * minBytes
 	b.finish(0, 80_000, at)
@@ -193,13 +193,13 @@ func TestSizeAndSpaceBoundIt(t *testing.T) {
 }
 
 func TestWhatCannotBeWrittenIsAGap(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	b.maxQueue = 20_000
 	b.faults.put = errors.New("no such table")
-	b.turn <- struct{}{} // Simulate an archive that hangs.
+	b.archiveLock <- struct{}{} // Simulate an archive that hangs.
 	b.finish(0, 1000, at)
-	<-b.turn
+	<-b.archiveLock
 	b.flush(false)
 	require.ErrorIs(t, b.Stats().Err, b.faults.put)
 	b.faults.put = nil
@@ -213,7 +213,7 @@ func TestWhatCannotBeWrittenIsAGap(t *testing.T) {
 }
 
 func TestALogIsRecordedOnceAndASnapshotLeavesAGap(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	b.finish(0, 1, at)
 	b.Applied(5)
@@ -232,7 +232,7 @@ func TestALogIsRecordedOnceAndASnapshotLeavesAGap(t *testing.T) {
 func TestACrashOnASharedStoreIsAGap(t *testing.T) {
 	for _, next := range []string{"a:1", "b:1"} {
 		for _, clean := range []bool{true, false} {
-			b := newBench(t)
+			b := newTestHistory(t)
 			b.cfg.Node, b.cfg.Nodes = "a:1", func() []storage.Node { return nil }
 			b.restart()
 			b.flush(clean)
@@ -244,10 +244,10 @@ func TestACrashOnASharedStoreIsAGap(t *testing.T) {
 }
 
 func TestDamageIsReported(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	b.finish(0, 2, ago(time.Hour))
 	b.flush(false)
-	block := b.writer.tails[committed].parts[0]
+	block := b.writer.tails[classCommitted].parts[0]
 	block.Data = []byte("\x01rubbish")
 	require.NoError(t, b.faults.Put(t.Context(), &block))
 	all := b.all(operator.HistoryFilter{})
@@ -266,8 +266,8 @@ func TestDamageIsReported(t *testing.T) {
 }
 
 func TestNodesFillEachOthersGaps(t *testing.T) {
-	a := newBench(t)
-	b := newBench(t)
+	a := newTestHistory(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	a.finish(0, 20, at)
 	a.Restored(7)
@@ -287,7 +287,7 @@ func TestNodesFillEachOthersGaps(t *testing.T) {
 }
 
 // finishSaga records a saga with the key order-1.
-func (b *bench) finishSaga(id int, at int64, outcome protocol.GlobalStatus, cause string) {
+func (b *testHistory) finishSaga(id int, at int64, outcome protocol.GlobalStatus, cause string) {
 	labels := storage.Labels("").With(storage.LabelKey, "order-1").With(storage.LabelCause, cause)
 	s := storage.State{Global: storage.Global{Name: "$Saga_order", BeganAt: at, Labels: labels}}
 	b.Finished(&s, &storage.Batch{XID: fmt.Sprint("tc:1:", id), At: at, Finish: &storage.Tombstone{Outcome: outcome}})
@@ -295,8 +295,8 @@ func (b *bench) finishSaga(id int, at int64, outcome protocol.GlobalStatus, caus
 
 func TestASearchByKeyListsAbandonedStartsLast(t *testing.T) {
 	const sagas = 12
-	a := newBench(t)
-	b := newBench(t)
+	a := newTestHistory(t)
+	b := newTestHistory(t)
 	at := ago(2 * day)
 	var started, abandoned, byTime []string
 	for i := range sagas {
@@ -310,7 +310,7 @@ func TestASearchByKeyListsAbandonedStartsLast(t *testing.T) {
 		case 4:
 			cause = "sold out"
 		}
-		for _, node := range [][]*bench{{a}, {b}, {a, b}}[i%3] {
+		for _, node := range [][]*testHistory{{a}, {b}, {a, b}}[i%3] {
 			node.finishSaga(i, at+int64(i)*2*blockSpan, outcome, cause)
 			node.flush(false)
 		}
@@ -348,7 +348,7 @@ func TestASearchByKeyListsAbandonedStartsLast(t *testing.T) {
 
 // The fixture contains the orders 0 to 2 of testHistory.finish. It must never be rewritten.
 func TestFormat1Opens(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	b.cfg.Keep = 100 * 365 * day
 	require.NoError(t, b.faults.Close())
 	fixture, err := os.ReadFile("testdata/format1.sqlite")
@@ -373,7 +373,7 @@ func TestMutatedRecordsDoNotPanic(t *testing.T) {
 }
 
 func TestRecordingSearchingAndClosingAtOnce(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	b.Open()
 	var all sync.WaitGroup
@@ -390,8 +390,8 @@ func TestRecordingSearchingAndClosingAtOnce(t *testing.T) {
 }
 
 func TestALostAnswerOfTheStoreIsAGap(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Hour)
 	b.InDoubt(&storage.Batch{At: at})
-	require.Equal(t, []operator.Gap{gap(at, at, operator.GapUnwritten)}, b.gaps())
+	require.Equal(t, []operator.Gap{newGap(at, at, operator.GapUnwritten)}, b.gaps())
 }

@@ -12,14 +12,14 @@ import (
 )
 
 const (
-	// The loose fragments of a transaction are searched for from maxSkew milliseconds before it began until maxLate
+	// The loose fragments of a transaction are searched for from maxSkewMillis milliseconds before it began until maxLateMillis
 	// milliseconds after it ended.
-	maxSkew = 60_000
-	maxLate = 600_000
-	// joinTime limits the duration of that search. maxJoined limits the bytes of fragments that are used for one
+	maxSkewMillis = 60_000
+	maxLateMillis = 600_000
+	// joinTimeout limits the duration of that search. maxJoinedBytes limits the bytes of fragments that are used for one
 	// transaction.
-	joinTime  = 2 * time.Second
-	maxJoined = 512 << 10
+	joinTimeout    = 2 * time.Second
+	maxJoinedBytes = 512 << 10
 )
 
 // addTimelines builds the timeline of each transaction on the page, from its attached and loose fragments. If fragments
@@ -28,47 +28,47 @@ func (s *search) addTimelines(ctx context.Context, h *History) {
 	if len(s.page.Items) == 0 {
 		return
 	}
-	entries, complete := h.join(ctx, s.page.Items, s.attached)
+	entries, complete := h.joinFragments(ctx, s.page.Items, s.attached)
 	for i := range s.page.Items {
 		if f := &s.page.Items[i]; len(entries[f.XID]) > 0 {
-			f.Timeline = assemble(entries[f.XID], f.Uncertain)
+			f.Timeline = buildTimeline(entries[f.XID], f.Uncertain)
 			f.Timeline.Incomplete = f.Timeline.Incomplete || !complete(f.XID)
 			setKey(f.Timeline, f.Key)
 		}
 	}
-	s.order.boundEvents(&s.page)
+	s.order.limitEvents(&s.page)
 }
 
-// join collects the timeline entries of items, keyed by XID. It decodes the fragments in attached, and adds the loose
+// joinFragments collects the timeline entries of items, keyed by XID. It decodes the fragments in attached, and adds the loose
 // fragments from the archive. complete reports whether all loose fragments of a transaction were read.
-func (h *History) join(ctx context.Context, items []operator.Finished, attached map[string]string) (_ map[string][]entry, complete func(xid string) bool) {
+func (h *History) joinFragments(ctx context.Context, items []operator.Finished, attached map[string]string) (_ map[string][]entry, complete func(xid string) bool) {
 	entries := map[string][]entry{}
 	sizes := map[string]int{}
 	for i := range items {
 		xid := items[i].XID
 		entries[xid] = appendEntries(nil, attached[xid])
 	}
-	readAll := h.eachLoose(ctx, items, func(r *record) {
+	readAll := h.eachLooseFragment(ctx, items, func(r *record) {
 		if known, wanted := entries[r.xid]; wanted {
 			xid := strings.Clone(r.xid) // Without a copy, the map keys would keep the whole block in memory.
 			sizes[xid] += len(r.name)
-			if sizes[xid] <= maxJoined {
+			if sizes[xid] <= maxJoinedBytes {
 				entries[xid] = appendEntries(known, r.name)
 			}
 		}
 	})
-	return entries, func(xid string) bool { return readAll && sizes[xid] <= maxJoined }
+	return entries, func(xid string) bool { return readAll && sizes[xid] <= maxJoinedBytes }
 }
 
-// eachLoose calls f with each loose fragment that may belong to one of the items. It returns false if it had to skip
+// eachLooseFragment calls f with each loose fragment that may belong to one of the items. It returns false if it had to skip
 // some, because of an error or the time limit.
-func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f func(*record)) (complete bool) {
-	deadline := time.Now().Add(joinTime)
+func (h *History) eachLooseFragment(ctx context.Context, items []operator.Finished, f func(*record)) (complete bool) {
+	deadline := time.Now().Add(joinTimeout)
 	from := int64(math.MaxInt64)
 	until := int64(0)
 	for i := range items {
-		from = min(from, items[i].Began.UnixMilli()-maxSkew)
-		until = max(until, items[i].Ended.UnixMilli()+maxLate)
+		from = min(from, items[i].Began.UnixMilli()-maxSkewMillis)
+		until = max(until, items[i].Ended.UnixMilli()+maxLateMillis)
 	}
 	var term archive.Term
 	if len(items) == 1 {
@@ -79,13 +79,13 @@ func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f fu
 		if err != nil {
 			return false
 		}
-		if !overlaps(b, items) {
+		if !overlapsAnyItem(b, items) {
 			continue
 		}
 		if time.Now().After(deadline) {
 			return false
 		}
-		data, err := h.read(ctx, b)
+		data, err := h.readBlock(ctx, b)
 		if err != nil {
 			complete = false
 			continue
@@ -110,7 +110,7 @@ type looseScan struct {
 // looseBlocks starts a scan of the blocks that may contain loose fragments from the time until or earlier. If term is
 // not 0, the scan skips blocks whose Bloom filter lacks it.
 func (h *History) looseBlocks(until int64, term archive.Term) *looseScan {
-	return &looseScan{h: h, next: archive.Range{Before: idAt(until + blockSpan + 1), Until: until, Limit: listLimit, Term: term}}
+	return &looseScan{h: h, next: archive.Range{Before: firstIDAt(until + blockSpan + 1), Until: until, Limit: listLimit, Term: term}}
 }
 
 // downTo continues the scan. It yields the blocks whose latest fragment is not older than from, and ends after an
@@ -122,13 +122,13 @@ func (s *looseScan) downTo(ctx context.Context, from int64) iter.Seq2[*archive.B
 				yield(nil, err)
 				return
 			}
-			if len(s.listed) == 0 || lastOf(&s.listed[0]) < from {
+			if len(s.listed) == 0 || latestTime(&s.listed[0]) < from {
 				return
 			}
 			b := &s.listed[0]
 			s.listed = s.listed[1:]
 			s.next.Before = b.ID
-			if b.Class != loose || !b.Filter.MayHave(s.next.Term) {
+			if b.Class != classLoose || !b.Filter.MayHave(s.next.Term) {
 				continue
 			}
 			if !yield(b, nil) {
@@ -141,19 +141,19 @@ func (s *looseScan) downTo(ctx context.Context, from int64) iter.Seq2[*archive.B
 // fill lists the next blocks from the archive, if all listed blocks have been visited.
 func (s *looseScan) fill(ctx context.Context) (err error) {
 	if len(s.listed) == 0 && !s.exhausted {
-		s.listed, err = s.h.list(ctx, s.next)
+		s.listed, err = s.h.listBlocks(ctx, s.next)
 		s.exhausted = len(s.listed) < s.next.Limit
 	}
 	return err
 }
 
-// overlaps reports whether block b overlaps the lifetime of one of the items. The items of a page may be weeks apart,
+// overlapsAnyItem reports whether block b overlaps the lifetime of one of the items. The items of a page may be weeks apart,
 // so most blocks between them need not be read.
-func overlaps(b *archive.Block, items []operator.Finished) bool {
+func overlapsAnyItem(b *archive.Block, items []operator.Finished) bool {
 	for i := range items {
-		from := items[i].Began.UnixMilli() - maxSkew
-		until := items[i].Ended.UnixMilli() + maxLate
-		if lastOf(b) >= from && b.First <= until {
+		from := items[i].Began.UnixMilli() - maxSkewMillis
+		until := items[i].Ended.UnixMilli() + maxLateMillis
+		if latestTime(b) >= from && b.First <= until {
 			return true
 		}
 	}

@@ -21,12 +21,12 @@ const (
 	cleanPerSecond = 100
 )
 
-var spareTraces = sync.Pool{New: func() any { return new(trace) }}
+var tracePool = sync.Pool{New: func() any { return new(trace) }}
 
 // newTrace returns an empty trace from the pool. If the transaction has already been decided, the trace is notable: it
 // continues an earlier trace, so the transaction has taken long or was interrupted.
 func newTrace(before *storage.State, b *storage.Batch) *trace {
-	t := spareTraces.Get().(*trace)
+	t := tracePool.Get().(*trace)
 	t.since = b.At
 	t.notable = before.Global.Status != protocol.StatusBegin
 	return t
@@ -34,10 +34,10 @@ func newTrace(before *storage.State, b *storage.Batch) *trace {
 
 // release returns the trace to the pool.
 func (t *trace) release() {
-	clear(t.marks)
-	t.marks = t.marks[:0]
+	clear(t.events)
+	t.events = t.events[:0]
 	t.labels = ""
-	spareTraces.Put(t)
+	tracePool.Put(t)
 }
 
 // Progressed implements storage.ProgressObserver. It adds the events of b, a Batch that does not end its transaction,
@@ -45,7 +45,7 @@ func (t *trace) release() {
 func (h *History) Progressed(before *storage.State, b *storage.Batch) {
 	h.recordActions(b.Notes)
 	h.recordRetry(before, b)
-	if !eventful(before, b) {
+	if !mayHaveEvents(before, b) {
 		return
 	}
 	h.mu.Lock()
@@ -74,10 +74,10 @@ func (h *History) takeTrace(before *storage.State, b *storage.Batch) *trace {
 	return t
 }
 
-// keeps reports whether to store the timeline of a finished transaction. Notable traces are kept, and clean commits
+// shouldKeepTimeline reports whether to store the timeline of a finished transaction. Notable traces are kept, and clean commits
 // only up to cleanPerSecond. Records take priority: no timeline is kept while the queue is half full, and none of a
 // clean commit once the archive is a quarter full. The caller must hold h.mu.
-func (h *History) keeps(t *trace, ended int64) bool {
+func (h *History) shouldKeepTimeline(t *trace, ended int64) bool {
 	if h.queued >= h.maxQueue/2 {
 		return false
 	}
@@ -110,7 +110,7 @@ func (h *History) spillTraces(all bool) {
 	}
 	h.mu.Unlock()
 	for xid, t := range old {
-		if len(t.marks) > 0 {
+		if len(t.events) > 0 {
 			h.queueFragment(t.encode(xid), t.since, h.maxQueue/2)
 		}
 		t.release()
@@ -123,9 +123,9 @@ func (h *History) queueFragment(f record, at int64, limit int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.queued < limit {
-		c := h.chunkFor(loose, at)
+		c := h.chunkFor(classLoose, at)
 		h.appendTo(c, &f)
-		c.added(1, at, at)
+		c.noteAppended(1, at, at)
 	}
 }
 
@@ -142,9 +142,9 @@ func (h *History) recordActions(notes []storage.Note) {
 		}
 		e := entry{
 			kind: operator.EventOperator, at: r.At.UnixMilli(), branch: r.Branch, subject: string(r.Kind),
-			detail: protocol.Truncate(string(r.Kind)+" ("+cmp.Or(r.Who, r.From)+"): "+r.Reason, maxDetail),
+			detail: protocol.Truncate(string(r.Kind)+" ("+cmp.Or(r.Who, r.From)+"): "+r.Reason, maxDetailLength),
 		}
-		h.queueFragment(fragment(r.XID, []entry{e}), e.at, h.maxQueue)
+		h.queueFragment(newFragment(r.XID, []entry{e}), e.at, h.maxQueue)
 	}
 }
 
@@ -156,32 +156,32 @@ func (h *History) recordRetry(before *storage.State, b *storage.Batch) {
 	}
 	if earlier := b.Global.Labels.Get(storage.LabelRetryOf); earlier != "" {
 		e := entry{kind: kindRetried, at: b.Global.BeganAt, subject: b.XID}
-		h.queueFragment(fragment(earlier, []entry{e}), e.at, h.maxQueue/2)
+		h.queueFragment(newFragment(earlier, []entry{e}), e.at, h.maxQueue/2)
 	}
 }
 
 // Hazard adds a hazard to the timeline of its transaction, which may already have ended. It does not block.
-func (h *History) Hazard(application string, found ext.Hazard) {
-	if found.XID == "" {
+func (h *History) Hazard(application string, hazard ext.Hazard) {
+	if hazard.XID == "" {
 		return
 	}
-	extra := storage.Labels("").With(extraService, found.Service).With(extraCall, found.Call)
-	if found.Branch != 0 {
-		extra = extra.With(extraBranch, strconv.FormatInt(found.Branch, 10))
+	extra := storage.Labels("").With(extraService, hazard.Service).With(extraCall, hazard.Call)
+	if hazard.Branch != 0 {
+		extra = extra.With(extraBranch, strconv.FormatInt(hazard.Branch, 10))
 	}
 	e := entry{
-		kind: kindHazard, at: time.Now().UnixMilli(), service: protocol.Truncate(application, maxName),
-		subject: string(found.Kind), tables: found.Table, extra: string(extra), detail: protocol.Truncate(found.Cause, maxDetail),
+		kind: kindHazard, at: time.Now().UnixMilli(), service: protocol.Truncate(application, maxNameLength),
+		subject: string(hazard.Kind), tables: hazard.Table, extra: string(extra), detail: protocol.Truncate(hazard.Cause, maxDetailLength),
 	}
-	if found.Kind == ext.HazardUnverifiedCall && !h.unverifiedCalls.admit(e.at) {
+	if hazard.Kind == ext.HazardUnverifiedCall && !h.unverifiedCalls.admit(e.at) {
 		return
 	}
-	h.queueFragment(fragment(found.XID, []entry{e}), e.at, h.maxQueue/2)
+	h.queueFragment(newFragment(hazard.XID, []entry{e}), e.at, h.maxQueue/2)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if t := h.traces[found.XID]; t != nil {
+	if t := h.traces[hazard.XID]; t != nil {
 		t.notable = true
 	} else if len(h.traces) < maxTraces { // The decision may come soon. Make sure that its timeline is kept.
-		h.traces[found.XID] = &trace{since: e.at, notable: true}
+		h.traces[hazard.XID] = &trace{since: e.at, notable: true}
 	}
 }

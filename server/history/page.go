@@ -76,14 +76,14 @@ func parseCursor(text string) (cursor, error) {
 	return cursor{demoted, ended, xid}, nil
 }
 
-// arrange sorts a page, merges duplicates, and cuts the page to limit items. It reports whether it had to cut.
-func (o ordering) arrange(page *operator.History, limit int) bool {
+// sortAndCut sorts a page, merges duplicates, and cuts the page to limit items. It reports whether it had to cut.
+func (o ordering) sortAndCut(page *operator.History, limit int) bool {
 	slices.SortFunc(page.Items, func(a, b operator.Finished) int { return o.cursorOf(&b).compare(o.cursorOf(&a)) })
 	for i := len(page.Items) - 1; i > 0; i-- {
 		kept := &page.Items[i-1]
 		other := &page.Items[i]
 		if o.cursorOf(kept) == o.cursorOf(other) {
-			kept.Timeline = combine(kept.Timeline, other.Timeline)
+			kept.Timeline = combineTimelines(kept.Timeline, other.Timeline)
 		}
 	}
 	page.Items = slices.CompactFunc(page.Items, func(a, b operator.Finished) bool { return o.cursorOf(&a) == o.cursorOf(&b) })
@@ -97,8 +97,8 @@ func (o ordering) arrange(page *operator.History, limit int) bool {
 // maxPageEvents limits the timeline events on a page, so that the response stays below operator.MaxAnswer.
 const maxPageEvents = 7000
 
-// boundEvents cuts a sorted page after the item with which it reaches maxPageEvents.
-func (o ordering) boundEvents(page *operator.History) {
+// limitEvents cuts a sorted page after the item with which it reaches maxPageEvents.
+func (o ordering) limitEvents(page *operator.History) {
 	events := 0
 	for i := range page.Items {
 		if events >= maxPageEvents {
@@ -125,10 +125,10 @@ func (o ordering) endAt(page *operator.History, c cursor) {
 // Merge combines the pages that several nodes have returned for the search f. pages must not be empty.
 func Merge(pages []operator.History, f *operator.HistoryFilter) operator.History {
 	o := orderOf(f)
-	all := operator.History{Items: []operator.Finished{}, Coverage: pages[0].Coverage}
+	merged := operator.History{Items: []operator.Finished{}, Coverage: pages[0].Coverage}
 	for i := range pages {
-		all.Items = append(all.Items, pages[i].Items...)
-		all.Coverage = union(all.Coverage, pages[i].Coverage)
+		merged.Items = append(merged.Items, pages[i].Items...)
+		merged.Coverage = unionCoverage(merged.Coverage, pages[i].Coverage)
 	}
 	// The combined page is complete only as far as every node's page reaches.
 	for i := range pages {
@@ -136,10 +136,10 @@ func Merge(pages []operator.History, f *operator.HistoryFilter) operator.History
 			continue
 		}
 		if c, err := parseCursor(pages[i].Next); err == nil {
-			o.endAt(&all, c)
+			o.endAt(&merged, c)
 		}
 	}
-	o.arrange(&all, f.Limit)
-	o.boundEvents(&all)
-	return all
+	o.sortAndCut(&merged, f.Limit)
+	o.limitEvents(&merged)
+	return merged
 }

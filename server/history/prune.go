@@ -16,7 +16,7 @@ const (
 	// store.
 	minBytes = 256 << 10
 	// Pruning frees an extra 1/slackDivisor of the budget, so that it need not run again for every new block.
-	slack = 16
+	slackDivisor = 16
 	// listLimit is how many blocks are listed at once.
 	listLimit = 256
 )
@@ -33,22 +33,24 @@ func (w *writer) enforceBounds(ctx context.Context) error {
 	// w.usedBytes does not include the recent writes of other nodes. So prune after some growth too, which measures the
 	// size again.
 	budget := w.budget(spare)
-	hasGrown := w.used-w.usedAtPrune > budget/slack
-	if w.used > budget || hasGrown || time.Since(w.prunedAt) > pruneEvery {
+	hasGrown := w.usedBytes-w.usedAtPrune > budget/slackDivisor
+	if w.usedBytes > budget || hasGrown || time.Since(w.prunedAt) > pruneEvery {
 		if err := w.prune(ctx, spare); err != nil {
 			return err
 		}
-		w.usedAtPrune = w.used
+		w.usedAtPrune = w.usedBytes
 		w.prunedAt = time.Now()
 	}
-	if w.used+spare < minBytes {
+	if w.usedBytes+spare < minBytes {
 		return errNoSpace
 	}
 	return nil
 }
 
 // budget returns the size that the archive may have. spare is the result of archive.Store.Spare.
-func (w *writer) budget(spare int64) int64 { return min(w.h.cfg.MaxBytes, max(w.used+spare, minBytes)) }
+func (w *writer) budget(spare int64) int64 {
+	return min(w.h.cfg.MaxBytes, max(w.usedBytes+spare, minBytes))
+}
 
 // prune deletes the blocks that are past their retention, and then the oldest blocks until the archive is within its
 // budget.
@@ -60,33 +62,33 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 	if err != nil {
 		return err
 	}
-	w.used = sizes[committed] + sizes[failed]
+	w.usedBytes = sizes[classCommitted] + sizes[classFailed]
 	var victims []archive.Block
 	evict := func(class int) {
 		b := &blocks[class][0]
 		victims = append(victims, *b)
 		blocks[class] = blocks[class][1:]
 		sizes[class] -= b.Bytes
-		w.own.Since[class] = max(w.own.Since[class], lastOf(b)+1)
+		w.checkpoint.Since[class] = max(w.checkpoint.Since[class], latestTime(b)+1)
 	}
-	for class, oldest := range w.h.cfg.oldest() {
-		for len(blocks[class]) > 0 && lastOf(&blocks[class][0]) < oldest {
+	for class, oldest := range w.h.cfg.retentionCutoffs() {
+		for len(blocks[class]) > 0 && latestTime(&blocks[class][0]) < oldest {
 			evict(class)
 		}
 	}
 	// Delete commits first, and never delete a block of failures before an older block of commits. But let the commits
 	// keep a quarter of the budget.
 	budget := w.budget(spare)
-	for sizes[committed]+sizes[failed] > budget-budget/slack {
+	for sizes[classCommitted]+sizes[classFailed] > budget-budget/slackDivisor {
 		switch {
-		case len(blocks[failed]) == 0:
-			evict(committed)
-		case len(blocks[committed]) == 0:
-			evict(failed)
-		case sizes[committed] > budget/4, blocks[committed][0].ID < blocks[failed][0].ID:
-			evict(committed)
+		case len(blocks[classFailed]) == 0:
+			evict(classCommitted)
+		case len(blocks[classCommitted]) == 0:
+			evict(classFailed)
+		case sizes[classCommitted] > budget/4, blocks[classCommitted][0].ID < blocks[classFailed][0].ID:
+			evict(classCommitted)
 		default:
-			evict(failed)
+			evict(classFailed)
 		}
 	}
 	if len(victims) == 0 {
@@ -98,7 +100,7 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 }
 
 // inventory lists the blocks of each class, oldest first, and their total sizes. Loose blocks count as failures.
-func (w *writer) inventory(ctx context.Context) (blocks [classes][]archive.Block, sizes [classes]int64, err error) {
+func (w *writer) inventory(ctx context.Context) (blocks [numClasses][]archive.Block, sizes [numClasses]int64, err error) {
 	r := archive.Range{Before: math.MaxInt64, Until: math.MaxInt64, Limit: listLimit}
 	for {
 		list, err := w.h.cfg.Archive.List(ctx, r)
@@ -110,20 +112,20 @@ func (w *writer) inventory(ctx context.Context) (blocks [classes][]archive.Block
 			if b.ID < firstBlockID { // This block is a checkpoint.
 				continue
 			}
-			class := min(max(b.Class, committed), failed)
+			class := min(max(b.Class, classCommitted), classFailed)
 			blocks[class] = append(blocks[class], b)
 			sizes[class] += b.Bytes
 		}
 		if len(list) < r.Limit {
-			slices.Reverse(blocks[committed])
-			slices.Reverse(blocks[failed])
+			slices.Reverse(blocks[classCommitted])
+			slices.Reverse(blocks[classFailed])
 			return blocks, sizes, nil
 		}
 	}
 }
 
-// oldest returns, for each class, the earliest end time that is still within its retention.
-func (c *Config) oldest() [classes]int64 {
+// retentionCutoffs returns, for each class, the earliest end time that is still within its retention.
+func (c *Config) retentionCutoffs() [numClasses]int64 {
 	now := time.Now()
-	return [classes]int64{now.Add(-c.Keep).UnixMilli(), now.Add(-max(c.Keep, c.KeepFailed)).UnixMilli()}
+	return [numClasses]int64{now.Add(-c.Keep).UnixMilli(), now.Add(-max(c.Keep, c.KeepFailed)).UnixMilli()}
 }

@@ -23,19 +23,19 @@ type record struct {
 	participants string
 }
 
-// maxText is the maximum length of the application, group and name in a record.
-const maxText = 1024
+// maxTextLength is the maximum length of the application, group and name in a record.
+const maxTextLength = 1024
 
 func clip(text string) string {
-	if len(text) <= maxText {
+	if len(text) <= maxTextLength {
 		return text
 	}
-	return protocol.Truncate(text, maxText)
+	return protocol.Truncate(text, maxTextLength)
 }
 
 // recordOf returns the record of the transaction that b finishes.
 func recordOf(before *storage.State, b *storage.Batch) record {
-	s := withRemoved(before, b)
+	s := stateWithRemovedBranches(before, b)
 	g := &s.Global
 	if before.Global.Status == protocol.StatusBegin {
 		// The decision and the end are in one Batch, so the resources are not in the labels yet.
@@ -57,20 +57,20 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 // The classes of blocks. Committed transactions and all others are stored in separate blocks, so that they can have
 // different retentions. numClasses is the number of these classes.
 const (
-	committed = iota
-	failed
-	classes
+	classCommitted = iota
+	classFailed
+	numClasses
 )
 
-// loose is the class of the blocks with loose fragments, which are stored separately from their records. These blocks
+// classLoose is the class of the blocks with loose fragments, which are stored separately from their records. These blocks
 // are pruned like those of failed transactions.
-const loose = classes
+const classLoose = numClasses
 
 func (r *record) class() int {
 	if r.outcome == protocol.StatusCommitted {
-		return committed
+		return classCommitted
 	}
-	return failed
+	return classFailed
 }
 
 // appendTo appends the record's encoding to dst. Fields that rarely differ between records are adjacent, which
@@ -92,31 +92,31 @@ func appendTexts(dst []byte, texts ...string) []byte {
 // reader decodes varints and length-prefixed strings. The strings are all slices of one copy of raw, so clone any that
 // must outlive the block. valid becomes false at the first error.
 type reader struct {
-	raw   []byte
-	texts string
-	at    int
-	valid bool
+	raw    []byte
+	texts  string
+	offset int
+	valid  bool
 }
 
 func newReader(raw []byte) *reader { return &reader{raw: raw, texts: string(raw), valid: true} }
 
-func (in *reader) more() bool { return in.valid && in.at < len(in.raw) }
+func (in *reader) more() bool { return in.valid && in.offset < len(in.raw) }
 
 func (in *reader) number() int64 {
-	n, size := binary.Varint(in.raw[in.at:])
-	in.at += max(size, 0)
+	n, size := binary.Varint(in.raw[in.offset:])
+	in.offset += max(size, 0)
 	in.valid = in.valid && size > 0
 	return n
 }
 
 func (in *reader) text() string {
 	n := in.number()
-	in.valid = in.valid && n >= 0 && n <= int64(len(in.raw)-in.at)
+	in.valid = in.valid && n >= 0 && n <= int64(len(in.raw)-in.offset)
 	if !in.valid {
 		return ""
 	}
-	in.at += int(n)
-	return in.texts[in.at-int(n) : in.at]
+	in.offset += int(n)
+	return in.texts[in.offset-int(n) : in.offset]
 }
 
 // eachRecord calls f with each record in raw, and reports whether all of raw was valid. The record is reused between
@@ -148,11 +148,11 @@ func (r *record) key() string { return r.labels.Get(storage.LabelKey) }
 // uncertain reports whether the transaction was rolled back after a backup was restored. It may have been committed
 // after that backup was taken.
 func (r *record) uncertain() bool {
-	return r.class() == failed && r.labels.Get(storage.LabelRestored) != ""
+	return r.class() == classFailed && r.labels.Get(storage.LabelRestored) != ""
 }
 
 func (r *record) abandoned() bool {
-	return r.class() == failed && operator.IsAbandoned(r.name, r.outcome.String(), r.cause())
+	return r.class() == classFailed && operator.IsAbandoned(r.name, r.outcome.String(), r.cause())
 }
 
 func (r *record) services() iter.Seq[string] {
@@ -163,7 +163,7 @@ func (r *record) services() iter.Seq[string] {
 func (r *record) cause() string {
 	cause := r.labels.Get(storage.LabelCause)
 	switch {
-	case r.class() == committed: // A committed saga may still have the cause of a temporary failure.
+	case r.class() == classCommitted: // A committed saga may still have the cause of a temporary failure.
 		return ""
 	case r.uncertain():
 		return "it was undecided in the restored backup of " + r.labels.Get(storage.LabelRestored) +

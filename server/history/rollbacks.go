@@ -30,8 +30,8 @@ const (
 	significantBytes = 400
 )
 
-// summary is the state of one call of Rollbacks.
-type summary struct {
+// rollbackSummary is the state of one call of Rollbacks.
+type rollbackSummary struct {
 	operator.Rollbacks
 	// oldest is the earliest end time that counts.
 	oldest int64
@@ -43,9 +43,9 @@ type summary struct {
 // Rollbacks summarizes the transactions that have ended without a commit since the given time, grouped by cause. The
 // result is marked as partial if there are too many, or if reading them takes longer than budget.
 func (h *History) Rollbacks(ctx context.Context, since time.Time, budget time.Duration) (operator.Rollbacks, error) {
-	s := summary{
+	s := rollbackSummary{
 		Rollbacks: operator.Rollbacks{Since: since.UTC(), Causes: []operator.RollbackCause{}},
-		oldest:    max(since.UnixMilli(), h.cfg.oldest()[failed], firstBlockID>>serialBits),
+		oldest:    max(since.UnixMilli(), h.cfg.retentionCutoffs()[classFailed], firstBlockID>>serialBits),
 		seen:      map[archive.Term]bool{},
 		causes:    map[string]*operator.RollbackCause{},
 	}
@@ -65,17 +65,17 @@ func (h *History) Rollbacks(ctx context.Context, since time.Time, budget time.Du
 }
 
 // scan reads the blocks of failed transactions, newest first, and counts their records.
-func (s *summary) scan(ctx context.Context, h *History, budget time.Duration) error {
+func (s *rollbackSummary) scan(ctx context.Context, h *History, budget time.Duration) error {
 	began := time.Now()
-	r := archive.Range{Before: idAt(endOfTime), Until: endOfTime, Limit: listLimit}
+	r := archive.Range{Before: firstIDAt(endOfTime), Until: endOfTime, Limit: listLimit}
 	for {
-		list, err := h.list(ctx, r)
+		list, err := h.listBlocks(ctx, r)
 		if err != nil {
 			return err
 		}
 		for i := range list {
 			b := &list[i]
-			if lastOf(b) < s.oldest {
+			if latestTime(b) < s.oldest {
 				return nil
 			}
 			if s.Total >= maxSummarized || time.Since(began) > budget {
@@ -83,10 +83,10 @@ func (s *summary) scan(ctx context.Context, h *History, budget time.Duration) er
 				return nil
 			}
 			r.Before = b.ID
-			if b.Class != failed {
+			if b.Class != classFailed {
 				continue
 			}
-			if err := h.unpack(ctx, b, &s.Coverage, s.add); err != nil {
+			if err := h.eachRecordInBlock(ctx, b, &s.Coverage, s.add); err != nil {
 				return err
 			}
 		}
@@ -98,7 +98,7 @@ func (s *summary) scan(ctx context.Context, h *History, budget time.Duration) er
 
 // add counts a record. It copies the strings that it keeps, because they would otherwise keep their whole block in
 // memory.
-func (s *summary) add(r *record) {
+func (s *rollbackSummary) add(r *record) {
 	hash := archive.TermOf(r.xid)
 	if r.isFragment() || r.ended < s.oldest || s.seen[hash] {
 		return
@@ -132,7 +132,7 @@ func (s *summary) add(r *record) {
 }
 
 // listCauses puts the most frequent causes into the result.
-func (s *summary) listCauses() {
+func (s *rollbackSummary) listCauses() {
 	sorted := slices.SortedFunc(maps.Values(s.causes), func(a, b *operator.RollbackCause) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), b.Ended.Compare(a.Ended), cmp.Compare(a.ID, b.ID))
 	})
@@ -162,7 +162,7 @@ func causeID(message string) string {
 			i++
 		}
 		word := message[start:i]
-		if !isVariable(word) || isStatusCode(previous, word) {
+		if !looksLikeID(word) || isStatusCode(previous, word) {
 			words = append(words, word...)
 		}
 		previous = cmp.Or(word, previous)
@@ -180,8 +180,8 @@ func isAlphanumeric(c byte) bool {
 	return '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
 }
 
-// isVariable reports whether a word looks like a number or an id. A part of a UUID may have no digit, as in "beef".
-func isVariable(word string) bool {
+// looksLikeID reports whether a word looks like a number or an id. A part of a UUID may have no digit, as in "beef".
+func looksLikeID(word string) bool {
 	if strings.ContainsAny(word, "0123456789") {
 		return true
 	}

@@ -13,12 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-func (b *bench) rollBack(id int, at int64, name, cause string) {
+func (b *testHistory) rollBack(id int, at int64, name, cause string) {
 	s := storage.State{Global: storage.Global{Name: name, BeganAt: at - 5, Labels: storage.Labels("").With(storage.LabelCause, cause)}}
 	b.Finished(&s, &storage.Batch{XID: fmt.Sprint("tc:1:", id), At: at, Finish: &storage.Tombstone{Outcome: protocol.StatusRollbacked}})
 }
 
-func (b *bench) lastHour(budget time.Duration) operator.Rollbacks {
+func (b *testHistory) lastHour(budget time.Duration) operator.Rollbacks {
 	r, err := b.Rollbacks(b.t.Context(), time.Now().Add(-time.Hour), budget)
 	require.NoError(b.t, err)
 	return r
@@ -57,7 +57,7 @@ func TestMessagesThatDifferInIDsAreOneCause(t *testing.T) {
 }
 
 func TestRollbacksAreCountedOnceAndFoundByCause(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(30 * time.Minute)
 	b.rollBack(99, ago(61*time.Minute), "old", "card 99 was declined")
 	b.finish(1, 99, at)
@@ -85,7 +85,7 @@ func TestRollbacksAreCountedOnceAndFoundByCause(t *testing.T) {
 }
 
 func TestASummaryOfRollbacksIsBounded(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(time.Minute)
 	b.finish(1, 99, at)
 	require.True(t, b.lastHour(-1).Partial, "its time is over")

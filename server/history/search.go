@@ -30,22 +30,22 @@ type search struct {
 	// floor is the cursor of the last item, once the page is full. Only records with a higher cursor can still enter
 	// the page.
 	floor cursor
-	// passedDemoted is true if a matching record was skipped because it is demoted, and so belongs to the second run.
-	passedDemoted bool
+	// skippedDemoted is true if a matching record was skipped because it is demoted, and so belongs to the second run.
+	skippedDemoted bool
 	// oldest is the earliest end time that can match, for each class.
-	oldest [classes]int64
+	oldest [numClasses]int64
 	page   operator.History
 	// attached maps the XID of each matching record to the fragment that is stored directly before it.
 	attached map[string]string
-	// warned is nil unless the search is by warning.
-	warned *warned
+	// hazards is nil unless the search is by warning.
+	hazards *hazardIndex
 }
 
 // Search returns a page of the finished transactions that f selects. f.Limit must be positive.
 func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operator.History, error) {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
-	s, err := newSearch(f, h.cfg.oldest())
+	s, err := newSearch(f, h.cfg.retentionCutoffs())
 	if err != nil {
 		return s.page, err
 	}
@@ -59,7 +59,7 @@ func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operato
 	if err := s.run(ctx, h); err != nil {
 		return s.page, err
 	}
-	if s.continuesWithDemoted() {
+	if s.needsSecondRun() {
 		s.startAt(cursor{demoted: true, ended: endOfTime})
 		if err := s.run(ctx, h); err != nil {
 			return s.page, err
@@ -70,7 +70,7 @@ func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operato
 }
 
 // newSearch prepares a search for f. It returns a search even if it also returns an error for an invalid cursor.
-func newSearch(f operator.HistoryFilter, oldest [classes]int64) (*search, error) {
+func newSearch(f operator.HistoryFilter, oldest [numClasses]int64) (*search, error) {
 	s := &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}, attached: map[string]string{}}
 	s.Key = protocol.Truncate(f.Key, protocol.MaxBusinessKey)
 	s.Name = clip(f.Name)
@@ -83,7 +83,7 @@ func newSearch(f operator.HistoryFilter, oldest [classes]int64) (*search, error)
 	onlyFailures := f.Failed || f.Cause != "" || f.CauseID != ""
 	excludesCommitted := len(f.Statuses) > 0 && !slices.Contains(f.Statuses, protocol.StatusCommitted.String())
 	if onlyFailures || excludesCommitted {
-		s.oldest[committed] = math.MaxInt64 // No committed transaction can match.
+		s.oldest[classCommitted] = math.MaxInt64 // No committed transaction can match.
 	}
 	from, err := parseCursor(f.Cursor)
 	s.startAt(from)
@@ -97,38 +97,38 @@ func (s *search) startAt(from cursor) {
 	}
 	s.from = from
 	if from.demoted {
-		s.oldest[committed] = math.MaxInt64
+		s.oldest[classCommitted] = math.MaxInt64
 	}
 }
 
-// continuesWithDemoted reports whether the second run is needed. That is so if the first run has reached the end of the
+// needsSecondRun reports whether the second run is needed. That is so if the first run has reached the end of the
 // history, and this page or an earlier page may have skipped demoted records.
-func (s *search) continuesWithDemoted() bool {
+func (s *search) needsSecondRun() bool {
 	firstRunComplete := !s.from.demoted && s.page.Next == ""
-	mayHaveSkipped := s.passedDemoted || s.Cursor != ""
+	mayHaveSkipped := s.skippedDemoted || s.Cursor != ""
 	return s.order.demotes && firstRunComplete && mayHaveSkipped
 }
 
 // run reads blocks, newest first, until no older block can change the page or pageTime has passed.
 func (s *search) run(ctx context.Context, h *History) error {
-	r := archive.Range{Before: idAt(s.from.ended + blockSpan + 1), Until: s.from.ended, Limit: listLimit}
+	r := archive.Range{Before: firstIDAt(s.from.ended + blockSpan + 1), Until: s.from.ended, Limit: listLimit}
 	if text := cmp.Or(s.XID, s.Key, s.Name, s.Service, s.Application); text != "" {
 		r.Term = archive.TermOf(text)
 	}
 	if s.Warning != "" {
-		s.warned = newWarned(s, h)
+		s.hazards = newHazardIndex(s, h)
 		r.Term = cmp.Or(r.Term, longTerm)
 	}
 	began := time.Now()
 	for {
-		list, err := h.list(ctx, r)
+		list, err := h.listBlocks(ctx, r)
 		if err != nil {
 			return err
 		}
 		for i := range list {
 			b := &list[i]
-			last := lastOf(b)
-			tooOld := last < max(s.floor.ended, s.oldest[failed])
+			last := latestTime(b)
+			tooOld := last < max(s.floor.ended, s.oldest[classFailed])
 			foundXID := s.XID != "" && len(s.page.Items) > 0
 			if tooOld || foundXID {
 				return nil
@@ -139,9 +139,9 @@ func (s *search) run(ctx context.Context, h *History) error {
 				s.order.endAt(&s.page, cursor{demoted: s.from.demoted, ended: last + 1})
 				return nil
 			}
-			commitsTooOld := b.Class == committed && last < s.oldest[committed]
-			if b.Class != loose && !commitsTooOld {
-				if err := s.read(ctx, h, b, r.Term); err != nil {
+			commitsTooOld := b.Class == classCommitted && last < s.oldest[classCommitted]
+			if b.Class != classLoose && !commitsTooOld {
+				if err := s.addMatches(ctx, h, b, r.Term); err != nil {
 					return err
 				}
 			}
@@ -153,12 +153,12 @@ func (s *search) run(ctx context.Context, h *History) error {
 	}
 }
 
-func (h *History) list(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
+func (h *History) listBlocks(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
 	err = h.withArchive(ctx, func() (err error) { list, err = h.cfg.Archive.List(ctx, r); return err })
 	return list, err
 }
 
-func (h *History) read(ctx context.Context, b *archive.Block) (data []byte, err error) {
+func (h *History) readBlock(ctx context.Context, b *archive.Block) (data []byte, err error) {
 	err = h.withArchive(ctx, func() (err error) { data, err = h.cfg.Archive.Read(ctx, b.ID); return err })
 	return data, err
 }
@@ -166,18 +166,18 @@ func (h *History) read(ctx context.Context, b *archive.Block) (data []byte, err 
 // mayMatch reports whether block b may contain a match, and so must be read. term is the Bloom filter term with which
 // the blocks were listed.
 func (s *search) mayMatch(ctx context.Context, b *archive.Block, term archive.Term) (bool, error) {
-	if s.warned == nil {
+	if s.hazards == nil {
 		return b.Filter.MayHave(term), nil
 	}
 	if term != longTerm && !b.Filter.MayHave(term) {
 		return false, nil
 	}
-	near, err := s.warned.mayBeIn(ctx, b)
-	return near || b.Filter.MayHave(term), err
+	hazardNearby, err := s.hazards.mayBeIn(ctx, b)
+	return hazardNearby || b.Filter.MayHave(term), err
 }
 
-// read adds the matches in a block to the page.
-func (s *search) read(ctx context.Context, h *History, b *archive.Block, term archive.Term) error {
+// addMatches adds the matches in a block to the page.
+func (s *search) addMatches(ctx context.Context, h *History, b *archive.Block, term archive.Term) error {
 	mayMatch, err := s.mayMatch(ctx, b, term)
 	if err != nil {
 		return err
@@ -186,24 +186,24 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block, term ar
 		return nil
 	}
 
-	var previous record
+	var lastFragment record
 	var matches []record
 	fragments := map[string]string{}
-	err = h.unpack(ctx, b, &s.page.Coverage, func(r *record) {
+	err = h.eachRecordInBlock(ctx, b, &s.page.Coverage, func(r *record) {
 		if r.isFragment() {
-			previous = *r
+			lastFragment = *r
 		} else if s.matches(r) && s.inRange(r) {
 			matches = append(matches, *r)
-			if previous.xid == r.xid {
-				fragments[r.xid] = previous.name
+			if lastFragment.xid == r.xid {
+				fragments[r.xid] = lastFragment.name
 			}
 		}
 	})
 	if err != nil {
 		return err
 	}
-	if s.warned != nil {
-		matches, err = s.warned.keep(ctx, matches)
+	if s.hazards != nil {
+		matches, err = s.hazards.keepMatching(ctx, matches)
 		if err != nil {
 			return err
 		}
@@ -214,30 +214,30 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block, term ar
 		s.page.Items = append(s.page.Items, f)
 		s.attached[f.XID] += strings.Clone(fragments[f.XID])
 	}
-	if s.order.arrange(&s.page, s.Limit) {
+	if s.order.sortAndCut(&s.page, s.Limit) {
 		s.floor = s.order.cursorOf(&s.page.Items[s.Limit-1])
 	}
 	return nil
 }
 
-// unpack reads block b and calls f with each of its records. A damaged block is not an error, but is added to c as a
+// eachRecordInBlock reads block b and calls f with each of its records. A damaged block is not an error, but is added to c as a
 // gap.
-func (h *History) unpack(ctx context.Context, b *archive.Block, c *operator.Coverage, f func(*record)) error {
-	data, err := h.read(ctx, b)
+func (h *History) eachRecordInBlock(ctx context.Context, b *archive.Block, c *operator.Coverage, f func(*record)) error {
+	data, err := h.readBlock(ctx, b)
 	if err != nil {
 		return err
 	}
 	if data != nil && !unpack(data, f) {
-		c.Gaps = addGap(c.Gaps, gap(b.First, lastOf(b), operator.GapDamaged))
+		c.Gaps = addGap(c.Gaps, newGap(b.First, latestTime(b), operator.GapDamaged))
 	}
 	return nil
 }
 
 // inRange reports whether a matching record belongs to this run, and can still enter the page.
 func (s *search) inRange(r *record) bool {
-	at := cursor{s.order.demotes && r.abandoned(), r.ended, r.xid}
-	s.passedDemoted = s.passedDemoted || at.demoted
-	return at.demoted == s.from.demoted && at.compare(s.from) < 0 && at.compare(s.floor) > 0
+	position := cursor{s.order.demotes && r.abandoned(), r.ended, r.xid}
+	s.skippedDemoted = s.skippedDemoted || position.demoted
+	return position.demoted == s.from.demoted && position.compare(s.from) < 0 && position.compare(s.floor) > 0
 }
 
 // matches reports whether r meets every condition of the filter. An empty condition matches every record.

@@ -23,9 +23,9 @@ var failureOf = map[operator.EventKind]operator.EventKind{
 	operator.EventSucceeded: operator.EventFailed, operator.EventCompensated: operator.EventCompensationFailed,
 }
 
-// assembly builds the timeline of one transaction from its stored entries. It removes duplicates, folds repeated
+// timelineBuilder builds the timeline of one transaction from its stored entries. It removes duplicates, folds repeated
 // failures into one event with a count of attempts, and marks the parts that are missing.
-type assembly struct {
+type timelineBuilder struct {
 	operator.Timeline
 	// uncertain has the meaning of operator.Finished.Uncertain.
 	uncertain bool
@@ -34,28 +34,28 @@ type assembly struct {
 	// rounds is the highest count of failed phase-two rounds in any entry. failures counts the failure entries.
 	rounds, failures int64
 	// branches is keyed by branch id. The id 0 stands for the whole transaction.
-	branches map[int64]*progress
+	branches map[int64]*branchProgress
 	// order lists the values of branches in the order of their first entries.
-	order []*progress
+	order []*branchProgress
 }
 
-// progress is the state of one branch, according to the entries processed so far.
-type progress struct {
+// branchProgress is the state of one branch, according to the entries processed so far.
+type branchProgress struct {
 	// first is the branch's registration, or its first entry if the registration is missing.
 	first entry
 	// last is the kind of the branch's latest event after its registration. lastIndex is that event's index in the
 	// timeline.
-	last  operator.EventKind
-	place int
+	last      operator.EventKind
+	lastIndex int
 	// failures counts the consecutive failures of the kind last.
 	failures int
 	// resolved is true if an operator has resolved the branch since its last event.
 	resolved bool
 }
 
-// assemble returns the timeline of a finished transaction. The entries may be unordered, duplicated or incomplete.
-func assemble(entries []entry, uncertain bool) *operator.Timeline {
-	a := newAssembly(entries, uncertain)
+// buildTimeline returns the timeline of a finished transaction. The entries may be unordered, duplicated or incomplete.
+func buildTimeline(entries []entry, uncertain bool) *operator.Timeline {
+	a := newTimelineBuilder(entries, uncertain)
 	a.Incomplete = !a.ended
 	if a.Omitted == 0 { // If entries were omitted, any entry that seems lost may be among them.
 		lacksDecision := !a.decided && !a.Saga
@@ -68,13 +68,13 @@ func assemble(entries []entry, uncertain bool) *operator.Timeline {
 }
 
 // newTimelineBuilder sorts the entries, and adds each distinct entry to a new builder.
-func newAssembly(entries []entry, uncertain bool) *assembly {
-	a := &assembly{Timeline: operator.Timeline{Events: []operator.Event{}}, uncertain: uncertain, branches: map[int64]*progress{}}
+func newTimelineBuilder(entries []entry, uncertain bool) *timelineBuilder {
+	a := &timelineBuilder{Timeline: operator.Timeline{Events: []operator.Event{}}, uncertain: uncertain, branches: map[int64]*branchProgress{}}
 	seen := map[entry]bool{}
 	sortEntries(entries)
 	for _, e := range entries {
 		if a.branches[e.branch] == nil && e.kind != operator.EventOperator {
-			a.branches[e.branch] = &progress{first: e}
+			a.branches[e.branch] = &branchProgress{first: e}
 			a.order = append(a.order, a.branches[e.branch])
 		}
 	}
@@ -88,7 +88,7 @@ func newAssembly(entries []entry, uncertain bool) *assembly {
 }
 
 // timeline completes the timeline and returns it.
-func (a *assembly) timeline() *operator.Timeline {
+func (a *timelineBuilder) timeline() *operator.Timeline {
 	// A saga's count of rounds includes its engine's own reports, so it cannot be compared with the failures.
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
@@ -98,7 +98,7 @@ func (a *assembly) timeline() *operator.Timeline {
 	return &a.Timeline
 }
 
-func (a *assembly) add(e entry) {
+func (a *timelineBuilder) add(e entry) {
 	if e.kind == kindOmitted {
 		a.Omitted += int(e.count)
 		return
@@ -148,7 +148,7 @@ func (a *assembly) add(e entry) {
 
 // addResult adds the result of one attempt on a branch. A failure that repeats the branch's previous event is folded
 // into that event.
-func (a *assembly) addResult(p *progress, e entry) {
+func (a *timelineBuilder) addResult(p *branchProgress, e entry) {
 	event := p.event(e)
 	resolved := p.resolved
 	p.resolved = false
@@ -159,9 +159,9 @@ func (a *assembly) addResult(p *progress, e entry) {
 	case isFailure(e.kind):
 		a.failures++
 		p.failures++
-		if p.last == e.kind && a.Events[p.place].Detail == e.detail {
-			a.Events[p.place].Attempts++
-			a.Events[p.place].Until = event.At
+		if p.last == e.kind && a.Events[p.lastIndex].Detail == e.detail {
+			a.Events[p.lastIndex].Attempts++
+			a.Events[p.lastIndex].Until = event.At
 			return
 		}
 		event.Attempts = 1
@@ -177,14 +177,14 @@ func (a *assembly) addResult(p *progress, e entry) {
 		event.Attempts = p.failures + 1
 	}
 	p.last = e.kind
-	p.place = len(a.Events)
+	p.lastIndex = len(a.Events)
 	a.Events = append(a.Events, event)
 }
 
 // addLostEnd adds a final event for a branch whose last entry is missing, and marks the timeline as incomplete. The
 // outcome is normally unknown. For a saga step only the time is unknown, because the step's start entry has its final
 // status.
-func (a *assembly) addLostEnd(p *progress) {
+func (a *timelineBuilder) addLostEnd(p *branchProgress) {
 	e := p.first
 	e.at = 0
 	e.detail = ""
@@ -207,7 +207,7 @@ func (a *assembly) addLostEnd(p *progress) {
 }
 
 // event converts an entry of this branch to the API's type.
-func (p *progress) event(e entry) operator.Event {
+func (p *branchProgress) event(e entry) operator.Event {
 	event := operator.Event{Kind: e.kind, Branch: e.branch, Service: e.service, Resource: e.subject, Detail: e.detail}
 	if e.at > 0 {
 		event.At = utc(e.at)
@@ -232,7 +232,7 @@ func (p *progress) event(e entry) operator.Event {
 // addReport adds a reported hazard of the given kind to a timeline, unless it is a duplicate or the timeline is full.
 func addReport(t *operator.Timeline, kind string, h operator.Hazard) {
 	addHazard(t, operator.TimelineHazard{
-		At: h.At, Kind: kind, Application: h.Application, Cause: protocol.Truncate(h.Cause, maxDetail), HazardSubject: h.HazardSubject,
+		At: h.At, Kind: kind, Application: h.Application, Cause: protocol.Truncate(h.Cause, maxDetailLength), HazardSubject: h.HazardSubject,
 		Remedy: ext.HazardKind(kind).Remedy(), Harmless: ext.HazardKind(kind).Harmless(),
 	})
 }
@@ -281,9 +281,9 @@ func markLostBranches(t *operator.Timeline) {
 	}
 }
 
-// combine merges two nodes' timelines of one transaction. It takes the events from the more complete timeline, and the
+// combineTimelines merges two nodes' timelines of one transaction. It takes the events from the more complete timeline, and the
 // hazards from both, because each hazard is known to only one node. Either argument may be nil.
-func combine(a, b *operator.Timeline) *operator.Timeline {
+func combineTimelines(a, b *operator.Timeline) *operator.Timeline {
 	if a == nil || b != nil && isMoreComplete(b, a) {
 		a, b = b, a
 	}

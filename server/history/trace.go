@@ -27,23 +27,23 @@ type trace struct {
 	since int64
 	// notable is true if the transaction is anything but a clean commit, so that its timeline should be kept.
 	notable bool
-	marks   []mark
+	events  []pendingEvent
 	// labels are the transaction's latest labels.
 	labels storage.Labels
 }
 
 // pendingEvent is an event that has not been encoded yet. Most events are discarded, so a pendingEvent copies nothing,
 // and only points into the transaction's immutable state.
-type mark struct {
+type pendingEvent struct {
 	kind                 operator.EventKind
 	at, revision, rounds int64
 	branch               *storage.Branch
 	detail               string
 }
 
-// eventful reports whether a Batch may contain timeline events. A branch registration does not count: the branch stores
+// mayHaveEvents reports whether a Batch may contain timeline events. A branch registration does not count: the branch stores
 // its registration time, so that event is added later.
-func eventful(before *storage.State, b *storage.Batch) bool {
+func mayHaveEvents(before *storage.State, b *storage.Batch) bool {
 	switch {
 	case !before.Exists():
 		return false
@@ -76,29 +76,29 @@ func isNotable(before *storage.State, b *storage.Batch) bool {
 
 // observe adds the events of b to the trace.
 func (t *trace) observe(before *storage.State, b *storage.Batch) {
-	after := withRemoved(before, b)
-	known := len(t.marks)
+	after := stateWithRemovedBranches(before, b)
+	firstNew := len(t.events)
 	t.labels = after.Global.Labels
-	now := mark{at: b.At, revision: int64(b.Revision), rounds: int64(txn.Attempts(&after))}
-	if now.rounds >= maxRounds && txn.Attempts(before) < maxRounds {
-		t.add(now, kindMaxRounds, nil)
+	base := pendingEvent{at: b.At, revision: int64(b.Revision), rounds: int64(txn.Attempts(&after))}
+	if base.rounds >= maxRounds && txn.Attempts(before) < maxRounds {
+		t.add(base, kindMaxRounds, nil)
 	}
 	if txn.IsSaga(&after) {
-		t.observeSaga(before, &after, b, now)
+		t.observeSaga(before, &after, b, base)
 	} else {
-		t.observeBranches(before, &after, b, now)
+		t.observeBranches(before, &after, b, base)
 	}
 	if len(after.Branches) > manyBranches {
-		for i := known; i < len(t.marks); i++ {
-			if m := &t.marks[i]; m.branch != nil {
+		for i := firstNew; i < len(t.events); i++ {
+			if m := &t.events[i]; m.branch != nil {
 				m.branch = new(*m.branch)
 			}
 		}
 	}
 }
 
-// withRemoved returns the state after b, except that it still contains the branches that b removes.
-func withRemoved(before *storage.State, b *storage.Batch) storage.State {
+// stateWithRemovedBranches returns the state after b, except that it still contains the branches that b removes.
+func stateWithRemovedBranches(before *storage.State, b *storage.Batch) storage.State {
 	s := *before
 	if b.Global != nil {
 		s.Global = *b.Global
@@ -116,20 +116,20 @@ func withRemoved(before *storage.State, b *storage.Batch) storage.State {
 
 // add appends an event of the given kind and branch, with the time and the other fields of base. It ignores claims,
 // which are not real branches.
-func (t *trace) add(m mark, kind operator.EventKind, branch *storage.Branch) {
+func (t *trace) add(base pendingEvent, kind operator.EventKind, branch *storage.Branch) {
 	if branch != nil && txn.IsClaim(branch) {
 		return
 	}
-	m.kind = kind
-	m.branch = branch
-	t.marks = append(t.marks, m)
+	base.kind = kind
+	base.branch = branch
+	t.events = append(t.events, base)
 }
 
 func (t *trace) addRegistrations(s *storage.State) {
 	for i := range s.Branches {
 		b := &s.Branches[i]
 		if kind := registrationOf(b); kind != "" {
-			t.marks = append(t.marks, mark{kind: kind, at: b.RegisteredAt, branch: b})
+			t.events = append(t.events, pendingEvent{kind: kind, at: b.RegisteredAt, branch: b})
 		}
 	}
 }
@@ -149,7 +149,7 @@ func registrationOf(b *storage.Branch) operator.EventKind {
 }
 
 // observeBranches adds the events of b for a transaction that is not a saga.
-func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, now mark) {
+func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, base pendingEvent) {
 	commits := txn.Commits(after)
 	if b.Finish != nil {
 		commits = b.Finish.Outcome == protocol.StatusCommitted
@@ -164,22 +164,22 @@ func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, 
 	}
 	if before.Global.Status == protocol.StatusBegin {
 		t.addRegistrations(after)
-		t.add(now, decision, nil)
+		t.add(base, decision, nil)
 	}
-	t.addFailures(before, after, now, failure)
+	t.addFailures(before, after, base, failure)
 	for i := range after.Branches {
 		switch branch := &after.Branches[i]; {
 		case b.Finish == nil && !slices.Contains(b.Remove, branch.ID): // The branch is not finished yet.
 		case txn.NeedsPhaseTwo(branch):
-			t.add(now, success, branch)
+			t.add(base, success, branch)
 		case branch.Status == protocol.BranchPhaseOneRDONLY:
-			t.add(now, operator.EventReadOnly, branch)
+			t.add(base, operator.EventReadOnly, branch)
 		default:
-			t.add(now, operator.EventPhaseOneFailed, branch)
+			t.add(base, operator.EventPhaseOneFailed, branch)
 		}
 	}
 	if b.Finish != nil {
-		t.add(now, kindEnd, nil)
+		t.add(base, kindEnd, nil)
 	}
 }
 
@@ -195,46 +195,46 @@ var stepEvents = map[protocol.BranchStatus]operator.EventKind{
 }
 
 // observeSaga adds the events of b for a saga.
-func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now mark) {
+func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, base pendingEvent) {
 	for _, c := range b.Change {
 		step := before.Branch(c.ID)
 		kind := stepEvents[c.Status]
 		if step == nil || kind == "" {
 			continue
 		}
-		recordsRepeats := isFailure(kind) && now.rounds < maxRounds
+		recordsRepeats := isFailure(kind) && base.rounds < maxRounds
 		if step.Status != c.Status || recordsRepeats {
-			t.add(now, kind, step)
+			t.add(base, kind, step)
 		}
 	}
-	t.addFailures(before, after, now, operator.EventRetryFailed)
+	t.addFailures(before, after, base, operator.EventRetryFailed)
 	if b.Finish != nil { // A saga keeps all its branches until it ends, so their starts can be added now.
 		t.addRegistrations(after)
-		t.add(now, kindSagaEnd, nil)
+		t.add(base, kindSagaEnd, nil)
 	}
 }
 
 // addFailures adds an event for each failed phase-two request that is new in the state after.
-func (t *trace) addFailures(before, after *storage.State, now mark, kind operator.EventKind) {
+func (t *trace) addFailures(before, after *storage.State, base pendingEvent, kind operator.EventKind) {
 	// The evidence stores times in whole seconds, so a quick retry may leave it unchanged. Detect such a retry from the
 	// state.
 	repeated := txn.Attempts(after) > txn.Attempts(before) || newlyParked(before, after)
 	if after.Global.Evidence == before.Global.Evidence && (!repeated || txn.IsSaga(after)) {
 		return
 	}
-	earlier := txn.Problems(before)
+	oldProblems := txn.Problems(before)
 	problems := txn.Problems(after)
 	for i, p := range problems {
 		sameBranch := func(other txn.Problem) bool { return other.Branch == p.Branch }
-		sameSecond := p.At/1000 == now.at/1000
+		sameSecond := p.At/1000 == base.at/1000
 		isNew := sameSecond && !slices.ContainsFunc(problems[:i], sameBranch)
 		if !isNew {
 			continue
 		}
 		// After maxRounds, record only a final failure, or a failure of a branch that had none before.
-		if now.rounds <= maxRounds || p.Final() || !slices.ContainsFunc(earlier, sameBranch) {
-			now.detail = hideCredentials(p.Why(), after)
-			t.add(now, kind, after.Branch(p.Branch))
+		if base.rounds <= maxRounds || p.Final() || !slices.ContainsFunc(oldProblems, sameBranch) {
+			base.detail = hideCredentials(p.Why(), after)
+			t.add(base, kind, after.Branch(p.Branch))
 		}
 	}
 }
@@ -259,43 +259,43 @@ func hideCredentials(text string, s *storage.State) string {
 }
 
 // encode returns the events as a fragment.
-func (t *trace) encode(xid string) record { return fragment(xid, t.entries()) }
+func (t *trace) encode(xid string) record { return newFragment(xid, t.entries()) }
 
 // entries converts the pending events to entries. The entries contain none of a branch's arguments, headers or row
 // keys.
 func (t *trace) entries() []entry {
-	slices.SortStableFunc(t.marks, func(a, b mark) int { return cmp.Compare(a.at, b.at) })
-	marks, omitted := shorten(t.marks)
-	entries := make([]entry, len(marks))
+	slices.SortStableFunc(t.events, func(a, b pendingEvent) int { return cmp.Compare(a.at, b.at) })
+	events, omitted := shorten(t.events)
+	entries := make([]entry, len(events))
 	compensations := map[string]string{}
-	for i, m := range marks {
+	for i, m := range events {
 		e := &entries[i]
-		*e = entry{kind: m.kind, at: m.at, revision: m.revision, count: m.rounds, detail: protocol.Truncate(m.detail, maxDetail)}
+		*e = entry{kind: m.kind, at: m.at, revision: m.revision, count: m.rounds, detail: protocol.Truncate(m.detail, maxDetailLength)}
 		b := m.branch
 		if b == nil {
 			continue
 		}
 		if m.kind == operator.EventRegistered || m.kind == operator.EventHandlerFailed {
-			e.extra = string(t.origin(b).With(extraAccess, string(accessOf(b))))
+			e.extra = string(t.originLabels(b).With(extraAccess, string(accessOf(b))))
 		}
 		if m.kind == operator.EventHandlerFailed { // This is not a real branch, although it is stored like one.
-			e.service = protocol.Truncate(b.Service(), maxName)
+			e.service = protocol.Truncate(b.Service(), maxNameLength)
 			continue
 		}
 		e.branch = b.ID
 		e.mode = b.Type
 		e.status = b.Status
-		e.service = protocol.Truncate(b.Service(), maxName)
+		e.service = protocol.Truncate(b.Service(), maxNameLength)
 		e.subject = b.ResourceID
 		e.tables = tablesOf(b)
 		if b.Type != protocol.TypeSaga {
 			// A saga step's name, such as "order@1#pay", would be mistaken for an address with credentials.
 			e.subject = protocol.HideCredentials(e.subject)
 		}
-		e.subject = protocol.Truncate(e.subject, maxName)
+		e.subject = protocol.Truncate(e.subject, maxNameLength)
 		if m.kind == operator.EventStarted {
 			addCompensations(compensations, b)
-			e.extra = protocol.Truncate(compensations[b.ResourceID], maxName)
+			e.extra = protocol.Truncate(compensations[b.ResourceID], maxNameLength)
 		}
 	}
 	if omitted > 0 {
@@ -304,9 +304,9 @@ func (t *trace) entries() []entry {
 	return entries
 }
 
-// origin returns labels with two facts from the commit request: the call that led to branch b, and whether b is missing
+// originLabels returns labels with two facts from the commit request: the call that led to branch b, and whether b is missing
 // from the commit's receipt.
-func (t *trace) origin(b *storage.Branch) storage.Labels {
+func (t *trace) originLabels(b *storage.Branch) storage.Labels {
 	labels := storage.Labels("").With(extraCall, txn.CallOf(t.labels, b))
 	if txn.Offends(t.labels, b) {
 		return labels.With(extraOffending, "1")
@@ -329,7 +329,7 @@ func accessOf(b *storage.Branch) operator.Access {
 
 // addCompensations adds to the map the name of each saga step's compensation, keyed by the step's resource id. It reads
 // them from the outline of the state machine, which only the machine's first step carries.
-func addCompensations(to map[string]string, step *storage.Branch) {
+func addCompensations(compensations map[string]string, step *storage.Branch) {
 	if step.ApplicationData == "" {
 		return
 	}
@@ -337,7 +337,7 @@ func addCompensations(to map[string]string, step *storage.Branch) {
 		machine, _, _ := strings.Cut(step.ResourceID, "#")
 		for i, undo := range outline.Undo {
 			if undo >= 0 {
-				to[machine+"#"+outline.States[i]] = outline.States[undo]
+				compensations[machine+"#"+outline.States[i]] = outline.States[undo]
 			}
 		}
 	}
@@ -347,10 +347,10 @@ func addCompensations(to map[string]string, step *storage.Branch) {
 func tablesOf(b *storage.Branch) string {
 	var tables []string
 	_ = storage.EachRow(b.LockKey, func(table, _ string) error { // The key was validated when the branch registered.
-		if len(tables) < maxName && !slices.Contains(tables, table) {
+		if len(tables) < maxNameLength && !slices.Contains(tables, table) {
 			tables = append(tables, table)
 		}
 		return nil
 	})
-	return protocol.Truncate(strings.Join(tables, ";"), maxName)
+	return protocol.Truncate(strings.Join(tables, ";"), maxNameLength)
 }

@@ -13,12 +13,12 @@ import (
 // This file implements the search by warning, which finds the transactions that have a hazard. A record does not say
 // whether its transaction has one, because the hazard may be reported later, or to another node. So the search reads
 // the loose fragments alongside the records. For each record it covers the time from the transaction's begin until
-// maxLate after its end.
+// maxLateMillis after its end.
 
 const (
-	// maxShort is the duration in milliseconds above which a transaction counts as long.
-	maxShort = 600_000
-	minute   = 60_000
+	// maxShortMillis is the duration in milliseconds above which a transaction counts as long.
+	maxShortMillis = 600_000
+	minuteMillis   = 60_000
 )
 
 // Special Bloom filter terms, for blocks that contain a hazard and for blocks that contain a long transaction. They let
@@ -28,7 +28,7 @@ var (
 	longTerm   = archive.TermOf("\x00long")
 )
 
-func (r *record) isLong() bool { return r.ended-r.began > maxShort }
+func (r *record) isLong() bool { return r.ended-r.began > maxShortMillis }
 
 // hasHazard reports whether a fragment contains a hazard that matches the filter value warning, and returns the
 // hazard's time.
@@ -59,33 +59,33 @@ func WarningFilters() []string {
 	return all
 }
 
-// warned collects the transactions that have a matching hazard. It reads the loose fragments backwards in time, only as
+// hazardIndex collects the transactions that have a matching hazard. It reads the loose fragments backwards in time, only as
 // far as the search needs them.
-type warned struct {
+type hazardIndex struct {
 	search *search
 	// shortScan finds the hazards of short transactions. It reads every loose block, because the blocks of earlier
 	// releases lack hazardTerm. longScan reaches further back for long transactions, and reads only the blocks with
 	// hazardTerm.
-	near, far *looseScan
-	xids      map[string]bool
+	shortScan, longScan *looseScan
+	xids                map[string]bool
 	// minutes is the set of Unix minutes in which a matching hazard occurred.
 	minutes map[int64]bool
 }
 
-func newWarned(s *search, h *History) *warned {
-	until := s.from.ended + maxLate
-	return &warned{
-		search: s, near: h.looseBlocks(until, 0), far: h.looseBlocks(until, hazardTerm),
+func newHazardIndex(s *search, h *History) *hazardIndex {
+	until := s.from.ended + maxLateMillis
+	return &hazardIndex{
+		search: s, shortScan: h.looseBlocks(until, 0), longScan: h.looseBlocks(until, hazardTerm),
 		xids: map[string]bool{}, minutes: map[int64]bool{},
 	}
 }
 
 // mayBeIn reports whether a short transaction in b, a block of records, may have a matching hazard. It first reads the
 // loose fragments back to the earliest time at which such a transaction can have begun.
-func (w *warned) mayBeIn(ctx context.Context, b *archive.Block) (bool, error) {
-	from := b.First - maxShort - maxSkew
-	err := w.read(ctx, w.near, from)
-	for m := from / minute; m <= (lastOf(b)+maxLate)/minute; m++ {
+func (w *hazardIndex) mayBeIn(ctx context.Context, b *archive.Block) (bool, error) {
+	from := b.First - maxShortMillis - maxSkewMillis
+	err := w.readBackTo(ctx, w.shortScan, from)
+	for m := from / minuteMillis; m <= (latestTime(b)+maxLateMillis)/minuteMillis; m++ {
 		if w.minutes[m] {
 			return true, err
 		}
@@ -93,12 +93,12 @@ func (w *warned) mayBeIn(ctx context.Context, b *archive.Block) (bool, error) {
 	return false, err
 }
 
-// keep filters records in place, and returns those with a matching hazard. mayBeIn must have been called for their
+// keepMatching filters records in place, and returns those with a matching hazard. mayBeIn must have been called for their
 // block.
-func (w *warned) keep(ctx context.Context, records []record) ([]record, error) {
+func (w *hazardIndex) keepMatching(ctx context.Context, records []record) ([]record, error) {
 	for i := range records {
 		if r := &records[i]; r.isLong() {
-			if err := w.read(ctx, w.far, r.began-maxSkew); err != nil {
+			if err := w.readBackTo(ctx, w.longScan, r.began-maxSkewMillis); err != nil {
 				return nil, err
 			}
 		}
@@ -107,21 +107,21 @@ func (w *warned) keep(ctx context.Context, records []record) ([]record, error) {
 }
 
 // readBackTo continues scan back to the time from, and adds the matching hazards to the index.
-func (w *warned) read(ctx context.Context, scan *looseScan, from int64) error {
+func (w *hazardIndex) readBackTo(ctx context.Context, scan *looseScan, from int64) error {
 	for b, err := range scan.downTo(ctx, from) {
 		if err != nil {
 			return err
 		}
-		if err := scan.h.unpack(ctx, b, &w.search.page.Coverage, w.add); err != nil {
+		if err := scan.h.eachRecordInBlock(ctx, b, &w.search.page.Coverage, w.add); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (w *warned) add(r *record) {
+func (w *hazardIndex) add(r *record) {
 	if at, ok := r.hasHazard(w.search.Warning); ok {
 		w.xids[strings.Clone(r.xid)] = true
-		w.minutes[at/minute] = true
+		w.minutes[at/minuteMillis] = true
 	}
 }

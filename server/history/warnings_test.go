@@ -15,11 +15,11 @@ import (
 )
 
 // warn records a hazard with a time in the past.
-func (b *bench) warn(xid string, kind ext.HazardKind, at int64) {
-	b.queueFragment(fragment(xid, []entry{{kind: kindHazard, at: at, subject: string(kind)}}), at, b.maxQueue)
+func (b *testHistory) warn(xid string, kind ext.HazardKind, at int64) {
+	b.queueFragment(newFragment(xid, []entry{{kind: kindHazard, at: at, subject: string(kind)}}), at, b.maxQueue)
 }
 
-func (b *bench) keysWith(f operator.HistoryFilter) (keys []string) {
+func (b *testHistory) keysWith(f operator.HistoryFilter) (keys []string) {
 	for _, f := range b.all(f).Items {
 		keys = append(keys, f.Key)
 	}
@@ -27,7 +27,7 @@ func (b *bench) keysWith(f operator.HistoryFilter) (keys []string) {
 }
 
 func TestASearchByWarningReadsOnlyTheBlocksNearOne(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	const days = 6
 	for i := range days {
 		at := ago(time.Duration(days-i) * day)
@@ -35,7 +35,7 @@ func TestASearchByWarningReadsOnlyTheBlocksNearOne(t *testing.T) {
 		if i == 2 {
 			b.warn("tc:1:1006100", ext.HazardRefused, at)
 			b.warn("tc:1:1006001", ext.HazardOrphan, at)
-			b.warn("tc:1:1008999", ext.HazardLateWrite, at+9*minute)
+			b.warn("tc:1:1008999", ext.HazardLateWrite, at+9*minuteMillis)
 		}
 		b.flush(false)
 	}
@@ -65,8 +65,8 @@ func TestASearchByWarningReadsOnlyTheBlocksNearOne(t *testing.T) {
 }
 
 func TestAnEarlyWarningOfALongTransactionIsFound(t *testing.T) {
-	b := newBench(t)
-	o := (&order{bench: b, now: ago(3 * day)}).open(1, "buy", protocol.TypeTCC).do(txn.Rollback{})
+	b := newTestHistory(t)
+	o := (&order{testHistory: b, now: ago(3 * day)}).open(1, "buy", protocol.TypeTCC).do(txn.Rollback{})
 	b.warn(o.state.XID, ext.HazardLostXID, o.now)
 	b.flush(false)
 	o.now = ago(time.Hour)
@@ -76,7 +76,7 @@ func TestAnEarlyWarningOfALongTransactionIsFound(t *testing.T) {
 
 // withOrphans commits a transaction with one branch of the initiator, and three branches that result from its second
 // call. Of these three, the receipt lists only the last.
-func (b *bench) withOrphans(checked bool) *order {
+func (b *testHistory) withOrphans(checked bool) *order {
 	o := b.begin(1, "buy")
 	for i, mark := range []string{"1~", "2~2.", "3~2.1.", "4~2."} {
 		o.do(&txn.Register{ID: int64(i + 1), Type: protocol.TypeTCC, ResourceID: "r", ClientID: "pay:1.2.3.4:5", RequestKey: "~q~" + mark})
@@ -97,12 +97,12 @@ func origins(t *operator.Timeline) (all []string) {
 func TestEachOrphanIsMarkedWithItsCall(t *testing.T) {
 	want := []string{`registered 1 "" false`, `registered 2 "POST /take" true`, `registered 3 "POST /take" true`, `registered 4 "POST /take" false`}
 
-	committed := newBench(t).withOrphans(false)
+	committed := newTestHistory(t).withOrphans(false)
 	require.NotContains(t, committed.state.Global.Labels, "price", "a call without a branch")
 	require.Equal(t, want, origins(Progress(t.Context(), nil, &committed.state, nil)))
 	require.Equal(t, want, origins(committed.do(confirmed(1), confirmed(2), confirmed(3), confirmed(4)).timeline()))
 
-	refused := newBench(t).withOrphans(true).do(undone(4), undone(3))
+	refused := newTestHistory(t).withOrphans(true).do(undone(4), undone(3))
 	refused.Hazard("shop", ext.Hazard{Kind: ext.HazardRefused, XID: refused.state.XID, Service: "pay", Call: "POST /take", Table: "a, b", Branch: 2})
 	refused.spillTraces(true)
 	refused.flush(false)
@@ -115,31 +115,31 @@ func TestEachOrphanIsMarkedWithItsCall(t *testing.T) {
 }
 
 func TestARevocationIsNoBranch(t *testing.T) {
-	o := newBench(t).begin(1, "buy")
+	o := newTestHistory(t).begin(1, "buy")
 	o.do(&txn.Register{
 		Claim: true, ID: 2, Type: protocol.TypeXA, ClientID: "pay:1.2.3.4:5",
 		ResourceID: txn.ClaimPrefix + ext.RevocationService, RequestKey: txn.ClaimPrefix + "7:1.", ApplicationData: "1",
 	})
 	receipt, _ := ext.ParseReceipt("1 7:0")
 	got := o.do(txn.Commit{Receipt: &receipt, Checked: true, Calls: "Pay"}).timeline()
-	require.Equal(t, "a handler failed after its reply began, rollback decided", story(got))
+	require.Equal(t, "a handler failed after its reply began, rollback decided", describeTimeline(got))
 	got.Events[0].At = time.Time{}
 	require.Equal(t, operator.Event{Kind: operator.EventHandlerFailed, Service: "pay", Call: "Pay", Offending: true}, got.Events[0])
 }
 
 func TestRetriesLinkToEachOther(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	first := b.begin(1, "buy").do(txn.Rollback{})
-	second := (&order{bench: b, now: first.now}).do(&txn.Begin{XID: "tc:1:2", ID: 2, Labels: storage.Labels("").With(storage.LabelRetryOf, "tc:1:1")})
+	second := (&order{testHistory: b, now: first.now}).do(&txn.Begin{XID: "tc:1:2", ID: 2, Labels: storage.Labels("").With(storage.LabelRetryOf, "tc:1:1")})
 	require.Equal(t, "tc:1:2", first.timeline().RetriedBy, "while the retry is open")
-	require.Equal(t, "rollback decided", story(first.timeline()))
-	require.Equal(t, "tc:1:2", combine(&operator.Timeline{Events: make([]operator.Event, 9)}, first.timeline()).RetriedBy)
+	require.Equal(t, "rollback decided", describeTimeline(first.timeline()))
+	require.Equal(t, "tc:1:2", combineTimelines(&operator.Timeline{Events: make([]operator.Event, 9)}, first.timeline()).RetriedBy)
 	second.do(txn.Commit{})
 	require.Equal(t, "tc:1:1", b.all(operator.HistoryFilter{XID: "tc:1:2"}).Items[0].RetryOf)
 }
 
 func TestUnverifiedCallsDoNotHideDamage(t *testing.T) {
-	b := newBench(t)
+	b := newTestHistory(t)
 	at := ago(day)
 	b.finish(0, 10, at)
 	b.warn("tc:1:1000001", ext.HazardUnverifiedCall, at)

@@ -23,16 +23,16 @@ type writer struct {
 	// opened is when the History was created, in Unix milliseconds. It never changes, and may be read without the lock.
 	opened int64
 	closed bool
-	// own is this node's checkpoint, or nil until it has been loaded. saved is the encoding that was last written to
+	// checkpoint is this node's checkpoint, or nil until it has been loaded. saved is the encoding that was last written to
 	// the archive.
-	own   *checkpoint
-	saved []byte
-	tails [loose + 1]tail
+	checkpoint *checkpoint
+	saved      []byte
+	tails      [classLoose + 1]tail
 	// merged lists the small blocks that a merged block has replaced and that await deletion, oldest first.
-	merged []replaced
-	// used is the estimated size of the archive. usedAtPrune is its size after the last pruning, at the time prunedAt.
-	used, usedAtPrune int64
-	prunedAt          time.Time
+	merged []replacedBlocks
+	// usedBytes is the estimated size of the archive. usedAtPrune is its size after the last pruning, at the time prunedAt.
+	usedBytes, usedAtPrune int64
+	prunedAt               time.Time
 }
 
 // tail keeps a copy of the records in the latest small blocks (parts) of one class, so that these can be merged into
@@ -42,28 +42,28 @@ type tail struct {
 	parts []archive.Block
 }
 
-// replaced is a set of small blocks that were merged at the given time.
-type replaced struct {
+// replacedBlocks is a set of small blocks that were merged at the given time.
+type replacedBlocks struct {
 	parts []archive.Block
 	at    time.Time
 }
 
 // flush prunes the archive if necessary, writes the queue, and then saves the checkpoint. If final is true, it also
 // closes the archive.
-func (w *writer) flush(ctx context.Context, last bool) (err error) {
-	if last {
+func (w *writer) flush(ctx context.Context, final bool) (err error) {
+	if final {
 		defer func() {
 			err = errors.Join(err, w.h.cfg.Archive.Close())
 			w.closed = true
 		}()
 	}
 	// Load the checkpoints at the first flush, and again after a flush has failed.
-	if w.own == nil || w.h.Stats().Err != nil {
+	if w.checkpoint == nil || w.h.Stats().Err != nil {
 		if _, err := w.loadCheckpoints(ctx); err != nil {
 			return err
 		}
 	}
-	for len(w.merged) > 0 && (last || time.Since(w.merged[0].at) > mergeGrace) {
+	for len(w.merged) > 0 && (final || time.Since(w.merged[0].at) > mergeGrace) {
 		if err := w.delete(ctx, w.merged[0].parts); err != nil {
 			return err
 		}
@@ -72,27 +72,27 @@ func (w *writer) flush(ctx context.Context, last bool) (err error) {
 	if err := w.enforceBounds(ctx); err != nil {
 		return err
 	}
-	if err := w.drain(ctx); err != nil {
+	if err := w.writeQueue(ctx); err != nil {
 		return err
 	}
-	w.own.Running = !last && w.h.cfg.Nodes != nil
+	w.checkpoint.Running = !final && w.h.cfg.Nodes != nil
 	return w.saveCheckpoint(ctx)
 }
 
-// drain writes the queued chunks to the archive. After an error, the unwritten chunks stay in the queue.
-func (w *writer) drain(ctx context.Context) (err error) {
+// writeQueue writes the queued chunks to the archive. After an error, the unwritten chunks stay in the queue.
+func (w *writer) writeQueue(ctx context.Context) (err error) {
 	h := w.h
 	h.mu.Lock()
 	queue := h.queue
-	reached := position{max(h.seen.Index, h.resumed.Index), max(h.seen.Time, w.own.Reached.Time)}
+	reached := position{max(h.seen.Index, h.resumed.Index), max(h.seen.Time, w.checkpoint.Reached.Time)}
 	for _, g := range h.gaps {
-		w.own.Gaps = addGap(w.own.Gaps, g)
+		w.checkpoint.Gaps = addGap(w.checkpoint.Gaps, g)
 	}
-	h.queue = [loose + 1][]*chunk{}
+	h.queue = [classLoose + 1][]*chunk{}
 	h.gaps = nil
 	// An idle node of a shared store still advances its position, which renews its checkpoint.
 	now := time.Now().UnixMilli()
-	if h.cfg.Nodes != nil && now-reached.Time >= heartbeat {
+	if h.cfg.Nodes != nil && now-reached.Time >= heartbeatMillis {
 		reached.Time = now
 	}
 	h.mu.Unlock()
@@ -109,20 +109,20 @@ func (w *writer) drain(ctx context.Context) (err error) {
 			h.queue[class] = slices.Concat(queue[class], h.queue[class])
 		}
 	}()
-	for _, class := range []int{loose, failed, committed} {
+	for _, class := range []int{classLoose, classFailed, classCommitted} {
 		for len(queue[class]) > 0 {
 			c := queue[class][0]
 			if err := w.write(ctx, c); err != nil {
 				return err
 			}
 			bytes += len(c.raw)
-			if class != loose {
+			if class != classLoose {
 				count += c.count
 			}
 			queue[class] = queue[class][1:]
 		}
 	}
-	w.own.Reached = reached
+	w.checkpoint.Reached = reached
 	return nil
 }
 
@@ -135,7 +135,7 @@ func (w *writer) write(ctx context.Context, c *chunk) error {
 			if _, err := w.put(ctx, &t.chunk); err != nil {
 				return err
 			}
-			w.merged = append(w.merged, replaced{t.parts, time.Now()})
+			w.merged = append(w.merged, replacedBlocks{t.parts, time.Now()})
 		}
 		*t = tail{}
 	}
@@ -147,17 +147,17 @@ func (w *writer) write(ctx context.Context, c *chunk) error {
 		t.class = c.class
 		t.raw = append(t.raw, c.raw...)
 		t.parts = append(t.parts, b)
-		t.added(c.count, c.first, c.last)
+		t.noteAppended(c.count, c.first, c.last)
 	}
 	return nil
 }
 
 // put stores a chunk as a block, and returns that block without its filter and data.
 func (w *writer) put(ctx context.Context, c *chunk) (archive.Block, error) {
-	b := c.block()
+	b := c.toBlock()
 	err := w.h.cfg.Archive.Put(ctx, &b)
 	if err == nil {
-		w.used += b.Bytes
+		w.usedBytes += b.Bytes
 	}
 	b.Filter = nil
 	b.Data = nil
@@ -167,12 +167,12 @@ func (w *writer) put(ctx context.Context, c *chunk) (archive.Block, error) {
 // delete removes blocks in small batches, so that it never keeps the database busy for long.
 func (w *writer) delete(ctx context.Context, blocks []archive.Block) error {
 	const batchSize = 32
-	for some := range slices.Chunk(blocks, batchSize) {
-		if err := w.h.cfg.Archive.Delete(ctx, some); err != nil {
+	for batch := range slices.Chunk(blocks, batchSize) {
+		if err := w.h.cfg.Archive.Delete(ctx, batch); err != nil {
 			return err
 		}
-		for i := range some {
-			w.used -= some[i].Bytes
+		for i := range batch {
+			w.usedBytes -= batch[i].Bytes
 		}
 	}
 	return nil

@@ -16,18 +16,18 @@ import (
 )
 
 // fakeServices responds to the phase-two requests of all branches, unless it is down.
-type services struct {
+type fakeServices struct {
 	t    *testing.T
 	mu   sync.Mutex
-	away bool
+	down bool
 	// received maps each branch to the kind of phase-two request that it has received.
-	did map[int64]string
+	received map[int64]string
 }
 
-func (s *services) Send(_, _ string, _ txn.Reach, order protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
+func (s *fakeServices) Send(_, _ string, _ txn.Reach, order protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.away {
+	if s.down {
 		done(nil, errors.New("away"))
 		return
 	}
@@ -44,10 +44,10 @@ func (s *services) Send(_, _ string, _ txn.Reach, order protocol.Message, _ time
 		what = "rollback"
 		answer = &protocol.BranchRollbackResult{BranchOutcome: outcome(o, protocol.BranchPhaseTwoRollbacked)}
 	}
-	if before := s.did[o.BranchID]; before != "" && before != what {
+	if before := s.received[o.BranchID]; before != "" && before != what {
 		s.t.Errorf("branch %d of %s was ordered to %s, and now to %s", o.BranchID, o.XID, before, what)
 	}
-	s.did[o.BranchID] = what
+	s.received[o.BranchID] = what
 	done(answer, nil)
 }
 
@@ -55,35 +55,35 @@ func outcome(o protocol.BranchOrder, status protocol.BranchStatus) protocol.Bran
 	return protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID, Status: status}
 }
 
-func (s *services) goAway(away bool) {
+func (s *fakeServices) setDown(away bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.away = away
+	s.down = away
 }
 
 // skewedCluster is a cluster whose leaders have different clocks.
-type apart struct {
+type skewedCluster struct {
 	*world
-	services *services
+	services *fakeServices
 	ids      map[int64]bool
 }
 
 // lead elects the node with the given worker id. Its clock differs from the real time by skew.
-func (a *apart) lead(worker int, off time.Duration) {
+func (a *skewedCluster) lead(worker int, skew time.Duration) {
 	a.elect("")
 	a.node.Address = fmt.Sprintf("10.0.0.%d:8091", worker)
 	a.node.WorkerID = worker
-	a.node.Clock = func() time.Time { return time.Now().Add(off) }
+	a.node.Clock = func() time.Time { return time.Now().Add(skew) }
 	a.elect("here:1")
 }
 
-func (a *apart) unused(id int64) {
+func (a *skewedCluster) unused(id int64) {
 	require.False(a.t, a.ids[id], "%d was there before", id)
 	a.ids[id] = true
 }
 
 // begin opens a transaction with a TCC branch, whose phase two runs immediately after the decision.
-func (a *apart) begin(timeout time.Duration) string {
+func (a *skewedCluster) begin(timeout time.Duration) string {
 	begun := a.one(a.ask(&protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds())}, nil)).(*protocol.GlobalBeginResult)
 	require.Equal(a.t, protocol.ResultSuccess, begun.Code, begun.Message)
 	_, id, err := xid.Parse(begun.XID)
@@ -95,11 +95,11 @@ func (a *apart) begin(timeout time.Duration) string {
 	return begun.XID
 }
 
-func (a *apart) status(x string) protocol.GlobalStatus {
+func (a *skewedCluster) status(x string) protocol.GlobalStatus {
 	return a.one(a.ask(&protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}, nil)).(*protocol.GlobalStatusResult).Status
 }
 
-func (a *apart) commit(x string) protocol.GlobalStatus {
+func (a *skewedCluster) commit(x string) protocol.GlobalStatus {
 	return a.one(a.ask(&protocol.GlobalCommit{Global: protocol.Global{XID: x}}, nil)).(*protocol.GlobalCommitResult).Status
 }
 
@@ -111,9 +111,9 @@ func pass(d time.Duration) {
 // moment is the wait for something that should happen immediately. The due-loop runs a few times within it.
 const moment = 2 * time.Second
 
-func withClocksApart(t *testing.T, test func(a *apart)) {
+func withClocksApart(t *testing.T, test func(a *skewedCluster)) {
 	inWorld(t, func(w *world) {
-		a := &apart{world: w, services: &services{t: w.t, did: map[int64]string{}}, ids: map[int64]bool{}}
+		a := &skewedCluster{world: w, services: &fakeServices{t: w.t, received: map[int64]string{}}, ids: map[int64]bool{}}
 		w.orders = a.services
 		test(a)
 	})
@@ -124,7 +124,7 @@ func withClocksApart(t *testing.T, test func(a *apart)) {
 func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 	for _, off := range []time.Duration{time.Minute, -time.Minute} {
 		t.Run(off.String(), func(t *testing.T) {
-			withClocksApart(t, func(a *apart) {
+			withClocksApart(t, func(a *skewedCluster) {
 				a.lead(1, 0)
 				short := a.begin(30 * time.Second)
 				long := a.begin(90 * time.Second)
@@ -156,16 +156,16 @@ func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 func TestPhaseTwoGoesOnWhereClocksDiffer(t *testing.T) {
 	for _, off := range []time.Duration{time.Minute, 0, -time.Minute} {
 		t.Run(off.String(), func(t *testing.T) {
-			withClocksApart(t, func(a *apart) {
+			withClocksApart(t, func(a *skewedCluster) {
 				a.lead(1, off)
 				committing := a.begin(time.Hour)
 				open := a.begin(30 * time.Second)
-				a.services.goAway(true)
+				a.services.setDown(true)
 				a.ask(&protocol.GlobalCommit{Global: protocol.Global{XID: committing}}, nil)
 				pass(2 * time.Minute) // The backoff between two attempts has grown long by now.
 				require.Equal(t, protocol.StatusCommitRetrying, a.status(committing))
 				require.Equal(t, protocol.StatusTimeoutRollbackRetrying, a.status(open))
-				a.services.goAway(false)
+				a.services.setDown(false)
 				a.lead(2, 0)
 				pass(moment)
 				require.Equal(t, protocol.StatusCommitted, a.status(committing))
@@ -178,7 +178,7 @@ func TestPhaseTwoGoesOnWhereClocksDiffer(t *testing.T) {
 // A new leader's ids continue above all earlier ids. It also still reports the outcome of a finished transaction,
 // although perhaps for a shorter time.
 func TestIDsAndOutcomesWhereClocksDiffer(t *testing.T) {
-	withClocksApart(t, func(a *apart) {
+	withClocksApart(t, func(a *skewedCluster) {
 		for i := range 12 {
 			a.lead(1+i%3, time.Duration(i%3-1)*time.Minute)
 			for range 3 {

@@ -41,7 +41,9 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 	}
 	answered := make(chan error, 1)
 	r.cfg.Forward(leader, coordinator.Caller{}, &protocol.BranchRegister{ApplicationData: string(text)}, ext.Note{State: ext.NoteAsked}.Head(),
-		func(_ protocol.Message, head map[string]string, err error) { answered <- r.swapped(leader, head, err) })
+		func(_ protocol.Message, head map[string]string, err error) {
+			answered <- r.swapError(leader, head, err)
+		})
 	select {
 	case err := <-answered:
 		return err
@@ -50,8 +52,8 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 	}
 }
 
-// swapped converts the leader's response to the error that SwapNote returns.
-func (r *Router) swapped(leader string, head map[string]string, err error) error {
+// swapError converts the leader's response to the error that SwapNote returns.
+func (r *Router) swapError(leader string, head map[string]string, err error) error {
 	answer := ext.ParseNote(head)
 	switch {
 	case err != nil && r.cfg.Unsent(err):
@@ -72,8 +74,8 @@ func (r *Router) swapped(leader string, head map[string]string, err error) error
 	return fmt.Errorf("%w: the leader is of a version without accounts: upgrade all nodes of the cluster first", storage.ErrUnavailable)
 }
 
-// swap runs on the leader. It executes a forwarded swapRequest and replies with the result.
-func swap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
+// handleForwardedSwap runs on the leader. It executes a forwarded swapRequest and replies with the result.
+func handleForwardedSwap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
 	ctx, cancel := context.WithTimeout(context.Background(), swapTimeout)
 	defer cancel()
 	err := applySwap(ctx, c, text)

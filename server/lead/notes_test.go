@@ -20,7 +20,7 @@ func TestNotesReachTheLeader(t *testing.T) {
 		var broken error
 		leader := "here:1"
 		follower := New(Config{
-			Address: "follower:1", Election: follows{leader: leader}, Unsent: func(err error) bool { return errors.Is(err, errUnsent) },
+			Address: "follower:1", Election: followerElection{leader: leader}, Unsent: func(err error) bool { return errors.Is(err, errUnsent) },
 			Forward: func(_ string, from coordinator.Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) {
 				if older {
 					head = nil
@@ -49,7 +49,7 @@ func TestNotesReachTheLeader(t *testing.T) {
 		broken = errBroke
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnknown)
 		broken = nil
-		require.ErrorIs(t, follower.swapped(leader, map[string]string{protocol.HeadNote: "write a note: " + storage.ErrUnknown.Error()}, nil), storage.ErrUnknown)
+		require.ErrorIs(t, follower.swapError(leader, map[string]string{protocol.HeadNote: "write a note: " + storage.ErrUnknown.Error()}, nil), storage.ErrUnknown)
 		w.elect("other:1")
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnavailable)
 	})

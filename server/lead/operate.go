@@ -25,13 +25,13 @@ const resolveWithResult operator.Kind = "resolve with a result"
 
 // Operate carries out an operator's action on the transaction xid, and forwards it to the leader if necessary. See
 // coordinator.Coordinator.Operate.
-func (r *Router) Operate(ctx context.Context, x string, a operator.Action, from string) error {
+func (r *Router) Operate(ctx context.Context, xid string, a operator.Action, from string) error {
 	if c := r.local.Load(); c != nil {
-		return c.Operate(ctx, x, a, from)
+		return c.Operate(ctx, xid, a, from)
 	}
 	leader, _ := r.cfg.Election.Leader()
 	if leader == "" || leader == r.cfg.Address {
-		return failure("the cluster has no leader now, so nothing was done", "try again in a few seconds; if that does not help, qiao doctor says what is wrong")
+		return unavailableError("the cluster has no leader now, so nothing was done", "try again in a few seconds; if that does not help, qiao doctor says what is wrong")
 	}
 	if a.Kind == operator.Resolve && a.Result != "" {
 		a.Kind = resolveWithResult
@@ -41,31 +41,33 @@ func (r *Router) Operate(ctx context.Context, x string, a operator.Action, from 
 		return fmt.Errorf("encode the action: %w", err)
 	}
 	answered := make(chan error, 1)
-	question := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}
-	r.cfg.Forward(leader, coordinator.Caller{}, question, ext.Operate{JSON: string(text)}.Head(),
-		func(_ protocol.Message, head map[string]string, err error) { answered <- r.operated(leader, head, err) })
+	carrier := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: xid}}
+	r.cfg.Forward(leader, coordinator.Caller{}, carrier, ext.Operate{JSON: string(text)}.Head(),
+		func(_ protocol.Message, head map[string]string, err error) {
+			answered <- r.operateError(leader, head, err)
+		})
 	select {
 	case err := <-answered:
 		return err
 	case <-ctx.Done():
-		return failure("the leader has not answered yet", "look at the transaction: the action may have been carried out")
+		return unavailableError("the leader has not answered yet", "look at the transaction: the action may have been carried out")
 	}
 }
 
-// operated converts the leader's response to the error that Operate returns.
-func (r *Router) operated(leader string, head map[string]string, err error) error {
+// operateError converts the leader's response to the error that Operate returns.
+func (r *Router) operateError(leader string, head map[string]string, err error) error {
 	switch {
 	case err != nil && r.cfg.Unsent(err):
-		return failure("the leader cannot be reached from this node, so nothing was done: "+err.Error(), "ask the leader itself, at "+leader)
+		return unavailableError("the leader cannot be reached from this node, so nothing was done: "+err.Error(), "ask the leader itself, at "+leader)
 	case err != nil:
-		return failure("the leader did not answer: "+err.Error(), "look at the transaction: the action may have been carried out")
+		return unavailableError("the leader did not answer: "+err.Error(), "look at the transaction: the action may have been carried out")
 	}
 	answer, understood := ext.ParseOperate(head)
 	switch {
 	case !understood && ext.ParseFailure(head).Again != "":
-		return failure("the cluster has just changed its leader, so nothing was done", "try again")
+		return unavailableError("the cluster has just changed its leader, so nothing was done", "try again")
 	case !understood:
-		return failure("the leader is of a version without operators' actions, so nothing was done", "upgrade all nodes of the cluster first")
+		return unavailableError("the leader is of a version without operators' actions, so nothing was done", "upgrade all nodes of the cluster first")
 	case answer.JSON == "":
 		return nil
 	}
@@ -76,13 +78,13 @@ func (r *Router) operated(leader string, head map[string]string, err error) erro
 	return &e
 }
 
-func failure(message, remedy string) error {
+func unavailableError(message, remedy string) error {
 	return &operator.Error{Code: operator.CodeUnavailable, Message: message, Remedy: remedy}
 }
 
-// operate runs on the leader. It carries out a forwarded action and replies with the result.
-func operate(c *coordinator.Coordinator, x, text string, reply coordinator.Replier) {
-	outcome := func(err error) {
+// handleForwardedAction runs on the leader. It carries out a forwarded action and replies with the result.
+func handleForwardedAction(c *coordinator.Coordinator, xid, text string, reply coordinator.Replier) {
+	sendResult := func(err error) {
 		answer := ""
 		if err != nil {
 			var e *operator.Error
@@ -96,13 +98,13 @@ func operate(c *coordinator.Coordinator, x, text string, reply coordinator.Repli
 	}
 	var o operation
 	if err := json.Unmarshal([]byte(text), &o); err != nil {
-		outcome(fmt.Errorf("read the action: %w", err))
+		sendResult(fmt.Errorf("read the action: %w", err))
 		return
 	}
 	if o.Kind == resolveWithResult {
 		o.Kind = operator.Resolve
 	}
-	c.Act(x, o.Action, o.From, outcome)
+	c.Act(xid, o.Action, o.From, sendResult)
 }
 
 // Trouble returns the coordinator's list of problems while this node is the leader. On other nodes it returns the zero
@@ -124,9 +126,9 @@ func (r *Router) Examine(ctx context.Context, s *storage.State) ext.Report {
 }
 
 // Inquire implements coordinator.Inquirer.
-func (f fenced) Inquire(q ext.Inquiry, clientID string) ext.Report {
-	if clients, ok := f.orders.(coordinator.Inquirer); ok && f.term.Check() == nil {
-		return clients.Inquire(q, clientID)
+func (f fencedDispatcher) Inquire(q ext.Inquiry, clientID string) ext.Report {
+	if inquirer, ok := f.dispatcher.(coordinator.Inquirer); ok && f.term.Check() == nil {
+		return inquirer.Inquire(q, clientID)
 	}
 	return ext.Report{Error: "this node cannot ask the clients"}
 }

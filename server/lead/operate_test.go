@@ -14,12 +14,12 @@ import (
 )
 
 // followerElection is an Election that always reports the same leader, as a follower sees it.
-type follows struct {
+type followerElection struct {
 	Election
 	leader string
 }
 
-func (f follows) Leader() (string, <-chan struct{}) { return f.leader, nil }
+func (f followerElection) Leader() (string, <-chan struct{}) { return f.leader, nil }
 
 // A follower forwards an operator's action to the leader, and returns a clear error if that is not possible.
 func TestOperatorsReachTheLeader(t *testing.T) {
@@ -30,7 +30,7 @@ func TestOperatorsReachTheLeader(t *testing.T) {
 		var broken error
 		follower := func(leader string) *Router {
 			return New(Config{
-				Address: "follower:1", Election: follows{leader: leader}, Unsent: func(err error) bool { return errors.Is(err, errUnsent) },
+				Address: "follower:1", Election: followerElection{leader: leader}, Unsent: func(err error) bool { return errors.Is(err, errUnsent) },
 				Forward: func(_ string, from coordinator.Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) {
 					if older {
 						head = nil

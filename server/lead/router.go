@@ -67,30 +67,30 @@ type Router struct {
 	cfg     Config
 	local   atomic.Pointer[coordinator.Coordinator] // nil unless this node is the leader
 	stage   atomic.Int32                            // stageServing, stageDraining or stageRefusing
-	pending [parted + 1]atomic.Int64                // requests in progress, by the stage at which they arrived
+	pending [stageRefusing + 1]atomic.Int64         // requests in progress, by the stage at which they arrived
 
 	leader leader // used only by Run's goroutine
 	// leaderlessSince is the time since which no leader has been known. unreachableSince is the time since which the
 	// known leader has been unreachable. Each is nil if its condition does not hold.
-	leaderless, unlinked atomic.Pointer[time.Time]
+	leaderlessSince, unreachableSince atomic.Pointer[time.Time]
 
 	mu sync.Mutex
 	// waiting holds the requests that wait for their next attempt.
 	waiting []*request
-	// away holds the forwarded requests that await a response, keyed by the address of the node that they were sent to.
-	away   map[string]map[*request]struct{}
-	closed bool
+	// forwarded holds the forwarded requests that await a response, keyed by the address of the node that they were sent to.
+	forwarded map[string]map[*request]struct{}
+	closed    bool
 	// current is the current coordinator, whose statistics are not in pastStats yet. pastStats is the sum over all
 	// earlier terms.
-	counted *coordinator.Coordinator
-	past    coordinator.Stats
+	current   *coordinator.Coordinator
+	pastStats coordinator.Stats
 }
 
 // The stages of shutdown. See Drain.
 const (
-	serving = iota
-	parting // requests no longer wait for a leader
-	parted  // new requests are refused
+	stageServing  = iota
+	stageDraining // requests no longer wait for a leader
+	stageRefusing // new requests are refused
 )
 
 // leader is the leader's address, and the time at which the Router first saw it.
@@ -113,19 +113,19 @@ func New(cfg Config) *Router {
 	if cfg.Parting == 0 {
 		cfg.Parting = time.Second
 	}
-	return &Router{cfg: cfg, away: make(map[string]map[*request]struct{})}
+	return &Router{cfg: cfg, forwarded: make(map[string]map[*request]struct{})}
 }
 
 // request is a request of a locally connected client, with the state of its retries.
 type request struct {
-	from  coordinator.Caller
-	m     protocol.Message
-	head  map[string]string
-	reply coordinator.Replier
-	until time.Time // deadline for waiting; set at the first wait
-	why   error     // reason for the latest wait
-	// doubtful is true if an earlier attempt may have been carried out, so the outcome is unknown.
-	doubtful bool
+	from       coordinator.Caller
+	m          protocol.Message
+	head       map[string]string
+	reply      coordinator.Replier
+	deadline   time.Time // deadline for waiting; set at the first wait
+	waitReason error     // reason for the latest wait
+	// outcomeUnknown is true if an earlier attempt may have been carried out, so the outcome is unknown.
+	outcomeUnknown bool
 	// attempts counts how often the request was forwarded. Router.mu guards it.
 	attempts int
 	stage    int32 // the Router's stage when the request arrived
@@ -138,7 +138,7 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 		return false
 	}
 	stage := r.stage.Load()
-	if stage == parted && !isKeepAlive(m, head) {
+	if stage == stageRefusing && !isKeepAlive(m, head) {
 		var head map[string]string
 		if _, isBegin := m.(*protocol.GlobalBegin); isBegin && from.Qiao {
 			head = ext.Failure{Leaving: true}.Head()
@@ -165,7 +165,7 @@ func isKeepAlive(m protocol.Message, head ext.Head) bool {
 func (r *Router) waitDeadline() time.Time {
 	now := time.Now()
 	until := now.Add(r.cfg.Patience)
-	for _, since := range []*time.Time{r.leaderless.Load(), r.unlinked.Load()} {
+	for _, since := range []*time.Time{r.leaderlessSince.Load(), r.unreachableSince.Load()} {
 		if since != nil && since.Add(r.cfg.Patience).Before(until) {
 			until = since.Add(r.cfg.Patience)
 		}
@@ -180,60 +180,60 @@ func (r *Router) waitDeadline() time.Time {
 // leader's node. If there is no leader, q waits.
 func (r *Router) route(q *request) {
 	if c := r.local.Load(); c != nil {
-		c.Handle(q.from, q.m, q.head, func(m protocol.Message, head map[string]string) { r.answered(q, m, head) })
+		c.Handle(q.from, q.m, q.head, func(m protocol.Message, head map[string]string) { r.handleResponse(q, m, head) })
 		return
 	}
 	leader, _ := r.cfg.Election.Leader()
 	if leader == "" || leader == r.cfg.Address {
-		r.wait(q, errNoLeader)
+		r.waitForRetry(q, errNoLeader)
 		return
 	}
-	attempt := r.sendAway(q, leader)
+	attempt := r.trackForward(q, leader)
 	r.cfg.Forward(leader, q.from, q.m, q.head, func(m protocol.Message, head map[string]string, err error) {
-		if !r.isBack(q, leader, attempt) {
+		if !r.completeForward(q, leader, attempt) {
 			return // The Router has stopped waiting for this attempt.
 		}
 		switch {
 		case err == nil:
-			r.unlinked.Store(nil)
-			r.answered(q, m, head)
+			r.unreachableSince.Store(nil)
+			r.handleResponse(q, m, head)
 		case r.cfg.Unsent(err):
 			now := time.Now()
-			r.unlinked.CompareAndSwap(nil, &now)
-			r.wait(q, err)
+			r.unreachableSince.CompareAndSwap(nil, &now)
+			r.waitForRetry(q, err)
 		default:
-			r.lost(q, err)
+			r.handleLost(q, err)
 		}
 	})
 }
 
 var errNoLeader = errors.New("this node knows of no leader of the cluster")
 
-// sendAway records that q is being forwarded to node, and returns the number of this attempt.
-func (r *Router) sendAway(q *request, node string) (attempt int) {
+// trackForward records that q is being forwarded to node, and returns the number of this attempt.
+func (r *Router) trackForward(q *request, node string) (attempt int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.away[node] == nil {
-		r.away[node] = make(map[*request]struct{})
+	if r.forwarded[node] == nil {
+		r.forwarded[node] = make(map[*request]struct{})
 	}
-	r.away[node][q] = struct{}{}
+	r.forwarded[node][q] = struct{}{}
 	q.attempts++
 	return q.attempts
 }
 
-// isBack removes q from the requests that await a response from node. It returns false if the attempt was already
+// completeForward removes q from the requests that await a response from node. It returns false if the attempt was already
 // abandoned or completed. The caller must then ignore the response.
-func (r *Router) isBack(q *request, node string, attempt int) bool {
+func (r *Router) completeForward(q *request, node string, attempt int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, pending := r.away[node][q]; !pending || q.attempts != attempt {
+	if _, pending := r.forwarded[node][q]; !pending || q.attempts != attempt {
 		return false
 	}
-	delete(r.away[node], q)
+	delete(r.forwarded[node], q)
 	return true
 }
 
-var errSilent = errors.New("it no longer leads, and does not answer")
+var errFormerLeaderSilent = errors.New("it no longer leads, and does not answer")
 
 // abandonStale tracks changes of the leader. Once a new leader has been known for Farewell, it treats the requests that
 // former leaders have not answered as lost.
@@ -245,74 +245,74 @@ func (r *Router) abandonStale() {
 	address, _ := r.cfg.Election.Leader()
 	if address != r.leader.address || r.leader.since.IsZero() {
 		r.leader = leader{address, now}
-		r.leaderless.Store(nil)
-		r.unlinked.Store(nil)
+		r.leaderlessSince.Store(nil)
+		r.unreachableSince.Store(nil)
 		if address == "" {
-			r.leaderless.Store(&now)
+			r.leaderlessSince.Store(&now)
 		}
 	}
 	if r.leader.address == "" || now.Sub(r.leader.since) < r.cfg.Farewell {
 		return
 	}
-	var recalled []*request
+	var abandoned []*request
 	r.mu.Lock()
-	for node, requests := range r.away {
+	for node, requests := range r.forwarded {
 		if node == r.leader.address {
 			continue
 		}
 		for q := range requests {
-			recalled = append(recalled, q)
+			abandoned = append(abandoned, q)
 		}
-		delete(r.away, node)
+		delete(r.forwarded, node)
 	}
 	r.mu.Unlock()
-	for _, q := range recalled {
-		r.lost(q, errSilent)
+	for _, q := range abandoned {
+		r.handleLost(q, errFormerLeaderSilent)
 	}
 }
 
-// answered handles a coordinator's response to q. Normally it passes the response to the client. If the response asks
+// handleResponse handles a coordinator's response to q. Normally it passes the response to the client. If the response asks
 // for a retry, as after a change of leader, and a retry is safe, q waits for another attempt instead.
-func (r *Router) answered(q *request, m protocol.Message, head map[string]string) {
+func (r *Router) handleResponse(q *request, m protocol.Message, head map[string]string) {
 	again := ext.ParseFailure(head).Again
 	notCarriedOut := again == protocol.Unwritten
 	maybeCarriedOut := again != "" && !notCarriedOut
-	q.doubtful = q.doubtful || maybeCarriedOut
+	q.outcomeUnknown = q.outcomeUnknown || maybeCarriedOut
 	if notCarriedOut || maybeCarriedOut && coordinator.Repeatable(q.m, q.head) {
 		refusal, _ := protocol.ResultOf(m)
-		r.wait(q, errors.New(refusal.Message))
+		r.waitForRetry(q, errors.New(refusal.Message))
 		return
 	}
-	r.finish(q, m, ext.StripAnswer(head, q.doubtful))
+	r.finish(q, m, ext.StripAnswer(head, q.outcomeUnknown))
 }
 
-// lost handles a request that the leader did not answer, but may have carried out. It retries the request if that is
+// handleLost handles a request that the leader did not answer, but may have carried out. It retries the request if that is
 // safe, and otherwise reports the unknown outcome to the client.
-func (r *Router) lost(q *request, err error) {
-	q.doubtful = true
+func (r *Router) handleLost(q *request, err error) {
+	q.outcomeUnknown = true
 	if coordinator.Repeatable(q.m, q.head) {
-		r.wait(q, err)
+		r.waitForRetry(q, err)
 		return
 	}
 	why := fmt.Sprintf("the leader of the cluster has not answered, and may have carried out the request: %v", err)
 	r.finish(q, coordinator.Failed(q.m, why), q.unknownOutcomeHead())
 }
 
-// wait queues q for another attempt. It fails q instead if its deadline has passed or the node is stopping.
-func (r *Router) wait(q *request, why error) {
-	q.why = why
-	if q.until.IsZero() {
+// waitForRetry queues q for another attempt. It fails q instead if its deadline has passed or the node is stopping.
+func (r *Router) waitForRetry(q *request, why error) {
+	q.waitReason = why
+	if q.deadline.IsZero() {
 		// Start the deadline only now. The request may already have spent a long time at a leader, like a commit with
 		// slow resource managers.
-		q.until = r.waitDeadline()
+		q.deadline = r.waitDeadline()
 	}
 	r.mu.Lock()
-	wait := !r.closed && r.stage.Load() == serving && time.Now().Before(q.until)
-	if wait {
+	mayWait := !r.closed && r.stage.Load() == stageServing && time.Now().Before(q.deadline)
+	if mayWait {
 		r.waiting = append(r.waiting, q)
 	}
 	r.mu.Unlock()
-	if !wait {
+	if !mayWait {
 		r.giveUp(q)
 	}
 }
@@ -320,18 +320,18 @@ func (r *Router) wait(q *request, why error) {
 // giveUp fails q with an error that says whether it may have been carried out.
 func (r *Router) giveUp(q *request) {
 	why := "nothing was done; ask again, or another node"
-	answer := coordinator.Elsewhere
-	if q.doubtful {
+	makeResponse := coordinator.Elsewhere
+	if q.outcomeUnknown {
 		why = "this may have been carried out, and the answer was lost; ask again"
-		answer = coordinator.Failed
+		makeResponse = coordinator.Failed
 	}
-	r.finish(q, answer(q.m, fmt.Sprintf("%s: %v", why, q.why)), q.unknownOutcomeHead())
+	r.finish(q, makeResponse(q.m, fmt.Sprintf("%s: %v", why, q.waitReason)), q.unknownOutcomeHead())
 }
 
 // unknownOutcomeHead returns the head map that informs a Qiao client that its request may have been carried out. It
 // returns nil for other clients, or if the request was certainly not carried out.
 func (q *request) unknownOutcomeHead() map[string]string {
-	if !q.doubtful || !q.from.Qiao {
+	if !q.outcomeUnknown || !q.from.Qiao {
 		return nil
 	}
 	return ext.Failure{Store: protocol.MaybeWritten}.Head()
@@ -343,15 +343,15 @@ func (r *Router) finish(q *request, m protocol.Message, head map[string]string) 
 	r.pending[q.stage].Add(-1)
 }
 
-// retry routes the waiting requests again, and fails those whose deadline has passed.
-func (r *Router) retry() {
+// retryWaiting routes the waiting requests again, and fails those whose deadline has passed.
+func (r *Router) retryWaiting() {
 	r.mu.Lock()
 	waiting := r.waiting
 	r.waiting = nil
 	r.mu.Unlock()
 	now := time.Now()
 	for _, q := range waiting {
-		if now.Before(q.until) {
+		if now.Before(q.deadline) {
 			r.route(q)
 		} else {
 			r.giveUp(q)
@@ -370,7 +370,7 @@ func (r *Router) Run(ctx context.Context) {
 	for {
 		_, changed := r.cfg.Election.Leader()
 		r.abandonStale()
-		r.retry()
+		r.retryWaiting()
 		select {
 		case <-changed:
 		case <-tick.C:
@@ -378,7 +378,7 @@ func (r *Router) Run(ctx context.Context) {
 			r.mu.Lock()
 			r.closed = true
 			r.mu.Unlock()
-			r.retry()
+			r.retryWaiting()
 			return
 		}
 	}
@@ -391,15 +391,15 @@ func (r *Router) lead(ctx context.Context) {
 		if err != nil {
 			return // ctx has ended, or the store has stopped.
 		}
-		c := r.take(ctx, t)
+		c := r.startCoordinator(ctx, t)
 		if c == nil {
 			continue
 		}
 		r.mu.Lock()
-		r.counted = c
+		r.current = c
 		r.mu.Unlock()
 		r.local.Store(c)
-		r.retry()
+		r.retryWaiting()
 		select {
 		case <-t.Ended():
 		case <-ctx.Done():
@@ -407,25 +407,25 @@ func (r *Router) lead(ctx context.Context) {
 		r.local.Store(nil)
 		c.Close()
 		r.mu.Lock()
-		r.past = c.Stats().Over().Plus(r.past)
-		r.counted = nil
+		r.pastStats = c.Stats().Over().Plus(r.pastStats)
+		r.current = nil
 		r.mu.Unlock()
 	}
 }
 
-// take creates the coordinator for term t, and retries until that succeeds. It returns nil if t or ctx ends first. Most
-// errors disappear once the change of leader is complete, so it logs only an error that lasts for logAfter, and only
+// startCoordinator creates the coordinator for term t, and retries until that succeeds. It returns nil if t or ctx ends first. Most
+// errors disappear once the change of leader is complete, so it logs only an error that lasts for startErrorLogDelay, and only
 // once.
-func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
+func (r *Router) startCoordinator(ctx context.Context, t Term) *coordinator.Coordinator {
 	began := time.Now()
-	told := false
+	logged := false
 	for {
 		c, err := r.cfg.Coordinator(ctx, t)
 		if err == nil {
 			return c
 		}
-		if !told && time.Since(began) >= logAfter {
-			told = true
+		if !logged && time.Since(began) >= startErrorLogDelay {
+			logged = true
 			r.cfg.Logger.Error("this node leads the cluster, but cannot start its coordinator; trying again", "error", err)
 		}
 		select {
@@ -439,7 +439,7 @@ func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
 }
 
 // startErrorLogDelay is how long startCoordinator retries before it logs an error.
-const logAfter = 2 * time.Second
+const startErrorLogDelay = 2 * time.Second
 
 // Here returns the handler for the requests that other nodes forward to this node.
 func (r *Router) Here() Here { return Here{r} }
@@ -455,11 +455,11 @@ func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[strin
 	if c := h.router.local.Load(); c != nil {
 		action, _ := ext.ParseOperate(head)
 		if request, ok := m.(*protocol.GlobalStatusRequest); ok && action.JSON != "" {
-			operate(c, request.XID, action.JSON, reply)
+			handleForwardedAction(c, request.XID, action.JSON, reply)
 			return true
 		}
 		if request, ok := m.(*protocol.BranchRegister); ok && ext.ParseNote(head).State != "" {
-			go swap(c, request.ApplicationData, reply) // ends within swapTimeout
+			go handleForwardedSwap(c, request.ApplicationData, reply) // ends within swapTimeout
 			return true
 		}
 		return c.Handle(from, m, head, reply)
@@ -498,10 +498,10 @@ func (r *Router) ApplicationUp(applicationID string) {
 func (r *Router) Stats() coordinator.Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.counted != nil {
-		return r.counted.Stats().Plus(r.past)
+	if r.current != nil {
+		return r.current.Stats().Plus(r.pastStats)
 	}
-	return r.past
+	return r.pastStats
 }
 
 // Drain waits until no client request is in progress, or returns an error when ctx ends.
@@ -511,32 +511,32 @@ func (r *Router) Stats() coordinator.Stats {
 // Config.Parting, it waits for the requests that have arrived until then. Once these are answered, it refuses all new
 // requests, and waits for the remaining ones.
 func (r *Router) Drain(ctx context.Context) error {
-	slow := time.NewTicker(r.cfg.Parting)
-	defer slow.Stop()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
+	stageTicker := time.NewTicker(r.cfg.Parting)
+	defer stageTicker.Stop()
+	pollTicker := time.NewTicker(5 * time.Millisecond)
+	defer pollTicker.Stop()
 	for {
-		early := r.pending[serving].Load()
-		late := r.pending[parting].Load()
+		early := r.pending[stageServing].Load()
+		late := r.pending[stageDraining].Load()
 		if early+late > 0 {
 			if early == 0 {
-				r.stage.CompareAndSwap(parting, parted)
+				r.stage.CompareAndSwap(stageDraining, stageRefusing)
 			}
 		} else {
 			// Return only if new requests were already being refused. Otherwise a request may just have arrived, so
 			// check again.
-			previous := r.stage.Swap(parted)
-			if previous == parted {
+			previous := r.stage.Swap(stageRefusing)
+			if previous == stageRefusing {
 				return nil
 			}
 		}
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("requests still under way: %w", ctx.Err())
-		case <-slow.C:
-			r.stage.CompareAndSwap(serving, parting)
+		case <-stageTicker.C:
+			r.stage.CompareAndSwap(stageServing, stageDraining)
 			r.answerDecided()
-		case <-tick.C:
+		case <-pollTicker.C:
 		}
 	}
 }
@@ -547,29 +547,29 @@ func (r *Router) answerDecided() {
 	leader, _ := r.cfg.Election.Leader()
 	attempts := make(map[*request]int)
 	r.mu.Lock()
-	for q := range r.away[leader] {
+	for q := range r.forwarded[leader] {
 		attempts[q] = q.attempts
 	}
 	r.mu.Unlock()
 	for q, attempt := range attempts {
-		var about protocol.Global
+		var global protocol.Global
 		switch m := q.m.(type) {
 		case *protocol.GlobalCommit:
-			about = m.Global
+			global = m.Global
 		case *protocol.GlobalRollback:
-			about = m.Global
+			global = m.Global
 		default:
 			continue
 		}
-		r.cfg.Forward(leader, q.from, &protocol.GlobalStatusRequest{Global: about}, nil, func(m protocol.Message, _ map[string]string, _ error) {
-			now, _ := m.(*protocol.GlobalStatusResult)
-			if now == nil {
+		r.cfg.Forward(leader, q.from, &protocol.GlobalStatusRequest{Global: global}, nil, func(m protocol.Message, _ map[string]string, _ error) {
+			status, _ := m.(*protocol.GlobalStatusResult)
+			if status == nil {
 				return
 			}
-			answer, head := coordinator.UnderWay(q.from.Qiao, q.m, now.Status)
-			finish := func(_ protocol.Message, repeated map[string]string, _ error) {
-				if answer != nil && r.isBack(q, leader, attempt) {
-					maps.Copy(head, ext.ParseVerdict(repeated).Head())
+			answer, head := coordinator.UnderWay(q.from.Qiao, q.m, status.Status)
+			finish := func(_ protocol.Message, repeatedHead map[string]string, _ error) {
+				if answer != nil && r.completeForward(q, leader, attempt) {
+					maps.Copy(head, ext.ParseVerdict(repeatedHead).Head())
 					r.finish(q, answer, head)
 				}
 			}
@@ -586,24 +586,26 @@ func (r *Router) answerDecided() {
 
 // Fenced wraps orders in a Dispatcher that sends phase-two requests only as long as no other node can have become the
 // leader. A leader that has stalled and lost its term must not act on its earlier decisions.
-func Fenced(orders coordinator.Dispatcher, t Term) coordinator.Dispatcher { return fenced{orders, t} }
+func Fenced(orders coordinator.Dispatcher, t Term) coordinator.Dispatcher {
+	return fencedDispatcher{orders, t}
+}
 
 // fencedDispatcher is the Dispatcher that Fenced returns.
-type fenced struct {
-	orders coordinator.Dispatcher
-	term   Term
+type fencedDispatcher struct {
+	dispatcher coordinator.Dispatcher
+	term       Term
 }
 
 // Serves implements coordinator.Reacher.
-func (f fenced) Serves(resourceID, clientID string, reach txn.Reach) bool {
-	connected, knows := f.orders.(coordinator.Reacher)
-	return !knows || connected.Serves(resourceID, clientID, reach)
+func (f fencedDispatcher) Serves(resourceID, clientID string, reach txn.Reach) bool {
+	reacher, ok := f.dispatcher.(coordinator.Reacher)
+	return !ok || reacher.Serves(resourceID, clientID, reach)
 }
 
-func (f fenced) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
+func (f fencedDispatcher) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	if err := f.term.Check(); err != nil {
 		done(nil, err)
 		return
 	}
-	f.orders.Send(resourceID, clientID, reach, order, timeout, done)
+	f.dispatcher.Send(resourceID, clientID, reach, order, timeout, done)
 }

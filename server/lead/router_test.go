@@ -38,8 +38,8 @@ type world struct {
 	sent    []protocol.Message
 	heads   []map[string]string
 	// remote responds to forwarded requests, unless stalled is set.
-	far        func(m protocol.Message) (protocol.Message, map[string]string, error)
-	still      bool
+	remote     func(m protocol.Message) (protocol.Message, map[string]string, error)
+	stalled    bool
 	unanswered []func(protocol.Message, map[string]string, error)
 	// node configures the coordinator that runs while "here:1" is the leader. Its phase-two requests reach no service
 	// unless orders is set.
@@ -148,13 +148,13 @@ func inWorld(t *testing.T, test func(w *world)) {
 			Forward: func(node string, _ coordinator.Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) {
 				w.mu.Lock()
 				w.sent, w.heads = append(w.sent, m), append(w.heads, head)
-				still := w.still
+				still := w.stalled
 				if still {
 					w.unanswered = append(w.unanswered, done)
 				}
 				w.mu.Unlock()
 				if !still {
-					done(w.far(m))
+					done(w.remote(m))
 				}
 			},
 			Unsent: func(err error) bool { return errors.Is(err, errUnsent) },
@@ -169,33 +169,33 @@ func inWorld(t *testing.T, test func(w *world)) {
 }
 
 // replies collects the responses to one request.
-type asked struct {
+type replies struct {
 	mu      sync.Mutex
 	answers []protocol.Message
 	head    map[string]string
 }
 
-func (w *world) ask(m protocol.Message, head map[string]string) *asked {
-	a := &asked{}
+func (w *world) ask(m protocol.Message, head map[string]string) *replies {
+	a := &replies{}
 	require.True(w.t, w.Handle(coordinator.Caller{ClientID: "app:1.2.3.4:5"}, m, head, a.take))
 	synctest.Wait()
 	return a
 }
 
-func (a *asked) take(m protocol.Message, head map[string]string) {
+func (a *replies) take(m protocol.Message, head map[string]string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.answers = append(a.answers, m)
 	a.head = head
 }
 
-func (a *asked) count() int {
+func (a *replies) count() int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return len(a.answers)
 }
 
-func (w *world) one(a *asked) protocol.Message {
+func (w *world) one(a *replies) protocol.Message {
 	w.t.Helper()
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -224,7 +224,7 @@ func TestTheLeaderDecides(t *testing.T) {
 		require.False(t, w.Handle(coordinator.Caller{}, &protocol.RegisterTM{}, nil, nil))
 		waiting := w.ask(&protocol.GlobalBegin{TimeoutMillis: 60_000}, nil)
 		require.Zero(t, waiting.count(), "there is no leader yet")
-		w.far = begun("far:1:7")
+		w.remote = begun("far:1:7")
 		w.elect("far:1")
 		require.Equal(t, "far:1:7", w.one(waiting).(*protocol.GlobalBeginResult).XID)
 
@@ -264,7 +264,7 @@ func TestWhatIsAskedAgain(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
-				w.far = test.far
+				w.remote = test.far
 				w.elect("far:1")
 				a := w.ask(test.m, test.head)
 				if !test.again {
@@ -274,7 +274,7 @@ func TestWhatIsAskedAgain(t *testing.T) {
 				}
 				require.Zero(t, a.count())
 				w.mu.Lock()
-				w.far = failing("", nil) // The next leader responds normally.
+				w.remote = failing("", nil) // The next leader responds normally.
 				w.mu.Unlock()
 				w.elect("other:1")
 				w.one(a)
@@ -296,8 +296,8 @@ func TestPatienceEnds(t *testing.T) {
 		next := w.ask(&protocol.GlobalCommit{}, nil)
 		time.Sleep(w.cfg.Patience / 4)
 		synctest.Wait()
-		w.one(next)                              // The wait is shorter, because there has been no leader for a long time.
-		w.far = failing(protocol.Unwritten, nil) // The remote node is no longer the leader.
+		w.one(next)                                 // The wait is shorter, because there has been no leader for a long time.
+		w.remote = failing(protocol.Unwritten, nil) // The remote node is no longer the leader.
 		w.elect("far:1")
 		b := w.ask(&protocol.BranchReport{}, nil)
 		require.Zero(t, b.count())
@@ -311,7 +311,7 @@ func TestPatienceEnds(t *testing.T) {
 // commit must get the full wait for the next leader, like any other request.
 func TestPatienceBeginsWhenALeaderIsMissed(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.still = true
+		w.stalled = true
 		w.elect("far:1")
 		slow := w.ask(&protocol.GlobalCommit{}, nil)
 		time.Sleep(2 * w.cfg.Patience)
@@ -319,7 +319,7 @@ func TestPatienceBeginsWhenALeaderIsMissed(t *testing.T) {
 		w.unanswered[0](nil, nil, errBroke)
 		synctest.Wait()
 		require.Zero(t, slow.count())
-		w.still, w.far = false, failing("", nil)
+		w.stalled, w.remote = false, failing("", nil)
 		w.elect("other:1")
 		w.one(slow)
 		require.Len(t, w.sent, 2)
@@ -330,7 +330,7 @@ func TestPatienceBeginsWhenALeaderIsMissed(t *testing.T) {
 // send these requests, so the Router strips their heads.
 func TestAClientCannotSpeakAsANode(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.far = failing("", nil)
+		w.remote = failing("", nil)
 		w.elect("far:1")
 		w.one(w.ask(&protocol.GlobalStatusRequest{}, map[string]string{protocol.HeadOperate: "{}", protocol.HeadRequest: "k"}))
 		w.one(w.ask(&protocol.BranchRegister{}, map[string]string{protocol.HeadNote: "1", protocol.HeadRequest: "k"}))
@@ -353,13 +353,13 @@ func TestALeaderOutOfReachIsNotWaitedForEachTime(t *testing.T) {
 			require.Equal(t, protocol.ExceptionNotRaftLeader, w.one(a).(*protocol.GlobalCommitResult).Exception)
 			return time.Since(began)
 		}
-		w.far = failing("", errUnsent)
+		w.remote = failing("", errUnsent)
 		w.elect("far:1")
 		require.GreaterOrEqual(t, took(), w.cfg.Patience)
 		require.Less(t, took(), w.cfg.Patience/4)
-		w.far = failing("", nil)
+		w.remote = failing("", nil)
 		w.one(w.ask(&protocol.GlobalCommit{}, nil))
-		w.far = failing("", errUnsent)
+		w.remote = failing("", errUnsent)
 		require.GreaterOrEqual(t, took(), w.cfg.Patience, "it was there meanwhile")
 	})
 }
@@ -369,7 +369,7 @@ func TestALeaderOutOfReachIsNotWaitedForEachTime(t *testing.T) {
 func TestWhatMayHaveBeenDoneIsNotDenied(t *testing.T) {
 	for _, far := range []func(protocol.Message) (protocol.Message, map[string]string, error){failing("", errBroke), failing(protocol.MaybeWritten, nil)} {
 		inWorld(t, func(w *world) {
-			w.far = far
+			w.remote = far
 			w.elect("far:1")
 			a := w.ask(&protocol.GlobalCommit{}, nil)
 			w.elect("")
@@ -386,7 +386,7 @@ func TestWhatMayHaveBeenDoneIsNotDenied(t *testing.T) {
 // outcome must remain unknown, because the first leader may have committed.
 func TestALeaderThatLeadsNoMoreDoesNotDenyWhatAnotherDid(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.far = failing("", errBroke)
+		w.remote = failing("", errBroke)
 		w.elect("far:1")
 		told := make(chan map[string]string, 1)
 		var refused protocol.Message
@@ -394,7 +394,7 @@ func TestALeaderThatLeadsNoMoreDoesNotDenyWhatAnotherDid(t *testing.T) {
 			refused = m
 			told <- head
 		})
-		w.far = func(m protocol.Message) (answer protocol.Message, head map[string]string, _ error) {
+		w.remote = func(m protocol.Message) (answer protocol.Message, head map[string]string, _ error) {
 			Here{New(Config{})}.Handle(coordinator.Caller{}, m, nil, func(m protocol.Message, h map[string]string) { answer, head = m, h })
 			return answer, head, nil
 		}
@@ -410,7 +410,7 @@ func TestALeaderThatLeadsNoMoreDoesNotDenyWhatAnotherDid(t *testing.T) {
 // An error that briefly keeps a new leader from starting its coordinator is not logged. An error that lasts is logged
 // once.
 func TestWhatTheLogHearsOfANewLeader(t *testing.T) {
-	for lasts, want := range map[time.Duration]int{time.Second: 0, 5 * logAfter: 1} {
+	for lasts, want := range map[time.Duration]int{time.Second: 0, 5 * startErrorLogDelay: 1} {
 		inWorld(t, func(w *world) {
 			var log bytes.Buffer
 			w.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -443,7 +443,7 @@ func TestCountersOnlyGrow(t *testing.T) {
 			}
 			return counts
 		}
-		w.far = failing("", nil)
+		w.remote = failing("", nil)
 		last := read()
 		look := func() {
 			now := read()
@@ -458,7 +458,7 @@ func TestCountersOnlyGrow(t *testing.T) {
 			look()
 			written := make(chan struct{})
 			w.term.writing = written
-			go w.Handle(coordinator.Caller{}, &protocol.GlobalBegin{TimeoutMillis: 60_000}, nil, (&asked{}).take)
+			go w.Handle(coordinator.Caller{}, &protocol.GlobalBegin{TimeoutMillis: 60_000}, nil, (&replies{}).take)
 			synctest.Wait()
 			w.elect("far:1")
 			look() // The coordinator of the ending term is still waiting for the store.
@@ -476,12 +476,12 @@ func TestCountersOnlyGrow(t *testing.T) {
 func TestADoubtfulCommitIsNoRollback(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		inWorld(t, func(w *world) {
-			w.far = func(protocol.Message) (protocol.Message, map[string]string, error) {
+			w.remote = func(protocol.Message) (protocol.Message, map[string]string, error) {
 				return &protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: protocol.StatusFinished}, map[string]string{protocol.HeadNever: "1"}, nil
 			}
-			if unknown := w.far; broken {
-				w.far = func(protocol.Message) (protocol.Message, map[string]string, error) {
-					w.far = unknown
+			if unknown := w.remote; broken {
+				w.remote = func(protocol.Message) (protocol.Message, map[string]string, error) {
+					w.remote = unknown
 					return nil, nil, errBroke
 				}
 			}
@@ -494,16 +494,16 @@ func TestADoubtfulCommitIsNoRollback(t *testing.T) {
 }
 
 // silentDispatcher is a Dispatcher whose phase-two requests never get a response.
-type silent struct{}
+type silentDispatcher struct{}
 
-func (silent) Send(_, _ string, _ txn.Reach, _ protocol.Message, _ time.Duration, _ func(protocol.Message, error)) {
+func (silentDispatcher) Send(_, _ string, _ txn.Reach, _ protocol.Message, _ time.Duration, _ func(protocol.Message, error)) {
 }
 
 // A commit is decided and waits for a resource manager, when its node loses the leadership and no other leader is
 // elected. The response must not say that nothing was done.
 func TestADecidedCommitIsNotDenied(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.orders = silent{}
+		w.orders = silentDispatcher{}
 		w.elect("here:1")
 		x := w.one(w.ask(&protocol.GlobalBegin{TimeoutMillis: 60_000}, nil)).(*protocol.GlobalBeginResult).XID
 		w.one(w.ask(&protocol.BranchRegister{XID: x, Type: protocol.TypeTCC, ResourceID: "pay"}, nil))
@@ -530,7 +530,7 @@ func TestOurClientsHearOfDoubt(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inWorld(t, func(w *world) {
-				w.far = failing("", errBroke)
+				w.remote = failing("", errBroke)
 				w.elect("far:1")
 				told := make(chan map[string]string, 1)
 				w.Handle(coordinator.Caller{Qiao: test.qiao}, &protocol.BranchRegister{}, test.key,
@@ -555,11 +555,11 @@ func TestAStoppedNodeSendsAway(t *testing.T) {
 			require.Contains(t, refused.Message, "shutting down")
 			require.Equal(t, protocol.ExceptionNotRaftLeader, refused.Exception)
 		}
-		ours := &asked{}
+		ours := &replies{}
 		w.Handle(coordinator.Caller{ClientID: "app:1.2.3.4:5", Qiao: true}, &protocol.GlobalBegin{}, nil, ours.take)
 		require.NotEmpty(t, ours.head[protocol.HeadLeaving], "the client waits for another node")
 		require.Empty(t, w.sent)
-		w.still = true
+		w.stalled = true
 		w.ask(&protocol.GlobalLockQuery{}, ext.KeepAlive{XIDs: "far:1:7"}.Head())
 		require.Len(t, w.sent, 1, "or the leader would take the client for gone")
 	})
@@ -569,11 +569,11 @@ func TestAStoppedNodeSendsAway(t *testing.T) {
 // request still gets a response.
 func TestDrainingEndsUnderLoad(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.still = true
+		w.stalled = true
 		w.elect("far:1")
 		drained := make(chan error, 1)
 		began := time.Now()
-		var asked []*asked
+		var asked []*replies
 		w.ask(&protocol.GlobalCommit{}, nil)
 		go func() { drained <- w.Drain(context.Background()) }()
 		for len(drained) == 0 {
@@ -611,10 +611,10 @@ func TestASlowResourceManagerDoesNotKeepANodeFromStopping(t *testing.T) {
 		{&protocol.GlobalRollback{}, protocol.StatusRollbacking, &protocol.GlobalRollbackResult{TxResult: protocol.OK(), Status: protocol.StatusRollbacking}},
 	} {
 		inWorld(t, func(w *world) {
-			w.still = true
+			w.stalled = true
 			w.elect("far:1")
 			slow := w.ask(test.m, nil)
-			w.still, w.far = false, func(m protocol.Message) (protocol.Message, map[string]string, error) {
+			w.stalled, w.remote = false, func(m protocol.Message) (protocol.Message, map[string]string, error) {
 				if _, asks := m.(*protocol.GlobalStatusRequest); asks {
 					return &protocol.GlobalStatusResult{TxResult: protocol.OK(), Status: test.status}, nil, nil
 				}
@@ -637,11 +637,11 @@ func TestASlowResourceManagerDoesNotKeepANodeFromStopping(t *testing.T) {
 // Drain waits for a request whose transaction has not been decided yet.
 func TestDrainingWaitsForADecision(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.still = true
+		w.stalled = true
 		w.elect("far:1")
 		slow := w.ask(&protocol.GlobalRollback{}, nil)
-		w.still = false
-		w.far = func(protocol.Message) (protocol.Message, map[string]string, error) {
+		w.stalled = false
+		w.remote = func(protocol.Message) (protocol.Message, map[string]string, error) {
 			return &protocol.GlobalStatusResult{TxResult: protocol.OK(), Status: protocol.StatusBegin}, nil, nil
 		}
 		drained := make(chan error, 1)
@@ -656,12 +656,12 @@ func TestDrainingWaitsForADecision(t *testing.T) {
 
 func TestAStoppingNodePassesTheVerdictOn(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.still = true
+		w.stalled = true
 		w.elect("far:1")
-		slow := &asked{}
+		slow := &replies{}
 		verdict := ext.Verdict{Compared: true, Mismatch: "branch 7", Kind: ext.HazardOrphan}
 		w.Handle(coordinator.Caller{Qiao: true}, &protocol.GlobalCommit{}, ext.Commit{Receipt: &ext.Receipt{}, Checked: true}.Head(), slow.take)
-		w.still, w.far = false, func(m protocol.Message) (protocol.Message, map[string]string, error) {
+		w.stalled, w.remote = false, func(m protocol.Message) (protocol.Message, map[string]string, error) {
 			if _, asks := m.(*protocol.GlobalStatusRequest); asks {
 				return &protocol.GlobalStatusResult{TxResult: protocol.OK(), Status: protocol.StatusRollbacking}, nil, nil
 			}
@@ -688,14 +688,14 @@ func TestDrainingEndsWithoutALeader(t *testing.T) {
 // were sent to the stalled leader are retried there, or fail. Late responses of the stalled leader are ignored.
 func TestALeaderThatStandsStillIsNotWaitedFor(t *testing.T) {
 	inWorld(t, func(w *world) {
-		w.still = true
+		w.stalled = true
 		w.elect("far:1")
 		commit := w.ask(&protocol.GlobalCommit{}, nil)
 		register := w.ask(&protocol.BranchRegister{}, nil)
 		w.elect("")
 		time.Sleep(2 * time.Second)
 		require.Zero(t, commit.count(), "nobody else may have it yet")
-		w.still, w.far = false, failing("", nil)
+		w.stalled, w.remote = false, failing("", nil)
 		w.elect("other:1")
 		require.Zero(t, commit.count(), "the first may still tell that it leads no longer")
 		time.Sleep(time.Second)
@@ -704,7 +704,7 @@ func TestALeaderThatStandsStillIsNotWaitedFor(t *testing.T) {
 		require.Len(t, w.sent, 3, "the commit was asked again")
 		require.Contains(t, w.one(register).(*protocol.BranchRegisterResult).Message, "may have carried out the request")
 		for _, done := range w.unanswered {
-			done(w.far(&protocol.GlobalCommit{}))
+			done(w.remote(&protocol.GlobalCommit{}))
 		}
 		w.one(commit)
 		w.one(register)

@@ -16,17 +16,17 @@ import (
 //
 // The Queue points only to the last element. The garbage collector therefore frees the elements that no request needs,
 // and the cost of a release does not depend on the number of tries in flight.
-type release struct {
+type releaseRecord struct {
 	xid  string
-	next *release
+	next *releaseRecord
 }
 
 // unknownRelease is the starting point of a try that began outside the queue. Any transaction may have released locks
 // since then.
-var unknownRelease = new(release)
+var unknownRelease = new(releaseRecord)
 
 // followedBy reports whether the transaction xid may have released locks after r. It returns false if r is nil.
-func (r *release) followedBy(xid string) bool {
+func (r *releaseRecord) followedBy(xid string) bool {
 	for ; r != nil && r.next != nil; r = r.next {
 		if r.next.xid == xid {
 			return true
@@ -42,14 +42,14 @@ func (q *Queue) insert(w *Waiter) {
 	w.state = behind
 	w.index = len(q.waiters)
 	q.waiters = append(q.waiters, w)
-	q.of[w.XID] = append(q.of[w.XID], w)
+	q.byXID[w.XID] = append(q.byXID[w.XID], w)
 }
 
 // add puts a request at the end of its rows' lines.
 func (q *Queue) add(w *Waiter) {
 	q.insert(w)
 	for _, row := range w.Rows {
-		q.rows[row] = append(q.rows[row], w)
+		q.lines[row] = append(q.lines[row], w)
 	}
 	q.wakeReady(w)
 }
@@ -58,7 +58,7 @@ func (q *Queue) add(w *Waiter) {
 func (q *Queue) addFirst(w *Waiter) {
 	q.insert(w)
 	for _, row := range w.Rows {
-		q.rows[row] = slices.Insert(q.rows[row], 0, w)
+		q.lines[row] = slices.Insert(q.lines[row], 0, w)
 	}
 	q.wakeReady(w)
 }
@@ -66,7 +66,7 @@ func (q *Queue) addFirst(w *Waiter) {
 // adopt takes over a request from the fast path, either as a grant or as a try in flight.
 func (q *Queue) adopt(w *Waiter, hasGrant bool) {
 	q.insert(w)
-	lists := q.rows
+	lists := q.lines
 	if hasGrant {
 		w.state = granted
 		lists = q.grants
@@ -93,24 +93,24 @@ func (q *Queue) block(w *Waiter, holder string) {
 		q.wakeReady(w)
 	} else {
 		w.state = blocked
-		q.blocked[holder] = append(q.blocked[holder], w)
-		q.wakeReady(q.of[holder]...) // A transaction that blocks others may skip the lines; see rivalAhead.
+		q.blockedBy[holder] = append(q.blockedBy[holder], w)
+		q.wakeReady(q.byXID[holder]...) // A transaction that blocks others may skip the lines; see rivalAhead.
 	}
 	q.wakeFollowers(w)
 }
 
-// released wakes the requests that a transaction blocks. It also records the release, so that a try in flight that has
+// noteRelease wakes the requests that a transaction blocks. It also records the release, so that a try in flight that has
 // run into one of the transaction's locks is repeated.
-func (q *Queue) released(xid string) {
-	q.lastRelease.next = &release{xid: xid}
+func (q *Queue) noteRelease(xid string) {
+	q.lastRelease.next = &releaseRecord{xid: xid}
 	q.lastRelease = q.lastRelease.next
 	q.unblock(xid)
 }
 
 // unblock puts the requests that a transaction blocks back into the state behind, and wakes them if no rival is ahead.
 func (q *Queue) unblock(xid string) {
-	freed := q.blocked[xid]
-	delete(q.blocked, xid)
+	freed := q.blockedBy[xid]
+	delete(q.blockedBy, xid)
 	for _, w := range freed {
 		w.state = behind
 	}
@@ -120,7 +120,7 @@ func (q *Queue) unblock(xid string) {
 // recheck wakes all blocked requests, in order of arrival.
 func (q *Queue) recheck() {
 	var all []*Waiter
-	for _, waiters := range q.blocked {
+	for _, waiters := range q.blockedBy {
 		all = append(all, waiters...)
 	}
 	slices.SortFunc(all, byArrival)
@@ -148,7 +148,7 @@ func (q *Queue) grant(w *Waiter, leaseEnd int64) bool {
 		q.wake(w)
 		return false
 	}
-	if rival := q.aboutToLock(w); rival != nil {
+	if rival := q.rivalAboutToLock(w); rival != nil {
 		rival.followers = append(rival.followers, w)
 		return false
 	}
@@ -159,7 +159,7 @@ func (q *Queue) grant(w *Waiter, leaseEnd int64) bool {
 			w.barging = besideBarged
 		}
 		q.grants[row] = append(q.grants[row], w)
-		for _, other := range q.rows[row] {
+		for _, other := range q.lines[row] {
 			if other.state == trying && w.competesWith(other, row) {
 				other.state = overtaken
 			}
@@ -169,18 +169,18 @@ func (q *Queue) grant(w *Waiter, leaseEnd int64) bool {
 	return true
 }
 
-// aboutToLock returns a rival of the reservation w whose try is in flight and may be about to take one of w's rows. It
+// rivalAboutToLock returns a rival of the reservation w whose try is in flight and may be about to take one of w's rows. It
 // returns nil if there is none. Two rivals are tried at the same time when one of them may skip the line.
 //
 // Urgent requests and pollers that do not yield are ignored, because a steady stream of them would starve w.
-func (q *Queue) aboutToLock(w *Waiter) *Waiter {
+func (q *Queue) rivalAboutToLock(w *Waiter) *Waiter {
 	if w.Kind != Reservation {
 		return nil
 	}
 	for _, row := range w.Rows {
-		for _, other := range q.rows[row] {
-			counts := other.Kind == Ordinary || other.Kind == YieldingPoller || other.Kind == Placeholder
-			if counts && other.beingTried() && w.competesWith(other, row) {
+		for _, other := range q.lines[row] {
+			mustWaitFor := other.Kind == Ordinary || other.Kind == YieldingPoller || other.Kind == Placeholder
+			if mustWaitFor && other.beingTried() && w.competesWith(other, row) {
 				return other
 			}
 		}
@@ -191,8 +191,8 @@ func (q *Queue) aboutToLock(w *Waiter) *Waiter {
 // remove takes a request or a grant out of the queue. A request that was still waiting is woken, so that its client
 // gets a reply.
 func (q *Queue) remove(w *Waiter) {
-	was := w.state
-	if was == outside || was == gone {
+	oldState := w.state
+	if oldState == outside || oldState == gone {
 		return
 	}
 	w.state = gone
@@ -204,18 +204,18 @@ func (q *Queue) remove(w *Waiter) {
 	moved.index = w.index
 	q.waiters[w.index] = moved
 	q.waiters = slices.Delete(q.waiters, last, last+1)
-	drop(q.of, w.XID, w)
+	removeFromList(q.byXID, w.XID, w)
 
-	switch was {
+	switch oldState {
 	case granted:
 		for _, row := range w.Rows {
-			drop(q.grants, row, w)
+			removeFromList(q.grants, row, w)
 		}
 		q.unblock(w.XID)
 	case trying, overtaken:
 		q.leaveLines(w)
 	case blocked:
-		drop(q.blocked, w.blocker, w)
+		removeFromList(q.blockedBy, w.blocker, w)
 		fallthrough
 	case behind:
 		q.leaveLines(w)
@@ -228,8 +228,8 @@ func (q *Queue) leaveLines(w *Waiter) {
 	w.triedAfter = nil
 	var heads []*Waiter
 	for _, row := range w.Rows {
-		drop(q.rows, row, w)
-		for _, next := range q.rows[row] {
+		removeFromList(q.lines, row, w)
+		for _, next := range q.lines[row] {
 			heads = append(heads, next)
 			if !next.Shared[row] || w.sharesWith(next, row) {
 				// Usually only the head of the line can proceed. But w may have delayed a whole run of requests that
@@ -250,7 +250,7 @@ func (q *Queue) wakeReady(candidates ...*Waiter) {
 		if w.state != behind {
 			continue
 		}
-		if row, _ := q.ahead(w); row == "" {
+		if row, _ := q.rivalAhead(w); row == "" {
 			q.wake(w)
 		}
 	}
@@ -260,7 +260,7 @@ func (q *Queue) wakeReady(candidates ...*Waiter) {
 // wake begins a try of w.
 func (q *Queue) wake(w *Waiter) {
 	if w.state == blocked {
-		drop(q.blocked, w.blocker, w)
+		removeFromList(q.blockedBy, w.blocker, w)
 	}
 	w.state = trying
 	w.triedAfter = nil
@@ -279,18 +279,18 @@ func (q *Queue) wakeFollowers(w *Waiter) {
 	w.followers = nil
 }
 
-// ahead reports whether w must wait behind another request. It returns the contended row, and the transaction that
+// rivalAhead reports whether w must wait behind another request. It returns the contended row, and the transaction that
 // holds the row or gets it next. The row is empty if w may proceed. It also works for a request that has not entered
 // the queue yet.
-func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
+func (q *Queue) rivalAhead(w *Waiter) (row storage.RowKey, xid string) {
 	// A transaction that blocks others skips the lines, because the requests ahead of it may be waiting for its locks.
 	// The wait-for graph could not see that deadlock.
-	awaited := len(q.blocked[w.XID]) > 0
-	if awaited || w.Kind.barges() {
+	blocksOthers := len(q.blockedBy[w.XID]) > 0
+	if blocksOthers || w.Kind.barges() {
 		return "", ""
 	}
 	for _, row := range w.Rows {
-		head := w.firstRival(q.rows[row], row)
+		head := w.firstRival(q.lines[row], row)
 		if head == nil {
 			continue
 		}
@@ -309,9 +309,9 @@ func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
 	return "", ""
 }
 
-// grantee reports whether w must wait for a grant of another transaction. It returns the granted row and that
+// blockingGrant reports whether w must wait for a grant of another transaction. It returns the granted row and that
 // transaction, or an empty row if no grant is in the way.
-func (q *Queue) grantee(w *Waiter) (row storage.RowKey, xid string) {
+func (q *Queue) blockingGrant(w *Waiter) (row storage.RowKey, xid string) {
 	if w.Kind.barges() {
 		return "", ""
 	}
@@ -350,9 +350,9 @@ func (q *Queue) hasGrants(xid string, rows []storage.RowKey) bool {
 	return !slices.ContainsFunc(rows, func(row storage.RowKey) bool { return !q.hasGrant(xid, row) })
 }
 
-// wanted reports whether any of the rows has a grant or a waiting request.
-func (q *Queue) wanted(rows []storage.RowKey) bool {
-	return slices.ContainsFunc(rows, func(row storage.RowKey) bool { return len(q.rows[row])+len(q.grants[row]) > 0 })
+// anyWanted reports whether any of the rows has a grant or a waiting request.
+func (q *Queue) anyWanted(rows []storage.RowKey) bool {
+	return slices.ContainsFunc(rows, func(row storage.RowKey) bool { return len(q.lines[row])+len(q.grants[row]) > 0 })
 }
 
 // find lists all requests and grants that match, in the order of their arrival.
@@ -371,8 +371,8 @@ func filter(waiters []*Waiter, match func(*Waiter) bool) (found []*Waiter) {
 	return found
 }
 
-// drop removes w from lists[key], and deletes the map entry if the list becomes empty.
-func drop[K comparable](lists map[K][]*Waiter, key K, w *Waiter) {
+// removeFromList removes w from lists[key], and deletes the map entry if the list becomes empty.
+func removeFromList[K comparable](lists map[K][]*Waiter, key K, w *Waiter) {
 	list := lists[key]
 	if i := slices.Index(list, w); i >= 0 {
 		list = slices.Delete(list, i, i+1)

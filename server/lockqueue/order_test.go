@@ -13,9 +13,9 @@ import (
 )
 
 // orderDriver exercises only the ordering logic of a Queue. Its methods return the requests that they wake.
-type lines struct{ *Queue }
+type orderDriver struct{ *Queue }
 
-func (q lines) woken(change func()) (woken []*Waiter) {
+func (q orderDriver) woken(change func()) (woken []*Waiter) {
 	q.effects = q.effects[:0]
 	change()
 	for _, e := range q.effects {
@@ -26,16 +26,16 @@ func (q lines) woken(change func()) (woken []*Waiter) {
 	return woken
 }
 
-func (q lines) Add(w *Waiter) []*Waiter       { return q.woken(func() { q.add(w) }) }
-func (q lines) Remove(w *Waiter) []*Waiter    { return q.woken(func() { q.remove(w) }) }
-func (q lines) Released(xid string) []*Waiter { return q.woken(func() { q.released(xid) }) }
-func (q lines) Expire(now int64) []*Waiter    { return q.woken(func() { q.expire(now) }) }
+func (q orderDriver) Add(w *Waiter) []*Waiter       { return q.woken(func() { q.add(w) }) }
+func (q orderDriver) Remove(w *Waiter) []*Waiter    { return q.woken(func() { q.remove(w) }) }
+func (q orderDriver) Released(xid string) []*Waiter { return q.woken(func() { q.noteRelease(xid) }) }
+func (q orderDriver) Expire(now int64) []*Waiter    { return q.woken(func() { q.expire(now) }) }
 
-func (q lines) Refused(w *Waiter, holder string) []*Waiter {
+func (q orderDriver) Refused(w *Waiter, holder string) []*Waiter {
 	return q.woken(func() { q.block(w, holder) })
 }
 
-func (q lines) Grant(w *Waiter, leaseEnd int64) (woken []*Waiter, ok bool) {
+func (q orderDriver) Grant(w *Waiter, leaseEnd int64) (woken []*Waiter, ok bool) {
 	woken = q.woken(func() { ok = q.grant(w, leaseEnd) })
 	return woken, ok
 }
@@ -43,7 +43,7 @@ func (q lines) Grant(w *Waiter, leaseEnd int64) (woken []*Waiter, ok bool) {
 // model is a small store of locks, with the requests that wait for them. The outcome of a try may be delivered late,
 // after locks have been released.
 type model struct {
-	q       lines
+	q       orderDriver
 	locks   map[storage.RowKey]string
 	tried   []*attempt
 	granted map[*Waiter]int
@@ -100,7 +100,7 @@ func (m *model) end(xid string) {
 func TestEveryRequestIsServedOnce(t *testing.T) {
 	for seed := range uint64(3000) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		m := &model{q: lines{New()}, locks: map[storage.RowKey]string{}, granted: map[*Waiter]int{}}
+		m := &model{q: orderDriver{New()}, locks: map[storage.RowKey]string{}, granted: map[*Waiter]int{}}
 		var all []*Waiter
 		for i := range 20 {
 			w := &Waiter{XID: fmt.Sprint(i), AnswerBy: 1}
@@ -129,7 +129,7 @@ func TestEveryRequestIsServedOnce(t *testing.T) {
 		for _, w := range all {
 			require.Equal(t, 1, m.granted[w], "seed %d", seed)
 		}
-		require.Zero(t, m.q.Len()+len(m.q.rows)+len(m.q.of), "seed %d", seed)
+		require.Zero(t, m.q.Len()+len(m.q.lines)+len(m.q.byXID), "seed %d", seed)
 	}
 }
 
@@ -148,7 +148,7 @@ func (m *model) holders() (all []string) {
 // A transaction that has been granted a row can register its lock immediately, ahead of the requests that arrived after
 // the grant.
 func TestTheOneCalledIsNotBehindItself(t *testing.T) {
-	q := lines{New()}
+	q := orderDriver{New()}
 	rows := []storage.RowKey{"row"}
 	question := &Waiter{XID: "b", Rows: rows}
 	other := &Waiter{XID: "c", Rows: rows}
@@ -159,7 +159,7 @@ func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 	_, ok := q.Grant(question, 100)
 	require.True(t, ok)
 	require.Equal(t, []*Waiter{other}, q.Add(other))
-	_, reserver := q.grantee(other)
+	_, reserver := q.blockingGrant(other)
 	require.Equal(t, "b", reserver)
 	require.Empty(t, q.Refused(other, reserver))
 	require.Equal(t, []*Waiter{registration}, q.Add(registration))
@@ -170,7 +170,7 @@ func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 // Two requests are tried at the same time, and both find the row free. After one has been granted the row, the other
 // must be tried again.
 func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
-	q := lines{New()}
+	q := orderDriver{New()}
 	rows := []storage.RowKey{"row"}
 	first := &Waiter{XID: "a", Rows: rows, AnswerBy: 9}
 	late := &Waiter{XID: "b", Rows: rows, AnswerBy: 1}
@@ -186,7 +186,7 @@ func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
 }
 
 func TestAReleaseCostsTheSameHoweverManyAreTried(t *testing.T) {
-	q := lines{New()}
+	q := orderDriver{New()}
 	waiters := make([]Waiter, 1000)
 	for i := range waiters {
 		waiters[i].AnswerBy = 1
@@ -204,7 +204,7 @@ func TestAReleaseCostsTheSameHoweverManyAreTried(t *testing.T) {
 }
 
 func TestAnAdoptedRequestMayHaveMissedARelease(t *testing.T) {
-	q := lines{New()}
+	q := orderDriver{New()}
 	w := &Waiter{XID: "b", Rows: []storage.RowKey{"row"}, AnswerBy: 1}
 	q.Step(Adopt{Waiter: w})
 	require.Equal(t, []*Waiter{w}, q.Refused(w, "a"))
@@ -214,7 +214,7 @@ func TestAnAdoptedRequestMayHaveMissedARelease(t *testing.T) {
 // A transaction that blocks others skips the line. Otherwise two transactions could wait for each other in a cycle that
 // the deadlock detector cannot see.
 func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
-	q := lines{New()}
+	q := orderDriver{New()}
 	both := &Waiter{XID: "waiter", Rows: []storage.RowKey{"held", "free"}}
 	require.Len(t, q.Add(both), 1)
 	require.Empty(t, q.Refused(both, "middle"))

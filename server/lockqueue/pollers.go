@@ -15,12 +15,12 @@ const (
 	// maxYields limits how many times in a row a poller is refused in favor of one grant. If the grant is still unused
 	// after that, the poller may be keeping the row locked in the database, which its request does not always reveal.
 	maxYields = 5
-	// maxLost is the number of times that a poller may lose a row to queued writers before its placeholder moves ahead
+	// maxLosses is the number of times that a poller may lose a row to queued writers before its placeholder moves ahead
 	// of them.
-	maxLost = 6
+	maxLosses = 6
 	// seniorityLead is the lead in refusals that a poller needs over another poller for its placeholder's grant to keep
 	// that poller out.
-	seniority = 4
+	seniorityLead = 4
 )
 
 const (
@@ -46,7 +46,7 @@ type pollRecord struct {
 
 // contenders returns the grants of a row, followed by the requests in its line.
 func (q *Queue) contenders(row storage.RowKey) []*Waiter {
-	return slices.Concat(q.grants[row], q.rows[row])
+	return slices.Concat(q.grants[row], q.lines[row])
 }
 
 // contested reports whether a client that is not a poller has a grant for the row or is waiting for it.
@@ -55,7 +55,7 @@ func (q *Queue) contested(row storage.RowKey) bool {
 }
 
 func (q *Queue) placeholderOf(xid string, row storage.RowKey) *Waiter {
-	for _, w := range q.of[xid] {
+	for _, w := range q.byXID[xid] {
 		if w.Kind == Placeholder && w.Rows[0] == row {
 			return w
 		}
@@ -76,15 +76,15 @@ func (q *Queue) GrantsReader(rows []storage.RowKey, hot bool) bool {
 	return (hot || slices.ContainsFunc(rows, q.contested)) && !slices.ContainsFunc(rows, hasReader)
 }
 
-// yield decides whether a YieldingPoller is refused in favor of another transaction, and counts the refusal. It returns
+// yieldToRival decides whether a YieldingPoller is refused in favor of another transaction, and counts the refusal. It returns
 // the row and the favored transaction, or an empty row if the poller may be tried against the store.
-func (q *Queue) yield(w *Waiter) (row storage.RowKey, xid string) {
+func (q *Queue) yieldToRival(w *Waiter) (row storage.RowKey, xid string) {
 	for _, row := range w.Rows {
 		record := new(pollRecord)
 		if placeholder := q.placeholderOf(w.XID, row); placeholder != nil {
 			record = placeholder.polls
 		}
-		rival := q.precedes(w, row, record.refusals)
+		rival := q.favoredRival(w, row, record.refusals)
 		if rival == nil {
 			continue
 		}
@@ -100,9 +100,9 @@ func (q *Queue) yield(w *Waiter) (row storage.RowKey, xid string) {
 	return "", ""
 }
 
-// precedes returns a grant or request that should get the row before the poller w, or nil. The argument refusals is the
+// favoredRival returns a grant or request that should get the row before the poller w, or nil. The argument refusals is the
 // number of times that w's client has been refused this row.
-func (q *Queue) precedes(w *Waiter, row storage.RowKey, refusals int) *Waiter {
+func (q *Queue) favoredRival(w *Waiter, row storage.RowKey, refusals int) *Waiter {
 	if q.hasGrant(w.XID, row) {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (q *Queue) precedes(w *Waiter, row storage.RowKey, refusals int) *Waiter {
 		if !other.Kind.actsForPoller() {
 			return other
 		}
-		senior := other.Kind == Placeholder && other.polls.refusals >= refusals+seniority
+		senior := other.Kind == Placeholder && other.polls.refusals >= refusals+seniorityLead
 		if senior && q.contested(row) {
 			return other
 		}
@@ -168,15 +168,15 @@ func (q *Queue) endsByItself(w *Waiter, held *storage.LockHeld) bool {
 		return false
 	}
 	keepsRow := func(other *Waiter) bool { return other.Kind.actsForPoller() && slices.Contains(other.Rows, held.Key) }
-	return w.Kind.Polls() || slices.ContainsFunc(q.of[held.Holder.XID], keepsRow)
+	return w.Kind.Polls() || slices.ContainsFunc(q.byXID[held.Holder.XID], keepsRow)
 }
 
-// keepPlace creates or renews a placeholder for a poller that has just been refused. The placeholder waits in line on
+// keepPlaceholder creates or renews a placeholder for a poller that has just been refused. The placeholder waits in line on
 // the poller's behalf. It is needed where the poller might never find the row free: when shared locks overlap, or when
 // queued writers hand the row to each other.
-func (q *Queue) keepPlace(w *Waiter, held *storage.LockHeld, now int64) {
+func (q *Queue) keepPlaceholder(w *Waiter, held *storage.LockHeld, now int64) {
 	if placeholder := q.placeholderOf(w.XID, held.Key); placeholder != nil {
-		q.refusedAgain(placeholder, held, now)
+		q.renewPlaceholder(placeholder, held, now)
 		return
 	}
 	mayStarve := held.Holder.Shared || w.Kind == YieldingPoller && q.contested(held.Key)
@@ -188,8 +188,8 @@ func (q *Queue) keepPlace(w *Waiter, held *storage.LockHeld, now int64) {
 	}
 }
 
-// refusedAgain renews the placeholder w, and counts the refusal of its poller.
-func (q *Queue) refusedAgain(w *Waiter, held *storage.LockHeld, now int64) {
+// renewPlaceholder renews the placeholder w, and counts the refusal of its poller.
+func (q *Queue) renewPlaceholder(w *Waiter, held *storage.LockHeld, now int64) {
 	row := held.Key
 	end := min(now+PlaceWindow.Milliseconds(), w.Since+maxKeptPlace.Milliseconds())
 	w.AnswerBy = end
@@ -203,40 +203,40 @@ func (q *Queue) refusedAgain(w *Waiter, held *storage.LockHeld, now int64) {
 		if locked {
 			// Another poller locked the row first. Its transaction may need the row again, and must not find it granted
 			// to this placeholder.
-			q.revoke(w, row)
+			q.revokePlaceholderGrant(w, row)
 		}
 		return
 	}
 	if !q.contenders(row)[0].Kind.actsForPoller() {
 		w.polls.lost++
 	}
-	if w.polls.lost >= maxLost {
-		q.advance(w, row, now)
+	if w.polls.lost >= maxLosses {
+		q.advancePlaceholder(w, row, now)
 	}
 }
 
-// revoke takes the grant away from a placeholder, and puts the placeholder back at the head of its line.
-func (q *Queue) revoke(w *Waiter, row storage.RowKey) {
-	drop(q.grants, row, w)
+// revokePlaceholderGrant takes the grant away from a placeholder, and puts the placeholder back at the head of its line.
+func (q *Queue) revokePlaceholderGrant(w *Waiter, row storage.RowKey) {
+	removeFromList(q.grants, row, w)
 	w.state = behind
-	q.rows[row] = slices.Insert(q.rows[row], 0, w)
+	q.lines[row] = slices.Insert(q.lines[row], 0, w)
 	q.wakeReady(w)
 	q.unblock(w.XID)
 }
 
-// advance moves a placeholder ahead of less urgent requests: placeholders that have lost fewer than maxLost times,
+// advancePlaceholder moves a placeholder ahead of less urgent requests: placeholders that have lost fewer than maxLosses times,
 // polls, and requests with more than half of their wait left.
 //
 // A placeholder has only one row, so the move cannot leave two requests waiting behind each other in different lines.
-func (q *Queue) advance(w *Waiter, row storage.RowKey, now int64) {
-	lessPressed := func(other *Waiter) bool {
+func (q *Queue) advancePlaceholder(w *Waiter, row storage.RowKey, now int64) {
+	lessUrgent := func(other *Waiter) bool {
 		if other.Kind == Placeholder {
-			return other.polls.lost < maxLost
+			return other.polls.lost < maxLosses
 		}
 		return other.Kind.Polls() || now < other.halftime()
 	}
-	line := q.rows[row]
-	for i := slices.Index(line, w); i > 0 && lessPressed(line[i-1]); i-- {
+	line := q.lines[row]
+	for i := slices.Index(line, w); i > 0 && lessUrgent(line[i-1]); i-- {
 		line[i-1], line[i] = line[i], line[i-1]
 	}
 	q.wakeReady(w)

@@ -16,17 +16,17 @@ type Queue struct {
 	// waiters holds all requests and grants, in no particular order.
 	waiters []*Waiter
 	// lines maps each row to its line of waiting requests.
-	rows map[storage.RowKey][]*Waiter
+	lines map[storage.RowKey][]*Waiter
 	// grants maps each row to its grants.
 	grants map[storage.RowKey][]*Waiter
 	// byXID maps an XID to the transaction's requests and grants.
-	of map[string][]*Waiter
+	byXID map[string][]*Waiter
 	// blockedBy maps an XID to the requests that the transaction blocks.
-	blocked map[string][]*Waiter
+	blockedBy map[string][]*Waiter
 	// arrivals counts the requests that have entered, and numbers them.
 	arrivals uint64
 	// lastRelease is the end of the list of lock releases.
-	lastRelease *release
+	lastRelease *releaseRecord
 
 	// graph is the wait-for graph that detects deadlocks.
 	graph deadlock.Graph
@@ -44,11 +44,11 @@ type Queue struct {
 // New returns an empty Queue.
 func New() *Queue {
 	return &Queue{
-		rows:        make(map[storage.RowKey][]*Waiter),
+		lines:       make(map[storage.RowKey][]*Waiter),
 		grants:      make(map[storage.RowKey][]*Waiter),
-		of:          make(map[string][]*Waiter),
-		blocked:     make(map[string][]*Waiter),
-		lastRelease: new(release),
+		byXID:       make(map[string][]*Waiter),
+		blockedBy:   make(map[string][]*Waiter),
+		lastRelease: new(releaseRecord),
 		rollbacks:   make(map[string]int64),
 		refusals:    make(map[string]refusal),
 	}
@@ -77,22 +77,22 @@ func (q *Queue) Step(event Event) []Effect {
 	case Resume:
 		q.resume(e.Waiter, e.Now)
 	case Conflict:
-		q.conflict(e)
+		q.handleConflict(e)
 	case Free:
-		q.free(e.Waiter, e.Now)
+		q.handleFree(e.Waiter, e.Now)
 	case Leave:
 		q.leave(e.Waiter)
 	case Decided:
-		q.decided(e)
+		q.handleDecided(e)
 	case Committing:
-		q.released(e.XID)
+		q.noteRelease(e.XID)
 	case Released:
-		q.cancel(filter(q.of[e.XID], func(w *Waiter) bool {
+		q.cancel(filter(q.byXID[e.XID], func(w *Waiter) bool {
 			return w.Kind == Reservation || w.Kind == Placeholder || w.state == granted
 		}))
-		q.released(e.XID)
+		q.noteRelease(e.XID)
 	case ReleaseHolder:
-		q.cancel(filter(q.of[e.XID], func(w *Waiter) bool { return w.Kind == Reservation && w.Holder == e.Holder }))
+		q.cancel(filter(q.byXID[e.XID], func(w *Waiter) bool { return w.Kind == Reservation && w.Holder == e.Holder }))
 	case AwaitDecision:
 		q.awaitDecision(e)
 	case GrantedElsewhere:
@@ -119,19 +119,19 @@ func (q *Queue) emit(action Action, w *Waiter) {
 func (q *Queue) arrive(e Arrive) {
 	w := e.Waiter
 	hasGrant := w.Kind.usesGrants() && q.hasGrants(w.XID, w.Rows)
-	if q.closed || hasGrant || !e.Always && !q.wanted(w.Rows) {
+	if q.closed || hasGrant || !e.Always && !q.anyWanted(w.Rows) {
 		q.emit(Try, w)
 		return
 	}
-	row, rival := q.ahead(w)
+	row, rival := q.rivalAhead(w)
 	if w.Kind == YieldingPoller {
-		row, rival = q.yield(w)
+		row, rival = q.yieldToRival(w)
 	}
 	if row != "" && w.AnswerBy == 0 {
-		q.conflict(Conflict{Waiter: w, Held: reservedBy(row, rival), Now: e.Now})
+		q.handleConflict(Conflict{Waiter: w, Held: reservedBy(row, rival), Now: e.Now})
 		return
 	}
-	w.waitedAt = row
+	w.waitedRow = row
 	q.emit(Enter, w)
 }
 
@@ -148,15 +148,15 @@ func (q *Queue) enqueue(w *Waiter) {
 
 // resume checks a woken request against the grants, before the store checks it against the locks.
 func (q *Queue) resume(w *Waiter, now int64) {
-	if row, rival := q.grantee(w); row != "" {
-		q.conflict(Conflict{Waiter: w, Held: reservedBy(row, rival), Now: now})
+	if row, rival := q.blockingGrant(w); row != "" {
+		q.handleConflict(Conflict{Waiter: w, Held: reservedBy(row, rival), Now: now})
 		return
 	}
 	q.emit(Try, w)
 }
 
-// conflict decides whether a request that met a lock or a grant waits or is refused.
-func (q *Queue) conflict(e Conflict) {
+// handleConflict decides whether a request that met a lock or a grant waits or is refused.
+func (q *Queue) handleConflict(e Conflict) {
 	w := e.Waiter
 	if w.state == gone {
 		w.stopWaiting()
@@ -189,7 +189,7 @@ func (q *Queue) conflict(e Conflict) {
 			q.noteRefusal(w.XID, refusal{conflict: ConflictOf(e.Held, cycle), at: e.Now, barged: wasBarged})
 		}
 		if w.Kind.Polls() && cycle == "" {
-			q.keepPlace(w, e.Held, e.Now)
+			q.keepPlaceholder(w, e.Held, e.Now)
 		}
 	}
 }
@@ -205,15 +205,15 @@ func (q *Queue) awaitHandoff(e Conflict) {
 	if e.Handoff == NoHandoff || !w.MayAwaitHandoff(e.Held) || !q.hasGrant(w.XID, e.Held.Key) {
 		return
 	}
-	if e.Handoff == HandoffPending || !w.graced {
-		w.graced = true
+	if e.Handoff == HandoffPending || !w.handoffGraceUsed {
+		w.handoffGraceUsed = true
 		w.AnswerBy = max(w.AnswerBy, e.Now+handoffGrace.Milliseconds())
 	}
 }
 
-// free grants the rows that a try found free. A placeholder gets its grant silently, because no client waits for a
+// handleFree grants the rows that a try found free. A placeholder gets its grant silently, because no client waits for a
 // reply.
-func (q *Queue) free(w *Waiter, now int64) {
+func (q *Queue) handleFree(w *Waiter, now int64) {
 	leaseEnd := now + w.Kind.Lease().Milliseconds()
 	if !q.grant(w, leaseEnd) {
 		return
@@ -230,7 +230,7 @@ func (q *Queue) free(w *Waiter, now int64) {
 func (q *Queue) leave(w *Waiter) {
 	q.endWait(w)
 	q.remove(w)
-	q.cancel(filter(q.of[w.XID], func(other *Waiter) bool {
+	q.cancel(filter(q.byXID[w.XID], func(other *Waiter) bool {
 		isQueryGrant := other.Kind != Reservation && other.state == granted
 		return other.Kind == Placeholder || isQueryGrant
 	}))
@@ -241,9 +241,9 @@ func (q *Queue) endWait(w *Waiter) {
 	if w.state != gone {
 		delete(q.refusals, w.XID)
 	}
-	if w.waitedAt != "" {
-		q.graph.End(w.XID, string(w.waitedAt))
-		q.effects = append(q.effects, Effect{Action: Waited, Waiter: w, Row: w.waitedAt})
+	if w.waitedRow != "" {
+		q.graph.End(w.XID, string(w.waitedRow))
+		q.effects = append(q.effects, Effect{Action: Waited, Waiter: w, Row: w.waitedRow})
 	}
 }
 
@@ -258,11 +258,11 @@ func (q *Queue) cancel(waiters []*Waiter) {
 	}
 }
 
-// decided removes a transaction's waits from the wait-for graph.
+// handleDecided removes a transaction's waits from the wait-for graph.
 //
 // A committing transaction has also released its rows, so the waits for it are removed too. Otherwise a TCC confirm
 // that requests another row could close a false cycle with the transactions that have just waited for it.
-func (q *Queue) decided(e Decided) {
+func (q *Queue) handleDecided(e Decided) {
 	q.graph.Forget(e.XID)
 	if !txn.RollingBack(e.Status) {
 		q.graph.Release(e.XID)

@@ -199,7 +199,7 @@ func (n *node) printRows() {
 			rows[row] = append(rows[row], lock.XID+" holds it")
 		}
 	}
-	for _, lists := range []map[storage.RowKey][]*Waiter{n.queue.grants, n.queue.rows} {
+	for _, lists := range []map[storage.RowKey][]*Waiter{n.queue.grants, n.queue.lines} {
 		for row, waiters := range lists {
 			for _, w := range waiters {
 				rows[row] = append(rows[row], describe(w))

@@ -118,19 +118,19 @@ type Waiter struct {
 
 	state   state
 	barging barging
-	// graced is set once the request has used or forfeited its handoffGrace.
-	graced bool
+	// handoffGraceUsed is set once the request has used or forfeited its handoffGrace.
+	handoffGraceUsed bool
 	// arrival is the sequence number that orders requests by their entry into the queue.
 	arrival uint64
 	// index is the position in Queue.waiters.
 	index int
 	// blocker is the XID of the transaction whose lock or grant the request ran into last.
 	blocker string
-	// waitedAt is the row that the request last had to wait for.
-	waitedAt storage.RowKey
+	// waitedRow is the row that the request last had to wait for.
+	waitedRow storage.RowKey
 	// triedAfter is the last lock release before the current try began. A conflict with a transaction that released
 	// locks after it may be stale.
-	triedAfter *release
+	triedAfter *releaseRecord
 	// followers are the reservations that wait for the outcome of the current try.
 	followers []*Waiter
 	// polls counts the refusals of the poller that a Placeholder represents.
@@ -167,7 +167,7 @@ func (w *Waiter) stopWaiting() { w.AnswerBy = 0 }
 // waiting and so cannot be committing.
 func (w *Waiter) giveWay() {
 	w.stopWaiting()
-	w.graced = true
+	w.handoffGraceUsed = true
 }
 
 // canRestart reports whether the client reacts to a refusal by releasing its grants and database locks, and queueing

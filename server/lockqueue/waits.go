@@ -21,10 +21,10 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 	if w.Kind == Placeholder {
 		return "" // The poller's own requests record its waits.
 	}
-	if w.waitedAt != "" && w.waitedAt != held.Key {
-		q.graph.End(w.XID, string(w.waitedAt))
+	if w.waitedRow != "" && w.waitedRow != held.Key {
+		q.graph.End(w.XID, string(w.waitedRow))
 	}
-	w.waitedAt = held.Key
+	w.waitedRow = held.Key
 	if q.endsByItself(w, held) {
 		q.graph.End(w.XID, string(held.Key))
 		return ""
@@ -36,13 +36,13 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 	if w.XID == "" {
 		return "" // A request outside a global transaction cannot be part of a cycle.
 	}
-	until := w.AnswerBy
+	waitDeadline := w.AnswerBy
 	if w.Kind.Polls() {
-		until = now + RetryWindow.Milliseconds()
+		waitDeadline = now + RetryWindow.Milliseconds()
 	}
 	wait := deadlock.Wait{Waiter: w.XID, Holder: held.Holder.XID, Row: rowText(held.Key), Key: string(held.Key)}
 	for {
-		cycle := q.graph.Add(wait, now, until)
+		cycle := q.graph.Add(wait, now, waitDeadline)
 		if cycle == nil {
 			return ""
 		}
@@ -54,7 +54,7 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 			}
 			continue
 		}
-		if i := slices.IndexFunc(cycle, q.isOfQuery); i > 0 { // A query in the cycle can continue without its reservation.
+		if i := slices.IndexFunc(cycle, q.isQueryReservation); i > 0 { // A query in the cycle can continue without its reservation.
 			q.interrupt(cycle[i])
 			continue
 		}
@@ -65,7 +65,7 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		case lost == 0: // w has lost its grant. It gets an ordinary conflict, and queues again.
 			w.giveWay()
 			return ""
-		case until <= now: // w does not wait, so the cycle needs no victim.
+		case waitDeadline <= now: // w does not wait, so the cycle needs no victim.
 			return ""
 		default:
 			q.interrupt(cycle[lost]) // Loop again, because w may close other cycles too.
@@ -80,10 +80,10 @@ func (q *Queue) revocableGrants(wait deadlock.Wait) []*Waiter {
 
 func (q *Queue) isRevocable(wait deadlock.Wait) bool { return len(q.revocableGrants(wait)) > 0 }
 
-// isOfQuery reports whether the waiting request is a query's Revocable reservation.
-func (q *Queue) isOfQuery(wait deadlock.Wait) bool {
-	return slices.ContainsFunc(q.of[wait.Waiter], func(w *Waiter) bool {
-		return w.Revocable && w.state != granted && w.waitedAt == storage.RowKey(wait.Key)
+// isQueryReservation reports whether the waiting request is a query's Revocable reservation.
+func (q *Queue) isQueryReservation(wait deadlock.Wait) bool {
+	return slices.ContainsFunc(q.byXID[wait.Waiter], func(w *Waiter) bool {
+		return w.Revocable && w.state != granted && w.waitedRow == storage.RowKey(wait.Key)
 	})
 }
 
@@ -91,7 +91,7 @@ func (q *Queue) isOfQuery(wait deadlock.Wait) bool {
 // will be saved, so no transaction may fail in a deadlock because of that reservation.
 func (q *Queue) revokeReadGrants(wait deadlock.Wait) {
 	q.cancel(q.revocableGrants(wait))
-	q.released(wait.Holder)
+	q.noteRelease(wait.Holder)
 }
 
 // lostGrant looks for a lost grant in a cycle, and returns the index of its owner's wait, or -1 if there is none. A
@@ -113,8 +113,8 @@ func (q *Queue) lostGrant(cycle []deadlock.Wait) int {
 // interrupt removes a wait from the graph, and gives the waiting requests one last try.
 func (q *Queue) interrupt(wait deadlock.Wait) {
 	q.graph.End(wait.Waiter, wait.Key)
-	for _, w := range q.of[wait.Waiter] {
-		if w.state == granted || w.waitedAt != storage.RowKey(wait.Key) {
+	for _, w := range q.byXID[wait.Waiter] {
+		if w.state == granted || w.waitedRow != storage.RowKey(wait.Key) {
 			continue
 		}
 		w.giveWay()
@@ -139,7 +139,7 @@ func (q *Queue) awaitDecision(e AwaitDecision) {
 	dependents := q.dependents(e.XID) // The graph does not contain requests that only wait in line, so they are checked here.
 	if e.Required && slices.ContainsFunc(dependents, func(w *Waiter) bool { return w.XID == holder }) {
 		for _, w := range dependents {
-			wait := deadlock.Wait{Holder: w.blocker, Key: string(w.waitedAt)}
+			wait := deadlock.Wait{Holder: w.blocker, Key: string(w.waitedRow)}
 			if q.isRevocable(wait) {
 				q.revokeReadGrants(wait)
 				return // The client polls, so its next request finds any remaining cycle.
@@ -217,22 +217,22 @@ func (q *Queue) yieldToRollbacks(now int64) {
 
 // hasSharedGrant reports whether the local transaction of w has a grant for a shared row.
 func (q *Queue) hasSharedGrant(w *Waiter) bool {
-	return slices.ContainsFunc(q.of[w.XID], func(other *Waiter) bool {
+	return slices.ContainsFunc(q.byXID[w.XID], func(other *Waiter) bool {
 		return other.Holder == w.Holder && other.state == granted && len(other.Shared) > 0
 	})
 }
 
-// standingBehind returns the requests for a row that are waiting in line behind a rival.
-func (q *Queue) standingBehind(row storage.RowKey) []*Waiter {
-	return filter(q.rows[row], func(w *Waiter) bool { return w.state == behind })
+// waitingInLine returns the requests for a row that are waiting in line behind a rival.
+func (q *Queue) waitingInLine(row storage.RowKey) []*Waiter {
+	return filter(q.lines[row], func(w *Waiter) bool { return w.state == behind })
 }
 
 // waitingFor returns the requests that a transaction blocks, and the requests in line behind them.
 func (q *Queue) waitingFor(xid string) (all []*Waiter) {
-	for _, w := range q.blocked[xid] {
+	for _, w := range q.blockedBy[xid] {
 		all = append(all, w)
 		for _, row := range w.Rows {
-			all = append(all, q.standingBehind(row)...)
+			all = append(all, q.waitingInLine(row)...)
 		}
 	}
 	return all
@@ -241,19 +241,19 @@ func (q *Queue) waitingFor(xid string) (all []*Waiter) {
 // dependents returns the requests that wait for a transaction, directly or through other transactions. The result may
 // contain duplicates.
 func (q *Queue) dependents(xid string) []*Waiter {
-	all := slices.Clone(q.blocked[xid])
-	xids := map[string]bool{xid: true}
-	rows := map[storage.RowKey]bool{}
+	all := slices.Clone(q.blockedBy[xid])
+	seenXIDs := map[string]bool{xid: true}
+	seenRows := map[storage.RowKey]bool{}
 	for i := 0; i < len(all); i++ {
 		w := all[i]
-		if !xids[w.XID] {
-			xids[w.XID] = true
-			all = append(all, q.blocked[w.XID]...)
+		if !seenXIDs[w.XID] {
+			seenXIDs[w.XID] = true
+			all = append(all, q.blockedBy[w.XID]...)
 		}
 		for _, row := range w.Rows {
-			if !rows[row] {
-				rows[row] = true
-				all = append(all, q.standingBehind(row)...)
+			if !seenRows[row] {
+				seenRows[row] = true
+				all = append(all, q.waitingInLine(row)...)
 			}
 		}
 	}
@@ -268,24 +268,24 @@ const maxListedBehind = 1000
 // requests in line behind them.
 func (q *Queue) Waits(now int64) []deadlock.Wait {
 	type place struct{ xid, row string }
-	met := q.graph.Waits(now)
+	graphWaits := q.graph.Waits(now)
 	listed := make(map[place]bool)
-	for _, wait := range met {
+	for _, wait := range graphWaits {
 		listed[place{wait.Waiter, wait.Key}] = true
 	}
-	all := met
-	rows := make(map[string]bool)
-	for _, wait := range met {
-		if rows[wait.Key] {
+	all := graphWaits
+	seenRows := make(map[string]bool)
+	for _, wait := range graphWaits {
+		if seenRows[wait.Key] {
 			continue
 		}
-		rows[wait.Key] = true
-		for _, w := range q.standingBehind(storage.RowKey(wait.Key)) {
+		seenRows[wait.Key] = true
+		for _, w := range q.waitingInLine(storage.RowKey(wait.Key)) {
 			at := place{w.XID, wait.Key}
 			if w.XID == "" || w.XID == wait.Holder || listed[at] {
 				continue
 			}
-			if len(all) == len(met)+maxListedBehind {
+			if len(all) == len(graphWaits)+maxListedBehind {
 				return all
 			}
 			listed[at] = true

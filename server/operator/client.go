@@ -57,13 +57,13 @@ type Filter struct {
 // Transactions lists a page of the open transactions.
 func (c *Client) Transactions(ctx context.Context, f Filter) (page Page[Transaction], err error) {
 	q := f.query()
-	q.page(f.Limit, f.Cursor)
+	q.setPage(f.Limit, f.Cursor)
 	return page, c.get(ctx, "transactions", q, &page)
 }
 
 // query converts the filter to URL parameters, except for Limit and Cursor.
-func (f *Filter) query() values {
-	q := make(values)
+func (f *Filter) query() queryParams {
+	q := make(queryParams)
 	q.set("status", strings.Join(f.Statuses, ","))
 	q.set("application", f.Application)
 	q.set("group", f.Group)
@@ -107,12 +107,12 @@ type LockFilter struct {
 
 // Locks lists a page of the locked rows.
 func (c *Client) Locks(ctx context.Context, f LockFilter) (page Page[Lock], err error) {
-	q := make(values)
+	q := make(queryParams)
 	q.set("resource", f.Resource)
 	q.set("table", f.Table)
 	q.set("key", f.Key)
 	q.set("xid", f.XID)
-	q.page(f.Limit, f.Cursor)
+	q.setPage(f.Limit, f.Cursor)
 	return page, c.get(ctx, "locks", q, &page)
 }
 
@@ -134,9 +134,9 @@ func (c *Client) Settings(ctx context.Context) (page Page[Setting], err error) {
 // Audit lists a page of the audit log, newest first. If xid is not empty, it lists only the records of that
 // transaction.
 func (c *Client) Audit(ctx context.Context, xid, cursor string) (page Page[Record], err error) {
-	q := make(values)
+	q := make(queryParams)
 	q.set("xid", xid)
-	q.page(0, cursor)
+	q.setPage(0, cursor)
 	return page, c.get(ctx, "audit", q, &page)
 }
 
@@ -148,70 +148,70 @@ func (c *Client) Overview(ctx context.Context) (o Overview, err error) {
 // Backup writes a backup of the server's store to w. It ignores the HTTP client's timeout, so only ctx limits its
 // duration.
 func (c *Client) Backup(ctx context.Context, w io.Writer) error {
-	patient := *c
-	patient.HTTP = &http.Client{}
+	untimed := *c
+	untimed.HTTP = &http.Client{}
 	if c.HTTP != nil {
-		*patient.HTTP = *c.HTTP
-		patient.HTTP.Timeout = 0
+		*untimed.HTTP = *c.HTTP
+		untimed.HTTP.Timeout = 0
 	}
-	answer, err := patient.send(ctx, http.MethodPost, "backup", nil, nil)
+	response, err := untimed.send(ctx, http.MethodPost, "backup", nil, nil)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if _, err := io.Copy(w, answer.Body); err != nil {
+	defer response.Body.Close()
+	if _, err := io.Copy(w, response.Body); err != nil {
 		return fmt.Errorf("the backup was interrupted: %w", err)
 	}
 	return nil
 }
 
-// values holds URL parameters. Its methods skip empty values.
-type values url.Values
+// queryParams holds URL parameters. Its methods skip empty values.
+type queryParams url.Values
 
-func (v values) set(name, value string) {
+func (v queryParams) set(name, value string) {
 	if value != "" {
 		url.Values(v).Set(name, value)
 	}
 }
 
 // setTime sets a parameter to a time in the format of RFC 3339, unless the time is zero.
-func (v values) setTime(name string, at time.Time) {
+func (v queryParams) setTime(name string, at time.Time) {
 	if !at.IsZero() {
 		v.set(name, at.Format(time.RFC3339Nano))
 	}
 }
 
 // setJSONList sets a parameter to a JSON array of strings, unless the list is empty.
-func (v values) setJSONList(name string, list []string) {
+func (v queryParams) setJSONList(name string, list []string) {
 	if len(list) > 0 {
 		text, _ := json.Marshal(list) // Encoding strings cannot fail.
 		v.set(name, string(text))
 	}
 }
 
-func (v values) page(limit int, cursor string) {
+func (v queryParams) setPage(limit int, cursor string) {
 	if limit > 0 {
 		v.set("limit", strconv.Itoa(limit))
 	}
 	v.set("cursor", cursor)
 }
 
-func (c *Client) get(ctx context.Context, path string, q values, into any) error {
-	return c.do(ctx, http.MethodGet, path, q, nil, into)
+func (c *Client) get(ctx context.Context, path string, q queryParams, result any) error {
+	return c.do(ctx, http.MethodGet, path, q, nil, result)
 }
 
 // do sends a request and decodes the JSON response into result, which must be a pointer.
-func (c *Client) do(ctx context.Context, method, path string, q values, body []byte, into any) error {
-	answer, err := c.send(ctx, method, path, q, body)
+func (c *Client) do(ctx context.Context, method, path string, q queryParams, body []byte, result any) error {
+	response, err := c.send(ctx, method, path, q, body)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, MaxAnswer))
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, MaxAnswer))
 	if err != nil {
 		return fmt.Errorf("read the server's answer: %w", err)
 	}
-	if err := json.Unmarshal(text, into); err != nil {
+	if err := json.Unmarshal(text, result); err != nil {
 		return fmt.Errorf("%s did not answer as a Qiao server does: %w", c.Server, err)
 	}
 	return nil
@@ -219,7 +219,7 @@ func (c *Client) do(ctx context.Context, method, path string, q values, body []b
 
 // send sends a request and returns the response if its status is below 400. The caller must close the body. Common
 // connection failures are converted to an Error with a remedy.
-func (c *Client) send(ctx context.Context, method, path string, q values, body []byte) (*http.Response, error) {
+func (c *Client) send(ctx context.Context, method, path string, q queryParams, body []byte) (*http.Response, error) {
 	server := c.Server
 	if !strings.Contains(server, "://") {
 		server = "http://" + server
@@ -228,33 +228,33 @@ func (c *Client) send(ctx context.Context, method, path string, q values, body [
 	if len(q) > 0 {
 		address += "?" + url.Values(q).Encode()
 	}
-	r, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, address, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("the server's address %q: %w", c.Server, err)
 	}
 	if body != nil {
-		r.Header.Set("Content-Type", "application/json")
+		request.Header.Set("Content-Type", "application/json")
 	}
 	if c.Token != "" {
-		r.Header.Set("Authorization", "Bearer "+c.Token)
+		request.Header.Set("Authorization", "Bearer "+c.Token)
 	}
 	client := c.HTTP
 	if client == nil {
 		client = &http.Client{Timeout: 30 * time.Second}
 	}
-	answer, err := client.Do(r)
+	response, err := client.Do(request)
 	if err != nil {
 		return nil, c.explainSendError(method, err)
 	}
-	if answer.StatusCode < http.StatusBadRequest {
-		return answer, nil
+	if response.StatusCode < http.StatusBadRequest {
+		return response, nil
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, MaxAnswer))
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, MaxAnswer))
 	if err != nil {
 		return nil, fmt.Errorf("read the server's answer: %w", err)
 	}
-	return nil, failure(answer, text)
+	return nil, errorFromResponse(response, text)
 }
 
 // explainSendError converts the failure of a request that got no response to an error for the operator. Common failures
@@ -278,7 +278,7 @@ func (c *Client) explainSendError(method string, err error) error {
 	if method != http.MethodGet {
 		caution = "it may have carried out the request, so check before you repeat it; "
 	}
-	if hungUp(err) {
+	if closedWithoutResponse(err) {
 		return &Error{
 			Code: CodeUnavailable, Message: "the server at " + c.Server + " closed the connection without an answer",
 			Remedy: caution + "see its log: it may have too many connections (max-connections), or has just stopped",
@@ -295,26 +295,26 @@ func (c *Client) explainSendError(method string, err error) error {
 }
 
 // errorFromResponse converts a response with an error status to an error. text is the response's body.
-func failure(answer *http.Response, text []byte) error {
+func errorFromResponse(response *http.Response, text []byte) error {
 	var e Error
 	if json.Unmarshal(text, &e) == nil && e.Message != "" {
 		return &e
 	}
-	if answer.StatusCode == http.StatusNotFound {
+	if response.StatusCode == http.StatusNotFound {
 		return &Error{Code: CodeNotFound, Message: "the server has no HTTP API for operators", Remedy: "check its address, and that it is a Qiao server of this version"}
 	}
 	body := strings.TrimSpace(string(text))
-	isPlainText := strings.HasPrefix(answer.Header.Get("Content-Type"), "text/plain")
+	isPlainText := strings.HasPrefix(response.Header.Get("Content-Type"), "text/plain")
 	if body != "" && isPlainText && len(body) < 1000 {
 		// Show a short plain-text response to the operator. It may say, for example, that the server requires TLS.
 		return &Error{Code: "refused", Message: "the server does not take the request", Remedy: body}
 	}
-	return fmt.Errorf("the server answered %s", answer.Status)
+	return fmt.Errorf("the server answered %s", response.Status)
 }
 
-// hungUp reports whether the server accepted the connection and closed it without a response. One case is matched by
+// closedWithoutResponse reports whether the server accepted the connection and closed it without a response. One case is matched by
 // its text, because package http does not export that error.
-func hungUp(err error) bool {
+func closedWithoutResponse(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
 		strings.HasSuffix(err.Error(), "server closed idle connection")
 }

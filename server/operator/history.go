@@ -130,7 +130,7 @@ func (f *HistoryFilter) ByKey() bool { return f.Key != "" || f.Search != "" }
 
 // History lists a page of the finished transactions.
 func (c *Client) History(ctx context.Context, f HistoryFilter) (page History, err error) {
-	q := make(values)
+	q := make(queryParams)
 	q.set("xid", f.XID)
 	q.set("key", f.Key)
 	q.set("name", f.Name)
@@ -149,6 +149,6 @@ func (c *Client) History(ctx context.Context, f HistoryFilter) (page History, er
 	if f.Failed {
 		q.set("failed", "true")
 	}
-	q.page(f.Limit, f.Cursor)
+	q.setPage(f.Limit, f.Cursor)
 	return page, c.get(ctx, "history", q, &page)
 }

@@ -28,24 +28,24 @@ const maxHotRows = 10
 
 // Hottest merges the entries that describe the same row, and returns the rows with the most conflicts, in descending
 // order.
-func Hottest(rows []HotRow) (sums []HotRow) {
+func Hottest(rows []HotRow) (merged []HotRow) {
 	index := make(map[[3]string]int)
 	for _, row := range rows {
-		name := [3]string{row.Resource, row.Table, row.Key}
-		if i, known := index[name]; known {
-			sums[i].Conflicts += row.Conflicts
-			sums[i].WaitedMillis += row.WaitedMillis
-			sums[i].HeldByRead = sums[i].HeldByRead || row.HeldByRead
-			sums[i].Counters = cmp.Or(sums[i].Counters, row.Counters)
-			sums[i].CounterCondition = cmp.Or(sums[i].CounterCondition, row.CounterCondition)
+		rowID := [3]string{row.Resource, row.Table, row.Key}
+		if i, known := index[rowID]; known {
+			merged[i].Conflicts += row.Conflicts
+			merged[i].WaitedMillis += row.WaitedMillis
+			merged[i].HeldByRead = merged[i].HeldByRead || row.HeldByRead
+			merged[i].Counters = cmp.Or(merged[i].Counters, row.Counters)
+			merged[i].CounterCondition = cmp.Or(merged[i].CounterCondition, row.CounterCondition)
 		} else {
-			index[name] = len(sums)
-			sums = append(sums, row)
+			index[rowID] = len(merged)
+			merged = append(merged, row)
 		}
 	}
-	slices.SortFunc(sums, func(a, b HotRow) int {
+	slices.SortFunc(merged, func(a, b HotRow) int {
 		return cmp.Or(cmp.Compare(b.Conflicts, a.Conflicts),
 			cmp.Compare(a.Resource, b.Resource), cmp.Compare(a.Table, b.Table), cmp.Compare(a.Key, b.Key))
 	})
-	return sums[:min(len(sums), maxHotRows)]
+	return merged[:min(len(merged), maxHotRows)]
 }

@@ -62,5 +62,5 @@ func (c *Client) Members(ctx context.Context) (page Page[Member], err error) {
 // ActOnMember requests a change of the named cluster member. The cluster carries out the change asynchronously, in
 // several steps. Use Members to follow its progress.
 func (c *Client) ActOnMember(ctx context.Context, name string, a MemberAction) error {
-	return c.give(ctx, http.MethodPost, "members/"+url.PathEscape(name)+"/actions", a, new(Done))
+	return c.doJSON(ctx, http.MethodPost, "members/"+url.PathEscape(name)+"/actions", a, new(Done))
 }

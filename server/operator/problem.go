@@ -57,14 +57,14 @@ type Problems struct {
 // Problem forms a separate group.
 func GroupByProblem(stuck []Transaction) []ProblemGroup {
 	groups := []ProblemGroup{}
-	places := map[Problem]int{}
+	groupIndexes := map[Problem]int{}
 	for _, t := range stuck {
 		p := t.Problem
 		p.EnlistedBy = ""
-		i, known := places[p]
+		i, known := groupIndexes[p]
 		if !known || p.ID == "" {
 			i = len(groups)
-			places[p] = i
+			groupIndexes[p] = i
 			groups = append(groups, ProblemGroup{Problem: p, Example: t})
 		}
 		groups[i].Count++

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// narrowestName is the smallest width of the column global_table.transaction_name in Seata's SQL scripts.
-const narrowestName = 64
+// minNameColumnWidth is the smallest width of the column global_table.transaction_name in Seata's SQL scripts.
+const minNameColumnWidth = 64
 
 // MatchesName reports whether a search text matches a transaction's name, ignoring case. It matches if it is a
 // substring of the name.
@@ -20,7 +20,7 @@ func MatchesName(name, search string) bool {
 	if strings.Contains(name, search) {
 		return true
 	}
-	mayBeTruncated := utf8.RuneCountInString(name) >= narrowestName
+	mayBeTruncated := utf8.RuneCountInString(name) >= minNameColumnWidth
 	return mayBeTruncated && strings.HasPrefix(search, name)
 }
 

@@ -27,7 +27,7 @@ const (
 // The relation is not transitive, because an ID such as db:5432/app may refer to a different database in each
 // namespace.
 type aliases struct {
-	others sync.Map // resource ID → []string of its aliases
+	byResource sync.Map // resource ID → []string of its aliases
 
 	// The other fields are guarded by Registry.mu.
 
@@ -35,9 +35,9 @@ type aliases struct {
 	spellings map[database][]string
 	// byIdentity maps a database identity, as reported in ext.Hello.Databases, to the resource IDs that have reported
 	// it.
-	names map[string][]string
+	byIdentity map[string][]string
 	// pairCount is the number of pairs of aliases. It never exceeds maxSightings.
-	pairs int
+	pairCount int
 }
 
 var jdbcURL = regexp.MustCompile(`^jdbc:(mysql|mariadb|postgresql)://([^/]+?)(?::(\d+))?/(.+)$`)
@@ -45,50 +45,50 @@ var jdbcURL = regexp.MustCompile(`^jdbc:(mysql|mariadb|postgresql)://([^/]+?)(?:
 // addressOf normalizes a JDBC URL, so that all spellings of one address give the same result. It returns false if the
 // resource ID is not a MySQL, MariaDB or PostgreSQL URL.
 func addressOf(resource string) (database, bool) {
-	url := jdbcURL.FindStringSubmatch(resource)
-	if url == nil {
+	match := jdbcURL.FindStringSubmatch(resource)
+	if match == nil {
 		return database{}, false
 	}
-	scheme, host, port, name := url[1], url[2], url[3], url[4]
+	scheme, host, port, name := match[1], match[2], match[3], match[4]
 	known := families[scheme]
 	return database{family: known.family, host: strings.ToLower(host), port: cmp.Or(port, known.port), name: name}, true
 }
 
 // add records a resource ID, and pairs it with the earlier spellings of its address and with their aliases.
 func (a *aliases) add(resource string) {
-	d, ok := addressOf(resource)
+	address, ok := addressOf(resource)
 	if !ok {
 		return
 	}
-	all := a.spellings[d]
-	if slices.Contains(all, resource) {
+	spellings := a.spellings[address]
+	if slices.Contains(spellings, resource) {
 		return
 	}
-	tooManySpellings := len(all) == maxSpellings
-	tooManyAddresses := all == nil && len(a.spellings) == MaxResources
+	tooManySpellings := len(spellings) == maxSpellings
+	tooManyAddresses := spellings == nil && len(a.spellings) == MaxResources
 	if tooManySpellings || tooManyAddresses {
 		return
 	}
 
-	a.spellings[d] = append(all, resource)
-	a.pair([]string{resource}, all)
-	for _, spelling := range all {
-		a.pair([]string{resource}, a.of(spelling))
+	a.spellings[address] = append(spellings, resource)
+	a.pair([]string{resource}, spellings)
+	for _, spelling := range spellings {
+		a.pair([]string{resource}, a.lookup(spelling))
 	}
 }
 
-// locate records that a resource has reported databaseID, and pairs it with the other resources that have reported the
+// addIdentity records that a resource has reported databaseID, and pairs it with the other resources that have reported the
 // same identity.
-func (a *aliases) locate(resource, databaseID string) {
-	all := a.names[databaseID]
-	if databaseID == "" || slices.Contains(all, resource) || len(all) > maxAliases {
+func (a *aliases) addIdentity(resource, databaseID string) {
+	sameIdentity := a.byIdentity[databaseID]
+	if databaseID == "" || slices.Contains(sameIdentity, resource) || len(sameIdentity) > maxAliases {
 		return
 	}
-	if len(a.names) == maxSightings {
-		clear(a.names) // Clients announce the identities that are still in use again.
+	if len(a.byIdentity) == maxSightings {
+		clear(a.byIdentity) // Clients announce the identities that are still in use again.
 	}
-	a.names[databaseID] = append(all, resource)
-	for _, other := range all {
+	a.byIdentity[databaseID] = append(sameIdentity, resource)
+	for _, other := range sameIdentity {
 		a.pair(a.spellingsOf(resource), a.spellingsOf(other))
 	}
 }
@@ -102,32 +102,32 @@ func (a *aliases) spellingsOf(resource string) []string {
 }
 
 // pair makes every ID in leftIDs an alias of every ID in rightIDs, and vice versa, as far as the limits allow.
-func (a *aliases) pair(some, others []string) {
-	for _, one := range some {
-		for _, two := range others {
-			ofOne := a.of(one)
-			ofTwo := a.of(two)
-			full := max(len(ofOne), len(ofTwo)) == maxAliases || a.pairs == maxSightings
-			if one == two || full || slices.Contains(ofOne, two) {
+func (a *aliases) pair(leftIDs, rightIDs []string) {
+	for _, left := range leftIDs {
+		for _, right := range rightIDs {
+			leftAliases := a.lookup(left)
+			rightAliases := a.lookup(right)
+			full := max(len(leftAliases), len(rightAliases)) == maxAliases || a.pairCount == maxSightings
+			if left == right || full || slices.Contains(leftAliases, right) {
 				continue
 			}
-			a.others.Store(one, append(slices.Clip(ofOne), two))
-			a.others.Store(two, append(slices.Clip(ofTwo), one))
-			a.pairs++
+			a.byResource.Store(left, append(slices.Clip(leftAliases), right))
+			a.byResource.Store(right, append(slices.Clip(rightAliases), left))
+			a.pairCount++
 		}
 	}
 }
 
 // lookup returns the aliases of a resource. It needs no lock, because pair never modifies a list that it has stored.
-func (a *aliases) of(resource string) []string {
-	found, _ := a.others.Load(resource)
+func (a *aliases) lookup(resource string) []string {
+	found, _ := a.byResource.Load(resource)
 	others, _ := found.([]string)
 	return others
 }
 
 // Aliases returns the other IDs of a resource's database. It covers all IDs that clients of any node have used since
 // this node started. The caller must not modify the result.
-func (r *Registry) Aliases(resourceID string) []string { return r.aliases.of(resourceID) }
+func (r *Registry) Aliases(resourceID string) []string { return r.aliases.lookup(resourceID) }
 
 // RememberDatabase records a resource for alias detection although no connected client serves it, because the resource
 // may still have locks. databaseID may be empty.
@@ -135,5 +135,5 @@ func (r *Registry) RememberDatabase(resourceID, databaseID string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.aliases.add(resourceID)
-	r.aliases.locate(resourceID, databaseID)
+	r.aliases.addIdentity(resourceID, databaseID)
 }

@@ -53,39 +53,39 @@ type request struct {
 // send sends the request to the best channel that is not in closed. That list holds the channels that turned out to be
 // closed before they received the request. They may still be in the registry, because another node's reply can arrive
 // before its notice that the channel has closed.
-func (r *Registry) send(s *request, ended []*Channel) {
-	c := r.choose(s.resourceID, s.clientID, s.reach, ended...)
+func (r *Registry) send(s *request, closed []*Channel) {
+	c := r.choose(s.resourceID, s.clientID, s.reach, closed...)
 	if c == nil {
-		s.done(nil, r.noChannel(s, ended))
+		s.done(nil, r.noChannelError(s, closed))
 		return
 	}
-	branch, moves := movable(s.order)
-	if moves {
-		c = r.avoidFailing(c, s, branch, ended)
+	branch, canMove := movableBranch(s.order)
+	if canMove {
+		c = r.avoidFailing(c, s, branch, closed)
 	}
 	sent := time.Now()
-	c.carrier.Go(s.order, s.timeout, func(answer protocol.Message, err error) {
+	c.carrier.Go(s.order, s.timeout, func(response protocol.Message, err error) {
 		if errors.Is(err, ErrEnded) {
-			r.send(s, append(ended, c))
+			r.send(s, append(closed, c))
 			return
 		}
-		if moves {
-			r.failed.record(c, s.resourceID, branch, sent, answer)
+		if canMove {
+			r.failed.record(c, s.resourceID, branch, sent, response)
 		}
 		if err != nil {
 			s.done(nil, requestError(c, err))
 			return
 		}
-		if err := checkAnswer(s.order, answer); err != nil {
+		if err := checkResponse(s.order, response); err != nil {
 			r.logger.Warn("a resource manager gave an invalid answer", "client", c.Identity().ClientID,
 				"resource", protocol.HideCredentials(s.resourceID), "order", fmt.Sprintf("%T", s.order), "error", err)
 			s.done(nil, requestError(c, err))
 			return
 		}
 		if s.reach == txn.GoFirst && !c.usesGoSDK(s.clientID) {
-			answer = leaveToGo(c, answer)
+			response = retryInGoService(c, response)
 		}
-		s.done(answer, nil)
+		s.done(response, nil)
 	})
 }
 
@@ -98,16 +98,16 @@ func requestError(c *Channel, err error) error {
 	return fmt.Errorf("resource manager %s: %w", c.Identity().ClientID, err)
 }
 
-// noChannel returns an error that wraps ErrNoChannel and explains why no client can take the request.
-func (r *Registry) noChannel(s *request, ended []*Channel) error {
-	resource := protocol.HideCredentials(s.resourceID)
-	if s.reach == txn.GoFirst || s.reach == txn.GoOnly {
-		if other := r.choose(s.resourceID, s.clientID, txn.AnyApplication, ended...); other != nil {
+// noChannelError returns an error that wraps ErrNoChannel and explains why no client can take the request.
+func (r *Registry) noChannelError(req *request, closed []*Channel) error {
+	resource := protocol.HideCredentials(req.resourceID)
+	if req.reach == txn.GoFirst || req.reach == txn.GoOnly {
+		if other := r.choose(req.resourceID, req.clientID, txn.AnyApplication, closed...); other != nil {
 			return fmt.Errorf("%w %s for a branch of %s, whose rows %s might not restore exactly; %s",
-				ErrNoChannel, resource, s.clientID, other.Identity().ClientID, waitsForGo)
+				ErrNoChannel, resource, req.clientID, other.Identity().ClientID, waitForGoAdvice)
 		}
 	}
-	return fmt.Errorf("%w %s%s", ErrNoChannel, resource, r.renamed(s.resourceID, s.clientID))
+	return fmt.Errorf("%w %s%s", ErrNoChannel, resource, r.renameHint(req.resourceID, req.clientID))
 }
 
 // choose returns the best channel by the rules of Send, ignoring the excluded channels. It returns nil if there is
@@ -120,7 +120,9 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	fits := func(c *Channel) bool { return c.within(reach, resourceID, clientID) && !slices.Contains(excluded, c) }
+	fits := func(c *Channel) bool {
+		return c.allowedByReach(reach, resourceID, clientID) && !slices.Contains(excluded, c)
+	}
 	// A matching client ID is not enough, because a new process may have reused the port of a process that has exited.
 	for _, c := range r.clients[clientID] {
 		if c.serves(resourceID) && fits(c) {
@@ -131,12 +133,12 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	application, address := splitClientID(clientID)
 	wanted := hostKey{application: application, ip: address.Addr()}
 	anyApplication := reach != txn.SameApplication || clientID == ""
-	local := anyApplication && wanted.ip.IsValid() && isLocal(resourceID)
+	sameMachineOnly := anyApplication && wanted.ip.IsValid() && isLocal(resourceID)
 	hostFits := func(key hostKey) bool {
 		if key.application == application {
 			return true
 		}
-		return anyApplication && (!local || key.ip == wanted.ip)
+		return anyApplication && (!sameMachineOnly || key.ip == wanted.ip)
 	}
 	best := r.nearest(resourceID, wanted, hostFits, fits)
 	if best != nil {
@@ -151,22 +153,22 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 		})
 	}
 	if best == nil {
-		best = r.unnamedOf(wanted, fits)
+		best = r.nearestUnnamed(wanted, fits)
 	}
 	return best
 }
 
 // nearest returns the best-ranked channel for the resource that passes both filters, or nil. The caller must hold r.mu.
 func (r *Registry) nearest(resource string, wanted hostKey, hostFits func(hostKey) bool, fits func(*Channel) bool) (best *Channel) {
-	limit := rankNone
+	bestRank := rankNone
 	for key, h := range r.resources[resource] {
 		if !hostFits(key) {
 			continue
 		}
 		for c := range h.latest() {
-			if rank := rankOf(key, wanted, c.serves(resource)); rank < limit && fits(c) {
+			if rank := rankOf(key, wanted, c.serves(resource)); rank < bestRank && fits(c) {
 				best = c
-				limit = rank
+				bestRank = rank
 			}
 		}
 	}
@@ -226,28 +228,28 @@ func splitClientID(clientID string) (application string, address netip.AddrPort)
 	return application, netip.AddrPort{}
 }
 
-// checkAnswer returns an error unless answer is a valid response to the phase-two request.
-func checkAnswer(order, answer protocol.Message) error {
-	var asked *protocol.BranchOrder
+// checkResponse returns an error unless answer is a valid response to the phase-two request.
+func checkResponse(order, response protocol.Message) error {
+	var requested *protocol.BranchOrder
 	var outcome *protocol.BranchOutcome
 	switch o := order.(type) {
 	case *protocol.BranchCommit:
-		asked = &o.BranchOrder
-		if a, ok := answer.(*protocol.BranchCommitResult); ok {
+		requested = &o.BranchOrder
+		if a, ok := response.(*protocol.BranchCommitResult); ok {
 			outcome = &a.BranchOutcome
 		}
 	case *protocol.BranchRollback:
-		asked = &o.BranchOrder
-		if a, ok := answer.(*protocol.BranchRollbackResult); ok {
+		requested = &o.BranchOrder
+		if a, ok := response.(*protocol.BranchRollbackResult); ok {
 			outcome = &a.BranchOutcome
 		}
 	}
 	switch {
 	case outcome == nil:
-		return fmt.Errorf("it answered %T with %T", order, answer)
-	case outcome.XID != asked.XID || outcome.BranchID != asked.BranchID:
+		return fmt.Errorf("it answered %T with %T", order, response)
+	case outcome.XID != requested.XID || outcome.BranchID != requested.BranchID:
 		return fmt.Errorf("asked for branch %d of %s it answered for branch %d of %q",
-			asked.BranchID, asked.XID, outcome.BranchID, outcome.XID)
+			requested.BranchID, requested.XID, outcome.BranchID, outcome.XID)
 	case outcome.Status < protocol.BranchUnknown || outcome.Status > protocol.BranchStopRetry:
 		return fmt.Errorf("it answered with branch status %d, which does not exist", outcome.Status)
 	}

@@ -20,13 +20,13 @@ import (
 // processes would reply that the branch does not exist.
 
 const (
-	// failsAfter is the number of branches that must fail in a row before a channel is skipped. The channel then gets
+	// skipAfterFailures is the number of branches that must fail in a row before a channel is skipped. The channel then gets
 	// one trial request every trialInterval.
-	failsAfter    = 2
-	trialInterval = 30 * time.Second
-	// mayRunFor is how long a call without a response is assumed to be still running. It equals the SDK's default
+	skipAfterFailures = 2
+	trialInterval     = 30 * time.Second
+	// assumedCallDuration is how long a call without a response is assumed to be still running. It equals the SDK's default
 	// OrderTimeout.
-	mayRunFor = time.Minute
+	assumedCallDuration = time.Minute
 
 	// maxFailedBranches limits the branches whose failures are recorded. Further branches are routed only by the
 	// channels' health.
@@ -40,12 +40,12 @@ const (
 // be locked before mu.
 type failures struct {
 	// hasRecords is true while branches is not empty. It lets requests skip the lock in the normal case.
-	any atomic.Bool
+	hasRecords atomic.Bool
 
 	mu       sync.Mutex
 	branches map[branchKey]*failedBranch
 	// lastSweep is the time of the last removal of expired records.
-	swept time.Time
+	lastSweep time.Time
 }
 
 type branchKey struct {
@@ -56,8 +56,8 @@ type branchKey struct {
 // failedBranch records the failures of a branch whose latest request has failed.
 type failedBranch struct {
 	// tried lists the numbers of the channels at which the branch has failed, the most recent last.
-	tried []uint64
-	last  time.Time
+	tried       []uint64
+	lastFailure time.Time
 	// unansweredSince is the time when the most recent channel was sent the first request that it has not responded to.
 	// It is zero if that channel responded.
 	unansweredSince time.Time
@@ -72,9 +72,9 @@ type streak struct {
 	nextTrial time.Time
 }
 
-// movable returns the branch of a phase-two request. ok is true if any replica can carry out the request, which is the
+// movableBranch returns the branch of a phase-two request. ok is true if any replica can carry out the request, which is the
 // case except under XA.
-func movable(order protocol.Message) (o *protocol.BranchOrder, ok bool) {
+func movableBranch(order protocol.Message) (o *protocol.BranchOrder, ok bool) {
 	switch m := order.(type) {
 	case *protocol.BranchCommit:
 		o = &m.BranchOrder
@@ -84,8 +84,8 @@ func movable(order protocol.Message) (o *protocol.BranchOrder, ok bool) {
 	return o, o != nil && o.Type != protocol.TypeXA
 }
 
-// isRetried reports whether a response is a failure that the coordinator retries. A nil response counts as retryable.
-func isRetried(answer protocol.Message) bool {
+// isRetryableFailure reports whether a response is a failure that the coordinator retries. A nil response counts as retryable.
+func isRetryableFailure(answer protocol.Message) bool {
 	var status protocol.BranchStatus
 	switch m := answer.(type) {
 	case *protocol.BranchCommitResult:
@@ -99,8 +99,8 @@ func isRetried(answer protocol.Message) bool {
 
 // record stores the outcome of a request that was sent to c at the time sent. answer is nil if there was no response.
 func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, sent time.Time, answer protocol.Message) {
-	failed := isRetried(answer)
-	if !failed && !f.any.Load() && !c.failing.Load() {
+	failed := isRetryableFailure(answer)
+	if !failed && !f.hasRecords.Load() && !c.failing.Load() {
 		return
 	}
 	now := time.Now()
@@ -110,7 +110,7 @@ func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, 
 	f.sweep(now)
 	if failed {
 		answered := answer != nil
-		failedHereBefore := f.branch(key).failedAt(c, sent, now, answered)
+		failedHereBefore := f.branch(key).addFailure(c, sent, now, answered)
 		// Each branch counts only once, so that a single bad branch does not make a healthy replica look broken.
 		if !failedHereBefore {
 			c.streaks[resource] = streak{branches: c.streaks[resource].branches + 1, nextTrial: now.Add(trialInterval)}
@@ -119,7 +119,7 @@ func (f *failures) record(c *Channel, resource string, o *protocol.BranchOrder, 
 		delete(f.branches, key)
 		delete(c.streaks, resource)
 	}
-	f.any.Store(len(f.branches) > 0)
+	f.hasRecords.Store(len(f.branches) > 0)
 	c.failing.Store(len(c.streaks) > 0)
 }
 
@@ -137,22 +137,22 @@ func (f *failures) branch(key branchKey) *failedBranch {
 
 // sweep removes expired records, at most once per failedBranchExpiry. The caller must hold f.mu.
 func (f *failures) sweep(now time.Time) {
-	if now.Sub(f.swept) < failedBranchExpiry {
+	if now.Sub(f.lastSweep) < failedBranchExpiry {
 		return
 	}
-	f.swept = now
-	maps.DeleteFunc(f.branches, func(_ branchKey, b *failedBranch) bool { return now.Sub(b.last) >= failedBranchExpiry })
+	f.lastSweep = now
+	maps.DeleteFunc(f.branches, func(_ branchKey, b *failedBranch) bool { return now.Sub(b.lastFailure) >= failedBranchExpiry })
 }
 
-// failedAt records a failure, and reports whether the branch had failed at c before.
-func (b *failedBranch) failedAt(c *Channel, sent, now time.Time, answered bool) (again bool) {
+// addFailure records a failure, and reports whether the branch had failed at c before.
+func (b *failedBranch) addFailure(c *Channel, sent, now time.Time, answered bool) (failedHereBefore bool) {
 	switch {
 	case answered:
 		b.unansweredSince = time.Time{}
 	case b.unansweredSince.IsZero() || !b.wasLastAt(c):
 		b.unansweredSince = sent
 	}
-	b.last = now
+	b.lastFailure = now
 	// Move c to the end of tried. If c is new and the list is full, drop the oldest entry.
 	i := slices.Index(b.tried, c.number)
 	switch {
@@ -171,42 +171,42 @@ func (b *failedBranch) wasLastAt(c *Channel) bool {
 
 // avoidFailing returns the channel that should get a request. That is normally preferred, the channel that the rules of
 // Send have chosen. After failures, it may be another replica of the same application.
-func (r *Registry) avoidFailing(first *Channel, s *request, o *protocol.BranchOrder, excluded []*Channel) *Channel {
+func (r *Registry) avoidFailing(preferred *Channel, req *request, branch *protocol.BranchOrder, excluded []*Channel) *Channel {
 	f := &r.failed
-	if !f.any.Load() && !first.failing.Load() {
-		return first
+	if !f.hasRecords.Load() && !preferred.failing.Load() {
+		return preferred
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
-	resource := s.resourceID
-	b := f.branches[branchKey{o.XID, o.BranchID}]
-	if b == nil {
-		b = new(failedBranch)
+	resource := req.resourceID
+	record := f.branches[branchKey{branch.XID, branch.BranchID}]
+	if record == nil {
+		record = new(failedBranch)
 	}
 
-	best := first
-	if len(b.tried) > 0 || first.isPassedOver(resource, now) {
+	best := preferred
+	if len(record.tried) > 0 || preferred.isSkipped(resource, now) {
 		// Stay with the last channel while its call may still be running. That process merges the repeated request with
 		// the running call, whereas another process would run the application's code concurrently. AT need not stay,
 		// because its undo record makes concurrent attempts safe.
-		stays := o.Type != protocol.TypeAT && now.Sub(b.unansweredSince) < mayRunFor
+		stayWithLast := branch.Type != protocol.TypeAT && now.Sub(record.unansweredSince) < assumedCallDuration
 		// Ranks are compared element by element, and the lowest rank wins.
 		rank := func(c *Channel) []int {
 			return []int{
-				penalty(!stays || !b.wasLastAt(c)),
-				slices.Index(b.tried, c.number), // untried channels first, then the least recently tried
-				penalty(c.isPassedOver(resource, now)),
-				penalty(c != first),
+				penalty(!stayWithLast || !record.wasLastAt(c)),
+				slices.Index(record.tried, c.number), // untried channels first, then the least recently tried
+				penalty(c.isSkipped(resource, now)),
+				penalty(c != preferred),
 				penalty(c.node != ""),
 				// A client has a channel at each node, so a channel from the same IP address may belong to the same
 				// process.
-				penalty(c.node != "" && c.hostKey.ip == first.hostKey.ip),
+				penalty(c.node != "" && c.hostKey.ip == preferred.hostKey.ip),
 			}
 		}
-		best = slices.MinFunc(r.replicasOf(first, s, excluded), func(x, y *Channel) int { return slices.Compare(rank(x), rank(y)) })
+		best = slices.MinFunc(r.replicasOf(preferred, req, excluded), func(x, y *Channel) int { return slices.Compare(rank(x), rank(y)) })
 	}
 	// If the chosen channel has been failing, this request is its trial, so postpone the next trial.
 	if trial, failing := best.streaks[resource]; failing {
@@ -224,20 +224,20 @@ func penalty(applies bool) int {
 	return 0
 }
 
-// isPassedOver reports whether c should be skipped for the resource because it keeps failing. The caller must hold
+// isSkipped reports whether c should be skipped for the resource because it keeps failing. The caller must hold
 // failures.mu.
-func (c *Channel) isPassedOver(resource string, now time.Time) bool {
+func (c *Channel) isSkipped(resource string, now time.Time) bool {
 	s := c.streaks[resource]
-	return s.branches >= failsAfter && now.Before(s.nextTrial)
+	return s.branches >= skipAfterFailures && now.Before(s.nextTrial)
 }
 
 // replicasOf returns c and the other channels of its application that may get the request. For a database on localhost,
 // it returns only channels on c's machine, because other machines may have a different database at that address. The
 // caller must hold r.mu.
-func (r *Registry) replicasOf(c *Channel, s *request, excluded []*Channel) []*Channel {
-	all := []*Channel{c}
-	local := isLocal(s.resourceID)
-	for key, h := range r.resources[s.resourceID] {
+func (r *Registry) replicasOf(c *Channel, req *request, excluded []*Channel) []*Channel {
+	found := []*Channel{c}
+	local := isLocal(req.resourceID)
+	for key, h := range r.resources[req.resourceID] {
 		if key.application != c.hostKey.application {
 			continue
 		}
@@ -248,10 +248,10 @@ func (r *Registry) replicasOf(c *Channel, s *request, excluded []*Channel) []*Ch
 			if other == c || slices.Contains(excluded, other) {
 				continue
 			}
-			if other.serves(s.resourceID) && other.within(s.reach, s.resourceID, s.clientID) {
-				all = append(all, other)
+			if other.serves(req.resourceID) && other.allowedByReach(req.reach, req.resourceID, req.clientID) {
+				found = append(found, other)
 			}
 		}
 	}
-	return all
+	return found
 }

@@ -29,23 +29,23 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	for _, c := range channels {
 		c.inquire(q, reports)
 	}
-	var all ext.Report
+	var merged ext.Report
 	for i := range channels {
-		one := <-reports
+		report := <-reports
 		if i == 0 {
-			all = one
+			merged = report
 		}
 		// All processes read the same saga log, so different steps mean that the saga has advanced between two reports.
-		sagaAdvanced := one.Error == "" && all.Error == "" && one.Step.Key != all.Step.Key
-		all.Busy = all.Busy || one.Busy || sagaAdvanced
-		all.Error = cmp.Or(all.Error, one.Error)
-		all.Awaits = cmp.Or(all.Awaits, one.Awaits)
-		all.Advances = all.Advances || one.Advances
-		all.Failed = all.Failed && one.Failed
-		all.NoForward = all.NoForward && one.NoForward
-		all.NoUndo = all.NoUndo && one.NoUndo
+		sagaAdvanced := report.Error == "" && merged.Error == "" && report.Step.Key != merged.Step.Key
+		merged.Busy = merged.Busy || report.Busy || sagaAdvanced
+		merged.Error = cmp.Or(merged.Error, report.Error)
+		merged.Awaits = cmp.Or(merged.Awaits, report.Awaits)
+		merged.Advances = merged.Advances || report.Advances
+		merged.Failed = merged.Failed && report.Failed
+		merged.NoForward = merged.NoForward && report.NoForward
+		merged.NoUndo = merged.NoUndo && report.NoUndo
 	}
-	return all
+	return merged
 }
 
 // candidates returns the channels of clientID's application that serve a resource, and the channel that Send would
@@ -70,9 +70,9 @@ func (r *Registry) candidates(resource, clientID string) []*Channel {
 // inquiries logs an error for each, so it is not asked again after the first.
 func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 	who := c.Identity()
-	unable := ext.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
+	unsupported := ext.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
 	if !c.Capabilities().Has(ext.CanInquire) || c.noInquiries.Load() {
-		reports <- unable
+		reports <- unsupported
 		return
 	}
 	c.carrier.Go(q.Message(1+rand.Int64N(math.MaxInt64)), inquiryTimeout, func(answer protocol.Message, err error) {
@@ -82,7 +82,7 @@ func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 			report = ext.Report{Error: fmt.Sprintf("%s: %v", who.ClientID, err), Failed: true}
 		} else if !ok {
 			c.noInquiries.Store(true)
-			report = unable
+			report = unsupported
 		}
 		reports <- report
 	})

@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// waitsForGo is the advice in errors about a rollback that needs a service with the Go SDK.
-const waitsForGo = "the rollback waits for a service that opens this database with Qiao's Go SDK: start one"
+// waitForGoAdvice is the advice in errors about a rollback that needs a service with the Go SDK.
+const waitForGoAdvice = "the rollback waits for a service that opens this database with Qiao's Go SDK: start one"
 
 // usesGoSDK reports whether the channel's client uses Qiao's Go SDK. An older node does not pass on the capabilities of
 // its clients. In that case the client is assumed to use the SDK if it belongs to the same application as goClientID, a
@@ -24,9 +24,9 @@ func (c *Channel) usesGoSDK(goClientID string) bool {
 	return capabilitiesUnknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
 }
 
-// within reports whether reach allows this channel's kind of client to handle a branch of clientID. The caller must
+// allowedByReach reports whether reach allows this channel's kind of client to handle a branch of clientID. The caller must
 // hold Registry.mu.
-func (c *Channel) within(reach txn.Reach, resource, clientID string) bool {
+func (c *Channel) allowedByReach(reach txn.Reach, resource, clientID string) bool {
 	if reach != txn.GoFirst && reach != txn.GoOnly {
 		return true
 	}
@@ -34,21 +34,21 @@ func (c *Channel) within(reach txn.Reach, resource, clientID string) bool {
 	return c.serves(resource) && !seataGo && (reach == txn.GoFirst || c.usesGoSDK(clientID))
 }
 
-// leaveToGo converts a Java service's failure to roll back a Go service's branch into a retryable failure. Java also
+// retryInGoService converts a Java service's failure to roll back a Go service's branch into a retryable failure. Java also
 // reports rows as dirty when its driver merely reads their values differently, so only a Go service can fail the
 // rollback permanently.
-func leaveToGo(java *Channel, answer protocol.Message) protocol.Message {
+func retryInGoService(java *Channel, answer protocol.Message) protocol.Message {
 	result, ok := answer.(*protocol.BranchRollbackResult)
 	if !ok || result.Status == protocol.BranchPhaseTwoRollbacked {
 		return answer
 	}
-	why := "which may hold values that only Go restores exactly"
+	reason := "which may hold values that only Go restores exactly"
 	if result.Status == protocol.BranchPhaseTwoRollbackFailedUnretryable {
-		why = "as it takes the rows for changed by others"
+		reason = "as it takes the rows for changed by others"
 	}
 	retry := *result
 	retry.Status = protocol.BranchPhaseTwoRollbackFailedRetryable
-	retry.Message = strings.TrimSpace(fmt.Sprintf("%s. %s did not apply the undo record, %s. %s", waitsForGo, java.Identity().ClientID, why, result.Message))
+	retry.Message = strings.TrimSpace(fmt.Sprintf("%s. %s did not apply the undo record, %s. %s", waitForGoAdvice, java.Identity().ClientID, reason, result.Message))
 	return &retry
 }
 

@@ -19,7 +19,7 @@ func (w *world) undoer(t *testing.T, node, application string, can ext.Capabilit
 	conn := &fakeConn{answer: func(protocol.Message) (protocol.Message, error) {
 		return &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{Status: status}}, nil
 	}}
-	c := w.OpenRemote(node, conn, netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(1+w.numbered)))
+	c := w.OpenRemote(node, conn, netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(1+w.lastNumber)))
 	c.SetCapabilities(can)
 	_, err := c.RegisterRM(&protocol.Identity{ApplicationID: application}, "db", false)
 	require.NoError(t, err)
@@ -59,9 +59,9 @@ func TestWhoUndoesABranchOfGo(t *testing.T) {
 				require.Equal(t, protocol.BranchPhaseTwoRollbackFailedUnretryable, result.Status)
 				return
 			}
-			require.ErrorContains(t, err, waitsForGo)
+			require.ErrorContains(t, err, waitForGoAdvice)
 			require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, result.Status)
-			require.Contains(t, result.Message, waitsForGo)
+			require.Contains(t, result.Message, waitForGoAdvice)
 			far := w.undoer(t, "c", "third", ext.Client, protocol.BranchPhaseTwoRollbacked)
 			require.Same(t, far, w.choose("db", goWriter, txn.GoFirst))
 		})
@@ -72,7 +72,7 @@ func TestJavaDoesNotReplaceAFailingServiceOfAnOlderSDK(t *testing.T) {
 	w := newWorld()
 	w.undoer(t, "", "stock", ext.Extended, protocol.BranchPhaseTwoRollbackFailedRetryable)
 	w.undoer(t, "", "stock", 0, protocol.BranchPhaseTwoRollbacked)
-	for range failsAfter + 1 {
+	for range skipAfterFailures + 1 {
 		result, err := w.undo(txn.GoOnly)
 		require.NoError(t, err)
 		require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, result.Status)

@@ -79,14 +79,14 @@ func (r *Registry) Namesakes() (all []Namesakes) {
 	for _, resource := range slices.Sorted(maps.Keys(r.resources)) {
 		channels := r.locatedChannels(resource)
 		slices.SortFunc(channels, func(a, b *Channel) int { return cmp.Compare(a.hostKey.application, b.hostKey.application) })
-		for i, one := range channels {
-			own := one.locations[resource]
+		for i, c := range channels {
+			own := c.locations[resource]
 			later := channels[i+1:]
 			j := slices.IndexFunc(later, func(other *Channel) bool {
 				return own.differs(other.locations[resource]) && own.coexists(other.locations[resource])
 			})
 			if j >= 0 {
-				all = append(all, Namesakes{Name: resource, Applications: [2]string{one.hostKey.application, later[j].hostKey.application}})
+				all = append(all, Namesakes{Name: resource, Applications: [2]string{c.hostKey.application, later[j].hostKey.application}})
 				break
 			}
 		}

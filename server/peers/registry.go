@@ -65,7 +65,7 @@ type Registry struct {
 	unnamed map[string]map[*Channel]struct{}
 	watches map[*Watch]struct{}
 	// lastNumber is the number of the most recently opened channel.
-	numbered uint64
+	lastNumber uint64
 }
 
 // hostKey identifies one application at one IP address, as seen by one node. Seata treats all channels with the same
@@ -114,7 +114,7 @@ func New(logger *slog.Logger) *Registry {
 		clients:   make(map[string][]*Channel),
 		resources: make(map[string]map[hostKey]*host),
 		databases: make(map[string]Location),
-		aliases:   aliases{spellings: make(map[database][]string), names: make(map[string][]string)},
+		aliases:   aliases{spellings: make(map[database][]string), byIdentity: make(map[string][]string)},
 		sightings: make(map[sightingKey]ext.Sighting),
 		unnamed:   make(map[string]map[*Channel]struct{}),
 		watches:   make(map[*Watch]struct{}),
@@ -155,8 +155,8 @@ type Channel struct {
 	// unnamed is set by RegisterUnnamed: the client may also serve resources of its application that it has not named.
 	unnamed bool
 	// hasUnregistered is set once the client has called Unregister.
-	withdraws bool
-	closed    bool
+	hasUnregistered bool
+	closed          bool
 }
 
 // Identity describes a client, according to its channel's last registration.
@@ -190,9 +190,9 @@ func (r *Registry) OpenRemote(node string, carrier Carrier, remote netip.AddrPor
 func (r *Registry) open(node string, carrier Carrier, remote netip.AddrPort) *Channel {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.numbered++
+	r.lastNumber++
 	return &Channel{
-		registry: r, node: node, number: r.numbered, since: time.Now(), carrier: carrier,
+		registry: r, node: node, number: r.lastNumber, since: time.Now(), carrier: carrier,
 		remote:    netip.AddrPortFrom(remote.Addr().Unmap(), remote.Port()),
 		resources: make(map[string]struct{}),
 		streaks:   make(map[string]streak),
@@ -255,7 +255,7 @@ func (c *Channel) RegisterRM(who *protocol.Identity, resourceIDs string, qiao bo
 		}
 		c.resources[resource] = struct{}{}
 		added = append(added, resource)
-		r.serve(c.hostKey, c.host, resource)
+		r.addServingHost(c.hostKey, c.host, resource)
 	}
 	return added, nil
 }
@@ -281,17 +281,17 @@ func (c *Channel) Unregister(resourceIDs string) {
 	if c.closed { // Messages that were read before the connection ended may still arrive.
 		return
 	}
-	c.withdraws = true
+	c.hasUnregistered = true
 	for _, resource := range splitResources(resourceIDs) {
 		if _, own := c.resources[resource]; !own {
 			continue
 		}
 		delete(c.resources, resource)
 		delete(c.locations, resource)
-		c.changed()
+		c.notifyWatches()
 		if !c.host.registered(resource) {
 			delete(c.host.resources, resource)
-			r.withdraw(c.hostKey, resource)
+			r.removeServingHost(c.hostKey, resource)
 		}
 	}
 }
@@ -301,10 +301,10 @@ func (c *Channel) Close() {
 	r := c.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	c.leave()
+	c.leaveHost()
 	delete(r.channels, c)
 	c.closed = true
-	c.changed()
+	c.notifyWatches()
 }
 
 // identify builds the identity for a registration, keeping the roles that were registered earlier. The caller must hold
@@ -329,7 +329,7 @@ func (c *Channel) identify(who *protocol.Identity, qiao bool) Identity {
 func (c *Channel) setIdentity(id Identity) {
 	c.identity.Store(&id)
 	c.registry.channels[c] = struct{}{}
-	c.changed()
+	c.notifyWatches()
 	if !id.RM {
 		return
 	}
@@ -337,13 +337,13 @@ func (c *Channel) setIdentity(id Identity) {
 	if c.host != nil && c.hostKey == key {
 		return // The channel already belongs to the right host.
 	}
-	c.leave()
-	c.join(key)
+	c.leaveHost()
+	c.joinHost(key)
 }
 
 // joinHost adds the channel to the host with the given key, creating the host if necessary. The caller must hold
 // Registry.mu.
-func (c *Channel) join(key hostKey) {
+func (c *Channel) joinHost(key hostKey) {
 	r := c.registry
 	h := r.hosts[key]
 	if h == nil {
@@ -355,7 +355,7 @@ func (c *Channel) join(key hostKey) {
 	c.hostKey = key
 	r.addClient(key.clientID(c.remote.Port()), c)
 	for resource := range c.resources {
-		r.serve(key, h, resource)
+		r.addServingHost(key, h, resource)
 	}
 	if c.unnamed {
 		r.addUnnamed(c)
@@ -363,7 +363,7 @@ func (c *Channel) join(key hostKey) {
 }
 
 // leaveHost undoes joinHost. The caller must hold Registry.mu.
-func (c *Channel) leave() {
+func (c *Channel) leaveHost() {
 	h := c.host
 	if h == nil {
 		return
@@ -372,12 +372,12 @@ func (c *Channel) leave() {
 	port := c.remote.Port()
 	id := c.hostKey.clientID(port)
 	r.removeClient(id, c)
-	left := slices.DeleteFunc(h.channels[port], func(other *Channel) bool { return other == c })
-	h.channels[port] = left
-	if len(left) == 0 {
+	remaining := slices.DeleteFunc(h.channels[port], func(other *Channel) bool { return other == c })
+	h.channels[port] = remaining
+	if len(remaining) == 0 {
 		delete(h.channels, port)
 	} else {
-		r.addClient(id, left[len(left)-1])
+		r.addClient(id, remaining[len(remaining)-1])
 	}
 	c.host = nil
 	r.removeUnnamed(c)
@@ -388,7 +388,7 @@ func (c *Channel) leave() {
 	// This was the host's last channel.
 	delete(r.hosts, c.hostKey)
 	for resource := range h.resources {
-		r.withdraw(c.hostKey, resource)
+		r.removeServingHost(c.hostKey, resource)
 	}
 }
 
@@ -415,8 +415,8 @@ func (r *Registry) removeClient(id string, c *Channel) {
 	}
 }
 
-// serve records that a host serves a resource. The caller must hold r.mu.
-func (r *Registry) serve(key hostKey, h *host, resource string) {
+// addServingHost records that a host serves a resource. The caller must hold r.mu.
+func (r *Registry) addServingHost(key hostKey, h *host, resource string) {
 	h.resources[resource] = struct{}{}
 	hosts := r.resources[resource]
 	if hosts == nil {
@@ -429,7 +429,7 @@ func (r *Registry) serve(key hostKey, h *host, resource string) {
 }
 
 // removeServingHost undoes addServingHost. The caller must hold r.mu.
-func (r *Registry) withdraw(key hostKey, resource string) {
+func (r *Registry) removeServingHost(key hostKey, resource string) {
 	hosts := r.resources[resource]
 	delete(hosts, key)
 	if len(hosts) == 0 {

@@ -9,14 +9,14 @@ import (
 )
 
 // maxHintResources limits the number of resources that renameHint lists.
-const maxNames = 3
+const maxHintResources = 3
 
-// renamed returns a hint to append to the error about a resource that no client serves. The hint names the branch's
+// renameHint returns a hint to append to the error about a resource that no client serves. The hint names the branch's
 // client, and lists the resources of the same kind that its application does serve.
 //
 // It helps an operator who has changed a database's address, and with it the resource ID. That operator sees the
 // service running, and would not otherwise understand the error.
-func (r *Registry) renamed(resource, clientID string) (text string) {
+func (r *Registry) renameHint(resource, clientID string) (text string) {
 	application, _ := splitClientID(clientID)
 	if clientID != "" {
 		text = ", for a branch of " + clientID
@@ -49,7 +49,7 @@ func (r *Registry) renamed(resource, clientID string) (text string) {
 	}
 	slices.Sort(names)
 	return text + fmt.Sprintf("; %s is connected and serves %s: if that is the same resource under another name, let it have the old name, as by datasource.Config.ResourceID in Go or the JDBC URL in Java",
-		application, strings.Join(names[:min(len(names), maxNames)], ", "))
+		application, strings.Join(names[:min(len(names), maxHintResources)], ", "))
 }
 
 // kindOf classifies a resource by its ID. It returns the database family, "saga", or "" for anything else, such as a

@@ -40,9 +40,9 @@ type Location struct {
 	since time.Time
 }
 
-// noteLocations stores the locations from a registration on the channel. It returns the resources whose database is new
+// recordLocations stores the locations from a registration on the channel. It returns the resources whose database is new
 // to the channel or has changed.
-func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) (moved []string) {
+func (c *Channel) recordLocations(resourceIDs string, hello ext.Hello) (moved []string) {
 	c.registry.mu.Lock()
 	defer c.registry.mu.Unlock()
 	for resource, l := range locationsOf(resourceIDs, hello) {
@@ -59,7 +59,7 @@ func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) (moved []st
 			c.locations = make(map[string]Location)
 		}
 		c.locations[resource] = l
-		c.changed()
+		c.notifyWatches()
 	}
 	return moved
 }
@@ -88,18 +88,18 @@ func locationsOf(resourceIDs string, hello ext.Hello) iter.Seq2[string, Location
 // ObserveRemote is like Observe for a client of another node. It leaves it to that node to report hazards and to
 // refresh identities that may be outdated.
 func (c *Channel) ObserveRemote(resourceIDs string, hello ext.Hello) {
-	c.confirmNamesakes(c.noteLocations(resourceIDs, hello))
-	c.sight(resourceIDs, hello.Servers)
-	c.locate(resourceIDs, hello)
+	c.confirmNamesakes(c.recordLocations(resourceIDs, hello))
+	c.recordSightings(resourceIDs, hello.Servers)
+	c.recordDatabases(resourceIDs, hello)
 }
 
 // Observe records the databases that a registration reports for its resources (comma-separated). It returns the hazards
 // that this reveals: a failover, or two resource IDs for one database.
 func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
-	moved := c.noteLocations(resourceIDs, hello)
+	moved := c.recordLocations(resourceIDs, hello)
 	c.confirmNamesakes(moved)
-	hazards := c.sight(resourceIDs, hello.Servers)
-	changed, doubles := c.locate(resourceIDs, hello)
+	hazards := c.recordSightings(resourceIDs, hello.Servers)
+	changed, doubles := c.recordDatabases(resourceIDs, hello)
 	for _, names := range doubles {
 		hazards = append(hazards, ext.Hazard{Kind: ext.HazardTwoNames, Cause: fmt.Sprintf(
 			"%s and %s are one database, and their row locks conflict only from now on",
@@ -123,9 +123,9 @@ func (c *Channel) askForLocation(resource string) {
 	}
 }
 
-// sight records the database servers that a registration reports. It returns a failover hazard if a new process sees a
+// recordSightings records the database servers that a registration reports. It returns a failover hazard if a new process sees a
 // different server than its predecessor did. A process that lives through a failover reports the hazard itself.
-func (c *Channel) sight(resourceIDs, servers string) (hazards []ext.Hazard) {
+func (c *Channel) recordSightings(resourceIDs, servers string) (hazards []ext.Hazard) {
 	r := c.registry
 	now := time.Now()
 	r.mu.Lock()

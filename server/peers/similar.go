@@ -15,36 +15,36 @@ import (
 // Locate records the database identities of the channel's resources. Both arguments are comma-separated lists, as in
 // ext.Hello. Seata's clients do not report these identities.
 func (c *Channel) Locate(resourceIDs, databases string) {
-	c.locate(resourceIDs, ext.Hello{Databases: databases})
+	c.recordDatabases(resourceIDs, ext.Hello{Databases: databases})
 }
 
-// locate records the databases of the channel's resources in the registry. It returns the resources whose database has
+// recordDatabases records the databases of the channel's resources in the registry. It returns the resources whose database has
 // changed or was unknown, and the newly found pairs of resource IDs for one database.
-func (c *Channel) locate(resourceIDs string, hello ext.Hello) (changed []string, doubles [][2]string) {
+func (c *Channel) recordDatabases(resourceIDs string, hello ext.Hello) (changed []string, doubles [][2]string) {
 	r := c.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for resource, now := range locationsOf(resourceIDs, hello) {
+	for resource, current := range locationsOf(resourceIDs, hello) {
 		if len(r.resources[resource]) == 0 {
 			continue
 		}
-		r.aliases.locate(resource, now.Database)
-		r.aliases.locate(resource, now.Server.Cluster)
-		r.tables.setCatalog(resource, now.Server.Catalog)
+		r.aliases.addIdentity(resource, current.Database)
+		r.aliases.addIdentity(resource, current.Server.Cluster)
+		r.tables.setCatalog(resource, current.Server.Catalog)
 		before := r.databases[resource]
-		if before.Database == now.Database && before.Server.Cluster == now.Server.Cluster {
+		if before.Database == current.Database && before.Server.Cluster == current.Server.Cluster {
 			continue
 		}
-		r.databases[resource] = now
+		r.databases[resource] = current
 		changed = append(changed, resource)
-		for other, at := range r.databases {
+		for other, otherLocation := range r.databases {
 			// Report only the IDs that did not already share a database with this resource.
-			if other == resource || !now.sameDatabase(at) || before.sameDatabase(at) {
+			if other == resource || !current.sameDatabase(otherLocation) || before.sameDatabase(otherLocation) {
 				continue
 			}
 			doubles = append(doubles, [2]string{other, resource})
 			if !spelledAlike(other, resource) { // warnOfSimilar has already logged similar spellings.
-				r.warnOf(resource, other, "two resource ids are one database; their row locks conflict only from now on", c.hostKey.application)
+				r.warnOfPair(resource, other, "two resource ids are one database; their row locks conflict only from now on", c.hostKey.application)
 			}
 		}
 	}
@@ -65,13 +65,13 @@ func (r *Registry) warnOfSimilar(resource, application string) {
 	}
 	for other := range r.resources {
 		if d, ok := databaseOf(other); ok && d == database {
-			r.warnOf(resource, other, "two resource ids look like one database; their branches may not see each other's row locks", application)
+			r.warnOfPair(resource, other, "two resource ids look like one database; their branches may not see each other's row locks", application)
 		}
 	}
 }
 
 // warnOfPair logs a problem with two resource IDs, and its remedy.
-func (r *Registry) warnOf(resource, other, problem, application string) {
+func (r *Registry) warnOfPair(resource, other, problem, application string) {
 	r.logger.Warn(problem+": let all services write the id alike, or set it explicitly",
 		"resource", protocol.HideCredentials(resource), "application", application, "other", protocol.HideCredentials(other))
 }
@@ -97,26 +97,26 @@ func (r *Registry) Doubles() (all []Double) {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	// These maps hold the first resource ID that was found for a database identity, and for a normalized address.
-	located := make(map[string]string)
-	spelled := make(map[database]string)
+	firstByIdentity := make(map[string]string)
+	firstByAddress := make(map[database]string)
 	for _, resource := range slices.Sorted(maps.Keys(r.resources)) {
 		// Look for an earlier ID with the same database identity.
-		place := r.databases[resource].Database
+		databaseID := r.databases[resource].Database
 		cluster := r.databases[resource].Server.Cluster
-		first := cmp.Or(located[place], located[cluster])
+		first := cmp.Or(firstByIdentity[databaseID], firstByIdentity[cluster])
 		sure := first != ""
-		for _, id := range []string{place, cluster} {
+		for _, id := range []string{databaseID, cluster} {
 			if id != "" {
-				located[id] = cmp.Or(first, resource)
+				firstByIdentity[id] = cmp.Or(first, resource)
 			}
 		}
 
 		// If there is none, look for an earlier ID with the same address.
-		if name, ok := databaseOf(resource); ok && !sure {
-			first = spelled[name]
+		if address, ok := databaseOf(resource); ok && !sure {
+			first = firstByAddress[address]
 			if first == "" {
-				spelled[name] = resource
-			} else if name.host == "localhost" && place != "" && r.databases[first].Database != "" {
+				firstByAddress[address] = resource
+			} else if address.host == "localhost" && databaseID != "" && r.databases[first].Database != "" {
 				first = "" // The services report different databases, each on their own machine.
 			}
 		}
@@ -124,7 +124,7 @@ func (r *Registry) Doubles() (all []Double) {
 		if first != "" && first != resource {
 			all = append(all, Double{
 				Names:        [2]string{first, resource},
-				Applications: [2]string{r.served(first), r.served(resource)},
+				Applications: [2]string{r.firstApplicationOf(first), r.firstApplicationOf(resource)},
 				Sure:         sure,
 			})
 		}
@@ -132,8 +132,8 @@ func (r *Registry) Doubles() (all []Double) {
 	return all
 }
 
-// served returns the alphabetically first application that serves a resource. The caller must hold r.mu.
-func (r *Registry) served(resource string) (application string) {
+// firstApplicationOf returns the alphabetically first application that serves a resource. The caller must hold r.mu.
+func (r *Registry) firstApplicationOf(resource string) (application string) {
 	for key := range r.resources[resource] {
 		if application == "" || key.application < application {
 			application = key.application

@@ -25,9 +25,9 @@ const (
 	// name, including its schema.
 	maxTableUses = 1 << 17
 	maxTableName = 140
-	// ownTables is the name prefix of Qiao's own tables, such as the outbox. They are ignored, because transactions
+	// ownTablePrefix is the name prefix of Qiao's own tables, such as the outbox. They are ignored, because transactions
 	// only insert rows with unique keys into them.
-	ownTables = "qiao_"
+	ownTablePrefix = "qiao_"
 )
 
 // tableUses records the tables that each resource has used. It has a separate lock, because lock requests read it.
@@ -61,7 +61,7 @@ func (t *tableUses) setCatalog(resource, catalog string) {
 
 // record records that a resource uses a table. If this use is new, it returns the other resources of the same database
 // whose uses conflict with it. Two uses conflict if at least one is a write.
-func (t *tableUses) note(resource, table string, writes bool) (others []string) {
+func (t *tableUses) record(resource, table string, writes bool) (others []string) {
 	t.mu.RLock()
 	use, known := t.users[table][resource]
 	coversAccess := use.written || !writes
@@ -90,12 +90,12 @@ func (t *tableUses) note(resource, table string, writes bool) (others []string) 
 	use = tableUse{written: use.written || writes, catalog: t.catalogs[resource]}
 	users[strings.Clone(resource)] = use
 
-	for other, theirs := range users {
+	for other, otherUse := range users {
 		if other == resource {
 			continue
 		}
 		sameDatabase := use.catalog != "" && t.catalogs[other] == use.catalog
-		if sameDatabase && (use.written || theirs.written) {
+		if sameDatabase && (use.written || otherUse.written) {
 			others = append(others, other)
 		}
 	}
@@ -113,10 +113,10 @@ func (r *Registry) NoteTables(resource, lockKey string, writes bool) (hazards []
 			continue
 		}
 		withoutSchema := table[strings.LastIndexByte(table, '.')+1:]
-		if strings.HasPrefix(withoutSchema, ownTables) {
+		if strings.HasPrefix(withoutSchema, ownTablePrefix) {
 			continue
 		}
-		others := r.tables.note(resource, table, writes)
+		others := r.tables.record(resource, table, writes)
 		others = slices.DeleteFunc(others, func(other string) bool { return slices.Contains(r.Aliases(resource), other) })
 		if len(others) == 0 {
 			continue

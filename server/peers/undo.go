@@ -10,7 +10,7 @@ import (
 
 // DeleteUndoLogsEvery calls DeleteUndoLogs after delay, and then once per period until ctx is done. Each time it calls
 // days to get the retention, and skips the round if days returns false.
-func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.Duration, days func(context.Context) (n int16, told bool)) {
+func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.Duration, days func(context.Context) (n int16, ok bool)) {
 	timer := time.NewTimer(delay)
 	defer timer.Stop()
 	for {
@@ -18,7 +18,7 @@ func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.D
 		case <-ctx.Done():
 			return
 		case <-timer.C:
-			if n, told := days(ctx); told {
+			if n, ok := days(ctx); ok {
 				r.DeleteUndoLogs(n)
 			}
 			timer.Reset(period)
@@ -33,7 +33,7 @@ func (r *Registry) DeleteUndoLogsEvery(ctx context.Context, delay, period time.D
 // know the message, and are never sent it.
 func (r *Registry) DeleteUndoLogs(days int16) {
 	cleaners := make(map[string]*Channel)
-	silent := 0
+	silentDatabases := 0
 	r.mu.RLock()
 	for resource := range r.resources {
 		c := r.cleanerOf(resource)
@@ -42,13 +42,13 @@ func (r *Registry) DeleteUndoLogs(days int16) {
 		}
 		cleaners[resource] = c
 		if _, isDatabase := databaseOf(resource); isDatabase && c.preset == "" {
-			silent++
+			silentDatabases++
 		}
 	}
 	r.mu.RUnlock()
-	if silent > 0 {
+	if silentDatabases > 0 {
 		r.logger.Info("clients that do not report them are told to delete old undo records; "+
-			"if the store has lost writes, run `qiao doctor --dsn` on their databases before the records are that old", "databases", silent, "days", days)
+			"if the store has lost writes, run `qiao doctor --dsn` on their databases before the records are that old", "databases", silentDatabases, "days", days)
 	}
 	for resource, c := range cleaners {
 		m := &protocol.UndoLogDelete{Type: protocol.TypeAT, ResourceID: resource, SaveDays: days}
@@ -59,7 +59,7 @@ func (r *Registry) DeleteUndoLogs(days int16) {
 	}
 }
 
-// cleanerOf returns the channel that should delete a resource's old undo records, as ranked by careFor. It returns nil
+// cleanerOf returns the channel that should delete a resource's old undo records, as ranked by undoCleanerRank. It returns nil
 // if there is none, or if the best channel is connected to another node. The caller must hold r.mu.
 func (r *Registry) cleanerOf(resource string) *Channel {
 	var best *Channel
@@ -68,7 +68,7 @@ func (r *Registry) cleanerOf(resource string) *Channel {
 			if !c.serves(resource) || !c.knowsUndoLogDelete() {
 				continue
 			}
-			if best == nil || c.careFor(resource) > best.careFor(resource) {
+			if best == nil || c.undoCleanerRank(resource) > best.undoCleanerRank(resource) {
 				best = c
 			}
 		}
@@ -79,11 +79,11 @@ func (r *Registry) cleanerOf(resource string) *Channel {
 	return best
 }
 
-// careFor ranks a client by how carefully it deletes a resource's old undo records. A higher rank is better.
+// undoCleanerRank ranks a client by how carefully it deletes a resource's old undo records. A higher rank is better.
 //
 // Java clients delete the records silently. A Go SDK that is recent enough to report its preset also reports the
 // records, and under preset 2 it keeps them longer. Among equal clients, clients of this node are preferred.
-func (c *Channel) careFor(resource string) (rank int) {
+func (c *Channel) undoCleanerRank(resource string) (rank int) {
 	if c.conn != nil {
 		rank++
 	}

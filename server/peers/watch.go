@@ -23,7 +23,7 @@ func (r *Registry) Watch() *Watch {
 	w := &Watch{registry: r, wake: make(chan struct{}, 1), dirty: make(map[*Channel]struct{})}
 	r.watches[w] = struct{}{}
 	for c := range r.channels {
-		w.note(c)
+		w.markChanged(c)
 	}
 	return w
 }
@@ -62,15 +62,15 @@ func (w *Watch) Take() []LocalRM {
 	defer w.registry.mu.Unlock()
 	all := make([]LocalRM, 0, len(w.dirty))
 	for c := range w.dirty {
-		all = append(all, c.local())
+		all = append(all, c.snapshot())
 	}
 	clear(w.dirty)
 	slices.SortFunc(all, func(a, b LocalRM) int { return int(a.Channel.number) - int(b.Channel.number) })
 	return all
 }
 
-// local returns a snapshot of the channel. The caller must hold Registry.mu.
-func (c *Channel) local() LocalRM {
+// snapshot returns a snapshot of the channel. The caller must hold Registry.mu.
+func (c *Channel) snapshot() LocalRM {
 	if c.closed {
 		return LocalRM{Channel: c, Gone: true}
 	}
@@ -81,15 +81,15 @@ func (c *Channel) local() LocalRM {
 	}
 }
 
-// changed notifies all watches that the channel has changed. The caller must hold Registry.mu.
-func (c *Channel) changed() {
+// notifyWatches notifies all watches that the channel has changed. The caller must hold Registry.mu.
+func (c *Channel) notifyWatches() {
 	for w := range c.registry.watches {
-		w.note(c)
+		w.markChanged(c)
 	}
 }
 
-// note marks a channel as changed, if it belongs to a resource manager of this node. The caller must hold Registry.mu.
-func (w *Watch) note(c *Channel) {
+// markChanged marks a channel as changed, if it belongs to a resource manager of this node. The caller must hold Registry.mu.
+func (w *Watch) markChanged(c *Channel) {
 	if id := c.identity.Load(); c.node != "" || id == nil || !id.RM {
 		return
 	}

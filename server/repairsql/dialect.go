@@ -18,9 +18,9 @@ type dialect struct {
 	// escaped returns a literal for a text that contains backslashes or unprintable characters.
 	escaped func(text string) string
 	// bytesFormat is the format of a binary literal.
-	bytes string
+	bytesFormat string
 	// quotesNumbers means that numbers are quoted too, so that the database converts them to their column's type.
-	untyped bool
+	quotesNumbers bool
 	// exact maps a value's type to the format of an exact comparison between a column and a literal. It covers the
 	// types for which = would ignore a difference, such as letter case, or is not defined.
 	exact map[string]string
@@ -29,8 +29,8 @@ type dialect struct {
 	ifChanged string
 	// The next three clauses are empty in a dialect that does not need them. fromDual completes a SELECT that has no
 	// table. overriding lets an INSERT set an identity column. forUpdate locks the selected rows.
-	dual, overriding, forUpdate string
-	undo                        undoSyntax
+	fromDual, overriding, forUpdate string
+	undo                            undoSyntax
 }
 
 // undoSyntax holds the dialect-specific statements of an undo script.
@@ -90,7 +90,7 @@ var dialects = map[string]*dialect{
 	"MySQL": {
 		setup: "SET NAMES utf8mb4;\n" +
 			"SET time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';\n",
-		begin: "BEGIN", quote: "`", bytes: "X'%s'", dual: " FROM DUAL", forUpdate: " FOR UPDATE",
+		begin: "BEGIN", quote: "`", bytesFormat: "X'%s'", fromDual: " FROM DUAL", forUpdate: " FOR UPDATE",
 		escaped: func(text string) string { return fmt.Sprintf("_utf8mb4 X'%x'", text) },
 		exact: map[string]string{
 			rowdiff.Text: "CAST(CONVERT(%s USING utf8mb4) AS BINARY) = CAST(%s AS BINARY)", rowdiff.Float: "%s + 0e0 = %s",
@@ -100,7 +100,7 @@ var dialects = map[string]*dialect{
 	},
 	"PostgreSQL": {
 		setup: "SET client_encoding = 'UTF8';\nSET extra_float_digits = 3;\n",
-		begin: "BEGIN", quote: `"`, bytes: "decode('%s', 'hex')", untyped: true,
+		begin: "BEGIN", quote: `"`, bytesFormat: "decode('%s', 'hex')", quotesNumbers: true,
 		overriding: " OVERRIDING SYSTEM VALUE", forUpdate: " FOR UPDATE",
 		escaped:   func(text string) string { return "E" + quoteText(text, `\U%08x`) },
 		exact:     map[string]string{rowdiff.Text: postgresExact},
@@ -109,7 +109,7 @@ var dialects = map[string]*dialect{
 	},
 	"SQLite": {
 		setup: "PRAGMA busy_timeout = 50000;\n",
-		begin: "BEGIN IMMEDIATE", quote: "`", bytes: "X'%s'",
+		begin: "BEGIN IMMEDIATE", quote: "`", bytesFormat: "X'%s'",
 		escaped:   func(text string) string { return "(" + quoteText(text, "' || char(%d) || '") + ")" },
 		exact:     map[string]string{rowdiff.Text: "%s = %s COLLATE BINARY"},
 		ifChanged: "%s;\n%s changes() = 1",
@@ -117,15 +117,15 @@ var dialects = map[string]*dialect{
 	},
 }
 
-// special reports whether r must be escaped, because session settings, a command-line client or a terminal may
+// needsEscape reports whether r must be escaped, because session settings, a command-line client or a terminal may
 // interpret it.
-func special(r rune) bool { return r == '\\' || !unicode.IsPrint(r) }
+func needsEscape(r rune) bool { return r == '\\' || !unicode.IsPrint(r) }
 
 // quoteText returns text in single quotes. Each character that needs escaping is written in the format escape.
 func quoteText(text, escape string) string {
 	var b strings.Builder
 	for _, r := range strings.ReplaceAll(text, "'", "''") {
-		if special(r) {
+		if needsEscape(r) {
 			fmt.Fprintf(&b, escape, r)
 		} else {
 			b.WriteRune(r)
@@ -135,8 +135,8 @@ func quoteText(text, escape string) string {
 }
 
 // textLiteral returns the SQL string literal for text.
-func (d *dialect) text(text string) string {
-	if strings.ContainsFunc(text, special) {
+func (d *dialect) textLiteral(text string) string {
+	if strings.ContainsFunc(text, needsEscape) {
 		return d.escaped(text)
 	}
 	return quoteText(text, "")
@@ -161,8 +161,8 @@ type quoter struct {
 }
 
 // identifier returns the quoted name of a table, schema or column.
-func (q *quoter) name(name string) string {
-	q.failed = q.failed || name == "" || strings.ContainsFunc(name, special)
+func (q *quoter) identifier(name string) string {
+	q.failed = q.failed || name == "" || strings.ContainsFunc(name, needsEscape)
 	return q.quote + strings.ReplaceAll(name, q.quote, q.quote+q.quote) + q.quote
 }
 
@@ -177,9 +177,9 @@ func (q *quoter) literal(v rowdiff.ColumnValue) string {
 	case v.Type == rowdiff.Null:
 		return "NULL"
 	case v.Type == rowdiff.Bytes && hexPattern.MatchString(v.Text):
-		return fmt.Sprintf(q.bytes, v.Text)
-	case v.Type == rowdiff.Text, v.Type == rowdiff.Time, numericType && q.untyped:
-		return q.text(v.Text)
+		return fmt.Sprintf(q.bytesFormat, v.Text)
+	case v.Type == rowdiff.Text, v.Type == rowdiff.Time, numericType && q.quotesNumbers:
+		return q.textLiteral(v.Text)
 	case isNumber(v) && v.Type == rowdiff.Float && !strings.ContainsAny(v.Text, "eE"):
 		return v.Text + "e0" // The exponent makes it a floating-point literal.
 	case isNumber(v):
@@ -189,9 +189,9 @@ func (q *quoter) literal(v rowdiff.ColumnValue) string {
 	return ""
 }
 
-// holds returns the SQL condition that a column has exactly the value v.
-func (q *quoter) holds(column string, v rowdiff.ColumnValue) string {
-	name := q.name(column)
+// equalsExactly returns the SQL condition that a column has exactly the value v.
+func (q *quoter) equalsExactly(column string, v rowdiff.ColumnValue) string {
+	name := q.identifier(column)
 	literal := q.literal(v)
 	if v.Type == rowdiff.Null {
 		return name + " IS NULL"

@@ -32,16 +32,16 @@ type Report struct {
 	Past bool
 }
 
-// maxScript limits the size of a script, so that the API response stays below the client's limit.
-const maxScript = operator.MaxAnswer / 8
+// maxScriptSize limits the size of a script, so that the API response stays below the client's limit.
+const maxScriptSize = operator.MaxAnswer / 8
 
 const (
-	header = `-- Run this script in %q, retry the rollbacks, and run it again.
+	repairHeader = `-- Run this script in %q, retry the rollbacks, and run it again.
 -- The first run sets the other writers' changes aside, and the second applies them again.
 -- Further runs do no harm. A value that has changed again is not overwritten.
 %sCREATE TABLE IF NOT EXISTS qiao_repair (id VARCHAR(64) PRIMARY KEY, xid VARCHAR(300) NOT NULL, changed_row TEXT NOT NULL);
 `
-	footer = `
+	repairFooter = `
 -- Changes that are still set aside. After the second run there should be none; qiao tx audit XID has their values.
 SELECT xid, changed_row AS still_set_aside FROM qiao_repair ORDER BY xid;
 `
@@ -54,7 +54,7 @@ func Script(reports []Report, options operator.RepairOptions) operator.Repair {
 	var d *dialect
 	for i := range reports {
 		r := &reports[i]
-		if s.body.Len() > maxScript {
+		if s.body.Len() > maxScriptSize {
 			s.More = true
 			break
 		}
@@ -83,7 +83,7 @@ func Script(reports []Report, options operator.RepairOptions) operator.Repair {
 	}
 	s.Manual = slices.Compact(s.Manual)
 	if s.body.Len() > 0 && len(s.Undecided) == 0 {
-		s.SQL = fmt.Sprintf(header, s.Resource, d.setup) + s.body.String() + footer
+		s.SQL = fmt.Sprintf(repairHeader, s.Resource, d.setup) + s.body.String() + repairFooter
 	}
 	return s.Repair
 }
@@ -109,36 +109,36 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 		return false
 	}
 
-	name := fmt.Sprintf("%.40s-%d", r.ID, n)
-	id := d.text(name)
-	xid := d.text(r.XID)
-	undo := "SELECT 1 FROM undo_log WHERE xid = " + xid + " AND log_status = 0"
-	note := "SELECT 1 FROM qiao_repair WHERE id = " + id
+	noteID := fmt.Sprintf("%.40s-%d", r.ID, n)
+	quotedID := d.textLiteral(noteID)
+	xid := d.textLiteral(r.XID)
+	selectUndo := "SELECT 1 FROM undo_log WHERE xid = " + xid + " AND log_status = 0"
+	selectNote := "SELECT 1 FROM qiao_repair WHERE id = " + quotedID
 	var statements []string
 
 	// This statement takes effect before the rollback, while the branch's undo record exists.
 	if !r.Past {
-		setAside += fmt.Sprintf("\n  AND EXISTS (%s AND branch_id = %d) AND NOT EXISTS (%s)", undo, r.Branch, note)
+		setAside += fmt.Sprintf("\n  AND EXISTS (%s AND branch_id = %d) AND NOT EXISTS (%s)", selectUndo, r.Branch, selectNote)
 		// An update cannot be reapplied to a row that the rollback deletes. Its note stays in the table, so that the
 		// operator sees it.
 		updateIsLost := row.Created && row.Change == rowdiff.Updated
 		if len(reapply) > 0 || updateIsLost {
 			setAside = fmt.Sprintf(d.ifChanged, setAside,
-				fmt.Sprintf("INSERT INTO qiao_repair SELECT %s, %s, %s%s WHERE", id, xid, d.text(label(row)), d.dual))
+				fmt.Sprintf("INSERT INTO qiao_repair SELECT %s, %s, %s%s WHERE", quotedID, xid, d.textLiteral(rowLabel(row)), d.fromDual))
 		}
 		statements = append(statements, setAside)
 	}
 
 	// These statements take effect after the rollback, when the undo records are gone and the note exists.
 	for _, attempt := range reapply {
-		then := "DELETE FROM qiao_repair"
-		if len(attempt.omits) > 0 {
+		clearNote := "DELETE FROM qiao_repair"
+		if len(attempt.omitted) > 0 {
 			// Keep the note for the operator, but change its ID so that no later run adds the amounts again.
-			then = fmt.Sprintf("UPDATE qiao_repair SET id = %s, changed_row = %s", d.text(name+"-values"),
-				d.text(label(row)+": amounts are applied, but not "+ascii(strings.Join(attempt.omits, ", "))))
+			clearNote = fmt.Sprintf("UPDATE qiao_repair SET id = %s, changed_row = %s", d.textLiteral(noteID+"-values"),
+				d.textLiteral(rowLabel(row)+": amounts are applied, but not "+escapeASCII(strings.Join(attempt.omitted, ", "))))
 		}
-		guarded := attempt.sql + fmt.Sprintf("\n  AND NOT EXISTS (%s) AND EXISTS (%s%s)", undo, note, d.forUpdate)
-		statements = append(statements, fmt.Sprintf(d.ifChanged, guarded, then+" WHERE id = "+id+" AND"))
+		guarded := attempt.sql + fmt.Sprintf("\n  AND NOT EXISTS (%s) AND EXISTS (%s%s)", selectUndo, selectNote, d.forUpdate)
+		statements = append(statements, fmt.Sprintf(d.ifChanged, guarded, clearNote+" WHERE id = "+quotedID+" AND"))
 	}
 
 	if len(statements) > 0 {
@@ -166,18 +166,18 @@ func (s *script) isAmount(table, column string, required bool) bool {
 	return false
 }
 
-// label returns a row's table and primary key as text, for the notes that the operator reads.
-func label(row *rowdiff.ChangedRow) string {
+// rowLabel returns a row's table and primary key as text, for the notes that the operator reads.
+func rowLabel(row *rowdiff.ChangedRow) string {
 	text := row.Table
 	for _, k := range row.Key {
 		text += " " + k.Name + "=" + k.Value.Text
 	}
-	return ascii(text)
+	return escapeASCII(text)
 }
 
 // escapeASCII converts a text to printable ASCII, so that qiao_repair can hold it in any character set. It keeps only
 // the first 200 characters.
-func ascii(text string) string {
+func escapeASCII(text string) string {
 	quoted := fmt.Sprintf("%+.200q", text)
 	return quoted[1 : len(quoted)-1]
 }

@@ -11,9 +11,9 @@ import (
 
 // Every statement that this file builds ends in a WHERE clause, so that the script can append further conditions.
 
-// change describes the update of one column. It replaces the value from with the value to. If add is set, it instead
+// columnChange describes the update of one column. It replaces the value from with the value to. If add is set, it instead
 // adds that amount to the column's current value.
-type change struct {
+type columnChange struct {
 	column   string
 	from, to rowdiff.ColumnValue
 	add      string
@@ -22,9 +22,9 @@ type change struct {
 // setAside returns the statement that removes the other writer's change, and so restores the row to the state in which
 // the branch left it.
 func (q *quoter) setAside(row *rowdiff.ChangedRow) string {
-	var changes []change
+	var changes []columnChange
 	for _, c := range row.Columns {
-		changes = append(changes, change{column: c.Name, from: c.Found, to: c.After})
+		changes = append(changes, columnChange{column: c.Name, from: c.Found, to: c.After})
 	}
 	switch {
 	case row.Change == rowdiff.Deleted:
@@ -42,34 +42,34 @@ func (q *quoter) setAside(row *rowdiff.ChangedRow) string {
 type reapplication struct {
 	sql string
 	// omitted lists the changed columns that the statement does not reapply. They are left to the operator.
-	omits []string
+	omitted []string
 }
 
 // reapply returns alternative statements that repeat the other writer's change after the rollback. Only the first
 // statement that finds its row takes effect. Each statement has weaker conditions than the one before it, so that an
 // amount is still applied when later writes have changed other columns.
-func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, required bool) bool) (all []reapplication) {
+func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, required bool) bool) (alternatives []reapplication) {
 	if row.Created {
 		return nil
 	}
 
 	// Sort the changed columns into amounts, plain values and last-update timestamps.
-	var amounts, values, times []change
+	var amounts, values, timestamps []columnChange
 	var valueNames []string
 	for _, c := range row.Columns {
-		value := change{column: c.Name, from: c.Before, to: c.Found}
+		value := columnChange{column: c.Name, from: c.Before, to: c.Found}
 		amount := row.Change == rowdiff.Updated && c.Found.Type != rowdiff.Null && isAmount(c.Name, mayBeAmount(c))
-		add, ok := addition(c)
+		add, ok := addedAmount(c)
 		switch {
 		case amount && ok:
-			amounts = append(amounts, change{column: c.Name, from: c.Before, add: add})
+			amounts = append(amounts, columnChange{column: c.Name, from: c.Before, add: add})
 		case amount && c.Before != c.After:
 			// The value that was found includes the branch's change, so it cannot simply be restored.
 			q.failed = true
 		case c.Before == c.Found:
 			// The rollback restores this value anyway.
 		case row.Change == rowdiff.Updated && rowdiff.IsUpdateTime(c.Name):
-			times = append(times, value)
+			timestamps = append(timestamps, value)
 		default:
 			values = append(values, value)
 			valueNames = append(valueNames, c.Name)
@@ -79,16 +79,16 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 	if row.Change == rowdiff.Deleted {
 		return []reapplication{{sql: q.delete(row, values)}}
 	}
-	if len(times) > 0 {
-		all = append(all, reapplication{sql: q.update(row, slices.Concat(amounts, values, times))})
+	if len(timestamps) > 0 {
+		alternatives = append(alternatives, reapplication{sql: q.update(row, slices.Concat(amounts, values, timestamps))})
 	}
 	if len(values) > 0 {
-		all = append(all, reapplication{sql: q.update(row, slices.Concat(amounts, values))})
+		alternatives = append(alternatives, reapplication{sql: q.update(row, slices.Concat(amounts, values))})
 	}
 	if len(amounts) > 0 {
-		all = append(all, reapplication{sql: q.update(row, amounts), omits: valueNames})
+		alternatives = append(alternatives, reapplication{sql: q.update(row, amounts), omitted: valueNames})
 	}
-	return all
+	return alternatives
 }
 
 // mayBeAmount reports whether the repair depends on the column being an amount or a plain value. A text column may hold
@@ -98,9 +98,9 @@ func mayBeAmount(c rowdiff.ChangedColumn) bool {
 	return numeric(c.After) && numeric(c.Found) && (isNumber(c.Before) || c.Before != c.After)
 }
 
-// addition returns the amount that the other writer added to a column. ok is false if SQL cannot add that amount again.
+// addedAmount returns the amount that the other writer added to a column. ok is false if SQL cannot add that amount again.
 // A column that was NULL counts as zero.
-func addition(c rowdiff.ChangedColumn) (amount string, ok bool) {
+func addedAmount(c rowdiff.ChangedColumn) (amount string, ok bool) {
 	if !isNumber(c.Found) {
 		return "", false
 	}
@@ -124,32 +124,32 @@ func difference(a, b string) string {
 
 func (q *quoter) table(row *rowdiff.ChangedRow) string {
 	if row.Schema == "" {
-		return q.name(row.Table)
+		return q.identifier(row.Table)
 	}
-	return q.name(row.Schema) + "." + q.name(row.Table)
+	return q.identifier(row.Schema) + "." + q.identifier(row.Table)
 }
 
 // where returns a WHERE clause that matches the row by its key, but only if the changed columns still have their
 // expected values.
-func (q *quoter) where(row *rowdiff.ChangedRow, changes []change) string {
+func (q *quoter) where(row *rowdiff.ChangedRow, changes []columnChange) string {
 	var conditions []string
 	for _, k := range row.Key {
-		conditions = append(conditions, q.name(k.Name)+" = "+q.literal(k.Value))
+		conditions = append(conditions, q.identifier(k.Name)+" = "+q.literal(k.Value))
 	}
 	for _, c := range changes {
 		if c.add == "" {
-			conditions = append(conditions, q.holds(c.column, c.from))
+			conditions = append(conditions, q.equalsExactly(c.column, c.from))
 		} else if c.from.Type != rowdiff.Null {
-			conditions = append(conditions, q.name(c.column)+" IS NOT NULL")
+			conditions = append(conditions, q.identifier(c.column)+" IS NOT NULL")
 		}
 	}
 	return " WHERE " + strings.Join(conditions, " AND ")
 }
 
-func (q *quoter) update(row *rowdiff.ChangedRow, changes []change) string {
+func (q *quoter) update(row *rowdiff.ChangedRow, changes []columnChange) string {
 	var set []string
 	for _, c := range changes {
-		name := q.name(c.column)
+		name := q.identifier(c.column)
 		switch {
 		case c.add == "":
 			set = append(set, name+" = "+q.literal(c.to))
@@ -162,21 +162,21 @@ func (q *quoter) update(row *rowdiff.ChangedRow, changes []change) string {
 	return "UPDATE " + q.table(row) + " SET " + strings.Join(set, ", ") + q.where(row, changes)
 }
 
-func (q *quoter) delete(row *rowdiff.ChangedRow, changes []change) string {
+func (q *quoter) delete(row *rowdiff.ChangedRow, changes []columnChange) string {
 	return "DELETE FROM " + q.table(row) + q.where(row, changes)
 }
 
 // insert returns a statement that inserts the row, unless a row with its key exists.
-func (q *quoter) insert(row *rowdiff.ChangedRow, changes []change) string {
+func (q *quoter) insert(row *rowdiff.ChangedRow, changes []columnChange) string {
 	var names, values []string
 	for _, k := range row.Key {
-		names = append(names, q.name(k.Name))
+		names = append(names, q.identifier(k.Name))
 		values = append(values, q.literal(k.Value))
 	}
 	for _, c := range changes {
-		names = append(names, q.name(c.column))
+		names = append(names, q.identifier(c.column))
 		values = append(values, q.literal(c.to))
 	}
 	return fmt.Sprintf("INSERT INTO %s (%s)%s SELECT %s%s WHERE NOT EXISTS (SELECT 1 FROM %[1]s%[6]s)",
-		q.table(row), strings.Join(names, ", "), q.overriding, strings.Join(values, ", "), q.dual, q.where(row, nil))
+		q.table(row), strings.Join(names, ", "), q.overriding, strings.Join(values, ", "), q.fromDual, q.where(row, nil))
 }

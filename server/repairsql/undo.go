@@ -46,13 +46,13 @@ func UndoScript(transactions []Lost, options operator.RepairOptions, keep ...str
 			undoTable = t.Records[0].UndoTable
 			d = dialects[s.Dialect]
 		}
-		fmt.Fprintf(&s.body, "\n-- %s: %s\n", ascii(t.XID), ascii(t.Comment))
+		fmt.Fprintf(&s.body, "\n-- %s: %s\n", escapeASCII(t.XID), escapeASCII(t.Comment))
 		if d == nil || !s.addLost(d, t, keep) {
 			s.Manual = append(s.Manual, t.XID)
 			s.describeLost(t)
 			continue
 		}
-		xids = append(xids, d.text(t.XID))
+		xids = append(xids, d.textLiteral(t.XID))
 	}
 	switch {
 	case len(s.Undecided) > 0:
@@ -73,32 +73,32 @@ func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 		return false
 	}
 	q := quoter{dialect: d}
-	xid := d.text(t.XID)
+	xid := d.textLiteral(t.XID)
 	rows := 0
 	// insertNote returns a statement that records an obstacle. It ends in WHERE, so a condition must be appended.
-	note := func(about string) string {
-		return fmt.Sprintf("INSERT INTO qiao_undo (xid, obstacle) SELECT %s, %s%s WHERE", xid, d.text(about), d.dual)
+	insertNote := func(obstacle string) string {
+		return fmt.Sprintf("INSERT INTO qiao_undo (xid, obstacle) SELECT %s, %s%s WHERE", xid, d.textLiteral(obstacle), d.fromDual)
 	}
 	var statements []string
 	// mustChangeRow adds a statement, and records the obstacle if the statement does not change its row.
-	changeOne := func(statement, about string) {
-		statements = append(statements, fmt.Sprintf(d.ifChanged, statement, note(about)+" NOT"))
+	mustChangeRow := func(statement, obstacle string) {
+		statements = append(statements, fmt.Sprintf(d.ifChanged, statement, insertNote(obstacle)+" NOT"))
 	}
 
 	for _, record := range slices.Backward(t.Records) {
 		for _, branch := range record.Branches {
-			changeOne(fmt.Sprintf("DELETE FROM %s WHERE xid = %s AND branch_id = %d AND log_status = 0", record.UndoTable, xid, branch),
+			mustChangeRow(fmt.Sprintf("DELETE FROM %s WHERE xid = %s AND branch_id = %d AND log_status = 0", record.UndoTable, xid, branch),
 				"its undo record is gone")
 		}
 		for _, row := range slices.Backward(record.Rows) {
 			q.failed = q.failed || row.Manual
 			for _, child := range row.Children {
-				statements = append(statements, note(ascii(child.Table)+" refers to "+label(&row.ChangedRow))+
+				statements = append(statements, insertNote(escapeASCII(child.Table)+" refers to "+rowLabel(&row.ChangedRow))+
 					" EXISTS (SELECT 1 FROM "+q.table(&child)+q.where(&child, nil)+d.forUpdate+")")
 			}
 			isAmount := func(column string) bool { return s.isAmount(row.Table, column, true) }
 			if inverse := q.inverse(&row, isAmount, keep); inverse != "" {
-				changeOne(inverse, label(&row.ChangedRow)+" has changed")
+				mustChangeRow(inverse, rowLabel(&row.ChangedRow)+" has changed")
 				rows++
 			}
 		}
@@ -115,11 +115,11 @@ func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 // inverse returns the statement that reverses a row's change, provided that the row has not changed again. Columns in
 // keep and last-update timestamps are left as they are. If no other column has changed, inverse returns "".
 func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) bool, keep []string) string {
-	var changes []change
+	var changes []columnChange
 	for _, c := range row.Columns {
-		value := change{column: c.Name, from: c.After, to: c.Before}
-		stays := rowdiff.IsUpdateTime(c.Name) || slices.Contains(keep, c.Name) || slices.Contains(keep, row.Table+"."+c.Name)
-		if stays && row.Change != rowdiff.Deleted && len(row.Key) > 0 {
+		value := columnChange{column: c.Name, from: c.After, to: c.Before}
+		keepsValue := rowdiff.IsUpdateTime(c.Name) || slices.Contains(keep, c.Name) || slices.Contains(keep, row.Table+"."+c.Name)
+		if keepsValue && row.Change != rowdiff.Deleted && len(row.Key) > 0 {
 			continue
 		}
 		numericUpdate := row.Change == rowdiff.Updated && isNumber(c.Before) && isNumber(c.After)
@@ -148,7 +148,7 @@ func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) 
 func (s *script) describeLost(t *Lost) {
 	s.body.WriteString("-- There is no safe SQL for it. To undo it, take its changes back by hand, the last first, and delete its undo records.\n")
 	if t.Unreadable != "" {
-		fmt.Fprintf(&s.body, "--   a record cannot be read: %s\n", ascii(t.Unreadable))
+		fmt.Fprintf(&s.body, "--   a record cannot be read: %s\n", escapeASCII(t.Unreadable))
 	}
 	text := func(v rowdiff.ColumnValue) string {
 		switch v.Type {
@@ -157,13 +157,13 @@ func (s *script) describeLost(t *Lost) {
 		case rowdiff.Null:
 			return "NULL"
 		}
-		return `"` + ascii(v.Text) + `"`
+		return `"` + escapeASCII(v.Text) + `"`
 	}
 	for _, record := range t.Records {
 		for _, row := range record.Rows {
-			fmt.Fprintf(&s.body, "--   %s %s\n", row.Change, label(&row.ChangedRow))
+			fmt.Fprintf(&s.body, "--   %s %s\n", row.Change, rowLabel(&row.ChangedRow))
 			for _, c := range row.Columns {
-				fmt.Fprintf(&s.body, "--     %s: before %s, after %s\n", ascii(c.Name), text(c.Before), text(c.After))
+				fmt.Fprintf(&s.body, "--     %s: before %s, after %s\n", escapeASCII(c.Name), text(c.Before), text(c.After))
 			}
 		}
 	}

@@ -20,23 +20,23 @@ import (
 )
 
 // forgetfulCoordinator accepts every branch, and never sends a phase-two request.
-type forgetful struct {
+type forgetfulCoordinator struct {
 	rm.Coordinator
 	resource *at.Resource
 	branches []int64
 }
 
-func (c *forgetful) RegisterResource(_ context.Context, r rm.Resource) error {
+func (c *forgetfulCoordinator) RegisterResource(_ context.Context, r rm.Resource) error {
 	c.resource = r.(*at.Resource)
 	return nil
 }
 
-func (c *forgetful) RegisterBranch(context.Context, rm.Registration) (int64, error) {
+func (c *forgetfulCoordinator) RegisterBranch(context.Context, rm.Registration) (int64, error) {
 	c.branches = append(c.branches, time.Now().UnixNano())
 	return c.branches[len(c.branches)-1], nil
 }
 
-func (*forgetful) CheckLocks(context.Context, string, protocol.BranchType, string, string) error {
+func (*forgetfulCoordinator) CheckLocks(context.Context, string, protocol.BranchType, string, string) error {
 	return nil
 }
 
@@ -44,7 +44,7 @@ func (*forgetful) CheckLocks(context.Context, string, protocol.BranchType, strin
 // if it exists, is declared a counter.
 func (s *shop) lose(statements ...string) repairsql.Lost {
 	s.Helper()
-	c := new(forgetful)
+	c := new(forgetfulCoordinator)
 	cfg := s.config
 	cfg.Counters = "stock.sold"
 	db, err := datasource.Open(s.Context(), c, cfg)

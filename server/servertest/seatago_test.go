@@ -19,10 +19,10 @@ import (
 )
 
 // testTimeout limits each wait, so that a test fails instead of hanging.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // recordedFrame is a frame between a seata-go service and Qiao's coordinator, as written by qiao frame proxy --json.
-type recorded struct {
+type recordedFrame struct {
 	Connection int             `json:"connection"`
 	Direction  string          `json:"direction"`
 	Version    int             `json:"version"`
@@ -46,7 +46,7 @@ func TestFramesOfSeataGo(t *testing.T) {
 			f, err := os.Open(file)
 			require.NoError(t, err)
 			defer func() { require.NoError(t, f.Close()) }()
-			r := &replay{T: t, conns: map[int]*replayed{}, orders: map[int64]int64{}}
+			r := &replay{T: t, conns: map[int]*replayConn{}, orders: map[int64]int64{}}
 			lines := bufio.NewScanner(f)
 			for lines.Scan() {
 				r.play(lines.Bytes())
@@ -62,7 +62,7 @@ type replay struct {
 	*testing.T
 	// address is the coordinator's address. Each new connection of the recording gets a new coordinator.
 	address string
-	conns   map[int]*replayed
+	conns   map[int]*replayConn
 	// ids holds pairs for strings.NewReplacer: a recorded XID or branch ID, followed by the corresponding ID of this
 	// run.
 	ids []string
@@ -73,13 +73,13 @@ type replay struct {
 }
 
 // replayConn is a connection of the replay. pending holds the frames that have arrived before the replay expected them.
-type replayed struct {
+type replayConn struct {
 	net.Conn
-	in   *bufio.Reader
-	came []recorded
+	in      *bufio.Reader
+	pending []recordedFrame
 }
 
-func (r *replay) connection(number int) *replayed {
+func (r *replay) connection(number int) *replayConn {
 	if r.conns[number] == nil {
 		for _, c := range r.conns {
 			require.NoError(r, c.Close()) // In the recording, the coordinator restarted at this point.
@@ -88,14 +88,14 @@ func (r *replay) connection(number int) *replayed {
 		c, err := net.Dial("tcp", r.address)
 		require.NoError(r, err)
 		r.Cleanup(func() { _ = c.Close() })
-		require.NoError(r, c.SetDeadline(time.Now().Add(patience)))
-		r.conns = map[int]*replayed{number: {Conn: c, in: bufio.NewReader(c)}}
+		require.NoError(r, c.SetDeadline(time.Now().Add(testTimeout)))
+		r.conns = map[int]*replayConn{number: {Conn: c, in: bufio.NewReader(c)}}
 	}
 	return r.conns[number]
 }
 
 func (r *replay) play(line []byte) {
-	var f recorded
+	var f recordedFrame
 	require.NoError(r, json.Unmarshal([]byte(strings.NewReplacer(r.ids...).Replace(string(line))), &f))
 	c := r.connection(f.Connection)
 	if f.Direction == "s2c" {
@@ -114,24 +114,24 @@ func (r *replay) play(line []byte) {
 }
 
 // expect waits for a frame that corresponds to the recorded frame want, and compares their bodies.
-func (r *replay) expect(c *replayed, want recorded) {
+func (r *replay) expect(c *replayConn, want recordedFrame) {
 	for i := 0; ; i++ {
-		if i == len(c.came) {
-			c.came = append(c.came, r.receive(c))
+		if i == len(c.pending) {
+			c.pending = append(c.pending, r.receive(c))
 		}
-		got := c.came[i]
+		got := c.pending[i]
 		if got.Type != want.Type || want.Kind == int(frame.Response) && got.ID != want.ID {
 			continue
 		}
-		c.came = append(c.came[:i], c.came[i+1:]...)
-		r.learn(want.Body, got.Body)
+		c.pending = append(c.pending[:i], c.pending[i+1:]...)
+		r.mapIDs(want.Body, got.Body)
 		require.JSONEq(r, strings.NewReplacer(r.ids...).Replace(string(want.Body)), string(got.Body), want.Type)
 		r.orders[want.ID] = got.ID
 		return
 	}
 }
 
-func (r *replay) receive(c *replayed) (f recorded) {
+func (r *replay) receive(c *replayConn) (f recordedFrame) {
 	var data []byte
 	for {
 		n, err := r.inspector.Cut(data)
@@ -152,7 +152,7 @@ func (r *replay) receive(c *replayed) (f recorded) {
 }
 
 // mapIDs adds the XID and branch ID of a received frame to r.ids, if they differ from the recorded IDs.
-func (r *replay) learn(want, got json.RawMessage) {
+func (r *replay) mapIDs(want, got json.RawMessage) {
 	type ids struct {
 		XID    string      `json:"xid"`
 		Branch json.Number `json:"branchId"`

@@ -28,7 +28,7 @@ func TestACoordinatorForATest(t *testing.T) {
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "test"})
 		require.NoError(t, err)
 		t.Cleanup(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), patience)
+			ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 			defer cancel()
 			require.NoError(t, c.Close(ctx))
 		})

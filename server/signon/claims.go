@@ -39,36 +39,36 @@ func (p *Provider) lacksRoleScope(provider *oidc.Provider) bool {
 // puts roles), and then in UserInfo (where Okta puts groups). If the claim is in none of them, missing explains how to
 // fix the configuration.
 func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, tokens *oauth2.Token, subject string,
-	id map[string]any) (values []string, missing string) {
+	idClaims map[string]any) (values []string, missing string) {
 	name := p.cfg.RoleClaim
-	values = texts(id, name)
+	values = claimStrings(idClaims, name)
 	if values != nil || !p.needsRoleClaim() {
 		return values, ""
 	}
 
 	// readFrom sets values from a token or from UserInfo, if that source is about the same user. It reports whether the
 	// claim was found.
-	found := func(in interface{ Claims(any) error }) bool {
+	readFrom := func(source interface{ Claims(any) error }) bool {
 		var claims map[string]any
-		if in.Claims(&claims) == nil && claims["sub"] == subject {
-			values = texts(claims, name)
+		if source.Claims(&claims) == nil && claims["sub"] == subject {
+			values = claimStrings(claims, name)
 		}
 		return values != nil
 	}
 	// Skip the audience check, because an access token's audience is an API and not this client. That is safe, because
 	// the provider has just returned the token for this login.
 	access, err := provider.Verifier(&oidc.Config{SkipClientIDCheck: true}).Verify(ctx, tokens.AccessToken)
-	if err == nil && found(access) {
+	if err == nil && readFrom(access) {
 		return values, ""
 	}
 	info, err := provider.UserInfo(ctx, oauth2.StaticTokenSource(tokens))
-	if err == nil && found(info) {
+	if err == nil && readFrom(info) {
 		return values, ""
 	}
 
 	missing = fmt.Sprintf("the OpenID Connect provider sent no claim %q", name)
 	switch {
-	case texts(id, "_claim_names."+name) != nil:
+	case claimStrings(idClaims, "_claim_names."+name) != nil:
 		return nil, missing + ", only a reference to it, as Entra ID does above 200 groups: " +
 			"have it send only the groups assigned to this application, or use app roles and sign-on.role-claim: roles"
 	case err != nil && provider.UserInfoEndpoint() != "":
@@ -77,39 +77,39 @@ func (p *Provider) roleClaim(ctx context.Context, provider *oidc.Provider, token
 	return nil, missing + ": check sign-on.role-claim, sign-on.scopes, and the claims that the provider gives this client"
 }
 
-// maxName is the maximum length of a user's name, in bytes.
-const maxName = 200
+// maxNameLength is the maximum length of a user's name, in bytes.
+const maxNameLength = 200
 
 // nameAndRole returns the user's name from the claims, and the highest role that the user qualifies for. The arguments
 // roleValues and missing are the results of roleClaim. It refuses a user who has no role.
-func (p *Provider) person(subject string, claims map[string]any, has []string, missing string) (string, operator.Role, error) {
-	if names := texts(claims, p.cfg.NameClaim); len(names) > 0 && names[0] != "" {
+func (p *Provider) nameAndRole(subject string, claims map[string]any, roleValues []string, missing string) (string, operator.Role, error) {
+	if names := claimStrings(claims, p.cfg.NameClaim); len(names) > 0 && names[0] != "" {
 		subject = names[0]
 	}
-	if len(subject) > maxName {
+	if len(subject) > maxNameLength {
 		return "", "", refused("the name that the OpenID Connect provider gives is too long", "choose another claim with sign-on.name-claim")
 	}
 	if missing != "" {
 		p.cfg.Logger.Warn("a user gets no role beyond everybody's", "user", subject, "cause", missing)
 	}
 	for _, role := range slices.Backward(operator.Roles) {
-		for _, gives := range p.cfg.Roles[role] {
-			if gives == "*" || slices.Contains(has, gives) {
+		for _, granting := range p.cfg.Roles[role] {
+			if granting == "*" || slices.Contains(roleValues, granting) {
 				return subject, role, nil
 			}
 		}
 	}
-	why := cmp.Or(missing, "the claim "+p.cfg.RoleClaim+" of the OpenID Connect provider gives it")
-	return "", "", refused(subject+" has no role at this server", "ask its administrator for one: "+why)
+	reason := cmp.Or(missing, "the claim "+p.cfg.RoleClaim+" of the OpenID Connect provider gives it")
+	return "", "", refused(subject+" has no role at this server", "ask its administrator for one: "+reason)
 }
 
-// texts returns the string values of a claim, or nil if the claim is absent. A name with dots, such as
+// claimStrings returns the string values of a claim, or nil if the claim is absent. A name with dots, such as
 // realm_access.roles, may also refer to a nested claim.
-func texts(claims map[string]any, name string) (all []string) {
-	value, there := claims[name]
-	if first, rest, nested := strings.Cut(name, "."); !there && nested {
+func claimStrings(claims map[string]any, name string) (all []string) {
+	value, present := claims[name]
+	if first, rest, nested := strings.Cut(name, "."); !present && nested {
 		inner, _ := claims[first].(map[string]any)
-		return texts(inner, rest)
+		return claimStrings(inner, rest)
 	}
 	switch value := value.(type) {
 	case string:
@@ -117,7 +117,7 @@ func texts(claims map[string]any, name string) (all []string) {
 	case []any:
 		all = []string{}
 		for _, v := range value {
-			if text, is := v.(string); is {
+			if text, ok := v.(string); ok {
 				all = append(all, text)
 			}
 		}

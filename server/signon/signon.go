@@ -50,8 +50,8 @@ type Config struct {
 
 // Provider logs users in through one OpenID Connect provider, with the authorization code flow and PKCE.
 type Provider struct {
-	cfg   Config
-	found atomic.Pointer[oidc.Provider] // the result of discovery, cached at first use
+	cfg        Config
+	discovered atomic.Pointer[oidc.Provider] // the result of discovery, cached at first use
 }
 
 // New returns a Provider. It does not contact the identity provider until the first login.
@@ -73,18 +73,18 @@ type attempt struct {
 	RoleScope bool `json:"r,omitempty"`
 }
 
-// client returns a context that carries the HTTP client, the OAuth 2 configuration, and the discovered provider.
-func (p *Provider) client(ctx context.Context) (context.Context, *oauth2.Config, *oidc.Provider, error) {
+// oauthClient returns a context that carries the HTTP client, the OAuth 2 configuration, and the discovered provider.
+func (p *Provider) oauthClient(ctx context.Context) (context.Context, *oauth2.Config, *oidc.Provider, error) {
 	ctx = oidc.ClientContext(ctx, p.cfg.HTTP)
-	found := p.found.Load()
-	if found == nil {
+	provider := p.discovered.Load()
+	if provider == nil {
 		// Concurrent logins may each run discovery. With a lock, they would have to wait for each other's timeouts.
 		var err error
-		found, err = oidc.NewProvider(context.WithoutCancel(ctx), p.cfg.Issuer)
+		provider, err = oidc.NewProvider(context.WithoutCancel(ctx), p.cfg.Issuer)
 		if err != nil {
 			return ctx, nil, nil, unavailable(err)
 		}
-		p.found.Store(found)
+		p.discovered.Store(provider)
 	}
 	secret := ""
 	if p.cfg.SecretFile != "" {
@@ -95,8 +95,8 @@ func (p *Provider) client(ctx context.Context) (context.Context, *oauth2.Config,
 		secret = strings.TrimSpace(string(text))
 	}
 	return ctx, &oauth2.Config{
-		ClientID: p.cfg.ClientID, ClientSecret: secret, Endpoint: found.Endpoint(), RedirectURL: p.cfg.Return, Scopes: p.cfg.Scopes,
-	}, found, nil
+		ClientID: p.cfg.ClientID, ClientSecret: secret, Endpoint: provider.Endpoint(), RedirectURL: p.cfg.Return, Scopes: p.cfg.Scopes,
+	}, provider, nil
 }
 
 func unavailable(err error) error {
@@ -108,12 +108,12 @@ func unavailable(err error) error {
 
 // Begin starts a login. It returns the provider's URL to redirect the browser to, and the state of the login, which the
 // browser must store and bring back for End.
-func (p *Provider) Begin(ctx context.Context) (address, kept string, err error) {
+func (p *Provider) Begin(ctx context.Context) (address, loginState string, err error) {
 	return p.begin(ctx, p.cfg.AddRoleScope && p.needsRoleClaim())
 }
 
-func (p *Provider) begin(ctx context.Context, addRoleScope bool) (address, kept string, err error) {
-	_, client, provider, err := p.client(ctx)
+func (p *Provider) begin(ctx context.Context, addRoleScope bool) (address, loginState string, err error) {
+	_, client, provider, err := p.oauthClient(ctx)
 	if err != nil {
 		return "", "", err
 	}
@@ -147,22 +147,22 @@ func decodeAttempt(loginState string) (a attempt, ok bool) {
 }
 
 // retryError asks the caller of End to send the browser to the provider once more.
-type retryError struct{ address, kept string }
+type retryError struct{ address, loginState string }
 
 func (retryError) Error() string {
 	return "the OpenID Connect provider refused a scope: set sign-on.scopes"
 }
 
 // Retry returns the redirect URL and state of a new attempt, like Begin.
-func (e retryError) Retry() (address, kept string) { return e.address, e.kept }
+func (e retryError) Retry() (address, loginState string) { return e.address, e.loginState }
 
 // End completes a login, and returns the user's name and role. loginState is the state from Begin, and query holds the
 // parameters of the provider's callback.
 //
 // With AddRoleScope, the error may have a method Retry. The caller should then start again with its results, as with
 // the results of Begin.
-func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error) {
-	a, ok := decodeAttempt(kept)
+func (p *Provider) End(ctx context.Context, loginState string, query url.Values) (name string, role operator.Role, err error) {
+	a, ok := decodeAttempt(loginState)
 	if !ok || subtle.ConstantTimeCompare([]byte(a.State), []byte(query.Get("state"))) != 1 {
 		return "", "", refused("this login was not begun in this browser, or too long ago", "begin it again at the console")
 	}
@@ -172,42 +172,42 @@ func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name
 		if err != nil {
 			return "", "", err
 		}
-		return "", "", retryError{address: address, kept: newState}
+		return "", "", retryError{address: address, loginState: newState}
 	}
 	if reason := query.Get("error"); reason != "" {
 		return "", "", refused(fmt.Sprintf("the OpenID Connect provider refused the login: %.200q %.200q", reason, query.Get("error_description")), "begin it again at the console")
 	}
 
 	// Exchange the authorization code for tokens.
-	ctx, client, provider, err := p.client(ctx)
+	ctx, client, provider, err := p.oauthClient(ctx)
 	if err != nil {
 		return "", "", err
 	}
-	answer, err := client.Exchange(ctx, query.Get("code"), oauth2.VerifierOption(a.Verifier))
+	tokens, err := client.Exchange(ctx, query.Get("code"), oauth2.VerifierOption(a.Verifier))
 	if err != nil {
-		var told *oauth2.RetrieveError
-		if errors.As(err, &told) { // The error's own text contains the whole response.
-			err = fmt.Errorf("it answered %s %s", told.Response.Status, told.ErrorCode)
+		var retrieveErr *oauth2.RetrieveError
+		if errors.As(err, &retrieveErr) { // The error's own text contains the whole response.
+			err = fmt.Errorf("it answered %s %s", retrieveErr.Response.Status, retrieveErr.ErrorCode)
 		}
 		return "", "", unavailable(err)
 	}
 
 	// Verify the ID token, and check that it belongs to this login.
-	raw, _ := answer.Extra("id_token").(string)
-	token, err := provider.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, raw)
+	raw, _ := tokens.Extra("id_token").(string)
+	idToken, err := provider.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, raw)
 	if err != nil {
 		return "", "", refused("the OpenID Connect provider's claims about the person are not valid: "+err.Error(), "check sign-on.client-id, and the clocks of both machines")
 	}
-	if subtle.ConstantTimeCompare([]byte(token.Nonce), []byte(a.Nonce)) != 1 {
+	if subtle.ConstantTimeCompare([]byte(idToken.Nonce), []byte(a.Nonce)) != 1 {
 		return "", "", refused("the answer of the OpenID Connect provider is of another login", "begin it again at the console")
 	}
 
 	claims := make(map[string]any)
-	if err := token.Claims(&claims); err != nil {
+	if err := idToken.Claims(&claims); err != nil {
 		return "", "", fmt.Errorf("read the claims of the OpenID Connect provider: %w", err)
 	}
-	values, missing := p.roleClaim(ctx, provider, answer, token.Subject, claims)
-	return p.person(token.Subject, claims, values, missing)
+	values, missing := p.roleClaim(ctx, provider, tokens, idToken.Subject, claims)
+	return p.nameAndRole(idToken.Subject, claims, values, missing)
 }
 
 func refused(message, remedy string) error {

@@ -24,7 +24,7 @@ func (w *world) arbiter() *node {
 // arbiter.
 func (n *node) askArbiter(from coordinator.Caller, m protocol.Message, head ext.Head, done func(protocol.Message, ext.Head, error)) bool {
 	w := n.w
-	life := n.life
+	generation := n.generation
 	to := w.arbiter()
 	if !n.up || to == n || w.chance(2*w.plan.Loss) {
 		return false
@@ -34,8 +34,8 @@ func (n *node) askArbiter(from coordinator.Caller, m protocol.Message, head ext.
 	// finish is called for both the response and the timeout, but only the first call counts.
 	finished := false
 	finish := func(m protocol.Message, head ext.Head, err error) {
-		n.awake(func() {
-			if !finished && n.life == life {
+		n.whenResumed(func() {
+			if !finished && n.generation == generation {
 				finished = true
 				n.pending--
 				done(m, head, err)

@@ -32,7 +32,7 @@ func (t *transaction) deliverClaimed(to participant, run func()) {
 	}
 	w.deliver(false, arrive)
 	if w.chance(0.5) {
-		delay := w.between(0, patience) >> w.rng.IntN(10) // The shift makes short delays more likely.
+		delay := w.between(0, clientTimeout) >> w.rng.IntN(10) // The shift makes short delays more likely.
 		w.after(delay, arrive)
 	}
 }
@@ -41,8 +41,8 @@ func (t *transaction) deliverClaimed(to participant, run func()) {
 // simulated participant has read-only branches.
 func isClaim(b *storage.Branch) bool { return b.Status == protocol.BranchPhaseOneRDONLY }
 
-// answeredClaim checks that a delivery is reported to be the first if and only if its claim is stored durably.
-func (t *truth) answeredClaim(xid string, claim ext.Claim, first bool) {
+// checkClaimResponse checks that a delivery is reported to be the first if and only if its claim is stored durably.
+func (t *checker) checkClaimResponse(xid string, claim ext.Claim, first bool) {
 	durable := false
 	if r := t.records[xid]; r != nil {
 		for _, b := range r.branches {

@@ -21,7 +21,7 @@ type compensable struct {
 
 func newCompensable(w *world, index int) *compensable {
 	return &compensable{
-		process: newProcess(w, fmt.Sprintf("booking%d", index)), total: opening,
+		process: newProcess(w, fmt.Sprintf("booking%d", index)), total: initialBalance,
 		fence: make(map[int64]fenceState), moved: make(map[int64]int64),
 	}
 }
@@ -38,7 +38,7 @@ func (c *compensable) work(in scope, _ int, delta int64, done func(bool)) {
 			done(false)
 			return
 		}
-		c.w.after(c.w.latency(), c.alive(func() { done(c.call(r.BranchID, delta)) }))
+		c.w.after(c.w.latency(), c.unlessCrashed(func() { done(c.call(r.BranchID, delta)) }))
 	})
 }
 
@@ -48,51 +48,51 @@ func (c *compensable) call(branchID, delta int64) bool {
 	if c.fence[branchID] != 0 || c.w.chance(0.05) {
 		return false
 	}
-	c.fence[branchID] = tried
+	c.fence[branchID] = fenceTried
 	c.moved[branchID] = delta
 	c.total += delta
 	return true
 }
 
-func (c *compensable) obey(m protocol.Message) protocol.Message {
+func (c *compensable) handlePhaseTwo(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)
 	if decided == commit {
 		c.w.violate("orders", "%s: branch %d of %s is ordered to commit, which nothing is left to do for", o.XID, o.BranchID, c.name)
 	}
-	if c.w.strikes(nonsense, c.w.plan.Nonsense) {
-		return c.nonsense(o, decided)
+	if c.w.injectFault(invalidResponse, c.w.plan.Nonsense) {
+		return c.randomInvalidResponse(o, decided)
 	}
 	switch c.fence[o.BranchID] {
 	case 0: // The call has not run, and must not run later.
-		c.fence[o.BranchID] = suspended
-	case tried:
+		c.fence[o.BranchID] = fenceSuspended
+	case fenceTried:
 		c.total -= c.moved[o.BranchID]
 		delete(c.moved, o.BranchID)
-		c.fence[o.BranchID] = cancelled
+		c.fence[o.BranchID] = fenceCancelled
 	}
 	c.end(o, decided)
-	return result(o, decided, done(decided), "")
+	return phaseTwoResponse(o, decided, successStatus(decided), "")
 }
 
 // balance implements participant. It excludes the calls of transactions that wait for an operator.
 func (c *compensable) balance() int64 {
 	sum := c.total
 	for id, delta := range c.moved {
-		if c.w.truth.waits(id) {
+		if c.w.checker.waitsForOperator(id) {
 			sum -= delta
 		}
 	}
 	return sum
 }
 
-// stands reports whether the branch's call has run and has not been compensated.
-func (c *compensable) stands(branchID int64) bool { return c.fence[branchID] == tried }
+// callIsInEffect reports whether the branch's call has run and has not been compensated.
+func (c *compensable) callIsInEffect(branchID int64) bool { return c.fence[branchID] == fenceTried }
 
 func (c *compensable) unfinished() []string {
 	var left []string
 	for _, id := range slices.Sorted(maps.Keys(c.moved)) {
-		r := c.w.truth.records[c.w.truth.ids[id]]
-		if r != nil && r.decision == rollback && !c.w.truth.waits(id) {
+		r := c.w.checker.records[c.w.checker.ids[id]]
+		if r != nil && r.decision == rollback && !c.w.checker.waitsForOperator(id) {
 			left = append(left, fmt.Sprintf("%s: the call of branch %d", c.name, id))
 		}
 	}

@@ -11,15 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// opening is the initial balance of every row and account.
-const opening = 1_000
+// initialBalance is the initial balance of every row and account.
+const initialBalance = 1_000
 
 // database simulates a resource manager in AT mode. It has rows, an undo log, and local transactions that lock the row
 // that they change.
 type database struct {
 	process
 	rows []int64
-	undo map[int64]image
+	undo map[int64]undoRecord
 	// defence marks the branches that were rolled back before their local commit. If that commit still arrives, it must
 	// fail.
 	defence map[int64]bool
@@ -33,8 +33,8 @@ type database struct {
 	statements []*statement
 }
 
-// image is one undo record, with the row's values before and after the branch.
-type image struct {
+// undoRecord is one undo record, with the row's values before and after the branch.
+type undoRecord struct {
 	row           int
 	before, after int64
 	// byAmount marks the change of a counter. It is undone by reversing the amount instead of restoring the before
@@ -45,11 +45,11 @@ type image struct {
 func newDatabase(w *world, index int) *database {
 	d := &database{
 		process: newProcess(w, fmt.Sprintf("jdbc:mysql://db%d:3306/bank", index)),
-		undo:    make(map[int64]image), defence: make(map[int64]bool),
+		undo:    make(map[int64]undoRecord), defence: make(map[int64]bool),
 		dirty: make(map[int64]bool), locked: make(map[int]bool),
 	}
 	for range w.plan.Rows {
-		d.rows = append(d.rows, opening)
+		d.rows = append(d.rows, initialBalance)
 	}
 	return d
 }
@@ -81,7 +81,7 @@ func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 		d.executeAsJava(in.xid, row, delta, done)
 		return
 	}
-	d.try(in, row, delta, maxLockTries, done)
+	d.runWithoutReserving(in, row, delta, maxLockTries, done)
 }
 
 // callsInParallel reports whether the client of a transaction calls its services concurrently.
@@ -92,14 +92,14 @@ func (w *world) callsInParallel(xid string) bool {
 // runWithoutReserving implements work for clients that do not reserve rows: Java and older SDKs. Each attempt is one
 // local transaction, which ends with the branch registration and the local commit. A lock conflict leads to another
 // attempt.
-func (d *database) try(in scope, row int, delta int64, tries int, done func(bool)) {
+func (d *database) runWithoutReserving(in scope, row int, delta int64, tries int, done func(bool)) {
 	if tries == 0 {
 		done(false)
 		return
 	}
 	retry := func() {
 		wait := d.w.between(20*time.Millisecond, 300*time.Millisecond)
-		d.w.after(wait, d.alive(func() { d.try(in, row, delta, tries-1, done) }))
+		d.w.after(wait, d.unlessCrashed(func() { d.runWithoutReserving(in, row, delta, tries-1, done) }))
 	}
 	if d.locked[row] {
 		retry()
@@ -136,7 +136,7 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 			d.reportFailed(m, r.BranchID)
 			done(false)
 		default:
-			d.w.after(d.w.between(0, 5*time.Millisecond), d.alive(func() {
+			d.w.after(d.w.between(0, 5*time.Millisecond), d.unlessCrashed(func() {
 				done(d.commitLocally(row, before, delta, r.BranchID, d.isDebit(delta)))
 			}))
 		}
@@ -171,15 +171,15 @@ func (d *database) isDebit(delta int64) bool { return d.w.plan.Counters && delta
 func (d *database) checkPending(row int, delta, branchID int64, byAmount bool) {
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
 		u := d.undo[id]
-		x := d.w.truth.ids[id]
-		if u.row != row || x == d.w.truth.ids[branchID] {
+		x := d.w.checker.ids[id]
+		if u.row != row || x == d.w.checker.ids[branchID] {
 			continue
 		}
 		sameDirection := (delta < 0) == (u.after < u.before)
 		if byAmount && u.byAmount && sameDirection {
 			continue
 		}
-		if r := d.w.truth.records[x]; r != nil && r.decision != commit && !r.state.Finished() {
+		if r := d.w.checker.records[x]; r != nil && r.decision != commit && !r.state.Finished() {
 			d.w.violate("I5", "%s: branch %d changes row %d over the pending branch %d", d.name, branchID, row, id)
 		}
 	}
@@ -196,29 +196,29 @@ func (d *database) commitLocally(row int, before, delta, branchID int64, byAmoun
 		d.w.violate("I5", "%s: branch %d commits locally after its phase two", d.name, branchID)
 	}
 	d.checkPending(row, delta, branchID, byAmount)
-	d.undo[branchID] = image{row: row, before: before, after: before + delta, byAmount: byAmount}
+	d.undo[branchID] = undoRecord{row: row, before: before, after: before + delta, byAmount: byAmount}
 	d.rows[row] = before + delta
 	d.w.logf("%s: branch %d: row %d from %d to %d", d.name, branchID, row, before, before+delta)
 	return true
 }
 
-func (d *database) obey(m protocol.Message) protocol.Message {
+func (d *database) handlePhaseTwo(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)
-	if d.w.strikes(nonsense, d.w.plan.Nonsense) {
-		return d.nonsense(o, decided)
+	if d.w.injectFault(invalidResponse, d.w.plan.Nonsense) {
+		return d.randomInvalidResponse(o, decided)
 	}
 	if decided == rollback {
 		if err := d.rollBack(o.BranchID); err != nil {
-			status := again(rollback)
+			status := retryableStatus(rollback)
 			if errors.Is(err, errDirty) {
 				status = protocol.BranchPhaseTwoRollbackFailedUnretryable
 			}
-			return result(o, rollback, status, err.Error())
+			return phaseTwoResponse(o, rollback, status, err.Error())
 		}
 	}
 	delete(d.undo, o.BranchID)
 	d.end(o, decided)
-	return result(o, decided, done(decided), "")
+	return phaseTwoResponse(o, decided, successStatus(decided), "")
 }
 
 var (
@@ -271,7 +271,7 @@ func (d *database) writeForeign() {
 func (d *database) balance() int64 {
 	sum := -d.foreign
 	for id, u := range d.undo {
-		if d.w.truth.waits(id) {
+		if d.w.checker.waitsForOperator(id) {
 			sum -= u.after - u.before
 		}
 	}
@@ -287,7 +287,7 @@ func (d *database) unfinished() []string {
 		left = append(left, fmt.Sprintf("%s: a statement of %q waits for %s", d.name, s.xid, s.allRows()))
 	}
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
-		if d.w.truth.waits(id) {
+		if d.w.checker.waitsForOperator(id) {
 			continue
 		}
 		left = append(left, fmt.Sprintf("%s: undo record of branch %d", d.name, id))

@@ -12,11 +12,11 @@ type operation struct {
 	xid string
 	// requested is the requested decision, or undecided for a status query. registers is true for a branch
 	// registration.
-	wants     decision
+	requested decision
 	registers bool
 	// reported is the decision that the response reports. forgotten is true if the response was that the transaction is
 	// unknown, or no longer known.
-	said      decision
+	reported  decision
 	forgotten bool
 	answered  bool
 	// called and returned are virtual times. An operation without a response may take effect at any time after called.
@@ -32,10 +32,10 @@ func (w *world) observe(m protocol.Message) (answered func(protocol.Message)) {
 	switch m := m.(type) {
 	case *protocol.GlobalCommit:
 		o.xid = m.XID
-		o.wants = commit
+		o.requested = commit
 	case *protocol.GlobalRollback:
 		o.xid = m.XID
-		o.wants = rollback
+		o.requested = rollback
 	case *protocol.GlobalStatusRequest:
 		o.xid = m.XID
 	case *protocol.BranchRegister:
@@ -56,16 +56,16 @@ func (w *world) observe(m protocol.Message) (answered func(protocol.Message)) {
 		o.returned = int64(w.now)
 		switch m := m.(type) {
 		case *protocol.GlobalCommitResult:
-			o.tell(m.Status, saidToJava(m.Status))
+			o.recordStatus(m.Status, decisionSeenByJava(m.Status))
 		case *protocol.GlobalRollbackResult:
-			o.tell(m.Status, decisionOf(m.Status))
+			o.recordStatus(m.Status, decisionOf(m.Status))
 		case *protocol.GlobalStatusResult:
-			o.tell(m.Status, decisionOf(m.Status))
+			o.recordStatus(m.Status, decisionOf(m.Status))
 		}
 	}
 }
 
-func (o *operation) tell(s protocol.GlobalStatus, said decision) {
-	o.said = said
+func (o *operation) recordStatus(s protocol.GlobalStatus, said decision) {
+	o.reported = said
 	o.forgotten = s == protocol.StatusFinished
 }

@@ -9,13 +9,13 @@ import (
 
 // transactionModel is the sequential specification of a transaction as its clients see it: it is decided once, and the
 // decision never changes.
-var asClientsSee = porcupine.Model{
+var transactionModel = porcupine.Model{
 	Partition: func(all []porcupine.Operation) [][]porcupine.Operation {
 		byXID := make(map[string][]porcupine.Operation)
 		for _, o := range all {
 			x := o.Input.(*operation).xid
 			if byXID[x] == nil { // A timeout may roll the transaction back at any time.
-				byXID[x] = append(byXID[x], porcupine.Operation{Input: &operation{wants: rollback}, Return: never})
+				byXID[x] = append(byXID[x], porcupine.Operation{Input: &operation{requested: rollback}, Return: never})
 			}
 			byXID[x] = append(byXID[x], o)
 		}
@@ -31,7 +31,7 @@ var asClientsSee = porcupine.Model{
 		o := input.(*operation)
 		next := is
 		if is == undecided {
-			next = o.wants
+			next = o.requested
 		}
 		switch {
 		case !o.answered:
@@ -41,22 +41,22 @@ var asClientsSee = porcupine.Model{
 		case o.forgotten:
 			return next != undecided, next
 		}
-		return o.said == next, next
+		return o.reported == next, next
 	},
 }
 
 // requireLinearizable fails the test if no sequential order of the operations explains the responses that the clients
 // saw.
-func requireOrder(t *testing.T, seed uint64, history []*operation) {
+func requireLinearizable(t *testing.T, seed uint64, history []*operation) {
 	var operations []porcupine.Operation
 	for _, o := range history {
 		// An unanswered operation that requests no decision fits anywhere, and would only double the number of orders
 		// to try.
-		if o.answered || o.wants != undecided {
+		if o.answered || o.requested != undecided {
 			operations = append(operations, porcupine.Operation{Input: o, Call: o.called, Return: o.returned})
 		}
 	}
-	if !porcupine.CheckOperations(asClientsSee, operations) {
+	if !porcupine.CheckOperations(transactionModel, operations) {
 		for _, o := range history {
 			t.Logf("%+v", *o)
 		}
@@ -67,10 +67,10 @@ func requireOrder(t *testing.T, seed uint64, history []*operation) {
 // The linearizability check detects a response that contradicts an earlier response about the outcome.
 func TestContradictingAnswersAreSeen(t *testing.T) {
 	told := func(said decision, called, returned int64) porcupine.Operation {
-		return porcupine.Operation{Input: &operation{xid: "x", said: said, answered: true}, Call: called, Return: returned}
+		return porcupine.Operation{Input: &operation{xid: "x", reported: said, answered: true}, Call: called, Return: returned}
 	}
-	asked := porcupine.Operation{Input: &operation{xid: "x", wants: commit}, Call: 1, Return: never}
-	require.True(t, porcupine.CheckOperations(asClientsSee, []porcupine.Operation{asked, told(undecided, 2, 3), told(commit, 3, 5)}))
-	require.False(t, porcupine.CheckOperations(asClientsSee, []porcupine.Operation{asked, told(commit, 2, 3), told(undecided, 4, 5)}))
-	require.False(t, porcupine.CheckOperations(asClientsSee, []porcupine.Operation{asked, told(commit, 2, 3), told(rollback, 4, 5)}))
+	asked := porcupine.Operation{Input: &operation{xid: "x", requested: commit}, Call: 1, Return: never}
+	require.True(t, porcupine.CheckOperations(transactionModel, []porcupine.Operation{asked, told(undecided, 2, 3), told(commit, 3, 5)}))
+	require.False(t, porcupine.CheckOperations(transactionModel, []porcupine.Operation{asked, told(commit, 2, 3), told(undecided, 4, 5)}))
+	require.False(t, porcupine.CheckOperations(transactionModel, []porcupine.Operation{asked, told(commit, 2, 3), told(rollback, 4, 5)}))
 }

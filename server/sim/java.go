@@ -52,15 +52,15 @@ func (s *javaStatement) poll() {
 	case javaForUpdate:
 		r.message = (*protocol.GlobalLockQuery)(m)
 	case javaTransactional:
-		m.ApplicationData = holdsLocks
+		m.ApplicationData = holdsLocksData
 	}
-	d.w.call(call{request: r, tries: 1}, s.answered)
+	d.w.call(call{request: r, tries: 1}, s.handleResponse)
 }
 
 // handleResponse continues the statement after an attempt of poll. answer is nil if there was no response.
-func (s *javaStatement) answered(answer protocol.Message) {
+func (s *javaStatement) handleResponse(answer protocol.Message) {
 	d := s.d
-	retries := s.style != javaTransactional
+	mayRetry := s.style != javaTransactional
 	switch r := answer.(type) {
 	case *protocol.GlobalLockQueryResult:
 		if r.Lockable {
@@ -78,12 +78,12 @@ func (s *javaStatement) answered(answer protocol.Message) {
 			return
 		}
 		if r.Exception == protocol.ExceptionLockKeyConflict {
-			retries = true
+			mayRetry = true
 		}
 	}
 
 	s.refusals++
-	if !retries || s.refusals > javaRetries {
+	if !mayRetry || s.refusals > javaRetries {
 		s.unlock()
 		s.end(false)
 		return

@@ -19,7 +19,7 @@ func (t *transaction) keepsAlive() bool {
 // keepAlive sends keep-alives to every node, as the SDK does, until the client has finished or died.
 func (t *transaction) keepAlive() {
 	t.w.after(500*time.Millisecond, func() {
-		if t.over {
+		if t.finished {
 			return
 		}
 		r := request{from: t.caller(), message: &protocol.GlobalLockQuery{}, head: ext.KeepAlive{XIDs: t.xid}.Head()}
@@ -39,13 +39,13 @@ func (t *transaction) linger() {
 }
 
 // lastKeepAlive records when one node last heard from a transaction's initiator, and in which generation of that node.
-type hearing struct {
-	life int
-	last time.Duration
+type lastKeepAlive struct {
+	generation int
+	at         time.Duration
 }
 
-// heard records the keep-alive lease that a node grants by responding to a begin or a keep-alive.
-func (t *truth) heard(n *node, r request, answer protocol.Message) {
+// recordKeepAlive records the keep-alive lease that a node grants by responding to a begin or a keep-alive.
+func (t *checker) recordKeepAlive(n *node, r request, answer protocol.Message) {
 	x := ext.ParseKeepAlive(r.head).XIDs
 	if x == "" {
 		return
@@ -56,26 +56,26 @@ func (t *truth) heard(n *node, r request, answer protocol.Message) {
 			return
 		}
 	}
-	b := t.about(x)
-	if b.heard == nil {
-		b.heard = make(map[*node]hearing)
+	view := t.clientViewOf(x)
+	if view.keepAlives == nil {
+		view.keepAlives = make(map[*node]lastKeepAlive)
 	}
-	if h, ok := b.heard[n]; ok {
-		if t.w.now-h.last >= minSilence {
-			b.lapsed = true // The keep-alive came too late, and a rollback may already be on its way to the store.
-		} else if h.life != n.life {
+	if h, ok := view.keepAlives[n]; ok {
+		if t.w.now-h.at >= minSilence {
+			view.lapsed = true // The keep-alive came too late, and a rollback may already be on its way to the store.
+		} else if h.generation != n.generation {
 			t.w.reach("a lease is granted anew")
 		}
 	}
-	b.heard[n] = hearing{life: n.life, last: t.w.now}
+	view.keepAlives[n] = lastKeepAlive{generation: n.generation, at: t.w.now}
 }
 
 // abandoned reports whether a transaction was rolled back because its initiator is gone, and the initiator has really
 // been silent for long enough.
-func (t *truth) abandoned(r *record) bool {
+func (t *checker) abandoned(r *record) bool {
 	silent := r.lapsed
-	for _, h := range r.heard {
-		silent = silent || t.w.now-h.last >= minSilence
+	for _, h := range r.keepAlives {
+		silent = silent || t.w.now-h.at >= minSilence
 	}
 	if !silent {
 		return false

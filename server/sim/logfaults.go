@@ -19,21 +19,21 @@ import (
 
 // This file injects faults into the Raft log, and checks that the log stays correct in spite of them.
 
-// electing ensures that only one world runs at a time. Raft draws its election timeouts from crypto/rand.Reader, which
+// electionMu ensures that only one world runs at a time. Raft draws its election timeouts from crypto/rand.Reader, which
 // the whole process shares.
-var electing sync.Mutex
+var electionMu sync.Mutex
 
 // seedElections replaces crypto/rand.Reader with a seeded source, so that elections are deterministic. The returned
 // function restores the original.
 func seedElections(seed uint64) (end func()) {
-	electing.Lock()
+	electionMu.Lock()
 	before := crand.Reader
 	var text [32]byte
 	binary.LittleEndian.PutUint64(text[:], seed)
 	crand.Reader = rand.NewChaCha8(text)
 	return func() {
 		crand.Reader = before
-		electing.Unlock()
+		electionMu.Unlock()
 	}
 }
 
@@ -42,7 +42,7 @@ func seedElections(seed uint64) (end func()) {
 func (w *world) scheduleLogFaults() {
 	w.every(w.plan.Election, func() {
 		other := w.nodes[w.rng.IntN(len(w.nodes))]
-		if leader := w.sure(); leader != nil && leader.n != other && !leader.n.isSuspended() {
+		if leader := w.certainLeader(); leader != nil && leader.n != other && !leader.n.isSuspended() {
 			w.faults[badElection]++
 			w.logf("node %d is to lead", other.index)
 			_ = leader.raft.Transfer(other.member.id) // This fails if the other node is not a voter.
@@ -51,7 +51,7 @@ func (w *world) scheduleLogFaults() {
 	})
 	w.every(w.plan.Partition, func() {
 		w.faults[partition]++
-		w.part()
+		w.partitionNetwork()
 	})
 	w.every(w.plan.FullDisk, func() {
 		w.faults[fullDisk]++
@@ -66,8 +66,8 @@ func (w *world) scheduleLogFaults() {
 	})
 }
 
-// mend heals all network partitions.
-func (w *world) mend() { clear(w.cut) }
+// healPartitions heals all network partitions.
+func (w *world) healPartitions() { clear(w.cut) }
 
 // The shapes of a partition. partitionNetwork lists their names in the same order.
 const (
@@ -80,22 +80,22 @@ const (
 	cutIncoming
 )
 
-// part replaces the current network partition with a random new partition, or with none.
-func (w *world) part() {
+// partitionNetwork replaces the current network partition with a random new partition, or with none.
+func (w *world) partitionNetwork() {
 	clear(w.cut)
 	one := w.nodes[w.rng.IntN(len(w.nodes))]
 	other := w.nodes[w.rng.IntN(len(w.nodes))]
-	if leader := w.sure(); leader != nil && w.rng.IntN(2) == 0 {
+	if leader := w.certainLeader(); leader != nil && w.rng.IntN(2) == 0 {
 		one = leader.n
 	}
-	shape := [...]string{"no", "one node against all", "two halves", "one link", "one way", "nobody hears one", "one hears nobody"}
-	n := w.rng.IntN(len(shape))
+	shapeNames := [...]string{"no", "one node against all", "two halves", "one link", "one way", "nobody hears one", "one hears nobody"}
+	shape := w.rng.IntN(len(shapeNames))
 	half := w.rng.IntN(1 << len(w.nodes)) // Bit i selects the half that node i belongs to.
 
 	for _, a := range w.nodes {
 		for _, b := range w.nodes {
 			cut := false
-			switch n {
+			switch shape {
 			case noPartition:
 			case isolateNode:
 				cut = a == one || b == one
@@ -115,30 +115,30 @@ func (w *world) part() {
 			}
 		}
 	}
-	w.logf("partition: %s (%d, %d, %b)", shape[n], one.index, other.index, half)
+	w.logf("partition: %s (%d, %d, %b)", shapeNames[shape], one.index, other.index, half)
 }
 
-// entry is the fingerprint of a log entry, used to compare entries across nodes.
-type entry struct {
+// entryFingerprint is the fingerprint of a log entry, used to compare entries across nodes.
+type entryFingerprint struct {
 	term uint64
 	sum  uint32
 }
 
 // recordEntry records a log entry that a node applies. The first node to apply an index defines the entry, which is
 // then applied to the checker's store. All other nodes must apply the same entry.
-func (t *truth) committed(n *node, e *quorum.Committed) {
-	this := entry{e.Term, crc32.ChecksumIEEE(e.Data)}
+func (t *checker) recordEntry(n *node, e *quorum.Committed) {
+	current := entryFingerprint{e.Term, crc32.ChecksumIEEE(e.Data)}
 	if first, known := t.entries[e.Index]; known {
-		if first != this {
+		if first != current {
 			t.w.violate("I2", "entry %d is of term %d on node %d, and was another one, of term %d", e.Index, e.Term, n.index, first.term)
 		}
 		return
 	}
-	if e.Index <= t.last {
-		t.w.violate("I2", "node %d applies entry %d, which no node had when entry %d was applied", n.index, e.Index, t.last)
+	if e.Index <= t.lastIndex {
+		t.w.violate("I2", "node %d applies entry %d, which no node had when entry %d was applied", n.index, e.Index, t.lastIndex)
 	}
-	t.entries[e.Index] = this
-	t.last = e.Index
+	t.entries[e.Index] = current
+	t.lastIndex = e.Index
 
 	batches, err := replica.Batches(e, nil)
 	if err != nil {
@@ -149,14 +149,14 @@ func (t *truth) committed(n *node, e *quorum.Committed) {
 		if b.XID == "" {
 			continue // A Batch without an XID is a note, which belongs to the preceding Batch.
 		}
-		whole := *b
+		merged := *b
 		for _, note := range batches[i+1:] {
 			if note.XID != "" {
 				break
 			}
-			whole.Notes = append(whole.Notes, note.Notes...)
+			merged.Notes = append(merged.Notes, note.Notes...)
 		}
-		_ = t.Apply(context.Background(), &whole) // A Batch that fails here fails on the nodes too.
+		_ = t.Apply(context.Background(), &merged) // A Batch that fails here fails on the nodes too.
 	}
 }
 
@@ -165,11 +165,11 @@ func (w *world) checkLogs() {
 	if !w.plan.Log {
 		return
 	}
-	if !w.whole() {
+	if !w.clusterComplete() {
 		w.violate("end", "some node has no vote, or nobody leads")
 		return
 	}
-	behind := func(n *node) bool { return n.member.raft != nil && n.member.applied < w.truth.last }
+	behind := func(n *node) bool { return n.member.raft != nil && n.member.applied < w.checker.lastIndex }
 	for range 100 { // Followers learn from the next heartbeat that the last entry is committed.
 		if slices.ContainsFunc(w.nodes, behind) {
 			w.runUntil(w.now + 10*time.Millisecond)
@@ -180,29 +180,29 @@ func (w *world) checkLogs() {
 		switch {
 		case m.raft == nil:
 			w.violate("end", "node %d does not run", n.index)
-		case m.applied < w.truth.last:
-			w.violate("end", "node %d has applied %d entries of %d", n.index, m.applied, w.truth.last)
+		case m.applied < w.checker.lastIndex:
+			w.violate("end", "node %d has applied %d entries of %d", n.index, m.applied, w.checker.lastIndex)
 		default:
-			w.truth.compare(n)
+			w.checker.checkNodeState(n)
 		}
 	}
 }
 
 // checkNodeState checks that a snapshot of a node's state matches the checker's state.
-func (t *truth) compare(n *node) {
+func (t *checker) checkNodeState(n *node) {
 	ctx := context.Background()
-	held, err := n.member.copyState()
+	nodeState, err := n.member.copyState()
 	if err != nil {
 		t.w.violate("log", "the state of node %d cannot be written and read: %v", n.index, err)
 		return
 	}
-	for _, r := range t.sorted() {
+	for _, r := range t.sortedRecords() {
 		want, _ := t.Load(ctx, r.state.XID) // Both stores are in memory, so Load cannot fail.
-		if got, _ := held.Load(ctx, r.state.XID); !reflect.DeepEqual(got, want) {
+		if got, _ := nodeState.Load(ctx, r.state.XID); !reflect.DeepEqual(got, want) {
 			t.w.violate("log", "%s: node %d holds %+v, true is %+v", r.state.XID, n.index, got, want)
 		}
 	}
-	got, want := held.Stats(), t.Stats()
+	got, want := nodeState.Stats(), t.Stats()
 	if got.Locks != want.Locks || got.Globals != want.Globals || got.Tombstones != want.Tombstones {
 		t.w.violate("log", "node %d holds %+v, true is %+v", n.index, got, want)
 	}

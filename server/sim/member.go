@@ -20,36 +20,36 @@ import (
 type member struct {
 	n  *node
 	id uint64
-	// rate is the speed of the node's clock, in percent.
-	rate int
-	fate fate
+	// clockRate is the speed of the node's clock, in percent.
+	clockRate int
+	removal   removalStage
 
 	// disk and saved survive a crash.
 	disk  *simdisk.Disk
-	saved saved
+	saved snapshot
 	// isFounder is true if the member is one of the cluster's founders and still has its original disk.
-	founds bool
+	isFounder bool
 	// corruptOnCrash, if set, corrupts the disk at the next crash. corrupted is true once corruption has been injected
 	// into this disk.
-	rots   func()
-	rotten bool
+	corruptOnCrash func()
+	corrupted      bool
 
 	// The remaining fields belong to the running process. generation numbers its starts and crashes. It is separate
 	// from node.generation, which does the same for the coordinator.
-	life     int
-	log      *journal.Journal
-	raft     *quorum.Node // nil while the process is not running
-	machine  *replica.Machine
-	standing quorum.Standing
-	leads    *replica.Leadership // nil unless the member leads
+	generation int
+	log        *journal.Journal
+	raft       *quorum.Node // nil while the process is not running
+	machine    *replica.Machine
+	standing   quorum.Standing
+	leads      *replica.Leadership // nil unless the member leads
 	// messages and requests wait for the next round of the event loop.
 	messages []quorum.Message
 	requests []*replica.Request
 	// receivedSnapshots holds the snapshots that have been received but not yet installed.
-	arrived []saved
-	failed  error
+	receivedSnapshots []snapshot
+	failed            error
 	// finishSnapshot completes the snapshot that is being written. It is nil if there is none.
-	finish func()
+	finishSnapshot func()
 	// applied is the index of the last entry that was passed to the state machine.
 	applied uint64
 	// applying counts the entries that are being applied in the background.
@@ -58,11 +58,11 @@ type member struct {
 	landed []*replica.Flight
 	// busyUntil is the time until which the disk is busy. nextRoundAt is the time of the next scheduled round of the
 	// event loop, or 0 if there is none.
-	busy, next time.Duration
+	busyUntil, nextRoundAt time.Duration
 }
 
 // snapshot holds an encoded state, and the position in the log up to which it applies.
-type saved struct {
+type snapshot struct {
 	base    journal.Base
 	content []byte
 }
@@ -83,23 +83,23 @@ var (
 func newMember(n *node) *member {
 	n.w.lastID++
 	n.w.directories[n.w.lastID] = n.name()
-	return &member{n: n, id: n.w.lastID, founds: true, disk: simdisk.New(), rate: 90 + n.w.rng.IntN(21)}
+	return &member{n: n, id: n.w.lastID, isFounder: true, disk: simdisk.New(), clockRate: 90 + n.w.rng.IntN(21)}
 }
 
 // Clock implements replica.Host. It is a monotonic clock, independent of the node's wall clock.
-func (m *member) Clock() time.Duration { return time.Hour + m.n.w.now*time.Duration(m.rate)/100 }
+func (m *member) Clock() time.Duration { return time.Hour + m.n.w.now*time.Duration(m.clockRate)/100 }
 
 // start starts the process, and recovers its state from the disk.
 func (m *member) start() {
-	m.life++
+	m.generation++
 	m.messages = nil
 	m.requests = nil
-	m.arrived = nil
+	m.receivedSnapshots = nil
 	m.failed = nil
-	m.busy = 0
-	m.next = 0
+	m.busyUntil = 0
+	m.nextRoundAt = 0
 	m.leads = nil
-	m.finish = nil
+	m.finishSnapshot = nil
 	m.applying = 0
 	m.landed = nil
 	m.machine = replica.NewMachine(m)
@@ -107,7 +107,7 @@ func (m *member) start() {
 		m.machine.ApplyInBackground(from, m.background)
 	}
 	if err := m.open(); err != nil {
-		m.stopped(err)
+		m.stopAfterError(err)
 		return
 	}
 	m.round()
@@ -126,7 +126,7 @@ func (m *member) open() (err error) {
 	if err != nil {
 		return err
 	}
-	if m.founds && m.log.Last() == 0 {
+	if m.isFounder && m.log.Last() == 0 {
 		if err := m.log.Reset(raftpb.HardState{Term: 1}, journal.Base{Index: 1, Term: 1, Members: m.n.w.founders()}); err != nil {
 			return err
 		}
@@ -135,10 +135,10 @@ func (m *member) open() (err error) {
 	return err
 }
 
-// stopped crashes the node after an error of its log. The error is a violation unless an injected disk fault explains
+// stopAfterError crashes the node after an error of its log. The error is a violation unless an injected disk fault explains
 // it.
-func (m *member) stopped(err error) {
-	if !m.damaged(err) && !errors.Is(err, errFullDisk) {
+func (m *member) stopAfterError(err error) {
+	if !m.recoverFromBitFlip(err) && !errors.Is(err, errFullDisk) {
 		m.n.w.violate("log", "node %d stops: %v", m.n.index, err)
 	}
 	m.n.w.logf("node %d stops: %v", m.n.index, err)
@@ -150,10 +150,10 @@ func (m *member) stopped(err error) {
 func (m *member) crash() {
 	for _, n := range m.n.w.nodes {
 		if o := n.member; o != nil && o != m && !m.n.w.chance(0.3) {
-			life := o.life
+			generation := o.generation
 			m.n.w.after(m.n.w.latency(), func() {
-				o.n.awake(func() {
-					if o.life == life && o.raft != nil {
+				o.n.whenResumed(func() {
+					if o.generation == generation && o.raft != nil {
 						o.raft.Unreachable(m.id)
 						o.roundAt(0)
 					}
@@ -161,15 +161,15 @@ func (m *member) crash() {
 			})
 		}
 	}
-	m.life++
+	m.generation++
 	m.raft = nil
 	if m.n.w.chance(0.5) {
 		m.disk.Kill()
 	} else {
 		m.disk.Crash(m.n.w.rng)
 	}
-	if m.rots != nil {
-		m.rots()
+	if m.corruptOnCrash != nil {
+		m.corruptOnCrash()
 	}
 }
 
@@ -177,21 +177,21 @@ func (m *member) crash() {
 // earlier round is already scheduled.
 func (m *member) roundAt(at time.Duration) {
 	w := m.n.w
-	at = max(at, m.busy, w.now)
-	if m.next != 0 && m.next <= at {
+	at = max(at, m.busyUntil, w.now)
+	if m.nextRoundAt != 0 && m.nextRoundAt <= at {
 		return
 	}
-	m.next = at
-	life := m.life
+	m.nextRoundAt = at
+	generation := m.generation
 	w.after(at-w.now, func() {
 		switch {
-		case m.life != life || m.next != at:
+		case m.generation != generation || m.nextRoundAt != at:
 			// The process has crashed, or this round has been rescheduled.
-		case m.n.stillUntil > w.now:
-			m.next = 0
-			m.roundAt(m.n.stillUntil)
+		case m.n.suspendedUntil > w.now:
+			m.nextRoundAt = 0
+			m.roundAt(m.n.suspendedUntil)
 		default:
-			m.next = 0
+			m.nextRoundAt = 0
 			m.round()
 		}
 	})
@@ -208,14 +208,14 @@ func (m *member) round() {
 	m.requests = nil
 	synced := m.disk.Syncs
 	if err := m.runRaft(now); err != nil {
-		m.stopped(err)
+		m.stopAfterError(err)
 		return
 	}
 	if m.disk.Syncs > synced {
-		m.busy = m.n.w.now + m.n.storeLatency()
+		m.busyUntil = m.n.w.now + m.n.storeLatency()
 	}
 	// Convert Raft's wake-up time from the member's clock to virtual time. This is the inverse of Clock.
-	m.roundAt((m.raft.Wake()-time.Hour)*100/time.Duration(m.rate) + 1)
+	m.roundAt((m.raft.Wake()-time.Hour)*100/time.Duration(m.clockRate) + 1)
 }
 
 // runRaft lets Raft do its pending work, and then starts a snapshot if Raft wants one. It also sometimes starts a
@@ -228,15 +228,15 @@ func (m *member) runRaft(now time.Duration) error {
 		return m.failed
 	}
 	if m.raft.WantsSnapshot() || (m.applying > 0 && m.n.w.chance(0.02)) {
-		return m.save()
+		return m.startSnapshot()
 	}
 	return nil
 }
 
-// save takes a snapshot of the current state. Writing it takes some virtual time, after which the log is compacted up
+// startSnapshot takes a snapshot of the current state. Writing it takes some virtual time, after which the log is compacted up
 // to the previous snapshot.
-func (m *member) save() error {
-	if m.finish != nil {
+func (m *member) startSnapshot() error {
+	if m.finishSnapshot != nil {
 		return nil
 	}
 	content, err := m.machine.Content()
@@ -244,27 +244,27 @@ func (m *member) save() error {
 		return err
 	}
 	base := m.raft.Applied()
-	life := m.life
-	m.finish = func() {
-		m.finish = nil
+	generation := m.generation
+	m.finishSnapshot = func() {
+		m.finishSnapshot = nil
 		var text bytes.Buffer
 		err := content.Write(&text)
 		content.Release()
 		if base.Index > m.saved.base.Index { // A newer snapshot may have arrived from the leader in the meantime.
-			m.saved = saved{base, text.Bytes()}
+			m.saved = snapshot{base, text.Bytes()}
 		}
 		if err != nil {
-			m.stopped(err)
+			m.stopAfterError(err)
 			return
 		}
 		if err := m.raft.Compact(base); err != nil {
-			m.stopped(err)
+			m.stopAfterError(err)
 		}
 	}
 	m.n.w.after(m.n.w.between(0, time.Second), func() {
-		m.n.awake(func() {
-			if m.life == life && m.finish != nil {
-				m.finish()
+		m.n.whenResumed(func() {
+			if m.generation == generation && m.finishSnapshot != nil {
+				m.finishSnapshot()
 			}
 		})
 	})
@@ -273,8 +273,8 @@ func (m *member) save() error {
 
 // content returns the current state, encoded as a snapshot.
 func (m *member) content() ([]byte, error) {
-	if m.finish != nil {
-		m.finish()
+	if m.finishSnapshot != nil {
+		m.finishSnapshot()
 	}
 	content, err := m.machine.Content()
 	if err != nil {
@@ -291,7 +291,7 @@ func (m *member) Send(msg quorum.Message) {
 	w := m.n.w
 	to := w.memberOf(msg.To)
 	if to == nil || w.cut[link{m.n, to.n}] {
-		m.sent(&msg, false)
+		m.reportSnapshotSent(&msg, false)
 		return
 	}
 	if msg.Type != raftpb.MsgSnap {
@@ -299,28 +299,28 @@ func (m *member) Send(msg quorum.Message) {
 		return
 	}
 	content := m.saved
-	life := m.life
+	generation := m.generation
 	w.after(w.latency(), func() {
 		arrives := to.raft != nil
 		if arrives {
-			to.arrived = append(to.arrived, content)
+			to.receivedSnapshots = append(to.receivedSnapshots, content)
 			to.receive(msg)
 		}
-		if m.life == life {
-			m.sent(&msg, arrives)
+		if m.generation == generation {
+			m.reportSnapshotSent(&msg, arrives)
 		}
 	})
 }
 
-// sent reports to Raft whether a snapshot was delivered. It ignores other messages.
-func (m *member) sent(msg *quorum.Message, arrived bool) {
+// reportSnapshotSent reports to Raft whether a snapshot was delivered. It ignores other messages.
+func (m *member) reportSnapshotSent(msg *quorum.Message, arrived bool) {
 	if msg.Type != raftpb.MsgSnap {
 		return
 	}
-	life := m.life
+	generation := m.generation
 	to := msg.To
 	m.n.w.after(0, func() {
-		if m.life == life {
+		if m.generation == generation {
 			m.raft.SnapshotSent(to, arrived)
 			m.roundAt(0)
 		}
@@ -336,10 +336,10 @@ func (m *member) receive(msg quorum.Message) {
 
 // Install implements quorum.World.
 func (m *member) Install(base journal.Base) error {
-	for _, s := range m.arrived {
+	for _, s := range m.receivedSnapshots {
 		if s.base.Index == base.Index && s.base.Term == base.Term {
 			m.saved = s
-			m.arrived = nil
+			m.receivedSnapshots = nil
 			m.applied = base.Index
 			return m.machine.Restore(bytes.NewReader(s.content))
 		}
@@ -350,7 +350,7 @@ func (m *member) Install(base journal.Base) error {
 // Apply implements quorum.World.
 func (m *member) Apply(entries []quorum.Committed) {
 	for i := range entries {
-		m.n.w.truth.committed(m.n, &entries[i])
+		m.n.w.checker.recordEntry(m.n, &entries[i])
 		m.applied = entries[i].Index
 	}
 	m.machine.Commit(entries)
@@ -360,14 +360,14 @@ func (m *member) Apply(entries []quorum.Committed) {
 // random order.
 func (m *member) background(apply func()) {
 	w := m.n.w
-	life := m.life
+	generation := m.generation
 	m.applying++
 	if m.applying > 1 {
 		w.reach("several entries are applied in the background")
 	}
 	w.after(m.n.storeLatency(), func() {
-		m.n.awake(func() {
-			if m.life == life {
+		m.n.whenResumed(func() {
+			if m.generation == generation {
 				apply()
 				m.applying--
 			}
@@ -390,15 +390,15 @@ func (m *member) Stands(now quorum.Standing) {
 
 	// The node reacts after a delay, so an old leader's coordinator keeps running for a while.
 	w := m.n.w
-	life := m.life
-	notices := w.between(0, 10*time.Millisecond)
+	generation := m.generation
+	delay := w.between(0, 10*time.Millisecond)
 	if leads == nil {
-		notices = w.between(0, time.Second)
+		delay = w.between(0, time.Second)
 	}
-	w.after(notices, func() {
-		m.n.awake(func() {
+	w.after(delay, func() {
+		m.n.whenResumed(func() {
 			switch {
-			case m.life != life || m.leads != leads:
+			case m.generation != generation || m.leads != leads:
 				// The process has crashed, or the leadership has changed again.
 			case leads == nil:
 				w.logf("node %d notices that it does not lead", m.n.index)
@@ -434,14 +434,14 @@ func (m *member) Queue(r *replica.Request) bool {
 // Land implements replica.Host.
 func (m *member) Land(f *replica.Flight) {
 	w := m.n.w
-	life := m.life
-	if w.strikes(standstill, w.plan.Standstill) {
-		m.n.standStill()
+	generation := m.generation
+	if w.injectFault(suspension, w.plan.Standstill) {
+		m.n.suspend()
 	}
 	m.landed = append(m.landed, f)
 	w.after(w.between(0, 100*time.Microsecond), func() {
-		m.n.awake(func() {
-			if m.life == life {
+		m.n.whenResumed(func() {
+			if m.generation == generation {
 				next := m.landed[0]
 				m.landed = m.landed[1:]
 				next.Answer()
@@ -471,22 +471,22 @@ func (w *world) memberOf(id uint64) *member {
 	return nil
 }
 
-// sure returns the member that is certain to be the leader, or nil. It also checks I9: there is at most one such
+// certainLeader returns the member that is certain to be the leader, or nil. It also checks I9: there is at most one such
 // member, and it has applied every committed entry.
-func (w *world) sure() *member {
-	var sure *member
+func (w *world) certainLeader() *member {
+	var leader *member
 	for _, n := range w.nodes {
 		m := n.member
 		if m == nil || m.raft == nil || m.leads == nil || m.leads.Check() != nil {
 			continue
 		}
-		if sure != nil {
-			w.violate("I9", "nodes %d and %d are both sure to lead", sure.n.index, n.index)
+		if leader != nil {
+			w.violate("I9", "nodes %d and %d are both sure to lead", leader.n.index, n.index)
 		}
-		if m.applied < w.truth.last {
-			w.violate("I9", "node %d is sure to lead, and lacks entries %d to %d", n.index, m.applied+1, w.truth.last)
+		if m.applied < w.checker.lastIndex {
+			w.violate("I9", "node %d is sure to lead, and lacks entries %d to %d", n.index, m.applied+1, w.checker.lastIndex)
 		}
-		sure = m
+		leader = m
 	}
-	return sure
+	return leader
 }

@@ -17,15 +17,15 @@ import (
 // add them again. The store's production rules (replica.View) decide how the cluster reacts.
 
 // removalStage is a node's stage in being removed from the cluster.
-type fate int
+type removalStage int
 
 const (
 	// staying means that the node is not being removed.
-	stays fate = iota
+	staying removalStage = iota
 	// leaving means that operators have asked for the node's removal, and will stop it when it has lost its vote.
-	leaves
+	leaving
 	// removed means that the node has been stopped.
-	gone
+	removed
 )
 
 func (n *node) name() string { return strconv.Itoa(n.index) }
@@ -35,68 +35,68 @@ func (w *world) scheduleMembers() {
 	if !w.plan.Log || w.plan.Nodes == 1 {
 		return
 	}
-	w.arrange()
+	w.advanceMembership()
 	w.every(w.plan.LostDisk, func() {
 		n := w.nodes[w.rng.IntN(len(w.nodes))]
-		if !w.whole() || !n.alive {
+		if !w.clusterComplete() || !n.alive {
 			return // Operators repair one node at a time, because the cluster needs a majority.
 		}
 		w.faults[lostDisk]++
-		if w.rng.IntN(2) == 0 && n.member.rot() {
+		if w.rng.IntN(2) == 0 && n.member.injectBitFlip() {
 			n.crash()
 			return
 		}
 		w.logf("node %d loses its disk", n.index)
-		n.member.empty()
+		n.member.replaceDisk()
 		n.crash()
 	})
 	w.every(w.plan.Removal, func() {
 		n := w.nodes[w.rng.IntN(len(w.nodes))]
-		if w.whole() && n.alive {
+		if w.clusterComplete() && n.alive {
 			w.faults[removal]++
 			w.logf("node %d is to leave", n.index)
-			n.member.fate = leaves
+			n.member.removal = leaving
 		}
 	})
 }
 
-// whole reports whether the cluster has a leader, and every node is a voter with its current disk.
-func (w *world) whole() bool {
-	leader := w.sure()
+// clusterComplete reports whether the cluster has a leader, and every node is a voter with its current disk.
+func (w *world) clusterComplete() bool {
+	leader := w.certainLeader()
 	if leader == nil {
 		return false
 	}
-	now := leader.raft.Applied().Members
-	if len(now.VotersOutgoing) > 0 || len(now.Voters) != len(w.nodes) {
+	members := leader.raft.Applied().Members
+	if len(members.VotersOutgoing) > 0 || len(members.Voters) != len(w.nodes) {
 		return false
 	}
 	for _, n := range w.nodes {
-		if n.member.fate != stays || !slices.Contains(now.Voters, n.member.id) {
+		if n.member.removal != staying || !slices.Contains(members.Voters, n.member.id) {
 			return false
 		}
 	}
 	return true
 }
 
-// arrange lets the leader and the operators take their next step in any membership change, and then reschedules itself.
-func (w *world) arrange() {
-	if leader := w.sure(); leader != nil && !leader.n.isSuspended() {
-		leader.arrange()
+// advanceMembership lets the leader and the operators take their next step in any membership change, and then reschedules itself.
+func (w *world) advanceMembership() {
+	if leader := w.certainLeader(); leader != nil && !leader.n.isSuspended() {
+		leader.changeMembers()
 	}
 	for _, n := range w.nodes {
-		n.member.operate()
+		n.member.advanceRemoval()
 	}
-	w.after(electionTimeout/4, w.arrange)
+	w.after(electionTimeout/4, w.advanceMembership)
 }
 
-// arrange makes the next membership change, as replica.Store does a few times per second while it leads.
-func (m *member) arrange() {
+// changeMembers makes the next membership change, as replica.Store does a few times per second while it leads.
+func (m *member) changeMembers() {
 	w := m.n.w
 	v := replica.View{Self: m.n.name(), Names: w.directories, Now: m.raft.Applied().Members, Answers: make(map[string]uint64), Behind: make(map[uint64]uint64)}
 	m.raft.Behind(v.Behind)
 	for _, n := range w.nodes {
 		o := n.member
-		if o.fate == stays {
+		if o.removal == staying {
 			v.Wanted = append(v.Wanted, replica.Member{Name: n.name()})
 		}
 		connected := !w.cut[link{m.n, n}] && !w.cut[link{n, m.n}]
@@ -105,7 +105,7 @@ func (m *member) arrange() {
 			w.directories[o.id] = n.name()
 		}
 	}
-	if m.fate != stays {
+	if m.removal != staying {
 		if heir := v.Heir(); heir != 0 {
 			_ = m.raft.Transfer(heir)
 			m.roundAt(0)
@@ -122,13 +122,13 @@ func (m *member) arrange() {
 	m.roundAt(0)
 }
 
-// operate plays the operators' part in removing a node. They stop it once it has lost its vote, and later bring it back
+// advanceRemoval plays the operators' part in removing a node. They stop it once it has lost its vote, and later bring it back
 // with an empty disk.
-func (m *member) operate() {
+func (m *member) advanceRemoval() {
 	w := m.n.w
-	switch m.fate {
-	case leaves:
-		leader := w.sure()
+	switch m.removal {
+	case leaving:
+		leader := w.certainLeader()
 		if leader == nil || leader == m {
 			return // The node may still be a voter.
 		}
@@ -137,40 +137,40 @@ func (m *member) operate() {
 			return
 		}
 		w.logf("node %d is stopped for good", m.n.index)
-		m.fate = gone
+		m.removal = removed
 		m.n.crash()
-		back := w.between(0, 5*time.Second)
-		w.after(back, func() {
+		downtime := w.between(0, 5*time.Second)
+		w.after(downtime, func() {
 			w.logf("node %d is to come back, with an empty disk", m.n.index)
-			m.fate = stays
-			m.empty()
+			m.removal = staying
+			m.replaceDisk()
 			m.n.start()
 		})
-	case stays, gone:
+	case staying, removed:
 	}
 }
 
-// empty gives the node an empty disk, and with it a new Raft ID.
-func (m *member) empty() {
+// replaceDisk gives the node an empty disk, and with it a new Raft ID.
+func (m *member) replaceDisk() {
 	m.n.w.lastID++
 	m.id = m.n.w.lastID
 	m.disk = simdisk.New()
-	m.saved = saved{}
-	m.founds = false
-	m.rotten = false
+	m.saved = snapshot{}
+	m.isFounder = false
+	m.corrupted = false
 }
 
-// rot arranges for the next crash to flip a bit in one of the log's files other than the last. It returns false if the
+// injectBitFlip arranges for the next crash to flip a bit in one of the log's files other than the last. It returns false if the
 // log has only one file.
-func (m *member) rot() bool {
+func (m *member) injectBitFlip() bool {
 	names, _ := m.disk.Names()
 	if len(names) < 2 {
 		return false
 	}
 	m.n.w.logf("a bit of node %d's log flips", m.n.index)
-	m.rotten = true
-	m.rots = func() {
-		m.rots = nil
+	m.corrupted = true
+	m.corruptOnCrash = func() {
+		m.corruptOnCrash = nil
 		content := m.disk.Bytes(names[m.n.w.rng.IntN(len(names)-1)])
 		content[m.n.w.rng.IntN(len(content))] ^= 1 << m.n.w.rng.IntN(8)
 		m.disk.Reload()
@@ -178,13 +178,13 @@ func (m *member) rot() bool {
 	return true
 }
 
-// damaged reports whether an error was caused by an injected bit flip. If so, it gives the node an empty disk.
-func (m *member) damaged(err error) bool {
-	if !m.rotten || !errors.Is(err, journal.ErrDamaged) {
+// recoverFromBitFlip reports whether an error was caused by an injected bit flip. If so, it gives the node an empty disk.
+func (m *member) recoverFromBitFlip(err error) bool {
+	if !m.corrupted || !errors.Is(err, journal.ErrDamaged) {
 		return false
 	}
 	m.n.w.logf("node %d finds the damage: %v", m.n.index, err)
-	m.empty()
+	m.replaceDisk()
 	return true
 }
 

@@ -15,7 +15,7 @@ import (
 // transactions, so the checker's records determine every result that the store must return.
 
 // Due implements storage.Store.
-func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error) {
+func (t *checker) Due(ctx context.Context, now int64, limit int) ([]string, error) {
 	due, err := t.Store.Due(ctx, now, limit)
 	if err != nil {
 		return due, err
@@ -35,7 +35,7 @@ func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error)
 
 // checkRows checks the row locks of a transaction after a Batch. The store must hold exactly the locks that the
 // transaction's branches have.
-func (t *truth) checkRows(r *record, before *storage.State) {
+func (t *checker) checkRows(r *record, before *storage.State) {
 	for _, b := range slices.Concat(before.Branches, r.state.Branches) {
 		for _, row := range rowKeys(b.ResourceID, b.LockKey) {
 			t.checkRow(r, row)
@@ -44,26 +44,26 @@ func (t *truth) checkRows(r *record, before *storage.State) {
 }
 
 // checkRow checks that the store's list of locks, its lock check and the branches of r all agree about one row.
-func (t *truth) checkRow(r *record, row storage.RowKey) {
-	got := false
-	others := false
+func (t *checker) checkRow(r *record, row storage.RowKey) {
+	lockedBySelf := false
+	lockedByOthers := false
 	exclusive := false
 	_ = t.Store.ScanLocks(context.Background(), func(locked storage.RowKey, l storage.Lock) bool {
 		if locked == row {
-			got = got || l.XID == r.state.XID
-			others = others || l.XID != r.state.XID
+			lockedBySelf = lockedBySelf || l.XID == r.state.XID
+			lockedByOthers = lockedByOthers || l.XID != r.state.XID
 			exclusive = exclusive || !l.Shared
 		}
 		return true
 	})
-	if got && others && exclusive {
+	if lockedBySelf && lockedByOthers && exclusive {
 		t.w.violate("I5", "%s: row %q has several holders, and an exclusive one", r.state.XID, row)
 	}
-	if held := t.holder("", row) != nil; held != (got || others) {
+	if held := t.otherLockOn("", row) != nil; held != (lockedBySelf || lockedByOthers) {
 		t.w.violate("I4", "row %q: the store's check says locked is %t, its list does not", row, held)
 	}
-	if want := locks(&r.state, row); got != want {
-		t.w.violate("I4", "%s: row %q: locked is %t, should be %t", r.state.XID, row, got, want)
+	if want := holdsRow(&r.state, row); lockedBySelf != want {
+		t.w.violate("I4", "%s: row %q: locked is %t, should be %t", r.state.XID, row, lockedBySelf, want)
 	}
 }
 
@@ -72,15 +72,15 @@ func rowKeys(resource, key string) []storage.RowKey {
 	return rows
 }
 
-// locks reports whether a branch of the transaction holds the row.
-func locks(s *storage.State, row storage.RowKey) bool {
+// holdsRow reports whether a branch of the transaction holds the row.
+func holdsRow(s *storage.State, row storage.RowKey) bool {
 	return slices.ContainsFunc(s.Branches, func(b storage.Branch) bool {
 		return b.Locked && slices.Contains(rowKeys(b.ResourceID, b.LockKey), row)
 	})
 }
 
-// holder returns a lock on the row that belongs to a transaction other than xid, or nil.
-func (t *truth) holder(xid string, row storage.RowKey) *storage.Lock {
+// otherLockOn returns a lock on the row that belongs to a transaction other than xid, or nil.
+func (t *checker) otherLockOn(xid string, row storage.RowKey) *storage.Lock {
 	if held, ok := errors.AsType[*storage.LockHeld](t.CheckLocks(context.Background(), xid, []storage.RowKey{row})); ok {
 		return &held.Holder
 	}
@@ -88,18 +88,18 @@ func (t *truth) holder(xid string, row storage.RowKey) *storage.Lock {
 }
 
 // parkedHolds reports whether a transaction that waits for an operator holds the row.
-func (t *truth) parkedHolds(d *database, row int) bool {
-	held := t.holder("", rowKeys(d.name, lockKey(row))[0])
+func (t *checker) parkedHolds(d *database, row int) bool {
+	held := t.otherLockOn("", rowKeys(d.name, lockKey(row))[0])
 	return held != nil && t.records[held.XID].parked()
 }
 
-// answeredQuery checks the response to a lock query at the moment when it is sent. Reservations are checked separately,
+// checkQueryResponse checks the response to a lock query at the moment when it is sent. Reservations are checked separately,
 // by rush.
-func (t *truth) answeredQuery(n *node, r request, lockable bool) {
+func (t *checker) checkQueryResponse(n *node, r request, lockable bool) {
 	q := r.message.(*protocol.GlobalLockQuery)
 	op := ext.OpOf(r.head)
 	if op == ext.OpClaim {
-		t.answeredClaim(q.XID, ext.ParseClaim(r.head), lockable)
+		t.checkClaimResponse(q.XID, ext.ParseClaim(r.head), lockable)
 	}
 	if op != ext.OpCheckRows && op != ext.OpCheckTables {
 		return
@@ -117,7 +117,7 @@ func (t *truth) answeredQuery(n *node, r request, lockable bool) {
 		case op == ext.OpCheckTables: // Each simulated database has only one table.
 			free = free && !slices.ContainsFunc(other.state.Branches, func(b storage.Branch) bool { return b.Locked && b.ResourceID == q.ResourceID })
 		default:
-			free = free && !locks(&other.state, rowKeys(q.ResourceID, q.LockKey)[0])
+			free = free && !holdsRow(&other.state, rowKeys(q.ResourceID, q.LockKey)[0])
 		}
 	}
 	if lockable == free {
@@ -131,7 +131,7 @@ func (t *truth) answeredQuery(n *node, r request, lockable bool) {
 }
 
 // checkBranches checks that a transaction's branches are consistent with its status after a Batch.
-func (t *truth) checkBranches(r *record, b *storage.Batch, before *storage.State) {
+func (t *checker) checkBranches(r *record, b *storage.Batch, before *storage.State) {
 	status := txn.Status(&r.state)
 	justDecided := decisionOf(before.Global.Status) == undecided && r.decision != undecided
 	for i := range r.state.Branches {
@@ -145,14 +145,14 @@ func (t *truth) checkBranches(r *record, b *storage.Batch, before *storage.State
 		}
 	}
 	if b.Finish != nil && r.saga() && r.decision != undecided {
-		if !r.reported[r.decision] && !t.w.saga.did[b.XID][r.decision] {
+		if !r.reported[r.decision] && !t.w.saga.carriedOut[b.XID][r.decision] {
 			t.w.violate("I1", "%s: ends as %s, which neither its client nor its application did", b.XID, status)
 		}
 	}
 }
 
-// report records that a saga's client has reported its final outcome.
-func (t *truth) report(xid string, s protocol.GlobalStatus) {
+// recordSagaReport records that a saga's client has reported its final outcome.
+func (t *checker) recordSagaReport(xid string, s protocol.GlobalStatus) {
 	if r := t.records[xid]; r != nil && (s == protocol.StatusCommitted || s == protocol.StatusRollbacked) {
 		r.reported[decisionOf(s)] = true
 	}

@@ -59,7 +59,7 @@ type brokenStore struct {
 }
 
 func (s *brokenStore) Apply(ctx context.Context, b *storage.Batch) error {
-	b = s.change(b)
+	b = s.mutate(b)
 	err := s.Store.Apply(ctx, b)
 	if !errors.Is(err, storage.ErrMoved) {
 		return err
@@ -76,8 +76,8 @@ func (s *brokenStore) Apply(ctx context.Context, b *storage.Batch) error {
 	return err
 }
 
-// change returns a copy of b with the mutant's defect applied.
-func (s *brokenStore) change(b *storage.Batch) *storage.Batch {
+// mutate returns a copy of b with the mutant's defect applied.
+func (s *brokenStore) mutate(b *storage.Batch) *storage.Batch {
 	c := *b
 	c.LeadsTo(nil) // Drop the cached result of the original Batch. It is stale, and would reveal every mutant trivially.
 	switch s.mutant {
@@ -133,13 +133,13 @@ func (s *brokenStore) LastID(ctx context.Context) (int64, error) {
 	return s.Store.LastID(ctx)
 }
 
-// hastyStore acknowledges a Batch before it is durable.
-type hastyStore struct {
+// earlyAckStore acknowledges a Batch before it is durable.
+type earlyAckStore struct {
 	storage.Store
 	n *node
 }
 
-func (s *hastyStore) Submit(b *storage.Batch, done func(error)) error {
+func (s *earlyAckStore) Submit(b *storage.Batch, done func(error)) error {
 	if err := s.Store.Submit(b, func(error) {}); err != nil {
 		return err
 	}
@@ -147,8 +147,8 @@ func (s *hastyStore) Submit(b *storage.Batch, done func(error)) error {
 	return nil
 }
 
-// head returns a request's head map with the mutant's defect applied.
-func (m Mutant) head(r request) ext.Head {
+// mutateHead returns a request's head map with the mutant's defect applied.
+func (m Mutant) mutateHead(r request) ext.Head {
 	if _, registers := r.message.(*protocol.BranchRegister); registers && m == RequestKeysIgnored {
 		e := ext.ParseRegister(r.head)
 		e.RequestKey = ""
@@ -157,8 +157,8 @@ func (m Mutant) head(r request) ext.Head {
 	return r.head
 }
 
-// answer returns a response to a client with the mutant's defect applied.
-func (m Mutant) answer(a protocol.Message, head map[string]string) protocol.Message {
+// mutateResponse returns a response to a client with the mutant's defect applied.
+func (m Mutant) mutateResponse(a protocol.Message, head map[string]string) protocol.Message {
 	c, ok := a.(*protocol.GlobalCommitResult)
 	if m != TrueStatusToJava || !ok || head == nil {
 		return a
@@ -167,13 +167,13 @@ func (m Mutant) answer(a protocol.Message, head map[string]string) protocol.Mess
 	return &protocol.GlobalCommitResult{TxResult: c.TxResult, Status: outcome.Status}
 }
 
-// order returns a phase-two request with the mutant's defect applied. If forged is not nil, it is the response, and the
+// mutateOrder returns a phase-two request with the mutant's defect applied. If forged is not nil, it is the response, and the
 // request must not be delivered.
-func (m Mutant) order(o protocol.Message) (order, forged protocol.Message) {
+func (m Mutant) mutateOrder(o protocol.Message) (order, forged protocol.Message) {
 	body, decided := orderOf(o)
 	switch {
 	case m == OrdersForged:
-		return o, result(body, decided, done(decided), "")
+		return o, phaseTwoResponse(body, decided, successStatus(decided), "")
 	case m == OrdersSwapped && decided == rollback:
 		return &protocol.BranchCommit{BranchOrder: body}, nil
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// machine configures the simulated coordinators. Its durations are short, so that a run sees many timeouts and retries.
-var machine = txn.Machine{AnswerMillis: 4_000, RetryMillis: 200, RetryMaxMillis: 2_000, NotFoundGraceMillis: notFoundGrace.Milliseconds()}
+// baseMachine configures the simulated coordinators. Its durations are short, so that a run sees many timeouts and retries.
+var baseMachine = txn.Machine{AnswerMillis: 4_000, RetryMillis: 200, RetryMaxMillis: 2_000, NotFoundGraceMillis: notFoundGrace.Milliseconds()}
 
 const (
 	answerTimeout = 2 * time.Second
@@ -33,25 +33,25 @@ type node struct {
 	mutant  Mutant
 	// generation increases whenever the coordinator is stopped or restarted. Work left over from an earlier generation,
 	// such as a task or a reply in flight, sees a different number and does nothing.
-	life int
+	generation int
 	// alive is true while the process runs, and up is true while its coordinator runs.
 	alive, up bool
 	tasks     []*task
 	// unanswered holds the requests of this generation that have no response yet, by their arrival number.
 	unanswered map[uint64]request
 	// lastArrival is the arrival number of the latest request.
-	requests uint64
+	lastArrival uint64
 	// pending counts the work of this generation that is scheduled without a task, or that waits for the arbiter.
 	pending int
-	// lastAnswers collects the responses while the coordinator closes. The coordinator produces them in map iteration
+	// closingAnswers collects the responses while the coordinator closes. The coordinator produces them in map iteration
 	// order, so they are sorted before they are sent.
-	lastAnswers map[uint64]func()
+	closingAnswers map[uint64]func()
 	// skew is the error of the node's clock. bootedAt is the time that the clock showed at the last start, to which a
 	// crash may set it back.
 	skew     time.Duration
 	bootedAt time.Time
-	// stillUntil is the time when a suspended node resumes.
-	stillUntil time.Duration
+	// suspendedUntil is the time when a suspended node resumes.
+	suspendedUntil time.Duration
 
 	coordinator *coordinator.Coordinator
 
@@ -73,29 +73,29 @@ func (n *node) clock() time.Time { return epoch.Add(n.w.now + n.skew) }
 func (n *node) start() {
 	n.alive = true
 	n.bootedAt = n.clock()
-	n.stillUntil = 0
+	n.suspendedUntil = 0
 	n.stop()
 	if n.member != nil {
 		n.member.start()
 		return
 	}
-	n.decide(n.store(n.life), &dispatcher{n: n, life: n.life})
+	n.startCoordinator(n.store(n.generation), &dispatcher{n: n, generation: n.generation})
 }
 
 // lead starts a coordinator for a new term of leadership.
 func (n *node) lead(leads *replica.Leadership) {
 	n.stop()
-	n.decide(leads, lead.Fenced(&dispatcher{n: n, life: n.life}, leads))
+	n.startCoordinator(leads, lead.Fenced(&dispatcher{n: n, generation: n.generation}, leads))
 }
 
-// decide creates and starts the node's coordinator.
-func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
-	life := n.life
+// startCoordinator creates and starts the node's coordinator.
+func (n *node) startCoordinator(store storage.Store, orders coordinator.Dispatcher) {
+	generation := n.generation
 	n.unanswered = make(map[uint64]request)
-	machine := machine
+	machine := baseMachine
 	machine.RetentionMillis = n.w.plan.Retention.Milliseconds()
 	machine.Parallel = n.w.plan.Parallel
-	n.w.logf("node %d starts life %d, clock off by %s", n.index, life, n.skew)
+	n.w.logf("node %d starts life %d, clock off by %s", n.index, generation, n.skew)
 	n.spawn(func() {
 		c, err := openCoordinator(coordinator.Config{
 			Store:      store,
@@ -103,9 +103,9 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1,
 			Dispatcher: orders,
 			Address:    n.address, WorkerID: n.index, Machine: machine,
-			Clock: n.clock, Arbiter: n.askArbiter, Recorder: n.w.truth,
+			Clock: n.clock, Arbiter: n.askArbiter, Recorder: n.w.checker,
 			Spawn: func(f func()) {
-				if n.life == life {
+				if n.generation == generation {
 					n.spawn(f)
 				}
 			},
@@ -113,19 +113,19 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 			OrdersInFlight: 4, OrdersQueued: 16, ReadMemory: n.w.plan.ReadMemory,
 		})
 		switch {
-		case n.life != life:
+		case n.generation != generation:
 			// The node has crashed or lost the leadership in the meantime.
 		case err != nil:
 			n.w.logf("node %d does not start: %v", n.index, err)
 			n.w.after(0, func() {
-				if n.life == life {
+				if n.generation == generation {
 					n.crash()
 				}
 			})
 		default:
 			n.up = true
 			n.coordinator = c
-			n.poll(life)
+			n.poll(generation)
 		}
 	})
 }
@@ -143,9 +143,9 @@ func openCoordinator(cfg coordinator.Config) (*coordinator.Coordinator, error) {
 }
 
 // poll periodically calls Poll and RecheckLocks, in place of the production coordinator's tickers.
-func (n *node) poll(life int) {
+func (n *node) poll(generation int) {
 	n.w.after(n.w.between(pollEvery/2, pollEvery), func() {
-		if n.life != life {
+		if n.generation != generation {
 			return
 		}
 		c := n.coordinator
@@ -156,19 +156,19 @@ func (n *node) poll(life int) {
 			if !n.w.plan.Log {
 				c.RecheckLocks()
 			}
-			n.poll(life)
+			n.poll(generation)
 		})
 	})
 }
 
 // stop ends the coordinator abruptly. Pending requests get no response.
 func (n *node) stop() {
-	n.life++
+	n.generation++
 	n.up = false
 	n.coordinator = nil
 	n.unanswered = nil
 	n.pending = 0
-	n.kill()
+	n.killTasks()
 }
 
 // crash kills the process, and schedules its restart. The restart may set the clock back to the exact time of the
@@ -180,10 +180,10 @@ func (n *node) crash() {
 	if n.member != nil {
 		n.member.crash()
 	}
-	life := n.life
+	generation := n.generation
 	n.w.after(n.w.between(50*time.Millisecond, 2*time.Second), func() {
-		wasRemoved := n.member != nil && n.member.fate == gone
-		if n.life != life || wasRemoved {
+		wasRemoved := n.member != nil && n.member.removal == removed
+		if n.generation != generation || wasRemoved {
 			return
 		}
 		if n.w.plan.MaxSkew > 0 && n.w.chance(0.3) {
@@ -199,18 +199,18 @@ func (n *node) jumpClock() {
 	n.w.logf("node %d: clock off by %s", n.index, n.skew)
 }
 
-// standStill suspends the process for a few seconds, as SIGSTOP would. Messages that arrive in the meantime wait.
-func (n *node) standStill() {
-	n.stillUntil = n.w.now + n.w.between(time.Second, 10*time.Second)
-	n.w.logf("node %d stands still until %s", n.index, n.stillUntil)
+// suspend suspends the process for a few seconds, as SIGSTOP would. Messages that arrive in the meantime wait.
+func (n *node) suspend() {
+	n.suspendedUntil = n.w.now + n.w.between(time.Second, 10*time.Second)
+	n.w.logf("node %d stands still until %s", n.index, n.suspendedUntil)
 }
 
-func (n *node) isSuspended() bool { return n.stillUntil > n.w.now }
+func (n *node) isSuspended() bool { return n.suspendedUntil > n.w.now }
 
-// awake runs f now, or when the suspended process resumes.
-func (n *node) awake(f func()) {
-	if wait := n.stillUntil - n.w.now; wait > 0 {
-		n.w.after(wait, func() { n.awake(f) })
+// whenResumed runs f now, or when the suspended process resumes.
+func (n *node) whenResumed(f func()) {
+	if wait := n.suspendedUntil - n.w.now; wait > 0 {
+		n.w.after(wait, func() { n.whenResumed(f) })
 		return
 	}
 	f()
@@ -219,40 +219,40 @@ func (n *node) awake(f func()) {
 // request sends a client's message to the node over the simulated network. Because messages may be lost or duplicated,
 // answer may be called any number of times.
 func (n *node) request(r request, answer func(protocol.Message, map[string]string)) {
-	n.w.deliver(r.once, func() { n.awake(func() { n.take(r, answer) }) })
+	n.w.deliver(r.once, func() { n.whenResumed(func() { n.handleRequest(r, answer) }) })
 }
 
-// take hands a request that has arrived to the coordinator.
-func (n *node) take(r request, answer func(protocol.Message, map[string]string)) {
+// handleRequest hands a request that has arrived to the coordinator.
+func (n *node) handleRequest(r request, answer func(protocol.Message, map[string]string)) {
 	if !n.up {
 		n.forward(r, answer)
 		return
 	}
-	life := n.life
-	n.requests++
-	id := n.requests
+	generation := n.generation
+	n.lastArrival++
+	id := n.lastArrival
 	n.unanswered[id] = r
-	n.coordinator.Handle(r.from, r.message, n.mutant.head(r), func(m protocol.Message, head map[string]string) {
+	n.coordinator.Handle(r.from, r.message, n.mutant.mutateHead(r), func(m protocol.Message, head map[string]string) {
 		send := func() {
-			m := n.mutant.answer(m, head)
-			n.answered(id, r, m, head)
+			m := n.mutant.mutateResponse(m, head)
+			n.checkResponse(id, r, m, head)
 			n.w.deliver(true, func() { answer(m, head) })
 		}
 		switch {
-		case n.life != life:
+		case n.generation != generation:
 			// The coordinator has stopped, so its response is lost.
-		case n.lastAnswers != nil && n.lastAnswers[id] == nil:
-			n.lastAnswers[id] = send
+		case n.closingAnswers != nil && n.closingAnswers[id] == nil:
+			n.closingAnswers[id] = send
 		default:
 			send()
 		}
 	})
 }
 
-// answered checks a response as it leaves the node.
-func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head) {
+// checkResponse checks a response as it leaves the node.
+func (n *node) checkResponse(id uint64, r request, m protocol.Message, head ext.Head) {
 	w := n.w
-	life := n.life
+	generation := n.generation
 	if _, open := n.unanswered[id]; !open {
 		w.violate("answers", "node %d answers %T%+v twice", n.index, r.message, r.message)
 	}
@@ -261,15 +261,15 @@ func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head)
 	if r.reserves() {
 		w.leasesEnd = max(w.leasesEnd, w.now+max(n.skew, 0)+reservationLease+2*pollEvery)
 		if w.rush != nil && n == w.arbiter() {
-			w.rush.answered(n, id, r, m.(*protocol.GlobalLockQueryResult).Lockable, ext.ParseConflict(head))
+			w.rush.checkReservation(n, id, r, m.(*protocol.GlobalLockQueryResult).Lockable, ext.ParseConflict(head))
 		}
 	}
 	presumed := w.presumed
-	w.truth.answered(n, r, m, head)
+	w.checker.checkResponse(n, r, m, head)
 	acknowledgedEarly := w.presumed > presumed
-	if acknowledgedEarly && w.plan.NodeCrash > 0 && w.strikes(crashedNode, 0.03) {
+	if acknowledgedEarly && w.plan.NodeCrash > 0 && w.injectFault(crashedNode, 0.03) {
 		w.after(0, func() { // Crash while the acknowledged begin is not durable yet.
-			if n.life == life {
+			if n.generation == generation {
 				n.crash()
 			}
 		})
@@ -311,8 +311,8 @@ func (r request) wait() time.Duration {
 // dispatcher sends a coordinator's phase-two requests to the simulated resource managers. It belongs to one generation
 // of a node.
 type dispatcher struct {
-	n    *node
-	life int
+	n          *node
+	generation int
 }
 
 var errNoAnswer = errors.New("no answer in time")
@@ -322,24 +322,24 @@ func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Mess
 	timeout time.Duration, done func(protocol.Message, error)) {
 	n := d.n
 	w := n.w
-	if n.life != d.life {
+	if n.generation != d.generation {
 		return
 	}
 	w.logf("node %d orders %T%+v", n.index, order, order)
-	w.truth.ordered(order)
+	w.checker.checkPhaseTwoRequest(order)
 
 	// finish is called for each response and for the timeout, but only the first call counts.
 	finished := false
 	finish := func(m protocol.Message, err error) {
-		n.awake(func() {
-			if !finished && n.life == d.life {
+		n.whenResumed(func() {
+			if !finished && n.generation == d.generation {
 				finished = true
 				done(m, err)
 			}
 		})
 	}
 	w.after(timeout, func() { finish(nil, errNoAnswer) })
-	order, forged := n.mutant.order(order)
+	order, forged := n.mutant.mutateOrder(order)
 	if forged != nil {
 		w.deliver(true, func() { finish(forged, nil) })
 		return
@@ -350,12 +350,12 @@ func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Mess
 		if p == nil || !p.running() {
 			return
 		}
-		m := p.obey(order)
+		m := p.handlePhaseTwo(order)
 		w.logf("%s answers %+v", resourceID, m)
 		w.deliver(false, func() { finish(m, nil) })
 	}
 	w.deliver(false, func() {
-		if w.strikes(slowOrder, w.plan.SlowOrder) {
+		if w.injectFault(slowOrder, w.plan.SlowOrder) {
 			w.after(w.between(100*time.Millisecond, 2*answerTimeout), carryOut)
 			return
 		}

@@ -19,8 +19,8 @@ type participant interface {
 	work(in scope, row int, delta int64, done func(ok bool))
 	// query sends a lock query.
 	query(r request, answered func(lockable bool))
-	// obey carries out a phase-two request and returns the response.
-	obey(order protocol.Message) protocol.Message
+	// handlePhaseTwo carries out a phase-two request and returns the response.
+	handlePhaseTwo(order protocol.Message) protocol.Message
 	// outcome returns whether a branch was committed or rolled back, or undecided if neither has happened.
 	outcome(branchID int64) decision
 	// balance returns the total of the participant's money. unfinished describes the leftovers of branches that have
@@ -34,16 +34,16 @@ type process struct {
 	w    *world
 	name string
 	// generation increases with each crash, so that callbacks from before the crash can be ignored.
-	life int
-	up   bool
+	generation int
+	up         bool
 	// ended maps a branch ID to the decision that was carried out for it.
 	ended map[int64]decision
 	// decisions maps an XID to the decision that was received for any of its branches.
-	told map[string]decision
+	decisions map[string]decision
 }
 
 func newProcess(w *world, name string) process {
-	return process{w: w, name: name, up: true, ended: make(map[int64]decision), told: make(map[string]decision)}
+	return process{w: w, name: name, up: true, ended: make(map[int64]decision), decisions: make(map[string]decision)}
 }
 
 func (p *process) resource() string                { return p.name }
@@ -52,7 +52,7 @@ func (p *process) outcome(branchID int64) decision { return p.ended[branchID] }
 
 func (p *process) crash() {
 	p.w.logf("%s crashes", p.name)
-	p.life++
+	p.generation++
 	p.up = false
 }
 
@@ -67,11 +67,11 @@ func (p *process) restart() {
 	}
 }
 
-// alive wraps a callback so that it is dropped if the process crashes before it runs.
-func (p *process) alive(f func()) func() {
-	life := p.life
+// unlessCrashed wraps a callback so that it is dropped if the process crashes before it runs.
+func (p *process) unlessCrashed(f func()) func() {
+	generation := p.generation
 	return func() {
-		if p.up && p.life == life {
+		if p.up && p.generation == generation {
 			f()
 		}
 	}
@@ -94,9 +94,9 @@ func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answe
 		c.tries = 1
 		c.request.once = true
 	}
-	life := p.life
+	generation := p.generation
 	p.w.call(c, func(answer protocol.Message) {
-		if p.life != life {
+		if p.generation != generation {
 			return
 		}
 		result, _ := answer.(*protocol.BranchRegisterResult)
@@ -106,9 +106,9 @@ func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answe
 
 // query implements participant. A missing response counts as a refusal. answered is not called after a crash.
 func (p *process) query(r request, answered func(lockable bool)) {
-	life := p.life
+	generation := p.generation
 	p.w.call(call{request: r, tries: 2}, func(answer protocol.Message) {
-		if p.life != life {
+		if p.generation != generation {
 			return
 		}
 		result, _ := answer.(*protocol.GlobalLockQueryResult)
@@ -126,10 +126,10 @@ func (p *process) reportFailed(m *protocol.BranchRegister, branchID int64) {
 
 // end records that a branch has ended, and checks that its transaction has not received the opposite decision (I1).
 func (p *process) end(o protocol.BranchOrder, d decision) {
-	if before := p.told[o.XID]; before != undecided && before != d {
+	if before := p.decisions[o.XID]; before != undecided && before != d {
 		p.w.violate("I1", "%s: %s was told to %s and to %s", o.XID, p.name, before, d)
 	}
-	p.told[o.XID] = d
+	p.decisions[o.XID] = d
 	p.ended[o.BranchID] = d
 }
 
@@ -141,8 +141,8 @@ func orderOf(m protocol.Message) (protocol.BranchOrder, decision) {
 	return m.(*protocol.BranchRollback).BranchOrder, rollback
 }
 
-// result builds the response to a phase-two request.
-func result(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why string) protocol.Message {
+// phaseTwoResponse builds the response to a phase-two request.
+func phaseTwoResponse(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why string) protocol.Message {
 	head := protocol.OK()
 	head.Message = why
 	outcome := protocol.BranchOutcome{TxResult: head, XID: o.XID, BranchID: o.BranchID, Status: s}
@@ -152,36 +152,36 @@ func result(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why str
 	return &protocol.BranchRollbackResult{BranchOutcome: outcome}
 }
 
-// done returns the status of a phase-two request that has been carried out.
-func done(d decision) protocol.BranchStatus {
+// successStatus returns the status of a phase-two request that has been carried out.
+func successStatus(d decision) protocol.BranchStatus {
 	if d == commit {
 		return protocol.BranchPhaseTwoCommitted
 	}
 	return protocol.BranchPhaseTwoRollbacked
 }
 
-// again returns the status of a phase-two request that has failed and must be retried.
-func again(d decision) protocol.BranchStatus {
+// retryableStatus returns the status of a phase-two request that has failed and must be retried.
+func retryableStatus(d decision) protocol.BranchStatus {
 	if d == commit {
 		return protocol.BranchPhaseTwoCommitFailedRetryable
 	}
 	return protocol.BranchPhaseTwoRollbackFailedRetryable
 }
 
-// nonsense returns a random invalid response, as from a faulty resource manager that has done nothing.
-func (p *process) nonsense(o protocol.BranchOrder, d decision) protocol.Message {
+// randomInvalidResponse returns a random invalid response, as from a faulty resource manager that has done nothing.
+func (p *process) randomInvalidResponse(o protocol.BranchOrder, d decision) protocol.Message {
 	switch p.w.rng.IntN(5) {
 	case 0: // the wrong type of message
 		return &protocol.RegisterRMResult{}
 	case 1: // a response to the opposite decision
-		return result(o, opposite(d), done(opposite(d)), "")
+		return phaseTwoResponse(o, opposite(d), successStatus(opposite(d)), "")
 	case 2: // the wrong branch
 		o.BranchID++
-		return result(o, d, done(d), "")
+		return phaseTwoResponse(o, d, successStatus(d), "")
 	case 3: // a status of phase one
-		return result(o, d, protocol.BranchRegistered, "")
+		return phaseTwoResponse(o, d, protocol.BranchRegistered, "")
 	default: // a status that does not exist
-		return result(o, d, protocol.BranchStatus(99), "")
+		return phaseTwoResponse(o, d, protocol.BranchStatus(99), "")
 	}
 }
 

@@ -19,8 +19,8 @@ const (
 	partition
 	lostDisk
 	removal
-	standstill
-	nonsense
+	suspension
+	invalidResponse
 	slowOrder
 	crashedNode
 	crashedParticipant
@@ -153,8 +153,8 @@ func newPlan(rng *rand.Rand) plan {
 	return p
 }
 
-// ledApart changes the plan to three nodes that take turns as leader, with clocks that permanently differ by up to d.
-func (p *plan) ledApart(d time.Duration) {
+// useSkewedLeaders changes the plan to three nodes that take turns as leader, with clocks that permanently differ by up to d.
+func (p *plan) useSkewedLeaders(d time.Duration) {
 	p.Nodes = 3
 	p.Log = true
 	p.Election = 4 * time.Second
@@ -163,12 +163,12 @@ func (p *plan) ledApart(d time.Duration) {
 	p.ClockJump = 0
 }
 
-// suspends changes the plan to three nodes whose only fault is that the leader is suspended, with the given
+// useSuspendedLeaders changes the plan to three nodes whose only fault is that the leader is suspended, with the given
 // probability.
-func (p *plan) suspends(often float64) {
+func (p *plan) useSuspendedLeaders(probability float64) {
 	calm := plan{
 		Nodes: 3, Databases: p.Databases, Actions: p.Actions, Compensables: p.Compensables, XADatabases: p.XADatabases, Rows: p.Rows, Transactions: p.Transactions,
-		Trouble: p.Trouble, Retention: p.Retention, LockWait: p.LockWait, Parallel: p.Parallel, Log: true, Standstill: often,
+		Trouble: p.Trouble, Retention: p.Retention, LockWait: p.LockWait, Parallel: p.Parallel, Log: true, Standstill: probability,
 		Reserves: p.Reserves, Claims: p.Claims, BackgroundFrom: p.BackgroundFrom,
 	}
 	*p = calm

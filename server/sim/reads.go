@@ -46,15 +46,15 @@ func (s *loadAndSave) send(m protocol.Message, head ext.Head, answered func(prot
 		return
 	}
 	var got ext.Head
-	life := s.d.life
+	generation := s.d.generation
 	c := call{
-		request: request{from: s.d.caller(), message: m, head: head},
-		tries:   1,
-		first:   func(_ protocol.Message, h map[string]string) { got = h },
+		request:        request{from: s.d.caller(), message: m, head: head},
+		tries:          1,
+		onFirstAttempt: func(_ protocol.Message, h map[string]string) { got = h },
 	}
 	s.d.w.call(c, func(answer protocol.Message) {
 		switch {
-		case s.d.life != life:
+		case s.d.generation != generation:
 			// The process has crashed.
 		case answer == nil:
 			s.requestsLeft -= 12 // A timeout uses up much of the budget, so the application gives up after a few timeouts.
@@ -77,7 +77,7 @@ func (s *loadAndSave) query(body any, head ext.Head, answered func(lockable bool
 
 // later runs next after a random pause of at most longest, unless the process crashes first.
 func (s *loadAndSave) later(longest time.Duration, next func()) {
-	s.d.w.after(s.d.w.between(time.Millisecond, longest), s.d.alive(next))
+	s.d.w.after(s.d.w.between(time.Millisecond, longest), s.d.unlessCrashed(next))
 }
 
 // load runs the application's query, and then has its result checked.
@@ -131,9 +131,9 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 func (s *loadAndSave) verifyCommitted() {
 	w := s.d.w
 	for _, id := range s.pending {
-		x := w.truth.ids[id]
+		x := w.checker.ids[id]
 		_, keptByOperator := s.d.undo[id]
-		r := w.truth.records[x]
+		r := w.checker.records[x]
 		if x == s.xid || r.decision == commit {
 			continue
 		}
@@ -198,7 +198,7 @@ func (s *loadAndSave) checkWrite(m *protocol.BranchRegister, branchID int64) {
 func (s *loadAndSave) commit(branchID int64) {
 	d := s.d
 	current := d.rows[s.row]
-	if current != s.value && d.w.truth.records[s.xid].decision != rollback {
+	if current != s.value && d.w.checker.records[s.xid].decision != rollback {
 		d.w.violate("I16", "%s has read %d in row %d of %s, and overwrites %d", s.xid, s.value, s.row, d.name, current)
 	}
 	d.w.reach("a loaded row is saved")

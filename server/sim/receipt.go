@@ -21,10 +21,10 @@ type scope struct {
 	mark string
 }
 
-// knowledge holds an initiator's view of its transaction. Its receipt lists the work that the initiator knows of, and
+// initiatorView holds an initiator's view of its transaction. Its receipt lists the work that the initiator knows of, and
 // is sent with the commit. A checked commit must be rolled back if the transaction has any other work, called an
 // orphan.
-type knowledge struct {
+type initiatorView struct {
 	checked bool
 	receipt ext.Receipt
 	// accepted lists the scopes whose success the initiator has heard of. The simulator's checks rely on this list, not
@@ -34,17 +34,17 @@ type knowledge struct {
 	orphaned bool
 }
 
-func (t *transaction) takeReceipts() {
+func (t *transaction) startReceipt() {
 	_, id, _ := xid.Parse(t.xid) // The XID comes from a coordinator, so it is valid.
-	t.knows = &knowledge{checked: t.w.rng.IntN(4) > 0, receipt: ext.Receipt{Transaction: id}}
-	t.w.truth.about(t.xid).knows = t.knows
+	t.view = &initiatorView{checked: t.w.rng.IntN(4) > 0, receipt: ext.Receipt{Transaction: id}}
+	t.w.checker.clientViewOf(t.xid).initiator = t.view
 }
 
 // workWithReceipt calls a service like work, and collects its receipt. It injects the mistakes of proxies and
 // applications that leave orphan branches.
 func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 	w := t.w
-	k := t.knows
+	view := t.view
 	path := w.newName() + "."
 
 	// run calls a handler. The initiator learns of its work only if the reply is passed to accept.
@@ -55,11 +55,11 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 	ignore := func(uint64, bool) {}
 	accept := func(id uint64, ok bool) {
 		if ok {
-			k.accepted = append(k.accepted, id)
+			view.accepted = append(view.accepted, id)
 			if w.rng.IntN(8) == 0 {
-				k.receipt.Folded.Add(id)
+				view.receipt.Folded.Add(id)
 			} else {
-				k.receipt.Scopes = append(k.receipt.Scopes, ext.Work{Scope: id, Branches: 1})
+				view.receipt.Scopes = append(view.receipt.Scopes, ext.Work{Scope: id, Branches: 1})
 			}
 		}
 		finish(ok)
@@ -70,14 +70,14 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 	case n < 2: // An intermediate service forwards the call's header, but drops the receipt.
 		run(s, path+"1.", func(id uint64, ok bool) {
 			if ok {
-				k.accepted = append(k.accepted, id)
-				k.receipt.Unverified = append(k.receipt.Unverified, path)
+				view.accepted = append(view.accepted, id)
+				view.receipt.Unverified = append(view.receipt.Unverified, path)
 			}
 			finish(ok)
 		})
 	case n == 2: // a successful reply is lost, and the call is repeated
 		lost := s
-		if !k.checked {
+		if !view.checked {
 			// This orphan will commit. It must move no money, so that the balance check can still find other defects.
 			lost.delta = 0
 		}
@@ -88,17 +88,17 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 				finish(false)
 			}
 		})
-	case !k.checked: // The remaining mistakes are injected only if the commit is checked.
+	case !view.checked: // The remaining mistakes are injected only if the commit is checked.
 		run(s, path, accept)
 	case n == 3: // a proxy repeats a call that is still running
 		run(s, path, ignore)
 		w.after(soon, func() { run(s, path, accept) })
 	case n == 4: // the caller gives up, and falls back on another service
 		run(s, path, ignore)
-		w.after(soon, func() { run(t.step(s.delta), w.newName()+".", accept) })
+		w.after(soon, func() { run(t.randomStep(s.delta), w.newName()+".", accept) })
 	case n == 5: // the handler writes after its reply
 		run(s, path, func(id uint64, ok bool) {
-			w.after(soon, func() { run(t.step(s.delta), path, ignore) })
+			w.after(soon, func() { run(t.randomStep(s.delta), path, ignore) })
 			accept(id, ok)
 		})
 	default: // the caller falls back only after an error
@@ -106,25 +106,25 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 			if ok {
 				accept(id, ok)
 			} else {
-				run(t.step(s.delta), w.newName()+".", accept)
+				run(t.randomStep(s.delta), w.newName()+".", accept)
 			}
 		})
 	}
 }
 
-// checkKnown checks I15 for the Batch that decides a transaction with receipts.
-func (t *truth) checkKnown(r *record, b *storage.Batch, before *storage.State) {
-	k := r.knows
-	checkedCommit := k.checked && decisionOf(txn.Status(&r.state)) == commit
-	missing := slices.Clone(k.accepted)
+// checkReceipt checks I15 for the Batch that decides a transaction with receipts.
+func (t *checker) checkReceipt(r *record, b *storage.Batch, before *storage.State) {
+	view := r.initiator
+	checkedCommit := view.checked && decisionOf(txn.Status(&r.state)) == commit
+	missing := slices.Clone(view.accepted)
 	for _, branch := range slices.Concat(before.Branches, b.Add) {
 		mark, marked := ext.ParseMark(branch.RequestKey)
 		switch {
 		case !marked: // The branch belongs to no scope.
-		case slices.Contains(k.accepted, mark.Scope):
+		case slices.Contains(view.accepted, mark.Scope):
 			missing = slices.DeleteFunc(missing, func(id uint64) bool { return id == mark.Scope })
 		case branch.Status != protocol.BranchPhaseOneFailed:
-			k.orphaned = true
+			view.orphaned = true
 			// Use the status after this Batch, which may itself contain the branch's failure report, before or after
 			// the commit.
 			if checkedCommit && r.branches[branch.ID].Status != protocol.BranchPhaseOneFailed {
@@ -137,24 +137,24 @@ func (t *truth) checkKnown(r *record, b *storage.Batch, before *storage.State) {
 	if checkedCommit && len(missing) > 0 {
 		t.w.violate("I15", "%s: committed without the work of the scopes %d", b.XID, missing)
 	}
-	if checkedCommit && len(k.receipt.Unverified) > 0 && k.receipt.Folded.Count > 0 {
+	if checkedCommit && len(view.receipt.Unverified) > 0 && view.receipt.Folded.Count > 0 {
 		t.w.reach("a checked commit has unverified and folded calls")
 	}
-	if k.checked && k.orphaned && r.asked[commit] {
+	if view.checked && view.orphaned && r.asked[commit] {
 		r.asked[rollback] = true // Only an orphan justifies rolling back a requested commit. Any other rollback violates I13.
 	}
 }
 
-// answeredReceipt checks the coordinator's verdict on whether a commit's receipt matches the branches.
-func (t *truth) answeredReceipt(x string, v ext.Verdict) {
-	k := t.about(x).knows
+// checkReceiptVerdict checks the coordinator's verdict on whether a commit's receipt matches the branches.
+func (t *checker) checkReceiptVerdict(x string, v ext.Verdict) {
+	k := t.clientViewOf(x).initiator
 	switch {
 	case !v.Compared:
 		t.w.violate("I15", "%s: its commit was not compared", x)
 	case v.Mismatch == "": // The receipt matches.
 	case !k.orphaned || v.Kind != ext.HazardOrphan:
 		t.w.violate("I15", "%s: false mismatch: %+v", x, v)
-	case k.checked != t.records[x].was[rollback]:
+	case k.checked != t.records[x].everDurable[rollback]:
 		t.w.violate("I15", "%s: checked is %t, and a mismatch has led to %s", x, k.checked, t.records[x].decision)
 	default:
 		t.w.reach("a mismatch ends in a " + t.records[x].decision.String())

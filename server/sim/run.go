@@ -54,13 +54,13 @@ type Report struct {
 	history []*operation
 }
 
-// settling is the time within which all transactions must end after the faults have stopped. It covers the longest
+// settleTimeout is the time within which all transactions must end after the faults have stopped. It covers the longest
 // transaction timeout, the largest clock skew, and some rounds of phase two.
-const settling = 3 * time.Minute
+const settleTimeout = 3 * time.Minute
 
-// afterwards is the number of seconds for which a world keeps running after it has come to rest. Late messages may
+// quietSeconds is the number of seconds for which a world keeps running after it has come to rest. Late messages may
 // still arrive in that time, and must change nothing.
-const afterwards = 11
+const quietSeconds = 11
 
 // Run simulates the world of a seed, and reports any violations. The same seed and options always give the same run,
 // down to the last line of the trace.
@@ -100,9 +100,9 @@ func Run(seed uint64, o Options) Report {
 	w.runUntil(w.plan.Trouble)
 
 	// Stop the faults, and wait until the world has been at rest for quietSeconds without interruption.
-	w.calm()
-	end := w.now + settling
-	for quiet := 0; quiet < afterwards && w.now < end; {
+	w.stopFaults()
+	end := w.now + settleTimeout
+	for quiet := 0; quiet < quietSeconds && w.now < end; {
 		w.runUntil(w.now + time.Second)
 		if w.operators.resume() || !w.atRest() {
 			quiet = 0
@@ -112,9 +112,9 @@ func Run(seed uint64, o Options) Report {
 	}
 	settled = true
 
-	if w.plan.Reserves && w.atRest() && len(w.broken) == 0 {
+	if w.plan.Reserves && w.atRest() && len(w.violations) == 0 {
 		w.runRush(false)
-		if w.rng.IntN(4) == 0 && len(w.broken) == 0 {
+		if w.rng.IntN(4) == 0 && len(w.violations) == 0 {
 			w.runRush(true)
 		}
 	}
@@ -122,8 +122,8 @@ func Run(seed uint64, o Options) Report {
 	w.checkEnd()
 	w.checkLogs()
 	for _, n := range w.nodes {
-		n.life++
-		n.kill()
+		n.generation++
+		n.killTasks()
 	}
 	return w.report()
 }
@@ -147,12 +147,12 @@ func (w *world) scheduleFaults() {
 	}
 	w.scheduleLogFaults()
 	w.scheduleMembers()
-	w.every(w.operators.every, w.operators.act)
+	w.every(w.operators.interval, w.operators.act)
 	for _, d := range w.databases {
 		if w.plan.Reserves {
 			w.every(8*time.Second, func() {
 				if d.up {
-					d.visit(w.rng.IntN(len(d.rows)))
+					d.reserveWithoutTransaction(w.rng.IntN(len(d.rows)))
 				}
 			})
 		}
@@ -185,12 +185,12 @@ func (w *world) every(mean time.Duration, f func()) {
 	})
 }
 
-// calm stops the faults. It heals partitions, and corrects the clocks unless ClocksStay is set. Crashed processes
+// stopFaults stops the faults. It heals partitions, and corrects the clocks unless ClocksStay is set. Crashed processes
 // restart by themselves.
-func (w *world) calm() {
+func (w *world) stopFaults() {
 	w.logf("the faults stop")
 	w.faulty = false
-	w.mend()
+	w.healPartitions()
 	if w.plan.ClocksStay {
 		return
 	}
@@ -203,18 +203,18 @@ func (w *world) calm() {
 // atRest reports whether all clients have finished, every transaction has ended or waits for an operator, and any Raft
 // cluster is complete.
 func (w *world) atRest() bool {
-	if w.plan.Log && !w.whole() {
+	if w.plan.Log && !w.clusterComplete() {
 		return false
 	}
 	for _, t := range w.transactions {
-		if !t.over || t.late > 0 {
+		if !t.finished || t.lateRequests > 0 {
 			return false
 		}
 	}
 	if slices.ContainsFunc(w.databases, func(d *database) bool { return len(d.statements) > 0 }) {
 		return false
 	}
-	for _, r := range w.truth.records {
+	for _, r := range w.checker.records {
 		if !r.state.Finished() && !r.parked() {
 			return false
 		}
@@ -224,7 +224,7 @@ func (w *world) atRest() bool {
 
 // checkEnd checks the invariants that must hold when the world has come to rest.
 func (w *world) checkEnd() {
-	for _, r := range w.truth.sorted() {
+	for _, r := range w.checker.sortedRecords() {
 		if r.parked() {
 			w.checkParked(r)
 			continue
@@ -244,8 +244,8 @@ func (w *world) checkEnd() {
 		}
 	}
 
-	_ = w.truth.ScanLocks(context.Background(), func(k storage.RowKey, l storage.Lock) bool {
-		if !w.truth.waits(l.BranchID) {
+	_ = w.checker.ScanLocks(context.Background(), func(k storage.RowKey, l storage.Lock) bool {
+		if !w.checker.waitsForOperator(l.BranchID) {
 			w.violate("I4", "at the end %s is still locked by %s", k, l.XID)
 		}
 		return true
@@ -263,7 +263,7 @@ func (w *world) checkEnd() {
 		sum += p.balance()
 	}
 	accounts := (w.plan.Databases+w.plan.XADatabases)*w.plan.Rows + w.plan.Actions + w.plan.Compensables
-	want := opening * int64(accounts)
+	want := initialBalance * int64(accounts)
 	if sum != want {
 		w.violate("I1", "there were %d in all, now there are %d", want, sum)
 	}
@@ -288,13 +288,13 @@ func (w *world) checkParked(r *record) {
 }
 
 func (w *world) report() Report {
-	r := Report{Violations: w.broken, Hash: w.hash.Sum64(), Simulated: w.now, Faults: w.faults, Presumed: w.presumed, Reached: w.reached, history: w.history}
-	for xid := range w.truth.answers {
-		if w.truth.records[xid] == nil {
+	r := Report{Violations: w.violations, Hash: w.hash.Sum64(), Simulated: w.now, Faults: w.faults, Presumed: w.presumed, Reached: w.reached, history: w.history}
+	for xid := range w.checker.beginReplies {
+		if w.checker.records[xid] == nil {
 			r.Lost++
 		}
 	}
-	for _, rec := range w.truth.records {
+	for _, rec := range w.checker.records {
 		switch rec.decision {
 		case commit:
 			r.Committed++

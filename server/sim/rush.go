@@ -87,7 +87,7 @@ func (w *world) runRush(mixed bool) {
 	r := &rush{w: w, mixed: mixed, ordered: w.rng.IntN(2) == 0, served: map[string]bool{}}
 	w.logf("the rush begins; ordered: %t", r.ordered)
 	w.rush = r
-	rows := r.probe()
+	rows := r.freeRows()
 	if len(rows) == 0 {
 		return
 	}
@@ -98,10 +98,10 @@ func (w *world) runRush(mixed bool) {
 	}
 	for range 2 {
 		s := rows[w.rng.IntN(len(rows))]
-		w.after(w.between(0, spread), func() { s.at.(*database).visit(s.row) })
+		w.after(w.between(0, spread), func() { s.service.(*database).reserveWithoutTransaction(s.row) })
 	}
 	w.runUntil(w.now + spread)
-	for !w.atRest() && len(w.broken) == 0 {
+	for !w.atRest() && len(w.violations) == 0 {
 		w.runUntil(w.now + 100*time.Millisecond)
 		if w.now > w.progressAt+maxStall {
 			w.violate("liveness", "without faults, no statement has ended for %s", maxStall)
@@ -110,16 +110,16 @@ func (w *world) runRush(mixed bool) {
 	w.runUntil(w.now + time.Second) // Let the last releases arrive.
 }
 
-// probe returns the rows that are not locked by a failed rollback. It checks that each can be reserved, which shows
+// freeRows returns the rows that are not locked by a failed rollback. It checks that each can be reserved, which shows
 // that the faults have left no reservation behind.
-func (r *rush) probe() (free []step) {
+func (r *rush) freeRows() (free []step) {
 	w := r.w
 	for _, d := range w.databases {
 		for row := range d.rows {
-			if w.truth.parkedHolds(d, row) {
+			if w.checker.parkedHolds(d, row) {
 				continue
 			}
-			free = append(free, step{at: d, row: row})
+			free = append(free, step{service: d, row: row})
 			s := d.newStatement("", row, func(bool) {})
 			s.reserve(s.allRows(), 0, func(granted bool) {
 				if !granted {
@@ -155,7 +155,7 @@ func (r *rush) newWriter(rows []step) *transaction {
 	}
 	if w.plan.Counters && j > 0 && w.rng.IntN(8) > 0 {
 		// Most writers use the same counter. Otherwise they would seldom share a row.
-		first = step{at: rows[0].at, row: rows[0].row, delta: -1}
+		first = step{service: rows[0].service, row: rows[0].row, delta: -1}
 		if w.plan.Rising && w.rng.IntN(3) > 0 {
 			first.delta = 1
 		}
@@ -174,7 +174,7 @@ func (r *rush) allowsOther(d *database, row int) bool {
 	if r == nil {
 		return true
 	}
-	return !r.ordered && !r.w.truth.parkedHolds(d, row)
+	return !r.ordered && !r.w.checker.parkedHolds(d, row)
 }
 
 // endTurns forgets the granted reservations of a local transaction, and reports whether it had any.
@@ -187,9 +187,9 @@ func (r *rush) endTurns(holder string) bool {
 	return len(r.turns) < before
 }
 
-// answered checks the response to a reservation as it leaves the node that keeps the queue. id is the request's arrival
+// checkReservation checks the response to a reservation as it leaves the node that keeps the queue. id is the request's arrival
 // number at that node.
-func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ext.Conflict) {
+func (r *rush) checkReservation(n *node, id uint64, q request, granted bool, conflict ext.Conflict) {
 	w := r.w
 	t := w.turnOf(q)
 	switch {
@@ -207,7 +207,7 @@ func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ex
 		}
 	case q.wait() == 0:
 		// The client did not ask to wait.
-	case q.message.(*protocol.GlobalLockQuery).ApplicationData == holdsLocks:
+	case q.message.(*protocol.GlobalLockQuery).ApplicationData == holdsLocksData:
 		// A client with local locks may have had to yield to a rollback.
 	default:
 		w.violate("queue", "%s could wait, and was refused: %s", t.xid, conflict.Message)
@@ -221,7 +221,7 @@ func (r *rush) checkExclusive(t turn) {
 		w.violate("queue", "%q and %q have their turn at the same row", t.xid, r.turns[i].xid)
 	}
 	for _, row := range slices.Sorted(maps.Keys(t.rows)) {
-		held := w.truth.holder(t.xid, row)
+		held := w.checker.otherLockOn(t.xid, row)
 		switch {
 		case held == nil: // The row is free.
 		case held.Shared && t.rows[row] && held.Group == t.group:
@@ -229,7 +229,7 @@ func (r *rush) checkExclusive(t turn) {
 			if t.group != "" {
 				w.reach("credits share a row")
 			}
-		case w.plan.Log && !held.Shared && w.truth.about(held.XID).asked[commit]:
+		case w.plan.Log && !held.Shared && w.checker.clientViewOf(held.XID).asked[commit]:
 			w.reach("a commit hands its row off")
 		default:
 			w.violate("queue", "%q has its turn at %q, which %s has locked", t.xid, row, held.XID)
@@ -240,7 +240,7 @@ func (r *rush) checkExclusive(t turn) {
 // checkFair checks that a transaction has not overtaken an earlier conflicting reservation. It skips transactions that
 // have already had rows, because other transactions may be waiting for them, and they may then skip the line.
 func (r *rush) checkFair(n *node, id uint64, t turn) {
-	record := r.w.truth.records[t.xid]
+	record := r.w.checker.records[t.xid]
 	hasBranches := record != nil && len(record.branches) > 0
 	if r.served[t.xid] || hasBranches {
 		return

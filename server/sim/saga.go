@@ -10,25 +10,25 @@ import (
 type sagaApp struct {
 	process
 	// carriedOut records, by XID and indexed by decision, which phase-two requests the application has carried out.
-	did map[string][3]bool
+	carriedOut map[string][3]bool
 }
 
 func newSagaApp(w *world) *sagaApp {
-	return &sagaApp{process: newProcess(w, "tm#default"), did: make(map[string][3]bool)}
+	return &sagaApp{process: newProcess(w, "tm#default"), carriedOut: make(map[string][3]bool)}
 }
 
 // work implements participant; a saga calls its services itself.
 func (*sagaApp) work(scope, int, int64, func(bool)) {}
 
-func (a *sagaApp) obey(m protocol.Message) protocol.Message {
+func (a *sagaApp) handlePhaseTwo(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)
-	if a.w.strikes(nonsense, a.w.plan.Nonsense) {
-		return a.nonsense(o, decided)
+	if a.w.injectFault(invalidResponse, a.w.plan.Nonsense) {
+		return a.randomInvalidResponse(o, decided)
 	}
-	did := a.did[o.XID]
+	did := a.carriedOut[o.XID]
 	did[decided] = true
-	a.did[o.XID] = did
-	return result(o, decided, done(decided), "")
+	a.carriedOut[o.XID] = did
+	return phaseTwoResponse(o, decided, successStatus(decided), "")
 }
 
 func (*sagaApp) balance() int64       { return 0 }
@@ -37,9 +37,9 @@ func (*sagaApp) unfinished() []string { return nil }
 // sagaName marks a saga's global transaction.
 const sagaName = "$Saga_order"
 
-// report ends a saga at random in one of three ways: the client reports the outcome, hands the saga to the coordinator
+// endSaga ends a saga at random in one of three ways: the client reports the outcome, hands the saga to the coordinator
 // for retries, or leaves it to time out.
-func (t *transaction) report() {
+func (t *transaction) endSaga() {
 	var s protocol.GlobalStatus
 	switch t.w.rng.IntN(5) {
 	case 0:
@@ -51,16 +51,16 @@ func (t *transaction) report() {
 	case 3:
 		s = protocol.StatusRollbackRetrying
 	default:
-		t.over = true
+		t.finished = true
 		return
 	}
-	t.w.truth.report(t.xid, s)
-	t.ask(&protocol.GlobalReport{Global: protocol.Global{XID: t.xid}, Status: s}, decisionOf(s))
+	t.w.checker.recordSagaReport(t.xid, s)
+	t.requestDecision(&protocol.GlobalReport{Global: protocol.Global{XID: t.xid}, Status: s}, decisionOf(s))
 	if t.w.chance(0.5) { // The client reports again, which may reverse the saga's direction or end it.
-		t.late++
+		t.lateRequests++
 		t.w.after(t.w.between(0, time.Second), func() {
-			t.late--
-			t.report()
+			t.lateRequests--
+			t.endSaga()
 		})
 	}
 }

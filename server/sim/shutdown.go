@@ -17,10 +17,10 @@ func (n *node) drained() bool {
 // shutDown stops the process gracefully, as on SIGTERM. It waits until the deadline for the coordinator to drain.
 func (n *node) shutDown(deadline time.Duration) {
 	w := n.w
-	life := n.life
+	generation := n.generation
 	if n.isSuspended() || (!n.drained() && w.now < deadline) {
 		w.after(20*time.Millisecond, func() {
-			if n.life == life {
+			if n.generation == generation {
 				n.shutDown(deadline)
 			}
 		})
@@ -35,7 +35,7 @@ func (n *node) shutDown(deadline time.Duration) {
 // Coordinator.Close blocks while the store or a task is busy, which would hang the world's only thread. In that case
 // close does nothing, and the caller's shutdown amounts to a crash.
 func (n *node) close() {
-	if !n.up || len(n.w.broken) > 0 {
+	if !n.up || len(n.w.violations) > 0 {
 		return
 	}
 	hasWork := n.pending > 0 || len(n.tasks) > 0
@@ -45,9 +45,9 @@ func (n *node) close() {
 	}
 
 	answers := map[uint64]func(){}
-	n.lastAnswers = answers
+	n.closingAnswers = answers
 	n.coordinator.Close()
-	n.lastAnswers = nil
+	n.closingAnswers = nil
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		n.w.reach("a closing node answers a waiter")
 		answers[id]()

@@ -39,7 +39,7 @@ func TestSeeds(t *testing.T) {
 			t.Errorf("seed %d: %s\n%s\nreplay: go test ./server/sim -run TestSeeds -seed %d -v", s, r, list(r.Violations), s)
 			return
 		}
-		requireOrder(t, s, r.history)
+		requireLinearizable(t, s, r.history)
 		total.Committed += r.Committed
 		total.RolledBack += r.RolledBack
 		total.Undecided += r.Undecided
@@ -96,7 +96,7 @@ func testOption(t *testing.T, o Options, situations ...string) {
 	for s := *first; s < *first+seeds; s++ {
 		r := Run(s, o)
 		require.Empty(t, r.Violations, "replay: go test ./server/sim -run %s -seed %d -v", t.Name(), s)
-		requireOrder(t, s, r.history)
+		requireLinearizable(t, s, r.history)
 		for situation, n := range r.Reached {
 			reached[situation] += n
 		}
@@ -118,7 +118,7 @@ func replay(t *testing.T, s uint64, o Options) {
 	r := Run(s, o)
 	t.Log(r)
 	require.Empty(t, r.Violations, list(r.Violations))
-	requireOrder(t, s, r.history)
+	requireLinearizable(t, s, r.history)
 }
 
 func list(violations []string) string {
@@ -144,8 +144,8 @@ func TestSuspendedLeaders(t *testing.T) {
 	for s := uint64(1); s <= seedCount()/20; s++ {
 		r := Run(s, Options{Suspended: 0.05})
 		require.Empty(t, r.Violations, "seed %d: %s\n%s", s, r, list(r.Violations))
-		requireOrder(t, s, r.history)
-		suspended += r.Faults[standstill]
+		requireLinearizable(t, s, r.history)
+		suspended += r.Faults[suspension]
 	}
 	require.NotZero(t, suspended)
 }

@@ -20,8 +20,8 @@ const (
 // localLockWait is the database's timeout for a row lock.
 const localLockWait = 500 * time.Millisecond
 
-// holdsLocks is the application data of a caller that keeps local locks while it waits.
-const holdsLocks = `{"` + protocol.DataAutoCommit + `":false}`
+// holdsLocksData is the application data of a caller that keeps local locks while it waits.
+const holdsLocksData = `{"` + protocol.DataAutoCommit + `":false}`
 
 // statement simulates the Go SDK changing one row. It queues for its rows without holding local locks, runs in the
 // database, and registers its branch.
@@ -31,9 +31,9 @@ type statement struct {
 	row   int
 	delta int64
 	// sharedCredit is true if the statement credits a counter that its service has declared "up".
-	rises bool
+	sharedCredit bool
 	// otherKey is the lock key of a second row, which the statement locks but does not change. It may be empty.
-	other string
+	otherKey string
 	// explicit is true if the application has begun the local transaction itself. It then reads the other row after it
 	// has changed the first.
 	explicit bool
@@ -64,10 +64,10 @@ func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	s.delta = delta
 	s.explicit = w.rng.IntN(2) == 0
 	// An ordered rush must have no lock upgrades, and a shared credit and debit of the same row would need one.
-	s.rises = w.plan.Rising && delta > 0 && (w.rush == nil || !w.rush.ordered)
+	s.sharedCredit = w.plan.Rising && delta > 0 && (w.rush == nil || !w.rush.ordered)
 	other := w.rng.IntN(min(len(d.rows), 3))
 	if w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
-		s.other = lockKey(other)
+		s.otherKey = lockKey(other)
 	}
 	if !s.explicit && w.plan.Log {
 		// With a Raft log, the registration itself is checked against the queue, so an autocommit statement need not
@@ -84,8 +84,8 @@ func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	})
 }
 
-// visit reserves a row outside of global transactions, so that no decision ends the reservation.
-func (d *database) visit(row int) {
+// reserveWithoutTransaction reserves a row outside of global transactions, so that no decision ends the reservation.
+func (d *database) reserveWithoutTransaction(row int) {
 	s := d.newStatement("", row, func(bool) {})
 	s.reserve(s.allRows(), s.timeLeft(), func(bool) {
 		switch {
@@ -103,10 +103,10 @@ func lockKey(row int) string { return fmt.Sprint("account:", row) }
 
 // allRows returns the lock key of all rows that the statement locks.
 func (s *statement) allRows() string {
-	if s.other == "" {
+	if s.otherKey == "" {
 		return lockKey(s.row)
 	}
-	return lockKey(s.row) + ";" + s.other
+	return lockKey(s.row) + ";" + s.otherKey
 }
 
 // firstRows returns the lock key of the rows that the statement knows of before it runs.
@@ -117,9 +117,9 @@ func (s *statement) firstRows() string {
 	return s.allRows()
 }
 
-// shared returns the length of the prefix of a lock key whose rows need only a shared lock.
-func (s *statement) shared(key string) int {
-	if key == s.other || !s.d.isDebit(s.delta) {
+// sharedPrefixLen returns the length of the prefix of a lock key whose rows need only a shared lock.
+func (s *statement) sharedPrefixLen(key string) int {
+	if key == s.otherKey || !s.d.isDebit(s.delta) {
 		return 0
 	}
 	return len(lockKey(s.row))
@@ -127,7 +127,7 @@ func (s *statement) shared(key string) int {
 
 // groups returns the lock groups for a lock key. It sometimes drops them, as an older node would.
 func (s *statement) groups(key string) (groups protocol.LockGroups) {
-	if key == s.other || !s.rises {
+	if key == s.otherKey || !s.sharedCredit {
 		return ""
 	}
 	if s.d.w.rush == nil && s.d.w.chance(0.1) {
@@ -138,31 +138,31 @@ func (s *statement) groups(key string) (groups protocol.LockGroups) {
 
 func (s *statement) timeLeft() time.Duration { return max(s.deadline-s.d.w.now, 0) }
 
-// hint returns the application data, which shows the coordinator whether the statement keeps its local lock while it
+// applicationData returns the application data, which shows the coordinator whether the statement keeps its local lock while it
 // waits.
-func (s *statement) hint() string {
+func (s *statement) applicationData() string {
 	if s.explicit && s.locked {
-		return holdsLocks
+		return holdsLocksData
 	}
 	return ""
 }
 
-// ask sends a lock query. Each local transaction has a separate client ID, so that its connection can end
+// sendQuery sends a lock query. Each local transaction has a separate client ID, so that its connection can end
 // independently.
-func (s *statement) ask(key string, head ext.Head, answered func(lockable bool)) {
+func (s *statement) sendQuery(key string, head ext.Head, answered func(lockable bool)) {
 	s.d.query(request{
 		from: coordinator.Caller{ClientID: "rm:10.0.1.1:" + s.holder, Qiao: true}, head: head,
-		message: &protocol.GlobalLockQuery{XID: s.xid, Type: protocol.TypeAT, ResourceID: s.d.name, LockKey: key, ApplicationData: s.hint()},
+		message: &protocol.GlobalLockQuery{XID: s.xid, Type: protocol.TypeAT, ResourceID: s.d.name, LockKey: key, ApplicationData: s.applicationData()},
 	}, answered)
 }
 
 func (s *statement) reserve(key string, wait time.Duration, answered func(granted bool)) {
-	s.ask(key, ext.Reserve{Holder: s.holder, Wait: ext.MillisOf(wait), Shared: s.shared(key), Groups: s.groups(key)}.Head(), answered)
+	s.sendQuery(key, ext.Reserve{Holder: s.holder, Wait: ext.MillisOf(wait), Shared: s.sharedPrefixLen(key), Groups: s.groups(key)}.Head(), answered)
 }
 
 func (s *statement) release(scope string) {
 	s.d.w.rush.endTurns(s.holder)
-	s.ask("", ext.Release{Scope: scope, Holder: s.holder}.Head(), func(bool) {})
+	s.sendQuery("", ext.Release{Scope: scope, Holder: s.holder}.Head(), func(bool) {})
 }
 
 // queue releases the local lock, waits for a reservation, and then restarts the statement. An explicit transaction may
@@ -188,7 +188,7 @@ func (s *statement) lock(until time.Duration) {
 	w := d.w
 	switch {
 	case d.locked[s.row] && w.now < until:
-		w.after(w.between(time.Millisecond, 30*time.Millisecond), d.alive(func() { s.lock(until) }))
+		w.after(w.between(time.Millisecond, 30*time.Millisecond), d.unlessCrashed(func() { s.lock(until) }))
 	case d.locked[s.row]:
 		s.fail()
 	case w.rng.IntN(25) == 0 && (w.faulty || w.plan.Log):
@@ -199,7 +199,7 @@ func (s *statement) lock(until time.Duration) {
 	default:
 		d.locked[s.row] = true
 		s.locked = true
-		if s.explicit && s.other != "" {
+		if s.explicit && s.otherKey != "" {
 			s.readOther()
 		} else {
 			s.register()
@@ -215,8 +215,8 @@ func (s *statement) readOther() {
 		// in the database. The coordinator cannot see this deadlock, so only a timeout ends it.
 		wait = min(wait, queueWait)
 	}
-	s.reserve(s.other, wait, s.orFail(func() {
-		s.ask(s.other, ext.CheckRows{Wait: ext.MillisOf(holdWait)}.Head(), s.orFail(s.register))
+	s.reserve(s.otherKey, wait, s.orFail(func() {
+		s.sendQuery(s.otherKey, ext.CheckRows{Wait: ext.MillisOf(holdWait)}.Head(), s.orFail(s.register))
 	}))
 }
 
@@ -235,8 +235,8 @@ func (s *statement) orFail(next func()) func(bool) {
 // queues and restarts.
 func (s *statement) register() {
 	d := s.d
-	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: s.allRows(), ApplicationData: s.hint()}
-	e := ext.Register{RequestKey: s.holder, Wait: ext.MillisOf(0), Shared: s.shared(m.LockKey), Groups: s.groups(m.LockKey)}
+	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: s.allRows(), ApplicationData: s.applicationData()}
+	e := ext.Register{RequestKey: s.holder, Wait: ext.MillisOf(0), Shared: s.sharedPrefixLen(m.LockKey), Groups: s.groups(m.LockKey)}
 	if s.explicit {
 		e.Wait = ext.MillisOf(holdWait)
 	}
@@ -246,7 +246,7 @@ func (s *statement) register() {
 		switch {
 		case r != nil && r.Code == protocol.ResultSuccess:
 			s.locked = false
-			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, s.rises || d.isDebit(s.delta)))
+			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, s.sharedCredit || d.isDebit(s.delta)))
 		case hadTurn:
 			d.w.violate("queue", "%s had its turn at %s, and its registration failed: %+v", s.xid, m.LockKey, r)
 			s.fail()

@@ -11,15 +11,15 @@ import (
 
 // store returns the connection to the shared store for one generation of the node. It is used in worlds without a Raft
 // log.
-func (n *node) store(life int) storage.Store {
-	var s storage.Store = n.w.truth
+func (n *node) store(generation int) storage.Store {
+	var s storage.Store = n.w.checker
 	if n.mutant != NoMutant {
 		s = &brokenStore{Store: s, w: n.w, mutant: n.mutant}
 	}
-	distant := &distantStore{Store: s, n: n, life: life}
-	s = &submitter{Store: distant, distant: distant}
+	remote := &remoteStore{Store: s, n: n, generation: generation}
+	s = &submitter{Store: remote, remote: remote}
 	if n.mutant == EffectsBeforePersist {
-		s = &hastyStore{Store: s, n: n}
+		s = &earlyAckStore{Store: s, n: n}
 	}
 	return s
 }
@@ -29,66 +29,66 @@ var (
 	errCrashed        = errors.New("this process has crashed")
 )
 
-// distantStore simulates a store that is reached over a network. It parks the calling task at every call, and sometimes
+// remoteStore simulates a store that is reached over a network. It parks the calling task at every call, and sometimes
 // fails. If the node crashes during a call, the seed decides whether the call takes effect.
-type distantStore struct {
+type remoteStore struct {
 	storage.Store
-	n    *node
-	life int
+	n          *node
+	generation int
 }
 
-// arrives simulates a call's way to the store. It returns an error if the call does not get there.
-func (s *distantStore) arrives() error {
+// simulateRequest simulates a call's way to the store. It returns an error if the call does not get there.
+func (s *remoteStore) simulateRequest() error {
 	w := s.n.w
 	w.park()
 	switch {
-	case s.n.life != s.life && w.rng.IntN(2) == 0:
+	case s.n.generation != s.generation && w.rng.IntN(2) == 0:
 		return errCrashed
-	case w.strikes(refusingStore, w.plan.StoreRefuses):
+	case w.injectFault(refusingStore, w.plan.StoreRefuses):
 		return storage.ErrUnavailable
-	case w.strikes(failingStore, w.plan.StoreFails/2):
+	case w.injectFault(failingStore, w.plan.StoreFails/2):
 		return errUnknownOutcome
 	}
 	return nil
 }
 
-// returns simulates the response's way back from the store. It returns an error if the response is lost.
-func (s *distantStore) returns() error {
+// simulateResponse simulates the response's way back from the store. It returns an error if the response is lost.
+func (s *remoteStore) simulateResponse() error {
 	w := s.n.w
-	if s.n.life == s.life && w.strikes(standstill, w.plan.Standstill) {
-		s.n.standStill()
+	if s.n.generation == s.generation && w.injectFault(suspension, w.plan.Standstill) {
+		s.n.suspend()
 	}
 	w.park()
 	switch {
-	case s.n.life != s.life:
+	case s.n.generation != s.generation:
 		return errCrashed
-	case w.strikes(failingStore, w.plan.StoreFails/2):
+	case w.injectFault(failingStore, w.plan.StoreFails/2):
 		return errUnknownOutcome
 	}
 	return nil
 }
 
-func (s *distantStore) Load(ctx context.Context, xid string) (storage.State, error) {
-	if err := s.arrives(); err != nil {
+func (s *remoteStore) Load(ctx context.Context, xid string) (storage.State, error) {
+	if err := s.simulateRequest(); err != nil {
 		return storage.State{}, err
 	}
 	state, err := s.Store.Load(ctx, xid)
-	if lost := s.returns(); lost != nil {
+	if lost := s.simulateResponse(); lost != nil {
 		return storage.State{}, lost
 	}
 	return state, err
 }
 
-func (s *distantStore) Apply(ctx context.Context, b *storage.Batch) error {
-	if err := s.arrives(); err != nil {
+func (s *remoteStore) Apply(ctx context.Context, b *storage.Batch) error {
+	if err := s.simulateRequest(); err != nil {
 		return err
 	}
 	growsStore := b.Finish == nil && (b.Revision == 0 || len(b.Add) > 0)
-	if growsStore && s.n.w.strikes(refusingStore, s.n.w.plan.StoreRefuses) {
+	if growsStore && s.n.w.injectFault(refusingStore, s.n.w.plan.StoreRefuses) {
 		return storage.ErrFull
 	}
 	err := s.Store.Apply(ctx, b)
-	lost := s.returns()
+	lost := s.simulateResponse()
 	switch {
 	case lost == nil:
 		return err
@@ -103,9 +103,9 @@ func (s *distantStore) Apply(ctx context.Context, b *storage.Batch) error {
 //
 // The real stores keep a mark that shows whether the Batch was applied, but only until another node changes the
 // transaction. After that, they can only report ErrMoved.
-func (s *distantStore) sendAgain(ctx context.Context, b *storage.Batch, err error) error {
+func (s *remoteStore) sendAgain(ctx context.Context, b *storage.Batch, err error) error {
 	s.n.w.parkFor(s.n.w.between(0, time.Second))
-	if s.n.life != s.life {
+	if s.n.generation != s.generation {
 		return errCrashed
 	}
 	if err != nil {
@@ -121,51 +121,51 @@ func (s *distantStore) sendAgain(ctx context.Context, b *storage.Batch, err erro
 	return storage.ErrMoved
 }
 
-func (s *distantStore) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
-	if err := s.arrives(); err != nil {
+func (s *remoteStore) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
+	if err := s.simulateRequest(); err != nil {
 		return err
 	}
 	return s.Store.CheckLocks(ctx, xid, rows)
 }
 
-func (s *distantStore) Due(ctx context.Context, now int64, limit int) ([]string, error) {
-	if err := s.arrives(); err != nil {
+func (s *remoteStore) Due(ctx context.Context, now int64, limit int) ([]string, error) {
+	if err := s.simulateRequest(); err != nil {
 		return nil, err
 	}
 	due, err := s.Store.Due(ctx, now, limit)
-	return slices.Clone(due), errors.Join(err, s.returns())
+	return slices.Clone(due), errors.Join(err, s.simulateResponse())
 }
 
-func (s *distantStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	if err := s.arrives(); err != nil {
+func (s *remoteStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+	if err := s.simulateRequest(); err != nil {
 		return err
 	}
 	return s.Store.Scan(ctx, after, f)
 }
 
-func (s *distantStore) LastID(ctx context.Context) (int64, error) {
-	if err := s.arrives(); err != nil {
+func (s *remoteStore) LastID(ctx context.Context) (int64, error) {
+	if err := s.simulateRequest(); err != nil {
 		return 0, err
 	}
 	return s.Store.LastID(ctx)
 }
 
-// submitter implements the asynchronous Submit for a distantStore, by running Apply as a task.
+// submitter implements the asynchronous Submit for a remoteStore, by running Apply as a task.
 type submitter struct {
 	storage.Store
-	distant *distantStore
+	remote *remoteStore
 }
 
 func (s *submitter) ReadsAtOnce() bool { return false }
 
 func (s *submitter) Submit(b *storage.Batch, done func(error)) error {
-	n := s.distant.n
+	n := s.remote.n
 	switch {
-	case n.life != s.distant.life:
+	case n.generation != s.remote.generation:
 		return errCrashed
-	case n.w.strikes(refusingStore, n.w.plan.StoreRefuses):
+	case n.w.injectFault(refusingStore, n.w.plan.StoreRefuses):
 		return storage.ErrUnavailable
 	}
-	n.spawn(func() { done(s.distant.Apply(context.Background(), b)) })
+	n.spawn(func() { done(s.remote.Apply(context.Background(), b)) })
 	return nil
 }

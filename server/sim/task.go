@@ -22,11 +22,11 @@ type task struct {
 // coroutine.
 func (n *node) spawn(f func()) {
 	if n.member != nil {
-		life := n.life
+		generation := n.generation
 		n.pending++
 		n.w.after(n.w.between(0, time.Millisecond), func() {
-			n.awake(func() {
-				if n.life == life {
+			n.whenResumed(func() {
+				if n.generation == generation {
 					n.pending--
 					f()
 				}
@@ -49,7 +49,7 @@ func (n *node) step(t *task) {
 	if t.done {
 		return
 	}
-	if wait := n.stillUntil - n.w.now; wait > 0 && !t.dead {
+	if wait := n.suspendedUntil - n.w.now; wait > 0 && !t.dead {
 		n.w.after(wait, func() { n.step(t) })
 		return
 	}
@@ -79,8 +79,8 @@ func (w *world) parkFor(d time.Duration) {
 	w.park()
 }
 
-// kill ends all tasks of the node.
-func (n *node) kill() {
+// killTasks ends all tasks of the node.
+func (n *node) killTasks() {
 	for len(n.tasks) > 0 {
 		t := n.tasks[0]
 		t.dead = true
@@ -89,7 +89,7 @@ func (n *node) kill() {
 }
 
 func (n *node) storeLatency() time.Duration {
-	if n.w.strikes(slowStore, n.w.plan.SlowStore) {
+	if n.w.injectFault(slowStore, n.w.plan.SlowStore) {
 		return n.w.between(time.Millisecond, 3*time.Second)
 	}
 	return n.w.between(10*time.Microsecond, 2*time.Millisecond)

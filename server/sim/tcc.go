@@ -24,15 +24,15 @@ type tccAction struct {
 type fenceState uint8
 
 const (
-	tried fenceState = iota + 1
-	confirmed
-	cancelled
-	suspended
+	fenceTried fenceState = iota + 1
+	fenceConfirmed
+	fenceCancelled
+	fenceSuspended
 )
 
 func newTCC(w *world, index int) *tccAction {
 	return &tccAction{
-		process: newProcess(w, fmt.Sprintf("transfer%d", index)), total: opening,
+		process: newProcess(w, fmt.Sprintf("transfer%d", index)), total: initialBalance,
 		fence: make(map[int64]fenceState), reserved: make(map[int64]int64),
 	}
 }
@@ -49,7 +49,7 @@ func (a *tccAction) work(in scope, _ int, delta int64, done func(bool)) {
 			done(false)
 			return
 		}
-		a.w.after(a.w.latency(), a.alive(func() { done(a.try(r.BranchID, delta)) }))
+		a.w.after(a.w.latency(), a.unlessCrashed(func() { done(a.try(r.BranchID, delta)) }))
 	})
 }
 
@@ -60,32 +60,32 @@ func (a *tccAction) try(branchID, delta int64) bool {
 	if a.w.chance(0.05) {
 		return false
 	}
-	a.fence[branchID] = tried
+	a.fence[branchID] = fenceTried
 	a.reserved[branchID] = delta
 	return true
 }
 
-func (a *tccAction) obey(m protocol.Message) protocol.Message {
+func (a *tccAction) handlePhaseTwo(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)
-	if a.w.strikes(nonsense, a.w.plan.Nonsense) {
-		return a.nonsense(o, decided)
+	if a.w.injectFault(invalidResponse, a.w.plan.Nonsense) {
+		return a.randomInvalidResponse(o, decided)
 	}
 	state := a.fence[o.BranchID]
 	switch {
-	case decided == commit && state == tried:
+	case decided == commit && state == fenceTried:
 		a.total += a.reserved[o.BranchID]
 		delete(a.reserved, o.BranchID)
-		a.fence[o.BranchID] = confirmed
-	case decided == rollback && state == tried:
+		a.fence[o.BranchID] = fenceConfirmed
+	case decided == rollback && state == fenceTried:
 		delete(a.reserved, o.BranchID)
-		a.fence[o.BranchID] = cancelled
+		a.fence[o.BranchID] = fenceCancelled
 	case decided == rollback && state == 0:
-		a.fence[o.BranchID] = suspended
-	case decided == commit && state != confirmed, decided == rollback && state == confirmed:
-		return result(o, decided, again(decided), fmt.Sprintf("the fence is in state %d", state))
+		a.fence[o.BranchID] = fenceSuspended
+	case decided == commit && state != fenceConfirmed, decided == rollback && state == fenceConfirmed:
+		return phaseTwoResponse(o, decided, retryableStatus(decided), fmt.Sprintf("the fence is in state %d", state))
 	}
 	a.end(o, decided)
-	return result(o, decided, done(decided), "")
+	return phaseTwoResponse(o, decided, successStatus(decided), "")
 }
 
 func (a *tccAction) balance() int64 { return a.total }
@@ -93,7 +93,7 @@ func (a *tccAction) balance() int64 { return a.total }
 func (a *tccAction) unfinished() []string {
 	var left []string
 	for _, id := range slices.Sorted(maps.Keys(a.reserved)) {
-		if a.w.truth.waits(id) {
+		if a.w.checker.waitsForOperator(id) {
 			continue
 		}
 		left = append(left, fmt.Sprintf("%s: reservation of branch %d", a.name, id))

@@ -25,25 +25,25 @@ type transaction struct {
 	wants decision
 	xid   string
 	// finished is true once the client has nothing left to do.
-	over bool
+	finished bool
 	// lateRequests counts the requests that the client will still repeat after a long delay.
-	late int
+	lateRequests int
 	// view is nil unless the client collects receipts.
-	knows *knowledge
+	view *initiatorView
 }
 
 // step is one call of a service.
 type step struct {
-	at    participant
-	row   int
-	delta int64
+	service participant
+	row     int
+	delta   int64
 }
 
 func newTransaction(w *world, number int) *transaction {
 	t := &transaction{w: w, number: number, qiao: w.rng.IntN(2) == 0, saga: w.rng.IntN(8) == 0, parallel: w.rng.IntN(4) == 0}
 	for range w.rng.IntN(2) + 1 {
 		amount := w.rng.Int64N(50) + 1
-		t.steps = append(t.steps, t.step(-amount), t.step(amount))
+		t.steps = append(t.steps, t.randomStep(-amount), t.randomStep(amount))
 	}
 	switch n := w.rng.IntN(20); {
 	case n < 16:
@@ -62,9 +62,9 @@ func beginAnother(w *world) *transaction {
 }
 
 // randomStep returns a call that changes a random row of a random service by delta.
-func (t *transaction) step(delta int64) step {
+func (t *transaction) randomStep(delta int64) step {
 	p := t.w.services[t.w.rng.IntN(len(t.w.services))]
-	return step{at: p, row: t.w.rng.IntN(t.w.plan.Rows), delta: delta}
+	return step{service: p, row: t.w.rng.IntN(t.w.plan.Rows), delta: delta}
 }
 
 func (t *transaction) caller() coordinator.Caller {
@@ -90,7 +90,7 @@ func (t *transaction) begin() {
 	t.w.call(call{request: request{from: t.caller(), message: m, head: head}, tries: 3}, func(answer protocol.Message) {
 		r, _ := answer.(*protocol.GlobalBeginResult)
 		if r == nil || r.Code != protocol.ResultSuccess {
-			t.over = true
+			t.finished = true
 			return
 		}
 		t.xid = r.XID
@@ -98,24 +98,24 @@ func (t *transaction) begin() {
 			t.keepAlive()
 		}
 		if t.w.plan.Receipts && t.qiao && !t.saga && t.w.rush == nil {
-			t.takeReceipts()
+			t.startReceipt()
 		}
 		if !t.saga && t.w.chance(0.1) {
-			t.status()
+			t.queryStatus()
 		}
 		switch {
 		case t.saga:
-			t.report()
+			t.endSaga()
 		case t.parallel:
-			t.together()
+			t.runStepsInParallel()
 		default:
-			t.next(0)
+			t.runSteps(0)
 		}
 	})
 }
 
 // runSteps calls the services of step i and the later steps one at a time, and then requests a decision.
-func (t *transaction) next(i int) {
+func (t *transaction) runSteps(i int) {
 	if i == len(t.steps) {
 		if t.keepsAlive() {
 			t.linger()
@@ -126,16 +126,16 @@ func (t *transaction) next(i int) {
 	}
 	t.work(t.steps[i], func(ok bool) {
 		if ok {
-			t.next(i + 1)
+			t.runSteps(i + 1)
 		} else {
 			t.decide(rollback)
 		}
 	})
 }
 
-// together calls all services at once, and decides after the first failure or the last
+// runStepsInParallel calls all services at once, and decides after the first failure or the last
 // success.
-func (t *transaction) together() {
+func (t *transaction) runStepsInParallel() {
 	left := len(t.steps)
 	for _, s := range t.steps {
 		t.work(s, func(ok bool) {
@@ -156,7 +156,7 @@ func (t *transaction) together() {
 
 // work calls a service. It calls finish once, with true if the service has succeeded in time.
 func (t *transaction) work(s step, finish func(ok bool)) {
-	if t.knows != nil {
+	if t.view != nil {
 		t.workWithReceipt(s, finish)
 	} else {
 		t.invoke(s, "", finish)
@@ -177,13 +177,13 @@ func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 		t.w.after(5*time.Second, func() { once(false) })
 	}
 	run := func() {
-		if s.at.running() {
+		if s.service.running() {
 			in := scope{xid: t.xid, qiao: t.qiao, mark: mark}
-			s.at.work(in, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
+			s.service.work(in, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
 		}
 	}
 	if t.qiao && t.w.plan.Claims {
-		t.deliverClaimed(s.at, run)
+		t.deliverClaimed(s.service, run)
 	} else {
 		t.w.deliver(true, run)
 	}
@@ -194,41 +194,41 @@ func (t *transaction) decide(d decision) {
 	body := protocol.Global{XID: t.xid}
 	switch d {
 	case undecided:
-		t.over = true
+		t.finished = true
 		return
 	case commit:
-		t.ask(&protocol.GlobalCommit{Global: body}, commit)
+		t.requestDecision(&protocol.GlobalCommit{Global: body}, commit)
 		if t.w.chance(0.1) { // a confused participant wants to roll back
-			t.w.after(t.w.latency(), func() { t.ask(&protocol.GlobalRollback{Global: body}, rollback) })
+			t.w.after(t.w.latency(), func() { t.requestDecision(&protocol.GlobalRollback{Global: body}, rollback) })
 		}
 	case rollback:
-		t.ask(&protocol.GlobalRollback{Global: body}, rollback)
+		t.requestDecision(&protocol.GlobalRollback{Global: body}, rollback)
 	}
 	if t.w.chance(0.3) {
-		t.status()
+		t.queryStatus()
 	}
 }
 
-// status queries the transaction's status. The response is checked when it leaves the node.
-func (t *transaction) status() {
+// queryStatus queries the transaction's status. The response is checked when it leaves the node.
+func (t *transaction) queryStatus() {
 	m := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: t.xid}}
 	t.w.call(call{tries: 1, request: request{from: t.caller(), message: m}}, func(protocol.Message) {})
 }
 
-// ask sends m, which requests the decision d. It sometimes repeats the request much later.
-func (t *transaction) ask(m protocol.Message, d decision) {
-	t.w.truth.ask(t.xid, d)
+// requestDecision sends m, which requests the decision d. It sometimes repeats the request much later.
+func (t *transaction) requestDecision(m protocol.Message, d decision) {
+	t.w.checker.recordRequest(t.xid, d)
 	c := call{request: request{from: t.caller(), message: m}, tries: 3}
-	if k := t.knows; k != nil && d == commit {
+	if k := t.view; k != nil && d == commit {
 		c.head = ext.Commit{Receipt: &k.receipt, Checked: k.checked}.Head()
 	}
 	first := c
-	first.first = func(m protocol.Message, head map[string]string) { t.w.truth.presumed(t.xid, m, head) }
-	t.w.call(first, func(protocol.Message) { t.over = true })
+	first.onFirstAttempt = func(m protocol.Message, head map[string]string) { t.w.checker.checkPresumedAbort(t.xid, m, head) }
+	t.w.call(first, func(protocol.Message) { t.finished = true })
 	if t.w.chance(0.15) { // The response was lost, and the client asks again much later.
-		t.late++
+		t.lateRequests++
 		t.w.after(t.w.between(time.Second, 4*shortRetention), func() {
-			t.w.call(c, func(protocol.Message) { t.late-- })
+			t.w.call(c, func(protocol.Message) { t.lateRequests-- })
 		})
 	}
 }
@@ -238,45 +238,45 @@ type call struct {
 	request
 	tries int
 	// onFirstAttempt, if not nil, receives the response if it belongs to the first attempt.
-	first func(protocol.Message, map[string]string)
+	onFirstAttempt func(protocol.Message, map[string]string)
 }
 
-// patience is a client's timeout for one response, in addition to any lock wait that it has requested.
-const patience = 1500 * time.Millisecond
+// clientTimeout is a client's timeout for one response, in addition to any lock wait that it has requested.
+const clientTimeout = 1500 * time.Millisecond
 
 // call sends a request to a random node, and retries after each timeout. answered receives the first response, or nil
 // after the last attempt.
 func (w *world) call(c call, answered func(protocol.Message)) {
-	told := w.observe(c.message)
-	w.try(c, func(m protocol.Message) {
-		told(m)
+	recordResponse := w.observe(c.message)
+	w.attemptCall(c, func(m protocol.Message) {
+		recordResponse(m)
 		answered(m)
 	})
 }
 
 // attemptCall makes one attempt of a call, and starts the next attempt if no response arrives in time.
-func (w *world) try(c call, answered func(protocol.Message)) {
+func (w *world) attemptCall(c call, answered func(protocol.Message)) {
 	if c.tries == 0 {
 		answered(nil)
 		return
 	}
 	c.tries--
-	open := true
-	first := c.first
-	c.first = nil
+	waiting := true
+	first := c.onFirstAttempt
+	c.onFirstAttempt = nil
 	w.nodes[w.rng.IntN(len(w.nodes))].request(c.request, func(m protocol.Message, head map[string]string) {
-		if open {
-			open = false
+		if waiting {
+			waiting = false
 			if first != nil {
 				first(m, head)
 			}
 			answered(m)
 		}
 	})
-	w.after(patience+c.wait(), func() {
-		if open {
-			open = false
-			w.try(c, answered)
+	w.after(clientTimeout+c.wait(), func() {
+		if waiting {
+			waiting = false
+			w.attemptCall(c, answered)
 		}
 	})
 }

@@ -33,9 +33,9 @@ type world struct {
 	faulty bool
 	faults [faultKinds]int
 
-	truth *truth
-	saga  *sagaApp
-	nodes []*node
+	checker *checker
+	saga    *sagaApp
+	nodes   []*node
 	// cut marks the links between nodes that lose all messages.
 	cut map[link]bool
 	// directories maps the Raft ID of each disk to its node's name. lastID is the most recently assigned ID.
@@ -53,7 +53,7 @@ type world struct {
 	// reached counts the situations that a run is meant to produce.
 	reached map[string]int
 	// lastName is the number of the latest result of newName.
-	names int
+	lastName int
 
 	// rush is nil until the final phase of heavy contention begins.
 	rush *rush
@@ -65,7 +65,7 @@ type world struct {
 	hash  hashWriter
 	line  []byte
 	// violations lists the violations that have been found.
-	broken []string
+	violations []string
 }
 
 type hashWriter interface {
@@ -80,10 +80,10 @@ func newWorld(seed uint64, o Options) *world {
 	}
 	w.plan = newPlan(w.rng)
 	if o.ClocksApart > 0 {
-		w.plan.ledApart(o.ClocksApart)
+		w.plan.useSkewedLeaders(o.ClocksApart)
 	}
 	if o.Suspended > 0 {
-		w.plan.suspends(o.Suspended)
+		w.plan.useSuspendedLeaders(o.Suspended)
 	}
 	w.plan.KeepAlives = o.KeepAlives
 	if o.Reads && w.plan.Log {
@@ -95,7 +95,7 @@ func newWorld(seed uint64, o Options) *world {
 	}
 	w.logf("seed %d: %+v", seed, w.plan)
 
-	w.truth = newTruth(w, memory.New())
+	w.checker = newChecker(w, memory.New())
 	for i := range w.plan.Nodes {
 		w.nodes = append(w.nodes, newNode(w, i, o.Mutant))
 	}
@@ -124,8 +124,8 @@ func (w *world) reach(situation string) { w.reached[situation]++ }
 
 // newName returns a number, as a string, that is unique within the world.
 func (w *world) newName() string {
-	w.names++
-	return strconv.Itoa(w.names)
+	w.lastName++
+	return strconv.Itoa(w.lastName)
 }
 
 // after schedules f to run when d has passed in virtual time.
@@ -142,7 +142,7 @@ func (w *world) runUntil(end time.Duration) {
 		w.now = at
 		run := w.events.pop()
 		run()
-		w.sure() // This checks I9 after every event.
+		w.certainLeader() // This checks I9 after every event.
 	}
 }
 
@@ -163,16 +163,16 @@ const maxViolations = 10
 func (w *world) violate(invariant, format string, args ...any) {
 	text := invariant + ": " + fmt.Sprintf(format, args...)
 	w.logf("VIOLATION %s", text)
-	if len(w.broken) < maxViolations {
-		w.broken = append(w.broken, fmt.Sprintf("at %s: %s", w.now, text))
+	if len(w.violations) < maxViolations {
+		w.violations = append(w.violations, fmt.Sprintf("at %s: %s", w.now, text))
 	}
 }
 
 // chance returns true with probability p. It always returns false after the faults have stopped.
 func (w *world) chance(p float64) bool { return w.faulty && w.rng.Float64() < p }
 
-// strikes is like chance, and also counts the fault if it occurs.
-func (w *world) strikes(f fault, p float64) bool {
+// injectFault is like chance, and also counts the fault if it occurs.
+func (w *world) injectFault(f fault, p float64) bool {
 	if !w.chance(p) {
 		return false
 	}
@@ -189,18 +189,18 @@ func (w *world) between(low, high time.Duration) time.Duration {
 // duplicated or lost. Set once for a message that must not be duplicated, because it travels over a connection on which
 // a second copy would not be recognized as a duplicate.
 func (w *world) deliver(once bool, f func()) {
-	if w.strikes(lostMessage, w.plan.Loss) {
+	if w.injectFault(lostMessage, w.plan.Loss) {
 		w.logf("lost")
 		return
 	}
 	w.after(w.latency(), f)
-	if !once && w.strikes(doubledMessage, w.plan.Duplicate) {
+	if !once && w.injectFault(doubledMessage, w.plan.Duplicate) {
 		w.after(w.latency(), f)
 	}
 }
 
 func (w *world) latency() time.Duration {
-	if w.strikes(lateMessage, w.plan.Late) {
+	if w.injectFault(lateMessage, w.plan.Late) {
 		return w.between(100*time.Millisecond, 5*time.Second)
 	}
 	return w.between(100*time.Microsecond, 10*time.Millisecond)

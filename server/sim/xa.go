@@ -50,7 +50,7 @@ func newXADatabase(w *world, index int) *xaDatabase {
 		branches: make(map[int64]*xaBranch), locked: make(map[int]*xaBranch),
 	}
 	for range w.plan.Rows {
-		d.rows = append(d.rows, opening)
+		d.rows = append(d.rows, initialBalance)
 	}
 	return d
 }
@@ -78,7 +78,7 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 	if in.qiao {
 		d.requests++
 		key = fmt.Sprintf("%s-%d", d.name, d.requests) + in.mark
-		m.ApplicationData = fmt.Sprint(d.life) // This identifies the sessions of this generation of the process.
+		m.ApplicationData = fmt.Sprint(d.generation) // This identifies the sessions of this generation of the process.
 	}
 	began := d.w.now
 	d.register(m, key, func(r *protocol.BranchRegisterResult) {
@@ -98,7 +98,7 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 		b := &xaBranch{row: row, delta: delta}
 		d.branches[r.BranchID] = b
 		d.locked[row] = b
-		d.w.after(d.w.latency(), d.alive(func() {
+		d.w.after(d.w.latency(), d.unlessCrashed(func() {
 			switch {
 			case b.state == xaRolledBack: // rolled back by phase two
 				done(false)
@@ -114,10 +114,10 @@ func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 	})
 }
 
-func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
+func (d *xaDatabase) handlePhaseTwo(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)
-	if d.w.strikes(nonsense, d.w.plan.Nonsense) {
-		return d.nonsense(o, decided)
+	if d.w.injectFault(invalidResponse, d.w.plan.Nonsense) {
+		return d.randomInvalidResponse(o, decided)
 	}
 	b := d.branches[o.BranchID]
 	switch {
@@ -126,9 +126,9 @@ func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
 		d.finish(b, xaCommitted)
 	case decided == commit && b != nil && b.state == xaCommitted: // The request is a duplicate.
 	case decided == commit:
-		return result(o, decided, protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable, "XAER_NOTA")
+		return phaseTwoResponse(o, decided, protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable, "XAER_NOTA")
 	case b != nil && b.state == xaCommitted:
-		return result(o, decided, again(decided), "the branch is committed")
+		return phaseTwoResponse(o, decided, retryableStatus(decided), "the branch is committed")
 	case b != nil:
 		d.finish(b, xaRolledBack)
 	default:
@@ -137,11 +137,11 @@ func (d *xaDatabase) obey(m protocol.Message) protocol.Message {
 		// sure of that, and responds with XAER_NOTA.
 		d.branches[o.BranchID] = &xaBranch{state: xaRolledBack, row: -1}
 		if o.ApplicationData == "" {
-			return result(o, decided, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, "XAER_NOTA")
+			return phaseTwoResponse(o, decided, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, "XAER_NOTA")
 		}
 	}
 	d.end(o, decided)
-	return result(o, decided, done(decided), "")
+	return phaseTwoResponse(o, decided, successStatus(decided), "")
 }
 
 // outcome implements participant. It includes the database's own rollbacks: a branch that does not exist counts as
@@ -166,7 +166,7 @@ func (d *xaDatabase) balance() (sum int64) {
 
 func (d *xaDatabase) unfinished() (left []string) {
 	for _, id := range slices.Sorted(maps.Keys(d.branches)) {
-		if s := d.branches[id].state; (s == xaActive || s == xaPrepared) && !d.w.truth.waits(id) {
+		if s := d.branches[id].state; (s == xaActive || s == xaPrepared) && !d.w.checker.waitsForOperator(id) {
 			left = append(left, fmt.Sprintf("%s: branch %d is in doubt", d.name, id))
 		}
 	}

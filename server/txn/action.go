@@ -19,14 +19,14 @@ type action struct {
 	run  func(*step)
 	// targetStatus returns the status that the action gives a transaction whose status is from. It is used to draw the
 	// diagram in STATES.md, and is nil if the action has no arrow there.
-	to func(from protocol.GlobalStatus) protocol.GlobalStatus
+	targetStatus func(from protocol.GlobalStatus) protocol.GlobalStatus
 	// isEffect is true if the action emits Effects, and false if it changes the Batch.
-	effect bool
+	isEffect bool
 }
 
 // These actions add changes to the Batch.
 var (
-	open = action{name: "create the transaction with its time-out", to: always(protocol.StatusBegin), run: func(st *step) {
+	createTransaction = action{name: "create the transaction with its time-out", targetStatus: always(protocol.StatusBegin), run: func(st *step) {
 		e := st.event.(*Begin)
 		timeout := e.TimeoutMillis
 		if timeout < 1 {
@@ -41,7 +41,7 @@ var (
 		g.DueAt = g.Deadline()
 	}}
 	awaitDeadline = action{name: "schedule the time-out", run: func(st *step) {
-		st.global().DueAt = st.s.Global.Deadline()
+		st.global().DueAt = st.state.Global.Deadline()
 	}}
 	addBranch = action{name: "add the branch and its row locks", run: func(st *step) {
 		e := st.event.(*Register)
@@ -61,38 +61,38 @@ var (
 	changeBranch = action{name: "change the branch's status and data", run: func(st *step) {
 		e := st.event.(Report)
 		change := storage.BranchChange{ID: e.BranchID, Status: e.Status}
-		if st.unprepared() != nil {
+		if st.unpreparedBranch() != nil {
 			change.Status = protocol.BranchPhaseOneFailed
 		}
 		if e.ApplicationData != "" {
 			change.ApplicationData = &e.ApplicationData
-		} else if b := st.s.Branch(e.BranchID); hidesFailure(b, e.Status) {
+		} else if b := st.state.Branch(e.BranchID); wouldHideFailure(b, e.Status) {
 			marked := markFailed(b.ApplicationData)
 			change.ApplicationData = &marked
 		}
 		st.batch.Change = []storage.BranchChange{change}
 		st.changed = true
 	}}
-	dropIdle  = action{name: "drop branches that need no request", run: func(st *step) { st.drop(nothingToDo) }}
-	dropFinal = action{name: "drop branches that need no request to commit", run: func(st *step) { st.drop(nothingToCommit) }}
-	unlock    = action{name: "release all row locks", run: func(st *step) {
-		for i := range st.s.Branches {
-			if st.s.Branches[i].Locked {
+	dropIdle            = action{name: "drop branches that need no request", run: func(st *step) { st.drop(nothingToDo) }}
+	dropNothingToCommit = action{name: "drop branches that need no request to commit", run: func(st *step) { st.drop(nothingToCommit) }}
+	unlock              = action{name: "release all row locks", run: func(st *step) {
+		for i := range st.state.Branches {
+			if st.state.Branches[i].Locked {
 				st.batch.UnlockAll = true
 				return
 			}
 		}
 	}}
 	removeDone = action{name: "remove the completed branches, with their locks", run: func(st *step) {
-		st.batch.Remove = append(st.batch.Remove, st.digest.done...)
+		st.batch.Remove = append(st.batch.Remove, st.round.done...)
 		st.changed = true
 	}}
-	becomeRetrying = action{name: "become …Retrying (AsyncCommitting stays as it is)", to: retrying, run: func(st *step) {
+	becomeRetrying = action{name: "become …Retrying (AsyncCommitting stays as it is)", targetStatus: retryingStatus, run: func(st *step) {
 		g := st.global()
-		g.Status = retrying(g.Status)
+		g.Status = retryingStatus(g.Status)
 		st.storeFailure()
 	}}
-	later = action{name: "schedule the next attempt after a growing wait", run: func(st *step) {
+	scheduleRetry = action{name: "schedule the next attempt after a growing wait", run: func(st *step) {
 		g := st.global()
 		attempts := max(g.Attempts, ^g.Attempts) // A stopped transaction stores the complement: see IsStopped.
 		g.Attempts = min(attempts, math.MaxInt32-1) + 1
@@ -101,10 +101,10 @@ var (
 	awaitAnswers = action{name: "schedule the next attempt in case no answer comes", run: func(st *step) {
 		st.global().DueAt = st.now + st.AnswerMillis
 	}}
-	park = action{name: "become …Failed and store the reason; keep the locks", to: failureOf, run: func(st *step) {
+	park = action{name: "become …Failed and store the reason; keep the locks", targetStatus: failureOf, run: func(st *step) {
 		g := st.global()
 		g.Status = failureOf(g.Status)
-		g.Evidence = st.digest.evidence
+		g.Evidence = st.round.evidence
 		g.DueAt = 0
 		st.emit(Ended{Status: g.Status, Evidence: g.Evidence})
 	}}
@@ -115,14 +115,14 @@ var (
 		g.DueAt = 0
 		st.emit(Ended{Status: g.Status, Evidence: g.Evidence})
 	}}
-	setAside = action{name: "schedule no further attempt and store the reason", run: func(st *step) {
+	parkForeignStatus = action{name: "schedule no further attempt and store the reason", run: func(st *step) {
 		g := st.global()
 		g.Evidence = "another program set the status " + g.Status.String() + ", from which this coordinator cannot continue"
 		g.DueAt = 0
 		st.emit(Ended{Status: g.Status, Evidence: g.Evidence})
 	}}
-	finishAsDecided = action{name: "finish with the decided outcome", to: outcomeOf, run: func(st *step) {
-		finishWith(st, outcomeOf(st.s.Global.Status))
+	finishAsDecided = action{name: "finish with the decided outcome", targetStatus: outcomeOf, run: func(st *step) {
+		finishWith(st, outcomeOf(st.state.Global.Status))
 	}}
 )
 
@@ -134,11 +134,11 @@ func always(to protocol.GlobalStatus) func(protocol.GlobalStatus) protocol.Globa
 // become returns an action that sets the transaction's status. The action also schedules a Tick after AnswerMillis, so
 // that the phase-two requests are sent again if no response arrives.
 func become(to protocol.GlobalStatus) action {
-	return action{name: "become " + to.String(), to: always(to), run: func(st *step) {
+	return action{name: "become " + to.String(), targetStatus: always(to), run: func(st *step) {
 		g := st.global()
 		if g.Status == protocol.StatusBegin {
 			st.emit(Decided{Status: to})
-			g.Labels = withParticipants(st.s).WithResources(st.s.Branches)
+			g.Labels = withParticipants(st.state).WithResources(st.state.Branches)
 		}
 		st.storeCause()
 		g.Status = to
@@ -149,8 +149,8 @@ func become(to protocol.GlobalStatus) action {
 // finish returns an action that ends the transaction. The store deletes the transaction, and keeps only a tombstone
 // with the outcome.
 func finish(outcome protocol.GlobalStatus) action {
-	return action{name: "finish " + outcome.String(), to: always(outcome), run: func(st *step) {
-		if st.s.Global.Status == protocol.StatusBegin {
+	return action{name: "finish " + outcome.String(), targetStatus: always(outcome), run: func(st *step) {
+		if st.state.Global.Status == protocol.StatusBegin {
 			st.emit(Decided{Status: outcome})
 		}
 		st.storeCause()
@@ -174,8 +174,8 @@ func (st *step) storeCause() {
 	}
 
 	// The cause is kept longer than the branches, so hide the credentials while their resource ids are known.
-	for i := range st.s.Branches {
-		id := st.s.Branches[i].ResourceID
+	for i := range st.state.Branches {
+		id := st.state.Branches[i].ResourceID
 		cause = strings.ReplaceAll(cause, id, protocol.HideCredentials(id))
 	}
 	g := st.global()
@@ -202,71 +202,71 @@ func finishWith(st *step, outcome protocol.GlobalStatus) {
 
 // These actions emit Effects, which the coordinator carries out once the Batch is durable.
 var (
-	orderCommit = action{effect: true, name: "request commits", run: func(st *step) { st.sendPhaseTwo(false) }}
+	orderCommit = action{isEffect: true, name: "request commits", run: func(st *step) { st.sendPhaseTwo(false) }}
 
-	orderRollback = action{effect: true, name: "request a rollback", run: func(st *step) { st.sendPhaseTwo(true) }}
+	orderRollback = action{isEffect: true, name: "request a rollback", run: func(st *step) { st.sendPhaseTwo(true) }}
 
-	reply = action{effect: true, name: "reply with the status", run: func(st *step) {
-		st.emit(Reply{Status: Status(st.s)})
+	reply = action{isEffect: true, name: "reply with the status", run: func(st *step) {
+		st.emit(Reply{Status: Status(st.state)})
 	}}
-	replyAfter = action{effect: true, name: "reply with the new status", run: func(st *step) {
+	replyNewStatus = action{isEffect: true, name: "reply with the new status", run: func(st *step) {
 		st.emit(Reply{Status: st.statusAfter()})
 	}}
-	replyReported = action{effect: true, name: "reply with the reported status", run: func(st *step) {
+	replyReported = action{isEffect: true, name: "reply with the reported status", run: func(st *step) {
 		st.emit(Reply{Status: st.event.(SagaReport).Status})
 	}}
-	replyBranch = action{effect: true, name: "reply with the branch id", run: func(st *step) {
-		st.emit(Reply{Status: st.s.Global.Status, BranchID: st.event.(*Register).ID})
+	replyBranch = action{isEffect: true, name: "reply with the branch id", run: func(st *step) {
+		st.emit(Reply{Status: st.state.Global.Status, BranchID: st.event.(*Register).ID})
 	}}
-	replyRegistered = action{effect: true, name: "reply with the earlier branch id", run: func(st *step) {
-		st.emit(Reply{Status: st.s.Global.Status, BranchID: st.registered().ID})
+	replyRegistered = action{isEffect: true, name: "reply with the earlier branch id", run: func(st *step) {
+		st.emit(Reply{Status: st.state.Global.Status, BranchID: st.existingBranch().ID})
 	}}
-	wait = action{effect: true, name: "keep the caller waiting", run: func(st *step) { st.emit(Wait{}) }}
+	deferReply = action{isEffect: true, name: "keep the caller waiting", run: func(st *step) { st.emit(Wait{}) }}
 
-	settle = action{effect: true, name: "reply to the waiting caller", run: func(st *step) {
+	replyToWaiters = action{isEffect: true, name: "reply to the waiting caller", run: func(st *step) {
 		st.emit(Settled{Status: st.statusAfter()})
 	}}
 
-	refuseUnknown = action{effect: true, name: "refuse: unknown transaction", run: func(st *step) {
+	refuseUnknown = action{isEffect: true, name: "refuse: unknown transaction", run: func(st *step) {
 		st.refuse(protocol.ExceptionGlobalTransactionNotExist,
-			"global transaction %s does not exist here: it was never begun on this coordinator, or finished", st.s.XID)
+			"global transaction %s does not exist here: it was never begun on this coordinator, or finished", st.state.XID)
 	}}
-	refuseDuplicate = action{effect: true, name: "refuse: the XID is taken", run: func(st *step) {
-		st.refuse(protocol.ExceptionBeginFailed, "global transaction %s exists", st.s.XID)
+	refuseDuplicate = action{isEffect: true, name: "refuse: the XID is taken", run: func(st *step) {
+		st.refuse(protocol.ExceptionBeginFailed, "global transaction %s exists", st.state.XID)
 	}}
-	refuseDecided = action{effect: true, name: "refuse: already decided", run: func(st *step) {
+	refuseDecided = action{isEffect: true, name: "refuse: already decided", run: func(st *step) {
 		st.refuse(protocol.ExceptionGlobalTransactionNotActive,
-			"global transaction %s takes no more branches: it is %s", st.s.XID, st.statusAfter())
+			"global transaction %s takes no more branches: it is %s", st.state.XID, st.statusAfter())
 	}}
-	refuseMalformed = action{effect: true, name: "refuse, naming the mistake", run: func(st *step) {
+	refuseMalformed = action{isEffect: true, name: "refuse, naming the mistake", run: func(st *step) {
 		st.refuse(protocol.ExceptionBranchRegisterFailed,
-			"branch of %s refused: %v", st.s.XID, st.event.(*Register).check())
+			"branch of %s refused: %v", st.state.XID, st.event.(*Register).check())
 	}}
 	// Older SDKs recognize this refusal by the words "as many as max-branches allows".
-	refuseMaxBranches = action{effect: true, name: "refuse: too many branches", run: func(st *step) {
+	refuseMaxBranches = action{isEffect: true, name: "refuse: too many branches", run: func(st *step) {
 		refusal := st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"global transaction %s has %d branches, as many as max-branches allows: divide its work among several transactions, or raise that setting of the coordinator",
-			st.s.XID, len(st.s.Branches))
+			st.state.XID, len(st.state.Branches))
 		refusal.Detail = ext.CodeMaxBranches
 	}}
-	refuseShared = action{effect: true, name: "refuse: too late for the rollback", run: func(st *step) {
+	refuseLateData = action{isEffect: true, name: "refuse: too late for the rollback", run: func(st *step) {
 		st.refuse(protocol.ExceptionGlobalTransactionNotActive,
-			"global transaction %s is %s: branch %d may be undone already, without the data that its phase one reports now", st.s.XID, st.statusAfter(), st.event.(Report).BranchID)
+			"global transaction %s is %s: branch %d may be undone already, without the data that its phase one reports now", st.state.XID, st.statusAfter(), st.event.(Report).BranchID)
 	}}
-	refuseBranch = action{effect: true, name: "refuse: unknown branch", run: func(st *step) {
+	refuseUnknownBranch = action{isEffect: true, name: "refuse: unknown branch", run: func(st *step) {
 		st.refuse(protocol.ExceptionBranchTransactionNotExist,
-			"global transaction %s has no branch %d", st.s.XID, st.event.(Report).BranchID)
+			"global transaction %s has no branch %d", st.state.XID, st.event.(Report).BranchID)
 	}}
-	refuseReport = action{effect: true, name: "refuse: not a status of a saga", run: func(st *step) {
+	refuseSagaStatus = action{isEffect: true, name: "refuse: not a status of a saga", run: func(st *step) {
 		st.refuse(protocol.ExceptionGlobalTransactionStatusInvalid,
 			"a saga cannot be reported as %s", st.event.(SagaReport).Status)
 	}}
 )
 
 // drop removes the branches for which shouldDrop returns true, without a phase-two request.
-func (st *step) drop(pick func(*storage.Branch) bool) {
-	for i := range st.s.Branches {
-		if b := &st.s.Branches[i]; pick(b) {
+func (st *step) drop(shouldDrop func(*storage.Branch) bool) {
+	for i := range st.state.Branches {
+		if b := &st.state.Branches[i]; shouldDrop(b) {
 			st.batch.Remove = append(st.batch.Remove, b.ID)
 		}
 	}
@@ -279,7 +279,7 @@ func (st *step) sendPhaseTwo(rollback bool) {
 	if rollback {
 		orders = st.rollbackOrders
 	}
-	st.emit(Send{Rollback: rollback, Orders: orders(st.after()), First: st.firstRound()})
+	st.emit(Send{Rollback: rollback, Orders: orders(st.stateAfter()), First: st.firstRound()})
 }
 
 // backoff returns the delay before the next round of phase two, in milliseconds, given the number of failed attempts.

@@ -49,21 +49,21 @@ func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.Call
 // or timed out. It includes the branches of the handler itself, and of the services that the handler called.
 func abandonedWork(s *storage.State) (ids []int64) {
 	// abandonedPaths holds the paths of the abandoned handler runs.
-	var runs map[string]bool
+	var abandonedPaths map[string]bool
 	for i := range s.Branches {
 		e, ok := CallEventOf(&s.Branches[i])
 		if ok && (e.Kind == ext.Abandoned || e.Kind == ext.AbandonedWork) {
-			if runs == nil {
-				runs = map[string]bool{}
+			if abandonedPaths == nil {
+				abandonedPaths = map[string]bool{}
 			}
-			runs[e.Path] = true
+			abandonedPaths[e.Path] = true
 		}
 	}
-	if runs == nil {
+	if abandonedPaths == nil {
 		return nil
 	}
 	for i := range s.Branches {
-		if b := &s.Branches[i]; hasWork(b) && isBelow(pathOrTrailOf(b), runs) {
+		if b := &s.Branches[i]; hasWork(b) && isBelow(pathOrTrailOf(b), abandonedPaths) {
 			ids = append(ids, b.ID)
 		}
 	}
@@ -93,26 +93,26 @@ func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 
 	// Find the first period in which a handler reported a failed call. From that period on, the branches of verified
 	// periods are suspect too.
-	handlerFailedIn := len(periods)
-	for period, b := range inPeriods(s) {
+	firstFailedPeriod := len(periods)
+	for period, b := range branchesWithPeriod(s) {
 		if e, ok := CallEventOf(b); ok && e.Kind == ext.CallFailed {
-			handlerFailedIn = min(handlerFailedIn, period)
+			firstFailedPeriod = min(firstFailedPeriod, period)
 		}
 	}
 
-	for period, b := range inPeriods(s) {
+	for period, b := range branchesWithPeriod(s) {
 		kind := periods.At(period)
-		suspect := kind == ext.PeriodFailed || (kind == ext.PeriodVerified && period >= handlerFailedIn)
-		if suspect && knowsNoReceipts(b) && hasWork(b) {
+		suspect := kind == ext.PeriodFailed || (kind == ext.PeriodVerified && period >= firstFailedPeriod)
+		if suspect && registeredWithoutReceipts(b) && hasWork(b) {
 			ids = append(ids, b.ID)
 		}
 	}
 	return ids
 }
 
-// inPeriods yields each branch with the number of its period. The number never decreases, because a checkpoint whose
+// branchesWithPeriod yields each branch with the number of its period. The number never decreases, because a checkpoint whose
 // request timed out may be stored after a later checkpoint.
-func inPeriods(s *storage.State) iter.Seq2[int, *storage.Branch] {
+func branchesWithPeriod(s *storage.State) iter.Seq2[int, *storage.Branch] {
 	return func(yield func(int, *storage.Branch) bool) {
 		period := 0
 		for i := range s.Branches {
@@ -127,11 +127,11 @@ func inPeriods(s *storage.State) iter.Seq2[int, *storage.Branch] {
 	}
 }
 
-// knowsNoReceipts reports whether a branch was registered by one of Seata's clients, or by a Go handler that was called
+// registeredWithoutReceipts reports whether a branch was registered by one of Seata's clients, or by a Go handler that was called
 // through one. Other unmarked branches are excluded: they are often registered outside of any call, by code that has
 // only the XID.
-func knowsNoReceipts(b *storage.Branch) bool {
+func registeredWithoutReceipts(b *storage.Branch) bool {
 	key := requestKeyOf(b)
-	_, behind := ext.ParseTrailMark(key)
-	return key == "" || behind
+	_, hasTrail := ext.ParseTrailMark(key)
+	return key == "" || hasTrail
 }

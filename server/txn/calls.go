@@ -27,7 +27,7 @@ var storeCalls = action{name: "store the calls and the offending branches", run:
 			offenders += strconv.FormatInt(id, 10) + "."
 		}
 	}
-	calls := callsWithBranches(st.s, st.event.(Commit).Calls)
+	calls := callsWithBranches(st.state, st.event.(Commit).Calls)
 	if offenders != "" || calls != "" {
 		g := st.global()
 		g.Labels = g.Labels.With(storage.LabelOffenders, offenders).With(storage.LabelCalls, calls)

@@ -28,11 +28,11 @@ var (
 		if !e.Claim {
 			return false
 		}
-		b := st.registered()
+		b := st.existingBranch()
 		return b != nil && b.ApplicationData != e.ApplicationData
 	}}
 	// In a saga, a claim is granted without being stored. A saga's branches are its steps, and these are idempotent.
 	claimInSaga = &condition{"a request of a saga is claimed", func(st *step) bool {
-		return st.event.(*Register).Claim && IsSaga(st.s)
+		return st.event.(*Register).Claim && IsSaga(st.state)
 	}}
 )

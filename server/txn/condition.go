@@ -19,65 +19,65 @@ type condition struct {
 // then registrations and reports, then the responses of phase two, and finally the responses and reports of sagas.
 var (
 	timeUp = &condition{"the time-out has passed", func(st *step) bool {
-		return st.now >= st.s.Global.Deadline()
+		return st.now >= st.state.Global.Deadline()
 	}}
 	// dueEarly can hold on a shared store. When an earlier release adopts a transaction that a Java coordinator has
 	// written, it caps a long timeout at the largest value that it supports. The transaction is then due before its
 	// real deadline.
 	dueEarly = &condition{"the transaction is due before its time-out", (*step).dueTimeHasCome}
 	idle     = &condition{"no branch needs a request", func(st *step) bool {
-		return noOrders(st.s, nothingToDo)
+		return needsNoRequests(st.state, nothingToDo)
 	}}
 	idleToCommit = &condition{"no branch needs a request to commit", func(st *step) bool {
-		return noOrders(st.s, nothingToCommit)
+		return needsNoRequests(st.state, nothingToCommit)
 	}}
 	timeUpAndIdle = &condition{"the time-out has passed and no branch needs a request", func(st *step) bool {
 		return timeUp.holds(st) && idle.holds(st)
 	}}
-	asynchronous = &condition{"all branches commit asynchronously", func(st *step) bool {
-		for i := range st.s.Branches {
-			if b := &st.s.Branches[i]; !isAsynchronous(b) && !nothingToCommit(b) {
+	allAsynchronous = &condition{"all branches commit asynchronously", func(st *step) bool {
+		for i := range st.state.Branches {
+			if b := &st.state.Branches[i]; !isAsynchronous(b) && !nothingToCommit(b) {
 				return false
 			}
 		}
-		return !IsSaga(st.s)
+		return !IsSaga(st.state)
 	}}
 	due = &condition{"the next attempt is due", func(st *step) bool {
 		return st.event.(Tick).Forced || st.dueTimeHasCome()
 	}}
 	dueAndEmpty = &condition{"the next attempt is due and no branch is left", func(st *step) bool {
-		return due.holds(st) && len(st.s.Branches) == 0 && !IsSaga(st.s)
+		return due.holds(st) && len(st.state.Branches) == 0 && !IsSaga(st.state)
 	}}
-	foreign = &condition{"the next attempt is due because another program wrote the status", (*step).dueTimeHasCome}
+	dueWithForeignStatus = &condition{"the next attempt is due because another program wrote the status", (*step).dueTimeHasCome}
 
 	// notSagaStep selects the registrations that are refused after the decision or the timeout. A saga's steps are
 	// exempt, because its application continues the saga at that point and registers further steps (Java:
 	// SagaCore.globalSessionStatusCheck).
-	noStep = &condition{"the branch is no step of a saga", func(st *step) bool {
+	notSagaStep = &condition{"the branch is no step of a saga", func(st *step) bool {
 		e := st.event.(*Register)
 		stepOrClaim := e.Type == protocol.TypeSaga || e.Claim
-		return !stepOrClaim || !IsSaga(st.s)
+		return !stepOrClaim || !IsSaga(st.state)
 	}}
 	timeUpForBranches = &condition{"the time-out has passed, and the branch is no step of a saga", func(st *step) bool {
-		return timeUp.holds(st) && noStep.holds(st)
+		return timeUp.holds(st) && notSagaStep.holds(st)
 	}}
-	repeated = &condition{"the branch id or the request key is already registered", func(st *step) bool {
-		return st.registered() != nil
+	alreadyRegistered = &condition{"the branch id or the request key is already registered", func(st *step) bool {
+		return st.existingBranch() != nil
 	}}
 	malformed = &condition{"the registration is malformed", func(st *step) bool {
 		return st.event.(*Register).check() != nil
 	}}
 	atMaxBranches = &condition{"the transaction has as many branches as it may", func(st *step) bool {
-		return len(st.s.Branches) >= st.MaxBranches
+		return len(st.state.Branches) >= st.MaxBranches
 	}}
-	sharesLate = &condition{"phase one shares data that the ordered rollback would not know", func(st *step) bool {
+	sharesData = &condition{"phase one shares data that the ordered rollback would not know", func(st *step) bool {
 		return st.event.(Report).Shares
 	}}
 	sharesAfterRollback = &condition{"phase one shares data, and a rollback was ordered", func(st *step) bool {
-		return sharesLate.holds(st) && !Commits(st.s)
+		return sharesData.holds(st) && !Commits(st.state)
 	}}
 	unknownBranch = &condition{"the branch does not exist", func(st *step) bool {
-		return st.s.Branch(st.event.(Report).BranchID) == nil
+		return st.state.Branch(st.event.(Report).BranchID) == nil
 	}}
 
 	answersToRollback = &condition{"the answers are to rollback requests", func(st *step) bool {
@@ -87,63 +87,63 @@ var (
 		return !st.event.(*Answers).Rollback
 	}}
 	nothingNew = &condition{"the answers change nothing", func(st *step) bool {
-		d := &st.digest
-		return len(d.done) == 0 && !d.failed && !d.hopeless && !d.sagaDone
+		d := &st.round
+		return len(d.done) == 0 && !d.needsRetry && !d.failedPermanently && !d.sagaDone
 	}}
-	hopeless = &condition{"a branch can never carry out its request", func(st *step) bool { return st.digest.hopeless }}
-	failed   = &condition{"a branch needs the request again", func(st *step) bool { return st.digest.failed }}
-	allDone  = &condition{"no branch is left", func(st *step) bool {
-		return st.digest.sagaDone || (st.digest.rest == 0 && !IsSaga(st.s))
+	failedPermanently = &condition{"a branch can never carry out its request", func(st *step) bool { return st.round.failedPermanently }}
+	needsRetry        = &condition{"a branch needs the request again", func(st *step) bool { return st.round.needsRetry }}
+	allDone           = &condition{"no branch is left", func(st *step) bool {
+		return st.round.sagaDone || (st.round.remaining == 0 && !IsSaga(st.state))
 	}}
-	someOutstanding = &condition{"asynchronous answers are outstanding", func(st *step) bool {
-		return st.s.Global.Status == protocol.StatusAsyncCommitting
+	asyncAnswersOutstanding = &condition{"asynchronous answers are outstanding", func(st *step) bool {
+		return st.state.Global.Status == protocol.StatusAsyncCommitting
 	}}
-	asynchronousLeft = &condition{"only asynchronous branches are left", func(st *step) bool {
-		return st.digest.sync == 0
+	onlyAsynchronousLeft = &condition{"only asynchronous branches are left", func(st *step) bool {
+		return st.round.remainingSync == 0
 	}}
 
 	sagaCompensated = &condition{"the saga was compensated", func(st *step) bool {
-		return st.digest.saga == protocol.BranchPhaseTwoRollbacked
+		return st.round.sagaStatus == protocol.BranchPhaseTwoRollbacked
 	}}
 	sagaCompensating = &condition{"the saga has to be compensated", func(st *step) bool {
-		return st.digest.saga == protocol.BranchPhaseTwoRollbackFailedRetryable
+		return st.round.sagaStatus == protocol.BranchPhaseTwoRollbackFailedRetryable
 	}}
 	sagaNeverBegan = &condition{"the saga did not begin", func(st *step) bool {
-		return st.digest.saga == protocol.BranchPhaseOneFailed
+		return st.round.sagaStatus == protocol.BranchPhaseOneFailed
 	}}
 	sagaForwarding = &condition{"the saga has to be continued", func(st *step) bool {
-		return st.digest.saga == protocol.BranchPhaseTwoCommitFailedRetryable
+		return st.round.sagaStatus == protocol.BranchPhaseTwoCommitFailedRetryable
 	}}
 
-	notSaga          = &condition{"the transaction is not a saga", func(st *step) bool { return !IsSaga(st.s) }}
-	reportsCommitted = reported("Committed", protocol.StatusCommitted)
+	notSaga          = &condition{"the transaction is not a saga", func(st *step) bool { return !IsSaga(st.state) }}
+	reportsCommitted = sagaReportsStatus("Committed", protocol.StatusCommitted)
 	// Java's coordinator treats a saga that is reported as Finished as rolled back.
-	reportsRollbacked    = reported("Rollbacked or Finished", protocol.StatusRollbacked, protocol.StatusFinished)
-	reportsRollbackRetry = reported("RollbackRetrying, TimeoutRollbackRetrying or UnKnown",
+	reportsRollbacked    = sagaReportsStatus("Rollbacked or Finished", protocol.StatusRollbacked, protocol.StatusFinished)
+	reportsRollbackRetry = sagaReportsStatus("RollbackRetrying, TimeoutRollbackRetrying or UnKnown",
 		protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbackRetrying, protocol.StatusUnKnown)
-	reportsCommitRetry = reported("CommitRetrying", protocol.StatusCommitRetrying)
+	reportsCommitRetry = sagaReportsStatus("CommitRetrying", protocol.StatusCommitRetrying)
 	// reportsTooLate holds if a step was still running when the saga's rollback was requested, and the engine then
 	// reports forward progress. The report is ignored. An engine compensates the saga when the phase-two request
 	// arrives.
 	reportsTooLate = &condition{"the saga is being undone, and the reported status is Committed or CommitRetrying", func(st *step) bool {
-		return rollsBackOnRequest(st.s) && (reportsCommitted.holds(st) || reportsCommitRetry.holds(st))
+		return rollsBackOnRequest(st.state) && (reportsCommitted.holds(st) || reportsCommitRetry.holds(st))
 	}}
 	// stepTooLate refuses a new step of a saga that is being rolled back, because the engine may not have received the
 	// phase-two request yet. If a compensation has failed, the engine has received the request. A new step is then
 	// allowed, because the application has asked for it deliberately.
 	stepTooLate = &condition{"the saga is being undone, and no compensation has failed", func(st *step) bool {
-		if st.event.(*Register).Type != protocol.TypeSaga || !rollsBackOnRequest(st.s) {
+		if st.event.(*Register).Type != protocol.TypeSaga || !rollsBackOnRequest(st.state) {
 			return false
 		}
 		compensationFailed := func(b storage.Branch) bool { return b.Status == protocol.BranchPhaseTwoRollbackFailedRetryable }
-		return !slices.ContainsFunc(st.s.Branches, compensationFailed)
+		return !slices.ContainsFunc(st.state.Branches, compensationFailed)
 	}}
-	reportsFailure = reported("CommitFailed, RollbackFailed or TimeoutRollbackFailed", phases[parked]...)
+	reportsFailure = sagaReportsStatus("CommitFailed, RollbackFailed or TimeoutRollbackFailed", statusesByPhase[parked]...)
 )
 
 // dueTimeHasCome reports whether the transaction has a due time, and that time has been reached.
 func (st *step) dueTimeHasCome() bool {
-	g := &st.s.Global
+	g := &st.state.Global
 	return g.DueAt != 0 && g.DueAt <= st.now
 }
 
@@ -158,8 +158,8 @@ func rollsBackOnRequest(s *storage.State) bool {
 	return false
 }
 
-// reported returns a condition that holds if a SagaReport carries one of the given statuses.
-func reported(name string, statuses ...protocol.GlobalStatus) *condition {
+// sagaReportsStatus returns a condition that holds if a SagaReport carries one of the given statuses.
+func sagaReportsStatus(name string, statuses ...protocol.GlobalStatus) *condition {
 	return &condition{"the reported status is " + name, func(st *step) bool {
 		return slices.Contains(statuses, st.event.(SagaReport).Status)
 	}}
@@ -167,28 +167,28 @@ func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 
 // needsNoRequests reports whether phase two needs no request at all, because canSkip returns true for every branch. A
 // saga always needs a request.
-func noOrders(s *storage.State, nothing func(*storage.Branch) bool) bool {
+func needsNoRequests(s *storage.State, canSkip func(*storage.Branch) bool) bool {
 	if IsSaga(s) {
 		return false
 	}
 	for i := range s.Branches {
-		if !nothing(&s.Branches[i]) {
+		if !canSkip(&s.Branches[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// registered returns the branch that this Register event has already added, or nil.
+// existingBranch returns the branch that this Register event has already added, or nil.
 //
 // The request key matches if the client has repeated its request. The branch id matches if the coordinator processes
 // the same event again. That happens when the store's response to the write was lost, and the coordinator then found
 // that another node had changed the transaction.
-func (st *step) registered() *storage.Branch {
+func (st *step) existingBranch() *storage.Branch {
 	e := st.event.(*Register)
 	key := e.Key()
-	for i := range st.s.Branches {
-		b := &st.s.Branches[i]
+	for i := range st.state.Branches {
+		b := &st.state.Branches[i]
 		if b.ID == e.ID || (key != "" && requestKeyOf(b) == key) {
 			return b
 		}

@@ -12,7 +12,7 @@ import (
 func Document() string {
 	var b strings.Builder
 	b.WriteString(documentHead)
-	writePicture(&b)
+	writeDiagram(&b)
 	for _, p := range []phase{absent, undecided, committing, rollingBack, parked, finished} {
 		writePhase(&b, p)
 	}
@@ -45,21 +45,21 @@ type edge struct {
 	label    string
 }
 
-// writePicture writes the state diagram in Mermaid syntax. Edges between the same two statuses share one arrow.
-func writePicture(b *strings.Builder) {
+// writeDiagram writes the state diagram in Mermaid syntax. Edges between the same two statuses share one arrow.
+func writeDiagram(b *strings.Builder) {
 	b.WriteString("```mermaid\nstateDiagram-v2\n")
-	var order []edge
+	var arrows []edge
 	labels := make(map[edge][]string)
 	for _, e := range edges() {
 		arrow := edge{from: e.from, to: e.to}
 		if labels[arrow] == nil {
-			order = append(order, arrow)
+			arrows = append(arrows, arrow)
 		}
 		if !slices.Contains(labels[arrow], e.label) {
 			labels[arrow] = append(labels[arrow], e.label)
 		}
 	}
-	for _, arrow := range order {
+	for _, arrow := range arrows {
 		fmt.Fprintf(b, "    %s --> %s: %s\n", arrow.from, arrow.to, strings.Join(labels[arrow], ", "))
 	}
 	for _, s := range []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked} {
@@ -72,13 +72,13 @@ func writePicture(b *strings.Builder) {
 func edges() []edge {
 	var all []edge
 	for _, p := range []phase{absent, undecided, committing, rollingBack, parked} {
-		from := phases[p]
+		from := statusesByPhase[p]
 		if p == absent {
 			from = []protocol.GlobalStatus{protocol.StatusNone}
 		}
 		for _, row := range table[p] {
 			sagaOnly := row.on == onSagaReport || (row.when != nil && strings.HasPrefix(row.when.name, "the saga"))
-			stopsParked := row.when == stops && p == parked // This row never matches: a parked transaction has no retries to stop.
+			stopsParked := row.when == stopAsked && p == parked // This row never matches: a parked transaction has no retries to stop.
 			if sagaOnly || stopsParked {
 				continue
 			}
@@ -103,8 +103,8 @@ func stateName(s protocol.GlobalStatus) string {
 // row sets a status.
 func (t transition) target(from protocol.GlobalStatus) (to protocol.GlobalStatus, moves bool) {
 	for _, a := range t.do {
-		if a.to != nil {
-			to = a.to(from)
+		if a.targetStatus != nil {
+			to = a.targetStatus(from)
 			moves = true
 		}
 	}
@@ -114,7 +114,7 @@ func (t transition) target(from protocol.GlobalStatus) (to protocol.GlobalStatus
 func writePhase(b *strings.Builder, p phase) {
 	fmt.Fprintf(b, "\n## %s\n\n", p)
 	var names []string
-	for _, s := range phases[p] {
+	for _, s := range statusesByPhase[p] {
 		names = append(names, s.String())
 	}
 	if len(names) > 0 {
@@ -142,15 +142,15 @@ func writeRows(b *strings.Builder, rows []transition) {
 			when = "otherwise"
 		}
 		seen[row.on] = true
-		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", row.on, when, row.names(false), row.names(true))
+		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", row.on, when, row.actionNames(false), row.actionNames(true))
 	}
 }
 
-// names lists the row's actions for a table cell: the effects if effects is true, and otherwise the changes.
-func (t transition) names(effects bool) string {
+// actionNames lists the row's actions for a table cell: the effects if effects is true, and otherwise the changes.
+func (t transition) actionNames(effects bool) string {
 	var names []string
 	for _, a := range t.do {
-		if a.effect == effects {
+		if a.isEffect == effects {
 			names = append(names, a.name)
 		}
 	}

@@ -18,9 +18,9 @@ const failedMark = `{"qiao::failed":true`
 // StepHadFailed reports whether a saga step had itself failed before its compensation failed.
 func StepHadFailed(b *storage.Branch) bool { return strings.HasPrefix(b.ApplicationData, failedMark) }
 
-// hidesFailure reports whether the reported status of a failed compensation would overwrite the only record that the
+// wouldHideFailure reports whether the reported status of a failed compensation would overwrite the only record that the
 // step itself failed.
-func hidesFailure(b *storage.Branch, reported protocol.BranchStatus) bool {
+func wouldHideFailure(b *storage.Branch, reported protocol.BranchStatus) bool {
 	return b.Type == protocol.TypeSaga && b.Status == protocol.BranchPhaseOneFailed &&
 		reported == protocol.BranchPhaseTwoRollbackFailedRetryable && !StepHadFailed(b)
 }

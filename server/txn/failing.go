@@ -28,10 +28,10 @@ func FailingSince(s *storage.State) int64 {
 func (st *step) storeFailure() {
 	g := st.global()
 	switch {
-	case st.digest.evidence == "":
+	case st.round.evidence == "":
 		g.Labels = g.Labels.Without(storage.LabelFailing)
-	case FailingSince(st.s) == 0:
+	case FailingSince(st.state) == 0:
 		g.Labels = g.Labels.Replace(storage.LabelFailing, strconv.FormatInt(st.now, 10))
 	}
-	g.Evidence = st.digest.evidence
+	g.Evidence = st.round.evidence
 }

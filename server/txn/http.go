@@ -10,29 +10,29 @@ func (st *step) refusesForHTTP() bool {
 	var why string
 	switch e := st.event.(type) {
 	case Report:
-		if b := st.s.Branch(e.BranchID); b != nil && protocol.IsHTTPClient(b.ClientID) {
+		if b := st.state.Branch(e.BranchID); b != nil && protocol.IsHTTPClient(b.ClientID) {
 			code = protocol.ExceptionBranchReportFailed
 			why = "the branch was enlisted over HTTP, and cannot be changed"
 		}
 	case *Register:
 		if protocol.IsHTTPClient(e.ClientID) {
 			code = protocol.ExceptionBranchRegisterFailed
-			why = st.cannotEnlist(e)
+			why = st.enlistRefusalReason(e)
 		}
 	}
 	if why == "" {
 		return false
 	}
-	st.refuse(code, "global transaction %s: %s", st.s.XID, why)
+	st.refuse(code, "global transaction %s: %s", st.state.XID, why)
 	return true
 }
 
-// cannotEnlist returns the reason to refuse a registration over HTTP, or "" if it is allowed.
-func (st *step) cannotEnlist(e *Register) string {
-	if IsSaga(st.s) {
+// enlistRefusalReason returns the reason to refuse a registration over HTTP, or "" if it is allowed.
+func (st *step) enlistRefusalReason(e *Register) string {
+	if IsSaga(st.state) {
 		return "it is a saga, whose branches only its own application ends; make the call a step of that saga"
 	}
-	b := st.registered()
+	b := st.existingBranch()
 	if b == nil {
 		return ""
 	}

@@ -21,18 +21,18 @@ type Lost struct {
 
 func (Lost) effect() {}
 
-// lostBranch is the format of the end of the hazard's cause. It must not change, because the history stores the text
+// lostBranchFormat is the format of the end of the hazard's cause. It must not change, because the history stores the text
 // and ReportsLoss matches it.
-const lostBranch = "has lost its branch %d since it acknowledged phase one"
+const lostBranchFormat = "has lost its branch %d since it acknowledged phase one"
 
 // ReportsLoss reports whether a hazard's cause describes the loss of the given branch.
 func ReportsLoss(cause string, branch int64) bool {
-	return strings.HasSuffix(cause, fmt.Sprintf(lostBranch, branch))
+	return strings.HasSuffix(cause, fmt.Sprintf(lostBranchFormat, branch))
 }
 
 // Hazard converts the loss to a hazard report for transaction xid.
 func (l Lost) Hazard(xid string) ext.Hazard {
-	cause := fmt.Sprintf("the transaction (business key %q) has committed, but %s "+lostBranch,
+	cause := fmt.Sprintf("the transaction (business key %q) has committed, but %s "+lostBranchFormat,
 		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)
 	return ext.Hazard{
 		Kind: ext.HazardLostBranch, XID: xid, Cause: cause,
@@ -43,21 +43,21 @@ func (l Lost) Hazard(xid string) ext.Hazard {
 // firstRound returns Send.First for the requests of this step: the transaction's new due time if the step handles a
 // Commit event, or the responses to commit requests that were sent only once. Otherwise it returns 0.
 func (st *step) firstRound() int64 {
-	if st.event.kind() == onCommit || st.soleAnswers() != nil {
-		return st.after().Global.DueAt
+	if st.event.kind() == onCommit || st.firstAttemptResponses() != nil {
+		return st.stateAfter().Global.DueAt
 	}
 	return 0
 }
 
-// soleAnswers returns the event's responses if they belong to commit requests that were sent only once, and otherwise
+// firstAttemptResponses returns the event's responses if they belong to commit requests that were sent only once, and otherwise
 // nil. Any node that repeats the requests stores a new due time first. So the requests were not repeated if
 // Answers.First still equals the stored due time.
-func (st *step) soleAnswers() []Answer {
+func (st *step) firstAttemptResponses() []Answer {
 	e, ok := st.event.(*Answers)
 	if !ok || e.Rollback {
 		return nil
 	}
-	if e.First == 0 || e.First != st.s.Global.DueAt {
+	if e.First == 0 || e.First != st.state.Global.DueAt {
 		return nil
 	}
 	return e.Answers
@@ -66,14 +66,14 @@ func (st *step) soleAnswers() []Answer {
 // reportLost emits Lost for each branch that was reported as missing, although no earlier request can have completed
 // it.
 func (st *step) reportLost() {
-	for _, a := range st.soleAnswers() {
+	for _, a := range st.firstAttemptResponses() {
 		if a.Status != protocol.BranchPhaseTwoCommitted || a.Reason != ext.Missing {
 			continue
 		}
-		if b := st.s.Branch(a.BranchID); b != nil {
+		if b := st.state.Branch(a.BranchID); b != nil {
 			st.emit(Lost{
-				BranchID: b.ID, ResourceID: b.ResourceID, BusinessKey: st.s.Global.BusinessKey(),
-				Service: b.Service(), Call: CallOf(st.s.Global.Labels, b), Table: tableNames(b.LockKey),
+				BranchID: b.ID, ResourceID: b.ResourceID, BusinessKey: st.state.Global.BusinessKey(),
+				Service: b.Service(), Call: CallOf(st.state.Global.Labels, b), Table: tableNames(b.LockKey),
 			})
 		}
 	}

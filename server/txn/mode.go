@@ -19,7 +19,7 @@ type mode struct {
 	asynchronous bool
 	// commitsInPhaseOne is true if phase one does all the work of a commit, so that no commit request is sent (Java:
 	// org.apache.seata.server.transaction.saga.SagaAnnotationCore).
-	final bool
+	commitsInPhaseOne bool
 	// anyApplication is true if any process that serves the resource can run phase two, even if it belongs to another
 	// application.
 	anyApplication bool
@@ -30,7 +30,7 @@ var modes = [...]mode{
 	protocol.TypeTCC:            {},
 	protocol.TypeSaga:           {},
 	protocol.TypeXA:             {},
-	protocol.TypeSagaAnnotation: {final: true},
+	protocol.TypeSagaAnnotation: {commitsInPhaseOne: true},
 }
 
 // modeOf returns the mode of a branch type. For a type that Seata does not define, it returns the zero mode and false.
@@ -116,7 +116,7 @@ func (e *Register) Key() string {
 // nothingToCommit reports whether a branch needs no phase-two request when its transaction commits.
 func nothingToCommit(b *storage.Branch) bool {
 	m, _ := modeOf(b.Type)
-	return m.final || nothingToDo(b)
+	return m.commitsInPhaseOne || nothingToDo(b)
 }
 
 // commitOrders returns the next round of phase-two requests for a transaction that commits.
@@ -129,8 +129,8 @@ func (m *Machine) commitOrders(s *storage.State) []Order {
 	}
 	var orders []Order
 	for i := range s.Branches {
-		if b := &s.Branches[i]; !isAsynchronous(b) && m.mayJoin(orders, b) {
-			orders = append(orders, order(s, b))
+		if b := &s.Branches[i]; !isAsynchronous(b) && m.mayJoinRound(orders, b) {
+			orders = append(orders, branchOrder(s, b))
 		}
 	}
 	if len(orders) > 0 {
@@ -138,7 +138,7 @@ func (m *Machine) commitOrders(s *storage.State) []Order {
 	}
 	orders = make([]Order, len(s.Branches))
 	for i := range s.Branches {
-		orders[i] = order(s, &s.Branches[i])
+		orders[i] = branchOrder(s, &s.Branches[i])
 	}
 	return orders
 }
@@ -151,15 +151,15 @@ func (m *Machine) rollbackOrders(s *storage.State) []Order {
 	}
 	var orders []Order
 	for i := len(s.Branches) - 1; i >= 0; i-- {
-		if b := &s.Branches[i]; m.mayJoin(orders, b) {
-			orders = append(orders, order(s, b))
+		if b := &s.Branches[i]; m.mayJoinRound(orders, b) {
+			orders = append(orders, branchOrder(s, b))
 		}
 	}
 	return orders
 }
 
-// mayJoin reports whether the request for b may be sent in the same round as orders.
-func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
+// mayJoinRound reports whether the request for b may be sent in the same round as orders.
+func (m *Machine) mayJoinRound(orders []Order, b *storage.Branch) bool {
 	if len(orders) > 0 && !m.Parallel {
 		return false
 	}
@@ -171,9 +171,9 @@ func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 	return true
 }
 
-// order builds the phase-two request for a branch. If the rollback of an AT branch has failed permanently before, the
+// branchOrder builds the phase-two request for a branch. If the rollback of an AT branch has failed permanently before, the
 // request is marked as a retry.
-func order(s *storage.State, b *storage.Branch) Order {
+func branchOrder(s *storage.State, b *storage.Branch) Order {
 	data := b.ApplicationData
 	if b.Type == protocol.TypeAT && !Commits(s) && hasFailedPermanently(s, b) {
 		data = ext.BranchRetried.AddTo(data)
@@ -199,13 +199,13 @@ func sagaOrder(s *storage.State, branch int64) Order {
 	return Order{BranchCommit: protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
 		XID: s.XID, BranchID: branch, Type: protocol.TypeSaga,
 		ResourceID:      s.Global.ApplicationID + "#" + s.Global.Group,
-		ApplicationData: continued(s.Global.Status).String(),
+		ApplicationData: resumedStatus(s.Global.Status).String(),
 	}}}
 }
 
 // Receiver returns the destination of a branch's phase-two requests, as arguments for coordinator.Dispatcher.
 func Receiver(s *storage.State, b *storage.Branch) (resourceID, clientID string, reach Reach) {
-	o := order(s, b)
+	o := branchOrder(s, b)
 	if IsSaga(s) {
 		o = sagaOrder(s, sagaBranchID)
 	}

@@ -2,8 +2,8 @@ package txn
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// decidesOnly returns the application whose transactions the event may decide, or "" if there is no restriction.
-func decidesOnly(e Event) string {
+// restrictedApplication returns the application whose transactions the event may decide, or "" if there is no restriction.
+func restrictedApplication(e Event) string {
 	switch e := e.(type) {
 	case Commit:
 		return e.Only
@@ -15,13 +15,13 @@ func decidesOnly(e Event) string {
 	return ""
 }
 
-// isForeign emits a refusal and returns true if the event tries to decide a transaction that another application began.
-func (st *step) isForeign() bool {
-	only := decidesOnly(st.event)
-	if only == "" || !st.s.Exists() || st.s.Global.ApplicationID == only {
+// refusesOtherApplication emits a refusal and returns true if the event tries to decide a transaction that another application began.
+func (st *step) refusesOtherApplication() bool {
+	only := restrictedApplication(st.event)
+	if only == "" || !st.state.Exists() || st.state.Global.ApplicationID == only {
 		return false
 	}
 	st.refuse(protocol.ExceptionUnknown, "the application %s may decide only transactions that it has begun, and %s was begun by %s",
-		only, st.s.XID, st.s.Global.ApplicationID)
+		only, st.state.XID, st.state.Global.ApplicationID)
 	return true
 }

@@ -25,12 +25,12 @@ var phaseNames = [...]string{"absent", "undecided", "committing", "rolling back"
 
 func (p phase) String() string { return phaseNames[p] }
 
-// phases lists the statuses of each phase. An absent or finished transaction has no stored status.
+// statusesByPhase lists the statuses of each phase. An absent or finished transaction has no stored status.
 //
 // Committed, Rollbacked and TimeoutRollbacked are treated as unfinished. A Java coordinator on a shared store writes
 // them just before it deletes a transaction. It may have crashed between the two writes, or a branch may have
 // registered after it last read the branches.
-var phases = map[phase][]protocol.GlobalStatus{
+var statusesByPhase = map[phase][]protocol.GlobalStatus{
 	undecided: {protocol.StatusBegin},
 	committing: {
 		protocol.StatusAsyncCommitting, protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusCommitted,
@@ -51,7 +51,7 @@ func indexPhases() (index [256]phase) {
 	for i := range index {
 		index[i] = parked
 	}
-	for p, statuses := range phases {
+	for p, statuses := range statusesByPhase {
 		for _, s := range statuses {
 			index[byte(s)] = p
 		}
@@ -92,8 +92,8 @@ func Lingers(s *storage.State, now int64) bool {
 // Parked reports whether a transaction waits for an operator.
 func Parked(s *storage.State) bool { return phaseOf(s) == parked }
 
-// retrying returns the status that follows s after a failed round of phase two.
-func retrying(s protocol.GlobalStatus) protocol.GlobalStatus {
+// retryingStatus returns the status that follows s after a failed round of phase two.
+func retryingStatus(s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch s {
 	case protocol.StatusCommitting, protocol.StatusCommitted:
 		return protocol.StatusCommitRetrying

@@ -48,10 +48,10 @@ func (p Problem) Final() bool {
 //
 // Continuation lines of a text begin with a tab.
 const (
-	problemHead  = "branch "
-	problemAt    = " at "
-	problemColon = ": "
-	furtherLine  = "\n\t"
+	problemHead       = "branch "
+	problemAt         = " at "
+	problemColon      = ": "
+	continuationBreak = "\n\t"
 
 	// maxProblem limits the text of a retryable failure, and maxEvidence the text of all problems together. Both are
 	// small because every step of the transaction stores the text again. A permanent failure may use all of
@@ -82,22 +82,22 @@ func Reason(evidence string) string {
 }
 
 // parseProblems decodes storage.Global.Evidence.
-func parseProblems(evidence string) (all []Problem) {
+func parseProblems(evidence string) (problems []Problem) {
 	if evidence == "" {
 		return nil
 	}
 	for line := range strings.SplitSeq(evidence, "\n") {
-		more, further := strings.CutPrefix(line, "\t")
-		if further && len(all) > 0 {
-			all[len(all)-1].Text += "\n" + more
+		continuation, isContinuation := strings.CutPrefix(line, "\t")
+		if isContinuation && len(problems) > 0 {
+			problems[len(problems)-1].Text += "\n" + continuation
 		} else {
-			all = append(all, parseProblem(line))
+			problems = append(problems, parseProblem(line))
 		}
 	}
-	for i := range all {
-		all[i].Text, all[i].Rows = rowdiff.Split(all[i].Text)
+	for i := range problems {
+		problems[i].Text, problems[i].Rows = rowdiff.Split(problems[i].Text)
 	}
-	return all
+	return problems
 }
 
 // parseProblem parses the first line of a problem. A line without a branch id and a time concerns the whole
@@ -123,11 +123,11 @@ func parseProblem(line string) Problem {
 	return p
 }
 
-// stored encodes the problem for storage.Global.Evidence.
-func (p Problem) stored() string {
+// encode encodes the problem for storage.Global.Evidence.
+func (p Problem) encode() string {
 	text := rowdiff.Join(p.Text, p.Rows)
 	text = strings.ReplaceAll(text, "\r", "")
-	text = strings.ReplaceAll(text, "\n", furtherLine)
+	text = strings.ReplaceAll(text, "\n", continuationBreak)
 	if p.Branch == 0 {
 		return text
 	}
@@ -143,7 +143,7 @@ func (p Problem) stored() string {
 func (st *step) problemOf(a Answer, v verdict) Problem {
 	text, rows := rowdiff.Split(a.Reason)
 	limit := maxProblem
-	if v == branchHopeless {
+	if v == branchFailedPermanently {
 		limit = maxEvidence
 	} else {
 		rows = ""
@@ -157,7 +157,7 @@ func (st *step) problemOf(a Answer, v verdict) Problem {
 // "No response" does not replace an error that the participant returned earlier, because that error may explain why it
 // no longer responds.
 func (st *step) evidence(found []Problem, answers []Answer) string {
-	for _, p := range Problems(st.s) {
+	for _, p := range Problems(st.state) {
 		replacesProblem := func(a Answer) bool {
 			if a.BranchID != p.Branch {
 				return false
@@ -172,7 +172,7 @@ func (st *step) evidence(found []Problem, answers []Answer) string {
 	texts := make([]string, len(found))
 	limit := maxEvidence
 	for i, p := range found {
-		texts[i] = p.stored()
+		texts[i] = p.encode()
 		limit = max(limit, maxEvidence+len(p.Rows))
 	}
 	return clip.Ellipsis(strings.Join(texts, "\n"), limit)

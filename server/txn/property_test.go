@@ -104,7 +104,7 @@ func anyBranchStatus(t *rapid.T) protocol.BranchStatus {
 }
 
 // decisionOf returns the decision that a state shows: "undecided", "commit" or "rollback".
-func way(s *storage.State) string {
+func decisionOf(s *storage.State) string {
 	status := Status(s)
 	switch {
 	case !s.Exists() || status == protocol.StatusBegin:
@@ -123,7 +123,7 @@ func checkStep(t *rapid.T, saga bool, before, after *storage.State, b *storage.B
 		require.Nil(t, b, story)
 		return
 	}
-	was, is := way(before), way(after)
+	was, is := decisionOf(before), decisionOf(after)
 	if was != "undecided" && !saga {
 		require.Equal(t, was, is, story)
 	}
@@ -147,17 +147,17 @@ func checkStep(t *rapid.T, saga bool, before, after *storage.State, b *storage.B
 
 // checkBranch checks that a step removes a branch, or releases its locks, only if that is allowed.
 func checkBranch(t *rapid.T, before, after *storage.State, old *storage.Branch, e Event, saga bool, story string) {
-	is := way(after)
+	decision := decisionOf(after)
 	now := after.Branch(old.ID)
-	if now != nil && is == "commit" && !saga {
+	if now != nil && decision == "commit" && !saga {
 		require.False(t, now.Locked, "%s: commit is decided, branch %d keeps its locks", story, old.ID)
 	}
-	if now != nil && is != "commit" {
+	if now != nil && decision != "commit" {
 		require.Equal(t, old.Locked, now.Locked, "%s: branch %d lost its locks", story, old.ID)
 	}
 	if now == nil && !saga {
-		final := old.Type == protocol.TypeSagaAnnotation && way(before) == "undecided" && is == "commit"
-		require.True(t, final || nothingToDo(old) || obeyed(e, old.ID, is == "rollback", before) || vouched(e, old, is),
+		final := old.Type == protocol.TypeSagaAnnotation && decisionOf(before) == "undecided" && decision == "commit"
+		require.True(t, final || nothingToDo(old) || completedPhaseTwo(e, old.ID, decision == "rollback", before) || resolvedByOperator(e, old, decision),
 			"%s: branch %d is forgotten", story, old.ID)
 	}
 }
@@ -171,8 +171,8 @@ func checkOperation(t *rapid.T, before, after *storage.State, b *storage.Batch, 
 	require.Len(t, b.Notes, 1, "%s: no record", story)
 	require.Equal(t, Status(before).String()+" to "+Status(after).String(), b.Notes[0].Value)
 	require.True(t, e.Seen == 0 || e.Seen == Version(before), "%s: the transaction had moved on", story)
-	undoes := IsSaga(before) && way(before) == "commit"
-	require.Equal(t, e.Ask == AskRollback, way(before) == "undecided" || undoes && e.Ask == AskRollback, story)
+	undoes := IsSaga(before) && decisionOf(before) == "commit"
+	require.Equal(t, e.Ask == AskRollback, decisionOf(before) == "undecided" || undoes && e.Ask == AskRollback, story)
 	if e.Ask == AskStop {
 		require.True(t, IsStopped(after) && after.Global.DueAt == 0, story)
 		require.Equal(t, Attempts(before), Attempts(after), story)
@@ -185,14 +185,14 @@ func checkOperation(t *rapid.T, before, after *storage.State, b *storage.Batch, 
 
 // resolvedByOperator reports whether the event says that an operator has repaired the branch, and no late phase-two
 // request can undo the repair.
-func vouched(e Event, b *storage.Branch, way string) bool {
+func resolvedByOperator(e Event, b *storage.Branch, way string) bool {
 	op, _ := e.(Operate)
 	return op.Ask == AskResolve && op.Branch == b.ID && b.Type != protocol.TypeXA &&
 		(b.Type == protocol.TypeAT && way == "commit" || b.Type != protocol.TypeAT && !op.Reachable)
 }
 
 // completedPhaseTwo reports whether the event says that the branch has carried out its phase-two request.
-func obeyed(e Event, id int64, rollback bool, s *storage.State) bool {
+func completedPhaseTwo(e Event, id int64, rollback bool, s *storage.State) bool {
 	answers, ok := e.(*Answers)
 	if !ok || answers.Rollback != rollback {
 		return false
@@ -221,7 +221,7 @@ func checkEffects(t *rapid.T, parallel bool, after *storage.State, effects []Eff
 			continue
 		}
 		require.NotEmpty(t, s.Orders)
-		require.Equal(t, s.Rollback, way(after) == "rollback")
+		require.Equal(t, s.Rollback, decisionOf(after) == "rollback")
 		// The request that resolves a step of a stopped saga needs no due time, because the operator sees its failure.
 		resolves := IsSaga(after) && IsStopped(after) && s.Orders[0].BranchID != sagaBranchID
 		require.True(t, after.Global.DueAt != 0 || resolves, "nobody would look again")

@@ -38,7 +38,7 @@ var (
 		g := st.global()
 		g.Labels = g.Labels.With(storage.LabelCause, string(st.mismatch.Kind)+": "+st.mismatch.Cause)
 	}}
-	reportMismatch = action{effect: true, name: "report a receipt that differs", run: func(st *step) {
+	reportMismatch = action{isEffect: true, name: "report a receipt that differs", run: func(st *step) {
 		m := st.mismatch
 		if m == nil {
 			return
@@ -67,84 +67,84 @@ var (
 	}}
 	// recallMismatch reports the stored mismatch again when a client repeats its commit because the first reply was
 	// lost.
-	recallMismatch = action{effect: true, name: "repeat a stored mismatch", run: func(st *step) {
-		prefix, cause, _ := strings.Cut(st.s.Global.RollbackCause(), ": ")
+	recallMismatch = action{isEffect: true, name: "repeat a stored mismatch", run: func(st *step) {
+		prefix, cause, _ := strings.Cut(st.state.Global.RollbackCause(), ": ")
 		if kind := ext.HazardKind(prefix); kind == ext.HazardOrphan || kind == ext.HazardLostBranch {
 			st.emit(Mismatch{Kind: kind, Cause: cause})
 		}
 	}}
-	reportLateWrite = action{effect: true, name: "report a new branch after a commit", run: func(st *step) {
+	reportLateWrite = action{isEffect: true, name: "report a new branch after a commit", run: func(st *step) {
 		e := st.event.(*Register)
-		committed := st.s.Outcome == protocol.StatusCommitted || (!st.s.Finished() && Commits(st.s))
+		committed := st.state.Outcome == protocol.StatusCommitted || (!st.state.Finished() && Commits(st.state))
 		if !committed {
 			return
 		}
 
 		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 {
-			st.emit(st.lateWrite(e, "a handler of "+e.ClientID+" has failed after its reply began, and after the transaction had committed"))
+			st.emit(st.lateWriteHazard(e, "a handler of "+e.ClientID+" has failed after its reply began, and after the transaction had committed"))
 		}
 		if c, ok := callEventOf(e.ResourceID, e.RequestKey); ok && c.Kind == ext.AbandonedWork {
-			h := st.lateWrite(e, "a handler of "+e.ClientID+" has a branch for a caller that had given up, and the transaction has committed")
+			h := st.lateWriteHazard(e, "a handler of "+e.ClientID+" has a branch for a caller that had given up, and the transaction has committed")
 			h.Kind = ext.HazardOrphan
 			st.emit(h)
 		}
 
 		writesNothing := e.Claim || ext.LocksOnly(e.ApplicationData)
-		inSaga := e.Type == protocol.TypeSaga || IsSaga(st.s)
-		if writesNothing || inSaga || st.registered() != nil {
+		inSaga := e.Type == protocol.TypeSaga || IsSaga(st.state)
+		if writesNothing || inSaga || st.existingBranch() != nil {
 			return
 		}
-		cause := fmt.Sprintf("a new %s branch %s was refused, because the transaction had committed", e.Type, origin(e.ClientID, e.ResourceID))
+		cause := fmt.Sprintf("a new %s branch %s was refused, because the transaction had committed", e.Type, originPhrase(e.ClientID, e.ResourceID))
 		if e.RequestKey != "" { // A completed branch is deleted with its key, so a duplicate cannot be recognized.
 			cause += " (harmless only if the application got no error: then it was a delayed copy of a request)"
 		}
-		st.emit(st.lateWrite(e, cause))
+		st.emit(st.lateWriteHazard(e, cause))
 	}}
 )
 
 // hazard returns a Hazard for this transaction. Its business key is empty if the transaction has finished, because a
 // tombstone does not keep it.
 func (st *step) hazard(kind ext.HazardKind, cause string) Hazard {
-	return Hazard{Kind: kind, XID: st.s.XID, Cause: cause, BusinessKey: st.s.Global.BusinessKey()}
+	return Hazard{Kind: kind, XID: st.state.XID, Cause: cause, BusinessKey: st.state.Global.BusinessKey()}
 }
 
-// lateWrite returns the Hazard for a registration that was refused because it arrived after the commit.
-func (st *step) lateWrite(e *Register, cause string) Hazard {
+// lateWriteHazard returns the Hazard for a registration that was refused because it arrived after the commit.
+func (st *step) lateWriteHazard(e *Register, cause string) Hazard {
 	b := &storage.Branch{Type: e.Type, ClientID: e.ClientID, ResourceID: e.ResourceID, RequestKey: e.RequestKey, ApplicationData: e.ApplicationData}
 	h := st.hazard(ext.HazardLateWrite, cause)
 	h.Service = b.Service()
-	h.Call = CallOf(st.s.Global.Labels, b)
+	h.Call = CallOf(st.state.Global.Labels, b)
 	h.Table = tableNames(e.LockKey)
 	return h
 }
 
 // scopeTally accumulates information about the branches of one scope during compareReceipt.
-type tally struct {
+type scopeTally struct {
 	branches uint64
 	// exempt is true if the scope's branches cannot be orphans. Either the receipt lists the scope, or the scope is
 	// below a call that the receipt declares as unverified.
 	exempt bool
 	// hasWork is true if the scope is not exempt and one of its branches has work to commit.
-	works bool
+	hasWork bool
 }
 
 // findMismatch checks the branches of an undecided transaction against the commit's receipt and against the stored call
 // events. It returns the first difference, or nil.
 func findMismatch(s *storage.State, e *Commit) *Mismatch {
 	if e.Receipt != nil {
-		if m := compare(s, e.Receipt, e.Calls); m != nil {
+		if m := compareReceipt(s, e.Receipt, e.Calls); m != nil {
 			return m
 		}
 	}
 	return findUnverifiedOrphans(s, e.Periods, e.Calls)
 }
 
-// compare returns the difference between a receipt and the marked branches of an undecided transaction, or nil if they
+// compareReceipt returns the difference between a receipt and the marked branches of an undecided transaction, or nil if they
 // match.
 //
 // If a receipt has no room for all scopes, r.Folded holds only the number of the remaining scopes and the sum of their
 // ids. The unlisted scopes with work must then be part of that sum.
-func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
+func compareReceipt(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	if r.Transaction != s.Global.ID {
 		return mismatchf(ext.HazardOrphan, "the receipt is unreadable or belongs to another transaction, so no branch is accounted for")
 	}
@@ -152,9 +152,9 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 		return m
 	}
 
-	scopes := make(map[uint64]tally, len(r.Scopes))
+	scopes := make(map[uint64]scopeTally, len(r.Scopes))
 	for _, w := range r.Scopes {
-		scopes[w.Scope] = tally{exempt: true}
+		scopes[w.Scope] = scopeTally{exempt: true}
 	}
 	unverified := make(map[string]bool, len(r.Unverified))
 	for _, path := range r.Unverified {
@@ -164,7 +164,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	// Count the branches of each scope, and collect the scopes that the receipt does not list.
 	var (
 		unlisted []uint64   // the scopes that are not exempt
-		working  ext.Digest // the unlisted scopes that have work
+		withWork ext.Digest // the unlisted scopes that have work
 		excused  []uint64   // the scopes below an unverified path, if r.Folded is in use
 		orphans  []int64
 	)
@@ -174,31 +174,31 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 		if !ok {
 			continue
 		}
-		t, seen := scopes[mark.Scope]
+		tally, seen := scopes[mark.Scope]
 		if !seen {
-			t.exempt = isBelow(mark.Path, unverified)
-			if !t.exempt {
+			tally.exempt = isBelow(mark.Path, unverified)
+			if !tally.exempt {
 				unlisted = append(unlisted, mark.Scope)
 			} else if r.Folded.Count > 0 {
 				excused = append(excused, mark.Scope)
 			}
 		}
-		if !t.exempt && hasWork(b) {
-			if !t.works {
-				working.Add(mark.Scope)
+		if !tally.exempt && hasWork(b) {
+			if !tally.hasWork {
+				withWork.Add(mark.Scope)
 			}
 			orphans = append(orphans, b.ID)
-			t.works = true
+			tally.hasWork = true
 		}
-		t.branches++
-		scopes[mark.Scope] = t
+		tally.branches++
+		scopes[mark.Scope] = tally
 	}
 
 	for _, w := range r.Scopes {
 		// The store may have more branches than the receipt, because a scope does not count a registration whose reply
 		// was lost.
-		if have := scopes[w.Scope].branches; have < w.Branches {
-			return mismatchf(ext.HazardLostBranch, "the coordinator's store has only %d of the %d branches that one function or handler registered", have, w.Branches)
+		if stored := scopes[w.Scope].branches; stored < w.Branches {
+			return mismatchf(ext.HazardLostBranch, "the coordinator's store has only %d of the %d branches that one function or handler registered", stored, w.Branches)
 		}
 	}
 
@@ -206,9 +206,9 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	// harmless otherwise. The same holds for an excused scope, which may have returned a receipt although a call above
 	// it did not. So look for a subset of these scopes that explains the rest of the sum.
 	found := uint64(len(unlisted) + len(excused))
-	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].works })
-	count := r.Folded.Count - working.Count
-	sum := r.Folded.Sum - working.Sum
+	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].hasWork })
+	count := r.Folded.Count - withWork.Count
+	sum := r.Folded.Sum - withWork.Sum
 	if hasSubset(optional, count, sum) {
 		return nil
 	}
@@ -220,7 +220,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	case r.Folded.Count > found:
 		return mismatchf(ext.HazardLostBranch, "the coordinator's store has the branches of only %d of the %d calls that the receipt sums up", found, r.Folded.Count)
 	case r.Folded != ext.Digest{}:
-		return mismatchf(ext.HazardOrphan, "the %d calls that the receipt sums up differ from the %d that have work to commit; they are too many to name the branch", r.Folded.Count, working.Count)
+		return mismatchf(ext.HazardOrphan, "the %d calls that the receipt sums up differ from the %d that have work to commit; they are too many to name the branch", r.Folded.Count, withWork.Count)
 	}
 	return orphanMismatch(s, orphans, calls, fmt.Sprintf(" (orphans in all: %d)", len(orphans)))
 }
@@ -230,12 +230,12 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 func orphanMismatch(s *storage.State, orphans []int64, calls ext.CallNames, suffix string) *Mismatch {
 	b := s.Branch(orphans[0])
 	m := mismatchf(ext.HazardOrphan, "no successful reply accounts for %s branch %d %s%s%s%s",
-		b.Type, b.ID, origin(b.ClientID, b.ResourceID), inTables(b.LockKey), behind(calls.Of(pathOf(b))), suffix)
-	return m.blame(s, orphans, calls)
+		b.Type, b.ID, originPhrase(b.ClientID, b.ResourceID), tablesPhrase(b.LockKey), callPhrase(calls.Of(pathOf(b))), suffix)
+	return m.setOffenders(s, orphans, calls)
 }
 
-// blame sets the offenders of m, and returns it.
-func (m *Mismatch) blame(s *storage.State, offenders []int64, calls ext.CallNames) *Mismatch {
+// setOffenders sets the offenders of m, and returns it.
+func (m *Mismatch) setOffenders(s *storage.State, offenders []int64, calls ext.CallNames) *Mismatch {
 	first := s.Branch(offenders[0])
 	m.Offenders = offenders
 	m.Service = first.Service()
@@ -246,10 +246,10 @@ func (m *Mismatch) blame(s *storage.State, offenders []int64, calls ext.CallName
 
 // firstTables returns the first few tables of a lock key.
 func firstTables(lockKey string) (tables []string) {
-	const most = 3
+	const maxTables = 3
 	_ = storage.EachRow(lockKey, func(table, _ string) error { // For a malformed key, use the tables found before the error.
 		sameTable := func(other string) bool { return strings.EqualFold(other, table) }
-		if len(tables) < most && !slices.ContainsFunc(tables, sameTable) {
+		if len(tables) < maxTables && !slices.ContainsFunc(tables, sameTable) {
 			tables = append(tables, table)
 		}
 		return nil
@@ -260,8 +260,8 @@ func firstTables(lockKey string) (tables []string) {
 // tableNames returns the first few tables of a lock key in the format of ext.Hazard.Table.
 func tableNames(lockKey string) string { return strings.Join(firstTables(lockKey), ", ") }
 
-// inTables returns the part of a message that names the tables of a lock key, or "".
-func inTables(lockKey string) string {
+// tablesPhrase returns the part of a message that names the tables of a lock key, or "".
+func tablesPhrase(lockKey string) string {
 	tables := firstTables(lockKey)
 	if len(tables) == 0 {
 		return ""
@@ -269,8 +269,8 @@ func inTables(lockKey string) string {
 	return ", in table " + strings.Join(tables, " and ")
 }
 
-// behind returns the part of a message that names a call, or "".
-func behind(call string) string {
+// callPhrase returns the part of a message that names a call, or "".
+func callPhrase(call string) string {
 	if call == "" {
 		return ""
 	}
@@ -279,9 +279,9 @@ func behind(call string) string {
 
 // hasWork reports whether a commit would keep a change that the branch has made.
 func hasWork(b *storage.Branch) bool {
-	ownData := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // For other types, the data belongs to the application.
+	dataIsFromSDK := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // For other types, the data belongs to the application.
 	onlyLocks := ext.LocksOnly(b.ApplicationData) || ext.BranchUnchanged.In(b.ApplicationData)
-	if ownData && onlyLocks {
+	if dataIsFromSDK && onlyLocks {
 		return false
 	}
 	return !nothingToDo(b)
@@ -336,7 +336,7 @@ func mismatchf(kind ext.HazardKind, format string, args ...any) *Mismatch {
 	return &Mismatch{Kind: kind, Cause: protocol.Truncate(fmt.Sprintf(format, args...), protocol.MaxCause)}
 }
 
-// origin returns the part of a message that names a branch's client and resource.
-func origin(clientID, resourceID string) string {
+// originPhrase returns the part of a message that names a branch's client and resource.
+func originPhrase(clientID, resourceID string) string {
 	return "of " + clientID + " on " + protocol.HideCredentials(resourceID)
 }

@@ -72,7 +72,7 @@ func TestCompare(t *testing.T) {
 	} {
 		r, _ := ext.ParseReceipt(c.receipt)
 		var got ext.HazardKind
-		if m := compare(withBranches(c.branches), &r, ""); m != nil {
+		if m := compareReceipt(withBranches(c.branches), &r, ""); m != nil {
 			got = m.Kind
 		}
 		assert.Equal(t, c.want, got, c.name)
@@ -90,7 +90,7 @@ func TestSearchForASubsetIsBounded(t *testing.T) {
 }
 
 func TestCompareNamesTheOrphan(t *testing.T) {
-	cause := compare(withBranches("java 2~1. 3~1."), &ext.Receipt{Transaction: 1}, "").Cause
+	cause := compareReceipt(withBranches("java 2~1. 3~1."), &ext.Receipt{Transaction: 1}, "").Cause
 	require.Regexp(t, `XA branch 2 of stock:.*db/stock .*: 2`, cause)
 	require.NotContains(t, cause, "secret")
 }
@@ -98,6 +98,6 @@ func TestCompareNamesTheOrphan(t *testing.T) {
 func TestCompareOfFewScopesDoesNotAllocate(t *testing.T) {
 	s := withBranches(strings.Repeat("java 1~ 2~1. 3~2.1. ", 100))
 	r, _ := ext.ParseReceipt("1 ?2. 1:1 2:1")
-	require.Nil(t, compare(s, &r, ""))
-	require.Zero(t, testing.AllocsPerRun(10, func() { compare(s, &r, "") }))
+	require.Nil(t, compareReceipt(s, &r, ""))
+	require.Zero(t, testing.AllocsPerRun(10, func() { compareReceipt(s, &r, "") }))
 }

@@ -17,19 +17,19 @@ import (
 // locks.
 func Restored(s storage.State, at time.Time) storage.State {
 	g := &s.Global
-	then := "waited for an operator"
+	situation := "waited for an operator"
 	remedy := "an operator may have ended it since; end it in the same way"
 	switch phaseOf(&s) {
 	case undecided:
 		g.Labels = withParticipants(&s).With(storage.LabelRestored, at.UTC().Format(time.RFC3339))
-		then = "was not decided"
+		situation = "was not decided"
 		remedy = "it may have been committed or rolled back since. Resuming it rolls back what its branches can still undo. " +
 			"If the application or the rows show that it was committed, first do what docs/upgrading.md says under \"After a restore\""
 	case committing:
-		then = "was being committed"
+		situation = "was being committed"
 		remedy = "that may have been completed since. Resume it: a branch that is committed already stays as it is"
 	case rollingBack:
-		then = "was being rolled back"
+		situation = "was being rolled back"
 		remedy = "that may have been completed since. Resume it: a branch that is rolled back already stays as it is"
 	}
 
@@ -38,7 +38,7 @@ func Restored(s storage.State, at time.Time) storage.State {
 	}
 	g.Status = RestoredStatus(g.Status)
 	g.DueAt = 0
-	reason := fmt.Sprintf("restored from a backup of %s, when it %s; %s", at.UTC().Format(time.RFC3339), then, remedy)
+	reason := fmt.Sprintf("restored from a backup of %s, when it %s; %s", at.UTC().Format(time.RFC3339), situation, remedy)
 	if g.Evidence != "" {
 		reason += "\n" + g.Evidence
 	}

@@ -30,14 +30,14 @@ type revocations struct {
 	// handlers maps the scope of each failed handler to the claim that holds its revocation.
 	handlers map[uint64]*storage.Branch
 	// paths maps each revoked call path to the work below it that remains valid.
-	paths map[string]remainder
+	paths map[string]validWork
 	// accepted lists the scopes that the revocations keep valid (ext.Revocation.Except).
 	accepted []ext.Work
 }
 
-// remainder holds the scopes and unverified paths that remain valid below a revoked path. It is ext.Revocation.Except,
+// validWork holds the scopes and unverified paths that remain valid below a revoked path. It is ext.Revocation.Except,
 // converted to sets.
-type remainder struct {
+type validWork struct {
 	scopes     map[uint64]bool
 	unverified map[string]bool
 }
@@ -46,7 +46,7 @@ type remainder struct {
 func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 	if all.handlers == nil {
 		all.handlers = map[uint64]*storage.Branch{}
-		all.paths = map[string]remainder{}
+		all.paths = map[string]validWork{}
 	}
 	if r.Scope != 0 {
 		all.handlers[r.Scope] = claim
@@ -56,21 +56,21 @@ func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 	if r.Except.Folded.Count > 0 { // The valid scopes are not all listed, so the path stays unverified.
 		return
 	}
-	rest := remainder{scopes: map[uint64]bool{}, unverified: map[string]bool{}}
+	valid := validWork{scopes: map[uint64]bool{}, unverified: map[string]bool{}}
 	for _, w := range r.Except.Scopes {
-		rest.scopes[w.Scope] = true
+		valid.scopes[w.Scope] = true
 	}
 	for _, path := range r.Except.Unverified {
-		rest.unverified[path] = true
+		valid.unverified[path] = true
 	}
-	all.paths[r.Path] = rest
+	all.paths[r.Path] = valid
 }
 
-// cover reports whether the work of a marked branch is revoked.
-func (all *revocations) cover(m ext.Mark) bool {
+// isRevoked reports whether the work of a marked branch is revoked.
+func (all *revocations) isRevoked(m ext.Mark) bool {
 	for i := range len(m.Path) {
-		rest, revoked := all.paths[m.Path[:i+1]]
-		if revoked && !rest.scopes[m.Scope] && !isBelow(m.Path, rest.unverified) {
+		valid, revoked := all.paths[m.Path[:i+1]]
+		if revoked && !valid.scopes[m.Scope] && !isBelow(m.Path, valid.unverified) {
 			return true
 		}
 	}
@@ -92,14 +92,14 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 		return nil
 	}
 	for _, w := range slices.Concat(receipt.Scopes, all.accepted) {
-		if h, failed := all.handlers[w.Scope]; failed {
+		if claim, failed := all.handlers[w.Scope]; failed {
 			m := mismatchf(ext.HazardOrphan, "a reply was taken for a success, but its handler failed after it had begun: that of %s%s",
-				h.ClientID, behind(calls.Of(pathOf(h))))
-			own := workOf(s, func(mark ext.Mark) bool { return mark.Scope == w.Scope })
-			return m.blame(s, append(own, h.ID), calls)
+				claim.ClientID, callPhrase(calls.Of(pathOf(claim))))
+			ownWork := workOf(s, func(mark ext.Mark) bool { return mark.Scope == w.Scope })
+			return m.setOffenders(s, append(ownWork, claim.ID), calls)
 		}
 	}
-	if orphans := workOf(s, all.cover); len(orphans) > 0 {
+	if orphans := workOf(s, all.isRevoked); len(orphans) > 0 {
 		return orphanMismatch(s, orphans, calls, "")
 	}
 	return nil

@@ -39,6 +39,6 @@ func TestRevocations(t *testing.T) {
 			})
 		}
 		receipt, _ := ext.ParseReceipt(c.receipt)
-		assert.Equal(t, c.refused, compare(s, &receipt, "") != nil, c.name)
+		assert.Equal(t, c.refused, compareReceipt(s, &receipt, "") != nil, c.name)
 	}
 }

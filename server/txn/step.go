@@ -94,7 +94,7 @@ type draft struct {
 // Step computes a transition like [Machine.Step]. The returned Effects are valid until Reset is called.
 func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transition, error) {
 	st := &p.step
-	first := len(p.effects)
+	firstEffect := len(p.effects)
 	if begin, ok := e.(*Begin); ok && s.XID == "" {
 		s = &storage.State{XID: begin.XID}
 	}
@@ -105,10 +105,10 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	}
 	p.spare = nil
 	p.last = d
-	*st = step{Machine: m, s: s, now: now, event: e, draft: d, batch: &d.batch, effects: p.effects}
+	*st = step{Machine: m, state: s, now: now, event: e, draft: d, batch: &d.batch, effects: p.effects}
 
 	if answers, ok := e.(*Answers); ok {
-		st.digest = digestAnswers(st, answers)
+		st.round = summarizeRound(st, answers)
 	}
 	if commit, ok := e.(Commit); ok && phaseOf(s) == undecided {
 		st.mismatch = findMismatch(s, &commit)
@@ -117,13 +117,13 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 		return Transition{}, err
 	}
 
-	t := Transition{Next: st.after()}
+	t := Transition{Next: st.stateAfter()}
 	if st.changed {
-		t.Batch = st.sealed()
+		t.Batch = st.completeBatch()
 		st.reportLost()
 	}
 	p.effects = st.effects
-	t.Effects = p.effects[first:len(p.effects):len(p.effects)]
+	t.Effects = p.effects[firstEffect:len(p.effects):len(p.effects)]
 	return t, nil
 }
 
@@ -150,12 +150,12 @@ func (p *Stepper) Reuse() {
 // step is the working state of one transition. Conditions read it, and actions add changes and Effects to it.
 type step struct {
 	*Machine
-	s     *storage.State // the state before the step; never modified
+	state *storage.State // the state before the step; never modified
 	now   int64
 	event Event
 
 	// round is set for an Answers event, and mismatch for a Commit whose receipt differs from the branches.
-	digest   digest
+	round    roundSummary
 	mismatch *Mismatch
 	draft    *draft
 	batch    *storage.Batch // points to draft.batch
@@ -169,10 +169,10 @@ type step struct {
 // run performs the actions of the first row of the transition table that matches the phase, the event and the
 // condition.
 func (st *step) run() error {
-	if st.isForeign() || st.refusesForHTTP() {
+	if st.refusesOtherApplication() || st.refusesForHTTP() {
 		return nil
 	}
-	phase := phaseOf(st.s)
+	phase := phaseOf(st.state)
 	on := st.event.kind()
 	for i := range table[phase] {
 		row := &table[phase][i]
@@ -187,14 +187,14 @@ func (st *step) run() error {
 		}
 		return nil
 	}
-	return fmt.Errorf("no transition for %s in %s (%s)", on, phase, st.s.XID)
+	return fmt.Errorf("no transition for %s in %s (%s)", on, phase, st.state.XID)
 }
 
 // global returns the transaction's record in the batch, for the caller to modify. The first call copies the current
 // record into the batch.
 func (st *step) global() *storage.Global {
 	if st.batch.Global == nil {
-		st.draft.global = st.s.Global
+		st.draft.global = st.state.Global
 		st.batch.Global = &st.draft.global
 		st.changed = true
 	}
@@ -206,21 +206,21 @@ func (st *step) emit(e Effect) { st.effects = append(st.effects, e) }
 // refuse emits a Reply that refuses the event. It returns the Refusal, so that the caller can add details.
 func (st *step) refuse(code protocol.ExceptionCode, format string, args ...any) *Refusal {
 	r := &Refusal{Code: code, Message: fmt.Sprintf(format, args...)}
-	st.emit(Reply{Status: Status(st.s), Refused: r})
+	st.emit(Reply{Status: Status(st.state), Refused: r})
 	return r
 }
 
-// after returns the state that results from the batch. The batch must be complete, because the result is cached.
-func (st *step) after() *storage.State {
+// stateAfter returns the state that results from the batch. The batch must be complete, because the result is cached.
+func (st *step) stateAfter() *storage.State {
 	switch {
 	case st.next != nil:
 		return st.next
 	case !st.changed:
-		return st.s
+		return st.state
 	}
-	next, err := st.s.After(st.sealed())
+	next, err := st.state.After(st.completeBatch())
 	if err != nil { // Impossible: the batch was built from this state.
-		panic(fmt.Sprintf("txn built a batch that does not apply to %s: %v", st.s.XID, err))
+		panic(fmt.Sprintf("txn built a batch that does not apply to %s: %v", st.state.XID, err))
 	}
 	st.next = next
 	st.batch.LeadsTo(next)
@@ -236,16 +236,16 @@ func (st *step) statusAfter() protocol.GlobalStatus {
 	case st.batch.Global != nil:
 		return shownStatus(st.batch.Global)
 	default:
-		return Status(st.s)
+		return Status(st.state)
 	}
 }
 
-// sealed fills in the batch's XID, expected revision and time, and returns the batch.
-func (st *step) sealed() *storage.Batch {
-	st.batch.XID = st.s.XID
-	st.batch.Revision = st.s.Revision
+// completeBatch fills in the batch's XID, expected revision and time, and returns the batch.
+func (st *step) completeBatch() *storage.Batch {
+	st.batch.XID = st.state.XID
+	st.batch.Revision = st.state.Revision
 	st.batch.At = st.now
-	st.batch.ComputedFrom(st.s)
+	st.batch.ComputedFrom(st.state)
 	return st.batch
 }
 

@@ -13,63 +13,63 @@ import (
 // The operator may be repairing data by hand, so these events send no new requests. The retries resume only when the
 // saga's application accepts the resolution of a step.
 var whileStopped = []transition{
-	{on: onAnswers, when: lateAndDone, do: []action{finishContinued, settle}},
-	{on: onAnswers, when: stepAccepted, do: []action{proceed, storeReason, later, settle}},
-	{on: onAnswers, when: late, do: []action{removeDone, storeReason, settle}},
-	{on: onSagaReport, when: stoppedSagaTurns, do: []action{turnBack, replyAfter}},
-	{on: onSagaReport, when: stoppedSagaFails, do: []action{reply}},
+	{on: onAnswers, when: doneWhileStopped, do: []action{finishResumed, replyToWaiters}},
+	{on: onAnswers, when: stepAccepted, do: []action{resumePhaseTwo, storeReason, scheduleRetry, replyToWaiters}},
+	{on: onAnswers, when: responsesWhileStopped, do: []action{removeDone, storeReason, replyToWaiters}},
+	{on: onSagaReport, when: stoppedSagaCompensates, do: []action{turnToRollback, replyNewStatus}},
+	{on: onSagaReport, when: stoppedSagaAsksRetry, do: []action{reply}},
 }
 
 var (
-	late = &condition{"the retries are stopped, and the answers are to requests as decided", func(st *step) bool {
-		if !IsStopped(st.s) {
+	responsesWhileStopped = &condition{"the retries are stopped, and the answers are to requests as decided", func(st *step) bool {
+		if !IsStopped(st.state) {
 			return false
 		}
-		matchesDecision := st.event.(*Answers).Rollback != Commits(st.s)
+		matchesDecision := st.event.(*Answers).Rollback != Commits(st.state)
 		return matchesDecision && !nothingNew.holds(st)
 	}}
-	lateAndDone = &condition{"the retries are stopped, and no branch is left", func(st *step) bool {
-		return late.holds(st) && allDone.holds(st)
+	doneWhileStopped = &condition{"the retries are stopped, and no branch is left", func(st *step) bool {
+		return responsesWhileStopped.holds(st) && allDone.holds(st)
 	}}
 	stepAccepted = &condition{"the retries are stopped, and the saga has reported a resolved step as done", func(st *step) bool {
 		e := st.event.(*Answers)
-		if !IsStopped(st.s) || !IsSaga(st.s) || len(e.Answers) != 1 {
+		if !IsStopped(st.state) || !IsSaga(st.state) || len(e.Answers) != 1 {
 			return false
 		}
-		b := st.s.Branch(e.Answers[0].BranchID) // Only a request that resolves a step has a step's branch id.
+		b := st.state.Branch(e.Answers[0].BranchID) // Only a request that resolves a step has a step's branch id.
 		return b != nil && !stepPending(b, !e.Rollback)
 	}}
-	stoppedSagaFails = &condition{"the retries are stopped, and the saga asks for a retry", func(st *step) bool {
-		return IsStopped(st.s) && IsSaga(st.s) && (reportsCommitRetry.holds(st) || reportsRollbackRetry.holds(st))
+	stoppedSagaAsksRetry = &condition{"the retries are stopped, and the saga asks for a retry", func(st *step) bool {
+		return IsStopped(st.state) && IsSaga(st.state) && (reportsCommitRetry.holds(st) || reportsRollbackRetry.holds(st))
 	}}
-	stoppedSagaTurns = &condition{"the retries are stopped, and the saga has begun to compensate", func(st *step) bool {
-		return stoppedSagaFails.holds(st) && Commits(st.s) && reportsRollbackRetry.holds(st)
+	stoppedSagaCompensates = &condition{"the retries are stopped, and the saga has begun to compensate", func(st *step) bool {
+		return stoppedSagaAsksRetry.holds(st) && Commits(st.state) && reportsRollbackRetry.holds(st)
 	}}
 	resolvesStoppedStep = &condition{"asked to resolve a step of a stopped saga, whose application is connected", func(st *step) bool {
-		return IsStopped(st.s) && resolvesStep.holds(st)
+		return IsStopped(st.state) && resolvesStep.holds(st)
 	}}
 	resolvesWrongStep = &condition{"asked to resolve a step of a stopped saga that does not fail", func(st *step) bool {
-		return resolvesStoppedStep.holds(st) && !stepPending(st.s.Branch(st.event.(Operate).Branch), Commits(st.s))
+		return resolvesStoppedStep.holds(st) && !stepPending(st.state.Branch(st.event.(Operate).Branch), Commits(st.state))
 	}}
 )
 
 var (
 	storeReason = action{name: "store the reason", run: func(st *step) {
-		if st.digest.evidence != "" {
-			st.global().Evidence = st.digest.evidence
+		if st.round.evidence != "" {
+			st.global().Evidence = st.round.evidence
 		}
 	}}
 	// stayStopped rewrites the transaction's record unchanged, so that the step has a Batch that can hold the
 	// operator's record.
-	stayStopped = action{name: "stay stopped", run: func(st *step) { st.global() }}
-	turnBack    = action{name: "become RollbackFailed, marked as stopped", to: always(protocol.StatusStopRollbackOrRollbackRetry), run: func(st *step) {
+	stayStopped    = action{name: "stay stopped", run: func(st *step) { st.global() }}
+	turnToRollback = action{name: "become RollbackFailed, marked as stopped", targetStatus: always(protocol.StatusStopRollbackOrRollbackRetry), run: func(st *step) {
 		g := st.global()
 		g.Status = protocol.StatusRollbackFailed
 		g.Attempts = min(g.Attempts, ^g.Attempts) // The negative form marks the transaction as stopped: see IsStopped.
 	}}
-	refuseStep = action{effect: true, name: "refuse: the step does not fail", run: func(st *step) {
-		st.refuseAt(OtherStepFails, "resolve the step that fails",
-			fmt.Sprintf("branch %d of saga %s is not a step that fails", st.event.(Operate).Branch, st.s.XID))
+	refuseWrongStep = action{isEffect: true, name: "refuse: the step does not fail", run: func(st *step) {
+		st.refuseWithObstacle(OtherStepFails, "resolve the step that fails",
+			fmt.Sprintf("branch %d of saga %s is not a step that fails", st.event.(Operate).Branch, st.state.XID))
 	}}
 )
 

@@ -23,38 +23,38 @@ import (
 // unpreparedRollbacks holds the transitions that roll a transaction back because an XA branch was not prepared. They
 // precede the other rows of the phase undecided.
 var unpreparedRollbacks = []transition{
-	{on: onReport, when: unpreparedAndIdle, do: []action{blameUnprepared, finish(protocol.StatusRollbacked), replyAfter}},
-	{on: onReport, when: unprepared, do: []action{become(protocol.StatusRollbacking), blameUnprepared, dropUnprepared, orderRollback, replyAfter}},
-	{on: onCommit, when: unpreparedAndIdle, do: []action{blameUnprepared, finish(protocol.StatusRollbacked), replyAfter}},
-	{on: onCommit, when: unprepared, do: []action{become(protocol.StatusRollbacking), blameUnprepared, dropUnprepared, orderRollback, wait}},
+	{on: onReport, when: unpreparedAndIdle, do: []action{storeUnpreparedCause, finish(protocol.StatusRollbacked), replyNewStatus}},
+	{on: onReport, when: unprepared, do: []action{become(protocol.StatusRollbacking), storeUnpreparedCause, dropUnprepared, orderRollback, replyNewStatus}},
+	{on: onCommit, when: unpreparedAndIdle, do: []action{storeUnpreparedCause, finish(protocol.StatusRollbacked), replyNewStatus}},
+	{on: onCommit, when: unprepared, do: []action{become(protocol.StatusRollbacking), storeUnpreparedCause, dropUnprepared, orderRollback, deferReply}},
 }
 
 var (
-	unprepared = &condition{"a branch could not be prepared", func(st *step) bool { return st.unprepared() != nil }}
+	unprepared = &condition{"a branch could not be prepared", func(st *step) bool { return st.unpreparedBranch() != nil }}
 
 	unpreparedAndIdle = &condition{"a branch could not be prepared and no other needs a request", func(st *step) bool {
-		b := st.unprepared()
-		return b != nil && noOrders(st.s, idleOr(b))
+		b := st.unpreparedBranch()
+		return b != nil && needsNoRequests(st.state, isIdleOrFailed(b))
 	}}
 )
 
 var (
-	blameUnprepared = action{name: "store the cause", run: func(st *step) {
+	storeUnpreparedCause = action{name: "store the cause", run: func(st *step) {
 		g := st.global()
-		g.Labels = g.Labels.With(storage.LabelCause, protocol.Truncate(notPrepared(st.unprepared()), protocol.MaxCause))
+		g.Labels = g.Labels.With(storage.LabelCause, protocol.Truncate(describeUnprepared(st.unpreparedBranch()), protocol.MaxCause))
 	}}
-	dropUnprepared = action{name: dropIdle.name, run: func(st *step) { st.drop(idleOr(st.unprepared())) }}
+	dropUnprepared = action{name: dropIdle.name, run: func(st *step) { st.drop(isIdleOrFailed(st.unpreparedBranch())) }}
 
 	// parkUnprepared handles a failed PREPARE that is reported after the decision to commit. That happens if the
 	// application requested the commit without waiting for the branch.
-	parkUnprepared = action{name: "become CommitFailed and store the reason", to: failureOf, run: func(st *step) {
-		st.digest.evidence = notPrepared(st.unprepared()) + ", but the commit was already decided: redo its work, then retry to commit the other branches"
+	parkUnprepared = action{name: "become CommitFailed and store the reason", targetStatus: failureOf, run: func(st *step) {
+		st.round.evidence = describeUnprepared(st.unpreparedBranch()) + ", but the commit was already decided: redo its work, then retry to commit the other branches"
 		park.run(st)
 	}}
-	warnOfFailedXA = action{effect: true, name: "warn of a failed XA branch of a Seata client", run: func(st *step) {
-		for i := range st.s.Branches {
-			if b := &st.s.Branches[i]; mayBeUnprepared(b) {
-				h := st.hazard(ext.HazardFailedXA, fmt.Sprintf("committed without XA branch %d %s, which had failed", b.ID, origin(b.ClientID, b.ResourceID)))
+	warnOfFailedXA = action{isEffect: true, name: "warn of a failed XA branch of a Seata client", run: func(st *step) {
+		for i := range st.state.Branches {
+			if b := &st.state.Branches[i]; mayBeUnprepared(b) {
+				h := st.hazard(ext.HazardFailedXA, fmt.Sprintf("committed without XA branch %d %s, which had failed", b.ID, originPhrase(b.ClientID, b.ResourceID)))
 				h.Service = b.Service()
 				h.Branch = b.ID
 				st.emit(h)
@@ -64,10 +64,10 @@ var (
 	}}
 )
 
-// unprepared returns a branch whose failure rules out a commit, or nil.
-func (st *step) unprepared() *storage.Branch {
+// unpreparedBranch returns a branch whose failure rules out a commit, or nil.
+func (st *step) unpreparedBranch() *storage.Branch {
 	if e, ok := st.event.(Report); ok {
-		b := st.s.Branch(e.BranchID)
+		b := st.state.Branch(e.BranchID)
 		if b != nil && b.Type == protocol.TypeXA && e.Status == protocol.BranchPhaseOnePrepareFailed {
 			return b
 		}
@@ -75,8 +75,8 @@ func (st *step) unprepared() *storage.Branch {
 	}
 	commit, _ := st.event.(Commit)
 	strict := st.RollbackOnXAFailure || commit.RollbackOnXAFailure
-	for i := range st.s.Branches {
-		b := &st.s.Branches[i]
+	for i := range st.state.Branches {
+		b := &st.state.Branches[i]
 		// Other programs and older nodes do store PhaseOnePrepareFailed.
 		if b.Status == protocol.BranchPhaseOnePrepareFailed || (strict && mayBeUnprepared(b)) {
 			return b
@@ -91,12 +91,12 @@ func mayBeUnprepared(b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA && b.Status == protocol.BranchPhaseOneFailed && !byGoSDK(b)
 }
 
-// idleOr returns a predicate that matches the failed branch, and every branch that needs no phase-two request.
-func idleOr(failed *storage.Branch) func(*storage.Branch) bool {
+// isIdleOrFailed returns a predicate that matches the failed branch, and every branch that needs no phase-two request.
+func isIdleOrFailed(failed *storage.Branch) func(*storage.Branch) bool {
 	return func(b *storage.Branch) bool { return b.ID == failed.ID || nothingToDo(b) }
 }
 
-// notPrepared describes the failed PREPARE of b, for a rollback cause or an operator.
-func notPrepared(b *storage.Branch) string {
+// describeUnprepared describes the failed PREPARE of b, for a rollback cause or an operator.
+func describeUnprepared(b *storage.Branch) string {
 	return fmt.Sprintf("XA branch %d of %s on %s was not prepared", b.ID, b.ClientID, protocol.HideCredentials(b.ResourceID))
 }

@@ -13,7 +13,7 @@ import (
 // These limit the number of differences in a failure message, and the length of each value.
 const (
 	maxDifferences = 10
-	maxValue       = 80
+	maxValueLength = 80
 )
 
 // difference describes one value that differs between two snapshots. If column is empty, it describes a whole row that
@@ -33,7 +33,7 @@ func (all differences) String() string {
 		fmt.Fprintf(&b, "\n  %s, row %s: ", d.table, d.row)
 		switch {
 		case d.column != "":
-			fmt.Fprintf(&b, "%s is %s, want %s", d.column, clip.Ellipsis(d.got.text, maxValue), clip.Ellipsis(d.want.text, maxValue))
+			fmt.Fprintf(&b, "%s is %s, want %s", d.column, clip.Ellipsis(d.got.text, maxValueLength), clip.Ellipsis(d.want.text, maxValueLength))
 		case d.missing:
 			b.WriteString("missing")
 		default:
@@ -55,8 +55,8 @@ var modificationName = regexp.MustCompile(`(?i)update|modif`)
 // The new value must be the current time. It still counts as real data if it replaces NULL or 0, as in deleted_at, or
 // if times are the flow's only changes in that table. A column whose name matches modificationName is exempt from these
 // two exceptions.
-func (d difference) isModificationTime(work differences) bool {
-	if !d.got.now {
+func (d difference) isModificationTime(cleanChanges differences) bool {
+	if !d.got.isCurrentTime {
 		return false
 	}
 	if modificationName.MatchString(d.column) {
@@ -65,8 +65,8 @@ func (d difference) isModificationTime(work differences) bool {
 	if d.want.text == null || d.want.text == "0" {
 		return false
 	}
-	changesOtherData := func(w difference) bool { return w.table == d.table && !w.got.now }
-	return slices.ContainsFunc(work, changesOtherData)
+	changesOtherData := func(w difference) bool { return w.table == d.table && !w.got.isCurrentTime }
+	return slices.ContainsFunc(cleanChanges, changesOtherData)
 }
 
 // columns is a set of column names, each qualified by its table's name in the snapshot.
@@ -100,7 +100,7 @@ func (c comparison) diff(want, got []row) (all differences) {
 	// generated, or if the table has none.
 	missing := map[string][]row{}
 	for _, r := range c.subtract(want, got) {
-		key := c.text(r, c.key...)
+		key := c.encode(r, c.key...)
 		missing[key] = append(missing[key], r)
 	}
 
@@ -110,15 +110,15 @@ func (c comparison) diff(want, got []row) (all differences) {
 		identity = c.columns
 	}
 	for _, r := range c.subtract(got, want) {
-		key := c.text(r, c.key...)
+		key := c.encode(r, c.key...)
 		candidates := missing[key]
 		if len(candidates) == 0 {
-			all = append(all, difference{table: c.name, row: describe(r, c.columns)})
+			all = append(all, difference{table: c.name, row: describeRow(r, c.columns)})
 			continue
 		}
 		i := c.mostSimilar(r, candidates)
-		for _, column := range c.differing(r, candidates[i]) {
-			all = append(all, difference{table: c.name, row: describe(r, identity), column: column, want: candidates[i][column], got: r[column]})
+		for _, column := range c.differingColumns(r, candidates[i]) {
+			all = append(all, difference{table: c.name, row: describeRow(r, identity), column: column, want: candidates[i][column], got: r[column]})
 		}
 		missing[key] = slices.Delete(candidates, i, i+1)
 	}
@@ -126,7 +126,7 @@ func (c comparison) diff(want, got []row) (all differences) {
 	// The expected rows that were not paired are missing.
 	for _, key := range slices.Sorted(maps.Keys(missing)) {
 		for _, r := range missing[key] {
-			all = append(all, difference{table: c.name, row: describe(r, c.columns), missing: true})
+			all = append(all, difference{table: c.name, row: describeRow(r, c.columns), missing: true})
 		}
 	}
 	return all
@@ -137,10 +137,10 @@ func (c comparison) diff(want, got []row) (all differences) {
 func (c comparison) subtract(rows, others []row) (rest []row) {
 	count := map[string]int{}
 	for _, r := range others {
-		count[c.text(r, c.columns...)]++
+		count[c.encode(r, c.columns...)]++
 	}
 	for _, r := range rows {
-		text := c.text(r, c.columns...)
+		text := c.encode(r, c.columns...)
 		count[text]--
 		if count[text] < 0 {
 			rest = append(rest, r)
@@ -155,7 +155,7 @@ func (c comparison) mostSimilar(r row, candidates []row) (index int) {
 	const window = 20
 	fewest := len(c.columns)
 	for i, other := range candidates[:min(len(candidates), window)] {
-		if n := len(c.differing(r, other)); n < fewest {
+		if n := len(c.differingColumns(r, other)); n < fewest {
 			index = i
 			fewest = n
 		}
@@ -163,14 +163,14 @@ func (c comparison) mostSimilar(r row, candidates []row) (index int) {
 	return index
 }
 
-// differing returns the columns in which two rows differ.
-func (c comparison) differing(a, b row) []string {
-	return slices.DeleteFunc(slices.Clone(c.columns), func(column string) bool { return c.text(a, column) == c.text(b, column) })
+// differingColumns returns the columns in which two rows differ.
+func (c comparison) differingColumns(a, b row) []string {
+	return slices.DeleteFunc(slices.Clone(c.columns), func(column string) bool { return c.encode(a, column) == c.encode(b, column) })
 }
 
-// text encodes the given columns of r as a comparison key. Values of generated columns are left out unless they are
+// encode encodes the given columns of r as a comparison key. Values of generated columns are left out unless they are
 // NULL.
-func (c comparison) text(r row, columns ...string) string {
+func (c comparison) encode(r row, columns ...string) string {
 	var b strings.Builder
 	for _, column := range columns {
 		if v := r[column].text; v == null || !c.generated[c.name+"."+column] {
@@ -182,10 +182,10 @@ func (c comparison) text(r row, columns ...string) string {
 }
 
 // describeRow formats the given columns of r for a message, as in "(id=1, n=5)".
-func describe(r row, columns []string) string {
+func describeRow(r row, columns []string) string {
 	var pairs []string
 	for _, column := range columns {
-		pairs = append(pairs, column+"="+clip.Ellipsis(r[column].text, maxValue))
+		pairs = append(pairs, column+"="+clip.Ellipsis(r[column].text, maxValueLength))
 	}
 	return "(" + strings.Join(pairs, ", ") + ")"
 }
@@ -214,11 +214,11 @@ func differingColumns(a, b snapshot) columns {
 // Without this check, a balance that is never reset would differ between clean runs, and be mistaken for a generated
 // value. Differences that the run did not cause are ignored, because a reset may generate values too.
 func notRestored(initial, final, reset snapshot) differences {
-	work := compare(initial, final, nil)
+	runChanges := compare(initial, final, nil)
 	return slices.DeleteFunc(compare(initial, reset, nil), func(d difference) bool {
 		if d.column == "" {
 			return len(initial[d.table].rows) == len(reset[d.table].rows)
 		}
-		return d.got.now || !slices.Contains(work, d)
+		return d.got.isCurrentTime || !slices.Contains(runChanges, d)
 	})
 }

@@ -34,7 +34,7 @@ type Coordinator struct {
 func Start(t testing.TB) *Coordinator {
 	t.Helper()
 	c := &Coordinator{}
-	c.injector.arm(fault{})
+	c.injector.startRun(fault{})
 	// Discard the log, which would have a warning for every injected fault.
 	s, err := inprocess.Listen(t.Context(), io.Discard, inprocess.Hooks{
 		Configure: func(cfg *coordinator.Config) {
@@ -54,7 +54,7 @@ func Start(t testing.TB) *Coordinator {
 		t.Fatal(err)
 	}
 	c.Address = s.Address
-	remove := callfault.Install(c.Address, c.injector.plan)
+	remove := callfault.Install(c.Address, c.injector.faultForCall)
 	removeHold := callfault.InstallHold(c.Address, c.injector.holdReply)
 	removeWatch := callfault.WatchReceipts(c.Address, c.injector.noteNoReceipt)
 	t.Cleanup(func() {
@@ -68,8 +68,8 @@ func Start(t testing.TB) *Coordinator {
 	return c
 }
 
-// settle waits until all transactions have finished their phase two.
-func (c *Coordinator) settle(ctx context.Context) error {
+// waitForPhaseTwo waits until all transactions have finished their phase two.
+func (c *Coordinator) waitForPhaseTwo(ctx context.Context) error {
 	for {
 		var open storage.State
 		err := c.store.Scan(context.WithoutCancel(ctx), 0, func(s storage.State) bool {
@@ -86,9 +86,9 @@ func (c *Coordinator) settle(ctx context.Context) error {
 		g := open.Global
 		switch {
 		case g.DueAt == 0:
-			return fmt.Errorf("transaction %s has stopped for an operator (%v); look for a write to its rows without its context:\n%s", g.Name, g.Status, problems(&open))
+			return fmt.Errorf("transaction %s has stopped for an operator (%v); look for a write to its rows without its context:\n%s", g.Name, g.Status, describeProblems(&open))
 		case ctx.Err() != nil:
-			return fmt.Errorf("transaction %s has not ended within Flow.Timeout (%v)\n%s", g.Name, g.Status, problems(&open))
+			return fmt.Errorf("transaction %s has not ended within Flow.Timeout (%v)\n%s", g.Name, g.Status, describeProblems(&open))
 		}
 		select {
 		case <-c.store.changed:
@@ -98,7 +98,7 @@ func (c *Coordinator) settle(ctx context.Context) error {
 }
 
 // describeProblems formats the failures of a transaction's phase two, one on each line.
-func problems(s *storage.State) string {
+func describeProblems(s *storage.State) string {
 	var lines []string
 	for _, p := range txn.Problems(s) {
 		lines = append(lines, "  "+p.Why())
@@ -137,14 +137,14 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 	case *protocol.GlobalBegin:
 		return f.Coordinator.Handle(from, m, head, func(answer protocol.Message, head map[string]string) {
 			if begun, ok := answer.(*protocol.GlobalBeginResult); ok {
-				f.injector.begun(begun.XID, m.Name)
+				f.injector.noteBegin(begun.XID, m.Name)
 			}
 			reply(answer, head)
 		})
 	case *protocol.GlobalCommit:
 		var name string
 		f.injector.update(func(o *observed) { name = o.names[m.XID] })
-		if _, hit := f.injector.reach(commit, name); hit {
+		if _, hit := f.injector.reachPoint(commit, name); hit {
 			return f.Coordinator.Handle(from, &protocol.GlobalRollback{Global: m.Global}, nil, func(protocol.Message, map[string]string) {
 				// The transaction is already rolled back, so the commit gets a genuine refusal.
 				go f.Coordinator.Handle(from, m, head, reply)
@@ -156,7 +156,7 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 				o.compensated = true
 			}
 		})
-		if _, hit := f.injector.reach(registration, branchName(from, m)); hit {
+		if _, hit := f.injector.reachPoint(registration, branchName(from, m)); hit {
 			reply(coordinator.Failed(m, "txtest has failed the registration"), nil)
 			return true
 		}
@@ -173,11 +173,11 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 // branchName returns the name of a branch in fault descriptions. It uses the first table that the branch locks, or else
 // its resource id.
 func branchName(from coordinator.Caller, m *protocol.BranchRegister) string {
-	what, _, ok := strings.Cut(m.LockKey, ":")
+	name, _, ok := strings.Cut(m.LockKey, ":")
 	if !ok {
-		what = protocol.HideCredentials(m.ResourceID)
+		name = protocol.HideCredentials(m.ResourceID)
 	}
-	return fmt.Sprintf("%s (%v, in %s)", what, m.Type, from.ApplicationID)
+	return fmt.Sprintf("%s (%v, in %s)", name, m.Type, from.ApplicationID)
 }
 
 // faultyDispatcher drops responses to phase-two requests, so that the coordinator repeats the requests.
@@ -190,9 +190,9 @@ func (f faultyDispatcher) Send(resourceID, clientID string, reach txn.Reach, ord
 	var lost bool
 	switch m := order.(type) {
 	case *protocol.BranchCommit:
-		lost = f.injector.losesAnswer(m.BranchID)
+		lost = f.injector.dropsResponse(m.BranchID)
 	case *protocol.BranchRollback:
-		lost = f.injector.losesAnswer(m.BranchID)
+		lost = f.injector.dropsResponse(m.BranchID)
 	}
 	f.Dispatcher.Send(resourceID, clientID, reach, order, timeout, func(answer protocol.Message, err error) {
 		if lost {

@@ -10,20 +10,20 @@ import (
 )
 
 // pointKind is a kind of event at which a fault can be injected.
-type kind string
+type pointKind string
 
 const (
-	commit       kind = "transaction"
-	registration kind = "branch"
-	call         kind = "call"
-	reply        kind = "reply of call"
-	step         kind = "step"
-	finalStep    kind = "step without compensation"
+	commit       pointKind = "transaction"
+	registration pointKind = "branch"
+	call         pointKind = "call"
+	reply        pointKind = "reply of call"
+	step         pointKind = "step"
+	finalStep    pointKind = "step without compensation"
 )
 
 // point identifies an event in a run of the flow, such as the second call to some URL. Faults are injected at points.
 type point struct {
-	kind kind
+	kind pointKind
 	name string
 	// occurrence is the number of earlier points with the same kind and name. position is the number of earlier points
 	// with the same kind.
@@ -40,7 +40,7 @@ func (p point) String() string {
 // fault describes the failure to inject into one run. The zero value means a clean run, which has no fault.
 type fault struct {
 	at point
-	// byPosition matches the point by its position instead of its name. See check.runWith.
+	// byPosition matches the point by its position instead of its name. See check.runWithFault.
 	byPosition bool
 	// repeats makes the event happen twice. Otherwise the event fails.
 	repeats bool
@@ -80,12 +80,12 @@ func (o observed) faults() []fault {
 // compensations.
 func (f fault) undoes() bool { return f.at.kind == commit || (f.at.kind == step && !f.repeats) }
 
-// maxForced limits the number of consecutive attempts that a forced rollback affects, in case the flow retries forever.
-const maxForced = 10
+// maxForcedRollbacks limits the number of consecutive attempts that a forced rollback affects, in case the flow retries forever.
+const maxForcedRollbacks = 10
 
 // appliesAt reports whether the fault applies at point p. A forced rollback also applies to the transaction's retries,
 // up to maxForcedRollbacks.
-func (f fault) hits(p point) bool {
+func (f fault) appliesAt(p point) bool {
 	if p.kind != f.at.kind {
 		return false
 	}
@@ -99,7 +99,7 @@ func (f fault) hits(p point) bool {
 		distance = p.position - f.at.position
 	}
 	if p.kind == commit {
-		return distance >= 0 && distance < maxForced
+		return distance >= 0 && distance < maxForcedRollbacks
 	}
 	return distance == 0
 }
@@ -147,11 +147,11 @@ type observed struct {
 	// step.
 	compensated bool
 	// hasPreset is true if the process had a client with client.Config.Preset when a transaction began.
-	preset bool
+	hasPreset bool
 	// held is the reply that is being delayed, or nil if none was.
 	held *heldReply
 	// overlapped is true if the flow started other work while the reply was held.
-	overtaken bool
+	overlapped bool
 }
 
 // injector records the events of the current run, and decides at which event to inject the run's fault. Hooks in the
@@ -164,8 +164,8 @@ type injector struct {
 	late *lateHazards
 }
 
-// arm starts a new run with fault f, and returns the observations of the previous run.
-func (in *injector) arm(f fault) (last observed) {
+// startRun starts a new run with fault f, and returns the observations of the previous run.
+func (in *injector) startRun(f fault) (last observed) {
 	in.update(func(o *observed) {
 		in.fault = f
 		last = *o
@@ -181,24 +181,24 @@ func (in *injector) update(change func(*observed)) {
 	change(&in.seen)
 }
 
-// begun records that a transaction has begun.
-func (in *injector) begun(xid, name string) {
+// noteBegin records that a transaction has begun.
+func (in *injector) noteBegin(xid, name string) {
 	in.update(func(o *observed) {
 		o.names[xid] = name
-		o.preset = o.preset || preset.OfProcess() != 0
+		o.hasPreset = o.hasPreset || preset.OfProcess() != 0
 		if in.late != nil && in.fault == (fault{}) {
-			in.late.faultless[xid] = true
+			in.late.cleanXIDs[xid] = true
 		}
 	})
 }
 
-// reach records that the run has reached a point. It returns the run's fault, and whether that fault applies at this
+// reachPoint records that the run has reached a point. It returns the run's fault, and whether that fault applies at this
 // point.
-func (in *injector) reach(k kind, name string) (f fault, hit bool) {
+func (in *injector) reachPoint(k pointKind, name string) (f fault, hit bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if k != commit && k != reply {
-		in.overtake()
+		in.noteOverlap()
 	}
 	if k == step || k == finalStep {
 		in.seen.compensated = true
@@ -214,15 +214,15 @@ func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 		}
 	}
 
-	hit = in.fault.hits(p)
+	hit = in.fault.appliesAt(p)
 	in.seen.points = append(in.seen.points, p)
 	in.seen.injected = in.seen.injected || hit
 	return in.fault, hit
 }
 
-// losesAnswer records a phase-two request for a branch, and reports whether to drop its response. With phaseTwoTwice,
+// dropsResponse records a phase-two request for a branch, and reports whether to drop its response. With phaseTwoTwice,
 // the first response of each branch is dropped, so that the coordinator repeats the request.
-func (in *injector) losesAnswer(branch int64) (lost bool) {
+func (in *injector) dropsResponse(branch int64) (lost bool) {
 	in.update(func(o *observed) {
 		lost = in.fault.phaseTwoTwice && !o.delivered[branch]
 		o.delivered[branch] = true
@@ -233,18 +233,18 @@ func (in *injector) losesAnswer(branch int64) (lost bool) {
 	return lost
 }
 
-// plan implements callfault.Plan. It returns the fault that the SDK should inject into an RPC, a saga step or a
+// faultForCall implements callfault.Plan. It returns the fault that the SDK should inject into an RPC, a saga step or a
 // compensation.
-func (in *injector) plan(k callfault.Kind, name string) callfault.Fault {
+func (in *injector) faultForCall(k callfault.Kind, name string) callfault.Fault {
 	var f fault
 	var hit bool
 	switch k {
 	case callfault.RPC:
-		f, hit = in.reach(call, name)
+		f, hit = in.reachPoint(call, name)
 	case callfault.Step:
-		f, hit = in.reach(step, name)
+		f, hit = in.reachPoint(step, name)
 	case callfault.FinalStep:
-		f, hit = in.reach(finalStep, name)
+		f, hit = in.reachPoint(finalStep, name)
 	case callfault.Compensation:
 		f.repeats = true
 		in.update(func(*observed) { hit = in.fault.phaseTwoTwice })

@@ -23,11 +23,11 @@ var withPreset = client.Config{Preset: 1}
 
 // breakerTimeout is how long a circuit breaker waits for a reply. The time counts from the end of the work, because a
 // busy machine may delay the work.
-const patience = 300 * time.Millisecond
+const breakerTimeout = 300 * time.Millisecond
 
 // skipOtherChecks skips the faults that other tests cover. It also skips one of the two slow checks, which is named by
 // the second argument.
-func only(f txtest.Flow, without string) txtest.Flow {
+func skipOtherChecks(f txtest.Flow, without string) txtest.Flow {
 	f.Skip = []string{"failed registration", "lost reply", "repeated", without}
 	return f
 }
@@ -48,7 +48,7 @@ func (s *shop) breaker(over func(work) work, cancels bool) work {
 		select {
 		case err := <-answer:
 			return err
-		case <-time.After(patience):
+		case <-time.After(breakerTimeout):
 		}
 		if cancels {
 			cancel()
@@ -56,7 +56,7 @@ func (s *shop) breaker(over func(work) work, cancels bool) work {
 		err := take(s.db)(ctx, order)
 		select { // Simulate a fallback that takes some time.
 		case <-answer:
-		case <-time.After(patience):
+		case <-time.After(breakerTimeout):
 		}
 		return err
 	}
@@ -85,7 +85,7 @@ func TestSlowCalls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := openShopWith(t, sqlite, datasource.AT, c.cfg)
-			o := s.atomic(only(s.flow(c.work(s)), "late writes"))
+			o := s.atomic(skipOtherChecks(s.flow(c.work(s)), "late writes"))
 			assert.Regexp(t, c.failures, o.failures)
 			assert.Regexp(t, c.log, o.log)
 		})
@@ -120,7 +120,7 @@ func TestLateWrites(t *testing.T) {
 			}
 			o := &output{TB: t}
 			afterLastRun := func() { _ = c.late(s)(*kept.Load(), "1") }
-			s.coordinator.Atomic(onLog{o, "differ between clean runs", afterLastRun}, only(s.flow(c.over(s, keep)), "slow reply"))
+			s.coordinator.Atomic(onLog{o, "differ between clean runs", afterLastRun}, skipOtherChecks(s.flow(c.over(s, keep)), "slow reply"))
 			assert.Regexp(t, c.failures, o.failures)
 			assert.Regexp(t, c.log, o.log)
 		})
@@ -142,7 +142,7 @@ func (o onLog) Logf(format string, args ...any) {
 }
 
 // flowWithVisit returns a flow that also sets a modification time in a separate table.
-func (s *shop) visiting(db execer, then work) txtest.Flow {
+func (s *shop) flowWithVisit(db execer, then work) txtest.Flow {
 	require.NoError(s.t, exec(s.t.Context(), s.plain, "CREATE TABLE visitor (id INT NOT NULL PRIMARY KEY, updated_at TIMESTAMP NULL)"))
 	f := s.flow(func(ctx context.Context, order string) error {
 		return errors.Join(exec(ctx, db, "UPDATE visitor SET updated_at = CURRENT_TIMESTAMP WHERE id = 1"), then(ctx, order))
@@ -160,26 +160,26 @@ func TestStrayModificationTimes(t *testing.T) {
 	for _, e := range engines {
 		t.Run(e.name, func(t *testing.T) {
 			s := openShopWith(t, e, datasource.AT, withPreset)
-			assert.Regexp(t, stray, s.atomic(s.visiting(s.plain, take(s.db))).failures)
+			assert.Regexp(t, stray, s.atomic(s.flowWithVisit(s.plain, take(s.db))).failures)
 		})
 	}
 	t.Run("without a preset", func(t *testing.T) {
 		s := openShop(t, sqlite, datasource.AT, true)
-		o := s.atomic(s.visiting(s.plain, take(s.db)))
+		o := s.atomic(s.flowWithVisit(s.plain, take(s.db)))
 		assert.Empty(t, o.failures)
 		assert.Regexp(t, stray, o.log)
 	})
 	t.Run("in the transaction", func(t *testing.T) {
 		s := openShopWith(t, sqlite, datasource.AT, withPreset)
-		assert.Empty(t, s.atomic(s.visiting(s.db, take(s.db))).failures)
+		assert.Empty(t, s.atomic(s.flowWithVisit(s.db, take(s.db))).failures)
 	})
 	t.Run("a cancel may have written it", func(t *testing.T) {
 		s := openShopWith(t, sqlite, datasource.AT, withPreset)
-		assert.Empty(t, s.atomic(s.visiting(s.plain, s.fenced(freeze, unfreeze))).failures)
+		assert.Empty(t, s.atomic(s.flowWithVisit(s.plain, s.fenced(freeze, unfreeze))).failures)
 	})
 	t.Run("a trigger may have written it", func(t *testing.T) {
 		s := openShopWith(t, sqlite, datasource.AT, withPreset)
-		f := s.visiting(s.plain, take(s.db))
+		f := s.flowWithVisit(s.plain, take(s.db))
 		require.NoError(t, exec(t.Context(), s.plain, "CREATE TRIGGER touch AFTER DELETE ON visitor BEGIN SELECT 1; END"))
 		assert.Empty(t, s.atomic(f).failures)
 	})

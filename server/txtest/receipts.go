@@ -10,7 +10,7 @@ import (
 type unverifiedCall struct {
 	name string
 	// failsTest is true if the process had a client whose preset makes a missing receipt fail the test.
-	fails bool
+	failsTest bool
 }
 
 // noteNoReceipt records a call of the current run that has succeeded without a receipt.
@@ -38,7 +38,7 @@ func (k *check) checkReceipts() {
 		switch {
 		case reported[key], k.skips(description):
 			// Nothing is left to report.
-		case c.fails:
+		case c.failsTest:
 			k.t.Errorf("txtest: %s: %s", description, advice)
 		default:
 			k.t.Logf("txtest: %s: %s\nWith preset 2, this fails the test.", description, advice)

@@ -20,7 +20,7 @@ func (k *check) trySlowCalls() error {
 		}
 		for _, overlaps := range []bool{false, true} {
 			f := fault{at: p, delay: min(maxDelay, k.Timeout/4), overlaps: overlaps}
-			r, err := k.try(f)
+			r, err := k.tryFault(f)
 			if err != nil {
 				return err
 			}
@@ -28,7 +28,7 @@ func (k *check) trySlowCalls() error {
 				break
 			}
 			runs = append(runs, r)
-			if !r.overtaken { // The flow ran no fallback that the reply could overlap with.
+			if !r.overlapped { // The flow ran no fallback that the reply could overlap with.
 				break
 			}
 		}
@@ -55,7 +55,7 @@ func (k *check) trySlowCalls() error {
 // holdReply implements callfault.Hold. It holds back a slow call's reply until the caller cancels the call, the flow
 // returns, or the fault's delay has passed.
 func (in *injector) holdReply(ctx context.Context, name string) error {
-	f, hit := in.reach(reply, name)
+	f, hit := in.reachPoint(reply, name)
 	if !hit {
 		return nil
 	}
@@ -75,8 +75,8 @@ type heldReply struct {
 	release  func()
 }
 
-// waits reports whether the reply is still being held.
-func (h *heldReply) waits() bool {
+// isHeld reports whether the reply is still being held.
+func (h *heldReply) isHeld() bool {
 	select {
 	case <-h.released:
 		return false
@@ -85,14 +85,14 @@ func (h *heldReply) waits() bool {
 	}
 }
 
-// overtake is called when the flow starts further work. If a reply is being held, it records the overlap, and releases
+// noteOverlap is called when the flow starts further work. If a reply is being held, it records the overlap, and releases
 // the reply if the fault asks for that. The caller must hold in.mu.
-func (in *injector) overtake() {
+func (in *injector) noteOverlap() {
 	h := in.seen.held
-	if h == nil || !h.waits() {
+	if h == nil || !h.isHeld() {
 		return
 	}
-	in.seen.overtaken = true
+	in.seen.overlapped = true
 	if in.fault.overlaps {
 		h.release()
 	}

@@ -32,7 +32,7 @@ type row map[string]value
 type value struct {
 	text string
 	// isCurrentTime is true if the value looked like the current time when it was read.
-	now bool
+	isCurrentTime bool
 }
 
 const null = "NULL"
@@ -116,21 +116,21 @@ func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string,
 	if err != nil {
 		return err
 	}
-	for _, about := range tables {
-		name := about[0].String
-		quoted := about[1].String
-		key := strings.Split(about[2].String, ",")
+	for _, tableInfo := range tables {
+		name := tableInfo[0].String
+		quoted := tableInfo[1].String
+		key := strings.Split(tableInfo[2].String, ",")
 		if ownTable.MatchString(name) || f.ignores(name) {
 			continue
 		}
 
 		ignored := func(column string) bool { return f.ignores(name + "." + column) }
-		all, rows, err := query[any](ctx, db, "SELECT * FROM "+quoted)
+		allColumns, rows, err := query[any](ctx, db, "SELECT * FROM "+quoted)
 		if err != nil {
 			return fmt.Errorf("table %s, which Flow.Ignore can leave out: %w", name, err)
 		}
 
-		t := table{columns: slices.DeleteFunc(slices.Clone(all), ignored)}
+		t := table{columns: slices.DeleteFunc(slices.Clone(allColumns), ignored)}
 		// The primary key can pair rows only if all of its columns are compared.
 		notCompared := func(column string) bool { return !slices.Contains(t.columns, column) }
 		if !slices.ContainsFunc(key, notCompared) {
@@ -139,7 +139,7 @@ func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string,
 		for _, values := range rows {
 			r := row{}
 			for i, v := range values {
-				r[all[i]] = valueOf(v)
+				r[allColumns[i]] = valueOf(v)
 			}
 			t.rows = append(t.rows, r)
 		}

@@ -16,8 +16,8 @@ func (k *check) checkTimes() error {
 	if r == nil || r.compensated {
 		return nil
 	}
-	left := compare(r.before, r.after, nil)
-	if len(left) == 0 {
+	leftovers := compare(r.before, r.after, nil)
+	if len(leftovers) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(k.t.Context(), k.Timeout)
@@ -30,25 +30,25 @@ func (k *check) checkTimes() error {
 		return nil
 	}
 
-	work := compare(k.clean.before, k.clean.after, nil)
-	stray := slices.DeleteFunc(slices.Clone(left), func(d difference) bool { return !d.inRowOfOnlyTimes(work) })
+	cleanChanges := compare(k.clean.before, k.clean.after, nil)
+	stray := slices.DeleteFunc(slices.Clone(leftovers), func(d difference) bool { return !d.inRowOfOnlyTimes(cleanChanges) })
 	if len(stray) > 0 {
 		k.report(r, stray)
 		return nil
 	}
-	k.t.Logf("txtest: %v: these times are written outside of the transaction, which is right only if the flow undoes a write of its own:%v", r.fault, left)
+	k.t.Logf("txtest: %v: these times are written outside of the transaction, which is right only if the flow undoes a write of its own:%v", r.fault, leftovers)
 	return nil
 }
 
 // inRowOfOnlyTimes reports whether cleanChanges, the changes of the clean run, touch the row of d and change only
 // timestamps in that row.
-func (d difference) inRowOfOnlyTimes(work differences) bool {
+func (d difference) inRowOfOnlyTimes(cleanChanges differences) bool {
 	touchesRow := false
-	for _, w := range work {
+	for _, w := range cleanChanges {
 		if w.table != d.table || w.row != d.row {
 			continue
 		}
-		if !w.got.now {
+		if !w.got.isCurrentTime {
 			return false
 		}
 		touchesRow = true

@@ -75,14 +75,14 @@ func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	f.Timeout = cmp.Or(f.Timeout, time.Minute)
 	late, stop := c.injector.collectLateHazards()
 	defer stop()
-	k := &check{t: t, c: c, Flow: f, late: late}
+	k := &check{t: t, coordinator: c, Flow: f, late: late}
 	defer k.checkReceipts() // also after an error, which a forgotten middleware may explain
-	if err := k.all(); err != nil {
+	if err := k.runAllFaults(); err != nil {
 		t.Errorf("txtest: %v", err)
 		return
 	}
 	// The stricter checks come last, so that their runs cannot affect the verdict of the others.
-	if !k.clean.preset {
+	if !k.clean.hasPreset {
 		k.t = advisory{t}
 	}
 	for _, stricter := range []func() error{k.checkTimes, k.trySlowCalls, k.watchForLateWrites} {
@@ -104,8 +104,8 @@ func (a advisory) Errorf(format string, args ...any) {
 // check holds the state of one call of Atomic.
 type check struct {
 	Flow
-	t testing.TB
-	c *Coordinator
+	t           testing.TB
+	coordinator *Coordinator
 	// clean is the first run, which has no fault. previous is the most recent run.
 	clean, previous *result
 	// undone is a run that did as much work as possible, and then undid all of it correctly. It is nil if there was no
@@ -124,9 +124,9 @@ type result struct {
 	before, after snapshot
 }
 
-// all performs the clean run, and then one run for each fault. It reports violations of atomicity through k.t, and
+// runAllFaults performs the clean run, and then one run for each fault. It reports violations of atomicity through k.t, and
 // returns an error only if it cannot complete the runs.
-func (k *check) all() error {
+func (k *check) runAllFaults() error {
 	k.t.Helper()
 	if err := k.runClean(); err != nil {
 		return err
@@ -145,7 +145,7 @@ func (k *check) all() error {
 				continue // The undo has failed even without repetition.
 			}
 		}
-		r, err := k.try(f)
+		r, err := k.tryFault(f)
 		if err != nil {
 			return err
 		}
@@ -182,14 +182,14 @@ func (k *check) all() error {
 	return nil
 }
 
-// try runs the flow with fault f. The result is nil if Flow.Skip excludes the fault, or if the run never reached the
+// tryFault runs the flow with fault f. The result is nil if Flow.Skip excludes the fault, or if the run never reached the
 // fault's point.
-func (k *check) try(f fault) (*result, error) {
+func (k *check) tryFault(f fault) (*result, error) {
 	k.t.Helper()
 	if k.skips(f.String()) {
 		return nil, nil
 	}
-	r, err := k.runWith(f)
+	r, err := k.runWithFault(f)
 	if err != nil {
 		return nil, fmt.Errorf("%v: %w", f, err)
 	}
@@ -234,10 +234,10 @@ func (k *check) runClean() (err error) {
 	return nil
 }
 
-// runWith runs the flow with fault f. It first matches the fault's point by name, which works even if calls are
+// runWithFault runs the flow with fault f. It first matches the fault's point by name, which works even if calls are
 // concurrent. If the name does not occur again, for example because a URL contains a generated id, it runs the flow
 // once more and matches by position.
-func (k *check) runWith(f fault) (*result, error) {
+func (k *check) runWithFault(f fault) (*result, error) {
 	r, err := k.run(f, true)
 	if err != nil {
 		return r, err
@@ -258,11 +258,11 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 	if err != nil {
 		return nil, err
 	}
-	k.c.injector.arm(f)
+	k.coordinator.injector.startRun(f)
 	r.err = k.Run(ctx)
-	k.c.injector.releaseReply()
-	err = k.c.settle(ctx)
-	r.observed = k.c.injector.arm(fault{})
+	k.coordinator.injector.releaseReply()
+	err = k.coordinator.waitForPhaseTwo(ctx)
+	r.observed = k.coordinator.injector.startRun(fault{})
 	k.unverified = append(k.unverified, r.unverified...)
 	if err != nil {
 		return nil, err
@@ -274,14 +274,14 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 
 // prepare calls Flow.Reset if reset is true, and returns a snapshot of the data with which the next run begins.
 func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
-	if err := k.c.settle(ctx); err != nil { // Wait for transactions that the test began earlier.
+	if err := k.coordinator.waitForPhaseTwo(ctx); err != nil { // Wait for transactions that the test began earlier.
 		return nil, err
 	}
 	if reset {
 		if err := k.Reset(xid.NewContext(ctx, "")); err != nil {
 			return nil, fmt.Errorf("Flow.Reset: %w", err)
 		}
-		if err := k.c.settle(ctx); err != nil {
+		if err := k.coordinator.waitForPhaseTwo(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -321,7 +321,7 @@ func (k *check) generatedColumns() (columns, error) {
 // even if Flow.Reset restarts them.
 func (k *check) secondCleanRun() (*result, error) {
 	if k.undone != nil {
-		undone, err := k.runWith(k.undone.fault)
+		undone, err := k.runWithFault(k.undone.fault)
 		if err != nil {
 			return nil, err
 		}
@@ -348,8 +348,8 @@ func (k *check) secondCleanRun() (*result, error) {
 // leftovers returns the changes that a run has left behind. It ignores modification times, because undoing a change
 // also updates them.
 func (k *check) leftovers(r *result) differences {
-	work := compare(k.clean.before, k.clean.after, nil)
-	return slices.DeleteFunc(compare(r.before, r.after, nil), func(d difference) bool { return d.isModificationTime(work) })
+	cleanChanges := compare(k.clean.before, k.clean.after, nil)
+	return slices.DeleteFunc(compare(r.before, r.after, nil), func(d difference) bool { return d.isModificationTime(cleanChanges) })
 }
 
 // report logs that run r has passed if d is empty, and otherwise fails the test. It returns true if the run has passed.
@@ -370,17 +370,17 @@ func (k *check) report(r *result, d differences) bool {
 
 // advice returns a hint at the likely cause of a failed check, based on the run's fault.
 func (r *result) advice() string {
-	const outside = "Look for a statement or call without the transaction's context, a pool that package datasource did not open, " +
+	const writeOutsideAdvice = "Look for a statement or call without the transaction's context, a pool that package datasource did not open, " +
 		"or a cancel or compensation that does not undo everything. List what is meant to stay in Flow.Ignore."
 	switch f := r.fault; {
 	case f.phaseTwoTwice, f.repeats && f.at.kind != call:
 		return "Confirms, cancels, steps and compensations must be idempotent: use TCC's fence, or the step's key."
 	case r.err != nil:
-		return outside
+		return writeOutsideAdvice
 	case f.at.kind == reply:
 		return "A call that is given up may still succeed. Set client.Config.Preset, and cancel the call's context before a fallback or a retry begins."
 	case len(r.names) > 1:
-		return "The flow ran several transactions, and a failed one may have left something, also in a variable. " + outside
+		return "The flow ran several transactions, and a failed one may have left something, also in a variable. " + writeOutsideAdvice
 	case f.repeats:
 		return "Proxies and clients repeat calls. Set client.Config.Preset or tm.Config.Checked, or make the callee idempotent."
 	}
@@ -390,7 +390,7 @@ func (r *result) advice() string {
 // footprint lists the table and column of each change that the run has made, apart from timestamps.
 func (r *result) footprint() (places []string) {
 	for _, d := range compare(r.before, r.after, nil) {
-		if !d.got.now {
+		if !d.got.isCurrentTime {
 			places = append(places, d.table+"."+d.column)
 		}
 	}

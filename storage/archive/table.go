@@ -32,14 +32,14 @@ func (t *Table) Put(ctx context.Context, b *Block) error {
 // List implements Store.
 func (t *Table) List(ctx context.Context, r Range) (blocks []Block, err error) {
 	// Select only the line of each Bloom filter that holds the term's bits: see Filter.
-	line := "NULL"
+	filterLine := "NULL"
 	if r.Term != 0 {
-		line = fmt.Sprintf("SUBSTR(terms, %d %% NULLIF(LENGTH(terms),0) + 1, %d)", r.Term.offset(), lineBytes)
+		filterLine = fmt.Sprintf("SUBSTR(terms, %d %% NULLIF(LENGTH(terms),0) + 1, %d)", r.Term.offset(), lineBytes)
 	}
 	err = t.Use(ctx, func(ctx context.Context, db *sql.DB) error {
 		rows, err := db.QueryContext(ctx, fmt.Sprintf(
 			"SELECT id,first_at,class,bytes,%s FROM qiao_history WHERE id<%d AND first_at<=%d ORDER BY id DESC LIMIT %d",
-			line, r.Before, r.Until, r.Limit))
+			filterLine, r.Before, r.Until, r.Limit))
 		if err != nil {
 			return err
 		}

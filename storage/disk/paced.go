@@ -19,20 +19,20 @@ func Paced(file *os.File) io.Writer { return &pacedFile{file: file} }
 
 type pacedFile struct {
 	file      *os.File
-	unwritten int // bytes written since the last flush
+	unflushed int // bytes written since the last flush
 }
 
 func (p *pacedFile) Write(b []byte) (n int, err error) {
 	for len(b) > 0 {
-		piece := b[:min(len(b), MaxUnwritten-p.unwritten)]
+		piece := b[:min(len(b), MaxUnwritten-p.unflushed)]
 		written, err := p.file.Write(piece)
 		n += written
-		p.unwritten += written
+		p.unflushed += written
 		if err != nil {
 			return n, err
 		}
-		if p.unwritten >= MaxUnwritten {
-			p.unwritten = 0
+		if p.unflushed >= MaxUnwritten {
+			p.unflushed = 0
 			if err := WriteOut(p.file); err != nil {
 				return n, err
 			}

@@ -25,7 +25,7 @@ const (
 // deletes it. Files that are in the trash during a crash stay there, and are deleted after the next start.
 type Remover struct {
 	trash   string
-	failed  func(error)
+	onError func(error)
 	sync    func(*os.File) error
 	mu      sync.Mutex
 	count   int           // guarded by mu; makes the names in the trash unique
@@ -40,7 +40,7 @@ func NewRemover(trash string, failed func(error)) (*Remover, error) {
 	if err := os.MkdirAll(trash, 0o700); err != nil {
 		return nil, err
 	}
-	r := &Remover{trash: trash, failed: failed, sync: (*os.File).Sync, wake: make(chan struct{}, 1), closing: make(chan struct{})}
+	r := &Remover{trash: trash, onError: failed, sync: (*os.File).Sync, wake: make(chan struct{}, 1), closing: make(chan struct{})}
 	r.running.Go(r.run)
 	return r, nil
 }
@@ -89,7 +89,7 @@ func (r *Remover) removeAll() {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
 	if err != nil {
-		r.failed(err)
+		r.onError(err)
 	}
 }
 

@@ -16,11 +16,11 @@ const NearReserve = 4
 // It checks the disk at most once a second. It logs each change of the result, because otherwise only the clients would
 // notice the refusals.
 type Reserve struct {
-	dir     string
-	bytes   int64
-	log     *slog.Logger
-	nextAsk atomic.Int64 // time of the next check, in Unix nanoseconds
-	isLow   atomic.Bool
+	dir       string
+	bytes     int64
+	log       *slog.Logger
+	nextCheck atomic.Int64 // time of the next check, in Unix nanoseconds
+	isLow     atomic.Bool
 }
 
 // NewReserve returns a Reserve of the given size for the disk that holds dir. A negative size disables the check.
@@ -37,21 +37,21 @@ func (r *Reserve) Low() bool {
 		return false
 	}
 	now := time.Now().UnixNano()
-	next := r.nextAsk.Load()
+	next := r.nextCheck.Load()
 	// The next check is more than a second away only if the clock was set back, perhaps by hours. Check immediately in
 	// that case.
 	isDue := now >= next || next-now > int64(time.Second)
-	if isDue && r.nextAsk.CompareAndSwap(next, now+int64(time.Second)) {
+	if isDue && r.nextCheck.CompareAndSwap(next, now+int64(time.Second)) {
 		// Ignore an error. If the disk is failing, the next write will report it.
 		if free, err := FreeBytes(r.dir); err == nil {
-			r.set(free)
+			r.update(free)
 		}
 	}
 	return r.isLow.Load()
 }
 
 // update records whether free is below the reserve, and logs a change of that result.
-func (r *Reserve) set(free int64) {
+func (r *Reserve) update(free int64) {
 	low := free < r.bytes
 	if r.isLow.Swap(low) == low {
 		return

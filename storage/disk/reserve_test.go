@@ -16,7 +16,7 @@ func TestNearlyFullDiskIsLogged(t *testing.T) {
 	var log bytes.Buffer
 	dir := t.TempDir()
 	r := NewReserve(dir, math.MaxInt64, slog.New(slog.NewTextHandler(&log, nil)))
-	ask := func() { r.nextAsk.Store(0); r.Low() }
+	ask := func() { r.nextCheck.Store(0); r.Low() }
 	ask()
 	assert.Contains(t, log.String(), "the disk is nearly full")
 	assert.Contains(t, log.String(), dir)

@@ -22,8 +22,8 @@ func TryLock(file *os.File) error { return flock(file, syscall.LOCK_EX) }
 // exclusively.
 func TryLockShared(file *os.File) error { return flock(file, syscall.LOCK_SH) }
 
-func flock(file *os.File, how int) error {
-	err := syscall.Flock(int(file.Fd()), how|syscall.LOCK_NB)
+func flock(file *os.File, lockMode int) error {
+	err := syscall.Flock(int(file.Fd()), lockMode|syscall.LOCK_NB)
 	if errors.Is(err, syscall.EWOULDBLOCK) {
 		return ErrLocked
 	}

@@ -36,7 +36,7 @@ type Entry struct {
 // seal is the pair of checksums that each entry carries. previous is the checksum of the previous entry. own covers
 // previous and the entry's content. So the entries form a chain, in which a missing or replaced entry is detected.
 type seal struct {
-	before, own uint32
+	previous, own uint32
 }
 
 const sealBytes = 8
@@ -46,11 +46,11 @@ func sealOf(e *Entry) (seal, error) {
 	if len(e.extensions) != sealBytes {
 		return seal{}, fmt.Errorf("%w: log entry %d carries no checksum", ErrDamaged, e.Index)
 	}
-	s := seal{before: binary.LittleEndian.Uint32(e.extensions), own: binary.LittleEndian.Uint32(e.extensions[4:])}
+	s := seal{previous: binary.LittleEndian.Uint32(e.extensions), own: binary.LittleEndian.Uint32(e.extensions[4:])}
 
 	// The checksum covers the previous checksum, the index, the term and the kind, followed by the data.
 	var head [4 + 8 + 8 + 1]byte
-	binary.LittleEndian.PutUint32(head[:], s.before)
+	binary.LittleEndian.PutUint32(head[:], s.previous)
 	binary.LittleEndian.PutUint64(head[4:], e.Index)
 	binary.LittleEndian.PutUint64(head[12:], e.Term)
 	head[20] = byte(e.Kind)
@@ -63,7 +63,7 @@ func sealOf(e *Entry) (seal, error) {
 
 // entryMark identifies a log entry by its index and checksum. A snapshot begins with the mark of the last entry with
 // Batches that it includes.
-type mark struct {
+type entryMark struct {
 	index    uint64
 	checksum uint32
 }
@@ -74,18 +74,18 @@ type chain struct {
 	// snapshotIndex is the index at which the newest snapshot was taken, and snapshotMark is that snapshot's mark. Both
 	// are zero if there is no snapshot.
 	snapshotIndex uint64
-	held          mark
+	snapshotMark  entryMark
 	// installedIndex is the index of the last snapshot that was received from a leader. The log restarts after that
 	// index.
-	installed uint64
+	installedIndex uint64
 
 	// first is the index of the first entry, and end identifies the last entry checked so far.
 	first uint64
-	end   mark
+	end   entryMark
 }
 
-// next verifies that an entry follows the previous entry. The caller has already verified its seal s with sealOf.
-func (c *chain) next(index uint64, s seal) error {
+// verifyNext verifies that an entry follows the previous entry. The caller has already verified its seal s with sealOf.
+func (c *chain) verifyNext(index uint64, s seal) error {
 	if c.first == 0 {
 		c.first = index
 	} else if index != c.end.index+1 {
@@ -93,20 +93,20 @@ func (c *chain) next(index uint64, s seal) error {
 	}
 	// The previous checksum is unknown for the first entry of a truncated log. For entry 1, it is zero.
 	knowsPrevious := index > c.first || c.first == 1
-	if knowsPrevious && s.before != c.end.checksum {
-		return fmt.Errorf("%w: log entry %d does not follow the one before it (checksum %08x, want %08x)", ErrDamaged, index, c.end.checksum, s.before)
+	if knowsPrevious && s.previous != c.end.checksum {
+		return fmt.Errorf("%w: log entry %d does not follow the one before it (checksum %08x, want %08x)", ErrDamaged, index, c.end.checksum, s.previous)
 	}
-	if index == c.held.index && s.own != c.held.checksum {
+	if index == c.snapshotMark.index && s.own != c.snapshotMark.checksum {
 		return fmt.Errorf("%w: log entry %d is not the one that the snapshot holds", ErrDamaged, index)
 	}
-	c.end = mark{index: index, checksum: s.own}
+	c.end = entryMark{index: index, checksum: s.own}
 	return nil
 }
 
-// check verifies that there is no gap between the snapshot and the log. It is called after the last entry.
-func (c *chain) check() error {
+// verifyEnd verifies that there is no gap between the snapshot and the log. It is called after the last entry.
+func (c *chain) verifyEnd() error {
 	// An empty log is valid if it restarts after an installed snapshot.
-	restartsAfterSnapshot := c.first == 0 && c.installed == c.snapshotIndex
+	restartsAfterSnapshot := c.first == 0 && c.installedIndex == c.snapshotIndex
 	if c.end.index < c.snapshotIndex && !restartsAfterSnapshot {
 		return fmt.Errorf("%w: the log ends at entry %d, below the snapshot's %d", ErrDamaged, c.end.index, c.snapshotIndex)
 	}

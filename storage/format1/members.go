@@ -22,13 +22,13 @@ func membersOf(servers []server) []Member {
 func parseMembers(e *Entry) ([]Member, error) {
 	in := msgpackReader{data: e.Data}
 	var servers []server
-	for range in.size(msgpackFixMap) {
+	for range in.elementCount(msgpackFixMap) {
 		if in.text() != "Servers" {
-			in.bad = true
+			in.malformed = true
 		}
-		for range in.size(msgpackFixArray) {
+		for range in.elementCount(msgpackFixArray) {
 			var s server
-			for range in.size(msgpackFixMap) {
+			for range in.elementCount(msgpackFixMap) {
 				switch in.text() {
 				case "ID":
 					s.ID = in.text()
@@ -37,16 +37,16 @@ func parseMembers(e *Entry) ([]Member, error) {
 				case "Suffrage":
 					s.Suffrage = int(in.next(1)[0])
 				default:
-					in.bad = true
+					in.malformed = true
 				}
 			}
 			if s.ID == "" || s.Suffrage != 0 { // Every member must have a name and a vote.
-				in.bad = true
+				in.malformed = true
 			}
 			servers = append(servers, s)
 		}
 	}
-	if in.bad || len(in.data) > 0 || len(servers) == 0 {
+	if in.malformed || len(in.data) > 0 || len(servers) == 0 {
 		return nil, fmt.Errorf("%w: log entry %d does not name the members", ErrDamaged, e.Index)
 	}
 	return membersOf(servers), nil
@@ -65,17 +65,17 @@ const (
 // msgpackReader decodes the subset of MessagePack that the members entry uses: arrays and maps of up to 15 elements,
 // strings, and numbers below 128. Any other input sets malformed, and all later reads return empty values.
 type msgpackReader struct {
-	data []byte
-	bad  bool
+	data      []byte
+	malformed bool
 }
 
 // next consumes n bytes. On malformed input it returns up to four zero bytes, so that callers can decode a number from
 // the result without a check.
 func (p *msgpackReader) next(n int) []byte {
 	if n > len(p.data) {
-		p.bad = true
+		p.malformed = true
 	}
-	if p.bad {
+	if p.malformed {
 		p.data = nil
 		return make([]byte, min(n, 4))
 	}
@@ -86,12 +86,12 @@ func (p *msgpackReader) next(n int) []byte {
 
 // elementCount reads the header of an array (kind msgpackFixArray) or a map (kind msgpackFixMap), and returns the
 // number of elements.
-func (p *msgpackReader) size(kind byte) int {
+func (p *msgpackReader) elementCount(kind byte) int {
 	head := p.next(1)[0]
 	if head&0xf0 != kind {
-		p.bad = true
+		p.malformed = true
 	}
-	if p.bad {
+	if p.malformed {
 		return 0
 	}
 	return int(head & 0x0f)
@@ -108,13 +108,13 @@ func (p *msgpackReader) text() string {
 	case head == msgpackStr16:
 		n = int(binary.BigEndian.Uint16(p.next(2)))
 	default:
-		p.bad = true
+		p.malformed = true
 	}
 	text := p.next(n)
-	if p.bad {
+	if p.malformed {
 		return ""
 	}
 	return string(text)
 }
 
-var errOtherMembers = errors.New("it changes the members, which no release of format 1 did")
+var errMembersChanged = errors.New("it changes the members, which no release of format 1 did")

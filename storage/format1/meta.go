@@ -51,10 +51,10 @@ func readMetadata(dir string) (m metadata, err error) {
 	if err != nil {
 		return m, fmt.Errorf("read the log's metadata: %w", err)
 	}
-	first, content, _ := bytes.Cut(text, []byte("\n"))
+	firstLine, content, _ := bytes.Cut(text, []byte("\n"))
 	computed := fmt.Sprintf("%08x", crc32.Checksum(content, castagnoli))
-	if string(first) != computed {
-		return m, fmt.Errorf("%w: the metadata of the log, %s, has checksum %s, its first line says %.20q", ErrDamaged, path, computed, first)
+	if string(firstLine) != computed {
+		return m, fmt.Errorf("%w: the metadata of the log, %s, has checksum %s, its first line says %.20q", ErrDamaged, path, computed, firstLine)
 	}
 	if err := json.Unmarshal(content, &m); err != nil {
 		return m, fmt.Errorf("%w: the metadata of the log, %s: %w", ErrDamaged, path, err)
@@ -73,13 +73,13 @@ func (m *metadata) number(key string) uint64 {
 // checkSegments verifies that the list of segments is consistent, and that dir has no segment file that is newer than
 // the list.
 func (m *metadata) checkSegments(dir string) error {
-	newest := uint64(0)
-	all := m.Log.Segments
-	for i, info := range all {
+	newestID := uint64(0)
+	segments := m.Log.Segments
+	for i, info := range segments {
 		if !m.isValidSegment(i) {
 			return fmt.Errorf("%w: the log's metadata describes segment %s wrongly: %+v", ErrDamaged, info.fileName(), info)
 		}
-		newest = info.ID
+		newestID = info.ID
 	}
 
 	names, err := filepath.Glob(filepath.Join(dir, "*.wal"))
@@ -92,7 +92,7 @@ func (m *metadata) checkSegments(dir string) error {
 		if err != nil || file.fileName() != filepath.Base(name) {
 			return fmt.Errorf("%w: %s is no name of a segment", ErrDamaged, name)
 		}
-		if len(all) == 0 || file.ID > newest {
+		if len(segments) == 0 || file.ID > newestID {
 			return fmt.Errorf("%w: segment %s is not in the log's metadata, which is older or lost", ErrDamaged, name)
 		}
 	}

@@ -45,7 +45,7 @@ type Node struct {
 	Entries int
 
 	dir  string
-	read readPass
+	pass readPass
 }
 
 // Unknown is the value of Node.VotedFor for a vote that went to none of the members.
@@ -56,46 +56,46 @@ const Unknown = "?"
 // corrupt, the error wraps ErrDamaged and gives the location.
 func Open(dir string, progress func(done, total int64)) (*Node, error) {
 	n := &Node{dir: dir}
-	if err := n.read.begin(dir, progress); err != nil {
+	if err := n.pass.begin(dir, progress); err != nil {
 		return nil, err
 	}
-	if n.read.identityErr != nil {
-		return nil, n.read.identityErr
+	if n.pass.identityErr != nil {
+		return nil, n.pass.identityErr
 	}
-	n.Identity = n.read.identity
+	n.Identity = n.pass.identity
 	if err := n.scanSnapshot(); err != nil {
 		return nil, err
 	}
-	if err := n.read.log(n.take); err != nil {
+	if err := n.pass.scanLog(n.recordEntry); err != nil {
 		return nil, err
 	}
-	return n, n.finish()
+	return n, n.readTermAndVote()
 }
 
 // scanSnapshot verifies the newest snapshot, if there is one, and records its position, size and members.
 func (n *Node) scanSnapshot() error {
-	file, err := n.read.openSnapshot()
+	file, err := n.pass.openSnapshot()
 	if file == nil {
 		return err
 	}
 	defer file.Close()
-	n.read.chain.held, err = readSnapshotHead(file)
+	n.pass.chain.snapshotMark, err = readSnapshotHead(file)
 	if err != nil {
 		return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, file.name, err)
 	}
 	n.Snapshot = Place{file.meta.Index, file.meta.Term}
 	n.SnapshotBytes = file.meta.Size
-	n.SnapshotAt = time.UnixMilli(n.read.snapshots[0].millis)
+	n.SnapshotAt = time.UnixMilli(n.pass.snapshots[0].millis)
 	n.Last = n.Snapshot
 	n.Members = membersOf(file.meta.Configuration.Servers)
 	return file.check()
 }
 
-// take updates n's members, last position and counters for one log entry.
-func (n *Node) take(e *Entry) (err error) {
+// recordEntry updates n's members, last position and counters for one log entry.
+func (n *Node) recordEntry(e *Entry) (err error) {
 	if e.Kind == configuration {
 		if e.Index > 1 {
-			return fmt.Errorf("%w: %w", ErrDamaged, errOtherMembers)
+			return fmt.Errorf("%w: %w", ErrDamaged, errMembersChanged)
 		}
 		if n.Members == nil {
 			n.Members, err = parseMembers(e)
@@ -109,9 +109,9 @@ func (n *Node) take(e *Entry) (err error) {
 	return err
 }
 
-// finish reads the term and the vote from the metadata, and verifies that they are consistent with the log.
-func (n *Node) finish() error {
-	meta := &n.read.meta
+// readTermAndVote reads the term and the vote from the metadata, and verifies that they are consistent with the log.
+func (n *Node) readTermAndVote() error {
+	meta := &n.pass.meta
 	n.Term = meta.number("CurrentTerm")
 	n.Joined = n.Node == "" || len(meta.Stable["qiao-joined"]) > 0
 	if n.Last.Index == 0 && n.Term > 1 {
@@ -140,20 +140,20 @@ func (n *Node) finish() error {
 // State returns a reader for the newest snapshot, in the format of memory.Store.Restore. The checksum is verified at
 // the end: if the snapshot is damaged, the last Read returns an error instead of io.EOF.
 func (n *Node) State() (io.ReadCloser, error) {
-	file, err := n.read.again().openSnapshot()
+	file, err := n.pass.newPass().openSnapshot()
 	if file == nil {
 		return nil, errors.Join(err, errors.New("there is no snapshot"))
 	}
 	if _, err := readSnapshotHead(file); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &state{file}, nil
+	return &snapshotReader{file}, nil
 }
 
-// state reads a snapshot, and verifies its checksum at the end of the file.
-type state struct{ file *snapshotFile }
+// snapshotReader reads a snapshot, and verifies its checksum at the end of the file.
+type snapshotReader struct{ file *snapshotFile }
 
-func (s *state) Read(p []byte) (int, error) {
+func (s *snapshotReader) Read(p []byte) (int, error) {
 	n, err := s.file.Read(p)
 	if err == io.EOF {
 		if damage := s.file.check(); damage != nil {
@@ -163,11 +163,11 @@ func (s *state) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func (s *state) Close() error { return s.file.Close() }
+func (s *snapshotReader) Close() error { return s.file.Close() }
 
 // EntriesAfter calls visit for each log entry after index, in order. The entry is valid only until visit returns.
 func (n *Node) EntriesAfter(index uint64, visit func(*Entry) error) error {
-	return n.read.again().log(func(e *Entry) error {
+	return n.pass.newPass().scanLog(func(e *Entry) error {
 		if e.Index <= index {
 			return nil
 		}
@@ -189,7 +189,7 @@ type readPass struct {
 	progress    func(done, total int64)
 	done, total int64
 	// tornBytes is the size of an incomplete last append.
-	torn int64
+	tornBytes int64
 }
 
 // begin loads the node's identity, the list of snapshots and the log's metadata. It also adds up the file sizes for
@@ -219,16 +219,16 @@ func (r *readPass) begin(dir string, progress func(done, total int64)) (err erro
 	return err
 }
 
-// again returns a new pass over the same directory, without progress reports. It reuses the metadata that r has loaded.
-func (r *readPass) again() *readPass {
+// newPass returns a new pass over the same directory, without progress reports. It reuses the metadata that r has loaded.
+func (r *readPass) newPass() *readPass {
 	return &readPass{
 		dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta,
-		chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held},
+		chain: chain{snapshotIndex: r.chain.snapshotIndex, snapshotMark: r.chain.snapshotMark},
 	}
 }
 
-// at reports progress, given the offset in the file that is being read.
-func (r *readPass) at(offset int64) {
+// reportProgress reports progress, given the offset in the file that is being read.
+func (r *readPass) reportProgress(offset int64) {
 	if r.progress != nil {
 		r.progress(min(r.done+offset, r.total), r.total)
 	}
@@ -248,16 +248,16 @@ func (r *readPass) openSnapshot() (*snapshotFile, error) {
 		return nil, err
 	}
 	r.chain.snapshotIndex = r.snapshots[0].index
-	file.progress = r.at
+	file.progress = r.reportProgress
 	return file, nil
 }
 
-// log verifies the log, and calls visit for each entry. It skips an obsolete log, which remains if the node installed a
+// scanLog verifies the log, and calls visit for each entry. It skips an obsolete log, which remains if the node installed a
 // leader's snapshot and crashed before it deleted its old entries.
-func (r *readPass) log(visit func(*Entry) error) error {
-	r.chain.installed = r.meta.number("qiao-installed")
+func (r *readPass) scanLog(visit func(*Entry) error) error {
+	r.chain.installedIndex = r.meta.number("qiao-installed")
 	segments := r.meta.Log.Segments
-	snapshotIsInstalled := r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex
+	snapshotIsInstalled := r.chain.installedIndex != 0 && r.chain.installedIndex == r.chain.snapshotIndex
 	hasOldEntries := len(segments) > 0 && segments[0].MinIndex <= r.chain.snapshotIndex
 	if snapshotIsInstalled && hasOldEntries {
 		return nil
@@ -272,17 +272,17 @@ func (r *readPass) log(visit func(*Entry) error) error {
 			r.done += current.size
 		}
 		current = f
-		r.at(offset)
+		r.reportProgress(offset)
 		return visit(e)
 	}
-	s := &scan{dir: filepath.Join(r.dir, LogDir), chain: &r.chain, visit: visitWithProgress}
+	s := &logScanner{dir: filepath.Join(r.dir, LogDir), chain: &r.chain, visit: visitWithProgress}
 	if err := s.read(&r.meta); err != nil {
 		return err
 	}
 
-	r.torn = s.torn
+	r.tornBytes = s.tornBytes
 	r.done = r.total
-	r.at(0)
+	r.reportProgress(0)
 	return nil
 }
 
@@ -294,8 +294,8 @@ func (r *readPass) snapshotBytes() int64 {
 	return info.Size()
 }
 
-// timeOf returns the time at which an entry was appended, or the zero time if it is unknown.
-func timeOf(e *Entry) (t time.Time) {
+// appendTimeOf returns the time at which an entry was appended, or the zero time if it is unknown.
+func appendTimeOf(e *Entry) (t time.Time) {
 	if t.UnmarshalBinary(e.appended) != nil {
 		return time.Time{}
 	}

@@ -45,10 +45,10 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 		return found, err
 	}
 	found.Identity = r.identity
-	if err := found.snapshot(r); err != nil {
+	if err := found.restoreSnapshot(r); err != nil {
 		return found, err
 	}
-	err := r.log(func(e *Entry) error {
+	err := r.scanLog(func(e *Entry) error {
 		if e.Index <= r.chain.snapshotIndex {
 			return ctx.Err()
 		}
@@ -56,12 +56,12 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 			return fmt.Errorf("%w: apply log entry %d: %w", ErrDamaged, e.Index, err)
 		}
 		found.Last = e.Index
-		if at := timeOf(e); !at.IsZero() {
+		if at := appendTimeOf(e); !at.IsZero() {
 			found.LastAt = at
 		}
 		return ctx.Err()
 	})
-	found.Torn = r.torn
+	found.Torn = r.tornBytes
 	if err != nil {
 		if errors.Is(err, ErrDamaged) {
 			found.findLost(r)
@@ -72,25 +72,25 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 	return found, r.identityErr
 }
 
-// snapshot restores the newest snapshot, if there is one, into f.State.
-func (f *Found) snapshot(r *readPass) error {
+// restoreSnapshot restores the newest snapshot, if there is one, into f.State.
+func (f *Found) restoreSnapshot(r *readPass) error {
 	file, err := r.openSnapshot()
 	if file == nil {
 		return err
 	}
 	defer file.Close()
-	held, headErr := readSnapshotHead(file)
-	if headErr == nil {
-		headErr = f.State.Restore(onlyReader{file})
+	snapshotMark, decodeErr := readSnapshotHead(file)
+	if decodeErr == nil {
+		decodeErr = f.State.Restore(onlyReader{file})
 	}
 	if err := file.check(); err != nil {
 		// A checksum error explains more than the decoding error that the corruption has caused.
 		return err
 	}
-	if headErr != nil {
-		return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, file.name, headErr)
+	if decodeErr != nil {
+		return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, file.name, decodeErr)
 	}
-	r.chain.held = held
+	r.chain.snapshotMark = snapshotMark
 	f.Last = file.meta.Index
 	f.LastAt = time.UnixMilli(r.snapshots[0].millis)
 	return nil
@@ -147,9 +147,9 @@ func (f *Found) apply(e *Entry) error {
 
 // findLost sets f.LostTo and f.LostAt to the last intact entry after the damage.
 func (f *Found) findLost(r *readPass) {
-	all := r.meta.Log.Segments
-	for i := len(all) - 1; i >= 0 && f.LostTo == 0; i-- {
-		file, err := openSegment(filepath.Join(r.dir, LogDir), all[i])
+	segments := r.meta.Log.Segments
+	for i := len(segments) - 1; i >= 0 && f.LostTo == 0; i-- {
+		file, err := openSegment(filepath.Join(r.dir, LogDir), segments[i])
 		if err != nil {
 			continue // this may be the damaged segment
 		}
@@ -166,7 +166,7 @@ func (f *Found) findLastEntry(file *segmentFile) {
 		return
 	}
 	for at := int64(segmentHeaderBytes); at < end; {
-		found, err := file.frame(at)
+		found, err := file.readFrame(at)
 		if err != nil {
 			return
 		}
@@ -174,11 +174,11 @@ func (f *Found) findLastEntry(file *segmentFile) {
 		if found.kind != frameEntry {
 			continue
 		}
-		entry := findEntry(at, found.payload)
-		if entry.bad == nil && entry.index > max(f.Last, f.LostTo) {
+		entry := inspectEntry(at, found.payload)
+		if entry.err == nil && entry.index > max(f.Last, f.LostTo) {
 			e, _ := parseEntry(found.payload)
 			f.LostTo = entry.index
-			f.LostAt = timeOf(&e)
+			f.LostAt = appendTimeOf(&e)
 			at += int64(len(found.encoded)) - frameHeaderBytes // Skip the rest of the frame.
 		}
 	}

@@ -7,11 +7,11 @@ import (
 	"io/fs"
 )
 
-// scan reads the log's segments from oldest to newest. It verifies them against the metadata, the entries' seals
+// logScanner reads the log's segments from oldest to newest. It verifies them against the metadata, the entries' seals
 // (chained checksums) and the newest snapshot.
 //
 // Only the last append may be incomplete. It was never acknowledged, so it is ignored.
-type scan struct {
+type logScanner struct {
 	dir   string
 	chain *chain
 	// offsets holds the file offset of each entry read from the current segment.
@@ -20,27 +20,27 @@ type scan struct {
 	// returns.
 	visit func(f *segmentFile, offset int64, e *Entry) error
 	// tornBytes is the size of an incomplete last append.
-	torn int64
+	tornBytes int64
 }
 
-func (s *scan) read(m *metadata) error {
+func (s *logScanner) read(m *metadata) error {
 	if err := m.checkSegments(s.dir); err != nil {
 		return err
 	}
 	for i, info := range m.Log.Segments {
-		read := s.tail
+		read := s.readLastSegment
 		if i < len(m.Log.Segments)-1 {
-			read = s.sealed
+			read = s.readFullSegment
 		}
 		if err := read(info); err != nil {
 			return err
 		}
 	}
-	return s.chain.check()
+	return s.chain.verifyEnd()
 }
 
-// sealed scans a full segment, which must end with an index frame.
-func (s *scan) sealed(info segmentInfo) error {
+// readFullSegment scans a full segment, which must end with an index frame.
+func (s *logScanner) readFullSegment(info segmentInfo) error {
 	f, err := openSegment(s.dir, info)
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: log entries %d to %d are missing: %w", ErrDamaged, info.MinIndex, info.MaxIndex, err)
@@ -49,7 +49,7 @@ func (s *scan) sealed(info segmentInfo) error {
 		return err
 	}
 	defer f.close()
-	end, indexAt, err := s.batches(f)
+	end, indexAt, err := s.readBatches(f)
 	if err != nil {
 		return err
 	}
@@ -63,9 +63,9 @@ func (s *scan) sealed(info segmentInfo) error {
 	return nil
 }
 
-// tail scans the last segment, which was open for appends. Its file may be missing if the node crashed before creating
+// readLastSegment scans the last segment, which was open for appends. Its file may be missing if the node crashed before creating
 // it.
-func (s *scan) tail(info segmentInfo) error {
+func (s *logScanner) readLastSegment(info segmentInfo) error {
 	f, err := openSegment(s.dir, info)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -74,7 +74,7 @@ func (s *scan) tail(info segmentInfo) error {
 		return err
 	}
 	defer f.close()
-	end, _, err := s.batches(f)
+	end, _, err := s.readBatches(f)
 	if err != nil {
 		return err
 	}
@@ -89,8 +89,8 @@ func (s *scan) tail(info segmentInfo) error {
 
 	// Data follows the last complete append. It is a torn write, unless a later append proves that it was once
 	// complete.
-	s.torn = written - end
-	later, err := f.laterAppend(end, written, next-1)
+	s.tornBytes = written - end
+	later, err := f.findLaterAppend(end, written, next-1)
 	if err != nil {
 		return err
 	}
@@ -100,16 +100,16 @@ func (s *scan) tail(info segmentInfo) error {
 	return nil
 }
 
-// batches verifies the entries of all complete appends in a segment. It returns the offset after the last complete
+// readBatches verifies the entries of all complete appends in a segment. It returns the offset after the last complete
 // append. If that append contains the segment's index, indexAt is the offset of the index, and otherwise 0.
-func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
+func (s *logScanner) readBatches(f *segmentFile) (end, indexAt int64, err error) {
 	s.offsets = s.offsets[:0]
 	for indexAt == 0 {
-		whole, err := f.readBatch(end)
+		complete, err := f.readBatch(end)
 		if err != nil {
 			return 0, 0, err
 		}
-		if !whole {
+		if !complete {
 			break
 		}
 		if end == 0 {
@@ -118,14 +118,14 @@ func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 			}
 		}
 		for _, entry := range f.batch.entries {
-			if err := s.entry(f, entry); err != nil {
+			if err := s.addEntry(f, entry); err != nil {
 				return 0, 0, err
 			}
 		}
 		end = f.batch.end
 		indexAt = f.batch.indexAt
 	}
-	if indexAt != 0 && !s.isIndex(f.batch.index) {
+	if indexAt != 0 && !s.matchesOffsets(f.batch.index) {
 		return 0, 0, f.damaged(indexAt, f.info.BaseIndex, "the index does not say where the entries are")
 	}
 	return end, indexAt, nil
@@ -133,7 +133,7 @@ func (s *scan) batches(f *segmentFile) (end, indexAt int64, err error) {
 
 // addEntry records the offset of one entry of a complete append, and calls verifyAndVisit. It adds the entry's location
 // to an error.
-func (s *scan) entry(f *segmentFile, found foundEntry) error {
+func (s *logScanner) addEntry(f *segmentFile, found foundEntry) error {
 	index := f.info.BaseIndex + uint64(len(s.offsets))
 	s.offsets = append(s.offsets, uint32(found.offset))
 	if err := s.verifyAndVisit(f, found, index); err != nil {
@@ -145,9 +145,9 @@ func (s *scan) entry(f *segmentFile, found foundEntry) error {
 // verifyAndVisit verifies that an entry is intact and has the expected index. It then checks the entry's place in the
 // chain, and passes it to s.visit. These two steps are skipped for entries that raft-wal has truncated from the log but
 // that are still in the file.
-func (s *scan) verifyAndVisit(f *segmentFile, found foundEntry, index uint64) error {
-	if found.bad != nil {
-		return found.bad
+func (s *logScanner) verifyAndVisit(f *segmentFile, found foundEntry, index uint64) error {
+	if found.err != nil {
+		return found.err
 	}
 	if found.index != index {
 		return fmt.Errorf("%w: log entry %d was found where entry %d was expected", ErrDamaged, found.index, index)
@@ -157,30 +157,30 @@ func (s *scan) verifyAndVisit(f *segmentFile, found foundEntry, index uint64) er
 	if isTruncated {
 		return nil
 	}
-	if err := s.chain.next(index, found.seal); err != nil {
+	if err := s.chain.verifyNext(index, found.seal); err != nil {
 		return err
 	}
 	if s.visit == nil {
 		return nil
 	}
-	return s.show(f, found.offset)
+	return s.visitEntry(f, found.offset)
 }
 
-// show reads the entry at offset again, and passes it to s.visit.
-func (s *scan) show(f *segmentFile, offset int64) error {
-	at, err := f.frame(offset)
+// visitEntry reads the entry at offset again, and passes it to s.visit.
+func (s *logScanner) visitEntry(f *segmentFile, offset int64) error {
+	entryFrame, err := f.readFrame(offset)
 	if err != nil {
 		return err
 	}
-	e, ok := parseEntry(at.payload)
+	e, ok := parseEntry(entryFrame.payload)
 	if !ok {
 		return fmt.Errorf("%w: the log entry has changed while it was read", ErrDamaged)
 	}
 	return s.visit(f, offset, &e)
 }
 
-// isIndex reports whether the array in an index frame matches the offsets at which the entries were found.
-func (s *scan) isIndex(array []byte) bool {
+// matchesOffsets reports whether the array in an index frame matches the offsets at which the entries were found.
+func (s *logScanner) matchesOffsets(array []byte) bool {
 	if len(array) != 4*len(s.offsets) {
 		return false
 	}

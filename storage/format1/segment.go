@@ -55,8 +55,8 @@ func openSegment(dir string, info segmentInfo) (*segmentFile, error) {
 	return &segmentFile{info: info, name: info.fileName(), file: file, size: size}, nil
 }
 
-func (f *segmentFile) damaged(offset int64, index uint64, what string) error {
-	return fmt.Errorf("%w: segment %s, offset %d, log entry %d: %s", ErrDamaged, f.name, offset, index, what)
+func (f *segmentFile) damaged(offset int64, index uint64, problem string) error {
+	return fmt.Errorf("%w: segment %s, offset %d, log entry %d: %s", ErrDamaged, f.name, offset, index, problem)
 }
 
 // read returns n bytes at offset, or nil if the file is too short. The result is valid until the next call.
@@ -90,8 +90,8 @@ type frame struct {
 	encoded []byte
 }
 
-// frame reads the frame at offset. The result's kind is frameInvalid if there is no valid frame.
-func (f *segmentFile) frame(offset int64) (frame, error) {
+// readFrame reads the frame at offset. The result's kind is frameInvalid if there is no valid frame.
+func (f *segmentFile) readFrame(offset int64) (frame, error) {
 	head, err := f.read(offset, frameHeaderBytes)
 	if head == nil {
 		return frame{}, err
@@ -135,7 +135,7 @@ type foundEntry struct {
 	offset int64
 	index  uint64
 	seal   seal
-	bad    error
+	err    error
 }
 
 // readBatch reads the batch at offset into f.batch. It reports whether the batch is complete, and has a correct
@@ -153,13 +153,13 @@ func (f *segmentFile) readBatch(offset int64) (bool, error) {
 		offset = segmentHeaderBytes
 	}
 	for {
-		found, err := f.frame(offset)
+		found, err := f.readFrame(offset)
 		if err != nil {
 			return false, err
 		}
 		switch found.kind {
 		case frameEntry:
-			b.entries = append(b.entries, findEntry(offset, found.payload))
+			b.entries = append(b.entries, inspectEntry(offset, found.payload))
 		case frameIndex:
 			b.indexAt = offset + frameHeaderBytes
 			b.index = bytes.Clone(found.payload)
@@ -174,14 +174,14 @@ func (f *segmentFile) readBatch(offset int64) (bool, error) {
 	}
 }
 
-// findEntry decodes an entry and verifies its seal.
-func findEntry(offset int64, payload []byte) foundEntry {
+// inspectEntry decodes an entry and verifies its seal.
+func inspectEntry(offset int64, payload []byte) foundEntry {
 	e, ok := parseEntry(payload)
 	if !ok {
-		return foundEntry{offset: offset, bad: fmt.Errorf("%w: a log entry is cut short", ErrDamaged)}
+		return foundEntry{offset: offset, err: fmt.Errorf("%w: a log entry is cut short", ErrDamaged)}
 	}
 	s, err := sealOf(&e)
-	return foundEntry{offset: offset, index: e.Index, seal: s, bad: err}
+	return foundEntry{offset: offset, index: e.Index, seal: s, err: err}
 }
 
 // parseEntry decodes an entry in raft-wal's binary format. The result shares memory with payload.
@@ -252,29 +252,29 @@ func (f *segmentFile) lastWritten(offset int64) (int64, error) {
 // raft-wal begins an append only when the previous append is durable. So a later append proves that the unreadable
 // append was once complete. The search needs no valid frame to start from, because frames are aligned and each entry
 // has its own checksum.
-func (f *segmentFile) laterAppend(from, to int64, after uint64) (int64, error) {
-	for at := from + frameHeaderBytes; at < to; at += frameHeaderBytes {
-		found, err := f.frame(at)
+func (f *segmentFile) findLaterAppend(start, end int64, lastIndex uint64) (int64, error) {
+	for at := start + frameHeaderBytes; at < end; at += frameHeaderBytes {
+		found, err := f.readFrame(at)
 		if err != nil {
 			return 0, err
 		}
 		if found.kind != frameEntry {
 			continue
 		}
-		if entry := findEntry(at, found.payload); entry.bad != nil || entry.index <= after {
+		if entry := inspectEntry(at, found.payload); entry.err != nil || entry.index <= lastIndex {
 			continue
 		}
 
 		// The entry belongs to a later append if it begins a complete batch, or if it follows a commit frame.
-		before, err := f.frame(at - frameHeaderBytes)
+		previous, err := f.readFrame(at - frameHeaderBytes)
 		if err != nil {
 			return 0, err
 		}
-		whole, err := f.readBatch(at)
+		complete, err := f.readBatch(at)
 		if err != nil {
 			return 0, err
 		}
-		if whole || before.kind == frameCommit {
+		if complete || previous.kind == frameCommit {
 			return at, nil
 		}
 	}

@@ -21,7 +21,7 @@ import (
 
 const (
 	snapshotsDir = "snapshots"
-	unfinished   = ".tmp" // suffix of a snapshot directory that is being written or deleted
+	tmpSuffix    = ".tmp" // suffix of a snapshot directory that is being written or deleted
 	stateName    = "state.bin"
 )
 
@@ -43,7 +43,7 @@ func listSnapshots(dir string) ([]snapshotName, error) {
 	for _, entry := range entries {
 		s := snapshotName{name: entry.Name()}
 		n, _ := fmt.Sscanf(s.name, "%d-%d-%d", &s.term, &s.index, &s.millis)
-		if n == 3 && entry.IsDir() && !strings.HasSuffix(s.name, unfinished) {
+		if n == 3 && entry.IsDir() && !strings.HasSuffix(s.name, tmpSuffix) {
 			names = append(names, s)
 		}
 	}
@@ -86,10 +86,10 @@ func (m *snapshotMeta) describes(s snapshotName, nodeID string) bool {
 // snapshotFile reads the content of a snapshot, and computes its checksum on the way.
 type snapshotFile struct {
 	*os.File
-	name string
-	meta snapshotMeta
-	read int64
-	sum  hash.Hash64
+	name      string
+	meta      snapshotMeta
+	bytesRead int64
+	sum       hash.Hash64
 	// progress, if not nil, is called with the number of bytes read so far.
 	progress func(offset int64)
 }
@@ -121,9 +121,9 @@ func openSnapshot(dir string, s snapshotName, nodeID string) (*snapshotFile, err
 func (f *snapshotFile) Read(p []byte) (int, error) {
 	n, err := f.File.Read(p)
 	f.sum.Write(p[:n])
-	f.read += int64(n)
+	f.bytesRead += int64(n)
 	if f.progress != nil {
-		f.progress(f.read)
+		f.progress(f.bytesRead)
 	}
 	return n, err
 }
@@ -133,9 +133,9 @@ func (f *snapshotFile) check() error {
 	if _, err := io.Copy(io.Discard, onlyReader{f}); err != nil {
 		return fmt.Errorf("read snapshot %s: %w", f.name, err)
 	}
-	if f.read != f.meta.Size || !bytes.Equal(f.sum.Sum(nil), f.meta.CRC) {
+	if f.bytesRead != f.meta.Size || !bytes.Equal(f.sum.Sum(nil), f.meta.CRC) {
 		return fmt.Errorf("%w: snapshot %s: it has %d bytes with checksum %x, %d with %x were written",
-			ErrDamaged, f.name, f.read, f.sum.Sum(nil), f.meta.Size, f.meta.CRC)
+			ErrDamaged, f.name, f.bytesRead, f.sum.Sum(nil), f.meta.Size, f.meta.CRC)
 	}
 	return nil
 }
@@ -146,14 +146,14 @@ type onlyReader struct{ io.Reader }
 const snapshotMagic = "qiao snapshot 1\n"
 
 // readSnapshotHead reads the header that precedes the state in a snapshot, and returns the snapshot's mark.
-func readSnapshotHead(in io.Reader) (mark, error) {
+func readSnapshotHead(in io.Reader) (entryMark, error) {
 	var head [len(snapshotMagic) + 8 + 4]byte // the magic text, the index and the checksum
 	if _, err := io.ReadFull(in, head[:]); err != nil {
-		return mark{}, fmt.Errorf("read the head of a snapshot: %w", err)
+		return entryMark{}, fmt.Errorf("read the head of a snapshot: %w", err)
 	}
 	if string(head[:len(snapshotMagic)]) != snapshotMagic {
-		return mark{}, fmt.Errorf("the snapshot does not begin with %q: written by another version of the program", snapshotMagic)
+		return entryMark{}, fmt.Errorf("the snapshot does not begin with %q: written by another version of the program", snapshotMagic)
 	}
 	numbers := head[len(snapshotMagic):]
-	return mark{index: binary.LittleEndian.Uint64(numbers), checksum: binary.LittleEndian.Uint32(numbers[8:])}, nil
+	return entryMark{index: binary.LittleEndian.Uint64(numbers), checksum: binary.LittleEndian.Uint32(numbers[8:])}, nil
 }

@@ -84,8 +84,8 @@ func readGroups(path string) ([]string, error) {
 	return names, nil
 }
 
-// keepGroups records in store that the cluster named in o serves the given transaction groups.
-func (o *Options) keepGroups(ctx context.Context, store storage.Movable, names []string) error {
+// storeGroups records in store that the cluster named in o serves the given transaction groups.
+func (o *Options) storeGroups(ctx context.Context, store storage.Movable, names []string) error {
 	for _, name := range names {
 		if err := store.PutNote(ctx, storage.Group{Name: name, Namespace: o.Namespace, Cluster: o.Cluster}.Note()); err != nil {
 			return fmt.Errorf("transaction group %q: %w", name, err)

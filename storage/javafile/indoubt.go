@@ -17,8 +17,8 @@ import (
 //   - Without any such sign, the transaction is imported as open. If it has an AT branch, it may still have been
 //     committed, so the report counts it as doubtful.
 
-// onlyFromTwo reports whether s is a status that only Seata 2.0 and later write a record for.
-func onlyFromTwo(s protocol.GlobalStatus) bool {
+// recordedSinceSeata2 reports whether s is a status that only Seata 2.0 and later write a record for.
+func recordedSinceSeata2(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusAsyncCommitting, protocol.StatusCommitRetrying, protocol.StatusRollbackRetrying,
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying:
@@ -29,9 +29,9 @@ func onlyFromTwo(s protocol.GlobalStatus) bool {
 
 // These texts are stored as the evidence of a parked transaction.
 const (
-	eitherWay = "a Java coordinator had decided this transaction and begun to carry the decision out, but its file store does not say " +
+	evidenceUnknownDecision = "a Java coordinator had decided this transaction and begun to carry the decision out, but its file store does not say " +
 		"whether it was a commit, or a rollback after the time-out; check the databases of its branches, and finish the transaction there by hand"
-	mayBeCommitted = "a Java coordinator's file store has this transaction as open, although it may have " +
+	evidenceMayBeCommitted = "a Java coordinator's file store has this transaction as open, although it may have " +
 		"been committed; the import left it to an operator, as requested; check with the application, and finish the transaction by hand"
 )
 
@@ -44,22 +44,22 @@ func (p *replay) resolveOpen(lastWrite int64, parkDoubtful bool, report *Report)
 		}
 		// In a version that records every decision, a removed branch is no sign of a decision. An operator has deleted
 		// it in Java's console.
-		if s.reduced && !p.tellsAll {
+		if s.lostBranchWhileOpen && !p.recordsAllDecisions {
 			s.decided = true
 		}
 		switch {
 		case s.decided && len(s.branches) == 0:
-			p.end(x) // With no branches left, the decision does not matter.
+			p.endTransaction(x) // With no branches left, the decision does not matter.
 		case s.decided && s.deadline() > lastWrite:
 			s.commit()
 			report.InferredCommits++
 		case s.decided:
-			s.park(eitherWay)
+			s.park(evidenceUnknownDecision)
 			report.Parked++
-		case !p.tellsAll && s.has(protocol.TypeAT):
+		case !p.recordsAllDecisions && s.hasBranchOfType(protocol.TypeAT):
 			report.Doubtful++
 			if parkDoubtful {
-				s.park(mayBeCommitted)
+				s.park(evidenceMayBeCommitted)
 			}
 		}
 	}
@@ -67,7 +67,7 @@ func (p *replay) resolveOpen(lastWrite int64, parkDoubtful bool, report *Report)
 
 func (s *session) deadline() int64 { return s.global.beganAt + int64(s.global.timeoutMillis) }
 
-func (s *session) has(kind protocol.BranchType) bool {
+func (s *session) hasBranchOfType(kind protocol.BranchType) bool {
 	for i := range s.branches {
 		if s.branches[i].Type == kind {
 			return true

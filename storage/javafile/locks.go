@@ -12,9 +12,9 @@ import (
 // If two transactions name the same row, the earlier transaction must have released its locks, although no record says
 // so yet. Its branch is then unlocked, and the transaction is marked as decided. restoreLocks returns the number of
 // branches that were unlocked in this way.
-func (p *replay) lock() (passed int64, err error) {
+func (p *replay) restoreLocks() (unlocked int64, err error) {
 	holders := make(map[storage.RowKey]holder)
-	for _, l := range p.locking {
+	for _, l := range p.lockingBranches {
 		s := p.live[l.xid]
 		if s == nil || !keepsLocks(s.global.status) {
 			continue
@@ -25,7 +25,7 @@ func (p *replay) lock() (passed int64, err error) {
 		}
 		rows, err := storage.RowKeys(b.ResourceID, b.LockKey)
 		if err != nil {
-			return passed, fmt.Errorf("%w: branch %d of %s: %w", ErrDamaged, b.ID, l.xid, err)
+			return unlocked, fmt.Errorf("%w: branch %d of %s: %w", ErrDamaged, b.ID, l.xid, err)
 		}
 		b.Locked = true
 		for _, row := range rows {
@@ -33,7 +33,7 @@ func (p *replay) lock() (passed int64, err error) {
 			if h.xid != l.xid {
 				if n := h.releaseRows(); n > 0 {
 					p.live[h.xid].decided = true
-					passed += n
+					unlocked += n
 				}
 				h = holder{xid: l.xid}
 			}
@@ -41,7 +41,7 @@ func (p *replay) lock() (passed int64, err error) {
 			holders[row] = h
 		}
 	}
-	return passed, nil
+	return unlocked, nil
 }
 
 // holder identifies the transaction that holds a row's lock, and lists its branches that name the row.

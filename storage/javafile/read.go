@@ -79,22 +79,22 @@ var ErrNoStore = errors.New("no file store of a Java coordinator")
 // modify them. An error wraps ErrNoStore or ErrDamaged, or comes from the operating system.
 func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, error) {
 	var report Report
-	dir, err := find(dir)
+	dir, err := findStoreDir(dir)
 	if err != nil {
 		return nil, report, err
 	}
-	groups, err := report.groups(dir, o.Groups)
+	groups, err := report.loadGroups(dir, o.Groups)
 	if err != nil {
 		return nil, report, err
 	}
-	before, err := stamps(dir)
+	before, err := fileStamps(dir)
 	if err != nil {
 		return nil, report, err
 	}
 
 	p := newReplay()
 	for _, name := range []string{historyName, currentName} {
-		f, err := readFile(filepath.Join(dir, name), o.SkipDamaged, p.record)
+		f, err := readFile(filepath.Join(dir, name), o.SkipDamaged, p.apply)
 		if errors.Is(err, fs.ErrNotExist) {
 			report.NoCurrent = name == currentName
 			continue
@@ -104,8 +104,8 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 			return nil, report, err
 		}
 	}
-	p.finish()
-	report.PassedLocks, err = p.lock()
+	p.applyEarlyRecords()
+	report.PassedLocks, err = p.restoreLocks()
 	if err != nil {
 		return nil, report, err
 	}
@@ -115,21 +115,21 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 	report.Ended = int64(len(p.ended))
 	report.Ignored = p.ignored
 
-	after, err := stamps(dir)
+	after, err := fileStamps(dir)
 	if err != nil {
 		return nil, report, err
 	}
 	report.Growing = !slices.Equal(before, after)
-	store, err := p.store(ctx, o.Now)
+	store, err := p.buildStore(ctx, o.Now)
 	if err != nil {
 		return store, report, err
 	}
-	return store, report, o.keepGroups(ctx, store, groups)
+	return store, report, o.storeGroups(ctx, store, groups)
 }
 
-// groups reads the transaction groups from file, and notes the result in r. If file is "", it uses the file that
+// loadGroups reads the transaction groups from file, and notes the result in r. If file is "", it uses the file that
 // belongs to the store in dir.
-func (r *Report) groups(dir, file string) (names []string, err error) {
+func (r *Report) loadGroups(dir, file string) (names []string, err error) {
 	if file == "" {
 		file, err = groupsFile(dir)
 		if err != nil {
@@ -145,10 +145,10 @@ func (r *Report) groups(dir, file string) (names []string, err error) {
 	return names, err
 }
 
-// find returns the directory with the store's files, which is either dir or one of its subdirectories. Java creates a
+// findStoreDir returns the directory with the store's files, which is either dir or one of its subdirectories. Java creates a
 // subdirectory that is named after its port.
-func find(dir string) (string, error) {
-	if hasFiles(dir) {
+func findStoreDir(dir string) (string, error) {
+	if hasStoreFiles(dir) {
 		return dir, nil
 	}
 	entries, err := os.ReadDir(dir)
@@ -157,7 +157,7 @@ func find(dir string) (string, error) {
 	}
 	var found []string
 	for _, e := range entries {
-		if inner := filepath.Join(dir, e.Name()); hasFiles(inner) {
+		if inner := filepath.Join(dir, e.Name()); hasStoreFiles(inner) {
 			found = append(found, inner)
 		}
 	}
@@ -170,8 +170,8 @@ func find(dir string) (string, error) {
 	return "", fmt.Errorf("%w in %s alone: there are several, such as %s; name one", ErrNoStore, dir, found[0])
 }
 
-// hasFiles reports whether dir has either of the files.
-func hasFiles(dir string) bool {
+// hasStoreFiles reports whether dir has either of the files.
+func hasStoreFiles(dir string) bool {
 	return slices.ContainsFunc([]string{currentName, historyName}, func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
 		return err == nil
@@ -184,7 +184,7 @@ type stamp struct {
 	modified time.Time
 }
 
-func stamps(dir string) ([]stamp, error) {
+func fileStamps(dir string) ([]stamp, error) {
 	var all []stamp
 	for _, name := range []string{historyName, currentName} {
 		info, err := os.Stat(filepath.Join(dir, name))
@@ -200,7 +200,7 @@ func stamps(dir string) ([]stamp, error) {
 	return all, nil
 }
 
-func readFile(path string, skipDamaged bool, each func(*record)) (File, error) {
+func readFile(path string, skipDamaged bool, visit func(*record)) (File, error) {
 	f := File{Name: path}
 	in, err := os.Open(path)
 	if err != nil {
@@ -211,13 +211,13 @@ func readFile(path string, skipDamaged bool, each func(*record)) (File, error) {
 	if err != nil {
 		return f, err
 	}
-	err = f.frames(in, info.Size(), skipDamaged, each)
+	err = f.readRecords(in, info.Size(), skipDamaged, visit)
 	return f, err
 }
 
-// store returns a memory.Store with the unfinished transactions. It also records the latest id in the files, so that no
+// buildStore returns a memory.Store with the unfinished transactions. It also records the latest id in the files, so that no
 // id is used again.
-func (p *replay) store(ctx context.Context, now int64) (*memory.Store, error) {
+func (p *replay) buildStore(ctx context.Context, now int64) (*memory.Store, error) {
 	store := memory.New()
 	for _, s := range p.live {
 		state, err := s.state(now)

@@ -112,7 +112,7 @@ func framed(bodies ...[]byte) []byte {
 }
 
 // modificationTime returns the time of the last write to the file of the test case with the given name.
-func written(name string) int64 {
+func modificationTime(name string) int64 {
 	if strings.HasPrefix(name, late) {
 		return now + 3_600_000
 	}
@@ -178,7 +178,7 @@ func TestReplay(t *testing.T) {
 			if c.history == nil {
 				history = nil
 			}
-			store, report, err := read(t, history, framed(c.current...), Options{ParkDoubtful: strings.HasPrefix(c.name, park), Now: written(c.name)})
+			store, report, err := read(t, history, framed(c.current...), Options{ParkDoubtful: strings.HasPrefix(c.name, park), Now: modificationTime(c.name)})
 			require.NoError(t, err)
 			var got strings.Builder
 			require.NoError(t, store.Scan(t.Context(), 0, func(s storage.State) bool {
@@ -370,15 +370,15 @@ func FuzzFrames(f *testing.F) {
 		for _, skip := range []bool{false, true} {
 			p := newReplay()
 			file := File{Name: "fuzz"}
-			if err := file.frames(bytes.NewReader(data), int64(len(data)), skip, p.record); err != nil {
+			if err := file.readRecords(bytes.NewReader(data), int64(len(data)), skip, p.apply); err != nil {
 				require.ErrorIs(t, err, ErrDamaged)
 			}
-			p.finish()
-			if _, err := p.lock(); err != nil {
+			p.applyEarlyRecords()
+			if _, err := p.restoreLocks(); err != nil {
 				require.ErrorIs(t, err, ErrDamaged)
 				continue
 			}
-			if _, err := p.store(t.Context(), now); err != nil {
+			if _, err := p.buildStore(t.Context(), now); err != nil {
 				require.ErrorIs(t, err, ErrDamaged)
 			}
 		}

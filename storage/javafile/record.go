@@ -44,11 +44,11 @@ type globalRecord struct {
 }
 
 type branchRecord struct {
-	id                  int64
-	resource, lockKey   string
-	client, application string
-	kind                protocol.BranchType
-	status              protocol.BranchStatus
+	id                      int64
+	resource, lockKey       string
+	client, applicationData string
+	kind                    protocol.BranchType
+	status                  protocol.BranchStatus
 }
 
 // decode decodes the body of a record, whose last byte is the operation. body must hold exactly one record. An error
@@ -83,16 +83,16 @@ func decode(body []byte) (*record, error) {
 
 // decoder reads big-endian numbers and length-prefixed strings. After the first error, it returns zero values.
 type decoder struct {
-	data []byte
-	read int
-	err  error
+	data   []byte
+	offset int
+	err    error
 	// lockKeyCap limits the size of a compressed lock key after decompression, in bytes.
 	lockKeyCap int
 }
 
-func (d *decoder) fail(what string) {
+func (d *decoder) fail(problem string) {
 	if d.err == nil {
-		d.err = fmt.Errorf("%w: %s, at byte %d of the record", ErrDamaged, what, d.read)
+		d.err = fmt.Errorf("%w: %s, at byte %d of the record", ErrDamaged, problem, d.offset)
 	}
 }
 
@@ -106,7 +106,7 @@ func (d *decoder) take(n int) []byte {
 	}
 	taken := d.data[:n]
 	d.data = d.data[n:]
-	d.read += n
+	d.offset += n
 	return taken
 }
 
@@ -131,16 +131,16 @@ func (d *decoder) int64() int64 {
 	return 0
 }
 
-// short reads a string with a two-byte length.
-func (d *decoder) short() string {
+// shortString reads a string with a two-byte length.
+func (d *decoder) shortString() string {
 	if b := d.take(2); b != nil {
 		return d.text(int(int16(binary.BigEndian.Uint16(b))))
 	}
 	return ""
 }
 
-// long reads a string with a four-byte length.
-func (d *decoder) long() string { return d.text(int(d.int32())) }
+// longString reads a string with a four-byte length.
+func (d *decoder) longString() string { return d.text(int(d.int32())) }
 
 func (d *decoder) text(n int) string {
 	if n < 0 {
@@ -154,11 +154,11 @@ func (d *decoder) global(r *record) {
 	g := &r.global
 	r.id = d.int64()
 	g.timeoutMillis = d.int32()
-	g.application = d.short()
-	g.group = d.short()
-	g.name = d.short()
-	r.xid = d.long()
-	d.long() // applicationData, which is not used
+	g.application = d.shortString()
+	g.group = d.shortString()
+	g.name = d.shortString()
+	r.xid = d.longString()
+	d.longString() // applicationData, which is not used
 	g.beganAt = d.int64()
 	g.status = protocol.GlobalStatus(d.byte())
 	if g.status < 0 || g.status > protocol.StatusStopRollbackOrRollbackRetry {
@@ -170,11 +170,11 @@ func (d *decoder) branch(r *record) {
 	b := &r.branch
 	r.id = d.int64()
 	b.id = d.int64()
-	b.resource = d.long()
+	b.resource = d.longString()
 	b.lockKey = d.lockKey()
-	b.client = d.short()
-	b.application = d.long()
-	r.xid = d.long()
+	b.client = d.shortString()
+	b.applicationData = d.longString()
+	r.xid = d.longString()
 	b.kind = protocol.BranchType(d.byte())
 	if b.kind < 0 || b.kind > protocol.TypeSagaAnnotation {
 		d.fail(fmt.Sprintf("Seata has no branch type %d", b.kind))
@@ -193,7 +193,7 @@ const maxLockKey = 64 << 20
 
 // lockKey reads a lock key, which Java compresses when the record gets too long.
 func (d *decoder) lockKey() string {
-	text := d.long()
+	text := d.longString()
 	isGzip := len(text) >= 3 && text[0] == 0x1f && text[1] == 0x8b // gzip's magic number
 	if !isGzip {
 		return text

@@ -17,15 +17,15 @@ type replay struct {
 	ended map[string]struct{}
 	// earlyBranchRecords holds the branch records that precede their transaction's first record, by XID. That can
 	// happen because Java's threads write in no fixed order.
-	early  map[string][]*record
-	lastID int64
-	// tellsAll is true if the store is known to record every decision. That is the case once a record shows a status
+	earlyBranchRecords map[string][]*record
+	lastID             int64
+	// recordsAllDecisions is true if the store is known to record every decision. That is the case once a record shows a status
 	// change that only Seata 2.0 and later write (see indoubt.go).
-	tellsAll bool
+	recordsAllDecisions bool
 	// ignored counts the records for unknown transactions and branches.
 	ignored int64
 	// lockingBranches lists the branches that may hold row locks, in the order of their registration.
-	locking []lockingBranch
+	lockingBranches []lockingBranch
 }
 
 // session is an unfinished transaction during the replay.
@@ -39,7 +39,7 @@ type session struct {
 	// decided is true if other records imply a decision that has no record of its own (see indoubt.go).
 	decided bool
 	// lostBranchWhileOpen is true if a branch was removed while the transaction's recorded status was Begin.
-	reduced bool
+	lostBranchWhileOpen bool
 	// evidence says why the transaction is parked, if its status does not.
 	evidence string
 }
@@ -50,14 +50,14 @@ type lockingBranch struct {
 }
 
 func newReplay() *replay {
-	return &replay{live: make(map[string]*session), ended: make(map[string]struct{}), early: make(map[string][]*record)}
+	return &replay{live: make(map[string]*session), ended: make(map[string]struct{}), earlyBranchRecords: make(map[string][]*record)}
 }
 
-// record applies one record to the replay's state.
-func (p *replay) record(r *record) {
-	p.use(r.id)
+// apply applies one record to the replay's state.
+func (p *replay) apply(r *record) {
+	p.noteID(r.id)
 	if r.operation >= addBranch {
-		p.use(r.branch.id)
+		p.noteID(r.branch.id)
 	}
 	if _, ended := p.ended[r.xid]; ended {
 		return
@@ -68,9 +68,9 @@ func (p *replay) record(r *record) {
 	}
 	switch r.operation {
 	case addGlobal, updateGlobal:
-		p.begin(s, r)
+		p.putGlobal(s, r)
 	case removeGlobal:
-		p.end(r.xid)
+		p.endTransaction(r.xid)
 	case addBranch, updateBranch:
 		p.putBranch(s, r)
 	case removeBranch:
@@ -78,13 +78,13 @@ func (p *replay) record(r *record) {
 	}
 }
 
-// use records that an id has been used.
-func (p *replay) use(id int64) { p.lastID = storage.LaterID(p.lastID, id) }
+// noteID records that an id has been used.
+func (p *replay) noteID(id int64) { p.lastID = storage.LaterID(p.lastID, id) }
 
-// finalStatuses reports whether s means that a transaction is complete and about to be removed (Java:
+// isFinalStatus reports whether s means that a transaction is complete and about to be removed (Java:
 // FileSessionManager.checkSessionStatus). The failed statuses are not included, because Java forgets a failed
 // transaction only at a restart.
-func finalStatuses(s protocol.GlobalStatus) bool {
+func isFinalStatus(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusUnKnown, protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
 		return true
@@ -92,16 +92,16 @@ func finalStatuses(s protocol.GlobalStatus) bool {
 	return false
 }
 
-// begin applies a record that adds or updates a global transaction. s is nil if the transaction is not known yet.
-func (p *replay) begin(s *session, r *record) {
+// putGlobal applies a record that adds or updates a global transaction. s is nil if the transaction is not known yet.
+func (p *replay) putGlobal(s *session, r *record) {
 	// Only updates reveal the version. When any version rotates its log, it adds its old transactions again, with the
 	// status that they have in memory.
-	if r.operation == updateGlobal && onlyFromTwo(r.global.status) {
-		p.tellsAll = true
+	if r.operation == updateGlobal && recordedSinceSeata2(r.global.status) {
+		p.recordsAllDecisions = true
 	}
 	switch {
-	case finalStatuses(r.global.status):
-		p.end(r.xid)
+	case isFinalStatus(r.global.status):
+		p.endTransaction(r.xid)
 	case s != nil:
 		s.global.status = r.global.status
 	default:
@@ -110,21 +110,21 @@ func (p *replay) begin(s *session, r *record) {
 }
 
 // endTransaction discards the transaction with XID x, and makes the replay ignore its later records.
-func (p *replay) end(x string) {
+func (p *replay) endTransaction(x string) {
 	delete(p.live, x)
-	delete(p.early, x)
+	delete(p.earlyBranchRecords, x)
 	p.ended[x] = struct{}{}
 }
 
 // putBranch applies a record that adds or updates a branch. s is nil if the transaction is not known yet.
 func (p *replay) putBranch(s *session, r *record) {
 	if s == nil {
-		p.early[r.xid] = append(p.early[r.xid], r)
+		p.earlyBranchRecords[r.xid] = append(p.earlyBranchRecords[r.xid], r)
 		return
 	}
 	if b := s.branch(r.branch.id); b != nil {
 		b.Status = r.branch.status
-		b.ApplicationData = r.branch.application
+		b.ApplicationData = r.branch.applicationData
 		return
 	}
 
@@ -134,9 +134,9 @@ func (p *replay) putBranch(s *session, r *record) {
 	}
 	s.branches = append(s.branches, storage.Branch{
 		ID: b.id, Type: b.kind, Status: b.status, ResourceID: b.resource, ClientID: b.client, LockKey: b.lockKey,
-		ApplicationData: b.application, RegisteredAt: s.global.beganAt,
+		ApplicationData: b.applicationData, RegisteredAt: s.global.beganAt,
 	})
-	p.locking = append(p.locking, lockingBranch{s.xid, b.id})
+	p.lockingBranches = append(p.lockingBranches, lockingBranch{s.xid, b.id})
 }
 
 // dropBranch applies a record that removes a branch. s is nil if the transaction is not known.
@@ -151,16 +151,16 @@ func (p *replay) dropBranch(s *session, r *record) {
 		}
 		s.branches = append(s.branches[:i], s.branches[i+1:]...)
 		if s.global.status == protocol.StatusBegin {
-			s.reduced = true
+			s.lostBranchWhileOpen = true
 		}
 		return
 	}
 	p.ignored++
 }
 
-// finish applies the branch records that preceded their transaction's first record. It is called after the last record.
-func (p *replay) finish() {
-	for x, records := range p.early {
+// applyEarlyRecords applies the branch records that preceded their transaction's first record. It is called after the last record.
+func (p *replay) applyEarlyRecords() {
+	for x, records := range p.earlyBranchRecords {
 		for _, r := range records {
 			if s := p.live[x]; s != nil {
 				p.putBranch(s, r)
@@ -169,7 +169,7 @@ func (p *replay) finish() {
 			}
 		}
 	}
-	p.early = nil
+	p.earlyBranchRecords = nil
 }
 
 // state converts the session to the State from which Qiao's state machine continues. A transaction in phase two becomes
@@ -198,12 +198,12 @@ func (s *session) state(now int64) (*storage.State, error) {
 		state.Global.DueAt = now
 	case protocol.StatusCommitRetryTimeout:
 		state.Global.Status = protocol.StatusCommitFailed
-		state.Global.Evidence = gaveUp(g.status)
+		state.Global.Evidence = importedEvidence(g.status)
 	case protocol.StatusRollbackRetryTimeout:
 		state.Global.Status = protocol.StatusRollbackFailed
-		state.Global.Evidence = gaveUp(g.status)
+		state.Global.Evidence = importedEvidence(g.status)
 	default:
-		state.Global.Evidence = gaveUp(g.status)
+		state.Global.Evidence = importedEvidence(g.status)
 	}
 	if s.evidence != "" {
 		state.Global.Evidence = s.evidence
@@ -213,7 +213,7 @@ func (s *session) state(now int64) (*storage.State, error) {
 
 // importedEvidence returns the evidence for a transaction that Java has left in status s, and that now waits for an
 // operator.
-func gaveUp(s protocol.GlobalStatus) string {
+func importedEvidence(s protocol.GlobalStatus) string {
 	return "a Java coordinator left this transaction as " + s.String() + ", and it was imported from that coordinator's file store"
 }
 

@@ -17,24 +17,24 @@ func (c *cache) put(entries []raftpb.Entry, limit int) {
 		keep := max(0, int(entries[0].Index)-int(c.entries[0].Index))
 		if keep < len(c.entries) {
 			for _, e := range c.entries[keep:] {
-				c.bytes -= cost(&e)
+				c.bytes -= entryCost(&e)
 			}
 			c.entries = c.entries[:keep:keep] // The limited capacity makes the next append copy the array.
 		}
 	}
 	c.entries = append(c.entries, entries...)
 	for i := range entries {
-		c.bytes += cost(&entries[i])
+		c.bytes += entryCost(&entries[i])
 	}
 	for c.bytes > limit && len(c.entries) > 1 {
-		c.bytes -= cost(&c.entries[0])
+		c.bytes -= entryCost(&c.entries[0])
 		c.entries = c.entries[1:]
 	}
 }
 
-// cost returns the approximate memory size of an entry. The result is also an upper bound for the entry's size in a
+// entryCost returns the approximate memory size of an entry. The result is also an upper bound for the entry's size in a
 // file.
-func cost(e *raftpb.Entry) int { return len(e.Data) + 64 }
+func entryCost(e *raftpb.Entry) int { return len(e.Data) + 64 }
 
 // get returns the entries in [lo, hi), up to limit bytes of data but at least one entry. It returns nil if entry lo is
 // not cached.

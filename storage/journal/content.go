@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// content holds one segment file in memory during a scan. Segments are preallocated, so the newest usually ends in a
+// segmentBuffer holds one segment file in memory during a scan. Segments are preallocated, so the newest usually ends in a
 // long run of zeros. These zeros are read, but not kept.
-type content struct {
+type segmentBuffer struct {
 	data []byte // the beginning of the file; only zeros follow it
 	used int64  // offset after the last nonzero byte
 	size int64  // size of the file
@@ -17,7 +17,7 @@ type content struct {
 const blockBytes = 256 << 10
 
 // load reads a file into c, and replaces the previous content.
-func (c *content) load(file File) error {
+func (c *segmentBuffer) load(file File) error {
 	c.size = file.Size()
 	// Search backwards for the last block that has a nonzero byte.
 	end := c.size
@@ -26,18 +26,18 @@ func (c *content) load(file File) error {
 		if err := c.read(file, start, end); err != nil {
 			return err
 		}
-		if len(withoutZeros(c.data)) > 0 {
+		if len(trimTrailingZeros(c.data)) > 0 {
 			break
 		}
 		end = start
 	}
 
 	err := c.read(file, 0, end)
-	c.used = int64(len(withoutZeros(c.data)))
+	c.used = int64(len(trimTrailingZeros(c.data)))
 	return err
 }
 
-func (c *content) read(file File, start, end int64) error {
+func (c *segmentBuffer) read(file File, start, end int64) error {
 	c.data = slices.Grow(c.data[:0], int(end-start))[:end-start]
 	_, err := file.ReadAt(c.data, start)
 	return err
@@ -45,23 +45,23 @@ func (c *content) read(file File, start, end int64) error {
 
 // parseAt parses the record at offset, which must be aligned and less than c.used. The record itself may end in zeros
 // that load has dropped, so parseAt restores them first.
-func (c *content) record(offset int64) (record, error) {
+func (c *segmentBuffer) parseAt(offset int64) (record, error) {
 	end := min(offset+statedSize(c.data[offset:])+alignment, c.size)
 	missingZeros := max(0, end-int64(len(c.data)))
 	c.data = append(c.data, make([]byte, missingZeros)...)
-	return parse(c.data[offset:])
+	return parseRecord(c.data[offset:])
 }
 
-// cutShort reports whether the incomplete append at offset extends beyond the end of the file. That indicates damage,
+// extendsPastEOF reports whether the incomplete append at offset extends beyond the end of the file. That indicates damage,
 // such as an incomplete copy of the file. An append that a crash has interrupted always fits, because a file gets its
 // full size before the first write.
-func (c *content) cutShort(offset int64) bool {
+func (c *segmentBuffer) extendsPastEOF(offset int64) bool {
 	if offset >= c.used {
 		return false
 	}
 	// Skip the intact records of the append, to find the record that is incomplete.
 	for offset < c.used {
-		r, err := c.record(offset)
+		r, err := c.parseAt(offset)
 		if err != nil {
 			break
 		}
@@ -70,8 +70,8 @@ func (c *content) cutShort(offset int64) bool {
 	return offset+max(headBytes, statedSize(c.data[offset:])) > c.size
 }
 
-// withoutZeros returns data without its trailing zeros.
-func withoutZeros(data []byte) []byte {
+// trimTrailingZeros returns data without its trailing zeros.
+func trimTrailingZeros(data []byte) []byte {
 	var zeros [4096]byte
 	for {
 		rest, found := bytes.CutSuffix(data, zeros[:])

@@ -49,7 +49,7 @@ func TestTheZerosOfASegmentAreNotKept(t *testing.T) {
 	l, err := Look(dir)
 	require.NoError(t, err)
 	defer l.Close()
-	var c content
+	var c segmentBuffer
 	require.NoError(t, c.load(l.segments[0].file))
 	require.InDelta(t, end, c.used, alignment)
 	require.Len(t, c.data, blockBytes)

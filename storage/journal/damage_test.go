@@ -12,9 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal/simdisk"
 )
 
-// written creates a log of several segments. It returns the disk, and models of the log after and before its last
+// writeLog creates a log of several segments. It returns the disk, and models of the log after and before its last
 // append.
-func written(t *testing.T, random *rand.Rand) (disk *simdisk.Disk, now, before *model) {
+func writeLog(t *testing.T, random *rand.Rand) (disk *simdisk.Disk, now, before *model) {
 	disk = simdisk.New()
 	now = &model{}
 	j := open(t, disk)
@@ -37,7 +37,7 @@ func written(t *testing.T, random *rand.Rand) (disk *simdisk.Disk, now, before *
 // interrupted, so that append is removed. No other data may be removed.
 func TestEachWrongBitIsFound(t *testing.T) {
 	random := rand.New(rand.NewPCG(7, 7))
-	disk, now, before := written(t, random)
+	disk, now, before := writeLog(t, random)
 	names, err := disk.Names()
 	require.NoError(t, err)
 	require.Greater(t, len(names), 3)
@@ -56,7 +56,7 @@ func TestEachWrongBitIsFound(t *testing.T) {
 			refused++
 			continue
 		}
-		if now.has(j) == nil {
+		if now.check(j) == nil {
 			continue // the bit is in the unused part of a segment
 		}
 		require.Equal(t, names[len(names)-1], name, where)
@@ -73,7 +73,7 @@ func TestEachWrongBitIsFound(t *testing.T) {
 }
 
 func TestMissingAndForeignFiles(t *testing.T) {
-	disk, now, _ := written(t, rand.New(rand.NewPCG(8, 8)))
+	disk, now, _ := writeLog(t, rand.New(rand.NewPCG(8, 8)))
 	names, err := disk.Names()
 	require.NoError(t, err)
 

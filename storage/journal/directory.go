@@ -45,8 +45,8 @@ func (d Directory) preallocate(file *os.File, size int64) error {
 // Open implements Disk.
 func (d Directory) Open(name string) (File, error) { return d.open(name, os.O_RDWR) }
 
-func (d Directory) open(name string, how int) (File, error) {
-	file, err := os.OpenFile(filepath.Join(string(d), name), how, 0)
+func (d Directory) open(name string, flags int) (File, error) {
+	file, err := os.OpenFile(filepath.Join(string(d), name), flags, 0)
 	if err != nil {
 		return nil, err
 	}

@@ -12,13 +12,13 @@ type location struct {
 
 // index maps each entry of the log to its location on the disk.
 type index struct {
-	base   Base
-	places []location // locations[0] belongs to the entry that follows base
+	base      Base
+	locations []location // locations[0] belongs to the entry that follows base
 }
 
-func (x *index) last() uint64 { return x.base.Index + uint64(len(x.places)) }
+func (x *index) last() uint64 { return x.base.Index + uint64(len(x.locations)) }
 
-func (x *index) at(i uint64) location { return x.places[i-x.base.Index-1] }
+func (x *index) at(i uint64) location { return x.locations[i-x.base.Index-1] }
 
 func (x *index) term(i uint64) (uint64, error) {
 	switch {
@@ -33,18 +33,18 @@ func (x *index) term(i uint64) (uint64, error) {
 }
 
 // put sets the locations of the entries from index first on, and drops any later entries.
-func (x *index) put(first uint64, places []location) {
-	x.places = append(x.places[:first-x.base.Index-1], places...)
+func (x *index) put(first uint64, locations []location) {
+	x.locations = append(x.locations[:first-x.base.Index-1], locations...)
 }
 
 // compact drops the entries up to and including index to. It copies the remaining locations to a smaller array if they
 // fill less than half of the capacity.
 func (x *index) compact(to uint64) {
 	term := x.at(to).term
-	rest := x.places[to-x.base.Index:]
+	rest := x.locations[to-x.base.Index:]
 	if len(rest) < cap(rest)/2 {
 		rest = append([]location(nil), rest...)
 	}
-	x.places = rest
+	x.locations = rest
 	x.base = Base{Index: to, Term: term}
 }

@@ -25,11 +25,11 @@ func (d readOnly) Open(name string) (File, error) { return d.open(name, os.O_RDO
 // before the damage.
 func Look(dir string) (*Looked, error) {
 	l := &Looked{Journal: &Journal{disk: readOnly{Directory(dir)}}}
-	end, err := (&scan{journal: l.Journal}).all()
+	end, err := (&scan{journal: l.Journal}).readSegments()
 	if err != nil {
 		return l, fmt.Errorf("read the log: %w", err)
 	}
-	l.Torn = end.garbage
+	l.Torn = end.garbageBytes
 	return l, nil
 }
 
@@ -45,7 +45,7 @@ func (l *Looked) Bytes() (size int64) {
 // applied without the entries before it, but it shows how much was lost.
 func (l *Looked) Beyond() (last raftpb.Entry) {
 	numbers, _ := listSegments(l.disk) // Look has already reported any error
-	var c content
+	var c segmentBuffer
 	for i := len(numbers) - 1; i >= 0 && last.Index == 0; i-- {
 		file, err := l.disk.Open(segmentName(numbers[i]))
 		if err != nil {
@@ -55,7 +55,7 @@ func (l *Looked) Beyond() (last raftpb.Entry) {
 			continue
 		}
 		for at := int64(0); at < c.used; {
-			r, err := c.record(at)
+			r, err := c.parseAt(at)
 			if err != nil {
 				at += alignment
 				continue

@@ -19,10 +19,10 @@ type Journal struct {
 	cacheBytes   int
 
 	// segments are in the order in which they were written; appends go to the last.
-	segments []*segment
-	offset   int64 // where the next append begins in the last segment
-	zeros    int64 // offset up to which the last segment has been overwritten with zeros; see zerosAhead
-	seals    sealer
+	segments   []*segment
+	offset     int64 // where the next append begins in the last segment
+	zeroedUpTo int64 // offset up to which the last segment has been overwritten with zeros; see zerosAhead
+	sealer     sealer
 
 	state raftpb.HardState
 	log   index
@@ -90,30 +90,30 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 		return j.failed
 	}
 
-	most := int64(maxHead)
+	maxBytes := int64(maxAppendOverhead)
 	if reset != nil {
-		most += int64(reset.Members.Size())
+		maxBytes += int64(reset.Members.Size())
 	}
 	for i := range entries {
-		most += int64(cost(&entries[i]))
+		maxBytes += int64(entryCost(&entries[i]))
 	}
-	j.seals.data = j.seals.data[:0]
-	if n := len(j.segments); n == 0 || j.offset+most > j.segments[n-1].file.Size() {
-		if err := j.nextSegment(max(j.segmentBytes, most)); err != nil {
+	j.sealer.data = j.sealer.data[:0]
+	if n := len(j.segments); n == 0 || j.offset+maxBytes > j.segments[n-1].file.Size() {
+		if err := j.nextSegment(max(j.segmentBytes, maxBytes)); err != nil {
 			return j.fail("begin a segment of the log", err)
 		}
 	}
 
 	target := j.segments[len(j.segments)-1]
-	places := j.encode(state, reset, entries)
-	end := j.offset + int64(len(j.seals.data))
-	if _, err := target.file.WriteAt(j.seals.data, j.offset); err != nil {
+	locations := j.encode(state, reset, entries)
+	end := j.offset + int64(len(j.sealer.data))
+	if _, err := target.file.WriteAt(j.sealer.data, j.offset); err != nil {
 		return j.fail("write to the log", err)
 	}
 	newSegment := j.offset == 0 // j.zeroedUpTo then still refers to the previous segment
-	if end > j.zeros || newSegment {
-		j.zeros = min(end+zerosAhead, target.file.Size())
-		if _, err := target.file.WriteAt(zeros[:j.zeros-end], end); err != nil {
+	if end > j.zeroedUpTo || newSegment {
+		j.zeroedUpTo = min(end+zerosAhead, target.file.Size())
+		if _, err := target.file.WriteAt(zeros[:j.zeroedUpTo-end], end); err != nil {
 			return j.fail("write to the log", err)
 		}
 	}
@@ -124,15 +124,15 @@ func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.En
 	// The append is durable. Update the state in memory.
 	j.offset = end
 	j.state = state
-	if cap(j.seals.data) > keptBytes {
-		j.seals.data = nil
+	if cap(j.sealer.data) > maxKeptBufferBytes {
+		j.sealer.data = nil
 	}
 	if reset != nil {
 		j.log = index{base: *reset}
 		j.cache = cache{}
 	}
 	if len(entries) > 0 {
-		j.log.put(entries[0].Index, places)
+		j.log.put(entries[0].Index, locations)
 		j.cache.put(entries, j.cacheBytes)
 	}
 	return nil
@@ -146,17 +146,17 @@ const (
 	// written, and a sync that must update this metadata takes twice as long. With the zeros, only one sync in every
 	// zerosAhead bytes pays that cost.
 	zerosAhead = 256 << 10
-	// keptBytes is the size of the largest buffer that is kept for the next append.
-	keptBytes = 4 << 20
-	// maxHead is an upper bound for the size of an append, not counting its entries and the members of a base.
-	maxHead = 256
+	// maxKeptBufferBytes is the size of the largest buffer that is kept for the next append.
+	maxKeptBufferBytes = 4 << 20
+	// maxAppendOverhead is an upper bound for the size of an append, not counting its entries and the members of a base.
+	maxAppendOverhead = 256
 )
 
 var zeros [zerosAhead]byte
 
 // encode adds the records of one append to j.sealer, and returns the locations that the entries will have on the disk.
 func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.Entry) []location {
-	s := &j.seals
+	s := &j.sealer
 	at := s.begin(kindState)
 	s.data = appendState(s.data, state)
 	s.seal(at, reset == nil && len(entries) == 0)
@@ -169,26 +169,26 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 		return nil
 	}
 
-	places := make([]location, len(entries))
-	previous, _ := j.log.term(entries[0].Index - 1) // Append has checked that this entry exists
+	locations := make([]location, len(entries))
+	previousTerm, _ := j.log.term(entries[0].Index - 1) // Append has checked that this entry exists
 	for i := range entries {
 		e := &entries[i]
 		at := s.begin(kindEntry)
 		s.data = binary.AppendUvarint(s.data, e.Index)
 		s.data = binary.AppendUvarint(s.data, e.Term)
-		s.data = binary.AppendUvarint(s.data, previous)
+		s.data = binary.AppendUvarint(s.data, previousTerm)
 		s.data = binary.AppendUvarint(s.data, uint64(e.Type))
 		s.data = append(s.data, e.Data...)
-		places[i] = location{
+		locations[i] = location{
 			segment: j.segments[len(j.segments)-1].number,
 			offset:  uint32(j.offset) + uint32(at),
 			size:    uint32(len(s.data) - at),
 			term:    e.Term,
 		}
 		s.seal(at, i == len(entries)-1)
-		previous = e.Term
+		previousTerm = e.Term
 	}
-	return places
+	return locations
 }
 
 // nextSegment creates a new segment file, and adds its header record to j.sealer, as the start of the next append. The
@@ -205,9 +205,9 @@ func (j *Journal) nextSegment(size int64) error {
 	j.segments = append(j.segments, &segment{number: number, file: file})
 	j.offset = 0
 
-	s := &j.seals
+	s := &j.sealer
 	at := s.begin(kindSegment)
-	s.data = append(s.data, version)
+	s.data = append(s.data, formatVersion)
 	s.data = binary.AppendUvarint(s.data, number)
 	s.data = appendState(s.data, j.state)
 	last := Base{Index: j.Last()}
@@ -217,8 +217,8 @@ func (j *Journal) nextSegment(size int64) error {
 	return nil
 }
 
-// version is the version of the journal's file format.
-const version = 1
+// formatVersion is the version of the journal's file format.
+const formatVersion = 1
 
 func appendState(dst []byte, s raftpb.HardState) []byte {
 	dst = binary.AppendUvarint(dst, s.Term)
@@ -226,7 +226,7 @@ func appendState(dst []byte, s raftpb.HardState) []byte {
 	return binary.AppendUvarint(dst, s.Commit)
 }
 
-func (f *fields) state() raftpb.HardState {
+func (f *payloadDecoder) state() raftpb.HardState {
 	return raftpb.HardState{Term: f.uvarint(), Vote: f.uvarint(), Commit: f.uvarint()}
 }
 
@@ -238,17 +238,17 @@ func (b *Base) Append(dst []byte) []byte {
 	return append(dst, members...)
 }
 
-func (f *fields) base() Base {
+func (f *payloadDecoder) base() Base {
 	b := Base{Index: f.uvarint(), Term: f.uvarint()}
-	f.bad = f.bad || b.Members.Unmarshal(f.data) != nil
+	f.malformed = f.malformed || b.Members.Unmarshal(f.data) != nil
 	return b
 }
 
 // ParseBase decodes the result of [Base.Append].
 func ParseBase(data []byte) (Base, error) {
-	f := fields{data: data}
+	f := payloadDecoder{data: data}
 	b := f.base()
-	if f.bad {
+	if f.malformed {
 		return b, errBadPayload
 	}
 	return b, nil
@@ -259,8 +259,8 @@ const segmentSuffix = ".journal"
 func segmentName(number uint64) string { return fmt.Sprintf("%016x%s", number, segmentSuffix) }
 
 // fail records an error, which all later writes return.
-func (j *Journal) fail(attempted string, err error) error {
-	j.failed = fmt.Errorf("%s: %w", attempted, err)
+func (j *Journal) fail(operation string, err error) error {
+	j.failed = fmt.Errorf("%s: %w", operation, err)
 	return j.failed
 }
 
@@ -291,19 +291,19 @@ func (j *Journal) Entries(lo, hi, limit uint64) ([]raftpb.Entry, error) {
 
 // read reads one entry from the disk.
 func (j *Journal) read(i uint64) (raftpb.Entry, error) {
-	p := j.log.at(i)
-	data := make([]byte, p.size)
-	file := j.segments[p.segment-j.segments[0].number].file
-	if _, err := file.ReadAt(data, int64(p.offset)); err != nil {
+	loc := j.log.at(i)
+	data := make([]byte, loc.size)
+	file := j.segments[loc.segment-j.segments[0].number].file
+	if _, err := file.ReadAt(data, int64(loc.offset)); err != nil {
 		return raftpb.Entry{}, fmt.Errorf("read entry %d of the log: %w", i, err)
 	}
-	r, err := parse(data)
+	r, err := parseRecord(data)
 	if err != nil {
-		return raftpb.Entry{}, damagedEntry(i, p)
+		return raftpb.Entry{}, damagedEntry(i, loc)
 	}
 	e, _, err := parseEntry(r.payload)
-	if err != nil || e.Index != i || e.Term != p.term {
-		return raftpb.Entry{}, damagedEntry(i, p)
+	if err != nil || e.Index != i || e.Term != loc.term {
+		return raftpb.Entry{}, damagedEntry(i, loc)
 	}
 	return e, nil
 }
@@ -317,19 +317,19 @@ var errBadPayload = errors.New("a record of an unknown form")
 
 // parseEntry decodes the payload of an entry record. It also returns the term of the preceding entry. e.Data shares
 // memory with payload.
-func parseEntry(payload []byte) (e raftpb.Entry, previous uint64, err error) {
-	f := fields{data: payload}
+func parseEntry(payload []byte) (e raftpb.Entry, previousTerm uint64, err error) {
+	f := payloadDecoder{data: payload}
 	e.Index = f.uvarint()
 	e.Term = f.uvarint()
-	previous = f.uvarint()
+	previousTerm = f.uvarint()
 	e.Type = raftpb.EntryType(f.uvarint())
-	if f.bad {
+	if f.malformed {
 		return e, 0, errBadPayload
 	}
 	if len(f.data) > 0 {
 		e.Data = f.data
 	}
-	return e, previous, nil
+	return e, previousTerm, nil
 }
 
 // Compact drops the entries up to and including index to, which a durable snapshot must cover. It deletes the segments
@@ -339,11 +339,11 @@ func (j *Journal) Compact(to uint64) error {
 		return nil
 	}
 	j.log.compact(to)
-	needed := j.segments[len(j.segments)-1].number
+	oldestNeeded := j.segments[len(j.segments)-1].number
 	if to < j.Last() {
-		needed = j.log.at(to + 1).segment
+		oldestNeeded = j.log.at(to + 1).segment
 	}
-	for len(j.segments) > 1 && j.segments[0].number < needed {
+	for len(j.segments) > 1 && j.segments[0].number < oldestNeeded {
 		oldest := j.segments[0]
 		j.segments = j.segments[1:]
 		if err := errors.Join(oldest.file.Close(), j.disk.Remove(segmentName(oldest.number))); err != nil {

@@ -47,7 +47,7 @@ func (m *model) clone() *model {
 }
 
 // check returns an error if the journal differs from the model. The journal may also have older entries.
-func (m *model) has(j *journal.Journal) error {
+func (m *model) check(j *journal.Journal) error {
 	if j.State() != m.state || j.Last() != m.last() || j.First() > m.base+1 {
 		return fmt.Errorf("state %v, entries %d to %d; want state %v, entries %d to %d", j.State(), j.First(), j.Last(), m.state, m.base+1, m.last())
 	}
@@ -121,10 +121,10 @@ func TestCrashes(t *testing.T) {
 				disk.Crash(random)
 				j = open(t, disk)
 				if err == nil {
-					require.NoError(t, now.has(j), "seed %d", seed)
+					require.NoError(t, now.check(j), "seed %d", seed)
 					break
 				}
-				now = whatIsLeft(t, before, state, entries, j)
+				now = modelAfterFailedAppend(t, before, state, entries, j)
 			case random.IntN(10) == 0 && now.last() > now.base:
 				to := now.base + 1 + uint64(random.IntN(int(now.last()-now.base)))
 				require.NoError(t, j.Compact(to))
@@ -137,10 +137,10 @@ func TestCrashes(t *testing.T) {
 				now.base = base.Index
 				now.entries = nil
 			}
-			require.NoError(t, now.has(j), "seed %d", seed)
+			require.NoError(t, now.check(j), "seed %d", seed)
 		}
 		require.NoError(t, j.Close())
-		require.NoError(t, now.has(open(t, disk)), "seed %d", seed)
+		require.NoError(t, now.check(open(t, disk)), "seed %d", seed)
 	}
 }
 
@@ -166,17 +166,17 @@ func TestWhatAStartHasReadIsDurable(t *testing.T) {
 		}
 		disk.Fail = nil
 		disk.Kill()
-		require.NoError(t, now.has(open(t, disk)))
+		require.NoError(t, now.check(open(t, disk)))
 		disk.Crash(rand.New(rand.NewPCG(1, 1)))
-		require.NoError(t, now.has(open(t, disk)))
+		require.NoError(t, now.check(open(t, disk)))
 	}
 }
 
 // modelAfterFailedAppend checks whether a failed append has reached the journal, and returns the model that matches.
-func whatIsLeft(t *testing.T, before *model, state raftpb.HardState, entries []raftpb.Entry, j *journal.Journal) *model {
+func modelAfterFailedAppend(t *testing.T, before *model, state raftpb.HardState, entries []raftpb.Entry, j *journal.Journal) *model {
 	var tried []error
 	try := func(m *model) bool {
-		err := m.has(j)
+		err := m.check(j)
 		tried = append(tried, err)
 		return err == nil
 	}

@@ -45,13 +45,13 @@ func Open(disk Disk, o Options) (*Journal, error) {
 
 // scanAndRepair rebuilds the journal from its segments, and repairs the end of the last segment.
 func (j *Journal) scanAndRepair(logger *slog.Logger) error {
-	end, err := (&scan{journal: j}).all()
+	end, err := (&scan{journal: j}).readSegments()
 	if err != nil {
 		return err
 	}
-	if end.garbage > 0 {
+	if end.garbageBytes > 0 {
 		logger.Warn("the last write to the log is incomplete and was removed, as after a power failure",
-			"file", segmentName(j.segments[len(j.segments)-1].number), "offset", end.offset, "bytes", end.garbage, "last entry", j.Last())
+			"file", segmentName(j.segments[len(j.segments)-1].number), "offset", end.offset, "bytes", end.garbageBytes, "last entry", j.Last())
 	}
 	if len(j.segments) == 0 {
 		return nil
@@ -64,14 +64,14 @@ func (j *Journal) scanAndRepair(logger *slog.Logger) error {
 //
 // The previous process may have exited before its last sync, or because that sync failed. After a failed sync, the data
 // can still be read from the page cache, but it reaches the disk only if it is written again.
-func (j *Journal) repairTail(end ending) error {
+func (j *Journal) repairTail(end segmentTail) error {
 	file := j.segments[len(j.segments)-1].file
-	appendBytes := end.offset - end.last
-	data := make([]byte, appendBytes+end.garbage) // the part after the append stays zero
-	if _, err := file.ReadAt(data[:appendBytes], end.last); err != nil {
+	appendBytes := end.offset - end.lastAppendAt
+	data := make([]byte, appendBytes+end.garbageBytes) // the part after the append stays zero
+	if _, err := file.ReadAt(data[:appendBytes], end.lastAppendAt); err != nil {
 		return err
 	}
-	if _, err := file.WriteAt(data, end.last); err != nil {
+	if _, err := file.WriteAt(data, end.lastAppendAt); err != nil {
 		return err
 	}
 	return file.Sync()
@@ -86,9 +86,9 @@ func listSegments(disk Disk) ([]uint64, error) {
 	}
 	var numbers []uint64
 	for _, name := range names {
-		digits, ours := strings.CutSuffix(name, segmentSuffix)
+		digits, hasSuffix := strings.CutSuffix(name, segmentSuffix)
 		number, err := strconv.ParseUint(digits, 16, 64)
-		if !ours || err != nil || segmentName(number) != name {
+		if !hasSuffix || err != nil || segmentName(number) != name {
 			return nil, fmt.Errorf("%q is no file of a log: move it elsewhere", name)
 		}
 		numbers = append(numbers, number)

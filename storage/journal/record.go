@@ -18,9 +18,9 @@ import (
 //
 // So each record can be verified on its own, and also identifies its predecessor.
 const (
-	headBytes = 16
-	alignment = 8
-	mark      = 0xb51d
+	headBytes   = 16
+	alignment   = 8
+	recordMagic = 0xb51d
 )
 
 type kind uint8
@@ -47,13 +47,13 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // record is a decoded record whose checksum has been verified.
 type record struct {
-	kind     kind
-	first    bool   // flagFirst is set
-	last     bool   // flagLast is set
-	previous uint32 // checksum of the record before it
-	own      uint32
-	payload  []byte
-	size     int // size in the file, including header and padding
+	kind             kind
+	first            bool   // flagFirst is set
+	last             bool   // flagLast is set
+	previousChecksum uint32 // checksum of the record before it
+	checksum         uint32
+	payload          []byte
+	size             int // size in the file, including header and padding
 }
 
 // padded rounds n up to a multiple of alignment.
@@ -65,28 +65,28 @@ var errNoRecord = errors.New("no record")
 // statedSize returns the size of the header and payload according to the header at the start of data. It returns 0 if
 // data does not begin with a record header.
 func statedSize(data []byte) int64 {
-	if len(data) < 8 || binary.LittleEndian.Uint16(data[6:]) != mark {
+	if len(data) < 8 || binary.LittleEndian.Uint16(data[6:]) != recordMagic {
 		return 0
 	}
 	return headBytes + int64(binary.LittleEndian.Uint32(data))
 }
 
-// parse decodes and verifies the record at the start of data. The payload shares memory with data.
-func parse(data []byte) (record, error) {
+// parseRecord decodes and verifies the record at the start of data. The payload shares memory with data.
+func parseRecord(data []byte) (record, error) {
 	size := statedSize(data)
 	if size == 0 || size > int64(len(data)) {
 		return record{}, errNoRecord
 	}
 	r := record{
-		kind:     kind(data[4]),
-		first:    data[5]&flagFirst != 0,
-		last:     data[5]&flagLast != 0,
-		previous: binary.LittleEndian.Uint32(data[8:]),
-		own:      binary.LittleEndian.Uint32(data[12:]),
-		payload:  data[headBytes:size],
-		size:     min(padded(int(size)), len(data)),
+		kind:             kind(data[4]),
+		first:            data[5]&flagFirst != 0,
+		last:             data[5]&flagLast != 0,
+		previousChecksum: binary.LittleEndian.Uint32(data[8:]),
+		checksum:         binary.LittleEndian.Uint32(data[12:]),
+		payload:          data[headBytes:size],
+		size:             min(padded(int(size)), len(data)),
 	}
-	if r.own != checksum(data[:12], r.payload) {
+	if r.checksum != checksum(data[:12], r.payload) {
 		return record{}, errNoRecord
 	}
 	return r, nil
@@ -99,8 +99,8 @@ func checksum(head, payload []byte) uint32 {
 // sealer encodes the records of an append into a buffer. To "seal" a record is to complete its header with a checksum,
 // which also covers the previous record's checksum.
 type sealer struct {
-	data []byte // the records of the current append
-	last uint32 // the checksum of the last record
+	data         []byte // the records of the current append
+	lastChecksum uint32 // the checksum of the last record
 }
 
 // begin appends a record header, and returns its offset in s.data. The caller then appends the payload to s.data, and
@@ -108,8 +108,8 @@ type sealer struct {
 func (s *sealer) begin(k kind) (at int) {
 	at = len(s.data)
 	s.data = append(s.data, 0, 0, 0, 0, byte(k), 0)
-	s.data = binary.LittleEndian.AppendUint16(s.data, mark)
-	s.data = binary.LittleEndian.AppendUint32(s.data, s.last)
+	s.data = binary.LittleEndian.AppendUint16(s.data, recordMagic)
+	s.data = binary.LittleEndian.AppendUint32(s.data, s.lastChecksum)
 	s.data = append(s.data, 0, 0, 0, 0)
 	return at
 }
@@ -126,22 +126,22 @@ func (s *sealer) seal(at int, last bool) {
 	if last {
 		head[5] |= flagLast
 	}
-	s.last = checksum(head[:12], payload)
-	binary.LittleEndian.PutUint32(head[12:], s.last)
+	s.lastChecksum = checksum(head[:12], payload)
+	binary.LittleEndian.PutUint32(head[12:], s.lastChecksum)
 	var zeros [alignment]byte
 	s.data = append(s.data, zeros[:padded(len(payload))-len(payload)]...)
 }
 
-// fields decodes the varints in a record's payload. It sets bad if the payload is malformed.
-type fields struct {
-	data []byte
-	bad  bool
+// payloadDecoder decodes the varints in a record's payload. It sets bad if the payload is malformed.
+type payloadDecoder struct {
+	data      []byte
+	malformed bool
 }
 
-func (f *fields) uvarint() uint64 {
+func (f *payloadDecoder) uvarint() uint64 {
 	v, n := binary.Uvarint(f.data)
 	if n <= 0 {
-		f.bad = true
+		f.malformed = true
 		f.data = nil
 		return 0
 	}

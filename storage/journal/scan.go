@@ -9,30 +9,30 @@ import "fmt"
 // disk corrupts the last append after it was synced, that looks the same, and cannot be detected. Any other unreadable
 // data is reported as damage.
 type scan struct {
-	journal *Journal
-	content // the segment that is being read
-	records []record
-	reset   bool // the log's base comes from a reset record
+	journal       *Journal
+	segmentBuffer // the segment that is being read
+	records       []record
+	baseFromReset bool // the log's base comes from a reset record
 }
 
-// ending describes the end of a segment: its last complete append, and any data after it.
-type ending struct {
-	last    int64 // offset of the last complete append
-	offset  int64 // offset after the last complete append
-	garbage int64 // number of bytes from offset up to the last nonzero byte
-	// durable is the offset of a later append within the garbage, or -1. A later append proves that the unreadable
+// segmentTail describes the end of a segment: its last complete append, and any data after it.
+type segmentTail struct {
+	lastAppendAt int64 // offset of the last complete append
+	offset       int64 // offset after the last complete append
+	garbageBytes int64 // number of bytes from offset up to the last nonzero byte
+	// laterAppendAt is the offset of a later append within the garbage, or -1. A later append proves that the unreadable
 	// append had been synced, so it is damaged and not torn.
-	durable int64
+	laterAppendAt int64
 }
 
 const endsEarly = "a write reaches beyond the end of the file (the file was copied incompletely, or a length in it is wrong)"
 
-func damaged(s *segment, offset int64, what string) error {
-	return fmt.Errorf("%w: %s, at offset %d of %s", ErrDamaged, what, offset, segmentName(s.number))
+func damaged(s *segment, offset int64, description string) error {
+	return fmt.Errorf("%w: %s, at offset %d of %s", ErrDamaged, description, offset, segmentName(s.number))
 }
 
-// all scans all segments, and returns the tail of the last segment.
-func (s *scan) all() (end ending, err error) {
+// readSegments scans all segments, and returns the tail of the last segment.
+func (s *scan) readSegments() (end segmentTail, err error) {
 	j := s.journal
 	numbers, err := listSegments(j.disk)
 	if err != nil {
@@ -52,13 +52,13 @@ func (s *scan) all() (end ending, err error) {
 			// The process may have crashed during the first append to the newest segment. In that case the previous
 			// segment is the last, and this file will be created again. In the following cases, a crash cannot be the
 			// cause.
-			rest := s.ending(0)
-			hasLaterAppend := i < len(numbers)-1 || rest.durable >= 0
-			exceedsFirstAppend := i == 0 && rest.garbage > maxHead // a new journal's first append has no entries
+			rest := s.examineTail(0)
+			hasLaterAppend := i < len(numbers)-1 || rest.laterAppendAt >= 0
+			exceedsFirstAppend := i == 0 && rest.garbageBytes > maxAppendOverhead // a new journal's first append has no entries
 			if hasLaterAppend || exceedsFirstAppend {
 				return end, damaged(next, 0, "the head is unreadable")
 			}
-			if s.cutShort(0) {
+			if s.extendsPastEOF(0) {
 				return end, damaged(next, 0, endsEarly)
 			}
 			j.segments = j.segments[:i]
@@ -69,19 +69,19 @@ func (s *scan) all() (end ending, err error) {
 		}
 
 		// Only the last segment may end in garbage. At this point, end still describes the previous segment.
-		if i > 0 && end.garbage > 0 {
+		if i > 0 && end.garbageBytes > 0 {
 			return end, damaged(j.segments[i-1], end.offset, "an unreadable record")
 		}
-		end, err = s.segment(next, i == 0)
+		end, err = s.applySegment(next, i == 0)
 		if err != nil {
 			return end, err
 		}
-		if end.durable < 0 && s.cutShort(end.offset) {
+		if end.laterAppendAt < 0 && s.extendsPastEOF(end.offset) {
 			return end, damaged(next, end.offset, endsEarly)
 		}
 	}
-	if end.garbage > 0 && end.durable >= 0 {
-		return end, damaged(j.segments[len(j.segments)-1], end.offset, fmt.Sprintf("an unreadable record, though the log continues at %d", end.durable))
+	if end.garbageBytes > 0 && end.laterAppendAt >= 0 {
+		return end, damaged(j.segments[len(j.segments)-1], end.offset, fmt.Sprintf("an unreadable record, though the log continues at %d", end.laterAppendAt))
 	}
 	j.offset = end.offset
 	return end, nil
@@ -97,7 +97,7 @@ func (s *scan) hasHead() bool {
 func (s *scan) completeAppend(offset int64) []record {
 	s.records = s.records[:0]
 	for offset < s.used {
-		r, err := s.record(offset)
+		r, err := s.parseAt(offset)
 		if err != nil {
 			return nil
 		}
@@ -113,8 +113,8 @@ func (s *scan) completeAppend(offset int64) []record {
 	return nil
 }
 
-// segment verifies and applies the records of all complete appends in the loaded segment.
-func (s *scan) segment(from *segment, oldest bool) (ending, error) {
+// applySegment verifies and applies the records of all complete appends in the loaded segment.
+func (s *scan) applySegment(seg *segment, oldest bool) (segmentTail, error) {
 	j := s.journal
 	var offset int64
 	var last int64 // offset of the last complete append
@@ -123,55 +123,55 @@ func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 		for i := range records {
 			r := &records[i]
 			startsLog := oldest && offset == 0 // this record has no predecessor on the disk
-			if r.previous != j.seals.last && !startsLog {
-				return ending{}, damaged(from, offset, "the record before this one is missing or another one")
+			if r.previousChecksum != j.sealer.lastChecksum && !startsLog {
+				return segmentTail{}, damaged(seg, offset, "the record before this one is missing or another one")
 			}
-			p := location{segment: from.number, offset: uint32(offset), size: uint32(headBytes + len(r.payload))}
-			if damage := s.take(r, p, startsLog); damage != "" {
-				return ending{}, damaged(from, offset, damage)
+			loc := location{segment: seg.number, offset: uint32(offset), size: uint32(headBytes + len(r.payload))}
+			if damage := s.applyRecord(r, loc, startsLog); damage != "" {
+				return segmentTail{}, damaged(seg, offset, damage)
 			}
-			j.seals.last = r.own
+			j.sealer.lastChecksum = r.checksum
 			offset += int64(r.size)
 		}
 	}
-	end := s.ending(offset)
-	end.last = last
+	end := s.examineTail(offset)
+	end.lastAppendAt = last
 	return end, nil
 }
 
 // applyRecord applies one record to the journal. It returns a description of the damage, or "" if the record is valid.
 // startsLog is true for the first record of the oldest segment.
-func (s *scan) take(r *record, p location, begins bool) (wrong string) {
+func (s *scan) applyRecord(r *record, loc location, startsLog bool) (damage string) {
 	j := s.journal
-	f := fields{data: r.payload}
+	f := payloadDecoder{data: r.payload}
 	switch r.kind {
 	case kindSegment:
-		return s.head(f, p, begins)
+		return s.applyHeader(f, loc, startsLog)
 	case kindState:
 		j.state = f.state()
-		if f.bad {
+		if f.malformed {
 			return "a state of an unknown form"
 		}
 	case kindReset:
 		base := f.base()
-		if f.bad {
+		if f.malformed {
 			return "a base of an unknown form"
 		}
 		j.log = index{base: base}
-		s.reset = true
+		s.baseFromReset = true
 	case kindEntry:
-		return s.entry(r.payload, p)
+		return s.applyEntry(r.payload, loc)
 	default:
 		return fmt.Sprintf("a record of the unknown kind %d", r.kind)
 	}
 	return ""
 }
 
-// head processes a segment's header record. The oldest segment's header supplies the state and the base, in place of
+// applyHeader processes a segment's header record. The oldest segment's header supplies the state and the base, in place of
 // the deleted segments. Any other header must match the state that the scan has reached.
-func (s *scan) head(f fields, p location, begins bool) (wrong string) {
+func (s *scan) applyHeader(f payloadDecoder, loc location, startsLog bool) (damage string) {
 	j := s.journal
-	if len(f.data) == 0 || f.data[0] != version {
+	if len(f.data) == 0 || f.data[0] != formatVersion {
 		return "the form of another version of the program"
 	}
 	f.data = f.data[1:]
@@ -179,11 +179,11 @@ func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 	state := f.state()
 	last := f.base()
 	switch {
-	case f.bad:
+	case f.malformed:
 		return "a head of an unknown form"
-	case p.offset != 0 || number != p.segment:
+	case loc.offset != 0 || number != loc.segment:
 		return fmt.Sprintf("the head of segment %d", number)
-	case begins:
+	case startsLog:
 		j.state = state
 		j.log.base = last
 		return ""
@@ -196,34 +196,34 @@ func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 	return ""
 }
 
-// entry adds an entry to the index, and drops any entries from its index on. The replaced entries may have been in
+// applyEntry adds an entry to the index, and drops any entries from its index on. The replaced entries may have been in
 // segments that are already deleted. In that case the base moves back to just before the new entry.
-func (s *scan) entry(payload []byte, p location) (wrong string) {
+func (s *scan) applyEntry(payload []byte, loc location) (damage string) {
 	j := s.journal
-	e, previous, err := parseEntry(payload)
+	e, previousTerm, err := parseEntry(payload)
 	if err != nil {
 		return "an entry of an unknown form"
 	}
-	replacesDeletedEntry := !s.reset && 0 < e.Index && e.Index <= j.log.base.Index
+	replacesDeletedEntry := !s.baseFromReset && 0 < e.Index && e.Index <= j.log.base.Index
 	if replacesDeletedEntry {
-		j.log = index{base: Base{Index: e.Index - 1, Term: previous}}
+		j.log = index{base: Base{Index: e.Index - 1, Term: previousTerm}}
 	}
 	term, err := j.log.term(e.Index - 1)
-	continuesLog := err == nil && e.Index > j.log.base.Index && term == previous
+	continuesLog := err == nil && e.Index > j.log.base.Index && term == previousTerm
 	if !continuesLog {
 		return fmt.Sprintf("entry %d of term %d, which does not follow those before it", e.Index, e.Term)
 	}
-	p.term = e.Term
-	j.log.put(e.Index, []location{p})
+	loc.term = e.Term
+	j.log.put(e.Index, []location{loc})
 	return ""
 }
 
-// ending examines the data after offset, where the complete appends end.
-func (s *scan) ending(offset int64) ending {
-	end := ending{offset: offset, garbage: max(0, s.used-offset), durable: -1}
+// examineTail examines the data after offset, where the complete appends end.
+func (s *scan) examineTail(offset int64) segmentTail {
+	end := segmentTail{offset: offset, garbageBytes: max(0, s.used-offset), laterAppendAt: -1}
 	for at := offset + alignment; at < s.used; at += alignment {
-		if r, err := s.record(at); err == nil && r.first {
-			end.durable = at
+		if r, err := s.parseAt(at); err == nil && r.first {
+			end.laterAppendAt = at
 			break
 		}
 	}

@@ -46,8 +46,8 @@ func readFrame(in *bufio.Reader) (log string, m quorum.Message, err error) {
 	}
 	// size counts the bytes after the head: the log's name and the message.
 	size := int64(binary.LittleEndian.Uint32(head[:])) - (frameHead - 4)
-	named := int64(head[frameHead-1])
-	if size < named || size > maxFrame {
+	nameBytes := int64(head[frameHead-1])
+	if size < nameBytes || size > maxFrame {
 		return "", m, fmt.Errorf("a message of %d bytes; at most %d are allowed", size, maxFrame)
 	}
 	m.Asked = time.Duration(binary.LittleEndian.Uint64(head[4:]))
@@ -60,5 +60,5 @@ func readFrame(in *bufio.Reader) (log string, m quorum.Message, err error) {
 			return "", m, err
 		}
 	}
-	return string(data[:named]), m, m.Unmarshal(data[named:])
+	return string(data[:nameBytes]), m, m.Unmarshal(data[nameBytes:])
 }

@@ -92,14 +92,14 @@ const (
 
 // checkCompatible returns an error if the node named self, with duty d, must refuse the node named other, with duty
 // otherDuty.
-func (d Duty) agree(self, other string, others Duty) error {
+func (d Duty) checkCompatible(self, other string, otherDuty Duty) error {
 	switch {
-	case d == Serve && others != Serve:
+	case d == Serve && otherDuty != Serve:
 		return fmt.Errorf("node %s is a running server, and node %.64s takes part in a copy of the cluster's store: stop the server there, "+
 			"and run qiao store lend in its place", self, other)
-	case d != Serve && others == Serve:
+	case d != Serve && otherDuty == Serve:
 		return fmt.Errorf("node %s takes part in a copy of the cluster's store: stop the server of node %.64s until that is done", self, other)
-	case d == Copy && others == Copy:
+	case d == Copy && otherDuty == Copy:
 		return fmt.Errorf("nodes %s and %.64s both copy the cluster's store: run qiao store lend on one of them", self, other)
 	}
 	return nil
@@ -107,9 +107,9 @@ func (d Duty) agree(self, other string, others Duty) error {
 
 const (
 	// maxLogNameBytes limits the length of Hello.Log.
-	longestLog = 64
-	// patience is the timeout for dialing, for the handshake, and for each write.
-	patience = 5 * time.Second
+	maxLogNameBytes = 64
+	// ioTimeout is the timeout for dialing, for the handshake, and for each write.
+	ioTimeout = 5 * time.Second
 )
 
 var (
@@ -128,8 +128,8 @@ var (
 	ErrUnheard = errors.New("has not been heard from yet")
 )
 
-// refusal builds the error that a caller returns when the reply, theirs, rejects its connection.
-func (mine *Hello) refusal(theirs *Hello) error {
+// refusalError builds the error that a caller returns when the reply, theirs, rejects its connection.
+func (mine *Hello) refusalError(theirs *Hello) error {
 	switch {
 	case theirs.Cluster != mine.Cluster:
 		// The logs and ids of different clusters cannot be compared, so there is no more specific error.
@@ -153,7 +153,7 @@ func (mine *Hello) check(theirs *Hello) error {
 		return nil // this node has called itself
 	case theirs.Cluster != mine.Cluster:
 		return fmt.Errorf("the caller belongs to cluster %.64q, and this node to %q", theirs.Cluster, mine.Cluster)
-	case theirs.ID == 0 || len(theirs.Log) > longestLog:
+	case theirs.ID == 0 || len(theirs.Log) > maxLogNameBytes:
 		return errors.New("the caller does not say who it is")
 	case theirs.To != mine.Name:
 		return fmt.Errorf("the caller wants node %.64q, and this is %s: the address is in the wrong place of the list of nodes", theirs.To, mine.Name)
@@ -166,7 +166,7 @@ func (mine *Hello) check(theirs *Hello) error {
 	case theirs.ID == mine.ID:
 		return fmt.Errorf("node %.64s has a copy of this node's data directory: give it an empty one", theirs.Name)
 	}
-	return mine.Duty.agree(mine.Name, theirs.Name, theirs.Duty)
+	return mine.Duty.checkCompatible(mine.Name, theirs.Name, theirs.Duty)
 }
 
 // writeHello writes prefix and h as one line.
@@ -180,8 +180,8 @@ func writeHello(nc net.Conn, prefix string, h *Hello) error {
 	return err
 }
 
-// readAnswer reads the called node's reply to the handshake.
-func readAnswer(nc net.Conn) (h Hello, err error) {
+// readReply reads the called node's reply to the handshake.
+func readReply(nc net.Conn) (h Hello, err error) {
 	// The temporary buffer loses no data, because the other node sends nothing more until it gets a request.
 	line, err := bufio.NewReader(nc).ReadSlice('\n')
 	if err != nil {

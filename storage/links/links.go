@@ -62,22 +62,22 @@ type Links struct {
 	// open holds the connections that Close must close.
 	open map[net.Conn]struct{}
 	// lastLogged records when each error was last logged (see shouldLog).
-	told map[string]time.Time
+	lastLogged map[string]time.Time
 }
 
 // caller describes the incoming connections from one other node.
 type caller struct {
 	// connections is the number of open connections.
-	calls int
+	connections int
 	// address is the address that the node announced in its Hello.
-	says string
+	address string
 }
 
 // New returns a Links without any connections. Call Follow to set the nodes to connect to.
 func New(node Node, dial func(ctx context.Context, network, address string) (net.Conn, error), logger *slog.Logger) *Links {
 	return &Links{
 		node: node, dial: dial, logger: logger, process: rand.Text(),
-		links: map[string]*link{}, callers: map[string]*caller{}, open: map[net.Conn]struct{}{}, told: map[string]time.Time{},
+		links: map[string]*link{}, callers: map[string]*caller{}, open: map[net.Conn]struct{}{}, lastLogged: map[string]time.Time{},
 	}
 }
 
@@ -106,7 +106,7 @@ func (l *Links) Peers() (all []Peer) {
 	for _, link := range l.links {
 		p := link.peer
 		if c := l.callers[p.Name]; c != nil {
-			p.Calls = c.calls
+			p.Calls = c.connections
 		}
 		all = append(all, p)
 	}
@@ -130,28 +130,28 @@ func (l *Links) Follow(members, others []Member) {
 		wanted[m.Name] = true
 		k := l.links[m.Name]
 		if k == nil {
-			ctx, end := context.WithCancel(context.Background())
+			ctx, cancel := context.WithCancel(context.Background())
 			k = &link{
-				of:      l,
-				peer:    Peer{Member: m, Away: ErrUnheard},
-				end:     end,
-				waiting: make(chan quorum.Message, maxWaiting),
-				beats:   make(chan quorum.Message, maxBeats),
-				again:   make(chan struct{}, 1),
+				owner:      l,
+				peer:       Peer{Member: m, Away: ErrUnheard},
+				cancel:     cancel,
+				queue:      make(chan quorum.Message, maxQueued),
+				heartbeats: make(chan quorum.Message, maxQueuedHeartbeats),
+				redial:     make(chan struct{}, 1),
 			}
 			l.links[m.Name] = k
 			l.running.Go(func() { k.run(ctx) })
 		}
-		k.places = []string{m.Address}
+		k.addresses = []string{m.Address}
 		for _, o := range others {
 			if o.Name == m.Name {
-				k.places = append(k.places, o.Address)
+				k.addresses = append(k.addresses, o.Address)
 			}
 		}
 	}
 	for name, link := range l.links {
 		if !wanted[name] {
-			link.end()
+			link.cancel()
 			delete(l.links, name)
 		}
 	}
@@ -162,7 +162,7 @@ func (l *Links) Send(m quorum.Message) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, link := range l.links {
-		if link.peer.ID == m.To && link.peer.Away == nil && link.put(m) {
+		if link.peer.ID == m.To && link.peer.Away == nil && link.enqueue(m) {
 			return
 		}
 	}
@@ -203,9 +203,9 @@ func (l *Links) Itself(theirs *Hello) bool { return theirs.Process == l.process 
 // dialPeer connects to a node and performs the handshake. After a success, the caller must release the connection with
 // drop.
 func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Conn, theirs Hello, err error) {
-	opening, cancel := context.WithTimeout(ctx, patience)
+	dialCtx, cancel := context.WithTimeout(ctx, ioTimeout)
 	defer cancel()
-	nc, err = l.dial(opening, "tcp", to.Address)
+	nc, err = l.dial(dialCtx, "tcp", to.Address)
 	if err != nil {
 		return nil, theirs, err
 	}
@@ -214,7 +214,7 @@ func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Co
 	}
 	if !mine.Snapshot {
 		// A snapshot's connection gets no such timeout, because the receiver may stall while it waits for its disk.
-		setUserTimeout(nc, patience)
+		setUserTimeout(nc, ioTimeout)
 	}
 	theirs, err = callHandshake(nc, mine)
 	if err != nil {
@@ -227,18 +227,18 @@ func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Co
 // callHandshake sends this node's Hello on a connection that it has dialed, and reads the reply. If the other node
 // refuses the connection, callHandshake returns both the reply and an error.
 func callHandshake(nc net.Conn, mine *Hello) (Hello, error) {
-	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return Hello{}, err
 	}
 	if err := writeHello(nc, Opening, mine); err != nil {
 		return Hello{}, err
 	}
-	theirs, err := readAnswer(nc)
+	theirs, err := readReply(nc)
 	if err != nil {
 		return theirs, err
 	}
 	if theirs.Refused != "" {
-		return theirs, mine.refusal(&theirs)
+		return theirs, mine.refusalError(&theirs)
 	}
 	return theirs, nc.SetDeadline(time.Time{})
 }
@@ -282,7 +282,7 @@ func (l *Links) Serve(nc net.Conn) error {
 	}
 	l.running.Go(func() {
 		defer l.drop(nc)
-		err := l.listen(nc, in, theirs)
+		err := l.receive(nc, in, theirs)
 		if l.unlessLogged(err) != nil {
 			l.logger.Warn("ended the connection of another node, which will call again", "reason", err)
 		}
@@ -293,7 +293,7 @@ func (l *Links) Serve(nc net.Conn) error {
 // acceptHandshake reads a caller's Hello, decides whether to accept the connection, and replies. It returns the
 // caller's Hello if messages or a snapshot will follow, and nil if the connection should be closed.
 func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
-	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return nil, err
 	}
 	mine := l.hello("")
@@ -341,18 +341,18 @@ func (l *Links) admitCaller(mine, theirs *Hello) error {
 	return nil
 }
 
-// listen receives messages or a snapshot from a caller until the connection ends. It returns nil if the connection was
+// receive receives messages or a snapshot from a caller until the connection ends. It returns nil if the connection was
 // merely closed or lost.
-func (l *Links) listen(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
+func (l *Links) receive(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	if theirs.Snapshot {
 		return l.receiveSnapshot(nc, in, theirs)
 	}
-	l.called(theirs, 1)
-	defer l.called(theirs, -1)
+	l.countIncoming(theirs, 1)
+	defer l.countIncoming(theirs, -1)
 	for {
-		m, err := l.read(in, theirs)
+		m, err := l.readMessage(in, theirs)
 		if err != nil {
-			if hasEnded(err) {
+			if isDisconnect(err) {
 				return nil
 			}
 			return err
@@ -364,16 +364,16 @@ func (l *Links) listen(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	}
 }
 
-// read reads one message and checks its sender and its log. Each message names the log, because the sender may have
+// readMessage reads one message and checks its sender and its log. Each message names the log, because the sender may have
 // joined a log after the handshake.
-func (l *Links) read(in *bufio.Reader, theirs *Hello) (quorum.Message, error) {
+func (l *Links) readMessage(in *bufio.Reader, theirs *Hello) (quorum.Message, error) {
 	log, m, err := readFrame(in)
 	switch {
 	case err != nil:
 		return m, err
 	case m.From != theirs.ID:
 		return m, fmt.Errorf("node %.64s speaks for another one", theirs.Name)
-	case log == "" || len(log) > longestLog:
+	case log == "" || len(log) > maxLogNameBytes:
 		return m, fmt.Errorf("node %.64s sends messages about no log", theirs.Name)
 	case log != theirs.Log:
 		if err := l.node.Adopt(log); err != nil {
@@ -384,9 +384,9 @@ func (l *Links) read(in *bufio.Reader, theirs *Hello) (quorum.Message, error) {
 	return m, nil
 }
 
-// called updates the number of connections from another node: change is 1 for a new connection, and -1 for a closed
+// countIncoming updates the number of connections from another node: change is 1 for a new connection, and -1 for a closed
 // one. If the link to that node is waiting to reconnect, it dials at once.
-func (l *Links) called(theirs *Hello, change int) {
+func (l *Links) countIncoming(theirs *Hello, change int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := l.callers[theirs.Name]
@@ -394,23 +394,23 @@ func (l *Links) called(theirs *Hello, change int) {
 		c = new(caller)
 		l.callers[theirs.Name] = c
 	}
-	c.calls += change
-	c.says = theirs.Address
-	if c.calls == 0 {
+	c.connections += change
+	c.address = theirs.Address
+	if c.connections == 0 {
 		delete(l.callers, theirs.Name)
 	}
 	if k := l.links[theirs.Name]; k != nil {
 		select {
-		case k.again <- struct{}{}:
+		case k.redial <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// hasEnded reports whether err means that the connection was closed or lost, as opposed to a protocol error.
-func hasEnded(err error) bool {
-	var of net.Error
-	return errors.As(err, &of) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
+// isDisconnect reports whether err means that the connection was closed or lost, as opposed to a protocol error.
+func isDisconnect(err error) bool {
+	var netErr net.Error
+	return errors.As(err, &netErr) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
 // logInterval is the minimum time between two log messages for the same error. Without it the log would be flooded,
@@ -419,7 +419,7 @@ const logInterval = time.Minute
 
 // unlessLogged returns err, or nil if the same error was logged recently.
 func (l *Links) unlessLogged(err error) error {
-	if err == nil || !l.isNews(err.Error()) {
+	if err == nil || !l.shouldLog(err.Error()) {
 		return nil
 	}
 	return err
@@ -427,17 +427,17 @@ func (l *Links) unlessLogged(err error) error {
 
 // shouldLog reports whether topic should be logged, because it has not been logged within logInterval. If so, it
 // records the time.
-func (l *Links) isNews(about string) bool {
+func (l *Links) shouldLog(topic string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if now.Sub(l.told[about]) < logInterval {
+	if now.Sub(l.lastLogged[topic]) < logInterval {
 		return false
 	}
-	if len(l.told) > 64 { // Limit the map, because the errors contain text that unknown callers choose.
-		clear(l.told)
+	if len(l.lastLogged) > 64 { // Limit the map, because the errors contain text that unknown callers choose.
+		clear(l.lastLogged)
 	}
-	l.told[about] = now
+	l.lastLogged[topic] = now
 	return true
 }
 
@@ -446,7 +446,7 @@ func (l *Links) Close() {
 	l.mu.Lock()
 	l.closed = true
 	for _, link := range l.links {
-		link.end()
+		link.cancel()
 	}
 	for nc := range l.open {
 		_ = nc.Close() // the goroutine that uses it gets an error

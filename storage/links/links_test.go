@@ -44,16 +44,16 @@ func TestStrangersAreToldWhy(t *testing.T) {
 }
 
 // fakeNode is a Node that records the messages it receives.
-type fake struct {
+type fakeNode struct {
 	log string
 	got chan quorum.Message
 }
 
-func (f *fake) Hello() Hello {
+func (f *fakeNode) Hello() Hello {
 	return Hello{Member: Member{Name: "a"}, Cluster: "shop", ID: 1, Log: f.log, Timeout: time.Second}
 }
 
-func (f *fake) Adopt(log string) error {
+func (f *fakeNode) Adopt(log string) error {
 	if f.log != "" && f.log != log {
 		return errors.New("another log")
 	}
@@ -61,14 +61,14 @@ func (f *fake) Adopt(log string) error {
 	return nil
 }
 
-func (f *fake) Admit(*Hello) error                                 { return nil }
-func (f *fake) Voters() map[string]uint64                          { return nil }
-func (f *fake) Returned()                                          {}
-func (f *fake) Receive(m quorum.Message)                           { f.got <- m }
-func (f *fake) Unreachable(uint64)                                 {}
-func (f *fake) Sent(uint64, bool)                                  {}
-func (f *fake) Content(*raftpb.Snapshot) (io.ReadCloser, error)    { return nil, io.EOF }
-func (f *fake) Arrive(_ *raftpb.Snapshot, content io.Reader) error { return io.EOF }
+func (f *fakeNode) Admit(*Hello) error                                 { return nil }
+func (f *fakeNode) Voters() map[string]uint64                          { return nil }
+func (f *fakeNode) Returned()                                          {}
+func (f *fakeNode) Receive(m quorum.Message)                           { f.got <- m }
+func (f *fakeNode) Unreachable(uint64)                                 {}
+func (f *fakeNode) Sent(uint64, bool)                                  {}
+func (f *fakeNode) Content(*raftpb.Snapshot) (io.ReadCloser, error)    { return nil, io.EOF }
+func (f *fakeNode) Arrive(_ *raftpb.Snapshot, content io.Reader) error { return io.EOF }
 
 // Two nodes may connect before either has a log, and then join different logs. So each message names its log.
 func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
@@ -86,14 +86,14 @@ func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 		{"L", stranger, "speaks for another one"},
 		{"L", snapshot, "without its content"},
 	} {
-		node := &fake{got: make(chan quorum.Message, 9)}
+		node := &fakeNode{got: make(chan quorum.Message, 9)}
 		var said bytes.Buffer
 		l := New(node, nil, slog.New(slog.NewTextHandler(&said, nil)))
 		ours, theirs := net.Pipe()
 		served := make(chan error, 1)
 		go func() { served <- l.Serve(theirs) }()
 		require.NoError(t, writeHello(ours, Opening, &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Timeout: time.Second, To: "a"}))
-		answer, err := readAnswer(ours)
+		answer, err := readReply(ours)
 		require.NoError(t, err)
 		require.Empty(t, answer.Refused)
 		require.NoError(t, <-served)
@@ -115,7 +115,7 @@ func TestMessagesOfAnotherLogAreRefused(t *testing.T) {
 
 // A node with log format 1 and a current node refuse each other, and both get the reason.
 func TestEarlierReleasesAreRefused(t *testing.T) {
-	l := New(&fake{got: make(chan quorum.Message, 9)}, nil, slog.New(slog.DiscardHandler))
+	l := New(&fakeNode{got: make(chan quorum.Message, 9)}, nil, slog.New(slog.DiscardHandler))
 	defer l.Close()
 	ours, theirs := net.Pipe()
 	served := make(chan error, 1)
@@ -133,40 +133,43 @@ func TestEarlierReleasesAreRefused(t *testing.T) {
 	go func() {
 		_, _ = fmt.Fprintln(theirs, `refused: it speaks version "2" of the protocol between nodes, this one version 1`)
 	}()
-	_, err = readAnswer(ours)
+	_, err = readReply(ours)
 	require.ErrorIs(t, err, ErrEarlier)
 }
 
 // slowConn records the size of the largest write, which would have to finish within one timeout.
-type slow struct {
+type slowConn struct {
 	net.Conn
-	most int
+	largestWrite int
 }
 
-func (s *slow) SetWriteDeadline(time.Time) error { return nil }
-func (s *slow) Write(b []byte) (int, error)      { s.most = max(s.most, len(b)); return len(b), nil }
+func (s *slowConn) SetWriteDeadline(time.Time) error { return nil }
+func (s *slowConn) Write(b []byte) (int, error) {
+	s.largestWrite = max(s.largestWrite, len(b))
+	return len(b), nil
+}
 
 func TestASlowNetworkHasTimeForLargeMessages(t *testing.T) {
-	nc := &slow{}
+	nc := &slowConn{}
 	require.NoError(t, writeAll(nc, make([]byte, 3<<20)))
-	require.LessOrEqual(t, nc.most, piece)
+	require.LessOrEqual(t, nc.largestWrite, chunkSize)
 }
 
 // The Raft library may send the same entries a hundred times to a node that was frozen, so the queue needs a limit.
 func TestWhatWaitsForASlowNodeIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time a slow reader could make a write miss its deadline
-		l := New(&fake{log: "L"}, func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }, slog.New(slog.DiscardHandler))
-		k := &link{of: l, peer: Peer{ID: 2}, waiting: make(chan quorum.Message, maxWaiting)}
+		l := New(&fakeNode{log: "L"}, func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }, slog.New(slog.DiscardHandler))
+		k := &link{owner: l, peer: Peer{ID: 2}, queue: make(chan quorum.Message, maxQueued)}
 		l.links["b"] = k
-		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Entries: []raftpb.Entry{{Data: make([]byte, maxWaitingBytes/4)}}}}
+		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Entries: []raftpb.Entry{{Data: make([]byte, maxQueuedBytes/4)}}}}
 		for range 9 {
 			large.Index++
 			l.Send(large)
 		}
-		require.Len(t, k.waiting, 4)
+		require.Len(t, k.queue, 4)
 		ours, theirs := net.Pipe()
 		written := make(chan error, 1)
-		go func() { written <- k.write(t.Context(), ours) }()
+		go func() { written <- k.sendQueued(t.Context(), ours) }()
 		in := bufio.NewReader(theirs)
 		for range 4 {
 			_, _, err := readFrame(in)
@@ -179,7 +182,7 @@ func TestWhatWaitsForASlowNodeIsBounded(t *testing.T) {
 		require.Equal(t, large.To, m.To)
 		require.NoError(t, theirs.Close())
 		require.NoError(t, <-written)
-		require.Zero(t, k.bytes.Load())
+		require.Zero(t, k.queuedBytes.Load())
 	})
 }
 
@@ -187,7 +190,7 @@ func TestWhatWaitsForASlowNodeIsBounded(t *testing.T) {
 // its leader.
 func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // in real time a slow reader could make a write miss its deadline
-		node := &fake{log: "L", got: make(chan quorum.Message, 9)}
+		node := &fakeNode{log: "L", got: make(chan quorum.Message, 9)}
 		calls := make(chan net.Conn, 1)
 		l := New(node, func(context.Context, string, string) (net.Conn, error) {
 			ours, theirs := net.Pipe()
@@ -195,12 +198,12 @@ func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
 			return ours, nil
 		}, slog.New(slog.DiscardHandler))
 		defer l.Close()
-		k := &link{of: l, end: func() {}, peer: Peer{ID: 2}, waiting: make(chan quorum.Message, maxWaiting), beats: make(chan quorum.Message, maxBeats)}
+		k := &link{owner: l, cancel: func() {}, peer: Peer{ID: 2}, queue: make(chan quorum.Message, maxQueued), heartbeats: make(chan quorum.Message, maxQueuedHeartbeats)}
 		l.links["b"] = k
 		ours, theirs := net.Pipe()
 		written := make(chan error, 1)
-		go func() { written <- k.write(t.Context(), ours) }()
-		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Index: 7, Entries: []raftpb.Entry{{Data: make([]byte, 3*togetherBytes)}}}}
+		go func() { written <- k.sendQueued(t.Context(), ours) }()
+		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Index: 7, Entries: []raftpb.Entry{{Data: make([]byte, 3*writeBatchBytes)}}}}
 		l.Send(large)
 		aside := <-calls // the entry has not been read yet, so its write is blocked
 		_, err := bufio.NewReader(aside).ReadSlice('\n')

@@ -20,15 +20,15 @@ import (
 // the end. The receiver replies with the line snapshotAck if it has stored the snapshot, and otherwise closes the
 // connection without a reply.
 const (
-	piece = 256 << 10
-	whole = "whole\n"
+	chunkSize   = 256 << 10
+	snapshotAck = "whole\n"
 )
 
 // sendSnapshot sends the snapshot that m announces, and reports whether the other node has confirmed it. It logs
 // failures.
 func (l *Links) sendSnapshot(ctx context.Context, to Member, m *quorum.Message) bool {
 	err := l.copySnapshot(ctx, to, m)
-	if err != nil && ctx.Err() == nil && l.isNews("a snapshot for "+to.Name) {
+	if err != nil && ctx.Err() == nil && l.shouldLog("a snapshot for "+to.Name) {
 		l.logger.Warn("another node did not get a snapshot; it will be sent again", "node", to.Name, "reason", err)
 	}
 	return err == nil
@@ -57,7 +57,7 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 		return err
 	}
 	out := &chunkWriter{nc: nc}
-	if _, err := io.CopyBuffer(out, content, make([]byte, piece)); err != nil {
+	if _, err := io.CopyBuffer(out, content, make([]byte, chunkSize)); err != nil {
 		return err
 	}
 	if _, err := out.Write(nil); err != nil { // the empty chunk marks the end
@@ -68,7 +68,7 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	if err := nc.SetReadDeadline(time.Now().Add(10 * time.Minute)); err != nil {
 		return err
 	}
-	ack := make([]byte, len(whole))
+	ack := make([]byte, len(snapshotAck))
 	_, err = io.ReadFull(nc, ack)
 	return err
 }
@@ -87,29 +87,29 @@ func (p *chunkWriter) Write(b []byte) (int, error) {
 type chunkReader struct {
 	nc net.Conn
 	in *bufio.Reader
-	// left is the number of unread bytes in the current chunk.
-	left int
+	// remaining is the number of unread bytes in the current chunk.
+	remaining int
 }
 
 func (r *chunkReader) Read(b []byte) (int, error) {
-	if err := r.nc.SetReadDeadline(time.Now().Add(2 * patience)); err != nil {
+	if err := r.nc.SetReadDeadline(time.Now().Add(2 * ioTimeout)); err != nil {
 		return 0, err
 	}
-	if r.left == 0 {
+	if r.remaining == 0 {
 		var head [4]byte
 		if _, err := io.ReadFull(r.in, head[:]); err != nil {
 			return 0, errors.Join(io.ErrUnexpectedEOF, err)
 		}
-		r.left = int(binary.LittleEndian.Uint32(head[:]))
+		r.remaining = int(binary.LittleEndian.Uint32(head[:]))
 		switch {
-		case r.left > piece:
-			return 0, fmt.Errorf("a piece of %d bytes; at most %d are allowed", r.left, piece)
-		case r.left == 0:
+		case r.remaining > chunkSize:
+			return 0, fmt.Errorf("a piece of %d bytes; at most %d are allowed", r.remaining, chunkSize)
+		case r.remaining == 0:
 			return 0, io.EOF
 		}
 	}
-	n, err := r.in.Read(b[:min(len(b), r.left)])
-	r.left -= n
+	n, err := r.in.Read(b[:min(len(b), r.remaining)])
+	r.remaining -= n
 	if err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
@@ -118,9 +118,9 @@ func (r *chunkReader) Read(b []byte) (int, error) {
 
 // receiveSnapshot receives a snapshot from sendSnapshot, passes it to the local node, and confirms it.
 func (l *Links) receiveSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
-	m, err := l.read(in, theirs)
+	m, err := l.readMessage(in, theirs)
 	if err != nil {
-		if hasEnded(err) {
+		if isDisconnect(err) {
 			return nil // the sender tries again
 		}
 		return err
@@ -129,13 +129,13 @@ func (l *Links) receiveSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) er
 		return errors.New("a connection for a snapshot begins with another message")
 	}
 	if err := l.node.Arrive(m.Snapshot, &chunkReader{nc: nc, in: in}); err != nil {
-		if !l.isNews("a snapshot of " + theirs.Name) {
+		if !l.shouldLog("a snapshot of " + theirs.Name) {
 			// Limit the logging by sender and not by error text, which may contain a different file name each time.
 			return nil
 		}
 		return fmt.Errorf("take a snapshot from another node: %w", err)
 	}
 	l.node.Receive(m)
-	_, _ = nc.Write([]byte(whole)) // If the confirmation is lost, the snapshot is sent again.
+	_, _ = nc.Write([]byte(snapshotAck)) // If the confirmation is lost, the snapshot is sent again.
 	return nil
 }

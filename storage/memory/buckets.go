@@ -8,9 +8,9 @@ import "iter"
 // pointers. Readers sort a bucket when they need it in order.
 type buckets struct {
 	// linkIndex selects the element of txn.links that this index uses: byDue or byID.
-	which int
+	linkIndex int
 	// heads maps the key of each non-empty bucket to the head of its list.
-	first map[int64]*txn
+	heads map[int64]*txn
 	keys  sortedSet // the keys of heads, in order
 }
 
@@ -18,46 +18,48 @@ type buckets struct {
 const (
 	byDue = iota
 	byID
-	indexes
+	indexCount
 )
 
 // neighbours holds a transaction's links in the list of its bucket.
 type neighbours struct{ next, prev *txn }
 
-func newBuckets(which int) buckets { return buckets{which: which, first: make(map[int64]*txn)} }
+func newBuckets(linkIndex int) buckets {
+	return buckets{linkIndex: linkIndex, heads: make(map[int64]*txn)}
+}
 
 func (b *buckets) insert(t *txn, key int64) {
-	first := b.first[key]
-	if first == nil {
+	head := b.heads[key]
+	if head == nil {
 		b.keys.add(key)
 	} else {
-		first.beside[b.which].prev = t
+		head.links[b.linkIndex].prev = t
 	}
-	t.beside[b.which].next = first
-	b.first[key] = t
+	t.links[b.linkIndex].next = head
+	b.heads[key] = t
 }
 
 func (b *buckets) remove(t *txn, key int64) {
-	beside := &t.beside[b.which]
-	if beside.next != nil {
-		beside.next.beside[b.which].prev = beside.prev
+	links := &t.links[b.linkIndex]
+	if links.next != nil {
+		links.next.links[b.linkIndex].prev = links.prev
 	}
 	switch {
-	case beside.prev != nil:
-		beside.prev.beside[b.which].next = beside.next
-	case beside.next != nil:
-		b.first[key] = beside.next
+	case links.prev != nil:
+		links.prev.links[b.linkIndex].next = links.next
+	case links.next != nil:
+		b.heads[key] = links.next
 	default:
-		delete(b.first, key)
+		delete(b.heads, key)
 		b.keys.remove(key)
 	}
-	*beside = neighbours{}
+	*links = neighbours{}
 }
 
 // in iterates over the transactions of a bucket, in no particular order.
 func (b *buckets) in(key int64) iter.Seq[*txn] {
 	return func(yield func(*txn) bool) {
-		for t := b.first[key]; t != nil; t = t.beside[b.which].next {
+		for t := b.heads[key]; t != nil; t = t.links[b.linkIndex].next {
 			if !yield(t) {
 				return
 			}

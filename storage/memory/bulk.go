@@ -14,14 +14,14 @@ import (
 //
 // Inserting a map entry for each of so many rows would block the store for too long. A bulk is built before the store's
 // mutex is taken, and under the mutex it is only compared with the existing locks.
-const bulkKey = 32 << 10
+const minBulkKeyBytes = 32 << 10
 
-// equalBulks limits the cost of comparing a new bulk with the existing bulks, to that of comparing it with this many
+// maxBulkComparisons limits the cost of comparing a new bulk with the existing bulks, to that of comparing it with this many
 // bulks of its own size. Beyond that cost, ordinary map entries are faster.
-const equalBulks = 4
+const maxBulkComparisons = 4
 
 // bulk holds the row locks of a branch with a very long lock key, as one rowSet for each table. It is locked and
-// released as a unit. See bulkKey.
+// released as a unit. See minBulkKeyBytes.
 type bulk struct {
 	branch  int64
 	lockKey string
@@ -45,7 +45,7 @@ var seed = maphash.MakeSeed()
 func hash(row string) uint64 { return maphash.String(seed, row) }
 
 // isBulk reports whether the rows of a new branch should be stored as a bulk. That requires a long lock key, no shared
-// locks, and an acceptable cost (see equalBulks).
+// locks, and an acceptable cost (see maxBulkComparisons).
 //
 // A branch with "^" in its lock key or resource id is never a bulk. The function rowLocation may split such names
 // differently from the lock key, so offsets could not identify the rows.
@@ -58,7 +58,7 @@ func (l *lockTable) isBulk(b *storage.Branch) bool {
 	for _, other := range l.bulks {
 		compared += min(size, len(other.lockKey))
 	}
-	if compared > equalBulks*size {
+	if compared > maxBulkComparisons*size {
 		return false
 	}
 	return strings.IndexByte(b.LockKey, '^') < 0 && strings.IndexByte(b.ResourceID, '^') < 0
@@ -67,17 +67,17 @@ func (l *lockTable) isBulk(b *storage.Branch) bool {
 // bulkOf builds the bulk of a branch, or returns it from the cache l.lastBulk. It may be called without the store's
 // mutex. It fails if the lock key is malformed.
 func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
-	cached := l.made.Load()
+	cached := l.lastBulk.Load()
 	if cached != nil && cached.branch == b.ID && cached.lockKey == b.LockKey {
 		return cached, nil
 	}
 
 	// The first pass counts the rows of each table, to size the hash tables. The second pass fills them.
-	made := &bulk{branch: b.ID, lockKey: b.LockKey, sets: make(map[table]*rowSet)}
-	if err := made.each(b, func(set *rowSet, _ string, _ int) { set.count++ }); err != nil {
+	built := &bulk{branch: b.ID, lockKey: b.LockKey, sets: make(map[table]*rowSet)}
+	if err := built.eachRow(b, func(set *rowSet, _ string, _ int) { set.count++ }); err != nil {
 		return nil, err
 	}
-	for _, set := range made.sets {
+	for _, set := range built.sets {
 		slots := 4
 		for slots*3 < set.count*4 { // at most three quarters full
 			slots *= 2
@@ -85,19 +85,19 @@ func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 		set.slots = make([]uint64, slots)
 		set.count = 0
 	}
-	_ = made.each(b, func(set *rowSet, row string, at int) { set.add(row, at) })
-	l.made.Store(made)
-	return made, nil
+	_ = built.eachRow(b, func(set *rowSet, row string, at int) { set.add(row, at) })
+	l.lastBulk.Store(built)
+	return built, nil
 }
 
-// each calls f for each row in b's lock key, with the set of the row's table and the row's offset. It creates missing
+// eachRow calls f for each row in b's lock key, with the set of the row's table and the row's offset. It creates missing
 // sets.
-func (k *bulk) each(b *storage.Branch, f func(set *rowSet, row string, at int)) error {
+func (k *bulk) eachRow(b *storage.Branch, f func(set *rowSet, row string, at int)) error {
 	var set *rowSet
-	last := ""
+	lastTable := ""
 	return storage.EachRowAt(b.LockKey, func(name, pk string, at int) error {
-		if set == nil || name != last {
-			last = name
+		if set == nil || name != lastTable {
+			lastTable = name
 			set = k.sets[table{b.ResourceID, name}]
 			if set == nil {
 				set = &rowSet{branch: b.ID, lockKey: b.LockKey}
@@ -109,8 +109,8 @@ func (k *bulk) each(b *storage.Branch, f func(set *rowSet, row string, at int)) 
 	})
 }
 
-// placeBits is the number of low bits of a slot that hold the row's offset.
-const placeBits = 32
+// offsetBits is the number of low bits of a slot that hold the row's offset.
+const offsetBits = 32
 
 // row returns the primary key that an occupied slot refers to.
 func (s *rowSet) row(slot uint64) string {
@@ -121,8 +121,8 @@ func (s *rowSet) row(slot uint64) string {
 	return rest
 }
 
-// is reports whether an occupied slot refers to row.
-func (s *rowSet) is(slot uint64, row string) bool {
+// refersTo reports whether an occupied slot refers to row.
+func (s *rowSet) refersTo(slot uint64, row string) bool {
 	rest := s.lockKey[uint32(slot)-1:]
 	if !strings.HasPrefix(rest, row) {
 		return false
@@ -136,8 +136,8 @@ func (s *rowSet) find(row string, sum uint64) int {
 	mask := len(s.slots) - 1
 	i := int(sum) & mask
 	for s.slots[i] != 0 {
-		sameHash := s.slots[i]>>placeBits == sum>>placeBits
-		if sameHash && s.is(s.slots[i], row) {
+		sameHash := s.slots[i]>>offsetBits == sum>>offsetBits
+		if sameHash && s.refersTo(s.slots[i], row) {
 			break
 		}
 		i = (i + 1) & mask
@@ -147,11 +147,11 @@ func (s *rowSet) find(row string, sum uint64) int {
 
 func (s *rowSet) has(row string, sum uint64) bool { return s.slots[s.find(row, sum)] != 0 }
 
-func (s *rowSet) add(row string, at int) {
+func (s *rowSet) add(row string, offset int) {
 	sum := hash(row)
 	if i := s.find(row, sum); s.slots[i] == 0 {
-		hashBits := sum >> placeBits << placeBits
-		s.slots[i] = hashBits | uint64(at+1)
+		hashBits := sum >> offsetBits << offsetBits
+		s.slots[i] = hashBits | uint64(offset+1)
 		s.count++
 	}
 }
@@ -175,7 +175,7 @@ func (l *tableLocks) eachOverlap(set *rowSet, f func(row string, owner *txn)) {
 			}
 		})
 	}
-	for _, other := range l.many {
+	for _, other := range l.bulkSets {
 		if other == set {
 			continue
 		}
@@ -206,31 +206,31 @@ func (l *lockTable) conflictOfBulk(t *txn, b *storage.Branch) error {
 	if err != nil {
 		return err
 	}
-	first := uint32(math.MaxUint32) // position of the earliest conflict found so far
+	firstPosition := uint32(math.MaxUint32) // position of the earliest conflict found so far
 	var held *storage.LockHeld
-	for at, set := range k.sets {
-		here := l.tables[at]
-		if here == nil {
+	for tableID, set := range k.sets {
+		locks := l.tables[tableID]
+		if locks == nil {
 			continue
 		}
-		here.eachOverlap(set, func(row string, owner *txn) {
+		locks.eachOverlap(set, func(row string, owner *txn) {
 			position := set.position(row)
-			if owner != t && position < first {
-				first = position
-				held = &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: l.holder(here, at, row)}
+			if owner != t && position < firstPosition {
+				firstPosition = position
+				held = &storage.LockHeld{Key: storage.NewRowKey(tableID.resource, tableID.name, row), Holder: l.exclusiveLock(locks, tableID, row)}
 			}
 		})
-		for row, all := range here.sharers {
+		for row, holders := range locks.sharers {
 			position := set.position(row)
-			other, found := all.other(t)
-			if found && position != 0 && position < first {
-				first = position
-				held = &storage.LockHeld{Key: storage.NewRowKey(at.resource, at.name, row), Holder: other}
+			other, found := holders.otherHolder(t)
+			if found && position != 0 && position < firstPosition {
+				firstPosition = position
+				held = &storage.LockHeld{Key: storage.NewRowKey(tableID.resource, tableID.name, row), Holder: other}
 			}
 		}
 	}
 	if held != nil {
-		l.made.Store(nil) // Free the cached bulk: it may be large, and the branch may never be retried.
+		l.lastBulk.Store(nil) // Free the cached bulk: it may be large, and the branch may never be retried.
 		return held
 	}
 	return nil
@@ -239,39 +239,39 @@ func (l *lockTable) conflictOfBulk(t *txn, b *storage.Branch) error {
 // acquireBulk locks the rows of branch b for t as a bulk. The caller has already checked for conflicts.
 func (l *lockTable) acquireBulk(t *txn, b *storage.Branch) {
 	k, _ := l.bulkOf(b) // the lock key was validated before
-	l.made.CompareAndSwap(k, nil)
+	l.lastBulk.CompareAndSwap(k, nil)
 	l.bulks[b.ID] = k
-	for at, set := range k.sets {
-		here := l.at(at)
+	for tableID, set := range k.sets {
+		locks := l.tableLocksFor(tableID)
 		set.txn = t
-		l.count += set.count - here.overlap(set)
-		here.many = append(here.many, set)
+		l.count += set.count - locks.countOverlap(set)
+		locks.bulkSets = append(locks.bulkSets, set)
 	}
 }
 
 func (l *lockTable) releaseBulk(k *bulk) {
 	delete(l.bulks, k.branch)
-	for at, set := range k.sets {
-		here := l.tables[at]
-		here.many = slices.DeleteFunc(here.many, func(other *rowSet) bool { return other == set })
-		l.count -= set.count - here.overlap(set)
-		l.dropIfEmpty(at, here)
+	for tableID, set := range k.sets {
+		locks := l.tables[tableID]
+		locks.bulkSets = slices.DeleteFunc(locks.bulkSets, func(other *rowSet) bool { return other == set })
+		l.count -= set.count - locks.countOverlap(set)
+		l.dropIfEmpty(tableID, locks)
 	}
 }
 
-// overlap counts the rows of set that its transaction also holds in l.rows or in another rowSet. The lock count must
+// countOverlap counts the rows of set that its transaction also holds in l.rows or in another rowSet. The lock count must
 // include such rows only once.
-func (l *tableLocks) overlap(set *rowSet) int {
+func (l *tableLocks) countOverlap(set *rowSet) int {
 	rows := make(map[string]struct{})
 	l.eachOverlap(set, func(row string, _ *txn) { rows[row] = struct{}{} })
 	return len(rows)
 }
 
-// partOf returns the locks for a range of set's slots. It skips rows that are also in l.rows or in an earlier set, so
+// locksInSlots returns the locks for a range of set's slots. It skips rows that are also in l.rows or in an earlier set, so
 // that a scan reports each row once.
-func (l *tableLocks) partOf(set *rowSet, slots []uint64) (part []heldRow) {
-	place := slices.Index(l.many, set)
-	if place < 0 {
+func (l *tableLocks) locksInSlots(set *rowSet, slots []uint64) (locks []heldRow) {
+	setIndex := slices.Index(l.bulkSets, set)
+	if setIndex < 0 {
 		return nil // the set has been released
 	}
 	for _, slot := range slots {
@@ -279,9 +279,9 @@ func (l *tableLocks) partOf(set *rowSet, slots []uint64) (part []heldRow) {
 			continue
 		}
 		row := set.row(slot)
-		if _, elsewhere := l.rows[row]; !elsewhere && l.firstOf(row) == place {
-			part = append(part, heldRow{row, lockOf(set.txn, set.branch)})
+		if _, elsewhere := l.rows[row]; !elsewhere && l.firstSetWith(row) == setIndex {
+			locks = append(locks, heldRow{row, lockOf(set.txn, set.branch)})
 		}
 	}
-	return part
+	return locks
 }

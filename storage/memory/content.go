@@ -16,11 +16,11 @@ type content struct {
 	live            [shardCount]map[int64]*txn
 	locks           lockTable
 	due             dueIndex
-	order           buckets // index by id, for Scan
+	idIndex         buckets // index by id, for Scan
 	tombstones      tombstones
-	notes           map[note]string // copied on write, because snapshots share it
+	notes           map[noteKey]string // copied on write, because snapshots share it
 	idempotencyKeys idempotencyKeys
-	holdings        memoryUsage
+	usage           memoryUsage
 	// lastID is the latest transaction or branch id ever seen, in the order of storage.LaterID.
 	lastID int64
 	clock  int64 // the highest Batch.At, which drives expiry
@@ -39,18 +39,18 @@ type txn struct {
 	state *storage.State // immutable; each batch replaces it
 
 	// account is the memory account of the application that began the transaction.
-	holder *holding
-	bytes  int64 // this transaction's share of account.bytes
+	account *applicationUsage
+	bytes   int64 // this transaction's share of account.bytes
 
 	// dueAt is the time under which the due index lists the transaction, or 0.
-	dueAt  int64
-	beside [indexes]neighbours
+	dueAt int64
+	links [indexCount]neighbours
 }
 
 func newContent() *content {
 	c := &content{
-		locks: newLockTable(), due: dueIndex{newBuckets(byDue)}, order: newBuckets(byID),
-		tombstones: tombstones{cap: tombstoneCap}, holdings: memoryUsage{of: make(map[string]*holding)},
+		locks: newLockTable(), due: dueIndex{newBuckets(byDue)}, idIndex: newBuckets(byID),
+		tombstones: tombstones{cap: tombstoneCap}, usage: memoryUsage{byApplication: make(map[string]*applicationUsage)},
 	}
 	for i := range c.live {
 		c.live[i] = make(map[int64]*txn)
@@ -129,8 +129,8 @@ var notBegun storage.State
 // apply applies b atomically, and reports it to hook, which may be nil. It runs all checks before it changes anything,
 // so a refused batch leaves no trace.
 func (c *content) apply(b *storage.Batch, hook finishHook) error {
-	if isNotes(b) {
-		c.keepNotes(b.Notes)
+	if isNotesOnly(b) {
+		c.storeNotes(b.Notes)
 		reportProgress(hook, &notBegun, b)
 		return nil
 	}
@@ -148,12 +148,12 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if err := c.checkLocks(t, b); err != nil {
 		return err
 	}
-	if err := c.idempotencyKeys.take(b); err != nil { // This must be the last check, because it also makes the first change.
+	if err := c.idempotencyKeys.record(b); err != nil { // This must be the last check, because it also makes the first change.
 		return err
 	}
 
 	if c.snapshot != nil {
-		c.snapshot.keep(id, t)
+		c.snapshot.saveState(id, t)
 	}
 	c.lastID = storage.LaterID(c.lastID, next.Global.ID)
 	for i := range b.Add {
@@ -168,22 +168,22 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if t == nil {
 		t = &txn{}
 		c.live[shardOf(id)][id] = t
-		c.order.insert(t, id/idWidth)
+		c.idIndex.insert(t, id/idWidth)
 		c.globals++
 	}
 	c.branches += int64(len(next.Branches) - len(state.Branches))
 	t.state = next
-	c.holdings.add(t, b)
+	c.usage.add(t, b)
 	c.lock(t, b.Add)
 	c.unlock(b, state.Branches)
-	c.keepNotes(b.Notes)
+	c.storeNotes(b.Notes)
 
 	if b.Finish != nil {
 		c.due.move(t, 0)
-		c.order.remove(t, id/idWidth)
+		c.idIndex.remove(t, id/idWidth)
 		delete(c.live[shardOf(id)], id)
 		c.globals--
-		c.holdings.drop(t)
+		c.usage.drop(t)
 		c.tombstones.add(id, *b.Finish)
 		if hook != nil {
 			hook.Finished(state, b)
@@ -231,12 +231,12 @@ func (c *content) lock(t *txn, branches []storage.Branch) {
 
 // unlock releases the row locks of the branches that b unlocks or removes, or of all branches if b says so or finishes
 // the transaction. It considers both the existing branches and the branches that b adds.
-func (c *content) unlock(b *storage.Batch, had []storage.Branch) {
+func (c *content) unlock(b *storage.Batch, existing []storage.Branch) {
 	all := b.UnlockAll || b.Finish != nil
 	if !all && len(b.Unlock)+len(b.Remove) == 0 {
 		return
 	}
-	for _, branches := range [2][]storage.Branch{had, b.Add} {
+	for _, branches := range [2][]storage.Branch{existing, b.Add} {
 		for i := range branches {
 			branch := &branches[i]
 			if !branch.Locked {

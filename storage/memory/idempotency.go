@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// keyCap limits the number of idempotency keys, and so their memory to about 70 MB. At the limit, the keys that
+	// maxIdempotencyKeys limits the number of idempotency keys, and so their memory to about 70 MB. At the limit, the keys that
 	// expire first are evicted.
-	keyCap = 500_000
+	maxIdempotencyKeys = 500_000
 	// noteIdempotency is the kind of note under which a snapshot stores an idempotency key. Using notes lets releases
 	// without idempotency keys read the snapshot.
 	noteIdempotency = "claim"
@@ -23,18 +23,18 @@ type idempotencyKeys struct {
 	byKey map[[16]byte]*storage.Claim
 	// groups holds the keys by their second of expiry, in ascending order. Each group's slice is append-only, so a
 	// snapshot can share it.
-	seconds []keysOfSecond
+	groups []expiryGroup
 }
 
-// keysOfSecond holds the keys that expire in the second before end, a Unix time in milliseconds.
-type keysOfSecond struct {
+// expiryGroup holds the keys that expire in the second before end, a Unix time in milliseconds.
+type expiryGroup struct {
 	end  int64
 	keys []*storage.Claim
 }
 
 // record stores the idempotency key of b, if it has one. If the key is already known, it returns a *storage.Claimed,
 // unless b is a transaction copied from another store (Batch.Resume).
-func (c *idempotencyKeys) take(b *storage.Batch) error {
+func (c *idempotencyKeys) record(b *storage.Batch) error {
 	entry, ok := b.Claim()
 	if !ok {
 		return nil
@@ -54,25 +54,25 @@ func (c *idempotencyKeys) add(entry storage.Claim) {
 	if c.byKey == nil {
 		c.byKey = make(map[[16]byte]*storage.Claim)
 	}
-	if len(c.byKey) >= keyCap {
-		c.expire(c.seconds[0].end)
+	if len(c.byKey) >= maxIdempotencyKeys {
+		c.expire(c.groups[0].end)
 	}
 	end := (entry.ExpiresAt/1000 + 1) * 1000 // the next full second
-	i, found := slices.BinarySearchFunc(c.seconds, end, func(s keysOfSecond, end int64) int { return cmp.Compare(s.end, end) })
+	i, found := slices.BinarySearchFunc(c.groups, end, func(s expiryGroup, end int64) int { return cmp.Compare(s.end, end) })
 	if !found {
-		c.seconds = slices.Insert(c.seconds, i, keysOfSecond{end: end})
+		c.groups = slices.Insert(c.groups, i, expiryGroup{end: end})
 	}
-	c.seconds[i].keys = append(c.seconds[i].keys, &entry)
+	c.groups[i].keys = append(c.groups[i].keys, &entry)
 	c.byKey[entry.Key] = &entry
 }
 
 func (c *idempotencyKeys) expire(now int64) {
-	for len(c.seconds) > 0 && c.seconds[0].end <= now {
-		for _, entry := range c.seconds[0].keys {
+	for len(c.groups) > 0 && c.groups[0].end <= now {
+		for _, entry := range c.groups[0].keys {
 			delete(c.byKey, entry.Key)
 		}
-		c.seconds[0] = keysOfSecond{} // let the garbage collector free the keys
-		c.seconds = c.seconds[1:]
+		c.groups[0] = expiryGroup{} // let the garbage collector free the keys
+		c.groups = c.groups[1:]
 	}
 }
 
@@ -85,16 +85,16 @@ func (s *Store) expiresKeys(b *storage.Batch) bool {
 	if len(b.Add) > 0 || b.At <= s.clock {
 		return false
 	}
-	groups := s.idempotencyKeys.seconds
+	groups := s.idempotencyKeys.groups
 	return len(groups) > 0 && groups[0].end <= b.At
 }
 
 // writeIdempotencyKeys writes the keys to a snapshot as notes. It calls yield before each group, to let other
 // goroutines run.
-func writeIdempotencyKeys(out *bufio.Writer, seconds []keysOfSecond, between func()) {
-	for _, second := range seconds {
-		between()
-		for _, entry := range second.keys {
+func writeIdempotencyKeys(out *bufio.Writer, groups []expiryGroup, yield func()) {
+	for _, group := range groups {
+		yield()
+		for _, entry := range group.keys {
 			writeNote(out, storage.Note{Kind: noteIdempotency, Key: entry.Name(), Value: entry.String()})
 		}
 	}

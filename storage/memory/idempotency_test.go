@@ -36,11 +36,11 @@ func TestSnapshotKeepsIdempotencyKeys(t *testing.T) {
 func TestIdempotencyKeysAreBounded(t *testing.T) {
 	var c idempotencyKeys
 	var entry storage.Claim
-	for entry.ExpiresAt = range keyCap + 1 {
+	for entry.ExpiresAt = range maxIdempotencyKeys + 1 {
 		binary.PutVarint(entry.Key[:], entry.ExpiresAt)
 		c.add(entry)
 	}
-	require.Equal(t, keyCap+1-1000, len(c.byKey))
+	require.Equal(t, maxIdempotencyKeys+1-1000, len(c.byKey))
 	require.NotNil(t, c.byKey[entry.Key])
 }
 

@@ -24,12 +24,12 @@ type lockTable struct {
 	bulks map[int64]*bulk
 	// bulkFrom is the length from which a lock key is stored as a bulk.
 	bulkFrom int
-	// made caches the most recently built bulk. A bulk that was just checked for conflicts is usually locked next.
-	made atomic.Pointer[bulk]
+	// lastBulk caches the most recently built bulk. A bulk that was just checked for conflicts is usually locked next.
+	lastBulk atomic.Pointer[bulk]
 }
 
 func newLockTable() lockTable {
-	return lockTable{tables: make(map[table]*tableLocks), bulks: make(map[int64]*bulk), bulkFrom: bulkKey}
+	return lockTable{tables: make(map[table]*tableLocks), bulks: make(map[int64]*bulk), bulkFrom: minBulkKeyBytes}
 }
 
 // table identifies a database table by its resource id and its name.
@@ -37,8 +37,8 @@ type table struct{ resource, name string }
 
 // tableLocks holds the locked rows of one table. A transaction may hold the same row in several of these fields.
 type tableLocks struct {
-	rows map[string]holder // exclusive locks, by primary key
-	many []*rowSet         // exclusive locks of bulks, oldest first
+	rows     map[string]holder // exclusive locks, by primary key
+	bulkSets []*rowSet         // exclusive locks of bulks, oldest first
 	// sharers holds the shared locks, by primary key.
 	sharers map[string]sharers
 }
@@ -51,13 +51,13 @@ type holder struct {
 	branch int64
 	// refCount is how often the row occurs in the lock keys of the transaction's branches. The row is free when all of
 	// them have released it.
-	times int
+	refCount int
 }
 
-// place returns the table and the primary key under which a row is stored. Rows with the same storage.RowKey must get
+// rowLocation returns the table and the primary key under which a row is stored. Rows with the same storage.RowKey must get
 // the same result. So names that contain "^", the character of RowKey's separator, are joined into a RowKey and split
 // again.
-func place(resource, name, pk string) (table, string) {
+func rowLocation(resource, name, pk string) (table, string) {
 	if strings.IndexByte(resource, '^') >= 0 || strings.IndexByte(name, '^') >= 0 {
 		resource, name, pk = storage.NewRowKey(resource, name, pk).Split()
 	}
@@ -67,16 +67,16 @@ func place(resource, name, pk string) (table, string) {
 // conflict returns a *storage.LockHeld if a transaction other than t holds the row. t is nil if the transaction has not
 // begun yet. A request for a shared lock does not conflict with shared locks of the same group.
 func (l *lockTable) conflict(t *txn, resource, name, pk, group string, shared bool) error {
-	at, row := place(resource, name, pk)
-	here := l.tables[at]
-	if here == nil {
+	tableID, row := rowLocation(resource, name, pk)
+	locks := l.tables[tableID]
+	if locks == nil {
 		return nil
 	}
-	owner := here.owner(row)
+	owner := locks.owner(row)
 	if owner != nil && owner != t {
-		return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: l.holder(here, at, row)}
+		return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: l.exclusiveLock(locks, tableID, row)}
 	}
-	other, held := here.sharers[row].other(t)
+	other, held := locks.sharers[row].otherHolder(t)
 	if !held {
 		return nil
 	}
@@ -91,19 +91,19 @@ func (l *tableLocks) owner(row string) *txn {
 	if h, held := l.rows[row]; held {
 		return h.txn
 	}
-	if i := l.firstOf(row); i >= 0 {
-		return l.many[i].txn
+	if i := l.firstSetWith(row); i >= 0 {
+		return l.bulkSets[i].txn
 	}
 	return nil
 }
 
 // firstSetWith returns the index in l.bulkSets of the first rowSet that contains row, or -1.
-func (l *tableLocks) firstOf(row string) int {
-	if len(l.many) == 0 {
+func (l *tableLocks) firstSetWith(row string) int {
+	if len(l.bulkSets) == 0 {
 		return -1
 	}
 	sum := hash(row)
-	return slices.IndexFunc(l.many, func(set *rowSet) bool { return set.has(row, sum) })
+	return slices.IndexFunc(l.bulkSets, func(set *rowSet) bool { return set.has(row, sum) })
 }
 
 // acquire locks the rows of branch b for t. The caller has already checked for conflicts.
@@ -113,40 +113,40 @@ func (l *lockTable) acquire(t *txn, b *storage.Branch) {
 		return
 	}
 	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
-		at, row := place(b.ResourceID, name, pk)
-		here := l.at(at)
+		tableID, row := rowLocation(b.ResourceID, name, pk)
+		locks := l.tableLocksFor(tableID)
 		if group, shared := b.SharedAt(offset); shared {
-			l.acquireShared(here, row, sharer{t, b.ID, group})
+			l.acquireShared(locks, row, sharer{t, b.ID, group})
 			return nil
 		}
-		h, held := here.rows[row]
+		h, held := locks.rows[row]
 		if !held {
-			if here.firstOf(row) < 0 { // otherwise a bulk has already counted the row
+			if locks.firstSetWith(row) < 0 { // otherwise a bulk has already counted the row
 				l.count++
 			}
 			h = holder{txn: t, branch: b.ID}
 		}
-		h.times++
-		here.rows[row] = h
+		h.refCount++
+		locks.rows[row] = h
 		return nil
 	})
 }
 
-// at returns the locks of a table, and creates the entry if necessary.
-func (l *lockTable) at(at table) *tableLocks {
-	here := l.tables[at]
-	if here == nil {
-		here = &tableLocks{rows: make(map[string]holder)}
-		at.name = strings.Clone(at.name) // do not keep a long lock key alive
-		l.tables[at] = here
+// tableLocksFor returns the locks of a table, and creates the entry if necessary.
+func (l *lockTable) tableLocksFor(tableID table) *tableLocks {
+	locks := l.tables[tableID]
+	if locks == nil {
+		locks = &tableLocks{rows: make(map[string]holder)}
+		tableID.name = strings.Clone(tableID.name) // do not keep a long lock key alive
+		l.tables[tableID] = locks
 	}
-	return here
+	return locks
 }
 
 // dropIfEmpty removes the entry of a table that has no locks left.
-func (l *lockTable) dropIfEmpty(at table, here *tableLocks) {
-	if len(here.rows)+len(here.many)+len(here.sharers) == 0 {
-		delete(l.tables, at)
+func (l *lockTable) dropIfEmpty(tableID table, locks *tableLocks) {
+	if len(locks.rows)+len(locks.bulkSets)+len(locks.sharers) == 0 {
+		delete(l.tables, tableID)
 	}
 }
 
@@ -157,43 +157,43 @@ func (l *lockTable) release(b *storage.Branch) {
 		return
 	}
 	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
-		at, row := place(b.ResourceID, name, pk)
-		here := l.tables[at]
-		if here == nil {
+		tableID, row := rowLocation(b.ResourceID, name, pk)
+		locks := l.tables[tableID]
+		if locks == nil {
 			return nil
 		}
 		if _, shared := b.SharedAt(offset); shared {
-			l.releaseShared(here, row, b.ID)
-			l.dropIfEmpty(at, here)
+			l.releaseShared(locks, row, b.ID)
+			l.dropIfEmpty(tableID, locks)
 			return nil
 		}
-		h, held := here.rows[row]
+		h, held := locks.rows[row]
 		if !held {
 			return nil
 		}
-		if h.times > 1 {
-			h.times--
+		if h.refCount > 1 {
+			h.refCount--
 			if h.branch == b.ID {
 				h.branch = 0
 			}
-			here.rows[row] = h
+			locks.rows[row] = h
 			return nil
 		}
-		delete(here.rows, row)
-		if here.firstOf(row) < 0 {
+		delete(locks.rows, row)
+		if locks.firstSetWith(row) < 0 {
 			l.count--
 		}
-		l.dropIfEmpty(at, here)
+		l.dropIfEmpty(tableID, locks)
 		return nil
 	})
 }
 
-// holder describes the exclusive lock on a row, which must be locked. If several branches of the transaction hold the
+// exclusiveLock describes the exclusive lock on a row, which must be locked. If several branches of the transaction hold the
 // row, it names the earliest of them.
-func (l *lockTable) holder(here *tableLocks, at table, row string) storage.Lock {
-	h, held := here.rows[row]
-	if i := here.firstOf(row); i >= 0 {
-		set := here.many[i]
+func (l *lockTable) exclusiveLock(locks *tableLocks, tableID table, row string) storage.Lock {
+	h, held := locks.rows[row]
+	if i := locks.firstSetWith(row); i >= 0 {
+		set := locks.bulkSets[i]
 		if !held {
 			return lockOf(set.txn, set.branch)
 		}
@@ -202,7 +202,7 @@ func (l *lockTable) holder(here *tableLocks, at table, row string) storage.Lock 
 	// If the earliest branch is not known, search for it.
 	branches := h.txn.state.Branches
 	for i := 0; h.branch == 0 && i < len(branches); i++ {
-		if b := &branches[i]; b.Locked && l.names(b, at, row) {
+		if b := &branches[i]; b.Locked && l.locksExclusively(b, tableID, row) {
 			h.branch = b.ID
 		}
 	}
@@ -213,16 +213,16 @@ func lockOf(t *txn, branch int64) storage.Lock {
 	return storage.Lock{XID: t.state.XID, BranchID: branch, Status: t.state.Global.Status}
 }
 
-// names reports whether b's lock key lists the row for an exclusive lock.
-func (l *lockTable) names(b *storage.Branch, at table, row string) (found bool) {
+// locksExclusively reports whether b's lock key lists the row for an exclusive lock.
+func (l *lockTable) locksExclusively(b *storage.Branch, tableID table, row string) (found bool) {
 	if k := l.bulks[b.ID]; k != nil {
-		set := k.sets[at]
+		set := k.sets[tableID]
 		return set != nil && set.has(row, hash(row))
 	}
 	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // The lock key was validated before.
-		rowTable, key := place(b.ResourceID, name, pk)
+		rowTable, key := rowLocation(b.ResourceID, name, pk)
 		_, shared := b.SharedAt(offset)
-		if rowTable == at && key == row && !shared {
+		if rowTable == tableID && key == row && !shared {
 			found = true
 		}
 		return nil
@@ -234,7 +234,7 @@ func (l *lockTable) names(b *storage.Branch, at table, row string) (found bool) 
 func (s *Store) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return err
 	}
 	t, _ := s.find(xid)
@@ -252,18 +252,18 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 	s.mu.RLock()
 	locks := &s.content.locks
 	tables := maps.Clone(s.locks.tables)
-	err := s.open(ctx)
+	err := s.checkOpen(ctx)
 	s.mu.RUnlock()
 	if err != nil {
 		return err
 	}
-	for at, here := range tables {
-		for part := range locks.parts(&s.mu, here, at) {
+	for tableID, locksOfTable := range tables {
+		for part := range locks.lockChunks(&s.mu, locksOfTable, tableID) {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
 			for _, h := range part {
-				if !f(storage.NewRowKey(at.resource, at.name, h.row), h.lock) {
+				if !f(storage.NewRowKey(tableID.resource, tableID.name, h.row), h.lock) {
 					return nil
 				}
 			}
@@ -278,31 +278,31 @@ type heldRow struct {
 	lock storage.Lock
 }
 
-// parts iterates over the locks of one table in chunks. It holds mu only while it collects a chunk, so locks may change
+// lockChunks iterates over the locks of one table in chunks. It holds mu only while it collects a chunk, so locks may change
 // between two chunks.
-func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq[[]heldRow] {
+func (l *lockTable) lockChunks(mu *sync.RWMutex, locks *tableLocks, tableID table) iter.Seq[[]heldRow] {
 	return func(yield func([]heldRow) bool) {
-		exclusiveRow := func(row string, _ holder) heldRow { return heldRow{row, l.holder(here, at, row)} }
-		for part := range parts(mu, here.rows, exclusiveRow) {
+		exclusiveRow := func(row string, _ holder) heldRow { return heldRow{row, l.exclusiveLock(locks, tableID, row)} }
+		for part := range readInChunks(mu, locks.rows, exclusiveRow) {
 			if !yield(part) {
 				return
 			}
 		}
 
 		mu.RLock()
-		many := slices.Clone(here.many)
-		shared := here.sharers
+		bulkSets := slices.Clone(locks.bulkSets)
+		shared := locks.sharers
 		mu.RUnlock()
-		for part := range parts(mu, shared, sharedRows) {
+		for part := range readInChunks(mu, shared, sharedRows) {
 			if !yield(slices.Concat(part...)) {
 				return
 			}
 		}
 
-		for _, set := range many {
-			for slots := range slices.Chunk(set.slots, partSize) {
+		for _, set := range bulkSets {
+			for slots := range slices.Chunk(set.slots, scanChunkSize) {
 				mu.RLock()
-				part := here.partOf(set, slots)
+				part := locks.locksInSlots(set, slots)
 				mu.RUnlock()
 				if !yield(part) {
 					return

@@ -11,30 +11,30 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// note is the map key of a storage.Note. Notes are small durable records beside the transactions, such as access tokens
+// noteKey is the map key of a storage.Note. Notes are small durable records beside the transactions, such as access tokens
 // and audit records.
-type note struct{ kind, key string }
+type noteKey struct{ kind, key string }
 
-// isNotes reports whether b only writes notes, and belongs to no transaction.
-func isNotes(b *storage.Batch) bool {
+// isNotesOnly reports whether b only writes notes, and belongs to no transaction.
+func isNotesOnly(b *storage.Batch) bool {
 	return len(b.Notes) > 0 && b.XID == "" && b.Global == nil && len(b.Add) == 0 && b.Finish == nil
 }
 
-// keepNotes stores the notes of a Batch. A note with an empty value is deleted.
-func (c *content) keepNotes(all []storage.Note) {
-	if len(all) == 0 {
+// storeNotes stores the notes of a Batch. A note with an empty value is deleted.
+func (c *content) storeNotes(updates []storage.Note) {
+	if len(updates) == 0 {
 		return
 	}
 	// Copy the map, because a snapshot may share it. The map is small.
 	notes := maps.Clone(c.notes)
 	if notes == nil {
-		notes = make(map[note]string)
+		notes = make(map[noteKey]string)
 	}
-	for _, n := range all {
-		at := note{n.Kind, n.Key}
-		notes[at] = n.Value
+	for _, n := range updates {
+		key := noteKey{n.Kind, n.Key}
+		notes[key] = n.Value
 		if n.Value == "" {
-			delete(notes, at)
+			delete(notes, key)
 		}
 	}
 	c.notes = notes
@@ -49,14 +49,14 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return err
 	}
-	switch s.notes[note{n.Kind, n.Key}] {
+	switch s.notes[noteKey{n.Kind, n.Key}] {
 	case n.Value:
 		return nil
 	case old:
-		return s.count(s.apply(&storage.Batch{Notes: []storage.Note{n}}, nil))
+		return s.countBatch(s.apply(&storage.Batch{Notes: []storage.Note{n}}, nil))
 	}
 	return storage.ErrMoved
 }
@@ -65,20 +65,20 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 func (s *Store) Note(kind, key string) string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.notes[note{kind, key}]
+	return s.notes[noteKey{kind, key}]
 }
 
 // Notes implements storage.Movable.
 func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
-	return sortedNotes(s.notes, func(at note) bool { return at.kind == kind }), nil
+	return sortedNotes(s.notes, func(at noteKey) bool { return at.kind == kind }), nil
 }
 
-func sortedNotes(notes map[note]string, wanted func(note) bool) []storage.Note {
+func sortedNotes(notes map[noteKey]string, wanted func(noteKey) bool) []storage.Note {
 	list := []storage.Note{}
 	for at, value := range notes {
 		if wanted(at) {
@@ -92,8 +92,8 @@ func sortedNotes(notes map[note]string, wanted func(note) bool) []storage.Note {
 }
 
 // writeNotes writes the notes and the zero that ends their list. This is the last section of a snapshot that has notes.
-func writeNotes(out *bufio.Writer, notes map[note]string) {
-	for _, n := range sortedNotes(notes, func(note) bool { return true }) {
+func writeNotes(out *bufio.Writer, notes map[noteKey]string) {
+	for _, n := range sortedNotes(notes, func(noteKey) bool { return true }) {
 		writeNote(out, n)
 	}
 	out.WriteByte(0)
@@ -109,8 +109,8 @@ func writeNote(out *bufio.Writer, n storage.Note) {
 
 // notes reads the section that writeIdempotencyKeys and writeNotes wrote. It adds the idempotency keys to keys, and
 // returns the other notes. No note has an empty kind, so an empty kind marks the end.
-func (r *reader) notes(keys *idempotencyKeys) map[note]string {
-	notes := make(map[note]string)
+func (r *snapshotReader) notes(keys *idempotencyKeys) map[noteKey]string {
+	notes := make(map[noteKey]string)
 	for {
 		kind := r.text()
 		if kind == "" || r.err != nil {
@@ -121,7 +121,7 @@ func (r *reader) notes(keys *idempotencyKeys) map[note]string {
 		if entry, ok := storage.ParseClaim(value); ok && kind == noteIdempotency {
 			keys.add(entry)
 		} else {
-			notes[note{kind, key}] = value
+			notes[noteKey{kind, key}] = value
 		}
 	}
 }
@@ -130,13 +130,13 @@ func (r *reader) notes(keys *idempotencyKeys) map[note]string {
 func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return nil, s.open(ctx)
+	return nil, s.checkOpen(ctx)
 }
 
 // Outcomes implements storage.Movable. f may call the store.
 func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	s.mu.Lock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		s.mu.Unlock()
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 // misses of different batches.
 func (c *content) prefetch(batches []*storage.Batch) {
 	var (
-		ids   [chunk]int64
-		found [chunk]*txn
+		ids   [applyChunkSize]int64
+		found [applyChunkSize]*txn
 		sum   int
 	)
 	for _, b := range batches {

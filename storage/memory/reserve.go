@@ -25,32 +25,32 @@ const (
 	// refused. So small applications continue while the largest waits.
 	fullForLargest = 65
 	fullForAll     = 75
-	// reserveEvery is the minimum interval at which Refuse measures the memory.
-	reserveEvery = 50 * time.Millisecond
-	// watchEvery is the shortest pause between two rounds of Watch. After a garbage collection, Watch pauses at least
-	// collectionPause times as long as the collection took.
-	watchEvery      = 500 * time.Millisecond
-	collectionPause = 5
+	// measureInterval is the minimum interval at which Refuse measures the memory.
+	measureInterval = 50 * time.Millisecond
+	// minWatchPause is the shortest pause between two rounds of Watch. After a garbage collection, Watch pauses at least
+	// gcPauseFactor times as long as the collection took.
+	minWatchPause = 500 * time.Millisecond
+	gcPauseFactor = 5
 )
 
 // Reserve keeps a Store from outgrowing the memory limit of the process. When memory is nearly full, it refuses new
 // transactions and branches, starting with the application that uses the most. This leaves enough memory to finish the
 // open transactions.
 type Reserve struct {
-	store   *Store
-	log     *slog.Logger
-	limit   func() int64  // memory limit in bytes; math.MaxInt64 means none
-	live    func() uint64 // live heap after the last garbage collection
-	collect func()
-	nextAsk atomic.Int64  // time of Refuse's next measurement, in Unix nanoseconds
-	used    atomic.Uint64 // percentage of the limit in use, as float64 bits
+	store           *Store
+	log             *slog.Logger
+	limit           func() int64  // memory limit in bytes; math.MaxInt64 means none
+	live            func() uint64 // live heap after the last garbage collection
+	collect         func()
+	nextMeasurement atomic.Int64  // time of Refuse's next measurement, in Unix nanoseconds
+	used            atomic.Uint64 // percentage of the limit in use, as float64 bits
 
 	mu sync.Mutex
 	// lastLiveBytes is the last result of live. heldAtLastGC is the estimated size of all open transactions when that
 	// result was first seen.
-	collected uint64
-	heldThen  int64
-	warned    bool
+	lastLiveBytes uint64
+	heldAtLastGC  int64
+	warned        bool
 }
 
 // NewReserve returns a Reserve that guards s against the memory limit of this process.
@@ -71,11 +71,11 @@ func liveBytes() uint64 {
 // freed.
 func (r *Reserve) Refuse(b *storage.Batch) error {
 	now := time.Now().UnixNano()
-	// If the next measurement is more than reserveEvery away, the clock was set back, perhaps by hours. Measure at once
+	// If the next measurement is more than measureInterval away, the clock was set back, perhaps by hours. Measure at once
 	// in that case, too.
-	next := r.nextAsk.Load()
-	due := now >= next || next-now > int64(reserveEvery)
-	if due && r.nextAsk.CompareAndSwap(next, now+int64(reserveEvery)) {
+	next := r.nextMeasurement.Load()
+	due := now >= next || next-now > int64(measureInterval)
+	if due && r.nextMeasurement.CompareAndSwap(next, now+int64(measureInterval)) {
 		r.measure()
 	}
 
@@ -83,14 +83,14 @@ func (r *Reserve) Refuse(b *storage.Batch) error {
 	if !full || r.store.expiresKeys(b) {
 		return nil
 	}
-	application, its, all := r.store.held(b)
+	application, applicationBytes, totalBytes := r.store.usageOf(b)
 	size := int64(sizeOf(b))
 	allowedShare := (fullForAll - used) / (fullForAll - fullForLargest)
-	if float64(its+size) <= allowedShare*float64(all+size) {
+	if float64(applicationBytes+size) <= allowedShare*float64(totalBytes+size) {
 		return nil
 	}
 	return fmt.Errorf("%w: open transactions and their locks take %.0f %% of the %d MiB of memory that this server may use, %d MiB of it for the application %q: "+
-		"let its transactions end, or give the server more memory", storage.ErrFull, used, r.limit()>>20, its>>20, application)
+		"let its transactions end, or give the server more memory", storage.ErrFull, used, r.limit()>>20, applicationBytes>>20, application)
 }
 
 // Usage returns the percentage of the memory limit that is in use, and reports whether that causes refusals.
@@ -102,7 +102,7 @@ func (r *Reserve) Usage() (percent float64, full bool) {
 // Watch forces garbage collections while the memory counts as full, until stop is closed. Only a collection shows that
 // memory was freed, and a server that refuses work allocates too little to trigger one.
 func (r *Reserve) Watch(stop <-chan struct{}) {
-	pause := watchEvery
+	pause := minWatchPause
 	for {
 		select {
 		case <-stop:
@@ -113,7 +113,7 @@ func (r *Reserve) Watch(stop <-chan struct{}) {
 		if _, full := r.Usage(); full {
 			r.collect()
 		}
-		pause = max(watchEvery, collectionPause*time.Since(began))
+		pause = max(minWatchPause, gcPauseFactor*time.Since(began))
 		r.measure()
 	}
 }
@@ -127,16 +127,16 @@ func (r *Reserve) measure() {
 	limit := r.limit()
 	live := r.live()
 	r.store.mu.RLock()
-	held := r.store.holdings.all
+	held := r.store.usage.totalBytes
 	r.store.mu.RUnlock()
-	if live != r.collected {
-		r.collected = live
-		r.heldThen = held
+	if live != r.lastLiveBytes {
+		r.lastLiveBytes = live
+		r.heldAtLastGC = held
 	}
 
 	used := 0.0
 	if limit != math.MaxInt64 {
-		growth := max(0, held-r.heldThen)
+		growth := max(0, held-r.heldAtLastGC)
 		used = (float64(live) + float64(growth)) / float64(limit) * 100
 	}
 	r.used.Store(math.Float64bits(used))
@@ -145,22 +145,22 @@ func (r *Reserve) measure() {
 	case used >= fullForLargest && !r.warned:
 		r.warned = true
 		r.log.Warn("the memory is nearly full: the application with the most open transactions, and soon every application, cannot begin new ones until some have ended",
-			"limit_mib", limit>>20, "used_percent", int(used), "application", r.store.largest())
+			"limit_mib", limit>>20, "used_percent", int(used), "application", r.store.largestApplication())
 	case used < fullForLargest*9/10 && r.warned:
 		r.warned = false
 		r.log.Info("enough memory is free again: all new transactions and branches are accepted", "limit_mib", limit>>20, "used_percent", int(used))
 	}
 }
 
-// largest returns the application whose open transactions use the most memory.
-func (s *Store) largest() (application string) {
+// largestApplication returns the application whose open transactions use the most memory.
+func (s *Store) largestApplication() (application string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	most := int64(-1)
-	for _, h := range s.holdings.of {
-		if h.bytes > most {
+	maxBytes := int64(-1)
+	for _, h := range s.usage.byApplication {
+		if h.bytes > maxBytes {
 			application = h.application
-			most = h.bytes
+			maxBytes = h.bytes
 		}
 	}
 	return application

@@ -18,21 +18,21 @@ import (
 
 // beginWithData returns a batch that begins a transaction of application, with one branch that has dataBytes bytes of
 // data.
-func sized(application string, id int64, data int) *storage.Batch {
+func beginWithData(application string, id int64, dataBytes int) *storage.Batch {
 	b := begin(id, 1, 0)
 	b.Global.ApplicationID = application
-	b.Add = []storage.Branch{{ID: id + 1, ApplicationData: strings.Repeat("x", data)}}
+	b.Add = []storage.Branch{{ID: id + 1, ApplicationData: strings.Repeat("x", dataBytes)}}
 	return b
 }
 
 // storeWithReserve returns a store and its Reserve. The memory limit is 100 MiB, and *live is the size of the live
 // heap.
-func reserved(live *uint64, log *bytes.Buffer) (*Store, *Reserve) {
+func storeWithReserve(live *uint64, log *bytes.Buffer) (*Store, *Reserve) {
 	s := New()
 	r := NewReserve(s, slog.New(slog.NewTextHandler(log, nil)))
 	r.live = func() uint64 { return *live }
 	r.limit = func() int64 { return 100 << 20 }
-	r.nextAsk.Store(time.Now().UnixNano() + int64(reserveEvery)) // No time passes under synctest, so only the test triggers measurements.
+	r.nextMeasurement.Store(time.Now().UnixNano() + int64(measureInterval)) // No time passes under synctest, so only the test triggers measurements.
 	return s, r
 }
 
@@ -42,9 +42,9 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		live := uint64(0)
-		s, r := reserved(&live, &log)
+		s, r := storeWithReserve(&live, &log)
 		offer := func(application string, id int64, data int) error {
-			b := sized(application, id, data)
+			b := beginWithData(application, id, data)
 			if err := r.Refuse(b); err != nil {
 				return err
 			}
@@ -87,18 +87,18 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 func TestMemoryFilledSinceTheLastCollectionCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		live := uint64(60 << 20)
-		s, r := reserved(&live, new(bytes.Buffer))
+		s, r := storeWithReserve(&live, new(bytes.Buffer))
 		r.measure()
-		require.NoError(t, s.Apply(t.Context(), sized("large", 10, 10<<20)))
-		require.NoError(t, r.Refuse(sized("large", 20, 0)))
+		require.NoError(t, s.Apply(t.Context(), beginWithData("large", 10, 10<<20)))
+		require.NoError(t, r.Refuse(beginWithData("large", 20, 0)))
 		r.measure()
-		require.ErrorIs(t, r.Refuse(sized("large", 20, 0)), storage.ErrFull)
+		require.ErrorIs(t, r.Refuse(beginWithData("large", 20, 0)), storage.ErrFull)
 		live = 62 << 20 // a collection shows that much of the estimated growth was garbage
 		r.measure()
-		require.NoError(t, r.Refuse(sized("large", 20, 0)))
+		require.NoError(t, r.Refuse(beginWithData("large", 20, 0)))
 		require.NoError(t, s.Apply(t.Context(), finish(10, 1, 5)))
-		require.Zero(t, s.holdings.all)
-		require.Empty(t, s.holdings.of)
+		require.Zero(t, s.usage.totalBytes)
+		require.Empty(t, s.usage.byApplication)
 	})
 }
 
@@ -124,20 +124,20 @@ func TestHoldingsAreWhatTheHeapGrowsBy(t *testing.T) {
 			}
 		}
 		grown := heap() - before
-		t.Logf("%d rows: %d bytes are counted as %d", rows, grown, s.holdings.all)
-		assert.InDelta(t, 1, float64(s.holdings.all)/float64(grown), 0.3)
+		t.Logf("%d rows: %d bytes are counted as %d", rows, grown, s.usage.totalBytes)
+		assert.InDelta(t, 1, float64(s.usage.totalBytes)/float64(grown), 0.3)
 		runtime.KeepAlive(s)
 	}
 }
 
 func TestMemoryIsMeasuredWhenTheClockWasSetBack(t *testing.T) {
 	live := uint64(0)
-	_, r := reserved(&live, new(bytes.Buffer))
-	r.nextAsk.Store(0)
-	require.NoError(t, r.Refuse(sized("a", 10, 1)))
+	_, r := storeWithReserve(&live, new(bytes.Buffer))
+	r.nextMeasurement.Store(0)
+	require.NoError(t, r.Refuse(beginWithData("a", 10, 1)))
 	live = 99 << 20
 	synctest.Test(t, func(t *testing.T) { // synctest sets the clock to the year 2000
-		require.ErrorIs(t, r.Refuse(sized("a", 10, 1)), storage.ErrFull)
+		require.ErrorIs(t, r.Refuse(beginWithData("a", 10, 1)), storage.ErrFull)
 	})
 }
 
@@ -145,14 +145,14 @@ func TestRefusalsEndSoonAfterAPeak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		live := uint64(73 << 20)
 		collections := 0
-		_, r := reserved(&live, new(bytes.Buffer))
+		_, r := storeWithReserve(&live, new(bytes.Buffer))
 		r.collect = func() { live, collections = 10<<20, collections+1 }
 		r.measure()
-		require.ErrorIs(t, r.Refuse(sized("order", 10, 0)), storage.ErrFull)
+		require.ErrorIs(t, r.Refuse(beginWithData("order", 10, 0)), storage.ErrFull)
 		go r.Watch(t.Context().Done())
 		time.Sleep(time.Second)
 		synctest.Wait()
-		require.NoError(t, r.Refuse(sized("order", 10, 0)))
+		require.NoError(t, r.Refuse(beginWithData("order", 10, 0)))
 		time.Sleep(time.Minute)
 		require.Equal(t, 1, collections, "none while there is enough memory")
 	})

@@ -11,40 +11,40 @@ import (
 // the store's mutex.
 const idWidth = 1 << 10
 
-// scan is the cursor of a Store.Scan.
-type scan struct {
+// scanCursor is the cursor of a Store.Scan.
+type scanCursor struct {
 	// after is the id after which the scan continues. latest is the store's last id when the scan began. Later
 	// transactions are skipped, so that a stream of new transactions cannot keep the scan from ending.
 	after, latest int64
-	part          []*storage.State
+	states        []*storage.State
 }
 
 // scanNext fills cursor.states with the next transactions, sorted by id. At the end of the scan, cursor.states is
 // empty.
-func (s *Store) next(ctx context.Context, n *scan) error {
+func (s *Store) scanNext(ctx context.Context, cursor *scanCursor) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return err
 	}
-	if n.latest == 0 {
-		n.latest = s.lastID
+	if cursor.latest == 0 {
+		cursor.latest = s.lastID
 	}
-	n.part = n.part[:0]
-	for len(n.part) == 0 && n.after < math.MaxInt64 {
-		key, more := s.order.keys.from((n.after + 1) / idWidth)
+	cursor.states = cursor.states[:0]
+	for len(cursor.states) == 0 && cursor.after < math.MaxInt64 {
+		key, more := s.idIndex.keys.ceiling((cursor.after + 1) / idWidth)
 		if !more {
 			return nil
 		}
-		for t := range s.order.in(key) {
+		for t := range s.idIndex.in(key) {
 			id := t.state.Global.ID
-			predatesScan := storage.LaterID(n.latest, id) == n.latest
-			if id > n.after && predatesScan {
-				n.part = append(n.part, t.state)
+			predatesScan := storage.LaterID(cursor.latest, id) == cursor.latest
+			if id > cursor.after && predatesScan {
+				cursor.states = append(cursor.states, t.state)
 			}
 		}
-		n.after = key*idWidth + idWidth - 1 // the last id of this bucket
+		cursor.after = key*idWidth + idWidth - 1 // the last id of this bucket
 	}
-	sortByID(n.part)
+	sortByID(cursor.states)
 	return nil
 }

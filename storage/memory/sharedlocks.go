@@ -30,9 +30,9 @@ func (all sharers) find(branch int64) (int, bool) {
 	return slices.BinarySearchFunc(all, branch, func(s sharer, id int64) int { return cmp.Compare(s.branch, id) })
 }
 
-// other returns the lock of the first holder that does not belong to t, or false if there is none. The lock's Group
+// otherHolder returns the lock of the first holder that does not belong to t, or false if there is none. The lock's Group
 // stands for all holders outside of t: it is storage.SeveralGroups if their groups differ.
-func (all sharers) other(t *txn) (storage.Lock, bool) {
+func (all sharers) otherHolder(t *txn) (storage.Lock, bool) {
 	i := slices.IndexFunc(all, func(s sharer) bool { return s.txn != t })
 	if i < 0 {
 		return storage.Lock{}, false
@@ -58,32 +58,32 @@ func (s *Store) GroupsLocks() bool { return true }
 
 // acquireShared adds s to the holders of a shared lock on row. If the branch already holds the row in a different
 // group, its group becomes storage.SeveralGroups.
-func (l *lockTable) acquireShared(here *tableLocks, row string, s sharer) {
-	i, held := here.sharers[row].find(s.branch)
+func (l *lockTable) acquireShared(locks *tableLocks, row string, s sharer) {
+	i, held := locks.sharers[row].find(s.branch)
 	if held {
-		if own := &here.sharers[row][i]; own.group != s.group {
+		if own := &locks.sharers[row][i]; own.group != s.group {
 			own.group = storage.SeveralGroups
 		}
 		return
 	}
-	if here.sharers == nil {
-		here.sharers = make(map[string]sharers)
+	if locks.sharers == nil {
+		locks.sharers = make(map[string]sharers)
 	}
-	here.sharers[row] = slices.Insert(here.sharers[row], i, s)
+	locks.sharers[row] = slices.Insert(locks.sharers[row], i, s)
 	l.count++
 }
 
-func (l *lockTable) releaseShared(here *tableLocks, row string, branch int64) {
-	all := here.sharers[row]
+func (l *lockTable) releaseShared(locks *tableLocks, row string, branch int64) {
+	all := locks.sharers[row]
 	i, held := all.find(branch)
 	if !held {
 		return
 	}
 	l.count--
 	if len(all) == 1 {
-		delete(here.sharers, row)
+		delete(locks.sharers, row)
 	} else {
-		here.sharers[row] = slices.Delete(all, i, i+1)
+		locks.sharers[row] = slices.Delete(all, i, i+1)
 	}
 }
 

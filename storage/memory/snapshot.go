@@ -22,16 +22,16 @@ type Snapshot struct {
 	store           *Store
 	content         *content
 	cohorts         []*cohort
-	notes           map[note]string
-	idempotencyKeys []keysOfSecond
+	notes           map[noteKey]string
+	idempotencyKeys []expiryGroup
 	lastID          int64
 	clock           int64
 	// savedStates holds, for each shard that is not written yet, the original state of the transactions that have
 	// changed since the snapshot was taken. A nil state means that the transaction did not exist then.
-	found   [shardCount]map[int64]*storage.State
-	written [shardCount]bool
-	listed  []*storage.State // buffer that is reused for each shard
-	between func()           // yields the CPU to other goroutines
+	savedStates [shardCount]map[int64]*storage.State
+	written     [shardCount]bool
+	shardBuffer []*storage.State // buffer that is reused for each shard
+	yield       func()           // yields the CPU to other goroutines
 }
 
 // ErrSnapshotTaken is returned by Store.Snapshot if the previous snapshot has not been released.
@@ -50,10 +50,10 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 		content:         s.content,
 		cohorts:         s.tombstones.share(),
 		notes:           s.notes,
-		idempotencyKeys: slices.Clone(s.idempotencyKeys.seconds),
+		idempotencyKeys: slices.Clone(s.idempotencyKeys.groups),
 		lastID:          s.lastID,
 		clock:           s.clock,
-		between:         runtime.Gosched,
+		yield:           runtime.Gosched,
 	}
 	s.snapshot = n
 	return n, nil
@@ -62,65 +62,65 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 // Latest returns the time of the latest Batch in the snapshot, in Unix milliseconds, or 0 if there is none.
 func (n *Snapshot) Latest() int64 { return n.clock }
 
-// keep saves the state of transaction id before its first change, unless its shard is already written. t is nil if the
+// saveState saves the state of transaction id before its first change, unless its shard is already written. t is nil if the
 // transaction is about to begin. The caller must hold the store's mutex.
-func (n *Snapshot) keep(id int64, t *txn) {
+func (n *Snapshot) saveState(id int64, t *txn) {
 	i := shardOf(id)
 	if n.written[i] {
 		return
 	}
-	if _, kept := n.found[i][id]; kept {
+	if _, kept := n.savedStates[i][id]; kept {
 		return
 	}
-	if n.found[i] == nil {
-		n.found[i] = make(map[int64]*storage.State)
+	if n.savedStates[i] == nil {
+		n.savedStates[i] = make(map[int64]*storage.State)
 	}
 	if t == nil {
-		n.found[i][id] = nil
+		n.savedStates[i][id] = nil
 	} else {
-		n.found[i][id] = t.state
+		n.savedStates[i][id] = t.state
 	}
 }
 
-// take returns the transactions of shard i as they were when the snapshot was taken, sorted by id. It can be called
+// takeShard returns the transactions of shard i as they were when the snapshot was taken, sorted by id. It can be called
 // only once for each shard. The result is valid until the next call.
-func (n *Snapshot) take(i int) []*storage.State {
-	states, found := n.list(i)
-	for _, state := range found {
+func (n *Snapshot) takeShard(i int) []*storage.State {
+	states, saved := n.listShard(i)
+	for _, state := range saved {
 		if state != nil {
 			states = append(states, state)
 		}
 	}
 	sortByID(states)
-	n.listed = states
+	n.shardBuffer = states
 	// A transaction that changed after listShard had read it appears twice, with the same pointer.
 	return slices.Compact(states)
 }
 
 // listShard returns the transactions of shard i that were still unchanged when it read them, and the saved states of
 // the changed transactions. It marks the shard as written, so that saveState saves no more states for it.
-func (n *Snapshot) list(i int) (states []*storage.State, found map[int64]*storage.State) {
-	states = n.listed[:0]
+func (n *Snapshot) listShard(i int) (states []*storage.State, saved map[int64]*storage.State) {
+	states = n.shardBuffer[:0]
 	unchanged := func(id int64, t *txn) *storage.State {
-		if _, changed := n.found[i][id]; changed {
+		if _, changed := n.savedStates[i][id]; changed {
 			return nil
 		}
 		return t.state
 	}
-	for part := range parts(&n.store.mu, n.content.live[i], unchanged) {
+	for part := range readInChunks(&n.store.mu, n.content.live[i], unchanged) {
 		for _, state := range part {
 			if state != nil {
 				states = append(states, state)
 			}
 		}
-		n.between()
+		n.yield()
 	}
 	n.store.mu.Lock()
 	defer n.store.mu.Unlock()
 	n.written[i] = true
-	found = n.found[i]
-	n.found[i] = nil
-	return states, found
+	saved = n.savedStates[i]
+	n.savedStates[i] = nil
+	return states, saved
 }
 
 // Release ends the snapshot, so that the store stops saving states for it. It is idempotent.
@@ -146,8 +146,8 @@ const (
 // never yields keeps its CPU for 10 ms. A batch passes through several goroutines, so it could suffer that delay
 // several times.
 const (
-	statesAtOnce     = 64
-	tombstonesAtOnce = 2048
+	statesPerYield     = 64
+	tombstonesPerYield = 2048
 )
 
 // Write encodes the snapshot to w. It may be called only once. The format has no checksum, so the caller is responsible
@@ -166,9 +166,9 @@ func (n *Snapshot) Write(w io.Writer) error {
 	}
 
 	for i := range shardCount {
-		for j, state := range n.take(i) {
-			if j%statesAtOnce == 0 {
-				n.between()
+		for j, state := range n.takeShard(i) {
+			if j%statesPerYield == 0 {
+				n.yield()
 			}
 			encoded := storage.AppendState(buf[:0], state)
 			// The writer keeps any error, and later calls return it.
@@ -182,14 +182,14 @@ func (n *Snapshot) Write(w io.Writer) error {
 	out.WriteByte(0) // ends the list of transactions
 
 	for _, g := range n.cohorts {
-		if err := g.write(out, n.between); err != nil {
+		if err := g.write(out, n.yield); err != nil {
 			return err
 		}
 	}
 	out.WriteByte(0) // ends the list of cohorts
 
 	if hasNotes {
-		writeIdempotencyKeys(out, n.idempotencyKeys, n.between)
+		writeIdempotencyKeys(out, n.idempotencyKeys, n.yield)
 		writeNotes(out, n.notes)
 	}
 	return out.Flush()
@@ -197,14 +197,14 @@ func (n *Snapshot) Write(w io.Writer) error {
 
 // write encodes the cohort for a snapshot: the number of tombstones, the expiry time, and then each id with its
 // outcome.
-func (g *cohort) write(out *bufio.Writer, between func()) error {
+func (g *cohort) write(out *bufio.Writer, yield func()) error {
 	buf := binary.AppendUvarint(out.AvailableBuffer(), uint64(g.count))
 	if _, err := out.Write(binary.AppendVarint(buf, g.expiresAt)); err != nil {
 		return err
 	}
 	for i, id := range g.ids {
-		if i%tombstonesAtOnce == 0 {
-			between()
+		if i%tombstonesPerYield == 0 {
+			yield()
 		}
 		if id == 0 {
 			continue
@@ -243,7 +243,7 @@ func (s *Store) Become(other *Store) {
 // readContent decodes a snapshot and rebuilds the locks and indexes.
 func readContent(r io.Reader) (*content, error) {
 	c := newContent()
-	in := &reader{in: bufio.NewReaderSize(r, 1<<16)}
+	in := &snapshotReader{in: bufio.NewReaderSize(r, 1<<16)}
 	version := in.byte()
 	if in.err == nil && version != snapshotVersion && version != snapshotVersionWithNotes {
 		return nil, fmt.Errorf("%w: version %d, want %d or %d: written by another version of the program",
@@ -276,8 +276,8 @@ func readContent(r io.Reader) (*content, error) {
 // restoreAll restores the transactions received from states, and returns the first error. After an error it still
 // drains the channel, so that the sender does not block.
 func (c *content) restoreAll(states <-chan []*storage.State) (err error) {
-	for part := range states {
-		for _, state := range part {
+	for chunk := range states {
+		for _, state := range chunk {
 			if err != nil {
 				break // only drain the channel from now on
 			}
@@ -301,24 +301,24 @@ func (c *content) restore(state *storage.State) error {
 		return fmt.Errorf("%w: %w", ErrBadSnapshot, err)
 	}
 	c.lock(t, whole.Add)
-	c.holdings.add(t, whole)
+	c.usage.add(t, whole)
 	c.live[shardOf(id)][id] = t
-	c.order.insert(t, id/idWidth)
+	c.idIndex.insert(t, id/idWidth)
 	c.globals++
 	c.branches += int64(len(state.Branches))
 	c.due.move(t, state.Global.DueAt)
 	return nil
 }
 
-// reader decodes a snapshot. It keeps the first error in err, and a failed read returns a zero value.
-type reader struct {
+// snapshotReader decodes a snapshot. It keeps the first error in err, and a failed read returns a zero value.
+type snapshotReader struct {
 	in    *bufio.Reader
 	buf   []byte
 	err   error
 	texts storage.Texts
 }
 
-func (r *reader) fail(err error) {
+func (r *snapshotReader) fail(err error) {
 	if r.err == nil {
 		if err == io.EOF {
 			err = io.ErrUnexpectedEOF
@@ -327,7 +327,7 @@ func (r *reader) fail(err error) {
 	}
 }
 
-func (r *reader) byte() byte {
+func (r *snapshotReader) byte() byte {
 	b, err := r.in.ReadByte()
 	if err != nil {
 		r.fail(err)
@@ -335,7 +335,7 @@ func (r *reader) byte() byte {
 	return b
 }
 
-func (r *reader) varint() int64 {
+func (r *snapshotReader) varint() int64 {
 	v, err := binary.ReadVarint(r.in)
 	if err != nil {
 		r.fail(err)
@@ -344,7 +344,7 @@ func (r *reader) varint() int64 {
 	return v
 }
 
-func (r *reader) uvarint() uint64 {
+func (r *snapshotReader) uvarint() uint64 {
 	v, err := binary.ReadUvarint(r.in)
 	if err != nil {
 		r.fail(err)
@@ -353,16 +353,16 @@ func (r *reader) uvarint() uint64 {
 	return v
 }
 
-// fillAtOnce is the number of bytes by which fill grows its buffer in one step.
-const fillAtOnce = 1 << 20
+// fillStepBytes is the number of bytes by which fill grows its buffer in one step.
+const fillStepBytes = 1 << 20
 
 // fill reads n bytes into r.buf, and reports whether it succeeded. It grows the buffer only as data arrives, because a
 // corrupt length could be arbitrarily large. A fixed limit would not do: a valid transaction may exceed a GiB.
-func (r *reader) fill(n uint64) bool {
+func (r *snapshotReader) fill(n uint64) bool {
 	r.buf = r.buf[:0]
 	for n > 0 {
 		at := len(r.buf)
-		piece := int(min(n, fillAtOnce))
+		piece := int(min(n, fillStepBytes))
 		r.buf = slices.Grow(r.buf, piece)[:at+piece]
 		if _, err := io.ReadFull(r.in, r.buf[at:]); err != nil {
 			r.fail(err)
@@ -374,7 +374,7 @@ func (r *reader) fill(n uint64) bool {
 }
 
 // text reads a string that is preceded by its length.
-func (r *reader) text() string {
+func (r *snapshotReader) text() string {
 	if r.err != nil {
 		return ""
 	}
@@ -385,9 +385,9 @@ func (r *reader) text() string {
 }
 
 // states decodes the list of transactions, sends them to the channel in chunks, and closes the channel.
-func (r *reader) states(to chan<- []*storage.State) {
-	defer close(to)
-	var part []*storage.State
+func (r *snapshotReader) states(out chan<- []*storage.State) {
+	defer close(out)
+	var chunk []*storage.State
 	for {
 		size := r.uvarint()
 		if size == 0 || r.err != nil {
@@ -397,17 +397,17 @@ func (r *reader) states(to chan<- []*storage.State) {
 		if r.err != nil {
 			return
 		}
-		part = append(part, state)
-		if len(part) == partSize {
-			to <- part
-			part = make([]*storage.State, 0, partSize)
+		chunk = append(chunk, state)
+		if len(chunk) == scanChunkSize {
+			out <- chunk
+			chunk = make([]*storage.State, 0, scanChunkSize)
 		}
 	}
-	to <- part
+	out <- chunk
 }
 
 // state decodes a transaction whose encoding has n bytes.
-func (r *reader) state(n uint64) *storage.State {
+func (r *snapshotReader) state(n uint64) *storage.State {
 	if !r.fill(n) {
 		return nil
 	}
@@ -419,7 +419,7 @@ func (r *reader) state(n uint64) *storage.State {
 }
 
 // readCohorts decodes the list of cohorts, and adds them to stones.
-func (r *reader) readCohorts(stones *tombstones) {
+func (r *snapshotReader) readCohorts(stones *tombstones) {
 	for {
 		count := r.uvarint()
 		if count == 0 || r.err != nil {
@@ -428,12 +428,12 @@ func (r *reader) readCohorts(stones *tombstones) {
 		g := r.cohort(count)
 		stones.cohorts = append(stones.cohorts, g)
 		stones.count += g.count
-		stones.raise(len(stones.cohorts) - 1)
+		stones.updateHighest(len(stones.cohorts) - 1)
 	}
 }
 
 // cohort decodes a cohort of n tombstones.
-func (r *reader) cohort(n uint64) *cohort {
+func (r *snapshotReader) cohort(n uint64) *cohort {
 	g := newCohort(r.varint())
 	if r.err != nil {
 		return g

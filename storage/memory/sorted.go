@@ -53,8 +53,8 @@ func (s *sortedSet) remove(n int64) {
 	}
 }
 
-// from returns the lowest number that is at least n, or false if there is none.
-func (s *sortedSet) from(n int64) (int64, bool) {
+// ceiling returns the lowest number that is at least n, or false if there is none.
+func (s *sortedSet) ceiling(n int64) (int64, bool) {
 	if s.runs == nil {
 		return 0, false
 	}

@@ -15,7 +15,7 @@ func TestASortedSetAgreesWithASliceAndMovesFewNumbers(t *testing.T) {
 	var model []int64
 	toggle := func(n int64) {
 		i, there := slices.BinarySearch(model, n)
-		next, more := set.from(n)
+		next, more := set.ceiling(n)
 		require.Equal(t, i < len(model), more)
 		if more {
 			require.Equal(t, model[i], next)

@@ -18,8 +18,8 @@ type Store struct {
 	batches uint64
 	*content
 	// callbacks tracks the running callbacks of Submit, so that Close can wait for them.
-	answering sync.WaitGroup
-	finished  finishHook
+	callbacks sync.WaitGroup
+	hook      finishHook
 }
 
 var _ storage.Movable = (*Store)(nil)
@@ -36,50 +36,50 @@ type finishHook interface {
 // Observe registers a hook that is called for each batch that finishes a transaction. If the hook is a
 // storage.ProgressObserver, it gets the other batches too. The hook runs while the store's mutex is held. Call Observe
 // before the first batch is applied.
-func (s *Store) Observe(hook finishHook) { s.finished = hook }
+func (s *Store) Observe(hook finishHook) { s.hook = hook }
 
 // Apply implements storage.Store.
 func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 	}
-	return s.applied(b, func() {})
+	return s.applyThen(b, func() {})
 }
 
 // applyThen applies b. If that succeeds, it calls onSuccess while it still holds the mutex, so before any other batch
 // is applied.
-func (s *Store) applied(b *storage.Batch, then func()) error {
-	s.prepare(b)
+func (s *Store) applyThen(b *storage.Batch, onSuccess func()) error {
+	s.prepareBulks(b)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return storage.ErrClosed
 	}
-	if err := s.count(s.apply(b, s.finished)); err != nil {
+	if err := s.countBatch(s.apply(b, s.hook)); err != nil {
 		return err
 	}
-	then()
+	onSuccess()
 	return nil
 }
 
 // Submit implements storage.Store.
 func (s *Store) Submit(b *storage.Batch, done func(error)) error {
-	return s.applied(b, func() { s.answering.Go(func() { done(nil) }) })
+	return s.applyThen(b, func() { s.callbacks.Go(func() { done(nil) }) })
 }
 
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return true }
 
-// count increments the batch counter if err is nil, and returns err.
-func (s *Store) count(err error) error {
+// countBatch increments the batch counter if err is nil, and returns err.
+func (s *Store) countBatch(err error) error {
 	if err == nil {
 		s.batches++
 	}
 	return err
 }
 
-// chunk is the number of batches that ApplyAll applies before it releases the mutex for readers.
-const chunk = 64
+// applyChunkSize is the number of batches that ApplyAll applies before it releases the mutex for readers.
+const applyChunkSize = 64
 
 // ApplyAll applies batches in order, each one independently, and stores their results in errs, which must have the same
 // length. It also works on a closed store, because the Raft log keeps applying entries until it has stopped.
@@ -87,20 +87,20 @@ const chunk = 64
 // Batch.Parts splits a transaction's batch into a step and its notes. If the step is refused, these notes are refused
 // with the same error.
 func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
-	var step error
+	var stepErr error
 	for len(batches) > 0 {
-		n := min(chunk, len(batches))
+		n := min(applyChunkSize, len(batches))
 		for _, b := range batches[:n] {
-			s.prepare(b)
+			s.prepareBulks(b)
 		}
 		s.mu.Lock()
 		s.prefetch(batches[:n])
 		for i, b := range batches[:n] {
-			belongsToRefusedStep := step != nil && isNotes(b) && b.Revision != 0
+			belongsToRefusedStep := stepErr != nil && isNotesOnly(b) && b.Revision != 0
 			if !belongsToRefusedStep {
-				step = s.count(s.apply(b, s.finished))
+				stepErr = s.countBatch(s.apply(b, s.hook))
 			}
-			errs[i] = step
+			errs[i] = stepErr
 		}
 		s.mu.Unlock()
 		batches = batches[n:]
@@ -112,7 +112,7 @@ func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 // nothing, so a leader can reject b without writing a log entry. It accepts an unknown transaction, whose begin may
 // still be waiting in the log.
 func (s *Store) Check(b *storage.Batch) error {
-	s.prepare(b)
+	s.prepareBulks(b)
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.closed {
@@ -121,12 +121,12 @@ func (s *Store) Check(b *storage.Batch) error {
 	return s.check(b)
 }
 
-// prepare builds the bulk of a branch with very many rows in advance, so that this slow work is not done under the
+// prepareBulks builds the bulk of a branch with very many rows in advance, so that this slow work is not done under the
 // store's mutex.
-func (s *Store) prepare(b *storage.Batch) {
+func (s *Store) prepareBulks(b *storage.Batch) {
 	for i := range b.Add {
 		branch := &b.Add[i]
-		if !branch.Locked || len(branch.LockKey) < bulkKey {
+		if !branch.Locked || len(branch.LockKey) < minBulkKeyBytes {
 			continue
 		}
 		s.mu.RLock()
@@ -139,8 +139,8 @@ func (s *Store) prepare(b *storage.Batch) {
 	}
 }
 
-// open returns an error if the store is closed or ctx has ended. The caller must hold mu.
-func (s *Store) open(ctx context.Context) error {
+// checkOpen returns an error if the store is closed or ctx has ended. The caller must hold mu.
+func (s *Store) checkOpen(ctx context.Context) error {
 	if s.closed {
 		return storage.ErrClosed
 	}
@@ -151,7 +151,7 @@ func (s *Store) open(ctx context.Context) error {
 func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return storage.State{}, err
 	}
 	t, id := s.find(x)
@@ -168,7 +168,7 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	return s.due.due(now, limit), nil
@@ -176,15 +176,15 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 
 // Scan implements storage.Store. f may call the store.
 func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	n := scan{after: max(after, 0)}
+	cursor := scanCursor{after: max(after, 0)}
 	for {
-		if err := s.next(ctx, &n); err != nil {
+		if err := s.scanNext(ctx, &cursor); err != nil {
 			return err
 		}
-		if len(n.part) == 0 {
+		if len(cursor.states) == 0 {
 			return nil
 		}
-		for _, state := range n.part {
+		for _, state := range cursor.states {
 			if !f(*state) {
 				return nil
 			}
@@ -200,7 +200,7 @@ func sortByID(states []*storage.State) {
 func (s *Store) LastID(ctx context.Context) (int64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.lastID, s.open(ctx)
+	return s.lastID, s.checkOpen(ctx)
 }
 
 // Stats implements storage.Store. This store has no log, so each batch counts as one entry.
@@ -222,6 +222,6 @@ func (s *Store) Close() error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	s.answering.Wait()
+	s.callbacks.Wait()
 	return nil
 }

@@ -106,8 +106,8 @@ func checkIndexes(t *rapid.T, s *Store) {
 		resource, name, pk := row.Split()
 		here := s.locks.tables[table{resource, name}]
 		require.NotNil(t, here, row)
-		if here.firstOf(pk) < 0 { // a bulk counts a row only once, even if its branch lists the row several times
-			require.Equal(t, n, here.rows[pk].times, row)
+		if here.firstSetWith(pk) < 0 { // a bulk counts a row only once, even if its branch lists the row several times
+			require.Equal(t, n, here.rows[pk].refCount, row)
 		}
 	}
 	require.NoError(t, s.ScanLocks(context.Background(), func(row storage.RowKey, l storage.Lock) bool {
@@ -126,11 +126,11 @@ func checkIndexes(t *rapid.T, s *Store) {
 	require.Equal(t, globals, stats.Globals)
 	require.Equal(t, branches, stats.Branches)
 	var held int64
-	for _, h := range s.holdings.of {
+	for _, h := range s.usage.byApplication {
 		held += h.bytes
 		globals -= int64(h.transactions)
 	}
-	require.Equal(t, s.holdings.all, held)
+	require.Equal(t, s.usage.totalBytes, held)
 	require.Zero(t, globals, "who holds them")
 
 	xids, err := s.Due(context.Background(), 2_000, 100)
@@ -204,7 +204,7 @@ func TestRestoreRefusesEveryTruncation(t *testing.T) {
 // A snapshot lists even a large shard in small chunks, and batches that are applied between the chunks must not affect
 // it. In this test, transactions finish, change and begin each time the snapshot yields.
 func TestSnapshotLetsBatchesInBetween(t *testing.T) {
-	const live = 10*partSize + 1
+	const live = 10*scanChunkSize + 1
 	s := New()
 	var ids []int64
 	for id := int64(1); len(ids) < live; id++ {
@@ -223,7 +223,7 @@ func TestSnapshotLetsBatchesInBetween(t *testing.T) {
 	parts := 0
 	next := 0
 	newest := finished
-	n.between = func() {
+	n.yield = func() {
 		parts++
 		require.True(t, s.mu.TryLock(), "the store is locked between two parts")
 		s.mu.Unlock()
@@ -244,14 +244,14 @@ func TestSnapshotLetsBatchesInBetween(t *testing.T) {
 	require.NoError(t, n.Write(&got))
 	require.Equal(t, live, next)
 	require.True(t, bytes.Equal(want, got.Bytes()))
-	require.GreaterOrEqual(t, parts, live/partSize+live/statesAtOnce)
+	require.GreaterOrEqual(t, parts, live/scanChunkSize+live/statesPerYield)
 	n.Release()
 	require.NotEqual(t, want, snapshotOf(t, s))
 }
 
 func TestSnapshotLetsBatchesInBetweenTombstones(t *testing.T) {
 	g := newCohort(1)
-	for id := range int64(10 * tombstonesAtOnce) {
+	for id := range int64(10 * tombstonesPerYield) {
 		g.add(id+1, protocol.StatusCommitted)
 	}
 	parts := 0
@@ -349,8 +349,8 @@ func TestDueIndexLeavesNoGarbage(t *testing.T) {
 		require.NoError(t, s.Apply(context.Background(), begin(id, id, id+60_000)))
 		require.NoError(t, s.Apply(context.Background(), finish(id, 1, id)))
 	}
-	for _, index := range []buckets{s.due.buckets, s.order} {
-		assert.Empty(t, index.first)
+	for _, index := range []buckets{s.due.buckets, s.idIndex} {
+		assert.Empty(t, index.heads)
 		assert.Empty(t, slices.Collect(index.keys.all()))
 	}
 }
@@ -378,12 +378,12 @@ func TestManyBulks(t *testing.T) {
 		for row := range rows {
 			key += strconv.Itoa(1_000_000+i*rows+row) + ","
 		}
-		require.Greater(t, len(key), bulkKey)
+		require.Greater(t, len(key), minBulkKeyBytes)
 		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: testXID(7), Revision: uint64(i) + 1, At: 1, Add: []storage.Branch{{
 			ID: int64(i) + 8, ResourceID: "db", LockKey: key, Locked: true,
 		}}}))
 	}
-	require.Len(t, s.locks.bulks, equalBulks+1)
+	require.Len(t, s.locks.bulks, maxBulkComparisons+1)
 	require.Equal(t, branches*rows, s.locks.count)
 	require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: testXID(7), Revision: branches + 1, At: 1, Finish: steps[4].Finish}))
 	require.Empty(t, s.locks.tables)

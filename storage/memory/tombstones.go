@@ -48,15 +48,15 @@ func (t *tombstones) add(id int64, stone storage.Tombstone) {
 		t.cohorts[i] = t.cohorts[i].clone()
 	}
 	t.cohorts[i].add(id, stone.Outcome)
-	t.raise(i)
+	t.updateHighest(i)
 	t.count++
 	if t.count > t.cap {
 		t.drop(t.oldest())
 	}
 }
 
-// raise updates cohort.highest, starting at index from, after ids were added to that cohort.
-func (t *tombstones) raise(from int) {
+// updateHighest updates cohort.highest, starting at index from, after ids were added to that cohort.
+func (t *tombstones) updateHighest(from int) {
 	highest := int64(0)
 	if from > 0 {
 		highest = t.cohorts[from-1].highest
@@ -93,15 +93,15 @@ func (t *tombstones) drop(i int) {
 
 // oldest returns the index of the cohort with the oldest transactions. That is not always the cohort that expires
 // first: after the retention time has been shortened, the newest tombstones expire first.
-func (t *tombstones) oldest() (first int) {
+func (t *tombstones) oldest() (index int) {
 	for i, g := range t.cohorts {
-		latest := t.cohorts[first].latest
+		latest := t.cohorts[index].latest
 		isOlder := g.latest != latest && storage.LaterID(g.latest, latest) == latest
 		if isOlder {
-			first = i
+			index = i
 		}
 	}
-	return first
+	return index
 }
 
 // share returns the current cohorts, which the caller may read without the store's mutex. It marks them as shared, so

@@ -9,12 +9,12 @@ import (
 // memoryUsage estimates the memory that live transactions use, in total and for each application that began them.
 // Reserve uses it to decide which application to refuse when memory is short.
 type memoryUsage struct {
-	of  map[string]*holding
-	all int64
+	byApplication map[string]*applicationUsage
+	totalBytes    int64
 }
 
-// holding is the memory account of one application.
-type holding struct {
+// applicationUsage is the memory account of one application.
+type applicationUsage struct {
 	application  string
 	transactions int
 	bytes        int64
@@ -39,7 +39,7 @@ func sizeOf(b *storage.Batch) (bytes int) {
 		bytes += branchBytes + len(branch.LockKey) + len(branch.ApplicationData)
 		if branch.Locked && branch.LockKey != "" {
 			rows := 1 + strings.Count(branch.LockKey, ",") + strings.Count(branch.LockKey, ";")
-			if len(branch.LockKey) < bulkKey {
+			if len(branch.LockKey) < minBulkKeyBytes {
 				bytes += rows * rowBytes
 			} else {
 				bytes += rows * bulkRowBytes
@@ -57,44 +57,44 @@ func sizeOf(b *storage.Batch) (bytes int) {
 // add charges the size of b to t and its application. t.state must already include b. The memory of a removed branch
 // stays charged until the transaction finishes, which usually happens soon.
 func (h *memoryUsage) add(t *txn, b *storage.Batch) {
-	if t.holder == nil {
+	if t.account == nil {
 		application := t.state.Global.ApplicationID
-		t.holder = h.of[application]
-		if t.holder == nil {
-			t.holder = &holding{application: application}
-			h.of[application] = t.holder
+		t.account = h.byApplication[application]
+		if t.account == nil {
+			t.account = &applicationUsage{application: application}
+			h.byApplication[application] = t.account
 		}
-		t.holder.transactions++
+		t.account.transactions++
 	}
 	size := int64(sizeOf(b))
 	t.bytes += size
-	t.holder.bytes += size
-	h.all += size
+	t.account.bytes += size
+	h.totalBytes += size
 }
 
 // drop subtracts the memory of a finished transaction.
 func (h *memoryUsage) drop(t *txn) {
-	h.all -= t.bytes
-	t.holder.bytes -= t.bytes
-	t.holder.transactions--
-	if t.holder.transactions == 0 {
-		delete(h.of, t.holder.application)
+	h.totalBytes -= t.bytes
+	t.account.bytes -= t.bytes
+	t.account.transactions--
+	if t.account.transactions == 0 {
+		delete(h.byApplication, t.account.application)
 	}
 }
 
-// held returns the application that b's transaction belongs to, the bytes which that application uses, and the bytes
+// usageOf returns the application that b's transaction belongs to, the bytes which that application uses, and the bytes
 // that all applications use.
-func (s *Store) held(b *storage.Batch) (application string, its, all int64) {
+func (s *Store) usageOf(b *storage.Batch) (application string, applicationBytes, totalBytes int64) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if t, _ := s.find(b.XID); t != nil {
-		return t.holder.application, t.holder.bytes, s.holdings.all
+		return t.account.application, t.account.bytes, s.usage.totalBytes
 	}
 	if b.Global != nil {
 		application = b.Global.ApplicationID
 	}
-	if h := s.holdings.of[application]; h != nil {
-		its = h.bytes
+	if h := s.usage.byApplication[application]; h != nil {
+		applicationBytes = h.bytes
 	}
-	return application, its, s.holdings.all
+	return application, applicationBytes, s.usage.totalBytes
 }

@@ -63,28 +63,28 @@ func scan(ctx context.Context, store storage.Store) iter.Seq2[*storage.State, er
 func (c *copier) compareTransactions(ctx context.Context) error {
 	next, stop := iter.Pull2(scan(ctx, c.to))
 	defer stop()
-	var a, b []byte
-	for s, err := range scan(ctx, c.from) {
+	var sourceBytes, destBytes []byte
+	for source, err := range scan(ctx, c.from) {
 		if err != nil {
 			return err
 		}
-		t, err, more := next()
+		dest, err, more := next()
 		switch {
 		case err != nil:
 			return err
-		case !more || t.Global.ID > s.Global.ID:
-			return fmt.Errorf("%w: transaction %s is missing", ErrDiffers, s.XID)
-		case t.Global.ID < s.Global.ID:
-			return c.surplus(t)
+		case !more || dest.Global.ID > source.Global.ID:
+			return fmt.Errorf("%w: transaction %s is missing", ErrDiffers, source.XID)
+		case dest.Global.ID < source.Global.ID:
+			return c.surplusError(dest)
 		}
 		if keeper, dropsFields := c.to.Movable.(storage.Keeper); dropsFields {
-			kept := keeper.Kept(*s)
-			s = &kept
+			kept := keeper.Kept(*source)
+			source = &kept
 		}
-		a = storage.AppendState(a[:0], s)
-		b = storage.AppendState(b[:0], t)
-		if !bytes.Equal(a, b) {
-			return fmt.Errorf("%w: transaction %s: at the source %+v, at the destination %+v", ErrDiffers, s.XID, redacted(s), redacted(t))
+		sourceBytes = storage.AppendState(sourceBytes[:0], source)
+		destBytes = storage.AppendState(destBytes[:0], dest)
+		if !bytes.Equal(sourceBytes, destBytes) {
+			return fmt.Errorf("%w: transaction %s: at the source %+v, at the destination %+v", ErrDiffers, source.XID, redacted(source), redacted(dest))
 		}
 		c.Progress.add(1)
 	}
@@ -97,7 +97,7 @@ func (c *copier) compareTransactions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.surplus(extra)
+	return c.surplusError(extra)
 }
 
 // redacted returns a copy of s without database credentials, for use in error messages.
@@ -110,8 +110,8 @@ func redacted(s *storage.State) storage.State {
 	return t
 }
 
-// surplus returns the error for a transaction that exists only in the destination.
-func (c *copier) surplus(t *storage.State) error {
+// surplusError returns the error for a transaction that exists only in the destination.
+func (c *copier) surplusError(t *storage.State) error {
 	return fmt.Errorf("%w: the destination has transaction %s, and the source does not: a server used the source after an earlier attempt; empty the destination and copy again",
 		ErrDiffers, t.XID)
 }
@@ -131,7 +131,7 @@ func (d *digest) add(row storage.RowKey, l storage.Lock) {
 	}
 }
 
-func locksOf(ctx context.Context, store *retryingStore) (d digest, err error) {
+func lockDigest(ctx context.Context, store *retryingStore) (d digest, err error) {
 	err = store.scanLocks(ctx, func() { d = digest{} }, func(row storage.RowKey, l storage.Lock) bool {
 		d.add(row, l)
 		return true
@@ -140,11 +140,11 @@ func locksOf(ctx context.Context, store *retryingStore) (d digest, err error) {
 }
 
 func (c *copier) compareLocks(ctx context.Context) error {
-	from, err := locksOf(ctx, c.from)
+	from, err := lockDigest(ctx, c.from)
 	if err != nil {
 		return err
 	}
-	to, err := locksOf(ctx, c.to)
+	to, err := lockDigest(ctx, c.to)
 	if err != nil {
 		return err
 	}
@@ -152,11 +152,11 @@ func (c *copier) compareLocks(ctx context.Context) error {
 		return nil
 	}
 	return errors.Join(fmt.Errorf("%w: %d rows are locked at the source, %d at the destination, or by others", ErrDiffers, from.count, to.count),
-		c.findLock(ctx))
+		c.findMissingLock(ctx))
 }
 
-// findLock returns an error that describes a lock of the source which the destination lacks, or nil if it finds none.
-func (c *copier) findLock(ctx context.Context) (found error) {
+// findMissingLock returns an error that describes a lock of the source which the destination lacks, or nil if it finds none.
+func (c *copier) findMissingLock(ctx context.Context) (found error) {
 	err := c.from.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
 		var held *storage.LockHeld
 		err := c.to.CheckLocks(ctx, "", []storage.RowKey{row})
@@ -171,19 +171,19 @@ func (c *copier) findLock(ctx context.Context) (found error) {
 }
 
 func (c *copier) compareNotes(ctx context.Context) error {
-	for _, of := range copiedNotes {
-		from, err1 := c.from.Notes(ctx, of.kind)
-		to, err2 := c.to.Notes(ctx, of.kind)
+	for _, noteType := range copiedNotes {
+		from, err1 := c.from.Notes(ctx, noteType.kind)
+		to, err2 := c.to.Notes(ctx, noteType.kind)
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}
-		there := make(map[storage.Note]bool, len(to))
+		atDestination := make(map[storage.Note]bool, len(to))
 		for _, n := range to {
-			there[n] = true
+			atDestination[n] = true
 		}
 		for _, n := range from {
-			if !there[n] {
-				return fmt.Errorf("%w: the %s %q is missing", ErrDiffers, of.name, n.Key)
+			if !atDestination[n] {
+				return fmt.Errorf("%w: the %s %q is missing", ErrDiffers, noteType.name, n.Key)
 			}
 		}
 	}
@@ -191,24 +191,24 @@ func (c *copier) compareNotes(ctx context.Context) error {
 }
 
 func (c *copier) compareOutcomes(ctx context.Context) error {
-	there := make(map[int64]storage.Tombstone)
-	err := c.to.outcomes(ctx, nil, func(g storage.Outcome) bool {
-		there[g.ID] = g.Tombstone
+	atDestination := make(map[int64]storage.Tombstone)
+	err := c.to.scanOutcomes(ctx, nil, func(outcome storage.Outcome) bool {
+		atDestination[outcome.ID] = outcome.Tombstone
 		return true
 	})
 	if err != nil {
 		return err
 	}
 	var differs error
-	err = c.from.outcomes(ctx, nil, func(g storage.Outcome) bool {
-		if g.ExpiresAt <= c.Now {
+	err = c.from.scanOutcomes(ctx, nil, func(outcome storage.Outcome) bool {
+		if outcome.ExpiresAt <= c.Now {
 			return differs == nil
 		}
-		t, found := there[g.ID]
+		copied, found := atDestination[outcome.ID]
 		// The expiry times need not be equal: an earlier attempt may have copied the outcome as it was at that time.
-		if !found || t.Outcome != g.Outcome || t.ExpiresAt < g.ExpiresAt {
+		if !found || copied.Outcome != outcome.Outcome || copied.ExpiresAt < outcome.ExpiresAt {
 			differs = fmt.Errorf("%w: transaction %d ended as %s (known until %d), at the destination as %s (%d)",
-				ErrDiffers, g.ID, g.Outcome, g.ExpiresAt, t.Outcome, t.ExpiresAt)
+				ErrDiffers, outcome.ID, outcome.Outcome, outcome.ExpiresAt, copied.Outcome, copied.ExpiresAt)
 		}
 		return differs == nil
 	})

@@ -80,7 +80,7 @@ type copier struct {
 }
 
 func (c *copier) run(ctx context.Context) (Content, error) {
-	c.Progress.enter(lookAtSource, 0)
+	c.Progress.startStage(lookAtSource, 0)
 	if err := errors.Join(c.checkExclusive(ctx), Unfinished(ctx, c.from)); err != nil {
 		return Content{}, err
 	}
@@ -89,7 +89,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 		return content, err
 	}
 
-	c.Progress.enter("look at the destination", 0)
+	c.Progress.startStage("look at the destination", 0)
 	if err := c.checkSharedLocks(ctx); err != nil {
 		return content, err
 	}
@@ -97,26 +97,26 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 		return content, err
 	}
 
-	c.Progress.enter("copy the transactions", content.Transactions)
-	if err := c.transactions(ctx); err != nil {
+	c.Progress.startStage("copy the transactions", content.Transactions)
+	if err := c.copyTransactions(ctx); err != nil {
 		return content, err
 	}
 	if len(c.present) > 0 {
 		// Check these transactions before anything else is written, because the source may have changed since the
 		// earlier attempt.
-		c.Progress.enter("compare what an earlier attempt has written", content.Transactions)
+		c.Progress.startStage("compare what an earlier attempt has written", content.Transactions)
 		if err := c.compareTransactions(ctx); err != nil {
 			return content, err
 		}
 	}
-	if err := c.outcomes(ctx, content.Outcomes); err != nil {
+	if err := c.copyOutcomes(ctx, content.Outcomes); err != nil {
 		return content, err
 	}
-	if err := errors.Join(c.notes(ctx), c.lastID(ctx)); err != nil {
+	if err := errors.Join(c.copyNotes(ctx), c.copyLastID(ctx)); err != nil {
 		return content, err
 	}
 
-	c.Progress.enter("compare", content.Transactions)
+	c.Progress.startStage("compare", content.Transactions)
 	if err := c.compare(ctx); err != nil {
 		return content, err
 	}
@@ -124,7 +124,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 		return content, err
 	}
 
-	c.Progress.enter("finish", 0)
+	c.Progress.startStage("finish", 0)
 	// A note with an empty value is deleted, so this removes the mark of an unfinished copy.
 	return content, c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source})
 }
@@ -138,7 +138,7 @@ func (c *copier) checkExclusive(ctx context.Context) error {
 		}
 		if len(others) > 0 {
 			return fmt.Errorf("%w: %s has the %s open (%d in all); stop it; if it has died, wait until its lease has expired",
-				ErrInUse, who(others[0]), side.name, len(others))
+				ErrInUse, describeProcess(others[0]), side.name, len(others))
 		}
 	}
 	return nil
@@ -165,8 +165,8 @@ func (c *copier) checkSharedLocks(ctx context.Context) (refused error) {
 	return errors.Join(err, refused)
 }
 
-// who describes the process that has a store open, for an error message.
-func who(n storage.Node) string {
+// describeProcess describes the process that has a store open, for an error message.
+func describeProcess(n storage.Node) string {
 	if n.Address == "" {
 		return "another qiao store command"
 	}
@@ -203,15 +203,15 @@ func (c *copier) markUnfinished(ctx context.Context) error {
 	for id := range present { // present has at most one id here
 		return fmt.Errorf("%w: it has transactions (for instance %d) that are not from an interrupted copy of %s; choose another store, or empty this one", ErrNotEmpty, id, c.Source)
 	}
-	if err := noLocks(ctx, c.to); err != nil {
+	if err := checkNoLocks(ctx, c.to); err != nil {
 		return err
 	}
 	return c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source, Value: "begun"})
 }
 
-// noLocks returns ErrNotEmpty if the destination has row locks. They may belong to a transaction that another program
+// checkNoLocks returns ErrNotEmpty if the destination has row locks. They may belong to a transaction that another program
 // has not stored yet.
-func noLocks(ctx context.Context, store *retryingStore) (held error) {
+func checkNoLocks(ctx context.Context, store *retryingStore) (held error) {
 	err := store.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
 		held = fmt.Errorf("%w: it has row locks: %w; choose another, or empty it", ErrNotEmpty, &storage.LockHeld{Key: row, Holder: l})
 		return false
@@ -232,11 +232,11 @@ func Unfinished(ctx context.Context, store storage.Movable) error {
 	return fmt.Errorf("%w of %s: some of its transactions may be missing; run the same copy again, or empty the store", ErrUnfinished, marks[0].Key)
 }
 
-// transactions copies the open transactions that the destination does not have yet.
-func (c *copier) transactions(ctx context.Context) error {
+// copyTransactions copies the open transactions that the destination does not have yet.
+func (c *copier) copyTransactions(ctx context.Context) error {
 	w := newWriters(c.Parallel)
 	err := c.from.Scan(ctx, 0, func(s storage.State) bool {
-		if _, there := c.present[s.Global.ID]; there {
+		if _, copied := c.present[s.Global.ID]; copied {
 			c.Progress.add(1)
 			return true
 		}
@@ -252,18 +252,18 @@ func (c *copier) transactions(ctx context.Context) error {
 	return errors.Join(err, w.wait())
 }
 
-// outcomes copies the unexpired outcomes of finished transactions. total is their number, for the progress report.
-func (c *copier) outcomes(ctx context.Context, total int64) error {
+// copyOutcomes copies the unexpired outcomes of finished transactions. total is their number, for the progress report.
+func (c *copier) copyOutcomes(ctx context.Context, total int64) error {
 	w := newWriters(c.Parallel)
-	begin := func() { c.Progress.enter("copy the outcomes of finished transactions", total) }
-	err := c.from.outcomes(ctx, begin, func(g storage.Outcome) bool {
-		if g.ExpiresAt <= c.Now {
+	begin := func() { c.Progress.startStage("copy the outcomes of finished transactions", total) }
+	err := c.from.scanOutcomes(ctx, begin, func(outcome storage.Outcome) bool {
+		if outcome.ExpiresAt <= c.Now {
 			return true
 		}
 		return w.write(ctx, func() error {
 			// ErrMoved means that the outcome is already there. compare verifies it later.
-			if err := c.to.Apply(ctx, g.Whole()); err != nil && !errors.Is(err, storage.ErrMoved) {
-				return fmt.Errorf("write the outcome of transaction %d: %w", g.ID, err)
+			if err := c.to.Apply(ctx, outcome.Whole()); err != nil && !errors.Is(err, storage.ErrMoved) {
+				return fmt.Errorf("write the outcome of transaction %d: %w", outcome.ID, err)
 			}
 			c.Progress.add(1)
 			return nil
@@ -278,9 +278,9 @@ var copiedNotes = []struct{ kind, name string }{
 	{storage.NotePeople, "list of accounts"}, {storage.NoteToken, "access token"},
 }
 
-func (c *copier) notes(ctx context.Context) error {
-	for _, of := range copiedNotes {
-		notes, err := c.from.Notes(ctx, of.kind)
+func (c *copier) copyNotes(ctx context.Context) error {
+	for _, noteType := range copiedNotes {
+		notes, err := c.from.Notes(ctx, noteType.kind)
 		for _, n := range notes {
 			err = errors.Join(err, c.to.PutNote(ctx, n))
 		}
@@ -288,21 +288,21 @@ func (c *copier) notes(ctx context.Context) error {
 			return err
 		}
 	}
-	return c.withdrawTokens(ctx)
+	return c.deleteRevokedTokens(ctx)
 }
 
-// withdrawTokens deletes the access tokens that an earlier attempt has copied, and that have since been revoked at the
+// deleteRevokedTokens deletes the access tokens that an earlier attempt has copied, and that have since been revoked at the
 // source.
-func (c *copier) withdrawTokens(ctx context.Context) error {
+func (c *copier) deleteRevokedTokens(ctx context.Context) error {
 	if c.present == nil {
 		return nil
 	}
 	valid, err1 := c.from.Notes(ctx, storage.NoteToken)
-	there, err2 := c.to.Notes(ctx, storage.NoteToken)
+	copied, err2 := c.to.Notes(ctx, storage.NoteToken)
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
-	for _, n := range there {
+	for _, n := range copied {
 		if slices.Contains(valid, n) {
 			continue
 		}
@@ -313,22 +313,22 @@ func (c *copier) withdrawTokens(ctx context.Context) error {
 	return nil
 }
 
-// lastID raises the destination's last id to the source's. Otherwise the destination could reuse the id of a
+// copyLastID raises the destination's last id to the source's. Otherwise the destination could reuse the id of a
 // transaction or branch that no longer exists.
-func (c *copier) lastID(ctx context.Context) error {
-	last, err := c.from.LastID(ctx)
+func (c *copier) copyLastID(ctx context.Context) error {
+	sourceLast, err := c.from.LastID(ctx)
 	if err != nil {
 		return err
 	}
-	if last == 0 {
+	if sourceLast == 0 {
 		return nil
 	}
-	there, err := c.to.LastID(ctx)
+	destLast, err := c.to.LastID(ctx)
 	if err != nil {
 		return err
 	}
-	if storage.LaterID(there, last) == there {
+	if storage.LaterID(destLast, sourceLast) == destLast {
 		return nil // the destination's id is already at least as late
 	}
-	return c.to.Apply(ctx, storage.Used(last))
+	return c.to.Apply(ctx, storage.Used(sourceLast))
 }

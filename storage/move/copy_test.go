@@ -31,7 +31,7 @@ const (
 
 // filledStore returns a store with transactions of each kind, and with the other data that a long-running store
 // collects.
-func filled(t testing.TB) *memory.Store {
+func filledStore(t testing.TB) *memory.Store {
 	t.Helper()
 	s := memory.New()
 	apply := func(b *storage.Batch) { require.NoError(t, s.Apply(t.Context(), b)) }
@@ -81,7 +81,7 @@ func content(t testing.TB, s storage.Movable) Content {
 func options() Options { return Options{Source: source, Now: now} }
 
 func TestCopy(t *testing.T) {
-	from, to := filled(t), memory.New()
+	from, to := filledStore(t), memory.New()
 	progress := new(Progress)
 	o := options()
 	o.Progress = progress
@@ -111,7 +111,7 @@ func statesOf(t *testing.T, s *memory.Store) []storage.State {
 }
 
 // failingStore fails after a given number of writes. It can also report that other nodes have it open.
-type frail struct {
+type failingStore struct {
 	*memory.Store
 	writes atomic.Int64
 	others []storage.Node
@@ -119,22 +119,22 @@ type frail struct {
 
 var errBroken = errors.New("the cable was pulled")
 
-func (f *frail) Apply(ctx context.Context, b *storage.Batch) error {
+func (f *failingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	if f.writes.Add(-1) < 0 {
 		return errBroken
 	}
 	return f.Store.Apply(ctx, b)
 }
 
-func (f *frail) Others(context.Context) ([]storage.Node, error) { return f.others, nil }
+func (f *failingStore) Others(context.Context) ([]storage.Node, error) { return f.others, nil }
 
 // busyStore refuses each Batch a few times.
-type busy struct {
+type busyStore struct {
 	*memory.Store
 	refusals atomic.Int64
 }
 
-func (b *busy) Apply(ctx context.Context, batch *storage.Batch) error {
+func (b *busyStore) Apply(ctx context.Context, batch *storage.Batch) error {
 	if b.refusals.Add(-1) >= 0 {
 		return fmt.Errorf("%w: too many requests", storage.ErrUnavailable)
 	}
@@ -142,8 +142,8 @@ func (b *busy) Apply(ctx context.Context, batch *storage.Batch) error {
 }
 
 func TestCopyWaitsForABusyStore(t *testing.T) {
-	from := filled(t)
-	to := &busy{Store: memory.New()}
+	from := filledStore(t)
+	to := &busyStore{Store: memory.New()}
 	to.refusals.Store(30)
 	got, err := Copy(t.Context(), from, to, options())
 	require.NoError(t, err)
@@ -151,19 +151,19 @@ func TestCopyWaitsForABusyStore(t *testing.T) {
 
 	impatient := options()
 	impatient.Patience = 1
-	to = &busy{Store: memory.New()}
+	to = &busyStore{Store: memory.New()}
 	to.refusals.Store(1 << 40)
 	_, err = Copy(t.Context(), from, to, impatient)
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 }
 
 // slowStore takes minutes for each transaction of a scan, and interrupts its first scan with an error.
-type slow struct {
+type slowStore struct {
 	*memory.Store
 	broken bool
 }
 
-func (s *slow) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+func (s *slowStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	n := 0
 	first := !s.broken
 	s.broken = true
@@ -173,7 +173,7 @@ func (s *slow) Scan(ctx context.Context, after int64, f func(storage.State) bool
 		return f(state) && !(first && n == 5)
 	})
 	if first {
-		return errMute
+		return errNoReply
 	}
 	return err
 }
@@ -181,37 +181,37 @@ func (s *slow) Scan(ctx context.Context, after int64, f func(storage.State) bool
 // A scan that makes progress may take longer than the time limit for an unavailable store.
 func TestCopyOfALongList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		from := filled(t)
-		got, err := Copy(t.Context(), &slow{Store: from}, memory.New(), options())
+		from := filledStore(t)
+		got, err := Copy(t.Context(), &slowStore{Store: from}, memory.New(), options())
 		require.NoError(t, err)
 		require.Equal(t, content(t, from), got)
 	})
 }
 
 // stuckStore fails each scan of its locks after the first lock, for much longer than Copy should keep retrying.
-type stuck struct {
+type stuckStore struct {
 	*memory.Store
 	tries int
 }
 
-func (s *stuck) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
+func (s *stuckStore) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
 	s.tries++
 	if s.tries > 10_000 {
 		return s.Store.ScanLocks(ctx, f)
 	}
 	_ = s.Store.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool { f(row, l); return false })
-	return errMute
+	return errNoReply
 }
 
 func TestCopyOfAListThatNeverEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := Copy(t.Context(), &stuck{Store: filled(t)}, memory.New(), options())
-		require.ErrorIs(t, err, errMute)
+		_, err := Copy(t.Context(), &stuckStore{Store: filledStore(t)}, memory.New(), options())
+		require.ErrorIs(t, err, errNoReply)
 	})
 }
 
 // flakyStore interrupts each kind of read once, in the middle. It also reports the outcome of a write as unknown.
-type mute struct {
+type flakyStore struct {
 	*memory.Store
 	progress *Progress
 	broken   map[string]bool
@@ -220,9 +220,9 @@ type mute struct {
 	waits    []string
 }
 
-var errMute = fmt.Errorf("%w: no answer for 5 s", storage.ErrUnavailable)
+var errNoReply = fmt.Errorf("%w: no answer for 5 s", storage.ErrUnavailable)
 
-func (m *mute) breaks(what string) bool {
+func (m *flakyStore) breaks(what string) bool {
 	if m.broken[what] {
 		m.waits = append(m.waits, m.progress.Step().Waits)
 	}
@@ -231,51 +231,51 @@ func (m *mute) breaks(what string) bool {
 	return first
 }
 
-func (m *mute) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+func (m *flakyStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	first := m.breaks("scan")
 	n := 0
 	err := m.Store.Scan(ctx, after, func(s storage.State) bool { n++; return f(s) && !(first && n == 3) })
 	if first {
-		return errMute
+		return errNoReply
 	}
 	return err
 }
 
-func (m *mute) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
+func (m *flakyStore) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
 	first := m.breaks("locks")
 	n := 0
 	err := m.Store.ScanLocks(ctx, func(r storage.RowKey, l storage.Lock) bool { n++; return f(r, l) && !(first && n == 3) })
 	if first {
-		return errMute
+		return errNoReply
 	}
 	return err
 }
 
-func (m *mute) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
+func (m *flakyStore) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	first := m.breaks("outcomes")
 	n := 0
 	err := m.Store.Outcomes(ctx, func(o storage.Outcome) bool { n++; return f(o) && !(first && n == 3) })
 	if first {
-		return errMute
+		return errNoReply
 	}
 	return err
 }
 
-func (m *mute) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
+func (m *flakyStore) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 	if m.breaks("notes") {
-		return nil, errMute
+		return nil, errNoReply
 	}
 	return m.Store.Notes(ctx, kind)
 }
 
-func (m *mute) LastID(ctx context.Context) (int64, error) {
+func (m *flakyStore) LastID(ctx context.Context) (int64, error) {
 	if m.breaks("last id") {
-		return 0, errMute
+		return 0, errNoReply
 	}
 	return m.Store.LastID(ctx)
 }
 
-func (m *mute) Apply(ctx context.Context, b *storage.Batch) error {
+func (m *flakyStore) Apply(ctx context.Context, b *storage.Batch) error {
 	m.mu.Lock()
 	first := !m.unsure[b.XID]
 	m.unsure[b.XID] = true
@@ -290,25 +290,25 @@ func (m *mute) Apply(ctx context.Context, b *storage.Batch) error {
 func TestCopyWaitsForAStoreThatDoesNotAnswer(t *testing.T) {
 	o := options()
 	o.Progress = new(Progress)
-	from := &mute{Store: filled(t), progress: o.Progress, broken: map[string]bool{}}
-	to := &mute{Store: memory.New(), progress: o.Progress, broken: map[string]bool{}, unsure: map[string]bool{}}
+	from := &flakyStore{Store: filledStore(t), progress: o.Progress, broken: map[string]bool{}}
+	to := &flakyStore{Store: memory.New(), progress: o.Progress, broken: map[string]bool{}, unsure: map[string]bool{}}
 	got, err := Copy(t.Context(), from, to, o)
 	require.NoError(t, err)
 	require.Equal(t, content(t, from.Store), got)
-	require.Contains(t, from.waits, "the source does not answer: "+errMute.Error())
-	require.Contains(t, to.waits, "the destination does not answer: "+errMute.Error())
+	require.Contains(t, from.waits, "the source does not answer: "+errNoReply.Error())
+	require.Contains(t, to.waits, "the destination does not answer: "+errNoReply.Error())
 	require.Empty(t, o.Progress.Step().Waits)
 }
 
 // noCommasStore cannot store commas in the names of transactions.
-type plain struct{ *memory.Store }
+type noCommasStore struct{ *memory.Store }
 
-func (plain) Kept(s storage.State) storage.State {
+func (noCommasStore) Kept(s storage.State) storage.State {
 	s.Global.Name = strings.ReplaceAll(s.Global.Name, ",", "?")
 	return s
 }
 
-func (p plain) Apply(ctx context.Context, b *storage.Batch) error {
+func (p noCommasStore) Apply(ctx context.Context, b *storage.Batch) error {
 	if b.Global != nil {
 		other, kept := *b, p.Kept(storage.State{Global: *b.Global})
 		other.Global = &kept.Global
@@ -320,23 +320,23 @@ func (p plain) Apply(ctx context.Context, b *storage.Batch) error {
 // The copy succeeds even if the destination cannot store some characters of a descriptive text, such as a transaction's
 // name.
 func TestCopyToAStoreThatLacksCharacters(t *testing.T) {
-	from := filled(t)
+	from := filledStore(t)
 	require.NoError(t, from.Apply(t.Context(), &storage.Batch{XID: "a:1:901", Global: &storage.Global{ID: 901, Name: "buy, pay"}}))
-	_, err := Copy(t.Context(), from, plain{memory.New()}, options())
+	_, err := Copy(t.Context(), from, noCommasStore{memory.New()}, options())
 	require.NoError(t, err)
 }
 
 // deniedStore refuses writes, because its database user lacks a permission.
-type denied struct{ *memory.Store }
+type deniedStore struct{ *memory.Store }
 
-func (denied) Apply(context.Context, *storage.Batch) error {
+func (deniedStore) Apply(context.Context, *storage.Batch) error {
 	return fmt.Errorf("%w: %w", storage.ErrUnavailable, storage.Lasting("no right to INSERT"))
 }
 
 func TestCopyDoesNotWaitForWhatDoesNotPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		_, err := Copy(t.Context(), filled(t), denied{memory.New()}, options())
+		_, err := Copy(t.Context(), filledStore(t), deniedStore{memory.New()}, options())
 		require.ErrorContains(t, err, "no right to INSERT")
 		require.Equal(t, began, time.Now())
 	})
@@ -344,10 +344,10 @@ func TestCopyDoesNotWaitForWhatDoesNotPass(t *testing.T) {
 
 // Wherever a copy is interrupted, the destination is marked as unfinished, and the next attempt completes the copy.
 func TestCopyGoesOn(t *testing.T) {
-	from := filled(t)
+	from := filledStore(t)
 	want := content(t, from)
 	for writes := range int64(22) {
-		to := &frail{Store: memory.New()}
+		to := &failingStore{Store: memory.New()}
 		to.writes.Store(writes)
 		_, err := Copy(t.Context(), from, to, options())
 		if writes == 21 {
@@ -370,28 +370,28 @@ func TestCopyGoesOn(t *testing.T) {
 
 func TestCopyRefuses(t *testing.T) {
 	t.Run("a destination with transactions", func(t *testing.T) {
-		to := filled(t)
-		_, err := Copy(t.Context(), filled(t), to, options())
+		to := filledStore(t)
+		_, err := Copy(t.Context(), filledStore(t), to, options())
 		require.ErrorIs(t, err, ErrNotEmpty)
 		require.Regexp(t, "^look at the destination: .* it has transactions .*; choose another store, or empty this one$", err.Error())
 		require.NoError(t, Unfinished(t.Context(), to), "it is what it was")
 	})
 	t.Run("a destination with locks of nobody", func(t *testing.T) {
-		_, err := Copy(t.Context(), filled(t), orphaned{memory.New()}, options())
+		_, err := Copy(t.Context(), filledStore(t), orphaned{memory.New()}, options())
 		require.ErrorIs(t, err, ErrNotEmpty)
 		require.ErrorContains(t, err, "row locks")
 	})
 	t.Run("stores in use", func(t *testing.T) {
-		used := &frail{Store: filled(t), others: []storage.Node{{Worker: 1, Address: "tc1:8091"}}}
-		for _, pair := range [][2]storage.Movable{{used, memory.New()}, {filled(t), used}} {
+		used := &failingStore{Store: filledStore(t), others: []storage.Node{{Worker: 1, Address: "tc1:8091"}}}
+		for _, pair := range [][2]storage.Movable{{used, memory.New()}, {filledStore(t), used}} {
 			_, err := Copy(t.Context(), pair[0], pair[1], options())
 			require.ErrorIs(t, err, ErrInUse)
 			require.ErrorContains(t, err, "tc1:8091")
 		}
 	})
 	t.Run("a source that went on between two attempts", func(t *testing.T) {
-		from := filled(t)
-		to := &frail{Store: memory.New()}
+		from := filledStore(t)
+		to := &failingStore{Store: memory.New()}
 		to.writes.Store(14)
 		_, err := Copy(t.Context(), from, to, options())
 		require.ErrorIs(t, err, errBroken)
@@ -407,20 +407,20 @@ func TestCopyRefuses(t *testing.T) {
 	t.Run("when it is called off", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := Copy(ctx, filled(t), memory.New(), options())
+		_, err := Copy(ctx, filledStore(t), memory.New(), options())
 		require.ErrorIs(t, err, context.Canceled)
 	})
 }
 
-func (f *frail) states(t *testing.T) []storage.State { return statesOf(t, f.Store) }
+func (f *failingStore) states(t *testing.T) []storage.State { return statesOf(t, f.Store) }
 
 // corruptingStore changes each Batch before it stores it.
-type liar struct {
+type corruptingStore struct {
 	*memory.Store
 	change func(b *storage.Batch)
 }
 
-func (l liar) Apply(ctx context.Context, b *storage.Batch) error {
+func (l corruptingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	if b.Global != nil && b.Finish == nil {
 		global := *b.Global
 		other := *b
@@ -439,8 +439,8 @@ func (l liar) Apply(ctx context.Context, b *storage.Batch) error {
 
 // A token that is revoked between two attempts must not give access to the destination.
 func TestCopyWithdrawsTokens(t *testing.T) {
-	from := filled(t)
-	to := &frail{Store: memory.New()}
+	from := filledStore(t)
+	to := &failingStore{Store: memory.New()}
 	token := func(key, value string) storage.Note {
 		return storage.Note{Kind: storage.NoteToken, Key: key, Value: value}
 	}
@@ -482,20 +482,20 @@ func TestCopyIsCompared(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			to := liar{memory.New(), change}
-			_, err := Copy(t.Context(), filled(t), to, options())
+			to := corruptingStore{memory.New(), change}
+			_, err := Copy(t.Context(), filledStore(t), to, options())
 			require.ErrorIs(t, err, ErrDiffers)
 			require.ErrorIs(t, Unfinished(t.Context(), to), ErrUnfinished)
 		})
 	}
 	t.Run("locks", func(t *testing.T) {
-		_, err := Copy(t.Context(), filled(t), lockless{memory.New()}, options())
+		_, err := Copy(t.Context(), filledStore(t), lockless{memory.New()}, options())
 		require.ErrorIs(t, err, ErrDiffers)
 		require.ErrorContains(t, err, "25 rows are locked at the source, 0 at the destination")
 		require.ErrorContains(t, err, "is locked by global transaction")
 	})
 	t.Run("groups", func(t *testing.T) {
-		_, err := Copy(t.Context(), filled(t), groupless{memory.New()}, options())
+		_, err := Copy(t.Context(), filledStore(t), groupless{memory.New()}, options())
 		require.ErrorIs(t, err, ErrDiffers)
 		require.ErrorContains(t, err, "transaction group")
 	})
@@ -561,7 +561,7 @@ func image(t *rapid.T, s *memory.Store) []byte {
 }
 
 func TestSharedLocksAreCopiedOnlyWhereTheyCanBeKept(t *testing.T) {
-	from, to := filled(t), memory.New()
+	from, to := filledStore(t), memory.New()
 	require.NoError(t, from.Apply(t.Context(), &storage.Batch{XID: "10.0.0.1:8091:1", Revision: 4, At: now,
 		Add: []storage.Branch{{ID: 901, LockKey: "c:1", Locked: true, Shared: 3}}}))
 	_, err := Copy(t.Context(), from, struct{ storage.Movable }{to}, Options{Source: source, Now: now})

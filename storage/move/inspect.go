@@ -26,7 +26,7 @@ type Content struct {
 // it refuses a store that holds an unfinished copy. While Look runs, progress shows whether it is waiting for the
 // store.
 func Look(ctx context.Context, store storage.Movable, now int64, progress *Progress) (Content, error) {
-	progress.enter(lookAtSource, 0)
+	progress.startStage(lookAtSource, 0)
 	p := &retryingStore{store, "source", defaultPatience, progress}
 	if err := Unfinished(ctx, p); err != nil {
 		return Content{}, err
@@ -55,7 +55,7 @@ func (p *retryingStore) look(ctx context.Context, now int64) (Content, error) {
 	if err != nil {
 		return c, err
 	}
-	err = p.outcomes(ctx, func() { c.Outcomes = 0 }, func(g storage.Outcome) bool {
+	err = p.scanOutcomes(ctx, func() { c.Outcomes = 0 }, func(g storage.Outcome) bool {
 		if g.ExpiresAt > now {
 			c.Outcomes++
 		}

@@ -25,8 +25,8 @@ func (p *Progress) Step() Step {
 	return p.step
 }
 
-// enter starts a new stage with total items.
-func (p *Progress) enter(stage string, total int64) {
+// startStage starts a new stage with total items.
+func (p *Progress) startStage(stage string, total int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.step = Step{Stage: stage, Total: total}
@@ -38,13 +38,13 @@ func (p *Progress) add(n int64) {
 	p.step.Done += n
 }
 
-// wait records why a store is unavailable. An empty reason records that the store responds again.
-func (p *Progress) wait(store, why string) {
+// setWaiting records why a store is unavailable. An empty reason records that the store responds again.
+func (p *Progress) setWaiting(store, reason string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.step.Waits = ""
-	if why != "" {
-		p.step.Waits = "the " + store + " does not answer: " + why
+	if reason != "" {
+		p.step.Waits = "the " + store + " does not answer: " + reason
 	}
 }
 

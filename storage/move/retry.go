@@ -13,8 +13,8 @@ import (
 const (
 	// defaultPatience is longer than a database needs for a failover, or Redis needs to load its data.
 	defaultPatience = 10 * time.Minute
-	// rest is the pause between two attempts.
-	rest = 200 * time.Millisecond
+	// retryInterval is the pause between two attempts.
+	retryInterval = 200 * time.Millisecond
 )
 
 // retryingStore wraps a store and retries its operations while it is unavailable, for up to patience. It reports the
@@ -28,7 +28,7 @@ type retryingStore struct {
 
 // retry repeats an idempotent operation while the store is unavailable, up to a time limit.
 func (p *retryingStore) retry(ctx context.Context, try func() error) error {
-	return p.list(ctx, func(func(int)) error { return try() })
+	return p.retryScan(ctx, func(func(int)) error { return try() })
 }
 
 // retryScan works like retry, but for a scan, which may take longer than the time limit even when it succeeds. try must
@@ -36,31 +36,31 @@ func (p *retryingStore) retry(ctx context.Context, try func() error) error {
 //
 // The time limit restarts whenever the scan gets further than it has before. So a scan that starts over and always
 // fails at the same item still times out.
-func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) error) error {
-	last := time.Now()
+func (p *retryingStore) retryScan(ctx context.Context, try func(onItem func(n int)) error) error {
+	lastProgress := time.Now()
 	furthest := 0
-	heard := func(n int) {
+	onItem := func(n int) {
 		if n > furthest {
-			last = time.Now()
+			lastProgress = time.Now()
 			furthest = n
 		}
 	}
-	waits := false
+	waiting := false
 	for {
-		err := try(heard)
-		passes := isTransient(err)
-		if waits && !passes {
-			p.progress.wait(p.name, "")
+		err := try(onItem)
+		transient := isTransient(err)
+		if waiting && !transient {
+			p.progress.setWaiting(p.name, "")
 		}
-		if !passes || ctx.Err() != nil {
+		if !transient || ctx.Err() != nil {
 			return err
 		}
-		if took := time.Since(last); took > p.patience {
+		if took := time.Since(lastProgress); took > p.patience {
 			return fmt.Errorf("the %s has not answered for %v; run the same command again when it does: %w", p.name, took.Round(time.Second), err)
 		}
-		p.progress.wait(p.name, err.Error())
-		waits = true
-		if sleep.For(ctx, rest) != nil {
+		p.progress.setWaiting(p.name, err.Error())
+		waiting = true
+		if sleep.For(ctx, retryInterval) != nil {
 			return errors.Join(err, ctx.Err())
 		}
 	}
@@ -78,14 +78,14 @@ func isTransient(err error) bool {
 // unknown outcome, the retry may find the data already there and get ErrMoved. Apply treats that as success, because
 // the final comparison verifies the data.
 func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
-	unknown := false
+	outcomeUnknown := false
 	return p.retry(ctx, func() error {
 		err := p.Movable.Apply(ctx, b)
-		if unknown && errors.Is(err, storage.ErrMoved) {
+		if outcomeUnknown && errors.Is(err, storage.ErrMoved) {
 			return nil
 		}
 		if errors.Is(err, storage.ErrUnknown) {
-			unknown = true
+			outcomeUnknown = true
 		}
 		return err
 	})
@@ -94,10 +94,10 @@ func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 // Scan implements storage.Store. A retry resumes after the last transaction that was passed to f.
 func (p *retryingStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	n := 0
-	return p.list(ctx, func(heard func(int)) error {
+	return p.retryScan(ctx, func(onItem func(int)) error {
 		return p.Movable.Scan(ctx, after, func(s storage.State) bool {
 			n++
-			defer heard(n)
+			defer onItem(n)
 			after = s.Global.ID
 			return f(s)
 		})
@@ -144,30 +144,30 @@ func (p *retryingStore) Others(ctx context.Context) (nodes []storage.Node, err e
 // scanLocks calls ScanLocks, and starts over if the store was unavailable. It calls begin, unless that is nil, before
 // each attempt, so that the caller can reset its state.
 func (p *retryingStore) scanLocks(ctx context.Context, begin func(), f func(storage.RowKey, storage.Lock) bool) error {
-	return p.list(ctx, func(heard func(int)) error {
+	return p.retryScan(ctx, func(onItem func(int)) error {
 		if begin != nil {
 			begin()
 		}
 		n := 0
 		return p.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool {
 			n++
-			defer heard(n)
+			defer onItem(n)
 			return f(row, l)
 		})
 	})
 }
 
-// outcomes calls Outcomes, and starts over if the store was unavailable. It calls begin, unless that is nil, before
+// scanOutcomes calls Outcomes, and starts over if the store was unavailable. It calls begin, unless that is nil, before
 // each attempt.
-func (p *retryingStore) outcomes(ctx context.Context, begin func(), f func(storage.Outcome) bool) error {
-	return p.list(ctx, func(heard func(int)) error {
+func (p *retryingStore) scanOutcomes(ctx context.Context, begin func(), f func(storage.Outcome) bool) error {
+	return p.retryScan(ctx, func(onItem func(int)) error {
 		if begin != nil {
 			begin()
 		}
 		n := 0
 		return p.Outcomes(ctx, func(o storage.Outcome) bool {
 			n++
-			defer heard(n)
+			defer onItem(n)
 			return f(o)
 		})
 	})

@@ -27,24 +27,24 @@ func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 		w.after(0, client)
 		w.after(w.upTo(10*time.Second), disturb)
 		w.run(5 * time.Second)
-		for before := w.settled(); w.now < 40*time.Second && w.wrong == nil; {
-			for _, m := range w.sure() {
+		for before := w.settledVoters(); w.now < 40*time.Second && w.violation == nil; {
+			for _, m := range w.leaseHolders() {
 				w.change(m, w.nodes[w.random.IntN(len(w.nodes))])
 			}
 			w.run(w.now + time.Millisecond)
-			if now := w.settled(); len(now) > 2 && len(before) > 0 && !slices.Equal(now, before) {
+			if now := w.settledVoters(); len(now) > 2 && len(before) > 0 && !slices.Equal(now, before) {
 				break
 			}
 		}
-		voters := w.settled()
+		voters := w.settledVoters()
 		failing = false
 		w.loss = 0
 		clear(w.cut)
 		for _, m := range w.nodes {
 			m.disk.Fail = nil
 			m.node = nil
-			m.life = m.life + 1
-			m.asleep = 0
+			m.incarnation = m.incarnation + 1
+			m.pausedUntil = 0
 			m.disk.Crash(w.random)
 		}
 		w.run(w.now + 10*time.Millisecond) // messages in flight are lost
@@ -56,8 +56,8 @@ func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 			w.nodes[voters[i]-1].start()
 		}
 		w.run(w.now + 20*time.Second)
-		require.NoError(t, w.wrong, "seed %d", seed)
-		require.Len(t, w.sure(), 1, "seed %d", seed)
+		require.NoError(t, w.violation, "seed %d", seed)
+		require.Len(t, w.leaseHolders(), 1, "seed %d", seed)
 	}
 	require.Positive(t, losses)
 	t.Logf("%d power failures", losses)
@@ -65,9 +65,9 @@ func TestAnyMajorityGoesOnAfterAChange(t *testing.T) {
 
 // settledVoters returns the sorted ids of the voters if the leader reports that the membership is settled, and
 // otherwise nil.
-func (w *world) settled() []uint64 {
-	if sure := w.sure(); len(sure) == 1 && sure[0].node.Settled() {
-		return slices.Sorted(slices.Values(sure[0].standing.Members.Voters))
+func (w *world) settledVoters() []uint64 {
+	if holders := w.leaseHolders(); len(holders) == 1 && holders[0].node.Settled() {
+		return slices.Sorted(slices.Values(holders[0].standing.Members.Voters))
 	}
 	return nil
 }

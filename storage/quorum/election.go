@@ -11,7 +11,7 @@ import "time"
 
 // electionDeadline returns the time at which this node should campaign to replace the leader that it followed last. ok
 // is false if the node has no such deadline, for example because it is the leader or is not a voter.
-func (n *Node) electionDeadline() (at time.Duration, stands bool) {
+func (n *Node) electionDeadline() (at time.Duration, ok bool) {
 	p := &n.promises
 	if n.isSoleVoter() && !n.isLeader {
 		return p.nextCampaign, true
@@ -20,11 +20,11 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 		return 0, false
 	}
 
-	followed := p.until - n.promiseDuration()
-	at = followed + n.config.Timeout
+	lastHeard := p.until - n.promiseDuration()
+	at = lastHeard + n.config.Timeout
 	// A busy node may process the leader's last messages after it has seen the disconnect. But if messages still arrive
 	// more than half a timeout later, the leader is alive, and the disconnect is ignored.
-	disconnected := p.disconnectedAt > 0 && followed <= p.disconnectedAt+electionTicks/2*n.tick()
+	disconnected := p.disconnectedAt > 0 && lastHeard <= p.disconnectedAt+electionTicks/2*n.tickInterval()
 	if disconnected {
 		at = max(p.until, p.disconnectedAt)
 	}
@@ -36,7 +36,7 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 			return at, true
 		}
 		if id != p.leader {
-			at += n.tick()
+			at += n.tickInterval()
 		}
 	}
 	return 0, false
@@ -44,8 +44,8 @@ func (n *Node) electionDeadline() (at time.Duration, stands bool) {
 
 // maybeCampaign starts an election if this node's deadline has passed.
 func (n *Node) maybeCampaign() {
-	if at, stands := n.electionDeadline(); stands && n.now >= at {
-		n.promises.nextCampaign = n.now + time.Duration(len(n.applied.Members.Voters))*n.tick()
+	if at, ok := n.electionDeadline(); ok && n.now >= at {
+		n.promises.nextCampaign = n.now + time.Duration(len(n.applied.Members.Voters))*n.tickInterval()
 		_ = n.raw.Campaign() // does nothing if this node cannot become leader
 	}
 }

@@ -35,8 +35,8 @@ func (l *Leadership) Overdue(now time.Duration) time.Duration {
 // A longer promise would be useless. A follower that was stalled may catch up by up to three ticks right after it has
 // accepted a message, so it may start an election itself after 17 of the 20 ticks.
 const (
-	leaseShare   = 65
-	promiseShare = 85
+	leasePercent   = 65
+	promisePercent = 85
 )
 
 // promises holds the state behind the leader lease. By accepting a leader's message, a follower promises not to vote
@@ -46,9 +46,9 @@ type promises struct {
 	until time.Duration
 	// term, leader and leaderSentAt describe the newest leader's message that this node has accepted: its term, its
 	// sender and its Message.Asked.
-	term   uint64
-	leader uint64
-	asked  time.Duration
+	term         uint64
+	leader       uint64
+	leaderSentAt time.Duration
 	// disconnectedAt is the time when the connection to that leader closed, or 0. nextCampaign is the earliest time to
 	// retry an election.
 	disconnectedAt, nextCampaign time.Duration
@@ -58,8 +58,8 @@ type promises struct {
 }
 
 // promiseDuration is how long a follower refuses to vote after a message from its leader. It exceeds the leader's
-// lease: see leaseShare.
-func (n *Node) promiseDuration() time.Duration { return n.config.Timeout * promiseShare / 100 }
+// lease: see leasePercent.
+func (n *Node) promiseDuration() time.Duration { return n.config.Timeout * promisePercent / 100 }
 
 // extendPromise records that this node has accepted a leader's message.
 func (n *Node) extendPromise(m *Message) {
@@ -68,11 +68,11 @@ func (n *Node) extendPromise(m *Message) {
 	if m.Term != p.term || m.From != p.leader {
 		p.term = m.Term
 		p.leader = m.From
-		p.asked = 0
+		p.leaderSentAt = 0
 		p.disconnectedAt = 0
 		p.nextCampaign = 0
 	}
-	p.asked = max(p.asked, m.Asked)
+	p.leaderSentAt = max(p.leaderSentAt, m.Asked)
 }
 
 // echo returns the timestamp for a response to node to in the given term. The leader counts its lease from that
@@ -81,7 +81,7 @@ func (p *promises) echo(to, term uint64) time.Duration {
 	if to != p.leader || term != p.term {
 		return 0
 	}
-	return p.asked
+	return p.leaderSentAt
 }
 
 // isSoleVoter reports whether this node is the only voter, so that no other node can lead.
@@ -105,23 +105,23 @@ func (n *Node) leaseExpiry() time.Duration {
 	if since == 0 {
 		return 0
 	}
-	return since + n.config.Timeout*leaseShare/100
+	return since + n.config.Timeout*leasePercent/100
 }
 
 // majoritySince returns the latest time such that a majority of voters has acknowledged a message sent at or after it.
 // This node counts as having acknowledged just now.
 func (n *Node) majoritySince(voters []uint64) time.Duration {
-	var times [16]time.Duration // avoids an allocation
-	heard := times[:0]
+	var buffer [16]time.Duration // avoids an allocation
+	ackTimes := buffer[:0]
 	for _, id := range voters {
 		if id == n.config.ID {
-			heard = append(heard, n.now)
+			ackTimes = append(ackTimes, n.now)
 		} else {
-			heard = append(heard, n.promises.acked[id])
+			ackTimes = append(ackTimes, n.promises.acked[id])
 		}
 	}
-	slices.Sort(heard)
-	return heard[(len(heard)-1)/2] // the elements from this one on are a majority
+	slices.Sort(ackTimes)
+	return ackTimes[(len(ackTimes)-1)/2] // the elements from this one on are a majority
 }
 
 // silentAfter is the number of election timeouts after which a member that does not respond counts as silent. It is

@@ -27,13 +27,13 @@ func (n *Node) ChangeMembers(changes ...raftpb.ConfChangeSingle) error {
 	if err := n.raw.ProposeConfChange(raftpb.ConfChangeV2{Changes: changes}); err != nil {
 		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
-	n.changing = true
+	n.confChangeProposed = true
 	return nil
 }
 
 // confChangePending reports whether a membership change is in progress.
 func (n *Node) confChangePending() bool {
-	return n.changing || len(n.applied.Members.VotersOutgoing) > 0
+	return n.confChangeProposed || len(n.applied.Members.VotersOutgoing) > 0
 }
 
 // Settled reports whether no membership change is in progress, and all voters except the silent ones know of the last
@@ -45,7 +45,7 @@ func (n *Node) Settled() bool {
 	}
 	silent := n.Silent()
 	for _, id := range n.applied.Members.Voters {
-		knowsChange := id == n.config.ID || n.promises.acked[id] > n.changed
+		knowsChange := id == n.config.ID || n.promises.acked[id] > n.lastConfChangeAt
 		if !knowsChange && !slices.Contains(silent, id) {
 			return false
 		}
@@ -60,8 +60,8 @@ func (n *Node) applyChange(e *raftpb.Entry) error {
 		return fmt.Errorf("%w: entry %d, a change of members: %w", journal.ErrDamaged, e.Index, err)
 	}
 	n.applied.Members = *n.raw.ApplyConfChange(change)
-	n.changed = n.now
-	n.changing = false
+	n.lastConfChangeAt = n.now
+	n.confChangeProposed = false
 	n.publishStatus()
 	return nil
 }

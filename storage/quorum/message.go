@@ -22,8 +22,8 @@ func FromLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgApp || t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap
 }
 
-// toLeader reports whether t is the type of a follower's response to its leader.
-func toLeader(t raftpb.MessageType) bool {
+// isResponseToLeader reports whether t is the type of a follower's response to its leader.
+func isResponseToLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp
 }
 
@@ -42,9 +42,9 @@ func needsDurableState(t raftpb.MessageType) bool {
 	return false
 }
 
-// betweenNodes reports whether nodes may send each other messages of type t. Receive drops all other types. The Raft
+// isPeerMessage reports whether nodes may send each other messages of type t. Receive drops all other types. The Raft
 // library would accept more, such as a request to transfer the leadership, which would bypass the leader lease.
-func betweenNodes(t raftpb.MessageType) bool {
+func isPeerMessage(t raftpb.MessageType) bool {
 	return needsDurableState(t) || FromLeader(t) || t == raftpb.MsgTimeoutNow
 }
 

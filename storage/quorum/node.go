@@ -94,34 +94,34 @@ type Node struct {
 	config Config
 	raw    *raft.RawNode
 	now    time.Duration
-	// ticked is the time of the last Raft tick.
-	ticked   time.Duration
-	promises promises
+	// lastTickAt is the time of the last Raft tick.
+	lastTickAt time.Duration
+	promises   promises
 	// state is the hard state that the next write to the journal will store.
 	state raftpb.HardState
-	// written is the time of the last write to the journal.
-	written time.Duration
+	// lastWriteAt is the time of the last write to the journal.
+	lastWriteAt time.Duration
 
 	status      Standing
 	isLeader    bool          // Raft's view; status.Leads is set later
 	leaderSince time.Duration // when the current leadership began
 	// transferredTerm is the last term in which this node started a leadership transfer. The node takes no new lease in
 	// that term.
-	transferredTerm uint64
-	applied         journal.Base
-	snapshot        journal.Base  // the newest snapshot, sent to lagging followers
-	snapshotWanted  bool          // a follower needs a snapshot that does not exist yet
-	failed          error         // the fatal error that has stopped this node
-	changing        bool          // this leader has proposed a membership change that is not applied yet
-	changed         time.Duration // when the last membership change was applied
-	answered        []uint64      // nodes that have responded to a heartbeat since the last Turn
+	transferredTerm     uint64
+	applied             journal.Base
+	snapshot            journal.Base  // the newest snapshot, sent to lagging followers
+	snapshotWanted      bool          // a follower needs a snapshot that does not exist yet
+	failed              error         // the fatal error that has stopped this node
+	confChangeProposed  bool          // this leader has proposed a membership change that is not applied yet
+	lastConfChangeAt    time.Duration // when the last membership change was applied
+	heartbeatResponders []uint64      // nodes that have responded to a heartbeat since the last Turn
 }
 
 // Open starts a node from the state in its journal and its snapshot.
 func Open(config Config) (node *Node, err error) {
 	config.Logger = cmp.Or(config.Logger, slog.New(slog.DiscardHandler))
 	n := &Node{
-		config: config, now: config.Now, ticked: config.Now, snapshot: config.Snapshot,
+		config: config, now: config.Now, lastTickAt: config.Now, snapshot: config.Snapshot,
 		// A restarted node has forgotten its promise to the leader, so it refuses to vote for one whole timeout.
 		promises: promises{until: config.Now + config.Timeout, acked: map[uint64]time.Duration{}},
 	}
@@ -169,9 +169,9 @@ var ErrNotLeader = errors.New("this node does not lead the cluster")
 // While that leadership lasts, exactly the proposed entries are applied, in the order of the calls, because only the
 // leader creates entries in its term. World.Stands reports the end of the leadership. Entries that are not applied by
 // then may or may not be committed by a later leader.
-func (n *Node) Propose(in *Leadership, data []byte) error {
+func (n *Node) Propose(leadership *Leadership, data []byte) error {
 	defer n.recoverRaftPanic()
-	if in == nil || in != n.status.Leads {
+	if leadership == nil || leadership != n.status.Leads {
 		return ErrNotLeader
 	}
 	if err := n.raw.Propose(data); err != nil {
@@ -185,7 +185,7 @@ func (n *Node) Propose(in *Leadership, data []byte) error {
 func (n *Node) Receive(m Message, now time.Duration) {
 	defer n.recoverRaftPanic()
 	n.now = max(n.now, now)
-	if m.To != n.config.ID || !betweenNodes(m.Type) {
+	if m.To != n.config.ID || !isPeerMessage(m.Type) {
 		return
 	}
 
@@ -198,17 +198,17 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		_ = n.raw.ForgetLeader() // The promise has expired, but Raft counts ticks and might refuse the vote a little longer.
 	}
 
-	isResponseToThisLeader := toLeader(m.Type) && n.isLeader && m.Term == n.status.Term
+	isResponseToThisLeader := isResponseToLeader(m.Type) && n.isLeader && m.Term == n.status.Term
 	if isResponseToThisLeader && m.Echo > n.promises.acked[m.From] {
 		n.promises.acked[m.From] = m.Echo
 	}
 	if m.Type == raftpb.MsgHeartbeatResp && m.Term == n.state.Term {
-		if slices.Contains(n.answered, m.From) {
+		if slices.Contains(n.heartbeatResponders, m.From) {
 			// Process only one response from each node in a Turn, because each response may make Raft resend the same
 			// entries.
 			return
 		}
-		n.answered = append(n.answered, m.From)
+		n.heartbeatResponders = append(n.heartbeatResponders, m.From)
 	}
 
 	last := n.config.Journal.Last()
@@ -220,8 +220,8 @@ func (n *Node) Receive(m Message, now time.Duration) {
 			journal.ErrDamaged, last, m.Commit)
 		return
 	}
-	if n.contradicts(&m) {
-		n.failOnPanic(contradiction(fmt.Sprintf("entry %d is of term %d there", m.Index, m.LogTerm)))
+	if n.contradictsAppliedEntry(&m) {
+		n.failOnPanic(raftFatalError(fmt.Sprintf("entry %d is of term %d there", m.Index, m.LogTerm)))
 		return
 	}
 
@@ -275,13 +275,13 @@ func (n *Node) Snapshot() journal.Base { return n.snapshot }
 // Compact records a new durable snapshot, and discards the log up to the previous snapshot. The entries between the two
 // snapshots are kept, so that a follower that lags only a little can catch up without a snapshot.
 func (n *Node) Compact(snapshot journal.Base) error {
-	before := n.snapshot
+	previous := n.snapshot
 	n.snapshotWanted = false
-	if snapshot.Index <= before.Index {
+	if snapshot.Index <= previous.Index {
 		return nil // a snapshot from the leader was installed meanwhile
 	}
 	n.snapshot = snapshot
-	return n.config.Journal.Compact(before.Index)
+	return n.config.Journal.Compact(previous.Index)
 }
 
 // Transfer transfers the leadership to another voter. This node gives up its lease at once, and does not lead again in
@@ -294,7 +294,7 @@ func (n *Node) Transfer(to uint64) error {
 	if to == n.config.ID || !slices.Contains(n.applied.Members.Voters, to) {
 		return fmt.Errorf("node %d cannot lead: it is not another voting member", to)
 	}
-	if n.confChangePending() || n.promises.acked[to] <= n.changed {
+	if n.confChangePending() || n.promises.acked[to] <= n.lastConfChangeAt {
 		// The successor may not know of the last membership change. It would then need the votes of nodes that have
 		// left, and perhaps the vote of this node, which may be about to stop.
 		return ErrChanging
@@ -307,15 +307,15 @@ func (n *Node) Transfer(to uint64) error {
 
 // Wake returns the deadline for the next call of Turn.
 func (n *Node) Wake() time.Duration {
-	wake := n.ticked + n.tick()
-	if at, stands := n.electionDeadline(); stands {
+	wake := n.lastTickAt + n.tickInterval()
+	if at, ok := n.electionDeadline(); ok {
 		wake = min(wake, at)
 	}
 	return wake
 }
 
-// tick returns the duration of one Raft tick.
-func (n *Node) tick() time.Duration { return n.config.Timeout / electionTicks }
+// tickInterval returns the duration of one Raft tick.
+func (n *Node) tickInterval() time.Duration { return n.config.Timeout / electionTicks }
 
 // Turn advances Raft's clock to now and processes every pending raft.Ready: it writes to the journal, sends messages
 // and applies committed entries. After an error the node must not be used again. A failed write is never acknowledged
@@ -331,7 +331,7 @@ func (n *Node) Turn(now time.Duration) (err error) {
 		return n.failed
 	}
 	n.now = max(n.now, now)
-	n.answered = n.answered[:0]
+	n.heartbeatResponders = n.heartbeatResponders[:0]
 	n.catchUpTicks()
 	n.maybeCampaign()
 	if n.isLeader && n.transferredTerm == n.status.Term {
@@ -344,7 +344,7 @@ func (n *Node) Turn(now time.Duration) (err error) {
 		}
 	}
 	n.renewLease()
-	if n.now-n.written >= n.config.Timeout {
+	if n.now-n.lastWriteAt >= n.config.Timeout {
 		return n.persistCommit(n.state.Commit) // The node is idle, so no other write will store the commit index.
 	}
 	return nil
@@ -352,12 +352,12 @@ func (n *Node) Turn(now time.Duration) (err error) {
 
 // catchUpTicks runs the Raft ticks that are due at n.now. After a stall it runs at most maxTicks, and skips the rest.
 func (n *Node) catchUpTicks() {
-	for i := 0; n.now >= n.ticked+n.tick(); i++ {
+	for i := 0; n.now >= n.lastTickAt+n.tickInterval(); i++ {
 		if i >= maxTicks {
-			n.ticked = n.now
+			n.lastTickAt = n.now
 			return
 		}
-		n.ticked += n.tick()
+		n.lastTickAt += n.tickInterval()
 		n.raw.Tick()
 	}
 }
@@ -376,7 +376,7 @@ func (n *Node) persistCommit(entry uint64) error {
 
 // append writes the hard state and the entries to the journal, and syncs it.
 func (n *Node) append(entries []raftpb.Entry) error {
-	n.written = n.now
+	n.lastWriteAt = n.now
 	return n.config.Journal.Append(n.state, entries)
 }
 
@@ -479,11 +479,11 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 			// leadership can begin.
 			n.status.Leads = &Leadership{Term: e.Term}
 			n.leaderSince = n.now
-			n.changing = false
+			n.confChangeProposed = false
 			n.renewLease()
 			n.publishStatus()
 		default: // Raft replaces a membership change that it refuses with an empty entry.
-			n.changing = false
+			n.confChangeProposed = false
 		}
 	}
 	if first < len(entries) {
@@ -494,16 +494,16 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 
 // send sends the messages that need not wait for the write if afterWrite is false, and the remaining messages if it is
 // true. It adds the lease timestamps.
-func (n *Node) send(messages []raftpb.Message, written bool) {
+func (n *Node) send(messages []raftpb.Message, afterWrite bool) {
 	for _, m := range messages {
-		if needsDurableState(m.Type) != written {
+		if needsDurableState(m.Type) != afterWrite {
 			continue
 		}
 		envelope := Message{Message: m}
 		switch {
 		case FromLeader(m.Type):
 			envelope.Asked = n.now
-		case toLeader(m.Type):
+		case isResponseToLeader(m.Type):
 			envelope.Echo = n.promises.echo(m.To, m.Term)
 		}
 		n.config.World.Send(envelope)
@@ -515,8 +515,8 @@ func (n *Node) updateStatus(ready *raft.Ready) {
 	if !raft.IsEmptyHardState(ready.HardState) {
 		n.state = ready.HardState
 	}
-	begins := n.state.Term > n.status.Term
-	if begins {
+	newTerm := n.state.Term > n.status.Term
+	if newTerm {
 		n.endLeadership()
 		n.status.Term = n.state.Term
 		clear(n.promises.acked)
@@ -528,7 +528,7 @@ func (n *Node) updateStatus(ready *raft.Ready) {
 		}
 		n.status.Leader = s.Lead
 	}
-	if begins || ready.SoftState != nil {
+	if newTerm || ready.SoftState != nil {
 		n.publishStatus()
 	}
 }

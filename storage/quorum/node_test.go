@@ -14,18 +14,18 @@ import (
 
 // startCluster returns a cluster that has elected a leader. followers holds the other founding voters, in the order of
 // their ids.
-func started(t *testing.T, begun, more int) (w *world, leader *member, others []*member) {
-	w = newWorld(t, 1, begun, more)
+func startCluster(t *testing.T, founders, extraNodes int) (w *world, leader *member, followers []*member) {
+	w = newWorld(t, 1, founders, extraNodes)
 	w.run(5 * time.Second)
-	require.NoError(t, w.wrong)
-	require.Len(t, w.sure(), 1)
-	leader = w.sure()[0]
-	for _, m := range w.nodes[:begun] {
+	require.NoError(t, w.violation)
+	require.Len(t, w.leaseHolders(), 1)
+	leader = w.leaseHolders()[0]
+	for _, m := range w.nodes[:founders] {
 		if m != leader {
-			others = append(others, m)
+			followers = append(followers, m)
 		}
 	}
-	return w, leader, others
+	return w, leader, followers
 }
 
 // step advances the simulation by d, for a test that waits for a condition. It fails a test that has waited for a
@@ -33,28 +33,28 @@ func started(t *testing.T, begun, more int) (w *world, leader *member, others []
 func (w *world) step(t *testing.T, d time.Duration) {
 	t.Helper()
 	w.run(w.now + d)
-	require.NoError(t, w.wrong)
+	require.NoError(t, w.violation)
 	require.Less(t, w.now, time.Minute, "what the test waits for has not happened in a simulated minute")
 }
 
 // After a leadership transfer, the successor is elected at once despite all promises, and the old leader may not learn
 // of it.
 func TestALeaderThatGivesItsLeadAwayLosesItsLease(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	for _, o := range others {
 		w.cut[[2]uint64{o.id, leader.id}] = true
 	}
 	leader.run(func() { require.NoError(t, leader.node.Transfer(others[0].id)) })
-	for !slices.Contains(w.sure(), others[0]) {
+	for !slices.Contains(w.leaseHolders(), others[0]) {
 		w.step(t, time.Millisecond)
 	}
-	require.Len(t, w.sure(), 1)
+	require.Len(t, w.leaseHolders(), 1)
 }
 
 // Only the leader itself may start a transfer. The Raft library would accept a follower's request, and another node
 // could then lead while the old lease is still valid.
 func TestNobodyElseGivesTheLeadAway(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	for _, o := range others { // so that the leader does not hear of an election
 		w.cut[[2]uint64{o.id, leader.id}] = true
 	}
@@ -63,14 +63,14 @@ func TestNobodyElseGivesTheLeadAway(t *testing.T) {
 			Type: raftpb.MsgTransferLeader, From: others[0].id, To: leader.id, Term: leader.standing.Term}}, leader.clock())
 	})
 	w.run(w.now + 300*time.Millisecond)
-	require.NoError(t, w.wrong)
-	require.Equal(t, []*member{leader}, w.sure())
+	require.NoError(t, w.violation)
+	require.Equal(t, []*member{leader}, w.leaseHolders())
 }
 
 // Two nodes that were restored from older copies of their directories form a majority. The third node must not let them
 // replace its committed entries.
 func TestWhatWasDecidedIsNotReplaced(t *testing.T) {
-	_, leader, others := started(t, 3, 0)
+	_, leader, others := startCluster(t, 3, 0)
 	node := others[0].node
 	later := leader.standing.Term + 5
 	last := others[0].log.Last()
@@ -82,10 +82,10 @@ func TestWhatWasDecidedIsNotReplaced(t *testing.T) {
 
 // A membership change that another leader's entries have replaced no longer counts as pending.
 func TestAReplacedChangeOfMembersIsForgotten(t *testing.T) {
-	w, leader, others := started(t, 3, 1)
+	w, leader, others := startCluster(t, 3, 1)
 	learns := raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 4}
 	for _, o := range others {
-		w.part(leader, o, true)
+		w.partition(leader, o, true)
 	}
 	leader.run(func() {
 		for range 50 {
@@ -96,20 +96,20 @@ func TestAReplacedChangeOfMembersIsForgotten(t *testing.T) {
 	w.run(w.now + 8*time.Second)
 	clear(w.cut)
 	w.run(w.now + 5*time.Second)
-	require.Len(t, w.sure(), 1)
-	next := w.sure()[0]
+	require.Len(t, w.leaseHolders(), 1)
+	next := w.leaseHolders()[0]
 	require.NotEqual(t, leader, next)
 	next.run(func() { require.NoError(t, next.node.Transfer(leader.id)) })
 	w.run(w.now + 5*time.Second)
-	require.Equal(t, []*member{leader}, w.sure())
+	require.Equal(t, []*member{leader}, w.leaseHolders())
 	leader.run(func() { require.NoError(t, leader.node.ChangeMembers(learns)) })
-	require.NoError(t, w.wrong)
+	require.NoError(t, w.violation)
 }
 
 // If the Raft library has no room for a membership change, it still considers the change pending, and drops the next
 // change without an error.
 func TestARefusedChangeOfMembersIsNotUnderWay(t *testing.T) {
-	w, leader, _ := started(t, 1, 1)
+	w, leader, _ := startCluster(t, 1, 1)
 	learns := raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 2}
 	leader.run(func() {
 		for range 16 {
@@ -128,14 +128,14 @@ func TestARefusedChangeOfMembersIsNotUnderWay(t *testing.T) {
 // that a membership change is complete. Before that, the successor would need a majority of both the old and the new
 // voters.
 func TestTheLeadStaysWhileMembersChange(t *testing.T) {
-	w, leader, others := started(t, 3, 1)
+	w, leader, others := startCluster(t, 3, 1)
 	next, lost := others[0], others[1]
 	leader.run(func() {
 		require.NoError(t, leader.node.ChangeMembers(raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddLearnerNode, NodeID: 4}))
 	})
 	w.run(w.now + time.Second)
 	lost.node = nil
-	lost.life = lost.life + 1
+	lost.incarnation = lost.incarnation + 1
 	leader.run(func() {
 		require.NoError(t, leader.node.ChangeMembers(
 			raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode, NodeID: 4}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: lost.id}))
@@ -155,20 +155,20 @@ func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 		w.step(t, time.Millisecond)
 	}
 	leader.node = nil
-	leader.life = leader.life + 1
+	leader.incarnation = leader.incarnation + 1
 	w.run(w.now + 5*time.Second)
-	require.NoError(t, w.wrong)
-	require.Len(t, w.sure(), 1)
+	require.NoError(t, w.violation)
+	require.Len(t, w.leaseHolders(), 1)
 }
 
 // An operator who sees that a membership change is complete may stop all nodes, and never restart the removed nodes.
 // The remaining nodes must not restart with an older membership, in which they need the votes of the removed nodes.
 func TestNodesRememberWhoTakesPart(t *testing.T) {
-	w, leader, others := started(t, 3, 1)
+	w, leader, others := startCluster(t, 3, 1)
 	stays := others[0]
 	lost := others[1]
 	comes := w.nodes[3]
-	end := func(m *member) { m.node, m.life = nil, m.life+1 }
+	end := func(m *member) { m.node, m.incarnation = nil, m.incarnation+1 }
 	end(lost)
 	change := func(changes ...raftpb.ConfChangeSingle) {
 		leader.run(func() { require.NoError(t, leader.node.ChangeMembers(changes...)) })
@@ -186,14 +186,14 @@ func TestNodesRememberWhoTakesPart(t *testing.T) {
 	stays.start()
 	comes.start()
 	w.run(w.now + 10*time.Second)
-	require.NoError(t, w.wrong)
-	require.Len(t, w.sure(), 1)
+	require.NoError(t, w.violation)
+	require.Len(t, w.leaseHolders(), 1)
 }
 
 // The only remaining voter leads at once after a restart, although its log begins with a membership that includes other
 // voters.
 func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	leader.run(func() {
 		require.NoError(t, leader.node.ChangeMembers(
 			raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: others[0].id}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: others[1].id}))
@@ -203,18 +203,18 @@ func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
 	}
 	for _, m := range w.nodes {
 		m.node = nil
-		m.life = m.life + 1
+		m.incarnation = m.incarnation + 1
 	}
 	leader.start()
 	w.run(w.now + simTimeout/5)
-	require.NoError(t, w.wrong)
-	require.Equal(t, []*member{leader}, w.sure())
+	require.NoError(t, w.violation)
+	require.Equal(t, []*member{leader}, w.leaseHolders())
 }
 
 // A node that stops must remember which entries are committed. It may already have acted on them, and may be the only
 // node that still has its disk.
 func TestAStoppedNodeKnowsWhatWasDecided(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	last := others[0]
 	leader.run(func() { require.NoError(t, leader.node.Propose(leader.standing.Leads, make([]byte, 8))) })
 	for len(last.values) == 0 {
@@ -223,33 +223,33 @@ func TestAStoppedNodeKnowsWhatWasDecided(t *testing.T) {
 	require.NoError(t, last.node.Stop())
 	for _, m := range w.nodes {
 		m.node = nil
-		m.life = m.life + 1
+		m.incarnation = m.incarnation + 1
 	}
 	last.start()
-	require.NoError(t, w.wrong)
+	require.NoError(t, w.violation)
 	require.Len(t, last.values, 1)
 }
 
 // The message that makes the successor campaign may be lost. The cluster then has no leader with a lease until the old
 // leader leaves its term.
 func TestALeadThatNobodyTakesIsHadAgainInALaterTerm(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	given := leader.standing.Term
-	w.part(leader, others[0], true)
+	w.partition(leader, others[0], true)
 	leader.run(func() { require.NoError(t, leader.node.Transfer(others[0].id)) })
 	clear(w.cut)
 	w.run(w.now + 5*time.Second)
-	require.NoError(t, w.wrong)
-	require.Len(t, w.sure(), 1)
-	require.Greater(t, w.sure()[0].standing.Term, given)
+	require.NoError(t, w.violation)
+	require.Len(t, w.leaseHolders(), 1)
+	require.Greater(t, w.leaseHolders()[0].standing.Term, given)
 }
 
 // A node that was frozen replies to many heartbeats at once. The entries that it lacks can have up to 32 MiB, so they
 // must not be resent for each reply.
 func TestManyAnswersAtOnceHaveEntriesSentOnce(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	frozen := others[0]
-	w.part(leader, frozen, true)
+	w.partition(leader, frozen, true)
 	leader.run(func() { require.NoError(t, leader.node.Propose(leader.standing.Leads, make([]byte, 8))) })
 	w.run(w.now + 100*time.Millisecond)
 	clear(w.cut)
@@ -267,13 +267,13 @@ func TestManyAnswersAtOnceHaveEntriesSentOnce(t *testing.T) {
 }
 
 // sentBytesCounter is a World that counts the bytes of the entries sent to one node.
-type tally struct {
+type sentBytesCounter struct {
 	World
 	to    uint64
 	bytes int
 }
 
-func (s *tally) Send(m Message) {
+func (s *sentBytesCounter) Send(m Message) {
 	if m.To == s.to {
 		for i := range m.Entries {
 			s.bytes += len(m.Entries[i].Data)
@@ -285,9 +285,9 @@ func (s *tally) Send(m Message) {
 // The leader may need the responses of a lagging node for its majority. If that node's disk writes 30 MiB a second,
 // sending it 64 MiB at once would make the leader lose its leadership repeatedly.
 func TestANodeThatLagsIsNotSentAllAtOnce(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	behind := others[0]
-	w.part(leader, behind, true)
+	w.partition(leader, behind, true)
 	leader.run(func() {
 		for range 12 {
 			require.NoError(t, leader.node.Propose(leader.standing.Leads, make([]byte, 1<<20)))
@@ -295,7 +295,7 @@ func TestANodeThatLagsIsNotSentAllAtOnce(t *testing.T) {
 	})
 	w.run(w.now + 100*time.Millisecond)
 	clear(w.cut)
-	sent := &tally{World: leader, to: behind.id}
+	sent := &sentBytesCounter{World: leader, to: behind.id}
 	leader.node.config.World = sent
 	leader.run(func() {
 		leader.node.Unreachable(behind.id)
@@ -305,14 +305,14 @@ func TestANodeThatLagsIsNotSentAllAtOnce(t *testing.T) {
 	require.Positive(t, sent.bytes)
 	require.Less(t, sent.bytes, 10<<20)
 	w.run(w.now + 2*time.Second)
-	require.NoError(t, w.wrong)
+	require.NoError(t, w.violation)
 	require.Equal(t, leader.log.Last(), behind.log.Last())
 }
 
 // The Raft library panics when it cannot read an entry. The node must return an error instead.
 func TestAnUnreadableEntryIsAnError(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
-	w.part(leader, others[0], true)
+	w, leader, others := startCluster(t, 3, 0)
+	w.partition(leader, others[0], true)
 	for range 100 {
 		leader.run(func() {
 			require.NoError(t, leader.node.Propose(leader.standing.Leads, make([]byte, 8)))
@@ -327,7 +327,7 @@ func TestAnUnreadableEntryIsAnError(t *testing.T) {
 	leader.disk.Reload()
 	clear(w.cut)
 	w.run(w.now + 5*time.Second)
-	require.ErrorIs(t, w.wrong, journal.ErrDamaged)
+	require.ErrorIs(t, w.violation, journal.ErrDamaged)
 }
 
 // A node whose log is lost must not start. It would continue from its newest snapshot, without the entries that it has
@@ -341,7 +341,7 @@ func TestALostLogIsDamage(t *testing.T) {
 
 // A node that starts from an old copy of its log has forgotten its votes and the entries that it has acknowledged.
 func TestAnOldCopyOfALogIsNoticed(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
+	w, leader, others := startCluster(t, 3, 0)
 	old := others[0].disk.Clone()
 	leader.run(func() {
 		require.NoError(t, leader.node.Propose(leader.standing.Leads, make([]byte, 8)))
@@ -351,7 +351,7 @@ func TestAnOldCopyOfALogIsNoticed(t *testing.T) {
 	others[0].disk = old
 	others[0].start()
 	w.run(w.now + 5*time.Second)
-	require.ErrorIs(t, w.wrong, journal.ErrDamaged)
+	require.ErrorIs(t, w.violation, journal.ErrDamaged)
 }
 
 // A follower that was stalled may catch up on several ticks right after it has accepted the leader's message, and so
@@ -360,19 +360,19 @@ func TestTheLeaseEndsBeforeAFollowerStands(t *testing.T) {
 	for seed := range uint64(20) {
 		w := newWorld(t, seed, 3, 0)
 		w.run(5 * time.Second)
-		require.Len(t, w.sure(), 1)
-		leader := w.sure()[0]
+		require.Len(t, w.leaseHolders(), 1)
+		leader := w.leaseHolders()[0]
 		for _, o := range w.nodes {
-			w.part(leader, o, true)
+			w.partition(leader, o, true)
 		}
 		w.run(w.now + 8*time.Second)
-		require.NoError(t, w.wrong, "seed %d", seed) // fails if two nodes have held a lease at once
-		require.Len(t, w.sure(), 1, "seed %d", seed)
-		require.NotEqual(t, leader.id, w.sure()[0].id, "seed %d", seed)
+		require.NoError(t, w.violation, "seed %d", seed) // fails if two nodes have held a lease at once
+		require.Len(t, w.leaseHolders(), 1, "seed %d", seed)
+		require.NotEqual(t, leader.id, w.leaseHolders()[0].id, "seed %d", seed)
 	}
 	follows := float64(electionTicks-maxTicks-1) / electionTicks
-	require.LessOrEqual(t, leaseShare*1.25, 100*follows)
-	require.LessOrEqual(t, leaseShare*1.25, 1.0*promiseShare)
+	require.LessOrEqual(t, leasePercent*1.25, 100*follows)
+	require.LessOrEqual(t, leasePercent*1.25, 1.0*promisePercent)
 }
 
 // When the leader's process dies, its connections close. The followers then wait only until their promises have
@@ -383,16 +383,16 @@ func TestADeadLeaderIsReplacedWhenThePromisesEnd(t *testing.T) {
 	for seed := range uint64(worlds) {
 		w := newWorld(t, seed, 3, 0)
 		w.run(5 * time.Second)
-		require.Len(t, w.sure(), 1)
-		leader := w.sure()[0]
+		require.Len(t, w.leaseHolders(), 1)
+		leader := w.leaseHolders()[0]
 		leader.node = nil
-		leader.life = leader.life + 1
+		leader.incarnation = leader.incarnation + 1
 		for _, o := range w.nodes {
 			o.run(func() { o.node.Unreachable(leader.id) })
 		}
-		w.run(w.now + (simTimeout*promiseShare/100+3*simTimeout/electionTicks)*100/slowestClock)
-		require.NoError(t, w.wrong, "seed %d", seed)
-		replaced += len(w.sure())
+		w.run(w.now + (simTimeout*promisePercent/100+3*simTimeout/electionTicks)*100/slowestClock)
+		require.NoError(t, w.violation, "seed %d", seed)
+		replaced += len(w.leaseHolders())
 	}
 	require.Greater(t, replaced, worlds*3/4, "a message is late now and then")
 }
@@ -400,14 +400,14 @@ func TestADeadLeaderIsReplacedWhenThePromisesEnd(t *testing.T) {
 // A leader that still reaches one follower keeps its leadership. That holds even if the other follower asks for votes,
 // and the first follower's connection closes repeatedly.
 func TestTheEndOfAConnectionBreaksNoPromise(t *testing.T) {
-	w, leader, others := started(t, 3, 0)
-	w.part(leader, others[1], true)
+	w, leader, others := startCluster(t, 3, 0)
+	w.partition(leader, others[1], true)
 	for range 100 {
 		w.run(w.now + w.upTo(100*time.Millisecond))
 		others[0].run(func() { others[0].node.Unreachable(leader.id) })
 	}
-	require.NoError(t, w.wrong)
-	require.Equal(t, []*member{leader}, w.sure())
+	require.NoError(t, w.violation)
+	require.Equal(t, []*member{leader}, w.leaseHolders())
 }
 
 // During a membership change, the lease needs promises from a majority of both the old and the new voters. Otherwise

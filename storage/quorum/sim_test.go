@@ -29,15 +29,15 @@ const simTimeout = time.Second
 
 // world is a simulated cluster, driven only by its schedule of events. The seed determines everything that happens.
 type world struct {
-	seed   uint64
-	random *rand.Rand
-	now    time.Duration // the true time; each node sees only its own clock
-	events schedule
-	number int
-	nodes  []*member          // the founding voters come first
-	begun  int                // number of founding voters
-	cut    map[[2]uint64]bool // links that lose all messages
-	loss   int                // percentage of messages that are lost
+	seed         uint64
+	random       *rand.Rand
+	now          time.Duration // the true time; each node sees only its own clock
+	events       schedule
+	eventCount   int
+	nodes        []*member          // the founding voters come first
+	founderCount int                // number of founding voters
+	cut          map[[2]uint64]bool // links that lose all messages
+	loss         int                // percentage of messages that are lost
 
 	// committed holds the content of each entry, as reported by the first node that applied it.
 	committed map[uint64]string
@@ -46,7 +46,7 @@ type world struct {
 	value        uint64
 	reads, leads int
 	changes      int
-	wrong        error
+	violation    error
 }
 
 type event struct {
@@ -70,8 +70,8 @@ func (s *schedule) Pop() any {
 }
 
 func (w *world) after(d time.Duration, do func()) {
-	w.number++
-	heap.Push(&w.events, event{w.now + d, w.number, do})
+	w.eventCount++
+	heap.Push(&w.events, event{w.now + d, w.eventCount, do})
 }
 
 func (w *world) chance(percent int) bool { return w.random.IntN(100) < percent }
@@ -79,26 +79,26 @@ func (w *world) chance(percent int) bool { return w.random.IntN(100) < percent }
 func (w *world) upTo(d time.Duration) time.Duration { return time.Duration(w.random.Int64N(int64(d))) }
 
 func (w *world) fail(format string, args ...any) {
-	if w.wrong == nil {
-		w.wrong = fmt.Errorf("at %v: "+format, append([]any{w.now}, args...)...)
+	if w.violation == nil {
+		w.violation = fmt.Errorf("at %v: "+format, append([]any{w.now}, args...)...)
 	}
 }
 
 // member simulates one node, with its machine and its disk.
 type member struct {
-	world *world
-	id    uint64
-	disk  *simdisk.Disk
-	log   *journal.Journal
-	node  *Node // nil while it is down
-	life  int   // increases with each start and crash, so that older events are ignored
-	wakes int   // the incarnation for which a timer is scheduled, or 0
+	world            *world
+	id               uint64
+	disk             *simdisk.Disk
+	log              *journal.Journal
+	node             *Node // nil while it is down
+	incarnation      int   // increases with each start and crash, so that older events are ignored
+	timerIncarnation int   // the incarnation for which a timer is scheduled, or 0
 	// clockRate is the speed of the node's clock, in percent of the true speed.
-	rate int
+	clockRate int
 	// release is the version of the node's program. Nodes with different releases cannot exchange messages.
-	release  int
-	asleep   time.Duration // the node gets no CPU time until then
-	standing Standing
+	release     int
+	pausedUntil time.Duration // the node gets no CPU time until then
+	standing    Standing
 
 	proposed []uint64 // values proposed in the current leadership, and not applied yet
 	applied  uint64
@@ -113,10 +113,10 @@ type snapshot struct {
 	values  map[uint64]bool
 }
 
-func (m *member) clock() time.Duration { return time.Hour + m.world.now*time.Duration(m.rate)/100 }
+func (m *member) clock() time.Duration { return time.Hour + m.world.now*time.Duration(m.clockRate)/100 }
 
 func (m *member) start() {
-	m.life++
+	m.incarnation++
 	m.applied, m.values = m.snapshot.applied, clone(m.snapshot.values)
 	m.standing = Standing{}
 	m.proposed = nil
@@ -137,7 +137,7 @@ func (m *member) open() (err error) {
 	if err != nil {
 		return err
 	}
-	isFounder := m.id <= uint64(m.world.begun)
+	isFounder := m.id <= uint64(m.world.founderCount)
 	if isFounder && m.log.Last() == 0 && m.snapshot.base.Index == 0 {
 		if err := m.log.Reset(raftpb.HardState{Term: 1}, journal.Base{Index: 1, Term: 1, Members: m.world.founders()}); err != nil {
 			return err
@@ -157,7 +157,7 @@ func clone(values map[uint64]bool) map[uint64]bool {
 }
 
 func (w *world) founders() (all raftpb.ConfState) {
-	for _, m := range w.nodes[:w.begun] {
+	for _, m := range w.nodes[:w.founderCount] {
 		all.Voters = append(all.Voters, m.id)
 	}
 	return all
@@ -166,7 +166,7 @@ func (w *world) founders() (all raftpb.ConfState) {
 func (m *member) crash() {
 	m.hangUp()
 	m.node = nil
-	m.life++
+	m.incarnation++
 	m.disk.Fail = nil
 	if m.world.chance(50) {
 		m.disk.Kill()
@@ -177,9 +177,9 @@ func (m *member) crash() {
 	if m.world.chance(60) { // so short that the node restarts before its forgotten promise has expired
 		down = 300 * time.Millisecond
 	}
-	life := m.life
+	life := m.incarnation
 	m.world.after(m.world.upTo(down), func() {
-		if m.life == life {
+		if m.incarnation == life {
 			m.start()
 		}
 	})
@@ -197,13 +197,13 @@ func (m *member) hangUp() {
 // run calls do and then Turn, as soon as the node is not paused. It does nothing if the node is down or has restarted
 // by then.
 func (m *member) run(do func()) {
-	life := m.life
+	life := m.incarnation
 	var later func()
 	later = func() {
-		if m.life != life || m.node == nil {
+		if m.incarnation != life || m.node == nil {
 			return
 		}
-		if wait := m.asleep - m.world.now; wait > 0 {
+		if wait := m.pausedUntil - m.world.now; wait > 0 {
 			m.world.after(wait, later)
 			return
 		}
@@ -227,14 +227,14 @@ func (m *member) turn() {
 	if m.node.WantsSnapshot() {
 		m.takeSnapshot()
 	}
-	if m.wakes == m.life {
+	if m.timerIncarnation == m.incarnation {
 		return
 	}
-	m.wakes = m.life
-	life := m.life
+	m.timerIncarnation = m.incarnation
+	life := m.incarnation
 	m.world.after(max(time.Millisecond, m.node.Wake()-m.clock()), func() {
-		if m.life == life {
-			m.wakes = 0
+		if m.incarnation == life {
+			m.timerIncarnation = 0
 			m.run(func() {})
 		}
 	})
@@ -381,7 +381,7 @@ var errDisk = errors.New("the disk fails")
 // that it has all acknowledged values.
 func (w *world) client() {
 	m := w.nodes[w.random.IntN(len(w.nodes))]
-	if m.node == nil || m.asleep > w.now {
+	if m.node == nil || m.pausedUntil > w.now {
 		return
 	}
 	if leads := m.standing.Leads; leads != nil {
@@ -423,12 +423,12 @@ func (w *world) disturb() {
 			m.crash()
 		}
 	case 2:
-		m.asleep = w.now + w.upTo(3*time.Second)
+		m.pausedUntil = w.now + w.upTo(3*time.Second)
 	case 3:
 		w.cut[[2]uint64{m.id, other.id}] = true
 	case 4: // isolate one node from all others
 		for _, o := range w.nodes {
-			w.part(m, o, true)
+			w.partition(m, o, true)
 		}
 	case 5, 6, 7:
 		clear(w.cut)
@@ -486,13 +486,13 @@ func (s seeded) Read(p []byte) (int, error) { return s.ChaCha8.Read(p) }
 
 // newWorld returns a cluster that has just started. It has founders voters, and extraNodes nodes that are not members
 // yet.
-func newWorld(t testing.TB, seed uint64, begun, more int) *world {
-	w := &world{seed: seed, random: rand.New(rand.NewPCG(seed, 0)), cut: map[[2]uint64]bool{}, committed: map[uint64]string{}, begun: begun}
+func newWorld(t testing.TB, seed uint64, founders, extraNodes int) *world {
+	w := &world{seed: seed, random: rand.New(rand.NewPCG(seed, 0)), cut: map[[2]uint64]bool{}, committed: map[uint64]string{}, founderCount: founders}
 	before := crand.Reader
 	t.Cleanup(func() { crand.Reader = before })
 	crand.Reader = seeded{rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16), byte(seed >> 24)})}
-	for i := range begun + more {
-		w.nodes = append(w.nodes, &member{world: w, id: uint64(i + 1), disk: simdisk.New(), rate: 90 + w.random.IntN(21)})
+	for i := range founders + extraNodes {
+		w.nodes = append(w.nodes, &member{world: w, id: uint64(i + 1), disk: simdisk.New(), clockRate: 90 + w.random.IntN(21)})
 	}
 	for _, m := range w.nodes {
 		m.start()
@@ -502,18 +502,18 @@ func newWorld(t testing.TB, seed uint64, begun, more int) *world {
 
 // run processes events until the given time, or until an invariant is violated.
 func (w *world) run(until time.Duration) {
-	for w.wrong == nil && w.now < until {
+	for w.violation == nil && w.now < until {
 		e := heap.Pop(&w.events).(event)
 		w.now = e.at
 		e.do()
-		if sure := w.sure(); len(sure) > 1 {
-			w.fail("nodes %d and %d are both sure to lead", sure[0].id, sure[1].id)
+		if holders := w.leaseHolders(); len(holders) > 1 {
+			w.fail("nodes %d and %d are both sure to lead", holders[0].id, holders[1].id)
 		}
 	}
 }
 
 // leaseHolders returns the nodes that lead and hold a valid lease.
-func (w *world) sure() (all []*member) {
+func (w *world) leaseHolders() (all []*member) {
 	for _, m := range w.nodes {
 		if m.node != nil && m.standing.Leads != nil && m.standing.Leads.Holds(m.clock()) {
 			all = append(all, m)
@@ -523,7 +523,7 @@ func (w *world) sure() (all []*member) {
 }
 
 // partition cuts or restores the links between two nodes, in both directions.
-func (w *world) part(a, b *member, cut bool) {
+func (w *world) partition(a, b *member, cut bool) {
 	w.cut[[2]uint64{a.id, b.id}], w.cut[[2]uint64{b.id, a.id}] = cut, cut
 }
 
@@ -547,20 +547,20 @@ func simulate(t testing.TB, seed uint64) *world {
 		m.disk.Fail = nil
 	}
 	w.run(calm + 20*time.Second) // all nodes must agree in the end
-	if w.wrong == nil {
-		w.agree()
+	if w.violation == nil {
+		w.checkAgreement()
 	}
 	return w
 }
 
 // checkAgreement checks that, after a period without faults, there is one leader and all members have caught up.
-func (w *world) agree() {
-	sure := w.sure()
-	if len(sure) != 1 {
-		w.fail("%d nodes are sure to lead", len(sure))
+func (w *world) checkAgreement() {
+	holders := w.leaseHolders()
+	if len(holders) != 1 {
+		w.fail("%d nodes are sure to lead", len(holders))
 		return
 	}
-	members := sure[0].standing.Members
+	members := holders[0].standing.Members
 	for _, m := range w.nodes {
 		if !slices.Contains(members.Voters, m.id) && !slices.Contains(members.Learners, m.id) {
 			continue
@@ -590,7 +590,7 @@ func TestSimulatedClusters(t *testing.T) {
 	changes := 0
 	for seed := *seedFrom; seed < *seedFrom+*seeds; seed++ {
 		w := simulate(t, seed)
-		require.NoError(t, w.wrong, "repeat it with: go test ./storage/quorum -run SimulatedClusters -quorum-seeds 1 -quorum-seed %d", seed)
+		require.NoError(t, w.violation, "repeat it with: go test ./storage/quorum -run SimulatedClusters -quorum-seeds 1 -quorum-seed %d", seed)
 		acknowledged += len(w.acknowledged)
 		reads += w.reads
 		leads += w.leads
@@ -604,18 +604,18 @@ func TestARestartedNodeKeepsItsPromise(t *testing.T) {
 	for seed := range uint64(40) {
 		w := newWorld(t, seed, 3, 0)
 		w.run(5 * time.Second)
-		require.Len(t, w.sure(), 1)
-		leader := w.sure()[0]
+		require.Len(t, w.leaseHolders(), 1)
+		leader := w.leaseHolders()[0]
 		follower := w.nodes[leader.id%3]
 		rival := w.nodes[(leader.id+1)%3]
-		w.part(leader, rival, true)
+		w.partition(leader, rival, true)
 		w.run(w.now + 3*time.Second + w.upTo(time.Second)) // by now, the rival is asking for votes
-		w.part(leader, follower, true)
+		w.partition(leader, follower, true)
 		follower.crash()
 		follower.start()
 		w.run(w.now + 5*time.Second)
-		require.NoError(t, w.wrong, "seed %d", seed)
-		require.Len(t, w.sure(), 1)
-		require.NotEqual(t, leader.id, w.sure()[0].id, "seed %d", seed)
+		require.NoError(t, w.violation, "seed %d", seed)
+		require.Len(t, w.leaseHolders(), 1)
+		require.NotEqual(t, leader.id, w.leaseHolders()[0].id, "seed %d", seed)
 	}
 }

@@ -83,14 +83,14 @@ func (s *logStorage) Snapshot() (raftpb.Snapshot, error) {
 // recoverRaftPanic can catch.
 type raftLogger struct{ *raft.DefaultLogger }
 
-func (raftLogger) Panicf(format string, v ...any) { panic(contradiction(fmt.Sprintf(format, v...))) }
+func (raftLogger) Panicf(format string, v ...any) { panic(raftFatalError(fmt.Sprintf(format, v...))) }
 
-// contradiction is the panic value of a fatal error in the Raft library.
-type contradiction string
+// raftFatalError is the panic value of a fatal error in the Raft library.
+type raftFatalError string
 
-// contradicts reports whether the leader's append message m shows a different term for an entry that this node has
+// contradictsAppliedEntry reports whether the leader's append message m shows a different term for an entry that this node has
 // already applied. The Raft library does not check committed entries, and would respond that the logs match.
-func (n *Node) contradicts(m *Message) bool {
+func (n *Node) contradictsAppliedEntry(m *Message) bool {
 	if m.Type != raftpb.MsgApp || m.Term < n.state.Term || m.Index > n.applied.Index {
 		return false
 	}
@@ -109,7 +109,7 @@ func (n *Node) failOnPanic(cause any) {
 		// Keep an earlier error. After a disk error, the library panics without knowing the cause.
 		return
 	}
-	message, fromRaft := cause.(contradiction)
+	message, fromRaft := cause.(raftFatalError)
 	if !fromRaft {
 		panic(cause)
 	}

@@ -15,7 +15,7 @@ func TestRollingUpgradeToAnotherProtocol(t *testing.T) {
 		w := newWorld(t, seed, 3+2*int(seed%2), 0)
 		var client, disturb func()
 		client = func() { w.client(); w.after(w.upTo(30*time.Millisecond), client) }
-		calm := 5*time.Second + time.Duration(w.begun)*8*time.Second
+		calm := 5*time.Second + time.Duration(w.founderCount)*8*time.Second
 		disturb = func() {
 			if w.now < calm {
 				w.disturb()
@@ -25,7 +25,7 @@ func TestRollingUpgradeToAnotherProtocol(t *testing.T) {
 		w.after(0, client)
 		w.after(3*time.Second, disturb)
 		w.run(5 * time.Second)
-		for _, i := range w.random.Perm(w.begun) {
+		for _, i := range w.random.Perm(w.founderCount) {
 			m := w.nodes[i]
 			m.crash()
 			m.release++
@@ -38,10 +38,10 @@ func TestRollingUpgradeToAnotherProtocol(t *testing.T) {
 			m.disk.Fail = nil
 		}
 		w.run(w.now + 20*time.Second)
-		if w.wrong == nil {
-			w.agree()
+		if w.violation == nil {
+			w.checkAgreement()
 		}
-		require.NoError(t, w.wrong, "seed %d", seed)
+		require.NoError(t, w.violation, "seed %d", seed)
 		require.NotEmpty(t, w.acknowledged)
 	}
 }

@@ -16,7 +16,7 @@ import (
 var advice = []struct{ text, remedy string }{
 	{"NOPERM", "let this user do what the store needs: ACL SETUSER … ~* +@all -@dangerous +info +config|get +keys"},
 	{"DB index is out of range", "Redis has fewer databases: check store.redis.database"},
-	{errElsewhere.Error(), "name the primary, or let the server find it: store.redis.mode sentinel or cluster"},
+	{errNotPrimary.Error(), "name the primary, or let the server find it: store.redis.mode sentinel or cluster"},
 	{"invalid reply", "the server at that address is not Redis: check host and port"},
 	{"cluster support disabled", "this Redis is in no cluster: set store.redis.mode to single"},
 	{"bad lua script for redis cluster", "a proxy may spread the store's keys over shards: on Alibaba Cloud use a standard instance, " +
@@ -24,11 +24,11 @@ var advice = []struct{ text, remedy string }{
 	{"MOVED", "this Redis is in a cluster: set store.redis.mode to cluster"},
 }
 
-// settings names the TLS settings for Redis, for use in advice about TLS errors.
-var settings = certs.Other{Name: "Redis", Encrypt: "set store.redis.tls", Authorities: "store.redis.ca-file", Own: "store.redis.cert-file"}
+// tlsSettings names the TLS settings for Redis, for use in advice about TLS errors.
+var tlsSettings = certs.Other{Name: "Redis", Encrypt: "set store.redis.tls", Authorities: "store.redis.ca-file", Own: "store.redis.cert-file"}
 
-// explain appends a remedy to err, if one is known.
-func explain(err error) error {
+// withRemedy appends a remedy to err, if one is known.
+func withRemedy(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -42,7 +42,7 @@ func explain(err error) error {
 			return fmt.Errorf("%w: %s", err, a.remedy)
 		}
 	}
-	if remedy := settings.Remedy(err); remedy != "" {
+	if remedy := tlsSettings.Remedy(err); remedy != "" {
 		return fmt.Errorf("%w: %s", err, remedy)
 	}
 	var dial *net.OpError

@@ -13,12 +13,12 @@ import (
 
 // Archive returns the store for the history of finished transactions, which is kept in the same Redis.
 func (s *Store) Archive() archive.Store {
-	return &blocks{server: s.server, index: s.keys.historyIndex(), content: s.keys.history()}
+	return &archiveStore{server: s.server, index: s.keys.historyIndex(), content: s.keys.history()}
 }
 
-// blocks implements archive.Store with two keys. index is a sorted set with one entry for each block, and content is a
+// archiveStore implements archive.Store with two keys. index is a sorted set with one entry for each block, and content is a
 // hash with each block's data and filter.
-type blocks struct {
+type archiveStore struct {
 	server         *server
 	index, content string
 }
@@ -32,7 +32,7 @@ func indexEntry(b *archive.Block) string {
 func dataField(id int64) string   { return "d" + member(id) }
 func filterField(id int64) string { return "f" + member(id) }
 
-func (a *blocks) Put(ctx context.Context, b *archive.Block) error {
+func (a *archiveStore) Put(ctx context.Context, b *archive.Block) error {
 	return a.server.withRetry(ctx, func(c *goredis.Client) error {
 		// The index entry is written first and deleted last, so a failure never leaves content that the index does not
 		// list.
@@ -43,7 +43,7 @@ func (a *blocks) Put(ctx context.Context, b *archive.Block) error {
 	})
 }
 
-func (a *blocks) List(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
+func (a *archiveStore) List(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {
 		list, err = a.readIndex(ctx, c, r)
 		if err != nil {
@@ -67,7 +67,7 @@ func (a *blocks) List(ctx context.Context, r archive.Range) (list []archive.Bloc
 }
 
 // readIndex returns the metadata of up to r.Limit blocks in the range r, highest id first.
-func (a *blocks) readIndex(ctx context.Context, c *goredis.Client, r archive.Range) (list []archive.Block, err error) {
+func (a *archiveStore) readIndex(ctx context.Context, c *goredis.Client, r archive.Range) (list []archive.Block, err error) {
 	before := member(r.Before)
 	for {
 		entries, err := c.ZRangeArgs(ctx, goredis.ZRangeArgs{
@@ -90,7 +90,7 @@ func (a *blocks) readIndex(ctx context.Context, c *goredis.Client, r archive.Ran
 	}
 }
 
-func (a *blocks) Read(ctx context.Context, id int64) (data []byte, err error) {
+func (a *archiveStore) Read(ctx context.Context, id int64) (data []byte, err error) {
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {
 		data, err = c.HGet(ctx, a.content, dataField(id)).Bytes()
 		if errors.Is(err, goredis.Nil) {
@@ -102,7 +102,7 @@ func (a *blocks) Read(ctx context.Context, id int64) (data []byte, err error) {
 	return data, err
 }
 
-func (a *blocks) Delete(ctx context.Context, list []archive.Block) error {
+func (a *archiveStore) Delete(ctx context.Context, list []archive.Block) error {
 	var fields []string
 	var entries []any
 	for i := range list {
@@ -118,7 +118,7 @@ func (a *blocks) Delete(ctx context.Context, list []archive.Block) error {
 }
 
 // Spare returns how many more bytes the history may use. It keeps half of maxmemory free for transactions.
-func (a *blocks) Spare(ctx context.Context) (spare int64, err error) {
+func (a *archiveStore) Spare(ctx context.Context) (spare int64, err error) {
 	spare = archive.Unlimited
 	err = a.server.withRetry(ctx, func(c *goredis.Client) error {
 		text, err := c.Info(ctx, "memory").Result()
@@ -132,4 +132,4 @@ func (a *blocks) Spare(ctx context.Context) (spare int64, err error) {
 	return spare, err
 }
 
-func (a *blocks) Close() error { return nil }
+func (a *archiveStore) Close() error { return nil }

@@ -8,8 +8,8 @@ import (
 // packedArgs packs the arguments of apply.lua for one Batch into a single MessagePack array of strings. Each string is
 // called a word. A separate command argument would cost Redis several times as much as a word in this array.
 type packedArgs struct {
-	buf []byte
-	n   uint32
+	buf   []byte
+	count uint32
 }
 
 // These are MessagePack's type markers for strings and arrays.
@@ -21,8 +21,8 @@ const (
 	msgpackArray32 = 0xdd
 )
 
-// newWords returns an empty array, with room for the header that packed fills in.
-func newWords() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
+// newPackedArgs returns an empty array, with room for the header that packed fills in.
+func newPackedArgs() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
 
 // add appends one word, which is the concatenation of parts.
 func (w *packedArgs) add(parts ...string) {
@@ -43,15 +43,15 @@ func (w *packedArgs) add(parts ...string) {
 	for _, part := range parts {
 		w.buf = append(w.buf, part...)
 	}
-	w.n++
+	w.count++
 }
 
-// number appends n as a decimal word.
-func (w *packedArgs) number(n int) { w.add(strconv.Itoa(n)) }
+// addNumber appends n as a decimal word.
+func (w *packedArgs) addNumber(n int) { w.add(strconv.Itoa(n)) }
 
 // packed fills in the array's header and returns the encoded array.
 func (w *packedArgs) packed() []byte {
 	w.buf[0] = msgpackArray32
-	binary.BigEndian.PutUint32(w.buf[1:], w.n)
+	binary.BigEndian.PutUint32(w.buf[1:], w.count)
 	return w.buf
 }

@@ -13,15 +13,15 @@ type cache struct {
 	// mayHaveLostWrites is set once Redis has restarted or failed over, and may have lost acknowledged writes. A
 	// revision number can then occur a second time with different content. So a Batch is accepted only if its
 	// transaction has been read again since.
-	lossy bool
+	mayHaveLostWrites bool
 }
 
 func newCache() *cache { return &cache{records: make(map[string]*record)} }
 
-func (c *cache) get(x string) (r *record, lossy bool) {
+func (c *cache) get(x string) (r *record, mayHaveLostWrites bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.records[x], c.lossy
+	return c.records[x], c.mayHaveLostWrites
 }
 
 // put stores r. If the cache is full, it evicts an arbitrary record.
@@ -49,5 +49,5 @@ func (c *cache) invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.records)
-	c.lossy = true
+	c.mayHaveLostWrites = true
 }

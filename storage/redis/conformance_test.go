@@ -16,7 +16,7 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // topologies lists the Redis deployments that the test suites run on. Each function starts a deployment, and returns
 // its configuration and the servers that hold the data.
-var kinds = map[string]func(t testing.TB) (Config, []*testenv.RedisServer){
+var topologies = map[string]func(t testing.TB) (Config, []*testenv.RedisServer){
 	"Single": func(t testing.TB) (Config, []*testenv.RedisServer) {
 		s := testenv.Redis(t)
 		return Config{Address: s.Addr()}, []*testenv.RedisServer{s}
@@ -38,7 +38,7 @@ func behindSentinel(t testing.TB, primary *testenv.RedisServer) (Config, []*test
 // The topologies differ only in how the store finds the server, and in the prefix of the keys.
 func TestConformance(t *testing.T) {
 	parts := map[string]func(*testing.T){}
-	all := maps.Clone(kinds)
+	all := maps.Clone(topologies)
 	all["Valkey"] = func(t testing.TB) (Config, []*testenv.RedisServer) {
 		cfg, servers := behindSentinel(t, testenv.Valkey(t))
 		cfg.WaitReplicas = 0
@@ -64,6 +64,6 @@ func TestConformance(t *testing.T) {
 }
 
 func TestPhaseTwoIsLinear(t *testing.T) {
-	s, _ := onOne(t)
+	s, _ := openOnNewRedis(t)
 	storetest.PhaseTwoIsLinear(t, s, storetest.Meters{"allocations": storetest.Allocations})
 }

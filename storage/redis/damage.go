@@ -8,9 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// wrongType converts a WRONGTYPE error about a transaction's keys to storage.ErrDamaged, because it means that someone
+// wrongTypeAsDamage converts a WRONGTYPE error about a transaction's keys to storage.ErrDamaged, because it means that someone
 // has stored another type of value there. It returns other errors unchanged.
-func wrongType(key string, err error) error {
+func wrongTypeAsDamage(key string, err error) error {
 	if err == nil || !strings.Contains(err.Error(), "WRONGTYPE") {
 		return err
 	}
@@ -26,7 +26,7 @@ func (s *Store) recheckDamaged(ctx context.Context) error {
 	}
 	records, err := s.readPage(ctx, members)
 	if err != nil {
-		return s.failedRead("check whether damaged transactions are repaired", err)
+		return s.readError("check whether damaged transactions are repaired", err)
 	}
 	for i, r := range records {
 		if r == nil || r.damage == nil {

@@ -42,13 +42,13 @@ func TestADamagedTransactionWaits(t *testing.T) {
 		require.Equal(t, []string{fine.XID}, dueNow())
 		_, err = s.LastID(t.Context())
 		require.NoError(t, err)
-		b := begun(300)
-		b.Add = []storage.Branch{locking(301, "t:1")}
+		b := beginBatch(300)
+		b.Add = []storage.Branch{lockingBranch(301, "t:1")}
 		var held *storage.LockHeld
 		require.ErrorAs(t, s.Apply(t.Context(), b), &held)
 		require.Equal(t, damaged.XID, held.Holder.XID)
 		s.cache.drop(damaged.XID) // read it from Redis, as another node would
-		require.ErrorIs(t, s.Apply(t.Context(), decided(damaged)), storage.ErrDamaged)
+		require.ErrorIs(t, s.Apply(t.Context(), commitBatch(damaged)), storage.ErrDamaged)
 		require.EqualValues(t, 1, s.Stats().Damaged)
 	}
 	damages := []struct{ told, command string }{
@@ -76,7 +76,7 @@ func TestADamagedTransactionWaits(t *testing.T) {
 		s = open(t, cfg)
 		check(d.told)
 		server.Do(t, "COPY kept "+key+" REPLACE")
-		require.Eventually(t, func() bool { return slices.Contains(dueNow(), damaged.XID) }, patience, 10*time.Millisecond, d.told)
+		require.Eventually(t, func() bool { return slices.Contains(dueNow(), damaged.XID) }, testTimeout, 10*time.Millisecond, d.told)
 		require.Equal(t, damaged, load(t, s, damaged.XID))
 		require.Zero(t, s.Stats().Damaged)
 	}
@@ -100,6 +100,6 @@ func TestADamagedTransactionOfJavas(t *testing.T) {
 		s.node.Hurry()
 		xids, err := s.Due(t.Context(), time.Now().UnixMilli(), 10)
 		return err == nil && slices.Equal(xids, []string{left.XID})
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	require.Equal(t, left.Branches, load(t, s, left.XID).Branches)
 }

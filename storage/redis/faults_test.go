@@ -26,15 +26,15 @@ import (
 
 // writers runs goroutines that begin transactions and add branches.
 type writers struct {
-	t       *testing.T
-	s       *Store
-	stop    context.CancelFunc
-	all     sync.WaitGroup
-	applied atomic.Int64
-	failed  atomic.Int64
-	mu      sync.Mutex
-	states  []storage.State // the states that the store has acknowledged
-	strange error
+	t             *testing.T
+	s             *Store
+	stop          context.CancelFunc
+	all           sync.WaitGroup
+	applied       atomic.Int64
+	failed        atomic.Int64
+	mu            sync.Mutex
+	states        []storage.State // the states that the store has acknowledged
+	unexpectedErr error
 }
 
 func startWriters(t *testing.T, s *Store) *writers {
@@ -48,11 +48,11 @@ func startWriters(t *testing.T, s *Store) *writers {
 }
 
 // stopAndVerify stops the writers, and checks that the store has all acknowledged writes.
-func (w *writers) end() {
+func (w *writers) stopAndVerify() {
 	w.t.Helper()
 	w.stop()
 	w.all.Wait()
-	require.NoError(w.t, w.strange)
+	require.NoError(w.t, w.unexpectedErr)
 	require.NotEmpty(w.t, w.states)
 	// After many refused connections, the Redis library opens no new connection for a second.
 	require.Eventually(w.t, func() bool {
@@ -75,7 +75,7 @@ func (w *writers) end() {
 }
 
 // awaitWrites waits until n more Batches have been acknowledged.
-func (w *writers) more(n int64) {
+func (w *writers) awaitWrites(n int64) {
 	w.t.Helper()
 	before := w.applied.Load()
 	require.Eventually(w.t, func() bool { return w.applied.Load() >= before+n }, time.Minute, 2*time.Millisecond, "the store goes on")
@@ -94,7 +94,7 @@ func (w *writers) write(ctx context.Context, writer int64) {
 				// compute it again.
 				if !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrUnknown) && !errors.Is(err, storage.ErrMoved) {
 					w.mu.Lock()
-					w.strange = err
+					w.unexpectedErr = err
 					w.mu.Unlock()
 				}
 				break
@@ -117,15 +117,15 @@ func (w *writers) write(ctx context.Context, writer int64) {
 // is back.
 func TestRedisIsKilled(t *testing.T) {
 	server := testenv.Redis(t, "--appendfsync", "always")
-	s := open(t, Config{Address: server.Addr(), Lease: lease})
+	s := open(t, Config{Address: server.Addr(), Lease: shortLease})
 	w := startWriters(t, s)
 	for range 3 {
-		w.more(200)
+		w.awaitWrites(200)
 		server.Kill()
 		server.Restart()
 	}
-	w.more(200)
-	w.end()
+	w.awaitWrites(200)
+	w.stopAndVerify()
 }
 
 // A Redis that restarts from an old snapshot names an earlier process as the holder of the worker id. The node
@@ -141,7 +141,7 @@ func TestARedisThatRemembersAnEarlierNode(t *testing.T) {
 		server.Restart()
 		require.Eventually(t, func() bool { // the pooled connections fail one after another
 			return s.server.client.Load().Ping(t.Context()).Err() == nil
-		}, patience, time.Millisecond)
+		}, testTimeout, time.Millisecond)
 	}
 	comesBack()
 	require.NoError(t, s.node.Keep(t.Context()))
@@ -154,21 +154,21 @@ func TestARedisThatRemembersAnEarlierNode(t *testing.T) {
 
 // Callers do not notice connections that break while Batches are in flight. Each Batch is resent, and applied once.
 func TestConnectionsBreak(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	w := startWriters(t, s)
 	for range 15 {
-		w.more(20)
+		w.awaitWrites(20)
 		server.Do(t, "CLIENT KILL TYPE normal")
 	}
-	w.more(100)
-	w.end()
+	w.awaitWrites(100)
+	w.stopAndVerify()
 	require.Zero(t, w.failed.Load())
 }
 
 // Reads rarely fail either. When all connections break at once, for example because a proxy restarts, that counts as
 // one failure and not as one for each connection.
 func TestConnectionsBreakWhileReading(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	var reading sync.WaitGroup
 	var read, failed atomic.Int64
@@ -207,17 +207,17 @@ func TestFailOver(t *testing.T) {
 	sentinel.Await(t, "INFO sentinel", "slaves=1")
 	cfg := Config{
 		Mode: Sentinel, MasterName: "main", Sentinels: []string{sentinel.Addr()},
-		WaitReplicas: 1, Timeout: time.Second, WaitTimeout: 300 * time.Millisecond, Lease: lease,
+		WaitReplicas: 1, Timeout: time.Second, WaitTimeout: 300 * time.Millisecond, Lease: shortLease,
 	}
 	s := open(t, cfg)
 	w := startWriters(t, s)
-	w.more(200)
+	w.awaitWrites(200)
 	primary.Kill()
 	sentinel.Do(t, "SENTINEL SET main down-after-milliseconds 500")
 	sentinel.Await(t, "INFO sentinel", "address="+replica.Addr())
 	sentinel.Do(t, "SENTINEL SET main down-after-milliseconds 60000") // a busy machine must not trigger another failover
 	testenv.RedisReplica(t, replica)                                  // no write is acknowledged without a replica
-	w.more(200)
+	w.awaitWrites(200)
 	w.stop()
 	w.all.Wait()
 	last := w.states[len(w.states)-1]
@@ -225,9 +225,9 @@ func TestFailOver(t *testing.T) {
 		got, err := s.Load(t.Context(), last.XID)
 		return err == nil && got.Revision >= last.Revision
 	}, time.Minute, 10*time.Millisecond, "the store that lived through the fail-over reads from the new primary")
-	cfg.Timeout, cfg.WaitTimeout = patience, patience // each read waits for the replica, and none may fail
+	cfg.Timeout, cfg.WaitTimeout = testTimeout, testTimeout // each read waits for the replica, and none may fail
 	w.s = open(t, cfg)
-	w.end()
+	w.stopAndVerify()
 	require.NoError(t, s.Err(), "the node goes on although its lease ended meanwhile")
 }
 
@@ -255,12 +255,12 @@ func TestTheShardMoves(t *testing.T) {
 		server.Do(t, fmt.Sprintf("CLUSTER SETSLOT %s NODE %s", slot, id))
 	}
 	require.Eventually(t, func() bool {
-		if err := s.Apply(t.Context(), begun(300)); err != nil {
+		if err := s.Apply(t.Context(), beginBatch(300)); err != nil {
 			require.ErrorIs(t, err, storage.ErrUnavailable) // until the node has a lease on the new shard
 			return false
 		}
 		return true
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	require.Equal(t, to, has())
 }
 
@@ -293,7 +293,7 @@ func slotMoves(t *testing.T, servers []*testenv.RedisServer) {
 	do("CLUSTER", "SETSLOT", slot, "MIGRATING", toID)
 
 	do("MIGRATE", host, port, s.keys.row(storage.NewRowKey("db", "t", "1")), 0, 60_000)
-	err = s.Apply(t.Context(), decided(state)) // this Batch must not be applied in part, although only its row has moved
+	err = s.Apply(t.Context(), commitBatch(state)) // this Batch must not be applied in part, although only its row has moved
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 	require.ErrorContains(t, err, "is moving the store's slot")
 
@@ -305,7 +305,7 @@ func slotMoves(t *testing.T, servers []*testenv.RedisServer) {
 	for _, server := range servers {
 		server.Do(t, fmt.Sprintf("CLUSTER SETSLOT %d NODE %s", slot, toID))
 	}
-	require.NoError(t, s.Apply(t.Context(), decided(state)))
+	require.NoError(t, s.Apply(t.Context(), commitBatch(state)))
 	require.NoError(t, s.CheckLocks(t.Context(), "", []storage.RowKey{storage.NewRowKey("db", "t", "1")}))
 	require.Equal(t, to.Addr(), s.server.client.Load().Options().Addr)
 }
@@ -316,13 +316,13 @@ func TestWhatIsSentAgainWaitsForReplicas(t *testing.T) {
 	server := testenv.Redis(t)
 	s := open(t, Config{Address: server.Addr(), WaitReplicas: 1, WaitTimeout: 200 * time.Millisecond})
 	require.NoError(t, testenv.RedisReplica(t, server).Process().Signal(syscall.SIGSTOP)) // it stays connected
-	p, err := s.planner.plan(&record{}, begun(100), s.batchToken())
+	p, err := s.planner.plan(&record{}, beginBatch(100), s.batchToken())
 	require.NoError(t, err)
 	for range 2 {
 		s.writeAll([]*request{{plan: p, done: func(answer error) { err = answer }}})
 		require.ErrorIs(t, err, storage.ErrUnknown)
 		require.ErrorIs(t, s.CheckLocks(t.Context(), "", []storage.RowKey{storage.NewRowKey("db", "t", "1")}), storage.ErrUnknown)
 		require.ErrorIs(t, s.SwapNote(t.Context(), "", storage.Note{Kind: "k", Key: "a", Value: "b"}), storage.ErrUnknown)
-		s.server.old = append(s.server.old, s.server.client.Swap(goredis.NewClient(s.server.options(server.Addr()))))
+		s.server.formerClients = append(s.server.formerClients, s.server.client.Swap(goredis.NewClient(s.server.options(server.Addr()))))
 	}
 }

@@ -20,13 +20,13 @@ import (
 // them only when its last node shuts down. The first node that starts adopts the listed transactions, and deletes the
 // lists.
 
-// allStatuses is the highest status for which Seata has a list.
-const allStatuses = protocol.StatusStopRollbackOrRollbackRetry
+// maxStatus is the highest status for which Seata has a list.
+const maxStatus = protocol.StatusStopRollbackOrRollbackRetry
 
 // seataLists returns the keys of Seata's status lists and of its set of open transactions.
 func (k keys) seataLists() []string {
-	lists := []string{k.begun()}
-	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
+	lists := []string{k.openTransactions()}
+	for status := protocol.StatusUnKnown; status <= maxStatus; status++ {
 		lists = append(lists, k.status(status))
 	}
 	return lists
@@ -35,14 +35,14 @@ func (k keys) seataLists() []string {
 // errNotLast means that another node has started during the handover.
 var errNotLast = errors.New("another node writes meanwhile")
 
-// whileLast calls f repeatedly, once for each page of work, until f returns false. Before each call it renews the lease
+// whileLastNode calls f repeatedly, once for each page of work, until f returns false. Before each call it renews the lease
 // and checks that this is still the only node. If another node has started, it stops and returns false, and that node
 // continues with the data as it is.
 //
 // Each page has a separate timeout. So the handover fails if Redis stops responding, but not merely because there are
 // many transactions.
-func (s *Store) whileLast(f func(ctx context.Context) (more bool, err error)) (last bool, err error) {
-	page := func() (more bool, err error) {
+func (s *Store) whileLastNode(f func(ctx context.Context) (more bool, err error)) (last bool, err error) {
+	runPage := func() (more bool, err error) {
 		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 		defer cancel()
 		if err := s.node.Keep(ctx); err != nil {
@@ -54,7 +54,7 @@ func (s *Store) whileLast(f func(ctx context.Context) (more bool, err error)) (l
 		return f(ctx)
 	}
 	for {
-		more, err := page()
+		more, err := runPage()
 		if errors.Is(err, errNotLast) || errors.Is(err, ErrLeaseLost) {
 			return false, nil
 		}
@@ -82,7 +82,7 @@ func (s *Store) handOver() error {
 		return nil
 	}
 
-	last, err = s.whileLast(s.removeLists)
+	last, err = s.whileLastNode(s.removeLists)
 	if err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (s *Store) handOver() error {
 
 	// Build the lists, page by page.
 	after := ""
-	_, err = s.whileLast(func(ctx context.Context) (more bool, err error) {
+	_, err = s.whileLastNode(func(ctx context.Context) (more bool, err error) {
 		reply, err := s.server.eval(ctx, handoverScript, s.keys.live(), s.planner.lease, s.planner.token, s.keys.prefix, after, strconv.Itoa(scanPage))
 		if err != nil {
 			return false, err
@@ -107,7 +107,7 @@ func (s *Store) handOver() error {
 	return err
 }
 
-// removeLists deletes Seata's lists. more is always false, and exists only so that whileLast can call this method.
+// removeLists deletes Seata's lists. more is always false, and exists only so that whileLastNode can call this method.
 func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 	return false, s.server.client.Load().Unlink(ctx, s.keys.seataLists()...).Err()
 }
@@ -115,8 +115,8 @@ func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 // adoptAll takes over the transactions that another coordinator has left in Seata's lists, deletes the lists, and
 // returns the number of transactions.
 func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
-	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
-		n, err := s.takeUpList(ctx, s.keys.status(status))
+	for status := protocol.StatusUnKnown; status <= maxStatus; status++ {
+		n, err := s.adoptList(ctx, s.keys.status(status))
 		found += n
 		if err != nil {
 			return found, fmt.Errorf("look for transactions that another program left: %w", err)
@@ -131,9 +131,9 @@ func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
 	return found, nil
 }
 
-// list adds a damaged transaction that another program has left to the live and due sets, so that it is found once its
+// indexDamaged adds a damaged transaction that another program has left to the live and due sets, so that it is found once its
 // record is corrected.
-func (s *Store) list(ctx context.Context, x string) error {
+func (s *Store) indexDamaged(ctx context.Context, x string) error {
 	_, id, err := xid.Parse(x)
 	if err != nil {
 		return nil // load has ignored this invalid XID, too
@@ -145,8 +145,8 @@ func (s *Store) list(ctx context.Context, x string) error {
 	return err
 }
 
-// takeUpList adopts the transactions in one of Seata's status lists, page by page, and returns their number.
-func (s *Store) takeUpList(ctx context.Context, list string) (found int, err error) {
+// adoptList adopts the transactions in one of Seata's status lists, page by page, and returns their number.
+func (s *Store) adoptList(ctx context.Context, list string) (found int, err error) {
 	for first := 0; ; first += scanPage {
 		reply, err := s.server.eval(ctx, foreignScript, list, strconv.Itoa(first), strconv.Itoa(first+scanPage-1), s.keys.prefix)
 		if err != nil {
@@ -161,7 +161,7 @@ func (s *Store) takeUpList(ctx context.Context, list string) (found int, err err
 			x, _ := element.(string)
 			_, _, err := s.load(ctx, x)
 			if errors.Is(err, storage.ErrDamaged) {
-				err = s.list(ctx, x)
+				err = s.indexDamaged(ctx, x)
 			}
 			if err != nil {
 				return found, err

@@ -15,15 +15,15 @@ func (p *plan) takeIdempotencyKey(b *storage.Batch) {
 	}
 	key := p.prefix + "QIAO_CLAIM_" + entry.Name()
 	if b.Resume == 0 {
-		p.do("GET", key)
+		p.addCommand("GET", key)
 	}
 	ttlMillis := max(entry.ExpiresAt-b.Global.BeganAt, 1)
-	p.do("SET", key, entry.String(), "NX", "PX", strconv.FormatInt(ttlMillis, 10))
+	p.addCommand("SET", key, entry.String(), "NX", "PX", strconv.FormatInt(ttlMillis, 10))
 }
 
-// keyTaken returns a *storage.Claimed if the reply of apply.lua says that the idempotency key is already in use. It
+// idempotencyKeyError returns a *storage.Claimed if the reply of apply.lua says that the idempotency key is already in use. It
 // returns nil for other replies.
-func keyTaken(reply any) error {
+func idempotencyKeyError(reply any) error {
 	list, _ := reply.([]any)
 	if len(list) != 1 {
 		return nil

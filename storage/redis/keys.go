@@ -18,7 +18,7 @@ func (k keys) globals() string               { return k.prefix + "SEATA_GLOBAL_"
 func (k keys) branch(id int64) string        { return k.branchNamed(strconv.FormatInt(id, 10)) }
 func (k keys) branchNamed(id string) string  { return k.prefix + "SEATA_BRANCH_" + id }
 func (k keys) branches(x string) string      { return k.prefix + "SEATA_BRANCHES_" + x }
-func (k keys) begun() string                 { return k.prefix + "SEATA_BEGIN_TRANSACTIONS" }
+func (k keys) openTransactions() string      { return k.prefix + "SEATA_BEGIN_TRANSACTIONS" }
 func (k keys) row(row storage.RowKey) string { return k.rows() + string(row) }
 func (k keys) rows() string                  { return k.prefix + "SEATA_ROW_LOCK_" }
 func (k keys) locks(x string) string         { return k.prefix + "SEATA_GLOBAL_LOCK" + x }
@@ -51,7 +51,7 @@ func (k keys) lease(worker int) string { return k.leases() + strconv.Itoa(worker
 
 // leaseExpiries names the hash that maps worker ids to the expiry times of their leases, in Unix milliseconds. It is
 // used when the lease keys have no TTL (see node.leaseWithoutTTL).
-func (k keys) ends() string { return k.prefix + "QIAO_LEASE_ENDS" }
+func (k keys) leaseExpiries() string { return k.prefix + "QIAO_LEASE_ENDS" }
 
 // confirmed names a dummy key that is written before a WAIT, to check that the replicas have all earlier writes.
 func (k keys) confirmed() string { return k.prefix + "QIAO_CONFIRMED" }

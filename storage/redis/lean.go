@@ -17,7 +17,7 @@ import (
 // While Qiao nodes run, transactions with few branches use the lean form, because it is cheaper. Each command argument
 // costs Redis about a microsecond, and Seata's form needs 180 more arguments for a transaction with two branches.
 //
-// A transaction is expanded to Seata's form when it gets more than maxLean branches, when another program has changed
+// A transaction is expanded to Seata's form when it gets more than maxLeanBranches branches, when another program has changed
 // it, or when the last node shuts down. It never returns to the lean form.
 
 const (
@@ -27,8 +27,8 @@ const (
 	// labelsField is the hash field that holds the labels, in both forms. Java and releases without labels do not touch
 	// it.
 	labelsField = "qiao_labels"
-	// maxLean limits the branches of a lean transaction, because each Batch rewrites all of them.
-	maxLean = 16
+	// maxLeanBranches limits the branches of a lean transaction, because each Batch rewrites all of them.
+	maxLeanBranches = 16
 )
 
 // unpack decodes the value of leanField into r.
@@ -40,7 +40,7 @@ func (r *record) unpack(packed string) error {
 	r.State = *state
 	r.lean = true
 	for i := range r.Branches {
-		r.created = max(r.created, r.Branches[i].RegisteredAt)
+		r.latestCreated = max(r.latestCreated, r.Branches[i].RegisteredAt)
 	}
 	return nil
 }
@@ -60,42 +60,42 @@ func (p *plan) setLean(before, after *record) {
 	state := after.State
 	state.Global.Labels = ""
 	packed := storage.AppendState(make([]byte, 0, 512), &state)
-	p.doSet(p.key, append(fields, leanField, string(packed), "qiao_mark", after.mark))
+	p.addHSet(p.key, append(fields, leanField, string(packed), "qiao_mark", after.mark))
 }
 
 // expand adds the commands that write a transaction in Seata's form. at is the modification time in Unix milliseconds.
 // Data that is already in Seata's keys is written again.
 func (p *plan) expand(r *record, at int64) {
 	now := strconv.FormatInt(at, 10)
-	p.do("DEL", p.branches(r.XID), p.locks(r.XID))
+	p.addCommand("DEL", p.branches(r.XID), p.locks(r.XID))
 	created := int64(0)
 	for i := range r.Branches {
 		b := &r.Branches[i]
 		created = max(created, b.RegisteredAt)
-		p.doSet(p.branch(b.ID), newBranch(r, b, created, now))
-		p.do("RPUSH", p.branches(r.XID), p.branch(b.ID))
-		if listed(b) {
-			p.do("HSET", p.locks(r.XID), strconv.FormatInt(b.ID, 10), p.listOf(b))
+		p.addHSet(p.branch(b.ID), newBranchFields(r, b, created, now))
+		p.addCommand("RPUSH", p.branches(r.XID), p.branch(b.ID))
+		if hasRowList(b) {
+			p.addCommand("HSET", p.locks(r.XID), strconv.FormatInt(b.ID, 10), p.rowList(b))
 		}
 	}
-	for row, branch := range r.held {
-		p.take(r, row, branch)
+	for row, branch := range r.lockedRows {
+		p.lockRow(r, row, branch)
 	}
 	var nothing storage.Global
 	fields := append(globalChanges(&nothing, &r.Global, false), "xid", r.XID, "gmtCreate", strconv.FormatInt(r.Global.BeganAt, 10), "gmtModified", now)
-	p.doSet(p.key, append(fields, "qiao_mark", r.mark))
-	p.do("HDEL", p.key, leanField)
+	p.addHSet(p.key, append(fields, "qiao_mark", r.mark))
+	p.addCommand("HDEL", p.key, leanField)
 }
 
 // handOver returns the plan that converts a lean transaction to Seata's form without changing its state. The mark, and
 // so the revision, stays the same.
 func (n planner) handOver(r *record) *plan {
-	listed := *r
-	listed.lean = false
-	listed.listed = len(r.Branches)
-	p := n.start(r, &listed, r.XID, expected{mark: r.mark, branches: r.listed})
-	p.words.number(0) // no rows have to be free
-	p.expand(&listed, r.Global.BeganAt)
+	expanded := *r
+	expanded.lean = false
+	expanded.listedBranches = len(r.Branches)
+	p := n.start(r, &expanded, r.XID, preconditions{mark: r.mark, branches: r.listedBranches})
+	p.words.addNumber(0) // no rows have to be free
+	p.expand(&expanded, r.Global.BeganAt)
 	return p
 }
 
@@ -105,9 +105,9 @@ const maxExpand = 8
 
 // expandAll converts all lean transactions to Seata's form. It stops and returns false if another node starts.
 func (s *Store) expandAll() (last bool, err error) {
-	after := int64(0)
-	return s.whileLast(func(ctx context.Context) (more bool, err error) {
-		members, err := s.page(ctx, after)
+	afterID := int64(0)
+	return s.whileLastNode(func(ctx context.Context) (more bool, err error) {
+		members, err := s.livePage(ctx, afterID)
 		if err != nil {
 			return false, err
 		}
@@ -125,7 +125,7 @@ func (s *Store) expandAll() (last bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		after, err = strconv.ParseInt(members[len(members)-1], 10, 64)
+		afterID, err = strconv.ParseInt(members[len(members)-1], 10, 64)
 		if err != nil {
 			return false, fmt.Errorf("%w: %q in %s", ErrDamaged, members[len(members)-1], s.keys.live())
 		}
@@ -146,26 +146,26 @@ func (s *Store) expandPage(ctx context.Context, records []*record) error {
 		}
 	}
 	pipe := s.server.client.Load().Pipeline()
-	var all []run
+	var scriptRuns []scriptRun
 	for part := range slices.Chunk(requests, maxExpand) {
 		cmd := applyCommand(ctx, part)
-		all = append(all, run{part, cmd})
+		scriptRuns = append(scriptRuns, scriptRun{part, cmd})
 		_ = pipe.Process(ctx, cmd) // only queues
 	}
 	if _, err := pipe.Exec(ctx); err != nil {
 		return err
 	}
-	for _, one := range all {
-		for i, r := range one.requests {
-			answer, err := one.answer(i)
+	for _, sr := range scriptRuns {
+		for i, r := range sr.requests {
+			answer, err := sr.result(i)
 			switch {
 			case err != nil: // the transaction stays lean
 				s.cfg.Logger.Error("a transaction cannot be handed over to a Java coordinator; only Qiao can continue it", "xid", r.next.XID, "error", err)
-			case answer == int64(answerMoved):
+			case answer == int64(resultMoved):
 				return errNotLast
-			case answer == int64(answerFenced):
+			case answer == int64(resultFenced):
 				return errLeaseEnded
-			case answer != int64(answerDone):
+			case answer != int64(resultDone):
 				return fmt.Errorf("apply.lua answered with %v", answer)
 			}
 		}

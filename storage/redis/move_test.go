@@ -14,13 +14,13 @@ import (
 // The content of another store can be copied into this store unchanged: live transactions with their revisions and
 // locks, the outcomes of finished transactions, and notes.
 func TestContentThatIsMoved(t *testing.T) {
-	from, _ := onOne(t)
-	to, _ := onOne(t)
+	from, _ := openOnNewRedis(t)
+	to, _ := openOnNewRedis(t)
 	state := begin(t, from, 100, "t:1,2")
-	require.NoError(t, from.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: 1, Add: []storage.Branch{locking(102, "t:3")}}))
+	require.NoError(t, from.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: 1, Add: []storage.Branch{lockingBranch(102, "t:3")}}))
 	state = load(t, from, state.XID)
 	ended := begin(t, from, 200, "t:9")
-	require.NoError(t, from.Apply(t.Context(), finished(ended)))
+	require.NoError(t, from.Apply(t.Context(), finishBatch(ended)))
 	require.NoError(t, from.PutNote(t.Context(), storage.Note{Kind: "k", Key: "b", Value: "2"}))
 	require.NoError(t, from.PutNote(t.Context(), storage.Note{Kind: "k", Key: "a", Value: "1"}))
 	require.NoError(t, from.PutNote(t.Context(), storage.Note{Kind: "k", Key: "b"}))
@@ -39,7 +39,7 @@ func TestContentThatIsMoved(t *testing.T) {
 	require.Equal(t, state, load(t, to, state.XID))
 	require.Equal(t, protocol.StatusCommitted, load(t, to, ended.XID).Outcome)
 	require.EqualValues(t, 3, to.Stats().Locks)
-	require.NoError(t, to.Apply(t.Context(), decided(state)), "it goes on at its revision")
+	require.NoError(t, to.Apply(t.Context(), commitBatch(state)), "it goes on at its revision")
 	last, err := to.LastID(t.Context())
 	require.NoError(t, err)
 	require.EqualValues(t, 200, last)

@@ -25,31 +25,31 @@ var ErrLeaseLost = shared.ErrLeaseLost
 // after an outage of Redis.
 type node struct {
 	*shared.Node
-	s *Store
+	store *Store
 	// token is a random string that identifies this node as the holder of its lease. shortToken is a prefix of token,
 	// used in the marks of transactions (see record.mark).
-	token, short string
+	token, shortToken string
 	// leaseWithoutTTL is "1" if Redis may evict keys that have a TTL. The lease is then stored without a TTL, and its
 	// expiry time is in keys.leaseExpiries.
-	lasting string
+	leaseWithoutTTL string
 
 	mu sync.Mutex
-	// crashed is the highest number seen so far of nodes that have stopped without releasing their worker id.
-	crashed int64
-	// latest is the highest sequence number of the ids that this node has sent to Redis. It is sent again with each
+	// crashedNodes is the highest number seen so far of nodes that have stopped without releasing their worker id.
+	crashedNodes int64
+	// latestSequence is the highest sequence number of the ids that this node has sent to Redis. It is sent again with each
 	// lease operation, in case Redis has lost it.
-	latest int64
-	// run is the run id of the Redis process that last confirmed the lease.
-	run string
+	latestSequence int64
+	// runID is the run id of the Redis process that last confirmed the lease.
+	runID string
 }
 
 // join takes the lease on an unused worker id.
 func (s *Store) join(ctx context.Context, d Durability) (*node, error) {
-	n := &node{s: s, token: rand.Text()}
+	n := &node{store: s, token: rand.Text()}
 	if d.evictsLeases() {
-		n.lasting = "1"
+		n.leaseWithoutTTL = "1"
 	}
-	n.short = n.token[:8]
+	n.shortToken = n.token[:8]
 	n.Node = shared.NewNode(shared.Config{Server: "Redis", Address: s.cfg.Node, Lease: s.cfg.Lease, Logger: s.cfg.Logger}, n)
 	return n, n.Join(ctx)
 }
@@ -58,7 +58,7 @@ func (s *Store) join(ctx context.Context, d Durability) (*node, error) {
 func (n *node) Twins(ctx context.Context) (count int, err error) {
 	live, err := n.Live(ctx)
 	for _, other := range live {
-		if other.Address == n.s.cfg.Node {
+		if other.Address == n.store.cfg.Node {
 			count++
 		}
 	}
@@ -75,24 +75,24 @@ func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 	return used, err
 }
 
-// These are results of lease.lua. leaseOthers means that the worker id belongs to another node. leaseLast means that
+// These are results of lease.lua. leaseHeldByOther means that the worker id belongs to another node. leaseKeptByLastNode means that
 // the id was not released, because this is the last node.
 const (
-	leaseOthers  = 0
-	leaseTakenUp = 2 // the lease had expired, and was renewed
-	leaseLast    = 3
+	leaseHeldByOther    = 0
+	leaseRegained       = 2 // the lease had expired, and was renewed
+	leaseKeptByLastNode = 3
 )
 
 // runLeaseScript runs an operation of lease.lua for a worker id: "take" acquires the lease, "keep" renews it, "leave"
 // releases it, and "part" releases it unless this is the last node.
-func (n *node) lease(ctx context.Context, what string, worker int) (answer int64, err error) {
+func (n *node) runLeaseScript(ctx context.Context, operation string, worker int) (answer int64, err error) {
 	n.mu.Lock()
-	latest := n.latest
+	latest := n.latestSequence
 	n.mu.Unlock()
-	k := n.s.keys
-	run := n.s.server.runID()
-	reply, err := n.s.server.eval(ctx, leaseScript, k.lease(worker), what, k.workers(), strconv.Itoa(worker), n.token, n.s.cfg.Node,
-		strconv.FormatInt(n.s.cfg.Lease.Milliseconds(), 10), k.ids(), latestText(latest), k.ends(), n.lasting)
+	k := n.store.keys
+	runID := n.store.server.runID()
+	reply, err := n.store.server.eval(ctx, leaseScript, k.lease(worker), operation, k.workers(), strconv.Itoa(worker), n.token, n.store.cfg.Node,
+		strconv.FormatInt(n.store.cfg.Lease.Milliseconds(), 10), k.ids(), latestText(latest), k.leaseExpiries(), n.leaseWithoutTTL)
 	if err != nil {
 		return 0, err
 	}
@@ -100,9 +100,9 @@ func (n *node) lease(ctx context.Context, what string, worker int) (answer int64
 	if !ok {
 		return 0, fmt.Errorf("%w: lease.lua answered with %T", ErrDamaged, reply)
 	}
-	if answer != leaseOthers {
+	if answer != leaseHeldByOther {
 		n.mu.Lock()
-		n.run = run
+		n.runID = runID
 		n.mu.Unlock()
 	}
 	return answer, nil
@@ -116,7 +116,7 @@ func latestText(latest int64) string {
 }
 
 // recordIDs records the sequence numbers of the new ids in b (see node.latestSequence).
-func (n *node) used(next *record, b *storage.Batch) {
+func (n *node) recordIDs(next *record, b *storage.Batch) {
 	latest := int64(0)
 	if b.Revision == 0 {
 		latest = sequenceOf(next.Global.ID)
@@ -126,32 +126,32 @@ func (n *node) used(next *record, b *storage.Batch) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.latest = max(n.latest, latest)
+	n.latestSequence = max(n.latestSequence, latest)
 }
 
 // Take implements shared.Leases.
 func (n *node) Take(ctx context.Context, worker int) (bool, error) {
-	answer, err := n.lease(ctx, "take", worker)
-	return err == nil && answer != leaseOthers, err
+	answer, err := n.runLeaseScript(ctx, "take", worker)
+	return err == nil && answer != leaseHeldByOther, err
 }
 
 // Renew implements shared.Leases.
 func (n *node) Renew(ctx context.Context) error {
-	answer, err := n.lease(ctx, "keep", n.WorkerID())
+	answer, err := n.runLeaseScript(ctx, "keep", n.WorkerID())
 	if err != nil {
 		return err
 	}
-	if answer == leaseOthers {
+	if answer == leaseHeldByOther {
 		answer, err = n.retake(ctx)
 		if err != nil {
 			return err
 		}
 	}
 	switch {
-	case answer == leaseOthers:
+	case answer == leaseHeldByOther:
 		return fmt.Errorf("%w: worker id %d", ErrLeaseLost, n.WorkerID())
-	case answer == leaseTakenUp:
-		n.s.cfg.Logger.Warn("the lease of this node's worker id had expired, or Redis had lost it; the node has renewed it, as no other node has the id", "worker", n.WorkerID())
+	case answer == leaseRegained:
+		n.store.cfg.Logger.Warn("the lease of this node's worker id had expired, or Redis had lost it; the node has renewed it, as no other node has the id", "worker", n.WorkerID())
 	}
 	return nil
 }
@@ -161,24 +161,24 @@ func (n *node) Renew(ctx context.Context) error {
 // unless another live node has this node's address.
 func (n *node) retake(ctx context.Context) (answer int64, err error) {
 	n.mu.Lock()
-	same := n.run == n.s.server.runID()
+	sameRedisProcess := n.runID == n.store.server.runID()
 	n.mu.Unlock()
-	if same {
-		return leaseOthers, nil
+	if sameRedisProcess {
+		return leaseHeldByOther, nil
 	}
 	twins, err := n.Twins(ctx)
 	if err != nil {
-		return leaseOthers, err
+		return leaseHeldByOther, err
 	}
 	if twins > 0 {
-		return leaseOthers, nil
+		return leaseHeldByOther, nil
 	}
-	return n.lease(ctx, "take", n.WorkerID())
+	return n.runLeaseScript(ctx, "take", n.WorkerID())
 }
 
 // Live implements shared.Leases.
 func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
-	reply, err := n.s.server.eval(ctx, nodesScript, n.s.keys.workers(), n.s.keys.leases(), n.s.keys.ends(),
+	reply, err := n.store.server.eval(ctx, nodesScript, n.store.keys.workers(), n.store.keys.leases(), n.store.keys.leaseExpiries(),
 		strconv.FormatInt(time.Now().UnixMilli(), 10))
 	if err != nil {
 		return nil, err
@@ -189,9 +189,9 @@ func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
 	}
 	crashed, _ := list[0].(int64)
 	n.mu.Lock()
-	n.crashed = max(n.crashed, crashed)
+	n.crashedNodes = max(n.crashedNodes, crashed)
 	n.mu.Unlock()
-	found, err := pairs(list[1:])
+	found, err := pairsToMap(list[1:])
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
 	for worker, address := range found {
 		id, err := strconv.Atoi(worker)
 		if err != nil {
-			return nil, fmt.Errorf("%w: worker %q in %s", ErrDamaged, worker, n.s.keys.workers())
+			return nil, fmt.Errorf("%w: worker %q in %s", ErrDamaged, worker, n.store.keys.workers())
 		}
 		live = append(live, storage.Node{Worker: id, Address: address})
 	}
@@ -208,28 +208,28 @@ func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
 }
 
 // Tend implements shared.Leases.
-func (n *node) Tend(ctx context.Context) error { return n.s.recheckDamaged(ctx) }
+func (n *node) Tend(ctx context.Context) error { return n.store.recheckDamaged(ctx) }
 
 // leave releases the worker id.
 func (n *node) leave() error {
-	_, err := n.giveBack("leave")
+	_, err := n.release("leave")
 	return err
 }
 
 // leaveUnlessLast releases the worker id, unless this is the last node, which needs its lease for the handover. If all
 // nodes stop at the same moment, exactly one of them is the last.
-func (n *node) leaveUnlessLast() (last bool, err error) { return n.giveBack("part") }
+func (n *node) leaveUnlessLast() (last bool, err error) { return n.release("part") }
 
 // release runs an operation of lease.lua that releases the worker id, "leave" or "part".
-func (n *node) giveBack(how string) (last bool, err error) {
+func (n *node) release(operation string) (last bool, err error) {
 	if n.Err() != nil {
 		return false, nil // the worker id belongs to another node
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	answer, err := n.lease(ctx, how, n.WorkerID())
+	answer, err := n.runLeaseScript(ctx, operation, n.WorkerID())
 	if err != nil {
 		return false, fmt.Errorf("give worker id %d back: %w", n.WorkerID(), err)
 	}
-	return answer == leaseLast, nil
+	return answer == leaseKeptByLastNode, nil
 }

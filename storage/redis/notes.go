@@ -22,7 +22,7 @@ const noteSeparator = "\x00"
 // PutNote implements storage.Movable. A transaction group is stored under Seata's key, where a Java coordinator finds
 // it. Other notes are stored in the hash keys.notes.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
-	if err := errors.Join(s.open(ctx), s.node.Fit()); err != nil {
+	if err := errors.Join(s.checkOpen(ctx), s.node.Fit()); err != nil {
 		return err
 	}
 	args, err := s.noteArgs(n)
@@ -34,7 +34,7 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 
 // SwapNote implements storage.Movable.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	if err := errors.Join(s.open(ctx), s.node.Fit()); err != nil {
+	if err := errors.Join(s.checkOpen(ctx), s.node.Fit()); err != nil {
 		return err
 	}
 	args, err := s.noteArgs(n)
@@ -49,11 +49,11 @@ func (s *Store) writeNote(ctx context.Context, kind string, args []string) error
 	reply, err := s.write(ctx, noteScript, s.keys.notes(), args...)
 	switch {
 	case err != nil: // wrapped below
-	case reply == int64(answerFenced):
-		err = s.fenced()
-	case reply == int64(answerMoved):
+	case reply == int64(resultFenced):
+		err = s.handleFenced()
+	case reply == int64(resultMoved):
 		return storage.ErrMoved
-	case reply != int64(answerDone):
+	case reply != int64(resultDone):
 		err = fmt.Errorf("%w: note.lua answered with %.100v", ErrDamaged, reply)
 	}
 	if err != nil {
@@ -64,21 +64,21 @@ func (s *Store) writeNote(ctx context.Context, kind string, args []string) error
 
 // write runs an idempotent script that writes, and then waits for the replicas if the configuration requires it.
 func (s *Store) write(ctx context.Context, sc script, key string, args ...string) (reply any, err error) {
-	var short error
+	var replicationErr error
 	err = s.server.withRetry(ctx, func(c *goredis.Client) error {
 		pipe := c.Pipeline()
 		cmd := sc.call(ctx, key, args)
 		_ = pipe.Process(ctx, cmd) // only queues
-		enough := s.awaitReplicas(ctx, c, pipe)
+		checkReplicas := s.awaitReplicas(ctx, c, pipe)
 		execute(ctx, pipe)
 		reply = cmd.Val()
-		short = enough()
+		replicationErr = checkReplicas()
 		return cmd.Err()
 	})
 	if err != nil {
 		return nil, classifyError(err).storeError(err)
 	}
-	return reply, short
+	return reply, replicationErr
 }
 
 // noteArgs returns the arguments of note.lua for writing n.
@@ -101,26 +101,26 @@ func (s *Store) noteArgs(n storage.Note) ([]string, error) {
 // Notes implements storage.Movable. Listing the transaction groups makes Redis scan all its keys, page by page, because
 // Seata keeps no list of its namespaces.
 func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	reply, err := s.server.eval(ctx, notesScript, s.keys.notes())
 	if err != nil {
-		return nil, s.failedRead("read the notes of kind "+kind, err)
+		return nil, s.readError("read the notes of kind "+kind, err)
 	}
-	ours, err := pairs(reply)
+	stored, err := pairsToMap(reply)
 	if err != nil {
-		return nil, s.failedRead("read "+s.keys.notes(), err)
+		return nil, s.readError("read "+s.keys.notes(), err)
 	}
 	var notes []storage.Note
 	if kind == storage.NoteGroup {
 		notes, err = s.groups(ctx)
 		if err != nil {
-			return nil, s.failedRead("read the transaction groups", err)
+			return nil, s.readError("read the transaction groups", err)
 		}
 	}
-	for field, value := range ours {
-		if of, key, ok := strings.Cut(field, noteSeparator); ok && of == kind {
+	for field, value := range stored {
+		if noteKind, key, ok := strings.Cut(field, noteSeparator); ok && noteKind == kind {
 			notes = append(notes, storage.Note{Kind: kind, Key: key, Value: value})
 		}
 	}
@@ -136,7 +136,7 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 	prefix := s.keys.namespaces()
 	cursor := "0"
 	for {
-		if err := s.open(ctx); err != nil {
+		if err := s.checkOpen(ctx); err != nil {
 			return nil, err
 		}
 		reply, err := s.server.eval(ctx, groupsScript, s.keys.notes(), cursor, escapeGlob(prefix)+"*", strconv.Itoa(groupsPage))
@@ -149,7 +149,7 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 		}
 		for i := 1; i < len(page); i += 2 {
 			key, _ := page[i].(string)
-			clusters, err := pairs(page[i+1])
+			clusters, err := pairsToMap(page[i+1])
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", key, err)
 			}
@@ -176,14 +176,14 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 	from := "-inf"
 	var seen int64
 	for {
-		if err := s.open(ctx); err != nil {
+		if err := s.checkOpen(ctx); err != nil {
 			return err
 		}
 		page, err := s.server.client.Load().ZRangeArgsWithScores(ctx, goredis.ZRangeArgs{
 			Key: s.keys.tombstones(), ByScore: true, Start: from, Stop: "+inf", Offset: seen, Count: scanPage,
 		}).Result()
 		if err != nil {
-			return s.failedRead("list the finished transactions", err)
+			return s.readError("list the finished transactions", err)
 		}
 		for _, z := range page {
 			g, err := tombstoneOf(z)
@@ -221,12 +221,12 @@ func tombstoneOf(z goredis.Z) (g storage.Outcome, err error) {
 
 // Others implements storage.Movable. A node that died is listed until its lease ends.
 func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	// Renew the lease first. That proves that the listed node with this worker id is this node.
 	if err := s.node.Keep(ctx); err != nil {
-		return nil, s.failedRead("look for other nodes", err)
+		return nil, s.readError("look for other nodes", err)
 	}
 	return slices.DeleteFunc(s.Nodes(), func(n storage.Node) bool { return n.Worker == s.node.WorkerID() }), nil
 }

@@ -85,7 +85,7 @@ func TestGroupsAreWhereSeataKeepsThem(t *testing.T) {
 
 // The store refuses invalid notes, and any note from a node that has lost its lease.
 func TestNotesThatAreRefused(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	n := storage.Note{Kind: storage.NoteMove, Key: "dir:/old", Value: "begun"}
 	for _, bad := range []storage.Note{{Key: "k"}, {Kind: "a\x00b", Key: "k"}, {Kind: storage.NoteGroup, Key: "orders"}} {
 		require.ErrorIs(t, s.PutNote(t.Context(), bad), storage.ErrBadNote)
@@ -104,12 +104,12 @@ func TestNotesThatAreRefused(t *testing.T) {
 
 func TestAMissingRightDoesNotPass(t *testing.T) {
 	t.Parallel()
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	server.Do(t, "ACL SETUSER default -evalsha")
 	_, err := s.Notes(t.Context(), storage.NoteToken)
 	require.ErrorIs(t, err, storage.ErrLasting)
 	require.ErrorContains(t, err, "ACL SETUSER")
-	b := begun(100)
+	b := beginBatch(100)
 	require.ErrorIs(t, s.Apply(t.Context(), b), storage.ErrLasting)
 	server.Do(t, "ACL SETUSER default +evalsha")
 	require.NoError(t, s.Apply(t.Context(), b))
@@ -141,7 +141,7 @@ func TestOthers(t *testing.T) {
 
 // Each finished transaction is listed once, even if many tombstones have the same expiry time.
 func TestManyTombstones(t *testing.T) {
-	s, _ := onOne(t)
+	s, _ := openOnNewRedis(t)
 	want := make(map[int64]storage.Tombstone)
 	for i := range int64(2*scanPage + 7) {
 		g := storage.Outcome{ID: 1000 + i, Tombstone: storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 1<<40 + i/(scanPage+50)}}

@@ -33,11 +33,11 @@ type plan struct {
 	wanted []storage.RowKey
 	// next is the transaction's record after the Batch has been applied.
 	next *record
-	// adds is true if the Batch begins a transaction or adds branches. Redis refuses such a Batch when it is out of
+	// addsData is true if the Batch begins a transaction or adds branches. Redis refuses such a Batch when it is out of
 	// memory.
-	adds bool
-	// count is the amount that the Batch adds to the counter keys.counts.
-	count int64
+	addsData bool
+	// countDelta is the amount that the Batch adds to the counter keys.counts.
+	countDelta int64
 	// tombstone is the score of the transaction's tombstone if the Batch finishes it, and empty otherwise.
 	tombstone string
 }
@@ -50,7 +50,7 @@ type planner struct {
 
 // plan returns the plan that applies b to the transaction whose current record is before. token is unique to this Batch
 // (see Store.batchToken).
-func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, error) {
+func (n planner) plan(before *record, b *storage.Batch, token string) (*plan, error) {
 	if err := shared.CheckBegin(b); err != nil {
 		return nil, err
 	}
@@ -63,8 +63,8 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 		return nil, err
 	}
 
-	after := before.successor(b, next, batch)
-	if len(wanted) > 0 && len(after.held) > maxRows {
+	after := before.successor(b, next, token)
+	if len(wanted) > 0 && len(after.lockedRows) > maxRows {
 		// Only a Batch that takes locks is limited, because releasing locks must always be possible.
 		return nil, fmt.Errorf("%s: %w", b.XID, ErrTooManyRows)
 	}
@@ -73,9 +73,9 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	if b.Finish != nil {
 		tombstone = strconv.FormatInt(tombstoneScore(b.Finish), 10)
 	}
-	p := n.start(before, after, b.XID, expected{before.mark, before.listed, tombstone})
+	p := n.start(before, after, b.XID, preconditions{before.mark, before.listedBranches, tombstone})
 	p.wanted = wanted
-	p.adds = b.Revision == 0 || len(b.Add) > 0
+	p.addsData = b.Revision == 0 || len(b.Add) > 0
 	p.words.add(strconv.Itoa(len(wanted)))
 	for _, row := range wanted {
 		p.words.add(p.rows(), string(row))
@@ -90,20 +90,20 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	for _, n := range b.Notes {
 		field := n.Kind + noteSeparator + n.Key
 		if n.Value == "" {
-			p.do("HDEL", p.notes(), field)
+			p.addCommand("HDEL", p.notes(), field)
 		} else {
-			p.do("HSET", p.notes(), field, n.Value)
+			p.addCommand("HSET", p.notes(), field, n.Value)
 		}
 	}
 
 	addedBranches := int64(len(after.Branches) - len(before.Branches))
-	addedLocks := int64(len(after.held) - len(before.held))
-	p.count = addedBranches<<32 + addedLocks
+	addedLocks := int64(len(after.lockedRows) - len(before.lockedRows))
+	p.countDelta = addedBranches<<32 + addedLocks
 	return p, nil
 }
 
-// expected holds the values, besides the status, that apply.lua compares with the stored transaction.
-type expected struct {
+// preconditions holds the values, besides the status, that apply.lua compares with the stored transaction.
+type preconditions struct {
 	// mark is the mark that the transaction must have, and branches is the required length of Seata's list of its
 	// branches.
 	mark     string
@@ -115,8 +115,8 @@ type expected struct {
 
 // start returns a new plan with the header words that apply.lua expects first. The caller must add the wanted rows, and
 // then the commands.
-func (n planner) start(before, after *record, x string, e expected) *plan {
-	p := &plan{keys: n.keys, key: n.global(after.Global.ID), next: after, words: newWords(), tombstone: e.tombstone}
+func (n planner) start(before, after *record, x string, e preconditions) *plan {
+	p := &plan{keys: n.keys, key: n.global(after.Global.ID), next: after, words: newPackedArgs(), tombstone: e.tombstone}
 	for _, word := range []string{
 		n.lease, n.token, e.mark, after.mark, strconv.Itoa(int(before.Global.Status)), strconv.Itoa(e.branches),
 		n.branches(x), n.tombstones(), x, e.tombstone, n.globals(),
@@ -126,23 +126,23 @@ func (n planner) start(before, after *record, x string, e expected) *plan {
 	return p
 }
 
-// do adds a command.
-func (p *plan) do(words ...string) {
-	p.words.number(len(words))
+// addCommand adds a command.
+func (p *plan) addCommand(words ...string) {
+	p.words.addNumber(len(words))
 	for _, w := range words {
 		p.words.add(w)
 	}
 }
 
-// doEach adds a command with any number of arguments, split into several commands of at most maxWords arguments. key,
+// addChunkedCommand adds a command with any number of arguments, split into several commands of at most maxWords arguments. key,
 // if not empty, comes first in each command.
-func (p *plan) doEach(command, key string, words []string) {
+func (p *plan) addChunkedCommand(command, key string, words []string) {
 	for part := range slices.Chunk(words, maxWords) {
 		if key == "" {
-			p.words.number(1 + len(part))
+			p.words.addNumber(1 + len(part))
 			p.words.add(command)
 		} else {
-			p.words.number(2 + len(part))
+			p.words.addNumber(2 + len(part))
 			p.words.add(command)
 			p.words.add(key)
 		}
@@ -152,12 +152,12 @@ func (p *plan) doEach(command, key string, words []string) {
 	}
 }
 
-// doSet adds an HSET of the field names and values in pairs, unless pairs is empty.
-func (p *plan) doSet(key string, pairs []string) {
+// addHSet adds an HSET of the field names and values in pairs, unless pairs is empty.
+func (p *plan) addHSet(key string, pairs []string) {
 	if len(pairs) == 0 {
 		return
 	}
-	p.words.number(2 + len(pairs))
+	p.words.addNumber(2 + len(pairs))
 	p.words.add("HSET")
 	p.words.add(key)
 	for _, w := range pairs {
@@ -175,18 +175,18 @@ func (p *plan) change(before, after *record, b *storage.Batch) {
 		p.changeLocks(before, after, b)
 		p.expand(after, b.At)
 	default:
-		p.changeListed(before, after, b)
+		p.changeSeataForm(before, after, b)
 	}
 	if !before.Exists() {
-		p.do("ZADD", p.live(), "0", member(after.Global.ID))
+		p.addCommand("ZADD", p.live(), "0", member(after.Global.ID))
 	}
 	if before.Global.DueAt != after.Global.DueAt {
 		p.setDue(after)
 	}
 }
 
-// changeListed adds the commands that update a transaction stored in Seata's form.
-func (p *plan) changeListed(before, after *record, b *storage.Batch) {
+// changeSeataForm adds the commands that update a transaction stored in Seata's form.
+func (p *plan) changeSeataForm(before, after *record, b *storage.Batch) {
 	now := strconv.FormatInt(b.At, 10)
 	p.changeBranches(before, after, b, now)
 	p.changeLocks(before, after, b)
@@ -194,20 +194,20 @@ func (p *plan) changeListed(before, after *record, b *storage.Batch) {
 	if len(fields) > 0 {
 		fields = append(fields, "gmtModified", now)
 	}
-	p.doSet(p.key, append(fields, "qiao_mark", after.mark))
+	p.addHSet(p.key, append(fields, "qiao_mark", after.mark))
 }
 
 func (p *plan) setDue(after *record) {
 	if after.Global.DueAt == 0 {
-		p.do("ZREM", p.due(), member(after.Global.ID))
+		p.addCommand("ZREM", p.due(), member(after.Global.ID))
 		return
 	}
-	p.do("ZADD", p.due(), strconv.FormatInt(after.Global.DueAt, 10), member(after.Global.ID))
+	p.addCommand("ZADD", p.due(), strconv.FormatInt(after.Global.DueAt, 10), member(after.Global.ID))
 }
 
 // globalChanges returns the names and values of the changed fields of a transaction's hash. If the hash did not exist,
 // it includes all of Seata's fields, because Java requires them.
-func globalChanges(was, is *storage.Global, existed bool) []string {
+func globalChanges(before, after *storage.Global, existed bool) []string {
 	fields := make([]string, 0, 32)
 	text := func(name, old, new string) {
 		if old != new || !existed {
@@ -219,34 +219,34 @@ func globalChanges(was, is *storage.Global, existed bool) []string {
 			fields = append(fields, name, strconv.FormatInt(new, 10))
 		}
 	}
-	number("transactionId", was.ID, is.ID)
-	number("status", int64(was.Status), int64(is.Status))
-	text("applicationId", was.ApplicationID, is.ApplicationID)
-	text("transactionServiceGroup", was.Group, is.Group)
-	text("transactionName", was.Name, is.Name)
-	number("timeout", int64(was.TimeoutMillis), int64(is.TimeoutMillis))
-	number("beginTime", was.BeganAt, is.BeganAt)
+	number("transactionId", before.ID, after.ID)
+	number("status", int64(before.Status), int64(after.Status))
+	text("applicationId", before.ApplicationID, after.ApplicationID)
+	text("transactionServiceGroup", before.Group, after.Group)
+	text("transactionName", before.Name, after.Name)
+	number("timeout", int64(before.TimeoutMillis), int64(after.TimeoutMillis))
+	number("beginTime", before.BeganAt, after.BeganAt)
 	if !existed {
 		fields = append(fields, "applicationData", "")
 	}
 	existed = true // Qiao's own fields are written only if they have changed, so empty values are left out.
-	number("qiao_due", was.DueAt, is.DueAt)
-	number("qiao_attempts", int64(was.Attempts), int64(is.Attempts))
-	text("qiao_evidence", was.Evidence, is.Evidence)
-	text(labelsField, string(was.Labels), string(is.Labels))
+	number("qiao_due", before.DueAt, after.DueAt)
+	number("qiao_attempts", int64(before.Attempts), int64(after.Attempts))
+	text("qiao_evidence", before.Evidence, after.Evidence)
+	text(labelsField, string(before.Labels), string(after.Labels))
 	return fields
 }
 
 // changeBranches adds the commands for added, changed and removed branches.
 func (p *plan) changeBranches(before, after *record, b *storage.Batch, now string) {
-	created := before.created
+	created := before.latestCreated
 	for i := range b.Add {
 		created = max(created, b.Add[i].RegisteredAt)
-		if is := after.Branch(b.Add[i].ID); is != nil {
-			p.doSet(p.branch(is.ID), newBranch(after, is, created, now))
-			p.do("RPUSH", p.branches(after.XID), p.branch(is.ID))
+		if added := after.Branch(b.Add[i].ID); added != nil {
+			p.addHSet(p.branch(added.ID), newBranchFields(after, added, created, now))
+			p.addCommand("RPUSH", p.branches(after.XID), p.branch(added.ID))
 		} else {
-			p.leave(b.Add[i].ID)
+			p.recordUsedIDs(b.Add[i].ID)
 		}
 	}
 	for i := range b.Change {
@@ -255,45 +255,45 @@ func (p *plan) changeBranches(before, after *record, b *storage.Batch, now strin
 	if b.UnlockAll || len(b.Unlock) > 0 {
 		// A branch without rows records in its own hash whether it is locked (see lockedField).
 		for i := range before.Branches {
-			if was := &before.Branches[i]; was.Locked && was.LockKey == "" {
-				p.changeBranch(before, after, was.ID, now)
+			if old := &before.Branches[i]; old.Locked && old.LockKey == "" {
+				p.changeBranch(before, after, old.ID, now)
 			}
 		}
 	}
 	// Let LREM search from the end of the list where phase two removes branches: the head for a commit, the tail for a
 	// rollback.
-	from := "1"
+	searchDirection := "1"
 	if shared.Rolls(after.Global.Status) {
-		from = "-1"
+		searchDirection = "-1"
 	}
 	for _, id := range b.Remove {
 		if before.Branch(id) != nil {
-			p.do("LREM", p.branches(after.XID), from, p.branch(id))
-			p.do("DEL", p.branch(id))
-			p.leave(id)
+			p.addCommand("LREM", p.branches(after.XID), searchDirection, p.branch(id))
+			p.addCommand("DEL", p.branch(id))
+			p.recordUsedIDs(id)
 		}
 	}
 }
 
 func (p *plan) changeBranch(before, after *record, id int64, now string) {
-	was := before.Branch(id)
-	is := after.Branch(id)
-	if was != nil && is != nil {
-		p.doSet(p.branch(id), branchChanges(was, is, now))
+	old := before.Branch(id)
+	updated := after.Branch(id)
+	if old != nil && updated != nil {
+		p.addHSet(p.branch(id), branchChanges(old, updated, now))
 	}
 }
 
 // branchChanges returns the names and values of the changed fields of a branch's hash.
-func branchChanges(was, is *storage.Branch, now string) []string {
+func branchChanges(before, after *storage.Branch, now string) []string {
 	var fields []string
-	if was.Status != is.Status {
-		fields = append(fields, "status", strconv.Itoa(int(is.Status)))
+	if before.Status != after.Status {
+		fields = append(fields, "status", strconv.Itoa(int(after.Status)))
 	}
-	if was.ApplicationData != is.ApplicationData {
-		fields = append(fields, "applicationData", is.ApplicationData)
+	if before.ApplicationData != after.ApplicationData {
+		fields = append(fields, "applicationData", after.ApplicationData)
 	}
-	if was.Locked != is.Locked && is.LockKey == "" {
-		fields = append(fields, "qiao_locked", lockedField(is))
+	if before.Locked != after.Locked && after.LockKey == "" {
+		fields = append(fields, "qiao_locked", lockedField(after))
 	}
 	if len(fields) > 0 {
 		fields = append(fields, "gmtModified", now)
@@ -310,9 +310,9 @@ func lockedField(b *storage.Branch) string {
 	return ""
 }
 
-// newBranch returns the field names and values for the hash of a new branch. created becomes gmtCreate, which must not
+// newBranchFields returns the field names and values for the hash of a new branch. created becomes gmtCreate, which must not
 // decrease from one branch to the next, because Java sorts the branches by it.
-func newBranch(after *record, b *storage.Branch, created int64, now string) []string {
+func newBranchFields(after *record, b *storage.Branch, created int64, now string) []string {
 	fields := []string{
 		"xid", after.XID, "transactionId", strconv.FormatInt(after.Global.ID, 10), "branchId", strconv.FormatInt(b.ID, 10),
 		"resourceGroupId", "", "resourceId", b.ResourceID, "branchType", b.Type.String(), "status", strconv.Itoa(int(b.Status)),
@@ -336,36 +336,36 @@ func newBranch(after *record, b *storage.Branch, created int64, now string) []st
 // changeLocks adds the commands for rows that are locked, released, or passed to another branch of the transaction.
 // When a rollback begins, it also sets the status of each lock to 1, which means "rolling back" to Seata.
 func (p *plan) changeLocks(before, after *record, b *storage.Batch) {
-	rolling := shared.Rolls(after.Global.Status) && !shared.Rolls(before.Global.Status)
-	if sameHeld(b) && !rolling {
+	rollbackBegins := shared.Rolls(after.Global.Status) && !shared.Rolls(before.Global.Status)
+	if leavesLocksUnchanged(b) && !rollbackBegins {
 		return
 	}
-	for row, branch := range after.held {
-		was, held := before.held[row]
+	for row, branch := range after.lockedRows {
+		previousBranch, held := before.lockedRows[row]
 		switch {
 		case !held:
-			p.take(after, row, branch)
-		case was != branch:
-			p.do("HSET", p.row(row), "branchId", strconv.FormatInt(branch, 10))
+			p.lockRow(after, row, branch)
+		case previousBranch != branch:
+			p.addCommand("HSET", p.row(row), "branchId", strconv.FormatInt(branch, 10))
 		}
-		if rolling && held {
-			p.do("HSET", p.row(row), "status", "1")
+		if rollbackBegins && held {
+			p.addCommand("HSET", p.row(row), "status", "1")
 		}
 	}
 	var freed []string
-	for row := range before.held {
-		if _, held := after.held[row]; !held {
+	for row := range before.lockedRows {
+		if _, held := after.lockedRows[row]; !held {
 			freed = append(freed, p.row(row))
 		}
 	}
 	if !before.lean && !after.lean && before.Exists() {
-		freed = p.lists(before, after, b, freed)
+		freed = p.updateRowLists(before, after, b, freed)
 	}
-	p.doEach("DEL", "", freed)
+	p.addChunkedCommand("DEL", "", freed)
 }
 
-// take adds the command that locks a row.
-func (p *plan) take(after *record, row storage.RowKey, branch int64) {
+// lockRow adds the command that locks a row.
+func (p *plan) lockRow(after *record, row storage.RowKey, branch int64) {
 	fields := []string{"xid", after.XID, "transactionId", strconv.FormatInt(after.Global.ID, 10), "branchId", strconv.FormatInt(branch, 10)}
 	if !after.lean {
 		resource, table, pk := row.Split()
@@ -374,47 +374,47 @@ func (p *plan) take(after *record, row storage.RowKey, branch int64) {
 	if shared.Rolls(after.Global.Status) {
 		fields = append(fields, "status", "1")
 	}
-	p.doSet(p.row(row), fields)
+	p.addHSet(p.row(row), fields)
 }
 
-// lists updates Seata's list of locked rows for each branch, which Java uses to release locks. It returns freed, the
+// updateRowLists updates Seata's list of locked rows for each branch, which Java uses to release locks. It returns freed, the
 // keys to delete, and appends the key of these lists when no locks are left.
-func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []string {
+func (p *plan) updateRowLists(before, after *record, b *storage.Batch, freed []string) []string {
 	for i := range b.Add {
-		if is := after.Branch(b.Add[i].ID); is != nil && listed(is) {
-			p.do("HSET", p.locks(after.XID), strconv.FormatInt(is.ID, 10), p.listOf(is))
+		if added := after.Branch(b.Add[i].ID); added != nil && hasRowList(added) {
+			p.addCommand("HSET", p.locks(after.XID), strconv.FormatInt(added.ID, 10), p.rowList(added))
 		}
 	}
 
-	var gone []string
+	var releasedBranches []string
 	rest := after.Branches // in the same order as before.Branches
 	for i := range before.Branches {
-		was := &before.Branches[i]
-		stays := false
-		if len(rest) > 0 && rest[0].ID == was.ID {
-			stays = listed(&rest[0])
+		old := &before.Branches[i]
+		keepsRows := false
+		if len(rest) > 0 && rest[0].ID == old.ID {
+			keepsRows = hasRowList(&rest[0])
 			rest = rest[1:]
 		}
-		if listed(was) && !stays {
-			gone = append(gone, strconv.FormatInt(was.ID, 10))
+		if hasRowList(old) && !keepsRows {
+			releasedBranches = append(releasedBranches, strconv.FormatInt(old.ID, 10))
 		}
 	}
 
 	switch {
-	case len(gone) == 0: // nothing to delete
-	case len(after.held) == 0:
+	case len(releasedBranches) == 0: // nothing to delete
+	case len(after.lockedRows) == 0:
 		freed = append(freed, p.locks(after.XID))
 	default:
-		p.doEach("HDEL", p.locks(after.XID), gone)
+		p.addChunkedCommand("HDEL", p.locks(after.XID), releasedBranches)
 	}
 	return freed
 }
 
-// listed reports whether a branch holds row locks, and so has a list of rows in Seata's form.
-func listed(b *storage.Branch) bool { return b.Locked && b.LockKey != "" }
+// hasRowList reports whether a branch holds row locks, and so has a list of rows in Seata's form.
+func hasRowList(b *storage.Branch) bool { return b.Locked && b.LockKey != "" }
 
-// listOf returns the Redis keys of a branch's row locks, joined with semicolons.
-func (p *plan) listOf(b *storage.Branch) string {
+// rowList returns the Redis keys of a branch's row locks, joined with semicolons.
+func (p *plan) rowList(b *storage.Branch) string {
 	rows, _ := storage.RowKeys(b.ResourceID, b.LockKey) // validated when the branch was added
 	if len(rows) == 1 {
 		return p.row(rows[0])
@@ -430,24 +430,24 @@ func (p *plan) listOf(b *storage.Branch) string {
 func (p *plan) finish(before, after *record, b *storage.Batch) {
 	x := after.XID
 	if before.Exists() {
-		gone := make([]string, 0, 3+len(before.Branches)+len(before.held))
-		gone = append(gone, p.key)
-		if before.listed > 0 {
-			gone = append(gone, p.branches(x), p.locks(x))
+		deletedKeys := make([]string, 0, 3+len(before.Branches)+len(before.lockedRows))
+		deletedKeys = append(deletedKeys, p.key)
+		if before.listedBranches > 0 {
+			deletedKeys = append(deletedKeys, p.branches(x), p.locks(x))
 			for i := range before.Branches {
-				gone = append(gone, p.branch(before.Branches[i].ID))
+				deletedKeys = append(deletedKeys, p.branch(before.Branches[i].ID))
 			}
 		}
-		for row := range before.held {
-			gone = append(gone, p.row(row))
+		for row := range before.lockedRows {
+			deletedKeys = append(deletedKeys, p.row(row))
 		}
-		p.doEach("DEL", "", gone)
-		p.do("ZREM", p.live(), member(before.Global.ID))
+		p.addChunkedCommand("DEL", "", deletedKeys)
+		p.addCommand("ZREM", p.live(), member(before.Global.ID))
 		if before.Global.DueAt != 0 {
-			p.do("ZREM", p.due(), member(before.Global.ID))
+			p.addCommand("ZREM", p.due(), member(before.Global.ID))
 		}
 	}
-	p.do("ZADD", p.tombstones(), p.tombstone, strconv.FormatInt(after.Global.ID, 10))
+	p.addCommand("ZADD", p.tombstones(), p.tombstone, strconv.FormatInt(after.Global.ID, 10))
 
 	ids := []int64{after.Global.ID}
 	for i := range before.Branches {
@@ -456,25 +456,25 @@ func (p *plan) finish(before, after *record, b *storage.Batch) {
 	for i := range b.Add {
 		ids = append(ids, b.Add[i].ID)
 	}
-	p.leave(ids...)
+	p.recordUsedIDs(ids...)
 }
 
-// leave adds the commands that record, for each worker, the latest of the given ids. It is called for transactions and
+// recordUsedIDs adds the commands that record, for each worker, the latest of the given ids. It is called for transactions and
 // branches that are being deleted, so that LastID still accounts for them. LastID finds the other ids by scanning.
-func (p *plan) leave(ids ...int64) {
+func (p *plan) recordUsedIDs(ids ...int64) {
 	latest := make(map[int64]int64, 1) // by worker
 	for _, id := range ids {
 		worker := id >> storage.SequenceBits
 		latest[worker] = storage.LaterID(latest[worker], id)
 	}
 	for _, id := range latest {
-		p.usedID(id)
+		p.recordUsedID(id)
 	}
 }
 
-// usedID adds the command that raises the highest known sequence number of id's worker.
-func (p *plan) usedID(id int64) {
-	p.do("ZADD", p.ids(), "GT", strconv.FormatInt(sequenceOf(id), 10), strconv.FormatInt(id>>storage.SequenceBits, 10))
+// recordUsedID adds the command that raises the highest known sequence number of id's worker.
+func (p *plan) recordUsedID(id int64) {
+	p.addCommand("ZADD", p.ids(), "GT", strconv.FormatInt(sequenceOf(id), 10), strconv.FormatInt(id>>storage.SequenceBits, 10))
 }
 
 // sequenceOf returns the sequence number in an id, without the worker id. Unlike a whole id, it is small enough to be
@@ -483,28 +483,28 @@ func sequenceOf(id int64) int64 { return id & (1<<storage.SequenceBits - 1) }
 
 // adopt returns the plan that takes over a transaction which another program has created or changed. The transaction
 // gets a new revision, a mark and a due time, and is added to the live set.
-func (n planner) adopt(r *record, batch string) *plan {
+func (n planner) adopt(r *record, token string) *plan {
 	after := *r
 	after.Revision++
 	after.Global.DueAt = dueOf(&after.Global)
-	after.mark = newMark(&after.State, batch)
+	after.mark = newMark(&after.State, token)
 	mark := r.mark
 	if mark == "" {
 		mark = "-" // apply.lua's value for an existing transaction without a mark
 	}
-	p := n.start(r, &after, r.XID, expected{mark: mark, branches: r.listed})
-	p.words.number(0) // no rows have to be free
+	p := n.start(r, &after, r.XID, preconditions{mark: mark, branches: r.listedBranches})
+	p.words.addNumber(0) // no rows have to be free
 	after.lean = false
-	after.listed = len(r.Branches)
+	after.listedBranches = len(r.Branches)
 	if r.lean {
 		p.expand(&after, r.Global.BeganAt)
 	} else {
-		for _, key := range r.ghosts {
-			p.do("LREM", p.branches(r.XID), "0", key)
+		for _, key := range r.danglingBranchKeys {
+			p.addCommand("LREM", p.branches(r.XID), "0", key)
 		}
-		p.doSet(p.key, append(globalChanges(&r.Global, &after.Global, true), "qiao_mark", after.mark))
+		p.addHSet(p.key, append(globalChanges(&r.Global, &after.Global, true), "qiao_mark", after.mark))
 	}
-	p.do("ZADD", p.live(), "0", member(r.Global.ID))
+	p.addCommand("ZADD", p.live(), "0", member(r.Global.ID))
 	p.setDue(&after)
 	return p
 }

@@ -66,7 +66,7 @@ func (r replication) has(replica string, offset int64) bool {
 //
 // WAIT only counts replicas, but the safety of a failover depends on which replicas have a write. So WAIT is only used
 // to wait, and INFO then shows which replicas have confirmed the offset of the pipeline's writes.
-func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (enough func() error) {
+func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (checkReplicas func() error) {
 	before := pipe.Info(ctx, "replication")
 	wrote, _ := s.queueWait(ctx, pipe, max(1, s.server.sentinels.last.Load().replicasUp()))
 	after := pipe.Info(ctx, "replication")

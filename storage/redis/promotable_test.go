@@ -57,10 +57,10 @@ func TestWaitAllReplicas(t *testing.T) {
 	id := int64(0)
 	write := func() error {
 		id += 100
-		return s.Apply(t.Context(), begun(id))
+		return s.Apply(t.Context(), beginBatch(id))
 	}
 	writes := func() bool { return write() == nil }
-	require.Eventually(t, writes, patience, time.Millisecond)
+	require.Eventually(t, writes, testTimeout, time.Millisecond)
 
 	for _, listed := range [][]string{cfg.Sentinels[:1], {cfg.Sentinels[0], cfg.Sentinels[0]}} {
 		cfg.Sentinels = listed
@@ -74,7 +74,7 @@ func TestWaitAllReplicas(t *testing.T) {
 	err := write()
 	require.ErrorIs(t, err, storage.ErrUnknown)
 	require.ErrorContains(t, err, promoted.Addr())
-	_, err = s.Load(t.Context(), begun(id).XID)
+	_, err = s.Load(t.Context(), beginBatch(id).XID)
 	require.ErrorIs(t, err, storage.ErrUnknown)
 
 	// It is not enough that one sentinel reports a replica as down, because that sentinel may be cut off. Two sentinels
@@ -85,10 +85,10 @@ func TestWaitAllReplicas(t *testing.T) {
 	require.Eventually(t, func() bool {
 		report := s.server.sentinels.ask(t.Context(), s.server.sentinels.clients[0])
 		return report.err == nil && newSurvey(time.Now(), []sentinelReport{report}).replicasUp() == 1
-	}, patience, 10*time.Millisecond)
+	}, testTimeout, 10*time.Millisecond)
 	require.ErrorContains(t, write(), promoted.Addr())
 	sentinels[1].Do(t, "SENTINEL SET main down-after-milliseconds 2000")
-	require.Eventually(t, writes, patience, time.Millisecond)
+	require.Eventually(t, writes, testTimeout, time.Millisecond)
 	require.Equal(t, ":1\r\n", other.Do(t, "EXISTS "+s.keys.global(id)))
 
 	// The sentinels' earlier reports do not count, because the missing replica may have returned.

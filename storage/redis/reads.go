@@ -16,7 +16,7 @@ import (
 
 // Load implements storage.Store.
 func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return storage.State{}, err
 	}
 	source := s.server.current()
@@ -24,7 +24,7 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	if err != nil {
 		return storage.State{}, err
 	}
-	if err := s.confirm(ctx, source, "read transaction "+x); err != nil {
+	if err := s.confirmRead(ctx, source, "read transaction "+x); err != nil {
 		return storage.State{}, err
 	}
 	switch {
@@ -42,21 +42,21 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 // Without this wait, a caller could act on data that a failover then loses. For example, a client may repeat a request
 // whose write reached too few replicas, and the reply then follows from the read alone. Likewise, a client that finds a
 // row unlocked relies on that result when it reads the row.
-func (s *Store) confirm(ctx context.Context, source primary, attempted string) error {
+func (s *Store) confirmRead(ctx context.Context, source primary, operation string) error {
 	if !s.cfg.waitsForReplicas() {
 		return nil
 	}
 	if _, err := s.write(ctx, confirmScript, s.keys.confirmed()); err != nil {
-		return fmt.Errorf("%s: %w", attempted, err)
+		return fmt.Errorf("%s: %w", operation, err)
 	}
 	if s.server.current() != source {
-		return fmt.Errorf("%s: %w: Redis was restarted meanwhile, or a replica took over; ask again", attempted, storage.ErrUnavailable)
+		return fmt.Errorf("%s: %w: Redis was restarted meanwhile, or a replica took over; ask again", operation, storage.ErrUnavailable)
 	}
 	return nil
 }
 
-// maxTakeOver limits the attempts to adopt a transaction that another program keeps changing.
-const maxTakeOver = 20
+// maxAdoptAttempts limits the attempts to adopt a transaction that another program keeps changing.
+const maxAdoptAttempts = 20
 
 // load reads a transaction and caches it. If there is no live transaction, it returns nil, and the score of the
 // tombstone or 0.
@@ -68,11 +68,11 @@ func (s *Store) load(ctx context.Context, x string) (r *record, tombstone int64,
 	if err != nil {
 		return nil, 0, nil // no transaction has a malformed XID
 	}
-	for range maxTakeOver {
+	for range maxAdoptAttempts {
 		key := s.keys.global(id)
 		reply, err := s.server.eval(ctx, loadScript, key, s.keys.prefix, s.keys.tombstones(), strconv.FormatInt(id, 10))
 		if err != nil {
-			err = wrongType(key, err)
+			err = wrongTypeAsDamage(key, err)
 		} else {
 			r, tombstone, err = decodeLoad(s.keys, key, reply)
 		}
@@ -80,18 +80,18 @@ func (s *Store) load(ctx context.Context, x string) (r *record, tombstone int64,
 		case errors.Is(err, storage.ErrDamaged):
 			return nil, 0, fmt.Errorf("read transaction %s: %w", x, s.damages.Found(member(id), err))
 		case err != nil:
-			return nil, 0, s.failedRead("read transaction "+x, err)
+			return nil, 0, s.readError("read transaction "+x, err)
 		}
 		if r == nil || r.XID != x {
 			s.cache.drop(x)
 			return nil, tombstone, nil
 		}
-		if !r.foreign() {
+		if !r.isForeign() {
 			s.cache.put(r)
 			return r, 0, nil
 		}
 		if err := s.adopt(ctx, r); err != nil {
-			return nil, 0, s.failedRead("take over transaction "+x, err)
+			return nil, 0, s.readError("take over transaction "+x, err)
 		}
 	}
 	return nil, 0, fmt.Errorf("take over transaction %s: %w: another program changes it all the time", x, storage.ErrUnavailable)
@@ -101,16 +101,16 @@ func (s *Store) load(ctx context.Context, x string) (r *record, tombstone int64,
 // changed again meanwhile, so the caller must read it again.
 func (s *Store) adopt(ctx context.Context, r *record) error {
 	p := s.planner.adopt(r, s.batchToken())
-	reply, err := s.server.eval(ctx, decideScript, p.key, string(p.words.packed()))
+	reply, err := s.server.eval(ctx, applyAllowOOMScript, p.key, string(p.words.packed()))
 	if err != nil {
 		return err
 	}
-	result, err := answerTo(reply, 0)
+	result, err := batchResult(reply, 0)
 	if err != nil {
 		return err
 	}
-	if result == int64(answerFenced) {
-		return s.fenced()
+	if result == int64(resultFenced) {
+		return s.handleFenced()
 	}
 	return nil
 }
@@ -121,7 +121,7 @@ func (s *Store) recount(ctx context.Context) error {
 	var branches, locks int
 	err := s.scan(ctx, 0, func(r *record) bool {
 		branches += len(r.Branches)
-		locks += len(r.held)
+		locks += len(r.lockedRows)
 		return true
 	})
 	if err != nil && !errors.Is(err, storage.ErrDamaged) {
@@ -136,7 +136,7 @@ func (s *Store) recount(ctx context.Context) error {
 
 // CheckLocks implements storage.Store.
 func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey) error {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return err
 	}
 	source := s.server.current()
@@ -147,23 +147,23 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 		}
 		reply, err := s.server.eval(ctx, checkScript, s.keys.live(), args...)
 		if err != nil {
-			return s.failedRead("check the row locks", err)
+			return s.readError("check the row locks", err)
 		}
 		if list, ok := reply.([]any); ok && len(list) == 0 {
 			continue
 		}
-		held, err := lockHeld(reply, part)
+		held, err := decodeLockHeld(reply, part)
 		if err != nil {
-			return s.failedRead("check the row locks", err)
+			return s.readError("check the row locks", err)
 		}
 		return held
 	}
-	return s.confirm(ctx, source, "check the row locks")
+	return s.confirmRead(ctx, source, "check the row locks")
 }
 
 // Due implements storage.Store. When several nodes share the Redis, each node lists only its share of the transactions.
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	if limit <= 0 {
@@ -175,7 +175,7 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 			Key: s.keys.due(), ByScore: true, Start: "(0", Stop: now, Offset: int64(offset), Count: int64(limit),
 		}).Result()
 		if err != nil {
-			return nil, s.failedRead("find what is due", err)
+			return nil, s.readError("find what is due", err)
 		}
 		offset += len(page)
 		var mine []string
@@ -187,7 +187,7 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 		}
 		xids, err := s.xids(ctx, mine)
 		if err != nil {
-			return nil, s.failedRead("find what is due", err)
+			return nil, s.readError("find what is due", err)
 		}
 		due = append(due, xids...)
 		if len(page) < limit {
@@ -221,7 +221,7 @@ func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 			return nil, err
 		}
 		if records[0] == nil {
-			if err := s.forget(ctx, members[i]); err != nil {
+			if err := s.removeFromIndexes(ctx, members[i]); err != nil {
 				return nil, err
 			}
 		}
@@ -229,8 +229,8 @@ func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 	return xids, nil
 }
 
-// forget removes a deleted transaction from the live and due sets. That is safe because ids are never reused.
-func (s *Store) forget(ctx context.Context, member string) error {
+// removeFromIndexes removes a deleted transaction from the live and due sets. That is safe because ids are never reused.
+func (s *Store) removeFromIndexes(ctx context.Context, member string) error {
 	pipe := s.server.client.Load().Pipeline()
 	pipe.ZRem(ctx, s.keys.due(), member)
 	pipe.ZRem(ctx, s.keys.live(), member)
@@ -243,7 +243,7 @@ const scanPage = 200
 
 // Scan implements storage.Store.
 func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return err
 	}
 	return s.scan(ctx, after, func(r *record) bool { return f(r.State) })
@@ -254,21 +254,21 @@ func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) boo
 func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) error {
 	var damaged error // the first one
 	for {
-		members, err := s.page(ctx, after)
+		members, err := s.livePage(ctx, after)
 		if err != nil {
-			return s.failedRead("list the transactions", err)
+			return s.readError("list the transactions", err)
 		}
 		if len(members) == 0 {
 			return damaged
 		}
 		records, err := s.readPage(ctx, members)
 		if err != nil {
-			return s.failedRead("read transactions", err)
+			return s.readError("read transactions", err)
 		}
 		for i, r := range records {
 			if r == nil {
-				if err := s.forget(ctx, members[i]); err != nil {
-					return s.failedRead("read transactions", err)
+				if err := s.removeFromIndexes(ctx, members[i]); err != nil {
+					return s.readError("read transactions", err)
 				}
 				continue
 			}
@@ -291,7 +291,7 @@ func (s *Store) scan(ctx context.Context, after int64, f func(*record) bool) err
 		if len(members) < scanPage {
 			return damaged // Stop at a short page. Otherwise a stream of new transactions could keep the scan from ending.
 		}
-		if err := s.open(ctx); err != nil {
+		if err := s.checkOpen(ctx); err != nil {
 			return err
 		}
 	}
@@ -304,15 +304,15 @@ func (s *Store) adoptIfForeign(ctx context.Context, r *record) (*record, error) 
 	if r.damage != nil {
 		return nil, r.damage
 	}
-	if !r.foreign() {
+	if !r.isForeign() {
 		return r, nil
 	}
 	adopted, _, err := s.load(ctx, r.XID)
 	return adopted, err
 }
 
-// page returns up to scanPage members of the live set whose ids are above after.
-func (s *Store) page(ctx context.Context, after int64) ([]string, error) {
+// livePage returns up to scanPage members of the live set whose ids are above after.
+func (s *Store) livePage(ctx context.Context, after int64) ([]string, error) {
 	return s.server.client.Load().ZRangeArgs(ctx, goredis.ZRangeArgs{
 		Key: s.keys.live(), ByLex: true, Start: "(" + member(after), Stop: "+", Count: scanPage,
 	}).Result()
@@ -331,10 +331,10 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 			_ = pipe.Process(ctx, cmds[i]) // only queues
 		}
 		_, err := pipe.Exec(ctx)
-		if err == nil || errors.Is(wrongType("", err), storage.ErrDamaged) {
+		if err == nil || errors.Is(wrongTypeAsDamage("", err), storage.ErrDamaged) {
 			break // a key of the wrong type affects only its own transaction, and is handled below
 		}
-		if tries == maxTries || classifyError(err) != forgotten {
+		if tries == maxTries || classifyError(err) != scriptMissing {
 			return nil, err
 		}
 		if err := loadScripts(ctx, client); err != nil {
@@ -362,7 +362,7 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 // is none.
 func decodeLoadCommand(k keys, key string, cmd *goredis.Cmd) (*record, error) {
 	if err := cmd.Err(); err != nil {
-		return nil, wrongType(key, err)
+		return nil, wrongTypeAsDamage(key, err)
 	}
 	r, _, err := decodeLoad(k, key, cmd.Val())
 	return r, err
@@ -370,11 +370,11 @@ func decodeLoadCommand(k keys, key string, cmd *goredis.Cmd) (*record, error) {
 
 // ScanLocks implements storage.Store.
 func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return err
 	}
 	return s.scan(ctx, 0, func(r *record) bool {
-		for row, branch := range r.held {
+		for row, branch := range r.lockedRows {
 			if !f(row, storage.Lock{XID: r.XID, BranchID: branch, Status: r.Global.Status}) {
 				return false
 			}
@@ -385,21 +385,21 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 
 // LastID implements storage.Store. It includes the ids of transactions that another program has left.
 func (s *Store) LastID(ctx context.Context) (int64, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return 0, err
 	}
-	ended, err := s.server.client.Load().ZRevRangeWithScores(ctx, s.keys.ids(), 0, 0).Result()
+	recorded, err := s.server.client.Load().ZRevRangeWithScores(ctx, s.keys.ids(), 0, 0).Result()
 	if err != nil {
-		return 0, s.failedRead("read the latest id", err)
+		return 0, s.readError("read the latest id", err)
 	}
 	last := int64(0)
-	if len(ended) > 0 {
-		text, _ := ended[0].Member.(string)
+	if len(recorded) > 0 {
+		text, _ := recorded[0].Member.(string)
 		worker, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
 			return 0, fmt.Errorf("%w: worker %q in %s", ErrDamaged, text, s.keys.ids())
 		}
-		last = worker<<storage.SequenceBits | int64(ended[0].Score)
+		last = worker<<storage.SequenceBits | int64(recorded[0].Score)
 	}
 	// Damaged transactions can be skipped. Their ids are unreadable, but each node also records its latest id with its
 	// lease.
@@ -418,7 +418,7 @@ func (s *Store) LastID(ctx context.Context) (int64, error) {
 
 // Stats implements storage.Store.
 func (s *Store) Stats() storage.Stats {
-	stats := s.counted.Stats(s.cfg.Timeout, s.node.Ready() == nil, s.queryCounts)
+	stats := s.stats.Stats(s.cfg.Timeout, s.node.Ready() == nil, s.queryCounts)
 	stats.Damaged = int64(s.damages.Count())
 	return stats
 }
@@ -428,10 +428,10 @@ func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error
 	pipe := s.server.client.Load().Pipeline()
 	globals := pipe.ZCard(ctx, s.keys.live())
 	tombstones := pipe.ZCard(ctx, s.keys.tombstones())
-	counted := s.counts(ctx, pipe)
+	afterSend := s.queueCountUpdate(ctx, pipe)
 	counts := pipe.Get(ctx, s.keys.counts())
 	execute(ctx, pipe)
-	counted()
+	afterSend()
 	err = errors.Join(globals.Err(), tombstones.Err())
 	if !errors.Is(counts.Err(), goredis.Nil) { // Nil only means that nothing has been counted yet.
 		err = errors.Join(err, counts.Err())
@@ -443,14 +443,14 @@ func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error
 	stats.Tombstones = tombstones.Val()
 	if n, _ := counts.Int64(); stats.Globals > 0 {
 		// Without transactions there are no branches or locks, whatever the counter says.
-		stats.Branches, stats.Locks = bothCounts(n)
+		stats.Branches, stats.Locks = splitCounter(n)
 	}
 	return stats, nil
 }
 
-// bothCounts splits the counter keys.counts into its two numbers. They can be slightly too high or too low if a
+// splitCounter splits the counter keys.counts into its two numbers. They can be slightly too high or too low if a
 // connection broke during an update.
-func bothCounts(n int64) (branches, locks int64) {
+func splitCounter(n int64) (branches, locks int64) {
 	locks = int64(int32(n)) // the low half is signed, so a negative count does not turn into billions
 	return max(0, (n-locks)>>32), max(0, locks)
 }

@@ -22,21 +22,21 @@ type record struct {
 	// Every Batch writes a different mark, so the mark identifies the whole state. apply.lua compares it to detect
 	// concurrent changes and resent Batches.
 	mark string
-	// created is the highest gmtCreate of any branch. Java sorts the branches by that field.
-	created int64
-	// held maps each row that the transaction has locked to the first of its branches that lists the row. The map is
+	// latestCreated is the highest gmtCreate of any branch. Java sorts the branches by that field.
+	latestCreated int64
+	// lockedRows maps each row that the transaction has locked to the first of its branches that lists the row. The map is
 	// immutable, so records can share it.
-	held map[storage.RowKey]int64
+	lockedRows map[storage.RowKey]int64
 	// danglingBranchKeys lists the keys that are in Seata's list of branches but have no hash. They occur because Java
 	// deletes the hash and the list entry in two steps.
-	ghosts []string
+	danglingBranchKeys []string
 	// damage is the reason why the transaction cannot be decoded, or nil. If it is set, the other fields are
 	// meaningless.
 	damage error
 	// lean is true if the transaction is stored in one hash field instead of in Seata's form (see lean.go).
 	lean bool
-	// listed is the length of Seata's list of branches.
-	listed int
+	// listedBranches is the length of Seata's list of branches.
+	listedBranches int
 }
 
 // newMark returns the mark for the state s, written by the Batch with the given token.
@@ -45,26 +45,26 @@ func newMark(s *storage.State, token string) string {
 		strconv.Itoa(int(s.Global.Status)) + " " + strconv.Itoa(len(s.Branches))
 }
 
-// foreign reports whether another program, such as a Java coordinator, has created or changed the transaction. Such a
+// isForeign reports whether another program, such as a Java coordinator, has created or changed the transaction. Such a
 // program does not update the mark, so the status or the number of branches differs from the mark.
-func (r *record) foreign() bool {
+func (r *record) isForeign() bool {
 	_, afterRevision, _ := strings.Cut(r.mark, " ")
 	_, marked, _ := strings.Cut(afterRevision, " ") // skip the token
 	actual := strconv.Itoa(int(r.Global.Status)) + " " + strconv.Itoa(len(r.Branches))
-	return marked != actual || len(r.ghosts) > 0
+	return marked != actual || len(r.danglingBranchKeys) > 0
 }
 
-// fields decodes the fields of a Redis hash, and keeps the first error.
-type fields struct {
+// hashDecoder decodes the fields of a Redis hash, and keeps the first error.
+type hashDecoder struct {
 	key    string
 	values map[string]string
 	err    error
 }
 
-func (f *fields) text(name string) string { return f.values[name] }
+func (f *hashDecoder) text(name string) string { return f.values[name] }
 
 // number parses an integer field. A missing field is 0, because Java omits fields that have no value.
-func (f *fields) number(name string, bits int) int64 {
+func (f *hashDecoder) number(name string, bits int) int64 {
 	text := f.values[name]
 	if text == "" {
 		return 0
@@ -79,8 +79,8 @@ func (f *fields) number(name string, bits int) int64 {
 // decodeRecord decodes a transaction from its own hash (global, stored under key), the hashes of its branches, and the
 // hash with each branch's list of locked rows.
 func decodeRecord(k keys, key string, global map[string]string, branches []map[string]string, locks map[string]string) (*record, error) {
-	f := &fields{key: key, values: global}
-	r := &record{mark: f.text("qiao_mark"), listed: len(branches)}
+	f := &hashDecoder{key: key, values: global}
+	r := &record{mark: f.text("qiao_mark"), listedBranches: len(branches)}
 	if packed := f.text(leanField); packed != "" {
 		if err := r.unpack(packed); err != nil {
 			return nil, fmt.Errorf("field %s of %s cannot be corrected by hand: restore it: %w", leanField, key, err)
@@ -100,7 +100,7 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 	if f.err != nil {
 		return nil, f.err
 	}
-	if s := r.Global.Status; s < 0 || s > allStatuses {
+	if s := r.Global.Status; s < 0 || s > maxStatus {
 		return nil, fmt.Errorf("field status of %s is %d: write the number that was there", key, s)
 	}
 	_, id, err := xid.Parse(r.XID)
@@ -117,7 +117,7 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 
 	for _, values := range branches {
 		if ghost := values["qiao_ghost"]; ghost != "" {
-			r.ghosts = append(r.ghosts, ghost)
+			r.danglingBranchKeys = append(r.danglingBranchKeys, ghost)
 			continue
 		}
 		b, created, err := decodeBranch(k, values, locks)
@@ -128,16 +128,16 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 			continue // a duplicate left by an expand that failed halfway
 		}
 		r.Branches = append(r.Branches, b)
-		r.created = max(r.created, created)
+		r.latestCreated = max(r.latestCreated, created)
 	}
-	r.held = shared.Held(&r.State, shared.Itself)
+	r.lockedRows = shared.Held(&r.State, shared.Itself)
 	return r, nil
 }
 
 // decodeBranch decodes the hash of a branch. locks maps each branch id to the branch's list of locked rows. created is
 // the value of gmtCreate.
 func decodeBranch(k keys, values, locks map[string]string) (b storage.Branch, created int64, err error) {
-	f := &fields{key: k.branchNamed(values["branchId"]), values: values}
+	f := &hashDecoder{key: k.branchNamed(values["branchId"]), values: values}
 	created = f.number("gmtCreate", 64)
 	b = storage.Branch{
 		ID: f.number("branchId", 64), Status: protocol.BranchStatus(f.number("status", 8)),
@@ -173,24 +173,24 @@ func branchType(name string) (protocol.BranchType, error) {
 // joins with semicolons.
 func lockKeyOf(k keys, resource, rows string) string {
 	var key strings.Builder
-	last := ""
+	lastTable := ""
 	for row := range strings.SplitSeq(strings.TrimPrefix(rows, k.rows()), ";"+k.rows()) {
 		table, pk, _ := strings.Cut(strings.TrimPrefix(row, resource+"^^^"), "^^^")
 		switch {
-		case last == "":
+		case lastTable == "":
 			key.WriteString(table + ":" + pk)
-		case last == table:
+		case lastTable == table:
 			key.WriteString("," + pk)
 		default:
 			key.WriteString(";" + table + ":" + pk)
 		}
-		last = table
+		lastTable = table
 	}
 	return key.String()
 }
 
-// pairs converts a reply of alternating names and values to a map.
-func pairs(reply any) (map[string]string, error) {
+// pairsToMap converts a reply of alternating names and values to a map.
+func pairsToMap(reply any) (map[string]string, error) {
 	list, ok := reply.([]any)
 	if !ok || len(list)%2 != 0 {
 		return nil, fmt.Errorf("%w: %T in place of a hash", ErrDamaged, reply)
@@ -226,15 +226,15 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 	case len(list) != 3:
 		return nil, 0, fmt.Errorf("%w: load.lua answered with %d parts", ErrDamaged, len(list))
 	}
-	global, err1 := pairs(list[0])
-	locks, err2 := pairs(list[2])
+	global, err1 := pairsToMap(list[0])
+	locks, err2 := pairsToMap(list[2])
 	hashes, ok := list[1].([]any)
 	if err1 != nil || err2 != nil || !ok {
 		return nil, 0, fmt.Errorf("%w: load.lua answered with %T, %T and %T", ErrDamaged, list[0], list[1], list[2])
 	}
 	branches := make([]map[string]string, len(hashes))
 	for i, hash := range hashes {
-		branches[i], err = pairs(hash)
+		branches[i], err = pairsToMap(hash)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -246,46 +246,46 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 	return r, 0, nil
 }
 
-// sameHeld reports whether b neither takes nor releases row locks.
-func sameHeld(b *storage.Batch) bool {
+// leavesLocksUnchanged reports whether b neither takes nor releases row locks.
+func leavesLocksUnchanged(b *storage.Batch) bool {
 	return len(b.Add)+len(b.Unlock)+len(b.Remove) == 0 && !b.UnlockAll && b.Finish == nil
 }
 
 // successor returns the record that results from applying b to r. next is the state after b.
 func (r *record) successor(b *storage.Batch, next *storage.State, token string) *record {
-	lean := (r.lean || !r.Exists()) && len(next.Branches) <= maxLean // a transaction never returns to the lean form
-	n := &record{State: *next, created: r.created, held: r.held, lean: lean}
+	lean := (r.lean || !r.Exists()) && len(next.Branches) <= maxLeanBranches // a transaction never returns to the lean form
+	n := &record{State: *next, latestCreated: r.latestCreated, lockedRows: r.lockedRows, lean: lean}
 	if !n.lean {
-		n.listed = len(next.Branches)
+		n.listedBranches = len(next.Branches)
 	}
 	n.mark = newMark(next, token)
 	for i := range b.Add {
-		n.created = max(n.created, b.Add[i].RegisteredAt)
+		n.latestCreated = max(n.latestCreated, b.Add[i].RegisteredAt)
 	}
 	switch {
 	case next.Finished():
-		n.held = nil
-	case !sameHeld(b):
-		n.held = r.heldAfter(b, next)
+		n.lockedRows = nil
+	case !leavesLocksUnchanged(b):
+		n.lockedRows = r.lockedRowsAfter(b, next)
 	}
 	return n
 }
 
 // lockedRowsAfter returns the value of lockedRows after b. For a transaction with many branches, it parses only the
 // lock keys of the branches that b may affect.
-func (r *record) heldAfter(b *storage.Batch, next *storage.State) map[storage.RowKey]int64 {
-	n := shared.Untouched(&r.State, b)
-	if n <= maxLean || len(r.held) == 0 {
+func (r *record) lockedRowsAfter(b *storage.Batch, next *storage.State) map[storage.RowKey]int64 {
+	untouched := shared.Untouched(&r.State, b)
+	if untouched <= maxLeanBranches || len(r.lockedRows) == 0 {
 		return shared.Held(next, shared.Itself)
 	}
 	// Remove the rows of the branches that b may affect, and then add the rows that these branches hold after b.
-	held := maps.Clone(r.held)
-	for row, branch := range shared.HeldFrom(&r.State, n, shared.Itself) {
+	held := maps.Clone(r.lockedRows)
+	for row, branch := range shared.HeldFrom(&r.State, untouched, shared.Itself) {
 		if held[row] == branch {
 			delete(held, row)
 		}
 	}
-	for row, branch := range shared.HeldFrom(next, n, shared.Itself) {
+	for row, branch := range shared.HeldFrom(next, untouched, shared.Itself) {
 		if _, earlier := held[row]; !earlier {
 			held[row] = branch
 		}

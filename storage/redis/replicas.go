@@ -18,7 +18,7 @@ func (cfg *Config) waitsForReplicas() bool { return cfg.WaitReplicas > 0 || cfg.
 // awaitReplicas appends a wait for replicas to a pipeline of c, if the configuration requires it. Call checkReplicas
 // after the pipeline has been sent. It returns nil if enough replicas have the pipeline's writes. For resent Batches,
 // that includes the writes of the earlier attempt.
-func (s *Store) awaitReplicas(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (enough func() error) {
+func (s *Store) awaitReplicas(ctx context.Context, c *goredis.Client, pipe goredis.Pipeliner) (checkReplicas func() error) {
 	if !s.cfg.waitsForReplicas() {
 		return func() error { return nil }
 	}
@@ -58,19 +58,19 @@ const firstProbeWait = time.Second
 
 // startProbes starts periodic test writes, so that Ready reports whether replicas confirm writes even while there is no
 // traffic. The lease renewals cannot serve this purpose, because they do not wait for replicas.
-func (s *Store) startProbes(life context.Context) {
+func (s *Store) startProbes(storeCtx context.Context) {
 	s.unconfirmed.Store(new(errors.New("the replicas of Redis have not confirmed a write yet (store.redis.wait-replicas)")))
 	first := make(chan struct{})
 	s.probing.Go(func() {
-		s.probe(life)
+		s.probe(storeCtx)
 		close(first)
 		tick := time.NewTicker(s.cfg.Lease / 3)
 		defer tick.Stop()
 		for {
 			select {
 			case <-tick.C:
-				s.probe(life)
-			case <-life.Done():
+				s.probe(storeCtx)
+			case <-storeCtx.Done():
 				return
 			}
 		}
@@ -82,8 +82,8 @@ func (s *Store) startProbes(life context.Context) {
 }
 
 // probe makes a test write, and records for Ready whether the replicas have confirmed it.
-func (s *Store) probe(life context.Context) {
-	ctx, cancel := context.WithTimeout(life, s.cfg.Timeout+s.cfg.WaitTimeout)
+func (s *Store) probe(storeCtx context.Context) {
+	ctx, cancel := context.WithTimeout(storeCtx, s.cfg.Timeout+s.cfg.WaitTimeout)
 	defer cancel()
 	if s.cfg.WaitAllReplicas {
 		// Check for a failover. A primary that has lost its network returns no error that would make the store look for
@@ -91,7 +91,7 @@ func (s *Store) probe(life context.Context) {
 		s.server.relocate(ctx, s.server.client.Load())
 	}
 	_, err := s.write(ctx, confirmScript, s.keys.confirmed())
-	if life.Err() != nil {
+	if storeCtx.Err() != nil {
 		return
 	}
 	if err == nil {

@@ -62,15 +62,15 @@ var (
 
 var (
 	applyScript = newScript("", applyBody)
-	// decideScript is applyScript with permission to run when Redis is out of memory. It is used for Batches that add
+	// applyAllowOOMScript is applyScript with permission to run when Redis is out of memory. It is used for Batches that add
 	// nothing, so that open transactions can still finish.
-	decideScript  = newScript("allow-oom", applyBody)
-	loadScript    = newScript("no-writes", loadBody)
-	checkScript   = newScript("no-writes", checkBody)
-	foreignScript = newScript("no-writes", foreignBody)
-	purgeScript   = newScript("allow-oom", clockBody+purgeBody)
-	leaseScript   = newScript("allow-oom", clockBody+leaseBody)
-	nodesScript   = newScript("allow-oom", clockBody+nodesBody)
+	applyAllowOOMScript = newScript("allow-oom", applyBody)
+	loadScript          = newScript("no-writes", loadBody)
+	checkScript         = newScript("no-writes", checkBody)
+	foreignScript       = newScript("no-writes", foreignBody)
+	purgeScript         = newScript("allow-oom", clockBody+purgeBody)
+	leaseScript         = newScript("allow-oom", clockBody+leaseBody)
+	nodesScript         = newScript("allow-oom", clockBody+nodesBody)
 
 	handoverScript = newScript("allow-oom", handoverBody)
 	noteScript     = newScript("allow-oom", noteBody)
@@ -81,7 +81,7 @@ var (
 )
 
 var allScripts = []script{
-	applyScript, decideScript, loadScript, checkScript, foreignScript, purgeScript, leaseScript, nodesScript, handoverScript,
+	applyScript, applyAllowOOMScript, loadScript, checkScript, foreignScript, purgeScript, leaseScript, nodesScript, handoverScript,
 	noteScript, notesScript, groupsScript, confirmScript,
 }
 
@@ -109,8 +109,8 @@ func (s script) call(ctx context.Context, key string, args []string) *goredis.Cm
 // applyCommand returns the command that applies the requests in one run of apply.lua. All requests must have the same
 // value of plan.addsData.
 func applyCommand(ctx context.Context, requests []*request) *goredis.Cmd {
-	sc := decideScript
-	if requests[0].adds {
+	sc := applyAllowOOMScript
+	if requests[0].addsData {
 		sc = applyScript
 	}
 	words := make([]any, 0, 3+2*len(requests))

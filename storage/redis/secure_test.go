@@ -56,8 +56,8 @@ func TestEachConnectionAsksForThePassword(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := s.queryCounts(t.Context())
 		return err != nil && strings.Contains(err.Error(), "WRONGPASS")
-	}, patience, time.Millisecond)
-	err := s.Apply(t.Context(), begun(300))
+	}, testTimeout, time.Millisecond)
+	err := s.Apply(t.Context(), beginBatch(300))
 	require.Error(t, err)
 	require.NotErrorIs(t, err, ErrDamaged)
 	set("third")

@@ -20,9 +20,9 @@ import (
 type sentinels struct {
 	masterName string
 	clients    []*goredis.Client
-	// turn is a lock that is held during a survey. Callers that wait for it share the result of the next survey.
-	turn chan struct{}
-	last atomic.Pointer[survey]
+	// surveyLock is a lock that is held during a survey. Callers that wait for it share the result of the next survey.
+	surveyLock chan struct{}
+	last       atomic.Pointer[survey]
 }
 
 // survey is the result of querying the sentinels: the primary that a majority of them names, and the state of its
@@ -46,7 +46,7 @@ type sentinelReport struct {
 }
 
 func newSentinels(s *server) *sentinels {
-	all := &sentinels{masterName: s.cfg.MasterName, turn: make(chan struct{}, 1)}
+	all := &sentinels{masterName: s.cfg.MasterName, surveyLock: make(chan struct{}, 1)}
 	for _, address := range s.cfg.Sentinels {
 		o := s.options(address)
 		o.Username = s.cfg.SentinelUser
@@ -71,8 +71,8 @@ func (s *sentinels) close() (err error) {
 func (s *sentinels) survey(ctx context.Context) (*survey, error) {
 	called := time.Now()
 	select {
-	case s.turn <- struct{}{}:
-		defer func() { <-s.turn }()
+	case s.surveyLock <- struct{}{}:
+		defer func() { <-s.surveyLock }()
 	case <-ctx.Done():
 		return nil, fmt.Errorf("ask the sentinels: %w", ctx.Err())
 	}

@@ -25,26 +25,26 @@ type server struct {
 	cfg    Config
 	logger *slog.Logger
 	keys   keys
-	// changed is called after a restart or failover, before any command is sent to the new Redis process.
-	changed func()
+	// onRestart is called after a restart or failover, before any command is sent to the new Redis process.
+	onRestart func()
 
 	client atomic.Pointer[goredis.Client]
 	// sentinels is nil without Config.WaitAllReplicas.
 	sentinels *sentinels
 	// relocateMu is held while the cluster or the sentinels are asked for the current primary. It also guards
 	// formerClients.
-	moving sync.Mutex
-	// old holds the clients of former primaries, which are closed with the store.
-	old []*goredis.Client
+	relocateMu sync.Mutex
+	// formerClients holds the clients of former primaries, which are closed with the store.
+	formerClients []*goredis.Client
 
 	mu sync.Mutex
-	// run is the run id of the Redis process that the newest connection reached.
-	run string
+	// lastRunID is the run id of the Redis process that the newest connection reached.
+	lastRunID string
 }
 
 // newServer connects to the primary.
-func newServer(ctx context.Context, cfg Config, k keys, changed func()) (*server, error) {
-	s := &server{cfg: cfg, logger: cfg.Logger, keys: k, changed: changed}
+func newServer(ctx context.Context, cfg Config, k keys, onRestart func()) (*server, error) {
+	s := &server{cfg: cfg, logger: cfg.Logger, keys: k, onRestart: onRestart}
 	switch {
 	case cfg.Mode == Single:
 		s.client.Store(goredis.NewClient(s.options(cfg.Address)))
@@ -80,7 +80,7 @@ func (s *server) options(address string) *goredis.Options {
 	o := &goredis.Options{
 		Addr: address, Dialer: s.cfg.Dial, Username: s.cfg.User, Password: s.cfg.Password, DB: s.cfg.Database,
 		MaxRetries: -1, DialerRetries: 1, DialTimeout: dialTimeout, ReadTimeout: s.cfg.Timeout, WriteTimeout: s.cfg.Timeout,
-		ContextTimeoutEnabled: true, PoolSize: s.cfg.Connections + readers, Protocol: 2, DisableIdentity: true,
+		ContextTimeoutEnabled: true, PoolSize: s.cfg.Connections + readConnections, Protocol: 2, DisableIdentity: true,
 		ReadBufferSize: 64 << 10, WriteBufferSize: 64 << 10,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 		OnConnect:                s.onConnect,
@@ -93,8 +93,8 @@ func (s *server) options(address string) *goredis.Options {
 	return o
 }
 
-// readers is the number of pooled connections for all work other than writing Batches.
-const readers = 16
+// readConnections is the number of pooled connections for all work other than writing Batches.
+const readConnections = 16
 
 func (s *server) failoverOptions() *goredis.FailoverOptions {
 	o := s.options("")
@@ -113,8 +113,8 @@ func (s *server) failoverOptions() *goredis.FailoverOptions {
 // not a primary, and records the run id to detect restarts and failovers.
 func (s *server) onConnect(ctx context.Context, conn *goredis.Conn) error {
 	text, err := conn.Info(ctx, "everything").Result()
-	var answer goredis.Error
-	if errors.As(err, &answer) && strings.HasPrefix(answer.Error(), "NOPERM") {
+	var redisErr goredis.Error
+	if errors.As(err, &redisErr) && strings.HasPrefix(redisErr.Error(), "NOPERM") {
 		return nil // without INFO, restarts and failovers go undetected
 	}
 	if err != nil {
@@ -126,9 +126,9 @@ func (s *server) onConnect(ctx context.Context, conn *goredis.Conn) error {
 		return nil
 	}
 	if role := info["role"]; role != "" && role != "master" {
-		return fmt.Errorf("%w: it is a %s", errElsewhere, role)
+		return fmt.Errorf("%w: it is a %s", errNotPrimary, role)
 	}
-	s.noteRun(info["run_id"])
+	s.recordRunID(info["run_id"])
 	return nil
 }
 
@@ -136,33 +136,33 @@ func (s *server) onConnect(ctx context.Context, conn *goredis.Conn) error {
 func (s *server) runID() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.run
+	return s.lastRunID
 }
 
 // primary identifies the Redis that the store uses at some moment.
 type primary struct {
 	client *goredis.Client
-	run    string
+	runID  string
 }
 
 func (s *server) current() primary { return primary{s.client.Load(), s.runID()} }
 
 // recordRunID records the run id seen on a new connection. If the id has changed, it logs a warning and calls
 // s.onRestart.
-func (s *server) noteRun(run string) {
+func (s *server) recordRunID(runID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if run == "" || run == s.run {
+	if runID == "" || runID == s.lastRunID {
 		return
 	}
-	last := s.run
-	s.run = run
-	if last != "" {
+	previous := s.lastRunID
+	s.lastRunID = runID
+	if previous != "" {
 		s.logger.Warn("Redis was restarted, or a replica took over. Acknowledged writes that it had not "+
 			"yet synced to its disk, or to that replica, are lost (docs/stores.md). To find lost transactions, "+
 			"run qiao doctor --dsn on each service's database",
-			"run", run, "before", last)
-		s.changed()
+			"run", runID, "before", previous)
+		s.onRestart()
 	}
 }
 
@@ -188,7 +188,7 @@ func (s *server) locate(ctx context.Context) (address string, err error) {
 	}
 	var failures []error
 	for _, seed := range s.cfg.Nodes {
-		address, err := s.ask(ctx, seed)
+		address, err := s.askClusterNode(ctx, seed)
 		if err == nil {
 			return address, nil
 		}
@@ -197,8 +197,8 @@ func (s *server) locate(ctx context.Context) (address string, err error) {
 	return "", fmt.Errorf("find the store's primary in the cluster: %w", errors.Join(failures...))
 }
 
-// ask queries one cluster node, seed, for the primary of the slot that holds the store's keys.
-func (s *server) ask(ctx context.Context, seed string) (address string, err error) {
+// askClusterNode queries one cluster node, seed, for the primary of the slot that holds the store's keys.
+func (s *server) askClusterNode(ctx context.Context, seed string) (address string, err error) {
 	o := s.options(seed)
 	o.OnConnect = nil // a replica can answer this query, too
 	c := goredis.NewClient(o)
@@ -212,8 +212,8 @@ func (s *server) ask(ctx context.Context, seed string) (address string, err erro
 		return "", err
 	}
 	for _, shard := range shards {
-		has := func(r goredis.SlotRange) bool { return r.Start <= slot && slot <= r.End }
-		if !slices.ContainsFunc(shard.Slots, has) {
+		containsSlot := func(r goredis.SlotRange) bool { return r.Start <= slot && slot <= r.End }
+		if !slices.ContainsFunc(shard.Slots, containsSlot) {
 			continue
 		}
 		for _, node := range shard.Nodes {
@@ -244,8 +244,8 @@ func (s *server) relocate(ctx context.Context, failed *goredis.Client) {
 	if s.cfg.Mode != Cluster && s.sentinels == nil {
 		return
 	}
-	s.moving.Lock()
-	defer s.moving.Unlock()
+	s.relocateMu.Lock()
+	defer s.relocateMu.Unlock()
 	if s.client.Load() != failed {
 		return // another goroutine has already switched
 	}
@@ -258,14 +258,14 @@ func (s *server) relocate(ctx context.Context, failed *goredis.Client) {
 	}
 	s.logger.Warn("another node of Redis has the store now", "address", address, "before", failed.Options().Addr)
 	s.client.Store(goredis.NewClient(s.options(address)))
-	s.old = append(s.old, failed) // other goroutines may still be using it
+	s.formerClients = append(s.formerClients, failed) // other goroutines may still be using it
 }
 
 func (s *server) close() error {
-	s.moving.Lock()
-	defer s.moving.Unlock()
+	s.relocateMu.Lock()
+	defer s.relocateMu.Unlock()
 	err := s.client.Load().Close()
-	for _, c := range s.old {
+	for _, c := range s.formerClients {
 		err = errors.Join(err, c.Close())
 	}
 	if s.sentinels != nil {
@@ -292,25 +292,25 @@ func (s *server) eval(ctx context.Context, sc script, key string, args ...string
 // script missing from the cache, or a change of primary. f must be idempotent.
 func (s *server) withRetry(ctx context.Context, f func(c *goredis.Client) error) error {
 	// Allow one extra retry for each pooled connection, because all of them may have been cut at once.
-	left := s.cfg.Connections + readers
+	extraRetries := s.cfg.Connections + readConnections
 	for attempt := 1; ; attempt++ {
 		c := s.client.Load()
 		err := f(c)
-		for wasCut(err) && left > 0 && ctx.Err() == nil {
-			left--
+		for wasCut(err) && extraRetries > 0 && ctx.Err() == nil {
+			extraRetries--
 			err = f(c)
 		}
 		if err == nil || attempt == maxTries || ctx.Err() != nil {
 			return err
 		}
 		switch classifyError(err) {
-		case forgotten:
+		case scriptMissing:
 			if err := loadScripts(ctx, c); err != nil {
 				return err
 			}
-		case moved:
+		case wrongServer:
 			s.relocate(ctx, c)
-		case moving:
+		case slotMigrating:
 			return err
 		case unknownFailure: // Retry, because the connection may have broken while it was idle.
 		default:
@@ -344,11 +344,11 @@ const maxTries = 3
 
 // SilenceLibrary stops the go-redis library from logging to standard error. The same information is in the errors that
 // it returns. The setting affects the whole process.
-func SilenceLibrary() { goredis.SetLogger(silence{}) }
+func SilenceLibrary() { goredis.SetLogger(silentLogger{}) }
 
-type silence struct{}
+type silentLogger struct{}
 
-func (silence) Printf(context.Context, string, ...any) {}
+func (silentLogger) Printf(context.Context, string, ...any) {}
 
 // Durability describes the settings of a Redis server that decide whether it can lose acknowledged writes.
 type Durability struct {
@@ -418,8 +418,8 @@ func (d Durability) warnings() []string {
 // validAddress reports whether text is host:port.
 func validAddress(text string) bool {
 	host, port, err := net.SplitHostPort(text)
-	_, bad := strconv.ParseUint(port, 10, 16)
-	return err == nil && bad == nil && host != ""
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	return err == nil && portErr == nil && host != ""
 }
 
 // allValid reports whether there is at least one address, and each address is host:port.

@@ -127,15 +127,15 @@ type Store struct {
 
 	queue *shared.Queue[*request]
 	// writing tracks the writer goroutines, and renewing tracks the goroutine that renews the lease.
-	writing sync.WaitGroup
-	holding sync.WaitGroup
-	counted shared.Counts
-	// tokens numbers this process's Batches.
-	tokens atomic.Uint64
-	// purged is the Batch time up to which expired tombstones have been deleted.
-	purged atomic.Int64
-	// pending is the amount that has yet to be added to the counter keys.counts. The next pipeline sends it.
-	pending atomic.Int64
+	writing  sync.WaitGroup
+	renewing sync.WaitGroup
+	stats    shared.Counts
+	// batchCounter numbers this process's Batches.
+	batchCounter atomic.Uint64
+	// purgedUntil is the Batch time up to which expired tombstones have been deleted.
+	purgedUntil atomic.Int64
+	// pendingCountDelta is the amount that has yet to be added to the counter keys.counts. The next pipeline sends it.
+	pendingCountDelta atomic.Int64
 
 	probing sync.WaitGroup
 	// unconfirmed is the error of the last test write (see probe), or nil. probeFailed is used only by the goroutine
@@ -143,11 +143,11 @@ type Store struct {
 	unconfirmed atomic.Pointer[error]
 	probeFailed bool
 
-	stopping chan struct{} // closed when Close begins
-	end      context.CancelFunc
-	closed   atomic.Bool
-	closing  sync.Once
-	err      error
+	stopping  chan struct{} // closed when Close begins
+	cancel    context.CancelFunc
+	closed    atomic.Bool
+	closeOnce sync.Once
+	closeErr  error
 }
 
 var _ storage.Shared = (*Store)(nil)
@@ -163,7 +163,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		cfg:      cfg,
 		cache:    newCache(),
 		damages:  shared.NewDamages(cfg.Logger),
-		queue:    shared.NewQueue(limits),
+		queue:    shared.NewQueue(queueLimits),
 		stopping: make(chan struct{}),
 	}
 	if cfg.Mode == Cluster {
@@ -171,20 +171,20 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	s.server, err = newServer(ctx, cfg, s.keys, s.cache.invalidate)
 	if err != nil {
-		return nil, explain(err)
+		return nil, withRemedy(err)
 	}
 	if err := s.prepare(ctx); err != nil {
-		return nil, errors.Join(explain(err), s.server.close())
+		return nil, errors.Join(withRemedy(err), s.server.close())
 	}
 
 	for range cfg.Connections {
 		s.writing.Go(func() { s.queue.Serve(s.writeAll) })
 	}
-	life, end := context.WithCancel(context.Background())
-	s.end = end
-	s.holding.Go(func() { s.node.Hold(life) })
+	storeCtx, cancel := context.WithCancel(context.Background())
+	s.cancel = cancel
+	s.renewing.Go(func() { s.node.Hold(storeCtx) })
 	if cfg.waitsForReplicas() {
-		s.startProbes(life)
+		s.startProbes(storeCtx)
 	}
 	return s, nil
 }
@@ -232,14 +232,14 @@ func (s *Store) prepare(ctx context.Context) error {
 	}
 	// The counter of branches and locks may be wrong after another coordinator or a crash. Only a sole node corrects
 	// it.
-	if len(s.node.Nodes()) == 1 && (found > 0 || s.node.crashed > 0) {
+	if len(s.node.Nodes()) == 1 && (found > 0 || s.node.crashedNodes > 0) {
 		return s.recount(ctx)
 	}
 	return nil
 }
 
-// open returns an error if the store is closed or ctx has ended.
-func (s *Store) open(ctx context.Context) error {
+// checkOpen returns an error if the store is closed or ctx has ended.
+func (s *Store) checkOpen(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
@@ -248,7 +248,7 @@ func (s *Store) open(ctx context.Context) error {
 
 // batchToken returns a token that is unique among the Batches of all nodes.
 func (s *Store) batchToken() string {
-	return s.node.short + "." + strconv.FormatUint(s.tokens.Add(1), 36)
+	return s.node.shortToken + "." + strconv.FormatUint(s.batchCounter.Add(1), 36)
 }
 
 // Apply implements storage.Store.
@@ -298,7 +298,7 @@ func (s *Store) enqueue(before *record, b *storage.Batch, done func(error)) erro
 	if err != nil {
 		return err
 	}
-	s.node.used(p.next, b)
+	s.node.recordIDs(p.next, b)
 	return s.queue.Put(&request{plan: p, at: b.At, done: done})
 }
 
@@ -329,9 +329,9 @@ func (s *Store) cachedBase(b *storage.Batch) (*record, error) {
 	if b.Revision == 0 && b.Global != nil {
 		return &record{}, nil // apply.lua detects an existing transaction
 	}
-	r, lossy := s.cache.get(b.XID)
+	r, mayHaveLostWrites := s.cache.get(b.XID)
 	if r == nil {
-		if lossy {
+		if mayHaveLostWrites {
 			return nil, storage.ErrMoved // b may be based on a state that Redis has lost
 		}
 		return nil, nil
@@ -359,13 +359,13 @@ func (s *Store) Behind() time.Duration { return s.queue.Behind() }
 // Close implements storage.Store. It is idempotent. The last node to close converts the transactions to Seata's form,
 // and lists them where a Java coordinator looks for them.
 func (s *Store) Close() error {
-	s.closing.Do(func() {
+	s.closeOnce.Do(func() {
 		s.closed.Store(true)
 		close(s.stopping)
 		s.queue.Close()
 		s.writing.Wait()
-		s.end()
-		s.holding.Wait()
+		s.cancel()
+		s.renewing.Wait()
 		s.flushCounts()
 		last, err := s.node.leaveUnlessLast()
 		if last {
@@ -375,10 +375,10 @@ func (s *Store) Close() error {
 			}
 			err = errors.Join(err, s.node.leave())
 		}
-		s.err = errors.Join(err, s.server.close())
+		s.closeErr = errors.Join(err, s.server.close())
 		s.probing.Wait() // closing the connections has interrupted a pending WAIT
 	})
-	return s.err
+	return s.closeErr
 }
 
 // flushCounts sends the pending change of the branch and lock counter to Redis. It ignores errors, because the counter
@@ -387,7 +387,7 @@ func (s *Store) flushCounts() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 	defer cancel()
 	pipe := s.server.client.Load().Pipeline()
-	s.counts(ctx, pipe)
+	s.queueCountUpdate(ctx, pipe)
 	execute(ctx, pipe)
 }
 

@@ -31,7 +31,7 @@ import (
 // test that needs a renewal of the lease calls node.Hurry.
 func open(t *testing.T, cfg Config) *Store {
 	t.Helper()
-	cfg.Lease, cfg.Timeout, cfg.WaitTimeout = cmp.Or(cfg.Lease, time.Minute), cmp.Or(cfg.Timeout, patience), cmp.Or(cfg.WaitTimeout, patience)
+	cfg.Lease, cfg.Timeout, cfg.WaitTimeout = cmp.Or(cfg.Lease, time.Minute), cmp.Or(cfg.Timeout, testTimeout), cmp.Or(cfg.WaitTimeout, testTimeout)
 	s, err := Open(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = s.Close() })
@@ -39,19 +39,19 @@ func open(t *testing.T, cfg Config) *Store {
 }
 
 // shortLease is the lease for tests in which Redis is unavailable for longer than the lease.
-const lease = 5 * time.Second
+const shortLease = 5 * time.Second
 
 // testTimeout is the time after which a test that hangs fails.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // openOnNewRedis starts a Redis server for the duration of the test, and opens a store on it.
-func onOne(t *testing.T) (*Store, *testenv.RedisServer) {
+func openOnNewRedis(t *testing.T) (*Store, *testenv.RedisServer) {
 	t.Helper()
 	server := testenv.Redis(t)
 	return open(t, Config{Address: server.Addr()}), server
 }
 
-func begun(id int64) *storage.Batch {
+func beginBatch(id int64) *storage.Batch {
 	return &storage.Batch{XID: xid.New("10.0.0.1:8091", id), At: 1, Global: &storage.Global{
 		ID: id, Status: protocol.StatusBegin, ApplicationID: "orders", Group: "g", Name: "n", BeganAt: 1, TimeoutMillis: 1000, DueAt: 1001,
 	}}
@@ -60,13 +60,13 @@ func begun(id int64) *storage.Batch {
 // begin applies a new transaction with one branch that locks a row.
 func begin(t *testing.T, s *Store, id int64, row string) storage.State {
 	t.Helper()
-	b := begun(id)
-	b.Add = []storage.Branch{locking(id+1, row)}
+	b := beginBatch(id)
+	b.Add = []storage.Branch{lockingBranch(id+1, row)}
 	require.NoError(t, s.Apply(t.Context(), b))
 	return load(t, s, b.XID)
 }
 
-func locking(id int64, row string) storage.Branch {
+func lockingBranch(id int64, row string) storage.Branch {
 	return storage.Branch{
 		ID: id, Type: protocol.TypeAT, Status: protocol.BranchRegistered, ResourceID: "db", ClientID: "orders:10.0.0.9:1",
 		LockKey: row, Locked: true, RegisteredAt: 1,
@@ -81,13 +81,13 @@ func load(t *testing.T, s *Store, x string) storage.State {
 }
 
 // commitBatch returns a Batch that records the decision to commit.
-func decided(s storage.State) *storage.Batch {
+func commitBatch(s storage.State) *storage.Batch {
 	global := s.Global
 	global.Status = protocol.StatusAsyncCommitting
 	return &storage.Batch{XID: s.XID, Revision: s.Revision, Global: &global, UnlockAll: true}
 }
 
-func finished(s storage.State) *storage.Batch {
+func finishBatch(s storage.State) *storage.Batch {
 	return &storage.Batch{XID: s.XID, Revision: s.Revision, Finish: &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 1 << 40}}
 }
 
@@ -146,7 +146,7 @@ func kill(t *testing.T, server *testenv.RedisServer, s *Store) {
 // The counter may be slightly too low after connections have broken. A negative count must be reported as 0, not as
 // billions.
 func TestCountsThatAreTooLow(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	begin(t, s, 100, "t:1")
 	require.EqualValues(t, 1, s.Stats().Locks)
 	server.Do(t, "DECRBY "+s.keys.counts()+" 3") // locks
@@ -157,7 +157,7 @@ func TestCountsThatAreTooLow(t *testing.T) {
 
 // A counter that is too high is ignored while there are no open transactions.
 func TestCountsWithoutTransactions(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	server.Do(t, "INCRBY "+s.keys.counts()+" 3") // locks
 	require.Zero(t, s.Stats().Locks)
 	begin(t, s, 100, "t:1")
@@ -171,7 +171,7 @@ func TestCountsAfterACrash(t *testing.T) {
 	cfg := Config{Address: server.Addr(), Node: "10.0.0.1:8091", Lease: time.Hour} // so long that no renewal happens during the test
 	s := open(t, cfg)
 	begin(t, s, 100, "t:1,2")
-	s.pending.Store(0)
+	s.pendingCountDelta.Store(0)
 	kill(t, server, s)
 	stats := open(t, cfg).Stats()
 	require.EqualValues(t, 1, stats.Branches)
@@ -182,19 +182,19 @@ func TestCountsAfterACrash(t *testing.T) {
 // noticed the loss. The node then reports that it has failed.
 func TestALostLeaseEndsTheNode(t *testing.T) {
 	t.Parallel()
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	server.Do(t, "SET QIAO_LEASE_0 another")
 	server.Do(t, "HSET QIAO_WORKERS 0 another")
-	err := s.Apply(t.Context(), decided(state))
+	err := s.Apply(t.Context(), commitBatch(state))
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 	select {
 	case <-s.Failed():
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		require.Fail(t, "it did not notice")
 	}
 	require.ErrorIs(t, s.Err(), ErrLeaseLost)
-	require.ErrorIs(t, s.Apply(t.Context(), decided(state)), ErrLeaseLost)
+	require.ErrorIs(t, s.Apply(t.Context(), commitBatch(state)), ErrLeaseLost)
 	require.Equal(t, state, load(t, s, state.XID), "it may read")
 }
 
@@ -202,15 +202,15 @@ func TestALostLeaseEndsTheNode(t *testing.T) {
 // between.
 func TestALeaseThatEnded(t *testing.T) {
 	t.Parallel()
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	for _, loss := range []string{"DEL QIAO_LEASE_0", "DEL QIAO_LEASE_0 QIAO_WORKERS"} {
 		server.Do(t, loss)
 		var err error
 		require.Eventually(t, func() bool {
-			err = s.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{locking(state.Global.ID+int64(state.Revision)+5, "t:1")}})
+			err = s.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{lockingBranch(state.Global.ID+int64(state.Revision)+5, "t:1")}})
 			return err == nil
-		}, patience, 10*time.Millisecond, "%v", err)
+		}, testTimeout, 10*time.Millisecond, "%v", err)
 		state = load(t, s, state.XID)
 	}
 	server.Do(t, "DEL QIAO_LEASE_0")
@@ -218,7 +218,7 @@ func TestALeaseThatEnded(t *testing.T) {
 	s.node.Hurry()
 	select {
 	case <-s.Failed():
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		require.Fail(t, "it did not notice")
 	}
 }
@@ -238,7 +238,7 @@ func TestANodeThatWasReplaced(t *testing.T) {
 	still.node.Hurry()
 	select {
 	case <-still.Failed():
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		require.Fail(t, "it did not notice")
 	}
 	require.NoError(t, next.node.Keep(t.Context()))
@@ -248,10 +248,10 @@ func TestANodeThatWasReplaced(t *testing.T) {
 // A change that another program makes under Seata's keys counts as a new revision. A Batch that was computed before the
 // change is refused, and later Batches start from the changed state.
 func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	server.Do(t, "HSET SEATA_GLOBAL_100 status 4")
-	require.ErrorIs(t, s.Apply(t.Context(), decided(state)), storage.ErrMoved)
+	require.ErrorIs(t, s.Apply(t.Context(), commitBatch(state)), storage.ErrMoved)
 	rolling := load(t, s, state.XID)
 	require.Equal(t, protocol.StatusRollbacking, rolling.Global.Status)
 	require.Equal(t, state.Revision+1, rolling.Revision)
@@ -262,7 +262,7 @@ func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
 		server.Do(t, fmt.Sprintf("RPUSH SEATA_BRANCHES_%s SEATA_BRANCH_%d", state.XID, id))
 	}
 	branch(500)
-	finish := finished(rolling)
+	finish := finishBatch(rolling)
 	require.ErrorIs(t, s.Apply(t.Context(), finish), storage.ErrMoved, "with a branch that it does not know")
 	after := load(t, s, state.XID)
 	require.Len(t, after.Branches, 2)
@@ -270,19 +270,19 @@ func TestWhatAnotherProgramWritesIsNoticed(t *testing.T) {
 	server.Do(t, "DEL SEATA_BRANCH_500") // the first of Java's two steps to remove a branch
 	require.Len(t, load(t, s, state.XID).Branches, 1)
 	require.Equal(t, ":1\r\n", server.Do(t, "LLEN SEATA_BRANCHES_"+state.XID))
-	require.NoError(t, s.Apply(t.Context(), finished(load(t, s, state.XID))))
+	require.NoError(t, s.Apply(t.Context(), finishBatch(load(t, s, state.XID))))
 	require.Equal(t, server.Do(t, "EXISTS QIAO_TOMBSTONES QIAO_IDS QIAO_COUNTS QIAO_WORKERS QIAO_LEASE_0"), server.Do(t, "DBSIZE"), "nothing else is left")
 }
 
 // A finished transaction leaves only a tombstone, whatever steps it has gone through.
 func TestNothingIsLeftBehind(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1,2")
 	apply := func(b *storage.Batch) {
 		require.NoError(t, s.Apply(t.Context(), b))
 		state = load(t, s, state.XID)
 	}
-	apply(&storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{locking(102, "t:2,3"), locking(103, "")}})
+	apply(&storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{lockingBranch(102, "t:2,3"), lockingBranch(103, "")}})
 	global := state.Global
 	global.Status = protocol.StatusRollbacking
 	apply(&storage.Batch{XID: state.XID, Revision: state.Revision, Global: &global})
@@ -290,7 +290,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	apply(&storage.Batch{XID: state.XID, Revision: state.Revision, Remove: []int64{101}})
 	require.Equal(t, "102", server.Do(t, "HGET SEATA_ROW_LOCK_db^^^t^^^2 branchId"), "the row is the other branch's now")
 	apply(&storage.Batch{XID: state.XID, Revision: state.Revision, Unlock: []int64{102}})
-	apply(finished(state))
+	apply(finishBatch(state))
 	require.Equal(t, ":5\r\n", server.Do(t, "DBSIZE"), "tombstone, id, count and the node")
 	last, err := s.LastID(t.Context())
 	require.NoError(t, err)
@@ -299,11 +299,11 @@ func TestNothingIsLeftBehind(t *testing.T) {
 
 // Tombstones still expire after a server's clock, which was hours ahead, has been corrected.
 func TestTombstonesExpireAfterAWrongClock(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	now := time.Now().UnixMilli()
 	for i, at := range []int64{now + 5*3600*1000, now} {
 		server.Do(t, "ZADD QIAO_TOMBSTONES 73 7")
-		b := begun(int64(100 + i))
+		b := beginBatch(int64(100 + i))
 		b.At = at
 		require.NoError(t, s.Apply(t.Context(), b))
 		require.Equal(t, ":0\r\n", server.Do(t, "ZCARD QIAO_TOMBSTONES"))
@@ -317,7 +317,7 @@ func TestTheLastNodeHandsOver(t *testing.T) {
 	one, two := open(t, cfg), open(t, cfg)
 	state := begin(t, one, 100, "t:1")
 	ended := begin(t, one, 200, "t:2")
-	require.NoError(t, one.Apply(t.Context(), decided(ended)))
+	require.NoError(t, one.Apply(t.Context(), commitBatch(ended)))
 	require.NoError(t, one.Close())
 	lists := func(c *goredis.Client) (begun, committing []string, scores []goredis.Z) {
 		begun, err1 := c.LRange(t.Context(), "SEATA_STATUS_1", 0, -1).Result()
@@ -397,8 +397,8 @@ func TestAnErrorInTheMiddleOfTheHandOver(t *testing.T) {
 	s = open(t, cfg)
 	for _, want := range []storage.State{half, whole} {
 		require.Equal(t, want, load(t, s, want.XID))
-		require.Eventually(t, func() bool { return s.Apply(t.Context(), decided(load(t, s, want.XID))) == nil }, patience, time.Millisecond)
-		require.Eventually(t, func() bool { return s.Apply(t.Context(), finished(load(t, s, want.XID))) == nil }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { return s.Apply(t.Context(), commitBatch(load(t, s, want.XID))) == nil }, testTimeout, time.Millisecond)
+		require.Eventually(t, func() bool { return s.Apply(t.Context(), finishBatch(load(t, s, want.XID))) == nil }, testTimeout, time.Millisecond)
 	}
 	require.Equal(t, ":5\r\n", server.Do(t, "DBSIZE"), "tombstones, ids, counts and the node")
 }
@@ -434,7 +434,7 @@ func TestANodeComesDuringTheHandOver(t *testing.T) {
 	require.NoError(t, one.expandPage(t.Context(), records[:1]))
 	var two *Store
 	pages := 0
-	last, err := one.whileLast(func(context.Context) (more bool, err error) {
+	last, err := one.whileLastNode(func(context.Context) (more bool, err error) {
 		pages++
 		two = open(t, cfg)
 		return true, nil
@@ -443,44 +443,44 @@ func TestANodeComesDuringTheHandOver(t *testing.T) {
 	require.False(t, last)
 	require.Equal(t, 1, pages)
 	require.Equal(t, first, load(t, two, first.XID))
-	require.NoError(t, two.Apply(t.Context(), decided(second)))
+	require.NoError(t, two.Apply(t.Context(), commitBatch(second)))
 	want := load(t, two, second.XID)
 	require.ErrorIs(t, one.expandPage(t.Context(), records[1:]), errNotLast, "it was decided since")
 	require.Equal(t, want, load(t, two, second.XID))
 	require.NoError(t, one.Close())
-	require.NoError(t, two.Apply(t.Context(), finished(want)))
+	require.NoError(t, two.Apply(t.Context(), finishBatch(want)))
 }
 
 // A transaction is converted to Seata's form when it exceeds maxLeanBranches. Its state is the same in both forms.
 func TestATransactionOutgrowsTheLeanForm(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:0")
-	for n := 1; n <= maxLean+2; n++ {
-		b := &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{locking(int64(101+n), fmt.Sprintf("t:%d,0", n))}}
+	for n := 1; n <= maxLeanBranches+2; n++ {
+		b := &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{lockingBranch(int64(101+n), fmt.Sprintf("t:%d,0", n))}}
 		want, err := state.Apply(b)
 		require.NoError(t, err)
 		require.NoError(t, s.Apply(t.Context(), b))
 		s.cache.drop(state.XID) // read it from Redis, as another node would
 		state = load(t, s, state.XID)
 		require.Equal(t, want, state)
-		require.Equal(t, n < maxLean, server.Do(t, "EXISTS SEATA_BRANCHES_"+state.XID) == ":0\r\n", "%d branches", n+1)
+		require.Equal(t, n < maxLeanBranches, server.Do(t, "EXISTS SEATA_BRANCHES_"+state.XID) == ":0\r\n", "%d branches", n+1)
 		require.EqualValues(t, n+1, s.Stats().Locks)
 	}
-	require.NoError(t, s.Apply(t.Context(), decided(state)))
-	require.NoError(t, s.Apply(t.Context(), finished(load(t, s, state.XID))))
+	require.NoError(t, s.Apply(t.Context(), commitBatch(state)))
+	require.NoError(t, s.Apply(t.Context(), finishBatch(load(t, s, state.XID))))
 	require.Equal(t, ":5\r\n", server.Do(t, "DBSIZE"), "tombstone, id, count and the node")
 }
 
 // A Redis error in the middle of a Batch affects only that Batch, and not the other Batches in the same run of the
 // script.
 func TestAnErrorInTheMiddleOfABatch(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	server.Do(t, "SET SEATA_ROW_LOCK_db^^^t^^^2 text")
 	group := make([]*request, 3)
 	answers := make([]error, 3)
 	for i := range group {
-		b := begun(int64(100 * (i + 1)))
-		b.Add = []storage.Branch{locking(b.Global.ID+1, fmt.Sprintf("t:%d", i+1))}
+		b := beginBatch(int64(100 * (i + 1)))
+		b.Add = []storage.Branch{lockingBranch(b.Global.ID+1, fmt.Sprintf("t:%d", i+1))}
 		p, err := s.planner.plan(&record{}, b, s.batchToken())
 		require.NoError(t, err)
 		group[i] = &request{plan: p, done: func(err error) { answers[i] = err }}
@@ -496,7 +496,7 @@ func TestAnErrorInTheMiddleOfABatch(t *testing.T) {
 // If a Batch is resent after a lost reply and then refused, the first attempt may have been applied. Only a lock
 // conflict proves that it was not, because apply.lua checks the rows last.
 func TestSentAgainAndRefused(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	begin(t, s, 200, "t:3")
 	again := func(b *storage.Batch) (answer error) {
@@ -504,24 +504,24 @@ func TestSentAgainAndRefused(t *testing.T) {
 		require.NoError(t, err)
 		p, err := s.planner.plan(before, b, s.batchToken())
 		require.NoError(t, err)
-		s.writeAll([]*request{{plan: p, uncertain: true, began: time.Now(), done: func(err error) { answer = err }}})
+		s.writeAll([]*request{{plan: p, outcomeUnknown: true, began: time.Now(), done: func(err error) { answer = err }}})
 		return answer
 	}
-	add := &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{locking(102, "t:3")}}
+	add := &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{lockingBranch(102, "t:3")}}
 	err := again(add)
 	var held *storage.LockHeld
 	require.ErrorAs(t, err, &held)
 	require.NotErrorIs(t, err, storage.ErrUnknown)
 
 	server.Do(t, "SET "+s.keys.lease(s.node.WorkerID())+" another") // another node now holds the lease
-	err = again(decided(state))
+	err = again(commitBatch(state))
 	require.ErrorIs(t, err, storage.ErrUnknown)
 	require.NotErrorIs(t, err, storage.ErrUnavailable, "that says that nothing was written")
 }
 
 // When Redis has emptied its script cache, the store loads the scripts again.
 func TestScriptsThatRedisForgot(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	for i := range int64(20) {
 		server.Do(t, "SCRIPT FLUSH")
 		begin(t, s, 100+10*i, "t:"+strconv.Itoa(int(i)))
@@ -532,15 +532,15 @@ func TestScriptsThatRedisForgot(t *testing.T) {
 
 // When Redis is out of memory, no transaction can begin or add a branch, but open transactions can finish.
 func TestWithoutMemory(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	server.Do(t, "CONFIG SET maxmemory 1")
-	require.ErrorIs(t, s.Apply(t.Context(), begun(200)), storage.ErrFull)
-	add := &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{locking(102, "t:2")}}
+	require.ErrorIs(t, s.Apply(t.Context(), beginBatch(200)), storage.ErrFull)
+	add := &storage.Batch{XID: state.XID, Revision: state.Revision, Add: []storage.Branch{lockingBranch(102, "t:2")}}
 	require.ErrorIs(t, s.Apply(t.Context(), add), storage.ErrFull)
-	require.NoError(t, s.Apply(t.Context(), decided(state)))
+	require.NoError(t, s.Apply(t.Context(), commitBatch(state)))
 	state = load(t, s, state.XID)
-	require.NoError(t, s.Apply(t.Context(), finished(state)))
+	require.NoError(t, s.Apply(t.Context(), finishBatch(state)))
 	server.Do(t, "CONFIG SET maxmemory 0")
 	begin(t, s, 300, "t:1")
 	server.Do(t, "CONFIG SET maxmemory 1")
@@ -558,20 +558,20 @@ func TestLeasesAreNotEvicted(t *testing.T) {
 	one, two := open(t, cfg), open(t, cfg)
 	states := []storage.State{begin(t, one, 100, "t:1"), begin(t, two, 200, "t:2")}
 	server.Do(t, "CONFIG SET maxmemory 1")
-	require.ErrorIs(t, one.Apply(t.Context(), begun(300)), storage.ErrFull)
+	require.ErrorIs(t, one.Apply(t.Context(), beginBatch(300)), storage.ErrFull)
 	for i, s := range []*Store{one, two} {
-		require.NoError(t, s.Apply(t.Context(), decided(states[i])))
+		require.NoError(t, s.Apply(t.Context(), commitBatch(states[i])))
 		require.NoError(t, s.node.Keep(t.Context()))
 		require.Len(t, s.Nodes(), 2)
 	}
 	two.node.End(ErrLeaseLost)
 	require.NoError(t, two.Close())
-	server.Do(t, "CONFIG SET maxmemory 0")                                     // allow the test's own write
-	server.Do(t, fmt.Sprintf("HSET %s %d 1", one.keys.ends(), two.WorkerID())) // the second node's lease expired long ago
+	server.Do(t, "CONFIG SET maxmemory 0")                                              // allow the test's own write
+	server.Do(t, fmt.Sprintf("HSET %s %d 1", one.keys.leaseExpiries(), two.WorkerID())) // the second node's lease expired long ago
 	server.Do(t, "CONFIG SET maxmemory 1")
 	require.NoError(t, one.node.Look(t.Context()))
 	require.Len(t, one.Nodes(), 1)
-	require.NoError(t, one.Apply(t.Context(), finished(load(t, one, states[0].XID))))
+	require.NoError(t, one.Apply(t.Context(), finishBatch(load(t, one, states[0].XID))))
 }
 
 // While Redis refuses writes, the error is ErrUnavailable, which means that nothing was written.
@@ -580,8 +580,8 @@ func TestARedisThatTakesNoWrites(t *testing.T) {
 	s := open(t, Config{Address: server.Addr()})
 	state := begin(t, s, 100, "t:1")
 	refused := func() {
-		require.ErrorIs(t, s.Apply(t.Context(), decided(state)), storage.ErrUnavailable)
-		require.ErrorIs(t, s.Apply(t.Context(), begun(200)), storage.ErrUnavailable)
+		require.ErrorIs(t, s.Apply(t.Context(), commitBatch(state)), storage.ErrUnavailable)
+		require.ErrorIs(t, s.Apply(t.Context(), beginBatch(200)), storage.ErrUnavailable)
 	}
 	server.Do(t, "CONFIG SET min-replicas-to-write 1")
 	refused()
@@ -589,11 +589,11 @@ func TestARedisThatTakesNoWrites(t *testing.T) {
 	server.Do(t, "REPLICAOF 127.0.0.1 1")
 	refused()
 	server.Do(t, "REPLICAOF NO ONE")
-	require.NoError(t, s.Apply(t.Context(), decided(load(t, s, state.XID))))
+	require.NoError(t, s.Apply(t.Context(), commitBatch(load(t, s, state.XID))))
 	server.Kill()
-	require.ErrorIs(t, s.Apply(t.Context(), begun(300)), storage.ErrUnavailable)
+	require.ErrorIs(t, s.Apply(t.Context(), beginBatch(300)), storage.ErrUnavailable)
 	server.Restart()
-	require.NoError(t, s.Apply(t.Context(), begun(300)))
+	require.NoError(t, s.Apply(t.Context(), beginBatch(300)))
 }
 
 // After Redis restarts without its acknowledged writes, Batches based on the lost state are refused, and ids are not
@@ -607,12 +607,12 @@ func TestARedisThatLostItsData(t *testing.T) {
 	server.Restart()
 	require.Eventually(t, func() bool { // the pooled connections fail one after another
 		return s.server.client.Load().Ping(t.Context()).Err() == nil
-	}, patience, time.Millisecond)
+	}, testTimeout, time.Millisecond)
 	require.NoError(t, s.node.Keep(t.Context()))
 	last, err := s.LastID(t.Context())
 	require.NoError(t, err)
 	require.EqualValues(t, 101, last)
-	err = s.Apply(t.Context(), decided(state))
+	err = s.Apply(t.Context(), commitBatch(state))
 	require.ErrorIs(t, err, storage.ErrMoved)
 	now := load(t, s, state.XID)
 	require.False(t, now.Exists())
@@ -626,22 +626,22 @@ func TestARedisThatLostItsData(t *testing.T) {
 // After a failover has lost a revision, the same revision number can occur again with different content. The store must
 // not confuse the two.
 func TestARevisionOfAnotherHistory(t *testing.T) {
-	s, server := onOne(t)
+	s, server := openOnNewRedis(t)
 	state := begin(t, s, 100, "t:1")
 	server.Do(t, `HSET SEATA_GLOBAL_100 qiao_mark "1 other.1 1 1"`)
-	err := s.Apply(t.Context(), decided(state))
+	err := s.Apply(t.Context(), commitBatch(state))
 	require.ErrorIs(t, err, storage.ErrMoved)
 	s.cache.invalidate() // as after a restart or failover of Redis
-	err = s.Apply(t.Context(), decided(state))
+	err = s.Apply(t.Context(), commitBatch(state))
 	require.ErrorIs(t, err, storage.ErrMoved, "decided on what was read before")
 	now := load(t, s, state.XID)
-	late := decided(state)
+	late := commitBatch(state)
 	late.ComputedFrom(&storage.State{XID: state.XID, Revision: now.Revision, Global: now.Global})
 	require.ErrorIs(t, s.Apply(t.Context(), late), storage.ErrMoved, "it has no branch there")
 	now = load(t, s, state.XID)
 	late.ComputedFrom(&storage.State{XID: state.XID, Revision: now.Revision, Global: now.Global, Branches: []storage.Branch{{ID: 101, Status: now.Branches[0].Status, ApplicationData: "lost"}}})
 	require.ErrorIs(t, s.Apply(t.Context(), late), storage.ErrMoved, "what the branch has reported there would be overwritten")
-	require.NoError(t, s.Apply(t.Context(), decided(load(t, s, state.XID))))
+	require.NoError(t, s.Apply(t.Context(), commitBatch(load(t, s, state.XID))))
 }
 
 // A node whose clock is an hour ahead does not end another node's lease, and makes no transaction due. The store takes
@@ -650,7 +650,7 @@ func TestClocksThatDiffer(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	one, two := open(t, cfg), open(t, cfg)
 	const now, hour = 1_700_000_000_000, 3_600_000
-	first, second := begun(100), begun(200)
+	first, second := beginBatch(100), beginBatch(200)
 	first.At, first.Global.DueAt = now, now+1000
 	second.At = now + hour
 	second.Global.DueAt = now + hour + 1000
@@ -675,11 +675,11 @@ func TestAFastClockForgetsNoOutcome(t *testing.T) {
 	cfg := Config{Address: testenv.Redis(t).Addr()}
 	right, fast := open(t, cfg), open(t, cfg)
 	now := time.Now().UnixMilli()
-	ended := finished(begin(t, right, 100, "t:1"))
+	ended := finishBatch(begin(t, right, 100, "t:1"))
 	ended.At = now
 	ended.Finish.ExpiresAt = now + 600_000
 	require.NoError(t, right.Apply(t.Context(), ended))
-	ahead := begun(200)
+	ahead := beginBatch(200)
 	ahead.At = now + 3_600_000
 	require.NoError(t, fast.Apply(t.Context(), ahead))
 	require.Equal(t, protocol.StatusCommitted, load(t, right, ended.XID).Outcome)
@@ -699,9 +699,9 @@ func manyRows(n int) string {
 
 // A Batch that would block Redis for too long is refused before it is sent.
 func TestTooManyRows(t *testing.T) {
-	b := begun(100)
+	b := beginBatch(100)
 	for rows, want := range map[int]error{maxRows: nil, maxRows + 1: ErrTooManyRows} {
-		b.Add = []storage.Branch{locking(101, manyRows(rows))}
+		b.Add = []storage.Branch{lockingBranch(101, manyRows(rows))}
 		_, err := planner{}.plan(&record{}, b, "")
 		require.ErrorIs(t, err, want, "%d rows", rows)
 	}
@@ -709,18 +709,18 @@ func TestTooManyRows(t *testing.T) {
 
 // The limit on rows also applies across several Batches. A transaction that already exceeds it can still finish.
 func TestTooManyRowsInSeveralSteps(t *testing.T) {
-	b := begun(100)
-	b.Add = []storage.Branch{locking(101, manyRows(maxRows))}
+	b := beginBatch(100)
+	b.Add = []storage.Branch{lockingBranch(101, manyRows(maxRows))}
 	p, err := planner{}.plan(&record{}, b, "")
 	require.NoError(t, err)
-	more := &storage.Batch{XID: b.XID, Revision: 1, Add: []storage.Branch{locking(102, "other:1")}}
+	more := &storage.Batch{XID: b.XID, Revision: 1, Add: []storage.Branch{lockingBranch(102, "other:1")}}
 	_, err = planner{}.plan(p.next, more, "")
 	require.ErrorIs(t, err, ErrTooManyRows)
 
 	many := *p.next // earlier releases may have stored a transaction with too many rows
-	many.Branches = append(many.Branches, locking(102, "other:1"))
-	many.held = shared.Held(&many.State, shared.Itself)
-	_, err = planner{}.plan(&many, finished(many.State), "")
+	many.Branches = append(many.Branches, lockingBranch(102, "other:1"))
+	many.lockedRows = shared.Held(&many.State, shared.Itself)
+	_, err = planner{}.plan(&many, finishBatch(many.State), "")
 	require.NoError(t, err)
 }
 
@@ -730,12 +730,12 @@ func TestAStepOfManyRows(t *testing.T) {
 	if *long {
 		rows = maxRows
 	}
-	s, _ := onOne(t)
-	b := begun(100)
-	b.Add = []storage.Branch{locking(101, manyRows(rows))}
+	s, _ := openOnNewRedis(t)
+	b := beginBatch(100)
+	b.Add = []storage.Branch{lockingBranch(101, manyRows(rows))}
 	require.NoError(t, s.Apply(t.Context(), b))
 	require.EqualValues(t, rows, s.Stats().Locks)
-	require.NoError(t, s.Apply(t.Context(), decided(load(t, s, b.XID))))
+	require.NoError(t, s.Apply(t.Context(), commitBatch(load(t, s, b.XID))))
 	require.Zero(t, s.Stats().Locks)
 }
 

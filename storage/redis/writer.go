@@ -19,12 +19,12 @@ const (
 	// maxPipeline limits the number of Batches in one pipeline, and maxPipelineBytes their total size.
 	maxPipeline      = 128
 	maxPipelineBytes = 4 << 20
-	// maxRun limits the Batches in one run of the script, because Redis serves no other client meanwhile.
-	maxRun = 32
-	// purgeEvery is the interval between deletions of expired tombstones, in milliseconds of Batch time (Batch.At).
-	// purgeMany is the most tombstones that are deleted at once.
-	purgeEvery = 1000
-	purgeMany  = 1000
+	// maxBatchesPerRun limits the Batches in one run of the script, because Redis serves no other client meanwhile.
+	maxBatchesPerRun = 32
+	// purgeIntervalMillis is the interval between deletions of expired tombstones, in milliseconds of Batch time (Batch.At).
+	// maxPurged is the most tombstones that are deleted at once.
+	purgeIntervalMillis = 1000
+	maxPurged           = 1000
 )
 
 // request is a planned Batch that waits for its result. Writer goroutines take requests from Store.queue, and send many
@@ -37,9 +37,9 @@ type request struct {
 	done func(error)
 	// began is the time of the first attempt.
 	began time.Time
-	// uncertain is true if an attempt got no reply, so that the Batch may have been applied. Resending it is safe:
+	// outcomeUnknown is true if an attempt got no reply, so that the Batch may have been applied. Resending it is safe:
 	// apply.lua recognizes the Batch by its mark, and applies it only once.
-	uncertain bool
+	outcomeUnknown bool
 }
 
 // minParallelPipeline is the number of waiting requests that justifies starting a pipeline while another is in flight.
@@ -47,7 +47,7 @@ type request struct {
 const minParallelPipeline = 16
 
 // queueLimits sets how many requests the queue puts into one pipeline.
-var limits = shared.Limits[*request]{
+var queueLimits = shared.Limits[*request]{
 	Requests: maxPipeline, Size: maxPipelineBytes, Of: func(r *request) int { return len(r.words.buf) }, Beside: minParallelPipeline,
 }
 
@@ -55,19 +55,19 @@ var limits = shared.Limits[*request]{
 func (s *Store) writeAll(requests []*request) {
 	for tries := 1; ; tries++ {
 		client := s.server.client.Load()
-		again, why := s.send(client, requests, tries)
-		if len(again) == 0 {
+		resend, reason := s.send(client, requests, tries)
+		if len(resend) == 0 {
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
-		switch why {
-		case forgotten:
+		switch reason {
+		case scriptMissing:
 			_ = loadScripts(ctx, client) // if this fails, the next attempt reports the error
-		case moved:
+		case wrongServer:
 			s.server.relocate(ctx, client)
 		}
 		cancel()
-		requests = again
+		requests = resend
 		if tries > 1 {
 			s.pause(backoff.Delay(tries-2, time.Millisecond, 200*time.Millisecond))
 		}
@@ -84,7 +84,7 @@ func (s *Store) pause(d time.Duration) {
 
 // send sends the requests in one pipeline, and calls done for each request that has a final result. It returns the
 // requests that must be resent, and the reason.
-func (s *Store) send(client *goredis.Client, requests []*request, tries int) (again []*request, why failure) {
+func (s *Store) send(client *goredis.Client, requests []*request, tries int) (resend []*request, reason failure) {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout+s.cfg.WaitTimeout)
 	defer cancel()
 	pipe := client.Pipeline()
@@ -96,24 +96,24 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 		clock = max(clock, r.at)
 	}
 
-	all := runs(ctx, requests)
-	for _, one := range all {
-		_ = pipe.Process(ctx, one.cmd) // only queues
+	scriptRuns := groupIntoRuns(ctx, requests)
+	for _, sr := range scriptRuns {
+		_ = pipe.Process(ctx, sr.cmd) // only queues
 	}
-	purge := s.purge(ctx, pipe, clock)
-	counted := s.counts(ctx, pipe)
-	enough := s.awaitReplicas(ctx, client, pipe)
+	purge := s.queuePurge(ctx, pipe, clock)
+	afterSend := s.queueCountUpdate(ctx, pipe)
+	checkReplicas := s.awaitReplicas(ctx, client, pipe)
 	execute(ctx, pipe)
-	short := enough()
+	replicationErr := checkReplicas()
 
 	applied := false
-	for _, one := range all {
-		for i, r := range one.requests {
-			reply, err := one.answer(i)
-			f, sendAgain, err := s.outcome(r, reply, err, tries)
+	for _, sr := range scriptRuns {
+		for i, r := range sr.requests {
+			reply, err := sr.result(i)
+			f, sendAgain, err := s.interpretReply(r, reply, err, tries)
 			if sendAgain {
-				again = append(again, r)
-				why = f
+				resend = append(resend, r)
+				reason = f
 				continue
 			}
 			if err != nil {
@@ -122,90 +122,90 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 			}
 
 			// Update the statistics before the caller learns the result.
-			s.counted.Batches.Add(1)
+			s.stats.Batches.Add(1)
 			if !applied {
-				s.counted.Entries.Add(1) // the whole pipeline counts as one entry
+				s.stats.Entries.Add(1) // the whole pipeline counts as one entry
 			}
 			applied = true
-			s.pending.Add(r.count)
-			if short != nil {
+			s.pendingCountDelta.Add(r.countDelta)
+			if replicationErr != nil {
 				s.cache.drop(r.next.XID)
 			}
-			r.done(short)
+			r.done(replicationErr)
 		}
 	}
-	s.purgedUpTo(purge, clock)
-	counted()
-	return again, why
+	s.recordPurge(purge, clock)
+	afterSend()
+	return resend, reason
 }
 
-// run is one execution of apply.lua for several requests.
-type run struct {
+// scriptRun is one execution of apply.lua for several requests.
+type scriptRun struct {
 	requests []*request
 	cmd      *goredis.Cmd
 }
 
-// runs groups the requests into runs of the script. Requests that add nothing come first, because they free rows and
+// groupIntoRuns groups the requests into runs of the script. Requests that add nothing come first, because they free rows and
 // memory. They are followed by the requests that Redis refuses when it is out of memory.
-func runs(ctx context.Context, requests []*request) (all []run) {
+func groupIntoRuns(ctx context.Context, requests []*request) (all []scriptRun) {
 	for _, adds := range []bool{false, true} {
-		var some []*request
+		var group []*request
 		for _, r := range requests {
-			if r.adds == adds {
-				some = append(some, r)
+			if r.addsData == adds {
+				group = append(group, r)
 			}
 		}
-		for part := range slices.Chunk(some, maxRun) {
-			all = append(all, run{part, applyCommand(ctx, part)})
+		for part := range slices.Chunk(group, maxBatchesPerRun) {
+			all = append(all, scriptRun{part, applyCommand(ctx, part)})
 		}
 	}
 	return all
 }
 
-// answer returns the script's result for r.requests[i].
-func (r *run) answer(i int) (any, error) {
+// result returns the script's result for r.requests[i].
+func (r *scriptRun) result(i int) (any, error) {
 	reply, err := r.cmd.Result()
 	if err != nil {
 		return nil, err
 	}
-	return answerTo(reply, i)
+	return batchResult(reply, i)
 }
 
 // interpretReply interprets the reply or error for one request, and updates the cache. It returns either the request's
 // final result, or resend as true with the reason.
-func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure, again bool, _ error) {
+func (s *Store) interpretReply(r *request, reply any, err error, tries int) (f failure, resend bool, _ error) {
 	if err != nil {
 		f = classifyError(err)
-		return s.failed(r, err, f, tries)
+		return s.retryOrFail(r, err, f, tries)
 	}
 	switch reply {
-	case int64(answerDone):
+	case int64(resultDone):
 		if r.next.Finished() {
 			s.cache.drop(r.next.XID)
 		} else {
 			s.cache.put(r.next)
 		}
 		return 0, false, nil
-	case int64(answerMoved):
+	case int64(resultMoved):
 		s.cache.drop(r.next.XID)
 		return 0, false, storage.ErrMoved // possibly changed by this request's unanswered attempt
-	case int64(answerFenced):
-		err = s.fenced()
-		if tries < fencedTries && s.node.Fit() == nil {
-			return absent, true, nil
+	case int64(resultFenced):
+		err = s.handleFenced()
+		if tries < maxFencedTries && s.node.Fit() == nil {
+			return unavailable, true, nil
 		}
 	default:
-		if err := keyTaken(reply); err != nil {
+		if err := idempotencyKeyError(reply); err != nil {
 			return 0, false, err
 		}
-		held, bad := lockHeld(reply, r.wanted)
-		if bad == nil {
+		held, decodeErr := decodeLockHeld(reply, r.wanted)
+		if decodeErr == nil {
 			// This result is certain, because apply.lua checks the rows only if no earlier attempt was applied.
 			return 0, false, held
 		}
-		err = bad
+		err = decodeErr
 	}
-	if r.uncertain { // The earlier attempt without a reply may have been applied after all.
+	if r.outcomeUnknown { // The earlier attempt without a reply may have been applied after all.
 		s.cache.drop(r.next.XID)
 		// Use %v, not %w: a wrapped refusal would tell the caller that nothing was written.
 		err = fmt.Errorf("%w: the step was sent again, and refused: %v", storage.ErrUnknown, err)
@@ -213,88 +213,88 @@ func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure,
 	return 0, false, err
 }
 
-// failed decides whether to resend a request after an error, and otherwise returns its final error. A missing script or
+// retryOrFail decides whether to resend a request after an error, and otherwise returns its final error. A missing script or
 // a changed primary allows maxTries attempts. A request that hit a slot migration, or that may already have been
 // applied, is resent until Config.Timeout has passed.
-func (s *Store) failed(r *request, err error, f failure, tries int) (failure, bool, error) {
+func (s *Store) retryOrFail(r *request, err error, f failure, tries int) (failure, bool, error) {
 	if f == unknownFailure {
-		r.uncertain = true
+		r.outcomeUnknown = true
 	}
-	if (f == forgotten || f == moved) && tries < maxTries {
+	if (f == scriptMissing || f == wrongServer) && tries < maxTries {
 		return f, true, nil
 	}
-	retryUntilTimeout := f == moving || r.uncertain
+	retryUntilTimeout := f == slotMigrating || r.outcomeUnknown
 	if retryUntilTimeout && !s.closed.Load() && time.Since(r.began) < s.cfg.Timeout {
 		return f, true, nil
 	}
 
 	s.cache.drop(r.next.XID)
-	if r.uncertain {
+	if r.outcomeUnknown {
 		return f, false, fmt.Errorf("%w: %w", storage.ErrUnknown, err)
 	}
 	return f, false, f.storeError(err)
 }
 
-// fencedTries limits the attempts for a request that Redis refuses because this node has no lease. Retrying is
+// maxFencedTries limits the attempts for a request that Redis refuses because this node has no lease. Retrying is
 // worthwhile, because the lease is renewed quickly after an outage of Redis.
-const fencedTries = 8
+const maxFencedTries = 8
 
-// fenced triggers a renewal of the lease, and returns the error for a write that Redis refused because the lease was
+// handleFenced triggers a renewal of the lease, and returns the error for a write that Redis refused because the lease was
 // missing.
-func (s *Store) fenced() error {
+func (s *Store) handleFenced() error {
 	s.node.Hurry()
 	return fmt.Errorf("%w: Redis has lost this node's lease, which the node is renewing; ask again", storage.ErrUnavailable)
 }
 
-// purge adds the deletion of expired tombstones to a pipeline if purgeEvery has passed. It returns the command, or nil.
-func (s *Store) purge(ctx context.Context, pipe goredis.Pipeliner, clock int64) *goredis.Cmd {
-	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery {
+// queuePurge adds the deletion of expired tombstones to a pipeline if purgeIntervalMillis has passed. It returns the command, or nil.
+func (s *Store) queuePurge(ctx context.Context, pipe goredis.Pipeliner, clock int64) *goredis.Cmd {
+	if since := clock - s.purgedUntil.Load(); -purgeIntervalMillis < since && since < purgeIntervalMillis {
 		// Compare in both directions, because the clock may have been set back.
 		return nil
 	}
 	scoreLimit := (clock + 1) << tombstoneBits // tombstones with lower scores have expired
-	args := []string{strconv.FormatInt(scoreLimit, 10), strconv.Itoa(purgeMany), strconv.Itoa(1 << tombstoneBits)}
+	args := []string{strconv.FormatInt(scoreLimit, 10), strconv.Itoa(maxPurged), strconv.Itoa(1 << tombstoneBits)}
 	cmd := purgeScript.call(ctx, s.keys.tombstones(), args)
 	_ = pipe.Process(ctx, cmd) // only queues
 	return cmd
 }
 
-// counts adds the pending change of the counter keys.counts to a pipeline. Call sent after the pipeline has been sent.
+// queueCountUpdate adds the pending change of the counter keys.counts to a pipeline. Call sent after the pipeline has been sent.
 // If the command failed, sent keeps the change for the next pipeline.
-func (s *Store) counts(ctx context.Context, pipe goredis.Pipeliner) (sent func()) {
-	n := s.pending.Swap(0)
+func (s *Store) queueCountUpdate(ctx context.Context, pipe goredis.Pipeliner) (sent func()) {
+	n := s.pendingCountDelta.Swap(0)
 	if n == 0 {
 		return func() {}
 	}
 	cmd := pipe.IncrBy(ctx, s.keys.counts(), n)
 	return func() {
 		if cmd.Err() != nil {
-			s.pending.Add(n)
+			s.pendingCountDelta.Add(n)
 		}
 	}
 }
 
-// purgedUpTo records that all tombstones that expired by clock are deleted, if the purge command has completed that.
+// recordPurge records that all tombstones that expired by clock are deleted, if the purge command has completed that.
 // Otherwise the next pipeline purges again.
-func (s *Store) purgedUpTo(cmd *goredis.Cmd, clock int64) {
+func (s *Store) recordPurge(cmd *goredis.Cmd, clock int64) {
 	if cmd == nil {
 		return
 	}
-	if n, err := cmd.Int(); err == nil && n < purgeMany {
-		s.purged.Store(clock)
+	if n, err := cmd.Int(); err == nil && n < maxPurged {
+		s.purgedUntil.Store(clock)
 	}
 }
 
-// failedRead wraps an error of a command that only reads.
-func (s *Store) failedRead(attempted string, err error) error {
+// readError wraps an error of a command that only reads.
+func (s *Store) readError(operation string, err error) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%s: %w", attempted, err)
+		return fmt.Errorf("%s: %w", operation, err)
 	}
-	if f := classifyError(err); f == denied || f == broken {
-		return fmt.Errorf("%s: %w: %w: %w", attempted, storage.ErrUnavailable, errRefused, explain(err))
+	if f := classifyError(err); f == accessDenied || f == permanentFailure {
+		return fmt.Errorf("%s: %w: %w: %w", operation, storage.ErrUnavailable, errRefused, withRemedy(err))
 	}
-	return fmt.Errorf("%s: %w: %w", attempted, storage.ErrUnavailable, err)
+	return fmt.Errorf("%s: %w: %w", operation, storage.ErrUnavailable, err)
 }

@@ -18,12 +18,12 @@ type callers struct {
 }
 
 // add records a node's handshake, replacing its previous handshake. If the list is full, the oldest entry is dropped.
-func (c *callers) add(theirs *links.Hello) {
+func (c *callers) add(hello *links.Hello) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.hellos = slices.DeleteFunc(c.hellos, func(h links.Hello) bool { return h.Name == theirs.Name })
+	c.hellos = slices.DeleteFunc(c.hellos, func(h links.Hello) bool { return h.Name == hello.Name })
 	excess := max(0, len(c.hellos)+1-maxCallers)
-	c.hellos = append(c.hellos[excess:], *theirs)
+	c.hellos = append(c.hellos[excess:], *hello)
 }
 
 func (c *callers) list() []links.Hello {
@@ -38,20 +38,20 @@ func (c *callers) list() []links.Hello {
 //   - after a recovery (see recover.go), the voters that need this node's vote to elect a leader
 func (s *Store) contacts(v *View) []Member {
 	s.status.mu.Lock()
-	leader := s.status.now.Leader
+	leader := s.status.raft.Leader
 	s.status.mu.Unlock()
 
-	all := v.members()
+	contacts := v.members()
 	voters := s.recoveredVoters.Load()
-	electingAfterRecovery := leader == 0 && !v.named && voters != nil
+	electingAfterRecovery := leader == 0 && !v.membersRecorded && voters != nil
 	for _, c := range s.callers.list() {
 		needsVote := electingAfterRecovery && (*voters)[c.Name] == c.ID
 		if c.ID != leader && !needsVote {
 			continue
 		}
-		if !slices.ContainsFunc(all, func(m Member) bool { return m.Name == c.Name }) {
-			all = append(all, c.Member)
+		if !slices.ContainsFunc(contacts, func(m Member) bool { return m.Name == c.Name }) {
+			contacts = append(contacts, c.Member)
 		}
 	}
-	return all
+	return contacts
 }

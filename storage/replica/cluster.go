@@ -40,16 +40,16 @@ type Cluster struct {
 	Recover bool
 }
 
-// defaultTimeout is the default election timeout.
-const defaultTimeout = time.Second
+// defaultElectionTimeout is the default election timeout.
+const defaultElectionTimeout = time.Second
 
-// name matches valid names of clusters and nodes.
-var name = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
+// validName matches valid names of clusters and nodes.
+var validName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
 // withDefaults returns a copy of c with defaults filled in, and with Members sorted by name.
 func (c *Cluster) withDefaults() *Cluster {
 	d := *c
-	d.ElectionTimeout = cmp.Or(d.ElectionTimeout, defaultTimeout)
+	d.ElectionTimeout = cmp.Or(d.ElectionTimeout, defaultElectionTimeout)
 	if d.Dial == nil {
 		d.Dial = new(net.Dialer).DialContext
 	}
@@ -59,22 +59,22 @@ func (c *Cluster) withDefaults() *Cluster {
 
 // check validates the names and addresses in the configuration.
 func (c *Cluster) check() error {
-	if !name.MatchString(c.Name) {
+	if !validName.MatchString(c.Name) {
 		return fmt.Errorf("the cluster's name %q: want 1 to 64 letters, digits, dots, hyphens or underscores", c.Name)
 	}
 	if c.self().Address == "" {
 		return fmt.Errorf("this node, %q, is not one of the cluster's nodes with its address", c.Self)
 	}
 	for i, m := range c.Members {
-		_, _, err := net.SplitHostPort(m.Address)
-		twin := slices.IndexFunc(c.Members[:i], func(o links.Member) bool { return o.Name == m.Name || o.Address == m.Address })
+		_, _, addressErr := net.SplitHostPort(m.Address)
+		duplicate := slices.IndexFunc(c.Members[:i], func(o links.Member) bool { return o.Name == m.Name || o.Address == m.Address })
 		switch {
-		case !name.MatchString(m.Name):
+		case !validName.MatchString(m.Name):
 			return fmt.Errorf("the node's name %q: want 1 to 64 letters, digits, dots, hyphens or underscores", m.Name)
-		case err != nil:
+		case addressErr != nil:
 			return fmt.Errorf("the address %q of node %s: want host:port", m.Address, m.Name)
-		case twin >= 0:
-			return fmt.Errorf("nodes %s at %s and %s at %s of the cluster have one name or one address", c.Members[twin].Name, c.Members[twin].Address, m.Name, m.Address)
+		case duplicate >= 0:
+			return fmt.Errorf("nodes %s at %s and %s at %s of the cluster have one name or one address", c.Members[duplicate].Name, c.Members[duplicate].Address, m.Name, m.Address)
 		}
 	}
 	return nil
@@ -96,7 +96,7 @@ func (c *Cluster) self() links.Member {
 // In a cluster, only the node whose name sorts first creates the log, and only after all other nodes have reported that
 // they have no log. A majority is not enough: nodes with empty directories may have lost a log that the remaining nodes
 // still have. The other nodes receive the log from the first node, as any new node does.
-func (s *Store) begin() error {
+func (s *Store) bootstrapIfNeeded() error {
 	if s.log.Last() > 0 {
 		return nil
 	}
@@ -105,11 +105,11 @@ func (s *Store) begin() error {
 	}
 	if s.config.Cluster.Recover {
 		defer s.recovering.Store(false)
-		return s.recover()
+		return s.recoverLostDisk()
 	}
 
-	first := s.config.Cluster.Members[0].Name == s.config.Cluster.Self
-	if !first {
+	createsLog := s.config.Cluster.Members[0].Name == s.config.Cluster.Self
+	if !createsLog {
 		return nil
 	}
 	nextWarning := time.Now().Add(10 * time.Second)
@@ -143,50 +143,52 @@ func (s *Store) begin() error {
 
 // bootstrap writes the first entry of a new log. The entry lists the voters: this node and others.
 func (s *Store) bootstrap(others []uint64) error {
-	voters := append([]uint64{s.dir.id.number()}, others...)
+	voters := append([]uint64{s.dir.id.raftID()}, others...)
 	first := journal.Base{Index: quorum.Beginning, Term: 1, Members: raftpb.ConfState{Voters: voters}}
 	return s.log.Reset(raftpb.HardState{Term: 1}, first)
 }
 
-// peer adapts a Store to links.Node, the interface through which the connections to other nodes call the store.
-type peer Store
+// linksAdapter adapts a Store to links.Node, the interface through which the connections to other nodes call the store.
+type linksAdapter Store
 
-var _ links.Node = (*peer)(nil)
+var _ links.Node = (*linksAdapter)(nil)
 
 // Hello returns this node's handshake: its identity, the features that it supports, and its progress.
-func (p *peer) Hello() links.Hello {
+func (p *linksAdapter) Hello() links.Hello {
 	id := p.dir.identity()
 	c := p.config.Cluster
 	return links.Hello{
-		Member: c.self(), Cluster: c.Name, ID: id.number(), Log: id.Log, Timeout: c.ElectionTimeout, Duty: c.Duty,
+		Member: c.self(), Cluster: c.Name, ID: id.raftID(), Log: id.Log, Timeout: c.ElectionTimeout, Duty: c.Duty,
 		SharedLocks: true, LockGroups: true, TracksReads: true, Applied: p.applied.Load(), HasLeader: p.hasLeader.Load(),
 	}
 }
 
 // Adopt records that this node belongs to the named log.
-func (p *peer) Adopt(log string) error { return p.dir.join(log) }
+func (p *linksAdapter) Adopt(log string) error { return p.dir.join(log) }
 
 // Returned is called when the copying node announces that the copy is done: see Store.Returned.
-func (p *peer) Returned() { p.returned.Do(func() { close(p.done) }) }
+func (p *linksAdapter) Returned() { p.copyDoneOnce.Do(func() { close(p.copyDone) }) }
 
 // Unreachable reports to Raft that the node with the given id cannot be reached.
-func (p *peer) Unreachable(id uint64) { p.inbox.call(func(n *quorum.Node) { n.Unreachable(id) }) }
+func (p *linksAdapter) Unreachable(id uint64) {
+	p.inbox.call(func(n *quorum.Node) { n.Unreachable(id) })
+}
 
 // Receive passes a Raft message from another node to the Raft loop.
-func (p *peer) Receive(m quorum.Message) {
+func (p *linksAdapter) Receive(m quorum.Message) {
 	if quorum.FromLeader(m.Type) {
-		p.heard.Store(int64(clock()))
+		p.lastLeaderContact.Store(int64(clock()))
 	}
 	p.inbox.receive(m)
 }
 
 // Sent reports to Raft whether a snapshot that this node has sent has arrived.
-func (p *peer) Sent(to uint64, arrived bool) {
+func (p *linksAdapter) Sent(to uint64, arrived bool) {
 	p.inbox.call(func(n *quorum.Node) { n.SnapshotSent(to, arrived) })
 }
 
 // Arrive stores and decodes a snapshot from another node.
-func (p *peer) Arrive(m *raftpb.Snapshot, content io.Reader) error {
+func (p *linksAdapter) Arrive(m *raftpb.Snapshot, content io.Reader) error {
 	return (*Store)(p).receiveSnapshot(baseOf(m), content)
 }
 

@@ -198,9 +198,9 @@ func apply(t testing.TB, c cluster, id int64) {
 }
 
 // slowConn simulates a network that carries 400 KiB per second on each connection.
-type slowly struct{ net.Conn }
+type slowConn struct{ net.Conn }
 
-func (s slowly) Write(b []byte) (int, error) {
+func (s slowConn) Write(b []byte) (int, error) {
 	time.Sleep(time.Duration(len(b)) * time.Second / (400 << 10)) // the transmission time
 	return s.Conn.Write(b)
 }
@@ -215,11 +215,11 @@ func TestALargeStepOnASlowNetwork(t *testing.T) {
 		n.election = 3 * time.Second // longer than a busy machine's stalls, and less than half of the entry's transmission time
 		n.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			nc, err := new(net.Dialer).DialContext(ctx, network, address)
-			return slowly{nc}, err
+			return slowConn{nc}, err
 		}
 		n.start(c.members()...)
 	}
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	large := storetest.Life(1)[0]
 	large.Global.Evidence = strings.Repeat("x", 3<<20)
 	eventually(t, "the large step is written", func() bool {
@@ -242,7 +242,7 @@ func TestNodesReplaceEachOther(t *testing.T) {
 	t.Log("a node that has lost its disk gets the log again, and its vote")
 	first.dir = t.TempDir()
 	first.start(c.members()...)
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	second = c.leader(t)
 	second.stop() // so that the vote of the new directory is needed
 	apply(t, c, 2000)
@@ -277,14 +277,14 @@ func TestFromOneNodeToThreeAndBack(t *testing.T) {
 			return why != nil && strings.Contains(why.Error(), "qiao cluster add "+name+"="+n.Address)
 		})
 		c = append(c, n)
-		c.wish(t, n.Name, n.Address)
-		c.votes(t, len(c))
+		c.requestMember(t, n.Name, n.Address)
+		c.awaitVoters(t, len(c))
 	}
 	c[0].stop()
 	rest := c[1:]
 	apply(t, rest, 100)
 	rest.remove(t, "a")
-	rest.votes(t, 2)
+	rest.awaitVoters(t, 2)
 	last := rest.leader(t)
 	other := rest[0]
 	if other == last {
@@ -297,7 +297,7 @@ func TestFromOneNodeToThreeAndBack(t *testing.T) {
 		return leader == last.Member
 	})
 	other.stop()
-	cluster{last}.votes(t, 1)
+	cluster{last}.awaitVoters(t, 1)
 }
 
 // A node restarts at a new address, and the cluster must find it there. Its clients, its own log and the configurations
@@ -310,7 +310,7 @@ func TestANodeThatHasMovedIsFound(t *testing.T) {
 	moved.dir = c[1].dir
 	c[1] = moved
 	moved.start(c.members()...)
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	apply(t, c, 100)
 	eventually(t, "the log knows the address", func() bool { return slices.Equal(c[0].get().Members(), c.members()) })
 }
@@ -336,7 +336,7 @@ func TestAnotherNodeLeadsWhenThatIsWanted(t *testing.T) {
 // cluster.
 func TestALeaderLeavesAlthoughAnAbsentOneIsToLead(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
-	c.votes(t, 3) // also waits until the log records the members
+	c.awaitVoters(t, 3) // also waits until the log records the members
 	first := c.leader(t)
 	others := slices.DeleteFunc(slices.Clone(c), func(n *node) bool { return n == first })
 	others[0].stop()
@@ -344,7 +344,7 @@ func TestALeaderLeavesAlthoughAnAbsentOneIsToLead(t *testing.T) {
 	if err := first.get().PutNote(t.Context(), wish); !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrLeadLost) { // a busy machine can cause these errors
 		require.NoError(t, err)
 	}
-	c.wish(t, first.Name, "")
+	c.requestMember(t, first.Name, "")
 	eventually(t, "the other one leads", func() bool { return c.leader(t) == others[1] })
 }
 
@@ -353,13 +353,13 @@ func TestALeaderLeavesAlthoughAnAbsentOneIsToLead(t *testing.T) {
 func TestARemovedNodeThatStillVotesIsFound(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	c[1].stop()
 	rest := cluster{c[0], c[2]}
 	eventually(t, "the others know that one is away, so that none loses its vote", func() bool {
 		return c[0].get().Away()["b"] != nil && c[2].get().Away()["b"] != nil
 	})
-	rest.wish(t, "c", "")
+	rest.requestMember(t, "c", "")
 	apply(t, rest, 1) // after this write, both nodes have recorded the removal
 	for _, n := range rest {
 		n.stop()
@@ -371,7 +371,7 @@ func TestARemovedNodeThatStillVotesIsFound(t *testing.T) {
 
 // awaitVoters waits until the cluster has the wanted number of voters, and every running node knows that no membership
 // change is in progress. Stopping a node earlier might leave the other nodes without a majority.
-func (c cluster) votes(t *testing.T, want int) {
+func (c cluster) awaitVoters(t *testing.T, want int) {
 	eventually(t, fmt.Sprintf("%d nodes vote", want), func() bool {
 		parts, err := c.leader(t).get().Parts(t.Context())
 		votes := 0
@@ -386,7 +386,7 @@ func (c cluster) votes(t *testing.T, want int) {
 }
 
 // requestMember writes the note that adds a node to the cluster, or that removes the node if address is empty.
-func (c cluster) wish(t *testing.T, name, address string) {
+func (c cluster) requestMember(t *testing.T, name, address string) {
 	eventually(t, "what operators want is noted", func() bool {
 		leader := c.leader(t).get()
 		wish, _ := leader.WishMember(name, address)
@@ -396,7 +396,7 @@ func (c cluster) wish(t *testing.T, name, address string) {
 
 // remove requests the removal of a node, and waits until the node has lost its vote.
 func (c cluster) remove(t *testing.T, name string) {
-	c.wish(t, name, "")
+	c.requestMember(t, name, "")
 	eventually(t, name+" has no vote", func() bool {
 		parts, err := c.leader(t).get().Parts(t.Context())
 		return err == nil && !slices.ContainsFunc(parts, func(p replica.Part) bool { return p.Name == name && p.Votes })

@@ -39,41 +39,41 @@ type conversion struct {
 	segmentBytes int64
 	logger       *slog.Logger
 	// freeBytes returns the free space of the disk, in bytes.
-	free func(dir string) (int64, error)
+	freeBytes func(dir string) (int64, error)
 	// beforeChange is a test hook that is called before each change to the directory, except for writes to the log.
 	// Tests use it to simulate a crash at that point.
-	may func(operation, name string) error
+	beforeChange func(operation, name string) error
 	// lastLogged is when progress was last logged.
-	told time.Time
+	lastLogged time.Time
 }
 
 func newConversion(config *Config) *conversion {
 	return &conversion{
 		dir: config.Dir, log: journal.Directory(filepath.Join(config.Dir, logDir)), segmentBytes: config.SegmentBytes, logger: config.Logger,
-		free: disk.FreeBytes, may: func(string, string) error { return nil }, told: time.Now(),
+		freeBytes: disk.FreeBytes, beforeChange: func(string, string) error { return nil }, lastLogged: time.Now(),
 	}
 }
 
 // run converts the directory, or resumes an interrupted conversion. format is the current content of the file "format".
-func (c *conversion) run(text string, cluster *Cluster) error {
+func (c *conversion) run(format string, cluster *Cluster) error {
 	began := time.Now()
 	_, err := readIdentity(c.path(identityFile))
 	hasNewIdentity := err == nil
-	if text == convertingText && hasNewIdentity {
+	if format == convertingText && hasNewIdentity {
 		return c.replace(formatFile, formatText) // the new identity is written last, so all other new files are complete
 	}
 
-	old, err := format1.Open(c.dir, func(done, total int64) { c.tell("checked", done, total) })
+	old, err := format1.Open(c.dir, func(done, total int64) { c.logProgress("checked", done, total) })
 	if err != nil {
 		return err
 	}
-	next := identityFrom(old)
-	if err := next.check(cluster); err != nil {
+	identity := convertedIdentity(old)
+	if err := identity.check(cluster); err != nil {
 		return err
 	}
 
 	// Mark the directory as being converted, copy the data, write the new identity, and mark the directory as format 2.
-	if text != convertingText {
+	if format != convertingText {
 		if err := c.checkSpace(old); err != nil {
 			return err
 		}
@@ -81,15 +81,15 @@ func (c *conversion) run(text string, cluster *Cluster) error {
 			return err
 		}
 	}
-	if next.Log != "" {
-		if err := c.copy(old); err != nil {
+	if identity.Log != "" {
+		if err := c.copyData(old); err != nil {
 			return wrap("convert the data directory", err)
 		}
 	}
-	if err := c.may("write", identityFile); err != nil {
+	if err := c.beforeChange("write", identityFile); err != nil {
 		return err
 	}
-	if err := (&directory{path: c.dir}).set(next); err != nil {
+	if err := (&directory{path: c.dir}).storeIdentity(identity); err != nil {
 		return err
 	}
 	if err := c.replace(formatFile, formatText); err != nil {
@@ -104,7 +104,7 @@ func (c *conversion) path(name string) string { return filepath.Join(c.dir, name
 
 // replace atomically replaces the content of a file in the data directory.
 func (c *conversion) replace(name, text string) error {
-	if err := c.may("write", name); err != nil {
+	if err := c.beforeChange("write", name); err != nil {
 		return err
 	}
 	return disk.Replace(c.path(name), []byte(text))
@@ -113,11 +113,11 @@ func (c *conversion) replace(name, text string) error {
 // progressInterval is how often a long conversion logs its progress.
 const progressInterval = 5 * time.Second
 
-// tell logs the progress of the named phase, at most once per progressInterval.
-func (c *conversion) tell(what string, done, total int64) {
-	if time.Since(c.told) >= progressInterval && total > 0 {
-		c.told = time.Now()
-		c.logger.Info("the data directory is being converted to format 2", "dir", c.dir, what, fmt.Sprintf("%d %%", 100*done/total))
+// logProgress logs the progress of the named phase, at most once per progressInterval.
+func (c *conversion) logProgress(phase string, done, total int64) {
+	if time.Since(c.lastLogged) >= progressInterval && total > 0 {
+		c.lastLogged = time.Now()
+		c.logger.Info("the data directory is being converted to format 2", "dir", c.dir, phase, fmt.Sprintf("%d %%", 100*done/total))
 	}
 }
 
@@ -128,49 +128,49 @@ const entryOverhead = 64
 // changed.
 func (c *conversion) checkSpace(old *format1.Node) error {
 	// Allow extra space for the log: a single write never spans two segments, so the end of a segment may stay empty.
-	needs := old.SnapshotBytes + (old.LogBytes+int64(old.Entries)*entryOverhead)*4/3 + c.segmentBytes
-	free, err := c.free(c.dir)
+	neededBytes := old.SnapshotBytes + (old.LogBytes+int64(old.Entries)*entryOverhead)*4/3 + c.segmentBytes
+	free, err := c.freeBytes(c.dir)
 	if err != nil {
 		return wrap("ask for the free space of the disk", err)
 	}
-	if free < needs {
+	if free < neededBytes {
 		return fmt.Errorf("%w: to convert the data directory %s to the format of this release takes %d MiB for a while, and %d MiB are free; "+
-			"make room and start again. Nothing was changed, and the earlier release still opens the directory", storage.ErrFull, c.dir, needs>>20+1, free>>20)
+			"make room and start again. Nothing was changed, and the earlier release still opens the directory", storage.ErrFull, c.dir, neededBytes>>20+1, free>>20)
 	}
 	return nil
 }
 
-// identityFrom returns the identity that the node has after the conversion.
-func identityFrom(old *format1.Node) Identity {
-	next := newIdentity()
-	next.WorkerID = old.WorkerID
-	next.Epoch = old.Epoch
-	next.Cluster = old.Cluster
-	next.Node = old.Node
+// convertedIdentity returns the identity that the node has after the conversion.
+func convertedIdentity(old *format1.Node) Identity {
+	identity := newIdentity()
+	identity.WorkerID = old.WorkerID
+	identity.Epoch = old.Epoch
+	identity.Cluster = old.Cluster
+	identity.Node = old.Node
 	if old.Joined && old.Last.Index > 0 {
-		next.NodeID = idText(numberOf(old.Cluster, raftIDOf(old)))
-		next.Log = logFrom(old)
+		identity.NodeID = formatRaftID(convertedRaftID(old.Cluster, format1RaftID(old)))
+		identity.Log = convertedLogName(old)
 	}
-	return next
+	return identity
 }
 
-// raftIDOf returns the node's Raft id in format 1: its name in a cluster, or its NodeID if it is standalone.
-func raftIDOf(old *format1.Node) string {
+// format1RaftID returns the node's Raft id in format 1: its name in a cluster, or its NodeID if it is standalone.
+func format1RaftID(old *format1.Node) string {
 	if old.Node != "" {
 		return old.Node
 	}
 	return old.NodeID
 }
 
-// numberOf derives a member's numeric Raft id in a converted log from its name. All nodes of a cluster compute the same
+// convertedRaftID derives a member's numeric Raft id in a converted log from its name. All nodes of a cluster compute the same
 // ids. The result is always odd.
-func numberOf(cluster, member string) uint64 {
+func convertedRaftID(cluster, member string) uint64 {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", cluster, member))
 	return binary.LittleEndian.Uint64(sum[:])>>1 | 1
 }
 
-// logFrom derives the name of the converted log. All nodes of a cluster compute the same name.
-func logFrom(old *format1.Node) string {
+// convertedLogName derives the name of the converted log. All nodes of a cluster compute the same name.
+func convertedLogName(old *format1.Node) string {
 	members := make([]string, len(old.Members))
 	for i, m := range old.Members {
 		members[i] = fmt.Sprintf("%q %q", m.Name, m.Address)
@@ -186,7 +186,7 @@ const noMember = 2
 
 // copyData copies the newest snapshot and the entries after it into the new format. It keeps the data that an
 // interrupted attempt has already copied.
-func (c *conversion) copy(old *format1.Node) error {
+func (c *conversion) copyData(old *format1.Node) error {
 	for _, dir := range []string{logDir, snapshotsDir} {
 		if err := os.MkdirAll(c.path(dir), 0o700); err != nil {
 			return err
@@ -201,14 +201,14 @@ func (c *conversion) copy(old *format1.Node) error {
 	}
 	state := raftpb.HardState{Term: old.Term, Commit: base.Index}
 	for _, m := range old.Members {
-		base.Members.Voters = append(base.Members.Voters, numberOf(old.Cluster, m.Name))
+		base.Members.Voters = append(base.Members.Voters, convertedRaftID(old.Cluster, m.Name))
 	}
 	switch old.VotedFor {
 	case "":
 	case format1.Unknown:
 		state.Vote = noMember
 	default:
-		state.Vote = numberOf(old.Cluster, old.VotedFor)
+		state.Vote = convertedRaftID(old.Cluster, old.VotedFor)
 	}
 	if old.Snapshot.Index > 0 {
 		if err := c.copySnapshot(old, base); err != nil {
@@ -224,7 +224,7 @@ func (c *conversion) copySnapshot(old *format1.Node, base journal.Base) error {
 	if _, err := os.Stat(filepath.Join(dir, snapshotName(base))); err == nil {
 		return nil // already copied: a snapshot gets its final name only when it is complete
 	}
-	if err := c.may("write", snapshotsDir); err != nil {
+	if err := c.beforeChange("write", snapshotsDir); err != nil {
 		return err
 	}
 	content, err := old.State()
@@ -275,14 +275,14 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 
 	var entries []raftpb.Entry
 	size := 0
-	write := func() error {
+	flush := func() error {
 		if len(entries) == 0 {
 			return nil
 		}
 		err := log.Append(log.State(), entries)
 		entries = nil
 		size = 0
-		c.tell("copied", int64(log.Last()-base.Index), int64(old.Last.Index-base.Index))
+		c.logProgress("copied", int64(log.Last()-base.Index), int64(old.Last.Index-base.Index))
 		return err
 	}
 	err = old.EntriesAfter(log.Last(), func(e *format1.Entry) error {
@@ -295,9 +295,9 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 		if size < copyBytes {
 			return nil
 		}
-		return write()
+		return flush()
 	})
-	return errors.Join(err, write())
+	return errors.Join(err, flush())
 }
 
 // dropFormat1 removes the format 1 files from a directory that has been converted.

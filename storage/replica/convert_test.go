@@ -27,7 +27,7 @@ import (
 
 // format1Dir unpacks the format 1 directory of a standalone server, and returns its path. The snapshot ends with entry
 // 264, and the log with entry 305.
-func ofFormat1(t *testing.T) string {
+func format1Dir(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
 	packed, err := os.Open("../format1/testdata/snapshot.tar.zst")
@@ -52,7 +52,7 @@ func ofFormat1(t *testing.T) string {
 
 // A server that starts on a format 1 directory keeps all its data, and accepts new writes.
 func TestFormat1IsConverted(t *testing.T) {
-	dir := ofFormat1(t)
+	dir := format1Dir(t)
 	old, err := Read(t.Context(), dir, nil)
 	require.NoError(t, err)
 	require.Equal(t, "qiao data directory 1", old.Format)
@@ -89,7 +89,7 @@ var errStopped = errors.New("the process was stopped here")
 func TestConversionIsStoppedAnywhere(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	for stop := 0; ; stop++ {
-		dir := ofFormat1(t)
+		dir := format1Dir(t)
 		log := simdisk.New()
 		steps := 0
 		may := func(string, string) error {
@@ -105,7 +105,7 @@ func TestConversionIsStoppedAnywhere(t *testing.T) {
 			if string(text) == formatText {
 				return nil
 			}
-			return (&conversion{dir: dir, log: log, segmentBytes: 2 << 10, logger: slog.New(slog.DiscardHandler), free: disk.FreeBytes, may: may}).run(string(text), nil)
+			return (&conversion{dir: dir, log: log, segmentBytes: 2 << 10, logger: slog.New(slog.DiscardHandler), freeBytes: disk.FreeBytes, beforeChange: may}).run(string(text), nil)
 		}
 		log.Fail = may
 		err := convert()
@@ -141,10 +141,10 @@ func requireConverted(t *testing.T, dir string, disk journal.Disk) {
 	base, _, err := readSnapshot(filepath.Join(dir, snapshotsDir, snapshotName(journal.Base{Index: 264, Term: 2})), state.Restore)
 	require.NoError(t, err)
 	require.EqualValues(t, 260, state.Stats().Globals)
-	require.Equal(t, []uint64{id.number()}, base.Members.Voters)
+	require.Equal(t, []uint64{id.raftID()}, base.Members.Voters)
 	log, err := journal.Open(disk, journal.Options{})
 	require.NoError(t, err)
-	require.Equal(t, raftpb.HardState{Term: 2, Vote: id.number(), Commit: 264}, log.State())
+	require.Equal(t, raftpb.HardState{Term: 2, Vote: id.raftID(), Commit: 264}, log.State())
 	require.EqualValues(t, 265, log.First())
 	require.EqualValues(t, 305, log.Last())
 	entries, err := log.Entries(265, 306, 1<<20)
@@ -161,9 +161,9 @@ func requireConverted(t *testing.T, dir string, disk journal.Disk) {
 
 // If the disk has no room for a second copy of the log, the conversion fails without changing the directory.
 func TestConversionNeedsRoom(t *testing.T) {
-	dir := ofFormat1(t)
+	dir := format1Dir(t)
 	c := newConversion(&Config{Dir: dir, Logger: slog.New(slog.DiscardHandler), SegmentBytes: journal.DefaultSegmentBytes})
-	c.free = func(string) (int64, error) { return 64 << 20, nil }
+	c.freeBytes = func(string) (int64, error) { return 64 << 20, nil }
 	err := c.run(format1.Text, nil)
 	require.ErrorIs(t, err, storage.ErrFull)
 	require.ErrorContains(t, err, "takes 65 MiB")
@@ -175,7 +175,7 @@ func TestConversionNeedsRoom(t *testing.T) {
 // The conversion refuses a damaged directory, or the directory of another node, before it changes anything. The error
 // says where the damage is.
 func TestConversionRefuses(t *testing.T) {
-	dir := ofFormat1(t)
+	dir := format1Dir(t)
 	identity, err := os.ReadFile(filepath.Join(dir, identityFile))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, identityFile), []byte("{}"), 0o600))
@@ -201,11 +201,11 @@ func TestConvertedNodesKnowEachOther(t *testing.T) {
 	numbers := map[uint64]bool{}
 	for _, m := range members {
 		old := &format1.Node{Identity: format1.Identity{NodeID: m.Address, Epoch: 1, Cluster: "shop", Node: m.Name}, Joined: true, Members: members, Last: format1.Place{Index: 2, Term: 2}}
-		id := identityFrom(old)
-		require.Equal(t, numberOf("shop", m.Name), id.number())
-		logs[id.Log], numbers[id.number()] = true, true
+		id := convertedIdentity(old)
+		require.Equal(t, convertedRaftID("shop", m.Name), id.raftID())
+		logs[id.Log], numbers[id.raftID()] = true, true
 		old.Cluster = "another"
-		require.NotEqual(t, id.Log, identityFrom(old).Log)
+		require.NotEqual(t, id.Log, convertedIdentity(old).Log)
 	}
 	require.Len(t, logs, 1)
 	require.Len(t, numbers, 3)
@@ -214,7 +214,7 @@ func TestConvertedNodesKnowEachOther(t *testing.T) {
 // A node has lost its disk, and has not yet received the log from a leader. After the conversion, it must have an empty
 // log and a new Raft id, so that it cannot vote as the node whose log it has forgotten.
 func TestANodeThatWasNotFilledIsNew(t *testing.T) {
-	dir := ofFormat1(t)
+	dir := format1Dir(t)
 	old, err := format1.Read(t.Context(), dir, nil)
 	require.NoError(t, err)
 	name := old.Identity.NodeID // the name under which the log lists its only member
@@ -224,7 +224,7 @@ func TestANodeThatWasNotFilledIsNew(t *testing.T) {
 	require.NoError(t, err)
 	id := d.identity()
 	require.Empty(t, id.Log)
-	require.NotEqual(t, numberOf("shop", name), id.number())
+	require.NotEqual(t, convertedRaftID("shop", name), id.raftID())
 	require.Equal(t, 3, id.WorkerID)
 	entries, err := os.ReadDir(d.logPath())
 	require.NoError(t, err)

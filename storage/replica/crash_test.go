@@ -27,7 +27,7 @@ const VictimDir = "QIAO_TEST_VICTIM_DIR"
 // Victim applies batches from several goroutines until the process is killed. It prints a transaction's id once both
 // its begin and its branch have been acknowledged.
 func Victim(dir string) int {
-	config := small(dir)
+	config := smallConfig(dir)
 	config.SnapshotBytes = 32 << 10
 	s, err := Open(config)
 	if err != nil {
@@ -108,7 +108,7 @@ func killOften(t *testing.T, random *rand.Rand, cycles int) int {
 			require.False(t, acknowledged[id], "id %d was given twice", id)
 			acknowledged[id] = true
 		}
-		s, err := Open(small(dir))
+		s, err := Open(smallConfig(dir))
 		require.NoError(t, err, "cycle %d, killed after %v", cycle, life)
 		checkAcknowledged(t, s, acknowledged)
 		require.Greater(t, s.Identity().Epoch, epoch)
@@ -120,14 +120,14 @@ func killOften(t *testing.T, random *rand.Rand, cycles int) int {
 
 // runVictim starts a Victim process, kills it after the given lifetime, and returns the ids that it acknowledged. The
 // lifetime counts from the start of the process if fromStart is true, and otherwise from its first acknowledgement.
-func runVictim(t *testing.T, dir string, life time.Duration, fromStart bool) []int64 {
+func runVictim(t *testing.T, dir string, lifetime time.Duration, fromStart bool) []int64 {
 	command := exec.Command(os.Args[0])
 	command.Env = append(os.Environ(), VictimDir+"="+dir)
 	command.Stderr = os.Stderr
 	out, err := command.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, command.Start())
-	kill := sync.OnceFunc(func() { time.AfterFunc(life, func() { _ = command.Process.Kill() }) })
+	kill := sync.OnceFunc(func() { time.AfterFunc(lifetime, func() { _ = command.Process.Kill() }) })
 	if fromStart {
 		kill()
 	}

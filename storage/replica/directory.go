@@ -80,7 +80,7 @@ func openDirectory(config *Config) (*directory, error) {
 		return nil, err
 	}
 	check := checkForeign
-	if config.fills {
+	if config.filling {
 		check = checkEmpty
 	}
 	if err := check(path); err != nil { // check before locking, so that no lock file is created in an unrelated directory
@@ -112,7 +112,7 @@ func (d *directory) close() error {
 //
 // If root owns the directory and the process runs as another user, who cannot change the mode, it only logs a warning.
 // The volumes of k3s, kind and minikube are set up like that, and only their own pod mounts them.
-func checkPermissions(config *Config, user int) error {
+func checkPermissions(config *Config, uid int) error {
 	info, err := os.Stat(config.Dir)
 	if err != nil {
 		return wrap("look at the data directory", err)
@@ -121,7 +121,7 @@ func checkPermissions(config *Config, user int) error {
 	if !disk.HasModes || mode&0o002 == 0 {
 		return nil
 	}
-	if user == 0 || !disk.OwnedByRoot(info) {
+	if uid == 0 || !disk.OwnedByRoot(info) {
 		return fmt.Errorf("the data directory %s is writable by everyone (mode %04o); run chmod o-w on it", config.Dir, mode)
 	}
 	config.Logger.Warn("the data directory is writable by everyone, as many container volumes are: "+
@@ -138,7 +138,7 @@ func takeLock(path string) (*os.File, error) {
 	}
 	if err := disk.TryLock(file); err != nil {
 		defer file.Close()
-		return nil, inUse(path, file, err)
+		return nil, lockError(path, file, err)
 	}
 	if err := writePID(file); err != nil && !disk.IsFull(err) { // the pid is only informational
 		return nil, errors.Join(wrap("write the pid into the lock file", err), file.Close())
@@ -156,11 +156,11 @@ func writePID(file *os.File) error {
 	return file.Truncate(int64(len(pid)))
 }
 
-// inUse builds the error for a lock file that cannot be locked.
+// lockError builds the error for a lock file that cannot be locked.
 //
 // The message treats the pid as uncertain, because only servers write their pid into the file. While a read-only
 // command holds the lock, the pid is left over from the last server, and may have been reused by another program.
-func inUse(path string, file *os.File, err error) error {
+func lockError(path string, file *os.File, err error) error {
 	if !errors.Is(err, disk.ErrLocked) {
 		return fmt.Errorf("lock the data directory %s: %w; its file system must support locks of files", path, err)
 	}
@@ -169,8 +169,8 @@ func inUse(path string, file *os.File, err error) error {
 		"stop the server (process %s, if that is one), wait for the command, or choose another directory", ErrInUse, path, bytes.TrimSpace(owner))
 }
 
-// unusable builds the error for a directory that cannot be opened because its file "format" contains text.
-func unusable(path string, text []byte) error {
+// formatError builds the error for a directory that cannot be opened because its file "format" contains text.
+func formatError(path string, text []byte) error {
 	switch string(text) {
 	case fillingText:
 		return fmt.Errorf("%w: %s has part of a store that is being restored, or whose restoring was interrupted; run qiao store restore again, or empty the directory", ErrForeign, path)
@@ -186,7 +186,7 @@ func checkForeign(path string) error {
 	if err != nil {
 		return fmt.Errorf("read the data directory: %w; give this user the right to read and write it, or choose another", err)
 	}
-	var other string
+	var unrelatedFile string
 	for _, entry := range entries {
 		switch entry.Name() {
 		case formatFile:
@@ -194,11 +194,11 @@ func checkForeign(path string) error {
 		case lockFile, formatFile + ".new", "first-account-token", "configuration-centre.json":
 			// the server writes the last two files
 		default:
-			other = entry.Name()
+			unrelatedFile = entry.Name()
 		}
 	}
-	if other != "" {
-		return fmt.Errorf("%w: %s has %q in it but no file %q; choose an empty directory or one made by qiao", ErrForeign, path, other, formatFile)
+	if unrelatedFile != "" {
+		return fmt.Errorf("%w: %s has %q in it but no file %q; choose an empty directory or one made by qiao", ErrForeign, path, unrelatedFile, formatFile)
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func checkForeign(path string) error {
 // then starts the next epoch (see Identity.Epoch). If the process crashes at any point, prepare can resume from the
 // state that is left.
 func (d *directory) prepare(config *Config) error {
-	if config.fills {
+	if config.filling {
 		if err := d.clear(); err != nil {
 			return err
 		}
@@ -222,35 +222,35 @@ func (d *directory) prepare(config *Config) error {
 	if err != nil {
 		return wrap("read the form of the data directory", err)
 	}
-	switch form := string(text); {
-	case form == formatText, form == fillingText && config.fills:
+	switch format := string(text); {
+	case format == formatText, format == fillingText && config.filling:
 		// The directory already has the current format.
-	case form == format1.Text, form == convertingText:
-		if err := newConversion(config).run(form, config.Cluster); err != nil {
+	case format == format1.Text, format == convertingText:
+		if err := newConversion(config).run(format, config.Cluster); err != nil {
 			return err
 		}
 	default:
-		return unusable(d.path, text)
+		return formatError(d.path, text)
 	}
 
-	log, err := disk.ReadDir(d.logPath())
+	logFileList, err := disk.ReadDir(d.logPath())
 	isNew := errors.Is(err, fs.ErrNotExist)
 	if err != nil && !isNew {
 		return wrap("look at the log", err)
 	}
-	if err := d.identify(isNew, config.Cluster); err != nil {
+	if err := d.loadIdentity(isNew, config.Cluster); err != nil {
 		return err
 	}
-	if d.id.Log != "" && len(log) == 0 {
+	if d.id.Log != "" && len(logFileList) == 0 {
 		return fmt.Errorf("%w: the files of the log are gone, and with them the node's votes and acknowledged entries", ErrDamaged)
 	}
 
-	for _, part := range []string{logDir, snapshotsDir} {
-		if err := os.MkdirAll(filepath.Join(d.path, part), 0o700); err != nil {
+	for _, subdir := range []string{logDir, snapshotsDir} {
+		if err := os.MkdirAll(filepath.Join(d.path, subdir), 0o700); err != nil {
 			return wrap("make the log's directory", err)
 		}
 	}
-	if len(log) > 0 {
+	if len(logFileList) > 0 {
 		// Skip the sync, which may take seconds on a busy disk. The subdirectories were made durable before the log got
 		// its first file.
 		return nil
@@ -262,7 +262,7 @@ func (d *directory) prepare(config *Config) error {
 // becomes usable only after fill has succeeded. After an error or a crash it contains no usable store, and Fill may be
 // called again.
 func Fill(config Config, fill func(*Store) error) error {
-	config.fills = true
+	config.filling = true
 	s, err := Open(config)
 	if err != nil {
 		return err

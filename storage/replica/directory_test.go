@@ -17,19 +17,19 @@ import (
 
 func TestSecondOpenIsRefused(t *testing.T) {
 	dir := t.TempDir()
-	s := open(t, small(dir))
-	_, err := Open(small(dir))
+	s := open(t, smallConfig(dir))
+	_, err := Open(smallConfig(dir))
 	require.ErrorIs(t, err, ErrInUse)
 	assert.ErrorContains(t, err, dir)
 	assert.ErrorContains(t, err, fmt.Sprintf("process %d", os.Getpid()))
 	require.NoError(t, s.Close())
-	require.NoError(t, open(t, small(dir)).Close())
+	require.NoError(t, open(t, smallConfig(dir)).Close())
 }
 
 func TestForeignDirectoryIsLeftAlone(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "holiday.jpg"), nil, 0o600))
-	_, err := Open(small(dir))
+	_, err := Open(smallConfig(dir))
 	require.ErrorIs(t, err, ErrForeign)
 	assert.ErrorContains(t, err, "holiday.jpg")
 	entries, err := os.ReadDir(dir)
@@ -38,9 +38,9 @@ func TestForeignDirectoryIsLeftAlone(t *testing.T) {
 }
 
 func TestDirectoryOfAnotherFormIsRefused(t *testing.T) {
-	dir := written(t, 1, false)
+	dir := populatedDir(t, 1, false)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, formatFile), []byte("qiao data directory 3\n"), 0o600))
-	_, err := Open(small(dir))
+	_, err := Open(smallConfig(dir))
 	require.ErrorIs(t, err, ErrForeign)
 	assert.ErrorContains(t, err, "directory 2")
 }
@@ -51,14 +51,14 @@ func TestUnusableDirectories(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	_, err = Open(small(file))
+	_, err = Open(smallConfig(file))
 	require.ErrorContains(t, err, file)
-	_, err = Open(small(filepath.Join(file, "below")))
+	_, err = Open(smallConfig(filepath.Join(file, "below")))
 	require.ErrorContains(t, err, file)
 
 	public := t.TempDir()
 	require.NoError(t, os.Chmod(public, 0o777))
-	_, err = Open(small(public))
+	_, err = Open(smallConfig(public))
 	require.ErrorContains(t, err, "chmod o-w")
 }
 
@@ -66,13 +66,13 @@ func TestIdentityStaysAndEpochsCount(t *testing.T) {
 	dir := t.TempDir()
 	var first Identity
 	for epoch := uint64(1); epoch <= 3; epoch++ {
-		s := open(t, small(dir))
+		s := open(t, smallConfig(dir))
 		id := s.Identity()
 		require.NoError(t, s.Close())
 		require.Equal(t, epoch, id.Epoch)
 		if epoch == 1 {
 			first = id
-			require.NotZero(t, id.number())
+			require.NotZero(t, id.raftID())
 			require.Less(t, id.WorkerID, workerIDs)
 		}
 		require.Equal(t, first.NodeID, id.NodeID)
@@ -96,7 +96,7 @@ func TestClosedDirectoryIsFreeWhileAChildStarts(t *testing.T) {
 }
 
 func requireDamaged(t *testing.T, dir, want string) {
-	s, err := Open(small(dir))
+	s, err := Open(smallConfig(dir))
 	if err == nil {
 		_ = s.Close()
 	}
@@ -105,7 +105,7 @@ func requireDamaged(t *testing.T, dir, want string) {
 }
 
 func TestDamagedIdentity(t *testing.T) {
-	dir := written(t, 1, false)
+	dir := populatedDir(t, 1, false)
 	for _, text := range []string{
 		"{", "{}", `{"nodeId":"a","workerId":1024,"epoch":1}`, `{"nodeId":"a","workerId":1,"epoch":1}x`,
 		`{"nodeId":"a","workerId":1,"epoch":1,"checksum":"00000000"}`, `{"nodeId":"a","workerId":1,"epoch":1,"checkrum":"00000000"}`,
@@ -114,7 +114,7 @@ func TestDamagedIdentity(t *testing.T) {
 		requireDamaged(t, dir, identityFile)
 	}
 	require.NoError(t, os.Remove(filepath.Join(dir, identityFile)))
-	_, err := Open(small(dir))
+	_, err := Open(smallConfig(dir))
 	require.ErrorIs(t, err, os.ErrNotExist, "a lost identity must not be made anew")
 }
 
@@ -122,7 +122,7 @@ func TestDamagedIdentity(t *testing.T) {
 func TestFlippedBitsInTheIdentity(t *testing.T) {
 	path := filepath.Join(t.TempDir(), identityFile)
 	d := &directory{path: filepath.Dir(path)}
-	require.NoError(t, d.identify(true, nil))
+	require.NoError(t, d.loadIdentity(true, nil))
 	whole, err := os.ReadFile(path)
 	require.NoError(t, err)
 	harmless := 0
@@ -158,7 +158,7 @@ func TestHalfMadeDirectory(t *testing.T) {
 				}
 				require.NoError(t, os.WriteFile(filepath.Join(dir, file), []byte(content), 0o600))
 			}
-			require.NoError(t, open(t, small(dir)).Close())
+			require.NoError(t, open(t, smallConfig(dir)).Close())
 		})
 	}
 }
@@ -166,11 +166,11 @@ func TestHalfMadeDirectory(t *testing.T) {
 // A lost log is detected before the store opens, and the error explains how to recover.
 func TestALostLogIsFoundAtTheStart(t *testing.T) {
 	for _, snapshot := range []bool{true, false} {
-		dir := written(t, 3, snapshot)
+		dir := populatedDir(t, 3, snapshot)
 		require.NoError(t, os.Truncate(onlyFile(t, dir, logDir, "*"), 0)) // as if it had been copied onto a full disk
 		_, err := Read(t.Context(), dir, nil)
 		require.ErrorIs(t, err, ErrDamaged)
-		_, err = Open(small(dir))
+		_, err = Open(smallConfig(dir))
 		require.ErrorIs(t, err, ErrDamaged)
 		require.ErrorContains(t, err, "restore the directory from a backup")
 	}
@@ -200,14 +200,14 @@ func TestFilesOfTheSystemAreIgnored(t *testing.T) {
 		}
 		return dir
 	}
-	require.NoError(t, open(t, small(litter(t.TempDir()))).Close())
+	require.NoError(t, open(t, smallConfig(litter(t.TempDir()))).Close())
 
-	dir := written(t, 1, false)
+	dir := populatedDir(t, 1, false)
 	litter(filepath.Join(dir, snapshotsDir))
 	log := litter(filepath.Join(dir, logDir))
-	require.NoError(t, open(t, small(dir)).Close())
+	require.NoError(t, open(t, smallConfig(dir)).Close())
 
 	require.NoError(t, os.Remove(onlyFile(t, log, "0*")))
-	_, err := Open(small(dir))
+	_, err := Open(smallConfig(dir))
 	require.ErrorIs(t, err, ErrDamaged, "they do not pass for a log")
 }

@@ -28,22 +28,22 @@ const (
 var errBadEntry = errors.New("bad log entry")
 
 // newRequest takes a Request from the pool and encodes b into it. It refuses a batch that exceeds maxBatchBytes.
-func newRequest(leads *Leadership, b *storage.Batch, done func(error)) (*Request, error) {
+func newRequest(leadership *Leadership, b *storage.Batch, done func(error)) (*Request, error) {
 	// A standalone node waives the limit for a transaction that is imported whole, for example from a backup, because
 	// each of its many branches may be close to the limit. In a cluster, such an entry could not be sent to the other
 	// nodes.
 	if size := textBytes(b); size > maxBatchBytes {
-		limitWaived := b.Resume != 0 && leads.machine.standalone
+		limitWaived := b.Resume != 0 && leadership.machine.standalone
 		if !limitWaived {
 			return nil, fmt.Errorf("%w: %s: its texts take %d bytes, at most %d are allowed", storage.ErrInvalidBatch, b.XID, size, maxBatchBytes)
 		}
 	}
 
-	r := requests.Get().(*Request)
-	r.leads = leads
+	r := requestPool.Get().(*Request)
+	r.leadership = leadership
 	r.done = done
-	r.one[0] = b
-	r.parts = r.one[:]
+	r.submitted[0] = b
+	r.parts = r.submitted[:]
 	if len(b.Notes) > 0 {
 		r.parts = b.Parts()
 	}
@@ -92,7 +92,7 @@ func (r *Request) recycle() {
 		r.encoded = nil
 	}
 	*r = Request{encoded: r.encoded}
-	requests.Put(r)
+	requestPool.Put(r)
 }
 
 // nextEntry builds a log entry from a prefix of requests, and returns the number n of requests that it used. It stops
@@ -100,7 +100,7 @@ func (r *Request) recycle() {
 func nextEntry(requests []*Request) (entry []byte, n int) {
 	size := 1 // the version byte
 	for _, r := range requests {
-		if size >= maxEntryBytes || r.leads != requests[0].leads {
+		if size >= maxEntryBytes || r.leadership != requests[0].leadership {
 			break
 		}
 		size += len(r.encoded)
@@ -114,7 +114,7 @@ func nextEntry(requests []*Request) (entry []byte, n int) {
 }
 
 // Batches decodes the batches of a log entry. texts may be nil.
-func Batches(e *quorum.Committed, texts *storage.Texts) (all []*storage.Batch, err error) {
+func Batches(e *quorum.Committed, texts *storage.Texts) (batches []*storage.Batch, err error) {
 	data := e.Data
 	switch {
 	case len(data) > 0 && data[0] == entryVersion:
@@ -122,26 +122,26 @@ func Batches(e *quorum.Committed, texts *storage.Texts) (all []*storage.Batch, e
 	case len(data) > 0 && data[0] == fencedVersion:
 		term, n := binary.Uvarint(data[1:])
 		if n <= 0 {
-			return all, fmt.Errorf("%w: it names no term", errBadEntry)
+			return batches, fmt.Errorf("%w: it names no term", errBadEntry)
 		}
 		if term != e.Term {
-			return all, nil // the entry was appended in a later term: see fencedVersion
+			return batches, nil // the entry was appended in a later term: see fencedVersion
 		}
 		data = data[1+n:]
 	default:
-		return all, fmt.Errorf("%w: it was written by another version of the program", errBadEntry)
+		return batches, fmt.Errorf("%w: it was written by another version of the program", errBadEntry)
 	}
 	for len(data) > 0 {
 		size, n := binary.Uvarint(data)
 		if n <= 0 || size > uint64(len(data)-n) {
-			return all, fmt.Errorf("%w: a batch is longer than the entry", errBadEntry)
+			return batches, fmt.Errorf("%w: a batch is longer than the entry", errBadEntry)
 		}
 		b, err := texts.DecodeBatch(data[n : n+int(size)])
 		if err != nil {
-			return all, fmt.Errorf("%w: %w", errBadEntry, err)
+			return batches, fmt.Errorf("%w: %w", errBadEntry, err)
 		}
-		all = append(all, b)
+		batches = append(batches, b)
 		data = data[n+int(size):]
 	}
-	return all, nil
+	return batches, nil
 }

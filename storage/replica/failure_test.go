@@ -36,7 +36,7 @@ type faults struct {
 	seen map[string]int
 }
 
-func (f *faults) under(config *Config) {
+func (f *faults) injectInto(config *Config) {
 	f.seen = map[string]int{}
 	config.wrapDisk = func(d journal.Disk) journal.Disk { return &faultyDisk{d, f} }
 }
@@ -110,9 +110,9 @@ func (f *faultyFile) Sync() error {
 }
 
 func TestFirstStorageErrorIsTheLast(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	broken := &faults{}
-	broken.under(&config)
+	broken.injectInto(&config)
 	s := open(t, config)
 	ctx := context.Background()
 
@@ -145,7 +145,7 @@ func TestFirstStorageErrorIsTheLast(t *testing.T) {
 	require.ErrorIs(t, err, errDisk)
 	require.NoError(t, s.Close())
 
-	s = open(t, small(config.Dir))
+	s = open(t, smallConfig(config.Dir))
 	acknowledged.Range(func(id, _ any) bool {
 		state, err := s.Load(ctx, xid.New("127.0.0.1:8091", id.(int64)))
 		require.NoError(t, err)
@@ -156,7 +156,7 @@ func TestFirstStorageErrorIsTheLast(t *testing.T) {
 }
 
 func TestNearlyFullDiskRefusesNewWorkOnly(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s := open(t, config)
 	ctx := context.Background()
 	first := begin(1)
@@ -177,7 +177,7 @@ func TestNearlyFullDiskRefusesNewWorkOnly(t *testing.T) {
 }
 
 func TestOversizedBatch(t *testing.T) {
-	s := open(t, small(t.TempDir()))
+	s := open(t, smallConfig(t.TempDir()))
 	b := begin(1)
 	b.Global.Evidence = string(make([]byte, maxBatchBytes))
 	require.ErrorIs(t, s.Apply(context.Background(), b), storage.ErrInvalidBatch)
@@ -188,7 +188,7 @@ func TestOversizedBatch(t *testing.T) {
 // Close waits for the writes in progress. Each write is either acknowledged and stored, or refused with
 // storage.ErrClosed.
 func TestCloseWaitsForApplies(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s := open(t, config)
 	ctx := context.Background()
 	var ids atomic.Int64
@@ -250,9 +250,9 @@ func TestEveryDiskOperationFails(t *testing.T) {
 				{operation: operation, countdown: n, err: syscall.EIO},
 				{operation: operation, countdown: n, err: syscall.ENOSPC, half: true},
 			} {
-				config := small(inMemory(t))
+				config := smallConfig(inMemoryDir(t))
 				config.SegmentBytes = 1 << 10
-				fault.under(&config)
+				fault.injectInto(&config)
 				acknowledged := int64(0)
 				s, err := Open(config)
 				if err == nil {
@@ -272,7 +272,7 @@ func TestEveryDiskOperationFails(t *testing.T) {
 				}
 				require.ErrorContains(t, err, fault.err.Error(), "%s %d", operation, n)
 
-				s = open(t, small(config.Dir))
+				s = open(t, smallConfig(config.Dir))
 				requireEach(t, s, acknowledged, 1)
 				require.NoError(t, s.Apply(ctx, begin(acknowledged+2)))
 				require.NoError(t, s.Close())
@@ -286,7 +286,7 @@ func TestEveryDiskOperationFails(t *testing.T) {
 func TestEveryReadOfTheLogFails(t *testing.T) {
 	t.Parallel()
 	const n = 60
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	config.SegmentBytes = 4 << 10
 	reads := &faults{}
 	s := open(t, config)
@@ -295,7 +295,7 @@ func TestEveryReadOfTheLogFails(t *testing.T) {
 	}
 	require.NoError(t, s.Close())
 	files := contentsOf(t, config.Dir)
-	reads.under(&config)
+	reads.injectInto(&config)
 	require.NoError(t, open(t, config).Close())
 	count := reads.seen["read"]
 	require.Greater(t, count, 2)
@@ -303,7 +303,7 @@ func TestEveryReadOfTheLogFails(t *testing.T) {
 	for failing := 0; failing < count; failing += 1 + failing/8 {
 		files.put(t, config.Dir) // restore the files, because each start appends to the log
 		fault := &faults{operation: "read", countdown: failing, err: syscall.EIO}
-		fault.under(&config)
+		fault.injectInto(&config)
 		_, err := Open(config)
 		require.ErrorContains(t, err, syscall.EIO.Error(), "read %d", failing)
 	}
@@ -317,7 +317,7 @@ func TestEveryReadOfTheLogFails(t *testing.T) {
 func TestFlippedBitsInADirectory(t *testing.T) {
 	t.Parallel()
 	const before, after = 60, 40
-	config := small(inMemory(t))
+	config := smallConfig(inMemoryDir(t))
 	config.SegmentBytes = 4 << 10
 	s := open(t, config)
 	for id := int64(1); id <= before+after; id++ {

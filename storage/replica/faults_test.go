@@ -21,8 +21,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
-func alone(t *testing.T, dir string) *Store {
-	s, err := Open(small(dir))
+func openStandalone(t *testing.T, dir string) *Store {
+	s, err := Open(smallConfig(dir))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	return s
@@ -38,7 +38,7 @@ func inLoop(t *testing.T, s *Store, f func()) {
 // An entry from a later version of the program must stop the store. If the entry were skipped, a snapshot would lack it
 // forever.
 func TestNothingIsAppliedAfterAnUnknownEntry(t *testing.T) {
-	s := alone(t, t.TempDir())
+	s := openStandalone(t, t.TempDir())
 	var before uint64
 	inLoop(t, s, func() {
 		before = s.applied.Load()
@@ -52,7 +52,7 @@ func TestNothingIsAppliedAfterAnUnknownEntry(t *testing.T) {
 // Entries from format 1 directories record the term in which they were created. An entry that was appended in a later
 // term must be ignored.
 func TestEntriesThatNameTheirTerm(t *testing.T) {
-	s := alone(t, t.TempDir())
+	s := openStandalone(t, t.TempDir())
 	begin := storetest.Life(1)[0]
 	batch := storage.AppendBatch(nil, begin)
 	for _, term := range []uint64{6, 7} {
@@ -66,7 +66,7 @@ func TestEntriesThatNameTheirTerm(t *testing.T) {
 
 // A request that is submitted while the Raft loop is ending still gets a result.
 func TestEachRequestIsAnswered(t *testing.T) {
-	s := alone(t, t.TempDir())
+	s := openStandalone(t, t.TempDir())
 	leads, err := s.Lead(t.Context())
 	require.NoError(t, err)
 	answers := make(chan error, 2)
@@ -87,12 +87,12 @@ func TestEachRequestIsAnswered(t *testing.T) {
 
 func TestADirectoryIsForOneProcess(t *testing.T) {
 	dir := t.TempDir()
-	s := alone(t, dir)
+	s := openStandalone(t, dir)
 	_, err := Open(Config{Dir: dir})
 	require.ErrorIs(t, err, ErrInUse)
 	require.NoError(t, s.Close())
 
-	alone(t, dir)
+	openStandalone(t, dir)
 }
 
 // A missing log or identity must be reported as damage. Without its log, a node would behave as a new node, and without
@@ -100,7 +100,7 @@ func TestADirectoryIsForOneProcess(t *testing.T) {
 func TestALostPartOfTheDirectoryIsDamage(t *testing.T) {
 	for _, part := range []string{identityFile, logDir} {
 		dir := t.TempDir()
-		require.NoError(t, alone(t, dir).Close())
+		require.NoError(t, openStandalone(t, dir).Close())
 		require.NoError(t, os.RemoveAll(filepath.Join(dir, part)))
 		_, err := Open(Config{Dir: dir})
 		require.ErrorIs(t, err, journal.ErrDamaged, part)
@@ -110,7 +110,7 @@ func TestALostPartOfTheDirectoryIsDamage(t *testing.T) {
 func TestADirectoryJoinsOneLog(t *testing.T) {
 	dir := t.TempDir()
 	d := &directory{path: dir}
-	require.NoError(t, d.identify(true, nil))
+	require.NoError(t, d.loadIdentity(true, nil))
 	require.NoError(t, d.join("one"))
 	require.NoError(t, d.join("one"))
 	require.ErrorContains(t, d.join("another"), "the log of another cluster")
@@ -118,19 +118,19 @@ func TestADirectoryJoinsOneLog(t *testing.T) {
 }
 
 // snapshotFileBytes returns the content of a valid snapshot file with the given state.
-func sealed(base journal.Base, state []byte) []byte {
-	file := append(snapshotHead(base, time.Now()), state...)
+func snapshotFileBytes(base journal.Base, state []byte) []byte {
+	file := append(snapshotHeader(base, time.Now()), state...)
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
 	sum.Write(file)
 	return sum.Sum(file)
 }
 
-type broken struct{}
+type failingReader struct{}
 
-func (broken) Read([]byte) (int, error) { return 0, errors.New("the connection was lost") }
+func (failingReader) Read([]byte) (int, error) { return 0, errors.New("the connection was lost") }
 
 func TestSnapshotsOfOtherNodes(t *testing.T) {
-	s := alone(t, t.TempDir())
+	s := openStandalone(t, t.TempDir())
 	base := journal.Base{Index: 900, Term: 7, Members: raftpb.ConfState{Voters: []uint64{1, 2}}}
 	other := base
 	other.Members.Voters = []uint64{1, 3}
@@ -139,7 +139,7 @@ func TestSnapshotsOfOtherNodes(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, content.Write(&state))
 	content.Release()
-	whole := sealed(base, state.Bytes())
+	whole := snapshotFileBytes(base, state.Bytes())
 	files := func() (names []string) {
 		entries, err := os.ReadDir(s.snapshotDir())
 		require.NoError(t, err)
@@ -157,7 +157,7 @@ func TestSnapshotsOfOtherNodes(t *testing.T) {
 
 	t.Log("one that is sent a second time and breaks off leaves the first")
 	require.NoError(t, s.receiveSnapshot(base, bytes.NewReader(whole)))
-	require.Error(t, s.receiveSnapshot(base, io.MultiReader(bytes.NewReader(whole[:40]), broken{})))
+	require.Error(t, s.receiveSnapshot(base, io.MultiReader(bytes.NewReader(whole[:40]), failingReader{})))
 	inLoop(t, s, func() { require.NoError(t, s.install(base)) })
 	require.Equal(t, []string{snapshotName(base)}, files())
 
@@ -172,23 +172,23 @@ func TestSnapshotsOfOtherNodes(t *testing.T) {
 	t.Log("one that this program cannot read ends it")
 	later := base
 	later.Index = 950
-	require.Error(t, s.receiveSnapshot(later, bytes.NewReader(sealed(later, []byte{99}))))
+	require.Error(t, s.receiveSnapshot(later, bytes.NewReader(snapshotFileBytes(later, []byte{99}))))
 	require.Equal(t, []string{snapshotName(base)}, files())
 	require.ErrorIs(t, s.Err(), memory.ErrBadSnapshot)
 }
 
 func TestPhaseTwoIsLinear(t *testing.T) {
-	s := open(t, Config{Dir: inMemory(t), ReserveBytes: -1, SegmentBytes: 1 << 20})
+	s := open(t, Config{Dir: inMemoryDir(t), ReserveBytes: -1, SegmentBytes: 1 << 20})
 	storetest.PhaseTwoIsLinear(t, s, storetest.Meters{"allocations": storetest.Allocations, "bytes": storetest.AllocatedBytes})
 }
 
 // The Raft loop writes the log, so it stops while the disk does not respond. Ready must report that.
 func TestAStoreWhoseDiskHangsIsNotReady(t *testing.T) {
-	s := alone(t, t.TempDir())
+	s := openStandalone(t, t.TempDir())
 	require.NoError(t, s.Ready())
 	var stalled error
 	inLoop(t, s, func() {
-		s.now.Add(-int64(stalledAfter + time.Second))
+		s.roundStart.Add(-int64(stalledAfter + time.Second))
 		stalled = s.Ready()
 	})
 	require.ErrorIs(t, stalled, storage.ErrUnavailable)

@@ -15,9 +15,9 @@ import (
 
 // A snapshot that fails on a full disk does not stop the store, because the log still has all the data.
 func TestASnapshotWithoutRoomStopsNothing(t *testing.T) {
-	s := open(t, small(t.TempDir()))
+	s := open(t, smallConfig(t.TempDir()))
 	require.NoError(t, s.Apply(t.Context(), begin(1)))
-	path := s.snapshotPath(journal.Base{Index: s.applied.Load(), Term: s.leads.Load().Term()}) + unfinished
+	path := s.snapshotPath(journal.Base{Index: s.applied.Load(), Term: s.leadership.Load().Term()}) + unfinishedSuffix
 	require.NoError(t, os.Symlink("/dev/full", path))
 	_, err := s.Save()
 	require.ErrorIs(t, err, storage.ErrFull)
@@ -31,7 +31,7 @@ func TestASnapshotWithoutRoomStopsNothing(t *testing.T) {
 func TestALongSnapshotLeavesRoomForTheLog(t *testing.T) {
 	piece := make([]byte, spaceCheckBytes/2)
 	for keeps, want := range map[int64]error{0: nil, math.MaxInt64: syscall.ENOSPC} {
-		w := &throttledWriter{to: io.Discard, rest: func() {}, dir: t.TempDir(), keeps: keeps}
+		w := &throttledWriter{to: io.Discard, pause: func() {}, dir: t.TempDir(), minFreeBytes: keeps}
 		_, err := w.Write(piece)
 		require.NoError(t, err)
 		_, err = w.Write(piece)

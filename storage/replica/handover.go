@@ -22,37 +22,37 @@ import (
 //
 // A successor that cannot lead now is ignored, for example a node that has failed since an operator named it. It must
 // not block membership changes, or a transfer to a different node.
-func (s *Store) maybeTransferLeadership(ctx context.Context, leads *Leadership, v *View) bool {
-	full := s.shouldStepDown()
-	term, named, _ := strings.Cut(s.state.Note(noteLeader, ""), " ") // an operator's request: see noteLeader
-	var heir uint64
-	var why string
+func (s *Store) maybeTransferLeadership(ctx context.Context, leadership *Leadership, v *View) bool {
+	diskNearlyFull := s.shouldStepDown()
+	requestedTerm, requestedNode, _ := strings.Cut(s.state.Note(noteLeader, ""), " ") // an operator's request: see noteLeader
+	var successor uint64
+	var reason string
 	switch {
 	case s.config.Cluster.Duty == links.Lend:
 		for _, p := range v.peers {
 			if p.Duty == links.Copy {
-				heir = v.Answers[p.Name]
-				why = "it copies the store"
+				successor = v.Answers[p.Name]
+				reason = "it copies the store"
 			}
 		}
-	case term == strconv.FormatUint(leads.Term(), 10) && v.canLead(named):
-		heir = v.Answers[named]
-		why = "an operator wants that"
+	case requestedTerm == strconv.FormatUint(leadership.Term(), 10) && v.canLead(requestedNode):
+		successor = v.Answers[requestedNode]
+		reason = "an operator wants that"
 	case !v.wants(v.Self):
-		heir = v.Heir()
-		why = "this node leaves the cluster"
-	case full:
-		heir = v.Heir()
-		why = "the disk of this node is nearly full"
+		successor = v.Heir()
+		reason = "this node leaves the cluster"
+	case diskNearlyFull:
+		successor = v.Heir()
+		reason = "the disk of this node is nearly full"
 	}
-	passed := heir != 0 && s.transferLeadership(ctx, heir) == nil
-	if full {
-		s.stays.Store(int64(clock() + stepDownCooldown))
+	transferred := successor != 0 && s.transferLeadership(ctx, successor) == nil
+	if diskNearlyFull {
+		s.noStepDownUntil.Store(int64(clock() + stepDownCooldown))
 	}
-	if passed {
-		s.config.Logger.Info("another node leads the cluster now", "node", v.Names[heir], "reason", why)
+	if transferred {
+		s.config.Logger.Info("another node leads the cluster now", "node", v.Names[successor], "reason", reason)
 	}
-	return passed
+	return transferred
 }
 
 // stepDownCooldown is how long a node with a nearly full disk waits, after it has looked for a successor, before it
@@ -62,21 +62,21 @@ const stepDownCooldown = time.Minute
 
 // shouldStepDown reports whether this node's disk is so full that another node should lead.
 func (s *Store) shouldStepDown() bool {
-	return s.links != nil && s.disk.Low() && clock() >= time.Duration(s.stays.Load())
+	return s.links != nil && s.diskReserve.Low() && clock() >= time.Duration(s.noStepDownUntil.Load())
 }
 
 // MemoryUsage returns the percentage of the memory limit that is in use, and reports whether that causes refusals.
-func (s *Store) MemoryUsage() (percent float64, full bool) { return s.memory.Usage() }
+func (s *Store) MemoryUsage() (percent float64, full bool) { return s.memoryReserve.Usage() }
 
 // checkSpace refuses a batch that begins a transaction or adds a branch while disk space or memory is low.
 func (s *Store) checkSpace(b *storage.Batch) error {
 	switch {
-	case !s.disk.Low():
-		return s.memory.Refuse(b)
+	case !s.diskReserve.Low():
+		return s.memoryReserve.Refuse(b)
 	case s.shouldStepDown():
 		return fmt.Errorf("%w: the disk of the leader is nearly full, and another node is to lead; ask again", storage.ErrUnavailable)
 	}
-	return fmt.Errorf("%w: less than %d MiB are free in %s: make room or lower the reserve", storage.ErrFull, s.disk.Bytes()>>20, s.dir.path)
+	return fmt.Errorf("%w: less than %d MiB are free in %s: make room or lower the reserve", storage.ErrFull, s.diskReserve.Bytes()>>20, s.dir.path)
 }
 
 // Resign transfers leadership to another node, and returns when it has heard from the new leader. It does nothing if
@@ -85,7 +85,7 @@ func (s *Store) checkSpace(b *storage.Batch) error {
 // Call it before closing the store. After the transfer has started, this node does not act as leader again in the same
 // term.
 func (s *Store) Resign(ctx context.Context) error {
-	if s.links == nil || s.leads.Load() == nil {
+	if s.links == nil || s.leadership.Load() == nil {
 		return nil
 	}
 	v, err := s.leaderView(ctx)
@@ -102,8 +102,8 @@ func (s *Store) Resign(ctx context.Context) error {
 // transferLeadership asks Raft to make the node with the given id the leader. It returns when this node has heard from
 // a new leader.
 func (s *Store) transferLeadership(ctx context.Context, to uint64) error {
-	s.inbox.parting.Add(1)
-	defer s.inbox.parting.Add(-1)
+	s.inbox.transfers.Add(1)
+	defer s.inbox.transfers.Add(-1)
 	transfer := func(n *quorum.Node) error { return n.Transfer(to) }
 	err := s.callInLoop(ctx, transfer)
 	for errors.Is(err, quorum.ErrChanging) && s.pause(s.config.Cluster.ElectionTimeout/100) {
@@ -113,7 +113,7 @@ func (s *Store) transferLeadership(ctx context.Context, to uint64) error {
 	if err != nil {
 		return err
 	}
-	self := s.Identity().number()
-	anotherNodeLeads := func(status *clusterStatus) bool { return status.now.Leader != 0 && status.now.Leader != self }
+	self := s.Identity().raftID()
+	anotherNodeLeads := func(status *clusterStatus) bool { return status.raft.Leader != 0 && status.raft.Leader != self }
 	return wrap("hear of the next leader", s.await(ctx, anotherNodeLeads))
 }

@@ -19,11 +19,13 @@ import (
 
 // smallConfig returns a configuration for tests. Its segments fill up quickly, and it has no disk reserve, so that the
 // tests do not depend on the machine's free space.
-func small(dir string) Config { return Config{Dir: dir, ReserveBytes: -1, SegmentBytes: 16 << 10} }
+func smallConfig(dir string) Config {
+	return Config{Dir: dir, ReserveBytes: -1, SegmentBytes: 16 << 10}
+}
 
 // inMemoryDir returns a temporary directory in memory if the system supports that, and otherwise on disk. It is for
 // tests that damage files or inject faults hundreds of times.
-func inMemory(t *testing.T) string {
+func inMemoryDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "qiao-test-")
 	if err != nil {
@@ -65,9 +67,9 @@ func takeSnapshot(t testing.TB, s *Store) {
 
 // populatedDir returns the directory of a closed store with transactions 1 to n. If snapshot is true, the directory
 // also has a snapshot.
-func written(t *testing.T, n int64, snapshot bool) string {
+func populatedDir(t *testing.T, n int64, snapshot bool) string {
 	t.Helper()
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s, err := Open(config)
 	require.NoError(t, err)
 	for id := range n {
@@ -105,7 +107,7 @@ func onlyFileWith(t *testing.T, text string, pattern ...string) string {
 }
 
 // flipBit flips one bit in a file, in the last byte of the first occurrence of mark.
-func flip(t *testing.T, path string, mark string) {
+func flipBit(t *testing.T, path string, mark string) {
 	t.Helper()
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)

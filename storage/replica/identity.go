@@ -40,8 +40,8 @@ type identityRecord struct {
 	Checksum string `json:"checksum"`
 }
 
-// number returns NodeID as the integer that Raft uses, or 0 if there is no valid id.
-func (id Identity) number() uint64 {
+// raftID returns NodeID as the integer that Raft uses, or 0 if there is no valid id.
+func (id Identity) raftID() uint64 {
 	n, _ := strconv.ParseUint(id.NodeID, 16, 64)
 	return n
 }
@@ -52,8 +52,8 @@ func (id Identity) lostLog(last uint64) bool { return id.Node == "" && id.Log !=
 
 var errLostLog = fmt.Errorf("%w: the files of the log are empty, and were not", ErrDamaged)
 
-// idText formats a Raft id like Identity.NodeID.
-func idText(id uint64) string { return strconv.FormatUint(id, 16) }
+// formatRaftID formats a Raft id like Identity.NodeID.
+func formatRaftID(id uint64) string { return strconv.FormatUint(id, 16) }
 
 const (
 	identityFile = "identity.json"
@@ -62,7 +62,7 @@ const (
 
 // newIdentity returns an identity with random ids. The Raft id is always odd: see noMember.
 func newIdentity() Identity {
-	return Identity{NodeID: idText(random.Uint64()>>1 | 1), WorkerID: random.IntN(workerIDs)}
+	return Identity{NodeID: formatRaftID(random.Uint64()>>1 | 1), WorkerID: random.IntN(workerIDs)}
 }
 
 // check returns ErrOtherNode unless the directory belongs to the node that c configures. c is nil for a standalone
@@ -94,15 +94,15 @@ func readIdentity(path string) (Identity, error) {
 	var record identityRecord
 	err = json.Unmarshal(text, &record)
 	// Encoding the identity again recomputes its checksum, so the comparison also verifies the checksum.
-	intact := err == nil && bytes.Equal(bytes.TrimRight(text, "\n"), record.Identity.text())
+	intact := err == nil && bytes.Equal(bytes.TrimRight(text, "\n"), record.Identity.marshal())
 	if !intact {
 		return Identity{}, fmt.Errorf("%w: %s is not as it was written", ErrDamaged, identityFile)
 	}
 	return record.Identity, nil
 }
 
-// text returns the content of identity.json for id, including the checksum.
-func (id Identity) text() []byte {
+// marshal returns the content of identity.json for id, including the checksum.
+func (id Identity) marshal() []byte {
 	content := fmt.Appendf(nil, "%q %d %d %q %q %q", id.NodeID, id.WorkerID, id.Epoch, id.Cluster, id.Node, id.Log)
 	checksum := crc32.Checksum(content, crc32.MakeTable(crc32.Castagnoli))
 	// cannot fail: only strings and numbers
@@ -110,25 +110,25 @@ func (id Identity) text() []byte {
 	return text
 }
 
-// identify reads the directory's identity, or creates an identity if the directory is new. It then increments the epoch
+// loadIdentity reads the directory's identity, or creates an identity if the directory is new. It then increments the epoch
 // and stores the result.
-func (d *directory) identify(isNew bool, c *Cluster) error {
-	now, err := readIdentity(filepath.Join(d.path, identityFile))
+func (d *directory) loadIdentity(isNew bool, c *Cluster) error {
+	id, err := readIdentity(filepath.Join(d.path, identityFile))
 	if errors.Is(err, fs.ErrNotExist) && isNew {
-		now = newIdentity()
+		id = newIdentity()
 	} else if err != nil {
 		return err
 	}
-	if err := now.check(c); err != nil {
+	if err := id.check(c); err != nil {
 		return err
 	}
 
-	now.Epoch++
+	id.Epoch++
 	if c != nil {
-		now.Cluster = c.Name
-		now.Node = c.Self
+		id.Cluster = c.Name
+		id.Node = c.Self
 	}
-	return d.set(now)
+	return d.storeIdentity(id)
 }
 
 func (d *directory) identity() Identity {
@@ -137,11 +137,11 @@ func (d *directory) identity() Identity {
 	return d.id
 }
 
-// set durably writes a new identity, and then makes it current. If the disk is too full for a new file, it overwrites
+// storeIdentity durably writes a new identity, and then makes it current. If the disk is too full for a new file, it overwrites
 // the old file in place. The caller must hold d.mu, or be the only user of d.
-func (d *directory) set(now Identity) error {
+func (d *directory) storeIdentity(id Identity) error {
 	path := filepath.Join(d.path, identityFile)
-	text := append(now.text(), '\n')
+	text := append(id.marshal(), '\n')
 	err := disk.Replace(path, text)
 	if disk.IsFull(err) {
 		err = disk.Overwrite(path, text)
@@ -149,27 +149,27 @@ func (d *directory) set(now Identity) error {
 	if err != nil {
 		return wrap("write the node's identity", err)
 	}
-	d.id = now
+	d.id = id
 	return nil
 }
 
-// change calls f on a copy of the identity, and durably stores the result if f succeeds and has changed it.
-func (d *directory) change(f func(*Identity) error) error {
+// updateIdentity calls f on a copy of the identity, and durably stores the result if f succeeds and has changed it.
+func (d *directory) updateIdentity(f func(*Identity) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	now := d.id
-	if err := f(&now); err != nil {
+	updated := d.id
+	if err := f(&updated); err != nil {
 		return err
 	}
-	if now == d.id {
+	if updated == d.id {
 		return nil
 	}
-	return d.set(now)
+	return d.storeIdentity(updated)
 }
 
 // join records that this node belongs to the named log. It fails if the node already belongs to a different log.
 func (d *directory) join(log string) error {
-	return d.change(func(id *Identity) error {
+	return d.updateIdentity(func(id *Identity) error {
 		if id.Log != "" && id.Log != log {
 			return errors.New("this node has the log of another cluster with the same name: give one of the two an empty data directory")
 		}
@@ -180,12 +180,12 @@ func (d *directory) join(log string) error {
 
 // bootstrap calls createLog, and then records a new random name for that log. It does nothing if the node already
 // belongs to a log.
-func (d *directory) bootstrap(do func() error) error {
-	return d.change(func(id *Identity) error {
+func (d *directory) bootstrap(createLog func() error) error {
+	return d.updateIdentity(func(id *Identity) error {
 		if id.Log != "" {
 			return nil
 		}
 		id.Log = rand.Text()
-		return do()
+		return createLog()
 	})
 }

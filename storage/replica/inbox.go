@@ -15,16 +15,16 @@ import (
 // There is no timer for batching. While the loop writes one entry, the requests for the next entry accumulate here.
 type inbox struct {
 	mu sync.Mutex
-	batch
+	inboxContents
 	closed bool
 	wake   chan struct{} // wakes the loop; capacity 1
 	// transfers counts the leadership transfers in progress. While it is positive, queue refuses requests. A Batch from
 	// Enqueue is thus either proposed before the transfer, or not accepted at all.
-	parting atomic.Int32
+	transfers atomic.Int32
 }
 
 // inboxContents holds the input that the loop processes in one round.
-type batch struct {
+type inboxContents struct {
 	requests []*Request
 	messages []quorum.Message
 	calls    []func(*quorum.Node)
@@ -51,14 +51,14 @@ func (b *inbox) put(change func()) bool {
 }
 
 // submit adds a request and wakes the loop. It returns false if the inbox is closing or closed.
-func (b *inbox) submit(r *Request) (taken bool) {
+func (b *inbox) submit(r *Request) (accepted bool) {
 	b.put(func() {
-		taken = !b.closing
-		if taken {
+		accepted = !b.closing
+		if accepted {
 			b.requests = append(b.requests, r)
 		}
 	})
-	return taken
+	return accepted
 }
 
 // maxQueued is the number of waiting requests at which queue refuses more. A healthy log receives fewer between two
@@ -70,10 +70,10 @@ const maxQueued = 4096
 func (b *inbox) queue(r *Request) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.closing || len(b.requests) >= maxQueued || b.parting.Load() > 0 {
+	if b.closing || len(b.requests) >= maxQueued || b.transfers.Load() > 0 {
 		return false
 	}
-	if !r.leads.term.Holds(0) {
+	if !r.leadership.term.Holds(0) {
 		// Refuse the request if its leadership has ended since it was created. This check must follow the check of
 		// b.transfers, because a transfer ends the leadership before it decrements that counter.
 		return false
@@ -94,36 +94,36 @@ func (b *inbox) receive(m quorum.Message) bool {
 
 // take waits until the loop is woken or the timer fires, and then moves the inbox's contents to into. into must hold
 // the contents of the previous round; the inbox reuses its slices.
-func (b *inbox) take(into *batch, until *time.Timer) {
-	company := len(into.requests) > 1
+func (b *inbox) take(into *inboxContents, timer *time.Timer) {
+	expectMoreRequests := len(into.requests) > 1
 	clear(into.requests)
 	clear(into.messages)
 	clear(into.calls)
 	select {
 	case <-b.wake:
-	case <-until.C:
+	case <-timer.C:
 	}
-	if company {
+	if expectMoreRequests {
 		// The previous round had several requests, so more are likely to follow. Yield to goroutines that are about to
 		// submit, which gives fewer and larger entries.
 		runtime.Gosched()
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	emptied := batch{requests: into.requests[:0], messages: into.messages[:0], calls: into.calls[:0], closing: b.closing}
-	*into = b.batch
-	b.batch = emptied
+	emptied := inboxContents{requests: into.requests[:0], messages: into.messages[:0], calls: into.calls[:0], closing: b.closing}
+	*into = b.inboxContents
+	b.inboxContents = emptied
 }
 
-// end refuses further requests, and asks the loop to exit once it has finished the pending requests.
-func (b *inbox) end() { b.put(func() { b.closing = true }) }
+// beginClose refuses further requests, and asks the loop to exit once it has finished the pending requests.
+func (b *inbox) beginClose() { b.put(func() { b.closing = true }) }
 
 // close refuses all further input, and returns the requests that the loop has not taken.
-func (b *inbox) close() (left []*Request) {
+func (b *inbox) close() (unprocessed []*Request) {
 	b.put(func() {
 		b.closing = true
 		b.closed = true
-		left = b.requests
+		unprocessed = b.requests
 	})
-	return left
+	return unprocessed
 }

@@ -12,11 +12,11 @@ import (
 // disk is stalled, and must not be lost because the leadership has just been transferred.
 func TestWhatIsNotQueued(t *testing.T) {
 	b := newInbox()
-	leads := open(t, small(inMemory(t))).Leads()
-	require.False(t, b.queue(&Request{leads: newLeadership(nil, &quorum.Leadership{})}), "that lead is over")
+	leads := open(t, smallConfig(inMemoryDir(t))).Leads()
+	require.False(t, b.queue(&Request{leadership: newLeadership(nil, &quorum.Leadership{})}), "that lead is over")
 	for range maxQueued {
-		require.True(t, b.queue(&Request{leads: leads}))
+		require.True(t, b.queue(&Request{leadership: leads}))
 	}
-	require.False(t, b.queue(&Request{leads: leads}))
-	require.True(t, b.submit(&Request{leads: leads}), "who waits may ask")
+	require.False(t, b.queue(&Request{leadership: leads}))
+	require.True(t, b.submit(&Request{leadership: leads}), "who waits may ask")
 }

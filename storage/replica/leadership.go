@@ -60,7 +60,7 @@ func (l *Leadership) ReadsAtOnce() bool { return true }
 
 // Submit implements storage.Store.
 func (l *Leadership) Submit(b *storage.Batch, done func(error)) error {
-	r, err := l.request(b, done)
+	r, err := l.prepareRequest(b, done)
 	if err != nil {
 		return err
 	}
@@ -78,14 +78,14 @@ var errSlow = errors.New("the log is behind")
 // accept more work than the log can handle.
 func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	switch m := l.machine; {
-	case !l.term.Holds(time.Duration(m.now.Load())):
+	case !l.term.Holds(time.Duration(m.roundStart.Load())):
 		// The start time of the last round is recent enough for this check: if b is lost, the Batches that follow it
 		// are refused.
 		return m.host.Refusal()
-	case m.took.Load() > int64(slowAfter):
+	case m.lastLatency.Load() > int64(slowAfter):
 		return errSlow
 	}
-	r, err := l.request(b, done)
+	r, err := l.prepareRequest(b, done)
 	if err != nil {
 		return err
 	}
@@ -95,9 +95,9 @@ func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	return nil
 }
 
-// request checks b against free space and the applied state, and wraps it in a Request for the Raft loop. It returns an
+// prepareRequest checks b against free space and the applied state, and wraps it in a Request for the Raft loop. It returns an
 // error if b can be refused without a log entry.
-func (l *Leadership) request(b *storage.Batch, done func(error)) (*Request, error) {
+func (l *Leadership) prepareRequest(b *storage.Batch, done func(error)) (*Request, error) {
 	beginsTransaction := b.Revision == 0 && len(b.Notes) == 0
 	addsBranches := len(b.Add) > 0
 	if beginsTransaction || addsBranches {
@@ -111,8 +111,8 @@ func (l *Leadership) request(b *storage.Batch, done func(error)) (*Request, erro
 	if addsBranches || hasTransactionNotes {
 		if err := l.machine.state.Check(b); err != nil {
 			// Without a valid lease, the state may be outdated, so its conflict must not be reported.
-			if stale := l.Check(); stale != nil {
-				return nil, stale
+			if leaseErr := l.Check(); leaseErr != nil {
+				return nil, leaseErr
 			}
 			return nil, err
 		}
@@ -126,8 +126,8 @@ func (l *Leadership) Stats() storage.Stats { return l.machine.Stats() }
 // Close implements storage.Store; it does nothing.
 func (l *Leadership) Close() error { return nil }
 
-// notLeading returns an error that explains why this node cannot serve requests now.
-func (s *Store) notLeading() error {
+// unavailableError returns an error that explains why this node cannot serve requests now.
+func (s *Store) unavailableError() error {
 	if err := s.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 	}

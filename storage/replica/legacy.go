@@ -30,19 +30,19 @@ func (s *Store) Earlier() (all []Member) {
 // sendLegacyHeartbeats supports a rolling upgrade from format 1. While this node is the leader and the target node runs
 // an earlier release, it sends empty heartbeats in that release's protocol, and ignores the responses. The old node
 // thus learns who the leader is, and can forward its clients' requests. The function runs until the store closes.
-func (s *Store) sendLegacyHeartbeats(to Member) {
+func (s *Store) sendLegacyHeartbeats(target Member) {
 	timeout := s.config.Cluster.ElectionTimeout
 	for s.pause(timeout / 5) {
-		if s.leads.Load() == nil || !slices.Contains(s.Earlier(), to) {
+		if s.leadership.Load() == nil || !slices.Contains(s.Earlier(), target) {
 			continue
 		}
-		nc, err := s.dialLegacy(to)
+		nc, err := s.dialLegacy(target)
 		if err != nil {
 			continue // retry at the next tick
 		}
 		s.running.Go(func() { _, _ = io.Copy(io.Discard, nc) }) // ends when nc is closed
-		for leads := s.leads.Load(); leads != nil; leads = s.leads.Load() {
-			writeErr := s.writeLegacyHeartbeat(nc, leads.Term())
+		for leadership := s.leadership.Load(); leadership != nil; leadership = s.leadership.Load() {
+			writeErr := s.writeLegacyHeartbeat(nc, leadership.Term())
 			if !s.pause(timeout / 5) {
 				break // the store is closing
 			}
@@ -64,15 +64,15 @@ func (s *Store) writeLegacyHeartbeat(nc net.Conn, term uint64) error {
 }
 
 // dialLegacy connects to a node with a log of format 1, using that release's handshake.
-func (s *Store) dialLegacy(to Member) (net.Conn, error) {
+func (s *Store) dialLegacy(target Member) (net.Conn, error) {
 	c := s.config.Cluster
 	ctx, cancel := context.WithTimeout(context.Background(), c.ElectionTimeout)
 	defer cancel()
-	nc, err := c.Dial(ctx, "tcp", to.Address)
+	nc, err := c.Dial(ctx, "tcp", target.Address)
 	if err != nil {
 		return nil, err
 	}
-	if err := legacyHandshake(nc, c, to); err != nil {
+	if err := legacyHandshake(nc, c, target); err != nil {
 		return nil, errors.Join(err, nc.Close())
 	}
 	return nc, nil

@@ -12,24 +12,24 @@ import (
 // It returns when the store is closing and the pending proposals have finished or timed out. It also returns at the
 // first error, after which nothing more is written.
 func (s *Store) loop(node *quorum.Node) error {
-	s.ApplyInBackground(pipelineFrom, onGoroutine)
+	s.ApplyInBackground(pipelineMinBatches, onGoroutine)
 	defer s.awaitApplied()
-	var todo batch
-	// closeBy is the deadline for pending proposals once a cluster node is closing, or 0.
-	var closeBy time.Duration
+	var input inboxContents
+	// closeDeadline is the deadline for pending proposals once a cluster node is closing, or 0.
+	var closeDeadline time.Duration
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		s.inbox.take(&todo, timer)
-		if len(todo.calls) > 0 {
+		s.inbox.take(&input, timer)
+		if len(input.calls) > 0 {
 			s.awaitApplied()
 		}
 		now := clock()
-		for _, m := range todo.messages {
+		for _, m := range input.messages {
 			node.Receive(m, now)
 		}
-		s.Propose(node, now, todo.requests)
-		for _, f := range todo.calls {
+		s.Propose(node, now, input.requests)
+		for _, f := range input.calls {
 			f(node)
 		}
 		if err := node.Turn(now); err != nil {
@@ -43,21 +43,21 @@ func (s *Store) loop(node *quorum.Node) error {
 			s.applied.Store(node.Applied().Index) // also covers entries without batches, which Commit does not see
 			s.observer.Applied(node.Applied().Index)
 		}
-		s.last.Store(s.log.Last())
+		s.lastIndex.Store(s.log.Last())
 		s.dropStaleSnapshots(node.Applied().Index)
 		wantsSnapshot := s.bytesSinceSnapshot >= s.config.SnapshotBytes || node.WantsSnapshot()
-		canSnapshot := s.writing == nil && now >= s.postponed
+		canSnapshot := s.snapshotInProgress == nil && now >= s.snapshotRetryAt
 		if wantsSnapshot && canSnapshot {
-			s.snapshot(node.Applied())
+			s.startSnapshot(node.Applied())
 		}
 
-		if todo.closing && closeBy == 0 && s.links != nil {
+		if input.closing && closeDeadline == 0 && s.links != nil {
 			// Limit the wait for pending proposals, because followers may respond to heartbeats and still accept no
 			// entries. After the deadline, the outcome of these proposals is reported as unknown.
-			closeBy = clock() + s.config.Cluster.ElectionTimeout
+			closeDeadline = clock() + s.config.Cluster.ElectionTimeout
 		}
-		closeTimedOut := closeBy != 0 && now >= closeBy
-		if todo.closing && (len(s.pending) == 0 || closeTimedOut) {
+		closeTimedOut := closeDeadline != 0 && now >= closeDeadline
+		if input.closing && (len(s.pending) == 0 || closeTimedOut) {
 			if s.links == nil {
 				return nil // a standalone node can work out its commit index alone after a restart
 			}

@@ -28,12 +28,12 @@ type Machine struct {
 	checkSpace func(*storage.Batch) error
 	// standalone is true if there is no cluster, so entries are never sent to other nodes.
 	standalone bool
-	// backgroundFrom and spawn are set by ApplyInBackground.
-	backgroundFrom int
-	spawn          func(func())
+	// backgroundMinBatches and spawn are set by ApplyInBackground.
+	backgroundMinBatches int
+	spawn                func(func())
 	// exclusiveOnly is true if some node may be too old to decode shared locks. lockGroupsDisabled is true if some node
 	// may be too old to decode named lock groups. See features.go.
-	exclusiveOnly, ungrouped atomic.Bool
+	exclusiveOnly, lockGroupsDisabled atomic.Bool
 	// readsUntracked is true if some node may be too old to check writes against reads when it becomes the leader.
 	readsUntracked atomic.Bool
 
@@ -41,11 +41,11 @@ type Machine struct {
 	// the index of the last applied entry.
 	batches, entries, applied atomic.Uint64
 	// leadership is the current leadership, or nil if this node is not the leader.
-	leads atomic.Pointer[Leadership]
+	leadership atomic.Pointer[Leadership]
 	// roundStart is the start time of the latest round, on the Host's clock. lastLatency is the latency of the most
 	// recently completed proposal, measured from the round that proposed it to the latest round. Both are
 	// time.Durations.
-	now, took atomic.Int64
+	roundStart, lastLatency atomic.Int64
 
 	// The remaining fields are used only by the Raft loop.
 	pending            []*Flight        // uncommitted proposals, in log order
@@ -83,18 +83,18 @@ func NewMachine(host Host) *Machine {
 
 // Request holds one submitted Batch and its callback, from Submit or Enqueue until the result is reported.
 type Request struct {
-	leads *Leadership // the leadership under which the Batch was submitted
+	leadership *Leadership // the leadership under which the Batch was submitted
 	// parts holds the Batch in the form that the log stores: see storage.Batch.Parts.
-	parts []*storage.Batch
-	one   [1]*storage.Batch // the submitted Batch; backs parts in the usual case of one part
-	done  func(error)
+	parts     []*storage.Batch
+	submitted [1]*storage.Batch // the submitted Batch; backs parts in the usual case of one part
+	done      func(error)
 	// encoded holds the parts in the encoding of a log entry.
 	encoded []byte
 	result  error
 }
 
-// requests is a pool of completed Requests, for reuse.
-var requests = sync.Pool{New: func() any { return new(Request) }}
+// requestPool is a pool of completed Requests, for reuse.
+var requestPool = sync.Pool{New: func() any { return new(Request) }}
 
 // Flight is a pending proposal: an entry that this node has proposed, with the requests that wait for it.
 type Flight struct {
@@ -111,14 +111,14 @@ type Flight struct {
 // Propose packs requests into one or more entries, and proposes them to node. now is the start time of the round, on
 // the Host's clock.
 func (m *Machine) Propose(node *quorum.Node, now time.Duration, requests []*Request) {
-	m.now.Store(int64(now))
+	m.roundStart.Store(int64(now))
 	for len(requests) > 0 {
 		entry, n := nextEntry(requests)
 		f := &Flight{machine: m, began: now, requests: slices.Clone(requests[:n]), batches: make([]*storage.Batch, 0, n)}
 		for _, r := range f.requests { // collect the parts now, while the requests are in the CPU cache
 			f.batches = append(f.batches, r.parts...)
 		}
-		if err := node.Propose(requests[0].leads.term, entry); err != nil {
+		if err := node.Propose(requests[0].leadership.term, entry); err != nil {
 			f.err = fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 			m.host.Land(f)
 		} else {
@@ -161,11 +161,11 @@ func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 		batches []*storage.Batch
 		err     error
 	}
-	ahead := make(chan decoded, len(entries))
+	decodedEntries := make(chan decoded, len(entries))
 	decode := func() {
 		for i := range entries {
 			batches, err := Batches(&entries[i], &m.texts)
-			ahead <- decoded{batches, err}
+			decodedEntries <- decoded{batches, err}
 		}
 	}
 	if len(entries) > 1 {
@@ -174,7 +174,7 @@ func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 		decode()
 	}
 	for i := range entries {
-		d := <-ahead // Receive even after an error: the decoder must be done with entries before the caller gets them back.
+		d := <-decodedEntries // Receive even after an error: the decoder must be done with entries before the caller gets them back.
 		switch {
 		case m.host.Err() != nil:
 			// The store has failed, so nothing more is applied.
@@ -198,28 +198,28 @@ func (m *Machine) apply(index uint64, batches []*storage.Batch) (results []error
 
 // Follow begins or ends a leadership when the node's Raft status changes. When a leadership ends, its pending proposals
 // fail with storage.ErrUnknown, because the next leader may still commit them.
-func (m *Machine) Follow(now quorum.Standing) {
+func (m *Machine) Follow(status quorum.Standing) {
 	m.awaitApplied()
-	if leads := m.leads.Load(); leads != nil && leads.term != now.Leads {
-		m.leads.Store(nil)
-		close(leads.ended)
-		why := m.host.Err()
-		if why == nil {
-			why = storage.ErrLeadLost
+	if current := m.leadership.Load(); current != nil && current.term != status.Leads {
+		m.leadership.Store(nil)
+		close(current.ended)
+		cause := m.host.Err()
+		if cause == nil {
+			cause = storage.ErrLeadLost
 		}
 		for _, f := range m.pending {
-			f.err = fmt.Errorf("%w: %w", storage.ErrUnknown, why)
+			f.err = fmt.Errorf("%w: %w", storage.ErrUnknown, cause)
 			m.host.Land(f)
 		}
 		m.pending = nil
 	}
-	if now.Leads != nil && m.leads.Load() == nil {
-		m.leads.Store(newLeadership(m, now.Leads))
+	if status.Leads != nil && m.leadership.Load() == nil {
+		m.leadership.Store(newLeadership(m, status.Leads))
 	}
 }
 
 // Leads returns the current leadership, or nil if this node is not the leader.
-func (m *Machine) Leads() *Leadership { return m.leads.Load() }
+func (m *Machine) Leads() *Leadership { return m.leadership.Load() }
 
 // Content returns a snapshot of the applied state. Only one snapshot may be open at a time.
 func (m *Machine) Content() (*memory.Snapshot, error) {

@@ -33,8 +33,8 @@ func (s *Store) watchMembers() {
 		v := s.currentView()
 		s.hasLeader.Store(s.hearsLeader())
 		s.links.Follow(s.contacts(&v), s.config.Cluster.Members)
-		if leads := s.leads.Load(); leads != nil {
-			if err := s.reconcile(leads); err != nil {
+		if leadership := s.leadership.Load(); leadership != nil {
+			if err := s.reconcile(leadership); err != nil {
 				s.config.Logger.Debug("the members of the cluster cannot be changed now", "reason", err)
 			}
 		}
@@ -43,28 +43,28 @@ func (s *Store) watchMembers() {
 
 // reconcile takes the leader's next step toward the desired configuration of the cluster. It records missing notes and
 // changed addresses in the log, and then either transfers leadership or proposes a membership change, if one is needed.
-func (s *Store) reconcile(leads *Leadership) error {
+func (s *Store) reconcile(leadership *Leadership) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
 	defer cancel()
 	v, err := s.leaderView(ctx)
 	if err != nil {
 		return err
 	}
-	if !v.named {
+	if !v.membersRecorded {
 		if err := s.checkBootstrapConflict(&v); err != nil {
 			return err
 		}
 	}
 	if notes := v.missingNotes(s.config.Cluster.Name); len(notes) > 0 {
-		if err := leads.Apply(ctx, &storage.Batch{Notes: notes}); err != nil {
+		if err := leadership.Apply(ctx, &storage.Batch{Notes: notes}); err != nil {
 			return err
 		}
 		s.currentView() // wakes goroutines that wait in Lead
 	}
-	if err := v.noteMoves(ctx, leads); err != nil {
+	if err := v.recordAddressChanges(ctx, leadership); err != nil {
 		return err
 	}
-	if s.maybeTransferLeadership(ctx, leads, &v) {
+	if s.maybeTransferLeadership(ctx, leadership, &v) {
 		return nil // the next leader continues
 	}
 	changes := v.Step()
@@ -74,21 +74,21 @@ func (s *Store) reconcile(leads *Leadership) error {
 	if err := s.callInLoop(ctx, func(n *quorum.Node) error { return n.ChangeMembers(changes...) }); err != nil {
 		return err
 	}
-	s.config.Logger.Info("the members of the cluster change", "changes", v.describe(changes))
+	s.config.Logger.Info("the members of the cluster change", "changes", v.describeChanges(changes))
 	return nil
 }
 
 // recordAddressChanges records the new addresses of nodes that have moved. An operator may have removed a moved node,
 // or given it another address, since the view was taken. The operator's change then wins, and the function returns
 // storage.ErrMoved.
-func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
+func (v *View) recordAddressChanges(ctx context.Context, leadership *Leadership) error {
 	for _, m := range v.Wanted {
-		current := v.found(m)
-		if !v.named || current == m {
+		current := v.withCurrentAddress(m)
+		if !v.membersRecorded || current == m {
 			continue
 		}
 		note := storage.Note{Kind: noteMember, Key: m.Name, Value: current.Address}
-		if err := leads.SwapNote(ctx, m.Address, note); err != nil {
+		if err := leadership.SwapNote(ctx, m.Address, note); err != nil {
 			return err
 		}
 	}
@@ -117,14 +117,14 @@ func (s *Store) checkBootstrapConflict(v *View) (err error) {
 	return err
 }
 
-// describe formats membership changes for a log message.
-func (v *View) describe(changes []raftpb.ConfChangeSingle) string {
-	does := map[raftpb.ConfChangeType]string{
+// describeChanges formats membership changes for a log message.
+func (v *View) describeChanges(changes []raftpb.ConfChangeSingle) string {
+	descriptions := map[raftpb.ConfChangeType]string{
 		raftpb.ConfChangeAddNode: "votes", raftpb.ConfChangeAddLearnerNode: "gets the log, and has no vote", raftpb.ConfChangeRemoveNode: "leaves",
 	}
 	var text []string
 	for _, c := range changes {
-		text = append(text, fmt.Sprintf("%s with directory %s %s", v.Names[c.NodeID], idText(c.NodeID), does[c.Type]))
+		text = append(text, fmt.Sprintf("%s with directory %s %s", v.Names[c.NodeID], formatRaftID(c.NodeID), descriptions[c.Type]))
 	}
 	return strings.Join(text, ", ")
 }

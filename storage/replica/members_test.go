@@ -17,19 +17,19 @@ import (
 )
 
 // failingDial is a Cluster.Dial function that reaches no node.
-func nobody(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
+func failingDial(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 
 // reconciledSoleMember returns the leader of a one-node cluster, after it has recorded the members in the log.
-func sole(t *testing.T) (*Store, *Leadership) {
-	s := first(t)
+func reconciledSoleMember(t *testing.T) (*Store, *Leadership) {
+	s := newSoleMember(t)
 	require.NoError(t, s.reconcile(s.Leads()))
 	return s, s.Leads()
 }
 
 // newSoleMember returns the leader of a one-node cluster, before it has recorded the members in the log.
-func first(t *testing.T) *Store {
+func newSoleMember(t *testing.T) *Store {
 	s, err := Open(Config{Dir: t.TempDir(), Cluster: &Cluster{
-		Name: "test", Self: "a", Members: []links.Member{{Name: "a", Address: "nowhere:1"}}, Dial: nobody,
+		Name: "test", Self: "a", Members: []links.Member{{Name: "a", Address: "nowhere:1"}}, Dial: failingDial,
 		ElectionTimeout: time.Minute, // long enough that only the test calls reconcile
 	}})
 	require.NoError(t, err)
@@ -41,7 +41,7 @@ func first(t *testing.T) *Store {
 // An operator may add a node before the leader of a new cluster has recorded the initial members. That must not remove
 // the initial members.
 func TestANodeThatIsAddedAtOnceRemovesNobody(t *testing.T) {
-	s := first(t)
+	s := newSoleMember(t)
 	wish, before := s.WishMember("b", "nowhere:2")
 	require.NoError(t, s.Leads().SwapNote(t.Context(), before, wish))
 	require.NoError(t, s.reconcile(s.Leads()))
@@ -52,7 +52,7 @@ func TestANodeThatIsAddedAtOnceRemovesNobody(t *testing.T) {
 // The initial members are recorded in one entry. If a leader failed after recording only one member, the next leader
 // would remove the other members.
 func TestTheFirstMembersAreNotedAtOnce(t *testing.T) {
-	s, _ := sole(t)
+	s, _ := reconciledSoleMember(t)
 	require.EqualValues(t, 1, s.entries.Load())
 	require.Len(t, s.currentView().Names, 1)
 
@@ -63,15 +63,15 @@ func TestTheFirstMembersAreNotedAtOnce(t *testing.T) {
 // A node moves, and an operator removes it before the leader has recorded the new address. Recording the address must
 // not add the node again.
 func TestARemovedNodeThatHasMovedStaysRemoved(t *testing.T) {
-	s, leads := sole(t)
+	s, leads := reconciledSoleMember(t)
 	old := links.Member{Name: "b", Address: "nowhere:2"}
 	moved := links.Member{Name: "b", Address: "nowhere:3"}
-	v := View{named: true, Wanted: []links.Member{old}, peers: []links.Peer{{Member: moved}}}
-	require.ErrorIs(t, v.noteMoves(t.Context(), leads), storage.ErrMoved)
+	v := View{membersRecorded: true, Wanted: []links.Member{old}, peers: []links.Peer{{Member: moved}}}
+	require.ErrorIs(t, v.recordAddressChanges(t.Context(), leads), storage.ErrMoved)
 	wish, now := s.WishMember("b", old.Address)
 	require.Empty(t, now)
 	require.NoError(t, leads.SwapNote(t.Context(), now, wish))
-	require.NoError(t, v.noteMoves(t.Context(), leads))
+	require.NoError(t, v.recordAddressChanges(t.Context(), leads))
 	_, now = s.WishMember("b", "")
 	require.Equal(t, moved.Address, now)
 }
@@ -79,7 +79,7 @@ func TestARemovedNodeThatHasMovedStaysRemoved(t *testing.T) {
 // The node that an operator has requested as the leader may fail before it takes over. The current leader must then
 // keep working.
 func TestALeadThatNobodyTakesKeepsNothingUp(t *testing.T) {
-	s, leads := sole(t)
+	s, leads := reconciledSoleMember(t)
 	member, _ := s.WishMember("b", "nowhere:2")
 	leader, _ := s.WishLeader("b")
 	require.NoError(t, leads.Apply(t.Context(), &storage.Batch{Notes: []storage.Note{member, leader}}))
@@ -182,9 +182,9 @@ func TestTheNextChangeOfMembers(t *testing.T) {
 // The leader works on a copy of the view while Members reads the original. A concurrent write to their shared map would
 // crash the process.
 func TestNewNamesStayOutOfCopiesOfAView(t *testing.T) {
-	shared := View{named: true, Names: map[uint64]string{1: "a"}, peers: []links.Peer{{Member: links.Member{Name: "b"}, ID: 2}}}
+	shared := View{membersRecorded: true, Names: map[uint64]string{1: "a"}, peers: []links.Peer{{Member: links.Member{Name: "b"}, ID: 2}}}
 	own := shared
-	require.Equal(t, []storage.Note{{Kind: noteDirectory, Key: idText(2), Value: "b"}}, own.missingNotes("cluster"))
+	require.Equal(t, []storage.Note{{Kind: noteDirectory, Key: formatRaftID(2), Value: "b"}}, own.missingNotes("cluster"))
 	require.Equal(t, map[uint64]string{1: "a", 2: "b"}, own.Names)
 	require.Equal(t, map[uint64]string{1: "a"}, shared.Names)
 }

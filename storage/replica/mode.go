@@ -59,8 +59,8 @@ func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
 		}
 
 		s.pause(20 * time.Millisecond) // s.leadership may still hold the leadership that was just lost
-		if _, e := s.Lead(ctx); e != nil {
-			return errors.Join(err, e)
+		if _, leadErr := s.Lead(ctx); leadErr != nil {
+			return errors.Join(err, leadErr)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (s *Store) Away() map[string]error {
 
 // Returned returns a channel that is closed when the copying node has announced that the copy is done. A node in Lend
 // mode may then exit.
-func (s *Store) Returned() <-chan struct{} { return s.done }
+func (s *Store) Returned() <-chan struct{} { return s.copyDone }
 
 // Return notifies the nodes in Lend mode that the copy is done. The error lists the nodes that could not be notified.
 // These must be stopped by hand, and so must a node that has not yet announced its Lend mode to this node.
@@ -87,8 +87,8 @@ func (s *Store) Return() (err error) {
 		if p.Duty != Lend {
 			continue
 		}
-		if e := s.notifyCopyDone(p.Member); e != nil {
-			err = errors.Join(err, fmt.Errorf("node %s: %w", p.Name, e))
+		if notifyErr := s.notifyCopyDone(p.Member); notifyErr != nil {
+			err = errors.Join(err, fmt.Errorf("node %s: %w", p.Name, notifyErr))
 		}
 	}
 	return err
@@ -97,14 +97,14 @@ func (s *Store) Return() (err error) {
 // notifyCopyDone notifies one node that the copy is done. It retries for up to 10 seconds, because on a busy machine
 // the connection may be closed before the message is read.
 func (s *Store) notifyCopyDone(m Member) error {
-	const patience = 10 * time.Second
+	const retryFor = 10 * time.Second
 	began := time.Now()
 	for {
 		_, err := s.links.Ask(context.Background(), m, links.Copied)
 		if err == nil {
 			return nil
 		}
-		if time.Since(began) > patience || !s.pause(s.config.Cluster.ElectionTimeout/4) {
+		if time.Since(began) > retryFor || !s.pause(s.config.Cluster.ElectionTimeout/4) {
 			return err
 		}
 	}
@@ -116,22 +116,22 @@ func (s *Store) notifyCopyDone(m Member) error {
 // If a different process responds under this node's name, the other nodes treat that process as the node. Two processes
 // would then vote and lead as one node, so detectDuplicateNode fails this store.
 func (s *Store) detectDuplicateNode() {
-	const patience, longestPause = 10 * time.Second, 5 * time.Second
+	const warnAfter, maxBackoff = 10 * time.Second, 5 * time.Second
 	self := s.config.Cluster.self()
 	began := time.Now()
-	told := false
-	for attempt := 0; s.pause(backoff.Delay(attempt, 50*time.Millisecond, longestPause)); attempt++ {
-		theirs, err := s.links.Ask(context.Background(), self, s.config.Cluster.Duty)
+	warned := false
+	for attempt := 0; s.pause(backoff.Delay(attempt, 50*time.Millisecond, maxBackoff)); attempt++ {
+		reply, err := s.links.Ask(context.Background(), self, s.config.Cluster.Duty)
 		switch {
-		case s.links.Itself(&theirs):
+		case s.links.Itself(&reply):
 			return
-		case theirs.Name == self.Name && theirs.Cluster == s.config.Cluster.Name:
+		case reply.Name == self.Name && reply.Cluster == s.config.Cluster.Name:
 			s.fail(fmt.Errorf("another process is node %s of cluster %s as well, and answers at its address %s: stop one of the two, or give this one the name of its own (cluster.node)",
 				self.Name, s.config.Cluster.Name, self.Address))
 			return
 		}
-		if !told && time.Since(began) > patience {
-			told = true
+		if !warned && time.Since(began) > warnAfter {
+			warned = true
 			s.config.Logger.Warn("this node does not reach itself at its address in the list of nodes; the others may not either: compare cluster.nodes and listen",
 				"node", self.Name, "address", self.Address, "reason", err)
 		}

@@ -111,7 +111,7 @@ func TestRecoveryFromOneNode(t *testing.T) {
 	}
 	requireTransactions(t, c, 1)
 	apply(t, c, 100)
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	require.Equal(t, lost[0], c[0].get().Identity().NodeID)
 	require.NotEqual(t, lost[1], c[1].get().Identity().NodeID, "two that had nothing yet could have elected one of them")
 	for _, n := range c {
@@ -130,13 +130,13 @@ func TestNothingIsRecoveredWhileAMajorityHasItsLogs(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "a", "b", "c")
 	apply(t, c, 1)
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	lost := c[0].get().Identity().NodeID
 	c[0].stop()
 	c[0].dir = t.TempDir()
 	c[0].recovers = true
 	c[0].start(c.members()...)
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	require.NotEqual(t, lost, c[0].get().Identity().NodeID)
 }
 
@@ -171,7 +171,7 @@ func TestOneServerBecomesACluster(t *testing.T) {
 	for _, n := range c {
 		n.start(c.members()...)
 	}
-	c.votes(t, 3)
+	c.awaitVoters(t, 3)
 	now := c[0].get().Identity()
 	require.Equal(t, []any{id.NodeID, id.WorkerID, id.Epoch + 1, "a"}, []any{now.NodeID, now.WorkerID, now.Epoch, now.Node})
 	apply(t, c, 100)
@@ -217,12 +217,12 @@ func TestOneServerBecomesACluster(t *testing.T) {
 }
 
 // logWatcher is a log destination that records whether text has been written to it.
-type hearing struct {
+type logWatcher struct {
 	text  string
 	heard atomic.Bool
 }
 
-func (h *hearing) Write(line []byte) (int, error) {
+func (h *logWatcher) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte(h.text)) {
 		h.heard.Store(true)
 	}
@@ -233,7 +233,7 @@ func (h *hearing) Write(line []byte) (int, error) {
 func TestALeaderWithoutDiskSpaceIsReplaced(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
-	passed := &hearing{text: `reason="the disk of this node is nearly full"`}
+	passed := &logWatcher{text: `reason="the disk of this node is nearly full"`}
 	c[0].reserve = math.MaxInt64
 	c[0].log = passed
 	for _, n := range c {
@@ -264,7 +264,7 @@ func TestANodeThatNobodyHasAddedIsOutside(t *testing.T) {
 	require.True(t, c[1].get().Outside())
 	eventually(t, "it is refused", func() bool { return errors.Is(c[1].get().Away()["a"], links.ErrRefused) })
 	require.True(t, c[1].get().Outside())
-	c[:1].wish(t, c[1].Name, c[1].Address)
+	c[:1].requestMember(t, c[1].Name, c[1].Address)
 	eventually(t, "it takes part", func() bool { return !c[1].get().Outside() })
 }
 

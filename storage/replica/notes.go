@@ -16,8 +16,8 @@ func (l *Leadership) Notes(ctx context.Context, kind string) ([]storage.Note, er
 
 // SwapNote writes n if the note's current value is old. It has the semantics of SwapNote in storage.Movable.
 func (l *Leadership) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	now := func() (string, error) { return l.machine.state.Note(n.Kind, n.Key), l.Check() }
-	return l.machine.swaps.Swap(ctx, old, n, now, l.Submit)
+	currentValue := func() (string, error) { return l.machine.state.Note(n.Kind, n.Key), l.Check() }
+	return l.machine.swaps.Swap(ctx, old, n, currentValue, l.Submit)
 }
 
 // localReads lists the methods of Store that any node serves from its applied state, even if it is not the leader.
@@ -42,9 +42,9 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 
 // SwapNote implements storage.Movable.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	leads, err := s.currentLeadership()
+	leadership, err := s.currentLeadership()
 	if err != nil {
 		return err
 	}
-	return leads.SwapNote(ctx, old, n)
+	return leadership.SwapNote(ctx, old, n)
 }

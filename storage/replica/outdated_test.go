@@ -16,14 +16,14 @@ func afterReplacement(t *testing.T) (cluster, []links.Member) {
 	old := newCluster(t, "a", "b", "c")
 	d := newNode(t, "d")
 	apply(t, old, 1)
-	old.votes(t, 3)
+	old.awaitVoters(t, 3)
 	all := append(old[:3:3], d)
 	d.start(all.members()...)
-	all.wish(t, "d", d.Address)
-	all.votes(t, 4)
+	all.requestMember(t, "d", d.Address)
+	all.awaitVoters(t, 4)
 	all.remove(t, "a")
 	all[0].stop()
-	all[1:].votes(t, 3)
+	all[1:].awaitVoters(t, 3)
 	return all[1:], old.members()
 }
 

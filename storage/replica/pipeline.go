@@ -2,14 +2,14 @@ package replica
 
 import "sync/atomic"
 
-// pipelineFrom is the number of batches from which an entry is worth applying on another goroutine.
-const pipelineFrom = 64
+// pipelineMinBatches is the number of batches from which an entry is worth applying on another goroutine.
+const pipelineMinBatches = 64
 
 // ApplyInBackground enables pipelining on the leader: an entry with at least minBatches batches is applied in the
 // background, while the loop writes the next entry. The work is passed to spawn, which may run it at any time and in
 // any order.
-func (m *Machine) ApplyInBackground(from int, spawn func(func())) {
-	m.backgroundFrom = from
+func (m *Machine) ApplyInBackground(minBatches int, spawn func(func())) {
+	m.backgroundMinBatches = minBatches
 	m.spawn = spawn
 }
 
@@ -18,7 +18,7 @@ func onGoroutine(f func()) { go f() }
 // applyFlight applies a committed proposal, and schedules its callbacks. Entries are always applied in log order, so a
 // small entry also goes to the background if an earlier entry is still being applied there.
 func (m *Machine) applyFlight(index uint64, f *Flight) {
-	if m.spawn == nil || len(f.batches) < m.backgroundFrom && m.allApplied() {
+	if m.spawn == nil || len(f.batches) < m.backgroundMinBatches && m.allApplied() {
 		m.applyAndLand(index, f)
 		return
 	}

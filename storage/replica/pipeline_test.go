@@ -31,12 +31,12 @@ func TestWhatFollowsALargeEntryWaitsForIt(t *testing.T) {
 				host := stalledHost{landed: make(chan *Flight)}
 				m := NewMachine(host)
 				var batches []*storage.Batch
-				for i := range pipelineFrom + 1 {
+				for i := range pipelineMinBatches + 1 {
 					batches = append(batches, &storage.Batch{Notes: []storage.Note{{Kind: "test", Value: strconv.Itoa(i)}}})
 				}
-				large := &Flight{batches: batches[:pipelineFrom]}
-				small := &Flight{batches: batches[pipelineFrom:]}
-				m.ApplyInBackground(pipelineFrom, onGoroutine)
+				large := &Flight{batches: batches[:pipelineMinBatches]}
+				small := &Flight{batches: batches[pipelineMinBatches:]}
+				m.ApplyInBackground(pipelineMinBatches, onGoroutine)
 				m.pending = []*Flight{large, small}
 				m.Commit([]quorum.Committed{{Index: 1}, {Index: 2}})
 
@@ -49,7 +49,7 @@ func TestWhatFollowsALargeEntryWaitsForIt(t *testing.T) {
 				require.EqualValues(t, 1, m.applied.Load())
 				require.Same(t, large, <-host.landed)
 				require.Same(t, small, <-host.landed)
-				require.Equal(t, strconv.Itoa(pipelineFrom), <-seen)
+				require.Equal(t, strconv.Itoa(pipelineMinBatches), <-seen)
 			})
 		})
 	}

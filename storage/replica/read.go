@@ -57,7 +57,7 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 		return nil, wrap("read the form of the data directory", err)
 	}
 	if form := string(format); form != formatText && form != format1.Text {
-		return nil, unusable(dir, format)
+		return nil, formatError(dir, format)
 	}
 	lock, err := lockForReading(dir)
 	if err != nil {
@@ -86,7 +86,7 @@ func lockForReading(dir string) (*directory, error) {
 	}
 	if err := disk.TryLockShared(file); err != nil {
 		defer file.Close()
-		return nil, inUse(dir, file, err)
+		return nil, lockError(dir, file, err)
 	}
 	return &directory{path: dir, lock: file}, nil
 }
@@ -96,14 +96,14 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	var identityErr error
 	f.Identity, identityErr = readIdentity(filepath.Join(dir, identityFile))
 
-	base, at, damage := readNewest(filepath.Join(dir, snapshotsDir), 0, f.State.Restore)
-	if damage != nil { // fall back to the previous snapshot: the log may have all entries since then
+	base, at, snapshotErr := readNewestSnapshot(filepath.Join(dir, snapshotsDir), 0, f.State.Restore)
+	if snapshotErr != nil { // fall back to the previous snapshot: the log may have all entries since then
 		var err error
 		f.State = memory.New()
-		base, at, err = readNewest(filepath.Join(dir, snapshotsDir), 1, f.State.Restore)
+		base, at, err = readNewestSnapshot(filepath.Join(dir, snapshotsDir), 1, f.State.Restore)
 		if err != nil {
 			f.State = memory.New()
-			return damage
+			return snapshotErr
 		}
 	}
 	f.Last = base.Index
@@ -118,8 +118,8 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	if logErr == nil {
 		// Check that the log continues where the snapshot ends.
 		if logBase := log.Base(); logBase.Index > max(base.Index, quorum.Beginning) {
-			if damage != nil {
-				return damage
+			if snapshotErr != nil {
+				return snapshotErr
 			}
 			return fmt.Errorf("%w: the log begins with entry %d, and the newest snapshot ends with %d", ErrDamaged, logBase.Index+1, base.Index)
 		}
@@ -128,24 +128,24 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 		}
 	}
 
-	if err := f.apply(ctx, log, base, progress); err != nil {
+	if err := f.replayLog(ctx, log, base, progress); err != nil {
 		return err
 	}
 	if logErr != nil {
 		if last := log.Beyond(); last.Index > 0 {
 			f.LostTo = last.Index
 			batches, _ := batchesOf(&last) // if decoding fails, LostAt stays unknown
-			f.LostAt = latestOf(batches, time.Time{})
+			f.LostAt = latestTime(batches, time.Time{})
 		}
 		return logErr
 	}
 	f.Torn = log.Torn
 	f.Complete = true
-	return errors.Join(damage, identityErr)
+	return errors.Join(snapshotErr, identityErr)
 }
 
-// apply applies the entries after the snapshot base to f.State, as a server does at startup.
-func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Base, progress func(done, total int64)) error {
+// replayLog applies the entries after the snapshot base to f.State, as a server does at startup.
+func (f *Found) replayLog(ctx context.Context, log *journal.Looked, base journal.Base, progress func(done, total int64)) error {
 	term, err := log.Term(base.Index)
 	logHasBase := err == nil && term == base.Term
 	if base.Index > 0 && !logHasBase {
@@ -170,7 +170,7 @@ func (f *Found) apply(ctx context.Context, log *journal.Looked, base journal.Bas
 			}
 			f.State.ApplyAll(batches, make([]error, len(batches)))
 			f.Last = e.Index
-			f.LastAt = latestOf(batches, f.LastAt)
+			f.LastAt = latestTime(batches, f.LastAt)
 		}
 		next += uint64(len(entries))
 		progress(total*int64(next-first)/int64(last+1-first), total) // estimate the bytes from the share of entries
@@ -186,8 +186,8 @@ func batchesOf(e *raftpb.Entry) ([]*storage.Batch, error) {
 	return Batches(e, nil)
 }
 
-// latestOf returns the latest timestamp among batches, or t if t is later.
-func latestOf(batches []*storage.Batch, t time.Time) time.Time {
+// latestTime returns the latest timestamp among batches, or t if t is later.
+func latestTime(batches []*storage.Batch, t time.Time) time.Time {
 	for _, b := range batches {
 		if at := time.UnixMilli(b.At); b.At > 0 && at.After(t) {
 			t = at

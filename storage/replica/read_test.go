@@ -17,8 +17,8 @@ import (
 func TestRead(t *testing.T) {
 	for name, snapshot := range map[string]bool{"log": false, "snapshot and log": true} {
 		t.Run(name, func(t *testing.T) {
-			dir := written(t, 300, snapshot)
-			s := open(t, small(dir))
+			dir := populatedDir(t, 300, snapshot)
+			s := open(t, smallConfig(dir))
 			require.NoError(t, s.Apply(t.Context(), register(7, 1, 1000)))
 			want := liveIn(t, s)
 			require.NoError(t, s.Close())
@@ -50,7 +50,7 @@ func TestRead(t *testing.T) {
 }
 
 func TestReadFindsAnInterruptedAppend(t *testing.T) {
-	dir := written(t, 5, false)
+	dir := populatedDir(t, 5, false)
 	path := onlyFile(t, dir, logDir, "*")
 	content, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestReadFindsAnInterruptedAppend(t *testing.T) {
 
 func TestReadRefusesADirectoryInUse(t *testing.T) {
 	dir := t.TempDir()
-	s := open(t, small(dir))
+	s := open(t, smallConfig(dir))
 	_, err := Read(t.Context(), dir, nil)
 	require.ErrorIs(t, err, ErrInUse)
 	require.NoError(t, s.Close())
@@ -76,7 +76,7 @@ func TestReadRefusesADirectoryInUse(t *testing.T) {
 	require.NoError(t, err)
 	_, err = Read(t.Context(), dir, nil)
 	require.NoError(t, err, "several may read")
-	_, err = Open(small(dir))
+	_, err = Open(smallConfig(dir))
 	require.ErrorIs(t, err, ErrInUse, "a server may not start meanwhile")
 	require.NoError(t, lock.close())
 
@@ -91,8 +91,8 @@ func TestReadRefusesADirectoryInUse(t *testing.T) {
 // Read returns the data before the damage, and reports how much is lost.
 func TestReadOfADamagedDirectory(t *testing.T) {
 	t.Run("log", func(t *testing.T) {
-		dir := written(t, 300, false)
-		flip(t, onlyFileWith(t, xid.New("127.0.0.1:8091", 150), dir, logDir, "*"), xid.New("127.0.0.1:8091", 150))
+		dir := populatedDir(t, 300, false)
+		flipBit(t, onlyFileWith(t, xid.New("127.0.0.1:8091", 150), dir, logDir, "*"), xid.New("127.0.0.1:8091", 150))
 		found, err := Read(t.Context(), dir, nil)
 		require.ErrorIs(t, err, ErrDamaged)
 		require.ErrorContains(t, err, "offset ")
@@ -102,8 +102,8 @@ func TestReadOfADamagedDirectory(t *testing.T) {
 		require.False(t, found.Complete)
 	})
 	t.Run("snapshot", func(t *testing.T) {
-		dir := written(t, 9, true)
-		flip(t, onlyFile(t, dir, snapshotsDir, "*"), xid.New("127.0.0.1:8091", 5))
+		dir := populatedDir(t, 9, true)
+		flipBit(t, onlyFile(t, dir, snapshotsDir, "*"), xid.New("127.0.0.1:8091", 5))
 		found, err := Read(t.Context(), dir, nil)
 		require.ErrorIs(t, err, ErrDamaged)
 		require.ErrorContains(t, err, "snapshot ")
@@ -111,16 +111,16 @@ func TestReadOfADamagedDirectory(t *testing.T) {
 		require.Len(t, liveIn(t, found.State), 9)
 	})
 	t.Run("all snapshots", func(t *testing.T) {
-		dir := written(t, 9, true)
-		s := open(t, small(dir))
+		dir := populatedDir(t, 9, true)
+		s := open(t, smallConfig(dir))
 		require.NoError(t, s.Apply(t.Context(), begin(10)))
 		takeSnapshot(t, s)
 		require.NoError(t, s.Close())
 		names, err := listSnapshots(s.snapshotDir())
 		require.NoError(t, err)
-		require.Len(t, names, kept)
+		require.Len(t, names, keptSnapshots)
 		for _, name := range names {
-			flip(t, filepath.Join(s.snapshotDir(), name), xid.New("127.0.0.1:8091", 5))
+			flipBit(t, filepath.Join(s.snapshotDir(), name), xid.New("127.0.0.1:8091", 5))
 		}
 		found, err := Read(t.Context(), dir, nil)
 		require.ErrorContains(t, err, names[0])
@@ -128,7 +128,7 @@ func TestReadOfADamagedDirectory(t *testing.T) {
 		require.Empty(t, liveIn(t, found.State))
 	})
 	t.Run("identity", func(t *testing.T) {
-		dir := written(t, 9, true)
+		dir := populatedDir(t, 9, true)
 		require.NoError(t, os.Remove(filepath.Join(dir, identityFile)))
 		found, err := Read(t.Context(), dir, nil)
 		require.ErrorIs(t, err, ErrDamaged)
@@ -138,7 +138,7 @@ func TestReadOfADamagedDirectory(t *testing.T) {
 	t.Run("called off", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		_, err := Read(ctx, written(t, 9, false), nil)
+		_, err := Read(ctx, populatedDir(t, 9, false), nil)
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, ErrDamaged)
 	})

@@ -10,11 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// errRecovers refuses connections from other nodes until this recovering node knows which Raft id it will use.
-var errRecovers = errors.New("this node asks as whom it is to vote, as its disk was lost")
+// errRecovering refuses connections from other nodes until this recovering node knows which Raft id it will use.
+var errRecovering = errors.New("this node asks as whom it is to vote, as its disk was lost")
 
 // Voters implements links.Node.
-func (p *peer) Voters() map[string]uint64 {
+func (p *linksAdapter) Voters() map[string]uint64 {
 	voters := map[string]uint64{}
 	v := (*Store)(p).currentView()
 	for _, id := range v.Now.Voters {
@@ -25,7 +25,7 @@ func (p *peer) Voters() map[string]uint64 {
 	return voters
 }
 
-// recover performs disaster recovery (Cluster.Recover) on a node that has lost its disk. It asks the other nodes for
+// recoverLostDisk performs disaster recovery (Cluster.Recover) on a node that has lost its disk. It asks the other nodes for
 // the Raft id of its lost directory, and adopts that id and its vote. A node that still has its log can then be
 // elected, although a majority has lost their logs.
 //
@@ -33,38 +33,38 @@ func (p *peer) Voters() map[string]uint64 {
 //   - If a majority still has its logs, this node joins as a new node, like any node that has lost its disk.
 //   - Only as many nodes adopt a lost vote as are needed to complete a majority. Otherwise the nodes with empty logs
 //     could elect a leader among themselves, without the node that still has its log.
-func (s *Store) recover() error {
+func (s *Store) recoverLostDisk() error {
 	began := time.Now()
 	self := s.config.Cluster.Self
-	leaderless := began // the last time at which no node reported a leader
-	told := false
+	lastLeaderless := began // the last time at which no node reported a leader
+	logged := false
 	for {
-		survivors, before, all := s.survivors()
-		theirs, lacks := majority(survivors)
+		survivors, recoveringAhead, allResponded := s.querySurvivors()
+		source, missing := missingVotes(survivors)
 
 		// A leader proves that a majority exists, even if this node cannot reach that majority. But the leader must
 		// last long enough that it cannot still be relying on the lost directories.
-		led := slices.ContainsFunc(survivors, func(h links.Hello) bool { return h.HasLeader })
-		if !led {
-			leaderless = time.Now()
+		leaderReported := slices.ContainsFunc(survivors, func(h links.Hello) bool { return h.HasLeader })
+		if !leaderReported {
+			lastLeaderless = time.Now()
 		}
-		leaderProvesMajority := led && theirs.Log != "" && time.Since(leaderless) > leaderProofTimeouts*s.config.Cluster.ElectionTimeout
-		if lacks <= 0 || leaderProvesMajority {
+		leaderProvesMajority := leaderReported && source.Log != "" && time.Since(lastLeaderless) > leaderProofTimeouts*s.config.Cluster.ElectionTimeout
+		if missing <= 0 || leaderProvesMajority {
 			s.config.Logger.Warn("this node does not recover, as a majority of the cluster has its logs: it gets the log as a new node, and then its vote; omit --cluster-recover", "node", self)
-			return s.dir.join(theirs.Log) // join as a new node
+			return s.dir.join(source.Log) // join as a new node
 		}
 
-		votersKnown := len(theirs.Voters) > 0
-		if !led && votersKnown && itsTurn(lacks, before, all, time.Since(began)) {
-			id := theirs.Voters[self]
+		votersKnown := len(source.Voters) > 0
+		if !leaderReported && votersKnown && shouldAdoptVote(missing, recoveringAhead, allResponded, time.Since(began)) {
+			id := source.Voters[self]
 			if id == 0 {
-				return s.dir.join(theirs.Log) // this node had no vote, so it joins as a new node
+				return s.dir.join(source.Log) // this node had no vote, so it joins as a new node
 			}
-			return s.replace(id, &theirs)
+			return s.adoptLostVote(id, &source)
 		}
 
-		if !told {
-			told = true
+		if !logged {
+			logged = true
 			s.config.Logger.Info("this node is recovering: it waits for a node that has the cluster's log, and for a while for the nodes that do not answer, as they may have it, too",
 				"node", self, "at most", recoveryTimeout)
 		}
@@ -83,8 +83,8 @@ const leaderProofTimeouts = 8
 
 // hearsLeader reports whether this node leads, or has just heard from a leader.
 func (s *Store) hearsLeader() bool {
-	heard := time.Duration(s.heard.Load())
-	return s.leads.Load() != nil || heard > 0 && clock()-heard < s.config.Cluster.ElectionTimeout
+	heard := time.Duration(s.lastLeaderContact.Load())
+	return s.leadership.Load() != nil || heard > 0 && clock()-heard < s.config.Cluster.ElectionTimeout
 }
 
 // recoveryTimeout is how long a recovering node waits for nodes that do not respond. They may still have their logs,
@@ -97,15 +97,15 @@ const recoveryTimeout = 2 * time.Minute
 // The recovering nodes whose names sort first supply the missing votes. For example, if one vote is missing and nodes a
 // and b are recovering, only a adopts its vote. Unless all nodes have responded, the node first waits for
 // recoveryTimeout, because a silent node may still have its log.
-func itsTurn(lacks, before int, all bool, waited time.Duration) bool {
-	return before < lacks && (all || waited > recoveryTimeout)
+func shouldAdoptVote(missing, recoveringAhead int, allResponded bool, waited time.Duration) bool {
+	return recoveringAhead < missing && (allResponded || waited > recoveryTimeout)
 }
 
 // querySurvivors queries the configured nodes and the nodes that have connected to this node. Its results are:
 //   - withLog: the responses of the nodes that still have the log, the most up-to-date first
 //   - recoveringAhead: the number of other recovering nodes whose names sort before this node's name
 //   - allResponded: whether every node has responded, including each voter that a response lists
-func (s *Store) survivors() (with []links.Hello, before int, all bool) {
+func (s *Store) querySurvivors() (withLog []links.Hello, recoveringAhead int, allResponded bool) {
 	var nodes []Member
 	for _, p := range s.links.Peers() {
 		nodes = append(nodes, p.Member)
@@ -116,33 +116,33 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 		}
 	}
 
-	answered := map[string]bool{s.config.Cluster.Self: true}
+	responded := map[string]bool{s.config.Cluster.Self: true}
 	for _, m := range nodes {
-		if answered[m.Name] {
+		if responded[m.Name] {
 			continue // the node has already responded at another address
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
-		theirs, err := s.links.Ask(ctx, m, s.config.Cluster.Duty)
+		reply, err := s.links.Ask(ctx, m, s.config.Cluster.Duty)
 		cancel()
-		recovers := theirs.Refused == errRecovers.Error()
-		if recovers && m.Name < s.config.Cluster.Self {
-			before++
+		isRecovering := reply.Refused == errRecovering.Error()
+		if isRecovering && m.Name < s.config.Cluster.Self {
+			recoveringAhead++
 		}
-		refusedWithoutLog := errors.Is(err, links.ErrRefused) && theirs.Log == ""
-		answered[m.Name] = err == nil || recovers || refusedWithoutLog
-		if err == nil && theirs.Log != "" {
-			with = append(with, theirs)
+		refusedWithoutLog := errors.Is(err, links.ErrRefused) && reply.Log == ""
+		responded[m.Name] = err == nil || isRecovering || refusedWithoutLog
+		if err == nil && reply.Log != "" {
+			withLog = append(withLog, reply)
 		}
 	}
 
-	all = !slices.ContainsFunc(nodes, func(m Member) bool { return !answered[m.Name] })
-	for _, h := range with {
+	allResponded = !slices.ContainsFunc(nodes, func(m Member) bool { return !responded[m.Name] })
+	for _, h := range withLog {
 		for name := range h.Voters {
-			all = all && answered[name]
+			allResponded = allResponded && responded[name]
 		}
 	}
-	slices.SortStableFunc(with, func(a, b links.Hello) int { return cmp.Compare(b.Applied, a.Applied) })
-	return with, before, all
+	slices.SortStableFunc(withLog, func(a, b links.Hello) int { return cmp.Compare(b.Applied, a.Applied) })
+	return withLog, recoveringAhead, allResponded
 }
 
 // missingVotes computes how many votes the given surviving nodes lack to form a majority. It uses the first response
@@ -150,26 +150,26 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 //
 // If no response lists the voters, source is zero and missing is 1. That can happen because a node joins the log before
 // it receives the notes that map the voters' ids to names.
-func majority(nodes []links.Hello) (says links.Hello, lacks int) {
+func missingVotes(nodes []links.Hello) (source links.Hello, missing int) {
 	i := slices.IndexFunc(nodes, func(n links.Hello) bool { return len(n.Voters) > 0 })
 	if i < 0 {
-		return says, 1
+		return source, 1
 	}
-	says = nodes[i]
-	lacks = len(says.Voters)/2 + 1
+	source = nodes[i]
+	missing = len(source.Voters)/2 + 1
 	for _, n := range nodes {
-		if says.Voters[n.Name] == n.ID {
-			lacks--
+		if source.Voters[n.Name] == n.ID {
+			missing--
 		}
 	}
-	return says, lacks
+	return source, missing
 }
 
-// replace makes this node adopt id, the Raft id of its lost directory, and join the survivor's log.
-func (s *Store) replace(id uint64, survivor *links.Hello) error {
+// adoptLostVote makes this node adopt id, the Raft id of its lost directory, and join the survivor's log.
+func (s *Store) adoptLostVote(id uint64, survivor *links.Hello) error {
 	s.config.Logger.Warn("this node votes in the place of its lost directory; entries that were only on lost disks are lost", "node", s.config.Cluster.Self, "of", survivor.Name)
-	err := s.dir.change(func(mine *Identity) error {
-		mine.NodeID = idText(id)
+	err := s.dir.updateIdentity(func(mine *Identity) error {
+		mine.NodeID = formatRaftID(id)
 		mine.Log = survivor.Log
 		return nil
 	})

@@ -29,7 +29,7 @@ func TestWhoIsAMajority(t *testing.T) {
 		{"two, of which one has a new directory", []links.Hello{answer("b", 12, nil), answer("c", 3, three)}, "c", 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			says, lacks := majority(test.nodes)
+			says, lacks := missingVotes(test.nodes)
 			require.Equal(t, test.says, says.Name)
 			require.Equal(t, test.lacks, lacks)
 		})
@@ -40,8 +40,8 @@ func TestWhoIsAMajority(t *testing.T) {
 // adopt their lost votes. If the third node did too, the three empty nodes could elect a leader among themselves.
 func TestNoMoreTakeAVoteThanLack(t *testing.T) {
 	for before, takes := range []bool{true, true, false} {
-		require.False(t, itsTurn(2, before, false, time.Second), "the silent one may have its log")
-		require.Equal(t, takes, itsTurn(2, before, false, time.Hour))
-		require.Equal(t, takes, itsTurn(2, before, true, 0))
+		require.False(t, shouldAdoptVote(2, before, false, time.Second), "the silent one may have its log")
+		require.Equal(t, takes, shouldAdoptVote(2, before, false, time.Hour))
+		require.Equal(t, takes, shouldAdoptVote(2, before, true, 0))
 	}
 }

@@ -33,53 +33,53 @@ type Saved struct {
 	in   *bufio.Reader // positioned at the state, after the header
 	sum  hash.Hash64   // checksum of all bytes read so far
 	// onClose is called by Close, and allows the store to delete the file.
-	closed func()
+	onClose func()
 }
 
 // Save returns a snapshot of the store's current state, for a backup. Unless the newest snapshot is already current, it
 // writes a new snapshot, just as the store does periodically. Batches continue to be applied meanwhile. On a follower,
 // the snapshot contains the entries that the node has applied.
 func (s *Store) Save() (*Saved, error) {
-	if s.disk.Low() {
+	if s.diskReserve.Low() {
 		return nil, fmt.Errorf("%w: it has no room for the snapshot that a backup is made from; make room, or ask another node", storage.ErrFull)
 	}
-	nothing := fmt.Errorf("%w: this node has nothing yet", storage.ErrUnavailable)
+	errNoState := fmt.Errorf("%w: this node has nothing yet", storage.ErrUnavailable)
 	if s.Identity().Log == "" { // without a log, the Raft loop may not be running to handle the call
-		return nil, nothing
+		return nil, errNoState
 	}
 
 	// Wait for a snapshot that covers wantIndex, the applied index at the time of the call. A snapshot that is already
 	// being written may end earlier, so this can take more than one iteration.
-	var want uint64
+	var wantIndex uint64
 	for {
 		var newest journal.Base
-		var w *pendingSnapshot
+		var inProgress *pendingSnapshot
 		err := s.callInLoop(context.Background(), func(n *quorum.Node) error {
-			if want == 0 {
-				want = n.Applied().Index
+			if wantIndex == 0 {
+				wantIndex = n.Applied().Index
 			}
-			if s.writing == nil && n.Snapshot().Index < want {
-				s.snapshot(n.Applied())
+			if s.snapshotInProgress == nil && n.Snapshot().Index < wantIndex {
+				s.startSnapshot(n.Applied())
 			}
 			newest = n.Snapshot()
-			w = s.writing
+			inProgress = s.snapshotInProgress
 			return nil
 		})
 		switch {
 		case err != nil:
 			return nil, err
-		case want == 0:
-			return nil, nothing
-		case newest.Index >= want:
+		case wantIndex == 0:
+			return nil, errNoState
+		case newest.Index >= wantIndex:
 			return s.openSnapshot(newest)
 		}
 		select {
-		case <-w.done:
-		case <-s.ended:
-			return nil, s.notLeading()
+		case <-inProgress.done:
+		case <-s.loopEnded:
+			return nil, s.unavailableError()
 		}
-		if disk.IsFull(w.err) {
-			return nil, fmt.Errorf("%w: it has no room for a snapshot: %w", storage.ErrFull, w.err)
+		if disk.IsFull(inProgress.err) {
+			return nil, fmt.Errorf("%w: it has no room for a snapshot: %w", storage.ErrFull, inProgress.err)
 		}
 	}
 }
@@ -92,7 +92,7 @@ func (s *Store) openSnapshot(base journal.Base) (*Saved, error) {
 }
 
 // Content implements links.Node.
-func (p *peer) Content(m *raftpb.Snapshot) (io.ReadCloser, error) {
+func (p *linksAdapter) Content(m *raftpb.Snapshot) (io.ReadCloser, error) {
 	f, err := (*Store)(p).openSnapshot(baseOf(m))
 	if err != nil {
 		return nil, err
@@ -106,29 +106,29 @@ func (p *peer) Content(m *raftpb.Snapshot) (io.ReadCloser, error) {
 
 // openSnapshot opens a snapshot file and reads its header. onClose is called when the result is closed, or if opening
 // fails.
-func openSnapshot(path string, closed func()) (*Saved, error) {
+func openSnapshot(path string, onClose func()) (*Saved, error) {
 	file, err := os.Open(path)
 	if err != nil {
-		closed()
+		onClose()
 		return nil, err
 	}
-	f := &Saved{file: file, sum: crc64.New(crc64.MakeTable(crc64.ECMA)), closed: closed}
-	if err := f.head(); err != nil {
-		return nil, errors.Join(f.damaged(err), f.Close())
+	f := &Saved{file: file, sum: crc64.New(crc64.MakeTable(crc64.ECMA)), onClose: onClose}
+	if err := f.readHeader(); err != nil {
+		return nil, errors.Join(f.damageError(err), f.Close())
 	}
 	return f, nil
 }
 
-func (f *Saved) damaged(why error) error {
-	return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, filepath.Base(f.file.Name()), why)
+func (f *Saved) damageError(cause error) error {
+	return fmt.Errorf("%w: snapshot %s: %w", ErrDamaged, filepath.Base(f.file.Name()), cause)
 }
 
 // maxBaseBytes limits the encoded journal.Base in a snapshot's header, so that a damaged length cannot cause a huge
 // allocation.
 const maxBaseBytes = 1 << 16
 
-// head reads the header of the file, and leaves f.in positioned at the state.
-func (f *Saved) head() error {
+// readHeader reads the header of the file, and leaves f.in positioned at the state.
+func (f *Saved) readHeader() error {
 	info, err := f.file.Stat()
 	if err != nil {
 		return err
@@ -157,26 +157,26 @@ func (f *Saved) head() error {
 	if length > maxBaseBytes {
 		return io.ErrUnexpectedEOF
 	}
-	described := make([]byte, length)
-	_, err = io.ReadFull(f.in, described)
+	encodedBase := make([]byte, length)
+	_, err = io.ReadFull(f.in, encodedBase)
 	if err != nil {
 		return err
 	}
-	f.base, err = journal.ParseBase(described)
+	f.base, err = journal.ParseBase(encodedBase)
 	return err
 }
 
-// check reads the rest of the file, and verifies its checksum.
-func (f *Saved) check() error {
+// verifyChecksum reads the rest of the file, and verifies its checksum.
+func (f *Saved) verifyChecksum() error {
 	if _, err := io.Copy(io.Discard, f.in); err != nil {
-		return f.damaged(err)
+		return f.damageError(err)
 	}
 	want := make([]byte, crc64.Size)
 	if _, err := io.ReadFull(f.file, want); err != nil {
-		return f.damaged(err)
+		return f.damageError(err)
 	}
 	if string(want) != string(f.sum.Sum(nil)) {
-		return f.damaged(errors.New("its checksum is not that of its content"))
+		return f.damageError(errors.New("its checksum is not that of its content"))
 	}
 	return nil
 }
@@ -188,12 +188,12 @@ func (f *Saved) WriteTo(w io.Writer) (int64, error) {
 	if err != nil {
 		return n, err
 	}
-	return n, f.check()
+	return n, f.verifyChecksum()
 }
 
 // Close closes the file, and allows the store to delete the snapshot.
 func (f *Saved) Close() error {
-	f.closed()
+	f.onClose()
 	return f.file.Close()
 }
 
@@ -205,27 +205,27 @@ func readSnapshot(path string, restore func(io.Reader) error) (base journal.Base
 		return base, at, err
 	}
 	defer f.Close()
-	restored := restore(f.in)
-	if err := f.check(); err != nil { // prefer a checksum error: it explains why restore failed
+	restoreErr := restore(f.in)
+	if err := f.verifyChecksum(); err != nil { // prefer a checksum error: it explains why restore failed
 		return f.base, f.At, err
 	}
-	if restored != nil {
-		return f.base, f.At, f.damaged(restored)
+	if restoreErr != nil {
+		return f.base, f.At, f.damageError(restoreErr)
 	}
 	return f.base, f.At, nil
 }
 
 // readNewestSnapshot calls readSnapshot on the newest snapshot in dir, after leaving out the newest skip snapshots. If
 // there is no such snapshot, it returns zero values and no error.
-func readNewest(dir string, but int, restore func(io.Reader) error) (base journal.Base, at time.Time, err error) {
+func readNewestSnapshot(dir string, skip int, restore func(io.Reader) error) (base journal.Base, at time.Time, err error) {
 	names, err := listSnapshots(dir)
 	if err != nil {
 		return base, at, err
 	}
-	if but >= len(names) {
+	if skip >= len(names) {
 		return base, at, nil
 	}
-	base, at, err = readSnapshot(filepath.Join(dir, names[but]), restore)
+	base, at, err = readSnapshot(filepath.Join(dir, names[skip]), restore)
 	if err != nil {
 		err = fmt.Errorf("%w; first move this file elsewhere and try again, as the log may have all since the snapshot before it, or since the beginning", err)
 	}

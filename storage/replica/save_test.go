@@ -29,7 +29,7 @@ func restoredFrom(t *testing.T, saved *Saved) *memory.Store {
 // A process may be killed before the name of its snapshot is durable. The next start must sync the name, because the
 // running store drops the log entries that the snapshot covers.
 func TestAStartMakesItsSnapshotDurable(t *testing.T) {
-	config := small(written(t, 3, true))
+	config := smallConfig(populatedDir(t, 3, true))
 	config.syncNames = func(string) error { return io.ErrShortWrite }
 	_, err := Open(config)
 	require.ErrorIs(t, err, io.ErrShortWrite)
@@ -37,7 +37,7 @@ func TestAStartMakesItsSnapshotDurable(t *testing.T) {
 
 // A backup contains all Batches that were acknowledged before it began, and a prefix of the later Batches.
 func TestSaveWhileBatchesGoOn(t *testing.T) {
-	s := open(t, small(t.TempDir()))
+	s := open(t, smallConfig(t.TempDir()))
 	var acknowledged atomic.Int64
 	stop := make(chan struct{})
 	stopped := make(chan error, 1)
@@ -75,10 +75,10 @@ func TestSaveWhileBatchesGoOn(t *testing.T) {
 
 // Open removes the unfinished snapshot files of an earlier process, but keeps a snapshot that an operator has renamed.
 func TestAStartRemovesOnlyPartsOfSnapshots(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s := open(t, config)
-	aside := s.snapshotPath(s.restored) + ".saved"
-	left := []string{filepath.Join(s.snapshotDir(), "7"+unfinished), s.snapshotPath(s.restored) + ".arrived"}
+	aside := s.snapshotPath(s.startupSnapshot) + ".saved"
+	left := []string{filepath.Join(s.snapshotDir(), "7"+unfinishedSuffix), s.snapshotPath(s.startupSnapshot) + ".arrived"}
 	require.NoError(t, s.Close())
 	for _, path := range append(left, aside) {
 		require.NoError(t, os.WriteFile(path, nil, 0o600))
@@ -93,7 +93,7 @@ func TestAStartRemovesOnlyPartsOfSnapshots(t *testing.T) {
 // A snapshot is not deleted while it is being read, however many snapshots follow. The later snapshots are deleted as
 // usual, because otherwise a slow backup would fill the disk.
 func TestSavedStaysUntilItIsRead(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s := open(t, config)
 	require.NoError(t, s.Apply(t.Context(), begin(1)))
 	saved, err := s.Save()
@@ -104,21 +104,21 @@ func TestSavedStaysUntilItIsRead(t *testing.T) {
 	}
 	names, err := listSnapshots(s.snapshotDir())
 	require.NoError(t, err)
-	require.Len(t, names, kept+1)
+	require.Len(t, names, keptSnapshots+1)
 	require.Len(t, liveIn(t, restoredFrom(t, saved)), 1)
 	require.NoError(t, saved.Close())
 	require.NoError(t, s.Apply(t.Context(), begin(6)))
 	takeSnapshot(t, s)
 	require.Eventually(t, func() bool {
 		names, err := listSnapshots(s.snapshotDir())
-		return err == nil && len(names) == kept
+		return err == nil && len(names) == keptSnapshots
 	}, time.Minute, time.Millisecond)
 }
 
 // The log has all entries since the second-newest snapshot. If the newest snapshot is damaged, the error therefore
 // advises moving it away, which loses no data.
 func TestADamagedSnapshotCanBeMovedAway(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s := open(t, config)
 	for id := range int64(3) {
 		require.NoError(t, s.Apply(t.Context(), begin(id+1)))
@@ -128,7 +128,7 @@ func TestADamagedSnapshotCanBeMovedAway(t *testing.T) {
 	names, err := listSnapshots(s.snapshotDir())
 	require.NoError(t, err)
 	newest := filepath.Join(s.snapshotDir(), names[0])
-	flip(t, newest, xid.New("127.0.0.1:8091", 3))
+	flipBit(t, newest, xid.New("127.0.0.1:8091", 3))
 	_, err = Open(config)
 	require.ErrorIs(t, err, ErrDamaged)
 	require.ErrorContains(t, err, "first move this file elsewhere")
@@ -141,7 +141,7 @@ func TestADamagedSnapshotCanBeMovedAway(t *testing.T) {
 }
 
 func TestSaveFindsDamage(t *testing.T) {
-	config := small(t.TempDir())
+	config := smallConfig(t.TempDir())
 	s := open(t, config)
 	require.NoError(t, s.Apply(t.Context(), begin(1)))
 	saved, err := s.Save()
@@ -157,7 +157,7 @@ func TestSaveFindsDamage(t *testing.T) {
 }
 
 func TestSaveOfAnEmptyStore(t *testing.T) {
-	s := open(t, small(t.TempDir()))
+	s := open(t, smallConfig(t.TempDir()))
 	saved, err := s.Save()
 	require.NoError(t, err)
 	require.Empty(t, liveIn(t, restoredFrom(t, saved)))

@@ -32,11 +32,11 @@ import (
 //
 // The file has the suffix ".unfinished" while it is written, and gets its final name when it is complete.
 const (
-	snapshotsDir   = "snapshots"
-	snapshotMark   = "qiao snapshot 2\n"
-	snapshotSuffix = ".snapshot"
-	unfinished     = ".unfinished"
-	kept           = 2 // the previous snapshot is kept as a fallback for operators
+	snapshotsDir     = "snapshots"
+	snapshotMark     = "qiao snapshot 2\n"
+	snapshotSuffix   = ".snapshot"
+	unfinishedSuffix = ".unfinished"
+	keptSnapshots    = 2 // the previous snapshot is kept as a fallback for operators
 )
 
 func (s *Store) snapshotDir() string { return filepath.Join(s.config.Dir, snapshotsDir) }
@@ -62,63 +62,63 @@ const snapshotRetryDelay = time.Minute
 // startSnapshot captures the current state, which ends at the entry base, and writes it to a file in the background.
 // When the file is complete, the log is compacted. It must be called on the Raft loop, and only while
 // s.snapshotInProgress is nil.
-func (s *Store) snapshot(base journal.Base) {
-	grown := s.bytesSinceSnapshot
+func (s *Store) startSnapshot(base journal.Base) {
+	coveredLogBytes := s.bytesSinceSnapshot
 	at := time.Now()
 	content, _ := s.Content() // cannot fail, because no other snapshot is open
-	if latest := content.Latest(); s.leads.Load() == nil && latest > 0 {
+	if latest := content.Latest(); s.leadership.Load() == nil && latest > 0 {
 		at = time.UnixMilli(latest) // a follower's state may be old: the cluster may have moved on without it
 	}
 
-	w := &pendingSnapshot{done: make(chan struct{})}
-	s.writing = w
+	pending := &pendingSnapshot{done: make(chan struct{})}
+	s.snapshotInProgress = pending
 	s.running.Go(func() {
-		w.err = writeSnapshot(s.snapshotDir(), base, at, func(to io.Writer) error {
+		pending.err = writeSnapshot(s.snapshotDir(), base, at, func(to io.Writer) error {
 			return content.Write(&throttledWriter{
-				to:    to,
-				rest:  func() { s.pause(snapshotRest) },
-				dir:   s.dir.path,
-				keeps: 2 * s.config.SegmentBytes,
+				to:           to,
+				pause:        func() { s.pause(snapshotPause) },
+				dir:          s.dir.path,
+				minFreeBytes: 2 * s.config.SegmentBytes,
 			})
 		})
 		content.Release() // release first, because the loop may start the next snapshot immediately
-		if w.err == nil {
-			s.dropOld()
+		if pending.err == nil {
+			s.dropOldSnapshots()
 		}
 		s.inbox.call(func(n *quorum.Node) {
-			s.writing = nil
+			s.snapshotInProgress = nil
 			switch {
-			case disk.IsFull(w.err): // try again later; the next snapshot covers these entries too
-				s.bytesSinceSnapshot += grown
-				s.postponed = clock() + snapshotRetryDelay
+			case disk.IsFull(pending.err): // try again later; the next snapshot covers these entries too
+				s.bytesSinceSnapshot += coveredLogBytes
+				s.snapshotRetryAt = clock() + snapshotRetryDelay
 				s.config.Logger.Warn("the disk has no room for a snapshot, and the log grows until it has: make room",
-					"dir", s.dir.path, "tries again in", snapshotRetryDelay, "cause", w.err)
-			case w.err != nil:
-				s.fail(fmt.Errorf("write a snapshot: %w", w.err))
+					"dir", s.dir.path, "tries again in", snapshotRetryDelay, "cause", pending.err)
+			case pending.err != nil:
+				s.fail(fmt.Errorf("write a snapshot: %w", pending.err))
 			default:
 				if err := n.Compact(base); err != nil {
 					s.fail(err)
 				}
 			}
-			close(w.done)
+			close(pending.done)
 		})
 	})
 }
 
-// snapshotRest is the pause after each 64 KiB of a snapshot, which take about 1 ms to write. It leaves CPU time and
+// snapshotPause is the pause after each 64 KiB of a snapshot, which take about 1 ms to write. It leaves CPU time and
 // disk bandwidth to the log.
-const snapshotRest = 2 * time.Millisecond
+const snapshotPause = 2 * time.Millisecond
 
 // throttledWriter writes a snapshot slowly, and aborts it before it uses up the disk space that the log needs.
 type throttledWriter struct {
 	to io.Writer
 	// pause is called after each write.
-	rest func()
-	dir  string
+	pause func()
+	dir   string
 	// minFreeBytes is the number of bytes that must stay free on the disk.
-	keeps int64
-	// unchecked counts the bytes written since free space was last checked.
-	unchecked int
+	minFreeBytes int64
+	// uncheckedBytes counts the bytes written since free space was last checked.
+	uncheckedBytes int
 }
 
 // spaceCheckBytes is the number of bytes written between two checks of the free disk space. A smaller snapshot is never
@@ -126,32 +126,32 @@ type throttledWriter struct {
 const spaceCheckBytes = 16 << 20
 
 func (w *throttledWriter) Write(b []byte) (int, error) {
-	w.unchecked += len(b)
-	if w.unchecked >= spaceCheckBytes {
-		w.unchecked = 0
-		if free, err := disk.FreeBytes(w.dir); err == nil && free < w.keeps {
+	w.uncheckedBytes += len(b)
+	if w.uncheckedBytes >= spaceCheckBytes {
+		w.uncheckedBytes = 0
+		if free, err := disk.FreeBytes(w.dir); err == nil && free < w.minFreeBytes {
 			// if the check itself fails, the next write reveals a full disk
 			return 0, syscall.ENOSPC
 		}
 	}
-	defer w.rest()
+	defer w.pause()
 	return w.to.Write(b)
 }
 
 // writeSnapshot durably writes a snapshot file whose last entry is base. writeState writes the state, and at is the
 // time of that state.
-func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.Writer) error) error {
+func writeSnapshot(dir string, base journal.Base, at time.Time, writeState func(io.Writer) error) error {
 	path := filepath.Join(dir, snapshotName(base))
-	file, err := os.Create(path + unfinished)
+	file, err := os.Create(path + unfinishedSuffix)
 	if err != nil {
 		return err
 	}
-	err = encodeSnapshot(file, base, at, content)
+	err = encodeSnapshot(file, base, at, writeState)
 	err = errors.Join(err, file.Sync(), file.Close())
 	if err != nil {
-		return errors.Join(err, os.Remove(path+unfinished)) // the log may need the space
+		return errors.Join(err, os.Remove(path+unfinishedSuffix)) // the log may need the space
 	}
-	if err := os.Rename(path+unfinished, path); err != nil {
+	if err := os.Rename(path+unfinishedSuffix, path); err != nil {
 		return err
 	}
 	return disk.SyncNames(dir)
@@ -161,7 +161,7 @@ func writeSnapshot(dir string, base journal.Base, at time.Time, content func(io.
 func encodeSnapshot(file *os.File, base journal.Base, at time.Time, writeState func(io.Writer) error) error {
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
 	out := io.MultiWriter(disk.Paced(file), sum)
-	if _, err := out.Write(snapshotHead(base, at)); err != nil {
+	if _, err := out.Write(snapshotHeader(base, at)); err != nil {
 		return err
 	}
 	if err := writeState(out); err != nil {
@@ -172,11 +172,11 @@ func encodeSnapshot(file *os.File, base journal.Base, at time.Time, writeState f
 }
 
 // snapshotHeader encodes the part of a snapshot file that precedes the state.
-func snapshotHead(base journal.Base, at time.Time) []byte {
-	described := base.Append(nil)
-	head := binary.AppendUvarint([]byte(snapshotMark), uint64(at.UnixMilli()))
-	head = binary.AppendUvarint(head, uint64(len(described)))
-	return append(head, described...)
+func snapshotHeader(base journal.Base, at time.Time) []byte {
+	encodedBase := base.Append(nil)
+	header := binary.AppendUvarint([]byte(snapshotMark), uint64(at.UnixMilli()))
+	header = binary.AppendUvarint(header, uint64(len(encodedBase)))
+	return append(header, encodedBase...)
 }
 
 // listSnapshots returns the file names of the complete snapshots in dir, newest first.
@@ -192,19 +192,19 @@ func listSnapshots(dir string) ([]string, error) {
 	return names, err
 }
 
-// dropOld deletes all but the newest snapshots. The Raft loop and the goroutine that writes a snapshot may call it
+// dropOldSnapshots deletes all but the newest snapshots. The Raft loop and the goroutine that writes a snapshot may call it
 // concurrently. A file that cannot be deleted now, such as a file that is being sent on Windows, is deleted by a later
 // call.
-func (s *Store) dropOld() {
+func (s *Store) dropOldSnapshots() {
 	names, err := listSnapshots(s.snapshotDir())
 	s.readers.mu.Lock()
 	defer s.readers.mu.Unlock()
-	for _, name := range names[min(kept, len(names)):] {
-		if s.readers.of[name] > 0 {
+	for _, name := range names[min(keptSnapshots, len(names)):] {
+		if s.readers.countByName[name] > 0 {
 			continue // still being read; a later call deletes it
 		}
-		if gone := s.remover.Remove(filepath.Join(s.snapshotDir(), name)); !errors.Is(gone, fs.ErrNotExist) {
-			err = errors.Join(err, gone)
+		if removeErr := s.remover.Remove(filepath.Join(s.snapshotDir(), name)); !errors.Is(removeErr, fs.ErrNotExist) {
+			err = errors.Join(err, removeErr)
 		}
 	}
 	if err != nil {
@@ -212,45 +212,45 @@ func (s *Store) dropOld() {
 	}
 }
 
-// readers counts the open readers of each snapshot, by file name. The count is per file because a backup may take
+// snapshotReaders counts the open readers of each snapshot, by file name. The count is per file because a backup may take
 // hours, and the other old snapshots must not fill the disk meanwhile.
-type readers struct {
-	mu sync.Mutex
-	of map[string]int
+type snapshotReaders struct {
+	mu          sync.Mutex
+	countByName map[string]int
 }
 
-func (r *readers) add(name string, change int) {
+func (r *snapshotReaders) add(name string, delta int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.of == nil {
-		r.of = map[string]int{}
+	if r.countByName == nil {
+		r.countByName = map[string]int{}
 	}
-	r.of[name] += change
-	if r.of[name] == 0 {
-		delete(r.of, name)
+	r.countByName[name] += delta
+	if r.countByName[name] == 0 {
+		delete(r.countByName, name)
 	}
 }
 
-// restore deletes unfinished snapshot files, and loads the newest snapshot into the state, if there is a snapshot.
-func (s *Store) restore() error {
+// loadNewestSnapshot deletes unfinished snapshot files, and loads the newest snapshot into the state, if there is a snapshot.
+func (s *Store) loadNewestSnapshot() error {
 	entries, err := disk.ReadDir(s.snapshotDir())
 	for _, e := range entries {
 		switch filepath.Ext(e.Name()) { // files that an operator has renamed are left alone
-		case unfinished, ".arrived": // an earlier release used ".arrived" for received snapshots
+		case unfinishedSuffix, ".arrived": // an earlier release used ".arrived" for received snapshots
 			err = errors.Join(err, os.Remove(filepath.Join(s.snapshotDir(), e.Name())))
 		}
 	}
 	if err != nil {
 		return err
 	}
-	s.restored, _, err = readNewest(s.snapshotDir(), 0, s.state.Restore)
+	s.startupSnapshot, _, err = readNewestSnapshot(s.snapshotDir(), 0, s.state.Restore)
 	if err != nil {
 		return err
 	}
-	if s.restored.Index == 0 {
+	if s.startupSnapshot.Index == 0 {
 		return nil // there is no snapshot
 	}
-	s.observer.Restored(s.restored.Index)
+	s.observer.Restored(s.startupSnapshot.Index)
 	// The previous process may have ended before the snapshot's name was durable. Sync it now, because the log may be
 	// about to drop the entries that this snapshot covers.
 	return s.config.syncNames(s.snapshotDir())
@@ -267,30 +267,30 @@ type receivedSnapshot struct {
 // receiveSnapshot stores the content of another node's snapshot in a temporary file, and decodes it. The Raft message
 // that announces the snapshot reaches the loop afterwards, and leads to install.
 func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
-	file, err := os.CreateTemp(s.snapshotDir(), "*"+unfinished) // the same snapshot may arrive twice concurrently
+	file, err := os.CreateTemp(s.snapshotDir(), "*"+unfinishedSuffix) // the same snapshot may arrive twice concurrently
 	if err != nil {
 		return err
 	}
-	a := receivedSnapshot{base: base, path: file.Name(), state: memory.New()}
+	received := receivedSnapshot{base: base, path: file.Name(), state: memory.New()}
 	// No space is reserved here, because the old snapshots and the log free more space than the new snapshot takes.
 	_, err = io.Copy(disk.Paced(file), content)
 	err = errors.Join(err, file.Sync(), file.Close())
 	if err != nil {
-		return errors.Join(err, os.Remove(a.path))
+		return errors.Join(err, os.Remove(received.path))
 	}
-	if err := s.check(&a); err != nil {
-		return errors.Join(err, os.Remove(a.path))
+	if err := s.decodeReceived(&received); err != nil {
+		return errors.Join(err, os.Remove(received.path))
 	}
-	s.inbox.call(func(*quorum.Node) { s.arrived = append(s.arrived, a) })
+	s.inbox.call(func(*quorum.Node) { s.receivedSnapshots = append(s.receivedSnapshots, received) })
 	return nil
 }
 
 // decodeReceived decodes a received snapshot into received.state. It returns an error if the file is damaged, or does
 // not end with the announced entry. Only one snapshot is decoded at a time.
-func (s *Store) check(a *receivedSnapshot) error {
-	s.arriving.Lock()
-	defer s.arriving.Unlock()
-	base, _, err := readSnapshot(a.path, a.state.Restore)
+func (s *Store) decodeReceived(received *receivedSnapshot) error {
+	s.decodeSnapshotMu.Lock()
+	defer s.decodeSnapshotMu.Unlock()
+	base, _, err := readSnapshot(received.path, received.state.Restore)
 	if errors.Is(err, memory.ErrBadSnapshot) {
 		// The file is intact, but comes from a later version of the program. Fail, or the leader would send it again
 		// and again.
@@ -299,9 +299,9 @@ func (s *Store) check(a *receivedSnapshot) error {
 	if err != nil {
 		return err
 	}
-	if !bytes.Equal(base.Append(nil), a.base.Append(nil)) { // compare the encodings, which include the members
+	if !bytes.Equal(base.Append(nil), received.base.Append(nil)) { // compare the encodings, which include the members
 		return fmt.Errorf("%w: the snapshot ends with entry %d of term %d, and was announced with entry %d of term %d or other members",
-			journal.ErrDamaged, base.Index, base.Term, a.base.Index, a.base.Term)
+			journal.ErrDamaged, base.Index, base.Term, received.base.Index, received.base.Term)
 	}
 	return nil
 }
@@ -309,27 +309,27 @@ func (s *Store) check(a *receivedSnapshot) error {
 // install replaces the state with the received snapshot that ends at base. It also gives the file its final name, so
 // that the next start begins from this snapshot.
 func (s *Store) install(base journal.Base) error {
-	i := slices.IndexFunc(s.arrived, func(a receivedSnapshot) bool { return a.base.Index == base.Index && a.base.Term == base.Term })
+	i := slices.IndexFunc(s.receivedSnapshots, func(a receivedSnapshot) bool { return a.base.Index == base.Index && a.base.Term == base.Term })
 	if i < 0 {
 		return errors.New("it has not arrived")
 	}
-	if err := os.Rename(s.arrived[i].path, s.snapshotPath(base)); err != nil {
+	if err := os.Rename(s.receivedSnapshots[i].path, s.snapshotPath(base)); err != nil {
 		return err
 	}
 	if err := s.config.syncNames(s.snapshotDir()); err != nil {
 		return err
 	}
 	s.awaitApplied()
-	s.state.Become(s.arrived[i].state)
+	s.state.Become(s.receivedSnapshots[i].state)
 	s.observer.Restored(base.Index)
-	s.dropOld()
+	s.dropOldSnapshots()
 	return nil
 }
 
 // dropStaleSnapshots discards the received snapshots that end at or before the applied index. They have either been
 // installed, or are no longer needed.
 func (s *Store) dropStaleSnapshots(applied uint64) {
-	s.arrived = slices.DeleteFunc(s.arrived, func(a receivedSnapshot) bool {
+	s.receivedSnapshots = slices.DeleteFunc(s.receivedSnapshots, func(a receivedSnapshot) bool {
 		if a.base.Index > applied {
 			return false
 		}

@@ -38,7 +38,7 @@ func (f logFiles) Create(name string, size int64) (journal.File, error) {
 	if !disk.IsFull(err) {
 		return file, err
 	}
-	if spare, none := f.useSpare(name, size); none == nil {
+	if spare, spareErr := f.useSpare(name, size); spareErr == nil {
 		return spare, nil
 	}
 	return nil, err
@@ -46,8 +46,8 @@ func (f logFiles) Create(name string, size int64) (journal.File, error) {
 
 // useSpare turns the spare file into the log segment with the given name, and opens it.
 func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
-	data := f.store.dir.path
-	spare := filepath.Join(data, spareFile)
+	dataDir := f.store.dir.path
+	spare := filepath.Join(dataDir, spareFile)
 	info, err := os.Stat(spare)
 	if err != nil {
 		return nil, err
@@ -58,10 +58,10 @@ func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 	if err := os.Rename(spare, filepath.Join(string(f.Directory), name)); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(disk.SyncNames(string(f.Directory)), disk.SyncNames(data)); err != nil {
+	if err := errors.Join(disk.SyncNames(string(f.Directory)), disk.SyncNames(dataDir)); err != nil {
 		return nil, err
 	}
-	f.store.config.Logger.Warn("the disk is full, and the log is using its reserved space: free some space, or the server stops when the reserve is used up", "dir", data)
+	f.store.config.Logger.Warn("the disk is full, and the log is using its reserved space: free some space, or the server stops when the reserve is used up", "dir", dataDir)
 	return f.Open(name)
 }
 
@@ -69,17 +69,17 @@ func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 // that startup does not wait for another sync, and it must be created again after it has been used.
 const spareCheckInterval = 20 * time.Second
 
-// maintainSpare calls keepSpare periodically until the store closes.
+// maintainSpare calls ensureSpare periodically until the store closes.
 func (s *Store) maintainSpare() {
 	for s.pause(spareCheckInterval) {
-		if err := s.keepSpare(); err != nil {
+		if err := s.ensureSpare(); err != nil {
 			s.config.Logger.Warn("the log could not reserve space for the case of a full disk", "cause", err)
 		}
 	}
 }
 
-// keepSpare creates the spare file if it is missing, provided that Config.ReserveBytes remain free afterwards.
-func (s *Store) keepSpare() error {
+// ensureSpare creates the spare file if it is missing, provided that Config.ReserveBytes remain free afterwards.
+func (s *Store) ensureSpare() error {
 	dir := s.dir.path
 	size := s.config.SegmentBytes
 	spare := filepath.Join(dir, spareFile)
@@ -103,7 +103,7 @@ func (s *Store) keepSpare() error {
 
 // createSpare preallocates the spare file in dir. The file gets its final name only when it is complete.
 func createSpare(dir string, size int64) error {
-	file, err := journal.Directory(dir).Create(spareFile+unfinished, size)
+	file, err := journal.Directory(dir).Create(spareFile+unfinishedSuffix, size)
 	if err != nil {
 		return err
 	}
@@ -111,17 +111,17 @@ func createSpare(dir string, size int64) error {
 		return err
 	}
 	spare := filepath.Join(dir, spareFile)
-	return os.Rename(spare+unfinished, spare)
+	return os.Rename(spare+unfinishedSuffix, spare)
 }
 
 // spaceNeeded returns a message that says how much free space a new store needs in order to accept transactions.
 func (c *Config) spaceNeeded() string {
-	log := c.SegmentBytes
+	logBytes := c.SegmentBytes
 	reserve := max(c.ReserveBytes, 0)
 	if reserve > 0 {
-		log += c.SegmentBytes // the spare file
+		logBytes += c.SegmentBytes // the spare file
 	}
-	logMiB := log>>20 + 1 // 1 MiB extra for the small files
+	logMiB := logBytes>>20 + 1 // 1 MiB extra for the small files
 	reserveMiB := reserve >> 20
 	text := fmt.Sprintf("the store needs %d MiB of free space (%d for its log, %d for disk-reserve-mib)",
 		logMiB+reserveMiB, logMiB, reserveMiB)

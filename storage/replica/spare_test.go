@@ -14,11 +14,11 @@ import (
 
 // The log can continue in the spare file when other programs have filled the disk.
 func TestALogHasASpareFile(t *testing.T) {
-	config := small(inMemory(t))
+	config := smallConfig(inMemoryDir(t))
 	config.ReserveBytes = 1
 	s := open(t, config)
 	spare := filepath.Join(config.Dir, spareFile)
-	require.NoError(t, s.keepSpare())
+	require.NoError(t, s.ensureSpare())
 	require.FileExists(t, spare)
 	files := logFiles{journal.Directory(s.dir.logPath()), s}
 	_, err := files.useSpare("0000000000000009.journal", config.SegmentBytes+1)
@@ -30,14 +30,14 @@ func TestALogHasASpareFile(t *testing.T) {
 	require.NoFileExists(t, spare)
 
 	t.Log("there is a new one when there is room")
-	require.NoError(t, s.keepSpare())
+	require.NoError(t, s.ensureSpare())
 	require.FileExists(t, spare)
 }
 
 // When the disk has no room for another file, the identity file is overwritten in place. The result must be readable as
 // the same identity.
 func TestAnIdentityIsWrittenInItsPlace(t *testing.T) {
-	dir := written(t, 1, false)
+	dir := populatedDir(t, 1, false)
 	path := filepath.Join(dir, identityFile)
 	before, err := readIdentity(path)
 	require.NoError(t, err)

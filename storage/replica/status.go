@@ -21,7 +21,7 @@ type Member = links.Member
 type clusterStatus struct {
 	mu sync.Mutex
 	// raft is the latest Raft status: term, leader and members.
-	now quorum.Standing
+	raft quorum.Standing
 	// view is the latest View. currentView returns copies that share its maps and slices, so these must not be
 	// modified.
 	view    View
@@ -36,10 +36,10 @@ func (s *clusterStatus) wake() {
 
 // await waits until condition returns true, ctx ends, or the store fails or closes. It calls condition with the status
 // locked, first immediately and then whenever the status changes.
-func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) error {
+func (s *Store) await(ctx context.Context, condition func(*clusterStatus) bool) error {
 	for {
 		s.status.mu.Lock()
-		done := holds(&s.status)
+		done := condition(&s.status)
 		changed := s.status.changed
 		s.status.mu.Unlock()
 		if done {
@@ -50,7 +50,7 @@ func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) erro
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-s.failed:
-			return s.cause
+			return s.failure
 		case <-s.stopping:
 			return storage.ErrClosed
 		}
@@ -68,11 +68,11 @@ func (s *Store) pause(d time.Duration) bool {
 }
 
 // Stands implements quorum.World. Raft calls it with the node's new status, which may begin or end a leadership.
-func (w *nodeHost) Stands(now quorum.Standing) {
+func (w *nodeHost) Stands(status quorum.Standing) {
 	s := (*Store)(w)
-	s.Follow(now)
+	s.Follow(status)
 	s.status.mu.Lock()
-	s.status.now = now
+	s.status.raft = status
 	s.status.wake()
 	s.status.mu.Unlock()
 	s.currentView() // refreshes the cached view
@@ -87,9 +87,9 @@ func (s *Store) currentView() View {
 	}
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
-	now := &s.status.now
+	raftStatus := &s.status.raft
 	c := s.config.Cluster
-	v := View{Self: c.Self, Wanted: c.Members, Names: map[uint64]string{}, Now: now.Members}
+	v := View{Self: c.Self, Wanted: c.Members, Names: map[uint64]string{}, Now: raftStatus.Members}
 
 	// Read the notes from memory, and only after the Raft status: if the status shows this node as the leader, it has
 	// applied the whole log.
@@ -97,8 +97,8 @@ func (s *Store) currentView() View {
 	directories, _ := s.state.Notes(context.Background(), noteDirectory)
 	// The first leader records members and directories in one entry. Before that, the log may contain only a member
 	// that an operator has added, and the configured members are still wanted too.
-	v.named = len(members) > 0 && len(directories) > 0
-	if v.named {
+	v.membersRecorded = len(members) > 0 && len(directories) > 0
+	if v.membersRecorded {
 		v.Wanted = nil
 		for _, n := range members {
 			v.Wanted = append(v.Wanted, Member{Name: n.Key, Address: n.Value})
@@ -109,29 +109,29 @@ func (s *Store) currentView() View {
 			v.Names[id] = n.Value
 		}
 	}
-	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().number(), SharedLocks: true, LockGroups: true, TracksReads: true})
+	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().raftID(), SharedLocks: true, LockGroups: true, TracksReads: true})
 
 	// A feature is enabled only if the log records that all nodes support it, and no node is known to lack it now.
 	v.sharingNoted = s.state.Note(noteSharedLocks, "") != ""
 	v.groupsNoted = s.state.Note(noteLockGroups, "") != ""
 	v.readsNoted = s.state.Note(noteTracksReads, "") != ""
-	s.readsUntracked.Store(!v.readsNoted || v.downgraded(tracksReads))
-	s.ungrouped.Store(!v.groupsNoted || v.downgraded(readsLockGroups))
-	s.exclusiveOnly.Store(!v.sharingNoted || v.downgraded(readsSharedLocks))
+	s.readsUntracked.Store(!v.readsNoted || v.anyNodeLacks(tracksReads))
+	s.lockGroupsDisabled.Store(!v.groupsNoted || v.anyNodeLacks(supportsLockGroups))
+	s.exclusiveOnly.Store(!v.sharingNoted || v.anyNodeLacks(supportsSharedLocks))
 
 	for _, p := range v.peers {
-		hasLeaderID := p.ID != 0 && p.ID == now.Leader
-		hasLeaderName := p.Name == v.Names[now.Leader]
+		hasLeaderID := p.ID != 0 && p.ID == raftStatus.Leader
+		hasLeaderName := p.Name == v.Names[raftStatus.Leader]
 		if !hasLeaderID && !hasLeaderName {
 			continue
 		}
 		// This node counts as the leader only once it may act as the leader: see Store.Leader.
-		if p.Name != c.Self || now.Leads != nil {
+		if p.Name != c.Self || raftStatus.Leads != nil {
 			v.leader = p.Member
 		}
 	}
 
-	if before := &s.status.view; before.leader != v.leader || before.named != v.named {
+	if before := &s.status.view; before.leader != v.leader || before.membersRecorded != v.membersRecorded {
 		s.status.wake()
 	}
 	s.status.view = v
@@ -156,8 +156,8 @@ func (s *Store) leaderView(ctx context.Context) (View, error) {
 		return View{}, err
 	}
 	for _, p := range v.peers {
-		calls := p.Calls > 0 && p.ID != 0 && !v.wants(p.Name) // a node that is being removed may still need the leader
-		connected := p.Away == nil || calls
+		leavingButConnected := p.Calls > 0 && p.ID != 0 && !v.wants(p.Name) // a node that is being removed may still need the leader
+		connected := p.Away == nil || leavingButConnected
 		if connected && !slices.Contains(silent, p.ID) {
 			v.Answers[p.Name] = p.ID
 		}
@@ -176,8 +176,8 @@ func (s *Store) callInLoop(ctx context.Context, f func(*quorum.Node) error) erro
 		return err
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, ctx.Err())
-	case <-s.ended:
-		return s.notLeading()
+	case <-s.loopEnded:
+		return s.unavailableError()
 	}
 }
 
@@ -217,15 +217,15 @@ func (s *Store) Role() Role {
 	s.status.mu.Lock()
 	defer s.status.mu.Unlock()
 	role := Role{
-		Name: s.config.Cluster.Self, Leader: s.status.view.leader.Name, Term: s.status.now.Term,
-		Last: s.last.Load(), Applied: s.applied.Load(),
+		Name: s.config.Cluster.Self, Leader: s.status.view.leader.Name, Term: s.status.raft.Term,
+		Last: s.lastIndex.Load(), Applied: s.applied.Load(),
 	}
-	if heard := time.Duration(s.heard.Load()); heard > 0 && role.Leader != role.Name {
+	if heard := time.Duration(s.lastLeaderContact.Load()); heard > 0 && role.Leader != role.Name {
 		role.Silent = clock() - heard
 	}
 	if role.Leader == role.Name {
-		leads := s.leads.Load()
-		role.LeaseExpired = leads == nil || !leads.term.Holds(clock())
+		leadership := s.leadership.Load()
+		role.LeaseExpired = leadership == nil || !leadership.term.Holds(clock())
 	}
 	return role
 }
@@ -253,20 +253,20 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 	}
 	var parts []Part
 	for _, m := range v.members() {
-		id, answers := v.Answers[m.Name]
-		p := Part{Member: m, Answers: answers, Leads: m.Name == v.Self, Leaves: !v.wants(m.Name), Behind: s.last.Load()}
-		if lacks, known := v.Behind[id]; known {
-			p.Behind = lacks
+		id, responds := v.Answers[m.Name]
+		p := Part{Member: m, Answers: responds, Leads: m.Name == v.Self, Leaves: !v.wants(m.Name), Behind: s.lastIndex.Load()}
+		if lag, known := v.Behind[id]; known {
+			p.Behind = lag
 		}
 		for _, peer := range v.peers {
-			if !answers && peer.Name == m.Name && !errors.Is(peer.Away, links.ErrUnheard) {
+			if !responds && peer.Name == m.Name && !errors.Is(peer.Away, links.ErrUnheard) {
 				p.Away = peer.Away
 			}
 		}
 		// A node votes if its current directory is a voter. If the node does not respond, any directory that was
 		// recorded under its name counts.
 		p.Votes = slices.ContainsFunc(v.Now.Voters, func(voter uint64) bool {
-			return voter == id || (!answers && v.Names[voter] == m.Name)
+			return voter == id || (!responds && v.Names[voter] == m.Name)
 		})
 		parts = append(parts, p)
 	}
@@ -300,7 +300,7 @@ func (s *Store) settledLeaderView(ctx context.Context) (View, error) {
 func (s *Store) HasVote() bool {
 	v := s.currentView()
 	unnamed := slices.ContainsFunc(v.Now.Voters, func(id uint64) bool { return v.Names[id] == "" })
-	return !unnamed && len(v.Now.VotersOutgoing) == 0 && slices.Contains(v.Now.Voters, s.Identity().number())
+	return !unnamed && len(v.Now.VotersOutgoing) == 0 && slices.Contains(v.Now.Voters, s.Identity().raftID())
 }
 
 // Admit implements links.Node. It refuses a node that was never added, or that was removed while it was down, with an
@@ -309,24 +309,24 @@ func (s *Store) HasVote() bool {
 // An unknown node that has a log is admitted, because it may be a leader of which this node has not learned yet. That
 // cannot be so if this node is the leader with a valid lease. It then admits the node only if its directory is still in
 // the Raft configuration.
-func (p *peer) Admit(theirs *links.Hello) error {
-	leads := p.leads.Load()
+func (p *linksAdapter) Admit(hello *links.Hello) error {
+	leadership := p.leadership.Load()
 	v := (*Store)(p).currentView()
-	if theirs.Name != v.Self {
-		p.callers.add(theirs)
+	if hello.Name != v.Self {
+		p.callers.add(hello)
 	}
 	switch {
 	case p.recovering.Load(): // a node that connected now would remember the wrong Raft id for this node
-		return errRecovers
-	case !v.named || theirs.Duty != links.Serve || v.wants(theirs.Name):
+		return errRecovering
+	case !v.membersRecorded || hello.Duty != links.Serve || v.wants(hello.Name):
 		return nil
-	case theirs.Log != "":
-		hasLease := leads != nil && leads.Check() == nil
-		if !hasLease || slices.Contains(v.parts(), theirs.ID) {
+	case hello.Log != "":
+		hasLease := leadership != nil && leadership.Check() == nil
+		if !hasLease || slices.Contains(v.raftIDs(), hello.ID) {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: nobody has added it, or it was removed; to have it take part, run on any node: qiao cluster add %.64s=%.300s", links.ErrStranger, theirs.Name, theirs.Address)
+	return fmt.Errorf("%w: nobody has added it, or it was removed; to have it take part, run on any node: qiao cluster add %.64s=%.300s", links.ErrStranger, hello.Name, hello.Address)
 }
 
 // Outside reports whether another node says that this node is not a member of the cluster, or whether this node is new
@@ -351,13 +351,13 @@ const hangsAfter = time.Second
 // A leader that has merely lost its majority also has an expired lease for a while. It does not count as hanging,
 // because its loop keeps running.
 func (s *Store) Hangs() bool {
-	leads := s.leads.Load()
+	leadership := s.leadership.Load()
 	now := clock()
-	if leads == nil {
+	if leadership == nil {
 		return false
 	}
-	leaseExpiredFor := leads.term.Overdue(now)
-	loopBlockedFor := now - time.Duration(s.now.Load())
+	leaseExpiredFor := leadership.term.Overdue(now)
+	loopBlockedFor := now - time.Duration(s.roundStart.Load())
 	return leaseExpiredFor > hangsAfter && loopBlockedFor > hangsAfter
 }
 
@@ -370,7 +370,7 @@ func (s *Store) Ready() error {
 	if err := s.Err(); err != nil {
 		return err
 	}
-	began := time.Duration(s.now.Load())
+	began := time.Duration(s.roundStart.Load())
 	if stalled := clock() - began; began != 0 && stalled > stalledAfter {
 		return fmt.Errorf("%w: the log has waited for its disk for %v", storage.ErrUnavailable, stalled.Round(time.Second))
 	}

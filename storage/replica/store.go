@@ -43,7 +43,7 @@ type Config struct {
 	Observer Observer
 
 	// filling is set by Fill. The directory must be empty, and stays unusable until Fill has finished.
-	fills bool
+	filling bool
 	// wrapDisk lets tests inject faults into the log's files.
 	wrapDisk func(journal.Disk) journal.Disk
 	// syncNames syncs the directory of snapshots. Tests replace it to inject faults; the default is disk.SyncNames.
@@ -73,19 +73,19 @@ type Store struct {
 	shared.Reads // forwards reads to the current leadership
 	localReads
 	*Machine
-	config   Config
-	dir      *directory
-	disk     *disk.Reserve
-	memory   *memory.Reserve
-	remover  *disk.Remover
-	log      *journal.Journal
-	restored journal.Base // the last entry of the snapshot that was loaded at startup
-	links    *links.Links // connections to the other nodes; nil if standalone
-	inbox    *inbox
+	config          Config
+	dir             *directory
+	diskReserve     *disk.Reserve
+	memoryReserve   *memory.Reserve
+	remover         *disk.Remover
+	log             *journal.Journal
+	startupSnapshot journal.Base // the last entry of the snapshot that was loaded at startup
+	links           *links.Links // connections to the other nodes; nil if standalone
+	inbox           *inbox
 
-	last   atomic.Uint64 // index of the last log entry
-	heard  atomic.Int64  // clock time of the last message from a leader
-	closed atomic.Bool
+	lastIndex         atomic.Uint64 // index of the last log entry
+	lastLeaderContact atomic.Int64  // clock time of the last message from a leader
+	closed            atomic.Bool
 	// recovering is true while a recovering node does not yet know which Raft id it will use. It refuses connections
 	// meanwhile, so that other nodes do not learn a wrong id.
 	recovering atomic.Bool
@@ -98,30 +98,30 @@ type Store struct {
 	status    clusterStatus
 	// noStepDownUntil is the clock time until which this node keeps leading although its disk is nearly full: see
 	// stepDownCooldown.
-	stays atomic.Int64
+	noStepDownUntil atomic.Int64
 
 	// The fields of this group belong to the Raft loop. completed passes completed proposals from the loop to the
 	// goroutine that runs their callbacks.
-	answers chan *Flight
-	writing *pendingSnapshot // the snapshot that is being written, or nil
+	completed          chan *Flight
+	snapshotInProgress *pendingSnapshot // the snapshot that is being written, or nil
 	// snapshotRetryAt is the clock time before which the loop does not retry a snapshot that failed for lack of space.
-	postponed time.Duration
+	snapshotRetryAt time.Duration
 	// receivedSnapshots holds the snapshots from other nodes that wait to be installed.
-	arrived []receivedSnapshot
+	receivedSnapshots []receivedSnapshot
 
-	readers readers // open readers of snapshot files
+	readers snapshotReaders // open readers of snapshot files
 	// decodeSnapshotMu ensures that only one received snapshot is decoded at a time.
-	arriving sync.Mutex
-	done     chan struct{} // in Lend mode, closed when the copy is done
-	returned sync.Once
-	stopping chan struct{} // closed by Close
-	ended    chan struct{} // closed when the loop has ended
+	decodeSnapshotMu sync.Mutex
+	copyDone         chan struct{} // in Lend mode, closed when the copy is done
+	copyDoneOnce     sync.Once
+	stopping         chan struct{} // closed by Close
+	loopEnded        chan struct{} // closed when the loop has ended
 	// failed is closed at the first storage error, after that error has been stored in failure.
-	failed  chan struct{}
-	failing sync.Once
-	cause   error
-	running sync.WaitGroup // the background goroutines, for which Close waits
-	close   func() error   // calls shutdown, once
+	failed    chan struct{}
+	failOnce  sync.Once
+	failure   error
+	running   sync.WaitGroup // the background goroutines, for which Close waits
+	closeOnce func() error   // calls shutdown, once
 }
 
 var (
@@ -153,25 +153,25 @@ func Open(config Config) (*Store, error) {
 		return nil, wrap("open the store", config.advise(err))
 	}
 	s := &Store{
-		config: config, dir: dir, inbox: newInbox(), answers: make(chan *Flight, 64),
-		done: make(chan struct{}), failed: make(chan struct{}), stopping: make(chan struct{}), ended: make(chan struct{}),
+		config: config, dir: dir, inbox: newInbox(), completed: make(chan *Flight, 64),
+		copyDone: make(chan struct{}), failed: make(chan struct{}), stopping: make(chan struct{}), loopEnded: make(chan struct{}),
 		status: clusterStatus{changed: make(chan struct{})},
 	}
-	s.close = sync.OnceValue(s.end)
+	s.closeOnce = sync.OnceValue(s.shutdown)
 	s.Machine = NewMachine((*nodeHost)(s))
 	s.localReads = s.state
 	s.Reads = s.reads()
-	s.disk = disk.NewReserve(config.Dir, config.ReserveBytes, config.Logger)
-	s.memory = memory.NewReserve(s.state, config.Logger)
+	s.diskReserve = disk.NewReserve(config.Dir, config.ReserveBytes, config.Logger)
+	s.memoryReserve = memory.NewReserve(s.state, config.Logger)
 	s.Machine.checkSpace = s.checkSpace
 	s.Machine.standalone = config.Cluster == nil
-	if err := s.open(); err != nil {
+	if err := s.openData(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the store in %s: %w", config.Dir, config.advise(err)), s.release())
 	}
 
 	if config.Cluster != nil {
 		s.recovering.Store(config.Cluster.Recover && s.log.Last() == 0)
-		s.links = links.New((*peer)(s), config.Cluster.Dial, config.Logger)
+		s.links = links.New((*linksAdapter)(s), config.Cluster.Dial, config.Logger)
 		s.links.Follow(s.currentView().Wanted, config.Cluster.Members)
 		s.running.Go(s.watchMembers)
 		for _, m := range config.Cluster.Members {
@@ -182,17 +182,17 @@ func Open(config Config) (*Store, error) {
 	if config.ReserveBytes > 0 {
 		s.running.Go(s.maintainSpare)
 	}
-	s.running.Go(func() { s.memory.Watch(s.stopping) })
-	s.running.Go(s.answer)
+	s.running.Go(func() { s.memoryReserve.Watch(s.stopping) })
+	s.running.Go(s.runCallbacks)
 	s.running.Go(func() {
-		defer close(s.ended)
-		defer close(s.answers)
+		defer close(s.loopEnded)
+		defer close(s.completed)
 		if err := s.run(); err != nil {
 			s.fail(err)
 		}
 		(*nodeHost)(s).Stands(quorum.Standing{}) // end the leadership, which fails the pending proposals
 		for _, r := range s.inbox.close() {
-			s.answers <- &Flight{machine: s.Machine, requests: []*Request{r}, err: s.notLeading()}
+			s.completed <- &Flight{machine: s.Machine, requests: []*Request{r}, err: s.unavailableError()}
 		}
 	})
 
@@ -203,12 +203,12 @@ func Open(config Config) (*Store, error) {
 		}
 	}
 	id := dir.identity()
-	what := []any{"dir", config.Dir, "node", cmp.Or(id.Node, id.NodeID), "worker", id.WorkerID, "epoch", id.Epoch}
+	logAttrs := []any{"dir", config.Dir, "node", cmp.Or(id.Node, id.NodeID), "worker", id.WorkerID, "epoch", id.Epoch}
 	if config.Cluster == nil { // a cluster node applies its log later, when a leader reports the commit index
-		what = append(what, "transactions", s.Stats().Globals)
+		logAttrs = append(logAttrs, "transactions", s.Stats().Globals)
 	}
-	config.Logger.Info("the store is open", append(what, "took", time.Since(began).Round(time.Millisecond))...)
-	s.disk.Low() // logs a warning now if space is low, rather than at the first refusal
+	config.Logger.Info("the store is open", append(logAttrs, "took", time.Since(began).Round(time.Millisecond))...)
+	s.diskReserve.Low() // logs a warning now if space is low, rather than at the first refusal
 	return s, nil
 }
 
@@ -230,7 +230,7 @@ func (c *Config) advise(err error) error {
 func (s *Store) Identity() Identity { return s.dir.identity() }
 
 // openData loads the newest snapshot, opens the log, and checks that the two fit together.
-func (s *Store) open() (err error) {
+func (s *Store) openData() (err error) {
 	if o := s.config.Observer; o != nil {
 		o.Open()
 		s.observer = o
@@ -242,7 +242,7 @@ func (s *Store) open() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := s.restore(); err != nil {
+	if err := s.loadNewestSnapshot(); err != nil {
 		return err
 	}
 
@@ -254,7 +254,7 @@ func (s *Store) open() (err error) {
 	if err != nil {
 		return err
 	}
-	if _, err := quorum.StartingPoint(s.log, s.restored); err != nil {
+	if _, err := quorum.StartingPoint(s.log, s.startupSnapshot); err != nil {
 		return err
 	}
 	if s.Identity().lostLog(s.log.Last()) {
@@ -288,15 +288,15 @@ func (s *Store) release() error {
 
 // run bootstraps the log if necessary, creates the Raft node, and runs the Raft loop until the store closes or fails.
 func (s *Store) run() error {
-	if err := s.begin(); err != nil {
+	if err := s.bootstrapIfNeeded(); err != nil {
 		return err
 	}
-	timeout := defaultTimeout
+	timeout := defaultElectionTimeout
 	if s.config.Cluster != nil {
 		timeout = s.config.Cluster.ElectionTimeout
 	}
 	node, err := quorum.Open(quorum.Config{
-		ID: s.Identity().number(), Timeout: timeout, Journal: s.log, Snapshot: s.restored, World: (*nodeHost)(s), Now: clock(), Logger: s.config.Logger,
+		ID: s.Identity().raftID(), Timeout: timeout, Journal: s.log, Snapshot: s.startupSnapshot, World: (*nodeHost)(s), Now: clock(), Logger: s.config.Logger,
 	})
 	if err != nil {
 		return err
@@ -306,10 +306,10 @@ func (s *Store) run() error {
 
 // fail records and logs the first storage error, and closes s.failed. Later errors are ignored.
 func (s *Store) fail(err error) {
-	s.failing.Do(func() {
-		s.cause = s.config.advise(err)
+	s.failOnce.Do(func() {
+		s.failure = s.config.advise(err)
 		close(s.failed)
-		s.config.Logger.Error("the store accepts no more writes", "cause", s.cause)
+		s.config.Logger.Error("the store accepts no more writes", "cause", s.failure)
 	})
 }
 
@@ -321,7 +321,7 @@ func (s *Store) Failed() <-chan struct{} { return s.failed }
 func (s *Store) Err() error {
 	select {
 	case <-s.failed:
-		return s.cause
+		return s.failure
 	default:
 		return nil
 	}
@@ -333,15 +333,15 @@ func (s *Store) Err() error {
 // In a cluster, Lead also waits until the log records the members. A node that starts with a standalone server's
 // directory becomes the Raft leader immediately, although another node may have the authoritative log. reconcile rules
 // that out before it records the members.
-func (s *Store) Lead(ctx context.Context) (leads *Leadership, err error) {
-	err = s.await(ctx, func(at *clusterStatus) bool {
-		leads = s.leads.Load()
-		return leads != nil && (s.links == nil || at.view.named)
+func (s *Store) Lead(ctx context.Context) (leadership *Leadership, err error) {
+	err = s.await(ctx, func(status *clusterStatus) bool {
+		leadership = s.leadership.Load()
+		return leadership != nil && (s.links == nil || status.view.membersRecorded)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return leads, nil
+	return leadership, nil
 }
 
 // nodeHost adapts a Store to quorum.World and Host.
@@ -358,10 +358,10 @@ func (w *nodeHost) Apply(entries []quorum.Committed) { w.Commit(entries) }
 func (w *nodeHost) Clock() time.Duration  { return clock() }
 func (w *nodeHost) Take(r *Request) bool  { return w.inbox.submit(r) }
 func (w *nodeHost) Queue(r *Request) bool { return w.inbox.queue(r) }
-func (w *nodeHost) Land(f *Flight)        { w.answers <- f }
+func (w *nodeHost) Land(f *Flight)        { w.completed <- f }
 func (w *nodeHost) Fail(err error)        { (*Store)(w).fail(err) }
 func (w *nodeHost) Err() error            { return (*Store)(w).Err() }
-func (w *nodeHost) Refusal() error        { return (*Store)(w).notLeading() }
+func (w *nodeHost) Refusal() error        { return (*Store)(w).unavailableError() }
 
 func (w *nodeHost) Install(base journal.Base) error { return (*Store)(w).install(base) }
 
@@ -378,35 +378,35 @@ func (s *Store) ReadsAtOnce() bool { return true }
 
 // currentLeadership returns the current leadership, or an error that explains why this node cannot serve requests.
 func (s *Store) currentLeadership() (*Leadership, error) {
-	if leads := s.leads.Load(); leads != nil && !s.closed.Load() {
-		return leads, nil
+	if leadership := s.leadership.Load(); leadership != nil && !s.closed.Load() {
+		return leadership, nil
 	}
-	return nil, s.notLeading()
+	return nil, s.unavailableError()
 }
 
 // Submit implements storage.Store.
 func (s *Store) Submit(b *storage.Batch, done func(error)) error {
-	leads, err := s.currentLeadership()
+	leadership, err := s.currentLeadership()
 	if err != nil {
 		return err
 	}
-	return leads.Submit(b, done)
+	return leadership.Submit(b, done)
 }
 
 // Enqueue implements storage.Queue.
 func (s *Store) Enqueue(b *storage.Batch, done func(error)) error {
-	leads, err := s.currentLeadership()
+	leadership, err := s.currentLeadership()
 	if err != nil {
 		return err
 	}
-	return leads.Enqueue(b, done)
+	return leadership.Enqueue(b, done)
 }
 
 // Close implements storage.Store. It may be called more than once.
-func (s *Store) Close() error { return s.close() }
+func (s *Store) Close() error { return s.closeOnce() }
 
-// end implements Close: it resigns, stops the loop and all other goroutines, and releases the directory.
-func (s *Store) end() error {
+// shutdown implements Close: it resigns, stops the loop and all other goroutines, and releases the directory.
+func (s *Store) shutdown() error {
 	if s.links != nil { // transfer leadership, so that clients need not wait for an election
 		ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
 		_ = s.Resign(ctx) // if this fails, the other nodes elect a leader
@@ -414,8 +414,8 @@ func (s *Store) end() error {
 	}
 	s.closed.Store(true)
 	close(s.stopping)
-	s.inbox.end()
-	<-s.ended
+	s.inbox.beginClose()
+	<-s.loopEnded
 	if s.links != nil {
 		s.links.Close()
 	}

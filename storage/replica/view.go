@@ -33,10 +33,10 @@ type View struct {
 	// set only on the leader.
 	Behind map[uint64]uint64
 
-	named   bool         // the log records the members
-	settled bool         // the voters know of the last membership change: see quorum.Node.Settled
-	peers   []links.Peer // the nodes to which this node keeps links, and this node
-	leader  Member       // zero if no leader is known
+	membersRecorded bool         // the log records the members
+	settled         bool         // the voters know of the last membership change: see quorum.Node.Settled
+	peers           []links.Peer // the nodes to which this node keeps links, and this node
+	leader          Member       // zero if no leader is known
 
 	sharingNoted bool // the log has noteSharedLocks
 	groupsNoted  bool // the log has noteLockGroups
@@ -48,14 +48,14 @@ func (v *View) wants(name string) bool {
 	return slices.ContainsFunc(v.Wanted, func(m Member) bool { return m.Name == name })
 }
 
-// parts returns the Raft ids of all voters and learners.
-func (v *View) parts() []uint64 {
+// raftIDs returns the Raft ids of all voters and learners.
+func (v *View) raftIDs() []uint64 {
 	return slices.Concat(v.Now.Voters, v.Now.VotersOutgoing, v.Now.Learners, v.Now.LearnersNext)
 }
 
-// found returns m with the address at which it currently responds, which differs if the node has moved. It returns m
+// withCurrentAddress returns m with the address at which it currently responds, which differs if the node has moved. It returns m
 // unchanged if the node does not respond.
-func (v *View) found(m Member) Member {
+func (v *View) withCurrentAddress(m Member) Member {
 	for _, p := range v.peers {
 		if p.Name == m.Name && p.Away == nil {
 			return p.Member
@@ -70,15 +70,15 @@ func (v *View) found(m Member) Member {
 // because a restarted node may need its vote, and finds it only when the removed node connects.
 func (v *View) members() (all []Member) {
 	for _, m := range v.Wanted {
-		all = append(all, v.found(m))
+		all = append(all, v.withCurrentAddress(m))
 	}
-	for _, id := range v.parts() {
-		named := func(m Member) bool { return m.Name == v.Names[id] }
-		if v.Names[id] == "" || slices.ContainsFunc(all, named) {
+	for _, id := range v.raftIDs() {
+		ownsDirectory := func(m Member) bool { return m.Name == v.Names[id] }
+		if v.Names[id] == "" || slices.ContainsFunc(all, ownsDirectory) {
 			continue
 		}
 		m := Member{Name: v.Names[id]}
-		if i := slices.IndexFunc(v.peers, func(p links.Peer) bool { return named(p.Member) }); i >= 0 {
+		if i := slices.IndexFunc(v.peers, func(p links.Peer) bool { return ownsDirectory(p.Member) }); i >= 0 {
 			m = v.peers[i].Member
 		}
 		all = append(all, m)
@@ -94,15 +94,15 @@ func (v *View) members() (all []Member) {
 // view.
 func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 	v.Names = maps.Clone(v.Names)
-	if !v.named {
+	if !v.membersRecorded {
 		for _, m := range v.Wanted {
-			notes = append(notes, storage.Note{Kind: noteMember, Key: m.Name, Value: v.found(m).Address})
+			notes = append(notes, storage.Note{Kind: noteMember, Key: m.Name, Value: v.withCurrentAddress(m).Address})
 		}
 	}
 	name := func(id uint64, name string) {
 		if id != 0 && v.Names[id] == "" {
 			v.Names[id] = name
-			notes = append(notes, storage.Note{Kind: noteDirectory, Key: idText(id), Value: name})
+			notes = append(notes, storage.Note{Kind: noteDirectory, Key: formatRaftID(id), Value: name})
 		}
 	}
 	for _, p := range v.peers {
@@ -111,18 +111,18 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 	for _, m := range v.Wanted {
 		// A node that still has a format 1 directory has not announced an id, so compute the id that the conversion
 		// will give it.
-		if id := numberOf(cluster, m.Name); slices.Contains(v.Now.Voters, id) {
+		if id := convertedRaftID(cluster, m.Name); slices.Contains(v.Now.Voters, id) {
 			name(id, m.Name)
 		}
 	}
 
-	if !v.readsNoted && v.allMembers(tracksReads) {
+	if !v.readsNoted && v.allMembersSupport(tracksReads) {
 		notes = append(notes, storage.Note{Kind: noteTracksReads, Value: "1"})
 	}
-	if !v.groupsNoted && v.allMembers(readsLockGroups) {
+	if !v.groupsNoted && v.allMembersSupport(supportsLockGroups) {
 		notes = append(notes, storage.Note{Kind: noteLockGroups, Value: "1"})
 	}
-	if !v.sharingNoted && v.allMembers(readsSharedLocks) {
+	if !v.sharingNoted && v.allMembersSupport(supportsSharedLocks) {
 		notes = append(notes, storage.Note{Kind: noteSharedLocks, Value: "1"})
 	}
 	return notes
@@ -131,17 +131,17 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 // maxPromotionLag is the largest number of entries that a node may lack when it is made a voter or the leader.
 const maxPromotionLag = 1000
 
-// isNear reports whether the directory id is known to lag by at most maxPromotionLag entries.
-func (v *View) isNear(id uint64) bool {
-	lacks, known := v.Behind[id]
-	return known && lacks <= maxPromotionLag
+// isCaughtUp reports whether the directory id is known to lag by at most maxPromotionLag entries.
+func (v *View) isCaughtUp(id uint64) bool {
+	lag, known := v.Behind[id]
+	return known && lag <= maxPromotionLag
 }
 
 // canLead reports whether the named node can take over leadership from this node: it must be a wanted voter that
 // responds and is nearly up to date.
 func (v *View) canLead(name string) bool {
 	id := v.Answers[name]
-	return name != v.Self && v.wants(name) && slices.Contains(v.Now.Voters, id) && v.isNear(id)
+	return name != v.Self && v.wants(name) && slices.Contains(v.Now.Voters, id) && v.isCaughtUp(id)
 }
 
 // Heir returns the Raft id of the node to which this node should transfer leadership, or 0 if no node can lead. It
@@ -149,8 +149,8 @@ func (v *View) canLead(name string) bool {
 // nodes.
 func (v *View) Heir() uint64 {
 	names := slices.Sorted(maps.Keys(v.Answers))
-	at, _ := slices.BinarySearch(names, v.Self)
-	for _, name := range slices.Concat(names[at:], names[:at]) {
+	selfIndex, _ := slices.BinarySearch(names, v.Self)
+	for _, name := range slices.Concat(names[selfIndex:], names[:selfIndex]) {
 		if v.canLead(name) {
 			return v.Answers[name]
 		}
@@ -170,31 +170,31 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 	if len(v.Now.VotersOutgoing) > 0 {
 		return nil // a membership change is in progress
 	}
-	change := func(kind raftpb.ConfChangeType, id uint64) {
+	addChange := func(kind raftpb.ConfChangeType, id uint64) {
 		changes = append(changes, raftpb.ConfChangeSingle{Type: kind, NodeID: id})
 	}
 
 	// Add each wanted node that responds and is not yet a voter: first as a learner, later as a voter.
-	coming := false
+	nodeIsJoining := false
 	for _, m := range v.Wanted {
-		id, answers := v.Answers[m.Name]
-		if !answers || slices.Contains(v.Now.Voters, id) {
+		id, responds := v.Answers[m.Name]
+		if !responds || slices.Contains(v.Now.Voters, id) {
 			continue
 		}
-		coming = true
+		nodeIsJoining = true
 		switch {
 		case !slices.Contains(v.Now.Learners, id):
-			change(raftpb.ConfChangeAddLearnerNode, id)
-		case v.isNear(id):
-			change(raftpb.ConfChangeAddNode, id)
+			addChange(raftpb.ConfChangeAddLearnerNode, id)
+		case v.isCaughtUp(id):
+			addChange(raftpb.ConfChangeAddNode, id)
 			for _, old := range v.Now.Voters {
 				if v.Names[old] == m.Name {
-					change(raftpb.ConfChangeRemoveNode, old)
+					addChange(raftpb.ConfChangeRemoveNode, old)
 				}
 			}
 		}
 	}
-	if coming {
+	if nodeIsJoining {
 		return changes
 	}
 
@@ -206,31 +206,31 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 			continue
 		}
 		if current != 0 || !v.wants(name) {
-			change(raftpb.ConfChangeRemoveNode, id)
+			addChange(raftpb.ConfChangeRemoveNode, id)
 		}
 	}
 
 	// Demote the unwanted voters that respond, and remove the other unwanted voters.
-	voters := 0 // the voters that remain
-	answer := 0 // the remaining voters that respond
+	remainingVoters := 0  // the voters that remain
+	respondingVoters := 0 // the remaining voters that respond
 	for _, id := range v.Now.Voters {
 		name := v.Names[id]
-		answers := v.Answers[name] == id
-		mayBelongToWantedNode := name == "" && !v.isNobodys()
+		responds := v.Answers[name] == id
+		mayBelongToWantedNode := name == "" && !v.unnamedVotersAreLost()
 		isLeader := id == v.Answers[v.Self] // a leader that is being removed transfers leadership first
 		switch {
 		case v.wants(name), mayBelongToWantedNode, isLeader:
-			voters++
-			if answers {
-				answer++
+			remainingVoters++
+			if responds {
+				respondingVoters++
 			}
-		case answers:
-			change(raftpb.ConfChangeAddLearnerNode, id)
+		case responds:
+			addChange(raftpb.ConfChangeAddLearnerNode, id)
 		default:
-			change(raftpb.ConfChangeRemoveNode, id)
+			addChange(raftpb.ConfChangeRemoveNode, id)
 		}
 	}
-	if 2*answer <= voters {
+	if 2*respondingVoters <= remainingVoters {
 		// The remaining voters would have no responding majority. Nothing could be written, not even a change that adds
 		// a node back.
 		return nil
@@ -238,10 +238,10 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 	return changes
 }
 
-// isNobodys reports whether every wanted node responds and votes with a directory that is recorded under its name. If
+// unnamedVotersAreLost reports whether every wanted node responds and votes with a directory that is recorded under its name. If
 // so, a voter without a name belongs to no node, and can be removed: its directory was lost before a leader recorded
 // its owner.
-func (v *View) isNobodys() bool {
+func (v *View) unnamedVotersAreLost() bool {
 	for _, m := range v.Wanted {
 		current, responds := v.Answers[m.Name]
 		if !responds || v.Names[current] != m.Name || !slices.Contains(v.Now.Voters, current) {

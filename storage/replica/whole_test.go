@@ -24,7 +24,7 @@ func TestConformanceOfACluster(t *testing.T) {
 				n.start(c.members()...)
 			}
 			election = time.Second
-			w := &whole{t: t, nodes: c}
+			w := &clusterStore{t: t, nodes: c}
 			w.leader.Store(c.leader(t).get())
 			eventually(t, "the leader has written who takes part", func() bool { // this happens some time after the election
 				notes, err := w.Notes(t.Context(), "cluster directory")
@@ -37,15 +37,15 @@ func TestConformanceOfACluster(t *testing.T) {
 
 // clusterStore presents a cluster as one store. If the leader changes, which can happen at any time on a busy machine,
 // it repeats the request on the new leader.
-type whole struct {
+type clusterStore struct {
 	t      *testing.T
 	nodes  cluster
 	leader atomic.Pointer[replica.Store]
 }
 
-var _ storage.Movable = (*whole)(nil)
+var _ storage.Movable = (*clusterStore)(nil)
 
-func (w *whole) do(ctx context.Context, f func(*replica.Store) error) error {
+func (w *clusterStore) do(ctx context.Context, f func(*replica.Store) error) error {
 	for {
 		err := f(w.leader.Load())
 		moved := errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrLeadLost)
@@ -56,75 +56,75 @@ func (w *whole) do(ctx context.Context, f func(*replica.Store) error) error {
 	}
 }
 
-func (w *whole) Apply(ctx context.Context, b *storage.Batch) error {
-	doubted := false
+func (w *clusterStore) Apply(ctx context.Context, b *storage.Batch) error {
+	outcomeUnknown := false
 	return w.do(ctx, func(s *replica.Store) error {
 		err := s.Apply(ctx, b)
-		if doubted && errors.Is(err, storage.ErrMoved) {
+		if outcomeUnknown && errors.Is(err, storage.ErrMoved) {
 			return nil // an earlier attempt has applied the Batch
 		}
-		doubted = doubted || errors.Is(err, storage.ErrLeadLost)
+		outcomeUnknown = outcomeUnknown || errors.Is(err, storage.ErrLeadLost)
 		return err
 	})
 }
 
-func (w *whole) Submit(b *storage.Batch, done func(error)) error {
+func (w *clusterStore) Submit(b *storage.Batch, done func(error)) error {
 	return w.do(w.t.Context(), func(s *replica.Store) error { return s.Submit(b, done) })
 }
 
-func (w *whole) Load(ctx context.Context, xid string) (state storage.State, err error) {
+func (w *clusterStore) Load(ctx context.Context, xid string) (state storage.State, err error) {
 	err = w.do(ctx, func(s *replica.Store) error { state, err = s.Load(ctx, xid); return err })
 	return state, err
 }
 
-func (w *whole) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
+func (w *clusterStore) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
 	return w.do(ctx, func(s *replica.Store) error { return s.CheckLocks(ctx, xid, rows) })
 }
 
-func (w *whole) Due(ctx context.Context, now int64, limit int) (due []string, err error) {
+func (w *clusterStore) Due(ctx context.Context, now int64, limit int) (due []string, err error) {
 	err = w.do(ctx, func(s *replica.Store) error { due, err = s.Due(ctx, now, limit); return err })
 	return due, err
 }
 
-func (w *whole) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+func (w *clusterStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	return w.do(ctx, func(s *replica.Store) error { return s.Scan(ctx, after, f) })
 }
 
-func (w *whole) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
+func (w *clusterStore) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lock) bool) error {
 	return w.do(ctx, func(s *replica.Store) error { return s.ScanLocks(ctx, f) })
 }
 
-func (w *whole) LastID(ctx context.Context) (id int64, err error) {
+func (w *clusterStore) LastID(ctx context.Context) (id int64, err error) {
 	err = w.do(ctx, func(s *replica.Store) error { id, err = s.LastID(ctx); return err })
 	return id, err
 }
 
-func (w *whole) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
+func (w *clusterStore) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	return w.do(ctx, func(s *replica.Store) error { return s.Outcomes(ctx, f) })
 }
 
-func (w *whole) PutNote(ctx context.Context, n storage.Note) error {
+func (w *clusterStore) PutNote(ctx context.Context, n storage.Note) error {
 	return w.do(ctx, func(s *replica.Store) error { return s.PutNote(ctx, n) })
 }
 
-func (w *whole) SwapNote(ctx context.Context, old string, n storage.Note) error {
+func (w *clusterStore) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	return w.do(ctx, func(s *replica.Store) error { return s.SwapNote(ctx, old, n) })
 }
 
-func (w *whole) Notes(ctx context.Context, kind string) (notes []storage.Note, err error) {
+func (w *clusterStore) Notes(ctx context.Context, kind string) (notes []storage.Note, err error) {
 	err = w.do(ctx, func(s *replica.Store) error { notes, err = s.Notes(ctx, kind); return err })
 	return notes, err
 }
 
-func (w *whole) Others(ctx context.Context) (others []storage.Node, err error) {
+func (w *clusterStore) Others(ctx context.Context) (others []storage.Node, err error) {
 	err = w.do(ctx, func(s *replica.Store) error { others, err = s.Others(ctx); return err })
 	return others, err
 }
 
-func (w *whole) ReadsAtOnce() bool    { return w.leader.Load().ReadsAtOnce() }
-func (w *whole) Stats() storage.Stats { return w.leader.Load().Stats() }
+func (w *clusterStore) ReadsAtOnce() bool    { return w.leader.Load().ReadsAtOnce() }
+func (w *clusterStore) Stats() storage.Stats { return w.leader.Load().Stats() }
 
-func (w *whole) Close() error {
+func (w *clusterStore) Close() error {
 	for _, n := range w.nodes {
 		n.stop()
 	}

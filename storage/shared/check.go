@@ -45,7 +45,7 @@ func Wanted(b *storage.Batch) (wanted []storage.RowKey, err error) {
 
 // Held returns the rows that a transaction has locked. Each row is mapped to the id of the first branch that locks it.
 // Each row key is passed through normalize, which lets a store unify keys that it treats as equal.
-func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
+func Held(s *storage.State, normalize func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
 	var held map[storage.RowKey]int64
 	for i := range s.Branches {
 		b := &s.Branches[i]
@@ -57,8 +57,8 @@ func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.
 		}
 		// The lock key was validated when the branch was added.
 		_ = storage.EachRow(b.LockKey, func(table, pk string) error {
-			row := as(storage.NewRowKey(b.ResourceID, table, pk))
-			if _, first := held[row]; !first {
+			row := normalize(storage.NewRowKey(b.ResourceID, table, pk))
+			if _, alreadyHeld := held[row]; !alreadyHeld {
 				held[row] = b.ID
 			}
 			return nil
@@ -92,8 +92,8 @@ func Untouched(s *storage.State, b *storage.Batch) int {
 }
 
 // HeldFrom is like Held, but ignores the first n branches of the transaction.
-func HeldFrom(s *storage.State, n int, as func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
-	return Held(&storage.State{Branches: s.Branches[n:]}, as)
+func HeldFrom(s *storage.State, n int, normalize func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
+	return Held(&storage.State{Branches: s.Branches[n:]}, normalize)
 }
 
 // Itself returns row unchanged. Pass it to Held if row keys need no normalization.

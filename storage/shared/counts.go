@@ -14,7 +14,7 @@ type Counts struct {
 	// Batches counts the applied Batches, and Entries counts the writes that carried them.
 	Batches, Entries atomic.Uint64
 	// lastStats caches the last successful result of the query in Stats.
-	known atomic.Pointer[storage.Stats]
+	lastStats atomic.Pointer[storage.Stats]
 }
 
 // countTimeout limits a query for statistics, because the clients that request them give up soon.
@@ -22,18 +22,18 @@ const countTimeout = 3 * time.Second
 
 // Stats calls query to get statistics from the server, and adds the counters of c. If the store is not ready, it allows
 // only a tenth of the timeout. If query fails, Stats uses the last successful result.
-func (c *Counts) Stats(timeout time.Duration, ready bool, ask func(context.Context) (storage.Stats, error)) storage.Stats {
+func (c *Counts) Stats(timeout time.Duration, ready bool, query func(context.Context) (storage.Stats, error)) storage.Stats {
 	timeout = min(timeout, countTimeout)
 	if !ready {
 		timeout /= 10
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	stats, err := ask(ctx)
+	stats, err := query(ctx)
 	if err == nil {
-		told := stats
-		c.known.Store(&told)
-	} else if last := c.known.Load(); last != nil {
+		cached := stats
+		c.lastStats.Store(&cached)
+	} else if last := c.lastStats.Load(); last != nil {
 		stats = *last
 	} else {
 		stats = storage.Stats{}

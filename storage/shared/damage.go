@@ -19,25 +19,25 @@ type Damages struct {
 	mu sync.Mutex
 	// lastError maps each damaged transaction to the text of its last error, so that the same error is logged only
 	// once.
-	told map[string]string
+	lastError map[string]string
 }
 
 // NewDamages returns an empty set. Each damaged transaction is reported to logger once, and again if its error changes.
 func NewDamages(logger *slog.Logger) *Damages {
-	return &Damages{logger: logger, told: make(map[string]string)}
+	return &Damages{logger: logger, lastError: make(map[string]string)}
 }
 
-// maxTold limits the number of damaged transactions that are logged, in case all records have been edited.
-const maxTold = 100
+// maxLogged limits the number of damaged transactions that are logged, in case all records have been edited.
+const maxLogged = 100
 
 // Found records a damaged transaction. It returns the error for the request that tried to use the transaction, which
 // wraps both storage.ErrUnavailable and damage.
 func (l *Damages) Found(name string, damage error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if text := damage.Error(); l.told[name] != text {
-		l.told[name] = text
-		if len(l.told) <= maxTold {
+	if text := damage.Error(); l.lastError[name] != text {
+		l.lastError[name] = text
+		if len(l.lastError) <= maxLogged {
 			l.logger.Error("the stored record of a transaction was edited and is invalid; the transaction waits, and keeps its locks, until the record is corrected",
 				"transaction", name, "error", damage)
 		}
@@ -48,8 +48,8 @@ func (l *Damages) Found(name string, damage error) error {
 // Mended removes a transaction from the set, because it is valid again or has been deleted.
 func (l *Damages) Mended(name string) {
 	l.mu.Lock()
-	_, known := l.told[name]
-	delete(l.told, name)
+	_, known := l.lastError[name]
+	delete(l.lastError, name)
 	l.mu.Unlock()
 	if known {
 		l.logger.Info("a damaged transaction was repaired or removed", "transaction", name)
@@ -60,7 +60,7 @@ func (l *Damages) Mended(name string) {
 func (l *Damages) Some(n int) (names []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for name := range l.told {
+	for name := range l.lastError {
 		if len(names) == n {
 			break
 		}
@@ -73,7 +73,7 @@ func (l *Damages) Some(n int) (names []string) {
 func (l *Damages) Has(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, damaged := l.told[name]
+	_, damaged := l.lastError[name]
 	return damaged
 }
 
@@ -81,5 +81,5 @@ func (l *Damages) Has(name string) bool {
 func (l *Damages) Count() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.told)
+	return len(l.lastError)
 }

@@ -67,19 +67,19 @@ type Node struct {
 	// live lists all nodes that hold a worker id, sorted by that id.
 	live []storage.Node
 	// renewErr is the error of the last renewal, or nil if it succeeded.
-	trouble error
+	renewErr error
 	// err is the error with which the node has failed permanently, or nil.
 	err error
-	// waiting holds the callbacks of AfterRenewal that wait for the next renewal to begin.
-	waiting []func([]storage.Node, error)
+	// renewalCallbacks holds the callbacks of AfterRenewal that wait for the next renewal to begin.
+	renewalCallbacks []func([]storage.Node, error)
 
-	hurry  chan struct{} // requests an immediate renewal; capacity 1
-	failed chan struct{}
+	renewNow chan struct{} // requests an immediate renewal; capacity 1
+	failed   chan struct{}
 }
 
 // NewNode returns a Node that has no worker id yet. Call Join to get one.
 func NewNode(cfg Config, leases Leases) *Node {
-	return &Node{cfg: cfg, leases: leases, hurry: make(chan struct{}, 1), failed: make(chan struct{})}
+	return &Node{cfg: cfg, leases: leases, renewNow: make(chan struct{}, 1), failed: make(chan struct{})}
 }
 
 // Join leases an unused worker id. It fails if another node has the same address. Call Hold afterwards to keep the
@@ -100,13 +100,13 @@ func (n *Node) Join(ctx context.Context) error {
 	// before this check, so at least one of them sees the conflict.
 	hasSameAddress := func(other storage.Node) bool { return other.Address == n.cfg.Address && other.Worker != worker }
 	if n.cfg.Address != "" && slices.ContainsFunc(n.Nodes(), hasSameAddress) {
-		return n.twin()
+		return n.duplicateAddressError()
 	}
 	return nil
 }
 
-// twin returns the error for another node that has this node's address.
-func (n *Node) twin() error {
+// duplicateAddressError returns the error for another node that has this node's address.
+func (n *Node) duplicateAddressError() error {
 	return fmt.Errorf("%w: another coordinator with the address %s uses %s; give each an address of its own (advertise)", ErrConfig, n.cfg.Address, n.cfg.Server)
 }
 
@@ -119,17 +119,17 @@ func (n *Node) awaitUniqueAddress(ctx context.Context) error {
 	}
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
-	patience := time.Now().Add(n.cfg.Lease + time.Second)
+	deadline := time.Now().Add(n.cfg.Lease + time.Second)
 	for {
-		late := time.Now().After(patience) // evaluate before the query, which may be slow
-		twins, err := n.leases.Twins(ctx)
+		pastDeadline := time.Now().After(deadline) // evaluate before the query, which may be slow
+		duplicates, err := n.leases.Twins(ctx)
 		switch {
 		case err != nil:
 			return fmt.Errorf("look for other nodes with this one's address: %w", err)
-		case twins == 0:
+		case duplicates == 0:
 			return nil
-		case late:
-			return n.twin()
+		case pastDeadline:
+			return n.duplicateAddressError()
 		}
 		select {
 		case <-tick.C:
@@ -168,16 +168,16 @@ func (n *Node) Hold(ctx context.Context) {
 	for {
 		select {
 		case <-tick.C:
-		case <-n.hurry:
+		case <-n.renewNow:
 		case <-ctx.Done():
 			return
 		}
 		n.mu.Lock()
-		waiting := n.waiting
-		n.waiting = nil
+		callbacks := n.renewalCallbacks
+		n.renewalCallbacks = nil
 		n.mu.Unlock()
-		err := n.renew(ctx)
-		for _, done := range waiting {
+		err := n.renewAndTend(ctx)
+		for _, done := range callbacks {
 			done(n.Nodes(), err)
 		}
 		if errors.Is(err, ErrLeaseLost) {
@@ -192,7 +192,7 @@ func (n *Node) Hold(ctx context.Context) {
 
 // renewAndTend renews the lease, and then runs the store's maintenance. Together they may take at most one lease
 // period.
-func (n *Node) renew(ctx context.Context) error {
+func (n *Node) renewAndTend(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
 	defer cancel()
 	if err := n.Keep(ctx); err != nil {
@@ -212,21 +212,21 @@ func (n *Node) Keep(ctx context.Context) error {
 // Hurry asks Hold to renew the lease immediately. It does not wait.
 func (n *Node) Hurry() {
 	select {
-	case n.hurry <- struct{}{}:
+	case n.renewNow <- struct{}{}:
 	default:
 	}
 }
 
-// maxWaiting limits the callbacks of AfterRenewal that can pile up while the store does not respond.
-const maxWaiting = 10_000
+// maxRenewalCallbacks limits the callbacks of AfterRenewal that can pile up while the store does not respond.
+const maxRenewalCallbacks = 10_000
 
 // AfterRenewal requests an immediate renewal of the lease. After the renewal, it calls done with the live nodes and the
 // renewal's error. Concurrent calls share one renewal. done must not block, and is not called once Hold has returned.
 func (n *Node) AfterRenewal(done func([]storage.Node, error)) {
 	n.mu.Lock()
-	full := len(n.waiting) >= maxWaiting
+	full := len(n.renewalCallbacks) >= maxRenewalCallbacks
 	if !full {
-		n.waiting = append(n.waiting, done)
+		n.renewalCallbacks = append(n.renewalCallbacks, done)
 	}
 	n.mu.Unlock()
 	if full {
@@ -251,13 +251,13 @@ func (n *Node) Look(ctx context.Context) error {
 // recordRenewal stores the result of a renewal, and logs when renewals start or stop failing.
 func (n *Node) recordRenewal(err error) {
 	n.mu.Lock()
-	before := n.trouble
-	n.trouble = err
+	previousErr := n.renewErr
+	n.renewErr = err
 	n.mu.Unlock()
 	switch {
-	case err != nil && before == nil:
+	case err != nil && previousErr == nil:
 		n.cfg.Logger.Error(n.cfg.Server+" does not answer properly; this node resumes when it does", "worker", n.WorkerID(), "error", err)
-	case err == nil && before != nil:
+	case err == nil && previousErr != nil:
 		n.cfg.Logger.Info(n.cfg.Server + " answers again")
 	}
 }
@@ -298,7 +298,7 @@ func (n *Node) Ready() error { return cmp.Or(n.Fit(), n.Trouble()) }
 func (n *Node) Trouble() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.trouble
+	return n.renewErr
 }
 
 // WorkerID returns this node's worker id, from 0 to 1023, which is part of every id that it generates. No other node

@@ -17,21 +17,21 @@ import (
 )
 
 // fakeRegistry is an in-memory registry of nodes. It maps worker ids to addresses.
-type list struct {
+type fakeRegistry struct {
 	sync.Mutex // guards all fields that a test changes while nodes run
 	nodes      map[int]string
 }
 
 // fakeLeases implements Leases for one node of a fakeRegistry.
-type seat struct {
-	*list
+type fakeLeases struct {
+	*fakeRegistry
 	address string
 	node    *Node
 	err     error // the result of Renew
 	tended  int
 }
 
-func (s *seat) Twins(context.Context) (n int, err error) {
+func (s *fakeLeases) Twins(context.Context) (n int, err error) {
 	s.Lock()
 	defer s.Unlock()
 	for _, address := range s.nodes {
@@ -42,9 +42,9 @@ func (s *seat) Twins(context.Context) (n int, err error) {
 	return n, nil
 }
 
-func (s *seat) Used(context.Context) (map[int]bool, error) { return map[int]bool{0: true}, nil }
+func (s *fakeLeases) Used(context.Context) (map[int]bool, error) { return map[int]bool{0: true}, nil }
 
-func (s *seat) Take(_ context.Context, worker int) (bool, error) {
+func (s *fakeLeases) Take(_ context.Context, worker int) (bool, error) {
 	s.Lock()
 	defer s.Unlock()
 	if _, taken := s.nodes[worker]; taken {
@@ -54,20 +54,20 @@ func (s *seat) Take(_ context.Context, worker int) (bool, error) {
 	return true, nil
 }
 
-func (s *seat) Renew(context.Context) error {
+func (s *fakeLeases) Renew(context.Context) error {
 	s.Lock()
 	defer s.Unlock()
 	return s.err
 }
 
 // fail sets the error that Renew returns.
-func (s *seat) fail(err error) {
+func (s *fakeLeases) fail(err error) {
 	s.Lock()
 	defer s.Unlock()
 	s.err = err
 }
 
-func (s *seat) Live(context.Context) (live []storage.Node, err error) {
+func (s *fakeLeases) Live(context.Context) (live []storage.Node, err error) {
 	s.Lock()
 	defer s.Unlock()
 	for worker, address := range s.nodes {
@@ -77,21 +77,21 @@ func (s *seat) Live(context.Context) (live []storage.Node, err error) {
 	return live, nil
 }
 
-func (s *seat) Tend(context.Context) error {
+func (s *fakeLeases) Tend(context.Context) error {
 	s.Lock()
 	defer s.Unlock()
 	s.tended++
 	return nil
 }
 
-func (s *seat) tends() int {
+func (s *fakeLeases) tends() int {
 	s.Lock()
 	defer s.Unlock()
 	return s.tended
 }
 
-func (l *list) join(t *testing.T, address string) (*seat, error) {
-	s := &seat{list: l, address: address}
+func (l *fakeRegistry) join(t *testing.T, address string) (*fakeLeases, error) {
+	s := &fakeLeases{fakeRegistry: l, address: address}
 	s.node = NewNode(Config{Server: "the list", Address: address, Lease: 3 * time.Second, Logger: slog.New(slog.DiscardHandler)}, s)
 	return s, s.node.Join(t.Context())
 }
@@ -100,7 +100,7 @@ func (l *list) join(t *testing.T, address string) (*seat, error) {
 // while another node has its address.
 func TestNodesShareTheWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &list{nodes: make(map[int]string)}
+		l := &fakeRegistry{nodes: make(map[int]string)}
 		one, err := l.join(t, "one:1")
 		require.NoError(t, err)
 		two, err := l.join(t, "two:1")
@@ -131,10 +131,10 @@ func TestNodesShareTheWork(t *testing.T) {
 }
 
 // racingLeases simulates another node with the same address, which registers at the same moment as this node.
-type late struct{ *seat }
+type racingLeases struct{ *fakeLeases }
 
-func (l late) Take(ctx context.Context, worker int) (bool, error) {
-	taken, err := l.seat.Take(ctx, worker)
+func (l racingLeases) Take(ctx context.Context, worker int) (bool, error) {
+	taken, err := l.fakeLeases.Take(ctx, worker)
 	l.Lock()
 	defer l.Unlock()
 	l.nodes[9] = l.address
@@ -144,8 +144,8 @@ func (l late) Take(ctx context.Context, worker int) (bool, error) {
 // Two nodes with the same address that start at the same time must not both run. Neither node would send phase-two
 // requests to the other node's clients.
 func TestTwoNodesWithOneAddressStartAtOnce(t *testing.T) {
-	s := &seat{list: &list{nodes: make(map[int]string)}, address: "one:1"}
-	n := NewNode(Config{Server: "the list", Address: s.address, Lease: time.Second, Logger: slog.New(slog.DiscardHandler)}, late{s})
+	s := &fakeLeases{fakeRegistry: &fakeRegistry{nodes: make(map[int]string)}, address: "one:1"}
+	n := NewNode(Config{Server: "the list", Address: s.address, Lease: time.Second, Logger: slog.New(slog.DiscardHandler)}, racingLeases{s})
 	err := n.Join(t.Context())
 	require.ErrorIs(t, err, ErrConfig)
 	require.ErrorContains(t, err, "another coordinator with the address one:1")
@@ -155,7 +155,7 @@ func TestTwoNodesWithOneAddressStartAtOnce(t *testing.T) {
 // lease another node has taken fails permanently.
 func TestALeaseIsHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, err := (&list{nodes: make(map[int]string)}).join(t, "one:1")
+		s, err := (&fakeRegistry{nodes: make(map[int]string)}).join(t, "one:1")
 		require.NoError(t, err)
 		held := make(chan struct{})
 		go func() { s.node.Hold(t.Context()); close(held) }()

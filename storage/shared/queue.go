@@ -17,12 +17,12 @@ func Apply(ctx context.Context, b *storage.Batch, submit func(*storage.Batch, fu
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 	}
-	answered := make(chan error, 1) // buffered, because the caller may have stopped waiting
-	if err := submit(b, func(err error) { answered <- err }); err != nil {
+	outcome := make(chan error, 1) // buffered, because the caller may have stopped waiting
+	if err := submit(b, func(err error) { outcome <- err }); err != nil {
 		return err
 	}
 	select {
-	case err := <-answered:
+	case err := <-outcome:
 		return err
 	case <-ctx.Done():
 		return fmt.Errorf("%w: %w", storage.ErrUnknown, ctx.Err())
@@ -51,14 +51,14 @@ type Queue[R any] struct {
 	limits Limits[R]
 	mu     sync.Mutex
 	// mayTake is signaled when a writer may be able to take requests.
-	filled  sync.Cond
+	mayTake sync.Cond
 	waiting []R
 	// busyWriters counts the busy writers, except those that have taken longer than stalledAfter.
-	writing int
-	closed  bool
+	busyWriters int
+	closed      bool
 	// gatherDone, if not nil, is closed when at least gatherTarget requests are waiting. Gather waits for it.
-	enough   chan struct{}
-	gathered int
+	gatherDone   chan struct{}
+	gatherTarget int
 	// behind is the result of Behind, in nanoseconds.
 	behind atomic.Int64
 }
@@ -66,7 +66,7 @@ type Queue[R any] struct {
 // NewQueue returns an empty queue.
 func NewQueue[R any](limits Limits[R]) *Queue[R] {
 	q := &Queue[R]{limits: limits}
-	q.filled.L = &q.mu
+	q.mayTake.L = &q.mu
 	return q
 }
 
@@ -78,8 +78,8 @@ func (q *Queue[R]) Put(r R) error {
 		return storage.ErrClosed
 	}
 	q.waiting = append(q.waiting, r)
-	q.filled.Signal()
-	q.tellEnough()
+	q.mayTake.Signal()
+	q.signalGathered()
 	return nil
 }
 
@@ -99,8 +99,8 @@ func (q *Queue[R]) Close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.closed = true
-	q.filled.Broadcast()
-	q.tellEnough()
+	q.mayTake.Broadcast()
+	q.signalGathered()
 }
 
 // Serve calls write with one group of requests after another, until the queue is closed and empty. Each writer
@@ -112,22 +112,22 @@ func (q *Queue[R]) Serve(write func([]R)) {
 			return
 		}
 		// releaseWriter runs exactly once: from the timer if the write stalls, and otherwise after the write.
-		late := time.AfterFunc(stalledAfter, q.done)
+		stallTimer := time.AfterFunc(stalledAfter, q.releaseWriter)
 		began := time.Now()
 		write(requests)
-		q.measure(len(requests), time.Since(began))
-		if late.Stop() {
-			q.done()
+		q.updateBehind(len(requests), time.Since(began))
+		if stallTimer.Stop() {
+			q.releaseWriter()
 		}
 	}
 }
 
-// measure updates the estimate for Behind from the size and duration of the last write.
-func (q *Queue[R]) measure(written int, took time.Duration) {
+// updateBehind updates the estimate for Behind from the size and duration of the last write.
+func (q *Queue[R]) updateBehind(written int, took time.Duration) {
 	q.mu.Lock()
-	left := len(q.waiting) - q.limits.Requests
+	backlog := len(q.waiting) - q.limits.Requests
 	q.mu.Unlock()
-	q.behind.Store(int64(took) * int64(max(0, left)) / int64(written))
+	q.behind.Store(int64(took) * int64(max(0, backlog)) / int64(written))
 }
 
 // take waits for a group of requests, and removes it from the queue. An empty result means that the queue is closed and
@@ -136,7 +136,7 @@ func (q *Queue[R]) take() []R {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for q.writerMustWait() {
-		q.filled.Wait()
+		q.mayTake.Wait()
 	}
 
 	n := 0
@@ -148,10 +148,10 @@ func (q *Queue[R]) take() []R {
 	taken := slices.Clone(q.waiting[:n])
 	q.waiting = slices.Delete(q.waiting, 0, n)
 	if n > 0 {
-		q.writing++
+		q.busyWriters++
 	}
 	if len(q.waiting) > 0 {
-		q.filled.Signal()
+		q.mayTake.Signal()
 	}
 	return taken
 }
@@ -164,17 +164,17 @@ func (q *Queue[R]) writerMustWait() bool {
 	if len(q.waiting) == 0 {
 		return true
 	}
-	anotherIsBusy := q.writing > 0
+	anotherIsBusy := q.busyWriters > 0
 	return anotherIsBusy && len(q.waiting) < q.limits.Beside
 }
 
-// done stops counting a writer as busy, because its write has finished or stalled.
-func (q *Queue[R]) done() {
+// releaseWriter stops counting a writer as busy, because its write has finished or stalled.
+func (q *Queue[R]) releaseWriter() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.writing--
+	q.busyWriters--
 	if len(q.waiting) > 0 {
-		q.filled.Signal()
+		q.mayTake.Signal()
 	}
 }
 
@@ -190,23 +190,23 @@ func (q *Queue[R]) Gather(answered int, d time.Duration) {
 		q.mu.Unlock()
 		return
 	}
-	enough := make(chan struct{})
-	q.enough = enough
-	q.gathered = min(q.limits.Requests, len(q.waiting)+answered)
-	q.tellEnough()
+	gatherDone := make(chan struct{})
+	q.gatherDone = gatherDone
+	q.gatherTarget = min(q.limits.Requests, len(q.waiting)+answered)
+	q.signalGathered()
 	q.mu.Unlock()
-	late := time.NewTimer(d)
-	defer late.Stop()
+	timeout := time.NewTimer(d)
+	defer timeout.Stop()
 	select {
-	case <-enough:
-	case <-late.C:
+	case <-gatherDone:
+	case <-timeout.C:
 	}
 }
 
-// tellEnough wakes Gather if enough requests are waiting, or if the queue is closed. The caller must hold q.mu.
-func (q *Queue[R]) tellEnough() {
-	if q.enough != nil && (q.closed || len(q.waiting) >= q.gathered) {
-		close(q.enough)
-		q.enough = nil
+// signalGathered wakes Gather if enough requests are waiting, or if the queue is closed. The caller must hold q.mu.
+func (q *Queue[R]) signalGathered() {
+	if q.gatherDone != nil && (q.closed || len(q.waiting) >= q.gatherTarget) {
+		close(q.gatherDone)
+		q.gatherDone = nil
 	}
 }

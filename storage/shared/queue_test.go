@@ -14,14 +14,14 @@ import (
 )
 
 // newIntQueue returns a queue of integers, in which the size of each request is its value.
-func numbers(beside int) *Queue[int] {
+func newIntQueue(beside int) *Queue[int] {
 	return NewQueue(Limits[int]{Requests: 4, Size: 100, Of: func(n int) int { return n }, Beside: beside})
 }
 
 // Waiting requests are grouped in order, up to the limits. A request that exceeds the size limit is still written.
 // After Close, the writers finish the queued requests and return.
 func TestRequestsGoTogether(t *testing.T) {
-	q := numbers(0)
+	q := newIntQueue(0)
 	for _, n := range []int{1, 2, 3, 4, 5, 99, 500, 7} {
 		require.NoError(t, q.Put(n))
 	}
@@ -37,7 +37,7 @@ func TestRequestsGoTogether(t *testing.T) {
 // A second writer takes requests only when enough requests are waiting, or when the first writer has stalled.
 func TestAWriterBesideAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := numbers(3)
+		q := newIntQueue(3)
 		var mu sync.Mutex
 		var groups [][]int
 		release := make(chan struct{})
@@ -79,7 +79,7 @@ func TestAWriterBesideAnother(t *testing.T) {
 // closed.
 func TestGather(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := numbers(0)
+		q := newIntQueue(0)
 		gathers := func(answered int) (waited func() time.Duration) {
 			began := time.Now()
 			took := make(chan time.Duration, 1)
@@ -119,7 +119,7 @@ func TestApply(t *testing.T) {
 // Behind counts only the requests that do not fit into the next group, however slow the writers are.
 func TestHowFarWritersAreBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := numbers(0)
+		q := newIntQueue(0)
 		for n := range 10 {
 			require.NoError(t, q.Put(n))
 		}

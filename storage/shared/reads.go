@@ -66,9 +66,9 @@ func (r Reads) LastID(ctx context.Context) (int64, error) {
 }
 
 // ReadsOf returns Reads that delegate to the store returned by currentStore.
-func ReadsOf[S storage.Store](present func() (S, error)) Reads {
+func ReadsOf[S storage.Store](currentStore func() (S, error)) Reads {
 	return func() (storage.Store, error) {
-		s, err := present()
+		s, err := currentStore()
 		if err != nil {
 			return nil, err // avoid returning a typed nil S in the interface
 		}

@@ -17,7 +17,7 @@ func NewSwaps() Swaps { return Swaps{make(chan struct{}, 1)} }
 
 // Swap writes n with submit if the note's value, as returned by currentValue, is old. If the note already has the new
 // value, Swap succeeds without writing. If it has any other value, Swap returns storage.ErrMoved.
-func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, now func() (string, error), submit func(*storage.Batch, func(error)) error) error {
+func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, currentValue func() (string, error), submit func(*storage.Batch, func(error)) error) error {
 	select {
 	case w.busy <- struct{}{}:
 	case <-ctx.Done():
@@ -25,7 +25,7 @@ func (w Swaps) Swap(ctx context.Context, old string, n storage.Note, now func() 
 	}
 	release := func() { <-w.busy }
 
-	value, err := now()
+	value, err := currentValue()
 	switch {
 	case err != nil:
 		release()

@@ -65,21 +65,21 @@ func (e explained) Error() string {
 const (
 	adviceUser = "check store.db.user and store.db.password-file; where the database demands TLS of this user, " +
 		"add ?sslMode=REQUIRED (MySQL, MariaDB) or ?sslmode=require (PostgreSQL) to store.db.url, and sslcert and sslkey if it demands a certificate"
-	adviceTLS      = "the database demands TLS, or has none: see sslMode (MySQL, MariaDB) or sslmode (PostgreSQL) in store.db.url"
-	adviceDatabase = "create the database, or correct its name in store.db.url"
-	adviceReadOnly = "the database is read-only: name the primary in store.db.url, not a replica"
-	adviceReach    = "check that the database runs there, host and port in store.db.url, and store.db.type"
+	adviceTLS         = "the database demands TLS, or has none: see sslMode (MySQL, MariaDB) or sslmode (PostgreSQL) in store.db.url"
+	adviceDatabase    = "create the database, or correct its name in store.db.url"
+	adviceReadOnly    = "the database is read-only: name the primary in store.db.url, not a replica"
+	adviceUnreachable = "check that the database runs there, host and port in store.db.url, and store.db.type"
 )
 
 // advice returns a suggestion for fixing the cause of err, or "" if the error is not recognized.
 func (d *dialect) advice(err error) string {
-	var my *mysql.MySQLError
-	var pg *pgconn.PgError
-	var dial *net.OpError
-	var name *net.DNSError
-	secure := certs.Other{Name: "the database", Authorities: "serverSslCert in store.db.url", Own: "sslcert and sslkey in store.db.url"}
+	var mysqlErr *mysql.MySQLError
+	var pgErr *pgconn.PgError
+	var dialErr *net.OpError
+	var dnsErr *net.DNSError
+	tlsSettings := certs.Other{Name: "the database", Authorities: "serverSslCert in store.db.url", Own: "sslcert and sslkey in store.db.url"}
 	if d == postgresqlDialect {
-		secure.Authorities = "sslrootcert in store.db.url"
+		tlsSettings.Authorities = "sslrootcert in store.db.url"
 	}
 	// pgx reports an "unexpected message" if the server does not speak PostgreSQL's protocol.
 	wrongProtocol := strings.Contains(err.Error(), "unexpected message")
@@ -92,18 +92,18 @@ func (d *dialect) advice(err error) string {
 		return adviceUser
 	case sqlerr.ReadOnly(err):
 		return adviceReadOnly
-	case errors.As(err, &my):
-		return adviceMySQL(my.Number, d)
-	case errors.As(err, &pg):
-		return advicePostgreSQL(pg.Code, d)
+	case errors.As(err, &mysqlErr):
+		return adviceMySQL(mysqlErr.Number, d)
+	case errors.As(err, &pgErr):
+		return advicePostgreSQL(pgErr.Code, d)
 	case errors.Is(err, mysql.ErrNoTLS), tlsRefused:
 		return adviceTLS
-	case secure.Remedy(err) != "":
-		return secure.Remedy(err)
+	case tlsSettings.Remedy(err) != "":
+		return tlsSettings.Remedy(err)
 	case errors.Is(err, mysql.ErrInvalidConn), errors.Is(err, mysql.ErrMalformPkt), wrongProtocol:
 		return fmt.Sprintf("the server at that address does not speak the protocol of %s: check store.db.type, and the port in store.db.url", d.name)
-	case errors.As(err, &name), errors.As(err, &dial), errors.Is(err, context.DeadlineExceeded):
-		return adviceReach
+	case errors.As(err, &dnsErr), errors.As(err, &dialErr), errors.Is(err, context.DeadlineExceeded):
+		return adviceUnreachable
 	}
 	return ""
 }
@@ -117,9 +117,9 @@ func adviceMySQL(number uint16, d *dialect) string {
 	case 1044:
 		// Access denied. MySQL also returns this for a database that does not exist, so as not to reveal which
 		// databases exist.
-		return "correct the database's name in store.db.url, or " + adviceRights(d)
+		return "correct the database's name in store.db.url, or " + advicePrivileges(d)
 	case 1142, 1143, 1227: // missing privilege for a table, a column or an operation
-		return adviceRights(d)
+		return advicePrivileges(d)
 	case 1040, 1203, 1226: // too many connections, for the server or for this user
 		return "the database has no connection to give: raise its max_connections, or lower store.db.connections"
 	}
@@ -133,14 +133,14 @@ func advicePostgreSQL(code string, d *dialect) string {
 	case "3F000": // unknown schema
 		return "create the schema, or correct currentSchema in store.db.url"
 	case "42501": // missing privilege
-		return adviceRights(d)
+		return advicePrivileges(d)
 	case "53300": // too many connections
 		return "the database has no connection to give: raise its max_connections, or lower store.db.connections"
 	}
 	return ""
 }
 
-func adviceRights(d *dialect) string {
+func advicePrivileges(d *dialect) string {
 	return fmt.Sprintf("give this user SELECT, INSERT, UPDATE, DELETE and CREATE by a GRANT, or run script/server/db/%s.sql as another user "+
 		"and set store.db.create-tables to false", d.name)
 }

@@ -26,7 +26,7 @@ func (s *Store) Archive(create bool) archive.Store {
 	}
 	use := func(ctx context.Context, f func(context.Context, *sql.DB) error) error {
 		err := s.withHistoryTable(ctx, create, f)
-		if err != nil && s.dialect.failure(err) == refused {
+		if err != nil && s.dialect.classify(err) == statementRefused {
 			return fmt.Errorf("%w; create the table qiao_history with script/server/db/%s.sql, and let this user read and write it",
 				err, s.dialect.name)
 		}

@@ -14,25 +14,25 @@ const maxCached = 100_000
 // A Java coordinator does not increment revisions, so nothing is cached while one is present.
 type recordCache struct {
 	// javaPresent reports whether a Java coordinator is present.
-	foreign func() bool
+	javaPresent func() bool
 
 	mu      sync.Mutex
 	records map[string]*record
 }
 
 // lookup returns the cached records, and the XIDs that missed.
-func (m *recordCache) lookup(xids []string) (known map[string]*record, others []string) {
+func (m *recordCache) lookup(xids []string) (cached map[string]*record, missed []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	known = make(map[string]*record, len(xids))
+	cached = make(map[string]*record, len(xids))
 	for _, x := range xids {
 		if r := m.records[x]; r != nil {
-			known[x] = r
+			cached[x] = r
 		} else {
-			others = append(others, x)
+			missed = append(missed, x)
 		}
 	}
-	return known, others
+	return cached, missed
 }
 
 // put caches the transactions that a group has written. It drops finished transactions, and transactions with branches
@@ -40,11 +40,11 @@ func (m *recordCache) lookup(xids []string) (known map[string]*record, others []
 func (m *recordCache) put(g *group) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.foreign() {
+	if m.javaPresent() {
 		return
 	}
 	for x, r := range g.after {
-		if r.Finished() || len(r.bare) > 0 {
+		if r.Finished() || len(r.foreignBranches) > 0 {
 			delete(m.records, x)
 			continue
 		}

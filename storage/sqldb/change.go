@@ -18,39 +18,39 @@ import (
 type change struct {
 	// begun holds the new transactions. updated holds the existing transactions whose row in global_table changes.
 	// companionOnly holds the transactions for which only the companion row in qiao_global changes.
-	begun, moved, touched []*record
-	// ended holds the transactions that finish.
-	ended []ended
+	begun, updated, companionOnly []*record
+	// finished holds the transactions that finish.
+	finished []finishedTx
 	// addedBranches holds the new branches.
-	added []branchRow
-	other []branchRow // branches whose row in branch_table changes
-	held  []branchRow // branches whose locked flag in qiao_branch is rewritten
-	gone  []int64     // ids of removed branches
+	addedBranches   []branchRow
+	updatedBranches []branchRow // branches whose row in branch_table changes
+	lockFlagChanged []branchRow // branches whose locked flag in qiao_branch is rewritten
+	removedBranches []int64     // ids of removed branches
 	// newLocks holds the row locks to insert.
-	taken []lockRow
+	newLocks []lockRow
 	// unlockedXIDs lists the transactions that release all their locks. unlockedBranches lists the branches that
 	// release their locks while their transaction keeps other locks.
-	unlocked         []string
+	unlockedXIDs     []string
 	unlockedBranches []int64
 	// rollbackStarted lists the XIDs of the transactions that begin to roll back. Their locks are marked as rolling
 	// back, as Java does.
-	turned []string
+	rollbackStarted []string
 	// unlockChunks and markChunks are used only if more than manyRows locks are affected. They list the branches whose
 	// locks are deleted, and the branches whose locks are marked as rolling back. Each inner slice gets a statement of
 	// its own.
-	frees, marks [][]int64
-	ids          map[int64]int64 // the latest id used, by worker id
-	notes        []storage.Note
+	unlockChunks, markChunks [][]int64
+	lastIDs                  map[int64]int64 // the latest id used, by worker id
+	notes                    []storage.Note
 }
 
 // finishedTx describes a finished transaction, for which a tombstone is written.
-type ended struct {
+type finishedTx struct {
 	xid string
 	id  int64
 	storage.Tombstone
 	// hasRow is true if the transaction has a row in global_table. It is false if the transaction begins and ends in
 	// the same group.
-	lived bool
+	hasRow bool
 }
 
 // branchRow holds the values for a branch's rows in branch_table and qiao_branch: the branch, the XID and id of its
@@ -69,12 +69,12 @@ type lockRow struct {
 	// id is the id of the holding transaction.
 	id     int64
 	branch int64
-	// rollingBack is true if that transaction is rolling back.
-	rolls bool
+	// workRetryRollback is true if that transaction is rolling back.
+	rollingBack bool
 }
 
 // rowOwner pairs a row with a transaction that considers itself the row's holder. Two transactions may do so for the
-// same row: see locksOf.
+// same row: see collectLocks.
 type rowOwner struct {
 	row storage.RowKey
 	xid string
@@ -86,35 +86,35 @@ func rowOwnerOrder(a, b rowOwner) int {
 
 // change computes the writes of a decided group, by comparing each transaction's record before and after.
 func (g *group) change() *change {
-	c := &change{ids: make(map[int64]int64)}
-	was := make(map[rowOwner]lockRow)
-	is := make(map[rowOwner]lockRow)
+	c := &change{lastIDs: make(map[int64]int64)}
+	locksBefore := make(map[rowOwner]lockRow)
+	locksAfter := make(map[rowOwner]lockRow)
 	for _, x := range slices.Sorted(maps.Keys(g.after)) {
 		before := g.before[x]
 		after := g.after[x]
 		if before == nil {
 			before = &record{}
 		}
-		c.transaction(g, x, before, after)
-		c.branches(x, before, after)
-		g.locksOf(was, x, before, g.found)
+		c.addTransaction(g, x, before, after)
+		c.diffBranches(x, before, after)
+		g.collectLocks(locksBefore, x, before, g.storedHolders)
 		if !after.Finished() {
-			g.locksOf(is, x, after, g.holders)
+			g.collectLocks(locksAfter, x, after, g.holders)
 		}
 	}
-	c.locks(was, is, g.untouched)
+	c.diffLocks(locksBefore, locksAfter, g.untouched)
 
 	for i, b := range g.batches {
 		if g.results[i] == nil {
-			c.usedIDs(b)
+			c.recordIDs(b)
 			c.notes = append(c.notes, b.Notes...)
 		}
 	}
 
-	slices.SortFunc(c.added, branchOrder)
-	slices.SortFunc(c.other, branchOrder)
-	slices.SortFunc(c.held, branchOrder)
-	slices.Sort(c.gone)
+	slices.SortFunc(c.addedBranches, branchOrder)
+	slices.SortFunc(c.updatedBranches, branchOrder)
+	slices.SortFunc(c.lockFlagChanged, branchOrder)
+	slices.Sort(c.removedBranches)
 	return c
 }
 
@@ -122,25 +122,25 @@ func branchOrder(a, b branchRow) int { return cmp.Compare(a.ID, b.ID) }
 
 // addTransaction adds a changed transaction to the list that matches its change: finished, begun, companionOnly or
 // updated. If its rollback begins, it is also added to rollbackStarted.
-func (c *change) transaction(g *group, x string, before, after *record) {
+func (c *change) addTransaction(g *group, x string, before, after *record) {
 	switch {
 	case after.Finished():
-		c.ended = append(c.ended, ended{
-			xid: x, id: after.Global.ID, Tombstone: g.tombstone(x), lived: before.Exists(),
+		c.finished = append(c.finished, finishedTx{
+			xid: x, id: after.Global.ID, Tombstone: g.tombstone(x), hasRow: before.Exists(),
 		})
 	case !before.Exists():
 		c.begun = append(c.begun, after)
 	case before.overwritten == protocol.StatusUnKnown && sameRow(&before.Global, &after.Global):
-		c.touched = append(c.touched, after)
+		c.companionOnly = append(c.companionOnly, after)
 	default:
 		// Find out whether the status is the only column that changes.
 		was := before.Global
 		was.Status = after.Global.Status
 		after.statusOnly = sameRow(&was, &after.Global)
-		c.moved = append(c.moved, after)
+		c.updated = append(c.updated, after)
 	}
 	if shared.Rolls(after.Global.Status) && !shared.Rolls(before.Global.Status) {
-		c.turned = append(c.turned, x)
+		c.rollbackStarted = append(c.rollbackStarted, x)
 	}
 }
 
@@ -160,143 +160,143 @@ func (g *group) tombstone(x string) storage.Tombstone {
 }
 
 // diffBranches records which branches of transaction x were added, changed or removed. It also sets after.allUnlocked.
-func (c *change) branches(x string, before, after *record) {
+func (c *change) diffBranches(x string, before, after *record) {
 	old := before.Branches // the branches not yet compared; surviving branches keep their order, and new branches follow them
-	after.freed = !slices.ContainsFunc(after.Branches, func(b storage.Branch) bool { return b.Locked })
+	after.allUnlocked = !slices.ContainsFunc(after.Branches, func(b storage.Branch) bool { return b.Locked })
 	for i := range after.Branches {
 		b := &after.Branches[i]
 		row := func() branchRow { return branchRow{b, x, after.Global.ID, after.created[b.ID]} }
 		for len(old) > 0 && old[0].ID != b.ID {
-			c.gone = append(c.gone, old[0].ID)
+			c.removedBranches = append(c.removedBranches, old[0].ID)
 			old = old[1:]
 		}
 		if len(old) == 0 {
-			c.added = append(c.added, row())
+			c.addedBranches = append(c.addedBranches, row())
 			continue
 		}
-		was := &old[0]
+		previous := &old[0]
 		old = old[1:]
-		if was.Status != b.Status || was.ApplicationData != b.ApplicationData {
-			c.other = append(c.other, row())
+		if previous.Status != b.Status || previous.ApplicationData != b.ApplicationData {
+			c.updatedBranches = append(c.updatedBranches, row())
 		}
 		// While allUnlocked is set, it overrides the branches' locked flags, which may then be stale. So when it is
 		// cleared, all flags must be written again.
-		if !after.freed && (before.freed || was.Locked != b.Locked) {
-			c.held = append(c.held, row())
+		if !after.allUnlocked && (before.allUnlocked || previous.Locked != b.Locked) {
+			c.lockFlagChanged = append(c.lockFlagChanged, row())
 		}
 	}
 	for i := range old {
-		c.gone = append(c.gone, old[i].ID)
+		c.removedBranches = append(c.removedBranches, old[i].ID)
 	}
 }
 
-// locksOf adds the row locks of transaction x to rows.
+// collectLocks adds the row locks of transaction x to rows.
 //
 // For the rows that the group wants, holders is authoritative, and a row is skipped unless x is its holder there. The
 // record may list a lock that a Java coordinator has released, and has perhaps given to another transaction.
-func (g *group) locksOf(rows map[rowOwner]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
-	for row, branch := range g.held(&r.State) {
+func (g *group) collectLocks(rows map[rowOwner]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
+	for row, branch := range g.heldRows(&r.State) {
 		if _, wanted := g.wantedRows[row]; !wanted || holders[row].xid == x {
-			rows[rowOwner{row, x}] = lockRow{row: row, xid: x, id: r.Global.ID, branch: branch, rolls: shared.Rolls(r.Global.Status)}
+			rows[rowOwner{row, x}] = lockRow{row: row, xid: x, id: r.Global.ID, branch: branch, rollingBack: shared.Rolls(r.Global.Status)}
 		}
 	}
 }
 
 // diffLocks compares the row locks before and after the group. It records which transactions and branches release their
 // locks, and which locks are inserted. A row that moves to another branch is both released and inserted.
-func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
-	keeps := make(map[string]bool)
-	for _, row := range is {
-		keeps[row.xid] = true
+func (c *change) diffLocks(before, after map[rowOwner]lockRow, untouched map[string]int) {
+	keepsLocks := make(map[string]bool)
+	for _, row := range after {
+		keepsLocks[row.xid] = true
 	}
 
 	// Find the locks to delete. They are deleted by XID if their transaction keeps no lock, and otherwise by branch.
-	ends := make(map[string]struct{})
-	branches := make(map[int64]struct{})
-	for _, e := range c.ended {
-		ends[e.xid] = struct{}{} // delete by XID, which includes locks that Java may have added meanwhile
+	unlockedXIDs := make(map[string]struct{})
+	unlockedBranches := make(map[int64]struct{})
+	for _, e := range c.finished {
+		unlockedXIDs[e.xid] = struct{}{} // delete by XID, which includes locks that Java may have added meanwhile
 	}
-	for key, row := range was {
-		now, held := is[key]
+	for key, row := range before {
+		now, held := after[key]
 		switch {
 		case held && now.branch == row.branch: // the lock is unchanged
-		case keeps[row.xid] || untouched[row.xid] > 0:
-			branches[row.branch] = struct{}{}
+		case keepsLocks[row.xid] || untouched[row.xid] > 0:
+			unlockedBranches[row.branch] = struct{}{}
 		default:
-			ends[row.xid] = struct{}{}
+			unlockedXIDs[row.xid] = struct{}{}
 		}
 	}
 
 	// If very many locks are deleted or marked, spread them over several statements.
-	c.frees = inParts(was, func(row lockRow) bool {
-		_, byXID := ends[row.xid]
-		_, byBranch := branches[row.branch]
+	c.unlockChunks = chunkBranches(before, func(row lockRow) bool {
+		_, byXID := unlockedXIDs[row.xid]
+		_, byBranch := unlockedBranches[row.branch]
 		return byXID || byBranch
 	})
-	c.marks = inParts(was, func(row lockRow) bool { return slices.Contains(c.turned, row.xid) })
-	if c.marks != nil {
-		c.turned = nil
+	c.markChunks = chunkBranches(before, func(row lockRow) bool { return slices.Contains(c.rollbackStarted, row.xid) })
+	if c.markChunks != nil {
+		c.rollbackStarted = nil
 	}
 
 	// Insert the locks that are new, that move to another branch, or that are deleted along with their branch's other
 	// locks.
-	for _, key := range slices.SortedFunc(maps.Keys(is), rowOwnerOrder) {
-		now := is[key]
-		old, held := was[key]
-		_, released := branches[old.branch]
+	for _, key := range slices.SortedFunc(maps.Keys(after), rowOwnerOrder) {
+		now := after[key]
+		old, held := before[key]
+		_, released := unlockedBranches[old.branch]
 		if !held || released || old.branch != now.branch {
-			c.taken = append(c.taken, now)
+			c.newLocks = append(c.newLocks, now)
 		}
 	}
-	c.unlocked = slices.Sorted(maps.Keys(ends))
-	c.unlockedBranches = slices.Sorted(maps.Keys(branches))
+	c.unlockedXIDs = slices.Sorted(maps.Keys(unlockedXIDs))
+	c.unlockedBranches = slices.Sorted(maps.Keys(unlockedBranches))
 }
 
 // timeLimit returns the timeout for the SQL transaction. It grows by one normal timeout for each statement that frees
 // or marks very many locks. A transaction may have locked these rows in several steps that each met the timeout, and it
 // must be able to finish.
 func (c *change) timeLimit(timeout time.Duration) time.Duration {
-	return time.Duration(1+len(c.frees)+len(c.marks)) * timeout
+	return time.Duration(1+len(c.unlockChunks)+len(c.markChunks)) * timeout
 }
 
 // manyRows is roughly the largest number of row locks that one statement should free or mark.
 const manyRows = 10_000
 
-// inParts returns the ids of the branches that hold the locks selected by pick, split into parts of about manyRows
+// chunkBranches returns the ids of the branches that hold the locks selected by pick, split into parts of about manyRows
 // locks. It returns nil if pick selects no more than manyRows locks.
-func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int64) {
+func chunkBranches(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int64) {
 	if len(rows) <= manyRows {
 		return nil
 	}
-	held := make(map[int64]int) // counts only the selected locks
-	all := 0
+	locksByBranch := make(map[int64]int) // counts only the selected locks
+	total := 0
 	for _, row := range rows {
 		if pick(row) {
-			held[row.branch]++
-			all++
+			locksByBranch[row.branch]++
+			total++
 		}
 	}
-	if all <= manyRows {
+	if total <= manyRows {
 		return nil
 	}
 	size := manyRows // locks in the current part; starts full, to open the first part
-	for _, id := range slices.Sorted(maps.Keys(held)) {
+	for _, id := range slices.Sorted(maps.Keys(locksByBranch)) {
 		if size >= manyRows {
 			parts = append(parts, nil)
 			size = 0
 		}
 		parts[len(parts)-1] = append(parts[len(parts)-1], id)
-		size += held[id]
+		size += locksByBranch[id]
 	}
 	return parts
 }
 
-// usedIDs records the transaction and branch ids that b introduces, keeping the latest id of each worker.
-func (c *change) usedIDs(b *storage.Batch) {
+// recordIDs records the transaction and branch ids that b introduces, keeping the latest id of each worker.
+func (c *change) recordIDs(b *storage.Batch) {
 	use := func(id int64) {
 		worker := id >> storage.SequenceBits
-		if last, known := c.ids[worker]; !known || storage.LaterID(last, id) == id {
-			c.ids[worker] = id
+		if last, known := c.lastIDs[worker]; !known || storage.LaterID(last, id) == id {
+			c.lastIDs[worker] = id
 		}
 	}
 	if b.Revision == 0 && b.Global != nil {

@@ -19,8 +19,8 @@ func (s *Store) recheckDamaged(ctx context.Context) error {
 		return nil
 	}
 	records := make(map[string]*record)
-	st := in(s.dialect.statement(s.dialect.selectRecords("WHERE g.xid IN ")), xids)
-	if err := query(ctx, retryingQuerier{s}, st, into(records)); err != nil {
+	st := inList(s.dialect.statement(s.dialect.selectRecords("WHERE g.xid IN ")), xids)
+	if err := query(ctx, retryingQuerier{s}, st, scanInto(records)); err != nil {
 		return fmt.Errorf("check whether damaged transactions are repaired: %w", err)
 	}
 	for _, x := range xids {
@@ -35,14 +35,14 @@ func (s *Store) recheckDamaged(ctx context.Context) error {
 
 // damageError wraps a validation error of a transaction's rows in storage.ErrDamaged. branch is the id of the invalid
 // branch, or 0 if the transaction's own row is invalid. It returns nil if cause is nil.
-func (r *record) damaged(branch int64, mistake error) error {
+func (r *record) damageError(branch int64, cause error) error {
 	switch {
-	case mistake == nil:
+	case cause == nil:
 		return nil
 	case branch != 0:
-		return fmt.Errorf("%w: %s, branch %d: %w", storage.ErrDamaged, r.XID, branch, mistake)
+		return fmt.Errorf("%w: %s, branch %d: %w", storage.ErrDamaged, r.XID, branch, cause)
 	}
-	return fmt.Errorf("%w: %s: %w", storage.ErrDamaged, r.XID, mistake)
+	return fmt.Errorf("%w: %s: %w", storage.ErrDamaged, r.XID, cause)
 }
 
 // checkID verifies that transaction_id matches the number at the end of the XID. Qiao's tables are keyed by that id.
@@ -54,7 +54,7 @@ func checkID(r *record) error {
 }
 
 // check validates the columns of a branch that may have been edited, and sets b.Status and b.Type from them.
-func (b *foundBranch) check(typ string, status int64) (err error) {
+func (b *scannedBranch) check(typ string, status int64) (err error) {
 	b.Status = protocol.BranchStatus(status)
 	if int64(b.Status) != status {
 		// Only a value that overflows the type is invalid. A client may have reported any other value.
@@ -71,18 +71,18 @@ func (b *foundBranch) check(typ string, status int64) (err error) {
 }
 
 // setInRange stores n in *dst if it is between 0 and limit. Otherwise it returns an error that names the column.
-func narrow[T ~int8 | ~uint64](to *T, n, most int64, column string) error {
-	if n < 0 || n > most {
+func setInRange[T ~int8 | ~uint64](dst *T, n, limit int64, column string) error {
+	if n < 0 || n > limit {
 		return fmt.Errorf("%s is %d: write the number that was there", column, n)
 	}
-	*to = T(n)
+	*dst = T(n)
 	return nil
 }
 
 // statusOf converts a stored number to a status, and returns StatusUnKnown if it is out of range. It reports no damage,
 // so use it only for statuses on which no decision is based.
 func statusOf(n int64) (s protocol.GlobalStatus) {
-	_ = narrow(&s, n, math.MaxInt8, "")
+	_ = setInRange(&s, n, math.MaxInt8, "")
 	return s
 }
 

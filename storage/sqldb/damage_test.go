@@ -33,7 +33,7 @@ func TestADamagedTransactionWaits(t *testing.T) {
 		damaged := begin(t, before, 100, "t:1")
 		fine := begin(t, before, 200, "t:2")
 		require.NoError(t, before.Close())
-		cfg.watch = 10 * time.Millisecond
+		cfg.watchInterval = 10 * time.Millisecond
 		s := open(t, cfg)
 		write := func(statement string) {
 			_, err := s.db.ExecContext(t.Context(), statement)
@@ -54,9 +54,9 @@ func TestADamagedTransactionWaits(t *testing.T) {
 			require.Equal(t, []storage.State{fine}, all, edit.column)
 			require.Equal(t, []string{fine.XID}, dueNow(), edit.column)
 			var held *storage.LockHeld
-			require.ErrorAs(t, s.Apply(t.Context(), locking(300, "t:1")), &held)
+			require.ErrorAs(t, s.Apply(t.Context(), lockingBatch(300, "t:1")), &held)
 			require.Equal(t, damaged.XID, held.Holder.XID)
-			outcomes := written(s, &storage.Batch{XID: damaged.XID, Revision: 1, UnlockAll: true},
+			outcomes := writeAsGroup(s, &storage.Batch{XID: damaged.XID, Revision: 1, UnlockAll: true},
 				&storage.Batch{XID: fine.XID, Revision: fine.Revision, UnlockAll: true})
 			require.ErrorIs(t, outcomes[0], storage.ErrDamaged)
 			require.NoError(t, outcomes[1])

@@ -40,49 +40,49 @@ type dialect struct {
 	// of branches. Branches are counted only for the ids that replace the %s.
 	//
 	// revisionsLockClause follows FOR UPDATE, and names the table to lock if the database requires that.
-	revisions, ofRevisions string
+	revisionsQuery, revisionsLockClause string
 	// multiQuery is true if several queries can be sent in one round trip.
-	scripts bool
+	multiQuery bool
 	// sendSeparately is true if every statement must be sent separately. A Galera node may roll back an SQL transaction
 	// between two statements of one script, report no error, and commit the remaining statements.
-	alone bool
+	sendSeparately bool
 	// galeraQuery reports whether the server is a Galera node. It is "" if the server cannot be one.
-	galera string
+	galeraQuery string
 	// hasIndexHints is true if the database supports index hints.
-	hints bool
+	hasIndexHints bool
 	// keepGreatest is the clause that makes an INSERT into qiao_ids keep the greater of the old and the new last_id.
 	keepGreatest string
 	// nowMillis is an expression for the current time in Unix milliseconds. Neither it nor nowMicros may be based on
 	// local time, which repeats an hour when daylight saving time ends.
-	clock string
+	nowMillis string
 	// nowMicros is an expression for the current time in Unix microseconds. branchCreatedMicros is an expression for
 	// branch_table.gmt_create in the same unit.
-	micros, created string
-	// ago is a format for the timestamp %d seconds ago, in the same time zone as the now() in Java's statements.
-	ago string
-	// moment holds the text before and after a decimal number of Unix seconds. Together they form a timestamp in the
+	nowMicros, branchCreatedMicros string
+	// secondsAgo is a format for the timestamp %d seconds ago, in the same time zone as the now() in Java's statements.
+	secondsAgo string
+	// timestampAffixes holds the text before and after a decimal number of Unix seconds. Together they form a timestamp in the
 	// session's time zone, like the now() in Java's statements.
-	moment [2]string
+	timestampAffixes [2]string
 	// columnsQuery selects the length and collation of each character column.
-	columns string
+	columnsQuery string
 	// evidenceCharsetQuery selects the character set of the column qiao_global.evidence. unicodeCharset is the name of
 	// the character set that can hold any text. widenEvidence is the statement that converts the column to that
 	// character set, or "" if no statement can.
-	evidence, unicode, widen string
+	evidenceCharsetQuery, unicodeCharset, widenEvidence string
 	// indexesQuery lists the indexes in the form "table (column, column)". It is "" if the script defines its indexes
 	// inside CREATE TABLE.
-	indexes string
+	indexesQuery string
 	// durabilityQuery selects the settings that must be changed so that the database syncs commits before it
 	// acknowledges them. The result is empty if commits are already durable.
-	lossy string
+	durabilityQuery string
 	// readOnlyQuery reports whether the responding server is read-only.
-	replica string
+	readOnlyQuery string
 	// maxPacketQuery selects the largest size of a statement in bytes. It is "" if there is no limit.
-	packet string
-	// zero is true if strings may contain the NUL character.
-	zero bool
-	// failure classifies an error of the database.
-	failure func(error) failure
+	maxPacketQuery string
+	// allowsNUL is true if strings may contain the NUL character.
+	allowsNUL bool
+	// classify classifies an error of the database.
+	classify func(error) failure
 }
 
 // failure classifies a database error by its meaning for the SQL transaction, which determines whether the store
@@ -92,21 +92,21 @@ type failure uint8
 const (
 	// otherFailure means that the connection or the server failed. Nothing more is known.
 	otherFailure failure = iota
-	// raced means a conflict with another SQL transaction, such as a deadlock or a duplicate key. Nothing was written,
+	// txConflict means a conflict with another SQL transaction, such as a deadlock or a duplicate key. Nothing was written,
 	// and a retry may succeed.
-	raced
+	txConflict
 	// lockTimedOut means that another session held a lock for longer than the lock timeout. Nothing was written.
 	lockTimedOut
-	// elsewhere means that this server is read-only or accepts no queries at all, while another server may work.
+	// notPrimary means that this server is read-only or accepts no queries at all, while another server may work.
 	// Nothing was written.
-	elsewhere
-	// full means that the database is out of space. Nothing was written.
-	full
-	// refused means that the database rejected the statement itself, for example because of a missing table or
+	notPrimary
+	// outOfSpace means that the database is out of space. Nothing was written.
+	outOfSpace
+	// statementRefused means that the database rejected the statement itself, for example because of a missing table or
 	// privilege. Nothing was written.
-	refused
-	// lacking means that a string contains a character that the table's character set lacks. Nothing was written.
-	lacking
+	statementRefused
+	// badCharset means that a string contains a character that the table's character set lacks. Nothing was written.
+	badCharset
 )
 
 // dialects maps the database types of the configuration (Seata's store.db.db-type) to dialects.
@@ -122,15 +122,15 @@ var mysqlDialect = &dialect{
 	ddl:         schema.MySQL,
 	lockingJoin: true,
 	// The binary log must be synced too, because crash recovery rolls back transactions that are missing from it.
-	lossy: "SELECT CONCAT_WS(' and ',IF(@@innodb_flush_log_at_trx_commit IN (1,3),NULL,'innodb_flush_log_at_trx_commit=1'),IF(@@log_bin=0 OR @@sync_binlog=1,NULL,'sync_binlog=1'))",
+	durabilityQuery: "SELECT CONCAT_WS(' and ',IF(@@innodb_flush_log_at_trx_commit IN (1,3),NULL,'innodb_flush_log_at_trx_commit=1'),IF(@@log_bin=0 OR @@sync_binlog=1,NULL,'sync_binlog=1'))",
 	// In newer versions of MariaDB, read_only is a string. Aurora's readers may set only innodb_read_only.
-	replica: "SELECT CAST(@@read_only AS CHAR) NOT IN ('0','OFF') OR @@innodb_read_only",
-	revisions: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
+	readOnlyQuery: "SELECT CAST(@@read_only AS CHAR) NOT IN ('0','OFF') OR @@innodb_read_only",
+	revisionsQuery: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q FORCE INDEX (PRIMARY) LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
-	scripts: true,
-	galera:  "SELECT @@wsrep_on",
-	hints:   true,
-	literal: mysqlLiteral,
+	multiQuery:    true,
+	galeraQuery:   "SELECT @@wsrep_on",
+	hasIndexHints: true,
+	literal:       mysqlLiteral,
 	upsert: func(_ string, columns []string) string {
 		sets := make([]string, len(columns))
 		for i, c := range columns {
@@ -138,42 +138,42 @@ var mysqlDialect = &dialect{
 		}
 		return " ON DUPLICATE KEY UPDATE " + strings.Join(sets, ",")
 	},
-	keepGreatest: " ON DUPLICATE KEY UPDATE last_id=GREATEST(last_id,VALUES(last_id))",
-	clock:        "(TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6)) DIV 1000)",
-	micros:       "TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))",
-	created:      "CAST(UNIX_TIMESTAMP(b.gmt_create)*1000000 AS SIGNED)",
-	ago:          "(NOW() - INTERVAL %d SECOND)",
-	moment:       [2]string{"FROM_UNIXTIME(", ")"},
-	packet:       "SELECT @@max_allowed_packet",
-	zero:         true,
-	columns: `SELECT table_name, column_name, character_maximum_length, COALESCE(collation_name,'')
+	keepGreatest:        " ON DUPLICATE KEY UPDATE last_id=GREATEST(last_id,VALUES(last_id))",
+	nowMillis:           "(TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6)) DIV 1000)",
+	nowMicros:           "TIMESTAMPDIFF(MICROSECOND,'1970-01-01',UTC_TIMESTAMP(6))",
+	branchCreatedMicros: "CAST(UNIX_TIMESTAMP(b.gmt_create)*1000000 AS SIGNED)",
+	secondsAgo:          "(NOW() - INTERVAL %d SECOND)",
+	timestampAffixes:    [2]string{"FROM_UNIXTIME(", ")"},
+	maxPacketQuery:      "SELECT @@max_allowed_packet",
+	allowsNUL:           true,
+	columnsQuery: `SELECT table_name, column_name, character_maximum_length, COALESCE(collation_name,'')
 		FROM information_schema.columns WHERE table_schema = DATABASE() AND character_maximum_length IS NOT NULL`,
-	evidence: `SELECT COALESCE(MAX(character_set_name),'') FROM information_schema.columns
+	evidenceCharsetQuery: `SELECT COALESCE(MAX(character_set_name),'') FROM information_schema.columns
 		WHERE table_schema=DATABASE() AND LOWER(table_name)='qiao_global' AND LOWER(column_name)='evidence'`,
-	unicode: "utf8mb4",
-	widen:   "ALTER TABLE qiao_global MODIFY evidence MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL",
-	failure: func(err error) failure {
+	unicodeCharset: "utf8mb4",
+	widenEvidence:  "ALTER TABLE qiao_global MODIFY evidence MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL",
+	classify: func(err error) failure {
 		var e *mysql.MySQLError
 		switch {
 		case !errors.As(err, &e):
 			return otherFailure
 		case sqlerr.Duplicate(e):
-			return raced
+			return txConflict
 		case sqlerr.ReadOnly(e):
-			return elsewhere
+			return notPrimary
 		}
 		switch e.Number {
 		case 1213, 1020, 3101: // deadlock; row changed since it was read; conflict in a replication group
-			return raced
+			return txConflict
 		case 1205, 3572: // lock wait timeout; NOWAIT
 			return lockTimedOut
 		case 1047, 3032: // the node is cut off from its Galera cluster or replication group
-			return elsewhere
+			return notPrimary
 		case 1021, 1114: // disk full, table full
-			return full
+			return outOfSpace
 		case 1026, 1030: // write error; storage engine error. Code 28 is ENOSPC.
 			if strings.Contains(e.Message, "28") {
-				return full
+				return outOfSpace
 			}
 			return otherFailure
 		case 1037, 1038, 1040, 1041, 1053, 1080, 1135, 1152, 1158, 1159, 1160, 1161, 1184, 1203, 1206, 1226, 1317, 1927, 1969, 3024, 3100, 3168, 4031,
@@ -182,12 +182,12 @@ var mysqlDialect = &dialect{
 			// timed out, or a replication group that is changing its primary.
 			return otherFailure
 		case 1366, 1267, 1977, 3854, 3988: // incorrect string value; character sets that cannot be compared or converted
-			return lacking
+			return badCharset
 		}
 		if thousand := e.Number / 1000; thousand == 2 || thousand == 9 { // a proxy has lost its server, or cannot find one
 			return otherFailure
 		}
-		return refused
+		return statementRefused
 	},
 }
 
@@ -195,12 +195,12 @@ var postgresqlDialect = &dialect{
 	name: "postgresql",
 	open: openPostgreSQL,
 	ddl:  schema.PostgreSQL,
-	revisions: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
+	revisionsQuery: `SELECT q.transaction_id, q.revision, q.seen, COALESCE(g.status,0), CASE WHEN q.transaction_id IN (%s)
 		THEN (SELECT COUNT(*) FROM branch_table b WHERE b.xid=q.xid) ELSE -1 END FROM qiao_global q LEFT JOIN global_table g ON g.xid=q.xid WHERE q.transaction_id IN `,
-	ofRevisions: " OF q",
-	lossy:       "SELECT CASE current_setting('synchronous_commit') WHEN 'off' THEN 'synchronous_commit=on' ELSE '' END",
-	replica:     "SELECT current_setting('transaction_read_only')='on'",
-	literal:     postgresqlLiteral,
+	revisionsLockClause: " OF q",
+	durabilityQuery:     "SELECT CASE current_setting('synchronous_commit') WHEN 'off' THEN 'synchronous_commit=on' ELSE '' END",
+	readOnlyQuery:       "SELECT current_setting('transaction_read_only')='on'",
+	literal:             postgresqlLiteral,
 	upsert: func(key string, columns []string) string {
 		sets := make([]string, len(columns))
 		for i, c := range columns {
@@ -208,48 +208,48 @@ var postgresqlDialect = &dialect{
 		}
 		return " ON CONFLICT (" + key + ") DO UPDATE SET " + strings.Join(sets, ",")
 	},
-	keepGreatest: " ON CONFLICT (worker) DO UPDATE SET last_id=GREATEST(qiao_ids.last_id,EXCLUDED.last_id)",
-	clock:        "(EXTRACT(EPOCH FROM clock_timestamp())*1000)::bigint",
-	micros:       "(EXTRACT(EPOCH FROM clock_timestamp())*1000000)::bigint",
-	created:      "(EXTRACT(EPOCH FROM b.gmt_create AT TIME ZONE current_setting('TimeZone'))*1000000)::bigint",
-	ago:          "(LOCALTIMESTAMP - INTERVAL '%d seconds')",
-	moment:       [2]string{"(TIMESTAMPTZ 'epoch' + ", " * INTERVAL '1 second')"},
+	keepGreatest:        " ON CONFLICT (worker) DO UPDATE SET last_id=GREATEST(qiao_ids.last_id,EXCLUDED.last_id)",
+	nowMillis:           "(EXTRACT(EPOCH FROM clock_timestamp())*1000)::bigint",
+	nowMicros:           "(EXTRACT(EPOCH FROM clock_timestamp())*1000000)::bigint",
+	branchCreatedMicros: "(EXTRACT(EPOCH FROM b.gmt_create AT TIME ZONE current_setting('TimeZone'))*1000000)::bigint",
+	secondsAgo:          "(LOCALTIMESTAMP - INTERVAL '%d seconds')",
+	timestampAffixes:    [2]string{"(TIMESTAMPTZ 'epoch' + ", " * INTERVAL '1 second')"},
 	// All columns use the server's encoding. It is reported as the collation of transaction_name only, so that
 	// widths.fitName replaces the characters that the encoding lacks.
-	columns: `SELECT table_name, column_name, character_maximum_length, CASE WHEN column_name <> 'transaction_name'
+	columnsQuery: `SELECT table_name, column_name, character_maximum_length, CASE WHEN column_name <> 'transaction_name'
 			OR current_setting('server_encoding') IN ('UTF8', 'SQL_ASCII') THEN ''
 			WHEN current_setting('server_encoding') = 'LATIN1' THEN 'latin1' ELSE 'ascii' END
 		FROM information_schema.columns WHERE table_schema = current_schema() AND character_maximum_length IS NOT NULL`,
-	indexes:  `SELECT tablename || substring(indexdef FROM ' \(.*') FROM pg_indexes WHERE schemaname = current_schema()`,
-	evidence: "SELECT REPLACE(current_setting('server_encoding'),'SQL_ASCII','UTF8')", // SQL_ASCII accepts all bytes
-	unicode:  "UTF8",
-	failure: func(err error) failure {
+	indexesQuery:         `SELECT tablename || substring(indexdef FROM ' \(.*') FROM pg_indexes WHERE schemaname = current_schema()`,
+	evidenceCharsetQuery: "SELECT REPLACE(current_setting('server_encoding'),'SQL_ASCII','UTF8')", // SQL_ASCII accepts all bytes
+	unicodeCharset:       "UTF8",
+	classify: func(err error) failure {
 		var e *pgconn.PgError
 		switch {
 		case !errors.As(err, &e):
 			return otherFailure
 		case sqlerr.Duplicate(e):
-			return raced
+			return txConflict
 		case sqlerr.ReadOnly(e):
-			return elsewhere
+			return notPrimary
 		}
 		switch e.Code {
 		case "40001", "40P01": // serialization failure; deadlock
-			return raced
+			return txConflict
 		case "55P03": // lock not available
 			return lockTimedOut
 		case "25P03", "25P04": // the server ended the session, because this process had stalled
 			return otherFailure
 		case "53100": // disk full
-			return full
+			return outOfSpace
 		case "22P05": // untranslatable character
-			return lacking
+			return badCharset
 		}
 		switch e.Code[:min(2, len(e.Code))] {
 		case "08", "53", "57", "58", "XX": // error classes: connection, resources, operator intervention, system, internal
 			return otherFailure
 		}
-		return refused
+		return statementRefused
 	},
 }
 
@@ -285,14 +285,14 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*s
 	// because the server would otherwise store a question mark for a character that a table cannot hold.
 	setting := fmt.Sprintf("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"+
 		"SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES'), innodb_lock_wait_timeout=%[1]d, lock_wait_timeout=%[1]d, wait_timeout=%[2]d /*M!100300 , idle_transaction_timeout=%[3]d */",
-		seconds(timeout/5), seconds(2*timeout+idleConnection), seconds(2*timeout))
-	return sql.OpenDB(session{connector, setting, []string{"SET SESSION wsrep_sync_wait=7", awaitGroup}}), nil
+		seconds(timeout/5), seconds(2*timeout+maxIdleTime), seconds(2*timeout))
+	return sql.OpenDB(sessionConnector{connector, setting, []string{"SET SESSION wsrep_sync_wait=7", groupConsistencySQL}}), nil
 }
 
-// awaitGroup makes a session in a MySQL replication group wait until its server has applied the group's commits.
+// groupConsistencySQL makes a session in a MySQL replication group wait until its server has applied the group's commits.
 // Without it, a read could miss committed data if the group has several primaries, or if a new primary lags behind the
 // former primary.
-const awaitGroup = "SET SESSION group_replication_consistency=IF(@@group_replication_consistency IN ('EVENTUAL','BEFORE_ON_PRIMARY_FAILOVER')," +
+const groupConsistencySQL = "SET SESSION group_replication_consistency=IF(@@group_replication_consistency IN ('EVENTUAL','BEFORE_ON_PRIMARY_FAILOVER')," +
 	"IF(@@group_replication_single_primary_mode,'BEFORE_ON_PRIMARY_FAILOVER','BEFORE'),@@group_replication_consistency)"
 
 func setDefault(field *time.Duration, value time.Duration) {
@@ -301,8 +301,8 @@ func setDefault(field *time.Duration, value time.Duration) {
 	}
 }
 
-// idleConnection is how long the pool keeps an unused connection.
-const idleConnection = 30 * time.Second
+// maxIdleTime is how long the pool keeps an unused connection.
+const maxIdleTime = 30 * time.Second
 
 // seconds converts d to whole seconds, with a minimum of 1.
 func seconds(d time.Duration) int64 { return max(1, int64(d/time.Second)) }
@@ -310,16 +310,16 @@ func seconds(d time.Duration) int64 { return max(1, int64(d/time.Second)) }
 // sessionConnector is a MySQL connector that configures each new session. It sets READ COMMITTED, so that transactions
 // take no gap locks, and it sets timeouts for waits. It uses statements rather than DSN parameters, because the
 // variable for the isolation level has different names in MySQL and MariaDB.
-type session struct {
+type sessionConnector struct {
 	driver.Connector
-	setting string
-	// clusters holds statements that make a cluster member's reads include the commits of the other members. Servers
+	setup string
+	// clusterSetup holds statements that make a cluster member's reads include the commits of the other members. Servers
 	// that do not know these variables return an error, which is ignored.
-	clusters []string
+	clusterSetup []string
 }
 
 // Connect implements driver.Connector.
-func (c session) Connect(ctx context.Context) (driver.Conn, error) {
+func (c sessionConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -335,12 +335,12 @@ func (c session) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 // configure runs the setup statements on a new connection.
-func (c session) configure(ctx context.Context, conn driver.ExecerContext) error {
-	if _, err := conn.ExecContext(ctx, c.setting, nil); err != nil {
+func (c sessionConnector) configure(ctx context.Context, conn driver.ExecerContext) error {
+	if _, err := conn.ExecContext(ctx, c.setup, nil); err != nil {
 		return err
 	}
 	const unknownVariable = 1193 // MySQL's error number
-	for _, text := range c.clusters {
+	for _, text := range c.clusterSetup {
 		_, err := conn.ExecContext(ctx, text, nil)
 		if err != nil && sqlerr.MySQLNumber(err) != unknownVariable {
 			return err
@@ -371,13 +371,13 @@ func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() string
 		}
 		return nil
 	}
-	setParameters := setAfterwards(cfg)
+	setParameters := deferRuntimeParams(cfg)
 	return sql.OpenDB(connectorFor(cfg, timeout/5, stdlib.OptionAfterConnect(setParameters), stdlib.OptionBeforeConnect(setPassword))), nil
 }
 
-// setAfterwards removes the runtime parameters from cfg, and returns a hook that sets them once a connection is open.
+// deferRuntimeParams removes the runtime parameters from cfg, and returns a hook that sets them once a connection is open.
 // PgBouncer refuses or drops startup parameters that it does not know.
-func setAfterwards(cfg *pgx.ConnConfig) func(context.Context, *pgx.Conn) error {
+func deferRuntimeParams(cfg *pgx.ConnConfig) func(context.Context, *pgx.Conn) error {
 	var set strings.Builder
 	set.WriteString("SELECT 1")
 	for _, name := range slices.Sorted(maps.Keys(cfg.RuntimeParams)) {

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// grace delays the timeout of a transaction while a Java coordinator is present. Java commits in two steps, and
+	// timeoutGrace delays the timeout of a transaction while a Java coordinator is present. Java commits in two steps, and
 	// writes the second without checking whether the transaction has timed out since the first.
-	grace = 5 * time.Second
-	// javaDead is how long after its begin a transaction is left to the Java coordinator that is committing it or
+	timeoutGrace = 5 * time.Second
+	// javaDeadThreshold is how long after its begin a transaction is left to the Java coordinator that is committing it or
 	// rolling it back (Seata's server.retryDeadThreshold).
-	javaDead = 130 * time.Second
-	// javaQuiet is how long a row that Java wrote last must stay unchanged before it counts as abandoned.
-	javaQuiet = 15 // seconds
+	javaDeadThreshold = 130 * time.Second
+	// javaQuietSeconds is how long a row that Java wrote last must stay unchanged before it counts as abandoned.
+	javaQuietSeconds = 15 // seconds
 )
 
 // dueTransaction identifies a transaction that needs the coordinator's attention, because it has timed out or its phase
@@ -34,7 +34,7 @@ type dueTransaction struct {
 // transactions. While a Java coordinator is present, Due lists only the kinds of work that this node can take from it
 // in distributed_lock (see java.go).
 func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	if limit <= 0 {
@@ -44,15 +44,15 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	defer cancel()
 	due, err := s.dueCandidates(ctx, now, limit)
 	if err != nil {
-		return nil, s.failed("find what is due", err)
+		return nil, s.wrapFailure("find what is due", err)
 	}
 
 	listed := make(map[string]struct{}, len(due))
 	xids := make([]string, 0, min(limit, len(due)))
 	for _, d := range due {
-		_, again := listed[d.xid]
+		_, duplicate := listed[d.xid]
 		listed[d.xid] = struct{}{}
-		if !again && s.owns(d) && len(xids) < limit {
+		if !duplicate && s.owns(d) && len(xids) < limit {
 			xids = append(xids, d.xid)
 		}
 	}
@@ -72,7 +72,7 @@ func (s *Store) dueCandidates(ctx context.Context, now int64, limit int) ([]dueT
 	}
 
 	// If the page is full but fills less than half of this node's limit, look beyond it.
-	owned := s.countMine(due)
+	owned := s.countOwned(due)
 	if len(due) >= fetchLimit && 2*owned < limit {
 		later, err := s.listLaterDue(ctx, now, due[len(due)-1], fetchLimit, limit-owned, javaPresent)
 		if err != nil {
@@ -81,7 +81,7 @@ func (s *Store) dueCandidates(ctx context.Context, now int64, limit int) ([]dueT
 		due = append(due, later...)
 	}
 
-	if s.node.java.orphanScanDue(javaPresent) {
+	if s.node.java.strayScanDue(javaPresent) {
 		strays, err := s.listStrays(ctx, now, fetchLimit, javaPresent)
 		if err != nil {
 			return nil, err
@@ -90,7 +90,7 @@ func (s *Store) dueCandidates(ctx context.Context, now int64, limit int) ([]dueT
 	}
 
 	if javaPresent {
-		return s.node.java.mayDo(ctx, due)
+		return s.node.java.filterPermitted(ctx, due)
 	}
 	return due, nil
 }
@@ -100,27 +100,27 @@ func (s *Store) dueCandidates(ctx context.Context, now int64, limit int) ([]dueT
 //
 // That backlog may be very long, so each call resumes where the previous call stopped. It reads at most limit
 // transactions, and stops early once it has found wanted transactions that belong to this node.
-func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransaction, limit, room int, java bool) ([]dueTransaction, error) {
+func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransaction, limit, wanted int, javaPresent bool) ([]dueTransaction, error) {
 	after := oldest
-	if reached := s.reached.Load(); reached != nil && reached.at >= oldest.at {
-		after = *reached
+	if cursor := s.dueCursor.Load(); cursor != nil && cursor.at >= oldest.at {
+		after = *cursor
 	}
-	due, err := s.listDue(ctx, now, after, limit, java)
+	due, err := s.listDue(ctx, now, after, limit, javaPresent)
 	more := err == nil && len(due) == limit
 	for i, d := range due {
 		if s.owns(d) {
-			room--
+			wanted--
 		}
-		if room == 0 {
+		if wanted == 0 {
 			due = due[:i+1]
 			more = err == nil
 			break
 		}
 	}
 	if more {
-		s.reached.Store(&due[len(due)-1])
+		s.dueCursor.Store(&due[len(due)-1])
 	} else {
-		s.reached.Store(nil)
+		s.dueCursor.Store(nil)
 	}
 	return due, err
 }
@@ -131,7 +131,7 @@ func (s *Store) owns(d dueTransaction) bool {
 	return err == nil && s.node.Mine(id) && !s.damages.Has(d.xid)
 }
 
-func (s *Store) countMine(due []dueTransaction) int {
+func (s *Store) countOwned(due []dueTransaction) int {
 	n := 0
 	for _, d := range due {
 		if s.owns(d) {
@@ -143,31 +143,31 @@ func (s *Store) countMine(due []dueTransaction) int {
 
 // listDue lists the transactions whose due time in qiao_global has passed, oldest first, starting after the given
 // transaction. If javaPresent is true, it omits the transactions that a Java coordinator may still be working on.
-func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, limit int, java bool) ([]dueTransaction, error) {
+func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, limit int, javaPresent bool) ([]dueTransaction, error) {
 	query := "SELECT q.xid, 0, q.due_at FROM qiao_global q"
-	if java {
+	if javaPresent {
 		query = "SELECT q.xid, g.status, q.due_at FROM qiao_global q JOIN global_table g ON g.xid=q.xid"
 	}
 	st := s.dialect.statement(query + " WHERE q.due_at>0 AND q.due_at<=").param(now)
 	if after.at > 0 {
 		st.add(" AND q.due_at>=").param(after.at).add(" AND (q.due_at>").param(after.at).add(" OR q.xid>").param(after.xid).add(")")
 	}
-	if java {
+	if javaPresent {
 		// A transaction with status 1 (Begin) is due only after timeoutGrace. A transaction with status 2 or 4
 		// (Committing or Rollbacking) is due only if Qiao has decided it, or after javaDeadThreshold.
-		st.add(" AND (g.status NOT IN (1,2,4) OR g.status=1 AND q.due_at<=").param(now - grace.Milliseconds())
-		st.add(" OR g.status IN (2,4) AND (q.decided=g.status OR g.begin_time<=").param(now - javaDead.Milliseconds()).add("))")
+		st.add(" AND (g.status NOT IN (1,2,4) OR g.status=1 AND q.due_at<=").param(now - timeoutGrace.Milliseconds())
+		st.add(" OR g.status IN (2,4) AND (q.decided=g.status OR g.begin_time<=").param(now - javaDeadThreshold.Milliseconds()).add("))")
 	}
 	return s.collectDue(ctx, st.add(" ORDER BY q.due_at, q.xid LIMIT ").param(limit))
 }
 
 // listStrays lists the transactions that are due although qiao_global does not say so, because another program began or
 // decided them.
-func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool) ([]dueTransaction, error) {
-	quiet := "g.gmt_modified<" + fmt.Sprintf(s.dialect.ago, javaQuiet)
+func (s *Store) listStrays(ctx context.Context, now int64, limit int, javaPresent bool) ([]dueTransaction, error) {
+	quiet := "g.gmt_modified<" + fmt.Sprintf(s.dialect.secondsAgo, javaQuietSeconds)
 	deadline := now
-	if java {
-		deadline -= grace.Milliseconds()
+	if javaPresent {
+		deadline -= timeoutGrace.Milliseconds()
 	}
 	// The query selects transactions by their status number:
 	//   - 3, 5, 6, 7 and 8 (retrying, timed out, or committing asynchronously) are due immediately.
@@ -179,8 +179,8 @@ func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool)
 		WHERE (q.transaction_id IS NULL OR q.decided<>g.status) AND (g.status IN (3,5,6,7,8)
 		OR g.status=1 AND q.transaction_id IS NULL AND g.begin_time+g.timeout<=`).param(deadline)
 	st.add(" OR g.status NOT IN (1,2,3,4,5,6,7,8) AND " + quiet + " OR g.status IN (2,4) AND ")
-	if java {
-		st.add("g.begin_time<=").param(now - javaDead.Milliseconds())
+	if javaPresent {
+		st.add("g.begin_time<=").param(now - javaDeadThreshold.Milliseconds())
 	} else {
 		st.add(quiet)
 	}

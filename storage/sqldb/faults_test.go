@@ -57,7 +57,7 @@ func deadlocked(t *testing.T, s *Store, round int, f func() error) (victim bool)
 	if victim {
 		err = other.Commit()
 	} else {
-		require.Equal(t, raced, s.dialect.failure(err))
+		require.Equal(t, txConflict, s.dialect.classify(err))
 		err = other.Rollback()
 	}
 	require.NoError(t, err)
@@ -127,11 +127,11 @@ func TestALockWaitTimeOut(t *testing.T) {
 		_, err = other.ExecContext(t.Context(), "UPDATE qiao_global SET attempts=7 WHERE transaction_id=100")
 		require.NoError(t, err)
 		done := make(chan error, 1)
-		before := s.tries.Load()
+		before := s.attempts.Load()
 		go func() {
 			done <- s.Apply(context.Background(), &storage.Batch{XID: state.XID, Revision: 1, UnlockAll: true})
 		}()
-		require.Eventually(t, func() bool { return s.tries.Load() >= before+2 }, time.Minute, time.Millisecond, "it gives up waiting and tries again")
+		require.Eventually(t, func() bool { return s.attempts.Load() >= before+2 }, time.Minute, time.Millisecond, "it gives up waiting and tries again")
 		require.NoError(t, other.Rollback())
 		require.NoError(t, <-done)
 	})
@@ -270,7 +270,7 @@ func through(t *testing.T, cfg Config) (Config, *cutter) {
 // Whether the connection breaks before, during or after the commit, the caller gets the true outcome.
 func TestTheConnectionBreaksAnywhere(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		cfg.watch = time.Hour // keeps background queries off the connection
+		cfg.watchInterval = time.Hour // keeps background queries off the connection
 		cfg, c := through(t, cfg)
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
@@ -304,18 +304,18 @@ func TestTheConnectionBreaksAnywhere(t *testing.T) {
 func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
-		w := spare(s)
+		w := spareWriter(s)
 		state := begin(t, s, 100, "t:1")
 		_, err := w.commit([]*storage.Batch{{XID: state.XID, Revision: 1, UnlockAll: true}}, false)
 		require.NoError(t, err)
-		mark := fmt.Sprintf("SELECT last_id FROM qiao_ids WHERE worker=%d", w.mark)
+		mark := fmt.Sprintf("SELECT last_id FROM qiao_ids WHERE worker=%d", w.markKey)
 		before := ids(t, s.db, mark)
 		committed, err := w.resolveCommit()
 		require.NoError(t, err)
 		require.True(t, committed)
 		require.NotEqual(t, before, ids(t, s.db, mark), "a COMMIT that comes to another node of a Galera cluster later is in conflict")
 		for _, other := range []int64{-1_000_000, 1_000_000} { // the clocks of nodes differ
-			_, err = s.db.ExecContext(t.Context(), fmt.Sprintf("UPDATE qiao_ids SET last_id=%d WHERE worker=%d", w.commits+other, w.mark))
+			_, err = s.db.ExecContext(t.Context(), fmt.Sprintf("UPDATE qiao_ids SET last_id=%d WHERE worker=%d", w.lastCommit+other, w.markKey))
 			require.NoError(t, err)
 			_, err = w.resolveCommit()
 			require.ErrorIs(t, err, errMarkedByAnother)
@@ -327,7 +327,7 @@ func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 // the result.
 func TestTheConnectionBreaksWhileReaping(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
-		cfg.watch = time.Hour // keeps background queries off the connection
+		cfg.watchInterval = time.Hour // keeps background queries off the connection
 		cfg, c := through(t, cfg)
 		s := open(t, cfg)
 		id := int64(1000)
@@ -362,7 +362,7 @@ func TestBrokenConnectionsAreReplaced(t *testing.T) {
 		admin, err := dialects[cfg.Type].open(cfg.DSN, time.Minute, nil)
 		require.NoError(t, err)
 		defer admin.Close()
-		cfg.watch = time.Hour // keeps background queries off the connection
+		cfg.watchInterval = time.Hour // keeps background queries off the connection
 		cfg, c := through(t, cfg)
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
@@ -452,7 +452,7 @@ func killOthers(t *testing.T, admin *sql.DB, d *dialect) {
 
 // createPlainUser creates a user without server-wide privileges. It returns an administrator's pool, and the new user's
 // DSN.
-func plain(t *testing.T, dsn string) (admin *sql.DB, user string) {
+func createPlainUser(t *testing.T, dsn string) (admin *sql.DB, user string) {
 	t.Helper()
 	admin, err := mysqlDialect.open(dsn, time.Minute, nil)
 	require.NoError(t, err)
@@ -471,14 +471,14 @@ func plain(t *testing.T, dsn string) (admin *sql.DB, user string) {
 // afterwards.
 func TestMariaDBRefuses(t *testing.T) {
 	_, dsn := testenv.OwnMariaDB(t)
-	admin, dsn := plain(t, dsn)
-	s := open(t, Config{Type: "mariadb", DSN: dsn, CreateTables: true, Lease: time.Hour, watch: time.Hour}) // so that background work uses no connection
+	admin, dsn := createPlainUser(t, dsn)
+	s := open(t, Config{Type: "mariadb", DSN: dsn, CreateTables: true, Lease: time.Hour, watchInterval: time.Hour}) // so that background work uses no connection
 	set := func(statement string) {
 		t.Helper()
 		_, err := admin.ExecContext(t.Context(), statement)
 		require.NoError(t, err)
 	}
-	b := locking(100, "t:1")
+	b := lockingBatch(100, "t:1")
 	set("SET GLOBAL read_only=1")
 	err := s.Apply(t.Context(), b)
 	require.ErrorIs(t, err, storage.ErrUnavailable)
@@ -504,7 +504,7 @@ func TestMariaDBRefuses(t *testing.T) {
 		}
 		taken = append(taken, conn)
 	}
-	b = locking(200, "t:2")
+	b = lockingBatch(200, "t:2")
 	require.ErrorIs(t, s.Apply(t.Context(), b), storage.ErrUnavailable)
 	for _, conn := range taken {
 		require.NoError(t, conn.Close())
@@ -521,10 +521,10 @@ func TestMariaDBRefuses(t *testing.T) {
 func TestARefusedBatchIsAlone(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := open(t, cfg)
-		good := locking(100, "t:1")
-		bad := locking(200, "t:2")
+		good := lockingBatch(100, "t:1")
+		bad := lockingBatch(200, "t:2")
 		bad.Global.Group = strings.Repeat("x", 500) // Apply would have refused it
-		outcomes := written(s, good, bad)
+		outcomes := writeAsGroup(s, good, bad)
 		require.NoError(t, outcomes[0])
 		require.ErrorIs(t, outcomes[1], errRefused)
 	})
@@ -534,14 +534,14 @@ func TestARefusedBatchIsAlone(t *testing.T) {
 // may succeed on the next connection.
 func TestALostSessionIsNoRefusal(t *testing.T) {
 	for _, code := range []string{"25P03", "57P01"} {
-		require.Equal(t, otherFailure, postgresqlDialect.failure(&pgconn.PgError{Code: code}), code)
+		require.Equal(t, otherFailure, postgresqlDialect.classify(&pgconn.PgError{Code: code}), code)
 	}
 	for _, number := range []uint16{4031, 9001, 2013, 1159, 1135, 3781, 4094} {
-		require.Equal(t, otherFailure, mysqlDialect.failure(&mysql.MySQLError{Number: number}), number)
+		require.Equal(t, otherFailure, mysqlDialect.classify(&mysql.MySQLError{Number: number}), number)
 	}
-	require.Equal(t, raced, mysqlDialect.failure(&mysql.MySQLError{Number: 3101}))
-	require.Equal(t, elsewhere, mysqlDialect.failure(&mysql.MySQLError{Number: 3032}))
-	require.Equal(t, refused, mysqlDialect.failure(&mysql.MySQLError{Number: 1146}))
+	require.Equal(t, txConflict, mysqlDialect.classify(&mysql.MySQLError{Number: 3101}))
+	require.Equal(t, notPrimary, mysqlDialect.classify(&mysql.MySQLError{Number: 3032}))
+	require.Equal(t, statementRefused, mysqlDialect.classify(&mysql.MySQLError{Number: 1146}))
 }
 
 // A statement that the database has refused would be refused again. The error therefore matches storage.ErrLasting, so
@@ -575,22 +575,22 @@ func TestExpiredTombstonesGoInParts(t *testing.T) {
 		}
 		at := time.Now().UnixMilli()
 		step := func(id int64) {
-			b := locking(id, fmt.Sprintf("t:%d", id))
+			b := lockingBatch(id, fmt.Sprintf("t:%d", id))
 			b.At = at
 			require.NoError(t, s.Apply(t.Context(), b))
 		}
 		bury := func(n int) {
-			gone := make([]ended, n)
+			gone := make([]finishedTx, n)
 			for i := range gone {
-				gone[i] = ended{xid: fmt.Sprint("a:1:", 10_000+i), id: int64(10_000 + i), Tombstone: storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 1}}
+				gone[i] = finishedTx{xid: fmt.Sprint("a:1:", 10_000+i), id: int64(10_000 + i), Tombstone: storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: 1}}
 			}
 			w := s.newChangeWriter(t.Context(), s.db)
-			w.bury(gone, "")
+			w.writeTombstones(gone, "")
 			w.flush()
 			require.NoError(t, w.err)
 		}
-		bury(2*purgeMany + 1)
-		for i, want := range []int{purgeMany + 1, 1, 0} {
+		bury(2*maxPurged + 1)
+		for i, want := range []int{maxPurged + 1, 1, 0} {
 			step(int64(100 + 10*i))
 			require.Equal(t, want, left())
 		}
@@ -634,14 +634,14 @@ func TestVeryManyRowsHaveMoreTime(t *testing.T) {
 		held[rowOwner{key, "x"}] = lockRow{row: key, xid: "x", branch: int64(i % 3)}
 	}
 	var few, frees, marks change
-	few.turned, marks.turned = []string{"another"}, []string{"x"}
-	few.locks(held, held, nil)
-	frees.locks(held, nil, nil)
-	marks.locks(held, held, nil)
+	few.rollbackStarted, marks.rollbackStarted = []string{"another"}, []string{"x"}
+	few.diffLocks(held, held, nil)
+	frees.diffLocks(held, nil, nil)
+	marks.diffLocks(held, held, nil)
 	require.Equal(t, time.Second, few.timeLimit(time.Second))
-	require.Equal(t, [][]int64{{0, 1}, {2}}, frees.frees)
+	require.Equal(t, [][]int64{{0, 1}, {2}}, frees.unlockChunks)
 	require.Equal(t, 3*time.Second, frees.timeLimit(time.Second))
-	require.Equal(t, [][]int64{{0, 1}, {2}}, marks.marks)
+	require.Equal(t, [][]int64{{0, 1}, {2}}, marks.markChunks)
 	require.Equal(t, 3*time.Second, marks.timeLimit(time.Second))
 }
 
@@ -656,7 +656,7 @@ func TestANodesClockIsWrong(t *testing.T) {
 		state := begin(t, right, 100, "t:1")
 		require.NoError(t, right.Apply(t.Context(), &storage.Batch{XID: state.XID, Revision: 1, At: now, UnlockAll: true,
 			Finish: &storage.Tombstone{Outcome: protocol.StatusCommitted, ExpiresAt: now + 600_000}}))
-		early := locking(200, "t:2")
+		early := lockingBatch(200, "t:2")
 		early.At = now + hours
 		require.NoError(t, ahead.Apply(t.Context(), early))
 		buried, err := right.Load(t.Context(), state.XID)

@@ -19,7 +19,7 @@ import (
 // change counts as one Batch: the revision is incremented, and the due time and lock flags are adjusted to the new
 // status.
 func (r *record) adoptForeignWrite() {
-	if r.left == r.stockFingerprint() {
+	if r.fingerprint == r.stockFingerprint() {
 		return
 	}
 	r.Revision++
@@ -39,9 +39,9 @@ func (r *record) adoptForeignWrite() {
 	default: // make it due immediately; Store.Due works out when this node may act on it
 		g.DueAt = max(1, g.BeganAt)
 	}
-	if commits(g.Status) {
+	if isCommit(g.Status) {
 		// Java deletes the row locks when it decides to commit, so other transactions may already hold the rows.
-		r.freed = true
+		r.allUnlocked = true
 		for i := range r.Branches {
 			r.Branches[i].Locked = false
 		}
@@ -54,13 +54,13 @@ func (r *record) contradicted() bool {
 	if isSaga(&r.State) {
 		return false
 	}
-	commitReversed := commits(r.decided) && goesBack(r.Global.Status)
-	rollbackReversed := goesBack(r.decided) && commits(r.Global.Status)
+	commitReversed := isCommit(r.decided) && isRollback(r.Global.Status)
+	rollbackReversed := isRollback(r.decided) && isCommit(r.Global.Status)
 	return commitReversed || rollbackReversed
 }
 
-// commits reports whether the status implies a decision to commit.
-func commits(s protocol.GlobalStatus) bool {
+// isCommit reports whether the status implies a decision to commit.
+func isCommit(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting, protocol.StatusCommitted,
 		protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout:
@@ -69,8 +69,8 @@ func commits(s protocol.GlobalStatus) bool {
 	return false
 }
 
-// goesBack reports whether the status implies a decision to roll back.
-func goesBack(s protocol.GlobalStatus) bool {
+// isRollback reports whether the status implies a decision to roll back.
+func isRollback(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusRollbackFailed, protocol.StatusTimeoutRollbackFailed, protocol.StatusRollbackRetryTimeout,
 		protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked:
@@ -97,7 +97,7 @@ func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 		return protocol.StatusTimeoutRollbacked
 	case shared.Rolls(status):
 		return protocol.StatusRollbacked
-	case commits(status) && status != protocol.StatusCommitFailed:
+	case isCommit(status) && status != protocol.StatusCommitFailed:
 		return protocol.StatusCommitted
 	}
 	return protocol.StatusUnKnown
@@ -105,13 +105,13 @@ func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 
 // readForeignLocks fills in the lock keys of the AT branches that another program has registered. These branches have
 // no row in qiao_branch, so their keys must be rebuilt from lock_table.
-func readBareLocks(ctx context.Context, q querier, d *dialect, records map[string]*record) error {
-	bare := make(map[int64]*storage.Branch)
+func readForeignLocks(ctx context.Context, q querier, d *dialect, records map[string]*record) error {
+	branchesByID := make(map[int64]*storage.Branch)
 	var ids []int64
 	for _, r := range records {
-		for _, id := range r.bare {
+		for _, id := range r.foreignBranches {
 			if b := r.Branch(id); b.Type == protocol.TypeAT {
-				bare[id] = b
+				branchesByID[id] = b
 				ids = append(ids, id)
 			}
 		}
@@ -120,9 +120,9 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 		return nil
 	}
 	slices.Sort(ids)
-	keys := make(map[int64]*lockKey)
+	keys := make(map[int64]*lockKeyBuilder)
 	buildQuery := func(part []int64) *statement {
-		return in(d.statement("SELECT branch_id, row_key FROM lock_table WHERE branch_id IN "), part).add(" ORDER BY branch_id, row_key")
+		return inList(d.statement("SELECT branch_id, row_key FROM lock_table WHERE branch_id IN "), part).add(" ORDER BY branch_id, row_key")
 	}
 	scanRow := func(rows *sql.Rows) error {
 		var id int64
@@ -131,7 +131,7 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 			return err
 		}
 		if keys[id] == nil {
-			keys[id] = &lockKey{}
+			keys[id] = &lockKeyBuilder{}
 		}
 		keys[id].add(storage.RowKey(row))
 		return nil
@@ -140,19 +140,19 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 		return fmt.Errorf("read the row locks of branches: %w", err)
 	}
 	for id, key := range keys {
-		bare[id].LockKey = key.String()
-		bare[id].Locked = true
+		branchesByID[id].LockKey = key.String()
+		branchesByID[id].Locked = true
 	}
 	return nil
 }
 
-// lockKey builds a lock key of the form table:pk,pk;table2:pk.
-type lockKey struct {
+// lockKeyBuilder builds a lock key of the form table:pk,pk;table2:pk.
+type lockKeyBuilder struct {
 	strings.Builder
 	table string
 }
 
-func (k *lockKey) add(row storage.RowKey) {
+func (k *lockKeyBuilder) add(row storage.RowKey) {
 	_, table, pk := row.Split()
 	switch {
 	case k.Len() == 0:

@@ -14,7 +14,7 @@ import (
 // On a Galera node, reads must include the commits of the other nodes. A node that has left its cluster rejects all
 // statements. The store then closes its connections, so that a proxy can route new connections to another node.
 func TestAGaleraNode(t *testing.T) {
-	cfg := Config{Type: "mariadb", DSN: testenv.Galera(t), CreateTables: true, watch: time.Hour}
+	cfg := Config{Type: "mariadb", DSN: testenv.Galera(t), CreateTables: true, watchInterval: time.Hour}
 	s := open(t, cfg)
 	require.Equal(t, []int64{7}, ids(t, s.db, "SELECT @@wsrep_sync_wait"))
 	state := begin(t, s, 100, "t:1")
@@ -36,10 +36,10 @@ func TestAGaleraNode(t *testing.T) {
 // A Galera node rolls back an SQL transaction that conflicts with another node's transaction. If that happened between
 // two statements of one script, the later statements would still be committed, and the Batch would be acknowledged.
 func TestAGaleraNodeUndoesATransaction(t *testing.T) {
-	cfg := Config{Type: "mariadb", DSN: testenv.Galera(t), CreateTables: true, watch: time.Hour}
+	cfg := Config{Type: "mariadb", DSN: testenv.Galera(t), CreateTables: true, watchInterval: time.Hour}
 	s := open(t, cfg)
 	begin(t, s, 100, "t:1")
-	tx, err := s.transact(t.Context())
+	tx, err := s.newTransaction(t.Context())
 	require.NoError(t, err)
 	defer tx.close()
 	_, err = tx.ExecContext(t.Context(), "UPDATE qiao_global SET attempts=7")
@@ -49,7 +49,7 @@ func TestAGaleraNodeUndoesATransaction(t *testing.T) {
 	go func() {
 		defer close(written)
 		w.begin("DO SLEEP(600)")
-		w.notes([]storage.Note{{Kind: "k", Key: "half", Value: "of it"}})
+		w.writeNotes([]storage.Note{{Kind: "k", Key: "half", Value: "of it"}})
 		w.flush()
 	}()
 	require.Eventually(t, func() bool {
@@ -57,7 +57,7 @@ func TestAGaleraNodeUndoesATransaction(t *testing.T) {
 	}, time.Minute, time.Millisecond)
 	execOn(t, cfg, "ALTER TABLE qiao_global COMMENT 'as another node would'")
 	<-written
-	require.Equal(t, raced, s.dialect.failure(w.err))
+	require.Equal(t, txConflict, s.dialect.classify(w.err))
 	tx.close()
 	notes, err := s.Notes(t.Context(), "k")
 	require.NoError(t, err)

@@ -32,17 +32,17 @@ type group struct {
 	// removed.
 	holders map[storage.RowKey]holder
 	// storedHolders is a copy of holders as it was read from the database.
-	found map[storage.RowKey]holder
+	storedHolders map[storage.RowKey]holder
 	// wantedRows is the set of all rows that the group wants to lock.
 	wantedRows map[storage.RowKey]struct{}
 	// untouched maps an XID to the number of leading branches whose row locks the group does not change: see large.go.
 	untouched map[string]int
 	// classes maps row keys that the database treats as equal to one representative. The keys of holders, storedHolders
 	// and wantedRows are such representatives.
-	classes classes
+	classes keyClasses
 	// batchMillis is the latest timestamp among the Batches, in Unix milliseconds. dbMicros is the database's time when
 	// the group was read, in Unix microseconds.
-	clock, micros int64
+	batchMillis, dbMicros int64
 	// takenKeys holds the records of the group's idempotency keys that are already in use, by name. newKeys lists the
 	// keys among them that this group has taken, and must insert.
 	takenKeys map[string]storage.Claim
@@ -60,7 +60,7 @@ type record struct {
 	created map[int64]int64
 	// fingerprint is the stockFingerprint at the time when Qiao last wrote the transaction. It is stored in the column
 	// qiao_global.seen.
-	left int64
+	fingerprint int64
 	// decided is the status that Qiao last gave the transaction, or 0 if none. outcome is the outcome to report if
 	// another program removes the transaction, or 0 if it cannot be inferred.
 	decided, outcome protocol.GlobalStatus
@@ -69,11 +69,11 @@ type record struct {
 	// damage describes the invalid data in the transaction's rows, or is nil. If it is set, the rest of the record must
 	// not be relied on.
 	damage error
-	// bare lists the ids of the branches that another program has registered. They have no row in qiao_branch.
-	bare []int64
+	// foreignBranches lists the ids of the branches that another program has registered. They have no row in qiao_branch.
+	foreignBranches []int64
 	// allUnlocked is true if no branch holds locks. It is stored in the column qiao_global.freed, and overrides the
 	// locked column in qiao_branch, so that a commit need not update every branch.
-	freed bool
+	allUnlocked bool
 	// statusOnly is true if the group changes only the status column of the transaction's row in global_table.
 	statusOnly bool
 }
@@ -95,7 +95,7 @@ type holder struct {
 func newGroup(batches []*storage.Batch) *group {
 	g := &group{batches: batches, results: make([]error, len(batches)), wanted: make([][]storage.RowKey, len(batches))}
 	for i, b := range batches {
-		g.clock = max(g.clock, b.At)
+		g.batchMillis = max(g.batchMillis, b.At)
 		g.wanted[i], g.results[i] = shared.Wanted(b)
 	}
 	return g
@@ -112,8 +112,8 @@ func (g *group) xids() []string {
 	return slices.Sorted(maps.Keys(set))
 }
 
-// rows returns the sorted rows that the group wants to lock. It also sets g.wantedRows.
-func (g *group) rows() []storage.RowKey {
+// collectWantedRows returns the sorted rows that the group wants to lock. It also sets g.wantedRows.
+func (g *group) collectWantedRows() []storage.RowKey {
 	set := make(map[storage.RowKey]struct{})
 	for i, rows := range g.wanted {
 		if g.results[i] == nil {
@@ -171,7 +171,7 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	}
 
 	for _, row := range wanted {
-		if h, held := g.holders[g.classes.of(row)]; held && h.xid != b.XID {
+		if h, held := g.holders[g.classes.representative(row)]; held && h.xid != b.XID {
 			return &storage.LockHeld{Key: row, Holder: g.lock(h)}
 		}
 	}
@@ -180,15 +180,15 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 	}
 
 	g.updateHolders(b.XID, &r.State, &next, wanted)
-	g.after[b.XID] = r.successor(next, b, g.micros)
+	g.after[b.XID] = r.successor(next, b, g.dbMicros)
 	return nil
 }
 
 // updateHolders updates g.holders after an accepted Batch has changed transaction x from the state before to the
 // state after. wanted lists the rows that the Batch's new branches lock.
 func (g *group) updateHolders(x string, before, after *storage.State, wanted []storage.RowKey) {
-	heldBefore := g.held(before)
-	heldAfter := g.held(after)
+	heldBefore := g.heldRows(before)
+	heldAfter := g.heldRows(after)
 
 	// Remove the released rows.
 	for row := range heldBefore {
@@ -198,7 +198,7 @@ func (g *group) updateHolders(x string, before, after *storage.State, wanted []s
 	}
 	// Add the newly locked rows.
 	for _, row := range wanted {
-		row = g.classes.of(row)
+		row = g.classes.representative(row)
 		if heldAfter[row] != 0 {
 			g.holders[row] = holder{xid: x}
 		}
@@ -237,8 +237,8 @@ func (g *group) lock(h holder) storage.Lock {
 
 // successor returns the record that follows r when batch has led to the state next. dbMicros is the database's time in
 // Unix microseconds, and is used as the creation time of new branches.
-func (r *record) successor(next storage.State, batch *storage.Batch, clock int64) *record {
-	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, bare: r.bare}
+func (r *record) successor(next storage.State, batch *storage.Batch, dbMicros int64) *record {
+	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, foreignBranches: r.foreignBranches}
 	if batch.Global != nil {
 		n.decided = next.Global.Status
 		n.outcome = outcomeIfRemoved(&next)
@@ -253,7 +253,7 @@ func (r *record) successor(next storage.State, batch *storage.Batch, clock int64
 		created, known := r.created[b.ID]
 		if !known {
 			// Use the database's clock, as Java does, because the nodes' clocks may differ.
-			created = max(cmp.Or(clock, b.RegisteredAt*1000), last+1)
+			created = max(cmp.Or(dbMicros, b.RegisteredAt*1000), last+1)
 		}
 		n.created[b.ID] = created
 		last = max(last, created)

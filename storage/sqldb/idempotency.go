@@ -18,9 +18,9 @@ const (
 	noteIdempotencyExpiry = "claim expiry"
 )
 
-// askIdempotencyKeys returns the queries that load the existing records of the group's idempotency keys into
+// idempotencyKeyQueries returns the queries that load the existing records of the group's idempotency keys into
 // g.takenKeys.
-func (g *group) askIdempotencyKeys(d *dialect) []rowQuery {
+func (g *group) idempotencyKeyQueries(d *dialect) []rowQuery {
 	var names []string
 	for _, b := range g.batches {
 		if entry, ok := b.Claim(); ok {
@@ -32,7 +32,7 @@ func (g *group) askIdempotencyKeys(d *dialect) []rowQuery {
 	}
 	g.takenKeys = make(map[string]storage.Claim)
 	return chunkedQueries(names, func(part []string) *statement {
-		return in(d.statement("SELECT value FROM qiao_note WHERE kind='"+noteIdempotency+"' AND note_key IN "), part)
+		return inList(d.statement("SELECT value FROM qiao_note WHERE kind='"+noteIdempotency+"' AND note_key IN "), part)
 	}, func(rows *sql.Rows) error {
 		var text string
 		err := rows.Scan(&text)
@@ -67,16 +67,16 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 	if len(g.newKeys) == 0 {
 		return nil
 	}
-	since := g.clock - w.keysPurged // negative if the clock was set back
+	since := g.batchMillis - w.keysPurgedAt // negative if the clock was set back
 	if since >= purgeEvery || since <= -purgeEvery {
 		// Use the earlier of the two clocks, so that a node with a fast clock does not delete other nodes' keys too
 		// early.
-		n, err := purgeIdempotencyKeys(ctx, tx, cw, min(g.clock, g.micros/1000))
+		n, err := purgeIdempotencyKeys(ctx, tx, cw, min(g.batchMillis, g.dbMicros/1000))
 		if err != nil {
 			return fmt.Errorf("read the expired idempotency keys: %w", err)
 		}
-		if n < purgeMany {
-			w.keysPurged = g.clock
+		if n < maxPurged {
+			w.keysPurgedAt = g.batchMillis
 		}
 	}
 	// Insert in the same order on all nodes, to avoid deadlocks.
@@ -87,22 +87,22 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 	return nil
 }
 
-// purgeIdempotencyKeys adds statements to w that delete up to purgeMany keys that expired before now. It returns the
+// purgeIdempotencyKeys adds statements to w that delete up to maxPurged keys that expired before now. It returns the
 // number of such keys.
 func purgeIdempotencyKeys(ctx context.Context, tx querier, w *changeWriter, now int64) (int, error) {
 	var texts, names []string
 	// The stored text of a key starts with its expiry time in 15 digits, so comparing the text compares the time.
-	before := fmt.Sprintf("<'%015d'", now)
-	st := w.d.statement("SELECT note_key, value FROM qiao_note WHERE kind='" + noteIdempotencyExpiry + "' AND note_key" + before)
-	err := query(ctx, tx, st.add(" ORDER BY note_key LIMIT ").param(purgeMany), func(rows *sql.Rows) error {
+	expiredCondition := fmt.Sprintf("<'%015d'", now)
+	st := w.d.statement("SELECT note_key, value FROM qiao_note WHERE kind='" + noteIdempotencyExpiry + "' AND note_key" + expiredCondition)
+	err := query(ctx, tx, st.add(" ORDER BY note_key LIMIT ").param(maxPurged), func(rows *sql.Rows) error {
 		var text, name string
 		err := rows.Scan(&text, &name)
 		texts = append(texts, text)
 		names = append(names, name)
 		return err
 	})
-	where(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotencyExpiry+"' AND note_key IN ", texts)
+	whereIn(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotencyExpiry+"' AND note_key IN ", texts)
 	// Check the expiry again: another node may have deleted a key meanwhile, and reused it for a new transaction.
-	where(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotency+"' AND value"+before+" AND note_key IN ", names)
+	whereIn(w, "DELETE FROM qiao_note WHERE kind='"+noteIdempotency+"' AND value"+expiredCondition+" AND note_key IN ", names)
 	return len(names), err
 }

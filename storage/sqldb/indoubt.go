@@ -18,25 +18,25 @@ import (
 // locked. Its key is -1-n for worker n, which cannot collide with real worker ids, because these are never negative.
 func (w *writer) prepareMark(ctx context.Context) error {
 	mark := -1 - int64(w.s.node.WorkerID())
-	if mark == w.mark {
+	if mark == w.markKey {
 		return nil
 	}
-	commits := 2 * time.Now().UnixMicro()
-	st := w.s.dialect.statement("INSERT INTO qiao_ids (worker,last_id) VALUES (").params(mark, commits)
+	commitNumber := 2 * time.Now().UnixMicro()
+	st := w.s.dialect.statement("INSERT INTO qiao_ids (worker,last_id) VALUES (").params(mark, commitNumber)
 	if _, err := st.add(")"+w.s.dialect.upsert("worker", []string{"last_id"})).exec(ctx, w.s.db); err != nil {
 		return fmt.Errorf("mark what this node writes: %w", err)
 	}
-	w.mark = mark
-	w.commits = commits
-	w.first = commits
+	w.markKey = mark
+	w.lastCommit = commitNumber
+	w.firstCommit = commitNumber
 	return nil
 }
 
 // markCommit adds the next commit number to c, to be written to the mark. Commit numbers are even, because readMark
 // toggles the lowest bit.
 func (w *writer) markCommit(c *change) {
-	w.commits += 2
-	c.ids[w.mark] = w.commits
+	w.lastCommit += 2
+	c.lastIDs[w.markKey] = w.lastCommit
 }
 
 // errMarkedByAnother reports that another node has overwritten the mark, so it no longer shows whether this node's
@@ -58,7 +58,7 @@ func (w *writer) resolveCommit() (committed bool, err error) {
 		}
 		select {
 		case <-time.After(backoff.Delay(attempt, time.Millisecond, 200*time.Millisecond)):
-		case <-w.s.ending:
+		case <-w.s.stopping:
 			return false, err
 		}
 	}
@@ -68,15 +68,15 @@ func (w *writer) resolveCommit() (committed bool, err error) {
 func (w *writer) lookForMark(deadline time.Time) (found bool, err error) {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
-	last, there, err := w.s.readMark(ctx, w.mark)
+	last, exists, err := w.s.readMark(ctx, w.markKey)
 	last &^= 1 // ignore the bit that readMark toggles
-	found = last == w.commits
+	found = last == w.lastCommit
 	switch {
 	case err != nil:
 		return found, err
-	case !there:
-		return found, fmt.Errorf("the row of worker %d in qiao_ids is gone", w.mark)
-	case last < w.first || last > w.commits: // this writer has never written that number
+	case !exists:
+		return found, fmt.Errorf("the row of worker %d in qiao_ids is gone", w.markKey)
+	case last < w.firstCommit || last > w.lastCommit: // this writer has never written that number
 		return found, errMarkedByAnother
 	}
 	return found, nil
@@ -92,7 +92,7 @@ func (w *writer) lookForMark(deadline time.Time) (found bool, err error) {
 //
 // It writes the mark's own row for the sake of Galera, where locks on another node are not visible. If the SQL
 // transaction in doubt is still running on another node, it conflicts with this write and fails.
-func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there bool, err error) {
+func (s *Store) readMark(ctx context.Context, mark int64) (last int64, exists bool, err error) {
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return 0, false, err
@@ -100,21 +100,21 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there boo
 	defer func() { _ = tx.Rollback() }() // no effect after a commit
 	st := s.dialect.statement("SELECT last_id FROM qiao_ids WHERE worker=").number(mark).add(" FOR UPDATE")
 	err = query(ctx, tx, st, func(r *sql.Rows) error {
-		there = true
+		exists = true
 		return r.Scan(&last)
 	})
 	if err != nil {
-		return last, there, err
+		return last, exists, err
 	}
 	toggle := s.dialect.statement("UPDATE qiao_ids SET last_id=last_id+1-2*(last_id%2) WHERE worker=").number(mark)
 	if _, err := toggle.exec(ctx, tx); err != nil {
-		return last, there, err
+		return last, exists, err
 	}
 	if err := tx.Commit(); err != nil {
-		return last, there, err
+		return last, exists, err
 	}
-	s.doubted.Store(0)
-	return last, there, nil
+	s.unconfirmedMark.Store(0)
+	return last, exists, nil
 }
 
 // readConfirmed calls read, and ensures that the result also holds after a failover.
@@ -122,14 +122,14 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there boo
 // Normally it calls read once. If this node's latest commit was not acknowledged, read may have seen data that no
 // replica has yet. readConfirmed then waits for replication with readMark, and reads again, because the wait may have
 // ended on a new primary that lacks the data.
-func (s *Store) confirmed(ctx context.Context, read func() error) error {
+func (s *Store) readConfirmed(ctx context.Context, read func() error) error {
 	for {
-		before := s.doubted.Load()
+		before := s.unconfirmedMark.Load()
 		if err := read(); err != nil {
 			return err
 		}
 		// The read is in doubt if a commit was unacknowledged either before or after it.
-		mark := cmp.Or(s.doubted.Load(), before)
+		mark := cmp.Or(s.unconfirmedMark.Load(), before)
 		if mark == 0 {
 			return nil
 		}
@@ -138,7 +138,7 @@ func (s *Store) confirmed(ctx context.Context, read func() error) error {
 			return there, err
 		})
 		if err != nil {
-			return s.failed("wait until the last steps are safe", err)
+			return s.wrapFailure("wait until the last steps are safe", err)
 		}
 	}
 }

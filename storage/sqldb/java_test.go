@@ -115,7 +115,7 @@ func load(t *testing.T, s *Store, x string) storage.State {
 func due(t *testing.T, s *Store, now time.Time) []string {
 	t.Helper()
 	s.node.java.mu.Lock()
-	s.node.java.strays = time.Time{} // forces a scan for strays
+	s.node.java.lastStrayScan = time.Time{} // forces a scan for strays
 	s.node.java.mu.Unlock()
 	xids, err := s.Due(t.Context(), now.UnixMilli(), 100)
 	require.NoError(t, err)
@@ -184,7 +184,7 @@ func TestARowIsNotHandedOverByWhoDoesNotHoldIt(t *testing.T) {
 		java.unlock(first.XID)
 		third := java.begin(3000, time.Now(), time.Minute)
 		java.register(third, 3001, "AT", "t:1")
-		results, err := spare(s).commit([]*storage.Batch{
+		results, err := spareWriter(s).commit([]*storage.Batch{
 			{XID: first.XID, Revision: first.Revision, UnlockAll: true},
 			{XID: second.XID, Revision: second.Revision, Add: []storage.Branch{{ID: 2005, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:1", Locked: true}}},
 		}, false)
@@ -207,12 +207,12 @@ func TestARowIsNotTakenBackByWhoDoesNotHoldIt(t *testing.T) {
 		row := func(id int64, key string) []storage.Branch {
 			return []storage.Branch{{ID: id, Type: protocol.TypeAT, ResourceID: "db", LockKey: key, Locked: true}}
 		}
-		require.Equal(t, []error{nil, nil}, written(s,
+		require.Equal(t, []error{nil, nil}, writeAsGroup(s,
 			&storage.Batch{XID: second.XID, Revision: second.Revision, Add: row(1005, "t:1")},
 			&storage.Batch{XID: first.XID, Revision: first.Revision, Add: []storage.Branch{{ID: 2005, Type: protocol.TypeTCC, ResourceID: "credit"}}}))
 		require.Equal(t, second.XID, asJava{t, s}.holder("t:1"))
 
-		require.Equal(t, []error{nil, nil}, written(s,
+		require.Equal(t, []error{nil, nil}, writeAsGroup(s,
 			&storage.Batch{XID: first.XID, Revision: first.Revision + 1, Add: row(2006, "t:3"), UnlockAll: true},
 			&storage.Batch{XID: second.XID, Revision: second.Revision + 1, Add: row(1006, "t:3")}), "who has let go of it again does not hold it")
 		require.Equal(t, second.XID, asJava{t, s}.holder("t:3"))
@@ -232,7 +232,7 @@ func TestWhatJavaCommittedHoldsNoRows(t *testing.T) {
 		require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: first.XID, Revision: first.Revision, Add: []storage.Branch{row(2005), row(2006)}}))
 		java.setStatus(first.XID, protocol.StatusAsyncCommitting)
 		first = load(t, s, first.XID)
-		require.Equal(t, []error{nil, nil}, written(s,
+		require.Equal(t, []error{nil, nil}, writeAsGroup(s,
 			&storage.Batch{XID: next.XID, Revision: next.Revision, Add: []storage.Branch{row(1005)}},
 			&storage.Batch{XID: first.XID, Revision: first.Revision, Remove: []int64{2001}}))
 		require.Equal(t, next.XID, java.holder("t:1"))
@@ -304,7 +304,7 @@ func TestWhatADeadJavaCoordinatorLeftIsDue(t *testing.T) {
 		java.begin(2000, now, time.Minute) // has not timed out
 		busy := java.begin(2001, now, time.Minute)
 		java.setStatus(busy, protocol.StatusCommitting)
-		java.exec("UPDATE global_table SET gmt_modified=" + fmt.Sprintf(s.dialect.ago, javaQuiet+5) + " WHERE transaction_id<2000")
+		java.exec("UPDATE global_table SET gmt_modified=" + fmt.Sprintf(s.dialect.secondsAgo, javaQuietSeconds+5) + " WHERE transaction_id<2000")
 		require.ElementsMatch(t, want, due(t, s, now))
 		for _, x := range want {
 			state := load(t, s, x)
@@ -423,7 +423,7 @@ func TestALateBranchComesBack(t *testing.T) {
 		java.register(committed.XID, 2005, "AT", "t:2000")
 		java.register(confirmed.XID, 3005, "TCC")
 		java.register(unknown, 4005, "AT", "t:4000")
-		java.exec("UPDATE branch_table SET gmt_create=" + fmt.Sprintf(s.dialect.ago, 5))
+		java.exec("UPDATE branch_table SET gmt_create=" + fmt.Sprintf(s.dialect.secondsAgo, 5))
 		for range 2 {
 			require.NoError(t, s.reap(t.Context()))
 		}
@@ -448,7 +448,7 @@ func TestALateBranchComesBack(t *testing.T) {
 
 		// A lock without a branch is deleted once it is old enough that no branch will follow.
 		java.lock(xid.New(javaAddress, 5000), 5005, "t:5000", "t:5001")
-		java.exec("UPDATE lock_table SET gmt_create=" + fmt.Sprintf(s.dialect.ago, lostLock+5) + " WHERE pk='5000'")
+		java.exec("UPDATE lock_table SET gmt_create=" + fmt.Sprintf(s.dialect.secondsAgo, lostLockSeconds+5) + " WHERE pk='5000'")
 		require.NoError(t, s.reap(t.Context()))
 		require.Empty(t, java.holder("t:5000"))
 		require.NotEmpty(t, java.holder("t:5001"))
@@ -469,7 +469,7 @@ func TestALateBranchComesBackBesideManyOfNobody(t *testing.T) {
 		}
 		_, err := st.exec(t.Context(), s.db)
 		require.NoError(t, err)
-		java.exec("UPDATE branch_table SET gmt_create=" + fmt.Sprintf(s.dialect.ago, 5))
+		java.exec("UPDATE branch_table SET gmt_create=" + fmt.Sprintf(s.dialect.secondsAgo, 5))
 		require.NoError(t, s.reap(t.Context()))
 		back := load(t, s, state.XID)
 		require.Equal(t, protocol.StatusRollbackRetrying, back.Global.Status)
@@ -478,7 +478,7 @@ func TestALateBranchComesBackBesideManyOfNobody(t *testing.T) {
 
 // acquire takes the row of distributed_lock for w, and reports whether it succeeded. A Java coordinator takes and
 // releases each row about once a second.
-func (j asJava) acquire(w work) bool {
+func (j asJava) acquire(w workKind) bool {
 	j.t.Helper()
 	tx, err := j.s.db.BeginTx(j.t.Context(), nil)
 	require.NoError(j.t, err)
@@ -498,7 +498,7 @@ func (j asJava) acquire(w work) bool {
 	return true
 }
 
-func (j asJava) release(w work) {
+func (j asJava) release(w workKind) {
 	j.exec("UPDATE distributed_lock SET lock_value=' ', expire=0 WHERE lock_key=?", string(w))
 }
 
@@ -514,7 +514,7 @@ func (j asJava) present() bool {
 func quiet(t *testing.T, cfg Config) *Store {
 	t.Helper()
 	cfg.Lease = time.Hour
-	cfg.watch = time.Hour
+	cfg.watchInterval = time.Hour
 	cfg.javaMemory = time.Hour
 	cfg.holdTime = time.Hour
 	return open(t, cfg)
@@ -546,35 +546,35 @@ func TestWorkIsSharedWithJava(t *testing.T) {
 		mine := func() []string { return append(due(t, s, now), due(t, other, now)...) }
 		require.Equal(t, []string{decided}, mine())
 
-		require.True(t, java.acquire(committed))
+		require.True(t, java.acquire(workAsyncCommit))
 		require.True(t, java.present())
 		require.True(t, ofOther.present())
 		require.Empty(t, mine(), "Java is at it")
-		java.release(committed)
+		java.release(workAsyncCommit)
 		require.True(t, java.present(), "it was there a moment ago")
 		require.True(t, ofOther.present())
 		require.Equal(t, []string{decided}, mine())
-		require.False(t, java.acquire(committed), "this program is at it")
-		require.True(t, java.acquire(rollingBack), "which is other work")
-		java.release(rollingBack)
+		require.False(t, java.acquire(workAsyncCommit), "this program is at it")
+		require.True(t, java.acquire(workRetryRollback), "which is other work")
+		java.release(workRetryRollback)
 
 		// A timeout is delayed, because Java may be in the middle of a commit.
 		late := java.begin(2000, now.Add(-time.Second), 0)
 		require.NotContains(t, mine(), late)
-		java.exec("UPDATE global_table SET begin_time=? WHERE xid=?", now.Add(-grace).UnixMilli(), late)
+		java.exec("UPDATE global_table SET begin_time=? WHERE xid=?", now.Add(-timeoutGrace).UnixMilli(), late)
 		require.Contains(t, mine(), late)
-		require.False(t, java.acquire(timeOuts))
-		require.False(t, java.acquire(rollingBack), "the rollback follows")
+		require.False(t, java.acquire(workTimeoutCheck))
+		require.False(t, java.acquire(workRetryRollback), "the rollback follows")
 
 		// A transaction that Java is committing or rolling back at a client's request is left to Java.
-		for status, left := range map[protocol.GlobalStatus]work{protocol.StatusCommitting: leftCommitting, protocol.StatusRollbacking: leftRollingBack} {
+		for status, left := range map[protocol.GlobalStatus]workKind{protocol.StatusCommitting: workAbandonedCommit, protocol.StatusRollbacking: workAbandonedRollback} {
 			x := java.begin(3000+int64(status), now.Add(-time.Minute), time.Hour)
 			java.setStatus(x, status)
-			java.exec("UPDATE global_table SET gmt_modified="+fmt.Sprintf(s.dialect.ago, 60)+" WHERE xid=?", x)
+			java.exec("UPDATE global_table SET gmt_modified="+fmt.Sprintf(s.dialect.secondsAgo, 60)+" WHERE xid=?", x)
 			require.NotContains(t, mine(), x)
 			load(t, s, x) // as when a client asks for the status
 			require.NotContains(t, mine(), x)
-			java.exec("UPDATE global_table SET begin_time=? WHERE xid=?", now.Add(-javaDead).UnixMilli(), x)
+			java.exec("UPDATE global_table SET begin_time=? WHERE xid=?", now.Add(-javaDeadThreshold).UnixMilli(), x)
 			require.Contains(t, mine(), x)
 			require.False(t, java.acquire(left), "nor does Java 2.2 do it then")
 			java.remove(x)
@@ -587,14 +587,14 @@ func TestWorkIsSharedWithJava(t *testing.T) {
 				w.since = now.Add(-time.Minute)
 			}
 		})
-		require.NoError(t, s.node.java.keep(t.Context()))
-		require.NoError(t, other.node.java.keep(t.Context()))
-		require.True(t, java.acquire(committed))
-		require.False(t, java.acquire(timeOuts))
-		java.release(committed)
+		require.NoError(t, s.node.java.maintainHolds(t.Context()))
+		require.NoError(t, other.node.java.maintainHolds(t.Context()))
+		require.True(t, java.acquire(workAsyncCommit))
+		require.False(t, java.acquire(workTimeoutCheck))
+		java.release(workAsyncCommit)
 		both.change(func(n *node) {
-			require.Contains(t, n.java.rests, committed)
-			n.java.rests[committed] = time.Now().Add(time.Hour)
+			require.Contains(t, n.java.yieldUntil, workAsyncCommit)
+			n.java.yieldUntil[workAsyncCommit] = time.Now().Add(time.Hour)
 		})
 		require.NotContains(t, mine(), decided, "it rests")
 	})
@@ -607,17 +607,17 @@ func TestWorkThatAnotherNodeGaveBackIsJavas(t *testing.T) {
 		s, other := quiet(t, cfg), quiet(t, cfg)
 		java := asJava{t, s}
 		use := func(s *Store) bool {
-			may, err := s.node.java.use(t.Context(), committed)
+			may, err := s.node.java.ensureHeld(t.Context(), workAsyncCommit)
 			require.NoError(t, err)
 			return may
 		}
 		require.True(t, use(s))
 		require.True(t, use(other))
 		require.NoError(t, other.node.java.releaseAll(t.Context()))
-		require.True(t, java.acquire(committed))
+		require.True(t, java.acquire(workAsyncCommit))
 		require.True(t, java.present())
 		require.False(t, use(s))
-		pair{s, s}.change(func(n *node) { require.Contains(t, n.java.rests, committed, "Java may want it again") })
+		pair{s, s}.change(func(n *node) { require.Contains(t, n.java.yieldUntil, workAsyncCommit, "Java may want it again") })
 	})
 }
 
@@ -630,22 +630,22 @@ func TestAJavaCoordinatorIsForgotten(t *testing.T) {
 		now := time.Now()
 		decided := java.begin(1000, now.Add(-time.Minute), time.Hour)
 		java.setStatus(decided, protocol.StatusAsyncCommitting)
-		require.True(t, java.acquire(committed))
-		java.release(committed)
+		require.True(t, java.acquire(workAsyncCommit))
+		java.release(workAsyncCommit)
 		require.True(t, java.present())
-		require.NoError(t, s.node.java.keep(t.Context()))
-		require.False(t, java.acquire(timeOuts))
+		require.NoError(t, s.node.java.maintainHolds(t.Context()))
+		require.False(t, java.acquire(workTimeoutCheck))
 		require.Equal(t, []string{decided}, due(t, s, now))
 		s.node.java.mu.Lock()
-		s.node.java.seen = now.Add(-2 * s.node.java.memory)
+		s.node.java.lastSeen = now.Add(-2 * s.node.java.memory)
 		for _, w := range s.node.java.taken {
 			w.used = now.Add(-time.Minute)
 		}
 		s.node.java.mu.Unlock()
-		require.NoError(t, s.node.java.keep(t.Context()))
+		require.NoError(t, s.node.java.maintainHolds(t.Context()))
 		require.False(t, java.present())
 		require.Equal(t, []string{decided}, due(t, s, now))
-		for _, w := range works {
+		for _, w := range workKinds {
 			require.True(t, java.acquire(w), "nothing is taken any more")
 		}
 	})
@@ -655,17 +655,17 @@ func TestAJavaCoordinatorIsForgotten(t *testing.T) {
 // clock is behind.
 func TestAJavaCoordinatorIsSeenAfterTheClockWasPutBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newJava(&node{s: &Store{cache: &recordCache{}}}, Config{})
+		j := newJavaTracker(&node{s: &Store{cache: &recordCache{}}}, Config{})
 		const before, after = 7_200_000, 3_600_000 // milliseconds
-		j.recordTrace(trace(javaAddress, before), before)
+		j.recordTrace(parseTrace(javaAddress, before), before)
 		require.True(t, j.present())
 		time.Sleep(javaMemory)
 		require.False(t, j.present())
-		j.recordTrace(trace(markPrefix+"7200", after), after)
+		j.recordTrace(parseTrace(markPrefix+"7200", after), after)
 		require.False(t, j.present(), "a mark from before tells nothing")
-		j.recordTrace(trace(javaAddress, after), after)
+		j.recordTrace(parseTrace(javaAddress, after), after)
 		require.True(t, j.present())
-		require.Equal(t, markPrefix+"3600", j.marking())
+		require.Equal(t, markPrefix+"3600", j.markValue())
 	})
 }
 
@@ -674,22 +674,22 @@ func TestADeadNodesWorkIsFree(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
 		s := quiet(t, cfg)
 		java := asJava{t, s}
-		require.True(t, java.acquire(committed))
-		java.release(committed)
+		require.True(t, java.acquire(workAsyncCommit))
+		java.release(workAsyncCommit)
 		require.True(t, java.present())
-		taken, err := s.node.java.use(t.Context(), committed)
+		taken, err := s.node.java.ensureHeld(t.Context(), workAsyncCommit)
 		require.NoError(t, err)
 		require.True(t, taken)
 		require.NoError(t, s.Close())
 		again := quiet(t, cfg)
-		require.True(t, asJava{t, again}.acquire(committed), "given back")
+		require.True(t, asJava{t, again}.acquire(workAsyncCommit), "given back")
 		java.s = again
-		java.release(committed)
+		java.release(workAsyncCommit)
 		require.True(t, java.present())
-		_, err = again.node.java.use(t.Context(), committed)
+		_, err = again.node.java.ensureHeld(t.Context(), workAsyncCommit)
 		require.NoError(t, err)
 		java.exec("UPDATE distributed_lock SET expire=1") // the hold has expired
-		require.True(t, java.acquire(committed))
+		require.True(t, java.acquire(workAsyncCommit))
 	})
 }
 

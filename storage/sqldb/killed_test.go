@@ -88,7 +88,7 @@ func TestAReplicaIsWaitedFor(t *testing.T) {
 	})
 }
 
-func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
+func waitsForAReplica(t *testing.T, cfg Config, requireReplica, stopRequiring []string) {
 	cfg.CreateTables = true
 	require.NoError(t, open(t, cfg).Close()) // creating the tables may take longer than the short time-out
 	cfg.Timeout = 3 * time.Second
@@ -100,7 +100,7 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 			require.NoError(t, err)
 		}
 	}
-	alter(away)
+	alter(requireReplica)
 	if cfg.Type == "postgresql" {
 		// Commits start to wait once the checkpointer has read the setting. The checkpointer gets the reload signal
 		// together with the sessions, and reads the setting before its next checkpoint.
@@ -111,20 +111,20 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 		alter([]string{"CHECKPOINT"})
 	}
 	require.ErrorIs(t, s.Apply(t.Context(), &storage.Batch{XID: x, Revision: 1, Remove: []int64{101}}), storage.ErrUnknown)
-	mark := s.doubted.Load()
+	mark := s.unconfirmedMark.Load()
 	_, err := s.Load(t.Context(), x)
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 	require.ErrorIs(t, s.CheckLocks(t.Context(), "", []storage.RowKey{storage.NewRowKey("db", "t", "1")}), storage.ErrUnavailable, "who reads the row may read what is rolled back")
-	alter(there)
+	alter(stopRequiring)
 	require.Eventually(t, func() bool {
 		state, err := s.Load(t.Context(), x)
 		return err == nil && state.Revision == 2
 	}, time.Minute, 10*time.Millisecond)
 
 	require.Eventually(t, func() bool { // retry, because the store's timeout is short
-		s.doubted.Store(mark)
+		s.unconfirmedMark.Store(mark)
 		var doubts []int64
-		err := s.confirmed(t.Context(), func() error { doubts = append(doubts, s.doubted.Load()); return nil })
+		err := s.readConfirmed(t.Context(), func() error { doubts = append(doubts, s.unconfirmedMark.Load()); return nil })
 		return err == nil && slices.Equal(doubts, []int64{mark, 0})
 	}, time.Minute, 10*time.Millisecond, "it reads again after the wait, which may have ended on another primary")
 }

@@ -13,12 +13,12 @@ import (
 // otherwise grow quadratically.
 const fewBranches = 16
 
-// recounts reports whether the group must count the branch rows of r before it applies b. Counting detects branches
+// mustCountBranches reports whether the group must count the branch rows of r before it applies b. Counting detects branches
 // that another program has added without leaving a trace.
 //
 // Every change of status counts the rows. Other steps count less often the more branches there are: with 48 branches,
 // every fourth step does. The end of a transaction has a separate check, in changeWriter.deleteFinished.
-func recounts(r *record, b *storage.Batch) bool {
+func mustCountBranches(r *record, b *storage.Batch) bool {
 	if b.Global == nil {
 		return false
 	}
@@ -34,7 +34,7 @@ func recounts(r *record, b *storage.Batch) bool {
 func (g *group) skipUntouched() {
 	for _, b := range g.batches {
 		r := g.before[b.XID]
-		if r == nil || len(r.Branches) <= fewBranches || len(r.bare) > 0 {
+		if r == nil || len(r.Branches) <= fewBranches || len(r.foreignBranches) > 0 {
 			continue
 		}
 		sameTransaction := func(other *storage.Batch) bool { return other != b && other.XID == b.XID }
@@ -48,17 +48,17 @@ func (g *group) skipUntouched() {
 	}
 }
 
-// held is like shared.Held, but omits the untouched branches, and the wanted rows that the untouched branches hold.
+// heldRows is like shared.Held, but omits the untouched branches, and the wanted rows that the untouched branches hold.
 //
 // The result may include a row that is not wanted, and that both a removed branch and an untouched branch lock. That
 // row stays locked, because locks are deleted by branch id, and its lock belongs to the untouched branch.
-func (g *group) held(s *storage.State) map[storage.RowKey]int64 {
+func (g *group) heldRows(s *storage.State) map[storage.RowKey]int64 {
 	n := g.untouched[s.XID]
-	held := shared.HeldFrom(s, n, g.classes.of)
+	held := shared.HeldFrom(s, n, g.classes.representative)
 	if n > 0 {
 		untouched := storage.State{Branches: s.Branches[:n]}
 		maps.DeleteFunc(held, func(row storage.RowKey, _ int64) bool {
-			h := g.found[row]
+			h := g.storedHolders[row]
 			return h.xid == s.XID && untouched.Branch(h.branch) != nil
 		})
 	}

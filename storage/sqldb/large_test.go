@@ -43,7 +43,7 @@ func TestRowsThatALargeTransactionReleases(t *testing.T) {
 			require.NoError(t, s.Apply(t.Context(), register(large, id, fmt.Sprint("t:shared,", id))))
 			large.Revision++
 		}
-		results := written(s, &storage.Batch{XID: large.XID, Revision: large.Revision, Remove: []int64{last}},
+		results := writeAsGroup(s, &storage.Batch{XID: large.XID, Revision: large.Revision, Remove: []int64{last}},
 			register(first, 22, "t:shared"), register(second, 32, fmt.Sprint("t:", last)))
 		require.NoError(t, results[0])
 		require.ErrorAs(t, results[1], new(*storage.LockHeld))

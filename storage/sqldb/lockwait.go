@@ -32,7 +32,7 @@ const maxLockTimeouts = 10_000
 // A group of several Batches always stops, so that the writer can split it. For a single Batch, the transaction is
 // remembered as blocked, and the Batch is retried only while no other request is waiting. othersWaiting reports whether
 // requests are waiting outside the queue.
-func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, others bool) bool {
+func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, othersWaiting bool) bool {
 	if len(batches) > 1 {
 		return true
 	}
@@ -42,13 +42,13 @@ func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, others bool) bool
 		clear(s.blocked.since)
 	}
 	s.blocked.since[batches[0].XID] = time.Now()
-	return others || !s.queue.Idle()
+	return othersWaiting || !s.queue.Idle()
 }
 
 // rejectStale fails the requests that have waited too long, and the requests of transactions that are still blocked. It
 // returns the remaining requests.
 func (s *Store) rejectStale(requests []request) []request {
-	var others []request
+	var remaining []request
 	for _, r := range requests {
 		if waited := time.Since(r.since); waited > s.timeout {
 			r.done(fmt.Errorf("%w: the database is too slow: the request waited for %v and was not begun", storage.ErrUnavailable, waited.Round(time.Millisecond)))
@@ -58,9 +58,9 @@ func (s *Store) rejectStale(requests []request) []request {
 			r.done(err)
 			continue
 		}
-		others = append(others, r)
+		remaining = append(remaining, r)
 	}
-	return others
+	return remaining
 }
 
 // checkBlocked returns an error, without waiting, if the rows on which a transaction timed out are still locked.
@@ -74,7 +74,7 @@ func (s *Store) checkBlocked(x string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.timeout/5)
 	defer cancel()
 	// If the probe itself times out, assume that the rows are still locked.
-	if err := s.lockNow(ctx, x); err != nil && (ctx.Err() != nil || s.dialect.failure(err) == lockTimedOut) {
+	if err := s.probeLocks(ctx, x); err != nil && (ctx.Err() != nil || s.dialect.classify(err) == lockTimedOut) {
 		return fmt.Errorf("%w: %s, for %v: %w", storage.ErrUnavailable, x, time.Since(since).Round(time.Second), errLockTimeout)
 	}
 	s.blocked.mu.Lock()
@@ -83,19 +83,19 @@ func (s *Store) checkBlocked(x string) error {
 	return nil
 }
 
-// lockNow probes whether the rows of transaction x can be locked without waiting. It releases the locks immediately.
-func (s *Store) lockNow(ctx context.Context, x string) error {
+// probeLocks probes whether the rows of transaction x can be locked without waiting. It releases the locks immediately.
+func (s *Store) probeLocks(ctx context.Context, x string) error {
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = tx.Rollback() }() // nothing was written
 	// The id 0 keeps the IN list from being empty if x is malformed.
-	all := []*statement{in(s.dialect.statement("SELECT xid FROM qiao_global WHERE transaction_id IN "), append(idsOf([]string{x}), 0))}
+	probes := []*statement{inList(s.dialect.statement("SELECT xid FROM qiao_global WHERE transaction_id IN "), append(idsOf([]string{x}), 0))}
 	for _, table := range []string{"global_table", "branch_table", "lock_table"} {
-		all = append(all, s.dialect.statement("SELECT xid FROM "+table+" WHERE xid=").param(x))
+		probes = append(probes, s.dialect.statement("SELECT xid FROM "+table+" WHERE xid=").param(x))
 	}
-	for _, st := range all {
+	for _, st := range probes {
 		if err := query(ctx, tx, st.add(" FOR UPDATE NOWAIT"), func(*sql.Rows) error { return nil }); err != nil {
 			return err
 		}

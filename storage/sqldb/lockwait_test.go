@@ -25,19 +25,19 @@ func TestALockedRowHoldsUpItsTransactionOnly(t *testing.T) {
 		require.NoError(t, err)
 		decide := &storage.Batch{XID: locked.XID, Revision: locked.Revision, UnlockAll: true}
 
-		outcomes := written(s, decide, locking(200, "t:2"))
+		outcomes := writeAsGroup(s, decide, lockingBatch(200, "t:2"))
 		require.NoError(t, outcomes[1])
 		require.ErrorIs(t, outcomes[0], storage.ErrUnavailable)
 		require.ErrorIs(t, outcomes[0], errLockTimeout)
 
-		before := s.tries.Load()
+		before := s.attempts.Load()
 		for i := range int64(20) {
 			err = s.Apply(t.Context(), decide)
 			require.ErrorIs(t, err, errLockTimeout)
 			require.ErrorContains(t, err, locked.XID)
-			require.NoError(t, s.Apply(t.Context(), locking(1000+10*i, fmt.Sprintf("u:%d", i))))
+			require.NoError(t, s.Apply(t.Context(), lockingBatch(1000+10*i, fmt.Sprintf("u:%d", i))))
 		}
-		require.EqualValues(t, 20, s.tries.Load()-before, "nobody waits for the locked row any more")
+		require.EqualValues(t, 20, s.attempts.Load()-before, "nobody waits for the locked row any more")
 
 		require.NoError(t, console.Rollback())
 		require.NoError(t, s.Apply(context.Background(), decide))
@@ -58,7 +58,7 @@ func TestTheTablesAreEdited(t *testing.T) {
 		edit(s.db, "UPDATE distributed_lock SET lock_value='by hand'") // as docs/store-failures.md instructs
 		edit(s.db, "UPDATE branch_table SET branch_type='AT2'")
 		decide := &storage.Batch{XID: state.XID, Revision: state.Revision, UnlockAll: true}
-		outcomes := written(s, decide, locking(200, "t:2"))
+		outcomes := writeAsGroup(s, decide, lockingBatch(200, "t:2"))
 		require.NoError(t, outcomes[1])
 		require.ErrorContains(t, outcomes[0], `branch_type in branch_table is "AT2": write AT, TCC`)
 		edit(s.db, "UPDATE branch_table SET branch_type='AT'")
@@ -92,17 +92,17 @@ func TestANodeTakesItsLeaseUpAgain(t *testing.T) {
 		s.node.mu.Lock()
 		s.node.until = time.Now().Add(-time.Hour)
 		s.node.mu.Unlock()
-		require.ErrorIs(t, s.Apply(t.Context(), locking(100, "t:1")), storage.ErrUnavailable)
+		require.ErrorIs(t, s.Apply(t.Context(), lockingBatch(100, "t:1")), storage.ErrUnavailable)
 		s.node.renewing.Unlock()
 		require.Eventually(t, ready, time.Minute, 10*time.Millisecond)
-		require.NoError(t, s.Apply(t.Context(), locking(100, "t:1")))
+		require.NoError(t, s.Apply(t.Context(), lockingBatch(100, "t:1")))
 
 		_, err = s.db.ExecContext(t.Context(), "DELETE FROM qiao_node")
 		require.NoError(t, err)
 		require.Eventually(t, func() bool {
 			return ready() && len(ids(t, s.db, "SELECT worker FROM qiao_node")) == 1
 		}, time.Minute, 20*time.Millisecond)
-		require.NoError(t, s.Apply(t.Context(), locking(200, "t:2")))
+		require.NoError(t, s.Apply(t.Context(), lockingBatch(200, "t:2")))
 		require.NoError(t, s.Err())
 
 		// Simulate that the node has leased another worker id, but the database's response was lost.

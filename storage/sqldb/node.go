@@ -28,7 +28,7 @@ type node struct {
 	token   string
 	address string
 	lease   time.Duration
-	java    *java
+	java    *javaTracker
 	// renewing is held while the lease is renewed or the worker id is changed.
 	renewing sync.Mutex
 
@@ -42,7 +42,7 @@ type node struct {
 func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	n := &node{s: s, token: rand.Text(), address: cfg.Address, lease: cfg.Lease}
 	n.Node = shared.NewNode(shared.Config{Server: "the database", Address: cfg.Address, Lease: cfg.Lease, Logger: cfg.Logger}, n)
-	n.java = newJava(n, cfg)
+	n.java = newJavaTracker(n, cfg)
 	// Detection may have to wait, so do it before taking the lease, which could expire meanwhile.
 	unsure, err := n.java.detect(ctx, true)
 	if err != nil {
@@ -62,8 +62,8 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 // Twins implements shared.Leases. It first deletes the expired leases with this node's address. If their process has
 // only stalled, and not crashed, its next renewal then shows that it has been replaced.
 func (n *node) Twins(ctx context.Context) (int, error) {
-	ended := n.s.dialect.statement("DELETE FROM qiao_node WHERE address=").param(n.address).add(" AND expires_at<" + n.s.dialect.clock)
-	if _, err := ended.exec(ctx, retryingQuerier{n.s}); err != nil {
+	deleteExpired := n.s.dialect.statement("DELETE FROM qiao_node WHERE address=").param(n.address).add(" AND expires_at<" + n.s.dialect.nowMillis)
+	if _, err := deleteExpired.exec(ctx, retryingQuerier{n.s}); err != nil {
 		return 0, err
 	}
 	return n.countDuplicates(ctx)
@@ -93,29 +93,29 @@ func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 // Take implements shared.Leases.
 func (n *node) Take(ctx context.Context, worker int) (bool, error) {
 	d := n.s.dialect
-	asked := time.Now()
-	free := d.statement("DELETE FROM qiao_node WHERE worker=").param(worker).add(" AND expires_at<" + d.clock)
-	if _, err := free.exec(ctx, n.s.db); err != nil {
+	sentAt := time.Now()
+	deleteExpired := d.statement("DELETE FROM qiao_node WHERE worker=").param(worker).add(" AND expires_at<" + d.nowMillis)
+	if _, err := deleteExpired.exec(ctx, n.s.db); err != nil {
 		return false, err
 	}
 	st := d.statement("INSERT INTO qiao_node (worker,token,address,expires_at) VALUES (")
-	st.params(worker, n.token, n.address).add("," + d.clock + "+").param(n.lease.Milliseconds()).add(")")
+	st.params(worker, n.token, n.address).add("," + d.nowMillis + "+").param(n.lease.Milliseconds()).add(")")
 	_, err := st.exec(ctx, n.s.db)
 	if err != nil {
-		if d.failure(err) == raced {
+		if d.classify(err) == txConflict {
 			return false, nil // another node holds this worker id
 		}
 		return false, err
 	}
-	n.renewed(asked)
+	n.renewed(sentAt)
 	return true, nil
 }
 
 // renewed extends n.until after a successful renewal that was sent at sentAt.
-func (n *node) renewed(asked time.Time) {
+func (n *node) renewed(sentAt time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.until = asked.Add(n.lease)
+	n.until = sentAt.Add(n.lease)
 }
 
 // Renew implements shared.Leases. If the lease has expired, because the database was unreachable or this process
@@ -133,8 +133,8 @@ func (n *node) renew(ctx context.Context) error {
 	n.renewing.Lock()
 	defer n.renewing.Unlock()
 	d := n.s.dialect
-	asked := time.Now()
-	st := d.statement("UPDATE qiao_node SET expires_at=" + d.clock + "+").param(n.lease.Milliseconds())
+	sentAt := time.Now()
+	st := d.statement("UPDATE qiao_node SET expires_at=" + d.nowMillis + "+").param(n.lease.Milliseconds())
 	st.add(" WHERE worker=").param(n.WorkerID()).add(" AND token=").param(n.token)
 	result, err := st.exec(ctx, retryingQuerier{n.s})
 	if err != nil {
@@ -143,7 +143,7 @@ func (n *node) renew(ctx context.Context) error {
 	if changed, err := result.RowsAffected(); err != nil || changed == 0 {
 		return errors.Join(ErrLeaseLost, err)
 	}
-	n.renewed(asked)
+	n.renewed(sentAt)
 	return nil
 }
 
@@ -152,11 +152,11 @@ func (n *node) renew(ctx context.Context) error {
 //
 // Rows with this node's own token do not count. Such a row may remain from an earlier attempt whose response was lost.
 func (n *node) rejoin(ctx context.Context) error {
-	twins, err := n.countDuplicates(ctx)
+	duplicates, err := n.countDuplicates(ctx)
 	if err != nil {
 		return fmt.Errorf("look for other nodes: %w", err)
 	}
-	if twins > 0 {
+	if duplicates > 0 {
 		return fmt.Errorf("%w: another coordinator has the address %q", ErrLeaseLost, n.address)
 	}
 	old, worker, err := n.changeWorkerID(ctx)
@@ -183,7 +183,7 @@ func (n *node) changeWorkerID(ctx context.Context) (old, worker int, err error) 
 
 // Live implements shared.Leases.
 func (n *node) Live(ctx context.Context) (live []storage.Node, err error) {
-	return n.list(ctx, n.s.dialect.statement("SELECT worker,address FROM qiao_node WHERE expires_at>="+n.s.dialect.clock))
+	return n.list(ctx, n.s.dialect.statement("SELECT worker,address FROM qiao_node WHERE expires_at>="+n.s.dialect.nowMillis))
 }
 
 // list runs a query on qiao_node, and returns the nodes sorted by worker id.
@@ -205,7 +205,7 @@ func (n *node) Tend(ctx context.Context) error {
 		if err == nil {
 			continue
 		}
-		if n.s.dialect.failure(err) == lockTimedOut {
+		if n.s.dialect.classify(err) == lockTimedOut {
 			err = fmt.Errorf("%w: %w", errLockTimeout, err)
 		}
 		return fmt.Errorf("write to %s: %w", table, err)
@@ -238,10 +238,10 @@ func (n *node) checkReachable() error {
 
 // leave releases the worker id, and this node's rows of distributed_lock.
 func (n *node) leave(ctx context.Context) error {
-	given := n.java.releaseAll(ctx)
+	releaseErr := n.java.releaseAll(ctx)
 	st := n.s.dialect.statement("DELETE FROM qiao_node WHERE worker=").param(n.WorkerID()).add(" AND token=").param(n.token)
 	if _, err := st.exec(ctx, retryingQuerier{n.s}); err != nil {
-		return errors.Join(given, fmt.Errorf("give worker id %d back: %w", n.WorkerID(), err))
+		return errors.Join(releaseErr, fmt.Errorf("give worker id %d back: %w", n.WorkerID(), err))
 	}
-	return given
+	return releaseErr
 }

@@ -64,16 +64,16 @@ func open(t *testing.T, cfg Config) *Store {
 }
 
 // spareWriter returns a second writer, with which a test can write its own group while the store's writer is idle.
-func spare(s *Store) *writer { return &writer{s: s} }
+func spareWriter(s *Store) *writer { return &writer{s: s} }
 
 // writeAsGroup writes the Batches as one group, and returns the outcome of each.
-func written(s *Store, batches ...*storage.Batch) []error {
+func writeAsGroup(s *Store, batches ...*storage.Batch) []error {
 	outcomes := make([]error, len(batches))
 	group := make([]request, len(batches))
 	for i, b := range batches {
 		group[i] = request{batch: b, done: func(err error) { outcomes[i] = err }, since: time.Now()}
 	}
-	spare(s).writeAll(group)
+	spareWriter(s).writeAll(group)
 	return outcomes
 }
 
@@ -131,14 +131,14 @@ func TestNodesShareADatabase(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.Equal(t, ofOne[:1], next)
-		one.reached.Store(nil)
+		one.dueCursor.Store(nil)
 		first, err := one.listLaterDue(t.Context(), 2000, dueTransaction{}, 3, 3, false)
 		require.NoError(t, err)
 		second, err := one.listLaterDue(t.Context(), 2000, dueTransaction{}, 3, 3, false)
 		require.NoError(t, err)
 		require.Len(t, append(first, second...), 6, "however many there are")
 		require.Less(t, first[2].xid, second[0].xid)
-		one.reached.Store(nil)
+		one.dueCursor.Store(nil)
 		for _, own := range ofOne[:3] {
 			some, err := one.listLaterDue(t.Context(), 2000, dueTransaction{}, 100, 1, false)
 			require.NoError(t, err)
@@ -309,7 +309,7 @@ func ids(t *testing.T, db *sql.DB, statement string) []int64 {
 
 // While the database is read-only, nothing is written. The store recovers when the database accepts writes again.
 func TestADatabaseThatIsReadOnly(t *testing.T) {
-	s := open(t, Config{Type: "postgresql", DSN: testenv.PostgreSQL(t), CreateTables: true, watch: time.Hour}) // so that nothing else connects
+	s := open(t, Config{Type: "postgresql", DSN: testenv.PostgreSQL(t), CreateTables: true, watchInterval: time.Hour}) // so that nothing else connects
 	conn, err := s.db.Conn(t.Context())
 	require.NoError(t, err)
 	defer conn.Close()
@@ -371,11 +371,11 @@ func TestNodesLockInOneOrder(t *testing.T) {
 		require.NoError(t, err)
 		_, err = console.ExecContext(t.Context(), "SELECT * FROM global_table FOR UPDATE")
 		require.NoError(t, err)
-		before := one.tries.Load() + two.tries.Load()
+		before := one.attempts.Load() + two.attempts.Load()
 		var groups sync.WaitGroup
 		for i, s := range []*Store{one, two} {
 			groups.Go(func() {
-				_, err := spare(s).commit([]*storage.Batch{
+				_, err := spareWriter(s).commit([]*storage.Batch{
 					{XID: first.XID, Revision: 1, Add: []storage.Branch{{ID: int64(300 + i), Type: protocol.TypeTCC}}},
 					{XID: second.XID, Revision: 1, Add: []storage.Branch{{ID: int64(400 + i), Type: protocol.TypeTCC}}},
 				}, false)
@@ -385,7 +385,7 @@ func TestNodesLockInOneOrder(t *testing.T) {
 		awaitLockWaits(t, one, 2)
 		require.NoError(t, console.Rollback())
 		groups.Wait()
-		require.EqualValues(t, 2, one.tries.Load()+two.tries.Load()-before, "the database undid a group")
+		require.EqualValues(t, 2, one.attempts.Load()+two.attempts.Load()-before, "the database undid a group")
 		require.EqualValues(t, 4, one.Stats().Branches, "one node was faster, with both")
 	})
 }

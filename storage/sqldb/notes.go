@@ -17,7 +17,7 @@ var (
 // PutNote implements storage.Movable. Transaction service groups (storage.NoteGroup) are stored in Seata's
 // vgroup_table, where a Java coordinator finds them too. All other notes are stored in qiao_note.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
-	if err := errors.Join(s.open(ctx), s.node.checkWritable()); err != nil {
+	if err := errors.Join(s.checkOpen(ctx), s.node.checkWritable()); err != nil {
 		return err
 	}
 	st, err := s.noteStatement(n)
@@ -25,32 +25,32 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 		return err
 	}
 	if _, err := st.exec(ctx, s.db); err != nil {
-		return s.failed("write a note of kind "+n.Kind, err)
+		return s.wrapFailure("write a note of kind "+n.Kind, err)
 	}
 	return nil
 }
 
 // SwapNote implements storage.Movable.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	err := errors.Join(s.open(ctx), s.node.checkWritable(), s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key))
+	err := errors.Join(s.checkOpen(ctx), s.node.checkWritable(), s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key))
 	if err != nil {
 		return err
 	}
 	changed, err := s.exec(ctx, s.swapStatement(old, n))
 	if err != nil {
-		return s.failed("write a note of kind "+n.Kind, err)
+		return s.wrapFailure("write a note of kind "+n.Kind, err)
 	}
 	if changed > 0 {
 		return nil
 	}
 
 	// No row has changed. The swap still counts as successful if the note already has the new value.
-	now := ""
+	current := ""
 	st := s.dialect.statement("SELECT value FROM qiao_note WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key)
-	if err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error { return rows.Scan(&now) }); err != nil {
-		return s.failed("read a note of kind "+n.Kind, err)
+	if err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error { return rows.Scan(&current) }); err != nil {
+		return s.wrapFailure("read a note of kind "+n.Kind, err)
 	}
-	if now != n.Value {
+	if current != n.Value {
 		return storage.ErrMoved
 	}
 	return nil
@@ -62,12 +62,12 @@ func (s *Store) swapStatement(old string, n storage.Note) *statement {
 		// INSERT IGNORE would also suppress the error for a string that is too long, but SwapNote has checked the
 		// lengths.
 		insert := "INSERT IGNORE"
-		unless := ""
+		onConflict := ""
 		if s.dialect == postgresqlDialect {
 			insert = "INSERT"
-			unless = " ON CONFLICT DO NOTHING"
+			onConflict = " ON CONFLICT DO NOTHING"
 		}
-		return s.dialect.statement(insert+" INTO qiao_note (kind,note_key,value) VALUES ").tuple(n.Kind, n.Key, n.Value).add(unless)
+		return s.dialect.statement(insert+" INTO qiao_note (kind,note_key,value) VALUES ").tuple(n.Kind, n.Key, n.Value).add(onConflict)
 	}
 	st := s.dialect.statement("DELETE FROM qiao_note")
 	if n.Value != "" {
@@ -123,12 +123,12 @@ func (s *Store) serviceGroupStatement(n storage.Note) (*statement, error) {
 
 // Notes implements storage.Movable.
 func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	var notes []storage.Note
 	st := s.dialect.statement("SELECT note_key, value FROM qiao_note WHERE kind=").param(kind).add(" ORDER BY note_key")
-	row := func(rows *sql.Rows) error {
+	scanRow := func(rows *sql.Rows) error {
 		n := storage.Note{Kind: kind}
 		err := rows.Scan(&n.Key, &n.Value)
 		notes = append(notes, n)
@@ -137,15 +137,15 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 	if kind == storage.NoteGroup {
 		st = s.dialect.statement(`SELECT vGroup, COALESCE(namespace,''), COALESCE(cluster,'') FROM vgroup_table
 			WHERE vGroup IS NOT NULL ORDER BY vGroup, namespace, cluster`)
-		row = func(rows *sql.Rows) error {
+		scanRow = func(rows *sql.Rows) error {
 			var g storage.Group
 			err := rows.Scan(&g.Name, &g.Namespace, &g.Cluster)
 			notes = append(notes, g.Note())
 			return err
 		}
 	}
-	if err := query(ctx, retryingQuerier{s}, st, row); err != nil {
-		return nil, s.failed("read the notes of kind "+kind, err)
+	if err := query(ctx, retryingQuerier{s}, st, scanRow); err != nil {
+		return nil, s.wrapFailure("read the notes of kind "+kind, err)
 	}
 	return notes, nil
 }
@@ -153,18 +153,18 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 // Kept implements storage.Keeper. It returns state as this store would keep it, with the texts adapted to their
 // columns.
 func (s *Store) Kept(state storage.State) storage.State {
-	w := &changeWriter{ascii: s.ascii}
+	w := &changeWriter{asciiEvidence: s.asciiEvidence}
 	g := &state.Global
-	g.Name = s.widths.name(g.Name)
-	g.Labels = s.widths.labels(g.Labels)
-	g.Evidence = w.evidence(g.Evidence)
+	g.Name = s.widths.fitName(g.Name)
+	g.Labels = s.widths.fitLabels(g.Labels)
+	g.Evidence = w.escapeEvidence(g.Evidence)
 	return state
 }
 
 // Outcomes implements storage.Movable.
 func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	for after := int64(0); ; {
-		if err := s.open(ctx); err != nil {
+		if err := s.checkOpen(ctx); err != nil {
 			return err
 		}
 		var page []storage.Outcome
@@ -176,7 +176,7 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 			return err
 		})
 		if err != nil {
-			return s.failed("list the finished transactions", err)
+			return s.wrapFailure("list the finished transactions", err)
 		}
 		if len(page) == 0 {
 			return nil
@@ -192,13 +192,13 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 
 // Others implements storage.Movable. A node that has died is listed until its lease expires.
 func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
-	if err := s.open(ctx); err != nil {
+	if err := s.checkOpen(ctx); err != nil {
 		return nil, err
 	}
 	st := s.dialect.statement("SELECT worker, address FROM qiao_node WHERE token<>").param(s.node.token)
-	others, err := s.node.list(ctx, st.add(" AND expires_at>="+s.dialect.clock))
+	others, err := s.node.list(ctx, st.add(" AND expires_at>="+s.dialect.nowMillis))
 	if err != nil {
-		return nil, fmt.Errorf("look for other nodes: %w", s.failed("read qiao_node", err))
+		return nil, fmt.Errorf("look for other nodes: %w", s.wrapFailure("read qiao_node", err))
 	}
 	return others, nil
 }

@@ -17,7 +17,7 @@ import (
 // more if the table has a million rows.
 func TestNoQuestionReadsATableWhole(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		stock(t, cfg)
+		useSeataSchema(t, cfg)
 		s := open(t, cfg)
 		ids := []int64{}
 		for range 4 {
@@ -29,7 +29,7 @@ func TestNoQuestionReadsATableWhole(t *testing.T) {
 					ID: id, Status: protocol.StatusBegin, ApplicationID: "orders", Group: "g", Name: "n", BeganAt: 1,
 				}, Add: []storage.Branch{{ID: id + 1, ResourceID: "db", LockKey: fmt.Sprint("t:", id), Locked: true, RegisteredAt: 1}}})
 			}
-			for _, err := range written(s, group...) {
+			for _, err := range writeAsGroup(s, group...) {
 				require.NoError(t, err)
 			}
 		}
@@ -41,7 +41,7 @@ func TestNoQuestionReadsATableWhole(t *testing.T) {
 			_, err := s.db.ExecContext(t.Context(), analyze+table)
 			require.NoError(t, err)
 		}
-		locks := askHolders(s.dialect, []storage.RowKey{"db^^^t^^^10"}, map[storage.RowKey]holder{})[0].st
+		locks := holderQueries(s.dialect, []storage.RowKey{"db^^^t^^^10"}, map[storage.RowKey]holder{})[0].st
 		for name, st := range map[string]*statement{
 			"the first ids": s.dialect.idsAfter(0), "later ids": s.dialect.idsAfter(ids[300]),
 			"a page": s.dialect.recordsOf(ids[300:350]), "who holds a row": locks,

@@ -17,7 +17,7 @@ func TestBehindPgBouncer(t *testing.T) {
 			s := open(t, cfg)
 			require.Equal(t, warning == "", s.Warning() == "")
 			require.Contains(t, s.Warning(), warning)
-			require.Equal(t, "reason", parks(t, s, 100, "reason"))
+			require.Equal(t, "reason", parkWithReason(t, s, 100, "reason"))
 		})
 	}
 }

@@ -12,9 +12,9 @@ import (
 func TestAnInterruptedProbeIsAnError(t *testing.T) {
 	opened := open(t, Config{Type: "mariadb", DSN: testenv.MariaDB(t), CreateTables: true})
 	for name, replace := range map[string]func(d *dialect, query string){
-		"galera":  func(d *dialect, query string) { d.galera = query },
-		"lossy":   func(d *dialect, query string) { d.lossy = query },
-		"replica": func(d *dialect, query string) { d.replica = query },
+		"galera":  func(d *dialect, query string) { d.galeraQuery = query },
+		"lossy":   func(d *dialect, query string) { d.durabilityQuery = query },
+		"replica": func(d *dialect, query string) { d.readOnlyQuery = query },
 	} {
 		probe := func(query string) error {
 			d := *opened.dialect

@@ -27,11 +27,11 @@ func (a retryingQuerier) ExecContext(ctx context.Context, text string, args ...a
 }
 
 // withRetry calls op until it succeeds, ctx ends, or shouldRetry gives up. op must be idempotent.
-func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, error) {
+func withRetry[T any](ctx context.Context, s *Store, op func() (T, error)) (T, error) {
 	for attempt := 1; ; attempt++ {
-		answer, err := ask()
+		result, err := op()
 		if err == nil || ctx.Err() != nil || !s.shouldRetry(ctx, err, attempt) {
-			return answer, err
+			return result, err
 		}
 	}
 }
@@ -40,15 +40,15 @@ func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, 
 // limited number of times, if it conflicted with another SQL transaction, reached a read-only server, or lost its
 // connection.
 func (s *Store) shouldRetry(ctx context.Context, err error, attempt int) bool {
-	switch s.dialect.failure(err) {
-	case raced:
+	switch s.dialect.classify(err) {
+	case txConflict:
 		_ = sleep.For(ctx, time.Duration(attempt)*time.Millisecond) // let the conflicting transaction finish
 		return attempt < maxAttempts
-	case elsewhere:
+	case notPrimary:
 		s.closeIdleConnections()
-		return attempt < lostAttempts
+		return attempt < maxConnectionAttempts
 	case otherFailure:
-		if attempt < lostAttempts {
+		if attempt < maxConnectionAttempts {
 			s.discardBrokenConnections(ctx)
 			return true
 		}

@@ -12,31 +12,31 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// comparison describes how the database compares values of lock_table.row_key. Depending on the collation, different
+// keyComparison describes how the database compares values of lock_table.row_key. Depending on the collation, different
 // strings such as "a" and "A" may be the same key.
 //
 // The store must treat such keys as equal in memory too, or a lock could be lost. The price is a false conflict between
 // two transactions whose rows really differ.
-type comparison struct {
+type keyComparison struct {
 	// collation is the column's collation, or "" if different strings are always different keys.
 	collation string
 	// ignoresTrailingSpaces is true if "a" and "a " are the same key.
-	padded bool
+	ignoresTrailingSpaces bool
 	// foldsCharacters is true if strings can be equal for reasons other than trailing spaces, as 'A' and 'a' can.
-	folded bool
+	foldsCharacters bool
 	// characters is the length of the column.
 	characters int64
 }
 
-// compares asks the database how it compares lock_table.row_key.
-func (w widths) compares(ctx context.Context, q querier, d *dialect) (comparison, error) {
+// rowKeyComparison asks the database how it compares lock_table.row_key.
+func (w widths) rowKeyComparison(ctx context.Context, q querier, d *dialect) (keyComparison, error) {
 	column := w["lock_table.row_key"]
 	if column.collation == "" {
-		return comparison{}, nil
+		return keyComparison{}, nil
 	}
-	c := comparison{collation: column.collation, characters: column.characters, folded: !strings.HasSuffix(column.collation, "_bin")}
-	st := d.statement("SELECT ").add(c.text(d, "a")).add("=").add(c.text(d, "a "))
-	err := query(ctx, q, st, func(rows *sql.Rows) error { return rows.Scan(&c.padded) })
+	c := keyComparison{collation: column.collation, characters: column.characters, foldsCharacters: !strings.HasSuffix(column.collation, "_bin")}
+	st := d.statement("SELECT ").add(c.collated(d, "a")).add("=").add(c.collated(d, "a "))
+	err := query(ctx, q, st, func(rows *sql.Rows) error { return rows.Scan(&c.ignoresTrailingSpaces) })
 	if err != nil {
 		return c, fmt.Errorf("%w: find out how lock_table.row_key is compared: %w", ErrConfig, err)
 	}
@@ -44,14 +44,14 @@ func (w widths) compares(ctx context.Context, q querier, d *dialect) (comparison
 }
 
 // collated returns an SQL expression for text in the column's character set and collation.
-func (c comparison) text(d *dialect, text string) string {
+func (c keyComparison) collated(d *dialect, text string) string {
 	charset, _, _ := strings.Cut(c.collation, "_")
 	return d.statement("CONVERT(").string(text).add(" USING " + charset + ") COLLATE " + c.collation).text.String()
 }
 
 // warning returns advice for the operator if the collation causes false conflicts, and "" otherwise.
-func (c comparison) warning() string {
-	if !c.folded {
+func (c keyComparison) warning() string {
+	if !c.foldsCharacters {
 		return ""
 	}
 	return fmt.Sprintf("lock_table.row_key has the collation %s, which treats different rows as equal: transactions conflict needlessly, and each "+
@@ -59,12 +59,12 @@ func (c comparison) warning() string {
 		c.collation, c.characters)
 }
 
-// classes maps each row key to the representative of its equivalence class, which is the set of keys that the database
+// keyClasses maps each row key to the representative of its equivalence class, which is the set of keys that the database
 // treats as equal. In a nil map, each key represents itself.
-type classes map[storage.RowKey]storage.RowKey
+type keyClasses map[storage.RowKey]storage.RowKey
 
-// of returns the representative of row.
-func (c classes) of(row storage.RowKey) storage.RowKey {
+// representative returns the representative of row.
+func (c keyClasses) representative(row storage.RowKey) storage.RowKey {
 	if c == nil {
 		return row
 	}
@@ -76,8 +76,8 @@ const maxWeights = 100
 
 // classes groups the given row keys into equivalence classes. It sorts rows in place, and queries the database only if
 // c.foldsCharacters is set.
-func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) (classes, error) {
-	if !c.folded && !c.padded {
+func (c keyComparison) classes(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) (keyClasses, error) {
+	if !c.foldsCharacters && !c.ignoresTrailingSpaces {
 		return nil, nil
 	}
 	slices.Sort(rows)
@@ -88,21 +88,21 @@ func (c comparison) classes(ctx context.Context, q querier, d *dialect, rows []s
 	}
 
 	// The smallest row key with a given weight represents all keys with that weight.
-	first := make(map[string]storage.RowKey, len(rows))
-	all := make(classes, len(rows))
+	representatives := make(map[string]storage.RowKey, len(rows))
+	all := make(keyClasses, len(rows))
 	for i, row := range rows {
-		if _, known := first[weights[i]]; !known {
-			first[weights[i]] = row
+		if _, known := representatives[weights[i]]; !known {
+			representatives[weights[i]] = row
 		}
-		all[row] = first[weights[i]]
+		all[row] = representatives[weights[i]]
 	}
 	return all, nil
 }
 
 // weighAll returns a weight for each row key, such that two keys are equal in the database if their weights are equal.
-func (c comparison) weighAll(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
+func (c keyComparison) weighAll(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
 	weights := make([]string, 0, len(rows))
-	if !c.folded {
+	if !c.foldsCharacters {
 		for _, row := range rows {
 			weights = append(weights, strings.TrimRight(string(row), " "))
 		}
@@ -120,9 +120,9 @@ func (c comparison) weighAll(ctx context.Context, q querier, d *dialect, rows []
 
 // weigh asks the database for the WEIGHT_STRING of each row key. Two keys are equal under the collation if their
 // weights are equal.
-func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
+func (c keyComparison) weigh(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
 	length := ""
-	if c.padded {
+	if c.ignoresTrailingSpaces {
 		length = fmt.Sprintf(" AS CHAR(%d)", c.characters)
 	}
 	st := d.statement("")
@@ -130,7 +130,7 @@ func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []sto
 		if i > 0 {
 			st.add(" UNION ALL ")
 		}
-		st.add("SELECT ").number(int64(i)).add(",HEX(WEIGHT_STRING(" + c.text(d, string(row)) + length + "))")
+		st.add("SELECT ").number(int64(i)).add(",HEX(WEIGHT_STRING(" + c.collated(d, string(row)) + length + "))")
 	}
 	weights := make([]string, len(rows))
 	found := 0
@@ -156,8 +156,8 @@ func (c comparison) weigh(ctx context.Context, q querier, d *dialect, rows []sto
 // classify computes g.classes for all row keys that concern the group: the wanted rows, the rows that its transactions
 // hold, and the rows found in lock_table. It then replaces the keys of g.holders and g.wantedRows with their
 // representatives, and sets g.storedHolders.
-func (g *group) classify(ctx context.Context, q querier, d *dialect, c comparison) error {
-	rows := g.rows()
+func (g *group) classify(ctx context.Context, q querier, d *dialect, c keyComparison) error {
+	rows := g.collectWantedRows()
 	for row := range g.holders {
 		rows = append(rows, row)
 	}
@@ -171,24 +171,24 @@ func (g *group) classify(ctx context.Context, q querier, d *dialect, c compariso
 	if err != nil {
 		return err
 	}
-	g.holders = g.classes.holders(g.holders)
-	g.found = maps.Clone(g.holders)
+	g.holders = g.classes.rekey(g.holders)
+	g.storedHolders = maps.Clone(g.holders)
 	wanted := make(map[storage.RowKey]struct{}, len(g.wantedRows))
 	for row := range g.wantedRows {
-		wanted[g.classes.of(row)] = struct{}{}
+		wanted[g.classes.representative(row)] = struct{}{}
 	}
 	g.wantedRows = wanted
 	return nil
 }
 
 // rekey returns holders with each row key replaced by its representative.
-func (c classes) holders(all map[storage.RowKey]holder) map[storage.RowKey]holder {
+func (c keyClasses) rekey(holders map[storage.RowKey]holder) map[storage.RowKey]holder {
 	if c == nil {
-		return all
+		return holders
 	}
-	by := make(map[storage.RowKey]holder, len(all))
-	for row, h := range all {
-		by[c.of(row)] = h
+	rekeyed := make(map[storage.RowKey]holder, len(holders))
+	for row, h := range holders {
+		rekeyed[c.representative(row)] = h
 	}
-	return by
+	return rekeyed
 }

@@ -30,7 +30,7 @@ func execOn(t *testing.T, cfg Config, statement string) {
 
 // parkWithReason begins a transaction, and marks its rollback as failed for the given reason, so that it waits for an
 // operator. It returns the reason as the store has kept it.
-func parks(t *testing.T, s *Store, id int64, reason string) string {
+func parkWithReason(t *testing.T, s *Store, id int64, reason string) string {
 	t.Helper()
 	state := begin(t, s, id, fmt.Sprintf("t:%d", id))
 	b := moveTo(&state, protocol.StatusRollbackFailed)
@@ -64,14 +64,14 @@ func TestTheCharacterSetIsLatin1(t *testing.T) {
 			latin1.Path = "/" + name
 			cfg.DSN = latin1.String()
 			s := open(t, cfg)
-			require.Contains(t, parks(t, s, 100, reason), `\u56de\u6eda`)
-			refusesBridge(t, s)
-			require.Equal(t, "café ??", nameOf(t, s, "café 过🌉"))
+			require.Contains(t, parkWithReason(t, s, 100, reason), `\u56de\u6eda`)
+			requireEmojiRefused(t, s)
+			require.Equal(t, "café ??", storedName(t, s, "café 过🌉"))
 			return
 		}
 		execOn(t, cfg, "ALTER DATABASE CHARACTER SET latin1")
 		s := open(t, cfg)
-		require.Equal(t, reason, parks(t, s, 100, reason))
+		require.Equal(t, reason, parkWithReason(t, s, 100, reason))
 		require.Empty(t, s.Warning())
 		require.NoError(t, s.Close())
 
@@ -79,12 +79,12 @@ func TestTheCharacterSetIsLatin1(t *testing.T) {
 		execOn(t, cfg, "ALTER TABLE qiao_global MODIFY evidence MEDIUMTEXT CHARACTER SET latin1 NOT NULL")
 		cfg.CreateTables = false
 		s = open(t, cfg)
-		require.Contains(t, parks(t, s, 200, reason), `\u56de\u6eda`)
+		require.Contains(t, parkWithReason(t, s, 200, reason), `\u56de\u6eda`)
 		require.Contains(t, s.Warning(), "ALTER TABLE qiao_global")
 		require.NoError(t, s.Close())
 		cfg.CreateTables = true
 		s = open(t, cfg)
-		require.Equal(t, reason, parks(t, s, 300, reason))
+		require.Equal(t, reason, parkWithReason(t, s, 300, reason))
 		require.Empty(t, s.Warning())
 	})
 }
@@ -105,12 +105,12 @@ func TestADatabaseThatLosesSteps(t *testing.T) {
 	s = open(t, Config{Type: "postgresql", DSN: u.String(), CreateTables: true})
 	require.Contains(t, s.Warning(), "set synchronous_commit=on there")
 	require.NotContains(t, s.Warning(), "primary")
-	require.NoError(t, query(t.Context(), s.db, s.dialect.statement(s.dialect.replica), func(rows *sql.Rows) error { return rows.Scan(&s.splits) }))
+	require.NoError(t, query(t.Context(), s.db, s.dialect.statement(s.dialect.readOnlyQuery), func(rows *sql.Rows) error { return rows.Scan(&s.readsFromReplica) }))
 }
 
 // requireEmojiRefused checks that the store refuses a string with a character that the tables cannot hold, instead of
 // altering it. The transaction must remain unchanged.
-func refusesBridge(t *testing.T, s *Store) {
+func requireEmojiRefused(t *testing.T, s *Store) {
 	t.Helper()
 	state := begin(t, s, 1000, "t:1000")
 	for _, b := range []storage.Branch{
@@ -140,21 +140,21 @@ func TestTablesLackCharacters(t *testing.T) {
 		dsn.Params = map[string]string{"sql_mode": "''"}
 		cfg.DSN = dsn.FormatDSN()
 		s := open(t, cfg)
-		refusesBridge(t, s)
-		require.Equal(t, "过?", nameOf(t, s, "过🌉"))
+		requireEmojiRefused(t, s)
+		require.Equal(t, "过?", storedName(t, s, "过🌉"))
 	})
 }
 
 // Java clients name a transaction by a method's signature, which may be longer than the column.
 func TestALongNameIsTruncated(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
-		require.Equal(t, strings.Repeat("桥", 128), nameOf(t, open(t, cfg), strings.Repeat("桥", 300)))
+		require.Equal(t, strings.Repeat("桥", 128), storedName(t, open(t, cfg), strings.Repeat("桥", 300)))
 	})
 }
 
 // storedName begins a transaction with the given name, and returns the name as it was stored. The name is only
 // descriptive, so characters that the table cannot hold must not prevent the begin.
-func nameOf(t *testing.T, s *Store, name string) (kept string) {
+func storedName(t *testing.T, s *Store, name string) (kept string) {
 	t.Helper()
 	require.NoError(t, s.Apply(t.Context(), &storage.Batch{XID: xid.New("10.0.0.1:8091", 2000), At: 1, Global: &storage.Global{
 		ID: 2000, Status: protocol.StatusBegin, ApplicationID: "orders", Group: "g", Name: name, BeganAt: 1, TimeoutMillis: 1000, DueAt: 1001,
@@ -169,7 +169,7 @@ func TestEachTableNeedsAPrimaryKey(t *testing.T) {
 	dsn, err := mysql.ParseDSN(testenv.MySQL(t))
 	require.NoError(t, err)
 	dsn.Params = map[string]string{"sql_require_primary_key": "1"}
-	parks(t, open(t, Config{Type: "mysql", DSN: dsn.FormatDSN(), CreateTables: true}), 100, "")
+	parkWithReason(t, open(t, Config{Type: "mysql", DSN: dsn.FormatDSN(), CreateTables: true}), 100, "")
 }
 
 // The password may change while a server runs.

@@ -48,8 +48,8 @@ func (s *statement) string(text string) *statement {
 }
 
 // boolean appends TRUE or FALSE.
-func (s *statement) boolean(is bool) *statement {
-	if is {
+func (s *statement) boolean(value bool) *statement {
+	if value {
 		return s.add("TRUE")
 	}
 	return s.add("FALSE")
@@ -71,15 +71,15 @@ func (s *statement) param(arg any) *statement {
 
 // timestamp appends a timestamp expression for a time in Unix microseconds.
 func (s *statement) timestamp(micros int64) *statement {
-	s.add(s.d.moment[0]).number(micros / 1_000_000).add(".")
+	s.add(s.d.timestampAffixes[0]).number(micros / 1_000_000).add(".")
 	// Write the fraction with six digits: adding 1,000,000 supplies the leading zeros, and [1:] drops the extra 1.
 	var digits [8]byte
 	s.text.Write(strconv.AppendInt(digits[:0], 1_000_000+micros%1_000_000, 10)[1:])
-	return s.add(s.d.moment[1])
+	return s.add(s.d.timestampAffixes[1])
 }
 
-// in appends a comma-separated list of literals in parentheses.
-func in[T any](s *statement, values []T) *statement {
+// inList appends a comma-separated list of literals in parentheses.
+func inList[T any](s *statement, values []T) *statement {
 	s.add("(")
 	for i, v := range values {
 		if i > 0 {

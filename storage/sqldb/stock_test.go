@@ -18,7 +18,7 @@ import (
 // useSeataSchema alters Qiao's tables to match the tables that the scripts of Seata 1.8.0 and 2.2.0 create. The columns
 // get Seata's widths, and distributed_lock gets free rows. In MySQL, the columns get the database's collation. In
 // PostgreSQL, a service group can have only one cluster.
-func stock(t *testing.T, cfg Config) {
+func useSeataSchema(t *testing.T, cfg Config) {
 	t.Helper()
 	require.NoError(t, open(t, cfg).Close())
 	d := dialects[cfg.Type]
@@ -51,7 +51,7 @@ func stock(t *testing.T, cfg Config) {
 		exec("ALTER INDEX idx_branch_table_xid RENAME TO idx_xid") // the index's name before Seata 2.1
 	}
 	exec("DELETE FROM distributed_lock")
-	for _, w := range []work{timeOuts, committing, rollingBack, committed} {
+	for _, w := range []workKind{workTimeoutCheck, workRetryCommit, workRetryRollback, workAsyncCommit} {
 		exec("INSERT INTO distributed_lock (lock_key, lock_value, expire) VALUES ('" + string(w) + "', ' ', 0)")
 	}
 }
@@ -84,7 +84,7 @@ func TestTheOrderOfBranchesOfOneSecond(t *testing.T) {
 // column's name, and nothing is written.
 func TestSeatasOwnTables(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		stock(t, cfg)
+		useSeataSchema(t, cfg)
 		s := open(t, cfg)
 		state := begin(t, s, 100, "t:1")
 		for column, b := range map[string]storage.Branch{
@@ -114,7 +114,7 @@ func TestSeatasOwnTables(t *testing.T) {
 // cluster.
 func TestGroupsInSeatasOwnTables(t *testing.T) {
 	onEachDialect(t, func(t *testing.T, cfg Config) {
-		stock(t, cfg)
+		useSeataSchema(t, cfg)
 		s := open(t, cfg)
 		var put []storage.Note
 		for _, g := range []storage.Group{
@@ -177,14 +177,14 @@ func oneHolderOfAll(t *testing.T, s *Store, alike []string) {
 		results := make([]error, len(alike))
 		var all sync.WaitGroup
 		for i, row := range alike { // concurrently, so that some Batches share a group
-			all.Go(func() { results[i] = s.Apply(t.Context(), locking(int64(1000*(round+1)+10*i), row)) })
+			all.Go(func() { results[i] = s.Apply(t.Context(), lockingBatch(int64(1000*(round+1)+10*i), row)) })
 		}
 		all.Wait()
 		holder := ""
 		for i, err := range results {
 			if err == nil {
 				require.Empty(t, holder, "two hold one row")
-				holder = locking(int64(1000*(round+1)+10*i), "").XID
+				holder = lockingBatch(int64(1000*(round+1)+10*i), "").XID
 				continue
 			}
 			var held *storage.LockHeld
@@ -229,7 +229,7 @@ func cut(row string) (table, pk string, ok bool) {
 }
 
 // lockingBatch returns a Batch that begins a transaction with one branch, which locks the given row.
-func locking(id int64, row string) *storage.Batch {
+func lockingBatch(id int64, row string) *storage.Batch {
 	return &storage.Batch{XID: xid.New("10.0.0.1:8091", id), At: 1,
 		Global: &storage.Global{ID: id, Status: protocol.StatusBegin, BeganAt: 1, TimeoutMillis: 1000},
 		Add:    []storage.Branch{{ID: id + 1, Type: protocol.TypeAT, ResourceID: "db", LockKey: row, Locked: true, RegisteredAt: 1}},

@@ -44,8 +44,8 @@ type Config struct {
 	// Logger receives the problems that are not returned to a caller as errors. The default discards them.
 	Logger *slog.Logger
 
-	// watch is how often the node checks for Java coordinators. The default is 1 s.
-	watch time.Duration
+	// watchInterval is how often the node checks for Java coordinators. The default is 1 s.
+	watchInterval time.Duration
 	// javaMemory and holdTime override the constants of the same names, for tests in which nothing should expire.
 	javaMemory, holdTime time.Duration
 }
@@ -64,43 +64,43 @@ type Store struct {
 	widths      widths
 	indexes     lockIndexes
 	// rowKeys describes how the database compares lock_table.row_key.
-	rowKeys comparison
-	// ascii is true if qiao_global.evidence cannot hold all of Unicode, so that only ASCII is written to it.
-	ascii bool
-	// lossy names the settings that the database needs in order to make acknowledged commits durable, or is "" if it
+	rowKeys keyComparison
+	// asciiEvidence is true if qiao_global.evidence cannot hold all of Unicode, so that only ASCII is written to it.
+	asciiEvidence bool
+	// missingDurability names the settings that the database needs in order to make acknowledged commits durable, or is "" if it
 	// has them.
-	lossy string
-	// splits is true if some reads are served by a read-only server, as behind a proxy that splits reads from writes.
-	splits bool
+	missingDurability string
+	// readsFromReplica is true if some reads are served by a read-only server, as behind a proxy that splits reads from writes.
+	readsFromReplica bool
 	// pooled is true if a pooler gives each SQL transaction a different session: see isPooled.
 	pooled bool
-	// packet is the largest size of a statement in bytes, or 0 if there is no limit.
-	packet int64
-	node   *node
+	// maxPacket is the largest size of a statement in bytes, or 0 if there is no limit.
+	maxPacket int64
+	node      *node
 
 	queue   *shared.Queue[request]
 	cache   *recordCache
 	blocked lockTimeouts
 	damages *shared.Damages
-	// writing waits for the writer goroutine.
-	writing sync.WaitGroup
-	// holding waits for the goroutines that renew the lease and watch for Java.
-	holding sync.WaitGroup
-	counts  shared.Counts
-	tries   atomic.Uint64 // attempted SQL transactions of the writer, including failed attempts
-	// purged is when all expired tombstones were last deleted, by the Batches' clock.
-	purged  atomic.Int64
-	reached atomic.Pointer[dueTransaction] // where the last call of listLaterDue stopped
+	// writerRunning waits for the writer goroutine.
+	writerRunning sync.WaitGroup
+	// background waits for the goroutines that renew the lease and watch for Java.
+	background sync.WaitGroup
+	counts     shared.Counts
+	attempts   atomic.Uint64 // attempted SQL transactions of the writer, including failed attempts
+	// tombstonesPurgedAt is when all expired tombstones were last deleted, by the Batches' clock.
+	tombstonesPurgedAt atomic.Int64
+	dueCursor          atomic.Pointer[dueTransaction] // where the last call of listLaterDue stopped
 	// unconfirmedMark is the key of the writer's mark while its latest COMMIT is unacknowledged, and 0 otherwise: see
 	// readConfirmed.
-	doubted atomic.Int64
+	unconfirmedMark atomic.Int64
 
-	ending  <-chan struct{} // closed by stop, to end background work and retries
-	end     context.CancelFunc
-	closed  atomic.Bool
-	closing sync.Once
-	// err is the result of Close.
-	err error
+	stopping  <-chan struct{} // closed by stop, to end background work and retries
+	stop      context.CancelFunc
+	closed    atomic.Bool
+	closeOnce sync.Once
+	// closeErr is the result of Close.
+	closeErr error
 }
 
 var _ storage.Shared = (*Store)(nil)
@@ -134,7 +134,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	}
 	db.SetMaxOpenConns(cfg.Connections + 1)
 	db.SetMaxIdleConns(cfg.Connections + 1)
-	db.SetConnMaxIdleTime(idleConnection)
+	db.SetConnMaxIdleTime(maxIdleTime)
 
 	s := &Store{
 		dialect:     d,
@@ -142,36 +142,36 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		timeout:     cfg.Timeout,
 		logger:      cfg.Logger,
 		connections: cfg.Connections + 1,
-		queue:       shared.NewQueue(limits),
+		queue:       shared.NewQueue(groupLimits),
 		blocked:     newLockTimeouts(),
 		damages:     shared.NewDamages(cfg.Logger),
 	}
-	s.cache = &recordCache{records: make(map[string]*record), foreign: func() bool { return s.node.java.present() }}
+	s.cache = &recordCache{records: make(map[string]*record), javaPresent: func() bool { return s.node.java.present() }}
 	if err := s.prepare(ctx, cfg); err != nil {
 		return nil, errors.Join(d.explain(err), db.Close())
 	}
 
-	life, end := context.WithCancel(context.Background())
-	s.ending = life.Done()
-	s.end = end
-	s.writing.Go(func() { s.queue.Serve((&writer{s: s}).write) })
-	s.holding.Go(func() { s.node.Hold(life) })
-	s.holding.Go(func() { s.node.watch(life, cmp.Or(cfg.watch, time.Second)) })
+	lifetime, stop := context.WithCancel(context.Background())
+	s.stopping = lifetime.Done()
+	s.stop = stop
+	s.writerRunning.Go(func() { s.queue.Serve((&writer{s: s}).write) })
+	s.background.Go(func() { s.node.Hold(lifetime) })
+	s.background.Go(func() { s.node.watch(lifetime, cmp.Or(cfg.watchInterval, time.Second)) })
 	return s, nil
 }
 
 // prepare connects, checks the tables and the server's settings, and leases a worker id.
 func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
-	first, cancel := context.WithTimeout(ctx, s.timeout)
+	pingCtx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	if err := s.db.PingContext(first); err != nil {
+	if err := s.db.PingContext(pingCtx); err != nil {
 		return fmt.Errorf("%w: connect: %w", ErrConfig, err)
 	}
 	s.widths, err = prepareTables(ctx, s.db, s.dialect, &cfg)
 	if err != nil {
 		return err
 	}
-	s.ascii, err = evidenceIsASCII(ctx, s.db, s.dialect, cfg.CreateTables)
+	s.asciiEvidence, err = evidenceIsASCII(ctx, s.db, s.dialect, cfg.CreateTables)
 	if err != nil {
 		return err
 	}
@@ -186,22 +186,22 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 // read-only replicas, index names, poolers, the collation of row keys, and the packet size.
 func (s *Store) probe(ctx context.Context) (err error) {
 	var galera bool
-	if s.dialect.galera != "" {
-		if err := s.readSetting(ctx, s.dialect.galera, &galera); err != nil {
+	if s.dialect.galeraQuery != "" {
+		if err := s.readSetting(ctx, s.dialect.galeraQuery, &galera); err != nil {
 			return err
 		}
 	}
 	if galera {
 		d := *s.dialect // a copy, because other stores share the dialect
-		d.scripts = false
-		d.alone = true
+		d.multiQuery = false
+		d.sendSeparately = true
 		s.dialect = &d
 	}
-	if err := s.readSetting(ctx, s.dialect.lossy, &s.lossy); err != nil {
+	if err := s.readSetting(ctx, s.dialect.durabilityQuery, &s.missingDurability); err != nil {
 		return err
 	}
-	for i := 0; i < 8 && !s.splits; i++ { // ask several times, because a proxy may choose a different server each time
-		if err := s.readSetting(ctx, s.dialect.replica, &s.splits); err != nil {
+	for i := 0; i < 8 && !s.readsFromReplica; i++ { // ask several times, because a proxy may choose a different server each time
+		if err := s.readSetting(ctx, s.dialect.readOnlyQuery, &s.readsFromReplica); err != nil {
 			return err
 		}
 	}
@@ -213,19 +213,19 @@ func (s *Store) probe(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	s.rowKeys, err = s.widths.compares(ctx, s.db, s.dialect)
+	s.rowKeys, err = s.widths.rowKeyComparison(ctx, s.db, s.dialect)
 	if err != nil {
 		return err
 	}
-	if s.dialect.packet == "" {
+	if s.dialect.maxPacketQuery == "" {
 		return nil
 	}
-	err = query(ctx, s.db, s.dialect.statement(s.dialect.packet), func(rows *sql.Rows) error { return rows.Scan(&s.packet) })
+	err = query(ctx, s.db, s.dialect.statement(s.dialect.maxPacketQuery), func(rows *sql.Rows) error { return rows.Scan(&s.maxPacket) })
 	if err != nil {
 		return fmt.Errorf("%w: how long a statement may be: %w", ErrConfig, err)
 	}
-	if s.packet < minPacket {
-		return fmt.Errorf("%w: max_allowed_packet is %d; set it to %d or more", ErrConfig, s.packet, int64(minPacket))
+	if s.maxPacket < minPacket {
+		return fmt.Errorf("%w: max_allowed_packet is %d; set it to %d or more", ErrConfig, s.maxPacket, int64(minPacket))
 	}
 	return nil
 }
@@ -243,10 +243,10 @@ func (s *Store) readSetting(ctx context.Context, text string, dest any) error {
 // Warning returns advice about database settings that the operator should change, or "" if there is none.
 func (s *Store) Warning() string {
 	warnings := []string{s.rowKeys.warning()}
-	if s.lossy != "" {
-		warnings = append(warnings, "when its machine fails, the database loses the latest steps that it has acknowledged: set "+s.lossy+" there")
+	if s.missingDurability != "" {
+		warnings = append(warnings, "when its machine fails, the database loses the latest steps that it has acknowledged: set "+s.missingDurability+" there")
 	}
-	if s.splits {
+	if s.readsFromReplica {
 		warnings = append(warnings, "a read-only server answers reads, so they may be stale: either a proxy sends them to a replica, "+
 			"or this user may write to a replica; point store.db.url at the primary only")
 	}
@@ -254,8 +254,8 @@ func (s *Store) Warning() string {
 		warnings = append(warnings, "a connection pooler such as PgBouncer gives each transaction another session of the database: waits for locks are not bounded, "+
 			"and the store's settings reach sessions of other programs; set pool_mode to session for this database")
 	}
-	if s.ascii && s.dialect.widen != "" {
-		warnings = append(warnings, "the column qiao_global.evidence, which has the texts of errors, takes only ASCII: other characters are written as \\u escapes. "+s.dialect.widen)
+	if s.asciiEvidence && s.dialect.widenEvidence != "" {
+		warnings = append(warnings, "the column qiao_global.evidence, which has the texts of errors, takes only ASCII: other characters are written as \\u escapes. "+s.dialect.widenEvidence)
 	}
 	return strings.Join(slices.DeleteFunc(warnings, func(w string) bool { return w == "" }), "; ")
 }
@@ -276,9 +276,9 @@ func (s *Store) closeIdleConnections() {
 	s.db.SetMaxIdleConns(s.connections)
 }
 
-// open checks that the store can run a query now. It returns an error if the store is closed, ctx has ended, or the
+// checkOpen checks that the store can run a query now. It returns an error if the store is closed, ctx has ended, or the
 // database is known to be unreachable.
-func (s *Store) open(ctx context.Context) error {
+func (s *Store) checkOpen(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
@@ -310,17 +310,17 @@ func (s *Store) Behind() time.Duration { return s.queue.Behind() }
 
 // Close implements storage.Store. It may be called more than once.
 func (s *Store) Close() error {
-	s.closing.Do(func() {
+	s.closeOnce.Do(func() {
 		s.closed.Store(true)
 		s.queue.Close()
-		s.writing.Wait()
-		s.end()
-		s.holding.Wait()
+		s.writerRunning.Wait()
+		s.stop()
+		s.background.Wait()
 		ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 		defer cancel()
-		s.err = errors.Join(s.node.leave(ctx), s.db.Close())
+		s.closeErr = errors.Join(s.node.leave(ctx), s.db.Close())
 	})
-	return s.err
+	return s.closeErr
 }
 
 // WorkerID returns this node's worker id, from 0 to 1023, which is part of every id that it generates. No other Qiao

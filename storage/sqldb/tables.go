@@ -34,12 +34,12 @@ func prepareTables(ctx context.Context, db *sql.DB, d *dialect, cfg *Config) (wi
 	if err != nil {
 		return nil, err
 	}
-	return w, w.complete(d)
+	return w, w.checkTablesExist(d)
 }
 
 func readWidths(ctx context.Context, db *sql.DB, d *dialect) (widths, error) {
 	w := make(widths)
-	err := query(ctx, db, d.statement(d.columns), func(rows *sql.Rows) error {
+	err := query(ctx, db, d.statement(d.columnsQuery), func(rows *sql.Rows) error {
 		var table, column, collation string
 		var length int64
 		if err := rows.Scan(&table, &column, &length, &collation); err != nil {
@@ -59,23 +59,23 @@ func readWidths(ctx context.Context, db *sql.DB, d *dialect) (widths, error) {
 // column.
 func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (bool, error) {
 	var charset string
-	ask := func() error {
-		err := query(ctx, db, d.statement(d.evidence), func(rows *sql.Rows) error { return rows.Scan(&charset) })
+	readCharset := func() error {
+		err := query(ctx, db, d.statement(d.evidenceCharsetQuery), func(rows *sql.Rows) error { return rows.Scan(&charset) })
 		if err != nil {
 			return fmt.Errorf("%w: find the character set of qiao_global: %w", ErrConfig, err)
 		}
 		return nil
 	}
-	if err := ask(); err != nil {
+	if err := readCharset(); err != nil {
 		return false, err
 	}
-	if charset != d.unicode && alter && d.widen != "" {
-		_, _ = db.ExecContext(ctx, d.widen) // the user may lack the privilege; the column is then used as it is
-		if err := ask(); err != nil {
+	if charset != d.unicodeCharset && alter && d.widenEvidence != "" {
+		_, _ = db.ExecContext(ctx, d.widenEvidence) // the user may lack the privilege; the column is then used as it is
+		if err := readCharset(); err != nil {
 			return false, err
 		}
 	}
-	return charset != d.unicode, nil
+	return charset != d.unicodeCharset, nil
 }
 
 // lockIndexes holds the names of the indexes of lock_table that begin with xid and with branch_id, for use in index
@@ -84,7 +84,7 @@ func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (b
 type lockIndexes struct{ xid, branch string }
 
 func findLockIndexes(ctx context.Context, q querier, d *dialect) (i lockIndexes, err error) {
-	if !d.hints {
+	if !d.hasIndexHints {
 		return i, nil
 	}
 	err = query(ctx, q, d.statement(`SELECT LOWER(column_name), index_name FROM information_schema.statistics
@@ -106,8 +106,8 @@ func findLockIndexes(ctx context.Context, q querier, d *dialect) (i lockIndexes,
 // Seata 2.1 renamed the indexes in its script for PostgreSQL.
 func createTables(ctx context.Context, db *sql.DB, d *dialect) error {
 	indexes := make(map[string]bool)
-	if d.indexes != "" {
-		if err := query(ctx, db, d.statement(d.indexes), func(rows *sql.Rows) error {
+	if d.indexesQuery != "" {
+		if err := query(ctx, db, d.statement(d.indexesQuery), func(rows *sql.Rows) error {
 			var index string
 			err := rows.Scan(&index)
 			indexes[index] = true
@@ -138,32 +138,32 @@ type width struct {
 	collation  string
 }
 
-// name adapts a transaction's name to its column: it truncates the name, and replaces unsupported characters with "?".
+// fitName adapts a transaction's name to its column: it truncates the name, and replaces unsupported characters with "?".
 // The name is only descriptive, so it should never prevent a begin. Java's coordinator truncates it, too.
-func (w widths) name(text string) string {
+func (w widths) fitName(text string) string {
 	if c, limited := w["global_table.transaction_name"]; limited && int64(utf8.RuneCountInString(text)) > c.characters {
 		text = string([]rune(text)[:c.characters])
 	}
-	last := w.names()
+	maxRune := w.maxNameRune()
 	return strings.Map(func(r rune) rune {
-		if r > last {
+		if r > maxRune {
 			return '?'
 		}
 		return r
 	}, text)
 }
 
-// labels truncates a transaction's labels to fit global_table.application_data. Java's coordinator does not use that
+// fitLabels truncates a transaction's labels to fit global_table.application_data. Java's coordinator does not use that
 // column.
-func (w widths) labels(l storage.Labels) storage.Labels {
+func (w widths) fitLabels(l storage.Labels) storage.Labels {
 	if c, limited := w["global_table.application_data"]; limited && int64(len(l)) > c.characters {
 		return l.Truncate(int(c.characters))
 	}
 	return l
 }
 
-// names returns the highest code point that the character set of global_table.transaction_name can hold.
-func (w widths) names() rune {
+// maxNameRune returns the highest code point that the character set of global_table.transaction_name can hold.
+func (w widths) maxNameRune() rune {
 	charset, _, _ := strings.Cut(w["global_table.transaction_name"].collation, "_")
 	switch charset {
 	case "utf8", "utf8mb3", "ucs2":
@@ -176,13 +176,13 @@ func (w widths) names() rune {
 	return utf8.MaxRune
 }
 
-// complete returns an error that names the first missing table, or nil if all required tables exist.
-func (w widths) complete(d *dialect) error {
+// checkTablesExist returns an error that names the first missing table, or nil if all required tables exist.
+func (w widths) checkTablesExist(d *dialect) error {
 	for _, column := range []string{
 		"global_table.xid", "branch_table.xid", "lock_table.row_key", "distributed_lock.lock_key",
 		"qiao_global.xid", "qiao_branch.xid", "qiao_tombstone.xid", "qiao_note.kind",
 	} {
-		if _, there := w[column]; !there {
+		if _, exists := w[column]; !exists {
 			table, _, _ := strings.Cut(column, ".")
 			return fmt.Errorf("%w: the database has no table %s; run script/server/db/%s.sql on it, or let the server create the tables",
 				ErrConfig, table, d.name)
@@ -207,7 +207,7 @@ func (w widths) check(b *storage.Batch) error {
 			w.fits("global_table.transaction_service_group", g.Group))
 	}
 	for i := range b.Add {
-		err = errors.Join(err, w.branch(&b.Add[i]))
+		err = errors.Join(err, w.checkBranch(&b.Add[i]))
 	}
 	for _, c := range b.Change {
 		if c.ApplicationData != nil {
@@ -220,7 +220,7 @@ func (w widths) check(b *storage.Batch) error {
 	return err
 }
 
-func (w widths) branch(b *storage.Branch) error {
+func (w widths) checkBranch(b *storage.Branch) error {
 	err := errors.Join(
 		w.fits("branch_table.branch_type", b.Type.String()),
 		w.fits("branch_table.resource_id", b.ResourceID),
@@ -255,43 +255,43 @@ func (w widths) fits(column, text string) error {
 const (
 	// minPacket is the smallest value of MySQL's max_allowed_packet that the store accepts.
 	minPacket = 4 * maxScript
-	// packetRest is the part of a packet that is reserved for the rest of a script, beside one long row.
-	packetRest = 3 * maxScript
+	// packetReserve is the part of a packet that is reserved for the rest of a script, beside one long row.
+	packetReserve = 3 * maxScript
 )
 
 // fitsPacket refuses a Batch with a row that is too large for one statement, or with a string that the database cannot
 // store.
 func (s *Store) fitsPacket(b *storage.Batch) error {
-	err := s.text("the transaction's name", b.XID, "")
+	err := s.checkStrings("the transaction's name", b.XID, "")
 	if g := b.Global; g != nil {
-		err = errors.Join(s.text("the transaction", g.ApplicationID, g.Group), s.text("the transaction", g.Name, ""))
+		err = errors.Join(s.checkStrings("the transaction", g.ApplicationID, g.Group), s.checkStrings("the transaction", g.Name, ""))
 	}
 	for i := range b.Add {
-		one := &b.Add[i]
-		err = errors.Join(err, s.text("a branch", one.ApplicationData, one.LockKey),
-			s.text("a branch", one.ResourceID, one.ClientID), s.text("a branch", one.RequestKey, ""))
+		branch := &b.Add[i]
+		err = errors.Join(err, s.checkStrings("a branch", branch.ApplicationData, branch.LockKey),
+			s.checkStrings("a branch", branch.ResourceID, branch.ClientID), s.checkStrings("a branch", branch.RequestKey, ""))
 	}
 	for _, c := range b.Change {
 		if c.ApplicationData != nil {
-			err = errors.Join(err, s.text("application data", *c.ApplicationData, ""))
+			err = errors.Join(err, s.checkStrings("application data", *c.ApplicationData, ""))
 		}
 	}
 	for _, n := range b.Notes {
-		err = errors.Join(err, s.text("a note", n.Key, n.Value))
+		err = errors.Join(err, s.checkStrings("a note", n.Key, n.Value))
 	}
 	return err
 }
 
 // checkStrings checks that two strings of one row fit into a statement together, and contain only characters that the
 // database accepts. subject describes the row in error messages.
-func (s *Store) text(what, a, b string) error {
-	if n := literalBytes(a) + literalBytes(b); s.packet > 0 && n > s.packet-packetRest {
-		return fmt.Errorf("%w: %s takes up to %d bytes of a statement, and max_allowed_packet is %d: raise it in the database", ErrTooLong, what, n, s.packet)
+func (s *Store) checkStrings(subject, a, b string) error {
+	if n := literalBytes(a) + literalBytes(b); s.maxPacket > 0 && n > s.maxPacket-packetReserve {
+		return fmt.Errorf("%w: %s takes up to %d bytes of a statement, and max_allowed_packet is %d: raise it in the database", ErrTooLong, subject, n, s.maxPacket)
 	}
 	for _, text := range []string{a, b} {
-		forbiddenNUL := !s.dialect.zero && strings.IndexByte(text, 0) >= 0
+		forbiddenNUL := !s.dialect.allowsNUL && strings.IndexByte(text, 0) >= 0
 		if forbiddenNUL || !utf8.ValidString(text) {
-			return fmt.Errorf("%w: %s has the text %.60q, which it cannot keep", ErrBadText, what, protocol.HideCredentials(text))
+			return fmt.Errorf("%w: %s has the text %.60q, which it cannot keep", ErrBadText, subject, protocol.HideCredentials(text))
 		}
 	}
 	return nil

@@ -15,8 +15,8 @@ type transaction struct {
 	begun, ended bool
 }
 
-// transact takes a connection from the pool, and returns a transaction on it. The caller must close the transaction.
-func (s *Store) transact(ctx context.Context) (*transaction, error) {
+// newTransaction takes a connection from the pool, and returns a transaction on it. The caller must close the transaction.
+func (s *Store) newTransaction(ctx context.Context) (*transaction, error) {
 	conn, err := s.db.Conn(ctx)
 	if err != nil {
 		return nil, err
@@ -31,7 +31,7 @@ func (t *transaction) begin(ctx context.Context, text string) (string, error) {
 		return text, nil
 	}
 	t.begun = true
-	if t.d.scripts {
+	if t.d.multiQuery {
 		return "START TRANSACTION;" + text, nil
 	}
 	_, err := t.conn.ExecContext(ctx, "START TRANSACTION")

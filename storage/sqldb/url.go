@@ -57,20 +57,20 @@ func DSN(kind, address, user, password string) (string, error) {
 	return mysqlDSN(u, user, password)
 }
 
-// authority splits a URL into its scheme, its list of hosts, and the rest. It does not match a URL that contains a
+// authorityPattern splits a URL into its scheme, its list of hosts, and the rest. It does not match a URL that contains a
 // user.
-var authority = regexp.MustCompile(`^([^:/?#]+://)([^/?#@]*)([/?#].*)?$`)
+var authorityPattern = regexp.MustCompile(`^([^:/?#]+://)([^/?#@]*)([/?#].*)?$`)
 
 // parseURL is like url.Parse, but accepts a comma-separated list of hosts, which it returns separately.
 func parseURL(address string) (u *url.URL, hosts []string, err error) {
-	single := []string{address}
-	if parts := authority.FindStringSubmatch(address); parts != nil {
-		single = nil
+	singleHostURLs := []string{address}
+	if parts := authorityPattern.FindStringSubmatch(address); parts != nil {
+		singleHostURLs = nil
 		for host := range strings.SplitSeq(parts[2], ",") {
-			single = append(single, parts[1]+host+parts[3])
+			singleHostURLs = append(singleHostURLs, parts[1]+host+parts[3])
 		}
 	}
-	for _, one := range single {
+	for _, one := range singleHostURLs {
 		u, err = url.Parse(one)
 		if err != nil {
 			return nil, nil, err

@@ -19,25 +19,25 @@ const (
 
 // watch runs the node's periodic checks until lifetime ends. It detects Java coordinators, maintains this node's rows
 // of distributed_lock, rechecks damaged transactions, and repairs the inconsistencies that other programs leave.
-func (n *node) watch(life context.Context, every time.Duration) {
+func (n *node) watch(lifetime context.Context, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
-	var reaped time.Time
-	failing := ""
+	var lastCleanUp time.Time
+	lastError := ""
 	for {
 		select {
 		case <-tick.C:
-		case <-life.Done():
+		case <-lifetime.Done():
 			return
 		}
-		ctx, cancel := context.WithTimeout(life, n.s.timeout)
-		err := n.runChecks(ctx, &reaped)
+		ctx, cancel := context.WithTimeout(lifetime, n.s.timeout)
+		err := n.runChecks(ctx, &lastCleanUp)
 		cancel()
 		switch {
 		case err == nil:
-			failing = ""
-		case failing != err.Error():
-			failing = err.Error() // log a repeated error only once
+			lastError = ""
+		case lastError != err.Error():
+			lastError = err.Error() // log a repeated error only once
 			n.s.logger.Warn("the checks for other coordinators on the same tables failed; trying again", "error", err)
 		}
 	}
@@ -49,7 +49,7 @@ func (n *node) runChecks(ctx context.Context, lastCleanUp *time.Time) error {
 	if _, err := n.java.detect(ctx, false); err != nil {
 		return err
 	}
-	if err := n.java.keep(ctx); err != nil {
+	if err := n.java.maintainHolds(ctx); err != nil {
 		return err
 	}
 	if err := n.s.recheckDamaged(ctx); err != nil {

@@ -17,26 +17,26 @@ import (
 
 // write runs the statements for the change. Every group writes the tables in the same order.
 func (c *change) write(w *changeWriter) error {
-	w.globals(c.begun, c.moved)
-	w.companions(slices.Concat(c.begun, c.moved, c.touched))
-	w.branches(c)
-	w.locks(c)
-	w.notes(c.notes)
-	w.bury(c.ended, "")
-	w.ids(c.ids)
-	w.end(c.ended)
+	w.writeGlobals(c.begun, c.updated)
+	w.writeCompanions(slices.Concat(c.begun, c.updated, c.companionOnly))
+	w.writeBranches(c)
+	w.writeLocks(c)
+	w.writeNotes(c.notes)
+	w.writeTombstones(c.finished, "")
+	w.writeLastIDs(c.lastIDs)
+	w.deleteFinished(c.finished)
 	return w.err
 }
 
 // changeWriter collects write statements into scripts, and sends each script in one round trip. After the first error
 // it sends nothing more, and keeps that error in err.
 type changeWriter struct {
-	d       *dialect
-	ascii   bool // see Store.asciiEvidence
-	widths  widths
-	indexes lockIndexes
-	now     int64 // in Unix microseconds
-	err     error
+	d             *dialect
+	asciiEvidence bool // see Store.asciiEvidence
+	widths        widths
+	indexes       lockIndexes
+	now           int64 // in Unix microseconds
+	err           error
 
 	run func(*statement) (sql.Result, error)
 	// script holds the statements that have not been sent yet.
@@ -45,12 +45,12 @@ type changeWriter struct {
 
 func (s *Store) newChangeWriter(ctx context.Context, tx querier) *changeWriter {
 	return &changeWriter{
-		d:       s.dialect,
-		ascii:   s.ascii,
-		widths:  s.widths,
-		indexes: s.indexes,
-		now:     time.Now().UnixMicro(),
-		run:     func(st *statement) (sql.Result, error) { return st.exec(ctx, tx) },
+		d:             s.dialect,
+		asciiEvidence: s.asciiEvidence,
+		widths:        s.widths,
+		indexes:       s.indexes,
+		now:           time.Now().UnixMicro(),
+		run:           func(st *statement) (sql.Result, error) { return st.exec(ctx, tx) },
 	}
 }
 
@@ -65,7 +65,7 @@ func (w *changeWriter) begin(text string) *statement {
 	case w.script == nil:
 		w.script = w.d.statement("")
 		w.script.text.Grow(4096)
-	case w.d.alone || w.script.text.Len() > maxScript:
+	case w.d.sendSeparately || w.script.text.Len() > maxScript:
 		w.flush()
 		return w.begin(text)
 	default:
@@ -74,8 +74,8 @@ func (w *changeWriter) begin(text string) *statement {
 	return w.script.add(text)
 }
 
-// long reports whether the script is so long that the current statement should take no more rows.
-func (w *changeWriter) long() bool { return w.script.text.Len() > 2*maxScript }
+// scriptFull reports whether the script is so long that the current statement should take no more rows.
+func (w *changeWriter) scriptFull() bool { return w.script.text.Len() > 2*maxScript }
 
 // flush sends the pending script, and returns the number of rows that its last statement changed.
 func (w *changeWriter) flush() (changed int64) {
@@ -98,26 +98,26 @@ func (w *changeWriter) flush() (changed int64) {
 
 // insert adds INSERT statements for rows, as many as their number and size require. values appends the tuple for one
 // row. suffix is appended to each statement, for example an upsert clause.
-func insert[T any](w *changeWriter, into string, rows []T, end string, values func(s *statement, row T)) {
+func insert[T any](w *changeWriter, table string, rows []T, suffix string, values func(s *statement, row T)) {
 	for len(rows) > 0 {
-		s := w.begin("INSERT INTO ").add(into).add(" VALUES ")
-		for n := 0; len(rows) > 0 && n < maxList && !w.long(); n++ {
+		s := w.begin("INSERT INTO ").add(table).add(" VALUES ")
+		for n := 0; len(rows) > 0 && n < maxList && !w.scriptFull(); n++ {
 			if n > 0 {
 				s.add(",")
 			}
 			values(s, rows[0])
 			rows = rows[1:]
 		}
-		s.add(end)
+		s.add(suffix)
 	}
 }
 
-// where adds statements that consist of text, which must end in "IN ", and a list of keys. A long list is split over
+// whereIn adds statements that consist of text, which must end in "IN ", and a list of keys. A long list is split over
 // several statements.
-func where[T any](w *changeWriter, text string, keys []T) {
+func whereIn[T any](w *changeWriter, text string, keys []T) {
 	for len(keys) > 0 {
 		s := w.begin(text).add("(")
-		for n := 0; len(keys) > 0 && n < maxList && !w.long(); n++ {
+		for n := 0; len(keys) > 0 && n < maxList && !w.scriptFull(); n++ {
 			if n > 0 {
 				s.add(",")
 			}
@@ -129,7 +129,7 @@ func where[T any](w *changeWriter, text string, keys []T) {
 }
 
 // tuple appends the values of one row, in parentheses.
-func (s *statement) tuple(args ...any) *statement { return in(s, args) }
+func (s *statement) tuple(args ...any) *statement { return inList(s, args) }
 
 const (
 	globalColumns = "global_table (xid,transaction_id,status,application_id,transaction_service_group,transaction_name,timeout,begin_time,application_data,gmt_create,gmt_modified)"
@@ -139,60 +139,60 @@ const (
 
 // writeGlobals writes global_table: it inserts the rows of the begun transactions, and rewrites the rows of the updated
 // transactions.
-func (w *changeWriter) globals(begun, moved []*record) {
+func (w *changeWriter) writeGlobals(begun, updated []*record) {
 	global := func(s *statement, r *record) {
 		g := &r.Global
 		s.add("(").string(r.XID).add(",").number(g.ID).add(",").number(int64(g.Status)).
-			add(",").string(g.ApplicationID).add(",").string(g.Group).add(",").string(w.widths.name(g.Name)).
+			add(",").string(g.ApplicationID).add(",").string(g.Group).add(",").string(w.widths.fitName(g.Name)).
 			add(",").number(int64(g.TimeoutMillis)).add(",").number(g.BeganAt).
-			add(",NULLIF(").string(string(w.widths.labels(g.Labels))).add(",'')").
+			add(",NULLIF(").string(string(w.widths.fitLabels(g.Labels))).add(",'')").
 			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
 	insert(w, globalColumns, begun, "", global)
-	moved = w.statuses(moved)
-	insert(w, globalColumns, moved, w.d.upsert("xid", []string{
+	updated = w.updateStatuses(updated)
+	insert(w, globalColumns, updated, w.d.upsert("xid", []string{
 		"status", "application_id", "transaction_service_group", "transaction_name", "timeout", "begin_time",
 		"application_data", "gmt_modified",
 	}), global)
 }
 
-// statuses updates the transactions whose row changes only in its status, with one UPDATE for each status. It returns
+// updateStatuses updates the transactions whose row changes only in its status, with one UPDATE for each status. It returns
 // the remaining transactions.
-func (w *changeWriter) statuses(moved []*record) (others []*record) {
-	alike := make(map[protocol.GlobalStatus][]string)
-	for _, r := range moved {
+func (w *changeWriter) updateStatuses(updated []*record) (others []*record) {
+	xidsByStatus := make(map[protocol.GlobalStatus][]string)
+	for _, r := range updated {
 		if r.statusOnly {
-			alike[r.Global.Status] = append(alike[r.Global.Status], r.XID)
+			xidsByStatus[r.Global.Status] = append(xidsByStatus[r.Global.Status], r.XID)
 		} else {
 			others = append(others, r)
 		}
 	}
-	for _, status := range slices.Sorted(maps.Keys(alike)) {
-		text := w.d.statement("UPDATE global_table" + w.d.use("PRIMARY") + " SET status=").number(int64(status)).add(",gmt_modified=").timestamp(w.now)
-		where(w, text.text.String()+" WHERE xid IN ", alike[status])
+	for _, status := range slices.Sorted(maps.Keys(xidsByStatus)) {
+		text := w.d.statement("UPDATE global_table" + w.d.indexHint("PRIMARY") + " SET status=").number(int64(status)).add(",gmt_modified=").timestamp(w.now)
+		whereIn(w, text.text.String()+" WHERE xid IN ", xidsByStatus[status])
 	}
 	return others
 }
 
-// companions upserts the transactions' rows in qiao_global, which hold the data for which global_table has no columns.
+// writeCompanions upserts the transactions' rows in qiao_global, which hold the data for which global_table has no columns.
 // It also updates the fingerprint in each record.
-func (w *changeWriter) companions(all []*record) {
+func (w *changeWriter) writeCompanions(all []*record) {
 	insert(w, "qiao_global (transaction_id,xid,revision,due_at,attempts,evidence,seen,decided,outcome,freed)", all,
 		w.d.upsert("transaction_id", []string{"revision", "due_at", "attempts", "evidence", "seen", "decided", "outcome", "freed"}),
 		func(s *statement, r *record) {
-			r.left = r.stockFingerprint()
+			r.fingerprint = r.stockFingerprint()
 			s.add("(").number(r.Global.ID).add(",").string(r.XID).add(",").number(int64(r.Revision)).
 				add(",").number(r.Global.DueAt).add(",").number(int64(r.Global.Attempts)).
-				add(",").string(w.evidence(r.Global.Evidence)).add(",").number(r.left).
-				add(",").number(int64(r.decided)).add(",").number(int64(r.outcome)).add(",").boolean(r.freed).add(")")
+				add(",").string(w.escapeEvidence(r.Global.Evidence)).add(",").number(r.fingerprint).
+				add(",").number(int64(r.decided)).add(",").number(int64(r.outcome)).add(",").boolean(r.allUnlocked).add(")")
 		})
 }
 
-// evidence replaces or escapes the characters that the column qiao_global.evidence cannot hold. The text is only
+// escapeEvidence replaces or escapes the characters that the column qiao_global.evidence cannot hold. The text is only
 // informational, so such a character must not keep a transaction from finishing.
-func (w *changeWriter) evidence(text string) string {
+func (w *changeWriter) escapeEvidence(text string) string {
 	text = strings.ReplaceAll(strings.ToValidUTF8(text, "\uFFFD"), "\x00", "\uFFFD")
-	if !w.ascii {
+	if !w.asciiEvidence {
 		return text
 	}
 	quoted := strconv.QuoteToASCII(text)
@@ -200,7 +200,7 @@ func (w *changeWriter) evidence(text string) string {
 }
 
 // writeBranches inserts, updates and deletes the rows of branch_table, and their companion rows in qiao_branch.
-func (w *changeWriter) branches(c *change) {
+func (w *changeWriter) writeBranches(c *change) {
 	branch := func(s *statement, b branchRow) {
 		s.add("(").number(b.ID).add(",").string(b.xid).add(",").number(b.id).add(",").string(b.ResourceID).
 			add(",").string(b.Type.String()).add(",").number(int64(b.Status)).
@@ -212,24 +212,24 @@ func (w *changeWriter) branches(c *change) {
 			add(",").boolean(b.Locked).add(",").string(b.LockKey).add(",").string(b.RequestKey).add(")")
 	}
 	const companions = "qiao_branch (branch_id,xid,created,registered_at,locked,lock_key,request_key)"
-	insert(w, branchColumns, c.added, "", branch)
-	insert(w, companions, c.added, "", companion)
-	insert(w, branchColumns, c.other,
+	insert(w, branchColumns, c.addedBranches, "", branch)
+	insert(w, companions, c.addedBranches, "", companion)
+	insert(w, branchColumns, c.updatedBranches,
 		w.d.upsert("branch_id", []string{"status", "application_data", "gmt_modified"}), branch)
-	insert(w, companions, c.held, w.d.upsert("branch_id", []string{"locked"}), companion)
-	w.remove("branch_table", "branch_id", c.gone)
-	w.remove("qiao_branch", "branch_id", c.gone)
+	insert(w, companions, c.lockFlagChanged, w.d.upsert("branch_id", []string{"locked"}), companion)
+	w.remove("branch_table", "branch_id", c.removedBranches)
+	w.remove("qiao_branch", "branch_id", c.removedBranches)
 }
 
 // remove deletes the rows with the given primary keys.
 func (w *changeWriter) remove(table, column string, keys []int64) {
-	where(w, w.d.deletes(table, "PRIMARY")+column+" IN ", keys)
+	whereIn(w, w.d.deletePrefix(table, "PRIMARY")+column+" IN ", keys)
 }
 
-// deletes returns the start of a DELETE statement, up to WHERE, with a hint for the given index if the dialect has
+// deletePrefix returns the start of a DELETE statement, up to WHERE, with a hint for the given index if the dialect has
 // hints.
-func (d *dialect) deletes(table, index string) string {
-	if hint := d.use(index); hint != "" {
+func (d *dialect) deletePrefix(table, index string) string {
+	if hint := d.indexHint(index); hint != "" {
 		return "DELETE FROM " + table + " USING " + table + hint + " WHERE "
 	}
 	return "DELETE FROM " + table + " WHERE "
@@ -237,47 +237,47 @@ func (d *dialect) deletes(table, index string) string {
 
 // writeLocks deletes the released row locks, inserts the new locks, and marks the locks of transactions that begin to
 // roll back.
-func (w *changeWriter) locks(c *change) {
+func (w *changeWriter) writeLocks(c *change) {
 	lock := func(s *statement, l lockRow) {
 		resource, table, pk := l.row.Split()
-		rolls := int64(0)
-		if l.rolls {
-			rolls = 1
+		status := int64(0)
+		if l.rollingBack {
+			status = 1
 		}
 		s.add("(").string(string(l.row)).add(",").string(l.xid).add(",").number(l.id).add(",").number(l.branch).
-			add(",").string(resource).add(",").string(table).add(",").string(pk).add(",").number(rolls).
+			add(",").string(resource).add(",").string(table).add(",").string(pk).add(",").number(status).
 			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
-	w.separately(w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.frees)
+	w.whereInSeparately(w.d.deletePrefix("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockChunks)
 	// Delete locks by their owner, not by row key. A Java coordinator may have released a row that Qiao believes to be
 	// locked, and another transaction may hold it now.
-	where(w, w.d.deletes("lock_table", w.indexes.xid)+"xid IN ", c.unlocked)
-	where(w, w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockedBranches)
-	insert(w, lockColumns, c.taken, "", lock)
-	where(w, "UPDATE lock_table"+w.d.use(w.indexes.xid)+" SET status=1 WHERE xid IN ", c.turned)
-	w.separately("UPDATE lock_table"+w.d.use(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.marks)
+	whereIn(w, w.d.deletePrefix("lock_table", w.indexes.xid)+"xid IN ", c.unlockedXIDs)
+	whereIn(w, w.d.deletePrefix("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockedBranches)
+	insert(w, lockColumns, c.newLocks, "", lock)
+	whereIn(w, "UPDATE lock_table"+w.d.indexHint(w.indexes.xid)+" SET status=1 WHERE xid IN ", c.rollbackStarted)
+	w.whereInSeparately("UPDATE lock_table"+w.d.indexHint(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.markChunks)
 }
 
 // whereInSeparately is like whereIn, but sends each part of the keys in a separate round trip.
-func (w *changeWriter) separately(text string, parts [][]int64) {
+func (w *changeWriter) whereInSeparately(text string, parts [][]int64) {
 	for _, part := range parts {
 		w.flush()
-		where(w, text, part)
+		whereIn(w, text, part)
 		w.flush()
 	}
 }
 
-// end deletes the rows of finished transactions, and flushes the script. Their tombstones must already be in the
+// deleteFinished deletes the rows of finished transactions, and flushes the script. Their tombstones must already be in the
 // script.
 //
 // If another program has just added a branch to one of these transactions, deleteFinished fails with errRaced, and the
 // group is decided again.
-func (w *changeWriter) end(all []ended) {
+func (w *changeWriter) deleteFinished(all []finishedTx) {
 	for part := range slices.Chunk(all, maxList) {
 		var xids []string
 		var ids []int64
 		for _, e := range part {
-			if e.lived {
+			if e.hasRow {
 				xids = append(xids, e.xid)
 				ids = append(ids, e.id)
 			}
@@ -286,7 +286,7 @@ func (w *changeWriter) end(all []ended) {
 			continue
 		}
 		w.remove("qiao_global", "transaction_id", ids)
-		in(w.begin(w.d.deletes("global_table", "PRIMARY")+"xid IN "), xids).
+		inList(w.begin(w.d.deletePrefix("global_table", "PRIMARY")+"xid IN "), xids).
 			add(" AND NOT EXISTS (SELECT 1 FROM branch_table b WHERE b.xid=global_table.xid)")
 		if n := w.flush(); w.err == nil && n != int64(len(xids)) {
 			w.err = fmt.Errorf("%w: one of %d transactions has a branch that was added a moment ago", errRaced, len(xids))
@@ -296,13 +296,13 @@ func (w *changeWriter) end(all []ended) {
 }
 
 // writeTombstones inserts tombstones. onConflict is an optional upsert clause.
-func (w *changeWriter) bury(all []ended, ifThere string) {
-	insert(w, "qiao_tombstone (transaction_id,xid,outcome,expires_at)", all, ifThere,
-		func(s *statement, e ended) { s.tuple(e.id, e.xid, int(e.Outcome), e.ExpiresAt) })
+func (w *changeWriter) writeTombstones(all []finishedTx, onConflict string) {
+	insert(w, "qiao_tombstone (transaction_id,xid,outcome,expires_at)", all, onConflict,
+		func(s *statement, e finishedTx) { s.tuple(e.id, e.xid, int(e.Outcome), e.ExpiresAt) })
 }
 
-// notes writes notes to qiao_note, and deletes the notes whose value is empty.
-func (w *changeWriter) notes(all []storage.Note) {
+// writeNotes writes notes to qiao_note, and deletes the notes whose value is empty.
+func (w *changeWriter) writeNotes(all []storage.Note) {
 	for _, n := range all {
 		if n.Value == "" {
 			w.begin("DELETE FROM qiao_note WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key)
@@ -316,8 +316,8 @@ func (w *changeWriter) notes(all []storage.Note) {
 // errRaced reports that another program has changed data on which this SQL transaction relied. The group is retried.
 var errRaced = errors.New("another coordinator was faster")
 
-// ids stores the latest id of each worker in qiao_ids.
-func (w *changeWriter) ids(used map[int64]int64) {
+// writeLastIDs stores the latest id of each worker in qiao_ids.
+func (w *changeWriter) writeLastIDs(used map[int64]int64) {
 	insert(w, "qiao_ids (worker,last_id)", slices.Sorted(maps.Keys(used)), w.d.keepGreatest,
 		func(s *statement, worker int64) { s.tuple(worker, used[worker]) })
 }

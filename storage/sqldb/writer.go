@@ -21,8 +21,8 @@ const (
 	gatherShare = 4
 	// maxAttempts limits the attempts for a group that conflicts with other SQL transactions.
 	maxAttempts = 20
-	// lostAttempts limits the attempts for a group whose connection fails.
-	lostAttempts = 3
+	// maxConnectionAttempts limits the attempts for a group whose connection fails.
+	maxConnectionAttempts = 3
 )
 
 // request is a submitted Batch that waits for the writer.
@@ -34,8 +34,8 @@ type request struct {
 	since time.Time
 }
 
-// limits bounds the size of a group.
-var limits = shared.Limits[request]{Requests: maxGroup, Size: maxGroupRows, Of: func(r request) (rows int) {
+// groupLimits bounds the size of a group.
+var groupLimits = shared.Limits[request]{Requests: maxGroup, Size: maxGroupRows, Of: func(r request) (rows int) {
 	for i := range r.batch.Add {
 		rows += 1 + len(r.batch.Add[i].LockKey)/8 // estimate one row for every eight bytes of the lock key
 	}
@@ -48,9 +48,9 @@ type writer struct {
 	s *Store
 	// markKey is the key of this writer's row in qiao_ids (see prepareMark). lastCommit is the number that the latest
 	// SQL transaction wrote there, and firstCommit is the number with which this writer started.
-	mark, commits, first int64
-	// keysPurged is when all expired idempotency keys were last deleted, by the Batches' clock.
-	keysPurged int64
+	markKey, lastCommit, firstCommit int64
+	// keysPurgedAt is when all expired idempotency keys were last deleted, by the Batches' clock.
+	keysPurgedAt int64
 }
 
 // write writes the requests that the queue hands over as one group, and then waits briefly for the next group to fill.
@@ -65,21 +65,21 @@ func (w *writer) write(requests []request) {
 
 // writeAll writes one group, and calls the callbacks of its requests. If the database refuses the group, times out on a
 // lock or is full, a single Batch may be at fault. Each Batch is then tried separately.
-func (w *writer) writeAll(requests []request) { w.writeBefore(requests, false) }
+func (w *writer) writeAll(requests []request) { w.writeGroup(requests, false) }
 
 // writeGroup implements writeAll. othersWaiting is true if requests outside the queue may be waiting for this group, as
 // they are after a group was split.
-func (w *writer) writeBefore(requests []request, others bool) {
+func (w *writer) writeGroup(requests []request, othersWaiting bool) {
 	batches := make([]*storage.Batch, len(requests))
 	for i, r := range requests {
 		batches[i] = r.batch
 	}
-	results, err := w.commit(batches, others)
+	results, err := w.commit(batches, othersWaiting)
 	oneMayBeAtFault := errors.Is(err, errRefused) || errors.Is(err, errLockTimeout) || errors.Is(err, storage.ErrFull)
 	if oneMayBeAtFault && len(requests) > 1 {
 		for i := range requests {
 			if one := w.s.rejectStale(requests[i : i+1]); len(one) > 0 {
-				w.writeBefore(one, true)
+				w.writeGroup(one, true)
 			}
 		}
 		return
@@ -99,7 +99,7 @@ var errRefused error = storage.Lasting("the database refused it")
 
 // commit decides the Batches and makes the result durable, retrying after conflicts and lost connections. It returns
 // either one result for each Batch, or an error that applies to all of them.
-func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) {
+func (w *writer) commit(batches []*storage.Batch, othersWaiting bool) ([]error, error) {
 	s := w.s
 	started := time.Now()
 	for attempt := 1; ; attempt++ {
@@ -111,16 +111,16 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 			return g.results, nil
 		}
 		s.cache.invalidate(g)
-		again, err := s.classifyFailure(err, attempt)
-		if !again || time.Since(started) > s.timeout {
+		retry, err := s.classifyFailure(err, attempt)
+		if !retry || time.Since(started) > s.timeout {
 			return nil, err
 		}
-		if errors.Is(err, errLockTimeout) && s.stopAfterLockTimeout(batches, others) {
+		if errors.Is(err, errLockTimeout) && s.stopAfterLockTimeout(batches, othersWaiting) {
 			return nil, err
 		}
 		select {
 		case <-time.After(backoff.Delay(attempt-1, time.Millisecond, 50*time.Millisecond)):
-		case <-s.ending:
+		case <-s.stopping:
 			return nil, storage.ErrClosed
 		}
 	}
@@ -128,31 +128,31 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 
 // classifyFailure reports whether to retry a group whose attempt has failed. It also returns the error to give to the
 // callers if there is no retry. A group with an unknown outcome is never retried.
-func (s *Store) classifyFailure(err error, attempt int) (again bool, told error) {
+func (s *Store) classifyFailure(err error, attempt int) (retry bool, callerErr error) {
 	if errors.Is(err, storage.ErrUnknown) {
 		return false, err
 	}
-	switch s.dialect.failure(err) {
-	case raced: // handled after the switch, like errRaced
+	switch s.dialect.classify(err) {
+	case txConflict: // handled after the switch, like errRaced
 	case lockTimedOut:
 		return true, fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, errLockTimeout, err)
-	case elsewhere: // after a failover, new connections find the new primary
+	case notPrimary: // after a failover, new connections find the new primary
 		s.closeIdleConnections()
 		return false, fmt.Errorf("%w: this database server is read-only: %w", storage.ErrUnavailable, err)
-	case full:
+	case outOfSpace:
 		return false, fmt.Errorf("%w: %w", storage.ErrFull, err)
-	case refused:
+	case statementRefused:
 		return false, s.dialect.refusal(err)
-	case lacking:
-		return false, fmt.Errorf("%w: %w: %w; give the tables the character set %s", ErrBadText, errRefused, err, s.dialect.unicode)
+	case badCharset:
+		return false, fmt.Errorf("%w: %w: %w; give the tables the character set %s", ErrBadText, errRefused, err, s.dialect.unicodeCharset)
 	default:
 		if !errors.Is(err, errRaced) {
 			// Perhaps only the connection was lost, so retry on another connection.
-			again = attempt < lostAttempts && !errors.Is(err, context.DeadlineExceeded)
-			if again {
+			retry = attempt < maxConnectionAttempts && !errors.Is(err, context.DeadlineExceeded)
+			if retry {
 				s.discardBrokenConnections(context.Background())
 			}
-			return again, fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
+			return retry, fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 		}
 	}
 	return attempt < maxAttempts, fmt.Errorf("%w: %d conflicts with other writers: %w", storage.ErrUnavailable, attempt, err)
@@ -162,13 +162,13 @@ func (s *Store) classifyFailure(err error, attempt int) (again bool, told error)
 // refused. After an error, nothing was written, unless the error wraps storage.ErrUnknown.
 func (w *writer) try(g *group) (wrote bool, err error) {
 	s := w.s
-	s.tries.Add(1)
+	s.attempts.Add(1)
 	ctx, cancel := context.WithTimeout(context.Background(), s.timeout)
 	defer cancel()
 	if err := w.prepareMark(ctx); err != nil {
 		return false, err
 	}
-	tx, err := s.transact(ctx)
+	tx, err := s.newTransaction(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -178,7 +178,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := g.read(ctx, tx, s); err != nil {
 		return false, err
 	}
-	if !g.uncached && !s.cache.foreign() { // a Java coordinator may have released any lock
+	if !g.uncached && !s.cache.javaPresent() { // a Java coordinator may have released any lock
 		g.skipUntouched()
 	}
 	if err := g.classify(ctx, tx, s.dialect, s.rowKeys); err != nil {
@@ -196,7 +196,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 		defer cancel()
 	}
 	cw := s.newChangeWriter(ctx, tx)
-	purged := s.purge(cw, g.clock)
+	purged := s.purgeTombstones(cw, g.batchMillis)
 	if err := w.writeIdempotencyKeys(ctx, tx, cw, g); err != nil {
 		return false, err
 	}
@@ -209,7 +209,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 
 	s.cache.put(g)
 	if purged {
-		s.purged.Store(g.clock)
+		s.tombstonesPurgedAt.Store(g.batchMillis)
 	}
 	return true, nil
 }
@@ -219,11 +219,11 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 func (w *writer) commitTx(ctx context.Context, tx *transaction) error {
 	commitErr := tx.commit(ctx)
 	if commitErr == nil {
-		w.s.doubted.Store(0)
+		w.s.unconfirmedMark.Store(0)
 		return nil
 	}
 
-	w.s.doubted.Store(w.mark)
+	w.s.unconfirmedMark.Store(w.markKey)
 	tx.close() // otherwise resolveCommit would wait for the locks of tx
 	committed, err := w.resolveCommit()
 	if err != nil {
@@ -237,27 +237,27 @@ func (w *writer) commitTx(ctx context.Context, tx *transaction) error {
 
 const (
 	// purgeEvery is the interval at which expired tombstones and idempotency keys are deleted, in milliseconds by the
-	// Batches' clock. purgeMany is the largest number that one group deletes. If there are more, the following groups
+	// Batches' clock. maxPurged is the largest number that one group deletes. If there are more, the following groups
 	// continue.
 	purgeEvery = 5000
-	purgeMany  = 1000
+	maxPurged  = 1000
 )
 
-// purge deletes up to purgeMany expired tombstones, if purgeEvery has passed. It returns true if it ran, and no expired
+// purgeTombstones deletes up to maxPurged expired tombstones, if purgeEvery has passed. It returns true if it ran, and no expired
 // tombstones are left.
-func (s *Store) purge(w *changeWriter, clock int64) bool {
-	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery {
+func (s *Store) purgeTombstones(w *changeWriter, clock int64) bool {
+	if since := clock - s.tombstonesPurgedAt.Load(); -purgeEvery < since && since < purgeEvery {
 		// since is negative if the clock was set back
 		return false
 	}
 	// A tombstone must have expired by both this node's clock and the database's clock, so that a fast clock does not
 	// delete other nodes' tombstones too early.
-	expired := fmt.Sprintf("expires_at<=%d AND expires_at<=%s ORDER BY expires_at LIMIT %d", clock, s.dialect.clock, purgeMany)
+	expired := fmt.Sprintf("expires_at<=%d AND expires_at<=%s ORDER BY expires_at LIMIT %d", clock, s.dialect.nowMillis, maxPurged)
 	if s.dialect == postgresqlDialect { // PostgreSQL's DELETE has no LIMIT
 		expired = "transaction_id IN (SELECT transaction_id FROM qiao_tombstone WHERE " + expired + ")"
 	}
 	w.begin("DELETE FROM qiao_tombstone WHERE " + expired)
-	return w.flush() < purgeMany
+	return w.flush() < maxPurged
 }
 
 // count adds a finished group to the store's statistics.

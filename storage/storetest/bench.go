@@ -48,16 +48,16 @@ func Benchmark(b *testing.B, open func(b *testing.B) storage.Store) {
 		b.Run(fmt.Sprintf("callers=%d", callers), func(b *testing.B) {
 			s := open(b)
 			defer func() { require.NoError(b, s.Close()) }()
-			var ids, left atomic.Int64
-			left.Store(int64(b.N))
+			var ids, remaining atomic.Int64
+			remaining.Store(int64(b.N))
 			latencies := make([][]time.Duration, callers)
-			before := cpuTime()
+			cpuBefore := cpuTime()
 			b.ResetTimer()
-			var all sync.WaitGroup
+			var wg sync.WaitGroup
 			for caller := range callers {
-				all.Go(func() {
+				wg.Go(func() {
 					var life []*storage.Batch
-					for left.Add(-1) >= 0 {
+					for remaining.Add(-1) >= 0 {
 						if len(life) == 0 {
 							life = Life(ids.Add(3))
 						}
@@ -71,15 +71,15 @@ func Benchmark(b *testing.B, open func(b *testing.B) storage.Store) {
 					}
 				})
 			}
-			all.Wait()
+			wg.Wait()
 			b.StopTimer()
 
-			every := slices.Concat(latencies...)
-			slices.Sort(every)
+			sorted := slices.Concat(latencies...)
+			slices.Sort(sorted)
 			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "batches/s")
-			b.ReportMetric(float64(every[len(every)/2].Microseconds()), "p50-us")
-			b.ReportMetric(float64(every[len(every)*99/100].Microseconds()), "p99-us")
-			b.ReportMetric(float64((cpuTime()-before).Nanoseconds())/1e3/float64(b.N), "cpu-us/batch")
+			b.ReportMetric(float64(sorted[len(sorted)/2].Microseconds()), "p50-us")
+			b.ReportMetric(float64(sorted[len(sorted)*99/100].Microseconds()), "p99-us")
+			b.ReportMetric(float64((cpuTime()-cpuBefore).Nanoseconds())/1e3/float64(b.N), "cpu-us/batch")
 			b.ReportMetric(float64(s.Stats().Batches)/float64(s.Stats().Entries), "batches/entry")
 			b.ReportMetric(0, "ns/op")
 		})

@@ -20,14 +20,14 @@ const (
 )
 
 // runWorkers calls f concurrently, once for each worker, and waits for all calls. Any error fails the test.
-func (w *world) together(f func(worker int) error) {
+func (w *world) runWorkers(f func(worker int) error) {
 	w.Helper()
 	errs := make([]error, workers)
-	var all sync.WaitGroup
+	var wg sync.WaitGroup
 	for i := range workers {
-		all.Go(func() { errs[i] = f(i) })
+		wg.Go(func() { errs[i] = f(i) })
 	}
-	all.Wait()
+	wg.Wait()
 	require.NoError(w, errors.Join(errs...))
 }
 
@@ -36,14 +36,14 @@ func (w *world) together(f func(worker int) error) {
 func testConcurrentRevisions(w *world) {
 	s := w.begin()
 	var won atomic.Int64
-	w.together(func(int) error {
+	w.runWorkers(func(int) error {
 		for range rounds {
-			now, err := w.store.Load(w.Context(), s.XID)
+			current, err := w.store.Load(w.Context(), s.XID)
 			if err != nil {
 				return err
 			}
 			branch := w.branch("")
-			err = w.store.Apply(w.Context(), &storage.Batch{XID: s.XID, Revision: now.Revision, Add: []storage.Branch{branch}})
+			err = w.store.Apply(w.Context(), &storage.Batch{XID: s.XID, Revision: current.Revision, Add: []storage.Branch{branch}})
 			if err == nil {
 				won.Add(1)
 			} else if !errors.Is(err, storage.ErrMoved) {
@@ -53,7 +53,7 @@ func testConcurrentRevisions(w *world) {
 		return nil
 	})
 	require.NotZero(w, won.Load())
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		got := w.load(s.XID)
 		require.EqualValues(w, 1+won.Load(), got.Revision)
 		require.Len(w, got.Branches, int(won.Load()))
@@ -64,9 +64,9 @@ func testConcurrentRevisions(w *world) {
 func testConcurrentLocks(w *world) {
 	var holding atomic.Int64
 	var acquired atomic.Int64
-	w.together(func(int) error {
+	w.runWorkers(func(int) error {
 		for range rounds {
-			b := w.begun()
+			b := w.beginBatch()
 			b.Add = []storage.Branch{w.branch("t:1")}
 			err := w.store.Apply(w.Context(), b)
 			var held *storage.LockHeld
@@ -81,7 +81,7 @@ func testConcurrentLocks(w *world) {
 				return fmt.Errorf("%d transactions hold one row", n)
 			}
 			holding.Add(-1)
-			done := finishing(protocol.StatusCommitted)
+			done := finishBatch(protocol.StatusCommitted)
 			done.XID = b.XID
 			done.Revision = 1
 			if err := w.store.Apply(w.Context(), done); err != nil {
@@ -91,7 +91,7 @@ func testConcurrentLocks(w *world) {
 		return nil
 	})
 	require.NotZero(w, acquired.Load())
-	w.twice(func() { require.Empty(w, w.holders()) })
+	w.beforeAndAfterReopen(func() { require.Empty(w, w.holders()) })
 }
 
 // testConcurrentTransactions has each worker apply random Batches to separate transactions that compete for the same
@@ -99,11 +99,11 @@ func testConcurrentLocks(w *world) {
 // the held locks must be exactly the locks of the remaining branches.
 func testConcurrentTransactions(w *world) {
 	expected := make([][]storage.State, workers)
-	w.together(func(worker int) (err error) {
-		expected[worker], err = w.live(w.Context(), rand.New(rand.NewPCG(1, uint64(worker))))
+	w.runWorkers(func(worker int) (err error) {
+		expected[worker], err = w.applyRandomBatches(w.Context(), rand.New(rand.NewPCG(1, uint64(worker))))
 		return err
 	})
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		held := make(map[storage.RowKey]string)
 		globals := 0
 		for _, states := range expected {
@@ -147,16 +147,16 @@ func lockedRows(w *world, s storage.State) []storage.RowKey {
 // applyRandomBatches begins a few transactions and applies up to rounds random Batches to them. It returns the states
 // that the store must then have, computed from the acknowledged Batches. A Batch that fails on another transaction's
 // lock is skipped.
-func (w *world) live(ctx context.Context, random *rand.Rand) ([]storage.State, error) {
+func (w *world) applyRandomBatches(ctx context.Context, random *rand.Rand) ([]storage.State, error) {
 	states := make([]storage.State, 0, rounds)
 	for range rounds {
 		// Continue an existing transaction three times out of four. Otherwise s stays empty, and a new transaction
 		// begins.
 		var s storage.State
-		at := len(states)
-		if at > 0 && random.IntN(4) > 0 {
-			at = random.IntN(at)
-			s = states[at]
+		index := len(states)
+		if index > 0 && random.IntN(4) > 0 {
+			index = random.IntN(index)
+			s = states[index]
 		}
 		b := w.randomBatch(random, s)
 		if b == nil {
@@ -172,10 +172,10 @@ func (w *world) live(ctx context.Context, random *rand.Rand) ([]storage.State, e
 		case errors.As(err, &held) && held.Holder.XID != b.XID: // skip the Batch
 		case err != nil:
 			return nil, fmt.Errorf("%s at revision %d: %w", b.XID, b.Revision, err)
-		case at == len(states):
+		case index == len(states):
 			states = append(states, next)
 		default:
-			states[at] = next
+			states[index] = next
 		}
 	}
 	return states, nil
@@ -187,7 +187,7 @@ func (w *world) randomBatch(random *rand.Rand, s storage.State) *storage.Batch {
 		return nil
 	}
 	if !s.Exists() {
-		return w.begun()
+		return w.beginBatch()
 	}
 	b := &storage.Batch{XID: s.XID, Revision: s.Revision, At: startMillis}
 	var branch int64

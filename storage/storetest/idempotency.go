@@ -13,11 +13,11 @@ import (
 
 // beginWithKey returns a Batch that begins a transaction with an idempotency key. at is the time of the begin in Unix
 // milliseconds, and the key expires ttl later.
-func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.Batch {
-	b := w.begun()
+func (w *world) beginWithKey(key byte, at int64, ttl time.Duration) *storage.Batch {
+	b := w.beginBatch()
 	b.At = at
 	b.Global.BeganAt = at
-	entry := storage.Claim{Key: [16]byte{key}, Digest: [8]byte{byte(b.Global.ID)}, ExpiresAt: at + lasts.Milliseconds()}
+	entry := storage.Claim{Key: [16]byte{key}, Digest: [8]byte{byte(b.Global.ID)}, ExpiresAt: at + ttl.Milliseconds()}
 	b.Global.Labels = b.Global.Labels.With(storage.LabelClaim, entry.String())
 	return b
 }
@@ -43,12 +43,12 @@ func testIdempotency(w *world) {
 			require.Zero(w, w.load(b.XID).Revision)
 		}
 	}
-	w.apply(w.load(first.XID), finishing(protocol.StatusCommitted))
+	w.apply(w.load(first.XID), finishBatch(protocol.StatusCommitted))
 
 	// A transaction that is imported from another store may have a key that is already taken.
-	copied := w.beginWithKey(1, startMillis, time.Hour)
-	copied.Resume = 3
-	w.apply(storage.State{}, copied)
+	imported := w.beginWithKey(1, startMillis, time.Hour)
+	imported.Resume = 3
+	w.apply(storage.State{}, imported)
 
 	// Key 2 expires before the Batch with key 3 is applied, and can then be used again.
 	w.apply(storage.State{}, w.beginWithKey(2, startMillis, time.Millisecond))
@@ -59,7 +59,7 @@ func testIdempotency(w *world) {
 	}, time.Minute, time.Millisecond, "an expired key is free")
 
 	// Key 1 has not expired, so it still names its first transaction.
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		taken, ok := errors.AsType[*storage.Claimed](w.store.Apply(w.Context(), w.beginWithKey(1, later, time.Hour)))
 		require.True(w, ok)
 		require.Equal(w, first, taken.Earlier)

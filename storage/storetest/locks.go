@@ -12,7 +12,7 @@ import (
 func testLockConflict(w *world) {
 	holder := w.begin("t:1,2", "u:1")
 	other := w.begin()
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		for row, branch := range map[string]int64{
 			"t:1": holder.Branches[0].ID, "t:9,2": holder.Branches[0].ID, "v:1;u:1": holder.Branches[1].ID,
 		} {
@@ -38,9 +38,9 @@ func testLockConflictStatus(w *world) {
 	global := holder.Global
 	global.Status = protocol.StatusRollbacking
 	holder = w.apply(holder, &storage.Batch{Global: &global})
-	b := w.begun()
+	b := w.beginBatch()
 	b.Add = []storage.Branch{w.branch("t:1")}
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		w.requireHeld(w.store.Apply(w.Context(), b), storage.NewRowKey(resource, "t", "1"), holder, holder.Branches[0].ID)
 	})
 }
@@ -59,10 +59,10 @@ func testLockConflictWritesNothing(w *world) {
 	}
 	var held *storage.LockHeld
 	require.ErrorAs(w, w.store.Apply(w.Context(), b), &held)
-	begin := w.begun()
+	begin := w.beginBatch()
 	begin.Add = []storage.Branch{w.branch("t:1")}
 	require.ErrorAs(w, w.store.Apply(w.Context(), begin), &held)
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		require.Equal(w, other, w.load(other.XID))
 		gone := w.load(begin.XID)
 		require.False(w, gone.Exists())
@@ -81,9 +81,9 @@ func testLocksAreReentrant(w *world) {
 	other := w.begin()
 	for _, first := range []int{0, 1} {
 		s := w.begin("t:1,2", "t:2,1")
-		w.twice(func() { require.Len(w, w.holders(), 2) })
+		w.beforeAndAfterReopen(func() { require.Len(w, w.holders(), 2) })
 		s = w.apply(s, &storage.Batch{Unlock: []int64{s.Branches[first].ID}})
-		w.twice(func() {
+		w.beforeAndAfterReopen(func() {
 			w.requireHeld(w.store.CheckLocks(w.Context(), other.XID, []storage.RowKey{row}), row, s, s.Branches[1-first].ID)
 			require.Len(w, w.holders(), 2)
 		})
@@ -91,7 +91,7 @@ func testLocksAreReentrant(w *world) {
 		s = w.apply(s, &storage.Batch{Unlock: []int64{s.Branches[first].ID}})
 		require.Len(w, w.holders(), 2)
 		w.apply(s, &storage.Batch{Remove: []int64{s.Branches[1-first].ID}})
-		w.twice(func() { require.Empty(w, w.holders()) })
+		w.beforeAndAfterReopen(func() { require.Empty(w, w.holders()) })
 	}
 }
 
@@ -105,23 +105,23 @@ func testLocksAreReleased(w *world) {
 		"remove": func(s storage.State) *storage.Batch {
 			return &storage.Batch{Remove: []int64{s.Branches[1].ID, s.Branches[0].ID}}
 		},
-		"finish": func(storage.State) *storage.Batch { return finishing(protocol.StatusRollbacked) },
+		"finish": func(storage.State) *storage.Batch { return finishBatch(protocol.StatusRollbacked) },
 	} {
 		s := w.begin("t:1", "t:2,3")
 		w.apply(s, release(s))
-		w.twice(func() { require.Empty(w, w.holders(), name) })
+		w.beforeAndAfterReopen(func() { require.Empty(w, w.holders(), name) })
 		other := w.begin("t:1,2,3")
-		w.apply(other, finishing(protocol.StatusCommitted))
+		w.apply(other, finishBatch(protocol.StatusCommitted))
 	}
 }
 
 func testUnlockedBranchesLockNothing(w *world) {
-	b := w.begun()
+	b := w.beginBatch()
 	free := w.branch("t:1")
 	free.Locked = false
 	b.Add = []storage.Branch{free}
 	w.apply(storage.State{}, b)
-	w.twice(func() { require.Empty(w, w.holders()) })
+	w.beforeAndAfterReopen(func() { require.Empty(w, w.holders()) })
 	w.begin("t:1")
 }
 
@@ -129,7 +129,7 @@ func testUnlockedBranchesLockNothing(w *world) {
 // an empty name, as in ":1", does have rows that can be locked.
 func testStraySeparators(w *world) {
 	s := w.begin("t:;", "t:1,,2;u:", ":1")
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		require.Equal(w, s, w.load(s.XID))
 		require.Len(w, w.holders(), 3)
 	})
@@ -137,11 +137,11 @@ func testStraySeparators(w *world) {
 	row := storage.NewRowKey(resource, "", "1")
 	w.requireHeld(w.store.CheckLocks(w.Context(), other.XID, []storage.RowKey{row}), row, s, s.Branches[2].ID)
 	w.apply(s, &storage.Batch{UnlockAll: true})
-	w.twice(func() { require.Empty(w, w.holders()) })
+	w.beforeAndAfterReopen(func() { require.Empty(w, w.holders()) })
 }
 
 func testBadLockKey(w *world) {
-	b := w.begun()
+	b := w.beginBatch()
 	b.Add = []storage.Branch{w.branch("no table")}
 	require.ErrorIs(w, w.store.Apply(w.Context(), b), storage.ErrBadLockKey)
 	gone := w.load(b.XID)
@@ -153,7 +153,7 @@ func testCheckLocks(w *world) {
 	other := w.begin()
 	free := storage.NewRowKey(resource, "t", "3")
 	row := storage.NewRowKey(resource, "t", "2")
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		require.NoError(w, w.store.CheckLocks(w.Context(), other.XID, []storage.RowKey{free}))
 		require.NoError(w, w.store.CheckLocks(w.Context(), s.XID, []storage.RowKey{free, row}))
 		w.requireHeld(w.store.CheckLocks(w.Context(), other.XID, []storage.RowKey{free, row}), row, s, s.Branches[0].ID)
@@ -169,7 +169,7 @@ func testCheckTables(w *world) {
 	check := func(xid, resource string, tables ...string) error {
 		return storage.CheckTables(w.Context(), w.store, xid, resource, tables)
 	}
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		require.NoError(w, check(other.XID, resource, "x", "u", "shop"))
 		require.NoError(w, check(other.XID, "another", "t"))
 		require.NoError(w, check(s.XID, resource, "t", "item"), "its own rows")

@@ -13,8 +13,8 @@ import (
 // testDue checks that Due lists transactions in the order of their due times, and follows changes of these times. A
 // transaction whose due time is 0 is never due.
 func testDue(w *world) {
-	at := func(dueAt int64) storage.State {
-		b := w.begun()
+	beginDueAt := func(dueAt int64) storage.State {
+		b := w.beginBatch()
 		b.Global.DueAt = dueAt
 		return w.apply(storage.State{}, b)
 	}
@@ -23,11 +23,11 @@ func testDue(w *world) {
 		require.NoError(w, err)
 		return xids
 	}
-	third := at(startMillis + 70_001)
-	first := at(startMillis + 1)
-	second := at(startMillis + 2)
-	at(0)
-	w.twice(func() {
+	third := beginDueAt(startMillis + 70_001)
+	first := beginDueAt(startMillis + 1)
+	second := beginDueAt(startMillis + 2)
+	beginDueAt(0)
+	w.beforeAndAfterReopen(func() {
 		require.Empty(w, due(startMillis, 10))
 		require.Equal(w, []string{first.XID}, due(startMillis+1, 10), "due now means not after now")
 		require.Equal(w, []string{first.XID, second.XID}, due(startMillis+70_000, 10))
@@ -35,16 +35,16 @@ func testDue(w *world) {
 		require.Equal(w, []string{first.XID, second.XID}, due(startMillis+100_000, 2))
 		require.Empty(w, due(startMillis+100_000, 0))
 	})
-	move := func(s storage.State, dueAt int64) storage.State {
+	reschedule := func(s storage.State, dueAt int64) storage.State {
 		global := s.Global
 		global.DueAt = dueAt
 		return w.apply(s, &storage.Batch{Global: &global})
 	}
-	first = move(first, startMillis+200_000)
-	second = move(second, 0)
-	w.apply(third, finishing(protocol.StatusCommitted))
-	w.twice(func() { require.Equal(w, []string{first.XID}, due(startMillis+300_000, 10)) })
-	move(second, startMillis)
+	first = reschedule(first, startMillis+200_000)
+	second = reschedule(second, 0)
+	w.apply(third, finishBatch(protocol.StatusCommitted))
+	w.beforeAndAfterReopen(func() { require.Equal(w, []string{first.XID}, due(startMillis+300_000, 10)) })
+	reschedule(second, startMillis)
 	require.Equal(w, []string{second.XID, first.XID}, due(startMillis+300_000, 10))
 }
 
@@ -55,7 +55,7 @@ func testScan(w *world) {
 	for i := range 15 {
 		s := w.begin("t:" + string(rune('a'+i)))
 		if i%5 == 4 {
-			w.apply(s, finishing(protocol.StatusCommitted))
+			w.apply(s, finishBatch(protocol.StatusCommitted))
 			continue
 		}
 		live = append(live, s)
@@ -68,7 +68,7 @@ func testScan(w *world) {
 		}))
 		return got
 	}
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		require.Equal(w, live, scan(0, 100))
 		require.Equal(w, live[:3], scan(0, 3))
 		require.Equal(w, live[10:], scan(live[9].Global.ID, 100))
@@ -88,7 +88,7 @@ func testScan(w *world) {
 func testScanLocks(w *world) {
 	one := w.begin("t:1,2", "t:2")
 	two := w.begin("t:3")
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		held := w.holders()
 		require.Len(w, held, 3)
 		lock := storage.Lock{XID: one.XID, BranchID: one.Branches[0].ID, Status: protocol.StatusBegin}
@@ -111,29 +111,29 @@ func testLastID(w *world) {
 	}
 	require.Zero(w, last())
 	s := w.begin()
-	w.twice(func() { require.Equal(w, s.Global.ID, last()) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s.Global.ID, last()) })
 	s = w.apply(s, &storage.Batch{Add: []storage.Branch{w.branch("t:1")}})
-	w.twice(func() { require.Equal(w, s.Branches[0].ID, last()) })
-	w.apply(s, finishing(protocol.StatusCommitted))
-	w.twice(func() { require.Equal(w, s.Branches[0].ID, last()) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s.Branches[0].ID, last()) })
+	w.apply(s, finishBatch(protocol.StatusCommitted))
+	w.beforeAndAfterReopen(func() { require.Equal(w, s.Branches[0].ID, last()) })
 
-	refused := w.begun()
+	refused := w.beginBatch()
 	refused.XID = s.XID
 	refused.Revision = 99
 	require.ErrorIs(w, w.store.Apply(w.Context(), refused), storage.ErrMoved)
-	w.twice(func() { require.Equal(w, s.Branches[0].ID, last(), "a refused batch left its id") })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s.Branches[0].ID, last(), "a refused batch left its id") })
 }
 
 func testStats(w *world) {
 	before := w.store.Stats() // the store may apply internal Batches at any time
 	one := w.begin("t:1,2", "t:2")
 	two := w.begin("t:3", "")
-	w.apply(one, finishing(protocol.StatusCommitted))
+	w.apply(one, finishBatch(protocol.StatusCommitted))
 	stats := w.store.Stats()
 	require.GreaterOrEqual(w, stats.Batches-before.Batches, uint64(3))
 	require.LessOrEqual(w, stats.Entries-before.Entries, stats.Batches-before.Batches)
 	require.Greater(w, stats.Entries, before.Entries)
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		stats := w.store.Stats()
 		want := storage.Stats{Globals: 1, Branches: 2, Locks: 1, Tombstones: 1, Batches: stats.Batches, Entries: stats.Entries}
 		require.Equal(w, want, stats)
@@ -146,13 +146,13 @@ func testStats(w *world) {
 // transaction does not become due early.
 func testLongTimeout(w *world) {
 	const tenYears = 3653 * 24 * 3600 * 1000
-	b := w.begun()
+	b := w.beginBatch()
 	b.Global.TimeoutMillis = math.MaxInt32
 	b.Global.Labels = b.Global.Labels.With(storage.LabelTimeout, strconv.FormatInt(tenYears, 10))
 	b.Global.DueAt = startMillis + tenYears
 	s := w.apply(storage.State{}, b)
 	s = w.apply(s, &storage.Batch{Add: []storage.Branch{w.branch("")}})
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		loaded := w.load(s.XID)
 		require.EqualValues(w, startMillis+tenYears, loaded.Global.Deadline())
 		due, err := w.store.Due(w.Context(), startMillis+tenYears-1, 10)

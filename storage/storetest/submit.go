@@ -17,32 +17,32 @@ func testSubmit(w *world) {
 	var batches []*storage.Batch
 	// Submit triples of Batches: a valid begin, a Batch with a lock conflict, and a Batch with a wrong revision.
 	for range 100 {
-		taken := w.begun()
-		taken.Add = []storage.Branch{w.branch("t:1")}
-		moved := &storage.Batch{XID: holder.XID, Revision: holder.Revision + 1, UnlockAll: true}
-		batches = append(batches, w.begun(), taken, moved)
+		conflicting := w.beginBatch()
+		conflicting.Add = []storage.Branch{w.branch("t:1")}
+		wrongRevision := &storage.Batch{XID: holder.XID, Revision: holder.Revision + 1, UnlockAll: true}
+		batches = append(batches, w.beginBatch(), conflicting, wrongRevision)
 	}
-	answers := make([]atomic.Int64, len(batches))
+	callbacks := make([]atomic.Int64, len(batches))
 	errs := make([]error, len(batches))
-	var open sync.WaitGroup
+	var pending sync.WaitGroup
 	for i, b := range batches {
-		open.Add(1)
+		pending.Add(1)
 		err := s.Submit(b, func(err error) {
 			errs[i] = err
-			if answers[i].Add(1) == 1 {
-				open.Done()
+			if callbacks[i].Add(1) == 1 {
+				pending.Done()
 			}
 		})
 		if err != nil { // Submit refused the Batch, so it will not run the callback
 			errs[i] = err
-			open.Done()
+			pending.Done()
 		}
 	}
-	open.Wait()
+	pending.Wait()
 	require.NoError(w, s.Close()) // after Close, any duplicate callback has already run
 	w.closed = true
 	for i := range batches {
-		require.LessOrEqual(w, answers[i].Load(), int64(1))
+		require.LessOrEqual(w, callbacks[i].Load(), int64(1))
 		var held *storage.LockHeld
 		switch i % 3 {
 		case 0:
@@ -71,7 +71,7 @@ func testSubmitClosed(w *world) {
 	var acknowledged []string
 	answered := 0
 	for range batches {
-		b := w.begun()
+		b := w.beginBatch()
 		require.NoError(w, s.Submit(b, func(err error) {
 			mu.Lock()
 			defer mu.Unlock()
@@ -84,7 +84,7 @@ func testSubmitClosed(w *world) {
 	require.NoError(w, s.Close())
 	w.closed = true
 	require.Equal(w, batches, answered)
-	err := s.Submit(w.begun(), func(error) { w.Error("a batch after Close was answered") })
+	err := s.Submit(w.beginBatch(), func(error) { w.Error("a batch after Close was answered") })
 	require.ErrorIs(w, err, storage.ErrClosed)
 	if w.factory.Durable {
 		w.open()

@@ -52,7 +52,7 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 		{"InvalidBatch", testInvalidBatch},
 		{"WholeState", testWholeState},
 		{"Texts", testTexts},
-		{"StateIsShared", testStateIsShared},
+		{"StateIsShared", testLoadedStateIsImmutable},
 		{"Finish", testFinish},
 		{"TombstoneExpires", testTombstoneExpires},
 		{"LockConflict", testLockConflict},
@@ -72,7 +72,7 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 		{"ScanLocks", testScanLocks},
 		{"LastID", testLastID},
 		{"Stats", testStats},
-		{"Whole", testWhole},
+		{"Whole", testImportTransaction},
 		{"Outcomes", testOutcomes},
 		{"Notes", testNotes},
 		{"NotesOfSteps", testNotesOfSteps},
@@ -127,8 +127,8 @@ func (w *world) reopen() {
 	w.open()
 }
 
-// twice runs check. If the store is durable, it then reopens the store and runs check again.
-func (w *world) twice(check func()) {
+// beforeAndAfterReopen runs check. If the store is durable, it then reopens the store and runs check again.
+func (w *world) beforeAndAfterReopen(check func()) {
 	w.Helper()
 	check()
 	if w.factory.Durable {
@@ -145,8 +145,8 @@ const (
 
 func (w *world) newID() int64 { return w.lastID.Add(1) }
 
-// begun returns a Batch that begins a transaction with a new id. It does not apply the Batch.
-func (w *world) begun() *storage.Batch {
+// beginBatch returns a Batch that begins a transaction with a new id. It does not apply the Batch.
+func (w *world) beginBatch() *storage.Batch {
 	id := w.newID()
 	return &storage.Batch{XID: xid.New("127.0.0.1:8091", id), At: startMillis, Global: &storage.Global{
 		ID: id, Status: protocol.StatusBegin, ApplicationID: "orders", Group: "default_tx_group", Name: "place order",
@@ -165,7 +165,7 @@ func (w *world) branch(lockKey string) storage.Branch {
 // begin stores a new transaction with one branch for each lock key, and returns its state.
 func (w *world) begin(lockKeys ...string) storage.State {
 	w.Helper()
-	b := w.begun()
+	b := w.beginBatch()
 	for _, k := range lockKeys {
 		b.Add = append(b.Add, w.branch(k))
 	}
@@ -186,8 +186,8 @@ func (w *world) apply(s storage.State, b *storage.Batch) storage.State {
 	return next
 }
 
-// finishing returns a Batch that ends a transaction and leaves a tombstone with the given outcome.
-func finishing(outcome protocol.GlobalStatus) *storage.Batch {
+// finishBatch returns a Batch that ends a transaction and leaves a tombstone with the given outcome.
+func finishBatch(outcome protocol.GlobalStatus) *storage.Batch {
 	return &storage.Batch{At: startMillis, Finish: &storage.Tombstone{Outcome: outcome, ExpiresAt: startMillis + retention}}
 }
 

@@ -17,15 +17,15 @@ func testBegin(w *world) {
 	require.False(w, missing.Exists())
 	s := w.begin()
 	require.EqualValues(w, 1, s.Revision)
-	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s, w.load(s.XID)) })
 }
 
 func testBeginTwice(w *world) {
-	b := w.begun()
+	b := w.beginBatch()
 	s := w.apply(storage.State{}, b)
-	w.twice(func() { require.ErrorIs(w, w.store.Apply(w.Context(), b), storage.ErrMoved) })
-	w.apply(s, finishing(protocol.StatusCommitted))
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() { require.ErrorIs(w, w.store.Apply(w.Context(), b), storage.ErrMoved) })
+	w.apply(s, finishBatch(protocol.StatusCommitted))
+	w.beforeAndAfterReopen(func() {
 		require.ErrorIs(w, w.store.Apply(w.Context(), b), storage.ErrMoved, "an XID is used again while its tombstone lasts")
 	})
 }
@@ -49,10 +49,10 @@ func testRevisions(w *world) {
 // testInvalidBatch checks that a Batch which does not fit its transaction is refused, and changes nothing.
 func testInvalidBatch(w *world) {
 	s := w.begin("t:1")
-	twice := w.branch("t:2")
-	twice.ID = s.Branches[0].ID
+	duplicate := w.branch("t:2")
+	duplicate.ID = s.Branches[0].ID
 	for _, b := range []*storage.Batch{
-		{Add: []storage.Branch{twice}},
+		{Add: []storage.Branch{duplicate}},
 		{Add: []storage.Branch{w.branch("t:3")}, Remove: []int64{999}},
 		{Change: []storage.BranchChange{{ID: 999}}},
 		{Finish: &storage.Tombstone{}},
@@ -67,7 +67,7 @@ func testInvalidBatch(w *world) {
 
 // testWholeState checks that every field of a transaction survives every kind of change.
 func testWholeState(w *world) {
-	b := w.begun()
+	b := w.beginBatch()
 	b.Global.TimeoutMillis = 1_234
 	b.Global.DueAt = startMillis + 5
 	b.Global.Attempts = 3
@@ -82,7 +82,7 @@ func testWholeState(w *world) {
 	two.RequestKey = "host-1:17"
 	b.Add = []storage.Branch{one, two, three}
 	s := w.apply(storage.State{}, b)
-	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s, w.load(s.XID)) })
 
 	data := `{"k":2}`
 	global := s.Global
@@ -98,21 +98,21 @@ func testWholeState(w *world) {
 		},
 		Unlock: []int64{two.ID},
 	})
-	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s, w.load(s.XID)) })
 	for _, since := range []string{"1700000000000", "1700000099999", ""} {
 		failing := s.Global
 		failing.Labels = failing.Labels.Replace(storage.LabelFailing, since)
 		s = w.apply(s, &storage.Batch{Global: &failing})
-		w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+		w.beforeAndAfterReopen(func() { require.Equal(w, s, w.load(s.XID)) })
 	}
 	s = w.apply(s, &storage.Batch{Remove: []int64{one.ID, two.ID}, Add: []storage.Branch{w.branch("v:1")}, UnlockAll: true})
-	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, s, w.load(s.XID)) })
 }
 
 // testTexts checks that strings from applications are returned byte for byte, including quotes, escapes and non-ASCII
 // text.
 func testTexts(w *world) {
-	b := w.begun()
+	b := w.beginBatch()
 	b.Global.Name = "下单 🌉"
 	b.Global.Evidence = "it's \\ \"over\""
 	for _, text := range []string{
@@ -126,14 +126,14 @@ func testTexts(w *world) {
 	}
 	b.Add = append(b.Add, w.branch("订单:🌉,桥,it's,1694991816469950466;t:2024-02-29 23:59:59.0"))
 	s := w.apply(storage.State{}, b)
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		require.Equal(w, s, w.load(s.XID))
 		require.Len(w, w.holders(), 5)
 	})
 }
 
-// testStateIsShared checks that later Batches do not modify a State that Load has already returned.
-func testStateIsShared(w *world) {
+// testLoadedStateIsImmutable checks that later Batches do not modify a State that Load has already returned.
+func testLoadedStateIsImmutable(w *world) {
 	s := w.begin("t:1", "t:2")
 	loaded := w.load(s.XID)
 	copied := loaded
@@ -149,8 +149,8 @@ func testStateIsShared(w *world) {
 func testFinish(w *world) {
 	for _, outcome := range []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusTimeoutRollbacked} {
 		s := w.begin("t:1", "t:2")
-		w.apply(s, finishing(outcome))
-		w.twice(func() {
+		w.apply(s, finishBatch(outcome))
+		w.beforeAndAfterReopen(func() {
 			got := w.load(s.XID)
 			require.True(w, got.Finished())
 			require.Equal(w, outcome, got.Outcome)
@@ -167,15 +167,15 @@ func testFinish(w *world) {
 // store may keep a tombstone up to a minute past its expiry.
 func testTombstoneExpires(w *world) {
 	s := w.begin()
-	w.apply(s, finishing(protocol.StatusCommitted))
+	w.apply(s, finishBatch(protocol.StatusCommitted))
 	later := w.begin()
 	later = w.apply(later, &storage.Batch{At: startMillis + retention - 1, Global: &later.Global})
-	w.twice(func() { require.Equal(w, protocol.StatusCommitted, w.load(s.XID).Outcome) })
+	w.beforeAndAfterReopen(func() { require.Equal(w, protocol.StatusCommitted, w.load(s.XID).Outcome) })
 	// Let the tombstone expire, then set the clock back. That must neither expire anything nor bring the tombstone
 	// back.
 	later = w.apply(later, &storage.Batch{At: startMillis + retention + 60_000, Global: &later.Global})
 	w.apply(later, &storage.Batch{At: startMillis, Global: &later.Global})
-	w.twice(func() {
+	w.beforeAndAfterReopen(func() {
 		gone := w.load(s.XID)
 		require.False(w, gone.Exists())
 		require.Zero(w, w.store.Stats().Tombstones)
@@ -185,7 +185,7 @@ func testTombstoneExpires(w *world) {
 func testCanceled(w *world) {
 	ctx, cancel := context.WithCancel(w.Context())
 	cancel()
-	b := w.begun()
+	b := w.beginBatch()
 	err := w.store.Apply(ctx, b)
 	require.ErrorIs(w, err, context.Canceled)
 	s := w.load(b.XID)
@@ -199,7 +199,7 @@ func testClosed(w *world) {
 	s := w.begin("t:1")
 	require.NoError(w, w.store.Close())
 	w.closed = true
-	require.ErrorIs(w, w.store.Apply(w.Context(), w.begun()), storage.ErrClosed)
+	require.ErrorIs(w, w.store.Apply(w.Context(), w.beginBatch()), storage.ErrClosed)
 	_, err := w.store.Load(w.Context(), s.XID)
 	require.ErrorIs(w, err, storage.ErrClosed)
 	require.ErrorIs(w, w.store.CheckLocks(w.Context(), "", nil), storage.ErrClosed)

@@ -45,14 +45,14 @@ type world struct {
 
 // run runs a scenario in virtual time. Only the alerts that the scenario expects may ever fire, and no alert may still
 // be firing at its end.
-func run(t *testing.T, story func(w *world)) {
+func run(t *testing.T, scenario func(w *world)) {
 	promtool := findPromtool(t)
 	w := &world{dsn: bubble.NewDatabase(t), recording: recording{series: map[string]map[int]string{}}}
 	synctest.Test(t, func(t *testing.T) {
 		w.T = t
 		w.server = bubble.NewServer(t)
 		w.pass(time.Minute)
-		story(w)
+		scenario(w)
 	})
 	if t.Failed() {
 		return

@@ -89,22 +89,22 @@ const (
 
 // insert builds an INSERT with as many rows as args has values for. With the mode overwrites, a conflict updates the
 // last column.
-func (s *shop) insert(how onConflict, table, columns string, args ...any) statement {
+func (s *shop) insert(mode onConflict, table, columns string, args ...any) statement {
 	names := strings.Split(columns, ", ")
 	row := "(?" + strings.Repeat(", ?", len(names)-1) + ")"
 	last := names[len(names)-1]
 	verb, clause := "INSERT", ""
 	switch {
-	case how == fails:
-	case s.is(postgres) && (how <= keeps || table == "order_tag"):
+	case mode == fails:
+	case s.is(postgres) && (mode <= keeps || table == "order_tag"):
 		clause = " ON CONFLICT DO NOTHING"
 	case s.is(postgres):
 		clause = " ON CONFLICT (id) DO UPDATE SET " + last + " = excluded." + last
-	case how == skips:
+	case mode == skips:
 		verb = "INSERT IGNORE"
-	case how == replaces:
+	case mode == replaces:
 		verb = "REPLACE"
-	case how == keeps || table == "order_tag":
+	case mode == keeps || table == "order_tag":
 		clause = " ON DUPLICATE KEY UPDATE " + names[0] + " = " + names[0]
 	default:
 		clause = " ON DUPLICATE KEY UPDATE " + last + " = VALUES(" + last + ")"

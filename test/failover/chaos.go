@@ -33,7 +33,7 @@ type chaos struct {
 	// Dir is the directory for logs. After a failure it also gets a copy of all data of the run.
 	Dir string
 	// Slow is the cgroup that throttles disk writes.
-	Slow slowness
+	Slow ioCgroup
 }
 
 // labVariable is the environment variable that passes the JSON-encoded chaos to the child process in the lab.
@@ -55,19 +55,19 @@ func (c chaos) run(ctx context.Context, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
-	c.Slow = newSlowness()
-	defer func() { err = errors.Join(err, c.Slow.end(context.WithoutCancel(ctx))) }()
+	c.Slow = newIOCgroup()
+	defer func() { err = errors.Join(err, c.Slow.remove(context.WithoutCancel(ctx))) }()
 	text, err := json.Marshal(c)
 	if err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, program)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // lets the child stop the processes that it started
-	cmd.WaitDelay = patience
+	cmd.WaitDelay = waitTimeout
 	cmd.Env = append(os.Environ(), labVariable+"="+string(text), "TMPDIR="+c.disks())
 	cmd.Stdout = out
 	cmd.Stderr = out
-	return child.IsolatedBy(c.lab(), cmd)
+	return child.IsolatedBy(c.labScript(), cmd)
 }
 
 // disks returns the directory that holds the data of all programs in the lab.
@@ -76,17 +76,17 @@ func (c chaos) disks() string { return filepath.Join(c.Dir, "disks") }
 // addressOf returns the IP address, in the lab, of the node with the given index.
 func addressOf(node int) string { return fmt.Sprint("192.0.2.", 11+node) }
 
-// customers is the IP address of everything in the lab that is not a node, such as the shops.
-const customers = "192.0.2.1"
+// clientAddress is the IP address of everything in the lab that is not a node, such as the shops.
+const clientAddress = "192.0.2.1"
 
-// lab returns a shell script that sets up the lab's networks and disks, and then executes its arguments.
-func (c chaos) lab() string {
+// labScript returns a shell script that sets up the lab's networks and disks, and then executes its arguments.
+func (c chaos) labScript() string {
 	var script strings.Builder
 	add := func(format string, args ...any) { fmt.Fprintf(&script, format+" || exit 125\n", args...) }
 	script.WriteString("PATH=$PATH:/usr/sbin:/sbin\nexport PATH\n")
 	add("mount --make-rprivate / && mount -t tmpfs tmpfs /run && mkdir /run/netns")
 	add("mkdir -p '%[1]s' && mount -t tmpfs -o mode=700 tmpfs '%[1]s'", c.disks())
-	add("ip link set lo up && ip link add hub type bridge && ip addr add %s/24 dev hub && ip link set hub up", customers)
+	add("ip link set lo up && ip link add hub type bridge && ip addr add %s/24 dev hub && ip link set hub up", clientAddress)
 	if c.Slow != "" {
 		add("echo $$ >'%s/cgroup.procs'", c.Slow)
 	}
@@ -121,8 +121,8 @@ func inLab(text string) (code int) {
 	}
 	fmt.Println("failed:", err)
 	if ctx.Err() == nil {
-		kept := os.CopyFS(filepath.Join(c.Dir, "kept"), os.DirFS(c.disks()))
-		fmt.Println("what the programs had is kept in", filepath.Join(c.Dir, "kept"), kept)
+		copyErr := os.CopyFS(filepath.Join(c.Dir, "kept"), os.DirFS(c.disks()))
+		fmt.Println("what the programs had is kept in", filepath.Join(c.Dir, "kept"), copyErr)
 	}
 	return 1
 }
@@ -139,16 +139,16 @@ func (c *chaos) decodeAndRun(ctx context.Context, text string) error {
 // check their accounts, and waits until all transactions have ended.
 func (c chaos) strikeAll(ctx context.Context) (err error) {
 	began := time.Now()
-	var telling sync.Mutex
+	var printMu sync.Mutex
 	say := func(format string, args ...any) {
-		telling.Lock()
-		defer telling.Unlock()
+		printMu.Lock()
+		defer printMu.Unlock()
 		fmt.Printf("%4.0f s  %s\n", time.Since(began).Seconds(), fmt.Sprintf(format, args...))
 	}
 	say("seed %d: %d strikes on %d nodes", c.Seed, c.Strikes, c.Nodes)
 
 	// Start the cluster.
-	f := &fleet{slow: c.Slow}
+	f := &fleet{cgroup: c.Slow}
 	for i := range c.Nodes {
 		n := f.add(names[i], addressOf(i)+":8091", c.Dir)
 		n.process.Command = []string{"ip", "netns", "exec", n.name}
@@ -162,7 +162,7 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	closing := make(chan struct{})
-	books := make([]bytes.Buffer, len(c.Modes))
+	outputs := make([]bytes.Buffer, len(c.Modes))
 	failures := make([]error, len(c.Modes))
 	var shops, opening sync.WaitGroup
 	for i, mode := range c.Modes {
@@ -172,7 +172,7 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 			defer opened() // unblocks opening.Wait if the shop fails to open
 			failures[i] = play.RunCrowd(ctx, play.Crowd{
 				Orders: maxOrders, Customers: 2, Pause: 50 * time.Millisecond, Mode: service.Mode(mode), Coordinators: f.addresses(), Until: closing, Opened: opened,
-				Programs: play.Programs{Go: []string{c.Program, "child", "shop"}}, Out: &books[i],
+				Programs: play.Programs{Go: []string{c.Program, "child", "shop"}}, Out: &outputs[i],
 			})
 			if failures[i] != nil {
 				cancel(fmt.Errorf("the shop in mode %s: %w", mode, failures[i]))
@@ -184,7 +184,7 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 	// Inject the faults.
 	for i, s := range planOf(c.Seed, c.Nodes, c.Strikes) {
 		say("%2d  %v", i+1, s)
-		err = f.suffer(ctx, s, c.disks())
+		err = f.runFault(ctx, s, c.disks())
 		if err != nil {
 			err = fmt.Errorf("strike %d (%v): %w", i+1, s, err)
 			cancel(err)
@@ -197,7 +197,7 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 	say("the cluster has peace; the shops close, and their transactions end")
 	shops.Wait()
 	for i, mode := range c.Modes {
-		fmt.Printf("\nthe shop in mode %s:%s", mode, lastAccount(books[i].String()))
+		fmt.Printf("\nthe shop in mode %s:%s", mode, finalSummary(outputs[i].String()))
 	}
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
@@ -208,10 +208,10 @@ func (c chaos) strikeAll(ctx context.Context) (err error) {
 // maxOrders is the most orders that one shop takes.
 const maxOrders = 100_000
 
-// lastAccount returns the final summary from a shop's output, or the whole output if it has no summary.
-func lastAccount(said string) string {
-	if i := strings.LastIndex(said, "\n\n  orders"); i >= 0 {
-		return said[i+1:]
+// finalSummary returns the final summary from a shop's output, or the whole output if it has no summary.
+func finalSummary(output string) string {
+	if i := strings.LastIndex(output, "\n\n  orders"); i >= 0 {
+		return output[i+1:]
 	}
-	return " " + said
+	return " " + output
 }

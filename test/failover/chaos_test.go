@@ -37,13 +37,13 @@ func TestChaos(t *testing.T) {
 
 // The same seed gives the same plan, and every kind of fault occurs once before any kind repeats.
 func TestPlansFollowFromTheSeed(t *testing.T) {
-	plan := planOf(7, 3, 2*int(kinds))
-	require.Equal(t, plan, planOf(7, 3, 2*int(kinds)))
-	require.NotEqual(t, plan, planOf(8, 3, 2*int(kinds)))
-	seen := map[kind]int{}
+	plan := planOf(7, 3, 2*int(kindCount))
+	require.Equal(t, plan, planOf(7, 3, 2*int(kindCount)))
+	require.NotEqual(t, plan, planOf(8, 3, 2*int(kindCount)))
+	seen := map[faultKind]int{}
 	for i, s := range plan {
 		require.NotEqual(t, s.node, s.other)
-		require.Equal(t, i/int(kinds), seen[s.kind], "strike %d: %v", i, s)
+		require.Equal(t, i/int(kindCount), seen[s.kind], "strike %d: %v", i, s)
 		seen[s.kind]++
 	}
 }

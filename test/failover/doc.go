@@ -1,6 +1,6 @@
 // Command failover repeatedly makes the nodes of a Qiao cluster fail while clients are running transactions.
 //
-// It starts real server processes and keeps them under load. Start reading at runIn in main.go, which selects one of
+// It starts real server processes and keeps them under load. Start reading at runSelectedMode in main.go, which selects one of
 // these modes:
 //
 //   - "make failover" kills the leader, and measures how long no transaction could begin.

@@ -14,10 +14,10 @@ import (
 // limit the downtime, which "make failover" measures.
 func TestLeadersAreKilled(t *testing.T) {
 	testenv.Integration(t)
-	o := options{kills: 2, how: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
+	o := options{kills: 2, method: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), serverFlags: testenv.Patient}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)
-	require.Len(t, r.away, 2)
+	require.Len(t, r.downtimes, 2)
 	for failure := range r.tally.failed {
 		require.NotContains(t, failure, "no node has been reachable")
 	}
@@ -31,7 +31,7 @@ var steadyLeader = slices.Concat(testenv.Patient, testenv.SteadyLeader)
 // All nodes are restarted under load, each as soon as the previous node is ready. No caller may see an error.
 func TestRollingRestart(t *testing.T) {
 	testenv.Integration(t)
-	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: steadyLeader}
+	o := options{kills: 3, method: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), serverFlags: steadyLeader}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	require.Empty(t, r.tally.failed)
@@ -39,7 +39,7 @@ func TestRollingRestart(t *testing.T) {
 	t.Log(r)
 }
 
-// load.check must detect a phase-two request that is missing, or that contradicts the acknowledged decision.
+// load.resultError must detect a phase-two request that is missing, or that contradicts the acknowledged decision.
 func TestCheckSeesWhatIsLost(t *testing.T) {
 	for _, test := range []struct {
 		want, got decision
@@ -47,14 +47,14 @@ func TestCheckSeesWhatIsLost(t *testing.T) {
 	}{
 		{committed, committed, ""},
 		{rolledBack, rolledBack, ""},
-		{open, rolledBack, "nothing was committed"},
-		{committed, open, "ordered 0"},
+		{unknownDecision, rolledBack, "nothing was committed"},
+		{committed, unknownDecision, "ordered 0"},
 		{committed, rolledBack, "ordered 2"},
 		{rolledBack, committed, "ordered 1"},
 	} {
-		l := &load{wanted: map[string]decision{"x": test.want, "other": committed}, ordered: map[string]decision{"x": test.got, "other": committed}}
-		if test.want == open {
-			delete(l.wanted, "other")
+		l := &load{acknowledged: map[string]decision{"x": test.want, "other": committed}, phaseTwo: map[string]decision{"x": test.got, "other": committed}}
+		if test.want == unknownDecision {
+			delete(l.acknowledged, "other")
 		}
 		_, err := l.check(t.Context())
 		if test.err == "" {
@@ -63,9 +63,9 @@ func TestCheckSeesWhatIsLost(t *testing.T) {
 		}
 		require.ErrorContains(t, err, test.err)
 	}
-	l := &load{wanted: map[string]decision{"x": committed}, ordered: make(map[string]decision)}
-	table{l}.order("x", rolledBack)
-	table{l}.order("x", committed)
+	l := &load{acknowledged: map[string]decision{"x": committed}, phaseTwo: make(map[string]decision)}
+	fakeResource{l}.recordPhaseTwo("x", rolledBack)
+	fakeResource{l}.recordPhaseTwo("x", committed)
 	_, err := l.check(t.Context())
 	require.ErrorContains(t, err, "to commit and to roll back")
 }

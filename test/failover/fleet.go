@@ -17,14 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// patience is the timeout of every wait in this program.
-const patience = 4 * time.Minute
+// waitTimeout is the timeout of every wait in this program.
+const waitTimeout = 4 * time.Minute
 
 // fleet manages the server processes of one cluster.
 type fleet struct {
-	nodes []*node
-	ports child.Ports
-	slow  slowness // throttles the nodes' disks; only set in a chaos run
+	nodes  []*node
+	ports  child.Ports
+	cgroup ioCgroup // throttles the nodes' disks; only set in a chaos run
 }
 
 type node struct {
@@ -32,9 +32,9 @@ type node struct {
 	process *child.Process
 }
 
-// standing is the part of a node's /cluster response that this program uses: the node's name, the leader's name, and
+// clusterStatus is the part of a node's /cluster response that this program uses: the node's name, the leader's name, and
 // how far the node has applied the log.
-type standing struct {
+type clusterStatus struct {
 	Node, Leader string
 	Applied      uint64
 }
@@ -98,8 +98,8 @@ func (f *fleet) stop() error {
 	return errors.Join(errs...)
 }
 
-// standing fetches the node's view of the cluster.
-func (n *node) standing(ctx context.Context) (s standing, err error) {
+// clusterStatus fetches the node's view of the cluster.
+func (n *node) clusterStatus(ctx context.Context) (s clusterStatus, err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.process.Address+"/cluster", nil)
@@ -117,22 +117,22 @@ func (n *node) standing(ctx context.Context) (s standing, err error) {
 
 // leader waits until some node reports that it is the leader, and returns that node.
 func (f *fleet) leader(ctx context.Context) (*node, error) {
-	var leads *node
+	var found *node
 	err := await(ctx, "no node leads", func() bool {
 		for _, n := range f.nodes {
-			if s, err := n.standing(ctx); err == nil && s.Leader == n.name {
-				leads = n
+			if s, err := n.clusterStatus(ctx); err == nil && s.Leader == n.name {
+				found = n
 			}
 		}
-		return leads != nil
+		return found != nil
 	})
-	return leads, err
+	return found, err
 }
 
-// lose takes the node out of service in the way that the -how flag names. It returns a function that brings the node
+// takeDown takes the node out of service in the way that the -how flag names. It returns a function that brings the node
 // back.
-func (n *node) lose(how string) (back func(context.Context) error, err error) {
-	switch how {
+func (n *node) takeDown(method string) (restore func(context.Context) error, err error) {
+	switch method {
 	case "kill":
 		return n.process.Start, n.process.Kill()
 	case "stop", "roll":
@@ -141,7 +141,7 @@ func (n *node) lose(how string) (back func(context.Context) error, err error) {
 		thaw := func(context.Context) error { return syscall.Kill(n.process.PID(), syscall.SIGCONT) }
 		return thaw, syscall.Kill(n.process.PID(), syscall.SIGSTOP)
 	default:
-		return nil, fmt.Errorf("-how %s: want kill, stop, freeze or roll", how)
+		return nil, fmt.Errorf("-how %s: want kill, stop, freeze or roll", method)
 	}
 }
 
@@ -150,7 +150,7 @@ func (f *fleet) catchUp(ctx context.Context, n *node) error {
 	var goal uint64
 	err := await(ctx, "no node leads", func() bool {
 		for _, other := range f.nodes {
-			if s, err := other.standing(ctx); err == nil && s.Leader == other.name {
+			if s, err := other.clusterStatus(ctx); err == nil && s.Leader == other.name {
 				goal = s.Applied
 			}
 		}
@@ -160,7 +160,7 @@ func (f *fleet) catchUp(ctx context.Context, n *node) error {
 		return err
 	}
 	return await(ctx, "node "+n.name+" does not catch up", func() bool {
-		s, err := n.standing(ctx)
+		s, err := n.clusterStatus(ctx)
 		return err == nil && s.Applied >= goal
 	})
 }
@@ -187,12 +187,12 @@ func (f *fleet) awaitEmpty(ctx context.Context) error {
 
 // await polls done until it returns true. If waitTimeout passes or ctx ends first, it returns an error that starts with
 // the text failure.
-func await(ctx context.Context, missing string, done func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func await(ctx context.Context, failure string, done func() bool) error {
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	for !done() {
 		if err := sleep.For(ctx, 20*time.Millisecond); err != nil {
-			return fmt.Errorf("%s: %w", missing, err)
+			return fmt.Errorf("%s: %w", failure, err)
 		}
 	}
 	return nil

@@ -22,14 +22,14 @@ func main() {
 	}
 	o := options{}
 	flag.IntVar(&o.kills, "kills", 10, "how often the leader is lost")
-	flag.StringVar(&o.how, "how", "kill", "how it is lost: `kill`, stop (SIGTERM), freeze (SIGSTOP, which leaves its connections open) "+
+	flag.StringVar(&o.method, "how", "kill", "how it is lost: `kill`, stop (SIGTERM), freeze (SIGSTOP, which leaves its connections open) "+
 		"roll, which stops one node after the other, each when the last is ready again, or chaos, which does all of that and cuts "+
 		"links, loses packets and fills disks, in networks of its own (needs root, iproute2 and nftables); "+
 		"members makes three nodes of one, and one of three, instead")
 	flag.IntVar(&o.callers, "callers", 64, "callers, each with one transaction at a time")
 	flag.DurationVar(&o.pause, "pause", 2*time.Second, "how long the callers work between two kills")
 	flag.StringVar(&o.program, "qiao", "", "the qiao `program`; empty builds it")
-	flag.StringVar(&o.from, "upgrade-from", "", "instead of losing leaders, replace the program of this `commit`, or this program, by the present one on one node after the other")
+	flag.StringVar(&o.upgradeFrom, "upgrade-from", "", "instead of losing leaders, replace the program of this `commit`, or this program, by the present one on one node after the other")
 	flag.Uint64Var(&o.chaos.Seed, "seed", uint64(time.Now().Unix()), "the plan of -how chaos; the same seed makes the same one")
 	flag.IntVar(&o.chaos.Nodes, "nodes", 3, "nodes of the cluster of -how chaos, up to 5")
 	modes := flag.String("modes", "at,xa,tcc,saga", "the modes in which the clients of -how chaos take part (xa starts a MariaDB server)")
@@ -37,7 +37,7 @@ func main() {
 	o.chaos.Modes = strings.Split(*modes, ",")
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	if err := runIn(ctx, o); err != nil {
+	if err := runSelectedMode(ctx, o); err != nil {
 		fmt.Fprintln(os.Stderr, "failover:", err)
 		stop()
 		os.Exit(1)
@@ -47,17 +47,17 @@ func main() {
 // options configures a run. The flags in main describe the fields.
 type options struct {
 	kills, callers int
-	how            string
+	method         string
 	pause          time.Duration
 	program        string
-	from           string
+	upgradeFrom    string
 	chaos          chaos
-	settings       []string // additional flags for the servers
+	serverFlags    []string // additional flags for the servers
 }
 
-// runIn runs the mode that o selects, in a new temporary directory. It removes the directory after a successful run,
+// runSelectedMode runs the mode that o selects, in a new temporary directory. It removes the directory after a successful run,
 // and keeps it after a failure.
-func runIn(ctx context.Context, o options) error {
+func runSelectedMode(ctx context.Context, o options) error {
 	dir, err := os.MkdirTemp("", "failover-")
 	if err != nil {
 		return err
@@ -69,13 +69,13 @@ func runIn(ctx context.Context, o options) error {
 		}
 	}
 	say := func(format string, args ...any) { fmt.Printf(format+"\n", args...) }
-	if o.from != "" {
+	if o.upgradeFrom != "" {
 		if err := upgradeAll(ctx, o, dir, say); err != nil {
 			return fmt.Errorf("%w; the logs are in %s", err, dir)
 		}
 		return os.RemoveAll(dir)
 	}
-	if o.how == "chaos" {
+	if o.method == "chaos" {
 		o.chaos.Program = o.program
 		o.chaos.Dir = dir
 		o.chaos.Strikes = o.kills
@@ -89,7 +89,7 @@ func runIn(ctx context.Context, o options) error {
 		}
 		return os.RemoveAll(dir)
 	}
-	if o.how == "members" {
+	if o.method == "members" {
 		tally, err := changeMembers(ctx, o, dir, say)
 		if err != nil {
 			return fmt.Errorf("%w; the logs are in %s", err, dir)
@@ -109,34 +109,34 @@ func runIn(ctx context.Context, o options) error {
 type report struct {
 	callers int
 	// downtimes holds the downtime for each kill: the time until a begin that was requested after the kill succeeded.
-	away []time.Duration
+	downtimes []time.Duration
 	// stopTimes holds, for each kill, how long it took to stop the process.
-	ended []time.Duration
-	tally tallied
+	stopTimes []time.Duration
+	tally     outcomeCounts
 }
 
 func (r *report) median() time.Duration {
-	sorted := slices.Sorted(slices.Values(r.away))
+	sorted := slices.Sorted(slices.Values(r.downtimes))
 	return sorted[len(sorted)/2]
 }
 
 func (r *report) String() string {
 	return fmt.Sprintf("%d kills under %d callers: back after %v in the median, %v at most; a process ended within %v\n%v",
-		len(r.away), r.callers, r.median().Round(time.Millisecond), slices.Max(r.away).Round(time.Millisecond),
-		slices.Max(r.ended).Round(time.Millisecond), r.tally)
+		len(r.downtimes), r.callers, r.median().Round(time.Millisecond), slices.Max(r.downtimes).Round(time.Millisecond),
+		slices.Max(r.stopTimes).Round(time.Millisecond), r.tally)
 }
 
 // run starts a cluster under load, takes a node down o.kills times, and measures each downtime. At the end it checks
 // the outcomes of all transactions.
 func run(ctx context.Context, o options, dir string, say func(string, ...any)) (r *report, err error) {
-	f, err := startFleet(ctx, o.program, dir, o.settings...)
+	f, err := startFleet(ctx, o.program, dir, o.serverFlags...)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.stop()) }()
-	timeout := lost
-	if o.how == "roll" {
-		timeout = unhurried
+	timeout := shortTxTimeout
+	if o.method == "roll" {
+		timeout = longTxTimeout
 	}
 	l, err := startLoad(ctx, f.addresses(), o.callers, timeout)
 	if err != nil {
@@ -151,14 +151,14 @@ func run(ctx context.Context, o options, dir string, say func(string, ...any)) (
 		if err := sleep.For(ctx, o.pause); err != nil {
 			return nil, err
 		}
-		if err := r.loseOne(ctx, o, f, l, say); err != nil {
+		if err := r.takeOneDown(ctx, o, f, l, say); err != nil {
 			return nil, err
 		}
 	}
 	if err := sleep.For(ctx, o.pause); err != nil {
 		return nil, err
 	}
-	l.end()
+	l.stopCallers()
 	if err := f.awaitEmpty(ctx); err != nil {
 		return nil, err
 	}
@@ -166,38 +166,38 @@ func run(ctx context.Context, o options, dir string, say func(string, ...any)) (
 	return r, err
 }
 
-// loseOne takes one node down, records the downtime, and brings the node back. The node is the leader, or with "-how
+// takeOneDown takes one node down, records the downtime, and brings the node back. The node is the leader, or with "-how
 // roll" the next node in turn.
-func (r *report) loseOne(ctx context.Context, o options, f *fleet, l *load, say func(string, ...any)) error {
-	lost, err := f.leader(ctx)
+func (r *report) takeOneDown(ctx context.Context, o options, f *fleet, l *load, say func(string, ...any)) error {
+	victim, err := f.leader(ctx)
 	if err != nil {
 		return err
 	}
-	if o.how == "roll" {
-		lost = f.nodes[len(r.away)%len(f.nodes)]
+	if o.method == "roll" {
+		victim = f.nodes[len(r.downtimes)%len(f.nodes)]
 	}
-	killed := time.Now()
-	back, err := lost.lose(o.how)
+	killedAt := time.Now()
+	restore, err := victim.takeDown(o.method)
 	if err != nil {
 		return err
 	}
-	r.ended = append(r.ended, time.Since(killed))
-	begun, err := l.begunAfter(ctx, killed)
+	r.stopTimes = append(r.stopTimes, time.Since(killedAt))
+	begun, err := l.begunAfter(ctx, killedAt)
 	if err != nil {
 		return err
 	}
-	r.away = append(r.away, begun.Sub(killed))
+	r.downtimes = append(r.downtimes, begun.Sub(killedAt))
 	next, err := f.leader(ctx)
 	if err != nil {
 		return err
 	}
-	say("%s %d: %s is lost, a transaction was begun %v later, %s leads", o.how, len(r.away), lost.name,
-		begun.Sub(killed).Round(time.Millisecond), next.name)
-	if err := back(ctx); err != nil {
+	say("%s %d: %s is lost, a transaction was begun %v later, %s leads", o.method, len(r.downtimes), victim.name,
+		begun.Sub(killedAt).Round(time.Millisecond), next.name)
+	if err := restore(ctx); err != nil {
 		return err
 	}
-	if o.how == "roll" {
-		return await(ctx, "node "+lost.name+" is not ready", func() bool { return lost.ready(ctx) })
+	if o.method == "roll" {
+		return await(ctx, "node "+victim.name+" is not ready", func() bool { return victim.ready(ctx) })
 	}
-	return f.catchUp(ctx, lost)
+	return f.catchUp(ctx, victim)
 }

@@ -15,13 +15,13 @@ import (
 
 // changeMembers grows a cluster from one node to three and shrinks it to one again, under load. It uses the same
 // commands as an operator. No request may fail.
-func changeMembers(ctx context.Context, o options, dir string, say func(string, ...any)) (t tallied, err error) {
-	f, err := startFirst(ctx, o.program, dir, o.settings)
+func changeMembers(ctx context.Context, o options, dir string, say func(string, ...any)) (t outcomeCounts, err error) {
+	f, err := startFirst(ctx, o.program, dir, o.serverFlags)
 	if err != nil {
 		return t, err
 	}
 	defer func() { err = errors.Join(err, f.stop()) }()
-	l, err := startLoad(ctx, f.addresses(), o.callers, unhurried)
+	l, err := startLoad(ctx, f.addresses(), o.callers, longTxTimeout)
 	if err != nil {
 		return t, err
 	}
@@ -48,7 +48,7 @@ func changeMembers(ctx context.Context, o options, dir string, say func(string, 
 		{"b leads", func() error { return c.cluster(ctx, "transfer", b.name) }},
 		{"the leader leaves", leave(b, b)}, {"a leaves", leave(a, c)},
 	} {
-		if err := l.goOn(ctx); err != nil {
+		if err := l.awaitProgress(ctx); err != nil {
 			return t, err
 		}
 		if err := step.do(); err != nil {
@@ -56,10 +56,10 @@ func changeMembers(ctx context.Context, o options, dir string, say func(string, 
 		}
 		say("%s", step.name)
 	}
-	if err := l.goOn(ctx); err != nil {
+	if err := l.awaitProgress(ctx); err != nil {
 		return t, err
 	}
-	l.end()
+	l.stopCallers()
 	if err := (&fleet{nodes: []*node{c}}).awaitEmpty(ctx); err != nil {
 		return t, err
 	}

@@ -12,7 +12,7 @@ import (
 // error.
 func TestMembersChangeUnderLoad(t *testing.T) {
 	testenv.Integration(t)
-	tally, err := changeMembers(t.Context(), options{callers: 4, program: testenv.QiaoProgram(t), settings: steadyLeader}, t.TempDir(), t.Logf)
+	tally, err := changeMembers(t.Context(), options{callers: 4, program: testenv.QiaoProgram(t), serverFlags: steadyLeader}, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	t.Log(tally)
 }

@@ -23,7 +23,7 @@ func TestNodesOnOneStoreComeAndGo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			args := append(store(t), "--retry-after", "100ms", "--retry-max", "1s")
 			nodes := []*testenv.Coordinator{testenv.Qiao(t, args...), testenv.Qiao(t, args...), testenv.Qiao(t, args...)}
-			l, err := startLoad(t.Context(), []string{nodes[0].Address(), nodes[1].Address(), nodes[2].Address()}, 16, unhurried)
+			l, err := startLoad(t.Context(), []string{nodes[0].Address(), nodes[1].Address(), nodes[2].Address()}, 16, longTxTimeout)
 			require.NoError(t, err)
 			t.Cleanup(func() { assert.NoError(t, l.stop()) })
 			goesOn := func() { // waits until all callers are in the middle of a transaction
@@ -41,13 +41,13 @@ func TestNodesOnOneStoreComeAndGo(t *testing.T) {
 			nodes[0].Restart()
 			nodes[1].Restart()
 			goesOn()
-			l.end()
+			l.stopCallers()
 			require.Empty(t, l.failed)
 			require.EventuallyWithT(t, func(c *assert.CollectT) {
 				tally, err := l.check(t.Context())
 				require.NoError(c, err)
 				t.Log(tally)
-			}, patience, 20*time.Millisecond)
+			}, waitTimeout, 20*time.Millisecond)
 		})
 	}
 }

@@ -15,10 +15,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
-// upgradeAll tests an upgrade under load from the version o.from to the current binary. It first upgrades a cluster,
+// upgradeAll tests an upgrade under load from the version o.upgradeFrom to the current binary. It first upgrades a cluster,
 // one node at a time, and then a standalone server. No request may fail.
 func upgradeAll(ctx context.Context, o options, dir string, say func(string, ...any)) error {
-	old, err := buildCommit(ctx, o.from, dir)
+	old, err := buildCommit(ctx, o.upgradeFrom, dir)
 	if err != nil {
 		return err
 	}
@@ -29,9 +29,9 @@ func upgradeAll(ctx context.Context, o options, dir string, say func(string, ...
 		began := time.Now()
 		tally, err := upgrade(ctx, o, old, filepath.Join(dir, deployment.name), deployment.start, say)
 		if err != nil {
-			return fmt.Errorf("upgrade %s from %s: %w", deployment.name, o.from, err)
+			return fmt.Errorf("upgrade %s from %s: %w", deployment.name, o.upgradeFrom, err)
 		}
-		say("%s was upgraded from %s under %d callers in %v: %v", deployment.name, o.from, o.callers, time.Since(began).Round(time.Second), tally)
+		say("%s was upgraded from %s under %d callers in %v: %v", deployment.name, o.upgradeFrom, o.callers, time.Since(began).Round(time.Second), tally)
 	}
 	return nil
 }
@@ -74,7 +74,7 @@ func startAlone(ctx context.Context, program, dir string, flags ...string) (*fle
 
 // upgrade starts a deployment with the binary old, and restarts each node in turn with o.program while callers are
 // running.
-func upgrade(ctx context.Context, o options, old, dir string, start func(ctx context.Context, program, dir string, flags ...string) (*fleet, error), say func(string, ...any)) (t tallied, err error) {
+func upgrade(ctx context.Context, o options, old, dir string, start func(ctx context.Context, program, dir string, flags ...string) (*fleet, error), say func(string, ...any)) (t outcomeCounts, err error) {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return t, err
 	}
@@ -83,16 +83,16 @@ func upgrade(ctx context.Context, o options, old, dir string, start func(ctx con
 		return t, err
 	}
 	defer func() { err = errors.Join(err, f.stop()) }()
-	l, err := startLoad(ctx, f.addresses(), o.callers, unhurried)
+	l, err := startLoad(ctx, f.addresses(), o.callers, longTxTimeout)
 	if err != nil {
 		return t, err
 	}
 	defer func() { err = errors.Join(err, l.stop()) }()
-	if err := l.goOn(ctx); err != nil {
+	if err := l.awaitProgress(ctx); err != nil {
 		return t, err
 	}
 	for _, n := range f.nodes {
-		l.pause() // resets the measurement
+		l.takeLongestGap() // resets the measurement
 		if err := n.process.Stop(); err != nil {
 			return t, err
 		}
@@ -103,12 +103,12 @@ func upgrade(ctx context.Context, o options, old, dir string, start func(ctx con
 		if err := await(ctx, "node "+n.name+" is not ready", func() bool { return n.ready(ctx) }); err != nil {
 			return t, err
 		}
-		if err := l.goOn(ctx); err != nil {
+		if err := l.awaitProgress(ctx); err != nil {
 			return t, err
 		}
-		say("node %s has the new program; the longest time in which no transaction was begun is %v", n.name, l.pause().Round(time.Millisecond))
+		say("node %s has the new program; the longest time in which no transaction was begun is %v", n.name, l.takeLongestGap().Round(time.Millisecond))
 	}
-	l.end()
+	l.stopCallers()
 	if err := f.awaitEmpty(ctx); err != nil {
 		return t, err
 	}
@@ -119,8 +119,8 @@ func upgrade(ctx context.Context, o options, old, dir string, start func(ctx con
 	return t, err
 }
 
-// goOn waits until at least 200 more transactions have begun, so that all callers are busy with a transaction.
-func (l *load) goOn(ctx context.Context) error {
+// awaitProgress waits until at least 200 more transactions have begun, so that all callers are busy with a transaction.
+func (l *load) awaitProgress(ctx context.Context) error {
 	for range 200 {
 		if _, err := l.begunAfter(ctx, time.Now()); err != nil {
 			return err

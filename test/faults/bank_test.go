@@ -143,12 +143,12 @@ func (b *bank) newOrder(mode string, commit bool, timeout time.Duration) order {
 
 // place sends the order to the transaction manager, and returns the outcome. If the transaction manager dies meanwhile,
 // the outcome is unknown.
-func (b *bank) place(o order) told {
+func (b *bank) place(o order) transferResult {
 	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
 	defer cancel()
-	answer, err := ask[told](ctx, b.web, "http://"+b.tm.address+"/transfer", o)
+	answer, err := postJSON[transferResult](ctx, b.web, "http://"+b.tm.address+"/transfer", o)
 	if err != nil {
-		return told{Outcome: unknown, Error: "the transaction manager: " + err.Error()}
+		return transferResult{Outcome: unknown, Error: "the transaction manager: " + err.Error()}
 	}
 	switch answer.Outcome {
 	case committed, rolledBack:
@@ -172,7 +172,7 @@ func (b *bank) status(x string) string {
 	b.t.Helper()
 	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
 	defer cancel()
-	status, err := ask[string](ctx, b.web, "http://"+b.tm.address+"/status", x)
+	status, err := postJSON[string](ctx, b.web, "http://"+b.tm.address+"/status", x)
 	require.NoError(b.t, err)
 	return status
 }

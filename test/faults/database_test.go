@@ -22,7 +22,7 @@ type strike struct {
 	nth    int
 	want   string
 	// redundant is true if another strike exercises the same code. The short form of the test then skips this strike.
-	twin bool
+	redundant bool
 }
 
 // These are the database servers on which XA is tested.
@@ -87,7 +87,7 @@ func strikesUnderXA(server string, side func(*bank) *process) []strike {
 
 func strikeAll(t *testing.T, b *bank, server *testenv.Server, strikes []strike) {
 	for _, test := range strikes {
-		if test.twin && !*long {
+		if test.redundant && !*long {
 			continue
 		}
 		ok := t.Run(test.name, func(t *testing.T) {

@@ -39,7 +39,7 @@ func openStock(ctx context.Context, c *client.Client, dsn string) (*sql.DB, erro
 // newShop serves orders that debit the stock and then hang.
 func newShop(life context.Context, c *client.Client, dsn string) (http.Handler, error) {
 	db, err := openStock(life, c, dsn)
-	return answering(func(context.Context, struct{}) (string, error) {
+	return jsonHandler(func(context.Context, struct{}) (string, error) {
 		debited := make(chan string)
 		failed := make(chan error, 1)
 		go func() {
@@ -71,7 +71,7 @@ func connectShop(t *testing.T, addresses ...string) *client.Client {
 // testGone kills or stops a process whose transaction holds the lock on a counter. Meanwhile, another process of the
 // same application keeps retrying a credit. before, if not nil, causes a disruption that the transaction must survive
 // first.
-func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
+func testGone(t *testing.T, address string, signal syscall.Signal, before func()) {
 	ctx, dsn := t.Context(), testenv.MariaDB(t)
 	plain, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
@@ -88,7 +88,7 @@ func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
 
 	p := child(t, t.TempDir(), roleShop, roleConfig{Name: roleShop, Coordinator: address, DSN: dsn})
 	p.start()
-	x, err := ask[string](ctx, &http.Client{Transport: oneShot()}, "http://"+p.address, struct{}{})
+	x, err := postJSON[string](ctx, &http.Client{Transport: oneShot()}, "http://"+p.address, struct{}{})
 	require.NoError(t, err)
 	if before != nil {
 		before()
@@ -98,7 +98,7 @@ func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
 	require.NoError(t, err)
 	require.Equal(t, protocol.StatusBegin, status)
 
-	p.signal(how)
+	p.signal(signal)
 	lost := time.Now()
 	soon, cancel := context.WithTimeout(ctx, 14*time.Second) // shorter than any other timeout of the server
 	defer cancel()

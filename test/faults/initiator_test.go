@@ -46,7 +46,7 @@ const (
 )
 
 // transferResult is the outcome of a transfer, as reported to its caller.
-type told struct {
+type transferResult struct {
 	XID     string
 	Outcome string
 	Error   string
@@ -65,19 +65,19 @@ type initiator struct {
 func newInitiator(m *tm.Manager, steps *failpoints) http.Handler {
 	i := &initiator{tm: m, web: &http.Client{Transport: &qiaohttp.Transport{Base: oneShot()}}, steps: steps}
 	mux := http.NewServeMux()
-	mux.Handle("POST /transfer", answering(i.transfer))
-	mux.Handle("POST /status", answering(i.status))
+	mux.Handle("POST /transfer", jsonHandler(i.transfer))
+	mux.Handle("POST /status", jsonHandler(i.status))
 	return mux
 }
 
-func (i *initiator) transfer(ctx context.Context, o order) (told, error) {
-	var t told
+func (i *initiator) transfer(ctx context.Context, o order) (transferResult, error) {
+	var t transferResult
 	began := time.Now()
 	err := i.tm.Run(ctx, tm.Options{Name: "transfer", Timeout: o.Timeout}, func(ctx context.Context) error {
 		t.XID = xid.FromContext(ctx)
 		i.steps.reach(afterBegin)
 		for n, l := range o.Legs {
-			if _, err := ask[struct{}](ctx, i.web, l.URL+"/move", l.Move); err != nil {
+			if _, err := postJSON[struct{}](ctx, i.web, l.URL+"/move", l.Move); err != nil {
 				return err
 			}
 			i.steps.reach([]string{afterFirstBranch, afterSecondBranch}[n])

@@ -35,7 +35,7 @@ type kill struct {
 	// undecided is true if the victim dies before the decision, so that the intended decision does not matter.
 	undecided bool
 	// modeSpecific is true if each mode recovers from this kill in a different way.
-	ofMode bool
+	modeSpecific bool
 	// victim is the process that dies and is started again.
 	victim func(*bank) *process
 	// arm arranges for die to be called at the step.
@@ -73,16 +73,16 @@ func attempts() (all []attempt) {
 
 // representatives keeps one attempt from each class of attempts that need the same recovery. The choice rotates through
 // the modes, sides and decisions.
-func sharpest(all []attempt) (kept []attempt) {
+func representatives(all []attempt) (kept []attempt) {
 	alike := map[string][]attempt{}
 	var kinds []string
 	for _, a := range all {
 		kind := a.moment
-		if a.ofMode {
+		if a.modeSpecific {
 			kind += " under " + a.mode
 		}
 		if !a.undecided {
-			kind += " to be " + asked(a.commit)
+			kind += " to be " + requestedOutcome(a.commit)
 		}
 		if alike[kind] == nil {
 			kinds = append(kinds, kind)
@@ -99,7 +99,7 @@ func sharpest(all []attempt) (kept []attempt) {
 // bank. The long form covers every mode with both decisions.
 func TestKillAtEveryStep(t *testing.T) {
 	testenv.Integration(t)
-	all := sharpest(attempts())
+	all := representatives(attempts())
 	times := 1
 	if *long {
 		all, times = attempts(), *rounds
@@ -113,7 +113,7 @@ func TestKillAtEveryStep(t *testing.T) {
 					if a.mode != mode {
 						continue
 					}
-					name := a.name + ", to be " + asked(a.commit)
+					name := a.name + ", to be " + requestedOutcome(a.commit)
 					if round > 0 {
 						name += fmt.Sprintf(" again %d", round)
 					}
@@ -145,7 +145,7 @@ func (b *bank) survive(t *testing.T, k attempt) {
 	answer := <-answered
 	b.settle(t)
 
-	want := cmp.Or(k.want, asked(k.commit))
+	want := cmp.Or(k.want, requestedOutcome(k.commit))
 	status := b.status(cmp.Or(answer.XID, b.relay.LastBegun()))
 	// On a slow machine, the transfer may exceed its timeout. Either the coordinator or the client may notice that
 	// first.
@@ -168,11 +168,11 @@ func (b *bank) survive(t *testing.T, k attempt) {
 
 // placeUntil begins the transfer during which the victim dies. On a busy machine, the transaction may time out before
 // it reaches the step. placeUntil then tries a new transfer with twice the timeout.
-func (b *bank) placeUntil(t *testing.T, k *attempt, died <-chan struct{}) (order, <-chan told) {
+func (b *bank) placeUntil(t *testing.T, k *attempt, died <-chan struct{}) (order, <-chan transferResult) {
 	t.Helper()
 	for ; ; k.timeout *= 2 {
 		o := b.newOrder(k.mode, k.commit, k.timeout)
-		answered := make(chan told, 1)
+		answered := make(chan transferResult, 1)
 		go func() { answered <- b.place(o) }()
 		select {
 		case <-died:
@@ -207,7 +207,7 @@ func (b *bank) disarm() bool {
 }
 
 // requestedOutcome returns the outcome that the caller requests.
-func asked(commit bool) string {
+func requestedOutcome(commit bool) string {
 	if commit {
 		return committed
 	}
@@ -215,7 +215,7 @@ func asked(commit bool) string {
 }
 
 // verify checks that the transfer has the outcome want, in the databases and at the coordinator.
-func (b *bank) verify(t *testing.T, o order, answer told, want string) {
+func (b *bank) verify(t *testing.T, o order, answer transferResult, want string) {
 	t.Helper()
 	x := cmp.Or(answer.XID, b.relay.LastBegun())
 	require.Contains(t, statuses[want], b.status(x), "the transfer: %+v", answer)
@@ -289,7 +289,7 @@ var moments = map[string]string{
 func killsOfRM(name string, victim func(*bank) *process, mode string, commit bool) []kill {
 	at := func(step string, nth int, want string) kill {
 		return kill{
-			name: name + " " + step, moment: moments[step], undecided: want == rolledBack, ofMode: step != beforeRegister, victim: victim, timeout: ample, want: want,
+			name: name + " " + step, moment: moments[step], undecided: want == rolledBack, modeSpecific: step != beforeRegister, victim: victim, timeout: ample, want: want,
 			arm: func(b *bank, die func()) { b.arm(victim(b), step, nth, die) },
 		}
 	}

@@ -92,7 +92,7 @@ func newParticipant(ctx context.Context, c rm.Coordinator, cfg roleConfig, steps
 		p.xa.SetMaxOpenConns(16)
 	}
 	if cfg.Driver == "pgx" { // XA only, because the other modes' statements are written for MySQL and SQLite
-		return qiaohttp.Middleware(answering(p.move), qiaohttp.Config{}), nil
+		return qiaohttp.Middleware(jsonHandler(p.move), qiaohttp.Config{}), nil
 	}
 	plain := sql.OpenDB(inner)
 	plain.SetMaxOpenConns(16)
@@ -108,7 +108,7 @@ func newParticipant(ctx context.Context, c rm.Coordinator, cfg roleConfig, steps
 	if err != nil {
 		return nil, err
 	}
-	return qiaohttp.Middleware(answering(p.move), qiaohttp.Config{}), nil
+	return qiaohttp.Middleware(jsonHandler(p.move), qiaohttp.Config{}), nil
 }
 
 func (p *participant) move(ctx context.Context, m move) (struct{}, error) {

@@ -202,7 +202,7 @@ func (b *bank) arm(p *process, step string, nth int, action func()) {
 	b.mu.Unlock()
 	ctx, cancel := context.WithTimeout(b.t.Context(), patience)
 	defer cancel()
-	_, err := ask[struct{}](ctx, b.web, "http://"+p.address+"/arm", arming{step, nth})
+	_, err := postJSON[struct{}](ctx, b.web, "http://"+p.address+"/arm", arming{step, nth})
 	require.NoError(b.t, err)
 }
 

@@ -32,7 +32,7 @@ func TestKillWhileAWriterQueues(t *testing.T) {
 		{"nobody", nil, committed},
 	} {
 		for _, commit := range []bool{true, false} {
-			if !t.Run(test.name+", the holder to be "+asked(commit), func(t *testing.T) { b.contend(t, commit, test.victim, test.want) }) {
+			if !t.Run(test.name+", the holder to be "+requestedOutcome(commit), func(t *testing.T) { b.contend(t, commit, test.victim, test.want) }) {
 				return // the later cases would fail for the same reason
 			}
 		}
@@ -48,8 +48,8 @@ func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) 
 	decides := make(chan struct{})
 	decide := sync.OnceFunc(func() { close(decides) })
 	defer decide()
-	placeUntil := func(o order, step <-chan struct{}) <-chan told {
-		answered := make(chan told, 1)
+	placeUntil := func(o order, step <-chan struct{}) <-chan transferResult {
+		answered := make(chan transferResult, 1)
 		go func() { answered <- b.place(o) }()
 		select {
 		case <-step:
@@ -75,7 +75,7 @@ func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) 
 	decide()
 	first, second := <-holderEnds, <-waiterEnds
 	b.settle(t)
-	b.verify(t, holder, first, asked(commit))
+	b.verify(t, holder, first, requestedOutcome(commit))
 	// The audit has already compared the databases with the second outcome. Its status cannot be checked, because the
 	// coordinator may have lost the begin.
 	require.NotEqual(t, unknown, second.Outcome, second.Error)

@@ -75,7 +75,7 @@ func playRole(ctx context.Context, role string) error {
 	}
 	mux := http.NewServeMux()
 	mux.Handle("/", routes)
-	mux.Handle("POST /arm", answering(steps.arm))
+	mux.Handle("POST /arm", jsonHandler(steps.arm))
 	mux.HandleFunc("GET /health", func(http.ResponseWriter, *http.Request) {})
 	server := &http.Server{Addr: cfg.Listen, Handler: mux, ReadHeaderTimeout: patience}
 	return server.ListenAndServe()
@@ -126,7 +126,7 @@ func (f *failpoints) reach(step string) {
 
 // jsonHandler turns a function into an HTTP handler with a JSON request and reply. An error becomes status 500, with
 // the error's text as the body.
-func answering[Q, A any](do func(context.Context, Q) (A, error)) http.Handler {
+func jsonHandler[Q, A any](do func(context.Context, Q) (A, error)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var question Q
 		if err := json.NewDecoder(r.Body).Decode(&question); err != nil {
@@ -143,7 +143,7 @@ func answering[Q, A any](do func(context.Context, Q) (A, error)) http.Handler {
 }
 
 // postJSON calls a handler that jsonHandler has made, and decodes its reply.
-func ask[A any](ctx context.Context, web *http.Client, url string, question any) (answer A, err error) {
+func postJSON[A any](ctx context.Context, web *http.Client, url string, question any) (answer A, err error) {
 	body, err := json.Marshal(question)
 	if err != nil {
 		return answer, err

@@ -16,38 +16,38 @@ import (
 //   - A locked read returns only data that was committed before the read returned.
 //   - Transactions whose reads are all of kind [KeptRead] are strictly serializable.
 func Check(h History) []Anomaly {
-	c := &checker{history: h, writers: map[int64]writer{}}
+	c := &checker{history: h, writers: map[int64]stepRef{}}
 	if !c.index() {
-		return c.found
+		return c.anomalies
 	}
-	c.decide()
-	c.lists()
-	c.balances()
-	c.directions()
-	c.reads()
-	c.found = append(c.found, c.order.circles(h.Transactions)...)
-	return c.found
+	c.checkOutcomes()
+	c.checkLists()
+	c.checkBalances()
+	c.checkOppositePayments()
+	c.checkReads()
+	c.anomalies = append(c.anomalies, c.order.cycles(h.Transactions)...)
+	return c.anomalies
 }
 
-// writer identifies a step by its indexes in History.Transactions and Transaction.Steps. It usually refers to an
+// stepRef identifies a step by its indexes in History.Transactions and Transaction.Steps. It usually refers to an
 // append, but is also used for reads and payments.
-type writer struct{ transaction, step int }
+type stepRef struct{ transaction, step int }
 
 // checker holds the state of one call of Check.
 type checker struct {
 	history History
 	// writers maps each number to the step that appended it.
-	writers map[int64]writer
+	writers map[int64]stepRef
 	// committed records whether each transaction took effect, by index.
 	committed []bool
 	// positions maps each number in a final list to its index in that list.
 	positions map[int64]int
-	order     order
-	found     []Anomaly
+	order     orderGraph
+	anomalies []Anomaly
 }
 
 func (c *checker) report(name, text string, args ...any) {
-	c.found = append(c.found, Anomaly{name, fmt.Sprintf(text, args...)})
+	c.anomalies = append(c.anomalies, Anomaly{name, fmt.Sprintf(text, args...)})
 }
 
 func (c *checker) transaction(i int) *Transaction { return &c.history.Transactions[i] }
@@ -63,7 +63,7 @@ func (c *checker) index() bool {
 			if other, twice := c.writers[s.Number]; twice {
 				c.report(WrongHistory, "transactions %d and %d both append %d", c.transaction(other.transaction).ID, t.ID, s.Number)
 			}
-			c.writers[s.Number] = writer{i, j}
+			c.writers[s.Number] = stepRef{i, j}
 		}
 	}
 	c.positions = map[int64]int{}
@@ -80,18 +80,18 @@ func (c *checker) index() bool {
 			c.positions[number] = at
 		}
 	}
-	return len(c.found) == 0
+	return len(c.anomalies) == 0
 }
 
-func (c *checker) step(w writer) *Step { return &c.transaction(w.transaction).Steps[w.step] }
+func (c *checker) step(w stepRef) *Step { return &c.transaction(w.transaction).Steps[w.step] }
 
 // checkOutcomes determines which transactions took effect. It reports each transaction whose appends contradict the
 // outcome that its client received. If the client received no outcome, the final lists show whether the transaction
 // committed.
-func (c *checker) decide() {
+func (c *checker) checkOutcomes() {
 	c.committed = make([]bool, len(c.history.Transactions))
 	for i, t := range c.history.Transactions {
-		var there, missing []int64
+		var present, missing []int64
 		pays := false
 		for _, s := range t.Steps {
 			pays = pays || s.Kind == Pay
@@ -99,7 +99,7 @@ func (c *checker) decide() {
 				continue
 			}
 			if _, ok := c.positions[s.Number]; ok {
-				there = append(there, s.Number)
+				present = append(present, s.Number)
 			} else {
 				missing = append(missing, s.Number)
 			}
@@ -107,21 +107,21 @@ func (c *checker) decide() {
 		switch {
 		case t.Outcome == Committed && len(missing) > 0:
 			c.report(LostAppend, "transaction %d was committed, and %v of it are missing", t.ID, missing)
-		case t.Outcome == RolledBack && len(there) > 0:
-			c.report(Survivor, "transaction %d was rolled back, and %v of it are still there", t.ID, there)
-		case len(there) > 0 && len(missing) > 0:
-			c.report(HalfApplied, "%v of transaction %d are there, %v are missing", there, t.ID, missing)
-		case t.Outcome == Unknown && pays && len(there)+len(missing) == 0:
+		case t.Outcome == RolledBack && len(present) > 0:
+			c.report(Survivor, "transaction %d was rolled back, and %v of it are still there", t.ID, present)
+		case len(present) > 0 && len(missing) > 0:
+			c.report(HalfApplied, "%v of transaction %d are there, %v are missing", present, t.ID, missing)
+		case t.Outcome == Unknown && pays && len(present)+len(missing) == 0:
 			c.report(WrongHistory, "whether transaction %d paid cannot be told: it appends nothing", t.ID)
 		}
-		c.committed[i] = t.Outcome == Committed || len(there) > 0
+		c.committed[i] = t.Outcome == Committed || len(present) > 0
 	}
-	c.order = newOrder(c.history.Transactions, c.committed)
+	c.order = newOrderGraph(c.history.Transactions, c.committed)
 }
 
-// lists adds the write-write dependencies to the order graph. Of two adjacent numbers in a final list, the writer of
+// checkLists adds the write-write dependencies to the order graph. Of two adjacent numbers in a final list, the writer of
 // the first must have been decided before the second was appended.
-func (c *checker) lists() {
+func (c *checker) checkLists() {
 	for _, row := range slices.Sorted(maps.Keys(c.history.Lists)) {
 		list := c.history.Lists[row]
 		for i := 1; i < len(list); i++ {
@@ -134,15 +134,15 @@ func (c *checker) lists() {
 				}
 				continue
 			}
-			why := reason{written, after.transaction, row, list[i]}
-			c.order.after(before.transaction, after.transaction, why)
+			why := reason{writeWrite, after.transaction, row, list[i]}
+			c.order.addEdge(before.transaction, after.transaction, why)
 			c.order.decidedBefore(before.transaction, c.step(after).End, why)
 		}
 	}
 }
 
-// balances checks that each account has changed by the sum of its committed payments.
-func (c *checker) balances() {
+// checkBalances checks that each account has changed by the sum of its committed payments.
+func (c *checker) checkBalances() {
 	want := map[string]int64{}
 	for i, t := range c.history.Transactions {
 		for _, s := range t.Steps {
@@ -163,32 +163,32 @@ func (c *checker) balances() {
 	}
 }
 
-// reads checks every read step that completed.
-func (c *checker) reads() {
+// checkReads checks every read step that completed.
+func (c *checker) checkReads() {
 	for i, t := range c.history.Transactions {
 		for j, s := range t.Steps {
 			if s.Kind >= PlainRead && s.End != 0 {
-				c.read(writer{i, j}, s)
+				c.checkRead(stepRef{i, j}, s)
 			}
 		}
 	}
 }
 
-// read checks the result of one read step, and adds the dependencies that it implies to the order graph.
-func (c *checker) read(reader writer, s Step) {
+// checkRead checks the result of one read step, and adds the dependencies that it implies to the order graph.
+func (c *checker) checkRead(reader stepRef, s Step) {
 	t := c.transaction(reader.transaction)
 	list := c.history.Lists[s.Row]
 	seen := 0 // length of the common prefix of the read result and the final list
 	for seen < len(s.Read) && seen < len(list) && s.Read[seen] == list[seen] {
 		seen++
 	}
-	if !c.undecided(reader, s, s.Read[seen:]) || !c.ownAppends(reader, s, seen) {
+	if !c.checkUncommittedSuffix(reader, s, s.Read[seen:]) || !c.checkOwnAppends(reader, s, seen) {
 		return
 	}
 
 	// last is the append of the last number that the read saw, and next is the append of the first number that it
 	// missed.
-	var last, next writer
+	var last, next stepRef
 	if seen > 0 {
 		last = c.writers[list[seen-1]]
 	}
@@ -198,10 +198,10 @@ func (c *checker) read(reader writer, s Step) {
 
 	// A locked read returns only committed data, so the writer of the last number was decided before the read ended.
 	if s.Kind != PlainRead && seen > 0 && last.transaction != reader.transaction {
-		why := reason{shown, reader.transaction, s.Row, list[seen-1]}
+		why := reason{writeRead, reader.transaction, s.Row, list[seen-1]}
 		c.order.decidedBefore(last.transaction, s.End, why)
 		if c.committed[reader.transaction] {
-			c.order.after(last.transaction, reader.transaction, why)
+			c.order.addEdge(last.transaction, reader.transaction, why)
 		}
 		if seen < len(list) && last.transaction == next.transaction {
 			c.report(IntermediateRead, "transaction %d read %v in %s, between two appends of transaction %d",
@@ -211,10 +211,10 @@ func (c *checker) read(reader writer, s Step) {
 
 	// The read missed the next number, so its writer was decided after the read began.
 	if seen < len(list) && next.transaction != reader.transaction {
-		why := reason{missed, reader.transaction, s.Row, list[seen]}
+		why := reason{readWrite, reader.transaction, s.Row, list[seen]}
 		c.order.decidedAfter(next.transaction, s.Begin, why)
 		if s.Kind == KeptRead && c.committed[reader.transaction] {
-			c.order.after(reader.transaction, next.transaction, why)
+			c.order.addEdge(reader.transaction, next.transaction, why)
 		}
 	}
 }
@@ -225,43 +225,43 @@ func (c *checker) read(reader writer, s Step) {
 // The suffix may only contain the appends of a single transaction that was later rolled back, and only a plain read may
 // see another transaction's uncommitted appends. The reader's own appends may follow them, because a local transaction
 // does not notice the other transaction's global lock until it commits.
-func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
+func (c *checker) checkUncommittedSuffix(reader stepRef, s Step, suffix []int64) bool {
 	// Drop the reader's own appends from the end.
-	for len(rest) > 0 {
-		if w, known := c.writers[rest[len(rest)-1]]; !known || w.transaction != reader.transaction {
+	for len(suffix) > 0 {
+		if w, known := c.writers[suffix[len(suffix)-1]]; !known || w.transaction != reader.transaction {
 			break
 		}
-		rest = rest[:len(rest)-1]
+		suffix = suffix[:len(suffix)-1]
 	}
-	if len(rest) == 0 {
+	if len(suffix) == 0 {
 		return true
 	}
 
 	t := c.transaction(reader.transaction)
-	w, known := c.writers[rest[0]]
+	w, known := c.writers[suffix[0]]
 	if !known {
-		c.report(ImpossibleRead, "transaction %d read %v in %s, and nobody appended %d", t.ID, s.Read, s.Row, rest[0])
+		c.report(ImpossibleRead, "transaction %d read %v in %s, and nobody appended %d", t.ID, s.Read, s.Row, suffix[0])
 		return false
 	}
-	by := c.transaction(w.transaction)
-	if _, stayed := c.positions[rest[0]]; stayed {
+	appender := c.transaction(w.transaction)
+	if _, stayed := c.positions[suffix[0]]; stayed {
 		c.report(DirtyWrite, "transaction %d read %v in %s, which ends as %v: its numbers changed places", t.ID, s.Read, s.Row, c.history.Lists[s.Row])
 		return false
 	}
-	var all []int64
-	for _, own := range by.Steps {
+	var appended []int64
+	for _, own := range appender.Steps {
 		if own.Kind == Append && own.Row == s.Row {
-			all = append(all, own.Number)
+			appended = append(appended, own.Number)
 		}
 	}
-	if len(rest) > len(all) || !slices.Equal(rest, all[:len(rest)]) {
+	if len(suffix) > len(appended) || !slices.Equal(suffix, appended[:len(suffix)]) {
 		c.report(DirtyWrite, "transaction %d read %v in %s, where transaction %d, which was rolled back, had appended %v: others changed the row meanwhile",
-			t.ID, s.Read, s.Row, by.ID, all)
+			t.ID, s.Read, s.Row, appender.ID, appended)
 		return false
 	}
 	if s.Kind != PlainRead {
 		c.report(AbortedRead, "transaction %d read %v in %s under lock, and transaction %d, which appended %d, was rolled back",
-			t.ID, s.Read, s.Row, by.ID, rest[0])
+			t.ID, s.Read, s.Row, appender.ID, suffix[0])
 		return false
 	}
 	return true
@@ -270,7 +270,7 @@ func (c *checker) undecided(reader writer, s Step, rest []int64) bool {
 // checkOwnAppends checks that a read by a committed transaction includes that transaction's earlier appends, and none
 // of its later appends. seen is the length of the common prefix of the read result and the final list. It returns false
 // if it reports an anomaly.
-func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
+func (c *checker) checkOwnAppends(reader stepRef, s Step, seen int) bool {
 	if !c.committed[reader.transaction] {
 		return true // after a timeout, the coordinator may already have undone its appends
 	}
@@ -291,15 +291,15 @@ func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
 	return true
 }
 
-// directions reports payments that were made while another transaction had a pending payment in the opposite direction
+// checkOppositePayments reports payments that were made while another transaction had a pending payment in the opposite direction
 // on the same account. Only the payments of committed transactions count as pending, because only these are known to
 // have held their locks until the commit request.
-func (c *checker) directions() {
-	payments := map[string][]writer{}
+func (c *checker) checkOppositePayments() {
+	payments := map[string][]stepRef{}
 	for i, t := range c.history.Transactions {
 		for j, s := range t.Steps {
 			if s.Kind == Pay && s.End != 0 {
-				payments[s.Row] = append(payments[s.Row], writer{i, j})
+				payments[s.Row] = append(payments[s.Row], stepRef{i, j})
 			}
 		}
 	}

@@ -24,7 +24,7 @@ const (
 	// timeout is the timeout of a transaction whose client may be killed.
 	timeout = 3 * time.Second
 	// shortTimeout is the timeout of a transaction that is meant to time out.
-	soon = 200 * time.Millisecond
+	shortTimeout = 200 * time.Millisecond
 )
 
 var errOnPurpose = errors.New("rolled back on purpose")
@@ -79,7 +79,7 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 	}()
 	switch p.Ending {
 	case forgets:
-		options.Timeout = soon
+		options.Timeout = shortTimeout
 		begun, err := s.client.TM().Begin(ctx, options)
 		if err != nil {
 			t.Outcome = RolledBack
@@ -92,7 +92,7 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 		t.Outcome = RolledBack
 		return t, err
 	case waits:
-		options.Timeout = soon
+		options.Timeout = shortTimeout
 	case commits, givesUp:
 	}
 	err = s.client.TM().Run(ctx, options, func(ctx context.Context) error {

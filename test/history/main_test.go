@@ -80,25 +80,25 @@ func TestHistory(t *testing.T) {
 	}
 	r := newRun(t, *seed, 45, sqlite(t, "SQLite"), database{"MariaDB", "mysql", testenv.MariaDB(t)},
 		database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", testenv.PostgreSQL(t)})
-	r.upgradeFrom(buildRelease(t), func() { r.coordinate(testenv.Qiao(t, quick...)) })
+	r.upgradeFrom(buildRelease(t), func() { r.coordinate(testenv.Qiao(t, quickFlags...)) })
 	r.start(2, 4)
 	r.work("kill coordinator 1", "kill service 1")
 	require.Empty(t, r.end())
 }
 
 // quickFlags makes coordinators retry their phase-two requests sooner than by default.
-var quick = []string{"--disk-reserve-mib", "0", "--retry-after", "50ms", "--retry-max", "500ms", "--answer-timeout", "2s"}
+var quickFlags = []string{"--disk-reserve-mib", "0", "--retry-after", "50ms", "--retry-max", "500ms", "--answer-timeout", "2s"}
 
 // startTwo starts two coordinators that share a store.
-func two(t *testing.T, store []string) (nodes []*testenv.Coordinator) {
+func startTwo(t *testing.T, store []string) (nodes []*testenv.Coordinator) {
 	for range 2 {
-		nodes = append(nodes, testenv.Qiao(t, slices.Concat(store, quick)...))
+		nodes = append(nodes, testenv.Qiao(t, slices.Concat(store, quickFlags)...))
 	}
 	return nodes
 }
 
 // maxRounds limits the number of histories in the long form, in addition to its time limit.
-const mostRounds = 1000
+const maxRounds = 1000
 
 // testLong records and checks one history after another, each with the next seed. It also kills two of the database
 // servers, and pauses processes until their transactions have timed out.
@@ -111,13 +111,15 @@ func testLong(t *testing.T) {
 		name  string
 		start func(*testing.T) []*testenv.Coordinator
 	}{
-		{"one", func(t *testing.T) []*testenv.Coordinator { return []*testenv.Coordinator{testenv.Qiao(t, quick...)} }},
-		{"a cluster", func(t *testing.T) []*testenv.Coordinator { return testenv.QiaoCluster(t, quick...).Nodes }},
-		{"two on MariaDB", func(t *testing.T) []*testenv.Coordinator { return two(t, testenv.StoreFlags(t, mariaDSN)) }},
-		{"two on PostgreSQL", func(t *testing.T) []*testenv.Coordinator { return two(t, testenv.StoreFlags(t, postgresDSN)) }},
-		{"two on Redis", func(t *testing.T) []*testenv.Coordinator { return two(t, redis.StoreFlags()) }},
+		{"one", func(t *testing.T) []*testenv.Coordinator {
+			return []*testenv.Coordinator{testenv.Qiao(t, quickFlags...)}
+		}},
+		{"a cluster", func(t *testing.T) []*testenv.Coordinator { return testenv.QiaoCluster(t, quickFlags...).Nodes }},
+		{"two on MariaDB", func(t *testing.T) []*testenv.Coordinator { return startTwo(t, testenv.StoreFlags(t, mariaDSN)) }},
+		{"two on PostgreSQL", func(t *testing.T) []*testenv.Coordinator { return startTwo(t, testenv.StoreFlags(t, postgresDSN)) }},
+		{"two on Redis", func(t *testing.T) []*testenv.Coordinator { return startTwo(t, redis.StoreFlags()) }},
 	}
-	for begin, round := time.Now(), *seed; time.Since(begin) < *long && round < *seed+mostRounds; round++ {
+	for begin, round := time.Now(), *seed; time.Since(begin) < *long && round < *seed+maxRounds; round++ {
 		ok := t.Run(fmt.Sprint("seed ", round), func(t *testing.T) {
 			r := newRun(t, round, 400, sqlite(t, "SQLite"), database{"MariaDB", "mysql", mariaDSN},
 				database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", postgresDSN})
@@ -132,7 +134,7 @@ func testLong(t *testing.T) {
 				}
 			}
 			r.strikes["pause MariaDB"] = func() { pause(maria.Process().Pid) }
-			r.work(r.any(14)...)
+			r.work(r.randomStrikes(14)...)
 			require.Empty(t, r.end(), "make history HISTORY='-seed %d' repeats the plans of this history", round)
 		})
 		if !ok {

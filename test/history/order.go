@@ -10,7 +10,7 @@ import (
 // orderGraph is a happens-before graph. Its nodes are the commit decisions of transactions, and the points in time at
 // which clients observed something. Each time node has an edge to the next time node. If the graph has a cycle, no
 // order of the decisions can explain the clients' observations.
-type order struct {
+type orderGraph struct {
 	// transactions is the number of decision nodes. Node i is the decision of transaction i, and the time nodes follow
 	// them.
 	transactions int
@@ -38,16 +38,16 @@ type reason struct {
 type relation uint8
 
 const (
-	// clock is real-time order: between two times, or between a decision and a time that its client recorded.
-	clock relation = iota
-	// written is a write-write dependency: reason.by appended the number after an append of the earlier transaction.
-	written
-	// shown is a write-read dependency: a locked read of reason.by returned the number that the earlier transaction
+	// realTime is real-time order: between two times, or between a decision and a time that its client recorded.
+	realTime relation = iota
+	// writeWrite is a write-write dependency: reason.by appended the number after an append of the earlier transaction.
+	writeWrite
+	// writeRead is a write-read dependency: a locked read of reason.by returned the number that the earlier transaction
 	// appended.
-	shown
-	// missed is a read-write anti-dependency: reason.by read the list without the number that the later transaction
+	writeRead
+	// readWrite is a read-write anti-dependency: reason.by read the list without the number that the later transaction
 	// appended.
-	missed
+	readWrite
 )
 
 // bound records that a decision happened before a point in time, or after it. addTimes turns bounds into nodes and
@@ -59,10 +59,10 @@ type bound struct {
 	why      reason
 }
 
-// newOrder returns a graph in which each committed transaction is decided after its commit request, and before its
+// newOrderGraph returns a graph in which each committed transaction is decided after its commit request, and before its
 // client learned of the commit.
-func newOrder(transactions []Transaction, committed []bool) order {
-	o := order{transactions: len(transactions), edges: make([][]edge, len(transactions))}
+func newOrderGraph(transactions []Transaction, committed []bool) orderGraph {
+	o := orderGraph{transactions: len(transactions), edges: make([][]edge, len(transactions))}
 	for i, t := range transactions {
 		if !committed[i] {
 			continue
@@ -75,27 +75,27 @@ func newOrder(transactions []Transaction, committed []bool) order {
 	return o
 }
 
-// after records that transaction j was decided after transaction i.
-func (o *order) after(i, j int, why reason) {
+// addEdge records that transaction j was decided after transaction i.
+func (o *orderGraph) addEdge(i, j int, why reason) {
 	o.edges[i] = append(o.edges[i], edge{j, why})
 }
 
 // decidedBefore records that transaction i was decided before time. It ignores a time of 0, which means unknown.
-func (o *order) decidedBefore(i int, time int64, why reason) {
+func (o *orderGraph) decidedBefore(i int, time int64, why reason) {
 	if time != 0 {
 		o.bounds = append(o.bounds, bound{time, i, true, why})
 	}
 }
 
 // decidedAfter records that transaction i was decided after time. It ignores a time of 0, which means unknown.
-func (o *order) decidedAfter(i int, time int64, why reason) {
+func (o *orderGraph) decidedAfter(i int, time int64, why reason) {
 	if time != 0 {
 		o.bounds = append(o.bounds, bound{time, i, false, why})
 	}
 }
 
 // addTimes adds a time node for each bound, and chains these nodes in chronological order.
-func (o *order) addTimes() {
+func (o *orderGraph) addTimes() {
 	slices.SortFunc(o.bounds, func(a, b bound) int {
 		if c := cmp.Compare(a.time, b.time); c != 0 || a.before == b.before {
 			return c
@@ -120,52 +120,52 @@ func (o *order) addTimes() {
 	o.bounds = nil
 }
 
-// circles returns one anomaly for each group of transactions whose dependencies form a cycle.
-func (o *order) circles(transactions []Transaction) (found []Anomaly) {
+// cycles returns one anomaly for each group of transactions whose dependencies form a cycle.
+func (o *orderGraph) cycles(transactions []Transaction) (found []Anomaly) {
 	o.addTimes()
-	for _, group := range o.groups() {
-		circle := o.shortest(group)
-		found = append(found, Anomaly{o.nameOf(circle), o.explain(circle, transactions)})
+	for _, group := range o.stronglyConnected() {
+		cycle := o.shortestCycle(group)
+		found = append(found, Anomaly{o.nameOf(cycle), o.explain(cycle, transactions)})
 	}
 	return found
 }
 
-// groups returns the strongly connected components that have more than one node. It uses Tarjan's algorithm with an
+// stronglyConnected returns the strongly connected components that have more than one node. It uses Tarjan's algorithm with an
 // explicit stack instead of recursion, because the graph is deep.
-func (o *order) groups() (groups [][]int) {
+func (o *orderGraph) stronglyConnected() (groups [][]int) {
 	const unseen = -1
 	n := len(o.edges)
-	number := make([]int, n) // the order in which each node was first visited
-	low := make([]int, n)    // the lowest visit order that is reachable from each node, among the nodes on the stack
-	next := make([]int, n)   // the index of each node's next edge to follow
-	for i := range number {
-		number[i] = unseen
+	visitOrder := make([]int, n) // the order in which each node was first visited
+	low := make([]int, n)        // the lowest visit order that is reachable from each node, among the nodes on the stack
+	nextEdge := make([]int, n)   // the index of each node's next edge to follow
+	for i := range visitOrder {
+		visitOrder[i] = unseen
 	}
-	open := make([]bool, n)
+	onStack := make([]bool, n)
 	var path, stack []int // path replaces the call stack; stack holds the nodes that belong to no component yet
 	count := 0
 	enter := func(node int) {
-		number[node] = count
+		visitOrder[node] = count
 		low[node] = count
 		count++
-		open[node] = true
+		onStack[node] = true
 		path = append(path, node)
 		stack = append(stack, node)
 	}
 	for root := range n {
-		if number[root] != unseen {
+		if visitOrder[root] != unseen {
 			continue
 		}
 		enter(root)
 		for len(path) > 0 {
 			node := path[len(path)-1]
-			if next[node] < len(o.edges[node]) {
-				to := o.edges[node][next[node]].to
-				next[node]++
-				if number[to] == unseen {
+			if nextEdge[node] < len(o.edges[node]) {
+				to := o.edges[node][nextEdge[node]].to
+				nextEdge[node]++
+				if visitOrder[to] == unseen {
 					enter(to)
-				} else if open[to] {
-					low[node] = min(low[node], number[to])
+				} else if onStack[to] {
+					low[node] = min(low[node], visitOrder[to])
 				}
 				continue
 			}
@@ -173,10 +173,10 @@ func (o *order) groups() (groups [][]int) {
 			// All edges of the node have been followed, so return to its parent.
 			path = path[:len(path)-1]
 			if len(path) > 0 {
-				above := path[len(path)-1]
-				low[above] = min(low[above], low[node])
+				parent := path[len(path)-1]
+				low[parent] = min(low[parent], low[node])
 			}
-			if low[node] != number[node] {
+			if low[node] != visitOrder[node] {
 				continue
 			}
 
@@ -188,7 +188,7 @@ func (o *order) groups() (groups [][]int) {
 			group := slices.Clone(stack[from:])
 			stack = stack[:from]
 			for _, member := range group {
-				open[member] = false
+				onStack[member] = false
 			}
 			if len(group) > 1 {
 				groups = append(groups, group)
@@ -207,22 +207,22 @@ type link struct {
 // maxStarts limits the number of transactions in a group from which shortestCycle starts a search.
 const maxStarts = 100
 
-// shortest returns a cycle within group that involves few transactions, so that the report is easy to read. Edges
+// shortestCycle returns a cycle within group that involves few transactions, so that the report is easy to read. Edges
 // between two time nodes do not count towards the length.
-func (o *order) shortest(group []int) (best []link) {
+func (o *orderGraph) shortestCycle(group []int) (best []link) {
 	within := make(map[int]bool, len(group))
 	for _, node := range group {
 		within[node] = true
 	}
 	starts := 0
-	least := len(group) + 1
+	bestCost := len(group) + 1
 	for _, start := range group {
 		if start >= o.transactions {
 			continue
 		}
-		if circle, cost := o.circleFrom(start, within); cost < least {
-			best = circle
-			least = cost
+		if cycle, cost := o.cycleFrom(start, within); cost < bestCost {
+			best = cycle
+			bestCost = cost
 		}
 		starts++
 		if starts == maxStarts {
@@ -232,92 +232,92 @@ func (o *order) shortest(group []int) (best []link) {
 	return best
 }
 
-// circleFrom returns a short cycle through start that uses only nodes in within, and the length of the cycle. The
+// cycleFrom returns a short cycle through start that uses only nodes in within, and the length of the cycle. The
 // search is breadth-first. Edges between two time nodes have length 0, so they are followed first.
-func (o *order) circleFrom(start int, within map[int]bool) (circle []link, cost int) {
-	came := map[int]link{}
-	now := []int{start} // the nodes at distance cost from start
-	for len(now) > 0 {
-		var later []int // the nodes at distance cost+1
-		for len(now) > 0 {
-			node := now[len(now)-1]
-			now = now[:len(now)-1]
+func (o *orderGraph) cycleFrom(start int, within map[int]bool) (cycle []link, cost int) {
+	reachedBy := map[int]link{}
+	frontier := []int{start} // the nodes at distance cost from start
+	for len(frontier) > 0 {
+		var nextFrontier []int // the nodes at distance cost+1
+		for len(frontier) > 0 {
+			node := frontier[len(frontier)-1]
+			frontier = frontier[:len(frontier)-1]
 			for _, e := range o.edges[node] {
-				if _, known := came[e.to]; known || !within[e.to] {
+				if _, known := reachedBy[e.to]; known || !within[e.to] {
 					continue
 				}
-				came[e.to] = link{node, e}
+				reachedBy[e.to] = link{node, e}
 				if e.to == start {
-					return trace(came, start), cost + 1
+					return traceCycle(reachedBy, start), cost + 1
 				}
 				if node >= o.transactions && e.to >= o.transactions {
-					now = append(now, e.to)
+					frontier = append(frontier, e.to)
 				} else {
-					later = append(later, e.to)
+					nextFrontier = append(nextFrontier, e.to)
 				}
 			}
 		}
-		now = later
+		frontier = nextFrontier
 		cost++
 	}
 	return nil, len(within) + 1
 }
 
 // traceCycle reconstructs the cycle through start. reachedBy holds the edge by which the search reached each node.
-func trace(came map[int]link, start int) (circle []link) {
+func traceCycle(reachedBy map[int]link, start int) (cycle []link) {
 	for node := start; ; {
-		l := came[node]
-		circle = append(circle, l)
+		l := reachedBy[node]
+		cycle = append(cycle, l)
 		node = l.from
 		if node == start {
-			slices.Reverse(circle)
-			return circle
+			slices.Reverse(cycle)
+			return cycle
 		}
 	}
 }
 
 // nameOf classifies a cycle by its kinds of dependency, and returns the name of the anomaly.
-func (o *order) nameOf(circle []link) string {
+func (o *orderGraph) nameOf(cycle []link) string {
 	count := map[relation]int{}
 	rows := map[string]bool{}
-	kept := false
-	for _, l := range circle {
-		if l.why.relation != clock {
+	hasKeptRead := false
+	for _, l := range cycle {
+		if l.why.relation != realTime {
 			count[l.why.relation]++
 			rows[l.why.row] = true
 		}
 		// Only the anti-dependency of a KeptRead starts at a decision node. For other reads, it starts at a time node.
-		if l.why.relation == missed && l.from < o.transactions {
-			kept = true
+		if l.why.relation == readWrite && l.from < o.transactions {
+			hasKeptRead = true
 		}
 	}
 	switch {
-	case count[missed] == 0 && count[shown] == 0:
+	case count[readWrite] == 0 && count[writeRead] == 0:
 		return DirtyWrite
-	case count[missed] == 0:
+	case count[readWrite] == 0:
 		return UncommittedRead
-	case !kept:
+	case !hasKeptRead:
 		return StaleRead
-	case len(rows) == 1 && count[written] > 0:
+	case len(rows) == 1 && count[writeWrite] > 0:
 		return LostUpdate
 	}
 	return AntiDependency
 }
 
 // explain describes the dependencies of a cycle in words, in order.
-func (o *order) explain(circle []link, transactions []Transaction) string {
+func (o *orderGraph) explain(cycle []link, transactions []Transaction) string {
 	var parts []string
 	say := func(text string, args ...any) { parts = append(parts, fmt.Sprintf(text, args...)) }
-	for _, l := range circle {
+	for _, l := range cycle {
 		id := func(i int) int64 { return transactions[i].ID }
 		switch why := l.why; why.relation {
-		case written:
+		case writeWrite:
 			say("%d appended %d to %s after %d had changed it", id(why.by), why.number, why.row, id(l.from))
-		case shown:
+		case writeRead:
 			say("%d read %d of %d in %s", id(why.by), why.number, id(l.from), why.row)
-		case missed:
+		case readWrite:
 			say("%d read %s without %d of %d", id(why.by), why.row, why.number, id(l.to))
-		case clock:
+		case realTime:
 			if l.from < o.transactions {
 				say("%d ended", id(l.from))
 			} else if l.to < o.transactions {

@@ -34,7 +34,7 @@ const (
 	// patience is the timeout after which a wait counts as a hang.
 	patience = 3 * time.Minute
 	// progressInterval is the time between two progress reports.
-	tellEvery = 10 * time.Second
+	progressInterval = 10 * time.Second
 )
 
 // run holds the processes and the recorded transactions of one history.
@@ -242,7 +242,7 @@ func (r *run) committed() (sum int) {
 }
 
 // randomStrikes chooses n strikes, based on the seed. Every strike occurs once before any strike repeats.
-func (r *run) any(n int) (names []string) {
+func (r *run) randomStrikes(n int) (names []string) {
 	random := rand.New(rand.NewPCG(r.seed, 1<<33))
 	for len(names) < n {
 		all := slices.Sorted(maps.Keys(r.strikes))
@@ -264,12 +264,12 @@ func (r *run) work(strikes ...string) {
 	}
 	slices.Sort(at)
 	deadline := time.Now().Add(patience)
-	tell := time.Now().Add(tellEvery)
+	tell := time.Now().Add(progressInterval)
 	for last := 0; ; time.Sleep(10 * time.Millisecond) {
 		committed := r.committed()
 		if time.Now().After(tell) {
 			r.t.Logf("%d of %d committed", committed, total)
-			tell = tell.Add(tellEvery)
+			tell = tell.Add(progressInterval)
 		}
 		if committed > last {
 			last, deadline = committed, time.Now().Add(patience)

@@ -53,7 +53,7 @@ type entry struct {
 }
 
 // maxTransactions is the number of transactions that one process may begin.
-const mostTransactions = 1_000_000
+const maxTransactions = 1_000_000
 
 // serve runs the clients, and then serves the coordinator's phase-two requests until done is closed.
 func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
@@ -114,11 +114,11 @@ func (s service) work(ctx context.Context, clients *session, log io.Writer) erro
 		all.Go(func() {
 			p := planner{
 				random:    rand.New(rand.NewPCG(s.Seed, uint64(s.Life*s.Clients+i))),
-				databases: len(s.Databases), rising: s.Rising, next: int64((s.Life*s.Clients + i) * mostTransactions),
+				databases: len(s.Databases), rising: s.Rising, next: int64((s.Life*s.Clients + i) * maxTransactions),
 			}
 			for committed.Load() < int64(s.Commits) && failures[i] == nil {
-				if begun.Add(1) > mostTransactions {
-					failures[i] = fmt.Errorf("%d of %d transactions committed after %d attempts", committed.Load(), s.Commits, mostTransactions)
+				if begun.Add(1) > maxTransactions {
+					failures[i] = fmt.Errorf("%d of %d transactions committed after %d attempts", committed.Load(), s.Commits, maxTransactions)
 					return
 				}
 				plan := p.plan(int(committed.Load()))

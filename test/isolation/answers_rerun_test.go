@@ -22,45 +22,45 @@ import (
 // second run does not harm correct programs.
 
 func rivalsOnPostgreSQL(t *testing.T, node string, cfg datasource.Config) *rivals {
-	return openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, cfg)
+	return openRivals(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, cfg)
 }
 
-func (r *rivals) define(statements ...string) {
+func (r *rivals) execAll(statements ...string) {
 	for _, statement := range statements {
 		_, err := r.db.Exec(statement)
 		require.NoError(r, err, statement)
 	}
 }
 
-func (r *rivals) number(query string) (n int) {
+func (r *rivals) queryInt(query string) (n int) {
 	require.NoError(r, r.db.QueryRow(query).Scan(&n))
 	return n
 }
 
 func TestAStatementThatRunsAgainHasItsEffectsOnce(t *testing.T) {
-	node := twoOn(t, testenv.Redis(t).StoreFlags())[0] // a node on a shared store cannot prove that a result is decided
+	node := startTwoNodes(t, testenv.Redis(t).StoreFlags())[0] // a node on a shared store cannot prove that a result is decided
 	r := rivalsOnPostgreSQL(t, node, datasource.Config{TrustedTriggers: "item.*"})
-	r.define("CREATE TABLE audit (id serial PRIMARY KEY)",
+	r.execAll("CREATE TABLE audit (id serial PRIMARY KEY)",
 		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO audit DEFAULT VALUES; RETURN NEW; END$$",
 		"CREATE TRIGGER note BEFORE INSERT ON item FOR EACH ROW EXECUTE FUNCTION note()")
 	require.Zero(t, r.begin().count("INSERT INTO item VALUES (1, 'tea', 7, 0) ON CONFLICT (id) DO UPDATE SET sold = 5 WHERE item.sold > 3"))
-	require.Equal(t, 1, r.number("SELECT count(*) FROM audit"))
+	require.Equal(t, 1, r.queryInt("SELECT count(*) FROM audit"))
 }
 
 func TestAScriptThatWaitsTakesItsAdvisoryLockOnce(t *testing.T) {
 	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
 	holder := r.begin()
 	require.EqualValues(t, 1, holder.count(takeTea))
-	done := r.begin().waitsIn("SELECT pg_advisory_lock(7); " + takeTea + "; SELECT pg_advisory_unlock(7)")
+	done := r.begin().startAndAwaitBlocked("SELECT pg_advisory_lock(7); " + takeTea + "; SELECT pg_advisory_unlock(7)")
 	require.NoError(t, holder.Rollback(t.Context()))
 	<-done
-	require.Zero(t, r.number("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7 AND database = "+
+	require.Zero(t, r.queryInt("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7 AND database = "+
 		"(SELECT oid FROM pg_database WHERE datname = current_database())"))
-	require.Equal(t, 1, r.number("SELECT sold FROM item WHERE id = 1"))
+	require.Equal(t, 1, r.queryInt("SELECT sold FROM item WHERE id = 1"))
 }
 
 func TestALongScriptOfMissesRaisesNoWarningOnASharedStore(t *testing.T) {
-	r := rivalsOnPostgreSQL(t, twoOn(t, testenv.Redis(t).StoreFlags())[0], datasource.Config{})
+	r := rivalsOnPostgreSQL(t, startTwoNodes(t, testenv.Redis(t).StoreFlags())[0], datasource.Config{})
 	caller := r.begin()
 	warnings := caller.collectWarnings()
 	require.Zero(t, caller.count(strings.Repeat("UPDATE tally SET n = 1 WHERE id = 1 AND n = 9;", 20)))
@@ -70,9 +70,9 @@ func TestALongScriptOfMissesRaisesNoWarningOnASharedStore(t *testing.T) {
 // If the coordinator cannot prove that a result is decided, a second attempt must give the same result. This statement
 // generates a new key in each attempt, so its attempts never agree.
 func TestAStatementThatNamesOtherRowsInEachAttemptEnds(t *testing.T) {
-	node := twoOn(t, testenv.Redis(t).StoreFlags())[0]
-	r := openRivals(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, node, datasource.Config{})
-	r.define("CREATE TABLE ticket (id TEXT PRIMARY KEY DEFAULT (hex(randomblob(8))), seats INT CHECK (seats > 0))")
+	node := startTwoNodes(t, testenv.Redis(t).StoreFlags())[0]
+	r := openRivals(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, node, datasource.Config{})
+	r.execAll("CREATE TABLE ticket (id TEXT PRIMARY KEY DEFAULT (hex(randomblob(8))), seats INT CHECK (seats > 0))")
 	caller := r.begin()
 	warnings := caller.collectWarnings()
 	ctx, cancel := context.WithTimeout(caller.ctx, patience)
@@ -143,7 +143,7 @@ func TestAHolderThatCommitsFailsNoStatementWhichCannotRunAgain(t *testing.T) {
 // database, because the holder's rollback would have to wait for it.
 func TestClaimsByAUniqueValueThatAllRollBackNeverMiss(t *testing.T) {
 	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{LockWait: patience})
-	r.define("CREATE TABLE visit (id serial PRIMARY KEY)")
+	r.execAll("CREATE TABLE visit (id serial PRIMARY KEY)")
 	claim := func(v rival) (claimed int64, _ error) {
 		tx, err := r.db.BeginTx(v.ctx, nil)
 		if err != nil {

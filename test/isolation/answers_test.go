@@ -64,17 +64,17 @@ func (w *pollWatcher) CheckDecided(ctx context.Context, x, resource, lockKey str
 type rivals struct {
 	*testing.T
 	*pollWatcher
-	place
+	testDatabase
 	node    string
 	manager *tm.Manager
 	db      *sql.DB
 }
 
-func openRivals(t *testing.T, p place, node string, cfg datasource.Config) *rivals {
+func openRivals(t *testing.T, p testDatabase, node string, cfg datasource.Config) *rivals {
 	openShop(t, p)
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{node}, ApplicationID: "shop"})
 	require.NoError(t, err)
-	r := &rivals{T: t, pollWatcher: &pollWatcher{Coordinator: c.RM(), polls: make(chan string)}, place: p, node: node, manager: c.TM()}
+	r := &rivals{T: t, pollWatcher: &pollWatcher{Coordinator: c.RM(), polls: make(chan string)}, testDatabase: p, node: node, manager: c.TM()}
 	cfg.Driver, cfg.DSN = p.driver, p.dsn
 	r.db, err = datasource.Open(t.Context(), r.pollWatcher, cfg)
 	require.NoError(t, err)
@@ -93,7 +93,7 @@ func withRivals(t *testing.T, cfg datasource.Config, test func(r *rivals)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			driver := map[string]string{"MariaDB": "mysql", "MySQL": "mysql", "PostgreSQL": "pgx", "SQLite": "sqlite"}[name]
-			test(openRivals(t, place{name, driver, open(t)}, servertest.Start(t), cfg))
+			test(openRivals(t, testDatabase{name, driver, open(t)}, servertest.Start(t), cfg))
 		})
 	}
 }
@@ -132,9 +132,9 @@ func (v rival) count(statement string, args ...any) int64 {
 	return n
 }
 
-// waitsIn starts a statement, and returns as soon as the statement waits for another transaction's decision. The
+// startAndAwaitBlocked starts a statement, and returns as soon as the statement waits for another transaction's decision. The
 // channel later receives the number of changed rows.
-func (v rival) waitsIn(statement string, args ...any) <-chan int64 {
+func (v rival) startAndAwaitBlocked(statement string, args ...any) <-chan int64 {
 	count := make(chan int64, 1)
 	go func() { count <- v.count(statement, args...) }()
 	for {
@@ -183,10 +183,10 @@ func (r *rivals) claimBehindTheHolder() {
 		retry := r.begin()
 		third := r.begin()
 		require.EqualValues(r, 1, attempt.count(c.statement))
-		retried := retry.waitsIn(c.statement)
+		retried := retry.startAndAwaitBlocked(c.statement)
 		require.NoError(r, attempt.Rollback(r.Context()))
 		require.EqualValues(r, 1, <-retried, c.statement)
-		late := third.waitsIn(c.statement)
+		late := third.startAndAwaitBlocked(c.statement)
 		require.NoError(r, retry.Commit(r.Context()))
 		require.Equal(r, c.refused, <-late, c.statement)
 	}
@@ -197,9 +197,9 @@ func TestAClaimWaitsForTheHoldersDecision(t *testing.T) {
 }
 
 func TestAClaimWaitsOnASharedStore(t *testing.T) {
-	nodes := twoOn(t, testenv.Redis(t).StoreFlags())
+	nodes := startTwoNodes(t, testenv.Redis(t).StoreFlags())
 	for _, node := range nodes { // one of the two nodes is the arbiter
-		openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, datasource.Config{}).claimBehindTheHolder()
+		openRivals(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, datasource.Config{}).claimBehindTheHolder()
 	}
 }
 
@@ -214,7 +214,7 @@ func TestAClaimByADateWaits(t *testing.T) {
 		} {
 			holder, claimant := r.begin(), r.begin()
 			require.EqualValues(r, 1, holder.count(statements[0], 7, day))
-			claimed := claimant.waitsIn(statements[1], 7, day)
+			claimed := claimant.startAndAwaitBlocked(statements[1], 7, day)
 			require.NoError(r, holder.Rollback(r.Context()))
 			require.EqualValues(r, 1, <-claimed)
 			require.NoError(r, claimant.Commit(r.Context()))
@@ -236,7 +236,7 @@ func TestEachWayToNameARowWaits(t *testing.T) {
 			}
 			holder, claimant := r.begin(), r.begin()
 			require.EqualValues(r, 1, holder.count(takeTea))
-			claimed := claimant.waitsIn("UPDATE item SET sold = 1 WHERE sold = 0 AND "+condition, args...)
+			claimed := claimant.startAndAwaitBlocked("UPDATE item SET sold = 1 WHERE sold = 0 AND "+condition, args...)
 			require.NoError(r, holder.Rollback(r.Context()))
 			require.EqualValues(r, 1, <-claimed, condition)
 			require.NoError(r, claimant.Rollback(r.Context()))
@@ -257,7 +257,7 @@ func TestAMissThroughAViewOrOutsideOfGlobalTransactionsWaits(t *testing.T) {
 		if r.driver == "sqlite" { // SQLite's views are not updatable
 			statement = takeTea
 		}
-		taken := local.waitsIn(statement)
+		taken := local.startAndAwaitBlocked(statement)
 		require.NoError(r, holder.Rollback(r.Context()))
 		require.EqualValues(r, 1, <-taken)
 	})
@@ -289,7 +289,7 @@ func TestAWaitThatRunsOutGivesTheAnswerWithAWarning(t *testing.T) {
 		ctx, cancel := context.WithTimeout(hurried.ctx, 2*time.Second) // less than LockWait
 		defer cancel()
 		hurried.ctx = ctx
-		inTime := hurried.waitsIn(takeTea)
+		inTime := hurried.startAndAwaitBlocked(takeTea)
 		require.Zero(r, waiter.count(takeTea))
 		require.Zero(r, <-inTime)
 
@@ -305,7 +305,7 @@ func TestAWaitThatWouldDeadlockEndsWithoutAVictim(t *testing.T) {
 		holder, waiter := r.begin(), r.begin()
 		require.EqualValues(r, 1, holder.count(takeTea))
 		require.EqualValues(r, 1, waiter.count(count))
-		missed := waiter.waitsIn(takeTea)
+		missed := waiter.startAndAwaitBlocked(takeTea)
 		counted := make(chan int64)
 		go func() { counted <- holder.count(count) }()
 		require.Zero(r, <-missed)
@@ -323,13 +323,13 @@ func TestAWaitForADecisionLeavesItsConnectionToTheHolder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cfg := datasource.Config{LockWait: time.Hour}
 			maxOpen := limit(&cfg)
-			r := openRivals(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t), cfg)
+			r := openRivals(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t), cfg)
 			r.db.SetMaxOpenConns(maxOpen)
 			var missed <-chan int64
 			require.NoError(t, r.manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
 				holder := rival{ctx: ctx, r: r}
 				require.EqualValues(r, 1, holder.count(takeTea))
-				missed = r.begin().waitsIn(takeTea)
+				missed = r.begin().startAndAwaitBlocked(takeTea)
 				require.EqualValues(r, 1, holder.count(takeRice))
 				return nil
 			}))
@@ -355,7 +355,7 @@ func TestAMissInALongListWaits(t *testing.T) {
 		for condition, id := range map[string]int{"code" + list("'c%d'"): 1, "code" + list("'券%d'"): 2, "shop = 1 AND price" + list("%d.5"): 1} {
 			holder, waiter := r.begin(), r.begin()
 			holder.count("UPDATE coupon SET used = 1 WHERE id = $1", id)
-			count := waiter.waitsIn(fmt.Sprintf("UPDATE coupon SET used = 2 WHERE used = 0 AND id + 0 = %d AND %s", id, condition))
+			count := waiter.startAndAwaitBlocked(fmt.Sprintf("UPDATE coupon SET used = 2 WHERE used = 0 AND id + 0 = %d AND %s", id, condition))
 			require.NoError(r, holder.Rollback(r.Context()))
 			require.EqualValues(r, 1, <-count, "%.30s", condition)
 			require.NoError(r, waiter.Rollback(r.Context()))

@@ -23,8 +23,8 @@ import (
 
 var errBusiness = errors.New("no credit")
 
-// stuck returns the details of the only transaction that is stuck.
-func stuck(t *testing.T, people *operator.Client) operator.Details {
+// onlyStuckTransaction returns the details of the only transaction that is stuck.
+func onlyStuckTransaction(t *testing.T, people *operator.Client) operator.Details {
 	t.Helper()
 	page, err := people.Transactions(t.Context(), operator.Filter{Stuck: true})
 	require.NoError(t, err)
@@ -38,8 +38,8 @@ func stuck(t *testing.T, people *operator.Client) operator.Details {
 // values, and either repairs the row or keeps it. The transaction then ends, and the row's lock is released.
 func TestADirtyRowIsPutRightByHand(t *testing.T) {
 	const table, row = "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (1, 10)"
-	all := places(t, table, row)
-	postgres := place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}
+	all := createDatabases(t, table, row)
+	postgres := testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}
 	plain, err := sql.Open(postgres.driver, postgres.dsn)
 	require.NoError(t, err)
 	dialect, err := datasource.DialectOf(postgres.driver)
@@ -53,7 +53,7 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 	for _, p := range append(all[1:], postgres) {
 		t.Run(p.name, func(t *testing.T) {
 			address := servertest.Start(t)
-			s := start(t, address, []place{p}, datasource.Config{})
+			s := start(t, address, []testDatabase{p}, datasource.Config{})
 			people := &operator.Client{Server: address}
 			db := s.dbs[0]
 			for _, keep := range []bool{false, true} {
@@ -65,7 +65,7 @@ func TestADirtyRowIsPutRightByHand(t *testing.T) {
 					return errBusiness
 				})
 				require.ErrorIs(t, err, tm.ErrHeuristic)
-				d := stuck(t, people)
+				d := onlyStuckTransaction(t, people)
 				require.Contains(t, d.Parts[0].Error, "row id=1: n before 10, after 11, found 99")
 				act := func(a operator.Action) (operator.Details, error) {
 					a.Reason = "somebody wrote to the row"
@@ -125,7 +125,7 @@ func TestATryIsCancelledByHand(t *testing.T) {
 		require.NoError(t, action.Try(ctx, 5))
 		return errBusiness
 	}))
-	d := stuck(t, people)
+	d := onlyStuckTransaction(t, people)
 	require.Contains(t, d.Parts[0].Error, errBusiness.Error())
 	resolve := operator.Action{Kind: operator.Resolve, Branch: d.Parts[0].ID, Reason: "released by hand"}
 	_, err = people.Act(t.Context(), d.XID, resolve)

@@ -99,7 +99,7 @@ func TestPreset2ReturnsNoValueThatIsRolledBack(t *testing.T) {
 func TestPreset2LeavesADirtySnapshot(t *testing.T) {
 	for _, s := range servers[1:3] {
 		t.Run(s.name, func(t *testing.T) {
-			b := openBank(t, place{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
+			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
 			b.usePreset2(t)
 			for _, c := range []struct{ earlier, query, want, locks string }{
 				{"INSERT INTO pg_fees VALUES (2)", "SELECT n FROM account WHERE owner = 1 ORDER BY id", "100 200", ""},
@@ -133,7 +133,7 @@ func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 	const insert = "INSERT INTO account VALUES (6, 6, 2, 7, 0)"
 	for _, s := range servers[1:3] {
 		t.Run(s.name, func(t *testing.T) {
-			b := openBank(t, place{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
+			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
 			w := b.usePreset2(t)
 			for _, c := range []struct {
 				undone, query string
@@ -165,7 +165,7 @@ func TestPreset2ListsItsOwnInsertsInADirtySnapshot(t *testing.T) {
 // Row 8 has an undo record in the snapshot and no longer exists, just like row 6, which was rolled back. But the insert
 // of row 8 was committed, so the query must return it.
 func TestPreset2KeepsACommittedInsertInItsSnapshot(t *testing.T) {
-	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	b.usePreset2(t)
 	undone := b.hold(t, "INSERT INTO account VALUES (6, 6, 2, 7, 0)")
 	committed := b.hold(t, "INSERT INTO account VALUES (8, 8, 2, 80, 0)")
@@ -238,7 +238,7 @@ func TestPreset2EndsACycleOfReaders(t *testing.T) {
 }
 
 func TestAReadersTurnCausesNoDeadlock(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	b.usePreset2(t)
 	const load = "SELECT n FROM account WHERE id = 1"
 	for _, closesCycle := range []string{"SELECT n FROM account WHERE id = 2", "UPDATE account SET n = n + 1 WHERE id = 2"} {
@@ -252,7 +252,9 @@ func TestAReadersTurnCausesNoDeadlock(t *testing.T) {
 		run(reader, t, b.db, load)
 		run(writer, t, b.db, "UPDATE account SET n = n + 1 WHERE id = 2")
 		written := make(chan error, 1)
-		go func() { written <- autocommit("UPDATE account SET n = n + 1 WHERE id = 1")(impatient(t, writer), b.db) }()
+		go func() {
+			written <- autocommit("UPDATE account SET n = n + 1 WHERE id = 1")(withShortTimeout(t, writer), b.db)
+		}()
 		b.awaitWaiting(t, xid.FromContext(writer))
 		closed := make(chan error, 1)
 		go func() { closed <- autocommit(closesCycle)(reader, b.db) }()
@@ -265,7 +267,7 @@ func TestAReadersTurnCausesNoDeadlock(t *testing.T) {
 
 func TestPreset2NeedsOnlyThePrivilegeToSelect(t *testing.T) {
 	_, dsn := testenv.OwnPostgreSQL(t)
-	b := openBank(t, place{"PostgreSQL", "pgx", dsn}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", dsn}, servertest.Start(t))
 	w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
 	run(t.Context(), t, b.usual, "CREATE ROLE viewer; GRANT SELECT ON account TO viewer")
 	defer b.hold(t, "UPDATE account SET n = 7 WHERE id = 1").Rollback(t.Context())
@@ -278,7 +280,7 @@ func TestPreset2NeedsOnlyThePrivilegeToSelect(t *testing.T) {
 }
 
 func TestPreset2ChecksAListOnlyWhileItIsShort(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "WITH RECURSIVE g(n) AS (SELECT 2 UNION ALL SELECT n + 1 FROM g WHERE n < 600) INSERT INTO pg_fees SELECT n FROM g")
 	w := b.useNumbered(t, 2, datasource.Config{LockWait: time.Millisecond})
 	defer b.hold(t, "INSERT INTO pg_fees VALUES (0)").Rollback(t.Context())
@@ -307,7 +309,7 @@ func TestPreset2StaysOnAfterAColumnIsDropped(t *testing.T) {
 }
 
 func TestWordsInAQueryDoNotChangeItsProtection(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, `CREATE FUNCTION grand_total(x INT) RETURNS INT IMMUTABLE LANGUAGE sql AS 'SELECT x';
 		CREATE FUNCTION lock_fee(x INT) RETURNS INT STABLE LANGUAGE sql AS 'SELECT x';
 		CREATE SEQUENCE s; CREATE FUNCTION next_block() RETURNS BIGINT LANGUAGE sql AS $$SELECT nextval('s')$$`)
@@ -370,7 +372,7 @@ func inLocalTx(statements string) sale {
 
 // PostgreSQL allows 1,664 result columns, so there is no room for the hidden columns that AT adds to check the row.
 func TestPreset2LocksARowThatItCannotCheck(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	w := b.usePreset2(t)
 	for way, query := range b.writableWays(t, "SELECT *"+strings.Repeat(", n", 1655)+" FROM account WHERE id = 1") {
 		ctx, end := b.begin(t)
@@ -383,7 +385,7 @@ func TestPreset2LocksARowThatItCannotCheck(t *testing.T) {
 
 // The database cannot convert this key to the column's type. That error must not abort the local transaction.
 func TestPreset2LooksForAKeyThatNoRowCanHave(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE TABLE rate (k NUMERIC(3,1) PRIMARY KEY); INSERT INTO rate VALUES (1.5)")
 	w := b.usePreset2(t)
 	for way, query := range b.writableWays(t, "SELECT k FROM rate WHERE k IN ($1, $2)", "1.5", "12345") {
@@ -395,7 +397,7 @@ func TestPreset2LooksForAKeyThatNoRowCanHave(t *testing.T) {
 }
 
 func TestAStoredFunctionWithEffectsRunsOnce(t *testing.T) {
-	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE FUNCTION try_lock() RETURNS INT NO SQL RETURN GET_LOCK(DATABASE(), 0)")
 	run(t.Context(), t, b.usual, "CREATE FUNCTION random_order() RETURNS TEXT NO SQL RETURN MD5(UUID())")
 	for preset, locks := range map[int]int{1: 1, 2: 0} {
@@ -414,7 +416,7 @@ func TestAStoredFunctionWithEffectsRunsOnce(t *testing.T) {
 
 // A checked query runs again after it has waited for a writer. If this query ran twice, it would skip a ticket number.
 func TestPreset2AdvancesASequenceInAFunctionOnce(t *testing.T) {
-	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE SEQUENCE tickets")
 	run(t.Context(), t, b.usual, "CREATE FUNCTION ticket() RETURNS INT RETURN NEXT VALUE FOR tickets")
 	b.usePreset2(t)

@@ -18,7 +18,7 @@ import (
 // Three transactions each change a row in their own database, and then the row of the next transaction. One of them
 // gets a deadlock error and rolls back. The other two must succeed, however short the time between their statements is.
 func TestADeadlockOverThreeDatabases(t *testing.T) {
-	all := places(t, "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (1, 0)")
+	all := createDatabases(t, "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (1, 0)")
 	s := start(t, servertest.Start(t), all, datasource.Config{LockWait: patience})
 	const change = "UPDATE account SET n = n + 1 WHERE id = 1"
 	var changed, done sync.WaitGroup

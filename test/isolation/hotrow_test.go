@@ -19,10 +19,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// hotRow makes callers lock one row repeatedly for the duration d. It returns the committed transactions per second,
+// measureHotRow makes callers lock one row repeatedly for the duration d. It returns the committed transactions per second,
 // and the CPU time per transaction. If polls is true, the callers retry at intervals of 10 to 100 ms, as they must with
 // a coordinator that does not queue requests.
-func hotRow(t testing.TB, c *client.Client, polls bool, callers int, d time.Duration) (rate float64, cpu time.Duration) {
+func measureHotRow(t testing.TB, c *client.Client, polls bool, callers int, d time.Duration) (rate float64, cpu time.Duration) {
 	var committed atomic.Int64
 	var all sync.WaitGroup
 	used := processorTime()
@@ -66,14 +66,14 @@ func processorTime() time.Duration {
 }
 
 // noopResource is a resource that has nothing to do in phase two.
-type instant struct{}
+type noopResource struct{}
 
-func (instant) ID() string                      { return "db" }
-func (instant) BranchType() protocol.BranchType { return protocol.TypeAT }
-func (instant) Commit(context.Context, rm.Branch) (protocol.BranchStatus, error) {
+func (noopResource) ID() string                      { return "db" }
+func (noopResource) BranchType() protocol.BranchType { return protocol.TypeAT }
+func (noopResource) Commit(context.Context, rm.Branch) (protocol.BranchStatus, error) {
 	return protocol.BranchPhaseTwoCommitted, nil
 }
-func (instant) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, error) {
+func (noopResource) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, error) {
 	return protocol.BranchPhaseTwoRollbacked, nil
 }
 
@@ -81,12 +81,12 @@ func (instant) Rollback(context.Context, rm.Branch) (protocol.BranchStatus, erro
 // that poll.
 func BenchmarkHotRow(b *testing.B) {
 	s := start(b, servertest.Start(b), nil, datasource.Config{})
-	require.NoError(b, s.client.RM().RegisterResource(b.Context(), instant{}))
+	require.NoError(b, s.client.RM().RegisterResource(b.Context(), noopResource{}))
 	for name, polls := range map[string]bool{"asks again": true, "waits": false} {
 		b.Run(name, func(b *testing.B) {
 			var rate, cpu float64
 			for b.Loop() {
-				r, c := hotRow(b, s.client, polls, 64, time.Second)
+				r, c := measureHotRow(b, s.client, polls, 64, time.Second)
 				rate, cpu = rate+r, cpu+float64(c.Microseconds())
 			}
 			b.ReportMetric(rate/float64(b.N), "tx/s")

@@ -19,7 +19,7 @@ import (
 // If one of these statements did not queue, it would lock in the database the row that the holder must restore, and
 // would then fail.
 func TestNamesThatLookLikeKeywordsDoNotStopQueueing(t *testing.T) {
-	s := openShop(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	s := openShop(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	at := s.services[0]
 	db, global := at.dbs[0], at.client.TM()
 	run(t.Context(), t, db, "CREATE TABLE cart (id INT PRIMARY KEY, uid INT, selected BOOL, note TEXT)")

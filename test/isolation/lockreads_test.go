@@ -80,12 +80,12 @@ func inEachBank(t *testing.T, test func(t *testing.T, b *bank)) {
 	for _, s := range servers {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			test(t, openBank(t, place{s.name, s.driver, s.dsn(t)}, servertest.Start(t)))
+			test(t, openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t)))
 		})
 	}
 }
 
-func openBank(t testing.TB, p place, address string) *bank {
+func openBank(t testing.TB, p testDatabase, address string) *bank {
 	p.create(t, "CREATE TABLE owner (id INT PRIMARY KEY, name VARCHAR(9) NOT NULL UNIQUE)",
 		"CREATE TABLE account (id INT PRIMARY KEY, code INT NOT NULL UNIQUE, owner INT, n INT NOT NULL, version INT NOT NULL, "+
 			"FOREIGN KEY (owner) REFERENCES owner (id))",
@@ -97,7 +97,7 @@ func openBank(t testing.TB, p place, address string) *bank {
 	cfg := datasource.Config{Driver: p.driver, DSN: p.dsn, LockWait: patience, BusyWait: patience, Counters: "account.n"}
 	c := start(t, address, nil, cfg).client
 	b := &bank{
-		shop: shop{place: p, nodes: []string{address}}, tm: c.TM(), usual: start(t, address, []place{p}, cfg).dbs[0],
+		shop: shop{testDatabase: p, nodes: []string{address}}, tm: c.TM(), usual: start(t, address, []testDatabase{p}, cfg).dbs[0],
 		branchLog: &branchLog{Coordinator: c.RM(), keys: map[string][]string{}},
 	}
 	cfg.Isolation = datasource.LockReads
@@ -401,7 +401,7 @@ func TestLocalTransactionsUnderLockReads(t *testing.T) {
 }
 
 func TestLockReadsOnPostgreSQL(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	log := &branchLog{Coordinator: start(t, b.nodes[0], nil, datasource.Config{}).client.RM(), keys: map[string][]string{}}
 	pool, err := qiaopgx.Open(t.Context(), log, datasource.Config{DSN: b.dsn, Isolation: datasource.LockReads})
 	require.NoError(t, err)
@@ -515,7 +515,7 @@ func BenchmarkLockReads(t *testing.B) {
 	for _, s := range servers {
 		for _, workers := range []int{1, 8} {
 			t.Run(fmt.Sprint(s.name, "/", workers), func(t *testing.B) {
-				b := openBank(t, place{s.name, s.driver, s.dsn(t)}, testenv.Qiao(t).Address())
+				b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, testenv.Qiao(t).Address())
 				took := map[*sql.DB]float64{}
 				lost := map[*sql.DB]float64{}
 				for t.Loop() {

@@ -122,7 +122,7 @@ func TestPreset2RefusesOnlyStaleOverwrites(t *testing.T) {
 					require.NoError(t, b.hold(t, strings.Split(fill(c.other), ";")...).Commit(t.Context()))
 				}
 				before := resultOf(b.usual.QueryContext(t.Context(), "SELECT * FROM wallet ORDER BY id"))
-				err := write(impatient(t, ctx), fill(c.write))
+				err := write(withShortTimeout(t, ctx), fill(c.write))
 				if !c.refused {
 					assert.NoError(t, err, "%s: %v", way, c)
 				} else if assert.ErrorIs(t, err, rm.ErrLockConflict, "%s: %v", way, c) {
@@ -203,7 +203,7 @@ func TestPreset2LeavesCountersSharedAndProtectsTheirSaves(t *testing.T) {
 		debit := b.hold(t, "UPDATE account SET n = n - 1 WHERE id = 1")
 		ctx, end := b.begin(t)
 		defer end()
-		ctx = impatient(t, ctx)
+		ctx = withShortTimeout(t, ctx)
 		run(ctx, t, b.db, "SELECT code FROM account WHERE id = 1")
 		require.Empty(t, w.take())
 		require.Equal(t, "99", resultOf(b.db.QueryContext(ctx, "SELECT n FROM account WHERE id = 1")))
@@ -238,7 +238,7 @@ func TestReadersQueueForARowThatTheyUsuallySave(t *testing.T) {
 			b.awaitWaiting(t, xid.FromContext(second))
 
 			lister, endLister := b.begin(t)
-			run(impatient(t, lister), t, b.db, "SELECT n FROM account")
+			run(withShortTimeout(t, lister), t, b.db, "SELECT n FROM account")
 			endLister()
 			n++
 			run(firstCtx, t, saver, fmt.Sprintf("UPDATE account SET n = %d WHERE id = 1", n))
@@ -276,7 +276,7 @@ func TestNoDepositIsLostUnderPreset2(t *testing.T) {
 
 // The initiator sees only that a call has failed, so the coordinator must report that a conflict was the cause.
 func TestAConflictInACalledServiceIsRetried(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	b.useNumbered(t, 2, datasource.Config{LockWait: 20 * time.Millisecond})
 	defer b.hold(t, "UPDATE account SET n = 0 WHERE id = 2").Rollback(t.Context())
 	for statement, attempts := range map[string]int{
@@ -330,7 +330,7 @@ func TestARestartRefusesOverwritesThatItCannotCheck(t *testing.T) {
 	c := testenv.Qiao(t)
 	for _, s := range servers {
 		t.Run(s.name, func(t *testing.T) {
-			openBank(t, place{s.name, s.driver, s.dsn(t)}, c.Address()).afterMemoryIsLost(t, func() {
+			openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, c.Address()).afterMemoryIsLost(t, func() {
 				c.Kill()
 				c.Restart()
 			})
@@ -341,12 +341,12 @@ func TestARestartRefusesOverwritesThatItCannotCheck(t *testing.T) {
 func TestANewLeaderRefusesOverwritesThatItCannotCheck(t *testing.T) {
 	testenv.Integration(t)
 	leader, others := testenv.QiaoCluster(t).Leader()
-	openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, others[0].Address()).afterMemoryIsLost(t, leader.Kill)
+	openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, others[0].Address()).afterMemoryIsLost(t, leader.Kill)
 }
 
 func TestPreset2LocksReadsWithACoordinatorOnRedis(t *testing.T) {
 	c := testenv.Qiao(t, testenv.Redis(t).StoreFlags()...)
-	b := openBank(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, c.Address())
+	b := openBank(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, c.Address())
 	w := b.usePreset2(t)
 	b.deposits(t, b.db, 4, 5, nil)
 	require.Equal(t, fmt.Sprint(1500+4*4), resultOf(b.db.QueryContext(t.Context(), "SELECT n FROM totals")))
@@ -360,7 +360,7 @@ func TestPreset2LocksReadsWithACoordinatorOnRedis(t *testing.T) {
 }
 
 func TestALargeBranchIsCheckedToItsLastRow(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, createWallet)
 	run(t.Context(), t, b.usual, "WITH RECURSIVE g(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM g WHERE n < 3000) INSERT INTO wallet (id) SELECT n FROM g")
 	b.usePreset2(t)
@@ -372,7 +372,7 @@ func TestALargeBranchIsCheckedToItsLastRow(t *testing.T) {
 }
 
 func TestPreset2ChecksTheFormsOfPostgreSQL(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.NewestPostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.NewestPostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, createWallet+`; ALTER TABLE wallet ADD doc JSONB DEFAULT '{}', ADD mail TEXT; CREATE UNIQUE INDEX ON wallet (mail) WHERE note = 0;
 		CREATE VIEW purse AS SELECT id AS k, n AS m, 2 * n AS twice FROM wallet`)
 	w := b.usePreset2(t)
@@ -400,7 +400,7 @@ func TestPreset2ChecksTheFormsOfPostgreSQL(t *testing.T) {
 }
 
 func TestAFailedLocalCommitLeavesTheReadsAsTheyWere(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "ALTER TABLE account ALTER CONSTRAINT account_owner_fkey DEFERRABLE INITIALLY DEFERRED")
 	b.usePreset2(t)
 	ctx, end := b.begin(t)
@@ -430,7 +430,7 @@ func TestPreset2ProtectsAColumnThatWasJustAdded(t *testing.T) {
 }
 
 func TestPreset2RemembersAReadThatFollowsADebit(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	b.useNumbered(t, 2, datasource.Config{Counters: "account.n"})
 	const debit = "UPDATE account SET n = n - 1 WHERE id = 1"
 	ctx, end := b.begin(t)

@@ -20,7 +20,7 @@ import (
 // barge takes the item's global lock ahead of a sale, as a Java @Transactional method does. It has the row locked in
 // the database when the sale gets its grant, and registers its branch first. It holds the global lock until the sale
 // has released the row in the database. It returns the sale's error.
-func (s *shop) pass(t *testing.T, passed sale) error {
+func (s *shop) barge(t *testing.T, passed sale) error {
 	c := s.services[0].client
 	db := s.services[0].dbs[0]
 	result := make(chan error, 1)
@@ -52,14 +52,16 @@ func (s *shop) pass(t *testing.T, passed sale) error {
 }
 
 func TestAFirstStatementThatIsPassedQueuesAgain(t *testing.T) {
-	open := func() *shop { return openShop(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t)) }
+	open := func() *shop {
+		return openShop(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t))
+	}
 	s := open()
-	require.NoError(t, s.pass(t, inTx(0, "SELECT sold FROM item WHERE id = 1 FOR UPDATE", sell)))
+	require.NoError(t, s.barge(t, inTx(0, "SELECT sold FROM item WHERE id = 1 FOR UPDATE", sell)))
 	require.Equal(t, 1, s.sold(t))
 
 	s = open()
-	_ = s.pass(t, inTx(0, sell)) // the data source learns that some writers barge
+	_ = s.barge(t, inTx(0, sell)) // the data source learns that some writers barge
 	before := s.sold(t)
-	require.NoError(t, s.pass(t, inTx(0, sell)))
+	require.NoError(t, s.barge(t, inTx(0, sell)))
 	require.Equal(t, before+1, s.sold(t))
 }

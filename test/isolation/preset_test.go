@@ -131,7 +131,7 @@ func TestThePresetLocksWhatItCanAndRunsTheRest(t *testing.T) {
 }
 
 func TestThePresetWarnsOnceWhateverTheValues(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	w := b.usePreset(t, datasource.Config{})
 	ctx, end := b.begin(t)
 	defer end()
@@ -143,7 +143,7 @@ func TestThePresetWarnsOnceWhateverTheValues(t *testing.T) {
 }
 
 func TestThePresetsReadsCanBeOverridden(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	for _, cfg := range []datasource.Config{{Without: client.LockedReads}, {Mode: datasource.XA}, {AlsoXA: true}} {
 		b.usePreset(t, cfg)
 		ctx, end := b.begin(t)
@@ -220,7 +220,7 @@ func TestNoDepositIsLostUnderThePreset(t *testing.T) {
 
 // withShortTimeout adds a timeout to ctx, so that a statement that waits for its own transaction fails instead of
 // hanging.
-func impatient(t *testing.T, ctx context.Context) context.Context {
+func withShortTimeout(t *testing.T, ctx context.Context) context.Context {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	t.Cleanup(cancel)
 	return ctx
@@ -231,7 +231,7 @@ func TestThePresetsReadsDoNotWaitForTheirOwnTransaction(t *testing.T) {
 		w := b.usePreset(t, datasource.Config{})
 		ctx, end := b.begin(t)
 		defer end()
-		ctx = impatient(t, ctx)
+		ctx = withShortTimeout(t, ctx)
 		tx, err := b.db.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		defer tx.Rollback()
@@ -253,7 +253,7 @@ func TestThePresetKeepsTransactionsReadOnly(t *testing.T) {
 		w := b.usePreset(t, datasource.Config{})
 		ctx, end := b.begin(t)
 		defer end()
-		ctx = impatient(t, ctx)
+		ctx = withShortTimeout(t, ctx)
 		const read = "SELECT n FROM account WHERE code = 1"
 		snapshot, err := b.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true, Isolation: sql.LevelRepeatableRead})
 		require.NoError(t, err)
@@ -276,13 +276,13 @@ func TestThePresetKeepsTransactionsReadOnly(t *testing.T) {
 func TestThePresetLetsTwoTransactionsCheckAndThenInsert(t *testing.T) {
 	for _, s := range servers[1:] { // SQLite has one writer at a time
 		t.Run(s.name, func(t *testing.T) {
-			b := openBank(t, place{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
+			b := openBank(t, testDatabase{s.name, s.driver, s.dsn(t)}, servertest.Start(t))
 			b.usePreset(t, datasource.Config{})
 			var inserts []func()
 			for id := 6; id <= 7; id++ {
 				ctx, end := b.begin(t)
 				defer end()
-				ctx = impatient(t, ctx)
+				ctx = withShortTimeout(t, ctx)
 				tx, err := b.db.BeginTx(ctx, nil)
 				require.NoError(t, err)
 				defer tx.Rollback()
@@ -299,7 +299,7 @@ func TestThePresetLetsTwoTransactionsCheckAndThenInsert(t *testing.T) {
 }
 
 func TestThePresetLeavesCountersShared(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	w := b.usePreset(t, datasource.Config{Counters: "account.n", LockWait: time.Second})
 	for _, want := range []string{"99", "98"} {
 		ctx, end := b.begin(t)
@@ -311,7 +311,7 @@ func TestThePresetLeavesCountersShared(t *testing.T) {
 }
 
 func TestThePresetRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {
-	b := openBank(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"SQLite", "sqlite", testenv.SQLite(t)}, servertest.Start(t))
 	w := b.usePreset(t, datasource.Config{})
 	ctx, end := b.begin(t)
 	for id := range 1010 {
@@ -331,7 +331,7 @@ func TestThePresetRunsQueriesAfterTheEndAndBeyondTheLimits(t *testing.T) {
 // The query fails at its last row, so the earlier rows arrive only if the result is streamed.
 func TestThePresetStreamsALargeResult(t *testing.T) {
 	const rows, query = 100_100, "SELECT 1 / (100101 - g) FROM pg_fees, generate_series(1, 100101) AS g"
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	b.usePreset(t, datasource.Config{})
 	pool, err := qiaopgx.Open(t.Context(), presetRM(t, b.nodes[0]), datasource.Config{DSN: b.dsn})
 	require.NoError(t, err)
@@ -384,11 +384,11 @@ func TestThePresetFailsAnAnswerThatIsNotDecided(t *testing.T) {
 
 // coordinatorWithoutProofs is a coordinator that knows which transaction holds a row, but not how long a row has been
 // free.
-type unproving struct{ rm.Coordinator }
+type coordinatorWithoutProofs struct{ rm.Coordinator }
 
 func TestThePresetKeepsAnswersThatNobodyCanProve(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
-	db, err := datasource.Open(t.Context(), unproving{presetRM(t, b.nodes[0])}, datasource.Config{Driver: b.driver, DSN: b.dsn, Log: slog.New(slog.DiscardHandler)})
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	db, err := datasource.Open(t.Context(), coordinatorWithoutProofs{presetRM(t, b.nodes[0])}, datasource.Config{Driver: b.driver, DSN: b.dsn, Log: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	defer db.Close()
 	ctx, end := b.begin(t)

@@ -58,7 +58,7 @@ func TestATWorksOnSessionsThatProxySQLHasPinned(t *testing.T) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp4", address)
 		return &splittingConn{Conn: conn, rejected: &rejected}, err
 	})
-	s := openShop(t, place{"MariaDB", "mysql", dsn}, servertest.Start(t))
+	s := openShop(t, testDatabase{"MariaDB", "mysql", dsn}, servertest.Start(t))
 	for _, outcome := range []error{errDeclined, nil, errDeclined} {
 		require.Equal(t, outcome, s.services[0].client.TM().Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
 			require.NoError(t, inTx(0, sell, count)(ctx, s.services[0].dbs[0]))

@@ -25,7 +25,7 @@ func TestADeadlockThroughABlockedFirstStatementIsDetected(t *testing.T) {
 		manager := s.services[0].client.TM()
 		db := s.services[0].dbs[0]
 		for i, c := range []struct{ before, after string }{{"", "SELECT 1"}, {"CREATE TEMPORARY TABLE own (n INT)", "DROP TABLE own"}} {
-			victim := start(t, s.nodes[0], []place{s.place}, datasource.Config{LockWait: patience}) // a new service has seen no earlier conflict
+			victim := start(t, s.nodes[0], []testDatabase{s.testDatabase}, datasource.Config{LockWait: patience}) // a new service has seen no earlier conflict
 			conn, err := victim.dbs[0].Conn(t.Context())
 			require.NoError(t, err)
 			if c.before != "" {
@@ -60,10 +60,10 @@ func TestADeadlockThroughABlockedFirstStatementIsDetected(t *testing.T) {
 }
 
 func TestAFirstStatementSeesARollbackThatPrecedesItsReservation(t *testing.T) {
-	s := openShop(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t)) // InnoDB would keep the row locked
+	s := openShop(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t)) // InnoDB would keep the row locked
 	slow := relay.New(t)
 	slow.LeadTo(s.nodes[0])
-	buyer := start(t, slow.Address(), []place{s.place}, datasource.Config{LockWait: patience})
+	buyer := start(t, slow.Address(), []testDatabase{s.testDatabase}, datasource.Config{LockWait: patience})
 	asked := make(chan struct{})
 	rolledBack := make(chan struct{})
 	slow.Set(relay.Trap{Message: protocol.TypeGlobalLockQuery, Nth: 1, Fate: relay.Held, Act: func() {

@@ -95,7 +95,7 @@ func TestAKeyInAnotherSpellingWaits(t *testing.T) {
 	withRivals(t, datasource.Config{LockWait: patience}, func(r *rivals) { r.claimInEachSpelling(r.execSQL) })
 	t.Run("native pgx", func(t *testing.T) {
 		t.Parallel()
-		r := openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t), datasource.Config{})
+		r := openRivals(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t), datasource.Config{})
 		require.NoError(t, r.db.Close())
 		pool, err := qiaopgx.Open(t.Context(), r.pollWatcher, datasource.Config{DSN: r.dsn, LockWait: patience})
 		require.NoError(t, err)
@@ -233,7 +233,7 @@ func TestAKeyThatMatchesNoRowDoesNotWaitForItsNeighbour(t *testing.T) {
 // Release 0.5.0 locks a missing row under the key's spelling in the query. During a rolling upgrade, its locks must
 // conflict with the locks of this release.
 func TestAMissingRowIsLockedInBothSpellings(t *testing.T) {
-	b := openBank(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
+	b := openBank(t, testDatabase{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, servertest.Start(t))
 	run(t.Context(), t, b.usual, "CREATE TABLE u (k UUID PRIMARY KEY)")
 	const key = "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11"
 	ctx, end := b.begin(t)

@@ -21,7 +21,7 @@ import (
 // exactly the committed changes: no committed change is lost or undone, and no rolled-back change remains.
 func TestNoUpdateIsLost(t *testing.T) {
 	const workers, each, rows = 6, 8, 2
-	all := places(t, "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (0, 0), (1, 0)")
+	all := createDatabases(t, "CREATE TABLE account (id INTEGER NOT NULL PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO account VALUES (0, 0), (1, 0)")
 	s := start(t, servertest.Start(t), all, datasource.Config{LockWait: patience})
 	errStop := errors.New("stop")
 	var mu sync.Mutex

@@ -34,24 +34,24 @@ const (
 
 // shop is one database with a popular item, and a service for each node of the coordinator.
 type shop struct {
-	place
+	testDatabase
 	nodes    []string
 	services []*service
 }
 
-func openShop(t *testing.T, p place, nodes ...string) *shop {
+func openShop(t *testing.T, p testDatabase, nodes ...string) *shop {
 	p.create(t, "CREATE TABLE item (id INT PRIMARY KEY, sku VARCHAR(9) NOT NULL UNIQUE, kind INT, sold INT NOT NULL)",
 		"CREATE TABLE tally (id INT PRIMARY KEY, n INT NOT NULL)",
 		"INSERT INTO item VALUES (1, 'tea', 7, 0), (2, 'rice', 8, 0)", "INSERT INTO tally VALUES (1, 0)")
-	s := &shop{place: p, nodes: nodes}
+	s := &shop{testDatabase: p, nodes: nodes}
 	for _, node := range nodes {
-		s.services = append(s.services, start(t, node, []place{p}, datasource.Config{LockWait: patience}))
+		s.services = append(s.services, start(t, node, []testDatabase{p}, datasource.Config{LockWait: patience}))
 	}
 	return s
 }
 
 func onEachDatabase(t *testing.T, test func(t *testing.T, s *shop)) {
-	for _, p := range []place{
+	for _, p := range []testDatabase{
 		{"MariaDB", "mysql", testenv.MariaDB(t)}, {"MySQL", "mysql", testenv.MySQL(t)}, {"PostgreSQL", "pgx", testenv.PostgreSQL(t)},
 	} {
 		t.Run(p.name, func(t *testing.T) { test(t, openShop(t, p, servertest.Start(t))) })
@@ -178,7 +178,7 @@ func TestAWaitForATurnEnds(t *testing.T) {
 		run := func(at *service, work sale) error {
 			return at.client.TM().Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error { return work(ctx, at.dbs[0]) })
 		}
-		with := func(cfg datasource.Config) *service { return start(t, s.nodes[0], []place{s.place}, cfg) }
+		with := func(cfg datasource.Config) *service { return start(t, s.nodes[0], []testDatabase{s.testDatabase}, cfg) }
 		require.NoError(t, run(s.services[0], func(ctx context.Context, db *sql.DB) error {
 			require.NoError(t, inTx(0, sell)(ctx, db))
 			hasty := with(datasource.Config{LockWait: time.Millisecond})
@@ -260,19 +260,19 @@ func TestDeadlocksAreRetried(t *testing.T) {
 }
 
 // startTwoNodes starts two coordinator nodes that share a store, and returns their addresses.
-func twoOn(t *testing.T, store []string) []string {
+func startTwoNodes(t *testing.T, store []string) []string {
 	return []string{testenv.Qiao(t, store...).Address(), testenv.Qiao(t, store...).Address()}
 }
 
 func TestTurnsOnSeveralNodes(t *testing.T) {
 	for name, nodes := range map[string]func(t *testing.T) []string{
 		"cluster": func(t *testing.T) []string { return testenv.QiaoCluster(t, testenv.SteadyLeader...).Addresses() },
-		"SQL":     func(t *testing.T) []string { return twoOn(t, testenv.StoreFlags(t, testenv.PostgreSQL(t))) },
-		"Redis":   func(t *testing.T) []string { return twoOn(t, testenv.Redis(t).StoreFlags()) },
+		"SQL":     func(t *testing.T) []string { return startTwoNodes(t, testenv.StoreFlags(t, testenv.PostgreSQL(t))) },
+		"Redis":   func(t *testing.T) []string { return startTwoNodes(t, testenv.Redis(t).StoreFlags()) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := openShop(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, nodes(t)...)
+			s := openShop(t, testDatabase{"MariaDB", "mysql", testenv.MariaDB(t)}, nodes(t)...)
 			s.awaitOneQueue(t)
 			t.Run("a connection ends", s.reservationsEndWithTheirConnection)
 			t.Run("rush", func(t *testing.T) { s.rush(t, inTx(0, sell, count), autocommit(sell)) })

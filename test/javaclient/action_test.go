@@ -78,7 +78,7 @@ func startGoActions(t *testing.T, address string) *goActions {
 }
 
 // takeEvents returns the events since the last call.
-func (a *goActions) saw() []string {
+func (a *goActions) takeEvents() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	events := a.events
@@ -98,7 +98,7 @@ func testActions(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 }
 
 // reserveAndBook calls both Go actions in the global transaction x.
-func (a *goActions) both(t *testing.T, x string) {
+func (a *goActions) reserveAndBook(t *testing.T, x string) {
 	t.Helper()
 	ctx := xid.NewContext(t.Context(), x)
 	require.NoError(t, a.reserve.Try(ctx, goods{Item: "hat", Count: 2}))
@@ -111,17 +111,17 @@ func testJavaDrivesGo(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer
 	a := startGoActions(t, tc.Address())
 	defer func() { assert.NoError(t, a.client.Close(context.Background())) }()
 	x := begin(java)
-	a.both(t, x)
+	a.reserveAndBook(t, x)
 	assert.Equal(t, "Committed", java.Must(javapeer.Command{"op": "commit", "xid": x}).Status)
-	assert.Equal(t, []string{"reserve 2 hat", "book 1 trip", "take 2 hat"}, a.saw())
+	assert.Equal(t, []string{"reserve 2 hat", "book 1 trip", "take 2 hat"}, a.takeEvents())
 	x = begin(java)
-	a.both(t, x)
+	a.reserveAndBook(t, x)
 	assert.Equal(t, "Rollbacked", java.Must(javapeer.Command{"op": "rollback", "xid": x}).Status)
-	assert.Equal(t, []string{"reserve 2 hat", "book 1 trip", "unbook 1 trip", "give back 2 hat"}, a.saw())
+	assert.Equal(t, []string{"reserve 2 hat", "book 1 trip", "unbook 1 trip", "give back 2 hat"}, a.takeEvents())
 }
 
 // reserveAndBookInJava makes the Java client call both of its actions in the global transaction x.
-func inJava(java *javapeer.Peer, x string) error {
+func reserveAndBookInJava(java *javapeer.Peer, x string) error {
 	for name, item := range map[string]string{"reserve": "coat", "book": "room"} {
 		if answer := java.Do(javapeer.Command{"op": "annotated-call", "xid": x, "name": name, "item": item, "count": 1 << 40}); answer.Error != "" {
 			return fmt.Errorf("%s: %s", name, answer.Error)
@@ -136,12 +136,12 @@ func testGoDrivesJava(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer
 	defer func() { assert.NoError(t, c.Close(context.Background())) }()
 	java.Must(javapeer.Command{"op": "events"})
 	require.NoError(t, runInGo(t, c, "java", func(ctx context.Context) error {
-		return inJava(java, xid.FromContext(ctx))
+		return reserveAndBookInJava(java, xid.FromContext(ctx))
 	}))
 	assert.ElementsMatch(t, []string{"reserve 1099511627776 coat", "book 1099511627776 room", "take 1099511627776 coat"},
 		java.Must(javapeer.Command{"op": "events"}).Events)
 	require.ErrorIs(t, runInGo(t, c, "java", func(ctx context.Context) error {
-		require.NoError(t, inJava(java, xid.FromContext(ctx)))
+		require.NoError(t, reserveAndBookInJava(java, xid.FromContext(ctx)))
 		return errNoDeal
 	}), errNoDeal)
 	assert.ElementsMatch(t, []string{"reserve 1099511627776 coat", "book 1099511627776 room", "give back 1099511627776 coat", "unbook 1099511627776 room"},
@@ -152,7 +152,7 @@ func testJavaEnds(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	for op, want := range map[string][]string{"commit": {"take 2 hat"}, "rollback": {"unbook 1 trip", "give back 2 hat"}} {
 		a := startGoActions(t, tc.Address())
 		x := begin(java)
-		a.both(t, x)
+		a.reserveAndBook(t, x)
 		require.NoError(t, a.client.Close(context.Background()))
 		java.Must(javapeer.Command{"op": "events"})
 		java.Must(javapeer.Command{"op": op, "xid": x})
@@ -219,8 +219,8 @@ func testOneFence(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 
 func testGoEnds(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 	committed, rolledBack := begin(java), begin(java)
-	require.NoError(t, inJava(java, committed))
-	require.NoError(t, inJava(java, rolledBack))
+	require.NoError(t, reserveAndBookInJava(java, committed))
+	require.NoError(t, reserveAndBookInJava(java, rolledBack))
 	a := startGoActions(t, tc.Address())
 	defer func() { assert.NoError(t, a.client.Close(context.Background())) }()
 	java.Kill()
@@ -234,8 +234,8 @@ func testGoEnds(t *testing.T, tc *testenv.Coordinator, java *javapeer.Peer) {
 		assert.Equal(t, want, status)
 	}
 	await(rolledBack, protocol.StatusRollbacked)
-	assert.ElementsMatch(t, []string{"give back 1099511627776 coat from shelf 7", "unbook 1099511627776 room"}, a.saw())
+	assert.ElementsMatch(t, []string{"give back 1099511627776 coat from shelf 7", "unbook 1099511627776 room"}, a.takeEvents())
 	commit(t, tc.Address(), committed)
 	await(committed, protocol.StatusCommitted)
-	assert.Equal(t, []string{"take 1099511627776 coat from shelf 7"}, a.saw())
+	assert.Equal(t, []string{"take 1099511627776 coat from shelf 7"}, a.takeEvents())
 }

@@ -104,12 +104,14 @@ func (m *mixed) testChanges(t *testing.T, server string, changes []change) {
 			otherServer := c.server != "" && c.server != server
 			// A change that needs no time zone must work without JavaZone, and a change that Java cannot undo must be
 			// kept from Java even with JavaZone. The opposite combinations add nothing.
-			redundant := c.by == javaToo && !m.zoneUnknown || c.by == goOnly && m.zoneUnknown
+			redundant := c.undoneBy == javaToo && !m.zoneUnknown || c.undoneBy == goOnly && m.zoneUnknown
 			if otherServer || redundant {
 				continue
 			}
 			c = c.named(fmt.Sprintf("t%d_%t", i, m.zoneUnknown))
-			t.Run(c.name, func(t *testing.T) { m.testChange(t, c, c.by == javaToo || c.by == javaInZone && !m.zoneUnknown) })
+			t.Run(c.name, func(t *testing.T) {
+				m.testChange(t, c, c.undoneBy == javaToo || c.undoneBy == javaInZone && !m.zoneUnknown)
+			})
 		}
 	}
 }

@@ -114,8 +114,8 @@ func (s *sale) join() error {
 }
 
 // end makes shop's business function succeed or fail, and returns the outcome that the template reports.
-func (s *sale) end(well bool) javapeer.Answer {
-	s.ending(well)
+func (s *sale) end(succeed bool) javapeer.Answer {
+	s.ending(succeed)
 	return s.w.shop.Read()
 }
 
@@ -125,16 +125,16 @@ func (s *sale) ending(well bool) {
 
 // check waits until the transaction has ended. It then checks that the participants' data agree with each other, and
 // with the outcome that the client was given.
-func (s *sale) check(told javapeer.Answer, joined bool) (committed bool) {
+func (s *sale) check(reported javapeer.Answer, joined bool) (committed bool) {
 	t := s.t
 	w := s.w
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	status, err := w.bank.TM().Wait(ctx, s.xid)
-	require.NoError(t, err, "%s, of which the client was told %+v", s.xid, told)
+	require.NoError(t, err, "%s, of which the client was told %+v", s.xid, reported)
 	committed = status == protocol.StatusCommitted
-	if told.Outcome == "committed" {
+	if reported.Outcome == "committed" {
 		require.True(t, committed, "%s ended as %v, and the client was told that it is committed", s.xid, status)
 	}
 	want := s.before
@@ -157,16 +157,16 @@ func TestJavaClientsOfACluster(t *testing.T) {
 	t.Parallel()
 	w := startClustered(t, anyNode)
 	t.Run("each knows other nodes", func(t *testing.T) {
-		for _, well := range []bool{false, true} {
-			s := w.begin(t, ample)
+		for _, succeed := range []bool{false, true} {
+			s := w.begin(t, ampleTimeoutMillis)
 			require.NoError(t, s.join())
-			told := s.end(well)
+			told := s.end(succeed)
 			wantOutcome := "RollbackDone"
-			if well {
+			if succeed {
 				wantOutcome = "committed"
 			}
 			require.Equal(t, wantOutcome, told.Outcome, told.Error)
-			require.Equal(t, well, s.check(told, true))
+			require.Equal(t, succeed, s.check(told, true))
 		}
 	})
 	t.Run("begun over one node, ended over another", func(t *testing.T) {
@@ -194,7 +194,7 @@ func (w *clustered) testUnknownRegistration(t *testing.T) {
 	var s *sale
 	var err error
 	for range 20 {
-		s = w.begin(t, ample)
+		s = w.begin(t, ampleTimeoutMillis)
 		leader, _ := w.tc.Leader()
 		leader.Freeze()
 		err = s.join()
@@ -225,8 +225,8 @@ const (
 
 // loss is one way to lose the leader, and to bring the node back.
 type loss struct {
-	name       string
-	lose, back func(*testenv.Coordinator)
+	name          string
+	lose, restore func(*testenv.Coordinator)
 }
 
 var (
@@ -245,24 +245,24 @@ func (w *clustered) loseLeaders(t *testing.T, losses ...loss) {
 	}
 }
 
-func (w *clustered) testLeaderLost(t *testing.T, how loss, when step, well bool) {
+func (w *clustered) testLeaderLost(t *testing.T, leaderLoss loss, when step, succeed bool) {
 	began := time.Now()
 	leader, _ := w.tc.Leader()
 	at := func(s step) {
 		if s == when {
-			how.lose(leader)
+			leaderLoss.lose(leader)
 		}
 	}
 	s := w.begin(t, 20_000) // a short timeout, because a client may give up without a decision
 	at(beforeBranches)
 	err := s.join()
 	at(beforeDecision)
-	s.ending(well && err == nil)
+	s.ending(succeed && err == nil)
 	at(inDecision)
 	told := w.shop.Read()
 	at(afterDecision)
 	answered := time.Since(began)
-	how.back(leader) // a participant may know only this node
+	leaderLoss.restore(leader) // a participant may know only this node
 	committed := s.check(told, err == nil)
 	t.Logf("participants: %v; the client was told %s (%s) after %v; committed: %v, after %v",
 		err, told.Outcome, told.Error, answered.Round(time.Millisecond), committed, time.Since(began).Round(time.Millisecond))

@@ -66,20 +66,22 @@ func StartCodecs(t testing.TB) *Codecs {
 // Translate makes Java decode body with the codec from, and encode the message again with the codec to. The error is
 // Java's exception.
 func (c *Codecs) Translate(from, to byte, body []byte) ([]byte, error) {
-	return c.ask('t', from, to, body)
+	return c.call('t', from, to, body)
 }
 
 // Compress compresses body with the Java compressor that has the given id.
-func (c *Codecs) Compress(id byte, body []byte) ([]byte, error) { return c.ask('c', id, 0, body) }
+func (c *Codecs) Compress(id byte, body []byte) ([]byte, error) { return c.call('c', id, 0, body) }
 
 // Decompress is the inverse of Compress.
-func (c *Codecs) Decompress(id byte, packed []byte) ([]byte, error) { return c.ask('d', id, 0, packed) }
+func (c *Codecs) Decompress(id byte, packed []byte) ([]byte, error) {
+	return c.call('d', id, 0, packed)
+}
 
 // call sends one request to the process, and returns its reply. Codecs.java defines the format.
-func (c *Codecs) ask(operation, from, to byte, b []byte) ([]byte, error) {
+func (c *Codecs) call(operation, from, to byte, b []byte) ([]byte, error) {
 	c.t.Helper()
-	impatient := time.AfterFunc(c.timeout, func() { _ = c.cmd.Process.Kill() })
-	defer impatient.Stop()
+	killTimer := time.AfterFunc(c.timeout, func() { _ = c.cmd.Process.Kill() })
+	defer killTimer.Stop()
 	head := binary.BigEndian.AppendUint32([]byte{operation, from, to}, uint32(len(b)))
 	_, _ = c.in.Write(head)
 	_, _ = c.in.Write(b)

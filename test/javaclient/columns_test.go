@@ -21,7 +21,7 @@ type column struct {
 	lost []string
 	// unreadable means that Java's driver fails on a row with these values.
 	unreadable bool
-	by         undoer
+	undoneBy   undoer
 }
 
 const (
@@ -67,19 +67,19 @@ var columns = []column{
 	{name: "blob", declared: "BLOB", values: []string{"x'cafe00ff'", "''"}, change: "'x'", show: inHex},
 	{name: "mediumblob", declared: "MEDIUMBLOB", values: []string{"x'cafe00ff'"}, change: "'x'", show: inHex},
 	{name: "longblob", declared: "LONGBLOB", values: []string{"x'cafe00ff'"}, change: "'x'", show: inHex},
-	{name: "date", by: goOnly, declared: "DATE", values: []string{"'1990-01-02'", "'9999-12-31'", "'1583-01-01'"}, change: "'2000-01-01'"},
+	{name: "date", undoneBy: goOnly, declared: "DATE", values: []string{"'1990-01-02'", "'9999-12-31'", "'1583-01-01'"}, change: "'2000-01-01'"},
 	{name: "time", declared: "TIME", values: []string{"'13:14:15'", "'00:00:00'"}, change: "'01:00:00'"},
-	{name: "time with a fraction", by: goOnly, declared: "TIME(6)", values: []string{"'13:14:15.123456'", "'00:00:00.5'"}, change: "'01:00:00.25'",
+	{name: "time with a fraction", undoneBy: goOnly, declared: "TIME(6)", values: []string{"'13:14:15.123456'", "'00:00:00.5'"}, change: "'01:00:00.25'",
 		lost: []string{"13:14:15.000000", "00:00:00.000000"}},
-	{name: "time as a duration", by: goOnly, declared: "TIME", values: []string{"'25:00:01'", "'-01:00:01'"}, change: "'01:00:00'", unreadable: true},
-	{name: "datetime", by: javaInZone, declared: "DATETIME", values: []string{"'2024-05-06 07:08:09'", "'9999-12-31 23:59:59'", "'1970-01-01 00:00:00'"}, change: "'2000-01-01'"},
-	{name: "datetime(3)", by: javaInZone, declared: "DATETIME(3)", values: []string{"'2024-05-06 07:08:09.123'"}, change: "'2000-01-01'"},
-	{name: "datetime(6)", by: goOnly, declared: "DATETIME(6)", values: []string{"'2024-05-06 07:08:09.123456'", "'1969-12-31 23:59:59.000001'"}, change: "'2000-01-01 00:00:00.000001'"},
-	{name: "datetime of zero", by: goOnly, declared: "DATETIME", values: []string{"'0000-00-00 00:00:00'"}, change: "'2000-01-01'", unreadable: true},
-	{name: "timestamp", by: goOnly, declared: "TIMESTAMP NULL", values: []string{"'2024-05-06 07:08:09'", "'1970-01-02 00:00:00'"}, change: "'2000-01-01'"},
-	{name: "timestamp(3)", by: goOnly, declared: "TIMESTAMP(3) NULL", values: []string{"'2024-05-06 07:08:09.123'"}, change: "'2000-01-01'"},
-	{name: "timestamp(6)", by: goOnly, declared: "TIMESTAMP(6) NULL", values: []string{"'2024-05-06 07:08:09.123456'"}, change: "'2000-01-01 00:00:00.000001'"},
-	{name: "year", by: goOnly, declared: "YEAR", values: []string{"1901", "2024", "2155"}, change: "2000"},
+	{name: "time as a duration", undoneBy: goOnly, declared: "TIME", values: []string{"'25:00:01'", "'-01:00:01'"}, change: "'01:00:00'", unreadable: true},
+	{name: "datetime", undoneBy: javaInZone, declared: "DATETIME", values: []string{"'2024-05-06 07:08:09'", "'9999-12-31 23:59:59'", "'1970-01-01 00:00:00'"}, change: "'2000-01-01'"},
+	{name: "datetime(3)", undoneBy: javaInZone, declared: "DATETIME(3)", values: []string{"'2024-05-06 07:08:09.123'"}, change: "'2000-01-01'"},
+	{name: "datetime(6)", undoneBy: goOnly, declared: "DATETIME(6)", values: []string{"'2024-05-06 07:08:09.123456'", "'1969-12-31 23:59:59.000001'"}, change: "'2000-01-01 00:00:00.000001'"},
+	{name: "datetime of zero", undoneBy: goOnly, declared: "DATETIME", values: []string{"'0000-00-00 00:00:00'"}, change: "'2000-01-01'", unreadable: true},
+	{name: "timestamp", undoneBy: goOnly, declared: "TIMESTAMP NULL", values: []string{"'2024-05-06 07:08:09'", "'1970-01-02 00:00:00'"}, change: "'2000-01-01'"},
+	{name: "timestamp(3)", undoneBy: goOnly, declared: "TIMESTAMP(3) NULL", values: []string{"'2024-05-06 07:08:09.123'"}, change: "'2000-01-01'"},
+	{name: "timestamp(6)", undoneBy: goOnly, declared: "TIMESTAMP(6) NULL", values: []string{"'2024-05-06 07:08:09.123456'"}, change: "'2000-01-01 00:00:00.000001'"},
+	{name: "year", undoneBy: goOnly, declared: "YEAR", values: []string{"1901", "2024", "2155"}, change: "2000"},
 	{name: "enum", declared: "ENUM('a','张三','c')", values: []string{"'a'", "'张三'"}, change: "'c'", show: inHex},
 	{name: "set", declared: "SET('x','y','z')", values: []string{"'x,z'", "''"}, change: "'y'", show: inHex},
 	{name: "json", declared: "JSON", values: []string{`'{"k": [1, 2.50, null, "张三"]}'`, "'1'"}, change: "'2'"},
@@ -99,18 +99,18 @@ func (c column) rows(table string, first int) []string {
 }
 
 // firstInsertedKey is the first key of the rows that a branch inserts.
-const added = 101
+const firstInsertedKey = 101
 
 // changes returns the statements of a branch. Each value appears in the after image of an INSERT, and in the before
 // images of an UPDATE and a DELETE.
 func (c column) changes(table string) []string {
-	return append(c.rows(table, added),
-		fmt.Sprintf("DELETE FROM %s WHERE id < %d", table, added),
+	return append(c.rows(table, firstInsertedKey),
+		fmt.Sprintf("DELETE FROM %s WHERE id < %d", table, firstInsertedKey),
 		fmt.Sprintf("UPDATE %s SET v = %s", table, c.change))
 }
 
 // displayQuery returns the query that displays the table's rows.
-func (c column) shown(table string) string {
+func (c column) displayQuery(table string) string {
 	show := c.show
 	if show == "" {
 		show = "CAST(v AS CHAR)"

@@ -76,8 +76,8 @@ func startTap(t *testing.T, target string) *tap {
 				continue
 			}
 			conns = append(conns, client, server)
-			work.Go(func() { tp.pass(0, client, server) })
-			work.Go(func() { tp.pass(1, server, client) })
+			work.Go(func() { tp.forward(0, client, server) })
+			work.Go(func() { tp.forward(1, server, client) })
 		}
 	})
 	t.Cleanup(func() {
@@ -92,7 +92,7 @@ func startTap(t *testing.T, target string) *tap {
 }
 
 // forward copies and records frames until one end closes.
-func (tp *tap) pass(side int, from, to net.Conn) {
+func (tp *tap) forward(side int, from, to net.Conn) {
 	defer func() { _ = from.Close(); _ = to.Close() }()
 	r := bufio.NewReader(from)
 	for {

@@ -18,7 +18,7 @@ func testFullStore(t *testing.T) {
 	c := testenv.Qiao(t, redis.StoreFlags()...)
 	java := Start(t, c.Address(), "java-service")
 	java.Must(javapeer.Command{"op": "resource", "name": "debit"})
-	begin := javapeer.Command{"op": "begin", "name": "shop", "timeout": ample}
+	begin := javapeer.Command{"op": "begin", "name": "shop", "timeout": ampleTimeoutMillis}
 	try := javapeer.Command{"op": "try", "xid": java.Must(begin).XID, "name": "debit"}
 	java.Must(try)
 

@@ -47,7 +47,7 @@ func TestJavaAndHTTPBranchesMix(t *testing.T) {
 	byJava := begin(java)
 	for _, x := range []string{byHTTP, byJava} {
 		post("/"+x+"/branches", `{"action":"a","confirm":"`+participant.URL+`","cancel":"`+participant.URL+`"}`)
-		require.NoError(t, inJava(java, x))
+		require.NoError(t, reserveAndBookInJava(java, x))
 	}
 	post("/"+byHTTP+"/commit", "")
 	require.Equal(t, "Rollbacked", java.Must(javapeer.Command{"op": "rollback", "xid": byJava}).Status)

@@ -18,7 +18,7 @@ import (
 
 // createDocuments creates a table with n rows of text that every compressor shortens a little, but not much. It returns
 // the table's digest.
-func (m *mixed) documents(t *testing.T, table string, n, length int) (before string) {
+func (m *mixed) createDocuments(t *testing.T, table string, n, length int) (before string) {
 	t.Helper()
 	m.run(t, "CREATE TABLE "+table+" (id INT PRIMARY KEY, body LONGTEXT) DEFAULT CHARSET = utf8mb4")
 	r := rand.New(rand.NewPCG(1, 2))
@@ -58,7 +58,7 @@ func (m *mixed) testLong(t *testing.T) {
 			}
 			defer m.smallPackets(t)()
 		}
-		before := m.documents(t, table, rows, 200_000)
+		before := m.createDocuments(t, table, rows, 200_000)
 		statement := fmt.Sprintf(changed, table)
 		for _, compressor := range compressors {
 			t.Run(fmt.Sprintf("Go's record, %s, split %v", compressor, split), func(t *testing.T) {
@@ -66,7 +66,7 @@ func (m *mixed) testLong(t *testing.T) {
 				x := begin(m.java)
 				defer m.end(t, x)
 				require.NoError(t, m.inGo(t, x, statement))
-				m.stored(t, x, strings.ToUpper(compressor), split)
+				m.checkStoredRecord(t, x, strings.ToUpper(compressor), split)
 				assert.Equal(t, javaRolledBack, m.undoInJava(m.branch(t, x)))
 				assert.Equal(t, before, m.digest(t, table))
 				assert.Equal(t, "0\n", m.dump(t, "SELECT COUNT(*) FROM undo_log WHERE xid = ?", x), "the parts are deleted, too")
@@ -76,7 +76,7 @@ func (m *mixed) testLong(t *testing.T) {
 			x := begin(m.java)
 			defer m.end(t, x)
 			require.Empty(t, m.inJava(x, statement).Error)
-			m.stored(t, x, "ZIP", split)
+			m.checkStoredRecord(t, x, "ZIP", split)
 			_, err := m.resource.Rollback(t.Context(), m.branch(t, x))
 			require.NoError(t, err)
 			assert.Equal(t, before, m.digest(t, table))
@@ -95,7 +95,7 @@ func (m *mixed) testLong(t *testing.T) {
 
 // checkStoredRecord checks that the undo record of x uses the compressor, and is split over several rows only if split
 // is true.
-func (m *mixed) stored(t *testing.T, x, compressor string, split bool) {
+func (m *mixed) checkStoredRecord(t *testing.T, x, compressor string, split bool) {
 	t.Helper()
 	context := m.dump(t, "SELECT context FROM undo_log WHERE xid = ? AND context NOT LIKE 'branchId=%'", x)
 	assert.Contains(t, context, "compressorType="+compressor)

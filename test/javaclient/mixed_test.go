@@ -223,7 +223,7 @@ func (m *mixed) testBegunByJava(t *testing.T) {
 	defer service.Close()
 	before := accounts(t, m.plain)
 	run := func(end string) javapeer.Answer {
-		m.java.Write(javapeer.Command{"op": "template", "name": "java-and-go", "timeout": ample})
+		m.java.Write(javapeer.Command{"op": "template", "name": "java-and-go", "timeout": ampleTimeoutMillis})
 		x := m.java.Read().XID
 		assert.Empty(t, m.javaSQL(x, "UPDATE account SET money = money - 7 WHERE owner = 'bob'").Error)
 		m.java.Write(javapeer.Command{"op": "call", "url": service.URL})
@@ -248,7 +248,7 @@ func (m *mixed) testConflict(t *testing.T) {
 	require.Empty(t, m.javaSQL(mine, "UPDATE account SET money = money + 1 WHERE owner = 'ann'").Error)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	err := m.goApp.TM().Run(ctx, tm.Options{Name: "conflict", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+	err := m.goApp.TM().Run(ctx, tm.Options{Name: "conflict", Timeout: ampleTimeoutMillis * time.Millisecond}, func(ctx context.Context) error {
 		_, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money + 1 WHERE owner = 'ann'")
 		return err
 	})
@@ -262,7 +262,7 @@ func (m *mixed) testConflict(t *testing.T) {
 	done := make(chan error, 1)
 	proceed := make(chan struct{})
 	go func() {
-		done <- m.goApp.TM().Run(t.Context(), tm.Options{Name: "holder", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+		done <- m.goApp.TM().Run(t.Context(), tm.Options{Name: "holder", Timeout: ampleTimeoutMillis * time.Millisecond}, func(ctx context.Context) error {
 			_, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money + 1 WHERE owner = 'ann'")
 			close(held)
 			<-proceed
@@ -368,7 +368,7 @@ func (m *mixed) noUndoLeft(t *testing.T) {
 // rollBack rolls back a transaction that another process began.
 func rollBack(t *testing.T, address, x string) {
 	t.Helper()
-	answer := operate(t, address, &protocol.GlobalRollback{Global: protocol.Global{XID: x}})
+	answer := callCoordinator(t, address, &protocol.GlobalRollback{Global: protocol.Global{XID: x}})
 	require.Contains(t, []protocol.GlobalStatus{protocol.StatusRollbacked, protocol.StatusRollbackRetrying},
 		answer.(*protocol.GlobalRollbackResult).Status)
 }
@@ -376,13 +376,13 @@ func rollBack(t *testing.T, address, x string) {
 // commit commits a transaction that another process began.
 func commit(t *testing.T, address, x string) {
 	t.Helper()
-	answer := operate(t, address, &protocol.GlobalCommit{Global: protocol.Global{XID: x}})
+	answer := callCoordinator(t, address, &protocol.GlobalCommit{Global: protocol.Global{XID: x}})
 	require.Contains(t, []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusCommitRetrying},
 		answer.(*protocol.GlobalCommitResult).Status)
 }
 
 // callCoordinator sends a request over a new connection that belongs to none of the services, and returns the reply.
-func operate(t *testing.T, address string, request protocol.Message) protocol.Message {
+func callCoordinator(t *testing.T, address string, request protocol.Message) protocol.Message {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
 	require.NoError(t, err)

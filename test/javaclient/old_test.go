@@ -65,11 +65,11 @@ func (m *mixed) testOldColumns(t *testing.T, version string) {
 			// This version cannot write or read the Java class that Connector/J has used for this column type since
 			// 8.0.23.
 			c.unreadable = true
-			c.by = goOnly
+			c.undoneBy = goOnly
 		}
 		table := fmt.Sprintf("old%d", i)
 		m.run(t, append([]string{"CREATE TABLE " + table + " (id BIGINT PRIMARY KEY, v " + c.declared + ")"}, c.rows(table, 1)...)...)
-		before := m.dump(t, c.shown(table))
+		before := m.dump(t, c.displayQuery(table))
 		t.Run(c.name+", Go's record", func(t *testing.T) { m.testGoRecord(t, c, table, before) })
 		t.Run(c.name+", Java's record", func(t *testing.T) { m.testOldRecord(t, c, table, before) })
 	}
@@ -81,7 +81,7 @@ func (m *mixed) testOldRecord(t *testing.T, c column, table, before string) {
 	written := m.inJava(x, c.changes(table)...)
 	if c.unreadable {
 		require.NotEmpty(t, written.Error, "this version can do it")
-		require.Equal(t, before, m.dump(t, c.shown(table)))
+		require.Equal(t, before, m.dump(t, c.displayQuery(table)))
 		return
 	}
 	require.Empty(t, written.Error)
@@ -89,5 +89,5 @@ func (m *mixed) testOldRecord(t *testing.T, c column, table, before string) {
 	assert.Contains(t, record, `{"@class":"io.seata.rm.datasource.undo.BranchUndoLog"`)
 	_, err := m.resource.Rollback(t.Context(), m.branch(t, x))
 	require.NoError(t, err)
-	assert.Equal(t, c.withLosses(before), m.dump(t, c.shown(table)))
+	assert.Equal(t, c.withLosses(before), m.dump(t, c.displayQuery(table)))
 }

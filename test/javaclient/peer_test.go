@@ -38,10 +38,10 @@ func TestUnmodifiedJavaClient(t *testing.T) {
 }
 
 // ampleTimeoutMillis is a timeout that no transaction of these tests reaches.
-const ample = 600_000
+const ampleTimeoutMillis = 600_000
 
 func begin(java *javapeer.Peer) string {
-	return java.Must(javapeer.Command{"op": "begin", "name": "test", "timeout": ample}).XID
+	return java.Must(javapeer.Command{"op": "begin", "name": "test", "timeout": ampleTimeoutMillis}).XID
 }
 
 func testNoBranches(t *testing.T, java *javapeer.Peer) {
@@ -163,7 +163,7 @@ func testFence(t *testing.T, java *javapeer.Peer) {
 
 func testSagaReport(t *testing.T, java *javapeer.Peer) {
 	for report, ended := range map[string]string{"Committed": "Committed", "Rollbacked": "Rollbacked", "Finished": "Rollbacked"} {
-		x := java.Must(javapeer.Command{"op": "begin", "name": "$Saga_test", "timeout": ample}).XID
+		x := java.Must(javapeer.Command{"op": "begin", "name": "$Saga_test", "timeout": ampleTimeoutMillis}).XID
 		assert.Equal(t, ended, java.Must(javapeer.Command{"op": "report", "xid": x, "status": report}).Status)
 		assert.Equal(t, ended, java.Must(javapeer.Command{"op": "status", "xid": x}).Status)
 	}
@@ -206,13 +206,13 @@ func testAnswers(t *testing.T, java *javapeer.Peer) {
 	}
 	nothing := func(string) {}
 
-	assert.Equal(t, "committed", within("end", ample, nothing).Outcome)
-	assert.Equal(t, "RollbackDone", within("fail", ample, nothing).Outcome)
-	assert.Equal(t, "committed", within("end", ample, decide("commit")).Outcome, "committed before")
-	assert.Equal(t, "RollbackDone", within("fail", ample, decide("rollback")).Outcome, "rolled back before")
-	late := within("end", ample, decide("rollback"))
+	assert.Equal(t, "committed", within("end", ampleTimeoutMillis, nothing).Outcome)
+	assert.Equal(t, "RollbackDone", within("fail", ampleTimeoutMillis, nothing).Outcome)
+	assert.Equal(t, "committed", within("end", ampleTimeoutMillis, decide("commit")).Outcome, "committed before")
+	assert.Equal(t, "RollbackDone", within("fail", ampleTimeoutMillis, decide("rollback")).Outcome, "rolled back before")
+	late := within("end", ampleTimeoutMillis, decide("rollback"))
 	assert.Equal(t, "RollbackDone", late.Outcome, "a commit after a rollback: %s", late.Error)
-	assert.Equal(t, "Unknown", within("fail", ample, decide("commit")).Outcome, "a rollback after a commit is reported as neither")
+	assert.Equal(t, "Unknown", within("fail", ampleTimeoutMillis, decide("commit")).Outcome, "a rollback after a commit is reported as neither")
 	// The template usually notices an expired timeout itself. In this case the coordinator must notice it.
 	slow := within("end", 1_500, func(x string) {
 		assert.Eventually(t, func() bool {

@@ -164,7 +164,7 @@ func (q queueTest) hold(t *testing.T, steps ...sqlStep) *tm.Tx {
 }
 
 // awaitWaiters waits until the coordinator's lock queue has at least n waiters, and returns them.
-func (q queueTest) waiting(t *testing.T, n int) (waits []operator.Wait) {
+func (q queueTest) awaitWaiters(t *testing.T, n int) (waits []operator.Wait) {
 	t.Helper()
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		page, err := q.operator.Waits(t.Context())
@@ -209,7 +209,7 @@ func (q queueTest) testKeys(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			holder, waiter := q.hold(t, c.held), q.begin(t)
 			done := q.run(t, waiter, c.waiter...)
-			wait := q.waiting(t, 1)[0]
+			wait := q.awaitWaiters(t, 1)[0]
 			assert.Equal(t, []string{waiter.XID(), holder.XID()}, []string{wait.XID, wait.For})
 			require.NoError(t, holder.Rollback(t.Context()))
 			assert.Equal(t, outcome{results: c.want}, <-done)
@@ -234,7 +234,7 @@ func (q queueTest) testOrders(t *testing.T) {
 			release := q.reserve(t, 1)
 			done := make(chan error, 1)
 			go func() { done <- q.inJava(q.java)(t.Context(), order{style: style, account: 1}) }()
-			q.waiting(t, 1)
+			q.awaitWaiters(t, 1)
 			release()
 			require.NoError(t, <-done)
 			q.sold.Add(1)
@@ -249,7 +249,7 @@ func (q queueTest) testSnapshot(t *testing.T) {
 	holder := q.hold(t, debitOf(2), debitOf(3))
 	steps := []sqlStep{text("UPDATE account SET money = money - 1 WHERE owner = 'owner2'"), text("SELECT money FROM account WHERE id = 3")}
 	done := q.run(t, q.begin(t), committed(steps...)...)
-	q.waiting(t, 1)
+	q.awaitWaiters(t, 1)
 	require.NoError(t, holder.Rollback(t.Context()))
 	assert.Equal(t, outcome{results: []string{"1", "0"}}, <-done)
 }
@@ -298,7 +298,7 @@ func (q queueTest) testDeadlock(t *testing.T) {
 	first := q.hold(t, debitOf(2))
 	victim := q.hold(t, debitOf(3))
 	done := q.run(t, first, committed(debitOf(3))...)
-	q.waiting(t, 1)
+	q.awaitWaiters(t, 1)
 	assert.ErrorContains(t, (<-q.run(t, victim, committed(debitOf(2))...)).err, "LockWaitTimeoutException")
 	require.NoError(t, victim.Rollback(t.Context()))
 	assert.Equal(t, outcome{results: []string{"1"}}, <-done)
@@ -322,10 +322,10 @@ func (q queueTest) testSpareConnection(t *testing.T) {
 	for i := range callers {
 		all.Go(func() { results[i] = q.sell(t.Context(), q.inJava(q.java), onOneRow(1, "transactional", 0, times(1))) })
 		if i == 0 {
-			q.waiting(t, 1)
+			q.awaitWaiters(t, 1)
 		}
 	}
-	q.waiting(t, poolSize-1)
+	q.awaitWaiters(t, poolSize-1)
 	assert.NoError(t, (<-q.run(t, holder, committed(debitOf(2))...)).err)
 	assert.NoError(t, holder.Rollback(t.Context()))
 	all.Wait()
@@ -398,7 +398,7 @@ func (q queueTest) testUnknownDeadline(t *testing.T) {
 		runInTime(t, name, func(t *testing.T) string {
 			holder := q.hold(t, debitOf(2))
 			patient := q.run(t, q.begin(t), committed(debitOf(2))...)
-			q.waiting(t, 1)
+			q.awaitWaiters(t, 1)
 
 			body, err := json.Marshal(steps)
 			require.NoError(t, err)

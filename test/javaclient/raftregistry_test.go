@@ -43,7 +43,7 @@ func startWithRaftRegistry(t *testing.T, version, address string) *javapeer.Peer
 }
 
 func tryBegin(java *javapeer.Peer) javapeer.Answer {
-	return java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ample})
+	return java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ampleTimeoutMillis})
 }
 
 // A client that is given only a follower's address must find the leader, and end its transaction at the next leader.
@@ -80,7 +80,7 @@ func TestUnmodifiedJavaClientFollowsTheLeader(t *testing.T) {
 				java.Must(javapeer.Command{"op": "rollback", "xid": x})
 				require.Eventually(t, func() bool { return undoRows(t, db) == 0 }, patience, 20*time.Millisecond)
 				require.Equal(t, before, accounts(t, db))
-				how.back(leader)
+				how.restore(leader)
 			}
 		})
 	}
@@ -88,7 +88,7 @@ func TestUnmodifiedJavaClientFollowsTheLeader(t *testing.T) {
 
 func orderWhileTheLeaderStops(t *testing.T, tc *testenv.Cluster, java *javapeer.Peer) {
 	order := func() {
-		x := java.Must(javapeer.Command{"op": "begin", "name": "order", "timeout": ample}).XID
+		x := java.Must(javapeer.Command{"op": "begin", "name": "order", "timeout": ampleTimeoutMillis}).XID
 		java.Must(javapeer.Command{"op": "sql", "xid": x, "datasource": "db", "statements": []string{
 			"UPDATE account SET money = money + 1 WHERE owner = 'bob'",
 		}})

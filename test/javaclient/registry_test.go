@@ -74,7 +74,7 @@ func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 	}
 	killed.Kill()
 	require.Eventually(t, forgotten(func() bool {
-		return strings.HasPrefix(java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ample}).XID, staying.Address())
+		return strings.HasPrefix(java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ampleTimeoutMillis}).XID, staying.Address())
 	}), patience, 10*time.Millisecond)
 	t.Run("AT restores rows", func(t *testing.T) { testAT(t, java, testenv.MySQLServers()[0]) })
 }
@@ -87,7 +87,7 @@ func (silence) Printf(string, ...any) {}
 
 // storeInZooKeeper writes the document of Seata's configuration centre to the path where the package
 // client/naming/zookeeper reads it.
-func keepInZooKeeper(t *testing.T, address, document string) {
+func storeInZooKeeper(t *testing.T, address, document string) {
 	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
 	defer c.Close()
@@ -121,7 +121,7 @@ func TestUnmodifiedJavaClientFindsUsInOtherRegistries(t *testing.T) {
 			settings := []string{"registry." + kind + ".db=0"}
 			if kind == "zk" { // ZooKeeper also holds the client's settings
 				cluster = "east"
-				keepInZooKeeper(t, address, "service.vgroupMapping.default_tx_group="+cluster)
+				storeInZooKeeper(t, address, "service.vgroupMapping.default_tx_group="+cluster)
 				settings = append(settings, "config.type=zk", "config.zk.serverAddr="+address)
 				address += "/fleet" // the registry is below a root path
 			}

@@ -130,7 +130,7 @@ func (m *mixed) testColumns(t *testing.T, server string) {
 	for i, c := range columns {
 		table := fmt.Sprintf("column%d", i)
 		m.run(t, append([]string{"CREATE TABLE " + table + " (id BIGINT PRIMARY KEY, v " + c.declared + ")"}, c.rows(table, 1)...)...)
-		before := m.dump(t, c.shown(table))
+		before := m.dump(t, c.displayQuery(table))
 		t.Run(c.name+", Go's record", func(t *testing.T) { m.testGoRecord(t, c, table, before) })
 		t.Run(c.name+", Java's record", func(t *testing.T) { m.testJavaRecord(t, c, table, before, captures) })
 	}
@@ -147,16 +147,16 @@ func (m *mixed) testGoRecord(t *testing.T, c column, table, before string) {
 		statements = statements[len(statements)-1:]
 	}
 	require.NoError(t, m.inGo(t, x, statements...))
-	require.NotEqual(t, before, m.dump(t, c.shown(table)))
+	require.NotEqual(t, before, m.dump(t, c.displayQuery(table)))
 	b := m.branch(t, x)
-	if c.by == goOnly {
+	if c.undoneBy == goOnly {
 		require.Equal(t, javaTriesAgain, m.undoInJava(b))
 		_, err := m.resource.Rollback(t.Context(), b)
 		require.NoError(t, err)
 	} else {
 		assert.Equal(t, javaRolledBack, m.undoInJava(b))
 	}
-	assert.Equal(t, before, m.dump(t, c.shown(table)))
+	assert.Equal(t, before, m.dump(t, c.displayQuery(table)))
 	assert.Equal(t, "0\n", m.dump(t, "SELECT COUNT(*) FROM undo_log WHERE xid = ?", x))
 }
 
@@ -167,16 +167,16 @@ func (m *mixed) testJavaRecord(t *testing.T, c column, table, before string, cap
 	written := m.inJava(x, c.changes(table)...)
 	if c.unreadable {
 		require.NotEmpty(t, written.Error, "Java's driver reads it now")
-		require.Equal(t, before, m.dump(t, c.shown(table)))
+		require.Equal(t, before, m.dump(t, c.displayQuery(table)))
 		return
 	}
 	require.Empty(t, written.Error)
-	require.NotEqual(t, before, m.dump(t, c.shown(table)))
+	require.NotEqual(t, before, m.dump(t, c.displayQuery(table)))
 	b := m.branch(t, x)
 	captures.add(t, m, c, b)
 	_, err := m.resource.Rollback(t.Context(), b)
 	require.NoError(t, err)
-	assert.Equal(t, c.withLosses(before), m.dump(t, c.shown(table)))
+	assert.Equal(t, c.withLosses(before), m.dump(t, c.displayQuery(table)))
 	assert.Equal(t, "0\n", m.dump(t, "SELECT COUNT(*) FROM undo_log WHERE xid = ?", x))
 }
 

@@ -27,7 +27,7 @@ func runInGo(t *testing.T, c *client.Client, name string, fn func(context.Contex
 	t.Helper()
 	var x string
 	var decided time.Time
-	err := c.TM().Run(t.Context(), tm.Options{Name: name, Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+	err := c.TM().Run(t.Context(), tm.Options{Name: name, Timeout: ampleTimeoutMillis * time.Millisecond}, func(ctx context.Context) error {
 		defer func() { x, decided = xid.FromContext(ctx), time.Now() }()
 		return fn(ctx)
 	})

@@ -44,7 +44,7 @@ type banks struct {
 }
 
 // noXID is the XID that a bank reports when it is outside of any transaction.
-const nobody = "null"
+const noXID = "null"
 
 // All subtests share one JVM, because Spring takes seconds to start.
 func TestSpringBootService(t *testing.T) {
@@ -55,7 +55,7 @@ func TestSpringBootService(t *testing.T) {
 		t.Run("begun by Spring over "+via, func(t *testing.T) { b.testBegunBySpring(t, via) })
 	}
 	t.Run("begun by Go", b.testBegunByGo)
-	t.Run("from Go through Spring to Go", b.testThere)
+	t.Run("from Go through Spring to Go", b.testThroughSpringToGo)
 	t.Run("outside of a transaction", b.testOutside)
 
 	assert.Equal(t, total, b.total(t), "money is neither made nor lost")
@@ -66,12 +66,12 @@ func TestSpringBootService(t *testing.T) {
 		}, patience, 20*time.Millisecond, "%s ends as %s", x, want)
 	}
 	assert.Len(t, b.seen, 11)
-	b.settled(t)
+	b.awaitSettled(t)
 }
 
 // awaitSettled waits until no undo record is left. Java's worker that deletes the records after a commit can win a
 // deadlock against a rollback. That rollback is then repeated later, so its caller may not yet find the rows restored.
-func (b *banks) settled(t *testing.T) {
+func (b *banks) awaitSettled(t *testing.T) {
 	t.Helper()
 	assert.Eventually(t, func() bool { return undoRows(t, b.plain)+undoRows(t, b.plainSpring) == 0 },
 		patience, 50*time.Millisecond, "no undo record is left")
@@ -126,13 +126,13 @@ func (b *banks) add(w http.ResponseWriter, r *http.Request) {
 	}
 	x := xid.FromContext(r.Context())
 	if x == "" {
-		x = nobody
+		x = noXID
 	}
 	fmt.Fprint(w, x)
 }
 
 // call sends a request to a bank, and returns the reply's body. A failure reply is also returned as a *refusal.
-func (b *banks) ask(ctx context.Context, address string, arguments url.Values) (string, error) {
+func (b *banks) call(ctx context.Context, address string, arguments url.Values) (string, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, address+"?"+arguments.Encode(), nil)
 	if err != nil {
 		return "", err
@@ -192,7 +192,7 @@ func (b *banks) testBegunBySpring(t *testing.T, via string) {
 	here := accounts(t, b.plain)["ann"]
 	there := accounts(t, b.plainSpring)["ann"]
 	move := func(owner, fail string) (string, error) {
-		return b.ask(t.Context(), b.spring+"/move", moving(owner, 10, "bank", b.url, "via", via, "fail", fail))
+		return b.call(t.Context(), b.spring+"/move", moving(owner, 10, "bank", b.url, "via", via, "fail", fail))
 	}
 	_, err := move("ann", "true")
 	var refused *refusal
@@ -215,17 +215,17 @@ func (b *banks) testBegunBySpring(t *testing.T, via string) {
 	b.seen[oneXID(t, answer)] = protocol.StatusCommitted
 	assert.Equal(t, here+10, accounts(t, b.plain)["ann"])
 	assert.Equal(t, there-10, accounts(t, b.plainSpring)["ann"])
-	b.settled(t)
+	b.awaitSettled(t)
 }
 
 // transfer begins a transaction in Go, debits the Go bank, and calls Spring for the rest of the transfer.
 func (b *banks) transfer(t *testing.T, path string, arguments url.Values, end error) (answer string, err error) {
 	err = runInGo(t, b.app, "go-transfer", func(ctx context.Context) error {
-		mine, err := b.ask(ctx, b.url, moving("bob", -10))
+		mine, err := b.call(ctx, b.url, moving("bob", -10))
 		if err != nil {
 			return err
 		}
-		theirs, err := b.ask(ctx, b.spring+path, arguments)
+		theirs, err := b.call(ctx, b.spring+path, arguments)
 		answer = mine + " " + theirs
 		b.seen[mine] = protocol.StatusCommitted
 		if err != nil || end != nil {
@@ -255,12 +255,12 @@ func (b *banks) testBegunByGo(t *testing.T) {
 	oneXID(t, answer)
 	assert.Equal(t, here-10, accounts(t, b.plain)["bob"])
 	assert.Equal(t, there+10, accounts(t, b.plainSpring)["bob"])
-	b.settled(t)
+	b.awaitSettled(t)
 }
 
 // testThroughSpringToGo checks that Spring's annotated method joins a transaction that Go began, and propagates it back
 // to Go. The money goes from bob to ann at the Spring bank, and then to ann at the Go bank.
-func (b *banks) testThere(t *testing.T) {
+func (b *banks) testThroughSpringToGo(t *testing.T) {
 	for _, via := range []string{"rest", "feign"} {
 		before := accounts(t, b.plain)
 		through := func(fail string, end error) (string, error) {
@@ -288,15 +288,15 @@ func (b *banks) testThere(t *testing.T) {
 // testOutside checks that, after the other subtests, no thread of either bank is still bound to a transaction.
 func (b *banks) testOutside(t *testing.T) {
 	for address, money := range map[string]int{b.url: 1, b.spring + "/add": -1} {
-		answer, err := b.ask(t.Context(), address, moving("ann", money))
+		answer, err := b.call(t.Context(), address, moving("ann", money))
 		require.NoError(t, err)
-		assert.Equal(t, nobody, answer)
+		assert.Equal(t, noXID, answer)
 	}
 	for range 32 { // Tomcat uses its threads in turn
 		response, err := http.Get(b.spring + "/xid")
 		require.NoError(t, err)
 		body, err := io.ReadAll(response.Body)
 		require.NoError(t, errors.Join(err, response.Body.Close()))
-		require.Equal(t, nobody, string(body))
+		require.Equal(t, noXID, string(body))
 	}
 }

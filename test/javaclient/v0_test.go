@@ -26,8 +26,8 @@ func TestUnmodifiedJavaClientOfVersion0(t *testing.T) {
 		"-Dservice.default.grouplist="+tc.Address(), "qiao.Old")
 	java.Stdout, java.Stderr = &out, &log
 	require.NoError(t, java.Start())
-	impatient := time.AfterFunc(testenv.StartTimeout, func() { _ = java.Process.Kill() })
-	defer impatient.Stop()
+	killTimer := time.AfterFunc(testenv.StartTimeout, func() { _ = java.Process.Kill() })
+	defer killTimer.Stop()
 	require.NoError(t, java.Wait(), "%s\n%s", &out, &log)
 	assert.Equal(t, []string{"Begin", "confirm", "Committed", "Begin", "cancel", "Rollbacked", "Begin"}, strings.Fields(out.String()))
 	assert.Contains(t, tc.Log(), "version=0.6.1")

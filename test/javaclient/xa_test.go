@@ -27,7 +27,7 @@ import (
 )
 
 // xaServices is a Go service and a Java service that use one database in XA mode.
-type prepared struct {
+type xaServices struct {
 	t           *testing.T
 	dialect     schema.Dialect
 	java        *javapeer.Peer
@@ -36,7 +36,7 @@ type prepared struct {
 	resource    *xa.Resource
 }
 
-func (s javaService) startPrepared(t *testing.T, dialect schema.Dialect, dsn string) *prepared {
+func (s javaService) startXAServices(t *testing.T, dialect schema.Dialect, dsn string) *xaServices {
 	driverName := map[schema.Dialect]string{datasource.MySQL: "mysql", datasource.PostgreSQL: "pgx"}[dialect]
 	plain, err := sql.Open(driverName, dsn)
 	require.NoError(t, err)
@@ -47,7 +47,7 @@ func (s javaService) startPrepared(t *testing.T, dialect schema.Dialect, dsn str
 		_, err := plain.Exec(statement)
 		require.NoError(t, err)
 	}
-	p := &prepared{t: t, dialect: dialect, java: s.java, source: "xa-" + driverName, plain: plain}
+	p := &xaServices{t: t, dialect: dialect, java: s.java, source: "xa-" + driverName, plain: plain}
 	p.java.Must(javapeer.Command{"op": "datasource", "name": p.source, "url": testenv.JDBC(t, dsn), "xa": true})
 	app, err := client.Open(t.Context(), client.Config{Addresses: []string{s.tc.Address()}, ApplicationID: "go-service"})
 	require.NoError(t, err)
@@ -67,19 +67,19 @@ func (s javaService) startPrepared(t *testing.T, dialect schema.Dialect, dsn str
 	return p
 }
 
-func (p *prepared) begin() (context.Context, string) {
-	x := p.java.Must(javapeer.Command{"op": "begin", "name": "xa", "timeout": ample}).XID
+func (p *xaServices) begin() (context.Context, string) {
+	x := p.java.Must(javapeer.Command{"op": "begin", "name": "xa", "timeout": ampleTimeoutMillis}).XID
 	return xid.NewContext(p.t.Context(), x), x
 }
 
 // goChanges prepares a branch in Go. javaChanges does the same in Java.
-func (p *prepared) goChanges(ctx context.Context, id, delta int) {
+func (p *xaServices) goChanges(ctx context.Context, id, delta int) {
 	p.t.Helper()
 	_, err := p.goDB.ExecContext(ctx, fmt.Sprintf("UPDATE account SET money = money + %d WHERE id = %d", delta, id))
 	require.NoError(p.t, err)
 }
 
-func (p *prepared) javaChanges(x string, id, delta int) {
+func (p *xaServices) javaChanges(x string, id, delta int) {
 	p.t.Helper()
 	p.java.Must(javapeer.Command{"op": "sql", "datasource": p.source, "xid": x, "statements": []string{
 		fmt.Sprintf("UPDATE account SET money = money + %d WHERE id = %d", delta, id),
@@ -87,7 +87,7 @@ func (p *prepared) javaChanges(x string, id, delta int) {
 }
 
 // inDoubt lists the transaction's prepared branches.
-func (p *prepared) inDoubt(x string) []datasource.PreparedBranch {
+func (p *xaServices) inDoubt(x string) []datasource.PreparedBranch {
 	p.t.Helper()
 	branches, err := datasource.InDoubt(p.t.Context(), p.plain, p.dialect)
 	require.NoError(p.t, err)
@@ -96,7 +96,7 @@ func (p *prepared) inDoubt(x string) []datasource.PreparedBranch {
 
 // awaitDetached waits until no session of the database has a transaction. On MariaDB, another session must not touch a
 // prepared branch before then.
-func (p *prepared) detached() {
+func (p *xaServices) awaitDetached() {
 	p.t.Helper()
 	if p.dialect != datasource.MySQL {
 		return
@@ -107,7 +107,7 @@ func (p *prepared) detached() {
 	}, patience, 10*time.Millisecond)
 }
 
-func (p *prepared) money() string {
+func (p *xaServices) money() string {
 	p.t.Helper()
 	var a, b int
 	require.NoError(p.t, p.plain.QueryRow("SELECT SUM(CASE id WHEN 1 THEN money ELSE 0 END), SUM(CASE id WHEN 2 THEN money ELSE 0 END) FROM account").Scan(&a, &b))
@@ -118,9 +118,9 @@ func (p *prepared) money() string {
 // resource manager can finish a branch that the other prepared. Call the returned functions after Java has died, to
 // test this for Go.
 func (s javaService) testXA(t *testing.T) (left []func(t *testing.T)) {
-	maria := s.startPrepared(t, datasource.MySQL, testenv.MariaDB(t))
-	postgres := s.startPrepared(t, datasource.PostgreSQL, testenv.PostgreSQL(t))
-	for _, p := range []*prepared{maria, postgres} {
+	maria := s.startXAServices(t, datasource.MySQL, testenv.MariaDB(t))
+	postgres := s.startXAServices(t, datasource.PostgreSQL, testenv.PostgreSQL(t))
+	for _, p := range []*xaServices{maria, postgres} {
 		t.Run(p.source, p.testBoth)
 		p.t = t
 		left = append(left, p.leaveToGo())
@@ -128,7 +128,7 @@ func (s javaService) testXA(t *testing.T) (left []func(t *testing.T)) {
 	return left
 }
 
-func (p *prepared) testBoth(t *testing.T) {
+func (p *xaServices) testBoth(t *testing.T) {
 	p.t = t
 	for _, op := range []string{"rollback", "commit"} {
 		ctx, x := p.begin()
@@ -144,7 +144,7 @@ func (p *prepared) testBoth(t *testing.T) {
 		ctx, x := p.begin()
 		p.goChanges(ctx, 1, -10)
 		b := p.inDoubt(x)[0]
-		p.detached()
+		p.awaitDetached()
 		want := map[bool]string{true: "PhaseTwo_Committed", false: "PhaseTwo_Rollbacked"}[commit]
 		got := p.java.Must(javapeer.Command{"op": "finish", "datasource": p.source, "xid": x, "branch": b.ID, "commit": commit})
 		require.Equal(t, want, got.Status, "Java finishes Go's branch")
@@ -154,7 +154,7 @@ func (p *prepared) testBoth(t *testing.T) {
 }
 
 // leaveToGo makes Java prepare branches. Call end after Java has died, to make Go finish them.
-func (p *prepared) leaveToGo() (end func(t *testing.T)) {
+func (p *xaServices) leaveToGo() (end func(t *testing.T)) {
 	_, committed := p.begin()
 	p.javaChanges(committed, 1, 10)
 	rolledBack := ""
@@ -164,7 +164,7 @@ func (p *prepared) leaveToGo() (end func(t *testing.T)) {
 	}
 	return func(t *testing.T) {
 		p.t = t
-		p.detached()
+		p.awaitDetached()
 		finish := func(x string, end func(context.Context, rm.Branch) (protocol.BranchStatus, error), want protocol.BranchStatus) {
 			require.Len(t, p.inDoubt(x), 1)
 			status, err := end(t.Context(), rm.Branch{XID: x, ID: p.inDoubt(x)[0].ID, Type: protocol.TypeXA, ResourceID: p.resource.ID()})

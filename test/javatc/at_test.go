@@ -24,40 +24,40 @@ const (
 	// ampleTimeout is a timeout that no scenario reaches.
 	ample = 10 * time.Minute
 	// shortTimeout is for scenarios that wait for a timeout. They must be able to start again if it expires too early.
-	short = 4 * time.Second
+	shortTimeout = 4 * time.Second
 )
 
-var storiesOfAT = []story{
+var atScenarios = []scenario{
 	{
-		name: "commit", tell: func(e *env) error { return e.global(ample, e.transferEverything) },
+		name: "commit", play: func(e *env) error { return e.runGlobal(ample, e.transferEverything) },
 		want: outcome{rows: "1=9 3=30 4=40 / 1=11 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "rollback", tell: func(e *env) error {
-			return e.global(ample, func(ctx context.Context) error {
+		name: "rollback", play: func(e *env) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				return errors.Join(e.transferEverything(ctx), errStop)
 			})
 		},
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "panic", tell: func(e *env) (err error) {
+		name: "panic", play: func(e *env) (err error) {
 			defer func() {
 				if v := recover(); v != nil {
 					err = v.(error)
 				}
 			}()
-			return e.global(ample, func(ctx context.Context) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				require.NoError(e.t, e.transferEverything(ctx))
-				e.note(xid.FromContext(ctx))
+				e.setLastXID(xid.FromContext(ctx))
 				panic(errStop)
 			})
 		},
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "a nested part fails and its error is dropped", tell: func(e *env) error {
-			return e.global(ample, func(ctx context.Context) error {
+		name: "a nested part fails and its error is dropped", play: func(e *env) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				_ = e.app.TM().Run(ctx, tm.Options{Propagation: tm.Nested}, func(ctx context.Context) error {
 					return errors.Join(e.add(ctx, 2, 1), errStop)
@@ -68,8 +68,8 @@ var storiesOfAT = []story{
 		want: outcome{errors: "errStop tm.ErrRollbackOnly", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "a new transaction inside stays", tell: func(e *env) error {
-			return e.global(ample, func(ctx context.Context) error {
+		name: "a new transaction inside stays", play: func(e *env) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				require.NoError(e.t, e.app.TM().Run(ctx, tm.Options{Propagation: tm.RequiresNew},
 					func(ctx context.Context) error { return e.add(ctx, 2, 1) }))
@@ -79,10 +79,10 @@ var storiesOfAT = []story{
 		want: outcome{errors: "errStop", rows: "1=10 2=21 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "dirty undo", tell: func(e *env) error {
-			return e.global(ample, func(ctx context.Context) error {
+		name: "dirty undo", play: func(e *env) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
-				e.must(e.plain, "UPDATE account SET n = 77 WHERE id = 1")
+				e.mustExec(e.plain, "UPDATE account SET n = 77 WHERE id = 1")
 				return errStop
 			})
 		},
@@ -91,9 +91,9 @@ var storiesOfAT = []story{
 		onJava: func(want *outcome) { want.status = protocol.StatusRollbackFailed }, // Java does not forget this status
 	},
 	{
-		name: "a branch that is reported failed gets no order", tell: func(e *env) error {
+		name: "a branch that is reported failed gets no order", play: func(e *env) error {
 			s := e.newStub(protocol.TypeAT, nil)
-			return e.global(ample, func(ctx context.Context) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				x := xid.FromContext(ctx)
 				id, err := s.register(ctx, e.app, x, "t:1")
 				require.NoError(e.t, err)
@@ -107,11 +107,11 @@ var storiesOfAT = []story{
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "an idle connection", tell: testIdle,
+		name: "an idle connection", play: testIdle,
 		want: outcome{rows: "1=11 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "the branch of a process that has gone", tell: testGone,
+		name: "the branch of a process that has gone", play: testGone,
 		want: outcome{errors: "tm.ErrTimedOut", rows: untouched, status: protocol.StatusTimeoutRollbacked},
 	},
 }
@@ -144,7 +144,7 @@ func testIdle(e *env) error {
 	var again atomic.Int32
 	e.relay.Set(relay.Trap{Message: protocol.TypeRegisterTM, Nth: 1, Fate: relay.Delivered, Act: func() { again.Add(1) }})
 	time.Sleep(17 * time.Second) // two seconds more than the coordinator's idle limit
-	err := e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
+	err := e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 	assert.Zero(e.t, again.Load(), "it is the connection of the beginning")
 	return err
 }
@@ -171,10 +171,10 @@ const heldRows = "1=11 2=20 3=30 / 1=10 2=20 3=30"
 // a row that the branch locks after those keys.
 func testSeparators(e *env) error {
 	keys := []string{"red,XL", " ,b", "c;longer", "d;e:f", "last"}
-	e.must(e.plain, "CREATE TABLE sku (code VARCHAR(20) PRIMARY KEY)")
+	e.mustExec(e.plain, "CREATE TABLE sku (code VARCHAR(20) PRIMARY KEY)")
 	other := e.begin(ample)
 	defer func() { assert.NoError(e.t, other.Rollback(e.t.Context())) }()
-	return e.global(ample, func(ctx context.Context) error {
+	return e.runGlobal(ample, func(ctx context.Context) error {
 		tx, err := e.db.BeginTx(ctx, nil)
 		require.NoError(e.t, err)
 		for _, key := range append([]string{"", ";"}, keys...) {
@@ -190,36 +190,36 @@ func testSeparators(e *env) error {
 	})
 }
 
-var storiesOfLocks = []story{
+var lockScenarios = []scenario{
 	{
-		name: "keys with separators", tell: testSeparators,
+		name: "keys with separators", play: testSeparators,
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "preset 2 loses no update", tell: testPreset2,
+		name: "preset 2 loses no update", play: testPreset2,
 		want: outcome{rows: "1=19 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "a statement waits for the holder", tell: func(e *env) error {
+		name: "a statement waits for the holder", play: func(e *env) error {
 			require.NoError(e.t, e.db.Close())
 			e.db = e.joinWith(e.app, datasource.Config{Driver: "mysql", DSN: e.dsn, LockWait: patience})
 			holder := e.holder()
 			committed := make(chan error, 1)
 			time.AfterFunc(150*time.Millisecond, func() { committed <- holder.Commit(e.t.Context()) })
-			err := e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 100) })
+			err := e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 100) })
 			return errors.Join(err, <-committed)
 		},
 		want: outcome{rows: "1=111 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "a statement gives up", tell: func(e *env) error {
+		name: "a statement gives up", play: func(e *env) error {
 			return e.conflict(func(ctx context.Context) error { return e.add(ctx, 1, 100) })
 		},
 		want:   outcome{errors: "errHolder rm.ErrLockConflict", rows: heldRows, status: protocol.StatusRollbacked},
 		onJava: func(want *outcome) { want.errors = "rm.ErrLockConflict" }, // Java does not name the holder
 	},
 	{
-		name: "a local transaction gives up", tell: func(e *env) error {
+		name: "a local transaction gives up", play: func(e *env) error {
 			return e.conflict(func(ctx context.Context) error {
 				return e.local(ctx, "UPDATE account SET n = n + 100 WHERE id IN (1, 2)")
 			})
@@ -228,7 +228,7 @@ var storiesOfLocks = []story{
 		onJava: func(want *outcome) { want.errors = "rm.ErrLockConflict" },
 	},
 	{
-		name: "SELECT FOR UPDATE gives up", tell: func(e *env) error {
+		name: "SELECT FOR UPDATE gives up", play: func(e *env) error {
 			return e.conflict(func(ctx context.Context) error {
 				return e.local(ctx, "SELECT n FROM account WHERE id = 1 FOR UPDATE")
 			})
@@ -237,9 +237,9 @@ var storiesOfLocks = []story{
 		onJava: func(want *outcome) { want.errors = "rm.ErrLockConflict" },
 	},
 	{
-		name: "work outside of global transactions gives up", tell: func(e *env) error {
+		name: "work outside of global transactions gives up", play: func(e *env) error {
 			holder := e.holder()
-			e.note(holder.XID())
+			e.setLastXID(holder.XID())
 			ctx := datasource.WithGlobalLocks(e.t.Context())
 			require.NoError(e.t, e.add(ctx, 2, 1), "nobody holds this row")
 			err := errors.Join(e.add(ctx, 1, 100), e.local(ctx, "SELECT n FROM account WHERE id = 1 FOR UPDATE"))
@@ -249,11 +249,11 @@ var storiesOfLocks = []story{
 		want: outcome{errors: "rm.ErrLockConflict", rows: "1=11 2=21 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "a unique value that the holder gave up", tell: testUniqueValue,
+		name: "a unique value that the holder gave up", play: testUniqueValue,
 		want: outcome{errors: "rm.ErrLockConflict", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "the holder rolls back", tell: testHolderRollsBack,
+		name: "the holder rolls back", play: testHolderRollsBack,
 		want:   outcome{errors: "errFailFast errHolder rm.ErrLockConflict", rows: untouched, status: protocol.StatusRollbacked},
 		onJava: func(want *outcome) { want.errors = "rm.ErrLockConflict" },
 	},
@@ -270,7 +270,7 @@ func (e *env) holder() *tm.Tx {
 // conflict runs fn in a transaction while another transaction holds row 1. The holder commits afterwards.
 func (e *env) conflict(fn func(ctx context.Context) error) error {
 	holder := e.holder()
-	err := e.global(ample, fn)
+	err := e.runGlobal(ample, fn)
 	var conflict *rm.LockConflict
 	if errors.As(err, &conflict) && conflict.Holder == holder.XID() {
 		err = fmt.Errorf("%w: %w", errHolder, err)
@@ -293,8 +293,8 @@ func (e *env) local(ctx context.Context, statement string) error {
 
 // testUniqueValue tests the locks on unique values, whose lock keys have a form that no other client sends.
 func testUniqueValue(e *env) error {
-	e.must(e.plain, "CREATE TABLE code (id BIGINT PRIMARY KEY, name VARCHAR(20) NOT NULL UNIQUE)")
-	e.must(e.plain, "INSERT INTO code VALUES (1, 'one')")
+	e.mustExec(e.plain, "CREATE TABLE code (id BIGINT PRIMARY KEY, name VARCHAR(20) NOT NULL UNIQUE)")
+	e.mustExec(e.plain, "INSERT INTO code VALUES (1, 'one')")
 	holder := e.begin(ample)
 	_, err := e.db.ExecContext(xid.NewContext(e.t.Context(), holder.XID()), "UPDATE code SET name = 'first' WHERE id = 1")
 	require.NoError(e.t, err)
@@ -302,7 +302,7 @@ func testUniqueValue(e *env) error {
 		_, err := e.db.ExecContext(ctx, "INSERT INTO code VALUES (2, 'one')")
 		return err
 	}
-	conflict := e.global(ample, take)
+	conflict := e.runGlobal(ample, take)
 	require.NoError(e.t, holder.Rollback(e.t.Context()))
 	var name string
 	require.NoError(e.t, e.plain.QueryRow("SELECT name FROM code").Scan(&name))
@@ -323,7 +323,7 @@ func testHolderRollsBack(e *env) error {
 	rolledBack := make(chan error, 1)
 	go func() { rolledBack <- holder.Rollback(e.t.Context()) }()
 	e.await(holder.XID(), protocol.StatusRollbacking)
-	err = e.global(ample, func(ctx context.Context) error {
+	err = e.runGlobal(ample, func(ctx context.Context) error {
 		return e.local(ctx, "UPDATE account SET n = n + 100 WHERE id = 1")
 	})
 	var conflict *rm.LockConflict
@@ -339,9 +339,9 @@ func testHolderRollsBack(e *env) error {
 	return err
 }
 
-var storiesOfTimeouts = []story{
+var timeoutScenarios = []scenario{
 	{
-		name: "nobody decides", tell: func(e *env) error {
+		name: "nobody decides", play: func(e *env) error {
 			tx := e.undecided(func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 			e.await(tx.XID(), protocol.StatusTimeoutRollbacked, protocol.StatusFinished)
 			return tx.Commit(e.t.Context())
@@ -349,7 +349,7 @@ var storiesOfTimeouts = []story{
 		want: outcome{errors: "tm.ErrTimedOut", rows: untouched, status: protocol.StatusTimeoutRollbacked},
 	},
 	{
-		name: "a statement after the time-out", tell: func(e *env) error {
+		name: "a statement after the time-out", play: func(e *env) error {
 			tx := e.undecided(func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 			e.await(tx.XID(), protocol.StatusTimeoutRollbacked, protocol.StatusFinished)
 			return e.add(xid.NewContext(e.t.Context(), tx.XID()), 2, 1)
@@ -357,14 +357,14 @@ var storiesOfTimeouts = []story{
 		want: outcome{errors: "rm.ErrNotActive", rows: untouched, status: protocol.StatusTimeoutRollbacked},
 	},
 	{
-		name: "the request arrives while the rollback runs", tell: func(e *env) error {
+		name: "the request arrives while the rollback runs", play: func(e *env) error {
 			return e.lateCommit(errStop, protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying)
 		},
 		want: outcome{errors: "tm.ErrRolledBack tm.ErrTimedOut", rows: untouched, calls: "rollback",
 			status: protocol.StatusTimeoutRollbacked},
 	},
 	{
-		name: "the request arrives after the rollback", tell: func(e *env) error {
+		name: "the request arrives after the rollback", play: func(e *env) error {
 			return e.lateCommit(nil, protocol.StatusTimeoutRollbacked, protocol.StatusFinished)
 		},
 		want: outcome{errors: "tm.ErrRolledBack tm.ErrTimedOut", rows: untouched, calls: "rollback",
@@ -377,7 +377,7 @@ var storiesOfTimeouts = []story{
 // lateCommit commits a transaction with a branch whose phase-two requests fail with failure. It delays the commit
 // request until the transaction has one of the statuses.
 func (e *env) lateCommit(failure error, statuses ...protocol.GlobalStatus) error {
-	s, _, err := e.commitInTime(e.t.Context(), short, failure, func(x string, _ time.Duration) {
+	s, _, err := e.commitInTime(e.t.Context(), shortTimeout, failure, func(x string, _ time.Duration) {
 		e.hold(protocol.TypeGlobalCommit, func() { awaitStatus(e.t, e.participant, x, statuses...) })
 	})
 	s.fail(nil)

@@ -129,7 +129,7 @@ func (r *run) step(name string, do func()) {
 var longNumber = regexp.MustCompile(`\b\d{10,}\b`)
 
 // observe records one line of observation. Branch ids are replaced with B1, B2, … in the order in which they appear.
-func (r *run) see(format string, args ...any) {
+func (r *run) observe(format string, args ...any) {
 	line := longNumber.ReplaceAllStringFunc(fmt.Sprintf(format, args...), func(id string) string {
 		if r.ids[id] == "" {
 			r.ids[id] = fmt.Sprint("B", len(r.ids)+1)
@@ -143,7 +143,7 @@ func (r *run) see(format string, args ...any) {
 // tell sends a command to a client, and records the client's result.
 func (r *run) tell(label string, c *compatClient, cmd command) javapeer.Answer {
 	a := c.Do(cmd)
-	r.see("%s: %s", label, told(a))
+	r.observe("%s: %s", label, told(a))
 	return a
 }
 
@@ -179,15 +179,15 @@ func (r *run) endsWithin(patience time.Duration, c *compatClient, x string) {
 	for deadline := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
 		a := c.Do(command{"op": "status", "xid": x})
 		if !transient[a.Status] || time.Now().After(deadline) {
-			r.see("status in the end: %s", told(a))
+			r.observe("status in the end: %s", told(a))
 			return
 		}
 	}
 }
 
 // await polls a condition until it holds or the timeout passes, and reports whether it held.
-func await(patience time.Duration, holds func() bool) bool {
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(20 * time.Millisecond) {
+func await(timeout time.Duration, holds func() bool) bool {
+	for deadline := time.Now().Add(timeout); !holds(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			return false
 		}
@@ -196,7 +196,7 @@ func await(patience time.Duration, holds func() bool) bool {
 }
 
 func (r *run) events(label string, c *compatClient) {
-	r.see("%s: %s", label, strings.Join(c.Must(command{"op": "events"}).Events, ", "))
+	r.observe("%s: %s", label, strings.Join(c.Must(command{"op": "events"}).Events, ", "))
 }
 
 func (r *run) exec(statement string, args ...any) {
@@ -258,9 +258,9 @@ func (r *run) lockQuery(x string) command {
 
 // orderedTo waits until one of the clients has received a phase-two request for transaction x, and returns that
 // client's name. It returns "nobody" if the timeout passes first.
-func orderedTo(x string, patience time.Duration, clients ...*compatClient) string {
+func orderedTo(x string, timeout time.Duration, clients ...*compatClient) string {
 	name := "nobody"
-	await(patience, func() bool {
+	await(timeout, func() bool {
 		for _, c := range clients {
 			for _, s := range c.tap.since(0) {
 				if orderOf(s.message) == x {

@@ -74,7 +74,7 @@ func (r *run) registration() {
 	}
 	slices.Sort(lines)
 	for _, line := range lines {
-		r.see("%s", line)
+		r.observe("%s", line)
 	}
 }
 
@@ -99,19 +99,19 @@ func (r *run) atCommit() {
 	r.tell("statements", r.orders, sqlOn(atDB, x, transferStatements...))
 	r.tell("commit", r.orders, command{"op": "commit", "xid": x})
 	r.ends(r.orders, x)
-	r.see("accounts: %s", r.money())
-	r.see("undo records are deleted: %v", await(settling, func() bool { return r.undoRows() == 0 }))
+	r.observe("accounts: %s", r.money())
+	r.observe("undo records are deleted: %v", await(settling, func() bool { return r.undoRows() == 0 }))
 	r.refill()
 }
 
 func (r *run) atRollback() {
 	x := r.begin(r.orders)
 	r.tell("statements", r.orders, sqlOn(atDB, x, transferStatements...))
-	r.see("accounts before: %s", r.money())
+	r.observe("accounts before: %s", r.money())
 	r.tell("rollback", r.orders, command{"op": "rollback", "xid": x})
 	r.ends(r.orders, x)
-	r.see("accounts after: %s", r.money())
-	r.see("undo records left: %d", r.undoRows())
+	r.observe("accounts after: %s", r.money())
+	r.observe("undo records left: %d", r.undoRows())
 }
 
 func (r *run) atDirty() {
@@ -126,7 +126,7 @@ func (r *run) atDirty() {
 	} else {
 		r.ends(r.orders, x)
 	}
-	r.see("accounts: %s", r.money())
+	r.observe("accounts: %s", r.money())
 	other := r.begin(r.stock)
 	query := r.lockQuery(other)
 	query["lock"] = "account:9"
@@ -163,17 +163,17 @@ func (r *run) tccRefused() {
 	r.orders.Must(command{"op": "obey", "obey": false})
 	mark := r.orders.tap.mark()
 	a := r.orders.Do(command{"op": "commit", "xid": x})
-	r.see("commit: %s", told(a))
+	r.observe("commit: %s", told(a))
 	r.orders.Must(command{"op": "obey", "obey": true})
 	r.ends(r.orders, x)
-	r.see("orders repeated: %v", r.orders.tap.count(mark, protocol.TypeBranchCommit) > 2)
+	r.observe("orders repeated: %v", r.orders.tap.count(mark, protocol.TypeBranchCommit) > 2)
 	var calls []string // without duplicates, because the number of retries depends on timing
 	for _, event := range r.orders.Must(command{"op": "events"}).Events {
 		if !slices.Contains(calls, event) {
 			calls = append(calls, event)
 		}
 	}
-	r.see("calls: %s", strings.Join(calls, ", "))
+	r.observe("calls: %s", strings.Join(calls, ", "))
 }
 
 func (r *run) atAndTCC() {
@@ -183,7 +183,7 @@ func (r *run) atAndTCC() {
 	r.tell("commit", r.orders, command{"op": "commit", "xid": x})
 	r.events("calls", r.orders)
 	r.ends(r.orders, x)
-	r.see("undo records are deleted: %v", await(settling, func() bool { return r.undoRows() == 0 }))
+	r.observe("undo records are deleted: %v", await(settling, func() bool { return r.undoRows() == 0 }))
 	r.refill()
 }
 
@@ -216,11 +216,11 @@ func (r *run) xaCommit() {
 	x := r.begin(r.orders)
 	r.tell("statements", r.orders, sqlOn(xaDB, x, transferStatements[0]))
 	r.tell("statements of a second branch", r.orders, sqlOn(xaDB, x, transferStatements[2]))
-	r.see("branches prepared: %d", r.prepared(x))
+	r.observe("branches prepared: %d", r.prepared(x))
 	r.tell("commit", r.orders, command{"op": "commit", "xid": x})
 	r.ends(r.orders, x)
-	r.see("accounts: %s", r.money())
-	r.see("branches left: %d", r.prepared(x))
+	r.observe("accounts: %s", r.money())
+	r.observe("branches left: %d", r.prepared(x))
 	r.refill()
 }
 
@@ -231,8 +231,8 @@ func (r *run) xaRollback() {
 	r.tell("a branch whose statement fails", r.orders, sqlOn(xaDB, x, "UPDATE nowhere SET money = 1"))
 	r.tell("rollback", r.orders, command{"op": "rollback", "xid": x})
 	r.ends(r.orders, x)
-	r.see("accounts: %s", r.money())
-	r.see("branches left: %d", r.prepared(x))
+	r.observe("accounts: %s", r.money())
+	r.observe("branches left: %d", r.prepared(x))
 }
 
 func (r *run) sagaReport() {
@@ -249,14 +249,14 @@ func (r *run) lockConflict() {
 	other := r.begin(r.stock)
 	mark := r.stock.tap.mark()
 	r.tell("the other's statement", r.stock, sqlOn(atDB, other, transferStatements[0]))
-	r.see("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
+	r.observe("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
 	mark = r.stock.tap.mark()
 	auto := sqlOn(atDB, other, transferStatements[0])
 	auto["autocommit"] = true
 	r.tell("the same in autocommit", r.stock, auto)
-	r.see("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
+	r.observe("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
 	a := r.tell("a registration", r.stock, r.register(other, ""))
-	r.see("its branch id: %d", a.Branch)
+	r.observe("its branch id: %d", a.Branch)
 	r.tell("the row, asked by the other", r.stock, r.lockQuery(other))
 	r.tell("the row, asked by the holder", r.orders, r.lockQuery(x))
 	r.orders.Must(command{"op": "commit", "xid": x})
@@ -297,17 +297,17 @@ func (r *run) duringRollback() (took time.Duration) {
 	other := r.begin(r.stock)
 	mark = r.stock.tap.mark()
 	r.tell("the other's statement", r.stock, sqlOn(atDB, other, transferStatements[0]))
-	r.see("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
+	r.observe("attempts to register: %d", r.stock.tap.count(mark, protocol.TypeBranchRegister))
 	r.tell("a registration with autoCommit=false", r.stock, r.register(other, `{"autoCommit":false}`))
 	r.tell("a registration with autoCommit=true", r.stock, r.register(other, `{"autoCommit":true}`))
 	r.tell("a registration without data", r.stock, r.register(other, ""))
 	r.tell("a branch for the one that rolls back", r.stock, r.register(x, ""))
 	r.tell("its commit", r.stock, command{"op": "commit", "xid": x})
 	release()
-	r.see("its rollback: %s", told(r.orders.Read()))
+	r.observe("its rollback: %s", told(r.orders.Read()))
 	took = time.Since(began)
 	r.ends(r.orders, x)
-	r.see("accounts: %s", r.money())
+	r.observe("accounts: %s", r.money())
 	r.tell("the other's rollback", r.stock, command{"op": "rollback", "xid": other})
 	return took
 }
@@ -373,7 +373,7 @@ func (r *run) template() {
 		require.NotEmpty(r.t, x)
 		meanwhile(x)
 		r.orders.Write(command{"op": end})
-		r.see("%s: %s", label, told(r.orders.Read()))
+		r.observe("%s: %s", label, told(r.orders.Read()))
 	}
 	decide := func(op string) func(string) {
 		return func(x string) { r.stock.Must(command{"op": op, "xid": x}) }
@@ -392,12 +392,12 @@ func (r *run) template() {
 	})
 }
 
-// reconnected waits until a client has connected to the coordinator that replaced its previous coordinator after mark.
+// awaitReconnect waits until a client has connected to the coordinator that replaced its previous coordinator after mark.
 // The requests sent here make the client connect, and the new connection registers all its resources.
 //
 // Old clients may stall until a request times out after 30 s. Their reader thread waits for a lock, which is held by
 // the thread that waits for the reply.
-func (r *run) reconnected(c *compatClient, mark int) {
+func (r *run) awaitReconnect(c *compatClient, mark int) {
 	r.t.Helper()
 	require.True(r.t, await(4*time.Minute, func() bool {
 		return c.Do(r.lockQuery("198.51.100.1:8091:42")).Error == "" &&
@@ -418,9 +418,9 @@ func (r *run) restart() {
 	stock := r.stock.tap.mark()
 	r.tc.Kill()
 	r.tc.Restart()
-	r.reconnected(r.orders, orders)
-	r.reconnected(r.stock, stock)
-	r.see("the clients connect again: true")
+	r.awaitReconnect(r.orders, orders)
+	r.awaitReconnect(r.stock, stock)
+	r.observe("the clients connect again: true")
 	r.tell("what was committed before", r.orders, command{"op": "status", "xid": committed})
 	r.tell("what was open before", r.orders, command{"op": "status", "xid": undecided})
 	other := r.begin(r.stock)
@@ -429,7 +429,7 @@ func (r *run) restart() {
 	r.events("calls", r.orders)
 	r.tell("rollback of AT", r.orders, command{"op": "rollback", "xid": changed})
 	r.ends(r.orders, changed)
-	r.see("accounts: %s", r.money())
+	r.observe("accounts: %s", r.money())
 	r.tell("the row now", r.stock, r.lockQuery(other))
 	r.stock.Must(command{"op": "rollback", "xid": other})
 }
@@ -450,7 +450,7 @@ func (r *run) carried(c *compatClient, mark int, types ...protocol.TypeCode) {
 				}
 			}
 		}
-		r.see("  %s in: %s, its result in: %s", request,
+		r.observe("  %s in: %s, its result in: %s", request,
 			strings.Join(frames[request], " or "), strings.Join(frames[request+1], " or "))
 	}
 }
@@ -460,7 +460,7 @@ func (r *run) merged(batching compatCoordinator) {
 		mark := c.tap.mark()
 		x := r.tries(c, 2)
 		a := c.Do(command{"op": "commit", "xid": x})
-		r.see("%s: commit: %s", label, told(a))
+		r.observe("%s: commit: %s", label, told(a))
 		r.carried(c, mark, protocol.TypeGlobalBegin, protocol.TypeBranchRegister, protocol.TypeGlobalCommit)
 		c.Must(command{"op": "events"})
 	}
@@ -477,7 +477,7 @@ func (r *run) reconnect(c *compatClient, tc compatCoordinator) {
 	mark := c.tap.mark()
 	c.tap.LeadTo(tc.Address())
 	c.tap.HangUp()
-	r.reconnected(c, mark)
+	r.awaitReconnect(c, mark)
 }
 
 // fallback kills one process after another, and records which remaining process gets the phase-two requests for the
@@ -489,19 +489,19 @@ func (r *run) fallback() {
 	r.tell("an AT statement of the process", r.orders, sqlOn(atDB, changed, transferStatements[0]))
 	for i, x := range xids {
 		a := r.stock.Do(command{"op": "commit", "xid": x})
-		r.see("TCC commit, processes left %d: %s, ordered to: %s", len(clients)-i, told(a), orderedTo(x, 3*time.Second, clients...))
+		r.observe("TCC commit, processes left %d: %s, ordered to: %s", len(clients)-i, told(a), orderedTo(x, 3*time.Second, clients...))
 		if i < len(clients)-1 {
-			r.killed(clients[i])
+			r.killAndWait(clients[i])
 		}
 	}
 	var a javapeer.Answer = r.stock.Do(command{"op": "rollback", "xid": changed})
-	r.see("AT rollback, processes left 1: %s, ordered to: %s", told(a), orderedTo(changed, 3*time.Second, clients...))
+	r.observe("AT rollback, processes left 1: %s, ordered to: %s", told(a), orderedTo(changed, 3*time.Second, clients...))
 	r.ends(r.stock, changed)
-	r.see("accounts: %s", r.money())
+	r.observe("accounts: %s", r.money())
 }
 
-// killed kills a process, and returns when the coordinator has noticed.
-func (r *run) killed(c *compatClient) {
+// killAndWait kills a process, and returns when the coordinator has noticed.
+func (r *run) killAndWait(c *compatClient) {
 	ours, ok := r.tc.(*testenv.Coordinator)
 	if !ok {
 		c.Kill()

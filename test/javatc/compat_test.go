@@ -52,14 +52,14 @@ func TestClients(t *testing.T) {
 
 func (r *run) compare(kind string) {
 	var kept []observed
-	some := !*rewrite || *onlyFlag != "" // perhaps not all steps were carried out
-	if some {
+	partial := !*rewrite || *onlyFlag != "" // perhaps not all steps were carried out
+	if partial {
 		var err error
 		kept, err = readObserved(r.version, kind)
 		require.NoError(r.t, err)
 	}
 	whole := r.steps
-	if some { // the steps that did not run keep their stored observations
+	if partial { // the steps that did not run keep their stored observations
 		whole = slices.Clone(kept)
 		for _, s := range r.steps {
 			i := slices.IndexFunc(kept, func(k observed) bool { return k.step == s.step })

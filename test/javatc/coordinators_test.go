@@ -47,14 +47,14 @@ func startJava(t *testing.T) (*testenv.JavaCoordinator, *coordinator) {
 }
 
 // qiaoProcess is a Qiao coordinator in a child process, which dies with the test process.
-type ours struct {
+type qiaoProcess struct {
 	t            *testing.T
 	dir, program string
 	address      string
 	cmd          *exec.Cmd
 }
 
-func startOurs(t *testing.T) *ours {
+func startOurs(t *testing.T) *qiaoProcess {
 	t.Helper()
 	s := prepareOurs(t)
 	s.start()
@@ -62,9 +62,9 @@ func startOurs(t *testing.T) *ours {
 }
 
 // prepareOurs returns a coordinator that has not been started yet.
-func prepareOurs(t *testing.T) *ours {
+func prepareOurs(t *testing.T) *qiaoProcess {
 	t.Helper()
-	s := &ours{t: t, dir: t.TempDir(), program: testenv.QiaoProgram(t), address: testenv.FreeAddress(t)}
+	s := &qiaoProcess{t: t, dir: t.TempDir(), program: testenv.QiaoProgram(t), address: testenv.FreeAddress(t)}
 	t.Cleanup(func() {
 		s.kill()
 		if t.Failed() {
@@ -77,7 +77,7 @@ func prepareOurs(t *testing.T) *ours {
 
 // start runs the coordinator on its data directory. A restart uses the same address. The limit for idle connections
 // keeps its default, which equals Java's, because testIdle runs against both.
-func (s *ours) start(more ...string) {
+func (s *qiaoProcess) start(more ...string) {
 	s.t.Helper()
 	portFile := filepath.Join(s.dir, "port")
 	require.NoError(s.t, os.RemoveAll(portFile))
@@ -97,7 +97,7 @@ func (s *ours) start(more ...string) {
 }
 
 // kill stops the process as kill -9 does.
-func (s *ours) kill() {
+func (s *qiaoProcess) kill() {
 	if s.cmd == nil {
 		return
 	}

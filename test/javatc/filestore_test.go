@@ -27,7 +27,7 @@ import (
 
 // importJava stops a Java coordinator, imports its file store, and starts our coordinator on the imported data at the
 // same address.
-func importJava(t *testing.T, tc *testenv.JavaCoordinator, s *ours) *coordinator {
+func importJava(t *testing.T, tc *testenv.JavaCoordinator, s *qiaoProcess) *coordinator {
 	t.Helper()
 	// A dry run may read the files while Java is running.
 	seen, err := exec.Command(s.program, "store", "import", "--from-java-file", tc.StoreDir(), "--dry-run").CombinedOutput()
@@ -64,9 +64,9 @@ func TestOursFinishesWhatWasCopied(t *testing.T) {
 
 // testMoved begins transactions on one coordinator, and ends them on the replacement that move returns.
 func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
-	e := newEnv(t, tc, client.Config{Addresses: []string{tc.address}, TMTimeout: brief, RMTimeout: brief})
+	e := newEnv(t, tc, client.Config{Addresses: []string{tc.address}, TMTimeout: briefTimeout, RMTimeout: briefTimeout})
 	action := e.action(hooks{})
-	e.must(e.plain, "INSERT INTO account (id, n, held) VALUES (4, 40, 0)")
+	e.mustExec(e.plain, "INSERT INTO account (id, n, held) VALUES (4, 40, 0)")
 	toRollBack := e.begin(ample)
 	toCommit := e.begin(ample)
 	inOne := xid.NewContext(t.Context(), toRollBack.XID())
@@ -83,7 +83,7 @@ func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	require.NoError(t, e.add(xid.NewContext(t.Context(), tooLate.XID()), 4, 5))
 
 	e.tc = move()
-	require.Error(t, e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }), "the rows of an open transaction are locked")
+	require.Error(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }), "the rows of an open transaction are locked")
 	e.decide(toCommit.Commit)
 	e.decide(toRollBack.Rollback)
 	require.Eventually(t, func() bool {
@@ -95,7 +95,7 @@ func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	// On a slow machine, tooLate times out before the move, and is then unknown after the move.
 	e.await(tooLate.XID(), protocol.StatusTimeoutRollbacked, protocol.StatusFinished)
 	e.await(toRollBack.XID(), protocol.StatusRollbacked, protocol.StatusFinished)
-	require.NoError(t, e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
+	require.NoError(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 }
 
 // rewriteStore regenerates a file store in storage/javafile/testdata.

@@ -20,11 +20,11 @@ import (
 )
 
 // briefTimeout is the request timeout in the tests that kill the coordinator.
-const brief = 10 * time.Second
+const briefTimeout = 10 * time.Second
 
 // connectDirectly returns the configuration of an application that bypasses the relay.
 func (c *coordinator) connectDirectly() client.Config {
-	return client.Config{Addresses: []string{c.address}, TMTimeout: brief, RMTimeout: brief}
+	return client.Config{Addresses: []string{c.address}, TMTimeout: briefTimeout, RMTimeout: briefTimeout}
 }
 
 // testKilled kills the coordinator. Whatever the applications are doing, they must get typed errors in time. After the
@@ -57,7 +57,7 @@ func testKilled(t *testing.T, tc *coordinator) {
 	assert.ElementsMatch(t, []string{"try x", "try y", "confirm y", "cancel x"}, e.calls)
 	e.mu.Unlock()
 	e.await(toRollBack.XID(), protocol.StatusRollbacked, protocol.StatusFinished) // the coordinator knows that the rows are free
-	require.NoError(t, e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
+	require.NoError(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 	busy.goesOn()
 	busy.end()
 }
@@ -82,7 +82,7 @@ func (e *env) whileAway(try func(context.Context, hold) error, bound context.Con
 	_, _ = e.app.TM().Status(ctx, open.XID()) // makes sure that the client has noticed the lost connection
 	var requests sync.WaitGroup
 	for name, request := range map[string]func() error{
-		"begin":  func() error { return e.global(ample, func(context.Context) error { return nil }) },
+		"begin":  func() error { return e.runGlobal(ample, func(context.Context) error { return nil }) },
 		"status": func() error { _, err := e.app.TM().Status(ctx, open.XID()); return err },
 		"commit": func() error { return open.Commit(ctx) },
 		"resource": func() error {
@@ -134,11 +134,11 @@ func startLoad(e *env) *load {
 	action := e.action(hooks{})
 	for i := range 8 {
 		id := 10 + i
-		e.must(e.plain, "INSERT INTO account (id, n, held) VALUES (?, 0, 0)", id)
+		e.mustExec(e.plain, "INSERT INTO account (id, n, held) VALUES (?, 0, 0)", id)
 		l.workers.Go(func() {
 			// After the kill, only the timeout releases the row. So the timeout is short, unless the machine needs more
 			// time.
-			for timeout := short; !l.stopped(); {
+			for timeout := shortTimeout; !l.stopped(); {
 				err := l.transaction(timeout, func(ctx context.Context) error {
 					if err := e.add(ctx, id, 1); err != nil {
 						return err

@@ -16,25 +16,25 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-var storiesOfLostMessages = []story{
+var lostMessageScenarios = []scenario{
 	{
-		name: "AT registration, then commit", tell: func(e *env) error { return e.loseRegistration(nil) },
+		name: "AT registration, then commit", play: func(e *env) error { return e.loseRegistration(nil) },
 		want: outcome{rows: "1=11 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "AT registration, then rollback", tell: func(e *env) error { return e.loseRegistration(errStop) },
+		name: "AT registration, then rollback", play: func(e *env) error { return e.loseRegistration(errStop) },
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "begin", tell: func(e *env) error {
+		name: "begin", play: func(e *env) error {
 			e.lose(protocol.TypeGlobalBeginResult, nil)
-			return e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
+			return e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 		},
 		want: outcome{rows: "1=11 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
-		name: "the connection between statements", tell: func(e *env) error {
-			return e.global(ample, func(ctx context.Context) error {
+		name: "the connection between statements", play: func(e *env) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				e.relay.HangUp()
 				return errors.Join(e.add(ctx, 2, 1), errStop)
@@ -43,17 +43,17 @@ var storiesOfLostMessages = []story{
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "rollback", tell: func(e *env) error {
+		name: "rollback", play: func(e *env) error {
 			e.lose(protocol.TypeGlobalRollbackResult, nil)
-			return e.global(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), errStop) })
+			return e.runGlobal(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), errStop) })
 		},
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
 	{
-		name: "TCC registration", tell: func(e *env) error {
+		name: "TCC registration", play: func(e *env) error {
 			action := e.action(hooks{})
 			e.lose(protocol.TypeBranchRegisterResult, nil)
-			return e.global(ample, func(ctx context.Context) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				_ = action.Try(ctx, heldAmounts[0]) // the application drops the error
 				return nil
 			})
@@ -62,10 +62,10 @@ var storiesOfLostMessages = []story{
 		onJava: lostForGood,
 	},
 	{
-		name: "request for a TCC registration", tell: func(e *env) error {
+		name: "request for a TCC registration", play: func(e *env) error {
 			action := e.action(hooks{})
 			e.lose(protocol.TypeBranchRegister, nil)
-			return e.global(ample, func(ctx context.Context) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				_ = action.Try(ctx, heldAmounts[0])
 				return nil
 			})
@@ -74,7 +74,7 @@ var storiesOfLostMessages = []story{
 		onJava: lostForGood,
 	},
 	{
-		name: "TCC registration in another process than began", tell: func(e *env) error {
+		name: "TCC registration in another process than began", play: func(e *env) error {
 			action := e.action(hooks{})
 			e.lose(protocol.TypeBranchRegisterResult, nil)
 			tx := e.begin(ample)
@@ -93,11 +93,11 @@ var storiesOfLostMessages = []story{
 		},
 	},
 	{
-		name: "commit that goes on", tell: func(e *env) error { return e.loseCommit(ample, func(time.Duration) {}) },
+		name: "commit that goes on", play: func(e *env) error { return e.loseCommit(ample, func(time.Duration) {}) },
 		want: outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
 	},
 	{
-		name: "commit that has ended", tell: func(e *env) error {
+		name: "commit that has ended", play: func(e *env) error {
 			s := e.newStub(protocol.TypeTCC, nil)
 			tx := e.begin(ample)
 			require.NoError(e.t, s.branch(tx.XID(), ""))
@@ -110,8 +110,8 @@ var storiesOfLostMessages = []story{
 	{
 		// After the timeout, Seata's coordinator replies TimeoutRollbacking to any commit request, even if the
 		// transaction has committed.
-		name: "commit that goes on, asked for again after the time-out", tell: func(e *env) error {
-			return e.loseCommit(short, time.Sleep)
+		name: "commit that goes on, asked for again after the time-out", play: func(e *env) error {
+			return e.loseCommit(shortTimeout, time.Sleep)
 		},
 		want: outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
 	},
@@ -128,7 +128,7 @@ func lostForGood(want *outcome) {
 // loseRegistration drops the reply to the registration of an AT branch, which is then registered again.
 func (e *env) loseRegistration(end error) error {
 	e.lose(protocol.TypeBranchRegisterResult, nil)
-	return e.global(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), end) })
+	return e.runGlobal(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), end) })
 }
 
 // loseCommit drops the reply to a commit, after calling act with the transaction's timeout. The branch's phase two
@@ -152,9 +152,9 @@ func (e *env) lose(message protocol.TypeCode, act func()) {
 }
 
 // abandonedCommitScenarios are about an application that stops waiting for the reply to its commit.
-var storiesOfPatience = []story{
+var abandonedCommitScenarios = []scenario{
 	{
-		name: "commit again after the time-out", tell: func(e *env) error {
+		name: "commit again after the time-out", play: func(e *env) error {
 			return e.unknownCommit(func(s *stub, tx *tm.Tx) error {
 				defer s.fail(nil)
 				return tx.Commit(e.t.Context())
@@ -163,7 +163,7 @@ var storiesOfPatience = []story{
 		want: outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
 	},
 	{
-		name: "commit again after its end", tell: func(e *env) error {
+		name: "commit again after its end", play: func(e *env) error {
 			return e.unknownCommit(func(s *stub, tx *tm.Tx) error {
 				s.fail(nil)
 				e.await(tx.XID(), protocol.StatusCommitted, protocol.StatusFinished)
@@ -174,7 +174,7 @@ var storiesOfPatience = []story{
 		onJava: func(want *outcome) { want.errors = "tm.ErrNotFound tm.ErrOutcomeUnknown" },
 	},
 	{
-		name: "rollback after its end", tell: func(e *env) error {
+		name: "rollback after its end", play: func(e *env) error {
 			return e.unknownCommit(func(s *stub, tx *tm.Tx) error {
 				s.fail(nil)
 				e.await(tx.XID(), protocol.StatusCommitted, protocol.StatusFinished)
@@ -192,14 +192,14 @@ func (e *env) unknownCommit(next func(s *stub, tx *tm.Tx) error) error {
 	answered := make(chan struct{})
 	ctx, cancel := context.WithCancel(e.t.Context())
 	defer cancel()
-	var lasts time.Duration
-	s, tx, err := e.commitInTime(ctx, short, errStop, func(_ string, timeout time.Duration) {
-		lasts = timeout
+	var usedTimeout time.Duration
+	s, tx, err := e.commitInTime(ctx, shortTimeout, errStop, func(_ string, timeout time.Duration) {
+		usedTimeout = timeout
 		e.hold(protocol.TypeGlobalCommitResult, func() { cancel(); <-answered })
 	})
 	assert.ErrorIs(e.t, err, tm.ErrUnavailable)
 	assert.ErrorIs(e.t, err, tm.ErrOutcomeUnknown)
-	time.Sleep(lasts) // lets the timeout expire
+	time.Sleep(usedTimeout) // lets the timeout expire
 	close(answered)
 	return next(s, tx)
 }

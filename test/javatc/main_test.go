@@ -26,7 +26,7 @@ const patience = 3 * time.Minute
 const sidePatience = 4 * time.Minute
 
 // pollInterval is the time between two checks of a condition. Many scenarios poll at the same time.
-const pause = 100 * time.Millisecond
+const pollInterval = 100 * time.Millisecond
 
 func TestMain(m *testing.M) {
 	// The scenarios spend most of their time waiting, mainly for timeouts, so many can run in parallel.
@@ -43,7 +43,7 @@ func TestTheSDKOnOurCoordinator(t *testing.T) {
 	t.Parallel()
 	s := startOurs(t)
 	tc := &coordinator{name: "ours", address: s.address, kill: s.kill, restart: func() { s.start() }}
-	t.Run("stories", func(t *testing.T) { tellAll(t, tc) })
+	t.Run("stories", func(t *testing.T) { runAllScenarios(t, tc) })
 	t.Run("killed", func(t *testing.T) { testKilled(t, tc) })
 }
 
@@ -60,7 +60,7 @@ func TestTheSDKOnAJavaCoordinator(t *testing.T) {
 				testUndoDeletion(t, tc)
 			})
 		}
-		tellAll(t, tc)
+		runAllScenarios(t, tc)
 	})
 	if java == nil {
 		return // an external coordinator must not be killed
@@ -81,10 +81,10 @@ func TestTheSDKOnAJavaCoordinator(t *testing.T) {
 }
 
 // runAllScenarios runs all scenarios against a coordinator in parallel.
-func tellAll(t *testing.T, tc *coordinator) {
-	for group, stories := range map[string][]story{
-		"AT": storiesOfAT, "locks": storiesOfLocks, "time-outs": storiesOfTimeouts, "TCC": storiesOfTCC, "remote participants": storiesOfRemote,
-		"lost messages": storiesOfLostMessages, "lost patience": storiesOfPatience,
+func runAllScenarios(t *testing.T, tc *coordinator) {
+	for group, stories := range map[string][]scenario{
+		"AT": atScenarios, "locks": lockScenarios, "time-outs": timeoutScenarios, "TCC": tccScenarios, "remote participants": remoteScenarios,
+		"lost messages": lostMessageScenarios, "lost patience": abandonedCommitScenarios,
 	} {
 		for _, s := range stories {
 			t.Run(group+": "+s.name, func(t *testing.T) {
@@ -93,7 +93,7 @@ func tellAll(t *testing.T, tc *coordinator) {
 			})
 		}
 	}
-	tellSagas(t, tc)
+	runSagaScenarios(t, tc)
 	t.Run("XA", func(t *testing.T) {
 		t.Parallel()
 		testXA(t, tc)

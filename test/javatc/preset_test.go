@@ -48,5 +48,5 @@ func testPreset2(e *env) error {
 		warnings = 1
 	}
 	assert.Equal(e.t, warnings, strings.Count(log.String(), "falls back to the locks of preset 1"), log.String())
-	return e.global(ample, func(context.Context) error { return nil }) // a scenario's outcome includes the status of its last transaction
+	return e.runGlobal(ample, func(context.Context) error { return nil }) // a scenario's outcome includes the status of its last transaction
 }

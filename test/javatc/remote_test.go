@@ -49,7 +49,7 @@ func (e *env) remoteTries(tries []hold, inside func(ctx context.Context) error) 
 	p, err := remote.Register(e.t.Context(), e.app.RM(), remote.Config{Name: "remote-" + rand.Text()})
 	require.NoError(e.t, err)
 	e.t.Cleanup(p.Close)
-	return e.global(ample, func(ctx context.Context) error {
+	return e.runGlobal(ample, func(ctx context.Context) error {
 		for _, arg := range tries {
 			body, err := json.Marshal(arg)
 			require.NoError(e.t, err)
@@ -66,17 +66,17 @@ func ends(err error) func(context.Context) error {
 	return func(context.Context) error { return err }
 }
 
-var storiesOfRemote = []story{
+var remoteScenarios = []scenario{
 	{
-		name: "commit", tell: func(e *env) error { return e.remoteTries(heldAmounts, ends(nil)) },
+		name: "commit", play: func(e *env) error { return e.remoteTries(heldAmounts, ends(nil)) },
 		want: outcome{rows: confirmed, calls: "try a, try b, confirm a, confirm b", status: protocol.StatusCommitted},
 	},
 	{
-		name: "rollback", tell: func(e *env) error { return e.remoteTries(heldAmounts, ends(errStop)) },
+		name: "rollback", play: func(e *env) error { return e.remoteTries(heldAmounts, ends(errStop)) },
 		want: outcome{errors: "errStop", rows: untouched, calls: "try a, try b, cancel b, cancel a", status: protocol.StatusRollbacked},
 	},
 	{
-		name: "with a TCC action and AT", tell: func(e *env) error {
+		name: "with a TCC action and AT", play: func(e *env) error {
 			action := e.action(hooks{})
 			return e.remoteTries(heldAmounts[:1], func(ctx context.Context) error {
 				return errors.Join(e.add(ctx, 3, 1), action.Try(ctx, heldAmounts[1]))

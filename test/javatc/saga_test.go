@@ -136,7 +136,7 @@ func withStrategy(strategy string) string {
 }
 
 // sagaScenario is a saga test case that runs against each coordinator.
-type sagaStory struct {
+type sagaScenario struct {
 	name   string
 	answer map[string][]error
 	// first is the saga's status when Start ends, and last is its status after the coordinator has driven it to its
@@ -152,7 +152,7 @@ type sagaStory struct {
 	code bool
 }
 
-var storiesOfSagas = []sagaStory{
+var sagaScenarios = []sagaScenario{
 	{name: "success", first: "SU/", last: "SU/", calls: []string{"hotel", "flight"}, status: protocol.StatusCommitted},
 	{name: "an error that leads to compensation", answer: map[string][]error{"flight": {errNoSeat}},
 		first: "UN/SU", last: "UN/SU", calls: []string{"hotel", "flight", "cancel flight", "cancel hotel 12b"}, status: protocol.StatusRollbacked},
@@ -177,7 +177,7 @@ var storiesOfSagas = []sagaStory{
 		last: "FA/SU", calls: []string{"hotel", "flight", "cancel flight", "cancel hotel 12b"}, status: protocol.StatusRollbacked},
 }
 
-func (s sagaStory) begin(t *testing.T, w *travel, e *saga.Engine) (id string) {
+func (s sagaScenario) begin(t *testing.T, w *travel, e *saga.Engine) (id string) {
 	if s.code {
 		started, err := w.flow.Start(t.Context(), e, "Bai", saga.StartOptions{})
 		require.NoError(t, err)
@@ -210,7 +210,7 @@ func (w *travel) end(tc *coordinator, e *saga.Engine, id string) (end sagaEnd) {
 		require.NoError(c, err)
 		require.False(c, got.Running)
 		end = sagaEnd{logged: string(got.Status) + "/" + string(got.Compensation), status: status}
-	}, 2*patience, pause)
+	}, 2*patience, pollInterval)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	end.calls = slices.Clone(w.calls)
@@ -219,7 +219,7 @@ func (w *travel) end(tc *coordinator, e *saga.Engine, id string) (end sagaEnd) {
 
 // crashed stops an engine during the second call of a saga, and lets a successor finish the saga. If the result differs
 // from want, and either engine may have run out of time, it starts again with twice the timeout.
-func (s sagaStory) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd {
+func (s sagaScenario) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd {
 	for timeout := 10 * time.Second; ; timeout *= 2 {
 		w := newTravel(t, tc, s.answer)
 		e, stop := w.engine(timeout, s.strategy)
@@ -247,7 +247,7 @@ func (s sagaStory) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd 
 }
 
 // undisturbed lets one engine begin and end the saga.
-func (s sagaStory) undisturbed(t *testing.T, tc *coordinator) sagaEnd {
+func (s sagaScenario) undisturbed(t *testing.T, tc *coordinator) sagaEnd {
 	w := newTravel(t, tc, s.answer)
 	e, _ := w.engine(ample, s.strategy)
 	id := s.begin(t, w, e)
@@ -259,7 +259,7 @@ func (s sagaStory) undisturbed(t *testing.T, tc *coordinator) sagaEnd {
 	return w.end(tc, e, id)
 }
 
-func (s sagaStory) run(t *testing.T, tc *coordinator) {
+func (s sagaScenario) run(t *testing.T, tc *coordinator) {
 	want := sagaEnd{s.last, s.status, s.calls}
 	if tc.java {
 		want.status = protocol.StatusFinished
@@ -271,8 +271,8 @@ func (s sagaStory) run(t *testing.T, tc *coordinator) {
 	}
 }
 
-func tellSagas(t *testing.T, tc *coordinator) {
-	for _, s := range storiesOfSagas {
+func runSagaScenarios(t *testing.T, tc *coordinator) {
+	for _, s := range sagaScenarios {
 		t.Run("sagas: "+s.name, func(t *testing.T) {
 			t.Parallel()
 			s.run(t, tc)

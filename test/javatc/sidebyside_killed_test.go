@@ -15,7 +15,7 @@ func (w *world) oursKilled(java, ours *side) {
 	w.run("ours is killed", func() {
 		w.killed(ours, java, w.ours.Kill)
 		w.ours.Restart()
-		w.reached(ours)
+		w.awaitReconnected(ours)
 	})
 }
 
@@ -27,7 +27,7 @@ func (w *world) javaKilled(java, ours *side) {
 
 // awaitReconnected waits until the client has reconnected to its coordinator. After a failed attempt, the client tries
 // again only after 10 s, and cannot work until then.
-func (w *world) reached(s *side) {
+func (w *world) awaitReconnected(s *side) {
 	w.t.Helper()
 	var x string
 	require.Eventually(w.t, func() bool {
@@ -37,7 +37,7 @@ func (w *world) reached(s *side) {
 	require.Eventually(w.t, func() bool { return s.add(x, 9, 1).Error == "" },
 		sidePatience, 100*time.Millisecond, "no resource manager reaches %s", s.name)
 	require.Equal(w.t, "Rollbacked", s.decide(x, "rollback"))
-	w.settled(x)
+	w.awaitSettled(x)
 }
 
 // killed kills the coordinator of the side dying while transactions are open, and finishes them on the other side.
@@ -68,12 +68,12 @@ func (w *world) killed(dying, other *side, kill func()) {
 	// Roll back only after the undo records of the commits are deleted. The Java client's deletion worker can win a
 	// deadlock against a rollback, whose reply would then be RollbackRetrying.
 	for _, x := range []string{toCommit, late, decided, confirmed} {
-		w.settled(x)
+		w.awaitSettled(x)
 	}
 	require.Equal(w.t, "Rollbacked", other.decide(toRollBack, "rollback"))
 	require.Equal(w.t, "Rollbacked", other.decide(cancelled, "rollback"))
 	for i, x := range []string{toCommit, toRollBack, late, decided, confirmed, cancelled} {
-		w.settled(x)
+		w.awaitSettled(x)
 		want := before[i]
 		if x == toCommit || x == decided || x == confirmed {
 			want += 2

@@ -211,11 +211,11 @@ func (l *transferLoad) end() {
 
 // awaitDrained waits until no transaction is open and no branch is left. At that point, a fleet can switch coordinators
 // without any loss.
-func (w *world) drained() {
+func (w *world) awaitDrained() {
 	w.t.Helper()
 	require.Eventually(w.t, func() bool {
-		return w.number(w.store, "SELECT COUNT(*) FROM global_table WHERE status=1") == 0 &&
-			w.number(w.store, "SELECT COUNT(*) FROM branch_table") == 0
+		return w.queryInt(w.store, "SELECT COUNT(*) FROM global_table WHERE status=1") == 0 &&
+			w.queryInt(w.store, "SELECT COUNT(*) FROM branch_table") == 0
 	}, 2*sidePatience, 100*time.Millisecond, "the coordinators do not drain")
 }
 
@@ -225,9 +225,9 @@ func (l *transferLoad) check() {
 	w := l.w
 	w.t.Helper()
 	l.end()
-	w.drained()
+	w.awaitDrained()
 	require.Eventually(w.t, func() bool {
-		return w.number(w.store, "SELECT COUNT(*) FROM lock_table") == 0 && w.number(w.books, "SELECT COUNT(*) FROM undo_log WHERE log_status=0") == 0
+		return w.queryInt(w.store, "SELECT COUNT(*) FROM lock_table") == 0 && w.queryInt(w.books, "SELECT COUNT(*) FROM undo_log WHERE log_status=0") == 0
 	}, sidePatience, 100*time.Millisecond, "locks or undo logs are left")
 	w.t.Logf("%d committed, %d rolled back, %d unknown", l.count(committed), l.count(rolledBack), l.count(unknown))
 

@@ -21,7 +21,7 @@ func (w *world) drainThenMove(to string, end, begin func()) {
 		l := w.startLoad()
 		l.goesOn(30)
 		l.paused.Lock()
-		w.drained()
+		w.awaitDrained()
 		end()
 		begin()
 		l.paused.Unlock()
@@ -49,13 +49,13 @@ func (w *world) everyMove(howLong time.Duration) {
 	w.rolling("Java joins ours", w.java.Restart)
 	w.rolling("ours leaves", w.ours.Stop)
 	w.drainThenMove("ours", w.java.Stop, w.ours.Restart)
-	w.restless(howLong)
+	w.moveRepeatedly(howLong)
 	w.rolling("Java leaves", w.java.Stop)
 }
 
 // moveRepeatedly starts Java's coordinator, and then keeps stopping and restarting either coordinator, with kill -9 as
 // often as with SIGTERM.
-func (w *world) restless(howLong time.Duration) {
+func (w *world) moveRepeatedly(howLong time.Duration) {
 	w.run("to and fro", func() {
 		w.java.Restart()
 		l := w.startLoad()

@@ -28,7 +28,7 @@ func (w *world) hold(statement string, args ...any) *sql.Tx {
 }
 
 // awaitLockWaits waits until n SQL transactions wait for a row lock in the store.
-func (w *world) waiting(n int) {
+func (w *world) awaitLockWaits(n int) {
 	w.t.Helper()
 	require.Eventually(w.t, func() bool {
 		waits, err := testenv.LockWaits(w.t.Context(), w.store)
@@ -46,8 +46,8 @@ func (w *world) lateBranch(java, ours *side) {
 		row := "^^^account^^^6"
 		resource := w.resource()
 		tx := w.hold(`INSERT INTO lock_table (row_key,xid,branch_id,resource_id,table_name,pk) VALUES (?,'nobody',1,?,'account','6')`, resource+row, resource)
-		registered := meanwhile(func() javapeer.Answer { return java.add(x, 6, 100) })
-		w.waiting(1)
+		registered := inBackground(func() javapeer.Answer { return java.add(x, 6, 100) })
+		w.awaitLockWaits(1)
 		require.Equal(w.t, "Rollbacked", ours.decide(x, "rollback"))
 		require.NoError(w.t, tx.Rollback())
 		if refused := (<-registered).Error; refused != "" { // the branch's rollback may overtake its local commit
@@ -55,7 +55,7 @@ func (w *world) lateBranch(java, ours *side) {
 			require.Eventually(w.t, func() bool { return late.MatchString(w.ours.Log()) }, sidePatience, 20*time.Millisecond,
 				"Java has not registered it: %s", refused)
 		}
-		w.settled(x)
+		w.awaitSettled(x)
 		require.Equal(w.t, before, w.money(6))
 	})
 }
@@ -81,15 +81,15 @@ func (w *world) overtaken(java, ours *side) {
 		require.Empty(w.t, java.add(x, 7, 1).Error)
 		require.Empty(w.t, ours.add(x, 8, 1).Error)
 		tx := w.hold("UPDATE lock_table SET pk=pk WHERE row_key=?", w.resource()+"^^^account^^^7")
-		committed := meanwhile(func() javapeer.Answer { return java.service.Do(javapeer.Command{"op": "commit", "xid": x}) })
-		w.waiting(1)
+		committed := inBackground(func() javapeer.Answer { return java.service.Do(javapeer.Command{"op": "commit", "xid": x}) })
+		w.awaitLockWaits(1)
 		for _, over := range []string{"UPDATE global_table SET begin_time=1 WHERE xid=?", "UPDATE qiao_global SET due_at=1 WHERE xid=?"} {
 			w.exec(w.store, placeholders(w.store, over), x) // makes the transaction time out
 		}
-		w.waiting(2) // our coordinator now waits too, with its decision to roll back
+		w.awaitLockWaits(2) // our coordinator now waits too, with its decision to roll back
 		require.NoError(w.t, tx.Rollback())
 		told := (<-committed).Status
-		w.settled(x)
+		w.awaitSettled(x)
 		w.t.Logf("the client was told %s", told)
 		change := w.money(7) - before
 		require.Contains(w.t, []int64{0, 1}, change)

@@ -100,7 +100,7 @@ func (s *goService) Do(c javapeer.Command) (a javapeer.Answer) {
 
 // call sends a request on a new connection, and returns the reply. It is for requests that any process may send about
 // any transaction.
-func (s *goService) ask(request protocol.Message) (protocol.Message, error) {
+func (s *goService) call(request protocol.Message) (protocol.Message, error) {
 	conn, err := net.Dial("tcp", s.address)
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (s *goService) ask(request protocol.Message) (protocol.Message, error) {
 }
 
 func (s *goService) begin(name string, timeoutMillis int64) (x string, err error) {
-	answer, err := s.ask(&protocol.GlobalBegin{Name: name, TimeoutMillis: int32(timeoutMillis)})
+	answer, err := s.call(&protocol.GlobalBegin{Name: name, TimeoutMillis: int32(timeoutMillis)})
 	if err != nil {
 		return "", err
 	}
@@ -131,7 +131,7 @@ func (s *goService) begin(name string, timeoutMillis int64) (x string, err error
 }
 
 func (s *goService) decide(request protocol.Message) (status string, err error) {
-	answer, err := s.ask(request)
+	answer, err := s.call(request)
 	switch a := answer.(type) {
 	case *protocol.GlobalCommitResult:
 		return a.Status.String(), err
@@ -242,7 +242,7 @@ func (s *side) events() []string { return s.must(javapeer.Command{"op": "events"
 
 // inBackground runs a service command that blocks until the test's next step. The channel receives the command's
 // result.
-func meanwhile(do func() javapeer.Answer) <-chan javapeer.Answer {
+func inBackground(do func() javapeer.Answer) <-chan javapeer.Answer {
 	done := make(chan javapeer.Answer, 1)
 	go func() {
 		defer close(done)

@@ -63,12 +63,12 @@ func startOnPostgreSQL(b *testing.B) []contender {
 }
 
 // startOnDatabase starts both coordinators on one database server. It creates a separate database for Java.
-func startOnDatabase(b *testing.B, server *os.Process, dsn, javas string) []contender {
+func startOnDatabase(b *testing.B, server *os.Process, dsn, javaDSN string) []contender {
 	_, err := openDB(b, dsn).ExecContext(b.Context(), "CREATE DATABASE java")
 	require.NoError(b, err)
-	testenv.Qiao(b, testenv.StoreFlags(b, javas)...).Stop() // creates the tables
+	testenv.Qiao(b, testenv.StoreFlags(b, javaDSN)...).Stop() // creates the tables
 	ours := testenv.Qiao(b, testenv.StoreFlags(b, dsn)...)
-	java := testenv.JavaTC(b, testenv.JavaTCOptions{Database: javas, JVM: []string{"-Xmx1500m"}, Properties: map[string]string{
+	java := testenv.JavaTC(b, testenv.JavaTCOptions{Database: javaDSN, JVM: []string{"-Xmx1500m"}, Properties: map[string]string{
 		"seata.store.db.min-conn": "10", "seata.store.db.max-conn": "100",
 	}})
 	return []contender{{"Java", java.Address(), java.Process(), server}, {"ours", ours.Address(), ours.Process(), server}}
@@ -104,20 +104,20 @@ func (c *contender) warmUp(b *testing.B) {
 // measure reports the rate of acknowledged commits, and the rate of transactions that have also finished phase two. It
 // also reports the CPU time of the coordinator and of its store per thousand transactions.
 func (c *contender) measure(b *testing.B, callers int) {
-	coordinator := cpu(b, c.process)
-	store := cpu(b, c.store)
+	coordinator := cpuTime(b, c.process)
+	store := cpuTime(b, c.store)
 	report := c.load(b, callers, *loads)
 	per := float64(report.Committed) / 1000
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(report.TxPerS, "tx/s")
 	b.ReportMetric(float64(report.Committed)/(float64(report.Committed)/report.TxPerS+report.DrainS), "ended-tx/s")
 	b.ReportMetric(report.P50MS, "p50-ms")
-	b.ReportMetric((cpu(b, c.process)-coordinator).Seconds()/per, "cpu-s/1000tx")
-	b.ReportMetric((cpu(b, c.store)-store).Seconds()/per, "store-cpu-s/1000tx")
+	b.ReportMetric((cpuTime(b, c.process)-coordinator).Seconds()/per, "cpu-s/1000tx")
+	b.ReportMetric((cpuTime(b, c.store)-store).Seconds()/per, "store-cpu-s/1000tx")
 }
 
 // cpuTime returns the CPU time that a process and its children have used.
-func cpu(b *testing.B, p *os.Process) (taken time.Duration) {
+func cpuTime(b *testing.B, p *os.Process) (taken time.Duration) {
 	all, err := filepath.Glob("/proc/[0-9]*/stat")
 	require.NoError(b, err)
 	for _, name := range all {

@@ -27,8 +27,8 @@ func (w *world) stop(java, ours *side) (x string) {
 
 func (w *world) isStopped(x string) {
 	w.t.Helper()
-	require.EqualValues(w.t, protocol.StatusRollbackFailed, w.number(w.store, "SELECT status FROM global_table WHERE xid=?", x))
-	require.EqualValues(w.t, 1, w.number(w.store, "SELECT COUNT(*) FROM lock_table WHERE xid=?", x))
+	require.EqualValues(w.t, protocol.StatusRollbackFailed, w.queryInt(w.store, "SELECT status FROM global_table WHERE xid=?", x))
+	require.EqualValues(w.t, 1, w.queryInt(w.store, "SELECT COUNT(*) FROM lock_table WHERE xid=?", x))
 }
 
 // resume resumes the stopped rollback, after both coordinators have done other work.
@@ -38,7 +38,7 @@ func (w *world) resume(x string) {
 		changed := w.money(9)
 		w.exec(w.books, "UPDATE undo_log SET context = REPLACE(context, 'kryo', 'jackson') WHERE xid = ?", x)
 		w.act(x, operator.Resume)
-		w.settled(x)
+		w.awaitSettled(x)
 		require.Equal(w.t, changed-1, w.money(9))
 	})
 }

@@ -83,16 +83,16 @@ func (w *world) everyWay(java, ours *side) {
 					require.Empty(w.t, java.add(x, 2, 5).Error)
 					tried := []int64{java.try(x), ours.try(x)}
 					status := decider.decide(x, decision)
-					w.settled(x)
+					w.awaitSettled(x)
 					events := append(java.events(), ours.events()...)
 					if decision == "commit" {
 						require.Contains(w.t, []string{"Committed", "Committing"}, status)
 						require.Equal(w.t, []int64{one + 10, two + 10}, []int64{w.money(1), w.money(2)})
-						w.called(events, "confirm", tried)
+						w.checkPhaseTwoCalls(events, "confirm", tried)
 					} else {
 						require.Equal(w.t, "Rollbacked", status)
 						require.Equal(w.t, []int64{one, two}, []int64{w.money(1), w.money(2)})
-						w.called(events, "cancel", tried)
+						w.checkPhaseTwoCalls(events, "cancel", tried)
 					}
 				})
 			}
@@ -102,11 +102,11 @@ func (w *world) everyWay(java, ours *side) {
 
 // checkPhaseTwoCalls checks that each branch got exactly one phase-two call of the given kind, and that there were no
 // other phase-two calls.
-func (w *world) called(events []string, what string, branches []int64) {
+func (w *world) checkPhaseTwoCalls(events []string, kind string, branches []int64) {
 	w.t.Helper()
 	var want []string
 	for _, b := range branches {
-		want = append(want, fmt.Sprint(what, " ", b))
+		want = append(want, fmt.Sprint(kind, " ", b))
 	}
 	events = slices.DeleteFunc(events, func(e string) bool { return strings.HasPrefix(e, "try ") })
 	require.ElementsMatch(w.t, want, events)
@@ -121,10 +121,10 @@ func (w *world) conflicts(java, ours *side) {
 			require.Empty(w.t, c.holder.add(x, 3, 1).Error)
 			require.Contains(w.t, c.other.add(y, 3, 1).Error, "LockConflict")
 			require.Contains(w.t, []string{"Committed"}, c.other.decide(x, "commit"))
-			w.settled(x)
+			w.awaitSettled(x)
 			require.Empty(w.t, c.other.add(y, 3, 1).Error)
 			require.Equal(w.t, "Rollbacked", c.holder.decide(y, "rollback"))
-			w.settled(y)
+			w.awaitSettled(y)
 			require.Equal(w.t, before+1, w.money(3))
 		})
 	}
@@ -142,12 +142,12 @@ func (w *world) longKeys(java, ours *side) {
 			require.Empty(w.t, c.holder.change(x, update).Error)
 			require.Contains(w.t, c.other.change(y, update).Error, "LockConflict")
 			require.Equal(w.t, "Rollbacked", c.other.decide(x, "rollback"))
-			w.settled(x)
+			w.awaitSettled(x)
 			require.Empty(w.t, c.other.change(y, update).Error)
 			require.Equal(w.t, "Committed", c.holder.decide(y, "commit"))
-			w.settled(y)
+			w.awaitSettled(y)
 		}
-		require.EqualValues(w.t, 2, w.number(w.books, "SELECT money FROM named"))
+		require.EqualValues(w.t, 2, w.queryInt(w.books, "SELECT money FROM named"))
 	})
 }
 
@@ -161,10 +161,10 @@ func (w *world) timeOuts(java, ours *side) {
 		tried := []int64{java.try(onJava), ours.try(onOurs)}
 		w.expire(onJava)
 		w.expire(onOurs)
-		w.settled(onJava)
-		w.settled(onOurs)
+		w.awaitSettled(onJava)
+		w.awaitSettled(onOurs)
 		require.Equal(w.t, before, w.money(4))
-		w.called(append(java.events(), ours.events()...), "cancel", tried)
+		w.checkPhaseTwoCalls(append(java.events(), ours.events()...), "cancel", tried)
 		assert.Contains(w.t, []string{"TimeoutRollbacked", "TimeoutRollbacking", "Finished"}, ours.decide(onJava, "commit"))
 	})
 }

@@ -133,7 +133,7 @@ func (w *world) exec(db *sql.DB, statement string, args ...any) {
 }
 
 // queryInt returns the result of a query that selects one number.
-func (w *world) number(db *sql.DB, query string, args ...any) (n int64) {
+func (w *world) queryInt(db *sql.DB, query string, args ...any) (n int64) {
 	w.t.Helper()
 	require.NoError(w.t, db.QueryRowContext(w.t.Context(), placeholders(db, query), args...).Scan(&n), query)
 	return n
@@ -141,12 +141,12 @@ func (w *world) number(db *sql.DB, query string, args ...any) (n int64) {
 
 // awaitSettled waits until the transaction has no undo records, branches or locks. It ignores the transaction's own
 // row, which a Java coordinator keeps for two minutes.
-func (w *world) settled(x string) {
+func (w *world) awaitSettled(x string) {
 	w.t.Helper()
 	require.Eventually(w.t, func() bool {
-		return w.number(w.books, "SELECT COUNT(*) FROM undo_log WHERE log_status=0 AND xid=?", x) == 0 &&
-			w.number(w.store, "SELECT COUNT(*) FROM branch_table WHERE xid=?", x) == 0 &&
-			w.number(w.store, "SELECT COUNT(*) FROM lock_table WHERE xid=?", x) == 0
+		return w.queryInt(w.books, "SELECT COUNT(*) FROM undo_log WHERE log_status=0 AND xid=?", x) == 0 &&
+			w.queryInt(w.store, "SELECT COUNT(*) FROM branch_table WHERE xid=?", x) == 0 &&
+			w.queryInt(w.store, "SELECT COUNT(*) FROM lock_table WHERE xid=?", x) == 0
 	}, sidePatience, 20*time.Millisecond, "%s does not settle", x)
 }
 
@@ -161,5 +161,5 @@ func (w *world) expire(x string) {
 
 func (w *world) money(account int) int64 {
 	w.t.Helper()
-	return w.number(w.books, "SELECT money FROM account WHERE id=?", account)
+	return w.queryInt(w.books, "SELECT money FROM account WHERE id=?", account)
 }

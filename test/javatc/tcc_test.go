@@ -22,7 +22,7 @@ var heldAmounts = []hold{{"a", 1, 5}, {"b", 2, 7}}
 // tries calls the try for each of heldAmounts, in a transaction whose function then returns end.
 func (e *env) tries(h hooks, end error) error {
 	action := e.action(h)
-	return e.global(ample, func(ctx context.Context) error {
+	return e.runGlobal(ample, func(ctx context.Context) error {
 		for _, arg := range heldAmounts {
 			if err := action.Try(ctx, arg); err != nil {
 				return err
@@ -45,40 +45,40 @@ func failFirst(n int32) func(hold) error {
 
 const confirmed = "1=15 2=27 3=30 / 1=10 2=20 3=30"
 
-var storiesOfTCC = []story{
+var tccScenarios = []scenario{
 	{
-		name: "commit", tell: func(e *env) error { return e.tries(hooks{}, nil) },
+		name: "commit", play: func(e *env) error { return e.tries(hooks{}, nil) },
 		want: outcome{rows: confirmed, calls: "try a, try b, confirm a, confirm b", status: protocol.StatusCommitted},
 	},
 	{
-		name: "rollback", tell: func(e *env) error { return e.tries(hooks{}, errStop) },
+		name: "rollback", play: func(e *env) error { return e.tries(hooks{}, errStop) },
 		want: outcome{errors: "errStop", rows: untouched, calls: "try a, try b, cancel b, cancel a",
 			status: protocol.StatusRollbacked},
 	},
 	{
-		name: "with AT", tell: func(e *env) error {
+		name: "with AT", play: func(e *env) error {
 			action := e.action(hooks{})
-			return e.global(ample, func(ctx context.Context) error {
+			return e.runGlobal(ample, func(ctx context.Context) error {
 				return errors.Join(e.add(ctx, 3, 1), action.Try(ctx, heldAmounts[0]), e.addOther(ctx, 1, 1))
 			})
 		},
 		want: outcome{rows: "1=15 2=20 3=31 / 1=11 2=20 3=30", calls: "try a, confirm a", status: protocol.StatusCommitted},
 	},
 	{
-		name: "confirm is repeated", tell: func(e *env) error {
+		name: "confirm is repeated", play: func(e *env) error {
 			return e.tries(hooks{onConfirm: failFirst(1)}, nil)
 		},
 		want: outcome{rows: confirmed, calls: "try a, try b, confirm a, confirm a, confirm b", status: protocol.StatusCommitted},
 	},
 	{
-		name: "cancel is repeated", tell: func(e *env) error {
+		name: "cancel is repeated", play: func(e *env) error {
 			return e.tries(hooks{onCancel: failFirst(1)}, errStop)
 		},
 		want: outcome{errors: "errStop", rows: untouched, calls: "try a, try b, cancel b, cancel b, cancel a",
 			status: protocol.StatusRollbacked},
 	},
 	{
-		name: "confirm fails for good", tell: func(e *env) error {
+		name: "confirm fails for good", play: func(e *env) error {
 			return e.tries(hooks{onConfirm: func(hold) error { return tcc.Unretryable(errStop) }}, nil)
 		},
 		want: outcome{errors: "tm.ErrHeuristic", rows: "1=10+5 2=20+7 3=30 / 1=10 2=20 3=30",
@@ -86,7 +86,7 @@ var storiesOfTCC = []story{
 		onJava: func(want *outcome) { want.status = protocol.StatusCommitFailed }, // Java does not forget this status
 	},
 	{
-		name: "cancel fails for good", tell: func(e *env) error {
+		name: "cancel fails for good", play: func(e *env) error {
 			return e.tries(hooks{onCancel: func(hold) error { return tcc.Unretryable(errStop) }}, errStop)
 		},
 		want: outcome{errors: "errStop tm.ErrHeuristic", rows: "1=10+5 2=20+7 3=30 / 1=10 2=20 3=30",
@@ -94,17 +94,17 @@ var storiesOfTCC = []story{
 		onJava: func(want *outcome) { want.status = protocol.StatusRollbackFailed },
 	},
 	{
-		name: "empty rollback", tell: func(e *env) error {
+		name: "empty rollback", play: func(e *env) error {
 			return e.tries(hooks{onTry: func(hold) error { return errStop }}, nil)
 		},
 		want: outcome{errors: "errStop", rows: untouched, calls: "try a", status: protocol.StatusRollbacked},
 	},
 	{
-		name: "the process of the action is away", tell: testAway,
+		name: "the process of the action is away", play: testAway,
 		want: outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
 	},
 	{
-		name: "suspension", tell: testSuspension,
+		name: "suspension", play: testSuspension,
 		want: outcome{errors: "fence.ErrSuspended tm.ErrTimedOut", rows: untouched, status: protocol.StatusTimeoutRollbacked},
 	},
 }

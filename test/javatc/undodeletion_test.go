@@ -31,7 +31,7 @@ func testUndoDeletion(t *testing.T, tc *coordinator) {
 		e.relay.Set(relay.Trap{Message: protocol.TypeUndoLogDelete, Nth: 1, Fate: relay.Delivered, Act: func() { orders.Add(1) }})
 	}
 	for id, days := range []int{10, 1} {
-		e.must(e.plain, "INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) "+
+		e.mustExec(e.plain, "INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) "+
 			"VALUES (?, 'old', '', '{}', 1, NOW(6) - INTERVAL ? DAY, NOW(6))", id, days)
 	}
 	var left int
@@ -39,7 +39,7 @@ func testUndoDeletion(t *testing.T, tc *coordinator) {
 		require.NoError(t, e.plain.QueryRow("SELECT COUNT(*) FROM undo_log").Scan(&left))
 		return left == 1 && orders.Load() == 3
 	}, 5*time.Minute, time.Second, "%d records left, %d orders", left, orders.Load())
-	require.NoError(t, e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
+	require.NoError(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 	assert.Zero(t, again.Load(), "it is the connection of the beginning")
 	assert.NotContains(t, log.String(), "undo")
 }

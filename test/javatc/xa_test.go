@@ -71,7 +71,7 @@ func testXA(t *testing.T, tc *coordinator) {
 	settled(x, "8 11")
 
 	begun := false
-	for timeout := short; !begun; timeout *= 2 { // the timeout may expire too early on a busy machine
+	for timeout := shortTimeout; !begun; timeout *= 2 { // the timeout may expire too early on a busy machine
 		x, err = run(timeout, func(ctx context.Context) error { // the branch stays open while its owner is busy elsewhere
 			tx, err := maria.BeginTx(ctx, nil)
 			if err != nil {

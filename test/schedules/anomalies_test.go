@@ -144,7 +144,7 @@ func witnesses(s *server) (all []*scenario) {
 }
 
 // explainingAnomaly returns the known anomaly that explains a run that the oracle does not allow, or nil.
-func listed(s *server, sc *scenario, r run) *anomaly {
+func explainingAnomaly(s *server, sc *scenario, r run) *anomaly {
 	admitted := []*anomaly{lockedByRead}
 	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // in a script, the tested statement comes second
 	switch {

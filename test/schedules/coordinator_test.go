@@ -45,14 +45,14 @@ func (c *coordinator) request(what, xid, lockKey string, wait time.Duration, ask
 	if a == nil || wait > 0 && !a.isCaller() { // the actor's statement is blocked in the database, where the scheduler sees it
 		return ask(wait)
 	}
-	a.stop(pause{state: requesting, what: what, concurrent: !a.isCaller()})
+	a.stop(pause{state: requesting, request: what, concurrent: !a.isCaller()})
 	for repeated := false; ; repeated = true {
 		err := ask(0)
 		conflict, ok := errors.AsType[*rm.LockConflict](err)
 		if !ok || conflict.FailFast || wait <= 0 {
 			return err
 		}
-		if a.stop(pause{state: waiting, what: "for its " + what, repeated: repeated}) == expireChoice {
+		if a.stop(pause{state: waiting, request: "for its " + what, repeated: repeated}) == expireChoice {
 			conflict.Deadlock, conflict.FailFast = true, true
 			return err
 		}
@@ -131,14 +131,14 @@ func poll(a *actor, polls bool, ask func() (ext.Decided, error)) (ext.Decided, e
 		return ask()
 	}
 	if !polls {
-		a.stop(pause{state: requesting, what: "check of its answer"})
+		a.stop(pause{state: requesting, request: "check of its answer"})
 	}
 	for repeated := false; ; repeated = true {
 		decided, err := ask()
 		conflict, held := errors.AsType[*rm.LockConflict](err)
 		unchanged := held && !conflict.Deadlock && conflict.FailFast == a.toldOfRollback
 		if polls && unchanged {
-			if a.stop(pause{state: waiting, what: "for the decision", repeated: repeated, optional: true}) == retryChoice {
+			if a.stop(pause{state: waiting, request: "for the decision", repeated: repeated, optional: true}) == retryChoice {
 				continue
 			}
 			conflict.Deadlock, conflict.FailFast = true, true

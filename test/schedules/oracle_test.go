@@ -11,7 +11,7 @@ import (
 )
 
 // oracle caches the possible outcomes of plain local transactions on one server. It is safe for concurrent use.
-type oracle struct{ known sync.Map }
+type oracle struct{ outcomesByScenario sync.Map }
 
 // outcomes holds the known outcomes of one scenario, regardless of its shape and settings.
 type outcomes struct {
@@ -26,7 +26,7 @@ type outcomes struct {
 func (o *oracle) allows(d *database, sc *scenario, r run) (ok bool, all []string) {
 	plain := *sc
 	plain.isOracle = true
-	entry, _ := o.known.LoadOrStore(fmt.Sprint(sc.programNames(), sc.setup, sc.level), &outcomes{seen: map[string]bool{}})
+	entry, _ := o.outcomesByScenario.LoadOrStore(fmt.Sprint(sc.programNames(), sc.setup, sc.level), &outcomes{seen: map[string]bool{}})
 	known := entry.(*outcomes)
 	known.mu.Lock()
 	defer known.mu.Unlock()

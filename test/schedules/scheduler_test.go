@@ -60,7 +60,7 @@ type pause struct {
 	state   actorState
 	actions []action
 	// request describes the request to the coordinator, for the transcript.
-	what string
+	request string
 	// concurrent means that the actor's own goroutine keeps running during the pause.
 	concurrent bool
 	// repeated means that the actor is in the same wait as before the last retry. optional means that its statement can
@@ -220,7 +220,7 @@ func (s *scheduler) note(line string) {
 	s.transcript = append(s.transcript, "    "+line)
 }
 
-func (s *scheduler) in(states ...actorState) (found []*actor) {
+func (s *scheduler) actorsIn(states ...actorState) (found []*actor) {
 	for _, a := range s.actors {
 		if slices.Contains(states, a.pause.state) {
 			found = append(found, a)
@@ -240,9 +240,9 @@ func (s *scheduler) drive() error {
 			return err
 		}
 		enabled := s.enabled()
-		waiters := s.in(waiting)
+		waiters := s.actorsIn(waiting)
 		switch {
-		case len(s.in(done)) == len(s.actors):
+		case len(s.actorsIn(done)) == len(s.actors):
 			return nil
 		case len(enabled) > 0:
 			c := s.strategy.choose(enabled)
@@ -275,7 +275,7 @@ func (s *scheduler) act(a *actor, what action) {
 // enabled lists what can happen next, without the choices that would repeat an equivalent schedule.
 func (s *scheduler) enabled() []choice {
 	var all []choice
-	for _, a := range s.in(ready, late) {
+	for _, a := range s.actorsIn(ready, late) {
 		for _, action := range a.pause.actions {
 			all = append(all, choice{who: a.who, action: action})
 		}
@@ -295,7 +295,7 @@ func (s *scheduler) isRedundant(c choice) bool {
 		return !s.overtaken
 	case c.action == stepChoice: // another scenario has the programs in the other order
 		return s.scenario.mirrored && a.who > 1 && s.actors[0].steps == 0
-	case c.action == rollbackChoice && s.delayed != nil && len(s.in(done)) == len(s.actors)-1:
+	case c.action == rollbackChoice && s.delayed != nil && len(s.actorsIn(done)) == len(s.actors)-1:
 		return true // no other transaction is left to notice, and the schedule without the delay has checked the undo
 	}
 	// A decision before any other transaction has begun makes the schedule serial.
@@ -327,12 +327,12 @@ func (s *scheduler) settle() error {
 // minPollInterval and maxPollInterval bound the growing interval at which the scheduler asks the database for its lock
 // waits. That query costs more than most steps, so the first interval is long enough for most steps to finish, even on
 // a busy machine.
-const firstLook, lastLook = 15 * time.Millisecond, 50 * time.Millisecond
+const minPollInterval, maxPollInterval = 15 * time.Millisecond, 50 * time.Millisecond
 
 // awaitPauses returns when each transaction has paused, or is blocked in the database.
 func (s *scheduler) awaitPauses() error {
 	began := time.Now()
-	for interval := firstLook; ; {
+	for interval := minPollInterval; ; {
 		active := s.active()
 		if len(active) == 0 {
 			return nil
@@ -341,7 +341,7 @@ func (s *scheduler) awaitPauses() error {
 		case p := <-s.events:
 			s.handle(p)
 		case <-time.After(interval):
-			interval = min(interval*3/2, lastLook)
+			interval = min(interval*3/2, maxPollInterval)
 			blocked, err := s.areBlocked(active, time.Since(began))
 			if err != nil || blocked {
 				return err
@@ -354,7 +354,7 @@ func (s *scheduler) awaitPauses() error {
 
 // active returns the actors that are using the database, or are about to.
 func (s *scheduler) active() []*actor {
-	return slices.DeleteFunc(s.in(running, late), func(a *actor) bool {
+	return slices.DeleteFunc(s.actorsIn(running, late), func(a *actor) bool {
 		if a.pause.concurrent && a.awaitsGoroutine() {
 			a.pause.concurrent = false
 		}
@@ -363,7 +363,7 @@ func (s *scheduler) active() []*actor {
 }
 
 func (s *scheduler) areBlocked(active []*actor, after time.Duration) (bool, error) {
-	begun := slices.DeleteFunc(s.in(running, ready, late, waiting), func(a *actor) bool { return a.steps == 0 })
+	begun := slices.DeleteFunc(s.actorsIn(running, ready, late, waiting), func(a *actor) bool { return a.steps == 0 })
 	if len(begun) < 2 {
 		return false, nil
 	}
@@ -376,7 +376,7 @@ func (s *scheduler) areBlocked(active []*actor, after time.Duration) (bool, erro
 	// MySQL does not list the waits of transactions that have only read, so after a while every running query counts as
 	// a wait. Mistaking a slow query for a wait only changes the order. But mistaking a slow rollback for a wait would
 	// end the waits for that rollback, so the listed waits must cover all deciding actors.
-	mayHaveUnlistedWaits := s.db.server == mySQL && blocked < n && after > 4*lastLook
+	mayHaveUnlistedWaits := s.db.server == mySQL && blocked < n && after > 4*maxPollInterval
 	if mayHaveUnlistedWaits && blocked >= len(deciding) {
 		err := s.db.plain.QueryRowContext(s.ctx, "SELECT count(*) - 1 FROM information_schema.processlist "+
 			"WHERE db = DATABASE() AND command IN ('Query', 'Execute')").Scan(&blocked)
@@ -404,17 +404,17 @@ func (s *scheduler) handle(p pause) {
 		s.progress++
 	}
 	if p.state == waiting && !p.repeated {
-		s.note(a.name + "    waits " + p.what)
+		s.note(a.name + "    waits " + p.request)
 	}
 	if p.state != requesting {
 		return
 	}
 	a.requests++
-	if s.delayed != nil || len(s.in(ready)) == 0 || !s.strategy.delays(choice{a.who, delayChoice, a.requests}) {
+	if s.delayed != nil || len(s.actorsIn(ready)) == 0 || !s.strategy.delays(choice{a.who, delayChoice, a.requests}) {
 		s.resume(a, deliverChoice)
 		return
 	}
-	s.note(a.name + "    its " + p.what + " is late")
+	s.note(a.name + "    its " + p.request + " is late")
 	s.delayed = a
 	a.pause.state = late
 	a.pause.actions = []action{deliverChoice}

@@ -34,7 +34,7 @@ func selected(t *testing.T, s *server) []*scenario {
 		rand.New(rand.NewPCG(*seed, 0)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		all = all[:min(*sample, len(all))]
 	}
-	all = slices.Concat(chosen(s), witnesses(s), all)
+	all = slices.Concat(handWritten(s), witnesses(s), all)
 	pattern, err := regexp.Compile(*only)
 	require.NoError(t, err)
 	all = slices.DeleteFunc(all, func(sc *scenario) bool { return !pattern.MatchString(sc.String()) })
@@ -105,7 +105,7 @@ func (c *checker) check(d *database, sc *scenario) {
 		allCommitted = allCommitted || !slices.ContainsFunc(r.results, func(r result) bool { return !r.committed && !r.refused })
 		switch allowed, plain := c.oracle.allows(d, sc, r); {
 		case allowed:
-		case listed(d.server, sc, r) == nil:
+		case explainingAnomaly(d.server, sc, r) == nil:
 			c.t.Errorf("%s:\n%s\nunder AT, after %v with the warning %q:\n    %s\nplain transactions can give only:\n    %s",
 				sc, r.transcript, r.took, r.warning, r.outcome(), strings.Join(plain, "\n    "))
 			return
@@ -129,7 +129,7 @@ const sideWait = time.Second
 func (c *checker) replayAfterStall(d *database, sc *scenario, r run) run {
 	const replays = 3
 	for range replays {
-		if r.err != nil || r.took < sideWait || r.warning == "" || listed(d.server, sc, r) != nil {
+		if r.err != nil || r.took < sideWait || r.warning == "" || explainingAnomaly(d.server, sc, r) != nil {
 			break
 		}
 		if allowed, _ := c.oracle.allows(d, sc, r); allowed {

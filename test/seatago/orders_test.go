@@ -85,7 +85,7 @@ func (s orderService) open() (appbench.Service, error) {
 func (s orderService) openSeataGo() (appbench.Service, error) {
 	seataclient.InitPath(s.Settings)
 	seatalog.SetLogger(zap.NewNop().Sugar()) // by default it logs several lines for each order
-	nameParser()
+	aliasUndoParser()
 	pools, err := s.Setup.Open(func(_, dsn string) (*sql.DB, error) {
 		cfg, err := mysql.ParseDSN(dsn)
 		if err != nil {

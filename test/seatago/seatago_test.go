@@ -54,8 +54,8 @@ const settings = `seata:
 
 // event is a notification from the service. The service waits until the test closes answered.
 type event struct {
-	what, more string
-	answered   chan struct{}
+	name, detail string
+	answered     chan struct{}
 }
 
 // service is a running seata-go service.
@@ -73,7 +73,7 @@ const patience = 2 * time.Minute
 func listen() (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 
 // notifyTest sends an event to the test, and waits until the test lets the service continue.
-func tell(what, more string) error {
+func notifyTest(what, more string) error {
 	answer, err := http.Get(os.Getenv(testVariable) + "/" + what + "?more=" + url.QueryEscape(more))
 	if err != nil {
 		return err
@@ -117,11 +117,11 @@ func (s *service) next(what string, do func()) string {
 	select {
 	case e := <-s.events:
 		defer close(e.answered)
-		require.Equal(s.t, what, e.what)
+		require.Equal(s.t, what, e.name)
 		if do != nil {
 			do()
 		}
-		return e.more
+		return e.detail
 	case text := <-s.result:
 		require.Fail(s.t, "the service has ended its work before: "+what, text)
 		return ""
@@ -159,7 +159,7 @@ func (s *service) ended() string {
 		return text
 	case e := <-s.events:
 		close(e.answered)
-		require.Fail(s.t, "the service tells something unexpected", e.what)
+		require.Fail(s.t, "the service tells something unexpected", e.name)
 	case <-time.After(patience):
 		require.Fail(s.t, "the service does not answer")
 	}
@@ -167,12 +167,12 @@ func (s *service) ended() string {
 }
 
 // coordinatorProxy forwards connections to the coordinator, and can cut them.
-type way struct {
+type coordinatorProxy struct {
 	mu    sync.Mutex
 	conns []net.Conn
 }
 
-func (w *way) to(t *testing.T, target string) (address string) {
+func (w *coordinatorProxy) to(t *testing.T, target string) (address string) {
 	listener, err := listen()
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = listener.Close(); w.cut() })
@@ -201,7 +201,7 @@ func (w *way) to(t *testing.T, target string) (address string) {
 	return listener.Addr().String()
 }
 
-func (w *way) cut() {
+func (w *coordinatorProxy) cut() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range w.conns {
@@ -213,7 +213,7 @@ func (w *way) cut() {
 func TestAServiceOfSeataGo(t *testing.T) {
 	dsn := testenv.MariaDB(t)
 	coordinator := servertest.Start(t)
-	var way way
+	var way coordinatorProxy
 	plain, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, plain.Close()) })
@@ -266,7 +266,7 @@ func TestAServiceOfSeataGo(t *testing.T) {
 }
 
 // testTCC checks that an action is confirmed after a commit, and cancelled after a rollback.
-func testTCC(s *service, way *way, people *operator.Client) {
+func testTCC(s *service, way *coordinatorProxy, people *operator.Client) {
 	t := s.t
 	for _, fail := range []bool{false, true} {
 		s.run(work{Try: "two hats", Fail: fail})

@@ -63,7 +63,7 @@ func serve(settings string) error {
 		os.Exit(0)
 	}()
 	client.InitPath(settings)
-	nameParser()
+	aliasUndoParser()
 	db, err := sql.Open(seatasql.SeataATMySQLDriver, os.Getenv(dsnVariable))
 	if err != nil {
 		return err
@@ -89,7 +89,7 @@ func serve(settings string) error {
 	if err != nil {
 		return err
 	}
-	if err := tell("ready", listener.Addr().String()); err != nil {
+	if err := notifyTest("ready", listener.Addr().String()); err != nil {
 		return err
 	}
 	return http.Serve(listener, nil)
@@ -106,7 +106,7 @@ func (o *work) run(ctx context.Context, db *sql.DB, action *tcc.TCCServiceProxy)
 			return err
 		}
 	}
-	if err := tell("worked", ""); err != nil {
+	if err := notifyTest("worked", ""); err != nil {
 		return err
 	}
 	if o.Fail {
@@ -117,7 +117,7 @@ func (o *work) run(ctx context.Context, db *sql.DB, action *tcc.TCCServiceProxy)
 
 // aliasUndoParser works around the one bug that keeps AT in seata-go 1.2.0 from working at all. It looks up the parser
 // of undo records as "jackson", but registers it as "json". No setting changes that.
-func nameParser() {
+func aliasUndoParser() {
 	field := reflect.ValueOf(parser.GetCache()).Elem().FieldByName("serializerNameToParser")
 	parsers := *(*map[string]parser.UndoLogParser)(unsafe.Pointer(field.UnsafeAddr()))
 	parsers["jackson"] = parsers["json"]
@@ -127,15 +127,15 @@ func nameParser() {
 type reserve struct{}
 
 func (reserve) Prepare(_ context.Context, argument any) (bool, error) {
-	return true, tell("try", fmt.Sprint(argument))
+	return true, notifyTest("try", fmt.Sprint(argument))
 }
 
 func (reserve) Commit(_ context.Context, c *tm.BusinessActionContext) (bool, error) {
-	return true, tell("confirm", c.Xid)
+	return true, notifyTest("confirm", c.Xid)
 }
 
 func (reserve) Rollback(_ context.Context, c *tm.BusinessActionContext) (bool, error) {
-	return true, tell("cancel", c.Xid)
+	return true, notifyTest("cancel", c.Xid)
 }
 
 func (reserve) GetActionName() string { return "reserve" }

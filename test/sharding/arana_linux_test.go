@@ -98,14 +98,14 @@ func delayAnswers(t *testing.T, dsn string, delay *atomic.Int64) string {
 
 // queryShard runs a query directly on the shard of an account. %s in the query stands for the suffix of the shard's
 // tables.
-func (b *bank) ask(t *testing.T, account int, query string) (n int) {
+func (b *bank) queryShard(t *testing.T, account int, query string) (n int) {
 	query = strings.ReplaceAll(query, "%s", fmt.Sprintf("_%04d", account%2))
 	assert.NoError(t, b.shards[account%2].QueryRow(query).Scan(&n), query)
 	return n
 }
 
 func (b *bank) balance(t *testing.T, account int) int {
-	return b.ask(t, account, fmt.Sprintf("SELECT balance FROM account%%s WHERE id = %d", account))
+	return b.queryShard(t, account, fmt.Sprintf("SELECT balance FROM account%%s WHERE id = %d", account))
 }
 
 func TestFenceThroughArana(t *testing.T) {
@@ -270,7 +270,7 @@ func (b *bank) testKillsUnderLoad(t *testing.T) {
 		execute(t, shard, fmt.Sprintf("DELETE FROM tcc_fence_log_%04d", i))
 	}
 	coordinator := servertest.Start(t)
-	confirmed := func() int { return b.ask(t, 1, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status = 2") }
+	confirmed := func() int { return b.queryShard(t, 1, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status = 2") }
 	awaitProgress := func() {
 		want := confirmed() + 10 + rand.N(10)
 		require.Eventually(t, func() bool { return confirmed() >= want }, 5*time.Minute, 5*time.Millisecond)
@@ -294,7 +294,7 @@ func (b *bank) testKillsUnderLoad(t *testing.T) {
 	total := 0
 	for account := range accounts {
 		records := func(condition string) int {
-			return b.ask(t, account, fmt.Sprintf("SELECT COUNT(*) FROM tcc_fence_log%%s WHERE shard_key = '%d' AND %s", account, condition))
+			return b.queryShard(t, account, fmt.Sprintf("SELECT COUNT(*) FROM tcc_fence_log%%s WHERE shard_key = '%d' AND %s", account, condition))
 		}
 		require.Zero(t, records("status = 1"))
 		want := 100 - records("status = 2 AND action_name = 'debit'") + records("status = 2 AND action_name = 'credit'")
@@ -303,7 +303,7 @@ func (b *bank) testKillsUnderLoad(t *testing.T) {
 	}
 	require.Equal(t, 100*accounts, total)
 	t.Logf("%d kills each of Arana and the service; on the second shard %d branches were confirmed and %d cancelled",
-		rounds, confirmed(), b.ask(t, 1, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status > 2"))
+		rounds, confirmed(), b.queryShard(t, 1, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status > 2"))
 }
 
 // testCleaning makes Clean delete more records than fit into one statement.
@@ -316,7 +316,7 @@ func (b *bank) testCleaning(t *testing.T) {
 		return err == nil
 	}, time.Minute, time.Millisecond)
 	for shard := range b.shards {
-		require.Zero(t, b.ask(t, shard, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status <> 1"))
+		require.Zero(t, b.queryShard(t, shard, "SELECT COUNT(*) FROM tcc_fence_log%s WHERE status <> 1"))
 	}
 }
 

@@ -91,12 +91,12 @@ func TestChangesBehindAnAliasAreFound(t *testing.T) {
 
 // incompatible returns the changes to a package that would break programs. apidiff does not follow an alias to another
 // package's type, so such types are compared in the package that defines them.
-func incompatible(was, now *types.Package) []string {
-	messages := breaking(was, now)
-	for _, name := range was.Scope().Names() {
-		before := definition(was, name)
-		after := definition(now, name)
-		if before == nil || after == nil || before.Pkg() == was && after.Pkg() == now {
+func incompatible(oldPkg, newPkg *types.Package) []string {
+	messages := breaking(oldPkg, newPkg)
+	for _, name := range oldPkg.Scope().Names() {
+		before := definition(oldPkg, name)
+		after := definition(newPkg, name)
+		if before == nil || after == nil || before.Pkg() == oldPkg && after.Pkg() == newPkg {
 			continue
 		}
 		for _, message := range breaking(before.Pkg(), after.Pkg()) {
@@ -123,8 +123,8 @@ func definition(p *types.Package, name string) *types.TypeName {
 var otherPackage = regexp.MustCompile(regexp.QuoteMeta(module) + `[\w/]+\.`)
 
 // breaking returns apidiff's incompatible changes, except those in which only a type's package has changed.
-func breaking(was, now *types.Package) (messages []string) {
-	for _, change := range apidiff.Changes(was, now).Changes {
+func breaking(oldPkg, newPkg *types.Package) (messages []string) {
+	for _, change := range apidiff.Changes(oldPkg, newPkg).Changes {
 		_, sides, _ := strings.Cut(change.Message, ": changed from ")
 		before, after, ok := strings.Cut(otherPackage.ReplaceAllString(sides, ""), " to ")
 		if !change.Compatible && (!ok || before != after) {

@@ -110,8 +110,8 @@ func check(t *testing.T, store storage.Store, format, name string) {
 	checkStates(t, store, filepath.Join(format, name+".states.zst"))
 }
 
-// transaction is the expected state of a transaction, as recorded by the program that filled the store.
-type transaction struct {
+// expectedTransaction is the expected state of a transaction, as recorded by the program that filled the store.
+type expectedTransaction struct {
 	Resource string
 	// May lists the possible statuses. There can be several, because phase two was in progress.
 	May []protocol.GlobalStatus
@@ -123,7 +123,7 @@ func checkTransactions(t *testing.T, store storage.Store, file string) {
 	t.Helper()
 	content, err := os.ReadFile(file)
 	require.NoError(t, err)
-	var all map[string]transaction
+	var all map[string]expectedTransaction
 	require.NoError(t, json.Unmarshal(content, &all))
 	require.NotEmpty(t, all)
 	for xid, want := range all {

@@ -26,9 +26,9 @@ import (
 )
 
 const (
-	// pollFor is the timeout of a long poll. It must be longer than the time for which a config service holds the
+	// longPollTimeout is the timeout of a long poll. It must be longer than the time for which a config service holds the
 	// request, which is 60 s by default.
-	pollFor = 90 * time.Second
+	longPollTimeout = 90 * time.Second
 	// contentKey is the key of the only item in a text namespace (see source.isText).
 	contentKey = "content"
 )
@@ -85,12 +85,12 @@ func (a *App) call(ctx context.Context, s *webapi.Server, q webapi.Question, ans
 // signature returns the headers that authenticate a request, in the same way as Apollo's own clients. target is the
 // request's path and query.
 func signature(appID, secret, target string, now time.Time) http.Header {
-	at := strconv.FormatInt(now.UnixMilli(), 10)
-	sum := hmac.New(sha1.New, []byte(secret))
-	sum.Write([]byte(at + "\n" + target))
+	timestamp := strconv.FormatInt(now.UnixMilli(), 10)
+	mac := hmac.New(sha1.New, []byte(secret))
+	mac.Write([]byte(timestamp + "\n" + target))
 	return http.Header{
-		"Authorization": {"Apollo " + appID + ":" + base64.StdEncoding.EncodeToString(sum.Sum(nil))},
-		"Timestamp":     {at},
+		"Authorization": {"Apollo " + appID + ":" + base64.StdEncoding.EncodeToString(mac.Sum(nil))},
+		"Timestamp":     {timestamp},
 	}
 }
 
@@ -115,35 +115,35 @@ func (s *source) isText() bool {
 }
 
 // items reads the namespace's items from one config service.
-func (s *source) items(ctx context.Context, from *webapi.Server) (map[string]string, error) {
+func (s *source) items(ctx context.Context, server *webapi.Server) (map[string]string, error) {
 	if !validName.MatchString(s.namespace) {
 		return nil, errors.New("the name of a namespace has letters, digits and - _ . only")
 	}
 	q := webapi.Question{Method: http.MethodGet, Path: "/configs/" + s.app.cfg.AppID + "/" + s.app.cfg.Cluster + "/" + s.namespace}
-	if news := s.lastChange.Load(); news != nil {
-		q.Query = url.Values{"messages": {string(*news)}}
+	if messages := s.lastChange.Load(); messages != nil {
+		q.Query = url.Values{"messages": {string(*messages)}}
 	}
-	var a struct {
+	var response struct {
 		Configurations map[string]string `json:"configurations"`
 	}
-	err := s.app.call(ctx, from, q, &a)
+	err := s.app.call(ctx, server, q, &response)
 	if webapi.Refused(err, http.StatusNotFound) { // The namespace has no published release.
 		return nil, nil
 	}
-	return a.Configurations, err
+	return response.Configurations, err
 }
 
 // itemsFromAnyServer reads the namespace's items. It tries the config services in random order until one succeeds.
-func (s *source) all(ctx context.Context) (map[string]string, error) {
-	var trouble error
+func (s *source) itemsFromAnyServer(ctx context.Context) (map[string]string, error) {
+	var errs error
 	for _, n := range rand.Perm(len(s.app.servers)) {
 		items, err := s.items(ctx, s.app.servers[n])
 		if err == nil {
 			return items, nil
 		}
-		trouble = errors.Join(trouble, err)
+		errs = errors.Join(errs, err)
 	}
-	return nil, fmt.Errorf("%s: read the settings: %w", s, trouble)
+	return nil, fmt.Errorf("%s: read the settings: %w", s, errs)
 }
 
 // Text implements centre.Document.
@@ -151,13 +151,13 @@ func (s *source) Text(ctx context.Context) (string, error) {
 	if !s.isText() {
 		return "", fmt.Errorf("%s is no text: it has items; name a namespace of another format, such as %s.json", s, s.namespace)
 	}
-	items, err := s.all(ctx)
+	items, err := s.itemsFromAnyServer(ctx)
 	return items[contentKey], err
 }
 
 // Read implements centre.Source.
 func (s *source) Read(ctx context.Context) (map[string]string, error) {
-	items, err := s.all(ctx)
+	items, err := s.itemsFromAnyServer(ctx)
 	if err != nil {
 		return items, err
 	}
@@ -175,7 +175,7 @@ func (s *source) Read(ctx context.Context) (map[string]string, error) {
 func (s *source) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		server := s.app.servers[rand.N(len(s.app.servers))]
-		if reached := s.watch(ctx, server, changed); reached {
+		if reached := s.pollServer(ctx, server, changed); reached {
 			attempt = 0
 		}
 		naming.Pause(ctx, attempt)
@@ -190,33 +190,33 @@ type notification struct {
 	Messages  json.RawMessage `json:"messages,omitempty"`
 }
 
-// watch long-polls one config service for changes, until a request fails. It returns false if the service could not be
+// pollServer long-polls one config service for changes, until a request fails. It returns false if the service could not be
 // read at all.
-func (s *source) watch(ctx context.Context, from *webapi.Server, changed func()) (begun bool) {
+func (s *source) pollServer(ctx context.Context, server *webapi.Server, changed func()) (reached bool) {
 	// Check the service with a read first. A long poll cannot do that, because it blocks even if the namespace does not
 	// exist yet.
-	if _, err := s.items(ctx, from); err != nil {
+	if _, err := s.items(ctx, server); err != nil {
 		return false // Read reports the error.
 	}
 	changed() // Changes may have been missed before the watch began.
 
-	known := int64(-1) // No version is known yet.
+	knownVersion := int64(-1) // No version is known yet.
 	for {
-		versions, err := json.Marshal([]notification{{Namespace: s.namespace, ID: known}})
+		versions, err := json.Marshal([]notification{{Namespace: s.namespace, ID: knownVersion}})
 		if err != nil {
 			return true
 		}
 		poll := webapi.Question{
-			Method: http.MethodGet, Path: "/notifications/v2", Wait: pollFor,
+			Method: http.MethodGet, Path: "/notifications/v2", Wait: longPollTimeout,
 			Query: url.Values{"appId": {s.app.cfg.AppID}, "cluster": {s.app.cfg.Cluster}, "notifications": {string(versions)}},
 		}
-		var news []notification
-		err = s.app.call(ctx, from, poll, &news)
+		var notifications []notification
+		err = s.app.call(ctx, server, poll, &notifications)
 		if err != nil && !webapi.Refused(err, http.StatusNotModified) {
 			return true
 		}
-		for _, n := range news {
-			known = n.ID
+		for _, n := range notifications {
+			knownVersion = n.ID
 			s.lastChange.Store(&n.Messages)
 			changed()
 		}

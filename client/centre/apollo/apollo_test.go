@@ -51,12 +51,12 @@ func open(t *testing.T, cfg Config) *App {
 }
 
 // runSuites runs the tests that both the fake and the real server must pass. start returns a server without settings.
-func suites(t *testing.T, start func(t *testing.T) anyServer) {
+func runSuites(t *testing.T, start func(t *testing.T) anyServer) {
 	t.Run("a new server", func(t *testing.T) {
 		s := start(t)
-		t.Run("answers", func(t *testing.T) { recorded(t, s) })
-		t.Run("namespaces", func(t *testing.T) { namespaces(t, s) })
-		t.Run("access key", func(t *testing.T) { accessKey(t, s) })
+		t.Run("answers", func(t *testing.T) { testRecordedAnswers(t, s) })
+		t.Run("namespaces", func(t *testing.T) { testNamespaces(t, s) })
+		t.Run("access key", func(t *testing.T) { testAccessKey(t, s) })
 	})
 	t.Run("conformance", func(t *testing.T) {
 		const document = "seata.txt" // a text namespace, so it can hold the suite's documents
@@ -73,7 +73,7 @@ func suites(t *testing.T, start func(t *testing.T) anyServer) {
 }
 
 func TestConformance(t *testing.T) {
-	suites(t, func(t *testing.T) anyServer { return startStandIn(t) })
+	runSuites(t, func(t *testing.T) anyServer { return startStandIn(t) })
 }
 
 func TestOnARealServer(t *testing.T) {
@@ -82,7 +82,7 @@ func TestOnARealServer(t *testing.T) {
 	}
 	s := realServer{testenv.Apollo(t)} // the tests share one server, because it takes long to start
 	var turn sync.Mutex
-	suites(t, func(t *testing.T) anyServer {
+	runSuites(t, func(t *testing.T) anyServer {
 		turn.Lock()
 		t.Cleanup(turn.Unlock)
 		s.Forget()
@@ -92,7 +92,7 @@ func TestOnARealServer(t *testing.T) {
 
 // testNamespaces checks both ways to store settings: as items, which Java's script apollo-config.sh writes, and as a
 // document in a text namespace.
-func namespaces(t *testing.T, s anyServer) {
+func testNamespaces(t *testing.T, s anyServer) {
 	a := open(t, Config{Servers: []string{"http://" + s.Address() + "/"}, AppID: "shop"})
 	items := map[string]string{"service.vgroupMapping.order_group": "east", "client.tm.defaultGlobalTransactionTimeout": "7000", "name": "桥 = a\n"}
 	s.Release("shop", "application", items)
@@ -112,7 +112,7 @@ func namespaces(t *testing.T, s anyServer) {
 	require.ErrorContains(t, err, "has letters, digits")
 }
 
-func accessKey(t *testing.T, s anyServer) {
+func testAccessKey(t *testing.T, s anyServer) {
 	s.Release("keyed", "application", map[string]string{"client.a": "1"})
 	s.AccessKey("keyed", "correct horse")
 	read := func(secret string) error {
@@ -145,7 +145,7 @@ type answer struct {
 
 // testRecordedAnswers sends a server every kind of request that this package makes, and compares the responses with the
 // recorded responses of a real server.
-func recorded(t *testing.T, s anyServer) {
+func testRecordedAnswers(t *testing.T, s anyServer) {
 	a := open(t, Config{Servers: []string{s.Address()}})
 	found := map[string]answer{}
 	ask := func(name, path string, query url.Values) {

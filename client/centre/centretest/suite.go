@@ -45,25 +45,25 @@ type System struct {
 	Set func(t *testing.T, s Server, key, value string)
 }
 
-// patience is the timeout for expected events, which may take long on a busy machine.
-const patience = 60 * time.Second
+// eventTimeout is the timeout for expected events, which may take long on a busy machine.
+const eventTimeout = 60 * time.Second
 
 // Run runs the suite.
 func (s System) Run(t *testing.T) {
-	for name, test := range map[string]func(t *testing.T, w *world){
-		"settings come, change and go": settingsChange,
-		"the centre is away at first":  awayAtTheStart,
-		"the centre comes back empty":  comesBackEmpty,
+	for name, test := range map[string]func(t *testing.T, fx *fixture){
+		"settings come, change and go": testSettingsChange,
+		"the centre is away at first":  testUnreachableAtStart,
+		"the centre comes back empty":  testRestartsEmpty,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			test(t, &world{t: t, system: s, server: s.Start(t)})
+			test(t, &fixture{t: t, system: s, server: s.Start(t)})
 		})
 	}
 }
 
 // fixture holds the system and the server of one test.
-type world struct {
+type fixture struct {
 	t      *testing.T
 	system System
 	server Server
@@ -74,10 +74,10 @@ type follower struct {
 	centre.Follower
 	t *testing.T
 
-	mu    sync.Mutex
-	now   map[string]string // the settings that were applied last
-	log   strings.Builder
-	taken int // how often settings were applied
+	mu         sync.Mutex
+	applied    map[string]string // the settings that were applied last
+	log        strings.Builder
+	applyCount int // how often settings were applied
 }
 
 // Write appends to the recorded log.
@@ -94,10 +94,10 @@ func (f *follower) logged() string {
 }
 
 // newFollower returns a follower of the test's server. cacheFile is the value of Follower.Memory.
-func (w *world) follower(memory string) *follower {
-	f := &follower{t: w.t}
+func (fx *fixture) newFollower(cacheFile string) *follower {
+	f := &follower{t: fx.t}
 	f.Follower = centre.Follower{
-		Source: w.system.Open(w.t, w.server.Address()), Memory: memory, Logger: slog.New(slog.NewTextHandler(f, nil)),
+		Source: fx.system.Open(fx.t, fx.server.Address()), Memory: cacheFile, Logger: slog.New(slog.NewTextHandler(f, nil)),
 		Wanted: func(key string) bool { return !strings.Contains(key, "secret") },
 		Take: func(settings map[string]string) error {
 			f.mu.Lock()
@@ -105,8 +105,8 @@ func (w *world) follower(memory string) *follower {
 			if settings["server.bad"] != "" {
 				return fmt.Errorf("server.bad makes no sense")
 			}
-			f.now = maps.Clone(settings)
-			f.taken++
+			f.applied = maps.Clone(settings)
+			f.applyCount++
 			return nil
 		},
 	}
@@ -114,7 +114,7 @@ func (w *world) follower(memory string) *follower {
 }
 
 // runInBackground calls Run on a goroutine that ends with the test.
-func (f *follower) run() {
+func (f *follower) runInBackground() {
 	ctx, cancel := context.WithCancel(f.t.Context())
 	ended := make(chan struct{})
 	go func() {
@@ -138,33 +138,33 @@ func (f *follower) await(want ...string) {
 	require.Eventually(f.t, func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		return maps.Equal(f.now, settings)
-	}, patience, 5*time.Millisecond, "want %v", settings)
+		return maps.Equal(f.applied, settings)
+	}, eventTimeout, 5*time.Millisecond, "want %v", settings)
 }
 
 func (f *follower) awaitLog(text string) {
 	f.t.Helper()
-	require.Eventually(f.t, func() bool { return strings.Contains(f.logged(), text) }, patience, 5*time.Millisecond, "%s", text)
+	require.Eventually(f.t, func() bool { return strings.Contains(f.logged(), text) }, eventTimeout, 5*time.Millisecond, "%s", text)
 }
 
 // mustSucceed makes a request, and fails the test if the request fails. It retries only after a timeout, which a busy
 // machine can cause.
-func answered(t *testing.T, request func(context.Context) error) {
+func mustSucceed(t *testing.T, request func(context.Context) error) {
 	t.Helper()
-	for first := time.Now(); ; {
+	for firstAttempt := time.Now(); ; {
 		began := time.Now()
 		err := request(t.Context())
 		timedOut := err != nil && time.Since(began) >= naming.RequestWait
-		if !timedOut || time.Since(first) > patience {
+		if !timedOut || time.Since(firstAttempt) > eventTimeout {
 			require.NoError(t, err)
 			return
 		}
 	}
 }
 
-func settingsChange(t *testing.T, w *world) {
-	f := w.follower("")
-	answered(t, f.Start) // An empty centre is not an error.
+func testSettingsChange(t *testing.T, fx *fixture) {
+	f := fx.newFollower("")
+	mustSucceed(t, f.Start) // An empty centre is not an error.
 	document, ok := f.Source.(centre.Document)
 	require.True(t, ok, "a centre lends its document to others")
 	var text string
@@ -172,75 +172,75 @@ func settingsChange(t *testing.T, w *world) {
 		text, err = document.Text(ctx)
 		return err
 	}
-	answered(t, read)
+	mustSucceed(t, read)
 	require.Empty(t, text)
-	f.run()
+	f.runInBackground()
 	const first = "server.a=1\nservice.vgroupMapping.order\\ group = east\nserver.secret=x\n"
-	w.system.Put(t, w.server, first)
+	fx.system.Put(t, fx.server, first)
 	f.await("server.a=1", "service.vgroupMapping.order group=east")
-	answered(t, read)
+	mustSucceed(t, read)
 	require.Equal(t, first, text)
-	w.system.Put(t, w.server, "server.a=2\nserver.b=\\u6865\n")
+	fx.system.Put(t, fx.server, "server.a=2\nserver.b=\\u6865\n")
 	f.await("server.a=2", "server.b=桥")
 
 	// Invalid settings change nothing, and are logged once.
-	w.system.Put(t, w.server, "server.a=3\nserver.b=\\u12\n")
+	fx.system.Put(t, fx.server, "server.a=3\nserver.b=\\u12\n")
 	f.awaitLog("want four digits")
-	w.system.Put(t, w.server, "server.a=3\nserver.bad=1\n")
+	fx.system.Put(t, fx.server, "server.a=3\nserver.bad=1\n")
 	f.awaitLog("server.bad makes no sense")
 	f.await("server.a=2", "server.b=桥")
-	w.system.Put(t, w.server, "server.a=4\n")
+	fx.system.Put(t, fx.server, "server.a=4\n")
 	f.await("server.a=4")
 	assert.NotRegexp(t, `server\.bad makes no sense.*\n.*server\.bad makes no sense`, f.logged(), "again only after other trouble, such as a time-out")
 
-	if w.system.Set == nil {
+	if fx.system.Set == nil {
 		return
 	}
-	w.system.Set(t, w.server, "server.a", "of the document, which has it, too")
-	w.system.Set(t, w.server, "client.b", "5")
+	fx.system.Set(t, fx.server, "server.a", "of the document, which has it, too")
+	fx.system.Set(t, fx.server, "client.b", "5")
 	f.await("server.a=4", "client.b=5")
-	w.system.Set(t, w.server, "client.b", "6")
+	fx.system.Set(t, fx.server, "client.b", "6")
 	f.await("server.a=4", "client.b=6")
-	w.system.Set(t, w.server, "client.b", "")
+	fx.system.Set(t, fx.server, "client.b", "")
 	f.await("server.a=4")
 }
 
-func awayAtTheStart(t *testing.T, w *world) {
-	memory := filepath.Join(t.TempDir(), "memory")
-	w.system.Put(t, w.server, "server.a=1\nserver.secret=x\n")
-	before := w.follower(memory)
-	answered(t, before.Start)
-	require.NoFileExists(t, memory)
-	before.run()
-	require.Eventually(t, func() bool { _, err := os.Stat(memory); return err == nil }, patience, time.Millisecond)
-	w.server.Kill()
-	require.Error(t, w.follower("").Start(t.Context()), "nothing is remembered")
-	f := w.follower(memory)
+func testUnreachableAtStart(t *testing.T, fx *fixture) {
+	cacheFile := filepath.Join(t.TempDir(), "memory")
+	fx.system.Put(t, fx.server, "server.a=1\nserver.secret=x\n")
+	before := fx.newFollower(cacheFile)
+	mustSucceed(t, before.Start)
+	require.NoFileExists(t, cacheFile)
+	before.runInBackground()
+	require.Eventually(t, func() bool { _, err := os.Stat(cacheFile); return err == nil }, eventTimeout, time.Millisecond)
+	fx.server.Kill()
+	require.Error(t, fx.newFollower("").Start(t.Context()), "nothing is remembered")
+	f := fx.newFollower(cacheFile)
 	require.NoError(t, f.Start(t.Context()))
 	f.await("server.a=1")
 	assert.Contains(t, f.logged(), "starting with the settings that the configuration centre had last")
-	f.run()
-	w.server.Restart()
+	f.runInBackground()
+	fx.server.Restart()
 	f.awaitLog("are in force")
-	w.system.Put(t, w.server, "server.a=2\n")
+	fx.system.Put(t, fx.server, "server.a=2\n")
 	f.await("server.a=2")
 }
 
-func comesBackEmpty(t *testing.T, w *world) {
-	w.system.Put(t, w.server, "server.a=1\n")
-	f := w.follower("")
-	answered(t, f.Start)
-	f.run()
-	w.server.Kill()
-	w.server.Forget()
-	w.server.Restart()
-	reader := w.system.Open(t, w.server.Address())
+func testRestartsEmpty(t *testing.T, fx *fixture) {
+	fx.system.Put(t, fx.server, "server.a=1\n")
+	f := fx.newFollower("")
+	mustSucceed(t, f.Start)
+	f.runInBackground()
+	fx.server.Kill()
+	fx.server.Forget()
+	fx.server.Restart()
+	reader := fx.system.Open(t, fx.server.Address())
 	require.Eventually(t, func() bool {
 		_, _ = f.Source.Read(t.Context()) // Run does the same once a minute.
 		settings, err := reader.Read(t.Context())
 		return err == nil && len(settings) == 0 && strings.Contains(f.logged(), "no settings left")
-	}, time.Minute+patience, 20*time.Millisecond, "%s", f.logged()) // A watch may miss this restart, but Run polls each minute.
+	}, time.Minute+eventTimeout, 20*time.Millisecond, "%s", f.logged()) // A watch may miss this restart, but Run polls each minute.
 	f.await("server.a=1")
-	w.system.Put(t, w.server, "server.a=2\n")
+	fx.system.Put(t, fx.server, "server.a=2\n")
 	f.await("server.a=2")
 }

@@ -23,7 +23,7 @@ const (
 )
 
 // invalidCall returns the error for a call that is invalid, for example because of its arguments.
-func wrong(err error) error {
+func invalidCall(err error) error {
 	return &saga.Exception{Class: illegalArgument, Message: err.Error(), Cause: err}
 }
 
@@ -32,22 +32,22 @@ func notSent(err error) error {
 	return &saga.Exception{Class: connectException, Also: []string{rpcException, ioException}, Message: err.Error(), NotSent: true, Cause: err}
 }
 
-// refusal converts the error of a failed call to a *saga.Exception. The exception also records whether the call was
+// toException converts the error of a failed call to a *saga.Exception. The exception also records whether the call was
 // never sent, or got no reply and so may have run.
-func refusal(r saga.Request, err error) error {
-	message := r.Service + "." + r.Method + ": "
+func toException(r saga.Request, err error) error {
+	prefix := r.Service + "." + r.Method + ": "
 	if thrown, ok := hessian2.ToGenericException(err); ok {
-		return &saga.Exception{Class: thrown.ExceptionClass, Message: message + thrown.ExceptionMessage, Cause: err}
+		return &saga.Exception{Class: thrown.ExceptionClass, Message: prefix + thrown.ExceptionMessage, Cause: err}
 	}
 	var status *triple_protocol.Error
 	if errors.As(err, &status) {
-		return ofTriple(message, status)
+		return tripleException(prefix, status)
 	}
 	text := err.Error()
-	e := &saga.Exception{Class: rpcException, Message: message + text, Cause: err}
+	e := &saga.Exception{Class: rpcException, Message: prefix + text, Cause: err}
 	closed := errors.Is(err, base.ErrClientClosed) || errors.Is(err, base.ErrDestroyedInvoker) ||
 		errors.Is(err, getty.ErrSessionClosed)
-	if closed || neverLeft(text) {
+	if closed || isUnsentError(text) {
 		return notSent(errors.New(e.Message))
 	}
 	if strings.HasPrefix(text, "maybe the client read timeout") {
@@ -57,25 +57,25 @@ func refusal(r saga.Request, err error) error {
 	return e
 }
 
-// neverLeft reports whether text belongs to an error that dubbo-go returns before it has sent anything. It compares
+// isUnsentError reports whether text belongs to an error that dubbo-go returns before it has sent anything. It compares
 // texts because dubbo-go does not export these errors.
-func neverLeft(text string) bool {
+func isUnsentError(text string) bool {
 	return text == "session not exist" || text == "client have been closed" ||
 		strings.HasPrefix(text, "Failed to connect server ") ||
 		strings.Contains(text, "No provider available for the service")
 }
 
-// ofTriple converts a triple status error to a *saga.Exception. A status has no exception class, so the class is
+// tripleException converts a triple status error to a *saga.Exception. A status has no exception class, so the class is
 // derived from its code, unless a Go provider has named a class in the error's text.
-func ofTriple(message string, status *triple_protocol.Error) error {
+func tripleException(prefix string, status *triple_protocol.Error) error {
 	text := status.Message()
-	if said, ok := strings.CutPrefix(text, "java exception: "); ok {
-		if class, rest, ok := strings.Cut(said, " - "); ok {
-			return &saga.Exception{Class: class, Message: message + rest, Cause: status}
+	if exception, ok := strings.CutPrefix(text, "java exception: "); ok {
+		if class, rest, ok := strings.Cut(exception, " - "); ok {
+			return &saga.Exception{Class: class, Message: prefix + rest, Cause: status}
 		}
 	}
 	code := codes.Code(status.Code())
-	e := &saga.Exception{Class: "gRPC " + code.String(), Also: []string{rpcException}, Message: message + text, Cause: status}
+	e := &saga.Exception{Class: "gRPC " + code.String(), Also: []string{rpcException}, Message: prefix + text, Cause: status}
 	switch code {
 	case codes.Unavailable:
 		// An error from the wire does not prove that the call was not sent. The provider may be passing on the error of

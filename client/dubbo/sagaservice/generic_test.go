@@ -48,7 +48,7 @@ func TestGenericCallsAreSentOnce(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
 			shop := &Shop{}
-			iface := fresh("test.generic." + name)
+			iface := uniqueInterface("test.generic." + name)
 			address := testenv.FreeAddress(t)
 			serve(t, name, iface, address, shop)
 			c, err := client.NewClient(client.SetClientApplication(application()), client.WithClientFilter(dubbo.ConsumerFilter))

@@ -68,10 +68,10 @@ type Config struct {
 type Invoker struct {
 	cfg Config
 	// references caches the Dubbo references. It maps service names to *generic.GenericService.
-	made sync.Map
+	references sync.Map
 	// createLock is held while a reference is created, because dubbo-go does not synchronize that. It is a channel, so
 	// that a waiting call can stop when its context ends.
-	making chan struct{}
+	createLock chan struct{}
 }
 
 // New returns an Invoker. Call dubbo.Register before the Invoker's first call.
@@ -82,18 +82,18 @@ func New(cfg Config) *Invoker {
 	if cfg.NewClient == nil {
 		cfg.NewClient = func() (*client.Client, error) { return client.NewClient() }
 	}
-	return &Invoker{cfg: cfg, making: make(chan struct{}, 1)}
+	return &Invoker{cfg: cfg, createLock: make(chan struct{}, 1)}
 }
 
 // Invoke implements saga.Invoker.
 func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	if n := len(r.ParameterTypes); n > 0 && n != len(r.Input) {
-		return nil, wrong(fmt.Errorf("service %q, method %q: %d ParameterTypes for %d inputs; give each input its type",
+		return nil, invalidCall(fmt.Errorf("service %q, method %q: %d ParameterTypes for %d inputs; give each input its type",
 			r.Service, r.Method, n, len(r.Input)))
 	}
-	args, err := arguments(r.Input)
+	args, err := hessianArguments(r.Input)
 	if err != nil {
-		return nil, wrong(fmt.Errorf("service %q, method %q: %w", r.Service, r.Method, err))
+		return nil, invalidCall(fmt.Errorf("service %q, method %q: %w", r.Service, r.Method, err))
 	}
 	service, err := i.service(ctx, r.Service)
 	if err != nil {
@@ -104,20 +104,20 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	}
 
 	types := append([]string{}, r.ParameterTypes...) // triple does not accept a nil slice.
-	answer, err := service.Invoke(withCall(ctx, r.Call), r.Method, types, args)
+	result, err := service.Invoke(withCallAttachments(ctx, r.Call), r.Method, types, args)
 	if err != nil {
-		return nil, refusal(r, err)
+		return nil, toException(r, err)
 	}
-	if thrown, ok := answer.(java_exception.Throwabler); ok {
+	if thrown, ok := result.(java_exception.Throwabler); ok {
 		// Over triple, a Java exception arrives as the result.
-		return nil, refusal(r, thrown)
+		return nil, toException(r, thrown)
 	}
-	return plain(answer, 0)
+	return toJSONValue(result, 0)
 }
 
 // service returns the reference to the named service, and creates it on first use.
 func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericService, error) {
-	if s, ok := i.made.Load(name); ok {
+	if s, ok := i.references.Load(name); ok {
 		return s.(*generic.GenericService), nil
 	}
 	options, known := i.cfg.Services[name]
@@ -125,30 +125,30 @@ func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericSer
 		options = i.cfg.Others
 	}
 	if !known && options == nil {
-		return nil, wrong(fmt.Errorf("%w %q: no such reference; add it to sagaservice.Config.Services", saga.ErrNoService, name))
+		return nil, invalidCall(fmt.Errorf("%w %q: no such reference; add it to sagaservice.Config.Services", saga.ErrNoService, name))
 	}
 
 	select {
-	case i.making <- struct{}{}:
-		defer func() { <-i.making }()
+	case i.createLock <- struct{}{}:
+		defer func() { <-i.createLock }()
 	case <-ctx.Done():
 		return nil, notSent(fmt.Errorf("service %q: %w", name, ctx.Err()))
 	}
 	// Another call may have created the reference while this call was waiting for the lock.
-	if s, ok := i.made.Load(name); ok {
+	if s, ok := i.references.Load(name); ok {
 		return s.(*generic.GenericService), nil
 	}
-	s, err := i.refer(name, options)
+	s, err := i.createReference(name, options)
 	if err != nil {
 		return nil, notSent(fmt.Errorf("service %q: %w", name, err))
 	}
-	i.made.Store(name, s)
+	i.references.Store(name, s)
 	return s, nil
 }
 
-// refer creates a reference, with retries turned off. It recovers from panics, because dubbo-go panics if no provider
+// createReference creates a reference, with retries turned off. It recovers from panics, because dubbo-go panics if no provider
 // responds at the reference's URL, or if a required dubbo-go package is not imported.
-func (i *Invoker) refer(name string, options []client.ReferenceOption) (s *generic.GenericService, err error) {
+func (i *Invoker) createReference(name string, options []client.ReferenceOption) (s *generic.GenericService, err error) {
 	defer func() {
 		if v := recover(); v != nil {
 			err = fmt.Errorf("make the reference: no provider answers, or a part of dubbo-go is not imported: %v", v)
@@ -158,7 +158,7 @@ func (i *Invoker) refer(name string, options []client.ReferenceOption) (s *gener
 	if err != nil {
 		return nil, fmt.Errorf("make the client: %w", err)
 	}
-	all := append(slices.Clone(options), client.WithClusterFailFast(), client.WithRetries(0), withFilter)
+	all := append(slices.Clone(options), client.WithClusterFailFast(), client.WithRetries(0), withConsumerFilter)
 	s, err = c.NewGenericService(name, all...)
 	if err != nil {
 		return nil, fmt.Errorf("make the reference: %w", err)
@@ -166,8 +166,8 @@ func (i *Invoker) refer(name string, options []client.ReferenceOption) (s *gener
 	return s, nil
 }
 
-// withFilter adds dubbo.ConsumerFilter to a reference's filters, unless they already include it.
-func withFilter(o *client.ReferenceOptions) {
+// withConsumerFilter adds dubbo.ConsumerFilter to a reference's filters, unless they already include it.
+func withConsumerFilter(o *client.ReferenceOptions) {
 	switch names := strings.Split(o.Reference.Filter, ","); {
 	case o.Reference.Filter == "":
 		o.Reference.Filter = dubbo.ConsumerFilter
@@ -176,16 +176,16 @@ func withFilter(o *client.ReferenceOptions) {
 	}
 }
 
-// withCall returns a context whose attachments also hold the fields of c, and the call's timeout. The timeout must be
+// withCallAttachments returns a context whose attachments also hold the fields of c, and the call's timeout. The timeout must be
 // an attachment, because the protocol dubbo ignores the context's deadline. Existing attachments of ctx are kept.
-func withCall(ctx context.Context, c saga.Call) context.Context {
-	all := map[string]any{}
-	switch before := ctx.Value(constant.AttachmentKey).(type) {
+func withCallAttachments(ctx context.Context, c saga.Call) context.Context {
+	attachments := map[string]any{}
+	switch existing := ctx.Value(constant.AttachmentKey).(type) {
 	case map[string]any:
-		maps.Copy(all, before)
+		maps.Copy(attachments, existing)
 	case map[string]string:
-		for key, v := range before {
-			all[key] = v
+		for key, v := range existing {
+			attachments[key] = v
 		}
 	}
 	callFields := map[string]string{
@@ -196,24 +196,24 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 	}
 	for key, v := range callFields {
 		if v != "" {
-			all[key] = v
+			attachments[key] = v
 		}
 	}
-	if end, ok := ctx.Deadline(); ok {
-		all[constant.TimeoutKey] = max(time.Until(end), time.Millisecond).String()
+	if deadline, ok := ctx.Deadline(); ok {
+		attachments[constant.TimeoutKey] = max(time.Until(deadline), time.Millisecond).String()
 	}
-	return context.WithValue(ctx, constant.AttachmentKey, all)
+	return context.WithValue(ctx, constant.AttachmentKey, attachments)
 }
 
-// arguments converts a state's inputs to types that Hessian can encode.
-func arguments(input []any) ([]hessian.Object, error) {
+// hessianArguments converts a state's inputs to types that Hessian can encode.
+func hessianArguments(input []any) ([]hessian.Object, error) {
 	args := make([]hessian.Object, len(input))
 	for n, v := range input {
-		own, err := plain(v, 0)
+		converted, err := toJSONValue(v, 0)
 		if err != nil {
 			return nil, fmt.Errorf("input %d: %w", n, err)
 		}
-		args[n] = own
+		args[n] = converted
 	}
 	return args, nil
 }

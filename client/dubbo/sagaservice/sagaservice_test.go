@@ -68,15 +68,15 @@ type Shop struct {
 	end chan struct{}
 }
 
-func (s *Shop) saw(ctx context.Context, method string) {
+func (s *Shop) record(ctx context.Context, method string) {
 	attachments, _ := ctx.Value(constant.AttachmentKey).(map[string]any)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.calls = append(s.calls, call{method, xid.FromContext(ctx), xid.BranchType(ctx), text(attachments[sagaservice.AttachmentKey]), text(attachments[sagaservice.AttachmentCompensates])})
+	s.calls = append(s.calls, call{method, xid.FromContext(ctx), xid.BranchType(ctx), attachmentText(attachments[sagaservice.AttachmentKey]), attachmentText(attachments[sagaservice.AttachmentCompensates])})
 }
 
 // attachmentText returns the value of an attachment as a string. Triple wraps each value in a list.
-func text(v any) string {
+func attachmentText(v any) string {
 	if list, ok := v.([]string); ok && len(list) == 1 {
 		return list[0]
 	}
@@ -94,19 +94,19 @@ func (s *Shop) seen() []call {
 
 // Reserve returns values of several types.
 func (s *Shop) Reserve(ctx context.Context, o *Order, tags []string) (map[string]any, error) {
-	s.saw(ctx, "reserve")
+	s.record(ctx, "reserve")
 	return map[string]any{"item": o.Item, "left": 10 - o.Count, "shelves": []any{int32(1), "b"}, "tags": len(tags), "price": 2.5,
 		"order": o}, nil
 }
 
 func (s *Shop) Release(ctx context.Context, item string) (bool, error) {
-	s.saw(ctx, "release")
+	s.record(ctx, "release")
 	return item == "hat", nil
 }
 
 // Pay fails for some amounts, either with a business exception or with a Go error.
 func (s *Shop) Pay(ctx context.Context, money int64) (bool, error) {
-	s.saw(ctx, "pay")
+	s.record(ctx, "pay")
 	switch {
 	case money > 100:
 		return false, &hessian2.GenericException{ExceptionClass: "com.example.NoMoney", ExceptionMessage: "100 at most"}
@@ -119,7 +119,7 @@ func (s *Shop) Pay(ctx context.Context, money int64) (bool, error) {
 }
 
 func (s *Shop) Wait(ctx context.Context) (bool, error) {
-	s.saw(ctx, "wait")
+	s.record(ctx, "wait")
 	<-s.end
 	return true, nil
 }
@@ -135,14 +135,14 @@ func application() *global.ApplicationConfig {
 
 // serve publishes the shop as the interface iface, and waits until the server accepts connections. The server runs
 // until the process ends, like all dubbo-go servers.
-func serve(t *testing.T, name, iface, address string, shop *Shop) {
+func serve(t *testing.T, protocolName, iface, address string, shop *Shop) {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)
 	require.NoError(t, err)
 	number, err := strconv.Atoi(port)
 	require.NoError(t, err)
 	srv, err := server.NewServer(server.SetServerApplication(application()),
-		server.WithServerProtocol(protocols()[name].(protocol.ServerOption), protocol.WithIp("127.0.0.1"), protocol.WithPort(number)))
+		server.WithServerProtocol(protocols()[protocolName].(protocol.ServerOption), protocol.WithIp("127.0.0.1"), protocol.WithPort(number)))
 	require.NoError(t, err)
 	require.NoError(t, srv.RegisterService(shop, server.WithInterface(iface), server.WithFilter(dubbo.ProviderFilters),
 		server.WithSerialization(constant.Hessian2Serialization)))
@@ -157,14 +157,14 @@ var served atomic.Int64
 
 // uniqueInterface returns a new interface name for each test run, because dubbo-go keeps every interface that it has
 // served until the process ends.
-func fresh(iface string) string { return fmt.Sprint(iface, ".", served.Add(1)) }
+func uniqueInterface(iface string) string { return fmt.Sprint(iface, ".", served.Add(1)) }
 
 // invoker returns an Invoker that calls the service "shop" at the given address.
-func invoker(name, iface, address string) *sagaservice.Invoker {
+func invoker(protocolName, iface, address string) *sagaservice.Invoker {
 	return sagaservice.New(sagaservice.Config{
 		NewClient: func() (*client.Client, error) { return client.NewClient(client.SetClientApplication(application())) },
-		Services: map[string][]client.ReferenceOption{"shop": {client.WithInterface(iface), client.WithURL(name + "://" + address),
-			client.WithProtocol(name)}},
+		Services: map[string][]client.ReferenceOption{"shop": {client.WithInterface(iface), client.WithURL(protocolName + "://" + address),
+			client.WithProtocol(protocolName)}},
 	})
 }
 
@@ -187,7 +187,7 @@ func TestMachines(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
 			shop := &Shop{}
-			iface := fresh("test.saga." + name)
+			iface := uniqueInterface("test.saga." + name)
 			address := testenv.FreeAddress(t)
 			serve(t, name, iface, address, shop)
 			app, err := qiao.Open(t.Context(), qiao.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "orders"})
@@ -233,7 +233,7 @@ func TestMachines(t *testing.T) {
 func TestErrors(t *testing.T) {
 	for name := range protocols() {
 		t.Run(name, func(t *testing.T) {
-			shop, iface, address := &Shop{end: make(chan struct{})}, fresh("test.errors."+name), testenv.FreeAddress(t)
+			shop, iface, address := &Shop{end: make(chan struct{})}, uniqueInterface("test.errors."+name), testenv.FreeAddress(t)
 			i := invoker(name, iface, address)
 			invoke := func(ctx context.Context, service, method string, input ...any) *saga.Exception {
 				_, err := i.Invoke(ctx, saga.Request{Service: service, Method: method, Input: input, Call: saga.Call{Key: "k", State: "Größe"}})

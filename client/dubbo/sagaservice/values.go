@@ -15,10 +15,10 @@ import (
 // maxDepth limits the nesting of a value. It also ends the conversion of a cyclic value.
 const maxDepth = 200
 
-// plain converts a value that was decoded from Hessian or JSON to JSON-like data: maps with string keys, slices and
+// toJSONValue converts a value that was decoded from Hessian or JSON to JSON-like data: maps with string keys, slices and
 // scalars. A Java object keeps its class name under the key "class", so that it can be passed as an argument again. A
 // date becomes an RFC 3339 string, as in JSON.
-func plain(v any, depth int) (any, error) {
+func toJSONValue(v any, depth int) (any, error) {
 	if depth > maxDepth {
 		return nil, fmt.Errorf("a value nested more than %d deep", maxDepth)
 	}
@@ -34,17 +34,17 @@ func plain(v any, depth int) (any, error) {
 	case time.Time:
 		return v.Format(time.RFC3339Nano), nil
 	}
-	return plainOf(reflect.ValueOf(v), depth)
+	return reflectToJSONValue(reflect.ValueOf(v), depth)
 }
 
 // reflectToJSONValue implements toJSONValue for the types that need reflection.
-func plainOf(r reflect.Value, depth int) (any, error) {
+func reflectToJSONValue(r reflect.Value, depth int) (any, error) {
 	switch r.Kind() {
 	case reflect.Pointer, reflect.Interface:
 		if r.IsNil() {
 			return nil, nil
 		}
-		return plain(r.Elem().Interface(), depth+1)
+		return toJSONValue(r.Elem().Interface(), depth+1)
 	case reflect.Bool:
 		return r.Bool(), nil
 	case reflect.String:
@@ -54,12 +54,12 @@ func plainOf(r reflect.Value, depth int) (any, error) {
 	case reflect.Float32, reflect.Float64:
 		return r.Float(), nil
 	case reflect.Map:
-		return plainMap(r, depth)
+		return mapToJSONValue(r, depth)
 	case reflect.Slice, reflect.Array:
 		list := make([]any, r.Len())
 		for n := range list {
 			var err error
-			list[n], err = plain(r.Index(n).Interface(), depth+1)
+			list[n], err = toJSONValue(r.Index(n).Interface(), depth+1)
 			if err != nil {
 				return nil, err
 			}
@@ -74,22 +74,22 @@ func plainOf(r reflect.Value, depth int) (any, error) {
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
-	var own any
-	if err := d.Decode(&own); err != nil {
+	var decoded any
+	if err := d.Decode(&decoded); err != nil {
 		return nil, err
 	}
-	return plain(own, depth+1)
+	return toJSONValue(decoded, depth+1)
 }
 
 // mapToJSONValue implements toJSONValue for a map. Keys of any type become strings.
-func plainMap(r reflect.Value, depth int) (any, error) {
+func mapToJSONValue(r reflect.Value, depth int) (any, error) {
 	m := make(map[string]any, r.Len())
-	for each := r.MapRange(); each.Next(); {
-		v, err := plain(each.Value().Interface(), depth+1)
+	for entry := r.MapRange(); entry.Next(); {
+		v, err := toJSONValue(entry.Value().Interface(), depth+1)
 		if err != nil {
 			return nil, err
 		}
-		m[fmt.Sprint(each.Key().Interface())] = v
+		m[fmt.Sprint(entry.Key().Interface())] = v
 	}
 	return m, nil
 }

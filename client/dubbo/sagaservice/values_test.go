@@ -35,12 +35,12 @@ func TestPlain(t *testing.T) {
 		"a registered class":  {&struct{ Name string }{"x"}, map[string]any{"Name": "x"}},
 		"the largest":         {int64(math.MaxInt64), int64(math.MaxInt64)},
 	} {
-		got, err := plain(c.v, 0)
+		got, err := toJSONValue(c.v, 0)
 		require.NoError(t, err, name)
 		assert.Equal(t, c.want, got, name)
 	}
-	_, err = plain(itself, 0)
+	_, err = toJSONValue(itself, 0)
 	require.ErrorContains(t, err, "nested more than")
-	_, err = plain(map[string]any{"x": make(chan int)}, 0)
+	_, err = toJSONValue(map[string]any{"x": make(chan int)}, 0)
 	require.Error(t, err)
 }

@@ -67,29 +67,29 @@ func Abandoned(t *testing.T, serve func(handler Func) Func) {
 	inTime := Listen(t, nil)
 	require.NoError(t, call(t.Context(), inTime, func(context.Context) error { return nil }))
 
-	for _, how := range []string{"hangs up", "times out"} {
+	for _, giveUpMode := range []string{"hangs up", "times out"} {
 		e := Listen(t, nil)
 		timeout := time.Second
-		if how == "hangs up" {
+		if giveUpMode == "hangs up" {
 			timeout = time.Hour
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
-		running := make(chan struct{})
+		releaseHandler := make(chan struct{})
 		require.Error(t, call(ctx, e, func(context.Context) error {
-			if how == "hangs up" {
+			if giveUpMode == "hangs up" {
 				cancel()
 			}
-			<-running
+			<-releaseHandler
 			return nil
 		}))
 		select {
 		case <-e.Told:
 		case <-time.After(20 * time.Second):
 		}
-		told := e.String()
-		close(running)
+		reportedKinds := e.String()
+		close(releaseHandler)
 		cancel()
-		require.Equal(t, "abandoned", told, "the caller %s while the handler runs", how)
+		require.Equal(t, "abandoned", reportedKinds, "the caller %s while the handler runs", giveUpMode)
 	}
 	require.Empty(t, inTime.String())
 }

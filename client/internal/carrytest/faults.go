@@ -23,13 +23,13 @@ func Faults(t *testing.T, serve func(handler Func) Func) {
 	remote := serve(tx.Write)
 
 	// nextFault holds the fault for the next call. Each fault is injected only once.
-	var next atomic.Uint32
+	var nextFault atomic.Uint32
 	removePlan := callfault.Install(coordinator, func(callfault.Kind, string) callfault.Fault {
-		return callfault.Fault(next.Swap(0))
+		return callfault.Fault(nextFault.Swap(0))
 	})
 	defer removePlan()
 	call := func(ctx context.Context, f callfault.Fault) error {
-		next.Store(uint32(f))
+		nextFault.Store(uint32(f))
 		return remote(ctx)
 	}
 	require.NoError(t, call(ctx, callfault.Repeat))

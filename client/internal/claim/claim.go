@@ -42,37 +42,37 @@ func First(ctx context.Context, r Request) (bool, error) {
 
 // FirstAs is like First, but the caller chooses the ID of the delivery, which is random in First.
 func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
-	type answer struct {
+	type reply struct {
 		first bool
 		err   error
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan answer)
+	replies := make(chan reply)
 	done := make(chan struct{})
 	defer close(done)
 
-	asked := 0
+	clientCount := 0
 	for f := range clients.Range {
 		// Ask all clients at once. They may be connected to different clusters, and only one cluster knows the XID.
-		asked++
+		clientCount++
 		go func() {
 			ask := *f.(*Func)
 			first, err := ask(ctx, r, delivery)
 			select {
-			case answers <- answer{first, err}:
+			case replies <- reply{first, err}:
 			case <-done:
 			}
 		}()
 	}
-	if asked == 0 {
+	if clientCount == 0 {
 		return false, errors.New("the process has no connection to the coordinator: call client.Open before it serves")
 	}
 
 	// Return the first successful reply, or all errors if every client fails.
 	var err error
-	for range asked {
-		a := <-answers
+	for range clientCount {
+		a := <-replies
 		if a.err == nil {
 			return a.first, nil
 		}

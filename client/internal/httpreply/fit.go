@@ -9,12 +9,12 @@ import (
 )
 
 const (
-	// proxyBuffer is nginx's default size limit for the status line and headers of a reply, in bytes. nginx responds
+	// proxyBufferSize is nginx's default size limit for the status line and headers of a reply, in bytes. nginx responds
 	// with 502 if they are larger.
-	proxyBuffer = 4 << 10
-	// addedLater is the number of bytes reserved for the status line, the headers that net/http adds, and the name of
+	proxyBufferSize = 4 << 10
+	// reservedHeaderBytes is the number of bytes reserved for the status line, the headers that net/http adds, and the name of
 	// the receipt header.
-	addedLater = 160
+	reservedHeaderBytes = 160
 )
 
 // Fit shortens a receipt if necessary, so that it fits into a proxy's buffer together with the other headers of the
@@ -30,14 +30,14 @@ func Fit(receipt string, headers ...http.Header) string {
 			}
 		}
 	}
-	room := proxyBuffer - addedLater - used
-	if len(receipt) <= room || used > proxyBuffer {
+	room := proxyBufferSize - reservedHeaderBytes - used
+	if len(receipt) <= room || used > proxyBufferSize {
 		// If the other headers already exceed the buffer, a shorter receipt would not get the reply through the proxy.
 		return receipt
 	}
 
-	first, note, _ := strings.Cut(receipt, ",")
-	parsed, ok := ext.ParseReceipt(first)
+	receiptText, note, _ := strings.Cut(receipt, ",")
+	parsed, ok := ext.ParseReceipt(receiptText)
 	if !ok {
 		return receipt
 	}
@@ -47,7 +47,7 @@ func Fit(receipt string, headers ...http.Header) string {
 	if hidden, ok := ext.ParseHiddenError(note, parsed.Transaction); ok {
 		variants := []ext.HiddenError{hidden, {Exception: hidden.Exception}, {Exception: "Exception"}}
 		for _, e := range variants {
-			noteLength := len(e.AppendTo(first)) - len(first)
+			noteLength := len(e.AppendTo(receiptText)) - len(receiptText)
 			value := e.AppendTo(parsed.Within(room - noteLength))
 			if len(value) <= room {
 				return value

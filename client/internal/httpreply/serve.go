@@ -38,13 +38,13 @@ const trailerKey = http.TrailerPrefix + carry.KeyReceipt
 // If the call fails although the handler has not set an error status, the caller must not see a success. Serve then
 // replaces the reply with status 500, or aborts the reply if it has already started.
 func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next http.HandlerFunc) {
-	w := &writer{base: base, in: in, scope: inflight.ScopeOf(r.Context()), head: r.Method == http.MethodHead}
-	w.unframed = !r.ProtoAtLeast(1, 1) && !IsSafe(r.Method)
-	w.prefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
+	w := &writer{base: base, in: in, scope: inflight.ScopeOf(r.Context()), isHead: r.Method == http.MethodHead}
+	w.unsafeHTTP10 = !r.ProtoAtLeast(1, 1) && !IsSafe(r.Method)
+	w.receiptPrefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
 	r = w.watchForwarding(r)
 	in.Watch(r.Context(), time.Time{})
 
-	before := maps.Clone(base.Header())
+	originalHeader := maps.Clone(base.Header())
 	receipt, err := in.Run(r.Context(), func() error {
 		w.serve(next, r)
 		w.adoptReceipt()
@@ -59,17 +59,17 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	switch {
 	case w.hijacked:
 		// The handler has taken over the connection, so there is no place for a receipt.
-	case w.sent:
+	case w.headerSent:
 		// The headers have already been sent, so the receipt goes into a trailer.
 		setReceipt(base.Header(), trailerKey, receipt)
 		if failed {
 			abort(base)
 		}
-		_ = w.writeHeld()
+		_ = w.writeBuffered()
 	case failed:
 		// Replace the buffered reply with an error, and drop the headers that the handler has set.
 		clear(base.Header())
-		maps.Copy(base.Header(), before)
+		maps.Copy(base.Header(), originalHeader)
 		http.Error(base, errdoc.Strip(err.Error()), http.StatusInternalServerError)
 	case w.status == 0:
 		// The handler wrote nothing. Outer middleware may still write the reply, as Echo does for errors, so only set
@@ -111,14 +111,14 @@ func setReceipt(header http.Header, key, receipt string) {
 // watchForwarding returns a copy of r that detects whether the handler forwards the transaction's headers to another
 // service without using Qiao's transport, as a reverse proxy does. The call is then marked as relayed.
 func (w *writer) watchForwarding(r *http.Request) *http.Request {
-	watched := carry.KeyCall
-	if r.Header[watched] == nil {
-		watched = xid.Key
+	watchedKey := carry.KeyCall
+	if r.Header[watchedKey] == nil {
+		watchedKey = xid.Key
 	}
-	received := r.Header.Get(watched)
+	received := r.Header.Get(watchedKey)
 	return r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
 		WroteHeaderField: func(key string, values []string) {
-			if strings.EqualFold(key, watched) && slices.Contains(values, received) {
+			if strings.EqualFold(key, watchedKey) && slices.Contains(values, received) {
 				w.in.Relayed()
 			}
 		},
@@ -130,10 +130,10 @@ func (w *writer) watchForwarding(r *http.Request) *http.Request {
 func (w *writer) adoptReceipt() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.sent {
+	if w.headerSent {
 		w.adopt(w.base.Header()[trailerKey])
 	} else {
-		w.adopt(w.header[carry.KeyReceipt])
+		w.adopt(w.headerSnapshot[carry.KeyReceipt])
 	}
 }
 
@@ -143,7 +143,7 @@ func (w *writer) adopt(receipts []string) {
 	// be treated as unverified.
 	isOwn := func(value string) bool {
 		receipt, _, _ := strings.Cut(value, ",") // Notes may follow the receipt after a comma.
-		return strings.HasPrefix(receipt+" ", w.prefix)
+		return strings.HasPrefix(receipt+" ", w.receiptPrefix)
 	}
 	if slices.ContainsFunc(receipts, isOwn) {
 		w.in.Relayed(http.Header{carry.KeyReceipt: receipts})

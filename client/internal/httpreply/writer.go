@@ -18,12 +18,12 @@ import (
 
 // Limits on the buffered part of a reply's body, in bytes.
 const (
-	// holdDefault is the amount that net/http buffers anyway.
-	holdDefault = 4 << 10
-	// holdChecked applies in checked transactions, and after the handler has called tm.Go. It is larger so that the
+	// bufferLimit is the amount that net/http buffers anyway.
+	bufferLimit = 4 << 10
+	// checkedBufferLimit applies in checked transactions, and after the handler has called tm.Go. It is larger so that the
 	// final receipt usually goes into a header. Trailers are unreliable: proxies drop them, and decoders stop reading
 	// before them.
-	holdChecked = 1 << 20
+	checkedBufferLimit = 1 << 20
 )
 
 // writer is the http.ResponseWriter that Serve passes to the handler. It buffers the status, headers and body until the
@@ -32,28 +32,28 @@ const (
 type writer struct {
 	base http.ResponseWriter
 	// in is the incoming call, and scope tracks the work of its handler.
-	in     *carry.Incoming
-	scope  *inflight.Scope
-	prefix string // receiptPrefix is the transaction's numeric ID and a space. All receipts of this transaction start with it.
-	head   bool   // isHead is true if the request's method is HEAD.
+	in            *carry.Incoming
+	scope         *inflight.Scope
+	receiptPrefix string // receiptPrefix is the transaction's numeric ID and a space. All receipts of this transaction start with it.
+	isHead        bool   // isHead is true if the request's method is HEAD.
 	// unsafeHTTP10 is true if the request has an unsafe method, such as POST, and came over HTTP/1.0. That protocol can
 	// end a reply by closing the connection, so the partial reply of a crashed process looks complete.
-	unframed bool
+	unsafeHTTP10 bool
 
 	// mu guards the fields below. It is needed because a task started with tm.Go may write while the handler returns.
-	mu       sync.Mutex
-	status   int         // status is 0 until the handler sets a status, writes or flushes.
-	explicit bool        // explicitStatus is true if the handler set the status with WriteHeader.
-	header   http.Header // headerSnapshot is a copy of the headers, taken when the status was set.
-	length   int64       // contentLength is the Content-Length in that snapshot, or -1.
+	mu             sync.Mutex
+	status         int         // status is 0 until the handler sets a status, writes or flushes.
+	explicitStatus bool        // explicitStatus is true if the handler set the status with WriteHeader.
+	headerSnapshot http.Header // headerSnapshot is a copy of the headers, taken when the status was set.
+	contentLength  int64       // contentLength is the Content-Length in that snapshot, or -1.
 	// written counts the body bytes that the handler has written.
 	written int64
 	// buffered is the part of the body that has not been passed to base yet.
-	held []byte
+	buffered []byte
 
 	// headerSent is true once the status and headers have been passed to base. hijacked is true once the handler has
 	// taken over the connection. finished is true once the handler has ended; later writes go directly to base.
-	sent, hijacked, finished bool
+	headerSent, hijacked, finished bool
 }
 
 func (w *writer) Header() http.Header { return w.base.Header() }
@@ -69,30 +69,30 @@ func (w *writer) WriteHeader(status int) {
 		NoteLateStatus(w.scope, status)
 	}
 	switch {
-	case w.sent || w.finished:
+	case w.headerSent || w.finished:
 		w.base.WriteHeader(status)
 	case w.status != 0: // The status is already set, so ignore this call.
 	case status == http.StatusSwitchingProtocols:
-		w.begin(status, true)
+		w.recordStatus(status, true)
 		_ = w.release()
 	case status < http.StatusOK || status > 999: // Pass an informational or invalid status straight to base.
 		w.base.WriteHeader(status)
 	default:
-		w.begin(status, true)
+		w.recordStatus(status, true)
 	}
 }
 
-// begin records the status and takes a snapshot of the headers. Only the first call has an effect.
-func (w *writer) begin(status int, explicit bool) {
+// recordStatus records the status and takes a snapshot of the headers. Only the first call has an effect.
+func (w *writer) recordStatus(status int, explicit bool) {
 	if w.status != 0 {
 		return
 	}
 	w.status = status
-	w.explicit = explicit
-	w.header = w.base.Header().Clone()
-	w.length = -1
-	if n, err := strconv.ParseInt(w.header.Get("Content-Length"), 10, 64); err == nil {
-		w.length = n
+	w.explicitStatus = explicit
+	w.headerSnapshot = w.base.Header().Clone()
+	w.contentLength = -1
+	if n, err := strconv.ParseInt(w.headerSnapshot.Get("Content-Length"), 10, 64); err == nil {
+		w.contentLength = n
 	}
 }
 
@@ -107,7 +107,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	if w.finished || w.hijacked {
 		return w.base.Write(p)
 	}
-	w.begin(http.StatusOK, false)
+	w.recordStatus(http.StatusOK, false)
 	if len(p) > 0 && w.bodyless() {
 		return 0, http.ErrBodyNotAllowed
 	}
@@ -117,18 +117,18 @@ func (w *writer) Write(p []byte) (int, error) {
 	keepLastWrite := w.scope.HasTasks()
 	limit := 0
 	switch {
-	case w.length >= 0 && w.written > w.length:
+	case w.contentLength >= 0 && w.written > w.contentLength:
 		// The body exceeds Content-Length. Do not buffer it, so that base returns the error.
 		keepLastWrite = false
-	case w.sent:
+	case w.headerSent:
 		// The reply has already started, so the limit stays 0.
 	case keepLastWrite || w.scope.Checked():
-		limit = holdChecked
+		limit = checkedBufferLimit
 	default:
-		limit = holdDefault
+		limit = bufferLimit
 	}
 
-	if len(w.held)+len(p) > limit {
+	if len(w.buffered)+len(p) > limit {
 		if err := w.release(); err != nil {
 			return 0, err
 		}
@@ -136,7 +136,7 @@ func (w *writer) Write(p []byte) (int, error) {
 			return w.base.Write(p)
 		}
 	}
-	w.held = append(w.held, p...)
+	w.buffered = append(w.buffered, p...)
 	return len(p), nil
 }
 
@@ -157,8 +157,8 @@ func (w *writer) FlushError() error {
 		return http.NewResponseController(w.base).Flush()
 	}
 
-	w.begin(http.StatusOK, false)
-	bodyComplete := w.head || w.bodyless() || w.written == w.length
+	w.recordStatus(http.StatusOK, false)
+	bodyComplete := w.isHead || w.bodyless() || w.written == w.contentLength
 	if bodyComplete && w.scope.HasTasks() {
 		return nil // A flush would complete the reply, and the caller would continue while the tasks still run.
 	}
@@ -175,21 +175,21 @@ func (w *writer) FlushError() error {
 // handler returns. This applies with the safeguard FinishedCalls, unless the handler declares that the reply is a
 // stream. nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
-	if !w.unframed || w.sent {
+	if !w.unsafeHTTP10 || w.headerSent {
 		return false
 	}
-	isStream := strings.HasPrefix(w.header.Get("Content-Type"), "text/event-stream") ||
-		w.header.Get("X-Accel-Buffering") == "no"
+	isStream := strings.HasPrefix(w.headerSnapshot.Get("Content-Type"), "text/event-stream") ||
+		w.headerSnapshot.Get("X-Accel-Buffering") == "no"
 	return !isStream && w.scope.Has(preset.FinishedCalls)
 }
 
 // release passes everything that the handler has written so far to base. If this starts the reply, the headers carry a
 // provisional receipt. w.mu must be held.
 func (w *writer) release() error {
-	if w.sent || w.status == 0 {
-		return w.writeHeld()
+	if w.headerSent || w.status == 0 {
+		return w.writeBuffered()
 	}
-	w.adopt(w.header[carry.KeyReceipt])
+	w.adopt(w.headerSnapshot[carry.KeyReceipt])
 	return w.send(w.in.Provisional())
 }
 
@@ -198,37 +198,37 @@ func (w *writer) release() error {
 // Headers that the handler changed after setting the status must not be sent with the status. send removes them
 // temporarily and restores them afterwards, because they may be trailers.
 func (w *writer) send(receipt string) error {
-	w.sent = true
-	live := w.base.Header()
-	late := http.Header{}
-	for key, values := range live {
-		if !slices.Equal(values, w.header[key]) {
-			late[key] = values
+	w.headerSent = true
+	baseHeader := w.base.Header()
+	lateHeaders := http.Header{}
+	for key, values := range baseHeader {
+		if !slices.Equal(values, w.headerSnapshot[key]) {
+			lateHeaders[key] = values
 		}
 	}
 
-	clear(live)
-	maps.Copy(live, w.header)
-	setReceipt(live, carry.KeyReceipt, receipt)
-	defer maps.Copy(live, late)
-	if w.explicit {
+	clear(baseHeader)
+	maps.Copy(baseHeader, w.headerSnapshot)
+	setReceipt(baseHeader, carry.KeyReceipt, receipt)
+	defer maps.Copy(baseHeader, lateHeaders)
+	if w.explicitStatus {
 		w.base.WriteHeader(w.status)
 	}
-	return w.writeHeld()
+	return w.writeBuffered()
 }
 
 // writeBuffered passes the buffered part of the body to base. w.mu must be held.
-func (w *writer) writeHeld() (err error) {
-	if len(w.held) > 0 {
-		_, err = w.base.Write(w.held)
-		w.held = nil
+func (w *writer) writeBuffered() (err error) {
+	if len(w.buffered) > 0 {
+		_, err = w.base.Write(w.buffered)
+		w.buffered = nil
 	}
 	return err
 }
 
 // CloseNotify implements http.CloseNotifier. That interface is deprecated, but gin has a type assertion for it.
 func (w *writer) CloseNotify() <-chan bool {
-	if n, ok := find[interface{ CloseNotify() <-chan bool }](w.base); ok {
+	if n, ok := findWriter[interface{ CloseNotify() <-chan bool }](w.base); ok {
 		return n.CloseNotify()
 	}
 	return nil
@@ -254,17 +254,17 @@ func (w hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 // withOptionalMethods returns w with the methods Hijack and Push added, each only if base supports it. Handlers check
 // for these methods to distinguish HTTP/1 from HTTP/2.
 func (w *writer) withOptionalMethods() http.ResponseWriter {
-	_, hijacks := find[http.Hijacker](w.base)
-	pusher, pushes := w.base.(http.Pusher)
+	_, canHijack := findWriter[http.Hijacker](w.base)
+	pusher, canPush := w.base.(http.Pusher)
 	switch {
-	case hijacks && pushes:
+	case canHijack && canPush:
 		return struct {
 			hijacker
 			http.Pusher
 		}{hijacker{w}, pusher}
-	case hijacks:
+	case canHijack:
 		return hijacker{w}
-	case pushes:
+	case canPush:
 		return struct {
 			*writer
 			http.Pusher
@@ -274,10 +274,10 @@ func (w *writer) withOptionalMethods() http.ResponseWriter {
 }
 
 // findWriter returns the first writer of type T among w and the writers that it wraps.
-func find[T any](w http.ResponseWriter) (T, bool) {
+func findWriter[T any](w http.ResponseWriter) (T, bool) {
 	found, ok := w.(T)
 	if wrapper, wraps := w.(interface{ Unwrap() http.ResponseWriter }); wraps && !ok {
-		return find[T](wrapper.Unwrap())
+		return findWriter[T](wrapper.Unwrap())
 	}
 	return found, ok
 }

@@ -16,7 +16,7 @@ const (
 	rebalanceInterval = 250 * time.Millisecond
 	// handoverDelay is how long a member waits before it reads a newly assigned queue. By then the queue's previous
 	// reader has seen the same list of members and has stopped, unless its process is stalled.
-	handover = 3 * rebalanceInterval
+	handoverDelay = 3 * rebalanceInterval
 )
 
 // Share joins the consumer group s.Group and receives messages until ctx ends. The topic's queues are divided among the
@@ -25,7 +25,7 @@ const (
 // An offset is committed when a message is delivered, not when it has been processed. So a change of membership rarely
 // causes a message to be delivered twice.
 func (t *Topic) Share(ctx context.Context, s Subscription) {
-	id := "qiao@" + rand.Text()
+	memberID := "qiao@" + rand.Text()
 	t.eachBroker(ctx, func(ctx context.Context, b Broker) {
 		// The broker keeps a member in the group for as long as the connection that carries its heartbeats is open. So
 		// heartbeats use a separate client, which is closed to leave the group.
@@ -39,11 +39,11 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 			t.readShared(ctx, &reader{queue: queue{t.client, b, t.name, queueID}, Subscription: s, shared: true})
 		}
 		for {
-			members, err := queue{membership, b, t.name, 0}.join(ctx, s, id)
+			members, err := queue{membership, b, t.name, 0}.join(ctx, s, memberID)
 			if err != nil {
 				t.warn(ctx, fmt.Errorf("join the consumer group %s (it must exist): %w", s.Group, err))
 			} else {
-				running.set(ctx, assigned(b, members, id), readQueue)
+				running.reconcile(ctx, assignedQueues(b, members, memberID), readQueue)
 			}
 			if sleep.For(ctx, rebalanceInterval) != nil {
 				return
@@ -54,7 +54,7 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 
 // readShared waits for the handover, reads an assigned queue until ctx ends, and then commits the final offset.
 func (t *Topic) readShared(ctx context.Context, r *reader) {
-	if sleep.For(ctx, handover) != nil {
+	if sleep.For(ctx, handoverDelay) != nil {
 		return
 	}
 	t.read(ctx, r)
@@ -71,12 +71,12 @@ func (t *Topic) readShared(ctx context.Context, r *reader) {
 // assignedQueues returns the IDs of the queues on broker b that belong to the member memberID. Queues are assigned
 // round-robin to the sorted members. The first member depends on a hash of the broker, so that the load is spread even
 // if the group has more members than a broker has queues.
-func assigned(b Broker, members []string, id string) (queues []int) {
+func assignedQueues(b Broker, members []string, memberID string) (queues []int) {
 	slices.Sort(members)
 	members = slices.Compact(members) // A member that has reconnected may be listed twice.
 	first := int(crc32.ChecksumIEEE([]byte(b.id())) >> 16)
 	for n := range b.readQueues {
-		if len(members) > 0 && members[(first+n)%len(members)] == id {
+		if len(members) > 0 && members[(first+n)%len(members)] == memberID {
 			queues = append(queues, n)
 		}
 	}
@@ -85,7 +85,7 @@ func assigned(b Broker, members []string, id string) (queues []int) {
 
 // join sends a heartbeat, which adds memberID to the consumer group or keeps it there. It returns the IDs of all
 // members.
-func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, error) {
+func (q queue) join(ctx context.Context, s Subscription, memberID string) ([]string, error) {
 	type object = map[string]any
 	subscription := object{"topic": q.topic, "subString": s.Tags, "expressionType": "TAG", "subVersion": 0}
 	consumer := object{
@@ -95,7 +95,7 @@ func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, e
 		"consumeFromWhere":    "CONSUME_FROM_TIMESTAMP",
 		"subscriptionDataSet": []object{subscription},
 	}
-	heartbeat, err := json.Marshal(object{"clientID": id, "consumerDataSet": []object{consumer}})
+	heartbeat, err := json.Marshal(object{"clientID": memberID, "consumerDataSet": []object{consumer}})
 	if err != nil {
 		return nil, err
 	}
@@ -103,11 +103,11 @@ func (q queue) join(ctx context.Context, s Subscription, id string) ([]string, e
 		return nil, err
 	}
 
-	answer, err := q.call(ctx, codeMembers, fields{"consumerGroup": s.Group}, nil)
+	response, err := q.call(ctx, codeMembers, fields{"consumerGroup": s.Group}, nil)
 	if err != nil {
 		return nil, err
 	}
 	var list struct{ ConsumerIDList []string }
-	err = json.Unmarshal(answer.Body, &list)
+	err = json.Unmarshal(response.Body, &list)
 	return list.ConsumerIDList, err
 }

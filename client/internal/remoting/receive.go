@@ -49,7 +49,7 @@ func (t *Topic) eachBroker(ctx context.Context, work func(context.Context, Broke
 	defer running.stopAll(ctx)
 	for {
 		brokers, _ := t.Brokers(ctx) // The route lookup logs its own failures.
-		running.set(ctx, brokers, func(ctx context.Context, b Broker) {
+		running.reconcile(ctx, brokers, func(ctx context.Context, b Broker) {
 			t.log.Info("receiving from RocketMQ", "broker", b.Address, "topic", t.name)
 			work(ctx, b)
 		})
@@ -63,8 +63,8 @@ func (t *Topic) eachBroker(ctx context.Context, work func(context.Context, Broke
 // exit.
 type workers[K comparable] map[K]func()
 
-// set starts and stops goroutines so that one runs for each of keys.
-func (w workers[K]) set(ctx context.Context, keys []K, work func(context.Context, K)) {
+// reconcile starts and stops goroutines so that one runs for each of keys.
+func (w workers[K]) reconcile(ctx context.Context, keys []K, work func(context.Context, K)) {
 	for key, stop := range w {
 		if !slices.Contains(keys, key) {
 			stop()
@@ -89,7 +89,7 @@ func (w workers[K]) set(ctx context.Context, keys []K, work func(context.Context
 }
 
 // stopAll stops all goroutines, and waits for them to exit.
-func (w workers[K]) stopAll(ctx context.Context) { w.set(ctx, nil, nil) }
+func (w workers[K]) stopAll(ctx context.Context) { w.reconcile(ctx, nil, nil) }
 
 // reader pulls messages from one queue, and tracks its position in that queue.
 type reader struct {
@@ -119,7 +119,7 @@ func (r *reader) readUntilError(ctx context.Context) error {
 		return err
 	}
 	for ctx.Err() == nil {
-		if err := r.next(ctx); err != nil {
+		if err := r.pullAndDeliver(ctx); err != nil {
 			return err
 		}
 	}
@@ -129,11 +129,11 @@ func (r *reader) readUntilError(ctx context.Context) error {
 // seek sets the reader's initial offset. When it is called again after an error, it keeps the offset, unless the broker
 // has lost the end of the queue. In that case it moves back to the queue's new end.
 func (r *reader) seek(ctx context.Context) error {
-	answer, err := r.locate(ctx)
+	response, err := r.queryOffset(ctx)
 	if err != nil {
 		return err
 	}
-	offset, err := strconv.ParseInt(answer.ExtFields["offset"], 10, 64)
+	offset, err := strconv.ParseInt(response.ExtFields["offset"], 10, 64)
 	if err != nil {
 		return err
 	}
@@ -146,15 +146,15 @@ func (r *reader) seek(ctx context.Context) error {
 
 // queryOffset asks the broker for an offset. A new reader prefers the group's stored offset, and then the offset at the
 // time given by Rewind. In all other cases, it asks for the end of the queue.
-func (r *reader) locate(ctx context.Context) (*Command, error) {
+func (r *reader) queryOffset(ctx context.Context) (*Command, error) {
 	if !r.started && r.shared {
-		question := fields{"consumerGroup": r.Group, "setZeroIfNotFound": "false"}
-		answer, err := r.call(ctx, codeGroupOffset, question, nil, codeNoOffset)
+		header := fields{"consumerGroup": r.Group, "setZeroIfNotFound": "false"}
+		response, err := r.call(ctx, codeGroupOffset, header, nil, codeNoOffset)
 		if err != nil {
 			return nil, err
 		}
-		if answer.Code == codeSuccess {
-			return answer, nil
+		if response.Code == codeSuccess {
+			return response, nil
 		}
 	}
 	if !r.started && r.Rewind > 0 {
@@ -163,13 +163,13 @@ func (r *reader) locate(ctx context.Context) (*Command, error) {
 	return r.call(ctx, codeMaxOffset, fields{}, nil)
 }
 
-// next pulls one batch of messages, delivers it, and advances the offset.
-func (r *reader) next(ctx context.Context) error {
-	answer, err := r.await(ctx)
+// pullAndDeliver pulls one batch of messages, delivers it, and advances the offset.
+func (r *reader) pullAndDeliver(ctx context.Context) error {
+	response, err := r.longPoll(ctx)
 	if err != nil {
 		return err
 	}
-	if answer.Code == codeNoTopic {
+	if response.Code == codeNoTopic {
 		// Sending a first message creates the topic, if the broker allows that. The receiver has to do this, because
 		// Java clients cannot send requests to a topic that does not exist.
 		r.offset = 0
@@ -178,18 +178,18 @@ func (r *reader) next(ctx context.Context) error {
 		return err
 	}
 
-	next, err := strconv.ParseInt(answer.ExtFields["nextBeginOffset"], 10, 64)
+	nextOffset, err := strconv.ParseInt(response.ExtFields["nextBeginOffset"], 10, 64)
 	if err != nil {
 		return err
 	}
-	if next < r.offset {
+	if nextOffset < r.offset {
 		// The broker may be pointing to the beginning of the queue. Return an error instead of following it, so that
 		// seek finds the new end.
 		return fmt.Errorf("broker %s has lost the end of queue %d", r.broker.Address, r.id)
 	}
-	r.offset = next
-	if answer.Code == codeSuccess {
-		r.Deliver(ctx, r.broker.Address, answer.Body)
+	r.offset = nextOffset
+	if response.Code == codeSuccess {
+		r.Deliver(ctx, r.broker.Address, response.Body)
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ const (
 
 // longPoll makes a pull that the broker suspends until it has messages, and returns the response. While it waits, it
 // also makes an ordinary pull every pollInterval.
-func (r *reader) await(ctx context.Context) (*Command, error) {
+func (r *reader) longPoll(ctx context.Context) (*Command, error) {
 	offset := strconv.FormatInt(r.offset, 10)
 	pull := func(flags int) (*Command, error) {
 		if r.shared {
@@ -216,17 +216,17 @@ func (r *reader) await(ctx context.Context) (*Command, error) {
 		}, nil, codeNoTopic, codeNoMessage, codeNoMatch, codeOffsetMoved)
 	}
 
-	var answer *Command
+	var response *Command
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		answer, err = pull(pullSuspend)
+		response, err = pull(pullSuspend)
 		done <- err
 	}()
 	for {
 		select {
 		case err := <-done:
-			return answer, err
+			return response, err
 		case <-time.After(pollInterval):
 			polled, err := pull(0)
 			if err != nil {

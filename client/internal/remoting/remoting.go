@@ -129,16 +129,16 @@ func CheckAddresses(addresses ...string) error {
 }
 
 // Close closes the idle connections. A connection that is in use is closed when its request ends.
-func (b *Client) Close() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.closed = true
-	for _, conns := range b.idle {
-		for _, c := range conns {
-			_ = c.Close() // The connection is idle, so an error does not matter.
+func (c *Client) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	for _, conns := range c.idle {
+		for _, conn := range conns {
+			_ = conn.Close() // The connection is idle, so an error does not matter.
 		}
 	}
-	clear(b.idle)
+	clear(c.idle)
 }
 
 // hostPorts normalizes the addresses of name servers to host:port. It also accepts the forms that RocketMQ's clients
@@ -159,10 +159,10 @@ var bareKey = regexp.MustCompile(`([{,]\s*)(-?\d+):"`)
 
 // Routes returns an iterator that asks each name server in turn for the topic's route. For each name server it yields
 // either the master brokers, keyed by broker name, or an error.
-func (b *Client) Routes(ctx context.Context, topic string) iter.Seq2[map[string]Broker, error] {
+func (c *Client) Routes(ctx context.Context, topic string) iter.Seq2[map[string]Broker, error] {
 	return func(yield func(map[string]Broker, error) bool) {
-		for _, server := range b.NameServers {
-			masters, err := b.route(ctx, server, topic)
+		for _, server := range c.NameServers {
+			masters, err := c.route(ctx, server, topic)
 			if err != nil {
 				err = fmt.Errorf("name server %s: %w", server, err)
 			}
@@ -177,15 +177,15 @@ func (b *Client) Routes(ctx context.Context, topic string) iter.Seq2[map[string]
 const codeRoute = 105
 
 // route asks one name server for the topic's master brokers, and returns them by broker name.
-func (b *Client) route(ctx context.Context, server, topic string) (map[string]Broker, error) {
+func (c *Client) route(ctx context.Context, server, topic string) (map[string]Broker, error) {
 	ctx, cancel := context.WithTimeout(ctx, routeInterval) // A short timeout leaves time to try the next name server.
 	defer cancel()
-	answer, err := b.Call(ctx, server, codeRoute, map[string]string{"topic": topic, "acceptStandardJsonOnly": "true"})
+	response, err := c.Call(ctx, server, codeRoute, map[string]string{"topic": topic, "acceptStandardJsonOnly": "true"})
 	if err != nil {
 		return nil, err
 	}
-	if answer.Code != codeSuccess {
-		return nil, fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
+	if response.Code != codeSuccess {
+		return nil, fmt.Errorf("it answers %d: %s", response.Code, response.Remark)
 	}
 
 	var route struct {
@@ -198,11 +198,11 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 			ReadQueueNums, WriteQueueNums, Perm int
 		}
 	}
-	if err := json.Unmarshal(bareKey.ReplaceAll(answer.Body, []byte(`$1"$2":"`)), &route); err != nil {
+	if err := json.Unmarshal(bareKey.ReplaceAll(response.Body, []byte(`$1"$2":"`)), &route); err != nil {
 		return nil, err
 	}
 
-	_, proxied := answer.ExtFields["TRACE_ON"] // A proxy adds this field to every response, and a name server never does.
+	_, proxied := response.ExtFields["TRACE_ON"] // A proxy adds this field to every response, and a name server never does.
 	masters := map[string]Broker{}
 	for _, data := range route.BrokerDatas {
 		if master := data.BrokerAddrs["0"]; master != "" { // The master has the broker ID 0.
@@ -237,10 +237,10 @@ type Command struct {
 
 // Call sends a request to the server at address and returns the response. The caller must check the response's Code.
 // Each connection carries only one request at a time.
-func (b *Client) Call(ctx context.Context, address string, code int, fields map[string]string, body ...byte) (*Command, error) {
-	ctx, cancel := context.WithTimeout(ctx, b.timeout)
+func (c *Client) Call(ctx context.Context, address string, code int, fields map[string]string, body ...byte) (*Command, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
-	conn, err := b.connect(ctx, address)
+	conn, err := c.connect(ctx, address)
 	if err != nil {
 		return nil, err
 	}
@@ -248,17 +248,17 @@ func (b *Client) Call(ctx context.Context, address string, code int, fields map[
 	// When ctx ends, a deadline in the past interrupts the request.
 	deadline, _ := ctx.Deadline()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
-	answer, err := b.callOnConn(conn, deadline, code, fields, body)
+	response, err := c.callOnConn(conn, deadline, code, fields, body)
 	if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
-		b.dropIdle(address) // The server may have restarted. Each of its idle connections would then fail one more request.
+		c.dropIdle(address) // The server may have restarted. Each of its idle connections would then fail one more request.
 	}
 	interrupted := !stop()
 	if interrupted || err != nil {
 		// In both cases, the connection cannot be reused.
-		return answer, errors.Join(err, context.Cause(ctx), conn.Close())
+		return response, errors.Join(err, context.Cause(ctx), conn.Close())
 	}
-	b.keep(address, conn)
-	return answer, nil
+	c.putIdle(address, conn)
+	return response, nil
 }
 
 // callOnConn sends a signed request on conn, and reads the response before the deadline.
@@ -266,67 +266,67 @@ func (c *Client) callOnConn(conn net.Conn, deadline time.Time, code int, fields 
 	if err := conn.SetDeadline(deadline); err != nil {
 		return nil, err
 	}
-	request := &Command{Code: code, Language: "GO", Version: 317, Opaque: 1, ExtFields: c.signed(fields, body), Body: body}
+	request := &Command{Code: code, Language: "GO", Version: 317, Opaque: 1, ExtFields: c.sign(fields, body), Body: body}
 	return exchange(conn, request)
 }
 
 // connect takes an idle connection to address from the pool, or dials a new one.
-func (b *Client) connect(ctx context.Context, address string) (net.Conn, error) {
-	b.mu.Lock()
-	conns := b.idle[address]
+func (c *Client) connect(ctx context.Context, address string) (net.Conn, error) {
+	c.mu.Lock()
+	conns := c.idle[address]
 	for len(conns) > 0 {
 		last := conns[len(conns)-1]
 		conns = conns[:len(conns)-1]
-		b.idle[address] = conns
+		c.idle[address] = conns
 		if time.Since(last.since) < maxIdle {
-			b.mu.Unlock()
+			c.mu.Unlock()
 			return last.Conn, nil
 		}
 		_ = last.Close() // The connection is idle, so an error does not matter.
 	}
-	b.mu.Unlock()
-	return b.dial(ctx, "tcp", address)
+	c.mu.Unlock()
+	return c.dial(ctx, "tcp", address)
 }
 
 // dropIdle closes all idle connections to address.
-func (b *Client) dropIdle(address string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for _, c := range b.idle[address] {
-		_ = c.Close() // The connection is idle, so an error does not matter.
+func (c *Client) dropIdle(address string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.idle[address] {
+		_ = conn.Close() // The connection is idle, so an error does not matter.
 	}
-	delete(b.idle, address)
+	delete(c.idle, address)
 }
 
-// keep returns a connection to the pool, or closes it if the client is closed.
-func (b *Client) keep(address string, conn net.Conn) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed {
+// putIdle returns a connection to the pool, or closes it if the client is closed.
+func (c *Client) putIdle(address string, conn net.Conn) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.closed {
 		_ = conn.Close() // The connection is idle, so an error does not matter.
 		return
 	}
-	b.idle[address] = append(b.idle[address], idleConn{conn, time.Now()})
+	c.idle[address] = append(c.idle[address], idleConn{conn, time.Now()})
 }
 
 // sign returns the header fields with the credentials and signature that access control requires. The signature is an
 // HMAC-SHA1 over all field values, sorted by field name, followed by the body. Without credentials, sign returns fields
 // unchanged.
-func (b *Client) signed(fields map[string]string, body []byte) map[string]string {
-	if b.credentials.AccessKey == "" || b.credentials.SecretKey == "" {
+func (c *Client) sign(fields map[string]string, body []byte) map[string]string {
+	if c.credentials.AccessKey == "" || c.credentials.SecretKey == "" {
 		return fields
 	}
 	signed := maps.Clone(fields)
-	signed["AccessKey"] = b.credentials.AccessKey
-	if b.credentials.SecurityToken != "" {
-		signed["SecurityToken"] = b.credentials.SecurityToken
+	signed["AccessKey"] = c.credentials.AccessKey
+	if c.credentials.SecurityToken != "" {
+		signed["SecurityToken"] = c.credentials.SecurityToken
 	}
-	code := hmac.New(sha1.New, []byte(b.credentials.SecretKey))
+	mac := hmac.New(sha1.New, []byte(c.credentials.SecretKey))
 	for _, name := range slices.Sorted(maps.Keys(signed)) {
-		code.Write([]byte(signed[name]))
+		mac.Write([]byte(signed[name]))
 	}
-	code.Write(body)
-	signed["Signature"] = base64.StdEncoding.EncodeToString(code.Sum(nil))
+	mac.Write(body)
+	signed["Signature"] = base64.StdEncoding.EncodeToString(mac.Sum(nil))
 	return signed
 }
 
@@ -348,23 +348,23 @@ func exchange(conn net.Conn, request *Command) (*Command, error) {
 		if _, err := io.ReadFull(conn, lengths[:]); err != nil {
 			return nil, err
 		}
-		total := binary.BigEndian.Uint32(lengths[:4])
+		frameSize := binary.BigEndian.Uint32(lengths[:4])
 		// The highest byte gives the header's encoding. That is JSON, as in the request.
-		size := binary.BigEndian.Uint32(lengths[4:]) & 0xffffff
-		if total < 4 || total > maxFrame || size > total-4 {
-			return nil, fmt.Errorf("%s does not speak RocketMQ's protocol: a frame of %d bytes with a header of %d", conn.RemoteAddr(), total, size)
+		headerSize := binary.BigEndian.Uint32(lengths[4:]) & 0xffffff
+		if frameSize < 4 || frameSize > maxFrame || headerSize > frameSize-4 {
+			return nil, fmt.Errorf("%s does not speak RocketMQ's protocol: a frame of %d bytes with a header of %d", conn.RemoteAddr(), frameSize, headerSize)
 		}
-		rest := make([]byte, total-4)
+		rest := make([]byte, frameSize-4)
 		if _, err := io.ReadFull(conn, rest); err != nil {
 			return nil, err
 		}
-		answer := &Command{Body: rest[size:]}
-		if err := json.NewDecoder(bytes.NewReader(rest[:size])).Decode(answer); err != nil {
+		response := &Command{Body: rest[headerSize:]}
+		if err := json.NewDecoder(bytes.NewReader(rest[:headerSize])).Decode(response); err != nil {
 			return nil, fmt.Errorf("the answer of %s: %w", conn.RemoteAddr(), err)
 		}
-		isResponse := answer.Flag&1 == 1
-		if isResponse && answer.Opaque == request.Opaque { // Opaque is the request's ID.
-			return answer, nil
+		isResponse := response.Flag&1 == 1
+		if isResponse && response.Opaque == request.Opaque { // Opaque is the request's ID.
+			return response, nil
 		}
 	}
 }

@@ -55,16 +55,16 @@ const (
 	routeInterval = 5 * time.Second
 	retryInterval = 250 * time.Millisecond
 	// brokerPenalty is how long Send prefers other brokers after a broker has failed.
-	avoidFor = 30 * time.Second
+	brokerPenalty = 30 * time.Second
 )
 
 // Topic sends and receives the messages of one topic. It caches the topic's route, which is the list of master brokers
 // that host it.
 type Topic struct {
-	client *Client
-	name   string
-	log    *slog.Logger
-	routed chan struct{} // firstLookupDone is closed after the first route lookup.
+	client          *Client
+	name            string
+	log             *slog.Logger
+	firstLookupDone chan struct{} // firstLookupDone is closed after the first route lookup.
 
 	mu       sync.Mutex
 	brokers  []Broker
@@ -75,11 +75,11 @@ type Topic struct {
 
 // Topic returns a handle for the named topic, and refreshes its route in the background until ctx ends. While no name
 // server responds, the last known brokers stay in use.
-func (b *Client) Topic(ctx context.Context, name string, log *slog.Logger) *Topic {
-	t := &Topic{client: b, name: name, log: log, routed: make(chan struct{}), failedAt: map[string]time.Time{}}
+func (c *Client) Topic(ctx context.Context, name string, log *slog.Logger) *Topic {
+	t := &Topic{client: c, name: name, log: log, firstLookupDone: make(chan struct{}), failedAt: map[string]time.Time{}}
 	go func() {
 		err := t.updateRoute(ctx)
-		close(t.routed)
+		close(t.firstLookupDone)
 		for {
 			interval := routeInterval
 			if err != nil {
@@ -111,7 +111,7 @@ func (t *Topic) updateRoute(ctx context.Context) error {
 // topic automatically.
 func (t *Topic) lookUp(ctx context.Context) (brokers []Broker, err error) {
 	for _, name := range []string{t.name, templateTopic} {
-		for masters, failed := range t.client.Routes(ctx, name) {
+		for masters, routeErr := range t.client.Routes(ctx, name) {
 			for _, b := range masters {
 				if name == templateTopic {
 					b.readQueues = min(b.readQueues, defaultQueues)
@@ -122,7 +122,7 @@ func (t *Topic) lookUp(ctx context.Context) (brokers []Broker, err error) {
 			if len(brokers) > 0 {
 				return brokers, nil
 			}
-			err = cmp.Or(err, failed) // Keep the first error.
+			err = cmp.Or(err, routeErr) // Keep the first error.
 		}
 	}
 	return nil, fmt.Errorf("no route to the topic %s (check the name servers, and create it): %w",
@@ -132,7 +132,7 @@ func (t *Topic) lookUp(ctx context.Context) (brokers []Broker, err error) {
 // Brokers returns the topic's masters. It waits for the first lookup.
 func (t *Topic) Brokers(ctx context.Context) ([]Broker, error) {
 	select {
-	case <-t.routed:
+	case <-t.firstLookupDone:
 	case <-ctx.Done():
 		return nil, fmt.Errorf("the name servers %v have not answered: %w", t.client.NameServers, ctx.Err())
 	}
@@ -165,7 +165,7 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 	if len(brokers) == 0 {
 		return fmt.Errorf("the topic %s is read-only: change its permission", t.name)
 	}
-	b := t.choose(brokers)
+	b := t.chooseBroker(brokers)
 	q := queue{t.client, b, t.name, 0}
 	if m.AnyQueue {
 		q.id = rand.N(b.writeQueues)
@@ -180,21 +180,21 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 	return err
 }
 
-// choose returns a random broker that has not failed within avoidFor. If all have failed, it returns the broker whose
+// chooseBroker returns a random broker that has not failed within brokerPenalty. If all have failed, it returns the broker whose
 // failure is oldest.
-func (t *Topic) choose(brokers []Broker) Broker {
+func (t *Topic) chooseBroker(brokers []Broker) Broker {
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	// The cap makes all brokers without a recent failure equal, so that the shuffle decides between them.
-	healthyFor := func(b Broker) time.Duration { return min(time.Since(t.failedAt[b.id()]), avoidFor) }
+	healthyFor := func(b Broker) time.Duration { return min(time.Since(t.failedAt[b.id()]), brokerPenalty) }
 	return slices.MaxFunc(brokers, func(a, b Broker) int { return cmp.Compare(healthyFor(a), healthyFor(b)) })
 }
 
 // Reply responds to a request that was sent with the request-reply API of RocketMQ's own clients. The broker at address
 // pushes m to the requester over the requester's connection.
-func (b *Client) Reply(ctx context.Context, address, topic string, m Message) error {
-	return queue{b, Broker{Address: address}, topic, 0}.send(ctx, codeReply, m)
+func (c *Client) Reply(ctx context.Context, address, topic string, m Message) error {
+	return queue{c, Broker{Address: address}, topic, 0}.send(ctx, codeReply, m)
 }
 
 // warn logs a failure that will be retried. It logs at most once in ten seconds, and not after ctx has ended.
@@ -233,19 +233,19 @@ func (q queue) send(ctx context.Context, code int, m Message) error {
 
 // call sends a request about the queue to its broker. It returns an error unless the response code is codeSuccess or
 // one of accepted.
-func (q queue) call(ctx context.Context, code int, f fields, body []byte, accepted ...int) (*Command, error) {
-	f["topic"] = q.topic
-	f["queueId"] = strconv.Itoa(q.id)
+func (q queue) call(ctx context.Context, code int, header fields, body []byte, accepted ...int) (*Command, error) {
+	header["topic"] = q.topic
+	header["queueId"] = strconv.Itoa(q.id)
 	if q.broker.name != "" {
-		f["bname"] = q.broker.name
+		header["bname"] = q.broker.name
 	}
-	answer, err := q.client.Call(ctx, q.broker.Address, code, f, body...)
+	response, err := q.client.Call(ctx, q.broker.Address, code, header, body...)
 	if err != nil {
 		return nil, fmt.Errorf("broker %s: %w", q.broker.Address, err)
 	}
-	if answer.Code != codeSuccess && !slices.Contains(accepted, answer.Code) {
-		refusal := fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
+	if response.Code != codeSuccess && !slices.Contains(accepted, response.Code) {
+		refusal := fmt.Errorf("it answers %d: %s", response.Code, response.Remark)
 		return nil, fmt.Errorf("broker %s: %w", q.broker.Address, refusal)
 	}
-	return answer, nil
+	return response, nil
 }

@@ -164,7 +164,7 @@ func TestReceivingResumesAfterABrokerLostItsLastMessages(t *testing.T) {
 			require.NoError(t, topic.Send(t.Context(), Message{Body: []byte{1, 2, 3}}))
 			for range 100 { // Fill the pool with idle connections, as a burst of requests would.
 				conn, _ := topic.client.dial(t.Context(), "tcp", "a:1")
-				topic.client.keep("a:1", conn)
+				topic.client.putIdle("a:1", conn)
 			}
 			b.requireSoon(t, 1, 2, 3)
 
@@ -185,7 +185,7 @@ func TestSendingAvoidsAFailedBroker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		topic := &Topic{failedAt: map[string]time.Time{"a:1": time.Now()}}
 		for range 20 {
-			require.Equal(t, "b:1", topic.choose([]Broker{{Address: "a:1"}, {Address: "b:1"}}).Address)
+			require.Equal(t, "b:1", topic.chooseBroker([]Broker{{Address: "a:1"}, {Address: "b:1"}}).Address)
 		}
 	})
 }

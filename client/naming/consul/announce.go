@@ -21,9 +21,9 @@ const (
 	// catalogWait is how long to wait for the agent to sync a change to Consul's catalog. Clients query the catalog,
 	// not the agent's own list.
 	catalogWait = 10 * time.Second
-	// forgetAfter is how long Consul keeps a dead node before deleting it. Clients do not see the node during that
+	// deregisterAfter is how long Consul keeps a dead node before deleting it. Clients do not see the node during that
 	// time. One minute is Consul's minimum.
-	forgetAfter = "1m"
+	deregisterAfter = "1m"
 )
 
 // errLost means that the agent no longer has the node's entry.
@@ -46,10 +46,10 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 
 // registration holds the state of one Announce call, which maintains one service instance in Consul.
 type registration struct {
-	registry *Registry
-	node     service
-	entered  bool // maybeRegistered is true if a registration request may have taken effect, so the node must be deregistered.
-	warned   bool // warned is true once the warning about another process with the same address has been logged.
+	registry        *Registry
+	node            service
+	maybeRegistered bool // maybeRegistered is true if a registration request may have taken effect, so the node must be deregistered.
+	warned          bool // warned is true once the warning about another process with the same address has been logged.
 }
 
 // put sends a PUT request to the agent and discards the response.
@@ -72,7 +72,7 @@ func (l *registration) register(ctx context.Context) error {
 	check := map[string]string{
 		"TTL":                            l.registry.cfg.CheckTTL.String(),
 		"Status":                         "passing",
-		"DeregisterCriticalServiceAfter": forgetAfter,
+		"DeregisterCriticalServiceAfter": deregisterAfter,
 	}
 	_, err := l.registry.call(ctx, webapi.Question{
 		Method: http.MethodPut,
@@ -81,7 +81,7 @@ func (l *registration) register(ctx context.Context) error {
 		Body: map[string]any{
 			"ID":      l.node.ID,
 			"Name":    l.registry.cfg.Cluster,
-			"Tags":    []string{tag},
+			"Tags":    []string{serviceTag},
 			"Address": l.node.Address,
 			"Port":    l.node.Port,
 			"Meta":    l.node.Meta,
@@ -90,29 +90,29 @@ func (l *registration) register(ctx context.Context) error {
 	}, nil)
 	// A failed request may still have taken effect, unless its error proves otherwise.
 	if !webapi.Undone(err) {
-		l.entered = true
+		l.maybeRegistered = true
 	}
 	if err != nil {
 		return err
 	}
-	return l.await(ctx, true)
+	return l.awaitCatalog(ctx, true)
 }
 
 // awaitCatalog waits until this process's entry is in the catalog if wantListed is true, or until it is gone if
 // wantListed is false.
-func (l *registration) await(ctx context.Context, found bool) error {
+func (l *registration) awaitCatalog(ctx context.Context, wantListed bool) error {
 	ctx, cancel := context.WithTimeout(ctx, catalogWait)
 	defer cancel()
 	isOwnEntry := func(n service) bool {
 		return n.ID == l.node.ID && n.Meta[processKey] == l.node.Meta[processKey]
 	}
-	var previous state
+	var previous queryMeta
 	for {
 		nodes, current, err := l.registry.nodes(ctx, previous)
 		if err != nil {
 			return fmt.Errorf("the agent knows it, but Consul's catalog: %w", err)
 		}
-		if slices.ContainsFunc(nodes, isOwnEntry) == found {
+		if slices.ContainsFunc(nodes, isOwnEntry) == wantListed {
 			return nil
 		}
 		previous = current
@@ -122,12 +122,12 @@ func (l *registration) await(ctx context.Context, found bool) error {
 // owner returns the ID of the process that owns the agent's entry for this address. It returns errLost if there is no
 // entry.
 func (l *registration) owner(ctx context.Context) (process string, err error) {
-	var there service
-	_, err = l.registry.call(ctx, webapi.Question{Method: http.MethodGet, Path: "/v1/agent/service/" + l.node.ID}, &there)
+	var entry service
+	_, err = l.registry.call(ctx, webapi.Question{Method: http.MethodGet, Path: "/v1/agent/service/" + l.node.ID}, &entry)
 	if webapi.Refused(err, http.StatusNotFound) {
 		return "", errLost
 	}
-	return there.Meta[processKey], err
+	return entry.Meta[processKey], err
 }
 
 // renew marks the node's TTL check as passing. It warns once if another process has taken over the entry, because one
@@ -147,7 +147,7 @@ func (l *registration) renew(ctx context.Context) error {
 // deregister removes the node's entry, and waits until clients no longer find it. It leaves the entry alone if another
 // process has taken it over.
 func (l *registration) deregister(ctx context.Context) error {
-	if !l.entered {
+	if !l.maybeRegistered {
 		return nil
 	}
 	if err := l.removeOwnEntry(ctx); err != nil {
@@ -171,5 +171,5 @@ func (l *registration) removeOwnEntry(ctx context.Context) error {
 	if err := l.put(ctx, "/v1/agent/service/deregister/"+l.node.ID, nil); err != nil {
 		return err
 	}
-	return l.await(ctx, false)
+	return l.awaitCatalog(ctx, false)
 }

@@ -53,28 +53,28 @@ type kvPair struct {
 }
 
 // get returns the entry of a key, if there is one.
-func (s store) get(ctx context.Context, key string, since state) ([]kvPair, state, error) {
+func (s store) get(ctx context.Context, key string, since queryMeta) ([]kvPair, queryMeta, error) {
 	return s.read(ctx, key, url.Values{}, since)
 }
 
 // withPrefix returns all entries whose keys start with prefix.
-func (s store) withPrefix(ctx context.Context, prefix string, since state) ([]kvPair, state, error) {
+func (s store) withPrefix(ctx context.Context, prefix string, since queryMeta) ([]kvPair, queryMeta, error) {
 	return s.read(ctx, prefix, url.Values{"recurse": {"true"}}, since)
 }
 
 // read queries the key/value store. A missing key is not an error. Unless since is zero, the query blocks until the
 // data changes (see queryMeta).
-func (s store) read(ctx context.Context, key string, query url.Values, since state) (found []kvPair, now state, err error) {
-	now, err = s.registry.read(ctx, "/v1/kv/"+key, query, since, &found)
+func (s store) read(ctx context.Context, key string, query url.Values, since queryMeta) (found []kvPair, meta queryMeta, err error) {
+	meta, err = s.registry.read(ctx, "/v1/kv/"+key, query, since, &found)
 	if webapi.Refused(err, http.StatusNotFound) {
 		err = nil
 	}
-	return found, now, err
+	return found, meta, err
 }
 
 // Text implements centre.Keeper.
 func (s store) Text(ctx context.Context, key string) (string, error) {
-	found, _, err := s.get(ctx, key, state{})
+	found, _, err := s.get(ctx, key, queryMeta{})
 	if err != nil {
 		return "", s.registry.wrap("read the settings in "+key, err)
 	}
@@ -88,7 +88,7 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 func (s store) Settings(ctx context.Context) (map[string]string, error) {
 	values := make(map[string]string)
 	for _, prefix := range centre.Prefixes {
-		found, _, err := s.withPrefix(ctx, prefix, state{})
+		found, _, err := s.withPrefix(ctx, prefix, queryMeta{})
 		if webapi.Refused(err, http.StatusForbidden) {
 			err = fmt.Errorf("%w: %w", centre.ErrForbidden, err)
 		}
@@ -106,11 +106,11 @@ func (s store) Settings(ctx context.Context) (map[string]string, error) {
 func (s store) Follow(ctx context.Context, key string, changed func()) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watch := func(key string, ask func(context.Context, string, state) ([]kvPair, state, error)) {
+	watch := func(key string, query func(context.Context, string, queryMeta) ([]kvPair, queryMeta, error)) {
 		watching.Go(func() {
-			follow(ctx, changed, func(ctx context.Context, since state) (state, error) {
-				_, now, err := ask(ctx, key, since)
-				return now, err
+			follow(ctx, changed, func(ctx context.Context, since queryMeta) (queryMeta, error) {
+				_, meta, err := query(ctx, key, since)
+				return meta, err
 			})
 		})
 	}

@@ -203,11 +203,11 @@ func TestTheEntryOfANode(t *testing.T) {
 	node.AwaitListed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	node.RegisteredOnce(len(s.asked["register"]))
+	node.RegisteredOnce(len(s.requests["register"]))
 	process := s.services["default-2001:db8::7:8091"].Meta[processKey]
 	require.NotEmpty(t, process)
 	assert.JSONEq(t, `{"ID": "default-2001:db8::7:8091", "Name": "default", "Tags": ["services"], "Address": "2001:db8::7", "Port": 8091,
-		"Meta": {"qiao-process": "`+process+`"}, "Check": {"TTL": "10s", "Status": "passing", "DeregisterCriticalServiceAfter": "1m"}}`, s.asked["register"][0])
+		"Meta": {"qiao-process": "`+process+`"}, "Check": {"TTL": "10s", "Status": "passing", "DeregisterCriticalServiceAfter": "1m"}}`, s.requests["register"][0])
 }
 
 func TestConfigIsChecked(t *testing.T) {

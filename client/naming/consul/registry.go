@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// tag is the service tag that Java nodes register with, and that Java clients filter by.
-	tag = "services"
-	// pollFor is how long Consul may hold a blocking query when nothing changes. Consul adds a jitter of up to one
+	// serviceTag is the service tag that Java nodes register with, and that Java clients filter by.
+	serviceTag = "services"
+	// blockingQueryWait is how long Consul may hold a blocking query when nothing changes. Consul adds a jitter of up to one
 	// sixteenth.
-	pollFor = 10 * time.Second
+	blockingQueryWait = 10 * time.Second
 )
 
 // Registry finds and registers the nodes of one coordinator cluster in Consul. It is safe for concurrent use.
@@ -59,52 +59,52 @@ func (r *Registry) Close() error {
 }
 
 // wrap adds the agent's address and the failed action to err.
-func (r *Registry) wrap(what string, err error) error {
-	return fmt.Errorf("registry in Consul at %s: %s: %w", r.agent.Address, what, err)
+func (r *Registry) wrap(action string, err error) error {
+	return fmt.Errorf("registry in Consul at %s: %s: %w", r.agent.Address, action, err)
 }
 
 // call sends a request to the agent, with the token.
-func (r *Registry) call(ctx context.Context, q webapi.Question, answer any) (http.Header, error) {
+func (r *Registry) call(ctx context.Context, q webapi.Question, result any) (http.Header, error) {
 	if r.cfg.Token != "" {
 		q.Header = http.Header{"X-Consul-Token": {r.cfg.Token}}
 	}
-	return r.agent.Ask(ctx, q, answer)
+	return r.agent.Ask(ctx, q, result)
 }
 
 // queryMeta holds the metadata of a response from Consul. Passing it to the next read makes that read a blocking query,
 // which returns after a change or after blockingQueryWait. With the zero value, the read returns at once.
-type state struct {
+type queryMeta struct {
 	// index is the response's X-Consul-Index, which changes when the data may have changed.
 	index uint64
-	// hidden is true if Consul's ACLs may have filtered the result.
-	hidden bool
+	// maybeFiltered is true if Consul's ACLs may have filtered the result.
+	maybeFiltered bool
 }
 
 // read sends a GET request and decodes the response into result. Unless since is zero, Consul holds the request until
 // the data changes or blockingQueryWait passes. read returns the metadata for the next query.
-func (r *Registry) read(ctx context.Context, path string, query url.Values, since state, answer any) (state, error) {
+func (r *Registry) read(ctx context.Context, path string, query url.Values, since queryMeta, result any) (queryMeta, error) {
 	q := webapi.Question{Method: http.MethodGet, Path: path, Query: query}
 	if since.index > 0 {
-		q.Wait = pollFor + pollFor/16
+		q.Wait = blockingQueryWait + blockingQueryWait/16
 		q.Query.Set("index", strconv.FormatUint(since.index, 10))
-		q.Query.Set("wait", pollFor.String())
+		q.Query.Set("wait", blockingQueryWait.String())
 	}
-	header, err := r.call(ctx, q, answer)
+	header, err := r.call(ctx, q, result)
 	index, _ := strconv.ParseUint(header.Get("X-Consul-Index"), 10, 64)
 	filtered := header.Get("X-Consul-Results-Filtered-By-ACLs") == "true"
 	// Consul does not inform anonymous callers that a result was filtered, so check its default policy instead.
 	anonymousDenied := r.cfg.Token == "" && header.Get("X-Consul-Default-ACL-Policy") == "deny"
 	// The index must be at least 1, so that the next query blocks.
-	return state{index: max(index, 1), hidden: filtered || anonymousDenied}, err
+	return queryMeta{index: max(index, 1), maybeFiltered: filtered || anonymousDenied}, err
 }
 
 // follow repeats a blocking query until ctx ends. It calls changed at the start, after each change of the result, and
 // after each outage.
-func follow(ctx context.Context, changed func(), ask func(ctx context.Context, since state) (state, error)) {
+func follow(ctx context.Context, changed func(), query func(ctx context.Context, since queryMeta) (queryMeta, error)) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		var previous state
+		var previous queryMeta
 		for {
-			current, err := ask(ctx, previous)
+			current, err := query(ctx, previous)
 			if err != nil {
 				break // The caller sees the error when it reads the data itself.
 			}
@@ -127,23 +127,23 @@ type service struct {
 }
 
 // nodes returns the cluster's healthy nodes.
-func (r *Registry) nodes(ctx context.Context, since state) (nodes []service, now state, err error) {
+func (r *Registry) nodes(ctx context.Context, since queryMeta) (nodes []service, meta queryMeta, err error) {
 	var found []struct {
 		Node    struct{ Address string }
 		Service service
 	}
-	now, err = r.read(ctx, "/v1/health/service/"+r.cfg.Cluster, url.Values{"passing": {"1"}, "tag": {tag}}, since, &found)
+	meta, err = r.read(ctx, "/v1/health/service/"+r.cfg.Cluster, url.Values{"passing": {"1"}, "tag": {serviceTag}}, since, &found)
 	for _, f := range found {
 		// In Consul, a service without an address has the address of its machine.
 		f.Service.Address = cmp.Or(f.Service.Address, f.Node.Address)
 		nodes = append(nodes, f.Service)
 	}
-	return nodes, now, err
+	return nodes, meta, err
 }
 
 // Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
-	nodes, now, err := r.nodes(ctx, state{})
+	nodes, meta, err := r.nodes(ctx, queryMeta{})
 	if err != nil {
 		return nil, r.wrap("read the coordinators of cluster "+r.cfg.Cluster, err)
 	}
@@ -155,7 +155,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	if len(addresses) > 0 {
 		return addresses, nil
 	}
-	if now.hidden {
+	if meta.maybeFiltered {
 		return nil, r.wrap("resolve", errors.New("Consul shows nothing of the service "+r.cfg.Cluster+" without a token that has service:read for it, and node:read"))
 	}
 	return nil, r.wrap("resolve", fmt.Errorf(
@@ -164,8 +164,8 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 
 // Watch implements naming.Watcher.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
-	follow(ctx, changed, func(ctx context.Context, since state) (state, error) {
-		_, now, err := r.nodes(ctx, since)
-		return now, err
+	follow(ctx, changed, func(ctx context.Context, since queryMeta) (queryMeta, error) {
+		_, meta, err := r.nodes(ctx, since)
+		return meta, err
 	})
 }

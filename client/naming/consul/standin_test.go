@@ -32,19 +32,19 @@ type standIn struct {
 	changed  chan struct{}       // closed and replaced with each change
 	services map[string]*listed  // by id
 	kv       map[string]string   // survives a Kill
-	asked    map[string][]string // request bodies, by method and path
+	requests map[string][]string // request bodies, by method and path
 }
 
 type listed struct {
 	service
-	name string
-	ttl  time.Duration
-	well time.Time // when the service last passed its TTL check
-	died bool
+	name       string
+	ttl        time.Duration
+	lastPassed time.Time // when the service last passed its TTL check
+	expired    bool
 }
 
 func startStandIn(t *testing.T) *standIn {
-	s := &standIn{t: t, address: testenv.FreeAddress(t), kv: map[string]string{}, asked: map[string][]string{}}
+	s := &standIn{t: t, address: testenv.FreeAddress(t), kv: map[string]string{}, requests: map[string][]string{}}
 	s.Restart()
 	t.Cleanup(s.Kill)
 	return s
@@ -80,7 +80,7 @@ func (s *standIn) Restart() {
 }
 
 // notifyChange increments the index, and wakes the blocking queries.
-func (s *standIn) change() {
+func (s *standIn) notifyChange() {
 	s.index++
 	close(s.changed)
 	s.changed = make(chan struct{})
@@ -90,7 +90,7 @@ func (s *standIn) register(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	text, _ := io.ReadAll(r.Body)
-	s.asked["register"] = append(s.asked["register"], string(text))
+	s.requests["register"] = append(s.requests["register"], string(text))
 	var body struct {
 		service
 		Name  string
@@ -102,8 +102,8 @@ func (s *standIn) register(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Request decode failed", http.StatusBadRequest)
 		return
 	}
-	s.services[body.ID] = &listed{service: body.service, name: body.Name, ttl: ttl, well: time.Now()}
-	s.change()
+	s.services[body.ID] = &listed{service: body.service, name: body.Name, ttl: ttl, lastPassed: time.Now()}
+	s.notifyChange()
 }
 
 func (s *standIn) find(w http.ResponseWriter, r *http.Request) {
@@ -124,7 +124,7 @@ func (s *standIn) deregister(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	delete(s.services, r.PathValue("id"))
-	s.change()
+	s.notifyChange()
 }
 
 func (s *standIn) pass(w http.ResponseWriter, r *http.Request) {
@@ -135,10 +135,10 @@ func (s *standIn) pass(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Unknown check ID", http.StatusNotFound)
 		return
 	}
-	l.well = time.Now()
-	if l.died {
-		l.died = false
-		s.change()
+	l.lastPassed = time.Now()
+	if l.expired {
+		l.expired = false
+		s.notifyChange()
 	}
 }
 
@@ -149,9 +149,9 @@ func (s *standIn) await(w http.ResponseWriter, r *http.Request) {
 	for late := time.After(wait); ; {
 		s.mu.Lock()
 		for _, l := range s.services {
-			if !l.died && time.Since(l.well) > l.ttl {
-				l.died = true
-				s.change()
+			if !l.expired && time.Since(l.lastPassed) > l.ttl {
+				l.expired = true
+				s.notifyChange()
 			}
 		}
 		changed := s.changed
@@ -181,7 +181,7 @@ func (s *standIn) health(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	found := []any{}
 	for _, l := range s.services {
-		if l.name == r.PathValue("name") && !l.died {
+		if l.name == r.PathValue("name") && !l.expired {
 			found = append(found, map[string]any{"Node": map[string]string{"Address": "127.0.0.1"}, "Service": l.service})
 		}
 	}
@@ -213,5 +213,5 @@ func (s *standIn) set(key, value string) {
 	if value == "" {
 		delete(s.kv, key)
 	}
-	s.change()
+	s.notifyChange()
 }

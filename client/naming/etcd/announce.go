@@ -38,7 +38,7 @@ type registration struct {
 
 // keepAlive registers the node, calls listed, and keeps the lease alive until that fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
-	client, err := l.registry.connected(ctx)
+	client, err := l.registry.getClient(ctx)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	alive, err := client.KeepAlive(ctx, l.lease)
+	renewals, err := client.KeepAlive(ctx, l.lease)
 	if err != nil {
 		l.registry.disconnect(client) // This client can no longer keep any lease alive, so replace it.
 		return l.registry.wrap("keep "+l.key, err)
@@ -56,15 +56,15 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	listed()
 
 	ttl := l.registry.cfg.LeaseTTL
-	check := time.NewTicker(ttl)
-	defer check.Stop()
+	keyCheck := time.NewTicker(ttl)
+	defer keyCheck.Stop()
 	for {
 		select {
-		case _, ok := <-alive:
+		case _, ok := <-renewals:
 			if !ok {
 				return l.registry.wrap("keep "+l.key, errLost)
 			}
-		case <-check.C:
+		case <-keyCheck.C:
 			if err := l.restore(ctx, client); err != nil {
 				return l.registry.wrap("keep "+l.key, err)
 			}
@@ -94,20 +94,20 @@ func (l *registration) restore(ctx context.Context, client *clientv3.Client) err
 	defer cancel()
 	missing := clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)
 	putKey := clientv3.OpPut(l.key, l.value, clientv3.WithLease(l.lease))
-	answer, err := client.Txn(ctx).If(missing).Then(putKey).Else(clientv3.OpGet(l.key)).Commit()
+	response, err := client.Txn(ctx).If(missing).Then(putKey).Else(clientv3.OpGet(l.key)).Commit()
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return errLost
 	}
-	if err == nil && !answer.Succeeded { // The key exists, but it may belong to another process.
-		l.warnDuplicate(answer)
+	if err == nil && !response.Succeeded { // The key exists, but it may belong to another process.
+		l.warnDuplicate(response)
 	}
 	return nil
 }
 
 // warnDuplicate warns once if the node's key has another process's lease. With two processes at one address, one would
 // receive requests that are meant for the other.
-func (l *registration) warnDuplicate(answer *clientv3.TxnResponse) {
-	for _, kv := range answer.Responses[0].GetResponseRange().GetKvs() {
+func (l *registration) warnDuplicate(response *clientv3.TxnResponse) {
+	for _, kv := range response.Responses[0].GetResponseRange().GetKvs() {
 		if kv.GetLease() != int64(l.lease) && !l.warned {
 			l.warned = true
 			l.registry.cfg.Logger.Warn("another process is listed in etcd under this node's address; give each process its own advertised address", "key", l.key)
@@ -120,7 +120,7 @@ func (l *registration) deregister(ctx context.Context) error {
 	if l.lease == 0 {
 		return nil // The node was never registered.
 	}
-	client, err := l.registry.connected(context.WithoutCancel(ctx))
+	client, err := l.registry.getClient(context.WithoutCancel(ctx))
 	if err != nil {
 		return err
 	}

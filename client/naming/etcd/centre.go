@@ -57,7 +57,7 @@ func (s store) Place(key string) string {
 
 // Text implements centre.Keeper.
 func (s store) Text(ctx context.Context, key string) (string, error) {
-	client, err := s.registry.connected(ctx)
+	client, err := s.registry.getClient(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -76,18 +76,18 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 
 // Settings implements centre.Keeper.
 func (s store) Settings(ctx context.Context) (map[string]string, error) {
-	client, err := s.registry.connected(ctx)
+	client, err := s.registry.getClient(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 
-	var questions []clientv3.Op
+	var reads []clientv3.Op
 	for _, prefix := range centre.Prefixes {
-		questions = append(questions, clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithLimit(maxSettings)))
+		reads = append(reads, clientv3.OpGet(prefix, clientv3.WithPrefix(), clientv3.WithLimit(maxSettings)))
 	}
-	found, err := client.Txn(ctx).Then(questions...).Commit()
+	found, err := client.Txn(ctx).Then(reads...).Commit()
 	if errors.Is(err, rpctypes.ErrPermissionDenied) {
 		err = fmt.Errorf("%w: %w", centre.ErrForbidden, err)
 	}

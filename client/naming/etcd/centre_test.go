@@ -26,10 +26,10 @@ func TestCentreConformance(t *testing.T) {
 			return r.Centre("")
 		},
 		Put: func(t *testing.T, s centretest.Server, document string) {
-			put(t, raw(t, s.(server).EtcdServer), "seata.properties", document)
+			put(t, rawClient(t, s.(server).EtcdServer), "seata.properties", document)
 		},
 		Set: func(t *testing.T, s centretest.Server, key, value string) {
-			c := raw(t, s.(server).EtcdServer)
+			c := rawClient(t, s.(server).EtcdServer)
 			if value != "" {
 				put(t, c, key, value)
 				return
@@ -45,7 +45,7 @@ func TestCentreConformance(t *testing.T) {
 func TestCentreWithAuthentication(t *testing.T) {
 	t.Parallel()
 	s := testenv.Etcd(t)
-	c := raw(t, s)
+	c := rawClient(t, s)
 	put(t, c, "seata.yml", "seata: {client: {tm: {commitRetryCount: 7}}}")
 	for _, step := range []func() error{
 		func() error { _, err := c.UserAdd(t.Context(), "root", "rootpassword"); return err },

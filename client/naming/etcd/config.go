@@ -16,8 +16,8 @@ import (
 const DefaultLeaseTTL = 10 * time.Second
 
 const (
-	shortestTTL = 2 * time.Second // etcd's minimum with its default timing settings
-	longestTTL  = time.Hour
+	minLeaseTTL = 2 * time.Second // etcd's minimum with its default timing settings
+	maxLeaseTTL = time.Hour
 )
 
 // Config locates etcd and selects the coordinator nodes. Only Endpoints is required.
@@ -82,8 +82,8 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.LeaseTTL == 0 {
 		cfg.LeaseTTL = DefaultLeaseTTL
 	}
-	if cfg.LeaseTTL < shortestTTL || cfg.LeaseTTL > longestTTL || cfg.LeaseTTL%time.Second != 0 {
-		return cfg, fmt.Errorf("etcd: lease of %v: want whole seconds from %v to %v", cfg.LeaseTTL, shortestTTL, longestTTL)
+	if cfg.LeaseTTL < minLeaseTTL || cfg.LeaseTTL > maxLeaseTTL || cfg.LeaseTTL%time.Second != 0 {
+		return cfg, fmt.Errorf("etcd: lease of %v: want whole seconds from %v to %v", cfg.LeaseTTL, minLeaseTTL, maxLeaseTTL)
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()

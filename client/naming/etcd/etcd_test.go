@@ -36,7 +36,7 @@ var system = namingtest.System{
 		return etcd.New(etcd.Config{Endpoints: []string{"http://" + address}, Cluster: cluster, LeaseTTL: 4 * time.Second, Logger: log})
 	},
 	Remove: func(t *testing.T, s namingtest.Server, cluster, node string) {
-		_, err := raw(t, s.(server).EtcdServer).Delete(t.Context(), "registry-seata-"+cluster+"-"+node)
+		_, err := rawClient(t, s.(server).EtcdServer).Delete(t.Context(), "registry-seata-"+cluster+"-"+node)
 		require.NoError(t, err)
 	},
 }
@@ -62,7 +62,7 @@ func registry(t *testing.T, s *testenv.EtcdServer, adapt ...func(*etcd.Config)) 
 }
 
 // rawClient returns a plain etcd client, which bypasses this package.
-func raw(t *testing.T, s *testenv.EtcdServer) *clientv3.Client {
+func rawClient(t *testing.T, s *testenv.EtcdServer) *clientv3.Client {
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{s.Endpoint()}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = client.Close() })
@@ -89,7 +89,7 @@ func TestTheEntryOfANode(t *testing.T) {
 	s := testenv.Etcd(t)
 	lasting := registry(t, s, func(cfg *etcd.Config) { cfg.LeaseTTL = time.Minute })
 	namingtest.Announce(t, lasting, "[2001:db8::7]:8091").AwaitListed()
-	answer, err := raw(t, s).Get(t.Context(), "", clientv3.WithPrefix())
+	answer, err := rawClient(t, s).Get(t.Context(), "", clientv3.WithPrefix())
 	require.NoError(t, err)
 	require.Len(t, answer.Kvs, 1)
 	assert.Equal(t, "registry-seata-default-2001:db8::7:8091 = 2001:db8::7:8091", fmt.Sprintf("%s = %s", answer.Kvs[0].Key, answer.Kvs[0].Value))
@@ -101,10 +101,10 @@ func TestALeaseThatIsRevoked(t *testing.T) {
 	s := testenv.Etcd(t)
 	clients := registry(t, s)
 	namingtest.Announce(t, registry(t, s), "10.0.0.1:8091").AwaitListed()
-	leases, err := raw(t, s).Leases(t.Context())
+	leases, err := rawClient(t, s).Leases(t.Context())
 	require.NoError(t, err)
 	for _, lease := range leases.Leases {
-		_, err := raw(t, s).Revoke(t.Context(), lease.ID)
+		_, err := rawClient(t, s).Revoke(t.Context(), lease.ID)
 		if !errors.Is(err, rpctypes.ErrLeaseNotFound) { // The lease may have expired while the test process was stalled.
 			require.NoError(t, err)
 		}
@@ -117,7 +117,7 @@ func TestEntriesThatMakeNoSense(t *testing.T) {
 	s := testenv.Etcd(t)
 	var log strings.Builder
 	clients := registry(t, s, func(cfg *etcd.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
-	c := raw(t, s)
+	c := rawClient(t, s)
 	put(t, c, "registry-seata-default-nonsense", "nonsense")
 	put(t, c, "registry-seata-default-", "")
 	put(t, c, "registry-seata-default-\xff\x00", strings.Repeat("\xff", 10_000))

@@ -25,11 +25,11 @@ const keyPrefix = "registry-seata-"
 const (
 	// pingInterval is how long a connection may be idle before gRPC sends a keep-alive ping. etcd allows at most one
 	// ping in five seconds.
-	pingAfter = 10 * time.Second
+	pingInterval = 10 * time.Second
 
 	// These are the initial and the maximum backoff with which gRPC reconnects.
-	firstDelay = 100 * time.Millisecond
-	lastDelay  = 5 * time.Second
+	minBackoff = 100 * time.Millisecond
+	maxBackoff = 5 * time.Second
 	// maxNodes limits the number of entries that Resolve reads.
 	maxNodes = 10_000
 )
@@ -49,12 +49,12 @@ type Registry struct {
 	mu     sync.Mutex
 	client *clientv3.Client
 	// lastInvalid holds the invalid entries of the previous read, by key. They are not logged again.
-	invalid map[string]string
+	lastInvalid map[string]string
 	// revision is the revision that etcd reported last.
 	revision int64
 	// dataLost is closed and replaced when the revision goes backwards, which means that etcd has lost its data.
 	// Watches then restart.
-	reset chan struct{}
+	dataLost chan struct{}
 }
 
 var (
@@ -69,7 +69,7 @@ func New(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Registry{cfg: cfg, prefix: keyPrefix + cfg.Cluster + "-", reset: make(chan struct{})}, nil
+	return &Registry{cfg: cfg, prefix: keyPrefix + cfg.Cluster + "-", dataLost: make(chan struct{})}, nil
 }
 
 // OfCluster implements naming.Clustered.
@@ -99,9 +99,9 @@ func (r *Registry) Close() error {
 	return nil
 }
 
-// connected returns the etcd client, and creates it if necessary. If a password is configured, creating the client
+// getClient returns the etcd client, and creates it if necessary. If a password is configured, creating the client
 // includes a login, which fails unless etcd is reachable.
-func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
+func (r *Registry) getClient(ctx context.Context) (*clientv3.Client, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.client != nil {
@@ -109,7 +109,7 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 	}
 
 	// The etcd client uses this context for its whole life. So the caller's ctx is linked to it only during the login.
-	login, cancel := context.WithCancel(context.Background())
+	clientCtx, cancel := context.WithCancel(context.Background())
 	r.cancelLogin.Store(&cancel)
 	if r.closed.Load() {
 		// This check follows the Store, so that a concurrent Close either cancels the login or is noticed here.
@@ -118,19 +118,19 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 	detach := context.AfterFunc(ctx, cancel)
 
 	client, err := clientv3.New(clientv3.Config{
-		Context:              login,
+		Context:              clientCtx,
 		Endpoints:            r.cfg.Endpoints,
 		TLS:                  r.cfg.TLS,
 		Username:             r.cfg.Username,
 		Password:             r.cfg.Password,
 		DialTimeout:          naming.RequestWait,
-		DialKeepAliveTime:    pingAfter,
+		DialKeepAliveTime:    pingInterval,
 		DialKeepAliveTimeout: naming.RequestWait,
 		MaxUnaryRetries:      3,
 		DialOptions: []grpc.DialOption{
 			grpc.WithChainUnaryInterceptor(failFast),
 			grpc.WithConnectParams(grpc.ConnectParams{
-				Backoff:           backoff.Config{BaseDelay: firstDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: lastDelay},
+				Backoff:           backoff.Config{BaseDelay: minBackoff, Multiplier: 1.6, Jitter: 0.2, MaxDelay: maxBackoff},
 				MinConnectTimeout: naming.RequestWait,
 			}),
 		},
@@ -150,8 +150,8 @@ func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 
 // failFast is a gRPC interceptor that makes a request fail at once, with the cause, when there is no connection. By
 // default the etcd client would wait for a connection until the request times out.
-func failFast(ctx context.Context, method string, question, answer any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
-	return invoke(ctx, method, question, answer, cc, append(slices.Clip(options), grpc.WaitForReady(false))...)
+func failFast(ctx context.Context, method string, request, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	return invoke(ctx, method, request, reply, cc, append(slices.Clip(options), grpc.WaitForReady(false))...)
 }
 
 // disconnect closes client if it is still the current one. The next call of getClient creates a new client.
@@ -165,37 +165,37 @@ func (r *Registry) disconnect(client *clientv3.Client) {
 }
 
 // wrap adds etcd's endpoints and the failed action to err.
-func (r *Registry) wrap(what string, err error) error {
-	return fmt.Errorf("etcd at %s: %s: %w", strings.Join(r.cfg.Endpoints, ","), what, err)
+func (r *Registry) wrap(action string, err error) error {
+	return fmt.Errorf("etcd at %s: %s: %w", strings.Join(r.cfg.Endpoints, ","), action, err)
 }
 
 // Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
-	client, err := r.connected(ctx)
+	client, err := r.getClient(ctx)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
-	answer, err := client.Get(ctx, r.prefix, clientv3.WithPrefix(), clientv3.WithLimit(maxNodes))
+	response, err := client.Get(ctx, r.prefix, clientv3.WithPrefix(), clientv3.WithLimit(maxNodes))
 	if err != nil {
 		return nil, r.wrap("read the coordinators of cluster "+r.cfg.Cluster, err)
 	}
-	r.checkRevision(answer.Header.GetRevision())
+	r.checkRevision(response.Header.GetRevision())
 
-	entries := make(map[string]string, len(answer.Kvs))
-	for _, kv := range answer.Kvs {
+	entries := make(map[string]string, len(response.Kvs))
+	for _, kv := range response.Kvs {
 		entries[string(kv.Key)] = string(kv.Value)
 	}
-	addresses, odd := r.addresses(entries)
-	r.warnInvalid(odd)
+	addresses, invalid := r.addresses(entries)
+	r.warnInvalid(invalid)
 	if len(addresses) > 0 {
 		return addresses, nil
 	}
 
 	err = fmt.Errorf("no coordinator is listed under %s*: start one with registry.type etcd3 and registry.etcd3.cluster %s", r.prefix, r.cfg.Cluster)
-	for _, key := range slices.Sorted(maps.Keys(odd)) {
-		err = fmt.Errorf("%w; %s is %.100q: want host:port, and the same at the end of the key", err, key, odd[key])
+	for _, key := range slices.Sorted(maps.Keys(invalid)) {
+		err = fmt.Errorf("%w; %s is %.100q: want host:port, and the same at the end of the key", err, key, invalid[key])
 	}
 	return nil, r.wrap("resolve", err)
 }
@@ -205,12 +205,12 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 //
 // A valid key is the prefix followed by the value. A key with extra text between the two belongs to another cluster,
 // and is ignored. For example, the prefix of cluster "default" also matches the keys of cluster "default-eu".
-func (r *Registry) addresses(entries map[string]string) (addresses []string, odd map[string]string) {
-	odd = make(map[string]string)
+func (r *Registry) addresses(entries map[string]string) (addresses []string, invalid map[string]string) {
+	invalid = make(map[string]string)
 	for key, value := range entries {
 		address, err := naming.FromSeata(value)
 		if err != nil {
-			odd[key] = value
+			invalid[key] = value
 			continue
 		}
 		addressInKey, _ := naming.FromSeata(strings.TrimPrefix(key, r.prefix))
@@ -222,23 +222,23 @@ func (r *Registry) addresses(entries map[string]string) (addresses []string, odd
 		case strings.HasSuffix(key, "-"+strings.TrimSpace(value)):
 			// This is a valid entry of another cluster.
 		default:
-			odd[key] = value
+			invalid[key] = value
 		}
 	}
 	slices.Sort(addresses)
-	return addresses, odd
+	return addresses, invalid
 }
 
 // warnInvalid logs the invalid entries that are new since the last read.
-func (r *Registry) warnInvalid(odd map[string]string) {
+func (r *Registry) warnInvalid(invalid map[string]string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for key, value := range odd {
-		if old, known := r.invalid[key]; !known || old != value {
+	for key, value := range invalid {
+		if old, known := r.lastInvalid[key]; !known || old != value {
 			r.cfg.Logger.Warn("ignoring an etcd entry that is not the host:port of a coordinator, with the same at the end of its key", "key", key, "value", fmt.Sprintf("%.100q", value))
 		}
 	}
-	r.invalid = odd
+	r.lastInvalid = invalid
 }
 
 // Watch implements naming.Watcher.
@@ -259,26 +259,26 @@ func (r *Registry) follow(ctx context.Context, changed func(), key string, optio
 
 // watch runs one etcd watch for follow, until the watch fails, etcd loses its data or ctx ends. It reports whether the
 // watch was established, in which case follow resets its backoff.
-func (r *Registry) watch(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) (begun bool) {
-	client, err := r.connected(ctx)
+func (r *Registry) watch(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) (established bool) {
+	client, err := r.getClient(ctx)
 	if err != nil {
 		return false // The caller sees the error when it calls Resolve.
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	forgot := r.nextReset()
+	dataLost := r.nextDataLoss()
 	// An etcd member without a leader would deliver no events, so make the watch fail in that case.
 	events := client.Watch(clientv3.WithRequireLeader(ctx), key, append(options, clientv3.WithCreatedNotify())...)
 	for {
 		select {
 		case event, ok := <-events:
 			if !ok || event.Err() != nil {
-				return begun
+				return established
 			}
-			begun = true
+			established = true
 			changed() // The watch's creation also counts as a change, to cover changes made before it.
-		case <-forgot:
-			return begun
+		case <-dataLost:
+			return established
 		}
 	}
 }
@@ -290,15 +290,15 @@ func (r *Registry) checkRevision(revision int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if revision < r.revision {
-		close(r.reset)
-		r.reset = make(chan struct{})
+		close(r.dataLost)
+		r.dataLost = make(chan struct{})
 	}
 	r.revision = revision
 }
 
-// nextReset returns a channel that is closed the next time the revision goes backwards.
-func (r *Registry) nextReset() <-chan struct{} {
+// nextDataLoss returns a channel that is closed the next time the revision goes backwards.
+func (r *Registry) nextDataLoss() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.reset
+	return r.dataLost
 }

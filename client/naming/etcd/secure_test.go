@@ -21,7 +21,7 @@ import (
 func TestAuthentication(t *testing.T) {
 	t.Parallel()
 	s := testenv.Etcd(t)
-	c := raw(t, s)
+	c := rawClient(t, s)
 	for _, step := range []func() error{
 		func() error { _, err := c.UserAdd(t.Context(), "root", "rootpassword"); return err },
 		func() error { _, err := c.UserGrantRole(t.Context(), "root", "root"); return err },

@@ -39,8 +39,8 @@ type registration struct {
 	port          int
 	process       string // process is the random ID that this process stores under processKey.
 	// maybeRegistered is true if a registration request may have taken effect, so that the node must be deregistered.
-	entered bool
-	warned  bool // warned is true once the warning about another process with the same address has been logged.
+	maybeRegistered bool
+	warned          bool // warned is true once the warning about another process with the same address has been logged.
 }
 
 // id returns the instance ID in Java Seata's format, such as "10.0.0.1:default:8091".
@@ -76,14 +76,14 @@ func (l *registration) register(ctx context.Context) error {
 	err := r.call(ctx, http.MethodPost, "", map[string]any{"instance": instanceInfo}, nil)
 	// A failed request may still have taken effect, unless its error proves otherwise.
 	if !webapi.Undone(err) {
-		l.entered = true
+		l.maybeRegistered = true
 	}
 	return err
 }
 
-// owned reports whether the entry for this address belongs to this process. The result is current, because Eureka does
+// ownsEntry reports whether the entry for this address belongs to this process. The result is current, because Eureka does
 // not serve this request from its response cache.
-func (l *registration) owned(ctx context.Context) (bool, error) {
+func (l *registration) ownsEntry(ctx context.Context) (bool, error) {
 	var found struct{ Instance instance }
 	if err := l.registry.call(ctx, http.MethodGet, "/"+l.id(), nil, &found); err != nil {
 		return false, err
@@ -93,7 +93,7 @@ func (l *registration) owned(ctx context.Context) (bool, error) {
 
 // renew renews the lease. It warns once if another process has taken over the entry.
 func (l *registration) renew(ctx context.Context) error {
-	owned, err := l.owned(ctx)
+	owned, err := l.ownsEntry(ctx)
 	if err != nil {
 		return err
 	}
@@ -107,10 +107,10 @@ func (l *registration) renew(ctx context.Context) error {
 
 // deregister removes the node's entry, unless another process has taken it over.
 func (l *registration) deregister(ctx context.Context) error {
-	if !l.entered {
+	if !l.maybeRegistered {
 		return nil
 	}
-	owned, err := l.owned(ctx)
+	owned, err := l.ownsEntry(ctx)
 	if owned {
 		err = l.registry.call(ctx, http.MethodDelete, "/"+l.id(), nil, nil)
 	}

@@ -83,7 +83,7 @@ type peer struct {
 
 // newPeer returns the HTTP client for a service URL. Its errors do not quote the URL, because it may contain a
 // password.
-func (cfg Config) peer(serviceURL string) (peer, error) {
+func (cfg Config) newPeer(serviceURL string) (peer, error) {
 	u, err := url.Parse(serviceURL)
 	// A password that is not percent-encoded can end up in the path, the query or the fragment.
 	wellFormed := err == nil && u.Host != "" && u.RawQuery == "" && u.Fragment == "" && !strings.Contains(u.Path, "@")

@@ -39,7 +39,7 @@ func New(cfg Config) (*Registry, error) {
 	app := strings.ToUpper(cfg.Cluster)
 	r := &Registry{cfg: cfg, app: app, entries: naming.Entries{Logger: cfg.Logger, Of: "Eureka, application " + app}}
 	for i, serviceURL := range cfg.ServiceURLs {
-		p, err := cfg.peer(serviceURL)
+		p, err := cfg.newPeer(serviceURL)
 		if err != nil {
 			return nil, fmt.Errorf("eureka: service URL %d: %w", i+1, err)
 		}
@@ -69,14 +69,14 @@ var errNotFound = errors.New("HTTP status 404")
 
 // call sends a request about the application, trying the peers in turn until one handles it. One peer is enough,
 // because the peers replicate changes. subPath is the part of the path that follows /apps/<application>.
-func (r *Registry) call(ctx context.Context, method, below string, body, answer any) error {
+func (r *Registry) call(ctx context.Context, method, subPath string, body, result any) error {
 	var failures error
 	first := r.preferred.Load()
 	n := int64(len(r.peers))
 	for i := first; i < first+n; i++ {
 		p := r.peers[i%n]
-		q := webapi.Question{Method: method, Path: p.path + "/apps/" + r.app + below, Header: p.header, Body: body}
-		_, err := p.Ask(ctx, q, answer)
+		q := webapi.Question{Method: method, Path: p.path + "/apps/" + r.app + subPath, Header: p.header, Body: body}
+		_, err := p.Ask(ctx, q, result)
 		switch {
 		case err == nil, webapi.Refused(err, http.StatusNoContent):
 			return nil
@@ -130,11 +130,11 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	tick := time.NewTicker(r.cfg.PollInterval)
 	defer tick.Stop()
-	var before []string
+	var previous []string
 	for {
-		now, _ := r.Resolve(ctx) // The caller sees the error when it calls Resolve itself.
-		if ctx.Err() == nil && !slices.Equal(now, before) {
-			before = now
+		current, _ := r.Resolve(ctx) // The caller sees the error when it calls Resolve itself.
+		if ctx.Err() == nil && !slices.Equal(current, previous) {
+			previous = current
 			changed()
 		}
 		select {

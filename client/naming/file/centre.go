@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// watchEvery is how often Watch checks the file for changes.
-const watchEvery = 500 * time.Millisecond
+// pollInterval is how often Watch checks the file for changes.
+const pollInterval = 500 * time.Millisecond
 
 // Centre is a configuration centre (a centre.Source) that reads Seata's settings from a file. Changes to the file take
 // effect while the program runs.
@@ -41,30 +41,30 @@ func (c *Centre) Read(context.Context) (map[string]string, error) { return parse
 // Watch implements centre.Source. It polls the file's metadata, and reports a change once the file has stopped
 // changing.
 func (c *Centre) Watch(ctx context.Context, changed func()) {
-	tick := time.NewTicker(watchEvery)
+	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	told, _ := os.Stat(c.path)
+	lastReported, _ := os.Stat(c.path)
 	changed() // Cover changes that were made before the watch began.
-	before := told
+	previous := lastReported
 	for {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			return
 		}
-		now, _ := os.Stat(c.path) // The caller sees the error when it calls Read.
+		current, _ := os.Stat(c.path) // The caller sees the error when it calls Read.
 		// Wait until the file is the same in two consecutive checks. A file that keeps changing is still being written,
 		// and a part of the settings could be mistaken for all of them.
-		if same(now, before) && !same(now, told) {
-			told = now
+		if unchanged(current, previous) && !unchanged(current, lastReported) {
+			lastReported = current
 			changed()
 		}
-		before = now
+		previous = current
 	}
 }
 
-// same reports whether a file is unchanged between two calls of os.Stat. Nil stands for a missing file.
-func same(now, before os.FileInfo) bool {
+// unchanged reports whether a file is unchanged between two calls of os.Stat. Nil stands for a missing file.
+func unchanged(now, before os.FileInfo) bool {
 	if now == nil || before == nil {
 		return now == nil && before == nil
 	}

@@ -8,8 +8,8 @@ import (
 const (
 	// maxDepth limits the nesting of blocks.
 	maxDepth = 32
-	// maxKey limits the length of a dotted key, in bytes.
-	maxKey = 1024
+	// maxKeyLength limits the length of a dotted key, in bytes.
+	maxKeyLength = 1024
 )
 
 // confParser parses the subset of HOCON that Seata's .conf files use: blocks, dotted and quoted keys, the separators =
@@ -20,49 +20,49 @@ const (
 type confParser struct {
 	text string
 	// pos is the offset of the next unread byte in text.
-	at     int
+	pos    int
 	values map[string]string
 }
 
 // parseConf parses the text of a .conf file, and returns its values by dotted key.
 func parseConf(text string) (map[string]string, error) {
 	p := &confParser{text: text, values: make(map[string]string)}
-	p.space()
-	braced := p.take('{')
-	if err := p.block("", 0, braced); err != nil {
+	p.skipSeparators()
+	braced := p.consume('{')
+	if err := p.parseBlock("", 0, braced); err != nil {
 		return nil, err
 	}
-	p.space()
-	if p.at < len(p.text) {
+	p.skipSeparators()
+	if p.pos < len(p.text) {
 		return nil, p.syntaxError("text after the last brace")
 	}
 	return p.values, nil
 }
 
-// block reads settings up to the closing brace, or to the end of the text.
-func (p *confParser) block(prefix string, depth int, braced bool) error {
+// parseBlock reads settings up to the closing brace, or to the end of the text.
+func (p *confParser) parseBlock(prefix string, depth int, braced bool) error {
 	if depth > maxDepth {
 		return p.syntaxError("blocks are nested more than %d deep", maxDepth)
 	}
 	for {
-		p.space()
+		p.skipSeparators()
 		switch {
-		case p.at == len(p.text) && braced:
+		case p.pos == len(p.text) && braced:
 			return p.syntaxError("a closing brace is missing")
-		case p.at == len(p.text):
+		case p.pos == len(p.text):
 			return nil
-		case braced && p.take('}'):
+		case braced && p.consume('}'):
 			return nil
 		}
-		if err := p.setting(prefix, depth); err != nil {
+		if err := p.parseSetting(prefix, depth); err != nil {
 			return err
 		}
 	}
 }
 
-// setting reads one key with its value or block.
-func (p *confParser) setting(prefix string, depth int) error {
-	key, err := p.key()
+// parseSetting reads one key with its value or block.
+func (p *confParser) parseSetting(prefix string, depth int) error {
+	key, err := p.parseKey()
 	if err != nil {
 		return err
 	}
@@ -72,110 +72,110 @@ func (p *confParser) setting(prefix string, depth int) error {
 	if prefix != "" {
 		key = prefix + "." + key
 	}
-	if len(key) > maxKey {
+	if len(key) > maxKeyLength {
 		return p.syntaxError("a key of %d bytes", len(key))
 	}
 
-	p.blank()
-	assigned := p.take('=') || p.take(':')
-	p.space()
-	if p.take('{') {
-		return p.block(key, depth+1, true)
+	p.skipBlanks()
+	assigned := p.consume('=') || p.consume(':')
+	p.skipSeparators()
+	if p.consume('{') {
+		return p.parseBlock(key, depth+1, true)
 	}
 	if !assigned {
 		return p.syntaxError("after %q want =, : or {", key)
 	}
-	if p.take('[') {
-		return p.list(1)
+	if p.consume('[') {
+		return p.skipList(1)
 	}
-	value, err := p.value()
+	value, err := p.parseValue()
 	p.values[key] = value
 	return err
 }
 
-// key reads a dotted key, parts of which may be quoted.
-func (p *confParser) key() (string, error) {
+// parseKey reads a dotted key, parts of which may be quoted.
+func (p *confParser) parseKey() (string, error) {
 	var key strings.Builder
-	for p.at < len(p.text) {
-		c := p.text[p.at]
+	for p.pos < len(p.text) {
+		c := p.text[p.pos]
 		switch {
 		case c == '"':
-			part, err := p.quoted()
+			part, err := p.parseQuoted()
 			if err != nil {
 				return "", err
 			}
 			key.WriteString(part)
 			continue
-		case strings.IndexByte(" \t\r\n=:{}[],#", c) >= 0 || p.comment():
+		case strings.IndexByte(" \t\r\n=:{}[],#", c) >= 0 || p.atComment():
 			return key.String(), nil
 		case strings.IndexByte("$+`^?!@*&\\", c) >= 0:
 			return "", p.syntaxError("%q in a key", c)
 		}
 		key.WriteByte(c)
-		p.at++
+		p.pos++
 	}
 	return key.String(), nil
 }
 
-// value reads quoted and bare text up to the end of the setting.
-func (p *confParser) value() (string, error) {
+// parseValue reads quoted and bare text up to the end of the setting.
+func (p *confParser) parseValue() (string, error) {
 	var value strings.Builder
-	for p.at < len(p.text) {
-		c := p.text[p.at]
+	for p.pos < len(p.text) {
+		c := p.text[p.pos]
 		switch {
 		case c == '"':
-			part, err := p.quoted()
+			part, err := p.parseQuoted()
 			if err != nil {
 				return "", err
 			}
 			value.WriteString(part)
 			continue
-		case strings.HasPrefix(p.text[p.at:], "${"):
-			end := strings.IndexByte(p.text[p.at:], '}')
+		case strings.HasPrefix(p.text[p.pos:], "${"):
+			end := strings.IndexByte(p.text[p.pos:], '}')
 			if end < 0 {
 				return "", p.syntaxError("${ without }")
 			}
-			value.WriteString(p.text[p.at : p.at+end+1])
-			p.at += end + 1
+			value.WriteString(p.text[p.pos : p.pos+end+1])
+			p.pos += end + 1
 			continue
-		case strings.IndexByte("\r\n,}", c) >= 0 || p.comment():
+		case strings.IndexByte("\r\n,}", c) >= 0 || p.atComment():
 			return strings.TrimSpace(value.String()), nil
 		case c == '{' || c == '[':
 			return "", p.syntaxError("%q in a value; put quotes around it", c)
 		}
 		value.WriteByte(c)
-		p.at++
+		p.pos++
 	}
 	return strings.TrimSpace(value.String()), nil
 }
 
-// quoted reads "text" or """text""".
-func (p *confParser) quoted() (string, error) {
-	if strings.HasPrefix(p.text[p.at:], `"""`) {
-		p.at += 3
-		end := strings.Index(p.text[p.at:], `"""`)
+// parseQuoted reads "text" or """text""".
+func (p *confParser) parseQuoted() (string, error) {
+	if strings.HasPrefix(p.text[p.pos:], `"""`) {
+		p.pos += 3
+		end := strings.Index(p.text[p.pos:], `"""`)
 		if end < 0 {
 			return "", p.syntaxError(`""" without an end`)
 		}
-		part := p.text[p.at : p.at+end]
-		p.at += end + 3
+		part := p.text[p.pos : p.pos+end]
+		p.pos += end + 3
 		return part, nil
 	}
 	var part strings.Builder
-	p.at++ // Skip the opening quote.
-	for ; p.at < len(p.text); p.at++ {
-		switch c := p.text[p.at]; c {
+	p.pos++ // Skip the opening quote.
+	for ; p.pos < len(p.text); p.pos++ {
+		switch c := p.text[p.pos]; c {
 		case '"':
-			p.at++
+			p.pos++
 			return part.String(), nil
 		case '\r', '\n':
 			return "", p.syntaxError("a line ends within quotes")
 		case '\\':
-			p.at++
-			if p.at == len(p.text) || strings.IndexByte(`"\/`, p.text[p.at]) < 0 {
+			p.pos++
+			if p.pos == len(p.text) || strings.IndexByte(`"\/`, p.text[p.pos]) < 0 {
 				return "", p.syntaxError(`after \ want ", \ or /`)
 			}
-			part.WriteByte(p.text[p.at])
+			part.WriteByte(p.text[p.pos])
 		default:
 			part.WriteByte(c)
 		}
@@ -184,59 +184,59 @@ func (p *confParser) quoted() (string, error) {
 }
 
 // skipList skips the rest of a list. depth is the number of open brackets.
-func (p *confParser) list(depth int) error {
+func (p *confParser) skipList(depth int) error {
 	for depth > 0 {
-		p.space()
+		p.skipSeparators()
 		switch {
-		case p.at == len(p.text):
+		case p.pos == len(p.text):
 			return p.syntaxError("a closing bracket is missing")
-		case p.text[p.at] == '"':
-			if _, err := p.quoted(); err != nil {
+		case p.text[p.pos] == '"':
+			if _, err := p.parseQuoted(); err != nil {
 				return err
 			}
 			continue
-		case p.text[p.at] == '[':
+		case p.text[p.pos] == '[':
 			depth++
-		case p.text[p.at] == ']':
+		case p.text[p.pos] == ']':
 			depth--
 		}
-		p.at++
+		p.pos++
 	}
 	return nil
 }
 
-// space skips blanks, line ends, commas and comments.
-func (p *confParser) space() {
-	for p.at < len(p.text) {
+// skipSeparators skips blanks, line ends, commas and comments.
+func (p *confParser) skipSeparators() {
+	for p.pos < len(p.text) {
 		switch {
-		case p.comment():
-			for p.at < len(p.text) && p.text[p.at] != '\n' {
-				p.at++
+		case p.atComment():
+			for p.pos < len(p.text) && p.text[p.pos] != '\n' {
+				p.pos++
 			}
-		case strings.IndexByte(" \t\r\n,", p.text[p.at]) >= 0:
-			p.at++
+		case strings.IndexByte(" \t\r\n,", p.text[p.pos]) >= 0:
+			p.pos++
 		default:
 			return
 		}
 	}
 }
 
-// blank skips blanks within a line.
-func (p *confParser) blank() {
-	for p.at < len(p.text) && strings.IndexByte(" \t", p.text[p.at]) >= 0 {
-		p.at++
+// skipBlanks skips blanks within a line.
+func (p *confParser) skipBlanks() {
+	for p.pos < len(p.text) && strings.IndexByte(" \t", p.text[p.pos]) >= 0 {
+		p.pos++
 	}
 }
 
-// comment reports whether a comment begins here.
-func (p *confParser) comment() bool {
-	return p.at < len(p.text) && (p.text[p.at] == '#' || strings.HasPrefix(p.text[p.at:], "//"))
+// atComment reports whether a comment begins here.
+func (p *confParser) atComment() bool {
+	return p.pos < len(p.text) && (p.text[p.pos] == '#' || strings.HasPrefix(p.text[p.pos:], "//"))
 }
 
-// take consumes the next byte if it is c, and reports whether it did.
-func (p *confParser) take(c byte) bool {
-	if p.at < len(p.text) && p.text[p.at] == c {
-		p.at++
+// consume consumes the next byte if it is c, and reports whether it did.
+func (p *confParser) consume(c byte) bool {
+	if p.pos < len(p.text) && p.text[p.pos] == c {
+		p.pos++
 		return true
 	}
 	return false
@@ -244,6 +244,6 @@ func (p *confParser) take(c byte) bool {
 
 // syntaxError returns an error that starts with the number of the current line.
 func (p *confParser) syntaxError(format string, args ...any) error {
-	line := 1 + strings.Count(p.text[:min(p.at, len(p.text))], "\n")
+	line := 1 + strings.Count(p.text[:min(p.pos, len(p.text))], "\n")
 	return fmt.Errorf("line %d: %s", line, fmt.Sprintf(format, args...))
 }

@@ -20,8 +20,8 @@ import (
 // error's text names the file and, where possible, the key and a remedy.
 var ErrConfig = errors.New("configuration of Seata")
 
-// maxSize caps the size of a file, in bytes.
-const maxSize = 1 << 20
+// maxFileSize caps the size of a file, in bytes.
+const maxFileSize = 1 << 20
 
 // Resolver finds the nodes of one transaction service group in a file.
 type Resolver struct{ path, group string }
@@ -108,24 +108,24 @@ func CentreSettingsAt(path, kind string, addresses ...string) (get func(key stri
 
 // readSection reads a file and validates its section "registry" or "config". The section's type must be kind, and at
 // least one of addressKeys must be set under <section>.<kind>.
-func readSection(path, section, kind string, addresses ...string) (*Settings, error) {
+func readSection(path, section, kind string, addressKeys ...string) (*Settings, error) {
 	s, err := Read(path)
 	if err != nil {
 		return nil, err
 	}
-	is := s.Get(section + ".type")
-	if is == "" {
-		is = "file"
+	actualKind := s.Get(section + ".type")
+	if actualKind == "" {
+		actualKind = "file"
 	}
-	if !strings.EqualFold(is, kind) {
-		return nil, fmt.Errorf("%w %s: %s.type is %q, not %s", ErrConfig, path, section, is, kind)
+	if !strings.EqualFold(actualKind, kind) {
+		return nil, fmt.Errorf("%w %s: %s.type is %q, not %s", ErrConfig, path, section, actualKind, kind)
 	}
-	for _, address := range addresses {
-		if s.Get(section+"."+kind+"."+address) != "" {
+	for _, addressKey := range addressKeys {
+		if s.Get(section+"."+kind+"."+addressKey) != "" {
 			return s, nil
 		}
 	}
-	return nil, fmt.Errorf("%w %s: %s.%s.%s is missing: it says where the servers are", ErrConfig, path, section, kind, addresses[0])
+	return nil, fmt.Errorf("%w %s: %s.%s.%s is missing: it says where the servers are", ErrConfig, path, section, kind, addressKeys[0])
 }
 
 // Settings holds Seata's settings as flat, dotted keys. They come from a configuration file and the file that it refers
@@ -135,7 +135,7 @@ type Settings struct {
 	values map[string]string
 	// fromFile is true if the settings come from a file. Only then are placeholders expanded, because a configuration
 	// centre must not be able to read the process's environment.
-	local bool
+	fromFile bool
 	// hocon is true for a .conf file, whose placeholders follow HOCON's rules instead of Spring's.
 	hocon bool
 }
@@ -152,33 +152,33 @@ func Read(path string) (*Settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Settings{path: path, values: values, local: true, hocon: strings.EqualFold(filepath.Ext(path), ".conf")}
+	s := &Settings{path: path, values: values, fromFile: true, hocon: strings.EqualFold(filepath.Ext(path), ".conf")}
 
-	next := s.Get("config.file.name")
-	if next == "" || !strings.EqualFold(s.Get("config.type"), "file") {
+	secondPath := s.Get("config.file.name")
+	if secondPath == "" || !strings.EqualFold(s.Get("config.type"), "file") {
 		return s, nil
 	}
-	next = filepath.FromSlash(strings.TrimPrefix(next, "file:"))
-	if !filepath.IsAbs(next) {
-		next = filepath.Join(filepath.Dir(path), next)
+	secondPath = filepath.FromSlash(strings.TrimPrefix(secondPath, "file:"))
+	if !filepath.IsAbs(secondPath) {
+		secondPath = filepath.Join(filepath.Dir(path), secondPath)
 	}
-	if next == filepath.Clean(path) {
+	if secondPath == filepath.Clean(path) {
 		return s, nil
 	}
 
-	more, err := parseFile(next)
-	if errors.Is(err, os.ErrNotExist) && s.serves() {
+	secondValues, err := parseFile(secondPath)
+	if errors.Is(err, os.ErrNotExist) && s.hasServiceKeys() {
 		return s, nil
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w %s: config.file.name: %w", ErrConfig, path, err)
 	}
-	for key, value := range more {
+	for key, value := range secondValues {
 		if s.values[key] == "" {
 			s.values[key] = value
 		}
 	}
-	s.path = next
+	s.path = secondPath
 	return s, nil
 }
 
@@ -188,8 +188,8 @@ func Of(place string, values map[string]string) *Settings {
 	return &Settings{path: place, values: values}
 }
 
-// serves reports whether any key starts with "service.", the prefix of the settings for transaction service groups.
-func (s *Settings) serves() bool {
+// hasServiceKeys reports whether any key starts with "service.", the prefix of the settings for transaction service groups.
+func (s *Settings) hasServiceKeys() bool {
 	return slices.ContainsFunc(sortedKeys(s.values), func(key string) bool {
 		return strings.HasPrefix(normalizeKey(key, ""), "service.")
 	})
@@ -202,10 +202,10 @@ func (s *Settings) serves() bool {
 // In a file, ${name} and ${name:default} are replaced from the environment and the file's other keys. If a placeholder
 // has no value, Get logs a warning and returns the text as it is written.
 func (s *Settings) Get(key string) string {
-	written, value := s.find(key, "")
-	value, ok := s.expanded(value)
+	keyInFile, value := s.find(key, "")
+	value, ok := s.expandPlaceholders(value)
 	if !ok {
-		slog.Warn("a placeholder in Seata's settings has no value; "+placeholderRemedy, "file", s.path, "key", written)
+		slog.Warn("a placeholder in Seata's settings has no value; "+placeholderRemedy, "file", s.path, "key", keyInFile)
 	}
 	return value
 }
@@ -244,38 +244,38 @@ func (s *Settings) RegistryType() string {
 // Cluster returns the name of the cluster that serves a transaction service group.
 func (s *Settings) Cluster(group string) (string, error) {
 	key, cluster := s.find("service.vgroupMapping."+group, group)
-	cluster, _ = s.expanded(cluster)
+	cluster, _ = s.expandPlaceholders(cluster)
 	if cluster != "" {
-		return cluster, s.check(key, cluster)
+		return cluster, s.checkValue(key, cluster)
 	}
 
-	where := ""
+	hint := ""
 	switch kind := s.Get("config.type"); strings.ToLower(kind) {
 	case "", "file":
 	case "zk", "etcd3", "nacos", "consul", "apollo":
-		where = fmt.Sprintf("; as config.type is %s it may be in that configuration centre, which client.FromCentre reads", kind)
+		hint = fmt.Sprintf("; as config.type is %s it may be in that configuration centre, which client.FromCentre reads", kind)
 	default:
-		where = fmt.Sprintf("; config.type is %s, a configuration centre that is not read: write the setting into this file", kind)
+		hint = fmt.Sprintf("; config.type is %s, a configuration centre that is not read: write the setting into this file", kind)
 	}
 	return "", fmt.Errorf("%w %s: service.vgroupMapping.%s is missing: it names the cluster that serves the transaction service group %q%s",
-		ErrConfig, s.path, group, group, where)
+		ErrConfig, s.path, group, group, hint)
 }
 
 // Nodes returns the addresses of a cluster.
 func (s *Settings) Nodes(cluster string) ([]string, error) {
 	for _, key := range []string{"service." + cluster + ".grouplist", "service.grouplist." + cluster} {
 		if written, list := s.find(key, cluster); list != "" {
-			return s.addresses(written, list)
+			return s.parseAddresses(written, list)
 		}
 	}
 	return nil, fmt.Errorf("%w %s: service.%s.grouplist is missing: it lists the coordinators of the cluster, as host:port;host:port",
 		ErrConfig, s.path, cluster)
 }
 
-// addresses parses list, the semicolon-separated value of key, and removes duplicates.
-func (s *Settings) addresses(key, list string) (addresses []string, err error) {
-	list, _ = s.expanded(list)
-	if err := s.check(key, list); err != nil {
+// parseAddresses parses list, the semicolon-separated value of key, and removes duplicates.
+func (s *Settings) parseAddresses(key, list string) (addresses []string, err error) {
+	list, _ = s.expandPlaceholders(list)
+	if err := s.checkValue(key, list); err != nil {
 		return nil, err
 	}
 	for _, text := range strings.Split(strings.TrimRight(list, "; \t"), ";") {
@@ -290,15 +290,15 @@ func (s *Settings) addresses(key, list string) (addresses []string, err error) {
 	return addresses, nil
 }
 
-// check returns an error if value is not valid UTF-8, or still contains a placeholder.
-func (s *Settings) check(key, value string) error {
+// checkValue returns an error if value is not valid UTF-8, or still contains a placeholder.
+func (s *Settings) checkValue(key, value string) error {
 	if !utf8.ValidString(value) {
 		return fmt.Errorf("%w %s: %s is %q, which is not UTF-8: save the file as UTF-8", ErrConfig, s.path, key, value)
 	}
 	if !strings.Contains(value, "${") {
 		return nil
 	}
-	if s.local {
+	if s.fromFile {
 		return fmt.Errorf("%w %s: %s is %q: a placeholder has no value; %s", ErrConfig, s.path, key, value, placeholderRemedy)
 	}
 	return fmt.Errorf("%w %s: %s is %q: placeholders are not replaced here; write the value itself", ErrConfig, s.path, key, value)
@@ -340,14 +340,14 @@ func parseFile(path string) (map[string]string, error) {
 	return values, nil
 }
 
-// readFile reads a regular file of at most maxSize bytes.
+// readFile reads a regular file of at most maxFileSize bytes.
 func readFile(path string) ([]byte, error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	if info.Size() > maxSize || !info.Mode().IsRegular() {
-		return nil, fmt.Errorf("%w %s: want a file of at most %d bytes", ErrConfig, path, maxSize)
+	if info.Size() > maxFileSize || !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%w %s: want a file of at most %d bytes", ErrConfig, path, maxFileSize)
 	}
 	text, err := bounded.Text.ReadFile(path)
 	if err != nil {
@@ -382,8 +382,8 @@ func Document(name string, text []byte) (map[string]string, error) {
 	if isYAML(name) {
 		parse = parseYAML
 	}
-	if len(text) > maxSize {
-		return nil, fmt.Errorf("%w: the document %s has %d bytes; want at most %d", ErrConfig, name, len(text), maxSize)
+	if len(text) > maxFileSize {
+		return nil, fmt.Errorf("%w: the document %s has %d bytes; want at most %d", ErrConfig, name, len(text), maxFileSize)
 	}
 	values, err := parseText(name, text, parse)
 	if err != nil {

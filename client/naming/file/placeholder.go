@@ -29,7 +29,7 @@ func (e *expander) expand(text string) (string, bool) {
 			return "", false
 		}
 		value, ok := e.lookup(rest[:end])
-		if !ok || out.Len()+len(value) > maxSize {
+		if !ok || out.Len()+len(value) > maxFileSize {
 			return "", false
 		}
 		out.WriteString(before + value)
@@ -84,10 +84,10 @@ func closingBrace(text string) int {
 	return -1
 }
 
-// expanded returns value with its placeholders replaced. If a placeholder has no value, it returns value unchanged and
+// expandPlaceholders returns value with its placeholders replaced. If a placeholder has no value, it returns value unchanged and
 // false. Settings that do not come from a file are never expanded.
-func (s *Settings) expanded(value string) (string, bool) {
-	if !s.local {
+func (s *Settings) expandPlaceholders(value string) (string, bool) {
+	if !s.fromFile {
 		return value, true
 	}
 	e := &expander{settings: s}

@@ -37,7 +37,7 @@ func (r *Registry) announce(ctx context.Context, address string, state func(erro
 	}
 	l := &registration{registry: r, node: node}
 	naming.Keep(ctx, state, l.keepAlive)
-	if l.entered {
+	if l.maybeRegistered {
 		return r.wrap("take "+l.node.String()+" off the list; its entry ends by itself", l.lastError)
 	}
 	return nil
@@ -48,11 +48,11 @@ type registration struct {
 	registry *Registry
 	node     instance
 	// maybeRegistered is true if a registration was sent, and no deregistration has succeeded.
-	entered   bool
-	lastError error // lastError is the most recent failure.
-	present   bool  // addressListed is true if the address was listed in the most recent query.
-	alone     bool  // wasSoleOwner is true if, at some time, only this process was listed with the address.
-	warned    bool  // warned is true once the warning about another process with the same address has been logged.
+	maybeRegistered bool
+	lastError       error // lastError is the most recent failure.
+	addressListed   bool  // addressListed is true if the address was listed in the most recent query.
+	wasSoleOwner    bool  // wasSoleOwner is true if, at some time, only this process was listed with the address.
+	warned          bool  // warned is true once the warning about another process with the same address has been logged.
 }
 
 // keepAlive connects, registers the node, calls listed, and maintains the registration until that fails or ctx ends.
@@ -67,7 +67,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	err = l.registerAndWatch(ctx, c, listed)
 	if ctx.Err() != nil {
 		l.lastError = l.deregister(ctx, c)
-		l.entered = l.lastError != nil
+		l.maybeRegistered = l.lastError != nil
 		return ctx.Err()
 	}
 	l.lastError = err
@@ -90,10 +90,10 @@ func (l *registration) registerAndWait(ctx context.Context, c *connection) error
 	if err := l.registry.subscribe(ctx, c); err != nil {
 		return err
 	}
-	if err := l.register(ctx, c, "registerInstance"); err != nil {
+	if err := l.sendInstanceRequest(ctx, c, "registerInstance"); err != nil {
 		return err
 	}
-	err := l.await(ctx, c, func(mine, other bool) bool { return mine || other })
+	err := l.awaitOwners(ctx, c, func(mine, other bool) bool { return mine || other })
 	if errors.Is(err, errUnchanged) {
 		l.registry.cfg.Logger.Warn("this node is registered in Nacos but not on the list; is it disabled there?", "node", l.node.String(), "service", l.registry.place())
 		return nil
@@ -101,9 +101,9 @@ func (l *registration) registerAndWait(ctx context.Context, c *connection) error
 	return err
 }
 
-// register sends an InstanceRequest for the node. kind is "registerInstance" or "deregisterInstance".
-func (l *registration) register(ctx context.Context, c *connection, kind string) error {
-	l.entered = true
+// sendInstanceRequest sends an InstanceRequest for the node. kind is "registerInstance" or "deregisterInstance".
+func (l *registration) sendInstanceRequest(ctx context.Context, c *connection, kind string) error {
+	l.maybeRegistered = true
 	_, err := c.call(ctx, "InstanceRequest", struct {
 		service
 		Type     string   `json:"type"`
@@ -115,10 +115,10 @@ func (l *registration) register(ctx context.Context, c *connection, kind string)
 // errUnchanged means that awaitOwners timed out before the list of instances reached the wanted state.
 var errUnchanged = errors.New("the list does not change")
 
-// await polls the list of instances until wanted returns true for the result of owners. It returns errUnchanged after
+// awaitOwners polls the list of instances until wanted returns true for the result of owners. It returns errUnchanged after
 // naming.RequestWait.
-func (l *registration) await(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
-	late := time.Now().Add(naming.RequestWait)
+func (l *registration) awaitOwners(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
+	deadline := time.Now().Add(naming.RequestWait)
 	for {
 		mine, other, err := l.owners(ctx, c)
 		switch {
@@ -126,7 +126,7 @@ func (l *registration) await(ctx context.Context, c *connection, wanted func(min
 			return err
 		case wanted(mine, other):
 			return nil
-		case time.Now().After(late):
+		case time.Now().After(deadline):
 			return errUnchanged
 		}
 		if sleep.For(ctx, retryDelay) != nil {
@@ -139,10 +139,10 @@ func (l *registration) await(ctx context.Context, c *connection, wanted func(min
 // whether one belongs to another process (other). It also updates l.addressListed and l.wasSoleOwner.
 func (l *registration) owners(ctx context.Context, c *connection) (mine, other bool, err error) {
 	nodes, err := l.registry.nodes(ctx, c)
-	own, _ := naming.FromSeata(l.node.String())
+	ownAddress, _ := naming.FromSeata(l.node.String())
 	for _, node := range nodes {
 		address, parseErr := naming.FromSeata(node.String())
-		hasOwnAddress := parseErr == nil && address == own
+		hasOwnAddress := parseErr == nil && address == ownAddress
 		if !hasOwnAddress {
 			continue
 		}
@@ -152,9 +152,9 @@ func (l *registration) owners(ctx context.Context, c *connection) (mine, other b
 			other = true
 		}
 	}
-	l.present = mine || other
+	l.addressListed = mine || other
 	if mine && !other {
-		l.alone = true
+		l.wasSoleOwner = true
 	}
 	return mine, other, err
 }
@@ -162,13 +162,13 @@ func (l *registration) owners(ctx context.Context, c *connection) (mine, other b
 // watch checks the node's entry after each notification, and periodically, until an error occurs or ctx ends. It
 // registers the node again if the entry has disappeared, and warns once if another process starts to use the address.
 func (l *registration) watch(ctx context.Context, c *connection) error {
-	ping := time.NewTicker(pingAfter)
+	ping := time.NewTicker(pingInterval)
 	defer ping.Stop()
-	next := c.next()
+	notified := c.nextNotification()
 	for {
 		select {
-		case <-next:
-			next = c.next()
+		case <-notified:
+			notified = c.nextNotification()
 		case <-ping.C:
 		case <-c.ended:
 			return errors.New("the connection is lost")
@@ -176,19 +176,19 @@ func (l *registration) watch(ctx context.Context, c *connection) error {
 			return ctx.Err()
 		}
 
-		before := l.present
+		wasListed := l.addressListed
 		_, other, err := l.owners(ctx, c)
 		if err != nil {
 			return err
 		}
-		if other && l.alone && !l.warned {
+		if other && l.wasSoleOwner && !l.warned {
 			l.warned = true
 			l.registry.cfg.Logger.Warn("another process is listed in Nacos under this node's address; give each process its own advertised address", "node", l.node.String(), "service", l.registry.place())
 		}
 		// Register again only once after the entry disappears, because an entry that an operator has disabled stays
 		// missing from the list.
-		if before && !l.present {
-			if err := l.register(ctx, c, "registerInstance"); err != nil {
+		if wasListed && !l.addressListed {
+			if err := l.sendInstanceRequest(ctx, c, "registerInstance"); err != nil {
 				return err
 			}
 		}
@@ -199,10 +199,10 @@ func (l *registration) watch(ctx context.Context, c *connection) error {
 // still exist.
 func (l *registration) deregister(ctx context.Context, c *connection) error {
 	ctx = context.WithoutCancel(ctx)
-	if err := l.register(ctx, c, "deregisterInstance"); err != nil {
+	if err := l.sendInstanceRequest(ctx, c, "deregisterInstance"); err != nil {
 		return err
 	}
-	err := l.await(ctx, c, func(mine, _ bool) bool { return !mine })
+	err := l.awaitOwners(ctx, c, func(mine, _ bool) bool { return !mine })
 	if errors.Is(err, errUnchanged) {
 		// Nacos has accepted the request, so a list that does not change, such as one that an operator has frozen, is
 		// not an error.

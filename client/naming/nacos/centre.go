@@ -37,7 +37,7 @@ type Centre = centre.Centre
 // A setting that is missing from the document may be stored separately, with its key as the data ID. client.FromCentre
 // and the server look up the settings that they use in that way too.
 func (r *Registry) Centre(document string) *Centre {
-	return centre.In(documents{r}, cmp.Or(document, DefaultDocument))
+	return centre.In(configStore{r}, cmp.Or(document, DefaultDocument))
 }
 
 // CentreFromFile reads the location of the configuration centre from a Seata configuration file whose config.type is
@@ -56,13 +56,13 @@ func CentreFromFile(path string) (cfg Config, document string, err error) {
 	return cfg, get("dataId"), err
 }
 
-// documents implements centre.Searched on Nacos's configuration service, which stores each document under a data ID.
-type documents struct{ registry *Registry }
+// configStore implements centre.Searched on Nacos's configuration service, which stores each document under a data ID.
+type configStore struct{ registry *Registry }
 
 // Place implements centre.Keeper.
-func (d documents) Place(id string) string {
+func (d configStore) Place(id string) string {
 	cfg := d.registry.cfg
-	return fmt.Sprintf("Nacos %s %s/%s/%s", strings.Join(cfg.Servers, ","), cfg.Namespace, d.registry.documents, id)
+	return fmt.Sprintf("Nacos %s %s/%s/%s", strings.Join(cfg.Servers, ","), cfg.Namespace, d.registry.configGroup, id)
 }
 
 // dataID identifies a document in a request. Tenant is the namespace.
@@ -73,33 +73,33 @@ type dataID struct {
 }
 
 // dataID returns the identifier of the document id, in the configured namespace and group.
-func (d documents) dataID(id string) dataID {
+func (d configStore) dataID(id string) dataID {
 	tenant := d.registry.cfg.Namespace
 	if tenant == "public" { // The public namespace is sent as an empty string, as in Nacos's own clients.
 		tenant = ""
 	}
-	return dataID{id, d.registry.documents, tenant}
+	return dataID{id, d.registry.configGroup, tenant}
 }
 
 // readDocument reads a document over conn. It returns "" if the document does not exist.
-func (d documents) text(ctx context.Context, id string, from *connection) (string, error) {
-	a, err := from.call(ctx, "ConfigQueryRequest", struct {
+func (d configStore) readDocument(ctx context.Context, id string, conn *connection) (string, error) {
+	resp, err := conn.call(ctx, "ConfigQueryRequest", struct {
 		dataID
 		Module string `json:"module"`
 	}{d.dataID(id), "config"})
-	if a.ErrorCode == codeNoDocument {
+	if resp.ErrorCode == codeNoDocument {
 		return "", nil
 	}
-	return a.Content, err
+	return resp.Content, err
 }
 
 // Text implements centre.Keeper.
-func (d documents) Text(ctx context.Context, id string) (string, error) {
-	from, err := d.registry.connected(ctx)
+func (d configStore) Text(ctx context.Context, id string) (string, error) {
+	conn, err := d.registry.sharedConnection(ctx)
 	if err != nil {
 		return "", d.registry.wrap("connect", err)
 	}
-	text, err := d.text(ctx, id, from)
+	text, err := d.readDocument(ctx, id, conn)
 	if err != nil {
 		return "", d.registry.wrap("read the settings in "+id, err)
 	}
@@ -108,10 +108,10 @@ func (d documents) Text(ctx context.Context, id string) (string, error) {
 
 // Settings implements centre.Keeper. It returns nothing, because Nacos does not let clients list documents. Single
 // settings are read with Setting instead.
-func (d documents) Settings(context.Context) (map[string]string, error) { return nil, nil }
+func (d configStore) Settings(context.Context) (map[string]string, error) { return nil, nil }
 
 // Setting implements centre.Searched.
-func (d documents) Setting(ctx context.Context, key string) (string, error) {
+func (d configStore) Setting(ctx context.Context, key string) (string, error) {
 	if strings.ContainsFunc(key, invalidInName) { // The key is not a valid data ID, so the document cannot exist.
 		return "", nil
 	}
@@ -119,12 +119,12 @@ func (d documents) Setting(ctx context.Context, key string) (string, error) {
 }
 
 // Follow implements centre.Keeper.
-func (d documents) Follow(ctx context.Context, id string, changed func()) {
+func (d configStore) Follow(ctx context.Context, id string, changed func()) {
 	d.FollowAll(ctx, func() []string { return []string{id} }, changed)
 }
 
 // FollowAll implements centre.Searched.
-func (d documents) FollowAll(ctx context.Context, ids func() []string, changed func()) {
+func (d configStore) FollowAll(ctx context.Context, ids func() []string, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if d.watch(ctx, ids, changed) {
 			attempt = 0
@@ -135,21 +135,21 @@ func (d documents) FollowAll(ctx context.Context, ids func() []string, changed f
 
 // watch listens for changes on one connection, until that fails or ctx ends. It reports whether the watch was
 // established, in which case FollowAll resets its backoff.
-func (d documents) watch(ctx context.Context, ids func() []string, changed func()) (begun bool) {
-	from, err := d.registry.connected(ctx)
+func (d configStore) watch(ctx context.Context, ids func() []string, changed func()) (established bool) {
+	conn, err := d.registry.sharedConnection(ctx)
 	if err != nil {
 		return false // The caller sees the error when it calls Read.
 	}
 	for {
-		next := from.next()
-		if err := d.listen(ctx, ids(), from); err != nil {
-			return begun
+		notified := conn.nextNotification()
+		if err := d.listen(ctx, ids(), conn); err != nil {
+			return established
 		}
-		begun = true
+		established = true
 		changed() // Also called at the start, to cover changes made before the watch began.
 		select {
-		case <-next:
-		case <-from.ended:
+		case <-notified:
+		case <-conn.ended:
 			return true
 		case <-ctx.Done():
 			return true
@@ -159,31 +159,31 @@ func (d documents) watch(ctx context.Context, ids func() []string, changed func(
 
 // listen asks Nacos to send a notification over conn when one of the documents changes. The request contains the MD5 of
 // each document's current text, so listen reads the documents first.
-func (d documents) listen(ctx context.Context, ids []string, from *connection) error {
-	type known struct {
+func (d configStore) listen(ctx context.Context, ids []string, conn *connection) error {
+	type watchedDocument struct {
 		dataID
 		MD5 string `json:"md5"`
 	}
-	var all []known
+	var watched []watchedDocument
 	for _, id := range ids {
 		if strings.ContainsFunc(id, invalidInName) {
 			continue
 		}
-		text, err := d.text(ctx, id, from)
+		text, err := d.readDocument(ctx, id, conn)
 		if err != nil {
 			return err
 		}
 		sum := ""
 		if text != "" {
-			whole := md5.Sum([]byte(text))
-			sum = hex.EncodeToString(whole[:])
+			digest := md5.Sum([]byte(text))
+			sum = hex.EncodeToString(digest[:])
 		}
-		all = append(all, known{d.dataID(id), sum})
+		watched = append(watched, watchedDocument{d.dataID(id), sum})
 	}
-	_, err := from.call(ctx, "ConfigBatchListenRequest", struct {
-		Listen   bool    `json:"listen"`
-		Contexts []known `json:"configListenContexts"`
-		Module   string  `json:"module"`
-	}{true, all, "config"})
+	_, err := conn.call(ctx, "ConfigBatchListenRequest", struct {
+		Listen   bool              `json:"listen"`
+		Contexts []watchedDocument `json:"configListenContexts"`
+		Module   string            `json:"module"`
+	}{true, watched, "config"})
 	return err
 }

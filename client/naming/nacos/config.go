@@ -112,7 +112,7 @@ func (cfg Config) withDefaults() (Config, []server, error) {
 	}
 	var servers []server
 	for _, address := range cfg.Servers {
-		s, err := cfg.server(address)
+		s, err := cfg.parseServer(address)
 		if err != nil {
 			return cfg, nil, fmt.Errorf("nacos: server: %w", err)
 		}
@@ -130,14 +130,14 @@ func invalidInName(r rune) bool {
 
 // server holds the addresses of one member of the Nacos cluster.
 type server struct {
-	address string      // host:port of the HTTP API
-	rpc     string      // host:port of the gRPC API
-	login   string      // base URL of the HTTP API
-	tls     *tls.Config // for the gRPC API; nil means no TLS
+	address    string      // host:port of the HTTP API
+	rpcAddress string      // host:port of the gRPC API
+	baseURL    string      // base URL of the HTTP API
+	tls        *tls.Config // for the gRPC API; nil means no TLS
 }
 
-// server parses one element of Config.Servers.
-func (cfg Config) server(text string) (server, error) {
+// parseServer parses one element of Config.Servers.
+func (cfg Config) parseServer(text string) (server, error) {
 	scheme, address, found := strings.Cut(text, "://")
 	if !found {
 		scheme = "http"
@@ -166,10 +166,10 @@ func (cfg Config) server(text string) (server, error) {
 	}
 
 	s := server{
-		address: address,
-		rpc:     net.JoinHostPort(host, strconv.Itoa(port+rpcOffset)),
-		login:   scheme + "://" + address + "/" + cfg.ContextPath,
-		tls:     cfg.TLS,
+		address:    address,
+		rpcAddress: net.JoinHostPort(host, strconv.Itoa(port+rpcOffset)),
+		baseURL:    scheme + "://" + address + "/" + cfg.ContextPath,
+		tls:        cfg.TLS,
 	}
 	if scheme == "https" && s.tls == nil {
 		s.tls = &tls.Config{MinVersion: tls.VersionTLS12}

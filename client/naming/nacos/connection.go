@@ -24,8 +24,8 @@ import (
 const (
 	// rpcOffset is added to the port of the HTTP API to get the gRPC port.
 	rpcOffset = 1000
-	// pingAfter is the interval between health checks of a connection.
-	pingAfter = 5 * time.Second
+	// pingInterval is the interval between health checks of a connection.
+	pingInterval = 5 * time.Second
 	// retryDelay is the pause before a retry.
 	retryDelay = 100 * time.Millisecond
 )
@@ -41,43 +41,43 @@ const (
 // Nacos pushes its own requests over a long-lived stream. Instances and subscriptions that are registered over the
 // connection last only as long as the connection.
 type connection struct {
-	server server
-	login  *login
-	client *grpc.ClientConn
-	from   string // localIP is the client's IP address, which every message carries. It is guarded by mu.
-	stream grpc.ClientStream
-	cancel context.CancelFunc // cancel ends the stream, which shuts down the whole connection.
-	ended  chan struct{}      // ended is closed when the connection has shut down.
+	server  server
+	login   *login
+	client  *grpc.ClientConn
+	localIP string // localIP is the client's IP address, which every message carries. It is guarded by mu.
+	stream  grpc.ClientStream
+	cancel  context.CancelFunc // cancel ends the stream, which shuts down the whole connection.
+	ended   chan struct{}      // ended is closed when the connection has shut down.
 	// anonymous is set after a failed login. Requests then skip the login, until Nacos refuses one of them.
 	anonymous atomic.Bool
 
-	mu     sync.Mutex
-	pushed chan struct{} // notified is closed and replaced at each change notification.
+	mu       sync.Mutex
+	notified chan struct{} // notified is closed and replaced at each change notification.
 }
 
 // dial connects to the server s. ctx limits only the handshake; the connection stays open until lifetime ends.
 // endLifetime must be the cancel function of lifetime. dial calls it on failure, and the connection calls it to shut
 // down.
-func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *login) (*connection, error) {
-	c := &connection{server: s, login: l, cancel: end, ended: make(chan struct{}), pushed: make(chan struct{})}
-	secure := insecure.NewCredentials()
+func dial(ctx, lifetime context.Context, endLifetime context.CancelFunc, s server, l *login) (*connection, error) {
+	c := &connection{server: s, login: l, cancel: endLifetime, ended: make(chan struct{}), notified: make(chan struct{})}
+	transportCredentials := insecure.NewCredentials()
 	if s.tls != nil {
-		secure = credentials.NewTLS(s.tls)
+		transportCredentials = credentials.NewTLS(s.tls)
 	}
 
 	var err error
-	c.client, err = grpc.NewClient("passthrough:///"+s.rpc,
-		grpc.WithTransportCredentials(secure),
+	c.client, err = grpc.NewClient("passthrough:///"+s.rpcAddress,
+		grpc.WithTransportCredentials(transportCredentials),
 		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: naming.RequestWait}),
 		grpc.WithContextDialer(c.dialTCP))
 	if err != nil {
-		end()
+		endLifetime()
 		return nil, err
 	}
 	if err := c.handshake(ctx, lifetime); err != nil {
-		end()
+		endLifetime()
 		return nil, errors.Join(err, c.client.Close())
 	}
 	go c.receive()
@@ -94,7 +94,7 @@ func (c *connection) dialTCP(ctx context.Context, address string) (net.Conn, err
 	host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.from = host
+	c.localIP = host
 	return conn, nil
 }
 
@@ -102,7 +102,7 @@ func (c *connection) dialTCP(ctx context.Context, address string) (net.Conn, err
 // also keep the connection from being idle. This matters for Polaris 1.18.1, which serves Nacos's protocol, and breaks
 // down when it closes a connection that has been idle for 20 s.
 func (c *connection) ping() {
-	tick := time.NewTicker(pingAfter)
+	tick := time.NewTicker(pingInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -116,15 +116,15 @@ func (c *connection) ping() {
 }
 
 // handshake checks the server, opens the stream, and sends the client's setup request. Nacos registers the connection
-// asynchronously, so it accepts other requests only a little later (see callWith).
+// asynchronously, so it accepts other requests only a little later (see callWithToken).
 func (c *connection) handshake(ctx, lifetime context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
-	a, err := c.roundTrip(ctx, "ServerCheckRequest", struct{}{}, "")
+	resp, err := c.roundTrip(ctx, "ServerCheckRequest", struct{}{}, "")
 	if err != nil {
 		return err
 	}
-	if err := a.refusal(); err != nil {
+	if err := resp.err(); err != nil {
 		return err
 	}
 
@@ -139,7 +139,7 @@ func (c *connection) handshake(ctx, lifetime context.Context) error {
 
 // send sends a message on the stream.
 func (c *connection) send(kind string, body any) error {
-	p, err := c.payload(kind, body)
+	p, err := c.newPayload(kind, body)
 	if err != nil {
 		return err
 	}
@@ -147,11 +147,11 @@ func (c *connection) send(kind string, body any) error {
 }
 
 // newPayload returns a message of type kind, with body encoded as JSON.
-func (c *connection) payload(kind string, body any) (*payload, error) {
+func (c *connection) newPayload(kind string, body any) (*payload, error) {
 	text, err := json.Marshal(body)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return &payload{kind: kind, from: c.from, body: text}, err
+	return &payload{kind: kind, clientIP: c.localIP, body: text}, err
 }
 
 // receive handles the requests that Nacos pushes on the stream. When the stream ends, it shuts the connection down.
@@ -170,8 +170,8 @@ func (c *connection) receive() {
 		switch p.kind {
 		case "NotifySubscriberRequest", "ConfigChangeNotifyRequest":
 			c.mu.Lock()
-			close(c.pushed)
-			c.pushed = make(chan struct{})
+			close(c.notified)
+			c.notified = make(chan struct{})
 			c.mu.Unlock()
 		case "ConnectResetRequest": // Nacos asks the client to move to another member.
 			return
@@ -190,14 +190,14 @@ func (c *connection) acknowledge(p *payload) error {
 		return nil
 	}
 	responseKind := strings.TrimSuffix(p.kind, "Request") + "Response"
-	return c.send(responseKind, map[string]any{"resultCode": success, "requestId": request.RequestID})
+	return c.send(responseKind, map[string]any{"resultCode": resultSuccess, "requestId": request.RequestID})
 }
 
-// next returns a channel that is closed at the next change notification from Nacos.
-func (c *connection) next() <-chan struct{} {
+// nextNotification returns a channel that is closed at the next change notification from Nacos.
+func (c *connection) nextNotification() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.pushed
+	return c.notified
 }
 
 // alive reports whether the connection is still open.
@@ -216,11 +216,11 @@ func (c *connection) close() {
 	<-c.ended
 }
 
-// success is the resultCode of a successful response.
-const success = 200
+// resultSuccess is the resultCode of a successful response.
+const resultSuccess = 200
 
 // response is a response from Nacos. It combines the fields that this package needs from all response types.
-type answer struct {
+type response struct {
 	ResultCode  int    `json:"resultCode"`
 	ErrorCode   int    `json:"errorCode"`
 	Message     string `json:"message"`
@@ -230,12 +230,12 @@ type answer struct {
 	} `json:"serviceInfo"`
 }
 
-// refusal returns the error that the response reports, or nil for a successful response.
-func (a answer) refusal() error {
-	if a.ResultCode == success {
+// err returns the error that the response reports, or nil for a successful response.
+func (r response) err() error {
+	if r.ResultCode == resultSuccess {
 		return nil
 	}
-	return fmt.Errorf("it answers %d: %.200q", a.ErrorCode, a.Message)
+	return fmt.Errorf("it answers %d: %.200q", r.ErrorCode, r.Message)
 }
 
 // call sends a request of type kind and returns the response. If a user is configured, call logs in first. If Nacos
@@ -244,7 +244,7 @@ func (a answer) refusal() error {
 // A failed login is an error only if Nacos then refuses the request, because a Nacos without authentication may reject
 // all logins. If the request is refused after a failed login, or gets no response, the connection is closed. The next
 // connection may then reach another member.
-func (c *connection) call(ctx context.Context, kind string, question any) (answer, error) {
+func (c *connection) call(ctx context.Context, kind string, request any) (response, error) {
 	for retried := false; ; retried = true {
 		var token string
 		var loginErr error
@@ -252,65 +252,65 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 			token, loginErr = c.login.tryToken(ctx, c.server)
 			c.anonymous.Store(loginErr != nil)
 		}
-		a, err := c.callWith(ctx, kind, question, token)
+		resp, err := c.callWithToken(ctx, kind, request, token)
 		switch {
-		case a.ErrorCode != codeForbidden || c.login.username == "":
+		case resp.ErrorCode != codeForbidden || c.login.username == "":
 			// Either the request was not refused, or no login is configured that could help.
-			return a, err
+			return resp, err
 		case loginErr != nil:
 			c.cancel()
-			return a, loginErr
+			return resp, loginErr
 		case retried:
-			return a, err
+			return resp, err
 		}
 		// Nacos has refused the token, or needs one. Log in again, and retry.
 		c.login.forget(token)
 	}
 }
 
-// callWith sends a request with the given token. It retries while Nacos has not yet registered the connection, for at
+// callWithToken sends a request with the given token. It retries while Nacos has not yet registered the connection, for at
 // most naming.RequestWait.
-func (c *connection) callWith(ctx context.Context, kind string, question any, token string) (answer, error) {
+func (c *connection) callWithToken(ctx context.Context, kind string, request any, token string) (response, error) {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	for {
-		a, err := c.roundTrip(ctx, kind, question, token)
+		resp, err := c.roundTrip(ctx, kind, request, token)
 		switch {
 		case err != nil:
 			if !errors.Is(ctx.Err(), context.Canceled) {
 				// Give up the connection, unless the request failed only because the caller cancelled it.
 				c.cancel()
 			}
-			return a, err
-		case a.ErrorCode == codeUnregistered && c.alive() && ctx.Err() == nil:
+			return resp, err
+		case resp.ErrorCode == codeUnregistered && c.alive() && ctx.Err() == nil:
 			_ = sleep.For(ctx, retryDelay)
 		default:
-			if a.ErrorCode == codeUnregistered {
+			if resp.ErrorCode == codeUnregistered {
 				// Waiting for the registration has not helped, so give up the connection.
 				c.cancel()
 			}
-			return a, a.refusal()
+			return resp, resp.err()
 		}
 	}
 }
 
 // roundTrip sends one request and decodes the response.
-func (c *connection) roundTrip(ctx context.Context, kind string, question any, token string) (a answer, err error) {
-	p, err := c.payload(kind, question)
+func (c *connection) roundTrip(ctx context.Context, kind string, request any, token string) (resp response, err error) {
+	p, err := c.newPayload(kind, request)
 	if err != nil {
-		return a, err
+		return resp, err
 	}
 	if token != "" {
 		p.headers = map[string]string{"accessToken": token}
 	}
-	var back payload
-	if err := c.client.Invoke(ctx, "/Request/request", p, &back); err != nil {
-		return a, unwrapStatus(err)
+	var reply payload
+	if err := c.client.Invoke(ctx, "/Request/request", p, &reply); err != nil {
+		return resp, unwrapStatus(err)
 	}
-	if err := json.Unmarshal(back.body, &a); err != nil {
-		return a, fmt.Errorf("its answer is not JSON: %w", err)
+	if err := json.Unmarshal(reply.body, &resp); err != nil {
+		return resp, fmt.Errorf("its answer is not JSON: %w", err)
 	}
-	return a, nil
+	return resp, nil
 }
 
 // unwrapStatus strips gRPC's prefix from an error.

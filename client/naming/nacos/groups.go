@@ -16,9 +16,9 @@ func (r *Registry) announceInGroups(ctx context.Context, address string, state f
 	states := slices.Repeat([]error{pending}, len(groups))
 	results := make([]error, len(groups))
 	var mu sync.Mutex
-	var all sync.WaitGroup
+	var announcing sync.WaitGroup
 	for i, group := range groups {
-		all.Go(func() {
+		announcing.Go(func() {
 			results[i] = group.announce(ctx, address, func(err error) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -30,6 +30,6 @@ func (r *Registry) announceInGroups(ctx context.Context, address string, state f
 			})
 		})
 	}
-	all.Wait()
+	announcing.Wait()
 	return errors.Join(results...)
 }

@@ -28,8 +28,8 @@ type login struct {
 
 	mu sync.Mutex
 	// cachedToken is "" if no token is cached.
-	current string
-	until   time.Time // renewAt is when to renew the token, shortly before it expires.
+	cachedToken string
+	renewAt     time.Time // renewAt is when to renew the token, shortly before it expires.
 }
 
 func newLogin(cfg Config) *login {
@@ -57,35 +57,35 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.current != "" && time.Now().Before(l.until) {
-		return l.current, nil
+	if l.cachedToken != "" && time.Now().Before(l.renewAt) {
+		return l.cachedToken, nil
 	}
 
 	code, text, err := l.postLogin(ctx, s)
 	if err != nil {
 		return "", fmt.Errorf("log in: %w", err)
 	}
-	var given struct {
+	var grant struct {
 		AccessToken string `json:"accessToken"`
 		TokenTTL    int64  `json:"tokenTtl"` // in seconds
 	}
-	loggedIn := code == http.StatusOK && json.Unmarshal(text, &given) == nil && given.AccessToken != ""
+	loggedIn := code == http.StatusOK && json.Unmarshal(text, &grant) == nil && grant.AccessToken != ""
 	if !loggedIn {
 		return "", fmt.Errorf("the user %q cannot log in: HTTP status %d: %.200q", l.username, code, text)
 	}
 
-	l.current = given.AccessToken
-	lifetime := time.Duration(min(given.TokenTTL, math.MaxInt32)) * time.Second
-	l.until = time.Now().Add(lifetime - lifetime/10)
-	return l.current, nil
+	l.cachedToken = grant.AccessToken
+	lifetime := time.Duration(min(grant.TokenTTL, math.MaxInt32)) * time.Second
+	l.renewAt = time.Now().Add(lifetime - lifetime/10)
+	return l.cachedToken, nil
 }
 
 // tryToken calls token with a separate timeout, so that a login that hangs leaves time to try the request without a
 // token. It logs the first failure.
 func (l *login) tryToken(ctx context.Context, s server) (string, error) {
-	limited, cancel := context.WithTimeout(ctx, naming.RequestWait)
+	loginCtx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
-	token, err := l.token(limited, s)
+	token, err := l.token(loginCtx, s)
 	if err != nil && ctx.Err() == nil {
 		l.warned.Do(func() {
 			l.logger.Warn("cannot log in to Nacos, so trying without a login; if Nacos needs none, remove the user",
@@ -100,20 +100,20 @@ func (l *login) tryToken(ctx context.Context, s server) (string, error) {
 func (l *login) forget(token string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.current == token {
-		l.current = ""
+	if l.cachedToken == token {
+		l.cachedToken = ""
 	}
 }
 
 // postLogin sends the credentials to the login API of Nacos 3.x. If s does not have that API, it falls back to the API
 // of Nacos 2.x.
 func (l *login) postLogin(ctx context.Context, s server) (status int, body []byte, err error) {
-	status, body, err = l.post(ctx, s.login+"/v3/auth/user/login")
+	status, body, err = l.post(ctx, s.baseURL+"/v3/auth/user/login")
 	if err != nil {
 		return status, body, err
 	}
 	if status == http.StatusNotFound || status == http.StatusNotImplemented {
-		return l.post(ctx, s.login+"/v1/auth/users/login")
+		return l.post(ctx, s.baseURL+"/v1/auth/users/login")
 	}
 	return status, body, nil
 }
@@ -126,12 +126,12 @@ func (l *login) post(ctx context.Context, address string) (code int, text []byte
 		return 0, nil, err
 	}
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
-	response, err := l.client.Do(request)
+	resp, err := l.client.Do(request)
 	if err != nil {
 		return 0, nil, err
 	}
-	defer response.Body.Close()
-	const most = 64 << 10
-	text, err = io.ReadAll(io.LimitReader(response.Body, most))
-	return response.StatusCode, text, errors.Join(err, ctx.Err())
+	defer resp.Body.Close()
+	const maxBodySize = 64 << 10
+	text, err = io.ReadAll(io.LimitReader(resp.Body, maxBodySize))
+	return resp.StatusCode, text, errors.Join(err, ctx.Err())
 }

@@ -162,7 +162,7 @@ func TestTokens(t *testing.T) {
 	assert.Equal(t, "token III", next())
 	lifetime = "2147483647" // practically unlimited
 	assert.Equal(t, "token IIII", next())
-	assert.Greater(t, time.Until(l.until), 50*365*24*time.Hour)
+	assert.Greater(t, time.Until(l.renewAt), 50*365*24*time.Hour)
 	l.forget("token IIII")
 	l.password = "${PASSWORD}"
 	_, err = l.token(t.Context(), servers[0])
@@ -221,13 +221,13 @@ func TestConfigIsChecked(t *testing.T) {
 	} {
 		_, servers, err := Config{Servers: []string{text}}.withDefaults()
 		require.NoError(t, err)
-		assert.Equal(t, want.rpc, servers[0].rpc)
-		assert.Equal(t, want.login, servers[0].login)
+		assert.Equal(t, want.rpc, servers[0].rpcAddress)
+		assert.Equal(t, want.login, servers[0].baseURL)
 		assert.Equal(t, want.encrypted, servers[0].tls != nil)
 	}
 	_, servers, err := Config{Servers: []string{"n:8848"}, TLS: &tls.Config{}, ContextPath: "/"}.withDefaults()
 	require.NoError(t, err)
-	assert.Equal(t, "https://n:8848/nacos", servers[0].login)
+	assert.Equal(t, "https://n:8848/nacos", servers[0].baseURL)
 }
 
 func TestTheFilesOfJavaAreUnderstood(t *testing.T) {
@@ -252,7 +252,7 @@ service.vgroupMapping.default_tx_group = far`,
 }
 
 func TestPayload(t *testing.T) {
-	p := &payload{kind: "ServerCheckRequest", from: "10.0.0.1", headers: map[string]string{"a": "1", "b": ""}, body: []byte("{}")}
+	p := &payload{kind: "ServerCheckRequest", clientIP: "10.0.0.1", headers: map[string]string{"a": "1", "b": ""}, body: []byte("{}")}
 	text, err := codec{}.Marshal(p)
 	require.NoError(t, err)
 	var back payload

@@ -30,7 +30,7 @@ func (s nacosServer) Address() string { return s.Addr() }
 
 // realSystem returns a System whose tests share the server s, because Nacos takes long to start. Only one group of
 // tests uses the server at a time.
-func genuine(s nacosServer) namingtest.System {
+func realSystem(s nacosServer) namingtest.System {
 	var turn sync.Mutex
 	return namingtest.System{
 		Start: func(t *testing.T) namingtest.Server {
@@ -40,13 +40,13 @@ func genuine(s nacosServer) namingtest.System {
 		},
 		Open: open,
 		Remove: func(t *testing.T, _ namingtest.Server, cluster, node string) {
-			s.Do(t, http.MethodDelete, "v1/ns/instance", inService("tc-of-"+cluster, cluster, node))
+			s.Do(t, http.MethodDelete, "v1/ns/instance", instanceParams("tc-of-"+cluster, cluster, node))
 		},
 	}
 }
 
 // instanceParams returns the parameters that identify a node's instance in Nacos's HTTP API.
-func inService(application, cluster, node string) url.Values {
+func instanceParams(application, cluster, node string) url.Values {
 	ip, port, _ := strings.Cut(node, ":")
 	return url.Values{"serviceName": {"DEFAULT_GROUP@@" + application}, "clusterName": {cluster}, "ip": {ip}, "port": {port}, "ephemeral": {"true"}}
 }
@@ -56,7 +56,7 @@ func TestOnARealServer(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
 	}
-	t.Run("conformance", func(t *testing.T) { genuine(nacosServer{testenv.Nacos(t, "")}).Run(t) })
+	t.Run("conformance", func(t *testing.T) { realSystem(nacosServer{testenv.Nacos(t, "")}).Run(t) })
 	t.Run("clients of both kinds see each other", bothKindsOfClients)
 	t.Run("a Java coordinator is found", aJavaCoordinator)
 	t.Run("its answers have the recorded form", recordedAnswers)
@@ -68,7 +68,7 @@ func TestOnPolaris(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
 	}
-	system := genuine(nacosServer{testenv.Polaris(t)})
+	system := realSystem(nacosServer{testenv.Polaris(t)})
 	system.Unfit = map[string]string{
 		"a node hangs":                 "Polaris 1.18.1 ends with a nil pointer when it gives up a client that stands still",
 		"the registry does not answer": "when Polaris has stood still it may go on listing a node for which its own log says InstanceOffline",
@@ -84,7 +84,7 @@ func bothKindsOfClients(t *testing.T) {
 	r, err := New(Config{Servers: []string{s.Addr()}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
-	s.Do(t, http.MethodPost, "v1/ns/instance", inService("seata-server", "default", "10.0.0.1:8091"))
+	s.Do(t, http.MethodPost, "v1/ns/instance", instanceParams("seata-server", "default", "10.0.0.1:8091"))
 	namingtest.AwaitFound(t, r, "10.0.0.1:8091")
 	namingtest.Announce(t, r, "10.0.0.2:8091").AwaitListed()
 	namingtest.AwaitFound(t, r, "10.0.0.1:8091", "10.0.0.2:8091")
@@ -118,10 +118,10 @@ func recordedAnswers(t *testing.T) {
 	}
 	recorded, err := os.ReadFile("testdata/answers.json")
 	require.NoError(t, err)
-	var known map[string]answer
+	var known map[string]response
 	require.NoError(t, json.Unmarshal(recorded, &known))
 	for kind, body := range real {
-		var a answer
+		var a response
 		require.NoError(t, json.Unmarshal(body, &a))
 		assert.Equal(t, known[kind].ResultCode, a.ResultCode, kind)
 		assert.Equal(t, known[kind].ErrorCode, a.ErrorCode, kind)

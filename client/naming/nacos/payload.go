@@ -14,10 +14,10 @@ import (
 //	message Payload  { Metadata metadata = 2; google.protobuf.Any body = 3; }
 //	message Metadata { string type = 3; map<string, string> headers = 7; string clientIp = 8; }
 type payload struct {
-	kind    string // the name of the body's Java class
-	from    string // the client's IP address
-	headers map[string]string
-	body    []byte // JSON, sent as the value of an Any that has no type URL
+	kind     string // the name of the body's Java class
+	clientIP string // the client's IP address
+	headers  map[string]string
+	body     []byte // JSON, sent as the value of an Any that has no type URL
 }
 
 // These are the field numbers of the protobuf messages Payload, Metadata and Any, and of the entries of a protobuf map.
@@ -52,7 +52,7 @@ func (codec) Marshal(v any) ([]byte, error) {
 		entry = appendField(entry, mapValueField, p.headers[key])
 		metadata = appendField(metadata, metadataHeadersField, entry)
 	}
-	metadata = appendField(metadata, metadataClientIPField, p.from)
+	metadata = appendField(metadata, metadataClientIPField, p.clientIP)
 	body := appendField(nil, anyValueField, p.body)
 
 	message := appendField(nil, payloadMetadataField, metadata)
@@ -70,12 +70,12 @@ func (codec) Unmarshal(data []byte, v any) error {
 		return fmt.Errorf("%T is no payload", v)
 	}
 	*p = payload{headers: map[string]string{}}
-	return fields(data, func(number protowire.Number, value []byte) error {
+	return forEachField(data, func(number protowire.Number, value []byte) error {
 		switch number {
 		case payloadMetadataField:
-			return fields(value, p.metadata)
+			return forEachField(value, p.decodeMetadataField)
 		case payloadBodyField:
-			return fields(value, func(number protowire.Number, value []byte) error {
+			return forEachField(value, func(number protowire.Number, value []byte) error {
 				if number == anyValueField {
 					p.body = slices.Clone(value)
 				}
@@ -86,14 +86,14 @@ func (codec) Unmarshal(data []byte, v any) error {
 	})
 }
 
-// metadata decodes one field of the Metadata message into p.
-func (p *payload) metadata(number protowire.Number, value []byte) error {
+// decodeMetadataField decodes one field of the Metadata message into p.
+func (p *payload) decodeMetadataField(number protowire.Number, value []byte) error {
 	switch number {
 	case metadataTypeField:
 		p.kind = string(value)
 	case metadataHeadersField:
 		var headerKey, headerValue string
-		err := fields(value, func(number protowire.Number, value []byte) error {
+		err := forEachField(value, func(number protowire.Number, value []byte) error {
 			switch number {
 			case mapKeyField:
 				headerKey = string(value)
@@ -105,14 +105,14 @@ func (p *payload) metadata(number protowire.Number, value []byte) error {
 		p.headers[headerKey] = headerValue
 		return err
 	case metadataClientIPField:
-		p.from = string(value)
+		p.clientIP = string(value)
 	}
 	return nil
 }
 
-// fields calls visit for each length-delimited field (a string, bytes or a nested message) of a protobuf message. It
+// forEachField calls visit for each length-delimited field (a string, bytes or a nested message) of a protobuf message. It
 // skips the other fields.
-func fields(message []byte, visit func(number protowire.Number, value []byte) error) error {
+func forEachField(message []byte, visit func(number protowire.Number, value []byte) error) error {
 	for len(message) > 0 {
 		number, kind, n := protowire.ConsumeTag(message)
 		if n < 0 {

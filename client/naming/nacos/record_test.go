@@ -25,7 +25,7 @@ func record(t *testing.T, address string) map[string]json.RawMessage {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
 	answers := map[string]json.RawMessage{}
-	ask := func(client *grpc.ClientConn, kind, body string) (a answer) {
+	ask := func(client *grpc.ClientConn, kind, body string) (a response) {
 		var back payload
 		require.NoError(t, client.Invoke(ctx, "/Request/request", &payload{kind: kind, body: []byte(body)}, &back))
 		require.NoError(t, json.Unmarshal(back.body, &a))
@@ -36,7 +36,7 @@ func record(t *testing.T, address string) map[string]json.RawMessage {
 		return a
 	}
 	// Record the response to a client that has skipped the handshake.
-	stranger, err := grpc.NewClient("passthrough:///"+r.servers[0].rpc, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})))
+	stranger, err := grpc.NewClient("passthrough:///"+r.servers[0].rpcAddress, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})))
 	require.NoError(t, err)
 	defer stranger.Close()
 	ask(stranger, "HealthCheckRequest", "{}")
@@ -44,7 +44,7 @@ func record(t *testing.T, address string) map[string]json.RawMessage {
 	c, err := r.connect(ctx)
 	require.NoError(t, err)
 	defer c.close()
-	for ask(c.client, "HealthCheckRequest", "{}").ResultCode != success {
+	for ask(c.client, "HealthCheckRequest", "{}").ResultCode != resultSuccess {
 		time.Sleep(retryDelay)
 	}
 	const service = `{"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": "seata-server", `

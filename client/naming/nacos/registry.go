@@ -25,12 +25,12 @@ type Registry struct {
 	entries naming.Entries
 	// configGroup is the Nacos group of the configuration centre's documents. It differs from cfg.Group when no group
 	// is configured, because the two have different defaults.
-	documents string
+	configGroup string
 	// moreGroups has one Registry for each additional group, if Config.Group is a list.
 	moreGroups []*Registry
 
-	closed chan struct{}
-	once   sync.Once // closeOnce guards the closing of closed.
+	closed    chan struct{}
+	closeOnce sync.Once // closeOnce guards the closing of closed.
 	// sharedLock is a semaphore that guards shared, the connection that Resolve, Watch and the configuration centre
 	// use.
 	sharedLock chan struct{}
@@ -49,7 +49,7 @@ func New(cfg Config) (*Registry, error) {
 	if len(groups) < 2 {
 		return newInGroup(cfg)
 	}
-	var all []*Registry
+	var registries []*Registry
 	for i, group := range groups {
 		if slices.Contains(groups[:i], group) {
 			continue
@@ -59,26 +59,26 @@ func New(cfg Config) (*Registry, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, r)
+		registries = append(registries, r)
 	}
-	all[0].moreGroups = all[1:]
-	return all[0], nil
+	registries[0].moreGroups = registries[1:]
+	return registries[0], nil
 }
 
 // newInGroup returns a Registry for a Config with a single Nacos group.
 func newInGroup(cfg Config) (*Registry, error) {
-	documents := cmp.Or(cfg.Group, "SEATA_GROUP")
+	configGroup := cmp.Or(cfg.Group, "SEATA_GROUP")
 	cfg, servers, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
 	}
 	r := &Registry{
-		cfg:        cfg,
-		servers:    servers,
-		login:      newLogin(cfg),
-		documents:  documents,
-		sharedLock: make(chan struct{}, 1),
-		closed:     make(chan struct{}),
+		cfg:         cfg,
+		servers:     servers,
+		login:       newLogin(cfg),
+		configGroup: configGroup,
+		sharedLock:  make(chan struct{}, 1),
+		closed:      make(chan struct{}),
 	}
 	r.entries = naming.Entries{Logger: cfg.Logger, Of: "Nacos " + r.place()}
 	return r, nil
@@ -94,7 +94,7 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 // Close disconnects from Nacos; pending requests fail. Close the Client that uses the Registry first. It may be
 // called more than once.
 func (r *Registry) Close() error {
-	r.once.Do(func() { close(r.closed) })
+	r.closeOnce.Do(func() { close(r.closed) })
 	for _, group := range r.moreGroups {
 		_ = group.Close() // never fails
 	}
@@ -122,8 +122,8 @@ func (r *Registry) place() string {
 }
 
 // wrap adds the servers' addresses and the failed action to err.
-func (r *Registry) wrap(what string, err error) error {
-	return fmt.Errorf("registry in Nacos at %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
+func (r *Registry) wrap(action string, err error) error {
+	return fmt.Errorf("registry in Nacos at %s: %s: %w", strings.Join(r.cfg.Servers, ","), action, err)
 }
 
 // service holds the fields that identify the coordinators' service. Every request about that service embeds it.
@@ -172,23 +172,23 @@ func (r *Registry) connect(ctx context.Context) (*connection, error) {
 	}
 	ctx, cancel := r.untilClosed(ctx)
 	defer cancel()
-	var all error
+	var failures error
 	for _, n := range rand.Perm(len(r.servers)) {
 		lifetime, end := r.untilClosed(context.Background())
 		c, err := dial(ctx, lifetime, end, r.servers[n], r.login)
 		if err == nil {
 			return c, nil
 		}
-		all = errors.Join(all, fmt.Errorf("%s: %w", r.servers[n].rpc, err))
+		failures = errors.Join(failures, fmt.Errorf("%s: %w", r.servers[n].rpcAddress, err))
 		if ctx.Err() != nil {
 			break
 		}
 	}
-	return nil, all
+	return nil, failures
 }
 
-// connected returns the shared connection, and reconnects if it has ended.
-func (r *Registry) connected(ctx context.Context) (*connection, error) {
+// sharedConnection returns the shared connection, and reconnects if it has ended.
+func (r *Registry) sharedConnection(ctx context.Context) (*connection, error) {
 	select {
 	case r.sharedLock <- struct{}{}:
 		defer func() { <-r.sharedLock }()
@@ -209,17 +209,17 @@ func (r *Registry) connected(ctx context.Context) (*connection, error) {
 
 // nodes returns all instances that Nacos lists for the cluster, including unhealthy ones.
 func (r *Registry) nodes(ctx context.Context, c *connection) ([]instance, error) {
-	a, err := c.call(ctx, "ServiceQueryRequest", struct {
+	resp, err := c.call(ctx, "ServiceQueryRequest", struct {
 		service
 		Cluster     string `json:"cluster"`
 		HealthyOnly bool   `json:"healthyOnly"`
 	}{service: r.service(), Cluster: r.cfg.Cluster})
-	return a.ServiceInfo.Hosts, err
+	return resp.ServiceInfo.Hosts, err
 }
 
 // Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
-	c, err := r.connected(ctx)
+	c, err := r.sharedConnection(ctx)
 	if err != nil {
 		return nil, r.wrap("connect", err)
 	}
@@ -253,20 +253,20 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 
 // watch subscribes on the shared connection, and calls changed for each notification until the connection or ctx ends.
 // It reports whether the subscription succeeded, in which case Watch resets its backoff.
-func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
-	c, err := r.connected(ctx)
+func (r *Registry) watch(ctx context.Context, changed func()) (established bool) {
+	c, err := r.sharedConnection(ctx)
 	if err != nil {
 		return false // The caller sees the error when it calls Resolve.
 	}
-	next := c.next()
+	notified := c.nextNotification()
 	if err := r.subscribe(ctx, c); err != nil {
 		return false
 	}
 	changed() // Cover changes that were made before the subscription.
 	for {
 		select {
-		case <-next:
-			next = c.next()
+		case <-notified:
+			notified = c.nextNotification()
 			changed()
 		case <-c.ended:
 			return true

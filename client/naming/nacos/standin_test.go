@@ -30,13 +30,13 @@ type standIn struct {
 	answers map[string]json.RawMessage
 	options []grpc.ServerOption
 
-	mu      sync.Mutex // held while the server is frozen
-	server  *grpc.Server
-	streams map[string]grpc.ServerStream // by the client's address
-	nodes   map[string]instance
-	hidden  bool      // hides all nodes, as if an operator had disabled them in the console
-	guarded bool      // requests about services need a token
-	asked   []payload // all requests that were received
+	mu         sync.Mutex // held while the server is frozen
+	server     *grpc.Server
+	streams    map[string]grpc.ServerStream // by the client's address
+	nodes      map[string]instance
+	hidden     bool      // hides all nodes, as if an operator had disabled them in the console
+	needsToken bool      // requests about services need a token
+	received   []payload // all requests that were received
 }
 
 func startStandIn(t *testing.T, options ...grpc.ServerOption) *standIn {
@@ -59,9 +59,9 @@ func (s *standIn) Freeze()         { s.mu.Lock() }
 func (s *standIn) Thaw()           { s.mu.Unlock() }
 
 func (s *standIn) Restart() {
-	at, err := Config{}.server(s.address)
+	at, err := Config{}.parseServer(s.address)
 	require.NoError(s.t, err)
-	listener, err := net.Listen("tcp", at.rpc)
+	listener, err := net.Listen("tcp", at.rpcAddress)
 	require.NoError(s.t, err)
 	server := grpc.NewServer(s.options...)
 	go func() { _ = server.Serve(listener) }() // The server runs until Kill is called.
@@ -90,7 +90,7 @@ func (s *standIn) handle(_ any, stream grpc.ServerStream) error {
 			return nil
 		}
 		if !strings.HasSuffix(p.kind, "Response") {
-			s.asked = append(s.asked, p)
+			s.received = append(s.received, p)
 		}
 		if method == "/Request/request" {
 			defer s.mu.Unlock()
@@ -119,7 +119,7 @@ func (s *standIn) answer(client string, p payload) *payload {
 	if p.kind != "ServerCheckRequest" && s.streams[client] == nil {
 		return &payload{kind: "ErrorResponse", body: s.answers["unregistered"]}
 	}
-	if s.guarded && !strings.HasSuffix(p.kind, "CheckRequest") && p.headers["accessToken"] == "" {
+	if s.needsToken && !strings.HasSuffix(p.kind, "CheckRequest") && p.headers["accessToken"] == "" {
 		return &payload{kind: "ErrorResponse", body: []byte(`{"resultCode":500,"errorCode":403,"message":"user not found!"}`)}
 	}
 	var question struct {
@@ -188,7 +188,7 @@ func (s *standIn) remove(cluster, address string) {
 func (s *standIn) requests(kind string) (bodies []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, p := range s.asked {
+	for _, p := range s.received {
 		if p.kind == kind {
 			bodies = append(bodies, string(p.body))
 		}
@@ -200,5 +200,5 @@ func (s *standIn) requests(kind string) (bodies []string) {
 func (s *standIn) requireLogin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.guarded = true
+	s.needsToken = true
 }

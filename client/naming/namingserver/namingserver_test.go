@@ -46,7 +46,7 @@ func system(start func(t *testing.T) namingtest.Server) namingtest.System {
 			e, err := newEntry(r.cfg, node, "")
 			require.NoError(t, err)
 			e.Metadata["vGroup"] = map[string]string{groupOf(cluster): e.Unit}
-			_, err = testenv.Answer(t, func(ctx context.Context) (any, error) { return nil, r.members[0].send(ctx, "unregister", e) })
+			_, err = testenv.Answer(t, func(ctx context.Context) (any, error) { return nil, r.servers[0].sendEntry(ctx, "unregister", e) })
 			require.NoError(t, err)
 		},
 	}
@@ -66,7 +66,7 @@ func open(t *testing.T, cfg Config) *Registry {
 }
 
 func TestConformance(t *testing.T) {
-	system(func(t *testing.T) namingtest.Server { return startForgetful(t, 4*time.Second) }).Run(t)
+	system(func(t *testing.T) namingtest.Server { return startFakeServerWithTTL(t, 4*time.Second) }).Run(t)
 }
 
 type realServer struct{ *testenv.NamingServer }
@@ -121,7 +121,7 @@ func aJavaCoordinator(t *testing.T) {
 // list the groups that are currently mapped to the cluster.
 func TestTheEntryOfANode(t *testing.T) {
 	t.Parallel()
-	s := startStandIn(t)
+	s := startFakeServer(t)
 	r := open(t, Config{Servers: []string{s.address}, Heartbeat: 10 * time.Millisecond})
 	var groups atomic.Pointer[[]string]
 	groups.Store(&[]string{"orders", "stock"})
@@ -150,12 +150,12 @@ func TestTheEntryOfANode(t *testing.T) {
 // able to use any of them.
 func TestSeveralServers(t *testing.T) {
 	t.Parallel()
-	one, two := startStandIn(t), startStandIn(t)
+	one, two := startFakeServer(t), startFakeServer(t)
 	var log strings.Builder
 	r := open(t, Config{Servers: []string{one.address, two.address}, Heartbeat: 10 * time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	n := namingtest.Announce(t, r, "10.0.0.1:8091")
 	n.AwaitListed()
-	for _, s := range []*standIn{one, two} {
+	for _, s := range []*fakeServer{one, two} {
 		namingtest.AwaitFound(t, open(t, Config{Servers: []string{s.address}}), "10.0.0.1:8091")
 	}
 	one.Kill()
@@ -174,7 +174,7 @@ func TestSeveralServers(t *testing.T) {
 
 func TestUsers(t *testing.T) {
 	t.Parallel()
-	s := startStandIn(t)
+	s := startFakeServer(t)
 	try := func(username, password string) error {
 		_, err := testenv.Answer(t, open(t, Config{Servers: []string{s.address}, Username: username, Password: password}).Resolve)
 		return err

@@ -15,7 +15,7 @@ import (
 // servers. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
-	members []*member
+	servers []*serverClient
 	entries naming.Entries
 	// groups returns the transaction service groups that are mapped to the cluster. Announce registers all of them, and
 	// Resolve looks up the first.
@@ -35,7 +35,7 @@ func New(cfg Config) (*Registry, error) {
 	}
 	r := &Registry{cfg: cfg, groups: func(context.Context) ([]string, error) { return []string{cfg.Group}, nil }}
 	for _, s := range servers {
-		r.members = append(r.members, &member{Server: s, username: cfg.Username, password: cfg.Password})
+		r.servers = append(r.servers, &serverClient{Server: s, username: cfg.Username, password: cfg.Password})
 	}
 	r.entries = naming.Entries{Logger: cfg.Logger, Of: "naming server, namespace " + cfg.Namespace}
 	return r, nil
@@ -47,21 +47,21 @@ func (r *Registry) ServeGroups(groups func(context.Context) ([]string, error)) {
 // Close disconnects from the naming servers; pending requests fail. Close the Client that uses the Registry first. It
 // may be called more than once.
 func (r *Registry) Close() error {
-	for _, m := range r.members {
+	for _, m := range r.servers {
 		m.Close()
 	}
 	return nil
 }
 
-func (r *Registry) wrap(what string, err error) error {
-	return fmt.Errorf("naming server %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
+func (r *Registry) wrap(operation string, err error) error {
+	return fmt.Errorf("naming server %s: %s: %w", strings.Join(r.cfg.Servers, ","), operation, err)
 }
 
-// shuffled returns the naming servers in random order.
-func (r *Registry) shuffled() []*member {
-	members := slices.Clone(r.members)
-	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
-	return members
+// shuffledServers returns the naming servers in random order.
+func (r *Registry) shuffledServers() []*serverClient {
+	servers := slices.Clone(r.servers)
+	rand.Shuffle(len(servers), func(i, j int) { servers[i], servers[j] = servers[j], servers[i] })
+	return servers
 }
 
 // group returns the transaction service group that Resolve and Watch look up.
@@ -92,16 +92,16 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 		return nil, r.wrap("resolve", err)
 	}
 	// Naming servers do not share their data, so ask the next one if a server fails or knows no node.
-	var trouble error
-	for _, m := range r.shuffled() {
+	var errs error
+	for _, m := range r.shuffledServers() {
 		nodes, _, err := m.discover(ctx, r.cfg.Namespace, group)
 		if addresses := r.addresses(nodes); err == nil && len(addresses) > 0 {
 			return addresses, nil
 		}
-		trouble = errors.Join(trouble, err)
+		errs = errors.Join(errs, err)
 	}
-	if trouble != nil {
-		return nil, r.wrap("read the coordinators of the group "+group, trouble)
+	if errs != nil {
+		return nil, r.wrap("read the coordinators of the group "+group, errs)
 	}
 	return nil, r.wrap("resolve", fmt.Errorf("no coordinator is listed under the transaction group %s in the namespace %s: "+
 		"map the group to a cluster in the naming server, and start a coordinator of that cluster with registry.type seata", group, r.cfg.Namespace))
@@ -110,32 +110,32 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 // Watch implements naming.Watcher.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		if r.watch(ctx, r.shuffled()[0], changed) {
+		if r.watchServer(ctx, r.shuffledServers()[0], changed) {
 			attempt = 0
 		}
 		naming.Pause(ctx, attempt)
 	}
 }
 
-// watch long-polls one naming server until a request fails. It reports whether it got at least one list of nodes, in
+// watchServer long-polls one naming server until a request fails. It reports whether it got at least one list of nodes, in
 // which case Watch resets its backoff.
-func (r *Registry) watch(ctx context.Context, m *member, changed func()) (begun bool) {
+func (r *Registry) watchServer(ctx context.Context, m *serverClient, changed func()) (gotNodes bool) {
 	group, err := r.group(ctx)
 	if err != nil {
 		return false // The caller sees the error when it calls Resolve.
 	}
-	var before []string
+	var previous []string
 	for {
 		nodes, term, err := m.discover(ctx, r.cfg.Namespace, group)
 		if err != nil {
-			return begun
+			return gotNodes
 		}
-		if now := r.addresses(nodes); !begun || !slices.Equal(now, before) {
-			begun = true
-			before = now
+		if current := r.addresses(nodes); !gotNodes || !slices.Equal(current, previous) {
+			gotNodes = true
+			previous = current
 			changed() // Also called at the start, to cover changes made before the watch began.
 		}
-		if m.await(ctx, group, term) != nil {
+		if m.awaitChange(ctx, group, term) != nil {
 			return true
 		}
 	}

@@ -53,18 +53,18 @@ type System struct {
 	Unfit map[string]string
 }
 
-// patience is the timeout for events that must happen, but may be slow on a busy machine.
-const patience = 60 * time.Second
+// waitTimeout is the timeout for events that must happen, but may be slow on a busy machine.
+const waitTimeout = 60 * time.Second
 
-// announcing is the environment variable that turns the test binary into a node, which stays registered until it is
+// announceEnvVar is the environment variable that turns the test binary into a node, which stays registered until it is
 // killed. Its value is the server's address, the cluster and the node's address, separated by spaces.
-const announcing = "QIAO_TEST_ANNOUNCE"
+const announceEnvVar = "QIAO_TEST_ANNOUNCE"
 
 // AnnounceIfAsked must be called first in TestMain. The suite runs the test binary as a child process to simulate a
 // node that it can kill. In that child, AnnounceIfAsked announces the node and never returns. Otherwise it does
 // nothing.
 func (s System) AnnounceIfAsked() {
-	words := strings.Fields(os.Getenv(announcing))
+	words := strings.Fields(os.Getenv(announceEnvVar))
 	if len(words) == 0 {
 		return
 	}
@@ -79,26 +79,26 @@ func (s System) AnnounceIfAsked() {
 // scenario is one test of the suite. Each scenario uses a separate cluster name.
 type scenario struct {
 	name string
-	test func(t *testing.T, w *world)
+	test func(t *testing.T, w *scenarioEnv)
 }
 
 var (
-	// steady lists the scenarios in which the server stays up. They run in parallel.
-	steady = []scenario{
+	// healthyScenarios lists the scenarios in which the server stays up. They run in parallel.
+	healthyScenarios = []scenario{
 		{"nodes come and go", nodesComeAndGo},
 		{"a node dies", aNodeDies},
 		{"a node hangs", aNodeHangs},
 		{"a node starts again", aSuccessorKeepsTheEntry},
 		{"two nodes with one address", twoNodesWithOneAddress},
 		{"an entry is removed", anEntryIsRemoved},
-		{"a registry that is closed", closed},
+		{"a registry that is closed", registryIsClosed},
 	}
-	// troubled lists the scenarios that stop the server. They run one at a time.
-	troubled = []scenario{
-		{"the registry is away at first", awayAtTheStart},
-		{"the registry is killed", killed},
-		{"the registry has forgotten", forgetful},
-		{"the registry does not answer", silent},
+	// outageScenarios lists the scenarios that stop the server. They run one at a time.
+	outageScenarios = []scenario{
+		{"the registry is away at first", serverDownAtStart},
+		{"the registry is killed", serverIsKilled},
+		{"the registry has forgotten", serverLosesData},
+		{"the registry does not answer", serverFreezes},
 	}
 )
 
@@ -108,44 +108,44 @@ func (s System) Run(t *testing.T) {
 	t.Run("steady", func(t *testing.T) {
 		t.Parallel()
 		server := s.Start(t)
-		for i, c := range s.fit(t, steady) {
+		for i, c := range s.supported(t, healthyScenarios) {
 			t.Run(c.name, func(t *testing.T) {
 				t.Parallel()
-				c.test(t, &world{t: t, system: s, server: server, cluster: fmt.Sprint("cluster", i)})
+				c.test(t, &scenarioEnv{t: t, system: s, server: server, cluster: fmt.Sprint("cluster", i)})
 			})
 		}
 	})
 	t.Run("troubled", func(t *testing.T) {
 		t.Parallel()
 		server := s.Start(t)
-		for i, c := range s.fit(t, troubled) {
+		for i, c := range s.supported(t, outageScenarios) {
 			t.Run(c.name, func(t *testing.T) {
-				c.test(t, &world{t: t, system: s, server: server, cluster: fmt.Sprint("cluster", i)})
+				c.test(t, &scenarioEnv{t: t, system: s, server: server, cluster: fmt.Sprint("cluster", i)})
 			})
 		}
 	})
 }
 
-// fit returns the scenarios that are not listed in s.Unfit.
-func (s System) fit(t *testing.T, all []scenario) []scenario {
+// supported returns the scenarios that are not listed in s.Unfit.
+func (s System) supported(t *testing.T, all []scenario) []scenario {
 	return slices.DeleteFunc(slices.Clone(all), func(c scenario) bool {
-		why, unfit := s.Unfit[c.name]
+		reason, unfit := s.Unfit[c.name]
 		if unfit {
-			t.Logf("without %q: %s", c.name, why)
+			t.Logf("without %q: %s", c.name, reason)
 		}
 		return unfit
 	})
 }
 
-// world is the environment of one scenario: its server and its cluster.
-type world struct {
+// scenarioEnv is the environment of one scenario: its server and its cluster.
+type scenarioEnv struct {
 	t       *testing.T
 	system  System
 	server  Server
 	cluster string
 }
 
-func (w *world) open(log *slog.Logger) Registry {
+func (w *scenarioEnv) open(log *slog.Logger) Registry {
 	w.t.Helper()
 	r, err := w.system.Open(w.server.Address(), w.cluster, log)
 	require.NoError(w.t, err)
@@ -154,28 +154,28 @@ func (w *world) open(log *slog.Logger) Registry {
 }
 
 // newRegistry opens a Registry that discards its log. It is closed when the test ends.
-func (w *world) registry() Registry {
+func (w *scenarioEnv) newRegistry() Registry {
 	w.t.Helper()
 	return w.open(slog.New(slog.DiscardHandler))
 }
 
 // Node is a coordinator node that the test process announces. It records the states that the Announcer reports.
 type Node struct {
-	t      *testing.T
-	cancel context.CancelFunc
-	ended  chan error
-	began  time.Time
+	t         *testing.T
+	cancel    context.CancelFunc
+	ended     chan error
+	startedAt time.Time
 
 	mu     sync.Mutex
 	states []error
 }
 
-func (w *world) announce(r Registry, address string) *Node { return Announce(w.t, r, address) }
+func (w *scenarioEnv) announce(r Registry, address string) *Node { return Announce(w.t, r, address) }
 
 // Announce runs r.Announce for address in the background, until the Node is stopped or the test ends.
 func Announce(t *testing.T, r naming.Announcer, address string) *Node {
 	ctx, cancel := context.WithCancel(t.Context())
-	n := &Node{t: t, cancel: cancel, ended: make(chan error, 1), began: time.Now()}
+	n := &Node{t: t, cancel: cancel, ended: make(chan error, 1), startedAt: time.Now()}
 	go func() {
 		n.ended <- r.Announce(ctx, address, func(err error) {
 			n.mu.Lock()
@@ -190,8 +190,8 @@ func Announce(t *testing.T, r naming.Announcer, address string) *Node {
 // Stop ends the announcement and returns its error. Later calls return nil.
 func (n *Node) Stop() error {
 	n.cancel()
-	err, first := <-n.ended
-	if first {
+	err, firstCall := <-n.ended
+	if firstCall {
 		close(n.ended) // Later calls then receive nil instead of blocking.
 	}
 	return err
@@ -211,7 +211,7 @@ func (n *Node) Leave() bool {
 }
 
 // lastState returns the most recently reported state. reported is false if no state has been reported yet.
-func (n *Node) last() (state error, any bool) {
+func (n *Node) lastState() (state error, reported bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.states) == 0 {
@@ -224,9 +224,9 @@ func (n *Node) last() (state error, any bool) {
 func (n *Node) AwaitListed() {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool {
-		err, reported := n.last()
+		err, reported := n.lastState()
 		return reported && err == nil
-	}, patience, 5*time.Millisecond, "listed")
+	}, waitTimeout, 5*time.Millisecond, "listed")
 }
 
 // RegisteredOnce checks that the node has not registered more often than necessary. received is the number of
@@ -235,21 +235,21 @@ func (n *Node) AwaitListed() {
 func (n *Node) RegisteredOnce(received int) {
 	n.t.Helper()
 	require.Positive(n.t, received, "registrations")
-	require.LessOrEqual(n.t, received, 1+int(time.Since(n.began)/naming.RequestWait), "registrations")
+	require.LessOrEqual(n.t, received, 1+int(time.Since(n.startedAt)/naming.RequestWait), "registrations")
 }
 
 // AwaitTrouble waits until the node reports an error whose text contains reason, and returns that error.
 func (n *Node) AwaitTrouble(reason string) (trouble error) {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool {
-		trouble, _ = n.last()
+		trouble, _ = n.lastState()
 		return trouble != nil && strings.Contains(trouble.Error(), reason)
-	}, patience, 5*time.Millisecond, "%s", reason)
+	}, waitTimeout, 5*time.Millisecond, "%s", reason)
 	return trouble
 }
 
-// unlisted is part of the error text that Resolve must return when the registry has no nodes.
-const unlisted = "no coordinator is listed under"
+// noNodesText is part of the error text that Resolve must return when the registry has no nodes.
+const noNodesText = "no coordinator is listed under"
 
 // Found returns the addresses from r.Resolve, and ignores its error.
 func Found(t *testing.T, r naming.Resolver) []string {
@@ -261,15 +261,15 @@ func Found(t *testing.T, r naming.Resolver) []string {
 // listed.
 func AwaitFound(t *testing.T, r naming.Resolver, want ...string) {
 	t.Helper()
-	require.Eventually(t, func() bool { return finds(t, r, want) }, patience, 10*time.Millisecond, "%v", want)
+	require.Eventually(t, func() bool { return resolvesTo(t, r, want) }, waitTimeout, 10*time.Millisecond, "%v", want)
 }
 
-// finds reports whether r resolves to want. If want is empty, r must report that no node is listed; an unreachable
+// resolvesTo reports whether r resolves to want. If want is empty, r must report that no node is listed; an unreachable
 // registry does not count.
-func finds(t *testing.T, r naming.Resolver, want []string) bool {
+func resolvesTo(t *testing.T, r naming.Resolver, want []string) bool {
 	addresses, err := r.Resolve(t.Context())
 	if len(want) == 0 {
-		return err != nil && strings.Contains(err.Error(), unlisted)
+		return err != nil && strings.Contains(err.Error(), noNodesText)
 	}
 	return slices.Equal(addresses, want)
 }
@@ -281,7 +281,7 @@ func AwaitRefusal(t *testing.T, r naming.Resolver, reason string) {
 	require.EventuallyWithT(t, func(c *assert.CollectT) {
 		_, err := r.Resolve(t.Context())
 		assert.ErrorContains(c, err, reason)
-	}, patience, 10*time.Millisecond)
+	}, waitTimeout, 10*time.Millisecond)
 }
 
 // Watch runs r.Watch until the test ends. The returned channel receives a value for each reported change.
@@ -300,22 +300,22 @@ func Watch(t *testing.T, r naming.Watcher) (changes chan struct{}) {
 	return changes
 }
 
-// awaitTold waits until r has reported a change and resolves to want.
-func awaitTold(t *testing.T, r Registry, changes chan struct{}, want ...string) {
+// awaitNotified waits until r has reported a change and resolves to want.
+func awaitNotified(t *testing.T, r Registry, changes chan struct{}, want ...string) {
 	t.Helper()
-	late := time.After(patience)
-	again := time.NewTicker(50 * time.Millisecond) // Retry, because a busy server may not respond at once.
-	defer again.Stop()
-	told := false
+	deadline := time.After(waitTimeout)
+	ticker := time.NewTicker(50 * time.Millisecond) // Retry, because a busy server may not respond at once.
+	defer ticker.Stop()
+	notified := false
 	for {
 		select {
 		case <-changes:
-			told = true
-		case <-again.C:
-		case <-late:
+			notified = true
+		case <-ticker.C:
+		case <-deadline:
 			require.Fail(t, "nothing is told", "%v is listed, and not %v", Found(t, r), want)
 		}
-		if told && finds(t, r, want) {
+		if notified && resolvesTo(t, r, want) {
 			return
 		}
 	}
@@ -323,23 +323,23 @@ func awaitTold(t *testing.T, r Registry, changes chan struct{}, want ...string) 
 
 // These are the addresses of the nodes in the scenarios.
 const (
-	one = "10.0.0.1:8091"
-	two = "10.0.0.2:8091"
-	six = "[2001:db8::7]:8091"
+	firstAddress  = "10.0.0.1:8091"
+	secondAddress = "10.0.0.2:8091"
+	ipv6Address   = "[2001:db8::7]:8091"
 )
 
-func nodesComeAndGo(t *testing.T, w *world) {
-	clients, servers := w.registry(), w.registry()
+func nodesComeAndGo(t *testing.T, w *scenarioEnv) {
+	clients, servers := w.newRegistry(), w.newRegistry()
 	AwaitFound(t, clients)
 	changes := Watch(t, clients)
-	first := w.announce(servers, one)
-	awaitTold(t, clients, changes, one)
-	second := w.announce(servers, six)
-	awaitTold(t, clients, changes, one, six)
+	first := w.announce(servers, firstAddress)
+	awaitNotified(t, clients, changes, firstAddress)
+	second := w.announce(servers, ipv6Address)
+	awaitNotified(t, clients, changes, firstAddress, ipv6Address)
 	first.AwaitListed()
 	second.AwaitListed()
 	first.Leave()
-	awaitTold(t, clients, changes, six)
+	awaitNotified(t, clients, changes, ipv6Address)
 	second.Leave()
 	AwaitFound(t, clients)
 
@@ -349,11 +349,11 @@ func nodesComeAndGo(t *testing.T, w *world) {
 	}
 }
 
-// process announces a node from a child process, which the test can kill or suspend.
-func (w *world) process(address string) *exec.Cmd {
+// startNodeProcess announces a node from a child process, which the test can kill or suspend.
+func (w *scenarioEnv) startNodeProcess(address string) *exec.Cmd {
 	w.t.Helper()
 	child := exec.Command(os.Args[0])
-	child.Env = append(os.Environ(), announcing+"="+w.server.Address()+" "+w.cluster+" "+address)
+	child.Env = append(os.Environ(), announceEnvVar+"="+w.server.Address()+" "+w.cluster+" "+address)
 	child.SysProcAttr = dieWithParent()
 	require.NoError(w.t, child.Start())
 	w.t.Cleanup(func() {
@@ -363,152 +363,152 @@ func (w *world) process(address string) *exec.Cmd {
 	return child
 }
 
-func aNodeDies(t *testing.T, w *world) {
-	clients := w.registry()
+func aNodeDies(t *testing.T, w *scenarioEnv) {
+	clients := w.newRegistry()
 	changes := Watch(t, clients)
-	node := w.process(one)
-	awaitTold(t, clients, changes, one)
+	node := w.startNodeProcess(firstAddress)
+	awaitNotified(t, clients, changes, firstAddress)
 	require.NoError(t, node.Process.Kill())
-	awaitTold(t, clients, changes)
+	awaitNotified(t, clients, changes)
 }
 
 // aNodeHangs checks that a suspended node is removed from the list, and registers again when it resumes.
-func aNodeHangs(t *testing.T, w *world) {
-	clients := w.registry()
+func aNodeHangs(t *testing.T, w *scenarioEnv) {
+	clients := w.newRegistry()
 	changes := Watch(t, clients)
-	node := w.process(one)
-	awaitTold(t, clients, changes, one)
+	node := w.startNodeProcess(firstAddress)
+	awaitNotified(t, clients, changes, firstAddress)
 	require.NoError(t, node.Process.Signal(syscall.SIGSTOP))
-	awaitTold(t, clients, changes)
+	awaitNotified(t, clients, changes)
 	require.NoError(t, node.Process.Signal(syscall.SIGCONT))
 	// Do not wait for a notification: a watcher that missed the node's absence has no change to report.
-	AwaitFound(t, clients, one)
+	AwaitFound(t, clients, firstAddress)
 }
 
 // aSuccessorKeepsTheEntry simulates a node that restarts before its old entry has expired. The end of the old
 // registration must not remove the new one.
-func aSuccessorKeepsTheEntry(t *testing.T, w *world) {
-	clients := w.registry()
-	before := w.announce(w.registry(), one)
-	before.AwaitListed()
-	after := w.announce(w.registry(), one)
-	after.AwaitListed()
-	before.Leave()
-	AwaitFound(t, clients, one)
-	after.Leave()
+func aSuccessorKeepsTheEntry(t *testing.T, w *scenarioEnv) {
+	clients := w.newRegistry()
+	oldNode := w.announce(w.newRegistry(), firstAddress)
+	oldNode.AwaitListed()
+	newNode := w.announce(w.newRegistry(), firstAddress)
+	newNode.AwaitListed()
+	oldNode.Leave()
+	AwaitFound(t, clients, firstAddress)
+	newNode.Leave()
 	AwaitFound(t, clients)
 }
 
-// lines is an io.Writer that sends each write to a channel.
-type lines chan<- string
+// chanWriter is an io.Writer that sends each write to a channel.
+type chanWriter chan<- string
 
-func (l lines) Write(text []byte) (int, error) {
+func (l chanWriter) Write(text []byte) (int, error) {
 	l <- string(text)
 	return len(text), nil
 }
 
 // twoNodesWithOneAddress checks that the first node warns exactly once about the second, and that the address stays
 // listed as long as either node is running.
-func twoNodesWithOneAddress(t *testing.T, w *world) {
+func twoNodesWithOneAddress(t *testing.T, w *scenarioEnv) {
 	warnings := make(chan string, 10)
-	first := w.announce(w.open(slog.New(slog.NewTextHandler(lines(warnings), nil))), one)
+	first := w.announce(w.open(slog.New(slog.NewTextHandler(chanWriter(warnings), nil))), firstAddress)
 	first.AwaitListed()
-	second := w.announce(w.registry(), one)
+	second := w.announce(w.newRegistry(), firstAddress)
 	second.AwaitListed()
 	select {
 	case line := <-warnings:
 		assert.Contains(t, line, "under this node's address")
-		assert.Contains(t, line, one)
-	case <-time.After(patience):
+		assert.Contains(t, line, firstAddress)
+	case <-time.After(waitTimeout):
 		t.Fatal("nobody warns")
 	}
 	second.Leave()
-	clients := w.registry()
-	AwaitFound(t, clients, one)
+	clients := w.newRegistry()
+	AwaitFound(t, clients, firstAddress)
 	first.Leave()
 	AwaitFound(t, clients)
 	assert.Empty(t, warnings)
 }
 
 // anEntryIsRemoved checks that a running node registers again after an operator has deleted its entry.
-func anEntryIsRemoved(t *testing.T, w *world) {
-	clients := w.registry()
-	w.announce(w.registry(), one).AwaitListed()
-	w.system.Remove(t, w.server, w.cluster, one)
-	AwaitFound(t, clients, one)
+func anEntryIsRemoved(t *testing.T, w *scenarioEnv) {
+	clients := w.newRegistry()
+	w.announce(w.newRegistry(), firstAddress).AwaitListed()
+	w.system.Remove(t, w.server, w.cluster, firstAddress)
+	AwaitFound(t, clients, firstAddress)
 }
 
 // serverDownAtStart checks that nodes and watchers that start while the server is down report errors, and recover once
 // the server is up.
-func awayAtTheStart(t *testing.T, w *world) {
+func serverDownAtStart(t *testing.T, w *scenarioEnv) {
 	w.server.Kill()
-	clients := w.registry()
+	clients := w.newRegistry()
 	changes := Watch(t, clients)
-	n := w.announce(w.registry(), one)
+	n := w.announce(w.newRegistry(), firstAddress)
 	n.AwaitTrouble(w.server.Address())
 	_, err := clients.Resolve(t.Context())
 	assert.ErrorContains(t, err, w.server.Address())
-	never := w.announce(w.registry(), two)
-	never.AwaitTrouble("")
-	require.NoError(t, never.Stop(), "what was never listed need not be taken off the list")
+	neverListed := w.announce(w.newRegistry(), secondAddress)
+	neverListed.AwaitTrouble("")
+	require.NoError(t, neverListed.Stop(), "what was never listed need not be taken off the list")
 	w.server.Restart()
 	n.AwaitListed()
-	awaitTold(t, clients, changes, one)
+	awaitNotified(t, clients, changes, firstAddress)
 }
 
-func killed(t *testing.T, w *world) { comesBack(t, w, func() {}) }
+func serverIsKilled(t *testing.T, w *scenarioEnv) { checkRecovery(t, w, func() {}) }
 
-func forgetful(t *testing.T, w *world) { comesBack(t, w, w.server.Forget) }
+func serverLosesData(t *testing.T, w *scenarioEnv) { checkRecovery(t, w, w.server.Forget) }
 
 // checkRecovery kills the server, calls whileDown, and restarts the server. Whatever data the server has lost, nodes
 // must be listed again and watchers must be notified of changes.
-func comesBack(t *testing.T, w *world, meanwhile func()) {
-	clients, own := w.registry(), w.registry()
-	n := w.announce(own, one)
+func checkRecovery(t *testing.T, w *scenarioEnv, whileDown func()) {
+	clients, nodeRegistry := w.newRegistry(), w.newRegistry()
+	n := w.announce(nodeRegistry, firstAddress)
 	n.AwaitListed()
 	changes := Watch(t, clients)
-	awaitTold(t, clients, changes, one)
+	awaitNotified(t, clients, changes, firstAddress)
 	w.server.Kill()
 	_, err := clients.Resolve(t.Context())
 	assert.ErrorContains(t, err, w.server.Address())
-	meanwhile()
+	whileDown()
 	w.server.Restart()
-	AwaitFound(t, clients, one)
+	AwaitFound(t, clients, firstAddress)
 	// The entry may have survived the restart while the node's own connection is still backing off, so wait for that
 	// connection too.
-	AwaitFound(t, own, one)
+	AwaitFound(t, nodeRegistry, firstAddress)
 	n.AwaitListed()
-	more := w.announce(w.registry(), two)
-	awaitTold(t, clients, changes, one, two)
-	more.AwaitListed()
+	second := w.announce(w.newRegistry(), secondAddress)
+	awaitNotified(t, clients, changes, firstAddress, secondAddress)
+	second.AwaitListed()
 	n.Leave()
-	more.Leave()
+	second.Leave()
 }
 
-// silent checks that a frozen server does not make the Registry's methods hang.
-func silent(t *testing.T, w *world) {
-	clients := w.registry()
-	n := w.announce(w.registry(), one)
+// serverFreezes checks that a frozen server does not make the Registry's methods hang.
+func serverFreezes(t *testing.T, w *scenarioEnv) {
+	clients := w.newRegistry()
+	n := w.announce(w.newRegistry(), firstAddress)
 	n.AwaitListed()
-	AwaitFound(t, clients, one)
-	leaving := w.registry()
+	AwaitFound(t, clients, firstAddress)
+	leaving := w.newRegistry()
 	Watch(t, leaving)
-	AwaitFound(t, leaving, one)
+	AwaitFound(t, leaving, firstAddress)
 	w.server.Freeze()
 	began := time.Now()
 	assert.NoError(t, leaving.Close())
-	assert.Less(t, time.Since(began), patience/4, "Close waits for the registry")
+	assert.Less(t, time.Since(began), waitTimeout/4, "Close waits for the registry")
 	_, err := clients.Resolve(t.Context())
 	assert.ErrorContains(t, err, w.server.Address())
-	n.AwaitTrouble(one)
+	n.AwaitTrouble(firstAddress)
 	assert.ErrorContains(t, n.Stop(), "its entry ends")
 	w.server.Thaw()
 	AwaitFound(t, clients)
 }
 
 // registryIsClosed checks that Close may be called twice, and how Resolve and Announce behave afterwards.
-func closed(t *testing.T, w *world) {
-	r := w.registry()
+func registryIsClosed(t *testing.T, w *scenarioEnv) {
+	r := w.newRegistry()
 	_, err := r.Resolve(t.Context())
 	require.Error(t, err)
 	require.NoError(t, r.Close())
@@ -517,6 +517,6 @@ func closed(t *testing.T, w *world) {
 	assert.ErrorContains(t, err, "closed")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	require.NoError(t, r.Announce(ctx, one, func(error) {}))
+	require.NoError(t, r.Announce(ctx, firstAddress, func(error) {}))
 	require.ErrorIs(t, r.Announce(t.Context(), "10.0.0.1", func(error) {}), naming.ErrAddress)
 }

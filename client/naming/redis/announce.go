@@ -19,7 +19,7 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return fmt.Errorf("registry in Redis: the node's own address: %w", err)
 	}
-	l := &registration{registry: r, entry: entry, value: rand.Text()}
+	l := &registration{registry: r, entry: entry, processID: rand.Text()}
 	naming.Keep(ctx, state, l.keepAlive)
 	return l.deregister(ctx)
 }
@@ -30,11 +30,11 @@ type registration struct {
 	// entry is the node's address in Seata's format.
 	entry string
 	// processID is the key's value. As in Java, it distinguishes processes.
-	value string
+	processID string
 	// everListed is true if the key has been written at least once.
-	listed bool
+	everListed bool
 	// duplicateWarned is true once the warning about another process with the same address has been logged.
-	warned bool
+	duplicateWarned bool
 	// hashWarned is true once a failure to write the legacy hash (see hash.go) has been logged.
 	hashWarned bool
 }
@@ -43,16 +43,16 @@ func (l *registration) key() string { return l.registry.prefix + l.entry }
 
 // keepAlive writes the node's key periodically, and calls listed after each write, until a write fails or ctx ends.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
-	again := time.NewTicker(refresh)
-	defer again.Stop()
+	ticker := time.NewTicker(refreshInterval)
+	defer ticker.Stop()
 	for first := true; ; first = false {
 		if err := l.write(ctx, first); err != nil {
 			return l.registry.wrap("list "+l.key(), err)
 		}
-		l.listed = true
+		l.everListed = true
 		listed()
 		select {
-		case <-again.C:
+		case <-ticker.C:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -65,19 +65,19 @@ func (l *registration) write(ctx context.Context, first bool) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 
-	before, err := l.registry.client.SetArgs(ctx, l.key(), l.value, goredis.SetArgs{Get: true, TTL: lifetime}).Result()
-	lost := errors.Is(err, goredis.Nil)
-	if err != nil && !lost {
+	previousValue, err := l.registry.client.SetArgs(ctx, l.key(), l.processID, goredis.SetArgs{Get: true, TTL: keyTTL}).Result()
+	keyWasMissing := errors.Is(err, goredis.Nil)
+	if err != nil && !keyWasMissing {
 		return err
 	}
-	isRenewal := !first && !lost
-	if isRenewal && before != l.value && !l.warned {
-		l.warned = true
+	isRenewal := !first && !keyWasMissing
+	if isRenewal && previousValue != l.processID && !l.duplicateWarned {
+		l.duplicateWarned = true
 		l.registry.cfg.Logger.Warn("another process is listed in Redis under this node's address; give each process its own advertised address", "key", l.key())
 	}
 
 	// An error on the legacy hash is not fatal. Warn only if Redis itself has refused the command.
-	mirrorErr := l.registry.mirror(ctx, l.entry)
+	mirrorErr := l.registry.mirrorToHash(ctx, l.entry)
 	var refused goredis.Error
 	if errors.As(mirrorErr, &refused) && !l.hashWarned {
 		l.hashWarned = true
@@ -91,12 +91,12 @@ func (l *registration) write(ctx context.Context, first bool) error {
 	return l.registry.client.Publish(ctx, l.registry.channel, l.entry+"-register").Err()
 }
 
-// remove deletes a key only if it still has the given value.
-var remove = goredis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
+// deleteIfValueMatches deletes a key only if it still has the given value.
+var deleteIfValueMatches = goredis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
 
 // deregister deletes the node's key and notifies watchers, unless another process has taken over the key.
 func (l *registration) deregister(ctx context.Context) error {
-	if !l.listed {
+	if !l.everListed {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), naming.RequestWait)
@@ -110,7 +110,7 @@ func (l *registration) deregister(ctx context.Context) error {
 // deleteKey deletes the node's key if it still belongs to this process. It then also deletes the node's field in
 // the legacy hash, and publishes an unregister message.
 func (l *registration) deleteKey(ctx context.Context) error {
-	removed, err := remove.Run(ctx, l.registry.client, []string{l.key()}, l.value).Int()
+	removed, err := deleteIfValueMatches.Run(ctx, l.registry.client, []string{l.key()}, l.processID).Int()
 	if err != nil {
 		return err
 	}

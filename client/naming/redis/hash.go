@@ -10,9 +10,9 @@ import (
 // the same name as the channel and one field for each node. Errors on the hash are never fatal, because a Redis user's
 // ACL may cover only the nodes' keys.
 
-// mirrored is the value of a hash field that a Qiao node has written in addition to its key. Hash fields do not expire,
+// mirroredMarker is the value of a hash field that a Qiao node has written in addition to its key. Hash fields do not expire,
 // so the other nodes remove a mirrored field once its key is gone.
-const mirrored = "qiao"
+const mirroredMarker = "qiao"
 
 // removeOrphan deletes a mirrored field whose key has expired, and publishes the node's unregister message.
 var removeOrphan = goredis.NewScript(`
@@ -22,9 +22,9 @@ if redis.call('EXISTS', KEYS[2]) == 0 and redis.call('HGET', KEYS[1], ARGV[1]) =
 end
 return 0`)
 
-// mirror adds a node to the hash, and removes the nodes that have died.
-func (r *Registry) mirror(ctx context.Context, entry string) error {
-	if err := r.client.HSet(ctx, r.channel, entry, mirrored).Err(); err != nil {
+// mirrorToHash adds a node to the hash, and removes the nodes that have died.
+func (r *Registry) mirrorToHash(ctx context.Context, entry string) error {
+	if err := r.client.HSet(ctx, r.channel, entry, mirroredMarker).Err(); err != nil {
 		return err
 	}
 	fields, err := r.client.HGetAll(ctx, r.channel).Result()
@@ -32,10 +32,10 @@ func (r *Registry) mirror(ctx context.Context, entry string) error {
 		return err
 	}
 	for other, value := range fields {
-		if other == entry || value != mirrored {
+		if other == entry || value != mirroredMarker {
 			continue
 		}
-		if err := removeOrphan.Run(ctx, r.client, []string{r.channel, r.prefix + other}, other, mirrored).Err(); err != nil {
+		if err := removeOrphan.Run(ctx, r.client, []string{r.channel, r.prefix + other}, other, mirroredMarker).Err(); err != nil {
 			return err
 		}
 	}
@@ -45,7 +45,7 @@ func (r *Registry) mirror(ctx context.Context, entry string) error {
 // hashEntries returns the nodes that Java servers have written to the hash. It omits the mirrored fields.
 func (r *Registry) hashEntries(ctx context.Context) (entries []string) {
 	for entry, value := range r.client.HGetAll(ctx, r.channel).Val() {
-		if value != mirrored {
+		if value != mirroredMarker {
 			entries = append(entries, entry)
 		}
 	}

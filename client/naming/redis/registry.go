@@ -19,8 +19,8 @@ const (
 	keyPrefix = "registry.redis."
 	// keyTTL is the TTL of a node's key, and refreshInterval is how often the node rewrites the key. Java uses the same
 	// values.
-	lifetime = 5 * time.Second
-	refresh  = 2 * time.Second
+	keyTTL          = 5 * time.Second
+	refreshInterval = 2 * time.Second
 	// scanCount is the number of keys that Redis examines in one SCAN request.
 	scanCount = 1000
 )
@@ -78,8 +78,8 @@ func (r *Registry) Close() error {
 	return nil
 }
 
-func (r *Registry) wrap(what string, err error) error {
-	return fmt.Errorf("registry in Redis at %s: %s: %w", r.cfg.Address, what, err)
+func (r *Registry) wrap(operation string, err error) error {
+	return fmt.Errorf("registry in Redis at %s: %s: %w", r.cfg.Address, operation, err)
 }
 
 // Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
@@ -118,17 +118,17 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 
 // watch subscribes and polls until the subscription fails or ctx ends. It reports whether the subscription was
 // established, in which case Watch resets its backoff.
-func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
+func (r *Registry) watch(ctx context.Context, changed func()) (subscribed bool) {
 	messages := r.client.Subscribe(ctx, r.channel)
 	defer messages.Close()
 	if _, err := messages.ReceiveTimeout(ctx, naming.RequestWait); err != nil {
 		return false // The caller sees the error when it calls Resolve.
 	}
-	before, _ := r.Resolve(ctx)
+	previous, _ := r.Resolve(ctx)
 	changed() // Cover changes that were made before the subscription.
 	for {
 		// A timeout only means that no message has arrived, and that it is time to poll.
-		_, err := messages.ReceiveTimeout(ctx, refresh)
+		_, err := messages.ReceiveTimeout(ctx, refreshInterval)
 		if err != nil && !isTimeout(err) {
 			return true
 		}
@@ -137,12 +137,12 @@ func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 		}
 		gotMessage := err == nil
 
-		now, resolveErr := r.Resolve(ctx)
-		listChanged := resolveErr == nil && !slices.Equal(now, before)
+		current, resolveErr := r.Resolve(ctx)
+		listChanged := resolveErr == nil && !slices.Equal(current, previous)
 		// Resolve also fails when the last node's key has expired.
-		listLost := resolveErr != nil && before != nil
+		listLost := resolveErr != nil && previous != nil
 		if gotMessage || listChanged || listLost {
-			before = now
+			previous = current
 			changed()
 		}
 	}

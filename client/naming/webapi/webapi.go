@@ -23,8 +23,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/redial"
 )
 
-// maxAnswer is the size limit of a response body, in bytes.
-const maxAnswer = 16 << 20
+// maxResponseSize is the size limit of a response body, in bytes.
+const maxResponseSize = 16 << 20
 
 // ErrClosed is returned when a Server is used after Close.
 var ErrClosed = errors.New("the registry is closed")
@@ -34,21 +34,21 @@ type Server struct {
 	// Address is the server's host:port.
 	Address string
 
-	base   string
-	client *http.Client
-	closed chan struct{}
-	once   sync.Once // once guards the closing of closed.
+	baseURL string
+	client  *http.Client
+	closed  chan struct{}
+	once    sync.Once // once guards the closing of closed.
 }
 
 // New returns a client for the server at address, which is host:port, http://host:port or https://host:port. An address
 // without a scheme uses TLS if tlsConfig is not nil. If tlsConfig is nil, an https:// address uses the system's
 // certificate authorities.
-func New(address string, secure *tls.Config) (*Server, error) {
+func New(address string, tlsConfig *tls.Config) (*Server, error) {
 	scheme, host, found := strings.Cut(strings.TrimSuffix(address, "/"), "://")
 	if !found {
 		host = scheme // Without a separator, Cut returns the whole address as its first result.
 		scheme = "http"
-		if secure != nil {
+		if tlsConfig != nil {
 			scheme = "https"
 		}
 	}
@@ -57,14 +57,14 @@ func New(address string, secure *tls.Config) (*Server, error) {
 		return nil, errors.New("the address holds credentials; give them in settings of their own")
 	case scheme != "http" && scheme != "https":
 		return nil, fmt.Errorf("%q: want host:port, http://host:port or https://host:port", address)
-	case scheme == "http" && secure != nil:
+	case scheme == "http" && tlsConfig != nil:
 		return nil, fmt.Errorf("%q: the connection would not be encrypted although TLS is configured; write https", address)
 	}
 	if err := naming.Check(host); err != nil {
 		return nil, err
 	}
-	return &Server{Address: host, base: scheme + "://" + host, closed: make(chan struct{}), client: &http.Client{
-		Transport: redial.New(&http.Transport{TLSClientConfig: secure.Clone(), ForceAttemptHTTP2: true}),
+	return &Server{Address: host, baseURL: scheme + "://" + host, closed: make(chan struct{}), client: &http.Client{
+		Transport: redial.New(&http.Transport{TLSClientConfig: tlsConfig.Clone(), ForceAttemptHTTP2: true}),
 		// Do not follow redirects, so that credentials go to this server only.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}, nil
@@ -131,14 +131,14 @@ func (s *Server) Ask(ctx context.Context, q Question, answer any) (http.Header, 
 		return nil, err
 	}
 	defer response.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer+1))
+	text, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
 	switch {
 	case err != nil:
 		return nil, err
 	case response.StatusCode != http.StatusOK:
 		return response.Header, &Refusal{response.StatusCode, strings.TrimSpace(string(text))}
-	case len(text) > maxAnswer:
-		return nil, fmt.Errorf("the answer has more than %d bytes", maxAnswer)
+	case len(text) > maxResponseSize:
+		return nil, fmt.Errorf("the answer has more than %d bytes", maxResponseSize)
 	case answer == nil:
 		return response.Header, nil
 	}
@@ -157,7 +157,7 @@ func (s *Server) send(ctx context.Context, q Question) (*http.Response, error) {
 		}
 		body = bytes.NewReader(text)
 	}
-	request, err := http.NewRequestWithContext(ctx, q.Method, s.base+q.Target(), body)
+	request, err := http.NewRequestWithContext(ctx, q.Method, s.baseURL+q.Target(), body)
 	if err != nil {
 		return nil, err
 	}
@@ -168,9 +168,9 @@ func (s *Server) send(ctx context.Context, q Question) (*http.Response, error) {
 		request.Header.Set("Content-Type", "application/json")
 	}
 	response, err := s.client.Do(request)
-	var whole *url.Error
-	if errors.As(err, &whole) { // Strip the url.Error, because its text repeats the whole URL, including the query.
-		err = whole.Err
+	var urlErr *url.Error
+	if errors.As(err, &urlErr) { // Strip the url.Error, because its text repeats the whole URL, including the query.
+		err = urlErr.Err
 	}
 	return response, err
 }

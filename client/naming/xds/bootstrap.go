@@ -21,12 +21,12 @@ import (
 
 // The environment variables in which gRPC expects the bootstrap file's path, or its content.
 const (
-	fileVariable = "GRPC_XDS_BOOTSTRAP"
-	textVariable = "GRPC_XDS_BOOTSTRAP_CONFIG"
+	bootstrapFileEnvVar = "GRPC_XDS_BOOTSTRAP"
+	bootstrapTextEnvVar = "GRPC_XDS_BOOTSTRAP_CONFIG"
 )
 
-// connectWait is the timeout of one attempt to connect to a control plane.
-const connectWait = 5 * time.Second
+// connectTimeout is the timeout of one attempt to connect to a control plane.
+const connectTimeout = 5 * time.Second
 
 // controlPlane is one element of xds_servers in the bootstrap file.
 type controlPlane struct {
@@ -45,23 +45,23 @@ type credential struct {
 // readBootstrap reads the bootstrap file at path, or from the environment if path is empty. It returns the client's
 // identity, and the control planes in the order in which to try them.
 func readBootstrap(path string) (*core.Node, []controlPlane, error) {
-	path = cmp.Or(path, os.Getenv(fileVariable))
-	text := []byte(os.Getenv(textVariable))
-	from := textVariable
+	path = cmp.Or(path, os.Getenv(bootstrapFileEnvVar))
+	text := []byte(os.Getenv(bootstrapTextEnvVar))
+	source := bootstrapTextEnvVar
 	if path != "" {
 		var err error
 		text, err = bounded.Text.ReadFile(path)
 		if err != nil {
 			return nil, nil, fmt.Errorf("xds: read the bootstrap file: %w", err)
 		}
-		from = path
+		source = path
 	}
 	if len(text) == 0 {
-		return nil, nil, fmt.Errorf("xds: there is no bootstrap file: name it in Config.Bootstrap or %s, or set %s to its text", fileVariable, textVariable)
+		return nil, nil, fmt.Errorf("xds: there is no bootstrap file: name it in Config.Bootstrap or %s, or set %s to its text", bootstrapFileEnvVar, bootstrapTextEnvVar)
 	}
 	node, servers, err := parseBootstrap(text)
 	if err != nil {
-		return nil, nil, fmt.Errorf("xds: the bootstrap file in %s: %w", from, err)
+		return nil, nil, fmt.Errorf("xds: the bootstrap file in %s: %w", source, err)
 	}
 	return node, servers, nil
 }
@@ -114,16 +114,16 @@ func (s controlPlane) channelCredential() (credential, error) {
 
 // dial creates a gRPC client for the control plane. The caller must call release after closing conn, to free the
 // resources of the credentials.
-func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientConn, release func(), err error) {
-	var held []func()
-	free := func() {
-		for _, f := range held {
+func (s controlPlane) dial(keepaliveParams keepalive.ClientParameters) (conn *grpc.ClientConn, release func(), err error) {
+	var cleanups []func()
+	releaseAll := func() {
+		for _, f := range cleanups {
 			f()
 		}
 	}
 	defer func() {
 		if err != nil {
-			free()
+			releaseAll()
 		}
 	}()
 
@@ -131,29 +131,29 @@ func (s controlPlane) dial(alive keepalive.ClientParameters) (conn *grpc.ClientC
 	if err != nil {
 		return nil, nil, err
 	}
-	bundle, end, err := bootstrap.GetChannelCredentials(c.Type).Build(c.Config)
+	bundle, cleanup, err := bootstrap.GetChannelCredentials(c.Type).Build(c.Config)
 	if err != nil {
 		return nil, nil, fmt.Errorf("channel_creds of type %s: %w", c.Type, err)
 	}
-	held = append(held, end)
+	cleanups = append(cleanups, cleanup)
 	options := []grpc.DialOption{
-		grpc.WithCredentialsBundle(bundle), grpc.WithKeepaliveParams(alive), grpc.WithDisableServiceConfig(),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectWait}),
+		grpc.WithCredentialsBundle(bundle), grpc.WithKeepaliveParams(keepaliveParams), grpc.WithDisableServiceConfig(),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectTimeout}),
 	}
 
 	for _, c := range s.CallCreds {
-		kind := bootstrap.GetCallCredentials(c.Type)
-		if kind == nil {
+		builder := bootstrap.GetCallCredentials(c.Type)
+		if builder == nil {
 			continue // Skip unknown types, as gRPC's own xDS client does.
 		}
 		var token credentials.PerRPCCredentials
-		token, end, err = kind.Build(c.Config)
+		token, cleanup, err = builder.Build(c.Config)
 		if err != nil {
 			return nil, nil, fmt.Errorf("call_creds of type %s: %w", c.Type, err)
 		}
-		held = append(held, end)
+		cleanups = append(cleanups, cleanup)
 		options = append(options, grpc.WithPerRPCCredentials(token))
 	}
 	conn, err = grpc.NewClient(s.URI, options...)
-	return conn, free, err
+	return conn, releaseAll, err
 }

@@ -28,12 +28,12 @@ import (
 
 // fakeControlPlane is an xDS control plane, built on go-control-plane's server. The test supplies the endpoints that
 // Istio's control plane would learn from Kubernetes.
-type plane struct {
+type fakeControlPlane struct {
 	t         *testing.T
 	address   string
 	bootstrap string // bootstrap is the path of a bootstrap file that points to this control plane.
 	options   []grpc.ServerOption
-	mute      atomic.Bool // While frozen is true, the server sends nothing.
+	frozen    atomic.Bool // While frozen is true, the server sends nothing.
 
 	mu      sync.Mutex
 	server  *grpc.Server
@@ -44,19 +44,19 @@ type plane struct {
 }
 
 // planesByAddress holds the control planes that the tests have created.
-var planes sync.Map
+var planesByAddress sync.Map
 
-func startPlane(t *testing.T, options ...grpc.ServerOption) *plane {
+func startPlane(t *testing.T, options ...grpc.ServerOption) *fakeControlPlane {
 	p := newPlane(t, options...)
 	p.Restart()
 	return p
 }
 
 // newPlane returns a control plane that has not been started yet.
-func newPlane(t *testing.T, options ...grpc.ServerOption) *plane {
-	p := &plane{t: t, address: testenv.FreeAddress(t), options: options}
+func newPlane(t *testing.T, options ...grpc.ServerOption) *fakeControlPlane {
+	p := &fakeControlPlane{t: t, address: testenv.FreeAddress(t), options: options}
 	p.bootstrap = writeBootstrap(t, fmt.Sprintf(`{"server_uri": %q, "channel_creds": [{"type": "insecure"}]}`, p.address))
-	planes.Store(p.address, p)
+	planesByAddress.Store(p.address, p)
 	t.Cleanup(p.Kill)
 	return p
 }
@@ -69,21 +69,21 @@ func writeBootstrap(t *testing.T, servers string) string {
 	return path
 }
 
-func (p *plane) Address() string { return p.address }
-func (p *plane) Forget()         {} // Kill has already discarded all data.
-func (p *plane) Freeze()         { p.mute.Store(true) }
-func (p *plane) Thaw()           { p.mute.Store(false) }
+func (p *fakeControlPlane) Address() string { return p.address }
+func (p *fakeControlPlane) Forget()         {} // Kill has already discarded all data.
+func (p *fakeControlPlane) Freeze()         { p.frozen.Store(true) }
+func (p *fakeControlPlane) Thaw()           { p.frozen.Store(false) }
 
-func (p *plane) Restart() {
+func (p *fakeControlPlane) Restart() {
 	p.serve(func(s *grpc.Server) {
-		p.cache = cache.NewLinearCache(endpoints)
+		p.cache = cache.NewLinearCache(endpointsTypeURL)
 		p.nodes = map[string]map[string]int{}
 		discovery.RegisterAggregatedDiscoveryServiceServer(s, server.NewServer(context.Background(), p.cache, nil))
 	})
 }
 
 // serve runs a gRPC server until Kill. The register callback adds the server's services.
-func (p *plane) serve(register func(*grpc.Server)) {
+func (p *fakeControlPlane) serve(register func(*grpc.Server)) {
 	listener, err := net.Listen("tcp", p.address)
 	require.NoError(p.t, err)
 	p.mu.Lock()
@@ -92,11 +92,11 @@ func (p *plane) serve(register func(*grpc.Server)) {
 	register(s)
 	p.server = s
 	p.down = make(chan struct{})
-	go func() { _ = s.Serve(quiet{listener, &p.mute}) }()
+	go func() { _ = s.Serve(freezableListener{listener, &p.frozen}) }()
 }
 
 // Kill stops the server, and waits until all clients have noticed that their connections are closed.
-func (p *plane) Kill() {
+func (p *fakeControlPlane) Kill() {
 	p.mu.Lock()
 	if p.server == nil {
 		p.mu.Unlock()
@@ -113,7 +113,7 @@ func (p *plane) Kill() {
 }
 
 // open returns a Registry that uses this control plane.
-func (p *plane) open(cfg Config) (*Registry, error) {
+func (p *fakeControlPlane) open(cfg Config) (*Registry, error) {
 	cfg.Bootstrap = p.bootstrap
 	r, err := New(cfg)
 	if err == nil {
@@ -125,13 +125,13 @@ func (p *plane) open(cfg Config) (*Registry, error) {
 }
 
 // setEndpoints replaces the endpoints of a cluster.
-func (p *plane) set(cluster string, places ...*endpoint.LocalityLbEndpoints) {
+func (p *fakeControlPlane) setEndpoints(cluster string, places ...*endpoint.LocalityLbEndpoints) {
 	require.NoError(p.t, p.cache.UpdateResource(cluster, &endpoint.ClusterLoadAssignment{ClusterName: cluster, Endpoints: places}))
 }
 
 // addAnnouncements adds n, which may be negative, to the node's number of announcements. It then publishes all nodes
 // that still have an announcement as the cluster's endpoints.
-func (p *plane) count(cluster, node string, n int) {
+func (p *fakeControlPlane) addAnnouncements(cluster, node string, n int) {
 	if p.nodes[cluster] == nil {
 		p.nodes[cluster] = map[string]int{}
 	}
@@ -139,19 +139,19 @@ func (p *plane) count(cluster, node string, n int) {
 	maps.DeleteFunc(p.nodes[cluster], func(_ string, n int) bool { return n == 0 })
 	place := &endpoint.LocalityLbEndpoints{}
 	for node := range p.nodes[cluster] {
-		place.LbEndpoints = append(place.LbEndpoints, at(node, core.HealthStatus_HEALTHY))
+		place.LbEndpoints = append(place.LbEndpoints, lbEndpoint(node, core.HealthStatus_HEALTHY))
 	}
-	p.set(cluster, place)
+	p.setEndpoints(cluster, place)
 }
 
 // keepListed keeps a node among the cluster's endpoints until ctx ends or the control plane is killed.
-func (p *plane) list(ctx context.Context, cluster, node string, listed func()) error {
+func (p *fakeControlPlane) keepListed(ctx context.Context, cluster, node string, listed func()) error {
 	p.mu.Lock()
 	if p.server == nil {
 		defer p.mu.Unlock()
 		return fmt.Errorf("the control plane at %s is away", p.address)
 	}
-	p.count(cluster, node, 1)
+	p.addAnnouncements(cluster, node, 1)
 	down := p.down
 	p.mu.Unlock()
 	listed()
@@ -162,14 +162,14 @@ func (p *plane) list(ctx context.Context, cluster, node string, listed func()) e
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.down == down {
-			p.count(cluster, node, -1)
+			p.addAnnouncements(cluster, node, -1)
 		}
 		return nil
 	}
 }
 
 // lbEndpoint returns an xDS endpoint for the address node, with the given health status.
-func at(node string, health core.HealthStatus) *endpoint.LbEndpoint {
+func lbEndpoint(node string, health core.HealthStatus) *endpoint.LbEndpoint {
 	host, port, _ := net.SplitHostPort(node)
 	number, _ := strconv.ParseUint(port, 10, 16)
 	address := &core.SocketAddress{Address: host, PortSpecifier: &core.SocketAddress_PortValue{PortValue: uint32(number)}}
@@ -180,37 +180,39 @@ func at(node string, health core.HealthStatus) *endpoint.LbEndpoint {
 
 // announcingRegistry adds Announce to a Registry, for the conformance suite. Announce plays the role of Kubernetes,
 // which lists a coordinator as long as it is ready.
-type member struct {
+type announcingRegistry struct {
 	*Registry
-	plane *plane
+	plane *fakeControlPlane
 }
 
-func (m member) Announce(ctx context.Context, address string, state func(error)) error {
+func (m announcingRegistry) Announce(ctx context.Context, address string, state func(error)) error {
 	if err := naming.Check(address); err != nil {
 		return err
 	}
-	naming.Keep(ctx, state, func(ctx context.Context, listed func()) error { return m.plane.list(ctx, m.cluster, address, listed) })
+	naming.Keep(ctx, state, func(ctx context.Context, listed func()) error {
+		return m.plane.keepListed(ctx, m.cluster, address, listed)
+	})
 	return nil
 }
 
 // freezableListener accepts connections that discard all writes while the server is frozen.
-type quiet struct {
+type freezableListener struct {
 	net.Listener
-	mute *atomic.Bool
+	frozen *atomic.Bool
 }
 
-func (q quiet) Accept() (net.Conn, error) {
+func (q freezableListener) Accept() (net.Conn, error) {
 	conn, err := q.Listener.Accept()
-	return quietly{conn, q.mute}, err
+	return freezableConn{conn, q.frozen}, err
 }
 
-type quietly struct {
+type freezableConn struct {
 	net.Conn
-	mute *atomic.Bool
+	frozen *atomic.Bool
 }
 
-func (q quietly) Write(text []byte) (int, error) {
-	if q.mute.Load() {
+func (q freezableConn) Write(text []byte) (int, error) {
+	if q.frozen.Load() {
 		return len(text), nil
 	}
 	return q.Conn.Write(text)

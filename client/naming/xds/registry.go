@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/certs"
 )
 
-// remedies holds the advice that is added to errors when TLS is missing or misconfigured.
-var remedies = certs.Other{
+// tlsAdvice holds the advice that is added to errors when TLS is missing or misconfigured.
+var tlsAdvice = certs.Other{
 	Name: "the control plane", Encrypt: "give it the type tls in channel_creds of the bootstrap file",
 	Authorities: "ca_certificate_file of its channel_creds", Own: "certificate_file and private_key_file of its channel_creds",
 }
@@ -41,19 +41,19 @@ type Config struct {
 // Registry finds the nodes of one coordinator cluster through an xDS control plane. A background goroutine receives
 // updates, and Resolve returns the latest one. It is safe for concurrent use.
 type Registry struct {
-	cluster string
-	node    *core.Node
-	servers []controlPlane
-	entries naming.Entries
-	alive   keepalive.ClientParameters
+	cluster         string
+	node            *core.Node
+	servers         []controlPlane
+	entries         naming.Entries
+	keepaliveParams keepalive.ClientParameters
 
 	// start starts the background goroutine on its first call. stop stops the goroutine.
-	begin   func()
-	end     context.CancelFunc
+	start   func()
+	stop    context.CancelFunc
 	running sync.WaitGroup
 
-	mu    sync.Mutex
-	known snapshot
+	mu     sync.Mutex
+	latest snapshot
 }
 
 // snapshot is the latest known state of the cluster: the control plane's last response, or an error.
@@ -64,7 +64,7 @@ type snapshot struct {
 	addresses []string
 	err       error
 	// version counts the successful results so far. Watch reports a change when it increases.
-	answers int
+	version int
 	// changed is closed when another snapshot replaces this one.
 	changed chan struct{}
 }
@@ -83,23 +83,23 @@ func New(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, end := context.WithCancel(context.Background())
+	ctx, stop := context.WithCancel(context.Background())
 	r := &Registry{
-		cluster: cfg.Cluster, node: node, servers: servers, end: end,
+		cluster: cfg.Cluster, node: node, servers: servers, stop: stop,
 		entries: naming.Entries{Logger: cfg.Logger, Of: "xDS, cluster " + cfg.Cluster},
 		// The same values as in gRPC's own xDS client. A server may close a connection that pings more often.
-		alive: keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 20 * time.Second},
-		known: snapshot{changed: make(chan struct{})},
+		keepaliveParams: keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 20 * time.Second},
+		latest:          snapshot{changed: make(chan struct{})},
 	}
-	r.begin = sync.OnceFunc(func() { r.running.Go(func() { r.follow(ctx) }) })
+	r.start = sync.OnceFunc(func() { r.running.Go(func() { r.follow(ctx) }) })
 	return r, nil
 }
 
 // Close disconnects from the control plane. Close the Client that uses the Registry first. It may be called more than
 // once.
 func (r *Registry) Close() error {
-	r.end()
-	r.begin() // If the goroutine has not started yet, it starts now and exits at once. This prevents a later start.
+	r.stop()
+	r.start() // If the goroutine has not started yet, it starts now and exits at once. This prevents a later start.
 	r.running.Wait()
 	return nil
 }
@@ -120,82 +120,82 @@ func (r *Registry) follow(ctx context.Context) {
 			attempt = -1 // The loop's increment makes this 0, which resets the backoff and selects the first control plane.
 			r.update(snapshot{})
 		} else {
-			r.update(snapshot{settled: true, err: fmt.Errorf("control plane %s: %w", server.URI, remedies.Explain(err))})
+			r.update(snapshot{settled: true, err: fmt.Errorf("control plane %s: %w", server.URI, tlsAdvice.Explain(err))})
 		}
 		naming.Pause(ctx, max(attempt, 0))
 	}
 }
 
 // update replaces the snapshot.
-func (r *Registry) update(k snapshot) {
+func (r *Registry) update(next snapshot) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.replace(k)
+	r.replaceLocked(next)
 }
 
 // replaceLocked installs next as the current snapshot, and wakes the goroutines that wait for a change. r.mu must be
 // held.
-func (r *Registry) replace(k snapshot) {
-	k.answers = r.known.answers
-	k.changed = make(chan struct{})
-	if k.settled && k.err == nil {
-		k.answers++
+func (r *Registry) replaceLocked(next snapshot) {
+	next.version = r.latest.version
+	next.changed = make(chan struct{})
+	if next.settled && next.err == nil {
+		next.version++
 	}
-	close(r.known.changed)
-	r.known = k
+	close(r.latest.changed)
+	r.latest = next
 }
 
-// silent is called when a stream has had no response for answerWait. It treats the cluster as having no endpoints,
+// onResponseTimeout is called when a stream has had no response for firstResponseTimeout. It treats the cluster as having no endpoints,
 // unless there is already a successful result.
-func (r *Registry) silent() {
+func (r *Registry) onResponseTimeout() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	hasSuccessfulResult := r.known.settled && r.known.err == nil
+	hasSuccessfulResult := r.latest.settled && r.latest.err == nil
 	if !hasSuccessfulResult {
-		r.replace(snapshot{settled: true})
+		r.replaceLocked(snapshot{settled: true})
 	}
 }
 
 func (r *Registry) current() snapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.known
+	return r.latest
 }
 
 // Resolve returns the endpoints that the control plane considers healthy, sorted.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
-	r.begin()
-	k := r.current()
-	for !k.settled {
+	r.start()
+	state := r.current()
+	for !state.settled {
 		select {
-		case <-k.changed:
+		case <-state.changed:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("registry behind xDS: no answer from %s yet: %w", r.servers[0].URI, ctx.Err())
 		}
-		k = r.current()
+		state = r.current()
 	}
-	if k.err != nil {
-		return nil, fmt.Errorf("registry behind xDS: %w", k.err)
+	if state.err != nil {
+		return nil, fmt.Errorf("registry behind xDS: %w", state.err)
 	}
-	if len(k.addresses) == 0 {
+	if len(state.addresses) == 0 {
 		return nil, fmt.Errorf("registry behind xDS: no coordinator is listed under the cluster %s: "+
 			"the control plane knows no cluster of this name, or none of its endpoints is ready", r.cluster)
 	}
-	return slices.Clone(k.addresses), nil
+	return slices.Clone(state.addresses), nil
 }
 
 // Watch implements naming.Watcher.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
-	r.begin()
-	answers := 0
+	r.start()
+	seenVersion := 0
 	for {
-		k := r.current()
-		if k.answers != answers {
-			answers = k.answers
+		state := r.current()
+		if state.version != seenVersion {
+			seenVersion = state.version
 			changed()
 		}
 		select {
-		case <-k.changed:
+		case <-state.changed:
 		case <-ctx.Done():
 			return
 		}

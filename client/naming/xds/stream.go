@@ -18,17 +18,17 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// endpoints is the type URL of the xDS resource that lists a cluster's endpoints (EDS).
-const endpoints = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
+// endpointsTypeURL is the type URL of the xDS resource that lists a cluster's endpoints (EDS).
+const endpointsTypeURL = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
 
-// answerWait is how long to wait for the first response before assuming that the cluster does not exist. A control
+// firstResponseTimeout is how long to wait for the first response before assuming that the cluster does not exist. A control
 // plane need not respond to a request for a name that it does not know.
-const answerWait = 3 * time.Second
+const firstResponseTimeout = 3 * time.Second
 
 // stream opens one stream to server, and applies the endpoint updates until the stream fails. It reports whether it
 // received at least one valid response.
 func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bool, err error) {
-	conn, release, err := server.dial(r.alive)
+	conn, release, err := server.dial(r.keepaliveParams)
 	if err != nil {
 		return false, err
 	}
@@ -40,34 +40,34 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 	if err != nil {
 		return false, unwrapStatus(err)
 	}
-	question := &discovery.DiscoveryRequest{Node: r.node, TypeUrl: endpoints, ResourceNames: []string{r.cluster}}
-	silence := time.AfterFunc(answerWait, r.silent)
-	defer silence.Stop()
+	request := &discovery.DiscoveryRequest{Node: r.node, TypeUrl: endpointsTypeURL, ResourceNames: []string{r.cluster}}
+	responseTimer := time.AfterFunc(firstResponseTimeout, r.onResponseTimeout)
+	defer responseTimer.Stop()
 
 	for {
-		if err := s.Send(question); err != nil && !errors.Is(err, io.EOF) {
+		if err := s.Send(request); err != nil && !errors.Is(err, io.EOF) {
 			// io.EOF is ignored here, because the Recv below then returns the actual error.
 			return answered, unwrapStatus(err)
 		}
-		answer, err := s.Recv()
+		response, err := s.Recv()
 		if err != nil {
 			return answered, unwrapStatus(err)
 		}
 
 		// The next request acknowledges or rejects this response, and waits for another.
-		question = &discovery.DiscoveryRequest{
-			TypeUrl: endpoints, ResourceNames: question.ResourceNames, VersionInfo: question.VersionInfo, ResponseNonce: answer.Nonce,
+		request = &discovery.DiscoveryRequest{
+			TypeUrl: endpointsTypeURL, ResourceNames: request.ResourceNames, VersionInfo: request.VersionInfo, ResponseNonce: response.Nonce,
 		}
-		addresses, listed, err := r.read(answer)
+		addresses, hasCluster, err := r.readEndpoints(response)
 		if err != nil {
-			question.ErrorDetail = &rpc.Status{Code: int32(codes.InvalidArgument), Message: err.Error()}
+			request.ErrorDetail = &rpc.Status{Code: int32(codes.InvalidArgument), Message: err.Error()}
 			continue
 		}
-		question.VersionInfo = answer.VersionInfo
+		request.VersionInfo = response.VersionInfo
 		// A response that does not name the cluster is about other clusters, and is ignored. But if it is the first
 		// response, it means that the cluster has no endpoints.
-		if listed || !answered {
-			silence.Stop()
+		if hasCluster || !answered {
+			responseTimer.Stop()
 			r.update(snapshot{settled: true, addresses: addresses})
 		}
 		answered = true
@@ -89,10 +89,10 @@ func unwrapStatus(err error) error {
 
 // readEndpoints extracts the addresses of the cluster's usable endpoints, whose health status is healthy or unknown.
 // hasCluster is false if the response does not contain the cluster.
-func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string, listed bool, err error) {
-	for _, resource := range answer.Resources {
-		if resource.TypeUrl != endpoints {
-			return nil, false, fmt.Errorf("a resource of type %q instead of %s", resource.TypeUrl, endpoints)
+func (r *Registry) readEndpoints(response *discovery.DiscoveryResponse) (addresses []string, hasCluster bool, err error) {
+	for _, resource := range response.Resources {
+		if resource.TypeUrl != endpointsTypeURL {
+			return nil, false, fmt.Errorf("a resource of type %q instead of %s", resource.TypeUrl, endpointsTypeURL)
 		}
 		var cluster endpoint.ClusterLoadAssignment
 		if err := proto.Unmarshal(resource.Value, &cluster); err != nil {
@@ -102,10 +102,10 @@ func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string
 			continue
 		}
 		var entries []string
-		for _, place := range cluster.Endpoints { // Ignore priorities, because a transaction may begin at any node.
-			for _, e := range place.LbEndpoints {
+		for _, locality := range cluster.Endpoints { // Ignore priorities, because a transaction may begin at any node.
+			for _, e := range locality.LbEndpoints {
 				if e.HealthStatus == core.HealthStatus_UNKNOWN || e.HealthStatus == core.HealthStatus_HEALTHY {
-					entries = append(entries, entry(e.GetEndpoint().GetAddress()))
+					entries = append(entries, formatAddress(e.GetEndpoint().GetAddress()))
 				}
 			}
 		}
@@ -114,9 +114,9 @@ func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string
 	return nil, false, nil
 }
 
-// entry formats an endpoint's address as host:port. For any other kind of address it returns a text that naming.Entries
+// formatAddress formats an endpoint's address as host:port. For any other kind of address it returns a text that naming.Entries
 // rejects with a warning.
-func entry(a *core.Address) string {
+func formatAddress(a *core.Address) string {
 	if s := a.GetSocketAddress(); s != nil {
 		return net.JoinHostPort(s.Address, strconv.FormatUint(uint64(s.GetPortValue()), 10))
 	}

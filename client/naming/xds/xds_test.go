@@ -38,9 +38,9 @@ func TestConformance(t *testing.T) {
 	namingtest.System{
 		Start: func(t *testing.T) namingtest.Server { return startPlane(t) },
 		Open: func(address, cluster string, log *slog.Logger) (namingtest.Registry, error) {
-			p, _ := planes.Load(address)
-			r, err := p.(*plane).open(Config{Cluster: cluster, Logger: log})
-			return member{r, p.(*plane)}, err
+			p, _ := planesByAddress.Load(address)
+			r, err := p.(*fakeControlPlane).open(Config{Cluster: cluster, Logger: log})
+			return announcingRegistry{r, p.(*fakeControlPlane)}, err
 		},
 		Unfit: map[string]string{
 			"a node dies": kubernetes, "a node hangs": kubernetes, "two nodes with one address": kubernetes, "an entry is removed": kubernetes,
@@ -63,19 +63,19 @@ func TestWhichEndpointsAreUsed(t *testing.T) {
 	var log bytes.Buffer
 	r := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	pipe := &core.Address{Address: &core.Address_Pipe{Pipe: &core.Pipe{Path: "/run/qiao"}}}
-	p.set(cluster,
+	p.setEndpoints(cluster,
 		&endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{
-			at(two, core.HealthStatus_UNKNOWN), at("10.0.0.3:8091", core.HealthStatus_UNHEALTHY), at("10.0.0.4:8091", core.HealthStatus_DRAINING),
+			lbEndpoint(two, core.HealthStatus_UNKNOWN), lbEndpoint("10.0.0.3:8091", core.HealthStatus_UNHEALTHY), lbEndpoint("10.0.0.4:8091", core.HealthStatus_DRAINING),
 			{HostIdentifier: &endpoint.LbEndpoint_Endpoint{Endpoint: &endpoint.Endpoint{Address: pipe}}},
 		}},
-		&endpoint.LocalityLbEndpoints{Priority: 1, LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY), at("[2001:db8::7]:8091", core.HealthStatus_HEALTHY)}})
+		&endpoint.LocalityLbEndpoints{Priority: 1, LbEndpoints: []*endpoint.LbEndpoint{lbEndpoint(one, core.HealthStatus_HEALTHY), lbEndpoint("[2001:db8::7]:8091", core.HealthStatus_HEALTHY)}})
 	namingtest.AwaitFound(t, r, one, two, "[2001:db8::7]:8091")
 
 	// A response that no longer names the cluster says nothing about its endpoints, so it must be ignored.
 	changes := namingtest.Watch(t, r)
 	<-changes
 	require.NoError(t, p.cache.DeleteResource(cluster))
-	p.set(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY)}})
+	p.setEndpoints(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{lbEndpoint(one, core.HealthStatus_HEALTHY)}})
 	<-changes
 	assert.Equal(t, []string{one}, namingtest.Found(t, r))
 	assert.Contains(t, log.String(), "/run/qiao")
@@ -85,9 +85,9 @@ func TestAControlPlaneThatHangs(t *testing.T) {
 	testenv.Integration(t)
 	t.Parallel()
 	p := startPlane(t)
-	p.set(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY)}})
+	p.setEndpoints(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{lbEndpoint(one, core.HealthStatus_HEALTHY)}})
 	r := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap})
-	r.alive.Time, r.alive.Timeout = 10*time.Second, 100*time.Millisecond // gRPC's minimum ping interval is 10 s.
+	r.keepaliveParams.Time, r.keepaliveParams.Timeout = 10*time.Second, 100*time.Millisecond // gRPC's minimum ping interval is 10 s.
 	namingtest.AwaitFound(t, r, one)
 	leaving := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap})
 	namingtest.AwaitFound(t, leaving, one)
@@ -116,7 +116,7 @@ func TestTheNextControlPlaneWithTLSAndToken(t *testing.T) {
 		}
 		return handle(server, s)
 	}))
-	p.set(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY)}})
+	p.setEndpoints(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{lbEndpoint(one, core.HealthStatus_HEALTHY)}})
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte(token), 0o600))
 	away := testenv.FreeAddress(t)
@@ -161,17 +161,17 @@ type garbler struct {
 
 func (g garbler) StreamAggregatedResources(s discovery.AggregatedDiscoveryService_StreamAggregatedResourcesServer) error {
 	good, err := proto.Marshal(&endpoint.ClusterLoadAssignment{ClusterName: cluster, Endpoints: []*endpoint.LocalityLbEndpoints{
-		{LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY)}},
+		{LbEndpoints: []*endpoint.LbEndpoint{lbEndpoint(one, core.HealthStatus_HEALTHY)}},
 	}})
 	if err != nil {
 		return err
 	}
-	for i, resource := range []*anypb.Any{{TypeUrl: endpoints, Value: good}, {TypeUrl: endpoints, Value: []byte("garbage")}, {TypeUrl: "other"}} {
+	for i, resource := range []*anypb.Any{{TypeUrl: endpointsTypeURL, Value: good}, {TypeUrl: endpointsTypeURL, Value: []byte("garbage")}, {TypeUrl: "other"}} {
 		if _, err := s.Recv(); err != nil {
 			return err
 		}
 		text := fmt.Sprint(i)
-		if err := s.Send(&discovery.DiscoveryResponse{VersionInfo: "v" + text, Nonce: "n" + text, TypeUrl: endpoints, Resources: []*anypb.Any{resource}}); err != nil {
+		if err := s.Send(&discovery.DiscoveryResponse{VersionInfo: "v" + text, Nonce: "n" + text, TypeUrl: endpointsTypeURL, Resources: []*anypb.Any{resource}}); err != nil {
 			return err
 		}
 	}
@@ -204,13 +204,13 @@ func TestAnAnswerThatMakesNoSense(t *testing.T) {
 }
 
 // agentBootstrap is a shortened copy of the bootstrap file that Istio's agent writes for gRPC.
-const fromAgent = `{"xds_servers":[{"server_uri":"unix:///etc/istio/proxy/XDS","channel_creds":[{"type":"insecure"}],"server_features":["xds_v3"]}],
+const agentBootstrap = `{"xds_servers":[{"server_uri":"unix:///etc/istio/proxy/XDS","channel_creds":[{"type":"insecure"}],"server_features":["xds_v3"]}],
 	"node":{"id":"sidecar~10.0.0.9~order.shop~shop.svc.cluster.local","metadata":{"GENERATOR":"grpc","ANNOTATIONS":{"a":"b"}},"locality":{"sub_zone":"x"},"UserAgentVersionType":null},
 	"certificate_providers":{"default":{"plugin_name":"file_watcher","config":{}}},"server_listener_resource_name_template":"xds.istio.io/grpc/lds/inbound/%s"}`
 
 func TestBootstrapFiles(t *testing.T) {
-	t.Setenv(fileVariable, "")
-	t.Setenv(textVariable, fromAgent)
+	t.Setenv(bootstrapFileEnvVar, "")
+	t.Setenv(bootstrapTextEnvVar, agentBootstrap)
 	node, servers, err := readBootstrap("")
 	require.NoError(t, err)
 	assert.Equal(t, "sidecar~10.0.0.9~order.shop~shop.svc.cluster.local x grpc",
@@ -221,18 +221,18 @@ func TestBootstrapFiles(t *testing.T) {
 	const server = `{"server_uri": "istiod:15010", "channel_creds": [{"type": "insecure"}]}`
 	for text, want := range map[string]string{
 		"":                                  "there is no bootstrap file",
-		"x":                                 textVariable + ": invalid character",
+		"x":                                 bootstrapTextEnvVar + ": invalid character",
 		"{}":                                "names no control plane",
 		`{"xds_servers": [{}]}`:             "no server_uri",
 		`{"xds_servers": [` + server + `]}`: "node has no id",
 		`{"xds_servers": [` + server + `], "node": {"id": 7}}`:                                    "node: ",
 		`{"xds_servers": [{"server_uri": "istiod:15010", "channel_creds": [{"type": "magic"}]}]}`: `but ["magic"]`,
 	} {
-		t.Setenv(textVariable, text)
+		t.Setenv(bootstrapTextEnvVar, text)
 		_, err := New(Config{Cluster: cluster})
 		assert.ErrorContains(t, err, want, text)
 	}
-	t.Setenv(fileVariable, filepath.Join(t.TempDir(), "none"))
+	t.Setenv(bootstrapFileEnvVar, filepath.Join(t.TempDir(), "none"))
 	_, err = New(Config{Cluster: cluster})
 	require.ErrorIs(t, err, os.ErrNotExist)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// errLost means that the node's znode no longer exists.
-var errLost = errors.New("the entry is gone: the node is not listed")
+// errZnodeGone means that the node's znode no longer exists.
+var errZnodeGone = errors.New("the entry is gone: the node is not listed")
 
 // Announce implements naming.Announcer. The node stays registered as long as its ZooKeeper session is alive. If the
 // process dies, or cannot reach ZooKeeper for Config.SessionTimeout, ZooKeeper deletes the node's znode.
@@ -32,32 +32,32 @@ type registration struct {
 	registry *Registry
 	path     string
 	// everListed is true if this process has created the znode at least once.
-	listed bool
+	everListed bool
 	// sessions holds the IDs of this process's sessions that may own the znode. They are the last session that is known
 	// to have created it, and later sessions whose attempt may have succeeded although the response was lost.
 	sessions []int64
 	// duplicateWarned is true once the warning about another process with the same address has been logged.
-	warned bool
+	duplicateWarned bool
 }
 
 // owns reports whether the znode belongs to one of this process's sessions.
-func (l *registration) owns(entry *zk.Stat) bool {
-	return slices.Contains(l.sessions, entry.EphemeralOwner)
+func (l *registration) owns(stat *zk.Stat) bool {
+	return slices.Contains(l.sessions, stat.EphemeralOwner)
 }
 
 // keepAlive registers the node, calls listed, and watches the znode until it is gone or ctx ends. The znode belongs to
 // a session, and this package never resumes a session on a new connection. So keepAlive creates the znode again on each
 // new connection.
 func (l *registration) keepAlive(ctx context.Context, listed func()) error {
-	var on *zk.Conn // registeredOn is the connection on which register last succeeded.
+	var registeredOn *zk.Conn // registeredOn is the connection on which register last succeeded.
 	for first := true; ; first = false {
 		var changes <-chan zk.Event
 		err := l.registry.call(ctx, "list "+l.path, func(c *zk.Conn) (err error) {
-			if c != on {
+			if c != registeredOn {
 				if err := l.register(c); err != nil {
 					return err
 				}
-				on = c
+				registeredOn = c
 			}
 			changes, err = l.watch(c)
 			return err
@@ -76,7 +76,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	}
 }
 
-// watch returns a channel that receives an event when the znode changes or the connection ends. It returns errLost if
+// watch returns a channel that receives an event when the znode changes or the connection ends. It returns errZnodeGone if
 // the znode does not exist, and warns once if the znode belongs to another process.
 func (l *registration) watch(c *zk.Conn) (changes <-chan zk.Event, err error) {
 	exists, stat, changes, err := c.ExistsW(l.path)
@@ -84,9 +84,9 @@ func (l *registration) watch(c *zk.Conn) (changes <-chan zk.Event, err error) {
 	case err != nil:
 		return nil, err
 	case !exists:
-		return nil, errLost
-	case !l.owns(stat) && !l.warned:
-		l.warned = true
+		return nil, errZnodeGone
+	case !l.owns(stat) && !l.duplicateWarned:
+		l.duplicateWarned = true
 		l.registry.cfg.Logger.Warn("another process is listed in ZooKeeper under this node's address; give each process its own advertised address", "path", l.path)
 	}
 	return changes, nil
@@ -118,7 +118,7 @@ func (l *registration) register(c *zk.Conn) error {
 			if !exists {
 				continue // The znode has just disappeared, so try to create it again.
 			}
-			if l.listed && !l.owns(stat) {
+			if l.everListed && !l.owns(stat) {
 				return nil // A newer process has taken over the address.
 			}
 			// Delete and create atomically, so that no client sees the node missing in between.
@@ -136,7 +136,7 @@ func (l *registration) register(c *zk.Conn) error {
 		if err != nil {
 			return err
 		}
-		l.listed = true
+		l.everListed = true
 		l.sessions = nil // The deferred function adds the current session.
 		return nil
 	}

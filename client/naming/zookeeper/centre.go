@@ -27,8 +27,8 @@ const (
 	// config.zk.nodePath.
 	DefaultDocument = settingsRoot + "/seata.properties"
 	// concurrentReads is the number of settings that are read concurrently, and maxSettings limits their total number.
-	readers     = 32
-	maxSettings = 10_000
+	concurrentReads = 32
+	maxSettings     = 10_000
 )
 
 // Centre is the configuration centre that [Registry.Centre] returns. Pass it to client.FromCentre. It works until the
@@ -44,7 +44,7 @@ type Centre = centre.Centre
 //
 // document is the path of the settings document, like Java's config.zk.nodePath. An empty string means DefaultDocument.
 func (r *Registry) Centre(document string) *Centre {
-	return centre.In(nodes{r}, cmp.Or(document, DefaultDocument))
+	return centre.In(configStore{r}, cmp.Or(document, DefaultDocument))
 }
 
 // CentreFromFile reads the location of the configuration centre from a Seata configuration file whose config.type is
@@ -55,20 +55,20 @@ func CentreFromFile(path string) (cfg Config, document string, err error) {
 	return Config{Servers: Servers(get("serverAddr")), Username: get("username"), Password: get("password")}, get("nodePath"), err
 }
 
-// nodes implements centre.Keeper on ZooKeeper's znodes.
-type nodes struct{ registry *Registry }
+// configStore implements centre.Keeper on ZooKeeper's znodes.
+type configStore struct{ registry *Registry }
 
 // Place implements centre.Keeper.
-func (n nodes) Place(node string) string {
+func (n configStore) Place(node string) string {
 	return "ZooKeeper " + strings.Join(n.registry.cfg.Servers, ",") + node
 }
 
 // Text implements centre.Keeper.
-func (n nodes) Text(ctx context.Context, node string) (string, error) {
+func (n configStore) Text(ctx context.Context, node string) (string, error) {
 	node = n.registry.chroot + node
 	var text []byte
 	err := n.registry.call(ctx, "read "+node, func(conn *zk.Conn) error {
-		texts, err := read(conn, []string{node})
+		texts, err := readZnodes(conn, []string{node})
 		text = texts[node]
 		return err
 	})
@@ -76,7 +76,7 @@ func (n nodes) Text(ctx context.Context, node string) (string, error) {
 }
 
 // Settings implements centre.Keeper.
-func (n nodes) Settings(ctx context.Context) (map[string]string, error) {
+func (n configStore) Settings(ctx context.Context) (map[string]string, error) {
 	parent := n.registry.chroot + settingsRoot
 	values := make(map[string]string)
 	err := n.registry.call(ctx, "read the settings under "+parent, func(conn *zk.Conn) error {
@@ -84,11 +84,11 @@ func (n nodes) Settings(ctx context.Context) (map[string]string, error) {
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return err
 		}
-		paths, err := settings(parent, children)
+		paths, err := settingPaths(parent, children)
 		if err != nil {
 			return err
 		}
-		texts, err := read(conn, paths)
+		texts, err := readZnodes(conn, paths)
 		for node, text := range texts {
 			values[path.Base(node)] = string(text)
 		}
@@ -97,8 +97,8 @@ func (n nodes) Settings(ctx context.Context) (map[string]string, error) {
 	return values, err
 }
 
-// settings returns the paths of the children of parent whose names are keys of Seata's settings.
-func settings(parent string, children []string) (paths []string, err error) {
+// settingPaths returns the paths of the children of parent whose names are keys of Seata's settings.
+func settingPaths(parent string, children []string) (paths []string, err error) {
 	for _, name := range children {
 		if slices.ContainsFunc(centre.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
 			paths = append(paths, parent+"/"+name)
@@ -110,16 +110,16 @@ func settings(parent string, children []string) (paths []string, err error) {
 	return paths, nil
 }
 
-// read fetches znodes concurrently, and returns their data by path. It omits znodes that do not exist.
-func read(conn *zk.Conn, paths []string) (map[string][]byte, error) {
+// readZnodes fetches znodes concurrently, and returns their data by path. It omits znodes that do not exist.
+func readZnodes(conn *zk.Conn, paths []string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	var failure error
 	texts := make(map[string][]byte, len(paths))
-	next := make(chan string)
+	pending := make(chan string)
 	var reading sync.WaitGroup
-	for range min(readers, len(paths)) {
+	for range min(concurrentReads, len(paths)) {
 		reading.Go(func() {
-			for node := range next {
+			for node := range pending {
 				text, _, err := conn.Get(node)
 				mu.Lock()
 				if err == nil {
@@ -132,19 +132,19 @@ func read(conn *zk.Conn, paths []string) (map[string][]byte, error) {
 		})
 	}
 	for _, node := range paths {
-		next <- node
+		pending <- node
 	}
-	close(next)
+	close(pending)
 	reading.Wait()
 	return texts, failure
 }
 
 // Follow implements centre.Keeper.
-func (n nodes) Follow(ctx context.Context, node string, changed func()) {
+func (n configStore) Follow(ctx context.Context, node string, changed func()) {
 	// watches holds the active watches by path. A ZooKeeper watch fires only once, and must then be set again.
 	watches := make(map[string]<-chan zk.Event)
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		if err := n.watch(ctx, node, watches); err != nil {
+		if err := n.setWatches(ctx, node, watches); err != nil {
 			clear(watches)
 			naming.Pause(ctx, attempt)
 			continue
@@ -159,19 +159,19 @@ func (n nodes) Follow(ctx context.Context, node string, changed func()) {
 		for _, node := range paths {
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(watches[node])})
 		}
-		told, event, _ := reflect.Select(cases)
-		if told == 0 {
+		chosen, event, _ := reflect.Select(cases)
+		if chosen == 0 {
 			return
 		}
-		delete(watches, paths[told-1])
+		delete(watches, paths[chosen-1])
 		if e, ok := event.Interface().(zk.Event); !ok || e.Type == zk.EventNotWatching {
 			clear(watches) // The connection was closed, which ends all its watches.
 		}
 	}
 }
 
-// watch sets the watches that are missing from watches: on the settings root, on each setting, and on the document.
-func (n nodes) watch(ctx context.Context, document string, watches map[string]<-chan zk.Event) error {
+// setWatches sets the watches that are missing from watches: on the settings root, on each setting, and on the document.
+func (n configStore) setWatches(ctx context.Context, document string, watches map[string]<-chan zk.Event) error {
 	parent := n.registry.chroot + settingsRoot
 	return n.registry.call(ctx, "watch the settings under "+parent, func(conn *zk.Conn) error {
 		children, _, err := conn.Children(parent)
@@ -185,7 +185,7 @@ func (n nodes) watch(ctx context.Context, document string, watches map[string]<-
 			}
 		}
 
-		paths, err := settings(parent, children)
+		paths, err := settingPaths(parent, children)
 		if err != nil {
 			return err
 		}

@@ -25,7 +25,7 @@ func TestCentreConformance(t *testing.T) {
 	centretest.System{
 		Start: func(t *testing.T) centretest.Server {
 			s := server{testenv.ZooKeeper(t)}
-			_, _, err := raw(t, s.Address()).Exists("/") // Warm up: the first session of a cold JVM may exceed the centre's timeout.
+			_, _, err := connectDirectly(t, s.Address()).Exists("/") // Warm up: the first session of a cold JVM may exceed the centre's timeout.
 			require.NoError(t, err)
 			return s
 		},
@@ -35,14 +35,16 @@ func TestCentreConformance(t *testing.T) {
 			t.Cleanup(func() { assert.NoError(t, r.Close()) })
 			return r.Centre("")
 		},
-		Put: func(t *testing.T, s centretest.Server, document string) { write(t, s, "seata.properties", document) },
-		Set: write,
+		Put: func(t *testing.T, s centretest.Server, document string) {
+			writeSetting(t, s, "seata.properties", document)
+		},
+		Set: writeSetting,
 	}.Run(t)
 }
 
 // writeSetting stores a setting in the same way as Java's script zk-config.sh. An empty value deletes the setting.
-func write(t *testing.T, s centretest.Server, key, value string) {
-	c := raw(t, s.Address())
+func writeSetting(t *testing.T, s centretest.Server, key, value string) {
+	c := connectDirectly(t, s.Address())
 	path := "/seata/" + key
 	if value == "" {
 		require.NoError(t, c.Delete(path, -1))
@@ -80,7 +82,7 @@ config {
 func TestCentreWithWrongPassword(t *testing.T) {
 	t.Parallel()
 	s := testenv.ZooKeeper(t)
-	c := raw(t, s.Addr())
+	c := connectDirectly(t, s.Addr())
 	_, err := c.Create("/seata", nil, 0, zk.DigestACL(zk.PermAll, "seata", "secret"))
 	require.NoError(t, err)
 	for password, allowed := range map[string]bool{"secret": true, "wrong": false} {

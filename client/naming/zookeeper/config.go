@@ -70,7 +70,7 @@ func Servers(list string) (servers []string) {
 }
 
 // addressesAndChroot returns the addresses of Servers, and the root path or "".
-func (cfg Config) ensemble() (addresses []string, chroot string) {
+func (cfg Config) addressesAndChroot() (addresses []string, chroot string) {
 	addresses = slices.Clone(cfg.Servers)
 	last := len(addresses) - 1
 	if host, root, found := strings.Cut(addresses[last], "/"); found {
@@ -85,7 +85,7 @@ func (cfg Config) withDefaults() (Config, error) {
 	if len(cfg.Servers) == 0 {
 		return cfg, errors.New("zookeeper: no server is given; name one such as 127.0.0.1:2181")
 	}
-	addresses, chroot := cfg.ensemble()
+	addresses, chroot := cfg.addressesAndChroot()
 	for _, s := range addresses {
 		if err := naming.Check(s); err != nil {
 			return cfg, fmt.Errorf("zookeeper: server %q: %w", s, err)

@@ -15,49 +15,49 @@ import (
 // hostProvider is a zk.HostProvider that offers the servers in round-robin order. The library's default provider
 // resolves host names to IP addresses once. hostProvider keeps the names, because TLS verifies them, and because a name
 // may later resolve to another address.
-type members struct {
+type hostProvider struct {
 	mu      sync.Mutex
 	servers []string
 	next    int
 	tried   int // tried counts the attempts since the last pause.
 	// sessionEstablished is true once a session has been established.
-	reached bool
+	sessionEstablished bool
 }
 
-func (m *members) Init(servers []string) error {
+func (m *hostProvider) Init(servers []string) error {
 	m.servers = servers
 	return nil
 }
 
-func (m *members) Len() int { return len(m.servers) }
+func (m *hostProvider) Len() int { return len(m.servers) }
 
 // Next returns the next server to try. allTried is true when every server has been tried, which makes the library
 // pause.
-func (m *members) Next() (server string, all bool) {
+func (m *hostProvider) Next() (server string, allTried bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all = m.tried == len(m.servers)
-	if all {
+	allTried = m.tried == len(m.servers)
+	if allTried {
 		m.tried = 0
 	}
 	server = m.servers[m.next]
 	m.next = (m.next + 1) % len(m.servers)
 	m.tried++
-	return server, all
+	return server, allTried
 }
 
 // Connected implements zk.HostProvider. The library calls it when it has established a session.
-func (m *members) Connected() {
+func (m *hostProvider) Connected() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.reached = true
+	m.sessionEstablished = true
 }
 
-// joined reports whether a session has ever been established.
-func (m *members) joined() bool {
+// hadSession reports whether a session has ever been established.
+func (m *hostProvider) hadSession() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.reached
+	return m.sessionEstablished
 }
 
 // dialer connects to a server, with TLS if it is configured. It records the last connection error, because the library
@@ -71,18 +71,18 @@ type dialer struct {
 
 // errNoReconnect is returned when the library tries to reconnect after losing a session's connection. See
 // dialer.withoutReconnect.
-var errOnce = errors.New("the connection to ZooKeeper was lost")
+var errNoReconnect = errors.New("the connection to ZooKeeper was lost")
 
-// once returns a zk.Dialer that works until a session has been established, and refuses to reconnect after that. The
+// withoutReconnect returns a zk.Dialer that works until a session has been established, and refuses to reconnect after that. The
 // Registry then opens a new session, with new watches.
 //
 // This avoids a bug in the library (go-zookeeper/zk, pull request 35). After reconnecting, it resumes the session and
 // restores its watches as of the last response that it has read. If the response to another request arrives first,
 // ZooKeeper never reports the changes that happened during the disconnection.
-func (d *dialer) once(hosts *members) zk.Dialer {
+func (d *dialer) withoutReconnect(hosts *hostProvider) zk.Dialer {
 	return func(network, address string, timeout time.Duration) (net.Conn, error) {
-		if hosts.joined() {
-			return nil, errOnce
+		if hosts.hadSession() {
+			return nil, errNoReconnect
 		}
 		return d.dial(network, address, timeout)
 	}
@@ -97,13 +97,13 @@ func (d *dialer) dial(network, address string, timeout time.Duration) (net.Conn,
 	}
 	conn, err := connect(ctx, network, address)
 	if err != nil {
-		d.note(err)
+		d.setLastError(err)
 		return nil, err
 	}
-	return connection{conn, d}, nil
+	return errorRecordingConn{conn, d}, nil
 }
 
-func (d *dialer) note(err error) {
+func (d *dialer) setLastError(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.lastError = err
@@ -119,17 +119,17 @@ func (d *dialer) explain(err error) error {
 	return fmt.Errorf("%w: %w", err, d.lastError)
 }
 
-// connection is a net.Conn that records the result of each read in its dialer. This is needed because a server may
+// errorRecordingConn is a net.Conn that records the result of each read in its dialer. This is needed because a server may
 // reject the client's certificate after the client considers the TLS handshake complete.
-type connection struct {
+type errorRecordingConn struct {
 	net.Conn
 	dialer *dialer
 }
 
-func (c connection) Read(p []byte) (int, error) {
+func (c errorRecordingConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if !errors.Is(err, net.ErrClosed) {
-		c.dialer.note(err)
+		c.dialer.setLastError(err)
 	}
 	return n, err
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// root is the znode under which Java Seata registers its clusters.
-const root = "/registry/zk"
+// registryRoot is the znode under which Java Seata registers its clusters.
+const registryRoot = "/registry/zk"
 
 // ErrClosed is returned when a Registry is used after Close.
 var ErrClosed = errors.New("the ZooKeeper registry is closed")
@@ -25,10 +25,10 @@ type Registry struct {
 	chroot    string // chroot is prepended to every path.
 	path      string // path is the cluster's znode, including chroot.
 
-	mu     sync.Mutex
-	conn   *zk.Conn
-	known  *zk.Conn // authenticatedConn is the connection that has already been authenticated.
-	closed bool
+	mu                sync.Mutex
+	conn              *zk.Conn
+	authenticatedConn *zk.Conn // authenticatedConn is the connection that has already been authenticated.
+	closed            bool
 
 	entries naming.Entries
 	dialer  dialer
@@ -46,8 +46,8 @@ func New(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	addresses, chroot := cfg.ensemble()
-	path := chroot + root + "/" + cfg.Cluster
+	addresses, chroot := cfg.addressesAndChroot()
+	path := chroot + registryRoot + "/" + cfg.Cluster
 	return &Registry{
 		cfg: cfg, addresses: addresses, chroot: chroot, path: path,
 		entries: naming.Entries{Logger: cfg.Logger, Of: "ZooKeeper " + path}, dialer: dialer{tls: cfg.TLS},
@@ -82,7 +82,7 @@ func (discardLogger) Printf(string, ...any) {}
 
 // currentConn returns the current connection, and starts a new one if there is none. A connection is discarded as soon
 // as it loses its session (see dialer.withoutReconnect).
-func (r *Registry) connected() (*zk.Conn, error) {
+func (r *Registry) currentConn() (*zk.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -91,16 +91,16 @@ func (r *Registry) connected() (*zk.Conn, error) {
 	if r.conn != nil {
 		return r.conn, nil
 	}
-	hosts := new(members)
+	hosts := new(hostProvider)
 	conn, events, err := zk.Connect(r.addresses, r.cfg.SessionTimeout, zk.WithLogger(discardLogger{}), zk.WithLogInfo(false),
-		zk.WithHostProvider(hosts), zk.WithDialer(r.dialer.once(hosts)))
+		zk.WithHostProvider(hosts), zk.WithDialer(r.dialer.withoutReconnect(hosts)))
 	if err != nil {
 		return nil, r.wrap("connect", err)
 	}
 	r.conn = conn
 	go func() {
 		for range events { // The channel is closed when conn is closed.
-			if hosts.joined() && conn.State() != zk.StateHasSession {
+			if hosts.hadSession() && conn.State() != zk.StateHasSession {
 				r.disconnect(conn)
 			}
 		}
@@ -113,23 +113,23 @@ func (r *Registry) connected() (*zk.Conn, error) {
 //
 // The library's requests have no timeout. So when the timeout expires or ctx ends, call closes the connection, which
 // also fails all other requests that are waiting on it. The next call opens a new connection.
-func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Conn) error) error {
-	conn, err := r.connected()
+func (r *Registry) call(ctx context.Context, operation string, requests func(c *zk.Conn) error) error {
+	conn, err := r.currentConn()
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
-	answered := make(chan error, 1)
+	done := make(chan error, 1)
 	go func() {
 		if err := r.authenticate(conn); err != nil {
-			answered <- err
+			done <- err
 			return
 		}
-		answered <- requests(conn)
+		done <- requests(conn)
 	}()
 	select {
-	case err = <-answered:
+	case err = <-done:
 		if errors.Is(err, zk.ErrNoServer) {
 			// Start over with a new connection. A server that has lost its data refuses clients that have seen later
 			// changes than it has.
@@ -138,11 +138,11 @@ func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Co
 		}
 	case <-ctx.Done():
 		r.disconnect(conn)
-		<-answered
+		<-done
 		err = r.dialer.explain(fmt.Errorf("no answer: %w", ctx.Err()))
 	}
 	if err != nil {
-		return r.wrap(what, err)
+		return r.wrap(operation, err)
 	}
 	return nil
 }
@@ -150,9 +150,9 @@ func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Co
 // authenticate sends the password, if there is one, once on each connection.
 func (r *Registry) authenticate(conn *zk.Conn) error {
 	r.mu.Lock()
-	known := r.cfg.Username == "" || r.known == conn
+	alreadyDone := r.cfg.Username == "" || r.authenticatedConn == conn
 	r.mu.Unlock()
-	if known {
+	if alreadyDone {
 		return nil
 	}
 	if err := conn.AddAuth("digest", []byte(r.cfg.Username+":"+r.cfg.Password)); err != nil {
@@ -160,7 +160,7 @@ func (r *Registry) authenticate(conn *zk.Conn) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.known = conn
+	r.authenticatedConn = conn
 	return nil
 }
 
@@ -174,8 +174,8 @@ func (r *Registry) disconnect(conn *zk.Conn) {
 	conn.Close()
 }
 
-func (r *Registry) wrap(what string, err error) error {
-	return fmt.Errorf("ZooKeeper at %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
+func (r *Registry) wrap(operation string, err error) error {
+	return fmt.Errorf("ZooKeeper at %s: %s: %w", strings.Join(r.cfg.Servers, ","), operation, err)
 }
 
 // Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
@@ -202,7 +202,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 // Watch implements naming.Watcher.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		events, err := r.nextChange(ctx)
+		events, err := r.watchCluster(ctx)
 		if err != nil {
 			naming.Pause(ctx, attempt)
 			continue
@@ -216,9 +216,9 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// nextChange sets a watch on the cluster's children, or on the creation of its znode if that does not exist. The
+// watchCluster sets a watch on the cluster's children, or on the creation of its znode if that does not exist. The
 // returned channel receives an event at the next change, or when the connection is closed.
-func (r *Registry) nextChange(ctx context.Context) (events <-chan zk.Event, err error) {
+func (r *Registry) watchCluster(ctx context.Context) (events <-chan zk.Event, err error) {
 	err = r.call(ctx, "watch "+r.path, func(c *zk.Conn) (err error) {
 		_, events, err = watchChildren(c, r.path)
 		return err

@@ -34,7 +34,7 @@ var system = namingtest.System{
 		return zookeeper.New(zookeeper.Config{Servers: []string{address}, Cluster: cluster, SessionTimeout: 4 * time.Second, Logger: log})
 	},
 	Remove: func(t *testing.T, s namingtest.Server, cluster, node string) {
-		c := raw(t, s.Address()) // Retry below, because the entry is briefly missing if its session has expired.
+		c := connectDirectly(t, s.Address()) // Retry below, because the entry is briefly missing if its session has expired.
 		require.Eventually(t, func() bool { return c.Delete("/registry/zk/"+cluster+"/"+node, -1) == nil }, time.Minute, 10*time.Millisecond)
 	},
 }
@@ -51,7 +51,7 @@ type silence struct{}
 func (silence) Printf(string, ...any) {}
 
 // connectDirectly returns a plain ZooKeeper connection, which bypasses the Registry.
-func raw(t *testing.T, address string) *zk.Conn {
+func connectDirectly(t *testing.T, address string) *zk.Conn {
 	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
@@ -66,7 +66,7 @@ func TestEntries(t *testing.T) {
 	r, err := zookeeper.New(zookeeper.Config{Servers: []string{s.Addr()}, Logger: slog.New(slog.NewTextHandler(&log, nil)), Username: "seata", Password: "secret"})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
-	c := raw(t, s.Addr())
+	c := connectDirectly(t, s.Addr())
 	for _, path := range []string{"/registry", "/registry/zk", "/registry/zk/default", "/registry/zk/default/nonsense",
 		"/registry/zk/default/10.0.0.1:8091", "/registry/zk/default/0:0:0:0:0:0:0:1:8091", "/registry/zk/default2", "/registry/zk/default2/10.0.0.2:8091"} {
 		_, err := c.Create(path, []byte("true"), 0, zk.WorldACL(zk.PermAll))
@@ -94,7 +94,7 @@ func TestConfig(t *testing.T) {
 
 // newLongSessionRegistry returns a Registry with a long session timeout, so that its entries do not expire while a busy
 // machine delays the test.
-func lasting(address string, log *slog.Logger) (*zookeeper.Registry, error) {
+func newLongSessionRegistry(address string, log *slog.Logger) (*zookeeper.Registry, error) {
 	return zookeeper.New(zookeeper.Config{Servers: []string{address}, Cluster: "shop", SessionTimeout: time.Minute, Logger: log})
 }
 
@@ -116,10 +116,10 @@ func TestALostConnection(t *testing.T) {
 		}
 	}
 	cut := connect(listener)
-	clients, err := lasting(address, slog.New(slog.DiscardHandler))
+	clients, err := newLongSessionRegistry(address, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, clients.Close()) }()
-	servers, err := lasting(address, slog.New(slog.DiscardHandler))
+	servers, err := newLongSessionRegistry(address, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, servers.Close()) }()
 	namingtest.Announce(t, servers, "10.0.0.1:8091").AwaitListed()
@@ -127,7 +127,7 @@ func TestALostConnection(t *testing.T) {
 	changes := namingtest.Watch(t, clients)
 	<-changes
 
-	observer := raw(t, s.Addr())
+	observer := connectDirectly(t, s.Addr())
 	entry := "/registry/zk/shop/10.0.0.1:8091"
 	_, listed, replaced, err := observer.ExistsW(entry)
 	require.NoError(t, err)
@@ -190,11 +190,11 @@ func TestALostAnswer(t *testing.T) {
 		}
 	}
 	cut := connect(true)
-	r, err := lasting(address, slog.New(slog.NewTextHandler(unwanted{t}, nil)))
+	r, err := newLongSessionRegistry(address, slog.New(slog.NewTextHandler(failOnLog{t}, nil)))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
 	namingtest.Announce(t, r, "10.0.0.1:8091").AwaitListed()
-	observer := raw(t, s.Addr())
+	observer := connectDirectly(t, s.Addr())
 	entry := "/registry/zk/shop/10.0.0.1:8091"
 	cut()
 	_ = observer.Delete(entry, -1) // Simulate the expiry of the node's session.
@@ -213,9 +213,9 @@ func TestALostAnswer(t *testing.T) {
 }
 
 // failOnLog is a log writer that fails the test if anything is logged.
-type unwanted struct{ *testing.T }
+type failOnLog struct{ *testing.T }
 
-func (u unwanted) Write(line []byte) (int, error) {
+func (u failOnLog) Write(line []byte) (int, error) {
 	u.Errorf("%s", line)
 	return len(line), nil
 }
@@ -224,12 +224,12 @@ func TestConnectString(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, []string{"a:2181", "b:1", "[::1]:2181/x/y"}, zookeeper.Servers("a, b:1,[::1]/x/y"))
 	s := testenv.ZooKeeper(t)
-	r, err := lasting(s.Addr()+"/fleet/prod", nil)
+	r, err := newLongSessionRegistry(s.Addr()+"/fleet/prod", nil)
 	require.NoError(t, err)
 	defer r.Close()
 	namingtest.Announce(t, r, "10.0.0.1:8091").AwaitListed()
 	namingtest.AwaitFound(t, r, "10.0.0.1:8091")
-	c := raw(t, s.Addr())
+	c := connectDirectly(t, s.Addr())
 	_, _, err = c.Get("/fleet/prod/registry/zk/shop/10.0.0.1:8091")
 	require.NoError(t, err)
 

@@ -105,7 +105,7 @@ func (o *options) addForward(value string) error {
 	if !ok {
 		return errors.New("write it as 127.0.0.1:port=host:port")
 	}
-	if at, err := netip.ParseAddrPort(local); err != nil || !at.Addr().IsLoopback() {
+	if address, err := netip.ParseAddrPort(local); err != nil || !address.Addr().IsLoopback() {
 		return errors.New("listen on a loopback address such as 127.0.0.1:8091, beside the service: this port has no TLS")
 	}
 	if o.forwards[local] != "" {
@@ -145,7 +145,7 @@ func (o *options) run(log *slog.Logger) error {
 
 	// In the coordinators' network, accept the tunnelled connections.
 	if len(o.coordinators) > 0 {
-		endpoint := tunnel.New(ctx, t.publish, allow(o.coordinators, log))
+		endpoint := tunnel.New(ctx, t.publish, acceptListed(o.coordinators, log))
 		t.serve(ctx, endpoint, tunnel.Acceptors)
 		return nil
 	}

@@ -25,10 +25,10 @@ const (
 	probesPerWarning = 30
 )
 
-// allow returns the tunnel's accept function for the relay in the coordinators' network. It dials only the listed
+// acceptListed returns the tunnel's accept function for the relay in the coordinators' network. It dials only the listed
 // addresses. Each connection starts with a preface that marks it as relayed, so that the coordinator does not treat the
 // client as local.
-func allow(coordinators []string, log *slog.Logger) func(string) tunnel.Dialer {
+func acceptListed(coordinators []string, log *slog.Logger) func(string) tunnel.Dialer {
 	return func(target string) tunnel.Dialer {
 		if !slices.Contains(coordinators, target) {
 			log.Warn("refused an address that no --coordinator names", "address", fmt.Sprintf("%.100s", target))
@@ -127,32 +127,32 @@ func (f forwarder) dial(ctx context.Context, coordinator string) (*tls.Conn, err
 	host, _, _ := net.SplitHostPort(coordinator) // The address was validated at startup.
 	config := f.certificates.Client(host)
 	config.MinVersion = tls.VersionTLS13 // Earlier versions would reveal the certificates to the broker.
-	secure := tls.Client(stream, config)
+	tlsConn := tls.Client(stream, config)
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	if err := secure.HandshakeContext(ctx); err != nil {
+	if err := tlsConn.HandshakeContext(ctx); err != nil {
 		_ = stream.Close()
 		return nil, fmt.Errorf("%w (check that a relay on this topic has --coordinator %s, and that this server runs with TLS)",
 			certs.Explain(err), coordinator)
 	}
-	return secure, nil
+	return tlsConn, nil
 }
 
 // forward copies data between a service's connection and the coordinator until one side closes. It returns nil if the
 // service closed the connection, and an error otherwise.
 func (f forwarder) forward(ctx context.Context, service net.Conn, coordinator string) error {
-	secure, err := f.dial(ctx, coordinator)
+	tlsConn, err := f.dial(ctx, coordinator)
 	if err != nil {
 		return err
 	}
-	defer secure.NetConn().Close()
+	defer tlsConn.NetConn().Close()
 	go func() {
-		if _, err := io.Copy(secure, service); !errors.Is(err, io.ErrClosedPipe) {
+		if _, err := io.Copy(tlsConn, service); !errors.Is(err, io.ErrClosedPipe) {
 			// The service has ended the connection. ErrClosedPipe would mean that the tunnel's stream ended first.
-			_ = secure.NetConn().Close()
+			_ = tlsConn.NetConn().Close()
 		}
 	}()
-	_, err = io.Copy(service, secure)
+	_, err = io.Copy(service, tlsConn)
 	switch {
 	case err == nil:
 		return errors.New("it ended on the other side: see the logs of the coordinator and its relay")

@@ -44,7 +44,7 @@ func TestPhaseTwoThroughABrokerThatSeesNoSecret(t *testing.T) {
 		}
 	}
 	log := slog.New(slog.DiscardHandler)
-	allowed := allow([]string{coordinator}, log)
+	allowed := acceptListed([]string{coordinator}, log)
 	require.Nil(t, allowed(testenv.FreeAddress(t)))
 	var up atomic.Bool
 	near, far = tunnel.New(ctx, publish, nil), tunnel.New(ctx, publish, func(target string) tunnel.Dialer {

@@ -30,7 +30,7 @@ func openBooks(ctx context.Context, p Pools, accounts []account) (b books, err e
 func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 	sums := make([]int64, len(accounts))
 	for i, a := range accounts {
-		query := "SELECT COALESCE(SUM(" + a.term + "), 0) FROM " + a.table
+		query := "SELECT COALESCE(SUM(" + a.expression + "), 0) FROM " + a.table
 		// The sum is scanned as text, because SQLite returns a sum of decimals as a float, such as 1e+06.
 		var text string
 		if err := b.pools.DB[a.database].QueryRowContext(ctx, query).Scan(&text); err != nil {
@@ -45,27 +45,27 @@ func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 	return sums, nil
 }
 
-// undoRecords are two accounts, one per database, that count the branches still waiting for phase two. Records with
+// undoRecordAccounts are two accounts, one per database, that count the branches still waiting for phase two. Records with
 // log_status 1 are not counted: they are only markers that a rollback has left.
-var undoRecords = []account{
-	{database: 0, table: "undo_log", term: "1 - log_status"},
-	{database: 1, table: "undo_log", term: "1 - log_status"},
+var undoRecordAccounts = []account{
+	{database: 0, table: "undo_log", expression: "1 - log_status"},
+	{database: 1, table: "undo_log", expression: "1 - log_status"},
 }
 
 // awaitPhaseTwo waits until the undo records are gone or the timeout expires. A timeout is not an error.
-func (b books) awaitPhaseTwo(ctx context.Context, patience time.Duration) error {
+func (b books) awaitPhaseTwo(ctx context.Context, timeout time.Duration) error {
 	withoutAccounts := books{pools: b.pools} // audit then checks only the undo records
-	_, _, err := withoutAccounts.audit(ctx, nil, patience)
+	_, _, err := withoutAccounts.audit(ctx, nil, timeout)
 	return err
 }
 
 // audit polls until phase two has finished and the books balance, or until the timeout expires. committed holds the
 // expected change of each account. audit returns a description of each account that changed by a different amount, and
 // the number of undo records that remain.
-func (b books) audit(ctx context.Context, committed []int64, patience time.Duration) (wrong []string, undo int64, err error) {
-	deadline := time.Now().Add(patience)
+func (b books) audit(ctx context.Context, committed []int64, timeout time.Duration) (discrepancies []string, undoLeft int64, err error) {
+	deadline := time.Now().Add(timeout)
 	for {
-		records, err := b.sums(ctx, undoRecords)
+		records, err := b.sums(ctx, undoRecordAccounts)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -74,18 +74,18 @@ func (b books) audit(ctx context.Context, committed []int64, patience time.Durat
 			return nil, 0, err
 		}
 
-		wrong = nil
-		undo = records[0] + records[1]
+		discrepancies = nil
+		undoLeft = records[0] + records[1]
 		for i, a := range b.accounts {
 			if change := sums[i] - b.opening[i]; change != committed[i] {
-				wrong = append(wrong, fmt.Sprintf("SUM(%s) of %s changed by %d, but the committed orders amount to %d",
-					a.term, a.table, change, committed[i]))
+				discrepancies = append(discrepancies, fmt.Sprintf("SUM(%s) of %s changed by %d, but the committed orders amount to %d",
+					a.expression, a.table, change, committed[i]))
 			}
 		}
 
-		settled := len(wrong) == 0 && undo == 0
+		settled := len(discrepancies) == 0 && undoLeft == 0
 		if settled || time.Now().After(deadline) {
-			return wrong, undo, nil
+			return discrepancies, undoLeft, nil
 		}
 		_ = sleep.For(ctx, 50*time.Millisecond) // if ctx has ended, the next query fails
 	}

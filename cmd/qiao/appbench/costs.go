@@ -13,7 +13,7 @@ type cpuClock func() (time.Duration, error)
 type costs struct {
 	traffic traffic
 	// databaseClock reads the database server's CPU time. It is nil if the server's processes could not be identified.
-	database cpuClock
+	databaseClock cpuClock
 	// databaseErr is the first error from reading that clock.
 	databaseErr error
 
@@ -21,10 +21,10 @@ type costs struct {
 	allocations, statements, prepares, bytes int64
 }
 
-// during runs work and adds its resource usage to the totals. It subtracts each counter's value before the call and
+// measure runs work and adds its resource usage to the totals. It subtracts each counter's value before the call and
 // adds the value after it. The database's clock is read first and last, so that the cost of reading it is not charged
 // to this process.
-func (c *costs) during(work func() error) error {
+func (c *costs) measure(work func() error) error {
 	c.addDatabase(-1)
 	c.addProcess(-1)
 	err := work()
@@ -35,10 +35,10 @@ func (c *costs) during(work func() error) error {
 
 // addDatabase adds the database server's current CPU time to the total, multiplied by sign (1 or -1).
 func (c *costs) addDatabase(sign time.Duration) {
-	if c.database == nil {
+	if c.databaseClock == nil {
 		return
 	}
-	used, err := c.database()
+	used, err := c.databaseClock()
 	c.databaseCPU += sign * used
 	c.databaseErr = cmp.Or(c.databaseErr, err)
 }
@@ -57,23 +57,23 @@ func (c *costs) addProcess(sign int64) {
 // storeAverages divides the totals by the number of orders and stores the averages in r. Figures that were not measured
 // stay nil. If hasProxies is true, a Network runs in this process. The process's CPU time and allocations are then
 // omitted, because they would include the work of the proxies.
-func (c *costs) divide(r *Result, orders int64, proxies bool) {
+func (c *costs) storeAverages(r *Result, orders int64, hasProxies bool) {
 	if orders == 0 || r.Committed == 0 {
 		return
 	}
-	each := func(total float64) *float64 { return new(total / float64(orders)) }
-	if !proxies {
-		r.Allocations = each(float64(c.allocations))
+	perOrder := func(total float64) *float64 { return new(total / float64(orders)) }
+	if !hasProxies {
+		r.Allocations = perOrder(float64(c.allocations))
 	}
-	if !proxies && c.cpu > 0 {
-		r.CPU = each(milliseconds(c.cpu))
+	if !hasProxies && c.cpu > 0 {
+		r.CPU = perOrder(milliseconds(c.cpu))
 	}
 	if c.databaseCPU > 0 && c.databaseErr == nil {
-		r.DatabaseCPU = each(milliseconds(c.databaseCPU))
+		r.DatabaseCPU = perOrder(milliseconds(c.databaseCPU))
 	}
 	if c.bytes > 0 {
-		r.Statements = each(float64(c.statements))
-		r.Prepares = each(float64(c.prepares))
-		r.Bytes = each(float64(c.bytes))
+		r.Statements = perOrder(float64(c.statements))
+		r.Prepares = perOrder(float64(c.prepares))
+		r.Bytes = perOrder(float64(c.bytes))
 	}
 }

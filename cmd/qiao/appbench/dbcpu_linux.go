@@ -48,21 +48,21 @@ func (s Server) cpuClock(ctx context.Context) (cpuClock, error) {
 	if err := db.PingContext(ctx); err != nil {
 		return nil, err
 	}
-	server, found := serverOf(conn)
+	server, found := findServerProcess(conn)
 	if !found {
 		return nil, errNotLocal
 	}
 	return server.cpuWithChildren, nil
 }
 
-// serverOf returns the main process of the database server that holds the other end of conn.
-func serverOf(conn net.Conn) (process, bool) {
+// findServerProcess returns the main process of the database server that holds the other end of conn.
+func findServerProcess(conn net.Conn) (process, bool) {
 	inode := socketInode(conn.RemoteAddr(), conn.LocalAddr())
 	if inode == "" {
 		return process{}, false
 	}
-	for _, p := range processes() {
-		if !slices.Contains(serverPrograms, p.program) || !p.holds("socket:["+inode+"]") {
+	for _, p := range listProcesses() {
+		if !slices.Contains(serverPrograms, p.program) || !p.hasOpenFile("socket:["+inode+"]") {
 			continue
 		}
 		if parent, err := readProcess(p.parent); err == nil && parent.program == p.program {
@@ -119,10 +119,10 @@ type process struct {
 	// started is the start time. It distinguishes the process from a later process that reuses its id.
 	started string
 	// exitedChildrenCPU is the CPU time of the child processes that have exited.
-	reaped time.Duration
+	exitedChildrenCPU time.Duration
 }
 
-func processes() (all []process) {
+func listProcesses() (all []process) {
 	entries, _ := os.ReadDir("/proc") // without it, no server is found
 	for _, entry := range entries {
 		id, err := strconv.Atoi(entry.Name())
@@ -162,16 +162,16 @@ func readProcess(id int) (process, error) {
 		return n
 	}
 	return process{
-		id:      id,
-		parent:  number(parent),
-		program: string(stat[open+1 : end]),
-		started: fields[started],
-		reaped:  time.Duration(number(childrenUser)+number(childrenSystem)) * tick,
+		id:                id,
+		parent:            number(parent),
+		program:           string(stat[open+1 : end]),
+		started:           fields[started],
+		exitedChildrenCPU: time.Duration(number(childrenUser)+number(childrenSystem)) * tick,
 	}, nil
 }
 
-// holds reports whether the process has an open descriptor for file, such as "socket:[12345]".
-func (p process) holds(file string) bool {
+// hasOpenFile reports whether the process has an open descriptor for file, such as "socket:[12345]".
+func (p process) hasOpenFile(file string) bool {
 	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.id)) // the pattern is valid
 	return slices.ContainsFunc(descriptors, func(descriptor string) bool {
 		target, _ := os.Readlink(descriptor) // it may have been closed
@@ -193,7 +193,7 @@ func (p process) cpuWithChildren() (time.Duration, error) {
 		if err == nil && after == before {
 			// No child exited during the reading. An exit would have moved the child's time from running to
 			// exitedChildrenCPU, and the loop would read again.
-			return running + before.reaped, nil
+			return running + before.exitedChildrenCPU, nil
 		}
 	}
 	return 0, errors.New("the server's processes keep ending while they are read")
@@ -203,7 +203,7 @@ func (p process) cpuWithChildren() (time.Duration, error) {
 // in /proc are too coarse for a low order rate.
 func (p process) cpuOfRunning() (sum time.Duration, err error) {
 	const schedulerClock = 2
-	for _, other := range processes() {
+	for _, other := range listProcesses() {
 		if other.id != p.id && other.parent != p.id {
 			continue
 		}

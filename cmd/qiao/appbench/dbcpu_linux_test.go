@@ -49,7 +49,7 @@ func TestAProxyIsNotTakenForTheServer(t *testing.T) {
 
 			network := NewNetwork(0)
 			defer network.Close()
-			server.DSN, err = server.behind(network)
+			server.DSN, err = server.dsnThrough(network)
 			require.NoError(t, err)
 			_, err = server.cpuClock(t.Context())
 			require.ErrorIs(t, err, errNotLocal)

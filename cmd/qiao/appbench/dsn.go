@@ -13,8 +13,8 @@ import (
 // errInvalidURL replaces the parser's error, which would quote the password.
 var errInvalidURL = errors.New("invalid DSN: want postgres://user:password@host:port/name")
 
-// dsnOf returns a DSN for the named database on this server. On PostgreSQL, name is a schema.
-func (s Server) dsnOf(name string) (string, error) {
+// dsnForDatabase returns a DSN for the named database on this server. On PostgreSQL, name is a schema.
+func (s Server) dsnForDatabase(name string) (string, error) {
 	if s.Driver == "mysql" {
 		cfg, err := mysql.ParseDSN(s.DSN)
 		if err != nil {
@@ -29,9 +29,9 @@ func (s Server) dsnOf(name string) (string, error) {
 	return editURL(s.DSN, func(_ *url.URL, query url.Values) { query.Set("search_path", name) })
 }
 
-// behind returns a DSN that reaches the same server through a proxy of the simulated network n. If n is nil or the
+// dsnThrough returns a DSN that reaches the same server through a proxy of the simulated network n. If n is nil or the
 // driver is SQLite, it returns the DSN unchanged.
-func (s Server) behind(n *Network) (string, error) {
+func (s Server) dsnThrough(n *Network) (string, error) {
 	switch {
 	case n == nil, s.Driver == "sqlite":
 		return s.DSN, nil

@@ -38,7 +38,7 @@ func openFloor(ctx context.Context, s Setup) (Service, error) {
 	}
 	stop := make(chan struct{})
 	stopped := make(chan error, 1)
-	go func() { stopped <- f.deleteUndo(context.WithoutCancel(ctx), stop) }()
+	go func() { stopped <- f.deleteUndoLoop(context.WithoutCancel(ctx), stop) }()
 	return Service{Place: f.place, Close: func() error {
 		close(stop)
 		return errors.Join(<-stopped, p.Close())
@@ -91,9 +91,9 @@ func (f *floor) withImages(statements []Statement) (all []Statement) {
 
 // place runs each step of an order in a local transaction, and queues the step's undo record for deletion.
 func (f *floor) place(ctx context.Context, o Order) error {
-	return o.each(ctx, func(i int, step Step) error {
+	return o.runSteps(ctx, func(i int, step Step) error {
 		xid := "floor:" + strconv.FormatInt(o.ID, 10) + ":" + strconv.Itoa(i)
-		err := inTransaction(ctx, f.DB[step.Database], func(tx *sql.Tx) error { return f.branch(ctx, tx, xid, step) })
+		err := inTransaction(ctx, f.DB[step.Database], func(tx *sql.Tx) error { return f.runBranch(ctx, tx, xid, step) })
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.finished[step.Database] = append(f.finished[step.Database], xid)
@@ -101,8 +101,8 @@ func (f *floor) place(ctx context.Context, o Order) error {
 	})
 }
 
-// branch runs one step in tx and writes an undo record with the step's row images.
-func (f *floor) branch(ctx context.Context, tx *sql.Tx, xid string, step Step) error {
+// runBranch runs one step in tx and writes an undo record with the step's row images.
+func (f *floor) runBranch(ctx context.Context, tx *sql.Tx, xid string, step Step) error {
 	prepared := f.prepared[step.Database]
 	var images [][]any
 	for _, s := range f.withImages(step.Statements) {
@@ -122,8 +122,8 @@ func (f *floor) branch(ctx context.Context, tx *sql.Tx, xid string, step Step) e
 	return err
 }
 
-// deleteUndo deletes the undo records of finished steps every 100 ms, until stop is closed.
-func (f *floor) deleteUndo(ctx context.Context, stop <-chan struct{}) error {
+// deleteUndoLoop deletes the undo records of finished steps every 100 ms, until stop is closed.
+func (f *floor) deleteUndoLoop(ctx context.Context, stop <-chan struct{}) error {
 	for {
 		select {
 		case <-stop:

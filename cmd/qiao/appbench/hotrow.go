@@ -16,8 +16,8 @@ const (
 	hotDeclineEvery = 4
 )
 
-// ending records an order's error, and the value of Network.Trips when the order returned.
-type ending struct {
+// orderCompletion records an order's error, and the value of Network.Trips when the order returned.
+type orderCompletion struct {
 	trips int
 	err   error
 }
@@ -29,10 +29,10 @@ func (m *measurement) countHotRow(ctx context.Context) (committed, declined int)
 	m.Network.setLockstep(true)
 	defer m.Network.setLockstep(false)
 	var (
-		callers sync.WaitGroup
-		taken   atomic.Int64
-		mu      sync.Mutex
-		endings []ending
+		callers     sync.WaitGroup
+		taken       atomic.Int64
+		mu          sync.Mutex
+		completions []orderCompletion
 	)
 	for range hotCallers {
 		callers.Go(func() {
@@ -45,36 +45,36 @@ func (m *measurement) countHotRow(ctx context.Context) (committed, declined int)
 				order.Declined = n%hotDeclineEvery == 0
 				err := m.place(ctx, order, 0)
 				mu.Lock()
-				endings = append(endings, ending{m.Network.Trips(), err})
+				completions = append(completions, orderCompletion{m.Network.Trips(), err})
 				mu.Unlock()
 			}
 		})
 	}
 	callers.Wait()
-	return tripsBetweenCommits(endings)
+	return tripsBetweenCommits(completions)
 }
 
 // tripsBetweenCommits returns the median number of round trips between two consecutive commits, and the number that one
 // declined order between them adds. A result is 0 if there are no samples for it.
-func tripsBetweenCommits(endings []ending) (committed, declined int) {
-	var direct, overDeclined []int
-	for i, e := range endings {
+func tripsBetweenCommits(completions []orderCompletion) (committed, declined int) {
+	var consecutive, acrossDeclined []int
+	for i, e := range completions {
 		switch {
 		case e.err != nil: // only a commit ends a sample
-		case i >= 1 && endings[i-1].err == nil: // commit, commit
-			direct = append(direct, e.trips-endings[i-1].trips)
-		case i >= 2 && isDeclined(endings[i-1].err) && endings[i-2].err == nil: // commit, declined order, commit
-			overDeclined = append(overDeclined, e.trips-endings[i-2].trips)
+		case i >= 1 && completions[i-1].err == nil: // commit, commit
+			consecutive = append(consecutive, e.trips-completions[i-1].trips)
+		case i >= 2 && isDeclined(completions[i-1].err) && completions[i-2].err == nil: // commit, declined order, commit
+			acrossDeclined = append(acrossDeclined, e.trips-completions[i-2].trips)
 		}
 	}
-	if len(direct) == 0 {
+	if len(consecutive) == 0 {
 		return 0, 0
 	}
-	committed = median(direct)
-	if len(overDeclined) == 0 {
+	committed = median(consecutive)
+	if len(acrossDeclined) == 0 {
 		return committed, 0
 	}
-	return committed, median(overDeclined) - committed
+	return committed, median(acrossDeclined) - committed
 }
 
 func median(values []int) int { return slices.Sorted(slices.Values(values))[len(values)/2] }

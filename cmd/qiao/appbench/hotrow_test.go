@@ -10,14 +10,14 @@ import (
 
 func TestTripsBetweenCommits(t *testing.T) {
 	for name, test := range map[string]struct {
-		endings             []ending
+		endings             []orderCompletion
 		committed, declined int
 	}{
-		"a slow commit":      {[]ending{{10, nil}, {17, nil}, {40, nil}, {47, nil}}, 7, 0},
-		"a declined order":   {[]ending{{10, nil}, {17, nil}, {45, ErrDeclined}, {54, nil}}, 7, 30},
-		"a failed order":     {[]ending{{10, nil}, {17, nil}, {45, os.ErrClosed}, {54, nil}}, 7, 0},
-		"two declined":       {[]ending{{10, nil}, {17, nil}, {45, ErrDeclined}, {75, ErrDeclined}, {84, nil}}, 7, 0},
-		"no pair of commits": {[]ending{{10, nil}, {45, ErrDeclined}, {54, nil}}, 0, 0},
+		"a slow commit":      {[]orderCompletion{{10, nil}, {17, nil}, {40, nil}, {47, nil}}, 7, 0},
+		"a declined order":   {[]orderCompletion{{10, nil}, {17, nil}, {45, ErrDeclined}, {54, nil}}, 7, 30},
+		"a failed order":     {[]orderCompletion{{10, nil}, {17, nil}, {45, os.ErrClosed}, {54, nil}}, 7, 0},
+		"two declined":       {[]orderCompletion{{10, nil}, {17, nil}, {45, ErrDeclined}, {75, ErrDeclined}, {84, nil}}, 7, 0},
+		"no pair of commits": {[]orderCompletion{{10, nil}, {45, ErrDeclined}, {54, nil}}, 0, 0},
 	} {
 		committed, declined := tripsBetweenCommits(test.endings)
 		assert.Equal(t, [2]int{test.committed, test.declined}, [2]int{committed, declined}, name)

@@ -39,16 +39,16 @@ func (s Server) intercept(wrap func(net.Conn) net.Conn) (dsn string, release fun
 		if err != nil {
 			return nil, err
 		}
-		return socket{wrap(conn), conn.(syscall.Conn)}, nil
+		return connWithSyscall{wrap(conn), conn.(syscall.Conn)}, nil
 	})
 	return cfg.FormatDSN(), func() { mysql.DeregisterDialContext(cfg.Net) }, nil
 }
 
-// socket adds the SyscallConn method back to a wrapped connection. The MySQL driver needs that method to check a pooled
+// connWithSyscall adds the SyscallConn method back to a wrapped connection. The MySQL driver needs that method to check a pooled
 // connection before using it, as it does in a real application.
-type socket struct {
+type connWithSyscall struct {
 	net.Conn
 	raw syscall.Conn
 }
 
-func (s socket) SyscallConn() (syscall.RawConn, error) { return s.raw.SyscallConn() }
+func (s connWithSyscall) SyscallConn() (syscall.RawConn, error) { return s.raw.SyscallConn() }

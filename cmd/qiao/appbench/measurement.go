@@ -25,32 +25,32 @@ type measurement struct {
 	books    books
 	cleanups []func() error
 	// progressTicks fires when the next progress line is due.
-	progress <-chan time.Time
+	progressTicks <-chan time.Time
 
 	// lastOrderID is the id of the latest order. Ids start at 1, so it is also the number of orders so far.
-	last atomic.Int64
-	// costed is the number of orders that costs covers.
-	costed int64
-	costs  costs
-	tally  tally
-	result Result
+	lastOrderID atomic.Int64
+	// costedOrders is the number of orders that costs covers.
+	costedOrders int64
+	costs        costs
+	tally        tally
+	result       Result
 }
 
-func (o Options) newMeasurement(w Workload, mode Mode, database cpuClock) *measurement {
-	m := &measurement{Options: o, mode: mode, workload: w, progress: time.Tick(5 * time.Second)}
+func (o Options) newMeasurement(w Workload, mode Mode, databaseCPU cpuClock) *measurement {
+	m := &measurement{Options: o, mode: mode, workload: w, progressTicks: time.Tick(5 * time.Second)}
 	m.result = Result{Workload: w.Name, Mode: mode.Name, Callers: w.Callers, baseline: mode.Baseline}
 	m.tally = tally{result: &m.result, amounts: make([]int64, len(w.accounts))}
-	m.costs.database = database
+	m.costs.databaseClock = databaseCPU
 	return m
 }
 
-// step is one stage of a measurement, such as warmUp.
-type step func(*measurement, context.Context) error
+// measurementStage is one stage of a measurement, such as warmUp.
+type measurementStage func(*measurement, context.Context) error
 
 // runStage runs a stage. It adds the names of the workload and the mode to the profiler's labels and to any error.
-func (m *measurement) do(ctx context.Context, step step) (err error) {
+func (m *measurement) runStage(ctx context.Context, stage measurementStage) (err error) {
 	pprof.Do(ctx, pprof.Labels("workload", m.workload.Name, "mode", m.mode.Name), func(ctx context.Context) {
-		err = step(m, ctx)
+		err = stage(m, ctx)
 	})
 	if err != nil {
 		return fmt.Errorf("%s, %s: %w", m.workload.Name, m.mode.Name, err)
@@ -63,7 +63,7 @@ func (m *measurement) do(ctx context.Context, step step) (err error) {
 func (m *measurement) open(ctx context.Context) error {
 	s := Setup{Driver: m.Server.Driver, Workload: m.workload}
 	for i := range s.DSN {
-		dsn, drop, err := m.Server.create(ctx)
+		dsn, drop, err := m.Server.createDatabase(ctx)
 		if err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (m *measurement) warmUp(ctx context.Context) error {
 		m.result.Trips = m.countTrips(ctx)
 	}
 	if m.Warmup > 0 {
-		m.drive(ctx, time.Now().Add(m.Warmup))
+		m.placeOrders(ctx, time.Now().Add(m.Warmup))
 	}
 	return m.settle(ctx)
 }
@@ -115,15 +115,15 @@ func (m *measurement) warmUp(ctx context.Context) error {
 // its costs cover only whole orders. Timing starts only when the first orders have had time to finish. Otherwise a
 // short turn would understate the throughput of a slow mode.
 func (m *measurement) takeTurn(ctx context.Context) error {
-	first := m.last.Load()
-	err := m.costs.during(func() error {
+	lastIDBefore := m.lastOrderID.Load()
+	err := m.costs.measure(func() error {
 		length := max(m.Duration/time.Duration(m.Turns), time.Nanosecond)
 		rampUp := min(m.Warmup, 2*m.tally.meanLatency())
 		m.tally.start(rampUp, length)
-		m.drive(ctx, m.tally.until)
+		m.placeOrders(ctx, m.tally.until)
 		return m.settle(ctx)
 	})
-	m.costed += m.last.Load() - first
+	m.costedOrders += m.lastOrderID.Load() - lastIDBefore
 	return err
 }
 
@@ -137,7 +137,7 @@ func (m *measurement) settle(ctx context.Context) error {
 func (m *measurement) conclude(ctx context.Context) (err error) {
 	r := &m.result
 	m.tally.finish()
-	m.costs.divide(r, m.costed, m.Network != nil)
+	m.costs.storeAverages(r, m.costedOrders, m.Network != nil)
 	if m.costs.databaseErr != nil {
 		fmt.Fprintf(m.Progress, "%s, %s: the database's CPU time is left out: %v\n", r.Workload, r.Mode, m.costs.databaseErr)
 	}
@@ -146,11 +146,11 @@ func (m *measurement) conclude(ctx context.Context) (err error) {
 	return err
 }
 
-// drive places orders from the workload's concurrent callers, and returns when all orders have ended. No order begins
+// placeOrders places orders from the workload's concurrent callers, and returns when all orders have ended. No order begins
 // after until, unless fewer than MinOrders have run.
-func (m *measurement) drive(ctx context.Context, until time.Time) {
+func (m *measurement) placeOrders(ctx context.Context, until time.Time) {
 	start := time.Now()
-	owed := m.MinOrders - m.last.Load() // the number of orders that must run even after until
+	requiredOrders := m.MinOrders - m.lastOrderID.Load() // the number of orders that must run even after until
 	var taken atomic.Int64
 	var callers sync.WaitGroup
 	for range m.workload.Callers {
@@ -163,7 +163,7 @@ func (m *measurement) drive(ctx context.Context, until time.Time) {
 					due = start.Add(time.Duration(n) * time.Second / time.Duration(m.Rate))
 				}
 				inTime := now.Before(until) && due.Before(until)
-				if n >= owed && !inTime {
+				if n >= requiredOrders && !inTime {
 					return
 				}
 				if sleep.For(ctx, due.Sub(now)) != nil {
@@ -181,8 +181,8 @@ func (m *measurement) drive(ctx context.Context, until time.Time) {
 	}()
 	for {
 		select {
-		case <-m.progress:
-			fmt.Fprintf(m.Progress, "%s, %s: %d orders so far\n", m.workload.Name, m.mode.Name, m.last.Load())
+		case <-m.progressTicks:
+			fmt.Fprintf(m.Progress, "%s, %s: %d orders so far\n", m.workload.Name, m.mode.Name, m.lastOrderID.Load())
 		case <-done:
 			return
 		}
@@ -190,7 +190,7 @@ func (m *measurement) drive(ctx context.Context, until time.Time) {
 }
 
 func (m *measurement) nextOrder() Order {
-	order := m.workload.order(m.last.Add(1))
+	order := m.workload.order(m.lastOrderID.Add(1))
 	order.Declined = order.Declined && !m.mode.Baseline
 	return order
 }

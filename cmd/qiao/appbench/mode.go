@@ -130,13 +130,13 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 // withClient wraps open so that the service connects to the coordinator and runs each order in a global transaction.
 func withClient(cfg *client.Config, open func(context.Context, *client.Client, Setup) (Service, error)) opener {
 	return func(ctx context.Context, s Setup) (Service, error) {
-		connecting, cancel := context.WithTimeout(ctx, patience)
+		connectCtx, cancel := context.WithTimeout(ctx, waitTimeout)
 		defer cancel()
-		c, err := client.Open(connecting, *cfg)
+		c, err := client.Open(connectCtx, *cfg)
 		if err != nil {
 			return Service{}, err
 		}
-		g := &global{client: c, name: s.Workload.Name}
+		g := &globalTxService{client: c, name: s.Workload.Name}
 		g.inner, err = open(ctx, c, s)
 		if err != nil {
 			return Service{}, errors.Join(err, c.Close(ctx))
@@ -145,11 +145,11 @@ func withClient(cfg *client.Config, open func(context.Context, *client.Client, S
 	}
 }
 
-// patience is the timeout for waits outside of an order, such as connecting to the coordinator.
-const patience = 30 * time.Second
+// waitTimeout is the timeout for waits outside of an order, such as connecting to the coordinator.
+const waitTimeout = 30 * time.Second
 
-// global wraps a service and runs each of its orders in a global transaction.
-type global struct {
+// globalTxService wraps a service and runs each of its orders in a global transaction.
+type globalTxService struct {
 	client *client.Client
 	name   string
 	inner  Service
@@ -158,7 +158,7 @@ type global struct {
 	rolledBack []string // XIDs of the orders that did not commit; close waits for them
 }
 
-func (g *global) place(ctx context.Context, o Order) error {
+func (g *globalTxService) place(ctx context.Context, o Order) error {
 	var id string
 	err := g.client.TM().Run(ctx, tm.Options{Name: g.name}, func(ctx context.Context) error {
 		id = xid.FromContext(ctx)
@@ -168,7 +168,7 @@ func (g *global) place(ctx context.Context, o Order) error {
 		return err
 	}
 	if errors.Is(err, tm.ErrOutcomeUnknown) { // Checking the books requires the real outcome, so wait for it.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 		defer cancel()
 		if status, _ := g.client.TM().Wait(ctx, id); status == protocol.StatusCommitted {
 			return nil
@@ -182,8 +182,8 @@ func (g *global) place(ctx context.Context, o Order) error {
 
 // close waits for all rollbacks to finish, and then closes the client and the service. The databases are dropped next,
 // and after that the coordinator would retry an unfinished rollback forever.
-func (g *global) close() (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (g *globalTxService) close() (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
 	for _, id := range g.rolledBack {
 		_, err = g.client.TM().Wait(ctx, id)

@@ -81,8 +81,8 @@ func (n *Network) Close() {
 	n.running.Wait()
 }
 
-// answer is a piece of a server's response that is waiting to be delivered to the client.
-type answer struct {
+// delayedResponse is a piece of a server's response that is waiting to be delivered to the client.
+type delayedResponse struct {
 	data []byte
 	arrival
 }
@@ -106,13 +106,13 @@ func (n *Network) setLockstep(on bool) {
 
 // schedule returns the arrival of a response that the server sends now. tripsAtRequest is the value of Trips when the
 // request was sent.
-func (n *Network) schedule(asked int) arrival {
+func (n *Network) schedule(tripsAtRequest int) arrival {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	now := time.Now()
 	due := now.Add(time.Duration(n.delay.Load()))
 	if !n.lockstep {
-		return arrival{due, asked + 1}
+		return arrival{due, tripsAtRequest + 1}
 	}
 	if !now.Before(n.round.due) { // the latest round is over, so start a new round
 		n.round = arrival{due, max(n.trips, n.round.trip) + 1}
@@ -125,8 +125,8 @@ func (n *Network) schedule(asked int) arrival {
 func (n *Network) serve(client net.Conn, network, address string) {
 	defer client.Close()
 	// tripsAtRequest is the value of Trips when the latest request was sent.
-	var asked atomic.Int64
-	asked.Store(int64(n.Trips())) // the server may send data before any request
+	var tripsAtRequest atomic.Int64
+	tripsAtRequest.Store(int64(n.Trips())) // the server may send data before any request
 	server, err := net.DialTimeout(network, address, 10*time.Second)
 	if err != nil {
 		return
@@ -140,21 +140,21 @@ func (n *Network) serve(client net.Conn, network, address string) {
 	// Forward the requests immediately.
 	n.running.Go(func() {
 		defer server.Close()
-		readAll(client, func(data []byte) {
-			asked.Store(int64(n.Trips()))
+		readChunks(client, func(data []byte) {
+			tripsAtRequest.Store(int64(n.Trips()))
 			_, _ = server.Write(data) // the goroutine that reads from server sees the error too
 		})
 	})
 
 	// Queue the responses, and deliver each response when it is due.
-	answers := make(chan answer, 1024)
+	responses := make(chan delayedResponse, 1024)
 	n.running.Go(func() {
-		defer close(answers)
-		readAll(server, func(data []byte) {
-			answers <- answer{bytes.Clone(data), n.schedule(int(asked.Load()))}
+		defer close(responses)
+		readChunks(server, func(data []byte) {
+			responses <- delayedResponse{bytes.Clone(data), n.schedule(int(tripsAtRequest.Load()))}
 		})
 	})
-	for a := range answers {
+	for a := range responses {
 		<-time.After(time.Until(a.due))
 		n.advance(a.trip)
 		_, _ = client.Write(a.data)
@@ -162,7 +162,7 @@ func (n *Network) serve(client net.Conn, network, address string) {
 }
 
 // readChunks passes each chunk of data from conn to use, until a read fails. use must not keep the chunk.
-func readAll(conn net.Conn, use func([]byte)) {
+func readChunks(conn net.Conn, use func([]byte)) {
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := conn.Read(buffer)

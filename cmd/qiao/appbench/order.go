@@ -87,7 +87,7 @@ func (s Statement) isUpdate() bool { return strings.HasPrefix(s.SQL, "UPDATE") }
 
 // Run executes the order's steps, and returns ErrDeclined if the caller must roll them back.
 func (o Order) Run(ctx context.Context, p Pools) error {
-	return o.each(ctx, func(_ int, s Step) error {
+	return o.runSteps(ctx, func(_ int, s Step) error {
 		db := p.DB[s.Database]
 		if s.Autocommit {
 			return p.execute(ctx, db, s.Statements)
@@ -96,9 +96,9 @@ func (o Order) Run(ctx context.Context, p Pools) error {
 	})
 }
 
-// each calls run for each step and sleeps for the step's pause. After the last step, it returns ErrDeclined if the
+// runSteps calls run for each step and sleeps for the step's pause. After the last step, it returns ErrDeclined if the
 // order is declined.
-func (o Order) each(ctx context.Context, run func(i int, s Step) error) error {
+func (o Order) runSteps(ctx context.Context, run func(i int, s Step) error) error {
 	for i, s := range o.Steps {
 		if err := run(i, s); err != nil {
 			return err

@@ -82,13 +82,13 @@ type session interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
 }
 
-func (p Pools) execute(ctx context.Context, on session, statements []Statement) (err error) {
+func (p Pools) execute(ctx context.Context, conn session, statements []Statement) (err error) {
 	for _, s := range statements {
 		rowHoldOf(ctx).beforeStatement(s)
 		if s.isQuery() {
-			_, err = scanRow(on.QueryContext(ctx, p.rebind(s.SQL), s.Args...))
+			_, err = scanRow(conn.QueryContext(ctx, p.rebind(s.SQL), s.Args...))
 		} else {
-			_, err = on.ExecContext(ctx, p.rebind(s.SQL), s.Args...)
+			_, err = conn.ExecContext(ctx, p.rebind(s.SQL), s.Args...)
 		}
 		if err != nil {
 			return err

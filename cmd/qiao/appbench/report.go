@@ -82,9 +82,9 @@ func (r *Report) skip(note string) {
 // Err returns an error if the books do not balance in some mode. Baseline modes are exempt, because they cannot roll
 // back.
 func (r Report) Err() error {
-	for _, x := range r.Results {
-		if !x.Balanced && !x.baseline {
-			return fmt.Errorf("the books do not balance after %s, %s: %s", x.Workload, x.Mode, x.Discrepancies[0])
+	for _, result := range r.Results {
+		if !result.Balanced && !result.baseline {
+			return fmt.Errorf("the books do not balance after %s, %s: %s", result.Workload, result.Mode, result.Discrepancies[0])
 		}
 	}
 	return nil
@@ -102,26 +102,26 @@ func (r Report) Markdown() string {
 		"committed", "declined", "failed", "books",
 	}}
 	var notes strings.Builder
-	for _, x := range r.Results {
-		note := func(text string) { fmt.Fprintf(&notes, "- %s, %s: %s\n", x.Workload, x.Mode, text) }
-		for _, f := range x.Failures {
+	for _, result := range r.Results {
+		note := func(text string) { fmt.Fprintf(&notes, "- %s, %s: %s\n", result.Workload, result.Mode, text) }
+		for _, f := range result.Failures {
 			note(fmt.Sprintf("%d × %s, such as: %.300s", f.Count, f.Cause, strings.Join(strings.Fields(f.Example), " ")))
 		}
 		books := "balance"
-		for _, text := range x.Discrepancies {
+		for _, text := range result.Discrepancies {
 			books = "WRONG"
 			note(text)
 		}
-		if x.UndoLeft > 0 {
-			note(fmt.Sprintf("%d undo records were left", x.UndoLeft))
+		if result.UndoLeft > 0 {
+			note(fmt.Sprintf("%d undo records were left", result.UndoLeft))
 		}
 		rows = append(rows, []string{
-			x.Workload, x.Mode,
-			figure(&x.Rate, 0), figure(x.Ratio, 2), figure(x.P50, 1), figure(x.P99, 1),
-			figure(x.CPU, 2), figure(x.Allocations, 0), figure(x.DatabaseCPU, 2), figure(x.DatabaseRatio, 2),
-			figure(x.Statements, 1), figure(x.Prepares, 1), figure(x.Bytes, 0),
-			count(x.Trips.Order), count(x.Trips.Holding), count(x.Trips.First), count(x.Trips.HotCommitted), count(x.Trips.HotDeclined),
-			strconv.Itoa(x.Committed), strconv.Itoa(x.Declined), strconv.Itoa(x.Failed), books,
+			result.Workload, result.Mode,
+			formatFigure(&result.Rate, 0), formatFigure(result.Ratio, 2), formatFigure(result.P50, 1), formatFigure(result.P99, 1),
+			formatFigure(result.CPU, 2), formatFigure(result.Allocations, 0), formatFigure(result.DatabaseCPU, 2), formatFigure(result.DatabaseRatio, 2),
+			formatFigure(result.Statements, 1), formatFigure(result.Prepares, 1), formatFigure(result.Bytes, 0),
+			formatCount(result.Trips.Order), formatCount(result.Trips.Holding), formatCount(result.Trips.First), formatCount(result.Trips.HotCommitted), formatCount(result.Trips.HotDeclined),
+			strconv.Itoa(result.Committed), strconv.Itoa(result.Declined), strconv.Itoa(result.Failed), books,
 		})
 	}
 	for _, text := range r.Skipped {
@@ -131,7 +131,7 @@ func (r Report) Markdown() string {
 }
 
 // formatFigure formats a table cell. The cell is empty if the value was not measured.
-func figure(value *float64, decimals int) string {
+func formatFigure(value *float64, decimals int) string {
 	if value == nil {
 		return ""
 	}
@@ -139,7 +139,7 @@ func figure(value *float64, decimals int) string {
 }
 
 // formatCount formats a table cell. The cell is empty if n is 0.
-func count(n int) string {
+func formatCount(n int) string {
 	if n == 0 {
 		return ""
 	}
@@ -161,12 +161,12 @@ func markdownTable(rows [][]string) string {
 		}
 		width = max(width, len(heading))
 		format := "| %*s "
-		end := ":" // in Markdown, a colon at the end of the rule aligns the column to the right
+		ruleEnd := ":" // in Markdown, a colon at the end of the rule aligns the column to the right
 		if column < 2 {
 			format = "| %-*s "
-			end = "-"
+			ruleEnd = "-"
 		}
-		rule += "|" + strings.Repeat("-", width+1) + end
+		rule += "|" + strings.Repeat("-", width+1) + ruleEnd
 		for i, row := range rows {
 			lines[i] += fmt.Sprintf(format, width, row[column])
 		}

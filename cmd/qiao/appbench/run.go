@@ -44,8 +44,8 @@ type Options struct {
 // results so far along with the error.
 func Run(ctx context.Context, o Options) (report Report, err error) {
 	o.Turns = max(o.Turns, 1)
-	database := o.databaseClock(ctx)
-	o.Server.DSN, err = o.Server.behind(o.Network)
+	databaseCPU := o.databaseClock(ctx)
+	o.Server.DSN, err = o.Server.dsnThrough(o.Network)
 	if err != nil {
 		return report, err
 	}
@@ -54,8 +54,8 @@ func Run(ctx context.Context, o Options) (report Report, err error) {
 
 	for _, w := range o.Workloads {
 		var reference Result // the result of the first mode, to which the ratios refer
-		for _, modes := range o.groups(w) {
-			results, err := o.measure(ctx, w, modes, database, &report)
+		for _, modes := range o.modeGroups(w) {
+			results, err := o.measure(ctx, w, modes, databaseCPU, &report)
 			if err != nil {
 				return report, err
 			}
@@ -78,7 +78,7 @@ func (o Options) databaseClock(ctx context.Context) cpuClock {
 	if o.Server.Driver == "sqlite" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	clock, err := o.Server.cpuClock(ctx)
 	if err != nil {
@@ -87,9 +87,9 @@ func (o Options) databaseClock(ctx context.Context) cpuClock {
 	return clock
 }
 
-// groups returns the modes that apply to a workload, in groups that are measured together. If the modes take turns,
+// modeGroups returns the modes that apply to a workload, in groups that are measured together. If the modes take turns,
 // they form a single group. Otherwise each mode is a group by itself.
-func (o Options) groups(w Workload) [][]Mode {
+func (o Options) modeGroups(w Workload) [][]Mode {
 	doesNotApply := func(m Mode) bool { return m.Only != nil && !slices.Contains(m.Only, w.Name) }
 	modes := slices.DeleteFunc(slices.Clone(o.Modes), doesNotApply)
 	if o.Turns > 1 {
@@ -100,12 +100,12 @@ func (o Options) groups(w Workload) [][]Mode {
 
 // measure runs a workload in a group of modes, which take turns. A mode that the database does not support is skipped
 // and recorded in report.
-func (o Options) measure(ctx context.Context, w Workload, modes []Mode, database cpuClock, report *Report) (results []Result, err error) {
-	var open []*measurement
+func (o Options) measure(ctx context.Context, w Workload, modes []Mode, databaseCPU cpuClock, report *Report) (results []Result, err error) {
+	var measurements []*measurement
 	for _, mode := range modes {
-		m := o.newMeasurement(w, mode, database)
-		defer func() { err = errors.Join(err, m.do(ctx, (*measurement).close)) }()
-		openErr := m.do(ctx, (*measurement).open)
+		m := o.newMeasurement(w, mode, databaseCPU)
+		defer func() { err = errors.Join(err, m.runStage(ctx, (*measurement).close)) }()
+		openErr := m.runStage(ctx, (*measurement).open)
 		if errors.Is(openErr, errors.ErrUnsupported) {
 			report.skip(mode.Name + ": " + errors.Unwrap(openErr).Error())
 			continue
@@ -113,24 +113,24 @@ func (o Options) measure(ctx context.Context, w Workload, modes []Mode, database
 		if openErr != nil {
 			return nil, openErr
 		}
-		open = append(open, m)
+		measurements = append(measurements, m)
 	}
 
 	// All measurements finish one stage before the next stage begins. This makes the modes take turns.
-	stages := []step{(*measurement).warmUp}
+	stages := []measurementStage{(*measurement).warmUp}
 	for range o.Turns {
 		stages = append(stages, (*measurement).takeTurn)
 	}
 	stages = append(stages, (*measurement).conclude)
 	for _, stage := range stages {
-		for _, m := range open {
-			if err := m.do(ctx, stage); err != nil {
+		for _, m := range measurements {
+			if err := m.runStage(ctx, stage); err != nil {
 				return nil, err
 			}
 		}
 	}
 
-	for _, m := range open {
+	for _, m := range measurements {
 		results = append(results, m.result)
 	}
 	return results, nil

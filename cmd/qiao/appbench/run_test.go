@@ -148,7 +148,7 @@ func TestAnInterruptedRunLeavesTheServerAsItWas(t *testing.T) {
 			db, err := sql.Open(server.Driver, server.DSN)
 			require.NoError(t, err)
 			defer db.Close()
-			require.NoError(t, counters("stock", 1).create(t.Context(), db))
+			require.NoError(t, counterTable("stock", 1).create(t.Context(), db))
 
 			ctx, interrupt := context.WithCancel(t.Context())
 			defer interrupt()

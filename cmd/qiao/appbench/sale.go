@@ -13,7 +13,7 @@ type sale struct {
 	items int64
 	pause time.Duration
 	// maxOpenConns is the workload's MaxOpenConns.
-	pool int
+	maxOpenConns int
 	// declines rolls every tenth order back.
 	declines bool
 	// ships adds a third step in the first database, so that an order needs a connection there while it holds the
@@ -30,20 +30,20 @@ func (s sale) workload(name, about string) Workload {
 		Name:         name,
 		About:        about,
 		Callers:      defaultCallers,
-		MaxOpenConns: s.pool,
+		MaxOpenConns: s.maxOpenConns,
 		generate:     s.order,
 		counters:     [2]string{"stock.n"},
 		hotRow:       s.items == 1 && s.declines,
 		tables: []table{
-			counters("stock", s.items),
+			counterTable("stock", s.items),
 			{database: 1, name: "orders", columns: columns},
 			{database: 0, name: "shipments", columns: columns},
 		},
 		// The sums are weighted by id, so that a change to the wrong row is detected.
 		accounts: []account{
-			{database: 0, table: "stock", term: "n * id"},
-			{database: 1, table: "orders", term: "id"},
-			{database: 0, table: "shipments", term: "id"},
+			{database: 0, table: "stock", expression: "n * id"},
+			{database: 1, table: "orders", expression: "id"},
+			{database: 0, table: "shipments", expression: "id"},
 		},
 	}
 }
@@ -74,8 +74,8 @@ func takeItem(item int64) Statement {
 	return rowOf("stock", "id = ?", item).update("n = n - 1", "n = n + 1")
 }
 
-// counters returns a table in the first database whose rows have an id and a large initial count n.
-func counters(name string, rows int64) table {
+// counterTable returns a table in the first database whose rows have an id and a large initial count n.
+func counterTable(name string, rows int64) table {
 	return table{
 		database: 0,
 		name:     name,
@@ -92,8 +92,8 @@ func twoRows() Workload {
 	steps := []Step{{Statements: []Statement{takeItem(1), count}}}
 	return Workload{
 		Name: "two-rows", About: "4 callers update the same 2 rows in one local transaction, 10 % declined", Callers: 4, hotRow: true,
-		tables:   []table{counters("stock", 1), counters("tally", 1)},
-		accounts: []account{{database: 0, table: "stock", term: "n"}, {database: 0, table: "tally", term: "n"}},
+		tables:   []table{counterTable("stock", 1), counterTable("tally", 1)},
+		accounts: []account{{database: 0, table: "stock", expression: "n"}, {database: 0, table: "tally", expression: "n"}},
 		generate: func(id int64, _ *rand.Rand) Order {
 			return Order{Steps: steps, Declined: id%10 == 0, amounts: []int64{-1, 1}}
 		},

@@ -25,8 +25,8 @@ type Server struct {
 	DSN string
 }
 
-// create makes an empty database with a random name, and returns its DSN and a function that drops it.
-func (s Server) create(ctx context.Context) (dsn string, drop func() error, err error) {
+// createDatabase makes an empty database with a random name, and returns its DSN and a function that drops it.
+func (s Server) createDatabase(ctx context.Context) (dsn string, drop func() error, err error) {
 	if s.Driver == "sqlite" {
 		dir, err := os.MkdirTemp(s.DSN, "qiao-bench-")
 		file := url.URL{Path: filepath.ToSlash(filepath.Join(dir, "bench.db"))}
@@ -35,7 +35,7 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 	}
 
 	name := "qiao_bench_" + strings.ToLower(rand.Text()[:12])
-	dsn, err = s.dsnOf(name)
+	dsn, err = s.dsnForDatabase(name)
 	if err != nil {
 		return "", nil, err
 	}

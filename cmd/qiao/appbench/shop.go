@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	shopItems   = 1000
-	paymentCall = 100 * time.Millisecond
+	shopItems           = 1000
+	paymentCallDuration = 100 * time.Millisecond
 )
 
 // shop returns a workload that models a small shop on a busy day. Every order buys the best seller and one other item,
@@ -42,21 +42,21 @@ func shopOrder(id int64, random *rand.Rand) Order {
 	const bestSeller = 1
 	otherItem := 2 + random.Int64N(shopItems-1)
 	for _, item := range []int64{otherItem, bestSeller} { // all orders lock items in descending sequence
-		n := 1 + random.Int64N(3)
-		sold += n * item // weighted by the item's id, like the accounts
-		total += n * price(item)
+		quantity := 1 + random.Int64N(3)
+		sold += quantity * item // weighted by the item's id, like the accounts
+		total += quantity * price(item)
 		// Update the stock before inserting the order line. Otherwise, in InnoDB, the line's foreign key takes a shared
 		// lock on the stock row first, and even plain SQL deadlocks.
 		goods = append(goods,
-			rowOf("stock", "id = ?", item).update("n = n - ?, sold = sold + ?", "n = n + ?, sold = sold - ?", n, n),
-			rowOf("order_line", "order_id = ? AND item = ?", id, item).insert("order_id, item, quantity", n))
+			rowOf("stock", "id = ?", item).update("n = n - ?, sold = sold + ?", "n = n + ?, sold = sold - ?", quantity, quantity),
+			rowOf("order_line", "order_id = ? AND item = ?", id, item).insert("order_id, item, quantity", quantity))
 	}
 	order := rowOf("orders", "id = ?", id).insert("id, total", total)
 	credit := rowOf("merchant", "id = ?", int64(1)).update("balance = balance + ?", "balance = balance - ?", total)
 	return Order{
 		Steps: []Step{
 			{Database: 0, Statements: append([]Statement{order}, goods...)},
-			{Database: 1, Statements: []Statement{credit}, Pause: paymentCall},
+			{Database: 1, Statements: []Statement{credit}, Pause: paymentCallDuration},
 		},
 		Declined: id%10 == 0,
 		amounts:  []int64{-sold, sold, sold, id, total, total},

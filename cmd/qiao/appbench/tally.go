@@ -22,24 +22,24 @@ type tally struct {
 	// from and until delimit the timed window of the current turn.
 	from, until time.Time
 	// timedDuration is the total length of the timed windows of all turns.
-	length time.Duration
+	timedDuration time.Duration
 
 	mu     sync.Mutex
 	result *Result
 	// amounts holds the total of the committed orders for each account.
 	amounts []int64
 	// timedCommits is the number of commits within the timed windows.
-	timed     int
-	latencies []time.Duration
+	timedCommits int
+	latencies    []time.Duration
 	// totalLatency is the sum of the latencies of all orders, committed or not.
-	spent time.Duration
+	totalLatency time.Duration
 }
 
 // start begins a turn. Its timed window opens after the duration untimed, and stays open for the duration timed.
 func (t *tally) start(untimed, timed time.Duration) {
 	t.from = time.Now().Add(untimed)
 	t.until = t.from.Add(timed)
-	t.length += timed
+	t.timedDuration += timed
 }
 
 // record counts the outcome of an order that began at the given time and has just ended with err.
@@ -47,7 +47,7 @@ func (t *tally) record(o Order, began time.Time, err error) {
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.spent += now.Sub(began)
+	t.totalLatency += now.Sub(began)
 	r := t.result
 	switch {
 	case err == nil:
@@ -58,7 +58,7 @@ func (t *tally) record(o Order, began time.Time, err error) {
 		if !t.from.IsZero() && now.After(t.from) {
 			t.latencies = append(t.latencies, now.Sub(began))
 			if now.Before(t.until) {
-				t.timed++
+				t.timedCommits++
 			}
 		}
 	case isDeclined(err):
@@ -76,7 +76,7 @@ func (t *tally) record(o Order, began time.Time, err error) {
 
 func (t *tally) meanLatency() time.Duration {
 	r := t.result
-	return t.spent / time.Duration(max(r.Committed+r.Declined+r.Failed, 1))
+	return t.totalLatency / time.Duration(max(r.Committed+r.Declined+r.Failed, 1))
 }
 
 // isDeclined reports whether an order was declined and rolled back without an error. It compares the messages, because
@@ -86,7 +86,7 @@ func isDeclined(err error) bool { return err.Error() == ErrDeclined.Error() }
 // finish computes the rate and the latency percentiles, and sorts the failures by frequency.
 func (t *tally) finish() {
 	r := t.result
-	r.Rate = float64(t.timed) / t.length.Seconds()
+	r.Rate = float64(t.timedCommits) / t.timedDuration.Seconds()
 	slices.SortStableFunc(r.Failures, func(a, b Failure) int { return b.Count - a.Count })
 	if n := len(t.latencies); n > 0 {
 		slices.Sort(t.latencies)

@@ -38,7 +38,7 @@ func openTCC(ctx context.Context, c *client.Client, s Setup) (Service, error) {
 		}
 	}
 	place := func(ctx context.Context, o Order) error {
-		return o.each(ctx, func(i int, step Step) error {
+		return o.runSteps(ctx, func(i int, step Step) error {
 			return actions[step.Database].Try(ctx, stepID{Order: o.ID, Step: i})
 		})
 	}

@@ -66,28 +66,28 @@ func tpcc(name, about string, mix ...func(int64, *rand.Rand) Order) Workload {
 // price returns an arbitrary but fixed price for an item, in cents.
 func price(item int64) int64 { return 100 + item*37%9900 }
 
-// skewed returns a number from 1 to n with TPC-C's non-uniform distribution.
-func skewed(random *rand.Rand, mask, n int64) int64 {
+// skewedRandom returns a number from 1 to n with TPC-C's non-uniform distribution.
+func skewedRandom(random *rand.Rand, mask, n int64) int64 {
 	return 1 + (random.Int64N(mask+1)|random.Int64N(n))%n
 }
 
 // buyer is a customer with their warehouse and district.
 type buyer struct {
-	w, d, c                       int64
-	warehouse, district, customer row
+	warehouseID, districtID, customerID int64
+	warehouse, district, customer       row
 }
 
 func pickBuyer(random *rand.Rand) buyer {
 	w := 1 + random.Int64N(warehouses)
 	d := 1 + random.Int64N(districts)
-	c := skewed(random, 31, customers)
+	c := skewedRandom(random, 31, customers)
 	return buyer{
-		w:         w,
-		d:         d,
-		c:         c,
-		warehouse: rowOf("warehouse", "w_id = ?", w),
-		district:  rowOf("district", "d_w_id = ? AND d_id = ?", w, d),
-		customer:  rowOf("customer", "c_w_id = ? AND c_d_id = ? AND c_id = ?", w, d, c),
+		warehouseID: w,
+		districtID:  d,
+		customerID:  c,
+		warehouse:   rowOf("warehouse", "w_id = ?", w),
+		district:    rowOf("district", "d_w_id = ? AND d_id = ?", w, d),
+		customer:    rowOf("customer", "c_w_id = ? AND c_d_id = ? AND c_id = ?", w, d, c),
 	}
 }
 
@@ -105,7 +105,7 @@ func newOrder(id int64, random *rand.Rand) Order {
 	b := pickBuyer(random)
 	basket := make([]int64, 5+random.IntN(11))
 	for i := range basket {
-		basket[i] = skewed(random, 511, items)
+		basket[i] = skewedRandom(random, 511, items)
 	}
 	slices.Sort(basket) // all orders lock in the same sequence
 	supply := []Statement{
@@ -115,20 +115,20 @@ func newOrder(id int64, random *rand.Rand) Order {
 	}
 	sales := []Statement{
 		b.customer.read("c_last, c_discount"),
-		rowOf("orders", "o_w_id = ? AND o_d_id = ? AND o_id = ?", b.w, b.d, id).
-			insert("o_w_id, o_d_id, o_id, o_c_id, o_ol_cnt", b.c, int64(len(basket))),
-		rowOf("new_order", "no_w_id = ? AND no_d_id = ? AND no_o_id = ?", b.w, b.d, id).insert("no_w_id, no_d_id, no_o_id"),
+		rowOf("orders", "o_w_id = ? AND o_d_id = ? AND o_id = ?", b.warehouseID, b.districtID, id).
+			insert("o_w_id, o_d_id, o_id, o_c_id, o_ol_cnt", b.customerID, int64(len(basket))),
+		rowOf("new_order", "no_w_id = ? AND no_d_id = ? AND no_o_id = ?", b.warehouseID, b.districtID, id).insert("no_w_id, no_d_id, no_o_id"),
 	}
 	var sold int64
 	for i, item := range basket {
-		n := 1 + random.Int64N(10)
-		sold += n * item
-		stock := rowOf("stock", "s_w_id = ? AND s_i_id = ?", b.w, item)
+		quantity := 1 + random.Int64N(10)
+		sold += quantity * item
+		stock := rowOf("stock", "s_w_id = ? AND s_i_id = ?", b.warehouseID, item)
 		supply = append(supply, rowOf("item", "i_id = ?", item).read("i_name, i_price"),
-			stock.update(takeStock, returnStock, n, n, n), stock.read("s_quantity, s_data"))
-		line := rowOf("order_line", "ol_w_id = ? AND ol_d_id = ? AND ol_o_id = ? AND ol_number = ?", b.w, b.d, id, int64(i+1))
+			stock.update(takeStock, returnStock, quantity, quantity, quantity), stock.read("s_quantity, s_data"))
+		line := rowOf("order_line", "ol_w_id = ? AND ol_d_id = ? AND ol_o_id = ? AND ol_number = ?", b.warehouseID, b.districtID, id, int64(i+1))
 		sales = append(sales,
-			line.insert("ol_w_id, ol_d_id, ol_o_id, ol_number, ol_i_id, ol_quantity, ol_amount", item, n, n*price(item)))
+			line.insert("ol_w_id, ol_d_id, ol_o_id, ol_number, ol_i_id, ol_quantity, ol_amount", item, quantity, quantity*price(item)))
 	}
 	return Order{
 		Steps:    []Step{{Database: 0, Statements: supply}, {Database: 1, Statements: sales}},
@@ -153,7 +153,7 @@ func payment(id int64, random *rand.Rand) Order {
 				"c_balance = c_balance + ?, c_ytd_payment = c_ytd_payment - ?, c_payment_cnt = c_payment_cnt - 1",
 				amount, amount),
 			b.customer.read("c_last, c_balance"),
-			history.insert("h_data, h_w_id, h_d_id, h_c_id, h_amount", b.w, b.d, b.c, amount),
+			history.insert("h_data, h_w_id, h_d_id, h_c_id, h_amount", b.warehouseID, b.districtID, b.customerID, amount),
 		}}},
 		amounts: []int64{0, 0, 0, 0, 0, amount, amount, -amount, amount},
 	}

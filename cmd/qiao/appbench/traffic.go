@@ -51,24 +51,24 @@ func (c countedConn) Write(data []byte) (int, error) {
 func (t *traffic) countMySQL(packet []byte) {
 	// A packet has three bytes of length, a sequence number, and then the command.
 	const (
-		sequence = 3
-		command  = 4
+		sequenceOffset = 3
+		commandOffset  = 4
 	)
 	const (
-		query   = 0x03
-		prepare = 0x16
-		execute = 0x17
+		comQuery       = 0x03
+		comStmtPrepare = 0x16
+		comStmtExecute = 0x17
 	)
 	t.bytes.Add(int64(len(packet)))
-	if len(packet) <= command || packet[sequence] != 0 { // a login packet, or the continuation of a command
+	if len(packet) <= commandOffset || packet[sequenceOffset] != 0 { // a login packet, or the continuation of a command
 		return
 	}
-	switch packet[command] {
-	case query:
-		t.countText(packet[command+1:], true)
-	case prepare:
+	switch packet[commandOffset] {
+	case comQuery:
+		t.countText(packet[commandOffset+1:], true)
+	case comStmtPrepare:
 		t.prepares.Add(1)
-	case execute:
+	case comStmtExecute:
 		t.statements.Add(1)
 	}
 }
@@ -76,7 +76,7 @@ func (t *traffic) countMySQL(packet []byte) {
 // countPostgreSQL counts a series of PostgreSQL messages. Each message has a type byte, followed by four bytes with the
 // length of the rest of the message, including those four bytes.
 func (t *traffic) countPostgreSQL(messages []byte) {
-	const header = 5
+	const headerSize = 5
 	const (
 		startup = 0 // the startup message has no type byte, and begins with the high byte of its length
 		query   = 'Q'
@@ -84,11 +84,11 @@ func (t *traffic) countPostgreSQL(messages []byte) {
 		execute = 'E'
 	)
 	t.bytes.Add(int64(len(messages)))
-	for len(messages) >= header && messages[0] != startup {
+	for len(messages) >= headerSize && messages[0] != startup {
 		end := min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))
 		switch messages[0] {
 		case query:
-			t.countText(messages[header:end], false)
+			t.countText(messages[headerSize:end], false)
 		case parse:
 			t.prepares.Add(1)
 		case execute:

@@ -73,11 +73,11 @@ func wideOrder(id int64, random *rand.Rand) Order {
 	const freight = 650
 	item := 1 + random.Int64N(wideRows)
 	member := 1 + random.Int64N(wideRows)
-	n := 1 + random.Int64N(3)
-	goods := n * price(item)
-	total := goods + freight
+	quantity := 1 + random.Int64N(3)
+	goodsAmount := quantity * price(item)
+	total := goodsAmount + freight
 	now := wideEpoch.Add(time.Duration(id) * 137 * time.Millisecond)
-	number := "SO" + strconv.FormatInt(2026_0618_0000_0000+id, 10)
+	orderNumber := "SO" + strconv.FormatInt(2026_0618_0000_0000+id, 10)
 
 	// insert builds an INSERT of a row whose id is the order's id, and fills in its audit columns.
 	insert := func(table, columns string, values ...any) Statement {
@@ -88,17 +88,17 @@ func wideOrder(id int64, random *rand.Rand) Order {
 		rowOf("product", "id = ?", item).update(
 			"stock = stock - ?, revenue = revenue + ?"+touch,
 			"stock = stock + ?, revenue = revenue - ?"+touch,
-			n, yuan(goods), wideOperator, now),
+			quantity, yuan(goodsAmount), wideOperator, now),
 		insert("stock_movement", "order_no, product_id, sku, title, warehouse, shelf, batch_no, reason, quantity, unit_price, amount, remark",
-			number, item, sku(item), title(item), "华东一号仓", "A区-03-12", "B20260401", "销售出库", n, yuan(price(item)), yuan(goods), "下单扣减库存"),
+			orderNumber, item, sku(item), title(item), "华东一号仓", "A区-03-12", "B20260401", "销售出库", quantity, yuan(price(item)), yuan(goodsAmount), "下单扣减库存"),
 	}
 	sales := []Statement{
 		insert("orders", "order_no, member_id, status, channel, goods_amount, freight, pay_amount, "+
 			"receiver, phone, province, city, district, address, remark, deliver_by",
-			number, member, int64(1), "小程序", yuan(goods), yuan(freight), yuan(total),
+			orderNumber, member, int64(1), "小程序", yuan(goodsAmount), yuan(freight), yuan(total),
 			"测试用户", phone(member), "浙江省", wideCity, "西湖区", "示例路 88 号 3 幢 2 单元 501 室", "请在工作日送货，送到前电话联系", now.Add(48*time.Hour)),
 		insert("order_item", "order_id, product_id, sku, title, brand, spec, promotion, quantity, unit_price, tax_rate, amount, status",
-			id, item, sku(item), title(item), "湖畔茶庄", "特级 250 克", "年中大促", n, yuan(price(item)), "0.1300", yuan(goods), int64(1)),
+			id, item, sku(item), title(item), "湖畔茶庄", "特级 250 克", "年中大促", quantity, yuan(price(item)), "0.1300", yuan(goodsAmount), int64(1)),
 		rowOf("members", "id = ?", member).update(
 			"balance = balance - ?, points = points + ?, order_count = order_count + 1, last_order_at = ?"+touch,
 			"balance = balance + ?, points = points - ?, order_count = order_count - 1, last_order_at = ?"+touch,
@@ -106,7 +106,7 @@ func wideOrder(id int64, random *rand.Rand) Order {
 	}
 	return Order{
 		Steps:   []Step{{Database: 0, Statements: inventory}, {Database: 1, Statements: sales}},
-		amounts: []int64{-n * item, goods, n * item, total, n * item, -total, id},
+		amounts: []int64{-quantity * item, goodsAmount, quantity * item, total, quantity * item, -total, id},
 	}
 }
 

@@ -39,8 +39,8 @@ type table struct {
 // account is the sum of an SQL expression over a table, such as SUM(n * id) of stock. Only committed orders may change
 // it.
 type account struct {
-	database    int
-	table, term string
+	database          int
+	table, expression string
 }
 
 // order generates the order with the given id. An id yields the same order in every mode and every run.
@@ -54,18 +54,18 @@ const defaultCallers = 32
 
 // Workloads returns all workloads.
 func Workloads() []Workload {
-	const call = 5 * time.Millisecond
+	const remoteCall = 5 * time.Millisecond
 	return []Workload{
 		sale{items: 10_000}.workload("uncontended", "10,000 items, no pause"),
-		sale{items: 1, pause: call, declines: true}.workload("flash-sale", "1 item, pause 5 ms, 10 % declined"),
-		sale{items: 1, pause: call, declines: true, takesLast: true}.workload("hot-last", "flash-sale, but the order updates the item last"),
-		sale{items: 1, pause: call, declines: true, autocommit: true}.workload("hot-autocommit", "flash-sale with autocommit instead of BeginTx and Commit"),
-		sale{items: 10, pause: call, declines: true}.workload("bestsellers", "10 items, pause 5 ms, 10 % declined"),
+		sale{items: 1, pause: remoteCall, declines: true}.workload("flash-sale", "1 item, pause 5 ms, 10 % declined"),
+		sale{items: 1, pause: remoteCall, declines: true, takesLast: true}.workload("hot-last", "flash-sale, but the order updates the item last"),
+		sale{items: 1, pause: remoteCall, declines: true, autocommit: true}.workload("hot-autocommit", "flash-sale with autocommit instead of BeginTx and Commit"),
+		sale{items: 10, pause: remoteCall, declines: true}.workload("bestsellers", "10 items, pause 5 ms, 10 % declined"),
 		sale{items: 100, pause: 150 * time.Millisecond}.workload("slow-call", "100 items, pause 150 ms"),
-		sale{items: 1, pause: call, pool: 10, ships: true, autocommit: true}.workload("small-pool",
+		sale{items: 1, pause: remoteCall, maxOpenConns: 10, ships: true, autocommit: true}.workload("small-pool",
 			"1 item, pause 5 ms, pools of 10 connections, 3 statements, autocommit"),
-		sale{items: 1, pause: call, pool: 10, ships: true}.workload("small-pool-tx", "small-pool with explicit transactions"),
-		sale{items: 1, pause: call}.workload("hot-counter", "1 item, pause 5 ms"),
+		sale{items: 1, pause: remoteCall, maxOpenConns: 10, ships: true}.workload("small-pool-tx", "small-pool with explicit transactions"),
+		sale{items: 1, pause: remoteCall}.workload("hot-counter", "1 item, pause 5 ms"),
 		twoRows(),
 		shop(),
 		wide(),

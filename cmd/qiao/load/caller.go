@@ -28,28 +28,28 @@ const (
 // caller is one simulated client, which runs transactions one after another. A run has Options.Concurrency callers, and
 // they share a few connections.
 type caller struct {
-	o    Options
-	conn *rpc.Conn
+	options Options
+	conn    *rpc.Conn
 	// httpConn carries the requests if Options.Participant is set. conn then serves only to detect that the server is
 	// gone.
-	web     *httpConn
-	target  string // address of the server
-	counts  *tally
-	nextRow *atomic.Int64 // nextRow is shared by all callers, and gives every branch a distinct row.
-	arrived *atomic.Int64 // scheduled is shared by all callers, and counts the transactions scheduled under Options.Rate.
-	random  *rand.Rand
+	httpConn  *httpConn
+	target    string // address of the server
+	counts    *runCounters
+	nextRow   *atomic.Int64 // nextRow is shared by all callers, and gives every branch a distinct row.
+	scheduled *atomic.Int64 // scheduled is shared by all callers, and counts the transactions scheduled under Options.Rate.
+	random    *rand.Rand
 }
 
-// next waits until the next transaction is due, and returns its scheduled start time. That time is in the past if no
+// waitUntilDue waits until the next transaction is due, and returns its scheduled start time. That time is in the past if no
 // caller was free. Latency is measured from the scheduled time, because the actual start would hide the time that a
 // user spends waiting.
-func (c *caller) next(ctx context.Context, start time.Time) time.Time {
-	if c.o.Rate == 0 {
+func (c *caller) waitUntilDue(ctx context.Context, start time.Time) time.Time {
+	if c.options.Rate == 0 {
 		return time.Now()
 	}
-	after := time.Duration(float64(c.arrived.Add(1)) / c.o.Rate * float64(time.Second))
+	after := time.Duration(float64(c.scheduled.Add(1)) / c.options.Rate * float64(time.Second))
 	due := start.Add(after)
-	if early := time.Until(due); early > 0 && after < c.o.Duration {
+	if early := time.Until(due); early > 0 && after < c.options.Duration {
 		_ = sleep.For(ctx, early)
 	}
 	return due
@@ -57,12 +57,12 @@ func (c *caller) next(ctx context.Context, start time.Time) time.Time {
 
 // run runs transactions until the load's duration is over. It returns an error only if the connection is lost.
 func (c *caller) run(ctx context.Context, start time.Time) error {
-	until := start.Add(c.o.Duration)
-	if c.o.Rate == 0 { // Run for the full duration, even if this goroutine was scheduled late.
-		until = time.Now().Add(c.o.Duration)
+	until := start.Add(c.options.Duration)
+	if c.options.Rate == 0 { // Run for the full duration, even if this goroutine was scheduled late.
+		until = time.Now().Add(c.options.Duration)
 	}
 	for {
-		begin := c.next(ctx, start)
+		begin := c.waitUntilDue(ctx, start)
 		hasTimeLeft := begin.Before(until) && time.Now().Before(until)
 		if !hasTimeLeft || ctx.Err() != nil {
 			return nil
@@ -76,14 +76,14 @@ func (c *caller) run(ctx context.Context, start time.Time) error {
 		case err == nil: // rolled back after a lock conflict
 			c.counts.conflicts.Add(1)
 		case c.conn.Err() != nil:
-			c.counts.fail(err)
+			c.counts.countError(err)
 			return fmt.Errorf("the server %s is lost, which ends the run: %w", c.target, c.conn.Err())
 		default:
 			if errors.Is(err, errNotBegun) {
 				c.counts.refused.Add(1)
 			}
-			c.counts.fail(err)
-			if c.o.Rate == 0 {
+			c.counts.countError(err)
+			if c.options.Rate == 0 {
 				_ = sleep.For(ctx, errorPause)
 			}
 		}
@@ -96,18 +96,18 @@ var errNotBegun = errors.New("no transaction began")
 // transaction begins a global transaction, registers its branches, and commits it. After a lock conflict it rolls the
 // transaction back, and returns false and no error.
 func (c *caller) transaction(ctx context.Context) (committed bool, err error) {
-	if c.o.Participant != "" {
+	if c.options.Participant != "" {
 		return c.httpTransaction(ctx)
 	}
-	begun, err := ask[*protocol.GlobalBeginResult](ctx, c.conn, &protocol.GlobalBegin{TimeoutMillis: txTimeoutMillis, Name: "bench"})
+	begun, err := callTyped[*protocol.GlobalBeginResult](ctx, c.conn, &protocol.GlobalBegin{TimeoutMillis: txTimeoutMillis, Name: "bench"})
 	if err != nil {
 		return false, err
 	}
-	if err := check(begun.TxResult); err != nil {
+	if err := resultError(begun.TxResult); err != nil {
 		return false, fmt.Errorf("%w: %w", errNotBegun, err)
 	}
 	global := protocol.Global{XID: begun.XID}
-	for i := range c.o.Branches {
+	for i := range c.options.Branches {
 		registered, err := c.register(ctx, begun.XID, i)
 		if err != nil {
 			return false, err
@@ -115,41 +115,41 @@ func (c *caller) transaction(ctx context.Context) (committed bool, err error) {
 		if registered.Exception == protocol.ExceptionLockKeyConflict || registered.Exception == protocol.ExceptionLockKeyConflictFailFast {
 			return false, c.rollback(ctx, global, i)
 		}
-		if err := check(registered.TxResult); err != nil {
+		if err := resultError(registered.TxResult); err != nil {
 			return false, err
 		}
 		c.counts.registered.Add(1)
 	}
-	done, err := ask[*protocol.GlobalCommitResult](ctx, c.conn, &protocol.GlobalCommit{Global: global})
+	done, err := callTyped[*protocol.GlobalCommitResult](ctx, c.conn, &protocol.GlobalCommit{Global: global})
 	if err != nil {
 		return false, err
 	}
-	if err := check(done.TxResult); err != nil {
+	if err := resultError(done.TxResult); err != nil {
 		return false, err
 	}
 	if done.Status != protocol.StatusCommitted && done.Status != protocol.StatusAsyncCommitting {
 		return false, fmt.Errorf("commit answered %s", done.Status)
 	}
-	c.counts.expected.Add(uint64(c.o.Branches))
+	c.counts.expected.Add(uint64(c.options.Branches))
 	return true, nil
 }
 
 // rollback rolls a transaction back. registered is the number of its branches, each of which will get a phase-two
 // request.
 func (c *caller) rollback(ctx context.Context, global protocol.Global, registered int) error {
-	done, err := ask[*protocol.GlobalRollbackResult](ctx, c.conn, &protocol.GlobalRollback{Global: global})
+	done, err := callTyped[*protocol.GlobalRollbackResult](ctx, c.conn, &protocol.GlobalRollback{Global: global})
 	if err != nil {
 		return err
 	}
 	c.counts.expected.Add(uint64(registered))
-	return check(done.TxResult)
+	return resultError(done.TxResult)
 }
 
 // register registers a branch. With Options.Reserve, it first reserves the branch's row.
 func (c *caller) register(ctx context.Context, xid string, branch int) (*protocol.BranchRegisterResult, error) {
 	m := c.registration(xid, branch)
-	if !c.o.Reserve {
-		return ask[*protocol.BranchRegisterResult](ctx, c.conn, m)
+	if !c.options.Reserve {
+		return callTyped[*protocol.BranchRegisterResult](ctx, c.conn, m)
 	}
 	holder := strconv.FormatUint(c.random.Uint64(), 36)
 	query := &protocol.GlobalLockQuery{XID: xid, Type: m.Type, ResourceID: m.ResourceID, LockKey: m.LockKey}
@@ -159,17 +159,17 @@ func (c *caller) register(ctx context.Context, xid string, branch int) (*protoco
 		// conflict.
 		return nil, err
 	}
-	return askWith[*protocol.BranchRegisterResult](ctx, c.conn, m, ext.Register{RequestKey: holder}.Head())
+	return callTypedWithHead[*protocol.BranchRegisterResult](ctx, c.conn, m, ext.Register{RequestKey: holder}.Head())
 }
 
 // registration builds the request that registers a branch. An AT branch locks a new row, or a hot row with the
 // probability Options.Conflict if it is the first branch.
 func (c *caller) registration(xid string, branch int) *protocol.BranchRegister {
-	m := &protocol.BranchRegister{XID: xid, Type: c.o.branchType(), ResourceID: c.o.resourceID()}
+	m := &protocol.BranchRegister{XID: xid, Type: c.options.branchType(), ResourceID: c.options.resourceID()}
 	switch {
-	case c.o.Mode == TCC:
+	case c.options.Mode == TCC:
 		m.ApplicationData = `{"actionContext":{"action-start-time":0,"amount":1}}`
-	case branch == 0 && c.o.Conflict > 0 && c.random.Float64() < c.o.Conflict:
+	case branch == 0 && c.options.Conflict > 0 && c.random.Float64() < c.options.Conflict:
 		m.LockKey = "account:hot" + strconv.Itoa(c.random.IntN(hotRows))
 	default:
 		m.LockKey = "account:" + strconv.FormatInt(c.nextRow.Add(1), 10)
@@ -177,13 +177,13 @@ func (c *caller) registration(xid string, branch int) *protocol.BranchRegister {
 	return m
 }
 
-// ask sends a request and returns its response, which must be of type R.
-func ask[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message) (R, error) {
-	return askWith[R](ctx, conn, m, nil)
+// callTyped sends a request and returns its response, which must be of type R.
+func callTyped[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message) (R, error) {
+	return callTypedWithHead[R](ctx, conn, m, nil)
 }
 
 // callTypedWithHead is like callTyped, but also sends the head map, the frame's key-value headers.
-func askWith[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message, head map[string]string) (R, error) {
+func callTypedWithHead[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol.Message, head map[string]string) (R, error) {
 	var none R
 	response, err := conn.Call(ctx, m, head)
 	if err != nil {
@@ -197,7 +197,7 @@ func askWith[R protocol.Message](ctx context.Context, conn *rpc.Conn, m protocol
 }
 
 // resultError returns an error if the server's result reports a failure.
-func check(r protocol.TxResult) error {
+func resultError(r protocol.TxResult) error {
 	if r.Code != protocol.ResultSuccess {
 		return fmt.Errorf("the server answers %s: %s", r.Exception, r.Message)
 	}

@@ -61,28 +61,28 @@ func (h *histogram) quantileMS(q float64) float64 {
 // latencies collects the latencies of all callers. current covers the current progress interval, and earlier covers all
 // intervals before it.
 type latencies struct {
-	mu          sync.Mutex
-	before, now histogram
+	mu               sync.Mutex
+	earlier, current histogram
 }
 
 func (l *latencies) add(d time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.now.add(d)
+	l.current.add(d)
 }
 
-// recent returns the latencies recorded since the previous call, and starts a new interval.
-func (l *latencies) recent() *histogram {
+// endInterval returns the latencies recorded since the previous call, and starts a new interval.
+func (l *latencies) endInterval() *histogram {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	recent := l.now
-	l.before.merge(&recent)
-	l.now = histogram{}
+	recent := l.current
+	l.earlier.merge(&recent)
+	l.current = histogram{}
 	return &recent
 }
 
-// whole returns the latencies of the whole run.
-func (l *latencies) whole() *histogram {
-	l.recent()
-	return &l.before
+// total returns the latencies of the whole run.
+func (l *latencies) total() *histogram {
+	l.endInterval()
+	return &l.earlier
 }

@@ -12,7 +12,7 @@ import (
 
 // serveParticipant starts an HTTP server that acknowledges the coordinator's phase-two calls for branches that were
 // enlisted over HTTP. It runs until the returned Closer is closed.
-func serveParticipant(address string, counts *tally) (io.Closer, error) {
+func serveParticipant(address string, counts *runCounters) (io.Closer, error) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("listen as the participant: %w", err)
@@ -33,7 +33,7 @@ type httpConn struct {
 }
 
 // httpResponse holds the fields that the load generator reads from the JSON responses of the HTTP API.
-type httpAnswer struct {
+type httpResponse struct {
 	XID, Status, Message, Remedy string
 	Done                         bool
 }
@@ -44,8 +44,8 @@ func (c *caller) httpTransaction(ctx context.Context) (committed bool, err error
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", errNotBegun, err)
 	}
-	branch := fmt.Sprintf(`{"action":"benchAction","confirm":"http://%s/","cancel":"http://%[1]s/","body":{"amount":1}}`, c.o.Participant)
-	for range c.o.Branches {
+	branch := fmt.Sprintf(`{"action":"benchAction","confirm":"http://%s/","cancel":"http://%[1]s/","body":{"amount":1}}`, c.options.Participant)
+	for range c.options.Branches {
 		if _, err := c.post(ctx, "/"+begun.XID+"/branches", branch); err != nil {
 			return false, err
 		}
@@ -55,7 +55,7 @@ func (c *caller) httpTransaction(ctx context.Context) (committed bool, err error
 	if err != nil {
 		return false, err
 	}
-	c.counts.expected.Add(uint64(c.o.Branches))
+	c.counts.expected.Add(uint64(c.options.Branches))
 	if !outcome.Done {
 		return false, fmt.Errorf("commit answered %s", outcome.Status)
 	}
@@ -64,21 +64,21 @@ func (c *caller) httpTransaction(ctx context.Context) (committed bool, err error
 
 // post sends a POST request to a path below /api/v2/transactions. It opens the caller's HTTP connection if necessary,
 // and closes it after an I/O error.
-func (c *caller) post(ctx context.Context, path, body string) (answer httpAnswer, err error) {
-	if c.web == nil {
-		nc, err := c.o.dial(ctx, c.target)
+func (c *caller) post(ctx context.Context, path, body string) (answer httpResponse, err error) {
+	if c.httpConn == nil {
+		nc, err := c.options.dial(ctx, c.target)
 		if err != nil {
 			return answer, err
 		}
 		context.AfterFunc(ctx, func() { _ = nc.Close() })
-		c.web = &httpConn{nc, bufio.NewReader(nc)}
+		c.httpConn = &httpConn{nc, bufio.NewReader(nc)}
 	}
-	status, text, err := c.web.exchange(fmt.Appendf(nil, "POST /api/v2/transactions%s HTTP/1.1\r\nHost: %s\r\nQiao-Application: %s\r\n"+
+	status, text, err := c.httpConn.exchange(fmt.Appendf(nil, "POST /api/v2/transactions%s HTTP/1.1\r\nHost: %s\r\nQiao-Application: %s\r\n"+
 		"Authorization: Bearer %s\r\nIdempotency-Key: %d\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s",
-		path, c.target, c.o.Application, c.o.Token, c.nextRow.Add(1), len(body), body))
+		path, c.target, c.options.Application, c.options.Token, c.nextRow.Add(1), len(body), body))
 	if err != nil {
-		_ = c.web.Close()
-		c.web = nil
+		_ = c.httpConn.Close()
+		c.httpConn = nil
 		return answer, err
 	}
 	err = json.Unmarshal(text, &answer)

@@ -27,16 +27,16 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // shortRun is the duration of a short load. When it is over, the callers still finish the transactions that they have
 // begun.
-const moment = 500 * time.Millisecond
+const shortRun = 500 * time.Millisecond
 
 // startResponder starts a Responder that serves until the test ends.
 func startResponder(t *testing.T, branches int) (target string, r *Responder) {
-	target, r, _ = startMortalResponder(t, branches)
+	target, r, _ = startStoppableResponder(t, branches)
 	return target, r
 }
 
 // startStoppableResponder is like startResponder, but also returns a function that stops the Responder.
-func startMortalResponder(t *testing.T, branches int) (target string, r *Responder, end func()) {
+func startStoppableResponder(t *testing.T, branches int) (target string, r *Responder, end func()) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	require.NoError(t, err)
 	r, err = NewResponder(file, branches)
@@ -61,7 +61,7 @@ func TestRunCountsWhatTheServerDid(t *testing.T) {
 		mode     Mode
 		branches int
 		duration time.Duration
-	}{{AT, 2, progressEvery + progressEvery/2}, {AT, 3, moment}, {Empty, 0, moment}} {
+	}{{AT, 2, progressInterval + progressInterval/2}, {AT, 3, shortRun}, {Empty, 0, shortRun}} {
 		t.Run(string(test.mode), func(t *testing.T) {
 			target, responder := startResponder(t, test.branches)
 			metrics := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -75,7 +75,7 @@ func TestRunCountsWhatTheServerDid(t *testing.T) {
 			}, func(p Progress) { progress = append(progress, p) })
 			require.NoError(t, err)
 			require.NoError(t, report.ServerFiguresMissing())
-			if test.duration > progressEvery {
+			if test.duration > progressInterval {
 				require.NotEmpty(t, progress)
 			}
 			require.Positive(t, report.Committed)
@@ -105,7 +105,7 @@ func TestRunOnSeveralTargets(t *testing.T) {
 		urls = append(urls, metrics.URL)
 	}
 	report, err := Run(t.Context(), Options{
-		Target: first + "," + second, Metrics: strings.Join(urls, ","), Branches: 1, Concurrency: 8, Duration: moment,
+		Target: first + "," + second, Metrics: strings.Join(urls, ","), Branches: 1, Concurrency: 8, Duration: shortRun,
 	}, nil)
 	require.NoError(t, err)
 	require.NoError(t, report.ServerFiguresMissing())
@@ -129,7 +129,7 @@ func writeMetrics(w http.ResponseWriter, batches float64) {
 
 // startScriptedServer starts a server for one connection. The server accepts every client's registration, and calls
 // answer for the response to any other request.
-func scripted(t *testing.T, answer func(protocol.Message) protocol.Message) (target string) {
+func startScriptedServer(t *testing.T, answer func(protocol.Message) protocol.Message) (target string) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	var conns sync.WaitGroup
@@ -160,7 +160,7 @@ func scripted(t *testing.T, answer func(protocol.Message) protocol.Message) (tar
 // This server refuses every branch registration with a lock conflict.
 func TestLockConflictIsRolledBackAndIsNoError(t *testing.T) {
 	var rollbacks sync.Map
-	target := scripted(t, func(m protocol.Message) protocol.Message {
+	target := startScriptedServer(t, func(m protocol.Message) protocol.Message {
 		switch m := m.(type) {
 		case *protocol.GlobalBegin:
 			return &protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: "x:1:1"}
@@ -174,7 +174,7 @@ func TestLockConflictIsRolledBackAndIsNoError(t *testing.T) {
 	})
 	report, err := Run(t.Context(), Options{
 		Target: target, Metrics: "http://127.0.0.1:1/metrics",
-		Concurrency: 2, Connections: 1, Duration: moment, Conflict: 1,
+		Concurrency: 2, Connections: 1, Duration: shortRun, Conflict: 1,
 	}, nil)
 	require.NoError(t, err)
 	require.Positive(t, report.Conflicts)
@@ -188,11 +188,11 @@ func TestLockConflictIsRolledBackAndIsNoError(t *testing.T) {
 // If the server refuses every transaction, there is no throughput to report. The run fails, and its error has the
 // server's reason.
 func TestARunThatOnlyFailsNamesTheReason(t *testing.T) {
-	target := scripted(t, func(protocol.Message) protocol.Message {
+	target := startScriptedServer(t, func(protocol.Message) protocol.Message {
 		return &protocol.GlobalBeginResult{TxResult: protocol.Failure(protocol.ExceptionBeginFailed, "the disk is full")}
 	})
 	report, err := Run(t.Context(), Options{
-		Target: target, Metrics: "http://127.0.0.1:1/metrics", Concurrency: 2, Connections: 1, Duration: moment,
+		Target: target, Metrics: "http://127.0.0.1:1/metrics", Concurrency: 2, Connections: 1, Duration: shortRun,
 	}, nil)
 	require.ErrorIs(t, err, ErrNoneCommitted)
 	require.ErrorContains(t, err, "the disk is full")
@@ -211,7 +211,7 @@ func TestLostConnectionEndsTheRun(t *testing.T) {
 	_, err := Run(ctx, Options{Target: target, Mode: Empty, Duration: time.Hour}, nil)
 	require.ErrorIs(t, err, context.Canceled)
 
-	lost, r, end := startMortalResponder(t, 0)
+	lost, r, end := startStoppableResponder(t, 0)
 	underLoad(t, r, end)
 	_, err = Run(t.Context(), Options{Target: target + "," + lost, Concurrency: 2, Mode: Empty, Duration: time.Hour}, nil)
 	require.ErrorContains(t, err, "the server "+lost+" is lost, which ends the run")

@@ -70,7 +70,7 @@ type Options struct {
 var ErrOptions = errors.New("options")
 
 func (o Options) withDefaults() (Options, error) {
-	set := func(p *int, value int) {
+	setDefault := func(p *int, value int) {
 		if *p == 0 {
 			*p = value
 		}
@@ -81,9 +81,9 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Application == "" {
 		o.Application = "qiao-bench"
 	}
-	set(&o.Branches, 2)
-	set(&o.Concurrency, 64)
-	set(&o.Connections, min(max(4, 2*len(o.targets())), o.Concurrency))
+	setDefault(&o.Branches, 2)
+	setDefault(&o.Concurrency, 64)
+	setDefault(&o.Connections, min(max(4, 2*len(o.targets())), o.Concurrency))
 	if o.Duration == 0 {
 		o.Duration = 10 * time.Second
 	}
@@ -104,7 +104,7 @@ func (o Options) withDefaults() (Options, error) {
 	if o.Mode == Empty {
 		o.Branches = 0
 	}
-	return o, o.check()
+	return o, o.validate()
 }
 
 func (o Options) targets() []string { return strings.Split(o.Target, ",") }
@@ -116,7 +116,7 @@ func (o Options) dial(ctx context.Context, target string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", target)
 }
 
-func (o Options) check() error {
+func (o Options) validate() error {
 	for _, target := range o.targets() {
 		if _, _, err := net.SplitHostPort(target); err != nil {
 			return fmt.Errorf("%w: target %q: want host:port: %w", ErrOptions, target, err)

@@ -95,10 +95,10 @@ type Progress struct {
 
 // String formats the progress as one line.
 func (p Progress) String() string {
-	doing := fmt.Sprintf("%.0f tx/s, p50 %.1f ms, p99 %.1f ms, %.0f refused/s", p.Rate, p.P50MS, p.P99MS, p.Refused)
+	activity := fmt.Sprintf("%.0f tx/s, p50 %.1f ms, p99 %.1f ms, %.0f refused/s", p.Rate, p.P50MS, p.P99MS, p.Refused)
 	if p.Draining {
-		doing = "draining"
+		activity = "draining"
 	}
 	return fmt.Sprintf("%4.0f s  %s, %d committed, %d conflicts, %d errors, phase-two backlog %d",
-		p.Elapsed.Seconds(), doing, p.Committed, p.Conflicts, p.Errors, p.Backlog)
+		p.Elapsed.Seconds(), activity, p.Committed, p.Conflicts, p.Errors, p.Backlog)
 }

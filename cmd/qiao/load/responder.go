@@ -23,8 +23,8 @@ const (
 	logBytes = 64 << 20
 	// firstID gives XIDs and branch ids the length of real ones.
 	firstID = 2612341069705662466
-	// orderTimeout is how long a resource manager may take to respond to a phase-two request.
-	orderTimeout = 15 * time.Second
+	// phaseTwoTimeout is how long a resource manager may take to respond to a phase-two request.
+	phaseTwoTimeout = 15 * time.Second
 )
 
 // Responder is a dummy coordinator. Its throughput is the best that this machine can achieve for a coordinator's round
@@ -47,9 +47,9 @@ type Responder struct {
 // step is a request and its prepared response, waiting for their record to be written. A step without a request stands
 // for the end of a transaction, whose record no client waits for.
 type step struct {
-	conn    *rpc.Conn
-	request rpc.Request
-	answer  protocol.Message
+	conn     *rpc.Conn
+	request  rpc.Request
+	response protocol.Message
 }
 
 // NewResponder returns a Responder that writes its records to file. Since it keeps no state, it must be given the
@@ -71,7 +71,7 @@ func (r *Responder) Serve(ctx context.Context, listener net.Listener) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var running sync.WaitGroup
-	running.Go(func() { cancel(r.write(ctx)) })
+	running.Go(func() { cancel(r.writeLoop(ctx)) })
 	stop := context.AfterFunc(ctx, func() { listener.Close() })
 	defer stop()
 	for {
@@ -99,15 +99,15 @@ func (r *Responder) handle(conn *rpc.Conn, request rpc.Request) {
 	s := step{conn: conn, request: request}
 	switch request.Message.(type) {
 	case *protocol.RegisterTM:
-		s.answer = &protocol.RegisterTMResult{Result: ok.Result, Identified: true, Version: protocol.SeataVersion}
+		s.response = &protocol.RegisterTMResult{Result: ok.Result, Identified: true, Version: protocol.SeataVersion}
 	case *protocol.RegisterRM:
-		s.answer = &protocol.RegisterRMResult{Result: ok.Result, Identified: true, Version: protocol.SeataVersion}
+		s.response = &protocol.RegisterRMResult{Result: ok.Result, Identified: true, Version: protocol.SeataVersion}
 	case *protocol.GlobalBegin:
-		s.answer = &protocol.GlobalBeginResult{TxResult: ok, XID: "127.0.0.1:8091:" + strconv.FormatInt(r.lastID.Add(1), 10)}
+		s.response = &protocol.GlobalBeginResult{TxResult: ok, XID: "127.0.0.1:8091:" + strconv.FormatInt(r.lastID.Add(1), 10)}
 	case *protocol.BranchRegister:
-		s.answer = &protocol.BranchRegisterResult{TxResult: ok, BranchID: r.lastID.Add(1)}
+		s.response = &protocol.BranchRegisterResult{TxResult: ok, BranchID: r.lastID.Add(1)}
 	case *protocol.GlobalCommit:
-		s.answer = &protocol.GlobalCommitResult{TxResult: ok, Status: protocol.StatusCommitted}
+		s.response = &protocol.GlobalCommitResult{TxResult: ok, Status: protocol.StatusCommitted}
 	default:
 		return // other requests are not supported
 	}
@@ -124,8 +124,8 @@ func (r *Responder) enqueue(s step) {
 	}
 }
 
-// write is the log writer's loop. It writes and syncs one record for each waiting step, and then sends their responses.
-func (r *Responder) write(ctx context.Context) error {
+// writeLoop is the log writer's loop. It writes and syncs one record for each waiting step, and then sends their responses.
+func (r *Responder) writeLoop(ctx context.Context) error {
 	var steps []step
 	var records []byte
 	var offset int64
@@ -155,34 +155,34 @@ func (r *Responder) write(ctx context.Context) error {
 		offset += int64(len(batch))
 		r.records.Add(uint64(len(steps)))
 		for _, s := range steps {
-			r.carryOut(s)
+			r.respond(s)
 		}
 		clear(steps)
 	}
 }
 
-// carryOut sends a step's response and, after a commit, the phase-two requests. Write errors are ignored: the
+// respond sends a step's response and, after a commit, the phase-two requests. Write errors are ignored: the
 // connection is closed after such an error, and the load generator notices that.
-func (r *Responder) carryOut(s step) {
-	if s.answer == nil {
+func (r *Responder) respond(s step) {
+	if s.response == nil {
 		return
 	}
-	_ = s.conn.Reply(s.request, s.answer, nil)
+	_ = s.conn.Reply(s.request, s.response, nil)
 	if commit, ok := s.request.Message.(*protocol.GlobalCommit); ok {
-		r.order(s.conn, commit.XID)
+		r.sendPhaseTwo(s.conn, commit.XID)
 	}
 }
 
-// order sends the phase-two requests of a transaction. When all responses have arrived, it queues a single record for
+// sendPhaseTwo sends the phase-two requests of a transaction. When all responses have arrived, it queues a single record for
 // them, as the coordinator does.
-func (r *Responder) order(conn *rpc.Conn, xid string) {
-	open := new(atomic.Int64)
-	open.Store(int64(r.branches))
+func (r *Responder) sendPhaseTwo(conn *rpc.Conn, xid string) {
+	pending := new(atomic.Int64)
+	pending.Store(int64(r.branches))
 	for range r.branches {
 		conn.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
 			XID: xid, BranchID: firstID, Type: protocol.TypeAT, ResourceID: Options{Mode: AT}.resourceID(),
-		}}, orderTimeout, func(protocol.Message, error) {
-			if open.Add(-1) == 0 {
+		}}, phaseTwoTimeout, func(protocol.Message, error) {
+			if pending.Add(-1) == 0 {
 				r.enqueue(step{})
 			}
 		})

@@ -19,11 +19,11 @@ var ErrNotDrained = errors.New("phase-two orders are missing")
 // ErrNoneCommitted means that requests failed and no transaction committed.
 var ErrNoneCommitted = errors.New("no transaction committed")
 
-// answerTimeout limits the wait for the last responses after the load has ended. It also limits connecting.
-const answerTimeout = 30 * time.Second
+// responseTimeout limits the wait for the last responses after the load has ended. It also limits connecting.
+const responseTimeout = 30 * time.Second
 
-// progressEvery is the interval between progress reports.
-const progressEvery = time.Second
+// progressInterval is the interval between progress reports.
+const progressInterval = time.Second
 
 // Run generates the load, waits for the phase-two requests of all transactions that it has decided, and returns a
 // report. If progress is not nil, it is called once a second, always from the same goroutine.
@@ -38,7 +38,7 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 	if progress == nil {
 		progress = func(Progress) {}
 	}
-	counts := new(tally)
+	counts := new(runCounters)
 	conns, err := connectAll(ctx, o, counts)
 	if err != nil {
 		return nil, err
@@ -60,25 +60,25 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 	before, figuresErr := scrapeAll(ctx, o)
 
 	start := time.Now()
-	watch := startWatch(counts, start, progress)
-	err = call(ctx, o, conns, counts, start)
-	loaded := time.Now()
+	reporter := startProgressReporter(counts, start, progress)
+	err = runCallers(ctx, o, conns, counts, start)
+	loadEnd := time.Now()
 	if err != nil {
-		watch.stop()
+		reporter.stop()
 		return nil, err
 	}
-	watch.draining.Store(true)
+	reporter.draining.Store(true)
 	drainErr := drain(ctx, o, counts)
-	drained := time.Since(loaded)
-	watch.stop()
-	latency := counts.latency.whole()
+	drainTime := time.Since(loadEnd)
+	reporter.stop()
+	latency := counts.latency.total()
 
 	r := &Report{
 		Mode: o.Mode, Branches: o.Branches, Concurrency: o.Concurrency, Connections: connections,
 		Committed: counts.committed.Load(), Conflicts: counts.conflicts.Load(), Errors: counts.errors.Load(), Refused: counts.refused.Load(),
 		Registered: counts.registered.Load(), Callbacks: counts.callbacks.Load(),
 		P50MS: latency.quantileMS(0.50), P99MS: latency.quantileMS(0.99),
-		DrainS: drained.Seconds(),
+		DrainS: drainTime.Seconds(),
 	}
 	if first := counts.firstError.Load(); first != nil {
 		r.FirstError = (*first).Error()
@@ -86,7 +86,7 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 			drainErr = errors.Join(fmt.Errorf("%w: the first of %d errors: %w", ErrNoneCommitted, r.Errors, *first), drainErr)
 		}
 	}
-	r.TxPerS = float64(r.Committed) / loaded.Sub(start).Seconds()
+	r.TxPerS = float64(r.Committed) / loadEnd.Sub(start).Seconds()
 	if figuresErr != nil {
 		r.serverFiguresMissing = figuresErr
 		return r, drainErr
@@ -100,8 +100,8 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 	return r, drainErr
 }
 
-func connectAll(ctx context.Context, o Options, counts *tally) ([]*rpc.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+func connectAll(ctx context.Context, o Options, counts *runCounters) ([]*rpc.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	var conns []*rpc.Conn
 	targets := o.targets()
@@ -118,11 +118,11 @@ func connectAll(ctx context.Context, o Options, counts *tally) ([]*rpc.Conn, err
 	return conns, nil
 }
 
-// call runs all callers for the load's duration.
-func call(ctx context.Context, o Options, conns []*rpc.Conn, counts *tally, start time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, o.Duration+answerTimeout)
+// runCallers runs all callers for the load's duration.
+func runCallers(ctx context.Context, o Options, conns []*rpc.Conn, counts *runCounters, start time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, o.Duration+responseTimeout)
 	defer cancel()
-	var nextRow, arrived atomic.Int64
+	var nextRow, scheduled atomic.Int64
 	nextRow.Store(start.UnixNano()) // rows of earlier runs may still be locked
 	targets := o.targets()
 	failures := make([]error, o.Concurrency)
@@ -130,7 +130,7 @@ func call(ctx context.Context, o Options, conns []*rpc.Conn, counts *tally, star
 	for i := range o.Concurrency {
 		connIndex := i % len(conns)
 		c := &caller{
-			o: o, conn: conns[connIndex], target: targets[connIndex%len(targets)], counts: counts, nextRow: &nextRow, arrived: &arrived,
+			options: o, conn: conns[connIndex], target: targets[connIndex%len(targets)], counts: counts, nextRow: &nextRow, scheduled: &scheduled,
 			random: rand.New(rand.NewPCG(uint64(i), 0)),
 		}
 		running.Go(func() {
@@ -150,7 +150,7 @@ func call(ctx context.Context, o Options, conns []*rpc.Conn, counts *tally, star
 }
 
 // drain waits until every branch of a decided transaction has received its phase-two request.
-func drain(ctx context.Context, o Options, counts *tally) error {
+func drain(ctx context.Context, o Options, counts *runCounters) error {
 	ctx, cancel := context.WithTimeout(ctx, o.DrainTimeout)
 	defer cancel()
 	for counts.backlog() > 0 {
@@ -161,20 +161,20 @@ func drain(ctx context.Context, o Options, counts *tally) error {
 	return nil
 }
 
-// watch is a background goroutine that reports the progress once a second.
-type watch struct {
+// progressReporter is a background goroutine that reports the progress once a second.
+type progressReporter struct {
 	draining atomic.Bool
 	quit     chan struct{}
 	done     sync.WaitGroup
 }
 
-func startWatch(counts *tally, start time.Time, report func(Progress)) *watch {
-	w := &watch{quit: make(chan struct{})}
-	ticker := time.NewTicker(progressEvery)
+func startProgressReporter(counts *runCounters, start time.Time, report func(Progress)) *progressReporter {
+	w := &progressReporter{quit: make(chan struct{})}
+	ticker := time.NewTicker(progressInterval)
 	w.done.Go(func() {
 		defer ticker.Stop()
-		last := uint64(0)
-		refusedBefore := uint64(0)
+		lastCommitted := uint64(0)
+		lastRefused := uint64(0)
 		lastAt := start
 		for {
 			select {
@@ -183,17 +183,17 @@ func startWatch(counts *tally, start time.Time, report func(Progress)) *watch {
 			case now := <-ticker.C:
 				committed := counts.committed.Load()
 				refused := counts.refused.Load()
-				latency := counts.latency.recent()
+				latency := counts.latency.endInterval()
 				seconds := now.Sub(lastAt).Seconds()
 				report(Progress{
 					Elapsed: now.Sub(start), Committed: committed,
-					Rate: float64(committed-last) / seconds, P50MS: latency.quantileMS(0.50), P99MS: latency.quantileMS(0.99),
-					Refused:   float64(refused-refusedBefore) / seconds,
+					Rate: float64(committed-lastCommitted) / seconds, P50MS: latency.quantileMS(0.50), P99MS: latency.quantileMS(0.99),
+					Refused:   float64(refused-lastRefused) / seconds,
 					Conflicts: counts.conflicts.Load(), Errors: counts.errors.Load(),
 					Backlog: counts.backlog(), Draining: w.draining.Load(),
 				})
-				last = committed
-				refusedBefore = refused
+				lastCommitted = committed
+				lastRefused = refused
 				lastAt = now
 			}
 		}
@@ -201,7 +201,7 @@ func startWatch(counts *tally, start time.Time, report func(Progress)) *watch {
 	return w
 }
 
-func (w *watch) stop() {
+func (w *progressReporter) stop() {
 	close(w.quit)
 	w.done.Wait()
 }

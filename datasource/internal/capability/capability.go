@@ -28,7 +28,7 @@ type Set struct {
 	// DecisionChecker is never nil. If the coordinator lacks it, a fallback that calls CheckLocks is used.
 	DecisionChecker DecisionChecker
 	// reservations reports the state of the coordinator's lock queue; see the method Reservations.
-	queue interface{ Reservations() (bool, bool) }
+	reservations interface{ Reservations() (bool, bool) }
 
 	// Missing names the interfaces of package rm that the coordinator lacks.
 	Missing []string
@@ -58,18 +58,18 @@ func (c lockChecker) CheckDecided(ctx context.Context, xid, resourceID, lockKey 
 
 // Of returns the optional interfaces of c. It takes each interface from the outermost wrapper that implements it.
 func Of(c rm.Coordinator) (s Set) {
-	note := func(name string, found bool) {
+	recordIfMissing := func(name string, found bool) {
 		if !found {
 			s.Missing = append(s.Missing, name)
 		}
 	}
-	note("LockAwaiter", find(c, &s.Awaiter))
-	note("HoldingAwaiter", find(c, &s.HoldingAwaiter))
-	note("LockReserver", find(c, &s.Reserver))
-	note("LockSharer", find(c, &s.Sharer))
-	note("TableChecker", find(c, &s.TableChecker))
+	recordIfMissing("LockAwaiter", find(c, &s.Awaiter))
+	recordIfMissing("HoldingAwaiter", find(c, &s.HoldingAwaiter))
+	recordIfMissing("LockReserver", find(c, &s.Reserver))
+	recordIfMissing("LockSharer", find(c, &s.Sharer))
+	recordIfMissing("TableChecker", find(c, &s.TableChecker))
 	find(c, &s.Closer)
-	find(c, &s.queue)
+	find(c, &s.reservations)
 	find(c, &s.ReadTracker)
 	if !find(c, &s.DecisionChecker) {
 		s.DecisionChecker = lockChecker{c}
@@ -102,8 +102,8 @@ func find[T any](c rm.Coordinator, target *T) (found bool) {
 // bypassed is true if a branch registration does not go through that queue, as on a shared store. A writer should then
 // always reserve first.
 func (s *Set) Reservations() (supported, bypassed bool) {
-	if s.Reserver != nil && s.queue != nil {
-		return s.queue.Reservations()
+	if s.Reserver != nil && s.reservations != nil {
+		return s.reservations.Reservations()
 	}
 	return s.Reserver != nil, false
 }

@@ -29,10 +29,10 @@ var addressInID = regexp.MustCompile(`://[^/]*|tcp\([^)]*\)`)
 
 // Account is one data source's membership in the connection budget of its server.
 type Account struct {
-	key    serverKey
-	server *server
-	leave  sync.Once
-	checks checkSchedule
+	key       serverKey
+	server    *server
+	leaveOnce sync.Once
+	checks    checkSchedule
 }
 
 // Join adds a data source to the budget of the server whose address is in its resource id. All ids without an address,
@@ -56,7 +56,7 @@ func Alone() *Account { return &Account{server: newServer()} }
 
 // Leave removes the data source from the budget.
 func (a *Account) Leave() {
-	a.leave.Do(func() {
+	a.leaveOnce.Do(func() {
 		a.checks.stop()
 		serversMu.Lock()
 		defer serversMu.Unlock()
@@ -75,7 +75,7 @@ func (a *Account) Leave() {
 func (a *Account) RunJob(ctx context.Context, job func() error) error {
 	s := a.server
 	for {
-		ended := s.jobsEnded.Load()
+		endedBefore := s.jobsEnded.Load()
 		select {
 		case s.jobs <- struct{}{}:
 			defer func() {
@@ -84,7 +84,7 @@ func (a *Account) RunJob(ctx context.Context, job func() error) error {
 			}()
 			return job()
 		case <-time.After(jobsStallAfter):
-			if s.jobsEnded.Load() == ended {
+			if s.jobsEnded.Load() == endedBefore {
 				return job()
 			}
 		case <-ctx.Done():
@@ -110,7 +110,7 @@ func (a *Account) Track(count func() int, closeAll func()) *Tracker {
 func (t *Tracker) Added() {
 	h := &t.holder
 	s := h.account.server
-	if !s.crowded() {
+	if !s.limitApplies() {
 		return
 	}
 	h.touch()
@@ -132,8 +132,8 @@ const (
 func (a *Account) Displace(ctx context.Context, connect func() error) error {
 	err := connect()
 	began := time.Now()
-	for sqlerr.TooManyConnections(err) && a.server.crowded() && time.Since(began) < closeLag {
-		lastClosedAt := a.server.clear(a)
+	for sqlerr.TooManyConnections(err) && a.server.limitApplies() && time.Since(began) < closeLag {
+		lastClosedAt := a.server.closeIdleOfOthers(a)
 		if time.Since(lastClosedAt) > closeLag {
 			break // no connection was closed recently, so waiting would not make room
 		}
@@ -146,15 +146,17 @@ func (a *Account) Displace(ctx context.Context, connect func() error) error {
 }
 
 // Displacing wraps inner so that each Connect goes through Displace.
-func (a *Account) Displacing(inner driver.Connector) driver.Connector { return displacing{inner, a} }
+func (a *Account) Displacing(inner driver.Connector) driver.Connector {
+	return displacingConnector{inner, a}
+}
 
 // displacingConnector is a connector that connects through Account.Displace.
-type displacing struct {
+type displacingConnector struct {
 	driver.Connector
 	account *Account
 }
 
-func (c displacing) Connect(ctx context.Context) (conn driver.Conn, err error) {
+func (c displacingConnector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 	err = c.account.Displace(ctx, func() (err error) {
 		conn, err = c.Connector.Connect(ctx)
 		return err

@@ -7,10 +7,10 @@ import (
 )
 
 const (
-	// maxPolling is the largest number of data sources on a server for which each failover watcher polls at its own
+	// maxPollingSources is the largest number of data sources on a server for which each failover watcher polls at its own
 	// interval of 3 s.
-	maxPolling = 30
-	// checkSpacing applies above maxPolling. It is the average time between two checks of a server, counting all of its
+	maxPollingSources = 30
+	// checkSpacing applies above maxPollingSources. It is the average time between two checks of a server, counting all of its
 	// watchers together.
 	checkSpacing = 100 * time.Millisecond
 	// watchFor is how long a database is still checked after its last use.
@@ -30,7 +30,7 @@ type Watcher interface {
 // connections a second.
 func (a *Account) Watch(w Watcher) {
 	sources := a.server.sources.Load()
-	if sources <= maxPolling {
+	if sources <= maxPollingSources {
 		w.Used()
 		return
 	}
@@ -41,7 +41,7 @@ func (a *Account) Watch(w Watcher) {
 // requests a check from all data sources of a server whenever another data source registers.
 func (a *Account) Check(w Watcher) {
 	sources := a.server.sources.Load()
-	if sources <= maxPolling {
+	if sources <= maxPollingSources {
 		w.Refresh()
 		return
 	}
@@ -65,19 +65,19 @@ func (c *checkSchedule) start(w Watcher, meanInterval time.Duration, used bool) 
 		c.usedAt = time.Now()
 	}
 	if c.timer == nil {
-		c.plan(w, meanInterval)
+		c.scheduleNext(w, meanInterval)
 	}
 }
 
-// plan starts the timer of the next check. The caller holds mu.
-func (c *checkSchedule) plan(w Watcher, meanInterval time.Duration) {
+// scheduleNext starts the timer of the next check. The caller holds mu.
+func (c *checkSchedule) scheduleNext(w Watcher, meanInterval time.Duration) {
 	c.timer = time.AfterFunc(rand.N(2*meanInterval), func() {
 		w.Refresh()
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.timer = nil
 		if time.Since(c.usedAt) < watchFor {
-			c.plan(w, meanInterval)
+			c.scheduleNext(w, meanInterval)
 		}
 	})
 }

@@ -129,13 +129,13 @@ func TestTheLimitFollowsMaxConnections(t *testing.T) {
 }
 
 func TestAFewDataSourcesKeepAllTheirConnections(t *testing.T) {
-	onServer(t, 100, fewSources, func(t *testing.T, s *fakeServer, pools []*Pool) {
+	onServer(t, 100, maxSourcesWithoutLimit, func(t *testing.T, s *fakeServer, pools []*Pool) {
 		for range 3 {
 			for _, p := range pools {
 				use(t, p, 8)
 			}
 		}
-		require.Equal(t, fewSources*8, s.opened)
+		require.Equal(t, maxSourcesWithoutLimit*8, s.opened)
 	})
 }
 
@@ -239,7 +239,7 @@ func (w *countingWatcher) Refresh() {
 }
 
 func TestWatchersOfManyDataSourcesCheckLessOften(t *testing.T) {
-	onServer(t, 100, maxPolling, func(t *testing.T, _ *fakeServer, pools []*Pool) {
+	onServer(t, 100, maxPollingSources, func(t *testing.T, _ *fakeServer, pools []*Pool) {
 		var w countingWatcher
 		pools[0].holder.account.Watch(&w)
 		require.EqualValues(t, 1, w.polls.Load())

@@ -36,24 +36,24 @@ type Pool struct {
 func (a *Account) OpenPool(inner driver.Connector, purpose Purpose) *Pool {
 	p := new(Pool)
 	p.holder.account = a
-	p.holder.count = p.count
+	p.holder.count = p.countConnections
 	p.holder.closeIdle = p.closeIdle
 	queue := a.server.backgroundQueue
 	if purpose == ForStatements {
 		queue = a.server.statementQueue
 	}
-	p.DB = wrap.OpenSidePool(admitting{a.Displacing(inner), p, queue})
+	p.DB = wrap.OpenSidePool(budgetedConnector{a.Displacing(inner), p, queue})
 	return p
 }
 
-// admitting is a connector that waits for room in the budget before it connects.
-type admitting struct {
+// budgetedConnector is a connector that waits for room in the budget before it connects.
+type budgetedConnector struct {
 	driver.Connector
 	pool  *Pool
 	queue chan struct{}
 }
 
-func (c admitting) Connect(ctx context.Context) (driver.Conn, error) {
+func (c budgetedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	c.pool.connecting.Add(1)
 	defer c.pool.connecting.Add(-1)
 	h := &c.pool.holder
@@ -97,7 +97,7 @@ func (p *Pool) closeIdle() {
 	p.setMaxIdle()
 }
 
-func (p *Pool) count() (open, idle int) {
+func (p *Pool) countConnections() (open, idle int) {
 	stats := p.Stats()
 	return stats.OpenConnections, stats.Idle
 }
@@ -106,7 +106,7 @@ func (p *Pool) count() (open, idle int) {
 // fails, minLimit applies.
 func (p *Pool) ReadServerLimit(ctx context.Context) {
 	a := p.holder.account
-	if !a.server.crowded() || a.server.maxConnections.Load() != 0 {
+	if !a.server.limitApplies() || a.server.maxConnections.Load() != 0 {
 		return
 	}
 	var n int32

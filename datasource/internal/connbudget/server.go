@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// fewSources is the largest number of data sources for which a server has no limit.
-	fewSources = 8
+	// maxSourcesWithoutLimit is the largest number of data sources for which a server has no limit.
+	maxSourcesWithoutLimit = 8
 	// The limit is the server's max_connections divided by shareOfServer, and at least minLimit. The rest is left to the
 	// application's pools, to its other replicas, and to other programs.
 	shareOfServer = 8
@@ -45,10 +45,10 @@ type server struct {
 	// raisedLimit is a temporary higher limit, which applies until raisedUntil; see stallAfter.
 	raisedLimit int
 	raisedUntil time.Time
-	// roomAt is when a connection was last admitted without raising the limit.
-	roomAt time.Time
-	// clearedAt is when idle connections were last closed because the server was full.
-	clearedAt time.Time
+	// lastAdmittedAt is when a connection was last admitted without raising the limit.
+	lastAdmittedAt time.Time
+	// lastClosedAt is when idle connections were last closed because the server was full.
+	lastClosedAt time.Time
 }
 
 func newServer() *server {
@@ -72,8 +72,8 @@ type holder struct {
 
 func (h *holder) touch() { h.usedAt.Store(time.Now().UnixNano()) }
 
-// crowded reports whether the server has so many data sources that the limit is in force.
-func (s *server) crowded() bool { return s.sources.Load() > fewSources }
+// limitApplies reports whether the server has so many data sources that the limit is in force.
+func (s *server) limitApplies() bool { return s.sources.Load() > maxSourcesWithoutLimit }
 
 // limit returns the current limit. The caller holds mu.
 func (s *server) limit() int {
@@ -160,19 +160,19 @@ func (s *server) tryAdmit(h *holder, began time.Time) (admitted bool, victim *ho
 	defer s.mu.Unlock()
 	u := s.usage(h.account)
 	// An account never waits if all connections are its own.
-	mustWait := s.crowded() && u.total >= s.limit() && u.ofOthers > 0
+	mustWait := s.limitApplies() && u.total >= s.limit() && u.ofOthers > 0
 	if mustWait {
 		if u.oldestIdle != nil {
 			return false, u.oldestIdle
 		}
-		if stalledFor := min(time.Since(began), time.Since(s.roomAt)); stalledFor < stallAfter {
+		if stalledFor := min(time.Since(began), time.Since(s.lastAdmittedAt)); stalledFor < stallAfter {
 			return false, nil
 		}
 		// The wait has stalled, so admit one connection above the limit.
 		s.raisedLimit = u.total + 1
 		s.raisedUntil = time.Now().Add(raiseFor)
 	} else {
-		s.roomAt = time.Now()
+		s.lastAdmittedAt = time.Now()
 	}
 	h.waiting--
 	return true, nil
@@ -192,21 +192,21 @@ func (s *server) trim(own *Account) {
 	}
 }
 
-// clear closes all idle connections of other accounts. It returns the last time at which this or an earlier call found
+// closeIdleOfOthers closes all idle connections of other accounts. It returns the last time at which this or an earlier call found
 // connections to close.
-func (s *server) clear(own *Account) time.Time {
+func (s *server) closeIdleOfOthers(own *Account) time.Time {
 	var victims []*holder
 	s.mu.Lock()
 	for h := range s.holders {
 		if _, idle := h.count(); idle > 0 && h.account != own {
 			victims = append(victims, h)
-			s.clearedAt = time.Now()
+			s.lastClosedAt = time.Now()
 		}
 	}
-	clearedAt := s.clearedAt
+	lastClosedAt := s.lastClosedAt
 	s.mu.Unlock()
 	for _, h := range victims {
 		h.closeIdle()
 	}
-	return clearedAt
+	return lastClosedAt
 }

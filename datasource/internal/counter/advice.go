@@ -13,7 +13,7 @@ import (
 // "stock.n, stock.sold up". It returns "" if the statement is already a debit, or if no addition would make it one.
 //
 // Even with the declaration, the table's constraints or triggers may still prevent sharing; see schema.Table.Unshared.
-func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) string {
+func Advice(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Value) string) string {
 	declared := *t
 	declared.Counters = slices.Clone(t.Counters)
 	declared.Rising = slices.Clone(t.Rising)
@@ -21,11 +21,11 @@ func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) 
 		if isCounter(&declared, d.Column) {
 			continue
 		}
-		change, err := signedAmount(d, given)
+		change, err := signedAmount(d, valueText)
 		if err != nil || change == 0 { // the direction of the change is unknown
 			return ""
 		}
-		if !declarable(t.Schema, t.Name, d.Column) {
+		if !canDeclare(t.Schema, t.Name, d.Column) {
 			return ""
 		}
 		declared.Counters = append(declared.Counters, d.Column)
@@ -33,7 +33,7 @@ func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) 
 			declared.Rising = append(declared.Rising, strings.ToLower(d.Column))
 		}
 	}
-	if Fallback(&declared, st, given) != "" {
+	if Fallback(&declared, st, valueText) != "" {
 		return ""
 	}
 	// Advise only the added declarations.
@@ -46,15 +46,15 @@ func Declaration(t *schema.Table) string {
 	items := make([]string, len(t.Counters))
 	for i, name := range t.Counters {
 		items[i] = t.FullName() + "." + name
-		if rises(t, name) {
+		if isDeclaredUp(t, name) {
 			items[i] += " up"
 		}
 	}
 	return strings.Join(items, ", ")
 }
 
-// declarable reports whether the names can be written in Config.Counters, whose syntax has no quoting.
-func declarable(names ...string) bool {
+// canDeclare reports whether the names can be written in Config.Counters, whose syntax has no quoting.
+func canDeclare(names ...string) bool {
 	isReserved := func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(".,;\"`", c) }
 	return !strings.ContainsFunc(strings.Join(names, ""), isReserved)
 }

@@ -21,7 +21,7 @@ import (
 
 // Fallback returns the reason why a statement on a table with counters needs an exclusive lock, or "" if the statement
 // is a debit. valueText must return the value of a placeholder or literal as text.
-func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) string {
+func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Value) string) string {
 	switch {
 	case t.Unshared != "":
 		return t.Unshared
@@ -41,8 +41,8 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 		if !isCounter(t, column) || !hasDelta {
 			return "it also assigns " + column
 		}
-		amount, err := signedAmount(deltas[0], given)
-		switch up := rises(t, column); {
+		amount, err := signedAmount(deltas[0], valueText)
+		switch up := isDeclaredUp(t, column); {
 		case up && (err != nil || amount < 0):
 			return "it does not add a positive amount to " + column + ", which is declared up"
 		case !up && (err != nil || amount >= 0):
@@ -55,7 +55,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 	// counters, so that only Lower holds safe bounds.
 	for _, c := range st.Conditions {
 		for _, name := range slices.Concat(c.Mirror(t.Rising).Upper, c.Other) {
-			if rises(t, name) {
+			if isDeclaredUp(t, name) {
 				return "its WHERE tests " + name + " for more than an upper bound"
 			}
 			if isCounter(t, name) || IsTimestamp(t, name) {
@@ -67,8 +67,8 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 }
 
 // signedAmount returns the amount that d adds to its column, which is negative if d lowers the column.
-func signedAmount(d sqlparse.Delta, given func(sqlparse.Value) string) (float64, error) {
-	amount, err := strconv.ParseFloat(given(d.Amount), 64)
+func signedAmount(d sqlparse.Delta, valueText func(sqlparse.Value) string) (float64, error) {
+	amount, err := strconv.ParseFloat(valueText(d.Amount), 64)
 	if d.Minus {
 		amount = -amount
 	}
@@ -78,7 +78,7 @@ func signedAmount(d sqlparse.Delta, given func(sqlparse.Value) string) (float64,
 // Threshold reports whether an UPDATE applies only to rows whose counters have reached a limit, as with WHERE n <= 0.
 // If such an UPDATE does not match a row, it would not match after a rollback of the pending debits either. So it need
 // not wait for them.
-func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) bool {
+func Threshold(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Value) string) bool {
 	hasCounter := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return isCounter(t, name) })
 	}
@@ -96,8 +96,8 @@ func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Valu
 
 	// For a falling counter, n = 0 is a limit too. The loop above has counted it among the other tests.
 	for _, e := range st.Equalities {
-		falls := isCounter(t, e.Column) && !rises(t, e.Column)
-		if falls && len(e.Values) == 1 && given(e.Values[0]) == "0" {
+		falls := isCounter(t, e.Column) && !isDeclaredUp(t, e.Column)
+		if falls && len(e.Values) == 1 && valueText(e.Values[0]) == "0" {
 			limits++
 			otherTests--
 		}
@@ -117,8 +117,8 @@ func Group(t *schema.Table) string {
 	return strings.Join(names, "&")
 }
 
-// rises reports whether column is a counter that is declared "up".
-func rises(t *schema.Table, column string) bool {
+// isDeclaredUp reports whether column is a counter that is declared "up".
+func isDeclaredUp(t *schema.Table, column string) bool {
 	return slices.ContainsFunc(t.Rising, func(name string) bool { return strings.EqualFold(name, column) })
 }
 

@@ -54,7 +54,7 @@ func isDebited(t *schema.Table, column string, before, after any) bool {
 	if !isCounter(t, column) || !exact {
 		return false
 	}
-	if rises(t, column) {
+	if isDeclaredUp(t, column) {
 		return amount.Sign() <= 0
 	}
 	return amount.Sign() >= 0
@@ -99,7 +99,7 @@ func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimes
 			switch {
 			case before.Key: // stays as it is
 			case before.Value != nil && after.Value != nil: // a counter
-				row[j].Value = refunded(now.Value, before.Value, after.Value)
+				row[j].Value = addDebitBack(now.Value, before.Value, after.Value)
 				if row[j].Value == nil {
 					return debit, fmt.Errorf("table %s: the debit of %s from %v to %v cannot be added to its value %v",
 						t.Name, before.Name, before.Value, after.Value, now.Value)
@@ -113,11 +113,11 @@ func Rebase(t *schema.Table, debit undo.Entry, current image.Image, restoreTimes
 	return e, nil
 }
 
-// refunded returns now + (before - after), as the same kind of number as now. It returns nil if an operand is not
+// addDebitBack returns now + (before - after), as the same kind of number as now. It returns nil if an operand is not
 // exact, or the result does not fit.
-func refunded(now, before, after any) any {
+func addDebitBack(now, before, after any) any {
 	sum, exact := difference(before, after)
-	value, isNumber := number(now)
+	value, isNumber := exactNumber(now)
 	if !exact || !isNumber {
 		return nil
 	}
@@ -139,17 +139,17 @@ func refunded(now, before, after any) any {
 
 // difference returns before - after. exact is false unless both values are exact numbers.
 func difference(before, after any) (_ *big.Rat, exact bool) {
-	a, aExact := number(before)
-	b, bExact := number(after)
+	a, aExact := exactNumber(before)
+	b, bExact := exactNumber(after)
 	if !aExact || !bExact {
 		return nil, false
 	}
 	return a.Sub(a, b), true
 }
 
-// number converts an integer or decimal image value to a big.Rat. It reports false for floats, NULL and NaN, which are
+// exactNumber converts an integer or decimal image value to a big.Rat. It reports false for floats, NULL and NaN, which are
 // not exact.
-func number(v any) (_ *big.Rat, exact bool) {
+func exactNumber(v any) (_ *big.Rat, exact bool) {
 	switch v.(type) {
 	case int32, int64, uint64, image.Decimal:
 		return new(big.Rat).SetString(fmt.Sprint(v))

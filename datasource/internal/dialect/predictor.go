@@ -46,26 +46,26 @@ func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]a
 
 	// Build the select list of the UNION's second operand, which returns no rows. A number too large for a TINYINT
 	// widens its column, and NULL leaves the column's type unchanged.
-	const wide = "1000"
-	types := slices.Repeat([]string{"NULL"}, len(rows[0]))
+	const wideNumber = "1000"
+	selectList := slices.Repeat([]string{"NULL"}, len(rows[0]))
 	for _, row := range rows {
 		for i, v := range row {
 			if v == true {
-				types[i] = wide
+				selectList[i] = wideNumber
 			}
 		}
 	}
-	if !slices.Contains(types, wide) {
+	if !slices.Contains(selectList, wideNumber) {
 		return rows, true, nil
 	}
 
-	wider := fmt.Sprintf("(%s) UNION ALL (SELECT %s LIMIT 0) LIMIT %d", query.SQL, strings.Join(types, ", "), math.MaxInt32)
-	exact, err := s.Query(ctx, wider, query.Args...)
-	for _, row := range exact {
+	widenedQuery := fmt.Sprintf("(%s) UNION ALL (SELECT %s LIMIT 0) LIMIT %d", query.SQL, strings.Join(selectList, ", "), math.MaxInt32)
+	exactRows, err := s.Query(ctx, widenedQuery, query.Args...)
+	for _, row := range exactRows {
 		for i, v := range row {
 			n, _ := Int(v)
-			if types[i] == wide && n != 0 && n != 1 {
-				return exact, false, nil
+			if selectList[i] == wideNumber && n != 0 && n != 1 {
+				return exactRows, false, nil
 			}
 		}
 	}

@@ -17,17 +17,17 @@ type ProbeSession struct {
 
 func (p *ProbeSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	rows, err := p.Session.Query(ctx, query, args...)
-	p.record(query, err)
+	p.recordIfTransient(query, err)
 	return rows, err
 }
 
 func (p *ProbeSession) Exec(ctx context.Context, query string, args ...any) (int64, error) {
 	count, err := p.Session.Exec(ctx, query, args...)
-	p.record(query, err)
+	p.recordIfTransient(query, err)
 	return count, err
 }
 
-func (p *ProbeSession) record(query string, err error) {
+func (p *ProbeSession) recordIfTransient(query string, err error) {
 	if p.err == nil && sqlerr.Transient(err) {
 		p.err = fmt.Errorf("the check of the server's features was interrupted at %.60q; open the data source again: %w", query, err)
 	}

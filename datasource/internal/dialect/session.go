@@ -70,10 +70,10 @@ func QueryText(ctx context.Context, s Session, query string, args ...any) (strin
 // HashAnswer runs a query and returns a hash of its first value, for use in a Fingerprint. It returns "" if the query
 // fails or returns nothing, as it may on a proxy or on a server that is only compatible.
 func HashAnswer(ctx context.Context, s Session, query string) string {
-	answer, err := QueryText(ctx, s, query)
-	if err != nil || answer == "" {
+	value, err := QueryText(ctx, s, query)
+	if err != nil || value == "" {
 		return ""
 	}
-	sum := sha256.Sum256([]byte(answer))
+	sum := sha256.Sum256([]byte(value))
 	return base64.RawURLEncoding.EncodeToString(sum[:12])
 }

@@ -81,10 +81,10 @@ func TypeSizes(declared string) (length, scale int) {
 		return 0, 0
 	}
 	rest, _, _ = strings.Cut(rest, ")")
-	first, second, hasScale := strings.Cut(rest, ",")
-	length, _ = strconv.Atoi(first)
+	lengthText, scaleText, hasScale := strings.Cut(rest, ",")
+	length, _ = strconv.Atoi(lengthText)
 	if hasScale {
-		scale, _ = strconv.Atoi(second)
+		scale, _ = strconv.Atoi(scaleText)
 	}
 	return length, scale
 }

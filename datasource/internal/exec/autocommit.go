@@ -27,7 +27,7 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 		For:      "global locks",
 		Wait:     scope.Timeout.LimitWait(s.LockWait),
 		Interval: s.LockPoll,
-		Retry:    c.lostToOthers,
+		Retry:    c.isConcurrencyConflict,
 	}
 	err := poller.Do(ctx, func(left time.Duration) error { return call.runUntil(ctx, time.Now().Add(left)) })
 	if call.pause != nil {
@@ -45,9 +45,9 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 	return err
 }
 
-// lostToOthers reports whether err is only due to concurrent transactions: a global lock conflict that waiting may
+// isConcurrencyConflict reports whether err is only due to concurrent transactions: a global lock conflict that waiting may
 // resolve, or a deadlock in the database.
-func (c *Conn) lostToOthers(err error) bool {
+func (c *Conn) isConcurrencyConflict(err error) bool {
 	return rowlock.CanWait(err) || c.dialect.Classify(err).Is(dialect.Deadlock)
 }
 
@@ -60,7 +60,7 @@ type autocommitCall struct {
 
 	// takenRows names the rows that the previous transaction failed to lock. It is nil if there are no rows to wait
 	// for.
-	taken *rowlock.Taken
+	takenRows *rowlock.Taken
 	// pause is the current wait for the rows in takenRows. It spans all polling intervals.
 	pause *rowlock.Pause
 	// poll asks the coordinator for the rows once, as a part of pause. again is true if they are still taken and
@@ -70,20 +70,20 @@ type autocommitCall struct {
 
 // runUntil runs the work in a new transaction. If that fails on global locks and the coordinator supports waiting, it
 // waits for the rows and tries again, until the deadline.
-func (a *autocommitCall) runUntil(ctx context.Context, end time.Time) error {
+func (a *autocommitCall) runUntil(ctx context.Context, deadline time.Time) error {
 	for {
 		t := a.conn.newTx(a.kind, a.scope)
-		if a.taken != nil {
-			if err := a.awaitTaken(ctx, t, time.Until(end)); err != nil {
+		if a.takenRows != nil {
+			if err := a.awaitTaken(ctx, t, time.Until(deadline)); err != nil {
 				return err
 			}
 		}
 		err := a.runOnce(ctx, t)
-		if a.conn.source.Optional.Awaiter == nil || !a.conn.lostToOthers(err) {
+		if a.conn.source.Optional.Awaiter == nil || !a.conn.isConcurrencyConflict(err) {
 			return err
 		}
-		a.taken, _ = errors.AsType[*rowlock.Taken](err)
-		if a.taken == nil || time.Until(end) <= 0 {
+		a.takenRows, _ = errors.AsType[*rowlock.Taken](err)
+		if a.takenRows == nil || time.Until(deadline) <= 0 {
 			return err
 		}
 	}
@@ -108,13 +108,13 @@ func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Dur
 	}
 	again, err := a.poll(next, wait)
 	if again {
-		return a.taken // this error names the contended row
+		return a.takenRows // this error names the contended row
 	}
 	if err := a.pause.End(err); err != nil {
 		return err
 	}
 	err = a.pause.Unpark(ctx)
-	a.taken = nil
+	a.takenRows = nil
 	a.pause = nil
 	if err != nil {
 		next.locks.Release()
@@ -126,9 +126,9 @@ func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Dur
 func (a *autocommitCall) startPause(ctx context.Context) {
 	waiter := poolwatch.Waiter{XID: a.scope.XID}
 	idle := !a.conn.broken
-	ctx, a.pause = rowlock.StartPause(ctx, &a.conn.session, waiter, a.taken.Keys.String(), idle)
+	ctx, a.pause = rowlock.StartPause(ctx, &a.conn.session, waiter, a.takenRows.Keys.String(), idle)
 	a.poll = func(next *Tx, wait time.Duration) (bool, error) {
-		err := next.locks.AwaitTaken(ctx, a.taken, wait)
+		err := next.locks.AwaitTaken(ctx, a.takenRows, wait)
 		return rowlock.CanWait(err) && ctx.Err() == nil, err
 	}
 }

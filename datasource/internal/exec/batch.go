@@ -19,26 +19,26 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 			return nil, err
 		}
 	}
-	defer func() { err = c.advise(ctx, "", c.markDeadlock(err)) }()
+	defer func() { err = c.decorateError(ctx, "", c.markDeadlock(err)) }()
 	op, err := c.admit(scope, batch)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { op.Done(err) }()
 
-	all := func(t *Tx) (err error) {
-		err = t.asOneCall(ctx, func() (err error) {
+	runBatch := func(t *Tx) (err error) {
+		err = t.runRestartableGroup(ctx, func() (err error) {
 			results, err = t.executeBatch(ctx, batch)
 			return err
 		})
-		t.fail(err, len(results) > 0)
+		t.recordError(err, len(results) > 0)
 		return err
 	}
 	if c.tx != nil {
-		err = all(c.tx)
+		err = runBatch(c.tx)
 		return results, err
 	}
-	err = c.autocommit(ctx, txstate.AutocommitCall, scope, all)
+	err = c.autocommit(ctx, txstate.AutocommitCall, scope, runBatch)
 	if err != nil && len(results) == len(batch) { // every statement has run, so the error came afterwards, as from the commit
 		results = nil
 	}
@@ -51,13 +51,13 @@ func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Resul
 	t.locks.StartBatch()
 	for len(results) < len(batch) {
 		rest := batch[len(results):]
-		together, oneByOne, err := t.executeSegment(ctx, rest)
-		results = append(results, together...)
+		segmentResults, unbatchedCount, err := t.executeSegment(ctx, rest)
+		results = append(results, segmentResults...)
 		if err != nil {
 			return results, err
 		}
-		for _, r := range rest[:oneByOne] {
-			t.conn.watch(r.SQL)
+		for _, r := range rest[:unbatchedCount] {
+			t.conn.noteText(r.SQL)
 			result, err := t.conn.execute(ctx, t.state.Scope(), r, session.Buffer)
 			if err != nil {
 				return results, err

@@ -19,12 +19,12 @@ import (
 //
 // After an error the local transaction has been rolled back, unless the error is wrap.ErrOutcomeUnknown.
 func (t *Tx) Commit(ctx context.Context) (err error) {
-	t.op.AbortsWith(nil) // from here on, a cancelled context does not imply a rollback
+	t.pendingWrite.AbortsWith(nil) // from here on, a cancelled context does not imply a rollback
 	defer func() {
-		err = withPointer(wrap.BlameContext(ctx, err))
-		t.op.Done(err)
+		err = withDocLink(wrap.BlameContext(ctx, err))
+		t.pendingWrite.Done(err)
 	}()
-	defer t.end()
+	defer t.detach()
 
 	changed := len(t.journal.Changes()) > 0
 	if t.needsSentinel() && !t.state.Failed() && (changed || t.journal.Unimaged) {
@@ -35,9 +35,9 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 
 	switch {
 	case !t.state.Scope().Protected():
-		return t.inner.Commit()
+		return t.driverTx.Commit()
 	case t.state.Failed():
-		return errors.Join(t.conn.markDeadlock(t.usable()), t.rollback())
+		return errors.Join(t.conn.markDeadlock(t.checkUsable()), t.rollback())
 	case changed && !t.state.Scope().LocksOnly:
 		return t.conn.markDeadlock(t.commitBranch(ctx))
 	case changed, t.journal.Unimaged:
@@ -47,7 +47,7 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		}
 	}
 	t.schema.Forget()
-	if err := t.inner.Commit(); err != nil {
+	if err := t.driverTx.Commit(); err != nil {
 		// Do not let database/sql retry: the transaction may have made writes that need no image.
 		return t.abort(wrap.NotRepeatable(err))
 	}
@@ -134,5 +134,5 @@ func (t *Tx) commitAfter(ctx context.Context, last dialect.Statement) (err, comm
 	if _, err := t.conn.session.Exec(ctx, last.SQL, last.Args...); err != nil {
 		return err, nil
 	}
-	return nil, t.inner.Commit()
+	return nil, t.driverTx.Commit()
 }

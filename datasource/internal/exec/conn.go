@@ -43,9 +43,9 @@ func (s *Source) NewConn(driver Driver) *Conn {
 	return &Conn{source: s, dialect: s.Dialect, caps: s.Dialect.Capabilities(), session: session.New(&s.Config, driver)}
 }
 
-// watch must be called before a SQL text runs. It lets the session note possible changes of settings, and clears the
+// noteText must be called before a SQL text runs. It lets the session note possible changes of settings, and clears the
 // schema cache if the text is DDL.
-func (c *Conn) watch(query string) {
+func (c *Conn) noteText(query string) {
 	if c.session.Watch(query) {
 		c.source.forgetSchema()
 	}
@@ -54,23 +54,23 @@ func (c *Conn) watch(query string) {
 // Enter returns the scope in which a SQL text runs. The adapter must call it before each text of the application. If
 // the scope is protected, the adapter passes the text to Execute. Otherwise it passes the text straight to the driver.
 func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
-	c.watch(query)
-	scope, err := c.scopeOf(ctx, query)
+	c.noteText(query)
+	scope, err := c.scopeForText(ctx, query)
 	if c.tx != nil {
 		c.tx.joinable = false // if the transaction joined later, no image would cover this statement
 		if !scope.Protected() {
-			c.tx.runsUnseen()
+			c.tx.noteBypass()
 		}
 	}
-	return scope, withPointer(err)
+	return scope, withDocLink(err)
 }
 
 // Prepare parses a SQL text that the application is about to prepare. The adapter must call it first. In an unprotected
 // scope, the text is not parsed and the result is nil.
 func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, error) {
-	scope, err := c.scopeOf(ctx, query)
+	scope, err := c.scopeForText(ctx, query)
 	if err != nil {
-		return nil, withPointer(err)
+		return nil, withDocLink(err)
 	}
 	if !scope.Protected() {
 		return nil, nil
@@ -83,8 +83,8 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 
 // Execute runs a request in a protected scope. The request's text may contain several statements.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
-	defer func() { err = c.advise(ctx, r.SQL, wrap.BlameContext(ctx, c.markDeadlock(err))) }()
-	script, err := c.split(ctx, scope, r)
+	defer func() { err = c.decorateError(ctx, r.SQL, wrap.BlameContext(ctx, c.markDeadlock(err))) }()
+	script, err := c.splitScript(ctx, scope, r)
 	if err != nil {
 		return result, err
 	}
@@ -110,14 +110,14 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	if scope.XID == "" || !writes {
 		return nil, nil
 	}
-	return c.track(scope)
+	return c.startWrite(scope)
 }
 
 // execute runs one parsed statement. If it is a plain query, fetch determines whether its rows are streamed or
 // buffered.
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch session.Fetch) (result Result, err error) {
 	c.session.ServesWrite = plan.Writes(r.Parsed)
-	call, calls, err := c.examine(ctx, scope, r)
+	call, calls, err := c.prepareCall(ctx, scope, r)
 	if err == nil {
 		call.Fetch = fetch
 		result, err = c.dispatch(ctx, scope, call, calls.Unproven)
@@ -135,14 +135,14 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 	return result, c.withServerError(ctx, r, err)
 }
 
-// examine prepares a statement for execution: it decides whether its reads must be protected, orders its arguments, and
+// prepareCall prepares a statement for execution: it decides whether its reads must be protected, orders its arguments, and
 // looks up the functions that it calls. It refuses the statement if AT cannot support its text, arguments or functions.
-func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
+func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
-	call.LocksReads, err = c.mustLock(ctx, scope, r.Parsed)
+	call.LocksReads, err = c.mustLockReads(ctx, scope, r.Parsed)
 	if call.LocksReads && c.source.PresetReads {
-		// canLock takes mustLock's error as the obstacle, and may turn it into a warning.
-		call.LocksReads, err = c.canLock(ctx, r, err)
+		// presetCanProtect takes mustLockReads's error as the obstacle, and may turn it into a warning.
+		call.LocksReads, err = c.presetCanProtect(ctx, r, err)
 	}
 	if err != nil {
 		return call, calls, strategy.ExplainRead(c.dialect, err)
@@ -154,7 +154,7 @@ func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strate
 	}
 
 	if plan.Protected(r.Parsed) || call.LocksReads {
-		call.Args, err = c.positional(ctx, r)
+		call.Args, err = c.positionalArgs(ctx, r)
 		if err != nil {
 			return call, calls, err
 		}
@@ -170,7 +170,7 @@ func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strate
 func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, unproven error) (Result, error) {
 	switch st := call.Request.Parsed; {
 	case unproven != nil:
-		return c.executeWatched(ctx, scope, call, unproven)
+		return c.executeDetectingWrites(ctx, scope, call, unproven)
 	case c.tx != nil:
 		return c.tx.execute(ctx, call)
 	case st.Savepoint.Verb != 0:
@@ -201,17 +201,17 @@ func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy
 	return result, err
 }
 
-// track registers a write in progress, so that the global commit waits for it. The caller must end the returned
+// startWrite registers a write in progress, so that the global commit waits for it. The caller must end the returned
 // operation.
 //
 // In an explicit transaction the result is nil. The whole transaction counts as one operation, from its first write
 // until it ends.
-func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
+func (c *Conn) startWrite(scope Scope) (op *inflight.Op, err error) {
 	if c.tx == nil {
 		op, err = scope.Caller.StartWrite(scope.XID, c.source.StatementName)
-	} else if c.tx.op == nil {
-		c.tx.op, err = scope.Caller.StartWrite(scope.XID, c.source.TxName)
-		c.tx.op.AbortsWith(c.tx.ctxErr)
+	} else if c.tx.pendingWrite == nil {
+		c.tx.pendingWrite, err = scope.Caller.StartWrite(scope.XID, c.source.TxName)
+		c.tx.pendingWrite.AbortsWith(c.tx.ctxErr)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, scope.XID, err)
@@ -224,14 +224,14 @@ func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 func (c *Conn) Lend(ctx context.Context, work func() error) error {
 	if c.tx != nil {
 		c.tx.joinable = false
-		c.tx.runsUnseen()
+		c.tx.noteBypass()
 	}
 	scope, err := c.scope(ctx)
 	if err != nil {
 		return err
 	}
 	if scope.XID != "" {
-		return c.advise(ctx, "", sqlparse.Refuse(
+		return c.decorateError(ctx, "", sqlparse.Refuse(
 			"work on the driver's own connection inside of the global transaction "+scope.XID+", which a rollback would not undo",
 			"do it outside of that, with a context that does not carry it"))
 	}
@@ -266,8 +266,8 @@ func (c *Conn) Release() bool {
 func (c *Conn) Close(closeDriver func() error) error {
 	if t := c.tx; t != nil {
 		t.schema.Forget()
-		defer t.end()
-		defer t.op.Done(errors.New("its connection was closed"))
+		defer t.detach()
+		defer t.pendingWrite.Done(errors.New("its connection was closed"))
 	}
 	return closeDriver()
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// entries maps the errors that statements can return to their entries in the manual's error reference.
-var entries = errdoc.Table{
+// errorDocEntries maps the errors that statements can return to their entries in the manual's error reference.
+var errorDocEntries = errdoc.Table{
 	{Sentinel: rm.ErrDeadlock, Entry: errdoc.Deadlock},
 	{Sentinel: rm.ErrLockConflict, Entry: errdoc.LockConflict},
 	{Sentinel: rm.ErrNotActive, Entry: errdoc.NotActive},
@@ -31,26 +31,26 @@ var entries = errdoc.Table{
 }
 
 // withDocLink appends a pointer to the error reference to err's message, if errorDocEntries has a match.
-func withPointer(err error) error {
+func withDocLink(err error) error {
 	switch err.(type) {
 	case *rm.LockConflict, *rm.Unavailable: // left unwrapped, because programs may use type assertions on these
 		return err
 	}
-	return entries.Wrap(err)
+	return errorDocEntries.Wrap(err)
 }
 
-// advise prepares a statement's error for the application. It adds a suggested workaround and a pointer to the error
+// decorateError prepares a statement's error for the application. It adds a suggested workaround and a pointer to the error
 // reference. query may be empty.
-func (c *Conn) advise(ctx context.Context, query string, err error) error {
-	return withPointer(c.addWayOut(ctx, query, err))
+func (c *Conn) decorateError(ctx context.Context, query string, err error) error {
+	return withDocLink(c.addWorkaround(ctx, query, err))
 }
 
-// addWayOut appends a workaround, such as running under XA, to an error that refuses a statement. It returns err
+// addWorkaround appends a workaround, such as running under XA, to an error that refuses a statement. It returns err
 // unchanged if err is no refusal or no workaround applies.
-func (c *Conn) addWayOut(ctx context.Context, query string, err error) error {
+func (c *Conn) addWorkaround(ctx context.Context, query string, err error) error {
 	refused := sqlerr.IsAny(err, sqlparse.ErrUnsupported, sqlparse.ErrSyntax, plan.ErrPrimaryKeyChanged,
 		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable)
-	if !refused || isInvalid(err) {
+	if !refused || isInvalidStatement(err) {
 		return err
 	}
 
@@ -108,11 +108,11 @@ func (clusterConflict) Is(target error) bool {
 // failure.
 type serializationFailure struct {
 	error
-	driver error
+	driverErr error
 }
 
 func (f serializationFailure) Unwrap() error      { return f.error }
-func (f serializationFailure) As(target any) bool { return errors.As(f.driver, target) }
+func (f serializationFailure) As(target any) bool { return errors.As(f.driverErr, target) }
 
 // markSerializationFailure wraps an error that is due to an outdated snapshot. Callers can then retry it with the same
 // code that handles the database's own serialization failures.

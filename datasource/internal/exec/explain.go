@@ -60,7 +60,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if texts, _ := sqlparse.Split(c.dialect.ID(), c.session.QuoteMode(), query); len(texts) > 1 {
 		return e, fmt.Errorf("the text has %d statements: explain one at a time", len(texts))
 	}
-	st, err := c.parse(query)
+	st, err := c.parseCached(query)
 	if err != nil {
 		return e, err
 	}
@@ -103,7 +103,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
 	}
 	e.Notes = append(e.Notes, step.CascadeNotes(ctx)...)
-	e.Notes = append(e.Notes, c.hiddenWrites(ctx, query+" "+strings.Join(e.Tables, " "))...)
+	e.Notes = append(e.Notes, c.hiddenWriteNotes(ctx, query+" "+strings.Join(e.Tables, " "))...)
 	e.Locks = step.OtherLocks()
 	stages, outline, err := step.Outline()
 	e.Strategy = strings.Join(stages, ", then ")
@@ -148,9 +148,9 @@ func (c *Conn) adviseCounters(ctx context.Context, p plan.Plan, e *Explanation) 
 	}
 }
 
-// hiddenWrites returns a note for each function that may change rows and that is called implicitly by an object named
+// hiddenWriteNotes returns a note for each function that may change rows and that is called implicitly by an object named
 // in text, for example by a view or a table's column default.
-func (c *Conn) hiddenWrites(ctx context.Context, text string) (notes []string) {
+func (c *Conn) hiddenWriteNotes(ctx context.Context, text string) (notes []string) {
 	hidden, err := meta.HiddenWrites(ctx, c.session.Catalog(), c.dialect.ID())
 	if err != nil {
 		return []string{"it is unknown whether defaults or views call functions that change rows: " + err.Error()}

@@ -22,11 +22,11 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 	return c.source.schemas.CheckCalls(ctx, &c.session, st, c.tx == nil && !scope.LocksOnly)
 }
 
-// executeWatched runs a statement whose functions may change rows, and watches for such changes. If a function writes,
+// executeDetectingWrites runs a statement whose functions may change rows, and watches for such changes. If a function writes,
 // it returns the error refusal.
-func (c *Conn) executeWatched(ctx context.Context, scope Scope, call strategy.Call, refusal error) (result Result, err error) {
+func (c *Conn) executeDetectingWrites(ctx context.Context, scope Scope, call strategy.Call, refusal error) (result Result, err error) {
 	call.Fetch = session.Buffer
-	watched := func(tx *Tx) (err error) {
+	run := func(tx *Tx) (err error) {
 		if d, ok := c.dialect.(dialect.ReadOnlyRunner); ok {
 			result, err = tx.executeReadOnly(ctx, d, call, refusal)
 		} else {
@@ -35,9 +35,9 @@ func (c *Conn) executeWatched(ctx context.Context, scope Scope, call strategy.Ca
 		return err
 	}
 	if c.tx != nil {
-		err = watched(c.tx)
+		err = run(c.tx)
 	} else {
-		err = c.autocommit(ctx, txstate.AutocommitCall, scope, watched)
+		err = c.autocommit(ctx, txstate.AutocommitCall, scope, run)
 	}
 	return result, err
 }
@@ -47,56 +47,56 @@ func (c *Conn) executeWatched(ctx context.Context, scope Scope, call strategy.Ca
 func (t *Tx) executeCounted(ctx context.Context, call strategy.Call, refusal error) (result Result, err error) {
 	// Writes are counted even if the statement fails, because an image query may have called the function before the
 	// failure.
-	var failure error
+	var statementErr error
 	written, err := t.conn.session.CountWrites(ctx, func() error {
-		result, failure = t.execute(ctx, call)
+		result, statementErr = t.execute(ctx, call)
 		return nil
 	})
 	if err == nil && written.Statements > 0 {
 		err = refusal
 	}
-	t.fail(err, true)
-	return result, cmp.Or(failure, err)
+	t.recordError(err, true)
+	return result, cmp.Or(statementErr, err)
 }
 
 // executeReadOnly runs a plain query in read-only mode behind a savepoint, so that the server stops it at its first
 // write. In that case it returns refusal, and the transaction stays usable.
 func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call strategy.Call, refusal error) (result Result, err error) {
-	if err := t.usable(); err != nil {
+	if err := t.checkUsable(); err != nil {
 		return Result{}, err
 	}
 	if call.LocksReads && !t.conn.source.PresetReads {
 		return Result{}, refusal
 	}
 	if call.LocksReads {
-		t.conn.warnUnlocked(ctx, call.Request, refusal)
+		t.conn.warnUnprotected(ctx, call.Request, refusal)
 	}
 
 	t.state.Use()
 	s := &t.conn.session
 	checkpoint, err := t.newAttempt().Mark(ctx, "qiao_read_only")
 	if err != nil {
-		t.fail(err, false)
+		t.recordError(err, false)
 		return Result{}, err
 	}
 	if _, err := s.Exec(ctx, d.ReadOnly()); err != nil {
-		t.fail(err, false)
+		t.recordError(err, false)
 		return Result{}, err
 	}
 
 	result, err = s.Run(ctx, call.Request.Command(call.Fetch))
 	if sqlerr.ReadOnly(err) { // a function has tried to write
 		if err := checkpoint.Discard(ctx); err != nil {
-			t.fail(err, false)
+			t.recordError(err, false)
 			return Result{}, err
 		}
 		return Result{}, refusal
 	}
 	if err != nil {
-		t.fail(err, false)
+		t.recordError(err, false)
 		return result, err
 	}
 	err = checkpoint.Release(ctx) // this also ends the read-only mode
-	t.fail(err, false)
+	t.recordError(err, false)
 	return result, err
 }

@@ -17,7 +17,7 @@ type invalidStatement struct{ error }
 
 func (i invalidStatement) Unwrap() error { return i.error }
 
-func isInvalid(err error) bool {
+func isInvalidStatement(err error) bool {
 	_, ok := errors.AsType[invalidStatement](err)
 	return ok
 }
@@ -28,8 +28,8 @@ func isInvalid(err error) bool {
 // It gets that error from a syntax check or from EXPLAIN, so the statement does not run and the transaction stays
 // usable.
 func (c *Conn) withServerError(ctx context.Context, r Request, err error) error {
-	syntax := errors.Is(err, sqlparse.ErrSyntax)
-	if !syntax {
+	isSyntaxError := errors.Is(err, sqlparse.ErrSyntax)
+	if !isSyntaxError {
 		plainStatementRefused := plan.IsRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)
 		if !plainStatementRefused {
 			return err
@@ -39,8 +39,8 @@ func (c *Conn) withServerError(ctx context.Context, r Request, err error) error 
 		return err
 	}
 
-	own := c.withoutAbort(ctx, func() error {
-		if syntax || c.caps.ScanLocks {
+	serverErr := c.withoutAbort(ctx, func() error {
+		if isSyntaxError || c.caps.ScanLocks {
 			// On MySQL and MariaDB (ScanLocks), EXPLAIN may run subqueries. PREPARE is enough there, because it checks
 			// privileges too.
 			return c.session.Driver.CheckSyntax(ctx, r.SQL)
@@ -49,11 +49,11 @@ func (c *Conn) withServerError(ctx context.Context, r Request, err error) error 
 		return err
 	})
 	switch {
-	case own == nil: // the server has no objection
-	case c.caps.Embedded || blamesStatement(own):
-		return invalidStatement{fmt.Errorf("%w (%w)", own, err)}
-	case syntax:
-		return fmt.Errorf("%w (%w)", own, err)
+	case serverErr == nil: // the server has no objection
+	case c.caps.Embedded || blamesStatement(serverErr):
+		return invalidStatement{fmt.Errorf("%w (%w)", serverErr, err)}
+	case isSyntaxError:
+		return fmt.Errorf("%w (%w)", serverErr, err)
 	}
 	return err
 }
@@ -77,18 +77,18 @@ func blamesStatement(err error) bool {
 // withoutAbort runs check and returns its error. Where an error would abort the open transaction, as on PostgreSQL, it
 // runs check behind a savepoint and rolls back to it. If the savepoint cannot be set, it skips check, records the
 // failure in the transaction and returns nil.
-func (c *Conn) withoutAbort(ctx context.Context, check func() error) (verdict error) {
+func (c *Conn) withoutAbort(ctx context.Context, check func() error) (checkErr error) {
 	if c.tx == nil || c.tx.state.Bare() || !c.caps.ErrorAborts {
 		return check()
 	}
 	checkpoint, err := c.tx.newAttempt().Mark(ctx, "qiao_check")
 	if err != nil {
-		c.tx.fail(err, false)
+		c.tx.recordError(err, false)
 		return nil
 	}
-	verdict = check()
+	checkErr = check()
 	if err := checkpoint.Discard(ctx); err != nil {
-		c.tx.fail(err, false)
+		c.tx.recordError(err, false)
 	}
-	return verdict
+	return checkErr
 }

@@ -27,9 +27,9 @@ func (t *Tx) driverOptions() TxOptions {
 	return o
 }
 
-// mustLock reports whether a statement must lock the rows that it reads. If it must but cannot, mustLock returns true
+// mustLockReads reports whether a statement must lock the rows that it reads. If it must but cannot, mustLockReads returns true
 // and an error with the reason. An error together with false rules the statement out altogether.
-func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement) (bool, error) {
+func (c *Conn) mustLockReads(ctx context.Context, scope Scope, st *sqlparse.Statement) (bool, error) {
 	if c.tx != nil && c.tx.hidesReadOnly() && plan.Writes(st) {
 		return false, errReadOnly
 	}

@@ -34,13 +34,13 @@ var (
 	errSeveralQueries = errors.New("it is one of several queries in a text")
 	errReadOnlyLocks  = errors.New("its local transaction is read-only, and reads from a snapshot or calls a function with side effects")
 	errSkipsRows      = errors.New("a subquery has SKIP LOCKED, so other transactions are meant to take the rest of its rows")
-	errManyQueries    = fmt.Errorf("%d queries of its global transaction have locked rows already", maxReadBranches)
+	errTooManyQueries = fmt.Errorf("%d queries of its global transaction have locked rows already", maxReadBranches)
 )
 
-// canLock reports whether a preset can protect a query for which mustLock has returned true. obstacle is the error from
-// mustLock. If the query's text or arguments rule out the protection, canLock logs a warning and returns false. It
+// presetCanProtect reports whether a preset can protect a query for which mustLockReads has returned true. obstacle is the error from
+// mustLockReads. If the query's text or arguments rule out the protection, presetCanProtect logs a warning and returns false. It
 // returns unrelated errors to the caller.
-func (c *Conn) canLock(ctx context.Context, r Request, obstacle error) (bool, error) {
+func (c *Conn) presetCanProtect(ctx context.Context, r Request, obstacle error) (bool, error) {
 	if obstacle != nil {
 		preventsLocks := plan.IsRefusal(obstacle) || errors.Is(obstacle, sqlparse.ErrSyntax) || errors.Is(obstacle, sidepool.ErrUnavailable)
 		if !preventsLocks {
@@ -53,12 +53,12 @@ func (c *Conn) canLock(ctx context.Context, r Request, obstacle error) (bool, er
 		obstacle = errSkipsRows
 	}
 	if obstacle == nil {
-		_, obstacle = c.positional(ctx, r)
+		_, obstacle = c.positionalArgs(ctx, r)
 	}
 
 	// Warn also if only a part of the query is left unprotected.
 	if reason := cmp.Or(obstacle, r.Parsed.Reads.Omitted); reason != nil {
-		c.warnUnlocked(ctx, r, reason)
+		c.warnUnprotected(ctx, r, reason)
 	}
 	return obstacle == nil, nil
 }
@@ -78,16 +78,16 @@ func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err e
 	return err
 }
 
-// suspectNames matches the only functions whose side effects preset 1 considers. The list cannot grow, because that
+// preset1SideEffectNames matches the only functions whose side effects preset 1 considers. The list cannot grow, because that
 // preset's behaviour is frozen: a query that must run exactly once takes database locks, which its program may not
 // expect.
-var suspectNames = regexp.MustCompile(`(?i)lock|rand|sleep|notify|^(next|set)val$|^lo_`)
+var preset1SideEffectNames = regexp.MustCompile(`(?i)lock|rand|sleep|notify|^(next|set)val$|^lo_`)
 
 // effectsOf returns the combined effects of the called functions. A function that cannot be looked up is assumed to
 // have side effects.
 func (c *Conn) effectsOf(ctx context.Context, calls []sqlparse.Call) (e meta.Effects) {
 	for _, call := range calls {
-		if !c.source.CommittedReads && !suspectNames.MatchString(call.Name) {
+		if !c.source.CommittedReads && !preset1SideEffectNames.MatchString(call.Name) {
 			continue
 		}
 		f, err := c.source.schemas.Function(ctx, &c.session, call) // checkCalls reports the error
@@ -131,14 +131,14 @@ type presetRead struct {
 	obstacle error
 	// staleAttempt is the attempt that met an obstacle, if a migration could explain that obstacle. Its cached tables
 	// may need reloading.
-	staleTables *attempt.Attempt
+	staleAttempt *attempt.Attempt
 }
 
 func (t *Tx) newPresetRead(call strategy.Call) *presetRead {
 	if !call.ChecksReads {
 		return new(presetRead)
 	}
-	long := t.conn.source.longLists.has(call.Request.Parsed.Reads.Summary)
+	long := t.conn.source.oversizedQueries.has(call.Request.Parsed.Reads.Summary)
 	return &presetRead{query: &answer.Query{Checker: &t.answers, ReadOnly: t.options.ReadOnly, Long: long}}
 }
 
@@ -180,7 +180,7 @@ func (s *statement) tryPreset(ctx context.Context, a *attempt.Attempt, call stra
 func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle error) error {
 	a.RefusedByCache = false
 	if a.Failure(retry.Statement, obstacle).StaleTables > 0 {
-		p.staleTables = a
+		p.staleAttempt = a
 	}
 	if p.query == nil || plan.IsRefusal(obstacle) {
 		p.obstacle = obstacle
@@ -188,8 +188,8 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 	}
 	// Reload the tables only once for each query. Otherwise a query with a misspelled column would reload them on every
 	// call.
-	if p.staleTables != nil {
-		alreadyReloaded := s.tx.conn.source.reloadedFor.set(s.step.Statement.Reads.Summary, true)
+	if p.staleAttempt != nil {
+		alreadyReloaded := s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, true)
 		if !alreadyReloaded {
 			a.InvalidateTables()
 			return retry.SchemaChanged
@@ -211,9 +211,9 @@ func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call
 		// No warning is needed if the global transaction has ended, because no write can follow this read.
 		return nil
 	}
-	firstWarning := s.tx.conn.warnUnlocked(ctx, call.Request, p.obstacle)
-	if firstWarning && p.staleTables != nil {
-		p.staleTables.InvalidateTables()
+	firstWarning := s.tx.conn.warnUnprotected(ctx, call.Request, p.obstacle)
+	if firstWarning && p.staleAttempt != nil {
+		p.staleAttempt.InvalidateTables()
 	}
 	return nil
 }
@@ -221,15 +221,15 @@ func (s *statement) runUnprotected(ctx context.Context, a *attempt.Attempt, call
 // checkIfPossible runs a plain query under preset 2: without locks, and with a check that its result is committed. It
 // returns an obstacle if the query cannot be checked.
 func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, call strategy.Call, p *presetRead) (obstacle, err error) {
-	obstacle, err = s.unlessObstructed(ctx, a, func() (Result, error) { return p.query.Run(ctx, s.step) })
+	obstacle, err = s.runProtectedRead(ctx, a, func() (Result, error) { return p.query.Run(ctx, s.step) })
 	p.unproven = errors.Is(err, retry.NeedsLocks)
 	if obstacle != nil || err != nil {
 		return obstacle, err
 	}
-	s.tx.conn.source.reloadedFor.set(s.step.Statement.Reads.Summary, false)
-	s.tx.conn.source.longLists.set(s.step.Statement.Reads.Summary, p.query.Long)
+	s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, false)
+	s.tx.conn.source.oversizedQueries.update(s.step.Statement.Reads.Summary, p.query.Long)
 	if p.query.Gap != nil {
-		s.tx.conn.warnUnlocked(ctx, call.Request, p.query.Gap)
+		s.tx.conn.warnUnprotected(ctx, call.Request, p.query.Gap)
 	}
 	return nil, nil
 }
@@ -243,7 +243,7 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	case t.options.ReadOnly && s.step.ReadMode != strategy.Reread:
 		return errReadOnlyLocks, nil
 	case t.locks.Acquired() >= maxReadBranches:
-		return errManyQueries, nil
+		return errTooManyQueries, nil
 	case !p.restarted && t.state.Restartable() && t.conn.session.KnowsOfSnapshot():
 		p.restarted = true
 		// Asking for the isolation level has started the snapshot. Restart, because the snapshot must start after the
@@ -251,7 +251,7 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 		return nil, retry.RanEarly
 	}
 	p.restarted = false
-	obstacle, err = s.unlessObstructed(ctx, a, func() (Result, error) { return s.step.LockReads(ctx, t.answers.LookAhead) })
+	obstacle, err = s.runProtectedRead(ctx, a, func() (Result, error) { return s.step.LockReads(ctx, t.answers.LookAhead) })
 	if obstacle != nil || err != nil {
 		return obstacle, err
 	}
@@ -261,14 +261,14 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 	return nil, nil
 }
 
-// unlessObstructed runs read, a protected read, and stores its result. An error that the protection itself may have
+// runProtectedRead runs read, a protected read, and stores its result. An error that the protection itself may have
 // caused is returned as obstacle, and the transaction is left in a state in which the statement can run again. Any
 // other error is returned as err.
-func (s *statement) unlessObstructed(ctx context.Context, a *attempt.Attempt, read func() (Result, error)) (obstacle, err error) {
+func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, read func() (Result, error)) (obstacle, err error) {
 	t := s.tx
-	aborts := t.conn.caps.ErrorAborts && !t.state.Bare()
+	errorAborts := t.conn.caps.ErrorAborts && !t.state.Bare()
 	var checkpoint *attempt.Checkpoint
-	if aborts && !t.state.Restartable() {
+	if errorAborts && !t.state.Restartable() {
 		checkpoint, err = a.Mark(ctx, "qiao_read")
 		if err != nil {
 			return nil, err
@@ -294,7 +294,7 @@ func (s *statement) unlessObstructed(ctx context.Context, a *attempt.Attempt, re
 	if checkpoint != nil {
 		return obstacle, checkpoint.Discard(ctx)
 	}
-	if aborts {
+	if errorAborts {
 		t.state.Abort(obstacle) // this makes the retry policy restart the transaction
 	}
 	return obstacle, nil

@@ -43,9 +43,9 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 		return nil
 	}
 
-	checked := c.session.Driver.ReplicaCheckedAt()
-	checkedRecently := time.Since(*checked) < replicaCheckInterval
-	oneCheckSuffices := !s.CommittedReads && !checked.IsZero()
+	checkedAt := c.session.Driver.ReplicaCheckedAt()
+	checkedRecently := time.Since(*checkedAt) < replicaCheckInterval
+	oneCheckSuffices := !s.CommittedReads && !checkedAt.IsZero()
 	if checkedRecently || oneCheckSuffices || s.warnedOfReplica.Load() {
 		return nil
 	}
@@ -71,6 +71,6 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 	case replica && !s.warnedOfReplica.Swap(true):
 		s.Warnings.WarnContext(ctx, ErrReplicaRead.Error(), "remedy", replicaRemedy, "resource", resource)
 	}
-	*checked = time.Now()
+	*checkedAt = time.Now()
 	return nil
 }

@@ -15,13 +15,13 @@ func (c *Conn) Parse(ctx context.Context, query string) (*sqlparse.Statement, er
 	if err := c.readQuoteMode(ctx, query); err != nil {
 		return nil, err
 	}
-	st, err := c.parse(query)
-	return st, c.advise(ctx, query, c.withServerError(ctx, Request{SQL: query}, err))
+	st, err := c.parseCached(query)
+	return st, c.decorateError(ctx, query, c.withServerError(ctx, Request{SQL: query}, err))
 }
 
 // parseCached parses a single statement, or returns it from the connection's cache. The caller must have called
 // readQuoteMode.
-func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
+func (c *Conn) parseCached(query string) (st *sqlparse.Statement, err error) {
 	st, cached := c.parsed.Take(query)
 	if !cached {
 		st, err = c.parseUncached(query)
@@ -63,14 +63,14 @@ func (c *Conn) readQuoteMode(ctx context.Context, query string) error {
 	return err
 }
 
-func isNamed(arg any) bool {
+func isNamedArg(arg any) bool {
 	_, named := arg.(sql.NamedArg)
 	return named
 }
 
-// positional returns the request's arguments in the order of the statement's placeholders. It is needed only for
+// positionalArgs returns the request's arguments in the order of the statement's placeholders. It is needed only for
 // statements that AT protects.
-func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
+func (c *Conn) positionalArgs(ctx context.Context, r Request) ([]any, error) {
 	st := r.Parsed
 	args := r.Args
 	if st.Shuffled {
@@ -84,8 +84,8 @@ func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
 		}
 	}
 	if st.Names != nil {
-		args = byName(st.Names, args)
-	} else if i := slices.IndexFunc(args, isNamed); i >= 0 {
+		args = orderArgsByName(st.Names, args)
+	} else if i := slices.IndexFunc(args, isNamedArg); i >= 0 {
 		return nil, sqlparse.Refuse("the named argument "+args[i].(sql.NamedArg).Name, "use positional arguments")
 	}
 	if len(args) != st.Params {
@@ -94,9 +94,9 @@ func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
 	return args, nil
 }
 
-// byName orders args to match the placeholders, whose names are given. A placeholder without a name takes the argument
+// orderArgsByName orders args to match the placeholders, whose names are given. A placeholder without a name takes the argument
 // at its own position.
-func byName(names []string, args []any) (sorted []any) {
+func orderArgsByName(names []string, args []any) (sorted []any) {
 	for i, name := range names {
 		for j, arg := range args {
 			named, ok := arg.(sql.NamedArg)

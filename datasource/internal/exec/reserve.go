@@ -15,11 +15,11 @@ import (
 // reserve their rows afterwards. A simple first statement may speculate: it runs while its reservation request is in
 // flight.
 func (s *statement) reserveAndRun(ctx context.Context) error {
-	l := &s.tx.locks
-	l.SetPlan(&s.step.Plan)
+	locker := &s.tx.locks
+	locker.SetPlan(&s.step.Plan)
 	st := s.step.Statement
 	skipsLocked := st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.SkipLocked
-	mayReserve := l.Queues() && !s.tx.state.Implicit() && s.step.TouchesRows()
+	mayReserve := locker.Queues() && !s.tx.state.Implicit() && s.step.TouchesRows()
 	if !mayReserve || !s.tx.conn.caps.RowLocks || skipsLocked {
 		return s.Run(ctx)
 	}
@@ -36,8 +36,8 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 	}
 
 	keys := s.step.KeysOf(&rows)
-	if l.TriesFirst() && s.unnoticedIfRunTwice(known) && l.MaySpeculate(keys) {
-		return l.Speculate(ctx, keys, s)
+	if locker.TriesFirst() && s.canSpeculate(known) && locker.MaySpeculate(keys) {
+		return locker.Speculate(ctx, keys, s)
 	}
 	if err := s.reserve(ctx, &rows, s.step.KeysOf); err != nil {
 		return err
@@ -51,14 +51,14 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 // If the transaction can restart, reserve asks for the known rows without waiting. Otherwise it finds the remaining
 // rows with a read that takes no locks, and queues for all of them.
 func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(*image.Locks) lockkey.Set) error {
-	l := &s.tx.locks
-	if l.TriesFirst() {
-		return l.TryReserve(ctx, keysOf(rows))
+	locker := &s.tx.locks
+	if locker.TriesFirst() {
+		return locker.TryReserve(ctx, keysOf(rows))
 	}
 	// An upsert may also hit rows through other unique indexes.
 	needsRead := s.step.NeedsPeek() || len(s.step.Conflicts) > len(s.step.Statement.Rows)
 	if !needsRead {
-		return l.Queue(ctx, keysOf(rows))
+		return locker.Queue(ctx, keysOf(rows))
 	}
 
 	matching := s.tx.conn.source.EmptyLocks
@@ -70,7 +70,7 @@ func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(
 	if err != nil {
 		return err
 	}
-	return l.Queue(ctx, lockkey.Union(keysOf(rows), keysOf(&matching)))
+	return locker.Queue(ctx, lockkey.Union(keysOf(rows), keysOf(&matching)))
 }
 
 // missesThreshold reports whether the statement is a threshold update of known rows, and is expected to match none of
@@ -110,7 +110,7 @@ func (s *statement) runExpectingMiss(ctx context.Context, rows *image.Locks) err
 	return nil
 }
 
-// unnoticedIfRunTwice reports whether a restartable statement may speculate, that is, run before its reservation is
+// canSpeculate reports whether a restartable statement may speculate, that is, run before its reservation is
 // granted. If the reservation fails, the statement is rolled back and runs again, and the application must not notice.
 // So the statement must meet these conditions:
 //
@@ -120,7 +120,7 @@ func (s *statement) runExpectingMiss(ctx context.Context, rows *image.Locks) err
 //     previous holder may keep changing other data until the grant.
 //   - It locks a single row, because with several rows it could deadlock with their holder.
 //   - Its connection is replaceable, because interrupting a blocked statement ends the database session.
-func (s *statement) unnoticedIfRunTwice(known image.Image) bool {
+func (s *statement) canSpeculate(known image.Image) bool {
 	step := s.step
 	st := step.Statement
 	pooled, ok := step.Session.Driver.(Pooled)
@@ -143,7 +143,7 @@ func (s *statement) unnoticedIfRunTwice(known image.Image) bool {
 }
 
 // Fail implements rowlock.Speculator.
-func (s *statement) Fail(err error) { s.tx.fail(err, s.step.Changed) }
+func (s *statement) Fail(err error) { s.tx.recordError(err, s.step.Changed) }
 
 // Discard implements rowlock.Speculator. It cleans up after a statement that was interrupted to end a deadlock, in
 // which case the driver may have closed the connection. The application can then roll back and retry, as after any
@@ -154,21 +154,21 @@ func (s *statement) Discard(ctx context.Context, deadlock error) {
 	t.Abandon(deadlock)
 	if t.conn.session.Driver.(Pooled).Discard(ctx) {
 		t.conn.session.Replaced()
-		t.inner = noTx
+		t.driverTx = noTx
 	}
 }
 
 // releaseUnmatched releases the reservations of rows that the statement has not matched. earlierGrants is the number of
 // grants that the transaction had before the statement.
-func (s *statement) releaseUnmatched(ctx context.Context, first int) {
-	l := &s.tx.locks
-	if !l.GrantedSince(first) {
+func (s *statement) releaseUnmatched(ctx context.Context, earlierGrants int) {
+	locker := &s.tx.locks
+	if !locker.GrantedSince(earlierGrants) {
 		return
 	}
 	matched := s.step.Matched()
 	// If the database keeps the gap of a missing row locked, keep the reservation too. It prevents a deadlock between
 	// two transactions that then insert into that gap.
-	if l.GrantedBeyond(first, matched) && !s.tx.conn.session.LocksGaps(ctx) {
-		l.Narrow(ctx, first, matched)
+	if locker.GrantedBeyond(earlierGrants, matched) && !s.tx.conn.session.LocksGaps(ctx) {
+		locker.Narrow(ctx, earlierGrants, matched)
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// try is a function that makes one attempt at a statement, or at a segment of a batch. With an error, it also returns
+// attemptFunc is a function that makes one attempt at a statement, or at a segment of a batch. With an error, it also returns
 // the Failure that describes the error to the retry policy. stepwise is true if the policy has chosen retry.Stepwise
 // after an earlier attempt.
-type try func(a *attempt.Attempt, stepwise bool) (retry.Failure, error)
+type attemptFunc func(a *attempt.Attempt, stepwise bool) (retry.Failure, error)
 
-// run is the executor's retry loop. It calls try until an attempt succeeds or retry.Decide gives up. Between attempts,
+// runWithRetries is the executor's retry loop. It calls try until an attempt succeeds or retry.Decide gives up. Between attempts,
 // it undoes the failed attempt and waits for rows, as the policy decides.
-func (t *Tx) run(ctx context.Context, try try) error {
+func (t *Tx) runWithRetries(ctx context.Context, try attemptFunc) error {
 	var budget retry.Budget
 	var stepwise bool
 	for {
@@ -31,27 +31,27 @@ func (t *Tx) run(ctx context.Context, try try) error {
 		if err == nil {
 			return nil
 		}
-		t.fail(err, a.Changed)
+		t.recordError(err, a.Changed)
 		t.locks.DropEarly(ctx)
 
 		situation := retry.Situation{Tx: t.state, HasSavepoint: a.Savepoint != nil, MayWait: t.locks.MayWait()}
-		var d retry.Decision
-		d, budget = retry.Decide(situation, failure, a.Budget)
-		if d.Reload {
+		var decision retry.Decision
+		decision, budget = retry.Decide(situation, failure, a.Budget)
+		if decision.Reload {
 			a.InvalidateTables()
 		}
-		if d.Next == retry.Fail {
+		if decision.Next == retry.Fail {
 			return err
 		}
-		if undoErr := t.undo(ctx, a, d, err); undoErr != nil {
+		if undoErr := t.undoAttempt(ctx, a, decision, err); undoErr != nil {
 			isSegment := failure.Unit != retry.Statement
-			if isSegment && (d.Undo == retry.Rewind || d.Next == retry.Stepwise) {
+			if isSegment && (decision.Undo == retry.Rewind || decision.Next == retry.Stepwise) {
 				// Return the original error, since no statement of the segment will run on its own and reproduce it.
 				return err
 			}
 			return undoErr
 		}
-		stepwise = stepwise || d.Next == retry.Stepwise
+		stepwise = stepwise || decision.Next == retry.Stepwise
 	}
 }
 
@@ -65,13 +65,13 @@ func (t *Tx) strategyEnv(a *attempt.Attempt) strategy.Env {
 }
 
 // undoAttempt reverts the attempt a as the decision prescribes. failure is the error that ended the attempt.
-func (t *Tx) undo(ctx context.Context, a *attempt.Attempt, d retry.Decision, failure error) error {
+func (t *Tx) undoAttempt(ctx context.Context, a *attempt.Attempt, decision retry.Decision, failure error) error {
 	switch {
-	case d.Next == retry.Wait:
+	case decision.Next == retry.Wait:
 		return t.restartAndWait(ctx, failure)
-	case d.Undo == retry.Restart:
+	case decision.Undo == retry.Restart:
 		return t.restart(noWait)
-	case d.Undo == retry.Rewind:
+	case decision.Undo == retry.Rewind:
 		if err := a.Savepoint.Discard(ctx); err != nil {
 			t.state.Doom(err)
 			return err
@@ -87,7 +87,7 @@ func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
 	if undecided, ok := errors.AsType[*answer.Undecided](failure); ok {
 		t.locks.Release()
 		err := t.restart(undecided.Wait)
-		t.fail(err, false)
+		t.recordError(err, false)
 		return err
 	}
 	taken, ok := errors.AsType[*rowlock.Taken](failure)
@@ -102,10 +102,10 @@ func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
 	return err
 }
 
-// asOneCall runs statements, a function that executes several statements whose results reach the application together.
-// A later statement may have to wait for a row without the locks of the earlier ones. In that case asOneCall restarts
+// runRestartableGroup runs statements, a function that executes several statements whose results reach the application together.
+// A later statement may have to wait for a row without the locks of the earlier ones. In that case runRestartableGroup restarts
 // the transaction, waits, and runs all the statements again.
-func (t *Tx) asOneCall(ctx context.Context, statements func() error) error {
+func (t *Tx) runRestartableGroup(ctx context.Context, statements func() error) error {
 	t.answers.StartCall()
 	defer t.answers.EndCall()
 	for {
@@ -125,7 +125,7 @@ func (t *Tx) asOneCall(ctx context.Context, statements func() error) error {
 type answerTx struct{ t *Tx }
 
 func (a answerTx) Began() time.Time             { return a.t.began }
-func (a answerTx) Fail(err error, changed bool) { a.t.fail(err, changed) }
+func (a answerTx) Fail(err error, changed bool) { a.t.recordError(err, changed) }
 
 func (a answerTx) WithoutAbort(ctx context.Context, query func() error) error {
 	return a.t.conn.withoutAbort(ctx, query)
@@ -136,13 +136,13 @@ func (a answerTx) EndEarly(commit bool) error {
 	t.schema.Forget()
 	t.locks.Release()
 	if commit {
-		if err := t.inner.Commit(); err != nil {
+		if err := t.driverTx.Commit(); err != nil {
 			// Do not let database/sql retry: the statement may have made writes that need no image.
 			return wrap.NotRepeatable(err)
 		}
-	} else if err := t.inner.Rollback(); err != nil {
+	} else if err := t.driverTx.Rollback(); err != nil {
 		return err
 	}
-	t.inner = noTx
+	t.driverTx = noTx
 	return nil
 }

@@ -45,10 +45,10 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	return c.tx.state.Scope(), nil
 }
 
-// scopeOf returns the scope for one SQL text. Unlike scope, it first lets an unused local transaction join the scope of
+// scopeForText returns the scope for one SQL text. Unlike scope, it first lets an unused local transaction join the scope of
 // ctx. It also leaves DDL unprotected in a locks-only scope, because a migration outside of a global transaction needs
 // no protection.
-func (c *Conn) scopeOf(ctx context.Context, query string) (Scope, error) {
+func (c *Conn) scopeForText(ctx context.Context, query string) (Scope, error) {
 	respect, _ := sqlctx.GlobalLocks(ctx)
 	if c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
 		if err := c.tx.join(ctx); err != nil {

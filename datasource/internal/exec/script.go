@@ -14,9 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// split splits a request's text into statements, and parses all of them before any runs. If no statement needs
+// splitScript splits a request's text into statements, and parses all of them before any runs. If no statement needs
 // protection, it returns the text as a single request, so that the driver delivers the results as usual.
-func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Request, err error) {
+func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script []Request, err error) {
 	if r.Parsed != nil {
 		return []Request{r}, nil
 	}
@@ -35,52 +35,52 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		r.SQL = texts[0]
 	}
 	if len(texts) < 2 {
-		r.Parsed, err = c.parse(r.SQL)
+		r.Parsed, err = c.parseCached(r.SQL)
 		return []Request{r}, c.withServerError(ctx, r, err)
 	}
 
 	whole := &sqlparse.Statement{Kind: sqlparse.Local} // stands for the unsplit text
 	protected := false
-	var queries []Request // the queries that a preset can protect only if the text is split
+	var presetQueries []Request // the queries that a preset can protect only if the text is split
 	for i, text := range texts {
-		st, err := c.parse(text)
+		st, err := c.parseCached(text)
 		if err != nil {
 			return nil, fmt.Errorf("statement %d of the text: %w", i+1, err)
 		}
 		if st.SetsSQLMode {
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
-		locks, err := c.mustLock(ctx, scope, st)
-		if locks && c.source.PresetReads {
+		locksReads, err := c.mustLockReads(ctx, scope, st)
+		if locksReads && c.source.PresetReads {
 			// A preset does not force a split, because some drivers can run a whole text that could not be run in
 			// parts.
-			queries = append(queries, Request{SQL: text, Parsed: st})
-			locks = false
+			presetQueries = append(presetQueries, Request{SQL: text, Parsed: st})
+			locksReads = false
 		} else if err != nil {
 			return nil, fmt.Errorf("statement %d of the text: %w", i+1, strategy.ExplainRead(c.dialect, err))
 		}
-		protected = protected || locks || plan.Protected(st) || st.Savepoint.Verb != 0
+		protected = protected || locksReads || plan.Protected(st) || st.Savepoint.Verb != 0
 		script = append(script, Request{SQL: text, Query: r.Query, Parsed: st})
 		whole.Calls = append(whole.Calls, st.Calls...)
 	}
 
 	r.Parsed = whole
 	if !protected {
-		for _, query := range queries {
-			c.warnUnlocked(ctx, query, errSeveralQueries)
+		for _, query := range presetQueries {
+			c.warnUnprotected(ctx, query, errSeveralQueries)
 		}
 		return []Request{r}, nil
 	}
-	return script, c.distribute(ctx, script, r.Args)
+	return script, c.distributeArgs(ctx, script, r.Args)
 }
 
-// distribute assigns args to the statements of a script, following the driver's rules for multi-statement texts.
-func (c *Conn) distribute(ctx context.Context, script []Request, args []any) error {
+// distributeArgs assigns args to the statements of a script, following the driver's rules for multi-statement texts.
+func (c *Conn) distributeArgs(ctx context.Context, script []Request, args []any) error {
 	shared, err := c.session.SharesArgs(ctx, len(args) > 0)
 	if err != nil {
 		return err
 	}
-	named := slices.ContainsFunc(args, isNamed)
+	named := slices.ContainsFunc(args, isNamedArg)
 	for i := range script {
 		switch n := script[i].Parsed.Params; {
 		case named && n > 0:
@@ -100,8 +100,8 @@ func (c *Conn) distribute(ctx context.Context, script []Request, args []any) err
 // executeScript runs the statements of a multi-statement text in order, and protects each of them. The result's Summary
 // comes from the last statement.
 func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request) (result Result, err error) {
-	var sets []Rows
-	all := func() (err error) {
+	var resultSets []Rows
+	runStatements := func() (err error) {
 		for i, r := range script {
 			result, err = c.execute(ctx, scope, r, session.Buffer)
 			if err != nil && i > 0 {
@@ -111,7 +111,7 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 				return err
 			}
 			if result.Rows != nil {
-				sets = append(sets, result.Rows)
+				resultSets = append(resultSets, result.Rows)
 			}
 		}
 		return nil
@@ -121,13 +121,13 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 		err = sqlparse.Refuse("several statements in one text, run as a query, which "+c.dialect.ID().String()+" does not prepare",
 			"use Exec, or run them one by one")
 	case c.caps.AtomicScripts && c.tx == nil:
-		err = c.autocommit(ctx, txstate.AutocommitCall, scope, func(t *Tx) error { return t.asOneCall(ctx, all) })
+		err = c.autocommit(ctx, txstate.AutocommitCall, scope, func(t *Tx) error { return t.runRestartableGroup(ctx, runStatements) })
 	default:
-		err = all()
+		err = runStatements()
 	}
-	if len(sets) > 0 && !c.caps.Embedded {
-		result.Rows = sets[0]
-		result.More = sets[1:]
+	if len(resultSets) > 0 && !c.caps.Embedded {
+		result.Rows = resultSets[0]
+		result.More = resultSets[1:]
 	}
 	return result, err
 }

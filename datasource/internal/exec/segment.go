@@ -17,7 +17,7 @@ import (
 // If no segment is possible, it runs nothing, and unbatchedCount says how many statements the caller must run
 // individually. The same happens if one of AT's own queries fails, so that the error is reported for the statement that
 // caused it.
-func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Result, oneByOne int, _ error) {
+func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Result, unbatchedCount int, _ error) {
 	batcher, ok := t.conn.session.Driver.(Batcher)
 	if !ok || !t.conn.source.Pipelining || len(batch) == 1 || t.state.Failed() {
 		return nil, 1, nil
@@ -26,17 +26,17 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 	t.answers.StartStatement(batch[0].SQL)
 	earlierGrants := t.locks.Grants()
 
-	var g *strategy.Segment
-	err := t.run(ctx, func(a *attempt.Attempt, stepwise bool) (_ retry.Failure, err error) {
+	var segment *strategy.Segment
+	err := t.runWithRetries(ctx, func(a *attempt.Attempt, stepwise bool) (_ retry.Failure, err error) {
 		results = nil
 		if stepwise {
 			t.locks.ReleaseSince(ctx, earlierGrants) // each statement will queue for its rows individually
 			return retry.Failure{}, nil
 		}
-		g = strategy.NewSegment(t.strategyEnv(a), batcher)
-		err = t.planSegment(ctx, g, batch)
-		if err == nil && g.Worthwhile() {
-			results, err = t.trySegment(ctx, g, earlierGrants)
+		segment = strategy.NewSegment(t.strategyEnv(a), batcher)
+		err = t.planSegment(ctx, segment, batch)
+		if err == nil && segment.Worthwhile() {
+			results, err = t.trySegment(ctx, segment, earlierGrants)
 		}
 		t.conn.session.TakeChecks()
 		if a.Changed {
@@ -45,7 +45,7 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 		return a.Failure(retry.Segment, err), err
 	})
 	if err == nil && results == nil { // the segment has not run
-		return nil, max(len(g.Steps), 1), nil
+		return nil, max(len(segment.Steps), 1), nil
 	}
 	t.state.Use()
 	return results, 0, err
@@ -53,9 +53,9 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 
 // planSegment adds statements from batch to the segment. It stops at the first statement that needs its own round
 // trips, or that is refused.
-func (t *Tx) planSegment(ctx context.Context, g *strategy.Segment, batch []Request) error {
+func (t *Tx) planSegment(ctx context.Context, segment *strategy.Segment, batch []Request) error {
 	for _, r := range batch {
-		added, err := t.addToSegment(ctx, g, r)
+		added, err := t.addToSegment(ctx, segment, r)
 		if err != nil && t.conn.dialect.Classify(err) != 0 { // the database has aborted the transaction
 			return err
 		}
@@ -67,59 +67,59 @@ func (t *Tx) planSegment(ctx context.Context, g *strategy.Segment, batch []Reque
 }
 
 // addToSegment plans r and adds it to the segment. It returns false if r cannot be part of a segment.
-func (t *Tx) addToSegment(ctx context.Context, g *strategy.Segment, r Request) (bool, error) {
+func (t *Tx) addToSegment(ctx context.Context, segment *strategy.Segment, r Request) (bool, error) {
 	c := t.conn
 	// Later statements of the segment are planned before this one runs, so it must not change their meaning. Their rows
 	// are also locked before it runs, so it must not take an advisory lock that the program wants to hold first.
 	if !IsPlain(c.dialect.ID(), r.SQL) || r.Parsed.ChangesSession || slices.ContainsFunc(r.Parsed.Calls, isAdvisoryLock) {
 		return false, nil
 	}
-	c.watch(r.SQL)
-	call, calls, err := c.examine(ctx, t.state.Scope(), r)
+	c.noteText(r.SQL)
+	call, calls, err := c.prepareCall(ctx, t.state.Scope(), r)
 	if err != nil {
 		return false, err
 	}
 	if call.LocksReads || calls.Unproven != nil || calls.Set {
 		return false, nil
 	}
-	return g.Add(ctx, call)
+	return segment.Add(ctx, call)
 }
 
 func isAdvisoryLock(call sqlparse.Call) bool { return strings.Contains(call.Name, "advisory") }
 
 // trySegment reserves the rows of a planned segment and runs it. It then checks the results that depend on unchanged
 // rows; see package answer.
-func (t *Tx) trySegment(ctx context.Context, g *strategy.Segment, earlierGrants int) ([]Result, error) {
-	g.Prepare()
-	if err := t.reserveSegment(ctx, g); err != nil {
+func (t *Tx) trySegment(ctx context.Context, segment *strategy.Segment, earlierGrants int) ([]Result, error) {
+	segment.Prepare()
+	if err := t.reserveSegment(ctx, segment); err != nil {
 		return nil, err
 	}
-	results, err := g.Run(ctx)
+	results, err := segment.Run(ctx)
 	if err != nil {
-		if g.Changed && len(results) < len(g.Steps) {
-			failedStep := g.Steps[len(results):][:1] // the first statement without a result
+		if segment.Changed && len(results) < len(segment.Steps) {
+			failedStep := segment.Steps[len(results):][:1] // the first statement without a result
 			err = t.answers.CheckSegment(ctx, failedStep, err)
 		}
 		return results, err
 	}
-	if err := t.answers.CheckSegment(ctx, g.Steps, nil); err != nil {
+	if err := t.answers.CheckSegment(ctx, segment.Steps, nil); err != nil {
 		return nil, err
 	}
-	if err := g.Finish(ctx); err != nil {
+	if err := segment.Finish(ctx); err != nil {
 		return nil, err
 	}
-	if err := t.settleGrants(ctx, g, earlierGrants); err != nil {
+	if err := t.settleGrants(ctx, segment, earlierGrants); err != nil {
 		return nil, err
 	}
 	return results, nil
 }
 
 // reserveSegment reserves the rows of all the segment's statements in one request.
-func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
+func (t *Tx) reserveSegment(ctx context.Context, segment *strategy.Segment) error {
 	if !t.locks.Queues() || t.state.Implicit() {
 		return nil
 	}
-	keys, err := g.Foresee(ctx)
+	keys, err := segment.Foresee(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -134,23 +134,23 @@ func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
 // settleGrants adjusts the reservations after a segment has run. If the segment is the first work of its transaction,
 // it reserves all rows that were changed. It then releases the reserved rows that no statement matched. earlierGrants
 // is the number of grants before the segment.
-func (t *Tx) settleGrants(ctx context.Context, g *strategy.Segment, first int) error {
-	l := &t.locks
-	reservesAll := l.TriesFirst() && slices.ContainsFunc(g.Steps, (*strategy.Step).TouchesRows)
+func (t *Tx) settleGrants(ctx context.Context, segment *strategy.Segment, earlierGrants int) error {
+	locker := &t.locks
+	reservesAll := locker.TriesFirst() && slices.ContainsFunc(segment.Steps, (*strategy.Step).TouchesRows)
 	if reservesAll {
-		if err := l.ReserveChanged(ctx); err != nil {
+		if err := locker.ReserveChanged(ctx); err != nil {
 			return err
 		}
 	}
-	if !l.GrantedSince(first) {
+	if !locker.GrantedSince(earlierGrants) {
 		return nil
 	}
-	matched := g.Matched(ctx)
+	matched := segment.Matched(ctx)
 	if reservesAll {
 		matched = t.journal.Keys()
 	}
-	if l.GrantedBeyond(first, matched) {
-		l.Narrow(ctx, first, matched)
+	if locker.GrantedBeyond(earlierGrants, matched) {
+		locker.Narrow(ctx, earlierGrants, matched)
 	}
 	return nil
 }

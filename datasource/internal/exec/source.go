@@ -27,8 +27,8 @@ type Source struct {
 	//   - warnedStatements holds the statements that have run unprotected, and have been warned about.
 	//   - reloadedQueries holds the queries whose tables were reloaded since their last successful check.
 	//   - oversizedQueries holds the queries whose last result had too many rows to check.
-	warned, reloadedFor, longLists statementSet
-	warnedOfFallback               sync.Once
+	warnedStatements, reloadedQueries, oversizedQueries statementSet
+	warnedOfFallback                                    sync.Once
 	// warnedOfReplica is set after the warning about a query on a replica, and stops further replica checks. It is
 	// never set under CommittedReads, which refuses such queries instead.
 	warnedOfReplica atomic.Bool

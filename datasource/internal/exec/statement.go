@@ -15,7 +15,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	savepoint := call.Request.Parsed.Savepoint
 	rollsBack := savepoint.Verb == sqlparse.RollbackToSavepoint
 	// In a failed transaction, only a rollback to a savepoint may run, and only if it can recover the transaction.
-	if err := t.usable(); err != nil {
+	if err := t.checkUsable(); err != nil {
 		if !rollsBack || !t.state.Recoverable() {
 			return Result{}, err
 		}
@@ -34,7 +34,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		defer preset.close()
 	}
 	var s statement
-	err := t.run(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
+	err := t.runWithRetries(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
 		call.Request.Stepwise = call.Request.Stepwise || stepwise
 		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
 		var err error
@@ -48,7 +48,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 			s.releaseUnmatched(ctx, earlierGrants)
 		}
 		err = t.answers.CheckStatement(ctx, s.step, err)
-		return s.failure(a, err), err
+		return s.describeFailure(a, err), err
 	})
 	if err != nil {
 		return Result{}, t.markSerializationFailure(err)
@@ -57,7 +57,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		t.followSavepoint(ctx, savepoint)
 	}
 	if t.conn.caps.LateErrors && s.result.Stream != nil {
-		s.result.OnError = func(err error) { t.fail(err, false) }
+		s.result.OnError = func(err error) { t.recordError(err, false) }
 	}
 	return s.result, nil
 }
@@ -116,8 +116,8 @@ func (s *statement) Run(ctx context.Context) (err error) {
 	return err
 }
 
-// failure describes err for the retry policy.
-func (s *statement) failure(a *attempt.Attempt, err error) retry.Failure {
+// describeFailure describes err for the retry policy.
+func (s *statement) describeFailure(a *attempt.Attempt, err error) retry.Failure {
 	if err == nil {
 		return retry.Failure{}
 	}

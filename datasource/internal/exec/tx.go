@@ -38,17 +38,17 @@ type Tx struct {
 	// of its first statement may then set its scope; see join.
 	joinable bool
 
-	// inner is the current database transaction.
-	inner DriverTx
+	// driverTx is the current database transaction.
+	driverTx DriverTx
 	// began is the time at which driverTx was opened.
 	began time.Time
 	// reopen opens a new database transaction, with the context that the application used to begin the Tx.
 	reopen func() error
 	// ctxErr is the Err method of that context.
 	ctxErr func() error
-	// op makes the global commit wait until this transaction ends. In an explicit transaction it is set at the first
+	// pendingWrite makes the global commit wait until this transaction ends. In an explicit transaction it is set at the first
 	// write.
-	op *inflight.Op
+	pendingWrite *inflight.Op
 
 	journal journal.Journal
 	locks   rowlock.Locker
@@ -108,10 +108,10 @@ func (t *Tx) open(ctx context.Context) error {
 	}
 	switch {
 	case t.state.Bare():
-		t.inner = noTx
+		t.driverTx = noTx
 		return nil
 	case t.locksDatabase():
-		t.inner = textTx(func(statement string) error {
+		t.driverTx = textTx(func(statement string) error {
 			// SQLite's COMMIT waits for readers
 			return c.source.Side.ExecWhenFree(context.WithoutCancel(ctx), &c.session, statement)
 		})
@@ -119,7 +119,7 @@ func (t *Tx) open(ctx context.Context) error {
 	case t.needsSentinel(): // the sentinel must be set now, so BEGIN cannot be deferred
 	case t.canDeferBegin():
 		c.session.DeferBegin()
-		t.inner = textTx(func(statement string) error { return c.session.End(ctx, statement) })
+		t.driverTx = textTx(func(statement string) error { return c.session.End(ctx, statement) })
 		return nil
 	}
 	inner, err := c.session.Driver.Begin(ctx, t.driverOptions())
@@ -131,7 +131,7 @@ func (t *Tx) open(ctx context.Context) error {
 			return wrap.Also(err, inner.Rollback())
 		}
 	}
-	t.inner = inner
+	t.driverTx = inner
 	return nil
 }
 
@@ -162,13 +162,13 @@ func (end textTx) Rollback() error { return end("ROLLBACK") }
 // join moves a transaction that has run nothing yet into the scope of ctx. This supports frameworks such as go-zero,
 // which call Begin without the context and pass it only to statements.
 func (t *Tx) join(ctx context.Context) error {
-	locked := t.locksDatabase()
+	hadWriteLock := t.locksDatabase()
 	t.state.Join(t.conn.source.scope(ctx))
 	t.locks.SetOwner(ctx)
 	t.joinable = false
 	switch {
-	case t.locksDatabase() && !locked: // begin again, this time with the write lock
-		if err := t.state.Reset(t.inner.Rollback()); err != nil {
+	case t.locksDatabase() && !hadWriteLock: // begin again, this time with the write lock
+		if err := t.state.Reset(t.driverTx.Rollback()); err != nil {
 			return err
 		}
 		return t.state.Reset(t.open(ctx))
@@ -184,10 +184,10 @@ func (t *Tx) join(ctx context.Context) error {
 // database locks during wait.
 func (t *Tx) restart(wait func() error) error {
 	t.schema.Forget()
-	if err := t.state.Reset(t.inner.Rollback()); err != nil {
+	if err := t.state.Reset(t.driverTx.Rollback()); err != nil {
 		return err
 	}
-	t.inner = noTx
+	t.driverTx = noTx
 	waitErr := wait()
 	reopenErr := t.state.Reset(t.reopen()) // begin again even if the wait has failed
 	return cmp.Or(waitErr, reopenErr)
@@ -208,17 +208,17 @@ func (c *Conn) BeginAgain(reconnect func() bool) bool {
 	return true
 }
 
-// usable returns an error if the transaction can only be rolled back.
-func (t *Tx) usable() error {
+// checkUsable returns an error if the transaction can only be rolled back.
+func (t *Tx) checkUsable() error {
 	if t.state.Failed() {
 		return fmt.Errorf("%w: %w", wrap.ErrMustRollBack, t.state.Cause())
 	}
 	return nil
 }
 
-// runsUnseen must be called before work that bypasses the executor. After such work the transaction cannot restart, and
+// noteBypass must be called before work that bypasses the executor. After such work the transaction cannot restart, and
 // cannot rely on its earlier schema checks.
-func (t *Tx) runsUnseen() {
+func (t *Tx) noteBypass() {
 	t.state.Use()
 	t.schema.Forget()
 }
@@ -234,18 +234,18 @@ func (t *Tx) Expose(ctx context.Context) error {
 // Abandon makes the transaction rollback-only.
 func (t *Tx) Abandon(reason error) { _ = t.state.Reset(reason) }
 
-// fail updates the transaction's state after a statement has ended with err, which may be nil. changed is true if the
+// recordError updates the transaction's state after a statement has ended with err, which may be nil. changed is true if the
 // statement may have changed rows.
 //
 // The transaction stays usable only if the statement has changed nothing and the database has not aborted the
 // transaction. If the database has aborted it, later statements would run outside of any transaction.
-func (t *Tx) fail(err error, changed bool) {
+func (t *Tx) recordError(err error, changed bool) {
 	if err == nil {
 		return
 	}
 	t.schema.Forget()
 	class := t.conn.dialect.Classify(err)
-	harmless := class.Is(dialect.StatementOnly) || isInvalid(err)
+	harmless := class.Is(dialect.StatementOnly) || isInvalidStatement(err)
 	if !harmless && class == 0 { // the dialect does not know the error, so it may come from AT itself
 		harmless = plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || retry.IsHarmless(err)
 	}
@@ -280,15 +280,15 @@ func (t *Tx) forgetUndoneDDL() {
 
 // Rollback rolls the local transaction back.
 func (t *Tx) Rollback() error {
-	defer t.op.Done(errors.New("it was rolled back"))
+	defer t.pendingWrite.Done(errors.New("it was rolled back"))
 	return t.rollback()
 }
 
 func (t *Tx) rollback() error {
-	defer t.end()
+	defer t.detach()
 	t.schema.Forget()
 	t.forgetUndoneDDL()
-	err := t.inner.Rollback()
+	err := t.driverTx.Rollback()
 	if err != nil {
 		t.conn.broken = true
 	}
@@ -302,8 +302,8 @@ func (t *Tx) abort(err error) error {
 	return err
 }
 
-// end detaches the transaction from its connection, and releases its remaining reservations.
-func (t *Tx) end() {
+// detach detaches the transaction from its connection, and releases its remaining reservations.
+func (t *Tx) detach() {
 	t.conn.tx = nil
 	t.conn.session.LeaveTx()
 	t.locks.Release()

@@ -29,9 +29,9 @@ const (
 	mariaDBIdentity = mysqlIfPrimary + "@@global.server_id, NULL), NULL, CONCAT_WS(' ', @@hostname, @@datadir, @@global.gtid_slave_pos) FOR UPDATE"
 )
 
-// distributed matches the version strings of distributed databases. Many of their servers accept writes, so a change of
+// distributedVersion matches the version strings of distributed databases. Many of their servers accept writes, so a change of
 // server is not a failover.
-var distributed = regexp.MustCompile(`(?i)tidb|oceanbase|vitess|tddl|shardingsphere`)
+var distributedVersion = regexp.MustCompile(`(?i)tidb|oceanbase|vitess|tddl|shardingsphere`)
 
 // The queries for ext.Sighting.Catalog and ext.Sighting.Cluster. They return NULL on a replica, because a replica may
 // legitimately be registered under a resource name of its own.
@@ -50,19 +50,19 @@ type topology struct {
 	identity string
 	// readClusterOrCatalog sets the Catalog or Cluster field of a sighting. These fields are equal for all resource
 	// names that lead to the same database. The function may be nil.
-	readShared func(context.Context, *sql.Conn, *ext.Sighting) error
+	readClusterOrCatalog func(context.Context, *sql.Conn, *ext.Sighting) error
 }
 
 // topologyOf detects the kind of server or cluster behind conn, and returns the queries for it.
 func topologyOf(ctx context.Context, conn *sql.Conn, d schema.Dialect) (topology, error) {
 	if d == schema.PostgreSQL {
-		return topology{identity: postgresIdentity, readShared: readCatalog}, nil
+		return topology{identity: postgresIdentity, readClusterOrCatalog: readCatalog}, nil
 	}
 	var version string
 	if err := conn.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version); err != nil {
 		return topology{}, err
 	}
-	if distributed.MatchString(version) {
+	if distributedVersion.MatchString(version) {
 		return topology{}, nil
 	}
 	galera, err := readVariable(ctx, conn, "wsrep_on")
@@ -70,7 +70,7 @@ func topologyOf(ctx context.Context, conn *sql.Conn, d schema.Dialect) (topology
 	case err != nil:
 		return topology{}, err
 	case galera == "ON":
-		return topology{readShared: readGalera}, nil
+		return topology{readClusterOrCatalog: readGalera}, nil
 	case strings.Contains(version, "MariaDB"):
 		return topology{identity: mariaDBIdentity}, nil
 	}
@@ -79,7 +79,7 @@ func topologyOf(ctx context.Context, conn *sql.Conn, d schema.Dialect) (topology
 	case err != nil:
 		return topology{}, err
 	case group != "":
-		return topology{readShared: readGroup}, nil
+		return topology{readClusterOrCatalog: readGroup}, nil
 	}
 	return topology{identity: mysqlIdentity}, nil
 }

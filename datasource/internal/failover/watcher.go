@@ -24,7 +24,7 @@ import (
 
 const (
 	// checkInterval is the minimum time between two checks.
-	interval = 3 * time.Second
+	checkInterval = 3 * time.Second
 	// checksAfterUse is the number of checks that follow a call of Used.
 	checksAfterUse = 20
 	checkTimeout   = 10 * time.Second
@@ -57,48 +57,48 @@ type Config struct {
 // A Watcher does nothing until Start is called.
 type Watcher struct {
 	cfg Config
-	// query is the identity query. It is empty until a probe has succeeded, and stays empty if the database has no
+	// identityQuery is the identity query. It is empty until a probe has succeeded, and stays empty if the database has no
 	// server identity.
-	query string
-	// readShared is topology.readShared for this database. It may be nil.
-	readShared func(context.Context, *sql.Conn, *ext.Sighting) error
+	identityQuery string
+	// readClusterOrCatalog is topology.readClusterOrCatalog for this database. It may be nil.
+	readClusterOrCatalog func(context.Context, *sql.Conn, *ext.Sighting) error
 	// probeGap is the number of checks between two retries of a failed probe.
 	probeGap int
 	// checksUntilProbe is the number of checks left until the next retry, or 0 once a probe has succeeded.
-	untilProbe int
+	checksUntilProbe int
 	// announcedAt is the time of the last announcement.
-	announced time.Time
+	announcedAt time.Time
 	// used and refreshRequested record pending calls of Used and Refresh.
-	used, asked atomic.Bool
+	used, refreshRequested atomic.Bool
 	// wake ends the idle wait of the polling goroutine.
 	wake    chan struct{}
 	stop    context.CancelFunc
 	running sync.WaitGroup
 
 	// mu protects the fields below.
-	mu       sync.Mutex
-	seen     ext.Sighting
-	database string
-	announce func(...ext.Hazard)
+	mu         sync.Mutex
+	seen       ext.Sighting
+	databaseID string
+	announce   func(...ext.Hazard)
 }
 
 // Start reads the server's identity, and starts the polling goroutine if there is anything to watch. Call it before the
 // resource registers with the coordinator.
 func (w *Watcher) Start(ctx context.Context, cfg Config) {
 	w.cfg = cfg
-	w.database = cfg.DatabaseID
-	w.announced = time.Now()
+	w.databaseID = cfg.DatabaseID
+	w.announcedAt = time.Now()
 
 	err := w.readFirstSighting(ctx)
 	probeFailed := err != nil
 	if probeFailed {
 		w.probeGap = 1
-		w.untilProbe = 1
+		w.checksUntilProbe = 1
 		log := cmp.Or(cfg.Log, slog.Default())
 		log.WarnContext(ctx, "a fail-over of the database goes unnoticed until its server's identity can be read; it is asked for again",
 			"resource", protocol.HideCredentials(cfg.ResourceID), "err", err)
 	}
-	if w.query == "" && w.database == "" && !probeFailed { // there is nothing to watch
+	if w.identityQuery == "" && w.databaseID == "" && !probeFailed { // there is nothing to watch
 		return
 	}
 
@@ -117,8 +117,8 @@ func (w *Watcher) readFirstSighting(ctx context.Context) error {
 		return err
 	}
 	w.seen, err = w.probe(ctx, conn)
-	w.seen.At = cmp.Or(w.seen.At, w.announced)
-	w.addShared(ctx, conn, &w.seen, ext.Sighting{})
+	w.seen.At = cmp.Or(w.seen.At, w.announcedAt)
+	w.addClusterOrCatalog(ctx, conn, &w.seen, ext.Sighting{})
 	_ = conn.Close()
 	return err
 }
@@ -127,7 +127,7 @@ func (w *Watcher) readFirstSighting(ctx context.Context) error {
 // w.identityQuery for later checks.
 func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, error) {
 	t, err := topologyOf(ctx, conn, w.cfg.Dialect)
-	w.readShared = t.readShared
+	w.readClusterOrCatalog = t.readClusterOrCatalog
 	if err != nil {
 		return ext.Sighting{}, err
 	}
@@ -138,32 +138,32 @@ func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, erro
 	if err != nil {
 		return ext.Sighting{}, err
 	}
-	w.query = t.identity
+	w.identityQuery = t.identity
 	return seen, nil
 }
 
 // addClusterOrCatalog sets the Cluster or Catalog field of the current sighting. If the query fails, it copies both
 // fields from the previous sighting.
-func (w *Watcher) addShared(ctx context.Context, conn *sql.Conn, now *ext.Sighting, before ext.Sighting) {
-	if w.readShared == nil {
+func (w *Watcher) addClusterOrCatalog(ctx context.Context, conn *sql.Conn, current *ext.Sighting, previous ext.Sighting) {
+	if w.readClusterOrCatalog == nil {
 		return
 	}
-	if err := w.readShared(ctx, conn, now); err != nil {
-		now.Cluster = before.Cluster
-		now.Catalog = before.Catalog
+	if err := w.readClusterOrCatalog(ctx, conn, current); err != nil {
+		current.Cluster = previous.Cluster
+		current.Catalog = previous.Catalog
 	}
 }
 
 // probeAgain retries a failed probe when the retry is due. It backs off exponentially, because some servers and proxies
 // always reject the probe.
 func (w *Watcher) probeAgain(ctx context.Context, conn *sql.Conn) {
-	w.untilProbe--
-	if w.untilProbe > 0 {
+	w.checksUntilProbe--
+	if w.checksUntilProbe > 0 {
 		return
 	}
 	if _, err := w.probe(ctx, conn); err != nil {
 		w.probeGap = min(2*w.probeGap, maxProbeGap)
-		w.untilProbe = w.probeGap
+		w.checksUntilProbe = w.probeGap
 	}
 }
 
@@ -183,7 +183,7 @@ func (w *Watcher) Used() {
 
 // Refresh requests one check, whose result is announced even if nothing has changed.
 func (w *Watcher) Refresh() {
-	w.asked.Store(true)
+	w.refreshRequested.Store(true)
 	w.wakeUp()
 }
 
@@ -198,7 +198,7 @@ func (w *Watcher) wakeUp() {
 func (w *Watcher) Latest() (seen ext.Sighting, databaseID string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.seen, w.database
+	return w.seen, w.databaseID
 }
 
 // AnnounceBy implements the method of ext.Sighter. It sets the callback that reports hazards and registers the resource
@@ -214,7 +214,7 @@ func (w *Watcher) AnnounceBy(f func(...ext.Hazard)) {
 func (w *Watcher) run(ctx context.Context) {
 	checksLeft := 0
 	for {
-		if err := sleep.For(ctx, interval); err != nil {
+		if err := sleep.For(ctx, checkInterval); err != nil {
 			return
 		}
 		if checksLeft == 0 {
@@ -235,11 +235,11 @@ func (w *Watcher) run(ctx context.Context) {
 }
 
 // check polls the database once and records the result. It returns false if the primary cannot be reached.
-func (w *Watcher) check(ctx context.Context) (found bool) {
+func (w *Watcher) check(ctx context.Context) (succeeded bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	empty := w.cfg.Pool.Stats().OpenConnections == 0
-	now := ext.Sighting{At: time.Now()}
+	poolWasEmpty := w.cfg.Pool.Stats().OpenConnections == 0
+	current := ext.Sighting{At: time.Now()}
 	conn, err := w.cfg.Pool.Conn(ctx)
 	if err != nil {
 		return false
@@ -248,57 +248,57 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 		// Discard the connection in two cases. After a failed check it may lead to a former primary, which keeps its
 		// connections open. And if the pool was empty, an idle connection would take a slot from the application behind
 		// a pooler.
-		if !found || empty {
+		if !succeeded || poolWasEmpty {
 			_ = conn.Raw(func(any) error { return driver.ErrBadConn }) // makes database/sql discard the connection
 		}
 		_ = conn.Close()
 	}()
 
-	if w.untilProbe > 0 {
+	if w.checksUntilProbe > 0 {
 		w.probeAgain(ctx, conn)
 	}
-	before, database := w.Latest()
+	previous, databaseID := w.Latest()
 	var sinceReplay time.Duration
-	if w.query != "" {
-		now, sinceReplay, err = identify(ctx, conn, w.query)
-		if now.Server == "" {
+	if w.identityQuery != "" {
+		current, sinceReplay, err = identify(ctx, conn, w.identityQuery)
+		if current.Server == "" {
 			// The query has failed, or the server is not the primary. The latter counts as a successful check only if
 			// no primary was seen before.
-			return err == nil && before.Server == ""
+			return err == nil && previous.Server == ""
 		}
 	}
-	if database != "" {
-		database = cmp.Or(w.cfg.ReadDatabaseID(ctx, conn), database)
+	if databaseID != "" {
+		databaseID = cmp.Or(w.cfg.ReadDatabaseID(ctx, conn), databaseID)
 	}
-	w.addShared(ctx, conn, &now, before)
-	w.record(ctx, now, database, sinceReplay)
+	w.addClusterOrCatalog(ctx, conn, &current, previous)
+	w.record(ctx, current, databaseID, sinceReplay)
 	return true
 }
 
 // record stores the result of a check. It announces the result if something has changed, if Refresh requested it, or if
 // announceEvery has passed. If another server has taken over, it also reports a failover hazard.
-func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string, sinceReplay time.Duration) {
+func (w *Watcher) record(ctx context.Context, current ext.Sighting, databaseID string, sinceReplay time.Duration) {
 	var hazards []ext.Hazard
 	w.mu.Lock()
-	now.Reported = w.seen.Reported
-	if now.Replaces(w.seen) {
+	current.Reported = w.seen.Reported
+	if current.Replaces(w.seen) {
 		// Work may be lost since the old server was last seen, or since the last replayed commit if that is earlier.
-		sinceSeen := now.At.Sub(w.seen.At)
-		from := now.At.Add(-max(sinceReplay, sinceSeen))
+		sinceSeen := current.At.Sub(w.seen.At)
+		from := current.At.Add(-max(sinceReplay, sinceSeen))
 		hazards = append(hazards, ext.FailoverHazard(w.cfg.ResourceID, from, time.Now()))
-		now.Reported = true
+		current.Reported = true
 	}
-	sightingChanged := now.Server != w.seen.Server || now.Cluster != w.seen.Cluster || now.Catalog != w.seen.Catalog
-	changed := sightingChanged || database != w.database
-	requested := w.asked.Swap(false)
-	due := requested || changed || now.At.Sub(w.announced) >= announceEvery
-	w.seen = now
-	w.database = database
+	sightingChanged := current.Server != w.seen.Server || current.Cluster != w.seen.Cluster || current.Catalog != w.seen.Catalog
+	changed := sightingChanged || databaseID != w.databaseID
+	requested := w.refreshRequested.Swap(false)
+	due := requested || changed || current.At.Sub(w.announcedAt) >= announceEvery
+	w.seen = current
+	w.databaseID = databaseID
 	announce := w.announce
 	w.mu.Unlock()
 
 	if announce != nil && due {
-		w.announced = now.At
+		w.announcedAt = current.At
 		announce(hazards...)
 	} else if hazards != nil {
 		// There is no callback if a wrapper hides the resource from its client, so report the hazard directly.

@@ -65,11 +65,11 @@ func (c *interrupted) Connect(ctx context.Context) (driver.Conn, error) {
 
 type interruptedConn struct {
 	driver.Conn
-	of *interrupted
+	connector *interrupted
 }
 
 func (c interruptedConn) Prepare(query string) (driver.Stmt, error) {
-	if strings.Contains(query, c.of.text) && c.of.failures.Add(-1) >= 0 {
+	if strings.Contains(query, c.connector.text) && c.connector.failures.Add(-1) >= 0 {
 		return nil, errors.New("the query was interrupted")
 	}
 	return c.Conn.Prepare(query)

@@ -20,7 +20,7 @@ type Set struct {
 	// of table b. Shared rows come first, and exclusive rows last.
 	text string
 	// sharedBytes is the length of the prefix of text that lists the shared rows of the default lock group, "".
-	shared int
+	sharedBytes int
 	// groups gives the name and the end offset of each further section of shared rows in text.
 	groups protocol.LockGroups
 }
@@ -33,11 +33,11 @@ func Exclusive(text string) Set { return Set{text: text} }
 
 // Shared returns a set of rows that need only shared locks. Transactions can hold a row at the same time if they use
 // the same lock group. text has the same format as for Exclusive.
-func Shared(group, text string) Set { return join([]part{{group: group, text: text}}, "") }
+func Shared(group, text string) Set { return join([]sharedPart{{group: group, text: text}}, "") }
 
 // Union returns the rows of all sets. A row that is exclusive in one of them is locked exclusively.
 func Union(sets ...Set) Set {
-	var shared []part
+	var shared []sharedPart
 	var exclusive []string
 	for _, s := range sets {
 		parts, rest := s.split()
@@ -49,25 +49,25 @@ func Union(sets ...Set) Set {
 	return join(shared, strings.Join(exclusive, ";"))
 }
 
-// part lists the rows that are shared within one lock group.
-type part struct{ group, text string }
+// sharedPart lists the rows that are shared within one lock group.
+type sharedPart struct{ group, text string }
 
 // join builds a Set in the order that the protocol requires: the shared rows sorted by lock group, followed by the
 // exclusive rows.
-func join(shared []part, exclusive string) (s Set) {
+func join(shared []sharedPart, exclusive string) (s Set) {
 	add := func(text string) {
 		if s.text != "" && text != "" {
 			text = ";" + text
 		}
 		s.text += text
 	}
-	shared = slices.DeleteFunc(shared, func(p part) bool { return p.text == "" })
-	slices.SortStableFunc(shared, func(a, b part) int { return strings.Compare(a.group, b.group) })
+	shared = slices.DeleteFunc(shared, func(p sharedPart) bool { return p.text == "" })
+	slices.SortStableFunc(shared, func(a, b sharedPart) int { return strings.Compare(a.group, b.group) })
 	for i, p := range shared {
 		add(p.text)
 		lastOfGroup := i == len(shared)-1 || shared[i+1].group != p.group
 		if p.group == "" {
-			s.shared = len(s.text)
+			s.sharedBytes = len(s.text)
 		} else if lastOfGroup {
 			s.groups = s.groups.With(len(s.text), p.group)
 		}
@@ -77,11 +77,11 @@ func join(shared []part, exclusive string) (s Set) {
 }
 
 // split is the inverse of join.
-func (s Set) split() (shared []part, exclusive string) {
-	shared = []part{{group: "", text: s.text[:s.shared]}}
-	from := s.shared
+func (s Set) split() (shared []sharedPart, exclusive string) {
+	shared = []sharedPart{{group: "", text: s.text[:s.sharedBytes]}}
+	from := s.sharedBytes
 	for end, group := range s.groups.All() {
-		shared = append(shared, part{group, strings.TrimPrefix(s.text[from:end], ";")})
+		shared = append(shared, sharedPart{group, strings.TrimPrefix(s.text[from:end], ";")})
 		from = end
 	}
 	return shared, strings.TrimPrefix(s.text[from:], ";")
@@ -92,7 +92,7 @@ func (s Set) String() string { return s.text }
 
 // SharedBytes returns the value for a request's Shared field: the length of the prefix of String that lists the shared
 // rows of the default lock group.
-func (s Set) SharedBytes() int { return s.shared }
+func (s Set) SharedBytes() int { return s.sharedBytes }
 
 // Groups returns the value for a request's Groups field, which locates the shared rows of named lock groups in String.
 func (s Set) Groups() protocol.LockGroups { return s.groups }
@@ -101,7 +101,7 @@ func (s Set) Groups() protocol.LockGroups { return s.groups }
 func (s Set) Empty() bool { return s.text == "" }
 
 // HasShared reports whether some rows need only shared locks.
-func (s Set) HasShared() bool { return s.shared > 0 || s.groups != "" }
+func (s Set) HasShared() bool { return s.sharedBytes > 0 || s.groups != "" }
 
 // Rows iterates over all rows, regardless of their lock modes.
 func (s Set) Rows() iter.Seq[Row] {

@@ -8,9 +8,9 @@ const (
 	// capacity is the maximum number of entries. It is small because servers limit the total number of prepared
 	// statements of all connections.
 	capacity = 32
-	// maxText is the length of the longest text that is cached. Longer statements usually list many rows, and are
+	// maxTextLength is the length of the longest text that is cached. Longer statements usually list many rows, and are
 	// rarely repeated.
-	maxText = 4096
+	maxTextLength = 4096
 )
 
 // Cache holds values for the most recently used texts, with the oldest entry first. To use a value, Take it and then
@@ -37,12 +37,14 @@ func (c *Cache[V]) Take(text string) (value V, found bool) {
 }
 
 // WouldGrow reports whether Put would add an entry for a new text without evicting one.
-func (c *Cache[V]) WouldGrow(text string) bool { return len(text) <= maxText && len(*c) < capacity }
+func (c *Cache[V]) WouldGrow(text string) bool {
+	return len(text) <= maxTextLength && len(*c) < capacity
+}
 
 // Put adds a value for a text that is not in the cache. If the cache is full, it evicts the oldest value, and returns
 // that value and true. If the text is too long to cache, it returns value itself and true.
 func (c *Cache[V]) Put(text string, value V) (evicted V, ok bool) {
-	if len(text) > maxText {
+	if len(text) > maxTextLength {
 		return value, true
 	}
 	ok = len(*c) == capacity // a full cache evicts its oldest entry

@@ -87,11 +87,11 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 		if s.Kind == Write {
 			b.body = appendStatement(b.body, "SET "+overflowIf("ROW_COUNT() <> "+strconv.FormatInt(s.Count, 10)))
 		}
-		longer, fits := b.bound()
+		extended, fits := b.assemble()
 		if !fits {
 			break
 		}
-		bound = longer
+		bound = extended
 		sent++
 		if s.Kind == Query {
 			queries++

@@ -21,12 +21,12 @@ import (
 type scriptConn struct {
 	mysqlConn
 	format argumentFormat
-	// bound counts the user variables and temporary prepared statements that earlier texts have left in the session.
-	bound bindings
-	// kept is the cache of statements that earlier texts have prepared with the SQL command PREPARE.
-	kept keptStatements
-	// cache is the caller's cache of prepared statements. It is nil unless Ration was called.
-	cache StatementCache
+	// leftover counts the user variables and temporary prepared statements that earlier texts have left in the session.
+	leftover bindings
+	// prepared is the cache of statements that earlier texts have prepared with the SQL command PREPARE.
+	prepared preparedCache
+	// callerCache is the caller's cache of prepared statements. It is nil unless Ration was called.
+	callerCache StatementCache
 	// scratch is reused by each call of Change.
 	scratch scratch
 }
@@ -46,7 +46,7 @@ func (c *scriptConn) End(ctx context.Context, statement string) error {
 }
 
 func (*scriptConn) Accepts(s dialect.Statement) bool {
-	_, ok := inlined(s.SQL, s.Args)
+	_, ok := inlineArguments(s.SQL, s.Args)
 	return ok
 }
 
@@ -61,10 +61,10 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 		resultSets--
 	}
 	for _, q := range queries {
-		text, _ := inlined(q.SQL, q.Args)
+		text, _ := inlineArguments(q.SQL, q.Args)
 		texts = append(texts, text)
 	}
-	return c.results(ctx, strings.Join(texts, "; "), nil, resultSets, readAll)
+	return c.queryResultSets(ctx, strings.Join(texts, "; "), nil, resultSets, readAll)
 }
 
 // rowReader reads all rows of the current result set. It does not close them, because more result sets may follow.
@@ -72,14 +72,14 @@ type rowReader func(driver.Rows) ([][]any, error)
 
 // queryResultSets runs a multi-statement text that contains resultSetCount queries, and returns the rows of each. After
 // an error it returns the results that were read completely.
-func (c *scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int, read rowReader) (answers [][][]any, err error) {
+func (c *scriptConn) queryResultSets(ctx context.Context, text string, args []driver.NamedValue, resultSetCount int, read rowReader) (answers [][][]any, err error) {
 	rows, err := c.mysqlConn.QueryContext(ctx, text, args)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = wrap.Also(err, rows.Close()) }()
-	answers = make([][][]any, 0, n)
-	for i := range n {
+	answers = make([][][]any, 0, resultSetCount)
+	for i := range resultSetCount {
 		if i > 0 {
 			err = rows.(driver.RowsNextResultSet).NextResultSet()
 			if errors.Is(err, io.EOF) {
@@ -107,12 +107,12 @@ type resultSet struct{ driver.Rows }
 func (resultSet) Close() error { return nil }
 
 const (
-	// maxWritten is the size of the largest []byte argument that is written into a text. Its literal can be up to twice
+	// maxInlinedBlob is the size of the largest []byte argument that is written into a text. Its literal can be up to twice
 	// as long.
-	maxWritten = 64 << 10
+	maxInlinedBlob = 64 << 10
 	// maxInlined is the maximum length of a statement with its arguments inlined. It is chosen so that a batch fits
 	// into minPacket. The driver can split long arguments over several packets, but not a long text.
-	maxInlined = 3 * maxWritten
+	maxInlined = 3 * maxInlinedBlob
 	// minPacket is the smallest packet limit with which pipelining is enabled.
 	minPacket = 1 << 20
 	// shortText is an initial buffer capacity that is enough for most statements.
@@ -133,11 +133,13 @@ func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (e
 
 // Inline returns query with its arguments written as literals, and false if that is not safe. Package sidepool uses it
 // to save the round trip in which the driver would prepare the statement.
-func (*scriptConn) Inline(query string, args []any) (string, bool) { return inlined(query, args) }
+func (*scriptConn) Inline(query string, args []any) (string, bool) {
+	return inlineArguments(query, args)
+}
 
-// inlined replaces the placeholders of a single statement with literals. It returns false unless the result is certain
+// inlineArguments replaces the placeholders of a single statement with literals. It returns false unless the result is certain
 // to mean the same in every session. So it accepts only NULL, integers, and strings that need no escaping.
-func inlined(query string, args []any) (string, bool) {
+func inlineArguments(query string, args []any) (string, bool) {
 	text, ok := appendInlined(make([]byte, 0, shortText), query, args, false)
 	if len(args) == 0 && ok {
 		return query, true
@@ -148,11 +150,11 @@ func inlined(query string, args []any) (string, bool) {
 // appendInlined implements inlineArguments, writing into the empty buffer text. It returns nil and false if the
 // statement cannot be inlined. If allowBlobs is true, it also accepts []byte arguments, which must be meant for binary
 // columns.
-func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, bool) {
+func appendInlined(text []byte, query string, args []any, allowBlobs bool) ([]byte, bool) {
 	if strings.Contains(query, ";") || strings.Count(query, "?") != len(args) {
 		return nil, false // The text may have several statements, or a question mark inside a string literal.
 	}
-	if hasOddCount(query, args) {
+	if hasNonIntegerLimit(query, args) {
 		return nil, false
 	}
 	for _, arg := range args {
@@ -171,7 +173,7 @@ func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, b
 		case uint64:
 			text = strconv.AppendUint(text, v, 10)
 		case []byte:
-			if !blobs || len(v) > maxWritten {
+			if !allowBlobs || len(v) > maxInlinedBlob {
 				return nil, false
 			}
 			// Most bytes are quoted rather than hex-encoded, so 5/4 of the length is usually enough.
@@ -191,10 +193,10 @@ func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, b
 	return append(text, query...), true
 }
 
-// hasOddCount reports whether a LIMIT or OFFSET placeholder has an argument that is not an integer, such as the string
+// hasNonIntegerLimit reports whether a LIMIT or OFFSET placeholder has an argument that is not an integer, such as the string
 // "10". The server converts these arguments only in the binary protocol.
-func hasOddCount(query string, args []any) bool {
-	inCount := false
+func hasNonIntegerLimit(query string, args []any) bool {
+	inLimit := false
 	for _, arg := range args {
 		var before string
 		before, query, _ = strings.Cut(query, "?")
@@ -202,11 +204,11 @@ func hasOddCount(query string, args []any) bool {
 		if before != "" {
 			// If only commas, digits and spaces precede the placeholder, it continues a list, as in "LIMIT ?, ?".
 			word := before[len(strings.TrimRightFunc(before, unicode.IsLetter)):]
-			inCount = strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")
+			inLimit = strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")
 		}
 		v := reflect.ValueOf(arg)
 		isInteger := v.CanInt() || v.CanUint()
-		if inCount && !isInteger {
+		if inLimit && !isInteger {
 			return true
 		}
 	}

@@ -55,15 +55,15 @@ type binder struct {
 	body []byte
 	// assignments is the part of the SET statement that sets the user variables. Each assignment begins with a comma.
 	assignments []byte
-	// variables is the number of user variables assigned so far.
-	variables int
-	// kept is the connection's cache of prepared statements. If it is nil, all statements are prepared for this text
+	// variableCount is the number of user variables assigned so far.
+	variableCount int
+	// cache is the connection's cache of prepared statements. If it is nil, all statements are prepared for this text
 	// only.
-	kept *keptStatements
+	cache *preparedCache
 	// uses lists the statements of this text that use the cache.
-	uses []keptUse
-	// temporary counts the statements that are prepared for this text only.
-	temporary int
+	uses []slotUse
+	// temporaryCount counts the statements that are prepared for this text only.
+	temporaryCount int
 	// cost estimates the server's work for the user variables. See maxCost.
 	cost int
 	// checkArgs and args are the arguments of checks and body that the driver will interpolate.
@@ -85,11 +85,11 @@ const (
 // Checking session settings this way saves a round trip, and still works if the application changes them without AT
 // noticing.
 func (b *binder) failIf(condition string, args ...any) {
-	b.setFirst(overflowIf(condition), args...)
+	b.addCheck(overflowIf(condition), args...)
 }
 
-// setFirst adds an assignment to the SET statement at the start of the text, unless it is already there.
-func (b *binder) setFirst(assignment string, args ...any) {
+// addCheck adds an assignment to the SET statement at the start of the text, unless it is already there.
+func (b *binder) addCheck(assignment string, args ...any) {
 	if !slices.Contains(b.checks, assignment) {
 		b.checks = append(slices.Grow(b.checks, 2), assignment) // most texts have two checks or none
 		b.checkArgs = append(b.checkArgs, args...)
@@ -110,8 +110,8 @@ var sameCharacterSets = overflowIf("@@character_set_client <> @@character_set_co
 // failed check from an overflow in the application's statement.
 const nearOverflow = "18446744073709551557"
 
-// failedCheck reports whether err was raised by a check from overflowIf.
-func failedCheck(err error) bool {
+// isFailedCheck reports whether err was raised by a check from overflowIf.
+func isFailedCheck(err error) bool {
 	const overflow = 1690
 	return wrap.MySQLNumber(err) == overflow && strings.Contains(err.Error(), nearOverflow)
 }
@@ -123,9 +123,9 @@ const (
 	errReprepare        = 1615
 )
 
-// refusedExecute reports whether EXECUTE failed before it started the statement. This happens because EXECUTE converts
+// isRefusedExecute reports whether EXECUTE failed before it started the statement. This happens because EXECUTE converts
 // fewer argument types than the binary protocol, or because a cached statement is gone or outdated.
-func refusedExecute(err error) bool {
+func isRefusedExecute(err error) bool {
 	switch wrap.MySQLNumber(err) {
 	case errWrongArguments, errUnknownStatement:
 		return strings.Contains(err.Error(), "EXECUTE")
@@ -177,7 +177,7 @@ func (b *binder) addInterpolated(query string, args []any) bool {
 		text, _ := textOf(arg)
 		b.argBytes += 2*len(text) + longestNumberOrTime
 	}
-	if condition, possible := misreading(query, args); possible {
+	if condition, possible := unsafeEscapingCondition(query, args); possible {
 		b.failIf(condition.SQL, condition.Args...)
 	}
 	b.args = append(b.args, args...)
@@ -192,15 +192,15 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	for _, arg := range args {
 		b.cost += costOf(arg)
 	}
-	if b.cost > maxCost || hasOddCount(query, args) {
+	if b.cost > maxCost || hasNonIntegerLimit(query, args) {
 		return false
 	}
-	b.setFirst(sameCharacterSets)
+	b.addCheck(sameCharacterSets)
 
-	name, prepared := b.nameOf(query, args)
+	name, prepared := b.chooseStatementName(query, args)
 	if !prepared {
 		// PREPARE reads the statement's text from the next user variable.
-		prepare := appendVariable([]byte("PREPARE "+name+" FROM "), b.variables)
+		prepare := appendVariable([]byte("PREPARE "+name+" FROM "), b.variableCount)
 		b.prepares = append(b.prepares, string(prepare))
 		b.assign(query)
 	}
@@ -208,7 +208,7 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	execute := append(make([]byte, 0, shortText), "EXECUTE "+name...)
 	separator := " USING "
 	for _, arg := range args {
-		execute = appendVariable(append(execute, separator...), b.variables)
+		execute = appendVariable(append(execute, separator...), b.variableCount)
 		separator = ", "
 		if !b.assign(arg) {
 			return false
@@ -218,21 +218,21 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	return true
 }
 
-// nameOf chooses the name of the prepared statement for query, and reports whether the session has already prepared it.
-func (b *binder) nameOf(query string, args []any) (name string, prepared bool) {
-	if b.kept != nil && len(args) > 0 {
+// chooseStatementName chooses the name of the prepared statement for query, and reports whether the session has already prepared it.
+func (b *binder) chooseStatementName(query string, args []any) (name string, prepared bool) {
+	if b.cache != nil && len(args) > 0 {
 		// A statement without arguments has its values in its text, so it is not worth caching.
-		check := b.kept.sessionCheck()
-		if use, ok := b.kept.take(query, args, b.uses); ok {
+		check := b.cache.sessionCheck()
+		if use, ok := b.cache.assignSlot(query, args, b.uses); ok {
 			if len(b.uses) == 0 {
-				b.setFirst(check)
+				b.addCheck(check)
 			}
 			b.uses = append(b.uses, use)
-			return keptName(use.slot), use.prepared
+			return slotName(use.slot), use.prepared
 		}
 	}
-	name = statementName(b.temporary)
-	b.temporary++
+	name = statementName(b.temporaryCount)
+	b.temporaryCount++
 	return name, false
 }
 
@@ -247,28 +247,28 @@ func (b *binder) assign(value any) (ok bool) {
 	if b.assignments == nil {
 		b.assignments = make([]byte, 0, shortText)
 	}
-	b.assignments = appendVariable(append(b.assignments, ", "...), b.variables)
-	b.variables++
+	b.assignments = appendVariable(append(b.assignments, ", "...), b.variableCount)
+	b.variableCount++
 	b.assignments, ok = b.appendExpression(append(b.assignments, " = "...), value)
 	return ok
 }
 
-// bound returns the assembled statements, and reports whether their total length is within maxInlined.
-func (b *binder) bound() (Bound, bool) {
-	all := Bound{body: b.body, leaves: bindings{variables: b.variables, statements: b.temporary}, uses: b.uses}
+// assemble returns the assembled statements, and reports whether their total length is within maxInlined.
+func (b *binder) assemble() (Bound, bool) {
+	assembled := Bound{body: b.body, leftover: bindings{variables: b.variableCount, statements: b.temporaryCount}, uses: b.uses}
 	if len(b.checks) > 0 {
 		// addPrepared always adds the check sameCharacterSets, so there are no variables or PREPAREs without checks.
 		set := "SET " + strings.Join(b.checks, ", ") + string(b.assignments)
-		all.setup = append([]string{set}, b.prepares...)
+		assembled.setup = append([]string{set}, b.prepares...)
 	}
 	for i, arg := range slices.Concat(b.checkArgs, b.args) {
-		all.args = append(all.args, driver.NamedValue{Ordinal: i + 1, Value: arg})
+		assembled.args = append(assembled.args, driver.NamedValue{Ordinal: i + 1, Value: arg})
 	}
 	size := b.argBytes + len(b.body)
-	for _, statement := range all.setup {
+	for _, statement := range assembled.setup {
 		size += len(statement)
 	}
-	return all, size <= maxInlined
+	return assembled, size <= maxInlined
 }
 
 // appendExpression appends an SQL expression with the same value and type that the driver would give arg in the binary

@@ -22,14 +22,14 @@ func appendVariable(dst []byte, i int) []byte {
 
 func statementName(i int) string { return "qiao_" + strconv.Itoa(i) }
 
-// with returns the bindings that two texts leave together. Every text numbers its names from 0, so the result is the
+// union returns the bindings that two texts leave together. Every text numbers its names from 0, so the result is the
 // maximum rather than the sum.
-func (b bindings) with(other bindings) bindings {
+func (b bindings) union(other bindings) bindings {
 	return bindings{max(b.variables, other.variables), max(b.statements, other.statements)}
 }
 
-// release returns the SQL statements that clear the variables and deallocate the prepared statements.
-func (b bindings) release() []string {
+// cleanupStatements returns the SQL statements that clear the variables and deallocate the prepared statements.
+func (b bindings) cleanupStatements() []string {
 	if b.variables == 0 {
 		return nil
 	}
@@ -51,38 +51,38 @@ func (b bindings) release() []string {
 // statements that remove b's arguments from the session. queryCount is the number of queries in the text.
 //
 // After an error it returns the results that were read completely. If the error is driver.ErrSkip, nothing was sent.
-func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, n int, read rowReader) ([][][]any, error) {
+func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, queryCount int, read rowReader) ([][][]any, error) {
 	text := append(make([]byte, 0, 4*shortText), first...)
 	for _, statement := range b.setup {
 		text = appendStatement(text, statement)
 	}
 	text = appendStatement(text, b.body)
-	for _, statement := range b.leaves.release() {
+	for _, statement := range b.leftover.cleanupStatements() {
 		text = appendStatement(text, statement)
 	}
-	answers, err := c.results(ctx, string(text), b.args, n, read)
-	c.kept.settle(b.uses, err)
+	answers, err := c.queryResultSets(ctx, string(text), b.args, queryCount, read)
+	c.prepared.recordOutcome(b.uses, err)
 	if err != nil && !errors.Is(err, driver.ErrSkip) { // The server has skipped the rest of the text, including the cleanup.
-		c.bound = c.bound.with(b.leaves)
+		c.leftover = c.leftover.union(b.leftover)
 		c.Unbind(ctx)
-		c.makeRoom(ctx, err)
+		c.releaseIfAtLimit(ctx, err)
 	}
 	return answers, err
 }
 
-// unbindWait is the timeout of Unbind, which runs even if the caller's context is canceled.
-const unbindWait = 5 * time.Second
+// unbindTimeout is the timeout of Unbind, which runs even if the caller's context is canceled.
+const unbindTimeout = 5 * time.Second
 
 func (c *scriptConn) Unbind(ctx context.Context) {
-	release := c.bound.release()
-	if release == nil {
+	cleanup := c.leftover.cleanupStatements()
+	if cleanup == nil {
 		return
 	}
-	c.bound = bindings{}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unbindWait)
+	c.leftover = bindings{}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unbindTimeout)
 	defer cancel()
 	// An unknown statement is not a problem, because a failed text may have prepared only its first statements.
-	if _, err := c.execScript(ctx, release, nil); err != nil && wrap.MySQLNumber(err) != errUnknownStatement {
+	if _, err := c.execScript(ctx, cleanup, nil); err != nil && wrap.MySQLNumber(err) != errUnknownStatement {
 		_ = c.Close() // ending the session also removes the bindings
 	}
 }

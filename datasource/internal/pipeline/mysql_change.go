@@ -69,9 +69,9 @@ type Answers struct {
 	Affected, GeneratedKey int64
 }
 
-// summary selects the count of affected rows and the last insert ID. A query is needed because the driver discards
+// summaryQuery selects the count of affected rows and the last insert ID. A query is needed because the driver discards
 // these values for a write that is sent among queries.
-var summary = Part{Statement: dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " LIMIT 1"}, Literals: true}
+var summaryQuery = Part{Statement: dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " LIMIT 1"}, Literals: true}
 
 const summaryColumns = 2
 
@@ -80,7 +80,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	c.reviewQuota(ctx)
 
 	// Build the text.
-	b := binder{argumentFormat: c.format, kept: &c.kept, body: c.scratch.body[:0]}
+	b := binder{argumentFormat: c.format, cache: &c.prepared, body: c.scratch.body[:0]}
 	b.interpolates = b.interpolates && !change.Prepared
 	if change.ZeroGenerates {
 		b.failIf("FIND_IN_SET('NO_AUTO_VALUE_ON_ZERO', @@sql_mode) > 0")
@@ -88,7 +88,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	parts := append(make([]Part, 0, 8), change.Before...)
 	parts = append(parts, change.Statement)
 	if !change.Summarized {
-		parts = append(parts, summary)
+		parts = append(parts, summaryQuery)
 	}
 	parts = append(parts, change.After...)
 	for _, part := range parts {
@@ -104,7 +104,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	if change.Begin {
 		first = "START TRANSACTION"
 	}
-	bound, ok := b.bound()
+	bound, ok := b.assemble()
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
@@ -116,24 +116,24 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	}
 
 	// The write has no result set. So if there are more results than Before queries, the write has succeeded.
-	n := len(change.Before)
-	a.Before = results[:min(n, len(results))]
-	a.Ran = len(results) > n
+	beforeCount := len(change.Before)
+	a.Before = results[:min(beforeCount, len(results))]
+	a.Ran = len(results) > beforeCount
 	if err != nil {
-		if len(results) == n {
+		if len(results) == beforeCount {
 			// The error came from the write, or from the query that follows it.
-			a.Rejected = isOfAWrite(err) || (!change.Summarized && isAboutData(err))
+			a.Rejected = isWriteOnlyError(err) || (!change.Summarized && isDataError(err))
 		}
-		a.Unbound = refusedExecute(err)
+		a.Unbound = isRefusedExecute(err)
 		return a, err
 	}
 	if !change.Summarized {
-		a.After = results[n+1:]
-		return a, a.readSummary(results[n])
+		a.After = results[beforeCount+1:]
+		return a, a.readSummary(results[beforeCount])
 	}
 
 	// The summary is in the first columns of the After query. Read it, and then remove these columns.
-	a.After = results[n:]
+	a.After = results[beforeCount:]
 	rows := a.After[0]
 	if len(rows) > 0 {
 		err = a.readSummary([][]any{rows[0][:summaryColumns]})
@@ -144,9 +144,9 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	return a, err
 }
 
-// isOfAWrite reports whether err is a violation of a constraint or of a column's range. Only a write can cause these
+// isWriteOnlyError reports whether err is a violation of a constraint or of a column's range. Only a write can cause these
 // errors, so they cannot come from the queries around it.
-func isOfAWrite(err error) bool {
+func isWriteOnlyError(err error) bool {
 	const (
 		notNull           = 1048
 		duplicate         = 1062
@@ -169,9 +169,9 @@ func isOfAWrite(err error) bool {
 	return false
 }
 
-// isAboutData reports whether err concerns values or constraints. The summary query reads no table, so it cannot cause
+// isDataError reports whether err concerns values or constraints. The summary query reads no table, so it cannot cause
 // these errors.
-func isAboutData(err error) bool {
+func isDataError(err error) bool {
 	// SQLSTATE classes.
 	const (
 		dataException       = "22"
@@ -216,7 +216,7 @@ func (c *scriptConn) Revert(ctx context.Context, change Change) (complete bool, 
 	if change.Begin {
 		rollback = "ROLLBACK"
 	}
-	warnings, err := c.results(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1, readAll)
+	warnings, err := c.queryResultSets(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1, readAll)
 	if err != nil {
 		return false, err
 	}

@@ -14,43 +14,43 @@ import (
 // Pipelining requires the driver's multiStatements option, which could make an SQL injection worse. So the connections
 // reject an application's text with several statements, unless cfg.MultiStatements allows it.
 func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
-	own := cfg.Clone()
+	adjusted := cfg.Clone()
 	// Do not pipeline with compression, because the driver then logs a warning for each additional result of a text.
 	options := cfg.FormatDSN()
 	options = options[strings.LastIndex(options, "/"):]
 	compresses := strings.Contains(options, "compress=true")
 	hasSmallPackets := cfg.MaxAllowedPacket > 0 && cfg.MaxAllowedPacket < minPacket
 	pipelines := !compresses && !hasSmallPackets
-	own.MultiStatements = cfg.MultiStatements || pipelines
-	inner, err := mysql.NewConnector(own)
+	adjusted.MultiStatements = cfg.MultiStatements || pipelines
+	inner, err := mysql.NewConnector(adjusted)
 	if err != nil {
 		return nil, err
 	}
 
-	if own.MaxAllowedPacket > 0 {
-		own.MaxAllowedPacket = max(own.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
+	if adjusted.MaxAllowedPacket > 0 {
+		adjusted.MaxAllowedPacket = max(adjusted.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
 	}
-	roomy, err := mysql.NewConnector(own)
+	largePacketConnector, err := mysql.NewConnector(adjusted)
 	return mysqlConnector{
-		Connector: inner,
-		roomy:     roomy,
-		pipelines: pipelines,
-		scripts:   cfg.MultiStatements,
-		foundRows: cfg.ClientFoundRows,
-		format:    formatOf(cfg),
-		quota:     new(statementQuota),
+		Connector:            inner,
+		largePacketConnector: largePacketConnector,
+		pipelines:            pipelines,
+		allowMultiStatements: cfg.MultiStatements,
+		foundRows:            cfg.ClientFoundRows,
+		format:               formatOf(cfg),
+		quota:                new(statementQuota),
 	}, err
 }
 
 // mysqlConnector is the connector that NewMySQL returns.
 type mysqlConnector struct {
 	driver.Connector
-	// roomy is a second connector, whose packet limit is at least the driver's default.
-	roomy driver.Connector
+	// largePacketConnector is a second connector, whose packet limit is at least the driver's default.
+	largePacketConnector driver.Connector
 	// pipelines is true if connections implement Pipeline.
 	pipelines bool
-	// scripts is the DSN's original multiStatements option.
-	scripts bool
+	// allowMultiStatements is the DSN's original multiStatements option.
+	allowMultiStatements bool
 	// foundRows is the DSN's clientFoundRows option.
 	foundRows bool
 	format    argumentFormat
@@ -61,7 +61,7 @@ type mysqlConnector struct {
 // limit in the DSN, because a rollback sizes its statements by the server's limit. Its connections also handle
 // ProxySQL's routing errors (see pinnedConn).
 func (c mysqlConnector) ForOwnStatements() driver.Connector {
-	c.Connector = pinnedConnector{c.roomy}
+	c.Connector = pinnedConnector{c.largePacketConnector}
 	return c
 }
 
@@ -77,11 +77,11 @@ func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	if !c.pipelines {
 		return inner, nil
 	}
-	conn := &scriptConn{mysqlConn: inner.(mysqlConn), format: c.format, kept: keptStatements{quota: c.quota}}
-	if c.scripts {
+	conn := &scriptConn{mysqlConn: inner.(mysqlConn), format: c.format, prepared: preparedCache{quota: c.quota}}
+	if c.allowMultiStatements {
 		return conn, nil
 	}
-	return singleConn{conn}, nil
+	return singleStatementConn{conn}, nil
 }
 
 // mysqlConn lists the interfaces that a connection of go-sql-driver/mysql implements.

@@ -21,7 +21,7 @@ import (
 // enforcing two rules. An interpolated argument can never start a new statement. And a text of the application may
 // contain several statements only if its DSN allows that.
 
-// misreading returns an SQL condition that detects unsafe interpolation. The condition is true if the server would end
+// unsafeEscapingCondition returns an SQL condition that detects unsafe interpolation. The condition is true if the server would end
 // a quoted string at a different place than the driver intends when it interpolates args into query. possible is false
 // if that cannot happen in any session, so that no check is needed.
 //
@@ -29,16 +29,16 @@ import (
 // byte may combine with the backslash that escapes a quote. It may also be wrong about the sql_mode. So the condition
 // tests the driver itself: the driver escapes a sample string, and the server compares the length of the string that it
 // reads.
-func misreading(query string, args []any) (condition dialect.Statement, possible bool) {
+func unsafeEscapingCondition(query string, args []any) (condition dialect.Statement, possible bool) {
 	possible = sqlparse.DependsOnMode(query)
-	swallows := maySwallow(query)
+	hasLeadByte := hasLeadByteBeforeQuote(query)
 	for _, arg := range args {
 		text, _ := textOf(arg)
 		possible = possible || strings.ContainsAny(text, `'\`)
-		swallows = swallows || maySwallow(text)
+		hasLeadByte = hasLeadByte || hasLeadByteBeforeQuote(text)
 	}
 	sample := `"\\`
-	if swallows {
+	if hasLeadByte {
 		sample = `丁"中"\\` // In each of big5, gbk and sjis, one of these two characters ends in a lead byte.
 	}
 	condition = dialect.Statement{SQL: fmt.Sprint("LENGTH(?) <> ", len(sample)), Args: []any{[]byte(sample)}}
@@ -50,9 +50,9 @@ func misreading(query string, args []any) (condition dialect.Statement, possible
 	return condition, possible
 }
 
-// maySwallow reports whether text has a non-ASCII byte directly before a quote or a backslash. In a double-byte
+// hasLeadByteBeforeQuote reports whether text has a non-ASCII byte directly before a quote or a backslash. In a double-byte
 // character set, the server may read the two bytes as one character.
-func maySwallow(text string) bool {
+func hasLeadByteBeforeQuote(text string) bool {
 	for i := 1; i < len(text); i++ {
 		if text[i-1] > unicode.MaxASCII && strings.IndexByte("'`\\", text[i]) >= 0 {
 			return true
@@ -69,11 +69,11 @@ func (c *scriptConn) checkInterpolation(ctx context.Context, query string, named
 		return nil
 	}
 	args := valuesOf(named)
-	separates := !IsSingle(query) && !IsSingle(sqlparse.FromFirstPlaceholder(query))
-	if !separates && !slices.ContainsFunc(args, hasSemicolon) {
+	queryMaySplit := !IsSingle(query) && !IsSingle(sqlparse.FromFirstPlaceholder(query))
+	if !queryMaySplit && !slices.ContainsFunc(args, hasSemicolon) {
 		return nil
 	}
-	condition, possible := misreading(query, args)
+	condition, possible := unsafeEscapingCondition(query, args)
 	if !possible {
 		return nil
 	}
@@ -98,7 +98,7 @@ func (c *scriptConn) evaluate(ctx context.Context, expression dialect.Statement)
 	if err != nil {
 		return "", err
 	}
-	answers, err := c.results(ctx, "SELECT "+expression.SQL+" LIMIT 1", args, 1, readAll)
+	answers, err := c.queryResultSets(ctx, "SELECT "+expression.SQL+" LIMIT 1", args, 1, readAll)
 	if err != nil {
 		return "", err
 	}
@@ -133,14 +133,14 @@ func (c *scriptConn) Query(query string, args []driver.Value) (driver.Rows, erro
 	return c.QueryContext(context.Background(), query, wrap.Ordinals(args))
 }
 
-// singleConn is a scriptConn that rejects multi-statement texts from the application, although the server would accept
+// singleStatementConn is a scriptConn that rejects multi-statement texts from the application, although the server would accept
 // them. It is used if the application's DSN does not set multiStatements.
-type singleConn struct{ *scriptConn }
+type singleStatementConn struct{ *scriptConn }
 
-// mysqlUnprepared is the error number for a statement that parsed correctly, but is of a kind that cannot be prepared.
-const mysqlUnprepared = 1295
+// errUnsupportedPrepare is the error number for a statement that parsed correctly, but is of a kind that cannot be prepared.
+const errUnsupportedPrepare = 1295
 
-func (c singleConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+func (c singleStatementConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if err := c.rejectScript(ctx, query, args); err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (r firstResult) AllLastInsertIds() []int64    { return r.Result.AllLastInse
 func (r firstResult) RowsAffected() (int64, error) { return r.AllRowsAffected()[0], nil }
 func (r firstResult) LastInsertId() (int64, error) { return r.AllLastInsertIds()[0], nil }
 
-func (c singleConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+func (c singleStatementConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	if err := c.rejectScript(ctx, query, args); err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func (c singleConn) QueryContext(ctx context.Context, query string, args []drive
 // prepares only single statements, and returns the same syntax error as a connection without multiStatements would. The
 // prepared statement is closed rather than executed, because on MariaDB, Exec of a prepared SELECT never returns in
 // go-sql-driver/mysql 1.10.
-func (c singleConn) rejectScript(ctx context.Context, query string, args []driver.NamedValue) error {
+func (c singleStatementConn) rejectScript(ctx context.Context, query string, args []driver.NamedValue) error {
 	if IsSingle(query) {
 		return nil
 	}
@@ -205,7 +205,7 @@ func (c singleConn) rejectScript(ctx context.Context, query string, args []drive
 		return nil
 	}
 	s, err := c.PrepareContext(ctx, query)
-	if wrap.MySQLNumber(err) == mysqlUnprepared {
+	if wrap.MySQLNumber(err) == errUnsupportedPrepare {
 		return nil
 	}
 	if err != nil {
@@ -215,12 +215,12 @@ func (c singleConn) rejectScript(ctx context.Context, query string, args []drive
 }
 
 // Exec implements driver.Execer, for programs that use the raw connection. It applies the same checks as ExecContext.
-func (c singleConn) Exec(query string, args []driver.Value) (driver.Result, error) {
+func (c singleStatementConn) Exec(query string, args []driver.Value) (driver.Result, error) {
 	return c.ExecContext(context.Background(), query, wrap.Ordinals(args))
 }
 
 // Query implements driver.Queryer, for programs that use the raw connection. It applies the same checks as
 // QueryContext.
-func (c singleConn) Query(query string, args []driver.Value) (driver.Rows, error) {
+func (c singleStatementConn) Query(query string, args []driver.Value) (driver.Rows, error) {
 	return c.QueryContext(context.Background(), query, wrap.Ordinals(args))
 }

@@ -33,12 +33,12 @@ type statementQuota struct {
 	mu sync.Mutex
 	// known is false until the query for the server's count has succeeded once. Behind some proxies it never does.
 	known bool
-	// slots is the maximum number of slots in each connection's keptStatements.
-	slots int
+	// maxSlots is the maximum number of slots in each connection's preparedCache.
+	maxSlots int
 	// credit is the number of statements that may still be added before the next count.
 	credit int
-	// scarce is true if connections must release their cached statements.
-	scarce bool
+	// nearLimit is true if connections must release their cached statements.
+	nearLimit bool
 	// recountAt is the time at which the latest count expires.
 	recountAt time.Time
 }
@@ -55,10 +55,10 @@ func (q *statementQuota) update(c statementCount, now time.Time) {
 	// connections are idle Qiao connections with full caches. max_connections is capped at 1,000 here, because a higher
 	// setting says little about the real number of connections.
 	connections := min(max(c.maxConnections, 1), 1000)
-	q.slots = min(c.limit/2/connections, maxKept)
+	q.maxSlots = min(c.limit/2/connections, maxCacheSlots)
 	roomBelowHalf := max(c.limit/2-c.used, 0)
 	q.credit = min(roomBelowHalf, maxCredit)
-	q.scarce = c.used >= c.limit/4*3
+	q.nearLimit = c.used >= c.limit/4*3
 	q.recountAt = now.Add(recountAfter)
 }
 
@@ -77,8 +77,8 @@ func (q *statementQuota) claimRecount(holdsStatements bool, now time.Time) bool 
 	return true
 }
 
-// take uses up one credit, and returns false if none is left. q.mu must be held.
-func (q *statementQuota) take() bool {
+// takeCredit uses up one credit, and returns false if none is left. q.mu must be held.
+func (q *statementQuota) takeCredit() bool {
 	if q.credit == 0 {
 		return false
 	}
@@ -94,22 +94,22 @@ func (q *statementQuota) take() bool {
 func (q *statementQuota) takeSlot(slots int) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return slots < q.slots && q.take()
+	return slots < q.maxSlots && q.takeCredit()
 }
 
-// markScarce makes all connections release their statements, at least until the next count.
-func (q *statementQuota) markScarce(now time.Time) {
+// markNearLimit makes all connections release their statements, at least until the next count.
+func (q *statementQuota) markNearLimit(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.credit = 0
-	q.scarce = q.known
+	q.nearLimit = q.known
 	q.recountAt = now.Add(recountAfter)
 }
 
-func (q *statementQuota) isScarce() bool {
+func (q *statementQuota) isNearLimit() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.scarce
+	return q.nearLimit
 }
 
 // Rationer is a MySQL connection that can apply its quota of prepared statements to a cache that its caller owns. The
@@ -132,24 +132,24 @@ type StatementCache interface {
 
 var _ Rationer = (*scriptConn)(nil)
 
-func (c *scriptConn) Ration(cache StatementCache) { c.cache = cache }
+func (c *scriptConn) Ration(cache StatementCache) { c.callerCache = cache }
 
 func (c *scriptConn) MayGrow() bool {
-	q := c.kept.quota
+	q := c.prepared.quota
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return !q.known || q.take()
+	return !q.known || q.takeCredit()
 }
 
 func (c *scriptConn) ReviewQuota(ctx context.Context, query string) {
-	if !reportsOnPrevious(query) {
+	if !readsPreviousStatementState(query) {
 		c.reviewQuota(ctx)
 	}
 }
 
-// reportsOnPrevious reports whether a query may ask about the previous statement, as FOUND_ROWS() does. ReviewQuota
+// readsPreviousStatementState reports whether a query may ask about the previous statement, as FOUND_ROWS() does. ReviewQuota
 // must not send statements of its own before that query, because they would change its result.
-func reportsOnPrevious(query string) bool {
+func readsPreviousStatementState(query string) bool {
 	upper := strings.ToUpper(query)
 	return strings.Contains(upper, "FOUND_ROWS") || strings.Contains(upper, "WARNING_COUNT") || strings.Contains(upper, "ERROR_COUNT")
 }
@@ -157,12 +157,12 @@ func reportsOnPrevious(query string) bool {
 // reviewQuota refreshes the quota if it has expired, and releases the connection's cached statements if the server is
 // near its limit.
 func (c *scriptConn) reviewQuota(ctx context.Context) {
-	q := c.kept.quota
-	holdsStatements := len(c.kept.slots) > 0 || (c.cache != nil && c.cache.HasStatements())
+	q := c.prepared.quota
+	holdsStatements := len(c.prepared.slots) > 0 || (c.callerCache != nil && c.callerCache.HasStatements())
 	if q.claimRecount(holdsStatements, time.Now()) {
 		c.countStatements(ctx)
 	}
-	if holdsStatements && q.isScarce() {
+	if holdsStatements && q.isNearLimit() {
 		c.releaseStatements(ctx)
 	}
 }
@@ -170,17 +170,17 @@ func (c *scriptConn) reviewQuota(ctx context.Context) {
 // countStatements reads the server's count of prepared statements, and updates the quota. If that fails, it assumes
 // that the server is near its limit. It returns no error, because the next use of a broken connection reports one.
 func (c *scriptConn) countStatements(ctx context.Context) {
-	count, err := c.askForCount(ctx)
+	count, err := c.queryStatementCount(ctx)
 	if err != nil {
-		c.kept.quota.markScarce(time.Now())
+		c.prepared.quota.markNearLimit(time.Now())
 		return
 	}
-	c.kept.quota.update(count, time.Now())
+	c.prepared.quota.update(count, time.Now())
 }
 
-func (c *scriptConn) askForCount(ctx context.Context) (statementCount, error) {
+func (c *scriptConn) queryStatementCount(ctx context.Context) (statementCount, error) {
 	const queries = "SHOW GLOBAL STATUS LIKE 'Prepared_stmt_count'; SELECT @@max_prepared_stmt_count, @@max_connections LIMIT 1"
-	answers, err := c.results(ctx, queries, nil, 2, readAll)
+	answers, err := c.queryResultSets(ctx, queries, nil, 2, readAll)
 	if err != nil {
 		return statementCount{}, err
 	}
@@ -196,24 +196,24 @@ func (c *scriptConn) askForCount(ctx context.Context) (statementCount, error) {
 
 // releaseStatements deallocates the statements of both the connection's own cache and the caller's cache.
 func (c *scriptConn) releaseStatements(ctx context.Context) {
-	for slot := range c.kept.slots {
+	for slot := range c.prepared.slots {
 		// Send each DEALLOCATE separately. The server does not know a slot whose PREPARE has failed, and that error
 		// would abort the rest of a script.
-		_ = c.End(ctx, "DEALLOCATE PREPARE "+keptName(slot))
+		_ = c.End(ctx, "DEALLOCATE PREPARE "+slotName(slot))
 	}
-	c.kept.slots = nil
-	if c.cache != nil {
-		c.cache.CloseStatements()
+	c.prepared.slots = nil
+	if c.callerCache != nil {
+		c.callerCache.CloseStatements()
 	}
 }
 
-// makeRoom reports whether err means that the server has reached its limit of prepared statements. If so, it releases
+// releaseIfAtLimit reports whether err means that the server has reached its limit of prepared statements. If so, it releases
 // the connection's cached statements, so that the caller can retry.
-func (c *scriptConn) makeRoom(ctx context.Context, err error) bool {
+func (c *scriptConn) releaseIfAtLimit(ctx context.Context, err error) bool {
 	if wrap.MySQLNumber(err) != errTooManyStatements {
 		return false
 	}
-	c.kept.quota.markScarce(time.Now())
+	c.prepared.quota.markNearLimit(time.Now())
 	c.releaseStatements(ctx)
 	return true
 }
@@ -222,7 +222,7 @@ func (c *scriptConn) makeRoom(ctx context.Context, err error) bool {
 // again, so that the cache never causes a statement to fail.
 func (c *scriptConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	s, err := c.mysqlConn.PrepareContext(ctx, query)
-	if c.makeRoom(ctx, err) {
+	if c.releaseIfAtLimit(ctx, err) {
 		return c.mysqlConn.PrepareContext(ctx, query)
 	}
 	return s, err

@@ -19,9 +19,9 @@ type pinnedConn struct {
 	hint string
 }
 
-// pinnedTo extracts the hostgroup from ProxySQL's errors 9005 and 9006. ProxySQL sends both errors before the query
+// hostgroupPattern extracts the hostgroup from ProxySQL's errors 9005 and 9006. ProxySQL sends both errors before the query
 // reaches a server, so it is safe to repeat the query.
-var pinnedTo = regexp.MustCompile(`locked (?:to hostgroup|on HG) (\d+)`)
+var hostgroupPattern = regexp.MustCompile(`locked (?:to hostgroup|on HG) (\d+)`)
 
 // withHint sends query with the connection's hint. On the first rejection by ProxySQL, it sets the hint and sends the
 // query again.
@@ -32,7 +32,7 @@ func withHint[T any](c *pinnedConn, query string, send func(string) (T, error)) 
 	if !rejectedAsPinned || c.hint != "" {
 		return result, err
 	}
-	match := pinnedTo.FindStringSubmatch(err.Error())
+	match := hostgroupPattern.FindStringSubmatch(err.Error())
 	if match == nil {
 		return result, err
 	}

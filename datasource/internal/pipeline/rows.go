@@ -20,7 +20,7 @@ type rowTexts struct {
 }
 
 // reserve reserves space for a value. Call it for every value of the row before the first call of copy.
-func (r *rowTexts) expect(value []byte) {
+func (r *rowTexts) reserve(value []byte) {
 	if len(value) <= maxShared {
 		r.size += len(value)
 	}
@@ -40,7 +40,7 @@ func (r *rowTexts) copy(value []byte) string {
 func Texts(raw [][]byte) []any {
 	var texts rowTexts
 	for _, value := range raw {
-		texts.expect(value)
+		texts.reserve(value)
 	}
 	row := make([]any, len(raw))
 	for i, value := range raw {
@@ -55,7 +55,7 @@ func Texts(raw [][]byte) []any {
 func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
 	width := len(rows.Columns())
 	values := slices.Grow(s.row[:0], width)[:width]
-	all = s.takeRoomForRow()
+	all = s.newResult()
 	for {
 		err := rows.Next(values)
 		if errors.Is(err, io.EOF) {
@@ -64,13 +64,13 @@ func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, withTexts(values))
+		all = append(all, copyRow(values))
 	}
 }
 
-// takeRoomForRow returns an empty result with capacity for one row. Most results have a single row, so four results
+// newResult returns an empty result with capacity for one row. Most results have a single row, so four results
 // share one allocation.
-func (s *scratch) takeRoomForRow() [][]any {
+func (s *scratch) newResult() [][]any {
 	if len(s.rows) == 0 {
 		s.rows = make([][]any, 4)
 	}
@@ -80,11 +80,11 @@ func (s *scratch) takeRoomForRow() [][]any {
 }
 
 // copyRow copies a row out of the driver's buffer, and converts its []byte values to strings.
-func withTexts(values []driver.Value) []any {
+func copyRow(values []driver.Value) []any {
 	var texts rowTexts
 	for _, value := range values {
 		b, _ := value.([]byte)
-		texts.expect(b)
+		texts.reserve(b)
 	}
 	row := make([]any, len(values))
 	for i, value := range values {

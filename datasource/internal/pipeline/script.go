@@ -50,10 +50,10 @@ type Bound struct {
 	body []byte
 	// args holds the arguments that the driver interpolates.
 	args []driver.NamedValue
-	// leaves counts the variables and temporary statements that must be removed from the session afterwards.
-	leaves bindings
+	// leftover counts the variables and temporary statements that must be removed from the session afterwards.
+	leftover bindings
 	// uses lists the cached statements that the body executes.
-	uses []keptUse
+	uses []slotUse
 }
 
 func (c *scriptConn) CanBind(ctx context.Context) bool {
@@ -76,17 +76,17 @@ func (c *scriptConn) Bind(ctx context.Context, query string, args []driver.Named
 	}
 
 	c.ReviewQuota(ctx, query)
-	b := binder{argumentFormat: c.format, kept: &c.kept}
+	b := binder{argumentFormat: c.format, cache: &c.prepared}
 	if !b.add(Part{Statement: dialect.Statement{SQL: query}}, args) {
 		return Bound{}, false
 	}
-	return b.bound()
+	return b.assemble()
 }
 
 func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error) {
-	c.bound = c.bound.with(b.leaves)
+	c.leftover = c.leftover.union(b.leftover)
 	result, err := c.execScript(ctx, slices.Concat(before, b.setup, []string{string(b.body)}), b.args)
-	c.kept.settle(b.uses, err)
+	c.prepared.recordOutcome(b.uses, err)
 	if err != nil {
 		c.Unbind(ctx)
 	}
@@ -98,16 +98,16 @@ func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (d
 			}
 		}
 		return nil, errors.ErrUnsupported
-	case failedCheck(err), refusedExecute(err), c.makeRoom(ctx, err):
+	case isFailedCheck(err), isRefusedExecute(err), c.releaseIfAtLimit(ctx, err):
 		return nil, errors.ErrUnsupported
 	}
 	return result, err
 }
 
 func (c *scriptConn) ExecScript(ctx context.Context, statements ...string) (driver.Result, error) {
-	result, err := c.execScript(ctx, append(c.bound.release(), statements...), nil)
+	result, err := c.execScript(ctx, append(c.leftover.cleanupStatements(), statements...), nil)
 	if err == nil {
-		c.bound = bindings{}
+		c.leftover = bindings{}
 	}
 	return result, err
 }
@@ -122,25 +122,25 @@ func (c *scriptConn) execScript(ctx context.Context, statements []string, args [
 	if len(all.AllRowsAffected()) < len(statements) {
 		return nil, errTruncated
 	}
-	return resultFrom{Result: all, first: len(statements) - 1}, nil
+	return trimmedResult{Result: all, first: len(statements) - 1}, nil
 }
 
-// resultFrom hides the results of the first statements of a text.
-type resultFrom struct {
+// trimmedResult hides the results of the first statements of a text.
+type trimmedResult struct {
 	mysql.Result
 	first int
 }
 
-func (r resultFrom) AllRowsAffected() []int64  { return r.Result.AllRowsAffected()[r.first:] }
-func (r resultFrom) AllLastInsertIds() []int64 { return r.Result.AllLastInsertIds()[r.first:] }
+func (r trimmedResult) AllRowsAffected() []int64  { return r.Result.AllRowsAffected()[r.first:] }
+func (r trimmedResult) AllLastInsertIds() []int64 { return r.Result.AllLastInsertIds()[r.first:] }
 
 func (c *scriptConn) QueryScript(ctx context.Context, statements ...string) ([]any, error) {
-	script := strings.Join(append(c.bound.release(), statements...), "; ")
+	script := strings.Join(append(c.leftover.cleanupStatements(), statements...), "; ")
 	rows, err := c.mysqlConn.QueryContext(ctx, script, nil)
 	if err != nil {
 		return nil, err
 	}
-	c.bound = bindings{}
+	c.leftover = bindings{}
 	all, err := wrap.ReadAll(rows)
 	if err != nil {
 		return nil, err

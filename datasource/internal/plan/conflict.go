@@ -30,14 +30,14 @@ type Conflict struct {
 	Primary bool
 }
 
-// conflicts returns the searches for all rows of an upsert in all unique indexes of its table.
-func (p Plan) conflicts(t Target) (all []Conflict, err error) {
+// conflictSearches returns the searches for all rows of an upsert in all unique indexes of its table.
+func (p Plan) conflictSearches(t Target) (all []Conflict, err error) {
 	if err := checkUpsertTriggers(t); err != nil {
 		return nil, err
 	}
 	st := t.Statement
 	for _, key := range t.Table.Unique {
-		inexact := slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return unknownPart(t.Table, u) != "" })
+		inexact := slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return whyPartUnknown(t.Table, u) != "" })
 		if inexact && st.Conflict == sqlparse.Skip {
 			_, generated, err := p.insertedKeys(t)
 			allKeysKnown := err == nil && generated < 0
@@ -46,7 +46,7 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 			}
 		}
 		for i, row := range st.Rows {
-			c, err := p.conflictIn(t, key, row)
+			c, err := p.conflictSearchIn(t, key, row)
 			if err != nil {
 				return nil, err
 			}
@@ -66,12 +66,12 @@ func isPrimary(table *schema.Table, key schema.UniqueKey) bool {
 	return slices.EqualFunc(key.Columns, table.PrimaryKey, func(u schema.UniqueColumn, name string) bool { return u.Name == name })
 }
 
-// conflictIn builds the search for one row of an INSERT in one unique index. The result has no Values if the row cannot
+// conflictSearchIn builds the search for one row of an INSERT in one unique index. The result has no Values if the row cannot
 // conflict there, because it has NULL or a newly generated value in the index.
 //
 // If a value is unknown, the statement may be refused. A server that returns images needs fewer refusals, because its
 // result reveals conflicts that the search missed.
-func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (c Conflict, err error) {
+func (p Plan) conflictSearchIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (c Conflict, err error) {
 	caps := p.Dialect.Capabilities()
 	refuse := func(why string) error {
 		return sqlparse.Refuse(fmt.Sprintf("an INSERT that changes, replaces or skips rows: "+
@@ -79,7 +79,7 @@ func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (
 			"use a SELECT … FOR UPDATE followed by INSERT or UPDATE")
 	}
 	for i, u := range key.Columns {
-		if why := unknownPart(t.Table, u); why != "" {
+		if why := whyPartUnknown(t.Table, u); why != "" {
 			c.Inexact = refuse(why)
 			if i == 0 && caps.ScanLocks {
 				return c, c.Inexact // the search would lock the whole table
@@ -106,9 +106,9 @@ func (p Plan) conflictIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (
 	return c, nil
 }
 
-// unknownPart returns the reason why a new row's value in a part of a unique index cannot be known before the row is
+// whyPartUnknown returns the reason why a new row's value in a part of a unique index cannot be known before the row is
 // inserted. It returns "" if the value can be known.
-func unknownPart(table *schema.Table, u schema.UniqueColumn) string {
+func whyPartUnknown(table *schema.Table, u schema.UniqueColumn) string {
 	c, _ := table.Column(u.Name)
 	switch {
 	case u.Name == "" && u.Folds == "":
@@ -121,7 +121,7 @@ func unknownPart(table *schema.Table, u schema.UniqueColumn) string {
 
 // uniqueValue returns the value that a new row will have in a part of a unique index, or else the reason why it is
 // unknown. The value is nil for NULL and for an auto-generated key.
-func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (value any, unknown string) {
+func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (value any, whyUnknown string) {
 	if v.Kind == sqlparse.ValueExpr {
 		return nil, "the database computes the value of column " + u.Name + "; compute it first and pass it as an argument"
 	}
@@ -139,7 +139,7 @@ func (p Plan) uniqueValue(t Target, u schema.UniqueColumn, v sqlparse.Value) (va
 			return nil, "the column " + u.Name + " gets its default; give it a value"
 		}
 	}
-	if p.generates(c, value) {
+	if p.zeroGeneratesKey(c, value) {
 		return nil, ""
 	}
 	return value, ""

@@ -16,7 +16,7 @@ func (p Plan) Debit() (ok bool, fallback string) {
 		if len(t.Table.Counters) == 0 || p.LocksOnly {
 			continue
 		}
-		if p.indirect(t) {
+		if p.isIndirect(t) {
 			return false, "it goes through a view, a join or a WITH clause"
 		}
 		fallback = counter.Fallback(t.Table, t.Statement, p.givenText)
@@ -25,16 +25,16 @@ func (p Plan) Debit() (ok bool, fallback string) {
 	return false, ""
 }
 
-// indirect reports whether the statement changes the target through a view, a join or a WITH clause. These statements
+// isIndirect reports whether the statement changes the target through a view, a join or a WITH clause. These statements
 // never count as debits.
-func (p Plan) indirect(t Target) bool {
+func (p Plan) isIndirect(t Target) bool {
 	return t.View != nil || p.Statement.Joined != nil || p.Strategy == WritableCTE
 }
 
 // CounterAdvice returns the counter declarations that would make the statement a debit, as counter.Advice does. It
 // returns "" unless the statement changes exactly one table directly.
 func (p Plan) CounterAdvice() string {
-	if len(p.Targets) != 1 || p.LocksOnly || p.indirect(p.Targets[0]) {
+	if len(p.Targets) != 1 || p.LocksOnly || p.isIndirect(p.Targets[0]) {
 		return ""
 	}
 	return counter.Advice(p.Targets[0].Table, p.Targets[0].Statement, p.givenText)
@@ -47,7 +47,7 @@ func (p Plan) Threshold() bool {
 		return false
 	}
 	t := p.Targets[0]
-	if p.indirect(t) || len(t.Table.Counters) == 0 {
+	if p.isIndirect(t) || len(t.Table.Counters) == 0 {
 		return false
 	}
 	return counter.Threshold(t.Table, t.Statement, p.givenText)

@@ -15,26 +15,26 @@ const maxPlaceholders = 65535
 // planInsert is the entry point for planning an INSERT. Refinements of the plan call chooseInsertStrategy directly.
 //
 // AT must be able to find the new rows. That is a problem if the table has no primary key, or if the key comes from a
-// computed default such as UUID(). firstInsert then rewrites the statement, either to return its rows, or to spell out
+// computed default such as UUID(). planInsert then rewrites the statement, either to return its rows, or to spell out
 // all values by which the rows are found.
-func (p Plan) firstInsert() (Plan, error) {
+func (p Plan) planInsert() (Plan, error) {
 	t := p.Targets[0]
 	caps := p.Dialect.Capabilities()
 	st := t.Statement
 	defaults := usedDefaults(t)
 	if !t.keyless() && len(defaults) == 0 {
-		return p.insert() // The statement needs no rewriting.
+		return p.chooseInsertStrategy() // The statement needs no rewriting.
 	}
 	// Nor is it rewritten if it already returns its rows to AT, goes through a view, or has an auto-increment key.
-	if st.Head != "" || t.View != nil || omittedGenerated(t) >= 0 {
-		return p.insert()
+	if st.Head != "" || t.View != nil || omittedAutoIncrementIndex(t) >= 0 {
+		return p.chooseInsertStrategy()
 	}
 
-	plain := st.Conflict == 0
+	isPlainInsert := st.Conflict == 0
 	switch {
-	case caps.InsertReturns && (t.keyless() || plain):
+	case caps.InsertReturns && (t.keyless() || isPlainInsert):
 		st = st.WithReturning()
-	case st.Selected != nil && plain:
+	case st.Selected != nil && isPlainInsert:
 		p.Strategy = SelectValues
 		return p, nil
 	case st.Selected == nil:
@@ -50,7 +50,7 @@ func (p Plan) firstInsert() (Plan, error) {
 	}
 	p.Statement = st
 	p.Targets = []Target{{Table: t.Table, Statement: st}}
-	return p.insert()
+	return p.chooseInsertStrategy()
 }
 
 // usedDefaults returns the computed defaults in Table.Defaults that at least one row of the INSERT uses, by column

@@ -33,7 +33,7 @@ func (p Plan) WithRows(rows [][]sqlparse.Value) (Plan, error) {
 	t.Statement = &st
 	p.Targets = []Target{t}
 	p.evaluated = true
-	return p.insert()
+	return p.chooseInsertStrategy()
 }
 
 // WithZeroKey refines an AskZero plan. stored is true if the session stores 0 in an AUTO_INCREMENT column, instead of
@@ -41,7 +41,7 @@ func (p Plan) WithRows(rows [][]sqlparse.Value) (Plan, error) {
 func (p Plan) WithZeroKey(stored bool) (Plan, error) {
 	p.zeroKnown = true
 	p.zeroIsKey = stored
-	return p.insert()
+	return p.chooseInsertStrategy()
 }
 
 // WithSelected refines a SelectRows plan with the result of the INSERT's query. The statement is then planned as if it
@@ -62,7 +62,7 @@ func (p Plan) WithSelected(result [][]any) (Plan, error) {
 		}
 		c, _ := t.Table.Column(name)
 		for i, row := range result {
-			rows[i][j] = p.literal(c, row[j])
+			rows[i][j] = p.toLiteral(c, row[j])
 			if t.Statement.Selected.Varies(j, len(row)) {
 				rows[i][j] = sqlparse.Value{Kind: sqlparse.ValueExpr}
 			}
@@ -72,8 +72,8 @@ func (p Plan) WithSelected(result [][]any) (Plan, error) {
 	return p.WithRows(rows)
 }
 
-// literal converts a value from the driver into the constant that column c will store, as far as that can be predicted.
-func (p Plan) literal(c schema.Column, value any) sqlparse.Value {
+// toLiteral converts a value from the driver into the constant that column c will store, as far as that can be predicted.
+func (p Plan) toLiteral(c schema.Column, value any) sqlparse.Value {
 	if value == nil {
 		return sqlparse.Value{Kind: sqlparse.ValueNull}
 	}
@@ -86,26 +86,26 @@ func (p Plan) literal(c schema.Column, value any) sqlparse.Value {
 	return sqlparse.Value{Kind: sqlparse.ValueLiteral, Literal: value}
 }
 
-// insert chooses the strategy of an INSERT. It is called again after each refinement.
-func (p Plan) insert() (Plan, error) {
+// chooseInsertStrategy chooses the strategy of an INSERT. It is called again after each refinement.
+func (p Plan) chooseInsertStrategy() (Plan, error) {
 	t := p.Targets[0]
 	st := t.Statement
-	returning := t.Statement.Head != ""
+	hasReturning := t.Statement.Head != ""
 	p.Expressions = nil
-	if st.Text != "" && !returning && !p.evaluated {
+	if st.Text != "" && !hasReturning && !p.evaluated {
 		p.Expressions = keyExpressions(t)
 	}
 	switch {
 	case len(p.Expressions) > 0:
 		p.Strategy = EvaluateKeys
 	case t.keyless():
-		return p.insertKeyless()
-	case st.Selected != nil && !returning && !p.selected:
-		return p.insertSelect()
+		return p.planKeylessInsert()
+	case st.Selected != nil && !hasReturning && !p.selected:
+		return p.planInsertSelect()
 	case st.Conflict != 0:
-		return p.upsert()
-	case !returning:
-		return p.insertByKeys()
+		return p.planUpsert()
+	case !hasReturning:
+		return p.planInsertByKeys()
 	case p.Dialect.Capabilities().ReturnsImages && t.View == nil:
 		p.Strategy = Returning
 	default:
@@ -138,15 +138,15 @@ func (t Target) findsRowsBy(column string) bool {
 	return isUpsert && t.Table.IsUnique(column)
 }
 
-// insertSelect chooses the strategy of an INSERT … SELECT without RETURNING. A plain INSERT with generated keys uses
+// planInsertSelect chooses the strategy of an INSERT … SELECT without RETURNING. A plain INSERT with generated keys uses
 // InsertByRange. Otherwise the query must run twice, so a query that may return different rows each time is refused.
-func (p Plan) insertSelect() (Plan, error) {
+func (p Plan) planInsertSelect() (Plan, error) {
 	t := p.Targets[0]
 	volatile := t.Statement.Selected.Once
 	if t.Statement.Conflict != 0 {
 		volatile = cmp.Or(volatile, t.Statement.Selected.Choice)
 	} else {
-		p.Generated = omittedGenerated(t)
+		p.Generated = omittedAutoIncrementIndex(t)
 		if p.Generated >= 0 {
 			p.Strategy = InsertByRange
 			return p, nil
@@ -161,9 +161,9 @@ func (p Plan) insertSelect() (Plan, error) {
 	return p, nil
 }
 
-// omittedGenerated returns the position within the primary key of an auto-increment column that the INSERT omits, or
+// omittedAutoIncrementIndex returns the position within the primary key of an auto-increment column that the INSERT omits, or
 // -1.
-func omittedGenerated(t Target) int {
+func omittedAutoIncrementIndex(t Target) int {
 	return slices.IndexFunc(t.Table.PrimaryKey, func(name string) bool {
 		c, _ := t.Table.Column(name)
 		return c.AutoIncrement && !containsFold(t.InsertColumns(), name)
@@ -172,16 +172,16 @@ func omittedGenerated(t Target) int {
 
 // planInsertByKeys plans InsertByKeys. It falls back to InsertByRange if the new rows can be found only by their
 // generated key.
-func (p Plan) insertByKeys() (_ Plan, err error) {
+func (p Plan) planInsertByKeys() (_ Plan, err error) {
 	t := p.Targets[0]
 	p.Strategy = InsertByKeys
 	p.Keys, p.Generated, err = p.insertedKeys(t)
 	if err != nil {
 		isPlainInsert := t.Statement.Conflict == 0
-		if isPlainInsert && p.Dialect.Capabilities().AutoIncrement && omittedGenerated(t) >= 0 {
+		if isPlainInsert && p.Dialect.Capabilities().AutoIncrement && omittedAutoIncrementIndex(t) >= 0 {
 			// InsertByRange does not need the other columns of the key, so it does not matter that they are unknown.
 			p.Strategy = InsertByRange
-			p.Generated = omittedGenerated(t)
+			p.Generated = omittedAutoIncrementIndex(t)
 			return p, nil
 		}
 		return p, err
@@ -209,7 +209,7 @@ func (p Plan) insertedKeys(t Target) (keys [][]any, generated int, err error) {
 			if isGenerated && i == 0 {
 				generated = j
 			} else if isGenerated != (generated == j) {
-				return nil, 0, keyUnknown(name, "some rows give it and some leave it to the database")
+				return nil, 0, keyUnknownError(name, "some rows give it and some leave it to the database")
 			}
 		}
 		keys = append(keys, key)
@@ -249,23 +249,23 @@ func (p Plan) keyValue(c schema.Column, v sqlparse.Value) (any, error) {
 	_, isTime := value.(time.Time)
 	switch {
 	case v.Kind == sqlparse.ValueExpr:
-		return nil, keyUnknown(c.Name, "it is computed by the database; compute it first and pass it as an argument")
+		return nil, keyUnknownError(c.Name, "it is computed by the database; compute it first and pass it as an argument")
 	case value == nil && !c.AutoIncrement:
-		return nil, keyUnknown(c.Name, "the statement does not give it")
-	case value == nil || p.generates(c, value):
+		return nil, keyUnknownError(c.Name, "the statement does not give it")
+	case value == nil || p.zeroGeneratesKey(c, value):
 		return nil, nil
 	case isTime || p.Dialect.Capabilities().DynamicTypes:
 		return value, nil // The lookup passes the value through the driver, just as the INSERT does.
 	}
 	stored, err := p.Dialect.Stored(c, value)
 	if err != nil {
-		return nil, keyUnknown(c.Name, err.Error())
+		return nil, keyUnknownError(c.Name, err.Error())
 	}
 	return stored, nil
 }
 
-// generates reports whether value is a 0 in an AUTO_INCREMENT column that makes the server generate a key.
-func (p Plan) generates(c schema.Column, value any) bool {
+// zeroGeneratesKey reports whether value is a 0 in an AUTO_INCREMENT column that makes the server generate a key.
+func (p Plan) zeroGeneratesKey(c schema.Column, value any) bool {
 	if !c.AutoIncrement || !p.Dialect.Capabilities().AutoIncrement || p.zeroIsKey {
 		return false
 	}
@@ -274,7 +274,7 @@ func (p Plan) generates(c schema.Column, value any) bool {
 }
 
 // keyUnknownError returns the refusal for an INSERT whose value in a primary key column cannot be determined.
-func keyUnknown(column, why string) error {
+func keyUnknownError(column, why string) error {
 	return sqlparse.Refuse(fmt.Sprintf("%v: column %s: %s", ErrKeyUnknown, column, why),
 		"give every row an explicit key, leave all of them to AUTO_INCREMENT, or add RETURNING "+column+", which MySQL alone does not know")
 }

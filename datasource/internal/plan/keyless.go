@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// noKey returns the refusal for a table without a primary key. detail is an additional reason, or empty.
-func noKey(table *schema.Table, detail string) error {
+// noPrimaryKeyError returns the refusal for a table without a primary key. detail is an additional reason, or empty.
+func noPrimaryKeyError(table *schema.Table, detail string) error {
 	return fmt.Errorf("table %s: %w%s: add one, or a unique index on NOT NULL columns, "+
 		"or change the table outside global transactions", table.Name, meta.ErrNoPrimaryKey, detail)
 }
@@ -27,15 +27,15 @@ func checkKeyless(t Target) error {
 	case t.View != nil:
 		return fmt.Errorf("the view %s: %w: name the table %s itself", t.View.Name, meta.ErrNoPrimaryKey, table.Name)
 	case st.Kind != sqlparse.Insert:
-		return noKey(table, "")
+		return noPrimaryKeyError(table, "")
 	case mayChangeRows && len(table.Unique) > 0:
-		return noKey(table, ", and the INSERT may change existing rows")
+		return noPrimaryKeyError(table, ", and the INSERT may change existing rows")
 	case len(table.Cascades(nil)) > 0:
-		return noKey(table, ", and foreign keys would change other rows when a rollback deletes the new ones")
+		return noPrimaryKeyError(table, ", and foreign keys would change other rows when a rollback deletes the new ones")
 	case len(stored) == 0 || slices.ContainsFunc(stored, func(c schema.Column) bool { return c.Opaque }):
-		return noKey(table, ", and AT cannot read all of its values")
+		return noPrimaryKeyError(table, ", and AT cannot read all of its values")
 	case slices.ContainsFunc(table.Triggers, func(r schema.Trigger) bool { return r.Delete && !r.Trusted }):
-		return noKey(table, ", and a trigger may keep a rollback from deleting the new rows")
+		return noPrimaryKeyError(table, ", and a trigger may keep a rollback from deleting the new rows")
 	}
 	return nil
 }
@@ -45,8 +45,8 @@ func (t Target) StoredColumns() []schema.Column {
 	return slices.DeleteFunc(slices.Clone(t.Table.Columns), func(c schema.Column) bool { return c.Generated })
 }
 
-// insertKeyless chooses the strategy of an INSERT into a table without a primary key.
-func (p Plan) insertKeyless() (Plan, error) {
+// planKeylessInsert chooses the strategy of an INSERT into a table without a primary key.
+func (p Plan) planKeylessInsert() (Plan, error) {
 	t := p.Targets[0]
 	caps := p.Dialect.Capabilities()
 	hasReturning := t.Statement.Head != ""
@@ -56,11 +56,11 @@ func (p Plan) insertKeyless() (Plan, error) {
 	case hasReturning && !(caps.TriggersAssignLate && mayAssignOnInsert(t.Table)):
 		p.Strategy = KeylessReturning
 	case t.Statement.Conflict != 0 && (len(t.Table.Unique) > 0 || t.Statement.Selected != nil):
-		return p, noKey(t.Table, ", and the server does not say which rows the INSERT skips")
+		return p, noPrimaryKeyError(t.Table, ", and the server does not say which rows the INSERT skips")
 	case mayAssignOnInsert(t.Table):
-		return p, noKey(t.Table, ", and a trigger may change the values by which its new rows are found")
+		return p, noPrimaryKeyError(t.Table, ", and a trigger may change the values by which its new rows are found")
 	default:
-		return p.predicted()
+		return p.planKeylessPredicted()
 	}
 	return p, nil
 }
@@ -73,31 +73,31 @@ func mayAssignOnInsert(t *schema.Table) bool {
 		slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Insert && (r.Hidden || len(r.Assigns) > 0) })
 }
 
-// predicted plans KeylessPredicted. It fills Keys with the values of all StoredColumns of each new row, and refuses the
+// planKeylessPredicted plans KeylessPredicted. It fills Keys with the values of all StoredColumns of each new row, and refuses the
 // statement if a value is unknown.
-func (p Plan) predicted() (Plan, error) {
+func (p Plan) planKeylessPredicted() (Plan, error) {
 	t := p.Targets[0]
 	columns := t.StoredColumns()
-	given := t.InsertColumns()
+	insertColumns := t.InsertColumns()
 	p.Strategy = KeylessPredicted
 	p.Keys = nil
 	p.Generated = -1
 	for i, row := range t.Statement.Rows {
 		values := make([]any, len(columns))
 		for j, c := range columns {
-			v := valueOf(given, row, c.Name)
-			_, computed := t.Table.Defaults[c.Name]
+			v := valueOf(insertColumns, row, c.Name)
+			_, hasComputedDefault := t.Table.Defaults[c.Name]
 			value := dialect.Plain(p.Given(v))
-			generated := c.AutoIncrement && (value == nil || p.generates(c, value))
+			generated := c.AutoIncrement && (value == nil || p.zeroGeneratesKey(c, value))
 			if generated && i == 0 {
 				p.Generated = j
 			}
-			isComputed := v.Kind == sqlparse.ValueExpr || (v.Kind == sqlparse.ValueDefault && computed)
+			isComputed := v.Kind == sqlparse.ValueExpr || (v.Kind == sqlparse.ValueDefault && hasComputedDefault)
 			disagreesWithFirstRow := generated != (p.Generated == j) // a column must be generated for all rows or for none
 			b, isBytes := value.([]byte)
 			switch {
 			case isComputed || disagreesWithFirstRow:
-				return p, noKey(t.Table, ", and the value of column "+c.Name+" is not known unless it is an argument")
+				return p, noPrimaryKeyError(t.Table, ", and the value of column "+c.Name+" is not known unless it is an argument")
 			case v.Kind == sqlparse.ValueDefault:
 				values[j] = c.Default
 			case v.Kind == sqlparse.ValueLiteral:

@@ -73,7 +73,7 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 			if err != nil || value == nil {
 				return image.Image{}, false // The statement gives no usable value.
 			}
-			if t.Statement.Kind == sqlparse.Insert && p.generates(c, value) {
+			if t.Statement.Kind == sqlparse.Insert && p.zeroGeneratesKey(c, value) {
 				return image.Image{}, false // The database generates the key.
 			}
 			exact = exact && certain
@@ -113,20 +113,20 @@ var noColumns = [][]sqlparse.Value{nil}
 // combinations returns every combination of values that the equalities allow for columns. For example, a = 1 AND b IN
 // (2, 3) gives (1, 2) and (1, 3). It returns nil if a column has no equality, or if there are more than limit
 // combinations.
-func combinations(equal []sqlparse.Equality, columns []string, limit int) [][]sqlparse.Value {
+func combinations(equalities []sqlparse.Equality, columns []string, limit int) [][]sqlparse.Value {
 	keys := noColumns
 	for _, name := range columns {
-		i := slices.IndexFunc(equal, func(e sqlparse.Equality) bool { return strings.EqualFold(e.Column, name) })
-		if i < 0 || len(keys)*len(equal[i].Values) > limit {
+		i := slices.IndexFunc(equalities, func(e sqlparse.Equality) bool { return strings.EqualFold(e.Column, name) })
+		if i < 0 || len(keys)*len(equalities[i].Values) > limit {
 			return nil
 		}
-		var longer [][]sqlparse.Value
+		var extended [][]sqlparse.Value
 		for _, key := range keys {
-			for _, v := range equal[i].Values {
-				longer = append(longer, append(slices.Clip(key), v))
+			for _, v := range equalities[i].Values {
+				extended = append(extended, append(slices.Clip(key), v))
 			}
 		}
-		keys = longer
+		keys = extended
 	}
 	return keys
 }

@@ -17,47 +17,47 @@ func (p Plan) TakesLiterals(text string) bool {
 	t := p.Targets[0]
 	st := p.Statement
 	// replaceable[i] is true once argument i is known to mean the same as a literal.
-	same := make([]bool, len(p.Args))
+	replaceable := make([]bool, len(p.Args))
 	if comparesIntegers(t) {
 		for _, i := range st.Where.Params {
-			_, same[i] = p.Args[i].(int64)
+			_, replaceable[i] = p.Args[i].(int64)
 		}
 	}
 
 	// checkArgument checks a value that is assigned to, or compared with, a column.
-	meets := func(column string, v sqlparse.Value) {
+	checkArgument := func(column string, v sqlparse.Value) {
 		if v.Kind != sqlparse.ValueParam {
 			return
 		}
 		switch arg := p.Args[v.Param].(type) {
 		case nil:
-			same[v.Param] = true
+			replaceable[v.Param] = true
 		case int64:
-			same[v.Param] = t.hasType(column, integerTypes)
+			replaceable[v.Param] = t.hasType(column, integerTypes)
 		case string:
-			same[v.Param] = t.hasType(column, textTypes) && isPlainText(arg)
+			replaceable[v.Param] = t.hasType(column, textTypes) && isPlainText(arg)
 		}
 	}
 	columns := t.InsertColumns()
 	for _, row := range st.Rows {
 		for i, v := range row[:min(len(row), len(columns))] {
-			meets(columns[i], v)
+			checkArgument(columns[i], v)
 		}
 	}
 	for i, column := range st.Set {
-		meets(column, st.SetTo[i])
+		checkArgument(column, st.SetTo[i])
 	}
 	for _, d := range st.Deltas {
 		if t.hasType(d.Column, integerTypes) {
-			meets(d.Column, d.Amount)
+			checkArgument(d.Column, d.Amount)
 		}
 	}
 	for _, e := range st.Equalities {
 		for _, v := range e.Values {
-			meets(e.Column, v)
+			checkArgument(e.Column, v)
 		}
 	}
-	return isPlainText(text) && !slices.Contains(same, false)
+	return isPlainText(text) && !slices.Contains(replaceable, false)
 }
 
 // comparesIntegers reports whether the WHERE of an UPDATE has at least one bound on an integer column, such as stock >=

@@ -47,7 +47,7 @@ func (p Plan) Names(t Target) (names []Conflict) {
 	}
 	for _, key := range t.Table.Unique {
 		for i, row := range p.Listed(t).Rows {
-			c, err := p.conflictIn(t, key, row)
+			c, err := p.conflictSearchIn(t, key, row)
 			if err != nil || c.Inexact != nil || len(c.Values) == 0 {
 				continue // The row gives no complete value for this index.
 			}
@@ -67,7 +67,7 @@ func (p Plan) namesInWhere(t Target) []Conflict {
 		primary.Columns = append(primary.Columns, schema.UniqueColumn{Name: name})
 	}
 	for _, key := range slices.Concat([]schema.UniqueKey{primary}, t.Table.Unique) {
-		if names := p.namesIn(t.Table, key, t.Statement.Equalities); len(names) > 0 {
+		if names := p.namesInIndex(t.Table, key, t.Statement.Equalities); len(names) > 0 {
 			return names
 		}
 		for _, list := range t.Statement.KeyLists {
@@ -93,7 +93,7 @@ func (p Plan) namesInList(t Target, key schema.UniqueKey, list sqlparse.KeyList)
 		for i := range row {
 			equal[i] = sqlparse.Equality{Column: list.Columns[i], Values: row[i : i+1]}
 		}
-		for _, name := range p.namesIn(t.Table, key, append(equal, t.Statement.Equalities...)) {
+		for _, name := range p.namesInIndex(t.Table, key, append(equal, t.Statement.Equalities...)) {
 			name.Row = len(names)
 			names = append(names, name)
 		}
@@ -147,23 +147,23 @@ func parseArrayText(text string) (elements []any) {
 func (p Plan) AssignedNames(t Target) (names []Conflict) {
 	st := t.Statement
 	// Only the first equality of a column is used, so the assignments go before the equalities of WHERE.
-	var after []sqlparse.Equality
+	var assignments []sqlparse.Equality
 	for i, column := range st.Set {
 		if st.SetTo[i].Kind != sqlparse.ValueSame {
-			after = append(after, sqlparse.Equality{Column: column, Values: st.SetTo[i : i+1]})
+			assignments = append(assignments, sqlparse.Equality{Column: column, Values: st.SetTo[i : i+1]})
 		}
 	}
 	for _, key := range t.Table.Unique {
 		if slices.ContainsFunc(key.Columns, func(u schema.UniqueColumn) bool { return containsFold(st.Set, u.Name+u.Folds) }) {
-			names = append(names, p.namesIn(t.Table, key, slices.Concat(after, st.Equalities))...)
+			names = append(names, p.namesInIndex(t.Table, key, slices.Concat(assignments, st.Equalities))...)
 		}
 	}
 	return names
 }
 
-// namesIn returns the rows that the equalities name in one unique index. It omits combinations that contain an
+// namesInIndex returns the rows that the equalities name in one unique index. It omits combinations that contain an
 // expression, or NULL, which equals nothing.
-func (p Plan) namesIn(table *schema.Table, key schema.UniqueKey, equal []sqlparse.Equality) (names []Conflict) {
+func (p Plan) namesInIndex(table *schema.Table, key schema.UniqueKey, equalities []sqlparse.Equality) (names []Conflict) {
 	columns := make([]string, len(key.Columns))
 	for i, u := range key.Columns {
 		columns[i] = u.Name + u.Folds
@@ -171,7 +171,7 @@ func (p Plan) namesIn(table *schema.Table, key schema.UniqueKey, equal []sqlpars
 	if len(columns) == 0 || slices.Contains(columns, "") {
 		return nil
 	}
-	for _, combination := range combinations(equal, columns, maxNamedRows) {
+	for _, combination := range combinations(equalities, columns, maxNamedRows) {
 		c := Conflict{Row: len(names), Columns: key.Columns, Primary: isPrimary(table, key)}
 		for _, v := range combination {
 			if given := p.Given(v); dialect.Plain(given) != nil {

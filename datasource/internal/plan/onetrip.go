@@ -52,7 +52,7 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 	if st.Kind == sqlparse.Insert {
 		return p.insertInOneTrip(t)
 	}
-	key := p.namingKey(t)
+	key := p.uniqueKeyEqualities(t)
 	if key == nil {
 		return OneTrip{}, false
 	}
@@ -73,8 +73,8 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 			args = append(args, p.Given(v))
 		}
 	}
-	after := dialect.Statement{SQL: p.imageWhere(t, strings.Join(conditions, " AND ")), Args: args}
-	return OneTrip{After: after, Summarized: summarizes(t)}, true
+	after := dialect.Statement{SQL: p.afterImageQuery(t, strings.Join(conditions, " AND ")), Args: args}
+	return OneTrip{After: after, Summarized: canIncludeSummary(t)}, true
 }
 
 // mayHaveSideEffects reports whether the statement may do more than change rows of t, through foreign keys,
@@ -85,39 +85,41 @@ func (p Plan) mayHaveSideEffects(t Target) bool {
 		return true
 	}
 	st := p.Statement
-	return slices.ContainsFunc(st.Calls, mayBeStored) || st.ChangesSession || st.UsesInsertID
+	return slices.ContainsFunc(st.Calls, mayBeStoredFunction) || st.ChangesSession || st.UsesInsertID
 }
 
-// builtIn lists built-in functions that are common in writes. The parser already omits the most frequent functions from
+// builtInFunctions lists built-in functions that are common in writes. The parser already omits the most frequent functions from
 // Statement.Calls.
-var builtIn = strings.Fields("curdate date_add date_sub from_unixtime unhex unix_timestamp utc_timestamp")
+var builtInFunctions = strings.Fields("curdate date_add date_sub from_unixtime unhex unix_timestamp utc_timestamp")
 
-// mayBeStored reports whether a call may be to a stored function, which could have side effects.
-func mayBeStored(c sqlparse.Call) bool { return c.Schema != "" || !containsFold(builtIn, c.Name) }
+// mayBeStoredFunction reports whether a call may be to a stored function, which could have side effects.
+func mayBeStoredFunction(c sqlparse.Call) bool {
+	return c.Schema != "" || !containsFold(builtInFunctions, c.Name)
+}
 
-// summarizes reports whether the after image query can also return the statement's count of affected rows. An empty
+// canIncludeSummary reports whether the after image query can also return the statement's count of affected rows. An empty
 // after image carries no count. It proves that the count is 0 only if no trigger can have changed a row's key.
-func summarizes(t Target) bool { return len(t.Table.Triggers) == 0 }
+func canIncludeSummary(t Target) bool { return len(t.Table.Triggers) == 0 }
 
-// imageWhere builds a locking query for the after image of the rows that match condition.
-func (p Plan) imageWhere(t Target, condition string) string {
+// afterImageQuery builds a locking query for the after image of the rows that match condition.
+func (p Plan) afterImageQuery(t Target, condition string) string {
 	d := p.Dialect
 	head := append(make([]byte, 0, 2048), "SELECT "...)
-	if summarizes(t) {
+	if canIncludeSummary(t) {
 		head = append(head, dialect.MySQLSummary+", "...)
 	}
 	head = image.AppendUnnamed(head, d.ID(), t.Table)
 	return string(head) + " WHERE " + condition + d.NoLimit() + d.ForUpdate(dialect.LockValues, "")
 }
 
-// namingKey returns the equalities of WHERE that identify a few rows in a unique index, both before and after the
+// uniqueKeyEqualities returns the equalities of WHERE that identify a few rows in a unique index, both before and after the
 // statement. It returns nil if there are none.
-func (p Plan) namingKey(t Target) []sqlparse.Equality {
+func (p Plan) uniqueKeyEqualities(t Target) []sqlparse.Equality {
 	st := t.Statement
-	if slices.ContainsFunc(t.Table.PrimaryKey, func(name string) bool { return !p.keeps(st, name) }) {
+	if slices.ContainsFunc(t.Table.PrimaryKey, func(name string) bool { return !p.leavesUnchanged(st, name) }) {
 		return nil
 	}
-	if key, ok := p.namingIndex(t, t.Table.PrimaryKey); ok {
+	if key, ok := p.indexEqualities(t, t.Table.PrimaryKey); ok {
 		return key
 	}
 	for _, index := range t.Table.Unique {
@@ -125,16 +127,16 @@ func (p Plan) namingKey(t Target) []sqlparse.Equality {
 		for _, c := range index.Columns {
 			columns = append(columns, c.Name)
 		}
-		if key, ok := p.namingIndex(t, columns); ok {
+		if key, ok := p.indexEqualities(t, columns); ok {
 			return key
 		}
 	}
 	return nil
 }
 
-// namingIndex returns the equalities of WHERE for the columns of one unique index. ok is true if they meet the
-// requirements of namingKey.
-func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, ok bool) {
+// indexEqualities returns the equalities of WHERE for the columns of one unique index. ok is true if they meet the
+// requirements of uniqueKeyEqualities.
+func (p Plan) indexEqualities(t Target, columns []string) (key []sqlparse.Equality, ok bool) {
 	st := t.Statement
 	rows := 1
 	for _, name := range columns {
@@ -143,7 +145,7 @@ func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, 
 		if len(e.Values) == 0 {
 			continue
 		}
-		staysUnchanged := p.keeps(st, name) && !c.Generated && !c.OnUpdate
+		staysUnchanged := p.leavesUnchanged(st, name) && !c.Generated && !c.OnUpdate
 		if staysUnchanged {
 			key = append(key, e)
 			rows = min(rows*len(e.Values), maxKnownRows+1) // capped to avoid an overflow
@@ -166,9 +168,9 @@ func equalityOf(st *sqlparse.Statement, column string) sqlparse.Equality {
 	return sqlparse.Equality{}
 }
 
-// keeps reports whether the statement leaves a column unchanged. That includes assigning the value that WHERE requires,
+// leavesUnchanged reports whether the statement leaves a column unchanged. That includes assigning the value that WHERE requires,
 // as in SET id = 1 WHERE id = 1.
-func (p Plan) keeps(st *sqlparse.Statement, column string) bool {
+func (p Plan) leavesUnchanged(st *sqlparse.Statement, column string) bool {
 	for i, name := range st.Set {
 		if !strings.EqualFold(name, column) || st.SetTo[i].Kind == sqlparse.ValueSame {
 			continue
@@ -196,7 +198,7 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	if generatesKey && len(t.Table.PrimaryKey) > 1 {
 		return trip, false
 	}
-	trip, ok = p.insertID(t)
+	trip, ok = p.predictInsertID(t)
 	if !ok || (generatesKey && !trip.GeneratesID) {
 		return trip, false
 	}
@@ -208,21 +210,21 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 	parts := make([]string, n)
 	for i := range parts {
 		if generatesKey {
-			parts[i] = p.imageWhere(t, d.Quote(t.Table.PrimaryKey[0])+" = "+d.(dialect.KeyNamer).GeneratedKey(i))
+			parts[i] = p.afterImageQuery(t, d.Quote(t.Table.PrimaryKey[0])+" = "+d.(dialect.KeyNamer).GeneratedKey(i))
 			continue
 		}
 		where, args := d.WhereKeys("", t.Table, p.Keys[i:i+1])
-		parts[i] = p.imageWhere(t, where)
+		parts[i] = p.afterImageQuery(t, where)
 		trip.After.Args = append(trip.After.Args, args...)
 	}
 	trip.After.SQL = d.UnionAll(parts)
-	trip.Summarized = summarizes(t)
+	trip.Summarized = canIncludeSummary(t)
 	return trip, true
 }
 
-// insertID predicts the last insert ID that the INSERT reports. That is the first generated value of the AUTO_INCREMENT
+// predictInsertID predicts the last insert ID that the INSERT reports. That is the first generated value of the AUTO_INCREMENT
 // column, or the last explicit value if none is generated. certain is false if the ID cannot be predicted.
-func (p Plan) insertID(t Target) (trip OneTrip, certain bool) {
+func (p Plan) predictInsertID(t Target) (trip OneTrip, certain bool) {
 	i := slices.IndexFunc(t.Table.Columns, func(c schema.Column) bool { return c.AutoIncrement })
 	if i < 0 {
 		return trip, true

@@ -135,7 +135,7 @@ func Protected(st *sqlparse.Statement) bool { return Writes(st) || st.Kind == sq
 func New(in Input) (p Plan, err error) {
 	p = Plan{Input: in, Strategy: Direct}
 	st := in.Statement
-	onlyTemporary, err := in.temporary()
+	onlyTemporary, err := in.usesOnlyTemporaryTables()
 	if err != nil {
 		return p, err
 	}
@@ -176,22 +176,22 @@ func New(in Input) (p Plan, err error) {
 	}
 
 	for _, t := range p.Targets {
-		if err := in.check(t); err != nil {
+		if err := in.checkWrite(t); err != nil {
 			return p, err
 		}
 	}
 	switch {
 	case st.Wrapped != nil && st.Head == "":
-		return p.writableCTE()
+		return p.planWritableCTE()
 	case st.Kind == sqlparse.Insert:
-		return p.firstInsert()
+		return p.planInsert()
 	}
-	p.Strategy = p.change()
+	p.Strategy = p.chooseChangeStrategy()
 	return p, nil
 }
 
-// change chooses the strategy of an UPDATE or DELETE.
-func (p Plan) change() Strategy {
+// chooseChangeStrategy chooses the strategy of an UPDATE or DELETE.
+func (p Plan) chooseChangeStrategy() Strategy {
 	st := p.Statement
 	t := p.Targets[0]
 	caps := p.Dialect.Capabilities()
@@ -217,9 +217,9 @@ func (p Plan) change() Strategy {
 	return ImageReturning
 }
 
-// writableCTE plans the WritableCTE strategy, with one target for each query that writes. All actions of a MERGE share
+// planWritableCTE plans the WritableCTE strategy, with one target for each query that writes. All actions of a MERGE share
 // one target.
-func (p Plan) writableCTE() (Plan, error) {
+func (p Plan) planWritableCTE() (Plan, error) {
 	p.Strategy = WritableCTE
 	p.Targets = nil
 	for _, q := range p.Statement.Wrapped.Queries {

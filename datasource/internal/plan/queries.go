@@ -80,14 +80,14 @@ func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 		return p.Matching(t, columns).Text(" " + p.Statement.ForUpdateSuffix).Statement
 	}
 	lock := dialect.LockValues
-	of := ""
+	lockedTable := ""
 	if len(t.Cascades()) > 0 {
 		lock = dialect.LockRow
 	}
 	if p.Statement.Joined != nil {
-		of = t.Statement.Qualifier()
+		lockedTable = t.Statement.Qualifier()
 	}
-	return p.Matching(t, columns).Text(p.Dialect.ForUpdate(lock, of)).Statement
+	return p.Matching(t, columns).Text(p.Dialect.ForUpdate(lock, lockedTable)).Statement
 }
 
 // Foresee returns a query that locks the rows that a DELETE within a WritableCTE will probably delete. It returns false

@@ -20,11 +20,11 @@ var (
 	ErrKeyUnknown = errors.New("the primary key of the inserted row cannot be determined")
 )
 
-// check refuses a change of a table that no strategy could protect.
-func (in Input) check(t Target) error {
+// checkWrite refuses a change of a table that no strategy could protect.
+func (in Input) checkWrite(t Target) error {
 	table := t.Table
 	st := t.Statement
-	if !in.fits(t) {
+	if !in.fitsTable(t) {
 		return fmt.Errorf("%w: table %s has %s", ErrColumns, table.Name, strings.Join(table.InsertColumns(), ", "))
 	}
 	if err := t.CheckUndoable(); err != nil {
@@ -34,7 +34,7 @@ func (in Input) check(t Target) error {
 		// Assigning a constant or an argument to a key column is allowed here, because only the before image shows
 		// whether it changes the value.
 		v := st.SetTo[i]
-		mayChangeKey := table.IsKey(name) && !keeps(v)
+		mayChangeKey := table.IsKey(name) && !preservesKey(v)
 		if mayChangeKey && (v.Kind == sqlparse.ValueExpr || st.Conflict != 0) {
 			return KeyChanged(table, name)
 		}
@@ -47,15 +47,15 @@ func (in Input) check(t Target) error {
 	return nil
 }
 
-// keeps reports whether an assignment of v leaves a key column as it is. That is assumed for the column's own value (id
+// preservesKey reports whether an assignment of v leaves a key column as it is. That is assumed for the column's own value (id
 // = id), and for the value that an upsert tried to insert (id = VALUES(id)).
-func keeps(v sqlparse.Value) bool {
+func preservesKey(v sqlparse.Value) bool {
 	return v.Kind == sqlparse.ValueSame || v.Kind == sqlparse.ValueInserted
 }
 
-// fits reports whether the table has all columns that the statement writes, and whether an INSERT without a column list
+// fitsTable reports whether the table has all columns that the statement writes, and whether an INSERT without a column list
 // has the right number of values.
-func (in Input) fits(t Target) bool {
+func (in Input) fitsTable(t Target) bool {
 	st := t.Statement
 	unknown := func(name string) bool {
 		_, ok := t.Table.Column(name)
@@ -108,7 +108,7 @@ func (t Target) meetsHazard(h schema.Hazard) bool {
 func checkCTE(t Target, merges bool) error {
 	st := t.Statement
 	for i, name := range st.Set {
-		if t.Table.IsKey(name) && !keeps(st.SetTo[i]) {
+		if t.Table.IsKey(name) && !preservesKey(st.SetTo[i]) {
 			return KeyChanged(t.Table, name)
 		}
 	}

@@ -30,8 +30,8 @@ type Relation struct {
 // few.
 type Relations []Relation
 
-// named returns the relation with the given name, or the zero Relation if there is none.
-func (all Relations) named(schemaName, table string) Relation {
+// find returns the relation with the given name, or the zero Relation if there is none.
+func (all Relations) find(schemaName, table string) Relation {
 	for _, r := range all {
 		if r.Name == (Name{schemaName, table}) {
 			return r
@@ -105,32 +105,32 @@ func appendParts(all []*sqlparse.Statement, st *sqlparse.Statement) []*sqlparse.
 	return all
 }
 
-// temporary reports whether the statement uses only temporary tables. It refuses a statement that mixes temporary and
+// usesOnlyTemporaryTables reports whether the statement uses only temporary tables. It refuses a statement that mixes temporary and
 // regular tables.
-func (in Input) temporary() (bool, error) {
-	found := 0
+func (in Input) usesOnlyTemporaryTables() (bool, error) {
+	temporaryCount := 0
 	for _, r := range in.Relations {
 		if r.Temporary {
-			found++
+			temporaryCount++
 		}
 	}
-	if found > 0 && found < len(in.Relations) {
+	if temporaryCount > 0 && temporaryCount < len(in.Relations) {
 		return false, sqlparse.Refuse("a statement that changes or locks rows of temporary and other tables",
 			"use a statement for each, and read the temporary table in a subquery of WHERE")
 	}
-	return found > 0, nil
+	return temporaryCount > 0, nil
 }
 
 // targets returns a target for each table whose rows the statement changes or locks.
 func (in Input) targets() (targets []Target, err error) {
-	all := appendParts(make([]*sqlparse.Statement, 0, 1), in.Statement)
+	parts := appendParts(make([]*sqlparse.Statement, 0, 1), in.Statement)
 	if isJoin(in.Statement) && in.Statement.Kind == sqlparse.Update {
-		all, err = in.assignedTables()
+		parts, err = in.assignedTables()
 		if err != nil {
 			return nil, err
 		}
 	}
-	for _, st := range all {
+	for _, st := range parts {
 		t, err := in.target(st)
 		if err != nil {
 			return nil, err
@@ -147,18 +147,18 @@ func (in Input) assignedTables() ([]*sqlparse.Statement, error) {
 	st := in.Statement
 	tables := slices.Clone(st.Joined.Tables)
 	for i, column := range st.Set {
-		var unknown error
+		var lookupErr error
 		owner := slices.IndexFunc(tables, func(t *sqlparse.Statement) bool {
-			r := in.Relations.named(t.Schema, t.Table)
+			r := in.Relations.find(t.Schema, t.Table)
 			if r.Err != nil {
-				unknown = r.Err
+				lookupErr = r.Err
 				return false
 			}
 			_, hasColumn := r.Table.Column(column)
 			return hasColumn
 		})
 		if owner < 0 {
-			return nil, cmp.Or(unknown, fmt.Errorf("%w: none of the joined tables has a column %s", ErrColumns, column))
+			return nil, cmp.Or(lookupErr, fmt.Errorf("%w: none of the joined tables has a column %s", ErrColumns, column))
 		}
 		t := *tables[owner]
 		t.Set = append(slices.Clip(t.Set), column)
@@ -173,7 +173,7 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 	if err := in.Dialect.CheckSchema(st.Schema, st.Table); err != nil {
 		return Target{}, err
 	}
-	r := in.Relations.named(st.Schema, st.Table)
+	r := in.Relations.find(st.Schema, st.Table)
 
 	// AT follows a view only in a simple statement. Otherwise r.Err refuses the view.
 	isSimple := st == in.Statement && st.Joined == nil && st.Wrapped == nil
@@ -187,56 +187,56 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 // throughView returns the target for the underlying table of a view, with the statement's column names translated. The
 // view must expose the primary key, because AT finds the view's rows in the table by that key.
 func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) {
-	beneath := map[string]string{} // maps the view's column names, in lower case, to the table's
-	shown := map[string]string{}   // maps the table's column names, in lower case, to the view's
-	var all []string
+	viewToTable := map[string]string{} // maps the view's column names, in lower case, to the table's
+	tableToView := map[string]string{} // maps the table's column names, in lower case, to the view's
+	var tableColumns []string
 	for _, c := range r.View.Columns {
-		beneath[strings.ToLower(c.Name)] = c.Of
-		shown[strings.ToLower(c.Of)] = c.Name
-		all = append(all, c.Of)
+		viewToTable[strings.ToLower(c.Name)] = c.Of
+		tableToView[strings.ToLower(c.Of)] = c.Name
+		tableColumns = append(tableColumns, c.Of)
 	}
-	complete := true // becomes false if rename finds no translation for a name
+	allTranslated := true // becomes false if rename finds no translation for a name
 	rename := func(names []string, to map[string]string) (renamed []string) {
 		for i, name := range names {
 			renamed = append(renamed, to[strings.ToLower(name)])
-			complete = complete && renamed[i] != ""
+			allTranslated = allTranslated && renamed[i] != ""
 		}
 		return renamed
 	}
 
 	// Translate the statement, so that it refers to the table.
-	on := *st
-	on.Schema, on.Table = r.View.Schema, r.View.Table
-	on.Alias = st.Qualifier()
-	on.Equalities = slices.Clone(st.Equalities)
-	for i, e := range on.Equalities {
-		on.Equalities[i].Column = beneath[strings.ToLower(e.Column)]
+	translated := *st
+	translated.Schema, translated.Table = r.View.Schema, r.View.Table
+	translated.Alias = st.Qualifier()
+	translated.Equalities = slices.Clone(st.Equalities)
+	for i, e := range translated.Equalities {
+		translated.Equalities[i].Column = viewToTable[strings.ToLower(e.Column)]
 	}
-	on.KeyLists = slices.Clone(st.KeyLists)
-	for i, l := range on.KeyLists {
-		on.KeyLists[i].Columns = nil
+	translated.KeyLists = slices.Clone(st.KeyLists)
+	for i, l := range translated.KeyLists {
+		translated.KeyLists[i].Columns = nil
 		for _, name := range l.Columns {
-			on.KeyLists[i].Columns = append(on.KeyLists[i].Columns, beneath[strings.ToLower(name)])
+			translated.KeyLists[i].Columns = append(translated.KeyLists[i].Columns, viewToTable[strings.ToLower(name)])
 		}
 	}
-	on.Columns = rename(st.Columns, beneath)
-	on.Set = rename(st.Set, beneath)
+	translated.Columns = rename(st.Columns, viewToTable)
+	translated.Set = rename(st.Set, viewToTable)
 	if st.Kind == sqlparse.Insert && st.Columns == nil {
-		on.Columns = all
+		translated.Columns = tableColumns
 	}
-	t, err := in.target(&on)
+	t, err := in.target(&translated)
 	if err != nil {
 		return t, fmt.Errorf("the view %s: %w", st.Table, err)
 	}
 
 	// Describe the table's primary key as the view exposes it.
-	t.View = &schema.Table{Schema: st.Schema, Name: st.Table, PrimaryKey: rename(t.Table.PrimaryKey, shown)}
+	t.View = &schema.Table{Schema: st.Schema, Name: st.Table, PrimaryKey: rename(t.Table.PrimaryKey, tableToView)}
 	for i, name := range t.Table.PrimaryKey {
 		c, _ := t.Table.Column(name)
 		c.Name = t.View.PrimaryKey[i]
 		t.View.Columns = append(t.View.Columns, c)
 	}
-	if complete {
+	if allTranslated {
 		return t, nil
 	}
 	if t.Table.KeyIndex != "" || t.keyless() {

@@ -9,16 +9,18 @@ import (
 )
 
 // FiresTriggers reports whether the statement, or its undo, is known to fire a trigger that the executor has to check.
-func (p Plan) FiresTriggers() bool { return p.fires(func(schema.Trigger) bool { return true }) }
+func (p Plan) FiresTriggers() bool {
+	return p.firesMatchingTrigger(func(schema.Trigger) bool { return true })
+}
 
 // HidesWrites reports whether the statement, or its undo, may fire an untrusted trigger that the database user cannot
 // see, and that uses other tables.
 func (p Plan) HidesWrites() bool {
-	return p.fires(func(r schema.Trigger) bool { return r.Name == schema.Unseen && !r.Trusted })
+	return p.firesMatchingTrigger(func(r schema.Trigger) bool { return r.Name == schema.Unseen && !r.Trusted })
 }
 
 // firesMatchingTrigger reports whether the statement, or its undo, fires a trigger for which matches returns true.
-func (p Plan) fires(matches func(schema.Trigger) bool) bool {
+func (p Plan) firesMatchingTrigger(matches func(schema.Trigger) bool) bool {
 	if !Writes(p.Statement) {
 		return false
 	}

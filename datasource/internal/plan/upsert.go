@@ -9,45 +9,45 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// upsert plans an INSERT that updates, replaces or skips conflicting rows.
-func (p Plan) upsert() (_ Plan, err error) {
+// planUpsert plans an INSERT that updates, replaces or skips conflicting rows.
+func (p Plan) planUpsert() (_ Plan, err error) {
 	t := p.Targets[0]
 	caps := p.Dialect.Capabilities()
 	st := t.Statement
-	p.Conflicts, err = p.conflicts(t)
+	p.Conflicts, err = p.conflictSearches(t)
 	if err != nil {
 		if st.Wrapped != nil {
-			return p.writableCTE()
+			return p.planWritableCTE()
 		}
 		return p, err
 	}
 
 	// Ask how the session treats 0 in an AUTO_INCREMENT column only if that changes the searches.
 	if caps.AutoIncrement && !p.zeroKnown {
-		stored := p
-		stored.zeroIsKey = true
-		if more, err := stored.conflicts(t); err == nil && len(more) > len(p.Conflicts) {
+		withZeroAsKey := p
+		withZeroAsKey.zeroIsKey = true
+		if more, err := withZeroAsKey.conflictSearches(t); err == nil && len(more) > len(p.Conflicts) {
 			p.Strategy = AskZero
 			return p, nil
 		}
 	}
 
-	searched := len(p.searchedRows())
+	searchedRowCount := len(p.searchedRows())
 	switch {
 	case st.Head != "":
 		p.Strategy = UpsertReturning
 		if st.Wrapped != nil {
-			if cte, err := p.writableCTE(); err == nil {
+			if cte, err := p.planWritableCTE(); err == nil {
 				p.Fallback = &cte
 			}
 		}
-	case p.selected && searched < len(st.Rows) && (searched > 0 || !caps.AutoIncrement):
+	case p.selected && searchedRowCount < len(st.Rows) && (searchedRowCount > 0 || !caps.AutoIncrement):
 		// The rows without a search cannot be found by their generated keys either, because other transactions may take
 		// keys in between.
 		return p, sqlparse.Refuse("an INSERT … SELECT that changes, replaces or skips rows, "+
 			"some of whose own rows have no value in any unique index", sqlparse.RemedyValues)
-	case searched == 0:
-		return p.insertByKeys()
+	case searchedRowCount == 0:
+		return p.planInsertByKeys()
 	default:
 		p.Strategy = Upsert
 	}
@@ -119,8 +119,8 @@ func (p Plan) NewKeys() (keys [][]any, generated int, err error) { return p.inse
 // MayMissConflicts reports whether new rows can conflict by a value that the database computes, such as CURRENT_DATE.
 func (p Plan) MayMissConflicts() bool {
 	t := p.Targets[0]
-	computed := func(u schema.UniqueColumn) bool {
-		if unknownPart(t.Table, u) != "" {
+	isComputed := func(u schema.UniqueColumn) bool {
+		if whyPartUnknown(t.Table, u) != "" {
 			return true
 		}
 		c, _ := t.Table.Column(u.Name)
@@ -130,7 +130,7 @@ func (p Plan) MayMissConflicts() bool {
 		}
 		return hasComputedDefault && slices.ContainsFunc(t.Statement.Rows, takesDefault)
 	}
-	return slices.ContainsFunc(t.Table.Unique, func(key schema.UniqueKey) bool { return slices.ContainsFunc(key.Columns, computed) })
+	return slices.ContainsFunc(t.Table.Unique, func(key schema.UniqueKey) bool { return slices.ContainsFunc(key.Columns, isComputed) })
 }
 
 // UnsearchedKeys returns the primary keys of an upsert's rows that have no search, because the database generates part

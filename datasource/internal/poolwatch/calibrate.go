@@ -12,7 +12,7 @@ import (
 // calibrate lets package connwait find the place in database/sql at which a caller waits for a connection. It builds a
 // dummy pool with one connection, takes that connection, and has connwait request a second.
 var calibrate = sync.OnceFunc(func() {
-	db := sql.OpenDB(stub{})
+	db := sql.OpenDB(stubConn{})
 	defer db.Close()
 	db.SetMaxOpenConns(1)
 	conn, err := db.Conn(context.Background())
@@ -24,8 +24,8 @@ var calibrate = sync.OnceFunc(func() {
 })
 
 // stubConn is a dummy connector and connection for calibrate. It has no database behind it.
-type stub struct{ driver.Conn }
+type stubConn struct{ driver.Conn }
 
-func (s stub) Connect(context.Context) (driver.Conn, error) { return s, nil }
-func (stub) Driver() driver.Driver                          { return nil }
-func (stub) Close() error                                   { return nil }
+func (s stubConn) Connect(context.Context) (driver.Conn, error) { return s, nil }
+func (stubConn) Driver() driver.Driver                          { return nil }
+func (stubConn) Close() error                                   { return nil }

@@ -31,7 +31,7 @@ func TestOnlyHoldersInLimitedPoolsAreObserved(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			ctx = xid.NewContext(ctx, x)
-			db := sql.OpenDB(stub{})
+			db := sql.OpenDB(stubConn{})
 			defer db.Close()
 			db.SetMaxOpenConns(c.maxOpenConns)
 			w.MaxConns = c.maxConns

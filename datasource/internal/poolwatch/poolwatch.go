@@ -28,12 +28,12 @@ import (
 )
 
 const (
-	// grace is how long a lock holder must have been queued before the first deadlock is declared. The delay is needed
+	// gracePeriod is how long a lock holder must have been queued before the first deadlock is declared. The delay is needed
 	// because the holder may be queued at a different pool.
-	grace = 200 * time.Millisecond
+	gracePeriod = 200 * time.Millisecond
 	// deadlockMemory is how long a deadlock is remembered. During that time, further deadlocks are declared without the
 	// grace period.
-	memory = 5 * time.Second
+	deadlockMemory = 5 * time.Second
 	// slowPoll is the usual interval between checks for a deadlock.
 	slowPoll = 25 * time.Millisecond
 	// fastPoll is the interval between checks after a recent deadlock.
@@ -69,13 +69,13 @@ type Watch struct {
 	polling bool
 	// victims counts the waiters that have been made to fail since the pool last made progress.
 	victims int
-	// failure is the error of the latest victim.
-	failure error
+	// victimErr is the error of the latest victim.
+	victimErr error
 	// failedAt is when the latest victim failed.
 	failedAt time.Time
-	// confirmed is when a lock holder last got a connection that a victim had freed, which confirms that there was a
+	// deadlockConfirmedAt is when a lock holder last got a connection that a victim had freed, which confirms that there was a
 	// deadlock.
-	confirmed time.Time
+	deadlockConfirmedAt time.Time
 	// suspectUntil is the time until which any stall counts as a deadlock (see longStall).
 	suspectUntil time.Time
 }
@@ -131,34 +131,34 @@ func (w *Watch) Admit(xid string, writes bool) error {
 	if w.victims == 0 {
 		return nil // No deadlock is being broken.
 	}
-	if now.Sub(w.failedAt) > grace {
+	if now.Sub(w.failedAt) > gracePeriod {
 		w.victims = 0 // The latest victim failed too long ago to matter.
 		return nil
 	}
 	if w.holders.has(xid) {
 		// A lock holder has obtained a connection, so the deadlock is broken.
 		w.victims = 0
-		w.confirmed = now
+		w.deadlockConfirmedAt = now
 		if now.Before(w.suspectUntil) {
-			w.suspectUntil = now.Add(memory)
+			w.suspectUntil = now.Add(deadlockMemory)
 		}
 		return nil
 	}
 
-	hadRecentDeadlock := now.Sub(w.confirmed) <= memory
+	hadRecentDeadlock := now.Sub(w.deadlockConfirmedAt) <= deadlockMemory
 	shedsWrites := w.victims >= shedAfter || hadRecentDeadlock
 	if !writes || !shedsWrites {
 		return nil
 	}
 	// Refuse the write only while a lock holder is queued for a connection, or is suspected to be.
 	if now.Before(w.suspectUntil) || slices.ContainsFunc(connwait.Queued(0), w.holders.has) {
-		return w.failure
+		return w.victimErr
 	}
 	return nil
 }
 
-// deadlock returns the error for a victim. setting names the pool limit that was reached.
-func deadlock(setting string) error {
+// deadlockError returns the error for a victim. setting names the pool limit that was reached.
+func deadlockError(setting string) error {
 	remedy := "raise the limit, or run fewer transactions at once"
 	if setting != "MaxConns" {
 		remedy += "; under AT, set datasource.Config.MaxConns instead"
@@ -174,10 +174,10 @@ func (w *Watch) Enter(waiter *Waiter) {
 	w.mu.Lock()
 	w.waiters = append(w.waiters, waiter)
 	breaking := w.victims > 0
-	w.schedule()
+	w.scheduleCheck()
 	w.mu.Unlock()
 	if breaking {
-		w.check()
+		w.breakDeadlock()
 	}
 }
 
@@ -187,7 +187,7 @@ func (w *Watch) Leave(waiter *Waiter, err error) {
 	suspect := false
 	failed := err != nil && !errors.Is(err, context.Canceled)
 	if failed && w.DB.Load() != nil && w.MaxConns == 0 {
-		waiters, _ := w.stalled()
+		waiters, _ := w.stalledWaiters()
 		suspect = waiters != nil && time.Since(waiters[len(waiters)-1].since) >= longStall
 	}
 	w.mu.Lock()
@@ -209,28 +209,28 @@ func (w *Watch) remove(waiter *Waiter) bool {
 	return i >= 0
 }
 
-// schedule starts periodic deadlock checks, which continue as long as there are waiters. The caller must hold mu.
-func (w *Watch) schedule() {
+// scheduleCheck starts periodic deadlock checks, which continue as long as there are waiters. The caller must hold mu.
+func (w *Watch) scheduleCheck() {
 	if w.polling || len(w.waiters) == 0 {
 		return
 	}
 	w.polling = true
 	interval := slowPoll
-	if time.Since(w.confirmed) < memory {
+	if time.Since(w.deadlockConfirmedAt) < deadlockMemory {
 		interval = fastPoll
 	}
 	time.AfterFunc(interval, func() {
-		w.check()
+		w.breakDeadlock()
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		w.polling = false
-		w.schedule()
+		w.scheduleCheck()
 	})
 }
 
-// stalled returns the waiters, oldest first, if they occupy all connections of a pool. It also returns the name of the
+// stalledWaiters returns the waiters, oldest first, if they occupy all connections of a pool. It also returns the name of the
 // setting that limits the pool. It returns nil if the pool is not stalled.
-func (w *Watch) stalled() (waiters []*Waiter, setting string) {
+func (w *Watch) stalledWaiters() (waiters []*Waiter, setting string) {
 	limit := 0
 	db := w.DB.Load()
 	switch {
@@ -256,10 +256,10 @@ func (w *Watch) stalled() (waiters []*Waiter, setting string) {
 	return nil, ""
 }
 
-// check looks for a deadlock, and breaks it by making one waiter fail.
-func (w *Watch) check() {
-	waiters, setting := w.stalled()
-	if waiters == nil || !w.deadlocked(waiters) {
+// breakDeadlock looks for a deadlock, and breaks it by making one waiter fail.
+func (w *Watch) breakDeadlock() {
+	waiters, setting := w.stalledWaiters()
+	if waiters == nil || !w.isDeadlocked(waiters) {
 		return
 	}
 	w.mu.Lock()
@@ -269,31 +269,31 @@ func (w *Watch) check() {
 	}
 	if i := slices.IndexFunc(waiters, func(waiter *Waiter) bool { return waiter.Optional }); i >= 0 {
 		w.remove(waiters[i])
-		waiters[i].Fail(deadlock(setting))
+		waiters[i].Fail(deadlockError(setting))
 		return
 	}
 	victim := waiters[len(waiters)-1]
 	w.remove(victim)
 	w.victims++
-	w.failure = deadlock(setting)
+	w.victimErr = deadlockError(setting)
 	w.failedAt = time.Now()
-	victim.Fail(w.failure)
+	victim.Fail(w.victimErr)
 }
 
-// deadlocked reports whether every waiter is blocked by a transaction that is queued for a connection, either directly
+// isDeadlocked reports whether every waiter is blocked by a transaction that is queued for a connection, either directly
 // or through other waiters. While a deadlock is suspected, it is enough that every waiter is blocked by some
 // transaction.
-func (w *Watch) deadlocked(waiters []*Waiter) bool {
+func (w *Watch) isDeadlocked(waiters []*Waiter) bool {
 	w.mu.Lock()
-	age := grace
-	if time.Since(w.confirmed) < memory {
-		age = 0
+	minQueueTime := gracePeriod
+	if time.Since(w.deadlockConfirmedAt) < deadlockMemory {
+		minQueueTime = 0
 	}
 	newest := waiters[len(waiters)-1]
 	suspected := time.Now().Before(w.suspectUntil) && (w.victims > 0 || time.Since(newest.since) >= shortStall)
 	// stuck lists the lock holders that cannot continue. At first these are the holders that are queued for a
 	// connection.
-	stuck := slices.DeleteFunc(connwait.Queued(age), func(xid string) bool { return !w.holders.has(xid) })
+	stuck := slices.DeleteFunc(connwait.Queued(minQueueTime), func(xid string) bool { return !w.holders.has(xid) })
 	w.mu.Unlock()
 	if suspected {
 		return !slices.ContainsFunc(waiters, func(waiter *Waiter) bool { return !waiter.BlockedBy("") })
@@ -301,9 +301,9 @@ func (w *Watch) deadlocked(waiters []*Waiter) bool {
 
 	// Remove each waiter that a stuck holder blocks. If that waiter holds locks too, it is stuck as well, so stuck
 	// grows during the loop.
-	rest := slices.Clone(waiters)
-	for i := 0; i < len(stuck) && len(rest) > 0; i++ {
-		rest = slices.DeleteFunc(rest, func(waiter *Waiter) bool {
+	unexplained := slices.Clone(waiters)
+	for i := 0; i < len(stuck) && len(unexplained) > 0; i++ {
+		unexplained = slices.DeleteFunc(unexplained, func(waiter *Waiter) bool {
 			blocked := waiter.XID != stuck[i] && waiter.BlockedBy(stuck[i])
 			if blocked && w.IsHolder(waiter.XID) {
 				stuck = append(stuck, waiter.XID)
@@ -311,5 +311,5 @@ func (w *Watch) deadlocked(waiters []*Waiter) bool {
 			return blocked
 		})
 	}
-	return len(rest) == 0
+	return len(unexplained) == 0
 }

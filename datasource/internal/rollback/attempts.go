@@ -11,7 +11,7 @@ import (
 // attempts tracks the running rollbacks, so that at most one runs for each branch. A rollback may outlast the timeout
 // of its phase-two request. It then continues in the background, and the retried request waits for its result.
 type attempts struct {
-	all sync.WaitGroup
+	wg sync.WaitGroup
 
 	mu      sync.Mutex
 	closed  bool
@@ -30,20 +30,20 @@ func newAttempts() *attempts { return &attempts{running: map[undolog.Key]*attemp
 // do runs work and waits for its result. If a rollback of the same branch is already running, do waits for that
 // rollback instead. Cancelling ctx only ends the wait: the context of work lasts until the data source is closed.
 func (a *attempts) do(ctx context.Context, key undolog.Key, work func(context.Context) error) error {
-	mine := a.join(ctx, key, work)
-	if mine == nil {
+	current := a.joinOrStart(ctx, key, work)
+	if current == nil {
 		return undolog.ErrClosed
 	}
 	select {
-	case <-mine.done:
-		return mine.err
+	case <-current.done:
+		return current.err
 	case <-ctx.Done():
 		return fmt.Errorf("the rows are still being put back: %w", ctx.Err())
 	}
 }
 
-// join returns the running rollback of the branch, and starts work if there is none. It returns nil after close.
-func (a *attempts) join(ctx context.Context, key undolog.Key, work func(context.Context) error) *attempt {
+// joinOrStart returns the running rollback of the branch, and starts work if there is none. It returns nil after close.
+func (a *attempts) joinOrStart(ctx context.Context, key undolog.Key, work func(context.Context) error) *attempt {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed {
@@ -53,17 +53,17 @@ func (a *attempts) join(ctx context.Context, key undolog.Key, work func(context.
 		return running
 	}
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	mine := &attempt{cancel: cancel, done: make(chan struct{})}
-	a.running[key] = mine
-	a.all.Go(func() {
+	started := &attempt{cancel: cancel, done: make(chan struct{})}
+	a.running[key] = started
+	a.wg.Go(func() {
 		defer cancel()
-		mine.err = work(ctx)
+		started.err = work(ctx)
 		a.mu.Lock()
 		delete(a.running, key)
 		a.mu.Unlock()
-		close(mine.done)
+		close(started.done)
 	})
-	return mine
+	return started
 }
 
 // close cancels the running rollbacks and waits for them. Their local transactions are rolled back.
@@ -74,5 +74,5 @@ func (a *attempts) close() {
 		running.cancel()
 	}
 	a.mu.Unlock()
-	a.all.Wait()
+	a.wg.Wait()
 }

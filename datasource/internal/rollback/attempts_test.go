@@ -29,7 +29,7 @@ func TestARollbackOutlivesItsRequest(t *testing.T) {
 		end()
 	}()
 	require.ErrorIs(t, a.do(request, undolog.Key{BranchID: 1}, work), context.Canceled)
-	again := a.join(t.Context(), undolog.Key{BranchID: 1}, work)
+	again := a.joinOrStart(t.Context(), undolog.Key{BranchID: 1}, work)
 	require.NoError(t, a.do(t.Context(), undolog.Key{BranchID: 2}, func(context.Context) error { return nil }), "other branches do not wait")
 	close(finish)
 	<-again.done

@@ -22,28 +22,28 @@ type batch struct {
 	// steps are the queued statements.
 	steps []pipeline.Step
 	// pendingChecks are the callbacks that check the results of the queued queries.
-	verdicts []verdict
+	pendingChecks []resultCheck
 	// failure is the first error. It also invalidates queued statements whose calls have already returned success, so
 	// every later call fails too.
 	failure error
 }
 
-// verdict is a callback that checks the results of the queued queries steps[first:end].
-type verdict struct {
+// resultCheck is a callback that checks the results of the queued queries steps[first:end].
+type resultCheck struct {
 	first, end int
-	judge      func(answers [][][]any) error
+	check      func(answers [][][]any) error
 }
 
 var _ dialect.WriteDeferrer = (*batch)(nil)
 
 // beginBatch returns a batch with BEGIN queued, or nil if the driver does not support pipelining.
 func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
-	var can bool
+	var canBatch bool
 	_ = conn.Raw(func(c any) error { // if the connection is gone, canBatch stays false
-		_, can = pipeline.Of(c).(pipeline.Batcher)
+		_, canBatch = pipeline.Of(c).(pipeline.Batcher)
 		return nil
 	})
-	if !can {
+	if !canBatch {
 		return nil
 	}
 	return &batch{conn: conn, steps: []pipeline.Step{{Statement: dialect.Statement{SQL: d.Begin()}}}}
@@ -51,12 +51,12 @@ func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
 
 // deferQueries queues queries. check is called with the rows of each query when all of them have arrived. If it returns
 // an error, the batch fails.
-func (b *batch) deferQueries(queries []dialect.Statement, judge func(answers [][][]any) error) {
+func (b *batch) deferQueries(queries []dialect.Statement, check func(answers [][][]any) error) {
 	first := len(b.steps)
 	for _, q := range queries {
 		b.steps = append(b.steps, pipeline.Step{Statement: q, Kind: pipeline.Query})
 	}
-	b.verdicts = append(b.verdicts, verdict{first: first, end: len(b.steps), judge: judge})
+	b.pendingChecks = append(b.pendingChecks, resultCheck{first: first, end: len(b.steps), check: check})
 }
 
 // DeferWrite queues a write. The batch fails unless the write affects exactly count rows.
@@ -70,7 +70,7 @@ func (b *batch) deferCommand(ctx context.Context, command string) error {
 
 // add queues a step, after the results of all earlier queries have been checked.
 func (b *batch) add(ctx context.Context, step pipeline.Step) error {
-	if err := b.settle(ctx); err != nil {
+	if err := b.checkPendingQueries(ctx); err != nil {
 		return err
 	}
 	b.steps = append(b.steps, step)
@@ -78,7 +78,7 @@ func (b *batch) add(ctx context.Context, step pipeline.Step) error {
 }
 
 func (b *batch) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
-	if err := b.settle(ctx); err != nil {
+	if err := b.checkPendingQueries(ctx); err != nil {
 		return nil, err
 	}
 	if len(b.steps) == 0 {
@@ -106,9 +106,9 @@ func (b *batch) commit(ctx context.Context) error {
 	return b.flush(ctx)
 }
 
-// settle flushes the batch if it has deferred queries, so that all their results have been checked when it returns.
-func (b *batch) settle(ctx context.Context) error {
-	if len(b.verdicts) == 0 {
+// checkPendingQueries flushes the batch if it has deferred queries, so that all their results have been checked when it returns.
+func (b *batch) checkPendingQueries(ctx context.Context) error {
+	if len(b.pendingChecks) == 0 {
 		return b.failure
 	}
 	return b.flush(ctx)
@@ -117,9 +117,9 @@ func (b *batch) settle(ctx context.Context) error {
 // flush sends all queued steps, and then calls the pending checks with their results. A check may send further queries.
 func (b *batch) flush(ctx context.Context) error {
 	steps := b.steps
-	verdicts := b.verdicts
+	checks := b.pendingChecks
 	b.steps = nil
-	b.verdicts = nil
+	b.pendingChecks = nil
 	if b.failure != nil {
 		return b.failure
 	}
@@ -134,8 +134,8 @@ func (b *batch) flush(ctx context.Context) error {
 		}
 		answers = append(answers, more...)
 	}
-	for _, v := range verdicts {
-		b.failure = v.judge(answers[v.first:v.end])
+	for _, v := range checks {
+		b.failure = v.check(answers[v.first:v.end])
 		if b.failure != nil {
 			return b.failure
 		}

@@ -16,21 +16,21 @@ import (
 func (tx *transaction) retryBlocked(ctx context.Context) error {
 	for progress := true; progress; {
 		progress = false
-		var left []blockedRows
+		var remaining []blockedRows
 		for _, b := range tx.blocked {
-			still, err := tx.write(ctx, b.step, b.rows)
+			stillBlocked, err := tx.write(ctx, b.step, b.rows)
 			if err != nil {
 				return err
 			}
-			if err := tx.verify(ctx, b.step, b.rows, still.rows); err != nil {
+			if err := tx.verify(ctx, b.step, b.rows, stillBlocked.rows); err != nil {
 				return err
 			}
-			progress = progress || len(still.rows) < len(b.rows)
-			if len(still.rows) > 0 {
-				left = append(left, still)
+			progress = progress || len(stillBlocked.rows) < len(b.rows)
+			if len(stillBlocked.rows) > 0 {
+				remaining = append(remaining, stillBlocked)
 			}
 		}
-		tx.blocked = left
+		tx.blocked = remaining
 	}
 	return nil
 }
@@ -111,7 +111,7 @@ func (tx *transaction) withoutBlockedReferences(b blockedRows) []image.Row {
 func (tx *transaction) refersToBlocked(table *schema.Table, column string) bool {
 	for _, b := range tx.blocked {
 		for _, key := range b.step.table.References {
-			if belongsTo(key, table) && slices.Contains(key.Columns, column) {
+			if isChildTable(key, table) && slices.Contains(key.Columns, column) {
 				return true
 			}
 		}
@@ -119,14 +119,14 @@ func (tx *transaction) refersToBlocked(table *schema.Table, column string) bool 
 	return false
 }
 
-// updatesItself reports whether a table has a self-referencing foreign key with an ON UPDATE action.
-func updatesItself(table *schema.Table) bool {
+// hasSelfReferencingUpdateAction reports whether a table has a self-referencing foreign key with an ON UPDATE action.
+func hasSelfReferencingUpdateAction(table *schema.Table) bool {
 	return slices.ContainsFunc(table.References, func(key schema.Reference) bool {
-		return key.OnUpdate != schema.NoAction && belongsTo(key, table)
+		return key.OnUpdate != schema.NoAction && isChildTable(key, table)
 	})
 }
 
-// belongsTo reports whether table is the referencing (child) table of a foreign key.
-func belongsTo(key schema.Reference, table *schema.Table) bool {
+// isChildTable reports whether table is the referencing (child) table of a foreign key.
+func isChildTable(key schema.Reference, table *schema.Table) bool {
 	return key.Table == table.Name && (key.Schema == "" || key.Schema == table.Schema)
 }

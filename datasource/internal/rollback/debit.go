@@ -19,30 +19,30 @@ func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.I
 	counters, timestamps := counter.Columns(s.table, s.Entry)
 	// A migration may have replaced a counter column or changed its unit. The only proof that it has not is that the
 	// counter still equals the after image.
-	if s.doubt != nil || (!tx.how.RetypeKeepsUnit && slices.ContainsFunc(counters, s.isRetyped)) {
-		left := mapFields(s.After, func(f image.Field) image.Field {
+	if s.mismatchErr != nil || (!tx.restoration.RetypeKeepsUnit && slices.ContainsFunc(counters, s.isRetyped)) {
+		expected := mapFields(s.After, func(f image.Field) image.Field {
 			if !f.Key && !slices.Contains(counters, f.Name) {
 				f.Name = "" // mapFields drops the field
 			}
 			return f
 		})
-		difference, err := tx.compare(s, left, current)
+		difference, err := tx.compare(s, expected, current)
 		if err != nil {
 			return err
 		}
 		if difference != nil {
-			return cmp.Or(s.doubt, unaccounted(s, "has a counter with a new type and a new value", formerType))
+			return cmp.Or(s.mismatchErr, schemaMismatchError(s, "has a counter with a new type and a new value", formerTypeRemedy))
 		}
 	}
 
-	restore := false
+	restoreTimestamps := false
 	if len(timestamps) > 0 {
-		restore, err = tx.wroteEarlier(ctx, s)
+		restoreTimestamps, err = tx.wroteEarlier(ctx, s)
 		if err != nil {
 			return err
 		}
 	}
-	s.Entry, err = counter.Rebase(s.table, s.Entry, current, restore)
+	s.Entry, err = counter.Rebase(s.table, s.Entry, current, restoreTimestamps)
 	if err != nil {
 		difference, _ := tx.compare(s, s.After, current)
 		if difference == nil {
@@ -61,35 +61,35 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 		if s == debit {
 			break
 		}
-		if debit.follows(s.Entry, false) {
+		if debit.mayOverlap(s.Entry, false) {
 			return true, nil
 		}
 	}
 	if tx.log == nil {
 		return true, nil
 	}
-	if err := tx.enter(ctx, undo.Entry{}); err != nil { // the statement's role may not read undo_log
+	if err := tx.applySession(ctx, undo.Entry{}); err != nil { // the statement's role may not read undo_log
 		return false, err
 	}
 	// Later branches have been undone already, so the remaining records belong to earlier branches.
 	records, complete, err := tx.log.Remaining(ctx, tx.Session, tx.xid)
-	sessionErr := tx.enter(ctx, debit.Entry) // Switch back to the statement's role, even if the read has failed.
+	sessionErr := tx.applySession(ctx, debit.Entry) // Switch back to the statement's role, even if the read has failed.
 	err = cmp.Or(err, sessionErr)
 	if err != nil {
 		return false, fmt.Errorf("look for earlier changes of table %s: %w", debit.table.Name, err)
 	}
 	for _, r := range records {
-		if slices.ContainsFunc(r.Entries, func(e undo.Entry) bool { return debit.follows(e, r.Java) }) {
+		if slices.ContainsFunc(r.Entries, func(e undo.Entry) bool { return debit.mayOverlap(e, r.Java) }) {
 			return true, nil
 		}
 	}
 	return !complete, nil
 }
 
-// follows reports whether e is an ordinary entry (not a debit) that may have changed any of the step's rows. java is
+// mayOverlap reports whether e is an ordinary entry (not a debit) that may have changed any of the step's rows. java is
 // set if a Java service wrote e. Java's key values may have different types from ours, so its rows are assumed to
 // overlap if the table matches.
-func (s *step) follows(e undo.Entry, java bool) bool {
+func (s *step) mayOverlap(e undo.Entry, java bool) bool {
 	if e.Extension == undo.Debit {
 		return false
 	}

@@ -103,17 +103,17 @@ func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err 
 // describeRow describes the change of one row. before is nil for an inserted row, and after is nil for a deleted row.
 func (tx *transaction) describeRow(s *step, change string, before, after image.Row) rowdiff.RecordedRow {
 	t := s.table
-	row := rowdiff.ChangedRow{Schema: t.Schema, Table: t.Name, Change: change, Manual: len(s.retyped) > 0 || s.doubt != nil}
+	row := rowdiff.ChangedRow{Schema: t.Schema, Table: t.Name, Change: change, Manual: len(s.retyped) > 0 || s.mismatchErr != nil}
 	for _, c := range t.Columns {
-		column := rowdiff.ChangedColumn{Name: c.Name, Before: tx.value(c, before, math.MaxInt), After: tx.value(c, after, math.MaxInt)}
-		imaged := column.After
+		column := rowdiff.ChangedColumn{Name: c.Name, Before: tx.reportValue(c, before, math.MaxInt), After: tx.reportValue(c, after, math.MaxInt)}
+		recorded := column.After
 		if before != nil {
-			imaged = column.Before
+			recorded = column.Before
 		}
 		switch {
 		case t.IsKey(c.Name) && s.Extension != undo.Keyless:
-			row.Key = append(row.Key, rowdiff.KeyColumn{Name: c.Name, Value: imaged})
-		case !c.Generated && imaged.Type != "":
+			row.Key = append(row.Key, rowdiff.KeyColumn{Name: c.Name, Value: recorded})
+		case !c.Generated && recorded.Type != "":
 			row.Columns = append(row.Columns, column)
 		}
 	}
@@ -127,7 +127,7 @@ func (tx *transaction) childrenOf(s *step, row image.Row) (children []rowdiff.Ch
 		child := rowdiff.ChangedRow{Schema: key.Schema, Table: key.Table}
 		for i, name := range key.To {
 			c, _ := s.table.Column(name)
-			child.Key = append(child.Key, rowdiff.KeyColumn{Name: key.Columns[i], Value: tx.value(c, row, math.MaxInt)})
+			child.Key = append(child.Key, rowdiff.KeyColumn{Name: key.Columns[i], Value: tx.reportValue(c, row, math.MaxInt)})
 		}
 		children = append(children, child)
 	}

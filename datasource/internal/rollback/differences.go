@@ -25,8 +25,8 @@ const (
 	reportBudget = rowdiff.MaxBytes - 200
 	// A row that alone exceeds reportBudget is truncated to truncatedColumns columns, and each value to truncatedBytes
 	// bytes.
-	cutColumns = 8
-	cutBytes   = 64
+	truncatedColumns = 8
+	truncatedBytes   = 64
 )
 
 // rowVersions holds three versions of a row: before the branch, after the branch, and as the rollback found it. A
@@ -40,47 +40,47 @@ type rowVersions struct {
 // withDifferences attaches a report of the dirty rows to dirtyErr, so that an operator can repair them. Rows are dirty
 // if another writer has changed them since phase one. steps are the steps that have not been undone yet, and the last
 // of them has caused the error.
-func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty error) error {
-	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String(), Undone: errors.Is(dirty, errUndone)}
-	left := reportBudget
-	for _, v := range tx.versions(ctx, steps) {
-		row, differs := tx.describe(v, reportBudget)
+func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirtyErr error) error {
+	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String(), Undone: errors.Is(dirtyErr, errUndone)}
+	bytesLeft := reportBudget
+	for _, v := range tx.dirtyRowVersions(ctx, steps) {
+		row, differs := tx.describeDifference(v, reportBudget)
 		if !differs {
 			continue
 		}
 		if row.Size() > reportBudget {
-			row, _ = tx.describe(v, cutBytes)
-			row.Columns = row.Columns[:min(len(row.Columns), cutColumns)]
+			row, _ = tx.describeDifference(v, truncatedBytes)
+			row.Columns = row.Columns[:min(len(row.Columns), truncatedColumns)]
 			row.Manual = true
 		}
-		left -= row.Size()
-		if left < 0 {
+		bytesLeft -= row.Size()
+		if bytesLeft < 0 {
 			report.More = true
 			break
 		}
 		report.Rows = append(report.Rows, row)
 	}
 	if len(report.Rows) == 0 {
-		return dirty
+		return dirtyErr
 	}
-	return &rowdiff.Error{Err: dirty, Differences: report}
+	return &rowdiff.Error{Err: dirtyErr, Differences: report}
 }
 
-// versions collects the rows of the dirty steps, and traces each row back to the start of the branch, so that one
+// dirtyRowVersions collects the rows of the dirty steps, and traces each row back to the start of the branch, so that one
 // repair covers all statements.
 //
 // It stops at a debit or at a step that a migration may have affected, because their images do not show which values
 // the rollback expects. A later attempt reports the remaining rows.
-func (tx *transaction) versions(ctx context.Context, steps []*step) (all []*rowVersions) {
+func (tx *transaction) dirtyRowVersions(ctx context.Context, steps []*step) (all []*rowVersions) {
 	seen := map[string]*rowVersions{}
 	for _, s := range slices.Backward(steps) {
 		if s.Extension == undo.Keyless || s.changedNothing() {
 			continue
 		}
-		if s.Extension == undo.Debit || s.doubt != nil {
+		if s.Extension == undo.Debit || s.mismatchErr != nil {
 			break
 		}
-		current, err := tx.lock(ctx, s)
+		current, err := tx.lockRows(ctx, s)
 		if err != nil {
 			break
 		}
@@ -140,9 +140,9 @@ func (s *step) byKey(img image.Image) map[string]image.Row {
 	return rows
 }
 
-// describe compares the row as it was found with its after image, and returns the difference for the report. Values
+// describeDifference compares the row as it was found with its after image, and returns the difference for the report. Values
 // longer than limit bytes are truncated.
-func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedRow, differs bool) {
+func (tx *transaction) describeDifference(v *rowVersions, limit int) (row rowdiff.ChangedRow, differs bool) {
 	t := v.step.table
 	row = rowdiff.ChangedRow{
 		Schema: t.Schema, Table: t.Name, Change: rowdiff.Updated, Created: v.before == nil, Manual: len(v.step.retyped) > 0,
@@ -159,7 +159,7 @@ func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedR
 	}
 	for _, f := range v.key {
 		c, _ := t.Column(f.Name)
-		row.Key = append(row.Key, rowdiff.KeyColumn{Name: c.Name, Value: tx.value(c, v.key, limit)})
+		row.Key = append(row.Key, rowdiff.KeyColumn{Name: c.Name, Value: tx.reportValue(c, v.key, limit)})
 	}
 	for _, c := range t.Columns {
 		if c.Generated || t.IsKey(c.Name) {
@@ -169,7 +169,7 @@ func (tx *transaction) describe(v *rowVersions, limit int) (row rowdiff.ChangedR
 			continue
 		}
 		column := rowdiff.ChangedColumn{
-			Name: c.Name, Before: tx.value(c, v.before, limit), After: tx.value(c, v.after, limit), Found: tx.value(c, v.found, limit),
+			Name: c.Name, Before: tx.reportValue(c, v.before, limit), After: tx.reportValue(c, v.after, limit), Found: tx.reportValue(c, v.found, limit),
 		}
 		if column.After.Type == "" && column.Found.Type == "" { // the images lack this column
 			row.Manual = row.Manual || !c.Stamped
@@ -192,20 +192,20 @@ func (tx *transaction) columnDiffers(v *rowVersions, name string) bool {
 	return difference != nil
 }
 
-// value formats a row's value in column c for a report. It truncates a value that is longer than limit bytes or is not
+// reportValue formats a row's value in column c for a report. It truncates a value that is longer than limit bytes or is not
 // valid UTF-8. It returns the zero value if the row lacks the column.
-func (tx *transaction) value(c schema.Column, row image.Row, limit int) (v rowdiff.ColumnValue) {
+func (tx *transaction) reportValue(c schema.Column, row image.Row, limit int) (v rowdiff.ColumnValue) {
 	f, ok := row.Field(c.Name)
 	if !ok {
 		return v
 	}
 	v.Type, v.Text = tx.valueText(c, f.Value, limit)
 	_, isTimestamp := f.Value.(image.Timestamp)
-	if isTimestamp && tx.how.EnterUTC != "" && tx.how.Zoned(c.DatabaseType) {
+	if isTimestamp && tx.restoration.EnterUTC != "" && tx.restoration.Zoned(c.DatabaseType) {
 		v.Cut = !tx.inUTC // otherwise the value's time zone is unknown
 	}
 	if len(v.Text) > limit || !utf8.ValidString(v.Text) {
-		v.Text = strings.ToValidUTF8(v.Text[:min(len(v.Text), cutBytes)], "\ufffd")
+		v.Text = strings.ToValidUTF8(v.Text[:min(len(v.Text), truncatedBytes)], "\ufffd")
 		v.Cut = true
 	}
 	return v
@@ -219,7 +219,7 @@ func (tx *transaction) valueText(c schema.Column, value any, limit int) (kind, t
 	case nil:
 		return rowdiff.Null, ""
 	case []byte:
-		if slices.Contains(tx.how.BitTypes, base) {
+		if slices.Contains(tx.restoration.BitTypes, base) {
 			return rowdiff.Number, new(big.Int).SetBytes(v).String()
 		}
 		return rowdiff.Bytes, hex.EncodeToString(v[:min(len(v), max(limit, reportBudget))])
@@ -236,7 +236,7 @@ func (tx *transaction) valueText(c schema.Column, value any, limit int) (kind, t
 	if _, integer := arg.(int64); integer {
 		return rowdiff.Number, fmt.Sprint(arg)
 	}
-	if slices.Contains(tx.how.TimeTypes, base) {
+	if slices.Contains(tx.restoration.TimeTypes, base) {
 		return rowdiff.Time, fmt.Sprint(arg)
 	}
 	return rowdiff.Text, fmt.Sprint(arg)

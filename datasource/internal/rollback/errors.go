@@ -36,16 +36,18 @@ func (e *DirtyError) Is(target error) bool { return target == ErrDirty }
 var ErrHidden = errors.New("row-level security hides rows from the rollback, or keeps it from changing them")
 
 // hiddenRowsError returns an ErrHidden that names the table.
-func hidden(table *schema.Table) error { return fmt.Errorf("table %s: %w", table.Name, ErrHidden) }
+func hiddenRowsError(table *schema.Table) error {
+	return fmt.Errorf("table %s: %w", table.Name, ErrHidden)
+}
 
-// errUnaccounted means that the table's definition differs from the recorded one in a way that makes the undo unsafe,
+// errSchemaMismatch means that the table's definition differs from the recorded one in a way that makes the undo unsafe,
 // for example by a new trigger. The rollback is not retried automatically: a retry might reach a process of an older
 // release, which would report success.
-var errUnaccounted = errors.New("the undo record does not account for the table's definition")
+var errSchemaMismatch = errors.New("the undo record does not account for the table's definition")
 
-// unaccounted returns an errUnaccounted for the table of a step. finding describes the problem, and remedy says how an
+// schemaMismatchError returns an errSchemaMismatch for the table of a step. finding describes the problem, and remedy says how an
 // operator can fix it.
-func unaccounted(s *step, finding, remedy string) error {
+func schemaMismatchError(s *step, finding, remedy string) error {
 	return fmt.Errorf("%w: table %s %s: %s, then retry the rollback; or restore the rows by hand and resolve the transaction",
-		errUnaccounted, s.table.Name, finding, remedy)
+		errSchemaMismatch, s.table.Name, finding, remedy)
 }

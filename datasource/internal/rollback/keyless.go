@@ -16,17 +16,17 @@ import (
 // A table without a primary key has to be scanned to find inserted rows. These constants limit one scan: the number of
 // rows that it looks for, their number of values and their size, and the size of the prefilter's IN list.
 const (
-	scanRows    = 100
-	scanValues  = 5000
-	scanBytes   = 256 << 10
-	filterBytes = 512 << 10
+	maxScanRows    = 100
+	maxScanValues  = 5000
+	maxScanBytes   = 256 << 10
+	maxFilterBytes = 512 << 10
 )
 
 // identicalRows represents identical rows that a statement inserted into a table without a key.
-type copies struct {
-	row image.Row
-	id  string // see exactID
-	n   int64  // the number of these rows that remain to be deleted
+type identicalRows struct {
+	row   image.Row
+	id    string // see exactID
+	count int64  // the number of these rows that remain to be deleted
 }
 
 // undoKeyless undoes an INSERT into a table without a primary key. For each inserted row, it deletes one row with
@@ -43,22 +43,22 @@ func (tx *transaction) undoKeyless(ctx context.Context, s *step) error {
 			"the rollback waits until that has no ON DELETE action", s.table.Name, keys[0].Table)
 	}
 	if slices.ContainsFunc(s.After.Rows, func(row image.Row) bool { return len(row) == 0 }) {
-		return unaccounted(s, "has lost all columns by which its inserted rows are found", "take that migration back")
+		return schemaMismatchError(s, "has lost all columns by which its inserted rows are found", "take that migration back")
 	}
 	effectsErr := tx.checkEffects(s)
-	sessionErr := tx.enter(ctx, s.Entry)
+	sessionErr := tx.applySession(ctx, s.Entry)
 	if err := cmp.Or(effectsErr, sessionErr); err != nil {
 		return err
 	}
 
 	// Try the cheapest method first. Each method returns the rows that it has left for the next.
 	tx.written.add(s)
-	rest, err := tx.deleteInBulk(ctx, s.table, countCopies(s.After.Rows))
+	rest, err := tx.deleteInBulk(ctx, s.table, groupIdenticalRows(s.After.Rows))
 	if err != nil {
 		return fmt.Errorf("undo an INSERT into table %s: %w", s.table.Name, err)
 	}
-	rowsPerScan := min(scanRows, scanValues/len(s.After.Rows[0]))
-	for _, batch := range scans(rest, rowsPerScan) {
+	rowsPerScan := min(maxScanRows, maxScanValues/len(s.After.Rows[0]))
+	for _, batch := range splitIntoScans(rest, rowsPerScan) {
 		shared, err := tx.deleteUnshared(ctx, s.table, batch)
 		if err != nil {
 			return fmt.Errorf("undo an INSERT into table %s: %w", s.table.Name, err)
@@ -89,28 +89,28 @@ func exactID(row image.Row) string {
 	return string(id)
 }
 
-// countCopies groups identical rows and counts them. The result starts with the last row.
-func countCopies(rows []image.Row) (all []*copies) {
-	seen := map[string]*copies{}
+// groupIdenticalRows groups identical rows and counts them. The result starts with the last row.
+func groupIdenticalRows(rows []image.Row) (all []*identicalRows) {
+	seen := map[string]*identicalRows{}
 	for _, row := range slices.Backward(rows) {
 		id := exactID(row)
 		if seen[id] == nil {
-			seen[id] = &copies{row: row, id: id}
+			seen[id] = &identicalRows{row: row, id: id}
 			all = append(all, seen[id])
 		}
-		seen[id].n++
+		seen[id].count++
 	}
 	return all
 }
 
-// scans splits rows into batches for one table scan each. A batch has at most limit rows, and about scanBytes bytes at
+// splitIntoScans splits rows into batches for one table scan each. A batch has at most limit rows, and about maxScanBytes bytes at
 // most.
-func scans(rows []*copies, limit int) (batches [][]*copies) {
+func splitIntoScans(rows []*identicalRows, limit int) (batches [][]*identicalRows) {
 	size := 0
 	for _, c := range rows {
 		last := len(batches) - 1
 		size += len(c.id)
-		if last < 0 || len(batches[last]) >= limit || size > scanBytes {
+		if last < 0 || len(batches[last]) >= limit || size > maxScanBytes {
 			batches = append(batches, nil)
 			last++
 			size = len(c.id)
@@ -123,7 +123,7 @@ func scans(rows []*copies, limit int) (batches [][]*copies) {
 // deleteUnshared deletes several distinct rows with one statement, to save table scans. It can do so for rows of which
 // the table has exactly as many copies as the branch inserted. It returns the remaining rows, which the caller must
 // delete individually.
-func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, batch []*copies) (rest []*copies, err error) {
+func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, batch []*identicalRows) (rest []*identicalRows, err error) {
 	if len(batch) <= 2 {
 		return batch, nil
 	}
@@ -140,10 +140,10 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 		return nil, err
 	}
 
-	var unshared []*copies
+	var unshared []*identicalRows
 	var expected int64
 	for i, c := range batch {
-		if n, err := dialect.Int(found[0][i]); err == nil && n == c.n {
+		if n, err := dialect.Int(found[0][i]); err == nil && n == c.count {
 			unshared = append(unshared, c)
 			expected += n
 		} else {
@@ -165,7 +165,7 @@ func (tx *transaction) deleteExactly(ctx context.Context, table *schema.Table, n
 		return err
 	}
 	if deleted < n && table.Policies {
-		return hidden(table)
+		return hiddenRowsError(table)
 	}
 	if deleted != n {
 		return errors.New("others have just inserted or deleted equal rows")
@@ -174,7 +174,7 @@ func (tx *transaction) deleteExactly(ctx context.Context, table *schema.Table, n
 }
 
 // whereAny returns a condition that matches any row of the batch, and appends its arguments to args.
-func (tx *transaction) whereAny(table *schema.Table, batch []*copies, args []any) (string, []any) {
+func (tx *transaction) whereAny(table *schema.Table, batch []*identicalRows, args []any) (string, []any) {
 	filter, args := tx.prefilter(table, batch, args)
 	conditions, args := tx.whereRows(table, batch, args)
 	return filter + " AND (" + strings.Join(conditions, " OR ") + ")", args
@@ -183,7 +183,7 @@ func (tx *transaction) whereAny(table *schema.Table, batch []*copies, args []any
 // prefilter returns an IN condition on the integer, UUID or VARCHAR column that has the most distinct values in the
 // batch, or "1 = 1" if there is none. An IN list rules out most rows of the table quickly, whereas the database
 // evaluates conditions joined by OR one by one.
-func (tx *transaction) prefilter(table *schema.Table, batch []*copies, args []any) (string, []any) {
+func (tx *transaction) prefilter(table *schema.Table, batch []*identicalRows, args []any) (string, []any) {
 	d := tx.Dialect.ID()
 	filter := "1 = 1"
 	var column schema.Column
@@ -208,7 +208,7 @@ func (tx *transaction) prefilter(table *schema.Table, batch []*copies, args []an
 
 // simpleValues returns the distinct values of the i-th field of the rows. It returns nil if an IN list is not certain
 // to match all these values, or would be too long.
-func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any) {
+func simpleValues(column schema.Column, batch []*identicalRows, i int) (distinct []any) {
 	seen := map[any]bool{}
 	size := 0
 	for _, c := range batch {
@@ -227,7 +227,7 @@ func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any)
 			distinct = append(distinct, v)
 			size += image.Size(v)
 		}
-		if size > filterBytes {
+		if size > maxFilterBytes {
 			return nil
 		}
 	}
@@ -235,7 +235,7 @@ func simpleValues(column schema.Column, batch []*copies, i int) (distinct []any)
 }
 
 // whereRows returns one condition for each row of the batch, and appends their arguments to args.
-func (tx *transaction) whereRows(table *schema.Table, batch []*copies, args []any) (conditions []string, _ []any) {
+func (tx *transaction) whereRows(table *schema.Table, batch []*identicalRows, args []any) (conditions []string, _ []any) {
 	for _, c := range batch {
 		where, more := image.WhereRow(tx.Dialect.ID(), table, c.row, len(args)+1)
 		conditions = append(conditions, where)
@@ -246,38 +246,38 @@ func (tx *transaction) whereRows(table *schema.Table, batch []*copies, args []an
 
 // deleteCopies deletes c.count rows with the values of c.row. It returns a DirtyError if the table has fewer, or if
 // newer columns make it unclear which rows to delete.
-func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c *copies) error {
+func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c *identicalRows) error {
 	where, args := image.WhereRow(tx.Dialect.ID(), table, c.row, 1)
-	added := slices.DeleteFunc(image.Columns(table), func(column schema.Column) bool {
+	addedColumns := slices.DeleteFunc(image.Columns(table), func(column schema.Column) bool {
 		_, recorded := c.row.Field(column.Name)
 		return recorded || column.Generated
 	})
-	if len(added) > 0 { // Rows that were identical may differ in columns that a migration has added since.
-		rows, err := tx.Session.Query(ctx, "SELECT "+tx.Dialect.SelectList("", added)+" FROM "+table.Quoted(tx.Dialect.ID())+
+	if len(addedColumns) > 0 { // Rows that were identical may differ in columns that a migration has added since.
+		rows, err := tx.Session.Query(ctx, "SELECT "+tx.Dialect.SelectList("", addedColumns)+" FROM "+table.Quoted(tx.Dialect.ID())+
 			" WHERE "+where+tx.Dialect.ForUpdate(dialect.LockRow, ""), args...)
 		if err != nil {
 			return err
 		}
 		differsFromFirst := func(row []any) bool { return !slices.EqualFunc(row, rows[0], image.Equal) }
-		if int64(len(rows)) > c.n && slices.ContainsFunc(rows, differsFromFirst) {
-			return c.dirty(table, fmt.Sprintf("%d, which differ in newer columns", len(rows)))
+		if int64(len(rows)) > c.count && slices.ContainsFunc(rows, differsFromFirst) {
+			return c.dirtyError(table, fmt.Sprintf("%d, which differ in newer columns", len(rows)))
 		}
 	}
-	deleted, err := tx.Session.Exec(ctx, tx.Dialect.DeleteSome(table, where, c.n), args...)
+	deleted, err := tx.Session.Exec(ctx, tx.Dialect.DeleteSome(table, where, c.count), args...)
 	if err != nil {
 		return err
 	}
-	if deleted < c.n && table.Policies {
-		return hidden(table)
+	if deleted < c.count && table.Policies {
+		return hiddenRowsError(table)
 	}
-	if deleted != c.n {
-		return c.dirty(table, fmt.Sprint(deleted))
+	if deleted != c.count {
+		return c.dirtyError(table, fmt.Sprint(deleted))
 	}
 	return nil
 }
 
 // dirtyError returns the DirtyError for these rows. found describes the matching rows that the table has instead.
-func (c *copies) dirty(table *schema.Table, found string) error {
+func (c *identicalRows) dirtyError(table *schema.Table, found string) error {
 	values := make([]string, len(c.row))
 	for i, f := range c.row {
 		values[i] = f.Name + "=NULL"
@@ -286,6 +286,6 @@ func (c *copies) dirty(table *schema.Table, found string) error {
 		}
 	}
 	return &DirtyError{Difference: image.Difference{
-		Table: table.FullName(), Key: strings.Join(values, " "), Expected: fmt.Sprintf("%d with these values", c.n), Found: found,
+		Table: table.FullName(), Key: strings.Join(values, " "), Expected: fmt.Sprintf("%d with these values", c.count), Found: found,
 	}}
 }

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	// bulkRows is the maximum number of distinct rows in one bulk deletion.
-	bulkRows = 10_000
-	// bulkExcess is the maximum number of rows that a bulk deletion reads for each row that it looks for.
-	bulkExcess = 4
+	// maxBulkRows is the maximum number of distinct rows in one bulk deletion.
+	maxBulkRows = 10_000
+	// maxBulkReadFactor is the maximum number of rows that a bulk deletion reads for each row that it looks for.
+	maxBulkReadFactor = 4
 )
 
 // mergeKeyless merges the steps that insert into the same table without a key, so that they share their table scans. It
@@ -45,17 +45,17 @@ func mergeKeyless(steps []*step) {
 // deleteInBulk deletes a large number of rows from a table without a key. It reads candidate rows and matches them in
 // memory, because matching them in SQL would take a table scan for every few rows. It returns the rows that it has not
 // deleted, which the caller then matches in SQL.
-func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, all []*copies) ([]*copies, error) {
+func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, all []*identicalRows) ([]*identicalRows, error) {
 	columns := slices.DeleteFunc(image.Columns(table), func(c schema.Column) bool { return c.Generated })
 	sameName := func(c schema.Column, f image.Field) bool { return c.Name == f.Name }
-	if len(all) <= scanRows || len(table.References) > 0 || !slices.EqualFunc(columns, all[0].row, sameName) {
+	if len(all) <= maxScanRows || len(table.References) > 0 || !slices.EqualFunc(columns, all[0].row, sameName) {
 		return all, nil
 	}
 	d := tx.Dialect
 	tag := d.RowTag(table)
-	for batch := range slices.Chunk(all, bulkRows) {
+	for batch := range slices.Chunk(all, maxBulkRows) {
 		filter, args := tx.prefilter(table, batch, nil)
-		limit := bulkExcess * len(all)
+		limit := maxBulkReadFactor * len(all)
 		found, err := tx.Session.Query(ctx, fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s LIMIT %d",
 			tag, d.SelectList("", columns), table.Quoted(d.ID()), filter, limit), args...)
 		if err != nil {
@@ -77,7 +77,7 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 			return nil, err
 		}
 	}
-	return slices.DeleteFunc(all, func(c *copies) bool { return c.n == 0 }), nil
+	return slices.DeleteFunc(all, func(c *identicalRows) bool { return c.count == 0 }), nil
 }
 
 // takeTags selects the rows for a bulk deletion. found is the result of the scan, whose first column is a tag by which
@@ -85,9 +85,9 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 //
 // Several rows may share a tag, so a tag is selected only if all its rows are to be deleted. takeTags returns the
 // selected tags and the number of their rows, and subtracts these rows from the counts in batch.
-func takeTags(batch []*copies, found [][]any, rows image.Image) (tags []string, n int64) {
-	wanted := map[string]*copies{}
-	tagged := map[string][]*copies{} // has one element for each row with the tag, which is nil if the row is not wanted
+func takeTags(batch []*identicalRows, found [][]any, rows image.Image) (tags []string, n int64) {
+	wanted := map[string]*identicalRows{}
+	tagged := map[string][]*identicalRows{} // has one element for each row with the tag, which is nil if the row is not wanted
 	for _, c := range batch {
 		wanted[c.id] = c
 	}
@@ -98,14 +98,14 @@ func takeTags(batch []*copies, found [][]any, rows image.Image) (tags []string, 
 	for tag, group := range tagged {
 		c := group[0]
 		count := int64(len(group))
-		if c == nil || count > c.n {
+		if c == nil || count > c.count {
 			continue
 		}
 		allIdentical := len(slices.Compact(group)) == 1
 		if allIdentical {
 			tags = append(tags, tag)
 			n += count
-			c.n -= count
+			c.count -= count
 		}
 	}
 	return tags, n

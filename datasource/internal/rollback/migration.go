@@ -23,10 +23,10 @@ type migration struct {
 	retyped map[string]string
 	// rekeyed is set if the primary key in the undo entry is no longer the table's primary key.
 	rekeyed bool
-	// doubt is set if the migration itself could make the rows differ from the after image, for example because a
+	// mismatchErr is set if the migration itself could make the rows differ from the after image, for example because a
 	// column is only presumed to have been renamed. If the rows then differ, the rollback returns this error instead of
 	// treating them as dirty or as already undone.
-	doubt error
+	mismatchErr error
 }
 
 // checkedTable is a table definition that this transaction has verified to be current. need says which parts of it were
@@ -36,9 +36,9 @@ type checkedTable struct {
 	need meta.Need
 }
 
-// table returns the current definition of a table, verified to the extent that need requires. It also takes the table
+// currentTable returns the current definition of a table, verified to the extent that need requires. It also takes the table
 // lock that blocks migrations until the transaction ends.
-func (tx *transaction) table(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
+func (tx *transaction) currentTable(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
 	key := [3]string{schemaName, name, tx.path}
 	if t := tx.tables[key]; t.need >= need {
 		return t.Table, nil
@@ -91,14 +91,14 @@ func (tx *transaction) checkTable(ctx context.Context, schemaName, name string, 
 func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table, error) {
 	schemaName := ""
 	name := rowsOf(e).Table
-	if tx.how.TableName != nil {
-		schemaName, name = tx.how.TableName(e.Table, name)
+	if tx.restoration.TableName != nil {
+		schemaName, name = tx.restoration.TableName(e.Table, name)
 	}
 	need := meta.NeedReferences
 	if e.Kind == sqlparse.Update {
 		need = meta.NeedTable
 	}
-	t, err := tx.table(ctx, schemaName, name, need)
+	t, err := tx.currentTable(ctx, schemaName, name, need)
 	if errors.Is(err, meta.ErrNoTable) || errors.Is(err, meta.ErrNotATable) {
 		return nil, fmt.Errorf("if table %s was renamed, give it back its name until the transaction is rolled back: %w", name, err)
 	}
@@ -108,14 +108,14 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 
 	// Now that the table is known, check it again to the extent that the assigned columns require.
 	assigned := e.Assigned()
-	renamed := slices.ContainsFunc(assigned, func(c string) bool { return !hasColumn(t, c) })
-	return tx.table(ctx, schemaName, name, meta.NeedOf(t, renamed, assigned))
+	hasRenamedColumn := slices.ContainsFunc(assigned, func(c string) bool { return !hasColumn(t, c) })
+	return tx.currentTable(ctx, schemaName, name, meta.NeedOf(t, hasRenamedColumn, assigned))
 }
 
 // newStep adapts an undo entry to the current definition of its table, taking account of renamed columns, changed types
 // and a changed primary key. utc is the corresponding entry of undolog.Stored.UTC.
 func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, error) {
-	if err := tx.enter(ctx, e); err != nil {
+	if err := tx.applySession(ctx, e); err != nil {
 		return nil, err
 	}
 	table, err := tx.tableOf(ctx, e)
@@ -127,28 +127,28 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 		return s, nil
 	}
 
-	names, err := tx.mapColumns(ctx, s)
+	currentNames, err := tx.mapColumns(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	for _, img := range []*image.Image{&s.Before, &s.After, &utc.Before, &utc.After} {
-		*img = renamed(*img, names)
+		*img = renameColumns(*img, currentNames)
 	}
 	for i, name := range s.Set {
-		s.Set[i] = cmp.Or(names[name], name)
+		s.Set[i] = cmp.Or(currentNames[name], name)
 	}
 
 	// Find the rows by the recorded key, even if the table has a different key now. The global locks are on the
 	// recorded key, and it is the only key that every image contains.
 	key := keyOf(s.Entry)
-	isOther := func(column string) bool { return !table.IsKey(column) }
-	s.rekeyed = len(key) > 0 && (len(key) != len(table.PrimaryKey) || slices.ContainsFunc(key, isOther))
+	isNotInKey := func(column string) bool { return !table.IsKey(column) }
+	s.rekeyed = len(key) > 0 && (len(key) != len(table.PrimaryKey) || slices.ContainsFunc(key, isNotInKey))
 	if s.rekeyed {
 		s.table = new(*table) // a copy, because the cached definition is shared
 		s.table.PrimaryKey = key
 	}
 
-	if err := tx.convert(ctx, s, names, utc); err != nil {
+	if err := tx.adaptToCurrentTypes(ctx, s, currentNames, utc); err != nil {
 		return nil, err
 	}
 	if s.Kind == sqlparse.Update { // Java records whole rows
@@ -178,20 +178,20 @@ func keyOf(e undo.Entry) (key []string) {
 // checkReplaced handles a table that has been replaced by another table of the same name. The rollback may continue if
 // the new table is a copy with the same rows, as after a restore or an online migration.
 func (tx *transaction) checkReplaced(ctx context.Context, s *step) error {
-	replaced := unaccounted(s, "was replaced by one without its rows", "put the former table or its rows back")
+	replacedErr := schemaMismatchError(s, "was replaced by one without its rows", "put the former table or its rows back")
 	if s.Kind == sqlparse.Delete {
 		rows, err := tx.Session.Query(ctx, "SELECT 1 FROM "+s.table.Quoted(tx.Dialect.ID())+" LIMIT 1")
 		if err != nil {
 			return err
 		}
 		if len(rows) == 0 {
-			return replaced
+			return replacedErr
 		}
 		return nil
 	}
-	former, err := tx.how.ColumnSlots(ctx, tx.Session, s.Shape.OID)
+	former, err := tx.restoration.ColumnSlots(ctx, tx.Session, s.Shape.OID)
 	if len(former) > 0 { // the former table still exists, and may still contain the change
-		s.doubt = replaced
+		s.mismatchErr = replacedErr
 	}
 	return err
 }
@@ -207,7 +207,7 @@ func (s *step) checkKey(current image.Image) error {
 		return err
 	}
 	if len(distinct.Rows) < len(current.Rows) {
-		return unaccounted(s, "has another primary key, and several rows have the same "+strings.Join(s.table.PrimaryKey, ", "),
+		return schemaMismatchError(s, "has another primary key, and several rows have the same "+strings.Join(s.table.PrimaryKey, ", "),
 			"make these values unique again")
 	}
 	return nil

@@ -24,9 +24,9 @@ type outsideWriters struct {
 	dryRun bool
 
 	// firstUndoneRow is the first row that an outside writer has set to the values of the before image.
-	undone *image.Difference
+	firstUndoneRow *image.Difference
 	// changedOnlyMayHelp is set if the rollback stopped at dirty rows that changedOnly might have tolerated.
-	otherColumns bool
+	changedOnlyMayHelp bool
 }
 
 var (
@@ -58,7 +58,7 @@ func (tx *transaction) checkUndone(s *step, current image.Image) error {
 	}
 
 	changed := mapFields(s.After, func(f image.Field) image.Field {
-		if !f.Key && !s.changes(f.Name) {
+		if !f.Key && !s.changesColumn(f.Name) {
 			f.Name = "" // mapFields drops the field
 		}
 		return f
@@ -75,15 +75,15 @@ func (tx *transaction) checkUndone(s *step, current image.Image) error {
 		return nil
 	}
 
-	tx.outside.undone = cmp.Or(tx.outside.undone, difference)
+	tx.outside.firstUndoneRow = cmp.Or(tx.outside.firstUndoneRow, difference)
 	if tx.outside.stopIfUndone {
 		return fmt.Errorf("%w\n%w", s.dirtyError(difference, current), errUndone)
 	}
 	return nil
 }
 
-// changes reports whether the step has changed a column in any of its rows.
-func (s *step) changes(column string) bool {
+// changesColumn reports whether the step has changed a column in any of its rows.
+func (s *step) changesColumn(column string) bool {
 	if s.Kind != sqlparse.Update {
 		return true
 	}
@@ -108,14 +108,14 @@ func (s *step) mayBeRevertedBy(later *step) bool {
 	if err != nil || len(shared.Rows) == 0 {
 		return false // The steps are not known to have a row in common.
 	}
-	return s.Kind != sqlparse.Update || slices.ContainsFunc(changed, later.changes)
+	return s.Kind != sqlparse.Update || slices.ContainsFunc(changed, later.changesColumn)
 }
 
 // allowsChangedOnly reports whether outsideWriters.changedOnly applies to the step. It does not apply after a migration
 // that has set s.mismatchErr, because the whole row must then match to prove that the table and its columns are the
 // same.
-func (s *step) comparesInPart() bool {
-	return s.Kind == sqlparse.Update && s.Set != nil && s.Extension != undo.Debit && s.doubt == nil
+func (s *step) allowsChangedOnly() bool {
+	return s.Kind == sqlparse.Update && s.Set != nil && s.Extension != undo.Debit && s.mismatchErr == nil
 }
 
 // adoptOtherColumns implements changedOnly. For the columns that the UPDATE neither assigned nor changed, it copies the
@@ -130,7 +130,7 @@ func (tx *transaction) adoptOtherColumns(s *step, current image.Image) {
 	for _, after := range s.After.Rows {
 		id, _ := s.identify(after)
 		adopted := slices.Clone(after)
-		copyValues(adopted, found[id], func(column string) bool { return !s.changes(column) && !slices.Contains(s.Set, column) })
+		copyValues(adopted, found[id], func(column string) bool { return !s.changesColumn(column) && !slices.Contains(s.Set, column) })
 		difference, _ := tx.compare(s, image.Image{Rows: []image.Row{after}}, image.Image{Rows: []image.Row{adopted}})
 		if difference == nil {
 			continue // The row has no outside changes.

@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-const waitsForReferences = "the rollback waits until they are deleted or refer to others"
+const waitsForReferencesAdvice = "the rollback waits until they are deleted or refer to others"
 
 // guardReferences returns an error if undoing the step would make a foreign key action change rows that do not belong
 // to the branch. For example, deleting an inserted order would cascade to an order line that another transaction has
@@ -22,11 +22,11 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		return nil
 	}
 	if s.Kind == sqlparse.Insert {
-		visibleKeys := slices.DeleteFunc(s.table.Cascades(nil), isHidden)
-		n, child, err := tx.foreignRows(ctx, s, current, visibleKeys)
+		visibleKeys := slices.DeleteFunc(s.table.Cascades(nil), hasHiddenChildren)
+		n, child, err := tx.countForeignChildren(ctx, s, current, visibleKeys)
 		if n > 0 {
 			return fmt.Errorf("undo an INSERT into table %s: %d rows of table %s refer to its rows by now, and would go with them: %s",
-				s.table.Name, n, child, waitsForReferences)
+				s.table.Name, n, child, waitsForReferencesAdvice)
 		}
 		return err
 	}
@@ -34,21 +34,21 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		return nil
 	}
 	for _, key := range s.table.References {
-		n, child, err := tx.disturbedRows(ctx, s, current, key)
+		n, child, err := tx.countDetachedChildren(ctx, s, current, key)
 		if err != nil {
 			return err
 		}
 		if n > 0 {
 			return fmt.Errorf("undo an UPDATE of table %s: %d rows of table %s refer to its new values by now, "+
-				"and would lose these references: %s", s.table.Name, n, child, waitsForReferences)
+				"and would lose these references: %s", s.table.Name, n, child, waitsForReferencesAdvice)
 		}
 	}
 	return nil
 }
 
-// disturbedRows counts the child rows that would lose their current parent row through the ON UPDATE action of key if
+// countDetachedChildren counts the child rows that would lose their current parent row through the ON UPDATE action of key if
 // an UPDATE were undone. It also returns the name of the child table.
-func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
+func (tx *transaction) countDetachedChildren(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
 	mayHaveOrphans := key.CascadesToOrphans() && !s.Shape.NoOrphans
 	if key.OnUpdate == schema.NoAction || (key.OnUpdate == schema.Cascade && !mayHaveOrphans) {
 		return 0, "", nil
@@ -70,23 +70,23 @@ func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image
 	}
 
 	if key.OnUpdate == schema.Cascade {
-		n, err = tx.adoptedRows(ctx, s, changed, key)
+		n, err = tx.countAdoptedChildren(ctx, s, changed, key)
 		return n, key.Table, err
 	}
-	return tx.foreignRows(ctx, s, changed, []schema.Reference{key})
+	return tx.countForeignChildren(ctx, s, changed, []schema.Reference{key})
 }
 
-// adoptedRows counts the child rows that the undo of an UPDATE must not cascade to. They arise when the branch deletes
+// countAdoptedChildren counts the child rows that the undo of an UPDATE must not cascade to. They arise when the branch deletes
 // a parent row whose children remain, and then updates another row to the deleted row's referenced values. That row
 // thereby adopts the children. ON UPDATE CASCADE would wrongly move them along when the row gets its former values
 // back.
-func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.Image, key schema.Reference) (int, error) {
+func (tx *transaction) countAdoptedChildren(ctx context.Context, s *step, changed image.Image, key schema.Reference) (int, error) {
 	pending := tx.steps[:slices.Index(tx.steps, s)+1]
 	deleted := rowsOfSteps(pending, s.table, func(earlier *step) bool { return earlier.Kind == sqlparse.Delete })
 	if found, err := tx.Referenced(ctx, s.table, deleted, []schema.Reference{key}); len(found) == 0 {
 		return 0, err
 	}
-	child, err := tx.table(ctx, key.Schema, key.Table, meta.NeedTable)
+	child, err := tx.currentTable(ctx, key.Schema, key.Table, meta.NeedTable)
 	if err != nil {
 		return 0, err
 	}
@@ -99,18 +99,18 @@ func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.I
 	if err != nil {
 		return 0, err
 	}
-	following, err := tx.Referring(ctx, s.table, changed, key, child, rowread.KeyColumns(child))
+	currentChildren, err := tx.Referring(ctx, s.table, changed, key, child, rowread.KeyColumns(child))
 	if err != nil {
 		return 0, err
 	}
-	adopted, _, err := image.Split(child, orphans, following)
+	adopted, _, err := image.Split(child, orphans, currentChildren)
 	if err != nil {
 		return 0, err
 	}
 
 	// Exclude the child rows whose references the branch itself has updated.
 	cascaded := rowsOfSteps(pending, child, func(earlier *step) bool {
-		return earlier.Kind == sqlparse.Update && !earlier.changedNothing() && slices.ContainsFunc(key.Columns, earlier.changes)
+		return earlier.Kind == sqlparse.Update && !earlier.changedNothing() && slices.ContainsFunc(key.Columns, earlier.changesColumn)
 	})
 	_, adopted, err = image.Split(child, adopted, cascaded)
 	return len(adopted.Rows), err
@@ -126,18 +126,18 @@ func rowsOfSteps(steps []*step, table *schema.Table, match func(*step) bool) (al
 	return all
 }
 
-// foreignRows looks for child rows that reference the given rows through one of the keys, and that do not belong to the
+// countForeignChildren looks for child rows that reference the given rows through one of the keys, and that do not belong to the
 // branch. It returns the first table that has any, and their number.
 //
 // A child row normally belongs to the branch if any step has changed it. If s is an INSERT, whose rows are about to be
 // deleted, a child row belongs to the branch only if s or an earlier step inserted it.
-func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Image, keys []schema.Reference) (n int, table string, err error) {
+func (tx *transaction) countForeignChildren(ctx context.Context, s *step, rows image.Image, keys []schema.Reference) (n int, table string, err error) {
 	keys, err = tx.Referenced(ctx, s.table, rows, keys)
 	if err != nil {
 		return 0, "", err
 	}
 	for _, key := range keys {
-		child, err := tx.table(ctx, key.Schema, key.Table, meta.NeedTable)
+		child, err := tx.currentTable(ctx, key.Schema, key.Table, meta.NeedTable)
 		if err != nil {
 			return 0, "", err
 		}
@@ -171,23 +171,23 @@ func (tx *transaction) foreignRows(ctx context.Context, s *step, rows image.Imag
 	return 0, "", nil
 }
 
-// isHidden reports whether the session may be unable to read the child rows of a foreign key.
-func isHidden(key schema.Reference) bool { return key.Policies || key.Unreadable }
+// hasHiddenChildren reports whether the session may be unable to read the child rows of a foreign key.
+func hasHiddenChildren(key schema.Reference) bool { return key.Policies || key.Unreadable }
 
-// guardHidden calls write, which undoes n rows of a step. It covers the foreign keys that guardReferences cannot check,
+// guardHiddenChildren calls write, which undoes n rows of a step. It covers the foreign keys that guardReferences cannot check,
 // because the session may not read their child rows.
 //
-// When an INSERT is undone, guardHidden compares the transaction's statistics before and after the write. It returns an
+// When an INSERT is undone, guardHiddenChildren compares the transaction's statistics before and after the write. It returns an
 // error if the deletion has changed hidden child rows. The local transaction is then rolled back, which restores these
 // rows.
-func (tx *transaction) guardHidden(ctx context.Context, s *step, n int, write func() error) (err error) {
-	if s.Kind != sqlparse.Insert || tx.how.ChangedRows == nil {
+func (tx *transaction) guardHiddenChildren(ctx context.Context, s *step, n int, write func() error) (err error) {
+	if s.Kind != sqlparse.Insert || tx.restoration.ChangedRows == nil {
 		return write()
 	}
-	keys := slices.DeleteFunc(s.table.Cascades(nil), func(key schema.Reference) bool { return !isHidden(key) })
+	keys := slices.DeleteFunc(s.table.Cascades(nil), func(key schema.Reference) bool { return !hasHiddenChildren(key) })
 	expected := make([]int64, len(keys))
 	for i, key := range keys {
-		expected[i], err = tx.how.ChangedRows(ctx, tx.Session, key.Schema, key.Table)
+		expected[i], err = tx.restoration.ChangedRows(ctx, tx.Session, key.Schema, key.Table)
 		if err != nil {
 			return err
 		}
@@ -199,12 +199,12 @@ func (tx *transaction) guardHidden(ctx context.Context, s *step, n int, write fu
 		return err
 	}
 	for i, key := range keys {
-		changed, err := tx.how.ChangedRows(ctx, tx.Session, key.Schema, key.Table)
+		changed, err := tx.restoration.ChangedRows(ctx, tx.Session, key.Schema, key.Table)
 		if err != nil {
 			return err
 		}
 		if changed > expected[i] {
-			return fmt.Errorf("rows of table %s refer to its inserted rows by now, and would go with them: %s", key.Table, waitsForReferences)
+			return fmt.Errorf("rows of table %s refer to its inserted rows by now, and would go with them: %s", key.Table, waitsForReferencesAdvice)
 		}
 	}
 	return nil

@@ -24,15 +24,15 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 	first := image.Image{Rows: rowsOf(s.Entry).Rows[:1]}
 	// undropped omits the missing columns only if the table has no new column that could be one of them under a new
 	// name.
-	undropped := renamed(first, names)
+	undropped := renameColumns(first, names)
 	image.Kept(s.table, undropped, &undropped)
 	for _, f := range first.Rows[0] {
 		taken := slices.Contains(slices.Collect(maps.Values(names)), f.Name) // another recorded column has this name now
 		moved := names[f.Name] != ""
 		present := hasColumn(s.table, f.Name) && !taken
-		if moved && present && s.writes(f.Name) {
+		if moved && present && s.undoWritesColumn(f.Name) {
 			// Either column may be the one in use, and the new column may hold a copy of the values.
-			return nil, unaccounted(s, "has a new column "+f.Name+" beside the former one, now called "+names[f.Name], "take that migration back")
+			return nil, schemaMismatchError(s, "has a new column "+f.Name+" beside the former one, now called "+names[f.Name], "take that migration back")
 		}
 		if moved || present {
 			continue
@@ -43,19 +43,19 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 			names[f.Name] = ""
 			continue
 		}
-		isNeeded := f.Key || s.writes(f.Name)
-		if !isNeeded && len(renamed(first, names).Rows[0]) > 1 { // at least one column must remain
+		isNeeded := f.Key || s.undoWritesColumn(f.Name)
+		if !isNeeded && len(renameColumns(first, names).Rows[0]) > 1 { // at least one column must remain
 			names[f.Name] = ""
 			continue
 		}
 
 		// This error is retryable, because the migration may still be running and its later steps may resolve the
 		// problem.
-		s.doubt = fmt.Errorf("table %s has lost the column %s since the undo record was written; "+
+		s.mismatchErr = fmt.Errorf("table %s has lost the column %s since the undo record was written; "+
 			"if it was renamed, give it back its name until the transaction is rolled back", s.table.Name, f.Name)
-		names[f.Name] = s.successor(f.Name)
+		names[f.Name] = s.guessRenamedColumn(f.Name)
 		if names[f.Name] == "" {
-			return nil, s.doubt
+			return nil, s.mismatchErr
 		}
 	}
 	return names, nil
@@ -69,10 +69,10 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 func (tx *transaction) certainRenames(ctx context.Context, s *step) (map[string]string, error) {
 	names := map[string]string{}
 	sameName := func(was [2]string, c schema.Column) bool { return was[0] == c.Name }
-	if tx.how.ColumnSlots == nil || s.Shape.OID != s.table.OID || slices.EqualFunc(s.Shape.Columns, s.table.Columns, sameName) {
+	if tx.restoration.ColumnSlots == nil || s.Shape.OID != s.table.OID || slices.EqualFunc(s.Shape.Columns, s.table.Columns, sameName) {
 		return names, nil
 	}
-	slots, err := tx.how.ColumnSlots(ctx, tx.Session, s.table.OID)
+	slots, err := tx.restoration.ColumnSlots(ctx, tx.Session, s.table.OID)
 	for i, was := range s.Shape.Columns {
 		if i == len(slots) || slots[i] == "" {
 			break
@@ -84,8 +84,8 @@ func (tx *transaction) certainRenames(ctx context.Context, s *step) (map[string]
 	return names, err
 }
 
-// writes reports whether undoing the step assigns a recorded column.
-func (s *step) writes(column string) bool {
+// undoWritesColumn reports whether undoing the step assigns a recorded column.
+func (s *step) undoWritesColumn(column string) bool {
 	if s.Kind != sqlparse.Update {
 		return s.Kind == sqlparse.Delete
 	}
@@ -93,12 +93,12 @@ func (s *step) writes(column string) bool {
 	return err != nil || slices.Contains(undo.Entry{Before: changed}.Assigned(), column)
 }
 
-// successor guesses the new name of a missing column. It returns the new column that has the same position and type, or
+// guessRenamedColumn guesses the new name of a missing column. It returns the new column that has the same position and type, or
 // "" if there is none.
 //
 // The comparison with the after image must later confirm the guess. So the after image must have a value that a newly
 // added column would not have. If all its values are NULL, zero or the default, guessRenamedColumn returns "" too.
-func (s *step) successor(lost string) string {
+func (s *step) guessRenamedColumn(lost string) string {
 	position := func(name string) int {
 		return slices.IndexFunc(s.Shape.Columns, func(c [2]string) bool { return strings.EqualFold(c[0], name) })
 	}
@@ -133,8 +133,8 @@ func hasColumn(t *schema.Table, name string) bool {
 	return found
 }
 
-// renamed returns an image whose columns are renamed or removed according to names, the result of mapColumns.
-func renamed(img image.Image, names map[string]string) image.Image {
+// renameColumns returns an image whose columns are renamed or removed according to names, the result of mapColumns.
+func renameColumns(img image.Image, names map[string]string) image.Image {
 	if len(names) == 0 {
 		return img
 	}

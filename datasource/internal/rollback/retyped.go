@@ -18,12 +18,12 @@ import (
 )
 
 // formerTypeRemedy is the advice in errors that a changed column type has caused.
-const formerType = "give the column its former type"
+const formerTypeRemedy = "give the column its former type"
 
-// convert finds the columns of a step whose type has changed, records them in s.retyped, and converts the recorded
+// adaptToCurrentTypes finds the columns of a step whose type has changed, records them in s.retyped, and converts the recorded
 // values for the current types. The database completes the conversion when the values are written, and verify checks
 // that no data was lost.
-func (tx *transaction) convert(ctx context.Context, s *step, names map[string]string, utc undo.Entry) error {
+func (tx *transaction) adaptToCurrentTypes(ctx context.Context, s *step, names map[string]string, utc undo.Entry) error {
 	now := s.currentShape().Columns // pairs of name and type
 	s.retyped = map[string]string{}
 	for _, was := range s.Shape.Columns {
@@ -39,9 +39,9 @@ func (tx *transaction) convert(ctx context.Context, s *step, names map[string]st
 		}
 		s.retyped[strings.ToLower(name)] = oldType
 		if s.Kind == sqlparse.Insert && s.table.IsKey(name) { // a row that is not found may have another key now
-			s.doubt = unaccounted(s, "has another type for its key "+name+", and the inserted rows are not found unchanged", formerType)
+			s.mismatchErr = schemaMismatchError(s, "has another type for its key "+name+", and the inserted rows are not found unchanged", formerTypeRemedy)
 		}
-		if tx.how.Zoned != nil && tx.how.Zoned(oldType) != tx.how.Zoned(newType) {
+		if tx.restoration.Zoned != nil && tx.restoration.Zoned(oldType) != tx.restoration.Zoned(newType) {
 			if err := tx.checkZone(ctx, s, name, utc.Before); err != nil {
 				return err
 			}
@@ -55,7 +55,7 @@ func (tx *transaction) convert(ctx context.Context, s *step, names map[string]st
 
 // convertValues converts the values of img in place. utc is the same image with its timestamps decoded in UTC.
 func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) {
-	if tx.how.Retype == nil && len(s.retyped) == 0 {
+	if tx.restoration.Retype == nil && len(s.retyped) == 0 {
 		return nil
 	}
 	for i, row := range img.Rows {
@@ -64,14 +64,14 @@ func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) 
 			if v, ok := f.Value.(float32); ok && c.JDBCType == schema.JDBCDouble {
 				// Widen the value as ALTER TABLE does. Its shortest decimal text would parse as a different double.
 				row[j].Value = float64(v)
-			} else if tx.how.Retype != nil {
-				row[j].Value, err = tx.how.Retype(c, f.Value, utc.Rows[i][j].Value)
+			} else if tx.restoration.Retype != nil {
+				row[j].Value, err = tx.restoration.Retype(c, f.Value, utc.Rows[i][j].Value)
 			}
 			if err == nil {
 				continue
 			}
 			if s.isRetyped(f.Name) {
-				return unaccounted(s, fmt.Sprintf("has a new type that does not take a recorded value (%v)", err), formerType)
+				return schemaMismatchError(s, fmt.Sprintf("has a new type that does not take a recorded value (%v)", err), formerTypeRemedy)
 			}
 			return fmt.Errorf("%w: table %s: %w", undo.ErrForeign, s.table.Name, err)
 		}
@@ -83,16 +83,16 @@ func (tx *transaction) convertValues(s *step, img, utc image.Image) (err error) 
 // values is unknown. So checkZone returns an error if a time would have to be written to the column, unless all zones
 // involved are UTC.
 func (tx *transaction) checkZone(ctx context.Context, s *step, column string, utc image.Image) error {
-	local, err := tx.Session.Query(ctx, tx.how.LocalZone)
+	nonUTCZones, err := tx.Session.Query(ctx, tx.restoration.LocalZone)
 	for i, row := range s.Before.Rows {
 		f, _ := row.Field(column)
 		inUTC, _ := utc.Rows[i].Field(column)
 		if f.Value == nil {
 			continue
 		}
-		involvesOtherZone := len(local) > 0 || !image.Equal(f.Value, inUTC.Value)
+		involvesOtherZone := len(nonUTCZones) > 0 || !image.Equal(f.Value, inUTC.Value)
 		if involvesOtherZone {
-			return unaccounted(s, "has gained or lost a time zone in its column "+column, formerType)
+			return schemaMismatchError(s, "has gained or lost a time zone in its column "+column, formerTypeRemedy)
 		}
 	}
 	return err
@@ -106,9 +106,9 @@ func (m *migration) isRetyped(column string) bool {
 	return found
 }
 
-// comparable returns an image in which the values of retyped columns are normalized by untyped. A value in the former
+// normalizeRetyped returns an image in which the values of retyped columns are normalized by untyped. A value in the former
 // type then equals the same value in the new type.
-func (m *migration) comparable(img image.Image) image.Image {
+func (m *migration) normalizeRetyped(img image.Image) image.Image {
 	if len(m.retyped) == 0 {
 		return img
 	}
@@ -120,16 +120,16 @@ func (m *migration) comparable(img image.Image) image.Image {
 	})
 }
 
-// explain adds the retyped columns to an error message, because the change of type may have caused the error.
-func (m *migration) explain(err error) error {
-	if err == nil || len(m.retyped) == 0 || errors.Is(err, errUnaccounted) {
+// annotateError adds the retyped columns to an error message, because the change of type may have caused the error.
+func (m *migration) annotateError(err error) error {
+	if err == nil || len(m.retyped) == 0 || errors.Is(err, errSchemaMismatch) {
 		return err
 	}
 	var columns []string
 	for _, name := range slices.Sorted(maps.Keys(m.retyped)) {
 		columns = append(columns, name+" was "+m.retyped[name])
 	}
-	return fmt.Errorf("a migration has changed types (%s); if that is the cause, %s: %w", strings.Join(columns, ", "), formerType, err)
+	return fmt.Errorf("a migration has changed types (%s); if that is the cause, %s: %w", strings.Join(columns, ", "), formerTypeRemedy, err)
 }
 
 // untyped returns a value as a string without the padding and formatting of its type, or nil for NULL. For example, the

@@ -69,7 +69,7 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 	switch {
 	case err == nil:
 		return protocol.BranchPhaseTwoRollbacked, nil
-	case errors.Is(err, ErrDirty), errors.Is(err, errUnaccounted), errors.Is(err, undo.ErrUndecodable):
+	case errors.Is(err, ErrDirty), errors.Is(err, errSchemaMismatch), errors.Is(err, undo.ErrUndecodable):
 		return protocol.BranchPhaseTwoRollbackFailedUnretryable, err
 	case errors.Is(err, ErrHidden):
 		return protocol.BranchPhaseTwoRollbackFailedRetryable, fmt.Errorf("%w: let the policies allow it, or give the data source's "+
@@ -84,25 +84,25 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 // advice to the error.
 func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) error {
 	resolved := ext.BranchResolved.In(b.ApplicationData)
-	w := outsideWriters{
+	outside := outsideWriters{
 		changedOnly:  r.options.CompareChangedOnly,
 		stopIfUndone: ext.BranchChecked.In(b.ApplicationData) && !resolved,
 	}
-	err := r.run(ctx, b, own, &w)
+	err := r.run(ctx, b, own, &outside)
 	dirty := errors.Is(err, ErrDirty)
 
-	foundUndoneRows := w.undone != nil && (err == nil || dirty)
+	foundUndoneRows := outside.firstUndoneRow != nil && (err == nil || dirty)
 	if foundUndoneRows && !resolved && !ext.BranchRetried.In(b.ApplicationData) {
 		cause := fmt.Sprintf(
 			"the rollback of branch %d on %s found rows already as they were before it, so another writer's change may be lost: %s",
-			b.ID, protocol.HideCredentials(b.ResourceID), w.undone)
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardAlreadyUndone, XID: b.XID, Table: w.undone.Table, Branch: b.ID, Cause: cause})
+			b.ID, protocol.HideCredentials(b.ResourceID), outside.firstUndoneRow)
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardAlreadyUndone, XID: b.XID, Table: outside.firstUndoneRow.Table, Branch: b.ID, Cause: cause})
 	}
 
-	if dirty && w.otherColumns { // only a dry run shows whether the other statements could be undone too
-		w.changedOnly = true
-		w.dryRun = true
-		if errors.Is(r.run(ctx, b, own, &w), errDryRun) {
+	if dirty && outside.changedOnlyMayHelp { // only a dry run shows whether the other statements could be undone too
+		outside.changedOnly = true
+		outside.dryRun = true
+		if errors.Is(r.run(ctx, b, own, &outside), errDryRun) {
 			return fmt.Errorf("%w\n%s", err, changedOnlyAdvice)
 		}
 	}
@@ -120,21 +120,21 @@ type branch struct {
 
 // newTransaction returns the state for a new attempt, and clears the row that an earlier attempt has found undone. The
 // caller must set the Session.
-func (r *Runner) newTransaction(b branch, w *outsideWriters) *transaction {
-	w.undone = nil
+func (r *Runner) newTransaction(b branch, outside *outsideWriters) *transaction {
+	outside.firstUndoneRow = nil
 	return &transaction{
-		Reader:     rowread.Reader{Dialect: r.dialect},
-		how:        r.dialect.Restoration(),
-		cache:      r.tables,
-		log:        r.log,
-		xid:        b.key.XID,
-		optimistic: r.dialect.Capabilities().ErrorAborts,
-		outside:    w,
+		Reader:      rowread.Reader{Dialect: r.dialect},
+		restoration: r.dialect.Restoration(),
+		cache:       r.tables,
+		log:         r.log,
+		xid:         b.key.XID,
+		optimistic:  r.dialect.Capabilities().ErrorAborts,
+		outside:     outside,
 	}
 }
 
 // run tries a pipelined rollback first if that is enabled, and falls back to sending one statement at a time.
-func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, w *outsideWriters) error {
+func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, outside *outsideWriters) error {
 	origin := originOf(request.ApplicationData)
 	wouldSeeRecord, err := r.wouldSeeRecord(ctx, own, origin)
 	if err != nil {
@@ -145,12 +145,12 @@ func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, w *outs
 		hasOrigin:      origin != nil,
 		wouldSeeRecord: wouldSeeRecord,
 	}
-	if r.options.Pipelined && !w.dryRun {
-		if err := r.runPipelined(ctx, b, w); !errors.Is(err, errStepwise) {
+	if r.options.Pipelined && !outside.dryRun {
+		if err := r.runPipelined(ctx, b, outside); !errors.Is(err, errStepwise) {
 			return err
 		}
 	}
-	return r.runStepwise(ctx, b, w)
+	return r.runStepwise(ctx, b, outside)
 }
 
 // errStepwise means that the pipelined attempt has failed or is not possible, and that the rollback must run step by
@@ -159,9 +159,9 @@ var errStepwise = errors.New("the rollback has to run step by step")
 
 // runPipelined undoes a branch with pipelined statements. An ordinary branch takes three round trips: one for its
 // record, one for its tables and rows, and one for its writes and COMMIT.
-func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) error {
+func (r *Runner) runPipelined(ctx context.Context, b branch, outside *outsideWriters) error {
 	return r.pool.Do(ctx, func(s *sidepool.Session) error {
-		tx := r.newTransaction(b, w)
+		tx := r.newTransaction(b, outside)
 		tx.batch = beginBatch(s, r.dialect)
 		if tx.batch == nil {
 			return errStepwise
@@ -171,7 +171,7 @@ func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) 
 			return nil
 		}
 		s.Rollback(ctx)
-		if tx.inUTC || tx.needsUnset() { // the connection may have kept the time zone or a setting
+		if tx.inUTC || tx.needsUnsetSetting() { // the connection may have kept the time zone or a setting
 			s.Discard()
 		}
 		return errStepwise
@@ -188,22 +188,22 @@ func (tx *transaction) undoAndCommitBatch(ctx context.Context, b branch) error {
 
 // runStepwise undoes a branch with one statement per round trip. It starts a new attempt after errors that a repetition
 // can cure, such as a deadlock, a stale schema, or a constraint violation in an optimistic attempt.
-func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (err error) {
+func (r *Runner) runStepwise(ctx context.Context, b branch, outside *outsideWriters) (err error) {
 	optimistic := r.dialect.Capabilities().ErrorAborts
-	// asStatement is the error of the attempt that ran with the roles and settings of the original statements. Once it
+	// statementRoleErr is the error of the attempt that ran with the roles and settings of the original statements. Once it
 	// is set, attempts use the data source's own role.
-	var asStatement error
+	var statementRoleErr error
 	for attempt := range maxAttempts {
-		tx := r.newTransaction(b, w)
+		tx := r.newTransaction(b, outside)
 		tx.optimistic = optimistic
-		tx.ownRole = asStatement != nil
+		tx.ownRole = statementRoleErr != nil
 		err = r.pool.InTransaction(ctx, func(s dialect.Session) error {
 			tx.Session = s
 			err := tx.undoBranch(ctx, b)
-			if err != nil && tx.needsUnset() {
+			if err != nil && tx.needsUnsetSetting() {
 				s.(*sidepool.Session).Discard()
 			}
-			if err == nil && w.dryRun {
+			if err == nil && outside.dryRun {
 				return errDryRun
 			}
 			return err
@@ -227,15 +227,15 @@ func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (
 		}
 		dirty := errors.Is(err, ErrDirty)
 		switch {
-		case attempt == 0 && (dirty || class.Is(dialect.StaleSchema) || tx.needsUnset()):
+		case attempt == 0 && (dirty || class.Is(dialect.StaleSchema) || tx.needsUnsetSetting()):
 			// Try again, with the reloaded tables and, if the connection was discarded, on another connection.
-		case !tx.ownRole && tx.mayBeSession(err, class):
+		case !tx.ownRole && tx.mayBeCausedBySession(err, class):
 			// The statement's role may have lost a permission that the data source's role has.
-			asStatement = err
+			statementRoleErr = err
 		case dirty:
 			return err
 		default:
-			return cmp.Or(asStatement, err)
+			return cmp.Or(statementRoleErr, err)
 		}
 	}
 	return err

@@ -28,8 +28,8 @@ type session struct {
 	path string
 }
 
-// enter switches the session to the role, search path and settings with which the entry's statement ran.
-func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
+// applySession switches the session to the role, search path and settings with which the entry's statement ran.
+func (tx *transaction) applySession(ctx context.Context, e undo.Entry) (err error) {
 	d, ok := tx.Dialect.(dialect.SessionSwitcher)
 	if !ok || tx.trial {
 		return nil
@@ -51,19 +51,19 @@ func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
 	return err
 }
 
-// needsUnset reports whether a statement ran without a setting that its table's policies or triggers read. The undo may
+// needsUnsetSetting reports whether a statement ran without a setting that its table's policies or triggers read. The undo may
 // then need a new connection. Once a setting has been set on a connection, it remains as an empty string, which a
 // policy may treat differently from an unset value.
-func (tx *transaction) needsUnset() bool {
+func (tx *transaction) needsUnsetSetting() bool {
 	return slices.ContainsFunc(tx.steps, func(s *step) bool { return len(s.Settings) < len(s.table.Settings) })
 }
 
 // mayBeCausedBySession reports whether err may have been caused by the role, search path or settings that applySession
 // applied.
-func (tx *transaction) mayBeSession(err error, class dialect.Class) bool {
+func (tx *transaction) mayBeCausedBySession(err error, class dialect.Class) bool {
 	rowsHidden := errors.Is(err, ErrHidden)
 	if tx.switched && (rowsHidden || class.Is(dialect.Denied|dialect.StaleSchema)) {
 		return true
 	}
-	return tx.needsUnset() && (rowsHidden || class.Is(dialect.Recoverable))
+	return tx.needsUnsetSetting() && (rowsHidden || class.Is(dialect.Recoverable))
 }

@@ -24,8 +24,8 @@ import (
 type transaction struct {
 	rowread.Reader
 	// restoration holds the database-specific statements and functions for restoring rows.
-	how   dialect.Restoration
-	cache *meta.Cache
+	restoration dialect.Restoration
+	cache       *meta.Cache
 	// batch is the same object as Session in a pipelined attempt, and nil otherwise.
 	batch *batch
 	// log gives access to the undo records of the global transaction xid. It is nil in a trial, whose entries do not
@@ -42,8 +42,8 @@ type transaction struct {
 	// trial is set if phase one is only testing whether the undo would work. See Try.
 	trial bool
 	// extraUpdates counts the extra row updates that triggerReplaces and compareRestored make.
-	probed  int
-	outside *outsideWriters
+	extraUpdates int
+	outside      *outsideWriters
 
 	// tables holds the tables that this transaction has checked, by schema, name and session.path.
 	tables map[[3]string]checkedTable
@@ -52,7 +52,7 @@ type transaction struct {
 	steps []*step
 	// blocked holds the rows that cannot be restored until rows of other steps have been restored.
 	blocked []blockedRows
-	written written
+	written writeTracker
 }
 
 // step is an undo entry (the change of one table by one statement), adapted to the table's current definition.
@@ -96,15 +96,15 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 	tx.java = record.Java
 	tx.inUTC = record.InUTC()
 	if !tx.optimistic {
-		if err := tx.exec(ctx, tx.how.DeferConstraints); err != nil {
+		if err := tx.exec(ctx, tx.restoration.DeferConstraints); err != nil {
 			return fmt.Errorf("defer the check of foreign keys: %w", err)
 		}
 	}
 	if tx.inUTC {
-		if err := tx.exec(ctx, tx.how.EnterUTC); err != nil {
+		if err := tx.exec(ctx, tx.restoration.EnterUTC); err != nil {
 			return fmt.Errorf("set the session's time zone: %w", err)
 		}
-		defer func() { err = wrap.Also(err, tx.exec(ctx, tx.how.LeaveUTC)) }()
+		defer func() { err = wrap.Also(err, tx.exec(ctx, tx.restoration.LeaveUTC)) }()
 	}
 
 	// Lock tables and rows in the order of phase one, because competing writers use that order too. Locking a later
@@ -122,7 +122,7 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 		}
 	}
 	if tx.batch != nil {
-		if err := tx.batch.settle(ctx); err != nil {
+		if err := tx.batch.checkPendingQueries(ctx); err != nil {
 			return err
 		}
 	}
@@ -133,7 +133,7 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 // and is sent together with the reads of the other steps.
 func (tx *transaction) lockInitial(ctx context.Context, s *step) error {
 	if tx.batch == nil {
-		_, err := tx.lock(ctx, s)
+		_, err := tx.lockRows(ctx, s)
 		s.initial = s.current
 		return err
 	}
@@ -165,11 +165,11 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 	for i, s := range slices.Backward(tx.steps) {
 		err := tx.undoStepAndRetryBlocked(ctx, s)
 		if errors.Is(err, ErrDirty) && !tx.trial {
-			tx.outside.otherColumns = !tx.outside.changedOnly && s.comparesInPart()
+			tx.outside.changedOnlyMayHelp = !tx.outside.changedOnly && s.allowsChangedOnly()
 			err = tx.withDifferences(ctx, tx.steps[:i+1], err)
 		}
 		if err != nil {
-			return s.explain(err)
+			return s.annotateError(err)
 		}
 	}
 	return tx.breakCycle(ctx)
@@ -206,7 +206,7 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	}
 
 	// Check that the rows need to be restored, and that restoring them is safe.
-	current, err := tx.lock(ctx, s)
+	current, err := tx.lockRows(ctx, s)
 	if err != nil {
 		return err
 	}
@@ -241,7 +241,7 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 	if err != nil {
 		return err
 	}
-	if len(blocked.rows) == 0 && s.Kind == sqlparse.Update && updatesItself(s.table) {
+	if len(blocked.rows) == 0 && s.Kind == sqlparse.Update && hasSelfReferencingUpdateAction(s.table) {
 		// Write the rows again, because restoring some rows has fired the ON UPDATE action and changed the references
 		// of other rows.
 		blocked, err = tx.write(ctx, s, rows)
@@ -260,10 +260,10 @@ func (s *step) changedNothing() bool {
 	return err == nil && len(altered.Rows) == 0 && len(s.Before.Rows) == len(s.After.Rows)
 }
 
-// lock locks the rows of a step and returns their current values. It reuses an earlier read unless the rollback may
+// lockRows locks the rows of a step and returns their current values. It reuses an earlier read unless the rollback may
 // have changed the rows since.
-func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
-	if err := tx.enter(ctx, s.Entry); err != nil {
+func (tx *transaction) lockRows(ctx context.Context, s *step) (image.Image, error) {
+	if err := tx.applySession(ctx, s.Entry); err != nil {
 		return image.Image{}, err
 	}
 	if s.current == nil || tx.written.affects(s) {
@@ -279,18 +279,18 @@ func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
 // alreadyUndone compares the current rows with the step's images. It returns false if they equal the after image, and
 // true if they equal the before image. It returns ErrDirty if they equal neither image, or if checkUndone rejects them.
 func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image.Image) (bool, error) {
-	if tx.outside.changedOnly && s.comparesInPart() {
+	if tx.outside.changedOnly && s.allowsChangedOnly() {
 		tx.adoptOtherColumns(s, current)
 	}
-	dirty, err := tx.compareUnstamped(ctx, s, s.After, current)
+	afterDifference, err := tx.compareUnstamped(ctx, s, s.After, current)
 	if err != nil {
 		return false, err
 	}
-	if dirty == nil {
+	if afterDifference == nil {
 		return false, nil // The rows equal the after image.
 	}
-	if s.doubt != nil {
-		return false, s.doubt
+	if s.mismatchErr != nil {
+		return false, s.mismatchErr
 	}
 	difference, err := tx.compare(s, s.Before, current)
 	if err != nil {
@@ -299,7 +299,7 @@ func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image
 	if difference == nil {
 		return true, tx.checkUndone(s, current)
 	}
-	return false, s.dirtyError(dirty, current)
+	return false, s.dirtyError(afterDifference, current)
 }
 
 // dirtyError returns the DirtyError for a step's current rows. first is the first difference that was found.
@@ -314,9 +314,9 @@ func (s *step) dirtyError(first *image.Difference, current image.Image) error {
 // compare returns the first difference between an image of the step and the rows that were found, or nil if they match.
 // It ignores last-update timestamps, and allows for retyped columns and for the precision of Java's records.
 func (tx *transaction) compare(s *step, expected, found image.Image) (*image.Difference, error) {
-	expected = s.comparable(image.Untimed(s.table, expected))
-	found = s.comparable(found)
-	if tx.java && tx.how.LossyJava {
+	expected = s.normalizeRetyped(image.Untimed(s.table, expected))
+	found = s.normalizeRetyped(found)
+	if tx.java && tx.restoration.LossyJava {
 		return image.DiffAsJava(s.table, expected, found)
 	}
 	return image.Diff(s.table, expected, found)

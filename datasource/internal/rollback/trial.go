@@ -28,8 +28,8 @@ type Change struct {
 //
 // probed is the number of row updates that Try has made in addition to undoing the changes.
 func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Change) (probed int, err error) {
-	tx := &transaction{Reader: rowread.Reader{Dialect: d, Session: s}, how: d.Restoration(), trial: true, outside: new(outsideWriters)}
-	tx.how.Write = nil // Write may change the settings of the application's session
+	tx := &transaction{Reader: rowread.Reader{Dialect: d, Session: s}, restoration: d.Restoration(), trial: true, outside: new(outsideWriters)}
+	tx.restoration.Write = nil // Write may change the settings of the application's session
 	for _, c := range changes {
 		if c.Extension != undo.Keyless || c.Table.Policies {
 			// Keyless inserts need a trial only under policies: the planner refuses them if their undo would fire a
@@ -38,7 +38,7 @@ func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Ch
 		}
 	}
 	err = tx.undoSteps(ctx)
-	return tx.probed, err
+	return tx.extraUpdates, err
 }
 
 // compareUnstamped is like compare, but ignores columns that a hidden or trusted trigger sets to the current time. It
@@ -79,8 +79,8 @@ func (tx *transaction) compareUnstamped(ctx context.Context, s *step, expected, 
 func timeColumn(table *schema.Table, d *image.Difference) int {
 	const day = 24 * time.Hour
 	n, _ := strconv.ParseInt(d.Found, 10, 64)
-	current := time.Since(time.Unix(n, 0)).Abs() < day || time.Since(time.UnixMilli(n)).Abs() < day
-	return slices.IndexFunc(table.Columns, func(c schema.Column) bool { return c.Name == d.Column && (c.HoldsTime() || current) })
+	isNearNow := time.Since(time.Unix(n, 0)).Abs() < day || time.Since(time.UnixMilli(n)).Abs() < day
+	return slices.IndexFunc(table.Columns, func(c schema.Column) bool { return c.Name == d.Column && (c.HoldsTime() || isNearNow) })
 }
 
 // compareRestored reads rows that have just been written back, and compares them like compareUnstamped.
@@ -89,7 +89,7 @@ func timeColumn(table *schema.Table, d *image.Difference) int {
 // such a statement, but a separate UPDATE of the column restores its value. compareRestored tries that once for each
 // time column that differs.
 func (tx *transaction) compareRestored(ctx context.Context, s *step, expected, written image.Image) (*image.Difference, error) {
-	unseen := slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen })
+	hasUnseenTrigger := slices.ContainsFunc(s.table.Triggers, func(r schema.Trigger) bool { return r.Name == schema.Unseen })
 	repaired := map[string]bool{} // the columns that have had their separate UPDATE
 	for {
 		found, err := tx.Current(ctx, s.table, written)
@@ -103,7 +103,7 @@ func (tx *transaction) compareRestored(ctx context.Context, s *step, expected, w
 		if difference == nil {
 			return nil, nil
 		}
-		mayRepair := unseen && !repaired[difference.Column] && timeColumn(s.table, difference) >= 0
+		mayRepair := hasUnseenTrigger && !repaired[difference.Column] && timeColumn(s.table, difference) >= 0
 		if !mayRepair {
 			return difference, nil
 		}
@@ -111,7 +111,7 @@ func (tx *transaction) compareRestored(ctx context.Context, s *step, expected, w
 		repaired[difference.Column] = true
 		update := *s
 		update.Kind = sqlparse.Update
-		tx.probed += len(expected.Rows)
+		tx.extraUpdates += len(expected.Rows)
 		if _, err := tx.write(ctx, &update, onlyColumn(s.table, expected, difference.Column).Rows); err != nil {
 			return nil, err
 		}
@@ -144,9 +144,9 @@ func (tx *transaction) triggerReplaces(ctx context.Context, table *schema.Table,
 		return false, err
 	}
 
-	tx.probed++
+	tx.extraUpdates++
 	var difference *image.Difference
-	if _, refused := tx.Session.Exec(ctx, update.SQL, update.Args...); refused == nil {
+	if _, updateErr := tx.Session.Exec(ctx, update.SQL, update.Args...); updateErr == nil {
 		difference, err = tx.diffWithCurrent(ctx, table, wanted)
 	}
 	rollbackErr := tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_stamp")

@@ -26,7 +26,7 @@ func (tx *transaction) checkEffects(s *step) error {
 		fires := firesOnUndo(r, s.Kind) || mayHaveFiredUnnoticed
 		isHarmless := r.Local || r.ReadOnly || r.Trusted
 		if fires && !isHarmless && r.Name != schema.Unseen {
-			return unaccounted(s, "has the trigger "+r.Name+", which may change other rows",
+			return schemaMismatchError(s, "has the trigger "+r.Name+", which may change other rows",
 				"drop the trigger for the time being, or add it to Config.TrustedTriggers")
 		}
 	}
@@ -35,14 +35,14 @@ func (tx *transaction) checkEffects(s *step) error {
 			continue
 		}
 		if h.Rule {
-			return unaccounted(s, "has changed: "+h.Reason, "disable the rule for the time being")
+			return schemaMismatchError(s, "has changed: "+h.Reason, "disable the rule for the time being")
 		}
 		if h.Trigger == schema.Unseen && probed {
-			return unaccounted(s, "has changed: "+h.Reason, "look for lost rows; "+h.Remedy)
+			return schemaMismatchError(s, "has changed: "+h.Reason, "look for lost rows; "+h.Remedy)
 		}
 	}
 	if probed && !s.Shape.Hidden && s.currentShape().Hidden {
-		return unnoticed(s, "a hidden trigger")
+		return overlookedObjectError(s, "a hidden trigger")
 	}
 	return nil
 }
@@ -63,24 +63,24 @@ func hazardAppliesTo(h schema.Hazard, kind sqlparse.Kind) bool {
 // checkCascades returns an error if the table has a foreign key that phase one did not record, but that may have
 // existed and cascaded when the statement ran.
 func (tx *transaction) checkCascades(ctx context.Context, s *step) error {
-	if s.Shape.Columns == nil || tx.how.MayOverlook == nil {
+	if s.Shape.Columns == nil || tx.restoration.MayOverlook == nil {
 		return nil
 	}
 	for _, key := range s.NewCascades(s.table) {
-		overlooked, err := tx.how.MayOverlook(ctx, tx.Session, s.table, key)
+		overlooked, err := tx.restoration.MayOverlook(ctx, tx.Session, s.table, key)
 		if err != nil {
 			return err
 		}
 		if overlooked {
-			return unnoticed(s, "a foreign key from "+schema.FullName(key.Schema, key.Table))
+			return overlookedObjectError(s, "a foreign key from "+schema.FullName(key.Schema, key.Table))
 		}
 	}
 	return nil
 }
 
-// unnoticed returns the error for a trigger or foreign key that phase one did not know about.
-func unnoticed(s *step, what string) error {
-	return unaccounted(s, "has "+what+" of which the statement did not know, and which may have changed other rows",
+// overlookedObjectError returns the error for a trigger or foreign key that phase one did not know about.
+func overlookedObjectError(s *step, object string) error {
+	return schemaMismatchError(s, "has "+object+" of which the statement did not know, and which may have changed other rows",
 		"repair those rows, and drop it for the time being")
 }
 
@@ -97,9 +97,9 @@ func firesOnUndo(r schema.Trigger, kind sqlparse.Kind) bool {
 	return false
 }
 
-// mayDeviate reports whether the database may store different values than the undo of a step writes, because of a
+// mayStoreOtherValues reports whether the database may store different values than the undo of a step writes, because of a
 // trigger or a changed column type.
-func (s *step) mayDeviate() bool {
+func (s *step) mayStoreOtherValues() bool {
 	storesValues := s.Kind != sqlparse.Insert
 	if storesValues && len(s.retyped) > 0 {
 		return true
@@ -115,14 +115,14 @@ func (s *step) mayDeviate() bool {
 // verify reads the restored rows back, and checks that they are as they were before the step. It skips the blocked
 // rows. It does nothing for Java's records, or if the values cannot deviate.
 func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []image.Row) error {
-	if tx.java || !s.mayDeviate() {
+	if tx.java || !s.mayStoreOtherValues() {
 		return nil
 	}
 	_, written, err := image.Split(s.table, image.Image{Rows: rows}, image.Image{Rows: blocked})
 	if err != nil {
 		return err
 	}
-	expected, err := s.wholeBefore(written)
+	expected, err := s.fullBeforeImage(written)
 	if err != nil {
 		return err
 	}
@@ -135,15 +135,15 @@ func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []imag
 	case tx.trial:
 		return errors.New(difference.String())
 	case s.isRetyped(difference.Column) || len(s.table.Triggers)+len(s.table.Hazards) == 0:
-		return unaccounted(s, fmt.Sprintf("has a new type that does not hold a former value (%s)", difference), formerType)
+		return schemaMismatchError(s, fmt.Sprintf("has a new type that does not hold a former value (%s)", difference), formerTypeRemedy)
 	}
-	return unaccounted(s, fmt.Sprintf("has a trigger that changes the restored rows (%s)", difference),
+	return schemaMismatchError(s, fmt.Sprintf("has a trigger that changes the restored rows (%s)", difference),
 		"drop the trigger for the time being; seeing it may take the TRIGGER privilege")
 }
 
-// wholeBefore returns the given rows of a step as they were before the statement. For an UPDATE, it adds the unchanged
+// fullBeforeImage returns the given rows of a step as they were before the statement. For an UPDATE, it adds the unchanged
 // columns from the after image. For an INSERT, the result is empty.
-func (s *step) wholeBefore(rows image.Image) (image.Image, error) {
+func (s *step) fullBeforeImage(rows image.Image) (image.Image, error) {
 	if s.Kind == sqlparse.Insert {
 		return image.Image{}, nil
 	}

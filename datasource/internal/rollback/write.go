@@ -39,7 +39,7 @@ type blockedRows struct {
 // therefore retries rows that violate a constraint as long as other rows succeed. It returns the rows that are still
 // blocked.
 func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (blocked blockedRows, err error) {
-	if err := tx.enter(ctx, s.Entry); err != nil {
+	if err := tx.applySession(ctx, s.Entry); err != nil {
 		return blocked, err
 	}
 	tx.written.add(s)
@@ -50,8 +50,8 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 	for len(pending) > 0 {
 		slices.Reverse(pending)
 		blocked = blockedRows{step: s}
-		for _, batch := range tx.batches(s, pending) {
-			if err := tx.bisect(ctx, batch, &blocked, &count); err != nil {
+		for _, batch := range tx.splitIntoBatches(s, pending) {
+			if err := tx.writeOrBisect(ctx, batch, &blocked, &count); err != nil {
 				return blockedRows{}, err
 			}
 		}
@@ -63,9 +63,9 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 	return blocked, tx.checkCount(ctx, s, rows, blocked.rows, count)
 }
 
-// batches splits rows into groups that each fit into one inverse statement.
-func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row) {
-	if tx.how.OneStatement {
+// splitIntoBatches splits rows into groups that each fit into one inverse statement.
+func (tx *transaction) splitIntoBatches(s *step, rows []image.Row) (batches [][]image.Row) {
+	if tx.restoration.OneStatement {
 		return [][]image.Row{rows}
 	}
 	limit := maxRows
@@ -98,9 +98,9 @@ func sizeOf(rows ...image.Row) (size int) {
 	return size
 }
 
-// bisect writes rows with one statement. If that violates a constraint, it recursively writes each half. It adds single
+// writeOrBisect writes rows with one statement. If that violates a constraint, it recursively writes each half. It adds single
 // rows that violate a constraint to blocked, and adds the numbers of affected rows to count.
-func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *blockedRows, count *int) error {
+func (tx *transaction) writeOrBisect(ctx context.Context, rows []image.Row, blocked *blockedRows, count *int) error {
 	s := blocked.step
 	st, err := undo.Inverse(tx.Dialect.ID(), s.table, s.Kind, rows)
 	if err != nil {
@@ -110,8 +110,8 @@ func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *bl
 		*count += len(rows)
 		return nil
 	}
-	err = tx.guardHidden(ctx, s, len(rows), func() error {
-		n, err := tx.try(ctx, s.table, rows, dialect.Statement(st))
+	err = tx.guardHiddenChildren(ctx, s, len(rows), func() error {
+		n, err := tx.execInverse(ctx, s.table, rows, dialect.Statement(st))
 		*count += int(n)
 		return err
 	})
@@ -127,15 +127,15 @@ func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *bl
 		blocked.violation = err
 		return nil
 	}
-	if err := tx.bisect(ctx, rows[:len(rows)/2], blocked, count); err != nil {
+	if err := tx.writeOrBisect(ctx, rows[:len(rows)/2], blocked, count); err != nil {
 		return err
 	}
-	return tx.bisect(ctx, rows[len(rows)/2:], blocked, count)
+	return tx.writeOrBisect(ctx, rows[len(rows)/2:], blocked, count)
 }
 
-// try runs an inverse statement and returns the number of affected rows. On databases where an error aborts the
+// execInverse runs an inverse statement and returns the number of affected rows. On databases where an error aborts the
 // transaction, it uses a savepoint so that the transaction survives a failure, unless the attempt is optimistic.
-func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
+func (tx *transaction) execInverse(ctx context.Context, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
 	if !tx.optimistic && tx.Dialect.Capabilities().ErrorAborts {
 		if err := tx.exec(ctx, "SAVEPOINT qiao"); err != nil {
 			return 0, err
@@ -151,8 +151,8 @@ func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []imag
 	if tx.batch != nil && sizeOf(rows...) <= maxDeferredBytes {
 		return dialect.ExecExpecting(ctx, tx.batch, st, int64(len(rows)))
 	}
-	if tx.how.Write != nil {
-		return tx.how.Write(ctx, tx.Session, table, rows, st)
+	if tx.restoration.Write != nil {
+		return tx.restoration.Write(ctx, tx.Session, table, rows, st)
 	}
 	return tx.Session.Exec(ctx, st.SQL, st.Args...)
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// written tracks which rows the rollback may have changed so far. All other rows need not be read a second time before
+// writeTracker tracks which rows the rollback may have changed so far. All other rows need not be read a second time before
 // their step is undone.
-type written struct {
-	// anything is set if any row may have changed, for example through a cascade or a trigger.
-	anything bool
-	rows     map[rowID]bool
-	tables   map[string]bool
+type writeTracker struct {
+	// anyRow is set if any row may have changed, for example through a cascade or a trigger.
+	anyRow bool
+	rows   map[rowID]bool
+	tables map[string]bool
 }
 
 // rowID identifies a row, or any row of the table if key is empty. key is set only for primary keys that consist of
@@ -37,7 +37,7 @@ func idOf(table *schema.Table, row image.Row) rowID {
 }
 
 // add records that the rows of a step are about to be written.
-func (w *written) add(s *step) {
+func (w *writeTracker) add(s *step) {
 	t := s.table
 	rows := rowsOf(s.Entry).Rows
 	cascades := slices.ContainsFunc(t.References, func(k schema.Reference) bool {
@@ -46,9 +46,9 @@ func (w *written) add(s *step) {
 	mayHaveSideEffects := cascades || len(t.Hazards) > 0 || len(t.Triggers) > 0
 	mayHaveOtherName := t.Partitioned || t.Root != "" // the rows of a partitioned table are also reachable under other names
 	if mayHaveSideEffects || mayHaveOtherName {
-		w.anything = true
+		w.anyRow = true
 	}
-	if w.anything {
+	if w.anyRow {
 		return
 	}
 	if w.rows == nil {
@@ -66,8 +66,8 @@ func (w *written) add(s *step) {
 }
 
 // affects reports whether the rollback's writes so far may have changed the rows of a step, or their visibility.
-func (w *written) affects(s *step) bool {
-	if w.anything {
+func (w *writeTracker) affects(s *step) bool {
+	if w.anyRow {
 		return true
 	}
 	if s.table.Policies && len(w.tables) > 0 { // a policy may read any table

@@ -94,7 +94,7 @@ func (r Reader) Referring(ctx context.Context, parent *schema.Table, rows image.
 	if err != nil {
 		return image.Image{}, err
 	}
-	img, err := r.inChunks(child, columns, values, func(chunk [][]any) (string, []any) {
+	img, err := r.lookupInChunks(child, columns, values, func(chunk [][]any) (string, []any) {
 		return r.Dialect.WhereRefers(parent, key, chunk, 1)
 	}).run(ctx)
 	if err != nil {

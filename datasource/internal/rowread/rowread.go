@@ -63,8 +63,8 @@ type Lookup struct {
 	reader  Reader
 	table   *schema.Table
 	columns []schema.Column
-	// repeats is set if a key that was given several times returns its row several times.
-	repeats bool
+	// mayRepeatRows is set if a key that was given several times returns its row several times.
+	mayRepeatRows bool
 }
 
 // Decode converts the results of l.Queries, in the same order, to one image.
@@ -79,7 +79,7 @@ func (l Lookup) Decode(answers [][][]any) (image.Image, error) {
 	if err != nil {
 		return rows, err
 	}
-	if l.repeats {
+	if l.mayRepeatRows {
 		_, rows, err = image.Split(l.table, rows, image.Image{}) // Split removes duplicate rows.
 	}
 	return rows, err
@@ -104,20 +104,20 @@ func (r Reader) ByKeys(ctx context.Context, table *schema.Table, keys [][]any) (
 
 // LookupKeys returns the queries that ByKeys would send, without sending them.
 func (r Reader) LookupKeys(table *schema.Table, keys [][]any) Lookup {
-	if r.Dialect.Capabilities().UnionLookups && len(keys) > 1 && len(keys) <= maxLookups {
-		return r.eachKey(table, keys)
+	if r.Dialect.Capabilities().UnionLookups && len(keys) > 1 && len(keys) <= maxUnionSelects {
+		return r.lookupByUnion(table, keys)
 	}
-	return r.inChunks(table, image.Columns(table), keys, func(chunk [][]any) (string, []any) {
+	return r.lookupInChunks(table, image.Columns(table), keys, func(chunk [][]any) (string, []any) {
 		return r.Dialect.WhereKeys("", table, chunk)
 	})
 }
 
-// maxLookups is the maximum number of SELECTs in the UNION of eachKey.
-const maxLookups = 100
+// maxUnionSelects is the maximum number of SELECTs in the UNION of lookupByUnion.
+const maxUnionSelects = 100
 
-// eachKey builds a UNION with one SELECT for each key. Given a list of keys in a single SELECT, the optimizer may scan
+// lookupByUnion builds a UNION with one SELECT for each key. Given a list of keys in a single SELECT, the optimizer may scan
 // a small table, another index or a prefix of the key. That would lock gaps and wait for other transactions' rows.
-func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
+func (r Reader) lookupByUnion(table *schema.Table, keys [][]any) Lookup {
 	d := r.Dialect
 	columns := image.Columns(table)
 	head := "SELECT " + d.SelectList("", columns) + " FROM " + table.Quoted(d.ID()) + " WHERE "
@@ -129,7 +129,7 @@ func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
 		args = append(args, more...)
 	}
 	union := dialect.Statement{SQL: d.UnionAll(parts), Args: args}
-	return Lookup{Queries: []dialect.Statement{union}, reader: r, table: table, columns: columns, repeats: true}
+	return Lookup{Queries: []dialect.Statement{union}, reader: r, table: table, columns: columns, mayRepeatRows: true}
 }
 
 // Current reads and locks the rows that have the primary keys of the given rows. Rows that no longer exist are missing
@@ -142,8 +142,8 @@ func (r Reader) Current(ctx context.Context, table *schema.Table, rows image.Ima
 	return r.ByKeys(ctx, table, keys)
 }
 
-// inChunks builds one locking query for each chunk of values. where returns the condition for a chunk.
-func (r Reader) inChunks(table *schema.Table, columns []schema.Column, values [][]any, where func(chunk [][]any) (string, []any)) Lookup {
+// lookupInChunks builds one locking query for each chunk of values. where returns the condition for a chunk.
+func (r Reader) lookupInChunks(table *schema.Table, columns []schema.Column, values [][]any, where func(chunk [][]any) (string, []any)) Lookup {
 	d := r.Dialect
 	lock := dialect.LockValues
 	if r.exclusive {

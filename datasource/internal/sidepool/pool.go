@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// cleanupWait is the timeout of a ROLLBACK, which must run even if the caller's context has ended.
-const cleanupWait = 5 * time.Second
+// rollbackTimeout is the timeout of a ROLLBACK, which must run even if the caller's context has ended.
+const rollbackTimeout = 5 * time.Second
 
 // Options configure a Pool.
 type Options struct {
@@ -49,13 +49,13 @@ type Pool struct {
 	options Options
 	// afterClose arranges for a function to run when the pool is closed. It is context.AfterFunc on the context that
 	// signalClose cancels.
-	afterClose func(func()) (stop func() bool)
-	close      context.CancelFunc
+	afterClose  func(func()) (stop func() bool)
+	signalClose context.CancelFunc
 
-	// wasted is the total time.Duration that callers of Try have waited without getting a connection, since the last
+	// failedWaitTime is the total time.Duration that callers of Try have waited without getting a connection, since the last
 	// success or suspension.
-	wasted atomic.Int64
-	mu     sync.Mutex
+	failedWaitTime atomic.Int64
+	mu             sync.Mutex
 	// resumeAt is when the current suspension ends. It is zero if the pool is not suspended.
 	resumeAt time.Time
 }
@@ -69,9 +69,9 @@ func New(inner driver.Connector, d dialect.Dialect, options Options) *Pool {
 		options.Budget = connbudget.Alone()
 	}
 	p := &Pool{dialect: d, options: options}
-	open, cancel := context.WithCancel(context.Background())
-	p.close = cancel
-	p.afterClose = func(f func()) func() bool { return context.AfterFunc(open, f) }
+	lifetime, cancel := context.WithCancel(context.Background())
+	p.signalClose = cancel
+	p.afterClose = func(f func()) func() bool { return context.AfterFunc(lifetime, f) }
 	p.Pool = options.Budget.OpenPool(connector{inner, p}, options.Purpose)
 	return p
 }
@@ -81,7 +81,7 @@ func (p *Pool) Budget() *connbudget.Account { return p.options.Budget }
 
 // Close closes the connections, and ends the requests that Try has abandoned.
 func (p *Pool) Close() error {
-	p.close()
+	p.signalClose()
 	return p.DB.Close()
 }
 
@@ -91,8 +91,8 @@ type connector struct {
 	pool *Pool
 }
 
-// setup returns the SQL that initializes a new connection, or "" if none is needed.
-func (c connector) setup() string {
+// setupSQL returns the SQL that initializes a new connection, or "" if none is needed.
+func (c connector) setupSQL() string {
 	if c.pool.options.AsApplication {
 		return ""
 	}
@@ -108,7 +108,7 @@ func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 	if err != nil {
 		return conn, err
 	}
-	if c.setup() == "" {
+	if c.setupSQL() == "" {
 		return conn, nil
 	}
 	if err := c.runSetup(ctx, conn); err != nil {
@@ -119,11 +119,11 @@ func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
 
 // runSetup runs the setup SQL on a new connection. It prepares the SQL if the driver cannot run it directly.
 func (c connector) runSetup(ctx context.Context, conn driver.Conn) error {
-	_, err := wrap.ExecText(ctx, conn, c.setup(), nil)
+	_, err := wrap.ExecText(ctx, conn, c.setupSQL(), nil)
 	if !errors.Is(err, driver.ErrSkip) {
 		return err
 	}
-	stmt, err := wrap.Prepare(ctx, conn, c.setup())
+	stmt, err := wrap.Prepare(ctx, conn, c.setupSQL())
 	if err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ const longStatement = 4096
 type Session struct {
 	conn *sql.Conn
 	// stmt is the most recently prepared long statement, and stmtSQL is its text.
-	stmt *sql.Stmt
-	text string
+	stmt    *sql.Stmt
+	stmtSQL string
 	// committed is set once Commit has ended the transaction.
 	committed bool
 }
@@ -32,9 +32,9 @@ type inliner interface {
 	Inline(query string, args []any) (text string, ok bool)
 }
 
-// inlined interpolates the arguments into a short statement if the connection supports that. Otherwise it returns query
+// inlineArguments interpolates the arguments into a short statement if the connection supports that. Otherwise it returns query
 // and args unchanged.
-func (s *Session) inlined(query string, args []any) (string, []any) {
+func (s *Session) inlineArguments(query string, args []any) (string, []any) {
 	_ = s.conn.Raw(func(conn any) error { // the statement fails too if the connection is gone
 		c, ok := conn.(inliner)
 		if !ok || len(args) == 0 || len(query) > longStatement {
@@ -49,23 +49,23 @@ func (s *Session) inlined(query string, args []any) (string, []any) {
 	return query, args
 }
 
-// prepared returns a prepared statement for a long query with arguments, and reuses the previous statement if the text
+// prepareIfLong returns a prepared statement for a long query with arguments, and reuses the previous statement if the text
 // is the same. It returns nil for other queries.
-func (s *Session) prepared(ctx context.Context, query string, args []any) (_ *sql.Stmt, err error) {
+func (s *Session) prepareIfLong(ctx context.Context, query string, args []any) (_ *sql.Stmt, err error) {
 	if len(query) <= longStatement || len(args) == 0 {
 		return nil, nil
 	}
-	if s.stmt == nil || s.text != query {
+	if s.stmt == nil || s.stmtSQL != query {
 		s.closeStmt()
 		s.stmt, err = s.conn.PrepareContext(ctx, query)
-		s.text = query
+		s.stmtSQL = query
 	}
 	return s.stmt, err
 }
 
 func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	query, args = s.inlined(query, args)
-	stmt, err := s.prepared(ctx, query, args)
+	query, args = s.inlineArguments(query, args)
+	stmt, err := s.prepareIfLong(ctx, query, args)
 	if err != nil {
 		return nil, err
 	}
@@ -82,8 +82,8 @@ func (s *Session) Query(ctx context.Context, query string, args ...any) ([][]any
 }
 
 func (s *Session) Exec(ctx context.Context, query string, args ...any) (int64, error) {
-	query, args = s.inlined(query, args)
-	stmt, err := s.prepared(ctx, query, args)
+	query, args = s.inlineArguments(query, args)
+	stmt, err := s.prepareIfLong(ctx, query, args)
 	if err != nil {
 		return 0, err
 	}
@@ -111,7 +111,7 @@ func (s *Session) Commit(f func(conn any) error) error {
 
 // Rollback rolls the transaction back, and discards the connection if that fails. It runs even if ctx has ended.
 func (s *Session) Rollback(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
 	if _, err := s.Exec(ctx, "ROLLBACK"); err != nil {
 		s.Discard()

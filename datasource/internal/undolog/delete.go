@@ -18,11 +18,11 @@ import (
 // the application does not wait for this reply.
 func (l *Log) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	key := Key{XID: b.XID, BranchID: b.ID}
-	d := &deletion{key: key, written: l.Forget(key)}
+	d := &deletion{key: key, writtenAt: l.Forget(key)}
 	if err := l.deleter.remove(ctx, d); err != nil {
 		return protocol.BranchPhaseTwoCommitFailedRetryable, fmt.Errorf("its undo record cannot be deleted: %w", wrap.Unanswered(err))
 	}
-	if d.absent && !d.written.IsZero() {
+	if d.absent && !d.writtenAt.IsZero() {
 		phasetwo.MarkMissing(ctx)
 	}
 	return protocol.BranchPhaseTwoCommitted, nil
@@ -31,7 +31,7 @@ func (l *Log) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, e
 // deleteCommitted deletes the records of a batch for the deleter, and marks the records that did not exist.
 func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 	return l.pool.Do(ctx, func(s *sidepool.Session) error {
-		l.findAbsent(ctx, s, batch)
+		l.markAbsentRecords(ctx, s, batch)
 		return l.pool.RetryBusy(ctx, func() error {
 			found, err := l.deleteRecords(ctx, s, keysOf(batch))
 			if err != nil {
@@ -52,8 +52,8 @@ func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 // keys, because a search on the context column would lock every row of the global transaction.
 func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) (found bool, err error) {
 	where, args := l.table.Where(keys)
-	splits := l.table.MaxContent() != 0
-	if splits {
+	maySplitRecords := l.table.MaxContent() != 0
+	if maySplitRecords {
 		where += " AND context NOT LIKE '%subId=%'"
 	}
 	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where, args...)
@@ -61,7 +61,7 @@ func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) 
 	if err != nil {
 		return found, err
 	}
-	if !splits || n == int64(len(keys)) {
+	if !maySplitRecords || n == int64(len(keys)) {
 		return found, nil
 	}
 

@@ -16,13 +16,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-// explaining is a session that records the plans of its queries.
-type explaining struct {
+// explainingSession is a session that records the plans of its queries.
+type explainingSession struct {
 	dialect.Session
 	plans []string
 }
 
-func (s *explaining) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+func (s *explainingSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	plan, err := dialect.QueryText(ctx, s.Session, "EXPLAIN FORMAT=JSON "+query, args...)
 	if err != nil {
 		return nil, err
@@ -45,11 +45,11 @@ func TestABatchIsNotLockedThroughTheIndexOfTimes(t *testing.T) {
 				batch := make([]*deletion, lingerBatch)
 				for i := range batch {
 					key := Key{XID: fmt.Sprint("x", i), BranchID: int64(i)}
-					batch[i] = &deletion{key: key, written: time.Now().Add(-minFailover)}
+					batch[i] = &deletion{key: key, writtenAt: time.Now().Add(-minFailover)}
 					require.NoError(t, l.insertTombstone(ctx, s, key))
 				}
-				session := &explaining{Session: s}
-				l.findAbsent(ctx, session, batch)
+				session := &explainingSession{Session: s}
+				l.markAbsentRecords(ctx, session, batch)
 				require.Len(t, session.plans, 1)
 				require.NotContains(t, session.plans[0], "ix_log_created")
 				return nil

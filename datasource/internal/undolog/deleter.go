@@ -27,7 +27,7 @@ type deletion struct {
 	key Key
 	// writtenAt is when this process committed the record, or zero if the record is not expected to exist. See
 	// Log.Forget.
-	written time.Time
+	writtenAt time.Time
 	// absent is set if the record is known not to have existed. absent and err may be read only after done is closed.
 	absent bool
 	err    error
@@ -36,8 +36,8 @@ type deletion struct {
 
 func keysOf(batch []*deletion) []Key {
 	keys := make([]Key, len(batch))
-	for i, w := range batch {
-		keys[i] = w.key
+	for i, request := range batch {
+		keys[i] = request.key
 	}
 	return keys
 }
@@ -45,31 +45,31 @@ func keysOf(batch []*deletion) []Key {
 // deleter deletes the undo records of committed branches. A single goroutine collects the requests, and deletes each
 // batch with one statement.
 type deleter struct {
-	delete func(context.Context, []*deletion) error
-	queue  chan *deletion
-	closed chan struct{}
-	cancel context.CancelFunc
-	once   sync.Once
-	done   sync.WaitGroup
+	deleteBatch func(context.Context, []*deletion) error
+	queue       chan *deletion
+	closed      chan struct{}
+	cancel      context.CancelFunc
+	once        sync.Once
+	done        sync.WaitGroup
 	// lingerAllowedAt is the time from which collectBatch may wait for further records again. Only the goroutine of run
 	// uses it.
-	lingerFrom time.Time
+	lingerAllowedAt time.Time
 }
 
 func newDeleter(del func(context.Context, []*deletion) error) *deleter {
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &deleter{delete: del, queue: make(chan *deletion, maxBatch), closed: make(chan struct{}), cancel: cancel}
-	d.lingerFrom = time.Now().Add(lingerBackoff)
+	d := &deleter{deleteBatch: del, queue: make(chan *deletion, maxBatch), closed: make(chan struct{}), cancel: cancel}
+	d.lingerAllowedAt = time.Now().Add(lingerBackoff)
 	d.done.Go(func() { d.run(ctx) })
 	return d
 }
 
 // remove queues a deletion, and waits until it has been committed. After an error the record may still exist, and it is
 // safe to remove it again.
-func (d *deleter) remove(ctx context.Context, w *deletion) error {
-	w.done = make(chan struct{})
+func (d *deleter) remove(ctx context.Context, request *deletion) error {
+	request.done = make(chan struct{})
 	select {
-	case d.queue <- w:
+	case d.queue <- request:
 		// Stop counting towards the client's limit on concurrent requests, or a waiting batch would delay rollbacks.
 		phasetwo.Park(ctx)
 	case <-d.closed:
@@ -78,8 +78,8 @@ func (d *deleter) remove(ctx context.Context, w *deletion) error {
 		return ctx.Err()
 	}
 	select {
-	case <-w.done:
-		return w.err
+	case <-request.done:
+		return request.err
 	case <-d.closed:
 		return ErrClosed
 	case <-ctx.Done():
@@ -99,23 +99,23 @@ func (d *deleter) close() {
 
 func (d *deleter) run(ctx context.Context) {
 	for {
-		batch := d.gather()
+		batch := d.collectBatch()
 		if batch == nil {
 			return
 		}
 		ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
-		err := d.delete(ctx, batch)
+		err := d.deleteBatch(ctx, batch)
 		cancel()
-		for _, w := range batch {
-			w.err = err
-			close(w.done)
+		for _, request := range batch {
+			request.err = err
+			close(request.done)
 		}
 	}
 }
 
-// gather returns the next batch, or nil after close. It waits for one record, and then briefly for more. The delay also
+// collectBatch returns the next batch, or nil after close. It waits for one record, and then briefly for more. The delay also
 // keeps the DELETE from competing with the next writer of a hot row, who starts at the same moment.
-func (d *deleter) gather() (batch []*deletion) {
+func (d *deleter) collectBatch() (batch []*deletion) {
 	var linger <-chan time.Time // fires when lingering ends; it is nil unless the deleter lingers
 	var first, last time.Time   // the arrival times of the first and the latest record
 	want := 1                   // the number of records to wait for
@@ -129,12 +129,12 @@ func (d *deleter) gather() (batch []*deletion) {
 			// throttle it.
 			want = 0
 			if last.Sub(first) < maxLinger/3 {
-				d.lingerFrom = now.Add(lingerBackoff)
+				d.lingerAllowedAt = now.Add(lingerBackoff)
 			}
-		case w := <-d.queue:
-			batch = append(batch, w)
+		case request := <-d.queue:
+			batch = append(batch, request)
 			last = time.Now()
-			if len(batch) == 1 && last.After(d.lingerFrom) {
+			if len(batch) == 1 && last.After(d.lingerAllowedAt) {
 				first = last
 				want = lingerBatch
 				linger = time.After(maxLinger)

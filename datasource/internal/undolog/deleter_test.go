@@ -13,21 +13,21 @@ import (
 )
 
 // blockingDatabase is a fake database whose statements block until the test sends their result.
-type gate struct {
-	let     chan error
+type blockingDatabase struct {
+	results chan error
 	batches []int
 }
 
-func (g *gate) delete(_ context.Context, keys []*deletion) error {
+func (g *blockingDatabase) delete(_ context.Context, keys []*deletion) error {
 	g.batches = append(g.batches, len(keys))
-	return <-g.let
+	return <-g.results
 }
 
 // Records accumulate while one statement runs, and the next statement deletes up to maxBatch of them. Each caller gets
 // the result of the statement that covered its own record.
 func TestDeleterWorksInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{let: make(chan error)}
+		g := &blockingDatabase{results: make(chan error)}
 		d := newDeleter(g.delete)
 		var callers sync.WaitGroup
 		errs := make([]error, 2500)
@@ -39,13 +39,13 @@ func TestDeleterWorksInBatches(t *testing.T) {
 		}
 		synctest.Wait()
 		down := errors.New("down")
-		g.let <- nil
+		g.results <- nil
 		synctest.Wait()
-		g.let <- down
+		g.results <- down
 		synctest.Wait()
-		g.let <- nil
+		g.results <- nil
 		synctest.Wait()
-		g.let <- nil
+		g.results <- nil
 		callers.Wait()
 		d.close()
 		assert.Equal(t, []int{1, 1000, 1000, 499}, g.batches)
@@ -64,7 +64,7 @@ func TestDeleterWorksInBatches(t *testing.T) {
 // confirm that the record has been deleted.
 func TestDeleterNeverAnswersEarly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := &gate{let: make(chan error)}
+		g := &blockingDatabase{results: make(chan error)}
 		d := newDeleter(g.delete)
 		ctx, cancel := context.WithCancel(t.Context())
 		var impatient, faithful error
@@ -80,7 +80,7 @@ func TestDeleterNeverAnswersEarly(t *testing.T) {
 		callers.Go(d.close)
 		synctest.Wait()
 		require.ErrorIs(t, faithful, ErrClosed)
-		close(g.let) // end the running statement
+		close(g.results) // end the running statement
 		callers.Wait()
 	})
 }

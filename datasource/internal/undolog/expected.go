@@ -20,12 +20,12 @@ const (
 	minFailover = 500 * time.Millisecond
 )
 
-// expected records when this process committed each undo record, until the branch's first phase-two request. If phase
+// expectedRecords records when this process committed each undo record, until the branch's first phase-two request. If phase
 // two does not find an expected record, the database has lost an acknowledged commit, for example in a failover, and
 // that is reported.
-type expected struct {
-	mu      sync.Mutex
-	written aging.Map[Key, time.Time]
+type expectedRecords struct {
+	mu        sync.Mutex
+	writtenAt aging.Map[Key, time.Time]
 }
 
 // Expect records that the database has acknowledged the COMMIT of an undo record, so phase two should find the record.
@@ -33,10 +33,10 @@ func (l *Log) Expect(key Key) {
 	e := &l.expected
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.written.Young() >= maxExpected {
-		e.written.Age()
+	if e.writtenAt.Young() >= maxExpected {
+		e.writtenAt.Age()
 	}
-	e.written.Put(key, time.Now())
+	e.writtenAt.Put(key, time.Now())
 }
 
 // Forget removes the entry that Expect has made for a record. It returns when the record was written, or zero if the
@@ -45,20 +45,20 @@ func (l *Log) Forget(key Key) time.Time {
 	e := &l.expected
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	written := e.written.Get(key)
-	e.written.Delete(key)
+	written := e.writtenAt.Get(key)
+	e.writtenAt.Delete(key)
 	if time.Since(written) >= minPurgeAge {
 		return time.Time{}
 	}
 	return written
 }
 
-// findAbsent marks the records of a batch that do not exist. This takes an extra query, because the count of a DELETE
+// markAbsentRecords marks the records of a batch that do not exist. This takes an extra query, because the count of a DELETE
 // identifies the missing record only in a batch of one. The query is skipped unless an expected record is old enough
 // for a failover to have happened since it was written.
-func (l *Log) findAbsent(ctx context.Context, s dialect.Session, batch []*deletion) {
-	old := func(d *deletion) bool { return !d.written.IsZero() && time.Since(d.written) >= minFailover }
-	if len(batch) == 1 || !slices.ContainsFunc(batch, old) {
+func (l *Log) markAbsentRecords(ctx context.Context, s dialect.Session, batch []*deletion) {
+	mayPredateFailover := func(d *deletion) bool { return !d.writtenAt.IsZero() && time.Since(d.writtenAt) >= minFailover }
+	if len(batch) == 1 || !slices.ContainsFunc(batch, mayPredateFailover) {
 		return
 	}
 	// Also select log_status, which the index ix_log_created lacks. For the key columns alone, InnoDB would scan and

@@ -68,7 +68,7 @@ func testMissing(t *testing.T, d dialect.Dialect, opener driver.DriverContext, d
 	require.True(t, misses())
 
 	insert()
-	kept, lost := &deletion{key: key}, &deletion{key: Key{XID: "x", BranchID: 2}, written: time.Now().Add(-time.Second)}
+	kept, lost := &deletion{key: key}, &deletion{key: Key{XID: "x", BranchID: 2}, writtenAt: time.Now().Add(-time.Second)}
 	require.NoError(t, l.deleteCommitted(ctx, []*deletion{kept, lost}))
 	require.False(t, kept.absent)
 	require.True(t, lost.absent)

@@ -18,10 +18,10 @@ import (
 const (
 	// warnAge is the age from which Purge warns about records that it does not delete yet.
 	warnAge = 24 * time.Hour
-	// keepFor is how much longer records are kept if Options.KeepRecords is set.
-	keepFor = 90 * 24 * time.Hour
-	// maxNamed is the maximum number of XIDs in one warning.
-	maxNamed = 100
+	// extraRetention is how much longer records are kept if Options.KeepRecords is set.
+	extraRetention = 90 * 24 * time.Hour
+	// maxXIDsPerWarning is the maximum number of XIDs in one warning.
+	maxXIDsPerWarning = 100
 )
 
 // Purge deletes the tombstones and records that are older than age, in batches. It always logs a warning before it
@@ -29,7 +29,7 @@ const (
 func (l *Log) Purge(ctx context.Context, age time.Duration) error {
 	recordAge := age
 	if l.options.KeepRecords {
-		recordAge += keepFor
+		recordAge += extraRetention
 	}
 	return l.pool.Do(ctx, func(s *sidepool.Session) error {
 		if err := l.deleteOlder(ctx, s, fmt.Sprint("log_status <> ", statusNormal), age); err != nil {
@@ -68,29 +68,29 @@ func (l *Log) deleteOlder(ctx context.Context, s dialect.Session, condition stri
 // warnOfOlder logs the transactions that have records older than age, if there are any.
 func (l *Log) warnOfOlder(ctx context.Context, s dialect.Session, age time.Duration, message string, attributes ...any) error {
 	from := fmt.Sprintf(" FROM %s WHERE log_status = %d AND %s", l.table.Name(), statusNormal, l.table.OlderThan())
-	var count, named [][]any
+	var countRows, xidRows [][]any
 	err := l.pool.RetryBusy(ctx, func() (err error) {
-		named, err = s.Query(ctx, fmt.Sprintf("SELECT DISTINCT xid%s LIMIT %d", from, maxNamed), int64(age/time.Second))
+		xidRows, err = s.Query(ctx, fmt.Sprintf("SELECT DISTINCT xid%s LIMIT %d", from, maxXIDsPerWarning), int64(age/time.Second))
 		if err != nil {
 			return err
 		}
-		if len(named) == 0 {
+		if len(xidRows) == 0 {
 			return nil
 		}
-		count, err = s.Query(ctx, "SELECT COUNT(DISTINCT xid)"+from, int64(age/time.Second))
+		countRows, err = s.Query(ctx, "SELECT COUNT(DISTINCT xid)"+from, int64(age/time.Second))
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("look for undo records older than %v: %w", age, err)
 	}
-	if len(named) == 0 {
+	if len(xidRows) == 0 {
 		return nil
 	}
-	xids := make([]string, len(named))
-	for i, row := range named {
+	xids := make([]string, len(xidRows))
+	for i, row := range xidRows {
 		xids[i] = dialect.Text(row[0])
 	}
-	attributes = append(attributes, "transactions", dialect.Text(count[0][0]), "xids", strings.Join(xids, " "))
+	attributes = append(attributes, "transactions", dialect.Text(countRows[0][0]), "xids", strings.Join(xids, " "))
 	l.options.Warnings.WarnContext(ctx, message, attributes...)
 	return nil
 }

@@ -17,10 +17,10 @@ import (
 
 // Advice for error messages about an unusable undo_log table.
 const (
-	addColumns = "the table undo_log is there, but lacks columns: add them as `qiao undo-table --print` shows them; " +
+	addColumnsAdvice = "the table undo_log is there, but lacks columns: add them as `qiao undo-table --print` shows them; " +
 		"or, if it is empty, drop it and run `qiao undo-table`"
 	// A server may deny access whether the table exists or not.
-	grantPrivileges = "grant the user of the data source SELECT, INSERT, UPDATE and DELETE on undo_log, if it is there; " +
+	grantPrivilegesAdvice = "grant the user of the data source SELECT, INSERT, UPDATE and DELETE on undo_log, if it is there; " +
 		"otherwise " + dialect.CreateTables
 )
 
@@ -45,13 +45,13 @@ func Create(ctx context.Context, db *sql.DB, d schema.Dialect) error {
 	if err != nil {
 		return err
 	}
-	failed := ddl.Run(ctx, db, script)
+	createErr := ddl.Run(ctx, db, script)
 	columnsErr := ddl.Ask(ctx, db, probeColumns)
 	if columnsErr != nil && ddl.Ask(ctx, db, probeTable) == nil { // the table exists, but lacks columns
-		return unusable(columnsErr, addColumns)
+		return unusableTableError(columnsErr, addColumnsAdvice)
 	}
-	if failed != nil {
-		return fmt.Errorf("create the undo table: %w", failed)
+	if createErr != nil {
+		return fmt.Errorf("create the undo table: %w", createErr)
 	}
 	return nil
 }
@@ -63,23 +63,23 @@ func openTable(ctx context.Context, s dialect.Session, d dialect.Dialect) (diale
 		return d.OpenUndoTable(ctx, s)
 	}
 	if d.Classify(err).Is(dialect.Denied) {
-		return nil, unusable(err, grantPrivileges)
+		return nil, unusableTableError(err, grantPrivilegesAdvice)
 	}
-	if _, missing := s.Query(ctx, probeTable); missing == nil {
-		return nil, unusable(err, addColumns)
+	if _, tableErr := s.Query(ctx, probeTable); tableErr == nil {
+		return nil, unusableTableError(err, addColumnsAdvice)
 	}
-	return nil, unusable(err, dialect.CreateTables)
+	return nil, unusableTableError(err, dialect.CreateTables)
 }
 
 // Explain adds advice to an error that says that undo_log does not exist, and returns other errors unchanged. The table
 // can disappear when a migration tool drops the tables that it does not know.
 func Explain(err error) error {
 	if errors.Is(err, meta.ErrNoTable) || sqlerr.NoTable(err) {
-		return unusable(err, dialect.CreateTables)
+		return unusableTableError(err, dialect.CreateTables)
 	}
 	return err
 }
 
-func unusable(cause error, remedy string) error {
+func unusableTableError(cause error, remedy string) error {
 	return fmt.Errorf("%w: %w; %s", dialect.ErrNoUndoTable, cause, remedy)
 }

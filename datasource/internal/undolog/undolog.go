@@ -46,7 +46,7 @@ type Options struct {
 	// Compressor names the compression algorithm for records that are longer than Threshold bytes.
 	Compressor string
 	Threshold  int
-	// KeepRecords makes Purge keep records for keepFor beyond the requested age. Warnings is the logger to which Purge
+	// KeepRecords makes Purge keep records for extraRetention beyond the requested age. Warnings is the logger to which Purge
 	// reports old records.
 	KeepRecords bool
 	Warnings    *slog.Logger
@@ -61,7 +61,7 @@ type Log struct {
 	options     Options
 	codec       undo.Codec
 	deleter     *deleter
-	expected    expected
+	expected    expectedRecords
 
 	compressor  byte
 	compressors compress.Pool
@@ -131,13 +131,13 @@ func (l *Log) CheckRestorable(table *schema.Table, before image.Image) error {
 // be of class dialect.Denied.
 func (l *Log) CountsFound(ctx context.Context, pool *sidepool.Pool) (bool, error) {
 	keys := []Key{{XID: "how rows are counted", BranchID: rand.Int64()}}
-	found := int64(0)
+	affected := int64(0)
 	err := pool.Try(ctx, func(s dialect.Session) (err error) {
 		if err := l.insertTombstone(ctx, s, keys[0]); err != nil {
 			return err
 		}
 		where, args := l.table.Where(keys)
-		found, err = s.Exec(ctx, "UPDATE undo_log SET xid = xid WHERE "+where, args...)
+		affected, err = s.Exec(ctx, "UPDATE undo_log SET xid = xid WHERE "+where, args...)
 		if err != nil {
 			return err
 		}
@@ -146,5 +146,5 @@ func (l *Log) CountsFound(ctx context.Context, pool *sidepool.Pool) (bool, error
 	if err != nil {
 		return false, fmt.Errorf("find out how rows are counted: %w", err)
 	}
-	return found > 0, nil
+	return affected > 0, nil
 }

@@ -16,40 +16,40 @@ const (
 		"nextval setval lastval get_lock release_lock release_all_locks "
 	mysqlClock = " now current_timestamp localtime localtimestamp sysdate curdate current_date curtime current_time " +
 		"utc_date utc_time utc_timestamp "
-	// mysqlSteady lists common built-in functions whose result depends only on their arguments.
-	mysqlSteady = " date_add date_sub adddate subdate date_format datediff timestampdiff unix_timestamp from_unixtime str_to_date " +
+	// mysqlDeterministic lists common built-in functions whose result depends only on their arguments.
+	mysqlDeterministic = " date_add date_sub adddate subdate date_format datediff timestampdiff unix_timestamp from_unixtime str_to_date " +
 		"year month day hour minute if isnull find_in_set json_unquote json_contains substring_index locate instr "
 )
 
-// repeatable reports whether a WHERE clause selects the same rows when it runs again. It refuses a clause that has side
+// isRepeatable reports whether a WHERE clause selects the same rows when it runs again. It refuses a clause that has side
 // effects, or that cannot be used in an image query.
 //
 // isWrite is true for an UPDATE or DELETE. Any function that might be a stored function then counts as not repeatable.
 // That caution does no harm: AT just runs the statement for the keys that the image query has found.
-func repeatable(where ast.ExprNode, changes bool) (bool, error) {
+func isRepeatable(where ast.ExprNode, isWrite bool) (bool, error) {
 	if where == nil {
 		return true, nil
 	}
-	v := &whereVisitor{again: true}
+	v := &whereVisitor{repeatable: true}
 	where.Accept(v)
 	if v.refused != nil {
 		return false, v.refused
 	}
-	if changes && v.stored {
+	if isWrite && v.mayCallStored {
 		return false, nil
 	}
-	return v.again, nil
+	return v.repeatable, nil
 }
 
 // whereVisitor searches an expression for constructs whose result may differ when it is evaluated again.
 type whereVisitor struct {
 	refused *sqlparse.Unsupported
-	// again is cleared if the expression may select different rows when it runs again.
-	again   bool
-	stored  bool   // a function may be a stored function
-	varies  bool   // a function may return a different result on the next call
-	random  string // a varying function other than the clock, as in "RAND()"
-	assigns bool   // a user variable is assigned
+	// repeatable is cleared if the expression may select different rows when it runs again.
+	repeatable      bool
+	mayCallStored   bool   // a function may be a stored function
+	varies          bool   // a function may return a different result on the next call
+	randomCall      string // a varying function other than the clock, as in "RAND()"
+	assignsVariable bool   // a user variable is assigned
 }
 
 func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
@@ -57,10 +57,10 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 	case *ast.SubqueryExpr:
 		// At low isolation levels such as READ COMMITTED, other transactions may change the subquery's tables in
 		// between.
-		v.again = false
+		v.repeatable = false
 	case *ast.VariableExpr:
 		if e.Value != nil {
-			v.assigns = true
+			v.assignsVariable = true
 			v.refused = sqlparse.Refuse("an assignment to a user variable in WHERE", sqlparse.RemedyArgument)
 		}
 	case *ast.FuncCallExpr:
@@ -68,17 +68,17 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 		if name == "row_count" || name == "found_rows" {
 			v.refused = sqlparse.Refuse("a WHERE with "+strings.ToUpper(name)+"(), which would refer to AT's query for the row images", sqlparse.RemedyArgument)
 		}
-		if !sqlparse.IsFrequent(name) && !strings.Contains(mysqlSteady, " "+name+" ") {
-			v.stored = true
+		if !sqlparse.IsFrequent(name) && !strings.Contains(mysqlDeterministic, " "+name+" ") {
+			v.mayCallStored = true
 		}
 		// A function that is qualified with a schema is a stored function, and may return anything.
 		random := e.Schema.L != "" || strings.Contains(mysqlRandom, " "+name+" ")
 		if random {
-			v.random = strings.ToUpper(name) + "()"
+			v.randomCall = strings.ToUpper(name) + "()"
 		}
 		readsClock := name == "unix_timestamp" && len(e.Args) == 0 || strings.Contains(mysqlClock, " "+name+" ")
 		if random || readsClock {
-			v.again = false
+			v.repeatable = false
 			v.varies = true
 		}
 	}
@@ -87,8 +87,8 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *whereVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, v.refused == nil }
 
-// nestedLock reports whether a subquery of n has FOR UPDATE.
-func nestedLock(n *ast.SelectStmt) bool {
+// hasNestedLock reports whether a subquery of n has FOR UPDATE.
+func hasNestedLock(n *ast.SelectStmt) bool {
 	v := &lockVisitor{outer: n}
 	n.Accept(v)
 	return v.found
@@ -109,8 +109,8 @@ func (v *lockVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *lockVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, !v.found }
 
-// aggregates reports whether the select list uses an aggregate or window function.
-func aggregates(fields *ast.FieldList) bool {
+// hasAggregate reports whether the select list uses an aggregate or window function.
+func hasAggregate(fields *ast.FieldList) bool {
 	v := &aggregateVisitor{}
 	if fields != nil {
 		fields.Accept(v)

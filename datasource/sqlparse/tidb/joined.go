@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// joins reports whether a statement has a WITH clause, a join or a derived table, so that it needs a sqlparse.Joined.
-func joins(refs *ast.TableRefsClause, with *ast.WithClause) bool {
+// needsJoined reports whether a statement has a WITH clause, a join or a derived table, so that it needs a sqlparse.Joined.
+func needsJoined(refs *ast.TableRefsClause, with *ast.WithClause) bool {
 	if with != nil {
 		return true
 	}
@@ -25,17 +25,17 @@ func joins(refs *ast.TableRefsClause, with *ast.WithClause) bool {
 	return !named
 }
 
-// joined fills in st.Joined for a statement on several tables. It sets st.Schema and st.Table to the first table, for
+// fillJoined fills in st.Joined for a statement on several tables. It sets st.Schema and st.Table to the first table, for
 // use in messages. See sqlparse.Source.Join for verb and keyword.
-func joined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsClause, with *ast.WithClause, verb, keyword string) error {
+func fillJoined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsClause, with *ast.WithClause, verb, keyword string) error {
 	st.Joined = &sqlparse.Joined{}
 	if !src.Join(st, verb, keyword) {
-		return disagree("joined tables")
+		return refuseMismatch("joined tables")
 	}
 	v := &tableVisitor{kind: st.Kind}
 	if with != nil {
 		for _, cte := range with.CTEs {
-			v.made = append(v.made, cte.Name.L)
+			v.cteNames = append(v.cteNames, cte.Name.L)
 		}
 	}
 	refs.Accept(v)
@@ -54,10 +54,10 @@ func joined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsCla
 
 // tableVisitor collects the tables that a statement names directly. It skips subqueries.
 type tableVisitor struct {
-	kind    sqlparse.Kind
-	made    []string // the names that the WITH clause defines
-	tables  []*sqlparse.Statement
-	refused *sqlparse.Unsupported
+	kind     sqlparse.Kind
+	cteNames []string // the names that the WITH clause defines
+	tables   []*sqlparse.Statement
+	refused  *sqlparse.Unsupported
 }
 
 func (v *tableVisitor) Enter(n ast.Node) (ast.Node, bool) {
@@ -69,11 +69,11 @@ func (v *tableVisitor) Enter(n ast.Node) (ast.Node, bool) {
 		if !named {
 			return n, true // a derived table
 		}
-		if table.Schema.L == "" && slices.Contains(v.made, table.Name.L) {
+		if table.Schema.L == "" && slices.Contains(v.cteNames, table.Name.L) {
 			return n, true // a query of the WITH clause
 		}
 		if len(table.PartitionNames) > 0 || table.TableSample != nil || table.AsOf != nil {
-			v.refused = refusedSample()
+			v.refused = refuseTableOptions()
 		}
 		v.tables = append(v.tables, &sqlparse.Statement{Kind: v.kind, Schema: table.Schema.O, Table: table.Name.O, Alias: n.AsName.O})
 		return n, true
@@ -83,8 +83,8 @@ func (v *tableVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *tableVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, v.refused == nil }
 
-// named returns the joined table that a qualifier refers to, or nil if there is none.
-func named(st *sqlparse.Statement, schemaName, qualifier string) *sqlparse.Statement {
+// findJoinedTable returns the joined table that a qualifier refers to, or nil if there is none.
+func findJoinedTable(st *sqlparse.Statement, schemaName, qualifier string) *sqlparse.Statement {
 	for _, table := range st.Joined.Tables {
 		schemaMatches := schemaName == "" || table.Schema == "" || strings.EqualFold(table.Schema, schemaName)
 		if schemaMatches && strings.EqualFold(table.Qualifier(), qualifier) {
@@ -99,14 +99,14 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 	if n.Order != nil || n.Limit != nil {
 		return sqlparse.Refuse("ORDER BY or LIMIT beside a WITH clause", sqlparse.RemedyReadFirst)
 	}
-	if err := joined(src, st, n.TableRefs, n.With, "UPDATE", "UPDATE"); err != nil {
+	if err := fillJoined(src, st, n.TableRefs, n.With, "UPDATE", "UPDATE"); err != nil {
 		return err
 	}
 	for _, assignment := range n.List {
 		column := assignment.Column
 		target := st
 		if column.Table.L != "" {
-			target = named(st, column.Schema.L, column.Table.L)
+			target = findJoinedTable(st, column.Schema.L, column.Table.L)
 			if target == nil {
 				return sqlparse.Refuse("an assignment to "+column.Table.O+"."+column.Name.O+", which is no column of a joined table", "assign to the columns of tables")
 			}
@@ -115,7 +115,7 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 			return err
 		}
 	}
-	return steady(n.TableRefs, n.With, n.Where)
+	return checkJoinRepeatable(n.TableRefs, n.With, n.Where)
 }
 
 // mysqlJoinedDelete fills in st for a DELETE with several tables or a WITH clause.
@@ -127,13 +127,13 @@ func mysqlJoinedDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Dele
 	if n.IsMultiTable && !n.BeforeFrom {
 		keyword = "USING"
 	}
-	if err := joined(src, st, n.TableRefs, n.With, "DELETE", keyword); err != nil {
+	if err := fillJoined(src, st, n.TableRefs, n.With, "DELETE", keyword); err != nil {
 		return err
 	}
 	if n.IsMultiTable {
 		var deleted []*sqlparse.Statement
 		for _, name := range n.Tables.Tables {
-			table := named(st, name.Schema.L, name.Name.L)
+			table := findJoinedTable(st, name.Schema.L, name.Name.L)
 			if table == nil {
 				return sqlparse.Refuse("a DELETE from "+name.Name.O+", which is none of the joined tables", "name a table by its alias, if it has one")
 			}
@@ -141,18 +141,18 @@ func mysqlJoinedDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Dele
 		}
 		st.Joined.Tables = deleted
 	}
-	return steady(n.TableRefs, n.With, n.Where)
+	return checkJoinRepeatable(n.TableRefs, n.With, n.Where)
 }
 
 // mysqlJoinedSelect fills in st for a SELECT … FOR UPDATE with several tables or a WITH clause.
 func mysqlJoinedSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt) error {
-	if err := joined(src, st, n.From, n.With, "SELECT", "FROM"); err != nil {
+	if err := fillJoined(src, st, n.From, n.With, "SELECT", "FROM"); err != nil {
 		return err
 	}
 	if len(n.LockInfo.Tables) > 0 {
 		var locked []*sqlparse.Statement
 		for _, name := range n.LockInfo.Tables {
-			if table := named(st, name.Schema.L, name.Name.L); table != nil {
+			if table := findJoinedTable(st, name.Schema.L, name.Name.L); table != nil {
 				locked = append(locked, table)
 			}
 		}
@@ -164,28 +164,28 @@ func mysqlJoinedSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Sele
 	}
 	st.ForUpdateSuffix = src.Lock()
 	if st.ForUpdateSuffix == "" {
-		return disagree("locking clause")
+		return refuseMismatch("locking clause")
 	}
-	if !groups(n) {
+	if !groupsRows(n) {
 		src.Widen(st)
 		return nil
 	}
 	if n.Limit != nil {
 		return sqlparse.Refuse(sqlparse.ReasonGroups, sqlparse.RemedyLockFirst)
 	}
-	return steady(n.From, n.With, n.Where)
+	return checkJoinRepeatable(n.From, n.With, n.Where)
 }
 
-// groups reports whether a SELECT may combine rows, so that its result rows do not correspond to the rows of its
+// groupsRows reports whether a SELECT may combine rows, so that its result rows do not correspond to the rows of its
 // tables.
-func groups(n *ast.SelectStmt) bool {
-	return n.Distinct || n.GroupBy != nil || n.Having != nil || aggregates(n.Fields)
+func groupsRows(n *ast.SelectStmt) bool {
+	return n.Distinct || n.GroupBy != nil || n.Having != nil || hasAggregate(n.Fields)
 }
 
-// steady refuses clauses that may join different rows when they run again, such as a condition with RAND(). It allows
+// checkJoinRepeatable refuses clauses that may join different rows when they run again, such as a condition with RAND(). It allows
 // the clock, because AT restricts the statement to the rows that the image query has found.
-func steady(refs *ast.TableRefsClause, with *ast.WithClause, where ast.ExprNode) error {
-	v := &whereVisitor{again: true}
+func checkJoinRepeatable(refs *ast.TableRefsClause, with *ast.WithClause, where ast.ExprNode) error {
+	v := &whereVisitor{repeatable: true}
 	refs.Accept(v)
 	if with != nil && v.refused == nil {
 		with.Accept(v)
@@ -196,8 +196,8 @@ func steady(refs *ast.TableRefsClause, with *ast.WithClause, where ast.ExprNode)
 	if v.refused != nil {
 		return v.refused
 	}
-	if v.random != "" {
-		return sqlparse.Refuse(v.random+" in the condition of a statement through several tables", sqlparse.RemedyReadFirst)
+	if v.randomCall != "" {
+		return sqlparse.Refuse(v.randomCall+" in the condition of a statement through several tables", sqlparse.RemedyReadFirst)
 	}
 	return nil
 }

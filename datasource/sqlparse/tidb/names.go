@@ -22,15 +22,15 @@ func (Parser) Names(sql string, mode sqlparse.Mode) (tables, functions []string,
 	case *ast.PrepareStmt, *ast.ExecuteStmt:
 		return nil, nil, sqlparse.Refuse("PREPARE or EXECUTE as text", "use the prepared statements of database/sql")
 	}
-	var v names
+	var v nameVisitor
 	node.Accept(&v)
 	return v.tables, v.functions, nil
 }
 
 // nameVisitor collects the names of all tables and functions in a syntax tree.
-type names struct{ tables, functions []string }
+type nameVisitor struct{ tables, functions []string }
 
-func (v *names) Enter(n ast.Node) (ast.Node, bool) {
+func (v *nameVisitor) Enter(n ast.Node) (ast.Node, bool) {
 	switch n := n.(type) {
 	case *ast.TableName:
 		v.tables = append(v.tables, qualified(n.Schema, n.Name))
@@ -40,7 +40,7 @@ func (v *names) Enter(n ast.Node) (ast.Node, bool) {
 	return n, false
 }
 
-func (v *names) Leave(n ast.Node) (ast.Node, bool) { return n, true }
+func (v *nameVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, true }
 
 func qualified(schema, name ast.CIStr) string {
 	if schema.O == "" {

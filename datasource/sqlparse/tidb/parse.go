@@ -23,22 +23,22 @@ func init() { sqlparse.MySQL = Parser{} }
 // Parse parses one statement of MySQL or MariaDB for a session in the given mode. It returns the same kinds of error as
 // sqlparse.Parse.
 func (Parser) Parse(sql string, mode sqlparse.Mode) (*sqlparse.Statement, error) {
-	return sqlparse.ParseBy(reduce, mode, sql)
+	return sqlparse.ParseBy(buildStatement, mode, sql)
 }
 
-// reduce is the sqlparse.Grammar for MySQL. It parses the statement with TiDB's parser, and fills in st from the syntax
+// buildStatement is the sqlparse.Grammar for MySQL. It parses the statement with TiDB's parser, and fills in st from the syntax
 // tree.
-func reduce(src *sqlparse.Source, st *sqlparse.Statement) error {
-	node, err := judge(src)
+func buildStatement(src *sqlparse.Source, st *sqlparse.Statement) error {
+	node, err := parseTree(src)
 	if err != nil && src.OnlyReads() { // The server supports more syntax than the parser, so let it check a plain read.
 		st.Kind = sqlparse.Read
 		return nil
 	}
 	// The statement may use a name that the parser treats as a keyword. Try again with such names quoted.
 	if err != nil {
-		src.Quote(namesSomewhere)
-		if again, failed := judge(src); failed == nil {
-			node = again
+		src.Quote(nonReservedOnServer)
+		if retried, retryErr := parseTree(src); retryErr == nil {
+			node = retried
 			err = nil
 		}
 	}
@@ -64,9 +64,9 @@ func reduce(src *sqlparse.Source, st *sqlparse.Statement) error {
 	}
 }
 
-// judge parses a statement into a syntax tree. If that fails, it tries again without MariaDB's RETURNING clause, which
+// parseTree parses a statement into a syntax tree. If that fails, it tries again without MariaDB's RETURNING clause, which
 // the parser does not support.
-func judge(src *sqlparse.Source) (ast.StmtNode, error) {
+func parseTree(src *sqlparse.Source) (ast.StmtNode, error) {
 	node, err := parseText(src.Text(), src.Mode())
 	if err != nil && src.Has(sqlparse.Returning) && !src.IsSelect() {
 		return parseText(src.BeforeReturning(), src.Mode())
@@ -74,9 +74,9 @@ func judge(src *sqlparse.Source) (ast.StmtNode, error) {
 	return node, err
 }
 
-// namesSomewhere lists words that the parser treats as keywords, but that MariaDB or some version of MySQL accepts as
+// nonReservedOnServer lists words that the parser treats as keywords, but that MariaDB or some version of MySQL accepts as
 // names. The server decides whether the statement is valid.
-const namesSomewhere = " ARRAY CUME_DIST DATABASE DENSE_RANK FIRST_VALUE GENERATED GROUPS ILIKE INTERSECT LAG LAST_VALUE LATERAL LEAD " +
+const nonReservedOnServer = " ARRAY CUME_DIST DATABASE DENSE_RANK FIRST_VALUE GENERATED GROUPS ILIKE INTERSECT LAG LAST_VALUE LATERAL LEAD " +
 	"NTH_VALUE NTILE OF OPTION PERCENT_RANK RANK ROW ROW_NUMBER STORED TABLESAMPLE TIDB_CURRENT_TSO UNTIL VIRTUAL WINDOW "
 
 // parseText parses one statement with TiDB's parser. That parser is generated code which does arithmetic on literals,
@@ -147,7 +147,7 @@ func mysqlInsert(src *sqlparse.Source, st *sqlparse.Statement, n *ast.InsertStmt
 	}
 	src.Returning(st)
 	if n.Select != nil {
-		return selected(src, st, n.Select)
+		return fillSelected(src, st, n.Select)
 	}
 	if err := sqlparse.CheckRows(st); err != nil {
 		return err
@@ -162,7 +162,7 @@ func mysqlValue(src *sqlparse.Source, n ast.ExprNode) (sqlparse.Value, error) {
 	case *driver.ParamMarkerExpr:
 		param, found := src.Param(v.Offset)
 		if !found {
-			return sqlparse.Value{}, disagree("placeholder")
+			return sqlparse.Value{}, refuseMismatch("placeholder")
 		}
 		return sqlparse.Value{Kind: sqlparse.ValueParam, Param: param}, nil
 	case *driver.ValueExpr:
@@ -214,7 +214,7 @@ func negated(v sqlparse.Value) sqlparse.Value {
 func mysqlUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.UpdateStmt) error {
 	st.Kind = sqlparse.Update
 	st.Ignores = n.IgnoreErr
-	if joins(n.TableRefs, n.With) {
+	if needsJoined(n.TableRefs, n.With) {
 		return mysqlJoinedUpdate(src, st, n)
 	}
 	if err := mysqlTable(st, n.TableRefs); err != nil {
@@ -243,7 +243,7 @@ func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignme
 		if column, ok := expr.(*ast.ColumnNameExpr); ok && column.Name.Name.L == assignment.Column.Name.L {
 			if column.Name.Table.L != "" && strings.EqualFold(column.Name.Table.L, src.RowAlias()) {
 				value.Kind = sqlparse.ValueInserted
-			} else if ownTable(st, column.Name.Table.L) {
+			} else if isOwnQualifier(st, column.Name.Table.L) {
 				value.Kind = sqlparse.ValueSame
 			}
 		}
@@ -253,15 +253,15 @@ func mysqlSet(src *sqlparse.Source, st *sqlparse.Statement, list []*ast.Assignme
 	return nil
 }
 
-// ownTable reports whether a column's qualifier is empty or refers to the statement's table.
-func ownTable(st *sqlparse.Statement, qualifier string) bool {
+// isOwnQualifier reports whether a column's qualifier is empty or refers to the statement's table.
+func isOwnQualifier(st *sqlparse.Statement, qualifier string) bool {
 	return qualifier == "" || strings.EqualFold(qualifier, st.Table) || strings.EqualFold(qualifier, st.Alias)
 }
 
 func mysqlDelete(src *sqlparse.Source, st *sqlparse.Statement, n *ast.DeleteStmt) error {
 	st.Kind = sqlparse.Delete
 	st.Ignores = n.IgnoreErr
-	if n.IsMultiTable || joins(n.TableRefs, n.With) {
+	if n.IsMultiTable || needsJoined(n.TableRefs, n.With) {
 		return mysqlJoinedDelete(src, st, n)
 	}
 	if err := mysqlTable(st, n.TableRefs); err != nil {
@@ -275,7 +275,7 @@ func mysqlSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt
 	if n.SelectIntoOpt != nil {
 		return sqlparse.Refuse(sqlparse.ReasonInto, sqlparse.RemedyInto)
 	}
-	if nestedLock(n) {
+	if hasNestedLock(n) {
 		return sqlparse.Refuse("FOR UPDATE in a subquery", sqlparse.RemedyOwnSelect)
 	}
 	if !locksForUpdate(n.LockInfo) {
@@ -286,7 +286,7 @@ func mysqlSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt
 		st.Kind = sqlparse.Read // SELECT 1 FOR UPDATE locks nothing
 		return nil
 	}
-	if joins(n.From, n.With) {
+	if needsJoined(n.From, n.With) {
 		return mysqlJoinedSelect(src, st, n)
 	}
 	if err := mysqlTable(st, n.From); err != nil {
@@ -296,14 +296,14 @@ func mysqlSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt
 		return err
 	}
 	switch {
-	case !groups(n):
+	case !groupsRows(n):
 		src.Widen(st) // Get the keys from the statement itself, because a second query might find different rows.
 	case st.Head != "":
 		return sqlparse.Refuse(sqlparse.ReasonGroups, sqlparse.RemedyLockFirst)
 	}
 	st.ForUpdateSuffix = src.Lock()
 	if st.ForUpdateSuffix == "" {
-		return disagree("locking clause")
+		return refuseMismatch("locking clause")
 	}
 	return nil
 }
@@ -335,7 +335,7 @@ func mysqlTable(st *sqlparse.Statement, refs *ast.TableRefsClause) error {
 		return sqlparse.Refuse("a derived table", "name the table itself")
 	}
 	if len(table.PartitionNames) > 0 || table.TableSample != nil || table.AsOf != nil {
-		return refusedSample()
+		return refuseTableOptions()
 	}
 	st.Schema = table.Schema.O
 	st.Table = table.Name.O
@@ -343,7 +343,7 @@ func mysqlTable(st *sqlparse.Statement, refs *ast.TableRefsClause) error {
 	return nil
 }
 
-func refusedSample() *sqlparse.Unsupported {
+func refuseTableOptions() *sqlparse.Unsupported {
 	return sqlparse.Refuse("a PARTITION, TABLESAMPLE or AS OF clause", "choose the rows with WHERE")
 }
 
@@ -352,25 +352,25 @@ func refusedSample() *sqlparse.Unsupported {
 func mysqlRows(src *sqlparse.Source, st *sqlparse.Statement, where ast.ExprNode, order *ast.OrderByClause, limit *ast.Limit) error {
 	switch {
 	case src.Has(sqlparse.Where) != (where != nil):
-		return disagree("WHERE")
+		return refuseMismatch("WHERE")
 	case src.Has(sqlparse.OrderBy) != (order != nil):
-		return disagree("ORDER BY")
+		return refuseMismatch("ORDER BY")
 	case src.Has(sqlparse.Limit) != (limit != nil):
-		return disagree("LIMIT")
+		return refuseMismatch("LIMIT")
 	}
-	again, err := repeatable(where, st.Kind != sqlparse.SelectForUpdate)
+	repeatable, err := isRepeatable(where, st.Kind != sqlparse.SelectForUpdate)
 	if err != nil {
 		return err
 	}
-	src.Rows(st, again && !st.Ignores)
+	src.Rows(st, repeatable && !st.Ignores)
 	if st.Kind != sqlparse.SelectForUpdate {
 		src.Returning(st)
 	}
 	return nil
 }
 
-// disagree returns the refusal for a part of the statement that TiDB's parser and the scanner of sqlparse read
+// refuseMismatch returns the refusal for a part of the statement that TiDB's parser and the scanner of sqlparse read
 // differently.
-func disagree(what string) *sqlparse.Unsupported {
-	return sqlparse.Refuse("its "+what+" cannot be located with certainty", "write the statement more plainly, without comments and outer parentheses")
+func refuseMismatch(part string) *sqlparse.Unsupported {
+	return sqlparse.Refuse("its "+part+" cannot be located with certainty", "write the statement more plainly, without comments and outer parentheses")
 }

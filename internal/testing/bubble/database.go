@@ -87,8 +87,8 @@ func (p *Pool) Heal() {
 	p.healed = make(chan struct{})
 }
 
-// before applies the injected fault, if any, to a statement that is about to run.
-func (p *Pool) before(ctx context.Context, statement string) error {
+// applyFault applies the injected fault, if any, to a statement that is about to run.
+func (p *Pool) applyFault(ctx context.Context, statement string) error {
 	p.mu.Lock()
 	fault := p.fault
 	p.mu.Unlock()
@@ -124,21 +124,21 @@ type faultyConn struct {
 }
 
 func (c faultyConn) BeginTx(ctx context.Context, options driver.TxOptions) (driver.Tx, error) {
-	if err := c.pool.before(ctx, "BEGIN"); err != nil {
+	if err := c.pool.applyFault(ctx, "BEGIN"); err != nil {
 		return nil, err
 	}
 	return c.sqliteConn.BeginTx(ctx, options)
 }
 
 func (c faultyConn) ExecContext(ctx context.Context, statement string, args []driver.NamedValue) (driver.Result, error) {
-	if err := c.pool.before(ctx, statement); err != nil {
+	if err := c.pool.applyFault(ctx, statement); err != nil {
 		return nil, err
 	}
 	return c.sqliteConn.ExecContext(ctx, statement, args)
 }
 
 func (c faultyConn) QueryContext(ctx context.Context, statement string, args []driver.NamedValue) (driver.Rows, error) {
-	if err := c.pool.before(ctx, statement); err != nil {
+	if err := c.pool.applyFault(ctx, statement); err != nil {
 		return nil, err
 	}
 	return c.sqliteConn.QueryContext(ctx, statement, args)

@@ -13,10 +13,10 @@ var errRefused = errors.New("connection refused")
 // listener is a net.Listener whose connections are in-memory pipes. The fake clock of testing/synctest advances while
 // goroutines are blocked on a pipe, but not while they are blocked on a real socket.
 type listener struct {
-	accepted chan net.Conn
-	closed   chan struct{}
-	once     sync.Once
-	dialed   atomic.Int32
+	accepted  chan net.Conn
+	closed    chan struct{}
+	once      sync.Once
+	dialCount atomic.Int32
 }
 
 func newListener() *listener {
@@ -42,11 +42,11 @@ func (l *listener) Close() error {
 }
 
 func (l *listener) dial(ctx context.Context) (net.Conn, error) {
-	near, far := net.Pipe()
-	from := loopback(10_000 + int(l.dialed.Add(1)))
+	clientEnd, serverEnd := net.Pipe()
+	clientAddr := loopback(10_000 + int(l.dialCount.Add(1)))
 	select {
-	case l.accepted <- conn{far, l.Addr(), from}:
-		return conn{near, from, l.Addr()}, nil
+	case l.accepted <- conn{serverEnd, l.Addr(), clientAddr}:
+		return conn{clientEnd, clientAddr, l.Addr()}, nil
 	case <-l.closed:
 		return nil, errRefused
 	case <-ctx.Done():

@@ -53,31 +53,31 @@ func NewServer(t *testing.T) *Server {
 func (s *Server) Start() {
 	logger := slog.New(slog.DiscardHandler)
 	registry := peers.New(logger)
-	reported := hazards.New(logger, time.Now)
+	hazardLog := hazards.New(logger, time.Now)
 	c, err := coordinator.New(s.t.Context(), coordinator.Config{
-		Sole: true, Store: s.store, Dispatcher: registry, Address: Address, Logger: logger, Hazards: reported,
+		Sole: true, Store: s.store, Dispatcher: registry, Address: Address, Logger: logger, Hazards: hazardLog,
 	})
 	require.NoError(s.t, err)
 	require.NoError(s.t, c.Start(s.t.Context()))
 	healthy := func() error { return nil }
-	queries := api.New(api.Config{
-		Address: Address, Store: s.store, Coordinator: c, Peers: registry, Hazards: reported, Ready: healthy, Logger: logger,
+	httpAPI := api.New(api.Config{
+		Address: Address, Store: s.store, Coordinator: c, Peers: registry, Hazards: hazardLog, Ready: healthy, Logger: logger,
 	})
-	front := gateway.New(gateway.Config{
-		API: queries, Coordinator: c, Peers: registry, StoreStats: s.store.Stats, Health: healthy, Logger: logger, Hazards: reported,
+	gw := gateway.New(gateway.Config{
+		API: httpAPI, Coordinator: c, Peers: registry, StoreStats: s.store.Stats, Health: healthy, Logger: logger, Hazards: hazardLog,
 		MaxConnections: 1024, MaxRequests: 1 << 16, FirstBytesTimeout: time.Minute,
 	})
 	l := newListener()
 	served := make(chan error, 1)
-	go func() { served <- front.Serve(l) }()
+	go func() { served <- gw.Serve(l) }()
 	s.listener.Store(l)
 	s.stop = func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		front.Stop()
-		assert.NoError(s.t, front.Close(ctx))
+		gw.Stop()
+		assert.NoError(s.t, gw.Close(ctx))
 		assert.NoError(s.t, <-served)
-		queries.Close()
+		httpAPI.Close()
 		c.Close()
 	}
 }

@@ -67,9 +67,9 @@ func Dates() *rapid.Generator[time.Time] {
 // Values generates untyped JSON values: null, booleans, numbers, strings, and lists and maps nested up to the given
 // depth.
 func Values(depth int) *rapid.Generator[any] {
-	of := []*rapid.Generator[any]{rapid.Just[any](nil), rapid.Bool().AsAny(), Integers().AsAny(), Decimals().AsAny(), Floats().AsAny(), Texts().AsAny()}
+	generators := []*rapid.Generator[any]{rapid.Just[any](nil), rapid.Bool().AsAny(), Integers().AsAny(), Decimals().AsAny(), Floats().AsAny(), Texts().AsAny()}
 	if depth > 0 {
-		of = append(of, rapid.SliceOfN(Values(depth-1), 0, 3).AsAny(), rapid.MapOfN(Texts(), Values(depth-1), 0, 3).AsAny())
+		generators = append(generators, rapid.SliceOfN(Values(depth-1), 0, 3).AsAny(), rapid.MapOfN(Texts(), Values(depth-1), 0, 3).AsAny())
 	}
-	return rapid.OneOf(of...)
+	return rapid.OneOf(generators...)
 }

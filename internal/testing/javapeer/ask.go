@@ -16,7 +16,7 @@ import (
 func (p *Peer) Must(c Command) Answer {
 	p.t.Helper()
 	a := p.Do(c)
-	if slices.Contains(repeatable, c["op"]) {
+	if slices.Contains(repeatableOps, c["op"]) {
 		a = p.RepeatWhile(c, a, func(a Answer) bool { return strings.Contains(a.Error, notConnected) })
 	}
 	if a.Error != "" {
@@ -72,11 +72,11 @@ func (p *Peer) ask(c Command) Answer {
 	p.t.Helper()
 	const maxAttempts = 3
 	for attempt := 1; ; attempt++ {
-		logged := p.log.len()
+		logOffset := p.log.len()
 		p.Write(c)
 		a := p.Read()
-		lost := strings.Contains(a.Error, "RPC timeout") && strings.Contains(p.log.String()[logged:], closedAsIdle)
-		if !lost || !slices.Contains(repeatable, c["op"]) || attempt == maxAttempts {
+		lost := strings.Contains(a.Error, "RPC timeout") && strings.Contains(p.log.String()[logOffset:], closedAsIdle)
+		if !lost || !slices.Contains(repeatableOps, c["op"]) || attempt == maxAttempts {
 			return a
 		}
 		p.t.Logf("%v: the Java client has closed its connection as idle, and asks again", c)
@@ -92,5 +92,5 @@ const (
 // AnswerTimeout is the default value of the coordinator's answer-timeout setting.
 const AnswerTimeout = 15 * time.Second
 
-// repeatable lists the commands that are safe to retry: the requests of the transaction manager.
-var repeatable = []any{"begin", "commit", "rollback", "status"}
+// repeatableOps lists the commands that are safe to retry: the requests of the transaction manager.
+var repeatableOps = []any{"begin", "commit", "rollback", "status"}

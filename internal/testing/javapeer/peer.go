@@ -24,8 +24,8 @@ import (
 //
 // The returned class path consists of jars. The first jar contains the compiled classes and the directory's
 // src/main/resources, and the rest are the dependencies.
-func Compile(where, source string, options ...string) (classpath string, err error) {
-	pom, err := os.ReadFile(filepath.Join(where, "pom.xml"))
+func Compile(projectDir, source string, options ...string) (classpath string, err error) {
+	pom, err := os.ReadFile(filepath.Join(projectDir, "pom.xml"))
 	if err != nil {
 		return "", err
 	}
@@ -47,7 +47,7 @@ func Compile(where, source string, options ...string) (classpath string, err err
 	if err != nil {
 		return "", err
 	}
-	jar, err := testenv.CompileJava(libraries, sources, filepath.Join(where, "src", "main", "resources"))
+	jar, err := testenv.CompileJava(libraries, sources, filepath.Join(projectDir, "src", "main", "resources"))
 	return jar + ":" + libraries, err
 }
 
@@ -138,9 +138,9 @@ func (p *Peer) Kill() { _ = p.cmd.Process.Kill() }
 func (p *Peer) stop() {
 	_ = p.stdin.Close() // the program exits at the end of its input
 	// Kill a JVM that needs more than a minute to write its class archive. A later JVM will write the archive instead.
-	ended := time.AfterFunc(time.Minute, func() { _ = p.cmd.Process.Kill() })
+	killTimer := time.AfterFunc(time.Minute, func() { _ = p.cmd.Process.Kill() })
 	_ = p.cmd.Wait()
-	ended.Stop()
+	killTimer.Stop()
 	if p.t.Failed() {
 		p.t.Logf("log of the Java client:\n%s", p.log.String())
 	}
@@ -169,9 +169,9 @@ func (p *Peer) Read() Answer {
 
 func (p *Peer) readWithin(timeout time.Duration) Answer {
 	p.t.Helper()
-	impatient := time.AfterFunc(timeout, func() { _ = p.cmd.Process.Kill() })
+	killTimer := time.AfterFunc(timeout, func() { _ = p.cmd.Process.Kill() })
 	line, err := p.stdout.ReadBytes('\n')
-	impatient.Stop()
+	killTimer.Stop()
 	if err != nil {
 		p.t.Fatalf("the Java client ended, or did not answer within %v: %v", timeout, err)
 	}

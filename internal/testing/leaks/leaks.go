@@ -12,9 +12,9 @@ import (
 	"go.uber.org/goleak"
 )
 
-// patience is how long goroutines may take to end after the last test. The half second that goleak allows is too short
+// exitTimeout is how long goroutines may take to end after the last test. The half second that goleak allows is too short
 // when other processes keep the CPUs busy.
-const patience = time.Minute
+const exitTimeout = time.Minute
 
 // VerifyTestMain runs the tests, checks for leaked goroutines, and exits the process. It is like goleak.VerifyTestMain,
 // but waits longer for goroutines to end.
@@ -28,7 +28,7 @@ func Run(m *testing.M, allowed ...goleak.Option) (code int) {
 		return code
 	}
 	err := goleak.Find(allowed...)
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(exitTimeout)
 	for err != nil && time.Now().Before(deadline) {
 		err = goleak.Find(allowed...)
 	}

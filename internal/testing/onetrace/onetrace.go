@@ -53,9 +53,9 @@ func Test(t *testing.T, serve func(handle func(context.Context) error) (call fun
 	})
 
 	ctx, caller := otel.Tracer("test").Start(t.Context(), "caller")
-	var x string
+	var globalXID string
 	err = c.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
-		x = xid.FromContext(ctx)
+		globalXID = xid.FromContext(ctx)
 		return call(ctx)
 	})
 	caller.End()
@@ -64,7 +64,7 @@ func Test(t *testing.T, serve func(handle func(context.Context) error) (call fun
 	var names []string
 	for _, span := range spans.Ended() {
 		for _, a := range span.Attributes() {
-			if a.Key == "qiao.xid" && a.Value.AsString() == x {
+			if a.Key == "qiao.xid" && a.Value.AsString() == globalXID {
 				names = append(names, span.Name())
 				assert.Equal(t, caller.SpanContext().TraceID(), span.SpanContext().TraceID(), "%s is in another trace than its caller", span.Name())
 			}

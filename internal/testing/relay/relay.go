@@ -17,13 +17,13 @@ type Relay struct {
 	listener net.Listener
 	running  sync.WaitGroup
 
-	mu       sync.Mutex
-	upstream string
-	open     map[net.Conn]struct{} // nil when closed
-	traps    []*Trap
-	begun    []string // XIDs, in order
-	dialer   net.Dialer
-	watch    func(protocol.Message)
+	mu        sync.Mutex
+	upstream  string
+	conns     map[net.Conn]struct{} // nil when closed
+	traps     []*Trap
+	begunXIDs []string // XIDs, in order
+	dialer    net.Dialer
+	watch     func(protocol.Message)
 }
 
 // Fate selects whether and when a trapped message is delivered.
@@ -58,7 +58,7 @@ func New(t testing.TB) *Relay {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &Relay{listener: l, open: map[net.Conn]struct{}{}}
+	r := &Relay{listener: l, conns: map[net.Conn]struct{}{}}
 	r.running.Go(r.accept)
 	t.Cleanup(r.close)
 	return r
@@ -84,17 +84,17 @@ func (r *Relay) From(ip net.IP) {
 
 // Watch sets a callback that receives every message before the message is forwarded. So by the time a test notices the
 // effect of a message, the callback has seen the message.
-func (r *Relay) Watch(see func(protocol.Message)) {
+func (r *Relay) Watch(callback func(protocol.Message)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.watch = see
+	r.watch = callback
 }
 
 // Connections returns the number of connected clients.
 func (r *Relay) Connections() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return len(r.open) / 2 // there are two sockets for each client
+	return len(r.conns) / 2 // there are two sockets for each client
 }
 
 // Set adds a trap. The trap is removed when it fires.
@@ -117,10 +117,10 @@ func (r *Relay) Clear() bool {
 func (r *Relay) LastBegun() string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.begun) == 0 {
+	if len(r.begunXIDs) == 0 {
 		return ""
 	}
-	return r.begun[len(r.begun)-1]
+	return r.begunXIDs[len(r.begunXIDs)-1]
 }
 
 // HangUp closes all current connections. New connections are still accepted.
@@ -131,7 +131,7 @@ func (r *Relay) HangUp() {
 }
 
 func (r *Relay) closeAll() {
-	for c := range r.open {
+	for c := range r.conns {
 		_ = c.Close()
 	}
 }
@@ -140,7 +140,7 @@ func (r *Relay) close() {
 	_ = r.listener.Close()
 	r.mu.Lock()
 	r.closeAll()
-	r.open = nil
+	r.conns = nil
 	r.mu.Unlock()
 	r.running.Wait()
 }
@@ -160,33 +160,33 @@ func (r *Relay) accept() {
 			_ = client.Close()
 			continue
 		}
-		r.pump(client, server)
-		r.pump(server, client)
+		r.startForwarding(client, server)
+		r.startForwarding(server, client)
 	}
 }
 
-// pump starts a goroutine that forwards frames in one direction until either end closes.
-func (r *Relay) pump(from, to net.Conn) {
+// startForwarding starts a goroutine that forwards frames in one direction until either end closes.
+func (r *Relay) startForwarding(from, to net.Conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.open == nil {
+	if r.conns == nil {
 		_ = from.Close()
 		return
 	}
-	r.open[from] = struct{}{}
+	r.conns[from] = struct{}{}
 	r.running.Go(func() {
-		for r.carry(from, to) {
+		for r.forwardFrame(from, to) {
 		}
 		_ = from.Close()
 		_ = to.Close()
 		r.mu.Lock()
-		delete(r.open, from)
+		delete(r.conns, from)
 		r.mu.Unlock()
 	})
 }
 
-// carry forwards one frame. It returns false if the connection should be closed.
-func (r *Relay) carry(from io.Reader, to io.Writer) bool {
+// forwardFrame forwards one frame. It returns false if the connection should be closed.
+func (r *Relay) forwardFrame(from io.Reader, to io.Writer) bool {
 	header := make([]byte, frame.HeaderLen)
 	if _, err := io.ReadFull(from, header); err != nil {
 		return false
@@ -195,33 +195,33 @@ func (r *Relay) carry(from io.Reader, to io.Writer) bool {
 	if err != nil {
 		return false
 	}
-	whole := append(header, make([]byte, n-len(header))...)
-	if _, err := io.ReadFull(from, whole[len(header):]); err != nil {
+	rawFrame := append(header, make([]byte, n-len(header))...)
+	if _, err := io.ReadFull(from, rawFrame[len(header):]); err != nil {
 		return false
 	}
-	sprung := r.spring(whole)
-	if sprung == nil {
-		_, err = to.Write(whole)
+	trap := r.matchTrap(rawFrame)
+	if trap == nil {
+		_, err = to.Write(rawFrame)
 		return err == nil
 	}
-	return sprung.pass(whole, to)
+	return trap.fire(rawFrame, to)
 }
 
-// pass runs Act and forwards or drops the trapped frame, according to Fate. It returns false if the connection should
+// fire runs Act and forwards or drops the trapped frame, according to Fate. It returns false if the connection should
 // be closed.
-func (t *Trap) pass(whole []byte, to io.Writer) bool {
+func (t *Trap) fire(rawFrame []byte, to io.Writer) bool {
 	act := t.Act
 	if act == nil {
 		act = func() {}
 	}
 	switch t.Fate {
 	case Delivered:
-		_, err := to.Write(whole)
+		_, err := to.Write(rawFrame)
 		act()
 		return err == nil
 	case Held:
 		act()
-		_, err := to.Write(whole)
+		_, err := to.Write(rawFrame)
 		return err == nil
 	default:
 		act()
@@ -231,8 +231,8 @@ func (t *Trap) pass(whole []byte, to io.Writer) bool {
 
 // matchTrap decodes a frame, reports its message to the watcher, and records the XID of a new transaction. If the
 // message triggers a trap, matchTrap removes that trap and returns it.
-func (r *Relay) spring(whole []byte) *Trap {
-	f, err := frame.Decode(whole)
+func (r *Relay) matchTrap(rawFrame []byte) *Trap {
+	f, err := frame.Decode(rawFrame)
 	if err != nil {
 		return nil
 	}
@@ -249,7 +249,7 @@ func (r *Relay) spring(whole []byte) *Trap {
 		r.watch(m)
 	}
 	if begun, ok := m.(*protocol.GlobalBeginResult); ok {
-		r.begun = append(r.begun, begun.XID)
+		r.begunXIDs = append(r.begunXIDs, begun.XID)
 	}
 	for i, t := range r.traps {
 		if t.Message != m.TypeCode() {

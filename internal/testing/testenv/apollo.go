@@ -52,7 +52,7 @@ func Apollo(t testing.TB) *ApolloServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &ApolloServer{own(t, "Apollo", dir), FreeAddress(t), db}
+	s := &ApolloServer{newTestServer(t, "Apollo", dir), FreeAddress(t), db}
 	_, port, err := net.SplitHostPort(s.address)
 	if err != nil {
 		t.Fatal(err)
@@ -65,7 +65,7 @@ func Apollo(t testing.TB) *ApolloServer {
 		"--spring.jpa.hibernate.ddl-auto=update", "--spring.sql.init.mode=never",
 		"--long.polling.timeout=1", // seconds
 	}
-	s.await = answersOK("http://" + s.address + "/health")
+	s.await = httpOKWaiter("http://" + s.address + "/health")
 	s.start()
 	return s
 }
@@ -73,8 +73,8 @@ func Apollo(t testing.TB) *ApolloServer {
 // Addr returns the host:port of the server. It stays the same after Kill and Restart.
 func (s *ApolloServer) Addr() string { return s.address }
 
-// write executes an SQL statement on Apollo's database, and fails the test on an error.
-func (s *ApolloServer) write(statement string, values ...any) {
+// exec executes an SQL statement on Apollo's database, and fails the test on an error.
+func (s *ApolloServer) exec(statement string, values ...any) {
 	s.t.Helper()
 	if _, err := s.db.Exec(statement, values...); err != nil {
 		s.t.Fatalf("%s: %v", statement, err)
@@ -89,22 +89,22 @@ func (s *ApolloServer) Release(application, namespace string, items map[string]s
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.write("INSERT INTO `Release` (ReleaseKey, Name, Comment, AppId, ClusterName, NamespaceName, Configurations, IsAbandoned, IsDeleted, DeletedAt, "+
+	s.exec("INSERT INTO `Release` (ReleaseKey, Name, Comment, AppId, ClusterName, NamespaceName, Configurations, IsAbandoned, IsDeleted, DeletedAt, "+
 		"DataChange_CreatedBy, DataChange_CreatedTime) VALUES (UUID(), 'test', '', ?, 'default', ?, ?, 0, 0, 0, 'test', NOW())", application, namespace, text)
-	s.write("INSERT INTO ReleaseMessage (Message, DataChange_LastTime) VALUES (?, NOW())", application+"+default+"+namespace)
+	s.exec("INSERT INTO ReleaseMessage (Message, DataChange_LastTime) VALUES (?, NOW())", application+"+default+"+namespace)
 }
 
 // AccessKey requires clients to know the secret in order to read the application's settings. It takes effect after a
 // second or two.
 func (s *ApolloServer) AccessKey(application, secret string) {
 	s.t.Helper()
-	s.write("INSERT INTO AccessKey (AppId, Secret, Mode, IsEnabled, IsDeleted, DeletedAt, DataChange_CreatedBy, DataChange_CreatedTime, DataChange_LastTime) "+
+	s.exec("INSERT INTO AccessKey (AppId, Secret, Mode, IsEnabled, IsDeleted, DeletedAt, DataChange_CreatedBy, DataChange_CreatedTime, DataChange_LastTime) "+
 		"VALUES (?, ?, 0, 1, 0, 0, 'test', NOW(), NOW())", application, secret)
 }
 
 // Forget removes all releases. It may be called while the server is running.
 func (s *ApolloServer) Forget() {
 	s.t.Helper()
-	s.write("DELETE FROM `Release`")
-	s.write("DELETE FROM ReleaseMessage")
+	s.exec("DELETE FROM `Release`")
+	s.exec("DELETE FROM ReleaseMessage")
 }

@@ -19,7 +19,7 @@ func AranaProgram(t testing.TB) string {
 // it only inside a network namespace (see RunInNamespace).
 func Arana(t testing.TB, program, config, dsn string) *Server {
 	t.Helper()
-	s := own(t, "Arana", t.TempDir())
+	s := newTestServer(t, "Arana", t.TempDir())
 	if err := os.WriteFile(filepath.Join(s.dir, "arana.yaml"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -53,9 +53,9 @@ func (a *Authority) Source(name string) *certs.Source {
 	return source
 }
 
-// forJava writes a key and its certificate into one PEM file, in the formats that Java programs read, and returns the
+// writeJavaPEM writes a key and its certificate into one PEM file, in the formats that Java programs read, and returns the
 // file's path.
-func (a *Authority) forJava(name string) (path string) {
+func (a *Authority) writeJavaPEM(name string) (path string) {
 	a.t.Helper()
 	pair, err := tls.LoadX509KeyPair(a.Path(name+".crt"), a.Path(name+".key"))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"syscall"
 )
 
-// partial is the suffix of a cache directory's name while the directory is being filled.
-const partial = ".partial"
+// partialSuffix is the suffix of a cache directory's name while the directory is being filled.
+const partialSuffix = ".partial"
 
 // Cached returns a directory in the user's cache, and calls fill to populate it if it does not exist yet.
 //
@@ -42,15 +42,15 @@ func Cached(name string, content []byte, fill func(dir string) error) (dir strin
 	}
 
 	// Discard any partial result that a killed process has left behind.
-	half := dir + partial
-	if err := os.RemoveAll(half); err != nil {
+	partialDir := dir + partialSuffix
+	if err := os.RemoveAll(partialDir); err != nil {
 		return "", err
 	}
-	if err := os.Mkdir(half, 0o700); err != nil {
+	if err := os.Mkdir(partialDir, 0o700); err != nil {
 		return "", err
 	}
-	if err := fill(half); err != nil {
-		return "", errors.Join(err, os.RemoveAll(half))
+	if err := fill(partialDir); err != nil {
+		return "", errors.Join(err, os.RemoveAll(partialDir))
 	}
-	return dir, os.Rename(half, dir)
+	return dir, os.Rename(partialDir, dir)
 }

@@ -23,14 +23,14 @@ func QiaoCluster(t testing.TB, arguments ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
 	program := QiaoProgram(t)
-	var list []string
+	var members []string
 	for _, name := range []string{"a", "b", "c"} {
-		list = append(list, name+"="+FreeAddress(t))
+		members = append(members, name+"="+FreeAddress(t))
 	}
-	for _, entry := range list {
-		name, address, _ := strings.Cut(entry, "=")
-		own := append(slices.Clone(arguments), "--cluster-nodes", strings.Join(list, ","), "--cluster-node", name)
-		n := newCoordinator(t, program, own)
+	for _, member := range members {
+		name, address, _ := strings.Cut(member, "=")
+		nodeArguments := append(slices.Clone(arguments), "--cluster-nodes", strings.Join(members, ","), "--cluster-node", name)
+		n := newCoordinator(t, program, nodeArguments)
 		n.address = address
 		n.Restart()
 		c.Nodes = append(c.Nodes, n)
@@ -48,12 +48,12 @@ func (c *Cluster) Addresses() []string {
 }
 
 // Leader waits until a node reports that it is the leader. It returns that node and the remaining nodes.
-func (c *Cluster) Leader() (leads *Coordinator, others []*Coordinator) {
+func (c *Cluster) Leader() (leader *Coordinator, others []*Coordinator) {
 	c.t.Helper()
 	for deadline := time.Now().Add(StartTimeout); time.Now().Before(deadline); <-time.After(20 * time.Millisecond) {
 		i := slices.IndexFunc(c.Nodes, func(n *Coordinator) bool {
-			leads, err := n.leads()
-			return err == nil && leads
+			leader, err := n.isLeader()
+			return err == nil && leader
 		})
 		if i >= 0 {
 			return c.Nodes[i], slices.Delete(slices.Clone(c.Nodes), i, i+1)
@@ -63,17 +63,17 @@ func (c *Cluster) Leader() (leads *Coordinator, others []*Coordinator) {
 	return nil, nil
 }
 
-// leads asks a node whether it is the leader of its cluster.
-func (c *Coordinator) leads() (bool, error) {
-	patient := http.Client{Timeout: time.Second} // the node may be frozen
-	answer, err := patient.Get("http://" + c.address + "/cluster")
+// isLeader asks a node whether it is the leader of its cluster.
+func (c *Coordinator) isLeader() (bool, error) {
+	httpClient := http.Client{Timeout: time.Second} // the node may be frozen
+	response, err := httpClient.Get("http://" + c.address + "/cluster")
 	if err != nil {
 		return false, err
 	}
-	defer answer.Body.Close()
-	var standing struct{ Node, Leader string }
-	if err := json.NewDecoder(answer.Body).Decode(&standing); err != nil {
+	defer response.Body.Close()
+	var status struct{ Node, Leader string }
+	if err := json.NewDecoder(response.Body).Decode(&status); err != nil {
 		return false, fmt.Errorf("what %s tells of its cluster: %w", c.address, err)
 	}
-	return standing.Leader == standing.Node, nil
+	return status.Leader == status.Node, nil
 }

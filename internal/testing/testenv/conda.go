@@ -11,12 +11,12 @@ import (
 	"testing"
 )
 
-// rattler is the PyPI package of the library that installs conda packages.
-const rattler = "py-rattler==0.28.0"
+// rattlerPackage is the PyPI package of the library that installs conda packages.
+const rattlerPackage = "py-rattler==0.28.0"
 
-// condaProgram is a Python script that installs a conda package. Its arguments are the package and the target
+// condaInstallScript is a Python script that installs a conda package. Its arguments are the package and the target
 // directory.
-const condaProgram = `
+const condaInstallScript = `
 import asyncio, sys
 from rattler import VirtualPackage, install, solve
 
@@ -41,8 +41,8 @@ func installConda(dir, pkg string) error {
 	}
 	library := filepath.Join(download, "python")
 	for _, command := range [][]string{
-		{"pip3", "install", "--quiet", "--disable-pip-version-check", "--no-deps", "--only-binary", ":all:", "--target", library, rattler},
-		{"python3", "-c", condaProgram, pkg, dir},
+		{"pip3", "install", "--quiet", "--disable-pip-version-check", "--no-deps", "--only-binary", ":all:", "--target", library, rattlerPackage},
+		{"python3", "-c", condaInstallScript, pkg, dir},
 	} {
 		cmd := exec.Command(command[0], command[1:]...)
 		cmd.Env = append(os.Environ(), "PYTHONPATH="+library, "XDG_CACHE_HOME="+download)
@@ -69,11 +69,11 @@ func CondaPackage(t testing.TB, name, version string) string {
 // FetchServers installs the servers from conda-forge in advance, so that tests do not have to wait for the downloads.
 func FetchServers() error {
 	var failures []error
-	note := func(_ string, err error) { failures = append(failures, err) }
+	collectError := func(_ string, err error) { failures = append(failures, err) }
 	for _, version := range []string{mysqlVersion, oldestMySQLVersion, newestMySQLVersion} {
-		note(installedMySQL(version))
+		collectError(installedMySQL(version))
 	}
-	note(condaPackage("postgresql", newestPostgreSQLVersion))
-	note(valkeyServer())
+	collectError(condaPackage("postgresql", newestPostgreSQLVersion))
+	collectError(valkeyServerProgram())
 	return errors.Join(failures...)
 }

@@ -37,23 +37,23 @@ func Consul(t testing.TB, settings ...string) *ConsulServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &ConsulServer{own(t, "Consul", dir), FreeAddress(t)}
-	port := func(address string) string { return address[strings.LastIndexByte(address, ':')+1:] }
+	s := &ConsulServer{newTestServer(t, "Consul", dir), FreeAddress(t)}
+	portOf := func(address string) string { return address[strings.LastIndexByte(address, ':')+1:] }
 	// Consul serves either HTTP or HTTPS at s.address. The port number -1 disables a listener.
-	http, https := port(s.address), "-1"
+	httpPort, httpsPort := portOf(s.address), "-1"
 	if strings.Contains(strings.Join(settings, " "), "cert_file") {
-		http, https = "-1", port(s.address)
+		httpPort, httpsPort = "-1", portOf(s.address)
 	}
 	s.command = []string{
 		filepath.Join(programs, "consul"), "agent", "-server", "-bootstrap-expect=1", "-node=test", "-data-dir=" + filepath.Join(dir, "data"), "-log-level=warn",
-		"-bind=127.0.0.1", "-client=127.0.0.1", "-http-port=" + http, "-https-port=" + https, "-dns-port=-1", "-grpc-port=-1", "-grpc-tls-port=-1",
-		"-serf-wan-port=-1", "-serf-lan-port=" + port(FreeAddress(t)), "-server-port=" + port(FreeAddress(t)),
+		"-bind=127.0.0.1", "-client=127.0.0.1", "-http-port=" + httpPort, "-https-port=" + httpsPort, "-dns-port=-1", "-grpc-port=-1", "-grpc-tls-port=-1",
+		"-serf-wan-port=-1", "-serf-lan-port=" + portOf(FreeAddress(t)), "-server-port=" + portOf(FreeAddress(t)),
 		"-hcl=disable_update_check = true", "-hcl=performance { raft_multiplier = 1 }", "-hcl=leave_on_terminate = false",
 	}
 	for _, setting := range settings {
 		s.command = append(s.command, "-hcl="+setting)
 	}
-	s.await = s.ready
+	s.await = s.awaitReady
 	s.start()
 	return s
 }
@@ -92,7 +92,7 @@ func (s *ConsulServer) Do(t testing.TB, method, path, token, body string) string
 
 // awaitReady waits until the server has elected itself as the leader, because it rejects all requests until then. For a
 // server with TLS, awaitReady can only check that it is listening.
-func (s *ConsulServer) ready(p *process) error {
+func (s *ConsulServer) awaitReady(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		response, err := http.Get("http://" + s.address + "/v1/status/leader")
 		if err != nil {

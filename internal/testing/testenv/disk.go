@@ -49,17 +49,17 @@ func SmallDisk(t testing.TB, mib int) *Disk {
 	return &Disk{t: t, Dir: dir}
 }
 
-// ballast returns the path of the file with which Fill takes up the free space.
-func (d *Disk) ballast() string { return filepath.Join(d.Dir, "ballast") }
+// ballastPath returns the path of the file with which Fill takes up the free space.
+func (d *Disk) ballastPath() string { return filepath.Join(d.Dir, "ballast") }
 
 // Fill uses up all free space on the disk.
 func (d *Disk) Fill() {
 	d.t.Helper()
-	f, err := os.Create(d.ballast())
+	f, err := os.Create(d.ballastPath())
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	_, err = io.Copy(f, zeros{})
+	_, err = io.Copy(f, zeroReader{})
 	if !errors.Is(err, syscall.ENOSPC) {
 		d.t.Fatalf("fill the disk: %v", err)
 	}
@@ -69,15 +69,15 @@ func (d *Disk) Fill() {
 // Free releases the space that Fill has used.
 func (d *Disk) Free() {
 	d.t.Helper()
-	if err := os.Remove(d.ballast()); err != nil {
+	if err := os.Remove(d.ballastPath()); err != nil {
 		d.t.Fatal(err)
 	}
 }
 
-// zeros is a reader that returns an endless stream of zero bytes.
-type zeros struct{}
+// zeroReader is a reader that returns an endless stream of zero bytes.
+type zeroReader struct{}
 
-func (zeros) Read(p []byte) (int, error) {
+func (zeroReader) Read(p []byte) (int, error) {
 	clear(p)
 	return len(p), nil
 }

@@ -44,10 +44,10 @@ func Envoy(t testing.TB, text, service string) (address string) {
 	if err := os.WriteFile(filepath.Join(dir, "envoy.yaml"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := own(t, "Envoy", dir)
+	s := newTestServer(t, "Envoy", dir)
 	// Disabling hot restart, which uses shared memory, lets several Envoy processes run at the same time.
 	s.command = []string{program, "-c", "envoy.yaml", "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning"}
-	s.await = func(p *process) error { return listens(p, address) }
+	s.await = func(p *process) error { return awaitListening(p, address) }
 	s.start()
 	return address
 }
@@ -58,14 +58,14 @@ func socketAddress(address string) string {
 	return fmt.Sprintf("{address: %s, port_value: %s}", host, port)
 }
 
-// listens waits until address accepts connections. It returns an error if the process ends first.
-func listens(p *process, address string) error {
+// awaitListening waits until address accepts connections. It returns an error if the process ends first.
+func awaitListening(p *process, address string) error {
 	for {
 		conn, err := net.DialTimeout("tcp", address, time.Second)
 		if err == nil {
 			return conn.Close()
 		}
-		if err := p.ended(); err != nil {
+		if err := p.checkExited(); err != nil {
 			return err
 		}
 		<-time.After(5 * time.Millisecond)

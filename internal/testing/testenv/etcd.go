@@ -21,14 +21,14 @@ import (
 
 // EtcdServer is an etcd server that belongs to one test, which may kill it.
 type EtcdServer struct {
-	t       testing.TB
-	program string
-	dir     string
-	options []string
-	port    int
-	peer    int // the port for connections from other etcd members
-	cmd     *exec.Cmd
-	ended   chan struct{} // closed when cmd has ended
+	t        testing.TB
+	program  string
+	dir      string
+	options  []string
+	port     int
+	peerPort int // the port for connections from other etcd members
+	cmd      *exec.Cmd
+	ended    chan struct{} // closed when cmd has ended
 }
 
 // Etcd starts a single-node etcd server for this test alone. The options are added to etcd's command line.
@@ -46,7 +46,7 @@ func Etcd(t testing.TB, options ...string) *EtcdServer {
 func ReserveEtcd(t testing.TB, options ...string) *EtcdServer {
 	t.Helper()
 	Integration(t)
-	program, err := find("etcd")
+	program, err := findProgram("etcd")
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "etcd", "apt-get install etcd-server")
 	}
@@ -55,7 +55,7 @@ func ReserveEtcd(t testing.TB, options ...string) *EtcdServer {
 	}
 	s := &EtcdServer{t: t, program: program, dir: t.TempDir(), options: options}
 	s.port = freePort(t)
-	s.peer = freePort(t)
+	s.peerPort = freePort(t)
 	t.Cleanup(func() {
 		s.Kill()
 		if t.Failed() {
@@ -120,13 +120,13 @@ func (s *EtcdServer) signal(signal os.Signal) {
 // Start starts the server with its existing port and data, and waits until it is ready.
 func (s *EtcdServer) Start() {
 	s.t.Helper()
-	peers := fmt.Sprintf("http://127.0.0.1:%d", s.peer)
+	peerURL := fmt.Sprintf("http://127.0.0.1:%d", s.peerPort)
 	log, err := os.OpenFile(s.logName(), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
-	before, err := log.Seek(0, io.SeekEnd)
+	logOffset, err := log.Seek(0, io.SeekEnd)
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func (s *EtcdServer) Start() {
 	cmd := exec.Command(s.program, append([]string{
 		"--name=qiao", "--data-dir=" + filepath.Join(s.dir, "data"),
 		"--listen-client-urls=" + s.Endpoint(), "--advertise-client-urls=" + s.Endpoint(),
-		"--listen-peer-urls=" + peers, "--initial-advertise-peer-urls=" + peers, "--initial-cluster=qiao=" + peers,
+		"--listen-peer-urls=" + peerURL, "--initial-advertise-peer-urls=" + peerURL, "--initial-cluster=qiao=" + peerURL,
 		"--heartbeat-interval=20", "--election-timeout=200",
 		"--bcrypt-cost=4", // etcd allows a request 5 s, too little to hash a password at the default cost on a busy machine
 	}, s.options...)...)
@@ -154,7 +154,7 @@ func (s *EtcdServer) Start() {
 	}()
 	s.cmd = cmd
 	s.ended = ended
-	if err := s.await(before); err != nil {
+	if err := s.awaitReady(logOffset); err != nil {
 		text, _ := os.ReadFile(s.logName())
 		s.t.Fatalf("start etcd: %v\n%s", err, tail(text, 4000))
 	}
@@ -162,7 +162,7 @@ func (s *EtcdServer) Start() {
 
 // awaitReady waits until the server logs that it is ready to serve clients. It ignores the log up to logOffset, because
 // that part is from earlier runs. etcd logs that line only after it has bound the port and elected itself.
-func (s *EtcdServer) await(before int64) error {
+func (s *EtcdServer) awaitReady(logOffset int64) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), StartTimeout)
 	defer cancel()
 	for {
@@ -170,7 +170,7 @@ func (s *EtcdServer) await(before int64) error {
 		if err != nil {
 			return err
 		}
-		if bytes.Contains(log[before:], []byte("ready to serve client requests")) {
+		if bytes.Contains(log[logOffset:], []byte("ready to serve client requests")) {
 			return nil
 		}
 		select {

@@ -35,12 +35,12 @@ func Eureka(t testing.TB) *EurekaServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &EurekaServer{own(t, "Eureka", t.TempDir()), FreeAddress(t)}
+	s := &EurekaServer{newTestServer(t, "Eureka", t.TempDir()), FreeAddress(t)}
 	host, port, err := net.SplitHostPort(s.address)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.command = slices.Concat([]string{"java"}, quickStart, []string{
+	s.command = slices.Concat([]string{"java"}, quickStartOptions, []string{
 		"-Djava.io.tmpdir=" + s.dir, "-cp", jar + ":" + libraries, "qiao.Eureka", "--server.address=" + host, "--server.port=" + port,
 		// The server lists only itself as a peer, so it does not replicate.
 		"--eureka.instance.hostname=" + host, "--eureka.client.service-url.defaultZone=" + s.URL(),
@@ -48,7 +48,7 @@ func Eureka(t testing.TB) *EurekaServer {
 		"--eureka.server.enable-self-preservation=false", "--eureka.server.eviction-interval-timer-in-ms=500",
 		"--eureka.server.use-read-only-response-cache=false", "--eureka.server.response-cache-auto-expiration-in-seconds=1",
 	})
-	s.await = answersOK(s.URL() + "/apps")
+	s.await = httpOKWaiter(s.URL() + "/apps")
 	s.start()
 	return s
 }

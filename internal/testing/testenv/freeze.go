@@ -22,7 +22,7 @@ func (s *Server) Freeze() {
 	if err := signalTree(s.cmd.Process.Pid, syscall.SIGSTOP); err != nil {
 		s.t.Fatal(err)
 	}
-	awaitStandstill(s.cmd.Process.Pid)
+	awaitStopped(s.cmd.Process.Pid)
 }
 
 // Thaw resumes a server that Freeze has suspended.

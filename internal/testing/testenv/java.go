@@ -20,9 +20,9 @@ import (
 	"time"
 )
 
-// quickStart holds JVM options that favor a fast start and low CPU use over peak performance. They also send the JVM's
+// quickStartOptions holds JVM options that favor a fast start and low CPU use over peak performance. They also send the JVM's
 // log to standard error, where it does not mix with the program's responses.
-var quickStart = []string{
+var quickStartOptions = []string{
 	"-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=error:stderr",
 	// Bytecode verification, and a garbage collection each time the metaspace grows, would take a sixth of the startup
 	// time.
@@ -30,12 +30,12 @@ var quickStart = []string{
 }
 
 // Java returns a command that runs a Java program for a test. The arguments are the JVM options, then the main class,
-// then the program's arguments. The JVM options come after quickStart and so override it. The program dies with the
+// then the program's arguments. The JVM options come after quickStartOptions and so override it. The program dies with the
 // test process.
 func Java(classpath string, arguments ...string) *exec.Cmd {
-	main := slices.IndexFunc(arguments, func(a string) bool { return !strings.HasPrefix(a, "-") })
-	archiveOptions := sharedClasses(classpath, arguments[main])
-	cmd := exec.Command("java", slices.Concat(quickStart, archiveOptions, []string{"-cp", classpath}, arguments)...)
+	mainIndex := slices.IndexFunc(arguments, func(a string) bool { return !strings.HasPrefix(a, "-") })
+	archiveOptions := classSharingOptions(classpath, arguments[mainIndex])
+	cmd := exec.Command("java", slices.Concat(quickStartOptions, archiveOptions, []string{"-cp", classpath}, arguments)...)
 	cmd.SysProcAttr = diesWithParent()
 	return cmd
 }
@@ -49,7 +49,7 @@ func InstallJava8(t testing.TB) (program string) {
 // Java8 is like Java, but runs the program on Java 8.
 func Java8(t testing.TB, classpath string, arguments ...string) *exec.Cmd {
 	t.Helper()
-	options := slices.DeleteFunc(slices.Clone(quickStart), func(option string) bool { return strings.HasPrefix(option, "-Xlog") })
+	options := slices.DeleteFunc(slices.Clone(quickStartOptions), func(option string) bool { return strings.HasPrefix(option, "-Xlog") })
 	cmd := exec.Command(InstallJava8(t), slices.Concat(options, []string{"-cp", classpath}, arguments)...)
 	cmd.SysProcAttr = diesWithParent()
 	return cmd
@@ -117,36 +117,36 @@ func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (o
 	return output, kill
 }
 
-// keepClasses is the JVM option that writes a class archive when the JVM exits normally. See sharedClasses.
-const keepClasses = "-XX:ArchiveClassesAtExit="
+// archiveClassesOption is the JVM option that writes a class archive when the JVM exits normally. See classSharingOptions.
+const archiveClassesOption = "-XX:ArchiveClassesAtExit="
 
 // KeepsClasses reports whether a command returned by Java will write a class archive, which speeds up the start of
 // later JVMs. Let this JVM exit normally, because it writes no archive if it is killed.
 func KeepsClasses(cmd *exec.Cmd) bool {
-	return slices.ContainsFunc(cmd.Args, func(a string) bool { return strings.HasPrefix(a, keepClasses) })
+	return slices.ContainsFunc(cmd.Args, func(a string) bool { return strings.HasPrefix(a, archiveClassesOption) })
 }
 
-// sharedClasses returns the JVM options for class data sharing, which saves a third of a program's startup time.
+// classSharingOptions returns the JVM options for class data sharing, which saves a third of a program's startup time.
 //
 // If an earlier JVM has written an archive of the loaded classes for this main class and these jars, the options make
 // the JVM use that archive. The JVM checks by itself that the archive matches. Otherwise the options may make the JVM
 // write the archive when it exits normally.
-func sharedClasses(classpath, main string) []string {
-	content := []byte(main)
+func classSharingOptions(classpath, mainClass string) []string {
+	cacheKey := []byte(mainClass)
 	for _, entry := range filepath.SplitList(classpath) {
 		info, err := os.Stat(entry)
 		if err != nil {
 			return nil
 		}
 		if !info.IsDir() { // the last entry may be a directory with configuration files
-			content = fmt.Append(content, entry, info.Size(), info.ModTime())
+			cacheKey = fmt.Append(cacheKey, entry, info.Size(), info.ModTime())
 		}
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return nil
 	}
-	archive := filepath.Join(cache, "qiao", fmt.Sprintf("jvm-%.8x.jsa", sha256.Sum256(content)))
+	archive := filepath.Join(cache, "qiao", fmt.Sprintf("jvm-%.8x.jsa", sha256.Sum256(cacheKey)))
 	if isCompleteArchive(archive) {
 		return []string{"-XX:SharedArchiveFile=" + archive}
 	}
@@ -157,13 +157,13 @@ func sharedClasses(classpath, main string) []string {
 	// Writing an archive takes seconds. A marker file lets only one of several concurrent JVMs do it.
 	marker := archive + ".turn"
 	markerInfo, err := os.Stat(marker)
-	if err == nil && time.Since(markerInfo.ModTime()) < turnToKeep {
+	if err == nil && time.Since(markerInfo.ModTime()) < archiveWriterTimeout {
 		return nil // another JVM has been chosen to write the archive
 	}
 	if err := os.WriteFile(marker, []byte{'\n'}, 0o600); err != nil {
 		return nil
 	}
-	return []string{keepClasses + archive}
+	return []string{archiveClassesOption + archive}
 }
 
 // isCompleteArchive reports whether a class archive exists and has been written completely. The JVM writes the
@@ -179,9 +179,9 @@ func isCompleteArchive(archive string) bool {
 	return err == nil && magic != [4]byte{}
 }
 
-// turnToKeep is how long other JVMs wait for the chosen JVM to write the class archive. A test may kill the chosen JVM,
+// archiveWriterTimeout is how long other JVMs wait for the chosen JVM to write the class archive. A test may kill the chosen JVM,
 // so after this time another JVM takes over.
-const turnToKeep = 5 * time.Minute
+const archiveWriterTimeout = 5 * time.Minute
 
 // CompileJava compiles Java sources, which are keyed by file name, against the class path libraries. It returns the
 // path of a jar that contains the classes and the files of the directory resources. The jar is cached, so the same
@@ -192,7 +192,7 @@ func CompileJava(libraries string, sources map[string][]byte, resources string) 
 
 // CompileJavaFor is like CompileJava, but targets the given Java release, such as "8".
 func CompileJavaFor(release, libraries string, sources map[string][]byte, resources string) (jar string, err error) {
-	all := map[string][]byte{}
+	resourceFiles := map[string][]byte{}
 	err = filepath.WalkDir(resources, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -204,7 +204,7 @@ func CompileJavaFor(release, libraries string, sources map[string][]byte, resour
 		if err != nil {
 			return err
 		}
-		all[name], err = os.ReadFile(path)
+		resourceFiles[name], err = os.ReadFile(path)
 		return err
 	})
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the resource directory is optional
@@ -212,28 +212,28 @@ func CompileJavaFor(release, libraries string, sources map[string][]byte, resour
 	}
 
 	cacheKey := []byte(release + libraries)
-	for _, files := range []map[string][]byte{sources, all} {
+	for _, files := range []map[string][]byte{sources, resourceFiles} {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			cacheKey = fmt.Appendf(cacheKey, "\x00%s\x00%s", name, files[name])
 		}
 	}
 	dir, err := Cached("java", cacheKey, func(dir string) error {
 		classes := filepath.Join(dir, "classes")
-		if err := compile(release, libraries, sources, filepath.Join(dir, "sources"), classes); err != nil {
+		if err := runJavac(release, libraries, sources, filepath.Join(dir, "sources"), classes); err != nil {
 			return err
 		}
-		for name, content := range all {
+		for name, content := range resourceFiles {
 			if err := writeFile(filepath.Join(classes, name), content); err != nil {
 				return err
 			}
 		}
-		return pack(filepath.Join(dir, "classes.jar"), classes)
+		return packJar(filepath.Join(dir, "classes.jar"), classes)
 	})
 	return filepath.Join(dir, "classes.jar"), err
 }
 
-// compile writes the sources into dir, and compiles them into the directory classes.
-func compile(release, libraries string, sources map[string][]byte, dir, classes string) error {
+// runJavac writes the sources into dir, and compiles them into the directory classes.
+func runJavac(release, libraries string, sources map[string][]byte, dir, classes string) error {
 	args := []string{"-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-nowarn", "-parameters", "--release", release, "-cp", libraries, "-d", classes}
 	for name, source := range sources {
 		file := filepath.Join(dir, name)
@@ -253,8 +253,8 @@ func writeFile(name string, content []byte) error {
 	return errors.Join(os.MkdirAll(filepath.Dir(name), 0o700), os.WriteFile(name, content, 0o600))
 }
 
-// pack makes a jar of a directory.
-func pack(jar, dir string) error {
+// packJar makes a jar of a directory.
+func packJar(jar, dir string) error {
 	file, err := os.Create(jar)
 	if err != nil {
 		return err

@@ -51,8 +51,8 @@ type JavaTCOptions struct {
 	JVM []string
 }
 
-// database returns the Seata properties that make the coordinator use o.Database, or nil if no database is set.
-func (o *JavaTCOptions) database() (map[string]string, error) {
+// databaseProperties returns the Seata properties that make the coordinator use o.Database, or nil if no database is set.
+func (o *JavaTCOptions) databaseProperties() (map[string]string, error) {
 	if o.Database == "" {
 		return nil, nil
 	}
@@ -66,20 +66,20 @@ func (o *JavaTCOptions) database() (map[string]string, error) {
 	}
 	return map[string]string{
 		"seata.store.mode": "db", "seata.store.db.datasource": "druid", "seata.store.db.db-type": db.kind,
-		"seata.store.db.driver-class-name": driver, "seata.store.db.url": db.forJava(),
+		"seata.store.db.driver-class-name": driver, "seata.store.db.url": db.urlWithCredentials(),
 		"seata.store.db.user": db.user, "seata.store.db.password": db.password, "seata.store.db.min-conn": "2",
 	}, nil
 }
 
 // JavaCoordinator is an unmodified Seata server, the Java transaction coordinator (TC), that belongs to one test.
 type JavaCoordinator struct {
-	t         testing.TB
-	dir       string
-	classpath string
-	options   JavaTCOptions
-	port, web int
-	cmd       *exec.Cmd
-	ended     chan struct{} // closed when cmd has ended
+	t             testing.TB
+	dir           string
+	classpath     string
+	options       JavaTCOptions
+	port, webPort int
+	cmd           *exec.Cmd
+	ended         chan struct{} // closed when cmd has ended
 }
 
 // JavaTC starts a Java coordinator for this test alone.
@@ -101,8 +101,8 @@ func ReserveJavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	if err != nil {
 		t.Fatalf("get the Java coordinator %s from Maven: %v", JavaTCVersion, err)
 	}
-	c := &JavaCoordinator{t: t, dir: t.TempDir(), classpath: classpath, options: options, port: freePort(t), web: freePort(t)}
-	if err := copyFiles(c.dir); err != nil {
+	c := &JavaCoordinator{t: t, dir: t.TempDir(), classpath: classpath, options: options, port: freePort(t), webPort: freePort(t)}
+	if err := copyJavaTCConfig(c.dir); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
@@ -171,7 +171,7 @@ func (c *JavaCoordinator) Restart() {
 func (c *JavaCoordinator) start() {
 	c.t.Helper()
 	err := c.launch()
-	for again := 0; errors.Is(err, errStandsStill) && again < 3; again++ { // about one start in several hundred hangs
+	for retries := 0; errors.Is(err, errJVMHung) && retries < 3; retries++ { // about one start in several hundred hangs
 		c.t.Logf("start the Java coordinator again: %v", err)
 		err = c.launch()
 	}
@@ -180,8 +180,8 @@ func (c *JavaCoordinator) start() {
 	}
 }
 
-// errStandsStill means that a starting JVM hangs: it is not ready, and has done no work for a minute.
-var errStandsStill = errors.New("it stands still; its threads are in the log")
+// errJVMHung means that a starting JVM hangs: it is not ready, and has done no work for a minute.
+var errJVMHung = errors.New("it stands still; its threads are in the log")
 
 // launch makes one attempt to start the coordinator, and waits until it is ready.
 func (c *JavaCoordinator) launch() error {
@@ -191,11 +191,11 @@ func (c *JavaCoordinator) launch() error {
 	}
 	args = append(args,
 		"-Dspring.config.location="+filepath.Join(c.dir, "application.yml"),
-		fmt.Sprint("-Dserver.port=", c.web), fmt.Sprint("-Dseata.server.service-port=", c.port),
+		fmt.Sprint("-Dserver.port=", c.webPort), fmt.Sprint("-Dseata.server.service-port=", c.port),
 		"-Dlogging.file.path="+filepath.Join(c.dir, "logs"),
 		"-Dseata.store.file.dir="+filepath.Join(c.dir, "store"),
 	)
-	database, err := c.options.database()
+	database, err := c.options.databaseProperties()
 	if err != nil {
 		return err
 	}
@@ -204,11 +204,11 @@ func (c *JavaCoordinator) launch() error {
 			args = append(args, "-D"+key+"="+value)
 		}
 	}
-	main := "io.seata.server.ServerApplication"
+	mainClass := "io.seata.server.ServerApplication"
 	if os.Getenv(JavaTCVariable) != "" {
-		main = "org.apache.seata.server.ServerApplication"
+		mainClass = "org.apache.seata.server.ServerApplication"
 	}
-	args = append(args, main, "-h", c.host())
+	args = append(args, mainClass, "-h", c.host())
 
 	log, err := os.Create(c.logName())
 	if err != nil {
@@ -229,35 +229,35 @@ func (c *JavaCoordinator) launch() error {
 	c.cmd = cmd
 	c.ended = ended
 
-	if err := c.await(); err != nil {
-		length := 4000
-		if errors.Is(err, errStandsStill) {
+	if err := c.awaitReady(); err != nil {
+		tailLength := 4000
+		if errors.Is(err, errJVMHung) {
 			_ = c.cmd.Process.Signal(syscall.SIGQUIT) // makes the JVM write a thread dump to the log
 			<-time.After(5 * time.Second)
-			length = 100_000
+			tailLength = 100_000
 		}
 		text, _ := os.ReadFile(c.logName())
 		c.Kill()
-		return fmt.Errorf("%w\n%s", err, tail(text, length))
+		return fmt.Errorf("%w\n%s", err, tail(text, tailLength))
 	}
 	return nil
 }
 
-// await waits until the coordinator logs that it is listening, which it does only after it has bound the port. It
-// returns errStandsStill if the JVM hangs.
-func (c *JavaCoordinator) await() error {
+// awaitReady waits until the coordinator logs that it is listening, which it does only after it has bound the port. It
+// returns errJVMHung if the JVM hangs.
+func (c *JavaCoordinator) awaitReady() error {
 	ctx, cancel := context.WithTimeout(c.t.Context(), StartTimeout)
 	defer cancel()
-	worked := time.Duration(0)
-	since := time.Now()
+	lastRunnable := time.Duration(0)
+	lastActive := time.Now()
 	for {
 		// The JVM is active if its runnable time has grown by a second, or has dropped because a thread has ended.
-		now := wantedTime(c.cmd.Process.Pid)
-		if now > worked+time.Second || now < worked {
-			worked = now
-			since = time.Now()
-		} else if time.Since(since) > time.Minute {
-			return errStandsStill
+		runnable := runnableTime(c.cmd.Process.Pid)
+		if runnable > lastRunnable+time.Second || runnable < lastRunnable {
+			lastRunnable = runnable
+			lastActive = time.Now()
+		} else if time.Since(lastActive) > time.Minute {
+			return errJVMHung
 		}
 
 		log, err := os.ReadFile(c.logName())
@@ -277,24 +277,24 @@ func (c *JavaCoordinator) await() error {
 	}
 }
 
-// wantedTime returns the total time that the threads of a process have spent running or waiting for a CPU. CPU time
+// runnableTime returns the total time that the threads of a process have spent running or waiting for a CPU. CPU time
 // alone would not show that a process is active, because a busy machine may give it almost none.
-func wantedTime(pid int) (all time.Duration) {
+func runnableTime(pid int) (total time.Duration) {
 	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid)) // empty if the process has ended
 	for _, thread := range threads {
 		text, _ := os.ReadFile(thread)
 		var ran, waited time.Duration
 		if _, err := fmt.Sscan(string(text), &ran, &waited); err == nil {
-			all += ran + waited
+			total += ran + waited
 		}
 	}
-	return all
+	return total
 }
 
 func (c *JavaCoordinator) logName() string { return filepath.Join(c.dir, "log") }
 
 // copyJavaTCConfig copies the coordinator's embedded configuration files into dir.
-func copyFiles(dir string) error {
+func copyJavaTCConfig(dir string) error {
 	for _, name := range []string{"application.yml", "registry.conf", "file.conf"} {
 		content, err := javaTCFiles.ReadFile("javatc/" + name)
 		if err != nil {

@@ -15,14 +15,14 @@ import (
 // go-sql-driver/mysql. Its user must be allowed to create databases.
 const MariaDBVariable = "QIAO_TEST_MARIADB_DSN"
 
-var mariaDB = share(product{
+var mariaDB = newSharedServer(serverKind{
 	name:     "MariaDB",
 	variable: MariaDBVariable,
 	remedy:   "apt-get install mariadb-server",
 	prepare:  prepareMariaDB,
 })
 
-var ownMariaDB = mariaDB.own()
+var processLocalMariaDB = mariaDB.processLocal()
 
 // MariaDB creates an empty database and returns its DSN, in the format of go-sql-driver/mysql and over TCP. The
 // database is on the server that QIAO_TEST_MARIADB_DSN names, or else on a server that all tests of this process share.
@@ -42,7 +42,7 @@ func FoldingMariaDB(t testing.TB) (dsn string) {
 	return foldingMariaDB.database(t)
 }
 
-var foldingMariaDB = share(product{
+var foldingMariaDB = newSharedServer(serverKind{
 	name:   mariaDB.name,
 	remedy: mariaDB.remedy,
 	prepare: func(dir string) (command []string, err error) {
@@ -53,11 +53,11 @@ var foldingMariaDB = share(product{
 
 // prepareMariaDB creates a data directory under dir, and returns the command line that starts a server on it.
 func prepareMariaDB(dir string) (command []string, err error) {
-	server, err := find("mariadbd")
+	server, err := findProgram("mariadbd")
 	if err != nil {
 		return nil, err
 	}
-	install, err := find("mariadb-install-db")
+	install, err := findProgram("mariadb-install-db")
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func prepareMariaDB(dir string) (command []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s --version: %w", server, err)
 	}
-	empty, err := Cached("mariadb-data", version, func(home string) error {
+	templateDir, err := Cached("mariadb-data", version, func(home string) error {
 		cmd := exec.Command(install, append(mariaDBOptions(home),
 			"--tmpdir="+home, "--auth-root-authentication-method=normal", "--skip-test-db")...)
 		if out, err := cmd.CombinedOutput(); err != nil {
@@ -76,7 +76,7 @@ func prepareMariaDB(dir string) (command []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return append([]string{server}, mariaDBOptions(dir)...), copyData(dir, empty)
+	return append([]string{server}, mariaDBOptions(dir)...), copyData(dir, templateDir)
 }
 
 func mariaDBOptions(dir string) []string {
@@ -89,9 +89,9 @@ func copyData(dir, home string) error {
 	return os.CopyFS(filepath.Join(dir, "data"), os.DirFS(filepath.Join(home, "data")))
 }
 
-// find returns the path of a program. Besides the PATH it searches /usr/sbin, where Debian installs servers, and which
+// findProgram returns the path of a program. Besides the PATH it searches /usr/sbin, where Debian installs servers, and which
 // is not on an ordinary user's PATH.
-func find(program string) (string, error) {
+func findProgram(program string) (string, error) {
 	if path, err := exec.LookPath(program); err == nil {
 		return path, nil
 	}

@@ -29,8 +29,8 @@ func NeedJava(t testing.TB) {
 // before JIT optimization would pay off.
 const MavenOptions = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
 
-// maven returns a command that runs Maven quietly in batch mode.
-func maven(arguments ...string) *exec.Cmd {
+// mavenCommand returns a command that runs Maven quietly in batch mode.
+func mavenCommand(arguments ...string) *exec.Cmd {
 	cmd := exec.Command("mvn", append([]string{"-q", "-B"}, arguments...)...)
 	cmd.Env = append(os.Environ(), "MAVEN_OPTS="+MavenOptions+" "+os.Getenv("MAVEN_OPTS"))
 	return cmd
@@ -40,8 +40,8 @@ func maven(arguments ...string) *exec.Cmd {
 // passed to Maven. The result is cached, and Maven runs again only if a library has disappeared from the local
 // repository.
 func MavenClasspath(pom []byte, options ...string) (classpath string, err error) {
-	ask := func(dir string) error { return askMaven(dir, pom, options) }
-	dir, err := Cached("classpath", slices.Concat(pom, []byte(strings.Join(options, "\x00"))), ask)
+	resolve := func(dir string) error { return resolveClasspath(dir, pom, options) }
+	dir, err := Cached("classpath", slices.Concat(pom, []byte(strings.Join(options, "\x00"))), resolve)
 	if err != nil {
 		return "", err
 	}
@@ -53,11 +53,11 @@ func MavenClasspath(pom []byte, options ...string) (classpath string, err error)
 		if _, err := os.Stat(library); err != nil {
 			// The library has disappeared from the local repository. Run Maven in a scratch directory to download it
 			// again.
-			again, err := os.MkdirTemp("", "qiao-maven-")
+			scratchDir, err := os.MkdirTemp("", "qiao-maven-")
 			if err != nil {
 				return "", err
 			}
-			return string(text), errors.Join(ask(again), os.RemoveAll(again))
+			return string(text), errors.Join(resolve(scratchDir), os.RemoveAll(scratchDir))
 		}
 	}
 	return string(text), nil
@@ -77,7 +77,7 @@ func MavenPackage(files map[string][]byte) (dir string, err error) {
 				return err
 			}
 		}
-		cmd := maven("-f", dir, "package")
+		cmd := mavenCommand("-f", dir, "package")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return fmt.Errorf("%s: %w\n%s", cmd, err, out)
 		}
@@ -85,13 +85,13 @@ func MavenPackage(files map[string][]byte) (dir string, err error) {
 	})
 }
 
-// askMaven writes the class path of a pom.xml to the file classpath in dir.
-func askMaven(dir string, pom []byte, options []string) error {
+// resolveClasspath writes the class path of a pom.xml to the file classpath in dir.
+func resolveClasspath(dir string, pom []byte, options []string) error {
 	file := filepath.Join(dir, "pom.xml")
 	if err := os.WriteFile(file, pom, 0o600); err != nil {
 		return err
 	}
-	cmd := maven(append(options, "-f", file, "dependency:build-classpath", "-Dmdep.outputFile="+filepath.Join(dir, "classpath"))...)
+	cmd := mavenCommand(append(options, "-f", file, "dependency:build-classpath", "-Dmdep.outputFile="+filepath.Join(dir, "classpath"))...)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w\n%s", cmd, err, out)
 	}

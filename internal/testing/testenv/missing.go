@@ -12,11 +12,11 @@ import (
 // fails instead, so that no suite is left out unnoticed.
 func Missing(t testing.TB, what, remedy string) {
 	t.Helper()
-	if required() {
+	if allSuitesRequired() {
 		t.Fatalf("%s is missing, and this run requires every suite (CI or QIAO_REQUIRE_ALL is set): %s", what, remedy)
 	}
 	reason := fmt.Sprintf("NOT RUN: the suites on %s, which is missing: %s", what, remedy)
-	if err := report(reason); err != nil {
+	if err := reportSkip(reason); err != nil {
 		t.Fatal(err)
 	}
 	t.Skip(reason)
@@ -35,7 +35,7 @@ func LeftTo(t testing.TB, command string) {
 const ReportVariable = "QIAO_SKIP_REPORT"
 
 // reportSkip appends a line to the file that ReportVariable names, if that variable is set.
-func report(line string) error {
+func reportSkip(line string) error {
 	path := os.Getenv(ReportVariable)
 	if path == "" {
 		return nil
@@ -48,4 +48,4 @@ func report(line string) error {
 	return errors.Join(err, file.Close())
 }
 
-func required() bool { return isSet("QIAO_REQUIRE_ALL") || isSet("CI") }
+func allSuitesRequired() bool { return isSet("QIAO_REQUIRE_ALL") || isSet("CI") }

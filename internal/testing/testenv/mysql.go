@@ -21,15 +21,15 @@ const (
 	oldestMySQLVersion = "5.7.20"
 )
 
-var mySQL = share(mySQLOf(mysqlVersion))
+var mySQL = newSharedServer(mySQLKind(mysqlVersion))
 
-// mySQLOf describes how to start the given version of MySQL. If NewestVariable is set, the newest version replaces the
+// mySQLKind describes how to start the given version of MySQL. If NewestVariable is set, the newest version replaces the
 // default version.
-func mySQLOf(version string) product {
-	if newest() && version == mysqlVersion {
+func mySQLKind(version string) serverKind {
+	if useNewestVersions() && version == mysqlVersion {
 		version = newestMySQLVersion
 	}
-	return product{
+	return serverKind{
 		name:     "MySQL " + version,
 		variable: MySQLVariable,
 		remedy:   "apt-get install python3-pip",
@@ -37,7 +37,7 @@ func mySQLOf(version string) product {
 	}
 }
 
-var ownMySQL = mySQL.own()
+var processLocalMySQL = mySQL.processLocal()
 
 // MySQL creates an empty database and returns its DSN, like the function MariaDB. The database is on a MySQL 8.4
 // server, or on the server that QIAO_TEST_MYSQL_DSN names.
@@ -46,7 +46,7 @@ func MySQL(t testing.TB) (dsn string) {
 	return mySQL.database(t)
 }
 
-var oldestMySQL = share(mySQLOf(oldestMySQLVersion)).own()
+var oldestMySQL = newSharedServer(mySQLKind(oldestMySQLVersion)).processLocal()
 
 // OldestMySQL is like MySQL, on a server of version 5.7 that only this process uses.
 func OldestMySQL(t testing.TB) (dsn string) {
@@ -60,16 +60,16 @@ func prepareMySQL(version, dir string) (command []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return mysqld(version, home, dir), copyData(dir, home)
+	return mysqldCommand(version, home, dir), copyData(dir, home)
 }
 
 // installedMySQL installs a version of MySQL into the user's cache if necessary, and returns its directory.
 func installedMySQL(version string) (home string, err error) {
-	return Cached("mysql", []byte(version), func(home string) error { return fillMySQL(version, home) })
+	return Cached("mysql", []byte(version), func(home string) error { return installMySQL(version, home) })
 }
 
-// mysqld returns the command line that runs the server installed in home on the data directory under dir.
-func mysqld(version, home, dir string) (command []string) {
+// mysqldCommand returns the command line that runs the server installed in home on the data directory under dir.
+func mysqldCommand(version, home, dir string) (command []string) {
 	command = slices.Concat([]string{filepath.Join(home, "bin", "mysqld")}, dataOptions(dir), []string{
 		"--basedir=" + home,
 		// Turn off or shrink features that the tests do not use, to save startup time, memory and disk space.
@@ -84,8 +84,8 @@ func mysqld(version, home, dir string) (command []string) {
 	return append(command, "--mysqlx=0", "--innodb-redo-log-capacity=32M", "--innodb-doublewrite-pages=4")
 }
 
-// fillMySQL installs the server into home, and initializes an empty data directory there.
-func fillMySQL(version, home string) error {
+// installMySQL installs the server into home, and initializes an empty data directory there.
+func installMySQL(version, home string) error {
 	name := "mysql-server"
 	if version == oldestMySQLVersion {
 		name = "mysql" // conda-forge split the package with 8.0
@@ -93,7 +93,7 @@ func fillMySQL(version, home string) error {
 	if err := installConda(home, name+" =="+version); err != nil {
 		return err
 	}
-	command := append(mysqld(version, home, home), "--initialize-insecure")
+	command := append(mysqldCommand(version, home, home), "--initialize-insecure")
 	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 		return fmt.Errorf("mysqld --initialize-insecure: %w\n%s", err, out)
 	}

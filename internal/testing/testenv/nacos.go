@@ -24,8 +24,8 @@ const NacosVariable = "QIAO_TEST_NACOS"
 // RnacosVersion is the version of rnacos, a server on crates.io that is compatible with Nacos.
 const RnacosVersion = "0.8.8"
 
-// nacosRPC is the offset of Nacos's gRPC port from its HTTP port.
-const nacosRPC = 1000
+// nacosGRPCOffset is the offset of Nacos's gRPC port from its HTTP port.
+const nacosGRPCOffset = 1000
 
 // NacosServer is a Nacos server, or a compatible server, that belongs to one test, which may kill it.
 type NacosServer struct {
@@ -46,7 +46,7 @@ func Nacos(t testing.TB, password string) *NacosServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &NacosServer{own(t, "Nacos", dir), FreePair(t, nacosRPC)}
+	s := &NacosServer{newTestServer(t, "Nacos", dir), FreePair(t, nacosGRPCOffset)}
 	_, port, err := net.SplitHostPort(s.address)
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func Nacos(t testing.TB, password string) *NacosServer {
 			t.Fatal(err)
 		}
 	}
-	s.await = s.ready
+	s.await = s.awaitReady
 	s.start()
 	if jar != "" && password != "" {
 		// Set the administrator's first password. Try the API of Nacos 3.x, and fall back to the API of Nacos 2.x.
@@ -80,7 +80,7 @@ func InstallNacos(t testing.TB) {
 	if os.Getenv(NacosVariable) != "" {
 		return
 	}
-	if _, err := rnacos(); err != nil {
+	if _, err := rnacosProgram(); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -100,7 +100,7 @@ func nacosCommand(jar, dir, port, password string) []string {
 }
 
 func rnacosCommand(dir, port, password string) ([]string, error) {
-	program, err := rnacos()
+	program, err := rnacosProgram()
 	if err != nil {
 		return nil, err
 	}
@@ -116,10 +116,10 @@ func rnacosCommand(dir, port, password string) ([]string, error) {
 	return append(command, program), nil
 }
 
-// rnacos returns the path of the rnacos executable, and compiles it on first use. Optimization is turned off, because
+// rnacosProgram returns the path of the rnacos executable, and compiles it on first use. Optimization is turned off, because
 // compile time matters more here than the server's speed.
-func rnacos() (program string, err error) {
-	build := []string{
+func rnacosProgram() (program string, err error) {
+	buildEnv := []string{
 		"CARGO_PROFILE_RELEASE_OPT_LEVEL=0", "CARGO_PROFILE_RELEASE_LTO=off", "CARGO_PROFILE_RELEASE_DEBUG=false",
 		"CARGO_PROFILE_RELEASE_CODEGEN_UNITS=64",
 	}
@@ -128,7 +128,7 @@ func rnacos() (program string, err error) {
 			return errors.New("rnacos, the server for these tests, is compiled with Rust's cargo, which is missing: see https://rustup.rs")
 		}
 		cmd := exec.Command("cargo", "install", "rnacos", "--version", RnacosVersion, "--locked", "--root", dir)
-		cmd.Env = append(slices.Concat(os.Environ(), build), "CARGO_TARGET_DIR="+filepath.Join(dir, "target"))
+		cmd.Env = append(slices.Concat(os.Environ(), buildEnv), "CARGO_TARGET_DIR="+filepath.Join(dir, "target"))
 		cmd.Stderr = os.Stderr // the only sign of progress during a build that takes minutes
 		return errors.Join(cmd.Run(), os.RemoveAll(filepath.Join(dir, "target")))
 	})
@@ -171,8 +171,8 @@ func (s *NacosServer) request(t testing.TB, method, path string, values url.Valu
 	return response.StatusCode, strings.TrimSpace(string(body)), err
 }
 
-// ready waits until the server accepts clients.
-func (s *NacosServer) ready(p *process) error {
+// awaitReady waits until the server accepts clients.
+func (s *NacosServer) awaitReady(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		code, _, err := s.request(s.t, http.MethodGet, "v1/console/health/readiness", nil)
 		if code == http.StatusNotFound || code == http.StatusGone { // Nacos 3.x

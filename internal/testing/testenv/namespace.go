@@ -23,8 +23,8 @@ const (
 	NamespaceAddress = "192.0.2.1"
 	// namespaceVariable is the environment variable that is set for the process inside the namespace.
 	namespaceVariable = "QIAO_TEST_IN_NAMESPACE"
-	// noNamespace is the exit code of namespaceScript if it cannot set up the network.
-	noNamespace = 125
+	// namespaceSetupFailed is the exit code of namespaceScript if it cannot set up the network.
+	namespaceSetupFailed = 125
 )
 
 // namespaceScript sets up the network of a new namespace, and then runs a command. It creates a veth pair: one end gets
@@ -50,24 +50,24 @@ func InNamespace() bool { return os.Getenv(namespaceVariable) != "" }
 func RunInNamespace(t *testing.T, environment ...string) {
 	t.Helper()
 	Integration(t)
-	only := "^" + t.Name() + "$"
-	if _, subtests, some := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); some {
-		only += "/" + subtests
+	runPattern := "^" + t.Name() + "$"
+	if _, subtests, hasSubtests := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); hasSubtests {
+		runPattern += "/" + subtests
 	}
-	args := []string{"-c", namespaceScript, "sh", os.Args[0], "-test.run=" + only, "-test.v", "-test.count=1"}
+	args := []string{"-c", namespaceScript, "sh", os.Args[0], "-test.run=" + runPattern, "-test.v", "-test.count=1"}
 	if deadline, ok := t.Deadline(); ok {
 		// Let the child time out first, so that its stack dump shows where it was stuck.
 		args = append(args, fmt.Sprint("-test.timeout=", time.Until(deadline)-5*time.Second))
 	}
 
-	races := filepath.Join(t.TempDir(), "races-of-others")
-	if err := os.WriteFile(races, []byte(RacesOfOthers), 0o600); err != nil {
+	suppressionsFile := filepath.Join(t.TempDir(), "races-of-others")
+	if err := os.WriteFile(suppressionsFile, []byte(RacesOfOthers), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), "sh", args...)
 	// Shared servers that the environment names are unreachable from the namespace.
 	cmd.Env = WithoutServers(os.Environ())
-	cmd.Env = append(cmd.Env, namespaceVariable+"=1", "GORACE=suppressions="+races+" "+os.Getenv("GORACE"))
+	cmd.Env = append(cmd.Env, namespaceVariable+"=1", "GORACE=suppressions="+suppressionsFile+" "+os.Getenv("GORACE"))
 	cmd.Env = append(cmd.Env, environment...)
 	attr, err := inNewNetwork()
 	if err != nil {
@@ -81,7 +81,7 @@ func RunInNamespace(t *testing.T, environment ...string) {
 	err = cmd.Run()
 	out := output.Bytes()
 	var exitErr *exec.ExitError
-	setupFailed := errors.As(err, &exitErr) && exitErr.ExitCode() == noNamespace
+	setupFailed := errors.As(err, &exitErr) && exitErr.ExitCode() == namespaceSetupFailed
 	if errors.Is(err, fs.ErrPermission) || setupFailed {
 		Missing(t, fmt.Sprintf("a network namespace (%v: %s)", err, bytes.TrimSpace(out)),
 			"apt-get install iproute2, and run the tests as root or where users may make namespaces")

@@ -31,7 +31,7 @@ func SeataNamingServer(t testing.TB) *NamingServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &NamingServer{own(t, "Seata's naming server", dir), FreeAddress(t)}
+	s := &NamingServer{newTestServer(t, "Seata's naming server", dir), FreeAddress(t)}
 	_, port, err := net.SplitHostPort(s.address)
 	if err != nil {
 		t.Fatal(err)
@@ -41,7 +41,7 @@ func SeataNamingServer(t testing.TB) *NamingServer {
 		"org.apache.seata.namingserver.NamingserverApplication", "--server.address=127.0.0.1", "--server.port=" + port,
 		"--heartbeat.threshold=3000", "--heartbeat.period=500", "--logging.config=", "--logging.file.path=" + dir,
 	}
-	s.await = answersOK("http://" + s.address + "/naming/v1/health")
+	s.await = httpOKWaiter("http://" + s.address + "/naming/v1/health")
 	s.start()
 	return s
 }

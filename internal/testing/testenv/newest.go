@@ -26,7 +26,7 @@ const (
 	valkeyVersion           = "9.1.0"
 )
 
-func newest() bool { return os.Getenv(NewestVariable) != "" }
+func useNewestVersions() bool { return os.Getenv(NewestVariable) != "" }
 
 var newestPostgreSQL = sync.OnceValues(func() (*url.URL, error) {
 	return startOrUsePostgreSQL(os.Getenv(PostgreSQLVariable), true)
@@ -39,9 +39,9 @@ func NewestPostgreSQL(t testing.TB) (dsn string) {
 	return postgreSQLDatabase(t, newestPostgreSQL, "apt-get install python3-pip")
 }
 
-// newestPostgreSQLIn copies the newest PostgreSQL installation into a server's directory, and returns the directory of
+// copyNewestPostgreSQL copies the newest PostgreSQL installation into a server's directory, and returns the directory of
 // its executables. The copy is needed because the unprivileged user that runs the server cannot access the cache.
-func newestPostgreSQLIn(dir string) (home string, err error) {
+func copyNewestPostgreSQL(dir string) (home string, err error) {
 	cached, err := condaPackage("postgresql", newestPostgreSQLVersion)
 	if err != nil {
 		return "", err
@@ -52,11 +52,11 @@ func newestPostgreSQLIn(dir string) (home string, err error) {
 	}
 	home = filepath.Join(programs, "bin")
 	for _, name := range []string{"initdb", "postgres"} {
-		if err := relocate(filepath.Join(home, name), cached+partial, programs); err != nil {
+		if err := relocate(filepath.Join(home, name), cached+partialSuffix, programs); err != nil {
 			return "", err
 		}
 	}
-	_, err = unprivileged(dir) // makes that user the owner of dir
+	_, err = unprivilegedPrefix(dir) // makes that user the owner of dir
 	return home, err
 }
 
@@ -77,7 +77,7 @@ func relocate(program, from, to string) error {
 	return os.WriteFile(program, text, 0o755)
 }
 
-var newestMySQL = share(mySQLOf(newestMySQLVersion)).own()
+var newestMySQL = newSharedServer(mySQLKind(newestMySQLVersion)).processLocal()
 
 // NewestMySQL is like MySQL, but uses a server of the newest version.
 func NewestMySQL(t testing.TB) (dsn string) {
@@ -90,17 +90,17 @@ func condaPackage(name, version string) (dir string, err error) {
 	return Cached(name, []byte(version), func(dir string) error { return installConda(dir, name+" =="+version) })
 }
 
-// redisServer returns the path of the redis-server executable.
-func redisServer() (program string, err error) {
-	if !newest() {
-		return find("redis-server")
+// redisServerProgram returns the path of the redis-server executable.
+func redisServerProgram() (program string, err error) {
+	if !useNewestVersions() {
+		return findProgram("redis-server")
 	}
 	home, err := condaPackage("redis-server", newestRedisVersion)
 	return filepath.Join(home, "bin", "redis-server"), err
 }
 
 // valkeyServerProgram installs Valkey if necessary, and returns the path of the valkey-server executable.
-func valkeyServer() (program string, err error) {
+func valkeyServerProgram() (program string, err error) {
 	home, err := condaPackage("valkey-server", valkeyVersion)
 	return filepath.Join(home, "bin", "valkey-server"), err
 }

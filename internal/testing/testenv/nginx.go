@@ -17,7 +17,7 @@ import (
 func Nginx(t testing.TB, text string) (address string) {
 	t.Helper()
 	Integration(t)
-	program, err := find("nginx")
+	program, err := findProgram("nginx")
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "nginx", "apt-get install nginx-light")
 	}
@@ -37,9 +37,9 @@ func Nginx(t testing.TB, text string) (address string) {
 	if err := os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := own(t, "nginx", dir)
+	s := newTestServer(t, "nginx", dir)
 	s.command = []string{program, "-p", dir, "-c", "nginx.conf", "-e", "stderr"}
-	s.await = func(p *process) error { return listens(p, address) }
+	s.await = func(p *process) error { return awaitListening(p, address) }
 	s.start()
 	return address
 }

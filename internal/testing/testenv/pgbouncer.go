@@ -23,7 +23,7 @@ import (
 // configuration file.
 func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	t.Helper()
-	program, err := find("pgbouncer")
+	program, err := findProgram("pgbouncer")
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "PgBouncer", "apt-get install pgbouncer")
 	}
@@ -46,7 +46,7 @@ func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	if err := os.WriteFile(config, []byte(text+strings.Join(settings, "\n")), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	command, err := unprivileged(dir) // PgBouncer refuses to run as root
+	command, err := unprivilegedPrefix(dir) // PgBouncer refuses to run as root
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,17 +54,17 @@ func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 		command = slices.Insert(command, 1, "--pdeathsig=KILL")
 	}
 
-	through := *server
-	through.Host = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
-	s := own(t, "PgBouncer", dir)
+	proxyURL := *server
+	proxyURL.Host = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+	s := newTestServer(t, "PgBouncer", dir)
 	s.command = append(command, program, config)
-	s.await = func(p *process) error { return answers(p, through.String()) }
+	s.await = func(p *process) error { return awaitPing(p, proxyURL.String()) }
 	s.start()
-	return through.String()
+	return proxyURL.String()
 }
 
-// answers waits until a PostgreSQL connection to dsn succeeds.
-func answers(p *process, dsn string) error {
+// awaitPing waits until a PostgreSQL connection to dsn succeeds.
+func awaitPing(p *process, dsn string) error {
 	db, err := sql.Open("pgx", dsn)
 	if err != nil {
 		return err
@@ -77,8 +77,8 @@ func answers(p *process, dsn string) error {
 		if err == nil || ctx.Err() != nil {
 			return err
 		}
-		if ended := p.ended(); ended != nil {
-			return errors.Join(ended, err)
+		if exitErr := p.checkExited(); exitErr != nil {
+			return errors.Join(exitErr, err)
 		}
 		<-time.After(10 * time.Millisecond)
 	}

@@ -21,18 +21,18 @@ import (
 // read-only to the replica.
 func PgpoolII(t testing.TB, primary, replica string, settings ...string) string {
 	t.Helper()
-	program, err := find("pgpool")
+	program, err := findProgram("pgpool")
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "Pgpool-II", "apt-get install pgpool2")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, err := url.Parse(primary)
+	primaryURL, err := url.Parse(primary)
 	if err != nil {
 		t.Fatal(err)
 	}
-	second, err := url.Parse(replica)
+	replicaURL, err := url.Parse(replica)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,12 +62,12 @@ backend_hostname1 = '127.0.0.1'
 backend_port1 = %[7]s
 backend_weight1 = 1
 %[8]s
-`, port, freePort(t), dir, testUser, testPassword, first.Port(), second.Port(), strings.Join(settings, "\n"))
+`, port, freePort(t), dir, testUser, testPassword, primaryURL.Port(), replicaURL.Port(), strings.Join(settings, "\n"))
 	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
 
-	command, err := unprivileged(dir)
+	command, err := unprivilegedPrefix(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,11 +75,11 @@ backend_weight1 = 1
 		command = []string{"setpriv"}
 	}
 	command = slices.Insert(command, 1, "--pdeathsig=INT") // with KILL, its child processes would survive
-	through := *first
-	through.Host = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
-	s := own(t, "Pgpool-II", dir)
+	proxyURL := *primaryURL
+	proxyURL.Host = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
+	s := newTestServer(t, "Pgpool-II", dir)
 	s.command = append(command, program, "-n", "-f", config, "-F", filepath.Join(dir, "pcp.conf"))
-	s.await = func(p *process) error { return answers(p, through.String()) }
+	s.await = func(p *process) error { return awaitPing(p, proxyURL.String()) }
 	s.start()
 	t.Cleanup(func() {
 		if err := s.Process().Signal(os.Interrupt); err != nil {
@@ -87,7 +87,7 @@ backend_weight1 = 1
 		}
 		_, _ = s.Process().Wait() // the exit status does not matter
 	})
-	return through.String()
+	return proxyURL.String()
 }
 
 // PostgreSQLReplica starts a lagging replica of a server from OwnPostgreSQL, and returns the replica's DSN. The replica
@@ -104,13 +104,13 @@ func postgreSQLStandby(t testing.TB, primary string, options ...string) (dsn str
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := own(t, "PostgreSQL's replica", dir)
+	s := newTestServer(t, "PostgreSQL's replica", dir)
 	backup := exec.CommandContext(t.Context(), filepath.Join(postgreSQLHome, "pg_basebackup"),
 		"--dbname="+primary, "--pgdata="+filepath.Join(dir, "data"), "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
 	if out, err := backup.CombinedOutput(); err != nil {
 		t.Fatalf("copy the primary: %v\n%s", err, out)
 	}
-	command, err := postgreSQLOn(postgreSQLHome, dir)
+	command, err := postgreSQLCommand(postgreSQLHome, dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -31,21 +31,21 @@ func Polaris(t testing.TB) *NacosServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &NacosServer{own(t, "Polaris", dir), FreePair(t, nacosRPC)}
-	released := filepath.Join(programs, "source", "release", "conf", "polaris-server.yaml")
-	if err := configurePolaris(released, filepath.Join(dir, "polaris.yaml"), s.address); err != nil {
+	s := &NacosServer{newTestServer(t, "Polaris", dir), FreePair(t, nacosGRPCOffset)}
+	releaseConfig := filepath.Join(programs, "source", "release", "conf", "polaris-server.yaml")
+	if err := configurePolaris(releaseConfig, filepath.Join(dir, "polaris.yaml"), s.address); err != nil {
 		t.Fatal(err)
 	}
 	s.command = []string{"sh", "-c", `mkdir -p data && cd data && exec "$0" start -c ../polaris.yaml`, filepath.Join(programs, "polaris")}
-	s.await = s.polarisReady
+	s.await = s.awaitPolaris
 	s.start()
 	return s
 }
 
 // configurePolaris writes a copy of the release's configuration to file, changed to serve only the Nacos protocol and
 // only on this machine.
-func configurePolaris(released, file, address string) error {
-	text, err := os.ReadFile(released)
+func configurePolaris(releaseConfig, file, address string) error {
+	text, err := os.ReadFile(releaseConfig)
 	if err != nil {
 		return err
 	}
@@ -57,12 +57,12 @@ func configurePolaris(released, file, address string) error {
 	if err != nil {
 		return err
 	}
-	number, err := strconv.Atoi(port)
+	portNumber, err := strconv.Atoi(port)
 	if err != nil {
 		return err
 	}
 	type section = map[string]any
-	settings["apiservers"] = []any{section{"name": "service-nacos", "option": section{"listenIP": host, "listenPort": number, "defaultNamespace": "default"}}}
+	settings["apiservers"] = []any{section{"name": "service-nacos", "option": section{"listenIP": host, "listenPort": portNumber, "defaultNamespace": "default"}}}
 	settings["store"] = section{"name": "boltdbStore", "option": section{"path": "polaris.bolt"}}
 	bootstrap, _ := settings["bootstrap"].(section)
 	bootstrap["polaris_service"] = section{"enable_register": false, "self_address": host}
@@ -73,8 +73,8 @@ func configurePolaris(released, file, address string) error {
 	return os.WriteFile(file, text, 0o600)
 }
 
-// polarisReady waits until the server accepts clients.
-func (s *NacosServer) polarisReady(p *process) error {
+// awaitPolaris waits until the server accepts clients.
+func (s *NacosServer) awaitPolaris(p *process) error {
 	return p.awaitReady(func() (bool, error) {
 		response, err := http.Get("http://" + s.address + "/nacos/v1/ns/instance/list?serviceName=none")
 		if err != nil {

@@ -38,9 +38,9 @@ func freePort(t testing.TB) int {
 	return int(netip.MustParseAddrPort(FreeAddress(t)).Port())
 }
 
-// briefly reserves a free port while start runs. It is for servers that all tests of the process share. When start
+// withReservedPort reserves a free port while start runs. It is for servers that all tests of the process share. When start
 // returns, the server has bound the port, so the reservation is not needed any more.
-func briefly(start func(port int) error) error {
+func withReservedPort(start func(port int) error) error {
 	var ports child.Ports
 	defer ports.Release()
 	address, err := ports.Free("127.0.0.1")

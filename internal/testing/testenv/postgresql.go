@@ -35,7 +35,7 @@ const postgreSQLHome = "/usr/lib/postgresql/15/bin"
 
 // postgreSQL returns the URL, without a database name, of the server that all tests of this process share.
 var postgreSQL = sync.OnceValues(func() (*url.URL, error) {
-	return startOrUsePostgreSQL(serverAt(PostgreSQLVariable), newest())
+	return startOrUsePostgreSQL(runningServerDSN(PostgreSQLVariable), useNewestVersions())
 })
 
 // PostgreSQL creates an empty database and returns its URL. The database is on the server that QIAO_TEST_POSTGRESQL_DSN
@@ -96,7 +96,7 @@ func startPostgreSQL(newest bool) (*url.URL, error) {
 	}
 	home := postgreSQLHome
 	if newest {
-		home, err = newestPostgreSQLIn(dir)
+		home, err = copyNewestPostgreSQL(dir)
 		if err != nil {
 			return nil, errors.Join(err, os.RemoveAll(dir))
 		}
@@ -132,34 +132,34 @@ func preparePostgreSQL(home, dir string) (command []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s --version: %w", server, err)
 	}
-	empty, err := Cached("postgresql-data", append(version, authentication...), func(home string) error { return initPostgreSQL(initdb, home) })
+	templateDir, err := Cached("postgresql-data", append(version, postgreSQLAuthMethod...), func(home string) error { return initPostgreSQL(initdb, home) })
 	if err != nil {
 		return nil, err
 	}
-	if err := copyData(dir, empty); err != nil {
+	if err := copyData(dir, templateDir); err != nil {
 		return nil, err
 	}
-	return postgreSQLOn(home, dir)
+	return postgreSQLCommand(home, dir)
 }
 
-// postgreSQLOn returns the command line of a server whose data is in dir/data.
-func postgreSQLOn(home, dir string) (command []string, err error) {
+// postgreSQLCommand returns the command line of a server whose data is in dir/data.
+func postgreSQLCommand(home, dir string) (command []string, err error) {
 	data := filepath.Join(dir, "data")
 	if err := os.Chmod(data, 0o700); err != nil { // the server requires these permissions
 		return nil, err
 	}
-	as, err := unprivileged(dir)
+	userPrefix, err := unprivilegedPrefix(dir)
 	if err != nil {
 		return nil, err
 	}
-	return append(as, filepath.Join(home, "postgres"), "-D", data, "-k", dir, "-h", "127.0.0.1",
+	return append(userPrefix, filepath.Join(home, "postgres"), "-D", data, "-k", dir, "-h", "127.0.0.1",
 		"-c", fmt.Sprint("fsync=", syncsCommits()), "-c", "max_connections=1000", "-c", "max_prepared_transactions=200",
 		"-c", "authentication_timeout=600"), nil // for a Java client that starts on a busy machine
 }
 
-// authentication is the server's password authentication method. The default, SCRAM, would make both sides compute
+// postgreSQLAuthMethod is the server's password authentication method. The default, SCRAM, would make both sides compute
 // thousands of hashes for each connection.
-const authentication = "md5"
+const postgreSQLAuthMethod = "md5"
 
 // initPostgreSQL initializes the data directory home/data. It runs initdb in a temporary directory and copies the
 // result, because the unprivileged user cannot access the cache.
@@ -173,12 +173,12 @@ func initPostgreSQL(initdb, home string) (err error) {
 	if err := os.WriteFile(password, []byte(testPassword), 0o644); err != nil {
 		return err
 	}
-	as, err := unprivileged(dir)
+	userPrefix, err := unprivilegedPrefix(dir)
 	if err != nil {
 		return err
 	}
-	args := append(as, initdb, "--pgdata="+filepath.Join(dir, "data"), "--username="+testUser, "--pwfile="+password,
-		"--auth-host="+authentication, "--auth-local=trust", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
+	args := append(userPrefix, initdb, "--pgdata="+filepath.Join(dir, "data"), "--username="+testUser, "--pwfile="+password,
+		"--auth-host="+postgreSQLAuthMethod, "--auth-local=trust", "--encoding=UTF8", "--locale=C.UTF-8", "--no-sync")
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -187,9 +187,9 @@ func initPostgreSQL(initdb, home string) (err error) {
 	return copyData(home, dir)
 }
 
-// unprivileged returns a prefix for a command line that runs the command as an unprivileged user, and makes that user
+// unprivilegedPrefix returns a prefix for a command line that runs the command as an unprivileged user, and makes that user
 // the owner of dir and its contents. If this process is not root, it does nothing and returns nil.
-func unprivileged(dir string) ([]string, error) {
+func unprivilegedPrefix(dir string) ([]string, error) {
 	if os.Geteuid() != 0 {
 		return nil, nil
 	}
@@ -216,21 +216,21 @@ func unprivileged(dir string) ([]string, error) {
 
 // launchPostgreSQL makes one attempt to start a shared server on a free port, and returns its URL when it is ready.
 func launchPostgreSQL(command []string, dir string) (server *url.URL, err error) {
-	err = briefly(func(port int) error {
+	err = withReservedPort(func(port int) error {
 		p, err := spawn(slices.Concat(command, []string{"-p", fmt.Sprint(port)}), dir)
 		if err != nil {
 			return err
 		}
-		server = postgreSQLAt(port)
+		server = postgreSQLURL(port)
 		if err := awaitPostgreSQL(p, server, dir); err != nil {
-			return p.failed(err)
+			return p.killWithLog(err)
 		}
 		return nil
 	})
 	return server, err
 }
 
-func postgreSQLAt(port int) *url.URL {
+func postgreSQLURL(port int) *url.URL {
 	return &url.URL{
 		Scheme: "postgres", User: url.UserPassword(testUser, testPassword),
 		Host: net.JoinHostPort("127.0.0.1", fmt.Sprint(port)), RawQuery: "sslmode=disable",
@@ -256,7 +256,7 @@ func awaitPostgreSQL(p *process, server *url.URL, dir string) error {
 			}
 			return nil
 		}
-		if err := p.ended(); err != nil {
+		if err := p.checkExited(); err != nil {
 			return err
 		}
 		select {

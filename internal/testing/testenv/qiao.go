@@ -47,7 +47,7 @@ func Qiao(t testing.TB, arguments ...string) *Coordinator {
 // which is removed when the test ends.
 func QiaoProgram(t testing.TB) string {
 	t.Helper()
-	return programAt(t, QiaoVariable)
+	return programFromEnvOrBuild(t, QiaoVariable)
 }
 
 // UsesServer is like UsesTree, but makes the cached test result depend only on the server's code. Call it in a test
@@ -57,12 +57,12 @@ func UsesServer() { _ = os.Getenv(QiaoVariable) }
 // DemoProgram is like QiaoProgram, but for tests that run the demo or cover all commands.
 func DemoProgram(t testing.TB) string {
 	t.Helper()
-	return programAt(t, DemoVariable)
+	return programFromEnvOrBuild(t, DemoVariable)
 }
 
 // programFromEnvOrBuild returns the executable that the environment variable names. If the variable is not set, it
 // builds qiao in a temporary directory.
-func programAt(t testing.TB, variable string) string {
+func programFromEnvOrBuild(t testing.TB, variable string) string {
 	t.Helper()
 	if program := os.Getenv(variable); program != "" {
 		return program

@@ -20,17 +20,17 @@ var Unwatched = []string{
 	"-gcflags=github.com/dsnet/compress/...=-race=false",
 }
 
-// unwatchedModules lists the modules that are tested without the race detector, even by "make race". Each module either
+// modulesWithoutRace lists the modules that are tested without the race detector, even by "make race". Each module either
 // starts no goroutines, or only uses code that the root module's race tests already cover, or depends on a library that
 // has data races itself. RocketMQ's client, for example, closes without taking a lock.
-var unwatchedModules = []string{
+var modulesWithoutRace = []string{
 	"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/alerts", "test/calltrees", "test/seatago",
 }
 
 // RaceFlags returns the race detector flags in race if the module in the given directory is tested with the race
 // detector. Otherwise it returns nil.
 func RaceFlags(module string, race []string) []string {
-	if slices.Contains(unwatchedModules, module) {
+	if slices.Contains(modulesWithoutRace, module) {
 		return nil
 	}
 	return race

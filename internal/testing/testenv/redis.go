@@ -21,8 +21,8 @@ import (
 // RedisServer is a Redis or Valkey server that belongs to one test, which may kill it.
 type RedisServer struct {
 	*Server
-	port    int
-	program func() (string, error)
+	port          int
+	locateProgram func() (string, error)
 }
 
 // Redis starts a Redis server without a password for this test alone. The options are added to the command line of
@@ -32,25 +32,25 @@ type RedisServer struct {
 // not installed, the test ends as described at Missing.
 func Redis(t testing.TB, options ...string) *RedisServer {
 	t.Helper()
-	return startPrimary(t, redisServer, options)
+	return startPrimary(t, redisServerProgram, options)
 }
 
 // Valkey is like Redis, but starts a Valkey server. Replicas and sentinels of that server also run Valkey.
 func Valkey(t testing.TB, options ...string) *RedisServer {
 	t.Helper()
-	return startPrimary(t, valkeyServer, options)
+	return startPrimary(t, valkeyServerProgram, options)
 }
 
-func startPrimary(t testing.TB, program func() (string, error), options []string) *RedisServer {
+func startPrimary(t testing.TB, locate func() (string, error), options []string) *RedisServer {
 	t.Helper()
-	return startRedis(t, program, nil, slices.Concat([]string{"--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0"}, options))
+	return startRedis(t, locate, nil, slices.Concat([]string{"--appendonly", "yes", "--save", "", "--repl-diskless-sync-delay", "0"}, options))
 }
 
 // RedisReplica starts a replica of a Redis server, and waits until the initial synchronization is complete.
-func RedisReplica(t testing.TB, of *RedisServer, options ...string) *RedisServer {
+func RedisReplica(t testing.TB, primary *RedisServer, options ...string) *RedisServer {
 	t.Helper()
-	s := startRedis(t, of.program, nil, slices.Concat([]string{
-		"--appendonly", "yes", "--save", "", "--replicaof", "127.0.0.1", strconv.Itoa(of.port), "--repl-diskless-sync-delay", "0",
+	s := startRedis(t, primary.locateProgram, nil, slices.Concat([]string{
+		"--appendonly", "yes", "--save", "", "--replicaof", "127.0.0.1", strconv.Itoa(primary.port), "--repl-diskless-sync-delay", "0",
 	}, options))
 	s.Await(t, "INFO replication", "master_link_status:up")
 	return s
@@ -60,18 +60,18 @@ func RedisReplica(t testing.TB, of *RedisServer, options ...string) *RedisServer
 //
 // The sentinel waits a minute before it considers the server down, so that a server which is only waiting for a CPU is
 // not taken for dead. To get a quick failover, send it "SENTINEL SET main down-after-milliseconds" with a lower value.
-func RedisSentinel(t testing.TB, of *RedisServer) *RedisServer {
+func RedisSentinel(t testing.TB, primary *RedisServer) *RedisServer {
 	t.Helper()
-	return startSentinel(t, of, 1, 3*time.Second)
+	return startSentinel(t, primary, 1, 3*time.Second)
 }
 
 // RedisSentinels starts three sentinels, configured as by RedisSentinel but with a quorum of 2. It waits until they
 // have discovered each other and the given number of replicas, so start the replicas first.
-func RedisSentinels(t testing.TB, of *RedisServer, replicas int) []*RedisServer {
+func RedisSentinels(t testing.TB, primary *RedisServer, replicas int) []*RedisServer {
 	t.Helper()
 	sentinels := make([]*RedisServer, 3)
 	for i := range sentinels {
-		sentinels[i] = startSentinel(t, of, 2, 10*time.Second)
+		sentinels[i] = startSentinel(t, primary, 2, 10*time.Second)
 	}
 	for _, s := range sentinels {
 		s.Await(t, "INFO sentinel", fmt.Sprintf("slaves=%d,sentinels=3", replicas))
@@ -79,10 +79,10 @@ func RedisSentinels(t testing.TB, of *RedisServer, replicas int) []*RedisServer 
 	return sentinels
 }
 
-func startSentinel(t testing.TB, of *RedisServer, quorum int, failoverTimeout time.Duration) *RedisServer {
+func startSentinel(t testing.TB, primary *RedisServer, quorum int, failoverTimeout time.Duration) *RedisServer {
 	t.Helper()
-	return startRedis(t, of.program, []string{
-		fmt.Sprintf("sentinel monitor main 127.0.0.1 %d %d", of.port, quorum),
+	return startRedis(t, primary.locateProgram, []string{
+		fmt.Sprintf("sentinel monitor main 127.0.0.1 %d %d", primary.port, quorum),
 		"sentinel down-after-milliseconds main 60000",
 		fmt.Sprintf("sentinel failover-timeout main %d", failoverTimeout.Milliseconds()),
 	}, []string{"--sentinel"})
@@ -127,10 +127,10 @@ func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisS
 
 // startRedis starts the executable that locate returns, with the given command-line options. configLines go into a
 // configuration file, because a sentinel requires a file.
-func startRedis(t testing.TB, find func() (string, error), lines, options []string) *RedisServer {
+func startRedis(t testing.TB, locate func() (string, error), configLines, options []string) *RedisServer {
 	t.Helper()
 	Integration(t)
-	program, err := find()
+	program, err := locate()
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "Redis", "apt-get install redis-server python3-pip")
 	}
@@ -142,14 +142,14 @@ func startRedis(t testing.TB, find func() (string, error), lines, options []stri
 		t.Fatal(err)
 	}
 	config := filepath.Join(dir, "redis.conf")
-	if err := os.WriteFile(config, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
+	if err := os.WriteFile(config, []byte(strings.Join(configLines, "\n")+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	address := FreePair(t, 10_000) // the cluster bus uses the client port plus 10,000
 	port := int(netip.MustParseAddrPort(address).Port())
-	s := &RedisServer{own(t, "Redis", dir), port, find}
+	s := &RedisServer{newTestServer(t, "Redis", dir), port, locate}
 	s.command = slices.Concat([]string{program, config, "--port", strconv.Itoa(port), "--bind", "127.0.0.1", "--dir", dir}, options)
-	s.Server.await = s.ready
+	s.Server.await = s.awaitReady
 	s.start()
 	return s
 }
@@ -165,11 +165,11 @@ func (s *RedisServer) Forget() {
 	}
 }
 
-// ready waits until the server has loaded its data and responds. It checks the process ID, to make sure that a
+// awaitReady waits until the server has loaded its data and responds. It checks the process ID, to make sure that a
 // different Redis server has not taken the port.
-func (s *RedisServer) ready(p *process) error {
+func (s *RedisServer) awaitReady(p *process) error {
 	return p.awaitReady(func() (bool, error) {
-		text, err := s.ask("INFO everything")
+		text, err := s.sendCommand("INFO everything")
 		loaded := strings.Contains(text, "process_id:") && !strings.Contains(text, "\nloading:1")
 		if err != nil || !loaded {
 			return false, errors.Join(fmt.Errorf("it answers %q", text), err)
@@ -185,7 +185,7 @@ func (s *RedisServer) ready(p *process) error {
 // contain any. An error reply fails the test.
 func (s *RedisServer) Do(t testing.TB, command string) string {
 	t.Helper()
-	text, err := s.ask(command)
+	text, err := s.sendCommand(command)
 	if err != nil {
 		t.Fatalf("Redis on %s: %s: %v", s.Addr(), command, err)
 	}
@@ -199,19 +199,19 @@ func (s *RedisServer) Do(t testing.TB, command string) string {
 // the clients of a node when they change its role.
 func (s *RedisServer) Await(t testing.TB, command, text string) {
 	t.Helper()
-	for patience := time.Now().Add(StartTimeout); ; <-time.After(10 * time.Millisecond) {
-		answer, err := s.ask(command)
-		if err == nil && strings.Contains(answer, text) {
+	for deadline := time.Now().Add(StartTimeout); ; <-time.After(10 * time.Millisecond) {
+		reply, err := s.sendCommand(command)
+		if err == nil && strings.Contains(reply, text) {
 			return
 		}
-		if time.Now().After(patience) {
-			t.Fatalf("Redis on %s: %s does not tell %s within %s (error: %v):\n%s", s.Addr(), command, text, StartTimeout, err, answer)
+		if time.Now().After(deadline) {
+			t.Fatalf("Redis on %s: %s does not tell %s within %s (error: %v):\n%s", s.Addr(), command, text, StartTimeout, err, reply)
 		}
 	}
 }
 
-// ask sends a command on a new connection, and reads a reply that is a single line or a bulk string.
-func (s *RedisServer) ask(command string) (string, error) {
+// sendCommand sends a command on a new connection, and reads a reply that is a single line or a bulk string.
+func (s *RedisServer) sendCommand(command string) (string, error) {
 	conn, err := net.DialTimeout("tcp", s.Addr(), time.Minute)
 	if err != nil {
 		return "", err

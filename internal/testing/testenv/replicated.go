@@ -70,20 +70,20 @@ func GaleraCluster(t testing.TB, nodes int) (dsns []string) {
 	if _, err := os.Stat(library); err != nil {
 		Missing(t, "Galera", "apt-get install galera-4")
 	}
-	node := mariaDB.product
+	node := mariaDB.serverKind
 	node.prepare = prepareGaleraNode
 	var servers []*mysql.Config
-	var earlier []string
+	var earlierNodes []string
 	for range nodes {
 		address := FreeAddress(t)
 		_, cfg := node.startOwn(t, freePort(t), []string{
 			"--wsrep-on=ON", "--binlog-format=ROW", "--wsrep-provider=" + library, "--wsrep-node-address=127.0.0.1",
-			"--wsrep-cluster-address=gcomm://" + strings.Join(earlier, ","),
+			"--wsrep-cluster-address=gcomm://" + strings.Join(earlierNodes, ","),
 			"--wsrep-provider-options=gcache.size=16M;gmcast.listen_addr=tcp://" + address + ";ist.recv_addr=" + FreeAddress(t),
 			"--wsrep-sst-receive-address=" + FreeAddress(t),
 		})
 		servers = append(servers, cfg)
-		earlier = append(earlier, address)
+		earlierNodes = append(earlierNodes, address)
 	}
 	return createOwnDatabase(t, servers...)
 }
@@ -95,11 +95,11 @@ func prepareGaleraNode(dir string) (command []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	as, err := unprivileged(dir)
-	if len(as) > 0 { // changing the user clears the parent-death signal of SysProcAttr
-		as = slices.Insert(as, 1, "--pdeathsig=KILL")
+	userPrefix, err := unprivilegedPrefix(dir)
+	if len(userPrefix) > 0 { // changing the user clears the parent-death signal of SysProcAttr
+		userPrefix = slices.Insert(userPrefix, 1, "--pdeathsig=KILL")
 	}
-	return append(as, command...), err
+	return append(userPrefix, command...), err
 }
 
 // MySQLGroup starts a replication group of MySQL 8.4 for one test, and returns the DSN of one empty database on each

@@ -51,11 +51,11 @@ func MySQLServers() []MySQLServer {
 // OwnMySQLServers is like MySQLServers, but its servers are never shared with other processes. Tests may therefore
 // change their global settings.
 func OwnMySQLServers() []MySQLServer {
-	return []MySQLServer{{"MariaDB", ownMariaDB.database}, {"MySQL", ownMySQL.database}}
+	return []MySQLServer{{"MariaDB", processLocalMariaDB.database}, {"MySQL", processLocalMySQL.database}}
 }
 
-// product describes how to find or start one kind of MySQL-compatible server, such as MariaDB or MySQL 8.4.
-type product struct {
+// serverKind describes how to find or start one kind of MySQL-compatible server, such as MariaDB or MySQL 8.4.
+type serverKind struct {
 	name     string
 	variable string // environment variable with the DSN of a running server to use instead; may be empty
 	remedy   string // the command that installs the server if it is missing
@@ -66,21 +66,21 @@ type product struct {
 
 // sharedServer is a server that all tests of this process share. It is started when the first test needs it.
 type sharedServer struct {
-	product
+	serverKind
 	// config starts or finds the server on its first call. The returned configuration names no database.
 	config func() (*mysql.Config, error)
 }
 
 // newSharedServer returns a sharedServer of the given kind, without starting it.
-func share(p product) sharedServer {
+func newSharedServer(p serverKind) sharedServer {
 	return sharedServer{p, sync.OnceValues(p.startOrUse)}
 }
 
-// own returns a second server of the same kind, which is never shared with other processes.
-func (s sharedServer) own() sharedServer {
-	p := s.product
+// processLocal returns a second server of the same kind, which is never shared with other processes.
+func (s sharedServer) processLocal() sharedServer {
+	p := s.serverKind
 	p.variable = ""
-	return share(p)
+	return newSharedServer(p)
 }
 
 // database creates an empty database for one test, and returns its DSN. The database is dropped when the test ends.
@@ -107,16 +107,16 @@ func (s sharedServer) database(t testing.TB) (dsn string) {
 			t.Errorf("drop the test database: %v", err)
 		}
 	})
-	own := server.Clone()
-	own.DBName = name
-	return own.FormatDSN()
+	cfg := server.Clone()
+	cfg.DBName = name
+	return cfg.FormatDSN()
 }
 
 // startOrUse returns the configuration of the running server that the environment names, or else starts a server.
-func (p product) startOrUse() (*mysql.Config, error) {
+func (p serverKind) startOrUse() (*mysql.Config, error) {
 	dsn := ""
 	if p.variable != "" {
-		dsn = serverAt(p.variable)
+		dsn = runningServerDSN(p.variable)
 	}
 	if dsn == "" {
 		return p.start()
@@ -131,7 +131,7 @@ func (p product) startOrUse() (*mysql.Config, error) {
 
 // start starts a server in a temporary directory. It makes several attempts, because another process may take the free
 // port before the server binds it.
-func (p product) start() (*mysql.Config, error) {
+func (p serverKind) start() (*mysql.Config, error) {
 	// The path of a Unix socket must be short, so use the system's temporary directory.
 	dir, err := os.MkdirTemp("", "qiao-server-")
 	if err != nil {
@@ -143,7 +143,7 @@ func (p product) start() (*mysql.Config, error) {
 	}
 	const attempts = 3
 	for attempt := 1; ; attempt++ {
-		cfg, err := launch(command, dir)
+		cfg, err := launchMySQL(command, dir)
 		if err == nil {
 			return cfg, nil
 		}
@@ -186,12 +186,12 @@ func runOptions(dir string, port int) []string {
 	}
 }
 
-// watchdog is a shell script that keeps a shared server from outliving the test process.
+// watchdogScript is a shell script that keeps a shared server from outliving the test process.
 //
 // The script starts a background watcher, and then replaces itself with the server. The watcher reads standard input,
 // which is a pipe from the test process. The test process never writes to the pipe, so the read returns only when that
 // process has ended, even by kill -9. The watcher then kills the server and removes its files.
-const watchdog = `dir=$1; shift
+const watchdogScript = `dir=$1; shift
 exec 3<&0
 (cat <&3; kill -9 $$; rm -rf "$dir") >/dev/null 2>&1 &
 exec "$@" 3<&- </dev/null >>"$dir/log" 2>&1`
@@ -204,38 +204,38 @@ type process struct {
 
 // spawn starts a server's command under the watchdog.
 func spawn(command []string, dir string) (*process, error) {
-	cmd := exec.Command("sh", slices.Concat([]string{"-c", watchdog, "sh", dir}, command)...)
+	cmd := exec.Command("sh", slices.Concat([]string{"-c", watchdogScript, "sh", dir}, command)...)
 	// The write end of the pipe must stay open for the life of this process. So it is kept as a plain descriptor: the
 	// finalizer of an *os.File would close it.
-	var ends [2]int
-	if err := syscall.Pipe(ends[:]); err != nil {
+	var pipeFDs [2]int
+	if err := syscall.Pipe(pipeFDs[:]); err != nil {
 		return nil, fmt.Errorf("pipe: %w", err)
 	}
-	syscall.CloseOnExec(ends[0])
-	syscall.CloseOnExec(ends[1])
-	stdin := os.NewFile(uintptr(ends[0]), "watchdog")
+	syscall.CloseOnExec(pipeFDs[0])
+	syscall.CloseOnExec(pipeFDs[1])
+	stdin := os.NewFile(uintptr(pipeFDs[0]), "watchdog")
 	defer stdin.Close()
 	cmd.Stdin = stdin
 	// Use a separate process group, so that Ctrl-C at the terminal interrupts only the tests. The watchdog then cleans
 	// up after them.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := cmd.Start(); err != nil {
-		return nil, errors.Join(err, syscall.Close(ends[1]))
+		return nil, errors.Join(err, syscall.Close(pipeFDs[1]))
 	}
 	return &process{cmd, dir}, nil
 }
 
-// ended returns an error if the server process has exited.
-func (p *process) ended() error {
+// checkExited returns an error if the server process has exited.
+func (p *process) checkExited() error {
 	var status syscall.WaitStatus
-	if done, _ := syscall.Wait4(p.cmd.Process.Pid, &status, syscall.WNOHANG, nil); done == p.cmd.Process.Pid {
+	if exitedPID, _ := syscall.Wait4(p.cmd.Process.Pid, &status, syscall.WNOHANG, nil); exitedPID == p.cmd.Process.Pid {
 		return fmt.Errorf("the server ended at once, status %d", status)
 	}
 	return nil
 }
 
-// failed kills a server that did not become ready, and returns err with the end of the server's log appended.
-func (p *process) failed(err error) error {
+// killWithLog kills a server that did not become ready, and returns err with the end of the server's log appended.
+func (p *process) killWithLog(err error) error {
 	log, _ := os.ReadFile(filepath.Join(p.dir, "log"))
 	_ = p.cmd.Process.Kill()
 	return fmt.Errorf("%w\n%s", err, tail(log, 2000))
@@ -243,24 +243,24 @@ func (p *process) failed(err error) error {
 
 // launchMySQL makes one attempt to start a shared MySQL or MariaDB server on a free port, and returns its configuration
 // when it is ready.
-func launch(command []string, dir string) (cfg *mysql.Config, err error) {
-	err = briefly(func(port int) error {
+func launchMySQL(command []string, dir string) (cfg *mysql.Config, err error) {
+	err = withReservedPort(func(port int) error {
 		p, err := spawn(slices.Concat(command, runOptions(dir, port)), dir)
 		if err != nil {
 			return err
 		}
-		cfg, err = awaitServer(p, dir, port)
+		cfg, err = awaitMySQL(p, dir, port)
 		if err != nil {
-			return p.failed(err)
+			return p.killWithLog(err)
 		}
 		return nil
 	})
 	return cfg, err
 }
 
-// awaitServer waits until a MySQL or MariaDB server responds, and creates the test user on it. It then checks that a
+// awaitMySQL waits until a MySQL or MariaDB server responds, and creates the test user on it. It then checks that a
 // different server has not taken the port.
-func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
+func awaitMySQL(p *process, dir string, port int) (*mysql.Config, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), StartTimeout)
 	defer cancel()
 	root := mysql.NewConfig()
@@ -278,9 +278,9 @@ func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
 			"CREATE USER IF NOT EXISTS '"+testUser+"'@'%' IDENTIFIED BY '"+testPassword+"'",
 			"GRANT ALL PRIVILEGES ON *.* TO '"+testUser+"'@'%' WITH GRANT OPTION")
 		if err == nil {
-			return cfg, checkOwn(ctx, cfg, dir)
+			return cfg, checkServerIdentity(ctx, cfg, dir)
 		}
-		if err := p.ended(); err != nil {
+		if err := p.checkExited(); err != nil {
 			return nil, err
 		}
 		select {
@@ -291,9 +291,9 @@ func awaitServer(p *process, dir string, port int) (*mysql.Config, error) {
 	}
 }
 
-// checkOwn verifies that the server at cfg's address has its Unix socket in dir, and so is the server that this process
+// checkServerIdentity verifies that the server at cfg's address has its Unix socket in dir, and so is the server that this process
 // has started.
-func checkOwn(ctx context.Context, cfg *mysql.Config, dir string) error {
+func checkServerIdentity(ctx context.Context, cfg *mysql.Config, dir string) error {
 	db, err := sql.Open("mysql", cfg.FormatDSN())
 	if err != nil {
 		return err

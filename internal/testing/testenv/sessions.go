@@ -16,13 +16,13 @@ type Querier interface {
 // LockWaits counts the sessions in q's current database that are waiting for a row lock. It supports PostgreSQL, MySQL
 // and MariaDB.
 func LockWaits(ctx context.Context, q Querier) (n int, err error) {
-	return sessions(ctx, q, "wait_event_type = 'Lock'", waitsForLock)
+	return countSessions(ctx, q, "wait_event_type = 'Lock'", waitsForLock)
 }
 
 // BusinessLockWaits is like LockWaits, but on InnoDB it ignores waits for rows of undo_log. In that table, the
 // background deletion of undo records can collide with rollbacks.
 func BusinessLockWaits(ctx context.Context, q Querier) (n int, err error) {
-	return sessions(ctx, q, "wait_event_type = 'Lock'", func(transaction string) bool {
+	return countSessions(ctx, q, "wait_event_type = 'Lock'", func(transaction string) bool {
 		return waitsForLock(transaction) && !strings.Contains(transaction, ".`undo_log` trx id")
 	})
 }
@@ -31,21 +31,21 @@ func waitsForLock(transaction string) bool { return strings.Contains(transaction
 
 // OpenTransactions counts the sessions in q's current database that are inside a transaction.
 func OpenTransactions(ctx context.Context, q Querier) (n int, err error) {
-	return sessions(ctx, q, "state LIKE '%in transaction%'", func(string) bool { return true })
+	return countSessions(ctx, q, "state LIKE '%in transaction%'", func(string) bool { return true })
 }
 
-// sessions counts the sessions in q's current database that meet a condition. For PostgreSQL the condition is an SQL
+// countSessions counts the sessions in q's current database that meet a condition. For PostgreSQL the condition is an SQL
 // expression on pg_stat_activity. For InnoDB it is a function of the transaction's section in the engine status.
-func sessions(ctx context.Context, q Querier, postgreSQL string, innoDB func(transaction string) bool) (n int, err error) {
+func countSessions(ctx context.Context, q Querier, postgreSQLCondition string, innoDBCondition func(transaction string) bool) (n int, err error) {
 	var version string
 	if err := q.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil {
 		return 0, err
 	}
 	if strings.HasPrefix(version, "PostgreSQL") {
-		err = q.QueryRowContext(ctx, "SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND "+postgreSQL).Scan(&n)
+		err = q.QueryRowContext(ctx, "SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND "+postgreSQLCondition).Scan(&n)
 		return n, err
 	}
-	here, err := threads(ctx, q)
+	inThisDatabase, err := sessionIDs(ctx, q)
 	if err != nil {
 		return 0, err
 	}
@@ -57,15 +57,15 @@ func sessions(ctx context.Context, q Querier, postgreSQL string, innoDB func(tra
 		return 0, err
 	}
 	for thread, transaction := range innoDBTransactions(status) {
-		if here[thread] && innoDB(transaction) {
+		if inThisDatabase[thread] && innoDBCondition(transaction) {
 			n++
 		}
 	}
 	return n, nil
 }
 
-// threads returns the IDs of the sessions in q's current database.
-func threads(ctx context.Context, q Querier) (map[string]bool, error) {
+// sessionIDs returns the IDs of the sessions in q's current database.
+func sessionIDs(ctx context.Context, q Querier) (map[string]bool, error) {
 	rows, err := q.QueryContext(ctx, "SELECT id FROM information_schema.processlist WHERE db = DATABASE()")
 	if err != nil {
 		return nil, err
@@ -87,14 +87,14 @@ var innoDBThread = regexp.MustCompile(`\n(?:MySQL|MariaDB) thread id (\d+)`)
 // innoDBTransactions parses the output of SHOW ENGINE INNODB STATUS. It returns the section of each active transaction,
 // keyed by thread ID.
 func innoDBTransactions(status string) map[string]string {
-	found := map[string]string{}
-	for _, part := range strings.Split(status, "\n---TRANSACTION ")[1:] {
-		header, _, _ := strings.Cut(part, "\n")
-		match := innoDBThread.FindStringSubmatch(part)
+	sections := map[string]string{}
+	for _, section := range strings.Split(status, "\n---TRANSACTION ")[1:] {
+		header, _, _ := strings.Cut(section, "\n")
+		match := innoDBThread.FindStringSubmatch(section)
 		if match != nil && strings.Contains(header, ", ACTIVE") {
 			threadID := match[1]
-			found[threadID] = part
+			sections[threadID] = section
 		}
 	}
-	return found
+	return sections
 }

@@ -15,9 +15,9 @@ import (
 // sharedPrefix is the prefix of the environment variables that hold the DSNs of servers shared between test processes.
 const sharedPrefix = "SHARED_"
 
-// serverAt returns the DSN of a server that is already running, or "" if there is none. A server that the user has
+// runningServerDSN returns the DSN of a server that is already running, or "" if there is none. A server that the user has
 // named in the environment variable takes precedence over a server from StartShared.
-func serverAt(variable string) (dsn string) {
+func runningServerDSN(variable string) (dsn string) {
 	if dsn := os.Getenv(variable); dsn != "" {
 		return dsn
 	}
@@ -53,8 +53,8 @@ func StartShared() (environment []string, err error) {
 			}
 		})
 	}
-	startInBackground(MariaDBVariable, func() (string, error) { return formatted(mariaDB.config()) })
-	startInBackground(MySQLVariable, func() (string, error) { return formatted(mySQL.config()) })
+	startInBackground(MariaDBVariable, func() (string, error) { return formatDSN(mariaDB.config()) })
+	startInBackground(MySQLVariable, func() (string, error) { return formatDSN(mySQL.config()) })
 	startInBackground(PostgreSQLVariable, func() (string, error) {
 		server, err := postgreSQL()
 		if err != nil {
@@ -76,7 +76,7 @@ func WithoutServers(environment []string) []string {
 }
 
 // formatDSN converts the results of sharedServer.config to a DSN and an error.
-func formatted(cfg *mysql.Config, err error) (dsn string, _ error) {
+func formatDSN(cfg *mysql.Config, err error) (dsn string, _ error) {
 	if err != nil {
 		return "", err
 	}

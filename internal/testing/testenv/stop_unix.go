@@ -16,13 +16,13 @@ func StopProcess(pid int) error {
 	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
 		return fmt.Errorf("stop process %d: %w", pid, err)
 	}
-	awaitStandstill(pid)
+	awaitStopped(pid)
 	return nil
 }
 
-// awaitStandstill waits until every thread of a process has stopped or ended. SIGSTOP reaches the threads one by one,
+// awaitStopped waits until every thread of a process has stopped or ended. SIGSTOP reaches the threads one by one,
 // and a thread that is still running could respond to a request.
-func awaitStandstill(pid int) {
+func awaitStopped(pid int) {
 	for hasRunningThread(pid) {
 		// Check again without a pause.
 	}

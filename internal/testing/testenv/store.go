@@ -34,9 +34,9 @@ func toJDBC(dsn string) (jdbc, error) {
 	return jdbc{"mysql", "jdbc:mysql://" + cfg.Addr + "/" + cfg.DBName, cfg.User, cfg.Passwd}, nil
 }
 
-// forJava returns a JDBC URL with credentials, for the tests' Java programs. It raises the timeouts, because the Druid
+// urlWithCredentials returns a JDBC URL with credentials, for the tests' Java programs. It raises the timeouts, because the Druid
 // pool allows only 10 seconds for connecting and for each response, and a busy machine can exceed that.
-func (db jdbc) forJava() string {
+func (db jdbc) urlWithCredentials() string {
 	options := url.Values{"user": {db.user}, "password": {db.password}, "connectTimeout": {"600000"}, "socketTimeout": {"600000"}}
 	if db.kind == "mysql" {
 		options.Set("useSSL", "false")
@@ -53,7 +53,7 @@ func JDBC(t testing.TB, dsn string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return db.forJava()
+	return db.urlWithCredentials()
 }
 
 // StoreFlags returns the flags that make a Qiao coordinator store its transactions in a database. The DSN comes from

@@ -43,7 +43,7 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := own(t, "Vitess", dir)
+	s := newTestServer(t, "Vitess", dir)
 	for keyspace, vschema := range map[string]string{"whole": `{}`, "split": `{"sharded": true}`} {
 		dir := filepath.Join(s.dir, keyspace)
 		if err := os.Mkdir(dir, 0o700); err != nil {
@@ -56,7 +56,7 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 
 	host, backendPort, _ := net.SplitHostPort(backend.Addr)
 	port := freePort(t)
-	s.command = append(withoutRoot(t, program, dir),
+	s.command = append(unprivilegedCommand(t, program, dir),
 		"--proto-topo", topology, "--schema-dir", s.dir, "--db-host", host, "--db-port", backendPort, "--db-charset", "utf8mb4",
 		"--tablet-types-to-wait", "PRIMARY",
 		"--bind-address", "127.0.0.1", "--port", fmt.Sprint(freePort(t)),
@@ -77,9 +77,9 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 	return dsn
 }
 
-// withoutRoot returns a command line that runs a program as an unprivileged user, because Vitess refuses to run as
+// unprivilegedCommand returns a command line that runs a program as an unprivileged user, because Vitess refuses to run as
 // root. That user cannot read root's cache, so the program is copied into dir.
-func withoutRoot(t testing.TB, program, dir string) []string {
+func unprivilegedCommand(t testing.TB, program, dir string) []string {
 	content, err := os.ReadFile(program)
 	if err != nil {
 		t.Fatal(err)
@@ -88,7 +88,7 @@ func withoutRoot(t testing.TB, program, dir string) []string {
 	if err := os.WriteFile(copied, content, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	command, err := unprivileged(dir)
+	command, err := unprivilegedPrefix(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -37,7 +37,7 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &ZooKeeperServer{own(t, "ZooKeeper", dir), freePort(t)}
+	s := &ZooKeeperServer{newTestServer(t, "ZooKeeper", dir), freePort(t)}
 	config := filepath.Join(dir, "zoo.cfg")
 	// Session timeouts may range from 2 ticks to a minute.
 	text := fmt.Sprintf("dataDir=%s/data\nclientPort=%d\nclientPortAddress=127.0.0.1\ntickTime=500\nmaxSessionTimeout=60000\nadmin.enableServer=false\n4lw.commands.whitelist=*\n", dir, s.port)
@@ -49,7 +49,7 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 		classpath += ":/usr/share/java/" + library + ".jar"
 	}
 	s.command = Java(classpath, "org.apache.zookeeper.server.quorum.QuorumPeerMain", config).Args
-	s.await = s.ready
+	s.await = s.awaitReady
 	// If the JVM is to write a class archive, let it exit normally instead of killing it (see KeepsClasses).
 	t.Cleanup(func() {
 		if s.cmd != nil && KeepsClasses(s.cmd) {
@@ -70,7 +70,7 @@ func ZooKeeperTLS(t testing.TB, a *Authority, name string) (address string) {
 	address = FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
 	ZooKeeper(t, "secureClientPort="+port, "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",
-		"ssl.keyStore.location="+a.forJava(name), "ssl.keyStore.type=PEM", "ssl.trustStore.location="+a.Path("ca.crt"), "ssl.trustStore.type=PEM")
+		"ssl.keyStore.location="+a.writeJavaPEM(name), "ssl.keyStore.type=PEM", "ssl.trustStore.location="+a.Path("ca.crt"), "ssl.trustStore.type=PEM")
 	return address
 }
 
@@ -85,11 +85,11 @@ func (s *ZooKeeperServer) Forget() {
 	}
 }
 
-// ready waits until the server responds. It checks the data directory, to make sure that a different ZooKeeper server
+// awaitReady waits until the server responds. It checks the data directory, to make sure that a different ZooKeeper server
 // has not taken the port.
-func (s *ZooKeeperServer) ready(p *process) error {
+func (s *ZooKeeperServer) awaitReady(p *process) error {
 	return p.awaitReady(func() (bool, error) {
-		text, err := s.ask("conf")
+		text, err := s.sendCommand("conf")
 		if err != nil || !strings.Contains(text, "dataDir=") {
 			return false, errors.Join(fmt.Errorf("it answers %q", text), err)
 		}
@@ -100,8 +100,8 @@ func (s *ZooKeeperServer) ready(p *process) error {
 	})
 }
 
-// ask sends one of ZooKeeper's four-letter commands, and returns the response.
-func (s *ZooKeeperServer) ask(word string) (string, error) {
+// sendCommand sends one of ZooKeeper's four-letter commands, and returns the response.
+func (s *ZooKeeperServer) sendCommand(command string) (string, error) {
 	conn, err := net.DialTimeout("tcp", s.Addr(), 5*time.Second)
 	if err != nil {
 		return "", err
@@ -110,7 +110,7 @@ func (s *ZooKeeperServer) ask(word string) (string, error) {
 	if err := conn.SetDeadline(time.Now().Add(5 * time.Second)); err != nil {
 		return "", err
 	}
-	if _, err := io.WriteString(conn, word); err != nil {
+	if _, err := io.WriteString(conn, command); err != nil {
 		return "", err
 	}
 	text, err := io.ReadAll(conn)

@@ -10,14 +10,14 @@ import (
 )
 
 // servedMethod is the path of the only gRPC method that is served.
-const method = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
+const servedMethod = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
 
 // contentType is the prefix of all gRPC content types.
 const contentType = "application/grpc"
 
 // handleHeaders handles a HEADERS frame. The frame either opens a new stream, or ends the client's side of an open
 // stream. The caller must hold c.mu.
-func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
+func (c *Carrier) handleHeaders(f *http2.MetaHeadersFrame) error {
 	if s := c.streams[f.StreamID]; s != nil {
 		if !f.StreamEnded() {
 			return http2.ConnectionError(http2.ErrCodeProtocol)
@@ -28,21 +28,21 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 	if f.StreamID%2 == 0 { // in HTTP/2, the streams that a client opens have odd ids
 		return http2.ConnectionError(http2.ErrCodeProtocol)
 	}
-	if f.StreamID <= c.lastID {
+	if f.StreamID <= c.lastStreamID {
 		return c.err // a late frame of a stream that has already ended
 	}
-	c.lastID = f.StreamID
-	if c.leaving || c.served >= c.o.MaxStreams {
-		c.putControl(func() error { return c.framer.WriteRSTStream(f.StreamID, http2.ErrCodeRefusedStream) })
+	c.lastStreamID = f.StreamID
+	if c.goAwayQueued || c.activeStreams >= c.options.MaxStreams {
+		c.queueControlFrames(func() error { return c.framer.WriteRSTStream(f.StreamID, http2.ErrCodeRefusedStream) })
 		return c.err
 	}
 	if f.Truncated {
-		c.refuse(f, "431", codeResourceExhausted, fmt.Sprintf("header fields of more than %d bytes", maxHeaders))
+		c.refuse(f, "431", codeResourceExhausted, fmt.Sprintf("header fields of more than %d bytes", maxHeaderBytes))
 		return c.err
 	}
-	status, why, text := validateCall(f)
-	if status != "" {
-		c.refuse(f, status, why, text)
+	httpStatus, grpcStatus, text := validateCall(f)
+	if httpStatus != "" {
+		c.refuse(f, httpStatus, grpcStatus, text)
 		return c.err
 	}
 	c.accept(f)
@@ -52,26 +52,26 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 // validateCall checks the headers of a new stream. If the call must be refused, it returns an HTTP status, a gRPC
 // status and an explanation. Otherwise httpStatus is "". A request with the header :status comes from Java's client,
 // which names no method.
-func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text string) {
+func validateCall(f *http2.MetaHeadersFrame) (httpStatus string, grpcStatus statusCode, text string) {
 	path := f.PseudoValue("path")
-	java := f.PseudoValue("status") != ""
-	var kind, encoding string
+	isJavaClient := f.PseudoValue("status") != ""
+	var mediaType, encoding string
 	for _, h := range f.RegularFields() {
 		switch h.Name {
 		case "content-type":
-			kind = h.Value
+			mediaType = h.Value
 		case "grpc-encoding":
 			encoding = h.Value
 		}
 	}
 	switch {
-	case !isGRPCContentType(kind):
+	case !isGRPCContentType(mediaType):
 		return "415", codeInvalidArgument, fmt.Sprintf(
-			"content-type %q; over HTTP/2 this port serves gRPC, application/grpc; health and metrics are on HTTP/1.1", kind)
-	case !java && f.PseudoValue("method") != "POST":
+			"content-type %q; over HTTP/2 this port serves gRPC, application/grpc; health and metrics are on HTTP/1.1", mediaType)
+	case !isJavaClient && f.PseudoValue("method") != "POST":
 		return "405", codeUnimplemented, fmt.Sprintf("method %q; gRPC uses POST", f.PseudoValue("method"))
-	case !java && path != method:
-		return "200", codeUnimplemented, fmt.Sprintf("unknown method %s; this server has %s", path, method)
+	case !isJavaClient && path != servedMethod:
+		return "200", codeUnimplemented, fmt.Sprintf("unknown method %s; this server has %s", path, servedMethod)
 	case encoding != "" && encoding != "identity":
 		return "200", codeUnimplemented, fmt.Sprintf(
 			"grpc-encoding %q; use identity, and the key %s of headMap to compress bodies", encoding, keyCompressor)
@@ -93,43 +93,43 @@ func isGRPCContentType(value string) bool {
 func (c *Carrier) accept(f *http2.MetaHeadersFrame) {
 	s := &stream{carrier: c, id: f.StreamID, window: c.initialWindow}
 	c.streams[s.id] = s
-	c.served++
-	c.watchIdle()
-	c.put(func() error { return c.writeHeaders(s.id, false, ":status", "200", "content-type", contentType) })
+	c.activeStreams++
+	c.updateIdleDeadline()
+	c.queueFrames(func() error { return c.writeHeaders(s.id, false, ":status", "200", "content-type", contentType) })
 	if f.StreamEnded() {
 		s.endOfStream()
 	}
-	c.serving.Go(func() {
-		c.o.Accept(s)
+	c.goroutines.Go(func() {
+		c.options.Accept(s)
 		_ = s.Close()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.served--
-		c.watchIdle()
+		c.activeStreams--
+		c.updateIdleDeadline()
 	})
 }
 
 // refuse rejects a call with a response that has only a status. The caller must hold c.mu.
-func (c *Carrier) refuse(f *http2.MetaHeadersFrame, status string, why code, text string) {
-	c.putControl(func() error {
-		return c.writeHeaders(f.StreamID, true, ":status", status, "content-type", contentType,
-			"grpc-status", strconv.Itoa(int(why)), "grpc-message", encodeStatusMessage(text))
+func (c *Carrier) refuse(f *http2.MetaHeadersFrame, httpStatus string, grpcStatus statusCode, text string) {
+	c.queueControlFrames(func() error {
+		return c.writeHeaders(f.StreamID, true, ":status", httpStatus, "content-type", contentType,
+			"grpc-status", strconv.Itoa(int(grpcStatus)), "grpc-message", encodeStatusMessage(text))
 	})
 	if !f.StreamEnded() {
-		c.putControl(func() error { return c.framer.WriteRSTStream(f.StreamID, http2.ErrCodeNo) })
+		c.queueControlFrames(func() error { return c.framer.WriteRSTStream(f.StreamID, http2.ErrCodeNo) })
 	}
 }
 
 // writeHeaders queues a HEADERS frame. fields holds alternating names and values. If endStream is set, the frame ends
 // the stream. The caller must hold c.mu.
-func (c *Carrier) writeHeaders(id uint32, last bool, fields ...string) error {
-	c.block.Reset()
+func (c *Carrier) writeHeaders(id uint32, endStream bool, fields ...string) error {
+	c.headerBlock.Reset()
 	for i := 0; i < len(fields); i += 2 {
-		if err := c.headers.WriteField(hpack.HeaderField{Name: fields[i], Value: fields[i+1]}); err != nil {
+		if err := c.headerEncoder.WriteField(hpack.HeaderField{Name: fields[i], Value: fields[i+1]}); err != nil {
 			return err
 		}
 	}
 	return c.framer.WriteHeaders(http2.HeadersFrameParam{
-		StreamID: id, BlockFragment: c.block.Bytes(), EndHeaders: true, EndStream: last,
+		StreamID: id, BlockFragment: c.headerBlock.Bytes(), EndHeaders: true, EndStream: endStream,
 	})
 }

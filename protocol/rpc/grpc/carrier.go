@@ -23,18 +23,18 @@ const (
 	// unread data of one stream. connWindow limits the data in transit on the whole connection.
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
-	// defaultWindow and defaultFrame are HTTP/2's initial window size and maximum frame size.
-	defaultWindow = 1<<16 - 1
-	defaultFrame  = 1 << 14
-	// largestFrame limits the size of an outgoing DATA frame, even if the client accepts larger frames.
-	largestFrame = 1 << 20
-	// maxHeaders is the size limit of a call's headers, in bytes.
-	maxHeaders = 16 << 10
-	// maxControl limits the queued bytes of responses to control frames, such as pings and settings. A client that
+	// defaultWindow and defaultFrameSize are HTTP/2's initial window size and maximum frame size.
+	defaultWindow    = 1<<16 - 1
+	defaultFrameSize = 1 << 14
+	// maxOutgoingFrameSize limits the size of an outgoing DATA frame, even if the client accepts larger frames.
+	maxOutgoingFrameSize = 1 << 20
+	// maxHeaderBytes is the size limit of a call's headers, in bytes.
+	maxHeaderBytes = 16 << 10
+	// maxControlBytes limits the queued bytes of responses to control frames, such as pings and settings. A client that
 	// exceeds it keeps sending such frames without reading the responses, and is disconnected.
-	maxControl = 1 << 20
-	// lingering is how long a closing connection stays open, so that the client can read the reason.
-	lingering = time.Second
+	maxControlBytes = 1 << 20
+	// lingerTimeout is how long a closing connection stays open, so that the client can read the reason.
+	lingerTimeout = time.Second
 )
 
 // Options are the settings of a Carrier.
@@ -51,30 +51,30 @@ type Options struct {
 // Carrier is the server side of one HTTP/2 connection and its gRPC streams. Serve reads the client's frames. Outgoing
 // frames are queued in a buffer, which a writer goroutine sends.
 type Carrier struct {
-	nc      net.Conn
-	o       Options
-	serving sync.WaitGroup // counts the goroutines that run Accept, and the writer
+	netConn    net.Conn
+	options    Options
+	goroutines sync.WaitGroup // counts the goroutines that run Accept, and the writer
 
 	framer *http2.Framer // only Serve's goroutine reads frames; writing frames requires mu
 
 	// mu guards the fields below, and the state of all streams.
-	mu      sync.Mutex
-	changed sync.Cond // broadcast when any guarded state changes
-	err     error     // the reason why the connection has ended
-	leaving bool      // GOAWAY has been queued
-	streams map[uint32]*stream
-	lastID  uint32 // the id of the client's newest stream
-	served  int    // calls of Accept that have not returned
+	mu            sync.Mutex
+	changed       sync.Cond // broadcast when any guarded state changes
+	err           error     // the reason why the connection has ended
+	goAwayQueued  bool      // GOAWAY has been queued
+	streams       map[uint32]*stream
+	lastStreamID  uint32 // the id of the client's newest stream
+	activeStreams int    // calls of Accept that have not returned
 
-	out           bytes.Buffer // the bytes waiting for the writer
-	queued, sent  uint64       // total bytes ever added to out, and written from it
-	control       uint64       // bytes of control responses in out; see maxControl
-	headers       *hpack.Encoder
-	block         bytes.Buffer // the buffer that the HPACK encoder writes to
-	window        int64        // the connection's send window
-	initialWindow int64        // the send window of a new stream
-	owed          uint32       // bytes received since the last WINDOW_UPDATE
-	frameMax      int          // the size limit of an outgoing DATA frame
+	out                 bytes.Buffer // the bytes waiting for the writer
+	queued, sent        uint64       // total bytes ever added to out, and written from it
+	controlBytes        uint64       // bytes of control responses in out; see maxControlBytes
+	headerEncoder       *hpack.Encoder
+	headerBlock         bytes.Buffer // the buffer that the HPACK encoder writes to
+	window              int64        // the connection's send window
+	initialWindow       int64        // the send window of a new stream
+	pendingWindowUpdate uint32       // bytes received since the last WINDOW_UPDATE
+	maxDataFrame        int          // the size limit of an outgoing DATA frame
 }
 
 // NewCarrier returns a Carrier for nc, whose next bytes must be the HTTP/2 client preface. Call Serve to run it.
@@ -83,31 +83,31 @@ func NewCarrier(nc net.Conn, o Options) *Carrier {
 		o.MaxStreams = 100
 	}
 	c := &Carrier{
-		nc: nc, o: o, streams: make(map[uint32]*stream),
-		window: defaultWindow, initialWindow: defaultWindow, frameMax: defaultFrame,
+		netConn: nc, options: o, streams: make(map[uint32]*stream),
+		window: defaultWindow, initialWindow: defaultWindow, maxDataFrame: defaultFrameSize,
 	}
 	c.changed.L = &c.mu
-	c.headers = hpack.NewEncoder(&c.block)
+	c.headerEncoder = hpack.NewEncoder(&c.headerBlock)
 	c.framer = http2.NewFramer(&c.out, bufio.NewReader(nc))
 	c.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil) // HTTP/2's initial size of the header table
-	c.framer.MaxHeaderListSize = maxHeaders
-	c.framer.SetMaxReadFrameSize(defaultFrame)
+	c.framer.MaxHeaderListSize = maxHeaderBytes
+	c.framer.SetMaxReadFrameSize(defaultFrameSize)
 	return c
 }
 
 // Errors that end a connection.
 var (
-	errPreface = errors.New("the preface of HTTP/2 is wrong")
-	errIdle    = errors.New("no channel was open for too long")
-	errFlood   = errors.New("the client sends pings or settings and does not read the answers")
-	errLeft    = errors.New("the connection was left")
+	errPreface  = errors.New("the preface of HTTP/2 is wrong")
+	errIdle     = errors.New("no channel was open for too long")
+	errFlood    = errors.New("the client sends pings or settings and does not read the answers")
+	errGoneAway = errors.New("the connection was left")
 )
 
 // Serve serves the connection until it ends. It returns io.EOF if the client has disconnected, nil after Close or the
 // idle timeout, and otherwise the error that ended the connection. All streams have ended when Serve returns.
 func (c *Carrier) Serve() error {
 	err := c.handshakeAndRead()
-	err = c.ended(err)
+	err = c.closeReason(err)
 
 	c.mu.Lock()
 	if c.err == nil {
@@ -115,17 +115,17 @@ func (c *Carrier) Serve() error {
 	}
 	err = c.err
 	for _, s := range c.streams {
-		s.end(err)
+		s.endInput(err)
 	}
 	c.changed.Broadcast()
 	c.mu.Unlock()
 
 	// Unblock the writer if the client is not reading.
-	_ = c.nc.SetDeadline(time.Now().Add(lingering))
-	c.serving.Wait()
+	_ = c.netConn.SetDeadline(time.Now().Add(lingerTimeout))
+	c.goroutines.Wait()
 	// The connection is being discarded, so an error from closing it is of no use.
-	_ = c.nc.Close()
-	if errors.Is(err, errIdle) || errors.Is(err, errLeft) {
+	_ = c.netConn.Close()
+	if errors.Is(err, errIdle) || errors.Is(err, errGoneAway) {
 		return nil
 	}
 	return err
@@ -137,7 +137,7 @@ func (c *Carrier) handshakeAndRead() error {
 	err := c.handshake()
 	// The writer must start after the handshake. When it hangs up it also reads from the connection, and could consume
 	// the client's preface.
-	c.serving.Go(c.write)
+	c.goroutines.Go(c.write)
 	if err != nil {
 		return err
 	}
@@ -153,24 +153,24 @@ func (c *Carrier) Close() {
 }
 
 // goAway queues a GOAWAY frame, after which the writer closes the connection. The caller must hold c.mu.
-func (c *Carrier) goAway(why http2.ErrCode, text string) {
+func (c *Carrier) goAway(errCode http2.ErrCode, text string) {
 	if c.isEnding() {
 		return
 	}
-	c.leaving = true
-	c.put(func() error { return c.framer.WriteGoAway(c.lastID, why, []byte(text)) })
+	c.goAwayQueued = true
+	c.queueFrames(func() error { return c.framer.WriteGoAway(c.lastStreamID, errCode, []byte(text)) })
 	// The writer closes the sending side. This deadline limits the wait for the client to close its side.
-	_ = c.nc.SetReadDeadline(time.Now().Add(lingering))
+	_ = c.netConn.SetReadDeadline(time.Now().Add(lingerTimeout))
 }
 
 // isEnding reports whether the connection has failed or a GOAWAY frame has been queued. The caller must hold c.mu.
-func (c *Carrier) isEnding() bool { return c.err != nil || c.leaving }
+func (c *Carrier) isEnding() bool { return c.err != nil || c.goAwayQueued }
 
 // queueFrames calls writeFrames to append HTTP/2 frames to the output buffer, and wakes the writer. Writing to the
 // buffer can fail only for an invalid frame, which this package does not create. The caller must hold c.mu.
-func (c *Carrier) put(frames func() error) {
+func (c *Carrier) queueFrames(writeFrames func() error) {
 	before := c.out.Len()
-	if err := frames(); err != nil && c.err == nil {
+	if err := writeFrames(); err != nil && c.err == nil {
 		c.err = fmt.Errorf("write HTTP/2: %w", err)
 	}
 	c.queued += uint64(c.out.Len() - before)
@@ -178,12 +178,12 @@ func (c *Carrier) put(frames func() error) {
 }
 
 // queueControlFrames is like queueFrames, for frames that respond to a frame from the client. It counts their size
-// towards maxControl.
-func (c *Carrier) putControl(frames func() error) {
+// towards maxControlBytes.
+func (c *Carrier) queueControlFrames(writeFrames func() error) {
 	before := c.queued
-	c.put(frames)
-	c.control += c.queued - before
-	if c.control > maxControl && c.err == nil {
+	c.queueFrames(writeFrames)
+	c.controlBytes += c.queued - before
+	if c.controlBytes > maxControlBytes && c.err == nil {
 		c.err = errFlood
 	}
 }
@@ -198,12 +198,12 @@ func (c *Carrier) write() {
 		}
 		b = append(b[:0], c.out.Bytes()...)
 		c.out.Reset()
-		c.control = 0
+		c.controlBytes = 0
 		ended := c.isEnding()
 		c.mu.Unlock()
 
 		if len(b) > 0 {
-			_, err := c.nc.Write(b)
+			_, err := c.netConn.Write(b)
 			c.mu.Lock()
 			if err != nil && c.err == nil {
 				c.err = fmt.Errorf("write: %w", err)
@@ -224,25 +224,25 @@ func (c *Carrier) write() {
 // socket with unread input would reset the connection, and the client might then never read the GOAWAY.
 func (c *Carrier) hangUp() {
 	c.mu.Lock()
-	leaving := c.leaving
+	goAwayQueued := c.goAwayQueued
 	c.mu.Unlock()
-	half, ok := c.nc.(interface{ CloseWrite() error })
-	if ok && leaving {
-		if err := half.CloseWrite(); err == nil {
-			_, _ = io.Copy(io.Discard, c.nc) // until the deadline that goAway has set
+	halfCloser, ok := c.netConn.(interface{ CloseWrite() error })
+	if ok && goAwayQueued {
+		if err := halfCloser.CloseWrite(); err == nil {
+			_, _ = io.Copy(io.Discard, c.netConn) // until the deadline that goAway has set
 		}
 	}
-	_ = c.nc.Close()
+	_ = c.netConn.Close()
 }
 
 // read handles the client's frames until the connection ends.
 func (c *Carrier) read() error {
 	for {
 		f, err := c.framer.ReadFrame()
-		var ofStream http2.StreamError
+		var streamErr http2.StreamError
 		switch {
-		case errors.As(err, &ofStream):
-			c.reset(ofStream.StreamID, ofStream.Code)
+		case errors.As(err, &streamErr):
+			c.resetStream(streamErr.StreamID, streamErr.Code)
 			continue
 		case err != nil:
 			return err
@@ -256,10 +256,10 @@ func (c *Carrier) read() error {
 // handshake reads the preface and sends the settings.
 func (c *Carrier) handshake() error {
 	c.mu.Lock()
-	c.watchIdle()
+	c.updateIdleDeadline()
 	c.mu.Unlock()
 	preface := make([]byte, len(http2.ClientPreface))
-	if _, err := io.ReadFull(c.nc, preface); err != nil {
+	if _, err := io.ReadFull(c.netConn, preface); err != nil {
 		return err
 	}
 	if string(preface) != http2.ClientPreface {
@@ -267,37 +267,37 @@ func (c *Carrier) handshake() error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.put(func() error {
+	c.queueFrames(func() error {
 		return c.framer.WriteSettings(
-			http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: uint32(c.o.MaxStreams)},
+			http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: uint32(c.options.MaxStreams)},
 			http2.Setting{ID: http2.SettingInitialWindowSize, Val: streamWindow},
-			http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: maxHeaders},
+			http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: maxHeaderBytes},
 		)
 	})
-	c.put(func() error { return c.framer.WriteWindowUpdate(0, connWindow-defaultWindow) })
+	c.queueFrames(func() error { return c.framer.WriteWindowUpdate(0, connWindow-defaultWindow) })
 	return nil
 }
 
-// ended returns the reason why the connection ends, given the error that stopped the reader. For a protocol error or
+// closeReason returns the reason why the connection ends, given the error that stopped the reader. For a protocol error or
 // the idle timeout, it also sends the reason to the client in a GOAWAY frame.
-func (c *Carrier) ended(err error) error {
+func (c *Carrier) closeReason(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	var ofConn http2.ConnectionError
+	var connErr http2.ConnectionError
 	switch {
 	case c.err != nil:
 		return c.err
-	case c.leaving:
-		return errLeft
-	case errors.As(err, &ofConn):
-		c.goAway(http2.ErrCode(ofConn), err.Error())
+	case c.goAwayQueued:
+		return errGoneAway
+	case errors.As(err, &connErr):
+		c.goAway(http2.ErrCode(connErr), err.Error())
 		return fmt.Errorf("HTTP/2: %w", err)
 	case errors.Is(err, http2.ErrFrameTooLarge):
 		c.goAway(http2.ErrCodeFrameSize, err.Error())
 		return fmt.Errorf("HTTP/2: %w", err)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		c.goAway(http2.ErrCodeNo, errIdle.Error())
-		return fmt.Errorf("%w: %v", errIdle, c.o.Idle)
+		return fmt.Errorf("%w: %v", errIdle, c.options.Idle)
 	}
 	return err
 }
@@ -308,21 +308,21 @@ func (c *Carrier) handleFrame(f http2.Frame) error {
 	defer c.mu.Unlock()
 	switch f := f.(type) {
 	case *http2.MetaHeadersFrame:
-		return c.call(f)
+		return c.handleHeaders(f)
 	case *http2.DataFrame:
-		return c.data(f)
+		return c.handleData(f)
 	case *http2.SettingsFrame:
-		return c.settings(f)
+		return c.handleSettings(f)
 	case *http2.WindowUpdateFrame:
-		return c.updateWindow(f)
+		return c.handleWindowUpdate(f)
 	case *http2.PingFrame:
 		if !f.IsAck() {
-			c.putControl(func() error { return c.framer.WritePing(true, f.Data) })
+			c.queueControlFrames(func() error { return c.framer.WritePing(true, f.Data) })
 		}
 	case *http2.RSTStreamFrame:
 		if s := c.streams[f.StreamID]; s != nil {
-			s.reset = true
-			s.end(fmt.Errorf("%w: the client cancelled the call (%v)", io.EOF, f.ErrCode))
+			s.wasReset = true
+			s.endInput(fmt.Errorf("%w: the client cancelled the call (%v)", io.EOF, f.ErrCode))
 		}
 	case *http2.PushPromiseFrame:
 		return http2.ConnectionError(http2.ErrCodeProtocol)
@@ -330,8 +330,8 @@ func (c *Carrier) handleFrame(f http2.Frame) error {
 	return c.err
 }
 
-// settings applies and acknowledges the client's SETTINGS frame. The caller must hold c.mu.
-func (c *Carrier) settings(f *http2.SettingsFrame) error {
+// handleSettings applies and acknowledges the client's SETTINGS frame. The caller must hold c.mu.
+func (c *Carrier) handleSettings(f *http2.SettingsFrame) error {
 	if f.IsAck() {
 		return nil
 	}
@@ -341,30 +341,30 @@ func (c *Carrier) settings(f *http2.SettingsFrame) error {
 		}
 		switch s.ID {
 		case http2.SettingInitialWindowSize:
-			grown := int64(s.Val) - c.initialWindow
+			delta := int64(s.Val) - c.initialWindow
 			c.initialWindow = int64(s.Val)
 			for _, open := range c.streams {
-				open.window += grown
+				open.window += delta
 			}
 		case http2.SettingMaxFrameSize:
-			c.frameMax = min(int(s.Val), largestFrame)
+			c.maxDataFrame = min(int(s.Val), maxOutgoingFrameSize)
 		case http2.SettingHeaderTableSize:
-			c.headers.SetMaxDynamicTableSizeLimit(s.Val)
+			c.headerEncoder.SetMaxDynamicTableSizeLimit(s.Val)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	c.putControl(c.framer.WriteSettingsAck)
+	c.queueControlFrames(c.framer.WriteSettingsAck)
 	return c.err
 }
 
 // maxWindow is the largest flow-control window that HTTP/2 allows.
 const maxWindow = 1<<31 - 1
 
-// updateWindow enlarges a flow-control window.
-func (c *Carrier) updateWindow(f *http2.WindowUpdateFrame) error {
+// handleWindowUpdate enlarges a flow-control window.
+func (c *Carrier) handleWindowUpdate(f *http2.WindowUpdateFrame) error {
 	if f.StreamID == 0 { // the id 0 means the whole connection
 		c.window += int64(f.Increment)
 		if c.window > maxWindow {
@@ -373,24 +373,24 @@ func (c *Carrier) updateWindow(f *http2.WindowUpdateFrame) error {
 	} else if s := c.streams[f.StreamID]; s != nil {
 		s.window += int64(f.Increment)
 		if s.window > maxWindow {
-			c.resetLocked(f.StreamID, http2.ErrCodeFlowControl)
+			c.resetStreamLocked(f.StreamID, http2.ErrCodeFlowControl)
 		}
 	}
 	c.changed.Broadcast()
 	return nil
 }
 
-// data passes a DATA frame to its stream, and replenishes the connection's receive window. The caller must hold c.mu.
-func (c *Carrier) data(f *http2.DataFrame) error {
-	c.owed += f.Header().Length
-	if c.owed >= connWindow/4 {
-		owed := c.owed
-		c.owed = 0
-		c.put(func() error { return c.framer.WriteWindowUpdate(0, owed) })
+// handleData passes a DATA frame to its stream, and replenishes the connection's receive window. The caller must hold c.mu.
+func (c *Carrier) handleData(f *http2.DataFrame) error {
+	c.pendingWindowUpdate += f.Header().Length
+	if c.pendingWindowUpdate >= connWindow/4 {
+		increment := c.pendingWindowUpdate
+		c.pendingWindowUpdate = 0
+		c.queueFrames(func() error { return c.framer.WriteWindowUpdate(0, increment) })
 	}
 	s := c.streams[f.StreamID]
 	if s == nil {
-		if f.StreamID > c.lastID {
+		if f.StreamID > c.lastStreamID {
 			return http2.ConnectionError(http2.ErrCodeProtocol)
 		}
 		return c.err // a late frame of a stream that has already ended
@@ -402,35 +402,35 @@ func (c *Carrier) data(f *http2.DataFrame) error {
 	return c.err
 }
 
-// reset ends a stream with RST_STREAM, because the client has violated the protocol on that stream.
-func (c *Carrier) reset(id uint32, why http2.ErrCode) {
+// resetStream ends a stream with RST_STREAM, because the client has violated the protocol on that stream.
+func (c *Carrier) resetStream(id uint32, errCode http2.ErrCode) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lastID = max(c.lastID, id)
-	c.resetLocked(id, why)
+	c.lastStreamID = max(c.lastStreamID, id)
+	c.resetStreamLocked(id, errCode)
 }
 
-func (c *Carrier) resetLocked(id uint32, why http2.ErrCode) {
-	c.putControl(func() error { return c.framer.WriteRSTStream(id, why) })
+func (c *Carrier) resetStreamLocked(id uint32, errCode http2.ErrCode) {
+	c.queueControlFrames(func() error { return c.framer.WriteRSTStream(id, errCode) })
 	if s := c.streams[id]; s != nil {
-		s.reset = true
-		s.end(fmt.Errorf("HTTP/2: %v", why))
+		s.wasReset = true
+		s.endInput(fmt.Errorf("HTTP/2: %v", errCode))
 	}
 }
 
-// watchIdle starts the idle timeout if no stream is being served, and cancels it otherwise. The caller must hold c.mu.
-func (c *Carrier) watchIdle() {
-	if c.leaving || c.o.Idle <= 0 {
+// updateIdleDeadline starts the idle timeout if no stream is being served, and cancels it otherwise. The caller must hold c.mu.
+func (c *Carrier) updateIdleDeadline() {
+	if c.goAwayQueued || c.options.Idle <= 0 {
 		return
 	}
-	var until time.Time
-	if c.served == 0 {
-		until = time.Now().Add(c.o.Idle)
+	var deadline time.Time
+	if c.activeStreams == 0 {
+		deadline = time.Now().Add(c.options.Idle)
 	}
 	// Setting a deadline fails only on a closed connection. The zero time cancels the deadline.
-	_ = c.nc.SetReadDeadline(until)
+	_ = c.netConn.SetReadDeadline(deadline)
 }
 
-// maxMessage is the size limit of a gRPC message, in bytes. It is slightly above the limit of a Seata frame, to allow
+// maxMessageBytes is the size limit of a gRPC message, in bytes. It is slightly above the limit of a Seata frame, to allow
 // for the overhead of GrpcMessageProto.
-const maxMessage = frame.MaxLen + 64<<10
+const maxMessageBytes = frame.MaxLen + 64<<10

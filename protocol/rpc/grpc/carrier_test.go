@@ -30,8 +30,8 @@ import (
 // its side of the stream. Every request must get its response, and the gRPC call must succeed.
 func TestAChannel(t *testing.T) {
 	asked := make(chan rpc.Request, 10)
-	w := newWorld(t, Options{}, rpc.Options{Handler: func(c *rpc.Conn, r rpc.Request) { asked <- r }})
-	c := w.call(w.dial(), method)
+	w := newTestServer(t, Options{}, rpc.Options{Handler: func(c *rpc.Conn, r rpc.Request) { asked <- r }})
+	c := w.call(w.dial(), servedMethod)
 	conn := <-w.channels
 	c.send(message(t, frame.HeartbeatRequest, 5, nil, nil))
 	f, _ := c.receive()
@@ -39,7 +39,7 @@ func TestAChannel(t *testing.T) {
 	assert.EqualValues(t, 5, f.ID)
 
 	done := make(chan protocol.Message, 1)
-	conn.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "x"}}, patience, func(m protocol.Message, _ error) { done <- m })
+	conn.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "x"}}, testTimeout, func(m protocol.Message, _ error) { done <- m })
 	f, m := c.receive()
 	require.Equal(t, "x", m.(*protocol.BranchCommit).XID)
 	outcome := &protocol.BranchCommitResult{BranchOutcome: protocol.BranchOutcome{TxResult: protocol.OK(), XID: "x"}}
@@ -53,7 +53,7 @@ func TestAChannel(t *testing.T) {
 	require.NoError(t, c.CloseSend())
 	for i := range requests {
 		time.Sleep(10 * time.Millisecond) // let the client's half-close arrive; it must not end the stream
-		beginner(conn, <-asked)
+		replyToBegin(conn, <-asked)
 		f, m := c.receive()
 		assert.EqualValues(t, i, f.ID)
 		assert.Equal(t, map[string]string{"qiao": "1"}, f.Head)
@@ -67,8 +67,8 @@ func TestAChannel(t *testing.T) {
 // Java's client does not send a valid gRPC call, and it can read a message only if the whole message is in one DATA
 // frame.
 func TestJavasClient(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{})
-	b := w.bare()
+	w := newTestServer(t, Options{}, rpc.Options{})
+	b := w.dialHTTP2()
 	b.begin(3, ":status", "200", "grpc-status", "0", "content-type", "application/grpc")
 	name := strings.Repeat("n", 10_000)
 	require.NoError(t, b.WriteData(3, false, prefixed(message(t, frame.Request, 1, &protocol.GlobalBegin{Name: name}, nil))))
@@ -87,14 +87,14 @@ func TestJavasClient(t *testing.T) {
 }
 
 func TestCallsThatAreNotServed(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{})
+	w := newTestServer(t, Options{}, rpc.Options{})
 	conn := w.dial()
 	for _, other := range []string{"/org.apache.seata.protocol.protobuf.SeataService/other", "/grpc.health.v1.Health/Watch"} {
 		err := w.call(conn, other).RecvMsg(new([]byte))
 		require.Equal(t, codes.Unimplemented, status.Code(err))
 		require.ErrorContains(t, err, "unknown method "+other+"; this server has /org.apache")
 	}
-	c := w.call(conn, method, grpc.UseCompressor("gzip"))
+	c := w.call(conn, servedMethod, grpc.UseCompressor("gzip"))
 	err := c.RecvMsg(new([]byte))
 	require.Equal(t, codes.Unimplemented, status.Code(err))
 	require.ErrorContains(t, err, `grpc-encoding "gzip"`)
@@ -103,7 +103,7 @@ func TestCallsThatAreNotServed(t *testing.T) {
 	protocols.SetUnencryptedHTTP2(true)
 	transport := &http.Transport{Protocols: protocols}
 	defer transport.CloseIdleConnections()
-	client := &http.Client{Transport: transport, Timeout: patience}
+	client := &http.Client{Transport: transport, Timeout: testTimeout}
 	for _, test := range []struct {
 		method, kind string
 		status       int
@@ -113,7 +113,7 @@ func TestCallsThatAreNotServed(t *testing.T) {
 		{"POST", "application/grpc-web", http.StatusUnsupportedMediaType, "application/grpc-web"},
 		{"PUT", "application/grpc", http.StatusMethodNotAllowed, "gRPC uses POST"},
 	} {
-		r, err := http.NewRequest(test.method, "http://"+w.address+method, nil)
+		r, err := http.NewRequest(test.method, "http://"+w.address+servedMethod, nil)
 		require.NoError(t, err)
 		r.Header.Set("Content-Type", test.kind)
 		answer, err := client.Do(r)
@@ -128,9 +128,9 @@ func TestCallsThatAreNotServed(t *testing.T) {
 // Each kind of invalid input must end the channel with a status that explains the problem. Other channels of the
 // connection must stay open.
 func TestBrokenChannels(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{})
+	w := newTestServer(t, Options{}, rpc.Options{})
 	conn := w.dial()
-	other := w.call(conn, method)
+	other := w.call(conn, servedMethod)
 	for name, test := range map[string]struct {
 		message []byte
 		want    codes.Code
@@ -141,10 +141,10 @@ func TestBrokenChannels(t *testing.T) {
 		"codec":             {appendMessage(nil, &frame.Frame{Codec: 50, Body: []byte{1}}), codes.Unimplemented, "codec 50 (jackson)"},
 		"body":              {appendMessage(nil, &frame.Frame{Codec: 1, Body: []byte{0, 1}}), codes.InvalidArgument, "GlobalBegin"},
 		"no body":           {appendMessage(nil, &frame.Frame{Codec: 1}), codes.InvalidArgument, "ends within a field"},
-		"a message too big": {make([]byte, maxMessage+1), codes.ResourceExhausted, "at most"},
+		"a message too big": {make([]byte, maxMessageBytes+1), codes.ResourceExhausted, "at most"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := w.call(conn, method)
+			c := w.call(conn, servedMethod)
 			// The server may refuse the message while the client is still sending it.
 			if err := c.SendMsg(&test.message); err != nil {
 				require.Equal(t, io.EOF, err)
@@ -158,8 +158,8 @@ func TestBrokenChannels(t *testing.T) {
 	_, m := other.receive()
 	require.Equal(t, "still", m.(*protocol.GlobalBeginResult).XID)
 
-	b := w.bare()
-	b.begin(1, ":method", "POST", ":scheme", "http", ":path", method, "content-type", "application/grpc+proto")
+	b := w.dialHTTP2()
+	b.begin(1, ":method", "POST", ":scheme", "http", ":path", servedMethod, "content-type", "application/grpc+proto")
 	require.NoError(t, b.WriteData(1, true, []byte{0, 0, 0, 0, 9, 1}))
 	b.next()
 	end := b.next().(*http2.MetaHeadersFrame)
@@ -169,15 +169,15 @@ func TestBrokenChannels(t *testing.T) {
 
 // echoLockKey is a handler that sends a registration's lock key, which may be long, back to the client in a
 // BranchCommit.
-func returnsKeys(c *rpc.Conn, r rpc.Request) {
+func echoLockKey(c *rpc.Conn, r rpc.Request) {
 	m := r.Message.(*protocol.BranchRegister)
-	c.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{ApplicationData: m.LockKey}}, patience, func(protocol.Message, error) {})
+	c.Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{ApplicationData: m.LockKey}}, testTimeout, func(protocol.Message, error) {})
 }
 
 // Messages that are larger than the flow-control windows must arrive in both directions.
 func TestLargeMessages(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{Handler: returnsKeys})
-	c := w.call(w.dial(), method)
+	w := newTestServer(t, Options{}, rpc.Options{Handler: echoLockKey})
+	c := w.call(w.dial(), servedMethod)
 	for _, n := range []int{100, 100_000, 7 << 20} {
 		text := strings.Repeat("k", n)
 		c.send(message(t, frame.Request, 1, &protocol.BranchRegister{LockKey: text}, nil))
@@ -189,9 +189,9 @@ func TestLargeMessages(t *testing.T) {
 // A client with a small stream window must receive the whole message, in pieces that never exceed that window.
 func TestSmallWindows(t *testing.T) {
 	const window = 100
-	w := newWorld(t, Options{}, rpc.Options{})
-	b := w.bare(http2.Setting{ID: http2.SettingInitialWindowSize, Val: window})
-	b.begin(1, ":method", "POST", ":scheme", "http", ":path", method, "content-type", contentType)
+	w := newTestServer(t, Options{}, rpc.Options{})
+	b := w.dialHTTP2(http2.Setting{ID: http2.SettingInitialWindowSize, Val: window})
+	b.begin(1, ":method", "POST", ":scheme", "http", ":path", servedMethod, "content-type", contentType)
 	name := strings.Repeat("n", 3000)
 	require.NoError(t, b.WriteData(1, false, prefixed(message(t, frame.Request, 1, &protocol.GlobalBegin{Name: name}, nil))))
 	b.next()
@@ -214,12 +214,12 @@ func TestSmallWindows(t *testing.T) {
 // A client with a large stream window and a small connection window must also receive the whole message. No HTTP/2
 // setting enlarges the connection window.
 func TestSmallWindowOfTheConnection(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{Handler: returnsKeys})
-	b := w.bare(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}, http2.Setting{ID: http2.SettingMaxFrameSize, Val: 1 << 20})
+	w := newTestServer(t, Options{}, rpc.Options{Handler: echoLockKey})
+	b := w.dialHTTP2(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}, http2.Setting{ID: http2.SettingMaxFrameSize, Val: 1 << 20})
 	b.SetMaxReadFrameSize(1 << 20)
-	b.begin(1, ":method", "POST", ":scheme", "http", ":path", method, "content-type", contentType)
+	b.begin(1, ":method", "POST", ":scheme", "http", ":path", servedMethod, "content-type", contentType)
 	key := strings.Repeat("k", defaultWindow)
-	for part := range slices.Chunk(prefixed(message(t, frame.Request, 1, &protocol.BranchRegister{LockKey: key}, nil)), defaultFrame) {
+	for part := range slices.Chunk(prefixed(message(t, frame.Request, 1, &protocol.BranchRegister{LockKey: key}, nil)), defaultFrameSize) {
 		require.NoError(t, b.WriteData(1, false, part))
 	}
 	b.next()
@@ -236,10 +236,10 @@ func TestSmallWindowOfTheConnection(t *testing.T) {
 
 func TestTooManyStreams(t *testing.T) {
 	const limit = 3
-	w := newWorld(t, Options{MaxStreams: limit}, rpc.Options{})
-	b := w.bare()
+	w := newTestServer(t, Options{MaxStreams: limit}, rpc.Options{})
+	b := w.dialHTTP2()
 	for id := uint32(1); id <= 2*limit+1; id += 2 {
-		b.begin(id, ":method", "POST", ":scheme", "http", ":path", method, "content-type", contentType)
+		b.begin(id, ":method", "POST", ":scheme", "http", ":path", servedMethod, "content-type", contentType)
 	}
 	for range limit {
 		require.IsType(t, &http2.MetaHeadersFrame{}, b.next())
@@ -253,11 +253,11 @@ func TestTooManyStreams(t *testing.T) {
 
 // Many channels can be used concurrently on one connection.
 func TestManyChannels(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{})
+	w := newTestServer(t, Options{}, rpc.Options{})
 	conn := w.dial()
 	var running sync.WaitGroup
 	for range 20 {
-		c := w.call(conn, method)
+		c := w.call(conn, servedMethod)
 		running.Go(func() {
 			for i := range 200 {
 				b := message(t, frame.Request, int32(i), &protocol.GlobalBegin{Name: fmt.Sprint(i)}, nil)
@@ -274,14 +274,14 @@ func TestManyChannels(t *testing.T) {
 
 // connectOverPipe connects to a Carrier in memory, so that the fake clock works, and sends the client's first bytes.
 // The returned Go channel delivers the result of Serve.
-func onAPipe(t *testing.T, o Options, first string) (*bare, <-chan error) {
+func connectOverPipe(t *testing.T, o Options, first string) (*http2Client, <-chan error) {
 	t.Helper()
 	ours, theirs := net.Pipe()
 	ended := make(chan error, 1)
 	go func() { ended <- NewCarrier(theirs, o).Serve() }()
 	_, err := io.WriteString(ours, first)
 	require.NoError(t, err)
-	return &bare{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}, ended
+	return &http2Client{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}, ended
 }
 
 // An idle connection without a channel gets a GOAWAY frame, whether or not the client has sent its preface. A silent
@@ -289,22 +289,22 @@ func onAPipe(t *testing.T, o Options, first string) (*bare, <-chan error) {
 func TestIdle(t *testing.T) {
 	for _, said := range []string{"", http2.ClientPreface} {
 		synctest.Test(t, func(t *testing.T) {
-			b, ended := onAPipe(t, Options{Idle: time.Minute}, said)
+			b, ended := connectOverPipe(t, Options{Idle: time.Minute}, said)
 			require.Equal(t, http2.ErrCodeNo, b.next().(*http2.GoAwayFrame).ErrCode)
 			require.NoError(t, b.Close())
 			require.NoError(t, <-ended)
 		})
 	}
 
-	w := newWorld(t, Options{}, rpc.Options{ReadIdle: 300 * time.Millisecond})
-	err := w.call(w.dial(), method).RecvMsg(new([]byte))
+	w := newTestServer(t, Options{}, rpc.Options{ReadIdle: 300 * time.Millisecond})
+	err := w.call(w.dial(), servedMethod).RecvMsg(new([]byte))
 	require.Equal(t, codes.Unavailable, status.Code(err))
 	require.ErrorContains(t, err, "nothing was received for too long")
 }
 
 func TestClose(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{})
-	c := w.call(w.dial(), method)
+	w := newTestServer(t, Options{}, rpc.Options{})
+	c := w.call(w.dial(), servedMethod)
 	c.send(message(t, frame.Request, 1, &protocol.GlobalBegin{Name: "n"}, nil))
 	c.receive()
 	(<-w.channels).Close(fmt.Errorf("%w: it stops: 100%%\n", ErrUnavailable))
@@ -341,7 +341,7 @@ func TestBrokenConnections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // use the fake clock, because the carrier has only a second to send GOAWAY
-				b, ended := onAPipe(t, Options{}, http2.ClientPreface)
+				b, ended := connectOverPipe(t, Options{}, http2.ClientPreface)
 				require.NoError(t, b.WriteSettings())
 				_, err := b.Write(unhex(t, test.bytes))
 				require.NoError(t, err)
@@ -351,8 +351,8 @@ func TestBrokenConnections(t *testing.T) {
 			})
 		})
 	}
-	w := newWorld(t, Options{}, rpc.Options{})
-	b := w.bare()
+	w := newTestServer(t, Options{}, rpc.Options{})
+	b := w.dialHTTP2()
 	_, err := io.Copy(io.Discard, io.LimitReader(b, 1))
 	require.NoError(t, err)
 	require.NoError(t, b.Close())
@@ -361,8 +361,8 @@ func TestBrokenConnections(t *testing.T) {
 
 // A client that keeps sending pings without reading the responses is disconnected.
 func TestPingsThatNobodyReads(t *testing.T) {
-	w := newWorld(t, Options{}, rpc.Options{})
-	b := w.bare()
+	w := newTestServer(t, Options{}, rpc.Options{})
+	b := w.dialHTTP2()
 	ping := unhex(t, strings.Repeat("000008"+"06"+"00"+"00000000"+"0102030405060708", 1000))
 	for {
 		if _, err := b.Write(ping); err != nil {

@@ -44,15 +44,15 @@ var errMessage = errors.New("malformed GrpcMessageProto")
 func appendFrame(dst, b []byte) ([]byte, error) {
 	f := frame.Frame{Version: frame.V1, Codec: codecDefault}
 	for len(b) > 0 {
-		number, kind, n := protowire.ConsumeTag(b)
+		number, wireType, n := protowire.ConsumeTag(b)
 		if n < 0 {
 			return dst, fmt.Errorf("%w: %w", errMessage, protowire.ParseError(n))
 		}
-		size := protowire.ConsumeFieldValue(number, kind, b[n:])
+		size := protowire.ConsumeFieldValue(number, wireType, b[n:])
 		if size < 0 {
 			return dst, fmt.Errorf("%w: field %d: %w", errMessage, number, protowire.ParseError(size))
 		}
-		if err := readField(&f, number, kind, b[n:n+size]); err != nil {
+		if err := readField(&f, number, wireType, b[n:n+size]); err != nil {
 			return dst, err
 		}
 		b = b[n+size:]
@@ -60,7 +60,7 @@ func appendFrame(dst, b []byte) ([]byte, error) {
 	if f.MessageType > frame.HeartbeatResponse {
 		return dst, fmt.Errorf("%w: messageType %d, known are 0 to %d", errMessage, f.MessageType, frame.HeartbeatResponse)
 	}
-	if err := liftKeys(&f); err != nil {
+	if err := moveKeysToHeader(&f); err != nil {
 		return dst, err
 	}
 	return frame.Append(dst, &f)
@@ -68,18 +68,18 @@ func appendFrame(dst, b []byte) ([]byte, error) {
 
 // readField stores one field of a GrpcMessageProto in f. The caller has checked that value is complete. Unknown fields
 // are ignored, because later versions may add fields.
-func readField(f *frame.Frame, number protowire.Number, kind protowire.Type, value []byte) error {
+func readField(f *frame.Frame, number protowire.Number, wireType protowire.Type, value []byte) error {
 	switch {
-	case number == fieldID && kind == protowire.VarintType:
+	case number == fieldID && wireType == protowire.VarintType:
 		v, _ := protowire.ConsumeVarint(value)
 		f.ID = int32(v)
-	case number == fieldMessageType && kind == protowire.VarintType:
+	case number == fieldMessageType && wireType == protowire.VarintType:
 		v, _ := protowire.ConsumeVarint(value)
 		if v > uint64(frame.HeartbeatResponse) {
 			return fmt.Errorf("%w: messageType %d, known are 0 to %d", errMessage, int32(v), frame.HeartbeatResponse)
 		}
 		f.MessageType = byte(v)
-	case number == fieldHead && kind == protowire.BytesType:
+	case number == fieldHead && wireType == protowire.BytesType:
 		entry, _ := protowire.ConsumeBytes(value)
 		key, text, err := readEntry(entry)
 		if err != nil {
@@ -89,7 +89,7 @@ func readField(f *frame.Frame, number protowire.Number, kind protowire.Type, val
 			f.Head = make(map[string]string)
 		}
 		f.Head[key] = text
-	case number == fieldBody && kind == protowire.BytesType:
+	case number == fieldBody && wireType == protowire.BytesType:
 		f.Body, _ = protowire.ConsumeBytes(value)
 	}
 	return nil
@@ -98,15 +98,15 @@ func readField(f *frame.Frame, number protowire.Number, kind protowire.Type, val
 // readEntry reads one pair of the head map.
 func readEntry(b []byte) (key, value string, err error) {
 	for len(b) > 0 {
-		number, kind, n := protowire.ConsumeTag(b)
+		number, wireType, n := protowire.ConsumeTag(b)
 		if n < 0 {
 			return "", "", fmt.Errorf("%w: headMap: %w", errMessage, protowire.ParseError(n))
 		}
-		size := protowire.ConsumeFieldValue(number, kind, b[n:])
+		size := protowire.ConsumeFieldValue(number, wireType, b[n:])
 		if size < 0 {
 			return "", "", fmt.Errorf("%w: headMap: %w", errMessage, protowire.ParseError(size))
 		}
-		if kind == protowire.BytesType && (number == fieldEntryKey || number == fieldEntryValue) {
+		if wireType == protowire.BytesType && (number == fieldEntryKey || number == fieldEntryValue) {
 			text, _ := protowire.ConsumeBytes(b[n:])
 			if !utf8.Valid(text) {
 				return "", "", fmt.Errorf("%w: headMap: a text that is no UTF-8", errMessage)
@@ -122,8 +122,8 @@ func readEntry(b []byte) (key, value string, err error) {
 	return key, value, nil
 }
 
-// liftKeys moves the codec and the compressor from f's head map to its header fields.
-func liftKeys(f *frame.Frame) error {
+// moveKeysToHeader moves the codec and the compressor from f's head map to its header fields.
+func moveKeysToHeader(f *frame.Frame) error {
 	if err := moveKeyToField(f.Head, keyCodec, &f.Codec); err != nil {
 		return err
 	}

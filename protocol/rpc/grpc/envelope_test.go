@@ -89,7 +89,7 @@ func TestWhatIsNoMessage(t *testing.T) {
 
 // checkConversion converts arbitrary bytes to a frame. The result must be either a known error, or a frame that stays
 // the same when it is converted to a gRPC message and back.
-func check(tb testing.TB, b []byte) {
+func checkConversion(tb testing.TB, b []byte) {
 	got, err := appendFrame(nil, b)
 	if err != nil {
 		if !errors.Is(err, errMessage) && !errors.Is(err, frame.ErrHead) && !errors.Is(err, frame.ErrTooLarge) {
@@ -108,12 +108,12 @@ func TestDamagedMessages(t *testing.T) {
 	whole := appendMessage(nil, &frame.Frame{MessageType: 2, ID: -1, Codec: 1, Head: map[string]string{"k": "v"}, Body: []byte("body")})
 	for _, b := range [][]byte{unhex(t, javaRegisterTM), unhex(t, javaPing), whole} {
 		for n := range b {
-			check(t, b[:n])
+			checkConversion(t, b[:n])
 		}
 		for i := range b {
 			for bit := range 8 {
 				b[i] ^= 1 << bit
-				check(t, b)
+				checkConversion(t, b)
 				b[i] ^= 1 << bit
 			}
 		}
@@ -124,5 +124,5 @@ func FuzzMessage(f *testing.F) {
 	f.Add(unhex(f, javaRegisterTM))
 	f.Add(unhex(f, javaPing))
 	f.Add(appendMessage(nil, &frame.Frame{ID: -1, Codec: 1, Head: map[string]string{"k": "v"}, Body: []byte("body")}))
-	f.Fuzz(func(t *testing.T, b []byte) { check(t, b) })
+	f.Fuzz(func(t *testing.T, b []byte) { checkConversion(t, b) })
 }

@@ -40,7 +40,7 @@ func conversation(tb testing.TB, fields ...string) []byte {
 
 func conversations(tb testing.TB) [][]byte {
 	return [][]byte{
-		conversation(tb, ":method", "POST", ":scheme", "http", ":path", method, "content-type", contentType),
+		conversation(tb, ":method", "POST", ":scheme", "http", ":path", servedMethod, "content-type", contentType),
 		conversation(tb, ":status", "200", "grpc-status", "0", "content-type", contentType),
 		conversation(tb, ":method", "GET", ":scheme", "http", ":path", "/health"),
 	}
@@ -50,7 +50,7 @@ func conversations(tb testing.TB) [][]byte {
 // end by themselves.
 func serve(tb testing.TB, b []byte) {
 	ours, theirs := net.Pipe()
-	c := NewCarrier(theirs, Options{Accept: func(stream net.Conn) { rpc.New(stream, rpc.Options{Handler: beginner}).Wait() }})
+	c := NewCarrier(theirs, Options{Accept: func(stream net.Conn) { rpc.New(stream, rpc.Options{Handler: replyToBegin}).Wait() }})
 	ended := make(chan error, 1)
 	go func() { ended <- c.Serve() }()
 	read := make(chan struct{})
@@ -63,7 +63,7 @@ func serve(tb testing.TB, b []byte) {
 	select {
 	case err := <-ended:
 		require.Error(tb, err)
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		tb.Fatalf("it does not end: %x", b)
 	}
 	<-read

@@ -11,25 +11,25 @@ import (
 )
 
 // statusCode is a gRPC status code.
-type code int
+type statusCode int
 
 // The status codes with which this package ends streams.
 const (
-	codeOK                 code = 0
-	codeInvalidArgument    code = 3
-	codeResourceExhausted  code = 8
-	codeFailedPrecondition code = 9
-	codeUnimplemented      code = 12
-	codeUnavailable        code = 14
+	codeOK                 statusCode = 0
+	codeInvalidArgument    statusCode = 3
+	codeResourceExhausted  statusCode = 8
+	codeFailedPrecondition statusCode = 9
+	codeUnimplemented      statusCode = 12
+	codeUnavailable        statusCode = 14
 )
 
 // ErrUnavailable asks the client to use another coordinator, or to try again later. A stream that is closed with a
 // cause that wraps it ends with the gRPC status UNAVAILABLE.
 var ErrUnavailable = errors.New("the coordinator is not available")
 
-// codeOf returns the gRPC status code for a stream that is closed with the given cause.
-func codeOf(cause error) code {
-	var body *rpc.BodyError
+// statusCodeOf returns the gRPC status code for a stream that is closed with the given cause.
+func statusCodeOf(cause error) statusCode {
+	var bodyErr *rpc.BodyError
 	switch {
 	case cause == nil, errors.Is(cause, io.EOF):
 		return codeOK
@@ -37,7 +37,7 @@ func codeOf(cause error) code {
 		return codeUnimplemented
 	case errors.Is(cause, frame.ErrTooLarge):
 		return codeResourceExhausted
-	case errors.As(cause, &body), errors.Is(cause, errMessage), errors.Is(cause, frame.ErrHead):
+	case errors.As(cause, &bodyErr), errors.Is(cause, errMessage), errors.Is(cause, frame.ErrHead):
 		return codeInvalidArgument
 	case errors.Is(cause, ErrUnavailable), errors.Is(cause, rpc.ErrIdle), errors.Is(cause, rpc.ErrOverloaded):
 		return codeUnavailable
@@ -48,9 +48,9 @@ func codeOf(cause error) code {
 // encodeStatusMessage encodes s for the header grpc-message. It truncates s to 1 KiB, and percent-encodes "%" and all
 // bytes that are not printable ASCII.
 func encodeStatusMessage(s string) string {
-	const longest = 1 << 10
-	if len(s) > longest {
-		s = s[:longest]
+	const maxBytes = 1 << 10
+	if len(s) > maxBytes {
+		s = s[:maxBytes]
 	}
 	var b strings.Builder
 	for i := range len(s) {

@@ -23,15 +23,15 @@ type stream struct {
 	carrier *Carrier
 	id      uint32
 
-	partial []byte // the start of an incomplete message
-	in      []byte // converted frames, waiting for Read
-	taken   int    // the number of bytes of input that Read has returned
-	owed    int    // the window to give back to the client once input has been read
-	ended   error  // the reason why no more input will arrive
-	half    bool   // the client has closed its side; see endOfStream
-	waiting int    // the number of requests without a response
-	reset   bool   // the stream was reset, so no final status is sent
-	closed  bool
+	partial             []byte // the start of an incomplete message
+	input               []byte // converted frames, waiting for Read
+	readOffset          int    // the number of bytes of input that Read has returned
+	pendingWindowUpdate int    // the window to give back to the client once input has been read
+	inputErr            error  // the reason why no more input will arrive
+	clientClosed        bool   // the client has closed its side; see endOfStream
+	pendingRequests     int    // the number of requests without a response
+	wasReset            bool   // the stream was reset, so no final status is sent
+	closed              bool
 
 	window int64 // the stream's send window
 
@@ -41,30 +41,30 @@ type stream struct {
 // receive converts the complete messages in a DATA frame's payload, and buffers an incomplete rest. size is the amount
 // of the flow-control window that the frame has used. The caller must hold carrier.mu.
 func (s *stream) receive(data []byte, size int) {
-	if s.ended != nil {
+	if s.inputErr != nil {
 		return
 	}
-	s.owed += size
+	s.pendingWindowUpdate += size
 	if len(s.partial) > 0 {
 		s.partial = append(s.partial, data...)
 		data = s.partial
 	}
 	for len(data) >= prefixLen {
 		if data[0] != 0 { // the compression flag
-			s.end(fmt.Errorf("%w: it is compressed; use the key %s of headMap instead", errMessage, keyCompressor))
+			s.endInput(fmt.Errorf("%w: it is compressed; use the key %s of headMap instead", errMessage, keyCompressor))
 			return
 		}
 		messageLen := binary.BigEndian.Uint32(data[1:])
-		if messageLen > maxMessage {
-			s.end(fmt.Errorf("%w: a message of %d bytes, at most %d are allowed", frame.ErrTooLarge, messageLen, maxMessage))
+		if messageLen > maxMessageBytes {
+			s.endInput(fmt.Errorf("%w: a message of %d bytes, at most %d are allowed", frame.ErrTooLarge, messageLen, maxMessageBytes))
 			return
 		}
 		n := prefixLen + int(messageLen)
 		if len(data) < n {
 			break
 		}
-		if err := s.message(data[prefixLen:n]); err != nil {
-			s.end(err)
+		if err := s.receiveMessage(data[prefixLen:n]); err != nil {
+			s.endInput(err)
 			return
 		}
 		data = data[n:]
@@ -72,23 +72,23 @@ func (s *stream) receive(data []byte, size int) {
 	if len(data) != len(s.partial) { // otherwise data is s.partial already, or both are empty
 		s.partial = append(s.partial[:0], data...)
 	}
-	if s.taken == len(s.in) {
-		s.credit() // Read has nothing to consume, so return the window of an incomplete message now
+	if s.readOffset == len(s.input) {
+		s.replenishWindow() // Read has nothing to consume, so return the window of an incomplete message now
 	}
 	s.carrier.changed.Broadcast()
 }
 
 // receiveMessage converts one gRPC message to a frame, and appends the frame to s.input. The caller must hold
 // carrier.mu.
-func (s *stream) message(b []byte) error {
-	start := len(s.in)
-	in, err := appendFrame(s.in, b)
+func (s *stream) receiveMessage(b []byte) error {
+	start := len(s.input)
+	in, err := appendFrame(s.input, b)
 	if err != nil {
 		return err
 	}
-	s.in = in
+	s.input = in
 	if frameType(in[start:]) == frame.Request {
-		s.waiting++
+		s.pendingRequests++
 	}
 	return nil
 }
@@ -103,25 +103,25 @@ func frameType(b []byte) byte {
 // Read returns io.EOF only after all requests have a response, because rpc.Conn closes both directions when it sees the
 // end of the input. The caller must hold carrier.mu.
 func (s *stream) endOfStream() {
-	s.half = true
+	s.clientClosed = true
 	s.carrier.changed.Broadcast()
 }
 
-// credit sends a WINDOW_UPDATE that lets the client send more, once a quarter of the window has been used. The caller
+// replenishWindow sends a WINDOW_UPDATE that lets the client send more, once a quarter of the window has been used. The caller
 // must hold carrier.mu.
-func (s *stream) credit() {
-	if s.owed < streamWindow/4 || s.ended != nil || s.closed {
+func (s *stream) replenishWindow() {
+	if s.pendingWindowUpdate < streamWindow/4 || s.inputErr != nil || s.closed {
 		return
 	}
-	owed := uint32(s.owed)
-	s.owed = 0
-	s.carrier.put(func() error { return s.carrier.framer.WriteWindowUpdate(s.id, owed) })
+	increment := uint32(s.pendingWindowUpdate)
+	s.pendingWindowUpdate = 0
+	s.carrier.queueFrames(func() error { return s.carrier.framer.WriteWindowUpdate(s.id, increment) })
 }
 
-// end records that no more input will arrive. Only the first reason is kept. The caller must hold carrier.mu.
-func (s *stream) end(why error) {
-	if s.ended == nil {
-		s.ended = why
+// endInput records that no more input will arrive. Only the first reason is kept. The caller must hold carrier.mu.
+func (s *stream) endInput(reason error) {
+	if s.inputErr == nil {
+		s.inputErr = reason
 	}
 	s.carrier.changed.Broadcast()
 }
@@ -129,9 +129,9 @@ func (s *stream) end(why error) {
 // readWouldBlock reports whether Read must wait, because it has neither data nor an error to return. The caller must
 // hold carrier.mu.
 func (s *stream) readWouldBlock() bool {
-	hasInput := s.taken < len(s.in)
-	finished := s.half && s.waiting == 0 // see endOfStream
-	return !hasInput && !finished && s.ended == nil && !s.closed
+	hasInput := s.readOffset < len(s.input)
+	finished := s.clientClosed && s.pendingRequests == 0 // see endOfStream
+	return !hasInput && !finished && s.inputErr == nil && !s.closed
 }
 
 // Read reads the incoming messages as a sequence of Seata frames.
@@ -145,23 +145,23 @@ func (s *stream) Read(p []byte) (int, error) {
 	switch {
 	case s.closed:
 		return 0, net.ErrClosed
-	case s.taken < len(s.in): // return the buffered input before any error
-	case s.ended != nil:
-		return 0, s.ended
+	case s.readOffset < len(s.input): // return the buffered input before any error
+	case s.inputErr != nil:
+		return 0, s.inputErr
 	case len(s.partial) > 0:
 		return 0, fmt.Errorf("%w: the call ends within it", errMessage)
 	default:
 		return 0, io.EOF
 	}
-	n := copy(p, s.in[s.taken:])
-	s.taken += n
-	if s.taken == len(s.in) {
-		s.in = s.in[:0]
-		s.taken = 0
-		if cap(s.in) > streamWindow {
-			s.in = nil
+	n := copy(p, s.input[s.readOffset:])
+	s.readOffset += n
+	if s.readOffset == len(s.input) {
+		s.input = s.input[:0]
+		s.readOffset = 0
+		if cap(s.input) > streamWindow {
+			s.input = nil
 		}
-		s.credit()
+		s.replenishWindow()
 	}
 	return n, nil
 }
@@ -188,7 +188,7 @@ func (s *stream) Write(p []byte) (int, error) {
 			return 0, err
 		}
 		s.scratch = b
-		if cap(b) > largestFrame {
+		if cap(b) > maxOutgoingFrameSize {
 			s.scratch = nil
 		}
 		rest = rest[n:]
@@ -203,21 +203,21 @@ func (s *stream) send(b []byte, messageType byte) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for len(b) > 0 {
-		n := int64(min(len(b), c.frameMax))
+		n := int64(min(len(b), c.maxDataFrame))
 		for s.mustWaitForWindow(n) {
 			c.changed.Wait()
 		}
-		if err := s.unwritable(); err != nil {
+		if err := s.writeError(); err != nil {
 			return err
 		}
 		n = min(n, s.window, c.window)
 		s.window -= n
 		c.window -= n
-		c.put(func() error { return c.framer.WriteData(s.id, false, b[:n]) })
+		c.queueFrames(func() error { return c.framer.WriteData(s.id, false, b[:n]) })
 		b = b[n:]
 	}
-	if messageType == frame.Response && s.waiting > 0 {
-		s.waiting--
+	if messageType == frame.Response && s.pendingRequests > 0 {
+		s.pendingRequests--
 		c.changed.Broadcast()
 	}
 	return nil
@@ -227,7 +227,7 @@ func (s *stream) send(b []byte, messageType byte) error {
 // if the stream can no longer be written. The caller must hold carrier.mu.
 func (s *stream) mustWaitForWindow(n int64) bool {
 	c := s.carrier
-	if c.err != nil || s.closed || s.reset {
+	if c.err != nil || s.closed || s.wasReset {
 		return false
 	}
 	// Wait for at most half of the initial window. A client may delay its WINDOW_UPDATE until it has read that much, so
@@ -244,7 +244,7 @@ func (s *stream) flush() error {
 	defer c.mu.Unlock()
 	end := c.queued
 	for c.sent < end {
-		if err := s.unwritable(); err != nil {
+		if err := s.writeError(); err != nil {
 			return err
 		}
 		c.changed.Wait()
@@ -252,14 +252,14 @@ func (s *stream) flush() error {
 	return nil
 }
 
-// unwritable returns the error that prevents sending, or nil if the stream is writable. The caller must hold
+// writeError returns the error that prevents sending, or nil if the stream is writable. The caller must hold
 // carrier.mu.
-func (s *stream) unwritable() error {
+func (s *stream) writeError() error {
 	switch {
 	case s.closed:
 		return net.ErrClosed
-	case s.reset:
-		return s.ended
+	case s.wasReset:
+		return s.inputErr
 	}
 	return s.carrier.err
 }
@@ -277,34 +277,34 @@ func (s *stream) CloseCause(cause error) error {
 	}
 	s.closed = true
 	delete(c.streams, s.id)
-	if !s.reset && c.err == nil {
-		c.put(func() error { return s.writeEnd(cause) })
+	if !s.wasReset && c.err == nil {
+		c.queueFrames(func() error { return s.writeTrailers(cause) })
 	}
 	c.changed.Broadcast()
 	return nil
 }
 
-// writeEnd queues the trailers with the stream's final status. If the client's side is still open, it also resets the
+// writeTrailers queues the trailers with the stream's final status. If the client's side is still open, it also resets the
 // stream. The caller must hold carrier.mu.
-func (s *stream) writeEnd(cause error) error {
-	fields := []string{"grpc-status", strconv.Itoa(int(codeOf(cause)))}
-	if codeOf(cause) != codeOK {
+func (s *stream) writeTrailers(cause error) error {
+	fields := []string{"grpc-status", strconv.Itoa(int(statusCodeOf(cause)))}
+	if statusCodeOf(cause) != codeOK {
 		fields = append(fields, "grpc-message", encodeStatusMessage(cause.Error()))
 	}
 	if err := s.carrier.writeHeaders(s.id, true, fields...); err != nil {
 		return err
 	}
-	if s.half {
+	if s.clientClosed {
 		return nil
 	}
 	return s.carrier.framer.WriteRSTStream(s.id, http2.ErrCodeNo)
 }
 
 // RemoteAddr returns the connection's remote address, which all its streams share.
-func (s *stream) RemoteAddr() net.Addr { return s.carrier.nc.RemoteAddr() }
+func (s *stream) RemoteAddr() net.Addr { return s.carrier.netConn.RemoteAddr() }
 
 // LocalAddr returns the connection's local address.
-func (s *stream) LocalAddr() net.Addr { return s.carrier.nc.LocalAddr() }
+func (s *stream) LocalAddr() net.Addr { return s.carrier.netConn.LocalAddr() }
 
 // SetDeadline is not supported, because package rpc does not use deadlines.
 func (s *stream) SetDeadline(time.Time) error { return errors.ErrUnsupported }

@@ -67,22 +67,22 @@ var ErrNoBarrier = errors.New("the call has no barrier headers")
 
 // Maximum lengths of an XID and of an action name, in bytes. They match the columns of the fence table.
 const (
-	maxXID    = 128
-	maxAction = 64
+	maxXIDLength    = 128
+	maxActionLength = 64
 )
 
 // FromHeader reads the headers of an HTTP request.
 func FromHeader(h http.Header) (Barrier, error) {
-	return read(func(name string) []string { return h.Values(name) })
+	return parseHeaders(func(name string) []string { return h.Values(name) })
 }
 
 // FromMetadata reads the metadata of a gRPC call, a metadata.MD.
 func FromMetadata(md map[string][]string) (Barrier, error) {
-	return read(func(name string) []string { return md[strings.ToLower(name)] })
+	return parseHeaders(func(name string) []string { return md[strings.ToLower(name)] })
 }
 
 // parseHeaders builds and validates a Barrier. values returns all values of the header with the given name.
-func read(values func(name string) []string) (b Barrier, err error) {
+func parseHeaders(values func(name string) []string) (b Barrier, err error) {
 	texts := make(map[string]string, 4)
 	for _, name := range []string{HeaderXID, HeaderBranch, HeaderOp, HeaderAction} {
 		v := values(name)
@@ -96,11 +96,11 @@ func read(values func(name string) []string) (b Barrier, err error) {
 		}
 	}
 	b = Barrier{XID: texts[HeaderXID], Op: Op(texts[HeaderOp]), Action: texts[HeaderAction]}
-	if b.XID == "" || len(b.XID) > maxXID {
-		return b, fmt.Errorf("%w: %s has %d bytes: want 1 to %d", ErrNoBarrier, HeaderXID, len(b.XID), maxXID)
+	if b.XID == "" || len(b.XID) > maxXIDLength {
+		return b, fmt.Errorf("%w: %s has %d bytes: want 1 to %d", ErrNoBarrier, HeaderXID, len(b.XID), maxXIDLength)
 	}
-	if len(b.Action) > maxAction {
-		return b, fmt.Errorf("%w: %s has %d bytes: want at most %d", ErrNoBarrier, HeaderAction, len(b.Action), maxAction)
+	if len(b.Action) > maxActionLength {
+		return b, fmt.Errorf("%w: %s has %d bytes: want at most %d", ErrNoBarrier, HeaderAction, len(b.Action), maxActionLength)
 	}
 	b.Branch, err = strconv.ParseInt(texts[HeaderBranch], 10, 64)
 	if err != nil {

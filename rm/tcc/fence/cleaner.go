@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// cleanBatch is the number of records that one statement deletes.
-const cleanBatch = 200
+// cleanBatchSize is the number of records that one statement deletes.
+const cleanBatchSize = 200
 
 // Clean deletes the records of finished branches that have not changed for the duration keep, and returns the number
 // deleted.
@@ -37,23 +37,23 @@ func (f *Fence) CleanSteps(ctx context.Context, keep time.Duration) (deleted int
 
 // deleteOlder deletes, in batches, the records that match condition and have not changed for keep.
 func (f *Fence) deleteOlder(ctx context.Context, keep time.Duration, condition string, args ...any) (deleted int64, err error) {
-	before := time.Now().Add(-keep).UTC().Format(timeFormat)
+	cutoff := time.Now().Add(-keep).UTC().Format(timeFormat)
 	condition = "gmt_modified < @ AND " + condition // "@" is the placeholder of a timestamp; see rebind
-	args = append([]any{before}, args...)
+	args = append([]any{cutoff}, args...)
 	for {
-		n, err := f.cleanSome(ctx, condition, args)
+		n, err := f.deleteBatch(ctx, condition, args)
 		deleted += n
 		if err != nil {
-			return deleted, fmt.Errorf("clean fence table %s: %w", f.table, remedied(err))
+			return deleted, fmt.Errorf("clean fence table %s: %w", f.table, withMissingTableAdvice(err))
 		}
-		if n < cleanBatch {
+		if n < cleanBatchSize {
 			return deleted, nil
 		}
 	}
 }
 
-// cleanSome deletes one batch of the records that match condition.
-func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (int64, error) {
+// deleteBatch deletes one batch of the records that match condition.
+func (f *Fence) deleteBatch(ctx context.Context, condition string, args []any) (int64, error) {
 	keys, err := f.selectKeys(ctx, condition, args)
 	if err != nil {
 		return 0, err
@@ -63,8 +63,8 @@ func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (in
 	}
 	records := len(keys) / 2 // a primary key has two values
 	where := strings.TrimSuffix(strings.Repeat("(xid = ? AND branch_id = ?) OR ", records), " OR ")
-	query := f.sql("DELETE FROM " + f.table + f.whereOnAllShards(where))
-	result, err := f.db.ExecContext(outside(ctx), query, keys...)
+	query := f.rebind("DELETE FROM " + f.table + f.whereOnAllShards(where))
+	result, err := f.db.ExecContext(withoutGlobalTx(ctx), query, keys...)
 	if err != nil {
 		return 0, err
 	}
@@ -73,19 +73,19 @@ func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (in
 
 // selectKeys returns the primary keys of one batch of records that match condition: xid, branch id, xid, …
 func (f *Fence) selectKeys(ctx context.Context, condition string, args []any) (keys []any, err error) {
-	query := f.sql("SELECT xid, branch_id FROM " + f.table + f.whereOnAllShards(condition) + " LIMIT ?")
-	rows, err := f.db.QueryContext(outside(ctx), query, append(args, cleanBatch)...)
+	query := f.rebind("SELECT xid, branch_id FROM " + f.table + f.whereOnAllShards(condition) + " LIMIT ?")
+	rows, err := f.db.QueryContext(withoutGlobalTx(ctx), query, append(args, cleanBatchSize)...)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var x string
+		var globalXID string
 		var id int64
-		if err := rows.Scan(&x, &id); err != nil {
+		if err := rows.Scan(&globalXID, &id); err != nil {
 			return nil, err
 		}
-		keys = append(keys, x, id)
+		keys = append(keys, globalXID, id)
 	}
 	return keys, rows.Err()
 }
@@ -101,68 +101,68 @@ func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(c
 	if len(names) == 0 {
 		return 0, nil
 	}
-	before := time.Now().Add(-keep).UTC().Format(timeFormat)
-	last := "" // the next page starts after this XID
+	cutoff := time.Now().Add(-keep).UTC().Format(timeFormat)
+	lastXID := "" // the next page starts after this XID
 	for {
-		xids, err := f.uncompensated(ctx, before, last, names)
+		xids, err := f.listUncompensatedXIDs(ctx, cutoff, lastXID, names)
 		if err != nil {
-			return deleted, fmt.Errorf("clean fence table %s of calls: %w", f.table, remedied(err))
+			return deleted, fmt.Errorf("clean fence table %s of calls: %w", f.table, withMissingTableAdvice(err))
 		}
-		for _, x := range xids {
-			n, err := f.cleanCallsOf(ctx, x, before, names, ended)
+		for _, globalXID := range xids {
+			n, err := f.cleanCallsOf(ctx, globalXID, cutoff, names, ended)
 			deleted += n
 			if err != nil {
-				return deleted, fmt.Errorf("clean fence table %s of calls of %s: %w", f.table, x, err)
+				return deleted, fmt.Errorf("clean fence table %s of calls of %s: %w", f.table, globalXID, err)
 			}
-			last = x
+			lastXID = globalXID
 		}
-		if len(xids) < cleanBatch {
+		if len(xids) < cleanBatchSize {
 			break
 		}
 	}
 	return deleted, nil
 }
 
-// ofCalls returns the SQL condition for old, uncompensated records of the named compensable calls. Its arguments are
+// uncompensatedCallsCondition returns the SQL condition for old, uncompensated records of the named compensable calls. Its arguments are
 // the status, the cutoff time and the names.
-func ofCalls(names []any) string {
+func uncompensatedCallsCondition(names []any) string {
 	return "status = ? AND gmt_modified < @ AND action_name IN (" + strings.TrimSuffix(strings.Repeat("?, ", len(names)), ", ") + ")"
 }
 
 // listUncompensatedXIDs returns the next page of XIDs that have records matching uncompensatedCallsCondition, in
 // ascending order and starting after lastXID.
-func (f *Fence) uncompensated(ctx context.Context, before, last string, names []any) (xids []string, err error) {
-	args := append([]any{last, tried, before}, names...)
-	where := f.whereOnAllShards("xid > ? AND " + ofCalls(names))
-	query := f.sql("SELECT DISTINCT xid FROM " + f.table + where + " ORDER BY xid LIMIT ?")
-	rows, err := f.db.QueryContext(outside(ctx), query, append(args, cleanBatch)...)
+func (f *Fence) listUncompensatedXIDs(ctx context.Context, cutoff, lastXID string, names []any) (xids []string, err error) {
+	args := append([]any{lastXID, tried, cutoff}, names...)
+	where := f.whereOnAllShards("xid > ? AND " + uncompensatedCallsCondition(names))
+	query := f.rebind("SELECT DISTINCT xid FROM " + f.table + where + " ORDER BY xid LIMIT ?")
+	rows, err := f.db.QueryContext(withoutGlobalTx(ctx), query, append(args, cleanBatchSize)...)
 	if err != nil {
 		return nil, err
 	}
 	defer rows.Close()
 	for rows.Next() {
-		var x string
-		if err := rows.Scan(&x); err != nil {
+		var globalXID string
+		if err := rows.Scan(&globalXID); err != nil {
 			return nil, err
 		}
-		xids = append(xids, x)
+		xids = append(xids, globalXID)
 	}
 	return xids, rows.Err()
 }
 
 // cleanCallsOf deletes the old records of compensable calls in the transaction globalXID, if ended reports that the
 // transaction is over.
-func (f *Fence) cleanCallsOf(ctx context.Context, x, before string, names []any, ended func(context.Context, string) (bool, error)) (int64, error) {
-	over, err := ended(ctx, x)
+func (f *Fence) cleanCallsOf(ctx context.Context, globalXID, cutoff string, names []any, ended func(context.Context, string) (bool, error)) (int64, error) {
+	over, err := ended(ctx, globalXID)
 	if err != nil {
 		return 0, err
 	}
 	if !over {
 		return 0, nil
 	}
-	query := f.sql("DELETE FROM " + f.table + f.whereOnAllShards("xid = ? AND "+ofCalls(names)))
-	args := append([]any{x, tried, before}, names...)
-	result, err := f.db.ExecContext(outside(ctx), query, args...)
+	query := f.rebind("DELETE FROM " + f.table + f.whereOnAllShards("xid = ? AND "+uncompensatedCallsCondition(names)))
+	args := append([]any{globalXID, tried, cutoff}, names...)
+	result, err := f.db.ExecContext(withoutGlobalTx(ctx), query, args...)
 	if err != nil {
 		return 0, err
 	}
@@ -205,11 +205,11 @@ func StartCleaner(f *Fence, cfg CleanerConfig) *Cleaner {
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	c := &Cleaner{stop: stop}
-	c.stopped.Go(func() { clean(ctx, f, cfg) })
+	c.stopped.Go(func() { cleanPeriodically(ctx, f, cfg) })
 	return c
 }
 
-func clean(ctx context.Context, f *Fence, cfg CleanerConfig) {
+func cleanPeriodically(ctx context.Context, f *Fence, cfg CleanerConfig) {
 	ticker := time.NewTicker(cfg.Every)
 	defer ticker.Stop()
 	for {

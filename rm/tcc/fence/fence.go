@@ -72,7 +72,7 @@ type Fence struct {
 	postgres bool
 	// proxyChecked is set by the first try, which checks whether the database is behind a sharding proxy. New cannot
 	// make that check, because it has no context.
-	probed atomic.Bool
+	proxyChecked atomic.Bool
 	// sharded is set by NewSharded, and shardKey by Shard.
 	sharded  bool
 	shardKey any
@@ -104,7 +104,7 @@ func (c *callNames) all() []any {
 	return slices.Clone(c.names)
 }
 
-var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?$`)
+var tableNamePattern = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?$`)
 
 // New returns a fence that uses the given table, or DefaultTable if table is empty. The table must exist (see
 // script/client/tcc/db). db should connect to the database directly; behind the sharding proxy Arana, use NewSharded.
@@ -113,7 +113,7 @@ func New(db *sql.DB, table string) (*Fence, error) {
 	if table == "" {
 		table = DefaultTable
 	}
-	if !tableName.MatchString(table) {
+	if !tableNamePattern.MatchString(table) {
 		return nil, fmt.Errorf("fence table %q: want a plain name of letters, digits and _, with a schema before a dot at most", table)
 	}
 	return &Fence{db: db, table: table, calls: new(callNames)}, nil
@@ -129,9 +129,9 @@ func NewPostgreSQL(db *sql.DB, table string) (*Fence, error) {
 	return f, nil
 }
 
-// sql converts a statement's placeholders to the database's syntax. In the input, "@" stands for a timestamp and "?"
+// rebind converts a statement's placeholders to the database's syntax. In the input, "@" stands for a timestamp and "?"
 // for any other value. A valid table name contains neither character.
-func (f *Fence) sql(statement string) string {
+func (f *Fence) rebind(statement string) string {
 	if !f.postgres {
 		return strings.ReplaceAll(statement, "@", "?")
 	}
@@ -146,15 +146,15 @@ func (f *Fence) sql(statement string) string {
 // After any error, the global transaction must roll back. The local commit may or may not have happened, and Cancel
 // finds that out from the record.
 func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
-	begun := false
+	fnStarted := false
 	existing, err := f.try(ctx, b, func(tx *sql.Tx) error {
-		begun = true
+		fnStarted = true
 		return fn(tx)
 	})
 	switch {
 	case err == nil:
 		return nil
-	case !begun && errors.Is(context.Cause(ctx), action.ErrRolledBack):
+	case !fnStarted && errors.Is(context.Cause(ctx), action.ErrRolledBack):
 		// The cancel arrived before fn could start, and canceled ctx.
 		return fmt.Errorf("try of branch %d of %s: %w, or gets one: its cancel has come: %w", b.ID, b.XID, ErrSuspended, err)
 	case existing != absent:
@@ -168,8 +168,8 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) (existing status, err error) {
 	// The first try warns if the database is behind a sharding proxy. PostgreSQL needs no check: its only known
 	// sharding proxy rejects the fence's statements.
-	if !f.postgres && !f.sharded && !f.probed.Swap(true) {
-		shardproxy.Warn(outside(ctx), f.db, false, f.table)
+	if !f.postgres && !f.sharded && !f.proxyChecked.Swap(true) {
+		shardproxy.Warn(withoutGlobalTx(ctx), f.db, false, f.table)
 	}
 	insertFailed := false
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
@@ -189,22 +189,22 @@ func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 // it returns nil without running fn. It returns ErrNotTried if the branch has no record. If the branch was canceled, it
 // returns ErrContradiction, marked as tcc.Unretryable.
 func (f *Fence) Confirm(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
-	found, err := f.end(ctx, b, committed, fn)
+	found, err := f.finishBranch(ctx, b, committed, fn)
 	if err != nil {
 		return fmt.Errorf("confirm of branch %d of %s: %w", b.ID, b.XID, err)
 	}
 	if found {
 		return nil
 	}
-	if err := f.confirmed(ctx, b); err != nil {
+	if err := f.checkAlreadyConfirmed(ctx, b); err != nil {
 		return fmt.Errorf("confirm of branch %d of %s: %w", b.ID, b.XID, err)
 	}
 	return nil
 }
 
-// confirmed determines the result of a confirm that found no record with the status tried. It returns nil if the branch
+// checkAlreadyConfirmed determines the result of a confirm that found no record with the status tried. It returns nil if the branch
 // was already confirmed, and otherwise an error that explains why it cannot be confirmed.
-func (f *Fence) confirmed(ctx context.Context, b rm.Branch) error {
+func (f *Fence) checkAlreadyConfirmed(ctx context.Context, b rm.Branch) error {
 	s, err := f.readStatus(ctx, b)
 	switch {
 	case err != nil:
@@ -241,10 +241,10 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 			return nil
 		}
 		// A try that was under way may have committed meanwhile.
-		var lookErr error
-		s, lookErr = f.readStatus(ctx, b)
-		if lookErr != nil || s == absent {
-			return errors.Join(err, lookErr)
+		var readErr error
+		s, readErr = f.readStatus(ctx, b)
+		if readErr != nil || s == absent {
+			return errors.Join(err, readErr)
 		}
 	}
 	switch s {
@@ -253,7 +253,7 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 	case committed:
 		return tcc.Unretryable(fmt.Errorf("%w: %s", ErrContradiction, s))
 	}
-	found, err := f.end(ctx, b, rolledBack, fn)
+	found, err := f.finishBranch(ctx, b, rolledBack, fn)
 	if err != nil {
 		return err
 	}
@@ -265,14 +265,14 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 
 // finishBranch changes the branch's status from tried to s and runs fn, in one local transaction. If the branch has no
 // record with the status tried, finishBranch returns found == false, and neither runs fn nor commits.
-func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.Tx) error) (found bool, err error) {
+func (f *Fence) finishBranch(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.Tx) error) (found bool, err error) {
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
-		where, key := f.recordOf(b)
+		where, key := f.recordCondition(b)
 		result, err := tx.ExecContext(ctx,
-			f.sql("UPDATE "+f.table+" SET status = ?, gmt_modified = @ WHERE "+where+" AND status = ?"),
-			slices.Concat([]any{s, now()}, key, []any{tried})...)
+			f.rebind("UPDATE "+f.table+" SET status = ?, gmt_modified = @ WHERE "+where+" AND status = ?"),
+			slices.Concat([]any{s, nowTimestamp()}, key, []any{tried})...)
 		if err != nil {
-			return fmt.Errorf("update of the fence record: %w", remedied(err))
+			return fmt.Errorf("update of the fence record: %w", withMissingTableAdvice(err))
 		}
 		updated, err := result.RowsAffected()
 		if err != nil {
@@ -297,8 +297,8 @@ var errConcurrentEnd = errors.New("another order is ending the branch at this mo
 // user.
 var errUnchanged = errors.New("nothing to change")
 
-// remedied adds advice on creating the fence table to err, if err says that the table does not exist.
-func remedied(err error) error {
+// withMissingTableAdvice adds advice on creating the fence table to err, if err says that the table does not exist.
+func withMissingTableAdvice(err error) error {
 	if sqlerr.NoTable(err) {
 		return fmt.Errorf("%w; create the table with `qiao fence-table`, fence.CreateTable or a script of script/client/tcc/db", err)
 	}
@@ -306,7 +306,7 @@ func remedied(err error) error {
 }
 
 func (f *Fence) insert(ctx context.Context, tx *sql.Tx, b rm.Branch, s status) error {
-	at := now()
+	at := nowTimestamp()
 	columns := "xid, branch_id, action_name, status, gmt_create, gmt_modified"
 	values := "?, ?, ?, ?, @, @"
 	args := []any{b.XID, b.ID, b.ResourceID, s, at, at}
@@ -315,15 +315,15 @@ func (f *Fence) insert(ctx context.Context, tx *sql.Tx, b rm.Branch, s status) e
 		values += ", ?"
 		args = append(args, f.shardKey)
 	}
-	_, err := tx.ExecContext(ctx, f.sql("INSERT INTO "+f.table+" ("+columns+") VALUES ("+values+")"), args...)
+	_, err := tx.ExecContext(ctx, f.rebind("INSERT INTO "+f.table+" ("+columns+") VALUES ("+values+")"), args...)
 	if err != nil {
-		return fmt.Errorf("insert of the fence record: %w", remedied(err))
+		return fmt.Errorf("insert of the fence record: %w", withMissingTableAdvice(err))
 	}
 	return nil
 }
 
-// recordOf returns the condition that selects a branch's record, with its arguments.
-func (f *Fence) recordOf(b rm.Branch) (where string, args []any) {
+// recordCondition returns the condition that selects a branch's record, with its arguments.
+func (f *Fence) recordCondition(b rm.Branch) (where string, args []any) {
 	if f.sharded {
 		return "xid = ? AND branch_id = ? AND " + shardColumn + " = ?", []any{b.XID, b.ID, f.shardKey}
 	}
@@ -341,16 +341,16 @@ func (f *Fence) readStatus(ctx context.Context, b rm.Branch) (status, error) {
 
 // readColumn scans one column of the branch's committed record into dest. It leaves dest unchanged if there is no record.
 func (f *Fence) readColumn(ctx context.Context, b rm.Branch, column string, dest any) error {
-	where, key := f.recordOf(b)
-	query := f.sql("SELECT " + column + " FROM " + f.table + " WHERE " + where)
+	where, key := f.recordCondition(b)
+	query := f.rebind("SELECT " + column + " FROM " + f.table + " WHERE " + where)
 	var err error
 	if f.sharded { // only a transaction stays on the connection that beginOnShard has tested
 		err = f.inTx(ctx, b, func(tx *sql.Tx) error { return scanIfFound(tx.QueryRowContext(ctx, query, key...), dest) })
 	} else {
-		err = scanIfFound(f.db.QueryRowContext(outside(ctx), query, key...), dest)
+		err = scanIfFound(f.db.QueryRowContext(withoutGlobalTx(ctx), query, key...), dest)
 	}
 	if err != nil {
-		return fmt.Errorf("look at the fence record: %w", remedied(err))
+		return fmt.Errorf("look at the fence record: %w", withMissingTableAdvice(err))
 	}
 	return nil
 }
@@ -390,8 +390,8 @@ func (f *Fence) begin(ctx context.Context) (*sql.Tx, error) {
 	return f.db.BeginTx(ctx, nil)
 }
 
-// outside returns a context without the global transaction. The action's cancel undoes the work done under the fence,
+// withoutGlobalTx returns a context without the global transaction. The action's cancel undoes the work done under the fence,
 // so an AT or XA data source must not see the global transaction and undo that work a second time.
-func outside(ctx context.Context) context.Context { return xid.Settling(ctx, xid.Owner(ctx)) }
+func withoutGlobalTx(ctx context.Context) context.Context { return xid.Settling(ctx, xid.Owner(ctx)) }
 
-func now() string { return time.Now().UTC().Format(timeFormat) }
+func nowTimestamp() string { return time.Now().UTC().Format(timeFormat) }

@@ -77,7 +77,7 @@ func TestPostgreSQLsDriverMayExecuteAsItLikes(t *testing.T) {
 }
 
 // rebind converts the "?" placeholders of statement to the database's syntax.
-func text(db *sql.DB, statement string) string {
+func rebind(db *sql.DB, statement string) string {
 	if _, ok := db.Driver().(*stdlib.Driver); !ok {
 		return statement
 	}
@@ -88,13 +88,13 @@ func text(db *sql.DB, statement string) string {
 }
 
 // maxConnections limits how many callers work in the database at once.
-const callers = 16
+const maxConnections = 16
 
 func onDatabase(t *testing.T, driver, dsn string, test func(t *testing.T, db *sql.DB)) {
 	db, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
 	defer func() { assert.NoError(t, db.Close()) }()
-	db.SetMaxOpenConns(callers)
+	db.SetMaxOpenConns(maxConnections)
 	for range 2 { // the second call must accept the existing table
 		require.NoError(t, fence.CreateTable(t.Context(), db, driver))
 	}
@@ -121,7 +121,7 @@ func TestScriptsAreTheSame(t *testing.T) {
 func newFence(t *testing.T, db *sql.DB) *fence.Fence {
 	t.Helper()
 	open := fence.New
-	if text(db, "?") != "?" {
+	if rebind(db, "?") != "?" {
 		open = fence.NewPostgreSQL
 	}
 	f, err := open(db, "")
@@ -150,7 +150,7 @@ func frozen(t *testing.T, db *sql.DB) (n int) {
 // recorded returns the stored status of a branch, or 0 if the branch has no record.
 func recorded(t *testing.T, db *sql.DB, b rm.Branch) (status int) {
 	t.Helper()
-	err := db.QueryRow(text(db, "SELECT status FROM tcc_fence_log WHERE xid = ? AND branch_id = ?"), b.XID, b.ID).Scan(&status)
+	err := db.QueryRow(rebind(db, "SELECT status FROM tcc_fence_log WHERE xid = ? AND branch_id = ?"), b.XID, b.ID).Scan(&status)
 	if errors.Is(err, sql.ErrNoRows) {
 		return 0
 	}

@@ -109,7 +109,7 @@ func guard[T any](
 	}
 	return func(ctx context.Context, arg T) error {
 		branch, _ := action.BranchFrom(ctx)
-		return phase(fenceOf(arg), ctx, branch, func(tx *sql.Tx) error { return fn(outside(ctx), tx, arg) })
+		return phase(fenceOf(arg), ctx, branch, func(tx *sql.Tx) error { return fn(withoutGlobalTx(ctx), tx, arg) })
 	}
 }
 

@@ -34,10 +34,10 @@ func NewSharded(ctx context.Context, db *sql.DB, table string, businessTables ..
 		return nil, err
 	}
 	f.sharded = true
-	if err := f.checkPlacement(outside(ctx), businessTables); err != nil {
+	if err := f.checkPlacement(withoutGlobalTx(ctx), businessTables); err != nil {
 		return nil, fmt.Errorf("sharded fence: %w (see docs/sharding.md)", err)
 	}
-	if err := f.checkInterpolation(outside(ctx)); err != nil {
+	if err := f.checkInterpolation(withoutGlobalTx(ctx)); err != nil {
 		return nil, fmt.Errorf("sharded fence: %w", err)
 	}
 	return f, nil
@@ -48,9 +48,9 @@ func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) err
 	if len(businessTables) == 0 {
 		return errors.New("name the tables that the actions change")
 	}
-	var own shardproxy.Placement
+	var fencePlacement shardproxy.Placement
 	for i, table := range append([]string{f.table}, businessTables...) {
-		if !tableName.MatchString(table) || strings.Contains(table, ".") {
+		if !tableNamePattern.MatchString(table) || strings.Contains(table, ".") {
 			return fmt.Errorf("table %q: want a plain name of letters, digits and _, without a schema", table)
 		}
 		placement, err := shardproxy.AranaPlacement(ctx, f.db, table)
@@ -58,16 +58,16 @@ func (f *Fence) checkPlacement(ctx context.Context, businessTables []string) err
 			return err
 		}
 		if i == 0 { // the fence table itself
-			own = placement
+			fencePlacement = placement
 		}
 		switch {
-		case own.Column != shardColumn:
-			return fmt.Errorf("table %s is sharded by %s: shard it by %s", table, own.Column, shardColumn)
+		case fencePlacement.Column != shardColumn:
+			return fmt.Errorf("table %s is sharded by %s: shard it by %s", table, fencePlacement.Column, shardColumn)
 		case strings.Contains(placement.Column, ","):
 			return fmt.Errorf("table %s is sharded by %s: the fence supports one column only", table, placement.Column)
-		case !own.SameShards(placement):
+		case !fencePlacement.SameShards(placement):
 			return fmt.Errorf("a row of %s and its record could be on different shards: give %s the same db_rules expression and db_pattern; "+
-				"it has %q on %v, and %s has %q on %v", table, f.table, own.Expression, own.Groups, table, placement.Expression, placement.Groups)
+				"it has %q on %v, and %s has %q on %v", table, f.table, fencePlacement.Expression, fencePlacement.Groups, table, placement.Expression, placement.Groups)
 		}
 	}
 	return nil
@@ -134,24 +134,24 @@ func (f *Fence) beginOnShard(ctx context.Context) (*sql.Tx, error) {
 		if err != nil {
 			return nil, err
 		}
-		err = f.echo(ctx, tx)
+		err = f.checkEcho(ctx, tx)
 		if err == nil {
 			return tx, nil
 		}
 		_ = tx.Rollback() // it has changed nothing
 		if attempt == beginAttempts {
-			return nil, fmt.Errorf("test Arana's connection to the shard: %w", remedied(err))
+			return nil, fmt.Errorf("test Arana's connection to the shard: %w", withMissingTableAdvice(err))
 		}
 		delay := backoff.Delay(attempt, time.Millisecond, 20*time.Millisecond)
 		if sleepErr := sleep.For(ctx, delay); sleepErr != nil {
-			return nil, fmt.Errorf("test Arana's connection to the shard: %w", remedied(err))
+			return nil, fmt.Errorf("test Arana's connection to the shard: %w", withMissingTableAdvice(err))
 		}
 	}
 }
 
-// echo makes the shard return a random string, which proves that the connection has no unread response. The query's
+// checkEcho makes the shard return a random string, which proves that the connection has no unread response. The query's
 // condition can never be true, so the query reads no row and does not start the transaction's snapshot.
-func (f *Fence) echo(ctx context.Context, tx *sql.Tx) error {
+func (f *Fence) checkEcho(ctx context.Context, tx *sql.Tx) error {
 	sent := rand.Text()
 	var received string
 	var count int

@@ -45,7 +45,7 @@ func (f *Fence) Step(ctx context.Context, key, name string, fn func(ctx context.
 	if key == "" {
 		return fmt.Errorf("step %q: the idempotency key is empty: pass saga.Call.Key, or the header Idempotency-Key", name)
 	}
-	ctx = outside(ctx)
+	ctx = withoutGlobalTx(ctx)
 	b := stepBranch(key, name)
 	err := retryLostRaces(ctx, fn, func(fn func(*sql.Tx) error) error {
 		existing, err := f.try(ctx, b, fn)
@@ -77,7 +77,7 @@ func (f *Fence) Compensate(ctx context.Context, stepKey string, fn func(ctx cont
 	if stepKey == "" {
 		return errors.New("compensation: the step's key is empty: " + remedy)
 	}
-	ctx = outside(ctx)
+	ctx = withoutGlobalTx(ctx)
 	b := stepBranch(stepKey, "")
 	err := retryLostRaces(ctx, fn, func(fn func(*sql.Tx) error) error {
 		// With the compensation's own key, cancel would find no step and report success without undoing anything.
@@ -124,14 +124,14 @@ func (f *Fence) checkStepName(ctx context.Context, b rm.Branch) error {
 // retryLostRaces calls attempt with fn, and repeats it if it lost a race for the record before fn was called. That
 // happens when two compensations run at once, and on MySQL when two inserts wait for a third that then rolls back.
 func retryLostRaces(ctx context.Context, fn func(context.Context, *sql.Tx) error, attempt func(fn func(*sql.Tx) error) error) error {
-	for n := 1; ; n++ {
-		called := false
+	for attemptNumber := 1; ; attemptNumber++ {
+		fnCalled := false
 		err := attempt(func(tx *sql.Tx) error {
-			called = true
+			fnCalled = true
 			return fn(ctx, tx)
 		})
 		lostRace := errors.Is(err, errConcurrentEnd) || sqlerr.MySQLNumber(err) == mysqlDeadlock
-		if called || !lostRace || n == raceAttempts {
+		if fnCalled || !lostRace || attemptNumber == raceAttempts {
 			return err
 		}
 	}

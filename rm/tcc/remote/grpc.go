@@ -14,12 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 )
 
-// grpcPrefix is the size of the header before each gRPC message: one byte for the compression flag, and four for the
+// grpcHeaderSize is the size of the header before each gRPC message: one byte for the compression flag, and four for the
 // length.
 //
 // A unary call is just one message in each direction, so this package implements it with the HTTP/2 client of net/http.
 // grpc-go would be larger than all the rest of the SDK.
-const grpcPrefix = 5
+const grpcHeaderSize = 5
 
 // gRPC status codes. A participant refuses a call with ABORTED, the same convention as in the DTM transaction manager.
 const (
@@ -29,7 +29,7 @@ const (
 
 // invokeGRPC sends c.Body as a unary gRPC call, and returns the response message.
 func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
-	message := make([]byte, grpcPrefix, grpcPrefix+len(c.Body))
+	message := make([]byte, grpcHeaderSize, grpcHeaderSize+len(c.Body))
 	binary.BigEndian.PutUint32(message[1:], uint32(len(c.Body)))
 	message = append(message, c.Body...)
 	target := *u
@@ -39,7 +39,7 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 	}
 	if u.Scheme == "grpc" && !p.cfg.DirectGRPC {
 		var err error
-		ctx, err = proxied(ctx, u)
+		ctx, err = withTunnelProxy(ctx, u)
 		if err != nil {
 			return nil, err
 		}
@@ -53,17 +53,17 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 	r.Header.Set("Content-Type", "application/grpc")
 	r.Header.Set("Te", "trailers")
 	if deadline, ok := ctx.Deadline(); ok {
-		const most = 99_999_999 // gRPC allows at most eight digits
-		millis := min(max(time.Until(deadline).Milliseconds(), 1), most)
+		const maxTimeoutMillis = 99_999_999 // gRPC allows at most eight digits
+		millis := min(max(time.Until(deadline).Milliseconds(), 1), maxTimeoutMillis)
 		r.Header.Set("Grpc-Timeout", fmt.Sprintf("%dm", millis))
 	}
 
-	response, body, err := exchange(p.grpc, r)
+	response, body, err := exchange(p.grpcClient, r)
 	if err != nil {
 		return nil, err
 	}
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answered %s, which no gRPC server does: %s", response.Status, reason(body))
+		return nil, fmt.Errorf("it answered %s, which no gRPC server does: %s", response.Status, formatReason(body))
 	}
 	if err := grpcStatus(response); err != nil {
 		return nil, err
@@ -74,15 +74,15 @@ func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Bar
 // grpcStatus converts the response's gRPC status to an error, or to nil for OK. The status is normally in the trailers,
 // but a response without a body has it in the headers.
 func grpcStatus(r *http.Response) error {
-	text := r.Trailer.Get("Grpc-Status")
+	codeText := r.Trailer.Get("Grpc-Status")
 	message := r.Trailer.Get("Grpc-Message")
-	if text == "" {
-		text = r.Header.Get("Grpc-Status")
+	if codeText == "" {
+		codeText = r.Header.Get("Grpc-Status")
 		message = r.Header.Get("Grpc-Message")
 	}
-	code, err := strconv.Atoi(text)
+	code, err := strconv.Atoi(codeText)
 	if err != nil {
-		return fmt.Errorf("it answered without a gRPC status: %q", text)
+		return fmt.Errorf("it answered without a gRPC status: %q", codeText)
 	}
 	if plain, err := url.PathUnescape(message); err == nil {
 		message = plain
@@ -91,20 +91,20 @@ func grpcStatus(r *http.Response) error {
 	case statusOK:
 		return nil
 	case statusAborted:
-		return fmt.Errorf("%w: %s", ErrRefused, reason([]byte(message)))
+		return fmt.Errorf("%w: %s", ErrRefused, formatReason([]byte(message)))
 	}
-	return fmt.Errorf("it answered with gRPC status %d: %s", code, reason([]byte(message)))
+	return fmt.Errorf("it answered with gRPC status %d: %s", code, formatReason([]byte(message)))
 }
 
 // unframe returns the single gRPC message in a response body, without its header.
 func unframe(body []byte) ([]byte, error) {
 	switch {
-	case len(body) < grpcPrefix:
+	case len(body) < grpcHeaderSize:
 		return nil, fmt.Errorf("it answered with %d bytes, which is no gRPC message", len(body))
 	case body[0] != 0:
 		return nil, errors.New("it answered with a compressed gRPC message, which was not asked for")
-	case uint64(binary.BigEndian.Uint32(body[1:])) != uint64(len(body)-grpcPrefix):
+	case uint64(binary.BigEndian.Uint32(body[1:])) != uint64(len(body)-grpcHeaderSize):
 		return nil, errors.New("it did not answer with exactly one gRPC message")
 	}
-	return body[grpcPrefix:], nil
+	return body[grpcHeaderSize:], nil
 }

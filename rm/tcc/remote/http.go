@@ -16,8 +16,8 @@ import (
 // maxResponseSize is the largest response body that is accepted from a participant. maxReasonSize is how much of a body
 // is quoted in an error. Both are in bytes.
 const (
-	maxAnswer = 4 << 20
-	maxReason = 400
+	maxResponseSize = 4 << 20
+	maxReasonSize   = 400
 )
 
 // invokeHTTP posts the body. Any 2xx is a success.
@@ -28,40 +28,40 @@ func (p *Participants) invokeHTTP(ctx context.Context, u *url.URL, b barrier.Bar
 	}
 	b.Set(r.Header)
 	r.Header.Set("Content-Type", cmp.Or(c.ContentType, "application/json"))
-	response, body, err := exchange(p.web, r)
+	response, body, err := exchange(p.httpClient, r)
 	switch {
 	case err != nil:
 		return nil, err
 	case response.StatusCode/100 == 2:
 		return body, nil
 	case response.StatusCode == http.StatusConflict:
-		return body, fmt.Errorf("%w: %s", ErrRefused, reason(body))
+		return body, fmt.Errorf("%w: %s", ErrRefused, formatReason(body))
 	}
-	return body, fmt.Errorf("it answered %s: %s", response.Status, reason(body))
+	return body, fmt.Errorf("it answered %s: %s", response.Status, formatReason(body))
 }
 
 // exchange sends a request and reads the response body. For a 2xx status, the body must be complete and within
-// maxAnswer. For any other status, exchange returns as much of the body as it could read.
+// maxResponseSize. For any other status, exchange returns as much of the body as it could read.
 func exchange(client *http.Client, r *http.Request) (*http.Response, []byte, error) {
 	response, err := client.Do(r)
 	if err != nil {
 		return nil, nil, err
 	}
 	defer response.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer+1))
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxResponseSize+1))
 	switch {
 	case response.StatusCode/100 != 2: // An error status must be reported even if its body is too long or was cut off.
 		return response, body, nil
 	case err != nil:
 		return nil, nil, fmt.Errorf("read the answer: %w", err)
-	case len(body) > maxAnswer:
-		return nil, nil, fmt.Errorf("the answer has more than %d bytes", maxAnswer)
+	case len(body) > maxResponseSize:
+		return nil, nil, fmt.Errorf("the answer has more than %d bytes", maxResponseSize)
 	}
 	return response, body, nil
 }
 
-// reason formats a participant's refusal for an error's text.
-func reason(body []byte) string {
-	start := body[:min(len(body), maxReason)]
+// formatReason formats a participant's refusal for an error's text.
+func formatReason(body []byte) string {
+	start := body[:min(len(body), maxReasonSize)]
 	return strings.ToValidUTF8(strings.TrimSpace(string(start)), "")
 }

@@ -15,13 +15,13 @@ import (
 // proxyKey is the context key for the HTTP proxy through which dial tunnels a gRPC connection without TLS.
 type proxyKey struct{}
 
-// proxied returns a context that carries the environment's HTTP proxy, if there is one for this gRPC target without
+// withTunnelProxy returns a context that carries the environment's HTTP proxy, if there is one for this gRPC target without
 // TLS. dial then opens a CONNECT tunnel through the proxy, as other gRPC clients do. Without the tunnel, net/http would
 // speak HTTP/2 directly to the proxy, which expects HTTP/1.
 //
 // HTTPS_PROXY takes precedence over HTTP_PROXY. A SOCKS proxy needs no special handling, because it is already a
 // tunnel.
-func proxied(ctx context.Context, target *url.URL) (context.Context, error) {
+func withTunnelProxy(ctx context.Context, target *url.URL) (context.Context, error) {
 	for _, scheme := range []string{"https", "http"} {
 		proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: scheme, Host: target.Host}})
 		if err != nil {
@@ -34,9 +34,9 @@ func proxied(ctx context.Context, target *url.URL) (context.Context, error) {
 	return ctx, nil
 }
 
-// proxyOf is the Proxy function of the gRPC transport. It lets net/http handle any proxy for a TLS connection, but only
+// grpcProxy is the Proxy function of the gRPC transport. It lets net/http handle any proxy for a TLS connection, but only
 // a SOCKS proxy for a connection without TLS. HTTP proxies for those connections are handled by dial.
-func proxyOf(r *http.Request) (*url.URL, error) {
+func grpcProxy(r *http.Request) (*url.URL, error) {
 	if r.Context().Value(proxyKey{}) != nil {
 		return nil, nil
 	}
@@ -47,7 +47,7 @@ func proxyOf(r *http.Request) (*url.URL, error) {
 	return proxy, err
 }
 
-const bypassProxy = "; to connect directly, name the participant in NO_PROXY or set remote.Config.DirectGRPC"
+const bypassProxyAdvice = "; to connect directly, name the participant in NO_PROXY or set remote.Config.DirectGRPC"
 
 // dial connects to address. If ctx carries a proxy (see withTunnelProxy), the connection is a tunnel through that
 // proxy.
@@ -58,18 +58,18 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	}
 	conn, err := dialProxy(ctx, proxy)
 	if err != nil {
-		return nil, fmt.Errorf("connect to the proxy %s: %w"+bypassProxy, proxy.Redacted(), err)
+		return nil, fmt.Errorf("connect to the proxy %s: %w"+bypassProxyAdvice, proxy.Redacted(), err)
 	}
 
 	// If ctx ends during the CONNECT request, close the connection to interrupt the request.
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	reader, err := tunnel(conn, proxy, address)
+	reader, err := openTunnel(conn, proxy, address)
 	if !stop() { // ctx has ended, so the connection is closed
 		err = context.Cause(ctx)
 	}
 	if err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("tunnel through the proxy %s to %s: %w"+bypassProxy, proxy.Redacted(), address, err)
+		return nil, fmt.Errorf("tunnel through the proxy %s to %s: %w"+bypassProxyAdvice, proxy.Redacted(), address, err)
 	}
 	return tunnelConn{conn, reader}, nil
 }
@@ -88,7 +88,7 @@ func dialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
 
 // openTunnel sends a CONNECT request for address to the proxy. All further reads must use the returned reader, because
 // it may have buffered data that follows the proxy's response.
-func tunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error) {
+func openTunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error) {
 	r := &http.Request{Method: http.MethodConnect, URL: &url.URL{Opaque: address}, Host: address, Header: make(http.Header)}
 	if user := proxy.User; user != nil {
 		password, _ := user.Password()
@@ -98,12 +98,12 @@ func tunnel(conn net.Conn, proxy *url.URL, address string) (*bufio.Reader, error
 		return nil, err
 	}
 	reader := bufio.NewReader(conn)
-	answer, err := http.ReadResponse(reader, r)
+	response, err := http.ReadResponse(reader, r)
 	if err != nil {
 		return nil, err
 	}
-	if answer.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("it answered %s", answer.Status)
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("it answered %s", response.Status)
 	}
 	return reader, nil
 }

@@ -59,15 +59,15 @@ type Call struct {
 }
 
 func (c Call) validate() error {
-	for what, text := range map[string]string{"Try": c.Try, "Confirm": c.Confirm, "Cancel": c.Cancel} {
-		if _, err := parse(text); err != nil {
-			return fmt.Errorf("%s: %w", what, err)
+	for field, text := range map[string]string{"Try": c.Try, "Confirm": c.Confirm, "Cancel": c.Cancel} {
+		if _, err := parseTargetURL(text); err != nil {
+			return fmt.Errorf("%s: %w", field, err)
 		}
 	}
 	return nil
 }
 
-func parse(text string) (*url.URL, error) {
+func parseTargetURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil {
 		return nil, err
@@ -86,10 +86,10 @@ func parse(text string) (*url.URL, error) {
 // Participants calls HTTP and gRPC services that take part in TCC without a connection to the coordinator. It is safe
 // for concurrent use.
 type Participants struct {
-	cfg    Config
-	handle *tcc.Handle[Call]
-	web    *http.Client
-	grpc   *http.Client
+	cfg        Config
+	handle     *tcc.Handle[Call]
+	httpClient *http.Client
+	grpcClient *http.Client
 	// transports lists the transports that this package has created, for Close.
 	transports []*redial.Transport
 }
@@ -104,13 +104,13 @@ func Register(ctx context.Context, c rm.Coordinator, cfg Config) (*Participants,
 		cfg.Timeout = 10 * time.Second
 	}
 	p := &Participants{cfg: cfg}
-	p.connect()
+	p.initClients()
 	var err error
 	p.handle, err = tcc.Register(ctx, c, tcc.Action[Call]{
 		Name:       cfg.Name,
 		Try:        func(ctx context.Context, c Call) error { return p.try(ctx, c) },
-		Confirm:    func(ctx context.Context, c Call) error { return p.end(ctx, barrier.Confirm, c.Confirm, c) },
-		Cancel:     func(ctx context.Context, c Call) error { return p.end(ctx, barrier.Cancel, c.Cancel, c) },
+		Confirm:    func(ctx context.Context, c Call) error { return p.confirmOrCancel(ctx, barrier.Confirm, c.Confirm, c) },
+		Cancel:     func(ctx context.Context, c Call) error { return p.confirmOrCancel(ctx, barrier.Cancel, c.Cancel, c) },
 		TryTimeout: cfg.TryTimeout, Timeout: cfg.Timeout, Retry: cfg.Retry,
 	})
 	if err != nil {
@@ -120,31 +120,31 @@ func Register(ctx context.Context, c rm.Coordinator, cfg Config) (*Participants,
 	return p, nil
 }
 
-// connect creates the HTTP and gRPC clients. It does not open any connection yet.
-func (p *Participants) connect() {
-	own := func(settings func(*http.Transport)) *http.Client {
+// initClients creates the HTTP and gRPC clients. It does not open any connection yet.
+func (p *Participants) initClients() {
+	newClient := func(settings func(*http.Transport)) *http.Client {
 		t := &http.Transport{
 			Proxy: http.ProxyFromEnvironment, TLSClientConfig: p.cfg.TLS.Clone(), Protocols: new(http.Protocols),
 			MaxIdleConnsPerHost: 64, IdleConnTimeout: 90 * time.Second, TLSHandshakeTimeout: 10 * time.Second,
 		}
 		t.Protocols.SetHTTP2(true)
 		settings(t)
-		kept := redial.New(t)
-		p.transports = append(p.transports, kept)
-		return &http.Client{Transport: kept}
+		transport := redial.New(t)
+		p.transports = append(p.transports, transport)
+		return &http.Client{Transport: transport}
 	}
-	p.grpc = own(func(t *http.Transport) {
+	p.grpcClient = newClient(func(t *http.Transport) {
 		t.Protocols.SetUnencryptedHTTP2(true)
-		t.Proxy = proxyOf
+		t.Proxy = grpcProxy
 		t.DialContext = dial
 	})
 	if p.cfg.Client != nil {
-		theirs := *p.cfg.Client
-		p.web = &theirs
+		userClient := *p.cfg.Client
+		p.httpClient = &userClient
 	} else {
-		p.web = own(func(t *http.Transport) { t.Protocols.SetHTTP1(true) })
+		p.httpClient = newClient(func(t *http.Transport) { t.Protocols.SetHTTP1(true) })
 	}
-	for _, c := range []*http.Client{p.web, p.grpc} { // Never follow redirects, because a redirected POST may become a GET.
+	for _, c := range []*http.Client{p.httpClient, p.grpcClient} { // Never follow redirects, because a redirected POST may become a GET.
 		c.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	}
 }
@@ -157,8 +157,8 @@ func (p *Participants) Close() {
 	}
 }
 
-// answerKey is the context key of the *[]byte in which try stores the participant's response for Call.
-type answerKey struct{}
+// responseKey is the context key of the *[]byte in which try stores the participant's response for Call.
+type responseKey struct{}
 
 // Call registers a branch of the global transaction that ctx carries, and calls the participant's try for that branch.
 // It returns the HTTP response body or the gRPC response message.
@@ -174,25 +174,25 @@ func (p *Participants) Call(ctx context.Context, c Call) ([]byte, error) {
 	for _, target := range []string{c.Try, c.Confirm, c.Cancel} {
 		// Check all three URLs before the branch is registered. Otherwise the branch might be impossible to confirm or
 		// cancel.
-		if _, err := p.allowed(target); err != nil {
+		if _, err := p.parseAllowedURL(target); err != nil {
 			return nil, fmt.Errorf("call of a remote participant: %w", err)
 		}
 	}
-	var answer []byte
-	err := p.handle.Try(context.WithValue(ctx, answerKey{}, &answer), c)
-	return answer, err
+	var response []byte
+	err := p.handle.Try(context.WithValue(ctx, responseKey{}, &response), c)
+	return response, err
 }
 
 func (p *Participants) try(ctx context.Context, c Call) error {
 	body, err := p.invoke(ctx, barrier.Try, c.Try, c)
-	if answer, ok := ctx.Value(answerKey{}).(*[]byte); ok {
-		*answer = body
+	if response, ok := ctx.Value(responseKey{}).(*[]byte); ok {
+		*response = body
 	}
 	return err
 }
 
-// end calls the participant's confirm or cancel. A refusal is not retried, and needs an operator.
-func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c Call) error {
+// confirmOrCancel calls the participant's confirm or cancel. A refusal is not retried, and needs an operator.
+func (p *Participants) confirmOrCancel(ctx context.Context, op barrier.Op, target string, c Call) error {
 	_, err := p.invoke(ctx, op, target, c)
 	if errors.Is(err, ErrRefused) {
 		return tcc.Unretryable(err)
@@ -200,9 +200,9 @@ func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c 
 	return err
 }
 
-// allowed parses target and checks it with Config.Allow.
-func (p *Participants) allowed(target string) (*url.URL, error) {
-	u, err := parse(target)
+// parseAllowedURL parses target and checks it with Config.Allow.
+func (p *Participants) parseAllowedURL(target string) (*url.URL, error) {
+	u, err := parseTargetURL(target)
 	if err != nil {
 		return nil, err
 	}
@@ -217,19 +217,19 @@ func (p *Participants) allowed(target string) (*url.URL, error) {
 
 // invoke calls one operation of a participant at the URL target, over HTTP or gRPC, and returns the response body.
 func (p *Participants) invoke(ctx context.Context, op barrier.Op, target string, c Call) ([]byte, error) {
-	u, err := p.allowed(target)
+	u, err := p.parseAllowedURL(target)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", op, err)
 	}
 	branch, _ := tcc.BranchFrom(ctx)
 	b := barrier.Barrier{XID: branch.XID, Branch: branch.ID, Op: op, Action: branch.ResourceID}
-	ask := p.invokeHTTP
+	send := p.invokeHTTP
 	if u.Scheme == "grpc" || u.Scheme == "grpcs" {
-		ask = p.invokeGRPC
+		send = p.invokeGRPC
 	}
-	answer, err := ask(ctx, u, b, c)
+	response, err := send(ctx, u, b, c)
 	if err != nil {
-		return answer, fmt.Errorf("%s at %s: %w", op, u.Redacted(), err)
+		return response, fmt.Errorf("%s at %s: %w", op, u.Redacted(), err)
 	}
-	return answer, nil
+	return response, nil
 }

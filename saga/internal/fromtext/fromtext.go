@@ -67,8 +67,8 @@ func Split[T any](v T) (plain T, view any) {
 	if !holdsScalar(v) {
 		return v, nil
 	}
-	plain = replace(v, func(s Scalar) any { return s.Value }).(T)
-	view = replace(v, func(s Scalar) any { return s.Text })
+	plain = replaceScalars(v, func(s Scalar) any { return s.Value }).(T)
+	view = replaceScalars(v, func(s Scalar) any { return s.Text })
 	return plain, view
 }
 
@@ -95,20 +95,20 @@ func holdsScalar(v any) bool {
 }
 
 // replaceScalars returns a copy of v in which each Scalar is replaced by the result of replacement.
-func replace(v any, with func(Scalar) any) any {
+func replaceScalars(v any, replacement func(Scalar) any) any {
 	switch v := v.(type) {
 	case Scalar:
-		return with(v)
+		return replacement(v)
 	case []any:
 		v = slices.Clone(v)
 		for i, item := range v {
-			v[i] = replace(item, with)
+			v[i] = replaceScalars(item, replacement)
 		}
 		return v
 	case map[string]any:
 		v = maps.Clone(v)
 		for key, item := range v {
-			v[key] = replace(item, with)
+			v[key] = replaceScalars(item, replacement)
 		}
 		return v
 	}

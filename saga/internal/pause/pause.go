@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-type key struct{}
+type hookKey struct{}
 
 // With returns a context in which Point calls hook.
-func With(ctx context.Context, hold func(interval time.Duration)) context.Context {
-	return context.WithValue(ctx, key{}, hold)
+func With(ctx context.Context, hook func(interval time.Duration)) context.Context {
+	return context.WithValue(ctx, hookKey{}, hook)
 }
 
 // Point calls the hook that With has put into ctx, and does nothing if there is none. A polling loop calls Point before
 // each round, with the loop's interval.
 func Point(ctx context.Context, interval time.Duration) {
-	if hold, ok := ctx.Value(key{}).(func(time.Duration)); ok {
-		hold(interval)
+	if hook, ok := ctx.Value(hookKey{}).(func(time.Duration)); ok {
+		hook(interval)
 	}
 }

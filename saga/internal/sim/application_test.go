@@ -154,7 +154,7 @@ func (p *process) install(ctx context.Context) error {
 	p.flows = map[string]*saga.Flow[script, int]{}
 	for n, name := range flows {
 		version := "1"
-		if name == p.lacks {
+		if name == p.missingCode {
 			version = "2"
 		}
 		flow := saga.Code(name, version, p.play)
@@ -168,7 +168,7 @@ func (p *process) install(ctx context.Context) error {
 		}
 	}
 	for _, m := range plan.machines {
-		if m.name == p.lacks {
+		if m.name == p.missingCode {
 			continue
 		}
 		if err := errors.Join(p.engine.Func(m.name, "do", p.do), p.engine.Func(m.name, "undo", p.undo)); err != nil {

@@ -19,7 +19,7 @@ import (
 
 // pendingWork describes something that must still happen without waiting for a timer. It returns "" if the world is at
 // rest.
-func (w *world) restless() string {
+func (w *world) pendingWork() string {
 	if w.requests > 0 {
 		return "a call of a user does not return"
 	}
@@ -31,15 +31,15 @@ func (w *world) restless() string {
 		t := w.transaction(o.id)
 		ended := (i.succeeded() || i.undone()) && t.finished
 		ended = ended || o.needsOperator() && (t.finished || isRetriedRollback(t.status))
-		waits := i.live && !o.accepted && !o.rolledBack && time.Now().Before(w.timeUp(o)) && i.waits()
+		waits := i.live && !o.accepted && !o.rolledBack && time.Now().Before(w.giveUpTime(o)) && i.waits()
 		if waits && t.status == protocol.StatusCommitRetrying {
 			w.saw("a saga waits after Forward")
 		}
 		if !ended && !waits {
 			return fmt.Sprintf("%s is %v in the log, and %v at the coordinator", o.key, i, t.status)
 		}
-		if ended && w.plan.preset2 && w.looseEnd(o) != "" {
-			return fmt.Sprintf("%s has ended, and has %s", o.key, w.looseEnd(o))
+		if ended && w.plan.preset2 && w.missingFollowUp(o) != "" {
+			return fmt.Sprintf("%s has ended, and has %s", o.key, w.missingFollowUp(o))
 		}
 	}
 	return ""
@@ -47,7 +47,7 @@ func (w *world) restless() string {
 
 // missingFollowUp describes a lost signal, or a step in doubt that was not undone, of an ended saga in code. Preset 2
 // allows neither. It returns "" if there is none.
-func (w *world) looseEnd(o *order) string {
+func (w *world) missingFollowUp(o *order) string {
 	if o.script == nil {
 		return ""
 	}
@@ -60,7 +60,7 @@ func (w *world) looseEnd(o *order) string {
 		}
 	}
 	failed := o.root.failedSteps()
-	for _, e := range o.books {
+	for _, e := range o.serviceRecords {
 		if e.done && !e.undone && slices.Contains(failed, e.step) {
 			return "not undone its step in doubt, " + e.step
 		}
@@ -121,7 +121,7 @@ func (i *instance) waits() bool {
 
 // giveUpTime returns the time at which a saga must give up. Once the coordinator retries the commit of its transaction,
 // only the engine's own timeout applies, which counts from the last restart.
-func (w *world) timeUp(o *order) time.Time {
+func (w *world) giveUpTime(o *order) time.Time {
 	if w.transaction(o.id).status == protocol.StatusCommitRetrying {
 		return o.root.resumed.Add(o.timeout)
 	}
@@ -139,7 +139,7 @@ func (w *world) nextDue() (next time.Time) {
 		if !i.live || !i.order.root.live {
 			continue
 		}
-		consider(w.timeUp(i.order))
+		consider(w.giveUpTime(i.order))
 		for _, r := range i.rows {
 			if r.status == machine.Running {
 				consider(r.due)
@@ -152,7 +152,7 @@ func (w *world) nextDue() (next time.Time) {
 // checkAlarms checks that the coordinator does not count a waiting saga as failing. The world must be at rest.
 func (w *world) checkAlarms() {
 	var failing, excused int
-	quiet := w.runUntil(patience, func() bool {
+	quiet := w.runUntil(settleTimeout, func() bool {
 		failing = w.coordinator.Stats().Failing
 		excused = 0
 		for _, o := range w.orders {
@@ -180,7 +180,7 @@ func (w *world) checkOutcomes() {
 		if o.root == nil || o.needsOperator() {
 			continue
 		}
-		w.checkBooks(o)
+		w.checkServiceRecords(o)
 		status := w.transaction(o.id).status
 		committed := status == protocol.StatusCommitted
 		if committed != o.root.succeeded() && !o.restartedByUser() || committed && !o.hasSucceeded {
@@ -198,9 +198,9 @@ func (w *world) checkOutcomes() {
 
 // checkServiceRecords checks that the services have done each step of a successful saga once, and have undone all steps
 // of any other saga.
-func (w *world) checkBooks(o *order) {
+func (w *world) checkServiceRecords(o *order) {
 	var standing, want []string
-	for _, e := range o.books {
+	for _, e := range o.serviceRecords {
 		if e.done && !e.undone {
 			standing = append(standing, e.step)
 		}
@@ -226,7 +226,7 @@ func (w *world) checkBooks(o *order) {
 // checkLeftovers checks that ended sagas leave nothing behind in the replicas or in the log's table of owners.
 func (w *world) checkLeftovers(idle map[string]int) {
 	var left string
-	clean := w.runUntil(patience, func() bool {
+	clean := w.runUntil(settleTimeout, func() bool {
 		left = w.leftover(idle)
 		return left == ""
 	})
@@ -239,7 +239,7 @@ func (w *world) leftover(idle map[string]int) string {
 	if owners, err := w.db.run("SELECT * FROM qiao_saga_owner", nil); err != nil || len(owners.rows) > 0 {
 		return fmt.Sprintf("the table of owners has %v (%v)", owners, err)
 	}
-	now := goroutines()
+	now := countGoroutines()
 	for _, function := range slices.Sorted(maps.Keys(now)) {
 		if now[function] > 2*idle[function] { // Allow for the loop that resends failed reports, which a replica starts on demand.
 			return fmt.Sprintf("%d goroutines of %s, and %d at the start", now[function], function, idle[function])
@@ -254,7 +254,7 @@ func (w *world) leftover(idle map[string]int) string {
 }
 
 // countGoroutines counts the goroutines that run code of the engine, grouped by their outermost function in the engine.
-func goroutines() map[string]int {
+func countGoroutines() map[string]int {
 	stacks := make([]runtime.StackRecord, 2*runtime.NumGoroutine())
 	n, _ := runtime.GoroutineProfile(stacks)
 	counts := map[string]int{}

@@ -22,10 +22,10 @@ const pollEvery = 400 * time.Millisecond
 // transaction holds the state that the coordinator has stored for a global transaction.
 type transaction struct {
 	// requestedAt is the time at which the begin was requested.
-	asked    time.Time
-	key      string
-	status   protocol.GlobalStatus
-	finished bool
+	requestedAt time.Time
+	key         string
+	status      protocol.GlobalStatus
+	finished    bool
 }
 
 func (w *world) transaction(xid string) *transaction {
@@ -113,7 +113,7 @@ func (w *world) transactionChanged(xid string) {
 }
 
 var (
-	errNobody     = errors.New("no replica is connected")
+	errNoReplica  = errors.New("no replica is connected")
 	errUnanswered = errors.New("no answer in time")
 )
 
@@ -149,12 +149,12 @@ func (d dispatcher) Send(_, _ string, _ txn.Reach, request protocol.Message, tim
 	w.post(func() string { return fmt.Sprint("send ", request) }, func() {
 		var connected []*process
 		for _, p := range w.processes {
-			if p.connected && !p.dead() && w.coordinatorOutage.of(p) == nil {
+			if p.connected && !p.dead() && w.coordinatorOutage.affecting(p) == nil {
 				connected = append(connected, p)
 			}
 		}
 		if len(connected) == 0 {
-			answer(nil, errNobody)
+			answer(nil, errNoReplica)
 			return
 		}
 		p := connected[0]
@@ -209,7 +209,7 @@ func (p *process) handle(request protocol.Message, answer func(protocol.Message,
 		}
 	}
 	w.note(p, "answers %v for %s", outcome.Status, key)
-	if w.coordinatorOutage.of(p) == nil && !w.faulty(w.plan.lostAnswers) {
+	if w.coordinatorOutage.affecting(p) == nil && !w.faultHappens(w.plan.lostAnswers) {
 		answer(response, nil)
 	}
 }

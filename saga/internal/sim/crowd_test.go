@@ -76,7 +76,7 @@ func (w *world) crowdedEpisode(c crowdPlan) {
 	}
 	w.burst(c, busiest)
 	w.runFor(time.Second)
-	w.runUntil(time.Minute, func() bool { return w.restless() == "" })
+	w.runUntil(time.Minute, func() bool { return w.pendingWork() == "" })
 
 	// The replicas began their polls together. Wait for a random time, so that the hand-over can fall at any point
 	// between two polls.
@@ -150,7 +150,7 @@ func (w *world) handOver(c crowdPlan, leaving *process) {
 			}
 			w.onTakeover = nil
 			w.after(w.between(0, 2*time.Second), func() {
-				if !w.calm && winner.ready && !winner.dead() {
+				if !w.faultsStopped && winner.ready && !winner.dead() {
 					w.saw("the winner of a race fails")
 					c.winnerFault(w, winner)
 				}

@@ -121,9 +121,9 @@ type connection struct {
 
 func (c *connection) run(ctx context.Context, text string, args []driver.NamedValue) (*result, error) {
 	w := c.p.world
-	name := func() string { return "log " + text + describe(args) }
+	name := func() string { return "log " + text + describeArgs(args) }
 	if !c.inTransaction {
-		if err := c.reach(ctx, name); err != nil {
+		if err := c.reachDatabase(ctx, name); err != nil {
 			return nil, err
 		}
 		c.roundTrips = 0
@@ -148,7 +148,7 @@ func (c *connection) run(ctx context.Context, text string, args []driver.NamedVa
 	if !isQuery(text) && text != "ROLLBACK" {
 		w.readChanges(c.p)
 	}
-	return r, errors.Join(err, c.answer(ctx, name))
+	return r, errors.Join(err, c.deliverResponse(ctx, name))
 }
 
 func (c *connection) countWrite() {
@@ -160,13 +160,13 @@ func (c *connection) countWrite() {
 
 // reachDatabase simulates the way of a request to the database. It waits for the turn, and waits or fails during a
 // stall or an outage.
-func (c *connection) reach(ctx context.Context, name func() string) error {
+func (c *connection) reachDatabase(ctx context.Context, name func() string) error {
 	if err := ctx.Err(); err != nil { // Fail without taking a turn, because a select may have chosen this call at random.
 		return err
 	}
 	p := c.p
 	for p.turn(name) {
-		o := p.world.logOutage.of(p)
+		o := p.world.logOutage.affecting(p)
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
@@ -187,9 +187,9 @@ func (c *connection) reach(ctx context.Context, name func() string) error {
 
 // deliverResponse simulates the way of a response back to the process, on which it may be lost. Most responses arrive
 // within the turn of their request, which is cheaper to simulate.
-func (c *connection) answer(ctx context.Context, name func() string) error {
+func (c *connection) deliverResponse(ctx context.Context, name func() string) error {
 	p, w := c.p, c.p.world
-	lost := w.faulty(w.plan.lostAnswers)
+	lost := w.faultHappens(w.plan.lostAnswers)
 	if lost {
 		p.logErrors++
 		w.note(p, "loses an answer of the log")
@@ -221,7 +221,7 @@ func (c *connection) awaitRoundTrips(ctx context.Context, name func() string) er
 func (c *connection) commit(ctx context.Context, name func() string) error {
 	p, w := c.p, c.p.world
 	c.inTransaction = false
-	if c.wrote && w.faulty(2*w.plan.lostAnswers) {
+	if c.wrote && w.faultHappens(2*w.plan.lostAnswers) {
 		return c.breakAtCommit()
 	}
 	if _, err := w.db.run("COMMIT", nil); err != nil {
@@ -231,7 +231,7 @@ func (c *connection) commit(ctx context.Context, name func() string) error {
 		w.readChanges(p)
 		w.springTrap(p)
 	}
-	return c.answer(ctx, name)
+	return c.deliverResponse(ctx, name)
 }
 
 // breakAtCommit simulates a connection that breaks during a commit. The transaction commits or rolls back at random,
@@ -248,7 +248,7 @@ func (c *connection) breakAtCommit() error {
 
 // describeArgs formats the arguments of a statement. It sorts them, because some argument lists come in the random
 // order of a map.
-func describe(args []driver.NamedValue) string {
+func describeArgs(args []driver.NamedValue) string {
 	var all []string
 	for _, a := range args {
 		all = append(all, fmt.Sprint(a.Value))

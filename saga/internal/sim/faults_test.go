@@ -16,28 +16,28 @@ var faults = []fault{
 
 // faultHappens decides at random whether a fault with the probability p happens now. It returns false once the faults
 // have stopped.
-func (w *world) faulty(p float64) bool { return !w.calm && w.chance(p) }
+func (w *world) faultHappens(p float64) bool { return !w.faultsStopped && w.chance(p) }
 
 // injectFault injects a random fault now, or keeps it as a trap that is sprung at a critical moment: just after a write
 // or a call.
-func (w *world) strike() {
+func (w *world) injectFault() {
 	f := pick(w.scheduler, w.plan.faults...)
 	if w.chance(0.6) {
 		w.trap = f
-	} else if p := w.anyReplica(); p != nil && !w.calm {
+	} else if p := w.anyReplica(); p != nil && !w.faultsStopped {
 		f(w, p)
 	}
 }
 
 func (w *world) springTrap(p *process) {
-	if f := w.trap; f != nil && p.ready && w.faulty(0.25) {
+	if f := w.trap; f != nil && p.ready && w.faultHappens(0.25) {
 		w.trap = nil
 		f(w, p)
 	}
 }
 
 // scheduleRepair calls end after a random time, or when all faults stop if that is earlier.
-func (w *world) lasting(end func()) {
+func (w *world) scheduleRepair(end func()) {
 	w.repairAfter(pick(w.scheduler, w.between(time.Second/10, 5*time.Second), w.between(5*time.Second, 25*time.Second), w.between(25*time.Second, 50*time.Second)), end)
 }
 
@@ -64,7 +64,7 @@ func (w *world) killReplica(p *process) {
 	w.note(p, "is killed")
 	w.saw("a kill")
 	p.kill()
-	w.lasting(func() { w.restart(p, w.nextNode(p), "") })
+	w.scheduleRepair(func() { w.restart(p, w.nextNode(p), "") })
 }
 
 // freeze suspends all of a process's interactions with the rest of the world. Sometimes a successor replaces the frozen
@@ -83,7 +83,7 @@ func (w *world) freeze(p *process) {
 		p.replaced = true
 		w.after(w.between(0, 3*time.Second), func() { w.restart(p, p.node, "") })
 	}
-	w.lasting(func() {
+	w.scheduleRepair(func() {
 		w.note(p, "thaws")
 		p.frozen = false
 		p.resume()
@@ -95,16 +95,16 @@ func (w *world) freeze(p *process) {
 
 // deploy closes a replica and starts another, whose build may lack some code for a while.
 func (w *world) deploy(p *process) {
-	lacks := pick(w.scheduler, "", "", flows[1], flows[2], w.plan.machines[0].name)
-	w.replace(p, lacks)
-	if lacks != "" {
-		w.lasting(func() { w.completeBuild(p.slot) })
+	missingCode := pick(w.scheduler, "", "", flows[1], flows[2], w.plan.machines[0].name)
+	w.replace(p, missingCode)
+	if missingCode != "" {
+		w.scheduleRepair(func() { w.completeBuild(p.slot) })
 	}
 }
 
-func (w *world) replace(p *process, lacks string) {
+func (w *world) replace(p *process, missingCode string) {
 	w.beginClose(p, pick(w.scheduler, 0, time.Second, 10*time.Second))
-	w.startSuccessor(p, w.nextNode(p), lacks, w.between(0, 2*time.Second))
+	w.startSuccessor(p, w.nextNode(p), missingCode, w.between(0, 2*time.Second))
 }
 
 // beginClose makes p close its engine. grace is the time that the engine gets to finish and release its sagas.
@@ -119,21 +119,21 @@ func (w *world) beginClose(p *process, grace time.Duration) {
 }
 
 // startSuccessor starts a process in p's slot after a delay.
-func (w *world) startSuccessor(p *process, node, lacks string, delay time.Duration) {
+func (w *world) startSuccessor(p *process, node, missingCode string, delay time.Duration) {
 	var start func()
 	start = func() {
 		if node == p.node && !p.dead() { // Two processes must not share a node name.
 			w.afterLive(time.Second, start)
 			return
 		}
-		w.restart(p, node, lacks)
+		w.restart(p, node, missingCode)
 	}
 	w.after(delay, start)
 }
 
 // completeBuild replaces the replica in a slot with a complete build, if the replica lacks some code.
 func (w *world) completeBuild(slot int) {
-	if p := w.replicas[slot]; p.lacks != "" && p.ready && !p.dead() {
+	if p := w.replicas[slot]; p.missingCode != "" && p.ready && !p.dead() {
 		w.replace(p, "")
 	}
 }
@@ -148,7 +148,7 @@ type outage struct {
 }
 
 // affecting returns the outage if it affects p, and nil otherwise. o may be nil.
-func (o *outage) of(p *process) *outage {
+func (o *outage) affecting(p *process) *outage {
 	if o == nil || o.only != nil && o.only != p {
 		return nil
 	}
@@ -170,7 +170,7 @@ func (w *world) cutLog(p *process) {
 	w.logOutage = o
 	w.note("log", "is down %v, silent %v", o, o.silent)
 	w.saw("an outage of the log")
-	w.lasting(func() {
+	w.scheduleRepair(func() {
 		w.note("log", "is back")
 		w.logOutage = nil
 		close(o.over)
@@ -188,7 +188,7 @@ func (w *world) cutCoordinator(p *process) {
 	if o.only == nil {
 		w.stopCoordinator()
 	}
-	w.lasting(func() {
+	w.scheduleRepair(func() {
 		w.note("coordinator", "is back")
 		if o.only == nil {
 			w.startCoordinator()
@@ -201,7 +201,7 @@ func (w *world) cutCoordinator(p *process) {
 // stopFaults ends all current faults, and prevents new faults.
 func (w *world) stopFaults() {
 	w.note("world", "the faults stop")
-	w.calm = true
+	w.faultsStopped = true
 	w.slowness = 0
 	w.roundTrip = 0
 	for _, repair := range w.repairs {

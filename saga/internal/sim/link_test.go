@@ -48,7 +48,7 @@ func (l link) Begin(ctx context.Context, name string, timeout time.Duration) (st
 		return "", err
 	}
 	xid := answer.(*protocol.GlobalBeginResult).XID
-	l.p.world.transaction(xid).asked = asked
+	l.p.world.transaction(xid).requestedAt = asked
 	return xid, nil
 }
 
@@ -92,7 +92,7 @@ func (l link) call(ctx context.Context, timeout time.Duration, request protocol.
 	name := func() string { return fmt.Sprintf("%T %v", request, request) }
 	sent := false
 	for p.turn(name) && ctx.Err() == nil {
-		if o := w.coordinatorOutage.of(p); o != nil {
+		if o := w.coordinatorOutage.affecting(p); o != nil {
 			p.await(ctx, o.over)
 			continue
 		}
@@ -110,7 +110,7 @@ func (l link) call(ctx context.Context, timeout time.Duration, request protocol.
 		if !p.turn(name) {
 			break
 		}
-		if !w.faulty(w.plan.lostAnswers) {
+		if !w.faultHappens(w.plan.lostAnswers) {
 			return answer, refusal(answer, answerHead)
 		}
 		w.note(p, "loses the coordinator's answer to a %T", request)

@@ -171,7 +171,7 @@ func (w *world) instanceOf(id, parent, key string) *instance {
 	o := w.order(key)
 	o.id = id
 	o.root = i
-	o.deadline = w.transaction(id).asked.Add(o.timeout)
+	o.deadline = w.transaction(id).requestedAt.Add(o.timeout)
 	i.order = o
 	i.name = key
 	return i

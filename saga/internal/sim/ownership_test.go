@@ -22,7 +22,7 @@ func (w *world) checkOwnerRows(committer *process) {
 // checkOwnersRun waits until every running root saga is run by the replica that owns it, and fails if that takes too
 // long. The faults must have stopped.
 func (w *world) checkOwnersRun() {
-	if !w.runUntil(patience, func() bool { return w.abandonedSaga() == "" }) {
+	if !w.runUntil(settleTimeout, func() bool { return w.abandonedSaga() == "" }) {
 		w.fail("abandoned saga", "%s", w.abandonedSaga())
 	}
 }
@@ -129,5 +129,5 @@ func (w *world) checkLease(p *process) {
 
 // canRenewLease reports whether p serves users and reaches the log on all of its connections.
 func (w *world) canRenewLease(p *process) bool {
-	return p.ready && !p.dead() && !p.frozen && p.stall == nil && w.logOutage.of(p) == nil
+	return p.ready && !p.dead() && !p.frozen && p.stall == nil && w.logOutage.affecting(p) == nil
 }

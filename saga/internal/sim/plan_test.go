@@ -82,11 +82,11 @@ type order struct {
 	stepFailures, undoFailures, slowCalls float64
 
 	// id, root, owner and deadline are set once the saga is in the log.
-	id       string
-	root     *instance
-	owner    string
-	deadline time.Time
-	books    []*entry
+	id             string
+	root           *instance
+	owner          string
+	deadline       time.Time
+	serviceRecords []*serviceRecord
 	// hasOwnerRow is set while the saga has a row in qiao_saga_owner. owner keeps the last node after that row is
 	// deleted.
 	hasOwnerRow bool

@@ -23,7 +23,7 @@ type process struct {
 	slot       int
 	node, name string
 	// missingCode names a kind of saga whose code this build does not have, or is empty.
-	lacks string
+	missingCode string
 	// life is cancelled when the process dies. After that, the actions of its goroutines have no effect.
 	life context.Context
 	kill context.CancelFunc
@@ -40,7 +40,7 @@ type process struct {
 
 	frozen bool
 	// heldTurns holds the turns that wait for the end of a freeze or a leap.
-	held []func()
+	heldTurns []func()
 	// pauses counts the process's freezes and leaps. logErrors counts the faults of the log that have hit it.
 	pauses, logErrors int
 	leaseWatch        leaseWatch
@@ -63,7 +63,7 @@ func (p *process) turn(name func() string) bool {
 	var grant func()
 	grant = func() {
 		if p.frozen || p.world.leaping.Load() {
-			p.held = append(p.held, grant)
+			p.heldTurns = append(p.heldTurns, grant)
 			return
 		}
 		close(granted)
@@ -88,10 +88,10 @@ func named(name string) func() string { return func() string { return name } }
 
 // resume schedules the turns that were held.
 func (p *process) resume() {
-	for _, grant := range p.held {
+	for _, grant := range p.heldTurns {
 		p.world.after(p.world.latency(), grant)
 	}
-	p.held = nil
+	p.heldTurns = nil
 }
 
 // await gives up the turn until the channel happened is closed, ctx has ended or the process has died.
@@ -111,18 +111,18 @@ func (p *process) sleep(ctx context.Context, d time.Duration) {
 }
 
 // spawn starts a process in a slot.
-func (w *world) spawn(slot int, node, lacks string) *process {
-	p := &process{world: w, slot: slot, node: node, lacks: lacks, closing: make(chan time.Duration, 1)}
+func (w *world) spawn(slot int, node, missingCode string) *process {
+	p := &process{world: w, slot: slot, node: node, missingCode: missingCode, closing: make(chan time.Duration, 1)}
 	p.name = fmt.Sprintf("%s.%d", node, len(w.processes))
 	p.life, p.kill = context.WithCancel(pause.With(context.Background(), p.holdPoll))
 	p.logger = slog.New(&logLines{p: p})
 	p.resources = rm.NewManager(p.logger)
 	w.processes = append(w.processes, p)
 	w.replicas[slot] = p
-	if lacks == "" {
+	if missingCode == "" {
 		w.note(p, "starts")
 	} else {
-		w.note(p, "starts without the code of %s", lacks)
+		w.note(p, "starts without the code of %s", missingCode)
 	}
 	go p.main()
 	return p
@@ -137,10 +137,10 @@ func (p *process) main() {
 	if !p.turn(named("exit")) {
 		return
 	}
-	w.note(p, "exits: %s", brief(err))
+	w.note(p, "exits: %s", errorText(err))
 	p.kill()
 	if err != nil {
-		w.after(w.between(time.Second, 5*time.Second), func() { w.restart(p, p.node, p.lacks) })
+		w.after(w.between(time.Second, 5*time.Second), func() { w.restart(p, p.node, p.missingCode) })
 	}
 }
 
@@ -187,18 +187,18 @@ func (p *process) serve(db *sql.DB) error {
 }
 
 // restart starts the successor of a process, unless the process already has a successor.
-func (w *world) restart(p *process, node, lacks string) {
+func (w *world) restart(p *process, node, missingCode string) {
 	if w.replicas[p.slot] != p {
 		return
 	}
-	if w.calm {
-		lacks = ""
+	if w.faultsStopped {
+		missingCode = ""
 	}
-	w.spawn(p.slot, node, lacks)
+	w.spawn(p.slot, node, missingCode)
 }
 
 // errorText describes an error for the transcript, without the random ids that its message may contain.
-func brief(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return "ok"
 	}

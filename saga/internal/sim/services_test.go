@@ -11,7 +11,7 @@ import (
 )
 
 // serviceRecord is a service's record of one idempotency key: whether its step was done, and whether it was undone.
-type entry struct {
+type serviceRecord struct {
 	key, step    string
 	done, undone bool
 }
@@ -21,13 +21,13 @@ var (
 	errFailed  = errors.New("the service fails")
 )
 
-func (o *order) entry(key, step string) *entry {
-	n := slices.IndexFunc(o.books, func(e *entry) bool { return e.key == key })
+func (o *order) serviceRecord(key, step string) *serviceRecord {
+	n := slices.IndexFunc(o.serviceRecords, func(e *serviceRecord) bool { return e.key == key })
 	if n < 0 {
-		n = len(o.books)
-		o.books = append(o.books, &entry{key: key, step: step})
+		n = len(o.serviceRecords)
+		o.serviceRecords = append(o.serviceRecords, &serviceRecord{key: key, step: step})
 	}
-	return o.books[n]
+	return o.serviceRecords[n]
 }
 
 // do implements every step. It is idempotent, and does nothing once the step has been compensated.
@@ -42,8 +42,8 @@ func (p *process) do(ctx context.Context, key, step string) error {
 		if call.Attempt > 1 && o.script != nil {
 			w.saw("a step in code is retried")
 		}
-		e := o.entry(call.Key, step)
-		fails := w.faulty(o.stepFailures) || slices.Contains(o.optional, step) && w.faulty(0.7)
+		e := o.serviceRecord(call.Key, step)
+		fails := w.faultHappens(o.stepFailures) || slices.Contains(o.optional, step) && w.faultHappens(0.7)
 		if e.undone || fails && !e.done && w.chance(0.5) {
 			o.failed = true
 			return errRefused
@@ -63,10 +63,10 @@ func (p *process) undo(ctx context.Context, key, step string) error {
 	call, _ := saga.FromContext(ctx)
 	return p.callService(ctx, key, "undo "+step, func(o *order) error {
 		w.checkCause(o)
-		if w.faulty(o.undoFailures) {
+		if w.faultHappens(o.undoFailures) {
 			return errFailed
 		}
-		o.entry(call.Compensates, step).undone = true
+		o.serviceRecord(call.Compensates, step).undone = true
 		return nil
 	})
 }
@@ -75,7 +75,7 @@ func (p *process) undo(ctx context.Context, key, step string) error {
 func (p *process) handleUnread(ctx context.Context, s saga.UnreadSignal) error {
 	w := p.world
 	return p.callService(ctx, s.BusinessKey, "handle "+s.Name, func(o *order) error {
-		if w.faulty(o.undoFailures) {
+		if w.faultHappens(o.undoFailures) {
 			return errFailed
 		}
 		w.saw("an unread signal is handled")
@@ -86,8 +86,8 @@ func (p *process) handleUnread(ctx context.Context, s saga.UnreadSignal) error {
 
 // callService simulates a call of a service, and the delay of its response. A caller that gives up meanwhile does not
 // learn whether the service has done its work.
-func (p *process) callService(ctx context.Context, key, what string, serve func(*order) error) error {
-	w, name := p.world, named("call "+key+what)
+func (p *process) callService(ctx context.Context, key, description string, serve func(*order) error) error {
+	w, name := p.world, named("call "+key+description)
 	if !p.turn(name) {
 		return errDead
 	}
@@ -96,9 +96,9 @@ func (p *process) callService(ctx context.Context, key, what string, serve func(
 	if err == nil {
 		err = serve(o)
 	}
-	w.note(p, "calls %s of %s: %s", what, key, brief(err))
+	w.note(p, "calls %s of %s: %s", description, key, errorText(err))
 	waiting, takes := ctx, w.between(time.Millisecond, 300*time.Millisecond)
-	if w.faulty(o.slowCalls) {
+	if w.faultHappens(o.slowCalls) {
 		takes = w.between(time.Second, 12*time.Second)
 	}
 	if w.chance(0.2) {

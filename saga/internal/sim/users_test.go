@@ -12,57 +12,57 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// lateReturn is how long after the end of its context a call may return. It allows for the simulator's latencies.
-const lateReturn = 2 * time.Second
+// maxReturnDelay is how long after the end of its context a call may return. It allows for the simulator's latencies.
+const maxReturnDelay = 2 * time.Second
 
 // request calls the engine of a random replica, as a user would. Afterwards it calls then, with the turn and the call's
 // error. The error is errDead if the process has died first.
-func (w *world) request(o *order, what string, call func(context.Context, *process) error, then func(error)) {
-	w.requestOn(w.anyReplica(), o, what, call, then)
+func (w *world) request(o *order, description string, call func(context.Context, *process) error, then func(error)) {
+	w.requestOn(w.anyReplica(), o, description, call, then)
 }
 
 // requestOn is like request, but calls the given replica. p is nil if no replica serves users.
-func (w *world) requestOn(p *process, o *order, what string, call func(context.Context, *process) error, then func(error)) {
+func (w *world) requestOn(p *process, o *order, description string, call func(context.Context, *process) error, then func(error)) {
 	if p == nil {
-		then(errNobody)
+		then(errNoReplica)
 		return
 	}
 	timeout := pick(w.scheduler, 2*time.Second, 10*time.Second)
 	w.requests++
 	go func() {
-		name := named(what + o.key)
+		name := named(description + o.key)
 		err := errDead
 		if p.turn(name) {
-			w.note(p, "%s %s", what, o.key)
-			err = p.timed(what, timeout, call)
+			w.note(p, "%s %s", description, o.key)
+			err = p.callWithTimeout(description, timeout, call)
 		}
 		w.post(name, func() {
 			w.requests--
-			w.note(p, "%s %s returns: %s", what, o.key, brief(err))
+			w.note(p, "%s %s returns: %s", description, o.key, errorText(err))
 			then(err)
 		})
 	}()
 }
 
 // callWithTimeout makes a call, and checks that the call returns soon after its context ends.
-func (p *process) timed(what string, timeout time.Duration, call func(context.Context, *process) error) error {
+func (p *process) callWithTimeout(description string, timeout time.Duration, call func(context.Context, *process) error) error {
 	ctx, cancel := context.WithTimeout(p.life, timeout)
 	defer cancel()
 	began := time.Now()
 	pauses := p.pauses
 	err := call(ctx, p)
-	if !p.turn(named(what)) {
+	if !p.turn(named(description)) {
 		return errDead
 	}
-	if took := time.Since(began); took > timeout+lateReturn && p.pauses == pauses {
-		p.world.fail("late return", "%s takes %v with a context of %v", what, took, timeout)
+	if took := time.Since(began); took > timeout+maxReturnDelay && p.pauses == pauses {
+		p.world.fail("late return", "%s takes %v with a context of %v", description, took, timeout)
 	}
 	return err
 }
 
 // start starts a saga. It may repeat the start with the same business key, up to the given number of attempts.
 func (w *world) start(o *order, attempts int) {
-	if !w.calm {
+	if !w.faultsStopped {
 		w.startOn(w.anyReplica(), o, attempts)
 	}
 }
@@ -72,7 +72,7 @@ func (w *world) startOn(p *process, o *order, attempts int) {
 	w.requestOn(p, o, "Start", func(ctx context.Context, p *process) (err error) {
 		options := saga.StartOptions{BusinessKey: o.key}
 		switch {
-		case o.kind == p.lacks:
+		case o.kind == p.missingCode:
 			err = saga.ErrNotRegistered
 		case o.script != nil:
 			_, err = p.flows[o.kind].Start(ctx, p.engine, *o.script, options)
@@ -113,7 +113,7 @@ func (w *world) operate() {
 	for n := 0; n < 3 && (o.root == nil || w.transaction(o.id).finished); n++ {
 		o = pick(w.scheduler, w.orders...)
 	}
-	if o.root != nil && !w.calm {
+	if o.root != nil && !w.faultsStopped {
 		pick(w.scheduler, w.rollBack, w.rollBack, w.compensate, w.compensate, w.forward)(o)
 	}
 }

@@ -41,7 +41,7 @@ type world struct {
 	// onTakeover, if set, is called when a process has made itself the owner of another node's saga.
 	onTakeover func(*process)
 	// faultsStopped is set while no faults are injected: during the first start of the replicas, and after stopFaults.
-	calm bool
+	faultsStopped bool
 
 	leaping   atomic.Bool
 	afterLeap []func()
@@ -68,14 +68,14 @@ func simulate(seed uint64) *transcript {
 	}
 	w.startCoordinator()
 	w.pollCoordinator()
-	w.calm = true
+	w.faultsStopped = true
 	for slot := range w.replicas {
 		w.spawn(slot, fmt.Sprintf("%c", 'a'+slot), "")
 	}
 	w.runUntil(time.Minute, w.healthy)
 	w.watchLeases()
-	idle := goroutines()
-	w.calm = false
+	idle := countGoroutines()
+	w.faultsStopped = false
 	if isCrowded(seed) {
 		w.crowdedEpisode(crowd)
 	} else {
@@ -133,14 +133,14 @@ func (w *world) episode() {
 		}
 	}
 	for range w.IntN(4) {
-		w.after(w.between(0, length*2/3), w.strike)
+		w.after(w.between(0, length*2/3), w.injectFault)
 	}
 	for range w.IntN(4) {
 		soon(w.operate)
 	}
 	w.runFor(length)
 	if w.chance(0.7) {
-		w.runUntil(30*time.Second, func() bool { return w.restless() == "" })
+		w.runUntil(30*time.Second, func() bool { return w.pendingWork() == "" })
 	}
 }
 
@@ -194,7 +194,7 @@ func (w *world) afterLive(d time.Duration, run func()) {
 func (w *world) healthy() bool {
 	return !slices.ContainsFunc(w.processes, func(p *process) bool {
 		if w.replicas[p.slot] == p {
-			return p.dead() || !p.ready || p.lacks != ""
+			return p.dead() || !p.ready || p.missingCode != ""
 		}
 		return !p.dead()
 	})
@@ -202,12 +202,12 @@ func (w *world) healthy() bool {
 
 // settleTimeout is the time, not counting leaps, within which a world without faults must come to rest. It covers a
 // call of the coordinator that hangs (30 s), a takeover (20 s), and twice the coordinator's longest backoff (30 s).
-const patience = 2 * time.Minute
+const settleTimeout = 2 * time.Minute
 
 // finish sends the outstanding signals, and leaps from one timer or deadline to the next until all sagas have ended.
 func (w *world) finish() {
 	w.runFor(time.Second) // Wait for the writes of starts whose callers have given up.
-	recovered := w.runUntil(patience, func() bool {
+	recovered := w.runUntil(settleTimeout, func() bool {
 		for slot := range w.replicas {
 			w.completeBuild(slot)
 		}
@@ -220,12 +220,12 @@ func (w *world) finish() {
 		w.checkOwnersRun()
 	}
 	for !w.halted {
-		rests := w.runUntil(patience, func() bool {
-			w.nudge()
-			return w.restless() == ""
+		rests := w.runUntil(settleTimeout, func() bool {
+			w.actAsApplication()
+			return w.pendingWork() == ""
 		})
 		if !rests {
-			w.fail("stuck", "%s", w.restless())
+			w.fail("stuck", "%s", w.pendingWork())
 			return
 		}
 		w.checkAlarms()
@@ -240,7 +240,7 @@ func (w *world) finish() {
 
 // actAsApplication does the work that is the application's responsibility. It repeats unacknowledged signals. It also
 // compensates a saga that Forward has left half done after the saga's global transaction had already ended.
-func (w *world) nudge() {
+func (w *world) actAsApplication() {
 	if w.requests > 0 {
 		return
 	}

@@ -89,12 +89,12 @@ func main() {
 
 // Stock implements the service. nextURL is the URL of the other service that Take calls, or empty.
 type Stock struct {
-	db   *sql.DB
-	next string
+	db      *sql.DB
+	nextURL string
 }
 
-// calls is an HTTP client that propagates the transaction in a request's context.
-var calls = http.Client{Transport: &qiaohttp.Transport{}}
+// httpClient is an HTTP client that propagates the transaction in a request's context.
+var httpClient = http.Client{Transport: &qiaohttp.Transport{}}
 
 // Take removes one piece of an item from the stock, and asks the next service, if any, to do the same.
 func (s *Stock) Take(ctx context.Context, item string) (string, error) {
@@ -106,8 +106,8 @@ func (s *Stock) Take(ctx context.Context, item string) (string, error) {
 	if n, err := result.RowsAffected(); err != nil || n != 1 {
 		return "", errors.Join(err, fmt.Errorf("there is no %s", item))
 	}
-	if s.next != "" {
-		if err := s.ask(ctx, item); err != nil {
+	if s.nextURL != "" {
+		if err := s.callNext(ctx, item); err != nil {
 			return "", err
 		}
 	}
@@ -120,21 +120,21 @@ func (s *Stock) Take(ctx context.Context, item string) (string, error) {
 	return "taken", nil
 }
 
-// ask calls Take on the next service. It uses plain HTTP, because Triple also accepts JSON over HTTP.
-func (s *Stock) ask(ctx context.Context, item string) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.next, strings.NewReader(strconv.Quote(item)))
+// callNext calls Take on the next service. It uses plain HTTP, because Triple also accepts JSON over HTTP.
+func (s *Stock) callNext(ctx context.Context, item string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.nextURL, strings.NewReader(strconv.Quote(item)))
 	if err != nil {
 		return err
 	}
-	r.Header.Set("Content-Type", "application/json")
-	answer, err := calls.Do(r)
+	request.Header.Set("Content-Type", "application/json")
+	response, err := httpClient.Do(request)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode != http.StatusOK {
-		text, err := io.ReadAll(answer.Body)
-		return errors.Join(fmt.Errorf("%s: %s: %s", s.next, answer.Status, text), err)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		text, err := io.ReadAll(response.Body)
+		return errors.Join(fmt.Errorf("%s: %s: %s", s.nextURL, response.Status, text), err)
 	}
 	return nil
 }
@@ -155,19 +155,19 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 	if err != nil {
 		return err
 	}
-	number, err := strconv.Atoi(port)
+	portNumber, err := strconv.Atoi(port)
 	if err != nil {
 		return err
 	}
 
 	dubbo.Register(dubbo.Config{})
-	speak := protocol.WithDubbo()
+	protocolOption := protocol.WithDubbo()
 	if rpc == "triple" {
-		speak = protocol.WithTriple()
+		protocolOption = protocol.WithTriple()
 	}
 	options := []server.ServerOption{
 		server.SetServerApplication(&global.ApplicationConfig{Name: "stock", MetadataType: constant.RemoteMetadataStorageType}),
-		server.WithServerProtocol(speak.(protocol.ServerOption), protocol.WithIp(host), protocol.WithPort(number)),
+		server.WithServerProtocol(protocolOption.(protocol.ServerOption), protocol.WithIp(host), protocol.WithPort(portNumber)),
 	}
 	if zookeeper != "" {
 		options = append(options, server.WithServerRegistry(registry.WithZookeeper(), registry.WithAddress(zookeeper)))
@@ -177,18 +177,18 @@ func (s *Stock) serveDubbo(rpc, listen, zookeeper string) error {
 		return err
 	}
 
-	published := []server.ServiceOption{server.WithInterface(serviceInterface), server.WithFilter(dubbo.ProviderFilters)}
+	serviceOptions := []server.ServiceOption{server.WithInterface(serviceInterface), server.WithFilter(dubbo.ProviderFilters)}
 	if rpc == "triple" {
-		err = srv.Register(s, generated, published...)
+		err = srv.Register(s, tripleServiceInfo, serviceOptions...)
 	} else {
-		err = srv.RegisterService(s, append(published, server.WithSerialization(constant.Hessian2Serialization))...)
+		err = srv.RegisterService(s, append(serviceOptions, server.WithSerialization(constant.Hessian2Serialization))...)
 	}
 	return errors.Join(err, srv.Serve())
 }
 
-// generated is the service description that protoc-gen-go-triple would generate for a service whose messages are
+// tripleServiceInfo is the service description that protoc-gen-go-triple would generate for a service whose messages are
 // strings. A service that is registered this way also accepts JSON.
-var generated = &common.ServiceInfo{InterfaceName: serviceInterface, Methods: []common.MethodInfo{{
+var tripleServiceInfo = &common.ServiceInfo{InterfaceName: serviceInterface, Methods: []common.MethodInfo{{
 	Name: "Take", Type: constant.CallUnary, ReqInitFunc: func() any { return new(wrapperspb.StringValue) },
 	MethodFunc: func(ctx context.Context, args []any, handler any) (any, error) {
 		answer, err := handler.(*Stock).Take(ctx, args[0].(*wrapperspb.StringValue).Value)

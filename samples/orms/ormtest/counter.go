@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// debit checks that two open global transactions can both debit the same counter, and that a rollback restores only the
+// testConcurrentDebits checks that two open global transactions can both debit the same counter, and that a rollback restores only the
 // amount of its own transaction. A counter is a column whose debits take shared global row locks instead of exclusive
 // ones.
-func (s Suite[DB]) debit(t *testing.T, server string) {
+func (s Suite[DB]) testConcurrentDebits(t *testing.T, server string) {
 	e := New(t)
-	e.postgreSQL = cmp.Or(s.PostgreSQL, e.postgreSQL)
+	e.postgreSQLDriver = cmp.Or(s.PostgreSQL, e.postgreSQLDriver)
 	e.counters = s.Counter
 	d := e.Database(t, server)
 	handle, err := s.Open(d.DB, server)

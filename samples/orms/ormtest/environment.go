@@ -33,7 +33,7 @@ const (
 )
 
 // testTimeout is the timeout that ends a hanging test.
-const patience = time.Minute
+const testTimeout = time.Minute
 
 // Environment holds a running coordinator and a client that is connected to it. Tests create their databases through
 // it.
@@ -45,7 +45,7 @@ type Environment struct {
 	address string
 	client  *client.Client
 	// postgreSQLDriver is the name of the driver for PostgreSQL.
-	postgreSQL string
+	postgreSQLDriver string
 	// counters is the value for datasource.Config.Counters.
 	counters string
 }
@@ -53,12 +53,12 @@ type Environment struct {
 // New starts a coordinator and connects a client. Both are closed when the test ends.
 func New(t *testing.T) *Environment {
 	t.Helper()
-	e := &Environment{address: servertest.Start(t), postgreSQL: "pgx"}
+	e := &Environment{address: servertest.Start(t), postgreSQLDriver: "pgx"}
 	var err error
 	e.client, err = client.Open(t.Context(), client.Config{Addresses: []string{e.address}, ApplicationID: "orms"})
 	require.NoError(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), testTimeout)
 		defer cancel()
 		require.NoError(t, e.client.Close(ctx))
 	})
@@ -75,17 +75,17 @@ func (e *Environment) RM() rm.Coordinator { return e.client.RM() }
 // to end, and checks with Settled that no lock or undo record is left.
 func (e *Environment) Run(t *testing.T, call func(context.Context) error, databases ...*Database) error {
 	t.Helper()
-	var x string
-	outcome := e.TM().Run(t.Context(), tm.Options{Name: t.Name()}, func(ctx context.Context) error {
-		x = xid.FromContext(ctx)
+	var globalXID string
+	runErr := e.TM().Run(t.Context(), tm.Options{Name: t.Name()}, func(ctx context.Context) error {
+		globalXID = xid.FromContext(ctx)
 		return call(ctx)
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	status, err := e.TM().Wait(ctx, x)
-	require.NoError(t, err, "phase two of %s: %s", x, status)
+	status, err := e.TM().Wait(ctx, globalXID)
+	require.NoError(t, err, "phase two of %s: %s", globalXID, status)
 	e.Settled(t, databases...)
-	return outcome
+	return runErr
 }
 
 // Settled fails the test if one of the databases has an undo record, or if the coordinator holds a row lock.
@@ -121,7 +121,7 @@ type Database struct {
 // Plain creates a database that takes part in no global transaction.
 func (e *Environment) Plain(t *testing.T, server string) *Database {
 	t.Helper()
-	driver, dsn := e.create(t, server)
+	driver, dsn := e.createDatabase(t, server)
 	db, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
@@ -131,7 +131,7 @@ func (e *Environment) Plain(t *testing.T, server string) *Database {
 // Database creates a database that takes part in global transactions.
 func (e *Environment) Database(t *testing.T, server string) *Database {
 	t.Helper()
-	driver, dsn := e.create(t, server)
+	driver, dsn := e.createDatabase(t, server)
 	plain, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, plain.Close()) })
@@ -145,21 +145,21 @@ func (e *Environment) Database(t *testing.T, server string) *Database {
 	return &Database{DB: db, dialect: dialect, plain: plain}
 }
 
-// create creates an empty database on the named server. The DSN has the settings that the ORMs require.
-func (e *Environment) create(t *testing.T, server string) (driver, dsn string) {
+// createDatabase creates an empty database on the named server. The DSN has the settings that the ORMs require.
+func (e *Environment) createDatabase(t *testing.T, server string) (driver, dsn string) {
 	t.Helper()
 	switch server {
 	case PostgreSQL:
-		return e.postgreSQL, testenv.PostgreSQL(t)
+		return e.postgreSQLDriver, testenv.PostgreSQL(t)
 	case SQLite:
 		settings := url.Values{"_pragma": {"journal_mode(wal)", "foreign_keys(1)", "busy_timeout(10000)", "synchronous(off)"}}
 		return "sqlite", "file:" + filepath.Join(t.TempDir(), "test.db") + "?" + settings.Encode()
 	}
 
-	all := testenv.MySQLServers()
-	i := slices.IndexFunc(all, func(s testenv.MySQLServer) bool { return s.Name == server })
+	servers := testenv.MySQLServers()
+	i := slices.IndexFunc(servers, func(s testenv.MySQLServer) bool { return s.Name == server })
 	require.GreaterOrEqual(t, i, 0, server)
-	cfg, err := mysql.ParseDSN(all[i].Database(t))
+	cfg, err := mysql.ParseDSN(servers[i].Database(t))
 	require.NoError(t, err)
 	cfg.ParseTime = true
 	return "mysql", cfg.FormatDSN()

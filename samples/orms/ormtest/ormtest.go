@@ -53,26 +53,26 @@ type Call[DB any] struct {
 func (s Suite[DB]) Run(t *testing.T) {
 	parts := map[string]func(*testing.T){}
 	for _, server := range []string{MariaDB, MySQL, PostgreSQL, SQLite} {
-		if s.On != "" && !among(s.On, server) {
+		if s.On != "" && !listContains(s.On, server) {
 			continue
 		}
-		parts[server] = func(t *testing.T) { s.on(t, server) }
+		parts[server] = func(t *testing.T) { s.runOnServer(t, server) }
 	}
 	testenv.Together(t, parts)
 }
 
-// on runs the suite on one database server.
-func (s Suite[DB]) on(t *testing.T, server string) {
+// runOnServer runs the suite on one database server.
+func (s Suite[DB]) runOnServer(t *testing.T, server string) {
 	if s.Debit != nil {
-		t.Run("counter", func(t *testing.T) { s.debit(t, server) })
+		t.Run("counter", func(t *testing.T) { s.testConcurrentDebits(t, server) })
 	}
 	e := New(t)
-	e.postgreSQL = cmp.Or(s.PostgreSQL, e.postgreSQL)
-	open := func(d *Database) subject[DB] {
+	e.postgreSQLDriver = cmp.Or(s.PostgreSQL, e.postgreSQLDriver)
+	open := func(d *Database) testDatabase[DB] {
 		handle, err := s.Open(d.DB, server)
 		require.NoError(t, err)
 		require.NoError(t, s.Prepare(t.Context(), handle))
-		return subject[DB]{d, handle}
+		return testDatabase[DB]{d, handle}
 	}
 	// Each call runs on three databases. The first is never part of a global transaction. On the second, every global
 	// transaction commits, and on the third, every one rolls back.
@@ -80,26 +80,26 @@ func (s Suite[DB]) on(t *testing.T, server string) {
 	commits := open(e.Database(t, server))
 	rollsBack := open(e.Database(t, server))
 	for _, call := range s.Calls {
-		if call.On != "" && !among(call.On, server) {
+		if call.On != "" && !listContains(call.On, server) {
 			continue
 		}
 		t.Run(call.Name, func(t *testing.T) {
-			answer, err := call.Do(t.Context(), plain.handle)
+			result, err := call.Do(t.Context(), plain.handle)
 			require.NoError(t, err, "outside of global transactions")
 			t.Run("commit", func(t *testing.T) {
-				commits.commit(t, e, call, text(t, answer))
-				assert.Equal(t, repeatable(plain.Rows(t)), repeatable(commits.Rows(t)), "the rows")
+				commits.checkCommit(t, e, call, comparableJSON(t, result))
+				assert.Equal(t, maskVolatile(plain.Rows(t)), maskVolatile(commits.Rows(t)), "the rows")
 			})
-			t.Run("rollback", func(t *testing.T) { rollsBack.rollBack(t, e, call) })
+			t.Run("rollback", func(t *testing.T) { rollsBack.checkRollback(t, e, call) })
 		})
 	}
 }
 
-// among reports whether a space-separated list contains word.
-func among(list, word string) bool { return strings.Contains(" "+list+" ", " "+word+" ") }
+// listContains reports whether a space-separated list contains word.
+func listContains(list, word string) bool { return strings.Contains(" "+list+" ", " "+word+" ") }
 
-// subject is a database under test, together with the ORM's handle for it.
-type subject[DB any] struct {
+// testDatabase is a database under test, together with the ORM's handle for it.
+type testDatabase[DB any] struct {
 	*Database
 	handle DB
 }
@@ -107,14 +107,14 @@ type subject[DB any] struct {
 // checkCommit runs a call in a global transaction, and checks that its result is want. If the transaction fails,
 // checkCommit repeats the call outside of a global transaction, so that later calls find the same rows as on the plain
 // driver.
-func (s subject[DB]) commit(t *testing.T, e *Environment, call Call[DB], want string) {
+func (s testDatabase[DB]) checkCommit(t *testing.T, e *Environment, call Call[DB], want string) {
 	t.Helper()
 	err := e.Run(t, func(ctx context.Context) error {
-		answer, err := call.Do(ctx, s.handle)
+		result, err := call.Do(ctx, s.handle)
 		if err != nil {
 			return err
 		}
-		assert.Equal(t, want, text(t, answer), "the answer")
+		assert.Equal(t, want, comparableJSON(t, result), "the answer")
 		return nil
 	}, s.Database)
 	if !assert.NoError(t, err) {
@@ -125,8 +125,8 @@ func (s subject[DB]) commit(t *testing.T, e *Environment, call Call[DB], want st
 
 var errOnPurpose = errors.New("roll back on purpose")
 
-// rollBack runs a call in a global transaction that rolls back, and checks that all rows are restored.
-func (s subject[DB]) rollBack(t *testing.T, e *Environment, call Call[DB]) {
+// checkRollback runs a call in a global transaction that rolls back, and checks that all rows are restored.
+func (s testDatabase[DB]) checkRollback(t *testing.T, e *Environment, call Call[DB]) {
 	t.Helper()
 	before := s.Rows(t)
 	err := e.Run(t, func(ctx context.Context) error {
@@ -139,10 +139,10 @@ func (s subject[DB]) rollBack(t *testing.T, e *Environment, call Call[DB]) {
 	assert.Equal(t, before, s.Rows(t), "the rows")
 }
 
-// text formats a call's result as JSON for comparison. Values that differ between runs, such as timestamps, are masked.
-func text(t *testing.T, answer any) string {
+// comparableJSON formats a call's result as JSON for comparison. Values that differ between runs, such as timestamps, are masked.
+func comparableJSON(t *testing.T, result any) string {
 	t.Helper()
-	written, err := json.MarshalIndent(answer, "", " ")
+	encoded, err := json.MarshalIndent(result, "", " ")
 	require.NoError(t, err)
-	return repeatable(string(written))
+	return maskVolatile(string(encoded))
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// anew matches values that differ between runs: timestamps from 2026 on, and random UUIDs. The initial rows have older
+// volatileValue matches values that differ between runs: timestamps from 2026 on, and random UUIDs. The initial rows have older
 // timestamps, which are therefore still compared.
-var anew = regexp.MustCompile(`20(2[6-9]|[3-9]\d)-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?(Z| ?[+-]\d\d:?\d\d)?( [A-Z]+)?( m=\S+)?|` +
+var volatileValue = regexp.MustCompile(`20(2[6-9]|[3-9]\d)-\d\d-\d\d[ T]\d\d:\d\d:\d\d(\.\d+)?(Z| ?[+-]\d\d:?\d\d)?( [A-Z]+)?( m=\S+)?|` +
 	`[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}`)
 
-// repeatable replaces the values that differ between runs with a fixed text.
-func repeatable(s string) string { return anew.ReplaceAllString(s, "(of this run)") }
+// maskVolatile replaces the values that differ between runs with a fixed text.
+func maskVolatile(s string) string { return volatileValue.ReplaceAllString(s, "(of this run)") }
 
-// tableNames holds, for each dialect, the query that lists the tables of a database.
-var tableNames = map[schema.Dialect]string{
+// listTablesQuery holds, for each dialect, the query that lists the tables of a database.
+var listTablesQuery = map[schema.Dialect]string{
 	schema.MySQL:      "SELECT table_name FROM information_schema.tables WHERE table_schema = DATABASE()",
 	schema.PostgreSQL: "SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'",
 	schema.SQLite:     "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'",
@@ -31,7 +31,7 @@ var tableNames = map[schema.Dialect]string{
 func (d *Database) Rows(t *testing.T) string {
 	t.Helper()
 	if d.tables == nil {
-		d.tables = d.list(t)
+		d.tables = d.listTables(t)
 	}
 	var all strings.Builder
 	for _, table := range d.tables {
@@ -42,10 +42,10 @@ func (d *Database) Rows(t *testing.T) string {
 	return all.String()
 }
 
-// list returns the sorted names of the application's tables. It leaves out Qiao's tables.
-func (d *Database) list(t *testing.T) (tables []string) {
+// listTables returns the sorted names of the application's tables. It leaves out Qiao's tables.
+func (d *Database) listTables(t *testing.T) (tables []string) {
 	t.Helper()
-	for _, name := range d.query(t, tableNames[d.dialect]) {
+	for _, name := range d.query(t, listTablesQuery[d.dialect]) {
 		name = strings.Trim(name, `"`)
 		if name != "undo_log" && !strings.HasPrefix(name, "qiao_") {
 			tables = append(tables, name)
@@ -65,12 +65,12 @@ func (d *Database) query(t *testing.T, query string) (lines []string) {
 	columns, err := rows.Columns()
 	require.NoError(t, err)
 	row := make([]any, len(columns))
-	into := make([]any, len(columns))
+	scanTargets := make([]any, len(columns))
 	for i := range row {
-		into[i] = &row[i]
+		scanTargets[i] = &row[i]
 	}
 	for rows.Next() {
-		require.NoError(t, rows.Scan(into...))
+		require.NoError(t, rows.Scan(scanTargets...))
 		values := make([]string, len(row))
 		for i, v := range row {
 			switch v := v.(type) {

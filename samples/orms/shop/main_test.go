@@ -47,7 +47,7 @@ func testShop(t *testing.T, forOrders, forStock string) {
 		return err
 	}, orders, stock))
 	assert.Equal(t, int64(80_00), order.Payment.Cents)
-	s.holds(t, 20_00, 9, 8)
+	s.assertTotals(t, 20_00, 9, 8)
 
 	// An order that is sold out or cannot be paid must leave both databases unchanged.
 	var paid, left string
@@ -64,11 +64,11 @@ func testShop(t *testing.T, forOrders, forStock string) {
 	}
 
 	require.NoError(t, e.Run(t, func(ctx context.Context) error { return s.cancel(ctx, order.ID) }, orders, stock))
-	s.holds(t, 100_00, 10, 10)
+	s.assertTotals(t, 100_00, 10, 10)
 }
 
 // assertTotals checks Ann's balance and the numbers of lamps and chairs in stock.
-func (s *shop) holds(t *testing.T, cents int64, lamps, chairs int) {
+func (s *shop) assertTotals(t *testing.T, cents int64, lamps, chairs int) {
 	t.Helper()
 	var account Account
 	require.NoError(t, s.orders.db.Take(&account, "customer = ?", "ann").Error)

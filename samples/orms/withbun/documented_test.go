@@ -12,11 +12,11 @@ import (
 )
 
 // allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
-const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
+const allButMySQL = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
 // This test covers the kinds of calls in bun's guides that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
-	ormtest.Suite[*bun.DB]{On: most, Open: Open, Prepare: prepare, Calls: documented}.Run(t)
+	ormtest.Suite[*bun.DB]{On: allButMySQL, Open: Open, Prepare: prepare, Calls: documented}.Run(t)
 }
 
 var documented = []call{

@@ -15,11 +15,11 @@ import (
 )
 
 // allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
-const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
+const allButMySQL = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
 // This test covers the kinds of calls in ent's documentation that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
-	ormtest.Suite[*entgen.Client]{On: most, Open: withent.Open, Prepare: prepare, Calls: documented}.Run(t)
+	ormtest.Suite[*entgen.Client]{On: allButMySQL, Open: withent.Open, Prepare: prepare, Calls: documented}.Run(t)
 }
 
 var documented = []call{

@@ -37,12 +37,12 @@ var old = time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)
 
 // migrationMu lets only one migration run at a time. A suite prepares several databases at once, but ent's migrations
 // write package variables without a lock.
-var migrating sync.Mutex
+var migrationMu sync.Mutex
 
 func prepare(ctx context.Context, db *entgen.Client) error {
-	migrating.Lock()
+	migrationMu.Lock()
 	err := db.Schema.Create(ctx)
-	migrating.Unlock()
+	migrationMu.Unlock()
 	if err != nil {
 		return err
 	}

@@ -55,12 +55,12 @@ func (p point) GormValue(_ context.Context, db *gorm.DB) clause.Expr {
 func (*point) Scan(any) error { return nil }
 
 // allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
-const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
+const allButMySQL = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
 // This test covers the kinds of calls in GORM's guides that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
 	ormtest.Suite[*gorm.DB]{
-		On: most,
+		On: allButMySQL,
 		Open: func(db *sql.DB, server string) (*gorm.DB, error) {
 			g, err := Open(db, server)
 			if err == nil {

@@ -24,7 +24,7 @@ type balance struct{ ID, N int }
 
 // openTraced registers a Qiao driver with StrictRefuse, and opens GORM on it. The function open wraps the driver in
 // otelsql.
-func traced(t *testing.T, e *ormtest.Environment, mode datasource.Mode, open func(name, dsn string) (*sql.DB, error)) *gorm.DB {
+func openTraced(t *testing.T, e *ormtest.Environment, mode datasource.Mode, open func(name, dsn string) (*sql.DB, error)) *gorm.DB {
 	name, dsn := rand.Text(), testenv.MariaDB(t)
 	plain, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
@@ -54,7 +54,7 @@ func TestNoWriteDropsOut(t *testing.T) {
 		},
 	} {
 		for _, mode := range []datasource.Mode{datasource.AT, datasource.XA} {
-			orm := traced(t, e, mode, open)
+			orm := openTraced(t, e, mode, open)
 			site := ""
 			err := e.Run(t, func(ctx context.Context) error {
 				require.NoError(t, orm.WithContext(ctx).Save(&balance{1, 11}).Error)

@@ -39,8 +39,8 @@ CREATE TABLE orders (id KEY, customer_id BIGINT NOT NULL, product VARCHAR(50) NO
 	FOREIGN KEY (customer_id) REFERENCES customer (id));
 CREATE TABLE stock (product VARCHAR(50) PRIMARY KEY, amount INT NOT NULL, CHECK (amount >= 0))`
 
-// keys holds each database's syntax for a generated primary key. Migrate substitutes it for KEY in "id KEY".
-var keys = map[string]string{
+// primaryKeySyntax holds each database's syntax for a generated primary key. Migrate substitutes it for KEY in "id KEY".
+var primaryKeySyntax = map[string]string{
 	"mysql":    "BIGINT AUTO_INCREMENT PRIMARY KEY",
 	"postgres": "BIGSERIAL PRIMARY KEY",
 	"sqlite3":  "INTEGER PRIMARY KEY AUTOINCREMENT",
@@ -49,7 +49,7 @@ var keys = map[string]string{
 // Migrate creates the tables. Run it outside of global transactions.
 func Migrate(db *sqlx.DB) error {
 	for statement := range strings.SplitSeq(tables, ";") {
-		statement = strings.Replace(statement, "id KEY", "id "+keys[db.DriverName()], 1)
+		statement = strings.Replace(statement, "id KEY", "id "+primaryKeySyntax[db.DriverName()], 1)
 		if _, err := db.Exec(statement); err != nil {
 			return err
 		}

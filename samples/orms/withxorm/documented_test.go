@@ -13,11 +13,11 @@ import (
 )
 
 // allButMySQL lists the servers on which these suites run. MySQL is left out, because it gets the same SQL as MariaDB.
-const most = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
+const allButMySQL = ormtest.MariaDB + " " + ormtest.PostgreSQL + " " + ormtest.SQLite
 
 // This test covers the kinds of calls in xorm's manual that the other tests do not cover.
 func TestDocumentedCalls(t *testing.T) {
-	ormtest.Suite[*xorm.Engine]{On: most, Open: open, Prepare: prepare, Calls: documented}.Run(t)
+	ormtest.Suite[*xorm.Engine]{On: allButMySQL, Open: open, Prepare: prepare, Calls: documented}.Run(t)
 }
 
 var documented = []call{

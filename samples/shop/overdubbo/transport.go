@@ -39,19 +39,19 @@ const (
 	pointsInterface  = "shop.dubbo.PointsService"
 )
 
-// dialect holds the dubbo-go options that select a protocol, Dubbo or Triple.
-type dialect struct {
+// protocolOptions holds the dubbo-go options that select a protocol, Dubbo or Triple.
+type protocolOptions struct {
 	scheme   string
 	provider protocol.Option
 	consumer []client.ReferenceOption
 }
 
 var (
-	overDubbo = dialect{
+	overDubbo = protocolOptions{
 		constant.DubboProtocol, protocol.WithDubbo(),
 		[]client.ReferenceOption{client.WithProtocolDubbo()},
 	}
-	overTriple = dialect{
+	overTriple = protocolOptions{
 		constant.TriProtocol, protocol.WithTriple(),
 		//lint:ignore SA1019 without it the Triple client of dubbo-go v3.3.2 sends no arguments
 		[]client.ReferenceOption{client.WithProtocolTriple(), client.WithIDL(constant.NONIDL)},
@@ -59,11 +59,11 @@ var (
 )
 
 // transport carries calls over Dubbo or Triple. It is a service.Transport.
-type transport struct{ dialect }
+type transport struct{ protocolOptions }
 
-// application returns the dubbo-go application settings. The remote metadata type keeps dubbo-go's metadata service
+// applicationConfig returns the dubbo-go application settings. The remote metadata type keeps dubbo-go's metadata service
 // from listening on every network interface.
-func application() *global.ApplicationConfig {
+func applicationConfig() *global.ApplicationConfig {
 	return &global.ApplicationConfig{Name: "shop", MetadataType: constant.RemoteMetadataStorageType}
 }
 
@@ -73,12 +73,12 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 	if err != nil {
 		return err
 	}
-	number, err := strconv.Atoi(port)
+	portNumber, err := strconv.Atoi(port)
 	if err != nil {
 		return err
 	}
-	s, err := server.NewServer(server.SetServerApplication(application()),
-		server.WithServerProtocol(t.provider.(protocol.ServerOption), protocol.WithIp(host), protocol.WithPort(number)))
+	s, err := server.NewServer(server.SetServerApplication(applicationConfig()),
+		server.WithServerProtocol(t.provider.(protocol.ServerOption), protocol.WithIp(host), protocol.WithPort(portNumber)))
 	if err != nil {
 		return err
 	}
@@ -100,30 +100,30 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 		return err
 	}
 
-	failed := make(chan error, 1)
+	serveErr := make(chan error, 1)
 	// The goroutine runs until the process exits, because a dubbo-go server does not stop earlier.
-	go func() { failed <- s.Serve() }()
+	go func() { serveErr <- s.Serve() }()
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-failed:
+	case err := <-serveErr:
 		return errors.Join(errors.New("the dubbo-go server has ended"), err)
 	}
 }
 
 // Dial implements service.Transport.
 func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls, func() error, error) {
-	cli, err := client.NewClient(client.SetClientApplication(application()))
+	cli, err := client.NewClient(client.SetClientApplication(applicationConfig()))
 	if err != nil {
 		return service.Calls{}, nil, err
 	}
-	dial := func(name, address string) (call, error) {
+	dial := func(name, address string) (serviceClient, error) {
 		// The filter takes the transaction along to the services called.
 		conn, err := cli.Dial(name, append([]client.ReferenceOption{
 			client.WithURL(t.scheme + "://" + address), client.WithFilter(dubbo.ConsumerFilter),
 			client.WithSerialization(constant.Hessian2Serialization),
 		}, t.consumer...)...)
-		return call{conn}, err
+		return serviceClient{conn}, err
 	}
 	stock, stockErr := dial(stockInterface, to.Stock)
 	account, accountErr := dial(accountInterface, to.Account)
@@ -135,17 +135,17 @@ func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls,
 	// Each of these functions returns a function for service.Calls that calls the named remote method.
 	taking := func(method string) func(context.Context, service.Taking) error {
 		return func(ctx context.Context, t service.Taking) error {
-			return stock.do(ctx, method, t.Order, t.Item, t.Quantity)
+			return stock.invoke(ctx, method, t.Order, t.Item, t.Quantity)
 		}
 	}
 	debiting := func(method string) func(context.Context, service.Debit) error {
 		return func(ctx context.Context, d service.Debit) error {
-			return account.do(ctx, method, d.Order, d.Customer, d.Amount)
+			return account.invoke(ctx, method, d.Order, d.Customer, d.Amount)
 		}
 	}
 	awarding := func(method string) func(context.Context, service.Award) error {
 		return func(ctx context.Context, a service.Award) error {
-			return points.do(ctx, method, a.Order, a.Customer, a.Points)
+			return points.invoke(ctx, method, a.Order, a.Customer, a.Points)
 		}
 	}
 	return service.Calls{
@@ -155,12 +155,12 @@ func (t transport) Dial(_ context.Context, to service.Addresses) (service.Calls,
 	}, func() error { return nil }, nil
 }
 
-// call is the client of one remote service.
-type call struct{ conn *client.Connection }
+// serviceClient is the client of one remote service.
+type serviceClient struct{ conn *client.Connection }
 
-// do calls a remote method, and converts its result to an error. The result is empty on success, or else the reason for
+// invoke calls a remote method, and converts its result to an error. The result is empty on success, or else the reason for
 // a refusal.
-func (c call) do(ctx context.Context, method string, arguments ...any) error {
+func (c serviceClient) invoke(ctx context.Context, method string, arguments ...any) error {
 	var reason string
 	if err := c.conn.CallUnary(ctx, arguments, &reason, method, client.WithCallRequestTimeout(callTimeout)); err != nil {
 		return err

@@ -33,13 +33,13 @@ func (Transport) Serve(ctx context.Context, address string, own service.Calls) e
 	// These options let the handlers take part in the caller's transaction.
 	s := grpc.NewServer(qiaogrpc.ServerOptions(carry.Policy{})...)
 	if own.Take != nil {
-		shoppb.RegisterStockServer(s, &stock{take: own.Take, putBack: own.PutBack})
+		shoppb.RegisterStockServer(s, &stockServer{take: own.Take, putBack: own.PutBack})
 	}
 	if own.Debit != nil {
-		shoppb.RegisterAccountServer(s, &account{debit: own.Debit, refund: own.Refund})
+		shoppb.RegisterAccountServer(s, &accountServer{debit: own.Debit, refund: own.Refund})
 	}
 	if own.Award != nil {
-		shoppb.RegisterPointsServer(s, &points{award: own.Award, revoke: own.Revoke})
+		shoppb.RegisterPointsServer(s, &pointsServer{award: own.Award, revoke: own.Revoke})
 	}
 	stop := context.AfterFunc(ctx, s.GracefulStop)
 	defer stop()
@@ -53,7 +53,7 @@ func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, f
 	options := append(qiaogrpc.DialOptions(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true)))
 	var conns [3]*grpc.ClientConn
-	hangUp := func() error {
+	closeAll := func() error {
 		var errs []error
 		for _, conn := range conns {
 			if conn != nil {
@@ -66,7 +66,7 @@ func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, f
 		var err error
 		conns[i], err = grpc.NewClient(address, options...)
 		if err != nil {
-			return service.Calls{}, hangUp, errors.Join(err, hangUp())
+			return service.Calls{}, closeAll, errors.Join(err, closeAll())
 		}
 	}
 
@@ -74,31 +74,31 @@ func (Transport) Dial(_ context.Context, to service.Addresses) (service.Calls, f
 	account := shoppb.NewAccountClient(conns[1])
 	points := shoppb.NewPointsClient(conns[2])
 	return service.Calls{
-		Take: calling(stock.Take, taking), PutBack: calling(stock.PutBack, taking),
-		Debit: calling(account.Debit, debiting), Refund: calling(account.Refund, debiting),
-		Award: calling(points.Award, awarding), Revoke: calling(points.Revoke, awarding),
-	}, hangUp, nil
+		Take: clientCall(stock.Take, takingMessage), PutBack: clientCall(stock.PutBack, takingMessage),
+		Debit: clientCall(account.Debit, debitingMessage), Refund: clientCall(account.Refund, debitingMessage),
+		Award: clientCall(points.Award, awardingMessage), Revoke: clientCall(points.Revoke, awardingMessage),
+	}, closeAll, nil
 }
 
-func taking(t service.Taking) *shoppb.Taking {
+func takingMessage(t service.Taking) *shoppb.Taking {
 	return &shoppb.Taking{Order: t.Order, Item: t.Item, Quantity: t.Quantity}
 }
 
-func debiting(d service.Debit) *shoppb.Debiting {
+func debitingMessage(d service.Debit) *shoppb.Debiting {
 	return &shoppb.Debiting{Order: d.Order, Customer: d.Customer, Amount: d.Amount}
 }
 
-func awarding(a service.Award) *shoppb.Awarding {
+func awardingMessage(a service.Award) *shoppb.Awarding {
 	return &shoppb.Awarding{Order: a.Order, Customer: a.Customer, Points: a.Points}
 }
 
 // clientCall adapts a method of a gRPC client stub to a function of service.Calls. toMessage converts the argument to
 // its protobuf message.
-func calling[T, M any](method func(context.Context, *M, ...grpc.CallOption) (*shoppb.Done, error), message func(T) *M) func(context.Context, T) error {
+func clientCall[T, M any](method func(context.Context, *M, ...grpc.CallOption) (*shoppb.Done, error), toMessage func(T) *M) func(context.Context, T) error {
 	return func(ctx context.Context, argument T) error {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		_, err := method(ctx, message(argument))
+		_, err := method(ctx, toMessage(argument))
 		return fromStatus(err)
 	}
 }
@@ -107,48 +107,48 @@ func calling[T, M any](method func(context.Context, *M, ...grpc.CallOption) (*sh
 // structs. Clients and servers are built together, so a missing method of shop.proto should be a compile error here,
 // and not a runtime error at a caller.
 
-type stock struct {
+type stockServer struct {
 	shoppb.UnsafeStockServer
 	take, putBack func(context.Context, service.Taking) error
 }
 
-func (s *stock) Take(ctx context.Context, t *shoppb.Taking) (*shoppb.Done, error) {
-	return serving(ctx, s.take, service.Taking{Order: t.Order, Item: t.Item, Quantity: t.Quantity})
+func (s *stockServer) Take(ctx context.Context, t *shoppb.Taking) (*shoppb.Done, error) {
+	return handleCall(ctx, s.take, service.Taking{Order: t.Order, Item: t.Item, Quantity: t.Quantity})
 }
 
-func (s *stock) PutBack(ctx context.Context, t *shoppb.Taking) (*shoppb.Done, error) {
-	return serving(ctx, s.putBack, service.Taking{Order: t.Order, Item: t.Item, Quantity: t.Quantity})
+func (s *stockServer) PutBack(ctx context.Context, t *shoppb.Taking) (*shoppb.Done, error) {
+	return handleCall(ctx, s.putBack, service.Taking{Order: t.Order, Item: t.Item, Quantity: t.Quantity})
 }
 
-type account struct {
+type accountServer struct {
 	shoppb.UnsafeAccountServer
 	debit, refund func(context.Context, service.Debit) error
 }
 
-func (s *account) Debit(ctx context.Context, d *shoppb.Debiting) (*shoppb.Done, error) {
-	return serving(ctx, s.debit, service.Debit{Order: d.Order, Customer: d.Customer, Amount: d.Amount})
+func (s *accountServer) Debit(ctx context.Context, d *shoppb.Debiting) (*shoppb.Done, error) {
+	return handleCall(ctx, s.debit, service.Debit{Order: d.Order, Customer: d.Customer, Amount: d.Amount})
 }
 
-func (s *account) Refund(ctx context.Context, d *shoppb.Debiting) (*shoppb.Done, error) {
-	return serving(ctx, s.refund, service.Debit{Order: d.Order, Customer: d.Customer, Amount: d.Amount})
+func (s *accountServer) Refund(ctx context.Context, d *shoppb.Debiting) (*shoppb.Done, error) {
+	return handleCall(ctx, s.refund, service.Debit{Order: d.Order, Customer: d.Customer, Amount: d.Amount})
 }
 
-type points struct {
+type pointsServer struct {
 	shoppb.UnsafePointsServer
 	award, revoke func(context.Context, service.Award) error
 }
 
-func (s *points) Award(ctx context.Context, a *shoppb.Awarding) (*shoppb.Done, error) {
-	return serving(ctx, s.award, service.Award{Order: a.Order, Customer: a.Customer, Points: a.Points})
+func (s *pointsServer) Award(ctx context.Context, a *shoppb.Awarding) (*shoppb.Done, error) {
+	return handleCall(ctx, s.award, service.Award{Order: a.Order, Customer: a.Customer, Points: a.Points})
 }
 
-func (s *points) Revoke(ctx context.Context, a *shoppb.Awarding) (*shoppb.Done, error) {
-	return serving(ctx, s.revoke, service.Award{Order: a.Order, Customer: a.Customer, Points: a.Points})
+func (s *pointsServer) Revoke(ctx context.Context, a *shoppb.Awarding) (*shoppb.Done, error) {
+	return handleCall(ctx, s.revoke, service.Award{Order: a.Order, Customer: a.Customer, Points: a.Points})
 }
 
-// serving calls do, and converts its error to a gRPC status. do is nil for a compensation such as PutBack, unless the
+// handleCall calls do, and converts its error to a gRPC status. do is nil for a compensation such as PutBack, unless the
 // mode is saga.
-func serving[T any](ctx context.Context, do func(context.Context, T) error, argument T) (*shoppb.Done, error) {
+func handleCall[T any](ctx context.Context, do func(context.Context, T) error, argument T) (*shoppb.Done, error) {
 	if do == nil {
 		return nil, status.Error(codes.Unimplemented, "only in mode saga")
 	}

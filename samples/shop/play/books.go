@@ -14,11 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// goods is the shop's initial data: the stock of each item, and the balance of each customer.
-type goods struct{ stock, balance map[string]int64 }
+// initialData is the shop's initial data: the stock of each item, and the balance of each customer.
+type initialData struct{ stock, balance map[string]int64 }
 
-// answered is an order together with the response that its customer received.
-type answered struct {
+// orderResponse is an order together with the response that its customer received.
+type orderResponse struct {
 	order  service.Order
 	answer string
 	// outcome is the outcome of the order's global transaction, such as Committed. It is empty if the transaction was
@@ -39,23 +39,23 @@ type Books struct {
 	// Differences describes each inconsistency. It is empty if the books are consistent.
 	Differences []string `json:"differences"`
 
-	left leftovers
+	leftovers leftovers
 }
 
-// differ records an inconsistency.
-func (b *Books) differ(format string, args ...any) {
+// addDifference records an inconsistency.
+func (b *Books) addDifference(format string, args ...any) {
 	b.Differences = append(b.Differences, fmt.Sprintf(format, args...))
 }
 
 // seed inserts the initial stock and balances, and gives each customer zero points.
-func (d *databases) seed(ctx context.Context, first goods) error {
+func (d *databases) seed(ctx context.Context, initial initialData) error {
 	tables := []struct {
 		service, columns string // each table has the same name as its service
 		amounts          map[string]int64
 	}{
-		{"stock", "(item, quantity)", first.stock},
-		{"account", "(customer, balance)", first.balance},
-		{"points", "(customer, points)", noneOf(first.balance)},
+		{"stock", "(item, quantity)", initial.stock},
+		{"account", "(customer, balance)", initial.balance},
+		{"points", "(customer, points)", zeroAmounts(initial.balance)},
 	}
 	for _, table := range tables {
 		var args []any
@@ -64,31 +64,31 @@ func (d *databases) seed(ctx context.Context, first goods) error {
 		}
 		placeholders := strings.Repeat(", (?, ?)", len(table.amounts))[len(", "):] // "(?, ?), (?, ?), …"
 		insert := "INSERT INTO " + table.service + " " + table.columns + " VALUES " + placeholders
-		if _, err := d.of[table.service].ExecContext(ctx, insert, args...); err != nil {
+		if _, err := d.byService[table.service].ExecContext(ctx, insert, args...); err != nil {
 			return fmt.Errorf("the database of the %s service: %w", table.service, err)
 		}
 	}
 	return nil
 }
 
-// noneOf returns a map with the same keys as amounts, and zero for each value.
-func noneOf(amounts map[string]int64) map[string]int64 {
-	none := map[string]int64{}
+// zeroAmounts returns a map with the same keys as amounts, and zero for each value.
+func zeroAmounts(amounts map[string]int64) map[string]int64 {
+	zeros := map[string]int64{}
 	for name := range amounts {
-		none[name] = 0
+		zeros[name] = 0
 	}
-	return none
+	return zeros
 }
 
 // audit waits until all transactions have ended, and then compares the responses to the customers with the contents of
 // the databases.
-func (s *shop) audit(ctx context.Context, first goods, orders []answered) (Books, error) {
+func (s *shop) audit(ctx context.Context, initial initialData, orders []orderResponse) (Books, error) {
 	left, err := s.settle(ctx)
 	if err != nil {
 		return Books{}, err
 	}
-	b, err := s.databases.compare(ctx, first, orders)
-	b.left = left
+	b, err := s.databases.compare(ctx, initial, orders)
+	b.leftovers = left
 	b.Differences = append(b.Differences, left.differences()...)
 	return b, err
 }
@@ -99,31 +99,31 @@ func (s *shop) audit(ctx context.Context, first goods, orders []answered) (Books
 // First compare checks that an order stands if it was confirmed to its customer, and does not stand if it was refused
 // or has failed. Then it applies the standing orders to the initial goods, and checks that every stock level, balance
 // and points total has the resulting value.
-func (d *databases) compare(ctx context.Context, first goods, orders []answered) (Books, error) {
+func (d *databases) compare(ctx context.Context, initial initialData, orders []orderResponse) (Books, error) {
 	b := Books{}
-	stand, err := d.orders(ctx)
+	standingOrders, err := d.readOrders(ctx)
 	if err != nil {
 		return b, err
 	}
 
 	// These maps start with the initial amounts, and end with the amounts that the databases should have.
-	stock := maps.Clone(first.stock)
-	balance := maps.Clone(first.balance)
-	points := noneOf(first.balance)
-	for _, told := range orders {
-		n := told.order.Number
-		row, stands := stand[n]
+	stock := maps.Clone(initial.stock)
+	balance := maps.Clone(initial.balance)
+	points := zeroAmounts(initial.balance)
+	for _, response := range orders {
+		number := response.order.Number
+		row, stands := standingOrders[number]
 		switch {
 		case stands && row.pending:
-			b.differ("order %d is neither confirmed nor cancelled", n)
-		case told.answer == placed && !stands:
-			b.differ("order %d was confirmed to its customer and does not stand", n)
-		case stands && told.answer != placed && told.answer != unknown:
-			b.differ("order %d stands although its customer was told %q", n, told.answer)
-		case stands && row.Order != told.order:
-			b.differ("order %d stands with other contents: %+v", n, row.Order)
-		case told.outcome != "" && stands != (told.outcome == Committed):
-			b.differ("order %d: its transaction is %s; it stands: %t", n, told.outcome, stands)
+			b.addDifference("order %d is neither confirmed nor cancelled", number)
+		case response.answer == placed && !stands:
+			b.addDifference("order %d was confirmed to its customer and does not stand", number)
+		case stands && response.answer != placed && response.answer != unknown:
+			b.addDifference("order %d stands although its customer was told %q", number, response.answer)
+		case stands && row.Order != response.order:
+			b.addDifference("order %d stands with other contents: %+v", number, row.Order)
+		case response.outcome != "" && stands != (response.outcome == Committed):
+			b.addDifference("order %d: its transaction is %s; it stands: %t", number, response.outcome, stands)
 		}
 		if !stands {
 			continue
@@ -135,8 +135,8 @@ func (d *databases) compare(ctx context.Context, first goods, orders []answered)
 		balance[row.Customer] -= row.Price
 		points[row.Customer] += row.Price
 	}
-	if len(stand) != int(b.Placed) {
-		b.differ("%d orders stand, and the customers placed %d of them", len(stand), b.Placed)
+	if len(standingOrders) != int(b.Placed) {
+		b.addDifference("%d orders stand, and the customers placed %d of them", len(standingOrders), b.Placed)
 	}
 
 	tables := []struct {
@@ -149,19 +149,19 @@ func (d *databases) compare(ctx context.Context, first goods, orders []answered)
 		{"points", "SELECT customer, points FROM points", points, &b.Points},
 	}
 	for _, table := range tables {
-		found, err := amounts(ctx, d.of[table.service], table.query)
+		found, err := readAmounts(ctx, d.byService[table.service], table.query)
 		if err != nil {
 			return b, err
 		}
 		for _, name := range slices.Sorted(maps.Keys(table.want)) {
 			*table.sum += found[name]
 			if found[name] != table.want[name] {
-				b.differ("%s of %s: %+d against its orders", table.service, name, found[name]-table.want[name])
+				b.addDifference("%s of %s: %+d against its orders", table.service, name, found[name]-table.want[name])
 			}
 		}
 	}
-	b.PiecesBefore = total(first.stock)
-	b.MoneyBefore = total(first.balance)
+	b.PiecesBefore = total(initial.stock)
+	b.MoneyBefore = total(initial.balance)
 	return b, nil
 }
 
@@ -185,9 +185,9 @@ const (
 
 // differences describes each kind of leftover whose count is not zero.
 func (l leftovers) differences() (all []string) {
-	for _, what := range slices.Sorted(maps.Keys(l)) {
-		if l[what] != 0 {
-			all = append(all, fmt.Sprintf("%d %s are left", l[what], what))
+	for _, kind := range slices.Sorted(maps.Keys(l)) {
+		if l[kind] != 0 {
+			all = append(all, fmt.Sprintf("%d %s are left", l[kind], kind))
 		}
 	}
 	return all
@@ -201,8 +201,8 @@ const settleTimeout = 3 * time.Minute
 // normal, because undo records are deleted in batches.
 func (s *shop) settle(ctx context.Context) (leftovers, error) {
 	deadline := time.Now().Add(settleTimeout)
-	for n := 0; ; n++ {
-		left, err := s.databases.left(ctx)
+	for attempt := 0; ; attempt++ {
+		left, err := s.databases.countLeftovers(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -215,47 +215,47 @@ func (s *shop) settle(ctx context.Context) (leftovers, error) {
 		if len(left.differences()) == 0 || time.Now().After(deadline) {
 			return left, nil
 		}
-		if err := sleep.For(ctx, backoff.Delay(n, 50*time.Millisecond, time.Second)); err != nil {
+		if err := sleep.For(ctx, backoff.Delay(attempt, 50*time.Millisecond, time.Second)); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// countUndo counts the undo records that wait for phase two. It skips markers, which are the rows with status 1. A
+// countUndoQuery counts the undo records that wait for phase two. It skips markers, which are the rows with status 1. A
 // rollback that finds nothing to undo writes a marker to block a late phase one, and markers stay for days by design.
-const countUndo = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
+const countUndoQuery = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
 
-// left counts the leftovers that are currently in the databases.
-func (d *databases) left(ctx context.Context) (leftovers, error) {
+// countLeftovers counts the leftovers that are currently in the databases.
+func (d *databases) countLeftovers(ctx context.Context) (leftovers, error) {
 	left := leftovers{}
-	for name, db := range d.of {
-		count := map[string]string{ // by kind of leftover
-			undoRecords:  countUndo,
+	for name, db := range d.byService {
+		queries := map[string]string{ // by kind of leftover
+			undoRecords:  countUndoQuery,
 			"open tries": "SELECT COUNT(*) FROM tcc_fence_log WHERE status = 1",
 		}
-		if slices.Contains(d.leaveUndo, name) {
-			delete(count, undoRecords)
+		if slices.Contains(d.ignoreUndoOf, name) {
+			delete(queries, undoRecords)
 		}
 		if name == "order" {
-			count["sagas that run"] = "SELECT COUNT(*) FROM seata_state_machine_inst WHERE is_running = 1"
+			queries["sagas that run"] = "SELECT COUNT(*) FROM seata_state_machine_inst WHERE is_running = 1"
 		} else {
-			count["reservations of the "+name+" service"] = "SELECT SUM(reserved) FROM " + name
+			queries["reservations of the "+name+" service"] = "SELECT SUM(reserved) FROM " + name
 		}
-		for what, query := range count {
+		for kind, query := range queries {
 			var n sql.NullInt64
 			if err := db.QueryRowContext(ctx, query).Scan(&n); err != nil {
-				return nil, fmt.Errorf("count the %s of the %s service: %w", what, name, err)
+				return nil, fmt.Errorf("count the %s of the %s service: %w", kind, name, err)
 			}
-			left[what] += n.Int64
+			left[kind] += n.Int64
 		}
 	}
 	return left, nil
 }
 
-// amounts runs a query whose rows have a name and a number, and returns the rows as a map.
-func amounts(ctx context.Context, db *sql.DB, query string) (map[string]int64, error) {
+// readAmounts runs a query whose rows have a name and a number, and returns the rows as a map.
+func readAmounts(ctx context.Context, db *sql.DB, query string) (map[string]int64, error) {
 	found := map[string]int64{}
-	err := each(ctx, db, query, func(rows *sql.Rows) error {
+	err := forEachRow(ctx, db, query, func(rows *sql.Rows) error {
 		var name string
 		var n int64
 		err := rows.Scan(&name, &n)
@@ -271,11 +271,11 @@ type orderRow struct {
 	pending bool
 }
 
-// orders returns the rows of the orders table, by order number.
-func (d *databases) orders(ctx context.Context) (map[int64]orderRow, error) {
+// readOrders returns the rows of the orders table, by order number.
+func (d *databases) readOrders(ctx context.Context) (map[int64]orderRow, error) {
 	found := map[int64]orderRow{}
 	const query = "SELECT number, customer, item, quantity, price, pending FROM orders"
-	err := each(ctx, d.of["order"], query, func(rows *sql.Rows) error {
+	err := forEachRow(ctx, d.byService["order"], query, func(rows *sql.Rows) error {
 		var o orderRow
 		err := rows.Scan(&o.Number, &o.Customer, &o.Item, &o.Quantity, &o.Price, &o.pending)
 		found[o.Number] = o
@@ -284,8 +284,8 @@ func (d *databases) orders(ctx context.Context) (map[int64]orderRow, error) {
 	return found, err
 }
 
-// each runs a query and calls scan for each row.
-func each(ctx context.Context, db *sql.DB, query string, scan func(*sql.Rows) error) error {
+// forEachRow runs a query and calls scan for each row.
+func forEachRow(ctx context.Context, db *sql.DB, query string, scan func(*sql.Rows) error) error {
 	rows, err := db.QueryContext(ctx, query)
 	if err != nil {
 		return err

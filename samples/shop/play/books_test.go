@@ -8,17 +8,17 @@ import (
 
 // fulfilled returns the databases of a shop in which every order was placed and carried out, together with the initial
 // data and the customers' responses.
-func fulfilled(t *testing.T) (*databases, goods, []answered) {
+func fulfilled(t *testing.T) (*databases, initialData, []orderResponse) {
 	const orders = 30
 	first := marketOf(orders)
 	d, err := openDatabases(t.Context(), t.TempDir(), "")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, d.close(false)) })
 	require.NoError(t, d.seed(t.Context(), first))
-	var told []answered
+	var told []orderResponse
 	for n := range int64(orders) {
 		o := orderOf(n)
-		told = append(told, answered{order: o, answer: placed})
+		told = append(told, orderResponse{order: o, answer: placed})
 		d.must(t, "order", "INSERT INTO orders (number, customer, item, quantity, price) VALUES (?, ?, ?, ?, ?)", o.Number, o.Customer, o.Item, o.Quantity, o.Price)
 		d.must(t, "stock", "UPDATE stock SET quantity = quantity - ? WHERE item = ?", o.Quantity, o.Item)
 		d.must(t, "account", "UPDATE account SET balance = balance - ? WHERE customer = ?", o.Price, o.Customer)
@@ -28,7 +28,7 @@ func fulfilled(t *testing.T) (*databases, goods, []answered) {
 }
 
 func (d *databases) must(t *testing.T, service, statement string, args ...any) {
-	_, err := d.of[service].ExecContext(t.Context(), statement, args...)
+	_, err := d.byService[service].ExecContext(t.Context(), statement, args...)
 	require.NoError(t, err)
 }
 
@@ -40,14 +40,14 @@ func TestTheBooksShowWhatDoesNotFit(t *testing.T) {
 		// responses.
 		spoil, restore string
 		service        string
-		answer         func(told []answered)
+		answer         func(told []orderResponse)
 		want           []string
 	}{
 		{name: "nothing"},
-		{name: "a refused order stands", answer: func(t []answered) { t[4].answer = noMoney },
+		{name: "a refused order stands", answer: func(t []orderResponse) { t[4].answer = noMoney },
 			want: []string{`order 4 stands although its customer was told "refused: no money"`}},
-		{name: "an order without an answer may stand", answer: func(t []answered) { t[4].answer = unknown }},
-		{name: "an order stands and its transaction was rolled back", answer: func(t []answered) { t[4].outcome = RolledBack },
+		{name: "an order without an answer may stand", answer: func(t []orderResponse) { t[4].answer = unknown }},
+		{name: "an order stands and its transaction was rolled back", answer: func(t []orderResponse) { t[4].outcome = RolledBack },
 			want: []string{"order 4: its transaction is rolled back; it stands: true"}},
 		{name: "an order is not confirmed", service: "order", spoil: "UPDATE orders SET pending = 1 WHERE number = 5",
 			restore: "UPDATE orders SET pending = 0 WHERE number = 5", want: []string{"order 5 is neither confirmed nor cancelled"}},
@@ -64,7 +64,7 @@ func TestTheBooksShowWhatDoesNotFit(t *testing.T) {
 			restore: "UPDATE points SET points = points - 2 WHERE customer = 'customer-007'", want: []string{"points of customer-007: +2"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			told := append([]answered(nil), told...)
+			told := append([]orderResponse(nil), told...)
 			if test.answer != nil {
 				test.answer(told)
 			}
@@ -84,11 +84,11 @@ func TestTheBooksShowWhatDoesNotFit(t *testing.T) {
 
 func TestWhatIsLeftIsADifference(t *testing.T) {
 	d, _, _ := fulfilled(t)
-	left, err := d.left(t.Context())
+	left, err := d.countLeftovers(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, left.differences())
 	d.must(t, "stock", "UPDATE stock SET reserved = 2 WHERE item = 'item-001'")
-	left, err = d.left(t.Context())
+	left, err = d.countLeftovers(t.Context())
 	require.NoError(t, err)
 	left[rowLocks] = 3
 	require.Equal(t, []string{"2 reservations of the stock service are left", "3 row locks are left"}, left.differences())

@@ -43,7 +43,7 @@ func Build(ctx context.Context, dir string, cfg Config) (Programs, error) {
 		}
 		binary := filepath.Join(dir, filepath.Base(filepath.Join(module, program)))
 		*command = append([]string{binary}, arguments...)
-		return run(ctx, filepath.Join(root, module), "go", "build", "-o", binary, "./"+program)
+		return runCommand(ctx, filepath.Join(root, module), "go", "build", "-o", binary, "./"+program)
 	}
 
 	if err := buildIfUnset(&p.Coordinator, "", "cmd/qiao", "child", "server"); err != nil {
@@ -74,7 +74,7 @@ func findRoot(ctx context.Context) (string, error) {
 
 // buildJava compiles the Java services that use Seata's plain client, and returns their command line.
 func buildJava(ctx context.Context, root string) ([]string, error) {
-	classpath, err := compile(ctx, root, "java")
+	classpath, err := compileWithMaven(ctx, root, "java")
 	if err != nil {
 		return nil, err
 	}
@@ -90,40 +90,40 @@ func javaCommand(classpath, main string) []string {
 	}
 }
 
-// compile runs Maven to compile one of the shop's Java projects and download its libraries. It returns the project's
+// compileWithMaven runs Maven to compile one of the shop's Java projects and download its libraries. It returns the project's
 // class path.
-func compile(ctx context.Context, root, project string) (string, error) {
+func compileWithMaven(ctx context.Context, root, project string) (string, error) {
 	for _, tool := range []string{"java", "javac", "mvn"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			return "", fmt.Errorf("services in Java need a JDK (17 or later) and Maven: %w (apt-get install openjdk-17-jdk-headless maven)", err)
 		}
 	}
 
-	built := filepath.Join(root, ".cache", "samples-shop-"+project) // must match the directory in pom.xml
-	list := filepath.Join(built, "classpath")
-	shop := filepath.Join(root, "samples", "shop")
-	sources := filepath.Join(shop, project)
-	if !upToDate(list, sources) || !upToDate(list, filepath.Join(shop, "java")) {
+	buildDir := filepath.Join(root, ".cache", "samples-shop-"+project) // must match the directory in pom.xml
+	classpathFile := filepath.Join(buildDir, "classpath")
+	shopDir := filepath.Join(root, "samples", "shop")
+	sources := filepath.Join(shopDir, project)
+	if !upToDate(classpathFile, sources) || !upToDate(classpathFile, filepath.Join(shopDir, "java")) {
 		// The java directory counts too, because every project uses its business code.
-		if err := run(ctx, sources, "mvn", "-q", "-B", "compile", "dependency:build-classpath", "-Dmdep.outputFile="+list); err != nil {
+		if err := runCommand(ctx, sources, "mvn", "-q", "-B", "compile", "dependency:build-classpath", "-Dmdep.outputFile="+classpathFile); err != nil {
 			return "", err
 		}
 	}
-	libraries, err := os.ReadFile(list)
+	libraries, err := os.ReadFile(classpathFile)
 	if err != nil {
 		return "", err
 	}
-	return filepath.Join(built, "classes") + ":" + string(libraries), nil
+	return filepath.Join(buildDir, "classes") + ":" + string(libraries), nil
 }
 
 // upToDate reports whether Maven, which takes seconds, can be skipped. classpathFile is the file in which Maven lists
 // the libraries. It must be newer than all sources, and all listed libraries must still exist.
-func upToDate(list, sources string) bool {
-	written, err := os.Stat(list)
+func upToDate(classpathFile, sources string) bool {
+	classpathInfo, err := os.Stat(classpathFile)
 	if err != nil {
 		return false
 	}
-	libraries, err := os.ReadFile(list)
+	libraries, err := os.ReadFile(classpathFile)
 	if err != nil {
 		return false
 	}
@@ -140,7 +140,7 @@ func upToDate(list, sources string) bool {
 		if err != nil {
 			return err
 		}
-		if !source.ModTime().Before(written.ModTime()) {
+		if !source.ModTime().Before(classpathInfo.ModTime()) {
 			return errors.New("it has changed")
 		}
 		return nil
@@ -149,7 +149,7 @@ func upToDate(list, sources string) bool {
 }
 
 // runCommand runs a program in dir. If the program fails, the error includes its output.
-func run(ctx context.Context, dir, name string, args ...string) error {
+func runCommand(ctx context.Context, dir, name string, args ...string) error {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {

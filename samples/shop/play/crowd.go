@@ -55,7 +55,7 @@ type Crowd struct {
 }
 
 const (
-	orderWait = 60 * time.Second // the HTTP timeout of a customer's order
+	orderTimeout = 60 * time.Second // the HTTP timeout of a customer's order
 	// After a failed order, a customer waits for failurePause before the next order. A customer who cannot connect to
 	// the order service waits for dialPause, and retries the same order. A killed process is restarted after downTime.
 	failurePause = 300 * time.Millisecond
@@ -70,40 +70,40 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 		return fmt.Errorf("%d orders by %d customers at once: want positive numbers", cfg.Orders, cfg.Customers)
 	}
 	c := &crowd{
-		cfg:       cfg,
-		out:       cfg.Out,
-		began:     time.Now(),
-		answers:   make([]string, cfg.Orders),
-		counts:    map[string]int{},
-		customers: &http.Client{Timeout: orderWait, Transport: &http.Transport{MaxIdleConnsPerHost: cfg.Customers}},
+		cfg:        cfg,
+		out:        cfg.Out,
+		began:      time.Now(),
+		answers:    make([]string, cfg.Orders),
+		counts:     map[string]int{},
+		httpClient: &http.Client{Timeout: orderTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: cfg.Customers}},
 	}
-	c.say("making four databases, starting four services and, if there is none, a coordinator")
-	first := marketOf(cfg.Orders)
-	wanted := Config{
+	c.logf("making four databases, starting four services and, if there is none, a coordinator")
+	initial := marketOf(cfg.Orders)
+	shopConfig := Config{
 		RPC: "http", Mode: cmp.Or(cfg.Mode, service.AT), MySQL: cfg.MySQL, Programs: cfg.Programs, coordinators: cfg.Coordinators, via: cfg.Via,
 	}
 	if cfg.Programs.Spring != nil {
-		wanted.RPC = "dubbo"
-		wanted.Java = inSpring
-		wanted.Host = child.IsolatedAddress
+		shopConfig.RPC = "dubbo"
+		shopConfig.Java = springServices
+		shopConfig.Host = child.IsolatedAddress
 	}
-	c.shop, err = openShop(ctx, wanted, first, nil)
+	c.shop, err = openShop(ctx, shopConfig, initial, nil)
 	if err != nil {
 		return err
 	}
 	defer func() { err = c.close(err) }()
-	return c.run(ctx, first)
+	return c.run(ctx, initial)
 }
 
 // crowd is the state of one call of RunCrowd.
 type crowd struct {
 	*shop
-	cfg       Crowd
-	began     time.Time
-	customers *http.Client
+	cfg        Crowd
+	began      time.Time
+	httpClient *http.Client
 	// nextOrder is the number of the next order to place.
-	next     atomic.Int64
-	timedOut int64 // timed-out transactions, summed over the coordinator's restarts
+	nextOrder atomic.Int64
+	timedOut  int64 // timed-out transactions, summed over the coordinator's restarts
 
 	mu      sync.Mutex     // guards the fields below, which many goroutines write
 	answers []string       // responses by order number; each is written once
@@ -112,70 +112,70 @@ type crowd struct {
 	out     io.Writer
 }
 
-// say prints a line of progress with the elapsed time.
-func (c *crowd) say(format string, args ...any) {
+// logf prints a line of progress with the elapsed time.
+func (c *crowd) logf(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fmt.Fprintf(c.out, "%4.0f s  %s\n", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // run places all orders while it kills each process once, and then audits the books.
-func (c *crowd) run(ctx context.Context, first goods) error {
-	c.say("all of them run; %d customers at once place %d orders", c.cfg.Customers, c.cfg.Orders)
+func (c *crowd) run(ctx context.Context, initial initialData) error {
+	c.logf("all of them run; %d customers at once place %d orders", c.cfg.Customers, c.cfg.Orders)
 	if c.cfg.Opened != nil {
 		c.cfg.Opened()
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 
-	var customers, beside sync.WaitGroup
+	var customers, background sync.WaitGroup
 	done := make(chan struct{})
-	beside.Go(func() { c.progress(done) })
-	beside.Go(func() {
-		if err := c.sabotage(ctx, done); err != nil {
+	background.Go(func() { c.printProgressUntil(done) })
+	background.Go(func() {
+		if err := c.killEachProcess(ctx, done); err != nil {
 			cancel(err) // a killed process could not be restarted
 		}
 	})
 	for range c.cfg.Customers {
-		customers.Go(func() { c.order(ctx) })
+		customers.Go(func() { c.runCustomer(ctx) })
 	}
 	customers.Wait()
-	c.customers.CloseIdleConnections()
+	c.httpClient.CloseIdleConnections()
 	close(done)
-	beside.Wait()
+	background.Wait()
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
 
-	c.report()
-	c.say("waiting for the last transactions to end")
-	var orders []answered
+	c.printProgress()
+	c.logf("waiting for the last transactions to end")
+	var orders []orderResponse
 	for n, answer := range c.answers {
-		orders = append(orders, answered{order: orderOf(int64(n)), answer: answer})
+		orders = append(orders, orderResponse{order: orderOf(int64(n)), answer: answer})
 	}
-	b, err := c.audit(ctx, first, orders)
+	b, err := c.audit(ctx, initial, orders)
 	if err != nil {
 		return err
 	}
 	if err := c.inspect(ctx); err != nil {
 		return err
 	}
-	c.printAccount(b, c.timedOut)
+	c.printSummary(b, c.timedOut)
 	if len(b.Differences) > 0 {
 		return ErrInconsistent
 	}
 	return nil
 }
 
-// order is the loop of one customer. It places orders until none are left.
-func (c *crowd) order(ctx context.Context) {
+// runCustomer is the loop of one customer. It places orders until none are left.
+func (c *crowd) runCustomer(ctx context.Context) {
 	for ctx.Err() == nil {
 		select {
 		case <-c.cfg.Until: // a nil channel is never ready
 			return
 		default:
 		}
-		n := c.next.Add(1) - 1
+		n := c.nextOrder.Add(1) - 1
 		if n >= int64(c.cfg.Orders) {
 			return
 		}
@@ -198,7 +198,7 @@ func (c *crowd) order(ctx context.Context) {
 // certainly not arrived. After any other error it returns unknown.
 func (c *crowd) place(ctx context.Context, o service.Order) string {
 	for ctx.Err() == nil {
-		answer, _, err := c.post(ctx, c.customers, o)
+		answer, _, err := c.post(ctx, c.httpClient, o)
 		if err == nil {
 			return answer
 		}
@@ -212,15 +212,15 @@ func (c *crowd) place(ctx context.Context, o service.Order) string {
 	return unknown
 }
 
-// answered returns the number of orders that have ended so far.
-func (c *crowd) answered() int {
+// endedOrders returns the number of orders that have ended so far.
+func (c *crowd) endedOrders() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.total
 }
 
 // printProgressUntil prints the progress every second, until done is closed.
-func (c *crowd) progress(done <-chan struct{}) {
+func (c *crowd) printProgressUntil(done <-chan struct{}) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
@@ -228,24 +228,24 @@ func (c *crowd) progress(done <-chan struct{}) {
 		case <-done:
 			return
 		case <-ticker.C:
-			c.report()
+			c.printProgress()
 		}
 	}
 }
 
 // printProgress prints how many orders have ended so far, by outcome.
-func (c *crowd) report() {
+func (c *crowd) printProgress() {
 	c.mu.Lock()
-	n := c.counts
+	counts := c.counts
 	total := c.total
 	text := fmt.Sprintf("%5d of %d orders: %d committed, %d refused, %d rolled back, %d without an answer", total, c.cfg.Orders,
-		n[placed], n[noStock]+n[noMoney], n[failed], n[unknown])
+		counts[placed], counts[noStock]+counts[noMoney], counts[failed], counts[unknown])
 	c.mu.Unlock()
-	c.say("%s", text)
+	c.logf("%s", text)
 }
 
-// sabotage kills and restarts each process once, when a given percentage of the orders has ended.
-func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
+// killEachProcess kills and restarts each process once, when a given percentage of the orders has ended.
+func (c *crowd) killEachProcess(ctx context.Context, done <-chan struct{}) error {
 	if c.cfg.NoKill {
 		return nil
 	}
@@ -253,11 +253,11 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 		percent int
 		victim  string
 	}{{15, "stock"}, {35, coordinator}, {50, "account"}, {65, "points"}, {80, "order"}}
-	for _, act := range schedule {
-		if act.victim == coordinator && c.fleet.coordinator == nil {
+	for _, kill := range schedule {
+		if kill.victim == coordinator && c.fleet.coordinator == nil {
 			continue // external coordinators are not killed
 		}
-		for c.answered() < act.percent*c.cfg.Orders/100 {
+		for c.endedOrders() < kill.percent*c.cfg.Orders/100 {
 			select {
 			case <-done:
 				return nil
@@ -267,7 +267,7 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 				return nil // run reports why ctx has ended
 			}
 		}
-		if err := c.crash(ctx, act.victim); err != nil {
+		if err := c.killAndRestart(ctx, kill.victim); err != nil {
 			return err
 		}
 	}
@@ -281,12 +281,12 @@ func (c *crowd) inspect(ctx context.Context) error {
 		c.cfg.Inspect(c.fleet.coordinator.Address, c.dir)
 	}
 	values, err := c.metrics(ctx)
-	c.timedOut += timedOut(values)
+	c.timedOut += timedOutTransactions(values)
 	return err
 }
 
-// crash kills the named process with SIGKILL, and restarts it after downTime.
-func (c *crowd) crash(ctx context.Context, name string) error {
+// killAndRestart kills the named process with SIGKILL, and restarts it after downTime.
+func (c *crowd) killAndRestart(ctx context.Context, name string) error {
 	victim := c.fleet.services[name]
 	if name == coordinator {
 		victim = c.fleet.coordinator
@@ -297,21 +297,21 @@ func (c *crowd) crash(ctx context.Context, name string) error {
 	if err := victim.Kill(); err != nil {
 		return fmt.Errorf("kill -9 %s: %w", name, err)
 	}
-	c.say("kill -9 %s (pid %d)", name, victim.PID())
+	c.logf("kill -9 %s (pid %d)", name, victim.PID())
 	if sleep.For(ctx, downTime) != nil {
 		return nil // run reports why ctx has ended
 	}
 	if err := victim.Start(ctx); err != nil {
 		return fmt.Errorf("start again: %w", err)
 	}
-	c.say("%s runs again (pid %d)", name, victim.PID())
+	c.logf("%s runs again (pid %d)", name, victim.PID())
 	return nil
 }
 
 // These constants define the market: the items and customers from which a crowd's orders are drawn.
 const (
-	items  = 100
-	buyers = 400
+	itemCount  = 100
+	buyerCount = 400
 	// Every tenth item has little stock, and every tenth customer has little money, so that some orders are refused.
 	scarceEvery = 10
 	piecePrice  = 7
@@ -325,22 +325,22 @@ func buyerName(i int) string { return fmt.Sprintf("customer-%03d", i) }
 
 // marketOf returns the initial goods for the given number of orders. Apart from the scarce items and customers, each
 // stock level and balance is large enough to cover all orders alone.
-func marketOf(orders int) goods {
-	first := goods{map[string]int64{}, map[string]int64{}}
+func marketOf(orders int) initialData {
+	initial := initialData{map[string]int64{}, map[string]int64{}}
 	plenty := int64(orders) * maxQuantity
-	for i := range items {
-		first.stock[itemName(i)] = plenty
+	for i := range itemCount {
+		initial.stock[itemName(i)] = plenty
 		if i%scarceEvery == 0 {
-			first.stock[itemName(i)] = scarceStock
+			initial.stock[itemName(i)] = scarceStock
 		}
 	}
-	for i := range buyers {
-		first.balance[buyerName(i)] = plenty * piecePrice
+	for i := range buyerCount {
+		initial.balance[buyerName(i)] = plenty * piecePrice
 		if i%scarceEvery == 0 {
-			first.balance[buyerName(i)] = scarceMoney
+			initial.balance[buyerName(i)] = scarceMoney
 		}
 	}
-	return first
+	return initial
 }
 
 // orderOf returns the n-th order. It is pseudo-random, but the same in every run.
@@ -348,7 +348,7 @@ func orderOf(n int64) service.Order {
 	random := rand.New(rand.NewPCG(uint64(n), 1))
 	quantity := 1 + random.Int64N(maxQuantity)
 	return service.Order{
-		Number: n, Customer: buyerName(random.IntN(buyers)), Item: itemName(random.IntN(items)),
+		Number: n, Customer: buyerName(random.IntN(buyerCount)), Item: itemName(random.IntN(itemCount)),
 		Quantity: quantity, Price: quantity * piecePrice,
 	}
 }

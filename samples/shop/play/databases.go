@@ -24,21 +24,21 @@ import (
 // databases holds this package's own connections to the services' databases, for seeding and auditing them. The
 // connections bypass the SDK.
 type databases struct {
-	of map[string]*sql.DB
+	byService map[string]*sql.DB
 	// goDSN and jdbcURL map a service's name to the DSN or the JDBC URL with which the service opens its database.
-	forGo, forJava map[string]string
+	goDSN, jdbcURL map[string]string
 	server         *sql.DB  // nil if the databases are SQLite files
-	made           []string // names of the databases created on the server
+	created        []string // names of the databases created on the server
 	// ignoreUndoOf lists the services whose undo records do not count as leftovers. Under load, Seata's Java client
 	// leaves some undo records of committed branches behind, which is harmless. It forgets a batch of deletions when it
 	// is killed, or when the deletion runs into a deadlock.
-	leaveUndo []string
+	ignoreUndoOf []string
 }
 
 // openDatabases creates a database for each service, with the tables for all modes. The databases are created on the
 // server that dsn names, or as SQLite files in dir if dsn is empty.
 func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err error) {
-	d = &databases{of: map[string]*sql.DB{}, forGo: map[string]string{}, forJava: map[string]string{}}
+	d = &databases{byService: map[string]*sql.DB{}, goDSN: map[string]string{}, jdbcURL: map[string]string{}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, d.close(false))
@@ -49,7 +49,7 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 	dialect := schema.SQLite
 	if dsn == "" {
 		for name := range service.Tables() {
-			d.forGo[name] = "file:" + filepath.Join(dir, name+".db") + "?_pragma=journal_mode(WAL)&_pragma=busy_timeout(5000)"
+			d.goDSN[name] = "file:" + filepath.Join(dir, name+".db") + "?_pragma=journal_mode(WAL)&_pragma=busy_timeout(5000)"
 		}
 	} else {
 		driver = "mysql"
@@ -60,18 +60,18 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 	}
 
 	for name, table := range service.Tables() {
-		db, err := sql.Open(driver, d.forGo[name])
+		db, err := sql.Open(driver, d.goDSN[name])
 		if err != nil {
 			return d, err
 		}
-		d.of[name] = db
+		d.byService[name] = db
 		err = errors.Join(at.CreateUndoTable(ctx, db, dialect), fence.CreateTable(ctx, db, driver),
 			ddl.Run(ctx, db, table+";\n"+service.StepTable))
 		if err != nil {
 			return d, fmt.Errorf("the database of the %s service: %w", name, err)
 		}
 	}
-	if err := sagalog.CreateTables(ctx, d.of["order"]); err != nil {
+	if err := sagalog.CreateTables(ctx, d.byService["order"]); err != nil {
 		return d, fmt.Errorf("the saga log of the order service: %w", err)
 	}
 	return d, nil
@@ -89,17 +89,17 @@ func (d *databases) createOnServer(ctx context.Context, dsn string) error {
 	if err != nil {
 		return fmt.Errorf("--mysql: %w", err)
 	}
-	run := strings.ToLower(rand.Text()[:6])
+	runID := strings.ToLower(rand.Text()[:6])
 	for name := range service.Tables() {
-		own := cfg.Clone()
-		own.DBName = "qiao_shop_" + run + "_" + name
-		if _, err := d.server.ExecContext(ctx, "CREATE DATABASE "+own.DBName); err != nil {
-			return fmt.Errorf("--mysql: create database %s: %w", own.DBName, err)
+		serviceCfg := cfg.Clone()
+		serviceCfg.DBName = "qiao_shop_" + runID + "_" + name
+		if _, err := d.server.ExecContext(ctx, "CREATE DATABASE "+serviceCfg.DBName); err != nil {
+			return fmt.Errorf("--mysql: create database %s: %w", serviceCfg.DBName, err)
 		}
-		d.made = append(d.made, own.DBName)
-		d.forGo[name] = own.FormatDSN()
-		login := url.Values{"user": {own.User}, "password": {own.Passwd}}
-		d.forJava[name] = "jdbc:mysql://" + own.Addr + "/" + own.DBName + "?" + login.Encode()
+		d.created = append(d.created, serviceCfg.DBName)
+		d.goDSN[name] = serviceCfg.FormatDSN()
+		login := url.Values{"user": {serviceCfg.User}, "password": {serviceCfg.Passwd}}
+		d.jdbcURL[name] = "jdbc:mysql://" + serviceCfg.Addr + "/" + serviceCfg.DBName + "?" + login.Encode()
 	}
 	return nil
 }
@@ -107,16 +107,16 @@ func (d *databases) createOnServer(ctx context.Context, dsn string) error {
 // close closes the connections. Unless keep is set, it also drops the databases that were created on a server.
 func (d *databases) close(keep bool) error {
 	var errs []error
-	for _, db := range d.of {
+	for _, db := range d.byService {
 		errs = append(errs, db.Close())
 	}
 	if d.server == nil {
 		return errors.Join(errs...)
 	}
 	if keep {
-		d.made = nil
+		d.created = nil
 	}
-	for _, name := range d.made {
+	for _, name := range d.created {
 		_, err := d.server.Exec("DROP DATABASE " + name)
 		errs = append(errs, err)
 	}

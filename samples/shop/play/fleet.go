@@ -26,53 +26,53 @@ const (
 type fleet struct {
 	coordinator *child.Process // nil if the shop uses external coordinators
 	// externalCoordinators lists the addresses of coordinators that were already running.
-	elsewhere []string
-	services  map[string]*child.Process
-	hangUp    func() // nil if there are no proxies
-	ports     child.Ports
+	externalCoordinators []string
+	services             map[string]*child.Process
+	stopProxies          func() // nil if there are no proxies
+	ports                child.Ports
 }
 
 // startFleet starts the coordinator and the services, and returns when all of them are ready. w may be nil.
 func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *watch) (f *fleet, err error) {
-	f = &fleet{services: map[string]*child.Process{}, elsewhere: cfg.coordinators}
+	f = &fleet{services: map[string]*child.Process{}, externalCoordinators: cfg.coordinators}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, f.stop())
 		}
 	}()
 
-	at := map[string]string{} // by process name
-	at[coordinator], err = f.ports.Free(loopback)
+	addresses := map[string]string{} // by process name
+	addresses[coordinator], err = f.ports.Free(loopback)
 	if err != nil {
 		return f, err
 	}
 	for _, name := range service.Names {
-		at[name], err = f.ports.Free(cmp.Or(cfg.Host, loopback))
+		addresses[name], err = f.ports.Free(cmp.Or(cfg.Host, loopback))
 		if err != nil {
 			return f, err
 		}
 	}
 
-	through := map[string]string{} // the coordinator address that each service is given
+	coordinatorFor := map[string]string{} // the coordinator address that each service is given
 	for _, name := range service.Names {
-		through[name] = cmp.Or(strings.Join(cfg.coordinators, ","), at[coordinator])
+		coordinatorFor[name] = cmp.Or(strings.Join(cfg.coordinators, ","), addresses[coordinator])
 	}
 	if w != nil {
-		through, err = f.startProxies(ctx, at[coordinator], w)
+		coordinatorFor, err = f.startProxies(ctx, addresses[coordinator], w)
 		if err != nil {
 			return f, err
 		}
 	}
 
 	if len(cfg.coordinators) == 0 {
-		overHTTP, err := allowCalls(cfg.Programs, dir, at)
+		httpFlags, err := httpCallbackFlags(cfg.Programs, dir, addresses)
 		if err != nil {
 			return f, err
 		}
 		f.coordinator = &child.Process{
-			Name: coordinator, Address: at[coordinator], Health: "/health", Log: filepath.Join(dir, coordinator+".log"),
-			Command: slices.Concat(cfg.Programs.Coordinator, overHTTP, []string{
-				"--listen", at[coordinator], "--data", filepath.Join(dir, coordinator),
+			Name: coordinator, Address: addresses[coordinator], Health: "/health", Log: filepath.Join(dir, coordinator+".log"),
+			Command: slices.Concat(cfg.Programs.Coordinator, httpFlags, []string{
+				"--listen", addresses[coordinator], "--data", filepath.Join(dir, coordinator),
 				// a JVM that is starting may be silent for a long time
 				"--first-bytes-timeout", "1m", "--read-idle-timeout", "1m",
 			}),
@@ -83,15 +83,15 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 	}
 
 	for _, name := range service.Names {
-		p := &child.Process{Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout}
+		p := &child.Process{Name: name, Address: addresses[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout}
 		httpCommand := cfg.Programs.OverHTTP[name]
 		switch {
 		case httpCommand != nil:
-			setOverHTTP(p, httpCommand, dir, through[name])
+			setOverHTTP(p, httpCommand, dir, coordinatorFor[name])
 		case cfg.Programs.Spring != nil && cfg.language(name) == "java":
-			setSpring(p, cfg.Programs.Spring, through[name], d.forJava[name], at)
+			setSpring(p, cfg.Programs.Spring, coordinatorFor[name], d.jdbcURL[name], addresses)
 		default:
-			p.Command = serviceCommand(cfg, name, through[name], d, at)
+			p.Command = serviceCommand(cfg, name, coordinatorFor[name], d, addresses)
 		}
 		f.services[name] = p
 	}
@@ -104,22 +104,22 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 }
 
 // serviceCommand returns the command line of a service. addresses maps each process name to its listen address.
-func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[string]string) []string {
+func serviceCommand(cfg Config, name, coordinator string, d *databases, addresses map[string]string) []string {
 	program := cfg.Programs.Go
-	dsn := d.forGo[name]
+	dsn := d.goDSN[name]
 	if cfg.overDubbo() {
 		program = cfg.Programs.GoOverDubbo
 	}
 	if cfg.language(name) == "java" {
 		program = cfg.Programs.Java
-		dsn = d.forJava[name]
+		dsn = d.jdbcURL[name]
 	}
 	command := slices.Concat(program, []string{
-		"--coordinator", coordinator, "--listen", at[name],
+		"--coordinator", coordinator, "--listen", addresses[name],
 		"--service", name, "--rpc", cfg.RPC, "--mode", string(cfg.Mode), "--dsn", dsn,
 	})
 	for _, peer := range []string{"stock", "account", "points"} {
-		address := at[peer]
+		address := addresses[peer]
 		if cfg.via != nil && name == "order" {
 			address = cfg.via(address)
 		}
@@ -149,7 +149,7 @@ func (f *fleet) startTogether(ctx context.Context, names ...string) error {
 func (f *fleet) startProxies(ctx context.Context, target string, w *watch) (addresses map[string]string, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
-	f.hangUp = func() {
+	f.stopProxies = func() {
 		cancel()
 		running.Wait()
 	}
@@ -160,8 +160,8 @@ func (f *fleet) startProxies(ctx context.Context, target string, w *watch) (addr
 			return nil, err
 		}
 		addresses[name] = listener.Addr().String()
-		proxy := &wiretap.Proxy{Target: target, Show: w.of(name)}
-		running.Go(func() { w.failed(proxy.Serve(ctx, listener)) })
+		proxy := &wiretap.Proxy{Target: target, Show: w.eventHandler(name)}
+		running.Go(func() { w.recordError(proxy.Serve(ctx, listener)) })
 	}
 	return addresses, nil
 }
@@ -177,8 +177,8 @@ func (f *fleet) stop() error {
 	if f.coordinator != nil {
 		errs = append(errs, f.coordinator.Stop())
 	}
-	if f.hangUp != nil {
-		f.hangUp()
+	if f.stopProxies != nil {
+		f.stopProxies()
 	}
 	f.ports.Release()
 	return errors.Join(errs...)

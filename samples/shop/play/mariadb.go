@@ -24,8 +24,8 @@ const mariaDBData = "mariadb"
 // startMariaDB starts a private MariaDB server with its files in dir. It returns the process, and the DSN of a user who
 // may create databases.
 func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn string, err error) {
-	daemon, errDaemon := find("mariadbd")
-	install, errInstall := find("mariadb-install-db")
+	daemon, errDaemon := findProgram("mariadbd")
+	install, errInstall := findProgram("mariadb-install-db")
 	if err := errors.Join(errDaemon, errInstall); err != nil {
 		return nil, "", fmt.Errorf("%w: %w", errNoServer, err)
 	}
@@ -33,7 +33,7 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 	if os.Geteuid() == 0 {
 		options = append(options, "--user=root")
 	}
-	if err := run(ctx, dir, install, append(options, "--skip-test-db", "--auth-root-authentication-method=socket")...); err != nil {
+	if err := runCommand(ctx, dir, install, append(options, "--skip-test-db", "--auth-root-authentication-method=socket")...); err != nil {
 		return nil, "", err
 	}
 
@@ -48,16 +48,16 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 	cfg.Passwd = rand.Text()
 	cfg.Net = "tcp"
 	cfg.Addr = address
-	users := filepath.Join(dir, "users.sql")
+	initFile := filepath.Join(dir, "users.sql")
 	text := fmt.Sprintf("CREATE USER shop@'%%' IDENTIFIED BY '%s';\nGRANT ALL PRIVILEGES ON *.* TO shop@'%%';\n", cfg.Passwd)
-	if err := os.WriteFile(users, []byte(text), 0o600); err != nil {
+	if err := os.WriteFile(initFile, []byte(text), 0o600); err != nil {
 		return nil, "", err
 	}
 
 	port := address[len(loopback+":"):]
 	server = &child.Process{
 		Name: "mariadb", Address: address, Log: filepath.Join(dir, "mariadb.log"), Signal: syscall.SIGTERM,
-		Command: append(append([]string{daemon}, options...), "--init-file="+users, "--skip-name-resolve",
+		Command: append(append([]string{daemon}, options...), "--init-file="+initFile, "--skip-name-resolve",
 			"--bind-address="+loopback, "--port="+port,
 			"--socket="+filepath.Join(dir, "socket"), "--pid-file="+filepath.Join(dir, "pid"),
 			"--connect-timeout=600",         // for a Java service that starts on a busy machine
@@ -66,15 +66,15 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 	return server, cfg.FormatDSN(), server.Start(ctx)
 }
 
-// find returns the path of a program. Besides the PATH it searches /usr/sbin, where Debian installs servers, and which
+// findProgram returns the path of a program. Besides the PATH it searches /usr/sbin, where Debian installs servers, and which
 // is missing from an ordinary user's PATH.
-func find(program string) (string, error) {
+func findProgram(program string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err == nil {
 		return path, nil
 	}
 	path = filepath.Join("/usr/sbin", program)
-	if _, missing := os.Stat(path); missing != nil {
+	if _, statErr := os.Stat(path); statErr != nil {
 		return "", err
 	}
 	return path, nil

@@ -24,11 +24,11 @@ type Report struct {
 }
 
 // storyRun is the state of one call of Run: a running shop, and the watch that follows its transactions.
-type show struct {
+type storyRun struct {
 	*shop
-	out    io.Writer
-	watch  *watch
-	number int64 // number of the latest order
+	out         io.Writer
+	watch       *watch
+	orderNumber int64 // number of the latest order
 }
 
 // Run starts a shop, places the scripted orders of the story, and audits the books. It returns ErrInconsistent if the
@@ -50,34 +50,34 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		return report, err
 	}
 	defer func() { err = s.close(err) }()
-	story := &show{shop: s, out: cfg.Out, watch: w}
+	story := &storyRun{shop: s, out: cfg.Out, watch: w}
 	return story.run(ctx, cfg)
 }
 
 // run plays every scene of the story, and then audits the books.
-func (s *show) run(ctx context.Context, cfg Config) (Report, error) {
+func (s *storyRun) run(ctx context.Context, cfg Config) (Report, error) {
 	report := Report{RPC: cfg.RPC, Mode: cfg.Mode, Languages: map[string]string{}}
-	var staff []string
+	var descriptions []string
 	for _, name := range service.Names {
 		report.Languages[name] = cfg.language(name)
-		staff = append(staff, name+" in "+cfg.language(name))
+		descriptions = append(descriptions, name+" in "+cfg.language(name))
 	}
-	fmt.Fprintf(s.out, "a shop over %s, mode %s: %s\n", cfg.RPC, cfg.Mode, strings.Join(staff, ", "))
+	fmt.Fprintf(s.out, "a shop over %s, mode %s: %s\n", cfg.RPC, cfg.Mode, strings.Join(descriptions, ", "))
 
 	for _, sc := range scenes(cfg.Mode, !cfg.NoKill) {
-		orders, err := s.perform(ctx, sc)
+		orders, err := s.playScene(ctx, sc)
 		report.Orders = append(report.Orders, orders...)
 		if err != nil {
 			return report, err
 		}
 	}
 
-	var told []answered
+	var responses []orderResponse
 	for _, o := range report.Orders {
-		told = append(told, answered{o.order, o.Answer, o.Outcome})
+		responses = append(responses, orderResponse{o.order, o.Answer, o.Outcome})
 	}
 	var err error
-	report.Books, err = s.audit(ctx, initialGoods, told)
+	report.Books, err = s.audit(ctx, initialGoods, responses)
 	if err != nil {
 		return report, err
 	}

@@ -83,11 +83,11 @@ func (m mix) String() string {
 var every = flag.Bool("every", false, "run every mix of transport, mode and languages (make shops)")
 
 // chosen returns the mixes to run: the essential mixes, and with the flag -every also the others.
-func chosen(sharp []mix, others ...mix) []mix {
+func chosen(essential []mix, others ...mix) []mix {
 	if *every {
-		return append(sharp, others...)
+		return append(essential, others...)
 	}
-	return sharp
+	return essential
 }
 
 func runAll(t *testing.T, programs play.Programs, mixes []mix) {
@@ -193,7 +193,7 @@ func (m mix) run(t *testing.T, programs play.Programs, dsn string) {
 	answers := map[string]int{}
 	for _, o := range report.Orders {
 		answers[o.Answer]++
-		m.check(t, o)
+		m.checkPath(t, o)
 	}
 	want := map[string]int{"placed": 2, "refused: no stock": 1, "refused: no money": 1}
 	if m.kill && m.mode == service.Saga {
@@ -231,7 +231,7 @@ func (m mix) checkEnd(t *testing.T, o play.Order, b play.Branch) {
 
 // checkPath checks that the observed transaction has the mix's mode and languages. It also checks that each service
 // that must have taken part, given the customer's response, has a branch.
-func (m mix) check(t *testing.T, o play.Order) {
+func (m mix) checkPath(t *testing.T, o play.Order) {
 	t.Helper()
 	assert.Equal(t, "order", o.Path.Began, o.Tale)
 	services := map[string]bool{}

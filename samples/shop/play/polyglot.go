@@ -28,7 +28,7 @@ func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 	}
 
 	typescript := filepath.Join(root, "samples", "shop", "typescript")
-	if err := run(ctx, typescript, "npm", "install", "--no-save"); err != nil {
+	if err := runCommand(ctx, typescript, "npm", "install", "--no-save"); err != nil {
 		return p, err
 	}
 	python := filepath.Join(root, "samples", "shop", "python")
@@ -47,7 +47,7 @@ func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 			"--listen", "{listen}", "--coordinator", "{coordinator}", "--database", "{database}", "--secret-file", "{secret}",
 		},
 	}
-	return p, run(ctx, typescript, "node", "node_modules/typescript/bin/tsc")
+	return p, runCommand(ctx, typescript, "node", "node_modules/typescript/bin/tsc")
 }
 
 // installPython installs the packages of a requirements file into a directory below cache, and returns that directory.
@@ -58,14 +58,14 @@ func installPython(ctx context.Context, requirements, cache string) (string, err
 		return "", err
 	}
 	dir := filepath.Join(cache, fmt.Sprintf("samples-shop-python-%.6x", sha256.Sum256(pinned)))
-	complete := filepath.Join(dir, "complete")
-	if _, err := os.Stat(complete); err == nil {
+	completeMarker := filepath.Join(dir, "complete")
+	if _, err := os.Stat(completeMarker); err == nil {
 		return dir, nil
 	}
-	if err := run(ctx, "", "python3", "-m", "pip", "install", "--upgrade", "--target", dir, "-r", requirements); err != nil {
+	if err := runCommand(ctx, "", "python3", "-m", "pip", "install", "--upgrade", "--target", dir, "-r", requirements); err != nil {
 		return "", err
 	}
-	return dir, os.WriteFile(complete, nil, 0o600)
+	return dir, os.WriteFile(completeMarker, nil, 0o600)
 }
 
 // setOverHTTP configures p to run a command from Programs.OverHTTP, and fills in the command's placeholders, such as
@@ -83,17 +83,17 @@ func setOverHTTP(p *child.Process, command []string, dir, coordinator string) {
 
 const secretFile = "secret"
 
-// allowCalls returns the flags that allow the coordinator to call the services that join over HTTP. It also writes the
+// httpCallbackFlags returns the flags that allow the coordinator to call the services that join over HTTP. It also writes the
 // secret that the coordinator shares with these services.
-func allowCalls(p Programs, dir string, at map[string]string) ([]string, error) {
+func httpCallbackFlags(p Programs, dir string, addresses map[string]string) ([]string, error) {
 	if len(p.OverHTTP) == 0 {
 		return nil, nil
 	}
 	allow := ""
-	secret := filepath.Join(dir, secretFile)
+	secretPath := filepath.Join(dir, secretFile)
 	for name := range p.OverHTTP {
-		allow += "http://" + at[name] + "/tcc,"
+		allow += "http://" + addresses[name] + "/tcc,"
 	}
-	err := os.WriteFile(secret, []byte(rand.Text()+rand.Text()), 0o600)
-	return []string{"--http-allow", allow, "--http-secret-file", secret}, err
+	err := os.WriteFile(secretPath, []byte(rand.Text()+rand.Text()), 0o600)
+	return []string{"--http-allow", allow, "--http-secret-file", secretPath}, err
 }

@@ -12,24 +12,24 @@ func printOrder(w io.Writer, o Order) {
 	fmt.Fprintf(w, "\norder %d  %s\n", o.Number, o.Tale)
 	fmt.Fprintf(w, "  transaction %s, begun by %s\n", o.Path.XID, o.Path.Began)
 
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "  service\tin\tbranch\tmode\tphase one\tphase two\n")
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(table, "  service\tin\tbranch\tmode\tphase one\tphase two\n")
 	for _, b := range o.Path.Branches {
 		id := fmt.Sprint(b.ID)
-		two := fmt.Sprintf("%s +%d ms", b.PhaseTwo, b.TwoMillis)
+		phaseTwo := fmt.Sprintf("%s +%d ms", b.PhaseTwo, b.TwoMillis)
 		if b.ID == 0 { // the registration was refused
 			id = "-"
-			two = "-"
+			phaseTwo = "-"
 		}
 		if b.PhaseTwo == "" { // a saga step that was registered just before the service died
-			two = "-"
+			phaseTwo = "-"
 		}
 		if b.Orders > 1 {
-			two += fmt.Sprintf(", ordered %d times", b.Orders)
+			phaseTwo += fmt.Sprintf(", ordered %d times", b.Orders)
 		}
-		fmt.Fprintf(t, "  %s\t%s\t%s\t%s\t%s +%d ms\t%s\n", b.Service, b.Language, id, b.Mode, b.PhaseOne, b.OneMillis, two)
+		fmt.Fprintf(table, "  %s\t%s\t%s\t%s\t%s +%d ms\t%s\n", b.Service, b.Language, id, b.Mode, b.PhaseOne, b.OneMillis, phaseTwo)
 	}
-	_ = t.Flush() // if writing fails, the next write fails too
+	_ = table.Flush() // if writing fails, the next write fails too
 
 	answer := o.Answer
 	if o.Reason != "" {
@@ -54,11 +54,11 @@ func printBooks(w io.Writer, b Books) {
 
 // printVerdict prints the first 20 inconsistencies, followed by the line "consistent: yes" or "consistent: no".
 func printVerdict(w io.Writer, differences []string) {
-	const most = 20
-	for _, d := range differences[:min(len(differences), most)] {
+	const maxPrinted = 20
+	for _, d := range differences[:min(len(differences), maxPrinted)] {
 		fmt.Fprintln(w, "  "+d)
 	}
-	if more := len(differences) - most; more > 0 {
+	if more := len(differences) - maxPrinted; more > 0 {
 		fmt.Fprintf(w, "  and %d more\n", more)
 	}
 	verdict := "yes"

@@ -9,15 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// steps maps each state of the shop's saga to the name of the service that the state calls.
-type steps map[string]string
+// stepServices maps each state of the shop's saga to the name of the service that the state calls.
+type stepServices map[string]string
 
 // readSteps extracts the steps from the JSON definition of a state machine.
-func readSteps(machine []byte) (steps, error) {
+func readSteps(machine []byte) (stepServices, error) {
 	var m struct {
 		States map[string]struct{ ServiceName string }
 	}
-	s := steps{}
+	s := stepServices{}
 	if err := json.Unmarshal(machine, &m); err != nil {
 		return s, fmt.Errorf("the state machine of the order service: %w", err)
 	}
@@ -38,16 +38,16 @@ func stepName(resource string) string {
 // executor returns the service that does a branch's work. Normally that is the service that registers the branch. For a
 // saga step, it is the service that the engine calls.
 func (w *watch) executor(service string, r *protocol.BranchRegister) string {
-	stepService := w.steps[stepName(r.ResourceID)]
+	stepService := w.stepServices[stepName(r.ResourceID)]
 	if r.Type == protocol.TypeSaga && stepService != "" {
 		return stepService
 	}
 	return service
 }
 
-// reported records a status that the engine has reported for a saga.
-func (w *watch) reported(xid string, status protocol.GlobalStatus) {
-	p := w.path(xid)
+// recordSagaStatus records a status that the engine has reported for a saga.
+func (w *watch) recordSagaStatus(xid string, status protocol.GlobalStatus) {
+	p := w.findPath(xid)
 	if p == nil {
 		return
 	}
@@ -56,9 +56,9 @@ func (w *watch) reported(xid string, status protocol.GlobalStatus) {
 	}
 }
 
-// stepEnded records the engine's report that a saga step has succeeded, has failed or was undone.
-func (w *watch) stepEnded(r *protocol.BranchReport, now time.Time) {
-	b, p := w.branch(r.XID, r.BranchID)
+// recordStepEnd records the engine's report that a saga step has succeeded, has failed or was undone.
+func (w *watch) recordStepEnd(r *protocol.BranchReport, now time.Time) {
+	b, p := w.findBranch(r.XID, r.BranchID)
 	if b == nil || r.Type != protocol.TypeSaga {
 		return
 	}

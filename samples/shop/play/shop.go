@@ -39,7 +39,7 @@ type shop struct {
 
 // openShop creates the databases, fills them with the initial goods, and starts the processes. If w is not nil, it sees
 // all messages between the services and the coordinator.
-func openShop(ctx context.Context, cfg Config, first goods, w *watch) (s *shop, err error) {
+func openShop(ctx context.Context, cfg Config, initial initialData, w *watch) (s *shop, err error) {
 	s = &shop{}
 	defer func() {
 		if err != nil {
@@ -61,9 +61,9 @@ func openShop(ctx context.Context, cfg Config, first goods, w *watch) (s *shop, 
 		return s, err
 	}
 	if cfg.Programs.Spring != nil {
-		s.databases.leaveUndo = inSpring
+		s.databases.ignoreUndoOf = springServices
 	}
-	if err := s.databases.seed(ctx, first); err != nil {
+	if err := s.databases.seed(ctx, initial); err != nil {
 		return s, err
 	}
 	s.fleet, err = startFleet(ctx, cfg, s.dir, s.databases, w)
@@ -96,7 +96,7 @@ func (s *shop) close(failure error) error {
 
 // post sends an order to the order service. It returns the response (placed, failed, unknown or a refusal) and the
 // reason for a failure. It returns an error only if no response arrived, or if the HTTP status is unexpected.
-func (s *shop) post(ctx context.Context, customer *http.Client, o service.Order) (answer, reason string, err error) {
+func (s *shop) post(ctx context.Context, httpClient *http.Client, o service.Order) (answer, reason string, err error) {
 	body, err := json.Marshal(o)
 	if err != nil {
 		return "", "", err
@@ -107,7 +107,7 @@ func (s *shop) post(ctx context.Context, customer *http.Client, o service.Order)
 		return "", "", err
 	}
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := customer.Do(req)
+	resp, err := httpClient.Do(req)
 	if err != nil {
 		return "", "", err
 	}
@@ -137,7 +137,7 @@ func (s *shop) metrics(ctx context.Context) (scrape.Values, error) {
 		return scrape.Fetch(ctx, "http://"+s.fleet.coordinator.Address+"/metrics")
 	}
 	all := scrape.Values{}
-	for _, address := range s.fleet.elsewhere {
+	for _, address := range s.fleet.externalCoordinators {
 		values, err := scrape.Fetch(ctx, "http://"+address+"/metrics")
 		if err != nil {
 			return nil, err

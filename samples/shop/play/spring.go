@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/child"
 )
 
-// inSpring lists the services that samples/shop/spring implements.
-var inSpring = []string{"order", "stock"}
+// springServices lists the services that samples/shop/spring implements.
+var springServices = []string{"order", "stock"}
 
 // BuildSpring compiles the Spring Boot services, and returns the command for Programs.Spring with jars added to its
 // class path. A Crowd that uses this command calls over Dubbo, so it must run in AT mode and under child.Isolated.
@@ -20,7 +20,7 @@ func BuildSpring(ctx context.Context, jars ...string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	classpath, err := compile(ctx, root, "spring")
+	classpath, err := compileWithMaven(ctx, root, "spring")
 	if err != nil {
 		return nil, err
 	}
@@ -29,11 +29,11 @@ func BuildSpring(ctx context.Context, jars ...string) ([]string, error) {
 
 // setSpring configures p to run the command from Programs.Spring. addresses maps each process name to its listen
 // address.
-func setSpring(p *child.Process, command []string, coordinator, dsn string, at map[string]string) {
+func setSpring(p *child.Process, command []string, coordinator, dsn string, addresses map[string]string) {
 	host, port, _ := net.SplitHostPort(p.Address) // cannot fail, as the address came from a listener
 	p.Command = slices.Concat(command, []string{
 		"--spring.profiles.active=" + p.Name, "--coordinator=" + coordinator, "--host=" + host, "--port=" + port, "--dsn=" + dsn,
-		"--stock=" + at["stock"], "--account=" + at["account"], "--points=" + at["points"],
+		"--stock=" + addresses["stock"], "--account=" + addresses["account"], "--points=" + addresses["points"],
 	})
 	// The application does not exit when its standard input closes, and Dubbo's graceful shutdown takes ten seconds.
 	p.Signal = syscall.SIGKILL

@@ -11,7 +11,7 @@ import (
 )
 
 // initialGoods holds the stock and the balances before the story's first order.
-var initialGoods = goods{
+var initialGoods = initialData{
 	stock:   map[string]int64{"lamp": 100},
 	balance: map[string]int64{"ann": 1000, "bob": 50_000, "carl": 5},
 }
@@ -29,8 +29,8 @@ type scene struct {
 	// victim names a service to kill, if any. If killBeforeOrder is set, the service is killed before the order.
 	// Otherwise it is killed when the account service's branch is about to be registered. It is restarted after the
 	// customer has the response.
-	victim string
-	before bool
+	victim          string
+	killBeforeOrder bool
 }
 
 // scenes returns the story for a mode. Scenes that kill a service are included only if kill is set.
@@ -44,9 +44,9 @@ func scenes(mode service.Mode, kill bool) []scene {
 		},
 	}
 	if kill {
-		story = append(story, theStockDies(mode), scene{
+		story = append(story, killStockScene(mode), scene{
 			tale:     "kill -9 of the points service before an order",
-			customer: "ann", lamps: 1, want: failed, victim: "points", before: true,
+			customer: "ann", lamps: 1, want: failed, victim: "points", killBeforeOrder: true,
 		})
 	}
 	if kill && mode == service.Saga {
@@ -58,10 +58,10 @@ func scenes(mode service.Mode, kill bool) []scene {
 	return append(story, scene{tale: "ann orders once more", customer: "ann", lamps: 1, want: placed})
 }
 
-// theStockDies returns the scene that kills the stock service between its two phases. In a saga, the stock service is
+// killStockScene returns the scene that kills the stock service between its two phases. In a saga, the stock service is
 // called a second time only if the order fails. So the saga's scene uses a failing order, whose compensation has to
 // wait for the restart.
-func theStockDies(mode service.Mode) scene {
+func killStockScene(mode service.Mode) scene {
 	if mode == service.Saga {
 		return scene{
 			tale:     "carl cannot pay; kill -9 of the stock service before it can put his lamp back",
@@ -87,12 +87,12 @@ type Order struct {
 const (
 	// An order can fail although all services are running: a restarted service may not have reconnected yet, or a call
 	// may time out on a busy machine. The customer then orders again after retryPause, up to maxAttempts times in all.
-	attempts = 60
-	pause    = 500 * time.Millisecond
+	maxAttempts = 60
+	retryPause  = 500 * time.Millisecond
 )
 
-// perform plays a scene and returns its orders. There is more than one order if the customer had to retry.
-func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
+// playScene plays a scene and returns its orders. There is more than one order if the customer had to retry.
+func (s *storyRun) playScene(ctx context.Context, sc scene) ([]Order, error) {
 	var orders []Order
 	for {
 		o, err := s.place(ctx, sc)
@@ -101,9 +101,9 @@ func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
 		}
 		orders = append(orders, o)
 		failedUnexpectedly := o.Answer == failed && sc.want != failed
-		if failedUnexpectedly && len(orders) < attempts {
+		if failedUnexpectedly && len(orders) < maxAttempts {
 			fmt.Fprintf(s.out, "\norder %d  %s: %s, %s; the customer tries again (%s)\n", o.Number, o.Tale, o.Answer, o.Outcome, o.Reason)
-			if err := sleep.For(ctx, pause); err != nil {
+			if err := sleep.For(ctx, retryPause); err != nil {
 				return orders, err
 			}
 			continue
@@ -117,26 +117,26 @@ func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
 }
 
 // place places one order, kills and restarts the scene's victim, and waits until the order's transaction has ended.
-func (s *show) place(ctx context.Context, sc scene) (Order, error) {
-	s.number++
-	o := Order{Number: s.number, Tale: sc.tale, order: service.Order{
-		Number: s.number, Customer: sc.customer, Item: "lamp", Quantity: sc.lamps, Price: sc.lamps * lampPrice,
+func (s *storyRun) place(ctx context.Context, sc scene) (Order, error) {
+	s.orderNumber++
+	o := Order{Number: s.orderNumber, Tale: sc.tale, order: service.Order{
+		Number: s.orderNumber, Customer: sc.customer, Item: "lamp", Quantity: sc.lamps, Price: sc.lamps * lampPrice,
 	}}
-	before, _, err := s.watch.since(0)
+	earlierPaths, _, err := s.watch.pathsSince(0)
 	if err != nil {
 		return o, err
 	}
 
-	if err := s.readyToDie(ctx, sc.victim); err != nil {
+	if err := s.awaitUndoCleanup(ctx, sc.victim); err != nil {
 		return o, err
 	}
-	kill := make(chan error, 1)
+	killResult := make(chan error, 1)
 	switch {
 	case sc.victim == "":
-	case sc.before:
-		kill <- s.fleet.services[sc.victim].Kill()
+	case sc.killBeforeOrder:
+		killResult <- s.fleet.services[sc.victim].Kill()
 	default:
-		s.watch.at("account", func() { kill <- s.fleet.services[sc.victim].Kill() })
+		s.watch.beforeRegister("account", func() { killResult <- s.fleet.services[sc.victim].Kill() })
 	}
 
 	o.Answer, o.Reason, err = s.post(ctx, http.DefaultClient, o.order)
@@ -149,12 +149,12 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 		o.Reason = err.Error()
 	}
 
-	early := s.watch.drop() // the hook has not run if the order ended before the victim was killed
-	if early && o.Answer != failed {
+	killSkipped := s.watch.removeHook() // the hook has not run if the order ended before the victim was killed
+	if killSkipped && o.Answer != failed {
 		return o, fmt.Errorf("the %s service was not killed: order %d is %s (%s) before the account service had a part in it", sc.victim, o.Number, o.Answer, o.Reason)
 	}
-	if sc.victim != "" && !early {
-		if err := <-kill; err != nil {
+	if sc.victim != "" && !killSkipped {
+		if err := <-killResult; err != nil {
 			return o, err
 		}
 		if err := s.fleet.services[sc.victim].Start(ctx); err != nil {
@@ -162,20 +162,20 @@ func (s *show) place(ctx context.Context, sc scene) (Order, error) {
 		}
 	}
 
-	o.Path, err = s.settled(ctx, len(before))
+	o.Path, err = s.awaitTransactionEnd(ctx, len(earlierPaths))
 	o.Outcome = o.Path.Outcome()
 	return o, err
 }
 
-// readyToDie waits until the service victim has deleted its undo records. A Java service deletes them a second after it
+// awaitUndoCleanup waits until the service victim has deleted its undo records. A Java service deletes them a second after it
 // has reported a branch as committed. If it is killed in between, the record stays until Seata's daily cleanup.
-func (s *show) readyToDie(ctx context.Context, victim string) error {
+func (s *storyRun) awaitUndoCleanup(ctx context.Context, victim string) error {
 	if victim == "" {
 		return nil
 	}
 	for {
 		var n int64
-		if err := s.databases.of[victim].QueryRowContext(ctx, countUndo).Scan(&n); err != nil {
+		if err := s.databases.byService[victim].QueryRowContext(ctx, countUndoQuery).Scan(&n); err != nil {
 			return err
 		}
 		if n == 0 {
@@ -187,12 +187,12 @@ func (s *show) readyToDie(ctx context.Context, victim string) error {
 	}
 }
 
-// settled waits until the transaction with index n in the watch has ended in all its branches, and returns its path.
-func (s *show) settled(ctx context.Context, n int) (Path, error) {
+// awaitTransactionEnd waits until the transaction with index n in the watch has ended in all its branches, and returns its path.
+func (s *storyRun) awaitTransactionEnd(ctx context.Context, n int) (Path, error) {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	for {
-		paths, changed, err := s.watch.since(n)
+		paths, changed, err := s.watch.pathsSince(n)
 		switch {
 		case err != nil:
 			return Path{}, err

@@ -16,17 +16,17 @@ import (
 // Each service's proxy passes a message to the watch before it forwards the message. So the watch always sees a cause
 // before its effect.
 type watch struct {
-	language func(service string) string
-	steps    steps // maps the saga's states to services
+	language     func(service string) string
+	stepServices stepServices // maps the saga's states to services
 
 	mu      sync.Mutex
 	paths   []*Path
 	pending map[requestKey]protocol.Message // requests that have no reply yet
 	// merged holds the requests inside each merged message. Their replies are matched to them by position.
-	merged  map[requestKey][]protocol.Message
-	onAsk   func(service string, m protocol.Message) // hook installed by beforeRegister
-	errs    []error
-	changed chan struct{} // closed and replaced at each change
+	merged    map[requestKey][]protocol.Message
+	onRequest func(service string, m protocol.Message) // hook installed by beforeRegister
+	errs      []error
+	changed   chan struct{} // closed and replaced at each change
 }
 
 // requestKey identifies a request. The ID alone is not enough, because IDs are unique only within a connection.
@@ -36,37 +36,37 @@ type requestKey struct {
 	id         int64
 }
 
-func newWatch(language func(string) string, steps steps) *watch {
+func newWatch(language func(string) string, steps stepServices) *watch {
 	return &watch{
-		language: language, steps: steps, pending: map[requestKey]protocol.Message{}, merged: map[requestKey][]protocol.Message{},
+		language: language, stepServices: steps, pending: map[requestKey]protocol.Message{}, merged: map[requestKey][]protocol.Message{},
 		changed: make(chan struct{}),
 	}
 }
 
-// at arranges for do to be called once, when a branch of the named service is about to be registered. do runs with w.mu
+// beforeRegister arranges for do to be called once, when a branch of the named service is about to be registered. do runs with w.mu
 // held, before the coordinator receives the request.
-func (w *watch) at(service string, do func()) {
+func (w *watch) beforeRegister(service string, do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.onAsk = func(s string, m protocol.Message) {
+	w.onRequest = func(s string, m protocol.Message) {
 		if r, ok := m.(*protocol.BranchRegister); ok && w.executor(s, r) == service {
-			w.onAsk = nil
+			w.onRequest = nil
 			do()
 		}
 	}
 }
 
 // removeHook removes the hook that beforeRegister installed, and reports whether the hook was still waiting to run.
-func (w *watch) drop() bool {
+func (w *watch) removeHook() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	waits := w.onAsk != nil
-	w.onAsk = nil
-	return waits
+	wasInstalled := w.onRequest != nil
+	w.onRequest = nil
+	return wasInstalled
 }
 
 // recordError records a proxy's error, which pathsSince returns later. It ignores nil.
-func (w *watch) failed(err error) {
+func (w *watch) recordError(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
@@ -74,8 +74,8 @@ func (w *watch) failed(err error) {
 	}
 }
 
-// of returns the callback to which the named service's proxy passes its events.
-func (w *watch) of(service string) func(wiretap.Event) {
+// eventHandler returns the callback to which the named service's proxy passes its events.
+func (w *watch) eventHandler(service string) func(wiretap.Event) {
 	var inspector rpc.Inspector // needs no lock, as a proxy passes one event at a time
 	return func(e wiretap.Event) {
 		if e.Note != "" || e.Piece.Err != nil {
@@ -88,11 +88,11 @@ func (w *watch) of(service string) func(wiretap.Event) {
 			w.errs = append(w.errs, fmt.Errorf("a message of the %s service: %w", service, err))
 			return
 		}
-		q := requestKey{service, e.Connection, header.ID}
+		key := requestKey{service, e.Connection, header.ID}
 		if e.Direction == wiretap.ToTarget {
-			w.fromService(q, message, e.At)
+			w.fromService(key, message, e.At)
 		} else {
-			w.fromCoordinator(q, message, e.At)
+			w.fromCoordinator(key, message, e.At)
 		}
 		close(w.changed)
 		w.changed = make(chan struct{})
@@ -100,60 +100,60 @@ func (w *watch) of(service string) func(wiretap.Event) {
 }
 
 // fromService handles a message from a service: a request, or the reply to a phase-two request. w.mu must be held.
-func (w *watch) fromService(q requestKey, m protocol.Message, now time.Time) {
+func (w *watch) fromService(key requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
 	case *protocol.Merged:
-		w.merged[q] = m.Messages
+		w.merged[key] = m.Messages
 		for i, inner := range m.Messages {
 			if i < len(m.IDs) {
-				w.fromService(requestKey{q.service, q.connection, int64(m.IDs[i])}, inner, now)
+				w.fromService(requestKey{key.service, key.connection, int64(m.IDs[i])}, inner, now)
 			}
 		}
 	case *protocol.BatchResult:
 		for i, inner := range m.Messages {
-			w.fromService(requestKey{q.service, q.connection, int64(m.IDs[i])}, inner, now)
+			w.fromService(requestKey{key.service, key.connection, int64(m.IDs[i])}, inner, now)
 		}
 	case *protocol.BranchCommitResult:
-		w.ended(m.BranchOutcome, now)
+		w.recordPhaseTwoReply(m.BranchOutcome, now)
 	case *protocol.BranchRollbackResult:
-		w.ended(m.BranchOutcome, now)
+		w.recordPhaseTwoReply(m.BranchOutcome, now)
 	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport,
 		*protocol.BranchRegister, *protocol.BranchReport:
-		w.pending[q] = m
-		if w.onAsk != nil {
-			w.onAsk(q.service, m)
+		w.pending[key] = m
+		if w.onRequest != nil {
+			w.onRequest(key.service, m)
 		}
 	}
 }
 
 // fromCoordinator handles a message from the coordinator: a reply, or a phase-two request. w.mu must be held.
-func (w *watch) fromCoordinator(q requestKey, m protocol.Message, now time.Time) {
+func (w *watch) fromCoordinator(key requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
 	case *protocol.MergedResult:
-		requests := w.merged[q]
+		requests := w.merged[key]
 		for i, inner := range m.Messages {
 			if i < len(requests) {
-				w.answered(q.service, requests[i], inner, now)
+				w.recordReply(key.service, requests[i], inner, now)
 			}
 		}
 	case *protocol.BatchResult:
 		for i, inner := range m.Messages {
-			w.fromCoordinator(requestKey{q.service, q.connection, int64(m.IDs[i])}, inner, now)
+			w.fromCoordinator(requestKey{key.service, key.connection, int64(m.IDs[i])}, inner, now)
 		}
 	case *protocol.BranchCommit:
-		w.phaseTwoRequested(m.BranchOrder)
+		w.countPhaseTwoRequest(m.BranchOrder)
 	case *protocol.BranchRollback:
-		w.phaseTwoRequested(m.BranchOrder)
+		w.countPhaseTwoRequest(m.BranchOrder)
 	default:
-		if request, ok := w.pending[q]; ok {
-			delete(w.pending, q)
-			w.answered(q.service, request, m, now)
+		if request, ok := w.pending[key]; ok {
+			delete(w.pending, key)
+			w.recordReply(key.service, request, m, now)
 		}
 	}
 }
 
-// answered updates the paths with a service's request and the coordinator's reply to it.
-func (w *watch) answered(service string, request, answer protocol.Message, now time.Time) {
+// recordReply updates the paths with a service's request and the coordinator's reply to it.
+func (w *watch) recordReply(service string, request, answer protocol.Message, now time.Time) {
 	switch answer := answer.(type) {
 	case *protocol.GlobalBeginResult:
 		if answer.Code == protocol.ResultSuccess {
@@ -161,30 +161,30 @@ func (w *watch) answered(service string, request, answer protocol.Message, now t
 		}
 	case *protocol.BranchRegisterResult:
 		if request, ok := request.(*protocol.BranchRegister); ok {
-			w.registered(service, request, answer, now)
+			w.recordRegistration(service, request, answer, now)
 		}
 	case *protocol.GlobalCommitResult:
 		if request, ok := request.(*protocol.GlobalCommit); ok {
-			w.decided(request.XID, "commit", answer.Status)
+			w.recordDecision(request.XID, "commit", answer.Status)
 		}
 	case *protocol.GlobalRollbackResult:
 		if request, ok := request.(*protocol.GlobalRollback); ok {
-			w.decided(request.XID, "rollback", answer.Status)
+			w.recordDecision(request.XID, "rollback", answer.Status)
 		}
 	case *protocol.GlobalReportResult:
 		if request, ok := request.(*protocol.GlobalReport); ok {
-			w.reported(request.XID, request.Status)
+			w.recordSagaStatus(request.XID, request.Status)
 		}
 	case *protocol.BranchReportResult:
 		if request, ok := request.(*protocol.BranchReport); ok {
-			w.stepEnded(request, now)
+			w.recordStepEnd(request, now)
 		}
 	}
 }
 
 // recordRegistration adds a branch to its transaction's path. If the registration was refused, the branch has the ID 0.
-func (w *watch) registered(service string, r *protocol.BranchRegister, answer *protocol.BranchRegisterResult, now time.Time) {
-	p := w.path(r.XID)
+func (w *watch) recordRegistration(service string, r *protocol.BranchRegister, answer *protocol.BranchRegisterResult, now time.Time) {
+	p := w.findPath(r.XID)
 	if p == nil {
 		return // the transaction did not begin in this shop
 	}
@@ -213,22 +213,22 @@ func (w *watch) registered(service string, r *protocol.BranchRegister, answer *p
 }
 
 // recordDecision records that a service has requested a "commit" or a "rollback", and the status in the reply.
-func (w *watch) decided(xid, asked string, status protocol.GlobalStatus) {
-	if p := w.path(xid); p != nil {
+func (w *watch) recordDecision(xid, asked string, status protocol.GlobalStatus) {
+	if p := w.findPath(xid); p != nil {
 		p.Asked = asked
 		p.Answer = status.String()
 	}
 }
 
-func (w *watch) phaseTwoRequested(o protocol.BranchOrder) {
-	if b, _ := w.branch(o.XID, o.BranchID); b != nil {
+func (w *watch) countPhaseTwoRequest(o protocol.BranchOrder) {
+	if b, _ := w.findBranch(o.XID, o.BranchID); b != nil {
 		b.Orders++
 	}
 }
 
-// ended records a service's reply to a phase-two request.
-func (w *watch) ended(o protocol.BranchOutcome, now time.Time) {
-	b, p := w.branch(o.XID, o.BranchID)
+// recordPhaseTwoReply records a service's reply to a phase-two request.
+func (w *watch) recordPhaseTwoReply(o protocol.BranchOutcome, now time.Time) {
+	b, p := w.findBranch(o.XID, o.BranchID)
 	if b == nil {
 		return
 	}
@@ -243,8 +243,8 @@ func (w *watch) ended(o protocol.BranchOutcome, now time.Time) {
 	b.TwoMillis = now.Sub(p.began).Milliseconds()
 }
 
-// path returns the transaction with the given XID, or nil.
-func (w *watch) path(xid string) *Path {
+// findPath returns the transaction with the given XID, or nil.
+func (w *watch) findPath(xid string) *Path {
 	for _, p := range slices.Backward(w.paths) {
 		if p.XID == xid {
 			return p
@@ -253,9 +253,9 @@ func (w *watch) path(xid string) *Path {
 	return nil
 }
 
-// branch returns a branch and its transaction. Either is nil if it is unknown.
-func (w *watch) branch(xid string, id int64) (*Branch, *Path) {
-	p := w.path(xid)
+// findBranch returns a branch and its transaction. Either is nil if it is unknown.
+func (w *watch) findBranch(xid string, id int64) (*Branch, *Path) {
+	p := w.findPath(xid)
 	if p == nil {
 		return nil, nil
 	}
@@ -267,9 +267,9 @@ func (w *watch) branch(xid string, id int64) (*Branch, *Path) {
 	return nil, p
 }
 
-// since returns copies of the paths from index n on, a channel that is closed at the next change, and the errors
+// pathsSince returns copies of the paths from index n on, a channel that is closed at the next change, and the errors
 // recorded so far.
-func (w *watch) since(n int) ([]Path, <-chan struct{}, error) {
+func (w *watch) pathsSince(n int) ([]Path, <-chan struct{}, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var copies []Path

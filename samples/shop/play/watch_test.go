@@ -16,7 +16,7 @@ const theXID = "127.0.0.1:8091:42"
 type talk struct{ *watch }
 
 func newTalk() talk {
-	return talk{newWatch(func(service string) string { return "language of " + service }, steps{"TakeStock": "stock"})}
+	return talk{newWatch(func(service string) string { return "language of " + service }, stepServices{"TakeStock": "stock"})}
 }
 
 func (w talk) toCoordinator(service string, id int64, m protocol.Message) {
@@ -34,7 +34,7 @@ func (w talk) begin() {
 
 func (w talk) only(t *testing.T) Path {
 	t.Helper()
-	paths, _, err := w.since(0)
+	paths, _, err := w.pathsSince(0)
 	require.NoError(t, err)
 	require.Len(t, paths, 1)
 	return paths[0]
@@ -138,7 +138,7 @@ func TestASaga(t *testing.T) {
 	w := newTalk()
 	w.begin()
 	killed := 0
-	w.at("stock", func() { killed++ })
+	w.beforeRegister("stock", func() { killed++ })
 	w.toCoordinator("order", 2, &protocol.BranchRegister{XID: theXID, Type: protocol.TypeSaga, ResourceID: "place-order#TakeStock"})
 	assert.Equal(t, 1, killed, "its own service's part begins")
 	w.toService("order", 2, registered(1))

@@ -17,7 +17,7 @@ func debitAccount(ctx context.Context, db statements, d Debit) error {
 // accountStep returns the saga step for debitAccount, whose compensation refunds the amount.
 func accountStep() step[Debit] {
 	return step[Debit]{
-		operation: "debit", order: func(d Debit) int64 { return d.Order }, do: debitAccount,
+		operation: "debit", orderNumber: func(d Debit) int64 { return d.Order }, do: debitAccount,
 		undo: func(ctx context.Context, db statements, d Debit) error {
 			_, err := db.ExecContext(ctx, "UPDATE account SET balance = balance + ? WHERE customer = ?", d.Amount, d.Customer)
 			return err

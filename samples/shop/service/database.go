@@ -33,22 +33,22 @@ type statements interface {
 //   - In a saga, do runs the step s, and undo runs its compensation.
 //
 // undo is nil except in a saga, because in the other modes the coordinator drives the rollback.
-func change[T any](ctx context.Context, own database, s step[T], action fence.Action[T]) (do, undo func(context.Context, T) error, err error) {
-	switch own.mode {
+func operationsForMode[T any](ctx context.Context, ownDB database, s step[T], action fence.Action[T]) (do, undo func(context.Context, T) error, err error) {
+	switch ownDB.mode {
 	case TCC:
-		f, err := fence.New(own.db, "")
+		f, err := fence.New(ownDB.db, "")
 		if err != nil {
 			return nil, nil, err
 		}
-		handle, err := tcc.Register(ctx, own.rm, fence.Guard(f, action))
+		handle, err := tcc.Register(ctx, ownDB.rm, fence.Guard(f, action))
 		if err != nil {
 			return nil, nil, err
 		}
 		return handle.Try, nil, nil
 	case Saga:
-		do, undo = s.in(own.db)
+		do, undo = s.idempotent(ownDB.db)
 		return do, undo, nil
 	default:
-		return func(ctx context.Context, arg T) error { return s.do(ctx, own.db, arg) }, nil, nil
+		return func(ctx context.Context, arg T) error { return s.do(ctx, ownDB.db, arg) }, nil, nil
 	}
 }

@@ -26,7 +26,7 @@ const (
 	// StatusUnknown means that the outcome is unknown. The request may have succeeded.
 	StatusUnknown = http.StatusInternalServerError
 
-	maxBody = 1 << 16
+	maxBodyBytes = 1 << 16
 )
 
 // HTTP carries calls as POST requests with JSON bodies. It is a Transport.
@@ -50,16 +50,16 @@ func (HTTP) Dial(_ context.Context, to Addresses) (Calls, func() error, error) {
 	base := http.DefaultTransport.(*http.Transport).Clone()
 	base.MaxIdleConnsPerHost = 256 // for many orders at once
 	// The Transport sends the global transaction along with each call.
-	web := &http.Client{Transport: &qiaohttp.Transport{Base: base}}
-	hangUp := func() error { base.CloseIdleConnections(); return nil }
+	httpClient := &http.Client{Transport: &qiaohttp.Transport{Base: base}}
+	closeConns := func() error { base.CloseIdleConnections(); return nil }
 	return Calls{
-		Take:    post[Taking](web, "http://"+to.Stock+"/take"),
-		PutBack: post[Taking](web, "http://"+to.Stock+"/putBack"),
-		Debit:   post[Debit](web, "http://"+to.Account+"/debit"),
-		Refund:  post[Debit](web, "http://"+to.Account+"/refund"),
-		Award:   post[Award](web, "http://"+to.Points+"/award"),
-		Revoke:  post[Award](web, "http://"+to.Points+"/revoke"),
-	}, hangUp, nil
+		Take:    newRemoteCall[Taking](httpClient, "http://"+to.Stock+"/take"),
+		PutBack: newRemoteCall[Taking](httpClient, "http://"+to.Stock+"/putBack"),
+		Debit:   newRemoteCall[Debit](httpClient, "http://"+to.Account+"/debit"),
+		Refund:  newRemoteCall[Debit](httpClient, "http://"+to.Account+"/refund"),
+		Award:   newRemoteCall[Award](httpClient, "http://"+to.Points+"/award"),
+		Revoke:  newRemoteCall[Award](httpClient, "http://"+to.Points+"/revoke"),
+	}, closeConns, nil
 }
 
 // serveCustomers accepts orders from customers. It always uses HTTP, whichever transport the services use between
@@ -82,18 +82,18 @@ func publish[T any](mux *http.ServeMux, path string, do func(context.Context, T)
 	}
 	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
 		var argument T
-		if err := json.NewDecoder(io.LimitReader(r.Body, maxBody)).Decode(&argument); err != nil {
+		if err := json.NewDecoder(io.LimitReader(r.Body, maxBodyBytes)).Decode(&argument); err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
 		if err := do(r.Context(), argument); err != nil {
-			answer(w, err)
+			writeError(w, err)
 		}
 	})
 }
 
-// answer writes the HTTP response for an error.
-func answer(w http.ResponseWriter, err error) {
+// writeError writes the HTTP response for an error.
+func writeError(w http.ResponseWriter, err error) {
 	text := err.Error()
 	status := StatusFailed
 	if refusal := RefusalIn(err); refusal != nil && !errors.Is(err, tm.ErrHeuristic) {
@@ -101,15 +101,15 @@ func answer(w http.ResponseWriter, err error) {
 		// the order remains.
 		text = refusal.Error()
 		status = StatusRefused
-	} else if unknown(err) {
+	} else if outcomeUnknown(err) {
 		status = StatusUnknown
 	}
 	http.Error(w, text, status)
 }
 
-// post returns a function that calls a handler registered by publish. A refusal in the response is converted back to
+// newRemoteCall returns a function that calls a handler registered by publish. A refusal in the response is converted back to
 // its error value.
-func post[T any](web *http.Client, url string) func(context.Context, T) error {
+func newRemoteCall[T any](httpClient *http.Client, url string) func(context.Context, T) error {
 	return func(ctx context.Context, argument T) error {
 		body, err := json.Marshal(argument)
 		if err != nil {
@@ -119,7 +119,7 @@ func post[T any](web *http.Client, url string) func(context.Context, T) error {
 		if err != nil {
 			return err
 		}
-		resp, err := web.Do(req)
+		resp, err := httpClient.Do(req)
 		if err != nil {
 			return err
 		}
@@ -127,7 +127,7 @@ func post[T any](web *http.Client, url string) func(context.Context, T) error {
 		if resp.StatusCode == http.StatusOK {
 			return nil
 		}
-		text, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+		text, err := io.ReadAll(io.LimitReader(resp.Body, maxBodyBytes))
 		if err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ func TestAnswers(t *testing.T) {
 	} {
 		for _, err := range errs {
 			w := httptest.NewRecorder()
-			answer(w, err)
+			writeError(w, err)
 			assert.Equal(t, want, w.Code, "%v", err)
 		}
 	}

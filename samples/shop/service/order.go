@@ -47,9 +47,9 @@ func (s *orderService) place(ctx context.Context, o Order) error {
 	})
 }
 
-// unknown reports whether an order may have been placed although place failed.
-func unknown(err error) bool {
-	if errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errOpen) {
+// outcomeUnknown reports whether an order may have been placed although place failed.
+func outcomeUnknown(err error) bool {
+	if errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errSagaUnfinished) {
 		return true
 	}
 	var unavailable *tm.Unavailable
@@ -71,7 +71,7 @@ func writeOrder(ctx context.Context, db statements, o Order) error {
 // orderStep returns the saga step for writeOrder, whose compensation deletes the order.
 func orderStep() step[Order] {
 	return step[Order]{
-		operation: "write", order: func(o Order) int64 { return o.Number }, do: writeOrder,
+		operation: "write", orderNumber: func(o Order) int64 { return o.Number }, do: writeOrder,
 		undo: func(ctx context.Context, db statements, o Order) error {
 			_, err := db.ExecContext(ctx, "DELETE FROM orders WHERE number = ?", o.Number)
 			return err

@@ -8,20 +8,20 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 )
 
-// errStranger means that the points table has no row for the customer. This is a failure and not a refusal, because the
+// errUnknownCustomer means that the points table has no row for the customer. This is a failure and not a refusal, because the
 // account service has already found the same customer.
-var errStranger = errors.New("the points service does not know the customer")
+var errUnknownCustomer = errors.New("the points service does not know the customer")
 
 // awardPoints gives a customer points.
 func awardPoints(ctx context.Context, db statements, a Award) error {
 	result, err := db.ExecContext(ctx, "UPDATE points SET points = points + ? WHERE customer = ?", a.Points, a.Customer)
-	return changedOne(result, err, errStranger)
+	return changedOne(result, err, errUnknownCustomer)
 }
 
 // pointsStep returns the saga step for awardPoints, whose compensation takes the points back.
 func pointsStep() step[Award] {
 	return step[Award]{
-		operation: "award", order: func(a Award) int64 { return a.Order }, do: awardPoints,
+		operation: "award", orderNumber: func(a Award) int64 { return a.Order }, do: awardPoints,
 		undo: func(ctx context.Context, db statements, a Award) error {
 			_, err := db.ExecContext(ctx, "UPDATE points SET points = points - ? WHERE customer = ?", a.Points, a.Customer)
 			return err
@@ -36,7 +36,7 @@ func pointsAction() fence.Action[Award] {
 		Name: "points-award",
 		Try: func(ctx context.Context, tx *sql.Tx, a Award) error {
 			result, err := tx.ExecContext(ctx, "UPDATE points SET reserved = reserved + ? WHERE customer = ?", a.Points, a.Customer)
-			return changedOne(result, err, errStranger)
+			return changedOne(result, err, errUnknownCustomer)
 		},
 		Confirm: func(ctx context.Context, tx *sql.Tx, a Award) error {
 			_, err := tx.ExecContext(ctx,

@@ -62,25 +62,25 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 		return err
 	}
 	defer db.Close()
-	own := database{db: db, mode: cfg.Mode, rm: c.RM()}
+	ownDB := database{db: db, mode: cfg.Mode, rm: c.RM()}
 
 	switch cfg.Name {
 	case "order":
-		return runOrder(ctx, cfg, c, own, transport)
+		return runOrder(ctx, cfg, c, ownDB, transport)
 	case "stock":
-		take, putBack, err := change(ctx, own, stockStep(), stockAction())
+		take, putBack, err := operationsForMode(ctx, ownDB, stockStep(), stockAction())
 		if err != nil {
 			return err
 		}
 		return transport.Serve(ctx, cfg.Listen, Calls{Take: take, PutBack: putBack})
 	case "account":
-		debit, refund, err := change(ctx, own, accountStep(), accountAction())
+		debit, refund, err := operationsForMode(ctx, ownDB, accountStep(), accountAction())
 		if err != nil {
 			return err
 		}
 		return transport.Serve(ctx, cfg.Listen, Calls{Debit: debit, Refund: refund})
 	default:
-		award, revoke, err := change(ctx, own, pointsStep(), pointsAction())
+		award, revoke, err := operationsForMode(ctx, ownDB, pointsStep(), pointsAction())
 		if err != nil {
 			return err
 		}
@@ -89,18 +89,18 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 }
 
 // runOrder runs the order service, which begins the global transactions.
-func runOrder(ctx context.Context, cfg Config, c *client.Client, own database, transport Transport) error {
-	calls, hangUp, err := transport.Dial(ctx, cfg.Peers)
+func runOrder(ctx context.Context, cfg Config, c *client.Client, ownDB database, transport Transport) error {
+	calls, closeConns, err := transport.Dial(ctx, cfg.Peers)
 	if err != nil {
 		return err
 	}
-	defer hangUp()
-	write, drop, err := change(ctx, own, orderStep(), orderAction())
+	defer closeConns()
+	write, drop, err := operationsForMode(ctx, ownDB, orderStep(), orderAction())
 	if err != nil {
 		return err
 	}
 	if cfg.Mode == Saga {
-		s, err := openSaga(ctx, c, own, write, drop, calls)
+		s, err := openSaga(ctx, c, ownDB, write, drop, calls)
 		if err != nil {
 			return err
 		}
@@ -112,8 +112,8 @@ func runOrder(ctx context.Context, cfg Config, c *client.Client, own database, t
 }
 
 // closing calls a Close method with a timeout of shutdownTimeout. It is meant for use with defer.
-func closing(close func(context.Context) error) {
+func closing(closeFunc func(context.Context) error) {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
-	_ = close(ctx) // the coordinator finishes any open branches through another process
+	_ = closeFunc(ctx) // the coordinator finishes any open branches through another process
 }

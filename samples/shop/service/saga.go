@@ -26,12 +26,12 @@ const (
 	// service has died. It is long enough for a running saga to wait for a service that is down.
 	sagaTimeout = time.Minute
 	// The names by which the state machine refers to ErrNoStock and ErrNoMoney.
-	noStock = "NoStock"
-	noMoney = "NoMoney"
+	noStockClass = "NoStock"
+	noMoneyClass = "NoMoney"
 )
 
-// errOpen means that the order's saga has begun, but this process does not know its outcome.
-var errOpen = errors.New("the order's saga has not ended yet")
+// errSagaUnfinished means that the order's saga has begun, but this process does not know its outcome.
+var errSagaUnfinished = errors.New("the order's saga has not ended yet")
 
 // orderSaga places orders in saga mode. The other modes use orderService.
 type orderSaga struct {
@@ -41,15 +41,15 @@ type orderSaga struct {
 
 // openSaga starts the saga engine, with its log in the order service's database. It resumes the sagas that were
 // unfinished when this service last stopped.
-func openSaga(ctx context.Context, c *client.Client, own database, write, drop func(context.Context, Order) error, calls Calls) (*orderSaga, error) {
-	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: own.db, Node: "order"})
+func openSaga(ctx context.Context, c *client.Client, ownDB database, write, drop func(context.Context, Order) error, calls Calls) (*orderSaga, error) {
+	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: ownDB.db, Node: "order"})
 	if err != nil {
 		return nil, err
 	}
 	engine, err := saga.Open(ctx, saga.Config{
 		Store: store, Coordinator: c.Saga(), Timeout: sagaTimeout,
 		ReportSuccess: true, // so that the coordinator's console and package play see each step end
-		ErrorNames:    map[string]error{noStock: ErrNoStock, noMoney: ErrNoMoney},
+		ErrorNames:    map[string]error{noStockClass: ErrNoStock, noMoneyClass: ErrNoMoney},
 	})
 	if err != nil {
 		return nil, errors.Join(err, store.Close())
@@ -88,20 +88,20 @@ func (s *orderSaga) close() {
 // place runs the saga of an order. The order number is the saga's business key, so a second order with the same number
 // is rejected.
 func (s *orderSaga) place(ctx context.Context, o Order) error {
-	ended, err := s.engine.Start(ctx, sagaName, map[string]any{
+	finished, err := s.engine.Start(ctx, sagaName, map[string]any{
 		"number": o.Number, "customer": o.Customer, "item": o.Item, "quantity": o.Quantity, "price": o.Price,
 	}, saga.StartOptions{BusinessKey: strconv.FormatInt(o.Number, 10)})
 	switch {
 	case errors.Is(err, sagalog.ErrExists):
 		return fmt.Errorf("order %d was placed before: %w", o.Number, err)
 	case err != nil:
-		return fmt.Errorf("%w: %w", errOpen, err)
+		return fmt.Errorf("%w: %w", errSagaUnfinished, err)
 	}
-	return outcome(ended)
+	return errorForCustomer(finished)
 }
 
-// outcome converts the final state of a saga to the error for the customer. It returns nil if the order was placed.
-func outcome(s *saga.Saga) error {
+// errorForCustomer converts the final state of a saga to the error for the customer. It returns nil if the order was placed.
+func errorForCustomer(s *saga.Saga) error {
 	compensated := s.Compensation != ""
 	if s.Status == machine.Succeeded && !compensated {
 		return nil
@@ -116,7 +116,7 @@ func outcome(s *saga.Saga) error {
 	case s.Status == machine.Failed:
 		return reason
 	default:
-		return fmt.Errorf("%w: %w", errOpen, reason)
+		return fmt.Errorf("%w: %w", errSagaUnfinished, reason)
 	}
 }
 
@@ -128,9 +128,9 @@ func failureReason(s *saga.Saga) error {
 			continue
 		}
 		switch run.Failure.Class {
-		case noStock:
+		case noStockClass:
 			reason = ErrNoStock
-		case noMoney:
+		case noMoneyClass:
 			reason = ErrNoMoney
 		default:
 			reason = fmt.Errorf("%s: %s", run.Name, run.Failure.Message)

@@ -19,25 +19,25 @@ type step[T any] struct {
 	// operation is the step's name. Together with the order number, it forms the step's key in saga_step.
 	operation string
 	// orderNumber returns the order number in the step's argument.
-	order    func(T) int64
-	do, undo func(context.Context, statements, T) error
+	orderNumber func(T) int64
+	do, undo    func(context.Context, statements, T) error
 }
 
-// in returns idempotent versions of s.do and s.undo that run on db. Both may be called any number of times, in any
+// idempotent returns idempotent versions of s.do and s.undo that run on db. Both may be called any number of times, in any
 // order, and concurrently. If two concurrent calls conflict, one call fails, and the engine retries it.
-func (s step[T]) in(db *sql.DB) (do, undo func(context.Context, T) error) {
+func (s step[T]) idempotent(db *sql.DB) (do, undo func(context.Context, T) error) {
 	do = func(ctx context.Context, arg T) error {
-		return locally(ctx, db, func(tx *sql.Tx) error { return s.doOnce(ctx, tx, arg) })
+		return inLocalTx(ctx, db, func(tx *sql.Tx) error { return s.doOnce(ctx, tx, arg) })
 	}
 	undo = func(ctx context.Context, arg T) error {
-		return locally(ctx, db, func(tx *sql.Tx) error { return s.undoOnce(ctx, tx, arg) })
+		return inLocalTx(ctx, db, func(tx *sql.Tx) error { return s.undoOnce(ctx, tx, arg) })
 	}
 	return do, undo
 }
 
 // doOnce runs s.do, unless the step is already done or undone.
 func (s step[T]) doOnce(ctx context.Context, tx *sql.Tx, arg T) error {
-	state, err := s.note(ctx, tx, arg, "done")
+	state, err := s.insertState(ctx, tx, arg, "done")
 	switch {
 	case err != nil:
 		return err
@@ -51,7 +51,7 @@ func (s step[T]) doOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 
 // undoOnce runs s.undo if the step is done, and marks the step as undone.
 func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
-	state, err := s.note(ctx, tx, arg, "undone")
+	state, err := s.insertState(ctx, tx, arg, "undone")
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 		return nil
 	}
 	result, err := tx.ExecContext(ctx,
-		"UPDATE saga_step SET state = 'undone' WHERE order_number = ? AND operation = ? AND state = 'done'", s.order(arg), s.operation)
+		"UPDATE saga_step SET state = 'undone' WHERE order_number = ? AND operation = ? AND state = 'done'", s.orderNumber(arg), s.operation)
 	if err != nil {
 		return err
 	}
@@ -77,24 +77,24 @@ func (s step[T]) undoOnce(ctx context.Context, tx *sql.Tx, arg T) error {
 
 // insertState inserts the step's row with the given state, and returns "". If the row already exists, insertState
 // returns the state of that row instead.
-func (s step[T]) note(ctx context.Context, tx *sql.Tx, arg T, state string) (string, error) {
-	_, failure := tx.ExecContext(ctx,
-		"INSERT INTO saga_step (order_number, operation, state) VALUES (?, ?, ?)", s.order(arg), s.operation, state)
-	if failure == nil {
+func (s step[T]) insertState(ctx context.Context, tx *sql.Tx, arg T, state string) (string, error) {
+	_, insertErr := tx.ExecContext(ctx,
+		"INSERT INTO saga_step (order_number, operation, state) VALUES (?, ?, ?)", s.orderNumber(arg), s.operation, state)
+	if insertErr == nil {
 		return "", nil
 	}
 	// The usual cause is a duplicate key. If there is no such row, the INSERT has failed for another reason.
-	var there string
+	var existingState string
 	err := tx.QueryRowContext(ctx,
-		"SELECT state FROM saga_step WHERE order_number = ? AND operation = ?", s.order(arg), s.operation).Scan(&there)
+		"SELECT state FROM saga_step WHERE order_number = ? AND operation = ?", s.orderNumber(arg), s.operation).Scan(&existingState)
 	if errors.Is(err, sql.ErrNoRows) {
-		return "", fmt.Errorf("note the step %s of order %d: %w", s.operation, s.order(arg), failure)
+		return "", fmt.Errorf("note the step %s of order %d: %w", s.operation, s.orderNumber(arg), insertErr)
 	}
-	return there, err
+	return existingState, err
 }
 
-// locally runs work in a local transaction of db, and commits if work succeeds.
-func locally(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error {
+// inLocalTx runs work in a local transaction of db, and commits if work succeeds.
+func inLocalTx(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error {
 	tx, err := db.BeginTx(ctx, nil)
 	if err != nil {
 		return err

@@ -15,7 +15,7 @@ import (
 )
 
 // openStockDB opens a database for the stock service, and puts ten lamps in stock.
-func shelf(t *testing.T, driver, dsn string) *sql.DB {
+func openStockDB(t *testing.T, driver, dsn string) *sql.DB {
 	t.Helper()
 	db, err := sql.Open(driver, dsn)
 	require.NoError(t, err)
@@ -27,24 +27,24 @@ func shelf(t *testing.T, driver, dsn string) *sql.DB {
 	return db
 }
 
-func lamps(t *testing.T, db *sql.DB) (n int64) {
+func countLamps(t *testing.T, db *sql.DB) (n int64) {
 	t.Helper()
 	require.NoError(t, db.QueryRowContext(t.Context(), "SELECT quantity FROM stock").Scan(&n))
 	return n
 }
 
-var shelves = map[string]func(t *testing.T) *sql.DB{
-	"sqlite":  func(t *testing.T) *sql.DB { return shelf(t, "sqlite", testenv.SQLite(t)) },
-	"mariadb": func(t *testing.T) *sql.DB { return shelf(t, "mysql", testenv.MariaDB(t)) },
+var stockDBOpeners = map[string]func(t *testing.T) *sql.DB{
+	"sqlite":  func(t *testing.T) *sql.DB { return openStockDB(t, "sqlite", testenv.SQLite(t)) },
+	"mariadb": func(t *testing.T) *sql.DB { return openStockDB(t, "mysql", testenv.MariaDB(t)) },
 }
 
 // A step and its compensation may be repeated, may arrive in any order, and may each arrive without the other.
 func TestASagasCallsInAnyOrder(t *testing.T) {
 	take, putBack := "take", "putBack"
-	for name, open := range shelves {
+	for name, open := range stockDBOpeners {
 		t.Run(name, func(t *testing.T) {
 			db := open(t)
-			do, undo := stockStep().in(db)
+			do, undo := stockStep().idempotent(db)
 			for i, story := range []struct {
 				calls []string
 				want  int64 // lamps that are gone
@@ -58,7 +58,7 @@ func TestASagasCallsInAnyOrder(t *testing.T) {
 				{[]string{putBack, putBack, take}, 0, errUndone},
 				{[]string{take, putBack, take}, 0, errUndone},
 			} {
-				before := lamps(t, db)
+				before := countLamps(t, db)
 				var err error
 				for _, call := range story.calls {
 					taking := Taking{Order: int64(i), Item: "lamp", Quantity: 3}
@@ -69,7 +69,7 @@ func TestASagasCallsInAnyOrder(t *testing.T) {
 					}
 				}
 				require.ErrorIs(t, err, story.last, "%v", story.calls)
-				assert.Equal(t, story.want, before-lamps(t, db), "%v", story.calls)
+				assert.Equal(t, story.want, before-countLamps(t, db), "%v", story.calls)
 				_, err = db.ExecContext(t.Context(), "UPDATE stock SET quantity = 10")
 				require.NoError(t, err)
 			}
@@ -79,26 +79,26 @@ func TestASagasCallsInAnyOrder(t *testing.T) {
 
 // A refused step leaves no row in saga_step, so the same order can be placed later, when there are enough lamps.
 func TestARefusalIsNoStep(t *testing.T) {
-	for name, open := range shelves {
+	for name, open := range stockDBOpeners {
 		t.Run(name, func(t *testing.T) {
 			db := open(t)
-			do, _ := stockStep().in(db)
+			do, _ := stockStep().idempotent(db)
 			taking := Taking{Order: 1, Item: "lamp", Quantity: 11}
 			require.ErrorIs(t, do(t.Context(), taking), ErrNoStock)
 			_, err := db.ExecContext(t.Context(), "UPDATE stock SET quantity = 11")
 			require.NoError(t, err)
 			require.NoError(t, do(t.Context(), taking))
-			assert.Zero(t, lamps(t, db))
+			assert.Zero(t, countLamps(t, db))
 		})
 	}
 }
 
 // Concurrent calls may fail, and are retried until they succeed. The lamps must be taken once, and put back once.
 func TestASagasCallsAtTheSameTime(t *testing.T) {
-	for name, open := range shelves {
+	for name, open := range stockDBOpeners {
 		t.Run(name, func(t *testing.T) {
 			db := open(t)
-			do, undo := stockStep().in(db)
+			do, undo := stockStep().idempotent(db)
 			together := func(calls ...func(context.Context, Taking) error) {
 				var running sync.WaitGroup
 				for _, call := range calls {
@@ -114,9 +114,9 @@ func TestASagasCallsAtTheSameTime(t *testing.T) {
 				running.Wait()
 			}
 			together(do, do, do, do)
-			assert.EqualValues(t, 7, lamps(t, db))
+			assert.EqualValues(t, 7, countLamps(t, db))
 			together(undo, undo, undo, undo)
-			assert.EqualValues(t, 10, lamps(t, db))
+			assert.EqualValues(t, 10, countLamps(t, db))
 		})
 	}
 }

@@ -18,7 +18,7 @@ func takeStock(ctx context.Context, db statements, t Taking) error {
 // stockStep returns the saga step for takeStock, whose compensation puts the quantity back.
 func stockStep() step[Taking] {
 	return step[Taking]{
-		operation: "take", order: func(t Taking) int64 { return t.Order }, do: takeStock,
+		operation: "take", orderNumber: func(t Taking) int64 { return t.Order }, do: takeStock,
 		undo: func(ctx context.Context, db statements, t Taking) error {
 			_, err := db.ExecContext(ctx, "UPDATE stock SET quantity = quantity + ? WHERE item = ?", t.Quantity, t.Item)
 			return err

@@ -14,7 +14,7 @@ import (
 	"unicode"
 )
 
-const maxURL = 512
+const maxURLLength = 512
 
 // List is a list of allowed URL prefixes. An empty List allows nothing.
 type List []prefix
@@ -38,7 +38,7 @@ func Parse(text string) (List, error) {
 
 // parseEntry parses one entry of the list, which is a URL without a query.
 func parseEntry(entry string) (prefix, error) {
-	p, err := parse(entry)
+	p, err := parseURL(entry)
 	if err != nil {
 		return prefix{}, err
 	}
@@ -52,7 +52,7 @@ func parseEntry(entry string) (prefix, error) {
 // For example, http://stock/tcc allows http://stock/tcc/confirm, but not http://stock/tcc2. The error message contains
 // neither credentials nor the query.
 func (l List) Check(target string) error {
-	t, err := parse(target)
+	t, err := parseURL(target)
 	if err != nil {
 		return err
 	}
@@ -69,9 +69,9 @@ func (l List) Check(target string) error {
 var defaultPorts = map[string]string{"http": "80", "https": "443"}
 
 // parseURL validates an entry of the list or a target URL, and converts it to the form in which they are compared.
-func parse(text string) (prefix, error) {
-	if len(text) > maxURL {
-		return prefix{}, fmt.Errorf("the URL has %d bytes, at most %d are allowed", len(text), maxURL)
+func parseURL(text string) (prefix, error) {
+	if len(text) > maxURLLength {
+		return prefix{}, fmt.Errorf("the URL has %d bytes, at most %d are allowed", len(text), maxURLLength)
 	}
 	base, query, _ := strings.Cut(text, "?")
 	u, err := url.Parse(text)
@@ -80,9 +80,9 @@ func parse(text string) (prefix, error) {
 		return prefix{}, errors.New("want a URL such as http://stock:8080/tcc/ or https://stock.example.org/")
 	case u.User != nil:
 		return prefix{}, errors.New("the URL must have no user name or password")
-	case !only(base, "/:[]") || !only(u.Path, "/:"):
+	case !hasOnlyChars(base, "/:[]") || !hasOnlyChars(u.Path, "/:"):
 		return prefix{}, errors.New("the URL's host and path may have only letters, digits and - . _ ~ : /")
-	case !only(query, "/:=&%+,"):
+	case !hasOnlyChars(query, "/:=&%+,"):
 		return prefix{}, errors.New("the URL's query must be percent-encoded, and no fragment may follow")
 	case strings.Contains(u.Path, "//") || strings.Contains(u.Path, "/."):
 		return prefix{}, errors.New("no segment of the URL's path may be empty or begin with a dot")
@@ -92,7 +92,7 @@ func parse(text string) (prefix, error) {
 }
 
 // hasOnlyChars reports whether text consists only of the unreserved characters of RFC 3986 and the characters in extra.
-func only(text, extra string) bool {
+func hasOnlyChars(text, extra string) bool {
 	return !strings.ContainsFunc(text, func(r rune) bool {
 		alphanumeric := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || '0' <= r && r <= '9'
 		return !alphanumeric && !strings.ContainsRune("-._~", r) && !strings.ContainsRune(extra, r)

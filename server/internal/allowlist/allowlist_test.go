@@ -25,7 +25,7 @@ func TestCheck(t *testing.T) {
 		http://stock.test/x?/tcc&secret http://stock.test/tcc#a http://stock.test/tcc?a#b http://ſtock.test/tcc
 		http://stock.test/tcc/．．/x //stock.test/tcc http:stock.test/tcc http:///tcc grpc://stock.test/tcc http://[::1%25lo]:9/a/`),
 		"", " http://stock.test/tcc", "http://stock.test/tcc?a b", "http://stock.test/tcc\r\nA: b",
-		"http://stock.test/tcc/"+strings.Repeat("a", maxURL)) {
+		"http://stock.test/tcc/"+strings.Repeat("a", maxURLLength)) {
 		err := list.Check(target)
 		require.Error(t, err, target)
 		require.NotContains(t, err.Error(), "secret")

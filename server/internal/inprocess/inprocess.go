@@ -74,12 +74,12 @@ func Listen(ctx context.Context, log io.Writer, hooks Hooks) (*Server, error) {
 func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hooks) (*Server, error) {
 	logger := slog.New(slog.NewTextHandler(log, nil))
 	registry := peers.New(logger)
-	reported := hazards.New(logger, time.Now)
-	reported.WordRemediesFor(registry.ClientKindOf)
+	hazardRecorder := hazards.New(logger, time.Now)
+	hazardRecorder.WordRemediesFor(registry.ClientKindOf)
 	s := &Server{Address: listener.Addr().String(), store: memory.New(), served: make(chan error, 1)}
 	s.stopOnce = sync.OnceValue(s.stop)
 	cfg := coordinator.Config{
-		Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: reported, Aliases: registry.Aliases,
+		Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: hazardRecorder, Aliases: registry.Aliases,
 		NoteTables: registry.NoteTables,
 	}
 	if hooks.Configure != nil {
@@ -94,7 +94,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 		return nil, errors.Join(err, s.store.Close())
 	}
 	s.api = api.New(api.Config{
-		Address: s.Address, Store: s.store, Coordinator: s.coordinator, Peers: registry, Hazards: reported,
+		Address: s.Address, Store: s.store, Coordinator: s.coordinator, Peers: registry, Hazards: hazardRecorder,
 		Ready: func() error { return nil }, Build: build.Info{Version: "test"}, Place: "memory", Logger: logger,
 	})
 	var front gateway.Coordinator = s.coordinator
@@ -105,13 +105,13 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 		API:         s.api,
 		Console:     console.Handler(),
 		Coordinator: front, Peers: registry, StoreStats: s.store.Stats, Health: func() error { return nil },
-		Logger: logger, Build: build.Info{Version: "test"}, Hazards: reported,
+		Logger: logger, Build: build.Info{Version: "test"}, Hazards: hazardRecorder,
 		MaxConnections: maxConnections, MaxRequests: maxRequests, FirstBytesTimeout: firstBytesTimeout,
 	})
 	go func() { s.served <- s.gateway.Serve(listener) }()
-	life, stop := context.WithCancel(context.WithoutCancel(ctx))
+	recordingCtx, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.stopRecording = stop
-	s.recording.Go(func() { s.api.RecordActivity(life) })
+	s.recording.Go(func() { s.api.RecordActivity(recordingCtx) })
 	return s, nil
 }
 

@@ -35,8 +35,8 @@ type Memory struct {
 	horizon         int64
 	bytes, maxBytes int
 
-	writers writerLog
-	habits  habits
+	writers   writerLog
+	predictor savePredictor
 }
 
 // Caller identifies the transaction that reads or writes, and its database.
@@ -81,7 +81,7 @@ type row struct {
 	// query is the first query that read the row. readAfter is a time before that read.
 	query     string
 	readAfter int64
-	habit     habit
+	countKeys countKeys
 	columns   []column
 	// saved means that the transaction has tried to overwrite the row.
 	saved bool
@@ -97,8 +97,8 @@ type column struct {
 	written uint64
 	// locked means that a SELECT … FOR UPDATE has returned the column, so the row's lock protects it.
 	locked bool
-	// varied means that the transaction has also read an older, different value, which the application may still hold.
-	varied bool
+	// sawOtherValue means that the transaction has also read an older, different value, which the application may still hold.
+	sawOtherValue bool
 	// refused means that an overwrite of the row was refused. The application then knows that it must load the row
 	// again, so the next read does not set sawOtherValue.
 	refused bool
@@ -112,7 +112,7 @@ func New(now int64, maxBytes int) *Memory {
 
 // Remember records the result of a query. The caller must have verified that the values are committed, unless the query
 // has locked its rows. grantedAt is the time at which the transaction's reservation of these rows was granted, or 0.
-func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
+func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 	if m.incomplete(c.Transaction) {
 		return
 	}
@@ -123,47 +123,47 @@ func (m *Memory) Remember(c Caller, read ext.CheckRead, turn int64) {
 			return
 		}
 	}
-	t := m.open(c.Transaction)
+	t := m.getOrCreate(c.Transaction)
 	readAfter := c.Transaction
 	if read.Queued { // Ignore the writers that were ahead of this transaction in the queue.
-		readAfter = max(readAfter, turn)
+		readAfter = max(readAfter, grantedAt)
 	}
-	before := t.bytes
+	bytesBefore := t.bytes
 	for _, table := range read.Tables {
 		m.noteTable(t, table.Table)
 		for _, values := range table.Rows { // values has the row's fingerprint, followed by the fingerprints of its columns.
-			key, r := find(t.rows, c, values[0])
+			key, r := findByAlias(t.rows, c, values[0])
 			if r == nil {
 				r = &row{
 					query:     read.Query,
 					readAfter: readAfter,
-					habit:     habitOf(key, read.Query, c.Name),
+					countKeys: countKeysOf(key, read.Query, c.Name),
 					columns:   make([]column, 0, len(table.Columns)),
 				}
 				t.rows[key] = r
 				m.grow(t, rowBytes)
-				m.habits.noteRead(r.habit)
+				m.predictor.noteRead(r.countKeys)
 			}
 			m.grow(t, r.observe(table.Columns, values[1:]))
 		}
 		for _, pair := range table.Lookups {
 			keyFingerprint, rowFingerprint := pair[0], pair[1]
-			key, earlier := find(t.lookups, c, keyFingerprint)
+			key, earlier := findByAlias(t.lookups, c, keyFingerprint)
 			if earlier.query == "" { // The transaction has not searched for this key before.
 				t.lookups[key] = lookup{read.Query, rowFingerprint}
 				m.grow(t, entryBytes)
 			}
 		}
 	}
-	if t.bytes > before { // The new entries share these strings, so count them once.
+	if t.bytes > bytesBefore { // The new entries share these strings, so count them once.
 		m.grow(t, len(read.Query)+len(c.Resources[0]))
 	}
 	m.evict(t)
 }
 
-// open returns the entry of a transaction, and creates it if necessary. The transaction must not be incomplete.
-func (m *Memory) open(number int64) *transaction {
-	m.writers.start()
+// getOrCreate returns the entry of a transaction, and creates it if necessary. The transaction must not be incomplete.
+func (m *Memory) getOrCreate(number int64) *transaction {
+	m.writers.allocate()
 	t := m.transactions[number]
 	if t == nil {
 		t = &transaction{tables: map[string]bool{}, rows: map[rowKey]*row{}, lookups: map[rowKey]lookup{}, branches: map[int64]*branchUndo{}}
@@ -196,7 +196,7 @@ func (r *row) observe(names []string, values []uint64) (added int) {
 			c.locked = true
 			continue
 		}
-		c.varied = known && !c.refused && (c.varied || c.value != values[i])
+		c.sawOtherValue = known && !c.refused && (c.sawOtherValue || c.value != values[i])
 		c.value = values[i]
 		c.refused = false
 	}
@@ -212,9 +212,9 @@ func (r *row) column(name string) *column {
 	return nil
 }
 
-// find looks up a fingerprint under each of the database's resource ids. If there is no entry, it returns the zero
+// findByAlias looks up a fingerprint under each of the database's resource ids. If there is no entry, it returns the zero
 // value, and a key with the caller's own id.
-func find[V any](entries map[rowKey]V, c Caller, fingerprint uint64) (key rowKey, value V) {
+func findByAlias[V any](entries map[rowKey]V, c Caller, fingerprint uint64) (key rowKey, value V) {
 	for _, resource := range c.Resources {
 		if value, found := entries[rowKey{resource, fingerprint}]; found {
 			return rowKey{resource, fingerprint}, value

@@ -14,33 +14,33 @@ const writerSlots = 1 << 15
 type writerLog struct {
 	// slots is nil until the first read, so that applications without preset 2 pay nothing.
 	slots []writerSlot
-	// unlogged is the time of the latest write of any row before slots was allocated.
-	unlogged int64
+	// lastUnloggedWrite is the time of the latest write of any row before slots was allocated.
+	lastUnloggedWrite int64
 }
 
 type writerSlot struct {
-	writer, at int64
-	// othersAt is the time of the latest write by a transaction other than writer.
-	othersAt int64
+	writer, writtenAt int64
+	// othersWroteAt is the time of the latest write by a transaction other than writer.
+	othersWroteAt int64
 }
 
 // NoteWriter records that the transaction writer may have changed the rows in lockKey. For a write outside a global
 // transaction, writer is 0.
 func (m *Memory) NoteWriter(writer int64, lockKey string, now int64) {
 	if m.writers.slots == nil {
-		m.writers.unlogged = now
+		m.writers.lastUnloggedWrite = now
 		return
 	}
 	m.writers.eachSlot(lockKey, func(s *writerSlot) {
 		if s.writer != writer {
-			s.othersAt = s.at
+			s.othersWroteAt = s.writtenAt
 		}
 		s.writer = writer
-		s.at = now
+		s.writtenAt = now
 	})
 }
 
-func (l *writerLog) start() {
+func (l *writerLog) allocate() {
 	if l.slots == nil {
 		l.slots = make([]writerSlot, writerSlots)
 	}
@@ -49,11 +49,11 @@ func (l *writerLog) start() {
 // othersWrote reports whether any writer other than transaction may have written a row in lockKey at or after the time
 // since.
 func (l *writerLog) othersWrote(transaction int64, lockKey string, since int64) bool {
-	latest := l.unlogged
+	latest := l.lastUnloggedWrite
 	l.eachSlot(lockKey, func(s *writerSlot) {
-		latest = max(latest, s.othersAt)
+		latest = max(latest, s.othersWroteAt)
 		if s.writer != transaction {
-			latest = max(latest, s.at)
+			latest = max(latest, s.writtenAt)
 		}
 	})
 	return latest >= since

@@ -21,14 +21,14 @@ type branchUndo struct {
 // update. If there is none, it returns nil and updates the remembered values to reflect the writes.
 //
 // The transaction must hold the rows' global locks, which proves that their old values are committed.
-func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (first *ext.StaleWrite) {
+func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.StaleWrite) {
 	if m.incomplete(c.Transaction) {
 		if i := slices.IndexFunc(writes.Rows, ext.RowWrite.Overwrites); i >= 0 {
 			return &ext.StaleWrite{Index: i}
 		}
 		return nil
 	}
-	t := m.open(c.Transaction)
+	t := m.getOrCreate(c.Transaction)
 	defer m.evict(t)
 	undo := t.branches[writes.Branch]
 	if undo == nil {
@@ -41,12 +41,12 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (first *ext.Stale
 	}
 	check := writeCheck{Memory: m, caller: c, tx: t, undo: undo}
 	for i, w := range writes.Rows {
-		if stale := check.next(w); stale != nil && first == nil {
-			first = stale
-			first.Index = i
+		if stale := check.checkRow(w); stale != nil && firstStale == nil {
+			firstStale = stale
+			firstStale.Index = i
 		}
 	}
-	if first == nil {
+	if firstStale == nil {
 		undo.accepted = append(undo.accepted, writes.RequestKey)
 		m.grow(t, entryBytes+len(writes.RequestKey))
 		return nil
@@ -57,7 +57,7 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (first *ext.Stale
 			r.columns[i].refused = true
 		}
 	}
-	return first
+	return firstStale
 }
 
 // Revert undoes the effect of a branch's writes on the remembered values. Call it when the branch's local transaction
@@ -83,10 +83,10 @@ type writeCheck struct {
 	refused []*row
 }
 
-// next checks one element of the request and applies it to the remembered values. It returns nil if the write is
+// checkRow checks one element of the request and applies it to the remembered values. It returns nil if the write is
 // acceptable.
-func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
-	key, r := find(k.tx.rows, k.caller, w.Row)
+func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
+	key, r := findByAlias(k.tx.rows, k.caller, w.Row)
 	if r == nil && w.Reread != nil {
 		r = &row{query: w.Reread.Query, readAfter: k.caller.Transaction, saved: true}
 		k.tx.rows[key] = r
@@ -112,13 +112,13 @@ func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 	r.apply(w)
 	if w.Overwrites() && !r.saved {
 		r.saved = true
-		k.habits.noteSave(r.habit)
+		k.predictor.noteSave(r.countKeys)
 	}
 	if stale == "" {
 		return nil
 	}
 	k.refused = append(k.refused, r)
-	k.habits.noteRefusal(k.caller.Transaction, key)
+	k.predictor.noteRefusal(k.caller.Transaction, key)
 	return &ext.StaleWrite{Column: stale, Query: r.query}
 }
 
@@ -128,7 +128,7 @@ func (k *writeCheck) next(w ext.RowWrite) *ext.StaleWrite {
 // transaction has not read the row.
 func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 	for _, fingerprint := range w.KeysAfter {
-		key, l := find(k.tx.lookups, k.caller, fingerprint)
+		key, l := findByAlias(k.tx.lookups, k.caller, fingerprint)
 		if l.query != "" && !slices.Contains(w.KeysBefore, fingerprint) {
 			k.undo.lookups[key] = l // This write itself gives the key to a row, so the earlier lookup is obsolete.
 			delete(k.tx.lookups, key)
@@ -138,7 +138,7 @@ func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 		return c.Overwrites && (r == nil || r.column(c.Name) == nil)
 	})
 	for _, fingerprint := range w.KeysBefore {
-		_, l := find(k.tx.lookups, k.caller, fingerprint)
+		_, l := findByAlias(k.tx.lookups, k.caller, fingerprint)
 		keyHasNewRow := l.query != "" && l.row != w.Row
 		if keyHasNewRow && overwritesUnread {
 			return &ext.StaleWrite{Query: l.query}
@@ -158,7 +158,7 @@ func (k *writeCheck) checkLookups(w ext.RowWrite, r *row) *ext.StaleWrite {
 func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 	usesLatestRead := !othersWrote || slices.ContainsFunc(w.Columns, func(c ext.ColumnWrite) bool {
 		read := r.column(c.Name)
-		return c.IsVersion && read != nil && read.varied && read.value == c.Before
+		return c.IsVersion && read != nil && read.sawOtherValue && read.value == c.Before
 	})
 	for _, c := range w.Columns {
 		read := r.column(c.Name)
@@ -166,12 +166,12 @@ func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 			continue
 		}
 		changedSinceRead := read.value != c.Before
-		maySaveOlderRead := read.varied && !usesLatestRead
+		maySaveOlderRead := read.sawOtherValue && !usesLatestRead
 		if !changedSinceRead && !maySaveOlderRead {
 			continue
 		}
 		// A query of another goroutine may have reported the old value after the transaction's own write.
-		isOwnValue := read.written != unseen && read.written == c.Before && !othersWrote
+		isOwnValue := read.written != unseenValue && read.written == c.Before && !othersWrote
 		if !isOwnValue {
 			return c.Name
 		}
@@ -179,10 +179,10 @@ func (r *row) staleColumn(w ext.RowWrite, othersWrote bool) string {
 	return ""
 }
 
-// unseen replaces a column's fingerprint when the transaction makes a relative change, such as n = n - 1, to a value
+// unseenValue replaces a column's fingerprint when the transaction makes a relative change, such as n = n - 1, to a value
 // that another transaction has changed. The application has not seen the result. No real fingerprint is 0, so a later
 // overwrite is refused.
-const unseen = 0
+const unseenValue = 0
 
 // apply updates the remembered values with the transaction's own write, so that a later check does not mistake it for a
 // change by another transaction.
@@ -200,10 +200,10 @@ func (r *row) apply(w ext.RowWrite) {
 		if read.value == c.Before || read.written == c.Before {
 			read.value = c.After
 			read.written = c.After
-			read.varied = read.varied && !c.Overwrites
+			read.sawOtherValue = read.sawOtherValue && !c.Overwrites
 		} else {
-			read.value = unseen
-			read.written = unseen
+			read.value = unseenValue
+			read.written = unseenValue
 		}
 	}
 }

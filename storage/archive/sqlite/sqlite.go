@@ -19,13 +19,13 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// setup configures a new connection and creates the table.
+// setupSQL configures a new connection and creates the table.
 //
 //   - auto_vacuum returns the space of deleted blocks to the file system.
 //   - In exclusive locking mode, SQLite maps no file into memory. With a mapped file, a disk error would crash the
 //     process.
 //   - Small checkpoints avoid delaying the syncs of the store's log, which is on the same disk.
-const setup = `PRAGMA locking_mode=EXCLUSIVE; PRAGMA synchronous=OFF; PRAGMA auto_vacuum=FULL; PRAGMA journal_mode=WAL;
+const setupSQL = `PRAGMA locking_mode=EXCLUSIVE; PRAGMA synchronous=OFF; PRAGMA auto_vacuum=FULL; PRAGMA journal_mode=WAL;
 PRAGMA wal_autocheckpoint=256; PRAGMA journal_size_limit=1048576; PRAGMA cell_size_check=ON;
 CREATE TABLE IF NOT EXISTS qiao_history (id INTEGER PRIMARY KEY, first_at INTEGER NOT NULL, class INTEGER NOT NULL,
 	bytes INTEGER NOT NULL, terms BLOB, records BLOB NOT NULL);
@@ -109,7 +109,7 @@ func (f *file) open(ctx context.Context) error {
 		return err
 	}
 	f.db.SetMaxOpenConns(1)
-	_, err = f.db.ExecContext(ctx, setup)
+	_, err = f.db.ExecContext(ctx, setupSQL)
 	return err
 }
 

@@ -17,8 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// sector is the size in bytes of the unit that a disk writes atomically.
-const sector = 512
+// sectorBytes is the size in bytes of the unit that a disk writes atomically.
+const sectorBytes = 512
 
 // Disk implements journal.Disk in memory. It is not safe for concurrent use.
 type Disk struct {
@@ -26,7 +26,7 @@ type Disk struct {
 	// removed holds the deleted files, which may reappear after a crash.
 	removed map[string]*content
 	// generation counts the calls of Kill and Crash. A file handle works only in the generation in which it was opened.
-	opens int
+	generation int
 	// Fail, if set, is called before each operation ("create", "remove", "write" or "sync"). If it returns an error,
 	// the operation fails with that error. A failed write is still carried out in part.
 	Fail func(operation, name string) error
@@ -39,7 +39,7 @@ type content struct {
 	// durable is the data that survives a crash.
 	durable []byte
 	// cached is the data that reads return, including unsynced writes.
-	now []byte
+	cached []byte
 	// dirty holds the numbers of the sectors in which cached may differ from durable. The value is true if the next
 	// sync will write the sector. It is false if a failed sync has dropped the sector: later syncs assume that it is
 	// already written, and skip it.
@@ -51,8 +51,8 @@ func New() *Disk { return &Disk{files: map[string]*content{}, removed: map[strin
 
 var _ journal.Disk = (*Disk)(nil)
 
-// may returns the error that Fail injects into an operation, or nil.
-func (d *Disk) may(operation, name string) error {
+// injectFault returns the error that Fail injects into an operation, or nil.
+func (d *Disk) injectFault(operation, name string) error {
 	if d.Fail == nil {
 		return nil
 	}
@@ -64,10 +64,10 @@ func (d *Disk) Names() ([]string, error) { return slices.Sorted(maps.Keys(d.file
 
 // Create implements journal.Disk.
 func (d *Disk) Create(name string, size int64) (journal.File, error) {
-	if err := d.may("create", name); err != nil {
+	if err := d.injectFault("create", name); err != nil {
 		return nil, err
 	}
-	d.files[name] = &content{durable: make([]byte, size), now: make([]byte, size), dirty: map[int]bool{}}
+	d.files[name] = &content{durable: make([]byte, size), cached: make([]byte, size), dirty: map[int]bool{}}
 	delete(d.removed, name)
 	return d.Open(name)
 }
@@ -78,12 +78,12 @@ func (d *Disk) Open(name string) (journal.File, error) {
 	if c == nil {
 		return nil, &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
-	return &file{disk: d, name: name, content: c, opened: d.opens}, nil
+	return &file{disk: d, name: name, content: c, generation: d.generation}, nil
 }
 
 // Remove implements journal.Disk.
 func (d *Disk) Remove(name string) error {
-	if err := d.may("remove", name); err != nil {
+	if err := d.injectFault("remove", name); err != nil {
 		return err
 	}
 	d.removed[name] = d.files[name]
@@ -93,12 +93,12 @@ func (d *Disk) Remove(name string) error {
 
 // Kill simulates the death of the process while the machine keeps running. All open files become unusable. Unsynced
 // writes stay readable, but a later Crash can still lose them.
-func (d *Disk) Kill() { d.opens++ }
+func (d *Disk) Kill() { d.generation++ }
 
 // Crash simulates a power failure. Each unsynced sector randomly keeps its old or its new content, and each removed
 // file may reappear. All open files become unusable.
 func (d *Disk) Crash(random *rand.Rand) {
-	d.opens++
+	d.generation++
 	for _, name := range slices.Sorted(maps.Keys(d.removed)) {
 		if random.IntN(2) == 0 {
 			d.files[name] = d.removed[name]
@@ -108,12 +108,12 @@ func (d *Disk) Crash(random *rand.Rand) {
 	for _, name := range slices.Sorted(maps.Keys(d.files)) {
 		c := d.files[name]
 		for _, s := range slices.Sorted(maps.Keys(c.dirty)) {
-			from := s * sector
-			to := min((s+1)*sector, len(c.now))
+			from := s * sectorBytes
+			to := min((s+1)*sectorBytes, len(c.cached))
 			if c.dirty[s] && random.IntN(2) == 0 {
-				copy(c.durable[from:to], c.now[from:to])
+				copy(c.durable[from:to], c.cached[from:to])
 			} else {
-				copy(c.now[from:to], c.durable[from:to])
+				copy(c.cached[from:to], c.durable[from:to])
 			}
 		}
 		clear(c.dirty)
@@ -124,7 +124,7 @@ func (d *Disk) Crash(random *rand.Rand) {
 func (d *Disk) Clone() *Disk {
 	c := New()
 	for name, f := range d.files {
-		c.files[name] = &content{durable: slices.Clone(f.durable), now: slices.Clone(f.durable), dirty: map[int]bool{}}
+		c.files[name] = &content{durable: slices.Clone(f.durable), cached: slices.Clone(f.durable), dirty: map[int]bool{}}
 	}
 	return c
 }
@@ -136,7 +136,7 @@ func (d *Disk) Bytes(name string) []byte { return d.files[name].durable }
 // Reload makes changes to the result of Bytes visible to readers. It discards unsynced writes.
 func (d *Disk) Reload() {
 	for _, c := range d.files {
-		copy(c.now, c.durable)
+		copy(c.cached, c.durable)
 	}
 }
 
@@ -149,26 +149,26 @@ type file struct {
 	name    string
 	content *content
 	// generation is the value of disk.generation when the file was opened.
-	opened int
-	closed bool
+	generation int
+	closed     bool
 }
 
-var errGone = errors.New("the file was opened before a crash, or is closed")
+var errStaleHandle = errors.New("the file was opened before a crash, or is closed")
 
-func (f *file) usable() error {
-	if f.closed || f.opened != f.disk.opens {
-		return errGone
+func (f *file) checkUsable() error {
+	if f.closed || f.generation != f.disk.generation {
+		return errStaleHandle
 	}
 	return nil
 }
 
-func (f *file) Size() int64 { return int64(len(f.content.now)) }
+func (f *file) Size() int64 { return int64(len(f.content.cached)) }
 
 func (f *file) ReadAt(p []byte, offset int64) (int, error) {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return 0, err
 	}
-	n := copy(p, f.content.now[offset:])
+	n := copy(p, f.content.cached[offset:])
 	if n < len(p) {
 		return n, io.ErrUnexpectedEOF
 	}
@@ -176,41 +176,41 @@ func (f *file) ReadAt(p []byte, offset int64) (int, error) {
 }
 
 func (f *file) WriteAt(p []byte, offset int64) (int, error) {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return 0, err
 	}
 	if end := offset + int64(len(p)); end > f.Size() {
 		return 0, fmt.Errorf("write %s up to %d of %d bytes", f.name, end, f.Size())
 	}
-	failed := f.disk.may("write", f.name)
-	if failed != nil {
+	fault := f.disk.injectFault("write", f.name)
+	if fault != nil {
 		p = p[:len(p)/2]
 	}
-	copy(f.content.now[offset:], p)
-	for s := int(offset) / sector; s*sector < int(offset)+len(p); s++ {
+	copy(f.content.cached[offset:], p)
+	for s := int(offset) / sectorBytes; s*sectorBytes < int(offset)+len(p); s++ {
 		f.content.dirty[s] = true
 	}
 	f.disk.Written += len(p)
-	return len(p), failed
+	return len(p), fault
 }
 
 func (f *file) Sync() error {
-	if err := f.usable(); err != nil {
+	if err := f.checkUsable(); err != nil {
 		return err
 	}
-	failed := f.disk.may("sync", f.name)
+	fault := f.disk.injectFault("sync", f.name)
 	for s, pending := range f.content.dirty {
-		if failed != nil || !pending { // A failed sync drops the sector, and later syncs skip it.
+		if fault != nil || !pending { // A failed sync drops the sector, and later syncs skip it.
 			f.content.dirty[s] = false
 			continue
 		}
-		from := s * sector
-		to := min((s+1)*sector, len(f.content.now))
-		copy(f.content.durable[from:to], f.content.now[from:to])
+		from := s * sectorBytes
+		to := min((s+1)*sectorBytes, len(f.content.cached))
+		copy(f.content.durable[from:to], f.content.cached[from:to])
 		delete(f.content.dirty, s)
 	}
-	if failed != nil {
-		return failed
+	if fault != nil {
+		return fault
 	}
 	f.disk.Syncs++
 	return nil

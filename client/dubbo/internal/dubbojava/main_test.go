@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 	testdubbo.Prepare()
 	dubbo.Register(dubbo.Config{})
 	if config := os.Getenv(providerVariable); config != "" {
-		os.Exit(provide(config))
+		os.Exit(runProvider(config))
 	}
 	os.Exit(m.Run())
 }

@@ -112,11 +112,11 @@ type Runner struct {
 	running atomic.Int64
 
 	mu    sync.Mutex
-	story *story
+	state *planState
 }
 
 // planState is the state that the handlers of one plan share.
-type story struct {
+type planState struct {
 	// stalled receives a value when a service stalls. released is closed by the first settle step.
 	stalled, released chan struct{}
 	release           func()
@@ -125,22 +125,22 @@ type story struct {
 	handlers sync.RWMutex
 }
 
-func (r *Runner) current() *story {
+func (r *Runner) current() *planState {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.story
+	return r.state
 }
 
-func (r *Runner) beginStory() *story {
-	s := &story{stalled: make(chan struct{}, 1), released: make(chan struct{})}
+func (r *Runner) beginPlan() *planState {
+	s := &planState{stalled: make(chan struct{}, 1), released: make(chan struct{})}
 	s.release = sync.OnceFunc(func() { close(s.released) })
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.story = s
+	r.state = s
 	return s
 }
 
-func (s *story) stall() {
+func (s *planState) stall() {
 	s.hasStalled.Store(true)
 	select {
 	case s.stalled <- struct{}{}:
@@ -150,7 +150,7 @@ func (s *story) stall() {
 }
 
 // settle releases the stalled services, and waits until all Go handlers have returned.
-func (s *story) settle() {
+func (s *planState) settle() {
 	s.release()
 	s.handlers.Lock()
 	defer s.handlers.Unlock()
@@ -165,15 +165,15 @@ func (r *Runner) Run(ctx context.Context, text string) (string, error) {
 		return "", err
 	}
 	for _, s := range steps {
-		if err := r.take(ctx, s); err != nil && !s.Optional {
+		if err := r.runStep(ctx, s); err != nil && !s.Optional {
 			return "", err
 		}
 	}
 	return "done", nil
 }
 
-func (r *Runner) take(ctx context.Context, s step) (err error) {
-	story := r.current()
+func (r *Runner) runStep(ctx context.Context, s step) (err error) {
+	state := r.current()
 	switch s.Op {
 	case "WRITE": // Ignore cancellation, to imitate a statement that has already been sent.
 		_, err = r.db.ExecContext(context.WithoutCancel(ctx), "INSERT INTO work (n) VALUES (1)")
@@ -191,15 +191,15 @@ func (r *Runner) take(ctx context.Context, s step) (err error) {
 	case "LOCAL":
 		err = r.inLocalTransaction(ctx, s.Plan)
 	case "AWAIT":
-		story.settle()
+		state.settle()
 	case "STALL":
-		story.stall()
+		state.stall()
 	case "STALL_ONCE":
-		if !story.hasStalled.Swap(true) {
+		if !state.hasStalled.Swap(true) {
 			// Go measures the caller's timeout from the request's arrival, so Java's retry can finish before that
 			// timeout expires.
 			timedOut := time.After(dubboTimeout)
-			story.stall()
+			state.stall()
 			<-timedOut
 		}
 	default:
@@ -259,7 +259,7 @@ func (tracking) OnResponse(_ context.Context, r result.Result, _ base.Invoker, _
 	return r
 }
 
-func (s *story) enter() (leave func()) {
+func (s *planState) enter() (leave func()) {
 	s.handlers.RLock()
 	return s.handlers.RUnlock
 }
@@ -364,7 +364,7 @@ func (n *neighbours) serveDubbo(t *testing.T) {
 		server.WithSerialization(constant.Hessian2Serialization)))
 	ended := make(chan error, 1)
 	go func() { ended <- s.Serve() }() // The server runs until the process ends.
-	require.NoError(t, listening(goPorts, ended))
+	require.NoError(t, awaitListening(goPorts, ended))
 }
 
 // outcome is the result of executing a plan.
@@ -377,7 +377,7 @@ type outcome struct {
 
 // play executes a plan in a transaction that m begins. If m is nil, Go begins no transaction.
 func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, error) {
-	s := n.runner.beginStory()
+	s := n.runner.beginPlan()
 	before := n.hazards(t)
 	rows := n.rows(t)
 	run := func(ctx context.Context) error {

@@ -61,7 +61,7 @@ type providerConfig struct {
 
 // runProvider is the main function of the Go provider. It serves a bank and a wallet on one database, over both
 // protocols. It prints "ready" once it is serving, and returns when its standard input is closed.
-func provide(config string) int {
+func runProvider(config string) int {
 	err := func() error {
 		var cfg providerConfig
 		if err := json.Unmarshal([]byte(config), &cfg); err != nil {
@@ -88,7 +88,7 @@ func provide(config string) int {
 			_, err := io.Copy(io.Discard, os.Stdin)
 			ended <- err
 		}()
-		if err := listening(cfg.Ports, ended); err != nil {
+		if err := awaitListening(cfg.Ports, ended); err != nil {
 			return err
 		}
 		fmt.Println("ready")
@@ -110,7 +110,7 @@ type Bank struct{ db *sql.DB }
 
 // Add adds money in the caller's transaction and returns its XID.
 func (b *Bank) Add(ctx context.Context, owner string, money int64) (string, error) {
-	if err := one(b.db.ExecContext(ctx, "UPDATE account SET money = money + ? WHERE owner = ?", money, owner)); err != nil {
+	if err := expectOneRow(b.db.ExecContext(ctx, "UPDATE account SET money = money + ? WHERE owner = ?", money, owner)); err != nil {
 		return "", fmt.Errorf("account of %s: %w", owner, err)
 	}
 	return b.Xid(ctx)
@@ -124,7 +124,7 @@ func (b *Bank) Xid(ctx context.Context) (string, error) {
 	return "null", nil
 }
 
-func one(result sql.Result, err error) error {
+func expectOneRow(result sql.Result, err error) error {
 	if err != nil {
 		return err
 	}
@@ -154,7 +154,7 @@ func newWallet(ctx context.Context, app *client.Client, dsn string) (*Wallet, er
 	}
 	phase := func(statement string) func(context.Context, *sql.Tx, deposit) error {
 		return func(ctx context.Context, tx *sql.Tx, d deposit) error {
-			return one(tx.ExecContext(ctx, strings.ReplaceAll(statement, "@", fmt.Sprint(d.Money)), d.Owner))
+			return expectOneRow(tx.ExecContext(ctx, strings.ReplaceAll(statement, "@", fmt.Sprint(d.Money)), d.Owner))
 		}
 	}
 	action, err := tcc.Register(ctx, app.RM(), fence.Guard(records, fence.Action[deposit]{
@@ -221,7 +221,7 @@ func pause(ended chan error) error {
 
 // awaitListening waits until the ports of both protocols accept connections. It polls, because dubbo-go does not signal
 // this.
-func listening(ports map[string]int, ended chan error) error {
+func awaitListening(ports map[string]int, ended chan error) error {
 	for name := range ports {
 		for {
 			conn, err := net.Dial("tcp", net.JoinHostPort(testenv.NamespaceAddress, fmt.Sprint(ports[name])))

@@ -125,9 +125,9 @@ func (r *Runner) inLocalTransaction(ctx context.Context, plan string) error {
 
 func (r *Runner) exec(ctx context.Context, statement string, args ...any) error {
 	if tx, ok := ctx.Value(localTxKey{}).(*sql.Tx); ok {
-		return one(tx.ExecContext(ctx, statement, args...))
+		return expectOneRow(tx.ExecContext(ctx, statement, args...))
 	}
-	return one(r.db.ExecContext(ctx, statement, args...))
+	return expectOneRow(r.db.ExecContext(ctx, statement, args...))
 }
 
 const debitStatement = "UPDATE stock SET taken = taken + 1 WHERE item = ?"
@@ -256,7 +256,7 @@ func (s *withStarter) openShop(t *testing.T) *shop {
 		_, err := s.plain.Exec(statement)
 		require.NoError(t, err)
 	}
-	s.runner.beginStory()
+	s.runner.beginPlan()
 	reports := http.NewServeMux()
 	server := httptest.NewServer(reports)
 	t.Cleanup(server.Close)

@@ -108,7 +108,7 @@ func TestStarterInTheBank(t *testing.T) {
 	}
 	t.Run("Java in the middle", w.testMiddle)
 	t.Run("generic calls", w.testGeneric)
-	w.settle(t)
+	w.checkFinalState(t)
 }
 
 // withStarter is a test environment in which the Java service uses Qiao's starter.

@@ -84,7 +84,7 @@ func TestDubboJava(t *testing.T) {
 	for _, by := range []string{"java", "go"} {
 		t.Run("begun by "+by, func(t *testing.T) { w.testPlain(t, by) })
 	}
-	t.Run("odd attachments", w.testOdd)
+	t.Run("odd attachments", w.testOddAttachments)
 	t.Run("Java in the middle", w.testMiddle)
 	t.Run("generic calls", w.testGeneric)
 	// This runs before any process is killed, because dubbo-go's calls fail as long as its pool has dead sessions.
@@ -94,7 +94,7 @@ func TestDubboJava(t *testing.T) {
 	if os.Getenv(longVariable) == "true" { // samples/shop/play kills a Java provider in every run.
 		t.Run("the Java provider is killed between the phases", w.testJavaKilled)
 	}
-	w.settle(t)
+	w.checkFinalState(t)
 }
 
 func newWorld(t *testing.T) *world {
@@ -161,10 +161,10 @@ func address(over string, ports map[string]int) string {
 // transfer is a global transaction that moves money from the initiator's database to the other side's database. Both
 // accounts have the same owner.
 type transfer struct {
-	by, over, mode string
-	commit         bool
-	owner          string
-	xid            string
+	initiator, protocol, mode string
+	commit                    bool
+	owner                     string
+	xid                       string
 	// tx is the transaction, if Go began the transfer.
 	tx *tm.Tx
 }
@@ -173,44 +173,44 @@ const amount = 10
 
 func (f *transfer) String() string {
 	end := map[bool]string{true: "committed", false: "rolled back"}[f.commit]
-	return fmt.Sprintf("%s over %s, begun by %s, %s (%s)", f.mode, f.over, f.by, end, f.xid)
+	return fmt.Sprintf("%s over %s, begun by %s, %s (%s)", f.mode, f.protocol, f.initiator, end, f.xid)
 }
 
 // open begins a transfer, and runs phase one of both branches.
 func (w *world) open(t *testing.T, by, over, mode string, commit bool) *transfer {
 	t.Helper()
-	f := &transfer{by: by, over: over, mode: mode, commit: commit, owner: fmt.Sprintf("owner%d", len(w.transfers))}
+	f := &transfer{initiator: by, protocol: over, mode: mode, commit: commit, owner: fmt.Sprintf("owner%d", len(w.transfers))}
 	require.Less(t, len(w.transfers), owners)
 	w.transfers = append(w.transfers, f)
-	var there string
+	var calleeXID string
 	if by == "java" {
 		a := w.java.Do(javapeer.Command{
 			"op": "open", "bank": address(over, goPorts), "mode": mode, "owner": f.owner, "money": amount,
 		})
 		require.Empty(t, a.Error, "%s", f)
-		f.xid, there, _ = strings.Cut(a.XID, " ")
+		f.xid, calleeXID, _ = strings.Cut(a.XID, " ")
 	} else {
-		there = w.beginInGo(t, f)
+		calleeXID = w.beginInGo(t, f)
 	}
-	require.Equal(t, f.xid, there, "%s: the other side takes part in it", f)
+	require.Equal(t, f.xid, calleeXID, "%s: the other side takes part in it", f)
 	return f
 }
 
-func (w *world) beginInGo(t *testing.T, f *transfer) (there string) {
+func (w *world) beginInGo(t *testing.T, f *transfer) (calleeXID string) {
 	t.Helper()
 	var err error
 	f.tx, err = w.app.TM().Begin(t.Context(), tm.Options{Name: "go-transfer", Timeout: 10 * time.Minute})
 	require.NoError(t, err)
 	f.xid = f.tx.XID()
 	ctx := xid.NewContext(t.Context(), f.xid)
-	require.NoError(t, one(w.home.ExecContext(ctx, "UPDATE account SET money = money - ? WHERE owner = ?", amount, f.owner)))
+	require.NoError(t, expectOneRow(w.home.ExecContext(ctx, "UPDATE account SET money = money - ? WHERE owner = ?", amount, f.owner)))
 	if f.mode == modeTCC {
-		there, err = w.call(ctx, f.over, walletInterface, "reserve", &dubbo.BusinessActionContext{}, f.owner, int64(amount))
+		calleeXID, err = w.call(ctx, f.protocol, walletInterface, "reserve", &dubbo.BusinessActionContext{}, f.owner, int64(amount))
 	} else {
-		there, err = w.call(ctx, f.over, bankInterface, "add", f.owner, int64(amount))
+		calleeXID, err = w.call(ctx, f.protocol, bankInterface, "add", f.owner, int64(amount))
 	}
 	require.NoError(t, err, "%s", f)
-	return there
+	return calleeXID
 }
 
 // dial connects to a Java service. Each connection has its own client, because dubbo-go's dials on one client write to
@@ -252,7 +252,7 @@ func (w *world) call(ctx context.Context, over, service, method string, args ...
 func (w *world) end(t *testing.T, f *transfer) {
 	t.Helper()
 	switch {
-	case f.by == "java":
+	case f.initiator == "java":
 		a := w.java.Do(javapeer.Command{"op": "close", "xid": f.xid, "fail": !f.commit})
 		if f.commit {
 			assert.Empty(t, a.Error, "%s", f)
@@ -272,7 +272,7 @@ func (w *world) check(t *testing.T, f *transfer) {
 	payer := "home"
 	payee := "java"
 	want := balance
-	if f.by == "java" {
+	if f.initiator == "java" {
 		payer, payee = "java", "go"
 	}
 	status := protocol.StatusRollbacked
@@ -311,7 +311,7 @@ func (w *world) openAll(t *testing.T, by string) (all []*transfer) {
 }
 
 // awaitNoUndoRecords waits until the database of a side has no undo records left.
-func (w *world) noUndo(t *testing.T, side string) {
+func (w *world) awaitNoUndoRecords(t *testing.T, side string) {
 	t.Helper()
 	assert.Eventually(t, func() bool {
 		var n int
@@ -320,9 +320,9 @@ func (w *world) noUndo(t *testing.T, side string) {
 }
 
 // checkFinalState checks the databases and all transfers at the end of the test.
-func (w *world) settle(t *testing.T) {
+func (w *world) checkFinalState(t *testing.T) {
 	for side := range w.books {
-		w.noUndo(t, side)
+		w.awaitNoUndoRecords(t, side)
 	}
 	var total, held int64
 	for side, db := range w.books {

@@ -63,11 +63,11 @@ func (n *neighbours) expect(t *testing.T, name string, want outcome, m *tm.Manag
 
 // expectOfEach runs a plan with each initiator. It expects the outcome withPreset under the preset, and withoutPreset
 // otherwise.
-func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, without, with outcome, steps ...step) {
+func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, withoutPreset, withPreset outcome, steps ...step) {
 	t.Helper()
-	n.expect(t, name, without, by.plain, steps...)
-	n.expect(t, name+", checked", without, by.checked, steps...)
-	n.expect(t, name+", with the preset", with, by.preset, steps...)
+	n.expect(t, name, withoutPreset, by.plain, steps...)
+	n.expect(t, name+", checked", withoutPreset, by.checked, steps...)
+	n.expect(t, name+", with the preset", withPreset, by.preset, steps...)
 }
 
 func (n *neighbours) testFacade(t *testing.T) {

@@ -41,87 +41,87 @@ func main() {
 	}
 
 	direct.Prepare()
-	within := transactions(*coordinator, *tokenFile)
-	trips := []trip{call(*address), plain([]string{*address})}
+	runTrip := tripRunner(*coordinator, *tokenFile)
+	trips := []roundTrip{dubboRoundTrip(*address), messageRoundTrip([]string{*address})}
 	log.Printf("measuring %d round trips of each kind", *calls)
-	var times [2][]float64
+	var latenciesMs [2][]float64
 	for range *calls {
 		for i, trip := range trips { // Alternate the kinds, so that both run under the same load.
-			check(within(func(ctx context.Context) error {
+			fatalOnError(runTrip(func(ctx context.Context) error {
 				start := time.Now()
 				err := trip(ctx)
-				times[i] = append(times[i], time.Since(start).Seconds()*1000)
+				latenciesMs[i] = append(latenciesMs[i], time.Since(start).Seconds()*1000)
 				return err
 			}))
 		}
 	}
 
-	slices.Sort(times[0])
-	slices.Sort(times[1])
+	slices.Sort(latenciesMs[0])
+	slices.Sort(latenciesMs[1])
 	format := "medians: call %.2f ms, two messages %.2f ms, ratio %.2f\n"
 	if *asJSON {
 		format = `{"callMs":%.2f,"messagesMs":%.2f,"ratio":%.2f}` + "\n"
 	}
-	callMedian := times[0][*calls/2]
-	messagesMedian := times[1][*calls/2]
+	callMedian := latenciesMs[0][*calls/2]
+	messagesMedian := latenciesMs[1][*calls/2]
 	fmt.Printf(format, callMedian, messagesMedian, callMedian/messagesMedian)
 }
 
-// trip makes one round trip.
-type trip = func(context.Context) error
+// roundTrip makes one round trip.
+type roundTrip = func(context.Context) error
 
-// transactions returns a function that runs a trip, in a global transaction if there is a coordinator.
-func transactions(coordinator, tokenFile string) func(trip) error {
+// tripRunner returns a function that runs a trip, in a global transaction if there is a coordinator.
+func tripRunner(coordinator, tokenFile string) func(roundTrip) error {
 	ctx := context.Background()
 	if coordinator == "" {
-		return func(f trip) error { return f(ctx) }
+		return func(f roundTrip) error { return f(ctx) }
 	}
 	cfg := client.Config{Addresses: []string{coordinator}, ApplicationID: "bench"}
 	if tokenFile != "" {
 		cfg.Token = client.TokenFile(tokenFile)
 	}
 	c, err := client.Open(ctx, cfg)
-	check(err)
-	return func(f trip) error { return c.TM().Run(ctx, tm.Options{Name: "bench"}, f) }
+	fatalOnError(err)
+	return func(f roundTrip) error { return c.TM().Run(ctx, tm.Options{Name: "bench"}, f) }
 }
 
-func check(err error) {
+func fatalOnError(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-// call starts an Echo provider, and returns a trip that calls it through Dubbo.
-func call(nameServer string) trip {
-	check(direct.Serve(nameServer, "bench.Echo", &Echo{}))
+// dubboRoundTrip starts an Echo provider, and returns a trip that calls it through Dubbo.
+func dubboRoundTrip(nameServer string) roundTrip {
+	fatalOnError(direct.Serve(nameServer, "bench.Echo", &Echo{}))
 	conn, err := direct.Dial(nameServer, "bench.Echo")
-	check(err)
+	fatalOnError(err)
 	return func(ctx context.Context) error { return conn.CallUnary(ctx, []any{"hello"}, new(string), "Say") }
 }
 
-// plain returns a trip that sends a plain RocketMQ message, and waits for a second message in response.
-func plain(servers []string) trip {
+// messageRoundTrip returns a trip that sends a plain RocketMQ message, and waits for a second message in response.
+func messageRoundTrip(servers []string) roundTrip {
 	p, err := rocketmq.NewProducer(producer.WithNameServer(servers))
-	check(err)
-	check(p.Start())
-	run := rand.Text()
+	fatalOnError(err)
+	fatalOnError(p.Start())
+	runTag := rand.Text()
 	send := func(topic, tag string) {
 		_, err := p.SendSync(context.Background(), primitive.NewMessage(topic, []byte("hello")).WithTag(tag))
-		check(err)
+		fatalOnError(err)
 	}
-	back := make(chan struct{}, 1)
+	pongs := make(chan struct{}, 1)
 	handlersByTopic := map[string]func(){
-		"bench-ping": func() { send("bench-pong", run) },
-		"bench-pong": func() { back <- struct{}{} },
+		"bench-ping": func() { send("bench-pong", runTag) },
+		"bench-pong": func() { pongs <- struct{}{} },
 	}
 	for topic, handle := range handlersByTopic {
 		send(topic, "create") // The first message makes the broker create the topic.
-		subscribe(servers, topic, run, handle)
+		subscribe(servers, topic, runTag, handle)
 	}
 	return func(context.Context) error {
-		send("bench-ping", run)
+		send("bench-ping", runTag)
 		select {
-		case <-back:
+		case <-pongs:
 			return nil
 		case <-time.After(time.Minute):
 			return errors.New("a plain message got no answer")
@@ -137,8 +137,8 @@ func subscribe(servers []string, topic, tag string, handle func()) {
 	for {
 		c, err := rocketmq.NewPushConsumer(consumer.WithNameServer(servers), consumer.WithGroupName(topic),
 			consumer.WithInstance(rand.Text()), consumer.WithConsumeFromWhere(consumer.ConsumeFromFirstOffset))
-		check(err)
-		check(c.Subscribe(topic, consumer.MessageSelector{Type: consumer.TAG, Expression: tag},
+		fatalOnError(err)
+		fatalOnError(c.Subscribe(topic, consumer.MessageSelector{Type: consumer.TAG, Expression: tag},
 			func(context.Context, ...*primitive.MessageExt) (consumer.ConsumeResult, error) {
 				handle()
 				return consumer.ConsumeSuccess, nil
@@ -150,7 +150,7 @@ func subscribe(servers []string, topic, tag string, handle func()) {
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
-			check(err)
+			fatalOnError(err)
 		}
 	}
 }

@@ -9,18 +9,18 @@ import (
 
 const (
 	// windowSize is the maximum number of unacknowledged packets. Each has a payload of at most maxPayload bytes.
-	window     = 16
+	windowSize = 16
 	maxPayload = 16 << 10
-	// tick is the interval of a stream's timer. An acknowledgement waits up to this long for a data packet that can
+	// tickInterval is the interval of a stream's timer. An acknowledgement waits up to this long for a data packet that can
 	// carry it.
-	tick = 200 * time.Millisecond
+	tickInterval = 200 * time.Millisecond
 	// retransmitTimeout is how long to wait for an acknowledgement before the first retransmission.
-	retransmit = 500 * time.Millisecond
+	retransmitTimeout = 500 * time.Millisecond
 	// keepAliveInterval is how long a stream may send nothing before it sends an acknowledgement as a keep-alive.
-	keepAlive = 2 * time.Second
-	// silence is how long a stream may receive nothing before it considers its peer dead and ends. Until then, the
+	keepAliveInterval = 2 * time.Second
+	// peerTimeout is how long a stream may receive nothing before it considers its peer dead and ends. Until then, the
 	// phase-two requests that the coordinator sends on the stream are lost.
-	silence = 8 * time.Second
+	peerTimeout = 8 * time.Second
 )
 
 // stream is one end of a tunnelled connection. It copies bytes between a local net.Conn and the peer endpoint. Like
@@ -60,52 +60,52 @@ type stream struct {
 func (s *stream) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	read := make(chan []byte)
-	write := make(chan []byte)
-	attach := func() {
+	readFromConn := make(chan []byte)
+	writeToConn := make(chan []byte)
+	startCopying := func() {
 		context.AfterFunc(ctx, func() { _ = s.conn.Close() })
-		go readChunks(ctx, s.conn, read)
+		go readChunks(ctx, s.conn, readFromConn)
 		go func() {
-			writeChunks(ctx, s.conn, write)
+			writeChunks(ctx, s.conn, writeToConn)
 			cancel()
 		}()
 	}
 	if s.conn != nil {
-		attach()
+		startCopying()
 	}
 
-	ticker := time.NewTicker(tick)
+	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
 	s.heardAt = time.Now()
 	s.onTick()
-	for time.Since(s.heardAt) < silence {
+	for time.Since(s.heardAt) < peerTimeout {
 		// A nil channel disables its case in the select below. Read from conn only if the peer is known and the window
 		// has room. Write to conn only if the next payload has arrived.
-		from := read
-		if s.peer == Acceptors || len(s.unacked) == window {
-			from = nil
+		outgoing := readFromConn
+		if s.peer == Acceptors || len(s.unacked) == windowSize {
+			outgoing = nil
 		}
-		to := write
+		incoming := writeToConn
 		next, ready := s.received[s.expected]
 		if !ready {
-			to = nil
+			incoming = nil
 		} else if s.conn == nil {
 			var err error
 			s.conn, err = s.dial(ctx)
 			if err != nil {
 				return
 			}
-			attach()
+			startCopying()
 		}
 
 		select {
-		case chunk := <-from:
+		case chunk := <-outgoing:
 			s.sendData(chunk)
-		case to <- next:
+		case incoming <- next:
 			delete(s.received, s.expected)
 			s.expected++
 			s.ackOwed++
-			if s.ackOwed >= window/2 {
+			if s.ackOwed >= windowSize/2 {
 				s.send(kindAck, 0, nil)
 			}
 		case p := <-s.inbox:
@@ -145,7 +145,7 @@ func (s *stream) receive(p packet) {
 	switch {
 	case p.Kind == kindOpen, p.Kind == kindData && p.Seq < s.expected:
 		s.ackOwed++ // The packet is a duplicate, so our last acknowledgement may have been lost.
-	case p.Kind == kindData && p.Seq-s.expected < window:
+	case p.Kind == kindData && p.Seq-s.expected < windowSize:
 		s.received[p.Seq] = p.payload
 	}
 }
@@ -164,7 +164,7 @@ func (s *stream) onTick() {
 		s.send(kindData, s.acked, s.unacked[0])
 		s.retries++
 		s.progressAt = s.sentAt
-	case s.ackOwed > 0 || time.Since(s.sentAt) >= keepAlive:
+	case s.ackOwed > 0 || time.Since(s.sentAt) >= keepAliveInterval:
 		s.send(kindAck, 0, nil)
 	}
 }
@@ -173,7 +173,7 @@ func (s *stream) onTick() {
 // an overloaded broker even slower.
 func (s *stream) retransmitAfter() time.Duration {
 	const maxDoublings = 2
-	return retransmit << min(s.retries, maxDoublings)
+	return retransmitTimeout << min(s.retries, maxDoublings)
 }
 
 func (s *stream) sendData(chunk []byte) {

@@ -54,10 +54,10 @@ type Endpoint struct {
 	// packets of its predecessor.
 	Address uint64
 
-	run     func(*stream)
-	publish func(to uint64, message []byte)
-	accept  func(target string) Dialer
-	resets  chan header // resets queues reset packets, so that Deliver does not have to wait for publish.
+	runStream func(*stream)
+	publish   func(to uint64, message []byte)
+	accept    func(target string) Dialer
+	resets    chan header // resets queues reset packets, so that Deliver does not have to wait for publish.
 
 	mu      sync.Mutex
 	streams map[uint64]*stream
@@ -72,12 +72,12 @@ type Endpoint struct {
 // nil accept.
 func New(ctx context.Context, publish func(to uint64, message []byte), accept func(target string) Dialer) *Endpoint {
 	e := &Endpoint{
-		Address: rand.Uint64() | 1, // The lowest bit is set so that the address is never Acceptors, which is 0.
-		run:     func(s *stream) { s.run(ctx) },
-		publish: publish,
-		accept:  accept,
-		resets:  make(chan header, window),
-		streams: map[uint64]*stream{},
+		Address:   rand.Uint64() | 1, // The lowest bit is set so that the address is never Acceptors, which is 0.
+		runStream: func(s *stream) { s.run(ctx) },
+		publish:   publish,
+		accept:    accept,
+		resets:    make(chan header, windowSize),
+		streams:   map[uint64]*stream{},
 	}
 	go func() {
 		for {
@@ -100,9 +100,9 @@ func (e *Endpoint) Dial(target string) (net.Conn, error) {
 	if len(e.streams) >= MaxConnections {
 		return nil, fmt.Errorf("this relay has its limit of %d connections: start another one", MaxConnections)
 	}
-	outer, inner := net.Pipe()
-	e.start(&stream{id: rand.Uint64(), peer: Acceptors, target: target, conn: inner})
-	return outer, nil
+	callerEnd, streamEnd := net.Pipe()
+	e.start(&stream{id: rand.Uint64(), peer: Acceptors, target: target, conn: streamEnd})
+	return callerEnd, nil
 }
 
 // Deliver passes a message from the broker to its stream. It takes ownership of message. Deliver never blocks: if the
@@ -117,8 +117,8 @@ func (e *Endpoint) Deliver(message []byte) {
 	if len(p.payload) > maxPayload || p.From == Acceptors {
 		return // The packet is invalid.
 	}
-	opens := p.Kind == kindOpen && p.To == Acceptors && e.accept != nil
-	if !opens && p.To != e.Address {
+	isOpenRequest := p.Kind == kindOpen && p.To == Acceptors && e.accept != nil
+	if !isOpenRequest && p.To != e.Address {
 		return // The packet is for another endpoint.
 	}
 
@@ -127,8 +127,8 @@ func (e *Endpoint) Deliver(message []byte) {
 	s := e.streams[p.Stream]
 	switch {
 	case s != nil:
-		offer(s.inbox, p)
-	case opens && len(e.streams) < MaxConnections:
+		sendOrDrop(s.inbox, p)
+	case isOpenRequest && len(e.streams) < MaxConnections:
 		if dial := e.accept(string(p.payload)); dial != nil {
 			e.start(&stream{id: p.Stream, peer: p.From, dial: dial})
 		}
@@ -140,13 +140,13 @@ func (e *Endpoint) Deliver(message []byte) {
 // start registers s and runs it in a new goroutine. e.mu must be held.
 func (e *Endpoint) start(s *stream) {
 	s.endpoint = e
-	s.inbox = make(chan packet, 2*window)
+	s.inbox = make(chan packet, 2*windowSize)
 	s.received = map[uint64][]byte{}
 	s.ended = make(chan struct{})
 	e.streams[s.id] = s
 	go func() {
 		defer close(s.ended)
-		e.run(s)
+		e.runStream(s)
 		if s.peer != Acceptors {
 			s.send(kindReset, 0, nil)
 		}
@@ -169,7 +169,7 @@ func (e *Endpoint) Wait() {
 
 // reset queues a packet that asks peer to end the stream. It does not block.
 func (e *Endpoint) reset(peer, stream uint64) {
-	offer(e.resets, header{Kind: kindReset, To: peer, Stream: stream})
+	sendOrDrop(e.resets, header{Kind: kindReset, To: peer, Stream: stream})
 }
 
 func (e *Endpoint) send(h header, payload []byte) {
@@ -178,8 +178,8 @@ func (e *Endpoint) send(h header, payload []byte) {
 	e.publish(h.To, append(message, payload...))
 }
 
-// offer sends value to queue, or drops it if the queue is full.
-func offer[T any](queue chan<- T, value T) {
+// sendOrDrop sends value to queue, or drops it if the queue is full.
+func sendOrDrop[T any](queue chan<- T, value T) {
 	select {
 	case queue <- value:
 	default:

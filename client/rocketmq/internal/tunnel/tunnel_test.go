@@ -58,7 +58,7 @@ func connect(t *testing.T, seed uint64, serve func(net.Conn)) (*broker, net.Conn
 
 // requireNoStreams advances the simulated time until every stream must have ended, and checks that none is left.
 func (b *broker) requireNoStreams(t *testing.T) {
-	<-time.After(2 * silence)
+	<-time.After(2 * peerTimeout)
 	for _, e := range b.endpoints {
 		e.mu.Lock()
 		n := len(e.streams)
@@ -88,10 +88,10 @@ func TestBytesArriveOnceAndInOrder(t *testing.T) {
 func TestAStalledReaderStopsTheWriterAndAnOutageEndsBoth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, conn := connect(t, 1, func(net.Conn) {})
-		time.AfterFunc(silence, func() { b.down.Store(true) })
+		time.AfterFunc(peerTimeout, func() { b.down.Store(true) })
 		n, err := conn.Write(make([]byte, 4<<20))
 		require.ErrorIs(t, err, io.ErrClosedPipe)
-		require.LessOrEqual(t, n, (window+2)*maxPayload)
+		require.LessOrEqual(t, n, (windowSize+2)*maxPayload)
 		b.requireNoStreams(t)
 	})
 }

@@ -46,20 +46,20 @@ func (s *source) directiveOf(m *ast.Field) (d directive, ok bool) {
 	if m.Doc == nil {
 		return d, false
 	}
-	known := len(s.problems)
+	problemsBefore := len(s.problems)
 	for _, c := range m.Doc.List {
-		text, isOne := strings.CutPrefix(c.Text, directivePrefix)
-		if !isOne {
+		text, isDirective := strings.CutPrefix(c.Text, directivePrefix)
+		if !isDirective {
 			continue
 		}
 		if ok {
-			s.problems.add(s.at(c), "the method has another annotation in line %d", d.at.Line)
+			s.problems.add(s.position(c), "the method has another annotation in line %d", d.at.Line)
 			continue
 		}
-		d = s.readDirective(s.at(c), text)
+		d = s.readDirective(s.position(c), text)
 		ok = true
 	}
-	return d, ok && len(s.problems) == known
+	return d, ok && len(s.problems) == problemsBefore
 }
 
 // readDirective parses the text that follows "//qiao:", and adds any mistakes to s.problems.
@@ -73,20 +73,20 @@ func (s *source) readDirective(at token.Position, text string) directive {
 		s.problems.add(at, "annotation %s%s: want //qiao:tcc or //qiao:compensation", directivePrefix, d.kind)
 		return d
 	}
-	var given []string
+	var seenKeys []string
 	for _, word := range words[1:] {
 		key, value, _ := strings.Cut(word, "=")
-		if slices.Contains(given, key) {
+		if slices.Contains(seenKeys, key) {
 			s.problems.add(at, "%s is given twice", key)
 		}
-		given = append(given, key)
+		seenKeys = append(seenKeys, key)
 		if err := d.set(key, value); err != nil {
 			s.problems.add(at, "%s: %v", word, err)
 		}
 	}
 	// The name and the phase-two methods are required.
 	for _, p := range append([]phase{{"name", d.name}}, d.phases()...) {
-		if p.method == "" && !slices.Contains(given, p.key) {
+		if p.method == "" && !slices.Contains(seenKeys, p.key) {
 			s.problems.add(at, "%s= is missing", p.key)
 		}
 	}
@@ -98,30 +98,30 @@ func (d *directive) set(key, value string) error {
 	if value == "" {
 		return fmt.Errorf("want %s=value", key)
 	}
-	text := map[string]*string{"name": &d.name}
-	call := "try-timeout"
+	stringFields := map[string]*string{"name": &d.name}
+	callTimeoutKey := "try-timeout"
 	if d.kind == kindTCC {
-		text["confirm"] = &d.confirm
-		text["cancel"] = &d.cancel
+		stringFields["confirm"] = &d.confirm
+		stringFields["cancel"] = &d.cancel
 	} else {
-		text["compensate"] = &d.compensate
-		call = "call-timeout"
+		stringFields["compensate"] = &d.compensate
+		callTimeoutKey = "call-timeout"
 	}
-	times := map[string]*time.Duration{call: &d.callTimeout, "timeout": &d.timeout, "wait": &d.wait, "give-up-after": &d.giveUpAfter}
+	durationFields := map[string]*time.Duration{callTimeoutKey: &d.callTimeout, "timeout": &d.timeout, "wait": &d.wait, "give-up-after": &d.giveUpAfter}
 
 	switch {
-	case text[key] != nil:
-		*text[key] = value
+	case stringFields[key] != nil:
+		*stringFields[key] = value
 		nameTooLong := key == "name" && len(value) > 64
 		if strings.ContainsAny(value, "\"`,\\") || nameTooLong {
 			return fmt.Errorf("want at most 64 bytes without quotes, commas and backslashes")
 		}
-	case times[key] != nil:
+	case durationFields[key] != nil:
 		t, err := time.ParseDuration(value)
 		if err != nil || t <= 0 {
 			return fmt.Errorf("want a time above 0, such as 5s")
 		}
-		*times[key] = t
+		*durationFields[key] = t
 	case key == "attempts":
 		n, err := strconv.Atoi(value)
 		if err != nil || n < 1 {
@@ -130,10 +130,10 @@ func (d *directive) set(key, value string) error {
 		d.attempts = n
 	default:
 		known := []string{"attempts"}
-		for k := range text {
+		for k := range stringFields {
 			known = append(known, k)
 		}
-		for k := range times {
+		for k := range durationFields {
 			known = append(known, k)
 		}
 		slices.Sort(known)

@@ -41,7 +41,7 @@ func Generate(name string, text []byte, only string) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &writer{source: s, used: map[string]bool{"context": true}}
+	w := &writer{source: s, usedPackages: map[string]bool{"context": true}}
 	for i := range s.interfaces {
 		w.writeInterface(&s.interfaces[i])
 	}
@@ -67,64 +67,64 @@ type writer struct {
 	body    bytes.Buffer
 	actions []Action
 	// usedPackages holds the names of the packages that the generated code refers to, and so must import.
-	used map[string]bool
+	usedPackages map[string]bool
 }
 
-// f appends formatted text to the body.
-func (w *writer) f(format string, args ...any) { fmt.Fprintf(&w.body, format, args...) }
+// printf appends formatted text to the body.
+func (w *writer) printf(format string, args ...any) { fmt.Fprintf(&w.body, format, args...) }
 
 // writeInterface writes the code for one interface: a proxy type, the argument structs, the Register function and the
 // proxy's methods.
-func (w *writer) writeInterface(i *annotated) {
+func (w *writer) writeInterface(i *annotatedInterface) {
 	fenced := slices.ContainsFunc(i.actions, func(a action) bool { return a.fenced })
-	w.used["rm"] = true
+	w.usedPackages["rm"] = true
 	proxy := i.name + "Actions"
-	w.f("\n// %s calls a %s inside of global transactions: each call is a branch, whose\n", proxy, i.name)
-	w.f("// phase two the coordinator asks for. Make it with Register%s.\n", exported(i.name))
-	w.f("type %s struct {\n", proxy)
+	w.printf("\n// %s calls a %s inside of global transactions: each call is a branch, whose\n", proxy, i.name)
+	w.printf("// phase two the coordinator asks for. Make it with Register%s.\n", exported(i.name))
+	w.printf("type %s struct {\n", proxy)
 	for _, a := range i.actions {
-		w.f("\t%s %s\n", handleOf(a), w.handle(i, a))
+		w.printf("\t%s %s\n", handleField(a), w.handleType(i, a))
 	}
-	w.f("}\n")
+	w.printf("}\n")
 	for _, a := range i.actions {
 		w.actions = append(w.actions, Action{Kind: a.kind, Name: a.name, Interface: i.name, Method: a.method, Fenced: a.fenced})
 		w.writeArgument(i, a)
 	}
-	var fence, also string
+	var fenceParam, fenceDoc string
 	if fenced {
-		w.used["fence"] = true
-		fence = "f *fence.Fence, "
-		also = "; f fences them"
+		w.usedPackages["fence"] = true
+		fenceParam = "f *fence.Fence, "
+		fenceDoc = "; f fences them"
 	}
-	w.f("\n// Register%s makes the actions of s known to the coordinator%s. Call it once,\n", exported(i.name), also)
-	w.f("// when the process starts, also where it never calls them.\n")
-	w.f("func Register%s(ctx context.Context, c rm.Coordinator, %ss %s) (*%s, error) {\n", exported(i.name), fence, i.name, proxy)
-	w.f("\ta := new(%s)\n\tvar err error\n", proxy)
+	w.printf("\n// Register%s makes the actions of s known to the coordinator%s. Call it once,\n", exported(i.name), fenceDoc)
+	w.printf("// when the process starts, also where it never calls them.\n")
+	w.printf("func Register%s(ctx context.Context, c rm.Coordinator, %ss %s) (*%s, error) {\n", exported(i.name), fenceParam, i.name, proxy)
+	w.printf("\ta := new(%s)\n\tvar err error\n", proxy)
 	for _, a := range i.actions {
 		w.writeRegistration(i, a)
 	}
-	w.f("\treturn a, nil\n}\n")
+	w.printf("\treturn a, nil\n}\n")
 	for _, a := range i.actions {
 		w.writeMethod(i, a)
 	}
 }
 
-// handleOf returns the name of the proxy's field that holds an action's handle.
-func handleOf(a action) string { return unexported(a.method) + "Handle" }
+// handleField returns the name of the proxy's field that holds an action's handle.
+func handleField(a action) string { return unexported(a.method) + "Handle" }
 
-// handle returns the Go type of an action's handle.
-func (w *writer) handle(i *annotated, a action) string {
-	w.used[a.kind] = true
+// handleType returns the Go type of an action's handle.
+func (w *writer) handleType(i *annotatedInterface, a action) string {
+	w.usedPackages[a.kind] = true
 	if a.kind == kindTCC {
-		return "*tcc.Handle[" + w.argument(i, a) + "]"
+		return "*tcc.Handle[" + w.argumentType(i, a) + "]"
 	}
-	return "*compensation.Handle[" + w.argument(i, a) + ", " + cmp.Or(a.result, "struct{}") + "]"
+	return "*compensation.Handle[" + w.argumentType(i, a) + ", " + cmp.Or(a.result, "struct{}") + "]"
 }
 
-// whole reports whether an action's parameter can be used directly as the action's argument. That is the case if there
+// usesParamAsArgument reports whether an action's parameter can be used directly as the action's argument. That is the case if there
 // is exactly one parameter and it has a named, non-basic type, such as Order or *shop.Order. Otherwise the parameters
 // become the fields of a generated struct.
-func whole(a action) bool {
+func usesParamAsArgument(a action) bool {
 	if len(a.params) != 1 {
 		return false
 	}
@@ -142,43 +142,43 @@ func isBasic(name string) bool {
 	return false
 }
 
-// argument returns the Go type of an action's argument.
-func (w *writer) argument(i *annotated, a action) string {
-	if whole(a) {
-		w.use(a.params[0].typ)
+// argumentType returns the Go type of an action's argument.
+func (w *writer) argumentType(i *annotatedInterface, a action) string {
+	if usesParamAsArgument(a) {
+		w.recordImports(a.params[0].typ)
 		return a.params[0].typ
 	}
 	return unexported(i.name) + exported(a.method)
 }
 
 // writeArgument declares the struct that carries an action's parameters, if the action needs a struct.
-func (w *writer) writeArgument(i *annotated, a action) {
-	if whole(a) {
+func (w *writer) writeArgument(i *annotatedInterface, a action) {
+	if usesParamAsArgument(a) {
 		return
 	}
-	w.f("\n// %s is the argument of %s, as it travels to phase two.\n", w.argument(i, a), a.method)
-	w.f("type %s struct {\n", w.argument(i, a))
+	w.printf("\n// %s is the argument of %s, as it travels to phase two.\n", w.argumentType(i, a), a.method)
+	w.printf("type %s struct {\n", w.argumentType(i, a))
 	for _, p := range a.params {
-		w.use(p.typ)
-		w.f("\t%s %s `json:%q`\n", exported(p.name), p.typ, p.name)
+		w.recordImports(p.typ)
+		w.printf("\t%s %s `json:%q`\n", exported(p.name), p.typ, p.name)
 	}
-	w.f("}\n")
+	w.printf("}\n")
 }
 
-// passed returns the argument list with which the generated code calls method, such as "ctx, arg.Item, arg.Count". If
+// callArguments returns the argument list with which the generated code calls method, such as "ctx, arg.Item, arg.Count". If
 // method has the same parameter names and types as the phase-one method, the fields of arg are matched by name.
 // Otherwise they are passed by position.
-func passed(a action, method string) string {
+func callArguments(a action, method string) string {
 	args := "ctx"
 	if a.fenced {
 		args += ", tx"
 	}
-	if whole(a) {
+	if usesParamAsArgument(a) {
 		return args + ", arg"
 	}
 	params := a.params
-	if own := a.takes[method]; own != nil {
-		params = own
+	if declared := a.phaseTwoParams[method]; declared != nil {
+		params = declared
 	}
 	for _, p := range params {
 		args += ", arg." + exported(p.name)
@@ -187,60 +187,60 @@ func passed(a action, method string) string {
 }
 
 // writeRegistration writes the statements of the Register function that register one action and store its handle.
-func (w *writer) writeRegistration(i *annotated, a action) {
-	arg := w.argument(i, a)
-	takes := "ctx context.Context, arg " + arg
-	var open, end string
+func (w *writer) writeRegistration(i *annotatedInterface, a action) {
+	arg := w.argumentType(i, a)
+	paramList := "ctx context.Context, arg " + arg
+	var opening, closing string
 	if a.fenced {
-		w.used["sql"] = true
-		takes = "ctx context.Context, tx *sql.Tx, arg " + arg
+		w.usedPackages["sql"] = true
+		paramList = "ctx context.Context, tx *sql.Tx, arg " + arg
 	}
 	switch {
 	case a.kind == kindTCC && a.fenced:
-		open = "tcc.Register(ctx, c, fence.Guard(f, fence.Action[" + arg + "]{"
-		end = "}))"
+		opening = "tcc.Register(ctx, c, fence.Guard(f, fence.Action[" + arg + "]{"
+		closing = "}))"
 	case a.kind == kindTCC:
-		open = "tcc.Register(ctx, c, tcc.Action[" + arg + "]{"
-		end = "})"
+		opening = "tcc.Register(ctx, c, tcc.Action[" + arg + "]{"
+		closing = "})"
 	case a.fenced:
-		open = "compensation.Register(ctx, c, fence.GuardCall(f, fence.Call[" + arg + ", " + cmp.Or(a.result, "struct{}") + "]{"
-		end = "}))"
+		opening = "compensation.Register(ctx, c, fence.GuardCall(f, fence.Call[" + arg + ", " + cmp.Or(a.result, "struct{}") + "]{"
+		closing = "}))"
 	default:
-		open = "compensation.Register(ctx, c, compensation.Action[" + arg + ", " + cmp.Or(a.result, "struct{}") + "]{"
-		end = "})"
+		opening = "compensation.Register(ctx, c, compensation.Action[" + arg + ", " + cmp.Or(a.result, "struct{}") + "]{"
+		closing = "})"
 	}
-	w.f("\ta.%s, err = %s\n\t\tName: %q,\n", handleOf(a), open, a.name)
-	phaseTwo := func(field, method string) {
-		w.f("\t\t%s: func(%s) error { return s.%s(%s) },\n", field, takes, method, passed(a, method))
+	w.printf("\ta.%s, err = %s\n\t\tName: %q,\n", handleField(a), opening, a.name)
+	writePhase := func(field, method string) {
+		w.printf("\t\t%s: func(%s) error { return s.%s(%s) },\n", field, paramList, method, callArguments(a, method))
 	}
 	if a.kind == kindTCC {
-		phaseTwo("Try", a.method)
-		phaseTwo("Confirm", a.confirm)
-		phaseTwo("Cancel", a.cancel)
+		writePhase("Try", a.method)
+		writePhase("Confirm", a.confirm)
+		writePhase("Cancel", a.cancel)
 	} else {
-		call := "return s." + a.method + "(" + passed(a, a.method) + ")"
+		call := "return s." + a.method + "(" + callArguments(a, a.method) + ")"
 		if a.result == "" {
-			call = "return struct{}{}, s." + a.method + "(" + passed(a, a.method) + ")"
+			call = "return struct{}{}, s." + a.method + "(" + callArguments(a, a.method) + ")"
 		}
-		w.f("\t\tCall: func(%s) (%s, error) { %s },\n", takes, cmp.Or(a.result, "struct{}"), call)
-		phaseTwo("Compensate", a.compensate)
+		w.printf("\t\tCall: func(%s) (%s, error) { %s },\n", paramList, cmp.Or(a.result, "struct{}"), call)
+		writePhase("Compensate", a.compensate)
 	}
 	w.writePolicy(a)
-	w.f("\t%s\n\tif err != nil {\n\t\treturn nil, err\n\t}\n", end)
+	w.printf("\t%s\n\tif err != nil {\n\t\treturn nil, err\n\t}\n", closing)
 }
 
 // writePolicy writes the timeouts and retry settings that the annotation specifies.
 func (w *writer) writePolicy(a action) {
-	first := "TryTimeout"
+	callTimeoutField := "TryTimeout"
 	if a.kind == kindCompensation {
-		first = "CallTimeout"
+		callTimeoutField = "CallTimeout"
 	}
 	for _, t := range []struct {
 		field string
 		value time.Duration
-	}{{first, a.callTimeout}, {"Timeout", a.timeout}} {
+	}{{callTimeoutField, a.callTimeout}, {"Timeout", a.timeout}} {
 		if t.value > 0 {
-			w.f("\t\t%s: %s,\n", t.field, w.duration(t.value))
+			w.printf("\t\t%s: %s,\n", t.field, w.durationExpr(t.value))
 		}
 	}
 	var retry []string
@@ -248,19 +248,19 @@ func (w *writer) writePolicy(a action) {
 		retry = append(retry, "Attempts: "+strconv.Itoa(a.attempts))
 	}
 	if a.wait > 0 {
-		retry = append(retry, "Wait: "+w.duration(a.wait))
+		retry = append(retry, "Wait: "+w.durationExpr(a.wait))
 	}
 	if a.giveUpAfter > 0 {
-		retry = append(retry, "GiveUpAfter: "+w.duration(a.giveUpAfter))
+		retry = append(retry, "GiveUpAfter: "+w.durationExpr(a.giveUpAfter))
 	}
 	if len(retry) > 0 {
-		w.f("\t\tRetry: %s.Retry{%s},\n", a.kind, strings.Join(retry, ", "))
+		w.printf("\t\tRetry: %s.Retry{%s},\n", a.kind, strings.Join(retry, ", "))
 	}
 }
 
-// duration returns a readable Go expression for d, such as "5*time.Second".
-func (w *writer) duration(d time.Duration) string {
-	w.used["time"] = true
+// durationExpr returns a readable Go expression for d, such as "5*time.Second".
+func (w *writer) durationExpr(d time.Duration) string {
+	w.usedPackages["time"] = true
 	for _, unit := range []struct {
 		name string
 		size time.Duration
@@ -273,46 +273,46 @@ func (w *writer) duration(d time.Duration) string {
 }
 
 // writeMethod writes the proxy's method that runs phase one of an action.
-func (w *writer) writeMethod(i *annotated, a action) {
-	w.f("\n")
+func (w *writer) writeMethod(i *annotatedInterface, a action) {
+	w.printf("\n")
 	doc := cmp.Or(a.doc, a.method+" is the phase one of "+strconv.Quote(a.name)+".")
 	for line := range strings.Lines(doc + "\n//\n") {
 		line = strings.TrimSuffix(line, "\n")
 		line = strings.TrimPrefix(line, "//")
-		w.f("%s\n", strings.TrimRight("// "+line, " "))
+		w.printf("%s\n", strings.TrimRight("// "+line, " "))
 	}
-	w.f("// It is a branch of the global transaction that ctx carries. When it fails, return\n")
-	w.f("// the error from the function given to tm.Run.\n")
-	takes := []string{"ctx context.Context"}
+	w.printf("// It is a branch of the global transaction that ctx carries. When it fails, return\n")
+	w.printf("// the error from the function given to tm.Run.\n")
+	paramList := []string{"ctx context.Context"}
 	for _, p := range a.params {
-		takes = append(takes, p.name+" "+p.typ)
+		paramList = append(paramList, p.name+" "+p.typ)
 	}
 	arg := ""
-	if whole(a) {
+	if usesParamAsArgument(a) {
 		arg = a.params[0].name
 	} else {
 		var values []string
 		for _, p := range a.params {
 			values = append(values, exported(p.name)+": "+p.name)
 		}
-		arg = w.argument(i, a) + "{" + strings.Join(values, ", ") + "}"
+		arg = w.argumentType(i, a) + "{" + strings.Join(values, ", ") + "}"
 	}
-	receiver := w.receiver(a)
-	w.f("func (%s *%sActions) %s(%s) ", receiver, i.name, a.method, strings.Join(takes, ", "))
-	call := receiver + "." + handleOf(a)
+	receiver := w.receiverName(a)
+	w.printf("func (%s *%sActions) %s(%s) ", receiver, i.name, a.method, strings.Join(paramList, ", "))
+	call := receiver + "." + handleField(a)
 	switch {
 	case a.kind == kindTCC:
-		w.f("error {\n\treturn %s.Try(ctx, %s)\n}\n", call, arg)
+		w.printf("error {\n\treturn %s.Try(ctx, %s)\n}\n", call, arg)
 	case a.result == "":
-		w.f("error {\n\t_, err := %s.Call(ctx, %s)\n\treturn err\n}\n", call, arg)
+		w.printf("error {\n\t_, err := %s.Call(ctx, %s)\n\treturn err\n}\n", call, arg)
 	default:
-		w.use(a.result)
-		w.f("(%s, error) {\n\treturn %s.Call(ctx, %s)\n}\n", a.result, call, arg)
+		w.recordImports(a.result)
+		w.printf("(%s, error) {\n\treturn %s.Call(ctx, %s)\n}\n", a.result, call, arg)
 	}
 }
 
-// receiver returns a receiver name that does not collide with any parameter of the action.
-func (w *writer) receiver(a action) string {
+// receiverName returns a receiver name that does not collide with any parameter of the action.
+func (w *writer) receiverName(a action) string {
 	name := "a"
 	for slices.ContainsFunc(a.params, func(p param) bool { return p.name == name }) {
 		name += "_"

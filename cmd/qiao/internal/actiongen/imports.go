@@ -13,7 +13,7 @@ import (
 )
 
 // generatorImports maps the name of each package that the generator itself may use in its output to the import path.
-var own = map[string]string{
+var generatorImports = map[string]string{
 	"context":      "context",
 	"sql":          "database/sql",
 	"time":         "time",
@@ -23,8 +23,8 @@ var own = map[string]string{
 	"compensation": "github.com/qiao-tx/qiao/rm/compensation",
 }
 
-// use records the packages that a type expression refers to, so that writeImports imports them.
-func (w *writer) use(typ string) {
+// recordImports records the packages that a type expression refers to, so that writeImports imports them.
+func (w *writer) recordImports(typ string) {
 	expr, err := parser.ParseExpr(strings.TrimPrefix(typ, "..."))
 	if err != nil {
 		return // not expected: the type comes from a file that parsed
@@ -32,7 +32,7 @@ func (w *writer) use(typ string) {
 	ast.Inspect(expr, func(n ast.Node) bool {
 		if sel, ok := n.(*ast.SelectorExpr); ok {
 			if pkg, ok := sel.X.(*ast.Ident); ok {
-				w.used[pkg.Name] = true
+				w.usedPackages[pkg.Name] = true
 			}
 		}
 		return true
@@ -43,23 +43,23 @@ func (w *writer) use(typ string) {
 // file's imports, or else from generatorImports. Missing and conflicting imports are added to w.problems.
 func (w *writer) writeImports(out *bytes.Buffer) {
 	var std, others []string
-	for _, name := range slices.Sorted(maps.Keys(w.used)) {
-		target, spec := w.importOf(name)
+	for _, name := range slices.Sorted(maps.Keys(w.usedPackages)) {
+		importPath, spec := w.importOf(name)
 		switch {
-		case target == "" && own[name] == "":
-			w.problems.add(w.at(w.file.Name), "a type is of package %s, which no import is called; import it by that name", name)
+		case importPath == "" && generatorImports[name] == "":
+			w.problems.add(w.position(w.file.Name), "a type is of package %s, which no import is called; import it by that name", name)
 			continue
-		case target == "":
-			target = own[name]
-		case own[name] != "" && target != own[name]:
-			w.problems.add(w.at(spec), "the import %q is called %s here, as a package of the generated code is; give it another name", target, name)
+		case importPath == "":
+			importPath = generatorImports[name]
+		case generatorImports[name] != "" && importPath != generatorImports[name]:
+			w.problems.add(w.position(spec), "the import %q is called %s here, as a package of the generated code is; give it another name", importPath, name)
 			continue
 		}
-		line := strconv.Quote(target)
-		if baseName(target) != name {
+		line := strconv.Quote(importPath)
+		if guessPackageName(importPath) != name {
 			line = name + " " + line
 		}
-		if strings.Contains(target, ".") {
+		if strings.Contains(importPath, ".") {
 			others = append(others, line)
 		} else {
 			std = append(std, line)
@@ -75,29 +75,29 @@ func (w *writer) writeImports(out *bytes.Buffer) {
 
 // importOf returns the path and the spec of the package that the source file imports under name, or "" and nil if there
 // is none.
-func (w *writer) importOf(name string) (target string, spec *ast.ImportSpec) {
+func (w *writer) importOf(name string) (importPath string, spec *ast.ImportSpec) {
 	for _, spec := range w.file.Imports {
-		target, err := strconv.Unquote(spec.Path.Value)
+		importPath, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {
 			continue
 		}
-		localName := baseName(target)
+		localName := guessPackageName(importPath)
 		if spec.Name != nil {
 			localName = spec.Name.Name
 		}
 		if localName == name {
-			return target, spec
+			return importPath, spec
 		}
 	}
 	return "", nil
 }
 
-// baseName guesses a package's name from its import path. It returns the last element that is not a version, such as
+// guessPackageName guesses a package's name from its import path. It returns the last element that is not a version, such as
 // "pgx" for "github.com/jackc/pgx/v5".
-func baseName(target string) string {
-	base := path.Base(target)
+func guessPackageName(importPath string) string {
+	base := path.Base(importPath)
 	if len(base) > 1 && base[0] == 'v' && strings.Trim(base[1:], "0123456789") == "" {
-		base = path.Base(path.Dir(target))
+		base = path.Base(path.Dir(importPath))
 	}
 	return base
 }

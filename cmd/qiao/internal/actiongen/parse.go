@@ -17,13 +17,13 @@ type source struct {
 	fset       *token.FileSet
 	file       *ast.File
 	problems   Problems
-	interfaces []annotated
+	interfaces []annotatedInterface
 	// names maps each action name to the position of its annotation, to detect duplicates.
 	names map[string]token.Position
 }
 
-// annotated is an interface that has annotated methods.
-type annotated struct {
+// annotatedInterface is an interface that has annotated methods.
+type annotatedInterface struct {
 	name    string
 	methods map[string]*ast.Field
 	actions []action
@@ -34,9 +34,9 @@ type action struct {
 	directive
 	method, doc string
 	params      []param
-	// takes maps a phase-two method to its parameters, in the order in which it declares them. A method has an entry
+	// phaseTwoParams maps a phase-two method to its parameters, in the order in which it declares them. A method has an entry
 	// only if its parameters have the same names and types as params.
-	takes map[string][]param
+	phaseTwoParams map[string][]param
 	// result is the result type of a call with a compensation, or "" if the call returns only an error.
 	result string
 	fenced bool
@@ -45,7 +45,7 @@ type action struct {
 // param is one parameter of an action's methods, without ctx and tx.
 type param struct{ name, typ string }
 
-func (s *source) at(n ast.Node) token.Position { return s.fset.Position(n.Pos()) }
+func (s *source) position(n ast.Node) token.Position { return s.fset.Position(n.Pos()) }
 
 // parse parses a Go file and validates its annotated interfaces. If only is not empty, it names the single interface to
 // read.
@@ -68,13 +68,13 @@ func parse(name string, text []byte, only string) (*source, error) {
 			s.readTypes(types, only)
 		}
 	}
-	s.findStray()
+	s.reportStrayDirectives()
 	if len(s.problems) == 0 && len(s.interfaces) == 0 {
-		what := "no interface here has a method"
+		missing := "no interface here has a method"
 		if only != "" {
-			what = "there is no interface " + only + " with a method"
+			missing = "there is no interface " + only + " with a method"
 		}
-		s.problems.add(token.Position{Filename: name, Line: 1, Column: 1}, "%s that is annotated with //qiao:tcc or //qiao:compensation", what)
+		s.problems.add(token.Position{Filename: name, Line: 1, Column: 1}, "%s that is annotated with //qiao:tcc or //qiao:compensation", missing)
 	}
 	if len(s.problems) > 0 {
 		slices.SortStableFunc(s.problems, func(a, b Problem) int { return cmp.Compare(a.Line, b.Line) })
@@ -99,8 +99,8 @@ func (s *source) readTypes(decl *ast.GenDecl, only string) {
 	}
 }
 
-func (s *source) readInterface(t *ast.TypeSpec, i *ast.InterfaceType) annotated {
-	found := annotated{name: t.Name.Name, methods: make(map[string]*ast.Field)}
+func (s *source) readInterface(t *ast.TypeSpec, i *ast.InterfaceType) annotatedInterface {
+	found := annotatedInterface{name: t.Name.Name, methods: make(map[string]*ast.Field)}
 	for _, m := range i.Methods.List {
 		if len(m.Names) == 1 {
 			found.methods[m.Names[0].Name] = m
@@ -112,13 +112,13 @@ func (s *source) readInterface(t *ast.TypeSpec, i *ast.InterfaceType) annotated 
 			continue
 		}
 		if t.TypeParams != nil {
-			s.problems.add(s.at(m), "interface %s has type parameters: annotate one without", t.Name.Name)
+			s.problems.add(s.position(m), "interface %s has type parameters: annotate one without", t.Name.Name)
 			continue
 		}
 		a := s.readAction(found.methods, m, d)
 		for _, other := range found.actions {
 			if exported(other.method) == exported(a.method) {
-				s.problems.add(s.at(m), "%s and %s differ only in the case of a letter; annotate one of them", other.method, a.method)
+				s.problems.add(s.position(m), "%s and %s differ only in the case of a letter; annotate one of them", other.method, a.method)
 			}
 		}
 		found.actions = append(found.actions, a)
@@ -129,35 +129,35 @@ func (s *source) readInterface(t *ast.TypeSpec, i *ast.InterfaceType) annotated 
 // readAction builds the action for the annotated method m. It checks that the phase-two methods exist and that their
 // signatures match m, and adds any mistakes to s.problems.
 func (s *source) readAction(methods map[string]*ast.Field, m *ast.Field, d directive) action {
-	a := action{directive: d, method: m.Names[0].Name, doc: docOf(m), takes: map[string][]param{}}
-	first, ok := s.signatureOf(m)
+	a := action{directive: d, method: m.Names[0].Name, doc: docOf(m), phaseTwoParams: map[string][]param{}}
+	phaseOne, ok := s.signatureOf(m)
 	if !ok {
 		return a
 	}
-	a.params = first.params
-	a.fenced = first.fenced
-	a.result = first.result
+	a.params = phaseOne.params
+	a.fenced = phaseOne.fenced
+	a.result = phaseOne.result
 	if a.result != "" && d.kind == kindTCC {
-		s.problems.add(s.at(m), "%s returns a %s: the try of a TCC action returns only error", a.method, a.result)
+		s.problems.add(s.position(m), "%s returns a %s: the try of a TCC action returns only error", a.method, a.result)
 	}
 	for _, phase := range d.phases() {
-		other := methods[phase.method]
-		if other == nil {
+		phaseTwoMethod := methods[phase.method]
+		if phaseTwoMethod == nil {
 			s.problems.add(d.at, "%s=%s: the interface has no such method", phase.key, phase.method)
 			continue
 		}
-		second, ok := s.signatureOf(other)
-		if sameParams(second.params, first.params) {
-			a.takes[phase.method] = second.params
+		phaseTwo, ok := s.signatureOf(phaseTwoMethod)
+		if sameParams(phaseTwo.params, phaseOne.params) {
+			a.phaseTwoParams[phase.method] = phaseTwo.params
 		}
 		switch {
 		case !ok: // signatureOf has already reported the mistakes
-		case second.result != "":
-			s.problems.add(s.at(other), "%s returns a %s: a method of phase two returns only error", phase.method, second.result)
-		case second.fenced != first.fenced:
-			s.problems.add(s.at(other), "%s and %s: both or neither take a tx *sql.Tx", phase.method, a.method)
-		case !slices.EqualFunc(second.params, first.params, func(x, y param) bool { return x.typ == y.typ }):
-			s.problems.add(s.at(other), "%s takes %s, and %s takes %s: their parameters must be the same", phase.method, list(second.params), a.method, list(first.params))
+		case phaseTwo.result != "":
+			s.problems.add(s.position(phaseTwoMethod), "%s returns a %s: a method of phase two returns only error", phase.method, phaseTwo.result)
+		case phaseTwo.fenced != phaseOne.fenced:
+			s.problems.add(s.position(phaseTwoMethod), "%s and %s: both or neither take a tx *sql.Tx", phase.method, a.method)
+		case !slices.EqualFunc(phaseTwo.params, phaseOne.params, func(x, y param) bool { return x.typ == y.typ }):
+			s.problems.add(s.position(phaseTwoMethod), "%s takes %s, and %s takes %s: their parameters must be the same", phase.method, formatParamTypes(phaseTwo.params), a.method, formatParamTypes(phaseOne.params))
 		}
 	}
 	if before, taken := s.names[d.name]; taken {
@@ -172,8 +172,8 @@ func sameParams(a, b []param) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(p param) bool { return !slices.Contains(b, p) })
 }
 
-// list formats the types of params for a message, such as "(string, int)".
-func list(params []param) string {
+// formatParamTypes formats the types of params for a message, such as "(string, int)".
+func formatParamTypes(params []param) string {
 	types := make([]string, len(params))
 	for i, p := range params {
 		types[i] = p.typ
@@ -184,21 +184,21 @@ func list(params []param) string {
 // docOf returns the method's doc comment without annotations.
 func docOf(m *ast.Field) string { return strings.TrimSpace(m.Doc.Text()) }
 
-// findStray reports annotations that are not on an interface method, which would otherwise be silently ignored.
-func (s *source) findStray() {
-	read := make(map[*ast.CommentGroup]bool)
+// reportStrayDirectives reports annotations that are not on an interface method, which would otherwise be silently ignored.
+func (s *source) reportStrayDirectives() {
+	onMethod := make(map[*ast.CommentGroup]bool)
 	ast.Inspect(s.file, func(n ast.Node) bool {
 		if i, ok := n.(*ast.InterfaceType); ok {
 			for _, m := range i.Methods.List {
-				read[m.Doc] = len(m.Names) == 1
+				onMethod[m.Doc] = len(m.Names) == 1
 			}
 		}
 		return true
 	})
 	for _, group := range s.file.Comments {
 		for _, c := range group.List {
-			if strings.HasPrefix(c.Text, directivePrefix) && !read[group] {
-				s.problems.add(s.at(c), "this annotation is not at a method of an interface")
+			if strings.HasPrefix(c.Text, directivePrefix) && !onMethod[group] {
+				s.problems.add(s.position(c), "this annotation is not at a method of an interface")
 			}
 		}
 	}

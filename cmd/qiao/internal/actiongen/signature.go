@@ -19,28 +19,28 @@ type signature struct {
 func (s *source) signatureOf(m *ast.Field) (sig signature, ok bool) {
 	name := m.Names[0].Name
 	fn := m.Type.(*ast.FuncType)
-	known := len(s.problems)
-	flat := flatten(fn.Params)
-	if len(flat) == 0 || flat[0].typ != "context.Context" {
-		s.problems.add(s.at(m), "%s: its first parameter must be ctx context.Context", name)
+	problemsBefore := len(s.problems)
+	params := flatten(fn.Params)
+	if len(params) == 0 || params[0].typ != "context.Context" {
+		s.problems.add(s.position(m), "%s: its first parameter must be ctx context.Context", name)
 	} else {
-		flat = flat[1:]
-		if len(flat) > 0 && flat[0].typ == "*sql.Tx" {
+		params = params[1:]
+		if len(params) > 0 && params[0].typ == "*sql.Tx" {
 			sig.fenced = true
-			flat = flat[1:]
+			params = params[1:]
 		}
 	}
-	sig.params = flat
-	s.checkParams(m, name, flat)
+	sig.params = params
+	s.checkParams(m, name, params)
 	results := flatten(fn.Results)
 	switch {
 	case len(results) == 1 && results[0].typ == "error":
 	case len(results) == 2 && results[1].typ == "error":
 		sig.result = results[0].typ
 	default:
-		s.problems.add(s.at(m), "%s: it must return error, or a result and error", name)
+		s.problems.add(s.position(m), "%s: it must return error, or a result and error", name)
 	}
-	return sig, len(s.problems) == known
+	return sig, len(s.problems) == problemsBefore
 }
 
 // checkParams reports parameters that cannot be stored in the action context, the set of named values that carries the
@@ -52,15 +52,15 @@ func (s *source) checkParams(m *ast.Field, method string, params []param) {
 		field := exported(p.name)
 		switch {
 		case p.name == "" || p.name == "_":
-			s.problems.add(s.at(m), "%s: a parameter of type %s has no name; the action context needs one", method, p.typ)
+			s.problems.add(s.position(m), "%s: a parameter of type %s has no name; the action context needs one", method, p.typ)
 		case slices.Contains(reserved, p.name):
-			s.problems.add(s.at(m), "%s: Seata itself uses the name %s; rename the parameter", method, p.name)
+			s.problems.add(s.position(m), "%s: Seata itself uses the name %s; rename the parameter", method, p.name)
 		case slices.Contains(seen, field):
-			s.problems.add(s.at(m), "%s: two parameters are called %s but for the case of a letter", method, p.name)
+			s.problems.add(s.position(m), "%s: two parameters are called %s but for the case of a letter", method, p.name)
 		case len(p.typ) > 3 && p.typ[:3] == "...":
-			s.problems.add(s.at(m), "%s: %s %s: take a slice instead", method, p.name, p.typ)
+			s.problems.add(s.position(m), "%s: %s %s: take a slice instead", method, p.name, p.typ)
 		case p.typ == "*sql.Tx" || p.typ == "context.Context":
-			s.problems.add(s.at(m), "%s: %s %s: only the first two parameters can be ctx and tx", method, p.name, p.typ)
+			s.problems.add(s.position(m), "%s: %s %s: only the first two parameters can be ctx and tx", method, p.name, p.typ)
 		}
 		seen = append(seen, field)
 	}

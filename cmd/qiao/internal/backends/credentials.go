@@ -31,12 +31,12 @@ func readPassword(setting, file string) (string, error) {
 // if it has not read a password yet.
 //
 // passwordReader returns nil if there is no file, or if the file can be read only once, such as a pipe.
-func passwordReader(file, first string) func() string {
+func passwordReader(file, initial string) func() string {
 	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
 	var last atomic.Value
-	last.Store(first)
+	last.Store(initial)
 	return func() string {
 		if password, err := readPassword("password-file", file); err == nil && password != "" {
 			last.Store(password)

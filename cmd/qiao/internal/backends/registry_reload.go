@@ -28,7 +28,7 @@ type reloadingRegistry struct {
 	closed   bool
 }
 
-func (r *reloadingRegistry) registry() daemon.Registry {
+func (r *reloadingRegistry) currentClient() daemon.Registry {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.current
@@ -36,7 +36,7 @@ func (r *reloadingRegistry) registry() daemon.Registry {
 
 // Resolve implements naming.Resolver.
 func (r *reloadingRegistry) Resolve(ctx context.Context) ([]string, error) {
-	return r.registry().Resolve(ctx)
+	return r.currentClient().Resolve(ctx)
 }
 
 // Close implements daemon.Registry.
@@ -53,7 +53,7 @@ func (r *reloadingRegistry) ServeGroups(groups func(context.Context) ([]string, 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.groups = groups
-	if grouped, wants := r.current.(naming.Grouped); wants {
+	if grouped, ok := r.current.(naming.Grouped); ok {
 		grouped.ServeGroups(groups)
 	}
 }
@@ -61,32 +61,32 @@ func (r *reloadingRegistry) ServeGroups(groups func(context.Context) ([]string, 
 // Announce implements naming.Announcer.
 func (r *reloadingRegistry) Announce(ctx context.Context, address string, state func(error)) error {
 	for {
-		reopened, err := r.announce(ctx, address, state)
+		reopened, err := r.announceUntilReopened(ctx, address, state)
 		if !reopened || ctx.Err() != nil {
 			return err
 		}
 	}
 }
 
-// announce keeps the server listed through the current client, until ctx ends or the client is replaced.
-func (r *reloadingRegistry) announce(ctx context.Context, address string, state func(error)) (reopened bool, err error) {
+// announceUntilReopened keeps the server listed through the current client, until ctx ends or the client is replaced.
+func (r *reloadingRegistry) announceUntilReopened(ctx context.Context, address string, state func(error)) (reopened bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var listed atomic.Bool
 	var polling sync.WaitGroup
 	polling.Go(func() {
-		look := time.NewTicker(passwordPollInterval)
-		defer look.Stop()
+		ticker := time.NewTicker(passwordPollInterval)
+		defer ticker.Stop()
 		for !reopened {
 			select {
-			case <-look.C:
-				reopened = !listed.Load() && r.reopen()
+			case <-ticker.C:
+				reopened = !listed.Load() && r.reopenIfPasswordChanged()
 			case <-ctx.Done():
 				return
 			}
 		}
 		cancel()
 	})
-	err = r.registry().Announce(ctx, address, func(err error) {
+	err = r.currentClient().Announce(ctx, address, func(err error) {
 		listed.Store(err == nil)
 		state(err)
 	})
@@ -95,8 +95,8 @@ func (r *reloadingRegistry) announce(ctx context.Context, address string, state 
 	return reopened, err
 }
 
-// reopen replaces the client if the password has changed, and reports whether it did so.
-func (r *reloadingRegistry) reopen() bool {
+// reopenIfPasswordChanged replaces the client if the password has changed, and reports whether it did so.
+func (r *reloadingRegistry) reopenIfPasswordChanged() bool {
 	if r.readPassword == nil {
 		return false
 	}
@@ -113,7 +113,7 @@ func (r *reloadingRegistry) reopen() bool {
 	_ = r.current.Close() // the old client has no listing to lose
 	r.current = next
 	r.password = password
-	if grouped, wants := next.(naming.Grouped); wants && r.groups != nil {
+	if grouped, ok := next.(naming.Grouped); ok && r.groups != nil {
 		grouped.ServeGroups(r.groups)
 	}
 	return true

@@ -82,9 +82,9 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 func openRedisStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
 	redis.SilenceLibrary()
 	r := cfg.Redis
-	password, err1 := readPassword("store.redis.password-file", r.PasswordFile)
-	sentinelPassword, err2 := readPassword("store.redis.sentinel.password-file", r.SentinelPasswordFile)
-	if err := errors.Join(err1, err2); err != nil {
+	password, passwordErr := readPassword("store.redis.password-file", r.PasswordFile)
+	sentinelPassword, sentinelErr := readPassword("store.redis.sentinel.password-file", r.SentinelPasswordFile)
+	if err := errors.Join(passwordErr, sentinelErr); err != nil {
 		return daemon.Opened{}, err
 	}
 	mode := strings.ToLower(r.Mode)

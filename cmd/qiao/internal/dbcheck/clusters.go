@@ -23,8 +23,8 @@ type Cluster struct {
 const (
 	// Undo records exist only while their transactions run, so the table is sampled repeatedly for a short period.
 	sampleFor, sampleEvery = time.Second, 20 * time.Millisecond
-	// perAddress limits how many XIDs with the same coordinator address are looked up in the cluster.
-	perAddress = 20
+	// maxXIDsPerAddress limits how many XIDs with the same coordinator address are looked up in the cluster.
+	maxXIDsPerAddress = 20
 )
 
 // minuteAgo is the SQL for "one minute ago" in each dialect. One minute is well within the default time for which a
@@ -42,13 +42,13 @@ var minuteAgo = map[schema.Dialect]string{
 // The address in an XID proves nothing by itself. A cluster's nodes have several addresses and may change them, and two
 // clusters may use the same address.
 func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster) (findings []Finding, err error) {
-	seen := make(map[string][]string)
+	xidsByAddress := make(map[string][]string)
 	tick := time.NewTicker(sampleEvery)
 	defer tick.Stop()
 	end := time.Now().Add(sampleFor)
 	for {
 		// The loop need not watch ctx, because sample fails once ctx has ended.
-		if err := sample(ctx, db, d, seen); err != nil {
+		if err := sampleXIDs(ctx, db, d, xidsByAddress); err != nil {
 			return nil, fmt.Errorf("read undo_log: %w", err)
 		}
 		if time.Now().After(end) {
@@ -57,8 +57,8 @@ func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster)
 		<-tick.C
 	}
 
-	for _, address := range slices.Sorted(maps.Keys(seen)) {
-		for _, x := range seen[address] {
+	for _, address := range slices.Sorted(maps.Keys(xidsByAddress)) {
+		for _, x := range xidsByAddress[address] {
 			foreign, err := c.isForeign(ctx, db, d, address, x)
 			if err != nil {
 				return findings, fmt.Errorf("ask for the transaction %s: %w", x, err)
@@ -83,12 +83,12 @@ func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster)
 // then counts as foreign only if its undo records have since been deleted.
 func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, address, x string) (bool, error) {
 	if slices.Contains(c.Addresses, address) {
-		var left int
-		err := db.QueryRowContext(ctx, "SELECT COUNT(*) FROM undo_log WHERE log_status = 0 AND xid = "+d.Placeholder(1), x).Scan(&left)
+		var remainingRecords int
+		err := db.QueryRowContext(ctx, "SELECT COUNT(*) FROM undo_log WHERE log_status = 0 AND xid = "+d.Placeholder(1), x).Scan(&remainingRecords)
 		if err != nil {
 			return false, err
 		}
-		if left > 0 {
+		if remainingRecords > 0 {
 			return false, nil
 		}
 	}
@@ -98,7 +98,7 @@ func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, ad
 
 // sampleXIDs adds the XIDs of the last minute's undo records to xidsByAddress, grouped by coordinator address, newest
 // first. It skips rows whose log_status is not 0, because these are markers that outlive their transactions.
-func sample(ctx context.Context, db *sql.DB, d schema.Dialect, seen map[string][]string) error {
+func sampleXIDs(ctx context.Context, db *sql.DB, d schema.Dialect, xidsByAddress map[string][]string) error {
 	rows, err := db.QueryContext(ctx, "SELECT xid FROM undo_log WHERE log_status = 0 AND log_created > "+minuteAgo[d]+
 		" ORDER BY log_created DESC LIMIT 10000")
 	if err != nil {
@@ -111,8 +111,8 @@ func sample(ctx context.Context, db *sql.DB, d schema.Dialect, seen map[string][
 			return err
 		}
 		address, _, err := xid.Parse(x)
-		if err == nil && len(seen[address]) < perAddress && !slices.Contains(seen[address], x) {
-			seen[address] = append(seen[address], x)
+		if err == nil && len(xidsByAddress[address]) < maxXIDsPerAddress && !slices.Contains(xidsByAddress[address], x) {
+			xidsByAddress[address] = append(xidsByAddress[address], x)
 		}
 	}
 	return rows.Err()

@@ -32,7 +32,7 @@ func refusedRoutines(ctx context.Context, conn meta.Queryer, d schema.Dialect) (
 	rows, err := conn.Query(ctx, listOpaqueRoutines[d])
 	opaque := map[string][]string{}
 	for _, row := range rows {
-		name, routineType := text(row[0]), text(row[1])
+		name, routineType := columnString(row[0]), columnString(row[1])
 		opaque[routineType] = append(opaque[routineType], name)
 	}
 	add := func(found string, names []string) {

@@ -65,14 +65,16 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
-	rows = slices.DeleteFunc(rows, func(row []any) bool { return text(row[0]) == "undo_log" || text(row[0]) == "qiao_resource" })
+	rows = slices.DeleteFunc(rows, func(row []any) bool {
+		return columnString(row[0]) == "undo_log" || columnString(row[0]) == "qiao_resource"
+	})
 
 	spots, err := catalogue.BlindSpots(ctx, conn)
 	if err != nil {
 		return nil, fmt.Errorf("read the user's privileges: %w", err)
 	}
 	// An error in reading hidden writes or routines does not stop the survey. The first of them is returned at the end.
-	hidden, unread := meta.HiddenWrites(ctx, conn, d)
+	hidden, firstReadErr := meta.HiddenWrites(ctx, conn, d)
 	for _, write := range hidden {
 		spots = append(spots, write.Hazard())
 	}
@@ -81,12 +83,12 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	}
 	routines, err := refusedRoutines(ctx, conn, d)
 	findings = append(findings, routines...)
-	if unread == nil {
-		unread = err
+	if firstReadErr == nil {
+		firstReadErr = err
 	}
 
 	children := map[[2]string]*schema.Table{}
-	child := func(key schema.Reference) (_ *schema.Table, err error) {
+	lookupChild := func(key schema.Reference) (_ *schema.Table, err error) {
 		name := [2]string{key.Schema, key.Table}
 		if children[name] == nil {
 			children[name], err = catalogue.Lookup(ctx, conn, "", key.Schema, key.Table)
@@ -98,63 +100,63 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		if s.Progress != nil {
 			s.Progress(i, len(rows))
 		}
-		name := text(row[0])
+		name := columnString(row[0])
 		table, err := catalogue.Lookup(ctx, conn, "", "", name)
 		catalogue.Clear()
 		switch {
 		case err == nil:
-			findings = append(findings, refusals(table)...)
-			findings = append(findings, refusedCascades(table, child)...)
+			findings = append(findings, tableFindings(table)...)
+			findings = append(findings, refusedCascades(table, lookupChild)...)
 		case session.PingContext(ctx) != nil: // the connection is lost, so the table is not the cause
 			return findings, err
 		case !errors.Is(err, meta.ErrNoTable):
-			findings = append(findings, refusal("refuses", name, schema.Hazard{
+			findings = append(findings, refusalFinding("refuses", name, schema.Hazard{
 				Insert: true, Update: true, Delete: true, Reason: err.Error(), Remedy: "change the table outside global transactions",
 			}))
 		}
 	}
-	return findings, unread
+	return findings, firstReadErr
 }
 
-// refusals returns the findings for one table: a missing primary key, each of its hazards (features that make AT refuse
+// tableFindings returns the findings for one table: a missing primary key, each of its hazards (features that make AT refuse
 // statements), and each trigger that AT can evaluate only at run time.
-func refusals(table *schema.Table) (findings []Finding) {
+func tableFindings(table *schema.Table) (findings []Finding) {
 	if len(table.PrimaryKey) == 0 {
-		findings = append(findings, refusal("refuses", table.Name, schema.Hazard{
+		findings = append(findings, refusalFinding("refuses", table.Name, schema.Hazard{
 			Update: true, Delete: true, Reason: "it has no primary key", Remedy: "add one, or a unique index on NOT NULL columns",
 		}))
 	}
 	for _, h := range table.Hazards {
-		findings = append(findings, refusal("refuses", table.Name, h))
+		findings = append(findings, refusalFinding("refuses", table.Name, h))
 	}
-	for _, r := range table.Triggers {
-		h := schema.Hazard{Insert: r.Insert || r.Delete, Update: r.Update, Delete: r.Insert || r.Delete}
+	for _, trigger := range table.Triggers {
+		h := schema.Hazard{Insert: trigger.Insert || trigger.Delete, Update: trigger.Update, Delete: trigger.Insert || trigger.Delete}
 		switch {
-		case r.Trusted || !h.Insert && !h.Update:
+		case trigger.Trusted || !h.Insert && !h.Update:
 			continue
-		case r.Name == schema.Unseen:
+		case trigger.Name == schema.Unseen:
 			h.Reason = "a trigger or foreign key that this user cannot see uses other tables; a statement is refused if that changes rows"
 			h.Remedy = "run this again as the database's administrator; if a rollback need not undo those changes, add " +
 				table.Name + ".* to Config.TrustedTriggers"
-		case r.Local:
-			h.Reason = "a rollback fires the trigger " + r.Name + ", so a statement is refused if a trial of its rollback fails"
+		case trigger.Local:
+			h.Reason = "a rollback fires the trigger " + trigger.Name + ", so a statement is refused if a trial of its rollback fails"
 			h.Remedy = "derived columns and checks of values pass; move version counters and append-only guards into the program"
 		default: // the trigger is already listed in table.Hazards
 			continue
 		}
-		findings = append(findings, refusal("may refuse", table.Name, h))
+		findings = append(findings, refusalFinding("may refuse", table.Name, h))
 	}
 	return slices.CompactFunc(findings, func(a, b Finding) bool { return a.Found == b.Found })
 }
 
 // refusedCascades returns a finding for each DELETE or UPDATE on table that foreign keys may cascade to a table which
 // AT cannot protect. lookupChild returns the table that has a given foreign key.
-func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.Table, error)) (findings []Finding) {
+func refusedCascades(table *schema.Table, lookupChild func(schema.Reference) (*schema.Table, error)) (findings []Finding) {
 	check := func(h schema.Hazard, updated []string) {
-		for _, r := range at.CascadeRefusals(table, updated, child) {
+		for _, r := range at.CascadeRefusals(table, updated, lookupChild) {
 			h.Reason = "it cascades to " + r.Table + ", and is refused if that changes rows there"
 			h.Remedy = r.Err.Error()
-			findings = append(findings, refusal("may refuse", table.Name, h))
+			findings = append(findings, refusalFinding("may refuse", table.Name, h))
 		}
 	}
 	check(schema.Hazard{Delete: true}, nil)
@@ -166,8 +168,8 @@ func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.
 	return findings
 }
 
-// refusal builds the finding for a hazard. verb is "refuses" or "may refuse".
-func refusal(verb, table string, h schema.Hazard) Finding {
+// refusalFinding builds the finding for a hazard. verb is "refuses" or "may refuse".
+func refusalFinding(verb, table string, h schema.Hazard) Finding {
 	var statements []string
 	if h.Insert {
 		statements = append(statements, "INSERT")
@@ -215,5 +217,5 @@ func (q queryer) Query(ctx context.Context, query string, args ...any) (all [][]
 	return all, rows.Err()
 }
 
-// text converts a string or []byte column value to a string.
-func text(value any) string { return fmt.Sprintf("%s", value) }
+// columnString converts a string or []byte column value to a string.
+func columnString(value any) string { return fmt.Sprintf("%s", value) }

@@ -23,8 +23,8 @@ const (
 
 func isStuck(since time.Time) bool { return !since.IsZero() && time.Since(since) >= stuckAfter }
 
-// noteUnread records that a check could not read its tables.
-func (d *doctor) noteUnread(check string, err error) {
+// noteUnreadable records that a check could not read its tables.
+func (d *doctor) noteUnreadable(check string, err error) {
 	d.note(check, "unknown, because it cannot be read: "+err.Error(), "if the service has one, run this again with the service's user in --dsn")
 }
 
@@ -38,28 +38,28 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 		return
 	}
 	if err != nil {
-		d.noteUnread("outbox", err)
+		d.noteUnreadable("outbox", err)
 		return
 	}
-	all, err := box.Backlog(ctx)
+	counts, err := box.Backlog(ctx)
 	if err != nil {
-		d.noteUnread("outbox", err)
+		d.noteUnreadable("outbox", err)
 		return
 	}
 
 	dueSince := oldestDue(ctx)
 	switch {
 	case isStuck(dueSince):
-		d.problem("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest has been due for %s", all.Waiting+all.Overdue, display.Since(dueSince)),
+		d.problem("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest has been due for %s", counts.Waiting+counts.Overdue, display.Since(dueSince)),
 			"start a relay, or repair the broker; the relay's log and the column qiao_outbox.last_error have the error")
-	case isStuck(all.Oldest):
-		d.note("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest was put %s ago, and may wait for its global transaction", all.Waiting, display.Since(all.Oldest)),
+	case isStuck(counts.Oldest):
+		d.note("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest was put %s ago, and may wait for its global transaction", counts.Waiting, display.Since(counts.Oldest)),
 			"`qiao tx list --older-than 5m` lists the transactions that take so long")
-	case all.SetAside == 0:
-		d.fine("outbox", "no message is overdue or set aside")
+	case counts.SetAside == 0:
+		d.pass("outbox", "no message is overdue or set aside")
 	}
-	if all.SetAside > 0 {
-		d.problem("outbox", fmt.Sprintf("messages that are set aside, and not retried: %d%s", all.SetAside, describeSetAside(ctx, box)),
+	if counts.SetAside > 0 {
+		d.problem("outbox", fmt.Sprintf("messages that are set aside, and not retried: %d%s", counts.SetAside, describeSetAside(ctx, box)),
 			"remove the cause, then call Outbox.Retry or Outbox.Discard; docs/messages.md has the same in SQL")
 	}
 }

@@ -21,19 +21,19 @@ func (d *doctor) checkConfiguration() {
 		d.problem("configuration", warning, "correct the file, or the environment")
 	}
 	if len(loaded.Warnings) == 0 {
-		d.fine("configuration", d.File+" is valid")
+		d.pass("configuration", d.File+" is valid")
 	}
-	reserve := int64(loaded.DiskReserveMiB)
+	reserveMiB := int64(loaded.DiskReserveMiB)
 	dir := nearestExisting(loaded.Data)
 	freeBytes, err := disk.FreeBytes(dir)
-	free := freeBytes >> 20
+	freeMiB := freeBytes >> 20
 	switch {
 	case err != nil:
 		d.problem("disk", fmt.Sprintf("the data directory %s cannot be examined: %v", loaded.Data, err), "run this command on the server's machine, as the server's user")
-	case free < disk.NearReserve*reserve:
-		d.problem("disk", fmt.Sprintf("%d MiB are free at %s; below %d MiB the server refuses new transactions", free, loaded.Data, reserve), daemon.MakeRoom)
+	case freeMiB < disk.NearReserve*reserveMiB:
+		d.problem("disk", fmt.Sprintf("%d MiB are free at %s; below %d MiB the server refuses new transactions", freeMiB, loaded.Data, reserveMiB), daemon.MakeRoom)
 	default:
-		d.fine("disk", fmt.Sprintf("%d MiB are free at %s", free, loaded.Data))
+		d.pass("disk", fmt.Sprintf("%d MiB are free at %s", freeMiB, loaded.Data))
 	}
 }
 

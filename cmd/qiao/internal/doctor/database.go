@@ -42,7 +42,7 @@ func (d *doctor) checkDatabase(ctx context.Context) {
 	d.checkSagaLog(ctx, db)
 	if dialect, known := dialects[d.Driver]; known {
 		found, err := dbcheck.Durability(ctx, db, dialect)
-		d.notes("durability", found, err, "it syncs its commits, and no asynchronous replica is connected")
+		d.addNotes("durability", found, err, "it syncs its commits, and no asynchronous replica is connected")
 	}
 }
 
@@ -57,37 +57,37 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 	case d.Driver != "sqlite" && sqlerr.NoTable(err):
 		d.note("database", "it has no undo table, without which it cannot take part in AT transactions",
 			"if its services use AT, create it with `qiao undo-table`; XA and TCC need none")
-		if readOnly(ctx, db, d.Driver) {
+		if isReadOnly(ctx, db, d.Driver) {
 			d.note("database", "it is read-only, as a replica is", "connect services that use XA or TCC to the primary")
 		}
 	case err != nil:
 		d.problem("database", err.Error(), "the service would fail with the same error when it starts")
-	case readOnly(ctx, db, d.Driver):
+	case isReadOnly(ctx, db, d.Driver):
 		d.problem("database", "it is read-only, so services can neither write to it nor roll back what they have written",
 			"make it writable (a failover or a full disk can leave it read-only), or connect the services to the primary")
 	default:
-		d.fine("database", "it can take part in AT transactions")
-		d.checkUse(ctx, db)
+		d.pass("database", "it can take part in AT transactions")
+		d.checkATUsage(ctx, db)
 	}
 }
 
-// checkUse reports tables that AT refuses, signs of a second cluster, and lost transactions. These are not necessarily
+// checkATUsage reports tables that AT refuses, signs of a second cluster, and lost transactions. These are not necessarily
 // problems: global transactions may never touch those tables, and two clusters may use different tables.
-func (d *doctor) checkUse(ctx context.Context, db *sql.DB) {
+func (d *doctor) checkATUsage(ctx context.Context, db *sql.DB) {
 	dialect, _ := datasource.DialectOf(d.Driver) // cannot fail: datasource.Open has accepted this driver
 	found, err := dbcheck.Tables(ctx, db, dialect, dbcheck.Survey{TrustedTriggers: d.TrustedTriggers, Progress: d.Progress})
-	d.notes("tables", found, err, "AT accepts all that this user sees")
+	d.addNotes("tables", found, err, "AT accepts all that this user sees")
 	if d.nodes == nil {
 		return
 	}
-	found, err = dbcheck.OtherClusters(ctx, db, dialect, dbcheck.Cluster{Addresses: d.nodes, Knows: d.knows})
-	d.notes("coordinators", found, err, "only this cluster's transactions, if any, are under way in the database now")
+	found, err = dbcheck.OtherClusters(ctx, db, dialect, dbcheck.Cluster{Addresses: d.nodes, Knows: d.serverKnows})
+	d.addNotes("coordinators", found, err, "only this cluster's transactions, if any, are under way in the database now")
 	d.checkLost(ctx, db, dialect)
 }
 
 // addNotes records the results of a dbcheck check as notes, which never make the command fail. If there are no findings
 // and no error, it records that the check has passed, with passMessage as the text.
-func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine string) {
+func (d *doctor) addNotes(check string, found []dbcheck.Finding, err error, passMessage string) {
 	for _, f := range found {
 		d.findings = append(d.findings, Finding{
 			Check: check, OK: true, Found: f.Found, Remedy: f.Remedy, Table: f.Table, Statements: f.Statements,
@@ -96,12 +96,12 @@ func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine st
 	if err != nil {
 		d.note(check, "the check is incomplete: "+err.Error(), "remove the cause, and run the command again")
 	} else if len(found) == 0 {
-		d.fine(check, fine)
+		d.pass(check, passMessage)
 	}
 }
 
-// knows reports whether transaction x is open on the server, or the server remembers its outcome.
-func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
+// serverKnows reports whether transaction x is open on the server, or the server remembers its outcome.
+func (d *doctor) serverKnows(ctx context.Context, x string) (bool, error) {
 	_, err := d.Client.Transaction(ctx, x)
 	if isNotFound(err) {
 		return false, nil
@@ -110,13 +110,13 @@ func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
 }
 
 func isNotFound(err error) bool {
-	var answered *operator.Error
-	return errors.As(err, &answered) && answered.Code == operator.CodeNotFound
+	var serverErr *operator.Error
+	return errors.As(err, &serverErr) && serverErr.Code == operator.CodeNotFound
 }
 
-// readOnly reports whether the database refuses all writes. If that cannot be determined, the database is assumed to be
+// isReadOnly reports whether the database refuses all writes. If that cannot be determined, the database is assumed to be
 // writable.
-func readOnly(ctx context.Context, db *sql.DB, driver string) bool {
+func isReadOnly(ctx context.Context, db *sql.DB, driver string) bool {
 	var query string
 	switch driver {
 	case "mysql":
@@ -153,11 +153,11 @@ var lockWaits = map[string]struct{ query, end string }{
 // checkLocks reports sessions that block other sessions in a service's database. The coordinator cannot see these
 // locks.
 func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
-	ask, known := lockWaits[d.Driver]
+	statements, known := lockWaits[d.Driver]
 	if !known {
 		return
 	}
-	rows, err := db.QueryContext(ctx, ask.query)
+	rows, err := db.QueryContext(ctx, statements.query)
 	if err != nil {
 		d.note("locks", "unknown, because the database does not tell this user who waits for whom: "+err.Error(),
 			"if a service hangs, run this again with the user and password of the database's administrator in --dsn")
@@ -167,34 +167,34 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 	found := false
 	for rows.Next() {
 		var session, waiting, seconds int64
-		var what string
-		err = rows.Scan(&session, &waiting, &seconds, &what)
+		var lockedObject string
+		err = rows.Scan(&session, &waiting, &seconds, &lockedObject)
 		if err != nil {
 			break
 		}
 		found = true
-		who := fmt.Sprintf("session %d", session)
-		remedy := "if its program has forgotten it, end it: " + fmt.Sprintf(ask.end, session)
+		blocker := fmt.Sprintf("session %d", session)
+		remedy := "if its program has forgotten it, end it: " + fmt.Sprintf(statements.end, session)
 		if session == 0 {
-			who = "a prepared branch of XA"
-			remedy = "it ends with its global transaction" + d.oldestPrepared(ctx, db)
+			blocker = "a prepared branch of XA"
+			remedy = "it ends with its global transaction" + d.oldestPreparedHint(ctx, db)
 		}
 		d.problem("locks", fmt.Sprintf("%s keeps others waiting for its locks in the database: %d, the longest for %s, with %s",
-			who, waiting, time.Duration(seconds)*time.Second, clip.EllipsisRunes(what, 200)), remedy)
+			blocker, waiting, time.Duration(seconds)*time.Second, clip.EllipsisRunes(lockedObject, 200)), remedy)
 	}
 	err = cmp.Or(err, rows.Err())
 	switch {
 	case err != nil:
 		d.problem("locks", err.Error(), "run the command again")
 	case !found:
-		d.fine("locks", "no session keeps others waiting")
+		d.pass("locks", "no session keeps others waiting")
 	}
 }
 
-// oldestPrepared returns the end of a remedy, with a command that shows the transaction of the oldest prepared XA
+// oldestPreparedHint returns the end of a remedy, with a command that shows the transaction of the oldest prepared XA
 // branch. The oldest branch is a guess, because the database does not report which prepared branch the sessions are
 // waiting for.
-func (d *doctor) oldestPrepared(ctx context.Context, db *sql.DB) string {
+func (d *doctor) oldestPreparedHint(ctx context.Context, db *sql.DB) string {
 	prepared, err := datasource.InDoubt(ctx, db, dialects[d.Driver])
 	if err != nil || len(prepared) == 0 {
 		return ": `qiao tx list --older-than 3s`"
@@ -218,13 +218,13 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 		return
 	}
 	prepared, err := datasource.InDoubt(ctx, db, dialect)
-	lost := make(map[datasource.PreparedBranch]string)
+	remedies := make(map[datasource.PreparedBranch]string)
 	for _, b := range prepared[:min(len(prepared), maxPrepared)] {
 		if remedy := d.remedyFor(ctx, &b); remedy != "" {
-			lost[b] = remedy
+			remedies[b] = remedy
 		}
 	}
-	if len(lost) > 0 { // List the branches again, so that branches which have ended in the meantime are not reported.
+	if len(remedies) > 0 { // List the branches again, so that branches which have ended in the meantime are not reported.
 		prepared, err = datasource.InDoubt(ctx, db, dialect)
 	}
 	if err != nil {
@@ -233,7 +233,7 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 		return
 	}
 	for _, b := range prepared {
-		if remedy := lost[b]; remedy != "" {
+		if remedy := remedies[b]; remedy != "" {
 			d.problem("prepared", fmt.Sprintf("branch %d of %s keeps its rows locked, and nobody ends it: the server does not know an open transaction of that name", b.ID, b.XID), remedy)
 		}
 	}

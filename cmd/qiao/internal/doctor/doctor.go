@@ -77,8 +77,8 @@ type doctor struct {
 	nodes []string
 }
 
-// fine records that a check has passed.
-func (d *doctor) fine(check, found string) {
+// pass records that a check has passed.
+func (d *doctor) pass(check, found string) {
 	d.findings = append(d.findings, Finding{Check: check, OK: true, Found: found})
 }
 

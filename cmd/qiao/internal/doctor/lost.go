@@ -39,7 +39,7 @@ func (d *doctor) checkLost(ctx context.Context, db *sql.DB, dialect schema.Diale
 	const check = "undo records"
 	lost, err := dbcheck.LostRecords(ctx, db, dialect, dbcheck.Search{Status: StatusAt(d.Client), Progress: d.RecordProgress})
 	if err != nil {
-		d.notes(check, nil, err, "")
+		d.addNotes(check, nil, err, "")
 		return
 	}
 	if len(lost) == 0 {

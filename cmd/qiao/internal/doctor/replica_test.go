@@ -15,7 +15,7 @@ func TestAnAuroraReaderIsReadOnly(t *testing.T) {
 	for dsn, want := range map[string]bool{reader: true, testenv.MariaDB(t): false} {
 		db, err := sql.Open("mysql", dsn)
 		require.NoError(t, err)
-		require.Equal(t, want, readOnly(t.Context(), db, "mysql"))
+		require.Equal(t, want, isReadOnly(t.Context(), db, "mysql"))
 		require.NoError(t, db.Close())
 	}
 }

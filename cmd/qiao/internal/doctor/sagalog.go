@@ -33,17 +33,17 @@ func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 		return
 	}
 	if err != nil {
-		d.noteUnread("saga log", err)
+		d.noteUnreadable("saga log", err)
 		return
 	}
-	before := len(d.findings)
+	findingsBefore := len(d.findings)
 	d.reportSagaBacklog(b)
 	if err := d.checkHalfUndone(ctx, cfg); err != nil {
-		d.noteUnread("saga log", err)
+		d.noteUnreadable("saga log", err)
 		return
 	}
-	if len(d.findings) == before {
-		d.fine("saga log", "no saga is half undone, or has waited 5 minutes for a replica or for the report of its end")
+	if len(d.findings) == findingsBefore {
+		d.pass("saga log", "no saga is half undone, or has waited 5 minutes for a replica or for the report of its end")
 	}
 	for _, check := range []func(context.Context, sagalog.Config) error{d.checkEarlySignals, d.checkStepsInDoubt, d.checkUnreadSignals} {
 		if err := check(ctx, cfg); err != nil {
@@ -83,11 +83,11 @@ func (d *doctor) checkHalfUndone(ctx context.Context, cfg sagalog.Config) error 
 	if count == 0 {
 		return nil
 	}
-	retries := "it is unknown whether they are being retried"
+	retrySummary := "it is unknown whether they are being retried"
 	if sagas, err := listSagas(ctx, cfg, sagalog.Filter{State: sagalog.StateUndoFailed}); err == nil && len(sagas) > 0 {
-		retries = describeRetries(sagas)
+		retrySummary = describeRetries(sagas)
 	}
-	d.note("saga log", fmt.Sprintf("sagas that are half undone: %d, such as %s; %s", count, example, retries),
+	d.note("saga log", fmt.Sprintf("sagas that are half undone: %d, such as %s; %s", count, example, retrySummary),
 		"`qiao saga list --state undo-failed` names the failed steps; repair their services, and call Compensate again for a saga that is not "+
 			"being retried. Retries need a running replica, and its coordinator if it has one. "+
 			"Before you undo a step by hand, stop its retries with `qiao saga stop ID`")

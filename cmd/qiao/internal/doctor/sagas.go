@@ -22,7 +22,7 @@ const (
 	// maxSamplePages limits how many pages of transactions are searched for an application's sagas.
 	maxSamplePages = 10
 	// maxConcurrentSamples is how many applications are sampled concurrently.
-	maxSampling = 8
+	maxConcurrentSamples = 8
 )
 
 // sagaEngine identifies the processes that share a saga log, by their application and transaction group.
@@ -37,14 +37,14 @@ func (d *doctor) checkSagas(ctx context.Context) {
 		d.note("sagas", "it is unknown whether applications can read their sagas: "+err.Error(), "run the command again")
 		return
 	}
-	for some := range slices.Chunk(sagaEngines(services.Items), maxSampling) {
-		samples := make([]sagaSample, len(some))
-		var all sync.WaitGroup
-		for i, engine := range some {
-			all.Go(func() { samples[i] = d.sampleSagas(ctx, engine) })
+	for engines := range slices.Chunk(sagaEngines(services.Items), maxConcurrentSamples) {
+		samples := make([]sagaSample, len(engines))
+		var wg sync.WaitGroup
+		for i, engine := range engines {
+			wg.Go(func() { samples[i] = d.sampleSagas(ctx, engine) })
 		}
-		all.Wait()
-		for i, engine := range some {
+		wg.Wait()
+		for i, engine := range engines {
 			d.reportSample(engine, samples[i])
 		}
 	}

@@ -16,61 +16,61 @@ import (
 
 // checkServers checks the server at d.Server, the other nodes that it lists, and the cluster's transactions.
 func (d *doctor) checkServers(ctx context.Context) {
-	o, ok := d.checkNode(ctx, d.Server)
+	overview, ok := d.checkNode(ctx, d.Server)
 	if !ok {
 		return
 	}
 	d.checkAccounts(ctx)
 
-	nodes := map[string][]string{o.Version: {d.Server}}
-	for _, n := range o.Nodes {
+	addressesByVersion := map[string][]string{overview.Version: {d.Server}}
+	for _, n := range overview.Nodes {
 		d.nodes = append(d.nodes, n.Address)
 		switch {
 		case n.Problem != "":
 			d.problem("node "+n.Address, n.Problem, "start it if it does not run; otherwise see its log, and whether the nodes reach each other")
 		case !n.Self:
 			if other, ok := d.checkNode(ctx, n.Address); ok {
-				nodes[other.Version] = append(nodes[other.Version], n.Address)
+				addressesByVersion[other.Version] = append(addressesByVersion[other.Version], n.Address)
 			}
 		}
 	}
-	if d.OwnNode != "" && d.OwnNode != o.Node && !slices.Contains(d.nodes, d.OwnNode) {
+	if d.OwnNode != "" && d.OwnNode != overview.Node && !slices.Contains(d.nodes, d.OwnNode) {
 		d.checkNode(ctx, d.OwnNode)
 	}
-	d.checkVersions(nodes)
+	d.checkVersions(addressesByVersion)
 
-	for _, w := range o.Warnings {
-		d.problem(subjectOf(w), w.Found, w.Remedy)
+	for _, w := range overview.Warnings {
+		d.problem(checkNameOf(w), w.Found, w.Remedy)
 	}
-	for _, n := range o.Notices {
-		d.note(subjectOf(n), n.Found, n.Remedy)
+	for _, n := range overview.Notices {
+		d.note(checkNameOf(n), n.Found, n.Remedy)
 	}
-	d.checkHazards(o.Hazards)
+	d.checkHazards(overview.Hazards)
 
-	stuck := d.checkStuck(ctx, &o)
-	if o.Lingering > 0 {
-		d.note("transactions", fmt.Sprintf("they take long, or a service hangs: %d have used up half of their time without a decision", o.Lingering),
+	stuck := d.checkStuck(ctx, &overview)
+	if overview.Lingering > 0 {
+		d.note("transactions", fmt.Sprintf("they take long, or a service hangs: %d have used up half of their time without a decision", overview.Lingering),
 			"`qiao tx list --stuck` shows how far each has come; `qiao doctor --dsn '…'` whether a service's database keeps it waiting")
 	}
-	if Leaderless(&o) {
+	if Leaderless(&overview) {
 		d.problem("cluster", "this node knows of no leader, without which nothing is decided, and nobody knows which transactions wait", leaderlessRemedy)
 		return
 	}
-	if o.Open > 0 {
+	if overview.Open > 0 {
 		d.checkSagas(ctx)
 	}
 	if !stuck {
-		found := fmt.Sprintf("%d are open, and none waits for a service or an operator", o.Open)
-		if o.Oldest != nil {
-			found += fmt.Sprintf("; the oldest is %s old: `qiao tx show %s`", display.Since(o.Oldest.Began), o.Oldest.XID)
+		found := fmt.Sprintf("%d are open, and none waits for a service or an operator", overview.Open)
+		if overview.Oldest != nil {
+			found += fmt.Sprintf("; the oldest is %s old: `qiao tx show %s`", display.Since(overview.Oldest.Began), overview.Oldest.XID)
 		}
-		d.fine("transactions", found)
+		d.pass("transactions", found)
 	}
 	d.checkPresets(ctx)
 }
 
-// subjectOf returns the name of the check under which a server's warning or notice is reported.
-func subjectOf(w operator.Warning) string {
+// checkNameOf returns the name of the check under which a server's warning or notice is reported.
+func checkNameOf(w operator.Warning) string {
 	if w.Node == "" {
 		return "services"
 	}
@@ -94,9 +94,9 @@ func (d *doctor) checkAccounts(ctx context.Context) {
 	switch {
 	case err != nil: // The server does not support accounts, or has a fault that another check reports.
 	case self.Protected:
-		d.fine("accounts", "people have to log in")
+		d.pass("accounts", "people have to log in")
 	default:
-		d.fine("accounts", "there are none: anyone who reaches the server sees everything, and anyone logged in on its machine may act; `qiao account first --help` explains how to create the first")
+		d.pass("accounts", "there are none: anyone who reaches the server sees everything, and anyone logged in on its machine may act; `qiao account first --help` explains how to create the first")
 	}
 }
 
@@ -119,7 +119,7 @@ func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Over
 	}
 	ctx, cancel := context.WithTimeout(ctx, overviewTimeout)
 	defer cancel()
-	asked := time.Now()
+	requestStart := time.Now()
 	o, err = c.Overview(ctx)
 	err = certs.Explain(err)
 	if err != nil {
@@ -127,42 +127,42 @@ func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Over
 		d.problem(check, found, remedy)
 		return o, false
 	}
-	took := time.Since(asked)
+	roundTrip := time.Since(requestStart)
 	// The server read its clock at some point during the request. Assume the midpoint, and allow for the uncertainty.
-	ahead := o.Now.Sub(asked.Add(took / 2)).Round(time.Millisecond)
-	if ahead.Abs() > maxClockSkew+took/2 {
-		d.problem(check, fmt.Sprintf("its clock differs from this machine's by %s", ahead.Abs()), "synchronize the clocks of both machines, for example with chrony")
+	skew := o.Now.Sub(requestStart.Add(roundTrip / 2)).Round(time.Millisecond)
+	if skew.Abs() > maxClockSkew+roundTrip/2 {
+		d.problem(check, fmt.Sprintf("its clock differs from this machine's by %s", skew.Abs()), "synchronize the clocks of both machines, for example with chrony")
 	}
 	if o.Ready != "ok" {
 		d.problem(check, "it is not ready: "+o.Ready, "wait if it has just started; otherwise see its log")
 		return o, true
 	}
-	d.fine(check, "ready, version "+o.Version)
+	d.pass(check, "ready, version "+o.Version)
 	return o, true
 }
 
 // checkVersions adds a note if the nodes run different versions. Mixed versions are normal during an upgrade, and
 // otherwise mean that an upgrade was left unfinished.
-func (d *doctor) checkVersions(nodes map[string][]string) {
-	if len(nodes) < 2 {
+func (d *doctor) checkVersions(addressesByVersion map[string][]string) {
+	if len(addressesByVersion) < 2 {
 		return
 	}
 	var versions []string
-	for _, version := range slices.Sorted(maps.Keys(nodes)) {
-		versions = append(versions, version+" ("+strings.Join(nodes[version], ", ")+")")
+	for _, version := range slices.Sorted(maps.Keys(addressesByVersion)) {
+		versions = append(versions, version+" ("+strings.Join(addressesByVersion[version], ", ")+")")
 	}
 	d.note("versions", "the servers run different versions: "+strings.Join(versions, "; "), "if no upgrade is going on, give all of them the same version")
 }
 
 // diagnose turns the error of a request to a server into a description and a remedy.
 func diagnose(err error) (found, remedy string) {
-	var tls *certs.Error
-	var answered *operator.Error
+	var tlsErr *certs.Error
+	var serverErr *operator.Error
 	switch {
-	case errors.As(err, &tls):
-		return strings.TrimSuffix(err.Error(), "; "+tls.Remedy), tls.Remedy
-	case errors.As(err, &answered):
-		return answered.Message, answered.Remedy
+	case errors.As(err, &tlsErr):
+		return strings.TrimSuffix(err.Error(), "; "+tlsErr.Remedy), tlsErr.Remedy
+	case errors.As(err, &serverErr):
+		return serverErr.Message, serverErr.Remedy
 	}
 	return err.Error(), "start the server, or name another with --server"
 }

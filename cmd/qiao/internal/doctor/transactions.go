@@ -29,7 +29,7 @@ func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 
 	// Report each resource that does not carry out its phase-two requests, unless a group already describes it.
 	for _, away := range o.Away {
-		describesResource := func(g operator.ProblemGroup) bool { return g.Resource == away.Resource && retries(&g.Example) }
+		describesResource := func(g operator.ProblemGroup) bool { return g.Resource == away.Resource && isRetrying(&g.Example) }
 		if slices.ContainsFunc(groups, describesResource) {
 			continue
 		}
@@ -38,24 +38,24 @@ func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 			"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more")
 	}
 
-	left := len(stuck)
+	unreported := len(stuck)
 	for i := range groups {
 		d.reportGroup(&groups[i])
-		left -= groups[i].Count
+		unreported -= groups[i].Count
 	}
 	if more {
-		left += max(o.ForOperator+o.Blocking+o.Retrying-len(stuck), 0)
+		unreported += max(o.ForOperator+o.Blocking+o.Retrying-len(stuck), 0)
 	}
-	if left > 0 {
-		d.problem("transactions", fmt.Sprintf("%d more wait for an operator or a service, or keep others waiting", left),
+	if unreported > 0 {
+		d.problem("transactions", fmt.Sprintf("%d more wait for an operator or a service, or keep others waiting", unreported),
 			"`qiao tx problems` groups them, and `qiao tx list --stuck` lists all")
 	}
 	return err != nil || len(stuck)+len(o.Away) > 0
 }
 
-// retries reports whether the coordinator is still sending phase-two requests for a stuck transaction. It is false if
+// isRetrying reports whether the coordinator is still sending phase-two requests for a stuck transaction. It is false if
 // the transaction is undecided or waits for an operator.
-func retries(t *operator.Transaction) bool {
+func isRetrying(t *operator.Transaction) bool {
 	return t.Phase != operator.Waiting && t.Phase != operator.Open
 }
 
@@ -69,7 +69,7 @@ func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, m
 	for len(stuck) < operator.MaxBulk {
 		page, err := d.Client.Transactions(ctx, filter)
 		stuck = append(stuck, slices.DeleteFunc(page.Items, func(t operator.Transaction) bool {
-			return t.Lingers || (retries(&t) && t.Problem.Resource == "")
+			return t.Lingers || (isRetrying(&t) && t.Problem.Resource == "")
 		})...)
 		if err != nil {
 			return stuck, false, err
@@ -87,7 +87,7 @@ func (d *doctor) reportGroup(g *operator.ProblemGroup) {
 	reason, _, _ := strings.Cut(t.Reason, "\n")
 	found := fmt.Sprintf("%s, begun %s ago: %s", t.Status, display.Since(t.Began), clip.EllipsisRunes(reason, 400))
 	switch {
-	case retries(t):
+	case isRetrying(t):
 		d.problem("services", fmt.Sprintf("%s has not carried out its orders (transactions that wait: %d); the oldest is %s",
 			g.Resource, g.Count, found), Remedy(g))
 	case g.Count == 1:
@@ -126,7 +126,7 @@ func Remedy(g *operator.ProblemGroup) string {
 	case g.Kind == operator.ProblemRowsChanged:
 		return "`qiao tx sql --problem " + g.ID + " > repair.sql`; run that in the database, then " + command(operator.Retry) +
 			", then the script again; " + show + " has the values"
-	case retries(t):
+	case isRetrying(t):
 		return "start or repair " + cmp.Or(g.Service, "the service that owns this resource") + "; " + show + " tells more"
 	case g.Count == 1:
 		return show + " says what to do"

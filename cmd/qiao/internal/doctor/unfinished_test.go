@@ -85,7 +85,7 @@ type shop struct {
 
 // startShop starts a replica and its sagas. The first failedAttempts attempts of the sagas' step fail, and the
 // coordinator retries the affected sagas.
-func startShop(t *testing.T, s *bubble.Server, dsn string, halts int32) *shop {
+func startShop(t *testing.T, s *bubble.Server, dsn string, failedAttempts int32) *shop {
 	pool := bubble.OpenPool(t, dsn)
 	require.NoError(t, sagalog.CreateTables(t.Context(), pool.DB))
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: pool.DB, Node: "a"})
@@ -99,7 +99,7 @@ func startShop(t *testing.T, s *bubble.Server, dsn string, halts int32) *shop {
 	t.Cleanup(r.stop)
 	var attempts atomic.Int32
 	reserve := func(context.Context) (int, error) {
-		if attempts.Add(1) <= halts {
+		if attempts.Add(1) <= failedAttempts {
 			return 0, errors.New("503 Service Unavailable")
 		}
 		return 1, nil

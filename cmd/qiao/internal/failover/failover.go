@@ -37,8 +37,8 @@ type Transport struct {
 
 // RoundTrip implements http.RoundTripper.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	path, ours := strings.CutPrefix(r.URL.String(), t.Servers[0]+"/")
-	if !ours { // a redirect to another URL
+	path, toCluster := strings.CutPrefix(r.URL.String(), t.Servers[0]+"/")
+	if !toCluster { // a redirect to another URL
 		return t.Base.RoundTrip(r)
 	}
 	if deadline, ok := r.Context().Deadline(); ok {
@@ -53,19 +53,19 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if err != nil {
 			return nil, err
 		}
-		sent := r.Clone(r.Context())
-		sent.URL, err = url.Parse(t.Servers[i] + "/" + path)
+		request := r.Clone(r.Context())
+		request.URL, err = url.Parse(t.Servers[i] + "/" + path)
 		if err != nil {
 			return nil, err
 		}
-		sent.Host = sent.URL.Host
-		answer, err := t.Base.RoundTrip(sent)
+		request.Host = request.URL.Host
+		response, err := t.Base.RoundTrip(request)
 		if err == nil || errors.Is(err, context.Canceled) {
-			return answer, err
+			return response, err
 		}
 		t.current.Store(int64((i + 1) % len(t.Servers)))
 		failure := &operator.Error{
-			Code: operator.CodeUnavailable, Message: fmt.Sprintf("the server at %s did not answer: %v", sent.Host, err),
+			Code: operator.CodeUnavailable, Message: fmt.Sprintf("the server at %s did not answer: %v", request.Host, err),
 			Remedy: "see its log",
 		}
 		if r.Method != http.MethodGet {
@@ -79,8 +79,8 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 }
 
-// probe is the result of asking a server whether it is ready.
-type probe struct {
+// probeResult is the result of asking a server whether it is ready.
+type probeResult struct {
 	server int
 	ready  bool
 	err    error
@@ -92,17 +92,17 @@ type probe struct {
 func (t *Transport) Choose(ctx context.Context, authorization string) (int, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	n := len(t.Servers)
+	serverCount := len(t.Servers)
 	first := int(t.current.Load())
-	probes := make(chan probe, n)
-	failures := make([]string, n)
+	probes := make(chan probeResult, serverCount)
+	failures := make([]string, serverCount)
 	unready := -1 // index of the first server that responded but was not ready
 
 	// Each iteration starts one more probe, and then waits for any probe's result or for headStart to pass.
 	var started, finished int
-	for finished < n {
-		if started < n {
-			i := (first + started) % n
+	for finished < serverCount {
+		if started < serverCount {
+			i := (first + started) % serverCount
 			started++
 			go func() { probes <- t.probe(ctx, i, authorization) }()
 		}
@@ -121,7 +121,7 @@ func (t *Transport) Choose(ctx context.Context, authorization string) (int, erro
 				unready = p.server
 			}
 		case <-time.After(headStart):
-			if started == n && unready >= 0 {
+			if started == serverCount && unready >= 0 {
 				return unready, nil
 			}
 		}
@@ -135,19 +135,19 @@ func (t *Transport) Choose(ctx context.Context, authorization string) (int, erro
 	}
 }
 
-func (t *Transport) probe(ctx context.Context, server int, authorization string) probe {
+func (t *Transport) probe(ctx context.Context, server int, authorization string) probeResult {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, t.Servers[server]+"/ready", nil)
 	if err != nil {
-		return probe{server: server, err: err}
+		return probeResult{server: server, err: err}
 	}
 	if authorization != "" {
 		r.Header.Set("Authorization", authorization)
 	}
-	answer, err := t.Base.RoundTrip(r)
+	response, err := t.Base.RoundTrip(r)
 	if err != nil {
-		return probe{server: server, err: err}
+		return probeResult{server: server, err: err}
 	}
-	defer answer.Body.Close()
-	_, _ = io.CopyN(io.Discard, answer.Body, 4<<10) // drain the body, so that the connection is reused
-	return probe{server: server, ready: answer.StatusCode == http.StatusOK}
+	defer response.Body.Close()
+	_, _ = io.CopyN(io.Discard, response.Body, 4<<10) // drain the body, so that the connection is reused
+	return probeResult{server: server, ready: response.StatusCode == http.StatusOK}
 }

@@ -17,39 +17,39 @@ var drivers = map[string]struct{ driver, more string }{
 	"seata-xa-postgres": {"pgx", ", Mode: $datasource.XA"},
 }
 
-// open rewrites a call of sql.Open to datasource.Open if the call names one of seata-go's drivers.
-func (r *rewriter) open(n ast.Expr, stack []ast.Node) {
+// rewriteSQLOpen rewrites a call of sql.Open to datasource.Open if the call names one of seata-go's drivers.
+func (r *rewriter) rewriteSQLOpen(n ast.Expr, stack []ast.Node) {
 	call := callOf(n, stack)
 	if call == nil || len(call.Args) != 2 {
 		return
 	}
-	name, _ := r.textOf(call.Args[0])
+	name, _ := r.constantString(call.Args[0])
 	d, ok := drivers[name]
 	if !ok {
 		return
 	}
 	dsn := call.Args[1]
-	r.between(n.Pos(), dsn.Pos(), "$datasource.Open("+r.context(n.Pos())+", $holder.RM(), $datasource.Config{Driver: \""+d.driver+"\", DSN: ")
+	r.replaceRange(n.Pos(), dsn.Pos(), "$datasource.Open("+r.contextExpr(n.Pos())+", $holder.RM(), $datasource.Config{Driver: \""+d.driver+"\", DSN: ")
 	r.insert(dsn.End(), d.more+"}")
 	if d.driver == "pgx" {
-		r.needsPgx()
+		r.addPgxImportTask()
 	}
 }
 
-// needsPgx adds a manual task to import the pgx driver, at most once per file.
-func (r *rewriter) needsPgx() {
-	const do = `import _ "github.com/jackc/pgx/v5/stdlib", the driver pgx, in a package of the program`
-	for _, l := range r.left {
-		if l.Do == do {
+// addPgxImportTask adds a manual task to import the pgx driver, at most once per file.
+func (r *rewriter) addPgxImportTask() {
+	const instruction = `import _ "github.com/jackc/pgx/v5/stdlib", the driver pgx, in a package of the program`
+	for _, l := range r.manualTasks {
+		if l.Do == instruction {
 			return
 		}
 	}
-	r.leave(r.file.Name, "", do)
+	r.addManualTask(r.file.Name, "", instruction)
 }
 
 // isSQLOpenDriverArg reports whether n is the driver name argument of a call to sql.Open. rewriteSQLOpen rewrites such
 // calls as a whole.
-func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
+func (r *rewriter) isSQLOpenDriverArg(n ast.Node, stack []ast.Node) bool {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok || len(call.Args) != 2 || call.Args[0] != n {
 		return false
@@ -58,7 +58,7 @@ func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
 	if !ok || selector.Sel.Name != "Open" {
 		return false
 	}
-	target, ok := r.imported(selector.X)
+	target, ok := r.importPathOf(selector.X)
 	return ok && target == "database/sql"
 }
 
@@ -67,27 +67,27 @@ func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
 // that name.
 func driverConstant(name string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
-		if r.opens(n, stack) {
+		if r.isSQLOpenDriverArg(n, stack) {
 			return
 		}
 		r.replace(n, `"`+name+`"`)
 		if _, declared := parent(stack).(*ast.ValueSpec); !declared {
-			r.register(n, name)
+			r.registerDriver(n, name)
 		}
 	}
 }
 
-// driverName is like driverConstant, but handles a driver name that is written as a string literal.
-func (r *rewriter) driverName(n *ast.BasicLit, stack []ast.Node) {
+// checkDriverLiteral is like driverConstant, but handles a driver name that is written as a string literal.
+func (r *rewriter) checkDriverLiteral(n *ast.BasicLit, stack []ast.Node) {
 	name := strings.Trim(n.Value, "\"`")
 	if _, ok := drivers[name]; !ok || n.Kind != token.STRING {
 		return
 	}
-	if r.opens(n, stack) {
+	if r.isSQLOpenDriverArg(n, stack) {
 		return
 	}
 	if _, declared := parent(stack).(*ast.ValueSpec); !declared && !isRegistration(stack) {
-		r.register(n, name)
+		r.registerDriver(n, name)
 	}
 }
 
@@ -102,23 +102,23 @@ func isRegistration(stack []ast.Node) bool {
 	return ok && selector.Sel.Name == "Register"
 }
 
-// register arranges for a driver to be registered under name. The generated client package registers MySQL drivers. For
+// registerDriver arranges for a driver to be registered under name. The generated client package registers MySQL drivers. For
 // PostgreSQL it is a manual task.
-func (r *rewriter) register(n ast.Expr, name string) {
+func (r *rewriter) registerDriver(n ast.Expr, name string) {
 	if drivers[name].driver == "mysql" {
 		r.drivers[name] = true
 		return
 	}
-	r.leave(n, name, "register the driver under this name when the program starts: datasource.Register")
+	r.addManualTask(n, name, "register the driver under this name when the program starts: datasource.Register")
 }
 
-// logs returns a rule that rewrites a call of seata-go's logger to log/slog. For example, log.Infof("n=%d", n) becomes
+// slogRule returns a rule that rewrites a call of seata-go's logger to log/slog. For example, log.Infof("n=%d", n) becomes
 // slog.Info(fmt.Sprintf("n=%d", n)).
-func logs(level string) rule {
+func slogRule(level string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		call := callOf(n, stack)
 		if call == nil {
-			r.asValue(n)
+			r.reportFunctionValue(n)
 			return
 		}
 		r.replace(n, "$slog."+level)
@@ -126,7 +126,7 @@ func logs(level string) rule {
 		if len(call.Args) == 0 {
 			return
 		}
-		if len(call.Args) == 1 && r.isPlain(call.Args[0], formatted) {
+		if len(call.Args) == 1 && r.isPlainMessage(call.Args[0], formatted) {
 			return
 		}
 		text := "$fmt.Sprint("
@@ -138,12 +138,12 @@ func logs(level string) rule {
 	}
 }
 
-// logsAndEnds returns a rule that rewrites Fatalf or Panicf to the standard log package. A single argument that is not
+// fatalLogRule returns a rule that rewrites Fatalf or Panicf to the standard log package. A single argument that is not
 // a constant is not treated as a format, so the call then becomes Fatal or Panic.
-func logsAndEnds(name string) rule {
+func fatalLogRule(name string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		if call := callOf(n, stack); call != nil && len(call.Args) == 1 {
-			if _, constant := r.textOf(call.Args[0]); !constant {
+			if _, constant := r.constantString(call.Args[0]); !constant {
 				r.replace(n, "$log."+name)
 				return
 			}
@@ -152,10 +152,10 @@ func logsAndEnds(name string) rule {
 	}
 }
 
-// isPlain reports whether the argument n is a string that can be passed to slog as it is, without fmt.Sprint or
+// isPlainMessage reports whether the argument n is a string that can be passed to slog as it is, without fmt.Sprint or
 // fmt.Sprintf. format is true if n is a format string.
-func (r *rewriter) isPlain(n ast.Expr, format bool) bool {
-	text, constant := r.textOf(n)
+func (r *rewriter) isPlainMessage(n ast.Expr, format bool) bool {
+	text, constant := r.constantString(n)
 	basic, ok := r.typeOf(n).Underlying().(*types.Basic)
 	if format {
 		return !strings.Contains(text, "%")

@@ -24,7 +24,7 @@ func TestWhatIsWrittenCompiles(t *testing.T) {
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
 	packages := map[string]bool{}
 	for _, name := range []string{"at", "tcc"} {
-		const module = ownModule + "/cmd/qiao/internal/migrate/program/"
+		const module = qiaoModule + "/cmd/qiao/internal/migrate/program/"
 		dir := t.TempDir()
 		datadriven.RunTest(t, filepath.Join("testdata", name), func(t *testing.T, d *datadriven.TestData) string {
 			if d.Cmd == "file" {

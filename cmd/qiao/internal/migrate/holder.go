@@ -17,8 +17,8 @@ const (
 	holderPath = "$module/internal/" + holderName
 )
 
-// holderText is the template of the holder package.
-const holderText = `// Package qiaoclient keeps this program's client of the transaction coordinator. qiao migrate wrote it, since
+// holderTemplate is the template of the holder package.
+const holderTemplate = `// Package qiaoclient keeps this program's client of the transaction coordinator. qiao migrate wrote it, since
 // the functions of seata-go find their client by themselves. It is a part of the program: change it as you like.
 package qiaoclient
 
@@ -68,22 +68,22 @@ func current() *client.Client {
 }
 `
 
-// holder returns the source code of the holder package. names are the driver names that it must register, because
+// generateHolder returns the source code of the holder package. names are the driver names that it must register, because
 // frameworks in the module open databases by these names.
-func holder(names map[string]bool) []byte {
+func generateHolder(names map[string]bool) []byte {
 	imports := ""
-	source := ""
-	register := ""
+	datasourceImport := ""
+	registrations := ""
 	if len(names) > 0 {
 		imports = "\n\t\"github.com/go-sql-driver/mysql\"\n"
-		source = "\t\"github.com/qiao-tx/qiao/datasource\"\n"
-		register = "\t// The names by which frameworks open databases.\n"
+		datasourceImport = "\t\"github.com/qiao-tx/qiao/datasource\"\n"
+		registrations = "\t// The names by which frameworks open databases.\n"
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		mode := strings.ReplaceAll(drivers[name].more, "$", "")
-		register += fmt.Sprintf("\tdatasource.Register(RM(), %q, &mysql.MySQLDriver{}, datasource.Config{Dialect: datasource.MySQL%s})\n", name, mode)
+		extraFields := strings.ReplaceAll(drivers[name].more, "$", "")
+		registrations += fmt.Sprintf("\tdatasource.Register(RM(), %q, &mysql.MySQLDriver{}, datasource.Config{Dialect: datasource.MySQL%s})\n", name, extraFields)
 	}
-	text := strings.NewReplacer("$imports", imports, "$datasource", source, "$register", register).Replace(holderText)
+	text := strings.NewReplacer("$imports", imports, "$datasource", datasourceImport, "$register", registrations).Replace(holderTemplate)
 	formatted, err := format.Source([]byte(text))
 	if err != nil {
 		panic(err) // the template is part of this package, so this is a bug

@@ -16,7 +16,7 @@ import (
 	"strings"
 )
 
-const ownModule = "github.com/qiao-tx/qiao"
+const qiaoModule = "github.com/qiao-tx/qiao"
 
 // packages lists the packages that replacement code may refer to. An edit writes a key with a dollar sign, as in
 // "$tm.Options". The key "holder" is the generated package that holds the program's client.
@@ -25,13 +25,13 @@ var packages = map[string]struct {
 	// names are the candidate import names. The first name that is not taken in the file is used.
 	names []string
 }{
-	"tm":         {ownModule + "/tm", []string{"tm", "qiaotm"}},
-	"tcc":        {ownModule + "/rm/tcc", []string{"tcc", "qiaotcc"}},
-	"xid":        {ownModule + "/protocol/xid", []string{"xid", "qiaoxid"}},
-	"datasource": {ownModule + "/datasource", []string{"datasource", "qiaosource"}},
-	"carry":      {ownModule + "/client/carry", []string{"carry", "qiaocarry"}},
-	"gin":        {ownModule + "/client/gin", []string{"qiaogin"}},
-	"grpc":       {ownModule + "/client/grpc", []string{"qiaogrpc"}},
+	"tm":         {qiaoModule + "/tm", []string{"tm", "qiaotm"}},
+	"tcc":        {qiaoModule + "/rm/tcc", []string{"tcc", "qiaotcc"}},
+	"xid":        {qiaoModule + "/protocol/xid", []string{"xid", "qiaoxid"}},
+	"datasource": {qiaoModule + "/datasource", []string{"datasource", "qiaosource"}},
+	"carry":      {qiaoModule + "/client/carry", []string{"carry", "qiaocarry"}},
+	"gin":        {qiaoModule + "/client/gin", []string{"qiaogin"}},
+	"grpc":       {qiaoModule + "/client/grpc", []string{"qiaogrpc"}},
 	"holder":     {holderPath, []string{holderName}},
 	"context":    {"context", []string{"context", "stdcontext"}},
 	"fmt":        {"fmt", []string{"fmt", "stdfmt"}},
@@ -40,23 +40,23 @@ var packages = map[string]struct {
 	"os":         {"os", []string{"os", "stdos"}},
 }
 
-// named matches a package placeholder, such as $tm, in the text of an edit.
-var named = regexp.MustCompile(`\$(\w+)`)
+// packagePlaceholder matches a package placeholder, such as $tm, in the text of an edit.
+var packagePlaceholder = regexp.MustCompile(`\$(\w+)`)
 
 // finish resolves the package placeholders, updates the imports, applies all edits, and returns the file's new text. It
 // formats the result only if the original was gofmt-formatted.
 func (r *rewriter) finish() ([]byte, error) {
-	gone := r.unused()
-	removesImports := slices.Contains(slices.Collect(maps.Values(gone)), true)
+	removedImports := r.importsToRemove()
+	removesImports := slices.Contains(slices.Collect(maps.Values(removedImports)), true)
 	if len(r.edits) == 0 && !removesImports {
 		return r.text, nil
 	}
-	names, added := r.chooseNames(gone)
+	names, added := r.chooseNames(removedImports)
 	for i, e := range r.edits {
-		r.edits[i].text = named.ReplaceAllStringFunc(e.text, func(key string) string { return names[key[1:]] })
+		r.edits[i].text = packagePlaceholder.ReplaceAllStringFunc(e.text, func(key string) string { return names[key[1:]] })
 	}
-	r.changeImports(gone, added)
-	text, err := apply(r.text, r.edits)
+	r.changeImports(removedImports, added)
+	text, err := applyEdits(r.text, r.edits)
 	if err != nil {
 		return nil, err
 	}
@@ -67,75 +67,75 @@ func (r *rewriter) finish() ([]byte, error) {
 	return text, err
 }
 
-// replaced reports whether an edit replaces the whole node.
-func (r *rewriter) replaced(n ast.Node) bool {
-	start := r.tok.Offset(n.Pos())
-	end := r.tok.Offset(n.End())
+// isReplaced reports whether an edit replaces the whole node.
+func (r *rewriter) isReplaced(n ast.Node) bool {
+	start := r.tokenFile.Offset(n.Pos())
+	end := r.tokenFile.Offset(n.End())
 	return slices.ContainsFunc(r.edits, func(e edit) bool { return e.start <= start && end <= e.end })
 }
 
-// unused returns the imports to remove. These are the imports that the edits leave without any use, and blank imports
+// importsToRemove returns the imports to remove. These are the imports that the edits leave without any use, and blank imports
 // of seata-go. If it cannot determine whether a dot import is still needed, it adds a manual task.
-func (r *rewriter) unused() map[*ast.ImportSpec]bool {
+func (r *rewriter) importsToRemove() map[*ast.ImportSpec]bool {
 	// The three maps count uses of packages, by import path.
-	lost := map[string]int{}   // uses that an edit replaces
-	used := map[string]int{}   // remaining uses with a package qualifier
-	dotted := map[string]int{} // remaining uses through a dot import
-	unknown := false           // whether an exported name could not be resolved, and so may come from a dot import
+	replacedUses := map[string]int{}  // uses that an edit replaces
+	qualifiedUses := map[string]int{} // remaining uses with a package qualifier
+	dotImportUses := map[string]int{} // remaining uses through a dot import
+	hasUnresolvedName := false        // whether an exported name could not be resolved, and so may come from a dot import
 	r.eachName(func(id *ast.Ident, target string) {
-		found := r.info.Uses[id]
+		object := r.info.Uses[id]
 		switch {
 		case target != "":
-			count(r.replaced(id), target, lost, used)
-		case found == nil:
+			countUse(r.isReplaced(id), target, replacedUses, qualifiedUses)
+		case object == nil:
 			if r.info.Defs[id] == nil && id.IsExported() && id.Obj == nil {
-				unknown = true
+				hasUnresolvedName = true
 			}
-		case found.Pkg() != nil && found.Pkg() != r.pkg && found.Parent() == found.Pkg().Scope():
+		case object.Pkg() != nil && object.Pkg() != r.pkg && object.Parent() == object.Pkg().Scope():
 			// The name is declared at the top level of another package, so it comes from a dot import.
-			count(r.replaced(id), found.Pkg().Path(), lost, dotted)
+			countUse(r.isReplaced(id), object.Pkg().Path(), replacedUses, dotImportUses)
 		}
 	})
-	gone := map[*ast.ImportSpec]bool{}
+	removedImports := map[*ast.ImportSpec]bool{}
 	for _, spec := range r.file.Imports {
 		target, err := strconv.Unquote(spec.Path.Value)
 		switch {
 		case err != nil:
 		case spec.Name != nil && spec.Name.Name == "_":
-			gone[spec] = forEffect(spec)
-		case lost[target] == 0: // the edits do not affect this import
+			removedImports[spec] = isBlankSeataImport(spec)
+		case replacedUses[target] == 0: // the edits do not affect this import
 		case spec.Name == nil || spec.Name.Name != ".":
-			gone[spec] = used[target] == 0
-		case dotted[target] == 0 && unknown:
-			r.leave(spec.Path, target, "remove this import if no name of the file is from it")
+			removedImports[spec] = qualifiedUses[target] == 0
+		case dotImportUses[target] == 0 && hasUnresolvedName:
+			r.addManualTask(spec.Path, target, "remove this import if no name of the file is from it")
 		default:
-			gone[spec] = dotted[target] == 0
+			removedImports[spec] = dotImportUses[target] == 0
 		}
 	}
-	return gone
+	return removedImports
 }
 
-// forEffect reports whether spec is a blank import of a seata-go package. Such an import only makes seata-go register
+// isBlankSeataImport reports whether spec is a blank import of a seata-go package. Such an import only makes seata-go register
 // drivers and the like. It can be removed, because the migrated program registers Qiao's drivers under the same names.
-func forEffect(spec *ast.ImportSpec) bool {
+func isBlankSeataImport(spec *ast.ImportSpec) bool {
 	target, err := strconv.Unquote(spec.Path.Value)
-	_, old := seataPackage(target)
-	return err == nil && old && spec.Name != nil && spec.Name.Name == "_"
+	_, isSeata := seataPackage(target)
+	return err == nil && isSeata && spec.Name != nil && spec.Name.Name == "_"
 }
 
 // eachName calls f for each identifier in the file, except those after the dot of a selector. If the identifier is a
 // package qualifier, target is the package's import path. Otherwise target is "".
 func (r *rewriter) eachName(f func(id *ast.Ident, target string)) {
-	var look func(n ast.Node) bool
-	look = func(n ast.Node) bool {
+	var visit func(n ast.Node) bool
+	visit = func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.ImportSpec:
 			return false
 		case *ast.SelectorExpr:
-			if target, ok := r.imported(n.X); ok {
+			if target, ok := r.importPathOf(n.X); ok {
 				f(n.X.(*ast.Ident), target)
 			} else {
-				ast.Inspect(n.X, look)
+				ast.Inspect(n.X, visit)
 			}
 			return false
 		case *ast.Ident:
@@ -145,33 +145,33 @@ func (r *rewriter) eachName(f func(id *ast.Ident, target string)) {
 		}
 		return true
 	}
-	ast.Inspect(r.file, look)
+	ast.Inspect(r.file, visit)
 }
 
 // countUse counts one use of the package target. It increments replacedUses if an edit replaces the use, and otherwise
 // remainingUses.
-func count(replaced bool, target string, lost, used map[string]int) {
+func countUse(replaced bool, target string, replacedUses, remainingUses map[string]int) {
 	if replaced {
-		lost[target]++
+		replacedUses[target]++
 		return
 	}
-	used[target]++
+	remainingUses[target]++
 }
 
 // chooseNames picks an import name for each package placeholder in the edits. It returns the names by placeholder, and
 // the import lines that must be added.
-func (r *rewriter) chooseNames(gone map[*ast.ImportSpec]bool) (names map[string]string, added []string) {
+func (r *rewriter) chooseNames(removedImports map[*ast.ImportSpec]bool) (names map[string]string, added []string) {
 	names = map[string]string{}
 	for _, e := range r.edits {
-		for _, found := range named.FindAllStringSubmatch(e.text, -1) {
+		for _, found := range packagePlaceholder.FindAllStringSubmatch(e.text, -1) {
 			names[found[1]] = ""
 		}
 	}
-	taken := r.takenNames(gone)
+	taken := r.takenNames(removedImports)
 	for _, key := range slices.Sorted(maps.Keys(names)) {
 		p := packages[key]
 		target := strings.Replace(p.path, "$module", r.module.path, 1)
-		if name := r.importedAs(target, gone); name != "" {
+		if name := r.importedAs(target, removedImports); name != "" {
 			names[key] = name
 			continue
 		}
@@ -203,7 +203,7 @@ func freeImportName(candidates []string, taken map[string]bool) string {
 }
 
 // takenNames returns the identifiers that already have a meaning in the file, and so cannot be used as import names.
-func (r *rewriter) takenNames(gone map[*ast.ImportSpec]bool) map[string]bool {
+func (r *rewriter) takenNames(removedImports map[*ast.ImportSpec]bool) map[string]bool {
 	taken := map[string]bool{}
 	if r.pkg != nil {
 		for _, name := range r.pkg.Scope().Names() {
@@ -213,11 +213,11 @@ func (r *rewriter) takenNames(gone map[*ast.ImportSpec]bool) map[string]bool {
 	for _, spec := range r.file.Imports {
 		target, err := strconv.Unquote(spec.Path.Value)
 		switch {
-		case err != nil || gone[spec]:
+		case err != nil || removedImports[spec]:
 		case spec.Name != nil:
 			taken[spec.Name.Name] = true
 		default:
-			taken[baseName(target)] = true
+			taken[guessPackageName(target)] = true
 		}
 	}
 	r.eachName(func(id *ast.Ident, target string) {
@@ -230,13 +230,13 @@ func (r *rewriter) takenNames(gone map[*ast.ImportSpec]bool) map[string]bool {
 
 // importedAs returns the name under which the file imports target. It returns "" if there is no such named import, or
 // if the import is being removed.
-func (r *rewriter) importedAs(target string, gone map[*ast.ImportSpec]bool) string {
+func (r *rewriter) importedAs(target string, removedImports map[*ast.ImportSpec]bool) string {
 	for _, spec := range r.file.Imports {
-		if spec.Path.Value != strconv.Quote(target) || gone[spec] {
+		if spec.Path.Value != strconv.Quote(target) || removedImports[spec] {
 			continue
 		}
 		if spec.Name == nil {
-			return baseName(target)
+			return guessPackageName(target)
 		}
 		if spec.Name.Name != "_" && spec.Name.Name != "." {
 			return spec.Name.Name
@@ -245,9 +245,9 @@ func (r *rewriter) importedAs(target string, gone map[*ast.ImportSpec]bool) stri
 	return ""
 }
 
-// baseName guesses a package's name from its import path. It returns the last element that is not a version, such as
+// guessPackageName guesses a package's name from its import path. It returns the last element that is not a version, such as
 // "pgx" for "github.com/jackc/pgx/v5".
-func baseName(target string) string {
+func guessPackageName(target string) string {
 	base := path.Base(target)
 	if len(base) > 1 && base[0] == 'v' && strings.Trim(base[1:], "0123456789") == "" {
 		base = path.Base(path.Dir(target))
@@ -257,7 +257,7 @@ func baseName(target string) string {
 
 // changeImports removes the imports in removedImports and adds the import lines in added. It keeps standard library
 // imports and other imports in separate groups.
-func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) {
+func (r *rewriter) changeImports(removedImports map[*ast.ImportSpec]bool, added []string) {
 	lines := map[bool][]string{} // the key is true for the standard library
 	for _, line := range added {
 		lines[r.isStandard(line)] = append(lines[r.isStandard(line)], line)
@@ -267,7 +267,7 @@ func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) 
 			return cmp.Compare(a[strings.IndexByte(a, '"'):], b[strings.IndexByte(b, '"'):])
 		})
 		if len(lines[standard]) > 0 {
-			r.addImports(lines[standard], standard, gone)
+			r.addImports(lines[standard], standard, removedImports)
 		}
 	}
 	for _, declaration := range r.file.Decls {
@@ -275,12 +275,12 @@ func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) 
 		if !ok || d.Tok != token.IMPORT {
 			continue
 		}
-		going := slices.DeleteFunc(slices.Clone(d.Specs), func(s ast.Spec) bool { return !gone[s.(*ast.ImportSpec)] })
-		if len(going) == len(d.Specs) {
+		removedSpecs := slices.DeleteFunc(slices.Clone(d.Specs), func(s ast.Spec) bool { return !removedImports[s.(*ast.ImportSpec)] })
+		if len(removedSpecs) == len(d.Specs) {
 			r.removeLines(d)
 			continue
 		}
-		for _, spec := range going {
+		for _, spec := range removedSpecs {
 			r.removeLines(spec)
 		}
 	}
@@ -296,42 +296,42 @@ func (r *rewriter) isStandard(importLine string) bool {
 // addImports inserts import lines of one group: the standard library if standard is true, and otherwise all other
 // packages. The lines preferably replace an import of the same group that is being removed, and otherwise follow an
 // import that stays. A replaced import is deleted from removedImports, so that it is not removed a second time.
-func (r *rewriter) addImports(lines []string, standard bool, gone map[*ast.ImportSpec]bool) {
-	var going, goingOther, staying, stayingOther *ast.ImportSpec
+func (r *rewriter) addImports(lines []string, standard bool, removedImports map[*ast.ImportSpec]bool) {
+	var removedInGroup, removedOutsideGroup, keptInGroup, keptOutsideGroup *ast.ImportSpec
 	for _, spec := range r.file.Imports {
-		same := r.isStandard(spec.Path.Value) == standard
+		sameGroup := r.isStandard(spec.Path.Value) == standard
 		switch {
 		case spec.Path.Value == `"C"`:
-		case gone[spec] && same:
-			going = cmp.Or(going, spec)
-		case gone[spec]:
-			goingOther = cmp.Or(goingOther, spec)
-		case same:
-			staying = spec
+		case removedImports[spec] && sameGroup:
+			removedInGroup = cmp.Or(removedInGroup, spec)
+		case removedImports[spec]:
+			removedOutsideGroup = cmp.Or(removedOutsideGroup, spec)
+		case sameGroup:
+			keptInGroup = spec
 		default:
-			stayingOther = cmp.Or(stayingOther, spec)
+			keptOutsideGroup = cmp.Or(keptOutsideGroup, spec)
 		}
 	}
-	if going == nil && staying == nil && stayingOther == nil {
-		going = goingOther
+	if removedInGroup == nil && keptInGroup == nil && keptOutsideGroup == nil {
+		removedInGroup = removedOutsideGroup
 	}
 	switch {
-	case going != nil:
-		delete(gone, going)
-		r.replace(going, r.importLines(going, lines))
-	case staying != nil:
-		r.insert(staying.End(), r.importBreak(staying)+r.importLines(staying, lines))
-	case stayingOther != nil && standard:
-		r.insert(stayingOther.Pos(), r.importLines(stayingOther, lines)+"\n"+r.importBreak(stayingOther))
-	case stayingOther != nil:
-		r.insert(stayingOther.End(), "\n"+r.importBreak(stayingOther)+r.importLines(stayingOther, lines))
+	case removedInGroup != nil:
+		delete(removedImports, removedInGroup)
+		r.replace(removedInGroup, r.importLines(removedInGroup, lines))
+	case keptInGroup != nil:
+		r.insert(keptInGroup.End(), r.importSeparator(keptInGroup)+r.importLines(keptInGroup, lines))
+	case keptOutsideGroup != nil && standard:
+		r.insert(keptOutsideGroup.Pos(), r.importLines(keptOutsideGroup, lines)+"\n"+r.importSeparator(keptOutsideGroup))
+	case keptOutsideGroup != nil:
+		r.insert(keptOutsideGroup.End(), "\n"+r.importSeparator(keptOutsideGroup)+r.importLines(keptOutsideGroup, lines))
 	default:
 		r.insert(r.file.Name.End(), "\n\nimport (\n\t"+strings.Join(lines, "\n\t")+"\n)")
 	}
 }
 
-// block returns the parenthesized import declaration that contains spec, or nil if spec is not in parentheses.
-func (r *rewriter) block(spec *ast.ImportSpec) *ast.GenDecl {
+// importBlock returns the parenthesized import declaration that contains spec, or nil if spec is not in parentheses.
+func (r *rewriter) importBlock(spec *ast.ImportSpec) *ast.GenDecl {
 	for _, declaration := range r.file.Decls {
 		if d, ok := declaration.(*ast.GenDecl); ok && d.Lparen.IsValid() && d.Pos() <= spec.Pos() && spec.End() <= d.End() {
 			return d
@@ -340,24 +340,24 @@ func (r *rewriter) block(spec *ast.ImportSpec) *ast.GenDecl {
 	return nil
 }
 
-// importBreak returns the separator to write between the import beside and a new import.
-func (r *rewriter) importBreak(beside *ast.ImportSpec) string {
-	if r.block(beside) != nil {
+// importSeparator returns the separator to write between the import beside and a new import.
+func (r *rewriter) importSeparator(beside *ast.ImportSpec) string {
+	if r.importBlock(beside) != nil {
 		return "\n\t"
 	}
 	return "\nimport "
 }
 
 func (r *rewriter) importLines(beside *ast.ImportSpec, lines []string) string {
-	return strings.Join(lines, r.importBreak(beside))
+	return strings.Join(lines, r.importSeparator(beside))
 }
 
 // removeLines deletes the lines of an import spec or declaration, including its comments.
 func (r *rewriter) removeLines(n ast.Node) {
-	start := r.tok.Offset(n.Pos())
-	end := r.tok.Offset(n.End())
+	start := r.tokenFile.Offset(n.Pos())
+	end := r.tokenFile.Offset(n.End())
 	if spec, ok := n.(*ast.ImportSpec); ok && spec.Doc != nil {
-		start = r.tok.Offset(spec.Doc.Pos())
+		start = r.tokenFile.Offset(spec.Doc.Pos())
 	}
 	lineStart := bytes.LastIndexByte(r.text[:start], '\n') + 1
 	lineEnd := len(r.text)

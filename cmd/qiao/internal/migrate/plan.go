@@ -55,24 +55,24 @@ func New(dir, version string) (*Plan, error) {
 		return nil, err
 	}
 	p := &Plan{Dir: dir}
-	u := newUniverse(t)
+	loader := newPackageLoader(t)
 
 	// changed has an entry for each module that changes, with the driver names that the module must register.
-	changed := map[*module]map[string]bool{}
-	var configured []string
+	driversByModule := map[*module]map[string]bool{}
+	var yamlNames []string
 	for _, unit := range t.units() {
-		for _, r := range rewriteUnit(u, unit) {
-			names, err := p.take(r)
+		for _, r := range rewriteUnit(loader, unit) {
+			names, err := p.addFile(r)
 			if err != nil {
 				return nil, err
 			}
-			configured = append(configured, names...)
-			if len(r.edits)+len(r.drivers) > 0 && writable(r) {
-				if changed[r.module] == nil {
-					changed[r.module] = map[string]bool{}
+			yamlNames = append(yamlNames, names...)
+			if len(r.edits)+len(r.drivers) > 0 && isRewritable(r) {
+				if driversByModule[r.module] == nil {
+					driversByModule[r.module] = map[string]bool{}
 				}
 				for name := range r.drivers {
-					changed[r.module][name] = true
+					driversByModule[r.module][name] = true
 				}
 			}
 		}
@@ -80,15 +80,15 @@ func New(dir, version string) (*Plan, error) {
 
 	p.Found = len(p.Files)+len(p.Left) > 0
 	if p.Found {
-		left, err := t.leftInSettings(configured)
+		left, err := t.settingsTasks(yamlNames)
 		if err != nil {
 			return nil, err
 		}
 		p.Left = append(p.Left, left...)
 	}
 	for _, m := range t.modules {
-		if names, ok := changed[m]; ok {
-			if err := p.complete(m, names, version); err != nil {
+		if names, ok := driversByModule[m]; ok {
+			if err := p.addHolderAndCommands(m, names, version); err != nil {
 				return nil, err
 			}
 		}
@@ -101,20 +101,20 @@ func New(dir, version string) (*Plan, error) {
 	return p, nil
 }
 
-// writable reports whether a file may be rewritten: it must parse without errors, and must not be generated.
-func writable(r *rewriter) bool { return r.broken == nil && !ast.IsGenerated(r.file) }
+// isRewritable reports whether a file may be rewritten: it must parse without errors, and must not be generated.
+func isRewritable(r *rewriter) bool { return r.parseErr == nil && !ast.IsGenerated(r.file) }
 
-// take adds a rewritten file and its manual tasks to the plan. It returns the base names of the YAML files that the
+// addFile adds a rewritten file and its manual tasks to the plan. It returns the base names of the YAML files that the
 // file's string literals mention, because these may be seata-go configuration files.
-func (p *Plan) take(r *rewriter) (configured []string, err error) {
-	concerned := len(r.edits) > 0 || len(r.left) > 0 || slices.ContainsFunc(r.file.Imports, forEffect)
+func (p *Plan) addFile(r *rewriter) (yamlNames []string, err error) {
+	affected := len(r.edits) > 0 || len(r.manualTasks) > 0 || slices.ContainsFunc(r.file.Imports, isBlankSeataImport)
 	switch {
-	case !concerned:
+	case !affected:
 		return nil, nil
-	case r.broken != nil:
+	case r.parseErr != nil:
 		l := Left{File: r.source.name, Line: 1, Do: "unchanged, since it does not parse; correct it and run this again"}
 		var errs scanner.ErrorList
-		if errors.As(r.broken, &errs) && len(errs) > 0 {
+		if errors.As(r.parseErr, &errs) && len(errs) > 0 {
 			l.Line = errs[0].Pos.Line
 			l.What = errs[0].Msg
 		}
@@ -128,25 +128,25 @@ func (p *Plan) take(r *rewriter) (configured []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: the change would break this file; leave it out, and report this: %w", filepath.Join(p.Dir, r.source.name), err)
 	}
-	p.Left = append(p.Left, r.left...)
+	p.Left = append(p.Left, r.manualTasks...)
 	if !bytes.Equal(text, r.text) {
-		p.Files = append(p.Files, File{Name: r.source.name, Old: r.form.bytes(r.text), New: r.form.bytes(text)})
+		p.Files = append(p.Files, File{Name: r.source.name, Old: r.encoding.restore(r.text), New: r.encoding.restore(text)})
 	}
 
 	// ".y" matches both ".yml" and ".yaml".
 	ast.Inspect(r.file, func(n ast.Node) bool {
 		if literal, ok := n.(*ast.BasicLit); ok && strings.Contains(literal.Value, ".y") {
-			configured = append(configured, path.Base(strings.Trim(literal.Value, "\"`")))
+			yamlNames = append(yamlNames, path.Base(strings.Trim(literal.Value, "\"`")))
 		}
 		return true
 	})
-	return configured, nil
+	return yamlNames, nil
 }
 
-// complete adds the holder package (see holderName) and the follow-up commands for a changed module. An existing holder
+// addHolderAndCommands adds the holder package (see holderName) and the follow-up commands for a changed module. An existing holder
 // package is never overwritten.
-func (p *Plan) complete(m *module, names map[string]bool, version string) error {
-	file := File{Name: m.holderFile(), New: holder(names)}
+func (p *Plan) addHolderAndCommands(m *module, driverNames map[string]bool, version string) error {
+	file := File{Name: m.holderFile(), New: generateHolder(driverNames)}
 	old, err := bounded.Source.ReadFile(filepath.Join(p.Dir, file.Name))
 	switch {
 	case errors.Is(err, os.ErrNotExist):
@@ -154,12 +154,12 @@ func (p *Plan) complete(m *module, names map[string]bool, version string) error 
 		p.Clients = append(p.Clients, file.Name)
 	case err != nil:
 		return err
-	case !bytes.Equal(old, file.New) && len(names) > 0:
+	case !bytes.Equal(old, file.New) && len(driverNames) > 0:
 		p.Left = append(p.Left, Left{File: file.Name, Line: 1, Do: "stays as it is: see that Open registers the drivers that frameworks open databases with (datasource.Register)"})
 	}
 
-	get := "go get " + ownModule + "@" + version
-	const ginModule = ownModule + "/client/gin"
+	get := "go get " + qiaoModule + "@" + version
+	const ginModule = qiaoModule + "/client/gin"
 	importsGin := func(f File) bool { return bytes.Contains(f.New, []byte(`"`+ginModule+`"`)) }
 	if slices.ContainsFunc(p.Files, importsGin) {
 		get += " " + ginModule + "@" + version
@@ -189,15 +189,15 @@ func (p *Plan) Diff() (string, error) {
 
 // Diff returns the change of the file as a unified diff.
 func (f File) Diff() (string, error) {
-	diff := difflib.UnifiedDiff{A: lines(f.Old), B: lines(f.New), FromFile: "a/" + f.Name, ToFile: "b/" + f.Name, Context: 3}
+	diff := difflib.UnifiedDiff{A: splitLines(f.Old), B: splitLines(f.New), FromFile: "a/" + f.Name, ToFile: "b/" + f.Name, Context: 3}
 	if f.Old == nil {
 		diff.FromFile = "/dev/null"
 	}
 	return difflib.GetUnifiedDiffString(diff)
 }
 
-// lines splits text after each newline. If the last line has no newline, it gets diff's usual marker.
-func lines(text []byte) []string {
+// splitLines splits text after each newline. If the last line has no newline, it gets diff's usual marker.
+func splitLines(text []byte) []string {
 	if len(text) == 0 {
 		return nil
 	}

@@ -34,44 +34,44 @@ type edit struct {
 // finish produces the new text.
 type rewriter struct {
 	*source
-	u     *universe
-	pkg   *types.Package
-	info  *types.Info
-	tok   *token.File
-	edits []edit
-	left  []Left
+	loader      *packageLoader
+	pkg         *types.Package
+	info        *types.Info
+	tokenFile   *token.File
+	edits       []edit
+	manualTasks []Left
 	// drivers holds the names of seata-go drivers that stay in use. The migrated program must register them.
 	drivers map[string]bool
-	// fallsBack is true if the package sets ContextWithFallback on gin's router.
-	fallsBack bool
-	// byName maps import names to import paths. It is the fallback for identifiers that go/types could not resolve.
-	byName map[string]string
+	// setsContextFallback is true if the package sets ContextWithFallback on gin's router.
+	setsContextFallback bool
+	// importPathsByName maps import names to import paths. It is the fallback for identifiers that go/types could not resolve.
+	importPathsByName map[string]string
 }
 
 // rewriteUnit type-checks a package and applies the rules to its files. It returns one rewriter for each file.
-func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
+func rewriteUnit(loader *packageLoader, p *unit) (rewriters []*rewriter) {
 	info := &types.Info{
 		Types: map[ast.Expr]types.TypeAndValue{},
 		Defs:  map[*ast.Ident]types.Object{},
 		Uses:  map[*ast.Ident]types.Object{},
 	}
 	files := make([]*ast.File, len(p.sources))
-	fallsBack := false
+	setsContextFallback := false
 	for i, s := range p.sources {
 		files[i] = s.file
 		ast.Inspect(s.file, func(n ast.Node) bool {
 			if selector, ok := n.(*ast.SelectorExpr); ok && selector.Sel.Name == "ContextWithFallback" {
-				fallsBack = true
+				setsContextFallback = true
 			}
 			return true
 		})
 	}
 
-	pkg := u.check(p.path, files, u, info)
+	pkg := loader.check(p.path, files, loader, info)
 	for _, s := range p.sources {
 		r := &rewriter{
-			source: s, u: u, pkg: pkg, info: info, tok: u.tree.fset.File(s.file.FileStart),
-			drivers: map[string]bool{}, fallsBack: fallsBack, byName: map[string]string{},
+			source: s, loader: loader, pkg: pkg, info: info, tokenFile: loader.tree.fset.File(s.file.FileStart),
+			drivers: map[string]bool{}, setsContextFallback: setsContextFallback, importPathsByName: map[string]string{},
 		}
 		for _, spec := range s.file.Imports {
 			target, err := strconv.Unquote(spec.Path.Value)
@@ -79,23 +79,23 @@ func rewriteUnit(u *universe, p *unit) (done []*rewriter) {
 				continue
 			}
 			if spec.Name != nil {
-				r.byName[spec.Name.Name] = target
+				r.importPathsByName[spec.Name.Name] = target
 			} else {
-				r.byName[baseName(target)] = target
+				r.importPathsByName[guessPackageName(target)] = target
 			}
 		}
 		ast.PreorderStack(s.file, nil, r.visit)
-		fallsBack = fallsBack || r.fallsBack
-		done = append(done, r)
+		setsContextFallback = setsContextFallback || r.setsContextFallback
+		rewriters = append(rewriters, r)
 	}
 
 	// One file's ContextWithFallback is enough for the whole package, so the tasks to set it are dropped.
-	if fallsBack {
-		for _, r := range done {
-			r.left = slices.DeleteFunc(r.left, func(l Left) bool { return l.What == ginFallback })
+	if setsContextFallback {
+		for _, r := range rewriters {
+			r.manualTasks = slices.DeleteFunc(r.manualTasks, func(l Left) bool { return l.What == ginFallback })
 		}
 	}
-	return done
+	return rewriters
 }
 
 // visit applies the rules to one node, and reports whether its children should be visited too.
@@ -104,52 +104,52 @@ func (r *rewriter) visit(n ast.Node, stack []ast.Node) bool {
 	case *ast.ImportSpec:
 		return false
 	case *ast.SelectorExpr:
-		if target, ok := r.imported(n.X); ok {
-			r.name(n, target, n.Sel.Name, stack)
+		if target, ok := r.importPathOf(n.X); ok {
+			r.rewriteName(n, target, n.Sel.Name, stack)
 			return false
 		}
-		r.member(n.Sel, n, stack)
+		r.rewriteMember(n.Sel, n, stack)
 	case *ast.Ident:
-		r.ident(n, stack)
+		r.rewriteIdent(n, stack)
 	case *ast.BasicLit:
-		r.driverName(n, stack)
+		r.checkDriverLiteral(n, stack)
 	case *ast.CompositeLit:
 		if name := seataType(r.typeOf(n)); name == "tm.GtxConfig" && len(n.Elts) > 0 {
 			if _, keyed := n.Elts[0].(*ast.KeyValueExpr); !keyed {
-				r.leave(n, "tm.GtxConfig", "name the fields: those of tm.Options are in another order")
+				r.addManualTask(n, "tm.GtxConfig", "name the fields: those of tm.Options are in another order")
 			}
 		}
 	case *ast.CallExpr:
-		r.passedOn(n)
+		r.checkProxyArguments(n)
 	}
 	return true
 }
 
-// name handles a reference n to an exported name of the package importPath. A name of seata-go is rewritten by its
+// rewriteName handles a reference n to an exported name of the package importPath. A name of seata-go is rewritten by its
 // rule, or becomes a manual task if there is no rule.
-func (r *rewriter) name(n ast.Expr, importPath, name string, stack []ast.Node) {
-	below, ok := seataPackage(importPath)
+func (r *rewriter) rewriteName(n ast.Expr, importPath, name string, stack []ast.Node) {
+	subPath, ok := seataPackage(importPath)
 	switch {
 	case ok:
-		key := below + "." + name
+		key := subPath + "." + name
 		if rule := rules[key]; rule != nil {
 			rule(r, n, stack)
 			return
 		}
-		r.leave(n, key, adviceOn(below))
+		r.addManualTask(n, key, adviceOn(subPath))
 	case importPath == "database/sql" && name == "Open":
-		r.open(n, stack)
+		r.rewriteSQLOpen(n, stack)
 	}
 }
 
-// imported returns the import path of the package that n refers to. ok is false if n is not a package name.
-func (r *rewriter) imported(n ast.Expr) (target string, ok bool) {
+// importPathOf returns the import path of the package that n refers to. ok is false if n is not a package name.
+func (r *rewriter) importPathOf(n ast.Expr) (target string, ok bool) {
 	id, ok := n.(*ast.Ident)
 	if !ok {
 		return "", false
 	}
-	if found := r.info.Uses[id]; found != nil {
-		p, ok := found.(*types.PkgName)
+	if object := r.info.Uses[id]; object != nil {
+		p, ok := object.(*types.PkgName)
 		if !ok {
 			return "", false
 		}
@@ -158,61 +158,61 @@ func (r *rewriter) imported(n ast.Expr) (target string, ok bool) {
 	if id.Obj != nil { // the parser has found a variable of that name
 		return "", false
 	}
-	target, ok = r.byName[id.Name]
+	target, ok = r.importPathsByName[id.Name]
 	return target, ok
 }
 
-// ident handles an unqualified identifier, which may be a name from a dot import, a key in a composite literal, or an
+// rewriteIdent handles an unqualified identifier, which may be a name from a dot import, a key in a composite literal, or an
 // embedded field.
-func (r *rewriter) ident(n *ast.Ident, stack []ast.Node) {
-	found := r.info.Uses[n]
-	if found == nil || found.Pkg() == nil {
+func (r *rewriter) rewriteIdent(n *ast.Ident, stack []ast.Node) {
+	object := r.info.Uses[n]
+	if object == nil || object.Pkg() == nil {
 		return
 	}
-	if _, ok := seataPackage(found.Pkg().Path()); ok && found.Parent() == found.Pkg().Scope() {
-		r.name(n, found.Pkg().Path(), found.Name(), stack)
+	if _, ok := seataPackage(object.Pkg().Path()); ok && object.Parent() == object.Pkg().Scope() {
+		r.rewriteName(n, object.Pkg().Path(), object.Name(), stack)
 		return
 	}
 	if selector, ok := parent(stack).(*ast.SelectorExpr); ok && selector.Sel == n {
 		return // visit has already handled the selector
 	}
-	r.member(n, n, stack)
+	r.rewriteMember(n, n, stack)
 }
 
-// member handles a reference to a field or method, by applying memberRules or renamedTypes. sel is the member's name,
+// rewriteMember handles a reference to a field or method, by applying memberRules or renamedTypes. sel is the member's name,
 // and n is the whole expression.
-func (r *rewriter) member(sel *ast.Ident, n ast.Expr, stack []ast.Node) {
-	found := r.info.Uses[sel]
-	if key := r.u.members[found]; key != "" {
+func (r *rewriter) rewriteMember(sel *ast.Ident, n ast.Expr, stack []ast.Node) {
+	object := r.info.Uses[sel]
+	if key := r.loader.members[object]; key != "" {
 		if rule := memberRules[key]; rule != nil {
 			rule(r, n, stack)
 		}
 		return
 	}
-	if field, ok := found.(*types.Var); ok && field.Embedded() {
+	if field, ok := object.(*types.Var); ok && field.Embedded() {
 		if name := renamedTypes[seataType(field.Type())]; name != "" {
 			r.replace(sel, name)
 		}
 		return
 	}
 	selector, ok := n.(*ast.SelectorExpr)
-	if !ok || found != nil {
+	if !ok || object != nil {
 		return
 	}
 	if owner := seataType(r.typeOf(selector.X)); owner != "" {
-		r.leave(n, owner+"."+sel.Name, "there is no such field or method here")
+		r.addManualTask(n, owner+"."+sel.Name, "there is no such field or method here")
 	}
 }
 
-// passedOn adds a manual task if call passes a TCC proxy to a function whose source is not available. The proxy's type
+// checkProxyArguments adds a manual task if call passes a TCC proxy to a function whose source is not available. The proxy's type
 // changes, and the function may not accept the new type.
-func (r *rewriter) passedOn(call *ast.CallExpr) {
+func (r *rewriter) checkProxyArguments(call *ast.CallExpr) {
 	if signature, ok := r.typeOf(call.Fun).(*types.Signature); ok && signature.Params().Len() > 0 {
 		return // the function is declared in the tree or in seata-go
 	}
 	for _, argument := range call.Args {
 		if seataType(r.typeOf(argument)) == "rm/tcc.TCCServiceProxy" {
-			r.leave(call, "rm/tcc.TCCServiceProxy", "see whether this function takes a *tcc.ServiceHandle; for Dubbo, offer the service as docs/dubbo.md says")
+			r.addManualTask(call, "rm/tcc.TCCServiceProxy", "see whether this function takes a *tcc.ServiceHandle; for Dubbo, offer the service as docs/dubbo.md says")
 		}
 	}
 }
@@ -224,8 +224,8 @@ func (r *rewriter) typeOf(n ast.Expr) types.Type {
 	return types.Typ[types.Invalid]
 }
 
-// textOf returns the value of n if it is a constant string.
-func (r *rewriter) textOf(n ast.Expr) (text string, ok bool) {
+// constantString returns the value of n if it is a constant string.
+func (r *rewriter) constantString(n ast.Expr) (text string, ok bool) {
 	value := r.info.Types[n].Value
 	if value == nil || value.Kind() != constant.String {
 		return "", false
@@ -250,26 +250,26 @@ func callOf(n ast.Expr, stack []ast.Node) *ast.CallExpr {
 }
 
 // replace adds an edit that replaces the node n with text.
-func (r *rewriter) replace(n ast.Node, text string) { r.between(n.Pos(), n.End(), text) }
+func (r *rewriter) replace(n ast.Node, text string) { r.replaceRange(n.Pos(), n.End(), text) }
 
-func (r *rewriter) insert(at token.Pos, text string) { r.between(at, at, text) }
+func (r *rewriter) insert(at token.Pos, text string) { r.replaceRange(at, at, text) }
 
-// between adds an edit that replaces the source from start to end with text.
-func (r *rewriter) between(start, end token.Pos, text string) {
-	r.edits = append(r.edits, edit{r.tok.Offset(start), r.tok.Offset(end), text})
+// replaceRange adds an edit that replaces the source from start to end with text.
+func (r *rewriter) replaceRange(start, end token.Pos, text string) {
+	r.edits = append(r.edits, edit{r.tokenFile.Offset(start), r.tokenFile.Offset(end), text})
 }
 
-// leave adds a manual task at the line of n.
-func (r *rewriter) leave(n ast.Node, what, do string) {
-	r.left = append(r.left, Left{File: r.source.name, Line: r.line(n.Pos()), What: what, Do: do})
+// addManualTask adds a manual task at the line of n.
+func (r *rewriter) addManualTask(n ast.Node, subject, instruction string) {
+	r.manualTasks = append(r.manualTasks, Left{File: r.source.name, Line: r.line(n.Pos()), What: subject, Do: instruction})
 }
 
 // line returns the physical line number of a position, ignoring //line directives.
-func (r *rewriter) line(at token.Pos) int { return r.tok.PositionFor(at, false).Line }
+func (r *rewriter) line(at token.Pos) int { return r.tokenFile.PositionFor(at, false).Line }
 
-// context returns the expression to pass as the context of a new call: ctx if a context variable of that name is in
+// contextExpr returns the expression to pass as the context of a new call: ctx if a context variable of that name is in
 // scope, and otherwise context.Background().
-func (r *rewriter) context(at token.Pos) string {
+func (r *rewriter) contextExpr(at token.Pos) string {
 	if r.pkg != nil {
 		if scope := r.pkg.Scope().Innermost(at); scope != nil {
 			_, found := scope.LookupParent("ctx", at)
@@ -281,8 +281,8 @@ func (r *rewriter) context(at token.Pos) string {
 	return "$context.Background()"
 }
 
-// apply returns text with the edits applied. It returns an error if two edits overlap.
-func apply(text []byte, edits []edit) ([]byte, error) {
+// applyEdits returns text with the edits applied. It returns an error if two edits overlap.
+func applyEdits(text []byte, edits []edit) ([]byte, error) {
 	slices.SortStableFunc(edits, func(a, b edit) int { return cmp.Or(cmp.Compare(a.start, b.start), cmp.Compare(a.end, b.end)) })
 	var b strings.Builder
 	at := 0

@@ -24,19 +24,19 @@ var settingRules = []struct{ key, needsNothing, do string }{
 	{"tcc.fence.log-table-name", "tcc_fence_log", "give fence.New the name of the table"},
 }
 
-// settingsLimit is the maximum size of a YAML file, in bytes. Larger files are skipped.
-const settingsLimit = 1 << 20
+// maxYAMLSize is the maximum size of a YAML file, in bytes. Larger files are skipped.
+const maxYAMLSize = 1 << 20
 
-// leftInSettings returns the manual tasks for the tree's YAML files. It applies settingRules to seata-go's
+// settingsTasks returns the manual tasks for the tree's YAML files. It applies settingRules to seata-go's
 // configuration files: seatago.yml, seatago.yaml, and the files in names, which the program mentions. It searches all
 // YAML files for seata-go's Dubbo filter.
-func (t *tree) leftInSettings(names []string) (left []Left, err error) {
-	for _, name := range t.settings {
+func (t *tree) settingsTasks(names []string) (left []Left, err error) {
+	for _, name := range t.yamlFiles {
 		info, err := os.Stat(filepath.Join(t.dir, name))
 		if err != nil {
 			return nil, err
 		}
-		if info.Size() > settingsLimit {
+		if info.Size() > maxYAMLSize {
 			continue
 		}
 		text, err := bounded.Text.ReadFile(filepath.Join(t.dir, name))
@@ -59,7 +59,7 @@ func (t *tree) leftInSettings(names []string) (left []Left, err error) {
 			continue
 		}
 		for _, rule := range settingRules {
-			node := find(&document, "seata."+rule.key)
+			node := findYAMLNode(&document, "seata."+rule.key)
 			isSet := node != nil && node.Kind == yaml.ScalarNode && node.Value != ""
 			if isSet && !strings.EqualFold(node.Value, rule.needsNothing) {
 				left = append(left, Left{name, node.Line, rule.key + ": " + node.Value, rule.do})
@@ -69,8 +69,8 @@ func (t *tree) leftInSettings(names []string) (left []Left, err error) {
 	return left, nil
 }
 
-// find returns the YAML node at a dotted key such as "seata.registry.type", or nil.
-func find(node *yaml.Node, key string) *yaml.Node {
+// findYAMLNode returns the YAML node at a dotted key such as "seata.registry.type", or nil.
+func findYAMLNode(node *yaml.Node, key string) *yaml.Node {
 	if node.Kind == yaml.DocumentNode && len(node.Content) > 0 {
 		node = node.Content[0]
 	}

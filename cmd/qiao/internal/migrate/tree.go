@@ -26,8 +26,8 @@ type tree struct {
 	fset    *token.FileSet
 	modules []*module
 	sources []*source
-	// settings holds the paths of the YAML files, relative to dir.
-	settings []string
+	// yamlFiles holds the paths of the YAML files, relative to dir.
+	yamlFiles []string
 }
 
 // module is a Go module of the tree.
@@ -38,29 +38,29 @@ type module struct {
 
 // source is a Go file.
 type source struct {
-	name   string // relative to the tree, with slashes
-	module *module
-	form   form
+	name     string // relative to the tree, with slashes
+	module   *module
+	encoding fileEncoding
 	// text is the file's content as it was parsed, after normalizeText has converted it.
 	text []byte
 	file *ast.File
-	// broken is the syntax error, if the file has any.
-	broken error
+	// parseErr is the syntax error, if the file has any.
+	parseErr error
 }
 
-// form records whether a file has a byte-order mark and CRLF line endings, which Go's tools do not write. They are
+// fileEncoding records whether a file has a byte-order mark and CRLF line endings, which Go's tools do not write. They are
 // removed before the file is edited, and restored afterwards.
-type form struct{ mark, crlf bool }
+type fileEncoding struct{ hasBOM, crlf bool }
 
 var byteOrderMark = []byte("\xef\xbb\xbf")
 
 // normalizeText removes the byte-order mark, converts CRLF to LF, and returns the text and its original encoding. Mixed
 // line endings are left unchanged.
-func textOf(data []byte) ([]byte, form) {
-	var f form
-	data, f.mark = bytes.CutPrefix(data, byteOrderMark)
-	ends := bytes.Count(data, []byte("\r\n"))
-	f.crlf = ends > 0 && ends == bytes.Count(data, []byte("\n")) && ends == bytes.Count(data, []byte("\r"))
+func normalizeText(data []byte) ([]byte, fileEncoding) {
+	var f fileEncoding
+	data, f.hasBOM = bytes.CutPrefix(data, byteOrderMark)
+	crlfCount := bytes.Count(data, []byte("\r\n"))
+	f.crlf = crlfCount > 0 && crlfCount == bytes.Count(data, []byte("\n")) && crlfCount == bytes.Count(data, []byte("\r"))
 	if f.crlf {
 		data = bytes.ReplaceAll(data, []byte("\r\n"), []byte("\n"))
 	}
@@ -68,11 +68,11 @@ func textOf(data []byte) ([]byte, form) {
 }
 
 // restore reverses normalizeText.
-func (f form) bytes(text []byte) []byte {
+func (f fileEncoding) restore(text []byte) []byte {
 	if f.crlf {
 		text = bytes.ReplaceAll(text, []byte("\n"), []byte("\r\n"))
 	}
-	if f.mark {
+	if f.hasBOM {
 		text = slices.Concat(byteOrderMark, text)
 	}
 	return text
@@ -102,7 +102,7 @@ func readTree(dir string) (*tree, error) {
 		case strings.HasSuffix(base, ".go"):
 			files = append(files, rel)
 		case strings.HasSuffix(base, ".yml"), strings.HasSuffix(base, ".yaml"):
-			t.settings = append(t.settings, rel)
+			t.yamlFiles = append(t.yamlFiles, rel)
 		}
 		return nil
 	})
@@ -110,7 +110,7 @@ func readTree(dir string) (*tree, error) {
 		return nil, err
 	}
 	if len(t.modules) == 0 {
-		return nil, t.noModule()
+		return nil, t.noModuleError()
 	}
 	for _, name := range files {
 		if err := t.addSource(name); err != nil {
@@ -144,9 +144,9 @@ func (t *tree) addModule(dir string) error {
 	return nil
 }
 
-// noModule returns the error for a tree without a go.mod. If a parent directory has a go.mod, the error names that
+// noModuleError returns the error for a tree without a go.mod. If a parent directory has a go.mod, the error names that
 // directory.
-func (t *tree) noModule() error {
+func (t *tree) noModuleError() error {
 	dir, err := filepath.Abs(t.dir)
 	if err != nil {
 		return err
@@ -182,10 +182,10 @@ func (t *tree) addSource(name string) error {
 	if s.module == nil {
 		return nil
 	}
-	s.text, s.form = textOf(data)
-	s.file, s.broken = parser.ParseFile(t.fset, name, s.text, parser.ParseComments)
+	s.text, s.encoding = normalizeText(data)
+	s.file, s.parseErr = parser.ParseFile(t.fset, name, s.text, parser.ParseComments)
 	if s.file == nil {
-		return errors.Join(s.broken, fmt.Errorf("%s cannot be read as Go", name))
+		return errors.Join(s.parseErr, fmt.Errorf("%s cannot be read as Go", name))
 	}
 	t.sources = append(t.sources, s)
 	return nil
@@ -234,11 +234,11 @@ func (t *tree) units() []*unit {
 		u.sources = append(u.sources, s)
 	}
 
-	concerned := map[*unit]bool{}
-	paths := map[string]bool{} // import paths of the affected units
+	affected := map[*unit]bool{}
+	affectedPaths := map[string]bool{} // import paths of the affected units
 	isAffectedPath := func(importPath string) bool {
 		_, isSeata := seataPackage(importPath)
-		return isSeata || paths[importPath]
+		return isSeata || affectedPaths[importPath]
 	}
 	isAffectedFile := func(s *source) bool {
 		return slices.ContainsFunc(s.imports(), isAffectedPath) || bytes.Contains(s.text, []byte(`"seata-`))
@@ -248,12 +248,12 @@ func (t *tree) units() []*unit {
 	for again := true; again; {
 		again = false
 		for _, u := range all {
-			if !concerned[u] && slices.ContainsFunc(u.sources, isAffectedFile) {
-				concerned[u] = true
-				paths[u.path] = true
+			if !affected[u] && slices.ContainsFunc(u.sources, isAffectedFile) {
+				affected[u] = true
+				affectedPaths[u.path] = true
 				again = true
 			}
 		}
 	}
-	return slices.DeleteFunc(all, func(u *unit) bool { return !concerned[u] })
+	return slices.DeleteFunc(all, func(u *unit) bool { return !affected[u] })
 }

@@ -19,11 +19,11 @@ var ErrNotCommitted = errors.New("no commit has the files as they are now")
 // changes.
 func CheckCommitted(ctx context.Context, dir string) error {
 	cmd := exec.CommandContext(ctx, "git", "-C", dir, "status", "--porcelain", "--", ".")
-	var complaint bytes.Buffer
-	cmd.Stderr = &complaint
+	var stderr bytes.Buffer
+	cmd.Stderr = &stderr
 	changes, err := cmd.Output()
 	if err != nil {
-		return fmt.Errorf("%w: git status: %w %s", ErrNotCommitted, err, bytes.TrimSpace(complaint.Bytes()))
+		return fmt.Errorf("%w: git status: %w %s", ErrNotCommitted, err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	if first, _, _ := bytes.Cut(changes, []byte("\n")); len(first) > 0 {
 		return fmt.Errorf("%w: git status says %q", ErrNotCommitted, first)
@@ -35,24 +35,24 @@ func CheckCommitted(ctx context.Context, dir string) error {
 // If a rename fails, it restores the files that it has already replaced. Write fails if a file has changed since it was
 // read.
 func (p *Plan) Write() (err error) {
-	var drafts, written []string
+	var tempFiles, written []string
 	defer func() {
-		for _, draft := range drafts {
-			_ = os.Remove(draft) // fails harmlessly if the temporary file was renamed
+		for _, tempFile := range tempFiles {
+			_ = os.Remove(tempFile) // fails harmlessly if the temporary file was renamed
 		}
 		if err != nil {
 			err = errors.Join(err, p.restore(len(written)))
 		}
 	}()
 	for _, f := range p.Files {
-		draft, err := f.draft(p.Dir)
+		tempFile, err := f.writeTempFile(p.Dir)
 		if err != nil {
 			return fmt.Errorf("nothing is changed: %w", err)
 		}
-		drafts = append(drafts, draft)
+		tempFiles = append(tempFiles, tempFile)
 	}
 	for i, f := range p.Files {
-		if err := os.Rename(drafts[i], filepath.Join(p.Dir, f.Name)); err != nil {
+		if err := os.Rename(tempFiles[i], filepath.Join(p.Dir, f.Name)); err != nil {
 			return fmt.Errorf("the files are as they were: %w", err)
 		}
 		written = append(written, f.Name)
@@ -60,8 +60,8 @@ func (p *Plan) Write() (err error) {
 	return nil
 }
 
-// draft writes the new content to a temporary file in the target's directory, and returns that file's name.
-func (f File) draft(dir string) (name string, err error) {
+// writeTempFile writes the new content to a temporary file in the target's directory, and returns that file's name.
+func (f File) writeTempFile(dir string) (name string, err error) {
 	target := filepath.Join(dir, f.Name)
 	mode := os.FileMode(0o644)
 	if f.Old == nil {
@@ -78,17 +78,17 @@ func (f File) draft(dir string) (name string, err error) {
 			return "", errors.Join(fmt.Errorf("%s has changed meanwhile: run this again", target), err)
 		}
 	}
-	draft, err := os.CreateTemp(filepath.Dir(target), ".qiao-migrate-*")
+	temp, err := os.CreateTemp(filepath.Dir(target), ".qiao-migrate-*")
 	if err != nil {
 		return "", err
 	}
-	_, err = draft.Write(f.New)
-	err = errors.Join(err, draft.Chmod(mode), draft.Close())
+	_, err = temp.Write(f.New)
+	err = errors.Join(err, temp.Chmod(mode), temp.Close())
 	if err != nil {
-		_ = os.Remove(draft.Name())
+		_ = os.Remove(temp.Name())
 		return "", err
 	}
-	return draft.Name(), nil
+	return temp.Name(), nil
 }
 
 // restore undoes the writing of the plan's first n files.

@@ -28,8 +28,8 @@ type packet struct {
 	data []byte // valid only until the next packet is read
 }
 
-// file reads the packets of a capture file. next returns io.EOF after the last packet.
-type file interface {
+// packetReader reads the packets of a capture file. next returns io.EOF after the last packet.
+type packetReader interface {
 	next() (packet, error)
 }
 
@@ -42,7 +42,7 @@ func IsFile(b []byte) bool {
 	return err == nil || binary.BigEndian.Uint32(b) == sectionHeader
 }
 
-func openFile(r io.Reader) (file, error) {
+func openFile(r io.Reader) (packetReader, error) {
 	in := bufio.NewReaderSize(r, 64<<10)
 	magic, err := in.Peek(4)
 	if err != nil {
@@ -93,7 +93,7 @@ func openClassic(in io.Reader) (*classicFile, error) {
 func (f *classicFile) next() (packet, error) {
 	var header [16]byte
 	if _, err := io.ReadFull(f.in, header[:]); err != nil {
-		return packet{}, endOf(err, "the header of a packet")
+		return packet{}, translateEOF(err, "the header of a packet")
 	}
 	// A packet header has four 32-bit fields: seconds, fraction of a second, captured length and original length.
 	seconds := f.order.Uint32(header[:])
@@ -109,9 +109,9 @@ func (f *classicFile) next() (packet, error) {
 	return packet{time.Unix(int64(seconds), int64(fraction)), f.link, data}, err
 }
 
-// endOf translates an error of io.ReadFull. A clean end of the file stays io.EOF. An end in the middle of the named
+// translateEOF translates an error of io.ReadFull. A clean end of the file stays io.EOF. An end in the middle of the named
 // part becomes ErrFormat.
-func endOf(err error, part string) error {
+func translateEOF(err error, part string) error {
 	if errors.Is(err, io.EOF) {
 		return io.EOF
 	}
@@ -131,7 +131,7 @@ func readPart(in io.Reader, buf *[]byte, n int) ([]byte, error) {
 		if errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
 		}
-		return nil, endOf(err, "a packet")
+		return nil, translateEOF(err, "a packet")
 	}
 	return b, nil
 }

@@ -57,16 +57,16 @@ func Read(r io.Reader, emit func(Data)) (Counts, error) {
 			return a.counts, err
 		}
 		a.counts.Packets++
-		b, err := network(p.link, p.data)
+		b, err := stripLinkHeader(p.link, p.data)
 		if err != nil {
 			return a.counts, err
 		}
-		carried, ok := parseIP(b)
+		ip, ok := parseIP(b)
 		if !ok {
 			a.counts.Other++
 			continue
 		}
-		s, ok := parseTCP(carried, p.at)
+		s, ok := parseTCP(ip, p.at)
 		if !ok {
 			a.counts.Other++
 			continue
@@ -88,15 +88,15 @@ type assembler struct {
 // flow is the reassembly state of one direction of an open connection.
 type flow struct {
 	direction
-	at      time.Time // time of the latest segment
-	started bool      // a Data has been emitted
-	syn     bool      // the SYN was captured
-	next    uint32    // next expected sequence number
-	cut     int64     // number of missing bytes just before nextSeq
+	at           time.Time // time of the latest segment
+	started      bool      // a Data has been emitted
+	sawSYN       bool      // the SYN was captured
+	nextSeq      uint32    // next expected sequence number
+	missingBytes int64     // number of missing bytes just before nextSeq
 	// gap is true if the next Data follows missing bytes.
-	gap     bool
-	waiting []segment // out-of-order segments, sorted by sequence number
-	bytes   int       // total payload size of waiting
+	gap          bool
+	waiting      []segment // out-of-order segments, sorted by sequence number
+	waitingBytes int       // total payload size of waiting
 }
 
 // add processes one captured segment. Sequence numbers wrap around, so they are compared by the sign of their
@@ -106,13 +106,13 @@ func (a *assembler) add(s segment) {
 	f := a.flows[key]
 	if s.syn {
 		// A SYN begins a new flow, unless it only repeats the SYN of a flow that has emitted nothing yet.
-		retransmitted := f != nil && f.next == s.seq+1 && !f.started
+		retransmitted := f != nil && f.nextSeq == s.seq+1 && !f.started
 		if !retransmitted {
 			if f != nil {
 				a.end(f)
 			}
 			f = a.begin(key, s.seq+1)
-			f.syn = true
+			f.sawSYN = true
 		}
 		s.seq++ // a SYN consumes one sequence number
 	}
@@ -124,25 +124,25 @@ func (a *assembler) add(s segment) {
 	}
 
 	f.at = s.at
-	payloadSize := len(s.data) + s.cut
-	ahead := int32(s.seq - f.next)
+	payloadSize := len(s.data) + s.truncatedBytes
+	ahead := int32(s.seq - f.nextSeq)
 	switch {
 	case ahead > 0 && payloadSize > 0:
-		a.wait(f, s)
+		a.buffer(f, s)
 	case ahead <= 0:
-		a.take(f, s)
-		a.catchUp(f)
+		a.deliver(f, s)
+		a.deliverBuffered(f)
 	}
 
 	// A FIN ends the flow only if the stream has reached the end of the FIN's segment.
-	reachedEnd := int32(s.seq+uint32(payloadSize)-f.next) <= 0
+	reachedEnd := int32(s.seq+uint32(payloadSize)-f.nextSeq) <= 0
 	if s.rst || (s.fin && reachedEnd) {
 		a.end(f)
 	}
 }
 
 func (a *assembler) begin(key direction, next uint32) *flow {
-	f := &flow{direction: key, next: next}
+	f := &flow{direction: key, nextSeq: next}
 	a.flows[key] = f
 	a.order = append(a.order, f)
 	return f
@@ -150,74 +150,74 @@ func (a *assembler) begin(key direction, next uint32) *flow {
 
 // deliver emits the payload of a segment that starts at or before f.nextSeq. It drops retransmitted bytes that were
 // already emitted.
-func (a *assembler) take(f *flow, s segment) {
-	old := int(f.next - s.seq)
-	whole := len(s.data) + s.cut
-	if old >= whole {
+func (a *assembler) deliver(f *flow, s segment) {
+	alreadyEmitted := int(f.nextSeq - s.seq)
+	payloadSize := len(s.data) + s.truncatedBytes
+	if alreadyEmitted >= payloadSize {
 		return
 	}
-	if fresh := s.data[min(old, len(s.data)):]; len(fresh) > 0 {
-		a.hand(f, fresh, false)
+	if fresh := s.data[min(alreadyEmitted, len(s.data)):]; len(fresh) > 0 {
+		a.emitData(f, fresh, false)
 	}
-	f.next = s.seq + uint32(whole)
-	if missing := whole - max(old, len(s.data)); missing > 0 {
+	f.nextSeq = s.seq + uint32(payloadSize)
+	if missing := payloadSize - max(alreadyEmitted, len(s.data)); missing > 0 {
 		f.gap = true
-		f.cut += int64(missing)
+		f.missingBytes += int64(missing)
 	}
 }
 
-// hand emits b as the flow's next Data.
-func (a *assembler) hand(f *flow, b []byte, end bool) {
+// emitData emits b as the flow's next Data.
+func (a *assembler) emitData(f *flow, b []byte, end bool) {
 	d := Data{At: f.at, From: f.from, To: f.to, Bytes: b, End: end}
-	d.Start = f.syn && !f.started
+	d.Start = f.sawSYN && !f.started
 	d.Gap = f.gap
-	d.Missing = f.cut
-	if !f.syn && !f.started { // the capture began in mid-connection
+	d.Missing = f.missingBytes
+	if !f.sawSYN && !f.started { // the capture began in mid-connection
 		d.Gap = true
 	}
 	f.started = true
 	f.gap = false
-	f.cut = 0
+	f.missingBytes = 0
 	a.emit(d)
 }
 
-// wait buffers a segment that arrived out of order. If the buffer exceeds its limits, it gives up on the missing bytes.
-func (a *assembler) wait(f *flow, s segment) {
+// buffer buffers a segment that arrived out of order. If the buffer exceeds its limits, it gives up on the missing bytes.
+func (a *assembler) buffer(f *flow, s segment) {
 	s.data = bytes.Clone(s.data)
 	at, _ := slices.BinarySearchFunc(f.waiting, s, func(a, b segment) int { return int(int32(a.seq - b.seq)) })
 	f.waiting = slices.Insert(f.waiting, at, s)
-	f.bytes += len(s.data)
-	if len(f.waiting) > maxWaiting || f.bytes > maxWaitingBytes {
-		a.skip(f)
-		a.catchUp(f)
+	f.waitingBytes += len(s.data)
+	if len(f.waiting) > maxWaiting || f.waitingBytes > maxWaitingBytes {
+		a.skipGap(f)
+		a.deliverBuffered(f)
 	}
 }
 
-// catchUp emits the buffered segments that no longer have a gap before them.
-func (a *assembler) catchUp(f *flow) {
-	for len(f.waiting) > 0 && int32(f.waiting[0].seq-f.next) <= 0 {
+// deliverBuffered emits the buffered segments that no longer have a gap before them.
+func (a *assembler) deliverBuffered(f *flow) {
+	for len(f.waiting) > 0 && int32(f.waiting[0].seq-f.nextSeq) <= 0 {
 		s := f.waiting[0]
 		f.waiting = f.waiting[1:]
-		f.bytes -= len(s.data)
-		a.take(f, s)
+		f.waitingBytes -= len(s.data)
+		a.deliver(f, s)
 	}
 }
 
-// skip gives up on the missing bytes before the first buffered segment, and records the gap.
-func (a *assembler) skip(f *flow) {
+// skipGap gives up on the missing bytes before the first buffered segment, and records the gap.
+func (a *assembler) skipGap(f *flow) {
 	first := f.waiting[0].seq
 	f.gap = true
-	f.cut += int64(first - f.next)
-	f.next = first
+	f.missingBytes += int64(first - f.nextSeq)
+	f.nextSeq = first
 }
 
 // end emits the flow's buffered segments and a final Data, and removes the flow.
 func (a *assembler) end(f *flow) {
 	for len(f.waiting) > 0 {
-		a.skip(f)
-		a.catchUp(f)
+		a.skipGap(f)
+		a.deliverBuffered(f)
 	}
-	a.hand(f, nil, true)
+	a.emitData(f, nil, true)
 	delete(a.flows, f.direction)
 	a.order = slices.DeleteFunc(a.order, func(other *flow) bool { return other == f })
 }

@@ -16,7 +16,7 @@ type segment struct {
 	fin, rst bool
 	data     []byte
 	// truncatedBytes is the number of payload bytes that were not captured.
-	cut int
+	truncatedBytes int
 }
 
 // Link-layer header types (https://www.tcpdump.org/linktypes.html).
@@ -40,18 +40,18 @@ const (
 	protoTCP  = 6
 )
 
-// network strips the link-layer header and returns the IP packet, or nil if the link carries another protocol. The
+// stripLinkHeader strips the link-layer header and returns the IP packet, or nil if the link carries another protocol. The
 // caller distinguishes IPv4 from IPv6 by the first byte.
-func network(link uint32, b []byte) ([]byte, error) {
+func stripLinkHeader(link uint32, b []byte) ([]byte, error) {
 	switch link {
 	case linkEthernet:
-		return afterEther(b, 12)
+		return afterEtherType(b, 12)
 	case linkNull, linkLoop: // The header is an address family. It is ignored, because its values differ between systems.
-		return after(b, 4), nil
+		return skipBytes(b, 4), nil
 	case linkRaw, linkIPv4, linkIPv6, 12, 14: // 12 and 14 are platform-specific numbers for raw IP
 		return b, nil
 	case linkCooked:
-		return afterEther(b, 14)
+		return afterEtherType(b, 14)
 	case linkCooked2:
 		if len(b) < 20 || !isIP(binary.BigEndian.Uint16(b)) {
 			return nil, nil
@@ -63,16 +63,16 @@ func network(link uint32, b []byte) ([]byte, error) {
 
 // afterEtherType returns the IP packet that follows the EtherType at the given offset, skipping VLAN tags. It returns
 // nil for other protocols.
-func afterEther(b []byte, at int) ([]byte, error) {
-	for len(b) >= at+2 {
-		kind := binary.BigEndian.Uint16(b[at:])
+func afterEtherType(b []byte, offset int) ([]byte, error) {
+	for len(b) >= offset+2 {
+		kind := binary.BigEndian.Uint16(b[offset:])
 		switch {
 		case isIP(kind):
-			return b[at+2:], nil
+			return b[offset+2:], nil
 		case kind != etherVLAN && kind != etherQinQ:
 			return nil, nil
 		}
-		at += 4
+		offset += 4
 	}
 	return nil, nil
 }
@@ -80,7 +80,7 @@ func afterEther(b []byte, at int) ([]byte, error) {
 func isIP(kind uint16) bool { return kind == etherIPv4 || kind == etherIPv6 }
 
 // skipBytes returns b without its first n bytes, or nil if b is shorter than that.
-func after(b []byte, n int) []byte {
+func skipBytes(b []byte, n int) []byte {
 	if len(b) < n {
 		return nil
 	}
@@ -89,15 +89,15 @@ func after(b []byte, n int) []byte {
 
 // ipPacket is a parsed IP packet. data is its payload, and truncatedBytes is the number of payload bytes that the
 // capture truncated.
-type internet struct {
-	from, to netip.Addr
-	protocol byte
-	data     []byte
-	cut      int
+type ipPacket struct {
+	from, to       netip.Addr
+	protocol       byte
+	data           []byte
+	truncatedBytes int
 }
 
 // parseIP parses an IPv4 or IPv6 packet. ok is false if b is not a valid IP packet, or is a fragment.
-func parseIP(b []byte) (p internet, ok bool) {
+func parseIP(b []byte) (p ipPacket, ok bool) {
 	if len(b) == 0 {
 		return p, false
 	}
@@ -110,31 +110,31 @@ func parseIP(b []byte) (p internet, ok bool) {
 	return p, false
 }
 
-func parseIPv4(b []byte) (p internet, ok bool) {
+func parseIPv4(b []byte) (p ipPacket, ok bool) {
 	if len(b) < 20 {
 		return p, false
 	}
-	header := int(b[0]&15) * 4
-	total := int(binary.BigEndian.Uint16(b[2:]))
+	headerLength := int(b[0]&15) * 4
+	totalLength := int(binary.BigEndian.Uint16(b[2:]))
 	const moreFragmentsOrOffset = 0x3fff
 	isFragment := binary.BigEndian.Uint16(b[6:])&moreFragmentsOrOffset != 0
-	if header < 20 || header > len(b) || isFragment {
+	if headerLength < 20 || headerLength > len(b) || isFragment {
 		return p, false
 	}
-	p = internet{
+	p = ipPacket{
 		from: netip.AddrFrom4([4]byte(b[12:])), to: netip.AddrFrom4([4]byte(b[16:])), protocol: b[9],
 	}
-	return p.limit(b[header:], total-header, total == 0)
+	return p.withPayload(b[headerLength:], totalLength-headerLength, totalLength == 0)
 }
 
-func parseIPv6(b []byte) (p internet, ok bool) {
+func parseIPv6(b []byte) (p ipPacket, ok bool) {
 	if len(b) < 40 {
 		return p, false
 	}
-	p = internet{from: netip.AddrFrom16([16]byte(b[8:])), to: netip.AddrFrom16([16]byte(b[24:])), protocol: b[6]}
+	p = ipPacket{from: netip.AddrFrom16([16]byte(b[8:])), to: netip.AddrFrom16([16]byte(b[24:])), protocol: b[6]}
 	length := int(binary.BigEndian.Uint16(b[4:]))
 	rest := b[40:]
-	whole := length
+	declaredLength := length
 
 	// Skip the extension headers for options and routing.
 	const (
@@ -154,32 +154,32 @@ func parseIPv6(b []byte) (p internet, ok bool) {
 		rest = rest[n:]
 		length -= n
 	}
-	return p.limit(rest, length, whole == 0)
+	return p.withPayload(rest, length, declaredLength == 0)
 }
 
-// limit sets the payload to the first length bytes of b, which removes padding, and records how many bytes were not
-// captured. byCard is true if the IP header's length is 0, which happens when the network card does the segmentation.
+// withPayload sets the payload to the first length bytes of b, which removes padding, and records how many bytes were not
+// captured. segmentationOffload is true if the IP header's length is 0, which happens when the network card does the segmentation.
 // All of b is then the payload.
-func (p internet) limit(b []byte, length int, byCard bool) (internet, bool) {
+func (p ipPacket) withPayload(b []byte, length int, segmentationOffload bool) (ipPacket, bool) {
 	switch {
-	case byCard:
+	case segmentationOffload:
 		length = len(b)
 	case length < 0:
 		return p, false
 	}
 	p.data = b[:min(length, len(b))]
-	p.cut = length - len(p.data)
+	p.truncatedBytes = length - len(p.data)
 	return p, true
 }
 
 // parseTCP parses the TCP segment in an IP packet. ok is false if the packet has no valid segment.
-func parseTCP(p internet, at time.Time) (s segment, ok bool) {
+func parseTCP(p ipPacket, at time.Time) (s segment, ok bool) {
 	b := p.data
 	if p.protocol != protoTCP || len(b) < 20 {
 		return s, false
 	}
-	header := int(b[12]>>4) * 4
-	if header < 20 || header > len(b) {
+	headerLength := int(b[12]>>4) * 4
+	if headerLength < 20 || headerLength > len(b) {
 		return s, false
 	}
 	flags := b[13]
@@ -188,6 +188,6 @@ func parseTCP(p internet, at time.Time) (s segment, ok bool) {
 		from: netip.AddrPortFrom(p.from, binary.BigEndian.Uint16(b)), to: netip.AddrPortFrom(p.to, binary.BigEndian.Uint16(b[2:])),
 		seq: binary.BigEndian.Uint32(b[4:]),
 		fin: flags&1 != 0, syn: flags&2 != 0, rst: flags&4 != 0,
-		data: b[header:], cut: p.cut,
+		data: b[headerLength:], truncatedBytes: p.truncatedBytes,
 	}, true
 }

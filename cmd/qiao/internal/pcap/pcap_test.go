@@ -100,7 +100,7 @@ func TestTimesAreThoseOfThePackets(t *testing.T) {
 }
 
 // testSegment describes a segment of a synthetic connection. The field to is the destination port.
-type one struct {
+type testSegment struct {
 	flags byte
 	seq   uint32
 	data  string
@@ -115,7 +115,7 @@ const (
 )
 
 // capture returns a pcap file that holds the segments as raw IPv4 packets.
-func capture(segments []one) []byte {
+func capture(segments []testSegment) []byte {
 	b := binary.LittleEndian.AppendUint32(nil, 0xa1b2c3d4)
 	b = append(b, 2, 0, 4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0)
 	b = binary.LittleEndian.AppendUint32(b, linkRaw)
@@ -139,19 +139,19 @@ func capture(segments []one) []byte {
 
 func TestSegmentsAreBroughtIntoOrder(t *testing.T) {
 	for name, test := range map[string]struct {
-		segments []one
+		segments []testSegment
 		want     string
 	}{
-		"in order":          {[]one{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 13, "de", 0, 0}, {fin, 15, "", 0, 0}}, "^abcde$"},
-		"swapped":           {[]one{{syn, 9, "", 0, 0}, {0, 13, "de", 0, 0}, {0, 15, "f", 0, 0}, {0, 10, "abc", 0, 0}, {fin, 16, "", 0, 0}}, "^abcdef$"},
-		"sent again":        {[]one{{syn, 9, "", 0, 0}, {syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 10, "abc", 0, 0}, {0, 11, "bcd", 0, 0}}, "^abcd$"},
-		"one is missing":    {[]one{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 15, "fg", 0, 0}, {0, 17, "h", 0, 0}}, "^abc[2]fgh$"},
-		"cut when captured": {[]one{{syn, 9, "", 0, 0}, {0, 10, "abcde", 2, 0}, {0, 15, "fg", 0, 0}}, "^abc[2]fg$"},
-		"no beginning":      {[]one{{0, 13, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 13, "de", 0, 0}}, "[0]abcde$"},
-		"the numbers wrap":  {[]one{{syn, 0xfffffffe, "", 0, 0}, {0, 1, "cd", 0, 0}, {0, 0xffffffff, "ab", 0, 0}}, "^abcd$"},
-		"reset":             {[]one{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {rst, 13, "", 0, 0}}, "^abc$"},
-		"ports again":       {[]one{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {syn, 99, "", 0, 0}, {0, 100, "x", 0, 0}}, "^abc$^x$"},
-		"data with the fin": {[]one{{syn, 9, "", 0, 0}, {fin, 12, "c", 0, 0}, {0, 10, "ab", 0, 0}}, "^abc$"},
+		"in order":          {[]testSegment{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 13, "de", 0, 0}, {fin, 15, "", 0, 0}}, "^abcde$"},
+		"swapped":           {[]testSegment{{syn, 9, "", 0, 0}, {0, 13, "de", 0, 0}, {0, 15, "f", 0, 0}, {0, 10, "abc", 0, 0}, {fin, 16, "", 0, 0}}, "^abcdef$"},
+		"sent again":        {[]testSegment{{syn, 9, "", 0, 0}, {syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 10, "abc", 0, 0}, {0, 11, "bcd", 0, 0}}, "^abcd$"},
+		"one is missing":    {[]testSegment{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 15, "fg", 0, 0}, {0, 17, "h", 0, 0}}, "^abc[2]fgh$"},
+		"cut when captured": {[]testSegment{{syn, 9, "", 0, 0}, {0, 10, "abcde", 2, 0}, {0, 15, "fg", 0, 0}}, "^abc[2]fg$"},
+		"no beginning":      {[]testSegment{{0, 13, "", 0, 0}, {0, 10, "abc", 0, 0}, {0, 13, "de", 0, 0}}, "[0]abcde$"},
+		"the numbers wrap":  {[]testSegment{{syn, 0xfffffffe, "", 0, 0}, {0, 1, "cd", 0, 0}, {0, 0xffffffff, "ab", 0, 0}}, "^abcd$"},
+		"reset":             {[]testSegment{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {rst, 13, "", 0, 0}}, "^abc$"},
+		"ports again":       {[]testSegment{{syn, 9, "", 0, 0}, {0, 10, "abc", 0, 0}, {syn, 99, "", 0, 0}, {0, 100, "x", 0, 0}}, "^abc$^x$"},
+		"data with the fin": {[]testSegment{{syn, 9, "", 0, 0}, {fin, 12, "c", 0, 0}, {0, 10, "ab", 0, 0}}, "^abc$"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, _, err := streams(t, capture(test.segments))
@@ -165,28 +165,28 @@ func TestSegmentsAreBroughtIntoOrder(t *testing.T) {
 func TestShuffledSegments(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var text strings.Builder
-	var segments []one
+	var segments []testSegment
 	for text.Len() < 20_000 {
 		data := strings.Repeat(string(rune('a'+random.IntN(26))), 1+random.IntN(90))
-		segments = append(segments, one{0, uint32(100 + text.Len()), data, 0, 0})
+		segments = append(segments, testSegment{0, uint32(100 + text.Len()), data, 0, 0})
 		text.WriteString(data)
 	}
 	segments = append(segments, segments[:50]...)
 	random.Shuffle(len(segments), func(i, j int) { segments[i], segments[j] = segments[j], segments[i] })
-	got, _, err := streams(t, capture(append([]one{{syn, 99, "", 0, 0}}, segments...)))
+	got, _, err := streams(t, capture(append([]testSegment{{syn, 99, "", 0, 0}}, segments...)))
 	require.NoError(t, err)
 	require.Equal(t, "^"+text.String()+"$", got["1>2"])
 }
 
 // The assembler stops waiting for a missing segment before the buffered segments use much memory.
 func TestWaitingIsBounded(t *testing.T) {
-	segments := []one{{syn, 9, "", 0, 0}}
+	segments := []testSegment{{syn, 9, "", 0, 0}}
 	for i := range maxWaiting + 10 {
-		segments = append(segments, one{0, uint32(11 + i), "x", 0, 0})
+		segments = append(segments, testSegment{0, uint32(11 + i), "x", 0, 0})
 	}
 	ended := false
 	var kept int
-	_, err := Read(bytes.NewReader(capture(append(segments, one{syn, 1, "", 0, 7}))), func(d Data) {
+	_, err := Read(bytes.NewReader(capture(append(segments, testSegment{syn, 1, "", 0, 7}))), func(d Data) {
 		if d.To.Port() == 7 {
 			ended = true
 		} else if !ended {
@@ -198,7 +198,7 @@ func TestWaitingIsBounded(t *testing.T) {
 }
 
 func TestOtherLinks(t *testing.T) {
-	ip := capture([]one{{syn, 9, "abc", 0, 0}})[40:]
+	ip := capture([]testSegment{{syn, 9, "abc", 0, 0}})[40:]
 	for name, test := range map[string]struct {
 		link   uint32
 		header string
@@ -211,7 +211,7 @@ func TestOtherLinks(t *testing.T) {
 		"Ethernet":         {linkEthernet, strings.Repeat("\x00", 12) + "\x08\x00"},
 		"VLAN":             {linkEthernet, strings.Repeat("\x00", 12) + "\x88\xa8\x00\x01\x81\x00\x00\x02\x08\x00"},
 	} {
-		b, err := network(test.link, append([]byte(test.header), ip...))
+		b, err := stripLinkHeader(test.link, append([]byte(test.header), ip...))
 		require.NoError(t, err, name)
 		carried, ok := parseIP(b)
 		require.True(t, ok, name)
@@ -220,13 +220,13 @@ func TestOtherLinks(t *testing.T) {
 		require.Equal(t, "abc", string(s.data), name)
 		require.Equal(t, netip.MustParseAddrPort("127.0.0.1:1"), s.from)
 	}
-	_, err := network(105, ip)
+	_, err := stripLinkHeader(105, ip)
 	require.ErrorIs(t, err, ErrLink)
 	require.ErrorContains(t, err, "105")
 }
 
 func TestPaddingIsNoData(t *testing.T) {
-	ip := append(capture([]one{{syn, 9, "abc", 0, 0}})[40:], 0, 0, 0)
+	ip := append(capture([]testSegment{{syn, 9, "abc", 0, 0}})[40:], 0, 0, 0)
 	carried, ok := parseIP(ip)
 	require.True(t, ok)
 	s, _ := parseTCP(carried, time.Time{})
@@ -257,7 +257,7 @@ func FuzzRead(f *testing.F) {
 	for _, name := range []string{"ethernet.pcapng", "cooked.pcap", "cooked2.pcap"} {
 		f.Add(load(f, name)[:1500])
 	}
-	f.Add(capture([]one{{syn, 9, "", 0, 0}, {0, 13, "de", 0, 0}, {0, 10, "abcx", 1, 0}, {fin, 15, "", 0, 0}}))
+	f.Add(capture([]testSegment{{syn, 9, "", 0, 0}, {0, 13, "de", 0, 0}, {0, 10, "abcx", 1, 0}, {fin, 15, "", 0, 0}}))
 	f.Fuzz(func(t *testing.T, file []byte) {
 		total := 0
 		_, err := Read(bytes.NewReader(file), func(d Data) { total += len(d.Bytes) })

@@ -36,8 +36,8 @@ type watcher struct {
 	loaded *config.Loaded
 	// reloadErr is the error from the latest reload of the file, or nil. While it is set, a restart of the server would
 	// fail.
-	broken error
-	change func(daemon.Change) // passes new settings to the server; nil until it runs
+	reloadErr    error
+	notifyServer func(daemon.Change) // passes new settings to the server; nil until it runs
 }
 
 // Watch creates the server's logger, and sets the hooks in parts that reload the settings. If *loaded names a
@@ -89,10 +89,10 @@ func (w *watcher) reloadFile() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	err := w.load(w.sources)
-	if err != nil && (w.broken == nil || w.broken.Error() != err.Error()) {
+	if err != nil && (w.reloadErr == nil || w.reloadErr.Error() != err.Error()) {
 		w.log.Error("the changed settings cannot be used: those in force stay, and this server could not start again", "error", err)
 	}
-	w.broken = err
+	w.reloadErr = err
 }
 
 // load rereads all sources, so that their order of precedence is preserved. If the server is running, load logs the
@@ -105,7 +105,7 @@ func (w *watcher) load(sources config.Sources) error {
 	before := w.loaded
 	w.loaded = next
 	w.sources = sources
-	if w.change == nil {
+	if w.notifyServer == nil {
 		return nil
 	}
 	for _, warning := range next.Warnings {
@@ -122,18 +122,18 @@ func (w *watcher) load(sources config.Sources) error {
 		if config.FromCentre(s.Key) != config.AtOnce {
 			message = "a setting has changed; the next start of this server uses it"
 		}
-		was := protocol.HideCredentials(old[i].String())
-		is := protocol.HideCredentials(s.String())
-		w.log.Info(message, "setting", s.Key, "old", was, "new", is, "from", next.Origin(s.Key))
+		oldValue := protocol.HideCredentials(old[i].String())
+		newValue := protocol.HideCredentials(s.String())
+		w.log.Info(message, "setting", s.Key, "old", oldValue, "new", newValue, "from", next.Origin(s.Key))
 	}
-	w.change(daemon.Change{Config: next.Config, Origin: next.Origin})
+	w.notifyServer(daemon.Change{Config: next.Config, Origin: next.Origin})
 	return w.level.UnmarshalText([]byte(next.LogLevel))
 }
 
 // follow implements daemon.Parts.Follow.
 func (w *watcher) follow(ctx context.Context, change func(daemon.Change)) {
 	w.mu.Lock()
-	w.change = change
+	w.notifyServer = change
 	path := w.loaded.File
 	w.mu.Unlock()
 	var work sync.WaitGroup
@@ -156,22 +156,22 @@ func (w *watcher) follow(ctx context.Context, change func(daemon.Change)) {
 func (w *watcher) warnings() (all []operator.Warning) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.broken != nil {
+	if w.reloadErr != nil {
 		all = append(all, operator.Warning{
-			Found:  "the settings have changed, and this server could not start with them: " + w.broken.Error(),
+			Found:  "the settings have changed, and this server could not start with them: " + w.reloadErr.Error(),
 			Remedy: "correct them before it has to start again; until then it goes on with those in force",
 		})
 	}
-	var waiting []string
+	var needRestart []string
 	old := config.Settings(&w.started)
 	for i, s := range config.Settings(&w.loaded.Config) {
 		if old[i].String() != s.String() && config.FromCentre(s.Key) != config.AtOnce {
-			waiting = append(waiting, s.Key)
+			needRestart = append(needRestart, s.Key)
 		}
 	}
-	if len(waiting) > 0 {
+	if len(needRestart) > 0 {
 		all = append(all, operator.Warning{
-			Found:  "changed settings wait for the next start of this server: " + strings.Join(waiting, ", "),
+			Found:  "changed settings wait for the next start of this server: " + strings.Join(needRestart, ", "),
 			Remedy: "restart it, or take the change back",
 		})
 	}

@@ -52,10 +52,10 @@ func RPCs() []string { return []string{"dubbo", "triple", "grpc", "http"} }
 // Modes returns the valid values of Options.Mode.
 func Modes() []string { return []string{"at", "tcc"} }
 
-// sources maps each generated file to its template. It omits the files below bankpb, which only gRPC projects have.
-func (o Options) sources() map[string]string {
+// templateNames maps each generated file to its template. It omits the files below bankpb, which only gRPC projects have.
+func (o Options) templateNames() map[string]string {
 	rpc := o.RPC
-	if o.dubbo() {
+	if o.usesDubbo() {
 		rpc = "dubbo" // Triple shares Dubbo's template
 	}
 	return map[string]string{
@@ -65,31 +65,31 @@ func (o Options) sources() map[string]string {
 	}
 }
 
-func (o Options) dubbo() bool { return o.RPC == "dubbo" || o.RPC == "triple" }
+func (o Options) usesDubbo() bool { return o.RPC == "dubbo" || o.RPC == "triple" }
 
 var (
-	nameForm   = regexp.MustCompile(`^[a-z](-?[a-z0-9]+)*$`)
-	majorForm  = regexp.MustCompile(`^v[2-9]$|^v[1-9]\d+$`)
-	moduleForm = regexp.MustCompile(`^[A-Za-z0-9][\w.~-]*(/[A-Za-z0-9_][\w.~-]*)*$`)
+	namePattern         = regexp.MustCompile(`^[a-z](-?[a-z0-9]+)*$`)
+	majorVersionPattern = regexp.MustCompile(`^v[2-9]$|^v[1-9]\d+$`)
+	modulePattern       = regexp.MustCompile(`^[A-Za-z0-9][\w.~-]*(/[A-Za-z0-9_][\w.~-]*)*$`)
 )
 
-// ownModule is Qiao's module path. A generated project requires that module, so it cannot use the path itself.
-const ownModule = "github.com/qiao-tx/qiao"
+// qiaoModule is Qiao's module path. A generated project requires that module, so it cannot use the path itself.
+const qiaoModule = "github.com/qiao-tx/qiao"
 
-// maxName is the maximum length of Options.Name. It is limited because the name becomes part of resource ids.
-const maxName = 40
+// maxNameLength is the maximum length of Options.Name. It is limited because the name becomes part of resource ids.
+const maxNameLength = 40
 
-func (o Options) check() error {
+func (o Options) validate() error {
 	switch {
-	case len(o.Name) > maxName || !nameForm.MatchString(o.Name):
-		return fmt.Errorf("%w name %q: want lower-case letters, digits and single hyphens, the first a letter, at most %d of them, such as order-service", ErrInvalid, o.Name, maxName)
+	case len(o.Name) > maxNameLength || !namePattern.MatchString(o.Name):
+		return fmt.Errorf("%w name %q: want lower-case letters, digits and single hyphens, the first a letter, at most %d of them, such as order-service", ErrInvalid, o.Name, maxNameLength)
 	case !slices.Contains(RPCs(), o.RPC):
 		return fmt.Errorf("%w rpc %q: want one of %s", ErrInvalid, o.RPC, strings.Join(RPCs(), ", "))
 	case !slices.Contains(Modes(), o.Mode):
 		return fmt.Errorf("%w mode %q: want one of %s", ErrInvalid, o.Mode, strings.Join(Modes(), ", "))
-	case !moduleForm.MatchString(o.Module) || strings.HasSuffix(o.Module, "."):
+	case !modulePattern.MatchString(o.Module) || strings.HasSuffix(o.Module, "."):
 		return fmt.Errorf("%w module %q: want a Go module's path, such as github.com/acme/%s", ErrInvalid, o.Module, o.Name)
-	case o.Module == ownModule || strings.HasPrefix(o.Module, ownModule+"/"):
+	case o.Module == qiaoModule || strings.HasPrefix(o.Module, qiaoModule+"/"):
 		return fmt.Errorf("%w module %q: it is Qiao's own; want your own, such as github.com/acme/%s", ErrInvalid, o.Module, o.Name)
 	case o.Version == "":
 		return fmt.Errorf("%w version: it is empty", ErrInvalid)
@@ -114,17 +114,17 @@ func (o Options) withDefaults() Options {
 // the user must run "go mod tidy".
 func Write(o Options) (dir string, files []string, err error) {
 	o = o.withDefaults()
-	if err := o.check(); err != nil {
+	if err := o.validate(); err != nil {
 		return "", nil, err
 	}
 	texts, err := o.render()
 	if err != nil {
 		return "", nil, err
 	}
-	if err := vacant(o.Dir); err != nil {
+	if err := checkEmpty(o.Dir); err != nil {
 		return "", nil, err
 	}
-	if err := place(o.Dir, texts); err != nil {
+	if err := installFiles(o.Dir, texts); err != nil {
 		return "", nil, fmt.Errorf("write %s: %w", o.Dir, err)
 	}
 	for name := range texts {
@@ -137,13 +137,13 @@ func Write(o Options) (dir string, files []string, err error) {
 // render returns the content of each file, by file name.
 func (o Options) render() (map[string][]byte, error) {
 	values := map[string]any{
-		"Name": o.Name, "Module": o.Module, "Program": program(o.Module), "Version": o.Version, "Replace": filepath.ToSlash(o.Replace),
-		"AT": o.Mode == "at", "TCC": o.Mode == "tcc", "GRPC": o.RPC == "grpc", "Dubbo": o.dubbo(), "Triple": o.RPC == "triple",
+		"Name": o.Name, "Module": o.Module, "Program": executableName(o.Module), "Version": o.Version, "Replace": filepath.ToSlash(o.Replace),
+		"AT": o.Mode == "at", "TCC": o.Mode == "tcc", "GRPC": o.RPC == "grpc", "Dubbo": o.usesDubbo(), "Triple": o.RPC == "triple",
 		"RPCName":  map[string]string{"dubbo": "Dubbo", "triple": "Triple", "grpc": "gRPC", "http": "HTTP"}[o.RPC],
 		"ModeName": map[string]string{"at": "AT, which undoes by itself", "tcc": "TCC: try, confirm, cancel"}[o.Mode],
 	}
 	texts := map[string][]byte{}
-	for name, source := range o.sources() {
+	for name, source := range o.templateNames() {
 		parsed, err := template.New(source+".tmpl").Option("missingkey=error").ParseFS(templates, "templates/"+source+".tmpl")
 		if err != nil {
 			return nil, err
@@ -166,18 +166,18 @@ func (o Options) render() (map[string][]byte, error) {
 	return texts, err
 }
 
-// program returns the name that "go build" gives to a module's executable. It is the last element of the path that is
+// executableName returns the name that "go build" gives to a module's executable. It is the last element of the path that is
 // not a major version, such as "shop" for "example.com/shop/v2".
-func program(module string) string {
+func executableName(module string) string {
 	dir, name := path.Split(module)
-	if dir != "" && majorForm.MatchString(name) {
+	if dir != "" && majorVersionPattern.MatchString(name) {
 		return path.Base(dir)
 	}
 	return name
 }
 
-// vacant returns nil if dir is empty or does not exist.
-func vacant(dir string) error {
+// checkEmpty returns nil if dir is empty or does not exist.
+func checkEmpty(dir string) error {
 	entries, err := os.ReadDir(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -193,33 +193,33 @@ func vacant(dir string) error {
 // installFiles writes the files to a temporary directory and then moves them to dir, so that dir gets either all files
 // or none. If dir already exists, it is filled and not replaced. It thus keeps its owner, its mode and the links to it,
 // and stays valid as a user's working directory.
-func place(dir string, texts map[string][]byte) error {
+func installFiles(dir string, texts map[string][]byte) error {
 	info, err := os.Stat(dir)
 	if err == nil && info.IsDir() {
-		return fill(dir, texts)
+		return fillExistingDir(dir, texts)
 	}
 	parent := filepath.Dir(filepath.Clean(dir))
 	if err := os.MkdirAll(parent, 0o755); err != nil {
 		return err
 	}
-	return withDraft(parent, texts, func(draft string) error {
-		if err := os.Chmod(draft, 0o755); err != nil { // MkdirTemp creates it with mode 0700
+	return withStagingDir(parent, texts, func(stagingDir string) error {
+		if err := os.Chmod(stagingDir, 0o755); err != nil { // MkdirTemp creates it with mode 0700
 			return err
 		}
-		return os.Rename(draft, dir)
+		return os.Rename(stagingDir, dir)
 	})
 }
 
-// fill writes the files into an existing empty directory. If it fails, it removes the files that it has already moved
+// fillExistingDir writes the files into an existing empty directory. If it fails, it removes the files that it has already moved
 // there.
-func fill(dir string, texts map[string][]byte) error {
-	return withDraft(dir, texts, func(draft string) (err error) {
-		entries, err := os.ReadDir(draft)
+func fillExistingDir(dir string, texts map[string][]byte) error {
+	return withStagingDir(dir, texts, func(stagingDir string) (err error) {
+		entries, err := os.ReadDir(stagingDir)
 		if err != nil {
 			return err
 		}
 		for i, entry := range entries {
-			if err := os.Rename(filepath.Join(draft, entry.Name()), filepath.Join(dir, entry.Name())); err != nil {
+			if err := os.Rename(filepath.Join(stagingDir, entry.Name()), filepath.Join(dir, entry.Name())); err != nil {
 				for _, moved := range entries[:i] {
 					err = errors.Join(err, os.RemoveAll(filepath.Join(dir, moved.Name())))
 				}
@@ -230,16 +230,16 @@ func fill(dir string, texts map[string][]byte) error {
 	})
 }
 
-// withDraft writes the files to a new temporary directory in parent, and calls use with that directory. use may move
+// withStagingDir writes the files to a new temporary directory in parent, and calls use with that directory. use may move
 // the directory or its contents. Anything that remains is deleted afterwards.
-func withDraft(parent string, texts map[string][]byte, use func(draft string) error) (err error) {
-	draft, err := os.MkdirTemp(parent, ".qiao-new-")
+func withStagingDir(parent string, texts map[string][]byte, use func(stagingDir string) error) (err error) {
+	stagingDir, err := os.MkdirTemp(parent, ".qiao-new-")
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(draft)) }()
+	defer func() { err = errors.Join(err, os.RemoveAll(stagingDir)) }()
 	for name, text := range texts {
-		file := filepath.Join(draft, filepath.FromSlash(name))
+		file := filepath.Join(stagingDir, filepath.FromSlash(name))
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			return err
 		}
@@ -247,5 +247,5 @@ func withDraft(parent string, texts map[string][]byte, use func(draft string) er
 			return err
 		}
 	}
-	return use(draft)
+	return use(stagingDir)
 }

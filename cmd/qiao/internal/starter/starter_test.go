@@ -51,7 +51,7 @@ func TestWhatIsWritten(t *testing.T) {
 					assert.Equal(t, string(formatted), string(text), "%s/%s: %s is not gofmt's", rpc, mode, name)
 				}
 			}
-			for _, mistake := range mistakes(positions, sources) {
+			for _, mistake := range typeErrors(positions, sources) {
 				t.Errorf("%s/%s: %v", rpc, mode, mistake)
 			}
 			mod, err := os.ReadFile(filepath.Join(dir, "go.mod"))
@@ -75,7 +75,7 @@ func TestWhatIsWritten(t *testing.T) {
 
 // typeErrors type-checks a package without loading its imports. It finds names that a file uses but no file declares,
 // and names that two files both declare.
-func mistakes(positions *token.FileSet, files []*ast.File) (found []error) {
+func typeErrors(positions *token.FileSet, files []*ast.File) (found []error) {
 	check := types.Config{Error: func(err error) {
 		if !strings.Contains(err.Error(), "could not import") {
 			found = append(found, err)

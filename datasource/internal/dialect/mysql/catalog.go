@@ -28,35 +28,35 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 // the server whether the function writes.
 func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
 	f := dialect.Function{Remedy: "if it only reads, or gives out numbers, declare it READS SQL DATA"}
-	stored, err := meta.Functions(ctx, q, schema.MySQL, call.Schema, call.Name)
-	for _, one := range stored {
-		writes, calls := sqlparse.Body(schema.MySQL, one.Body)
-		if one.Hidden && !one.Writes {
-			writes, err = d.hiddenWrites(ctx, q, scratch, call)
+	overloads, err := meta.Functions(ctx, q, schema.MySQL, call.Schema, call.Name)
+	for _, overload := range overloads {
+		writes, calls := sqlparse.Body(schema.MySQL, overload.Body)
+		if overload.Hidden && !overload.Writes {
+			writes, err = d.probeHiddenFunction(ctx, q, scratch, call)
 			if err != nil {
 				return f, fmt.Errorf("%w (%w)", sqlparse.Refuse("the database does not show the function's text to this user, "+
 					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))
 			}
 		}
-		if one.Presumed && !one.Writes {
-			mayWrite, probeErr := d.hiddenWrites(ctx, q, scratch, call)
+		if overload.Presumed && !overload.Writes {
+			mayWrite, probeErr := d.probeHiddenFunction(ctx, q, scratch, call)
 			f.Suspect = mayWrite || probeErr != nil
 		}
-		f.Writes = f.Writes || writes || one.Writes
+		f.Writes = f.Writes || writes || overload.Writes
 		f.Calls = append(f.Calls, calls...)
 	}
 	return f, err
 }
 
-// probeWait is the timeout for hiddenWrites. Its query may wait for a migration that in turn waits for the caller's
+// probeTimeout is the timeout for probeHiddenFunction. Its query may wait for a migration that in turn waits for the caller's
 // local transaction.
-const probeWait = 15 * time.Second
+const probeTimeout = 15 * time.Second
 
-// hiddenWrites reports whether a function whose source is hidden from the user may change rows. It finds out without
+// probeHiddenFunction reports whether a function whose source is hidden from the user may change rows. It finds out without
 // running the function, by selecting it with WHERE FALSE in a read-only transaction. Before a statement runs, the
 // server opens all tables that its functions could use, and a read-only transaction fails if a table is opened for
 // writing.
-func (d *Dialect) hiddenWrites(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (bool, error) {
+func (d *Dialect) probeHiddenFunction(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (bool, error) {
 	rows, err := q.Query(ctx, `SELECT specific_schema FROM information_schema.parameters
 		WHERE routine_type = 'FUNCTION' AND specific_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND specific_name = ?`,
 		call.Schema, call.Name)
@@ -70,7 +70,7 @@ func (d *Dialect) hiddenWrites(ctx context.Context, q meta.Queryer, scratch dial
 	// There is one row for the function's result, and one for each parameter.
 	args := strings.Join(slices.Repeat([]string{"NULL"}, len(rows)-1), ", ")
 
-	ctx, cancel := context.WithTimeout(ctx, probeWait)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	err = scratch(ctx, func(s dialect.Session) error {
 		if _, err := s.Exec(ctx, "START TRANSACTION READ ONLY"); err != nil {

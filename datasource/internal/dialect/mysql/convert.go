@@ -17,22 +17,22 @@ import (
 
 // serverCast is a conversion that the server has to compute. sql is the expression, and each of its placeholders takes
 // arg. column names the target column, for error messages.
-type cast struct {
-	sql    string
-	arg    any
-	uses   int
-	column string
+type serverCast struct {
+	sql          string
+	arg          any
+	placeholders int
+	column       string
 }
 
-// number matches the texts that MySQL converts to a number without a warning.
-var number = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?$`)
+// numberPattern matches the texts that MySQL converts to a number without a warning.
+var numberPattern = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d{1,3})?$`)
 
 // predictValue predicts the value that column c holds after v is stored in it without a warning. It returns the value
 // as the column's select list would, or a serverCast if the server must compute it. It returns nil if the value cannot
 // be predicted with certainty.
-func convert(table *schema.Table, c schema.Column, v any) any {
-	literal, inText := v.(dialect.Literal)
-	if inText {
+func predictValue(table *schema.Table, c schema.Column, v any) any {
+	literal, isLiteral := v.(dialect.Literal)
+	if isLiteral {
 		v = literal.Value
 	}
 	if b, ok := v.(bool); ok {
@@ -40,10 +40,10 @@ func convert(table *schema.Table, c schema.Column, v any) any {
 	}
 	switch base := baseType(c); base {
 	case "tinyint", "smallint", "mediumint", "int", "bigint", "decimal", "float", "double", "year":
-		if _, isBytes := v.([]byte); isBytes && inText { // 0x31 is 49, but UNHEX('31') is 1
+		if _, isBytes := v.([]byte); isBytes && isLiteral { // 0x31 is 49, but UNHEX('31') is 1
 			return nil
 		}
-		if f, double := v.(float64); double && inText && strings.HasSuffix(base, "int") {
+		if f, isFloat := v.(float64); isFloat && isLiteral && strings.HasSuffix(base, "int") {
 			v = math.RoundToEven(f)
 		}
 		return convertNumber(c, v)
@@ -54,7 +54,7 @@ func convert(table *schema.Table, c schema.Column, v any) any {
 	case "bit":
 		return convertBits(c, v)
 	case "json":
-		return cast{sql: "CAST(CAST(CONVERT(? USING utf8mb4) AS JSON) AS BINARY)", arg: dialect.Text(v), uses: 1}
+		return serverCast{sql: "CAST(CAST(CONVERT(? USING utf8mb4) AS JSON) AS BINARY)", arg: dialect.Text(v), placeholders: 1}
 	}
 	if c.JDBCType == schema.JDBCOther {
 		return nil
@@ -66,12 +66,12 @@ func convert(table *schema.Table, c schema.Column, v any) any {
 func convertNumber(c schema.Column, v any) any {
 	text := strings.Trim(dialect.Text(v), " ")
 	base := baseType(c)
-	if !number.MatchString(text) {
+	if !numberPattern.MatchString(text) {
 		return nil
 	}
 	exact, _ := new(big.Rat).SetString(text)
 	f, _ := exact.Float64()
-	_, scale := sizes(c)
+	_, scale := typeSizes(c)
 
 	if base == "float" || base == "double" {
 		if strings.Contains(c.DatabaseType, ",") { // a type such as DOUBLE(10,2) rounds the fraction to its scale
@@ -90,7 +90,7 @@ func convertNumber(c schema.Column, v any) any {
 	case floatToInteger && math.Abs(f) >= 1<<53: // from here on, a float64 cannot represent every integer
 		return nil
 	case floatToInteger && !exact.IsInt(): // a half is rounded to even, unless the driver sends it as text
-		return cast{sql: "CAST(ROUND(?) AS SIGNED)", arg: v, uses: 1}
+		return serverCast{sql: "CAST(ROUND(?) AS SIGNED)", arg: v, placeholders: 1}
 	}
 
 	text = exact.FloatString(scale)
@@ -117,20 +117,20 @@ func convertTemporal(c schema.Column, v any) any {
 	// Build the select list for a column named v, and then put the cast in the place of that name.
 	c.Name = "v"
 	sql = strings.ReplaceAll(image.SelectList(schema.MySQL, "", []schema.Column{c}), "`v`", sql)
-	return cast{sql: sql, arg: v, uses: strings.Count(sql, "?")}
+	return serverCast{sql: sql, arg: v, placeholders: strings.Count(sql, "?")}
 }
 
 // convertString predicts the stored value of a text or binary column. Its result is like that of predictValue.
 func convertString(table *schema.Table, c schema.Column, v any) any {
 	text := dialect.Text(v)
 	base := baseType(c)
-	length, _ := sizes(c)
+	length, _ := typeSizes(c)
 	switch v.(type) {
 	case time.Time:
 		if base == "binary" {
 			return nil
 		}
-		return cast{sql: "CONCAT(?)", arg: v, uses: 1}
+		return serverCast{sql: "CONCAT(?)", arg: v, placeholders: 1}
 	case float64: // the server writes exponents differently, and rounds to fit the column
 		hasSpecialForm := strings.ContainsAny(text, "eIN") || text == "-0" // an exponent, Inf, NaN or negative zero
 		tooLong := length > 0 && len(text) > length
@@ -140,24 +140,24 @@ func convertString(table *schema.Table, c schema.Column, v any) any {
 	case []byte: // a driver may send the value as bytes, which the server does not convert to the column's character set
 		if !image.IsBinary(c) && !isASCII(text) {
 			charset := "SELECT CHARSET(MAX(" + schema.MySQL.Quote(c.Name) + ")) FROM " + table.Quoted(schema.MySQL) + " WHERE FALSE"
-			return cast{sql: "IF((" + charset + ") LIKE 'utf8%', CAST(? AS BINARY), NULL)", arg: convertString(table, c, text), uses: 1}
+			return serverCast{sql: "IF((" + charset + ") LIKE 'utf8%', CAST(? AS BINARY), NULL)", arg: convertString(table, c, text), placeholders: 1}
 		}
 	}
 	switch base {
 	case "binary":
 		return text + strings.Repeat("\x00", max(length-len(text), 0))
 	case "char":
-		return strings.TrimRight(text[:prefix(text, length)], " ")
+		return strings.TrimRight(text[:prefixBytes(text, length)], " ")
 	case "varchar":
-		return text[:prefix(text, length)] // only white space is cut off without a warning
+		return text[:prefixBytes(text, length)] // only white space is cut off without a warning
 	case "tinytext":
-		return text[:prefix(text, math.MaxUint8)]
+		return text[:prefixBytes(text, math.MaxUint8)]
 	}
 	return text
 }
 
-// prefix returns how many bytes the first n characters take.
-func prefix(text string, n int) int {
+// prefixBytes returns how many bytes the first n characters take.
+func prefixBytes(text string, n int) int {
 	for i := range text {
 		n--
 		if n < 0 {
@@ -180,7 +180,7 @@ func convertMembers(c schema.Column, v any) any {
 	position := func(text string) int {
 		return slices.Index(members, strings.ReplaceAll(strings.ToLower(text), "'", "''"))
 	}
-	given := []string{strings.TrimRight(dialect.Text(v), " ")}
+	chosen := []string{strings.TrimRight(dialect.Text(v), " ")}
 	switch v := v.(type) {
 	case string, []byte:
 	case int64:
@@ -189,26 +189,26 @@ func convertMembers(c schema.Column, v any) any {
 		if baseType(c) == "set" || !c.CaseInsensitive || !inRange {
 			return nil
 		}
-		given[0] = members[v-1]
+		chosen[0] = members[v-1]
 	default:
 		return nil
 	}
 	if baseType(c) == "set" {
-		if given[0] == "" {
+		if chosen[0] == "" {
 			return ""
 		}
-		given = strings.Split(given[0], ",")
+		chosen = strings.Split(chosen[0], ",")
 	}
 
 	// A SET stores its members in the order of their declaration. Unknown members sort first.
-	slices.SortFunc(given, func(a, b string) int { return position(a) - position(b) })
-	if position(given[0]) < 0 {
+	slices.SortFunc(chosen, func(a, b string) int { return position(a) - position(b) })
+	if position(chosen[0]) < 0 {
 		return nil
 	}
-	if distinct := slices.CompactFunc(slices.Clone(given), strings.EqualFold); len(distinct) < len(given) {
+	if distinct := slices.CompactFunc(slices.Clone(chosen), strings.EqualFold); len(distinct) < len(chosen) {
 		return nil
 	}
-	return strings.Join(given, ",")
+	return strings.Join(chosen, ",")
 }
 
 // convertBits returns the big-endian bytes that a BIT column stores for v, or nil if v is neither an integer nor bytes.
@@ -224,7 +224,7 @@ func convertBits(c schema.Column, v any) any {
 	default:
 		return nil
 	}
-	width, _ := sizes(c)
+	width, _ := typeSizes(c)
 	return bits[len(bits)-(width+7)/8:]
 }
 
@@ -236,8 +236,8 @@ func baseType(c schema.Column) string {
 	return c.DatabaseType
 }
 
-// sizes returns the numbers in the column's type: 10 and 2 for "decimal(10,2)".
-func sizes(c schema.Column) (length, scale int) { return dialect.TypeSizes(c.DatabaseType) }
+// typeSizes returns the numbers in the column's type: 10 and 2 for "decimal(10,2)".
+func typeSizes(c schema.Column) (length, scale int) { return dialect.TypeSizes(c.DatabaseType) }
 
 // boolToInt returns the number that MySQL stores for a boolean.
 func boolToInt(b bool) int64 {

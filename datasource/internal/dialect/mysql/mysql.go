@@ -30,16 +30,16 @@ type Dialect struct {
 
 	// database is the name of the data source's database.
 	database string
-	// foldsNames means that names of databases and tables are case-insensitive.
-	foldsNames bool
+	// caseInsensitiveNames means that names of databases and tables are case-insensitive.
+	caseInsensitiveNames bool
 	// extraSettings holds the assignments for AT's internal sessions that this server accepts but not every server
 	// does. Each assignment starts with a comma.
-	settings string
+	extraSettings string
 	// syncSettings holds the assignments that make a session see all committed transactions, including those of other
 	// cluster nodes.
 	syncSettings string
-	// timesSelects means that the server has max_execution_time.
-	timesSelects bool
+	// hasMaxExecutionTime means that the server has max_execution_time.
+	hasMaxExecutionTime bool
 	// maxPacket is the server's max_allowed_packet.
 	maxPacket int
 }
@@ -62,8 +62,8 @@ func (d *Dialect) Capabilities() dialect.Capabilities { return d.caps }
 func (d *Dialect) Tables() *meta.Cache                { return d.tables }
 func (*Dialect) ResourceIDForm() string               { return "jdbc:mysql://host:port/database" }
 
-// insertReturns matches the versions that support INSERT … RETURNING: MariaDB 10.5 and later.
-var insertReturns = regexp.MustCompile(`^(5\.5\.5-)?(10\.([5-9]|\d\d)|1[1-9]|[2-9]\d)\..*MariaDB`)
+// versionsWithReturning matches the versions that support INSERT … RETURNING: MariaDB 10.5 and later.
+var versionsWithReturning = regexp.MustCompile(`^(5\.5\.5-)?(10\.([5-9]|\d\d)|1[1-9]|[2-9]\d)\..*MariaDB`)
 
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	d.probeIsolation(ctx, s)
@@ -78,7 +78,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	if d.database == "" {
 		return "", errors.New("the data source names no database: put it behind the address, …)/database")
 	}
-	d.foldsNames = dialect.Text(rows[0][0]) != "0"
+	d.caseInsensitiveNames = dialect.Text(rows[0][0]) != "0"
 	d.probeCapabilities(ctx, s, dialect.Text(rows[0][2]))
 	return resourceID, nil
 }
@@ -89,7 +89,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 // here, because the caller's dialect.ProbeSession reports the transient ones.
 func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, version string) {
 	d.caps.CatalogSnapshots = !strings.Contains(version, "MariaDB")
-	d.caps.InsertReturns = insertReturns.MatchString(version)
+	d.caps.InsertReturns = versionsWithReturning.MatchString(version)
 
 	// Pipelining is unsafe on Galera: a node may abort a transaction between two statements of one text, report
 	// nothing, and run the rest.
@@ -129,8 +129,8 @@ func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fing
 }
 
 // isOwnDatabase reports whether name refers to the data source's database.
-func (d *Dialect) isDatabase(name string) bool {
-	return name == d.database || d.foldsNames && strings.EqualFold(name, d.database)
+func (d *Dialect) isOwnDatabase(name string) bool {
+	return name == d.database || d.caseInsensitiveNames && strings.EqualFold(name, d.database)
 }
 
 var _ dialect.ProxyDetector = (*Dialect)(nil)

@@ -18,9 +18,9 @@ func (d *Dialect) SessionSetup(synced bool) string {
 	const setup = "SET character_set_client = utf8mb4, character_set_connection = utf8mb4, character_set_results = utf8mb4, " +
 		"sql_mode = " + strictMode + ", sql_select_limit = 9223372036854775807, sql_safe_updates = 0"
 	if synced {
-		return setup + d.settings + d.syncSettings
+		return setup + d.extraSettings + d.syncSettings
 	}
-	return setup + d.settings
+	return setup + d.extraSettings
 }
 
 // probeSync finds the settings that make reads wait for the other nodes of a Galera cluster or a replication group.
@@ -42,13 +42,13 @@ func (d *Dialect) probeSync(ctx context.Context, s dialect.Session) {
 
 // RowTag returns a checksum of the row's columns, because InnoDB does not expose its row IDs.
 func (d *Dialect) RowTag(table *schema.Table) string {
-	sums := "''"
+	checksums := "''"
 	for _, c := range table.Columns {
 		if c.JDBCType != schema.JDBCOther && !c.Generated {
-			sums += ", COALESCE(CRC32(" + d.Quote(c.Name) + "), '')"
+			checksums += ", COALESCE(CRC32(" + d.Quote(c.Name) + "), '')"
 		}
 	}
-	return "LEFT(SHA2(CONCAT_WS(',', " + sums + "), 256), 16)"
+	return "LEFT(SHA2(CONCAT_WS(',', " + checksums + "), 256), 16)"
 }
 
 func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {

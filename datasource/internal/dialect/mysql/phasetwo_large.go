@@ -17,26 +17,26 @@ import (
 
 // minStagedSize is the size, in bytes, of the smallest value that stageLongArgs moves into a session variable. No key
 // is this long.
-const stagedSize = 4096
+const minStagedSize = 4096
 
 // checkRow refuses a row that a rollback could not write back within max_allowed_packet. That is the case if one value
 // is too long even for a session variable, or if the statement is too long even without its values.
 func (d *Dialect) checkRow(table *schema.Table, row image.Row) error {
-	refuse := func(what string, size int) error {
+	refuse := func(part string, size int) error {
 		return sqlparse.Refuse(
 			fmt.Sprintf("table %s: a rollback could not send the %d bytes of %s, because max_allowed_packet is %d",
-				table.Name, size, what, d.maxPacket),
+				table.Name, size, part, d.maxPacket),
 			"raise max_allowed_packet on the server, and open the data source again")
 	}
-	long := false
+	hasLongValue := false
 	for _, f := range row {
 		size := image.Size(f.Value)
 		if size > d.maxPacket {
 			return refuse("column "+f.Name, size)
 		}
-		long = long || size >= stagedSize
+		hasLongValue = hasLongValue || size >= minStagedSize
 	}
-	if !long {
+	if !hasLongValue {
 		return nil
 	}
 	// The statement can be long, because its text spells out the numbers in JSON documents.
@@ -49,7 +49,7 @@ func (d *Dialect) checkRow(table *schema.Table, row image.Row) error {
 
 // stageLongArgs moves the long arguments of a statement into session variables, if the statement might not fit into one
 // packet. It returns the rewritten statement. release lists the assignments that free the variables afterwards.
-func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.Statement) (_ dialect.Statement, release []string, err error) {
+func (d *Dialect) stageLongArgs(ctx context.Context, s dialect.Session, st dialect.Statement) (_ dialect.Statement, release []string, err error) {
 	size := len(st.SQL)
 	for _, arg := range st.Args {
 		size += image.Size(arg)
@@ -74,13 +74,13 @@ func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.State
 		arg := st.Args[nextArg]
 		variable := "@qiao_" + strconv.Itoa(nextArg)
 		nextArg++
-		if image.Size(arg) < stagedSize {
+		if image.Size(arg) < minStagedSize {
 			args = append(args, arg)
 			text.WriteByte('?')
 			continue
 		}
 		release = append(release, variable+" = NULL")
-		if err := d.upload(ctx, s, variable, []byte(dialect.Text(arg))); err != nil {
+		if err := d.uploadVariable(ctx, s, variable, []byte(dialect.Text(arg))); err != nil {
 			return st, release, err
 		}
 		if _, isText := arg.(string); isText {
@@ -91,8 +91,8 @@ func (d *Dialect) stage(ctx context.Context, s dialect.Session, st dialect.State
 	return dialect.Statement{SQL: text.String(), Args: args}, release, nil
 }
 
-// upload sets a session variable to value, in pieces that each fit into a packet.
-func (d *Dialect) upload(ctx context.Context, s dialect.Session, variable string, value []byte) error {
+// uploadVariable sets a session variable to value, in pieces that each fit into a packet.
+func (d *Dialect) uploadVariable(ctx context.Context, s dialect.Session, variable string, value []byte) error {
 	head := "x''"
 	for piece := range slices.Chunk(value, d.maxPayload()) {
 		if _, err := s.Exec(ctx, "SET "+variable+" = CONCAT("+head+", UNHEX(?))", hex.EncodeToString(piece)); err != nil {

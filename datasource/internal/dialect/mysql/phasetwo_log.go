@@ -17,7 +17,7 @@ import (
 type undoTable struct {
 	maxContent int
 	// idColumn is the quoted AUTO_INCREMENT column that Seata's older tables have, or "".
-	id string
+	idColumn string
 }
 
 func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect.UndoTable, error) {
@@ -55,20 +55,20 @@ func (t undoTable) MaxContent() int { return t.maxContent }
 
 func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (dialect.Statement, error) {
 	const placeholders = "?, ?, ?, ?, ?, NOW(6), NOW(6))"
-	if t.id == "" {
+	if t.idColumn == "" {
 		return dialect.Statement{SQL: "INSERT INTO undo_log (" + dialect.UndoColumns + ") VALUES (" + placeholders, Args: values}, nil
 	}
 	return dialect.Statement{
 		// Pass a random negative ID. It cannot collide with generated IDs, and does not advance AUTO_INCREMENT.
-		SQL:  "INSERT INTO undo_log (" + t.id + ", " + dialect.UndoColumns + ") VALUES (?, " + placeholders,
+		SQL:  "INSERT INTO undo_log (" + t.idColumn + ", " + dialect.UndoColumns + ") VALUES (?, " + placeholders,
 		Args: append([]any{-1 - rand.Int64N(math.MaxInt64)}, values...),
 	}, nil
 }
 
 // Where joins the keys with OR, because MariaDB scans and locks the whole table for an IN list with a single tuple.
 func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
-	const one = "(xid = ? AND branch_id = ?)"
-	return "(" + one + strings.Repeat(" OR "+one, len(keys)-1) + ")", dialect.UndoArgs(keys)
+	const keyCondition = "(xid = ? AND branch_id = ?)"
+	return "(" + keyCondition + strings.Repeat(" OR "+keyCondition, len(keys)-1) + ")", dialect.UndoArgs(keys)
 }
 
 func (undoTable) OlderThan() string { return "log_created <= NOW(6) - INTERVAL ? SECOND" }

@@ -19,7 +19,7 @@ func (d *Dialect) Restoration() dialect.Restoration {
 		LeaveUTC:        "SET time_zone = @qiao_time_zone",
 		LossyJava:       true,
 		RetypeKeepsUnit: true,
-		Write:           d.write,
+		Write:           d.writeBack,
 		CheckRow:        d.checkRow,
 		MayOverlook:     mayOverlook,
 		BitTypes:        []string{"bit"},
@@ -31,15 +31,15 @@ func (d *Dialect) Restoration() dialect.Restoration {
 	}
 }
 
-// write implements Restoration.Write. It stages long arguments in session variables. If strict mode rejects a row
+// writeBack implements Restoration.Write. It stages long arguments in session variables. If strict mode rejects a row
 // because of an invalid ENUM value, it writes the rows again without strict mode.
-func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
+func (d *Dialect) writeBack(ctx context.Context, s dialect.Session, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
 	const errTruncated = 1265
-	st, release, err := d.stage(ctx, s, st)
+	st, release, err := d.stageLongArgs(ctx, s, st)
 	if len(release) > 0 {
 		defer func() {
-			_, failed := s.Exec(ctx, "SET "+strings.Join(release, ", "))
-			err = wrap.Also(err, failed)
+			_, releaseErr := s.Exec(ctx, "SET "+strings.Join(release, ", "))
+			err = wrap.Also(err, releaseErr)
 		}()
 	}
 	if err != nil {
@@ -53,8 +53,8 @@ func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Ta
 		return n, err
 	}
 	n, err = s.Exec(ctx, st.SQL, st.Args...)
-	_, reset := s.Exec(ctx, "SET sql_mode = "+strictMode)
-	return n, wrap.Also(err, reset)
+	_, resetErr := s.Exec(ctx, "SET sql_mode = "+strictMode)
+	return n, wrap.Also(err, resetErr)
 }
 
 // hasInvalidEnum reports whether a row has an empty string in an ENUM column that has no empty member. MySQL stores the

@@ -22,9 +22,9 @@ const castsPerQuery = 500
 func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *schema.Table, columns []schema.Column, rows [][]any) (strict bool, err error) {
 	// pending points to the values that the server must compute. Two of the session's settings are read in the same
 	// query.
-	var mode, charset any = cast{sql: "@@sql_mode"}, cast{sql: "@@character_set_client"}
+	var mode, charset any = serverCast{sql: "@@sql_mode"}, serverCast{sql: "@@character_set_client"}
 	pending := []*any{&mode, &charset}
-	ascii := true
+	allASCII := true
 	for _, row := range rows {
 		for i, c := range columns {
 			if row[i] == nil {
@@ -37,12 +37,12 @@ func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *sch
 					continue
 				}
 			}
-			ascii = ascii && (image.IsBinary(c) || isASCII(dialect.Text(row[i])))
-			row[i] = convert(table, c, row[i])
+			allASCII = allASCII && (image.IsBinary(c) || isASCII(dialect.Text(row[i])))
+			row[i] = predictValue(table, c, row[i])
 			if row[i] == nil {
-				return false, unpredictable(table, c.Name)
+				return false, refuseUnpredictable(table, c.Name)
 			}
-			if conversion, ok := row[i].(cast); ok {
+			if conversion, ok := row[i].(serverCast); ok {
 				conversion.column = c.Name
 				row[i] = conversion
 				pending = append(pending, &row[i])
@@ -51,25 +51,25 @@ func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *sch
 	}
 
 	for chunk := range slices.Chunk(pending, castsPerQuery) {
-		if err := d.resolve(ctx, s, table, chunk); err != nil {
+		if err := d.resolveCasts(ctx, s, table, chunk); err != nil {
 			return false, err
 		}
 	}
-	if !ascii && !strings.HasPrefix(dialect.Text(charset), "utf8") {
+	if !allASCII && !strings.HasPrefix(dialect.Text(charset), "utf8") {
 		return false, sqlparse.Refuse("table "+table.Name+" has no key, and the connection's character set changes the texts by which a new row is found",
 			"use charset=utf8mb4, or give the table a primary key")
 	}
 	return strings.Contains(dialect.Text(mode), "STRICT_"), nil
 }
 
-// resolve has the server compute the casts, and replaces each cast with its result.
-func (d *Dialect) resolve(ctx context.Context, s dialect.Session, table *schema.Table, casts []*any) error {
+// resolveCasts has the server compute the casts, and replaces each cast with its result.
+func (d *Dialect) resolveCasts(ctx context.Context, s dialect.Session, table *schema.Table, casts []*any) error {
 	var list []string
 	var args []any
 	for _, v := range casts {
-		k := (*v).(cast)
-		list = append(list, k.sql)
-		args = append(args, slices.Repeat([]any{k.arg}, k.uses)...)
+		conversion := (*v).(serverCast)
+		list = append(list, conversion.sql)
+		args = append(args, slices.Repeat([]any{conversion.arg}, conversion.placeholders)...)
 	}
 	// FOR UPDATE locks nothing here. It only keeps proxies from sending the query to a replica.
 	result, err := s.Query(ctx, "SELECT "+strings.Join(list, ", ")+" LIMIT 1 FOR UPDATE", args...)
@@ -78,7 +78,7 @@ func (d *Dialect) resolve(ctx context.Context, s dialect.Session, table *schema.
 	}
 	for i, v := range casts {
 		if result[0][i] == nil {
-			return unpredictable(table, (*v).(cast).column)
+			return refuseUnpredictable(table, (*v).(serverCast).column)
 		}
 		*v = result[0][i]
 	}
@@ -86,8 +86,8 @@ func (d *Dialect) resolve(ctx context.Context, s dialect.Session, table *schema.
 }
 
 func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect.Statement, table *schema.Table, columns []string) ([][]any, error) {
-	refuse := func(what string) error {
-		return sqlparse.Refuse("an INSERT … SELECT into table "+table.Name+" that gives no primary key, with "+what, sqlparse.RemedyValues)
+	refuse := func(obstacle string) error {
+		return sqlparse.Refuse("an INSERT … SELECT into table "+table.Name+" that gives no primary key, with "+obstacle, sqlparse.RemedyValues)
 	}
 	if !strings.HasSuffix(query.SQL, " LOCK IN SHARE MODE") {
 		// Without a locking clause, the query might read the transaction's snapshot when it runs on its own.
@@ -113,11 +113,11 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 			}
 		}
 	}
-	unicode, err := dialect.QueryText(ctx, s, "SELECT @@character_set_results = 'utf8mb4'")
+	isUTF8, err := dialect.QueryText(ctx, s, "SELECT @@character_set_results = 'utf8mb4'")
 	if err != nil {
 		return rows, err
 	}
-	if unicode != "1" {
+	if isUTF8 != "1" {
 		return rows, refuse("a session whose character set may change the result")
 	}
 	return rows, nil
@@ -139,7 +139,7 @@ func (*Dialect) Adjusted(ctx context.Context, s dialect.Session) (string, error)
 	return "", err
 }
 
-func unpredictable(table *schema.Table, column string) error {
+func refuseUnpredictable(table *schema.Table, column string) error {
 	return sqlparse.Refuse(fmt.Sprintf("table %s has no key, and AT cannot tell what column %s makes of the given value", table.Name, column),
 		"pass a valid value of the column's own type, or give the table a primary key")
 }

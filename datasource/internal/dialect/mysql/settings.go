@@ -34,7 +34,7 @@ func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, er
 	if err != nil {
 		return "", fmt.Errorf("ask for the current database: %w", err)
 	}
-	if d.isDatabase(name) {
+	if d.isOwnDatabase(name) {
 		return "", nil
 	}
 	return "database " + name, sqlparse.Refuse(
@@ -83,8 +83,8 @@ func (*Dialect) Written(ctx context.Context, s dialect.Session) (sum dialect.Wri
 		"'Com_insert', 'Com_insert_select', 'Com_replace', 'Com_replace_select', "+
 		"'Com_update', 'Com_update_multi', 'Com_delete', 'Com_delete_multi')")
 	for _, row := range rows {
-		n, failed := dialect.Int(row[1])
-		err = cmp.Or(err, failed)
+		n, parseErr := dialect.Int(row[1])
+		err = cmp.Or(err, parseErr)
 		if strings.HasPrefix(dialect.Text(row[0]), "Com_") {
 			sum.Statements += int(n)
 		} else {

@@ -22,7 +22,7 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	case "tinyint", "smallint", "mediumint", "int", "bigint":
 		return dialect.CanonicalInteger(value)
 	case "decimal":
-		precision, scale := sizes(c)
+		precision, scale := typeSizes(c)
 		return dialect.CanonicalDecimal(value, precision, scale)
 	case "float", "double", "year":
 		value = convertNumber(c, value)
@@ -41,7 +41,7 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 		if labels := convertMembers(c, value); labels != nil {
 			return labels, true
 		}
-		return value, !number.MatchString(dialect.Text(value))
+		return value, !numberPattern.MatchString(dialect.Text(value))
 	case "bit":
 		if text, ok := value.(string); ok {
 			value = []byte(text)
@@ -49,10 +49,10 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 		value = convertBits(c, value)
 		return value, value != nil
 	case "binary":
-		length, _ := sizes(c)
+		length, _ := typeSizes(c)
 		return value, len(dialect.Text(value)) == length
 	case "char", "varchar":
-		length, _ := sizes(c)
+		length, _ := typeSizes(c)
 		return value, utf8.RuneCountInString(dialect.Text(value)) <= length
 	}
 	return value, true
@@ -72,7 +72,7 @@ func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statemen
 	case "binary":
 		expression = "CAST(CONCAT(?) AS " + c.DatabaseType + ")"
 	case "char", "varchar": // INSERT IGNORE truncates a text that is too long
-		length, _ := sizes(c)
+		length, _ := typeSizes(c)
 		expression = "LEFT(CONVERT(? USING utf8mb4), " + dialect.Text(length) + ")"
 	case "enum", "set": // the value is the number of a member, or a bit mask
 		for _, member := range membersOf(c) {

@@ -15,7 +15,7 @@ func (d *Dialect) Parse(query string, mode sqlparse.Mode) (*sqlparse.Statement, 
 }
 
 func (d *Dialect) CheckSchema(schemaName, table string) error {
-	if schemaName == "" || d.isDatabase(schemaName) {
+	if schemaName == "" || d.isOwnDatabase(schemaName) {
 		return nil
 	}
 	return sqlparse.Refuse(fmt.Sprintf("the table %s.%s is not in the connection's database %s, and row locks cover only that database",

@@ -8,13 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// survivesIf matches the types whose values pass through IF() unchanged.
-var survivesIf = regexp.MustCompile(`^((tiny|small|medium|big)?int|decimal|(var)?(char|binary)|uuid|date)\b`)
+// typesUnchangedByIF matches the types whose values pass through IF() unchanged.
+var typesUnchangedByIF = regexp.MustCompile(`^((tiny|small|medium|big)?int|decimal|(var)?(char|binary)|uuid|date)\b`)
 
 // guardColumn returns a key column that can be assigned to itself, or "".
 func guardColumn(table *schema.Table) string {
 	for _, name := range table.PrimaryKey {
-		if c, _ := table.Column(name); !c.Generated && survivesIf.MatchString(c.DatabaseType) {
+		if c, _ := table.Column(name); !c.Generated && typesUnchangedByIF.MatchString(c.DatabaseType) {
 			return name
 		}
 	}
@@ -31,10 +31,10 @@ func (d *Dialect) FailUnless(qualifier string, table *schema.Table, keys [][]any
 	column := d.Quote(qualifier) + "." + d.Quote(guardColumn(table))
 	// Without keys, no row is expected. The condition is then always false, but must not be a constant. The server
 	// would evaluate a constant, and fail, even if no row conflicts.
-	known := "LENGTH(" + column + ") < 0"
+	isExpectedRow := "LENGTH(" + column + ") < 0"
 	var args []any
 	if len(keys) > 0 {
-		known, args = d.WhereKeys(qualifier, table, keys)
+		isExpectedRow, args = d.WhereKeys(qualifier, table, keys)
 	}
-	return dialect.Statement{SQL: fmt.Sprintf("%s = IF(18446744073709551615 + IF(%s, 0, 1) > 0, %[1]s, %[1]s)", column, known), Args: args}
+	return dialect.Statement{SQL: fmt.Sprintf("%s = IF(18446744073709551615 + IF(%s, 0, 1) > 0, %[1]s, %[1]s)", column, isExpectedRow), Args: args}
 }

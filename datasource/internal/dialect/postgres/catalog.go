@@ -21,15 +21,15 @@ var setStatement = regexp.MustCompile(`(?i)\b(RE)?SET\s`)
 
 func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
 	f := dialect.Function{Remedy: "if it only reads, declare it STABLE", Sets: call.Name == "set_config"}
-	stored, err := meta.Functions(ctx, q, schema.PostgreSQL, call.Schema, call.Name)
-	for _, one := range stored {
-		writes, calls := sqlparse.Body(schema.PostgreSQL, one.Body)
-		body := sqlparse.ProceduralOf(one.Body)
-		f.Writes = f.Writes || one.Writes || (writes && !body.OnlyExecutes)
+	overloads, err := meta.Functions(ctx, q, schema.PostgreSQL, call.Schema, call.Name)
+	for _, overload := range overloads {
+		writes, calls := sqlparse.Body(schema.PostgreSQL, overload.Body)
+		body := sqlparse.ProceduralOf(overload.Body)
+		f.Writes = f.Writes || overload.Writes || (writes && !body.OnlyExecutes)
 		f.Dynamic = f.Dynamic || (writes && body.OnlyExecutes)
 		f.Catches = f.Catches || body.Catches
 		f.Calls = append(f.Calls, calls...)
-		f.Sets = f.Sets || f.Dynamic || setStatement.MatchString(one.Body)
+		f.Sets = f.Sets || f.Dynamic || setStatement.MatchString(overload.Body)
 	}
 	return f, err
 }

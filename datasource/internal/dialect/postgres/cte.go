@@ -27,37 +27,37 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 	// selects holds the operands of the outer UNION. The first returns the main query's rows, with an empty report
 	// unless that query writes.
 	selects := []string{"SELECT m.*, '', NULL, NULL, NULL, NULL, NULL FROM " + mainQuery + " AS m"}
-	extra := reportColumns
-	number := 0   // counts the queries that write, and so is an index into tables
-	visible := -1 // the number of the main query, if it writes
+	extraColumns := reportColumns
+	number := 0      // counts the queries that write, and so is an index into tables
+	mainNumber := -1 // the number of the main query, if it writes
 	for i, q := range statement.Queries {
-		main := i == len(statement.Queries)-1
+		isMain := i == len(statement.Queries)-1
 		if q.Changes == nil {
-			if main {
+			if isMain {
 				q.Text = mainQuery + " AS (" + q.Text + ")"
 			}
 			with = append(with, q.Text)
 			continue
 		}
 
-		w := writer{q, tables[number]}
+		w := writingQuery{q, tables[number]}
 		name := mainQuery
-		if !main {
+		if !isMain {
 			name = fmt.Sprintf(`"qiao:%d"`, number)
 		}
-		added := w.added()
-		report := w.report(number) + " FROM " + name + " AS m" + w.joinOld()
+		added := w.addedColumns()
+		report := w.reportList(number) + " FROM " + name + " AS m" + w.joinOldVersion()
 		with = append(with, name+" AS ("+q.Changes[0].Head+strings.Join(added, ", ")+")")
-		if main {
-			extra += len(added)
-			visible = number
+		if isMain {
+			extraColumns += len(added)
+			mainNumber = number
 			selects[0] = "SELECT m.*, " + report
 			break
 		}
 
 		if q.Changes[0].Returns {
 			// Other queries may read this query by its original name. They must not see the added columns.
-			with = append(with, q.Name+" AS (SELECT "+strings.Join(w.results(), ", ")+" FROM "+name+")")
+			with = append(with, q.Name+" AS (SELECT "+strings.Join(w.resultNames(), ", ")+" FROM "+name+")")
 		}
 		// p fills the main query's columns with NULLs, because all operands of the UNION need the same columns.
 		selects = append(selects, "SELECT p.*, "+report+" LEFT JOIN (SELECT * FROM "+mainQuery+" WHERE false) AS p ON true")
@@ -69,22 +69,22 @@ func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect
 		text += "RECURSIVE "
 	}
 	return dialect.CTE{
-		SQL: text + strings.Join(with, ", ") + " " + strings.Join(selects, " UNION ALL "), Extra: extra,
+		SQL: text + strings.Join(with, ", ") + " " + strings.Join(selects, " UNION ALL "), Extra: extraColumns,
 		Decode: func(values []any) (dialect.ChangedRow, error) {
-			return decodeReport(tables, visible, values[extra-reportColumns:])
+			return decodeReport(tables, mainNumber, values[extraColumns-reportColumns:])
 		},
 	}
 }
 
 // decodeReport converts the columns of writingQuery.reportList. mainNumber is the number of the query whose rows the
 // application sees, or -1.
-func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.ChangedRow, error) {
+func decodeReport(tables []*schema.Table, mainNumber int, report []any) (dialect.ChangedRow, error) {
 	number, err := strconv.Atoi(dialect.Text(report[0]))
 	if err != nil { // The row comes from a main query that only reads.
 		return dialect.ChangedRow{Visible: true}, nil
 	}
 	table := tables[number]
-	changed := dialect.ChangedRow{Visible: number == visible, Table: number, OID: dialect.Text(report[2])}
+	changed := dialect.ChangedRow{Visible: number == mainNumber, Table: number, OID: dialect.Text(report[2])}
 	row, err := image.FromJSON(table, image.Columns(table), dialect.Text(report[3]))
 	if err != nil {
 		return changed, err
@@ -97,7 +97,7 @@ func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.Ch
 		changed.Kind = sqlparse.Delete
 		changed.Before = row
 	case dialect.Text(report[5]) != "yes": // the old version is not the version that this statement replaced
-		err = fmt.Errorf("table %s: %w", table.Name, errReplaced)
+		err = fmt.Errorf("table %s: %w", table.Name, errWrongOldVersion)
 	default:
 		changed.Kind = sqlparse.Update
 		changed.After = row
@@ -106,17 +106,17 @@ func decodeReport(tables []*schema.Table, visible int, report []any) (dialect.Ch
 	return changed, err
 }
 
-// writer is one query of the statement that changes the rows of a table.
-type writer struct {
+// writingQuery is one query of the statement that changes the rows of a table.
+type writingQuery struct {
 	sqlparse.Query
 	table *schema.Table
 }
 
-// added returns the result columns that AT adds to the query.
-func (c writer) added() []string {
-	q := schema.PostgreSQL.Quote(c.Changes[0].Qualifier())
+// addedColumns returns the result columns that AT adds to the query.
+func (w writingQuery) addedColumns() []string {
+	qualifier := schema.PostgreSQL.Quote(w.Changes[0].Qualifier())
 	var action string // an SQL expression for the kind of change to a row
-	switch c.Changes[0].Kind {
+	switch w.Changes[0].Kind {
 	case sqlparse.Insert:
 		action = "'INSERT'"
 	case sqlparse.Update:
@@ -125,43 +125,43 @@ func (c writer) added() []string {
 		action = "'DELETE'"
 	}
 	switch {
-	case c.Merges:
+	case w.Merges:
 		action = "merge_action()"
-	case c.Changes[0].Conflict == sqlparse.Change && !c.table.Partitioned:
+	case w.Changes[0].Conflict == sqlparse.Change && !w.table.Partitioned:
 		// for a partitioned table, the caller distinguishes inserts from updates
-		action = "CASE WHEN CAST(" + q + ".xmax AS text) = '0' THEN 'INSERT' ELSE 'UPDATE' END"
+		action = "CASE WHEN CAST(" + qualifier + ".xmax AS text) = '0' THEN 'INSERT' ELSE 'UPDATE' END"
 	}
-	xmin := "CAST(" + q + ".xmin AS text)"
-	if c.table.Partitioned { // a row that is inserted into a partition has no xmin yet
+	xmin := "CAST(" + qualifier + ".xmin AS text)"
+	if w.table.Partitioned { // a row that is inserted into a partition has no xmin yet
 		xmin = "CASE WHEN " + action + " = 'UPDATE' THEN " + xmin + " END"
 	}
 	added := []string{
-		image.SelectJSON(c.Changes[0].Qualifier(), image.Columns(c.table)) + ` AS "qiao:image"`,
-		tableOID(c.table, q) + ` AS "qiao:tableoid"`,
+		image.SelectJSON(w.Changes[0].Qualifier(), image.Columns(w.table)) + ` AS "qiao:image"`,
+		tableOID(w.table, qualifier) + ` AS "qiao:tableoid"`,
 		xmin + ` AS "qiao:xmin"`,
 		"CAST(" + action + ` AS text) AS "qiao:action"`,
 	}
-	for i, name := range c.table.PrimaryKey {
-		added = append(added, fmt.Sprintf(`%s.%s AS "qiao:key%d"`, q, schema.PostgreSQL.Quote(name), i))
+	for i, name := range w.table.PrimaryKey {
+		added = append(added, fmt.Sprintf(`%s.%s AS "qiao:key%d"`, qualifier, schema.PostgreSQL.Quote(name), i))
 	}
 	return added
 }
 
-// results returns the names of the query's own RETURNING columns, which the statement's other queries may read.
-func (c writer) results() (names []string) {
-	for _, name := range c.Results {
+// resultNames returns the names of the query's own RETURNING columns, which the statement's other queries may read.
+func (w writingQuery) resultNames() (names []string) {
+	for _, name := range w.Results {
 		if name != "*" {
 			names = append(names, schema.PostgreSQL.Quote(name))
 			continue
 		}
-		for _, column := range c.table.Columns {
+		for _, column := range w.table.Columns {
 			names = append(names, schema.PostgreSQL.Quote(column.Name))
 		}
 	}
 	return names
 }
 
-// report returns the select list that describes each changed row. Its six columns are:
+// reportList returns the select list that describes each changed row. Its six columns are:
 //
 //   - the number of the query
 //   - the action: INSERT, UPDATE or DELETE
@@ -172,19 +172,19 @@ func (c writer) results() (names []string) {
 //
 // If several transactions have locked the old version, its xmax is a multixact that lists them all, so the last column
 // checks the members too.
-func (c writer) report(number int) string {
+func (w writingQuery) reportList(number int) string {
 	return fmt.Sprintf(`CAST('%d' AS text), m."qiao:action", m."qiao:tableoid", m."qiao:image", b.was,
 		CASE WHEN b.ended = m."qiao:xmin" THEN 'yes' WHEN b.ended IS NULL OR b.ended = '0' THEN 'no'
 			WHEN EXISTS (SELECT 1 FROM pg_catalog.pg_get_multixact_members(CAST(b.ended AS xid)) AS x WHERE x.mode IN ('upd', 'nokeyupd') AND CAST(x.xid AS text) = m."qiao:xmin") THEN 'yes' ELSE 'no' END`, number)
 }
 
-// joinOld returns the join that reads each updated row as it was before the statement. OFFSET 0 keeps the query planner
+// joinOldVersion returns the join that reads each updated row as it was before the statement. OFFSET 0 keeps the query planner
 // from reading the old row before the row is changed.
-func (c writer) joinOld() string {
-	same := []string{`m."qiao:action" = 'UPDATE'`}
-	for i, name := range c.table.PrimaryKey {
-		same = append(same, fmt.Sprintf(`o.%s = m."qiao:key%d"`, schema.PostgreSQL.Quote(name), i))
+func (w writingQuery) joinOldVersion() string {
+	conditions := []string{`m."qiao:action" = 'UPDATE'`}
+	for i, name := range w.table.PrimaryKey {
+		conditions = append(conditions, fmt.Sprintf(`o.%s = m."qiao:key%d"`, schema.PostgreSQL.Quote(name), i))
 	}
-	return ` LEFT JOIN LATERAL (SELECT ` + image.SelectJSON("o", image.Columns(c.table)) + ` AS was, CAST(o.xmax AS text) AS ended FROM ` + c.table.Quoted(schema.PostgreSQL) +
-		` AS o WHERE ` + strings.Join(same, " AND ") + ` OFFSET 0) AS b ON true`
+	return ` LEFT JOIN LATERAL (SELECT ` + image.SelectJSON("o", image.Columns(w.table)) + ` AS was, CAST(o.xmax AS text) AS ended FROM ` + w.table.Quoted(schema.PostgreSQL) +
+		` AS o WHERE ` + strings.Join(conditions, " AND ") + ` OFFSET 0) AS b ON true`
 }

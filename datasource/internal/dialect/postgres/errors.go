@@ -11,9 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// errReplaced means that the old row version that a CTE read is not the version that it changed, so the before image is
+// errWrongOldVersion means that the old row version that a CTE read is not the version that it changed, so the before image is
 // wrong.
-var errReplaced = errors.New("another transaction changed a row at the same time, or the row got another key; try the transaction again")
+var errWrongOldVersion = errors.New("another transaction changed a row at the same time, or the row got another key; try the transaction again")
 
 var _ dialect.SnapshotWriter = (*Dialect)(nil)
 
@@ -55,7 +55,7 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 	// syntax error.
 	case strings.HasPrefix(state, "42") && state != "42601", state == "0A000" && strings.Contains(message, "cached plan"):
 		class |= dialect.StaleSchema
-	case errors.Is(err, errReplaced), strings.Contains(message, "MultiXactId"):
+	case errors.Is(err, errWrongOldVersion), strings.Contains(message, "MultiXactId"):
 		class |= dialect.ConcurrentUpdate
 	}
 	return class

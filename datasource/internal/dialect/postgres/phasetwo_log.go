@@ -13,7 +13,7 @@ import (
 
 // undoTable implements dialect.UndoTable for the undo_log that a new connection finds. It qualifies the name with the
 // schema, because the application's connections may change their search_path.
-type undoTable struct{ schema, quoted, insert string }
+type undoTable struct{ schema, quotedName, insertSQL string }
 
 func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect.UndoTable, error) {
 	name, err := dialect.QueryText(ctx, s, `SELECT n.nspname::text FROM pg_catalog.pg_class AS c
@@ -26,36 +26,36 @@ func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect
 	table := undoTable{name, quoted, insert}
 	missing, err := table.MissingPrivileges(ctx, s)
 	// The first change reports an error or a missing privilege, so neither is returned here.
-	d.own.writesRecords = err == nil && len(missing) == 0
+	d.internal.canWriteUndoLog = err == nil && len(missing) == 0
 	return table, nil
 }
 
-func (t undoTable) Name() string { return t.quoted }
+func (t undoTable) Name() string { return t.quotedName }
 
 func (undoTable) MaxContent() int { return 0 }
 
 func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (dialect.Statement, error) {
-	return dialect.Statement{SQL: t.insert, Args: values}, nil
+	return dialect.Statement{SQL: t.insertSQL, Args: values}, nil
 }
 
 // forceCustomPlan is an always-true condition that keeps the server from caching a generic plan, because it looks
 // expensive unless $1 is known. undo_log is empty after each vacuum. A generic plan made at that time would keep
 // scanning the table while it fills with dead rows.
-const customPlan = "($1::text IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)"
+const forceCustomPlan = "($1::text IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)"
 
 // Where passes several keys as two arrays, so that a connection need not prepare a statement for each number of keys.
 // Planning is most of the cost, so XIDs and branch IDs are paired with array_positions instead of a subquery.
 func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	values := dialect.UndoArgs(keys)
 	if len(keys) == 1 {
-		return "xid = $1::text AND branch_id = $2::bigint AND " + customPlan, values
+		return "xid = $1::text AND branch_id = $2::bigint AND " + forceCustomPlan, values
 	}
 	_, arrays := image.RowSet(make([]schema.Column, 2), len(keys), 1, func(row, column int) any { return values[2*row+column] })
 	indexed := "xid = ANY ($1::text::text[])"
 	if len(keys) <= 4 { // Only for few keys, because the index is searched for each combination of XID and branch ID.
 		indexed += " AND branch_id = ANY ($2::text::bigint[])"
 	}
-	return indexed + " AND " + customPlan +
+	return indexed + " AND " + forceCustomPlan +
 		" AND array_positions($1::text::text[], xid::text) && array_positions($2::text::bigint[], branch_id::bigint)", arrays
 }
 
@@ -64,7 +64,7 @@ func (undoTable) OlderThan() string {
 }
 
 func (t undoTable) Purge(where string, limit int) string {
-	return "DELETE FROM " + t.quoted + " WHERE id IN (SELECT id FROM " + t.quoted + " WHERE " + where + " LIMIT " + strconv.Itoa(limit) + ")"
+	return "DELETE FROM " + t.quotedName + " WHERE id IN (SELECT id FROM " + t.quotedName + " WHERE " + where + " LIMIT " + strconv.Itoa(limit) + ")"
 }
 
 func (t undoTable) MissingPrivileges(ctx context.Context, q meta.Queryer) ([]schema.Hazard, error) {
@@ -75,5 +75,5 @@ func (t undoTable) MissingPrivileges(ctx context.Context, q meta.Queryer) ([]sch
 	if len(missing) > 0 {
 		return missing, nil
 	}
-	return meta.Sequences(ctx, q, t.quoted)
+	return meta.Sequences(ctx, q, t.quotedName)
 }

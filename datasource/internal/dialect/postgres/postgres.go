@@ -22,9 +22,9 @@ import (
 // Dialect implements dialect.Dialect and dialect.ImageReturner.
 type Dialect struct {
 	dialect.Codec
-	tables *meta.Cache
-	caps   dialect.Capabilities
-	own    ownSession
+	tables   *meta.Cache
+	caps     dialect.Capabilities
+	internal internalSession
 }
 
 // New returns a Dialect for one database. Call its Open method before use.
@@ -65,7 +65,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	case dialect.Text(rows[0][2]) != "UTF8":
 		return "", fmt.Errorf("the database is encoded in %s: AT needs UTF8", dialect.Text(rows[0][2]))
 	}
-	d.own = newOwnSession(dialect.Text(rows[0][3]), version)
+	d.internal = newInternalSession(dialect.Text(rows[0][3]), version)
 	d.caps.MergeReturns = version >= 17
 	d.caps.ReturnsOld = version >= 18
 	// Turn pipelining off behind Pgpool-II, which routes the statements of a batch to different servers and may then

@@ -15,22 +15,22 @@ import (
 
 var _ dialect.SessionSwitcher = (*Dialect)(nil)
 
-// ownSession holds the role and settings of AT's internal connections.
-type ownSession struct {
+// internalSession holds the role and settings of AT's internal connections.
+type internalSession struct {
 	// text is the value of meta.PostgresSession on those connections. settings holds the same values by name.
 	text     string
 	settings map[string]string
-	// maySetRole is the privilege name with which pg_has_role tests the permission to SET ROLE. It depends on the
+	// setRolePrivilege is the privilege name with which pg_has_role tests the permission to SET ROLE. It depends on the
 	// server's version.
-	maySetRole string
-	// writesRecords means that the role has all privileges on undo_log.
-	writesRecords bool
+	setRolePrivilege string
+	// canWriteUndoLog means that the role has all privileges on undo_log.
+	canWriteUndoLog bool
 }
 
-func newOwnSession(text string, version int64) ownSession {
-	own := ownSession{text: text, settings: parseSession(text), maySetRole: "SET"}
+func newInternalSession(text string, version int64) internalSession {
+	own := internalSession{text: text, settings: parseSession(text), setRolePrivilege: "SET"}
 	if version < 16 {
-		own.maySetRole = "MEMBER"
+		own.setRolePrivilege = "MEMBER"
 	}
 	return own
 }
@@ -48,7 +48,7 @@ func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, er
 }
 
 func (d *Dialect) Path(session string) string {
-	if session == d.own.text {
+	if session == d.internal.text {
 		return ""
 	}
 	return session
@@ -60,8 +60,8 @@ func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
 	switch {
 	case path != "":
 		return parseSession(path)
-	case table.Policies || len(table.Triggers) > 0 || d.own.settings["client_encoding"] != "UTF8":
-		return d.own.settings
+	case table.Policies || len(table.Triggers) > 0 || d.internal.settings["client_encoding"] != "UTF8":
+		return d.internal.settings
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, fr
 		if v, ok := settings[name]; ok {
 			return v
 		}
-		if v, ok := d.own.settings[name]; ok {
+		if v, ok := d.internal.settings[name]; ok {
 			return v
 		}
 		return nil // NULL resets the setting
@@ -112,8 +112,8 @@ func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, fr
 		if name == "role" && wanted != "none" {
 			// If the user may not assume the wanted role, fall back to the role of AT's internal connections.
 			list = append(list, fmt.Sprintf(`set_config('role', COALESCE((SELECT rolname::text FROM pg_catalog.pg_roles
-				WHERE rolname = $%d::text AND pg_has_role(session_user, oid, '%s')), $%d), true)`, n, d.own.maySetRole, n+1))
-			args = append(args, wanted, d.own.settings[name])
+				WHERE rolname = $%d::text AND pg_has_role(session_user, oid, '%s')), $%d), true)`, n, d.internal.setRolePrivilege, n+1))
+			args = append(args, wanted, d.internal.settings[name])
 		} else {
 			list = append(list, fmt.Sprintf("set_config($%d, $%d, true)", n, n+1))
 			args = append(args, name, wanted)
@@ -133,12 +133,12 @@ func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, fr
 // undo_log, which holds rows of all tenants. The INSERT switches back, because deferred triggers run after it and need
 // the application's role.
 func (d *Dialect) AsOwnRole(ctx context.Context, s dialect.Session, path string, insert dialect.Statement) (dialect.Statement, error) {
-	own := d.own.settings["role"]
-	if path == "" || !d.own.writesRecords || parseSession(path)["role"] == own {
+	internalRole := d.internal.settings["role"]
+	if path == "" || !d.internal.canWriteUndoLog || parseSession(path)["role"] == internalRole {
 		return insert, nil
 	}
-	role, err := dialect.QueryText(ctx, s, "SELECT current_setting('role'), set_config('role', $1, true)", own)
-	insert.Args = append(insert.Args, role)
+	previousRole, err := dialect.QueryText(ctx, s, "SELECT current_setting('role'), set_config('role', $1, true)", internalRole)
+	insert.Args = append(insert.Args, previousRole)
 	insert.SQL += fmt.Sprintf(" RETURNING set_config('role', $%d, true)", len(insert.Args))
 	return insert, err
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// writtenTables is the query for WrittenTables. It uses only functions, because they see the current catalogue whatever
+// writtenTablesQuery is the query for WrittenTables. It uses only functions, because they see the current catalogue whatever
 // the transaction's snapshot is. If track_counts is off, each table that is locked for writing counts as having one
 // written row.
-const writtenTables = `SELECT t.object_names[1], t.object_names[2], root.object_names[1], root.object_names[2],
+const writtenTablesQuery = `SELECT t.object_names[1], t.object_names[2], root.object_names[1], root.object_names[2],
 	(pg_stat_get_xact_tuples_inserted(l.relation) + pg_stat_get_xact_tuples_updated(l.relation) +
 		pg_stat_get_xact_tuples_deleted(l.relation) + (NOT current_setting('track_counts')::bool)::int)::text,
 	pg_stat_get_xact_tuples_inserted(l.relation)::text
@@ -23,15 +23,15 @@ const writtenTables = `SELECT t.object_names[1], t.object_names[2], root.object_
 var _ dialect.TableWriteCounter = (*Dialect)(nil)
 
 func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[dialect.WrittenTable]dialect.Writes, error) {
-	rows, err := s.Query(ctx, writtenTables)
+	rows, err := s.Query(ctx, writtenTablesQuery)
 	if err != nil {
 		return nil, err
 	}
 	written := make(map[dialect.WrittenTable]dialect.Writes, len(rows))
 	for _, row := range rows {
-		all, allErr := dialect.Int(row[4])
+		total, totalErr := dialect.Int(row[4])
 		inserted, insertedErr := dialect.Int(row[5])
-		if err := cmp.Or(allErr, insertedErr); err != nil {
+		if err := cmp.Or(totalErr, insertedErr); err != nil {
 			return nil, err
 		}
 		// Each table is named by two adjacent columns, its schema and its name.
@@ -39,7 +39,7 @@ func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[diale
 			return schema.FullName(dialect.Text(row[column]), dialect.Text(row[column+1]))
 		}
 		table := dialect.WrittenTable{Name: nameAt(0), Root: nameAt(2)}
-		written[table] = dialect.Writes{Rows: int(all), Inserted: int(inserted)}
+		written[table] = dialect.Writes{Rows: int(total), Inserted: int(inserted)}
 	}
 	return written, nil
 }

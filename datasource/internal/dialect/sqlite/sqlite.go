@@ -21,9 +21,9 @@ import (
 type Dialect struct {
 	dialect.Codec
 	tables *meta.Cache
-	// parsesTexts is true if the driver converts any text that looks like a time into a time value. Open detects this,
+	// driverParsesTimes is true if the driver converts any text that looks like a time into a time value. Open detects this,
 	// and SelectList works around it.
-	parsesTexts bool
+	driverParsesTimes bool
 }
 
 // New returns a Dialect for one database, with an empty table cache.
@@ -41,8 +41,8 @@ func (*Dialect) Capabilities() dialect.Capabilities {
 func (d *Dialect) Tables() *meta.Cache  { return d.tables }
 func (*Dialect) ResourceIDForm() string { return "" }
 
-// escapeID percent-encodes commas, because the protocol uses them to separate resource IDs.
-var escapeID = strings.NewReplacer("%", "%25", ",", "%2C")
+// idEscaper percent-encodes commas, because the protocol uses them to separate resource IDs.
+var idEscaper = strings.NewReplacer("%", "%25", ",", "%2C")
 
 // Open checks that the database is a file, and returns its resource ID. If resourceID is empty, Open derives it from
 // the file's path and from the ID stored in the table qiao_resource. The stored ID distinguishes databases with the
@@ -51,7 +51,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	// If the driver fails on this text or changes it, the driver has tried to parse it as a time.
 	const day = "2000-01-01"
 	echo, err := dialect.QueryText(ctx, s, "SELECT '"+day+"'")
-	d.parsesTexts = err != nil || echo != day
+	d.driverParsesTimes = err != nil || echo != day
 
 	path, err := dialect.QueryText(ctx, s, "SELECT file FROM pragma_database_list WHERE name = 'main'")
 	switch {
@@ -69,7 +69,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	if err != nil {
 		return "", fmt.Errorf("%w: %w; %s", dialect.ErrNoUndoTable, err, dialect.CreateTables)
 	}
-	return "jdbc:sqlite:" + escapeID.Replace(filepath.ToSlash(path)) + "?id=" + id, nil
+	return "jdbc:sqlite:" + idEscaper.Replace(filepath.ToSlash(path)) + "?id=" + id, nil
 }
 
 // readStoredID returns the database's ID from the table qiao_resource, which must have exactly one row.

@@ -38,9 +38,9 @@ func (*Dialect) UnionAll(queries []string) string {
 // collation of the parent table's column, as the foreign key itself does.
 func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values [][]any, _ int) (string, []any) {
 	columns := dialect.Referrer(parent, key).Columns
-	equal := make([]string, len(columns))
+	comparisons := make([]string, len(columns))
 	for i, c := range columns {
-		equal[i] = d.Quote(c.Name) + " = ? COLLATE " + uniqueCollation(parent, key.To[i])
+		comparisons[i] = d.Quote(c.Name) + " = ? COLLATE " + uniqueCollation(parent, key.To[i])
 	}
 	var args []any
 	for _, row := range values {
@@ -48,8 +48,8 @@ func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values
 			args = append(args, image.Arg(schema.SQLite, columns[i], v))
 		}
 	}
-	one := "(" + strings.Join(equal, " AND ") + ")"
-	return one + strings.Repeat(" OR "+one, len(values)-1), args
+	rowCondition := "(" + strings.Join(comparisons, " AND ") + ")"
+	return rowCondition + strings.Repeat(" OR "+rowCondition, len(values)-1), args
 }
 
 // uniqueCollation returns the collation that the table's unique indexes have for a column. The default is BINARY.
@@ -68,7 +68,7 @@ func uniqueCollation(table *schema.Table, column string) string {
 // SelectList returns the select list that reads the columns for an image. If the driver converts texts that look like
 // times, the list prefixes each text with "t" to prevent that. FromRow removes the prefix.
 func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
-	if !d.parsesTexts {
+	if !d.driverParsesTimes {
 		return d.Codec.SelectList(qualifier, columns)
 	}
 	list := make([]string, len(columns))
@@ -83,7 +83,7 @@ func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
 func (d *Dialect) FromRow(table *schema.Table, columns []schema.Column, values []any) (image.Row, error) {
 	row, err := d.Codec.FromRow(table, columns, values)
 	for i, f := range row {
-		if text, ok := f.Value.(string); ok && d.parsesTexts {
+		if text, ok := f.Value.(string); ok && d.driverParsesTimes {
 			row[i].Value = strings.TrimPrefix(text, "t")
 		}
 	}

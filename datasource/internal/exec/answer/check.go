@@ -31,44 +31,44 @@ var ErrWrong = errors.New("the statement has met a row whose undecided change is
 
 // rerunMode describes how a statement can be run again if its answer turns out to be outdated. It also determines which
 // locks are held while the check waits.
-type rerun uint8
+type rerunMode uint8
 
 const (
 	// rerunAfterEnd means that the statement's local transaction has changed nothing and has already ended. The check
 	// can wait without locks, and keep the answer if it is proven.
-	afterEnd rerun = iota
-	// afterRestart means that the transaction can release its locks by a restart. The statement must then run again in
+	rerunAfterEnd rerunMode = iota
+	// rerunAfterRestart means that the transaction can release its locks by a restart. The statement must then run again in
 	// any case.
-	afterRestart
-	// withSegment means that the statement's segment of a batch can be rolled back. The statements then run one by one,
+	rerunAfterRestart
+	// rerunWithSegment means that the statement's segment of a batch can be rolled back. The statements then run one by one,
 	// and do any waiting individually.
-	withSegment
-	// inPlace means that the statement has had no effect, and will see current rows if it runs again. The transaction
+	rerunWithSegment
+	// rerunInPlace means that the statement has had no effect, and will see current rows if it runs again. The transaction
 	// keeps its locks while it waits.
-	inPlace
+	rerunInPlace
 	// rerunNever means that the statement cannot run again: it has changed other rows, has aborted the transaction, or
 	// would see the same snapshot.
-	never
+	rerunNever
 )
 
 // seenSince returns the earliest time from which the statement may have seen row values. That is the start of the
 // transaction if it may read from a snapshot or consists of this call only, and otherwise the start of the statement.
-func (a *Checker) seenSince(ctx context.Context, d *dependency, how rerun) time.Time {
-	if how == afterEnd || how == afterRestart || a.conn.UsesSnapshot(ctx) {
+func (a *Checker) seenSince(ctx context.Context, d *dependency, mode rerunMode) time.Time {
+	if mode == rerunAfterEnd || mode == rerunAfterRestart || a.conn.UsesSnapshot(ctx) {
 		return a.tx.Began()
 	}
 	return d.step.Began
 }
 
-// proves reports whether the rows are free and have had only committed values since the given time.
-func (w *decisionWait) proves(since time.Time) bool {
+// isCleanSince reports whether the rows are free and have had only committed values since the given time.
+func (w *decisionWait) isCleanSince(since time.Time) bool {
 	return w.obstacle == nil && !w.cleanSince.IsZero() && w.cleanSince.Before(since)
 }
 
 // needsConfirmingRead reports whether the rows were free at the first request, but the coordinator cannot say for how
 // long they have had only committed values. No proof is possible then. Instead, the answer is accepted if a second
 // read, the confirming read, gives the same answer.
-func (w *decisionWait) needsLastLook() bool {
+func (w *decisionWait) needsConfirmingRead() bool {
 	return w.obstacle == nil && w.cleanSince.IsZero() && !w.waited
 }
 
@@ -77,18 +77,18 @@ func (w *decisionWait) needsLastLook() bool {
 //
 // It returns nil if the answer stands, and retry.Outdated or an *Undecided if the statement must run again. Any other
 // error fails the statement.
-func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
+func (a *Checker) check(ctx context.Context, d *dependency, mode rerunMode) error {
 	if len(a.accepted) > 0 {
 		id := d.identity()
 		if reason, ok := a.accepted[id]; ok {
 			delete(a.unconfirmed, id)
-			return a.undecided(ctx, d, reason)
+			return a.warnOrFail(ctx, d, reason)
 		}
 	}
 
 	read := reader{a.tx, d.step, afterStatement}
-	seen := a.seenSince(ctx, d, how)
-	if how == afterEnd {
+	seenAt := a.seenSince(ctx, d, mode)
+	if mode == rerunAfterEnd {
 		read.stage = afterTransaction
 	} else if d.step.Unlocked && a.conn.LocksGaps(ctx) {
 		// The query has avoided gap locks. A search in its transaction would take one, so read as before the statement,
@@ -99,54 +99,54 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 	waited := false
 	for {
 		// Ask the coordinator, and wait if another transaction holds a row.
-		w, err := a.askFor(ctx, d, read)
+		w, err := a.askCoordinator(ctx, d, read)
 		if err != nil {
 			return err
 		}
 		if w.holder() != nil {
-			switch how {
-			case withSegment:
+			switch mode {
+			case rerunWithSegment:
 				return retry.Outdated
-			case afterRestart:
-				return a.restartAndAwait(ctx, w, seen)
+			case rerunAfterRestart:
+				return a.restartAndAwait(ctx, w, seenAt)
 			}
-			if err := a.await(ctx, w, how); err != nil {
+			if err := a.await(ctx, w, mode); err != nil {
 				return err
 			}
 		}
 		waited = waited || w.waited
 		switch {
 		case w.obstacle != nil:
-			return a.giveUp(ctx, w, how)
-		case w.proves(seen), a.pins(ctx, d, how):
+			return a.giveUp(ctx, w, mode)
+		case w.isCleanSince(seenAt), a.locksKeptRowsStable(ctx, d, mode):
 			return nil
 		case !a.mayRecheck(w):
-			return a.undecided(ctx, d, errors.New("its rows keep being rolled back"))
+			return a.warnOrFail(ctx, d, errors.New("its rows keep being rolled back"))
 		}
 
 		// The rows are free, but the answer is not proven. Read the rows again.
-		seen = time.Now()
+		seenAt = time.Now()
 		result, err := d.recheck(ctx, read)
 		switch {
 		case err != nil:
 			return err
-		case result == sameAnswer && w.needsLastLook():
+		case result == sameAnswer && w.needsConfirmingRead():
 			return nil
 		case result == sameAnswer:
 			continue // the next request to the coordinator can prove this read
-		case how == never:
-			return a.judge(ctx, w, result, waited)
-		case w.needsLastLook() && len(a.unconfirmed) >= maxUnconfirmed:
+		case mode == rerunNever:
+			return a.resolveWithoutRerun(ctx, w, result, waited)
+		case w.needsConfirmingRead() && len(a.unconfirmed) >= maxUnconfirmed:
 			return a.warn(ctx, d, errors.New("no two of its attempts have given the same answer about the same rows"))
 		default:
-			return a.runAgain(w, how)
+			return a.runAgain(w, mode)
 		}
 	}
 }
 
 // mayRecheck reports whether the rows may be read again. It counts rechecks after the deadline against maxLateRechecks.
 func (a *Checker) mayRecheck(w *decisionWait) bool {
-	if w.needsLastLook() {
+	if w.needsConfirmingRead() {
 		return true
 	}
 	if time.Now().After(a.deadline) {
@@ -156,12 +156,12 @@ func (a *Checker) mayRecheck(w *decisionWait) bool {
 }
 
 // runAgain returns the error that makes the executor run the statement again.
-func (a *Checker) runAgain(w *decisionWait, how rerun) error {
-	if w.needsLastLook() { // the next attempt serves as the confirming read
+func (a *Checker) runAgain(w *decisionWait, mode rerunMode) error {
+	if w.needsConfirmingRead() { // the next attempt serves as the confirming read
 		a.accept(w.dependency, nil)
 		a.unconfirmed[w.identity()] = true
 	}
-	if how == afterEnd || how == afterRestart {
+	if mode == rerunAfterEnd || mode == rerunAfterRestart {
 		return &Undecided{Wait: func() error { return nil }}
 	}
 	return retry.Outdated
@@ -170,19 +170,19 @@ func (a *Checker) runAgain(w *decisionWait, how rerun) error {
 // resolveWithoutRerun decides the outcome for a statement that cannot run again, and whose answer a recheck has not
 // confirmed. It fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a
 // warning, or is left to warnOrFail.
-func (a *Checker) judge(ctx context.Context, w *decisionWait, found finding, waited bool) error {
+func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, result recheckResult, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
-	case found == unknown && !metHolder, a.hasCleanSnapshot(ctx, w):
+	case result == answerUnknown && !metHolder, a.hasCleanSnapshot(ctx, w):
 		return nil
-	case found == otherAnswer && metHolder:
-		return a.conflict(w, &rm.LockConflict{Message: "its holder has just taken back what the statement saw"})
+	case result == otherAnswer && metHolder:
+		return a.wrongAnswerError(w, &rm.LockConflict{Message: "its holder has just taken back what the statement saw"})
 	}
 	reason := errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile")
 	if !metHolder {
 		return a.warn(ctx, w.dependency, reason)
 	}
-	return a.undecided(ctx, w.dependency, reason)
+	return a.warnOrFail(ctx, w.dependency, reason)
 }
 
 // hasCleanSnapshot reports whether the statement has read from a snapshot that contains no other transaction's undo
@@ -193,22 +193,22 @@ func (a *Checker) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 		return false
 	}
 	f := w.footprintOf(a.conn.Source.UndoLog.Others(ctx, w.step.Session, a.state.Scope().XID))
-	if !f.known || overlap(&w.locks, &f.moved) {
+	if !f.known || overlap(&w.locks, &f.existenceChanged) {
 		return false
 	}
-	return w.on == existence || !overlap(&w.locks, &f.updated)
+	return w.aspect == existence || !overlap(&w.locks, &f.updated)
 }
 
-// pins reports whether the transaction's database locks have kept the rows unchanged since the statement saw them.
-func (a *Checker) pins(ctx context.Context, d *dependency, how rerun) bool {
+// locksKeptRowsStable reports whether the transaction's database locks have kept the rows unchanged since the statement saw them.
+func (a *Checker) locksKeptRowsStable(ctx context.Context, d *dependency, mode rerunMode) bool {
 	caps := d.step.Session.Caps
-	if how == afterEnd || d.step.Unlocked { // the locks were released, or never taken
+	if mode == rerunAfterEnd || d.step.Unlocked { // the locks were released, or never taken
 		return false
 	}
 	if !caps.RowLocks { // the transaction has locked the whole database
 		return true
 	}
-	return caps.ScanLocks && (d.on == existence || a.conn.LocksGaps(ctx))
+	return caps.ScanLocks && (d.aspect == existence || a.conn.LocksGaps(ctx))
 }
 
 // await waits for the rows' holder while the transaction keeps its database locks. These locks may block the holder's
@@ -216,11 +216,11 @@ func (a *Checker) pins(ctx context.Context, d *dependency, how rerun) bool {
 //
 // A dependency on a row's existence still gets the full wait, because there the start of a rollback proves that the
 // answer is wrong.
-func (a *Checker) await(ctx context.Context, w *decisionWait, how rerun) error {
+func (a *Checker) await(ctx context.Context, w *decisionWait, mode rerunMode) error {
 	caps := w.step.Session.Caps
 	limit := a.timeLeft(w.dependency)
 	switch {
-	case how == afterEnd:
+	case mode == rerunAfterEnd:
 		return w.await(ctx, limit, limit, true)
 	case w.read.aborted(), w.step.Unlocked:
 		// An aborted transaction has released its locks, and an unlocked query has taken none.
@@ -229,7 +229,7 @@ func (a *Checker) await(ctx context.Context, w *decisionWait, how rerun) error {
 		return w.await(ctx, limit, rollbackWait, false)
 	case !caps.RowLocks: // the transaction has locked the whole database
 		limit = 0
-	case w.on == content:
+	case w.aspect == content:
 		limit = min(limit, a.conn.Source.HoldWait)
 	}
 	return w.await(ctx, limit, 0, false)
@@ -247,14 +247,14 @@ func (a *Checker) timeLeft(d *dependency) time.Duration {
 //
 // If the wait proves the answer, the next attempt may give the same answer without another check. Otherwise a statement
 // might never finish on a row that writers pass from one to the next, because every attempt would meet a holder.
-func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seen time.Time) error {
+func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seenAt time.Time) error {
 	limit := a.timeLeft(w.dependency)
-	if limit <= 0 || w.waitedInVain(ctx) {
-		return a.undecided(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
+	if limit <= 0 || w.gaveUpOnHolder(ctx) {
+		return a.warnOrFail(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
 	}
 	return &Undecided{Wait: func() error {
 		err := w.await(ctx, limit, limit, true)
-		if w.obstacle != nil || w.proves(seen) {
+		if w.obstacle != nil || w.isCleanSince(seenAt) {
 			a.accept(w.dependency, w.obstacle)
 		}
 		return err
@@ -273,19 +273,19 @@ func (a *Checker) accept(d *dependency, warning error) {
 
 // giveUp handles a wait that has ended without a decision. It fails the statement if the answer is known to be wrong,
 // because the holder is rolling back a change to the row's existence. Otherwise it leaves the outcome to warnOrFail.
-func (a *Checker) giveUp(ctx context.Context, w *decisionWait, how rerun) error {
-	if how != afterEnd && w.holderRollsBack() && w.inspected[w.holder().Holder] {
-		return a.conflict(w, w.holder())
+func (a *Checker) giveUp(ctx context.Context, w *decisionWait, mode rerunMode) error {
+	if mode != rerunAfterEnd && w.holderRollsBack() && w.holderChangedExistence[w.holder().Holder] {
+		return a.wrongAnswerError(w, w.holder())
 	}
-	return a.undecided(ctx, w.dependency, w.obstacle)
+	return a.warnOrFail(ctx, w.dependency, w.obstacle)
 }
 
 // wrongAnswerError returns the error for a statement whose answer is known to be wrong. It wraps ErrWrong and conflict.
-func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
+func (a *Checker) wrongAnswerError(w *decisionWait, conflict *rm.LockConflict) error {
 	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
 }
 
-// undecided handles an answer that is unproven because of another transaction or a fault, so that a retry could
+// warnOrFail handles an answer that is unproven because of another transaction or a fault, so that a retry could
 // succeed. By default it reports a warning and lets the answer stand. If reason is nil, it does nothing.
 //
 // Under DecidedAnswers the statement fails instead, except when the rows cannot be read again, which could happen on
@@ -293,9 +293,9 @@ func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
 //
 // The statement also fails if its wait was shortened for the caller's timeout. A short timeout therefore never
 // increases the number of unproven answers.
-func (a *Checker) undecided(ctx context.Context, d *dependency, reason error) error {
+func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) error {
 	strict := a.conn.Source.DecidedAnswers || errors.Is(reason, errCallerTimesOut)
-	if reason == nil || !strict || errors.Is(reason, errNoReader) {
+	if reason == nil || !strict || errors.Is(reason, errRowsUnreadable) {
 		return a.warn(ctx, d, reason)
 	}
 	if !errors.Is(reason, rm.ErrLockConflict) {

@@ -52,10 +52,10 @@ func (u *Undecided) Unwrap() error { return cmp.Or[error](u.Cause, retry.Undecid
 // Checker checks the answers of one local transaction's statements. It keeps its deadline and its accepted answers
 // across all attempts at one statement, or across all statements of one call; see StartCall.
 type Checker struct {
-	tx    Tx
-	state txstate.View
-	conn  *session.Session
-	slow  *SlowHolders
+	tx          Tx
+	state       txstate.View
+	conn        *session.Session
+	slowHolders *SlowHolders
 
 	// canStartOver is true during a call of several statements that began while the transaction was restartable. The
 	// whole call can then run again.
@@ -74,7 +74,7 @@ type Checker struct {
 
 // NewChecker returns the Checker for a new local transaction.
 func NewChecker(tx Tx, state txstate.View, conn *session.Session, slow *SlowHolders) Checker {
-	return Checker{tx: tx, state: state, conn: conn, slow: slow}
+	return Checker{tx: tx, state: state, conn: conn, slowHolders: slow}
 }
 
 // StartStatement must be called before the first attempt at a statement. It resets the Checker, unless the statement
@@ -99,7 +99,7 @@ func (a *Checker) StartCall() {
 func (a *Checker) EndCall() { a.canStartOver = false }
 
 func (a *Checker) reset() {
-	*a = NewChecker(a.tx, a.state, a.conn, a.slow)
+	*a = NewChecker(a.tx, a.state, a.conn, a.slowHolders)
 	a.deadline = time.Now().Add(a.waitLimit())
 }
 
@@ -114,33 +114,33 @@ func (a *Checker) waitLimit() time.Duration {
 // CheckStatement checks the answer of an attempt that has ended with statementErr, which is nil on success. If the
 // answer stands, it returns statementErr. Otherwise it returns an error that asks for another attempt or fails the
 // statement.
-func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, outcome error) error {
-	all := dependencies(ctx, s, outcome)
-	if len(all) == 0 {
-		return outcome
+func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, statementErr error) error {
+	deps := dependencies(ctx, s, statementErr)
+	if len(deps) == 0 {
+		return statementErr
 	}
-	a.tx.Fail(outcome, s.Changed)
-	s.Changed = len(s.Changes()) > 0 || (outcome == nil && mayWriteUnrecorded(s))
+	a.tx.Fail(statementErr, s.Changed)
+	s.Changed = len(s.Changes()) > 0 || (statementErr == nil && mayWriteUnrecorded(s))
 
-	how := never
+	mode := rerunNever
 	switch {
 	case s.Statement.ChangesSession: // a rollback would not undo that change
 	case a.state.Single() && !s.Changed:
-		if err := a.tx.EndEarly(outcome == nil); err != nil {
-			return cmp.Or(outcome, err)
+		if err := a.tx.EndEarly(statementErr == nil); err != nil {
+			return cmp.Or(statementErr, err)
 		}
-		how = afterEnd
+		mode = rerunAfterEnd
 	case a.state.Restartable(), a.canStartOver:
-		how = afterRestart
+		mode = rerunAfterRestart
 	case !s.Changed && !a.state.Failed() && !a.conn.UsesSnapshot(ctx):
-		how = inPlace
+		mode = rerunInPlace
 	}
-	for _, d := range all {
-		if err := a.check(ctx, d, how); err != nil {
+	for _, d := range deps {
+		if err := a.check(ctx, d, mode); err != nil {
 			return err
 		}
 	}
-	return outcome
+	return statementErr
 }
 
 // mayWriteUnrecorded reports whether a statement without recorded changes may still have written rows, for example
@@ -156,31 +156,31 @@ func mayWriteUnrecorded(s *strategy.Step) bool {
 
 // CheckSegment checks the answers of a segment's statements, like CheckStatement. It first merges their dependencies by
 // table, so that usually one request to the coordinator proves all answers.
-func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, outcome error) error {
-	var all []*dependency
+func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, segmentErr error) error {
+	var deps []*dependency
 	for _, s := range steps {
-		all = append(all, dependencies(ctx, s, outcome)...)
+		deps = append(deps, dependencies(ctx, s, segmentErr)...)
 	}
-	if len(all) == 0 {
-		return outcome
+	if len(deps) == 0 {
+		return segmentErr
 	}
-	a.tx.Fail(outcome, true)
-	how := never
+	a.tx.Fail(segmentErr, true)
+	mode := rerunNever
 	if steps[0].Savepoint != nil || a.state.Restartable() {
-		how = withSegment
+		mode = rerunWithSegment
 	} else if a.canStartOver {
-		how = afterRestart
+		mode = rerunAfterRestart
 	}
 
-	for _, merged := range merge(all) {
-		w, err := a.askFor(ctx, merged, reader{a.tx, merged.step, afterStatement})
+	for _, merged := range mergeDependencies(deps) {
+		w, err := a.askCoordinator(ctx, merged, reader{a.tx, merged.step, afterStatement})
 		if err != nil {
 			return err
 		}
-		if w.proves(a.seenSince(ctx, merged, how)) {
+		if w.isCleanSince(a.seenSince(ctx, merged, mode)) {
 			continue
 		}
-		if w.needsLastLook() && merged.on == existence && outcome == nil {
+		if w.needsConfirmingRead() && merged.aspect == existence && segmentErr == nil {
 			result, err := merged.recheck(ctx, w.read)
 			if err != nil {
 				return err
@@ -190,14 +190,14 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, outc
 			}
 		}
 		// The merged check was not enough, so check each of its dependencies separately.
-		for _, d := range all {
-			if d.target.Table != merged.target.Table || d.on != merged.on {
+		for _, d := range deps {
+			if d.target.Table != merged.target.Table || d.aspect != merged.aspect {
 				continue
 			}
-			if err := a.check(ctx, d, how); err != nil {
+			if err := a.check(ctx, d, mode); err != nil {
 				return err
 			}
 		}
 	}
-	return outcome
+	return segmentErr
 }

@@ -22,29 +22,29 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// leastQueryWait is the minimum timeout of a request to the coordinator. It applies even after the statement has used
+// minRequestTimeout is the minimum timeout of a request to the coordinator. It applies even after the statement has used
 // up its wait.
-const leastQueryWait = time.Second
+const minRequestTimeout = time.Second
 
 // decisionWait waits until the global transactions that hold a dependency's rows have committed or rolled back. It
 // polls the coordinator and takes no place in the lock queue, so it does not delay other transactions that want the
 // rows.
 type decisionWait struct {
 	*dependency
-	read     reader
-	slow     *SlowHolders
-	deadline time.Time
+	read        reader
+	slowHolders *SlowHolders
+	deadline    time.Time
 	// locks holds the global lock keys of the rows being waited for.
 	locks image.Locks
 	// lockGroup is the lock group whose holders are ignored. It is valid only if sharesLocks is true.
-	group  string
-	shares bool
+	lockGroup   string
+	sharesLocks bool
 	// cursor comes from the coordinator's first response, and makes later requests ignore newer transactions. It stays
 	// 0 if the coordinator does not support that.
 	cursor int64
 	// holderChangedExistence has an entry for the XID of each holder whose undo records have been read. The value is
 	// true if the holder has inserted or deleted one of the rows, or changed its unique values.
-	inspected map[string]bool
+	holderChangedExistence map[string]bool
 
 	// obstacle is nil if the rows were free at the last response. Otherwise it is the lock conflict, or the error that
 	// prevented a response.
@@ -56,14 +56,14 @@ type decisionWait struct {
 	waited bool
 }
 
-// askFor computes the lock keys of a dependency's rows, and asks the coordinator whether they are free. It does not
+// askCoordinator computes the lock keys of a dependency's rows, and asks the coordinator whether they are free. It does not
 // wait; the returned decisionWait holds the response.
-func (a *Checker) askFor(ctx context.Context, d *dependency, read reader) (*decisionWait, error) {
-	w := &decisionWait{dependency: d, read: read, slow: a.slow, deadline: a.deadline}
+func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader) (*decisionWait, error) {
+	w := &decisionWait{dependency: d, read: read, slowHolders: a.slowHolders, deadline: a.deadline}
 	switch locks, err := d.lockKeys(ctx, read); {
 	case err == nil:
 		w.locks = locks
-	case !errors.Is(err, errNoReader):
+	case !errors.Is(err, errRowsUnreadable):
 		return nil, err
 	case !sqlerr.BadValue(err): // a bad value is no obstacle, because no row can have it
 		w.obstacle = err
@@ -71,18 +71,18 @@ func (a *Checker) askFor(ctx context.Context, d *dependency, read reader) (*deci
 	}
 	if s := d.step; s.Threshold() && s.Locks.CoordinatorShares(ctx) {
 		// Ignore pending debits, because the rollback of a debit cannot make a threshold update match.
-		w.group = counter.Group(d.target.Table)
-		w.shares = true
+		w.lockGroup = counter.Group(d.target.Table)
+		w.sharesLocks = true
 		w.locks = s.Journal.WithoutOwn(w.locks)
 	}
 	w.ask(ctx)
-	w.passUpdaters(ctx)
+	w.ignoreUpdatedRows(ctx)
 	return w, ctx.Err()
 }
 
 func (w *decisionWait) keys() lockkey.Set {
-	if w.shares {
-		return lockkey.Shared(w.group, w.locks.String())
+	if w.sharesLocks {
+		return lockkey.Shared(w.lockGroup, w.locks.String())
 	}
 	return lockkey.Exclusive(w.locks.String())
 }
@@ -96,7 +96,7 @@ func (w *decisionWait) ask(ctx context.Context) {
 	decided := ext.Decided{CleanFor: math.MaxInt64} // without keys, no row can have been dirty
 	w.obstacle = nil
 	if !keys.Empty() {
-		timeout := withinDeadline(ctx, max(time.Until(w.deadline), leastQueryWait))
+		timeout := withinDeadline(ctx, max(time.Until(w.deadline), minRequestTimeout))
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		query := ext.CheckDecided{Shared: keys.SharedBytes(), Groups: keys.Groups()}
@@ -105,7 +105,7 @@ func (w *decisionWait) ask(ctx context.Context) {
 		}
 		decided, w.obstacle = source.Optional.DecisionChecker.CheckDecided(ctx, w.owner(ctx), source.ResourceID, keys.String(), query)
 	}
-	if w.shares && decided.Cursor == 0 && w.holder() != nil {
+	if w.sharesLocks && decided.Cursor == 0 && w.holder() != nil {
 		// An older coordinator also reports shared locks as conflicts. Ignore the conflict, or the statement would wait
 		// for every debit.
 		w.obstacle = nil
@@ -139,23 +139,23 @@ func (w *decisionWait) holderRollsBack() bool {
 	return conflict != nil && conflict.FailFast && !conflict.Deadlock
 }
 
-// waitedInVain reports whether this transaction has already given up waiting for the current holder.
-func (w *decisionWait) waitedInVain(ctx context.Context) bool {
-	return w.slow.has(w.owner(ctx), w.holder().Holder)
+// gaveUpOnHolder reports whether this transaction has already given up waiting for the current holder.
+func (w *decisionWait) gaveUpOnHolder(ctx context.Context) bool {
+	return w.slowHolders.has(w.owner(ctx), w.holder().Holder)
 }
 
-// passUpdaters stops waiting for rows that their holders have only updated, if the answer depends only on the rows'
+// ignoreUpdatedRows stops waiting for rows that their holders have only updated, if the answer depends only on the rows'
 // existence. It reads each holder's undo records, removes these rows from locks, and asks the coordinator about the
 // rest.
-func (w *decisionWait) passUpdaters(ctx context.Context) {
-	w.inspected = map[string]bool{}
-	for w.on == existence && w.holder() != nil {
+func (w *decisionWait) ignoreUpdatedRows(ctx context.Context) {
+	w.holderChangedExistence = map[string]bool{}
+	for w.aspect == existence && w.holder() != nil {
 		holder := w.holder().Holder
-		if _, done := w.inspected[holder]; done || holder == "" {
+		if _, done := w.holderChangedExistence[holder]; done || holder == "" {
 			return
 		}
 		f := w.footprintOf(w.step.Session.UndoRecords(ctx, holder, w.read.seesUndoLog()))
-		w.inspected[holder] = overlap(&w.locks, &f.moved)
+		w.holderChangedExistence[holder] = overlap(&w.locks, &f.existenceChanged)
 		w.locks = w.locks.Without(&f.updated)
 		w.ask(ctx) // Ask even if no row was removed. The undo records may be missing because the holder has just finished.
 	}
@@ -169,7 +169,7 @@ var errCallerTimesOut = errors.New("its wait has ended early, because the caller
 //
 // It waits for at most limit, and for at most rollbackLimit once the holder is rolling back. idle is true if the
 // connection has no open transaction.
-func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Duration, idle bool) error {
+func (w *decisionWait) await(ctx context.Context, limit, rollbackLimit time.Duration, idle bool) error {
 	source := w.step.Session.Source
 	owner := w.owner(ctx)
 	if w.cursor == 0 {
@@ -187,7 +187,7 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 
 	for polls := 0; w.holder() != nil && !w.holder().Deadlock; polls++ {
 		if w.holderRollsBack() {
-			if rollbackEnd := time.Now().Add(forRollback); rollbackEnd.Before(end) {
+			if rollbackEnd := time.Now().Add(rollbackLimit); rollbackEnd.Before(end) {
 				end = rollbackEnd
 			}
 		}
@@ -195,7 +195,7 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 			w.obstacle = fmt.Errorf("%w: %w", errCallerTimesOut, w.obstacle)
 			break
 		}
-		if !time.Now().Before(end) || w.waitedInVain(ctx) {
+		if !time.Now().Before(end) || w.gaveUpOnHolder(ctx) {
 			w.obstacle = fmt.Errorf("its wait has run out: %w", w.obstacle)
 			break
 		}
@@ -211,7 +211,7 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 	if holder := w.holder(); holder != nil && !cutShort {
 		outlastedLongWait := !holder.FailFast && limit > source.HoldWait
 		if holder.Deadlock || outlastedLongWait {
-			w.slow.add(owner, holder.Holder)
+			w.slowHolders.add(owner, holder.Holder)
 		}
 	}
 

@@ -24,14 +24,14 @@ type dependency struct {
 	target plan.Target
 	// names lists the primary keys and unique values by which the statement names the rows. This package calls each of
 	// them a "name".
-	names []plan.Conflict
-	on    aspect
+	names  []plan.Conflict
+	aspect aspect
 	// selection is the SELECT that missed the rows under LockReads, or nil.
 	selection *strategy.Selection
-	// found counts the rows of the target that the statement has changed or returned.
-	found int
+	// foundRows counts the rows of the target that the statement has changed or returned.
+	foundRows int
 	// existingKeys holds the primary keys of the named rows that are known to exist.
-	met image.Image
+	existingKeys image.Image
 	// failure is the statement's error, or nil.
 	failure error
 }
@@ -49,7 +49,7 @@ const (
 
 // dependencies returns the dependencies of a statement that has ended with err. It is cheap in the common case that the
 // statement has changed all the rows it names.
-func dependencies(ctx context.Context, s *strategy.Step, err error) (all []*dependency) {
+func dependencies(ctx context.Context, s *strategy.Step, err error) (deps []*dependency) {
 	switch {
 	case s.Statement.Lock.Wait == sqlparse.SkipLocked, s.Strategy == plan.CheckThenRun:
 		return nil
@@ -57,23 +57,23 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (all []*depe
 		return nil
 	case err != nil:
 		for _, t := range s.Targets {
-			all = append(all, failedIn(s, t, err)...)
+			deps = append(deps, failureDependencies(s, t, err)...)
 		}
 	case s.Strategy == plan.Direct || s.Strategy == "":
 		for _, sel := range s.Selections {
-			all = append(all, missedBy(ctx, sel)...)
+			deps = append(deps, missedRowDependencies(ctx, sel)...)
 		}
 	default:
 		for i, t := range s.Targets {
-			all = append(all, unchangedIn(s, t, s.Found(i))...)
+			deps = append(deps, unchangedRowDependencies(s, t, s.Found(i))...)
 		}
 	}
-	return all
+	return deps
 }
 
-// missedBy returns the dependency of a query under LockReads on the named rows that it did not find.
-func missedBy(ctx context.Context, sel *strategy.Selection) []*dependency {
-	missed := unchangedIn(sel.Step, sel.Targets[0], len(sel.Rows[0].Rows))
+// missedRowDependencies returns the dependency of a query under LockReads on the named rows that it did not find.
+func missedRowDependencies(ctx context.Context, sel *strategy.Selection) []*dependency {
+	missed := unchangedRowDependencies(sel.Step, sel.Targets[0], len(sel.Rows[0].Rows))
 	if len(missed) == 0 {
 		return nil
 	}
@@ -86,10 +86,10 @@ func missedBy(ctx context.Context, sel *strategy.Selection) []*dependency {
 	return missed
 }
 
-func dependOn(s *strategy.Step, on aspect, t plan.Target, names []plan.Conflict) *dependency {
-	d := &dependency{step: s, target: t, names: names, on: on}
+func newDependency(s *strategy.Step, on aspect, t plan.Target, names []plan.Conflict) *dependency {
+	d := &dependency{step: s, target: t, names: names, aspect: on}
 	if len(s.Targets) == 1 {
-		d.met = s.Met
+		d.existingKeys = s.Met
 	}
 	return d
 }
@@ -115,7 +115,7 @@ func dependsOnRows(d dialect.Dialect, err error) bool {
 // unchangedRowDependencies returns the dependency of a successful statement on the target table t. found is the number
 // of rows that the statement has changed or returned there. There is a dependency only if the statement names more rows
 // than that.
-func unchangedIn(s *strategy.Step, t plan.Target, found int) []*dependency {
+func unchangedRowDependencies(s *strategy.Step, t plan.Target, found int) []*dependency {
 	st := t.Statement
 	listed := s.Listed(t)
 	insertsAll := st.Kind == sqlparse.Insert && (listed.Conflict == 0 || listed.Conflict == sqlparse.Replace)
@@ -126,24 +126,24 @@ func unchangedIn(s *strategy.Step, t plan.Target, found int) []*dependency {
 		return nil
 	}
 
-	d := dependOn(s, content, t, s.Names(t))
-	d.found = found
+	d := newDependency(s, content, t, s.Names(t))
+	d.foundRows = found
 	// found is not exact if cascades or other parts of the statement may have added to it.
 	isOtherPart := func(other plan.Target) bool { return other.Table == t.Table && other.Statement != st }
 	exactCount := !plan.Writes(st) || (len(t.Cascades()) == 0 && !slices.ContainsFunc(s.Targets, isOtherPart))
 	if len(d.names) == 0 {
 		return nil
 	}
-	if exactCount && found >= max(len(listed.Rows), d.namedRows()) {
+	if exactCount && found >= max(len(listed.Rows), d.countNamedRows()) {
 		return nil
 	}
 
 	switch {
 	case listed.Conflict == sqlparse.Skip:
-		d.on = existence
+		d.aspect = existence
 	case listed.Conflict == sqlparse.Change && s.Session.Caps.ScanLocks && returnsOnlyKey(t):
 		// ON DUPLICATE KEY UPDATE has no condition, so only a no-op such as "id = id" leaves a row unchanged.
-		d.on = existence
+		d.aspect = existence
 	}
 	return []*dependency{d}
 }
@@ -153,13 +153,13 @@ func returnsOnlyKey(t plan.Target) bool {
 	return !slices.ContainsFunc(t.Statement.Returned, func(name string) bool { return !t.Table.IsKey(name) })
 }
 
-// failedIn returns the dependencies on the target table t of a statement that has failed with err.
-func failedIn(s *strategy.Step, t plan.Target, err error) (all []*dependency) {
+// failureDependencies returns the dependencies on the target table t of a statement that has failed with err.
+func failureDependencies(s *strategy.Step, t plan.Target, err error) (deps []*dependency) {
 	add := func(on aspect, names []plan.Conflict) {
 		if len(names) > 0 {
-			d := dependOn(s, on, t, names)
+			d := newDependency(s, on, t, names)
 			d.failure = err
-			all = append(all, d)
+			deps = append(deps, d)
 		}
 	}
 	st := t.Statement
@@ -175,11 +175,11 @@ func failedIn(s *strategy.Step, t plan.Target, err error) (all []*dependency) {
 	case duplicate:
 		add(existence, s.Names(t))
 	}
-	return all
+	return deps
 }
 
-// namedRows counts the distinct rows in d.names. One row has several names if the table has several unique indexes.
-func (d *dependency) namedRows() int {
+// countNamedRows counts the distinct rows in d.names. One row has several names if the table has several unique indexes.
+func (d *dependency) countNamedRows() int {
 	rows := map[int]bool{}
 	for _, name := range d.names {
 		rows[name.Row] = true
@@ -190,32 +190,32 @@ func (d *dependency) namedRows() int {
 // identity returns a string that is equal for two attempts at a statement only if both gave the same answer about these
 // rows.
 func (d *dependency) identity() string {
-	id := fmt.Sprint(d.step.Request.SQL, d.target.Table.FullName(), d.on, d.found, d.failure, d.names)
-	if d.on == content && d.target.Statement.Kind == sqlparse.Insert {
+	id := fmt.Sprint(d.step.Request.SQL, d.target.Table.FullName(), d.aspect, d.foundRows, d.failure, d.names)
+	if d.aspect == content && d.target.Statement.Kind == sqlparse.Insert {
 		// The INSERT may have returned the existing rows' values.
-		id += fmt.Sprint(d.met.Rows)
+		id += fmt.Sprint(d.existingKeys.Rows)
 	}
 	return id
 }
 
-// merge combines the dependencies that have the same table and aspect, so that one request can ask about all their
+// mergeDependencies combines the dependencies that have the same table and aspect, so that one request can ask about all their
 // locks.
-func merge(all []*dependency) (merged []*dependency) {
-	rows := 0
-	for _, d := range all {
-		i := slices.IndexFunc(merged, func(m *dependency) bool { return m.target.Table == d.target.Table && m.on == d.on })
+func mergeDependencies(deps []*dependency) (merged []*dependency) {
+	rowCount := 0
+	for _, d := range deps {
+		i := slices.IndexFunc(merged, func(m *dependency) bool { return m.target.Table == d.target.Table && m.aspect == d.aspect })
 		if i < 0 {
 			i = len(merged)
-			merged = append(merged, &dependency{step: d.step, target: d.target, on: d.on})
+			merged = append(merged, &dependency{step: d.step, target: d.target, aspect: d.aspect})
 		}
 		// Renumber the rows, so that the rows of different statements get different numbers.
-		first := rows
+		rowOffset := rowCount
 		for _, name := range d.names {
-			name.Row += first
-			rows = max(rows, name.Row+1)
+			name.Row += rowOffset
+			rowCount = max(rowCount, name.Row+1)
 			merged[i].names = append(merged[i].names, name)
 		}
-		merged[i].met.Rows = append(merged[i].met.Rows, d.met.Rows...)
+		merged[i].existingKeys.Rows = append(merged[i].existingKeys.Rows, d.existingKeys.Rows...)
 	}
 	return merged
 }

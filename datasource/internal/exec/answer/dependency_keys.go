@@ -27,7 +27,7 @@ func (d *dependency) lockKeys(ctx context.Context, read reader) (image.Locks, er
 	}
 	for i, row := range rows {
 		if row != nil {
-			err = cmp.Or(err, addName(&locks, table, d.names[i], row))
+			err = cmp.Or(err, addNameLock(&locks, table, d.names[i], row))
 		}
 	}
 	if err != nil {
@@ -43,8 +43,8 @@ func (d *dependency) lockKeys(ctx context.Context, read reader) (image.Locks, er
 	return locks.Without(&d.step.Journal.Locks), err
 }
 
-// addName adds the lock of one primary key or unique value to locks. row holds its stored values.
-func addName(locks *image.Locks, table *schema.Table, name plan.Conflict, row image.Row) error {
+// addNameLock adds the lock of one primary key or unique value to locks. row holds its stored values.
+func addNameLock(locks *image.Locks, table *schema.Table, name plan.Conflict, row image.Row) error {
 	if name.Primary {
 		return locks.Add(table, image.Image{Rows: []image.Row{row}})
 	}
@@ -54,21 +54,21 @@ func addName(locks *image.Locks, table *schema.Table, name plan.Conflict, row im
 // existingRows returns the primary keys of the existing rows that the statement names by a unique value. The lock of a
 // unique value covers only its existence, so a dependency on the row's content needs the primary key's lock as well.
 func (d *dependency) existingRows(ctx context.Context, read reader, stored []image.Row) (image.Image, error) {
-	searches := slices.DeleteFunc(d.searches(stored), func(name plan.Conflict) bool { return name.Primary })
-	if d.on == existence || len(searches) == 0 || len(d.met.Rows) >= d.namedRows() {
-		return d.met, nil
+	searches := slices.DeleteFunc(d.searchableNames(stored), func(name plan.Conflict) bool { return name.Primary })
+	if d.aspect == existence || len(searches) == 0 || len(d.existingKeys.Rows) >= d.countNamedRows() {
+		return d.existingKeys, nil
 	}
 	found, err := d.findListed(ctx, read, stored)
-	if errors.Is(err, errNoList) {
+	if errors.Is(err, errCannotList) {
 		found, _, err = d.search(ctx, read, searches)
 	}
-	found.Rows = append(found.Rows, d.met.Rows...)
+	found.Rows = append(found.Rows, d.existingKeys.Rows...)
 	return found, err
 }
 
 // searchableNames returns d.names with their stored values, converted to arguments that every driver accepts. It omits
 // names that no row can have. stored is the result of storedNames.
-func (d *dependency) searches(stored []image.Row) (all []plan.Conflict) {
+func (d *dependency) searchableNames(stored []image.Row) (names []plan.Conflict) {
 	for i, name := range d.names {
 		name.Values = nil
 		for _, f := range stored[i] {
@@ -76,15 +76,15 @@ func (d *dependency) searches(stored []image.Row) (all []plan.Conflict) {
 			name.Values = append(name.Values, image.Arg(d.step.Session.Dialect.ID(), c, f.Value))
 		}
 		if name.Values != nil {
-			all = append(all, name)
+			names = append(names, name)
 		}
 	}
-	return all
+	return names
 }
 
 // search looks up the rows with the given names. It returns their primary keys, and the set of plan.Conflict.Row
 // numbers for which a row exists.
-func (d *dependency) search(ctx context.Context, read reader, names []plan.Conflict) (found image.Image, exist map[int]bool, err error) {
+func (d *dependency) search(ctx context.Context, read reader, names []plan.Conflict) (found image.Image, existsByRow map[int]bool, err error) {
 	s := d.step
 	table := d.target.Table
 	columns := rowread.KeyColumns(table)
@@ -92,9 +92,9 @@ func (d *dependency) search(ctx context.Context, read reader, names []plan.Confl
 	if len(columns) > 0 {
 		list = s.Session.Dialect.SelectList("", columns)
 	}
-	exist = map[int]bool{}
+	existsByRow = map[int]bool{}
 	for chunk := range slices.Chunk(names, strategy.SearchesPerQuery) {
-		values, err := read.query(ctx, strategy.SearchQuery(s.Session.Dialect, table, chunk, list, read.lock(ctx)))
+		values, err := read.query(ctx, strategy.SearchQuery(s.Session.Dialect, table, chunk, list, read.lockingClause(ctx)))
 		if err != nil {
 			return found, nil, err
 		}
@@ -105,10 +105,10 @@ func (d *dependency) search(ctx context.Context, read reader, names []plan.Confl
 		found.Rows = append(found.Rows, rows.Rows...)
 		for _, row := range values {
 			n, _ := dialect.Int(row[0]) // the first column is the index of the name that has found this row
-			exist[chunk[n].Row] = true
+			existsByRow[chunk[n].Row] = true
 		}
 	}
-	return found, exist, nil
+	return found, existsByRow, nil
 }
 
 // impossibleValue marks a field whose given value the column cannot hold.
@@ -135,7 +135,7 @@ func (d *dependency) storedNames(ctx context.Context, read reader) ([]image.Row,
 		}
 	}
 	for chunk := range slices.Chunk(uncertain, strategy.ExpressionsPerQuery) {
-		if err := d.convert(ctx, read, chunk); err != nil {
+		if err := d.convertOnServer(ctx, read, chunk); err != nil {
 			return nil, err
 		}
 	}
@@ -147,9 +147,9 @@ func (d *dependency) storedNames(ctx context.Context, read reader) ([]image.Row,
 	return rows, nil
 }
 
-// convert asks the database how it would store the values of fields, and replaces each value with the result. A value
+// convertOnServer asks the database how it would store the values of fields, and replaces each value with the result. A value
 // that its column cannot hold becomes impossibleValue.
-func (d *dependency) convert(ctx context.Context, read reader, fields []*image.Field) error {
+func (d *dependency) convertOnServer(ctx context.Context, read reader, fields []*image.Field) error {
 	syntax := d.step.Session.Dialect
 	table := d.target.Table
 	columns := make([]schema.Column, len(fields))
@@ -162,18 +162,18 @@ func (d *dependency) convert(ctx context.Context, read reader, fields []*image.F
 		args = append(args, expression.Args...)
 	}
 
-	values, err := read.try(ctx, dialect.Statement{SQL: "SELECT " + strings.Join(list, ", "), Args: args})
+	values, err := read.queryWithoutAbort(ctx, dialect.Statement{SQL: "SELECT " + strings.Join(list, ", "), Args: args})
 	switch {
 	case sqlerr.BadValue(err) && !sqlerr.BadValue(d.failure):
 		// Some key is invalid. If the statement itself failed on a bad value, it depends on no row. Otherwise the valid
 		// keys must still be checked.
-		return d.convertValid(ctx, read, fields)
-	case errors.Is(err, errNoReader):
+		return d.convertByBisection(ctx, read, fields)
+	case errors.Is(err, errRowsUnreadable):
 		return err
 	case err != nil: // The driver may be unable to encode an argument for this query. That must not fail the statement.
 		return cmp.Or(ctx.Err(), unreadable(err))
 	case len(values) == 0:
-		return errNoReader
+		return errRowsUnreadable
 	}
 	for i, f := range fields {
 		row, err := syntax.FromRow(table, columns[i:i+1], values[0][i:i+1])
@@ -186,15 +186,15 @@ func (d *dependency) convert(ctx context.Context, read reader, fields []*image.F
 	return nil
 }
 
-// convertValid bisects fields of which the database has rejected at least one, so that the valid keys are still checked.
-func (d *dependency) convertValid(ctx context.Context, read reader, fields []*image.Field) error {
+// convertByBisection bisects fields of which the database has rejected at least one, so that the valid keys are still checked.
+func (d *dependency) convertByBisection(ctx context.Context, read reader, fields []*image.Field) error {
 	if len(fields) == 1 {
 		fields[0].Value = impossibleValue{}
 		return nil
 	}
 	half := len(fields) / 2
-	if err := d.convert(ctx, read, fields[:half]); err != nil {
+	if err := d.convertOnServer(ctx, read, fields[:half]); err != nil {
 		return err
 	}
-	return d.convert(ctx, read, fields[half:])
+	return d.convertOnServer(ctx, read, fields[half:])
 }

@@ -21,7 +21,7 @@ import (
 const valuesPerList = 5000
 
 // errCannotList means that the names cannot be looked up as a list, so the rows must be searched for one by one.
-var errNoList = errors.New("the names do not form a list")
+var errCannotList = errors.New("the names do not form a list")
 
 // findListed returns the primary keys of the rows that have the names. stored holds the result of storedNames.
 func (d *dependency) findListed(ctx context.Context, read reader, stored []image.Row) (image.Image, error) {
@@ -30,16 +30,16 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 	index, values := d.asList(stored)
 	columns := rowread.KeyColumns(table)
 	if len(values) <= strategy.SearchesPerQuery || len(columns) == 0 {
-		return image.Image{}, errNoList
+		return image.Image{}, errCannotList
 	}
-	run := read.query
-	if read.lock(ctx) != "" {
+	runQuery := read.query
+	if read.lockingClause(ctx) != "" {
 		// The optimizer may scan the table for a long list, and a locking read would then lock all of it. Read without
 		// locks on a side connection instead.
 		if slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return name.DependsOnTimeZone(table) }) {
-			return image.Image{}, errNoList
+			return image.Image{}, errCannotList
 		}
-		run = read.queryOutside
+		runQuery = read.queryOnSideConnection
 	}
 	perQuery := valuesPerList / len(index.PrimaryKey)
 	if session.Caps.Embedded {
@@ -50,14 +50,14 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 		where, args := image.WhereListed(session.Dialect.ID(), index, chunk)
 		text := fmt.Sprintf("SELECT %s FROM %s WHERE %s%s",
 			session.Dialect.SelectList("", columns), table.Quoted(session.Dialect.ID()), where, session.Dialect.NoLimit())
-		answer, err := run(ctx, dialect.Statement{SQL: text, Args: args})
-		if errors.Is(err, errNoReader) {
-			return found, errNoList
+		resultRows, err := runQuery(ctx, dialect.Statement{SQL: text, Args: args})
+		if errors.Is(err, errRowsUnreadable) {
+			return found, errCannotList
 		}
 		if err != nil {
 			return found, err
 		}
-		rows, err := d.step.Reader.Decode(table, columns, answer, 0)
+		rows, err := d.step.Reader.Decode(table, columns, resultRows, 0)
 		if err != nil {
 			return found, err
 		}

@@ -12,24 +12,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// finding is the result of a recheck: whether the statement would give the same answer on the current rows.
-type finding uint8
+// recheckResult is the result of a recheck: whether the statement would give the same answer on the current rows.
+type recheckResult uint8
 
 const (
-	// unknown means that the only way to find out is to run the statement again.
-	unknown finding = iota
+	// answerUnknown means that the only way to find out is to run the statement again.
+	answerUnknown recheckResult = iota
 	sameAnswer
 	otherAnswer
 )
 
 // recheckResultOf converts the result of a comparison to a recheckResult. Rows that cannot be read yield answerUnknown
 // instead of an error.
-func findingOf(same bool, err error) (finding, error) {
+func recheckResultOf(same bool, err error) (recheckResult, error) {
 	switch {
-	case errors.Is(err, errNoReader):
-		return unknown, nil
+	case errors.Is(err, errRowsUnreadable):
+		return answerUnknown, nil
 	case err != nil:
-		return unknown, err
+		return answerUnknown, err
 	case same:
 		return sameAnswer, nil
 	}
@@ -37,24 +37,24 @@ func findingOf(same bool, err error) (finding, error) {
 }
 
 // recheck reads the rows again, to find out whether the statement would still give the same answer about them.
-func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) {
-	if d.on == existence {
-		return findingOf(d.stillExist(ctx, read))
+func (d *dependency) recheck(ctx context.Context, read reader) (recheckResult, error) {
+	if d.aspect == existence {
+		return recheckResultOf(d.stillExist(ctx, read))
 	}
 	s := d.step
 	st := d.step.Statement
 	if d.selection != nil && d.selection.Repeatable() {
 		again := *d.selection
 		err := again.Find(ctx, func(query dialect.Statement) ([][]any, error) { return read.query(ctx, query) })
-		return findingOf(len(again.Rows[0].Rows) <= d.found, err)
+		return recheckResultOf(len(again.Rows[0].Rows) <= d.foundRows, err)
 	}
 
 	// In these cases, a read of the matching rows cannot show which answer the statement would give.
 	if d.failure != nil || s.LocksReads {
-		return unknown, nil
+		return answerUnknown, nil
 	}
 	if st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores {
-		return unknown, nil
+		return answerUnknown, nil
 	}
 
 	// Read the rows that the statement would match now.
@@ -62,22 +62,22 @@ func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) 
 	query := s.PeekQuery(d.target, columns)
 	query.SQL = s.Session.WithoutLocks(query.SQL)
 	if query.SQL == "" {
-		return unknown, nil
+		return answerUnknown, nil
 	}
 	values, err := read.query(ctx, query)
 	if err != nil {
-		return findingOf(false, err)
+		return recheckResultOf(false, err)
 	}
 	matching, err := s.DecodePeek(ctx, d.target, columns, values)
 	if !plan.Writes(st) {
-		return findingOf(len(matching.Rows) <= d.found, err)
+		return recheckResultOf(len(matching.Rows) <= d.foundRows, err)
 	}
 
 	// A write gives the same answer if it would match only rows that its local transaction has already changed.
 	locks := s.Session.Source.EmptyLocks
 	addErr := locks.Add(d.target.Table, matching)
 	locks = s.Journal.WithoutOwn(locks)
-	return findingOf(locks.Empty(), cmp.Or(err, addErr))
+	return recheckResultOf(locks.Empty(), cmp.Or(err, addErr))
 }
 
 // stillExist reports whether the rows that caused the answer still exist. After a duplicate key error, one of the named
@@ -87,20 +87,20 @@ func (d *dependency) stillExist(ctx context.Context, read reader) (bool, error) 
 	if err != nil {
 		return false, err
 	}
-	_, exist, err := d.search(ctx, read, d.searches(stored))
+	_, existsByRow, err := d.search(ctx, read, d.searchableNames(stored))
 	if err != nil {
 		return false, err
 	}
 	if d.failure != nil {
-		return len(exist) > 0, nil
+		return len(existsByRow) > 0, nil
 	}
 	for i, name := range d.names {
 		// Count the local transaction's own rows as existing, because a search on another connection does not see them.
 		locks := d.step.Session.Source.EmptyLocks
-		if stored[i] != nil && addName(&locks, d.target.Table, name, stored[i]) == nil {
+		if stored[i] != nil && addNameLock(&locks, d.target.Table, name, stored[i]) == nil {
 			others := d.step.Journal.WithoutOwn(locks)
-			exist[name.Row] = exist[name.Row] || others.Empty()
+			existsByRow[name.Row] = existsByRow[name.Row] || others.Empty()
 		}
 	}
-	return !slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return !exist[name.Row] }), nil
+	return !slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return !existsByRow[name.Row] }), nil
 }

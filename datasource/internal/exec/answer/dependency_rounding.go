@@ -25,7 +25,7 @@ var (
 // value names a different row. For example, an INSERT would store 1.499 as 1.50. But WHERE k = 1.499 does not match the
 // row 1.50, and must not wait for it.
 func (d *dependency) namesOtherRow(c schema.Column, given, stored any) bool {
-	if d.on == existence || d.target.Statement.Kind == sqlparse.Insert {
+	if d.aspect == existence || d.target.Statement.Kind == sqlparse.Insert {
 		return false
 	}
 	var text string

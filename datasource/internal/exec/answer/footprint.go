@@ -15,7 +15,7 @@ import (
 type footprint struct {
 	// existenceChanged holds the locks of rows that were inserted, deleted or given new unique values, and the locks of
 	// these unique values. updated holds the locks of all other changed rows.
-	moved, updated image.Locks
+	existenceChanged, updated image.Locks
 	// known is false if the undo records could not all be read. Both sets of locks are empty in that case.
 	known bool
 }
@@ -25,7 +25,7 @@ type footprint struct {
 func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err error) footprint {
 	table := d.target.Table
 	none := d.step.Session.Source.EmptyLocks
-	f := footprint{moved: none, updated: none, known: true}
+	f := footprint{existenceChanged: none, updated: none, known: true}
 	isUnique := func(field image.Field) bool { return !table.IsKey(field.Name) && table.IsUnique(field.Name) }
 	hasUnique := func(row image.Row) bool { return slices.ContainsFunc(row, isUnique) }
 	for _, r := range records {
@@ -36,9 +36,9 @@ func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err e
 				// An update's before image has the changed columns, so this update has changed no unique value.
 				err = cmp.Or(err, f.updated.Add(table, e.Before))
 			default:
-				beforeErr := f.moved.Add(table, e.Before)
-				afterErr := f.moved.Add(table, e.After)
-				uniqueErr := f.moved.AddUnique(table, e.Before, e.After)
+				beforeErr := f.existenceChanged.Add(table, e.Before)
+				afterErr := f.existenceChanged.Add(table, e.After)
+				uniqueErr := f.existenceChanged.AddUnique(table, e.Before, e.After)
 				err = cmp.Or(err, beforeErr, afterErr, uniqueErr)
 			}
 		}
@@ -46,14 +46,14 @@ func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err e
 	if err != nil || !complete {
 		return footprint{}
 	}
-	f.updated = f.updated.Without(&f.moved)
+	f.updated = f.updated.Without(&f.existenceChanged)
 	return f
 }
 
 // overlap reports whether two sets have a lock in common.
 func overlap(a, b *image.Locks) bool {
 	rest := a.Without(b)
-	all, _ := a.Size()
-	left, _ := rest.Size()
-	return left < all
+	total, _ := a.Size()
+	remaining, _ := rest.Size()
+	return remaining < total
 }

@@ -20,7 +20,7 @@ const maxLooks = 8
 // that the statement had to wait for. So LookAhead first waits for these holders, and then calls look again.
 func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []plan.Target, look func() (found int, _ error)) error {
 	for n := 1; ; n++ {
-		looked := time.Now()
+		lookedAt := time.Now()
 		found, err := look()
 		if err != nil {
 			return err
@@ -29,7 +29,7 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 			return nil
 		}
 
-		var again bool
+		var lookAgain bool
 		for _, t := range targets {
 			w, err := a.awaitUnmatched(ctx, s, t, found)
 			if err != nil && a.conn.Caps.ErrorAborts {
@@ -38,12 +38,12 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 				return err
 			}
 			if w != nil {
-				rolledBack := !w.cleanSince.IsZero() && !w.proves(looked)
+				rolledBack := !w.cleanSince.IsZero() && !w.isCleanSince(lookedAt)
 				waitedAtFirstLook := w.waited && n == 1
-				again = again || rolledBack || waitedAtFirstLook
+				lookAgain = lookAgain || rolledBack || waitedAtFirstLook
 			}
 		}
-		if !again {
+		if !lookAgain {
 			return nil
 		}
 	}
@@ -52,7 +52,7 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 // awaitUnmatched waits for the holders of the rows of t that the statement is expected to miss. It returns a nil
 // decisionWait if looking again would not help. The check after the statement reports any remaining conflict.
 func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.Target, found int) (*decisionWait, error) {
-	expected := unchangedIn(s, t, found)
+	expected := unchangedRowDependencies(s, t, found)
 	if len(expected) == 0 {
 		return nil, nil
 	}
@@ -70,7 +70,7 @@ func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.T
 		}
 	}
 
-	w, err := a.askFor(ctx, expected[0], reader{a.tx, s, beforeStatement})
+	w, err := a.askCoordinator(ctx, expected[0], reader{a.tx, s, beforeStatement})
 	if err != nil {
 		return nil, err
 	}

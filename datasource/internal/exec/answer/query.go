@@ -46,7 +46,7 @@ type Query struct {
 	selections []*strategy.Selection
 	// usesSnapshot is true if the local transaction reads from a snapshot. needsCurrentRows is true if that snapshot is
 	// too old for this query.
-	snapshot, needsCurrent bool
+	usesSnapshot, needsCurrentRows bool
 	// queued is true if the query has queued for rows that its transaction is expected to overwrite. reserved holds
 	// these rows if the reservation was granted.
 	queued   bool
@@ -94,19 +94,19 @@ func (q *Query) Run(ctx context.Context, step *strategy.Step) (_ session.Result,
 		}
 	}
 
-	q.snapshot = q.readsSnapshot(ctx)
-	r, err := q.read(ctx)
+	q.usesSnapshot = q.readsSnapshot(ctx)
+	r, err := q.runOnce(ctx)
 	if err != nil {
 		return session.Result{}, err
 	}
 	q.Long = r.IsLong()
-	q.Gap = r.gap()
+	q.Gap = r.uncheckedReason()
 	if r.keys.Empty() {
 		return r.Result, nil
 	}
 	// An unmatched row either fails the query's other conditions, or was inserted just after the query. A second run
 	// distinguishes the two cases.
-	if r.unmatched > q.unmatched && !q.snapshot {
+	if r.unmatched > q.unmatched && !q.usesSnapshot {
 		q.unmatched = r.unmatched
 		return session.Result{}, q.runAgain(nil)
 	}
@@ -133,7 +133,7 @@ func (q *Query) countsRange() bool {
 // prove checks the run r with the coordinator, and waits for the holders of its rows. It returns nil once the values
 // are known to be committed, and the coordinator has recorded the read. Otherwise it returns an error that asks for
 // another attempt or fails the query.
-func (q *Query) prove(ctx context.Context, r *reading) error {
+func (q *Query) prove(ctx context.Context, r *queryRun) error {
 	r.request.Queued = q.reserved == r.keys
 	r.request.Optional = q.countsRange()
 	r.request.MayQueue = !q.queued && q.mayQueue() && !r.keys.HasShared()
@@ -180,7 +180,7 @@ func (q *Query) prove(ctx context.Context, r *reading) error {
 }
 
 // ask sends the run's ext.CheckRead request, and stores the response in r.
-func (q *Query) ask(ctx context.Context, r *reading) error {
+func (q *Query) ask(ctx context.Context, r *queryRun) error {
 	source := q.conn.Source
 	r.request.AgeMicros = time.Since(r.began).Microseconds()
 	rows := ext.CheckDecided{Cursor: r.cursor, Shared: r.keys.SharedBytes(), Groups: r.keys.Groups()}
@@ -203,7 +203,7 @@ var errUndecided = errors.New("has read a row whose change is not decided")
 
 // awaitHolders polls until the transactions that have changed the rows are decided. It takes no place in the lock
 // queue, so it delays no other transaction. idle is true if the connection has no open transaction.
-func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
+func (q *Query) awaitHolders(ctx context.Context, r *queryRun, idle bool) error {
 	if r.holder == nil {
 		return nil
 	}
@@ -233,7 +233,7 @@ func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 // pollHolders asks the coordinator repeatedly, until no transaction holds the rows of r. It returns the lock
 // conflict if waiting cannot help, or if limit has passed since began. blocksHolder is true if the local
 // transaction's database locks would block the holder's rollback.
-func (q *Query) pollHolders(ctx context.Context, r *reading, began time.Time, limit time.Duration, blocksHolder bool) error {
+func (q *Query) pollHolders(ctx context.Context, r *queryRun, began time.Time, limit time.Duration, blocksHolder bool) error {
 	interval := q.conn.Source.LockPoll
 	for polls := 0; r.holder != nil; polls++ {
 		blocksRollback := blocksHolder && r.holder.FailFast
@@ -281,23 +281,23 @@ func (q *Query) mayQueue() bool {
 	if q.keepsLocks() {
 		return false
 	}
-	return !q.snapshot || (q.conn.Caps.ScanLocks && !q.ReadOnly)
+	return !q.usesSnapshot || (q.conn.Caps.ScanLocks && !q.ReadOnly)
 }
 
 // afterDirtyRun decides how to continue after a run that may have seen an uncommitted value. It always returns an
 // error, which usually asks for another attempt.
-func (q *Query) afterDirtyRun(ctx context.Context, r *reading) error {
+func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 	q.dirtyRuns++
-	stuckInSnapshot := q.snapshot && !q.state.Restartable()
+	stuckInSnapshot := q.usesSnapshot && !q.state.Restartable()
 	switch {
-	case q.countsRange() && (q.dirtyRuns >= maxDirtyRuns || (stuckInSnapshot && !q.maySpare())):
+	case q.countsRange() && (q.dirtyRuns >= maxDirtyRuns || (stuckInSnapshot && !q.canUseSpare())):
 		// Run accepts the unchecked count after this error.
 		return fmt.Errorf("it %w, or was just rolled back", errUndecided)
 	case stuckInSnapshot && !q.conn.Caps.ScanLocks:
 		return fmt.Errorf("the query [%s]: %w; roll the local transaction back, and run it again: %w", r.request.Query, ErrWrong,
 			&rm.LockConflict{Message: fmt.Sprintf("its snapshot may have values of rows %.200s that were rolled back", r.keys)})
-	case stuckInSnapshot && !q.maySpare() && q.excludeUndoneInserts(ctx):
-		return q.failure(retry.ReadAgain)
+	case stuckInSnapshot && !q.canUseSpare() && q.excludeUndoneInserts(ctx):
+		return q.retryError(retry.ReadAgain)
 	case q.dirtyRuns < maxDirtyRuns || !q.mayQueue():
 		return q.runAgain(nil)
 	}
@@ -313,23 +313,23 @@ func (q *Query) afterDirtyRun(ctx context.Context, r *reading) error {
 // runAgain returns the error that makes the query run again on current rows. If wait is not nil, it is called before
 // that run.
 func (q *Query) runAgain(wait func(idle bool) error) error {
-	restart := q.state.Restartable() && (q.snapshot || wait != nil)
+	restart := q.state.Restartable() && (q.usesSnapshot || wait != nil)
 	if wait == nil {
 		wait = func(bool) error { return nil }
 	}
 	if restart {
 		q.restarted = true
-		return &Undecided{Wait: func() error { return wait(true) }, Cause: q.failure(retry.ReadAfterRestart)}
+		return &Undecided{Wait: func() error { return wait(true) }, Cause: q.retryError(retry.ReadAfterRestart)}
 	}
-	q.needsCurrent = q.snapshot
+	q.needsCurrentRows = q.usesSnapshot
 	if err := wait(false); err != nil {
 		return err
 	}
-	return q.failure(retry.ReadAgain)
+	return q.retryError(retry.ReadAgain)
 }
 
-// failure returns an error that asks for another attempt for the given reason. The application sees its message if no
+// retryError returns an error that asks for another attempt for the given reason. The application sees its message if no
 // attempt is left.
-func (q *Query) failure(reason retry.Reason) error {
+func (q *Query) retryError(reason retry.Reason) error {
 	return fmt.Errorf("%w: the query [%s]: %w", rm.ErrLockConflict, q.step.Statement.Reads.Summary, reason)
 }

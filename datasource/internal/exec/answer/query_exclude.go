@@ -55,7 +55,7 @@ func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.
 	if !complete {
 		return image.Image{}, nil
 	}
-	keys, err := rowread.Keys(table, pureInserts(records, table))
+	keys, err := rowread.Keys(table, insertsOfInsertOnlyTxs(records, table))
 	if err != nil {
 		return image.Image{}, err
 	}
@@ -71,7 +71,7 @@ func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.
 	}
 	// Read the keys as the snapshot has them: this transaction may have inserted one of them itself, in a different
 	// spelling.
-	seen, err := find(ctx)
+	inSnapshot, err := find(ctx)
 	if err != nil {
 		return image.Image{}, err
 	}
@@ -81,27 +81,27 @@ func (q *Query) removedInserts(ctx context.Context, table *schema.Table) (image.
 		if err != nil {
 			return err
 		}
-		_, removed, err = image.Split(table, seen, current)
+		_, removed, err = image.Split(table, inSnapshot, current)
 		return err
 	})
 	return removed, err
 }
 
-// pureInserts returns the rows inserted into table by transactions that have made no other kind of change to it.
-func pureInserts(records []*undolog.Stored, table *schema.Table) (inserted image.Image) {
-	rows := map[string][]image.Row{}
-	changesMore := map[string]bool{}
+// insertsOfInsertOnlyTxs returns the rows inserted into table by transactions that have made no other kind of change to it.
+func insertsOfInsertOnlyTxs(records []*undolog.Stored, table *schema.Table) (inserted image.Image) {
+	rowsByXID := map[string][]image.Row{}
+	hasOtherChanges := map[string]bool{}
 	for _, r := range records {
 		for _, e := range r.Entries {
 			if strings.EqualFold(cmp.Or(e.Before.Table, e.After.Table), table.FullName()) {
-				rows[r.XID] = append(rows[r.XID], e.After.Rows...)
-				changesMore[r.XID] = changesMore[r.XID] || e.Kind != sqlparse.Insert
+				rowsByXID[r.XID] = append(rowsByXID[r.XID], e.After.Rows...)
+				hasOtherChanges[r.XID] = hasOtherChanges[r.XID] || e.Kind != sqlparse.Insert
 			}
 		}
 	}
-	for xid := range rows {
-		if !changesMore[xid] {
-			inserted.Rows = append(inserted.Rows, rows[xid]...)
+	for xid := range rowsByXID {
+		if !hasOtherChanges[xid] {
+			inserted.Rows = append(inserted.Rows, rowsByXID[xid]...)
 		}
 	}
 	return inserted

@@ -33,16 +33,16 @@ func (q *Query) readsSnapshot(ctx context.Context) bool {
 	return !q.conn.Caps.RowLocks && q.ReadOnly // a read-only transaction in SQLite
 }
 
-// read runs the query in its local transaction, or on a spare connection if it needs newer rows than the snapshot has.
+// runOnce runs the query in its local transaction, or on a spare connection if it needs newer rows than the snapshot has.
 // Once a query has used a spare connection, the transaction's later queries also use one where possible, so that they
 // do not see older data again.
-func (q *Query) read(ctx context.Context) (r *reading, err error) {
-	if (q.needsCurrent || q.conn.HasUsedSpare()) && q.maySpare() {
+func (q *Query) runOnce(ctx context.Context) (r *queryRun, err error) {
+	if (q.needsCurrentRows || q.conn.HasUsedSpare()) && q.canUseSpare() {
 		err = q.conn.OnSpare(ctx, func(ctx context.Context) (err error) {
 			r, err = q.observe(ctx, time.Now())
 			return err
 		})
-		if err == nil && !q.hasChangedAny(r) {
+		if err == nil && !q.hasChangedRowsOf(r) {
 			return r, nil
 		}
 		if err != nil && !errors.Is(err, sidepool.ErrUnavailable) {
@@ -50,9 +50,9 @@ func (q *Query) read(ctx context.Context) (r *reading, err error) {
 		}
 	}
 	switch {
-	case q.needsCurrent && !q.countsRange():
+	case q.needsCurrentRows && !q.countsRange():
 		return nil, retry.NeedsLocks
-	case q.snapshot:
+	case q.usesSnapshot:
 		return q.observe(ctx, q.tx.Began())
 	}
 	return q.observe(ctx, time.Now())
@@ -61,7 +61,7 @@ func (q *Query) read(ctx context.Context) (r *reading, err error) {
 // canUseSpare reports whether a spare connection would give the correct result for the query. That connection does not
 // see the local transaction's changes. So a query on a changed table qualifies only if it names its rows by key, which
 // lets runOnce verify that none of them was changed.
-func (q *Query) maySpare() bool {
+func (q *Query) canUseSpare() bool {
 	st := q.step.Statement
 	if !q.conn.HasSpare() {
 		return false
@@ -91,8 +91,8 @@ func (q *Query) maySpare() bool {
 // a run always collects the lock keys of all named rows, whatever the form of the query.
 const maxNamedOnSpare = 100
 
-// hasChangedAny reports whether the local transaction has changed any row that the run r has found or named.
-func (q *Query) hasChangedAny(r *reading) bool {
+// hasChangedRowsOf reports whether the local transaction has changed any row that the run r has found or named.
+func (q *Query) hasChangedRowsOf(r *queryRun) bool {
 	for i, t := range r.Tables {
 		others := q.step.Journal.WithoutOwn(r.locks[i])
 		// Also require a change in this table, because the journal keeps the locks of changes that were rolled back to
@@ -108,15 +108,15 @@ func (q *Query) hasChangedAny(r *reading) bool {
 // snapshotIsClean reports whether the snapshot contains no other transaction's undo record for the rows of r. An
 // undecided change is committed locally together with its undo record, so without a record the snapshot has only
 // committed values. This is the last possible proof for a query that cannot see newer rows without locks.
-func (q *Query) snapshotIsClean(ctx context.Context, r *reading) bool {
-	if !q.snapshot || q.state.Restartable() || q.maySpare() || q.conn.Path() != "" {
+func (q *Query) snapshotIsClean(ctx context.Context, r *queryRun) bool {
+	if !q.usesSnapshot || q.state.Restartable() || q.canUseSpare() || q.conn.Path() != "" {
 		return false
 	}
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
 	for i, t := range r.Tables {
 		f := (&dependency{step: q.step, target: t.Target}).footprintOf(records, complete, err)
 		hasOtherNames := t.Table.Partitioned || t.Table.Root != ""
-		if !f.known || hasOtherNames || overlap(&r.locks[i], &f.moved) || overlap(&r.locks[i], &f.updated) {
+		if !f.known || hasOtherNames || overlap(&r.locks[i], &f.existenceChanged) || overlap(&r.locks[i], &f.updated) {
 			return false
 		}
 	}

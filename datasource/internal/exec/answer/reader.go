@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 )
 
-// errNoReader means that no connection is able to read the current state of the rows.
-var errNoReader = errors.New("its rows cannot be read again")
+// errRowsUnreadable means that no connection is able to read the current state of the rows.
+var errRowsUnreadable = errors.New("its rows cannot be read again")
 
 // reader reads the current state of rows for a check, without affecting the results of the application's later
 // statements. Depending on the stage, it uses the application's connection or a side connection.
@@ -33,9 +33,9 @@ const (
 	afterQuery
 )
 
-// lock returns the locking clause for a search, or "". After a statement on InnoDB, a search without the clause would
+// lockingClause returns the locking clause for a search, or "". After a statement on InnoDB, a search without the clause would
 // start the transaction's snapshot. The clause adds no new locks, because the statement already holds them.
-func (r reader) lock(ctx context.Context) string {
+func (r reader) lockingClause(ctx context.Context) string {
 	if r.stage == afterStatement && r.step.Session.LocksGaps(ctx) {
 		return r.step.Session.Dialect.(dialect.UpsertGuard).ForShare()
 	}
@@ -43,13 +43,13 @@ func (r reader) lock(ctx context.Context) string {
 }
 
 // query runs a query on the connection that suits the stage. A failure that leaves the application's transaction usable
-// is returned as errNoReader. Other errors are returned unchanged.
+// is returned as errRowsUnreadable. Other errors are returned unchanged.
 func (r reader) query(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
 	s := r.step
 	switch {
 	case r.stage == beforeStatement:
 		return s.Session.ReadUnlocked(ctx, query)
-	case r.usesOwnConnection(ctx):
+	case r.usesAppConnection(ctx):
 		rows, err = s.Session.Query(ctx, query.SQL, query.Args...)
 		class := s.Session.Dialect.Classify(err)
 		leavesTxUsable := class.Is(dialect.StatementOnly) || (class.Is(dialect.Recoverable) && r.stage == afterTransaction)
@@ -58,23 +58,23 @@ func (r reader) query(ctx context.Context, query dialect.Statement) (rows [][]an
 		}
 		return rows, err
 	default:
-		return r.queryOutside(ctx, query)
+		return r.queryOnSideConnection(ctx, query)
 	}
 }
 
-// queryOutside reads committed rows on a side connection. It wraps every failure in errNoReader.
-func (r reader) queryOutside(ctx context.Context, query dialect.Statement) ([][]any, error) {
+// queryOnSideConnection reads committed rows on a side connection. It wraps every failure in errRowsUnreadable.
+func (r reader) queryOnSideConnection(ctx context.Context, query dialect.Statement) ([][]any, error) {
 	ctx, cancel := context.WithTimeout(ctx, session.SideWait)
 	defer cancel()
 	rows, err := r.step.Session.Outside().Query(ctx, query.SQL, query.Args...)
 	return rows, unreadable(err)
 }
 
-// try runs a query that the server is likely to reject. Unlike the method query, it keeps a rejection from aborting the
+// queryWithoutAbort runs a query that the server is likely to reject. Unlike the method query, it keeps a rejection from aborting the
 // application's transaction.
-func (r reader) try(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
+func (r reader) queryWithoutAbort(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
 	needsNoSavepoint := r.stage == afterTransaction || (r.stage == beforeStatement && !r.step.Session.Caps.ErrorAborts)
-	if needsNoSavepoint || !r.usesOwnConnection(ctx) {
+	if needsNoSavepoint || !r.usesAppConnection(ctx) {
 		return r.query(ctx, query)
 	}
 	err = r.tx.WithoutAbort(ctx, func() (err error) {
@@ -84,16 +84,16 @@ func (r reader) try(ctx context.Context, query dialect.Statement) (rows [][]any,
 	return rows, unreadable(err)
 }
 
-// unreadable wraps a non-nil err in errNoReader.
+// unreadable wraps a non-nil err in errRowsUnreadable.
 func unreadable(err error) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %w", errNoReader, err)
+	return fmt.Errorf("%w: %w", errRowsUnreadable, err)
 }
 
 // usesAppConnection reports whether the reader can use the application's connection instead of a side connection.
-func (r reader) usesOwnConnection(ctx context.Context) bool {
+func (r reader) usesAppConnection(ctx context.Context) bool {
 	if r.stage == afterTransaction || r.stage == afterQuery {
 		return true
 	}

@@ -37,8 +37,8 @@ type Attempt struct {
 	tables []plan.Name
 	// inlineTables and inlineCheckedTables are the initial storage of tables and Unseen.Tables. They save allocations,
 	// since most statements have one table.
-	firstName    [1]plan.Name
-	firstChecked [1]*schema.Table
+	inlineTables        [1]plan.Name
+	inlineCheckedTables [1]*schema.Table
 }
 
 // Progress records how far an attempt has got. The strategies update it as they run.
@@ -62,8 +62,8 @@ type Progress struct {
 // New returns a new attempt in the local transaction with the given session, journal and schema checker.
 func New(s *session.Session, j *journal.Journal, c *schemacheck.Checker) *Attempt {
 	a := &Attempt{session: s, journal: j, schema: c}
-	a.tables = a.firstName[:0]
-	a.Unseen.Tables = a.firstChecked[:0]
+	a.tables = a.inlineTables[:0]
+	a.Unseen.Tables = a.inlineCheckedTables[:0]
 	return a
 }
 
@@ -124,12 +124,12 @@ func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 // Otherwise it rewinds to the checkpoint from, unless that is nil, and returns nil if the strategy can run again.
 func (a *Attempt) Rerun(ctx context.Context, reason retry.Reason, failure error, from *Checkpoint) error {
 	situation := retry.Situation{HasSavepoint: from != nil}
-	var d retry.Decision
-	d, a.Budget = retry.Decide(situation, retry.Failure{Unit: retry.Strategy, Reason: reason}, a.Budget)
+	var decision retry.Decision
+	decision, a.Budget = retry.Decide(situation, retry.Failure{Unit: retry.Strategy, Reason: reason}, a.Budget)
 	switch {
-	case d.Next == retry.Fail:
+	case decision.Next == retry.Fail:
 		return failure
-	case d.Undo == retry.Rewind:
+	case decision.Undo == retry.Rewind:
 		return from.Rewind(ctx)
 	}
 	return nil

@@ -42,28 +42,28 @@ func RowID(t *schema.Table, row image.Row) string {
 }
 
 // HasSharedLocks reports whether the transaction has debited rows in shared mode.
-func (j *Journal) HasSharedLocks() bool { return len(j.shared) > 0 }
+func (j *Journal) HasSharedLocks() bool { return len(j.sharedLocks) > 0 }
 
 // NoteLockingRead records a locking read of rows with counters.
 func (j *Journal) NoteLockingRead(t *schema.Table, rows image.Image) error {
-	return j.useCounters(t, rows, readLocked)
+	return j.noteCounterUse(t, rows, readLocked)
 }
 
-// useCounters records one use of the rows. It adds an exclusive lock for each row that has been both debited and read
+// noteCounterUse records one use of the rows. It adds an exclusive lock for each row that has been both debited and read
 // with a lock.
-func (j *Journal) useCounters(t *schema.Table, rows image.Image, use counterUse) error {
+func (j *Journal) noteCounterUse(t *schema.Table, rows image.Image, use counterUse) error {
 	if j.counterRows == nil {
 		j.counterRows = map[string]counterUse{}
 	}
-	var both image.Image
+	var debitedAndRead image.Image
 	for _, row := range rows.Rows {
 		id := RowID(t, row)
 		j.counterRows[id] |= use
 		if j.counterRows[id] == debited|readLocked {
-			both.Rows = append(both.Rows, row)
+			debitedAndRead.Rows = append(debitedAndRead.Rows, row)
 		}
 	}
-	return j.Locks.Add(t, both)
+	return j.Locks.Add(t, debitedAndRead)
 }
 
 // lockDebit adds the locks of debited rows, shared or exclusive according to mode.
@@ -72,15 +72,15 @@ func (j *Journal) lockDebit(t *schema.Table, rows image.Image, mode DebitMode) e
 		return j.Locks.Add(t, rows)
 	}
 
-	if j.shared == nil {
-		j.shared = map[string]*image.Locks{}
+	if j.sharedLocks == nil {
+		j.sharedLocks = map[string]*image.Locks{}
 	}
 	group := counter.Group(t)
-	if j.shared[group] == nil {
-		j.shared[group] = new(j.source.EmptyLocks)
+	if j.sharedLocks[group] == nil {
+		j.sharedLocks[group] = new(j.source.EmptyLocks)
 	}
 
-	sharedErr := j.shared[group].Add(t, rows)
-	exclusiveErr := j.useCounters(t, rows, debited)
+	sharedErr := j.sharedLocks[group].Add(t, rows)
+	exclusiveErr := j.noteCounterUse(t, rows, debited)
 	return cmp.Or(sharedErr, exclusiveErr)
 }

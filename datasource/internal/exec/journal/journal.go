@@ -22,8 +22,8 @@ import (
 
 // The coordinator's limits on the rows of one branch, and on the size of a request in bytes.
 const (
-	maxRows    = 1_000_000
-	maxRequest = 8 << 20
+	maxRows         = 1_000_000
+	maxRequestBytes = 8 << 20
 )
 
 // ErrRowsMoved means that a statement changed rows that are missing from its before and after images.
@@ -48,9 +48,9 @@ type Journal struct {
 	changes []rollback.Change
 	// size is a lower bound on the undo record's size in bytes.
 	size int
-	// shared holds the shared locks of debits, by lock group.
 	// sharedLocks holds the shared locks of debits, by lock group.
-	shared      map[string]*image.Locks
+	// sharedLocks holds the shared locks of debits, by lock group.
+	sharedLocks map[string]*image.Locks
 	counterRows map[string]counterUse
 	// savepoints lists the application's savepoints, oldest first.
 	savepoints []savepoint
@@ -97,7 +97,7 @@ func (j *Journal) Keys() lockkey.Set {
 		return exclusive
 	}
 	sets := []lockkey.Set{exclusive}
-	for group, rows := range j.shared {
+	for group, rows := range j.sharedLocks {
 		sets = append(sets, lockkey.Shared(group, rows.String()))
 	}
 	return lockkey.Union(sets...)
@@ -105,7 +105,7 @@ func (j *Journal) Keys() lockkey.Set {
 
 // WithoutOwn returns locks without the rows that the transaction itself has changed or debited.
 func (j *Journal) WithoutOwn(locks image.Locks) image.Locks {
-	for _, debited := range j.shared {
+	for _, debited := range j.sharedLocks {
 		locks = locks.Without(debited)
 	}
 	return locks.Without(&j.Locks)
@@ -114,22 +114,22 @@ func (j *Journal) WithoutOwn(locks image.Locks) image.Locks {
 // CheckSize returns a refusal if adding rows would exceed the limits of a branch or an undo record, so that the
 // statement fails instead of COMMIT. It uses lower bounds, so rows that only just exceed a limit may pass.
 func (j *Journal) CheckSize(table *schema.Table, rows image.Image) error {
-	count, keys := j.Locks.Size()
-	count = max(count, len(rows.Rows))
-	keys = max(keys, image.KeysSize(table, rows))
+	rowCount, keyBytes := j.Locks.Size()
+	rowCount = max(rowCount, len(rows.Rows))
+	keyBytes = max(keyBytes, image.KeysSize(table, rows))
 
 	var reason string
 	switch {
-	case count > maxRows:
+	case rowCount > maxRows:
 		reason = fmt.Sprintf("at most %d are possible", maxRows)
-	case keys > maxRequest:
-		reason = fmt.Sprintf("whose keys need more than the %d MiB of a request to the coordinator", maxRequest>>20)
+	case keyBytes > maxRequestBytes:
+		reason = fmt.Sprintf("whose keys need more than the %d MiB of a request to the coordinator", maxRequestBytes>>20)
 	case j.size+undo.LeastSize(rows) > undo.MaxSize:
 		reason = fmt.Sprintf("which need more than the %d MiB of an undo record", undo.MaxSize>>20)
 	default:
 		return nil
 	}
-	return sqlparse.Refuse(fmt.Sprintf("table %s: a local transaction that changes %d rows, %s", table.Name, count, reason),
+	return sqlparse.Refuse(fmt.Sprintf("table %s: a local transaction that changes %d rows, %s", table.Name, rowCount, reason),
 		"change fewer rows in one local transaction, such as a range of keys in each")
 }
 
@@ -149,7 +149,7 @@ func (j *Journal) Savepoints() int { return len(j.savepoints) }
 
 // Follow updates the journal after the application has set, released or rolled back to a savepoint. caseSensitive is
 // true if the database distinguishes savepoint names by case.
-func (j *Journal) Follow(s sqlparse.Savepoint, exact bool) {
+func (j *Journal) Follow(s sqlparse.Savepoint, caseSensitive bool) {
 	if s.Verb == sqlparse.SetSavepoint {
 		j.savepoints = append(j.savepoints, savepoint{s.Name, j.Position()})
 		return
@@ -157,7 +157,7 @@ func (j *Journal) Follow(s sqlparse.Savepoint, exact bool) {
 
 	// Search backwards, because a name refers to the latest savepoint that has it.
 	for i, candidate := range slices.Backward(j.savepoints) {
-		matches := candidate.name == s.Name || (!exact && strings.EqualFold(candidate.name, s.Name))
+		matches := candidate.name == s.Name || (!caseSensitive && strings.EqualFold(candidate.name, s.Name))
 		if !matches {
 			continue
 		}

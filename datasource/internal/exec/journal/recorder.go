@@ -85,7 +85,7 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 	}
 
 	if kind == sqlparse.Update {
-		entry.Set = r.assigned(table)
+		entry.Set = r.assignedColumns(table)
 		entry.Shape.NoOrphans = table == r.WithoutOrphans && !slices.ContainsFunc(r.Changes(), isDelete)
 	}
 	entry.Settings = r.Settings[table.OID]
@@ -127,8 +127,8 @@ func (r *Recorder) add(c rollback.Change) {
 	r.end = len(j.changes)
 }
 
-// assigned returns the columns of table that the statement assigns, for undo.Entry.Set. It returns nil for a REPLACE.
-func (r *Recorder) assigned(table *schema.Table) []string {
+// assignedColumns returns the columns of table that the statement assigns, for undo.Entry.Set. It returns nil for a REPLACE.
+func (r *Recorder) assignedColumns(table *schema.Table) []string {
 	set := []string{}
 	for _, t := range r.Targets {
 		if t.Table.Name != table.Name {

@@ -34,7 +34,7 @@ type write struct {
 	statement     *sqlparse.Statement
 	targets       []plan.Target
 	// keptColumns lists the columns that the statement assigns, but that keep their values because an argument is NULL.
-	kept []string
+	keptColumns []string
 	// rereads lists the transaction's reads of rows that it had already changed, between this write and the next.
 	rereads []ext.RowWrite
 }
@@ -48,14 +48,14 @@ func (r *Recorder) logWrite(table *schema.Table, before, after image.Image) {
 		}
 		return v.Kind == sqlparse.ValueNull
 	}
-	w.kept = r.Statement.Reads.KeptColumns(isNull)
+	w.keptColumns = r.Statement.Reads.KeptColumns(isNull)
 	r.journal.writes = append(r.journal.writes, w)
 }
 
 // truncate drops the writes from index length on, and removes them from firstWrite.
 func (l *writeLog) truncate(length int) {
 	for ; l.indexed > length; l.indexed-- {
-		for _, key := range l.writes[l.indexed-1].keys() {
+		for _, key := range l.writes[l.indexed-1].fingerprints() {
 			if l.firstWrite[key] >= length {
 				delete(l.firstWrite, key)
 			}
@@ -81,7 +81,7 @@ func (l *writeLog) indexNewWrites() {
 		if l.firstWrite == nil {
 			l.firstWrite = map[uint64]int{}
 		}
-		for _, key := range l.writes[l.indexed].keys() {
+		for _, key := range l.writes[l.indexed].fingerprints() {
 			if _, known := l.firstWrite[key]; !known {
 				l.firstWrite[key] = l.indexed
 			}
@@ -89,13 +89,13 @@ func (l *writeLog) indexNewWrites() {
 	}
 }
 
-// keys returns the fingerprints of all primary keys and unique values in the write's images.
-func (w write) keys() (all []uint64) {
+// fingerprints returns the fingerprints of all primary keys and unique values in the write's images.
+func (w write) fingerprints() (fingerprints []uint64) {
 	for r := range w.rows() {
-		all = append(all, keyFingerprints(w.table, r.before)...)
-		all = append(all, keyFingerprints(w.table, r.after)...)
+		fingerprints = append(fingerprints, keyFingerprints(w.table, r.before)...)
+		fingerprints = append(fingerprints, keyFingerprints(w.table, r.after)...)
 	}
-	return all
+	return fingerprints
 }
 
 // NoteRereads records reads of rows that the local transaction has changed. See ext.Reread.
@@ -114,8 +114,8 @@ func (l *writeLog) HasRereads() bool { return l.hasRereads }
 // rowChange is the change of one row in a write. before is nil for an insert, and after is nil for a delete.
 // beforeOrAfter is before if that is set, and otherwise after.
 type rowChange struct {
-	fingerprint           uint64
-	before, after, either image.Row
+	fingerprint                  uint64
+	before, after, beforeOrAfter image.Row
 }
 
 // rows yields the write's rows, each with its before and after values paired up.
@@ -132,13 +132,13 @@ func (w write) rows() iter.Seq[rowChange] {
 			var r rowChange
 			if len(after.Rows) > 0 {
 				r.after = after.Rows[i]
-				r.either = r.after
+				r.beforeOrAfter = r.after
 			}
 			if len(w.before.Rows) > 0 {
 				r.before = w.before.Rows[i]
-				r.either = r.before
+				r.beforeOrAfter = r.before
 			}
-			r.fingerprint = image.RowFingerprint(w.table, r.either)
+			r.fingerprint = image.RowFingerprint(w.table, r.beforeOrAfter)
 			if !yield(r) {
 				return
 			}
@@ -156,10 +156,10 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 			var columns []ext.ColumnWrite
 			for r := range w.rows() {
 				if columns == nil {
-					columns = w.classify(r.either)
+					columns = w.classifyColumns(r.beforeOrAfter)
 				}
 				lock := j.source.EmptyLocks
-				_ = lock.Add(w.table, image.Image{Rows: []image.Row{r.either}}) // cannot fail: Record has added the same row
+				_ = lock.Add(w.table, image.Image{Rows: []image.Row{r.beforeOrAfter}}) // cannot fail: Record has added the same row
 				described := ext.RowWrite{
 					Row:        r.fingerprint,
 					LockKey:    []byte(lock.String()),
@@ -183,18 +183,18 @@ func (j *Journal) RowWrites(inserted map[uint64]bool) iter.Seq[ext.RowWrite] {
 	}
 }
 
-// classify determines for each column of the images whether the statement overwrites it. An overwrite replaces a value
+// classifyColumns determines for each column of the images whether the statement overwrites it. An overwrite replaces a value
 // (n = ?) instead of building on it (n = n - 1). A delete overwrites all columns.
 //
 // A timestamp such as updated_at never counts as overwritten, because ORMs add it to relative updates too. Neither does
 // a column that the statement compares and swaps, as in SET status = 'paid' WHERE status = 'open'.
-func (w write) classify(sample image.Row) []ext.ColumnWrite {
+func (w write) classifyColumns(sample image.Row) []ext.ColumnWrite {
 	isDelete := len(w.after.Rows) == 0
 	columns := make([]ext.ColumnWrite, len(sample))
 	for i, f := range sample {
 		columns[i] = ext.ColumnWrite{Name: f.Name, Overwrites: isDelete}
 	}
-	for _, target := range w.assigners() {
+	for _, target := range w.assigningTargets() {
 		for i := range columns {
 			w.classifyAssignment(target, &columns[i])
 		}
@@ -210,7 +210,7 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	st := target.Statement
 	isColumn := func(name string) bool { return strings.EqualFold(name, c.Name) }
 	position := slices.IndexFunc(st.Set, isColumn)
-	if position < 0 || slices.ContainsFunc(w.kept, isColumn) {
+	if position < 0 || slices.ContainsFunc(w.keptColumns, isColumn) {
 		// The statement gives the column no new value, but a REPLACE overwrites the whole row.
 		if st.Conflict == sqlparse.Replace {
 			c.Overwrites = true
@@ -235,24 +235,24 @@ func looksLikeVersion(t *schema.Table, column string) bool {
 
 // assigningTargets returns the parts of the statement that may assign columns of the table. The plan has only one
 // target for all actions of a MERGE, so assigningTargets adds a target for each further action.
-func (w write) assigners() (all []plan.Target) {
+func (w write) assigningTargets() (targets []plan.Target) {
 	for _, t := range w.targets {
 		if t.Table.FullName() != w.table.FullName() {
 			continue
 		}
-		all = append(all, t)
+		targets = append(targets, t)
 		if w.statement.Wrapped == nil {
 			continue
 		}
 		for _, q := range w.statement.Wrapped.Queries {
 			for _, action := range q.Changes {
 				if action != t.Statement && action.Table == t.Statement.Table {
-					all = append(all, plan.Target{Table: t.Table, Statement: action})
+					targets = append(targets, plan.Target{Table: t.Table, Statement: action})
 				}
 			}
 		}
 	}
-	return all
+	return targets
 }
 
 // isRelative reports whether the target's assignment at position builds on the column's current value, as n = n - 1

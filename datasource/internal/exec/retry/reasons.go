@@ -55,7 +55,7 @@ const (
 	Unprotectable
 
 	// reasonCount is the number of reasons. It must stay the last constant.
-	reasons
+	reasonCount
 )
 
 // rule defines how the policy responds to one Reason.
@@ -88,7 +88,7 @@ const (
 const unlimited = math.MaxInt
 
 // rules holds the rule for each Reason.
-var rules = [reasons]rule{
+var rules = [reasonCount]rule{
 	SchemaChanged: {
 		text:  "its schema has just changed; try the transaction again",
 		limit: 5, harmless: true,

@@ -45,11 +45,11 @@ type Situation struct {
 // Budget counts the retries that one statement or segment has used. The zero value means none.
 type Budget struct {
 	// attempts counts the retries of whole attempts, by reason.
-	attempts [reasons]int
+	attempts [reasonCount]int
 	// strategyRuns counts the repeated runs of a strategy within the current attempt, by reason.
-	runs [reasons]int
+	strategyRuns [reasonCount]int
 	// reloadedTables is the number of tables that were last reloaded.
-	reloaded int
+	reloadedTables int
 }
 
 // Undo is the way in which a failed attempt is reverted.
@@ -91,15 +91,15 @@ type Decision struct {
 func Decide(s Situation, f Failure, b Budget) (Decision, Budget) {
 	r := rules[f.Reason]
 	if f.Unit == Strategy {
-		if b.runs[f.Reason] >= r.limit {
+		if b.strategyRuns[f.Reason] >= r.limit {
 			return Decision{Next: Fail}, b
 		}
-		b.runs[f.Reason]++
-		return s.before(Again), b
+		b.strategyRuns[f.Reason]++
+		return s.decisionFor(Again), b
 	}
 
-	b.runs = [reasons]int{} // each attempt has a new budget for runs of its strategy
-	d := s.before(r.next(s, f.Unit))
+	b.strategyRuns = [reasonCount]int{} // each attempt has a new budget for runs of its strategy
+	d := s.decisionFor(r.nextStep(s, f.Unit))
 	if d.Next != Fail && b.attempts[f.Reason] < r.limit {
 		b.attempts[f.Reason]++
 		return d, b
@@ -114,24 +114,24 @@ func fallback(s Situation, f Failure, b Budget) (d Decision, _ Budget) {
 	case f.Unit == Segment:
 		// Run the statements individually, so that an error of AT's own queries is reported for the statement that
 		// caused it.
-		d = s.before(Stepwise)
+		d = s.decisionFor(Stepwise)
 		d.Reload = d.Next == Fail && f.StaleTables > 0
 		return d, b
 	case f.Unit == Statement && f.StaleTables > 0:
 		// Retry only if this attempt has used more tables than were last reloaded. By following foreign keys further,
 		// it may have met other stale tables.
-		further := f.StaleTables > b.reloaded
-		if further && (s.Tx.Implicit() || f.Reason == Unknown) {
-			d = s.before(Again)
+		usedMoreTables := f.StaleTables > b.reloadedTables
+		if usedMoreTables && (s.Tx.Implicit() || f.Reason == Unknown) {
+			d = s.decisionFor(Again)
 		}
-		b.reloaded = f.StaleTables
+		b.reloadedTables = f.StaleTables
 	}
 	d.Reload = f.StaleTables > 0
 	return d, b
 }
 
-// next returns the step that the rule prescribes for the unit, or Fail if the rule's condition does not hold.
-func (r rule) next(s Situation, unit Unit) Next {
+// nextStep returns the step that the rule prescribes for the unit, or Fail if the rule's condition does not hold.
+func (r rule) nextStep(s Situation, unit Unit) Next {
 	if r.when == ifExplicit && s.Tx.Implicit() {
 		return Fail
 	}
@@ -148,9 +148,9 @@ func (r rule) next(s Situation, unit Unit) Next {
 	}
 }
 
-// before returns a Decision that combines next with the undo that must come before it. If the attempt cannot be undone
+// decisionFor returns a Decision that combines next with the undo that must come before it. If the attempt cannot be undone
 // without the application noticing, the decision is Fail.
-func (s Situation) before(next Next) Decision {
+func (s Situation) decisionFor(next Next) Decision {
 	if next == Fail {
 		return Decision{Next: Fail}
 	}

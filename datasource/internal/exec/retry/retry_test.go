@@ -96,7 +96,7 @@ func TestBudget(t *testing.T) {
 }
 
 func TestNothingIsTakenBackThatTheApplicationHasSeen(t *testing.T) {
-	for reason := range reasons {
+	for reason := range reasonCount {
 		for _, unit := range []Unit{Statement, Segment, SentSegment} {
 			for _, kind := range []txstate.Kind{explicit, txstate.AutocommitCall} {
 				f := Failure{unit, reason, 1}

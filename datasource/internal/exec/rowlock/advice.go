@@ -20,12 +20,12 @@ import (
 // if declared as counters, would let the statement take shared locks.
 
 const (
-	// checkAfter is how often the same advice must come up before its table is read to verify it.
-	checkAfter = 10
-	// checkWait is the timeout for reading that table.
-	checkWait = 5 * time.Second
-	// maxAdvice limits the entries of advisor.checks.
-	maxAdvice = 256
+	// checkAfterRequests is how often the same advice must come up before its table is read to verify it.
+	checkAfterRequests = 10
+	// checkTimeout is the timeout for reading that table.
+	checkTimeout = 5 * time.Second
+	// maxAdviceChecks limits the entries of advisor.checks.
+	maxAdviceChecks = 256
 )
 
 // TableAllows reports whether the table's rows could take shared locks if the counters in advice were declared. advice
@@ -61,9 +61,9 @@ type tableAdvice struct {
 // adviceCheck is the state of the background check for one tableAdvice. It is guarded by advisor.mu.
 type adviceCheck struct {
 	// requests counts how often the advice has come up.
-	asked int
+	requests int
 	// started is true once the check has been started, and allowed is its result.
-	begun, allowed bool
+	started, allowed bool
 }
 
 // allows reports whether the table is known to allow the advice, and returns false until the table has been checked.
@@ -73,15 +73,15 @@ func (a *advisor) allows(source *config.Source, advice tableAdvice) bool {
 	defer a.mu.Unlock()
 	check := a.checks[advice]
 	if check == nil {
-		if a.checks == nil || len(a.checks) == maxAdvice { // a full cache is simply emptied
+		if a.checks == nil || len(a.checks) == maxAdviceChecks { // a full cache is simply emptied
 			a.checks = map[tableAdvice]*adviceCheck{}
 		}
 		check = new(adviceCheck)
 		a.checks[advice] = check
 	}
-	check.asked++
-	if check.asked >= checkAfter && !check.begun && !source.Side.Suspended() {
-		check.begun = true
+	check.requests++
+	if check.requests >= checkAfterRequests && !check.started && !source.Side.Suspended() {
+		check.started = true
 		go a.check(source, advice, check)
 	}
 	return check.allowed
@@ -90,7 +90,7 @@ func (a *advisor) allows(source *config.Source, advice tableAdvice) bool {
 // check runs TableAllows on a side connection, and stores the result. A failed check is not repeated until the schema
 // cache has reloaded the table.
 func (a *advisor) check(source *config.Source, advice tableAdvice, check *adviceCheck) {
-	ctx, cancel := context.WithTimeout(context.Background(), checkWait)
+	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()
 	var allowed bool
 	err := source.Side.Do(ctx, func(s *sidepool.Session) (err error) {
@@ -108,9 +108,9 @@ func (a *advisor) check(source *config.Source, advice tableAdvice, check *advice
 // SetPlan records the plan of the current statement, from which the advice on counters is derived.
 func (l *Locker) SetPlan(p *plan.Plan) { l.plan = p }
 
-// advice returns the counter declaration that would let the current statement share its rows. It returns "" if there is
+// counterAdvice returns the counter declaration that would let the current statement share its rows. It returns "" if there is
 // none, or if the rows have not been contended recently.
-func (l *Locker) advice(keys lockkey.Set) string {
+func (l *Locker) counterAdvice(keys lockkey.Set) string {
 	a := &l.shared.advisor
 	if l.plan == nil || !a.contended.has(keys) {
 		return ""
@@ -120,15 +120,15 @@ func (l *Locker) advice(keys lockkey.Set) string {
 		return ""
 	}
 	table := l.plan.Targets[0].Table
-	if !allOf(table, keys) || !a.allows(l.source, tableAdvice{table, counters}) {
+	if !allInTable(table, keys) || !a.allows(l.source, tableAdvice{table, counters}) {
 		return ""
 	}
 	return counters
 }
 
-// allOf reports whether all rows in keys belong to table t. In a batch, keys may include the rows of earlier
+// allInTable reports whether all rows in keys belong to table t. In a batch, keys may include the rows of earlier
 // statements.
-func allOf(t *schema.Table, keys lockkey.Set) bool {
+func allInTable(t *schema.Table, keys lockkey.Set) bool {
 	for row := range keys.Rows() {
 		if !strings.EqualFold(row.Table, t.FullName()) && !strings.EqualFold(row.Table, t.Root) {
 			return false

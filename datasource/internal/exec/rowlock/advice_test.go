@@ -19,15 +19,15 @@ func TestAdviceIsOnlyForContendedRowsOfTheStatement(t *testing.T) {
 	table := &schema.Table{Name: "stock"}
 	l := Locker{shared: new(Shared)}
 	l.SetPlan(&plan.Plan{Input: plan.Input{Statement: st}, Targets: []plan.Target{{Table: table, Statement: st}}})
-	l.shared.advisor.checks = map[tableAdvice]*adviceCheck{{table, "stock.n"}: {begun: true, allowed: true}}
+	l.shared.advisor.checks = map[tableAdvice]*adviceCheck{{table, "stock.n"}: {started: true, allowed: true}}
 
 	own := lockkey.Exclusive("stock:1")
 	batch := lockkey.Exclusive("account:1;stock:1")
-	assert.Empty(t, l.advice(own))
-	assert.Zero(t, testing.AllocsPerRun(10, func() { l.advice(own) }))
+	assert.Empty(t, l.counterAdvice(own))
+	assert.Zero(t, testing.AllocsPerRun(10, func() { l.counterAdvice(own) }))
 
 	l.shared.advisor.contended.add(own)
 	l.shared.advisor.contended.add(batch)
-	require.Equal(t, "stock.n", l.advice(own))
-	assert.Empty(t, l.advice(batch))
+	require.Equal(t, "stock.n", l.counterAdvice(own))
+	assert.Empty(t, l.counterAdvice(batch))
 }

@@ -37,7 +37,7 @@ func (l *Locker) confirmGrant(ctx context.Context, keys lockkey.Set) error {
 		return nil
 	}
 	err := l.AwaitFree(ctx, keys)
-	if taken := l.requeue(err, keys); taken != nil {
+	if taken := l.takenIfRestartable(err, keys); taken != nil {
 		return taken
 	}
 	return nil // leave any other error to the registration
@@ -47,15 +47,15 @@ func (l *Locker) confirmGrant(ctx context.Context, keys lockkey.Set) error {
 // *Taken, so that the statement restarts and queues again.
 func (l *Locker) AwaitFreeOrRequeue(ctx context.Context, keys lockkey.Set) error {
 	err := l.AwaitFree(ctx, keys)
-	if taken := l.requeue(err, keys); taken != nil {
+	if taken := l.takenIfRestartable(err, keys); taken != nil {
 		return taken
 	}
 	return err
 }
 
-// requeue returns a Taken if err is a lock conflict after which the statement can restart and queue again. Otherwise it
+// takenIfRestartable returns a Taken if err is a lock conflict after which the statement can restart and queue again. Otherwise it
 // returns nil.
-func (l *Locker) requeue(err error, keys lockkey.Set) *Taken {
+func (l *Locker) takenIfRestartable(err error, keys lockkey.Set) *Taken {
 	if !CanWait(err) || !l.MayWait() {
 		return nil
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
-// registration holds the result of an early branch registration, and the lock keys for which it was made.
-type registration struct {
+// earlyRegistration holds the result of an early branch registration, and the lock keys for which it was made.
+type earlyRegistration struct {
 	keys     lockkey.Set
 	branchID int64
 	err      error
@@ -17,7 +17,7 @@ type registration struct {
 // MayRegisterEarly reports whether RegisterDuring may be used. The branch must consist of a single autocommit
 // statement. That statement must not need a reservation, because an early registration could then overtake queued
 // transactions.
-func (l *Locker) MayRegisterEarly() bool { return l.tx.Single() && !l.queues && l.xid() != "" }
+func (l *Locker) MayRegisterEarly() bool { return l.tx.Single() && !l.reservesRows && l.xid() != "" }
 
 // RegisterDuring registers the branch concurrently with work, instead of at COMMIT, and returns when both have
 // finished. Register later picks up the result.
@@ -25,7 +25,7 @@ func (l *Locker) MayRegisterEarly() bool { return l.tx.Single() && !l.queues && 
 // The rows must already be changed and locked in the database, so that branches still register in the order of their
 // changes.
 func (l *Locker) RegisterDuring(ctx context.Context, keys lockkey.Set, work func()) {
-	r := &registration{keys: keys}
+	r := &earlyRegistration{keys: keys}
 	l.early = r
 	var registering sync.WaitGroup
 	registering.Go(func() { r.branchID, r.err = l.register(ctx, keys) })

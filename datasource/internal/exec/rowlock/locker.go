@@ -52,7 +52,7 @@ type Locker struct {
 	// an enclosing TCC try.
 	owner string
 	// localXID is the random XID under which a transaction outside of global transactions queues; see reservationXID.
-	alias string
+	localXID string
 	// requestKey identifies the local transaction to the coordinator. It is the holder of its reservations, and the
 	// idempotency key of its registration.
 	requestKey string
@@ -62,21 +62,21 @@ type Locker struct {
 	// grants lists the granted reservations under all request keys, oldest first.
 	grants []grant
 	// early is the registration that RegisterDuring has made before COMMIT, or nil.
-	early *registration
+	early *earlyRegistration
 	// noReads is set by the registration if the coordinator has no reads to compare with the branch; see
 	// rm.Registration.NoReads.
 	noReads bool
 
 	// reservesRows is true if the current statement reserves its rows. It may wait for them until deadline.
-	queues   bool
-	deadline time.Time
+	reservesRows bool
+	deadline     time.Time
 	// plan is the current statement's plan. It is nil before planning, and for a segment of a batch.
 	plan *plan.Plan
 	// waited receives rm.Reservation.Waited. It is a field because a local variable would escape to the heap.
 	waited bool
-	// reservesLast is true if an implicit transaction makes a single reservation at the end of its batch, instead of
+	// reservesAtBatchEnd is true if an implicit transaction makes a single reservation at the end of its batch, instead of
 	// one for each statement.
-	reservesLast bool
+	reservesAtBatchEnd bool
 	// timedOut is set once the transaction has timed out in the lock queue. It does not queue again after that.
 	timedOut *queueTimeout
 }
@@ -92,7 +92,7 @@ func (l *Locker) SetOwner(ctx context.Context) { l.owner = xid.Owner(ctx) }
 // Owner returns the XID under which a statement asks whether rows are free. Locks held under that XID are no conflict.
 // It may be "".
 func (l *Locker) Owner(ctx context.Context) string {
-	return cmp.Or(l.xid(), xid.Owner(ctx), l.owner, l.alias)
+	return cmp.Or(l.xid(), xid.Owner(ctx), l.owner, l.localXID)
 }
 
 func (l *Locker) xid() string { return l.tx.Scope().XID }
@@ -102,8 +102,8 @@ func (l *Locker) limitWait(wait time.Duration) time.Duration {
 	return l.tx.Scope().Timeout.LimitWait(wait)
 }
 
-// holder returns the request key, and generates one if there is none yet.
-func (l *Locker) holder() string {
+// ensureRequestKey returns the request key, and generates one if there is none yet.
+func (l *Locker) ensureRequestKey() string {
 	if l.requestKey == "" {
 		l.requestKey = l.tx.Scope().Caller.NewRequestKey()
 	}

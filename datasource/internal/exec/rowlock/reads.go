@@ -46,16 +46,16 @@ func (l *Locker) ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool
 	}
 	r.Wait = l.limitWait(r.Wait)
 
-	waitCtx, p := StartPause(ctx, l.session, poolwatch.Waiter{XID: r.XID, Optional: true}, r.LockKey, idle)
+	waitCtx, pause := StartPause(ctx, l.session, poolwatch.Waiter{XID: r.XID, Optional: true}, r.LockKey, idle)
 	err := l.source.Optional.Reserver.ReserveLocks(waitCtx, r)
-	_ = p.End(nil)
+	_ = pause.End(nil)
 	if err == nil {
 		l.source.Watch.Hold(r.XID, r.LockKey)
 		release = func() { l.releaseHolder(r.Holder) }
 	} else {
 		l.releaseHolder(r.Holder) // a cancelled request may still be in the queue
 	}
-	unparkErr := p.Unpark(ctx)
+	unparkErr := pause.Unpark(ctx)
 	return release, cmp.Or(unparkErr, ctx.Err())
 }
 

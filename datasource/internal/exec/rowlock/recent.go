@@ -8,8 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
-// recentFor is how long an entry stays in recentKeys.
-const recentFor = 10 * time.Second
+// recentKeyTTL is how long an entry stays in recentKeys.
+const recentKeyTTL = 10 * time.Second
 
 var recentSeed = maphash.MakeSeed()
 
@@ -23,7 +23,7 @@ func (r *recentKeys) slot(keys lockkey.Set) *atomic.Int64 {
 }
 
 func (r *recentKeys) add(keys lockkey.Set) {
-	r.slot(keys).Store(time.Now().Add(recentFor).UnixNano())
+	r.slot(keys).Store(time.Now().Add(recentKeyTTL).UnixNano())
 }
 
 func (r *recentKeys) has(keys lockkey.Set) bool {

@@ -17,12 +17,12 @@ import (
 // reuses the result of an early registration by RegisterDuring if that was for the same keys, or has failed.
 func (l *Locker) Register(ctx context.Context) (int64, error) {
 	keys := l.journal.Keys()
-	if r := l.early; r != nil && (r.keys == keys || r.err != nil) {
+	if early := l.early; early != nil && (early.keys == keys || early.err != nil) {
 		l.early = nil
-		if r.err == nil && l.onlyLocks() { // the early registration could not know this yet
-			l.report(ctx, r.branchID, protocol.BranchPhaseOneDone, l.branchData())
+		if early.err == nil && l.isUnchangedHandlerBranch() { // the early registration could not know this yet
+			l.report(ctx, early.branchID, protocol.BranchPhaseOneDone, l.branchData())
 		}
-		return r.branchID, r.err
+		return early.branchID, early.err
 	}
 	l.DropEarly(ctx)
 	return l.register(ctx, keys)
@@ -30,7 +30,9 @@ func (l *Locker) Register(ctx context.Context) (int64, error) {
 
 // isUnchangedHandlerBranch reports whether the branch belongs to a request handler, and has left all its rows as they
 // were. The branch must then be flagged as unchanged, or it would count as an orphan if the call to the handler failed.
-func (l *Locker) onlyLocks() bool { return l.tx.Scope().Caller.OwesReceipt() && l.journal.Unchanged() }
+func (l *Locker) isUnchangedHandlerBranch() bool {
+	return l.tx.Scope().Caller.OwesReceipt() && l.journal.Unchanged()
+}
 
 // branchData returns the application data for the branch's registration, with the flags that apply to it.
 func (l *Locker) branchData() string {
@@ -38,7 +40,7 @@ func (l *Locker) branchData() string {
 	if l.tx.Scope().Caller.Checked() {
 		data = ext.BranchChecked.AddTo(data)
 	}
-	if l.onlyLocks() {
+	if l.isUnchangedHandlerBranch() {
 		data = ext.BranchUnchanged.AddTo(data)
 	}
 	return data
@@ -61,7 +63,7 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 			Shared:          keys.SharedBytes(),
 			Groups:          keys.Groups(),
 			ApplicationData: data,
-			RequestKey:      l.holder(),
+			RequestKey:      l.ensureRequestKey(),
 			HoldsLocks:      !l.tx.Implicit(),
 			Wait:            wait,
 			NoReads:         noReads,
@@ -100,9 +102,9 @@ func (l *Locker) report(ctx context.Context, branchID int64, status protocol.Bra
 // AwaitFree checks that no other global transaction holds any of the rows, without locking them. It may wait briefly
 // (see askUnderLock), and returns a lock conflict if a row is still held.
 func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
-	x := l.Owner(ctx)
+	ownerXID := l.Owner(ctx)
 	check := func() error {
-		return l.source.Coordinator.CheckLocks(ctx, x, protocol.TypeAT, l.source.ResourceID, keys.String())
+		return l.source.Coordinator.CheckLocks(ctx, ownerXID, protocol.TypeAT, l.source.ResourceID, keys.String())
 	}
 	canReserve, _ := l.source.Optional.Reservations()
 	if canReserve && l.tx.Scope().LocksOnly && !l.tx.Implicit() {
@@ -112,9 +114,9 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 			return err
 		}
 	}
-	return l.askUnderLock(ctx, x, keys, func(wait time.Duration) error {
+	return l.askUnderLock(ctx, ownerXID, keys, func(wait time.Duration) error {
 		if c := l.source.Optional.HoldingAwaiter; c != nil {
-			return c.AwaitLocksHolding(ctx, x, protocol.TypeAT, l.source.ResourceID, keys.String(), wait)
+			return c.AwaitLocksHolding(ctx, ownerXID, protocol.TypeAT, l.source.ResourceID, keys.String(), wait)
 		}
 		return check()
 	})
@@ -126,7 +128,7 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 //   - An explicit transaction waits for at most HoldWait, and not for a holder that is rolling back. It does not wait
 //     at all if it has locked the whole database, or has already timed out in the queue.
 //   - An implicit transaction gets a *Taken at once, so that it rolls back before it waits.
-func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, ask func(wait time.Duration) error) error {
+func (l *Locker) askUnderLock(ctx context.Context, ownerXID string, keys lockkey.Set, ask func(wait time.Duration) error) error {
 	mayWait := !l.tx.Implicit() && l.session.Caps.RowLocks && l.timedOut == nil
 	if mayWait {
 		poller := sidepool.Poller{
@@ -146,7 +148,7 @@ func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, a
 		return err
 	}
 	if l.tx.Implicit() {
-		return &Taken{Conflict: err, XID: x, Keys: keys, plan: l.plan}
+		return &Taken{Conflict: err, XID: ownerXID, Keys: keys, plan: l.plan}
 	}
 	if l.timedOut != nil {
 		return &conflictAfterTimeout{conflict: err, timeout: l.timedOut}

@@ -71,35 +71,35 @@ func (l *Locker) FollowSavepoint(ctx context.Context, unlocked bool) {
 //
 // The protocol can only release all rows of a holder at once. So the rows to keep are first reserved under a new holder
 // name. Later statements get yet another name, so that each row is moved only once.
-func (l *Locker) replaceGrants(ctx context.Context, first int, instead ...grant) {
+func (l *Locker) replaceGrants(ctx context.Context, first int, replacements ...grant) {
 	// The holder of the first released grant may have earlier grants too. These end with it, and must be reserved
 	// again.
 	holderStart := slices.IndexFunc(l.grants, func(g grant) bool { return g.holder == l.grants[first].holder })
 	unaffected := slices.Clip(l.grants[:holderStart])
 	ended := slices.Clip(l.grants[holderStart:])
-	kept := slices.Concat(l.grants[holderStart:first], instead)
+	kept := slices.Concat(l.grants[holderStart:first], replacements)
 
-	l.changeHolder()
+	l.resetRequestKey()
 	sets := make([]lockkey.Set, len(kept))
 	for i, g := range kept {
-		kept[i].holder = l.holder()
+		kept[i].holder = l.ensureRequestKey()
 		sets[i] = g.keys
 	}
 	if keys := lockkey.Union(sets...); keys.Empty() {
 		kept = nil
 	} else {
-		r := l.reservation(keys, 0)
-		r.HoldsLocks = !l.tx.Implicit() // even a first statement keeps its database locks at this point
-		_ = l.request(ctx, keys, r)     // on failure, the registration still detects conflicts
+		r := l.newReservation(keys, 0)
+		r.HoldsLocks = !l.tx.Implicit()     // even a first statement keeps its database locks at this point
+		_ = l.sendReservation(ctx, keys, r) // on failure, the registration still detects conflicts
 	}
 	l.grants = append(unaffected, kept...)
 
-	l.changeHolder()
+	l.resetRequestKey()
 	l.releaseHolders(ended)
 }
 
-// changeHolder makes later requests use a new request key. A delayed release under the old key then cannot cancel them.
-func (l *Locker) changeHolder() {
+// resetRequestKey makes later requests use a new request key. A delayed release under the old key then cannot cancel them.
+func (l *Locker) resetRequestKey() {
 	l.requested = nil
 	l.requestKey = ""
 }
@@ -109,7 +109,7 @@ func (l *Locker) Release() {
 	l.releaseHolders(l.grants)
 	if l.requested != nil {
 		l.releaseHolder(l.requestKey)
-		l.changeHolder()
+		l.resetRequestKey()
 	}
 	l.grants = nil
 }
@@ -126,5 +126,5 @@ func (l *Locker) releaseHolders(grants []grant) {
 
 func (l *Locker) releaseHolder(holder string) {
 	l.source.Optional.Reserver.ReleaseLocks(context.Background(),
-		rm.Reservation{XID: l.queuesAs(), ResourceID: l.source.ResourceID, Holder: holder})
+		rm.Reservation{XID: l.reservationXID(), ResourceID: l.source.ResourceID, Holder: holder})
 }

@@ -18,7 +18,7 @@ import (
 // deadline for its wait. st is nil for a group of statements.
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	l.deadline = time.Now().Add(l.limitWait(l.source.QueueWait))
-	l.queues = false
+	l.reservesRows = false
 	l.plan = nil
 
 	noWait := st != nil && st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait
@@ -29,67 +29,67 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	supported, bypassed := l.source.Optional.Reservations()
 	if l.tx.Implicit() {
 		// An implicit transaction needs a reservation only if its registration would bypass the queue.
-		l.queues = supported && bypassed && !l.reservesLast
+		l.reservesRows = supported && bypassed && !l.reservesAtBatchEnd
 	} else {
-		l.queues = supported
+		l.reservesRows = supported
 	}
 }
 
 // StartBatch must be called before a batch. In an implicit transaction, it postpones the statements' reservations until
 // EndBatch.
 func (l *Locker) StartBatch() {
-	l.reservesLast = l.tx.Implicit() && !l.source.LockReads // locking reads register at once, and cannot be postponed
+	l.reservesAtBatchEnd = l.tx.Implicit() && !l.source.LockReads // locking reads register at once, and cannot be postponed
 }
 
 // EndBatch makes the reservation that StartBatch has postponed, if any. Call it after all statements of the batch have
 // run.
 func (l *Locker) EndBatch(ctx context.Context) error {
-	if !l.reservesLast {
+	if !l.reservesAtBatchEnd {
 		return nil
 	}
-	l.reservesLast = false
+	l.reservesAtBatchEnd = false
 	l.StartStatement(nil)
 	return l.TryReserve(ctx, l.journal.Keys())
 }
 
-// queuesAs returns the XID under which reservations are made. Outside of global transactions it generates a random
+// reservationXID returns the XID under which reservations are made. Outside of global transactions it generates a random
 // name, so that the coordinator can see that they belong together.
-func (l *Locker) queuesAs() string {
-	if known := cmp.Or(l.xid(), l.owner, l.alias); known != "" {
+func (l *Locker) reservationXID() string {
+	if known := cmp.Or(l.xid(), l.owner, l.localXID); known != "" {
 		return known
 	}
-	l.alias = "local-" + rand.Text()
-	return l.alias
+	l.localXID = "local-" + rand.Text()
+	return l.localXID
 }
 
 // waitsUnlocked reports whether the transaction can roll back, wait without any lock or snapshot, and run again.
 func (l *Locker) waitsUnlocked() bool { return l.tx.Implicit() || l.tx.Restartable() }
 
 // Queues reports whether the current statement reserves its rows.
-func (l *Locker) Queues() bool { return l.queues }
+func (l *Locker) Queues() bool { return l.reservesRows }
 
 // TriesFirst reports whether the current statement tries to reserve its rows without waiting. If they are taken, its
 // transaction rolls back and then queues.
-func (l *Locker) TriesFirst() bool { return l.queues && l.waitsUnlocked() }
+func (l *Locker) TriesFirst() bool { return l.reservesRows && l.waitsUnlocked() }
 
 // QueuesInPlace reports whether the current statement waits for its rows while its transaction keeps the database locks
 // of earlier statements.
-func (l *Locker) QueuesInPlace() bool { return l.queues && !l.waitsUnlocked() }
+func (l *Locker) QueuesInPlace() bool { return l.reservesRows && !l.waitsUnlocked() }
 
 // MayWait reports whether the current statement is the first of an explicit transaction, and has time left to roll back
 // and queue again.
 func (l *Locker) MayWait() bool {
-	return l.queues && !l.tx.Implicit() && l.tx.Restartable() && time.Now().Before(l.deadline)
+	return l.reservesRows && !l.tx.Implicit() && l.tx.Restartable() && time.Now().Before(l.deadline)
 }
 
-func (l *Locker) reservation(keys lockkey.Set, wait time.Duration) rm.Reservation {
+func (l *Locker) newReservation(keys lockkey.Set, wait time.Duration) rm.Reservation {
 	return rm.Reservation{
-		XID:        l.queuesAs(),
+		XID:        l.reservationXID(),
 		ResourceID: l.source.ResourceID,
 		LockKey:    keys.String(),
 		Shared:     keys.SharedBytes(),
 		Groups:     keys.Groups(),
-		Holder:     l.holder(),
+		Holder:     l.ensureRequestKey(),
 		Wait:       wait,
 		HoldsLocks: !l.waitsUnlocked(),
 	}
@@ -101,22 +101,22 @@ func (l *Locker) reserve(ctx context.Context, keys lockkey.Set, wait time.Durati
 	if keys.Empty() || l.requested[keys] {
 		return nil
 	}
-	r := l.reservation(keys, wait)
+	r := l.newReservation(keys, wait)
 	if wait <= 0 {
-		return l.request(ctx, keys, r)
+		return l.sendReservation(ctx, keys, r)
 	}
-	r.Counters = l.advice(keys)
+	r.Counters = l.counterAdvice(keys)
 	r.Waited = &l.waited
 	l.waited = false
-	err := l.request(ctx, keys, r)
+	err := l.sendReservation(ctx, keys, r)
 	if l.waited || errors.Is(err, rm.ErrLockConflict) {
 		l.shared.advisor.contended.add(keys)
 	}
 	return err
 }
 
-// request sends the reservation r, and records it if it may need releasing.
-func (l *Locker) request(ctx context.Context, keys lockkey.Set, r rm.Reservation) error {
+// sendReservation sends the reservation r, and records it if it may need releasing.
+func (l *Locker) sendReservation(ctx context.Context, keys lockkey.Set, r rm.Reservation) error {
 	err := l.source.Optional.Reserver.ReserveLocks(ctx, r)
 	if !errors.Is(err, rm.ErrLockConflict) || ctx.Err() != nil { // after a conflict there is nothing to release
 		l.noteRequest(keys, err)
@@ -158,11 +158,11 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 	}
 
 	began := time.Now()
-	waitCtx, p := StartPause(ctx, l.session, poolwatch.Waiter{XID: l.xid()}, keys.String(), l.waitsUnlocked())
+	waitCtx, pause := StartPause(ctx, l.session, poolwatch.Waiter{XID: l.xid()}, keys.String(), l.waitsUnlocked())
 	timeLeft := max(l.deadline.Sub(began), 0)
 	reserveErr := l.reserve(waitCtx, keys, timeLeft)
-	err := p.End(reserveErr)
-	if unparkErr := p.Unpark(ctx); unparkErr != nil {
+	err := pause.End(reserveErr)
+	if unparkErr := pause.Unpark(ctx); unparkErr != nil {
 		return cmp.Or(err, unparkErr)
 	}
 
@@ -178,7 +178,7 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 		onTimeout(err)
 		l.timedOut = &queueTimeout{waited: time.Since(began), conflict: err}
 	}
-	l.queues = err == nil && time.Now().Before(l.deadline)
+	l.reservesRows = err == nil && time.Now().Before(l.deadline)
 	return nil
 }
 
@@ -190,10 +190,10 @@ func (l *Locker) TryReserve(ctx context.Context, keys lockkey.Set) error {
 	}
 	err := l.reserve(ctx, keys, 0)
 	if errors.Is(err, rm.ErrLockConflict) {
-		l.shared.speculations.askFirst.add(keys)
+		l.shared.speculations.contendedRows.add(keys)
 		return &Taken{Conflict: err, XID: l.xid(), Keys: keys, plan: l.plan}
 	}
-	l.queues = err == nil
+	l.reservesRows = err == nil
 	return nil
 }
 

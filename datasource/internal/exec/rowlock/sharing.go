@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// exclusiveFor is how long explicit transactions take only exclusive locks after suspendSharing.
-const exclusiveFor = time.Minute
+// sharingSuspension is how long explicit transactions take only exclusive locks after suspendSharing.
+const sharingSuspension = time.Minute
 
 // CoordinatorShares reports whether the coordinator supports shared locks.
 func (l *Locker) CoordinatorShares(ctx context.Context) bool {
@@ -31,7 +31,7 @@ func (l *Locker) suspendSharing(cause error) {
 		return
 	}
 	now := time.Now()
-	previousEnd := l.shared.exclusiveUntil.Swap(now.Add(exclusiveFor).UnixNano())
+	previousEnd := l.shared.exclusiveUntil.Swap(now.Add(sharingSuspension).UnixNano())
 	if previousEnd < now.UnixNano() { // warn only when a suspension begins, and not when it is extended
 		l.source.Log.Warn("a local transaction waited for a row after a debit, so debits in local transactions take ordinary locks "+
 			"for a minute; make the debit the last update of its transaction", "err", cause)

@@ -30,10 +30,10 @@ type speculations struct {
 	running atomic.Int32
 	// sawSnapshotLevel is set when a session's default isolation level turns out to use one snapshot for the whole
 	// transaction. It turns speculation off.
-	snapshots atomic.Bool
-	// askFirst holds the rows on which a speculation has recently failed, or would have failed. Statements on these
+	sawSnapshotLevel atomic.Bool
+	// contendedRows holds the rows on which a speculation has recently failed, or would have failed. Statements on these
 	// rows get their reservation before they run.
-	askFirst recentKeys
+	contendedRows recentKeys
 }
 
 // Speculator is a statement that can be rolled back and run again without the application noticing.
@@ -52,7 +52,7 @@ func (l *Locker) MaySpeculate(keys lockkey.Set) bool {
 	if keys.Empty() || l.requested != nil {
 		return false
 	}
-	return !state.snapshots.Load() && !state.askFirst.has(keys)
+	return !state.sawSnapshotLevel.Load() && !state.contendedRows.has(keys)
 }
 
 // Speculate runs the statement and reserves its rows concurrently. If the rows are taken, it returns a *Taken, and the
@@ -73,12 +73,12 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 
 	// Send the reservation in the background, and run the statement meanwhile.
 	runCtx, stopRun := context.WithCancelCause(ctx)
-	request := l.reservation(keys, 0)
+	request := l.newReservation(keys, 0)
 	reply := make(chan error, 1)
 	go func() {
 		err := l.source.Optional.Reserver.ReserveLocks(ctx, request)
 		if errors.Is(err, rm.ErrLockConflict) {
-			state.askFirst.add(keys)
+			state.contendedRows.add(keys)
 			if err := l.queueWhileBlocked(runCtx, request); errors.Is(err, rm.ErrDeadlock) {
 				stopRun(err)
 			}
@@ -103,21 +103,21 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 		return &Taken{Conflict: reserveErr, XID: l.xid(), Keys: keys, plan: l.plan}
 	case reserveErr == nil && l.session.KnowsOfSnapshot():
 		// The transaction's snapshot may be older than the grant.
-		state.snapshots.Store(true)
+		state.sawSnapshotLevel.Store(true)
 		return retry.RanEarly
 	}
-	l.queues = reserveErr == nil || runErr != nil
+	l.reservesRows = reserveErr == nil || runErr != nil
 	return runErr
 }
 
 // queueWhileBlocked queues for the rows if the speculating statement is still running after blockedAfter. This makes
 // its wait in the database visible to the coordinator and the pool, so that they can detect deadlocks.
-func (l *Locker) queueWhileBlocked(running context.Context, request rm.Reservation) error {
-	_ = sleep.For(running, blockedAfter)
-	if running.Err() != nil {
+func (l *Locker) queueWhileBlocked(runCtx context.Context, request rm.Reservation) error {
+	_ = sleep.For(runCtx, blockedAfter)
+	if runCtx.Err() != nil {
 		return nil
 	}
-	ctx, p := StartPause(running, l.session, poolwatch.Waiter{XID: request.XID}, request.LockKey, false)
+	ctx, p := StartPause(runCtx, l.session, poolwatch.Waiter{XID: request.XID}, request.LockKey, false)
 	request.Wait = max(time.Until(l.deadline), 0)
 	request.HoldsLocks = true // the statement may have locked its row
 	err := l.source.Optional.Reserver.ReserveLocks(ctx, request)

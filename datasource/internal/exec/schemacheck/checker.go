@@ -94,7 +94,7 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 		}
 		if !probe.AdmitsDDL {
 			// The table lock blocks DDL, so later statements and other transactions can rely on this check.
-			c.rely(table, need, probe)
+			c.recordPassed(table, need, probe)
 		}
 		return nil
 	}})
@@ -118,8 +118,8 @@ func (c *Checker) confirm(ctx context.Context, table *schema.Table, probe meta.P
 	return fmt.Errorf("table %s: %w", table.Name, retry.SchemaChanged)
 }
 
-// rely records a passed check, so that later statements and other transactions can skip it.
-func (c *Checker) rely(table *schema.Table, need meta.Need, probe meta.Probe) {
+// recordPassed records a passed check, so that later statements and other transactions can skip it.
+func (c *Checker) recordPassed(table *schema.Table, need meta.Need, probe meta.Probe) {
 	// A table is checked again for each statement that needs its foreign keys. Keep a single entry for it.
 	if i := slices.IndexFunc(c.verified, func(v verifiedTable) bool { return v.table == table }); i >= 0 {
 		c.verified[i].need = max(need, c.verified[i].need)

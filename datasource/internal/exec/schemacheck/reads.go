@@ -20,8 +20,8 @@ const (
 
 // readChecks records when each table was last checked for a read, both overall and for each query.
 type readChecks struct {
-	mu sync.Mutex
-	at aging.Map[readCheck, time.Time]
+	mu        sync.Mutex
+	checkedAt aging.Map[readCheck, time.Time]
 }
 
 type readCheck struct {
@@ -38,13 +38,13 @@ var querySeed = maphash.MakeSeed()
 // A table is checked at most once a second, and also for each new query, because that query may use a new column.
 func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query string) error {
 	checks := &c.cache.reads
-	ofTable := readCheck{table: table}
-	ofQuery := readCheck{table, maphash.String(querySeed, query)}
+	tableKey := readCheck{table: table}
+	queryKey := readCheck{table, maphash.String(querySeed, query)}
 	now := time.Now()
 
 	checks.mu.Lock()
-	isNewQuery := checks.at.Get(ofQuery).IsZero()
-	due := isNewQuery || now.Sub(checks.at.Get(ofTable)) >= readCheckInterval
+	isNewQuery := checks.checkedAt.Get(queryKey).IsZero()
+	due := isNewQuery || now.Sub(checks.checkedAt.Get(tableKey)) >= readCheckInterval
 	checks.mu.Unlock()
 	if !due {
 		return nil
@@ -67,7 +67,7 @@ func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query 
 
 	checks.mu.Lock()
 	defer checks.mu.Unlock()
-	checks.at.PutBounded(ofTable, now, readChecksPerGeneration)
-	checks.at.PutBounded(ofQuery, now, readChecksPerGeneration)
+	checks.checkedAt.PutBounded(tableKey, now, readChecksPerGeneration)
+	checks.checkedAt.PutBounded(queryKey, now, readChecksPerGeneration)
 	return nil
 }

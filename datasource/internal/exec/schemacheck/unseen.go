@@ -65,19 +65,19 @@ func (u *UnseenWrites) Check(ctx context.Context, s *session.Session) error {
 			continue
 		}
 		if u.mayCascade && written.Rows > written.Inserted { // a foreign key can cause updates and deletes
-			return u.migrated(t.Name)
+			return u.migrationError(t.Name)
 		}
 		unexpected = t.Name
 	}
 	if unexpected == "" {
 		return nil
 	}
-	return u.explain(ctx, s, unexpected)
+	return u.checkUnexpectedWrite(ctx, s, unexpected)
 }
 
 // checkUnexpectedWrite handles an unexpected write to otherTable. It returns nil if the known schema calls a function
 // that writes, which would explain the write. Otherwise it reports a migration.
-func (u *UnseenWrites) explain(ctx context.Context, s *session.Session, other string) error {
+func (u *UnseenWrites) checkUnexpectedWrite(ctx context.Context, s *session.Session, otherTable string) error {
 	hidden, err := meta.HiddenWrites(ctx, s.Catalog(), s.Dialect.ID())
 	if err != nil {
 		return err
@@ -90,10 +90,10 @@ func (u *UnseenWrites) explain(ctx context.Context, s *session.Session, other st
 			return nil
 		}
 	}
-	return u.migrated(other)
+	return u.migrationError(otherTable)
 }
 
 // migrationError returns the error for a statement that has changed otherTable because of a recent migration.
-func (u *UnseenWrites) migrated(other string) error {
-	return journal.RowsMoved(u.Tables[0], "a migration has just made it change table %s too; try the transaction again", other)
+func (u *UnseenWrites) migrationError(otherTable string) error {
+	return journal.RowsMoved(u.Tables[0], "a migration has just made it change table %s too; try the transaction again", otherTable)
 }

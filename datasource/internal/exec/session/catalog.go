@@ -15,7 +15,7 @@ import (
 //
 // On databases where these queries use the transaction's snapshot, it runs them on a side connection. In the
 // transaction they could return outdated definitions, or start the snapshot before the program has waited for a lock.
-type Catalog struct{ s *Session }
+type Catalog struct{ session *Session }
 
 // Catalog returns the Catalog for this session.
 func (s *Session) Catalog() Catalog { return Catalog{s} }
@@ -23,7 +23,7 @@ func (s *Session) Catalog() Catalog { return Catalog{s} }
 // Query runs a catalogue query. If it needs a side connection and that fails, for example because the server allows no
 // more connections, it falls back to the session's own connection; see TakeCatalogSnapshot.
 func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	s := q.s
+	s := q.session
 	if q.needsSide(query) {
 		side := &Outside{source: s.Source}
 		if rows, err := side.Query(ctx, query, args...); err == nil {
@@ -53,7 +53,7 @@ func (q Catalog) needsSide(query string) bool {
 	if strings.HasPrefix(query, "EXPLAIN") || strings.HasPrefix(query, "SHOW SESSION") {
 		return false
 	}
-	s := q.s
+	s := q.session
 	inTransaction := s.tx.state != nil
 	return s.Caps.CatalogSnapshots && inTransaction && s.Path() == ""
 }
@@ -61,14 +61,14 @@ func (q Catalog) needsSide(query string) bool {
 // QueryBatch runs several catalogue queries in one round trip. It returns errors.ErrUnsupported if that is not
 // possible, for example because they need different connections. Package meta then sends them one by one.
 func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any) (answers [][][]any, err error) {
-	s := q.s
+	s := q.session
 	batch := make([]dialect.Statement, len(queries))
 	for i, query := range queries {
 		batch[i] = dialect.Statement{SQL: query, Args: args[i]}
 	}
 	onSide := q.needsSide(queries[0])
 	mixed := slices.ContainsFunc(queries, func(query string) bool { return q.needsSide(query) != onSide })
-	if p := s.Pipeline(); p == nil || mixed || !accepts(p, batch) {
+	if p := s.Pipeline(); p == nil || mixed || !acceptsAll(p, batch) {
 		return nil, errors.ErrUnsupported
 	}
 	if onSide {
@@ -94,10 +94,10 @@ func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any)
 // side connection.
 func (q Catalog) queryBatchOnSide(ctx context.Context, batch []dialect.Statement) ([][][]any, error) {
 	var answers [][][]any
-	err := q.s.Source.Side.Try(ctx, func(side dialect.Session) error {
+	err := q.session.Source.Side.Try(ctx, func(side dialect.Session) error {
 		return side.(*sidepool.Session).Commit(func(conn any) (err error) {
 			p := pipeline.Of(conn)
-			if p == nil || !accepts(p, batch) {
+			if p == nil || !acceptsAll(p, batch) {
 				return errors.ErrUnsupported
 			}
 			answers, err = p.Queries(ctx, false, append(batch, dialect.Statement{SQL: "COMMIT"}))

@@ -39,14 +39,14 @@ func (s *Session) TakeChecks() []Check {
 	return checks
 }
 
-func (s *Session) deferred() bool { return s.BeginDue() || len(s.checks) > 0 }
+func (s *Session) hasDeferredWork() bool { return s.BeginDue() || len(s.checks) > 0 }
 
 // Flush sends the deferred BEGIN and schema checks, if there are any.
 func (s *Session) Flush(ctx context.Context) error {
-	if !s.deferred() {
+	if !s.hasDeferredWork() {
 		return nil
 	}
-	_, err := s.carry(ctx, false, nil)
+	_, err := s.sendWithDeferred(ctx, false, nil)
 	return err
 }
 
@@ -61,13 +61,13 @@ func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Sta
 			return nil, err
 		}
 	}
-	return s.carry(ctx, writes, queries)
+	return s.sendWithDeferred(ctx, writes, queries)
 }
 
 // mustFlushBefore reports whether there is deferred work that cannot share a round trip with the queries.
 func (s *Session) mustFlushBefore(queries []dialect.Statement) bool {
 	p := s.Pipeline()
-	if !s.deferred() {
+	if !s.hasDeferredWork() {
 		return false
 	}
 	// A query built for a stale schema may fail. If that would abort a transaction that cannot restart, run the checks
@@ -75,12 +75,12 @@ func (s *Session) mustFlushBefore(queries []dialect.Statement) bool {
 	if s.Caps.ErrorAborts && !s.tx.state.Restartable() {
 		return true
 	}
-	return p != nil && !accepts(p, queries)
+	return p != nil && !acceptsAll(p, queries)
 }
 
-// carry sends the queries together with the deferred work. Each probe is placed after the statement that locks its
+// sendWithDeferred sends the queries together with the deferred work. Each probe is placed after the statement that locks its
 // table, so no DDL can run between the probe and the end of the transaction.
-func (s *Session) carry(ctx context.Context, writes bool, queries []dialect.Statement) ([][][]any, error) {
+func (s *Session) sendWithDeferred(ctx context.Context, writes bool, queries []dialect.Statement) ([][][]any, error) {
 	// The batch has three sections: the statements that lock tables, the queries, and the probes.
 	checks := s.TakeChecks()
 	batch := make([]dialect.Statement, 0, 8) // stays on the stack, because send copies it
@@ -129,7 +129,7 @@ func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers 
 	}
 
 	p := s.Pipeline()
-	together := p != nil && (s.BeginDue() || len(batch) > 1) && accepts(p, batch)
+	together := p != nil && (s.BeginDue() || len(batch) > 1) && acceptsAll(p, batch)
 	if together {
 		answers, err = p.Queries(ctx, s.BeginDue(), batch)
 	} else if s.BeginDue() {
@@ -179,6 +179,6 @@ func (s *Session) End(ctx context.Context, statement string) error {
 }
 
 // acceptsAll reports whether the pipeline can send every statement of the batch.
-func accepts(p pipeline.Pipeline, batch []dialect.Statement) bool {
+func acceptsAll(p pipeline.Pipeline, batch []dialect.Statement) bool {
 	return !slices.ContainsFunc(batch, func(s dialect.Statement) bool { return !p.Accepts(s) })
 }

@@ -31,8 +31,8 @@ type Session struct {
 	tx       transaction
 	begin    beginState
 	checks   []Check
-	// writes counts the statements that AT has sent to change rows.
-	writes int
+	// writesSent counts the statements that AT has sent to change rows.
+	writesSent int
 }
 
 // beginState is the progress of a deferred BEGIN.
@@ -112,14 +112,14 @@ func (s *Session) Run(ctx context.Context, cmd Command) (Result, error) {
 }
 
 // NoteWrite counts a write statement that AT has sent, so that CountWrites does not attribute it to a trigger.
-func (s *Session) NoteWrite() { s.writes++ }
+func (s *Session) NoteWrite() { s.writesSent++ }
 
 // CountWrites runs work, and returns how the server's write counters have changed. The row counts include all writes.
 // The statement count excludes the statements that AT has sent, so it shows only the writes of triggers and functions.
 // The result is zero if the database has no such counters.
 func (s *Session) CountWrites(ctx context.Context, work func() error) (dialect.Writes, error) {
-	counter, counts := s.Dialect.(dialect.WriteCounter)
-	if !counts {
+	counter, hasCounters := s.Dialect.(dialect.WriteCounter)
+	if !hasCounters {
 		return dialect.Writes{}, work()
 	}
 
@@ -127,14 +127,14 @@ func (s *Session) CountWrites(ctx context.Context, work func() error) (dialect.W
 	if err != nil {
 		return dialect.Writes{}, err
 	}
-	before.Statements -= s.writes
+	before.Statements -= s.writesSent
 
 	if err := work(); err != nil {
 		return dialect.Writes{}, err
 	}
 
 	after, err := counter.Written(ctx, s)
-	after.Statements -= s.writes
+	after.Statements -= s.writesSent
 	return after.Plus(-1, before), err // after minus before
 }
 

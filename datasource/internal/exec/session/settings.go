@@ -16,7 +16,7 @@ import (
 // asks the server when it next needs that value.
 type Settings struct {
 	// mayHaveChanged is true if the latest text may change settings.
-	unsettled bool
+	mayHaveChanged bool
 	// hasTemporary is true if the application may have created temporary tables, which hide other tables of the same
 	// name.
 	hasTemporary bool
@@ -56,19 +56,19 @@ const (
 
 // Swap exchanges the cached settings with other. It serves adapters whose physical connections outlive a Session.
 func (s *Session) Swap(other *Settings) {
-	s.settings.settle()
+	s.settings.invalidateAfterText()
 	s.settings, *other = *other, s.settings
 }
 
 // ForgetPath makes the next ReadPath ask the server. Call it if the search path may have been set without AT seeing it.
 func (s *Settings) ForgetPath() { s.pathState = pathInDoubt }
 
-// settle invalidates the cached quote mode if the previous text may have changed settings.
-func (s *Settings) settle() {
-	if s.unsettled {
+// invalidateAfterText invalidates the cached quote mode if the previous text may have changed settings.
+func (s *Settings) invalidateAfterText() {
+	if s.mayHaveChanged {
 		s.quoting.known = false
 	}
-	s.unsettled = false
+	s.mayHaveChanged = false
 }
 
 // statementStart matches the position at which a statement can begin: the start of the text, or after a semicolon or a
@@ -84,12 +84,12 @@ var (
 // Watch inspects a SQL text that is about to run, and invalidates the cached settings that it may change. It reports
 // whether the text may change the schema.
 func (s *Session) Watch(query string) (migrates bool) {
-	s.settings.settle()
+	s.settings.invalidateAfterText()
 	if IsPlain(s.Dialect.ID(), query) && !strings.Contains(query, "search_path") { // a SELECT may call set_config
 		return false
 	}
 
-	s.settings.unsettled = true
+	s.settings.mayHaveChanged = true
 	if !s.settings.customized && s.Source.CommittedReads {
 		s.settings.customized = s.LeavesState(query)
 	}
@@ -119,7 +119,7 @@ func (s *Session) AssumeAnything() {
 }
 
 // Unsettled reports whether the latest text may have changed settings.
-func (s *Session) Unsettled() bool { return s.settings.unsettled }
+func (s *Session) Unsettled() bool { return s.settings.mayHaveChanged }
 
 // HasTemporary reports whether temporary tables may hide others of the same name.
 func (s *Session) HasTemporary() bool { return s.settings.hasTemporary }

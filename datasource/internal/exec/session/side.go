@@ -74,11 +74,11 @@ func (s *Session) ReadUnlocked(ctx context.Context, query dialect.Statement) (ro
 	if pool.Suspended() {
 		return nil, nil
 	}
-	brief, cancel := context.WithTimeout(ctx, SideWait)
+	sideCtx, cancel := context.WithTimeout(ctx, SideWait)
 	defer cancel()
-	err = pool.Do(brief, func(side *sidepool.Session) (err error) {
+	err = pool.Do(sideCtx, func(side *sidepool.Session) (err error) {
 		// Run the query without a transaction, which would add two round trips.
-		rows, err = side.Query(brief, unlocked, query.Args...)
+		rows, err = side.Query(sideCtx, unlocked, query.Args...)
 		return err
 	})
 	if err != nil {

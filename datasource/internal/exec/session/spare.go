@@ -34,16 +34,16 @@ func (s *Session) OnSpare(ctx context.Context, work func(context.Context) error)
 	s.tx.usedSpare = true
 
 	// Limit the time, because the query may wait for a migration that is waiting for this transaction.
-	bounded, cancel := context.WithTimeout(ctx, max(s.Source.LockWait, SideWait))
+	spareCtx, cancel := context.WithTimeout(ctx, max(s.Source.LockWait, SideWait))
 	defer cancel()
-	own := s.Driver
-	defer func() { s.Driver = own }()
-	err := own.(Sparer).WithSpare(bounded, func(spare Driver) error {
+	ownDriver := s.Driver
+	defer func() { s.Driver = ownDriver }()
+	err := ownDriver.(Sparer).WithSpare(spareCtx, func(spare Driver) error {
 		s.Driver = spare
-		return work(bounded)
+		return work(spareCtx)
 	})
 
-	timedOut := err != nil && bounded.Err() != nil && ctx.Err() == nil
+	timedOut := err != nil && spareCtx.Err() != nil && ctx.Err() == nil
 	if timedOut {
 		return fmt.Errorf("%w: %v", sidepool.ErrUnavailable, err)
 	}

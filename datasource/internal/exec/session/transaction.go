@@ -15,9 +15,9 @@ type transaction struct {
 	// state is nil if no transaction is open.
 	state txstate.View
 	// requestedLevel is the isolation level that the application has requested.
-	isolation sql.IsolationLevel
+	requestedLevel sql.IsolationLevel
 	// reportedLevel is the actual isolation level as PostgreSQL has reported it, or "" if it is unknown.
-	level string
+	reportedLevel string
 	// readCatalog is true if a catalogue query by AT may have started the transaction's snapshot.
 	readCatalog bool
 	// usedSpare is true if a query has run on a spare connection, and so may have seen newer rows than the snapshot
@@ -29,7 +29,7 @@ type transaction struct {
 
 // EnterTx records that a local transaction has begun.
 func (s *Session) EnterTx(state txstate.View, isolation sql.IsolationLevel) {
-	s.tx = transaction{state: state, isolation: isolation}
+	s.tx = transaction{state: state, requestedLevel: isolation}
 }
 
 // LeaveTx records that the local transaction has ended.
@@ -49,16 +49,16 @@ func (s *Session) Savepoint(ctx context.Context, name string) error {
 func (s *Session) Savepoints(name string) int { return s.tx.savepoints[name] }
 
 // Isolation returns the level that the transaction has asked for.
-func (s *Session) Isolation() sql.IsolationLevel { return s.tx.isolation }
+func (s *Session) Isolation() sql.IsolationLevel { return s.tx.requestedLevel }
 
 // LearnLevel stores the isolation level that a schema probe has found. level is "" if the probe does not report it.
-func (s *Session) LearnLevel(level string) { s.tx.level = level }
+func (s *Session) LearnLevel(level string) { s.tx.reportedLevel = level }
 
 // KnowsOfSnapshot reports whether PostgreSQL has reported an isolation level at which all statements use the first
 // statement's snapshot: REPEATABLE READ or SERIALIZABLE. Unlike UsesSnapshot, it never asks the server.
 func (s *Session) KnowsOfSnapshot() bool {
 	// The other two levels are "read committed" and "read uncommitted".
-	return s.tx.level != "" && !strings.HasPrefix(s.tx.level, "read ")
+	return s.tx.reportedLevel != "" && !strings.HasPrefix(s.tx.reportedLevel, "read ")
 }
 
 // UsesSnapshot reports whether the transaction's writes and locking reads may miss changes that were committed after it
@@ -69,16 +69,16 @@ func (s *Session) UsesSnapshot(ctx context.Context) bool {
 	if !ok {
 		return false
 	}
-	if s.tx.level == "" && !s.tx.state.Failed() {
-		s.tx.level, _ = d.Isolation(ctx, s)
+	if s.tx.reportedLevel == "" && !s.tx.state.Failed() {
+		s.tx.reportedLevel, _ = d.Isolation(ctx, s)
 	}
-	return s.tx.level == "" || s.KnowsOfSnapshot()
+	return s.tx.reportedLevel == "" || s.KnowsOfSnapshot()
 }
 
 // PhantomLevel returns the name of the isolation level if that level lets other transactions insert rows that a locking
 // read has not found. Otherwise it returns "".
 func (s *Session) PhantomLevel(ctx context.Context) (string, error) {
-	return s.Dialect.PhantomLevel(ctx, s, s.tx.isolation)
+	return s.Dialect.PhantomLevel(ctx, s, s.tx.requestedLevel)
 }
 
 // LocksGaps reports whether InnoDB keeps its locks on rows that a statement has not matched, and on the gaps where
@@ -89,7 +89,7 @@ func (s *Session) LocksGaps(ctx context.Context) bool {
 	if !s.Caps.ScanLocks {
 		return false
 	}
-	byDefault := s.tx.isolation == sql.LevelDefault
+	byDefault := s.tx.requestedLevel == sql.LevelDefault
 	if byDefault && s.settings.defaultLevel != "" {
 		return s.settings.defaultLevel == withGaps
 	}

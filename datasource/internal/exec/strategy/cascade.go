@@ -25,13 +25,13 @@ type cascade struct {
 	// listed holds the keys of the rows in sets and of the statement's own rows, so that no row is recorded twice.
 	listed rowFilter
 	// edges are the foreign keys that update rows, with those nearest to the statement's table first.
-	edges []edge
+	edges []foreignKeyEdge
 	// onlyUpdates is true if the statement deletes no rows. A row that is missing afterwards must then have a new
 	// primary key.
-	updates bool
+	onlyUpdates bool
 	// deletesOwnRows is true if one of the statement's rows is deleted by a cascade from another of its rows. The
 	// server's count of affected rows may omit that row.
-	nested bool
+	deletesOwnRows bool
 	// selfUpdates is true if a foreign key updates rows of the statement's own table.
 	selfUpdates bool
 	// secured lists the tables with row-level security that foreign keys may change.
@@ -51,18 +51,20 @@ func (r rowSet) id() string {
 	return fmt.Sprintf("%q %t %q", r.table.FullName(), r.updated == nil, r.updated)
 }
 
-// edge represents a foreign key that updates the child rows when the parent rows are updated or deleted.
-type edge struct {
+// foreignKeyEdge represents a foreign key that updates the child rows when the parent rows are updated or deleted.
+type foreignKeyEdge struct {
 	parent, child rowSet
 	key           schema.Reference
 }
 
-// rekeys reports whether the foreign key changes the primary key of the child rows.
-func (e edge) rekeys() bool { return slices.ContainsFunc(e.key.Columns, e.child.table.IsKey) }
+// changesPrimaryKey reports whether the foreign key changes the primary key of the child rows.
+func (e foreignKeyEdge) changesPrimaryKey() bool {
+	return slices.ContainsFunc(e.key.Columns, e.child.table.IsKey)
+}
 
-// references returns a reader for checking which foreign keys refer to given rows. Unlike Step.Reader, it sends its
+// referenceReader returns a reader for checking which foreign keys refer to given rows. Unlike Step.Reader, it sends its
 // queries directly on the session, because their results are not images.
-func (s *Step) references() rowread.Reader {
+func (s *Step) referenceReader() rowread.Reader {
 	return rowread.Reader{Dialect: s.dialect, Session: s.Session}
 }
 
@@ -70,29 +72,29 @@ func (s *Step) references() rowread.Reader {
 // foreign keys breadth-first. If nothing refers to the rows, it costs at most one query.
 func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) (*cascade, error) {
 	own := rowSet{t.Table, rows, t.Updated()}
-	c := &cascade{step: s, updates: own.updated != nil}
+	c := &cascade{step: s, onlyUpdates: own.updated != nil}
 	if len(t.Cascades()) == 0 {
-		return c, checkUnproven(ctx, s, own)
+		return c, checkNotValidConstraints(ctx, s, own)
 	}
-	if c.updates {
+	if c.onlyUpdates {
 		if err := s.noteOrphans(ctx, t.Table, t.Cascades()); err != nil {
 			return nil, err
 		}
 	}
 
 	var seen rowFilter
-	seen.pass(own.id(), own)
-	c.listed.pass(t.Table.FullName(), own) // Keep the statement's own rows out of c.sets, because the strategy records them.
+	seen.addNew(own.id(), own)
+	c.listed.addNew(t.Table.FullName(), own) // Keep the statement's own rows out of c.sets, because the strategy records them.
 	for queue := []rowSet{own}; len(queue) > 0; queue = queue[1:] {
 		parent := queue[0]
-		if err := checkUnproven(ctx, s, parent); err != nil {
+		if err := checkNotValidConstraints(ctx, s, parent); err != nil {
 			return nil, err
 		}
 		keys, err := c.watchSecured(ctx, parent)
 		if err != nil {
 			return nil, err
 		}
-		keys, err = s.references().Referenced(ctx, parent.table, parent.rows, keys)
+		keys, err = s.referenceReader().Referenced(ctx, parent.table, parent.rows, keys)
 		if err != nil {
 			return nil, err
 		}
@@ -101,14 +103,14 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 			if err != nil {
 				return nil, err
 			}
-			fresh := seen.pass(child.id(), child)
+			fresh := seen.addNew(child.id(), child)
 			ownTable := child.table.FullName() == t.Table.FullName()
 			if child.updated != nil {
-				c.edges = append(c.edges, edge{parent, child, key})
+				c.edges = append(c.edges, foreignKeyEdge{parent, child, key})
 				c.selfUpdates = c.selfUpdates || ownTable
 			} else if ownTable && len(fresh) < len(child.rows.Rows) {
 				// The cascade deletes a row of the statement's table that has been seen before.
-				c.nested = true
+				c.deletesOwnRows = true
 			}
 			child.rows.Rows = fresh
 			if len(fresh) > 0 {
@@ -123,7 +125,7 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 // add merges the rows of set into c.sets, skipping rows that are already listed.
 func (c *cascade) add(set rowSet) {
 	name := set.table.FullName()
-	set.rows.Rows = c.listed.pass(name, set)
+	set.rows.Rows = c.listed.addNew(name, set)
 	if i := slices.IndexFunc(c.sets, func(r rowSet) bool { return r.table.FullName() == name }); i >= 0 {
 		c.sets[i].rows.Rows = append(c.sets[i].rows.Rows, set.rows.Rows...)
 	} else {
@@ -137,8 +139,8 @@ type rowFilter map[listedRow]bool
 // listedRow identifies a row by the name of its list, and by a text that encodes its primary key.
 type listedRow struct{ list, primaryKey string }
 
-// pass adds the rows of set to the named list, and returns the rows that the list did not contain yet.
-func (f *rowFilter) pass(list string, set rowSet) (fresh []image.Row) {
+// addNew adds the rows of set to the named list, and returns the rows that the list did not contain yet.
+func (f *rowFilter) addNew(list string, set rowSet) (fresh []image.Row) {
 	if *f == nil {
 		*f = rowFilter{}
 	}
@@ -200,7 +202,7 @@ func (s *Step) lookupChild(ctx context.Context, key schema.Reference) (*schema.T
 // checkNotValidConstraints refuses to delete or correct a row that violates a constraint that was added with NOT VALID.
 // Existing rows were never checked against that constraint. A rollback could not write the old row back, because the
 // constraint does apply to new writes.
-func checkUnproven(ctx context.Context, s *Step, set rowSet) error {
+func checkNotValidConstraints(ctx context.Context, s *Step, set rowSet) error {
 	for _, constraint := range set.table.Unproven {
 		isUpdated := func(column string) bool { return slices.Contains(set.updated, column) }
 		affected := set.updated == nil || slices.ContainsFunc(constraint.Columns, isUpdated)

@@ -17,7 +17,7 @@ func (c *cascade) record(ctx context.Context) error {
 	if err := c.recordRows(ctx); err != nil {
 		return err
 	}
-	return c.lockRekeyed(ctx)
+	return c.lockNewPrimaryKeys(ctx)
 }
 
 // recordRows reads the rows of the cascade again and records their changes. It records the tables farthest from the
@@ -34,19 +34,19 @@ func (c *cascade) recordRows(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		d, err := compare(set.table, set.rows, after)
+		d, err := compareImages(set.table, set.rows, after)
 		if err != nil {
 			return err
 		}
 
 		var goneErr error
-		if c.updates { // the missing rows have new primary keys
-			goneErr = recorder.Record(set.table, d.gone, image.Image{})
+		if c.onlyUpdates { // the missing rows have new primary keys
+			goneErr = recorder.Record(set.table, d.deleted, image.Image{})
 		} else { // deleted rows are recorded after all updates
-			deleted = append(deleted, rowSet{table: set.table, rows: d.gone})
+			deleted = append(deleted, rowSet{table: set.table, rows: d.deleted})
 		}
 		restoreErr := c.checkRestorable(set.table, d)
-		updateErr := recorder.Record(set.table, d.was, d.is)
+		updateErr := recorder.Record(set.table, d.updatedBefore, d.updatedAfter)
 		if err := cmp.Or(goneErr, restoreErr, updateErr); err != nil {
 			return err
 		}
@@ -61,17 +61,17 @@ func (c *cascade) recordRows(ctx context.Context) error {
 
 // checkRestorable refuses the statement if a rollback could not reverse the changes d that foreign keys made in table.
 // It considers only foreign keys that actually changed a value, because ORMs often set columns to their current values.
-func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
-	refuse := func(why string) error {
-		return sqlparse.Refuse("foreign keys change rows of table "+table.Name+", and "+why, "change or delete those rows first")
+func (c *cascade) checkRestorable(table *schema.Table, d imageDiff) error {
+	refuse := func(reason string) error {
+		return sqlparse.Refuse("foreign keys change rows of table "+table.Name+", and "+reason, "change or delete those rows first")
 	}
 	var sawCascade, sawOtherAction bool
 	for _, e := range c.edges {
 		if e.child.table.FullName() != table.FullName() {
 			continue
 		}
-		changedKeys := e.rekeys() && len(d.gone.Rows) > 0
-		if !changedKeys && !differ(d.was, d.is, e.key.Columns) {
+		changedKeys := e.changesPrimaryKey() && len(d.deleted.Rows) > 0
+		if !changedKeys && !columnsDiffer(d.updatedBefore, d.updatedAfter, e.key.Columns) {
 			continue
 		}
 
@@ -79,7 +79,7 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 		if e.parent.updated == nil {
 			action = e.key.OnDelete
 		}
-		if action == schema.SetDefault && e.rekeys() {
+		if action == schema.SetDefault && e.changesPrimaryKey() {
 			return refuse("SET DEFAULT gives them another primary key")
 		}
 		if action == schema.Cascade {
@@ -88,7 +88,7 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 			sawOtherAction = true
 		}
 	}
-	if c.updates && sawCascade && sawOtherAction {
+	if c.onlyUpdates && sawCascade && sawOtherAction {
 		// With mixed actions, a rollback would find rows that match neither the before image nor the after image.
 		return refuse("one key cascades while another takes their references away")
 	}
@@ -97,11 +97,11 @@ func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
 
 // columnsDiffer reports whether any row has different values in oldRows and newRows, in one of the columns. Both images
 // must have the same rows in the same order.
-func differ(was, is image.Image, columns []string) bool {
-	for i, row := range was.Rows {
+func columnsDiffer(oldRows, newRows image.Image, columns []string) bool {
+	for i, row := range oldRows.Rows {
 		for _, column := range columns {
 			before, _ := row.Field(column)
-			after, _ := is.Rows[i].Field(column)
+			after, _ := newRows.Rows[i].Field(column)
 			if !image.Equal(before.Value, after.Value) {
 				return true
 			}
@@ -110,12 +110,12 @@ func differ(was, is image.Image, columns []string) bool {
 	return false
 }
 
-// lockRekeyed adds lock keys for the new primary keys that foreign keys have given to child rows. It finds these rows
+// lockNewPrimaryKeys adds lock keys for the new primary keys that foreign keys have given to child rows. It finds these rows
 // by following the foreign keys again from the statement's updated rows.
-func (c *cascade) lockRekeyed(ctx context.Context) error {
+func (c *cascade) lockNewPrimaryKeys(ctx context.Context) error {
 	// Stop at the last foreign key that changes a primary key. The earlier ones may be needed to reach it.
 	edges := c.edges
-	for len(edges) > 0 && !edges[len(edges)-1].rekeys() {
+	for len(edges) > 0 && !edges[len(edges)-1].changesPrimaryKey() {
 		edges = edges[:len(edges)-1]
 	}
 	if len(edges) == 0 {
@@ -141,13 +141,13 @@ func (c *cascade) lockRekeyed(ctx context.Context) error {
 
 // followEdge reads the child rows that now refer to parentRows. If the foreign key changes their primary keys, it
 // also adds their lock keys to the journal.
-func (c *cascade) followEdge(ctx context.Context, e edge, parentRows image.Image) (image.Image, error) {
+func (c *cascade) followEdge(ctx context.Context, e foreignKeyEdge, parentRows image.Image) (image.Image, error) {
 	child := e.child.table
 	rows, err := c.step.Reader.Referring(ctx, e.parent.table, parentRows, e.key, child, image.Columns(child))
 	if err != nil {
 		return rows, err
 	}
-	if e.rekeys() {
+	if e.changesPrimaryKey() {
 		return rows, c.step.Journal.Locks.Add(child, rows)
 	}
 	return rows, nil

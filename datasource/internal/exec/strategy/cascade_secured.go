@@ -16,8 +16,8 @@ import (
 // securedTable identifies a table with row-level security, and holds the transaction's count of changed rows in that
 // table before the statement.
 type securedTable struct {
-	schema, name string
-	changed      int64
+	schema, name  string
+	changedBefore int64
 }
 
 // watchSecured returns the foreign keys whose actions the change of parent triggers. If a key leads to a table with
@@ -42,7 +42,7 @@ func (c *cascade) watchSecured(ctx context.Context, parent rowSet) ([]schema.Ref
 		if err != nil {
 			return nil, err
 		}
-		c.secured = append(c.secured, securedTable{schema: key.Schema, name: key.Table, changed: changed})
+		c.secured = append(c.secured, securedTable{schema: key.Schema, name: key.Table, changedBefore: changed})
 	}
 	return keys, nil
 }
@@ -62,7 +62,7 @@ func checkSecured(ctx context.Context, s *Step) error {
 				recorded += len(c.Before.Rows)
 			}
 		}
-		if changed-t.changed != int64(recorded) {
+		if changed-t.changedBefore != int64(recorded) {
 			return sqlparse.Refuse("foreign keys change rows of table "+name+" that row-level security hides, or change a row twice",
 				"change or delete those rows first, or use a role with BYPASSRLS for this data source")
 		}

@@ -29,11 +29,11 @@ type conflicts struct {
 	// found is the set of INSERT rows for which any search found an existing row.
 	found map[int]bool
 	// foundExactly is the set of INSERT rows for which an exact search found an existing row.
-	exact map[int]bool
+	foundExactly map[int]bool
 	// hits lists the searches that found a row.
 	hits []plan.Conflict
 	// existingByInsertRow maps each INSERT row to the existing rows that its searches found.
-	met map[int][]image.Row
+	existingByInsertRow map[int][]image.Row
 }
 
 // conflictQuery builds a SearchQuery on the table of the upsert.
@@ -67,10 +67,10 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 	table := s.Targets[0].Table
 	columns := image.Columns(table)
 	c = conflicts{
-		rows:  image.Image{Table: table.FullName()},
-		found: map[int]bool{},
-		exact: map[int]bool{},
-		met:   map[int][]image.Row{},
+		rows:                image.Image{Table: table.FullName()},
+		found:               map[int]bool{},
+		foundExactly:        map[int]bool{},
+		existingByInsertRow: map[int][]image.Row{},
 	}
 	for chunk := range slices.Chunk(searches, SearchesPerQuery) {
 		query := conflictQuery(s, chunk, d.SelectList("", columns), lock)
@@ -87,14 +87,14 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 		for i, row := range rows.Rows {
 			searchIndex, _ := dialect.Int(values[i][0]) // see SearchQuery
 			search := chunk[searchIndex]
-			c.met[search.Row] = append(c.met[search.Row], row)
+			c.existingByInsertRow[search.Row] = append(c.existingByInsertRow[search.Row], row)
 			if !hit[searchIndex] {
 				hit[searchIndex] = true
 				c.hits = append(c.hits, search)
 			}
 			c.found[search.Row] = true
 			if search.Inexact == nil {
-				c.exact[search.Row] = true
+				c.foundExactly[search.Row] = true
 				if !search.Partial {
 					c.certain.Rows = append(c.certain.Rows, row)
 				}
@@ -112,8 +112,8 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 // It refuses the statement if an inexact search finds too many rows, or if the isolation level lets another transaction
 // insert a matching row after an inexact search.
 func lockConflicts(ctx context.Context, s *Step) (conflicts, error) {
-	if s.foreseen != nil {
-		return *s.foreseen, nil
+	if s.lockedConflicts != nil {
+		return *s.lockedConflicts, nil
 	}
 	table := s.Targets[0].Table
 	levelChecked := false

@@ -22,7 +22,7 @@ type cteWriter struct {
 	// locked holds the rows that were read and locked before the statement.
 	locked image.Image
 	// notLocked holds the rows that the last run changed although they were not in locked.
-	missed image.Image
+	notLocked image.Image
 	// cascade holds the rows that foreign keys may change along with the locked rows. It may be nil.
 	cascade *cascade
 	changes changesByKind
@@ -43,7 +43,7 @@ func writableCTE(ctx context.Context, s *Step) (session.Result, error) {
 		tables[i] = t.Table
 		writers[i] = &cteWriter{Target: t}
 	}
-	cte := s.returner().CTE(s.Statement.Wrapped, tables)
+	cte := s.imageReturner().CTE(s.Statement.Wrapped, tables)
 	for {
 		for _, w := range writers { // Lock before setting the savepoint, so that the locks survive a rollback to it.
 			if err := w.lock(ctx, s); err != nil {

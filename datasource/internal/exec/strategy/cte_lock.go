@@ -38,9 +38,9 @@ func (w *cteWriter) lock(ctx context.Context, s *Step) (err error) {
 // lockMoreRows reads and locks two kinds of rows, and adds them to w.locked: the rows that the previous run changed
 // without a lock, and the rows that a cascading DELETE currently matches.
 func (w *cteWriter) lockMoreRows(ctx context.Context, s *Step) error {
-	rows, err := s.Reader.ForChange(w.Table, w.Updated()).Current(ctx, w.Table, w.missed)
+	rows, err := s.Reader.ForChange(w.Table, w.Updated()).Current(ctx, w.Table, w.notLocked)
 	w.locked.Rows = append(w.locked.Rows, rows.Rows...)
-	w.missed.Rows = nil
+	w.notLocked.Rows = nil
 	if err != nil {
 		return err
 	}
@@ -60,28 +60,28 @@ func (w *cteWriter) lockMoreRows(ctx context.Context, s *Step) error {
 }
 
 // checkLocked sets the notLocked rows of each writer after a run, and returns errNotLocked if there are any.
-func checkLocked(ctx context.Context, s *Step, writers []*cteWriter) (missed error) {
+func checkLocked(ctx context.Context, s *Step, writers []*cteWriter) (notLockedErr error) {
 	for _, w := range writers {
 		var err error
 		if w.cascade != nil {
-			w.missed, err = without(w.Table, w.changes[sqlparse.Delete].before, w.locked)
+			w.notLocked, err = withoutRows(w.Table, w.changes[sqlparse.Delete].before, w.locked)
 		} else if w.UpsertsPartitions() {
-			err = w.sortUpserted(ctx, s)
+			err = w.splitUpserted(ctx, s)
 		}
 		if err != nil {
 			return err
 		}
-		if len(w.missed.Rows) > 0 {
-			missed = fmt.Errorf("table %s: %w", w.Table.Name, errNotLocked)
+		if len(w.notLocked.Rows) > 0 {
+			notLockedErr = fmt.Errorf("table %s: %w", w.Table.Name, errNotLocked)
 		}
 	}
-	return missed
+	return notLockedErr
 }
 
 // splitUpserted splits the rows of an upsert on a partitioned table into updates and inserts. The statement's result
 // reports all of them as inserted. Rows that were locked beforehand must have existed, so they are updates. If the
 // database shows that any of the remaining rows existed too, all remaining rows are stored in w.notLocked.
-func (w *cteWriter) sortUpserted(ctx context.Context, s *Step) (err error) {
+func (w *cteWriter) splitUpserted(ctx context.Context, s *Step) (err error) {
 	inserted := &w.changes[sqlparse.Insert]
 	updated := &w.changes[sqlparse.Update]
 	updated.after, inserted.after, err = image.Split(w.Table, inserted.after, w.locked)
@@ -98,10 +98,10 @@ func (w *cteWriter) sortUpserted(ctx context.Context, s *Step) (err error) {
 		return err
 	}
 	for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
-		existed, err := s.returner().CountUpdated(ctx, s.Session, w.Table, chunk)
+		existed, err := s.imageReturner().CountUpdated(ctx, s.Session, w.Table, chunk)
 		mayHaveExisted := err != nil || existed > 0
 		if mayHaveExisted {
-			w.missed = inserted.after
+			w.notLocked = inserted.after
 			return err
 		}
 	}

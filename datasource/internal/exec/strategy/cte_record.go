@@ -40,7 +40,7 @@ func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) erro
 		return err
 	}
 	for _, w := range writers {
-		refreshErr := w.reread(ctx, s)
+		refreshErr := w.refreshAfterImages(ctx, s)
 		replacementErr := w.checkReplacement(ctx, s, writers)
 		if err := cmp.Or(refreshErr, replacementErr); err != nil {
 			return err
@@ -75,7 +75,7 @@ func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) erro
 		if w.cascade == nil {
 			continue
 		}
-		if err := w.cascade.lockRekeyed(ctx); err != nil {
+		if err := w.cascade.lockNewPrimaryKeys(ctx); err != nil {
 			return err
 		}
 	}
@@ -103,7 +103,7 @@ func mergeCTECascades(s *Step, writers []*cteWriter) (all *cascade, err error) {
 		all.edges = append(all.edges, w.cascade.edges...)
 		all.secured = append(all.secured, w.cascade.secured...)
 		for _, set := range append([]rowSet{{table: w.Table, rows: w.locked}}, w.cascade.sets...) {
-			set.rows, err = without(set.table, set.rows, changedRows(writers, set.table))
+			set.rows, err = withoutRows(set.table, set.rows, changedRows(writers, set.table))
 			if err != nil {
 				return nil, err
 			}
@@ -129,7 +129,7 @@ func changedRows(writers []*cteWriter, table *schema.Table) (rows image.Image) {
 // The statement itself may have made these rows refer to a deleted row. In that case findCascade has not seen them, and
 // their own children are unknown. So refreshAfterImages refuses the statement if the cascade deleted one of these rows,
 // or could continue from it.
-func (w *cteWriter) reread(ctx context.Context, s *Step) error {
+func (w *cteWriter) refreshAfterImages(ctx context.Context, s *Step) error {
 	reachable, err := w.refersTo(ctx, s, s.Unseen.Tables, true)
 	if err != nil {
 		return err
@@ -144,22 +144,22 @@ func (w *cteWriter) reread(ctx context.Context, s *Step) error {
 		if len(after.Rows) > 0 && len(w.Table.PrimaryKey) == 0 {
 			return refusal
 		}
-		now, err := readAfter(ctx, s, w.Table, *after)
+		current, err := readAfter(ctx, s, w.Table, *after)
 		if err != nil {
 			return err
 		}
-		d, err := compare(w.Table, *after, now)
+		d, err := compareImages(w.Table, *after, current)
 		if err != nil {
 			return err
 		}
 		cascadesFurther := func(c schema.Column) bool {
 			column := []string{c.Name}
-			return len(w.Table.Cascades(column)) > 0 && differ(d.was, d.is, column)
+			return len(w.Table.Cascades(column)) > 0 && columnsDiffer(d.updatedBefore, d.updatedAfter, column)
 		}
-		if len(d.gone.Rows) > 0 || slices.ContainsFunc(w.Table.Columns, cascadesFurther) {
+		if len(d.deleted.Rows) > 0 || slices.ContainsFunc(w.Table.Columns, cascadesFurther) {
 			return refusal
 		}
-		*after, err = image.Matching(w.Table, now, *after)
+		*after, err = image.Matching(w.Table, current, *after)
 		if err != nil {
 			return err
 		}

@@ -13,12 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// betweenImages implements plan.Images and plan.ImagesByKeys. It reads the before image, runs an UPDATE or DELETE of
+// runWithImages implements plan.Images and plan.ImagesByKeys. It reads the before image, runs an UPDATE or DELETE of
 // one table, and then reads the after image.
 //
 // Concurrent transactions can make rows start or stop matching between the before image and the statement. The count of
-// affected rows reveals this, and betweenImages then returns journal.ErrRowsMoved.
-func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
+// affected rows reveals this, and runWithImages then returns journal.ErrRowsMoved.
+func runWithImages(ctx context.Context, s *Step) (session.Result, error) {
 	b, err := readBefore(ctx, s, s.Targets[0])
 	if err != nil {
 		return session.Result{}, err
@@ -38,11 +38,11 @@ func betweenImages(ctx context.Context, s *Step) (session.Result, error) {
 // Normally the count of affected rows proves that only rows of b changed. If it cannot, runImaged restricts the
 // statement to the keys of b, or uses another proof. For example, the count of a DELETE omits the rows that a cascade
 // deleted first (see cascade.deletesOwnRows).
-func runImaged(ctx context.Context, s *Step, b before) (outcome, error) {
+func runImaged(ctx context.Context, s *Step, b beforeImage) (outcome, error) {
 	st := s.Statement
-	countMayOmitRows := b.cascade.nested && s.caps.RowLocks
+	countMayOmitRows := b.cascade.deletesOwnRows && s.caps.RowLocks
 	switch {
-	case b.cascade.nested && b.View != nil:
+	case b.cascade.deletesOwnRows && b.View != nil:
 		return outcome{}, sqlparse.Refuse("a DELETE through the view "+st.Table+" of rows that refer to each other",
 			"delete them from the table "+b.Table.Name)
 	case s.Strategy == plan.ImagesByKeys:
@@ -66,8 +66,8 @@ const noRows = "1 = 0"
 
 // runByKeys runs the statement with the primary keys of the before image in place of its WHERE clause. head is the text
 // before WHERE. If there are too many keys for one condition, it runs several statements and combines their results.
-func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Expr) (total outcome, err error) {
-	part := func(where string, args []any) (outcome, error) {
+func runByKeys(ctx context.Context, s *Step, b beforeImage, head, orderBy sqlparse.Expr) (total outcome, err error) {
+	runWhere := func(where string, args []any) (outcome, error) {
 		return s.runRebuilt(ctx, s.Build().Clause("", head).Text(" WHERE "+where, args...).
 			Clause(" ORDER BY ", orderBy).Clause(" ", s.Statement.After))
 	}
@@ -76,10 +76,10 @@ func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Ex
 		return total, err
 	}
 	if len(keys) == 0 {
-		return part(noRows, nil)
+		return runWhere(noRows, nil)
 	}
 	for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
-		out, err := part(s.dialect.WhereKeys("", b.Named(), chunk))
+		out, err := runWhere(s.dialect.WhereKeys("", b.Named(), chunk))
 		if err != nil {
 			return out, err
 		}
@@ -102,7 +102,7 @@ func runByKeys(ctx context.Context, s *Step, b before, head, orderBy sqlparse.Ex
 // runVersioned runs an UPDATE on PostgreSQL, and verifies that it wrote only rows of the before image. The statement's
 // subqueries may match different rows than they did for the image. So runVersioned counts how many imaged rows have a
 // new row version, and compares that with the count of affected rows.
-func runVersioned(ctx context.Context, s *Step, b before) (out outcome, err error) {
+func runVersioned(ctx context.Context, s *Step, b beforeImage) (out outcome, err error) {
 	keys, err := rowread.Keys(b.Table, b.rows)
 	if err != nil {
 		return out, err
@@ -111,7 +111,7 @@ func runVersioned(ctx context.Context, s *Step, b before) (out outcome, err erro
 	// versions collects the row versions from both before and after the statement. Each written row adds a second one.
 	versions := map[string]bool{}
 	collectVersions := func() error {
-		rows, err := s.returner().RowVersions(ctx, s.Session, b.Table, keys)
+		rows, err := s.imageReturner().RowVersions(ctx, s.Session, b.Table, keys)
 		for _, row := range rows {
 			versions[dialect.Text(row[0])] = true
 		}
@@ -136,15 +136,15 @@ func runVersioned(ctx context.Context, s *Step, b before) (out outcome, err erro
 
 // recordDelete verifies that a DELETE with count affected rows agrees with its before image, and records the deleted
 // rows and their cascade.
-func recordDelete(ctx context.Context, s *Step, b before, count int) error {
-	gone := b.rows
+func recordDelete(ctx context.Context, s *Step, b beforeImage, count int) error {
+	deleted := b.rows
 	imaged := len(b.rows.Rows)
 	if s.Statement.Ignores || b.View != nil {
 		remaining, err := readAfter(ctx, s, b.Table, b.rows)
 		if err != nil {
 			return err
 		}
-		gone, err = without(b.Table, b.rows, remaining)
+		deleted, err = withoutRows(b.Table, b.rows, remaining)
 		if err != nil {
 			return err
 		}
@@ -152,21 +152,21 @@ func recordDelete(ctx context.Context, s *Step, b before, count int) error {
 
 	if !s.Statement.Ignores {
 		// The count may omit rows that a cascade has deleted first.
-		countAgrees := count == imaged || (count < imaged && b.cascade.nested)
-		if len(gone.Rows) < imaged || !countAgrees {
-			return journal.RowsMoved(b.Table, "%d rows changed, %d are in the images", count, len(gone.Rows))
+		countAgrees := count == imaged || (count < imaged && b.cascade.deletesOwnRows)
+		if len(deleted.Rows) < imaged || !countAgrees {
+			return journal.RowsMoved(b.Table, "%d rows changed, %d are in the images", count, len(deleted.Rows))
 		}
 	}
 
 	if err := b.cascade.record(ctx); err != nil {
 		return err
 	}
-	return s.recorder.Record(b.Table, gone, image.Image{})
+	return s.recorder.Record(b.Table, deleted, image.Image{})
 }
 
 // recordUpdate reads the after image of an UPDATE with count affected rows, verifies that the images cover all changes,
 // and records them.
-func recordUpdate(ctx context.Context, s *Step, b before, count int) error {
+func recordUpdate(ctx context.Context, s *Step, b beforeImage, count int) error {
 	imaged := len(b.rows.Rows)
 	if s.Statement.Ignores {
 		// The count of UPDATE IGNORE includes skipped rows. It need not be checked, because the statement ran only for
@@ -194,7 +194,7 @@ func recordUpdate(ctx context.Context, s *Step, b before, count int) error {
 
 // readUpdated reads the after image of an UPDATE. To save time, an autocommit UPDATE registers its branch concurrently
 // with that read, provided that all its lock keys are already known.
-func readUpdated(ctx context.Context, s *Step, b before) (after image.Image, err error) {
+func readUpdated(ctx context.Context, s *Step, b beforeImage) (after image.Image, err error) {
 	read := func() { after, err = readAfter(ctx, s, b.Table, b.rows) }
 	// If the statement assigns a unique column or fires triggers, the registration must wait. Only the after image
 	// shows which unique values need locks, and whether the triggers allow the change.

@@ -32,15 +32,15 @@ func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 	if err != nil {
 		return session.Result{}, err
 	}
-	made := len(s.Keys)
-	if selected && (out.count != made || len(existing.Rows) > 0) {
-		return session.Result{}, journal.RowsMoved(t.Table, "%d rows inserted, %d were looked up, %d of them there before", out.count, made, len(existing.Rows))
+	insertedCount := len(s.Keys)
+	if selected && (out.count != insertedCount || len(existing.Rows) > 0) {
+		return session.Result{}, journal.RowsMoved(t.Table, "%d rows inserted, %d were looked up, %d of them there before", out.count, insertedCount, len(existing.Rows))
 	}
 	if t.Statement.Conflict == sqlparse.Skip {
 		// Rows may be skipped because of any constraint. No row then exists under their keys.
-		made = out.count
+		insertedCount = out.count
 	}
-	after, err := readInserted(ctx, s, out, s.Keys, s.Generated, made)
+	after, err := readInserted(ctx, s, out, s.Keys, s.Generated, insertedCount)
 	if err != nil {
 		return session.Result{}, err
 	}
@@ -50,9 +50,9 @@ func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 // readInserted reads the after image of an INSERT by primary keys, and fails unless it finds exactly insertedCount
 // rows. generated is the position of an auto-generated column in the primary key, or -1. readInserted fills in that
 // part of each key from the last insert ID.
-func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, generated, made int) (after image.Image, err error) {
+func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, generated, insertedCount int) (after image.Image, err error) {
 	table := s.Targets[0].Table
-	if made == 0 {
+	if insertedCount == 0 {
 		return after, nil
 	}
 	if generated >= 0 {
@@ -64,8 +64,8 @@ func readInserted(ctx context.Context, s *Step, out outcome, keys [][]any, gener
 	if err != nil {
 		return after, fmt.Errorf("after image of table %s: %w", table.Name, err)
 	}
-	if len(after.Rows) != made {
-		return after, keyUnknown(table, "%d rows were inserted, %d are found by their keys", made, len(after.Rows))
+	if len(after.Rows) != insertedCount {
+		return after, keyUnknown(table, "%d rows were inserted, %d are found by their keys", insertedCount, len(after.Rows))
 	}
 	return after, nil
 }
@@ -88,7 +88,7 @@ func fillGeneratedKeys(ctx context.Context, s *Step, out outcome, keys [][]any, 
 }
 
 // generatedKeys returns the first of the n keys that an INSERT generated, and the increment between consecutive keys.
-func generatedKeys(ctx context.Context, s *Step, out outcome, n int) (first, distance int64, err error) {
+func generatedKeys(ctx context.Context, s *Step, out outcome, n int) (first, increment int64, err error) {
 	reported, err := out.LastInsertId()
 	if err != nil {
 		return 0, 0, err
@@ -127,17 +127,17 @@ func withInsertID(ctx context.Context, s *Step, out outcome) (session.Result, er
 		return out.Result, nil
 	}
 	text, err := dialect.QueryText(ctx, s.Session, s.keyFinder().LastInsertID())
-	out.Summary = inserted{session.Affected(out.count), text}
+	out.Summary = insertSummary{session.Affected(out.count), text}
 	return out.Result, err
 }
 
-// inserted is a statement summary with a count of affected rows and a last insert ID.
-type inserted struct {
+// insertSummary is a statement summary with a count of affected rows and a last insert ID.
+type insertSummary struct {
 	session.Affected
 	id string
 }
 
-func (r inserted) LastInsertId() (int64, error) { return dialect.Int(r.id) }
+func (r insertSummary) LastInsertId() (int64, error) { return dialect.Int(r.id) }
 
 // insertByRange implements plan.InsertByRange. It runs an INSERT, and finds the new rows by reading upwards from the
 // first generated key.
@@ -192,14 +192,14 @@ func readRange(ctx context.Context, s *Step, out outcome) (after image.Image, er
 	}
 
 	listed := len(s.Statement.Rows) // the number of rows in VALUES
-	first, distance, err := generatedKeys(ctx, s, out, max(listed, 1))
+	first, increment, err := generatedKeys(ctx, s, out, max(listed, 1))
 	if err != nil {
 		return after, keyUnknown(table, "%w", err)
 	}
 	key := d.Quote(table.PrimaryKey[s.Generated])
 	from := s.Build().Text(table.Quoted(d.ID())+" WHERE "+key+" >= ?", first)
 	if listed > 0 {
-		from.Text(" AND "+key+" < ?", first+int64(listed)*distance)
+		from.Text(" AND "+key+" < ?", first+int64(listed)*increment)
 	}
 	after, err = s.Reader.Select(ctx, table, image.Columns(table), from.SQL+d.NoLimit(), from.Args)
 	if err != nil {

@@ -27,7 +27,7 @@ func keylessReturning(ctx context.Context, s *Step) (session.Result, error) {
 // returningKeyless builds the INSERT with all image columns added to its RETURNING clause.
 func (s *Step) returningKeyless() session.Command {
 	columns := image.Columns(s.Targets[0].Table)
-	return s.extended(s.dialect.SelectList("", columns), len(columns))
+	return s.withExtraColumns(s.dialect.SelectList("", columns), len(columns))
 }
 
 // recordKeyless decodes the columns that returningKeyless added, records them as inserted rows, and returns the after
@@ -58,7 +58,7 @@ func withOwnInsertID(ctx context.Context, s *Step, out outcome, after image.Imag
 			id = dialect.Text(f.Value)
 		}
 	}
-	out.Summary = inserted{session.Affected(out.count), id}
+	out.Summary = insertSummary{session.Affected(out.count), id}
 	return out.Result, nil
 }
 
@@ -97,12 +97,12 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 	}
 
 	if s.Generated >= 0 {
-		first, distance, err := generatedKeys(ctx, s, out, len(rows))
+		first, increment, err := generatedKeys(ctx, s, out, len(rows))
 		if err != nil {
 			return session.Result{}, keyUnknown(t.Table, "%w", err)
 		}
 		for i, row := range rows {
-			row[s.Generated] = first + int64(i)*distance
+			row[s.Generated] = first + int64(i)*increment
 		}
 	}
 	after, err := s.Reader.Decode(t.Table, columns, rows, 0)

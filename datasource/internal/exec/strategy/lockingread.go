@@ -43,8 +43,8 @@ func lockingRead(ctx context.Context, s *Step) (session.Result, error) {
 	for i, rows := range locked {
 		table := s.Targets[i].Table
 		distinctRows, _ := distinct(table, rows) // This cannot fail, because locks.Add has accepted the same keys.
-		s.found = append(s.found, len(distinctRows.Rows))
-		if err := s.stopSharing(ctx, table, rows); err != nil {
+		s.foundPerTarget = append(s.foundPerTarget, len(distinctRows.Rows))
+		if err := s.upgradeCounterLocks(ctx, table, rows); err != nil {
 			return out.Result, err
 		}
 	}
@@ -112,13 +112,13 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 	return out.Result, err
 }
 
-// stopSharing makes the global transaction's locks exclusive for counter rows that it has both debited and read with a
+// upgradeCounterLocks makes the global transaction's locks exclusive for counter rows that it has both debited and read with a
 // locking read.
 //
 // A debit (see package counter) normally takes a shared global lock, so that other transactions can debit the row too.
 // But a transaction that has changed a row may rely on its locking read of that row until it ends. The journal handles
-// debits of this local transaction. For debits of earlier branches, stopSharing acquires the exclusive locks at once.
-func (s *Step) stopSharing(ctx context.Context, t *schema.Table, rows image.Image) error {
+// debits of this local transaction. For debits of earlier branches, upgradeCounterLocks acquires the exclusive locks at once.
+func (s *Step) upgradeCounterLocks(ctx context.Context, t *schema.Table, rows image.Image) error {
 	hasSharedCounters := len(t.Counters) > 0 && t.Unshared == ""
 	if !hasSharedCounters || len(rows.Rows) == 0 {
 		return nil

@@ -78,7 +78,7 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 		}
 		return direct(ctx, s)
 	}
-	if err := s.spareCounters(selections); err != nil {
+	if err := s.refuseSharedCounters(selections); err != nil {
 		return session.Result{}, err
 	}
 
@@ -308,7 +308,7 @@ func (s *Step) runRead(ctx context.Context, selections []*Selection, clause stri
 func (s *Step) runMainQuery(ctx context.Context, selections []*Selection, clause string) (out outcome, err error) {
 	if i := slices.IndexFunc(selections, func(sel *Selection) bool { return sel.Inline }); i >= 0 {
 		inline := selections[i]
-		locking := *inline.keys()
+		locking := *inline.keysStatement()
 		locking.Tail += clause
 		inline.Statement = &locking
 		out, inline.Rows, err = runReturningKeys(ctx, inline.Step)
@@ -335,7 +335,7 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 	sel.Rows = make([]image.Image, len(sel.Targets))
 	for i, t := range sel.Targets {
 		columns := rowread.KeyColumns(t.Named())
-		text := sel.keys().Head + sel.dialect.SelectList(t.Statement.Qualifier(), columns) + sel.keys().Tail
+		text := sel.keysStatement().Head + sel.dialect.SelectList(t.Statement.Qualifier(), columns) + sel.keysStatement().Tail
 		query := dialect.Statement{SQL: text, Args: sel.Args}
 		if !sel.Inline {
 			query = sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", maxReadRows+1)).Statement

@@ -19,7 +19,7 @@ const maxJoinedKeys = 1000
 // before image with the statement's own joins. After the statement it reads every row again to see how it changed, in
 // the same way as for a cascade.
 func multiTable(ctx context.Context, s *Step) (session.Result, error) {
-	targets := make([]before, len(s.Targets))
+	targets := make([]beforeImage, len(s.Targets))
 	for i, t := range s.Targets {
 		var err error
 		targets[i], err = readBefore(ctx, s, t)
@@ -46,7 +46,7 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 		}
 	}
 	for _, b := range targets {
-		if err := b.cascade.lockRekeyed(ctx); err != nil {
+		if err := b.cascade.lockNewPrimaryKeys(ctx); err != nil {
 			return out.Result, err
 		}
 		if s.Statement.Kind == sqlparse.Update {
@@ -61,8 +61,8 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 // mergeCascades combines the rows of all targets and of their cascades into one cascade. A target that a foreign key
 // updates along with another target is a follower. Followers are listed first, which gives the order that a rollback
 // needs.
-func mergeCascades(s *Step, targets []before) (*cascade, error) {
-	all := &cascade{step: s, updates: s.Statement.Kind == sqlparse.Update}
+func mergeCascades(s *Step, targets []beforeImage) (*cascade, error) {
+	all := &cascade{step: s, onlyUpdates: s.Statement.Kind == sqlparse.Update}
 	var followers, leaders []rowSet
 	for i, b := range targets {
 		isFollower := false
@@ -72,7 +72,7 @@ func mergeCascades(s *Step, targets []before) (*cascade, error) {
 					continue
 				}
 				isFollower = true
-				if e.rekeys() { // No image would contain the new primary keys.
+				if e.changesPrimaryKey() { // No image would contain the new primary keys.
 					return nil, sqlparse.Refuse(fmt.Sprintf("an UPDATE of table %s together with table %s, by which a foreign key changes its primary key",
 						b.Table.Name, e.parent.table.Name), "change each table with a statement of its own")
 				}
@@ -95,10 +95,10 @@ func mergeCascades(s *Step, targets []before) (*cascade, error) {
 // runJoined runs the statement with an added condition that restricts it to the imaged rows, because other rows may
 // have started to match since the image was read. If there are too many rows for that, it runs the statement unchanged,
 // and restricted is false.
-func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, restricted bool, err error) {
-	hasTooManyRows := func(b before) bool { return len(b.rows.Rows) > maxJoinedKeys }
+func runJoined(ctx context.Context, s *Step, targets []beforeImage) (out outcome, restricted bool, err error) {
+	hasTooManyRows := func(b beforeImage) bool { return len(b.rows.Rows) > maxJoinedKeys }
 	if slices.ContainsFunc(targets, hasTooManyRows) {
-		hasCascade := func(b before) bool { return len(b.cascade.sets) > 0 || b.cascade.nested }
+		hasCascade := func(b beforeImage) bool { return len(b.cascade.sets) > 0 || b.cascade.deletesOwnRows }
 		if slices.ContainsFunc(targets, hasCascade) {
 			err := s.refusePhantoms(ctx,
 				fmt.Sprintf("a statement through several tables that changes more than %d rows, and others by foreign keys,", maxJoinedKeys),
@@ -138,7 +138,7 @@ func runJoined(ctx context.Context, s *Step, targets []before) (out outcome, res
 }
 
 // checkJoinedCount verifies that the recorded changes explain the count of affected rows of an unrestricted statement.
-func checkJoinedCount(ctx context.Context, s *Step, targets []before, count int) error {
+func checkJoinedCount(ctx context.Context, s *Step, targets []beforeImage, count int) error {
 	changed := 0
 	imaged := 0
 	for _, e := range s.Changes() {
@@ -164,10 +164,10 @@ func checkJoinedCount(ctx context.Context, s *Step, targets []before, count int)
 
 // recordUnchanged records the rows of a target that the UPDATE matched but did not change, with equal before and after
 // images.
-func recordUnchanged(s *Step, b before) (err error) {
+func recordUnchanged(s *Step, b beforeImage) (err error) {
 	for _, e := range s.Changes() {
 		if e.Before.Table == b.Table.FullName() {
-			b.rows, err = without(b.Table, b.rows, e.Before)
+			b.rows, err = withoutRows(b.Table, b.rows, e.Before)
 			if err != nil {
 				return err
 			}

@@ -68,11 +68,11 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 		default:
 			// Read these rows before the query runs, so that the coordinator never remembers a newer value than the
 			// query used.
-			few, err := o.addMatching(ctx, sel, false)
+			withinLimit, err := o.addMatching(ctx, sel, false)
 			if err != nil {
 				return o, err
 			}
-			if few {
+			if withinLimit {
 				separate = append(separate, sel)
 			}
 		}
@@ -145,7 +145,7 @@ func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 
 // addMatching selects the rows that match the FROM and WHERE of an aggregate or subquery, and adds them to the
 // observation. If there are more than maxMatchedRows, it adds nothing and returns false.
-func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly bool) (few bool, _ error) {
+func (o *Observation) addMatching(ctx context.Context, sel *Selection, keysOnly bool) (withinLimit bool, _ error) {
 	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
 	lists := make([]string, len(tables))
 	for i, t := range tables {

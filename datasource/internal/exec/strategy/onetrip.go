@@ -35,8 +35,8 @@ type oneTrip struct {
 	imageAt, probesAt int
 	// start is the state before the statement, which revert restores.
 	start attempt.Checkpoint
-	// confirmed is true once the cached schema of the table is known to be current.
-	confirmed bool
+	// schemaConfirmed is true once the cached schema of the table is known to be current.
+	schemaConfirmed bool
 }
 
 // errStepwise means that the statement has had no effect, and must be run step by step by its regular strategy.
@@ -45,7 +45,7 @@ var errStepwise = errors.New("the statement cannot travel with its images")
 // newOneTrip returns a oneTrip for s. ok is false if the connection or the statement does not allow a single round
 // trip.
 func newOneTrip(s *Step) (t oneTrip, ok bool) {
-	t = oneTrip{Step: s, start: s.Here(), confirmed: len(s.Session.Checks()) == 0}
+	t = oneTrip{Step: s, start: s.Here(), schemaConfirmed: len(s.Session.Checks()) == 0}
 	t.changer, ok = s.Session.Pipeline().(pipeline.Changer)
 	if !ok || s.Request.Stepwise {
 		return t, false
@@ -70,7 +70,7 @@ func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 		s.Session.NoteWrite()
 	}
 	if err != nil {
-		return session.Result{}, t.failed(ctx, answers, err)
+		return session.Result{}, t.handleError(ctx, answers, err)
 	}
 
 	s.Session.NoteSent(false)
@@ -81,13 +81,13 @@ func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 		}
 		return session.Result{}, err
 	}
-	t.confirmed = true
+	t.schemaConfirmed = true
 
-	oldRows, newRows, err := t.images(ctx, answers)
+	oldRows, newRows, err := t.decodeImages(ctx, answers)
 	if err != nil {
 		return session.Result{}, t.revertForStepwise(ctx, err)
 	}
-	summary := counts{rows: answers.Affected, id: t.plan.ID}
+	summary := oneTripSummary{rows: answers.Affected, id: t.plan.ID}
 	if t.plan.GeneratesID {
 		summary.id = answers.GeneratedKey
 	}
@@ -150,9 +150,9 @@ func (t *oneTrip) assemble() {
 	}
 }
 
-// failed handles an error of the round trip, depending on how far the server got through the text. It reverts the
+// handleError handles an error of the round trip, depending on how far the server got through the text. It reverts the
 // statement if necessary, and returns either errStepwise or the error for the caller.
-func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err error) error {
+func (t *oneTrip) handleError(ctx context.Context, answers pipeline.Answers, err error) error {
 	class := t.dialect.Classify(err)
 	txUsable := class.Is(dialect.StatementOnly)
 	reachedStatement := len(answers.Before) == len(t.change.Before)
@@ -200,7 +200,7 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 			return cause
 		}
 		t.Session.NoteSent(t.change.Begin)
-		if !complete && !t.confirmed {
+		if !complete && !t.schemaConfirmed {
 			// Do not wrap cause, because a caller that recognized it might run the statement again.
 			return fmt.Errorf("the statement was rolled back (%v), but %w, because a migration has given table %s "+
 				"an engine without transactions, or a trigger that writes to such a table: check the rows, and use InnoDB",
@@ -212,13 +212,13 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 		return err
 	}
 	t.Session.TakeChecks() // discard any checks that are still deferred
-	t.verify(t.Targets[0])
+	t.scheduleSchemaCheck(t.Targets[0])
 	return nil
 }
 
 // decodeImages decodes the before image (oldRows) and the after image (newRows). It uses the count of affected rows to
 // verify that they cover all changed rows.
-func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (oldRows, newRows image.Image, err error) {
+func (t *oneTrip) decodeImages(ctx context.Context, answers pipeline.Answers) (oldRows, newRows image.Image, err error) {
 	target := t.Targets[0]
 	table := target.Table
 	columns := image.SharedColumns(table)
@@ -263,13 +263,13 @@ func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (oldRows
 	if err != nil {
 		return oldRows, newRows, err
 	}
-	return oldRows, newRows, checkUpdateCount(ctx, t.Step, before{Target: target, rows: oldRows}, newRows, count)
+	return oldRows, newRows, checkUpdateCount(ctx, t.Step, beforeImage{Target: target, rows: oldRows}, newRows, count)
 }
 
-// counts is a statement summary that has the same methods as the MySQL driver's own result.
-type counts struct{ rows, id int64 }
+// oneTripSummary is a statement summary that has the same methods as the MySQL driver's own result.
+type oneTripSummary struct{ rows, id int64 }
 
-func (c counts) RowsAffected() (int64, error) { return c.rows, nil }
-func (c counts) LastInsertId() (int64, error) { return c.id, nil }
-func (c counts) AllRowsAffected() []int64     { return []int64{c.rows} }
-func (c counts) AllLastInsertIds() []int64    { return []int64{c.id} }
+func (c oneTripSummary) RowsAffected() (int64, error) { return c.rows, nil }
+func (c oneTripSummary) LastInsertId() (int64, error) { return c.id, nil }
+func (c oneTripSummary) AllRowsAffected() []int64     { return []int64{c.rows} }
+func (c oneTripSummary) AllLastInsertIds() []int64    { return []int64{c.id} }

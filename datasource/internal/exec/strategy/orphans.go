@@ -33,7 +33,7 @@ func (s *Step) noteOrphans(ctx context.Context, table *schema.Table, cascades []
 		return nil
 	}
 
-	referenced, err := s.references().Referenced(ctx, table, deleted, keys)
+	referenced, err := s.referenceReader().Referenced(ctx, table, deleted, keys)
 	s.recorder.WithoutOrphans = nil
 	if err != nil {
 		return err

@@ -10,33 +10,33 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// resolve looks up the tables and views that the planner needs for the statement.
-func (s *Step) resolve(ctx context.Context) (plan.Relations, error) {
+// resolveRelations looks up the tables and views that the planner needs for the statement.
+func (s *Step) resolveRelations(ctx context.Context) (plan.Relations, error) {
 	names := plan.Names(s.Statement)
 	relations := make(plan.Relations, 0, len(names))
 	for _, name := range names {
-		r, err := s.relation(ctx, name)
+		r, err := s.lookupRelation(ctx, name)
 		if err != nil {
 			return nil, err
 		}
 		if len(names) == 1 && errors.Is(r.Err, meta.ErrNotATable) {
-			r.View, err = s.view(ctx, name)
+			r.View, err = s.lookupView(ctx, name)
 			if err != nil {
 				return nil, err
 			}
 		}
 		relations = append(relations, r)
 		if r.View != nil {
-			base, err := s.relation(ctx, plan.Name{Schema: r.View.Schema, Table: r.View.Table})
+			base, err := s.lookupRelation(ctx, plan.Name{Schema: r.View.Schema, Table: r.View.Table})
 			return append(relations, base), err
 		}
 	}
 	return relations, nil
 }
 
-// relation looks up one name. If the table is unusable for AT, the reason goes into r.Err instead of failing the
+// lookupRelation looks up one name. If the table is unusable for AT, the reason goes into r.Err instead of failing the
 // lookup. The planner decides whether that matters, because a join may only read the table.
-func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, err error) {
+func (s *Step) lookupRelation(ctx context.Context, name plan.Name) (r plan.Relation, err error) {
 	r.Name = name
 	if s.Session.HasTemporary() {
 		r.Temporary, err = s.dialect.IsTemporary(ctx, s.Session, name.Schema, name.Table)
@@ -66,8 +66,8 @@ func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, e
 	return r, r.Err
 }
 
-// view returns the parsed definition of an updatable view of one table. It returns nil if name refers to anything else.
-func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error) {
+// lookupView returns the parsed definition of an updatable view of one table. It returns nil if name refers to anything else.
+func (s *Step) lookupView(ctx context.Context, name plan.Name) (*sqlparse.View, error) {
 	query, err := meta.ViewQuery(ctx, s.Session.Catalog(), s.dialect.ID(), name.Schema, name.Table)
 	if err != nil {
 		return nil, err
@@ -99,7 +99,7 @@ func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error)
 // A statement that takes no images may run without the privileges that the check needs for its table lock. Missing
 // privileges show up in the table's Hazards. In that case the table is dropped from the cache instead, so that the next
 // statement reads its schema again.
-func (s *Step) verify(t plan.Target) {
+func (s *Step) scheduleSchemaCheck(t plan.Target) {
 	takesNoImages := s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun
 	if takesNoImages && len(t.Table.Hazards) > 0 {
 		s.dialect.Tables().Invalidate(t.Statement.Schema, t.Statement.Table)

@@ -50,9 +50,9 @@ func CannotLock(d dialect.Dialect, err error) bool {
 	return class.Is(dialect.StatementOnly|dialect.Recoverable) && !transient
 }
 
-// spareCounters refuses the read locks that a preset would take on a table with shared counters. Two transactions that
+// refuseSharedCounters refuses the read locks that a preset would take on a table with shared counters. Two transactions that
 // each debit the same row and then read it would deadlock, because each would wait for an exclusive lock.
-func (s *Step) spareCounters(selections []*Selection) error {
+func (s *Step) refuseSharedCounters(selections []*Selection) error {
 	if !s.Session.Source.PresetReads || s.Statement.Reads.Lock != "" {
 		return nil
 	}
@@ -131,9 +131,9 @@ func (s *Step) setUnlocked(unlocked bool) {
 	}
 }
 
-// keys returns the statement that selects the keys of the selection's rows. If the selection is Unlocked, its
+// keysStatement returns the statement that selects the keys of the selection's rows. If the selection is Unlocked, its
 // subqueries have no added locking clauses.
-func (sel *Selection) keys() *sqlparse.Statement {
+func (sel *Selection) keysStatement() *sqlparse.Statement {
 	if sel.Unlocked {
 		return sel.PlainKeys
 	}

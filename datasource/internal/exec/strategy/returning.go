@@ -27,7 +27,7 @@ const originColumns = 2
 // rows with their new values.
 func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 	t := s.Targets[0]
-	b := before{Target: t, cascade: &cascade{step: s}}
+	b := beforeImage{Target: t, cascade: &cascade{step: s}}
 	s.ExpectsLateRows = s.Strategy == plan.PipelinedImage
 	if s.ExpectsLateRows && !s.State.Restartable() && s.isConditional() {
 		// Read the image first, because it shows whether the statement needs a savepoint for late rows.
@@ -48,7 +48,7 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 
 // recordReturned records the rows that a statement returned, and their cascade. It returns journal.ErrRowsMoved if a
 // returned row needs a before image and b lacks it.
-func recordReturned(ctx context.Context, s *Step, b before, returned image.Image) (err error) {
+func recordReturned(ctx context.Context, s *Step, b beforeImage, returned image.Image) (err error) {
 	t := b.Target
 	var oldRows image.Image
 	newRows := returned
@@ -83,7 +83,7 @@ func (s *Step) returningImages(table *schema.Table) session.Command {
 		list += ", " + s.dialect.SelectList("old", columns)
 		count += len(columns)
 	}
-	return s.extended(list+", "+s.returner().RowOrigin(table, name), count+originColumns)
+	return s.withExtraColumns(list+", "+s.imageReturner().RowOrigin(table, name), count+originColumns)
 }
 
 // returnsOld reports whether an UPDATE gets its before image from RETURNING old.column.
@@ -93,7 +93,7 @@ func (s *Step) returnsOld() bool {
 
 // decodeReturned decodes the columns that returningImages added. If they include the old values, it stores that before
 // image in b.
-func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error) {
+func (s *Step) decodeReturned(b *beforeImage, rows [][]any) (_ image.Image, err error) {
 	columns := image.SharedColumns(b.Table)
 	if len(rows) > 0 {
 		if err := checkOrigin(b.Table, rows, len(rows[0])-originColumns); err != nil {
@@ -111,7 +111,7 @@ func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error
 
 // runReturningImages runs the statement that returningImages builds, and decodes the returned rows. If the before image
 // arrives in the same round trip, it is stored in b.
-func runReturningImages(ctx context.Context, s *Step, b *before) (out outcome, returned image.Image, err error) {
+func runReturningImages(ctx context.Context, s *Step, b *beforeImage) (out outcome, returned image.Image, err error) {
 	cmd := s.returningImages(b.Table)
 	pipelinedStrategy := s.Strategy == plan.Returning || s.Strategy == plan.PipelinedImage
 	if pipelinedStrategy && !s.Statement.Returns {
@@ -136,7 +136,7 @@ func runReturningImages(ctx context.Context, s *Step, b *before) (out outcome, r
 
 // runPipelined sends the statement in one round trip with the session's deferred BEGIN and schema checks, and with the
 // before image query if it needs one. The statement must have no RETURNING columns of the application.
-func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Statement) (out outcome, err error) {
+func runPipelined(ctx context.Context, s *Step, b *beforeImage, statement dialect.Statement) (out outcome, err error) {
 	if !s.State.Restartable() { // Check the schema first, because this transaction could not undo the change by restarting.
 		if err := s.Session.Flush(ctx); err != nil {
 			return out, err
@@ -148,7 +148,7 @@ func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Sta
 		batch = []dialect.Statement{s.Locking(b.Target, columns), statement}
 	}
 	s.Changed = true
-	answers, err := s.carry(ctx, true, batch...)
+	answers, err := s.queryWithDeferred(ctx, true, batch...)
 	if err != nil {
 		return out, wrap.Unanswered(err)
 	}
@@ -201,24 +201,24 @@ func runReturningKeys(ctx context.Context, s *Step) (out outcome, rows []image.I
 // from the application, and come first in the result's Extra.
 func runReturningColumns(ctx context.Context, s *Step, columns [][]schema.Column) (outcome, error) {
 	var lists []string
-	n := 0
+	extraColumns := 0
 	for i, t := range s.Targets {
 		name := t.Statement.Qualifier()
 		if s.caps.BareReturning && plan.Writes(s.Statement) {
 			name = ""
 		}
 		lists = append(lists, s.dialect.SelectList(name, columns[i]))
-		n += len(columns[i])
+		extraColumns += len(columns[i])
 	}
 	first := s.Targets[0]
 	if !s.caps.ReturnsImages || s.Statement.Joined != nil || first.View != nil {
-		return s.send(ctx, s.extended(strings.Join(lists, ", "), n))
+		return s.send(ctx, s.withExtraColumns(strings.Join(lists, ", "), extraColumns))
 	}
 
-	lists = append(lists, s.returner().RowOrigin(first.Table, s.Statement.Qualifier()))
-	out, err := s.send(ctx, s.extended(strings.Join(lists, ", "), n+originColumns))
+	lists = append(lists, s.imageReturner().RowOrigin(first.Table, s.Statement.Qualifier()))
+	out, err := s.send(ctx, s.withExtraColumns(strings.Join(lists, ", "), extraColumns+originColumns))
 	if err != nil {
 		return out, err
 	}
-	return out, checkOrigin(first.Table, out.Extra, n)
+	return out, checkOrigin(first.Table, out.Extra, extraColumns)
 }

@@ -158,7 +158,7 @@ func (g *Segment) Prepare() {
 		for _, t := range s.Targets {
 			if need := meta.NeedOf(t.Table, t.Updated() == nil, t.Updated()); need > needs[t.Table] {
 				needs[t.Table] = need
-				s.verify(t)
+				s.scheduleSchemaCheck(t)
 			}
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 )
 
-// rowKeys collects the lock keys of several statements, grouped by the lock mode that each statement needs.
-type rowKeys map[lockMode]*image.Locks
+// keysByMode collects the lock keys of several statements, grouped by the lock mode that each statement needs.
+type keysByMode map[lockMode]*image.Locks
 
 // lockMode is the mode of a global lock: exclusive (the zero value), or shared within a lock group.
 type lockMode struct {
@@ -21,7 +21,7 @@ type lockMode struct {
 }
 
 // add adds the keys of rows in the lock mode that the statement s needs.
-func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
+func (k keysByMode) add(ctx context.Context, s *Step, rows image.Image) {
 	var mode lockMode
 	table := s.Targets[0].Table
 	if s.debitMode(ctx) == journal.SharedDebit {
@@ -34,7 +34,7 @@ func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
 }
 
 // union returns the keys of all lock modes as one set.
-func (k rowKeys) set() lockkey.Set {
+func (k keysByMode) union() lockkey.Set {
 	var sets []lockkey.Set
 	for mode, rows := range k {
 		if mode.shared {
@@ -49,7 +49,7 @@ func (k rowKeys) set() lockkey.Set {
 // Foresee returns the lock keys of the rows that the statements will probably change, so that the executor can reserve
 // them. If a statement does not give its rows by primary key, Foresee looks them up without taking locks.
 func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
-	keys := rowKeys{}
+	keys := keysByMode{}
 	var peeking []*Step
 	var peeks []session.Command
 	for _, s := range g.Steps {
@@ -69,7 +69,7 @@ func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 		}
 	}
 
-	answers, err := g.read(ctx, peeks) // after an error, answers may still have the earlier results
+	answers, err := g.runQueries(ctx, peeks) // after an error, answers may still have the earlier results
 	for i, answer := range answers {
 		s := peeking[i]
 		table := s.Targets[0].Table
@@ -78,16 +78,16 @@ func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 			keys.add(ctx, s, rows)
 		}
 	}
-	return keys.set(), err
+	return keys.union(), err
 }
 
 // Matched returns the lock keys of the existing rows that the statements have changed.
 func (g *Segment) Matched(ctx context.Context) lockkey.Set {
-	keys := rowKeys{}
+	keys := keysByMode{}
 	for _, s := range g.Steps {
 		if s.TouchesRows() {
 			keys.add(ctx, s, g.matched[s])
 		}
 	}
-	return keys.set()
+	return keys.union()
 }

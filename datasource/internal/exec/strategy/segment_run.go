@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// read runs AT's own queries as one batch, before the segment's statements are sent.
-func (g *Segment) read(ctx context.Context, queries []session.Command) ([]session.Result, error) {
+// runQueries runs AT's own queries as one batch, before the segment's statements are sent.
+func (g *Segment) runQueries(ctx context.Context, queries []session.Command) ([]session.Result, error) {
 	if len(queries) == 0 {
 		return nil, nil
 	}
@@ -44,11 +44,11 @@ func (s *Step) beforeQuery() session.Command {
 
 // send runs all statements in one batch. If imageQueries[i] is not empty, that query runs directly before statement i,
 // and its rows are returned in oldRows[i]. After an error, results covers only the statements before the failure.
-func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][]any, results []session.Result, err error) {
+func (g *Segment) send(ctx context.Context, imageQueries []session.Command) (oldRows [][][]any, results []session.Result, err error) {
 	var commands []session.Command
 	for i, s := range g.Steps {
-		if before[i].SQL != "" {
-			commands = append(commands, before[i])
+		if imageQueries[i].SQL != "" {
+			commands = append(commands, imageQueries[i])
 		}
 		switch s.Strategy {
 		case plan.Direct:
@@ -64,10 +64,10 @@ func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][
 	answers, err := g.batcher.RunBatch(ctx, commands)
 
 	// Assign the answers to their statements. After an error, they end at the command that failed.
-	old = make([][][]any, len(g.Steps))
+	oldRows = make([][][]any, len(g.Steps))
 	for i, s := range g.Steps {
-		if before[i].SQL != "" && len(answers) > 0 {
-			old[i] = answers[0].Extra
+		if imageQueries[i].SQL != "" && len(answers) > 0 {
+			oldRows[i] = answers[0].Extra
 			answers = answers[1:]
 		}
 		if len(answers) == 0 {
@@ -82,15 +82,15 @@ func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][
 		results = append(results, r)
 		answers = answers[1:]
 	}
-	return old, results, err
+	return oldRows, results, err
 }
 
 // run sends the statements with their before image queries, and records each statement as if it had run alone.
 func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
-	before := make([]session.Command, len(g.Steps))
+	imageQueries := make([]session.Command, len(g.Steps))
 	for i, s := range g.Steps {
-		before[i] = s.beforeQuery()
-		mayMeetLateRows := before[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional())
+		imageQueries[i] = s.beforeQuery()
+		mayMeetLateRows := imageQueries[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional())
 		if mayMeetLateRows {
 			// A row may start to match after the image is read, which requires a rollback.
 			if err := g.allowRewind(ctx); err != nil {
@@ -99,7 +99,7 @@ func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 		}
 	}
 
-	old, results, err := g.send(ctx, before)
+	oldRows, results, err := g.send(ctx, imageQueries)
 	if err != nil {
 		return results, err
 	}
@@ -108,7 +108,7 @@ func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 			continue
 		}
 		g.startRecording(ctx, s)
-		if err := g.record(ctx, s, old[i], results[i].Extra); err != nil {
+		if err := g.record(ctx, s, oldRows[i], results[i].Extra); err != nil {
 			return results[:i], err
 		}
 	}
@@ -126,18 +126,18 @@ func (g *Segment) startRecording(ctx context.Context, s *Step) {
 
 // record records one statement, given the raw rows of its before image (oldValues) and of AT's RETURNING columns
 // (extra). It must not query the database, because the later statements have already run.
-func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error {
+func (g *Segment) record(ctx context.Context, s *Step, oldValues, extra [][]any) error {
 	table := s.Targets[0].Table
 	if s.Strategy == plan.KeylessReturning {
 		_, err := s.recordKeyless(extra)
 		return err
 	}
-	was, err := s.Reader.Decode(table, image.SharedColumns(table), old, 0)
+	oldRows, err := s.Reader.Decode(table, image.SharedColumns(table), oldValues, 0)
 	if err != nil {
 		return err
 	}
-	s.Met = was
-	b := before{Target: s.Targets[0], rows: was, cascade: &cascade{step: s}}
+	s.Met = oldRows
+	b := beforeImage{Target: s.Targets[0], rows: oldRows, cascade: &cascade{step: s}}
 	returned, err := s.decodeReturned(&b, extra)
 	if err != nil {
 		return err
@@ -149,14 +149,14 @@ func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error
 
 	// Keep only the conflicting rows that the upsert returned. The others are unchanged, unless one of them got a new
 	// primary key. The comparison of counts below detects that case too.
-	was, _, err = image.Split(table, was, returned)
+	oldRows, _, err = image.Split(table, oldRows, returned)
 	if err != nil {
 		return err
 	}
-	if len(was.Rows) != countUpdated(extra) {
+	if len(oldRows.Rows) != countUpdated(extra) {
 		return journal.RowsMoved(table, "the INSERT changed a row that it did not meet before")
 	}
-	_, err = recordUpsert(ctx, s, was, returned, returned)
+	_, err = recordUpsert(ctx, s, oldRows, returned, returned)
 	return err
 }
 
@@ -192,17 +192,17 @@ func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
 		return nil, err
 	}
 	for i, step := range g.Steps {
-		step.found = []int{len(results[i].Extra)}
+		step.foundPerTarget = []int{len(results[i].Extra)}
 	}
 	return results, nil
 }
 
 // readCombinedBefore runs the before image queries of a segment of DELETEs, and returns their rows as one image,
 // together with its cascade.
-func (g *Segment) readCombinedBefore(ctx context.Context, queries []session.Command) (before, error) {
+func (g *Segment) readCombinedBefore(ctx context.Context, queries []session.Command) (beforeImage, error) {
 	s := g.Steps[0]
-	b := before{Target: s.Targets[0]}
-	answers, err := g.read(ctx, queries)
+	b := beforeImage{Target: s.Targets[0]}
+	answers, err := g.runQueries(ctx, queries)
 	if err != nil {
 		return b, err
 	}
@@ -220,7 +220,7 @@ func (g *Segment) readCombinedBefore(ctx context.Context, queries []session.Comm
 
 // fitsSegment reports whether the DELETEs that cause the cascade can run together.
 func (c *cascade) fitsSegment() bool {
-	if c.nested || c.selfUpdates { // one statement may change the rows of another
+	if c.deletesOwnRows || c.selfUpdates { // one statement may change the rows of another
 		return false
 	}
 	// A segment cannot run the checks for triggers and row-level security.

@@ -32,7 +32,7 @@ func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, erro
 		cmd.MaxRows = maxReadRows
 	}
 	var result session.Result
-	written, err := s.counting(ctx, func() (err error) {
+	written, err := s.countWritesDuring(ctx, func() (err error) {
 		if plan.Writes(s.Statement) {
 			s.Session.NoteWrite()
 		}
@@ -64,16 +64,16 @@ func (s *Step) runRebuilt(ctx context.Context, b *plan.Builder) (outcome, error)
 	return s.send(ctx, session.Command{Statement: b.Statement, Rebuilt: true, Fetch: s.Request.Command(session.Buffer).Fetch})
 }
 
-// extended builds the statement with the n columns in list added to its result. The application does not see these
+// withExtraColumns builds the statement with the n columns in list added to its result. The application does not see these
 // columns.
-func (s *Step) extended(list string, n int) session.Command {
+func (s *Step) withExtraColumns(list string, n int) session.Command {
 	text := s.Statement.Head + list + s.Statement.Tail
 	return session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer, Extra: n}
 }
 
-// carry runs image queries in one round trip with the session's deferred work, which is BEGIN and the schema checks. If
+// queryWithDeferred runs image queries in one round trip with the session's deferred work, which is BEGIN and the schema checks. If
 // writes is true, the last query is the application's own change.
-func (s *Step) carry(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
+func (s *Step) queryWithDeferred(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
 	// A debit sends the schema checks first, in a separate round trip. The throughput of a hot counter depends on how
 	// long its row stays locked.
 	if s.recorder.Debit != journal.NoDebit {
@@ -89,7 +89,7 @@ func (s *Step) carry(ctx context.Context, writes bool, queries ...dialect.Statem
 type imageSession struct{ step *Step }
 
 func (s imageSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	answers, err := s.step.carry(ctx, false, dialect.Statement{SQL: query, Args: args})
+	answers, err := s.step.queryWithDeferred(ctx, false, dialect.Statement{SQL: query, Args: args})
 	if err != nil {
 		return nil, err
 	}

@@ -5,7 +5,7 @@
 // package implements each strategy as a function that takes a [Step]. The images and the keys for the global row locks
 // go into the transaction's journal. Package exec calls this package, and handles retries and COMMIT.
 //
-// Start with [Step] and its runStrategy method, and then read betweenImages, the basic strategy for UPDATE and DELETE.
+// Start with [Step] and its runStrategy method, and then read runWithImages, the basic strategy for UPDATE and DELETE.
 // [Segment] runs several statements of a batch together. [Step.LockReads] and [Step.Observe] protect plain queries.
 // datasource/at/DESIGN.md describes the whole design.
 package strategy
@@ -70,16 +70,16 @@ type Step struct {
 	dialect  dialect.Dialect
 	caps     dialect.Capabilities
 	recorder journal.Recorder
-	// found holds the number of rows that the statement found in each target. It is set only if the recorded changes do
+	// foundPerTarget holds the number of rows that the statement found in each target. It is set only if the recorded changes do
 	// not give these numbers.
-	found []int
+	foundPerTarget []int
 	// lockedByRead holds the lock keys of the rows of a locking read.
 	lockedByRead lockkey.Set
 	// countsWrites is true if the server's write counters are read around the statement, to keep Written up to date.
 	countsWrites bool
 	// lockedConflicts holds the only existing rows that a guarded upsert can change, called the foreseen rows (see
 	// guardUpsert). It is nil for other statements.
-	foreseen *conflicts
+	lockedConflicts *conflicts
 	// beforeLateRows is the checkpoint from which retryOnLateRows runs the statement again. It is set by
 	// expectLateRows.
 	beforeLateRows *attempt.Checkpoint
@@ -118,7 +118,7 @@ func NewStep(env Env, call Call) *Step {
 // MakePlan looks up the statement's tables and chooses its strategy. It returns a refusal if AT cannot protect the
 // statement.
 func (s *Step) MakePlan(ctx context.Context) (err error) {
-	s.Relations, err = s.resolve(ctx)
+	s.Relations, err = s.resolveRelations(ctx)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (s *Step) Prepare(ctx context.Context) error {
 	if s.ChangesRows() || s.Strategy == plan.Direct {
 		// A locking read needs no schema check, because it changes nothing and depends on little but the primary key.
 		for _, target := range s.Targets {
-			s.verify(target)
+			s.scheduleSchemaCheck(target)
 		}
 	}
 	return nil
@@ -187,11 +187,11 @@ func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
 	case plan.LockReturning, plan.LockThenSelect:
 		return lockingRead(ctx, s)
 	case plan.Images, plan.ImagesByKeys:
-		return rematch(ctx, s, betweenImages)
+		return retryOnLateRows(ctx, s, runWithImages)
 	case plan.MultiTable:
 		return multiTable(ctx, s)
 	case plan.Returning, plan.ImageReturning, plan.PipelinedImage:
-		return rematch(ctx, s, returning)
+		return retryOnLateRows(ctx, s, returning)
 	case plan.WritableCTE:
 		return writableCTE(ctx, s)
 	case plan.InsertByKeys:
@@ -212,11 +212,11 @@ func (s *Step) runStrategy(ctx context.Context) (session.Result, error) {
 		return guardUpsert(ctx, s, upsert)
 	case plan.UpsertReturning:
 		if s.caps.ReturnsImages {
-			return rematch(ctx, s, upsertReturning)
+			return retryOnLateRows(ctx, s, upsertReturning)
 		}
 		return guardUpsert(ctx, s, upsertReturning)
 	case plan.EvaluateKeys, plan.SelectRows, plan.AskZero:
-		if err := refine(ctx, s); err != nil {
+		if err := refinePlan(ctx, s); err != nil {
 			return session.Result{}, err
 		}
 		return s.runStrategy(ctx)
@@ -260,7 +260,7 @@ func (s *Step) readSettings(ctx context.Context, table *schema.Table) (err error
 }
 
 // imageReturner returns the dialect as an ImageReturner. It panics for a dialect that is not one.
-func (s *Step) returner() dialect.ImageReturner { return s.dialect.(dialect.ImageReturner) }
+func (s *Step) imageReturner() dialect.ImageReturner { return s.dialect.(dialect.ImageReturner) }
 
 // keyFinder returns the dialect as a KeyFinder. It panics for a dialect that is not one.
 func (s *Step) keyFinder() dialect.KeyFinder { return s.dialect.(dialect.KeyFinder) }

@@ -110,9 +110,9 @@ func tryUndo(ctx context.Context, s *Step) error {
 		return err
 	}
 	probed := 0
-	written, failure := s.counting(ctx, func() (err error) {
+	written, failure := s.countWritesDuring(ctx, func() (err error) {
 		probed, err = rollback.Try(ctx, s.dialect, s.Session, s.Changes())
-		if forbidden(s, err) && s.recorder.Path != "" {
+		if deniedByPolicy(s, err) && s.recorder.Path != "" {
 			err = tryAsOwnRole(ctx, s, checkpoint)
 		}
 		return err
@@ -128,9 +128,9 @@ func tryUndo(ctx context.Context, s *Step) error {
 	if failure != nil {
 		return explainFailedTrial(s, failure)
 	}
-	imaged, _ := recentRows(s)
+	imaged, _ := countImagedRows(s)
 	if written.Statements > 0 && written.Rows > imaged+probed { // a trigger has written other rows during the undo
-		return hiddenWrites(s)
+		return hiddenWritesRefusal(s)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func tryUndo(ctx context.Context, s *Step) error {
 // explainFailedTrial returns the error for a trial rollback that has failed. If policies or triggers may be
 // responsible, it is a refusal that names them.
 func explainFailedTrial(s *Step, failure error) error {
-	if forbidden(s, failure) {
+	if deniedByPolicy(s, failure) {
 		return sqlparse.Refuse(fmt.Sprintf("table %s: a trial shows that this role could not roll the statement back: %v", s.Targets[0].Table.Name, failure),
 			"let the row-level security policies allow the opposite change of these rows, or use a role with BYPASSRLS for this data source")
 	}
@@ -161,14 +161,14 @@ func explainFailedTrial(s *Step, failure error) error {
 		"if the trigger derives a column, fill that in for existing rows first; otherwise do its work in the program")
 }
 
-// forbidden reports whether a trial rollback failed with err because of row-level security.
-func forbidden(s *Step, err error) bool {
+// deniedByPolicy reports whether a trial rollback failed with err because of row-level security.
+func deniedByPolicy(s *Step, err error) bool {
 	class := s.dialect.Classify(err)
 	// SET NULL can make a row invisible to the session. The row is then recorded as deleted, and the undo collides with
 	// it when it tries to insert it again.
-	lostSight := len(s.secured) > 0 && (class.Is(dialect.Duplicate) || errors.Is(err, rollback.ErrDirty))
+	rowBecameHidden := len(s.secured) > 0 && (class.Is(dialect.Duplicate) || errors.Is(err, rollback.ErrDirty))
 	denied := s.policiesMayForbid() && class.Is(dialect.Denied)
-	return errors.Is(err, rollback.ErrHidden) || denied || lostSight
+	return errors.Is(err, rollback.ErrHidden) || denied || rowBecameHidden
 }
 
 // tryAsOwnRole repeats a trial rollback under the data source's own role, instead of the role that the application has
@@ -179,21 +179,21 @@ func tryAsOwnRole(ctx context.Context, s *Step, beforeTrial *attempt.Checkpoint)
 		return err
 	}
 	d := s.dialect.(dialect.SessionSwitcher)
-	asRun := slices.Clone(s.Changes())
-	path, err := d.Switch(ctx, s.Session, s.recorder.Path, map[string]string{"role": asRun[0].Session["role"]}, nil)
+	originalChanges := slices.Clone(s.Changes())
+	path, err := d.Switch(ctx, s.Session, s.recorder.Path, map[string]string{"role": originalChanges[0].Session["role"]}, nil)
 	if err != nil {
 		return err
 	}
-	for i, c := range asRun {
+	for i, c := range originalChanges {
 		s.Changes()[i].Session = d.Recorded(path, c.Table)
 	}
-	_, err = rollback.Try(ctx, s.dialect, s.Session, asRun)
+	_, err = rollback.Try(ctx, s.dialect, s.Session, originalChanges)
 	return err
 }
 
-// counting calls work. If the statement may fire hidden triggers, it also returns the server's counts of the writes
+// countWritesDuring calls work. If the statement may fire hidden triggers, it also returns the server's counts of the writes
 // made during the call.
-func (s *Step) counting(ctx context.Context, work func() error) (dialect.Writes, error) {
+func (s *Step) countWritesDuring(ctx context.Context, work func() error) (dialect.Writes, error) {
 	if !s.countsWrites {
 		return dialect.Writes{}, work()
 	}
@@ -204,8 +204,8 @@ func (s *Step) counting(ctx context.Context, work func() error) (dialect.Writes,
 	})
 }
 
-// recentRows returns the number of rows in the statement's images, and how many of them existed before the statement.
-func recentRows(s *Step) (all, existing int) {
+// countImagedRows returns the number of rows in the statement's images, and how many of them existed before the statement.
+func countImagedRows(s *Step) (all, existing int) {
 	for _, c := range s.Changes() {
 		all += max(len(c.Before.Rows), len(c.After.Rows))
 		existing += len(c.Before.Rows)
@@ -219,25 +219,25 @@ func recentRows(s *Step) (all, existing int) {
 // The counters also include writes to temporary tables, which are harmless. So extra rows are attributed to a trigger
 // only if a trigger ran a writing statement, and to a foreign key only if a foreign key could have acted.
 func checkHiddenWrites(s *Step) error {
-	_, existing := recentRows(s)
+	_, existing := countImagedRows(s)
 	mayCascade := func(t plan.Target) bool {
 		return meta.NeedOf(t.Table, t.Updated() == nil, t.Updated()) == meta.NeedReferences
 	}
 	countsCascades := s.caps.CountsCascades && existing > 0 && slices.ContainsFunc(s.Targets, mayCascade)
 
 	written := s.Written
-	byTrigger := written.Statements > 0 && written.Rows > surelyWritten(s)
+	byTrigger := written.Statements > 0 && written.Rows > minWrittenRows(s)
 	byForeignKey := countsCascades && written.Rows-written.Inserted > existing
 	if byTrigger || byForeignKey {
-		return hiddenWrites(s)
+		return hiddenWritesRefusal(s)
 	}
 	return nil
 }
 
-// surelyWritten returns the minimum number of written rows that the server counts for the statement itself. The server
+// minWrittenRows returns the minimum number of written rows that the server counts for the statement itself. The server
 // may omit rows that kept their values, and rows changed by cascades. If these were included here, a trigger's writes
 // could be mistaken for them.
-func surelyWritten(s *Step) (n int) {
+func minWrittenRows(s *Step) (n int) {
 	for _, c := range s.Changes() {
 		if !slices.ContainsFunc(s.Targets, func(t plan.Target) bool { return t.Table.Name == c.Table.Name }) {
 			continue
@@ -252,8 +252,8 @@ func surelyWritten(s *Step) (n int) {
 	return n
 }
 
-// hiddenWrites returns the refusal for writes by a trigger or foreign key that the user cannot see.
-func hiddenWrites(s *Step) error {
+// hiddenWritesRefusal returns the refusal for writes by a trigger or foreign key that the user cannot see.
+func hiddenWritesRefusal(s *Step) error {
 	name := s.Targets[0].Table.Name
 	return sqlparse.Refuse("table "+name+": a trigger or foreign key that this user cannot see changes rows that are not in the images",
 		"grant the TRIGGER privilege to find out which; if that does no harm, as with an audit trail, add "+name+".* to Config.TrustedTriggers")

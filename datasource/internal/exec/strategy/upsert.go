@@ -21,20 +21,20 @@ import (
 // conflicting rows, and by the keys that the database generated.
 func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
-	old, err := lockConflicts(ctx, s)
+	existing, err := lockConflicts(ctx, s)
 	if err != nil {
 		return session.Result{}, err
 	}
-	s.Met = old.rows
-	unsearched, generated, err := s.UnsearchedKeys(old.exact)
+	s.Met = existing.rows
+	unsearched, generated, err := s.UnsearchedKeys(existing.foundExactly)
 	if err != nil {
 		return session.Result{}, err
 	}
-	cascade, err := findCascade(ctx, s, t, old.rows)
+	cascade, err := findCascade(ctx, s, t, existing.rows)
 	if err != nil {
 		return session.Result{}, err
 	}
-	phantoms, err := startPhantomCheck(ctx, s, old)
+	phantoms, err := startPhantomCheck(ctx, s, existing)
 	if err != nil {
 		return session.Result{}, err
 	}
@@ -50,11 +50,11 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 		return out.Result, nil
 	}
 
-	if s.foreseen != nil { // findSkipped may have added rows to s.lockedConflicts while the statement ran.
-		old = *s.foreseen
-		s.Met = old.rows
+	if s.lockedConflicts != nil { // findSkipped may have added rows to s.lockedConflicts while the statement ran.
+		existing = *s.lockedConflicts
+		s.Met = existing.rows
 	}
-	if s.needsGuard() && len(old.found) == 0 && out.count == len(t.Statement.Rows) {
+	if s.needsGuard() && len(existing.found) == 0 && out.count == len(t.Statement.Rows) {
 		// No row conflicted, so the statement acted as a plain INSERT. If its keys were generated, they identify its
 		// rows. Otherwise the searches below find them.
 		keys, generated, err := s.NewKeys()
@@ -68,32 +68,32 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 		}
 	}
 
-	now, err := findUpserted(ctx, s)
+	written, err := findUpserted(ctx, s)
 	if err != nil {
 		return session.Result{}, err
 	}
-	rest, err := readInserted(ctx, s, out, unsearched, generated, len(unsearched))
+	unsearchedRows, err := readInserted(ctx, s, out, unsearched, generated, len(unsearched))
 	if err != nil {
 		return session.Result{}, err
 	}
-	now.rows.Rows = append(now.rows.Rows, rest.Rows...)
+	written.rows.Rows = append(written.rows.Rows, unsearchedRows.Rows...)
 	// Conflicting rows count as found, because the statement may have changed the unique values by which they
 	// conflicted.
-	maps.Copy(now.found, old.found)
+	maps.Copy(written.found, existing.found)
 	st := t.Statement
 	maySkipRows := st.Conflict == sqlparse.Skip || st.Ignores
-	if !maySkipRows && len(now.found)+len(unsearched) < len(st.Rows) {
-		return session.Result{}, keyUnknown(t.Table, "%d rows were inserted or changed, %d are found by their unique values", len(st.Rows), len(now.found))
+	if !maySkipRows && len(written.found)+len(unsearched) < len(st.Rows) {
+		return session.Result{}, keyUnknown(t.Table, "%d rows were inserted or changed, %d are found by their unique values", len(st.Rows), len(written.found))
 	}
 
-	rowCounts, err := recordUpsert(ctx, s, old.rows, now.rows, old.certain)
+	rowCounts, err := recordUpsert(ctx, s, existing.rows, written.rows, existing.certain)
 	if err != nil {
 		return session.Result{}, err
 	}
 	if err := checkUpsertCount(ctx, s, rowCounts, out.count); err != nil {
 		return session.Result{}, err
 	}
-	return out.Result, phantoms.finish(ctx, s, old.rows, now.rows)
+	return out.Result, phantoms.finish(ctx, s, existing.rows, written.rows)
 }
 
 // checkUpsertCount verifies that the images explain the server's count of affected rows. MySQL counts 1 for an inserted
@@ -101,7 +101,7 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 //
 // The check detects a phantom: a row that another transaction inserted between the search and the statement. AT would
 // assume that the statement had inserted that row, and a rollback would delete it.
-func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
+func checkUpsertCount(ctx context.Context, s *Step, rowCounts upsertCounts, count int) error {
 	st := s.Targets[0].Statement
 	if !s.caps.RowLocks && st.Conflict != sqlparse.Skip {
 		return nil // the database has only one writer at a time
@@ -115,7 +115,7 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 			return err
 		}
 		mayCountMatched := countsMatched || err != nil
-		if mayCountMatched && n.made > 0 {
+		if mayCountMatched && rowCounts.inserted > 0 {
 			// With clientFoundRows, a phantom that the statement leaves unchanged counts as 1, just like a new row.
 			if err := s.refusePhantoms(ctx, "an INSERT that updates rows, with clientFoundRows",
 				"use REPEATABLE READ, or a connection without clientFoundRows"); err != nil {
@@ -124,25 +124,25 @@ func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
 		}
 	}
 
-	expected := n.made + 2*n.changed
-	unchanged := n.before - n.changed
+	expected := rowCounts.inserted + 2*rowCounts.updated
+	unchanged := rowCounts.before - rowCounts.updated
 	switch {
 	case len(st.Rows) > 1 && s.hasInexactSearch():
 		return nil // The count proves nothing here, but lockConflicts has already ruled out phantoms.
 	case st.Conflict == sqlparse.Skip:
 		// The expected count needs no adjustment.
-	case st.Conflict == sqlparse.Replace && n.after >= len(st.Rows):
+	case st.Conflict == sqlparse.Replace && rowCounts.after >= len(st.Rows):
 		// A replaced row counts twice, unless the new row is identical.
-		expected = min(count, len(st.Rows)+n.before)
+		expected = min(count, len(st.Rows)+rowCounts.before)
 	case st.Conflict == sqlparse.Replace,
-		n.made+n.before < len(st.Rows),
+		rowCounts.inserted+rowCounts.before < len(st.Rows),
 		unchanged > 0 && count > expected+unchanged:
 		// The INSERT's rows conflict with each other, or several conflict with the same existing row.
 		return refuseUncounted(ctx, s)
 	case unchanged > 0 && count > expected:
 		// An unchanged row can be counted too. That happens with clientFoundRows, and when NULL is assigned again to a
 		// column whose default is not NULL.
-		if countsMatched || (n.made == 0 && st.Selected == nil) {
+		if countsMatched || (rowCounts.inserted == 0 && st.Selected == nil) {
 			return nil
 		}
 		level, err := s.phantomLevel(ctx)
@@ -173,9 +173,9 @@ func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	if err := refuseUncounted(ctx, s); err != nil {
 		return session.Result{}, err
 	}
-	b := before{Target: s.Targets[0]}
+	b := beforeImage{Target: s.Targets[0]}
 	old, err := lockConflicts(ctx, s)
-	someRowsNotFound := err == nil && len(old.exact) < len(b.Statement.Rows)
+	someRowsNotFound := err == nil && len(old.foundExactly) < len(b.Statement.Rows)
 	if s.Fallback != nil {
 		needsFallback := plan.IsRefusal(err) || (someRowsNotFound && s.MayMissConflicts())
 		if needsFallback {
@@ -216,14 +216,14 @@ func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 	insertedByServer := len(result.returned.Rows) - result.updated
-	if rowCounts.made > insertedByServer {
+	if rowCounts.inserted > insertedByServer {
 		return session.Result{}, journal.RowsMoved(b.Table, "the INSERT changed a row that it did not meet before")
 	}
 	return withInsertID(ctx, s, result.outcome)
 }
 
-// upserted holds the result of an upsert with RETURNING.
-type upserted struct {
+// upsertResult holds the result of an upsert with RETURNING.
+type upsertResult struct {
 	outcome
 	// returned holds the rows that the statement returned, and after holds the after image.
 	returned, after image.Image
@@ -232,7 +232,7 @@ type upserted struct {
 }
 
 // upsertReturningImages runs an upsert on a server that returns whole images.
-func upsertReturningImages(ctx context.Context, s *Step, b before) (r upserted, err error) {
+func upsertReturningImages(ctx context.Context, s *Step, b beforeImage) (r upsertResult, err error) {
 	r.outcome, r.returned, err = runReturningImages(ctx, s, &b)
 	if err != nil {
 		return r, err
@@ -244,7 +244,7 @@ func upsertReturningImages(ctx context.Context, s *Step, b before) (r upserted, 
 		return r, err
 	}
 	if len(keys) > 0 && b.Table.Partitioned && b.Statement.Conflict == sqlparse.Change {
-		r.updated, err = s.returner().CountUpdated(ctx, s.Session, b.Table, keys)
+		r.updated, err = s.imageReturner().CountUpdated(ctx, s.Session, b.Table, keys)
 	}
 	return r, err
 }
@@ -260,12 +260,12 @@ func countUpdated(rows [][]any) (n int) {
 }
 
 // upsertReturningKeys runs an upsert that returns primary keys, and reads the after image by these keys.
-func upsertReturningKeys(ctx context.Context, s *Step, b before) (r upserted, err error) {
+func upsertReturningKeys(ctx context.Context, s *Step, b beforeImage) (r upsertResult, err error) {
 	out, rows, err := runReturningKeys(ctx, s)
 	if err != nil {
 		return r, err
 	}
-	r = upserted{outcome: out, returned: rows[0], after: rows[0]}
+	r = upsertResult{outcome: out, returned: rows[0], after: rows[0]}
 	if b.Statement.Conflict == sqlparse.Replace {
 		// Some rows of the before image may not have been replaced, so read them too.
 		r.after.Rows = slices.Concat(r.after.Rows, b.rows.Rows)

@@ -50,10 +50,10 @@ func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, er
 		if isRepeat {
 			s.Request.SQL = withExistingIDs(s, existing)
 		}
-		s.foreseen = &existing // turns the guard on; see Step.send
+		s.lockedConflicts = &existing // turns the guard on; see Step.send
 		result, err := run(ctx, s)
 		s.Request.SQL = originalSQL
-		s.foreseen = nil
+		s.lockedConflicts = nil
 
 		mayRepeat := !s.Changed && (errors.Is(err, retry.UnforeseenRow) || plan.IsRefusal(err))
 		if !mayRepeat {
@@ -77,9 +77,9 @@ func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, er
 //
 // Without the key, InnoDB would again first insert the row at the end of the primary key index. In MySQL the failed run
 // has left a gap lock there, so two concurrent upserts would deadlock.
-func withExistingIDs(s *Step, old conflicts) string {
+func withExistingIDs(s *Step, existing conflicts) string {
 	column, replaceable := s.ReplaceableID()
-	ids, unambiguous := old.idsByRow(column)
+	ids, unambiguous := existing.idsByRow(column)
 	if !replaceable || !unambiguous {
 		return s.Request.SQL
 	}
@@ -100,7 +100,7 @@ func withExistingIDs(s *Step, old conflicts) string {
 // decides which row is updated.
 func (c conflicts) idsByRow(column string) (map[int]int64, bool) {
 	ids := map[int]int64{}
-	for row, existingRows := range c.met {
+	for row, existingRows := range c.existingByInsertRow {
 		for i, existing := range existingRows {
 			field, _ := existing.Field(column)
 			id, err := strconv.ParseInt(image.KeyText(field.Value), 10, 64)
@@ -129,7 +129,7 @@ func likelyConflicts(ctx context.Context, s *Step) (likely []plan.Conflict) {
 		return s.Conflicts
 	}
 	// The side connection that ReadUnlocked uses cannot see this transaction's own writes.
-	own := latestRows(s.Journal, s.Targets[0].Table.FullName())
+	ownRows := latestRows(s.Journal, s.Targets[0].Table.FullName())
 	for chunk := range slices.Chunk(s.Conflicts, SearchesPerQuery) {
 		committed, _ := s.Session.ReadUnlocked(ctx, conflictQuery(s, chunk, "1", ""))
 		for i, search := range chunk {
@@ -137,7 +137,7 @@ func likelyConflicts(ctx context.Context, s *Step) (likely []plan.Conflict) {
 				searchIndex, _ := dialect.Int(row[0]) // see SearchQuery
 				return int(searchIndex) == i
 			}
-			if slices.ContainsFunc(committed, foundBySearch) || slices.ContainsFunc(own, search.Resembles) {
+			if slices.ContainsFunc(committed, foundBySearch) || slices.ContainsFunc(ownRows, search.Resembles) {
 				likely = append(likely, search)
 			}
 		}
@@ -175,7 +175,9 @@ func latestRows(j *journal.Journal, table string) (rows []image.Row) {
 
 // needsGuard reports whether the statement runs under guardUpsert, and could conflict with rows other than the foreseen
 // rows.
-func (s *Step) needsGuard() bool { return s.foreseen != nil && len(s.foreseen.hits) < len(s.Conflicts) }
+func (s *Step) needsGuard() bool {
+	return s.lockedConflicts != nil && len(s.lockedConflicts.hits) < len(s.Conflicts)
+}
 
 // sendGuarded sends an upsert with its guard. If the statement conflicts with a row that was not foreseen, it changes
 // nothing, and sendGuarded returns retry.UnforeseenRow.
@@ -185,7 +187,7 @@ func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, er
 	if st.Conflict == sqlparse.Skip {
 		return sendSkipping(ctx, s, cmd)
 	}
-	keys, err := rowread.Keys(table, s.foreseen.rows)
+	keys, err := rowread.Keys(table, s.lockedConflicts.rows)
 	if err != nil {
 		return outcome{}, err
 	}
@@ -220,7 +222,7 @@ func sendGuarded(ctx context.Context, s *Step, cmd session.Command) (outcome, er
 // every row without a foreseen conflict. Otherwise sendSkipping tries findSkipped, and as a last resort rolls the
 // statement back.
 func sendSkipping(ctx context.Context, s *Step, cmd session.Command) (outcome, error) {
-	expected := len(s.Statement.Rows) - len(s.foreseen.found)
+	expected := len(s.Statement.Rows) - len(s.lockedConflicts.found)
 	if expected <= 1 || s.Strategy == plan.UpsertReturning {
 		return s.sendAsIs(ctx, cmd)
 	}
@@ -270,18 +272,18 @@ func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 		return false, nil
 	}
 
-	brief, cancel := context.WithTimeout(ctx, session.SideWait)
+	sideCtx, cancel := context.WithTimeout(ctx, session.SideWait)
 	defer cancel()
-	searches := slices.Clone(s.foreseen.hits)
+	searches := slices.Clone(s.lockedConflicts.hits)
 	for chunk := range slices.Chunk(s.Conflicts, SearchesPerQuery) {
 		query := conflictQuery(s, chunk, "1", "")
-		committed, err := s.Session.Outside().Query(brief, query.SQL, query.Args...)
+		committed, err := s.Session.Outside().Query(sideCtx, query.SQL, query.Args...)
 		if err != nil {
 			return false, nil // without the side connection, the caller rolls the statement back
 		}
 		for _, row := range committed {
 			searchIndex, _ := dialect.Int(row[0]) // see SearchQuery
-			if search := chunk[searchIndex]; !s.foreseen.found[search.Row] {
+			if search := chunk[searchIndex]; !s.lockedConflicts.found[search.Row] {
 				searches = append(searches, search)
 			}
 		}
@@ -294,7 +296,7 @@ func findSkipped(ctx context.Context, s *Step, skipped int) (bool, error) {
 	if len(existing.found) != skipped {
 		return false, nil
 	}
-	*s.foreseen = existing
+	*s.lockedConflicts = existing
 	return true, nil
 }
 
@@ -304,26 +306,26 @@ func findUpserted(ctx context.Context, s *Step) (conflicts, error) {
 	if !s.needsGuard() {
 		return findConflicts(ctx, s, s.Conflicts)
 	}
-	old := s.foreseen
-	all := slices.DeleteFunc(slices.Clone(s.Conflicts), func(c plan.Conflict) bool { return old.found[c.Row] })
+	existing := s.lockedConflicts
+	searches := slices.DeleteFunc(slices.Clone(s.Conflicts), func(c plan.Conflict) bool { return existing.found[c.Row] })
 	// Use shared locks after an INSERT IGNORE. Its duplicate check already holds shared locks on deleted index entries
 	// with the same values, and on their neighbors. Two statements that both upgraded these locks would deadlock. The
 	// new rows are locked exclusively anyway.
 	lock := s.dialect.(dialect.UpsertGuard).ForShare()
 	if s.Statement.Conflict != sqlparse.Skip {
-		all = append(all, old.hits...)
+		searches = append(searches, existing.hits...)
 		lock = s.dialect.ForUpdate(dialect.LockValues, "")
 	}
 
-	slices.SortStableFunc(all, func(a, b plan.Conflict) int { return a.Row - b.Row })
-	onePerRow := slices.CompactFunc(preferPrimary(all), func(a, b plan.Conflict) bool { return a.Row == b.Row })
+	slices.SortStableFunc(searches, func(a, b plan.Conflict) int { return a.Row - b.Row })
+	onePerRow := slices.CompactFunc(preferPrimary(searches), func(a, b plan.Conflict) bool { return a.Row == b.Row })
 	written, err := searchConflicts(ctx, s, onePerRow, lock)
 	if err != nil {
 		return written, err
 	}
-	if len(written.found) == len(onePerRow) || len(onePerRow) == len(all) { // all rows were found, or no search is left
+	if len(written.found) == len(onePerRow) || len(onePerRow) == len(searches) { // all rows were found, or no search is left
 		return written, nil
 	}
 	// A row was not found, because the server stored a value in a different form. Try all indexes.
-	return searchConflicts(ctx, s, all, lock)
+	return searchConflicts(ctx, s, searches, lock)
 }

@@ -32,8 +32,8 @@ type phantomCheck struct {
 
 // startPhantomCheck decides whether the upsert needs a phantomCheck, and if so reads the write counters. Call it after
 // the search that found the existing rows, and before the statement.
-func startPhantomCheck(ctx context.Context, s *Step, old conflicts) (phantomCheck, error) {
-	allLocked := len(old.hits) == len(s.Conflicts)
+func startPhantomCheck(ctx context.Context, s *Step, existing conflicts) (phantomCheck, error) {
+	allLocked := len(existing.hits) == len(s.Conflicts)
 	skipsConflicts := s.Targets[0].Statement.Conflict == sqlparse.Skip
 	if !s.caps.ScanLocks || s.LocksOnly || skipsConflicts || allLocked {
 		return phantomCheck{}, nil
@@ -65,15 +65,15 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 		return nil
 	}
 	table := s.Targets[0].Table
-	d, err := compare(table, before, after)
+	d, err := compareImages(table, before, after)
 	if err != nil {
 		return err
 	}
-	if len(d.made.Rows) == 0 { // no row seems to be new, so none can be a phantom
+	if len(d.inserted.Rows) == 0 { // no row seems to be new, so none can be a phantom
 		return nil
 	}
 
-	explained := len(d.gone.Rows) + len(d.was.Rows) // the updates and deletes that the images explain
+	explained := len(d.deleted.Rows) + len(d.updatedBefore.Rows) // the updates and deletes that the images explain
 	if s.Targets[0].Statement.Conflict == sqlparse.Replace {
 		explained = len(before.Rows)
 	}
@@ -84,23 +84,23 @@ func (c phantomCheck) finish(ctx context.Context, s *Step, before, after image.I
 	if c.start != nil && end != nil {
 		written := end.Plus(-1, *c.start) // end minus start
 		// A server that only imitates MySQL may leave its counters at zero.
-		countersWork := written.Inserted >= len(d.made.Rows)
+		countersWork := written.Inserted >= len(d.inserted.Rows)
 		if countersWork && written.Rows-written.Inserted <= explained {
 			return nil
 		}
 	}
-	return checkUncommitted(ctx, s, d.made)
+	return checkUncommitted(ctx, s, d.inserted)
 }
 
 // checkUncommitted verifies on another connection that none of the supposedly new rows in insertedRows is committed. It
 // also fails if that connection cannot run the query.
-func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
+func checkUncommitted(ctx context.Context, s *Step, insertedRows image.Image) error {
 	table := s.Targets[0].Table
-	keys, err := rowread.Keys(table, made)
+	keys, err := rowread.Keys(table, insertedRows)
 	if err != nil {
 		return err
 	}
-	foreign, err := committedRows(ctx, s, keys)
+	committed, err := committedRows(ctx, s, keys)
 	if err != nil { // Do not wrap err, because callers would mistake it for an error of the transaction's own connection.
 		return fmt.Errorf("%w: %w", rm.ErrLockConflict, journal.RowsMoved(table, "another session may have inserted some of its rows, "+
 			"and a second connection could not tell (%v); try the transaction again, or use REPEATABLE READ", err))
@@ -108,15 +108,15 @@ func checkUncommitted(ctx context.Context, s *Step, made image.Image) error {
 
 	for _, change := range s.Journal.Changes() {
 		// Other sessions still see rows that this transaction has deleted, and these are not phantoms.
-		if len(foreign.Rows) > 0 && change.Before.Table == table.FullName() {
-			foreign, err = without(table, foreign, change.Before)
+		if len(committed.Rows) > 0 && change.Before.Table == table.FullName() {
+			committed, err = withoutRows(table, committed, change.Before)
 			if err != nil {
 				return err
 			}
 		}
 	}
-	if len(foreign.Rows) > 0 {
-		return journal.RowsMoved(table, "another session has inserted %d of its rows", len(foreign.Rows))
+	if len(committed.Rows) > 0 {
+		return journal.RowsMoved(table, "another session has inserted %d of its rows", len(committed.Rows))
 	}
 	return nil
 }
@@ -147,7 +147,7 @@ func committedRows(ctx context.Context, s *Step, keys [][]any) (found image.Imag
 // phantomLevel returns the name of the isolation level if it allows phantoms: rows that other transactions insert after
 // a locking read has not found them. It returns "" if phantoms cannot affect the statement.
 func (s *Step) phantomLevel(ctx context.Context) (string, error) {
-	if s.foreseen != nil { // A guarded upsert cannot change a phantom.
+	if s.lockedConflicts != nil { // A guarded upsert cannot change a phantom.
 		return "", nil
 	}
 	return s.Session.PhantomLevel(ctx)
@@ -155,7 +155,7 @@ func (s *Step) phantomLevel(ctx context.Context) (string, error) {
 
 // refusePhantoms refuses the statement if the isolation level allows phantoms. Its string arguments go into the error
 // message: a description of the statement, and a workaround.
-func (s *Step) refusePhantoms(ctx context.Context, what, remedy string) error {
+func (s *Step) refusePhantoms(ctx context.Context, description, remedy string) error {
 	level, err := s.phantomLevel(ctx)
 	if err != nil {
 		return err
@@ -163,5 +163,5 @@ func (s *Step) refusePhantoms(ctx context.Context, what, remedy string) error {
 	if level == "" {
 		return nil
 	}
-	return sqlparse.Refuse(what+" under "+level, remedy)
+	return sqlparse.Refuse(description+" under "+level, remedy)
 }

@@ -12,72 +12,72 @@ import (
 )
 
 // upsertCounts holds the row counts of an upsert.
-type tally struct {
+type upsertCounts struct {
 	// before and after are the sizes of the two images.
-	before, after int
-	changed, made int
+	before, after     int
+	updated, inserted int
 }
 
 // imageDiff classifies the rows of a before image and an after image by how they changed.
-type difference struct {
-	gone, made, same image.Image
+type imageDiff struct {
+	deleted, inserted, unchanged image.Image
 	// updatedBefore and updatedAfter hold the old and the new values of the updated rows, in the same order.
-	was, is image.Image
+	updatedBefore, updatedAfter image.Image
 }
 
-// compare matches the rows of two images by primary key, and returns their difference.
-func compare(table *schema.Table, before, after image.Image) (d difference, err error) {
+// compareImages matches the rows of two images by primary key, and returns their difference.
+func compareImages(table *schema.Table, before, after image.Image) (d imageDiff, err error) {
 	var kept image.Image
-	kept, d.made, err = image.Split(table, after, before)
+	kept, d.inserted, err = image.Split(table, after, before)
 	if err != nil {
 		return d, err
 	}
-	d.was, d.is, err = image.Altered(table, before, kept)
+	d.updatedBefore, d.updatedAfter, err = image.Altered(table, before, kept)
 	if err != nil {
 		return d, err
 	}
-	d.gone, err = without(table, before, after)
+	d.deleted, err = withoutRows(table, before, after)
 	if err != nil {
 		return d, err
 	}
-	d.same, err = without(table, kept, d.is)
+	d.unchanged, err = withoutRows(table, kept, d.updatedAfter)
 	return d, err
 }
 
 // recordUpsert records an upsert as separate deletes, updates and inserts. Unchanged rows are recorded too if they are
 // in assigned, so that they get global locks.
-func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Image) (n tally, err error) {
+func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Image) (rowCounts upsertCounts, err error) {
 	table := s.Targets[0].Table
 	st := s.Targets[0].Statement
 	none := image.Image{}
 	if st.Conflict == sqlparse.Change {
-		after, err = withMissed(ctx, s, table, before, after)
+		after, err = withMissingConflicts(ctx, s, table, before, after)
 		if err != nil {
-			return n, err
+			return rowCounts, err
 		}
 	}
-	d, err := compare(table, before, after)
+	d, err := compareImages(table, before, after)
 	if err != nil {
-		return n, err
+		return rowCounts, err
 	}
 
-	n = tally{before: len(before.Rows), after: len(after.Rows), made: len(d.made.Rows)}
+	rowCounts = upsertCounts{before: len(before.Rows), after: len(after.Rows), inserted: len(d.inserted.Rows)}
 	switch st.Conflict {
 	case sqlparse.Skip:
-		return n, s.recorder.Record(table, none, d.made)
+		return rowCounts, s.recorder.Record(table, none, d.inserted)
 	case sqlparse.Replace:
-		if err := sortReplaced(ctx, s, table, before, &d); err != nil {
-			return n, err
+		if err := classifyReplaced(ctx, s, table, before, &d); err != nil {
+			return rowCounts, err
 		}
 	default:
 		// A row that seems to be deleted now has its key in a different spelling, such as 'A' for 'a'. An UPDATE would
 		// not restore the old spelling, so the row is recorded as deleted and inserted. In the counts it is one updated
 		// row.
-		respelled := len(d.gone.Rows)
-		n.changed = len(d.is.Rows) + respelled
-		n.made -= respelled
+		respelled := len(d.deleted.Rows)
+		rowCounts.updated = len(d.updatedAfter.Rows) + respelled
+		rowCounts.inserted -= respelled
 		if respelled > 0 && len(table.References) > 0 && s.caps.ReturnsImages {
-			return n, fmt.Errorf("%w: table %s: an INSERT that updates wrote the key of a row another way, and other rows may refer to it",
+			return rowCounts, fmt.Errorf("%w: table %s: an INSERT that updates wrote the key of a row another way, and other rows may refer to it",
 				plan.ErrPrimaryKeyChanged, table.Name)
 		}
 		assignsNewValue := slices.ContainsFunc(st.SetTo, func(v sqlparse.Value) bool { return v.Kind != sqlparse.ValueSame })
@@ -85,16 +85,16 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 			assigned = none // ON DUPLICATE KEY UPDATE id = id is an idiom for skipping conflicting rows.
 		}
 	}
-	d.same, _, err = image.Split(table, d.same, assigned)
+	d.unchanged, _, err = image.Split(table, d.unchanged, assigned)
 	if err != nil {
-		return n, err
+		return rowCounts, err
 	}
 
 	type change struct{ oldRows, newRows image.Image }
-	unchanged := change{d.same, d.same}
-	deletes := change{d.gone, none}
-	updates := change{d.was, d.is}
-	inserts := change{none, d.made}
+	unchanged := change{d.unchanged, d.unchanged}
+	deletes := change{d.deleted, none}
+	updates := change{d.updatedBefore, d.updatedAfter}
+	inserts := change{none, d.inserted}
 	changes := [...]change{unchanged, deletes, updates, inserts}
 	if cascadesToItself(table) {
 		// Record the inserts before the updates. A rollback runs in reverse order, and must not delete a new row while
@@ -103,16 +103,16 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 	}
 	for _, c := range changes {
 		if err := s.recorder.Record(table, c.oldRows, c.newRows); err != nil {
-			return n, err
+			return rowCounts, err
 		}
 	}
-	return n, nil
+	return rowCounts, nil
 }
 
-// withMissed returns after plus the conflicting rows that it lacks, read by primary key. The searches miss these rows
+// withMissingConflicts returns after plus the conflicting rows that it lacks, read by primary key. The searches miss these rows
 // if the statement changed the unique values by which they were found.
-func withMissed(ctx context.Context, s *Step, table *schema.Table, before, after image.Image) (image.Image, error) {
-	missed, err := without(table, before, after)
+func withMissingConflicts(ctx context.Context, s *Step, table *schema.Table, before, after image.Image) (image.Image, error) {
+	missed, err := withoutRows(table, before, after)
 	if err != nil {
 		return after, err
 	}
@@ -127,13 +127,13 @@ func withMissed(ctx context.Context, s *Step, table *schema.Table, before, after
 	return after, nil
 }
 
-// sortReplaced decides how to record the rows that a REPLACE has overwritten under the same primary key, and adjusts d.
+// classifyReplaced decides how to record the rows that a REPLACE has overwritten under the same primary key, and adjusts d.
 // They normally count as deleted and inserted. They remain updates if foreign keys refer to the table and an UPDATE can
 // undo the change.
-func sortReplaced(ctx context.Context, s *Step, table *schema.Table, before image.Image, d *difference) error {
-	swaps := maySwap(table, d.was, d.is)
-	if s.caps.ReplaceKeepsReferences && (swaps || len(d.gone.Rows) > 0) {
-		keys, err := s.references().Referenced(ctx, table, before, table.References)
+func classifyReplaced(ctx context.Context, s *Step, table *schema.Table, before image.Image, d *imageDiff) error {
+	swaps := maySwap(table, d.updatedBefore, d.updatedAfter)
+	if s.caps.ReplaceKeepsReferences && (swaps || len(d.deleted.Rows) > 0) {
+		keys, err := s.referenceReader().Referenced(ctx, table, before, table.References)
 		if err != nil {
 			return err
 		}
@@ -147,41 +147,41 @@ func sortReplaced(ctx context.Context, s *Step, table *schema.Table, before imag
 		return err
 	}
 	if swaps || inherits || len(table.References) == 0 {
-		d.gone.Rows = append(d.was.Rows, d.gone.Rows...)
-		d.made.Rows = append(d.is.Rows, d.made.Rows...)
-		d.was.Rows = nil
-		d.is.Rows = nil
+		d.deleted.Rows = append(d.updatedBefore.Rows, d.deleted.Rows...)
+		d.inserted.Rows = append(d.updatedAfter.Rows, d.inserted.Rows...)
+		d.updatedBefore.Rows = nil
+		d.updatedAfter.Rows = nil
 	}
 	return nil
 }
 
 // inheritsReferences reports whether rows that referred to a deleted row now refer to the new values of a replaced row.
 // If a rollback restored the replaced row with an UPDATE, the foreign key would change these referring rows too.
-func inheritsReferences(ctx context.Context, s *Step, table *schema.Table, d difference) (bool, error) {
-	if len(d.gone.Rows) == 0 {
+func inheritsReferences(ctx context.Context, s *Step, table *schema.Table, d imageDiff) (bool, error) {
+	if len(d.deleted.Rows) == 0 {
 		return false, nil
 	}
 	keys := slices.DeleteFunc(slices.Clone(table.References), func(key schema.Reference) bool {
-		return key.OnUpdate == schema.NoAction || !differ(d.was, d.is, key.To)
+		return key.OnUpdate == schema.NoAction || !columnsDiffer(d.updatedBefore, d.updatedAfter, key.To)
 	})
-	keys, err := s.references().Referenced(ctx, table, d.is, keys)
+	keys, err := s.referenceReader().Referenced(ctx, table, d.updatedAfter, keys)
 	return len(keys) > 0, err
 }
 
 // maySwap reports whether more than one row got a new value in a unique column. The rows may then have swapped their
 // values, which UPDATEs could not undo without violating the index.
-func maySwap(table *schema.Table, was, is image.Image) bool {
-	moved := 0
-	for i, row := range was.Rows {
+func maySwap(table *schema.Table, oldRows, newRows image.Image) bool {
+	rowsWithNewValue := 0
+	for i, row := range oldRows.Rows {
 		isNewUniqueValue := func(oldField image.Field) bool {
-			newField, _ := is.Rows[i].Field(oldField.Name)
+			newField, _ := newRows.Rows[i].Field(oldField.Name)
 			return table.IsUnique(oldField.Name) && newField.Value != nil && !image.Equal(oldField.Value, newField.Value)
 		}
 		if slices.ContainsFunc(row, isNewUniqueValue) {
-			moved++
+			rowsWithNewValue++
 		}
 	}
-	return moved > 1
+	return rowsWithNewValue > 1
 }
 
 // cascadesToItself reports whether the table has a foreign key to its own primary key with an ON DELETE action.

@@ -65,7 +65,7 @@ func (t boundTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t boundTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
 // txOrPool returns the open transaction, or the pool if there is none.
-func (c *conn) target() Pool {
+func (c *conn) txOrPool() Pool {
 	if c.tx != nil {
 		return c.tx
 	}
@@ -79,16 +79,16 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 			return driver.ResultNoRows, nil
 		}
 	}
-	tag, err := c.target().Exec(ctx, query, values(args)...)
+	tag, err := c.txOrPool().Exec(ctx, query, argumentValues(args)...)
 	return driver.RowsAffected(tag.RowsAffected()), err
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	inner, err := c.target().Query(ctx, query, values(args)...)
+	inner, err := c.txOrPool().Query(ctx, query, argumentValues(args)...)
 	return rows{inner}, err
 }
 
-func values(args []driver.NamedValue) (plain []any) {
+func argumentValues(args []driver.NamedValue) (plain []any) {
 	for _, arg := range args {
 		plain = append(plain, arg.Value)
 	}

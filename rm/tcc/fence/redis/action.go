@@ -40,7 +40,7 @@ func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T
 	cancel := NewScript(a.Cancel)
 	for phase, s := range map[string]*Script{"Try": try, "Confirm": confirm, "Cancel": cancel} {
 		if err := s.fenced.Load(ctx, f.client).Err(); err != nil {
-			return nil, fmt.Errorf("register TCC action %q: load the script %s: %w", a.Name, phase, explain(err))
+			return nil, fmt.Errorf("register TCC action %q: load the script %s: %w", a.Name, phase, withProxyAdvice(err))
 		}
 	}
 	// Fenced stays false, because true would direct Java participants and operators to the SQL fence table.
@@ -58,15 +58,15 @@ func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T
 }
 
 // phaseFunc is the type of Fence.Try, Fence.Confirm and Fence.Cancel.
-type phase func(context.Context, rm.Branch, *Script, []string, ...any) error
+type phaseFunc func(context.Context, rm.Branch, *Script, []string, ...any) error
 
-func (a Action[T]) run(ctx context.Context, p phase, s *Script, arg T) error {
+func (a Action[T]) run(ctx context.Context, runPhase phaseFunc, s *Script, arg T) error {
 	var args []any
 	if a.Args != nil {
 		args = a.Args(arg)
 	}
 	branch, _ := tcc.BranchFrom(ctx)
-	return p(ctx, branch, s, a.Keys(arg), args...)
+	return runPhase(ctx, branch, s, a.Keys(arg), args...)
 }
 
 // checkKeys returns an error if arg would produce different keys after a round trip through JSON. The cancel would then

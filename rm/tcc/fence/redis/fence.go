@@ -53,7 +53,7 @@ func NewScript(source string) *Script {
 	return &Script{redis.NewScript("local function work(redis, KEYS, ARGV) " + source + "\nend\n" + fenceLua)}
 }
 
-var noWork = NewScript("")
+var emptyScript = NewScript("")
 
 // Config has the settings of a Fence. All processes of an action need the same Prefix.
 type Config struct {
@@ -89,10 +89,10 @@ func New(client redis.Cmdable, cfg Config) (*Fence, error) {
 func (f *Fence) Try(ctx context.Context, b rm.Branch, s *Script, keys []string, args ...any) error {
 	found, err := f.advance(ctx, f.recordKey(b, keys), absent, tried, s, keys, args)
 	if err != nil {
-		return describe("try", b, err)
+		return wrapPhaseError("try", b, err)
 	}
 	if found != absent {
-		return describe("try", b, fmt.Errorf("%w: %s", fence.ErrSuspended, found))
+		return wrapPhaseError("try", b, fmt.Errorf("%w: %s", fence.ErrSuspended, found))
 	}
 	return nil
 }
@@ -105,9 +105,9 @@ func (f *Fence) Confirm(ctx context.Context, b rm.Branch, s *Script, keys []stri
 	case absent:
 		err = fence.ErrNotTried
 	case rolledBack, suspended:
-		err = contradiction(found)
+		err = contradictionError(found)
 	}
-	return describe("confirm", b, err)
+	return wrapPhaseError("confirm", b, err)
 }
 
 // Cancel runs s and records the branch as rolled back. It does nothing if the branch is already canceled. If the try
@@ -116,25 +116,25 @@ func (f *Fence) Confirm(ctx context.Context, b rm.Branch, s *Script, keys []stri
 func (f *Fence) Cancel(ctx context.Context, b rm.Branch, s *Script, keys []string, args ...any) error {
 	// First handle the case that no try has run. This call passes only the record's key, because the try may have
 	// failed precisely because Redis rejects the action's keys.
-	record := f.recordKey(b, keys)
-	found, err := f.advance(ctx, record, absent, suspended, noWork, nil, nil)
+	recordKey := f.recordKey(b, keys)
+	found, err := f.advance(ctx, recordKey, absent, suspended, emptyScript, nil, nil)
 	if found == tried {
-		found, err = f.advance(ctx, record, tried, rolledBack, s, keys, args)
+		found, err = f.advance(ctx, recordKey, tried, rolledBack, s, keys, args)
 	}
 	if found == committed {
-		err = contradiction(found)
+		err = contradictionError(found)
 	}
-	return describe("cancel", b, err)
+	return wrapPhaseError("cancel", b, err)
 }
 
 // advance atomically runs s and changes the record's status to "to", provided that the current status is "from". It
 // returns the status that the record had before the call, or "" together with an error.
-func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script, keys []string, args []any) (string, error) {
+func (f *Fence) advance(ctx context.Context, recordKey, from, to string, s *Script, keys []string, args []any) (string, error) {
 	ttl := f.cfg.Keep.Milliseconds()
 	if to == tried {
 		ttl = 0 // the record of an unfinished branch never expires
 	}
-	scriptKeys := append([]string{record}, keys...)
+	scriptKeys := append([]string{recordKey}, keys...)
 	scriptArgs := append([]any{from, to, ttl}, args...)
 	reply, err := s.fenced.Run(ctx, f.client, scriptKeys, scriptArgs...).StringSlice()
 	if redis.HasErrorPrefix(err, "CROSSSLOT") {
@@ -144,7 +144,7 @@ func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script,
 	// The reply has two strings: the outcome, and a detail.
 	switch {
 	case err != nil:
-		return "", explain(err)
+		return "", withProxyAdvice(err)
 	case len(reply) != 2:
 		return "", fmt.Errorf("unexpected reply %q: check that the script is complete Lua", reply)
 	case reply[0] == "done":
@@ -161,7 +161,7 @@ func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script,
 		return found, nil
 	}
 	return "", tcc.Unretryable(fmt.Errorf("the record %q says %q: correct the data by hand, set the record to %q or %q, and retry",
-		record, reply[1], committed, rolledBack))
+		recordKey, reply[1], committed, rolledBack))
 }
 
 // recordKey returns the key of the branch's record, which is in the same hash slot as keys[0]. It reuses the hash tag
@@ -179,20 +179,20 @@ func (f *Fence) recordKey(b rm.Branch, keys []string) string {
 	return fmt.Sprintf("%s{%s}:%s:%d", f.cfg.Prefix, tag, b.XID, b.ID)
 }
 
-// explain adds advice to the error of a Redis proxy that accepts only literal commands and keys in scripts. The fence's
+// withProxyAdvice adds advice to the error of a Redis proxy that accepts only literal commands and keys in scripts. The fence's
 // script cannot follow that rule, because it has to undo arbitrary writes.
-func explain(err error) error {
+func withProxyAdvice(err error) error {
 	if strings.Contains(err.Error(), "bad lua script for redis cluster") {
 		return fmt.Errorf("%w; on Alibaba Cloud, set the instance's parameter script_check_enable to 0", err)
 	}
 	return err
 }
 
-func contradiction(status string) error {
+func contradictionError(status string) error {
 	return tcc.Unretryable(fmt.Errorf("%w: %s", fence.ErrContradiction, status))
 }
 
-func describe(phase string, b rm.Branch, err error) error {
+func wrapPhaseError(phase string, b rm.Branch, err error) error {
 	if err == nil {
 		return nil
 	}

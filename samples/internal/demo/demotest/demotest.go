@@ -71,8 +71,8 @@ func (s shop) order(t *testing.T, customer string, lamps int, want ...int) int {
 	return status
 }
 
-// hasSold waits until all three databases agree that exactly n lamps were sold.
-func (s shop) hasSold(t *testing.T, n int) {
+// awaitSold waits until all three databases agree that exactly n lamps were sold.
+func (s shop) awaitSold(t *testing.T, n int) {
 	assert.EventuallyWithT(t, func(c *assert.CollectT) {
 		books, err := s.Books(t.Context())
 		require.NoError(c, err)
@@ -96,7 +96,7 @@ func concurrentOrders(t *testing.T, s shop) {
 	}
 	customers.Wait()
 	assert.Positive(t, sold.Load())
-	s.hasSold(t, int(sold.Load()))
+	s.awaitSold(t, int(sold.Load()))
 }
 
 // lockedRow checks that an order waits for a locked row, and then fails with a conflict. The frameworks' default
@@ -112,7 +112,7 @@ func lockedRow(t *testing.T, s shop) {
 		return err
 	}))
 	s.order(t, "ann", 1, http.StatusOK)
-	s.hasSold(t, 1)
+	s.awaitSold(t, 1)
 }
 
 // refusals checks that a series of refused orders does not open a circuit breaker.
@@ -122,7 +122,7 @@ func refusals(t *testing.T, s shop) {
 		s.order(t, "carl", 1, http.StatusUnprocessableEntity)
 	}
 	s.order(t, "ann", 1, http.StatusOK)
-	s.hasSold(t, 1)
+	s.awaitSold(t, 1)
 }
 
 // lastStepFails makes the INSERT of the order fail. That is the last step, so its failure must roll back the work of
@@ -131,5 +131,5 @@ func lastStepFails(t *testing.T, s shop) {
 	_, err := s.Orders.ExecContext(t.Context(), "ALTER TABLE orders ADD CHECK (quantity > 1)")
 	require.NoError(t, err)
 	s.order(t, "ann", 1, http.StatusInternalServerError)
-	s.hasSold(t, 0)
+	s.awaitSold(t, 0)
 }

@@ -84,11 +84,11 @@ func (cfg Config) connect(ctx context.Context) (*sql.DB, *tm.Manager, error) {
 // callAll posts the checkout to each URL in turn, and stops at the first error.
 func (cfg Config) callAll(ctx context.Context, urls []string, c *checkout) error {
 	for _, url := range urls {
-		via := qiaoClient
+		httpClient := qiaoClient
 		if url == cfg.PaymentURL { // a third party, which does not join the transaction
-			via = plainClient
+			httpClient = plainClient
 		}
-		if err := post(ctx, via, url, c); err != nil {
+		if err := post(ctx, httpClient, url, c); err != nil {
 			return err
 		}
 	}
@@ -121,7 +121,7 @@ func handler(handle func(*http.Request, *checkout) error) http.HandlerFunc {
 }
 
 // post sends c to a handler and updates it from the reply.
-func post(ctx context.Context, via *http.Client, url string, c *checkout) error {
+func post(ctx context.Context, httpClient *http.Client, url string, c *checkout) error {
 	body, err := json.Marshal(c)
 	if err != nil {
 		return err
@@ -130,7 +130,7 @@ func post(ctx context.Context, via *http.Client, url string, c *checkout) error 
 	if err != nil {
 		return err
 	}
-	response, err := via.Do(request)
+	response, err := httpClient.Do(request)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,56 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// ErrLostXID means that a call in a checked transaction arrived with KeyCall but without TX_XID, probably because a
+// proxy dropped that header. Policy.Join returns it.
+var ErrLostXID = errors.New("a call has " + KeyCall + ", but has lost " + xid.Key)
+
+// lostXID reports whether the call has a KeyCall, but no XID header.
+func (r *Received) lostXID() bool {
+	if len(r.xids) > 0 || r.malformed != nil {
+		return false
+	}
+	// This is not a loss in phase two, where an older SDK removes a forwarded XID but leaves KeyCall in place.
+	settling := slices.ContainsFunc(r.branchTypes, func(t string) bool { return strings.HasPrefix(t, settlesPrefix) })
+	return !settling && len(r.ownCalls()) > 0
+}
+
+// joinLost implements Join for a call that has lost its XID header. calls are its values of KeyCall.
+func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context, error) {
+	if p.JoinWithoutXID {
+		var restored Received
+		for _, c := range calls {
+			if c.BranchType == settlesType {
+				restored.branchTypes = append(restored.branchTypes, settlesPrefix+c.XID)
+			} else {
+				restored.xids = append(restored.xids, c.XID)
+				restored.branchTypes = append(restored.branchTypes, c.BranchType)
+			}
+		}
+		return p.Join(ctx, &restored)
+	}
+
+	for _, c := range calls {
+		alreadyJoined := c.XID == xid.FromContext(ctx)
+		ignored := p.IgnoreMalformed && p.admit(c.XID) != nil
+		if alreadyJoined || ignored || c.BranchType == settlesType {
+			continue
+		}
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLostXID, XID: c.XID, Cause: ErrLostXID.Error()})
+		if c.Checked {
+			return nil, fmt.Errorf("transaction %s: %w; %s", c.XID, ErrLostXID, ext.HazardLostXID.Remedy())
+		}
+	}
+	return ctx, nil
+}

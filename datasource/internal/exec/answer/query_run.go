@@ -1,0 +1,247 @@
+package answer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/counter"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// queryRun holds one run of a Query: its result, the request that checks it, and the coordinator's response.
+type queryRun struct {
+	strategy.Observation
+	// began is the earliest time from which the run may have seen values.
+	began time.Time
+	// locks has one element for each of Tables: the global locks of the rows that the run found, or named by key and
+	// did not find. keys is their union.
+	locks   []image.Locks
+	keys    lockkey.Set
+	request ext.CheckRead
+	// rereads lists the reads of rows that the local transaction has changed itself; see ext.Reread.
+	rereads []ext.RowWrite
+	// unmatched counts the rows that this run named by key and did not return, but that a search found afterwards.
+	unmatched int
+
+	// The following fields come from the coordinator's responses.
+
+	// cursor comes from the first response, and makes later requests ignore newer transactions.
+	cursor int64
+	// holder is the conflict with a transaction that holds one of the rows, or nil if the rows are free.
+	holder *rm.LockConflict
+	// clean is true if the rows have had only committed values since began.
+	clean   bool
+	checked ext.ReadChecked
+}
+
+// observe runs the query on the session's current connection, and builds the request that checks its result.
+func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error) {
+	observation, err := q.step.Observe(ctx, q.selections, q.Long)
+	if err != nil {
+		return nil, err
+	}
+	r := &queryRun{Observation: observation, began: began, request: newCheckRead(q.step)}
+	stage := afterQuery
+	if q.state.Bare() {
+		stage = afterTransaction
+	}
+	for _, t := range r.Tables {
+		locks := q.conn.Source.EmptyLocks
+		if err := locks.Add(t.Table, image.Image{Rows: t.Rows}); err != nil {
+			return nil, err
+		}
+		missing, err := r.findMissing(ctx, reader{q.tx, t.Selection.Step, stage}, t, &locks)
+		if err != nil {
+			return nil, err
+		}
+		if !t.KeysOnly {
+			r.addTable(t, append(missing, uniqueValueLookups(t)...))
+		}
+		r.locks = append(r.locks, locks)
+		keys := lockkey.Exclusive(locks.String())
+		if sharesRows(t.Table) { // A busy counter always has pending debits, so wait only for other kinds of writers.
+			keys = lockkey.Shared(counter.Group(t.Table), locks.String())
+		}
+		r.keys = lockkey.Union(r.keys, keys)
+	}
+	return r, nil
+}
+
+// sharesRows reports whether debits of the table's counters take shared locks.
+func sharesRows(t *schema.Table) bool { return len(t.Counters) > 0 && t.Unshared == "" }
+
+func newCheckRead(s *strategy.Step) ext.CheckRead {
+	return ext.CheckRead{Query: protocol.Truncate(s.Statement.Reads.Summary, ext.MaxQueryText)}
+}
+
+// addTable adds the fingerprints of t's rows, and the lookups, to the request. A row that the local transaction has
+// changed goes to r.rereads instead. A row that it has inserted needs no protection, and is left out.
+func (r *queryRun) addTable(t strategy.TableRows, lookups [][2]uint64) {
+	journal := t.Selection.Journal
+	table := ext.TableRead{Table: cmp.Or(t.Table.Root, t.Table.FullName())}
+	table.Lookups = slices.DeleteFunc(lookups, func(pair [2]uint64) bool {
+		changed, _ := journal.HasChanged(pair[0])
+		return changed
+	})
+	for _, c := range t.Columns {
+		table.Columns = append(table.Columns, c.Name)
+	}
+	for _, row := range t.Rows {
+		// values starts with the fingerprint of the row's identity. The fingerprints of its columns follow, unless the
+		// row is locked.
+		values := make([]uint64, 0, 1+len(row))
+		values = append(values, image.RowFingerprint(t.Table, row))
+		if !r.request.Locked {
+			for _, field := range row {
+				values = append(values, image.Fingerprint(field.Value))
+			}
+		}
+		changed, inserted := journal.HasChanged(values[0])
+		switch {
+		case !changed:
+			table.Rows = append(table.Rows, values)
+		case !inserted:
+			reread := &ext.Reread{Query: r.request.Query, Table: table.Table, Columns: table.Columns, Values: values[1:]}
+			r.rereads = append(r.rereads, ext.RowWrite{Row: values[0], Reread: reread})
+		}
+	}
+	if len(table.Rows)+len(table.Lookups) > 0 {
+		r.request.Tables = append(r.request.Tables, table)
+	}
+}
+
+// uniqueValueLookups returns the lookups (see ext.TableRead) of a query that names its rows by a unique value. Each
+// pairs a value with the row that had it. If another row later takes over the value, a write by that value must not
+// overwrite the new row.
+func uniqueValueLookups(t strategy.TableRows) (lookups [][2]uint64) {
+	names := t.Selection.Names(t.Target)
+	if len(names) == 0 || names[0].Primary {
+		return nil
+	}
+	isPartial := func(index schema.UniqueKey) bool {
+		return index.Where != "" && slices.Equal(index.Columns, names[0].Columns)
+	}
+	if slices.ContainsFunc(t.Table.Unique, isPartial) {
+		// A value of a partial index is not unique, because rows outside of the index may repeat it.
+		return nil
+	}
+	for _, row := range t.Rows {
+		lookups = append(lookups, [2]uint64{image.IndexFingerprint(t.Table, names[0].Columns, row), image.RowFingerprint(t.Table, row)})
+	}
+	return lookups
+}
+
+// findMissing searches for the rows that the query names by primary key or unique value, but did not return. An
+// undecided transaction may have deleted or changed them, so it adds their locks to locks. It returns a lookup for each
+// key that no row has.
+func (r *queryRun) findMissing(ctx context.Context, read reader, t strategy.TableRows, locks *image.Locks) (missing [][2]uint64, _ error) {
+	missed := unchangedRowDependencies(t.Selection.Step, t.Target, len(t.Rows))
+	if len(missed) == 0 {
+		return nil, nil
+	}
+	d := missed[0]
+	if len(d.names) > strategy.MaxListedRows {
+		r.Partial = true
+		return nil, nil
+	}
+	names, err := d.storedNames(ctx, read)
+	if err != nil {
+		return nil, err
+	}
+	existing, exists, err := d.search(ctx, read, d.searchableNames(names))
+	if err != nil {
+		return nil, err
+	}
+	if !t.KeysOnly {
+		r.unmatched += max(len(exists)-len(t.Rows), 0)
+	}
+	for i, name := range names {
+		if name == nil {
+			continue
+		}
+		if err := addNameLock(locks, t.Table, d.names[i], name); err != nil {
+			return nil, err
+		}
+		if !exists[d.names[i].Row] {
+			missing = append(missing, [2]uint64{image.IndexFingerprint(t.Table, d.names[i].Columns, name), 0})
+		}
+	}
+	return missing, locks.Add(t.Table, existing)
+}
+
+// keysOf returns the lock keys of the rows with these fingerprints.
+func (r *queryRun) keysOf(fingerprints []uint64) lockkey.Set {
+	if len(fingerprints) == 0 {
+		return lockkey.Set{}
+	}
+	locks := r.Tables[0].Selection.Session.Source.EmptyLocks
+	for _, t := range r.Tables {
+		for _, row := range t.Rows {
+			if slices.Contains(fingerprints, image.RowFingerprint(t.Table, row)) {
+				// cannot fail, because observe has added the same row
+				_ = locks.Add(t.Table, image.Image{Rows: []image.Row{row}})
+			}
+		}
+	}
+	return lockkey.Exclusive(locks.String())
+}
+
+// uncheckedReason returns the reason why the check does not cover all values of the run, or nil if it does.
+func (r *queryRun) uncheckedReason() error {
+	if r.Partial {
+		return strategy.ErrManyRows
+	}
+	for _, t := range r.Tables {
+		if name := t.ComputedColumn(); name != "" {
+			return fmt.Errorf("the view %s computes its column %s, so a save of that value is not checked", t.View.Name, name)
+		}
+		if !sharesRows(t.Table) {
+			continue
+		}
+		for _, name := range t.Table.Counters {
+			if slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return strings.EqualFold(c.Name, name) }) {
+				return fmt.Errorf("the counter %s.%s includes the pending debits of other transactions", t.Table.Name, name)
+			}
+		}
+	}
+	return nil
+}
+
+// SupersedeReads informs the coordinator of a SELECT … FOR UPDATE that has locked its rows globally. The application
+// will base its write on this result, so earlier plain reads of the same columns must not make that write fail as
+// stale.
+func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step) error {
+	r := queryRun{request: newCheckRead(s)}
+	r.request.Locked = true
+	for _, sel := range s.Selections {
+		tables, _ := sel.ColumnsBy(s.Statement.Reads.Returns)
+		if !sel.Inline {
+			continue
+		}
+		for i := range sel.Rows {
+			tables[i].Rows = sel.Rows[i].Rows
+			r.addTable(tables[i], nil)
+		}
+	}
+	s.Journal.NoteRereads(r.rereads)
+	if len(r.request.Tables) == 0 {
+		return nil
+	}
+	source := a.conn.Source
+	_, _, err := source.Optional.ReadTracker.CheckRead(ctx, a.state.Scope().XID, source.ResourceID, "", ext.CheckDecided{}, r.request)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}

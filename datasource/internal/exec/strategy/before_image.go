@@ -1,0 +1,229 @@
+package strategy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+)
+
+// beforeImage holds the before image of one target table: the rows that a statement is about to change, with their current
+// values. All of these rows are locked in the database.
+type beforeImage struct {
+	plan.Target
+	rows image.Image
+	// cascade holds the rows that foreign key actions may change along with rows.
+	cascade *cascade
+}
+
+// readBefore reads and locks the before image of an UPDATE or DELETE, together with the rows that foreign keys will
+// change. It refuses the statement if these rows show that it could not be undone.
+//
+// If the image is empty, or has fewer rows than the statement gives keys for, readBefore also prepares for late rows
+// (see expectLateRows).
+func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err error) {
+	b.Target = t
+	t, b.rows, err = lockBefore(ctx, s, t)
+	if err != nil {
+		return b, fmt.Errorf("before image of table %s: %w", t.Table.Name, wrap.Unanswered(err))
+	}
+	if err := checkBefore(ctx, s, t, b.rows); err != nil {
+		return b, err
+	}
+	b.cascade, err = findCascade(ctx, s, t, b.rows)
+	if err != nil {
+		return b, err
+	}
+
+	if s.Strategy == plan.Images || s.Strategy == plan.ImageReturning {
+		expectedRows := max(len(s.KnownRows().Rows), 1)
+		if len(b.rows.Rows) < expectedRows {
+			return b, s.expectLateRows(ctx)
+		}
+	}
+	return b, nil
+}
+
+// checkBefore refuses a statement whose before image is too large to record, holds deleted rows that a rollback could
+// not insert again, or shows that a primary key would change.
+func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) error {
+	if err := s.Journal.CheckSize(t.Table, rows); err != nil {
+		return err
+	}
+	if t.Statement.Kind == sqlparse.Delete {
+		if err := s.Session.Source.UndoLog.CheckRestorable(t.Table, rows); err != nil {
+			return err
+		}
+	}
+	return checkKeysUnchanged(ctx, s, t, rows)
+}
+
+// lockBefore reads and locks the rows of a target. It also returns the target to use in the search for cascades.
+//
+// ORMs often assign every column, including columns that foreign keys refer to. If these columns keep their values, the
+// statement itself does not wait for the referring rows, so the query for its image must not wait for them either. In
+// that case lockBefore takes a weaker lock, and removes the assignments that change nothing from the returned target.
+func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image.Image, error) {
+	columns := image.SharedColumns(t.Table)
+	// stillCascades reports whether foreign keys may act, even without the assignments that leave rows unchanged.
+	stillCascades := func(rows image.Image) bool { return len(withoutNoopAssignments(s, t, rows).Cascades()) > 0 }
+
+	plainTable := t.View == nil && len(t.Table.Triggers) == 0
+	mayAvoidCascades := s.caps.ReturnsImages && plainTable && len(t.Cascades()) > 0 && !stillCascades(image.Image{})
+	if mayAvoidCascades {
+		query := s.Matching(t, columns) // The first read takes no lock, because upgrading a lock later could deadlock.
+		values, err := s.Session.Query(ctx, query.SQL, query.Args...)
+		if err != nil {
+			return t, image.Image{}, err
+		}
+		rows, err := decodeTarget(ctx, s, t, columns, values, 0)
+		if err != nil {
+			return t, rows, err
+		}
+		if !stillCascades(rows) {
+			// Take the weaker lock, and check again, because the rows may have changed since the first read.
+			rows, err = readMatching(ctx, s, withoutNoopAssignments(s, t, rows), columns)
+			if err != nil {
+				return t, rows, err
+			}
+			if !stillCascades(rows) {
+				return withoutNoopAssignments(s, t, rows), rows, nil
+			}
+		}
+	}
+
+	rows, err := readMatching(ctx, s, t, columns)
+	return t, rows, err
+}
+
+// withoutNoopAssignments returns a copy of t without the assignments that certainly change none of the rows. An example is SET
+// code = 'a' when every row already has the code 'a'.
+func withoutNoopAssignments(s *Step, t plan.Target, rows image.Image) plan.Target {
+	st := *t.Statement
+	st.Set = nil
+	st.SetTo = nil
+	for i, name := range t.Statement.Set {
+		to := t.Statement.SetTo[i]
+		isNoop := to.Kind == sqlparse.ValueSame
+		if value := dialect.Plain(s.Given(to)); value != nil {
+			c, _ := t.Table.Column(name)
+			stored, err := s.dialect.Stored(c, value)
+			switch stored.(type) {
+			case string, int32, int64, image.UUID: // only values of these types are compared
+				hasOtherValue := func(row image.Row) bool {
+					f, _ := row.Field(name)
+					return f.Value != stored
+				}
+				isNoop = err == nil && !slices.ContainsFunc(rows.Rows, hasOtherValue)
+			}
+		}
+		if !isNoop {
+			st.Set = append(st.Set, name)
+			st.SetTo = append(st.SetTo, to)
+		}
+	}
+	t.Statement = &st
+	return t
+}
+
+// readMatching reads and locks the rows of a target that the statement's WHERE, ORDER BY and LIMIT select.
+func readMatching(ctx context.Context, s *Step, t plan.Target, columns []schema.Column) (image.Image, error) {
+	if t.View != nil {
+		columns = t.View.Columns
+	}
+	query := s.Locking(t, columns)
+	values, err := s.Reader.Session.Query(ctx, query.SQL, query.Args...)
+	if err != nil {
+		return image.Image{}, err
+	}
+	return decodeTarget(ctx, s, t, columns, values, 0)
+}
+
+// decodeTarget converts the result columns that start at offset into rows of the target's table. If the statement uses
+// a view, the result has only primary keys, and decodeTarget reads the full rows from the underlying table.
+func decodeTarget(ctx context.Context, s *Step, t plan.Target, columns []schema.Column, values [][]any, offset int) (image.Image, error) {
+	if s.Statement.Joined != nil { // An outer join yields a NULL key if the table has no matching row.
+		key := offset + slices.IndexFunc(columns, func(c schema.Column) bool { return t.Table.IsKey(c.Name) })
+		values = slices.DeleteFunc(slices.Clone(values), func(row []any) bool { return row[key] == nil })
+	}
+	rows, err := s.Reader.Decode(t.Named(), columns, values, offset)
+	if err != nil {
+		return rows, err
+	}
+	switch {
+	case s.Statement.Joined != nil:
+		return distinct(t.Table, rows)
+	case t.View != nil:
+		keys, err := rowread.Keys(t.View, rows)
+		if err != nil {
+			return rows, err
+		}
+		return s.Reader.ByKeys(ctx, t.Table, keys)
+	}
+	return rows, nil
+}
+
+// withoutRows returns the rows whose primary keys do not occur in others. The result has no duplicates.
+func withoutRows(table *schema.Table, rows, others image.Image) (image.Image, error) {
+	_, rest, err := image.Split(table, rows, others)
+	return rest, err
+}
+
+// distinct removes rows with duplicate primary keys. It fails if a row lacks its key.
+func distinct(table *schema.Table, rows image.Image) (image.Image, error) {
+	if len(rows.Rows) == 1 {
+		_, err := rows.Rows[0].Key(table)
+		return rows, err
+	}
+	return withoutRows(table, rows, image.Image{})
+}
+
+// readAfter reads the given rows again by primary key, to get their after image. Rows that no longer exist are omitted.
+func readAfter(ctx context.Context, s *Step, table *schema.Table, rows image.Image) (image.Image, error) {
+	after, err := s.Reader.Current(ctx, table, rows)
+	if err != nil {
+		return after, fmt.Errorf("after image of table %s: %w", table.Name, err)
+	}
+	return after, nil
+}
+
+// checkKeysUnchanged refuses an UPDATE that would change the primary key of one of the rows. It allows assigning a key
+// column its current value, because many programs write whole rows back.
+func checkKeysUnchanged(ctx context.Context, s *Step, t plan.Target, rows image.Image) error {
+	for i, name := range t.Statement.Set {
+		if len(rows.Rows) == 0 || !t.Table.IsKey(name) || t.Statement.SetTo[i].Kind == sqlparse.ValueSame {
+			continue
+		}
+		c, _ := t.Table.Column(name)
+		keepsKey := func(value any) bool {
+			stored, err := s.dialect.Stored(c, value)
+			return err == nil && !slices.ContainsFunc(rows.Rows, func(row image.Row) bool {
+				f, _ := row.Field(name)
+				return !image.Equal(f.Value, stored)
+			})
+		}
+		value := dialect.Plain(s.Given(t.Statement.SetTo[i]))
+		_, isTime := value.(time.Time)
+		if isTime || (s.caps.ReturnsImages && !keepsKey(value)) {
+			// The stored value depends on how the driver encodes the argument and on the column's type, so let the
+			// database convert it.
+			written, err := s.Session.Query(ctx, "SELECT "+image.SelectArgument(s.dialect.ID(), c), value)
+			if err != nil {
+				return fmt.Errorf("the value for the key column %s of table %s: %w", name, t.Table.Name, err)
+			}
+			value = written[0][0]
+		}
+		if !keepsKey(value) {
+			return plan.KeyChanged(t.Table, c.Name)
+		}
+	}
+	return nil
+}
