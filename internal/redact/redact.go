@@ -4,6 +4,8 @@
 // It works on text, because the coordinator receives only the message, and must also handle messages from earlier
 // releases of the SDK. A value may contain any characters, so its end cannot be found. The message is therefore cut
 // where the first value may begin.
+//
+// [URL] removes the credentials from a URL that an error quotes.
 package redact
 
 import (

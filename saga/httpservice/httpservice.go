@@ -32,6 +32,7 @@ import (
 
 	"golang.org/x/text/encoding/htmlindex"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/internal/redial"
 	"github.com/qiao-tx/qiao/internal/textfile"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -131,7 +132,7 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	case err != nil:
 		return nil, &saga.Exception{Class: "java.io.IOException", Message: "read the answer: " + err.Error(), NoAnswer: true, Cause: err}
 	case int64(len(body)) > i.cfg.MaxBody:
-		return nil, fmt.Errorf("%s %s: an answer of more than %d bytes", request.Method, request.URL, i.cfg.MaxBody)
+		return nil, fmt.Errorf("%s %s: an answer of more than %d bytes", request.Method, request.URL.Redacted(), i.cfg.MaxBody)
 	}
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/") {
 		// Keep the body as the text view of the result, so that the body 0 equals both 0 and '0' in an expression.
@@ -163,7 +164,7 @@ func (i *Invoker) newRequest(ctx context.Context, r saga.Request) (*http.Request
 	target, err := url.Parse(base)
 	isHTTPURL := err == nil && (target.Scheme == "http" || target.Scheme == "https") && target.Host != ""
 	if !isHTTPURL {
-		return nil, fmt.Errorf("%w %q: want an http or https URL, or a name in httpservice.Config.Services", saga.ErrNoService, r.Service)
+		return nil, fmt.Errorf("%w %q: want an http or https URL, or a name in httpservice.Config.Services", saga.ErrNoService, redact.URL(r.Service))
 	}
 
 	method := http.MethodPost
@@ -190,6 +191,10 @@ func (i *Invoker) newRequest(ctx context.Context, r saga.Request) (*http.Request
 
 	request, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(body))
 	if err != nil {
+		var parseErr *url.Error
+		if errors.As(err, &parseErr) {
+			parseErr.URL = target.Redacted()
+		}
 		return nil, err
 	}
 	if body != nil {

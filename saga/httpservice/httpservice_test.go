@@ -203,3 +203,20 @@ func TestCheckRedirectAllowsAReceiptBehind302(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "hello", receipt)
 }
+
+// The saga log stores the errors of calls, so they must not contain the password of a service's URL.
+func TestErrorsHidePasswords(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(shop))
+	defer server.Close()
+	address := "app:secret@" + server.Listener.Addr().String()
+	invoker := httpservice.New(httpservice.Config{Client: server.Client(), MaxBody: 1})
+	for want, request := range map[string]saga.Request{
+		"more than 1 bytes":         {Service: "http://" + address, Method: "/shop/text"},
+		"want an http or https URL": {Service: "htp://" + address, Method: "/shop/text"},
+		"invalid control character": {Service: "http://" + address, Method: "/shop/text?a=\n"},
+	} {
+		_, err := invoker.Invoke(t.Context(), request)
+		require.ErrorContains(t, err, want)
+		assert.NotContains(t, err.Error(), "secret")
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/internal/redial"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/rm/tcc"
@@ -69,16 +70,21 @@ func (c Call) validate() error {
 
 func parseTargetURL(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
+	shown := redact.URL(text)
+	if err != nil && shown != text {
+		// Replace the cause too, because it may quote a part of the password as an invalid port or escape.
+		return nil, &url.Error{Op: "parse", URL: shown, Err: errors.New("invalid URL")}
+	}
 	if err != nil {
 		return nil, err
 	}
 	switch u.Scheme {
 	case "http", "https", "grpc", "grpcs":
 	default:
-		return nil, fmt.Errorf("URL %q: its scheme must be http, https, grpc or grpcs", text)
+		return nil, fmt.Errorf("URL %q: its scheme must be http, https, grpc or grpcs", shown)
 	}
 	if u.Host == "" {
-		return nil, fmt.Errorf("URL %q: it names no host", text)
+		return nil, fmt.Errorf("URL %q: it names no host", shown)
 	}
 	return u, nil
 }
