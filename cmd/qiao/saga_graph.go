@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"regexp"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,7 +19,10 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 	"github.com/qiao-tx/qiao/saga/statelang"
+	"github.com/qiao-tx/qiao/script/ddl"
 )
+
+const defaultSagaTablePrefix = "seata_"
 
 // sagaDatabase holds the flags that identify the database with a saga log.
 type sagaDatabase struct{ driver, dsn, tablePrefix string }
@@ -26,7 +31,7 @@ func (d *sagaDatabase) addFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&d.driver, "driver", "", driverUsage)
 	cmd.PreRun = func(*cobra.Command, []string) { d.driver = cmp.Or(d.driver, defaultDriver(d.dsn)) }
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "the `database` with the log: user:password@tcp(host:port)/name, postgres://…, or a file")
-	cmd.Flags().StringVar(&d.tablePrefix, "table-prefix", "seata_", "prefix of the tables' names")
+	cmd.Flags().StringVar(&d.tablePrefix, "table-prefix", defaultSagaTablePrefix, "prefix of the tables' names")
 }
 
 func (d *sagaDatabase) open() (*sql.DB, error) {
@@ -147,12 +152,17 @@ and two that Qiao adds. Existing tables are not changed.`,
 			if err := checkDatabase(db.driver, db.dsn); err != nil {
 				return err
 			}
+			prefix := cmp.Or(db.tablePrefix, defaultSagaTablePrefix)
+			if !plainTablePrefix.MatchString(prefix) {
+				// Earlier releases accepted any prefix, so this is not an error.
+				_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "warning: --table-prefix %q is ignored: want up to 34 letters, digits and _, not starting with a digit\n", prefix)
+				prefix = defaultSagaTablePrefix
+			}
+			script, err := sagaTablesScript(db.driver, prefix)
+			if err != nil {
+				return err
+			}
 			if printOnly {
-				dialectByDriver := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}
-				script, err := sagalog.DDL(dialectByDriver[db.driver])
-				if err != nil {
-					return err
-				}
 				_, err = fmt.Fprint(cmd.OutOrStdout(), script)
 				return err
 			}
@@ -163,7 +173,13 @@ and two that Qiao adds. Existing tables are not changed.`,
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(sagalog.CreateTables(cmd.Context(), conn), conn.Close()); err != nil {
+			if prefix == defaultSagaTablePrefix {
+				err = sagalog.CreateTables(cmd.Context(), conn)
+			} else {
+				err = ddl.Create(cmd.Context(), conn, script)
+			}
+			err = errors.Join(err, conn.Close())
+			if err != nil {
 				return err
 			}
 			if asJSON {
@@ -177,4 +193,19 @@ and two that Qiao adds. Existing tables are not changed.`,
 	cmd.Flags().BoolVar(&printOnly, "print", false, "print the statements and change nothing")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
+}
+
+// plainTablePrefix matches the prefixes that need no quoting, and keep the longest index name within PostgreSQL's 63 bytes.
+var plainTablePrefix = regexp.MustCompile(`^[A-Za-z_]\w{0,33}$`)
+
+// sagaTablesScript returns the SQL script that creates the saga log, with prefix in the names of Seata's tables.
+func sagaTablesScript(driver, prefix string) (string, error) {
+	dialectByDriver := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}
+	script, err := sagalog.DDL(dialectByDriver[driver])
+	if err != nil || prefix == defaultSagaTablePrefix {
+		return script, err
+	}
+	// Rename the unique constraint too, because PostgreSQL allows its name only once in a schema.
+	const constraint = "unikey_buz_tenant"
+	return strings.NewReplacer(defaultSagaTablePrefix, prefix, constraint, prefix+constraint).Replace(script), nil
 }

@@ -157,3 +157,24 @@ func TestSagaValidateWarnsOfXOR(t *testing.T) {
 	require.NoError(t, err)
 	assert.Contains(t, out, "write ** for a power (warning)")
 }
+
+func TestSagaTablesWithPrefix(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "saga.db")
+	for _, command := range []string{"tables", "tables", "list"} {
+		_, err := runSaga(command, "--driver", "sqlite", "--dsn", file, "--table-prefix", "shop_")
+		require.NoError(t, err, command)
+	}
+	for _, driver := range []string{"sqlite", "mysql", "pgx"} {
+		out, err := runSaga("tables", "--driver", driver, "--print", "--table-prefix", "shop_")
+		require.NoError(t, err)
+		assert.Contains(t, out, "CREATE TABLE IF NOT EXISTS shop_state_inst (")
+		assert.NotContains(t, out, "seata_")
+		assert.NotContains(t, out, " unikey_buz_tenant")
+	}
+
+	// A prefix that cannot be applied is still accepted, as in earlier releases.
+	out, err := runSaga("tables", "--driver", "pgx", "--print", "--table-prefix", "public.seata_")
+	require.NoError(t, err)
+	assert.Contains(t, out, "CREATE TABLE IF NOT EXISTS seata_state_inst (")
+}
