@@ -264,7 +264,7 @@ const (
 func (s *Store) fitsPacket(b *storage.Batch) error {
 	err := s.checkStrings("the transaction's name", b.XID, "")
 	if g := b.Global; g != nil {
-		err = errors.Join(s.checkStrings("the transaction", g.ApplicationID, g.Group), s.checkStrings("the transaction", g.Name, ""))
+		err = errors.Join(err, s.checkStrings("the transaction", g.ApplicationID, g.Group), s.checkStrings("the transaction", g.Name, ""))
 	}
 	for i := range b.Add {
 		branch := &b.Add[i]
