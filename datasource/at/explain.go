@@ -27,6 +27,7 @@ type Explanation = exec.Explanation
 // Explain plans a statement without running it. It needs neither a coordinator nor the undo table, and closes the
 // connector if that can be closed.
 func Explain(ctx context.Context, inner driver.Connector, cfg Config, query string, args ...any) (e Explanation, err error) {
+	defer func() { err = errors.Join(err, wrap.CloseConnector(inner)) }()
 	d, err := newDialect(cfg.Dialect, cfg.MySQL)
 	if err != nil {
 		return e, err
@@ -37,7 +38,7 @@ func Explain(ctx context.Context, inner driver.Connector, cfg Config, query stri
 
 	cfg.ResourceID = "explain"
 	r := buildResource(inner, d, cfg)
-	defer func() { err = errors.Join(err, r.close(), wrap.CloseConnector(inner)) }()
+	defer func() { err = errors.Join(err, r.close()) }()
 	if err := r.probe(ctx); err != nil {
 		return e, err
 	}

@@ -1,6 +1,7 @@
 package at_test
 
 import (
+	"database/sql/driver"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -49,4 +50,24 @@ func TestExplainCountsRoundTrips(t *testing.T) {
 			"INSERT INTO stock (id, n) VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET n = stock.n + 1",
 			"UPDATE stock SET n = n + 1 WHERE id = 1 RETURNING n", "UPDATE stock SET n = n + 1 WHERE id = 1 AND random() < 2")
 	})
+}
+
+// closeCountingConnector counts the calls of Close. It cannot connect.
+type closeCountingConnector struct {
+	driver.Connector
+	closes int
+}
+
+func (c *closeCountingConnector) Close() error {
+	c.closes++
+	return nil
+}
+
+func TestExplainClosesConnectorOnInvalidConfig(t *testing.T) {
+	for _, cfg := range []at.Config{{}, {Dialect: schema.SQLite, Counters: "not a declaration"}} {
+		connector := &closeCountingConnector{}
+		_, err := at.Explain(t.Context(), connector, cfg, "SELECT 1")
+		require.Error(t, err)
+		assert.Equal(t, 1, connector.closes)
+	}
 }
