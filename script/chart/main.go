@@ -40,8 +40,11 @@ func main() {
 // run checks and renders each example of the chart in the directory source, and writes the manifests to target.
 func run(source, target string) error {
 	examples, err := filepath.Glob(filepath.Join(source, "examples", "*.yaml"))
-	if err != nil || len(examples) == 0 {
-		return fmt.Errorf("no examples in %s: %w", source, err)
+	if err != nil {
+		return fmt.Errorf("list the examples in %s: %w", source, err)
+	}
+	if len(examples) == 0 {
+		return fmt.Errorf("no examples in %s", source)
 	}
 	if err := addTypes(); err != nil {
 		return err

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -97,8 +96,11 @@ func tagRelease(ctx context.Context, root, version string) error {
 		return err
 	}
 	existingTags, err := output(ctx, root, "git", "tag", "--list", version, "*/"+version)
-	if err != nil || existingTags != "" {
-		return errors.Join(err, fmt.Errorf("%s is tagged already; a version that somebody may have fetched cannot change: choose the next one", version))
+	if err != nil {
+		return err
+	}
+	if existingTags != "" {
+		return fmt.Errorf("%s is tagged already; a version that somebody may have fetched cannot change: choose the next one", version)
 	}
 	changed, err := requireVersion(root, modules, version)
 	if err != nil {

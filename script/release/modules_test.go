@@ -150,3 +150,12 @@ func TestVersionsAreChecked(t *testing.T) {
 	assert.Equal(t, "v1.0.0", module{dir: "."}.tagName("v1.0.0"))
 	assert.Equal(t, "client/gin/v1.0.0", module{dir: "client/gin"}.tagName("v1.0.0"))
 }
+
+func TestFailureToListTagsIsNotAnExistingTag(t *testing.T) {
+	repository := t.TempDir()
+	git(t, repository, "init", "--quiet")
+	git(t, repository, "config", "tag.sort", "no-such-field") // makes only git tag fail
+	err := tagRelease(t.Context(), repository, version)
+	require.ErrorContains(t, err, "git tag --list")
+	assert.NotContains(t, err.Error(), "tagged already")
+}
