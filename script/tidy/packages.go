@@ -85,6 +85,9 @@ func (t *checker) checkDoc(dir string, p *parsedPackage) {
 func (t *checker) checkImports(file sourceFile, allowed map[string]bool) {
 	for _, spec := range file.ast.Imports {
 		imported, inModule := strings.CutPrefix(importPath(spec), t.module+"/")
+		if importPath(spec) == t.module {
+			imported, inModule = ".", true
+		}
 		if inModule && !allowed[imported] && !allowed["*"] {
 			t.report(file.name, t.line(spec.Pos()), "imports", "%s may not import %s", path.Dir(file.name), imported)
 		}
