@@ -110,6 +110,8 @@ func (a *App) Middleware(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+		// enterTransaction lets App.Transport warn about requests that the handler
+		// sends without this context.
 		enterTransaction(r.Context(), a, func() { next.ServeHTTP(w, r) })
 	}), qiaohttp.Config{})
 }

@@ -15,7 +15,9 @@ type abandoned struct{ attemptErr, contextErr error }
 
 func (a abandoned) Error() string   { return a.contextErr.Error() }
 func (a abandoned) Unwrap() []error { return []error{a.contextErr, a.attemptErr} }
-func (abandoned) Abandoned()        {}
+
+// Abandoned is a marker method, by which other packages recognize this error.
+func (abandoned) Abandoned() {}
 
 // rollBackLateBegin waits for the response to a begin request whose caller has stopped waiting, and rolls the new
 // transaction back. The application never learns the XID, so the transaction would otherwise stay open until its

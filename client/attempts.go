@@ -11,6 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
+// This file sends single attempts of a request to the coordinator, and waits for
+// their responses. Client.call decides whether to make another attempt. A link is
+// the connection to one coordinator node, which runs either Qiao or Seata's Java
+// coordinator. The pool holds all links. To fail over is to repeat the request on
+// another node.
+
 const (
 	// attemptsPerTimeout is the number of attempts that share the timeout of a retryable request. For example, a
 	// request with a timeout of 15 s is sent again after 5 s without a response.
@@ -56,7 +62,7 @@ type attempts struct {
 	// The remaining fields are reused by the next request when the value is recycled.
 	results chan attemptResult
 	timer   *time.Timer // timer limits the wait in await.
-	head    ext.Head    // head is the map that request.messageFor may fill, to save an allocation.
+	head    ext.Head    // head is a reusable map for the request's extension headers, to save an allocation.
 	// deliver is the callback for attempts on link, and sends their results to the results channel. It is cached, so
 	// that consecutive attempts on the same link share one closure.
 	link    *link
@@ -100,8 +106,9 @@ func (a *attempts) addAttempt(l *link) func(rpc.Response, error) {
 	return a.deliver
 }
 
-// recordInThrottle wraps the callback of a begin request, so that the link's throttle records the response before respond is
-// called.
+// recordInThrottle wraps the callback of a begin request, so that the link's
+// throttle records the response before respond is called. The throttle rejects some
+// begin requests locally while the node is overloaded.
 func (l *link) recordInThrottle(respond func(rpc.Response, error)) func(rpc.Response, error) {
 	return func(answer rpc.Response, err error) {
 		if err == nil {
@@ -140,17 +147,20 @@ func (a *attempts) send(l *link, r request) attemptResult {
 
 	wait := ctx.timeLeft()
 	if a.attemptTimeout == 0 {
-		// Every attempt gets the full time for which the node may hold the request, and a share of the remaining time.
+		// The node may hold the request for r.maxHold while it waits for row locks.
+		// Every attempt gets that full time, and a share of the remaining time.
 		share := (wait - r.maxHold) / attemptsPerTimeout
 		a.attemptTimeout = r.maxHold + max(share, minAttemptTimeout)
 	}
 	respond := a.addAttempt(l)
 	if isBegin {
-		wait = a.requestTimeout // Listen past the caller's deadline, for rollBackLateBegin.
+		wait = a.requestTimeout // Listen past the caller's deadline, so that rollBackLateBegin can end an unwanted transaction.
 		respond = l.recordInThrottle(respond)
 	}
 	l.conn.Ask(message, head, wait, respond)
 
+	// A duplicate is harmless, except for the registration of a TCC or XA branch
+	// without an idempotency key.
 	mayFailOver := r.idempotencyKey != "" || kindOf(message) != kindRegister
 	result, err := a.await(l, r.retriesOnTimeout(), mayFailOver)
 	if err == nil {
@@ -204,6 +214,7 @@ func (a *attempts) await(l *link, mayRetry, mayFailOver bool) (attemptResult, er
 		select {
 		case result := <-a.results:
 			a.outstanding--
+			// Ignore the error of an earlier attempt on another link.
 			if result.err == nil || result.from == l {
 				return result, nil
 			}
@@ -221,6 +232,7 @@ func (a *attempts) await(l *link, mayRetry, mayFailOver bool) (attemptResult, er
 			if timesOutFirst {
 				return attemptResult{}, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.attemptTimeout)
 			}
+			// The request's deadline has come. Let the context report the error.
 			done = ctx.Done()
 		case <-done:
 			if err := context.Cause(ctx); err != nil {

@@ -21,8 +21,13 @@ import (
 // rollBackLateBegin.
 const ownRollbackTimeout = 5 * time.Second
 
-// branches implements rm.Coordinator on top of a Client. It has the requests of resource managers, such as registering
-// a branch and checking row locks. Client.RM returns it.
+// branches implements rm.Coordinator on top of a Client. It has the requests of
+// resource managers, such as registering a branch and checking row locks. Client.RM
+// returns it.
+//
+// Qiao's extensions to Seata's protocol travel in a frame's headers, called the head
+// map. Most of the extension requests are sent as a lock query (GlobalLockQuery)
+// with such headers. A link is the connection to one coordinator node.
 type branches struct{ c *Client }
 
 // RegisterResource registers r with all connected nodes. The other nodes learn of r when they connect.
@@ -38,6 +43,8 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	if aware, ok := r.(rm.ApplicationAware); ok {
 		aware.SetApplicationID(c.identity().ApplicationID)
 	}
+	// Some resources watch their database, for example for a failover. Let them tell
+	// the coordinator.
 	if s, ok := r.(ext.Sighter); ok {
 		s.AnnounceBy(func(hazards ...ext.Hazard) { c.announce(r.ID(), hazards) })
 	}
@@ -47,6 +54,8 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 
 	ctx, cancel := context.WithTimeoutCause(ctx, c.timeouts.Load().rm, errRequestTimeout)
 	defer cancel()
+	// The generation is a sequence number of this registration. Each link records
+	// the latest generation that its node has confirmed.
 	generation, links := c.pool.nextGeneration()
 	finished := make(chan struct{}, len(links))
 	for _, l := range links {
@@ -125,6 +134,8 @@ func (b branches) registerAt(ctx context.Context, l *link, id string, generation
 // In other modes, a duplicate branch would be confirmed twice. So if the outcome of their registration remains unknown,
 // RegisterBranch prevents the transaction's commit.
 func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
+	// Refuse the first branch of a request handler whose caller has already timed
+	// out, and may have repeated the call.
 	if err := inflight.CallerTimeoutOf(ctx).AdmitBranch(ctx, r.XID); err != nil {
 		return 0, fmt.Errorf("register branch: %w", err)
 	}
@@ -141,6 +152,8 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		req.shared = r.Shared
 		req.groups = r.Groups
 	}
+	// The caller holds database locks while it waits. Tell only Qiao's nodes,
+	// because the hint triggers a bug in Seata.
 	if r.HoldsLocks {
 		hinted := &messages[1]
 		*hinted = *message
@@ -160,6 +173,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 		return 0, err
 	}
 
+	// A Java coordinator does not store which request handler made the branch. So
+	// the branch must not be counted in the handler's receipt, the list of its work
+	// that the commit verifies.
 	if answer.fromSeata {
 		inflight.ScopeOf(ctx).Unmarked()
 	}
@@ -256,9 +272,11 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 	return nil
 }
 
-// CheckDecided sends an ext.CheckDecided request for the rows in lockKey. If another transaction holds one of the rows,
-// it returns a *rm.LockConflict together with the ext.Decided. The ext.Decided is zero if the coordinator does not know
-// the extension, and has only checked the locks.
+// CheckDecided asks whether the rows in lockKey may hold undecided values, that is,
+// values that a global transaction may still roll back. If another transaction holds
+// one of the rows, it returns a *rm.LockConflict together with the ext.Decided. The
+// ext.Decided is zero if the coordinator does not know the extension, and has only
+// checked the locks.
 func (b branches) CheckDecided(ctx context.Context, xid, resourceID, lockKey string, check ext.CheckDecided) (ext.Decided, error) {
 	const op = "check that rows are decided"
 	answer, err := b.call(ctx, op, request{
@@ -326,8 +344,9 @@ func lockConflict(answer rpc.Response, result protocol.TxResult) *rm.LockConflic
 	}
 }
 
-// call sends a resource manager's request within Config.RMTimeout, plus the time that the node may hold a reservation.
-// It converts a refusal to an error of package rm.
+// call sends a resource manager's request within Config.RMTimeout, plus the time for
+// which the request may wait in the node's lock queue. It converts a refusal to an
+// error of package rm.
 func (b branches) call(ctx context.Context, op string, r request) (reply, error) {
 	answer, err := b.c.call(ctx, b.c.timeouts.Load().rm+r.maxHold, op, r)
 	if err != nil {

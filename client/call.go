@@ -21,15 +21,20 @@ import (
 // expired. It distinguishes that timeout from the caller's deadline.
 var errRequestTimeout = errors.New("no answer within the configured time")
 
-// request is a message for the coordinator, together with the information that Client.call needs to route and retry it.
-// Qiao's extensions travel in the frame's head map (ext.Head), which is sent only to Qiao's nodes.
+// request is a message for the coordinator, together with the information that
+// Client.call needs to route and retry it. The coordinator may have several nodes,
+// and a link is the connection to one of them. Qiao's extensions travel in the
+// frame's headers, called the head map (ext.Head), which is sent only to Qiao's
+// nodes.
 type request struct {
 	message protocol.Message
 	// forQiao, if not nil, is sent instead of message to Qiao's nodes.
 	forQiao protocol.Message
 	// xid identifies the request's transaction, and may be empty. The node that began the transaction is preferred.
 	xid string
-	// idempotencyKey and the next three fields correspond to the fields of ext.Register.
+	// idempotencyKey and the next three fields correspond to the fields of
+	// ext.Register. wait is how long the node may wait for row locks. shared and
+	// groups say which rows need only shared locks.
 	idempotencyKey string
 	wait           ext.Millis
 	shared         int
@@ -41,8 +46,8 @@ type request struct {
 	needs ext.Capabilities
 	// prefers applies to begin requests. A connected node with these capabilities is preferred, if there is one.
 	prefers ext.Capabilities
-	// maxHold is how long the node may hold a reservation request in its lock queue. It is added to the request's
-	// timeouts.
+	// maxHold is how long the node may keep the request waiting in its queue for row
+	// locks. It is added to the request's timeouts.
 	maxHold time.Duration
 }
 
@@ -58,8 +63,9 @@ func nodeOf(id string) (node string) {
 	return node
 }
 
-// linkCriteria returns the criteria that select the link for the next attempt. lastLink is the link of the previous
-// attempt, or nil, and decision is the retry decision after that attempt.
+// linkCriteria returns the criteria that select the link for the next attempt: fits
+// is a requirement, and prefer only a preference. lastLink is the link of the
+// previous attempt, or nil, and decision is the retry decision after that attempt.
 func (r request) linkCriteria(lastLink *link, decision retryDecision) criteria {
 	c := criteria{avoid: lastLink, address: nodeOf(r.xid)}
 	switch {
@@ -132,7 +138,9 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 	var lastLink *link
 	var lastErr error // lastErr is nil until an attempt has failed.
 	for decision := retryAny; ; state.retries++ {
-		// Select a node.
+		// Select a node. Two optional safeguards apply to new work, which is not
+		// part of an open transaction. FailFast limits the wait during an outage.
+		// OneCoordinator refuses nodes that belong to independent coordinators.
 		wanted := r.linkCriteria(lastLink, decision)
 		if c.cfg.safeguards.Has(FailFast) && r.isNewWork(caller) {
 			wanted.maxOutage = failFastAfter
@@ -165,6 +173,9 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		decision = state.next()
 		switch decision {
 		case returnResponse:
+			// If the response begins a transaction, learn the node's address from
+			// the XID. Also report to operators if the listed nodes belong to
+			// independent coordinators.
 			result.from.noteAdvertised(result.response.Message)
 			c.reportIndependent(result.from, result.response.Message)
 			return reply{Response: result.response, inDoubt: earlierInDoubt, fromSeata: !state.fromQiao}, nil

@@ -11,8 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// claim asks the coordinator whether delivery is the first delivery of the message r in its transaction. Only the first
-// delivery may run. It implements claim.Func.
+// claim asks the coordinator whether delivery is the first delivery of the message r
+// in its transaction. A message broker may deliver a message several times, and
+// delivery is a unique name of one such delivery. Only the first delivery may run.
+// It implements claim.Func.
+//
+// The request has the form of Seata's lock query, with Qiao's headers added. The
+// response is "lockable" for the first delivery.
 func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (bool, error) {
 	const op = "claim request"
 	_, result, err := b.queryConfirmed(ctx, op, request{

@@ -26,10 +26,10 @@ type Client struct {
 	cfg              Config
 	log              *slog.Logger
 	resources        *rm.Manager
-	pool             *pool
+	pool             *pool // the connections to the coordinator's nodes
 	phaseTwo         *dispatcher
-	hazards          hazardReporter
-	leases           leases
+	hazards          hazardReporter // reports signs that a transaction may not be atomic
+	leases           leases         // the open transactions that need keep-alives
 	timeoutWarnings  shortenedTimeouts
 	olderNodeWarning sync.Once // olderNodeWarning makes warnOfOlderNode log only once.
 	traces           tracing.Branches
@@ -90,9 +90,13 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	hazardCtx := hazard.NewContext(clientCtx, &c.hazards.Client)
 	phaseTwoCtx := phasetwo.NewContext(hazardCtx, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
 	c.handlePhaseTwo = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwoCtx, conn, r) }
+	// Let message consumers in this process ask the coordinator, through this
+	// client, whether a message is a duplicate.
 	claim.Serve(clientCtx, branches{c}.claim)
 
-	// The process-wide safeguards include this client's safeguards until the client closes.
+	// Safeguards are the optional safety checks that Config.Preset selects. The
+	// process-wide safeguards include this client's safeguards until the client
+	// closes.
 	withdrawSafeguards := preset.Adopt(cfg.safeguards)
 	branches{c}.AfterClose(withdrawSafeguards)
 
@@ -115,6 +119,8 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	wanted := criteria{failIfAllRefuse: true, oneCoordinator: cfg.safeguards.Has(OneCoordinator)}
 	if _, err := c.pool.pick(waitCtx, wanted); err != nil {
 		c.disconnect()
+		// disconnect has closed the resolver from the configuration centre, but the
+		// program may use the Config again.
 		if centreCfg := cfg.centre; centreCfg != nil && centreCfg.nodes != nil {
 			centreCfg.nodes.reopen()
 		}

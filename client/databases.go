@@ -14,9 +14,12 @@ import (
 // head map within the size that a frame allows.
 const maxDatabaseListBytes = 28 << 10
 
-// describeDatabases adds two lists to hello: the identity of each resource's database, and the resource's latest
-// observation of that database's primary. The coordinator uses them to detect databases with several resource ids, and
-// failovers. If the lists are too long for one registration, describeDatabases adds nothing and returns false.
+// describeDatabases adds two lists to hello, the headers with which the client
+// registers the resources ids. One list has the identity of each resource's
+// database. The other has each resource's sighting: its latest observation of which
+// server is that database's primary. The coordinator uses them to detect databases
+// with several resource ids, and failovers. If the lists are too long for one
+// registration, describeDatabases adds nothing and returns false.
 func (c *Client) describeDatabases(hello *ext.Hello, ids []string) (fits bool) {
 	sightings := make([]string, len(ids))
 	for i, id := range ids {
@@ -40,8 +43,10 @@ func joinUnlessAllEmpty(texts []string) string {
 	return all
 }
 
-// announce reports the hazards, and registers a resource again in the background. The new registration gives the nodes
-// the resource's latest observation of its database. It is the callback of ext.Sighter.AnnounceBy.
+// announce reports the hazards, which are signs that a transaction may not be
+// atomic, and registers a resource again in the background. The new registration
+// gives the nodes the resource's latest observation of its database. A resource
+// calls it through the callback of ext.Sighter.AnnounceBy.
 func (c *Client) announce(id string, hazards []ext.Hazard) {
 	for _, h := range hazards {
 		hazard.Report(hazard.NewContext(context.Background(), &c.hazards.Client), h)

@@ -14,7 +14,7 @@ type requestContext struct {
 	deadline        time.Time
 
 	mu    sync.Mutex
-	timed timedContext // zero until start is called
+	timed timedContext // zero until timeoutContext is called
 }
 
 type timedContext struct {
@@ -67,7 +67,7 @@ func (c *requestContext) timeoutContext() context.Context {
 	return c.timed.Context
 }
 
-// release stops the timer, if start has created one.
+// release stops the timer, if timeoutContext has created one.
 func (c *requestContext) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

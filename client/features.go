@@ -23,16 +23,20 @@ type feature struct {
 	refreshing atomic.Bool
 }
 
-// SharesLocks implements rm.LockSharer.
+// SharesLocks implements rm.LockSharer. It reports whether the coordinator supports
+// shared row locks.
 func (b branches) SharesLocks(ctx context.Context) bool {
 	// An error can be ignored, because exclusive locks are always safe.
 	shares, _ := b.supports(ctx, &b.c.sharing, "ask for shared locks", ext.OpAskSharing, ext.CanShare)
 	return shares
 }
 
-// supports reports whether the coordinator supports op. It sends an empty request of that operation, checks whether the
-// response confirms it, and caches the result for featureTTL. If the request fails, the cached result is kept. supports
-// returns an error only if there is neither a response nor a cached result.
+// supports reports whether the coordinator supports op, one of Qiao's protocol
+// extensions. It sends a lock query without rows and with the header of op, and
+// checks whether the response repeats that header. It caches the result for
+// featureTTL. If the request fails, the cached result is kept. Without a cached
+// result, a refusal counts as "not supported". supports returns an error only if
+// there is neither a response nor a cached result.
 func (b branches) supports(ctx context.Context, cache *atomic.Pointer[feature], name string, op ext.Op, needs ext.Capabilities) (bool, error) {
 	cached := cache.Load()
 	if cached != nil {

@@ -71,6 +71,7 @@ func (r *hazardReporter) send(ctx context.Context) {
 		}
 
 		if l := r.pool.find(accepts); l != nil {
+			// A report travels in the headers of a lock query without rows.
 			head := ext.ReportHazard{
 				Kind: h.Kind, Cause: h.Cause, Count: h.Count, BusinessKey: h.BusinessKey, Call: h.Call, Table: h.Table, Branch: h.Branch,
 			}.Head()
@@ -82,8 +83,8 @@ func (r *hazardReporter) send(ctx context.Context) {
 	}
 }
 
-// flushHazards sends the remaining reports while the client closes. Later hazards are reported through the other
-// clients in the process.
+// flushHazards sends the remaining reports while the client closes. Later hazards
+// are reported through the other clients in the process.
 func (c *Client) flushHazards(ctx context.Context) {
 	c.hazards.Unregister()
 	ctx, cancel := context.WithTimeout(ctx, reportGrace)
@@ -97,7 +98,8 @@ func (c *Client) flushHazards(ctx context.Context) {
 	}
 }
 
-// acceptsReports reports whether l leads to a healthy node that accepts hazard reports.
+// acceptsReports reports whether the connection l leads to a healthy node that
+// accepts hazard reports.
 func acceptsReports(l *link) bool {
 	return l.capabilities.Has(ext.CanReport) && l.alive() && !l.unresponsive()
 }
@@ -122,8 +124,10 @@ func acceptsHiddenErrors(l *link) bool {
 	return acceptsReports(l) && l.capabilities.Has(ext.CanShowHiddenErrors)
 }
 
-// affinity implements hazard.Client.Affinity. It gives 2 points if the client is connected to the node that began the
-// transaction, and 1 point if any node accepts reports.
+// affinity implements hazard.Client.Affinity. If a process has several clients, the
+// client with the most points sends a transaction's reports. It gives 2 points if
+// the client is connected to the node that began the transaction, and 1 point if any
+// node accepts reports.
 func (p *pool) affinity(xid string) (points int) {
 	address := nodeOf(xid)
 	if p.find(func(l *link) bool { return l.isKnownAs(address) }) != nil {

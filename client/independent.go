@@ -12,9 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file detects whether the listed addresses belong to independent coordinators, such as two single-node servers.
-// Independent coordinators do not see each other's row locks, and a client that lists both would begin transactions on
-// either. So the client asks each node which coordinator it belongs to, and compares the responses.
+// This file detects whether the listed addresses belong to independent coordinators,
+// such as two single-node servers. Independent coordinators do not see each other's
+// row locks, and a client that lists both would begin transactions on either. So the
+// client asks each node which coordinator it belongs to, and compares the responses.
+// A node is listed if its address is in the configuration or the registry, and a
+// link is the connection to it.
+//
+// Normally the client only warns. With the optional safeguard OneCoordinator, it
+// also refuses new transactions.
 //
 // The client compares only nodes that are listed and connected at the same time, and only uses fresh responses. So a
 // restart, a restore or a move to another store cannot be mistaken for a second coordinator.
@@ -64,6 +70,8 @@ func (c *Client) compareNodes(ctx context.Context) {
 // compare asks the nodes for their identities, and records which nodes are independent of each other. It returns true
 // if all nodes have responded and belong to the same coordinator.
 func (c *Client) compare(ctx context.Context, links []*link) bool {
+	// With fewer than two nodes, there is nothing to compare. Only mark the node as
+	// compared.
 	if len(links) < 2 {
 		for _, l := range links {
 			c.pool.recordComparison(identities{l: {}})
@@ -127,8 +135,9 @@ func (ids identities) agree() bool {
 	return true
 }
 
-// reportIndependent reports a hazard if response is the result of a successful begin on l, and l has a rival (see
-// rivalOf).
+// reportIndependent tells operators, by a hazard report, that a transaction has
+// begun while independent coordinators are listed. It does so if response is the
+// result of a successful begin on l, and l has a rival (see rivalOf).
 func (c *Client) reportIndependent(l *link, response protocol.Message) {
 	begun, ok := response.(*protocol.GlobalBeginResult)
 	if !ok || begun.XID == "" {

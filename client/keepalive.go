@@ -69,9 +69,11 @@ func (c *Client) keepAlive(ctx context.Context) {
 		if len(c.leases.dueXIDs()) == 0 {
 			continue
 		}
+		// If no node responds, reconnect at once. The connections' own idle timeout
+		// (readIdle) is longer than the leases.
 		anyResponsive := c.pool.find(func(l *link) bool { return !l.unresponsive() }) != nil
 		if !anyResponsive {
-			for _, l := range c.pool.qiaoLinks() { // Waiting for readIdle would let the leases expire.
+			for _, l := range c.pool.qiaoLinks() {
 				l.conn.Close(errUnresponsive)
 			}
 		}
@@ -79,6 +81,8 @@ func (c *Client) keepAlive(ctx context.Context) {
 			return
 		}
 		for xids := range slices.Chunk(c.leases.dueXIDs(), xidsPerKeepAlive) {
+			// A keep-alive travels in the headers of an empty lock query. Its
+			// response is ignored.
 			head := ext.KeepAlive{XIDs: strings.Join(xids, " ")}.Head()
 			for _, l := range c.pool.qiaoLinks() {
 				l.conn.Ask(&protocol.GlobalLockQuery{}, head, ext.GoneAfter, func(rpc.Response, error) {})
@@ -87,8 +91,8 @@ func (c *Client) keepAlive(ctx context.Context) {
 	}
 }
 
-// qiaoLinks returns the links to Qiao's nodes. It includes nodes of earlier releases, which still forward a keep-alive
-// to their leader.
+// qiaoLinks returns the links (connections) to Qiao's nodes. It includes nodes of
+// earlier releases, which still forward a keep-alive to their leader.
 func (p *pool) qiaoLinks() []*link {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -19,6 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
+// This file keeps the client connected to every coordinator node that the Resolver
+// lists. Each node has a goroutine that dials it, registers the application and its
+// resources, and then adds the connection to the pool as a link. Requests take their
+// links from that pool.
+
 const (
 	// writeIdle is the time without a write after which the client sends a heartbeat. A Seata server closes a
 	// connection on which it reads nothing for 15 s.
@@ -95,7 +100,7 @@ func (c *Client) watchNodes(ctx context.Context) {
 		}
 		pause := c.cfg.ResolveEvery
 		if err != nil {
-			if c.pool.recordError("", err) {
+			if c.pool.recordError("", err) { // The empty address stands for the Resolver.
 				c.log.Warn("coordinator nodes not found; asking again", "error", err)
 			}
 			pause = min(pause, retryBackoff(failures))
@@ -282,8 +287,10 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	c.warnOfOlderNode(l)
 
 	for {
-		// Read the generation before the list of resources. A resource that is added in between is then registered
-		// twice at worst, and is never missed.
+		// The generation counts the resources that have been added. Read it before
+		// the list of resources. A resource that is added in between is then
+		// registered twice at worst, and is never missed. pool.add fails if the
+		// generation has changed, and the loop then registers again.
 		l.confirmedGeneration = c.pool.currentGeneration()
 		if err := c.registerResources(ctx, l, c.resources.IDs()); err != nil {
 			return err
@@ -297,6 +304,8 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 // registerResources registers the given resources with the node. With an empty list, it registers only the resource
 // manager itself.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
+	// Announce the client's individual capabilities only to a node that lists its
+	// own (ext.Listed).
 	capabilities := ext.Extended | ext.Client.If(l.capabilities.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)
 	hello := ext.Hello{Capabilities: capabilities}
 	if l.isQiao() {

@@ -11,11 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// An outage is a period in which the client is connected to no node. A new client starts in an outage. A leader
-// election is not an outage, because the remaining nodes of a cluster keep their connections.
+// An outage is a period in which the client is connected to no coordinator node, so
+// that the pool has no links (connections). A new client starts in an outage. A
+// leader election is not an outage, because the remaining nodes of a cluster keep
+// their connections.
 const (
-	// failFastAfter is how long an outage must last before FailFast rejects new work. It is long enough for a
-	// single-node server to restart.
+	// failFastAfter is how long an outage must last before the optional safeguard
+	// FailFast rejects new transactions instead of letting them wait. It is long
+	// enough for a single-node server to restart.
 	failFastAfter = 5 * time.Second
 	// registerLaterAfter is how long an outage can delay the registration of resources under DoNotWait.
 	registerLaterAfter = time.Second

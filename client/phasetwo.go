@@ -14,9 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// dispatcher runs phase-two requests, which are the coordinator's requests to commit or roll back a branch.
-// (Identifiers and log messages call them "orders".) It also runs the coordinator's inquiries, and its requests to
-// delete old undo records.
+// dispatcher runs phase-two requests, which are the coordinator's requests to commit
+// or roll back a branch. (Identifiers and log messages call them "orders".) It also
+// runs the coordinator's requests to delete old undo records, and its inquiries. An
+// inquiry asks what a resource is doing for a stuck transaction, before an operator
+// gets advice.
 //
 // Each resource has its own taskQueue with a concurrency limit. So a slow resource delays neither other resources nor
 // the goroutine that reads the connection.
@@ -58,7 +60,8 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 	defer d.mu.Unlock()
 	if inquiry, ok := ext.ParseInquiry(r.Message); ok {
 		if d.closing || d.hasTask(inquiry) {
-			// If this is lost, the coordinator confirms nothing either.
+			// Report that this process is busy. If the reply is lost, the
+			// coordinator does not conclude that the process is idle either.
 			_ = conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil)
 			return
 		}
@@ -164,8 +167,9 @@ func (d *dispatcher) schedule(ctx context.Context, queue *taskQueue) {
 	}
 }
 
-// markSlow is called when a task has run for slowAfter. It stops counting the task towards limits.fast, so that another
-// task can start.
+// markSlow is called when a task has run for slowAfter. It stops counting the task
+// towards limits.fast, the limit on tasks that have started recently, so that
+// another task can start.
 func (d *dispatcher) markSlow(ctx context.Context, queue *taskQueue, t *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -197,6 +201,8 @@ func (d *dispatcher) run(ctx context.Context, queue *taskQueue, t *task, message
 	answer := d.execute(taskCtx, message, t.key)
 	slow := !timer.Stop()
 	isBranchTask := t.key != (taskKey{})
+	// Remember a branch whose request was slow and failed. Its retries get a
+	// separate limit, so that they cannot occupy all slots.
 	slowAndFailed := slow && isBranchTask && refusalError(rpc.Response{Message: answer}) != nil
 
 	d.mu.Lock()

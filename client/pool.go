@@ -39,7 +39,8 @@ type link struct {
 	// confirmedGeneration is the latest pool.generation that the node has confirmed. It is guarded by the pool's mutex.
 	confirmedGeneration int
 	// leaving is true if the node is shutting down, and accepts no new transactions. It is guarded by the pool's mutex.
-	leaving  bool
+	leaving bool
+	// throttle rejects some begin requests locally while the node is overloaded.
 	throttle throttle
 	// independentOf lists the nodes that belonged to other coordinators at the last comparison (see independent.go).
 	// uncompared is true until the node has been compared with the nodes that connected before it. Both are guarded by
@@ -284,8 +285,10 @@ type criteria struct {
 	maxOutage time.Duration
 	// singleAttempt ends the wait before maxOutage if an attempt to connect has failed for every node.
 	singleAttempt bool
-	// oneCoordinator applies the safeguard OneCoordinator. If the listed nodes belong to independent coordinators, pick
-	// uses the coordinator that was listed first, and fails if they were listed at the same time.
+	// oneCoordinator applies the safeguard OneCoordinator. If the listed nodes
+	// belong to independent coordinators, which do not share row locks, pick uses
+	// the coordinator that was listed first. It fails if they were listed at the
+	// same time.
 	oneCoordinator bool
 	// fits, if not nil, excludes the links for which it returns false. prefer, if not nil, selects links that rank
 	// above all others. Both are called with the pool's mutex held.
@@ -375,6 +378,8 @@ func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err er
 		// The rank is doubled, so that the penalty for an uncompared node only decides between otherwise equal links.
 		rank := 2*p.rank(l, c) + 1
 		if c.oneCoordinator {
+			// A rival is a node of an independent coordinator that was listed no
+			// later than l.
 			switch rival := p.rivalOf(l); {
 			case rival != nil && p.listedSince[rival.address] == p.listedSince[l.address]:
 				return nil, nil, fmt.Errorf("%w; %s", independentError(l, rival), independentRemedy)

@@ -8,6 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file lists the SDK's optional safety checks, called safeguards. A preset is a
+// numbered set of them.
+//
+// Several safeguards concern calls between services. The initiator is the service
+// that begins a global transaction, and a handler is the code that serves one call
+// in it. Each reply carries a receipt, a list of the work done for the call. The
+// commit compares the receipts with the registered branches. For example, if a call
+// timed out and was repeated, the first attempt has left a branch that no receipt
+// lists, and the transaction rolls back.
+
 // Safeguard is one safe default of a preset, such as [StrictWrites], or several of them joined with |. Config.Preset
 // turns a numbered set of safeguards on, and Config.Without turns single safeguards off again. The method Has(others)
 // reports whether a value includes any of the others.

@@ -9,8 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file contains the requests that implement the safeguard CommittedReads. They fail with errors.ErrUnsupported if
-// the coordinator does not track reads.
+// This file contains the requests that implement the safeguard CommittedReads. With
+// it, a query takes no locks. Instead the coordinator checks that the query has seen
+// only committed values, and remembers the read. If the transaction later overwrites
+// a value that another transaction has changed since that read, the write is
+// refused.
+//
+// Both requests have the form of Seata's lock query, with Qiao's headers added. The
+// response is "lockable" if the check has passed. They fail with
+// errors.ErrUnsupported if the coordinator does not track reads.
 
 // TracksReads reports whether the coordinator supports CheckRead.
 func (b branches) TracksReads(ctx context.Context) (bool, error) {

@@ -13,6 +13,16 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// This file lets a local transaction queue for global row locks at the coordinator
+// before it locks the rows in the database. Suppose that transaction A holds the
+// global lock on a row. If B locked the row in the database and then waited for A,
+// it would block A's rollback. So B first reserves the row, and waits until it is
+// its turn. A reservation is never stored, and losing it is safe, because the locks
+// are checked again when the branch registers.
+//
+// The requests have the form of Seata's lock query, with Qiao's headers added. The
+// response is "lockable" if the rows are granted.
+
 // maxReservationWait limits how long one reservation request waits at the coordinator. It must be shorter than a node's
 // timeout for forwarded requests. ReserveLocks splits a longer wait into several requests.
 const maxReservationWait = 25 * time.Second
@@ -28,7 +38,8 @@ func (b branches) Reservations() (supported, bypassed bool) {
 	return true, l.capabilities.Has(ext.ReserveFirst)
 }
 
-// ReserveLocks implements rm.LockReserver.
+// ReserveLocks implements rm.LockReserver. It waits up to r.Wait for the rows, and
+// returns a *rm.LockConflict if they are not granted.
 func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	const op = "reserve locks"
 	if r.Holder == "" {
@@ -78,7 +89,7 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 	message := &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.ResourceID}
 	req := request{message: message, xid: r.XID, needs: ext.CanReserve}
-	l, _, _ := b.c.pool.tryPick(req.linkCriteria(nil, retryAny))
+	l, _, _ := b.c.pool.tryPick(req.linkCriteria(nil /* lastLink */, retryAny))
 	if l != nil && l.capabilities.Has(ext.CanReserve) {
 		head := ext.Release{Scope: protocol.ReleaseHolder, Holder: r.Holder}.Head()
 		l.conn.Ask(message, head, b.c.timeouts.Load().rm, func(rpc.Response, error) {})
@@ -97,7 +108,7 @@ func (b branches) explainLockWait(ctx context.Context, r request, err error) err
 	if !errors.As(err, &unavailable) || unavailable.SafeToRetry {
 		return err
 	}
-	l, _, _ := b.c.pool.tryPick(r.linkCriteria(nil, retryAny))
+	l, _, _ := b.c.pool.tryPick(r.linkCriteria(nil /* lastLink */, retryAny))
 	if l == nil || !l.isQiao() || l.unresponsive() {
 		return err
 	}

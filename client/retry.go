@@ -39,9 +39,11 @@ func kindOf(m protocol.Message) requestKind {
 	return kindIdempotent
 }
 
-// retriesOnTimeout reports whether r may be sent again when a responsive Qiao node is slow to respond to it. This is
-// not true of a begin, or of a registration without an idempotency key, because the duplicate would create a second
-// transaction or branch.
+// retriesOnTimeout reports whether r may be sent again when a responsive Qiao node
+// is slow to respond to it. That holds for lock queries, rollbacks, saga reports and
+// any request with an idempotency key. It does not hold for a begin, or for a
+// registration without an idempotency key, because the duplicate would create a
+// second transaction or branch.
 func (r request) retriesOnTimeout() bool {
 	switch r.message.(type) {
 	case *protocol.GlobalLockQuery, *protocol.GlobalRollback, *protocol.GlobalReport:
@@ -148,7 +150,9 @@ func (o attemptOutcome) mayHaveExecuted() bool {
 	return o == refused || o == storeUnconfirmed || o == unanswered
 }
 
-// next is the retry policy: it decides what to do after an attempt.
+// next is the retry policy: it decides what to do after an attempt. A request
+// without a response is retried until its deadline, unless it registers a branch
+// whose duplicate the node would not recognize.
 //
 // Transient refusals are normally retried at most maxRetries times. Two kinds of request may be retried until their
 // deadline:

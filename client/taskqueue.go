@@ -19,7 +19,8 @@ const (
 
 // limits holds the concurrency limits for the tasks of one resource.
 type limits struct {
-	// total limits all running tasks, except parked tasks.
+	// total limits all running tasks, except parked tasks. A resource parks a task
+	// that has nothing left to do but wait.
 	total int
 	// fast limits the running tasks that are not slow. If it is below total, a task that hangs makes room for another
 	// task after slowAfter.
@@ -175,7 +176,7 @@ func (q *taskQueue) park(t *task) {
 
 // finish removes a task that start has returned.
 func (q *taskQueue) finish(t *task) {
-	q.park(t)
+	q.park(t) // This releases the task's share of each limit.
 	q.parked--
 	delete(q.accepted, t.key)
 }

@@ -14,8 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// transactions implements tm.Coordinator on top of a Client. It has the requests of the transaction manager: begin,
-// commit, rollback and status.
+// transactions implements tm.Coordinator on top of a Client. It has the requests of
+// the transaction manager: begin, commit, rollback and status.
+//
+// Qiao's extensions to these requests travel in the frame's headers, called the head
+// map. Package tm passes their values in the context, in a txlabel.Check. The
+// methods here store the coordinator's verdict in the same Check: its result of
+// comparing the transaction's branches with the work that the caller knows of.
 type transactions struct{ c *Client }
 
 // defaultTransactionName is Seata's default name for a transaction. The client sends it instead of an empty name, because Seata's
@@ -87,6 +92,9 @@ func (t transactions) Commit(ctx context.Context, id string) (protocol.GlobalSta
 			return status, err
 		}
 	}
+	// The status Finished means that the coordinator does not know the transaction.
+	// That proves that it has not committed only if the coordinator says so, and no
+	// earlier attempt of this request may have been executed.
 	mayHaveCommitted := answer.inDoubt || !outcome.NeverCommitted
 	if status == protocol.StatusFinished && mayHaveCommitted {
 		return status, fmt.Errorf("commit: %w: it may have been committed, and forgotten since", tm.ErrNotFound)

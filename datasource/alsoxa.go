@@ -56,7 +56,7 @@ type hybridConnector struct {
 
 // openHybrid opens the database in both modes, AT and XA, and returns a connector that combines them.
 func openHybrid(ctx context.Context, inner driver.Connector, atConfig at.Config, xaConfig xa.Config) (driver.Connector, error) {
-	ctx = poolwatch.Share(ctx)
+	ctx = poolwatch.Share(ctx) // both connectors serve one pool, so they share its deadlock detection
 	atConnector, err := at.Open(ctx, inner, atConfig)
 	if err != nil {
 		return nil, err
@@ -174,6 +174,8 @@ func (c *hybridConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 		return done()
 	}
 	watched := &watchedTx{tx, onEnd}
+	// A local transaction that works for no global transaction may still become an
+	// XA branch at its first statement.
 	if xid.Owner(ctx) == "" {
 		c.joinable = watched
 		c.beginAgain = func(statement context.Context) (driver.Tx, error) {
@@ -227,7 +229,7 @@ func (c *hybridConn) QueryContext(ctx context.Context, query string, args []driv
 
 // bufferRows reads rows into memory, so that their connection can be released.
 func bufferRows(rows driver.Rows, done func() error) (driver.Rows, error) {
-	buffered, _, err := wrap.Keep(rows, 0)
+	buffered, _, err := wrap.Keep(rows, 0 /* hiddenColumns */)
 	_ = done()
 	if err != nil {
 		return nil, err
@@ -236,6 +238,8 @@ func bufferRows(rows driver.Rows, done func() error) (driver.Rows, error) {
 }
 
 func (c *hybridConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	// Preparing with a global transaction's context counts as the local
+	// transaction's first statement.
 	if wrap.XID(ctx) != "" {
 		if err := c.switchToXA(ctx); err != nil {
 			return nil, err

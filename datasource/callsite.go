@@ -31,9 +31,12 @@ var skippedLibraries = []string{
 	"github.com/jackc", "github.com/zeromicro/go-zero", "runtime", "reflect", "testing", "net/http",
 }
 
-// callSite formats the application's files and lines in a stack from sqlCallers, for the messages of strict mode. The
-// nearest frames of other modules come first, because the application's data layer may be a separate module. The main
-// module's frames follow.
+// callSite formats the application's files and lines in a stack from sqlCallers.
+// Strict mode uses it to say where a write without a transaction's context came
+// from. Frames of other modules come first, if they are nearer to the statement than
+// the main module's, because the application's data layer may be a separate module.
+// The main module's frames follow. If no frame qualifies, callSite shows the nearest
+// frames.
 func callSite(stack []runtime.Frame) string {
 	var inOthers, inMain []runtime.Frame
 	for _, f := range stack {
@@ -57,8 +60,12 @@ func callSite(stack []runtime.Frame) string {
 	return strings.Join(lines, ", called from ")
 }
 
-// sqlCallers returns the stack frames above database/sql or the pgx pool, nearest caller first. Driver wrappers run
-// below these, so they are left out.
+// sqlCallers returns the stack frames above database/sql or the pgx pool, nearest
+// caller first. Driver wrappers run below these, so they are left out.
+//
+// It walks outwards, and discards the frames collected so far at each frame of
+// database/sql, and at the first frame of the pgx pool. Beyond the pool's first
+// caller, nothing is discarded any more.
 func sqlCallers() (stack []runtime.Frame) {
 	var pcs [128]uintptr
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(0, pcs[:])])

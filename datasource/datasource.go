@@ -11,9 +11,10 @@
 //
 //	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: dsn})
 //
-// Pass the transaction's context to every statement, or to BeginTx. Work without that context is not part of the global
-// transaction, and is not rolled back with it. Config.Strict finds such writes, and under a preset it refuses them by
-// default.
+// Pass the transaction's context to every statement, or to BeginTx. Work without
+// that context is not part of the global transaction, and is not rolled back with
+// it. Config.Strict finds such writes. It refuses them by default if the client has
+// a preset, which is a numbered set of optional safety checks (safeguards).
 //
 // # Modes
 //
@@ -193,8 +194,10 @@ type Config struct {
 	// Isolation set to LockReads makes a query in a global transaction lock its rows until that transaction ends. Code
 	// that reads and then writes is then correct without changes. Open refuses LockReads with XA and AlsoXA.
 	//
-	// The default is LockWrites. Under a preset, queries under AT without AlsoXA lock their rows where they can, and
-	// otherwise run with a warning. LockWrites is the zero value, so it does not override a preset: use Without.
+	// The default is LockWrites. A preset protects queries under AT without AlsoXA
+	// anyway. Under preset 1, they lock their rows where they can, and otherwise run
+	// with a warning. For preset 2, see client.CommittedReads. LockWrites is the
+	// zero value, so it does not override a preset: use Without.
 	Isolation Isolation
 	// Counters lists integer or decimal columns, such as "stock.n, account.balance". Under AT, statements like
 	// UPDATE stock SET n = n - ? WHERE id = ? AND n >= ? then do not wait for each other's global transactions, and are
@@ -273,6 +276,8 @@ func Open(ctx context.Context, c rm.Coordinator, cfg Config) (*sql.DB, error) {
 		// would keep reconnecting.
 		db.SetMaxIdleConns(math.MaxInt32)
 	}
+	// Tell the AT or XA connector about its pool, so that it can detect deadlocks in
+	// which waiters occupy all connections.
 	if strict, ok := connector.(*strictConnector); ok {
 		connector = strict.Connector
 	}
@@ -417,7 +422,7 @@ func (cfg Config) dialectAndResourceID() (dialect schema.Dialect, id string, err
 		if id == "" {
 			err = errors.New("datasource: SeataGo needs the DSN that the services of seata-go have")
 		}
-		id = strings.ReplaceAll(id, ",", "|")
+		id = strings.ReplaceAll(id, ",", "|") // a comma separates resource ids on the wire
 	case dialect == MySQL:
 		id, err = MySQLResourceID(cfg.DSN)
 	case dialect == PostgreSQL:

@@ -18,5 +18,5 @@ func Explain(ctx context.Context, cfg Config, query string, args ...any) (e at.E
 	if err != nil {
 		return e, fmt.Errorf("datasource.Explain: %w", err)
 	}
-	return at.Explain(ctx, inner, cfg.atConfig(nil), query, args...)
+	return at.Explain(ctx, inner, cfg.atConfig(nil /* coordinator */), query, args...)
 }

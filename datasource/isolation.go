@@ -7,9 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
-// Isolation controls whether, under AT, the queries of a global transaction can see the undecided changes of other
-// global transactions. Its values are [LockWrites], the zero value, and [LockReads]. A preset protects queries even if
-// Config.Isolation is not set: see client.CommittedReads.
+// Isolation controls whether, under AT, the queries of a global transaction can see
+// the undecided changes of other global transactions. Its values are [LockWrites],
+// the zero value, and [LockReads]. A client's preset (a numbered set of safe
+// defaults) protects queries even if Config.Isolation is not set: see
+// client.CommittedReads.
 type Isolation = at.Isolation
 
 // Values of Config.Isolation.

@@ -10,7 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
-// tableSet holds the names of Config.LocalTables in lower case.
+// tableSet holds the names of Config.LocalTables in lower case. These are the tables
+// that no global transaction changes. Strict mode, which logs or refuses writes
+// outside of global transactions, accepts such writes to them.
 type tableSet map[string]bool
 
 func (s tableSet) has(table string) bool { return s[strings.ToLower(table)] }
@@ -33,9 +35,11 @@ func parseLocalTables(dialect Dialect, list string) (tableSet, error) {
 	return tables, nil
 }
 
-// CheckGlobalWrite logs or refuses a global transaction's write to one of Config.LocalTables. This check reveals a
-// table that is listed by mistake, which would otherwise silently accept writes that have lost their transaction.
-// datasource/pgx calls this method too.
+// CheckGlobalWrite logs or refuses a global transaction's write to one of
+// Config.LocalTables. This check reveals a table that is listed by mistake, which
+// would otherwise silently accept writes that have lost their transaction.
+// Statements on Qiao's own tables (bookkeeping) are exempt. datasource/pgx calls
+// this method too.
 func (s *strictConnector) CheckGlobalWrite(ctx context.Context, query string) error {
 	if len(s.localTables) == 0 || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil

@@ -5,11 +5,14 @@ import (
 	"slices"
 )
 
-// migrationTools are the packages whose writes strict mode accepts. They are recognized on the call stack, because
-// golang-migrate takes no context, and because seed data looks like any other write.
+// migrationTools are the packages whose writes strict mode accepts, although it
+// otherwise logs or refuses writes outside of global transactions. They are
+// recognized on the call stack, because golang-migrate takes no context, and because
+// seed data looks like any other write.
 var migrationTools = []string{"github.com/pressly/goose", "github.com/golang-migrate/migrate", "gorm.io/gorm/migrator"}
 
-// inMigration reports whether a migration tool runs the statement. A global transaction that a migration begins does not
+// inMigration reports whether a migration tool runs the statement. The stack starts
+// with the nearest caller. A global transaction that a migration begins does not
 // count as part of the migration.
 func inMigration(stack []runtime.Frame) bool {
 	tool := slices.IndexFunc(stack, func(f runtime.Frame) bool { return inPackages(f, migrationTools...) })

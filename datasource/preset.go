@@ -6,8 +6,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Safeguard is one safe default of a preset, or several of them joined with |. Package client has the values, such as
-// client.StrictWrites. List safeguards in Config.Without to turn them off for one database.
+// Safeguard is one safe default of a preset, or several of them joined with |. A
+// preset is a numbered set of such defaults that a client turns on. Package client
+// has the values, such as client.StrictWrites. List safeguards in Config.Without to
+// turn them off for one database.
 type Safeguard = preset.Safeguard
 
 // withPreset applies the preset of c's client. Package at applies the safeguards that concern AT alone.

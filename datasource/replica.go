@@ -8,8 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrReplicaRead means that preset 2 has refused a query of a global transaction, because the server is a read-only
-// replica. Send the query to the primary, or use [AllowDirty] if no write depends on its result.
+// ErrReplicaRead means that a query of a global transaction was refused, because the
+// server is a read-only replica. That check is one of the safe defaults of preset 2
+// (see client.Config.Preset). Send the query to the primary, or use [AllowDirty] if
+// no write depends on its result.
 var ErrReplicaRead = exec.ErrReplicaRead
 
 // NeedsPrimary reports whether ctx carries a global transaction and does not come from [AllowDirty]. Code that splits

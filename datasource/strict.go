@@ -76,7 +76,12 @@ func (s *strictConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return wrap.ConnAlike(&strictConn{Conn: inner.(wrap.Conn), connector: s}, inner), nil
 }
 
-// CheckWrite logs or refuses a local write that the calling goroutine is about to make. datasource/pgx calls it too.
+// CheckWrite logs or refuses a local write that the calling goroutine is about to
+// make. datasource/pgx calls it too.
+//
+// A write is accepted if its context is explicit (see hasExplicitScope), if it is
+// Qiao's own bookkeeping, if all its tables are in Config.LocalTables, or if a
+// migration tool makes it.
 func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 	if hasExplicitScope(ctx) || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil
@@ -92,6 +97,8 @@ func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 		return nil
 	}
 	remedy := strictRemedy
+	// Suggest LocalTables only outside of tm.Run and tm.Go. Inside them, the write
+	// has probably just lost its context.
 	if allTablesKnown && !inTransactionManager(stack) {
 		slices.Sort(unlisted)
 		remedy += fmt.Sprintf("; if they never change %q, add it to LocalTables", strings.Join(slices.Compact(unlisted), ", "))

@@ -10,6 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
+// The relay is the background loop that sends the outbox's messages. If a message
+// keeps failing, the relay sets it aside: the row stays in the table with set_aside
+// = 1, as a dead letter. This file lets an operator list, retry and discard such
+// messages.
+
 // Backlog describes the unsent messages, for metrics and alerts.
 type Backlog struct {
 	// Waiting is the number of messages that are waiting to be sent.

@@ -10,6 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/backlog"
 )
 
+// This file counts the outbox's unsent messages for the metrics. The table may be
+// huge after an outage of the broker, so it is read in at most two windows, or
+// ranges of rows. A message that is set aside is a dead letter, which the relay (the
+// loop that sends messages) has given up on. A message whose global transaction has
+// not ended is not counted.
+
 // censusWindow is the number of rows that one query of a census reads. It is a variable so that a test can lower it.
 var censusWindow = 5000
 
@@ -53,6 +59,9 @@ func (o *Outbox) takeCensus(ctx context.Context, previous *census) (*census, err
 		if err != nil {
 			return nil, err
 		}
+		// Start at the earliest of three places: the first due message of this
+		// census, that of the previous census, and the window of the newest rows.
+		// Rows of the first window are never read twice.
 		newestWindowStart := max(maxID, last) - int64(censusWindow) + 1
 		from := min(c.firstDue, newestWindowStart)
 		if previous != nil {

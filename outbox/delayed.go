@@ -8,9 +8,14 @@ import (
 	"time"
 )
 
-// Delayed messages are stored in a separate table, and the relay moves them to the outbox table when they are due. This
-// way, any number of future messages adds no work for the relay, and a relay of an older version cannot send them
-// early.
+// Delayed messages are stored in a separate table, and the relay (the loop that
+// sends messages) moves them to the outbox table when they are due. This way, any
+// number of future messages adds no work for the relay, and a relay of an older
+// version cannot send them early.
+//
+// A message is moved only if its global transaction has committed. The relay sees
+// that in the database: an open transaction has records in undo_log, and a rollback
+// deletes the message together with them.
 const (
 	delayedTable   = "qiao_outbox_delayed"
 	delayedColumns = "message_id, xid, topic, ordering_key, headers, body, due"
@@ -134,6 +139,7 @@ func (o *Outbox) moveToOutbox(ctx context.Context, tx *sql.Tx, page []dueMessage
 	}
 
 	idCondition, args := o.whereIDs(ids)
+	// The column due becomes the outbox's column created.
 	result, err := tx.ExecContext(ctx, o.rebind("INSERT INTO qiao_outbox ("+messageColumns+") SELECT "+delayedColumns+
 		" FROM "+o.withIndexHint(delayedTable)+" WHERE "+idCondition+" ORDER BY due, id"), args...)
 	if err != nil {

@@ -6,9 +6,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// failureTracker is a relay's in-memory record of failed calls of Send. An error does not say whether one message, its topic
-// or the whole broker is at fault, so failures are tracked at all three levels. The scheduler in schedule.go uses them
-// to choose the next messages. DESIGN.md explains the strategy, with these terms:
+// failureTracker is a relay's in-memory record of failed calls of Send. The relay is
+// the loop that passes the outbox's messages to the application's Send function,
+// which sends them to a broker. An error does not say whether one message, its topic
+// or the whole broker is at fault, so failures are tracked at all three levels. The
+// scheduler in schedule.go uses them to choose the next messages. DESIGN.md explains
+// the strategy, with these terms:
 //
 //   - A message is untried until it has failed in a call that contained no other message.
 //   - A topic becomes suspect when one of its untried messages fails in that way.
@@ -47,8 +50,10 @@ type topicFailures struct {
 	// suspect is set when an untried message fails. It is cleared when the topic's oldest untried message, or a retry,
 	// succeeds.
 	suspect bool
-	// probeIndex is the position in the rotation of probes: probeIndex % probePlaces selects the place of the next
-	// probe. It advances after a failed probe, and after a successful probe at the places fromNewest and fromBetween.
+	// probeIndex is the position in the rotation of probes: probeIndex % probePlaces
+	// selects the place of the next probe (see attemptSource). It advances after a
+	// failed probe, and after a successful probe at the places fromNewest and
+	// fromBetween.
 	probeIndex int
 	// newestSucceeded is true if the last attempt with the topic's newest untried messages has succeeded. The relay
 	// then keeps sending from that end.
@@ -124,7 +129,9 @@ func (f *failureTracker) recordFailure(a attempt, now time.Time, took time.Durat
 	f.messages[e.id] = f.extendStreak(f.messages[e.id], now)
 	if f.lastFailureWasRetry {
 		if t.count > 0 {
-			// A failed retry says little about the untried messages, so it does not restart the pause between probes.
+			// A failed retry extends the topic's streak, if it has one. It says
+			// little about the untried messages, so it keeps the time of the last
+			// failure, and does not restart the pause between probes.
 			last := t.last
 			t.failureStreak = *f.extendStreak(&t.failureStreak, now)
 			t.last = last
@@ -136,6 +143,9 @@ func (f *failureTracker) recordFailure(a attempt, now time.Time, took time.Durat
 	t.failureStreak = *f.extendStreak(&t.failureStreak, now)
 	t.failedMessages++
 	t.suspect = true
+	// Move on to the next probe place. The exception is a failure that ends a run of
+	// successes at the newest end, because the first of those successes has already
+	// advanced probeIndex.
 	if a.source == fromNewest && t.newestSucceeded {
 		t.newestSucceeded = false
 	} else {
@@ -172,6 +182,9 @@ func (f *failureTracker) recordSuccess(a attempt) {
 	if t == nil {
 		return
 	}
+	// A success with the oldest messages or with a retry ends the suspicion. A
+	// successful probe at another place only moves the rotation on. At the newest
+	// end, it also makes the relay keep sending from there.
 	switch {
 	case a.source == fromOldest || a.source == fromRetry:
 		t.suspect = false
@@ -183,8 +196,8 @@ func (f *failureTracker) recordSuccess(a attempt) {
 	}
 }
 
-// forget removes the failure record of a message that was sent or set aside. It also removes the topic's record if this
-// was the topic's last failed message.
+// forget removes the failure record of a message that was sent or given up on. It
+// also removes the topic's record if this was the topic's last failed message.
 func (f *failureTracker) forget(e *entry) {
 	if f.messages[e.id] == nil {
 		return

@@ -46,6 +46,7 @@ func (box *Inbox) Apply(ctx context.Context, id string, work func(tx *sql.Tx) er
 	if id == "" {
 		return false, fmt.Errorf("inbox: a message for %s has no id: send Message.ID along, as in a header", box.consumer)
 	}
+	// The table's key is a hash, so that no collation can treat two different ids as equal.
 	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(box.consumer+"\x00"+id)))
 	for {
 		applied, err = box.applyIfNew(ctx, digest, id, work)
@@ -103,7 +104,7 @@ func (box *Inbox) applyIfNew(ctx context.Context, digest, id string, work func(*
 // so it waits for that transaction's outcome. If the record is gone by then, the message must be applied again.
 func (box *Inbox) recordDuplicate(ctx context.Context, digest string) (bool, error) {
 	const update = "UPDATE qiao_inbox SET deliveries = deliveries + 1 WHERE digest = ?"
-	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true), box.rebind(update), digest)
+	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true /* respect */), box.rebind(update), digest)
 	if err != nil {
 		return false, err
 	}

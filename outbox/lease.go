@@ -7,8 +7,10 @@ import (
 	"time"
 )
 
-// lease is the exclusive right to send an outbox's messages, so that only one relay sends at a time. It is stored as a
-// row of qiao_outbox_relay with the owner and a heartbeat counter.
+// lease is the exclusive right to send an outbox's messages. Several processes may
+// run a relay, the loop that sends the messages, and the lease lets only one of them
+// send at a time. It is stored as a row of qiao_outbox_relay with the owner and a
+// heartbeat counter.
 //
 // Another relay treats the lease as expired when it has seen no change of the counter for a while, measured on its
 // local clock. So the clocks of the machines need not be synchronized.

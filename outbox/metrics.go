@@ -38,7 +38,8 @@ type monitor struct {
 	log          *backlog.Failures
 
 	mu sync.Mutex
-	// last is the result of the latest successful count, or nil if there has been none.
+	// last is the result of the latest successful count (a census), or nil if there
+	// has been none.
 	last *census
 	// unknownSince is the start time of the first count since last that has not succeeded, because it has failed or is
 	// still running. It is zero if last is up to date.

@@ -92,8 +92,9 @@ type Execer interface {
 // unwrapBun returns the database/sql value inside a transaction, connection or pool of the bun ORM. Any other Execer is
 // returned unchanged.
 //
-// bun interpolates arguments into the statement's text. That would lose the XID argument (see wrap.OwnXID), and the
-// message would then not wait for its global transaction.
+// bun interpolates arguments into the statement's text. That would lose the
+// placeholder argument wrap.OwnXID, which the data source replaces with the
+// statement's XID. The message would then not wait for its global transaction.
 func unwrapBun(tx Execer) Execer {
 	v := reflect.Indirect(reflect.ValueOf(tx))
 	if v.Kind() != reflect.Struct || v.Type().PkgPath() != "github.com/uptrace/bun" {
@@ -140,6 +141,8 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 			dueRoundedUp := m.Due.Add(time.Millisecond - 1).UnixMilli()
 			timestamp = max(created, dueRoundedUp)
 		}
+		// The data source replaces the placeholder OwnXID with the XID of the
+		// statement's global transaction.
 		*args = append(*args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, timestamp)
 	}
 

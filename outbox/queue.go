@@ -9,6 +9,19 @@ import (
 	"time"
 )
 
+// This file holds the relay's view of the outbox table, and picks the messages that
+// may be sent next. The relay is the loop that passes batches of messages to the
+// application's Send function.
+//
+// A message must wait until its global transaction has ended, and until all earlier
+// messages with its key are done. A message is set aside if the relay has given up
+// on it; its row then stays in the table.
+//
+// Failing messages must not block the others. A message is suspect if it has failed
+// itself, or if failures have made its topic suspect. Ordinary batches pass over
+// suspect messages, which are collected by topic and tried separately. Those that
+// have not failed themselves are called untried.
+
 // entry is the metadata of a waiting message. The content is read only just before the message is sent.
 type entry struct {
 	// id is the row ID, and size is the length of the body in bytes.
@@ -36,8 +49,7 @@ type queue struct {
 	// scanPos is the index at which nextBatch continues its scan. Each entry before scanPos is done, or waits for its
 	// global transaction or for an earlier message with its key, or is in suspects.
 	scanPos int
-	// suspects holds, by topic, the suspect messages that the scan has passed over. A message is suspect if it or its
-	// topic has failed; see failureTracker.
+	// suspects holds, by topic, the suspect messages that the scan has passed over.
 	suspects map[string]*suspectMessages
 	// doneSinceRewind counts the entries that have been done since the last rewind.
 	doneSinceRewind int
@@ -210,7 +222,7 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, minRows int, now func() 
 		minInterval := (time.Duration(rows) * pace).Truncate(10 * time.Millisecond)
 		return !q.hasMore() && now().Sub(q.takenAt) < minInterval
 	}
-	if tooSoon(q.remaining+q.asideRows/10, busyPace) { // set-aside rows are cheaper, because they are not transferred
+	if tooSoon(q.remaining+q.asideRows/10, busyPace) { // set-aside rows count a tenth, because the query skips them and does not transfer them
 		return false, nil
 	}
 	maxRowID, err := o.maxRowID(ctx)
@@ -250,8 +262,9 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, minRows int, now func() 
 	return true, nil
 }
 
-// load fills an empty queue with up to limit messages. It counts the set-aside rows only if their number affects the
-// size or the time of the next snapshot.
+// load fills an empty queue with up to limit messages. It counts the set-aside rows
+// only if their number affects the next snapshot: its size, if this snapshot is
+// partial, or its time, if the table is idle (its highest ID has not changed).
 func (q *queue) load(ctx context.Context, o *Outbox, limit int, idle bool) (err error) {
 	q.entries, err = o.oldestEntries(ctx, limit)
 	if err != nil {

@@ -14,8 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrRefused means that the broker will never accept a message, for example because it is too large. If the error
-// of Send wraps it, the message is set aside at once.
+// ErrRefused means that the broker will never accept a message, for example because
+// it is too large. If the error of Send wraps it, the message is set aside at once:
+// it stays in the table as a dead letter, and is not retried.
 var ErrRefused = errors.New("the broker refuses the message")
 
 // RelayConfig configures how a [Relay] sends messages.
@@ -79,13 +80,14 @@ type Relay struct {
 	cfg    RelayConfig
 	now    func() time.Time
 	lease  lease
-	// log summarizes repeated failures instead of logging each of them. It tracks each message, the rounds and the
-	// delayed table separately.
+	// log summarizes repeated failures instead of logging each of them. It tracks
+	// each message, the rounds (iterations of the main loop) and the table of
+	// delayed messages separately.
 	log *backlog.Failures
 
-	queue    queue
-	failures failureTracker
-	delayed  delayedScan
+	queue    queue          // a snapshot of the waiting messages
+	failures failureTracker // failed calls of Send, by message and topic
+	delayed  delayedScan    // the position in the table of delayed messages
 	// batchSize is the largest number of messages for the next call of Send. It drops to 1 after a batch has failed,
 	// and then at most doubles with each success. minSnapshotRows is the minimum row limit of a snapshot.
 	batchSize, minSnapshotRows int
@@ -182,7 +184,7 @@ func (r *Relay) Shutdown(ctx context.Context) error {
 // withoutGlobalTx returns a context for the outbox's internal statements. They run outside any global transaction of the
 // application, and ignore global row locks.
 func withoutGlobalTx(ctx context.Context) context.Context {
-	return sqlctx.WithGlobalLocks(xid.NewContext(ctx, ""), false)
+	return sqlctx.WithGlobalLocks(xid.NewContext(ctx, ""), false /* respect */)
 }
 
 // run is the relay's main loop. It repeats round until the relay is closed, with a backoff after database errors.

@@ -9,6 +9,18 @@ import (
 	"time"
 )
 
+// This file has one iteration of the relay, the loop that passes the outbox's
+// committed messages to the application's Send function. Only the relay that holds
+// the lease, a row in the database, may send. It works from r.queue, an in-memory
+// snapshot of the waiting messages, and reads their content just before it sends
+// them.
+//
+// If a batch fails, the relay sends its messages one by one to find the culprit. A
+// message that fails alone becomes suspect, and so does its topic. Suspect messages
+// are kept out of ordinary batches, and are tried singly with a backoff. A message
+// that keeps failing while others succeed is set aside: it stays in the table for an
+// operator.
+
 const (
 	// databaseTimeout is the timeout for the statements before a call of Send, and separately for the statements after it.
 	databaseTimeout = time.Minute
@@ -35,7 +47,7 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	}
 	leaseCtx, stopRenewing := r.lease.keepAlive(ctx, r.outbox, r.now)
 	defer stopRenewing()
-	if err := r.deleteSent(ctx); err != nil {
+	if err := r.deleteSent(ctx); err != nil { // rows that an earlier round could not delete
 		return 0, err
 	}
 	r.queueDue(readCtx)
@@ -77,8 +89,10 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 
 	r.adaptBatchSize(len(batch), took)
 	r.failures.recordSuccess(sendAttempt)
-	r.endFailureLog(ctx, batch[0].id)
+	r.endFailureLog(ctx, batch[0].id) // a message that has failed before is always sent alone
 	r.queue.remove(batch, &r.failures)
+	// If the topic is no longer suspect, return its passed-over messages to the
+	// ordinary order.
 	topic := batch[0].topic
 	suspects := r.queue.suspects[topic]
 	topicRecovered := suspects != nil && !r.failures.topicIsSuspect(topic)
@@ -117,6 +131,8 @@ func (r *Relay) chooseAttempt(ctx context.Context) (next attempt, wait time.Dura
 		batch = q.nextBatch(r.batchSize, &r.failures)
 	}
 	next, wait = r.failures.schedule(q, batch, r.batchSize, r.now())
+	// Do not wait if there is something to send, or more to read. If only suspect
+	// messages remain, wait for the next of them, but keep polling for new messages.
 	switch {
 	case len(next.batch) > 0 || q.hasMore():
 		return next, 0, nil
@@ -166,6 +182,9 @@ func (r *Relay) handleSendError(ctx context.Context, m Message, a attempt, took 
 	}
 	batch := a.batch
 	if !errors.Is(cause, ErrRefused) {
+		// A refusal is no sign of an outage, so it is not recorded here. onCredit is
+		// true if a recent success in the topic allows further attempts without a
+		// pause.
 		onCredit := r.failures.recordFailure(a, r.now(), took)
 		if r.failures.broker.count > 1 && !onCredit { // the broker may be down, so do not try many topics in a tight loop
 			wait = minBackoff / 2
@@ -187,6 +206,9 @@ func (r *Relay) handleSendError(ctx context.Context, m Message, a attempt, took 
 func (r *Relay) handleMessageFailure(ctx context.Context, m Message, batch []*entry, cause error) (err error) {
 	id := batch[0].id
 	streak := r.failures.messages[id]
+	// A failure counts towards RelayConfig.Attempts only if the broker has accepted
+	// other messages since the message's previous failure (isolated). streak can be
+	// nil only if the failure is permanent.
 	countsAsAttempt := streak != nil && streak.isolated
 	permanent := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
 	var aside bool

@@ -2,8 +2,22 @@ package outbox
 
 import "time"
 
-// schedule chooses the next attempt among the messages of q, or returns how long to wait if nothing is due. healthy is
-// the next batch of messages that are not suspect. See failureTracker for the terms, and DESIGN.md for the strategy.
+// This file chooses the messages for the relay's next call of Send when some
+// messages are failing. An error does not say whether the broker is down or one
+// message is bad. The relay must not flood a broker that is down, and must not let
+// bad messages block good ones.
+//
+// When a message fails alone, it and its topic become suspect, and ordinary batches
+// pass over them. A retry sends one failed message again. A probe sends one untried
+// message of a suspect topic, that is, a message that has not failed itself. Probes
+// rotate through three places: the oldest message, the newest, and one in between.
+// For example, with 1,000 bad messages followed by a good one, the probe of the
+// newest finds the good one. A success earns the topic credit: a number of probes
+// that may fail without a pause.
+
+// schedule chooses the next attempt among the messages of q, or returns how long to
+// wait if nothing is due. healthy is the next batch of messages that are not
+// suspect.
 //
 // After a successful call, a probe or a retry goes first if it is due. It contains a single message, so its failure
 // causes no other message to be sent twice. After a failed call, messages that are likely to succeed go first.
@@ -13,7 +27,7 @@ func (f *failureTracker) schedule(q *queue, healthy []*entry, batchSize int, now
 		likely = attempt{healthy, fromOldest}
 	}
 	othersReady := len(likely.batch) > 0
-	if othersReady && f.broker.count > 0 {
+	if othersReady && f.broker.count > 0 { // broker.count is the number of failed calls since the last success
 		return likely, 0
 	}
 	probeOrRetry, wait := f.nextProbeOrRetry(q, othersReady, now)

@@ -6,9 +6,12 @@ import (
 	"time"
 )
 
-// suspectMessages holds the suspect messages of one topic that the queue's scan has passed over (see queue.nextBatch).
-// They are the candidates for probes and retries. Only the first waiting message of each key is included, because later
-// messages must not overtake it.
+// suspectMessages holds the waiting messages of one failing topic, which the relay
+// keeps out of its ordinary batches (see queue.nextBatch). The relay sends them
+// singly instead. A retry sends a message that has failed before. A probe sends an
+// untried message, one that has not failed yet, to find messages that work. Only the
+// first waiting message of each key is included, because later messages must not
+// overtake it.
 //
 // Removal is lazy: an element that is out of date, because its message was sent or has failed, is dropped only when it
 // is next in line. This keeps the cost of an attempt independent of the number of messages.
@@ -43,8 +46,9 @@ func (p *suspectMessages) hasUntried(f *failureTracker) bool {
 	return len(p.untried) > 0
 }
 
-// probeAt returns the untried message at the given place, for the topic's nth probe. Call it only after hasUntried has
-// returned true.
+// probeAt returns the untried message for the topic's nth probe. Probes rotate
+// through three places: the oldest message, the newest, and one in between. Call
+// probeAt only after hasUntried has returned true.
 func (p *suspectMessages) probeAt(place attemptSource, n int, f *failureTracker) *entry {
 	i := 0
 	switch place {
@@ -54,6 +58,8 @@ func (p *suspectMessages) probeAt(place attemptSource, n int, f *failureTracker)
 		_, fraction := math.Modf(0.5 + float64(n/probePlaces)*math.Phi)
 		i = int(fraction * float64(len(p.untried)))
 	}
+	// Skip out-of-date elements. The loop ends, because hasUntried has ensured that
+	// the last element is untried.
 	for !f.isUntried(p.untried[i]) {
 		i++
 	}

@@ -14,6 +14,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
+// This file has the statements with which the relay, the loop that sends messages,
+// reads and changes the table qiao_outbox. The relay first takes a snapshot of the
+// waiting messages without their content (entries), and reads the content just
+// before it sends a batch.
+//
+// A message may be sent only when its global transaction has committed. That is so
+// if the transaction has no records left in undo_log and the message still exists,
+// because a rollback deletes both together. A message that is set aside is one that
+// the relay has given up on.
+
 // noRows is the value that maxRowID returns for an empty table.
 const noRows = math.MinInt64
 
@@ -29,8 +39,9 @@ func (o *Outbox) maxRowID(ctx context.Context) (int64, error) {
 	return id.Int64, nil
 }
 
-// oldestEntries returns the oldest messages that are not set aside, up to limit. It uses a single statement so that it sees a
-// consistent state: no message that is missing from the result can have to be sent before a message in the result.
+// oldestEntries returns the oldest messages that are not set aside, up to limit. It
+// uses a single statement so that it sees a consistent state. The result therefore
+// never lacks a message that must be sent before one of its messages.
 func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry, err error) {
 	// The CASE expression means "set_aside = 0". For that simple condition, PostgreSQL without statistics expects few
 	// rows, and chooses to sort the whole table.
@@ -50,7 +61,7 @@ func (o *Outbox) oldestEntries(ctx context.Context, limit int) (entries []entry,
 
 // countAside counts the set-aside messages whose row IDs are at most last.
 func (o *Outbox) countAside(ctx context.Context, last int64) (n int, err error) {
-	query := o.rebind("SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?") // see whereIDs
+	query := o.rebind("SELECT COUNT(*) FROM qiao_outbox WHERE set_aside <> 0 AND id BETWEEN 0 AND ?") // a range makes PostgreSQL use the index
 	if err := o.db.QueryRowContext(ctx, query, last).Scan(&n); err != nil {
 		return 0, fmt.Errorf("count the messages that were set aside: %w", err)
 	}
@@ -108,7 +119,10 @@ func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []M
 		}
 		idCondition, args := o.whereIDs(ids)
 		xidList, xidArgs := inList(xids)
-		// There is no ORDER BY, because it could make the database scan the primary key and lock other rows.
+		// NOT EXISTS covers the whole chunk: if any of its transactions has an undo
+		// record, no row is returned. FOR UPDATE sends the query to the primary.
+		// There is no ORDER BY, because it could make the database scan the primary
+		// key and lock other rows.
 		query := "SELECT id, " + messageColumns + " FROM " + o.withIndexHint("qiao_outbox") + " WHERE " + idCondition +
 			" AND set_aside = 0 AND NOT EXISTS (SELECT 1 FROM undo_log WHERE xid IN " + xidList + ")" + o.forUpdate
 		rowsByID := make(map[int64]row, len(chunk))
@@ -131,7 +145,7 @@ func (o *Outbox) readMessages(ctx context.Context, batch []*entry) (messages []M
 			if !ok {
 				continue
 			}
-			if r.XID != e.xid || r.Key != e.key { // a new message has reused the row ID
+			if r.XID != e.xid || r.Key != e.key { // a new message has reused the row ID; an empty result makes the caller take a new snapshot
 				return nil, nil, nil
 			}
 			if r.err != nil {

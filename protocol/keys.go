@@ -87,9 +87,13 @@ const (
 // HeadCapabilities instead.
 const Level = "1"
 
-// ReserveFirst is the value of HeadReserve that a node on a shared store sends to a transaction manager. On these
-// nodes, branch registrations bypass the lock queue, so a writer that is able to wait should reserve its rows before it
-// registers. Other nodes send "1".
+// ReserveFirst is a value of HeadReserve, which a node sends to a transaction
+// manager that registers. To reserve rows is to wait for them in the coordinator's
+// lock queue before writing them.
+//
+// Nodes that share an SQL or Redis store send ReserveFirst. On these nodes, branch
+// registrations bypass the lock queue, so a writer that is able to wait should
+// reserve its rows before it registers. Other nodes send "1".
 const ReserveFirst = "first"
 
 // Values of HeadRelease, which select the row reservations to release. Clients send only ReleaseHolder.

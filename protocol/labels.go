@@ -6,7 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
-// Size limits, in bytes, for the values of HeadBusinessKey and HeadCause.
+// Size limits, in bytes, for the values of HeadBusinessKey and HeadCause. A business
+// key is the application's name for a transaction, such as an order number. A cause
+// is the reason that is given for a rollback.
 const (
 	MaxBusinessKey = 256
 	MaxCause       = 1000

@@ -6,8 +6,11 @@ import (
 	"strings"
 )
 
-// LockGroups divides the rows of a branch's lock key into named lock groups. Several transactions can hold a shared
-// lock on the same row, but only if they lock it in the same group.
+// LockGroups divides the rows of a branch's lock key into named lock groups. A lock
+// key is the text that lists the branch's rows, such as "stock:1,2;orders:7".
+// Several transactions can hold a shared lock on the same row, but only if they lock
+// it in the same group. For example, transactions that all subtract from the column
+// stock.n use one group, and need not wait for each other.
 //
 // A lock key lists its rows in three sections. The shared prefix comes first, and forms the group without a name. The
 // rows of the named groups follow. All remaining rows are locked exclusively.

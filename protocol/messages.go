@@ -4,7 +4,9 @@ package protocol
 // (org.apache.seata.core.protocol.MessageType).
 type TypeCode int16
 
-// Message type codes. A request has an odd code, and its result has the next even code.
+// Message type codes. A request has an odd code, and its result has the next even
+// code. UndoLogDelete has no result, and Heartbeat and BatchResult are outside of
+// this scheme.
 const (
 	TypeGlobalBegin          TypeCode = 1
 	TypeGlobalBeginResult    TypeCode = 2

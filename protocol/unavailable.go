@@ -25,6 +25,8 @@ func (e *Unavailable) Error() string {
 	if e.SafeToRetry {
 		outcome = "it was not carried out"
 	}
+	// The SDK's client gives Cause a method Abandoned if the caller's context ended
+	// while it waited for a healthy node.
 	if _, ok := e.Cause.(interface{ Abandoned() }); ok { // the caller gave up, so the coordinators are not at fault
 		return fmt.Sprintf("%s: %v; %s", e.Op, e.Cause, outcome)
 	}

@@ -31,8 +31,9 @@ type attempt struct {
 	branch   int64
 	// resource is the resource ID with its credentials hidden, so that it is safe to log.
 	resource string
-	// missing is the context of the call. The resource marks it if a branch that succeeded in phase one is no longer in
-	// the database.
+	// missing is the context that is passed to the call. Through it, the resource
+	// can report that a branch that succeeded in phase one is no longer in the
+	// database.
 	missing phasetwo.Missing
 
 	// mu guards timer. It keeps a timer that fires late from reporting a call that has already returned.

@@ -149,6 +149,8 @@ func (m *Manager) find(kind protocol.BranchType, id string) (Resource, error) {
 // coordinator would wait until its timeout. The response to a failed request includes the error's text, to help
 // diagnose the failure.
 func (m *Manager) Handle(ctx context.Context, request protocol.Message) protocol.Message {
+	// An inquiry is Qiao's extension: the coordinator asks what this process is
+	// doing for a transaction.
 	if q, ok := ext.ParseInquiry(request); ok {
 		return m.inquire(ctx, q).Answer(request)
 	}
@@ -237,6 +239,9 @@ func (m *Manager) runPhaseTwo(ctx context.Context, p phaseTwoDirection, o protoc
 	validStatus := status == p.done || (isSaga && status != protocol.BranchUnknown)
 	if err == nil && validStatus {
 		response.Status = status
+		// The resource has found that its database lost the branch. The status stays
+		// a success, so the coordinator does not retry. The result is a failure only
+		// because no other result can carry a message.
 		if a.missing.Marked() {
 			response.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
 		}
@@ -290,9 +295,12 @@ func (m *Manager) callResource(ctx context.Context, p phaseTwoDirection, o proto
 	})
 }
 
-// deleteUndo asks a resource to delete its old undo logs. It ignores the request if the resource is not in this process
-// or keeps no undo logs. That case is normal: Seata's coordinator also sends the request for TCC actions, and for
-// resources of the application's other processes (org.apache.seata.server.coordinator.DefaultCoordinator,
+// deleteUndo asks a resource to delete its undo logs that are older than o.SaveDays.
+// It ignores a negative number of days. It also ignores the request if the resource
+// is not in this process or keeps no undo logs. That case is normal: Seata's
+// coordinator also sends the request for TCC actions, and for resources of the
+// application's other processes
+// (org.apache.seata.server.coordinator.DefaultCoordinator,
 // org.apache.seata.core.rpc.netty.ChannelManager).
 func (m *Manager) deleteUndo(ctx context.Context, o *protocol.UndoLogDelete) (err error) {
 	r, err := m.find(o.Type, o.ResourceID)

@@ -21,12 +21,16 @@ type Reservation struct {
 	Wait time.Duration
 	// HoldsLocks means that the caller already holds database locks on other rows.
 	HoldsLocks bool
-	// Shared and Groups have the same meaning as in a Registration. Callers that can share a row are granted it at the
-	// same time.
+	// Shared is the length of the prefix of LockKey whose rows need only a shared
+	// lock. Groups lists further rows that may be shared only with transactions of
+	// the same lock group. Both are as in a Registration. Callers that can share a
+	// row are granted it at the same time.
 	Shared int
 	Groups protocol.LockGroups
-	// Counters is the counter declaration, such as "stock.n", that would let the caller's statement take shared locks
-	// on these rows. The coordinator shows it as advice in its list of hot rows.
+	// Counters is the value of datasource.Config.Counters, such as "stock.n", that
+	// would let the caller's statement take shared locks on these rows. A counter is
+	// a column that is only added to or subtracted from. The coordinator shows the
+	// value as advice in its list of contended rows.
 	Counters string
 	// Waited, if not nil, is set to true if the coordinator reports that the caller had to wait for the rows.
 	Waited *bool

@@ -140,8 +140,10 @@ type Registration struct {
 	// locks and with lock queries. The branch's undo must commute with the changes of the other holders. A coordinator
 	// that cannot share locks takes exclusive ones: see LockSharer.
 	Shared int
-	// Groups lists further rows that need only a shared lock, but may be shared only with transactions in the same lock
-	// group. A coordinator that does not support lock groups locks these rows exclusively.
+	// Groups lists further rows that need only a shared lock, but may be shared only
+	// with transactions in the same lock group, such as the transactions that only
+	// increase a column. A coordinator that does not support lock groups locks these
+	// rows exclusively.
 	Groups protocol.LockGroups
 	// NoReads, if not nil, is set to true if the coordinator has no record that the transaction has read from the
 	// branch's tables. AT can then skip the request that compares the branch's writes with the transaction's reads.

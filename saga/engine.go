@@ -29,7 +29,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	}
 	e := &Engine{driver: d, states: states.New(d), code: code.New(d)}
 	if store, ok := d.Store.(sagalog.Selective); ok {
-		store.AdoptOnly(e.canRun)
+		store.AdoptOnly(e.canRun) // Take over the sagas of dead nodes only if this process can run them.
 	}
 	if cfg.Coordinator != nil {
 		if err := cfg.Coordinator.RegisterResource(ctx, resource{e}); err != nil {
@@ -81,7 +81,7 @@ func (n noticeHandler) RetryUndo(ctx context.Context, log *machine.Log) error {
 	if err != nil {
 		return err
 	}
-	if instance.Compensation == "" { // the saga itself was not undone, so only its steps in doubt need a retry
+	if instance.Compensation == "" { // The saga itself was not undone. Retry only the undo of steps that failed with an unknown outcome.
 		return n.e.code.RetryInDoubt(ctx, instance)
 	}
 	// Retry the compensation only if the saga has not been updated since log was read.
@@ -255,7 +255,7 @@ func (e *Engine) Forward(ctx context.Context, id string, params map[string]any) 
 	case err != nil:
 		return nil, err
 	case d.Type != sagalog.Code:
-		return e.states.Forward(ctx, id, params, false)
+		return e.states.Forward(ctx, id, params, false /* skip */)
 	case len(params) > 0:
 		return nil, noParametersError(id)
 	}
@@ -276,7 +276,7 @@ func (e *Engine) SkipAndForward(ctx context.Context, id string, params map[strin
 	if d.Type == sagalog.Code {
 		return nil, fmt.Errorf("saga %s: %w: a saga in code cannot skip a step", id, machine.ErrDenied)
 	}
-	return e.states.Forward(ctx, id, params, true)
+	return e.states.Forward(ctx, id, params, true /* skip */)
 }
 
 // Recover resumes, in parallel, the sagas that this node was running when it stopped, and the sagas of dead nodes. From

@@ -65,8 +65,9 @@ func (f *Flow[In, Out]) program() *code.Program {
 		OnUnreadSignal: f.OnUnreadSignal}
 }
 
-// Step runs one step of a saga. It calls do at least once, and returns the result once that is in the log. Under preset
-// 2, Step returns earlier, and the result is logged together with the saga's next call or its end.
+// Step runs one step of a saga. It calls do at least once, and returns the result
+// once that is in the log. Under preset 2 (see Config.Preset), Step returns earlier,
+// and the result is logged together with the saga's next call or its end.
 //
 // If the saga later fails or is rolled back, undo is called with the step's result. Steps are undone in reverse order.
 // undo may be nil.
@@ -198,7 +199,7 @@ func (f *Flow[In, Out]) StartOnce(ctx context.Context, e *Engine, businessKey st
 	}
 	started, err := f.Start(ctx, e, in, StartOptions{BusinessKey: businessKey})
 	if err == nil {
-		return &Started[Out]{ID: started.ID, engine: e}, nil
+		return &Started[Out]{ID: started.ID, engine: e}, nil // Leave run out, so that Wait also follows the saga to another process.
 	}
 	if !errors.Is(err, sagalog.ErrExists) {
 		return nil, err

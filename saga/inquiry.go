@@ -13,9 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Inquire implements ext.Responder. The coordinator sends an inquiry before it advises an operator to intervene. The
-// report says whether the saga is still running, and otherwise which step an operator could resolve by hand. Inquire
-// calls no step and writes nothing.
+// Inquire implements ext.Responder. The coordinator sends an inquiry about a saga
+// before it advises an operator to intervene. The report says whether the saga is
+// still running (Busy), and otherwise which step an operator could resolve by hand.
+// Inquire calls no step and writes nothing.
 func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, err error) {
 	// Check for a local run before reading the log. If the local run has already ended, the read then sees all its
 	// writes.
@@ -26,7 +27,7 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 		return ext.Report{Busy: runsLocally}, nil
 	case err != nil:
 		return report, err
-	case runsLocally || log.Instance.Live:
+	case runsLocally || log.Instance.Live: // Live means that the log shows the saga as running, in any process.
 		return ext.Report{Busy: true, Awaits: r.describeWaits(ctx, log), Advances: hasProgressed(log)}, nil
 	case d.Type == sagalog.Code:
 		report, err = r.e.code.Inquire(ctx, log, d)
@@ -43,7 +44,7 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 	// The step is a nested saga, so report the step inside it that an operator would have to resolve.
 	step := &report.Step
 	nested, err := r.inquireNested(ctx, &machine.Row{InstanceID: id, ID: step.Branch})
-	if nested.Step.Key == "" || nested.Step.Undo != step.Undo {
+	if nested.Step.Key == "" || nested.Step.Undo != step.Undo { // Undo says whether the step is to be undone or done.
 		// The nested saga has no matching step, so an operator would not know what to do by hand.
 		*step = ext.Step{}
 	} else {
@@ -66,7 +67,9 @@ func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Rep
 	return r.Inquire(ctx, ids[0])
 }
 
-// hasProgressed reports whether a saga is running forward and has completed a step since it was last started or resumed.
+// hasProgressed reports whether a saga is running forward and has completed a step
+// since it was last started or resumed. The log has one row for each run of a step,
+// and i.Updated is the time when the saga was last started or resumed.
 func hasProgressed(log *machine.Log) bool {
 	i := log.Instance
 	if !i.Live || i.Compensation != "" {
@@ -81,6 +84,8 @@ func hasProgressed(log *machine.Log) bool {
 // flight or is being undone.
 func (r resource) describeWaits(ctx context.Context, log *machine.Log) string {
 	waits, calls := code.Pending(log.Rows)
+	// An unfinished row is not a call in flight if it belongs to a nested saga that
+	// is itself only waiting.
 	for _, row := range calls {
 		nested, _ := r.inquireNested(ctx, row) // After an error, the row counts as a call in flight.
 		if nested.Awaits == "" {

@@ -33,7 +33,9 @@ func (r resource) BranchType() protocol.BranchType { return protocol.TypeSaga }
 // Close.
 func (r resource) Closed() bool { return r.e.driver.Closed() }
 
-// Commit continues the saga, and returns a branch status that describes how the saga has actually ended.
+// Commit continues the saga, and returns a branch status that describes how the saga
+// has actually ended. A saga has two outcomes: Status is the outcome of its steps,
+// and Compensation is the outcome of undoing them, or "" if that has not begun.
 func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	_, d, err := r.e.driver.Load(ctx, b.XID)
 	if errors.Is(err, sagalog.ErrNotFound) { // the saga never began
@@ -98,6 +100,7 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 		return protocol.BranchPhaseTwoRollbackFailedRetryable, err
 	}
 
+	// In a rollback request, the application data is the status of the global transaction.
 	timedOut := b.ApplicationData == protocol.StatusTimeoutRollbacking.String() ||
 		b.ApplicationData == protocol.StatusTimeoutRollbackRetrying.String()
 	kind := machine.UndoRequested
@@ -105,7 +108,7 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 		if d.RecoverStrategy == string(statelang.Forward) {
 			return protocol.BranchPhaseTwoCommitFailedRetryable, nil
 		}
-		if err := r.e.checkDeadline(log.Instance, d); err != nil {
+		if err := r.e.checkDeadline(log.Instance, d); err != nil { // The coordinator's timeout may be shorter than the saga's.
 			return protocol.BranchPhaseTwoRollbackFailedRetryable, err
 		}
 		kind = machine.TimedOut
@@ -138,9 +141,11 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 	return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(err, saga)
 }
 
-// isLogged reports whether the saga state that an operation returned is durable. The state of a run that was stopped
-// may be ahead of the log. It must not be reported, because the coordinator stops sending requests once it is told that
-// a saga has ended.
+// isLogged reports whether the saga state that an operation returned is durable.
+// That is so without an error, and after ErrFault, a mistake in a state machine that
+// ends the saga. After other errors, the state of the stopped run may be ahead of
+// the log. It must not be reported, because the coordinator stops sending requests
+// once it is told that a saga has ended.
 func isLogged(s *Saga, err error) bool {
 	return s != nil && (err == nil || errors.Is(err, driver.ErrFault))
 }

@@ -56,7 +56,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 			return nil, errors.Join(undoPending{requestedErr}, err)
 		}
 	}
-	if ctx.Err() == nil && !e.driver.SettlesSagas() { // release 0.5.0 documents both errors for this case
+	if ctx.Err() == nil && !e.driver.SettlesSagas() { // Without preset 2, keep the error of release 0.5.0, which also wraps ErrRunning.
 		return nil, requestedErr
 	}
 	return nil, errors.Join(undoPending{requestedErr}, context.Cause(ctx))
@@ -100,13 +100,16 @@ func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err 
 	if _, hasRetries := e.driver.Store.(sagalog.NoticeBoard); hasRetries {
 		return false, fmt.Errorf("saga: a %T cannot stop retries; it must implement sagalog.RetryStopper", e.driver.Store)
 	}
-	// A store without notices never schedules retries, so only check that the saga exists.
+	// Retries are stored as notices, which are tasks in the log. A store without
+	// notices never schedules retries, so only check that the saga exists.
 	_, err = e.driver.Instance(ctx, id)
 	return false, err
 }
 
-// undo compensates a saga, or stores a request for its current run to do so. In the second case the error wraps
-// ErrUndoRequested. It also wraps ErrRunning, so that a coordinator's request is not treated as failed.
+// undo compensates a saga, or stores a request for its current run to do so. In the
+// second case the error wraps ErrUndoRequested. It also wraps ErrRunning, so that a
+// coordinator's request is not treated as failed. kind says whether the cause is an
+// explicit request or a timeout. A timeout does not undo a saga that has succeeded.
 func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
 	const (
 		maxAttempts = 20
@@ -140,7 +143,7 @@ func (e *Engine) tryUndo(ctx context.Context, log *machine.Log, d sagalog.Defini
 		return nil, fmt.Errorf("saga %s: store the request to undo it: %w", id, err)
 	}
 	if !requested {
-		return e.undoLocally(ctx, id, d, nil, driver.MayUndo(kind))
+		return e.undoLocally(ctx, id, d, nil /* params */, driver.MayUndo(kind))
 	}
 	s, err := e.executeUndoRequest(ctx, id, d, kind)
 	switch {
@@ -177,7 +180,7 @@ func (e *Engine) requestUndo(ctx context.Context, log *machine.Log, d sagalog.De
 
 // executeUndoRequest executes a stored undo request with undoLocally, and removes the request once the outcome is in the log.
 func (e *Engine) executeUndoRequest(ctx context.Context, id string, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
-	s, err := e.undoLocally(ctx, id, d, nil, driver.MayUndo(kind))
+	s, err := e.undoLocally(ctx, id, d, nil /* params */, driver.MayUndo(kind))
 	if isLogged(s, err) {
 		e.driver.RemoveUndoRequest(ctx, id)
 	}

@@ -10,6 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file has the binary encoding of a State, which is one global transaction with
+// its branches, and of a Batch, which is one atomic change of a State. A note is a
+// small key-value record that a Batch can also write. Labels are short name-value
+// pairs that are stored with a transaction.
+
 // ErrBadEncoding is returned for data that is not a valid encoding of a Batch or a State.
 var ErrBadEncoding = errors.New("bad encoding")
 

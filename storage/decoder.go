@@ -72,7 +72,7 @@ func (d *decoder) uvarint() uint64 {
 		if d.err != nil {
 			return 0
 		}
-		overflows := shift == 63 && b > 1
+		overflows := shift == 63 && b > 1 // The tenth byte has room for only one bit.
 		padded := shift > 0 && b == 0
 		if overflows || padded {
 			d.fail("number too long")

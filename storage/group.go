@@ -8,7 +8,9 @@ import (
 // Group records that a cluster of coordinators serves a transaction group, the name under which Seata's clients look up
 // their coordinator. It corresponds to a row of Seata's vgroup_table.
 //
-// A Group is stored as a [Note] with all three fields in its key. The note's value is only a placeholder.
+// A Group is stored as a [Note], one of the store's small key-value records, with
+// all three fields in its key. The note's value is only a placeholder, because an
+// empty value would delete the note.
 type Group struct {
 	Name      string
 	Namespace string

@@ -7,14 +7,17 @@ import (
 	"strings"
 )
 
-// LabelClaim is the label that holds the [Claim] of a transaction that was begun with an idempotency key.
+// LabelClaim is the label that holds the [Claim] of a transaction that was begun
+// with an idempotency key. Labels are short name-value pairs that are stored with a
+// transaction.
 const LabelClaim = "claim"
 
 // Claim binds an idempotency key to the transaction that was begun with it. A store writes the claim atomically with
 // the begin. Until the claim expires, the store refuses other begins with the same key with *Claimed, even after the
 // transaction has finished.
 //
-// A Batch carries the claim as a label, so that releases without support for claims preserve and ignore it.
+// The Batch (the atomic write) that begins the transaction carries the claim as a
+// label, so that releases without support for claims preserve and ignore it.
 type Claim struct {
 	// Key is a hash of the application id and the idempotency key.
 	Key [16]byte
@@ -56,7 +59,7 @@ func ParseClaim(text string) (c Claim, ok bool) {
 // Claim returns the claim in b, and reports whether b begins a transaction that has one. A transaction that is copied
 // from another store (see Batch.Resume) keeps its claim, but a store never refuses the copy because of it.
 func (b *Batch) Claim() (Claim, bool) {
-	if b.Revision != 0 || b.Global == nil || b.Global.Labels == "" {
+	if b.Revision != 0 || b.Global == nil || b.Global.Labels == "" { // Only a Batch of revision 0 begins a transaction.
 		return Claim{}, false
 	}
 	c, ok := ParseClaim(b.Global.Labels.Get(LabelClaim))

@@ -34,7 +34,9 @@ const (
 	LabelRetryOf = "retry-of"
 	// LabelInside is the XID of an enclosing transaction, which is suspended until this transaction ends.
 	LabelInside = "inside"
-	// LabelOffenders lists the ids of the branches that differ from the commit's receipt. Each id is followed by a dot.
+	// LabelOffenders lists the ids of the branches that differ from the commit's
+	// receipt, the initiator's list of the work that it knows of. Each id is
+	// followed by a dot.
 	LabelOffenders = "offenders"
 	// LabelCalls names the initiator's calls that have led to branches, as ext.CallNames.
 	LabelCalls = "calls"

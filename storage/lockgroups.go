@@ -20,8 +20,11 @@ func GroupsLocks(s Store) bool {
 // Shares reports whether the branch has shared locks.
 func (b *Branch) Shares() bool { return b.Shared > 0 || b.Groups != "" }
 
-// SharedAt reports whether the row at the given offset in b.LockKey is locked in shared mode, and returns its lock
-// group. The rows in the prefix of length b.Shared are in the unnamed group "".
+// SharedAt reports whether the row at the given offset in b.LockKey is locked in
+// shared mode, and returns its lock group. The rows in the prefix of length b.Shared
+// are in the unnamed group "". b.Groups divides the text after that prefix into
+// named groups, each given by its end offset. Any remaining rows are locked
+// exclusively.
 func (b *Branch) SharedAt(offset int) (group string, shared bool) {
 	if offset < b.Shared {
 		return "", true

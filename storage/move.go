@@ -11,7 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// This file defines notes, and the interfaces and Batches with which storage/move copies one store into another.
+// This file defines notes, and the interfaces and Batches with which storage/move
+// copies one store into another. A Batch is one atomic write to a store. A tombstone
+// is the outcome that a store keeps for a while after a transaction has finished.
 
 // Note is a small, durable key-value record that a store keeps in addition to the transactions, for example an
 // operator's account. An empty Value means that the note does not exist, so writing one deletes the note.
@@ -82,8 +84,10 @@ type Movable interface {
 	Others(ctx context.Context) ([]Node, error)
 }
 
-// Keeper is implemented by a Store that cannot keep some descriptive texts exactly, for example because a column is too
-// narrow or lacks characters. This affects a transaction's name, labels and evidence.
+// Keeper is implemented by a Store that cannot keep some descriptive texts exactly,
+// for example because a column is too narrow or its character set lacks some
+// characters. This affects a transaction's name, labels and evidence (the reason why
+// it is failing).
 type Keeper interface {
 	// Kept returns s as it would be read back from the store.
 	Kept(s State) State

@@ -8,6 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file lets operators search finished transactions by resource. A transaction's
+// branches are deleted in phase two, so the decision stores short hashes of their
+// resource ids in LabelResources, one of the transaction's name-value labels. Its
+// value looks like "1x3k9f.b07z2c._": each hash is in base 36, and ends with a dot.
 const (
 	// resourcesEnd terminates the value of LabelResources. If it is missing, the label was truncated.
 	resourcesEnd = "_"

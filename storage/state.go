@@ -90,7 +90,8 @@ type State struct {
 	Outcome protocol.GlobalStatus
 }
 
-// Exists reports whether the transaction is known, either as unfinished or by its tombstone.
+// Exists reports whether the transaction is known, either as unfinished or by its
+// [Tombstone].
 func (s *State) Exists() bool { return s.Revision > 0 || s.Finished() }
 
 // Finished reports whether the transaction has ended, so that only its outcome is left.
@@ -143,8 +144,9 @@ type Batch struct {
 	// Resume is used to copy a transaction from another store (see [Whole]). If it is nonzero, the batch must begin the
 	// transaction, which gets this revision instead of 1.
 	Resume uint64
-	// Notes are written or deleted atomically with the rest of the batch. A Batch without an XID concerns no
-	// transaction, and contains only notes.
+	// Notes are small key-value records, such as audit records. They are written or
+	// deleted atomically with the rest of the batch. A Batch without an XID concerns
+	// no transaction, and contains only notes.
 	Notes []Note
 
 	// next is the precomputed state after the batch, or nil. See LeadsTo.

@@ -119,7 +119,8 @@ type Store interface {
 	// would delay other Batches' callbacks.
 	//
 	// The result is ErrMoved if the revision differs, and *LockHeld if an added branch needs a row that another
-	// transaction has locked. A begin with a Claim may be refused with *Claimed.
+	// transaction has locked. A begin with an idempotency key (a [Claim]) may be
+	// refused with *Claimed.
 	//
 	// In these cases nothing was written, with one exception. A store may lose its database's response, and send b
 	// again. If other Batches were applied in between, it cannot tell whether the first attempt succeeded.

@@ -46,16 +46,25 @@ func AcceptErrors(ctx context.Context) context.Context { return inflight.AcceptE
 var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot check transactions; "+
 	"upgrade it, or unset tm.Config.Checked and, under a preset, set Without: client.CheckedCommits", ErrRefused)
 
-// newCheck builds Qiao's additions to the commit request. The main one is the receipt: the list of the work that this
-// process knows of, which the coordinator compares with the registered branches. The client writes the result of that
-// comparison into the returned Check.
+// newCheck builds Qiao's additions to the commit request. The main one is the
+// receipt: the list of the work that this process knows of, which the coordinator
+// compares with the registered branches. For example, if a proxy has repeated a
+// call, the coordinator has two branches while the receipt lists one. Such a
+// mismatch prevents the commit of a checked transaction (Config.Checked). Otherwise
+// it is only reported as a hazard, a sign that the transaction may not be atomic.
+//
+// The client writes the result of the comparison into the returned Check. An
+// unchecked transaction that has done no work sends no receipt.
 func (t *Tx) newCheck() *txlabel.Check {
-	scope := t.scope
+	scope := t.scope // the record of this process's writes and calls in the transaction
 	extension := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches)}
 	if !scope.Idle() || scope.Checked() {
 		extension.Receipt = new(scope.Receipt())
 		extension.Checked = scope.Checked()
 		extension.Calls = scope.CallNames()
+		// Java services send no receipts. Periods says when calls to such services
+		// failed, so that the coordinator can tell from the order of registration
+		// whether a failed call has left a branch.
 		extension.Periods = scope.Periods()
 		extension.RollbackOnFailedCalls = extension.Periods != "" && scope.Has(preset.SuccessfulCalls)
 	}
@@ -77,10 +86,11 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 		hazard.Log(ctx, report)
 		t.mu.Lock()
 		defer t.mu.Unlock()
+		// Remember the call for the next attempt, in case Run retries.
 		t.orphanedCall = check.Call
 		return fmt.Errorf("%w: %w: %s%s%s", outcome, ErrMismatch, check.Mismatch, t.keySuffix(), mismatchRemedy(check.Kind))
 	case check.Mismatch != "":
-		t.commitReported.Store(true)
+		t.commitReported.Store(true) // prevents a second report about this commit
 		hazard.Log(ctx, report)
 	case committedUncompared:
 		report.Kind = ext.HazardUnchecked

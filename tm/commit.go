@@ -23,8 +23,10 @@ import (
 // Commit is safe to retry. Once a request may have been carried out, later calls only ask the coordinator for the
 // outcome.
 func (t *Tx) Commit(ctx context.Context) error {
-	t.running.Store(true)
+	t.running.Store(true) // makes Shutdown wait for this call
 	defer t.running.Store(false)
+	// If the caller is itself a task (a function started with Go), the commit must
+	// not wait for it or cancel it.
 	done := t.scope.Decide(ctx)
 	defer done()
 	err := withDocLink(t.commit(ctx, t.requestCommit))
@@ -51,14 +53,14 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 		t.confirm(rollbackConfirmed, outcome.Status)
 	}
 	certainlyNotCarriedOut := errors.Is(err, ErrUnavailable) && !t.commitSent()
-	if certainlyNotCarriedOut {
+	if certainlyNotCarriedOut { // reopen the transaction, so that Commit can be retried
 		t.unprepare()
 	} else {
 		t.end()
 	}
 
 	if err == nil {
-		t.reportHiddenError(ctx)
+		t.reportHiddenError(ctx) // warns if a Java handler threw an exception but replied with success
 	}
 	t.reportCommit(ctx, err)
 	return err
@@ -67,7 +69,7 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 // rollbackInstead rolls the transaction back because cause prevents its commit. It returns the error for the caller of
 // the commit.
 func (t *Tx) rollbackInstead(ctx context.Context, cause error) error {
-	conflict, rollbackErr := t.rollback(ctx, cause, false)
+	conflict, rollbackErr := t.rollback(ctx, cause, false /* slow */)
 	err := errors.Join(cause, rollbackErr)
 	if errors.Is(err, inflight.ErrTask) && !errors.Is(err, ErrLockConflict) {
 		// A failed function of Go is treated like a failed function of Run: add the lock conflict that the coordinator
@@ -81,9 +83,9 @@ func (t *Tx) rollbackInstead(ctx context.Context, cause error) error {
 // requestCommit sends the commit request, and updates the state from the response. After an error that leaves open
 // whether the coordinator carried the request out, it returns ErrOutcomeUnknown.
 func (t *Tx) requestCommit(ctx context.Context) error {
-	check := t.newCheck()
+	check := t.newCheck() // the list of known work, which the coordinator compares with the branches
 	status, err := t.manager.coordinator.Commit(check.With(ctx), t.xid)
-	t.manager.degrade.record(ctx, err)
+	t.manager.degrade.record(ctx, err) // counts towards Config.DegradeCheck
 
 	unknownXID := err == nil && status == protocol.StatusFinished
 	switch {
@@ -120,7 +122,7 @@ func (t *Tx) requestCommitForRun(ctx context.Context) error {
 		// The end of ctx did not interrupt the request.
 		return err
 	case !t.commitSent():
-		_, rollbackErr := t.rollback(ctx, err, false)
+		_, rollbackErr := t.rollback(ctx, err, false /* slow */)
 		return errors.Join(err, rollbackErr)
 	case time.Until(t.deadline()) <= rollbackGracePeriod:
 		// The timeout will end the transaction just as quickly. This is the usual case after ctx has reached its

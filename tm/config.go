@@ -101,7 +101,13 @@ func AddHook(ctx context.Context, h Hook) bool {
 	return true
 }
 
-// tooLateFor reports whether h has a callback for a step that has already happened. The caller must hold t.mu.
+// tooLateFor reports whether h has a callback for a step that has already happened.
+// The caller must hold t.mu.
+//
+// AfterCommit and AfterRollback are too late once the decision has been announced to
+// the hooks. Apart from that, an active transaction accepts every hook. After that
+// state, BeforeCommit is too late, BeforeRollback is too late once the transaction
+// has ended, and every hook is too late once AfterCompletion has been called.
 func (t *Tx) tooLateFor(h Hook) bool {
 	if t.decisionNotified.Load() && (h.AfterCommit != nil || h.AfterRollback != nil) {
 		return true

@@ -9,8 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// refuseHiddenError prevents the commit if a call has a hidden error and the safeguard HandledErrors is on. A hidden
-// error is an exception that a Java handler threw although its reply has a success status.
+// refuseHiddenError prevents the commit if a call has a hidden error and the
+// optional safeguard HandledErrors is on. A hidden error is an exception that a Java
+// handler threw although its reply has a success status. The refusal is reported as
+// a hazard, a sign that a transaction may not be atomic.
 //
 // It must run after the wait for running calls, because their replies may report such an error.
 func (t *Tx) refuseHiddenError(ctx context.Context) {
@@ -30,7 +32,9 @@ func (t *Tx) refuseHiddenError(ctx context.Context) {
 	}
 }
 
-// reportHiddenError warns that the transaction has committed although a call had a hidden error.
+// reportHiddenError warns that the transaction has committed although a call had a
+// hidden error. It stays silent if another problem has already been reported for
+// this commit.
 func (t *Tx) reportHiddenError(ctx context.Context) {
 	report, ok := t.hiddenError(ext.HazardHiddenError)
 	if ok && !t.commitReported.Swap(true) {

@@ -8,6 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/redact"
 )
 
+// This file has the steps between the call of Commit and the commit request. Their
+// purpose is that the commit does not overtake work that other goroutines are still
+// doing. t.scope tracks that work, which is of two kinds: tasks, the functions
+// started with Go, and the running database writes and calls to other services. If
+// some of the work fails, the transaction is marked rollback-only.
+
 // prepare does everything that must happen before the commit request: it runs the BeforeCommit hooks, and waits for
 // running work. It returns the reason why the transaction must roll back instead, if there is one. After it returns
 // nil, nothing can prevent the commit request.
@@ -31,7 +37,7 @@ func (t *Tx) prepare(ctx context.Context) error {
 		if len(hooks) == 0 {
 			return t.whyNotCommit(ctx)
 		}
-		t.scope.Unseal()
+		t.scope.Unseal() // accept writes again, for the new hooks
 	}
 }
 
@@ -69,6 +75,9 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 // transaction, and then seals the scope, so that it refuses new writes. A failed write marks the transaction
 // rollback-only. The caller must therefore check whyNotCommit even if the result is nil.
 func (t *Tx) awaitWork(ctx context.Context) error {
+	// End waits for the tasks that hooks have started. It also checks for problems
+	// such as a write that the function has left running, which some settings treat
+	// as an error.
 	t.awaitTasks(ctx, func(ctx context.Context) error {
 		_, err := t.scope.End(ctx)
 		return err
@@ -78,7 +87,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	}
 
 	failures, waitErr := t.scope.Seal(ctx, t.deadline())
-	if t.scope.Waited() {
+	if t.scope.Waited() { // some work succeeded only after the commit was requested
 		t.manager.warnWaitedOnce.Do(func() {
 			t.manager.log.WarnContext(ctx, "the function of a global transaction returned while its work was still running; "+
 				"wait for its goroutines, or what they begin later is lost",
@@ -98,7 +107,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	if waitErr != nil {
 		return errors.Join(t.whyNotCommit(ctx), waitErr)
 	}
-	t.refuseHiddenError(ctx)
+	t.refuseHiddenError(ctx) // may prevent the commit, if a Java handler threw an exception but replied with success
 	if failures.Call != nil && failures.Write == nil {
 		// Only warn, because the call may have been a read, or one of several attempts.
 		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+

@@ -30,6 +30,8 @@ var (
 // after the coordinator has confirmed the rollback, and returns the error of the last attempt.
 func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	firstDelay := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
+	// If this Run is inside a transaction that waits for it, the begin request names
+	// that outer transaction.
 	from := origin{blockedXID: blockedTransaction(ctx)}
 	for attempt := 0; ; attempt++ {
 		tx, err := m.launch(ctx, opts, from, fn)
@@ -108,7 +110,7 @@ func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 	if err != nil { // Do not wrap err: if the result matched ErrUnavailable, the caller would retry.
 		return errors.Join(fmt.Errorf("%s: %w (%v)", t.xid, errStillRollingBack, err), whyEnded(ctx))
 	}
-	return rollbackOutcome(t.xid, status, false)
+	return rollbackOutcome(t.xid, status, false /* commitSent */)
 }
 
 // shouldRetry reports whether Run should retry a transaction that was rolled back with err.
@@ -118,8 +120,10 @@ func (o Options) shouldRetry(err error) bool {
 		errors.As(err, new(nonRetryableError)): // for example from an inner Run with RequiresNew
 		return false
 	case len(o.RetryFor) == 0:
-		// Only Run itself retries after ErrStoredReply, so that error is not part of invitesRetry. A retry by the
-		// caller would know nothing of the earlier attempts.
+		// ErrStoredReply means that a service seems to have repeated a cached reply
+		// of an earlier attempt. Only Run itself retries after it, so that error is
+		// not part of invitesRetry. A retry by the caller would know nothing of the
+		// earlier attempts.
 		return invitesRetry(err) || errors.Is(err, inflight.ErrStoredReply)
 	}
 	return matchesAny(o.RetryFor, err)

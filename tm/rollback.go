@@ -32,10 +32,14 @@ func (t *Tx) Rollback(ctx context.Context) error {
 	if marked := t.rollbackOnly.Load(); marked != nil {
 		cause = *marked
 	}
+	// If the caller is itself a task (a function started with Go), the rollback must
+	// not wait for it or cancel it.
 	done := t.scope.Decide(ctx)
 	defer done()
-	_, err := t.rollback(ctx, cause, false)
-	t.complete(ctx, err) // before stopTasks, for the same reason as in Commit
+	_, err := t.rollback(ctx, cause, false /* slow */)
+	// Run the completion hooks before stopTasks. Otherwise a cancelled task that
+	// calls Rollback would run them with its cancelled context.
+	t.complete(ctx, err)
 	t.stopTasks(ctx)
 	return err
 }
@@ -43,7 +47,7 @@ func (t *Tx) Rollback(ctx context.Context) error {
 // rollback does the work of Rollback, except for the completion hooks. slow is true if cause is a timeout (see
 // TookTooLong). The result conflict is a participant's lock conflict, if the coordinator reports one.
 func (t *Tx) rollback(ctx context.Context, cause error, slow bool) (conflict, err error) {
-	t.scope.Fail(ErrRolledBack)
+	t.scope.Fail(ErrRolledBack) // from now on, Go starts no more functions
 	t.beforeRollback(ctx)
 	if slow || t.expired() || callerGaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)

@@ -137,7 +137,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	defer func() {
 		if !decided { // fn or an ErrorRule panicked or called runtime.Goexit; the unwinding continues after this function
 			err = errors.New("the function panicked")
-			_, _ = tx.rollback(ctx, err, false)
+			_, _ = tx.rollback(ctx, err, false /* slow */)
 		}
 		tx.end()
 		tx.stopTasks(ctx)
@@ -198,7 +198,9 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 // commitDespiteError commits although Run's function returned err, because the rollback rules in opts allow that.
 // It returns the error for Run to return.
 func (t *Tx) commitDespiteError(ctx context.Context, opts Options, err error) error {
-	// If NoRollbackFor lists the error, the program knows that it commits, so the error need not be made non-retryable.
+	// If the transaction may have committed, hide the errors that invite a retry, or
+	// the caller could do the work twice. The exception is an error of the function
+	// that NoRollbackFor lists: the program knows that it commits.
 	explicitlyCommits := matchesAny(opts.NoRollbackFor, err)
 	commitErr := t.commit(ctx, t.requestCommitForRun)
 	if mayHaveCommitted(commitErr) {
@@ -217,6 +219,8 @@ func (t *Tx) commitDespiteError(ctx context.Context, opts Options, err error) er
 func (t *Tx) rollbackAfterError(ctx context.Context, err error) error {
 	conflict, rollbackErr := t.rollback(ctx, err, isSlow(err))
 	var lockConflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
+	// If the row's holder is this very transaction, some statement ran without the
+	// transaction's context.
 	if errors.As(err, &lockConflict) && lockConflict.HeldBy(t.XID()) {
 		err = nonRetryable(withDocLink(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: "+
 			"pass the context of its function to every statement and call", err)))
@@ -290,6 +294,6 @@ func (m *Manager) preventCommit(ctx context.Context, cause error) error {
 	if SetRollbackOnly(ctx, cause) {
 		return nil
 	}
-	_, _, err := sendRollback(m.withCause(ctx, cause), m.coordinator, xid.FromContext(ctx), false)
+	_, _, err := sendRollback(m.withCause(ctx, cause), m.coordinator, xid.FromContext(ctx), false /* commitSent */)
 	return err
 }

@@ -75,7 +75,8 @@ func (t *Tx) shutdown(ctx, idleCtx context.Context, cause error) bool {
 	return !running
 }
 
-// awaitEnd waits until the transaction ends or times out, and then returns true. It returns false if ctx ends first.
+// awaitEnd waits until the transaction ends, or until abortWait after its timeout,
+// and then returns true. It returns false if ctx ends first.
 func (t *Tx) awaitEnd(ctx context.Context) bool {
 	select {
 	case <-t.ended:

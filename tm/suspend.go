@@ -11,7 +11,7 @@ import (
 type Suspended struct {
 	xid, branchType string
 	tx              *Tx
-	scope           *inflight.Scope
+	scope           *inflight.Scope // tracks the work of the function or request handler that was suspended
 	// settlingXID is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
 	// holds the XID of that transaction. See xid.Settling.
 	settlingXID string
@@ -55,7 +55,10 @@ func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel c
 		inside = xid.NewContext(ctx, s.xid)
 		cancel = func() {}
 	}
-	if inflight.ScopeOf(inside) == nil { // a later request in the same transaction keeps its own scope
+	// Count the work as that of the suspended function or handler, unless ctx
+	// already belongs to one. For example, a later request in the same transaction
+	// keeps its own scope.
+	if inflight.ScopeOf(inside) == nil {
 		inside = s.scope.Bind(inside)
 	}
 	return xid.WithBranchType(inside, s.branchType), cancel

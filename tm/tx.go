@@ -142,8 +142,8 @@ type Tx struct {
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
 	rollbackOnly atomic.Pointer[error]
-	// commitReported is set once a mismatch or a hidden error has been reported for the commit, so that there is only
-	// one report.
+	// commitReported is set once a warning about the commit has been reported (see
+	// ErrMismatch and ErrHiddenError), so that there is only one report.
 	commitReported atomic.Bool
 	// running is true while a Run or Commit is in progress. That call will end the transaction, so Shutdown waits
 	// longer for it.
@@ -175,11 +175,11 @@ type origin struct {
 // Begin starts a new global transaction, even if ctx already carries one. The caller must call Commit or Rollback on
 // the returned Tx. A failed Begin is safe to retry: at worst it leaves an empty transaction behind, which times out.
 func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
-	t, err := m.beginCapped(ctx, opts, math.MaxInt64, false, origin{})
+	t, err := m.beginCapped(ctx, opts, math.MaxInt64, false /* keepAlive */, origin{})
 	if err != nil {
 		return nil, err
 	}
-	t.running.Store(false)
+	t.running.Store(false) // begin sets the flag for Run, but this Tx is idle until Commit
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.expiry = time.AfterFunc(time.Until(t.deadline()), t.expire)
@@ -235,6 +235,8 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 
 	t.started = time.Now()
 	t.ended = make(chan struct{})
+	// check carries Qiao's extension fields to the client, and the coordinator's
+	// answer to them back.
 	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}, RetryOf: t.earlierAttempts.LastXID, Inside: t.blockedXID}
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
@@ -253,6 +255,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	m.open.add(t)
 
 	err = m.shutdownError(ctx) // check again: a Shutdown that began meanwhile may have missed this transaction
+	// Fail unless the coordinator has confirmed that it supports Config.Checked.
 	if check.Checked && !check.Compared {
 		err = errCannotCheck
 	}
@@ -288,7 +291,10 @@ type txKey struct{}
 // timeout with the cause ErrTimedOut. cancel releases the context's timer, and does not affect the transaction.
 func (t *Tx) Bind(ctx context.Context) (bound context.Context, cancel context.CancelFunc) {
 	ctx, cancel = context.WithDeadlineCause(ctx, t.deadline(), ErrTimedOut)
-	return t.contextInside(ctx), cancel // contextInside must wrap the deadline, or package connwait would not see the calls of Done
+	// contextInside must be the outer layer. It detects waits for a database
+	// connection by watching the calls of Done (package connwait), and the
+	// deadline's context would hide these calls.
+	return t.contextInside(ctx), cancel
 }
 
 func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }

@@ -11,13 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Watch notifies the coordinator if the caller gives up on the call. It is meant for callers that do not check
-// receipts, such as Java services. The handler's work then counts as an orphan: work that the transaction's initiator
-// does not know of. The watch ends when the reply begins.
+// Watch notifies the coordinator if the caller gives up on the call. For example, a
+// Java order service times out while this handler reserves stock, and repeats the
+// call. The first handler's work then counts as an orphan: work that the
+// transaction's initiator does not know of.
+//
+// A caller that uses receipts, the lists of work that replies carry, would reveal
+// the orphan itself. So Watch is meant for callers that do not, such as Java
+// services. The watch ends when the reply begins.
 //
 // ctx must be cancelled when the caller disconnects. deadline is the time at which the caller times out, or zero if
 // that is unknown. The deadline of ctx is ignored, because the server may have set it.
 func (in *Incoming) Watch(ctx context.Context, deadline time.Time) {
+	// There is nothing to watch outside of a transaction, or if an outer filter
+	// handles the same call. The coordinator finds the handler's branches by the id
+	// of this run, so a run without an id cannot be reported.
 	if in == nil || in.nested || in.scope.Run() == "" {
 		return
 	}
@@ -51,9 +59,11 @@ func (in *Incoming) Unwatch() {
 	}
 }
 
-// endWatch stops the watch after the handler has returned. If the caller gave up and notifying the coordinator failed,
-// the transaction may already have committed. That matters only if the handler has registered a branch, which only the
-// handler knows. In that case endWatch sends a second event, and reports a hazard if that fails too.
+// endWatch stops the watch after the handler has returned. If the caller gave up and
+// notifying the coordinator failed, the transaction may already have committed. That
+// matters only if the handler has registered a branch, which only the handler knows.
+// In that case endWatch sends a second event. If that fails too, it reports a
+// hazard, a warning to operators that the transaction may not be atomic.
 func (in *Incoming) endWatch(ctx context.Context) {
 	if in.stopWatch == nil {
 		return

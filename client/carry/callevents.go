@@ -12,6 +12,22 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file tells the coordinator about calls, so that it can notice the work of a
+// Java service whose call has failed.
+//
+// A Go service marks each of its branches with the path of the call that it serves,
+// and lists the branches in a receipt in its reply. A Java service does neither.
+// Suppose that an order service calls a Java stock service successfully, and its
+// next call, to a Java payment service, times out. A branch from the second call
+// must not commit, but it looks like a branch from the first. So the order service
+// sends a checkpoint between the calls, and the coordinator sees on which side of it
+// each branch was registered.
+//
+// Checkpoints and reports of failed calls are call events. A scope tracks one run of
+// a handler, or of the function that began the transaction (the initiator). Normally
+// the coordinator only reports such a branch. With the safeguard SuccessfulCalls, it
+// rolls the transaction back.
+
 // eventTimeout is the timeout for sending a call event to the coordinator. It is short, because the request delays a call
 // or a reply, and can only lead to a report. Under the safeguard SuccessfulCalls, an event can prevent a commit, so
 // revokeTimeout applies instead.
@@ -28,8 +44,9 @@ func checkpoint(ctx context.Context) {
 	})
 }
 
-// reportLostCall notifies the coordinator if a call that the handler made has failed, and may have left branches
-// without marks. The handler's receipt cannot express that.
+// reportLostCall notifies the coordinator if a call that the handler made has
+// failed, and may have left Java branches. The handler's receipt cannot express
+// that.
 func (in *Incoming) reportLostCall(ctx context.Context) {
 	path := in.scope.LostCall()
 	if path == "" || errors.Is(ctx.Err(), context.Canceled) {
@@ -40,7 +57,8 @@ func (in *Incoming) reportLostCall(ctx context.Context) {
 	_ = storeEvent(context.WithoutCancel(ctx), in.scope, ext.CallEvent{Kind: ext.CallFailed, Path: path})
 }
 
-// storeEvent sends a call event to the coordinator, which evaluates it at the commit.
+// storeEvent sends a call event to the coordinator, which stores it and evaluates it
+// at the commit.
 func storeEvent(ctx context.Context, scope *inflight.Scope, e ext.CallEvent) error {
 	timeout := eventTimeout
 	if scope.Has(preset.SuccessfulCalls) {

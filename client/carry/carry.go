@@ -113,7 +113,8 @@ func Pairs(ctx context.Context) [][2]string {
 	return pairsOf(ctx)
 }
 
-// pairsOf is like Pairs, but does not record in the scope that the transaction was passed on.
+// pairsOf is like Pairs, but does not record that the transaction was passed to a
+// service whose outcome is not tracked.
 func pairsOf(ctx context.Context) [][2]string {
 	if c, ok := From(ctx); ok {
 		return [][2]string{{xid.Key, c.XID}, {xid.KeyBranchType, c.BranchType}}
@@ -135,7 +136,8 @@ func Replace(ctx context.Context, header map[string][]string) [][2]string {
 	return replace(ctx, header)
 }
 
-// replace is like Replace, but does not record in the scope that the transaction was passed on.
+// replace is like Replace, but does not record that the transaction was passed to a
+// service whose outcome is not tracked.
 func replace(ctx context.Context, header map[string][]string) [][2]string {
 	pairs := pairsOf(ctx)
 	if pairs == nil {
@@ -178,9 +180,11 @@ type Policy struct {
 	// IgnoreMalformed runs the handler outside of any transaction if the call's XID is malformed, ambiguous or foreign.
 	// By default such a call is refused, because the caller believes that the work belongs to its transaction.
 	IgnoreMalformed bool
-	// JoinWithoutXID joins the transaction named in [KeyCall] if a proxy has dropped TX_XID. Set it only if every
-	// gateway removes KeyCall from untrusted requests. By default, a call that has lost TX_XID is reported as a hazard,
-	// and is refused if its transaction is checked (see tm.Config.Checked).
+	// JoinWithoutXID joins the transaction named in [KeyCall] if a proxy has dropped
+	// TX_XID. Set it only if every gateway removes KeyCall from untrusted requests.
+	// By default, a call that has lost TX_XID is reported to operators as a hazard.
+	// It is also refused if its transaction is checked, that is, if its commit
+	// verifies the receipts (see tm.Config.Checked).
 	JoinWithoutXID bool
 }
 

@@ -8,9 +8,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file detects a KeyCall that a Java service has forwarded. A Dubbo Java provider copies the attachments of its
-// request to every call that it makes, and the attachments of the last reply to its own reply. But it does replace the
-// name of the calling application. So the Go caller repeats that name inside KeyCall (see Via), and a provider that
+// This file detects a KeyCall that a Java service has forwarded. KeyCall is Qiao's
+// request header that identifies one call in a global transaction, and asks for a
+// list of the work done for it. Attachments are Dubbo's headers.
+//
+// A Dubbo Java provider copies the attachments of its request to every call that it
+// makes, and the attachments of the last reply to its own reply. So if Go calls
+// Java, and Java calls Go, the last service receives a KeyCall that was meant for
+// the Java service. But Java does replace the name of the calling application. So
+// the Go caller repeats that name inside KeyCall (see Via), and a provider that
 // receives a different name knows that the value was forwarded.
 
 // sender holds the name of the calling application, from the attachments of the protocols dubbo and triple. dubbo-go
@@ -74,8 +80,9 @@ func (c receivedCall) forwardedBy(s sender) bool {
 		via, _, _ := strings.Cut(rest, ";")
 		return via != s.String()
 	}
-	// Without a via parameter, look for a target. Only Dubbo callers name their target in the value, and only Dubbo
-	// callers have a sender name. So a value without a target cannot have been written by s.
+	// Without a via parameter, look for the parameter "to", which names the called
+	// method. s has a name, so it is a Dubbo caller, and a Dubbo caller always
+	// writes that parameter. So a value without it cannot have been written by s.
 	return !strings.Contains(c.text, ";to=")
 }
 

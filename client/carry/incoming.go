@@ -11,6 +11,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file is the called service's side of a call in a global transaction. An RPC
+// filter (middleware) calls Policy.Serve, and runs the handler through Incoming.Run.
+//
+// Suppose that an order service calls a stock service, whose handler registers two
+// branches. The reply carries a receipt that lists both. The order service passes
+// its receipts to the commit, and the coordinator compares them with the registered
+// branches. That reveals the work of a call that timed out or was repeated.
+//
+// A scope collects the work of one run of the handler. If the reply's headers leave
+// before the handler has returned, they carry a provisional receipt, and the final
+// receipt follows in the trailers.
+
 // Incoming represents a call in a global transaction that this service is handling. It tracks the handler's work, and
 // produces the receipt: the list of that work, which the reply carries back to the caller. [Policy.Serve] creates it. A
 // nil *Incoming is valid, and represents a call outside of any transaction.
@@ -24,8 +36,9 @@ type Incoming struct {
 	nested bool
 	// relay returns the Outgoing that Relayed uses, and creates it on first use.
 	relay func() *Outgoing
-	// stopWatch stops the watch, and is nil unless Watch has started one. If the caller has given up, stopWatch waits
-	// until the coordinator has been notified, and returns the error of that request.
+	// stopWatch stops watching whether the caller gives up on the call, and is nil
+	// unless Watch was called. If the caller has given up, stopWatch waits until the
+	// coordinator has been notified, and returns the error of that request.
 	stopWatch func() error
 }
 
@@ -47,6 +60,8 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 		return joined, nil, nil
 	}
 
+	// A Java service in between may have copied the header from its own request. The
+	// receipt must then also allow for that service's other work.
 	enter := inflight.Enter
 	if call.forwardedBy(r.sender) {
 		enter = inflight.EnterForwarded
@@ -57,6 +72,8 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	}
 	in := &Incoming{call: call.Call, scope: scope, wantsReceipt: wantsReceipt}
 	in.relay = sync.OnceValue(func() *Outgoing {
+		// A relayed call has the same path (its position in the tree of calls) as
+		// the incoming call. It counts as failed until Relayed records its reply.
 		relayed := inflight.NewCall(handlerCtx)
 		relayed.Withdraw()
 		relayed.Path = call.Path
@@ -89,6 +106,9 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		in.scope.Fail(panicErr)
 		final, failure := in.scope.End(ctx)
 		in.scope.StopTasks(ctx, slog.Default())
+		// Tell the coordinator what the receipt cannot: that a provisional receipt
+		// is no longer valid, that one of the handler's own calls has failed, or
+		// that the caller has given up.
 		in.revoke(ctx, failure != nil)
 		in.reportLostCall(ctx)
 		in.endWatch(ctx)

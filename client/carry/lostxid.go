@@ -12,21 +12,36 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrLostXID means that a call in a checked transaction arrived with KeyCall but without TX_XID, probably because a
-// proxy dropped that header. Policy.Join returns it.
+// This file handles a call whose header TX_XID was lost on the way. Some proxies,
+// such as nginx, drop headers that have an underscore. The called service would then
+// work outside of the global transaction, and nobody would notice. Qiao's own header
+// KeyCall has no underscore and repeats the XID, so it reveals the loss.
+//
+// A "settling" call is made by a confirm, a cancel or a compensation. It works on
+// behalf of a transaction without joining it, and so has no TX_XID to lose.
+
+// ErrLostXID means that a call in a checked transaction (see tm.Config.Checked)
+// arrived with KeyCall but without TX_XID, probably because a proxy dropped that
+// header. Policy.Join returns it.
 var ErrLostXID = errors.New("a call has " + KeyCall + ", but has lost " + xid.Key)
 
-// lostXID reports whether the call has a KeyCall, but no XID header.
+// lostXID reports whether the call has a KeyCall, but no XID header. A KeyCall that
+// a Java service has merely forwarded does not count.
 func (r *Received) lostXID() bool {
 	if len(r.xids) > 0 || r.malformed != nil {
 		return false
 	}
-	// This is not a loss in phase two, where an older SDK removes a forwarded XID but leaves KeyCall in place.
+	// This is not a loss in a settling call, where an older SDK removes a forwarded
+	// XID but leaves KeyCall in place.
 	settling := slices.ContainsFunc(r.branchTypes, func(t string) bool { return strings.HasPrefix(t, settlesPrefix) })
 	return !settling && len(r.ownCalls()) > 0
 }
 
-// joinLost implements Join for a call that has lost its XID header. calls are its values of KeyCall.
+// joinLost implements Join for a call that has lost its XID header. calls are its
+// values of KeyCall. With JoinWithoutXID, it rebuilds the lost headers from them.
+// Otherwise it reports the loss to operators as a hazard, and refuses the call if
+// the transaction is checked. The call of any other transaction runs outside of that
+// transaction.
 func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context, error) {
 	if p.JoinWithoutXID {
 		var restored Received

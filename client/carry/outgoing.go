@@ -16,6 +16,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file is the caller's side of a call in a global transaction. An RPC filter
+// (middleware) calls Send before the request, and Outgoing.Done after the reply.
+//
+// Suppose that an order service calls a stock service. The reply carries a receipt,
+// which lists the branches that the stock service has registered for this call. The
+// order service collects the receipts of its successful calls in its scope, the
+// record of one run of a handler or of the transaction's function. At the commit,
+// the coordinator compares them with the registered branches. A branch from a failed
+// or repeated call is in no receipt, and so is noticed.
+//
+// A service without Qiao's middleware, such as a Java service, sends no receipt. A
+// successful call to it is recorded as unverified, which means that its work is
+// accepted without a list.
+
 // ErrNoReceipt is the error of a call that succeeded without the receipt that [RequireReceipt] demands.
 var ErrNoReceipt = errors.New("the reply has no receipt, so the service may have worked outside of the transaction")
 
@@ -68,6 +82,8 @@ type Outgoing struct {
 // header holds the request's headers so far, and may be nil.
 func Send(ctx context.Context, name string, header map[string][]string) (context.Context, *Outgoing) {
 	o := &Outgoing{context: func() context.Context { return ctx }, name: name, receiptRequired: ctx.Value(requireKey{}) != nil}
+	// Outside of a transaction, there is no receipt to collect. But a confirm, a
+	// cancel or a compensation still names the transaction for which it works.
 	if xid.FromContext(ctx) == "" {
 		o.callHeader = ext.Call{XID: xid.Owner(ctx), BranchType: settlesType}.String()
 		return ctx, o
@@ -76,15 +92,17 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 		o.callHeader = outer.callHeader
 		return ctx, o
 	}
-	checkpoint(ctx)
+	checkpoint(ctx) // If necessary, tell the coordinator that the branches of Java services from now on belong to a new call.
 	o.call = inflight.NewCall(ctx)
 	o.call.Describe(name, "")
 	o.callHeader = o.call.Header()
 	return context.WithValue(ctx, filterKey{}, o), o
 }
 
-// matchInner reports whether inner is the same call as o, seen by an inner filter. If so, and inner requires a receipt, o
-// requires a receipt too.
+// matchInner reports whether inner is the same call as o, seen by an inner filter.
+// That is so if o has no reply yet, and inner has the same transaction and either
+// the same name or o's header. If so, and inner requires a receipt, o requires a
+// receipt too.
 func (o *Outgoing) matchInner(inner *Outgoing, header map[string][]string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -131,13 +149,13 @@ func idempotencyKey(header map[string][]string) string {
 //
 // For a streamed reply, call Done when the reply begins, and again when it ends or breaks.
 func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
-	return o.recordReply(err, true, headers)
+	return o.recordReply(err, true /* receiptDue */, headers)
 }
 
 // Pending is like Done, for a reply that has begun successfully but whose receipt may come only in the trailers. A
 // missing receipt causes neither an error nor a warning.
 func (o *Outgoing) Pending(header map[string][]string) {
-	_ = o.recordReply(nil, false, []map[string][]string{header})
+	_ = o.recordReply(nil, false /* receiptDue */, []map[string][]string{header})
 }
 
 // MayBeCached declares that the call only reads, so a cache may serve it. Call it before Replace. If the reply then has
@@ -193,7 +211,8 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 		o.cachedReply = true
 	}
 
-	// The work of a failed call is kept only if the reply has a receipt, and the application accepts errors.
+	// The work of a failed call is kept only if the reply has a receipt, and the
+	// application accepts errors (see tm.AcceptErrors).
 	failed := err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx))
 	switch {
 	case failed:
@@ -206,9 +225,9 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 		err = fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error(), Call: o.name})
 		inflight.ScopeOf(ctx).Fail(err)
-		o.call.Withdraw()
+		o.call.Withdraw() // The call counts as failed.
 	case o.cachedReply:
-		o.call.Replayed()
+		o.call.Replayed() // The call may write, but its reply seems to come from a cache.
 	default:
 		o.call.Unverified()
 		if receiptDue {
@@ -218,8 +237,9 @@ func (o *Outgoing) recordReply(err error, receiptDue bool, headers []map[string]
 	return err
 }
 
-// unacceptedError returns the reply's hidden error, unless the application accepts the errors of this call. A relayed
-// call has no name, so the next caller names it. The caller holds o.mu.
+// unacceptedError returns the reply's hidden error, unless the application accepts
+// the errors of this call. A call that a proxy has relayed has no name, so the
+// proxy's caller adds the name. The caller holds o.mu.
 func (o *Outgoing) unacceptedError(ctx context.Context) ext.HiddenError {
 	if o.hiddenError.Exception == "" || inflight.AcceptsErrors(ctx) {
 		return ext.HiddenError{}
@@ -239,9 +259,11 @@ func (o *Outgoing) warnOfNoReceipt(ctx context.Context) {
 	callfault.NoReceipt(ctx, o.name)
 }
 
-// fail records that the call has failed, so that its work is left out of this service's receipt. receipt is the reply's
-// receipt, or nil. Go services mark their branches with the call's path, but Java services do not. So without a
-// complete receipt, fail also records that the call may have left unmarked branches.
+// fail records that the call has failed, so that its work is left out of this
+// service's receipt. receipt is the reply's receipt, or nil. Go services mark their
+// branches with the call that they serve, but Java services do not. So without a
+// complete receipt, fail calls Lose instead of Withdraw, which also records that the
+// call may have left unmarked branches.
 func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
 	switch {
 	case receipt != nil && len(receipt.Unverified) == 0:
@@ -301,6 +323,8 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 	return receipt, hidden, kind
 }
 
-// failedReceipt returns the value of KeyReceipt that cancels a provisional receipt after the handler has failed.
-// Aborting the reply would not be enough, because frameworks recover from an abort.
+// failedReceipt returns the value of KeyReceipt that says that the handler has
+// failed. It cancels a provisional receipt, which was sent in the reply's headers
+// while the handler was still running. Aborting the reply would not be enough,
+// because frameworks recover from an abort.
 func failedReceipt(x string) string { return fmt.Sprint(xid.ID(x), " failed") }

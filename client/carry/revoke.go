@@ -11,6 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file lets a handler take back work that it has already reported to its caller.
+//
+// A reply carries a receipt: a list of the branches that the handler has registered,
+// which the commit verifies. If the handler streams its reply, the headers leave
+// early, with a provisional receipt. Suppose that the handler fails after that. Its
+// caller may have seen only a success, and would commit. So the handler sends a
+// revocation directly to the coordinator, which then no longer accepts the
+// provisional receipt. If that fails, the handler reports a hazard, a warning to
+// operators that the transaction may not be atomic.
+
 // revokeTimeout is the timeout for sending revocations, which delay the end of a reply. It also applies to other events
 // that can prevent a commit.
 const revokeTimeout = 5 * time.Second
@@ -42,8 +52,10 @@ func (in *Incoming) revoke(ctx context.Context, failed bool) {
 	}
 }
 
-// storeClaim saves c at the coordinator as a claim of transaction x. Revocations and call events are both stored as claims,
-// which are ordered with the transaction's branches and its commit.
+// storeClaim saves c at the coordinator as a claim of transaction x. A claim is a
+// small record with a unique key, which the coordinator stores in order with the
+// transaction's branches and its commit. Revocations and events about calls are both
+// stored as claims.
 func storeClaim(ctx context.Context, x, service string, c ext.Claim) error {
 	_, err := claim.FirstAs(ctx, claim.Request{XID: x, Service: service, ID: c.RequestKey}, c.Delivery)
 	return err

@@ -53,7 +53,7 @@ type Follower struct {
 // an error if there are no usable cached settings either.
 func (f *Follower) Start(ctx context.Context) error {
 	cached, writtenAt, cacheErr := f.loadCache()
-	err := f.refresh(ctx, len(cached) > 0)
+	err := f.refresh(ctx, len(cached) > 0 /* hadSettings */)
 	if err == nil {
 		return nil
 	}

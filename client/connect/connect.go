@@ -29,6 +29,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file's interceptor also handles receipts. A receipt is a reply header or
+// trailer that lists the work done for a call. The commit compares the receipts with
+// the transaction's branches, and so notices the work of a failed or repeated call.
+// A stream sends a provisional receipt in its headers, and the final receipt in its
+// trailers.
+
 // Interceptor returns an interceptor for both clients and handlers.
 //
 // In a client, it adds the transaction of the call's context to the request. Other headers are kept, and a call outside
@@ -65,7 +71,7 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 			if err == nil && response != nil {
 				handlerHeader = response.Header()
 			}
-			target.Set(carry.KeyReceipt, httpreply.Fit(receipt, target, handlerHeader))
+			target.Set(carry.KeyReceipt, httpreply.Fit(receipt, target, handlerHeader)) // Fit shortens the receipt if the headers would be too large.
 		}
 		return response, err
 	}
@@ -73,13 +79,13 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 
 // sendUnary makes a unary call in the transaction of ctx.
 func sendUnary(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (_ goconnect.AnyResponse, err error) {
-	restoreLate(request.Header())
+	restoreLate(request.Header()) // Remove any transaction headers that an earlier use of this request has left.
 	if xid.Owner(ctx) == "" {
 		return next(ctx, request)
 	}
 	spec := request.Spec()
 	readOnly := spec.IdempotencyLevel == goconnect.IdempotencyNoSideEffects
-	if !readOnly {
+	if !readOnly { // Count the call as running, so that the transaction can notice if it ends before the call does.
 		op := inflight.StartCall(ctx, spec.Procedure)
 		defer func() { op.Done(err) }()
 	}

@@ -29,6 +29,9 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 	header := request.Header()
 	original := header.Clone()
 	writeHeaders(call, header)
+	// If the headers are not restored below, save the originals for restoreLate.
+	// They are keyed by the address of the branch type value that was just written,
+	// and are dropped when that value is garbage collected.
 	written := branchType(header)
 
 	var attempts, headersWritten atomic.Int32
@@ -49,6 +52,8 @@ func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.U
 	// After an interrupted call, the transport may still be reading the headers. Restore them only if every attempt has
 	// finished writing them, or if nothing was sent.
 	answered := err == nil || goconnect.IsWireError(err)
+	// A call that was not interrupted has returned only after its transport, so it
+	// is treated like a call that sent nothing.
 	unsent := cancelledBefore || dialFailed(err) || !interrupted(ctx, err)
 	writes := headersWritten.Load()
 	// A count of zero is not enough, because a transport may ignore httptrace.

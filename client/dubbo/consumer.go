@@ -53,7 +53,8 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	return invokeOnce(ctx, next, inv)
 }
 
-// invoke sends a call in a transaction, and records its outcome and receipt.
+// invoke sends a call in a transaction, and records its outcome and its receipt: the
+// list of the provider's work, which the commit verifies.
 //
 // In a generic call over triple, a Java exception arrives as the result. invoke converts it to an error, because the
 // transaction would otherwise commit although the provider has failed.
@@ -120,6 +121,9 @@ func attachTransaction(ctx context.Context, next base.Invoker, inv base.Invocati
 	targetName := targetOf(next, inv)
 	ctx, call := carry.Send(ctx, targetName, nil)
 	for _, pair := range call.Replace(nil) {
+		// KeyCall asks the provider for a receipt. Add the names of the sender and
+		// of the called method, so that a provider can recognize the value if
+		// another service forwards it.
 		if pair[0] == carry.KeyCall {
 			pair[1] += carry.Via(inv.Attachments()) + targetParameter + url.PathEscape(targetName)
 		}

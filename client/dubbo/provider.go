@@ -22,8 +22,10 @@ import (
 // dubbo-go shares it between calls.
 type providerFilter struct{ policy carry.Policy }
 
-// Invoke calls the handler with a context that carries the received transaction, and adds the receipt to the reply. The
-// transaction is stored only in that context, so it cannot leak into later calls on the same goroutine.
+// Invoke calls the handler with a context that carries the received transaction. It
+// adds a receipt to the reply: the list of the handler's work, which the commit
+// verifies. The transaction is stored only in that context, so it cannot leak into
+// later calls on the same goroutine.
 func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	var received carry.Received
 	for key, value := range inv.Attachments() {

@@ -22,6 +22,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
+// This file passes receipts over Dubbo. A consumer asks for a receipt with the
+// attachment carry.KeyCall. The provider then adds the receipt to its reply: a list
+// of the branches that it has registered for the call. The commit compares the
+// receipts with the transaction's branches, and so notices the work of a failed or
+// repeated call.
+
 // targetParameter introduces the last parameter of carry.KeyCall, which names the called method. Java and dubbo-go
 // forward attachments automatically, even while the transaction is suspended. So a provider uses the value only if it
 // serves the named method.
@@ -83,8 +89,11 @@ func expectReceipt(ctx context.Context, call *carry.Outgoing, next base.Invoker,
 	}
 	return func(answer result.Result) error {
 		err := answer.Error()
+		// dubbo-go discards the attachments of an exception, and with them the
+		// receipt. If the application accepts the provider's errors, keep the call's
+		// work without a receipt.
 		if protocol == constant.DubboProtocol && inflight.AcceptsErrors(ctx) && isProviderException(err) {
-			call.Pending(nil) // dubbo-go discards the attachments of an exception
+			call.Pending(nil)
 			return err
 		}
 		return call.Done(err, receiptOf(answer))

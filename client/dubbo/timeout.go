@@ -37,8 +37,10 @@ func consumerDeadline(ctx context.Context, next base.Invoker, inv base.Invocatio
 // limitLockWaits returns a context in which the handler's waits for row locks end before the consumer's deadline. The
 // call then fails in time, instead of timing out and being retried. Call end after the handler has returned.
 //
-// A call without a transaction may start a long job whose consumer ignores the timeout. Such a call looks like any
-// other, so the waits of calls without a transaction are limited only under the safeguard TimelyConflicts.
+// A call without a transaction may start a long job whose consumer ignores the
+// timeout. Such a call looks like any other, so the waits of calls without a
+// transaction are limited only if the optional safeguard TimelyConflicts is on. The
+// waits of a confirm, a cancel or a compensation are never limited.
 func limitLockWaits(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
 	inTransaction := xid.FromContext(ctx) != ""
 	unrelated := xid.Owner(ctx) == "" // The call is neither in a transaction nor on behalf of one.
@@ -55,5 +57,5 @@ func isAsynchronous(inv base.Invocation) bool {
 	call := inv.GetAttachmentWithDefaultValue(carry.KeyCall, "")
 	return inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" ||
 		inv.GetAttachmentWithDefaultValue("return", "") == "false" ||
-		strings.Contains(call, ext.WithCallTimeout("", ext.MaxCallTimeout)) // as sent by Qiao's Java starter
+		strings.Contains(call, ext.WithCallTimeout("", ext.MaxCallTimeout)) // Qiao's Java starter sends the maximum timeout for such a call.
 }

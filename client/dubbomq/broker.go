@@ -99,7 +99,9 @@ func (r *rocketMQ) receiveReplies(ctx context.Context, tag string, handle handle
 	r.replies.Follow(ctx, remoting.Subscription{Group: replyGroup, Tags: tag, Rewind: rewind, Deliver: handle.handleBatch})
 }
 
-// handleBatch decodes a batch of messages from the broker at address, and calls h for every message that is not a placeholder.
+// handleBatch decodes a batch of messages from the broker at address, and calls h
+// for each message. It skips placeholders, the messages that receivers send only to
+// create a missing topic.
 func (h handler) handleBatch(ctx context.Context, address string, messages []byte) {
 	for _, m := range primitive.DecodeMessage(messages) {
 		m.StoreHost = address // Use the address at which this process reaches the broker.

@@ -171,7 +171,7 @@ func (i *invoker) exchange(ctx context.Context, m *primitive.Message, into any) 
 	replies := make(chan *primitive.MessageExt, 1)
 	i.pending.Store(id, replies)
 	defer i.pending.Delete(id)
-	if err := retry(ctx, func() error { return i.broker.send(ctx, m, "") }); err != nil {
+	if err := retry(ctx, func() error { return i.broker.send(ctx, m, "" /* requestBroker */) }); err != nil {
 		return nil, err
 	}
 	select {

@@ -82,8 +82,10 @@ func (s *provider) start() (err error) {
 		return err
 	}
 
-	// All Dubbo groups and versions of an interface share one topic. Each has its own RocketMQ consumer group, reads
-	// the whole topic, and handles only its own requests.
+	// All Dubbo groups and versions of an interface share one topic. Each has its
+	// own RocketMQ consumer group, reads the whole topic, and handles only its own
+	// requests. The group's name is up to 100 characters of the topic, and 8 bytes
+	// of a hash of the service key.
 	group := fmt.Sprintf("%.100s_%.8x", topicOf(s.url), sha256.Sum256([]byte(s.url.ServiceKey())))
 	slog.Info("serving through RocketMQ", "service", s.url.ServiceKey(), "topic", topicOf(s.url), "group", group)
 	ctx, s.stopReceiving = context.WithCancel(ctx)
@@ -208,8 +210,9 @@ var errDuplicate = errors.New("another delivery runs the request, and answers")
 // more than once. It returns nil if the delivery may run, and errDuplicate if another delivery came first. Requests
 // outside of a transaction always run.
 //
-// A claim is never released. A handler may commit several branches one by one, so a second run could not safely
-// complete the work of an interrupted first run.
+// The coordinator's record of the first delivery is called a claim, and is never
+// released. A handler may commit several branches one by one, so a second run could
+// not safely complete the work of an interrupted first run.
 func (s *provider) claim(ctx context.Context, correlationID string, inv base.Invocation) error {
 	var received carry.Received
 	headers := propagation.MapCarrier{}

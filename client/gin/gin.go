@@ -57,7 +57,9 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			return
 		}
 
-		// Buffer the reply, so that the receipt can be added to its headers after the handlers have returned.
+		// Buffer the reply, so that the receipt can be added to its headers after
+		// the handlers have returned. The receipt lists the handlers' work, which
+		// the caller's commit verifies.
 		w := &writer{ResponseWriter: c.Writer, scope: inflight.ScopeOf(ctx), size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
 		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(buffered nethttp.ResponseWriter, r *nethttp.Request) {

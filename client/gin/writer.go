@@ -11,9 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
-// writer is the gin.ResponseWriter that handlers get in a transaction. It writes to the field buffered, which holds
-// back the reply so that the receipt can be added to its headers. The embedded original writer only stores the status
-// until then.
+// writer is the gin.ResponseWriter that handlers get in a global transaction. The
+// reply must carry a receipt, a header that lists the handler's work, and that list
+// is complete only when the handler has returned. So writer writes to the field
+// buffered, which holds back the reply until then. The embedded original writer only
+// stores the status meanwhile.
 type writer struct {
 	gogin.ResponseWriter
 	buffered nethttp.ResponseWriter
@@ -29,6 +31,8 @@ func (w *writer) WriteHeader(status int) {
 	if !w.Written() {
 		w.ResponseWriter.WriteHeader(status)
 	} else if w.Status() < nethttp.StatusBadRequest {
+		// The caller will not see this second status. If it is a server error, it
+		// may still have to fail the call.
 		httpreply.NoteLateStatus(w.scope, status)
 	}
 }

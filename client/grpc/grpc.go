@@ -39,6 +39,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// Besides the transaction, these interceptors pass receipts. A receipt is a trailer
+// of the reply that lists the work done for the call. The commit compares the
+// receipts with the transaction's branches, and so notices the work of a failed or
+// repeated call. A stream also sends a provisional receipt in its headers.
+
 // DialOptions returns the options that add UnaryClient and StreamClient to a client's interceptors.
 func DialOptions() []gogrpc.DialOption {
 	return []gogrpc.DialOption{

@@ -40,7 +40,9 @@ import (
 type Transport struct {
 	// Base sends the requests. Nil means http.DefaultTransport.
 	Base nethttp.RoundTripper
-	// RequireReceipt applies [carry.RequireReceipt] to every request. Set it if all called services use Qiao's middleware.
+	// RequireReceipt makes a call fail if its response has no receipt, the header
+	// that lists the called service's work. It applies [carry.RequireReceipt] to
+	// every request. Set it if all called services use Qiao's middleware.
 	RequireReceipt bool
 }
 
@@ -160,9 +162,11 @@ type Config = carry.Policy
 // request outside of any transaction. The XID is trusted, so admit only callers that are allowed to take part in
 // transactions.
 //
-// In a transaction, the reply waits for the functions started with tm.Go, and carries a receipt that lists the
-// handler's work. For that purpose, next gets a wrapped ResponseWriter, which buffers a small reply until next returns
-// or flushes. If another middleware has already wrapped the writer, it is wrapped again only in a checked transaction.
+// In a transaction, the reply waits for the functions started with tm.Go, and
+// carries a receipt that lists the handler's work. For that purpose, next gets a
+// wrapped ResponseWriter, which buffers a small reply until next returns or flushes.
+// If another middleware has already wrapped the writer, it is wrapped again only in
+// a checked transaction, that is, if the commit requires matching receipts.
 func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		ctx, in, err := cfg.Serve(r.Context(), carry.Headers(r.Header))

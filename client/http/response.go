@@ -12,6 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 )
 
+// This file records the outcome of an HTTP call that was made in a global
+// transaction. The response carries a receipt: a list of the work that the called
+// service has done, which the commit later verifies. The receipt is in a header. If
+// the response is streamed, that receipt is provisional, and the final receipt
+// follows in a trailer.
+//
+// call.Done records an outcome with its receipt, and may be called again at the end
+// of the body. call.Pending does the same for a success whose receipt is allowed to
+// be missing.
+
 // recordResponse records a response's outcome and receipt in call. It wraps the body of a successful response, so that the
 // final receipt or a read error is recorded too.
 func recordResponse(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {

@@ -10,15 +10,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// withTimeout appends the call's timeout, if it is known, to a value of Qiao-Call. HTTP has no standard header for a
-// timeout. A Java service with Qiao's starter uses the value to stop waiting for row locks before its caller gives up.
+// withTimeout appends the call's timeout, if it is known, to a value of Qiao-Call,
+// the request header that describes a call in a global transaction. HTTP has no
+// standard header for a timeout. A Java service with Qiao's Spring Boot starter uses
+// the value to stop waiting for row locks before its caller gives up.
 func (t *Transport) withTimeout(ctx context.Context, callHeader string) string {
 	if xid.FromContext(ctx) == "" {
 		return callHeader
 	}
 	timeout := ext.MaxCallTimeout
-	// Without a deadline, the initiator is known to wait indefinitely. A handler is not, because its own caller may
-	// cancel it at any time.
+	// Without a deadline, the initiator (the code that began the transaction) is
+	// known to wait indefinitely, which MaxCallTimeout expresses. A handler is not,
+	// because its own caller may cancel it at any time.
 	known := inflight.ScopeOf(ctx).IsInitiator()
 	if deadline, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(deadline))

@@ -68,9 +68,11 @@ func (a *answer) decide(status int) error {
 		return a.tx.Commit(a.request.Context())
 	}
 	err := a.tx.Rollback(a.request.Context())
-	if errors.Is(err, tm.ErrHeuristic) {
+	if errors.Is(err, tm.ErrHeuristic) { // The transaction did not end as decided, so some of its work may remain.
 		return err
 	}
+	// After any other error the transaction still cannot commit, so the service's
+	// error status remains true.
 	if err != nil {
 		logger.Errorf("%s: %v; the coordinator rolls it back when its time-out has passed, at the latest", Kind, err)
 	}

@@ -15,8 +15,10 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/remoting"
 )
 
-// brokers sends commit and rollback decisions for half messages to RocketMQ's brokers. (A half message is stored, but
-// invisible to consumers until it is committed.)
+// brokers sends commit and rollback decisions for half messages to RocketMQ's
+// brokers. A half message is stored, but invisible to consumers until it is
+// committed. If a broker gets no decision for a while, it asks a producer for one,
+// which is called a check-back.
 //
 // RocketMQ's Go client cannot be used for this. It sends a decision only as part of sending the message, and does not
 // wait for a response. Without the response, the producer could not know that a decision has to be sent again.

@@ -25,6 +25,13 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
+// This file sends a message as a TCC branch of a global transaction. The try stores
+// a half message, which the broker keeps hidden from consumers. The confirm tells
+// the broker to deliver it, and the cancel to drop it. If a broker gets no such
+// decision for a while, it asks a producer of the group, which is called a
+// check-back. The producer then replies with the transaction's status at the
+// coordinator.
+
 // DefaultResource is the default of Config.Resource. Java Seata uses the same resource name for its message branches.
 const DefaultResource = "tccRocketMQ"
 

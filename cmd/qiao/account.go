@@ -324,7 +324,7 @@ func newAccountRemoveCommand() *cobra.Command {
 	return apiCommand(&a, &cobra.Command{
 		Use: "remove NAME", Short: "Remove an account, with its sessions and access tokens", Example: `  qiao account remove bob`, Args: requireArguments("a name"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
-		if err := a.RemoveAccount(ctx, args[0], 0); err != nil {
+		if err := a.RemoveAccount(ctx, args[0], 0 /* revision */); err != nil {
 			return err
 		}
 		return a.printResult(out, display.Escape(args[0])+" cannot log in any more", map[string]string{"name": args[0]})

@@ -90,8 +90,10 @@ of an amount decides whether the counter goes up or down.`,
 	return cmd
 }
 
-// sqlWithDash matches arguments that begin with a dash but are not flags: negative numbers, and SQL statements that
-// begin with a comment, as sqlc's statements do.
+// sqlWithDash matches arguments that begin with a dash but are not flags: negative
+// numbers, and SQL statements that begin with a comment, as sqlc's statements do.
+// The three alternatives match "-- name: X" (white space before any "="), "--"
+// followed by a symbol, and "-5" or "-.5".
 var sqlWithDash = regexp.MustCompile(`^(--[^=]*\s|--\W|-\.?\d)`)
 
 // parseFlagsAroundSQL parses the flags in args, and returns the positional arguments. It temporarily adds a prefix to
@@ -171,6 +173,8 @@ func printExplanation(out io.Writer, e at.Explanation) error {
 			title = ""
 		}
 	}
+	// The list of locks begins with the lock key. It says "none" only if it would
+	// otherwise be empty.
 	if e.LockKey != "" || len(e.Locks) == 0 {
 		e.Locks = slices.Insert(e.Locks, 0, cmp.Or(e.LockKey, "none"))
 	}

@@ -146,11 +146,12 @@ func readSagaList(ctx context.Context, cfg sagalog.Config, filter sagalog.Filter
 	if !filter.UnreadSignals || filterNeedsSaga {
 		return list, nil
 	}
-	signals, err := sagalog.EarlySignals(ctx, cfg, "")
+	signals, err := sagalog.EarlySignals(ctx, cfg, "" /* tenant */)
 	if err != nil {
 		return nil, err
 	}
-	// early signals are stored with long keys truncated
+	// An early signal stores a long business key in truncated form, so truncate the
+	// filter's key in the same way.
 	storedKey := clip.EllipsisRunes(filter.BusinessKey, history.KeyColumn)
 	list.EarlySignals = []sagalog.Signal{}
 	for _, signal := range signals {

@@ -157,8 +157,9 @@ func (m *storeCopier) copyFrom(ctx context.Context, from *storeSpec) error {
 	return nil
 }
 
-// releaseNodes notifies the nodes that run "qiao store lend" that the copy is done, so that they exit. It does nothing
-// unless store belongs to a cluster.
+// releaseNodes notifies the nodes that run "qiao store lend" that the copy is done,
+// so that they exit. That command opens the data of a cluster's other nodes for the
+// duration of a copy. releaseNodes does nothing unless store belongs to a cluster.
 func (m *storeCopier) releaseNodes(store storage.Movable) {
 	if node, ok := store.(*copyNode); ok {
 		if err := node.Return(); err != nil {

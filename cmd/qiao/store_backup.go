@@ -95,7 +95,7 @@ func writeBackup(path string, write func(io.Writer) error) (head backup.Head, si
 	if err := errors.Join(write(disk.Paced(file)), file.Sync(), file.Close()); err != nil {
 		return head, 0, err
 	}
-	head, err = backup.Check(tempPath, nil)
+	head, err = backup.Check(tempPath, nil /* progress */)
 	if err != nil {
 		return head, 0, err
 	}

@@ -143,6 +143,9 @@ func (r *verifyReport) countContent(ctx context.Context, store *memory.Store) (e
 func newDamageReport(found *replica.Found, err error) *damageReport {
 	d := &damageReport{What: err.Error()}
 	last := found.LastAt.UTC().Format(time.RFC3339)
+	// found.Last is the last log entry that could be read before the damage.
+	// found.LostTo is the last intact entry after the damage, or 0 if there is none.
+	// found.Complete means that the whole log was read, so the damage is elsewhere.
 	switch {
 	case found.Complete:
 		d.Lost = "no transaction; but no server starts on the directory"

@@ -69,6 +69,8 @@ func saveToken(server, token string) (path string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("keep the access token: %w", err)
 	}
+	// Remove any old file first: WriteFile would keep its permissions, and sets 0600
+	// only on a new file.
 	err = os.Remove(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("keep the access token: %w", err)

@@ -122,7 +122,7 @@ func newTxWatchCommand() *cobra.Command {
 		Example: `  qiao tx watch 10.0.0.5:8091:612345678901`,
 		Args:    exactArguments("XID"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
-		_, err := a.follow(ctx, out, args[0], 0, func(*operator.Details) bool { return false })
+		_, err := a.follow(ctx, out, args[0], 0 /* seenRevision */, func(*operator.Details) bool { return false })
 		return err
 	})
 }
@@ -130,9 +130,11 @@ func newTxWatchCommand() *cobra.Command {
 // watchPollInterval is the polling interval while a command waits for a transaction to end.
 const watchPollInterval = 300 * time.Millisecond
 
-// follow polls a transaction and prints each change, until the transaction ends or shouldStop returns true.
-// seenRevision is the last revision that was already printed, or 0 to print the current state too. follow returns the
-// last state that it read.
+// follow polls a transaction and prints each change, until the transaction ends or
+// shouldStop returns true. It returns the last state that it read. A transaction's
+// revision is a number that changes whenever its phase or branches change.
+// seenRevision is the last revision that was already printed, or 0 to print the
+// current state too.
 //
 // Once a revision has been seen, follow keeps polling while the server is unavailable, for example while the cluster
 // has no leader that knows the transaction.

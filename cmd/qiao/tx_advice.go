@@ -9,7 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printAdvice prints the server's advice for a transaction, and the actions that an operator can take.
+// printAdvice prints the server's advice for a transaction, followed by the server's
+// offers. An offer is an action that an operator can take now, with its consequence
+// and the command that performs it.
 func printAdvice(out io.Writer, d *operator.Details) {
 	if d.InputsHidden {
 		fmt.Fprint(out, "\nArguments and inputs are shown only to the role operate; "+

@@ -48,7 +48,8 @@ type bulkItem struct {
 	Outcome string         `json:"outcome"`
 	Error   string         `json:"error,omitempty"`
 
-	// revision is the transaction's revision at the time of the preview.
+	// revision is the transaction's revision at the time of the preview. A revision
+	// is a number that changes whenever the transaction's phase or branches change.
 	revision uint64
 	// hasChangedRows means that the rollback found rows that another writer had changed.
 	hasChangedRows bool
@@ -199,6 +200,8 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 	for _, item := range report.Items {
 		fmt.Fprintln(sum, item.XID, item.revision, item.Offer.Kind, item.Offer.Branch)
 	}
+	// The confirmation code is the number of transactions, a dash, and the first 6
+	// bytes of the hash in hexadecimal.
 	report.Confirm = fmt.Sprintf("%d-%.6x", len(report.Items), sum.Sum(nil))
 	if b.confirmCode != "" && b.confirmCode != report.Confirm {
 		return nil, errors.New("nothing was done: the transactions have changed since that preview; look again, without --confirm")
@@ -206,8 +209,9 @@ func (b *bulkAction) preview(ctx context.Context, kind operator.Kind) (*bulkRepo
 	return report, nil
 }
 
-// plan records the server's offer of the action in item, or marks item as skipped if the action cannot be applied in
-// bulk.
+// plan records the server's offer of the action in item, or marks item as skipped if
+// the action cannot be applied in bulk. An offer describes an action that is
+// currently possible for a transaction, and its consequence.
 func (b *bulkAction) plan(ctx context.Context, item *bulkItem, kind operator.Kind) error {
 	d, err := b.api.Transaction(ctx, item.XID)
 	if err != nil && !isNotFound(err) {

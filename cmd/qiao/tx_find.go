@@ -178,7 +178,7 @@ func latestFinished(ctx context.Context, c *operator.Client, key string) (operat
 			notOpen, strings.ReplaceAll(describeCoverage(&page.Coverage), "\n", "; "))
 	case len(withoutAbandoned(page.Items)) > 1:
 		fmt.Fprintln(os.Stderr, "Several finished transactions have this key; the latest is shown below.")
-		printHistory(os.Stderr, &page, false)
+		printHistory(os.Stderr, &page, false /* withWarnings */)
 		fmt.Fprintln(os.Stderr)
 	}
 	return c.Transaction(ctx, lastBegun(page.Items).XID)
@@ -233,7 +233,7 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 			out = stderr
 		}
 		fmt.Fprint(out, "\nFinished:\n")
-		printHistory(out, result.Finished, false)
+		printHistory(out, result.Finished, false /* withWarnings */)
 	}
 	return err
 }

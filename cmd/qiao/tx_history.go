@@ -131,8 +131,10 @@ func searchHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 	return operator.History{Items: all.Items, Next: all.Next, Coverage: coverage}, err
 }
 
-// updateCoverage replaces *coverage with the coverage of the latest page, but keeps the gaps that earlier pages
-// reported. A gap caused by damage is reported only with the page that encounters it.
+// updateCoverage replaces *coverage with the coverage of the latest page, but keeps
+// the gaps that earlier pages reported. The coverage says how far back the history
+// goes, and a gap is a period from which transactions may be missing. A gap caused
+// by damage is reported only with the page that encounters it.
 func updateCoverage(coverage *operator.Coverage, latest operator.Coverage) {
 	for _, g := range coverage.Gaps {
 		if !slices.ContainsFunc(latest.Gaps, func(other operator.Gap) bool { return other.From.Equal(g.From) }) {

@@ -43,8 +43,9 @@ func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 	fmt.Fprintln(out, describeCoverage(&page.Coverage))
 }
 
-// printCauses prints the indented lines below a transaction's row: the cause of its rollback and, if withWarnings is
-// set, its hazards.
+// printCauses prints the indented lines below a transaction's row: the cause of its
+// rollback and, if withWarnings is set, its hazards, which are signs that the
+// transaction may not be atomic.
 func printCauses(out io.Writer, f *operator.Finished, withWarnings bool) {
 	const width = 400
 	if f.Cause != "" {

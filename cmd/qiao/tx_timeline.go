@@ -9,8 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// printTimeline prints the hazards and events of a finished transaction, followed by notes on any information that the
-// timeline lacks.
+// printTimeline prints the hazards and events of a finished transaction, followed by
+// notes on any information that the timeline lacks. A hazard is a sign that the
+// transaction may not be atomic.
 func printTimeline(out io.Writer, d *operator.Details) {
 	t := d.Timeline
 	if t == nil {

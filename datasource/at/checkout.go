@@ -13,9 +13,17 @@ import (
 
 // checkout holds the state of a database/sql connection's use of a physical connection.
 //
-// Without MaxConns, a database/sql connection normally keeps one physical connection for life. Under MaxConns, it
-// borrows (checks out) a physical connection from connPool on first use, and gives it back on returning to the
-// application's pool. It can also give it back while it waits for global locks; see Park.
+// A database/sql connection (innerConn) is an entry in the application's sql.DB
+// pool. A physical connection is a real session with the database. Without
+// Config.MaxConns, a database/sql connection normally keeps one physical connection
+// for life.
+//
+// Under MaxConns, the physical connections belong to a second pool, connPool, which
+// has one slot for each allowed connection. A database/sql connection borrows
+// (checks out) a physical connection on first use, and gives it back on returning to
+// the application's pool. It can also give it back while it waits for global locks;
+// see Park. Otherwise the waiters could occupy all slots, and the transaction that
+// holds the locks could not finish.
 type checkout struct {
 	res *Resource
 	// statementCount counts the statements since the connection left the application's pool. From the second statement on,
@@ -43,7 +51,9 @@ func (noConn) Close() error                        { return nil }
 // attached reports whether c has a physical connection at the moment.
 func (c *innerConn) attached() bool { return c.opener != nil }
 
-// dial opens a new physical connection. If the server is full, idle side connections are closed to make room.
+// dial opens a new physical connection. If the server is full, idle side connections
+// are closed to make room. Those are the connections that AT keeps for its own
+// queries.
 func (c *innerConn) dial(ctx context.Context) (*physicalConn, error) {
 	raw, err := c.res.source.Side.YieldTo(ctx, c.res.budget.Displacing(c.res.connector))
 	if err != nil {
@@ -51,6 +61,7 @@ func (c *innerConn) dial(ctx context.Context) (*physicalConn, error) {
 	}
 	p := &physicalConn{conn: raw, pgx: underlyingPgxConn(raw), opener: c}
 	if rationer, ok := raw.(pipeline.Rationer); ok {
+		// The server limits prepared statements, so apply its quota to p's statement cache.
 		p.rationer = rationer
 		rationer.Ration(p)
 	}
@@ -86,7 +97,7 @@ func (c *innerConn) Unpark(ctx context.Context, xid string) error {
 	if p == nil {
 		p, err = c.dial(ctx)
 		if err != nil {
-			c.res.conns.put(nil)
+			c.res.conns.put(nil) // Give the slot back, without a connection.
 			return err
 		}
 	}
@@ -150,7 +161,9 @@ func (c *innerConn) Discard(ctx context.Context) bool {
 }
 
 // replaceDeadConn replaces a connection that was already dead when it left the pool. It reports whether the caller should repeat
-// the call that failed with err.
+// the call that failed with err. earlierStatements counts the statements before that
+// call in this checkout. It must be 0, because an earlier statement shows that the
+// connection was alive.
 //
 // database/sql does this itself for BeginTx and for autocommit statements. But AT defers BEGIN until the first
 // statement, and database/sql does not retry a statement inside of a transaction.
@@ -171,7 +184,7 @@ func (c *innerConn) Close() error {
 	err := c.close()
 	if pool := c.res.conns; pool != nil {
 		if c.attached() {
-			pool.put(nil)
+			pool.put(nil) // Give the slot back, without a connection.
 		}
 		pool.closeRetired()
 	}

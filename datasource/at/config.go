@@ -43,7 +43,8 @@ type Config struct {
 	// stored in the file.
 	ResourceID string
 
-	// Without turns safeguards of the client's preset off; see datasource.Config.
+	// Without turns off some of the safeguards, the optional safety checks that the
+	// client's preset has turned on; see datasource.Config.
 	Without preset.Safeguard
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.
@@ -51,7 +52,10 @@ type Config struct {
 	// Isolation controls whether queries in global transactions lock their rows; see datasource.Config. Zero means
 	// LockWrites.
 	Isolation Isolation
-	// Counters lists the columns whose changes in one direction share a row, such as "stock.n, stock.sold up": see docs/counters.md.
+	// Counters lists columns that are only added to or subtracted from, such as
+	// "stock.n, stock.sold up". Several global transactions may subtract from such a
+	// column at once, without waiting for each other's lock on the row. For a column
+	// marked "up", the same holds for additions instead. See docs/counters.md.
 	Counters string
 
 	// TrustedTriggers lists triggers whose effects on other rows need not be undone by a rollback, such as triggers

@@ -45,13 +45,18 @@ func (t boundTx) Rollback() error {
 	return t(func(tx *exec.Tx, _ context.Context) error { return tx.Rollback() })
 }
 
-// enter must be called before each statement of the application. It checks out a physical connection, and returns the
-// statement's scope, which says whether AT must protect the statement.
+// enter must be called before each statement of the application. It checks out
+// (borrows) a physical connection if c has none, which can happen under
+// Config.MaxConns. It returns the statement's scope, which says whether AT must
+// protect the statement with global locks and undo records.
 func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {
 	if err := c.inner.attach(ctx); err != nil {
 		return exec.Scope{}, err
 	}
 	c.inner.statementCount++
+	// Under MaxConns, other connections may use this session later. Note whether the
+	// statement leaves state in the session, as SET does, because the session must
+	// then stay with c.
 	hasMaxConns := c.inner.res.conns != nil
 	if hasMaxConns && !c.inner.stateful {
 		c.inner.stateful = c.exec.LeavesState(query)
@@ -88,6 +93,8 @@ func (c *conn) execute(ctx context.Context, scope exec.Scope, r exec.Request) (e
 		return exec.Result{}, err
 	}
 	result, err := c.exec.Execute(ctx, scope, r)
+	// statementCount includes this statement, so subtract one to count the earlier
+	// statements.
 	if c.replaceDeadConn(ctx, err, c.inner.statementCount-1) {
 		return c.exec.Execute(ctx, scope, r)
 	}
@@ -150,7 +157,9 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 	return wrap.StmtAlike(s, s.inner), nil
 }
 
-// Lend implements wrap.Lender.
+// Lend implements wrap.Lender. It lets f use the driver's connection directly. AT
+// cannot see how f changes the session, so it assumes that the session is stateful
+// from now on.
 func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
 	if err := c.inner.attach(ctx); err != nil {
 		return err
@@ -177,6 +186,8 @@ func (c *conn) ResetSession(ctx context.Context) error {
 	if !c.exec.Idle() {
 		return driver.ErrBadConn
 	}
+	// c has changed the state of a session that it has since given back, so it needs
+	// that same session again.
 	if c.inner.stateful && !c.inner.attached() {
 		return c.inner.reclaim(ctx)
 	}
@@ -184,7 +195,7 @@ func (c *conn) ResetSession(ctx context.Context) error {
 }
 
 // IsValid implements driver.Validator. database/sql calls it before the connection returns to the pool, so this is
-// where a checkout ends.
+// where a checkout (one use of a physical connection) ends.
 func (c *conn) IsValid() bool {
 	validator, hasValidator := c.inner.conn.(driver.Validator)
 	if !c.exec.Release() {
@@ -216,6 +227,8 @@ func (c *conn) converter() driver.Conn {
 // convert converts an argument with the first of converters that implements driver.NamedValueChecker, as database/sql
 // would.
 func (c *conn) convert(v *driver.NamedValue, converters ...any) error {
+	// An argument from wrap.OwnXID is replaced by the current XID, and needs no
+	// further conversion.
 	xid, bound := c.exec.BoundXID()
 	if wrap.BindXID(v, bound, xid) {
 		return nil

@@ -20,8 +20,8 @@ import (
 //   - Tables lists the tables whose rows the statement changes or locks.
 //   - LockKey has the global locks that are known in advance, and Locks describes the other locks.
 //   - RoundTrips lists the round trips to the database, for a single row in autocommit mode.
-//   - Counters is the declaration that Config.Counters needs for the statement to share its rows. CounterCondition says
-//     when that declaration is safe.
+//   - Counters is the declaration that Config.Counters needs so that several global transactions can run the statement
+//     on one row at once. CounterCondition says when that declaration is safe.
 type Explanation = exec.Explanation
 
 // Explain plans a statement without running it. It needs neither a coordinator nor the undo table, and closes the

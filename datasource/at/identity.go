@@ -36,16 +36,22 @@ func (r *Resource) DatabaseID() string {
 	return id
 }
 
-// Sighting implements ext.Sighter.
+// Sighting implements ext.Sighter. It returns the latest observation of which server
+// is the database's primary.
 func (r *Resource) Sighting() ext.Sighting {
 	seen, _ := r.serverWatcher.Latest()
 	return seen
 }
 
-// AnnounceBy implements ext.Sighter.
+// AnnounceBy implements ext.Sighter. It sets the callback through which the watcher
+// tells the coordinator about a change of server, and about any hazards (signs that
+// transactions may have lost their atomicity).
 func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.serverWatcher.AnnounceBy(f) }
 
-// Inquire implements ext.Responder. An inquiry without an XID asks for a fresh DatabaseID.
+// Inquire implements ext.Responder. With an inquiry, the coordinator asks what this
+// resource is doing for a transaction. The report returned here is always empty. An
+// inquiry without an XID asks for a fresh DatabaseID, so it makes the watcher check
+// the server again.
 func (r *Resource) Inquire(_ context.Context, xid string) (ext.Report, error) {
 	if xid == "" {
 		r.budget.Check(r.serverWatcher)

@@ -105,7 +105,7 @@ func (c *innerConn) Exec(ctx context.Context, query string, args ...any) (int64,
 // cmd.Fetch says.
 func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Result, err error) {
 	var args []driver.NamedValue
-	if cmd.Rebuilt {
+	if cmd.Rebuilt { // AT has added arguments of its own, which still need the driver's conversion.
 		args, err = wrap.Bind(c.conn, cmd.Args)
 		if err != nil {
 			return result, err
@@ -126,6 +126,9 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	if cmd.MaxRows > 0 {
 		rows = &boundedRows{OwnedRows: &wrap.OwnedRows{Rows: rows}, remaining: cmd.MaxRows}
 	}
+	// Buffer the rows. The last cmd.Extra columns were added by AT, so they go to
+	// result.Extra and are hidden from the application. A result without any columns
+	// has no Rows.
 	var buffered bufferedRows
 	buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra)
 	if err != nil {
@@ -137,8 +140,11 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	return result, nil
 }
 
-// queryForApplication runs a query whose rows go to the application. AT may have rewritten the query. If the
-// application's original was a prepared statement, the rewritten query is run so that its results are just as exact.
+// queryForApplication runs a query whose rows go to the application. AT may have
+// rewritten the query. If the application's original was a prepared statement, the
+// rewritten query must return equally exact values. An unprepared query may get its
+// results as text, which can round floating-point numbers. So it is prepared too, or
+// asks pgx for binary results.
 func (c *innerConn) queryForApplication(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	replacesPrepared := c.runningStmt != nil && c.runningStmt.text() != query
 	if replacesPrepared && c.readsText {
@@ -229,6 +235,8 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 // prepare takes a statement from the cache, or prepares it. It also returns the cache key to pass to releaseStmt. The key
 // is empty if the statement must not be reused.
 func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, _ error) {
+	// On some servers the argument types of one execution affect later executions.
+	// Each combination of types then gets its own prepared statement.
 	var types string
 	if c.statefulStatements {
 		types = c.argumentTypes.Of(query, executorArgs(args))

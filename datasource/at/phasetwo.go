@@ -17,9 +17,11 @@ import (
 // Commit returns only after the record is deleted, so that a killed process leaves no record behind: the coordinator
 // then retries the request on another process. No application waits for this reply.
 func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	// A branch that only locked rows for a query has no undo record.
 	if ext.LocksOnly(b.ApplicationData) {
 		return protocol.BranchPhaseTwoCommitted, nil
 	}
+	// Keep checking for a database failover while phase two uses the database.
 	r.budget.Watch(r.serverWatcher)
 	return r.source.UndoLog.Commit(ctx, b)
 }
@@ -30,16 +32,20 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 // writer has changed are a permanent failure. If ctx ends first, the rollback continues in the background, and the next
 // call for the branch waits for it.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	// A branch that only locked rows for a query has nothing to undo.
 	if ext.LocksOnly(b.ApplicationData) {
 		return protocol.BranchPhaseTwoRollbacked, nil
 	}
-	r.budget.Watch(r.serverWatcher)
+	r.budget.Watch(r.serverWatcher) // Keep checking for a database failover.
+	// The undo log remembers the records that it expects a phase-two commit to find.
+	// No commit will come for this branch.
 	r.source.UndoLog.Forget(undolog.Key{XID: b.XID, BranchID: b.ID})
 	return r.rollbacks.Rollback(ctx, b, r.origin)
 }
 
-// DeleteUndo deletes the undo records that are older than age, in batches, and logs their transactions. Under preset 2
-// it keeps records for 90 more days. It is safe to call repeatedly.
+// DeleteUndo deletes the undo records that are older than age, in batches, and logs
+// their transactions. Under preset 2 (the default set of safety checks), it keeps
+// records for 90 more days. It is safe to call repeatedly.
 func (r *Resource) DeleteUndo(ctx context.Context, age time.Duration) error {
 	return r.budget.RunJob(ctx, func() error { return r.source.UndoLog.Purge(ctx, age) })
 }

@@ -15,8 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
-// physicalConn is a real connection to the database, with its cache of prepared statements. Under MaxConns, several
-// database/sql connections take turns using it.
+// physicalConn is a real connection to the database, with its cache of prepared
+// statements. Under Config.MaxConns, several database/sql connections (innerConn,
+// the entries of the application's sql.DB pool) take turns using it.
 type physicalConn struct {
 	// epoch counts the calls of ForgetPrepared. A statement from an earlier epoch was prepared under different session
 	// settings.
@@ -43,11 +44,15 @@ type physicalConn struct {
 	// the session.
 	owner *innerConn
 
+	// replicaCheckedAt is when the executor last checked whether this connection
+	// leads to a read-only replica.
 	replicaCheckedAt time.Time
 }
 
 func (p *physicalConn) ReplicaCheckedAt() *time.Time { return &p.replicaCheckedAt }
 
+// ForgetPrepared drops the cached statements, because a changed session setting may
+// have altered their meaning.
 func (p *physicalConn) ForgetPrepared() {
 	p.CloseStatements()
 	p.epoch++
@@ -90,6 +95,8 @@ type connPool struct {
 
 // get waits for a free slot, and returns the slot's connection. That may be nil, broken, or owned by another
 // database/sql connection; the caller must then open a new one. The caller returns the slot with put.
+//
+// holdsRows is true if the global transaction xid holds global locks.
 func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physicalConn, error) {
 	p.mu.Lock()
 	if p.inUse < p.limit {
@@ -113,7 +120,10 @@ func (p *connPool) get(ctx context.Context, xid string, holdsRows bool) (*physic
 	}
 	*queue = append(*queue, handoff)
 	p.mu.Unlock()
-	done := ctx.Done() // Call Done before connwait.Start, because Done may clear the record of an earlier wait.
+	// Record the wait of a lock holder in package connwait, which helps to detect
+	// deadlocks between global locks and the pool. Call Done first: the SDK's
+	// contexts watch calls of Done, and such a call may clear the record of a wait.
+	done := ctx.Done()
 	if holdsRows {
 		connwait.Start(xid)
 		defer connwait.Stop(xid)
@@ -158,6 +168,7 @@ func (p *connPool) put(c *physicalConn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c != nil && c.retired() {
+		// Do not hold the mutex during I/O.
 		p.mu.Unlock()
 		_ = c.close()
 		c = nil

@@ -37,13 +37,18 @@ type Resource struct {
 	// origin identifies this database and application. It is stored with each branch, and checked by a rollback.
 	origin    rollback.Origin
 	connector driver.Connector
-	budget    *connbudget.Account
+	// budget is this data source's part in a limit on internal connections, which
+	// all data sources of one server share.
+	budget *connbudget.Account
 	// conns enforces MaxConns, and is nil if there is no limit.
 	conns *connPool
-	// sampleConn is a closed driver connection, set only under MaxConns. It stands in between checkouts, to show the
-	// driver's optional interfaces and to convert arguments.
+	// sampleConn is a closed driver connection, set only under MaxConns. A
+	// database/sql connection then has a physical connection only while it is in
+	// use. At other times sampleConn stands in, to show the driver's optional
+	// interfaces and to convert arguments.
 	sampleConn driver.Conn
-	// spares holds the connections that WithSpare lends.
+	// spares holds the connections that WithSpare lends, on which an application's
+	// query can run outside of its local transaction's snapshot.
 	spares *sidepool.Pool
 	// phaseTwoPool holds the connections of phase two.
 	phaseTwoPool  *sidepool.Pool
@@ -96,6 +101,9 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
 	cfg := given.withDefaults()
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
+	// Safeguards are optional safety checks, which the client turns on as a numbered
+	// set, its preset. presetReads is true if queries are protected because of the
+	// preset, and not because the user has set LockReads.
 	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
 	presetReads := safeguards.Has(preset.LockedReads|preset.CommittedReads) && cfg.Isolation == LockWrites
 	budget := connbudget.Join(d.ID(), cfg.ResourceID)
@@ -113,7 +121,8 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		LockWait: cfg.LockWait,
 		HoldWait: cfg.HoldWait,
 		LockPoll: cfg.LockPoll,
-		// HoldWait replaces LockWait here only if the user has set it.
+		// QueueWait limits queueing for rows in an explicit local transaction. It is
+		// HoldWait if the user has set that, and otherwise LockWait.
 		QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
 
 		BareDeadlockErrors: cfg.BareDeadlockErrors,
@@ -122,8 +131,11 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		DecidedAnswers:     safeguards.Has(preset.DecidedAnswers),
 		CommittedReads:     safeguards.Has(preset.CommittedReads),
 
-		// Side connections are not Synced, so they do not wait for the commits of other cluster nodes. A migration that
-		// those nodes have committed may itself be waiting for the transaction that uses the side connection.
+		// Side connections run AT's own reads, such as of schemas, outside of the
+		// application's transaction. They are not Synced, so they do not wait for
+		// the commits of other cluster nodes. A migration that those nodes have
+		// committed may itself be waiting for the transaction that uses the side
+		// connection.
 		Side: sidepool.New(inner, d, sidepool.Options{Budget: budget, Purpose: connbudget.ForStatements, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
 	}}
 	if c, ok := inner.(interface{ CountsFound() bool }); ok {
@@ -264,8 +276,9 @@ func (r *Resource) logSetupWarnings(ctx context.Context, log *slog.Logger) {
 	})
 }
 
-// checkCounter returns an error if the debits of a counter may be unable to share their rows. name has the form
-// [schema.]table.column.
+// checkCounter returns an error if concurrent debits of a counter column, such as
+// SET n = n - 1, may be unable to share the row's global lock. name is an entry of
+// Config.Counters, and has the form [schema.]table.column.
 func (r *Resource) checkCounter(ctx context.Context, s *sidepool.Session, name string) error {
 	parts := strings.Split(".."+name, ".") // The dots pad a missing schema.
 	schemaName, tableName := parts[len(parts)-3], parts[len(parts)-2]
@@ -303,6 +316,8 @@ func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 
 func (r *Resource) close() error {
 	r.budget.Leave()
+	// rollbacks is nil if prepare has not finished. The undo log and the watcher
+	// have then not been started.
 	if r.rollbacks != nil {
 		var closing sync.WaitGroup
 		closing.Go(r.source.UndoLog.Close) // UndoLog.Close may hang, and that must not delay cancelling the rollbacks.

@@ -10,8 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// stmt is a prepared statement. It may run inside and outside of global
-// transactions.
+// stmt is a prepared statement of the application. It may run inside and outside of
+// global transactions.
+//
+// Under Config.MaxConns, the physical connection underneath conn can change between
+// executions. The statement is then prepared again on the new connection. Each
+// execution first gets a scope from conn.enter, which says whether the statement
+// must go through AT's executor or can go straight to the driver.
 type stmt struct {
 	conn *conn
 	// inner is the driver's statement on the current physical connection, or nil while it is not prepared there.
@@ -21,7 +26,9 @@ type stmt struct {
 	query           string
 	// parsed is nil until the statement first runs in a global transaction.
 	parsed *sqlparse.Statement
-	// epoch is the value of physicalConn.epoch when inner was prepared.
+	// epoch is the value of physicalConn.epoch when inner was prepared. That counter
+	// grows whenever a session setting changes that may alter the meaning of SQL
+	// text.
 	epoch int
 }
 
@@ -103,7 +110,7 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (drive
 	if !scope.Protected() {
 		return s.exec(ctx, args)
 	}
-	return summaryOf(s.execute(ctx, scope, args, false))
+	return summaryOf(s.execute(ctx, scope, args, false /* isQuery */))
 }
 
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
@@ -114,13 +121,15 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 	if !scope.Protected() {
 		return s.queryRows(ctx, args)
 	}
-	return s.conn.rowsOf(s.execute(ctx, scope, args, true))
+	return s.conn.rowsOf(s.execute(ctx, scope, args, true /* isQuery */))
 }
 
 // execute runs the statement in the executor. If the pooled connection turns out to be dead, it tries once more on a
 // new connection.
 func (s *stmt) execute(ctx context.Context, scope exec.Scope, args []driver.NamedValue, isQuery bool) (exec.Result, error) {
 	result, err := s.executeOnce(ctx, scope, args, isQuery)
+	// statementCount includes this statement, so subtract one to count the earlier
+	// statements.
 	if s.conn.replaceDeadConn(ctx, err, s.conn.inner.statementCount-1) {
 		return s.executeOnce(ctx, scope, args, isQuery)
 	}
@@ -140,8 +149,10 @@ func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.
 	defer func() { s.conn.inner.runningStmt = nil }()
 	return s.conn.exec.Execute(ctx, scope, exec.Request{
 		SQL: s.query, Args: executorArgs(args), Query: isQuery, Parsed: s.parsed, Prepared: true,
-		// If session settings have changed since it was prepared, the same text may mean something else when it is sent
-		// again.
+		// If session settings have changed since the statement was prepared, its
+		// text may now mean something else. Stepwise makes AT use the prepared
+		// statement, instead of sending the text again in one round trip with its
+		// own queries.
 		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch,
 	})
 }

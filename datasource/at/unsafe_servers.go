@@ -37,6 +37,8 @@ func (r *Resource) checkShardingProxy(ctx context.Context) error {
 	}
 	problem := fmt.Errorf("the server is %s, which commits each shard separately, so a change could commit without its undo record: %s",
 		proxy, shardproxy.Remedy)
+	// Vitess must still open for compatibility, unless the preset forbids it. Other
+	// sharding proxies are always refused.
 	if proxy == shardproxy.Vitess {
 		return r.refuseOrWarn(ctx, problem)
 	}
@@ -55,8 +57,10 @@ func (r *Resource) checkSharedLocks(ctx context.Context, s dialect.Session) erro
 	return nil
 }
 
-// refuseOrWarn handles an unsafe server that must still open, for compatibility. It returns an error under preset 2,
-// which it recognizes by CommittedReads, and otherwise logs a warning.
+// refuseOrWarn handles an unsafe server that must still open, for compatibility. It
+// returns an error under preset 2, and otherwise logs a warning. A preset is a
+// numbered set of safety checks, and preset 2 is recognized here by its check
+// CommittedReads.
 //
 // An interrupted check is an error under every preset, because it may have missed a server that all presets refuse.
 func (r *Resource) refuseOrWarn(ctx context.Context, problem error) error {

@@ -7,9 +7,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Columns returns the columns that an image of t holds: every column that can be written, and read exactly. Generated
-// columns are included only if they are part of the primary key or a unique index uses them. Written removes the
-// generated columns outside of the key before the image goes into an undo record.
+// Columns returns the columns that an image of t holds. An image is a copy of rows
+// before or after a statement, from which a rollback restores or verifies them. It
+// has every column that can be written, and read exactly. Generated columns are
+// included only if they are part of the primary key or a unique index uses them.
+// Written removes the generated columns outside of the key before the image goes
+// into an undo record.
 func Columns(t *schema.Table) []schema.Column { return slices.Clone(SharedColumns(t)) }
 
 // SharedColumns is like Columns, but usually returns the table's own slice instead of a copy. The caller must not
@@ -50,6 +53,9 @@ func Kept(t *schema.Table, all Image, images ...*Image) {
 		if _, known := recorded.Field(c.Name); known || c.Generated {
 			return false
 		}
+		// A column that Java reads differently may be absent from recorded only
+		// because Compared removed it. So it counts as a new name only if its type
+		// matches that of a lost column.
 		return slices.ContainsFunc(recorded, func(f Field) bool {
 			return lost(f) && (f.Type == c.JDBCType || !javaReadsDifferently(c))
 		})

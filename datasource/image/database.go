@@ -4,6 +4,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// An image is a copy of table rows that AT keeps for a rollback. An image value is a
+// column's value in a Go type that preserves it exactly. In the methods below, n and
+// first are placeholder numbers, counted from 1.
+
 // database holds the SQL and the value conversions that differ between dialects. The package's exported functions look
 // up the implementation in databases.
 type database interface {
@@ -19,7 +23,8 @@ type database interface {
 	// projection returns the SQL expression that reads a column exactly, in pieces. The caller puts the column's name
 	// between the pieces: {"CAST(", " AS CHAR)"} becomes CAST(name AS CHAR).
 	projection(c schema.Column) []string
-	// selectArgument implements SelectArgument.
+	// selectArgument returns an expression with one placeholder, which yields the
+	// argument as the column would store it.
 	selectArgument(c schema.Column) string
 	// arg and placeholder return the argument and the SQL for writing an image value into the column. keyArg and
 	// keyPlaceholder do the same for comparing the column with an image value.
@@ -27,7 +32,8 @@ type database interface {
 	placeholder(c schema.Column, n int) string
 	keyArg(c schema.Column, v any) any
 	keyPlaceholder(c schema.Column, n int) string
-	// asStored implements AsStored.
+	// asStored returns the SQL and the argument for comparing the column with a
+	// value that a program writes into it, allowing for the column's rounding.
 	asStored(c schema.Column, v any, n int) (placeholder string, arg any)
 	// whereExactly returns a condition that the column holds exactly v, and the condition's arguments. v must not be
 	// NULL.

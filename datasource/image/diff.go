@@ -27,6 +27,9 @@ func (d *Difference) String() string {
 	return fmt.Sprintf("table %s, row %s, column %s: expected %s, found %s", d.Table, d.Key, d.Column, d.Expected, d.Found)
 }
 
+// An Image is a set of rows of one table, as AT saved them before or after a
+// statement. Before a rollback, AT compares the saved rows with the current ones.
+
 // Diff compares the found rows with the expected rows. It matches rows by primary key, and compares only the columns
 // that the expected rows have. It returns nil if they are equal, and an error if a row lacks its key.
 func Diff(t *schema.Table, expected, found Image) (*Difference, error) {

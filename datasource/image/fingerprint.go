@@ -21,16 +21,17 @@ func Fingerprint(value any) uint64 {
 	case Moment: // two sessions may have different time zones
 		value = v.UTC
 	}
-	// Leave out the type, because one process may still have the column's type from before a migration.
+	// canonical returns a type and a text, such as "number 9.9". Leave out the type,
+	// because one process may still have the column's type from before a migration.
 	_, text, _ := strings.Cut(canonical(value), " ")
-	return xxhash.Sum64String(text) | 1
+	return xxhash.Sum64String(text) | 1 // Odd, and so neither 0 nor null.
 }
 
 // KeyFingerprint returns a hash of the values of a primary key or unique index. The order of the fields does not
 // matter. Different rows can share a lock key, but their fingerprints differ, even across tables.
 func KeyFingerprint(t *schema.Table, key []Field) uint64 {
 	table := cmp.Or(t.Root, t.FullName())
-	var sum uint64
+	var sum uint64 // Adding the fields' hashes makes their order irrelevant.
 	for _, f := range key {
 		c, _ := t.Column(f.Name)
 		if text, ok := f.Value.(string); ok && c.CaseInsensitive {
@@ -41,7 +42,7 @@ func KeyFingerprint(t *schema.Table, key []Field) uint64 {
 		_, _ = hash.WriteString(table + "\x00" + c.Name)
 		sum += hash.Sum64()
 	}
-	return sum | 1
+	return sum | 1 // Never 0.
 }
 
 // IndexFingerprint returns the KeyFingerprint of a row's values in a unique index.

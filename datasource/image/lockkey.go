@@ -49,6 +49,9 @@ func (l *Locks) Add(t *schema.Table, img Image) error {
 		if err != nil {
 			return err
 		}
+		// The table has no primary key, and a unique index stands in for it. Another
+		// process may have chosen a different index, so lock the row's values in the
+		// unique indexes too.
 		if t.KeyIndex != "" {
 			keys = appendUniqueKeys(keys, t, row)
 		}
@@ -93,7 +96,10 @@ func (l *Locks) addKey(table, key string) {
 		l.add(table, piece)
 		return
 	}
-	l.add(table, uniqueKeyPrefix) // This lock excludes Qiao's clients. A Java client may lock nothing for this key.
+	// The text before the first semicolon has no usable piece, as in the keys "" and
+	// ";a". Lock the fixed key "~" instead, which excludes Qiao's clients. Then add
+	// the pieces that a Java client may lock for this key, if any.
+	l.add(table, uniqueKeyPrefix)
 	for piece := range strings.SplitSeq(first, ",") {
 		if strings.Trim(piece, " ") != "" { // the coordinators disagree on which other characters are blank
 			l.add(table, piece)

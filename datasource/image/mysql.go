@@ -10,12 +10,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlDatabase implements database for MySQL and MariaDB.
+// mysqlDatabase implements database for MySQL and MariaDB. It builds the SQL that
+// reads columns into images (AT's saved copies of rows) and writes them back, and it
+// converts the values without loss.
 type mysqlDatabase struct{}
 
 func (mysqlDatabase) quote() byte { return '`' }
 
-// Projections that depend neither on the driver's settings nor on the session's character set, time zone and sql_mode.
+// A projection is the SQL expression that reads a column. It is given in pieces, and
+// the column's name goes between them: {"CAST(", " AS CHAR)"} becomes CAST(name AS
+// CHAR). These projections depend neither on the driver's settings nor on the
+// session's character set, time zone and sql_mode.
 var (
 	mysqlFloat     = []string{"", "+0e0"}           // the text protocol rounds a FLOAT to six digits
 	mysqlTiny      = []string{"", "+0"}             // a driver may turn a TINYINT(1) into a boolean
@@ -96,6 +101,9 @@ func (mysqlDatabase) keyPlaceholder(c schema.Column, _ int) string {
 	return "CAST(" + placeholder + " AS " + cast + precision + ")"
 }
 
+// asStored returns the SQL and the argument for comparing c with a value v that the
+// program writes into it. A time.Time, or a value that cannot be converted, is
+// passed to the driver unchanged.
 func (m mysqlDatabase) asStored(c schema.Column, v any, n int) (string, any) {
 	if _, isTime := v.(time.Time); !isTime {
 		if stored, err := Stored(schema.MySQL, c, v); err == nil {
@@ -134,6 +142,8 @@ func (m mysqlDatabase) whereListed(t *schema.Table, keys [][]any) (string, []any
 	return "(" + strings.Join(names, ", ") + ") IN ((" + strings.Join(rows, "), (") + "))", args
 }
 
+// whereExactly returns a condition that c holds exactly v, even if its collation
+// treats other values as equal.
 func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []any) {
 	name := schema.MySQL.Quote(c.Name)
 	arg := m.keyArg(c, v)
@@ -153,6 +163,8 @@ func (m mysqlDatabase) whereExactly(c schema.Column, v any, _ int) (string, []an
 	return name + " = " + m.keyPlaceholder(c, 0), []any{arg}
 }
 
+// stored converts a value that the program writes into c to the value that an image
+// of the row would hold.
 func (m mysqlDatabase) stored(c schema.Column, v any) (any, error) {
 	switch baseType(c.DatabaseType) {
 	case "enum", "set":
@@ -166,6 +178,7 @@ func (m mysqlDatabase) stored(c schema.Column, v any) (any, error) {
 	return m.typed(c, v)
 }
 
+// typed converts a value that the driver returned for c's projection to an image value.
 func (mysqlDatabase) typed(c schema.Column, v any) (any, error) {
 	switch base := baseType(c.DatabaseType); base {
 	case "tinyint", "smallint", "mediumint", "int", "integer", "bigint", "year":
@@ -207,7 +220,7 @@ func mysqlInteger(c schema.Column, base string, v any) (any, error) {
 			return v, nil // saves an allocation
 		}
 		return n, nil
-	case c.JDBCType == schema.JDBCBit && (n == 0 || n == 1):
+	case c.JDBCType == schema.JDBCBit && (n == 0 || n == 1): // Java reads a TINYINT(1) as a boolean.
 		return n == 1, nil
 	}
 	return int32(n), nil
@@ -296,7 +309,7 @@ func AsJavaReads(jdbcType int, v any) any {
 	switch v := v.(type) {
 	case int32:
 		if jdbcType == schema.JDBCBit {
-			return v > 0 || v == -1
+			return v > 0 || v == -1 // Connector/J's rule for reading an integer as a boolean
 		}
 	case float32:
 		f, err := strconv.ParseFloat(strconv.FormatFloat(float64(v), 'g', floatDigits, 32), 32)

@@ -51,14 +51,18 @@ func (i Instant) inZone(zone *time.Location) Timestamp {
 
 const instantLayout = "2006-01-02 15:04:05.999999999"
 
-// postgresDatabase implements database for PostgreSQL.
+// postgresDatabase implements database for PostgreSQL. It builds the SQL that reads
+// columns into images (AT's saved copies of rows) and writes them back, and it
+// converts the values without loss.
 type postgresDatabase struct{}
 
 func (postgresDatabase) utf8Literal(utf8Text) string { return "" }
 func (postgresDatabase) quote() byte                 { return '"' }
 
 // postgresProjections read columns as text that does not depend on session settings such as DateStyle, TimeZone,
-// IntervalStyle, bytea_output and extra_float_digits. Types that are neither here nor in postgresBinaryTypes are cast to text.
+// IntervalStyle, bytea_output and extra_float_digits. Each expression is given in
+// pieces, and the column's name goes between them. Types that are neither here nor
+// in postgresBinaryTypes are cast to text.
 var (
 	postgresProjections = map[string][]string{
 		"text": bareName, "varchar": bareName, "bpchar": bareName, // a cast would remove CHAR's trailing spaces
@@ -113,8 +117,10 @@ func (postgresDatabase) asStored(c schema.Column, v any, n int) (string, any) {
 	return placeholder, v
 }
 
-// whereExactly compares the values as text. Some types have no equality operator, and others treat different values as
-// equal, such as 1.0 and 1.00, or one day and 24 hours.
+// whereExactly returns a condition that the column holds exactly v. For most types
+// it compares the values as text. Some types have no equality operator, and others
+// treat different values as equal, such as 1.0 and 1.00, or one day and 24 hours.
+// For integers and other types whose operator is exact, it uses only the operator.
 func (p postgresDatabase) whereExactly(c schema.Column, v any, n int) (string, []any) {
 	name := schema.PostgreSQL.Quote(c.Name)
 	placeholder := p.placeholder(c, n)

@@ -9,7 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// bareName is the projection of a column that is read as it is.
+// bareName is the projection of a column that is read as it is. A projection is the
+// SQL expression that reads a column into an image, AT's saved copy of rows. It is
+// given in pieces, and the column's name goes between them.
 var bareName = []string{"", ""}
 
 // SelectList returns a select list that reads the columns exactly, whatever the settings of the driver and the session.

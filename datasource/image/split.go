@@ -39,7 +39,9 @@ func Split(t *schema.Table, img, other Image) (shared, own Image, err error) {
 	return shared, own, nil
 }
 
-// Altered returns the before and after images of a change, reduced to the rows that differ between them.
+// Altered returns the before and after images of a change, reduced to the rows that
+// differ between them. An image holds the rows as they were before or after a
+// statement.
 func Altered(t *schema.Table, before, after Image) (alteredBefore, alteredAfter Image, err error) {
 	before, err = Matching(t, before, after)
 	if err != nil {

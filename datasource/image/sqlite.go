@@ -7,7 +7,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// sqliteDatabase implements database for SQLite.
+// sqliteDatabase implements database for SQLite. It builds the SQL that reads
+// columns into images (AT's saved copies of rows) and writes them back.
 type sqliteDatabase struct{}
 
 func (sqliteDatabase) utf8Literal(utf8Text) string { return "" }

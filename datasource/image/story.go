@@ -70,6 +70,8 @@ func sameRow(t *schema.Table, after, current Row) bool {
 // the before image.
 func formatRowDiff(t *schema.Table, before, after, current Row) string {
 	if after == nil || current == nil {
+		// The row was inserted or deleted by one of the two writers. The after row
+		// is printed in full, because an operator may have to insert it again.
 		return fmt.Sprintf("before %s, after %s, found %s", rowPresence(before), rowPresence(after)+formatRow(after), rowPresence(current))
 	}
 	var columns []string

@@ -10,7 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// An image value is nil, a bool, int32, int64, uint64, float32, float64, string or []byte, or one of the types below.
+// An image value is a column's value in an image, the copy of rows that AT saves for
+// a rollback. It is nil, a bool, int32, int64, uint64, float32, float64, string or
+// []byte, or one of the types below.
 //
 // The Go type corresponds to the class that Java's driver uses for the column: int32 for Integer, int64 for Long, and
 // uint64 for BigInteger. That way images from Go and from Java compare equal. Dates and times are kept as the

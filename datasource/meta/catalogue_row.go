@@ -12,7 +12,8 @@ type catalogueRow struct {
 	err    error
 }
 
-// firstRow returns a record for the first row of a result, or an empty record if there are no rows.
+// firstRow returns the first row of a result, or an empty catalogueRow if there are
+// no rows.
 func firstRow(rows [][]any) *catalogueRow {
 	if len(rows) == 0 {
 		return &catalogueRow{}

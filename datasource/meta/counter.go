@@ -11,6 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A counter is a column that the user has declared to be only added to or subtracted
+// from, such as a stock level. A debit is a change of a counter in its declared
+// direction: down by default, as in "UPDATE stock SET n = n - 1", and up for a
+// counter that is declared "up". Debits take shared global locks, so several global
+// transactions can debit one row at the same time. Each debit is undone by the
+// opposite change.
+//
+// This is safe only if the debits can be rolled back in any order. This file parses
+// the declarations, and checks that a table's definition allows that.
+
 // DeclareCounters makes the cache fill in [schema.Table.Counters] from a comma-separated list of "table.column" and
 // "table.column up". It must be called before the cache is used.
 func (c *Cache) DeclareCounters(list string) error {
@@ -60,6 +70,7 @@ func (c *Cache) markCounters(ctx context.Context, conn Queryer, n tableName, t *
 		return nil
 	}
 
+	// Each row has the definition of constraints in its last column.
 	rows, err := c.catalogue.readConstraints(ctx, conn, n, t)
 	if len(rows) == 0 {
 		t.Unshared = "this user may not read the table's constraints"
@@ -93,7 +104,7 @@ func reasonNotToShare(t *schema.Table) string {
 		}
 	}
 	for _, trig := range t.Triggers {
-		if trig.Update {
+		if trig.Update { // t.Triggers omits the triggers that only set a timestamp.
 			return "the trigger " + trig.Name + " does more than set a timestamp"
 		}
 	}
@@ -109,6 +120,9 @@ func survivesRollbacks(t *schema.Table, c sqlparse.Condition) bool {
 	hasCounter := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return containsFold(t.Counters, name) })
 	}
+	// Mirror swaps the lower and upper bounds of the counters that are declared
+	// "up", so that every debit can be treated as a decrease. c.Other lists the
+	// columns that the condition uses in any way other than as a simple bound.
 	c = c.Mirror(t.Rising)
 	boundedBothWays := hasCounter(c.Lower) && hasCounter(c.Upper)
 	return !hasCounter(c.Other) && !boundedBothWays

@@ -13,11 +13,14 @@ type catalogue struct {
 	readTable func(context.Context, Queryer, tableName) (*schema.Table, error)
 	// versionQuery is a query for a number that changes with every migration. It is cheap enough to run for every lookup.
 	versionQuery string
-	// watch chooses the indicators for a table, on databases without a versionQuery. An indicator is a cheap query
-	// whose result changes when the table is migrated. If readAhead is set, watch also queues the queries of readTable
-	// and rights for prefetching, after the indicators.
+	// watch chooses the indicators for a table, on databases without a versionQuery.
+	// An indicator is a cheap query whose result changes when the table is migrated.
+	// If readAhead is set, watch also queues the queries of readTable and rights on
+	// conn, so that they can share a round trip with the indicators.
 	watch func(ctx context.Context, conn *prefetcher, n tableName, readAhead bool) (*watch, error)
-	// rights returns the hazards that result from privileges that the user lacks on a table.
+	// rights returns the hazards that result from privileges that the user lacks on
+	// a table. A hazard is a reason why some changes of the table could not be
+	// rolled back.
 	rights func(context.Context, Queryer, tableName) ([]schema.Hazard, error)
 	// view returns the defining query of a view that the database can update automatically.
 	view func(context.Context, Queryer, tableName) ([][]any, error)
@@ -28,9 +31,11 @@ type catalogue struct {
 	bodiesQuery, allBodiesQuery string
 	// isSystem reports whether a table belongs to the database system itself.
 	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
-	// allFunctionsQuery returns, for each stored function, its name, whether it is allowed to write, whether it must be
-	// assumed to write regardless of its text, and its text. callersQuery returns the Name and Description of each
-	// Caller, and a text that contains its calls.
+	// allFunctionsQuery returns, for each stored function, its name, whether it is
+	// allowed to write, whether it must be assumed to write regardless of its text,
+	// and its text. callersQuery lists the schema objects that may call functions,
+	// such as views. For each, it returns the fields of Caller and a text that
+	// contains the calls.
 	allFunctionsQuery, callersQuery string
 	// readConstraints returns the definitions of a table's constraints for sqlparse.Constraints, in the last column of each
 	// row. It returns no rows if the user may not read them.

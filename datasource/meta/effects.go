@@ -42,6 +42,7 @@ func EffectsOf(ctx context.Context, conn Queryer, d schema.Dialect, call sqlpars
 			e.SideEffects = e.SideEffects || statementWithEffects.MatchString(body)
 			e.Random = e.Random || strings.Contains(strings.ToLower(body), "uuid()") // sqlparse.Body does not list this call
 			_, inner := sqlparse.Body(d, body)
+			// Queue the calls in the body, except those that are already in the list.
 			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
 		}
 		if bodyUnknown {

@@ -47,7 +47,7 @@ func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []
 	if catalogues[d].callersQuery == "" {
 		return nil, nil
 	}
-	writers, err := writingFunctions(ctx, conn, d, true)
+	writers, err := writingFunctions(ctx, conn, d, true /* withReaders */)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func RefusedFunctions(ctx context.Context, conn Queryer, d schema.Dialect) ([]st
 	if catalogues[d].allFunctionsQuery == "" {
 		return nil, nil
 	}
-	writers, err := writingFunctions(ctx, conn, d, false)
+	writers, err := writingFunctions(ctx, conn, d, false /* withReaders */)
 	return slices.Sorted(maps.Keys(writers)), err
 }
 

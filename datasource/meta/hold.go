@@ -8,14 +8,25 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// Before a local transaction uses a cached table definition, it sends a probe. The
+// probe locks the table against migrations, and runs indicators: cheap queries whose
+// results change when the definition does. A watch holds the indicators of one
+// cached table.
+//
+// Some indicators cannot change while any transaction holds the table's lock
+// (fixedUnderLock). While enough transactions are known to hold that lock, probes
+// skip these indicators. This file lets one dedicated transaction hold the lock for
+// that purpose.
+
 // Holdable reports whether [Cache.HoldTables] makes the probe cheaper.
 func (p Probe) Holdable() bool {
 	return p.watch != nil && slices.ContainsFunc(p.watch.indicators, func(ind *indicator) bool { return ind.fixedUnderLock })
 }
 
-// HoldTables locks the tables against migrations, and calls during. While it runs, the probes of other transactions
-// skip the checks whose results cannot change under that lock. conn must be in a new transaction, which the caller ends
-// afterwards.
+// HoldTables locks the tables against migrations, and calls the function during.
+// While that function runs, the probes of other transactions skip the indicators
+// that cannot change under the lock. conn must be in a new transaction, which the
+// caller ends afterwards.
 //
 // Overlapping calls also block LOCK TABLES indefinitely, and therefore mysqldump. For that reason AT itself does not
 // call HoldTables.
@@ -58,11 +69,14 @@ func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*sch
 		}
 	}
 
-	// Count this transaction as enough holders for other probes to skip these indicators.
+	// Probes skip these indicators only if enoughHolders transactions hold the lock.
+	// Count this transaction as that many.
 	for _, w := range watches {
 		w.holders.Add(enoughHolders)
 		defer w.holders.Add(-enoughHolders)
 	}
+	// Probes trust the holders only for holdersTrustedFor after an indicator's last
+	// check, so renew the check in time.
 	renewedAt := o.at
 	for wait() {
 		if time.Since(renewedAt) < holdersTrustedFor/2 {

@@ -32,7 +32,7 @@ func adoptKey(t *schema.Table, candidates []schema.UniqueKey) {
 	t.KeyIndex = key.Name
 	for _, part := range key.Columns {
 		c := &t.Columns[columnIndex(t, part.Name)]
-		c.CaseInsensitive = c.CaseInsensitive || part.Collation != ""
+		c.CaseInsensitive = c.CaseInsensitive || part.Collation != "" // A SQLite index may have its own collation, such as NOCASE.
 		t.PrimaryKey = append(t.PrimaryKey, c.Name)
 	}
 }

@@ -69,7 +69,8 @@ type Cache struct {
 	// counters holds the columns declared by DeclareCounters, by lower-case table name. rising holds the subset that is
 	// declared "up".
 	counters, rising map[string][]string
-	// budgets limits the time spent on costly checks, separately for each Need.
+	// budgets limits the time that probes spend on costly checks, separately for
+	// each Need (the part of a definition that a statement depends on).
 	budgets [NeedReferences + 1]budget
 	// trusted lists the triggers that were passed to AcceptTriggers. It is nil if that method has not been called.
 	trusted []string
@@ -79,9 +80,11 @@ type Cache struct {
 	// watches holds the indicators of each table definition that is still referenced, even if it has been removed from
 	// entries.
 	watches map[weak.Pointer[schema.Table]]*watch
-	// unusable holds the names that did not refer to a usable table when they were last read, such as the names of
-	// views. Failures are not cached, so every statement reads these names again. They are read without prefetching, to
-	// avoid scanning the catalogue each time.
+	// unusable holds the names that did not refer to a usable table when they were
+	// last read, such as the names of views. Failures are not cached, so every
+	// statement reads these names again. For these names, the cache does not send
+	// all catalogue queries in advance as one batch, because that would scan the
+	// catalogue each time.
 	unusable map[tableName]bool
 }
 
@@ -155,8 +158,9 @@ func (c *Cache) lookupWithKey(ctx context.Context, conn Queryer, maxAge time.Dur
 	return t, nil
 }
 
-// lookupMaxAge returns the cached table if it is not older than maxAge. Otherwise it reads the table, or waits for a
-// read that another caller has started.
+// lookupMaxAge returns the cached table if it is not older than maxAge. A table that
+// was slow to read may be older (see readTimeFactor). Otherwise lookupMaxAge reads
+// the table, or waits for a read that another caller has started.
 func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Duration, n tableName) (*schema.Table, error) {
 	if c.catalogue.versionQuery != "" {
 		rows, err := conn.Query(ctx, c.catalogue.versionQuery)
@@ -175,7 +179,9 @@ func (c *Cache) lookupMaxAge(ctx context.Context, conn Queryer, maxAge time.Dura
 		case <-ctx.Done():
 			return nil, fmt.Errorf("read the schema of table %s: %w", n, ctx.Err())
 		case <-e.overdue():
-			// The other reader may be waiting for a migration, which in turn waits for a lock that this caller holds.
+			// The other reader may be waiting for a migration, which in turn waits
+			// for a lock that this caller holds. So read the table separately,
+			// without caching it.
 			table, _, err := c.readWatched(ctx, conn, n)
 			if err != nil {
 				return nil, fmt.Errorf("read the schema of table %s: %w", n, err)
@@ -222,7 +228,7 @@ func (c *Cache) findOrAddEntry(n tableName, maxAge time.Duration) (e *entry, isN
 	defer c.mu.Unlock()
 	cached := c.entries[n]
 	if cached != nil && cached.former != nil && !cached.former.expired(maxAge) {
-		return cached.former, false
+		return cached.former, false // A new read is in progress, but the previous entry is recent enough for this caller.
 	}
 	if cached != nil && !cached.expired(maxAge) {
 		return cached, false
@@ -308,7 +314,9 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n tableName, e *entry) (
 	return table, nil
 }
 
-// readWatched reads a table from the catalogue, together with its indicators if the dialect uses any.
+// readWatched reads a table from the catalogue. If the dialect uses indicators, it
+// also returns a watch, which holds the table's indicators and their initial
+// results. The prefetcher only batches the queries to save round trips.
 func (c *Cache) readWatched(ctx context.Context, session Queryer, n tableName) (t *schema.Table, w *watch, err error) {
 	conn := &prefetcher{conn: session}
 	c.mu.Lock()
@@ -325,7 +333,7 @@ func (c *Cache) readWatched(ctx context.Context, session Queryer, n tableName) (
 		if err := w.start(ctx, conn, c.budgets[:]); err != nil {
 			return nil, nil, err
 		}
-		conn.barrier() // the table must not be older than its indicators
+		conn.barrier() // Drop prefetched results that are older than the indicators' results, or a migration in between would be missed.
 	}
 	t, err = c.read(ctx, conn, n)
 

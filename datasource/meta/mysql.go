@@ -31,13 +31,15 @@ type mysqlReader struct {
 	// everywhere finds referencing foreign keys in all databases, and nearby finds them only in the connection's
 	// current database.
 	everywhere, nearby *referenceFinder
-	// largeAtDDLDigest is the value of ddlCountersDigest at the time when the database was found to have more than ManyTables
-	// tables, or nil.
+	// largeAtDDLDigest caches the finding that the database has more than ManyTables
+	// tables. It holds a digest of the server's counters of DDL statements at the
+	// time of that finding, which is valid until they change. It is nil if there is
+	// no such finding.
 	largeAtDDLDigest atomic.Pointer[string]
 }
 
-// prefetchQueries returns the queries to prefetch for a table: all queries that every read needs and that depend only on the
-// table's name.
+// prefetchQueries returns the queries that can be sent in advance as one batch: all
+// queries that every read of a table needs and that depend only on the table's name.
 func (m *mysqlReader) prefetchQueries(n tableName) []request {
 	args := tableArgs(n)
 	return slices.Concat([]request{
@@ -46,7 +48,9 @@ func (m *mysqlReader) prefetchQueries(n tableName) []request {
 	}, m.everywhere.prefetchQueries(n), grantQueries(n.schema))
 }
 
-// readTable reads a table of MySQL or MariaDB from information_schema.
+// readTable reads a table of MySQL or MariaDB from information_schema. It also
+// collects the table's hazards: the reasons why some changes of the table could not
+// be rolled back.
 func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableName) (*schema.Table, error) {
 	conn := noLimitQueryer{session}
 	t, err := readMySQLTable(ctx, conn, n)
@@ -62,7 +66,7 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 		return nil, err
 	}
 	for _, c := range t.Columns {
-		if c.Opaque {
+		if c.Opaque { // The user may not read this column, so an UPDATE of it could not be undone.
 			hazard := missingRightHazard("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column",
 				schema.Hazard{Update: true, Column: c.Name})
 			t.Hazards = append(t.Hazards, hazard)
@@ -79,7 +83,7 @@ func (m *mysqlReader) readTable(ctx context.Context, session Queryer, n tableNam
 	if err != nil {
 		return nil, err
 	}
-	expectRights(prefetching(session), n) // these can share a round trip with the search for hidden triggers
+	expectRights(prefetching(session), n) // Announce the later privilege checks, so that they share a round trip with the queries below.
 	hazards, err := readMySQLHazards(ctx, conn, n, t)
 	t.Hazards = slices.Concat(t.Hazards, unreadableKeyHazards, hazards)
 	return t, err
@@ -139,6 +143,7 @@ func readMySQLColumns(ctx context.Context, conn noLimitQueryer, n tableName) ([]
 		return nil, nil, err
 	}
 	var definition []string
+	// mysqlColumnQuery returns the server's version as the last column of each row.
 	version := firstRow(rows).text(8)
 	mariaDB := strings.Contains(version, "MariaDB")
 	if strings.Contains(version, "OceanBase") {

@@ -28,6 +28,9 @@ func grantQueries(database string) []request {
 	return []request{{"SELECT VERSION(), COALESCE(NULLIF(?, ''), DATABASE())" + noLimit, []any{database}}, {sql: "SHOW GRANTS"}}
 }
 
+// readGrants reads the privileges of the connection's user in a database. "" means
+// the current database. If the server refuses SHOW GRANTS, the result lists no
+// privileges.
 func readGrants(ctx context.Context, conn Queryer, database string) (grants, error) {
 	queries := grantQueries(database)
 	rows, err := queries[0].run(ctx, conn)
@@ -69,13 +72,17 @@ func (g grants) has(privilege, table string) bool {
 
 // matchesLikePattern reports whether a database name matches the LIKE pattern of a grant.
 func matchesLikePattern(name, pattern string) bool {
+	// Convert the pattern to a regular expression. QuoteMeta doubles the backslash
+	// of an escaped wildcard, such as \_.
 	wildcards := strings.NewReplacer(`\\_`, "_", `\\%`, "%", "_", ".", "%", ".*")
 	matches, _ := regexp.MatchString("^"+wildcards.Replace(regexp.QuoteMeta(pattern))+"$", name)
 	return matches
 }
 
-// BlindSpots describes the triggers and foreign keys that the catalogue may be hiding from the connection's user. Only
-// MySQL and MariaDB hide them. The returned hazards are only warnings, and do not cause any statement to be refused.
+// BlindSpots describes the triggers and foreign keys that the catalogue may be
+// hiding from the connection's user. Only MySQL and MariaDB hide them. Each returned
+// schema.Hazard has a reason and a remedy. These hazards are only warnings, and do
+// not cause any statement to be refused.
 func (c *Cache) BlindSpots(ctx context.Context, conn Queryer) (spots []schema.Hazard, err error) {
 	if c.dialect != schema.MySQL {
 		return nil, nil

@@ -24,8 +24,9 @@ func readOceanBaseDefinition(ctx context.Context, conn Queryer, n tableName) ([]
 	return strings.Split(firstRow(rows).text(1), "\n"), ignoreRefusal(err)
 }
 
-// defaultIsExpression reports whether the table definition has the column's default, shown, in parentheses, which marks
-// it as an expression.
+// defaultIsExpression reports whether a column's default is an expression.
+// definition holds the lines of SHOW CREATE TABLE, and shown is the default as
+// information_schema shows it. The definition puts an expression in parentheses.
 func defaultIsExpression(definition []string, column, shown string) bool {
 	return slices.ContainsFunc(definition, func(line string) bool {
 		rest, found := strings.CutPrefix(strings.TrimLeft(line, " `\""), column)
@@ -34,9 +35,11 @@ func defaultIsExpression(definition []string, column, shown string) bool {
 	})
 }
 
-// oceanBaseSetNullHazards checks a table that has a BEFORE UPDATE trigger. With such a trigger, OceanBase treats every column
-// as assigned, and applies ON UPDATE SET NULL even if the referenced value has not changed. It returns a hazard if the
-// server is OceanBase and a foreign key has that action.
+// oceanBaseSetNullHazards checks a table that has a BEFORE UPDATE trigger. With such
+// a trigger, OceanBase treats every column as assigned, and applies ON UPDATE SET
+// NULL even if the referenced value has not changed. If the server is OceanBase and
+// a foreign key has that action, the function returns a hazard, which makes AT
+// refuse updates of the table.
 func oceanBaseSetNullHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
 	i := slices.IndexFunc(t.References, func(key schema.Reference) bool { return key.OnUpdate == schema.SetNull })
 	if i < 0 {

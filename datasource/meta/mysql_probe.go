@@ -13,6 +13,20 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file detects that a migration has made the cached definition of a MySQL or
+// MariaDB table stale. It uses these terms:
+//   - A probe is the set of statements that each local transaction sends to check a table. It
+//     locks the table against migrations, and runs the table's indicators.
+//   - An indicator is a cheap query whose result changes when a part of the definition changes,
+//     such as SHOW CREATE TABLE. A digest reduces that result to a string for comparison.
+//   - A verifier is a slower, exact check. An indicator has one if its result can also change
+//     for other reasons, such as DDL on another table. It runs only after the result has changed.
+//   - A watch holds the indicators of one cached table.
+//
+// Every statement needs the indicators marked NeedTable. Those marked NeedReferences
+// cover the foreign keys that refer to the table, and are checked only for
+// statements that may delete rows or change a referenced column.
+
 // mysqlCounters reads server-wide status counters that change when DDL runs. A probe uses them in place of catalogue
 // queries that are too slow for every transaction, or that would start the transaction's snapshot.
 //
@@ -28,8 +42,10 @@ const (
 	numDDLCounters = 4
 )
 
-// mysqlCacheCounters reads only the last two counters of mysqlCounters, at two thirds of the cost. It returns them from
-// MySQL 8.0 on. The table global_status needs no privilege, and works even if the Performance Schema is off.
+// mysqlCacheCounters reads only the last two counters of mysqlCounters, at two
+// thirds of the cost. It returns them from MySQL 8.0 on. Other servers skip the
+// parts in /*!80000 … */, and return just 0. The table global_status needs no
+// privilege, and works even if the Performance Schema is off.
 const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 /*!80000 FROM performance_schema.global_status
 	WHERE variable_name IN ('Open_table_definitions', 'Opened_table_definitions') */ LIMIT 2`
 
@@ -38,7 +54,9 @@ const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 
 // by which AT detects migrations.
 const ManyTables = 300
 
-// watch builds the indicators for a MySQL or MariaDB table.
+// watch builds the indicators for a MySQL or MariaDB table. conn.expect announces
+// queries that will be run later, so that they can be sent as one batch. If
+// readAhead is set, the batch includes the queries that read the table itself.
 func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n tableName, readAhead bool) (*watch, error) {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, resultsVaryBySession: true}
@@ -160,12 +178,20 @@ func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, ddlDigest
 	return many, ignoreRefusal(err)
 }
 
-// indirectIndicators returns the indicators for changes that no query about the table itself shows: referencing foreign
-// keys, and triggers or cascades that are hidden from the user.
+// indirectIndicators returns the indicators for changes that no query about the
+// table itself shows: referencing foreign keys, and triggers or cascades that are
+// hidden from the user. All of them use the status counters, and differ in their
+// verifiers:
+//   - nearby looks for foreign keys in the current database.
+//   - everywhere looks for foreign keys in all databases.
+//   - unseen looks for hidden triggers and cascades, and is used only if the user's privileges
+//     may hide some.
+//
+// A costly verifier is skipped if such verifiers have recently taken too much time.
 func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *watch, countersQuery string, manyTables bool) ([]*indicator, error) {
 	n := w.name
 	nearby := &indicator{need: NeedReferences, query: countersQuery, digest: countersDigest, verify: m.nearbyKeysVerifier(n)}
-	if manyTables {
+	if manyTables { // A scan would itself change the cache counters (see ManyTables), so use only the DDL counters.
 		nearby.digest = ddlCountersDigest
 		m.everywhere.large.Store(true)
 	}
@@ -240,6 +266,8 @@ func mysqlLiteral(s string) string {
 // createTableDigest returns the result of SHOW CREATE TABLE without the next AUTO_INCREMENT value, which changes with
 // every insert.
 func createTableDigest(rows [][]any) string {
+	// The table options follow the line that closes the column list. Cut "
+	// AUTO_INCREMENT=123" out of them.
 	text := firstRow(rows).text(1)
 	_, options, _ := strings.Cut(text, "\n)")
 	before, after, _ := strings.Cut(options, " AUTO_INCREMENT=")
@@ -296,13 +324,15 @@ func (m *mysqlReader) nearbyKeysVerifier(n tableName) verifier {
 		if err != nil {
 			return false, err
 		}
-		known := slices.DeleteFunc(slices.Clone(t.References), func(key schema.Reference) bool { return key.Schema != "" })
+		known := slices.DeleteFunc(slices.Clone(t.References), func(key schema.Reference) bool { return key.Schema != "" }) // keys in the current database
 		return m.sameReferences(ctx, conn, found, known, isSubset(hazards, t.Hazards))
 	}
 }
 
-// allKeysVerifier returns a verifier for the foreign keys that reference a table from any database. It does not use the
-// shared scan, so it also finds keys that the shared scan has missed.
+// allKeysVerifier returns a verifier for the foreign keys that reference a table
+// from any database. On a large MariaDB server, the reads of all tables share one
+// cached scan for foreign keys. This verifier does not use the shared scan, so it
+// also finds keys that the shared scan has missed.
 func (m *mysqlReader) allKeysVerifier(n tableName) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
 		prefetch := prefetching(conn)

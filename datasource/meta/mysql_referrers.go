@@ -12,14 +12,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// To find the foreign keys that reference one table, MariaDB opens all tables. On a large server, the reads of all
-// tables therefore share one scan. The scan records only which tables reference which; the keys themselves are read
-// again for each use. It remains valid until a DDL statement starts or the user's privileges change.
+// This file finds the foreign keys that reference a table, such as the key from the
+// child table order_items to orders. AT must know them, because an action such as ON
+// DELETE CASCADE changes child rows.
 //
-// The server counts a statement when it starts, so DDL that was already running during the scan can still add a key
-// unnoticed. If that key has an action, a DELETE or UPDATE opens one more table than the known keys explain. The table
-// then gets a separate scan. A key without an action changes no rows, so it is left for the table's indicators to
-// detect.
+// To answer that question for one table, MariaDB scans (opens) all tables. On a
+// large server, the reads of all tables therefore share one scan. The scan records
+// only which tables reference which; the keys themselves are read again for each
+// use. The scan remains valid until a DDL statement starts or the user's privileges
+// change, and at most for timeToLive. DDL is detected through the server's status
+// counters of DDL statements.
+//
+// The server counts a statement when it starts, so DDL that was already running
+// during the scan can still add a key unnoticed. If that key has an action, a DELETE
+// or UPDATE opens one more table than the known keys explain, which
+// keysExplainOpenedTables detects. The table then gets a separate scan. A key
+// without an action changes no rows, so it is left for the regular checks for
+// migrations to detect.
 
 const (
 	// countTablesEvery is the number of scans after which the server's tables are counted again.
@@ -94,6 +103,8 @@ func scanStateReads(n tableName) []request {
 func (r *referenceFinder) references(ctx context.Context, session Queryer, n tableName, t *schema.Table) ([]schema.Reference, []schema.Hazard, error) {
 	conn := prefetching(session)
 	ownScanQueries := mysqlReferenceReads(n, r.databases)
+	// If the queries of a separate scan have already been queued for prefetching
+	// (announced), use their results instead.
 	if r.sharesScans() && !conn.announced(ownScanQueries[0]) {
 		keys, complete, err := r.sharedKeys(ctx, conn, n, t)
 		if ignoreRefusal(err) != nil {
@@ -259,6 +270,8 @@ func keysExplainOpenedTables(ctx context.Context, conn *prefetcher, n tableName,
 			onUpdate[key.tableID()] = true
 		}
 	}
+	// The statements are only explained, not run. EXPLAIN opens the same tables,
+	// which countOpenedTables counts.
 	var assignments []string
 	for _, c := range t.Columns {
 		if !c.Generated {

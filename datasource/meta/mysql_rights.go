@@ -15,7 +15,10 @@ const mysqlRightsQuery = `SELECT CURRENT_USER(), COALESCE(GROUP_CONCAT(IF(privil
 	COALESCE(GROUP_CONCAT(IF(privileges LIKE '%update%' OR extra NOT LIKE '%on update%', NULL, column_name)), ''), MIN(column_name)
 	FROM information_schema.columns` + inTable
 
-// mysqlRightsHazards implements [Rights] for MySQL and MariaDB.
+// mysqlRightsHazards implements [Rights] for MySQL and MariaDB. It returns a hazard
+// (a reason to refuse a kind of statement) for each privilege that a rollback would
+// need and that the user lacks. For example, undoing a DELETE needs the INSERT
+// privilege, and undoing an INSERT needs the DELETE privilege.
 func mysqlRightsHazards(ctx context.Context, conn Queryer, n tableName) (hazards []schema.Hazard, err error) {
 	rows, err := conn.Query(ctx, mysqlRightsQuery, tableArgs(n)...)
 	if err != nil {
@@ -64,7 +67,10 @@ func rightsTrials(n tableName, column string) (selectTrial, deleteTrial request)
 	return request{sql: "EXPLAIN SELECT *" + from}, request{sql: "EXPLAIN DELETE" + from}
 }
 
-// expectRights queues the trial queries of mysqlRightsHazards for prefetching.
+// expectRights announces the trial queries of mysqlRightsHazards to conn, so that
+// they can share a round trip with other queries. The trial queries need a column
+// name, so this works only if the result of mysqlRightsQuery has already been
+// fetched.
 func expectRights(conn *prefetcher, n tableName) {
 	if rows := conn.peek(request{mysqlRightsQuery, tableArgs(n)}); rows != nil {
 		conn.expect(rightsTrials(n, firstRow(rows).text(3)))

@@ -8,6 +8,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file reads the triggers of a MySQL or MariaDB table, and decides whether they
+// endanger a rollback. A trigger that changes other rows does, because AT has no
+// images of those rows. It results in a hazard, which is a reason to refuse some
+// statements on the table. Two kinds of trigger are less dangerous:
+//   - A trigger that only "stamps" columns, that is, sets them to the current time.
+//   - A row-local trigger (Trigger.Local), which reads and writes only the row that fired it.
+
+// mysqlLanguage lists the words and functions that a row-local MySQL trigger may
+// use, in addition to those that all databases share.
 var mysqlLanguage = &language{
 	quotes: "`", whitespaceSignificant: true, takeClock: (*triggerBody).takeMySQLClock,
 	words: strings.Fields(`set signal sqlstate message_text mysql_errno from signed unsigned interval tinyint datetime`),
@@ -17,7 +26,9 @@ var mysqlLanguage = &language{
 		json_extract json_unquote json_valid json_length json_object json_array`),
 }
 
-// mysqlClockFunctions and mysqlClockKeywords are the functions and keywords that return the current time.
+// mysqlClockFunctions and mysqlClockKeywords are the functions and keywords that
+// return the current time. For MySQL, the tokenizer includes the opening parenthesis
+// in a function's token.
 var (
 	mysqlClockFunctions = strings.Fields(`now( sysdate( current_timestamp( localtimestamp( localtime( utc_timestamp( curdate(
 		current_date( utc_date( unix_timestamp(`)
@@ -67,7 +78,9 @@ func readMySQLHazards(ctx context.Context, conn noLimitQueryer, n tableName, t *
 	}
 
 	if hasNonLocalDelete {
-		// The user can see triggers. Hidden cascades cannot be detected, because the tables that they open cannot be
+		// Skip the search for hidden triggers and cascades, which counts the tables
+		// that a statement opens. This user can evidently see triggers. Hidden
+		// cascades cannot be detected, because the tables that they open cannot be
 		// distinguished from the tables that the DELETE trigger opens.
 		return hazards, nil
 	}
@@ -85,7 +98,7 @@ func analyzeMySQLTrigger(t *schema.Table, name, event string, before bool, text 
 		Name: name, Insert: event == "INSERT", Update: event == "UPDATE", Delete: event == "DELETE", Hidden: text == "",
 	}}
 	text = oceanBaseTriggerHead.ReplaceAllString(text, "")
-	b, reliable := tokenizeBody(mysqlLanguage, text)
+	b, reliable := tokenizeBody(mysqlLanguage, text) // reliable is false if the server might split the text differently
 	trig.analyze(b, t, before)
 	trig.Local = trig.Local && reliable && !trig.Hidden
 	if stamps := mysqlStampedColumns(text); before && stamps != nil {

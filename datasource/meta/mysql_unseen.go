@@ -17,8 +17,10 @@ import (
 // also opens the child tables of cascading foreign keys, and MySQL from 9.6 on opens the tables of all foreign keys.
 // Any user can count the opened tables with the session's table cache counters.
 
-// detectHiddenEffects looks for triggers and foreign keys that the catalogue hides from this user. It adds hidden triggers to
-// t, and returns hidden cascades as hazards.
+// detectHiddenEffects looks for triggers and foreign keys that the catalogue hides
+// from this user. It adds hidden triggers to t, and returns hidden cascades as
+// hazards (reasons to refuse a statement). MariaDB may hide cascades and MySQL may
+// hide triggers, so at most one of the two searches runs.
 func detectHiddenEffects(ctx context.Context, conn Queryer, g grants, n tableName, t *schema.Table) ([]schema.Hazard, error) {
 	counter := openCounter{conn: prefetching(conn)}
 	switch {
@@ -46,8 +48,11 @@ type openCounter struct {
 	countsTriggers, sawTriggers bool
 }
 
-// hiddenTriggers returns a placeholder trigger named schema.Unseen, which represents the hidden triggers of t. It returns nil
-// if the server's counters show that there are none.
+// hiddenTriggers returns a placeholder trigger named schema.Unseen, which represents
+// the hidden triggers of t. The placeholder's Insert, Update and Delete are set for
+// the statements that open more tables than a plain SELECT does. Even if none is
+// set, there may be triggers that use no other table. hiddenTriggers returns nil
+// only if the server's counters show that there are no triggers.
 func (oc *openCounter) hiddenTriggers(ctx context.Context, n tableName, t *schema.Table) []schema.Trigger {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	writable := max(slices.IndexFunc(t.Columns, func(c schema.Column) bool { return !c.Generated }), 0)
@@ -61,7 +66,9 @@ func (oc *openCounter) hiddenTriggers(ctx context.Context, n tableName, t *schem
 		Insert: aboveBaseline(byInsert), Update: aboveBaseline(byUpdate), Delete: aboveBaseline(byDelete),
 	}
 	if oc.countsTriggers && !oc.sawTriggers {
-		// The table has no triggers. A DELETE may still open other tables through a hidden foreign key.
+		// The table has no triggers. A DELETE may still open other tables through a
+		// hidden foreign key. Keep the placeholder for that case, unless visible
+		// foreign keys can account for the opened tables.
 		trig.Insert = false
 		trig.Update = false
 		if !trig.Delete || len(t.References) > 0 {
@@ -97,6 +104,8 @@ func (oc *openCounter) hiddenCascades(ctx context.Context, n tableName, t *schem
 		}
 	}
 	counts := oc.countOpenedTables(ctx, append([]string{"DELETE FROM " + table}, explaining...)...)
+	// Subtract the tables that are accounted for. Report nothing if none is left, or
+	// if a count is unknown (zero).
 	unexplained := counts[0]
 	for _, explained := range counts[1:] {
 		unexplained -= explained
@@ -112,8 +121,10 @@ func (oc *openCounter) hiddenCascades(ctx context.Context, n tableName, t *schem
 	}}
 }
 
-// countOpenedTables returns the number of tables that each statement opens, or 0 if that is unknown. A count above one is measured
-// two more times and the minimum is used, because the server also opens system tables while its caches are cold.
+// countOpenedTables returns the number of tables that each statement opens, or 0 if
+// that is unknown. The statements are only explained, not run. A count above one is
+// measured two more times and the minimum is used, because the server also opens
+// system tables while its caches are cold.
 func (oc *openCounter) countOpenedTables(ctx context.Context, statements ...string) []int64 {
 	lowest := oc.measure(ctx, statements)
 	var repeated []string
@@ -155,6 +166,8 @@ func (oc *openCounter) measure(ctx context.Context, statements []string) []int64
 		oc.err = ignoreRefusal(err)
 		after := oc.readCounters(ctx)
 		increase := func(name string) int64 { return after[name] - before[name] }
+		// Com_show_status counts this session's SHOW STATUS statements, so it must
+		// have grown by exactly one.
 		if increase("Com_show_status") == 1 { // otherwise a pool or a proxy has used several sessions
 			counts[i] = increase("Table_open_cache_hits") + increase("Table_open_cache_misses")
 			_, oc.countsTriggers = after["Table_open_cache_triggers_hits"]

@@ -22,8 +22,10 @@ func postgresPrefetchQueries(quoted, oid string) []request {
 	return reads
 }
 
-// readPostgres reads a PostgreSQL table from pg_catalog. A name without a schema is resolved through the connection's
-// search_path, as in a statement.
+// readPostgres reads a PostgreSQL table from pg_catalog. A name without a schema is
+// resolved through the connection's search_path, as in a statement. It also collects
+// the table's hazards: the reasons why some changes of the table could not be rolled
+// back.
 func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table, error) {
 	t, err := readPostgresTable(ctx, conn, n)
 	if err != nil {
@@ -39,6 +41,7 @@ func readPostgres(ctx context.Context, conn Queryer, n tableName) (*schema.Table
 		return nil, err
 	}
 	for _, c := range t.Columns {
+		// An opaque column has a type whose values AT's row images cannot store exactly.
 		if c.Opaque && (!c.Generated || t.IsKey(c.Name)) {
 			// A generated column need not be restored, because the database computes it again.
 			t.Hazards = append(t.Hazards, unknownTypeHazards(t, c)...)
@@ -164,7 +167,7 @@ func readPostgresColumns(ctx context.Context, conn Queryer, t *schema.Table) err
 			DatabaseType:    r.text(1),
 			Cast:            r.text(4),
 			Nullable:        r.text(6) == "true",
-			AutoIncrement:   r.text(7) != "" || r.text(9) == "true",
+			AutoIncrement:   r.text(7) != "" || r.text(9) == "true", // an identity column, or any column with a default
 			Identity:        r.text(7) == "a",
 			Generated:       r.text(8) != "",
 			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true",
@@ -196,7 +199,10 @@ func readPostgresColumns(ctx context.Context, conn Queryer, t *schema.Table) err
 	return nil
 }
 
-// unknownTypeHazards returns the hazards of a column whose values an image cannot store exactly.
+// unknownTypeHazards returns the hazards of a column whose values an image cannot
+// store exactly. If the column is part of the key, no change of the table can be
+// undone. Otherwise that applies to a DELETE, and to an UPDATE that assigns the
+// column.
 func unknownTypeHazards(t *schema.Table, c schema.Column) []schema.Hazard {
 	h := schema.Hazard{
 		Delete: true,

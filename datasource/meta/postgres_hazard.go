@@ -9,6 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file reads the triggers and rewrite rules of a PostgreSQL table, and decides
+// whether they endanger a rollback. If they may change other rows, they do, because
+// AT has no images of those rows. They then result in a hazard, which is a reason to
+// refuse some statements on the table. Two kinds of trigger are less dangerous:
+//   - A trigger that only "stamps" columns, that is, sets them to the current time.
+//   - A row-local trigger (Trigger.Local), which reads and writes only the row that fired it. It
+//     is recognized by an allowlist of words. AT tests its effect with a trial undo, in which
+//     phase one tries out the rollback of a change.
+
 // Bits of pg_trigger.tgtype.
 const (
 	triggerRow    = 1 << 0
@@ -18,8 +27,9 @@ const (
 	triggerUpdate = 1 << 4
 )
 
-// postgresRuleHazards maps the event type of a rewrite rule (pg_rewrite.ev_type) to the statements that the rule makes
-// unsafe.
+// postgresRuleHazards maps the event type of a rewrite rule (pg_rewrite.ev_type) to
+// the statements that the rule makes unsafe. A rule on INSERT or on DELETE affects
+// both, because each is undone by the other.
 var postgresRuleHazards = map[string]schema.Hazard{
 	"2": {Update: true},               // ON UPDATE
 	"3": {Insert: true, Delete: true}, // ON INSERT
@@ -55,6 +65,8 @@ func readPostgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]
 	return hazards, nil
 }
 
+// postgresLanguage lists the words and functions that a row-local PL/pgSQL trigger
+// may use, in addition to those that all databases share.
 var postgresLanguage = &language{
 	quotes: `"`, takeClock: (*triggerBody).takePostgresClock,
 	words: strings.Fields(`[ ] : # ? @ e raise exception notice warning using errcode message detail hint constant record
@@ -116,6 +128,8 @@ func analyzePostgresTrigger(t *schema.Table, r *catalogueRow) trigger {
 		Name: r.text(0), Insert: kind&triggerInsert != 0, Update: kind&triggerUpdate != 0, Delete: kind&triggerDelete != 0,
 	}}
 	firesForAllRows := r.text(2) == "true" && (when == "" || testsRowChanged(when))
+	// The trigger must be BEFORE and FOR EACH ROW, and have no events other than
+	// INSERT and UPDATE.
 	beforeEachWrittenRow := kind&^(triggerInsert|triggerUpdate) == triggerRow|triggerBefore
 	always := firesForAllRows && beforeEachWrittenRow
 
@@ -124,7 +138,7 @@ func analyzePostgresTrigger(t *schema.Table, r *catalogueRow) trigger {
 	switch {
 	case languageName == "plpgsql":
 		text = source
-	case languageName == "internal" && strings.HasPrefix(source, "tsvector_update_trigger_by"):
+	case languageName == "internal" && strings.HasPrefix(source, "tsvector_update_trigger_by"): // It assigns only the column in its first argument.
 		column, _, _ := strings.Cut(args, `\000`)
 		text = ""
 		trig.Assigns = []string{column}

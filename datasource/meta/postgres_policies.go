@@ -32,9 +32,10 @@ const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::tex
 		AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS r WHERE r = 0 OR pg_has_role(r, 'USAGE'))
 	WHERE row_security_active(t.oid) ORDER BY 1`
 
-// readPostgresPolicies analyzes the row-level security policies that apply to the connection's user. A rollback runs on
-// another connection, and must be able to see and change the same rows there. It adds a hazard to t for each policy
-// problem that would prevent that.
+// readPostgresPolicies analyzes the row-level security policies that apply to the
+// connection's user. A rollback runs on another connection, and must be able to see
+// and change the same rows there. For each policy problem that would prevent that,
+// the function adds a hazard to t, which makes AT refuse the affected statements.
 func readPostgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
 	rows, err := conn.Query(ctx, postgresPolicyQuery, postgresOID(t))
 	if err != nil {
@@ -83,8 +84,13 @@ func readPostgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) er
 		}
 	}
 
-	// The SELECT policies need no check, because they have already admitted the rows of both images. The UPDATE
-	// policies also matter for inserts and deletes, because a rollback locks rows under them.
+	// A change is "one-way" if the policies may allow it, but forbid the statement
+	// that undoes it. That is possible if the conditions for existing rows (USING)
+	// differ from those for new rows (WITH CHECK).
+	//
+	// The SELECT policies need no check, because they have already admitted the rows
+	// of both images. The UPDATE policies also matter for inserts and deletes,
+	// because a rollback locks rows under them.
 	t.OneWayUpdates = !maps.Equal(using[policyUpdate], check[policyUpdate])
 	t.OneWayRows = !maps.Equal(check[policyInsert], using[policyDelete]) || !maps.Equal(check[policyInsert], using[policyUpdate])
 

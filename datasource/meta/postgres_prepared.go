@@ -9,9 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/internal/aging"
 )
 
+// Each local transaction checks that no migration has changed a cached table. It
+// sends a probe, which locks the table and runs indicators: queries whose results
+// change when the table's definition does. An observation holds the results of one
+// probe. On PostgreSQL, the first indicator reads the versions of the table's
+// catalogue rows. This file avoids that catalogue query in most transactions.
+
 const (
-	// maxProven is the maximum number of entries in one generation of preparedCheck.proven. Each connection needs one
-	// entry.
+	// maxProven is the maximum number of entries in one generation of
+	// preparedCheck.proven. When the young generation is full, the old generation is
+	// dropped. Each connection needs one entry.
 	maxProven = 1024
 	// maxUseless is the number of consecutive useless results after which probes stop sending the check. It cannot help
 	// with pools that do not prepare statements, or with programs that never use READ COMMITTED.
@@ -30,7 +37,8 @@ type preparedCheck struct {
 	query string
 	// lastWasProven is set if the latest result was already proven. The next probes then omit the first indicator.
 	lastWasProven atomic.Bool
-	// uselessResults counts the results that cannot become proven. A proven result resets it.
+	// uselessResults counts the results that cannot become proven, because they are
+	// empty or were read from a transaction's snapshot. A proven result resets it.
 	uselessResults atomic.Int32
 
 	mu     sync.Mutex
@@ -40,8 +48,9 @@ type preparedCheck struct {
 // newPreparedCheck builds the check for a table. otherParts are the parts of the indicator that can change without DDL
 // on the table itself, so the check must still evaluate them. from is their FROM clause.
 func newPreparedCheck(quoted, oid string, otherParts []string, from, sessionColumns string) *preparedCheck {
-	// This is the start time of the transaction that analyses the statement. That transaction may analyse it twice, so
-	// the query returns NULL within it.
+	// This is the start time of the transaction that analyses the statement. That
+	// transaction may analyse the statement again after a migration and get the same
+	// time, so the query returns NULL within that transaction.
 	const analysedAt = "'now'::timestamptz"
 	analysis := "pg_backend_pid(), ' ', " + analysedAt
 	if len(otherParts) > 0 {
@@ -61,6 +70,9 @@ func (p Probe) Pipelined() Probe {
 	if p.watch == nil || p.watch.prepared == nil {
 		return p
 	}
+	// If the last result was proven, send the check instead of the first indicator.
+	// Otherwise send both, so that the result can become proven. After too many
+	// useless results, send no check.
 	switch c := p.watch.prepared; {
 	case c.lastWasProven.Load():
 		p.Queries = slices.Concat([]string{c.query}, p.Queries[1:])

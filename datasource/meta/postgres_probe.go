@@ -8,10 +8,20 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// On PostgreSQL, the indicator consists of the row versions (xmin and xmax) of the catalogue rows that describe the
-// table. VACUUM and ANALYZE update these rows in place, so they do not change the versions. xmax lets even an old
-// snapshot see that a row has been replaced.
+// This file detects that a migration has made the cached definition of a PostgreSQL
+// table stale. Each local transaction sends a probe, which locks the table against
+// migrations and runs indicators. An indicator is a cheap query whose result changes
+// when the definition does. A watch holds the indicators of one cached table: one
+// for the table itself, and one for the tables whose foreign keys refer to it.
+//
+// An indicator returns the row versions (xmin and xmax) of the catalogue rows that
+// describe the table. VACUUM and ANALYZE update these rows in place, so they do not
+// change the versions. xmax lets even an old snapshot see that a row has been
+// replaced. In the SQL fragments below, c is the table's row in pg_class.
 const (
+	// postgresVersions begins an expression that lists the row versions of a
+	// catalogue table. Each use appends the table's name with the alias x, a WHERE
+	// clause and the closing parenthesis.
 	postgresVersions = `ARRAY(SELECT ARRAY[x.xmin, x.xmax] FROM pg_catalog.`
 	// postgresIndexed evaluates to c.oid, but makes the planner use an index. The planner would otherwise scan a
 	// catalogue of a few hundred rows, which doubles the cost of a probe. It includes the expensive second argument in
@@ -40,7 +50,9 @@ var postgresOwnParts = []postgresPart{
 	{"c.relhastriggers", postgresVersions + `pg_trigger AS x WHERE tgrelid = ` + postgresIndexed + `)`},
 }
 
-// postgresOtherParts are the remaining parts, which preparedCheck must evaluate each time.
+// postgresOtherParts are the remaining parts. They can change without invalidating
+// prepared statements, so preparedCheck, a cheaper substitute for the indicator that
+// relies on such invalidation, must evaluate them each time.
 var postgresOtherParts = []postgresPart{
 	{"EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal)", postgresVersions +
 		`pg_proc AS x WHERE oid = ANY (ARRAY(SELECT tgfoid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `)))`},
@@ -102,6 +114,8 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n tableName, readAhead
 	}
 
 	from := " FROM pg_catalog.pg_class AS c WHERE c.oid = '" + oid + "'::oid"
+	// The first indicator returns four columns: the row versions, the OID to which
+	// the name now refers, the isolation level and the session's settings.
 	sessionColumns := postgresResolve(quoted) + "::oid::text, current_setting('transaction_isolation'), " + PostgresSession
 	table := &indicator{
 		need: NeedTable, digest: postgresDigest, acceptedDigests: []string{postgresDigest([][]any{{initialResult, oid}})},
@@ -172,8 +186,9 @@ func postgresResolve(quoted string) string {
 	return "to_regclass(E'" + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(quoted) + "')"
 }
 
-// renamingQueryer is a Queryer that replaces the table name from with the name to wherever a query resolves it. It implements
-// watch.pin.
+// renamingQueryer is a Queryer that replaces the table name from with the name to
+// wherever a query resolves it. It implements watch.pin, which lets a connection
+// with another search_path check the same table.
 type renamingQueryer struct {
 	conn     Queryer
 	from, to string

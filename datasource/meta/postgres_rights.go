@@ -13,7 +13,10 @@ const postgresRightsQuery = `SELECT current_user::text, has_table_privilege(t.oi
 		WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND NOT has_column_privilege(t.oid, a.attnum, 'INSERT')), '')::text
 	FROM (SELECT to_regclass($1)::oid AS oid) AS t`
 
-// postgresRightsHazards implements [Rights] for PostgreSQL.
+// postgresRightsHazards implements [Rights] for PostgreSQL. It returns a hazard (a
+// reason to refuse a kind of statement) for each privilege that a rollback would
+// need and that the user lacks. For example, undoing a DELETE needs the INSERT
+// privilege, and undoing an INSERT needs the DELETE privilege.
 func postgresRightsHazards(ctx context.Context, conn Queryer, n tableName) (hazards []schema.Hazard, err error) {
 	table := schema.PostgreSQL.QuoteTable(n.schema, n.table)
 	rows, err := conn.Query(ctx, postgresRightsQuery, table)

@@ -62,7 +62,9 @@ func readPostgresSettings(ctx context.Context, conn Queryer, t *schema.Table) er
 		}
 		names = settingNames(code)
 		if used[t.Name] {
-			// A policy that reads its own table may forbid the inverse of a change because of that change.
+			// A policy that reads its own table may forbid the statement that undoes
+			// a change, because of that change itself. Mark the changes as one-way,
+			// which means that their undo may be forbidden.
 			t.OneWayUpdates = true
 			t.OneWayRows = true
 		}
@@ -77,7 +79,9 @@ func readPostgresSettings(ctx context.Context, conn Queryer, t *schema.Table) er
 	if len(names) == 0 {
 		return nil
 	}
-	// Leave out settings that cannot be changed at all, or not in the middle of a transaction.
+	// Leave out settings that cannot be changed at all, or not in the middle of a
+	// transaction. A name that pg_settings does not list is kept if it looks like a
+	// custom setting, such as app.tenant, or if it is "role".
 	rows, err := conn.Query(ctx, `SELECT DISTINCT name FROM json_array_elements_text($1::text::json) AS n (name)
 		WHERE COALESCE((SELECT s.context = 'user' AND s.name !~ '^transaction_' FROM pg_catalog.pg_settings AS s WHERE lower(s.name) = n.name),
 			name ~ '[.].*[^.]$' OR name = 'role') ORDER BY 1`, jsonList(names))

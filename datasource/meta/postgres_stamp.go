@@ -2,6 +2,16 @@ package meta
 
 import ()
 
+// This file recognizes PostgreSQL triggers that only "stamp" a row, that is, set
+// columns to the current time:
+//
+//	BEGIN NEW.updated_at := now(); RETURN NEW; END
+//
+// AT accepts such triggers, whereas other triggers may endanger a rollback. The
+// parser works on a triggerBody, which is a stream of lower-case tokens. Its take
+// methods consume the given tokens if they come next, and report whether they did.
+// b.row is the variable that holds the new row, usually "new".
+
 // postgresClockFunctions and postgresClockKeywords are the functions and keywords that return the current time.
 var (
 	postgresClockFunctions = []string{"now", "clock_timestamp", "statement_timestamp", "transaction_timestamp"}

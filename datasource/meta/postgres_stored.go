@@ -6,8 +6,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgresFunctionsQuery lists the stored functions with a given name that may change rows, which only VOLATILE functions can
-// do. Its columns are the fields of Function.
+// postgresFunctionsQuery lists the stored functions with a given name that may
+// change rows, which only VOLATILE functions can do. Its columns are the fields of
+// Function: Writes (set for a language that AT cannot analyze), Hidden, Body and
+// Presumed. Hidden and Presumed are always 0, because PostgreSQL shows every body.
 const postgresFunctionsQuery = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `, 0
 		FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_namespace AS n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
 		WHERE p.provolatile = 'v' AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c') AND n.nspname <> 'pg_catalog'
@@ -22,11 +24,16 @@ const (
 		WHERE p.oid >= 16384 AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c')
 		AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype) AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_depend AS e
 			WHERE e.classid = p.tableoid AND e.objid = p.oid AND e.deptype = 'e')`
+	// postgresAllFunctionsQuery returns, for each user-defined function, its name,
+	// whether it is allowed to write, whether it is in a language that AT cannot
+	// analyze, and its body.
 	postgresAllFunctionsQuery = `SELECT p.proname::text, (p.provolatile = 'v')::int, (l.lanname NOT IN ('sql', 'plpgsql'))::int, ` +
 		postgresBody + postgresOwnFunctions
-	// postgresCallersQuery lists the objects that depend on a function. With each object it returns the relation that owns
-	// the object or uses it as a column type. STABLE functions count as callers too: AT trusts them, but the server
-	// lets them call a function that writes.
+	// postgresCallersQuery lists the objects that depend on a function, such as
+	// column defaults and views. Each row has the name of the relation that owns the
+	// object or uses it as a column type, a description of the object, and a text
+	// that contains the call. STABLE functions count as callers too: AT trusts them,
+	// but the server lets them call a function that writes.
 	postgresCallersQuery = `SELECT COALESCE(c.relname, f.proname, '')::text, pg_catalog.pg_describe_object(d.classid, d.objid, d.objsubid),
 			'"' || replace(called.proname, '"', '""') || '"()'
 		FROM (SELECT p.oid, p.proname` + postgresOwnFunctions + `) AS called

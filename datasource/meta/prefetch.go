@@ -43,9 +43,9 @@ func (r request) answeredBy(resp response) bool { return r.equal(resp.request) }
 // queries with expect. When it runs one of them, the prefetcher sends the announced queries as a batch, and keeps the
 // other results for later calls. Each result is used once. Announcing a query that is never run costs only time.
 type prefetcher struct {
-	// expected holds the announced queries that have not been sent, and fetched holds the results that have not been
-	// used.
-	conn     Queryer
+	conn Queryer
+	// expected holds the announced queries that have not been sent, and fetched
+	// holds the results that have not been used.
 	expected []request
 	fetched  []response
 	// fetchedOutdated is set once a query has been sent while prefetched results were still unused. The prefetched
@@ -100,6 +100,8 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 	if !errors.Is(err, errors.ErrUnsupported) && ignoreRefusal(err) != nil {
 		return err
 	}
+	// If the error cannot be attributed to one query, give up batching. Query then
+	// runs the queries individually.
 	if err != nil && (len(answers) == 0 || len(answers) == len(batch)) { // a proxy may have refused the batch as a whole
 		p.expected = nil
 		return nil
@@ -108,7 +110,7 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 		p.fetched = append(p.fetched, response{request: batch[i], rows: rows})
 	}
 	p.expected = p.expected[len(answers):]
-	if err != nil {
+	if err != nil { // The error belongs to the first query that has no result.
 		p.fetched = append(p.fetched, response{request: p.expected[0], err: err})
 		p.expected = p.expected[1:]
 	}

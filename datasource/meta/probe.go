@@ -14,6 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
+// A migration can make a cached table definition stale. Each local transaction
+// therefore checks its tables with a probe, which locks the table against migrations
+// and runs indicators. An indicator is a cheap query whose result changes when the
+// definition does. For each cached definition, a watch holds the indicators and the
+// results that are known to match it. An observation holds the results that one
+// transaction got.
+
 // Need says how much of a table's definition a statement depends on, and so how much a probe must check. A greater Need
 // includes the lesser ones.
 type Need uint8
@@ -120,19 +127,21 @@ func (p Probe) Release() {
 // information_schema.
 func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Probe, answers [][][]any) (fresh bool, err error) {
 	switch {
-	case c.catalogue.watch == nil:
+	case c.catalogue.watch == nil: // SQLite has no indicators, because each lookup checks the schema version.
 		return true, nil
 	case p.watch == nil || len(answers) != len(p.Queries):
 		return false, fmt.Errorf("check the schema of table %s: pass a table of this cache, its probe and all answers", t.Name)
 	case p.watch.showsTemporaryTable != nil && p.watch.showsTemporaryTable(answers[0]):
 		return false, fmt.Errorf("table %s: %w", t.Name, notATableError("a temporary table, which other connections do not see"))
-	case p.Session(answers) != p.watch.session:
+	case p.Session(answers) != p.watch.session: // The table was read with another role, search_path or encoding.
 		p.watch.stale.Store(true)
 		return false, nil
 	}
 
 	o := observation{conn: conn, need: p.need, at: time.Now(), queries: p.Queries, answers: answers}
 	p.watch.prepared.recordResult(o, p.watch.fromSnapshot)
+	// A transaction's snapshot may hide a migration, so check on the other
+	// connection if there is one.
 	if p.Outside != nil && p.watch.fromSnapshot(o) {
 		// Limit the wait, because the other connection may be unavailable, or may wait for a migration that waits for
 		// this transaction.
@@ -147,7 +156,7 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 	}
 	fresh, err = c.confirm(ctx, t, p.watch, o)
 	if isUnusableTable(err) {
-		return false, nil
+		return false, nil // The table has been dropped or replaced. The caller's next lookup reports that.
 	}
 	return fresh, err
 }
@@ -180,6 +189,10 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 		agrees, err := w.agrees(ctx, current, o)
 		return same && agrees, err
 	}
+	// The observing transaction held the table's lock while current was read, so the
+	// results in o describe current. Accept them, although they may differ from
+	// those of the reading session. If the table is unchanged, also keep accepting
+	// the results that were valid before.
 	if same {
 		w.inherit(first)
 	}

@@ -34,7 +34,7 @@ func isSQLiteSystemTable(ctx context.Context, conn Queryer, _, table string) (bo
 		return strings.HasPrefix(table, "sqlite_"), nil
 	}
 	rows, err := conn.Query(ctx, "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE", table)
-	return len(rows) == 0, err
+	return len(rows) == 0, err // The name is a system table unless the user has created a table with that name.
 }
 
 // These queries return the bodies of the stored functions with a given name. A hidden body is returned as "".
@@ -70,6 +70,7 @@ func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sql
 				return true, r.err
 			}
 			_, inner := sqlparse.Body(d, r.text(0))
+			// Queue the calls in the body, except those that are already in the list.
 			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
 		}
 	}

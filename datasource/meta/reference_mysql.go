@@ -14,6 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file reads the foreign keys that reference a MySQL or MariaDB table. AT must
+// know their rules, that is, their ON DELETE and ON UPDATE actions, because a rule
+// such as CASCADE changes rows of the child table. If a key's rules cannot be read,
+// the table gets a hazard, which makes AT refuse the statements that the key could
+// affect.
+
 // mysqlForeignKey is a foreign key together with its constraint name. Names are compared in hexadecimal, because
 // MariaDB's catalogue ignores case and accents, and because the connection's character set may not be able to represent
 // them.
@@ -72,7 +78,7 @@ func toReferences(t *schema.Table, keys []mysqlForeignKey) (references []schema.
 		hazards = append(hazards, schema.Hazard{Insert: true, Delete: true, Reason: reason, Remedy: remedy})
 		for _, column := range key.To {
 			if c, _ := t.Column(column); c.Generated { // any assignment may change it
-				column = ""
+				column = "" // The hazard then applies to every UPDATE.
 			}
 			hazards = append(hazards, schema.Hazard{Update: true, Column: column, Reason: reason, Remedy: remedy})
 		}
@@ -119,7 +125,7 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (me
 		attempts     = 5
 	)
 	seen := map[string]bool{}
-	skips := map[string]int{}
+	skips := map[string]int{} // how often each warning has appeared; a warning's text names the skipped table
 	for attempt := 1; ; attempt++ {
 		rows, err := noLimitQueryer{conn}.Query(ctx, query, args...)
 		if err != nil {
@@ -155,8 +161,10 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (me
 	}
 }
 
-// mysqlAllRulesQuery lists the rules of all foreign keys that reference a table. It deliberately returns nothing before
-// MySQL 8.0 and on MariaDB, where it would open all tables.
+// mysqlAllRulesQuery lists the rules of all foreign keys that reference a table. It
+// deliberately returns nothing before MySQL 8.0 and on MariaDB, where it would open
+// all tables. These servers skip the version comment, so their condition is "WHERE
+// 0".
 const mysqlAllRulesQuery = `SELECT HEX(constraint_schema), HEX(table_name), HEX(constraint_name), delete_rule, update_rule
 	FROM information_schema.referential_constraints WHERE 0 /*!80000 + 1 */
 	AND unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?` + noLimit
@@ -166,6 +174,8 @@ const mysqlAllRulesQuery = `SELECT HEX(constraint_schema), HEX(table_name), HEX(
 // all remaining keys.
 func readMySQLRules(ctx context.Context, conn *prefetcher, n tableName, keys []mysqlForeignKey) error {
 	rulesByID := map[[3]string]*catalogueRow{}
+	// peek returns the result of the first source only if it has been prefetched.
+	// Otherwise all keys go to the second source.
 	for _, row := range conn.peek(request{mysqlAllRulesQuery, tableArgs(n)}) {
 		r := &catalogueRow{values: row}
 		rulesByID[[3]string{r.text(0), r.text(1), r.text(2)}] = r

@@ -7,8 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Rights returns a hazard for each kind of change to a table that a rollback could not undo because the connection's
-// user lacks a privilege. For example, undoing an INSERT requires the DELETE privilege.
+// Rights returns a hazard (a reason to refuse a statement) for each kind of change
+// to a table that a rollback could not undo because the connection's user lacks a
+// privilege. For example, undoing an INSERT requires the DELETE privilege.
 func Rights(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, table string) ([]schema.Hazard, error) {
 	if rights := catalogues[d].rights; rights != nil {
 		return rights(ctx, conn, tableName{schema: schemaName, table: table})

@@ -10,6 +10,24 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file reads the triggers and ON CONFLICT clauses of a SQLite table, and
+// decides whether they endanger a rollback. If they may change other rows, they
+// result in a hazard, which is a reason to refuse some statements on the table.
+//
+// A row-local trigger, which reads and writes only the row that fired it, can be
+// accepted. AT tests its effect with a trial undo, in which phase one tries out the
+// rollback of a change. A SQLite trigger cannot assign to NEW, so it changes its own
+// row with a statement such as
+//
+//	UPDATE orders SET updated_at = datetime('now') WHERE id = NEW.id;
+//
+// This file rewrites such statements as assignments, which the analysis for all
+// databases understands. A triggerBody is a stream of lower-case tokens, and its
+// take methods consume tokens that match. A copy of it, named ahead, serves to look
+// ahead without consuming anything.
+
+// sqliteLanguage lists the words and functions that a row-local SQLite trigger may
+// use, in addition to those that all databases share.
 var sqliteLanguage = &language{
 	quotes: "\"`", takeClock: (*triggerBody).takeSQLiteClock,
 	// FAIL and ROLLBACK are left out: RAISE(FAIL) keeps part of a change, and RAISE(ROLLBACK) would end the transaction
@@ -151,6 +169,10 @@ func (b *triggerBody) takeOwnRowUpdate(t *schema.Table) (tokens []string, ok boo
 
 // takeSQLiteClock consumes an expression for the current time.
 func (b *triggerBody) takeSQLiteClock() bool {
+	// The first case handles parentheses. The second consumes strftime and its
+	// format. The third consumes the name of another time function if one comes
+	// next, and otherwise expects a keyword. After the switch come the function's
+	// remaining arguments.
 	switch {
 	case b.take("("):
 		return b.takeSQLiteClock() && b.take(")")

@@ -8,6 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// A trigger can make a change impossible to roll back, for example by writing to
+// another table, for which AT has no row images. Such a trigger gives its table a
+// hazard: a reason why AT refuses some kinds of statement. This file distinguishes
+// three kinds of trigger:
+//   - A trigger that only "stamps" ordinary columns, that is, sets them to the current time,
+//     causes no hazard by itself.
+//   - A row-local trigger reads and writes only the row that fired it. AcceptTriggers lifts its
+//     hazard. AT then tests changes with a trial undo, in which phase one tries out the rollback.
+//   - Any other trigger keeps its hazard, unless the user has declared it as trusted.
+
 // trigger is a trigger of a table, together with the results of analyzing its body.
 type trigger struct {
 	schema.Trigger
@@ -67,6 +77,8 @@ func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazar
 			t.Triggers = append(t.Triggers, trig.Trigger)
 			hazards = append(hazards, trig.hazard(t))
 		}
+		// The stamps of a trigger are relied on only if the trigger is row-local, or
+		// does nothing else.
 		if !trig.Local && !trig.onlyStamps {
 			continue
 		}
@@ -79,6 +91,9 @@ func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazar
 			}
 		}
 	}
+	// A rollback undoes a DELETE by inserting the row again, which fires the INSERT
+	// triggers. They would overwrite a column that is stamped only on INSERT, whose
+	// value must be restored.
 	for _, trig := range onInsert {
 		for _, name := range trig.stamps {
 			if c, _ := t.Column(name); !c.Stamped { // such as created_at
@@ -94,8 +109,9 @@ func triggerHazards(t *schema.Table, triggers []trigger) (hazards []schema.Hazar
 	return hazards
 }
 
-// hazard returns the trigger's hazard. It applies to the statements that fire the trigger, and to the statements whose
-// undo fires it.
+// hazard returns the trigger's hazard. It applies to the statements that fire the
+// trigger, and to the statements whose undo fires it. An INSERT is undone by a
+// DELETE and vice versa, so a trigger on either affects both.
 func (trig trigger) hazard(t *schema.Table) schema.Hazard {
 	h := schema.Hazard{
 		Insert: trig.Insert || trig.Delete, Delete: trig.Insert || trig.Delete, Update: trig.Update, Trigger: trig.Name,
@@ -113,7 +129,7 @@ func (trig trigger) hazard(t *schema.Table) schema.Hazard {
 		cascades := func(k schema.Reference) bool { return k.OnUpdate != schema.NoAction && containsFold(k.To, column) }
 		updatesUntracked := trig.Update && (c.Opaque || slices.ContainsFunc(t.References, cascades))
 		if t.IsKey(column) || updatesUntracked {
-			h.Trigger = ""
+			h.Trigger = "" // Without the trigger's name, the hazard cannot be lifted.
 			h.Reason += ": it assigns the column " + column + ", whose changes AT cannot follow"
 			h.Remedy = "assign that column in the program, or give it a default value"
 			break

@@ -33,8 +33,11 @@ type triggerBody struct {
 }
 
 var (
-	// bodyToken matches the next token. It does not match a string that contains a backslash followed by a quote,
-	// because settings determine whether that quote ends the string.
+	// bodyToken matches the next token. Its alternatives are: a comment, a name in
+	// double quotes or backquotes (\x60), a string, a word, a number, ":=", "::", or
+	// any single character. It does not match a string that contains a backslash
+	// followed by a quote, because settings determine whether that quote ends the
+	// string.
 	bodyToken = regexp.MustCompile(`^(?s:--[^\n]*|/\*.*?\*/|"(?:[^"\\]|"")+"|\x60(?:[^\x60]|\x60\x60)+\x60|` +
 		`'(?:[^'\\]|\\[^'])*'|[\pL_][\pL\pN_$]*|[0-9]+|:=|::|.)`)
 	bodyWord     = regexp.MustCompile(`^[\pL_]`)
@@ -123,7 +126,8 @@ func (b *triggerBody) takeName() (string, bool) {
 	return token, true
 }
 
-// takeString consumes a string literal, such as the name of a time zone.
+// takeString consumes a string literal, such as the name of a time zone, and an
+// optional cast "::text".
 func (b *triggerBody) takeString() bool {
 	if len(b.rest) == 0 || b.rest[0][0] != '\'' {
 		return false

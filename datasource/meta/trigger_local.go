@@ -7,8 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A trigger is row-local if it reads and writes nothing but the row that fired it: no table, sequence, clock or
-// setting. It then behaves the same in a real rollback as in the trial undo that phase one runs.
+// A trigger is row-local if it reads and writes nothing but the row that fired it:
+// no table, sequence, clock or setting. An example is "SET NEW.total = NEW.price *
+// NEW.quantity". AT can accept such a trigger after a trial undo, in which phase one
+// tries out the rollback of a change, because the trigger behaves the same in the
+// real rollback.
 //
 // Recognizing a row-local trigger needs no parser, only an allowlist of words with which nothing else can be expressed.
 // If the body has any other word, the user must declare the trigger as trusted.
@@ -30,11 +33,17 @@ var (
 // beforeStatement lists the tokens that may precede an assignment.
 var beforeStatement = strings.Fields("; , begin then else loop set")
 
-// analyze consumes a trigger's body, and sets the trigger's Local, ReadOnly, Assigns and stamps. always must be true
-// only if the trigger fires for every row that is written. Otherwise no assignment counts as a timestamp that is always
-// set.
+// analyze consumes a trigger's body, which is a stream of lower-case tokens. It sets
+// these fields of the trigger: Local, ReadOnly, Assigns (the columns that it
+// assigns) and stamps (the columns that it always sets to the current time). Such an
+// assignment of the time does not keep a trigger from being row-local.
+//
+// The argument always must be true only if the trigger fires for every row that is
+// written. Otherwise no column counts as stamped.
 func (trig *trigger) analyze(b *triggerBody, t *schema.Table, always bool) {
 	trig.Local = true
+	// Start by assuming that the trigger is read-only, but only if the text is
+	// reliably tokenized and looks like a trigger's body.
 	trig.ReadOnly = b.tokensReliable && (slices.Contains(b.rest, "begin") || slices.Contains(b.rest, "new"))
 	variables := b.declaredVariables()
 	depth := 0       // the number of open IF and CASE blocks
@@ -74,7 +83,7 @@ func (trig *trigger) analyze(b *triggerBody, t *schema.Table, always bool) {
 		case word == "end":
 			depth--
 			always = always && depth >= 0
-		case word == "return", word == "ignore", word == "begin" && depth > 0, word == "exception" && last != "raise":
+		case word == "return", word == "ignore", word == "begin" && depth > 0, word == "exception" && last != "raise": // Later statements may be skipped.
 			always = false
 		case word == "from" && parentheses == 0: // an assignment may be a query without the word SELECT
 			trig.Local = false

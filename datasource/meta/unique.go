@@ -56,7 +56,7 @@ func readUniqueKeys(ctx context.Context, conn Queryer, query string, args ...any
 		name := r.text(0)
 		column := schema.UniqueColumn{Name: r.text(1), Collation: r.text(2), Defaults: r.number(3) != 0, Prefix: int(r.number(6))}
 		where := r.text(4)
-		if parts := foldedColumn.FindAllStringSubmatch(r.text(5), -1); len(parts) == 1 {
+		if parts := foldedColumn.FindAllStringSubmatch(r.text(5), -1); len(parts) == 1 { // an index on lower(column) or upper(column)
 			column.Folds = parts[0][1]
 		}
 		if r.err != nil {
@@ -81,7 +81,7 @@ func readSQLiteUniqueKeys(ctx context.Context, conn Queryer, t *schema.Table) ([
 	}
 	for _, key := range keys {
 		for i := range key.Columns {
-			if strings.EqualFold(key.Columns[i].Collation, "BINARY") {
+			if strings.EqualFold(key.Columns[i].Collation, "BINARY") { // the default, which need not be recorded
 				key.Columns[i].Collation = ""
 			}
 		}

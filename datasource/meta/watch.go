@@ -11,6 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file decides whether a cached table definition is still current, without
+// reading the table again. Each local transaction sends a probe, which locks the
+// table against migrations and runs the table's indicators, such as SHOW CREATE
+// TABLE. If each result (answer) is one that has been accepted before, the
+// definition is current. A new result means that the definition is stale, unless a
+// slower, exact check (the verifier) shows that nothing has changed.
+//
+// A Need says how much of the definition a statement depends on: NeedTable, or
+// NeedReferences, which includes the foreign keys that refer to the table. A holder
+// is a transaction that has confirmed the table and still holds its lock. No
+// migration can finish while there is a holder, so other probes may skip some
+// indicators.
+
 const (
 	// maxAnswers is the maximum number of accepted results that an indicator keeps. There can be several, because
 	// sessions with different settings describe the same table differently.
@@ -50,7 +63,9 @@ type watch struct {
 	// path.
 	pin func(conn Queryer, t *schema.Table) Queryer
 
-	// prepared, if set, is a cheaper check that can replace the first indicator.
+	// prepared, if set, is a cheaper check that can replace the first indicator. One
+	// of its results is "proven" once the indicators have confirmed the table
+	// together with that result.
 	prepared *preparedCheck
 
 	// acceptTriggers is the cache's acceptTriggers method.
@@ -191,6 +206,9 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 		if ind.need > o.need {
 			continue
 		}
+		// The probe may have omitted the indicator because there were enoughHolders.
+		// That is valid if at least one holder remains. Otherwise o.agrees runs the
+		// indicator's query now.
 		omitted := ind.indexIn(o.queries) < 0
 		if omitted && w.canSkip(ind, 1) {
 			continue
@@ -250,8 +268,10 @@ func (w *watch) inherit(former *watch) {
 	}
 }
 
-// check reports whether the part of the definition that the indicator covers still matches t. answer is the digest of
-// the current result. If that digest is new, check calls verify, where there is one.
+// check reports whether the part of the definition that the indicator covers still
+// matches t. answer is the digest of the current result. If that digest is new,
+// check calls verify, where there is one. While the budget for a costly verify is
+// exhausted, check assumes that nothing has changed.
 func (ind *indicator) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
 	if ind.accepts(answer) {
 		return true, nil

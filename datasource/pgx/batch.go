@@ -13,6 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
+// The methods of Conn that use the connection begin with reclaim and end with lend.
+// The application can get the underlying pgx connection from Tx.Conn, and these two
+// calls detect whether it has used that connection in between, which would bypass
+// AT.
+
 // SendBatch runs the queued statements atomically: either all of them take effect, or none does. In a global
 // transaction, the statements run before SendBatch returns, and a batch that uses Batch.BeginTx is refused.
 func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
@@ -26,8 +31,9 @@ func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 	return results
 }
 
-// sendBatch implements SendBatch. The batch goes through AT's executor if the scope of its statements is protected, and
-// straight to pgx otherwise.
+// sendBatch implements SendBatch. A statement's scope is protected if the statement
+// runs in a global transaction or must respect global locks. Such a batch goes
+// through AT's executor, and any other batch goes straight to pgx.
 func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err error) {
 	co := &c.checkout
 	var scope exec.Scope
@@ -72,7 +78,7 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 	co := &c.checkout
 	co.running = make([]exec.Request, len(queued))
 	for i, q := range queued {
-		co.running[i], err = c.buildRequest(ctx, q.SQL, q.Arguments, true)
+		co.running[i], err = c.buildRequest(ctx, q.SQL, q.Arguments, true /* query */)
 		if err != nil {
 			return nil, err
 		}
@@ -91,8 +97,10 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 
 var _ exec.Batcher = (*checkout)(nil)
 
-// RunBatch implements exec.Batcher. It sends the commands in one round trip, and buffers their rows. If a command
-// fails, RunBatch returns the results of the commands before it.
+// RunBatch implements exec.Batcher for a checkout, which is the pooled connection
+// through which AT's executor talks to the database. It sends the commands in one
+// round trip, and buffers their rows. If a command fails, RunBatch returns the
+// results of the commands before it.
 func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (results []exec.Result, err error) {
 	if co.conn == nil {
 		return nil, errReleased

@@ -105,6 +105,9 @@ func commandTag(result exec.Result) pgconn.CommandTag {
 		return serverSummary.tag
 	}
 	verb := writeTags[result.Statement.Kind]
+	// AT runs some statements, such as MERGE or a WITH clause that writes, wrapped
+	// in a larger query. The tag then comes from the main statement, which is the
+	// last of the wrapped queries.
 	if wrapped := result.Statement.Wrapped; wrapped != nil {
 		switch main := wrapped.Queries[len(wrapped.Queries)-1]; {
 		case main.Merges:
@@ -115,6 +118,7 @@ func commandTag(result exec.Result) pgconn.CommandTag {
 			verb = writeTags[main.Changes[0].Kind]
 		}
 	}
+	// A statement that is neither a write nor a SELECT keeps the server's tag.
 	if rows, ok := result.Rows.(*bufferedRows); ok && verb == "" && !rows.tag.Select() {
 		return rows.tag
 	}

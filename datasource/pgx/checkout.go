@@ -109,15 +109,15 @@ func (co *checkout) attach(pooled *pgxpool.Conn) {
 		data[sessionKey] = co.session
 	}
 	if co.pool.hasAcquireHook {
-		co.session.cache.ForgetPath()
+		co.session.cache.ForgetPath() // The hook may have changed the search_path.
 	}
-	co.exec.Swap(&co.session.cache)
+	co.exec.Swap(&co.session.cache) // Move the cached state into the executor. detach swaps it back.
 }
 
 // detach returns the connection to the pool. If a transaction is still open, pgxpool closes the connection.
 func (co *checkout) detach() error {
 	if co.conn != nil {
-		co.exec.Swap(&co.session.cache)
+		co.exec.Swap(&co.session.cache) // Move the cached state back into the session.
 		co.pooled.Release()
 		co.pooled = nil
 		co.conn = nil
@@ -126,8 +126,9 @@ func (co *checkout) detach() error {
 	return nil
 }
 
-// ReplicaCheckedAt returns a pointer to the time of the physical connection's last replica check. Without a connection,
-// it points to a zero time.
+// ReplicaCheckedAt returns a pointer to the time when the executor last checked
+// whether the physical connection leads to a replica. Without a connection, it
+// points to a zero time.
 func (co *checkout) ReplicaCheckedAt() *time.Time {
 	if co.session == nil {
 		return new(time.Time)
@@ -135,8 +136,9 @@ func (co *checkout) ReplicaCheckedAt() *time.Time {
 	return &co.session.replicaCheckedAt
 }
 
-// Replaceable implements exec.Pooled. It reports whether the physical connection can be exchanged without the
-// application noticing.
+// Replaceable implements exec.Pooled. It reports whether the physical connection can
+// be exchanged without the application noticing. That is not so if it is pinned, or
+// if a running statement may leave state in the session.
 func (co *checkout) Replaceable() bool {
 	stateful := func(r exec.Request) bool { return co.exec.LeavesState(r.SQL) || strings.Contains(r.SQL, "search_path") }
 	return !co.pinned && !slices.ContainsFunc(co.running, stateful)

@@ -17,13 +17,17 @@ import (
 // Conn is a connection that was acquired from a [Pool]. It has the methods of pgxpool.Conn, except that Raw replaces
 // Conn and Hijack. It is not safe for concurrent use.
 type Conn struct {
+	// checkout holds the pooled pgx connection, and AT's executor for it.
 	checkout checkout
 	// tx is the open transaction, or nil.
 	tx *tx
 	// transient is set if the pool acquired the connection for a single call or transaction. It is then released
 	// automatically; see finish.
 	transient bool
-	// tap detects direct use of the underlying pgx connection. It is nil until Tx.Conn has been called; see lend.go.
+	// tap detects direct use of the underlying pgx connection, which would bypass
+	// AT. It is nil until Tx.Conn has given that connection to the application. Each
+	// method that uses the connection begins with reclaim, which checks the tap and
+	// turns it off, and ends with lend, which turns it on again.
 	tap *tap
 }
 
@@ -75,9 +79,11 @@ func (c *Conn) raw(ctx context.Context, f func(*pgx.Conn) error) error {
 	})
 }
 
-// enter must be called before each statement of the application. It applies the checks of Config.Strict, and returns
-// the statement's scope. If the scope is protected, the statement must go through AT's executor. Otherwise it goes
-// straight to pgx.
+// enter must be called before each statement of the application. It applies the
+// checks of Config.Strict, which refuses writes outside of a global transaction, and
+// returns the statement's scope. The scope is protected if the statement runs in a
+// global transaction or must respect global locks. The statement must then go
+// through AT's executor. Otherwise it goes straight to pgx.
 func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err error) {
 	co := &c.checkout
 	if co.conn == nil {
@@ -90,7 +96,7 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 	xid, _ := co.exec.BoundXID()
 	allowsLocal := c.tx != nil && c.tx.allowsLocal
 	checksLocalWrites := co.pool.strict != nil && xid == "" && !allowsLocal
-	sql, err = co.resolvePrepared(ctx, sql, checksLocalWrites)
+	sql, err = co.resolvePrepared(ctx, sql, checksLocalWrites /* askServer */)
 	if err != nil {
 		return scope, err
 	}
@@ -176,7 +182,7 @@ options:
 // resolveSQL replaces the name of a prepared statement by its SQL. If the result differs from original, the text
 // that the application passed, it also reports the result to the executor.
 func (c *Conn) resolveSQL(ctx context.Context, sql, original string) (string, error) {
-	resolved, err := c.checkout.resolvePrepared(ctx, sql, true)
+	resolved, err := c.checkout.resolvePrepared(ctx, sql, true /* askServer */)
 	if err != nil {
 		return resolved, err
 	}
@@ -207,7 +213,7 @@ func (c *Conn) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.Co
 	if !scope.Protected() {
 		return c.checkout.conn.Exec(ctx, sql, c.bindXID(args)...)
 	}
-	result, err := c.execute(ctx, scope, sql, args, false)
+	result, err := c.execute(ctx, scope, sql, args, false /* query */)
 	if err != nil {
 		return tag, err
 	}
@@ -239,7 +245,7 @@ func (c *Conn) query(ctx context.Context, sql string, args []any) (*connRows, er
 		}
 		return &connRows{Rows: rows, conn: c}, nil
 	}
-	result, err := c.execute(ctx, scope, sql, args, true)
+	result, err := c.execute(ctx, scope, sql, args, true /* query */)
 	if err != nil {
 		return nil, err
 	}

@@ -19,10 +19,14 @@ const maxCopyArgs = 2000
 // CopyFrom inserts the rows of src atomically. In a global transaction it reads all rows into memory and runs INSERT
 // statements instead of COPY, so that AT can record the new rows.
 func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (n int64, err error) {
+	// reclaim and lend detect whether the application uses the underlying pgx
+	// connection between our calls.
 	c.reclaim()
 	defer c.lend()
 	co := &c.checkout
 	tableName := table.Sanitize()
+	// enter needs only the start of the statement. The scope is protected in a
+	// global transaction, or if global locks must be respected.
 	scope, err := c.enter(ctx, "INSERT INTO "+tableName)
 	switch {
 	case err != nil:

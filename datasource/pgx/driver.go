@@ -14,6 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 )
 
+// This file connects AT's executor to pgx. A checkout is one use of a pooled
+// connection. Its conn is nil while it has returned the connection to the pool. Its
+// fields mode, formats and preparedName hold the pgx options of the application's
+// current call.
+
 // Query runs one of AT's own queries, and returns all of its rows. Like the other exported methods in this file, it is
 // called by the executor through exec.Driver and related interfaces.
 func (co *checkout) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
@@ -107,14 +112,17 @@ func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverT
 	return driverTx(endTx), err
 }
 
-// driverTx implements exec.DriverTx. It calls end, which is pgx.Tx.Commit or pgx.Tx.Rollback, with the transaction and
-// the context of the current call.
+// driverTx implements exec.DriverTx. It is a function that receives pgx.Tx.Commit or
+// pgx.Tx.Rollback as end, and calls end with the transaction and the context of the
+// current call.
 type driverTx func(end func(pgx.Tx, context.Context) error) error
 
 func (t driverTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t driverTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
-// startCall makes ctx the context of the current call. See checkout.callContext.
+// startCall makes ctx the context of the current call. In pgx, each call in a
+// transaction has its own context, including Commit and Rollback, whereas the
+// executor knows only the context of Begin.
 func (co *checkout) startCall(ctx context.Context) {
 	co.callContext = func() context.Context { return ctx }
 }

@@ -40,7 +40,7 @@ var errBypassed = sqlparse.Refuse("a statement on the connection of Tx.Conn, whi
 func (t *tx) Conn() *pgx.Conn {
 	c := t.conn
 	conn := t.conn.checkout.conn
-	if conn == nil || c.tx == nil || c.tx.inner != t.inner {
+	if conn == nil || c.tx == nil || c.tx.inner != t.inner { // The transaction has ended.
 		return nil
 	}
 	if found, ok := taps.Load(weak.Make(conn.PgConn().Frontend())); ok {
@@ -53,8 +53,8 @@ func (t *tx) Conn() *pgx.Conn {
 	defer c.lend()
 	ctx, cancel := context.WithTimeout(context.Background(), beginTimeout)
 	defer cancel()
-	c.checkout.pinned = true
-	if t.inner.Expose(ctx) != nil {
+	c.checkout.pinned = true        // The application now knows this physical connection, so it must not be replaced.
+	if t.inner.Expose(ctx) != nil { // Expose sends the BEGIN if AT has deferred it.
 		_ = conn.Close(ctx) // BEGIN failed. Close the connection, or a statement on it would run in autocommit mode.
 	}
 	return conn
@@ -90,6 +90,8 @@ func (c *Conn) reclaim() {
 	}
 
 	var reason error = errBypassed
+	// If no transaction is open any more, the application has ended it on the lent
+	// connection.
 	if co := &c.checkout; co.conn.PgConn().TxStatus() == txStatusIdle {
 		reason = fmt.Errorf("%w: it was ended without an undo record, so check its rows: %w", wrap.ErrOutcomeUnknown, reason)
 		xid, _ := co.exec.BoundXID()

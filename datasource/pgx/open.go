@@ -62,6 +62,8 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 	if cfg.DSN == "" && !cfg.SeataGo {
 		cfg.DSN = defaultResourceDSN(config.ConnConfig)
 	}
+	// datasource.Wrap gets these settings for AT's own connections. MaxConns has
+	// already been applied to the pgx pool.
 	cfg.Dialect = datasource.PostgreSQL
 	cfg.MaxConns = 0
 	config.ConnConfig.BuildFrontend = withTap(config.ConnConfig.BuildFrontend)
@@ -135,8 +137,9 @@ func stdlibConnector(config *pgxpool.Config) driver.Connector {
 	return stdlib.GetConnector(*config.ConnConfig, options...)
 }
 
-// connector opens the connections that AT uses outside of the pool. Package at also calls its ShareSource method, which
-// gives the pool access to the data source's executor.
+// connector opens the connections that AT uses outside of the pool. The package
+// datasource/at also calls its ShareSource method, which gives the pool access to
+// the data source's executor.
 type connector struct {
 	driver.Connector
 	pool *Pool

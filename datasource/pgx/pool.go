@@ -24,7 +24,7 @@ type Pool struct {
 	source   *exec.Source
 	resource io.Closer
 	db       *sql.DB
-	strict   writeChecker // nil under StrictOff
+	strict   writeChecker // checks writes for Config.Strict; nil under StrictOff
 	// hasAcquireHook is set if a hook runs on each acquisition. The hook may set a different search path for each
 	// caller.
 	hasAcquireHook bool
@@ -78,7 +78,7 @@ func (p *Pool) AcquireFunc(ctx context.Context, f func(*Conn) error) error {
 // AcquireAllIdle acquires all idle connections.
 func (p *Pool) AcquireAllIdle(ctx context.Context) (conns []*Conn) {
 	for _, idle := range p.inner.AcquireAllIdle(ctx) {
-		c := p.newConn(ctx, false)
+		c := p.newConn(ctx, false /* transient */)
 		c.checkout.attach(idle)
 		conns = append(conns, c)
 	}
@@ -91,7 +91,10 @@ func (p *Pool) newConn(ctx context.Context, transient bool) *Conn {
 	return c
 }
 
-// acquire takes a connection from the pool. A transient connection serves one call or transaction; see Conn.transient.
+// acquire takes a connection from the pool. A transient connection serves one call
+// or transaction, and is released automatically when its result is closed or its
+// transaction ends. Any other connection is pinned: it does not return to the pool
+// while a statement waits for global locks.
 func (p *Pool) acquire(ctx context.Context, transient bool) (*Conn, error) {
 	c := p.newConn(ctx, transient)
 	if err := c.checkout.acquire(ctx, wrap.XID(ctx)); err != nil {
@@ -102,7 +105,7 @@ func (p *Pool) acquire(ctx context.Context, transient bool) (*Conn, error) {
 
 // Exec runs a statement.
 func (p *Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	c, err := p.acquire(ctx, true)
+	c, err := p.acquire(ctx, true /* transient */)
 	if err != nil {
 		return pgconn.CommandTag{}, err
 	}
@@ -112,7 +115,7 @@ func (p *Pool) Exec(ctx context.Context, sql string, args ...any) (pgconn.Comman
 
 // Query runs a query. Its connection is released when the rows are closed.
 func (p *Pool) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	c, err := p.acquire(ctx, true)
+	c, err := p.acquire(ctx, true /* transient */)
 	if err != nil {
 		return failedRows(err)
 	}
@@ -126,7 +129,7 @@ func (p *Pool) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
 
 // SendBatch is like [Conn.SendBatch]. Its connection is released when the results are closed.
 func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	c, err := p.acquire(ctx, true)
+	c, err := p.acquire(ctx, true /* transient */)
 	if err != nil {
 		return pgx.FailedBatchResults(b, err)
 	}
@@ -135,7 +138,7 @@ func (p *Pool) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 
 // CopyFrom is like [Conn.CopyFrom].
 func (p *Pool) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (int64, error) {
-	c, err := p.acquire(ctx, true)
+	c, err := p.acquire(ctx, true /* transient */)
 	if err != nil {
 		return 0, err
 	}
@@ -148,10 +151,10 @@ func (p *Pool) Begin(ctx context.Context) (pgx.Tx, error) { return p.BeginTx(ctx
 
 // BeginTx is like [Conn.BeginTx]. Its connection is released by Commit or Rollback.
 func (p *Pool) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
-	c, err := p.acquire(ctx, true)
+	c, err := p.acquire(ctx, true /* transient */)
 	if err != nil {
 		return nil, err
 	}
-	defer c.finish()
+	defer c.finish() // This releases the connection only if no transaction has begun.
 	return c.BeginTx(ctx, options)
 }

@@ -32,6 +32,8 @@ func (c *Conn) Begin(ctx context.Context) (pgx.Tx, error) { return c.BeginTx(ctx
 // As in pgx, cancelling ctx does not end the transaction. The options BeginQuery and CommitQuery are refused in a
 // global transaction.
 func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
+	// reclaim and lend detect whether the application uses the underlying pgx
+	// connection between our calls.
 	c.reclaim()
 	defer c.lend()
 	hasCustomSQL := options.BeginQuery != "" || options.CommitQuery != ""
@@ -81,7 +83,9 @@ func (c *Conn) begin(ctx context.Context, o exec.TxOptions) (pgx.Tx, error) {
 type tx struct {
 	conn  *Conn
 	inner *exec.Tx
-	// allowsLocal is set if Config.Strict accepts all writes of this transaction, even outside of a global transaction.
+	// allowsLocal is set if Config.Strict accepts all writes of this transaction,
+	// even outside of a global transaction. That is so if the context of BeginTx has
+	// any value for the XID, even an empty one.
 	allowsLocal bool
 	// savepoint is the savepoint's name in a nested transaction, and empty in the outermost transaction.
 	savepoint string
@@ -142,7 +146,7 @@ func (t *tx) end(ctx context.Context, savepointCommand string, endOutermost func
 		c.finish()
 	}()
 	c.checkout.startCall(ctx)
-	c.checkout.pinned = true
+	c.checkout.pinned = true // The physical connection must not be replaced while the transaction ends.
 	return endOutermost()
 }
 

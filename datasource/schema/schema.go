@@ -113,8 +113,9 @@ type Table struct {
 	Unproven []Constraint
 	// Triggers lists the table's triggers, except for triggers that only write the current time into the row.
 	Triggers []Trigger
-	// Counters lists the columns that the user has declared as counters. Several global transactions can debit a
-	// counter at the same time, under a shared lock.
+	// Counters lists the columns that the user has declared as counters, such as a
+	// stock level. Several global transactions can debit a counter (n = n - 1) at
+	// the same time, under a shared lock.
 	Counters []string
 	// Unshared is the reason why debits of the Counters need exclusive locks nevertheless. It is empty if they can use
 	// shared locks.

@@ -23,8 +23,9 @@ type Trigger struct {
 	Assigns []string
 }
 
-// UpdatesMore reports whether a statement that assigns a row its current values can still change data, because a
-// trigger writes the current time or changes other rows.
+// UpdatesMore reports whether an UPDATE that leaves a row's images unchanged can
+// still have changed data, because a trigger writes the current time or changes
+// other rows. Triggers on INSERT count as well as triggers on UPDATE.
 func (t *Table) UpdatesMore() bool {
 	if slices.ContainsFunc(t.Columns, func(c Column) bool { return c.Stamped }) {
 		return true

@@ -23,6 +23,9 @@ func AddCondition(d schema.Dialect, mode Mode, query, condition string) (_ strin
 	}
 	clauses, end := src.findClauses(from)
 	where := clauses[sectionWhere]
+	// end is the index of the token after the WHERE clause, or after the FROM clause
+	// if there is no WHERE. The new arguments follow the placeholders before that
+	// point.
 	end = max(end, where.to)
 	for _, t := range src.tokens[:end] {
 		if t.kind == tokenParam {

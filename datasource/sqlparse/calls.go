@@ -8,6 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file finds the function calls in SQL text, and decides whether a stored
+// function's body may change rows. AT needs to know that, because a rollback would
+// not restore those rows. The analysis works on a source, which is the text as a
+// list of tokens. s.word(i, …) reports whether the given keywords start at token i,
+// and s.punct(i, c) whether token i is the character c. Both are false for an index
+// out of range.
+
 // Call names a function that a statement calls, with its schema if that is given.
 type Call struct{ Schema, Name string }
 
@@ -67,10 +74,12 @@ func (s *source) listsColumns(i int) bool {
 // and CALL).
 var writeWords = []string{"INSERT", "UPDATE", "DELETE", "REPLACE", "MERGE", "TRUNCATE", "EXECUTE", "CALL"}
 
-// Body reports whether the body of a stored function may change rows by itself, and which other functions it calls.
+// Body reports whether the body of a stored function may change rows by itself, and
+// which other functions it calls. A body that cannot be scanned is assumed to write.
 func Body(d schema.Dialect, body string) (writes bool, calls []Call) { return BodyIn(d, 0, body) }
 
-// BodyIn is like Body, but scans MySQL text in the given Mode.
+// BodyIn is like Body, but scans MySQL text in the given Mode, which holds the
+// session settings that affect quoting.
 func BodyIn(d schema.Dialect, mode Mode, body string) (writes bool, calls []Call) {
 	s, err := scanScript(d, mode, body)
 	if err != nil {
@@ -144,7 +153,7 @@ func (s *source) writesAt(i int) bool {
 	case s.punct(i-1, '.'), s.word(i-1, "FOR") && !s.isForOfSetStatement(i-1), s.word(i-2, "NO", "KEY"):
 		// a qualified name, or the UPDATE of a locking clause
 		return false
-	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
+	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')): // s.procedural is set for PostgreSQL.
 		return s.dynamicSQLMayWrite(i)
 	case s.procedural && s.word(i, "COPY"):
 		return s.isCopyFrom(i)

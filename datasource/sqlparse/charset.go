@@ -9,7 +9,8 @@ import (
 // This file deals with MySQL's character sets in which the second byte of a character may be ASCII punctuation, such as
 // a backslash or a backtick. All other character sets can be scanned byte by byte.
 
-// The double-byte character sets, as bits of a Mode.
+// The double-byte character sets, as bits of a Mode. A Mode holds the session
+// settings that affect how MySQL splits text into tokens.
 const (
 	gbk      Mode = 1 << 2 // also gb18030, whose four-byte characters have digits as their trailing bytes
 	big5     Mode = 2 << 2
@@ -80,7 +81,7 @@ func (s *source) bytewise(i int) string {
 	if s.mode&charsetBits == 0 || !dependsOnCharset(text) {
 		return text
 	}
-	if s.tokens[i].kind != tokenString && s.tokens[i].kind != tokenQuoted {
+	if s.tokens[i].kind != tokenString && s.tokens[i].kind != tokenQuoted { // Quote a bare name, so that the parser takes it as a whole.
 		return "`" + strings.ReplaceAll(text, "`", "``") + "`"
 	}
 	escapes := s.tokens[i].kind == tokenString && s.backslashEscapes

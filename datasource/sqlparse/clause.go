@@ -5,6 +5,14 @@ import (
 	"strings"
 )
 
+// This file locates the clauses of a statement, and copies their SQL. AT builds its
+// image queries from them: the SELECTs with which it reads the rows that a statement
+// will change. For "UPDATE t SET n = 0 WHERE id = ?", the image query is "SELECT …
+// FROM t WHERE id = ? FOR UPDATE".
+//
+// A source is the statement as a list of tokens. A token's depth is the number of
+// parentheses around it, so "top-level" means depth 0.
+
 // section identifies a kind of clause, such as WHERE or LIMIT.
 type section uint8
 
@@ -68,7 +76,8 @@ func (s *source) sectionAt(i int) (section, int) {
 	return 0, 0
 }
 
-// expr returns the SQL of a span. It is unchanged, except that placeholders are rewritten as described for Expr.
+// expr returns the SQL of a span. It is unchanged, except that PostgreSQL's
+// placeholders are renumbered (see renumber), and all other placeholders become "?".
 func (s *source) expr(p span) Expr { return s.exprWith(p, nil) }
 
 // exprWith is like expr, but inserts added[i] before token i.
@@ -106,7 +115,9 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 	return e
 }
 
-// fillValueExprs fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
+// fillValueExprs fills in the SQL and the position of each value in st.Rows that is
+// a ValueExpr, that is, an expression whose value is not known before the statement
+// runs.
 func (s *source) fillValueExprs(st *Statement) {
 	s.eachValue(st, func(row, column int, p span) {
 		if v := &st.Rows[row][column]; v.Kind == ValueExpr {
@@ -136,7 +147,7 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 	for r, row := range st.Rows {
 		i += 1 + depth // skip VALUES or the comma, and the opening parenthesis
 		if len(row) == 0 {
-			i++
+			i++ // Skip the closing parenthesis of an empty row, "()".
 		}
 		for j := range row {
 			// In a SET clause, skip "column =".
@@ -154,9 +165,11 @@ func (s *source) eachValue(st *Statement, visit func(row, column int, p span)) s
 				return span{}
 			}
 			visit(r, j, span{from, i})
-			i++
+			i++ // Skip the token that has ended the value.
 		}
 	}
+	// i is now past the token that ended the last value. That token belongs to the
+	// clause only if it is a closing parenthesis (depth 1).
 	return span{keyword, min(i+depth-1, len(s.tokens))}
 }
 
@@ -251,9 +264,11 @@ func (s *source) withLockingSubqueries(p span) Expr {
 // fillRowClauses fills in the clauses that select the statement's rows: Where, OrderBy and Limit. The parameter
 // repeatable is true if the WHERE clause selects the same rows when it runs again.
 //
-// A separate image query could find different rows if repeatable is false, or if there is a LIMIT, under which rows can
-// tie. In those cases the statement is also split, into Head and Tail for a SELECT, and into Before and After for a
-// write.
+// A separate image query could find different rows if repeatable is false, or if
+// there is a LIMIT, under which rows can tie. In those cases the statement is also
+// split. A SELECT is split into Head and Tail, so that AT can add the key columns to
+// the query itself. A write is split into Before and After, so that AT can replace
+// these clauses with the keys that the image query has found.
 func (s *source) fillRowClauses(st *Statement, clauses [sectionCount]span, repeatable bool) {
 	st.Where = s.withLockingSubqueries(clauses[sectionWhere])
 	limited := !clauses[sectionLimit].empty()
@@ -295,7 +310,7 @@ func (s *source) keywordCount(which section) int {
 // splitBeforeFrom splits a SELECT into Head and Tail just before FROM, so that result columns can be added there.
 func (s *source) splitBeforeFrom(st *Statement, clauses [sectionCount]span) {
 	end := len(s.tokens)
-	if lock := clauses[sectionLock]; s.lacksForUpdate && !lock.empty() {
+	if lock := clauses[sectionLock]; s.lacksForUpdate && !lock.empty() { // SQLite does not know FOR UPDATE, so leave it out.
 		end = lock.from
 	}
 	if from := s.indexOfFrom(); from > 0 {
@@ -326,7 +341,7 @@ func (s *source) recordReturning(st *Statement, clauses [sectionCount]span) {
 		return
 	}
 	st.Returns = true
-	if st.Kind == Insert || s.supportsReturning {
+	if st.Kind == Insert || s.supportsReturning { // supportsReturning is set only for PostgreSQL.
 		st.Head = s.textOf(0, len(s.tokens)) + ", "
 	}
 }

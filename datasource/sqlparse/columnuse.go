@@ -20,7 +20,8 @@ type columnUse struct {
 // assignment is one "column = expression" of an UPDATE or an upsert.
 type assignment struct {
 	column string
-	// buildsOn has an entry for each operand that has the same name as the assigned column. The entry is the operand's
+	// buildsOn has an entry for each operand that has the same name as the assigned
+	// column, and from which the new value is derived. The entry is the operand's
 	// qualifier, or "" if it has none. For n = t.n + 1, it is ["t"].
 	buildsOn []string
 	// coalesceArgument is the first argument if the expression is COALESCE(value, column).
@@ -43,7 +44,7 @@ func (u *columnUse) Returns(qualifier, column string) bool {
 // is NULL.
 func (u *columnUse) KeptColumns(isNull func(Value) bool) (kept []string) {
 	for i, a := range u.assignments {
-		if a.coalesceArgument.Kind == 0 || !isNull(a.coalesceArgument) {
+		if a.coalesceArgument.Kind == 0 || !isNull(a.coalesceArgument) { // Kind is 0 if the assignment is not a COALESCE.
 			continue
 		}
 		sameColumn := func(other assignment) bool { return other.column == a.column }
@@ -81,7 +82,7 @@ func (s *source) lowerName(i int) string {
 func (s *source) findColumnUse(blocks []selectBlock) columnUse {
 	u := columnUse{names: map[string]bool{}, selected: map[string]bool{}, wholeRows: map[string]bool{}}
 	for i := range s.tokens {
-		isSetOfUpdate := s.word(i, "SET") && u.names["update"] && !s.word(i-1, "CHARACTER")
+		isSetOfUpdate := s.word(i, "SET") && u.names["update"] && !s.word(i-1, "CHARACTER") // u.names holds only the earlier tokens so far.
 		if isSetOfUpdate || s.word(i-2, "DUPLICATE", "KEY", "UPDATE") {
 			u.assignments = append(u.assignments, s.assignmentsAfter(i)...)
 		}
@@ -151,6 +152,7 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 			a.coalesceArgument = w.value(w.withoutCast(args[0]))
 		}
 	}
+	// Find the uses of the column from which the value is derived.
 	for i := value.from; i < value.to; i++ {
 		switch {
 		case w.isFixedCaseResult(i) && w.isKeywordIn(value.from, " CASE "):
@@ -166,8 +168,9 @@ func (w *walker) assignmentOf(column string, value span) assignment {
 	return a
 }
 
-// isFixedCaseResult reports whether token i is a THEN or ELSE whose result is a single literal or placeholder. A 0 does
-// not count, since it is usually a floor.
+// isFixedCaseResult reports whether token i is a THEN or ELSE whose result is a
+// single literal or placeholder. A 0 does not count, since it is usually a lower
+// limit, as in "CASE WHEN n > 0 THEN n - 1 ELSE 0 END".
 func (s *source) isFixedCaseResult(i int) bool {
 	if !s.isKeywordIn(i, " THEN ELSE ") || !s.isValue(i+1) {
 		return false
@@ -189,7 +192,7 @@ func (s *source) isBase(part, expression span) bool {
 		return s.isBase(span{part.from, part.to + 3}, expression)
 	case function < expression.from:
 		return false
-	case s.punct(part.from-1, '(') && s.isKeywordIn(function, " COALESCE IFNULL CAST "):
+	case s.punct(part.from-1, '(') && s.isKeywordIn(function, " COALESCE IFNULL CAST "): // The whole call stands for its first argument.
 		return s.isBase(span{function, s.restOfGroup(part.from).to + 1}, expression)
 	}
 	isArgument := s.tokens[part.from].depth == s.tokens[expression.from].depth+1

@@ -7,8 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Condition describes how one conjunct of a WHERE clause or a constraint depends on columns. AT uses it to decide
-// whether the condition stays true when another transaction's change of a counter column is rolled back.
+// Condition describes how one conjunct (an operand of AND) of a WHERE clause or a
+// constraint depends on columns. Several global transactions may change a column
+// that is declared as a counter, such as a stock level, at the same time. AT uses a
+// Condition to decide whether the conjunct stays true when another transaction's
+// change is rolled back.
 //
 // For example, "stock - reserved >= 5" has stock in Lower and reserved in Upper.
 type Condition struct {
@@ -47,7 +50,7 @@ func Constraints(d schema.Dialect, definition string) (conditions []Condition, e
 		return nil, err
 	}
 	w := &walker{source: src, st: new(Statement)}
-	parts := []span{{0, len(w.tokens)}}
+	parts := []span{{0, len(w.tokens)}} // ranges of tokens; for a table, one for each column or constraint
 	if w.word(0, "CREATE", "TABLE") {
 		parts = w.splitAt(w.nextGroup(0), ',')
 	}
@@ -98,11 +101,11 @@ func (w *walker) comparison(p span) []Condition {
 	for i := p.from; i < p.to; i++ {
 		left := span{p.from, i}
 		right := span{i + 1, p.to}
-		if w.punct(i+1, '=') {
+		if w.punct(i+1, '=') { // ">=" and "<=" are two tokens each.
 			right.from++
 		}
 		switch {
-		case right.empty() || w.tokens[i].depth != w.tokens[p.from].depth:
+		case right.empty() || w.tokens[i].depth != w.tokens[p.from].depth: // Skip the last token, and tokens inside parentheses.
 		case w.punct(i, '>'):
 			return []Condition{w.atLeast(left, right)}
 		case w.punct(i, '<'):
@@ -122,7 +125,7 @@ func (w *walker) atLeast(high, low span) (c Condition) {
 	bothArithmetic := w.isArithmetic(high) && w.isArithmetic(low)
 	// Look at the terms of "high - low >= 0". An added column has a lower bound, and a subtracted column an upper
 	// bound.
-	for _, t := range append(w.terms(high, false), w.terms(low, true)...) {
+	for _, t := range append(w.terms(high, false /* minus */), w.terms(low, true /* minus */)...) {
 		name, isColumn := w.columnName(t.span)
 		switch {
 		case !isColumn || !bothArithmetic:

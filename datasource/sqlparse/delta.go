@@ -6,6 +6,8 @@ import (
 )
 
 // Delta is an assignment "column = column + amount" or "column = column - amount".
+// AT uses it to recognize changes of counters, such as a stock level, which several
+// global transactions may make at the same time.
 type Delta struct {
 	Column string
 	Minus  bool
@@ -14,7 +16,9 @@ type Delta struct {
 	Amount Value
 }
 
-// deltas returns the assignments of an UPDATE that have the form of a Delta. The SET clause ends before token setEnd.
+// deltas returns the assignments of an UPDATE that have the form of a Delta. The SET
+// clause ends before token setEnd. Here and below, a span is a range of token
+// indexes.
 func (w *walker) deltas(setEnd int) (all []Delta) {
 	set := 0
 	for set < setEnd && !w.isTopLevelWord(set, "SET") {
@@ -26,7 +30,7 @@ func (w *walker) deltas(setEnd int) (all []Delta) {
 			continue
 		}
 		column, isColumn := w.columnName(sides[0])
-		terms := w.terms(sides[1], false)
+		terms := w.terms(sides[1], false /* minus */)
 		columnTerm := slices.IndexFunc(terms, func(t term) bool {
 			name, ok := w.columnName(w.withoutCoalesce(t.span))
 			return ok && !t.minus && strings.EqualFold(name, column)
@@ -74,6 +78,7 @@ func (w *walker) withoutCast(p span) span {
 	if list, ok := w.argumentsOf(p, "CAST"); ok && w.word(list.from+1, "AS") {
 		return span{list.from, list.from + 1}
 	}
+	// "::" is two tokens, so x::type splits into three parts, of which the second is empty.
 	parts := w.splitAt(p, ':')
 	if len(parts) != 3 || !parts[1].empty() {
 		return p

@@ -7,8 +7,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// scanDerived scans a query that AT has built from the clauses of a Statement. Unlike scan, it skips MySQL's executable
-// comments instead of refusing them, because withLockingSubqueries may have added some.
+// scanDerived scans a query that AT has built from the clauses of a Statement.
+// Unlike scan, it skips MySQL's executable comments (/*! … */) instead of refusing
+// them, because AT may have added some itself when it put locking clauses into
+// subqueries.
 func scanDerived(d schema.Dialect, mode Mode, query string) (*source, error) {
 	rules, err := dialectOf(d, mode)
 	if err != nil {

@@ -19,8 +19,9 @@ type dialect struct {
 	// statements maps the first word of a statement to the rule that parses it. It is nil for MySQL, whose statements
 	// package tidb parses.
 	statements map[string]rule
-	// repeatable reports whether a WHERE clause selects the same rows when it runs again. It returns an error if AT
-	// must refuse the clause.
+	// repeatable reports whether a WHERE clause selects the same rows when it runs
+	// again. That matters because AT reads a statement's rows with a separate query
+	// first. It returns an error if AT must refuse the clause.
 	repeatable func(w *walker, where span) (bool, error)
 
 	// supportsReturning is set if AT gets the changed rows of every INSERT, UPDATE and DELETE from RETURNING. That is
@@ -36,8 +37,10 @@ type dialect struct {
 	// subqueriesReadSnapshot is set if the subqueries of a locking SELECT read the transaction's snapshot, unless they have a
 	// locking clause too.
 	subqueriesReadSnapshot bool
-	// wrapped is set in the copy of the dialect with which wrap parses a statement. A Wrapped statement needs no query
-	// for its rows beforehand, so fewer forms are refused.
+	// wrapped is set in the copy of the dialect with which the function wrap parses
+	// a PostgreSQL statement such as MERGE. AT runs such a Wrapped statement inside
+	// a larger query that also reads the old rows. It needs no query for its rows
+	// beforehand, so fewer forms are refused.
 	wrapped bool
 	// lacksForUpdate is set if the database does not know FOR UPDATE. The clause is then removed before the statement runs.
 	lacksForUpdate bool

@@ -2,6 +2,19 @@ package sqlparse
 
 import "strings"
 
+// This file parses INSERT, UPDATE and DELETE for PostgreSQL and SQLite. AT must
+// learn which rows a statement changes, and has three ways to do so:
+//   - The statement reports its rows through RETURNING. AT does this for all writes on
+//     PostgreSQL (supportsReturning), and for some inserts on SQLite.
+//   - AT reads the rows beforehand with a query that it builds from the statement's clauses or
+//     values. The clauses must then be repeatable: select the same rows when they run again.
+//   - On PostgreSQL, AT runs the statement inside a larger query that also reads the old rows.
+//     The statement is parsed again for that, with the flag wrapped, if it was refused.
+//
+// A walker is a cursor over the statement's tokens, and fills in the Statement w.st.
+// A span is a range of token indexes. A clause's span excludes its keywords, so a
+// clause that has a keyword but no content has from > 0 and is empty.
+
 // parseInsert parses an INSERT, starting at the keyword INTO.
 func (w *walker) parseInsert() (err error) {
 	w.st.Kind = Insert
@@ -25,15 +38,18 @@ func (w *walker) parseInsert() (err error) {
 	}
 
 	clauses, _ := w.findClauses(w.at)
-	w.st.Listed = w.peekListedRows(clauses[sectionReturning])
+	w.st.Listed = w.peekListedRows(clauses[sectionReturning]) // Record the values that the text shows, without consuming them.
 	if w.wrapped {
 		return w.parseWrappedInsert(clauses)
 	}
+	// RETURNING is enough if the INSERT cannot update or replace existing rows.
+	// SQLite uses it only if the new rows are not simply the listed values: if rows
+	// may be skipped, or come from a query.
 	insertsFromQuery := w.queryAt(w.at) && !w.word(w.at, "VALUES")
 	usesReturning := w.supportsReturning || w.st.Conflict == Skip || insertsFromQuery
 	if usesReturning && w.st.Conflict != Replace && !w.updatesOnConflict(clauses[sectionReturning]) {
 		w.st.Conflict = 0 // RETURNING reports exactly the new rows, so skipped rows need no special handling.
-		return w.parseReturning(clauses, true)
+		return w.parseReturning(clauses, true /* addIfMissing */)
 	}
 
 	// In all other cases, AT must know the new rows before the statement runs.
@@ -49,7 +65,7 @@ func (w *walker) parseInsert() (err error) {
 		if !w.supportsReturning {
 			w.fillValueExprs(w.st)
 		}
-	case w.queryAt(w.at) && !w.supportsReturning && w.verbIndex == 0:
+	case w.queryAt(w.at) && !w.supportsReturning && w.verbIndex == 0: // SQLite, without a leading WITH clause
 		if err := w.parseInsertSelect(clauses); err != nil {
 			return err
 		}
@@ -86,7 +102,7 @@ func (w *walker) parseInsertSelect(clauses [sectionCount]span) error {
 	w.at = query.to
 	w.st.Selected = &Selected{Query: w.expr(query)}
 	if !repeatable {
-		w.st.Selected.Once = "the clock or random values"
+		w.st.Selected.Once = "the clock or random values" // Once names the construct that must not run twice.
 	}
 	return nil
 }
@@ -347,13 +363,14 @@ func (w *walker) parseRowClauses(clauses [sectionCount]span, otherTables span) e
 	if err != nil {
 		return err
 	}
-	if w.verbIndex > 0 || !otherTables.empty() {
+	if w.verbIndex > 0 || !otherTables.empty() { // The statement has a WITH clause, or further tables.
 		if err := w.fillJoined(otherTables, repeatable && clauses[sectionLimit].empty()); err != nil {
 			return err
 		}
 	}
 	if w.supportsReturning && w.st.Kind == Delete {
-		// RETURNING reveals whether the DELETE matched different rows than an earlier query.
+		// RETURNING reveals whether the DELETE matched different rows than an
+		// earlier query, so the WHERE clause need not be repeatable.
 		w.st.Where = w.expr(clauses[sectionWhere])
 	} else {
 		w.fillRowClauses(w.st, clauses, repeatable)

@@ -5,8 +5,10 @@ import (
 	"strings"
 )
 
-// Equality is a condition that holds for every row that a statement matches: Column equals one of Values, according to
-// the database's comparison rules. For example, "WHERE id IN (1, 2) AND n > 0" has an Equality for id.
+// Equality is a condition that holds for every row that a statement matches: Column
+// equals one of Values, according to the database's comparison rules. For example,
+// "WHERE id IN (1, 2) AND n > 0" has an Equality for id. From such conditions, AT
+// can tell which rows a statement names before it runs.
 //
 // Column is spelled as in the statement, without its qualifier. The caller must check that the table has such a column.
 type Equality struct {
@@ -19,7 +21,9 @@ type Equality struct {
 // costs another pass over the tokens.
 const maxNesting = 32
 
-// readEqualities finds the conjuncts of a condition that are an Equality or a KeyList, and adds them to the statement.
+// readEqualities finds the conjuncts (operands of AND) of a condition that are an
+// Equality or a KeyList, and adds them to the statement. A KeyList compares several
+// columns at once, or one column with an array. A span is a range of token indexes.
 func (w *walker) readEqualities(condition span) {
 	if condition.empty() || w.tokens[condition.from].depth > maxNesting {
 		return
@@ -55,7 +59,7 @@ func (w *walker) conjuncts(p span) (all []span) {
 	openBetweens := 0 // the number of BETWEENs whose AND is still to come
 	for i := p.from; i < p.to; i++ {
 		switch {
-		case w.tokens[i].depth != depth || w.punct(i-1, '.'):
+		case w.tokens[i].depth != depth || w.punct(i-1, '.'): // Skip tokens inside parentheses, and qualified names.
 		case w.word(i, "CASE"):
 			openCases++
 		case w.word(i, "END") && openCases == 0:
@@ -101,7 +105,7 @@ func (w *walker) equality(p span) (Equality, bool) {
 		case w.word(i, "IN"):
 			list := w.withoutParentheses(right)
 			e, ok := w.equalityOf(left, list)
-			return e, ok && list != right
+			return e, ok && list != right // The list must be in parentheses.
 		case w.punct(i, '='):
 			if e, ok := w.equalityOf(left, right); ok {
 				return e, true
@@ -174,7 +178,7 @@ func (w *walker) constant(p span) (Value, bool) {
 	v := w.value(p)
 	switch literal := v.Literal.(type) {
 	case string:
-		return v, !w.backslashEscapes || !strings.Contains(literal, `\`)
+		return v, !w.backslashEscapes || !strings.Contains(literal, `\`) // Backslash escapes have not been decoded.
 	case float64: // The conversion may have rounded a decimal or a large integer.
 		if n, err := strconv.ParseUint(w.text(p.from), 10, 64); err == nil {
 			return Value{Kind: ValueLiteral, Literal: n}, true

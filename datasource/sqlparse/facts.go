@@ -95,7 +95,9 @@ func (s *source) isName(i int, want string) bool {
 	return ok && strings.EqualFold(name, want)
 }
 
-// subqueryAt reports whether a subquery begins at token i. kind is the kind of the enclosing statement.
+// subqueryAt reports whether a subquery begins at token i. kind is the kind of the
+// enclosing statement. The query of an INSERT … SELECT counts as a subquery, and so
+// does SQLite's "x IN table".
 func (s *source) subqueryAt(i int, kind Kind) bool {
 	switch {
 	case s.punct(i-1, '.'):
@@ -108,13 +110,15 @@ func (s *source) subqueryAt(i int, kind Kind) bool {
 
 // changesSessionAt reports whether token i assigns a user variable, or makes a query create a temporary table.
 func (s *source) changesSessionAt(i int, kind Kind) bool {
-	if s.userVariables {
+	if s.userVariables { // MySQL: "@a := …" or "INTO @a"
 		return s.punct(i, ':') && s.punct(i+1, '=') || s.word(i, "INTO") && s.punct(i+1, '@')
 	}
 	// SELECT … INTO a permanent table is refused, so the table is temporary.
 	return kind == Read && s.word(i, "INTO") && !s.word(i-1, "AS") && !s.punct(i-1, '.')
 }
 
+// countConjuncts returns the value for Facts.Conjuncts. A condition that cannot be
+// split at AND, such as "a OR b", counts as one.
 func (w *walker) countConjuncts(condition span) (n int) {
 	if condition.empty() {
 		return 0

@@ -28,6 +28,8 @@ func (s *Selected) Varies(i, n int) bool {
 // INSERT. It returns false if it cannot locate the query.
 func (s *Source) Select() (Expr, bool) {
 	src := s.src
+	// The query begins at the first top-level token that is SELECT or WITH, or that
+	// opens parentheses around one of them.
 	begin := -1
 	for i, t := range src.tokens {
 		query := i

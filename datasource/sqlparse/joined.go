@@ -29,9 +29,11 @@ func (st *Statement) Qualifier() string {
 	return st.Table
 }
 
-// Join fills in st.Where and the clauses of st.Joined for a statement on several tables. verb is the statement's verb.
-// keyword is the word that precedes the tables, such as FROM or USING, and its first occurrence after the verb counts.
-// For an UPDATE, both are "UPDATE". Join returns false if it cannot find these words in the expected order.
+// Join fills in st.Where and the clauses of st.Joined for a statement on several
+// tables. The MySQL parser calls it. verb is the statement's verb. keyword is the
+// word that precedes the tables, such as FROM or USING, and its first occurrence
+// after the verb counts. For an UPDATE, both are "UPDATE". Join returns false if it
+// cannot find these words in the expected order.
 func (s *Source) Join(st *Statement, verb, keyword string) bool {
 	src := s.src
 	verbIndex := src.indexOfTopLevelWord(0, verb)

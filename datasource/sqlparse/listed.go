@@ -1,12 +1,14 @@
 package sqlparse
 
-// Listed describes the rows of an INSERT, as far as its text shows them. See Statement.Listed. The number of values in
-// each row is not checked.
+// Listed describes the rows of an INSERT, as far as its text shows them. It serves
+// the statements for which Statement.Rows stays empty, such as INSERT … SELECT. The
+// number of values in each row is not checked.
 type Listed struct {
 	// Rows holds the rows of VALUES. For INSERT … SELECT, it holds the select list as a single row.
 	Rows [][]Value
-	// Conflict is the action on conflicting rows. An INSERT … SELECT counts at least as Skip, because its query may
-	// return no row.
+	// Conflict is the action on conflicting rows. In ascending order, the values are
+	// 0 (fail), Skip, Change and Replace. An INSERT … SELECT counts at least as
+	// Skip, because its query may return no row.
 	Conflict Conflict
 }
 
@@ -18,6 +20,8 @@ func (w walker) peekListedRows(returning span) *Listed {
 	if w.word(w.at, "SELECT") {
 		l = w.selectList()
 	}
+	// Parse the rows of VALUES, if that comes next: the outer loop reads the rows,
+	// and the inner loop the values of one row.
 	for more := w.accept("VALUES"); more && w.acceptPunct('('); more = w.acceptPunct(',') {
 		var row []Value
 		for more := true; more; more = w.acceptPunct(',') {
@@ -43,6 +47,7 @@ func (w walker) peekListedRows(returning span) *Listed {
 // SELECT is combined with other queries, as by UNION.
 func (w walker) selectList() *Listed {
 	l := &Listed{Rows: make([][]Value, 1), Conflict: max(w.st.Conflict, Skip)}
+	// Scan backwards, so that end becomes the first keyword after the select list.
 	end := len(w.tokens)
 	for i := len(w.tokens) - 1; i > w.at; i-- {
 		if w.tokens[i].depth != 0 {

@@ -45,7 +45,7 @@ func (s *source) lockAt(i int) (lock Lock, end int) {
 	default:
 		return Lock{}, i
 	}
-	if w.accept("OF", "") {
+	if w.accept("OF", "") { // An empty keyword matches any token.
 		// Skip the rest of the list of tables, whose names may be qualified.
 		for w.acceptPunct(',') || w.acceptPunct('.') {
 			if !w.accept("") {

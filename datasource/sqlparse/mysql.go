@@ -42,7 +42,7 @@ func modesFor(d schema.Dialect, sql string) (all []Mode) {
 		relevantBits |= charsetBits
 	}
 	for mode := range modeCount {
-		if mode&^relevantBits == 0 {
+		if mode&^relevantBits == 0 { // mode has no bits other than the relevant ones
 			all = append(all, mode)
 		}
 	}

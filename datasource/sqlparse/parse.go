@@ -59,16 +59,19 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	}
 
 	if err := grammar(src, st); err != nil {
-		return wrapRefused(rules, sql, err)
+		return wrapRefused(rules, sql, err) // On PostgreSQL, AT may still be able to run a refused statement inside a larger query.
 	}
 	st.Facts = src.facts(st.Kind)
 	if rules.supportsReturning && st.Conflict == Change {
-		// Also provide the Wrapped form of an upsert, in case its values are not known beforehand.
+		// Also provide the Wrapped form of a PostgreSQL upsert, in case its values
+		// are not known beforehand. In that form, AT runs the statement inside a
+		// larger query that also reads the old rows.
 		if wrapped, err := wrap(rules, sql); err == nil && wrapped != nil {
 			st.Wrapped = wrapped.Wrapped
 		}
 	}
 
+	// Add the details that depend on the kind of statement and on its number of tables.
 	switch {
 	case st.Kind == Read || st.Kind == Local:
 	case st.Table == "":
@@ -80,7 +83,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		if d == schema.MySQL && selectAt >= 0 {
 			st.Listed = walker{source: src, st: st, at: selectAt}.selectList()
 		}
-	case st.Joined == nil:
+	case st.Joined == nil: // a statement on one table
 		clauses, firstClause := src.findClauses(0)
 		w := &walker{source: src, st: st}
 		w.readEqualities(clauses[sectionWhere])
@@ -88,7 +91,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		if st.Kind == Update {
 			st.Conditions = w.conditions(clauses[sectionWhere])
 		}
-	case len(st.Joined.Tables) == 0:
+	case len(st.Joined.Tables) == 0: // It uses other tables, but changes only st.Table.
 		src.setEqualities(st)
 	default:
 		src.setEqualities(st.Joined.Tables...)

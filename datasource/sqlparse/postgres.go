@@ -7,9 +7,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// postgres is the dialect of PostgreSQL. It assumes that standard_conforming_strings is on, which is the default, and
-// which package datasource/at ensures. The server reports the rows that an INSERT, UPDATE or DELETE has changed through
-// RETURNING, so the parser does not need to predict them.
+// postgres is the dialect of PostgreSQL. It assumes that standard_conforming_strings
+// is on, which is the default, and which package datasource/at ensures. The server
+// reports the rows that an INSERT, UPDATE or DELETE has changed through RETURNING,
+// so the parser does not need to predict them.
+//
+// The field statements maps a statement's first word to its parsing rule.
+// acceptAsLocal accepts a statement that has no rows to protect. refusalRule refuses
+// a statement with a reason and a remedy, and replaces VERB in the reason by the
+// first word. "The images" are the copies of changed rows from which AT restores
+// them.
 var postgres = dialect{
 	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true, procedural: true, typedArguments: true,
 	scanByFirstByte: map[byte]func(*scanner) error{
@@ -92,7 +99,7 @@ var continuedString = regexp.MustCompile(`^(?:[ \t\f\v]*(?:--[^\r\n]*)?[\r\n])+[
 // scans an ordinary word.
 func postgresString(s *scanner) error {
 	start := s.at
-	letter := s.sql[s.at] | ' ' // in lower case
+	letter := s.sql[s.at] | ' ' // Setting this bit converts an ASCII letter to lower case.
 	rest := s.sql[s.at+1:]
 	switch {
 	case letter == 'u' && (strings.HasPrefix(rest, `&'`) || strings.HasPrefix(rest, `&"`)):
@@ -102,7 +109,7 @@ func postgresString(s *scanner) error {
 		if letter == 'e' {
 			return postgresEscapeString(s, start)
 		}
-		return s.quoted(tokenString, '\'', start, false)
+		return s.quoted(tokenString, '\'', start, false /* escapes */)
 	}
 	return s.bareWord()
 }
@@ -111,7 +118,7 @@ func postgresString(s *scanner) error {
 // at offset start, and the scanner is at the opening quote.
 func postgresEscapeString(s *scanner, start int) error {
 	for {
-		if err := s.quoted(tokenString, '\'', start, true); err != nil {
+		if err := s.quoted(tokenString, '\'', start, true /* escapes */); err != nil {
 			return err
 		}
 		gap := continuedString.FindString(s.sql[s.at:])
@@ -162,12 +169,15 @@ var postgresVolatile = map[string]bool{
 	"random_normal": true,
 }
 
-// postgresRepeatable implements dialect.repeatable for PostgreSQL. It refuses a WHERE clause that is not repeatable.
+// postgresRepeatable implements dialect.repeatable for PostgreSQL. A WHERE clause is
+// repeatable if it selects the same rows when it runs again. Only an UPDATE needs
+// that, because AT reads its old rows with a separate query first. The function
+// refuses such an UPDATE if its WHERE clause is not repeatable.
 func postgresRepeatable(w *walker, where span) (bool, error) {
 	if !where.empty() && w.word(where.from, "CURRENT", "OF") {
 		return false, Refuse("WHERE CURRENT OF a cursor", "name the row by its primary key")
 	}
-	if w.st.Kind != Update || w.wrapped {
+	if w.st.Kind != Update || w.wrapped { // A wrapped UPDATE runs in one statement with the query for its old rows.
 		return true, nil // The rows come from RETURNING, not from a separate query.
 	}
 	for i := where.from; i < where.to; i++ {

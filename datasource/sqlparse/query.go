@@ -5,12 +5,22 @@ import (
 	"strings"
 )
 
+// This file parses the queries of PostgreSQL and SQLite. A plain query gets the kind
+// Read. For a SELECT … FOR UPDATE, AT checks the global locks of the locked rows, so
+// it must find their tables and primary keys. It either adds the key columns to the
+// query itself, between Statement.Head and Statement.Tail, or runs a separate query
+// with the same clauses.
+//
+// A walker is a cursor over the statement's tokens, and fills in the Statement w.st.
+// A span is a range of token indexes, and a token's depth is the number of
+// parentheses around it.
+
 // parseQuery parses a statement that begins with SELECT, VALUES, TABLE or WITH, and that must not write.
 func (w *walker) parseQuery() error {
 	w.st.Kind = Read
 	clauses, _ := w.findClauses(0)
 	lock := clauses[sectionLock]
-	if err := w.proveRead(0, 0); err != nil {
+	if err := w.proveRead(0, 0 /* depth */); err != nil { // Check that neither the statement nor its WITH queries write.
 		return err
 	}
 	for i, t := range w.tokens {
@@ -27,7 +37,7 @@ func (w *walker) parseQuery() error {
 	switch {
 	case !clauses[sectionInto].empty():
 		return Refuse(ReasonInto+" creates a table", RemedyInto)
-	case lock.empty() || !w.locksAt(lock.from):
+	case lock.empty() || !w.locksAt(lock.from): // no locking clause, or only FOR SHARE
 		return nil
 	case !w.word(0, "SELECT") && !w.word(0, "WITH"):
 		return Refuse("FOR UPDATE of a query that is no plain SELECT", remedySelect)
@@ -91,11 +101,12 @@ func (w *walker) parseSelectForUpdate(clauses [sectionCount]span) error {
 		w.st.Joined = &Joined{Tables: tables}
 	}
 
-	if w.supportsReturning || !single { // the statement itself will return the keys of the locked rows
+	if w.supportsReturning || !single { // On PostgreSQL, or with several tables, the query itself will return the keys.
 		w.splitBeforeFrom(w.st, clauses)
 	} else if err := w.parseRowClauses(clauses, span{}); err != nil {
 		return err
 	}
+	// On SQLite, key columns cannot be added to a query that groups rows.
 	if !w.supportsReturning && w.st.Head != "" && w.groupsRows(clauses, from) {
 		return Refuse(ReasonGroups, RemedyLockFirst)
 	}
@@ -114,6 +125,8 @@ func (w *walker) parseLockedTables(lock span) (tables []*Statement, single bool,
 		w.accept("LATERAL")
 		name, _ := w.name(w.at)
 		switch {
+		// Without OF, the lock would apply to the rows of a subquery too, which AT
+		// cannot find. A join in parentheses is refused in any case.
 		case w.punct(w.at, '(') && (len(lockedNames) == 0 || !w.queryAt(w.at+1)):
 			return nil, false, Refuse("a derived table", "name the table itself, or the locked tables with FOR UPDATE OF")
 		case w.punct(w.at, '('), w.punct(w.at+1, '('), slices.Contains(w.cteNames, name):

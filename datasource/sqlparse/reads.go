@@ -7,8 +7,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Reads describes the rows that a statement reads. AT uses it to find the primary keys of those rows, so that it can
-// take or check their global locks. ReadsOf computes it.
+// Reads describes the rows that a statement reads. AT uses it to find the primary
+// keys of those rows, so that it can take or check their global locks. ReadsOf
+// computes it.
+//
+// For "SELECT name FROM account WHERE n > 0", AT adds the key columns to the query
+// itself. For a subquery or an aggregate such as "SELECT sum(n) FROM account WHERE n
+// > 0", it needs a separate query for the keys, with the same FROM and WHERE.
 type Reads struct {
 	// Selects lists the SELECTs of the statement that read tables, including subqueries.
 	Selects []Select
@@ -26,8 +31,9 @@ type Reads struct {
 	Omitted error
 	// SkipsLocked is set if the statement or any subquery has a locking clause with SKIP LOCKED.
 	SkipsLocked bool
-	// Summary is the statement in the form that WithoutValues returns. It is empty if the statement has no Selects and
-	// calls no functions.
+	// Summary is the statement without its values and comments, for logs (see
+	// WithoutValues). It is empty if the statement has no Selects and calls no
+	// functions.
 	Summary string
 	columnUse
 }
@@ -47,7 +53,9 @@ func (r *Reads) IsOfOneTable() bool {
 // keeps the outermost SELECT, and moves the error to Omitted.
 func (r *Reads) OmitCorrelated() {
 	if r.Refusal != nil && len(r.Selects) > 0 && r.Selects[0].Inline {
-		// Any other refusal is found before the Selects are described, so Inline would be false.
+		// Inline is set only if nothing had been refused before the Selects were
+		// described. The only refusal that can arise after that point is for a
+		// correlated subquery.
 		r.Omitted = r.Refusal
 		r.Refusal = nil
 		r.Selects = r.Selects[:1]
@@ -87,7 +95,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		return nil, err
 	}
 	localMayHoldQuery := src.word(0, "SET") || src.word(0, "DO") || src.word(0, "CREATE")
-	if kind == Local && !localMayHoldQuery {
+	if kind == Local && !localMayHoldQuery { // Local is the kind of statements such as SET and SHOW.
 		return nil, nil
 	}
 
@@ -195,7 +203,7 @@ func (r *readFinder) findBlocks() {
 		case r.punct(i-1, '.'):
 		case r.word(i, "SELECT"):
 			r.addBlock(r.restOfGroup(i))
-		case r.writes && r.isKeywordIn(i, " UPDATE DELETE MERGE ") && (i == 0 || r.punct(i-1, '(') || r.punct(i-1, ')')):
+		case r.writes && r.isKeywordIn(i, " UPDATE DELETE MERGE ") && (i == 0 || r.punct(i-1, '(') || r.punct(i-1, ')')): // a write at the start, or in or after a WITH query
 			r.refuseJoin(r.restOfGroup(i))
 		case r.word(i, "WITH"):
 			// The error is ignored, because WITH ROLLUP and similar phrases define no queries.
@@ -232,7 +240,7 @@ func (r *readFinder) tableAsQueryAt(i int) bool {
 	if r.word(i, "TABLE") {
 		return !r.word(i-1, "TEMP") && !r.word(i-1, "TEMPORARY")
 	}
-	return r.lacksForUpdate && r.word(i, "IN")
+	return r.lacksForUpdate && r.word(i, "IN") // lacksForUpdate identifies SQLite.
 }
 
 // refuseJoin records a refusal if the UPDATE, DELETE or MERGE in the span change joins its table with other tables.
@@ -269,6 +277,7 @@ func (r *readFinder) isCTE(i int) bool {
 
 // addBlock records the SELECT in the span whole, if it reads any tables.
 func (r *readFinder) addBlock(whole span) {
+	// In an INSERT … SELECT, the SELECT ends at the clause for conflicts.
 	for i := whole.from; i < whole.to; i++ {
 		isOnConflict := r.word(i, "ON", "CONFLICT") && !r.punct(i+2, '.')
 		if isOnConflict || r.word(i, "ON", "DUPLICATE", "KEY") {
@@ -297,7 +306,7 @@ func (r *readFinder) addBlock(whole span) {
 	if b.itemCount == 1 {
 		(&walker{source: &standalone, st: b.tables[0]}).readEqualities(clauses[sectionWhere])
 	}
-	if r.subqueriesReadSnapshot && clauses[sectionLock].empty() {
+	if r.subqueriesReadSnapshot && clauses[sectionLock].empty() { // subqueriesReadSnapshot identifies MySQL.
 		r.addedLocks[whole.to] = " FOR UPDATE"
 	}
 	r.blocks = append(r.blocks, b)
@@ -317,7 +326,7 @@ func (r *readFinder) addFromItems(b *selectBlock, list span) {
 				r.addFromItems(b, inside)
 			}
 		case w.punct(first+1, '(') && !w.word(first, "ONLY"), w.punct(first+1, '.') && w.punct(first+3, '('): // a function
-		case r.isCTE(first), r.subqueriesReadSnapshot && w.word(first, "DUAL"):
+		case r.isCTE(first), r.subqueriesReadSnapshot && w.word(first, "DUAL"): // a WITH query, or MySQL's dummy table
 		default:
 			w.st = &Statement{Kind: SelectForUpdate}
 			err := w.parseTable()
@@ -420,7 +429,7 @@ func (r *readFinder) describe(b selectBlock, lock span) Select {
 			r.refuse("a subquery or aggregate that depends on "+r.text(i)+" of the surrounding query", remedySplit)
 		}
 	}
-	r.renumbered = nil
+	r.renumbered = nil // The separate query numbers its placeholders from $1 again.
 	matching := r.exprWith(b.fromAndWhere, r.addedLocks)
 	keys.Head = "SELECT "
 	keys.Tail = " " + matching.SQL

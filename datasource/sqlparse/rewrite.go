@@ -7,8 +7,10 @@ import (
 	"strings"
 )
 
-// WithReturning returns a copy of an INSERT whose Head is set, so that result columns can be added. It appends
-// RETURNING if the statement has no Head yet. The server must support RETURNING.
+// WithReturning returns a copy of an INSERT whose Head is set. Head is the
+// statement's text up to the point where AT can append result columns. WithReturning
+// appends RETURNING if the statement has no Head yet. The server must support
+// RETURNING.
 func (st *Statement) WithReturning() *Statement {
 	with := *st
 	if st.Head == "" {
@@ -49,7 +51,8 @@ func (st *Statement) WithIntegers(columns []string, name string, values map[int]
 	for i, value := range values {
 		literal := strconv.FormatInt(value, 10)
 		if at < len(columns) && st.Rows[i][at].Kind != ValueDefault {
-			// Keep the old expression in the text, because it may contain placeholders.
+			// Keep the old expression in the text, because it may contain
+			// placeholders. Both branches of the CASE give the new value.
 			literal = "CASE WHEN (" + list.rows[i][at] + ") IS NULL THEN " + literal + " ELSE " + literal + " END"
 		}
 		list.rows[i][at] = literal
@@ -113,8 +116,10 @@ func (l *valueList) text() string {
 // WithAssignment appends an assignment to the ON DUPLICATE KEY UPDATE clause of text, which is the statement's SQL or a
 // rewritten form of it. A REPLACE becomes an INSERT … ON DUPLICATE KEY UPDATE with only that assignment.
 //
-// It returns false if placeholders would follow the assignment. It also returns false if the statement assigns
-// variables, because they would keep their new values if the statement failed.
+// It returns false if placeholders would follow the assignment. It also returns
+// false if the statement assigns variables, because they would keep their new values
+// if the statement failed. That matters because AT uses the added assignment as a
+// guard, which deliberately fails the statement if it meets an unexpected row.
 func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
 	s, err := scan(st.rules, text)
 	if err != nil {
@@ -125,7 +130,7 @@ func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
 		switch {
 		case i > end && t.kind == tokenParam, s.punct(i, ':') && s.punct(i+1, '='):
 			return "", false
-		case st.Head != "" && i < end && s.isTopLevelWord(i, "RETURNING") && !s.punct(i-1, '.'):
+		case st.Head != "" && i < end && s.isTopLevelWord(i, "RETURNING") && !s.punct(i-1, '.'): // Head is set if there is a RETURNING clause.
 			end = i
 		}
 	}

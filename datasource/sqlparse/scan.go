@@ -42,7 +42,8 @@ type source struct {
 	params int
 	// namedParams maps SQLite's named placeholders, such as ":a", to their numbers, counted from 1.
 	namedParams map[string]int
-	// shuffled is the value for Statement.Shuffled.
+	// shuffled is set on SQLite if placeholders such as $2 and $1 do not appear in
+	// the order of their numbers.
 	shuffled bool
 	// renumbered maps argument positions to the numbers that PostgreSQL's placeholders get in a query built from the
 	// statement's clauses. See renumber.
@@ -187,12 +188,12 @@ func (s *scanner) comment() error {
 
 // quotedScanner returns a function that scans a quoted token without backslash escapes.
 func quotedScanner(kind tokenKind, closing byte) func(*scanner) error {
-	return func(s *scanner) error { return s.quoted(kind, closing, s.at, false) }
+	return func(s *scanner) error { return s.quoted(kind, closing, s.at, false /* escapes */) }
 }
 
 // escapedStringScanner returns a function that scans a string in which a backslash escapes the next byte.
 func escapedStringScanner(closing byte) func(*scanner) error {
-	return func(s *scanner) error { return s.quoted(tokenString, closing, s.at, true) }
+	return func(s *scanner) error { return s.quoted(tokenString, closing, s.at, true /* escapes */) }
 }
 
 // quoted scans a string or a quoted identifier, from the opening quote at s.at to the closing quote. The token begins
@@ -205,7 +206,7 @@ func (s *scanner) quoted(kind tokenKind, closing byte, start int, escapes bool) 
 			s.at += 2 // The server skips exactly one byte, even if that is half of a character.
 		case c != closing:
 			s.advance()
-		case closing != ']' && s.at+1 < len(s.sql) && s.sql[s.at+1] == closing:
+		case closing != ']' && s.at+1 < len(s.sql) && s.sql[s.at+1] == closing: // SQLite's [name] has no doubled quote.
 			s.at += 2
 		default:
 			s.at++

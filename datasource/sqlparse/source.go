@@ -9,9 +9,10 @@ import (
 // the programs that need it link. Package tidb provides the Grammar for MySQL.
 type Grammar func(*Source, *Statement) error
 
-// Source gives a Grammar access to a tokenized statement. The Grammar's parser validates and classifies the statement.
-// But the text of the clauses comes from this package's tokens, so that AT's image queries repeat the application's SQL
-// as it was written.
+// Source gives a Grammar access to a tokenized statement. The Grammar's parser
+// (TiDB's, for MySQL) validates and classifies the statement. But the text of the
+// clauses comes from this package's tokens, so that the queries with which AT reads
+// a statement's rows repeat the application's SQL as it was written.
 type Source struct {
 	src     *source
 	clauses [sectionCount]span
@@ -87,7 +88,7 @@ func (s *Source) text(end int) string {
 		if i >= s.alias.from && i < s.alias.to {
 			continue // the parser does not support row aliases
 		}
-		word := src.bytewise(i)
+		word := src.bytewise(i) // the token's text, escaped for a parser that does not know double-byte character sets
 		if strings.EqualFold(word, "VALUE") && s.isCallAt(i) {
 			word = "VALUES" // the parser does not know MariaDB's function VALUE
 		}
@@ -112,7 +113,8 @@ func (s *Source) isCallAt(i int) bool {
 // Text returns the statement, rewritten so that the parser can read it.
 func (s *Source) Text() string { return s.text(len(s.src.tokens)) }
 
-// Expressions fills in the SQL and the position of each value in st.Rows that is a ValueExpr.
+// Expressions fills in the SQL and the position of each value in st.Rows that is a
+// ValueExpr, that is, neither a placeholder nor a constant.
 func (s *Source) Expressions(st *Statement) { s.src.fillValueExprs(st) }
 
 // IsSelect reports whether the statement begins with SELECT.

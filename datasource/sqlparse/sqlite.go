@@ -7,7 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// sqlite is the dialect of SQLite.
+// sqlite is the dialect of SQLite. The field statements maps a statement's first
+// word to its parsing rule. acceptAsLocal accepts a statement that has no rows to
+// protect, and refusalRule refuses a statement with a reason and a remedy.
 var sqlite = dialect{
 	Dialect: schema.SQLite, lacksForUpdate: true, allowsInTable: true,
 	scanByFirstByte: map[byte]func(*scanner) error{
@@ -76,7 +78,7 @@ func sqliteNamedPlaceholder(s *scanner) error {
 		}
 		number = s.params + 1
 		if n, err := strconv.Atoi(name[1:]); err == nil && name == "$"+strconv.Itoa(n) {
-			s.shuffled = s.shuffled || n != number
+			s.shuffled = s.shuffled || n != number // The placeholders do not appear in the order of their numbers.
 			number = n
 		}
 		s.namedParams[name] = number
@@ -105,8 +107,10 @@ var sqliteDateFunctions = map[string]int{
 	"date": 0, "time": 0, "datetime": 0, "julianday": 0, "unixepoch": 0, "strftime": 1, "timediff": 0,
 }
 
-// sqliteRepeatable implements dialect.repeatable for SQLite. Subqueries count as repeatable: a writing transaction is
-// the only writer of the database file, so the image query and the statement see the same rows.
+// sqliteRepeatable implements dialect.repeatable for SQLite. It reports whether a
+// WHERE clause selects the same rows in the statement as in the image query, with
+// which AT reads those rows beforehand. Subqueries count as repeatable: a writing
+// transaction is the only writer of the database file, so both see the same rows.
 func sqliteRepeatable(w *walker, where span) (bool, error) {
 	repeatable := true
 	for i := where.from; i < where.to; i++ {

@@ -84,9 +84,9 @@ func (s *source) writtenTable(verb int) (table string, ok bool) {
 	}
 	switch {
 	case s.word(verb, "INSERT"), s.word(verb, "REPLACE"), s.word(verb, "MERGE"):
-		return table, !s.word(next, "INTO")
+		return table, !s.word(next, "INTO") // If INTO follows, the supposed table was an unknown modifier.
 	case s.word(verb, "UPDATE"):
-		return table, s.word(next, "SET") || s.word(next, "", "SET") || s.word(next, "AS", "", "SET")
+		return table, s.word(next, "SET") || s.word(next, "", "SET") || s.word(next, "AS", "", "SET") // "" matches an alias.
 	case s.word(verb, "DELETE"):
 		if !s.updatesJoins { // not MySQL
 			return table, true

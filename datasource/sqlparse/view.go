@@ -23,6 +23,7 @@ func ReadView(d schema.Dialect, query string) (v View, ok bool, err error) {
 	if err != nil {
 		return v, false, err
 	}
+	// The select list lies between SELECT, which is token 0, and FROM.
 	from := src.indexOfFrom()
 	for begin := 1; begin < from; {
 		end := begin

@@ -94,7 +94,7 @@ func (w *walker) parseTable() (err error) {
 	if _, width := w.sectionAt(w.at); width > 0 {
 		return w.unexpected("a table")
 	}
-	if w.supportsReturning && w.word(w.at, "ONLY") && !w.punct(w.at+1, '.') {
+	if w.supportsReturning && w.word(w.at, "ONLY") && !w.punct(w.at+1, '.') { // supportsReturning identifies PostgreSQL.
 		w.at++ // ONLY makes no difference, because AT refuses tables that have child tables.
 	}
 	w.st.Table, err = w.identifier("a table")

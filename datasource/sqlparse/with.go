@@ -29,7 +29,7 @@ func (w *walker) parseWithClause() (ctes []cte, recursive bool, err error) {
 		if c.body.empty() {
 			return nil, false, w.unexpected("a query in parentheses")
 		}
-		// Skip PostgreSQL's SEARCH and CYCLE clauses.
+		// Skip PostgreSQL's SEARCH and CYCLE clauses. An empty keyword matches any token.
 		if w.accept("SEARCH", "", "FIRST", "BY", "") {
 			for w.acceptPunct(',') {
 				w.at++
@@ -67,8 +67,9 @@ func (w *walker) parenthesized() span {
 // maxWithDepth limits the nesting of WITH clauses, because each level makes another pass over the tokens inside it.
 const maxWithDepth = 1000
 
-// proveRead returns nil only if the statement at token i and all queries of its WITH clauses are recognized as reads.
-// Other subqueries need no check, because no database allows them to write.
+// proveRead returns nil only if the statement at token i and all queries of its WITH
+// clauses are recognized as reads. Other subqueries need no check, because no
+// database allows them to write. depth is the number of enclosing WITH clauses.
 func (s *source) proveRead(i, depth int) error {
 	if depth > maxWithDepth {
 		return Refuse("WITH clauses nested more than 1,000 deep", "list the queries in one clause")

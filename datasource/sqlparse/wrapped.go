@@ -23,8 +23,10 @@ type Query struct {
 	Name string
 	// Text is the SQL of a read-only query. For a WITH query, it is the whole definition, including the name.
 	Text string
-	// Changes describes how the query changes the rows of one table. It is nil for a read-only query, and a MERGE may
-	// have several entries. Changes[0].Head is the query's text, to which result columns can be appended.
+	// Changes describes how the query changes the rows of one table. It is nil for a
+	// read-only query, and a MERGE may have several entries. Changes[0].Head is the
+	// query's text, ending in a RETURNING clause to which AT can append result
+	// columns.
 	Changes []*Statement
 	// Merges is set if the query is a MERGE.
 	Merges bool
@@ -92,8 +94,9 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	return st, nil
 }
 
-// setStandaloneDeletes sets Query.Standalone for each DELETE that does not depend on a write. The walker must be at the main
-// query.
+// setStandaloneDeletes sets Query.Standalone for each DELETE that does not depend on
+// a write. The walker must be at the main query. A query is taken to depend on
+// another query if any of its tokens is the other query's name.
 func (w *walker) setStandaloneDeletes(wrapped *Wrapped, ctes []cte) {
 	var usableQueries []string // the WITH queries so far that a standalone DELETE may use
 	with := "WITH "
@@ -172,7 +175,9 @@ func (w *walker) queryOf(from, to int) (q Query, err error) {
 	return q, nil
 }
 
-// checkReadOnly refuses a query that locks rows, or creates a table.
+// checkReadOnly checks the read-only query in the tokens [from, to). If it is the
+// main query, which is not in parentheses, it must neither lock rows for update nor
+// create a table.
 func (w *walker) checkReadOnly(from, to int) error {
 	for i := from; i < to; i++ {
 		if w.tokens[from].depth == 0 && w.locksAt(i) {
@@ -237,7 +242,7 @@ func (w *walker) parseWrappedInsert(clauses [sectionCount]span) error {
 			break
 		}
 	}
-	return w.parseReturning(clauses, true)
+	return w.parseReturning(clauses, true /* addIfMissing */)
 }
 
 // parseMerge parses a MERGE into w.mergeActions. It refuses the statement unless it is being parsed by wrap.
@@ -309,7 +314,7 @@ func (w *walker) parseMerge() error {
 	}
 
 	clauses, _ := w.findClauses(w.at)
-	if err := w.parseReturning(clauses, true); err != nil {
+	if err := w.parseReturning(clauses, true /* addIfMissing */); err != nil {
 		return err
 	}
 	w.mergeActions[0].Head = w.st.Head

@@ -22,6 +22,8 @@ func Writes(d schema.Dialect, sql string) bool {
 	}
 	for _, verb := range verbs {
 		word, rest, _ := strings.Cut(verb, " ")
+		// These statements run other code, which is only searched for a word such as
+		// INSERT.
 		runsAnother := word == "DO" || word == "ANALYZE" || strings.HasPrefix(verb, "SET STATEMENT ") ||
 			word == "EXPLAIN" && strings.Contains(strings.ToUpper(sql), "ANALYZE")
 		switch {

@@ -27,8 +27,10 @@ type Context struct {
 // writtenByQiao is the pair that marks records written by Qiao. Java ignores pairs that it does not know.
 const writtenByQiao = "by=qiao"
 
-// extendedSerializer is the serializer name of a record in Jackson's format that has entries with an Extension. The
-// name is no longer than "jackson", so that the context has room for the same number of parts.
+// extendedSerializer is the serializer name of a record in Jackson's format that has
+// entries with an Extension, which Java and older releases cannot undo. The name is
+// no longer than "jackson", so that the context has room for the same number of
+// parts.
 const extendedSerializer = "qiao-v2"
 
 // goOnlySerializer is the serializer name of a record in Jackson's format that only Go services may roll back. It

@@ -25,7 +25,9 @@ func (c Codec) Decode(content []byte) (Record, error) {
 	return r, err
 }
 
-// checkClass checks that class is one of the named Seata classes, in either ApachePackage or IOPackage.
+// checkClass checks that class is one of the named Seata classes. Each JSON object
+// of a record names its Java class, whose package depends on Seata's version:
+// ApachePackage or IOPackage.
 func checkClass(class string, names ...string) error {
 	for _, javaPackage := range []string{ApachePackage, IOPackage} {
 		path, inPackage := strings.CutPrefix(class, javaPackage)

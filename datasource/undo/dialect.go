@@ -12,14 +12,15 @@ type dialect struct {
 	// encodeBefore and encodeAfter encode a field of the before image and of the after image. They are nil for
 	// databases whose Java driver handles all values without loss.
 	encodeBefore, encodeAfter fieldEncoder
-	// javaTypes lists the column types that Java's resource manager handles exactly, by name. It is nil if Seata does not
-	// support the database.
+	// javaTypes lists, by name, the column types whose values Seata's Java client
+	// restores exactly. It is nil if Seata does not support the database.
 	javaTypes map[string]javaType
 	// generatesForZero is set if, by default, inserting 0 into an auto-increment column generates the next value.
 	generatesForZero bool
 }
 
-// fieldEncoder encodes the value of f into w, and returns w. On entry, w.Value is an empty buffer to append to.
+// fieldEncoder encodes the value of f, one column of a row, into its JSON form w,
+// and returns w. On entry, w.Value is an empty buffer to append to.
 type fieldEncoder func(c Codec, f image.Field, w wireField) (wireField, error)
 
 var dialects = map[schema.Dialect]dialect{

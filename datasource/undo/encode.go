@@ -17,7 +17,7 @@ func (c Codec) Encode(r Record) ([]byte, error) {
 	const entryOverhead = 900 // the approximate size of an entry without its rows, in bytes
 	size := 0
 	for _, e := range r.Entries {
-		size += entryOverhead + (LeastSize(e.Before)+LeastSize(e.After))*5/4
+		size += entryOverhead + (LeastSize(e.Before)+LeastSize(e.After))*5/4 // Add a quarter, because LeastSize is a lower bound.
 	}
 	// One allocation holds both the scratch buffer for a short value and the output.
 	const scratchSize = 128
@@ -116,6 +116,9 @@ func (w *writer) image(img image.Image, encode fieldEncoder) {
 
 // field writes one field of a row. It encodes the value with encode, or in the default way if encode is nil.
 func (w *writer) field(f image.Field, encode fieldEncoder) (err error) {
+	// A Moment is a MySQL TIMESTAMP in both the session's time zone and UTC. Its
+	// local time is written as the value, and its UTC time as the extra member
+	// "utc".
 	moment, isMoment := f.Value.(image.Moment)
 	if isMoment {
 		f.Value = moment.Local
@@ -133,7 +136,7 @@ func (w *writer) field(f image.Field, encode fieldEncoder) (err error) {
 	}
 	w.object(classField).raw(`,"name":`).text(f.Name).raw(`,"keyType":`).text(keyType)
 	w.raw(`,"type":`).number(int64(encoded.Type)).raw(`,"value":`).json(encoded.Value)
-	if encoded.Exact != nil {
+	if encoded.Exact != nil { // Value is the lossy form that Java's driver reads, and Exact is the true value.
 		w.raw(`,"exact":`).json(encoded.Exact)
 	}
 	if moment.UTC != "" {

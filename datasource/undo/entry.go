@@ -46,6 +46,9 @@ func NewEntry(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, before, aft
 			return Entry{}, err
 		}
 	}
+	// Drop the generated columns from both images, and the unchanged columns that
+	// Java reads in another form from the after image. For an UPDATE, Narrow has
+	// already dropped the unchanged columns from the before image.
 	before = image.Written(t, before)
 	after = image.Compared(t, before, image.Written(t, after))
 	// The name is quoted because Java copies it into its undo SQL unchanged.
@@ -63,16 +66,19 @@ func NewEntry(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, before, aft
 // asks the coordinator to retry.
 type Extension string
 
-// Debit marks an UPDATE of counter columns. It is undone by adding the difference between its images to the current
-// values, instead of restoring the before image. Both images list their rows in the same order. If a column of the
-// before image is NULL in either image, it is a timestamp and not a counter.
+// Debit marks an UPDATE of counter columns, which several global transactions may
+// change at the same time, as in "SET stock = stock - 1". It is undone by adding the
+// difference between its images to the current values, instead of restoring the
+// before image. Both images list their rows in the same order. A column of the
+// before image that is NULL in either image is a timestamp, and not a counter.
 const Debit Extension = "debit"
 
 // Keyless marks an INSERT into a table without a key. The rollback finds the rows by comparing all of their values.
 const Keyless Extension = "keyless"
 
-// indexKey marks an entry whose rows are identified by a unique index, because the table has no primary key. It keeps
-// older readers away, which would use a primary key that is added to the table later.
+// indexKey marks an entry whose rows are identified by a unique index, because the
+// table has no primary key. It keeps older versions from undoing the entry, because
+// they would use a primary key that is added to the table later.
 const indexKey Extension = "index-key"
 
 // extensions lists the extensions that this version can undo.
@@ -85,8 +91,8 @@ func (x Extension) check() error {
 	return fmt.Errorf("%w, or a newer Qiao (extension %q): run a service with the version that wrote it", ErrForeign, x)
 }
 
-// Context returns the record's context, without the Compressor and Parts, which are known only when the record is
-// stored.
+// Context returns the metadata for the record's column "context", without the
+// Compressor and Parts, which are known only when the record is stored.
 func (r Record) Context() Context {
 	if slices.ContainsFunc(r.Entries, func(e Entry) bool { return e.Extension != "" }) {
 		return Context{Serializer: extendedSerializer}

@@ -40,7 +40,7 @@ func Inverse(d schema.Dialect, t *schema.Table, kind sqlparse.Kind, rows []image
 		}
 	}
 	if kind == sqlparse.Insert {
-		where, args := image.WhereKeys(d, t, set.keys, 1)
+		where, args := image.WhereKeys(d, t, set.keys, 1 /* first placeholder */)
 		return Statement{SQL: "DELETE FROM " + t.Quoted(d) + " WHERE " + where, Args: args}, nil
 	}
 	if err := set.chooseColumns(kind); err != nil {
@@ -159,7 +159,7 @@ func (v valueSyntax) update(s *rowSet) Statement {
 			b.WriteString(" " + s.dialect.Quote(s.table.PrimaryKey[0]))
 		}
 		for row := range s.rows {
-			where, key := image.WhereKeys(s.dialect, s.table, s.keys[row:row+1], 1)
+			where, key := image.WhereKeys(s.dialect, s.table, s.keys[row:row+1], 1 /* first placeholder */)
 			if caseOnKey {
 				where = "?"
 			}
@@ -173,7 +173,7 @@ func (v valueSyntax) update(s *rowSet) Statement {
 		}
 		set[i] = s.dialect.Quote(c.Name) + " = " + v.computed(c, "CASE"+b.String()+" END")
 	}
-	where, args := image.WhereKeys(s.dialect, s.table, s.keys, 1)
+	where, args := image.WhereKeys(s.dialect, s.table, s.keys, 1 /* first placeholder */)
 	st.SQL = "UPDATE " + s.table.Quoted(s.dialect) + " SET " + strings.Join(set, ", ") + " WHERE " + where
 	st.Args = append(st.Args, args...)
 	return st

@@ -167,7 +167,7 @@ func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, 
 		if f.Key {
 			neededUse = javaFindsBy
 		}
-		if support.maxUse < neededUse || column.JDBCType == schema.JDBCDistinct {
+		if support.maxUse < neededUse || column.JDBCType == schema.JDBCDistinct { // JDBCDistinct is a PostgreSQL domain.
 			return false
 		}
 		isComputed := column.Generated || undoInserts && column.Identity
@@ -175,7 +175,7 @@ func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, 
 			return false
 		}
 
-		zeroIsRegenerated := undoInserts && column.AutoIncrement && dialects[c.Dialect].generatesForZero
+		zeroIsRegenerated := undoInserts && column.AutoIncrement && dialects[c.Dialect].generatesForZero // MySQL replaces an inserted 0 by a new id.
 		for _, row := range img.Rows {
 			v := row[i].Value
 			if v == nil {
@@ -239,7 +239,9 @@ func isOrdinaryNumber(_ Codec, v any) bool {
 	return !math.IsNaN(f) && !math.IsInf(f, 0) && !isNegativeZero
 }
 
-// isParsedExactly reports whether MySQL parses all numbers in the text of a JSON document without loss. See jsonPlaceholder.
+// isParsedExactly reports whether MySQL parses all numbers in the text of a JSON
+// document without loss. That is so if jsonPlaceholder finds no number that it has
+// to correct.
 func isParsedExactly(_ Codec, v any) bool {
 	text, ok := v.(string)
 	return ok && jsonPlaceholder(text) == plainJSONPlaceholder
@@ -255,7 +257,7 @@ func isOrdinaryTime(c Codec, v any) bool {
 	case image.Year:
 		return c.Zone != nil && v >= firstReliableZoneYear
 	case image.Instant:
-		c.Zone = time.UTC
+		c.Zone = time.UTC // An Instant is in UTC, so it does not depend on the JVM's zone. c is a copy.
 		text = string(v)
 	case image.Date:
 		text = string(v) + " 00:00:00"

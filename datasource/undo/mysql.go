@@ -136,7 +136,7 @@ func mysqlOperand(c schema.Column, v any) string {
 	case uint64:
 		return "CAST(? AS UNSIGNED)"
 	case float64:
-		return "(? + 0e0)"
+		return "(? + 0e0)" // Adding a DOUBLE zero makes the value a DOUBLE.
 	case []byte:
 		return "CAST(? AS BINARY)"
 	case string:

@@ -21,7 +21,7 @@ func jsonPlaceholder(text string) string {
 	decoder.UseNumber()
 	_ = eachNumber(decoder, "$", func(path, number string) { // the database will report invalid JSON
 		if literal := numberLiteral(number); literal != "" {
-			b.WriteString(", _utf8mb4 x'" + hex.EncodeToString([]byte(path)) + "', " + literal)
+			b.WriteString(", _utf8mb4 x'" + hex.EncodeToString([]byte(path)) + "', " + literal) // The path is in hexadecimal, so it needs no escaping.
 		}
 	})
 	if b.Len() == 0 {
@@ -84,6 +84,8 @@ func numberLiteral(number string) string {
 	case number != plainDouble(number):
 		return "CAST('" + number + "' AS DECIMAL(" + strconv.Itoa(len(whole)+len(fraction)) + "," + strconv.Itoa(len(fraction)) + "))"
 	}
+	// The number is a DOUBLE. It needs a literal only if it is beyond the limits of
+	// the parser.
 	power, _ := strconv.Atoi(exponent) // 0 if there is no exponent
 	power -= len(fraction)
 	significantDigits := len(strings.TrimLeft(whole+fraction, "0"))

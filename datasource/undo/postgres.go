@@ -13,6 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 )
 
+// This file converts PostgreSQL's values to and from the JSON of an undo record, and
+// builds PostgreSQL's undo statements. The JSON must be the same as Seata's Java
+// client writes with the library Jackson, so that Go and Java can roll back each
+// other's branches. Most values are written as ["Java class", value], and some as
+// objects with a member "@class".
+
 // Java classes of PostgreSQL's values.
 const (
 	classUUID       = "java.util.UUID"
@@ -173,7 +179,7 @@ func decodeUUID(raw json.RawMessage) (any, error) {
 	text = strings.ToLower(text)
 	for i, r := range text {
 		allowed := "0123456789abcdef"
-		if i == 8 || i == 13 || i == 18 || i == 23 {
+		if i == 8 || i == 13 || i == 18 || i == 23 { // A UUID has groups of 8, 4, 4, 4 and 12 digits.
 			allowed = "-"
 		}
 		if !strings.ContainsRune(allowed, r) {
@@ -247,7 +253,7 @@ func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 func appendElement(dst []byte, class, text string) ([]byte, error) {
 	switch class {
 	case classString:
-		return appendString(dst, 0, text)
+		return appendString(dst, 0 /* jdbcType */, text)
 	case classBoolean:
 		return appendJSON(dst, text == "t")
 	case classInteger, classShort, classLong:
@@ -412,6 +418,8 @@ func elementText(v any) string {
 // insertPostgres builds the INSERT that restores deleted rows. OVERRIDING SYSTEM VALUE lets it restore identity columns
 // too.
 func (s *rowSet) insertPostgres() Statement {
+	// RowSet passes the rows as one array argument for each column, starting at
+	// placeholder $1. Member refers to one of its columns.
 	from, args := image.RowSet(s.columns, len(s.rows), 1, s.value)
 	members := make([]string, len(s.columns))
 	for i, c := range s.columns {

@@ -24,8 +24,10 @@ type Shape struct {
 	Cascades []string `json:"cascades"`
 	// Hidden is set if the statement or its undo fires a trigger that the user cannot see, and that uses other tables.
 	Hidden bool `json:"hidden"`
-	// NoOrphans is set if the branch deleted rows of the table before this UPDATE, and no rows referred to the deleted
-	// rows when the UPDATE ran. See schema.Reference.CascadesToOrphans.
+	// NoOrphans is set if the branch deleted rows of the table before this UPDATE,
+	// and no rows referred to the deleted rows when the UPDATE ran. A deferred
+	// foreign key would tolerate such rows (orphans) until COMMIT, and the UPDATE
+	// could cascade to them.
 	NoOrphans bool `json:"noOrphans"`
 }
 
@@ -36,7 +38,7 @@ func ShapeOf(t *schema.Table, kind sqlparse.Kind, before image.Image) Shape {
 	for i, c := range t.Columns {
 		declared := cmp.Or(c.Cast, c.DatabaseType)
 		if len(declared) > longestType {
-			declared = fmt.Sprintf("%.16s…%x", declared, crc32.ChecksumIEEE([]byte(declared)))
+			declared = fmt.Sprintf("%.16s…%x", declared, crc32.ChecksumIEEE([]byte(declared))) // the first 16 characters and the checksum
 		}
 		s.Columns[i] = [2]string{c.Name, declared}
 	}
@@ -45,6 +47,8 @@ func ShapeOf(t *schema.Table, kind sqlparse.Kind, before image.Image) Shape {
 			s.Hidden = true
 		}
 	}
+	// This temporary entry has no Shape, so NewCascades returns all foreign keys
+	// that the statement triggers.
 	for _, key := range (Entry{Kind: kind, Before: before}).NewCascades(t) {
 		s.Cascades = append(s.Cascades, cascadeName(key))
 	}
@@ -57,7 +61,7 @@ func (e Entry) NewCascades(t *schema.Table) []schema.Reference {
 	if e.Kind == sqlparse.Insert || len(t.References) == 0 {
 		return nil
 	}
-	var assigned []string
+	var assigned []string // Cascades takes nil to mean a DELETE.
 	if e.Kind == sqlparse.Update {
 		assigned = e.Assigned()
 	}

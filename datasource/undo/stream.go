@@ -160,7 +160,9 @@ func (r reader) field(f *image.Field) error {
 		case "type":
 			return r.decodeInto(&f.Type)
 		case "value", "exact":
-			// "exact" takes precedence over "value", whichever of them comes first.
+			// "value" may be the lossy form that Java's driver reads. Qiao then adds
+			// the true value as "exact", which takes precedence whichever of them
+			// comes first.
 			value, err := r.ReadValue()
 			if name == "exact" || !hasExact {
 				*r.valueBuffer = append((*r.valueBuffer)[:0], value...)
@@ -184,7 +186,7 @@ func (r reader) field(f *image.Field) error {
 	if err != nil {
 		return fmt.Errorf("column %s: %w", f.Name, err)
 	}
-	if utc != "" {
+	if utc != "" { // Qiao stores a MySQL TIMESTAMP both in the session's time zone and in UTC.
 		f.Value = image.Moment{Local: image.Timestamp(fmt.Sprint(f.Value)), UTC: image.Timestamp(utc)}
 	}
 	return nil
@@ -205,7 +207,7 @@ func (r reader) decodeInto(v any) error {
 	return json.Unmarshal(raw, v)
 }
 
-// maxCachedString is the maximum length of the strings that reader.known caches, in bytes.
+// maxCachedString is the maximum length of the strings in reader.stringCache, in bytes.
 const maxCachedString = 100
 
 // text decodes the next JSON string, using r.stringCache.

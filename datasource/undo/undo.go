@@ -45,9 +45,11 @@ func undecodable(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrUndecodable, fmt.Sprintf(format, args...))
 }
 
-// InUTC replaces each image.Moment in the record with its UTC value, for use by a session in UTC. It modifies the rows
-// in place, and reports whether it found any such values. If it found none, the record's times are meant for sessions
-// that are set up like the sessions of the service that wrote it.
+// InUTC replaces each image.Moment in the record with its UTC value, for use by a
+// session in UTC. A Moment is a MySQL TIMESTAMP that was stored both in local time
+// and in UTC. InUTC modifies the rows in place, and reports whether it found any
+// such values. If it found none, the record's times are meant for sessions that are
+// set up like the sessions of the service that wrote it.
 func (r Record) InUTC() (found bool) {
 	for _, e := range r.Entries {
 		for _, row := range append(slices.Clone(e.Before.Rows), e.After.Rows...) {

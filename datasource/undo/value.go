@@ -261,6 +261,8 @@ func (c Codec) dateZone(t time.Time) *time.Location {
 	if t.UTC().Year() >= firstHistoricalZoneYear {
 		return c.zone()
 	}
+	// Find the standard offset, without daylight saving, from January of a recent
+	// year. In the southern hemisphere, use July.
 	standard := time.Date(2024, time.January, 1, 0, 0, 0, 0, c.zone())
 	if standard.IsDST() {
 		standard = standard.AddDate(0, 6, 0)
@@ -451,5 +453,7 @@ func (c Codec) decodeMoment(raw json.RawMessage) (time.Time, error) {
 	if len(parts) != 2 || parts[1] < 0 || parts[1] >= int64(time.Second) {
 		return time.Time{}, undecodable("%s is no [milliseconds, nanoseconds]", raw)
 	}
+	// Both numbers include the milliseconds of the second, so add only the
+	// nanoseconds below one millisecond.
 	return time.UnixMilli(parts[0]).Add(time.Duration(parts[1] % int64(time.Millisecond))).In(c.zone()), nil
 }

@@ -43,7 +43,7 @@ func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 	if kept, ok := rows.(*KeptRows); ok {
 		return kept, nil
 	}
-	kept, _, err := Keep(rows, 0)
+	kept, _, err := Keep(rows, 0 /* hiddenColumns */)
 	return kept, err
 }
 
@@ -66,7 +66,7 @@ func Keep(inner driver.Rows, hiddenColumns int) (kept *KeptRows, hiddenValues []
 		if err != nil {
 			return nil, nil, err
 		}
-		next, _, err := bufferResultSet(inner, 0)
+		next, _, err := bufferResultSet(inner, 0 /* hiddenColumns */)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -82,13 +82,13 @@ func Join(all []*KeptRows) *KeptRows {
 		joined.laterSets = append(joined.laterSets, r)
 		joined.laterSets = append(joined.laterSets, r.laterSets...)
 	}
-	_ = joined.NextResultSet() // fails only if all is empty; joined then has no columns
+	_ = joined.NextResultSet() // Move to the first set. This fails only if all is empty; joined then has no columns.
 	return joined
 }
 
 // bufferResultSet buffers the current result set of inner. See Keep for hiddenColumns and hiddenValues.
 func bufferResultSet(inner driver.Rows, hiddenColumns int) (kept *KeptRows, hiddenValues [][]any, err error) {
-	described := &OwnedRows{Rows: inner}
+	described := &OwnedRows{Rows: inner} // OwnedRows supplies defaults for the column type methods that the driver lacks.
 	names := inner.Columns()
 	width := len(names) - hiddenColumns
 	kept = &KeptRows{names: make([]string, width)}
@@ -103,7 +103,7 @@ func bufferResultSet(inner driver.Rows, hiddenColumns int) (kept *KeptRows, hidd
 	count := 0
 	for ; ; count++ {
 		if len(free) == 0 {
-			free = make([]driver.Value, min(count+2, maxBlockRows)*len(names))
+			free = make([]driver.Value, min(count+2, maxBlockRows)*len(names)) // Blocks start small and grow with the result.
 			blocks = append(blocks, free)
 		}
 		values := free[:len(names):len(names)]

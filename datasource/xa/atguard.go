@@ -63,7 +63,7 @@ func (r *Resource) newATGuard(ctx context.Context, xid string) (*atGuard, error)
 	if checker == nil {
 		return nil, fmt.Errorf("%w: %w; %s", ErrNotIsolated, rm.ErrNoTableLocks, capability.Remedy)
 	}
-	if err := checker.CheckTables(ctx, xid, r.cfg.ResourceID, nil); err != nil {
+	if err := checker.CheckTables(ctx, xid, r.cfg.ResourceID, nil /* tables */); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, err)
 	}
 	return &atGuard{coordinator: checker}, nil
@@ -86,6 +86,9 @@ func (g *atGuard) check(ctx context.Context, t *localTx) error {
 		return nil
 	}
 	r := t.conn.res
+	// The tables come from two sources. PostgreSQL lists them now, and on MySQL
+	// addTables has collected them. If the branch's own session cannot list them, or
+	// may have renamed a table, ask on another session.
 	tables, altered, err := r.db.lockedTables(ctx, t.conn.session, *t.conn.id)
 	needsOtherSession := err != nil || altered
 	if needsOtherSession {
@@ -151,7 +154,7 @@ func (d *mysqlDatabase) lockedTables(context.Context, querier, sessionID) ([]str
 // statementTables returns the tables that a statement names, and the tables that foreign keys may change along with them. It
 // returns ErrNotIsolated if the statement may change further tables.
 func (d *mysqlDatabase) statementTables(ctx context.Context, s querier, query string) ([]string, error) {
-	if query == rawQuery {
+	if query == rawQuery { // The application has used the driver's connection directly, so the SQL is unknown.
 		return nil, fmt.Errorf("%w: what is done on the driver's own connection may change any table", ErrNotIsolated)
 	}
 	session, err := s.query(ctx, "SELECT DATABASE(), "+sqlparse.SessionMode)
@@ -204,6 +207,7 @@ func (d *mysqlDatabase) statementTables(ctx context.Context, s querier, query st
 // changed tables are then unknown.
 func (d *mysqlDatabase) cascadedTables(ctx context.Context, s querier, tables []string) (cascaded []string, err error) {
 	inTables := " IN (" + hexLiterals(tables) + ")"
+	// Each result row has a problem, or "" if there is none, and a table's name.
 	rows, err := s.query(ctx, "SELECT 'is a view', table_name FROM information_schema.tables"+
 		" WHERE table_schema = DATABASE() AND table_type = 'VIEW' AND table_name"+inTables+
 		" UNION ALL SELECT 'has a trigger', event_object_table FROM information_schema.triggers"+

@@ -16,7 +16,10 @@ import (
 // branch is the in-memory state of an XA branch whose phase one runs, or ran, in this process. It exists from just
 // before the registration until phase one fails or phase two finishes the branch.
 type branch struct {
-	name   branchName
+	name branchName
+	// origin identifies the process, the branch's number and the database session.
+	// It is stored at the coordinator as the branch's application data, and comes
+	// back with each phase-two request.
 	origin origin
 	tx     *localTx
 	// doomed is set when a rollback request has arrived. Phase one must then stop.
@@ -55,9 +58,13 @@ const (
 	endedFailed
 )
 
-// registry tracks the unfinished branches of a data source in this process, so that phase two can find them. It also
-// keeps the sessions that have left the application's pool with a prepared branch (see detach.go). It is safe for
-// concurrent use.
+// registry tracks the unfinished branches of a data source in this process, so that
+// phase two can find them. It is safe for concurrent use.
+//
+// On MariaDB and older MySQL, a prepared branch stays attached to its session
+// (database connection), which then leaves the application's pool. The registry
+// holds that session for phase two. Afterwards it keeps the session as idle, for
+// reuse.
 type registry struct {
 	// process is a random id by which the registry recognizes its branches in phase-two requests.
 	process string
@@ -130,7 +137,8 @@ func (r *registry) forget(b *branch) {
 	delete(r.branches, b.origin.Branch)
 }
 
-// fail ends phase one of a branch that is certainly not prepared.
+// fail ends phase one of a branch that is certainly not prepared. That includes a
+// read-only branch that has already been committed.
 func (r *registry) fail(b *branch) {
 	r.forget(b)
 	b.phaseOneResult = endedFailed

@@ -17,9 +17,11 @@ type conn struct {
 	*session
 	// tx is the open local transaction, or nil.
 	tx *localTx
-	// detached is set while the session is reserved for phase two of the branch that it prepared. The pool then
-	// discards the connection and opens another. An application that holds it as a sql.Conn gets the session back after
-	// phase two. See detach.go.
+	// detached is set while the session is reserved for phase two of the branch that
+	// it prepared. That is needed on MariaDB and older MySQL, where a prepared
+	// branch stays attached to its session. The pool then discards the connection
+	// and opens another. An application that holds it as a sql.Conn gets the session
+	// back after phase two, through reattach.
 	detached bool
 	// closed is set by Close. The session may then belong to another connection, and must not be used.
 	closed bool
@@ -49,7 +51,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if c.tx != nil && (c.tx.xid != "" || xid != "") { // global transactions do not allow nested local transactions
 		return nil, wrap.ErrWithin
 	}
-	tx, err := c.beginLocal(ctx, xid, opts, nil)
+	tx, err := c.beginLocal(ctx, xid, opts, nil /* first statement */)
 	if err != nil {
 		return nil, c.blameContext(ctx, err)
 	}
@@ -76,7 +78,8 @@ type boundTx struct{ commit, rollback func() error }
 func (t boundTx) Commit() error   { return t.commit() }
 func (t boundTx) Rollback() error { return t.rollback() }
 
-// callDriver runs a driver call while it holds the session's mutex. If the session is detached, call reattaches it first.
+// callDriver runs a driver call while it holds the session's mutex. If the session
+// is detached, callDriver reattaches it first.
 func (c *conn) callDriver(ctx context.Context, run func() error) error {
 	if err := c.reattach(ctx); err != nil {
 		return err
@@ -176,9 +179,9 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 	switch {
 	case xid == "":
 		err = c.callDriver(ctx, work)
-	case c.tx != nil && c.tx.branch == nil:
+	case c.tx != nil && c.tx.branch == nil: // a read-only local transaction, which is not a branch
 		err = c.tx.run(ctx, st, work)
-	case c.tx != nil:
+	case c.tx != nil: // A branch must know when its rows are open, because it cannot be rolled back until they are closed.
 		err = c.tx.run(ctx, st, func() error {
 			if err := work(); err != nil {
 				return err
@@ -226,7 +229,7 @@ func (c *conn) autocommitQuery(ctx context.Context, xid string, st *statement, r
 		}
 		// Buffer the rows, so that the branch can be prepared before the query returns. Preparing it in the rows' Close
 		// would hide a failure, because callers ignore the error of Close.
-		buffered, _, err = wrap.Keep(rows, 0)
+		buffered, _, err = wrap.Keep(rows, 0 /* hiddenColumns */)
 		return err
 	})
 	if err != nil {
@@ -242,8 +245,11 @@ func (c *conn) resolveXID(ctx context.Context, st *statement) (string, error) {
 	if sqlparse.Verb(c.res.cfg.Dialect, st.query) == "USE" {
 		c.res.switchesDatabases.Store(true)
 	}
-	// A global transaction that holds row locks may have taken this connection only to read, so notify the pool watch.
-	_ = c.res.poolWatch.Admit(wrap.XID(ctx), false)
+	// poolWatch detects deadlocks between row locks and the connection pool. A
+	// global transaction that holds row locks may have taken this connection only to
+	// read, so tell poolWatch about every statement. Admit refuses only writes, so
+	// its result can be ignored.
+	_ = c.res.poolWatch.Admit(wrap.XID(ctx), false /* writes */)
 	if c.tx == nil {
 		return wrap.XID(ctx), nil
 	}
@@ -251,7 +257,7 @@ func (c *conn) resolveXID(ctx context.Context, st *statement) (string, error) {
 		return xid, c.tx.join(ctx, xid, st)
 	}
 	c.tx.joinable = false
-	return wrap.Global(ctx, true, c.tx.xid)
+	return wrap.Global(ctx, true /* inLocalTx */, c.tx.xid) // This fails if ctx carries a different XID.
 }
 
 // autocommit runs a statement that is outside any local transaction as a separate branch: it begins the branch, runs
@@ -309,7 +315,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt,
 	defer func() { err = c.blameContext(ctx, err) }()
 	if xid := wrap.XID(ctx); xid != "" && c.tx != nil && c.tx.joinable {
 		// join now: the statement may later be executed without a context
-		if err := c.tx.join(ctx, xid, nil); err != nil {
+		if err := c.tx.join(ctx, xid, nil /* first statement */); err != nil {
 			return nil, err
 		}
 	}
@@ -331,8 +337,9 @@ func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
 	return err
 }
 
-// rawQuery is a placeholder for the unknown SQL that runs through Lend. The tables that this SQL uses are unknown too.
-// If the SQL ends the transaction, the database itself refuses the prepare.
+// rawQuery is a placeholder for the unknown SQL that runs through Lend. Its keyword
+// makes it count as a write. The tables that this SQL uses are unknown too. If the
+// SQL ends the transaction, the database itself refuses the prepare.
 const rawQuery = "LOAD"
 
 // Close closes the connection, and the database rolls back any open transaction. A detached session stays open, because
@@ -400,7 +407,10 @@ func (c *conn) IsValid() bool {
 
 // CheckNamedValue lets the driver convert an argument.
 func (c *conn) CheckNamedValue(v *driver.NamedValue) error {
-	if wrap.BindXID(v, false, "") { // the row needs no XID: it is invisible until its branch has committed
+	// The outbox passes a special argument for the XID of a message's row. Under XA
+	// that row needs no XID, because it is invisible until its branch has committed.
+	// So the local transaction's XID is not passed.
+	if wrap.BindXID(v, false /* inLocalTx */, "") {
 		return nil
 	}
 	if n, ok := c.inner.(driver.NamedValueChecker); ok {

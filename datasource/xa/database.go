@@ -63,7 +63,8 @@ type database interface {
 	beginUnnamed(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
 	// start begins the transaction once the branch's name is known, if beginUnnamed could not (MySQL).
 	start(ctx context.Context, s querier, n branchName, opts driver.TxOptions) error
-	// initialize prepares the branch on session s, whose identity is id. On MySQL it also updates id.ReadOnly.
+	// initialize prepares the branch (XA PREPARE or PREPARE TRANSACTION) on session
+	// s, whose identity is id. On MySQL it also updates id.ReadOnly.
 	initialize(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error)
 	// rollback rolls back a transaction that is not prepared.
 	rollback(ctx context.Context, s *session, n branchName) error
@@ -71,7 +72,8 @@ type database interface {
 	// finish commits or rolls back a branch that was prepared by the session from. It returns errNotFound if the
 	// database does not know the branch, errReadOnly if the server is not the primary, or the database's error.
 	finish(ctx context.Context, s querier, n branchName, from sessionID, commit bool) error
-	// completePhaseOne lists the prepared transactions whose names have Seata's format.
+	// completePhaseOne lists the prepared transactions whose names have Seata's
+	// format. It changes nothing.
 	completePhaseOne(ctx context.Context, s querier) ([]branchName, error)
 	// killIfIdle kills session p if it has been idle for longer than idle. Only databases whose branches stay attached need
 	// this.
@@ -81,9 +83,13 @@ type database interface {
 	// terminateSQL returns the SQL that kills session p.
 	terminateSQL(p sessionID) string
 
-	// probe checks once whether a slow statement waits for a prepared branch of its own global transaction.
+	// probe checks once whether a slow statement, described by w, waits for a
+	// prepared branch of its own global transaction. That would be a deadlock which
+	// the database cannot detect.
 	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
-	// findBlocker returns the branch among candidates that the running statement of t is proven to wait for, or nil.
+	// findBlocker returns the branch among candidates that the running statement of
+	// t is proven to wait for, or nil. running holds that statement's SQL and
+	// arguments.
 	findBlocker(ctx context.Context, t *localTx, running footprint, candidates []*branch) (*branch, error)
 
 	// checkInBranch returns an error if a statement must not run inside a branch.

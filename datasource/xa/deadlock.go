@@ -11,6 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
+// This file detects self-deadlocks. Suppose that one XA branch updates a row and is
+// prepared, and a second branch of the same global transaction updates the same row.
+// The second branch waits for a lock that is released only when the global
+// transaction ends. So a statement that runs for long is probed: another connection
+// asks the database what the statement waits for.
+
 // probeInterval is how long a statement runs before the first check for a self-deadlock, and the interval between later
 // checks.
 const probeInterval = time.Second
@@ -32,11 +38,15 @@ const (
 type waiter struct {
 	tx *localTx
 	st *statement
-	// comparedBranches is the number of earlier branches whose footprints are known not to overlap with the statement.
+	// The remaining fields are used only on MySQL. comparedBranches is the number of
+	// earlier branches whose recorded statements (footprints) are known not to lock
+	// the rows of this statement.
 	comparedBranches int
 	// probeCount counts the readings of InnoDB's status.
 	probeCount int
-	// preparedSince maps each prepared InnoDB transaction to the number of the probe that first saw it. See eliminate.
+	// preparedSince maps each prepared InnoDB transaction to the number of the probe
+	// that first saw it. From these numbers, the probes deduce which transactions
+	// belong to the statement's own global transaction.
 	preparedSince map[string]int
 	// foreignSince does the same for the rows of XA RECOVER that belong to other global transactions.
 	foreignSince map[string]int
@@ -65,7 +75,7 @@ func (t *localTx) runWithDeadlockProbe(ctx context.Context, st *statement, work 
 		return nil
 	case v == deadlocked:
 		return fmt.Errorf("%w (%w)", ErrSelfDeadlock, wrap.NotRepeatable(err))
-	case v == suspected && (ctx.Err() != nil || t.branch.doomed.Load()):
+	case v == suspected && (ctx.Err() != nil || t.branch.doomed.Load()): // The context or a rollback request has ended the statement.
 		return fmt.Errorf("%w (it may have waited for a lock of an earlier XA branch of its own global transaction: "+
 			"change a row in one local transaction only)", err)
 	}
@@ -128,7 +138,7 @@ WHERE 0 = ANY (pg_blocking_pids(queue.pid)) GROUP BY queue.pid`
 // probe reports a deadlock if the statement, or a session that it queues behind, waits for a lock whose prepared
 // holders all belong to the statement's global transaction.
 func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
-	names, err := d.completePhaseOne(ctx, s)
+	names, err := d.completePhaseOne(ctx, s) // This lists the prepared branches.
 	if err != nil {
 		return unrelated, err
 	}

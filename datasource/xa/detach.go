@@ -9,6 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
+// On MariaDB and older MySQL, a prepared branch stays attached to the session (the
+// physical connection) that prepared it. The application cannot use that session
+// until phase two. So the session is detached from its conn, the connection in the
+// application's pool, and is held for phase two. session.refs counts its two users,
+// the conn and the branch. When both are done, the session can serve a new conn.
+
 // errDetached is returned when the application uses a sql.Conn whose session is still detached or has been closed.
 // Substituting another session is not an option: it would silently lack the current database, variables, temporary
 // tables and locks of the first.
@@ -65,6 +71,6 @@ func (s *session) closeStale() {
 func (r *Resource) unref(s *session) {
 	if s.refs.Add(-1) == 0 {
 		r.branches.recycle(s)
-		r.idle.Added()
+		r.idle.Added() // Count the idle session against the limit on internal connections.
 	}
 }

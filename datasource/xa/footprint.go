@@ -38,7 +38,7 @@ type footprint struct {
 
 // footprintOf copies st and its arguments, which the application may change afterwards.
 func footprintOf(st *statement) footprint {
-	f := footprint{query: st.query, args: make([]any, len(st.args)), lockedRows: 1}
+	f := footprint{query: st.query, args: make([]any, len(st.args)), lockedRows: 1} // recordFootprint corrects the count if the statement reports one.
 	for i, arg := range st.args {
 		switch v := arg.Value.(type) {
 		case []byte:
@@ -80,12 +80,13 @@ func (t *localTx) recordFootprint(st *statement) {
 	}
 }
 
-// needsOwnRows reports whether the statement needs a row that an earlier branch of its global transaction has locked
-// through this data source.
+// needsOwnRows reports whether the slow statement of w needs a row that an earlier
+// branch of its global transaction has locked through this data source. If so, it is
+// deadlocked, because that branch keeps its locks until the global transaction ends.
 func (w *waiter) needsOwnRows(ctx context.Context) bool {
 	r := w.tx.conn.res
 	earlier := r.branches.preparedIn(w.tx.xid)
-	if len(earlier) == w.comparedBranches {
+	if len(earlier) == w.comparedBranches { // An earlier call has compared these branches without finding an overlap.
 		return false
 	}
 	found, err := r.db.findBlocker(ctx, w.tx, footprintOf(w.st), earlier)
@@ -99,7 +100,7 @@ func (w *waiter) needsOwnRows(ctx context.Context) bool {
 // f needs.
 func (d *mysqlDatabase) findBlocker(ctx context.Context, t *localTx, f footprint, candidates []*branch) (_ *branch, lastErr error) {
 	r := t.conn.res
-	if r.switchesDatabases.Load() || sqlparse.MySQL == nil {
+	if r.switchesDatabases.Load() || sqlparse.MySQL == nil { // After USE, table names are ambiguous. Without the parser, nothing can be compared.
 		return nil, nil
 	}
 	var setting string // the SQL mode of the sessions that overlap uses; they share the application's DSN
@@ -151,7 +152,7 @@ func (f footprint) parse(mode sqlparse.Mode) *rowSet {
 		return nil
 	}
 	_, calls := sqlparse.BodyIn(schema.MySQL, mode, st.Where.SQL)
-	if len(calls) > 0 || st.Before.SQL != "" {
+	if len(calls) > 0 || st.Before.SQL != "" { // The parser sets Before if the clauses may select other rows when they run again.
 		return nil
 	}
 	if unrepeatablePattern.MatchString(st.Where.SQL + " " + st.ForUpdateSuffix) {
@@ -171,8 +172,8 @@ func (s *rowSet) table() string {
 
 // overlap reports whether some row is in both locked and wanted. Its query takes no locks.
 func overlap(ctx context.Context, db *sql.DB, locked, wanted *rowSet) (found bool, err error) {
-	level := sql.LevelReadCommitted // shows the rows as the earlier statement found them
-	if locked.Kind == sqlparse.Insert {
+	level := sql.LevelReadCommitted     // shows the rows as the earlier statement found them
+	if locked.Kind == sqlparse.Insert { // The inserted rows are not committed yet.
 		level = sql.LevelReadUncommitted
 	}
 	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: true})
@@ -190,8 +191,10 @@ func overlap(ctx context.Context, db *sql.DB, locked, wanted *rowSet) (found boo
 	}
 	isWanted, wantedArgs := wanted.condition(columns)
 	isLocked, lockedArgs := locked.condition(columns)
-	// If more rows match than the earlier statement locked, it is unknown which of them are locked, so nothing is
-	// proven.
+	// The inner query selects the rows that the earlier statement matches, and the
+	// outer query checks whether one of them is wanted. If more rows match than the
+	// earlier statement locked, it is unknown which of them are locked, so nothing
+	// is proven. The LIMIT reads one extra row to detect that.
 	query := fmt.Sprintf("SELECT COUNT(IF(%s, 1, NULL)) > 0 AND COUNT(*) <= %d FROM (SELECT * FROM %s %s WHERE %s LIMIT %d) %s",
 		isWanted, locked.lockedRows, locked.table(), quote(locked.Qualifier()), isLocked, locked.lockedRows+1, quote(wanted.Qualifier()))
 	err = tx.QueryRowContext(ctx, query, append(wantedArgs, lockedArgs...)...).Scan(&found)

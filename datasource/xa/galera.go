@@ -50,9 +50,10 @@ func checkGalera(ctx context.Context, s querier) error {
 // opensOnGalera reports whether Open should succeed with a warning, instead of failing, on a Galera node that rejects
 // XA.
 //
-// AT statements and statements outside global transactions work on such a node, and programs may rely on opening it. So
-// Open fails only for a data source without AT under preset 2, which is recognized here by its CommittedReads
-// safeguard.
+// AT statements and statements outside global transactions work on such a node, and
+// programs may rely on opening it. So Open fails only if the data source has no AT,
+// and the client uses preset 2. A preset is a numbered set of safety checks
+// (safeguards). Preset 2 is recognized here by its safeguard CommittedReads.
 func (r *Resource) opensOnGalera() bool {
 	return r.cfg.BesideAT || !capability.Safeguards(r.cfg.Coordinator).Has(preset.CommittedReads)
 }

@@ -10,14 +10,20 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// Before the initiator commits a global transaction, it waits for the writes that
+// are still running in this process. Package inflight keeps track of them. An XA
+// branch counts as one such write, from its first writing statement until it is
+// prepared or fails.
+
 // Reasons why a branch ended without being prepared. They are reported to package inflight.
 var (
 	errRolledBack = errors.New("it was rolled back")
 	errConnClosed = errors.New("its connection was closed")
 )
 
-// trackFirstWrite registers the branch as a running write if st is its first write, so that the global commit waits for the
-// branch. st may be nil.
+// trackFirstWrite registers the branch as a running write if st is its first write,
+// so that the global commit waits for the branch. st may be nil. It fails if the
+// global transaction no longer accepts writes.
 func (t *localTx) trackFirstWrite(st *statement) (err error) {
 	cfg := &t.conn.res.cfg
 	if t.op != nil || st == nil {
@@ -30,7 +36,7 @@ func (t *localTx) trackFirstWrite(st *statement) (err error) {
 	if err != nil {
 		return fmt.Errorf("%w: %s: %w", rm.ErrNotActive, t.xid, err)
 	}
-	t.op.AbortsWith(t.ctxErr)
+	t.op.AbortsWith(t.ctxErr) // database/sql rolls the transaction back when the context of BeginTx ends.
 	return nil
 }
 

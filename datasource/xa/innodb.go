@@ -10,9 +10,16 @@ import (
 	"strings"
 )
 
-// probe checks whether a slow statement waits for a prepared branch of its own global transaction. InnoDB shows its
-// locks only to privileged users, and never with the XA name of the holder. So probe tries two indirect proofs: it
-// compares footprints (needsOwnRows), and then identifies the holder by elimination (eliminate).
+// probe checks whether a slow statement waits for a prepared branch of its own
+// global transaction. That is a deadlock, because the branch keeps its locks until
+// the global transaction ends. The caller calls probe once a second while the
+// statement runs, and w keeps the state between the calls. The verdict is deadlocked
+// if the deadlock is proven, suspected if it is possible, and unrelated otherwise.
+//
+// InnoDB shows its locks only to privileged users, and never with the XA name of the
+// holder. So probe tries two indirect proofs. First, needsOwnRows compares the
+// statement's rows with the rows of the earlier branches' statements. Second,
+// eliminate identifies the holder of the lock by elimination.
 func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	var foreign []string
@@ -60,14 +67,16 @@ func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdic
 // eliminate records the results of one probe, and returns the ids of the prepared InnoDB transactions that must belong
 // to the waiter's global transaction. foreign holds the rows of XA RECOVER that belong to other global transactions.
 //
-// A transaction that was prepared both before and after an XA RECOVER must be one of its rows. If every current foreign
-// row appeared later than the transaction, the transaction cannot be any of them, so it is one of the waiter's
-// branches.
+// A transaction that was prepared both before and after an XA RECOVER must be one of
+// its rows. If every current foreign row appeared later than the transaction, the
+// transaction cannot be any of them, so it is one of the waiter's branches. For
+// example, a transaction that probe 1 saw is the waiter's own if the oldest foreign
+// row was first listed by probe 3.
 func (w *waiter) eliminate(prepared, foreign []string) (own []string) {
 	w.probeCount++
 	w.preparedSince = firstSeen(w.preparedSince, prepared, w.probeCount)
 	w.foreignSince = firstSeen(w.foreignSince, foreign, w.probeCount)
-	oldestForeign := w.probeCount + 1
+	oldestForeign := w.probeCount + 1 // Without foreign rows, a transaction must still have been seen by two probes.
 	for _, since := range w.foreignSince {
 		oldestForeign = min(oldestForeign, since)
 	}

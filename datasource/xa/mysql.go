@@ -81,7 +81,7 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 	}
 	d.replicated = logBin != 0 || len(aurora) > 0
 
-	if _, err := d.completePhaseOne(ctx, s); err != nil {
+	if _, err := d.completePhaseOne(ctx, s); err != nil { // Check that the user may run XA RECOVER.
 		return fmt.Errorf("%w: XA RECOVER: %w; grant the user XA_RECOVER_ADMIN", ErrNotSupported, err)
 	}
 	return checkGalera(ctx, s)
@@ -170,7 +170,7 @@ func (d *mysqlDatabase) isReleased(ctx context.Context, s querier, n branchName,
 	if d.staysAttached() {
 		return false, nil
 	}
-	names, err := d.completePhaseOne(ctx, s)
+	names, err := d.completePhaseOne(ctx, s) // XA RECOVER
 	if err != nil {
 		return false, err
 	}
@@ -209,16 +209,18 @@ func (d *mysqlDatabase) start(ctx context.Context, s querier, n branchName, opts
 func startStatement(n branchName) string { return "XA START " + n.text(schema.MySQL) }
 func endStatement(n branchName) string   { return "XA END " + n.text(schema.MySQL) }
 
-// prepareStatement returns the exact text that prepare sends. isReleased searches the process list for the same text.
+// prepareStatement returns the exact text with which a branch is prepared.
+// isReleased searches the process list for the same text.
 func prepareStatement(n branchName) string { return "XA PREPARE " + n.text(schema.MySQL) }
 
 // initialize ends and prepares the branch. It never returns prepareReadOnly, because the server also prepares a branch
 // that wrote nothing.
 //
-// Unlike COMMIT, XA PREPARE succeeds on a server that became read-only during the transaction. The new primary may then
-// lack the branch, so prepare checks afterwards that the server is writable.
+// Unlike COMMIT, XA PREPARE succeeds on a server that became read-only during the
+// transaction. The new primary may then lack the branch, so initialize checks
+// afterwards that the server is writable.
 func (d *mysqlDatabase) initialize(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error) {
-	if s.scripter != nil {
+	if s.scripter != nil { // The session can send all these statements in one round trip, as a script.
 		return d.prepareByScript(ctx, s, n, id)
 	}
 	if err := s.exec(ctx, endStatement(n)); err != nil {
@@ -252,7 +254,7 @@ func classifyPrepare(id *sessionID, err error) (prepareResult, error) {
 
 func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n branchName) error {
 	if s.scripter != nil {
-		s.scripter.Unbind(ctx)
+		s.scripter.Unbind(ctx) // Clear the user variables in which earlier statements have passed their arguments.
 	}
 	// Ignore a server error here: the branch has already ended if XA PREPARE was refused, or it may be marked for
 	// rollback.
@@ -265,14 +267,15 @@ func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n branchName) 
 // finish commits or rolls back a prepared branch, and checks that the server is the primary. A branch that was prepared
 // on a read-only server needs no such check.
 //
-// MySQL also finishes a branch on a read-only replica, but only on that replica, so the check runs before and after.
-// MariaDB refuses to do that. However, a replica that has not received the branch yet reports it as not found, so that
-// result is checked on both.
+// MySQL also finishes a branch on a read-only replica, but only on that replica, so
+// the check runs before and after. MariaDB refuses to finish a branch on a replica,
+// and needs neither check. However, a replica that has not received the branch yet
+// reports it as not found, so that result is checked on both servers.
 func (d *mysqlDatabase) finish(ctx context.Context, s querier, n branchName, from sessionID, commit bool) error {
 	if from.ReadOnly {
 		return d.sendFinish(ctx, s, n, commit)
 	}
-	if commit && d.replicated && !d.mariaDB {
+	if commit && d.replicated && !d.mariaDB { // Try to send XA COMMIT and both checks in one round trip.
 		if err := d.commitByScript(ctx, s, n); !errors.Is(err, errors.ErrUnsupported) {
 			return err
 		}
@@ -359,6 +362,8 @@ func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
 	return sleep.For(ctx, d.logDelay)
 }
 
+// completePhaseOne lists the prepared branches whose names have Seata's format. It
+// changes nothing.
 func (d *mysqlDatabase) completePhaseOne(ctx context.Context, s querier) ([]branchName, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	if err != nil {

@@ -10,10 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// This file detects branches that have changed nothing. It matters for branches of a request handler. If the handler
-// fails, a prepared branch of it counts as an orphan: work that would commit although the caller does not know of it. A
-// branch without changes is harmless, and should not count. Branches that have clearly changed a row need no extra
-// query.
+// This file detects XA branches that have changed nothing. That matters for the
+// branches of a request handler, whose reply tells the caller which work was done
+// (the receipt). If the handler fails, its prepared branches count as orphans: work
+// that would commit although the caller does not know of it. Orphans can make the
+// global transaction roll back. A branch without changes is harmless, and should not
+// count. Branches that have clearly changed a row need no extra query.
 
 // noOp is a write statement that has changed nothing, unless it did so through triggers or functions.
 type noOp struct {
@@ -30,7 +32,7 @@ const maxNoOps = 16
 // or sets t.changed.
 func (t *localTx) noteWrite(st *statement) {
 	d := t.conn.res.cfg.Dialect
-	if t.changed || t.op == nil || !t.caller.OwesReceipt() {
+	if t.changed || t.op == nil || !t.caller.OwesReceipt() { // op is nil before the first write. Only a handler owes a receipt.
 		return
 	}
 	if !st.knownToWrite && !mayWrite(d, st.query) {
@@ -66,8 +68,9 @@ func (t *localTx) hasChangedNothing(ctx context.Context) bool {
 		return false
 	}
 	if r.cfg.Dialect == schema.PostgreSQL {
-		// A transaction without an id needs no check, because prepare ends it as read-only. The savepoint keeps a
-		// failed catalog query from aborting the transaction.
+		// A transaction without an id has written nothing. It needs no check,
+		// because it will be committed as read-only instead of being prepared. The
+		// savepoint keeps a failed catalog query from aborting the transaction.
 		assigned, err := queryInt(ctx, s, "SELECT (txid_current_if_assigned() IS NOT NULL)::int")
 		if err != nil || assigned == 0 {
 			return false
@@ -98,6 +101,9 @@ func (t *localTx) mayHaveSideEffects(ctx context.Context, write noOp) bool {
 	if write.rewrites && table.UpdatesMore() {
 		return true
 	}
+	// If the statement rewrote rows, any UPDATE trigger or unreadable trigger may
+	// have changed them. If it affected no rows, only triggers that can write other
+	// rows matter.
 	return slices.ContainsFunc(table.Triggers, func(trigger schema.Trigger) bool {
 		if write.rewrites { // the trigger may assign other columns
 			return trigger.Update || trigger.Hidden

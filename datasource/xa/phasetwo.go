@@ -70,12 +70,14 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 	return r.runPhaseTwo(ctx, b, rollbackAction)
 }
 
-// runPhaseTwo carries out a phase-two request. It first makes sure that phase one is not running in this process. Then
-// it finishes the branch on the session that prepared it, if that session is held, and otherwise on a session of the
-// phase-two pool.
+// runPhaseTwo carries out a phase-two request. It first makes sure that phase one is
+// not running in this process. Then it finishes the branch on the session that
+// prepared it, if that session is held. Sessions are held on MariaDB and older
+// MySQL, where a prepared branch stays attached to its session. Otherwise it uses a
+// session of the phase-two pool, which is separate from the application's pool.
 func (r *Resource) runPhaseTwo(ctx context.Context, request rm.Branch, action phaseTwoAction) (protocol.BranchStatus, error) {
 	n := branchName{request.XID, request.ID}
-	r.budget.Watch(r.failoverWatcher)
+	r.budget.Watch(r.failoverWatcher) // Keep watching the database for failovers.
 	b, ranHere := r.branches.find(request)
 	if b != nil && !r.awaitPhaseOne(ctx, b, action) {
 		return action.retryable, fmt.Errorf("%s %v: %w", action.verb, n, errPhaseOneRunning)
@@ -107,7 +109,7 @@ func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, action phaseTwo
 	if action.commit || b.phaseOneEnded() {
 		return b.phaseOneEnded()
 	}
-	b.doomed.Store(true)
+	b.doomed.Store(true) // This tells phase one to stop.
 	s := b.tx.conn.session
 	stopping, cancel := context.WithTimeout(ctx, phaseOneStopTimeout)
 	defer cancel()
@@ -187,7 +189,7 @@ func (r *Resource) finishOnHeldSession(ctx context.Context, b *branch, action ph
 	}
 	s.mu.Unlock()
 	if err == nil {
-		r.unref(s)
+		r.unref(s) // Release the branch's reference, so that the session can be reused.
 		return true
 	}
 	_ = s.close() // then any session can finish the branch
@@ -241,6 +243,8 @@ func (r *Resource) finishOnPool(ctx context.Context, request rm.Branch, action p
 			if err != nil {
 				return err
 			}
+			// listed says whether the database lists the branch as prepared although
+			// it could not be finished.
 			listed, err := r.finishIfReleased(ctx, s, n, origin.sessionID, action.commit, presence)
 			notFound := errors.Is(err, errNotFound)
 			missing := local.mustExist && notFound
@@ -258,13 +262,13 @@ func (r *Resource) finishOnPool(ctx context.Context, request rm.Branch, action p
 			switch {
 			case done:
 				if missing {
-					phasetwo.MarkMissing(ctx)
+					phasetwo.MarkMissing(ctx) // Report that the database has lost a branch that this process prepared.
 				}
 				status = action.done
 				return nil
 			case !notFound:
 				return err
-			case !listed && cannotLearnMore:
+			case !listed && cannotLearnMore: // The branch may still be prepared later. The coordinator retries for a limited time.
 				status = action.notFound
 				return err
 			case timedOut:
@@ -315,7 +319,8 @@ func (r *Resource) maybeOtherServer(ctx context.Context, s querier, request rm.B
 // then be gone. A server that was not notified, as when the client's machine loses power, may otherwise keep the
 // session for hours. The branch stays prepared.
 //
-// evict always returns an error that matches errStillAttached, so that the coordinator retries the request.
+// killIfIdle always returns an error that matches errStillAttached, so that the
+// coordinator retries the request.
 func (r *Resource) killIfIdle(ctx context.Context, s querier, request rm.Branch, presence sessionPresence) error {
 	if origin, ok := originOf(request.ApplicationData); ok && presence == sessionPresent {
 		if err := r.db.killIfIdle(ctx, s, origin.sessionID, max(r.cfg.Hold, 0)+heldWait); err != nil {
@@ -348,7 +353,7 @@ func (r *Resource) finishIfReleased(ctx context.Context, s querier, n branchName
 // isListed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its
 // error is errNotFound when the query succeeds.
 func (r *Resource) isListed(ctx context.Context, s querier, n branchName) (bool, error) {
-	names, err := r.db.completePhaseOne(ctx, s)
+	names, err := r.db.completePhaseOne(ctx, s) // This only lists the prepared branches.
 	if err != nil {
 		return false, fmt.Errorf("list the prepared branches: %w", err)
 	}

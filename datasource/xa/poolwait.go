@@ -71,13 +71,16 @@ func (t *localTx) interruptWhile(running context.Context, started <-chan struct{
 // blockerFinder determines which global transactions a running statement waits for.
 type blockerFinder struct {
 	tx      *localTx
-	wanted  footprint
+	wanted  footprint // the statement's SQL and arguments
 	started time.Time
 	proven  sync.Map // set of *branch known to block it; a branch keeps its locks while it is prepared
 }
 
-// waitsFor reports whether the statement waits for a branch that this data source has prepared for xid. If xid is "", a
-// branch of any global transaction counts.
+// waitsFor reports whether the statement waits for a branch that this data source
+// has prepared for xid. If xid is "", a branch of any global transaction counts. It
+// first tries two cheap proofs: an earlier result, and an identical statement among
+// the footprints (the recorded locking statements) of a branch. Then it asks the
+// database.
 func (b *blockerFinder) waitsFor(ctx context.Context, xid string) bool {
 	r := b.tx.conn.res
 	prepared := r.branches.preparedIn(xid)
@@ -97,7 +100,7 @@ func (b *blockerFinder) waitsFor(ctx context.Context, xid string) bool {
 	defer cancel()
 	// an error means no proof, and no statement is failed without proof
 	holder, _ := r.db.findBlocker(ctx, b.tx, b.wanted, prepared)
-	b.proven.Store(holder, true)
+	b.proven.Store(holder, true) // A nil holder is harmless, because it matches no branch.
 	return holder != nil
 }
 

@@ -73,10 +73,14 @@ func (d *postgresDatabase) findSession(ctx context.Context, s querier, p session
 	return presenceOf(count), err
 }
 
+// isReleased returns true, because PostgreSQL lets any session finish a prepared
+// transaction.
 func (d *postgresDatabase) isReleased(context.Context, querier, branchName, sessionID) (bool, error) {
 	return true, nil
 }
 
+// beginUnnamed begins the transaction before the branch is registered. PostgreSQL
+// needs the branch's name only for the prepare, so start has nothing left to do.
 func (d *postgresDatabase) beginUnnamed(ctx context.Context, s querier, opts driver.TxOptions) (bool, error) {
 	begin := "BEGIN"
 	if opts.Isolation != 0 {
@@ -139,6 +143,8 @@ func (d *postgresDatabase) finish(ctx context.Context, s querier, n branchName, 
 	return err
 }
 
+// completePhaseOne lists the prepared branches whose names have Seata's format, that
+// is, begin with formatID and an underscore. It changes nothing.
 func (d *postgresDatabase) completePhaseOne(ctx context.Context, s querier) ([]branchName, error) {
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND gid LIKE '%d\\_%%'", formatID))
 	if err != nil {
@@ -153,6 +159,8 @@ func (d *postgresDatabase) completePhaseOne(ctx context.Context, s querier) ([]b
 	return names, nil
 }
 
+// killIfIdle does nothing, because a prepared transaction does not stay attached to
+// its session.
 func (d *postgresDatabase) killIfIdle(context.Context, querier, sessionID, time.Duration) error {
 	return nil
 }

@@ -34,12 +34,15 @@ type Resource struct {
 	branches *registry
 	// poolWatch detects deadlocks between row locks and the application's connection pool.
 	poolWatch *poolwatch.Watch
-	// pool provides the sessions for phase two of branches whose own session is not held, and for other internal
-	// queries.
+	// pool provides the sessions for phase two and for other internal queries. On
+	// MariaDB and older MySQL, a prepared branch stays attached to its own session.
+	// The registry (the field branches) then holds that session for phase two
+	// instead.
 	pool *connbudget.Pool
 	// budget limits the internal connections that all data sources of the process keep on one server.
 	budget *connbudget.Account
-	// idle counts the registry's idle sessions against the budget.
+	// idle counts against the budget the sessions that the registry keeps for reuse
+	// after their phase two.
 	idle *connbudget.Tracker
 	// failoverWatcher watches the database for failovers.
 	failoverWatcher *failover.Watcher
@@ -73,13 +76,16 @@ func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeXA }
 // Closed reports whether the data source was closed, so that it may be opened again.
 func (r *Resource) Closed() bool { return r.closed.Load() }
 
-// Sighting implements ext.Sighter.
+// Sighting implements ext.Sighter. It returns the failover watcher's latest
+// observation of which server is the primary.
 func (r *Resource) Sighting() ext.Sighting {
 	seen, _ := r.failoverWatcher.Latest()
 	return seen
 }
 
-// AnnounceBy implements ext.Sighter.
+// AnnounceBy implements ext.Sighter. It sets the function through which the failover
+// watcher reports hazards (signs that a transaction may not be atomic) to the
+// coordinator.
 func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.failoverWatcher.AnnounceBy(f) }
 
 // Connector opens connections that take part in global transactions. Close it
@@ -177,7 +183,7 @@ func (r *Resource) check(ctx context.Context) error {
 	}
 	postgres := r.cfg.Dialect == schema.PostgreSQL
 	proxy, detectErr := shardproxy.Detect(ctx, r.pool, postgres)
-	if proxy == "" && sqlerr.Transient(detectErr) {
+	if proxy == "" && sqlerr.Transient(detectErr) { // It is unknown whether there is a proxy.
 		return cmp.Or(err, detectErr)
 	}
 	if proxy != "" { // Vitess has no XA, so it fails the check in any case
@@ -198,7 +204,7 @@ func (r *Resource) check(ctx context.Context) error {
 
 // closeExpiredSessions closes sessions that were held for too long, until ctx ends.
 func (r *Resource) closeExpiredSessions(ctx context.Context) {
-	ticker := time.NewTicker(min(time.Second, max(10*time.Millisecond, r.cfg.Hold/4)))
+	ticker := time.NewTicker(min(time.Second, max(10*time.Millisecond, r.cfg.Hold/4))) // a quarter of Hold, within limits
 	defer ticker.Stop()
 	for {
 		select {
@@ -215,8 +221,9 @@ func (r *Resource) closeExpiredSessions(ctx context.Context) {
 // Resource returns the resource that Open registered with the coordinator.
 func (c *Connector) Resource() *Resource { return c.res }
 
-// Connect returns a connection for the pool. It reuses a detached session whose branch is finished if there is one, and
-// opens a new session otherwise.
+// Connect returns a connection for the pool. It reuses a session that was held for
+// phase two and whose branch is finished, if there is one. Otherwise it opens a new
+// session.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	for s := c.res.branches.takeIdle(); s != nil; s = c.res.branches.takeIdle() {
 		s.closeStale()
@@ -228,6 +235,8 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		}
 		_ = s.close() // try the next session
 	}
+	// If the server has too many connections, Displacing closes idle connections of
+	// other data sources, and retries.
 	inner, err := c.res.budget.Displacing(c.inner).Connect(ctx)
 	if err != nil {
 		return nil, err

@@ -14,8 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// This file saves round trips to MySQL by sending several statements in one query, called a script. See "Round trips"
-// in DESIGN.md.
+// This file saves round trips to MySQL by sending several statements in one query,
+// called a script. For example, XA START is sent together with the branch's first
+// write. A script cannot have placeholders, so that write is bound first: its
+// arguments are included in the script, and stay in user variables of the session.
+// After an error, the server skips the rest of a script, and does not say which
+// statement failed. See "Round trips" in DESIGN.md.
 
 // checkScripts tests whether scripts reach the server intact, and sets r.useScripts if they can be used.
 func (r *Resource) checkScripts(ctx context.Context) {
@@ -87,7 +91,9 @@ func (t *localTx) confirmStart(ctx context.Context) error {
 	return nil
 }
 
-// prepareByScript does the work of prepare in one round trip.
+// prepareByScript sends XA END and XA PREPARE in one round trip. If the server may
+// have replicas, the script also checks that it is still writable, because the new
+// primary may lack a branch that was prepared during a failover.
 func (d *mysqlDatabase) prepareByScript(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error) {
 	var err error
 	if d.replicated {
@@ -102,7 +108,7 @@ func (d *mysqlDatabase) prepareByScript(ctx context.Context, s *session, n branc
 	switch {
 	case errors.Is(err, driver.ErrBadConn): // the driver guarantees that nothing took effect
 		return prepareRefused, err
-	case wrap.RefusedByMySQL(err): // perhaps only the query after XA PREPARE failed
+	case wrap.RefusedByMySQL(err): // perhaps only the query after XA PREPARE failed, so look for the branch in XA RECOVER
 		if names, listErr := d.completePhaseOne(ctx, s); listErr == nil && !slices.Contains(names, n) {
 			return prepareRefused, err
 		}
@@ -135,8 +141,9 @@ func (p pooledQuerier) execScript(ctx context.Context, statements ...string) err
 	})
 }
 
-// assertWritable is a query that fails with an integer overflow on a read-only server, in every sql_mode. The server
-// then skips the rest of the script.
+// assertWritable is a query that fails with an integer overflow on a read-only
+// server, in every sql_mode: ~0 is the largest unsigned integer, and isReadOnly is 1
+// there. The server then skips the rest of the script.
 const assertWritable = "SELECT ~0 + " + isReadOnly + onPrimary
 
 // commitByScript sends XA COMMIT in one round trip with the checks before and after it that the server is writable. It

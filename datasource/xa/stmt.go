@@ -15,8 +15,10 @@ type stmt struct {
 	query string
 }
 
-// Close closes the statement. If the session is detached, closing is left to the session's next user, so that Close
-// does not wait for phase two, which may be blocked in the database.
+// Close closes the statement. If the session is detached, that is, reserved for
+// phase two of the branch that it prepared, closing is left to the session's next
+// user. Close thus does not wait for phase two, which may be blocked in the
+// database.
 func (s *stmt) Close() error {
 	c := s.conn
 	switch {
@@ -58,7 +60,10 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 // CheckNamedValue lets the driver convert an argument. Like database/sql, it uses the checker of the driver's statement
 // if there is one, and otherwise that of the connection.
 func (s *stmt) CheckNamedValue(v *driver.NamedValue) error {
-	if wrap.BindXID(v, false, "") { // the row needs no XID: it is invisible until its branch has committed
+	// The outbox passes a special argument for the XID of a message's row. Under XA
+	// that row needs no XID, because it is invisible until its branch has committed.
+	// So the local transaction's XID is not passed.
+	if wrap.BindXID(v, false /* inLocalTx */, "") {
 		return nil
 	}
 	if n, ok := s.inner.(driver.NamedValueChecker); ok {

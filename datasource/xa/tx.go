@@ -15,15 +15,20 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// localTx is a local transaction, and implements phase one of XA. Inside a global transaction it is a branch: begin
-// registers it, run executes its statements, and commit prepares it. Outside a global transaction, or if it is
-// read-only, it wraps a plain transaction of the driver.
+// localTx is a local transaction, and implements phase one of XA. Inside a global
+// transaction it is a branch: beginBranch registers it, run executes its statements,
+// and commit prepares it. Outside a global transaction, or if it is read-only, it
+// wraps a plain transaction of the driver.
+//
+// A rollback request may arrive while phase one is still running. It marks the
+// branch as doomed, and phase one then aborts at the next opportunity.
 type localTx struct {
 	conn *conn
 	// xid identifies the global transaction. It is "" outside of one.
 	xid string
-	// caller is the scope, that is, the initiator's function or the request handler, that began the branch. Its receipt
-	// accounts for the branch at the global commit. It may be nil.
+	// caller represents the code that began the branch: the initiator's function or
+	// a request handler. It counts the branch in its receipt, a list of work that is
+	// compared with the registered branches at the global commit. It may be nil.
 	caller *inflight.Scope
 	// plain is the driver's transaction. It is nil for a branch.
 	plain driver.Tx
@@ -35,7 +40,9 @@ type localTx struct {
 	joined *localTx
 	// branch is the state that is shared with phase two. It is nil for a plain transaction.
 	branch *branch
-	guard  *atGuard
+	// guard keeps the branch from overwriting changes of AT branches. It is nil if
+	// that check is not needed.
+	guard *atGuard
 	// began is when the branch was registered, or shortly before.
 	began time.Time
 	// started is set once the session has entered the branch's database transaction.
@@ -50,7 +57,8 @@ type localTx struct {
 	lastErr error
 	// ctxErr is the Err method of BeginTx's context, or nil.
 	ctxErr func() error
-	// footprints describe the rows that the branch has locked.
+	// footprints record the statements with which the branch has locked rows, for
+	// the detection of deadlocks.
 	footprints []footprint
 	// noOps holds the branch's writes as long as none seems to have changed a row. changed is set once a write may
 	// have. See noop.go.
@@ -107,7 +115,7 @@ func (t *localTx) restartIn(ctx context.Context, xid string, first *statement) (
 //
 // After an error the session is either unchanged or marked as broken.
 func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOptions, first *statement) (_ *localTx, err error) {
-	if err := c.res.poolWatch.Admit(xid, true); err != nil {
+	if err := c.res.poolWatch.Admit(xid, true /* writes */); err != nil { // This fails while a deadlock on the pool is being broken.
 		return nil, err
 	}
 	t := &localTx{conn: c, xid: xid, opts: opts, caller: inflight.ScopeOf(ctx)}
@@ -119,7 +127,7 @@ func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOption
 			t.op.Done(err)
 		}
 	}()
-	if err := c.reattach(ctx); err != nil {
+	if err := c.reattach(ctx); err != nil { // The session may still be reserved for phase two of an earlier branch.
 		return nil, err
 	}
 	r := c.res
@@ -143,7 +151,7 @@ func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOption
 		}
 		c.id = &id
 	}
-	opened, err := r.db.beginUnnamed(ctx, c.session, opts)
+	opened, err := r.db.beginUnnamed(ctx, c.session, opts) // PostgreSQL begins now. MySQL needs the branch's id first.
 	if err != nil {
 		return nil, err
 	}
@@ -163,8 +171,9 @@ func (c *conn) beginBranch(ctx context.Context, xid string, opts driver.TxOption
 	t.branch.name.id = id
 	t.caller.Registered()
 
-	// XA START is normally sent together with the first statement. Send it now if the session cannot run scripts, or if
-	// setting the isolation level or the guard's queries need separate statements.
+	// XA START is normally sent together with the first statement, in one query (a
+	// script). Send it now if the session cannot run scripts, or if setting the
+	// isolation level or the guard's queries need separate statements.
 	if c.scripter == nil || opts.Isolation != 0 || t.guard != nil {
 		if err := t.start(ctx); err != nil {
 			return nil, err
@@ -222,7 +231,8 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 		return err
 	}
 
-	// Start the branch if necessary. A bound write does that itself, in the same round trip.
+	// Start the branch if necessary. A write that can be sent in a script (a bound
+	// write) does that itself, in the same round trip.
 	write, bound := s.bind(ctx, st)
 	switch {
 	case bound:
@@ -331,9 +341,11 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	if err := t.guard.check(prepareCtx, t); err != nil {
 		return t.abortAndReport(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}
+	// onlyLocks is set for a request handler's branch that has changed nothing.
 	onlyLocks := t.caller.OwesReceipt() && (t.op == nil || t.hasChangedNothing(prepareCtx))
 	var result prepareResult
 	err = t.runWithDeadlockProbe(prepareCtx, &statement{}, func() (err error) { // deferred constraints wait for locks here
+		// initialize prepares the branch.
 		result, err = r.db.initialize(prepareCtx, c.session, t.branch.name, c.id)
 		return err
 	})
@@ -346,15 +358,17 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 		if err := t.completePhaseOne(ctx); err != nil {
 			return err
 		}
-		// The database prepares a branch even if it has changed nothing. Report that it only holds locks, or it would
-		// count as an orphan if its handler's call fails.
+		// The database prepares a branch even if it has changed nothing. Report that
+		// it only holds locks. Otherwise, if its handler's call fails, it would
+		// count as an orphan: work that would commit although the caller does not
+		// know of it.
 		if onlyLocks {
 			r.reportLocksOnly(ctx, t.branch)
 		}
 		return nil
 	case prepareReadOnly:
 		t.ended = true
-		r.branches.fail(t.branch)
+		r.branches.fail(t.branch) // The transaction has already committed, so phase two has nothing to do.
 		r.report(ctx, t.branch, protocol.BranchPhaseOneRDONLY)
 		return nil
 	case prepareRefused:
@@ -366,7 +380,7 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 // elapsed returns the time since the branch was registered. It consults the wall clock too, because the monotonic clock
 // stops while the machine is suspended, which for a virtual machine may last hours.
 func (t *localTx) elapsed() time.Duration {
-	return max(time.Since(t.began), time.Since(t.began.Round(0)))
+	return max(time.Since(t.began), time.Since(t.began.Round(0))) // Round(0) strips the monotonic reading.
 }
 
 func (t *localTx) timeoutError() error {
@@ -402,7 +416,7 @@ func (t *localTx) completePhaseOne(ctx context.Context) error {
 	if t.elapsed() > r.cfg.BranchTimeout {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 		defer cancel()
-		if err := r.db.finish(ctx, c.session, t.branch.name, *c.id, false); err != nil {
+		if err := r.db.finish(ctx, c.session, t.branch.name, *c.id, false /* commit */); err != nil {
 			return t.resolveUnknownPrepare(ctx, errors.Join(t.timeoutError(), wrap.NotRepeatable(err)))
 		}
 		r.branches.fail(t.branch)
@@ -411,7 +425,7 @@ func (t *localTx) completePhaseOne(ctx context.Context) error {
 	}
 	t.branch.phaseOneResult = endedPrepared
 	r.poolWatch.Hold(t.xid, "")
-	if r.db.staysAttached() {
+	if r.db.staysAttached() { // On MariaDB and older MySQL, the session must be reserved for phase two.
 		c.detach(t.branch)
 	}
 	close(t.branch.phaseOneDone)
@@ -436,7 +450,7 @@ func (t *localTx) resolveUnknownPrepare(ctx context.Context, cause error) error 
 	}
 	r.branches.fail(t.branch)
 	r.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-	if sqlerr.FailedCertification(cause) || sqlerr.AbortedByApplier(cause) {
+	if sqlerr.FailedCertification(cause) || sqlerr.AbortedByApplier(cause) { // a conflict with another node of a MySQL cluster
 		cause = fmt.Errorf("%w: %w", rm.ErrLockConflict, cause)
 	}
 	return t.blameRollbackRequest(fmt.Errorf("prepare %v, which is rolled back: %w", t.branch.name, cause))

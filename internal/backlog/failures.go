@@ -82,7 +82,7 @@ func (f *Failures) Failed(ctx context.Context, resource, id, message string, arg
 		case error:
 			args[i] = redact.Error(arg)
 		case string:
-			if i > 0 && args[i-1] == "error" { // a saga's log stores only the error's text
+			if i > 0 && args[i-1] == "error" { // an error may be passed as a string, because a saga's log stores only its text
 				args[i] = redact.Text(arg)
 			}
 		}

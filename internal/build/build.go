@@ -35,6 +35,7 @@ type Info struct {
 	WritesFormat int   `json:"writesFormat"`
 	ReadsFormats []int `json:"readsFormats"`
 
+	// fetched is the result of Fetched. Only a downloaded module has a checksum.
 	fetched bool
 }
 

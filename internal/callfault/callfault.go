@@ -94,8 +94,9 @@ func InstallHold(address string, h Hold) (remove func()) {
 	return func() { holds.Delete(address) }
 }
 
-// AwaitReply runs the installed [Hold], if any. It must be called after a unary call has received its reply, and before
-// the reply's receipt is accepted. If it returns an error, which is that of ctx, the caller must drop the reply.
+// AwaitReply runs the installed [Hold], if any. It must be called after a unary call
+// has received its reply, and before the reply's receipt is accepted. If ctx ends
+// during the hold, AwaitReply returns ctx.Err(), and the caller must drop the reply.
 func AwaitReply(ctx context.Context, name string) error {
 	if !installed.Load() {
 		return nil
@@ -108,8 +109,8 @@ func AwaitReply(ctx context.Context, name string) error {
 	return hold.(Hold)(ctx, name)
 }
 
-// WatchReceipts makes [NoReceipt] call missing for the transactions of the coordinator at address, until remove is
-// called.
+// WatchReceipts registers the callback missing, until remove is called. [NoReceipt]
+// invokes it for calls in the transactions of the coordinator at address.
 func WatchReceipts(address string, missing func(name string)) (remove func()) {
 	receiptWatchers.Store(address, missing)
 	installed.Store(true)

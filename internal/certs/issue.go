@@ -47,7 +47,7 @@ func OpenAuthority(dir string) (*Authority, error) {
 		Subject: pkix.Name{CommonName: "Qiao test authority"}, IsCA: true, BasicConstraintsValid: true,
 		NotAfter: time.Now().AddDate(authorityYears, 0, 0), KeyUsage: x509.KeyUsageCertSign,
 	}
-	a.certificate, a.key, err = a.issue("ca", template, nil)
+	a.certificate, a.key, err = a.issue("ca", template, nil /* parent */)
 	return a, err
 }
 

@@ -35,6 +35,7 @@ func Isolated(cmd *exec.Cmd) error { return IsolatedBy(networkScript, cmd) }
 // with exec "$@", or exit with code 125 if the machine does not allow the setup. If it begins with "mount
 // --make-rprivate /", its mounts also disappear when the last process exits.
 func IsolatedBy(script string, cmd *exec.Cmd) error {
+	// The argument after the script becomes its $0, so "$@" is the original command.
 	cmd.Args = slices.Concat([]string{"sh", "-c", script, "sh", cmd.Path}, cmd.Args[1:])
 	shell, err := exec.LookPath("sh")
 	if err != nil {
@@ -44,6 +45,8 @@ func IsolatedBy(script string, cmd *exec.Cmd) error {
 	cmd.SysProcAttr = dieWithParent()
 	cmd.SysProcAttr.Cloneflags = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS
 	if os.Geteuid() != 0 {
+		// Without root, a user namespace makes this user root inside, which allows
+		// setting up the network.
 		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
 		cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}}
 		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}}

@@ -36,7 +36,8 @@ type wait struct {
 	expiry *time.Timer
 }
 
-// Start records that transaction xid is queued, until Stop.
+// Start records that transaction xid is queued for a connection, until Stop. If it
+// is queued already, the earlier start time is kept.
 func Start(xid string) {
 	w := &wait{since: time.Now()}
 	w.expiry = time.AfterFunc(maxWaitAge, func() { waits.CompareAndDelete(xid, w) })
@@ -88,7 +89,9 @@ func (c *observingContext) Done() <-chan struct{} {
 		c.queued.Store(true)
 		Start(c.xid)
 	case c.queued.Load() && !strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".awaitDone"):
-		// awaitDone is a goroutine of an earlier query's rows; it does not mean that the wait is over
+		// Any other caller of Done shows that the wait is over. The exception is
+		// awaitDone, a goroutine of database/sql that watches an earlier query's
+		// rows.
 		c.endWait()
 	}
 	return c.Context.Done()

@@ -6,7 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/aging"
 )
 
-// generationSize limits the number of XIDs in each generation of tracked.
+// generationSize limits the number of XIDs in each of the two generations of
+// tracked. When the young generation is full, the old one is dropped.
 const generationSize = 1 << 14
 
 // tracked holds the XIDs that were most recently passed to Track. They age out, because this process may never learn
@@ -16,8 +17,10 @@ var tracked struct {
 	xids aging.Map[string, bool]
 }
 
-// Track makes the contexts of transaction xid notice when it queues in a pool of database/sql. Other transactions'
-// contexts never inspect their caller.
+// Track enables the detection of connection waits for transaction xid. The
+// transaction's contexts (see [Observe]) then inspect the caller of their Done
+// method, to notice when a pool of database/sql makes them wait. The contexts of
+// other transactions skip that work.
 func Track(xid string) {
 	tracked.Lock()
 	defer tracked.Unlock()

@@ -23,6 +23,7 @@ func Parse(text string) (d time.Duration, ok bool) {
 		return d, true
 	}
 	if m := isoPattern.FindStringSubmatch(strings.ToLower(text)); m != nil {
+		// For example, "P1DT12H" becomes "1d12h", which the loop below can parse.
 		text = m[1] + m[2]
 	}
 	for {

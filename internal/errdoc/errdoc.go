@@ -44,7 +44,8 @@ const (
 
 const page = "docs/errors.md"
 
-// Hazard returns the entry of a kind of hazard, such as "lost-xid".
+// Hazard returns the entry of a kind of hazard (a sign that a transaction may not be
+// atomic), such as "lost-xid".
 func Hazard(kind string) Entry { return Entry(page + "#" + kind) }
 
 // Text returns message with a pointer to the entry at its end, and with no other pointer.

@@ -10,6 +10,12 @@ import (
 	"time"
 )
 
+// This file detects data that is lost when stored JSON is decoded into a Go type
+// that has changed since. Sagas use it to notice renamed fields. For example, a saga
+// has logged {"total":5}, and the struct's field is now called Amount. Decoding
+// succeeds silently, but "total" is an unread member, and Amount is an unset field.
+// A member is one key of a JSON object, with its value.
+
 // Difference describes how a decoded value differs from the JSON that it was decoded from.
 type Difference struct {
 	// Unread lists the members of the JSON that the decoding dropped, except those with zero values.
@@ -48,8 +54,10 @@ func (d Difference) LooksRenamed() bool {
 	return false
 }
 
-// MayBeWriteOnly reports whether the type itself may have written the data: a MarshalJSON method may have added each
-// unread member, and each unset field may have been omitted as empty.
+// MayBeWriteOnly reports whether the difference could arise even though the type is
+// unchanged. That requires two things. Each unread member belongs to a struct whose
+// MarshalJSON method may write members that are never read back. And each unset
+// field either belongs to such a struct, or may have been omitted as empty.
 func (d Difference) MayBeWriteOnly() bool {
 	for _, m := range d.Unread {
 		if !m.lossy {
@@ -64,7 +72,9 @@ func (d Difference) MayBeWriteOnly() bool {
 	return true
 }
 
-// isLossy reports whether t is a struct whose MarshalJSON method may write data that decoding does not restore.
+// isLossy reports whether t is a struct whose MarshalJSON method may write data that
+// decoding does not restore. That is assumed if t has no UnmarshalJSON method, or if
+// it has a field that is unexported or tagged "-".
 func isLossy(t reflect.Type) bool {
 	if t.Kind() != reflect.Struct || t == reflect.TypeFor[time.Time]() || !implementsAny(t, marshaler) {
 		return false
@@ -97,14 +107,14 @@ func Diff(data []byte, decoded any) Difference {
 	if decodeNumbers(data, &d.root) != nil || decodeNumbers(text, &reencoded) != nil {
 		return Difference{}
 	}
-	d.walk(d.root, reencoded, d.target, Member{}, false)
+	d.walk(d.root, reencoded, d.target, Member{}, false /* custom */)
 	return d.Difference
 }
 
 // differ holds the state of one call of Diff. root is data as a generic JSON tree, and target is the decoded type.
 type differ struct {
 	Difference
-	fitter
+	fitter // caches the fields of struct types
 	data   []byte
 	root   any
 	target reflect.Type
@@ -210,12 +220,15 @@ func (d *differ) walkObject(original, reencoded map[string]any, t reflect.Type, 
 			continue
 		}
 		d.Unread = append(d.Unread, m)
+		// A Go field with this name exists, but JSON cannot set it. Report it as
+		// unset too, so that the pair looks like a renamed field.
 		if hidesField(t, key) {
 			d.add(&d.Unset, m)
 		}
 	}
 
-	// Report the fields for which the original has no member.
+	// Report the fields for which the original has no member. Inside a type with its
+	// own JSON methods, report only the fields that have remained zero.
 	for _, key := range slices.Sorted(maps.Keys(reencoded)) {
 		_, inOriginal := originalKeys[strings.ToLower(key)]
 		if !inOriginal && (!custom || isZero(reencoded[key])) {

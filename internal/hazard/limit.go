@@ -12,8 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Examples is the number of hazards of one kind that are logged per minute, queued or displayed in full. Further
-// hazards are only counted.
+// Examples is the number of hazards of one kind that are logged per minute, queued
+// or displayed in full. Further hazards are only counted. A hazard is a sign that a
+// transaction may not be atomic, such as a write after the commit.
 const Examples = 5
 
 // Counted is one hazard that represents Count hazards of the same kind.
@@ -99,7 +100,9 @@ func (l *Limiter) admit(now time.Time, h Counted) (count int) {
 type Queue struct {
 	mu      sync.Mutex
 	reports []Counted
-	// unverifiedCalls holds the reports of unverified calls. They are sent last, so that they do not delay other reports.
+	// unverifiedCalls holds the reports of unverified calls: calls that succeeded
+	// although their reply did not list the work of the called service. These
+	// reports are sent last, so that they do not delay other reports.
 	unverifiedCalls []Counted
 }
 

@@ -19,8 +19,10 @@ const (
 	otherRoutes = "(other)"
 )
 
-// Routes groups call names that differ only in ids. For example, "POST stock/orders/123" has the route
-// "POST stock/orders/*". The zero value is ready to use. It is not safe for concurrent use.
+// Routes groups the names of outgoing calls that differ only in ids, so that a
+// warning can be logged once for each group. For example, "POST stock/orders/123"
+// has the route "POST stock/orders/*". The zero value is ready to use. It is not
+// safe for concurrent use.
 type Routes struct {
 	root  routeNode
 	count int

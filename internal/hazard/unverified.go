@@ -10,9 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// An unverified call is a call that succeeded without a receipt, the reply header that lists the work of the called
-// service. Its handler may lack Qiao's middleware. But every call to Java or to a third party looks the same, so these
-// calls have tighter limits than other hazards.
+// An unverified call is a call that succeeded without a receipt, the reply header
+// that lists the work of the called service. Its handler may lack Qiao's middleware.
+// It is therefore a hazard, a sign that the transaction may not be atomic. But every
+// call to Java or to a third party looks the same, so these calls have tighter
+// limits than other hazards. The limits apply to each route, which is a call's name
+// without its ids, such as "POST stock/orders/*".
 
 const (
 	// samplesPerMinute is how many calls of one route are reported to the coordinator whatever the transaction's outcome.
@@ -52,7 +55,8 @@ func NoteUnverified(ctx context.Context, xid, name string) (unreported *Unverifi
 	return nil
 }
 
-// Report queues the call for its transaction's timeline.
+// Report queues the call to be sent to the coordinator, which shows it in the
+// transaction's timeline of events.
 func (c *UnverifiedCall) Report() {
 	// The cause has the route, so that a loop over ids becomes one entry of the timeline.
 	h := ext.Hazard{Kind: ext.HazardUnverifiedCall, XID: c.xid, Call: c.name, Cause: "the call " + c.route + " has succeeded without a receipt"}

@@ -10,6 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file records the calls that a scope makes to other services. A scope is one
+// execution of code in a global transaction: the function that began it (the
+// initiator), or one run of a request handler.
+//
+// A called Go service returns a receipt, a reply header that counts the branches it
+// has registered. The caller adds the receipts of its successful calls to its own,
+// and the initiator sends the result with the commit. Each branch carries a mark
+// that names its scope, so the coordinator can find branches that no receipt covers.
+// For example, an order service calls a stock service, times out, and calls again.
+// Both runs register a branch, but only the second is in the receipt, so the
+// duplicate is detected.
+//
+// A call's path is its position in the tree of calls: "2.1." is a call made by the
+// handler of the initiator's second call. If a call succeeds without a receipt, its
+// path becomes unverified, which exempts the branches below it from the comparison.
+
 // Call tracks one outgoing call from a scope to another service. The called service's work is covered by the scope's
 // receipt only after Accept or Unverified.
 type Call struct {
@@ -82,7 +98,8 @@ func (c *Call) Header() string {
 // receipt that the call contributed before.
 func (c *Call) Accept(r ext.Receipt) { c.AcceptWith(r, ext.HiddenError{}) }
 
-// AcceptWith is like Accept, but also records the reply's hidden error, if any.
+// AcceptWith is like Accept, but also records the reply's hidden error, if any. That
+// is an exception that a Java handler threw although it replied with success.
 func (c *Call) AcceptWith(r ext.Receipt, hidden ext.HiddenError) {
 	c.settle(ledger.Reply{Outcome: ledger.Verified, Receipt: r, HiddenError: hidden})
 }
@@ -90,14 +107,16 @@ func (c *Call) AcceptWith(r ext.Receipt, hidden ext.HiddenError) {
 // Unverified records that the call succeeded without a receipt, which makes its path unverified.
 func (c *Call) Unverified() { c.settle(ledger.Reply{Outcome: ledger.Unverified}) }
 
-// Replayed is like Unverified, for a call that may write and whose reply carries the receipt of another transaction.
+// Replayed is like Unverified, for a call that may write and whose reply carries the
+// receipt of another transaction. Such a reply came from a cache.
 func (c *Call) Replayed() { c.settle(ledger.Reply{Outcome: ledger.Replayed}) }
 
 // Withdraw records that the call failed. If it was accepted before, its receipt is removed.
 func (c *Call) Withdraw() { c.settle(ledger.Reply{Outcome: ledger.Withdrawn}) }
 
-// Lose is like Withdraw, for a failed call whose receipt is missing or has unverified paths. Such a call may have left
-// branches without marks.
+// Lose is like Withdraw, for a failed call whose receipt is missing or has
+// unverified paths. Such a call may have left branches without marks, such as those
+// of a Java service, which the comparison cannot attribute to the call.
 func (c *Call) Lose() { c.settle(ledger.Reply{Outcome: ledger.Lost}) }
 
 func (c *Call) settle(reply ledger.Reply) {
@@ -110,7 +129,9 @@ func (c *Call) settle(reply ledger.Reply) {
 	s.ledger.Settle(&c.record, reply)
 }
 
-// NoteNoReceipt warns that the call has succeeded without the receipt that a middleware would have sent.
+// NoteNoReceipt warns that the call has succeeded without the receipt that a
+// middleware would have sent. Only a sample of such calls is reported to the
+// coordinator at once. The others are kept for ReportUnverified.
 func (c *Call) NoteNoReceipt(ctx context.Context, name string) {
 	unreported := hazard.NoteUnverified(ctx, c.XID, name)
 	s := c.scope

@@ -10,6 +10,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file has the checks at the end of a scope. A scope is one execution of code
+// in a global transaction: the function that began it, or one run of a request
+// handler. At its end, the scope produces a receipt, the list of its work that is
+// later compared with the registered branches. The receipt is misleading if, for
+// example, the handler has returned while one of its goroutines is still writing.
+//
+// Such a problem is reported as a hazard, a sign that the transaction may not be
+// atomic. Whether it also fails the scope depends on two settings. A checked
+// transaction is one whose initiator has asked for hazards to prevent the commit. A
+// safeguard is an optional check that a client has turned on.
+
 // These errors hold the remedies for findings.
 var (
 	errRunningWrite = errors.New("wait for it, or start it with tm.Go")
@@ -30,9 +41,10 @@ type finding struct {
 	callName string
 }
 
-// End must be called when the scope's function or handler has returned. It waits for the scope's tasks, reports any
-// findings as hazards, and returns the final receipt. If it returns an error, the handler's reply or the commit must
-// fail.
+// End must be called when the scope's function or handler has returned. It waits for
+// the scope's tasks (the functions started with tm.Go), reports findings as hazards,
+// and returns the final receipt. It stops reporting at the first finding that fails
+// the scope. If it returns an error, the handler's reply or the commit must fail.
 func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	if s == nil {
 		return ext.Receipt{}, nil
@@ -105,8 +117,10 @@ func (s *Scope) checkRunningCall() (f finding, found bool) {
 	return finding{kind: ext.HazardRunningCall, cause: cause, callName: op.description}, true
 }
 
-// checkStoredReply looks for a call that seems to have received a cached reply from an earlier attempt. Such a call
-// fails the scope under the safeguard FreshReplies. The caller holds s.mu.
+// checkStoredReply looks for a call that seems to have received a cached reply from
+// an earlier attempt of the transaction. That attempt's work was rolled back, so the
+// reply reports work that no longer exists. Such a call fails the scope under the
+// safeguard FreshReplies. The caller holds s.mu.
 func (s *Scope) checkStoredReply() (f finding, found bool) {
 	name, found := s.ledger.StoredReply()
 	if !found {

@@ -10,6 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file tracks running writes and calls, so that a commit does not overtake
+// them. For example, a transaction's function starts an UPDATE in a goroutine and
+// returns. The commit must wait for that UPDATE.
+//
+// A Scope is one execution of code in a global transaction: either the function that
+// began it (the initiator), or one run of a request handler. An operation is
+// registered with the initiator's scope if that is in this process, and with the
+// scope of the handler that started it, if any. Just before the commit request, the
+// initiator's scope is sealed, and refuses writes from then on.
+
 // ErrSealed means that a write began after the commit had been requested. Callers wrap it in rm.ErrNotActive.
 var ErrSealed = errors.New("its commit was already requested; wait for goroutines before the transaction's function returns")
 
@@ -42,7 +52,7 @@ func StartCall(ctx context.Context, what string) *Op {
 	op := &Op{initiator: findInitiator(xid.FromContext(ctx)), owner: ScopeOf(ctx), description: what, kind: callOp}
 	op.AbortsWith(ctx.Err)
 	if op.initiator != nil && !op.initiator.admitOp(op) {
-		return nil
+		return nil // the scope is sealed or ignores calls, so the call runs without being tracked
 	}
 	op.addToHandler()
 	return op
@@ -63,7 +73,9 @@ func (s *Scope) StartWrite(xid, what string) (*Op, error) {
 	}
 	op := &Op{initiator: initiator, owner: s, description: what, kind: writeOp}
 	if initiator != nil && !initiator.admitOp(op) {
-		// If the scope has failed, the write would be rolled back anyway, so its refusal is no hazard.
+		// Report the refusal as a hazard, a sign that the transaction may not be
+		// atomic. That is unnecessary if the scope has failed, because the write
+		// would be rolled back anyway.
 		if s != nil && !s.hasFailed() {
 			cause := what + " was refused, because the commit had been requested"
 			hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: cause, BusinessKey: initiator.businessKey})
@@ -81,7 +93,7 @@ func (s *Scope) admitOp(op *Op) bool {
 	if !s.tracker.admits(op.kind) {
 		return false
 	}
-	s.tracker.addOp(op, op.owner == s)
+	s.tracker.addOp(op, op.owner == s /* own */)
 	return true
 }
 
@@ -101,7 +113,7 @@ func (op *Op) addToHandler() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.tracker.addOp(op, true)
+	s.tracker.addOp(op, true /* own */)
 }
 
 // AbortsWith declares that the operation is rolled back in the background when a context ends, as database/sql does

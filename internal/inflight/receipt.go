@@ -5,11 +5,25 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// The methods in this file lock the scope and pass the request to its ledger. Package ledger has the rules.
+// The methods in this file lock the scope and pass the request to its ledger, which
+// records branches and calls.
+//
+// Their purpose is to keep unwanted work from committing. Suppose that a proxy
+// repeats a call to a payment service, and both runs of the handler register a
+// branch. Each run is a scope, and so is the function that began the transaction
+// (the initiator). A branch carries a mark that names its scope. A reply carries a
+// receipt that lists the scopes whose work it stands for. The initiator sees only
+// one reply, and sends the combined receipts with the commit. The coordinator then
+// finds that the other run's branch is in no receipt. Such a branch is an orphan.
+//
+// A path is the position of a call in the tree of calls, such as "2.1.". A receipt
+// may declare a path as unverified, which exempts the branches below it from the
+// comparison.
 
-// Mark returns the suffix for the request key of a new branch. It names the scope and its path, so that the coordinator
-// can compare the branch with the receipt. A branch that a handler begins after End gets a mark that makes it an
-// orphan.
+// Mark returns the suffix for the request key of a new branch, which is the
+// idempotency key of its registration. The suffix names the scope and its path, so
+// that the coordinator can compare the branch with the receipt. A branch that a
+// handler begins after End gets a mark that makes it an orphan.
 func (s *Scope) Mark() string {
 	if s == nil {
 		return ""
@@ -95,16 +109,21 @@ func (s *Scope) Provisional() ext.Receipt {
 	return s.ledger.IssueProvisional()
 }
 
-// Revocations returns the corrections to a provisional receipt that a handler must send to the coordinator when it
-// ends, in case its final receipt is lost. It returns nil if there was no provisional receipt. failed says whether
-// the handler has failed.
+// Revocations returns the corrections to a provisional receipt that a handler must
+// send to the coordinator when it ends, in case its final receipt is lost. They
+// withdraw the work of a failed handler, or the exemption of its calls. Revocations
+// returns nil if there was no provisional receipt. failed says whether the handler
+// has failed.
 func (s *Scope) Revocations(failed bool) []ext.Revocation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ledger.Revocations(failed)
 }
 
-// Checkpoint must be called before each outgoing call. If the initiator needs a new period for the call, Checkpoint
+// Checkpoint must be called before each outgoing call. Java's branches have no
+// marks, so only the order of registration shows which call they came from. The
+// initiator therefore stores checkpoints among the branches at the coordinator,
+// which divide that order into periods. If the call needs a new period, Checkpoint
 // calls store, which must send the checkpoint to the coordinator.
 func (s *Scope) Checkpoint(store func(period int) error) {
 	if s == nil {
@@ -125,24 +144,28 @@ func (s *Scope) Checkpoint(store func(period int) error) {
 	s.ledger.ConfirmCheckpoint(period)
 }
 
-// Periods returns the kind of each period, for the initiator's commit request. The result is empty if the initiator has
-// not called any service.
+// Periods returns the kind of each period (see Checkpoint), for the initiator's
+// commit request. The kind says whether a call without a receipt succeeded or failed
+// in the period. The result is empty if the initiator has not called any service.
 func (s *Scope) Periods() ext.Periods {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ledger.Periods()
 }
 
-// LostCall returns the path of a failed call of a handler that may have left unmarked branches behind, or "". It also
-// returns "" if the handler's receipt excuses such branches anyway.
+// LostCall returns the path of a failed call of a handler that may have left
+// unmarked branches behind, or "". It also returns "" if the handler's receipt
+// allows unmarked branches anyway, because they may be wanted work.
 func (s *Scope) LostCall() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.ledger.LostCall()
 }
 
-// Attempts holds the initiator's record of the earlier, rolled-back attempts of a transaction. The zero value means
-// that there were none.
+// Attempts holds the initiator's record of the earlier, rolled-back attempts of a
+// transaction. A retry uses it to notice a call that no longer does any work,
+// because it gets a cached reply. The zero value means that there were no earlier
+// attempts.
 type Attempts struct {
 	// LastXID is the XID of the latest attempt.
 	LastXID string

@@ -7,8 +7,10 @@ import (
 
 var keyEncoding = base32.StdEncoding.WithPadding(base32.NoPadding)
 
-// NewRequestKey returns the idempotency key for registering a new branch: 128 random bits, followed by the scope's
-// [Scope.Mark].
+// NewRequestKey returns the idempotency key for registering a new branch: 128 random
+// bits, followed by [Scope.Mark]. That suffix tells the coordinator which execution
+// of a handler or of the transaction's function (which scope) has registered the
+// branch.
 func (s *Scope) NewRequestKey() string {
 	var random [16]byte
 	rand.Read(random[:])

@@ -15,6 +15,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file creates and finds scopes. Scopes let a commit wait for running work, and
+// detect work that the application has not seen succeed, such as the first run of a
+// handler whose call was repeated. The terms are:
+//   - The initiator is the code that began the transaction.
+//   - A task is a function started with tm.Go. An operation is a running write or unary call.
+//   - A receipt lists the scopes whose branches a caller knows of. Replies carry receipts back to
+//     the initiator. At the commit, a branch that the initiator's receipt lacks is an orphan.
+//   - A path is a call's position in the tree of calls, such as "2.1.". Branches below a path
+//     that a receipt declares as unverified are not compared with the receipt.
+//   - A trail is a random path that a handler makes up if its caller does not support receipts.
+//   - A hazard is a reported sign that the transaction may not be atomic, such as an orphan.
+
 // Scope is one execution of code in a global transaction: either the initiator's function, or one run of a handler in a
 // called service. It tracks the tasks and operations of that execution, and collects its receipt. The initiator's scope
 // also tracks all other operations of the transaction in this process, so that the commit can wait for them.
@@ -25,7 +37,7 @@ import (
 // A Scope is safe for concurrent use. Its locking rules are:
 //   - One mutex guards both the ledger and the tracker, because some decisions need both. For example, End sees that
 //     the last task has returned and seals the ledger in one step, so that no task can start in between.
-//   - The mutex is released while the tracker waits, and is not held while a hazard is logged or a checkpoint is sent.
+//   - The mutex is released while the tracker waits, and is not held while a hazard is logged or a request is sent.
 //   - No goroutine holds the mutexes of two scopes. An operation that belongs to two scopes visits them in turn.
 type Scope struct {
 	// The fields of this group do not change after the scope has been created, and are read without the mutex.
@@ -41,13 +53,14 @@ type Scope struct {
 	// process's.
 	safeguards preset.Safeguard
 
-	// unawaited is set by MarkUnawaited.
+	// unawaited is true if the handler's caller may continue without waiting for it.
+	// See MarkUnawaited.
 	unawaited atomic.Bool
 
 	// mu guards the fields below.
 	mu      sync.Mutex
-	ledger  ledger.Ledger
-	tracker tracker
+	ledger  ledger.Ledger // records branches and calls, and computes the receipt
+	tracker tracker       // counts the running tasks and operations
 	// unreportedCalls holds the calls without a receipt that are reported only after a rollback. See ReportUnverified.
 	unreportedCalls []*hazard.UnverifiedCall
 }
@@ -63,8 +76,9 @@ func newScope(call ext.Call, safeguards preset.Safeguard) *Scope {
 	s.ledger = ledger.New(&s.config)
 	s.tracker = tracker{
 		mu: &s.mu,
-		// Without the safeguard FinishedCalls, tm's RollbackOnFailedCall also applies to a call that the function has
-		// cancelled.
+		// Without the safeguard FinishedCalls, the failure of a call that the
+		// function has cancelled is reported to the commit too, so tm's
+		// RollbackOnFailedCall also applies to that call.
 		awaitsAbortedCalls: !safeguards.Has(preset.FinishedCalls),
 	}
 	return s
@@ -114,7 +128,9 @@ func findInitiator(xid string) *Scope {
 	return s
 }
 
-// ContextKey is the key of a handler's scope. It is a string for the same reason as xid.ContextKey.
+// ContextKey is the context key of a handler's scope. Like xid.ContextKey, it is a
+// plain string, because a *gin.Context looks up only string keys among the values
+// set on it.
 const ContextKey = "github.com/qiao-tx/qiao/internal/inflight"
 
 // newID returns a random scope id, which is never 0.
@@ -124,6 +140,8 @@ func newID() uint64 { return max(rand.Uint64(), 1) }
 // scope.
 func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	s := newScope(call, preset.OfProcess())
+	// Only a caller that supports receipts sends a path, and only then does the
+	// scope need an id for the receipt.
 	if call.Path != "" {
 		s.config.ID = newID()
 	} else {
@@ -133,9 +151,11 @@ func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	return s.Bind(ctx), s
 }
 
-// EnterForwarded is like [Enter], for a call whose header was addressed to an intermediate service and forwarded
-// unchanged. That service does not understand receipts, but may pass the last one back to its own caller. So this
-// scope's receipt declares the whole received path as unverified, which covers the intermediate service's other calls.
+// EnterForwarded is like [Enter], for a call whose header was addressed to an
+// intermediate service and forwarded unchanged. That service does not understand
+// receipts, but may pass the last receipt that it got back to its own caller. The
+// work of its other calls would then be missing from the receipt. So this scope's
+// receipt declares the whole received path as unverified, which covers those calls.
 func EnterForwarded(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	ctx, s := Enter(ctx, call)
 	if call.Path != "" {
@@ -148,7 +168,8 @@ func EnterForwarded(ctx context.Context, call ext.Call) (context.Context, *Scope
 
 // newRunPath appends a random segment to a path or trail. It returns "" if the result would be too long.
 func newRunPath(parent string) string {
-	// The segment cannot collide with a call's number, because no number begins with 0.
+	// The segment is a 0 followed by 40 random bits. It cannot collide with a call's
+	// number, because no number begins with 0.
 	path := parent + "0" + strconv.FormatUint(rand.Uint64()>>24, 36) + "."
 	if len(path) > ext.MaxPath {
 		return ""

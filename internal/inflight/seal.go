@@ -5,6 +5,17 @@ import (
 	"time"
 )
 
+// This file lets the commit wait for operations, which are the writes and unary
+// calls that the transaction still has running in this process. The methods are
+// called on the Scope of the code that began the transaction (the initiator).
+// Package tm calls Watch when the commit is requested, runs the application's hooks,
+// and then calls Seal.
+//
+// An operation is called awaited if it is running at Watch or Seal, or starts while
+// Seal waits. Only the failures of awaited operations are returned. An operation
+// whose context has already ended is normally not counted as awaited, because the
+// application knows of that failure.
+
 // QuietPeriod is how long Seal keeps waiting after an awaited operation has succeeded. The operation's goroutine
 // probably has more to do, and sealing at once could let a debit through but refuse the matching credit. A commit that
 // finds no running operation does not wait.
@@ -39,7 +50,9 @@ func (s *Scope) Waited() bool {
 	return s.tracker.hasWaited()
 }
 
-// Unseal undoes Seal and End, so that the scope accepts writes and tasks again.
+// Unseal undoes Seal and End, so that the scope accepts writes and functions of
+// tm.Go again. It is needed if the commit has more hooks to run, or if its request
+// was not carried out.
 func (s *Scope) Unseal() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -14,6 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file implements tm.Go, which runs a function in a goroutine that the
+// transaction waits for. Such a function is called a task. It belongs to a Scope:
+// one execution of the transaction's function, or of a request handler. If a task
+// fails, its scope fails, and so does the commit or the handler's reply.
+
 // ErrTask wraps the error of a task.
 var ErrTask = errors.New("a function of tm.Go failed")
 
@@ -22,7 +27,7 @@ var errEnded = errors.New("tm.Go was called after the function or handler had re
 // Go runs fn as a task: in a new goroutine that Wait and End wait for. If fn fails or panics, the scope fails. If Go
 // returns an error, fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
-	t := &task{detached: ctx.Done() == nil}
+	t := &task{detached: ctx.Done() == nil} // detached: the caller's context can never be cancelled
 	parent := ctx
 	ctx, t.cancel = s.taskContext(context.WithValue(ctx, taskKey{&s.tracker}, t))
 	if err := s.addTask(t); err != nil {
@@ -46,7 +51,9 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 			}
 			s.endTask(t, err)
 		}()
-		// Observe the context again, because WithCancel hides the calls of Done from the parent's observer.
+		// connwait detects waits for a database connection by watching who calls the
+		// context's Done method. The derived context hides these calls from its
+		// parent, so it must be observed again.
 		err = fn(connwait.Observe(ctx, s.config.XID))
 		if errors.Is(err, context.Canceled) && parent.Err() != nil && !s.Has(preset.LastingTasks) {
 			err = fmt.Errorf("%w (%s)", err, cancelRemedy)
@@ -57,8 +64,10 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 
 const cancelRemedy = "if a deferred cancel or a time-out middleware has ended its context, set client.Config.Preset"
 
-// taskContext derives the context of a task. Code routinely cancels its context when it returns, for example with a
-// deferred cancel. So under the safeguard LastingTasks, the task inherits only the deadline and not the cancellation.
+// taskContext derives the context of a task. Code routinely cancels its context when
+// it returns, for example with a deferred cancel. So if the optional safeguard
+// LastingTasks is on, the task inherits only the deadline and not the cancellation.
+// A context that has already ended stays ended.
 func (s *Scope) taskContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if !s.Has(preset.LastingTasks) || ctx.Err() != nil {
 		return context.WithCancel(ctx)
@@ -76,7 +85,7 @@ func (s *Scope) addTask(t *task) error {
 	if err := s.tracker.failure(); err != nil {
 		return err
 	}
-	if s.ledger.Sealed() {
+	if s.ledger.Sealed() { // the function or handler has returned
 		return errEnded
 	}
 	s.tracker.addTask(t)

@@ -24,7 +24,8 @@ type CallerTimeout struct {
 	timeout time.Duration
 	// deadline is when the caller gives up, and waitEnd is when waits for row locks end.
 	deadline, waitEnd time.Time
-	// scope is the handler's, or nil if the call has no transaction.
+	// scope tracks the handler's work in the global transaction. It is nil if the
+	// call has no transaction.
 	scope *Scope
 	// ended is set when the handler has returned. Goroutines that outlive it are not limited.
 	ended atomic.Bool
@@ -58,7 +59,9 @@ func (t *CallerTimeout) LimitWait(wait time.Duration) time.Duration {
 
 // Imminent reports whether the caller still waits, but only long enough for the reply.
 func (t *CallerTimeout) Imminent() bool {
-	// A wait may end a little early, because polling skips an interval that does not fit.
+	// The right-hand side is the margin for the reply, so this is true from one
+	// margin before waitEnd. A wait may end that early, because polling skips an
+	// interval that does not fit.
 	return t.callerWaits() && time.Until(t.waitEnd) < t.deadline.Sub(t.waitEnd)
 }
 
@@ -67,12 +70,16 @@ func (t *CallerTimeout) callerWaits() bool {
 	return t != nil && !t.ended.Load() && time.Now().Before(t.deadline)
 }
 
-// queueLimit returns the Qiao-Call parameter that limits how long the called service may queue for row locks, or "" for
-// no limit. Java services with Qiao's starter obey it. The limit keeps their queueing from making this scope miss its
-// caller's deadline.
+// queueLimit returns the parameter of the header Qiao-Call that limits how long the
+// called service may queue for row locks, or "" for no limit. Java services with
+// Qiao's Spring Boot starter obey it. The limit keeps their queueing from making the
+// calling code, s, miss its own caller's deadline.
 //
-// A handler in an unchecked transaction allows no queueing at all. If it is late, its call may be repeated and both
-// runs would commit, and it does not know the deadlines of all its callers.
+// A checked transaction rolls back if it contains the work of a repeated call. In an
+// unchecked transaction, a late handler's call may be repeated, and both runs would
+// commit. A handler also does not know the deadlines of all its callers, so in such
+// a transaction it allows no queueing at all. This does not apply to the initiator,
+// the code that began the transaction.
 func (s *Scope) queueLimit(ctx context.Context) string {
 	if !s.IsInitiator() && !s.config.Checked {
 		return ext.WithQueueLimit("", 0)
@@ -87,10 +94,11 @@ func (s *Scope) queueLimit(ctx context.Context) string {
 // AdmitBranch returns ErrCallerTimedOut if the caller has timed out and the handler has neither registered a branch of
 // transaction xid nor made a call. There are two cases in which a late handler may continue:
 //   - It has done part of its work, because the retry of an idempotent service may rely on that work being finished.
-//   - The transaction is checked. The branch then becomes an orphan, and the resulting rollback is safer than a commit
-//     without the branch.
+//   - The transaction is checked. The caller never learns of the branch, so the commit is refused. That rollback is
+//     safer than a commit without the branch.
 //
-// A refusal is reported as a hazard, because the caller may have relied on the write after all, as with a one-way call.
+// A refusal is reported as a hazard (a sign that the transaction may not be atomic),
+// because the caller may have relied on the write after all, as with a one-way call.
 func (t *CallerTimeout) AdmitBranch(ctx context.Context, xid string) error {
 	if t == nil || t.scope == nil || t.scope.config.XID != xid {
 		return nil

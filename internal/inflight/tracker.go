@@ -9,8 +9,16 @@ import (
 	"time"
 )
 
-// tracker counts the running tasks and operations of one scope, and wakes the goroutines that wait for them. It knows
-// nothing about receipts.
+// tracker counts the running tasks and operations of one scope, and wakes the
+// goroutines that wait for them.
+//
+// A scope is one execution of code in a global transaction: the function that began
+// it (the initiator), or one run of a request handler. A task is a function started
+// with tm.Go, and an operation is a running write or unary call. Before the commit,
+// the initiator waits for its tasks. It then seals its tracker, which waits for the
+// operations and refuses new ones. A task that is itself committing or rolling back
+// is called a deciding task. It must not wait for itself, and must not be cancelled
+// meanwhile.
 //
 // Like a sync.Cond, a tracker uses its owner's mutex. The caller of every method except taskOf must hold mu. The
 // methods that wait (seal, drain, and those whose names begin with "await") release mu while they are blocked.
@@ -38,7 +46,9 @@ type tracker struct {
 	ops map[*Op]opState
 	// opFailures holds the first failures of awaited operations.
 	opFailures Failures
-	// quietUntil is the end of the QuietPeriod. It is zero until an awaited operation has succeeded.
+	// quietUntil is the end of the QuietPeriod, a short extra wait after an awaited
+	// operation has succeeded, in case its goroutine starts another. It is zero
+	// until an awaited operation has succeeded.
 	quietUntil time.Time
 	gate       gate
 	// startedWrite is true once the scope itself has started a write.
@@ -179,8 +189,10 @@ func (tr *tracker) awaitAllTasks(ctx context.Context) bool {
 	return !tr.hasRunningTasks()
 }
 
-// stopTasks cancels the tasks, or postpones that until no task is deciding. It reports whether the code that ctx
-// belongs to should then wait for the tasks to return. See Scope.StopTasks.
+// stopTasks cancels the tasks, or postpones that until no task is deciding. It
+// spares the deciding tasks if the caller is one of them, and the detached tasks if
+// there is no running task to await. It reports whether the code that ctx belongs to
+// should then wait for the tasks to return. See Scope.StopTasks.
 func (tr *tracker) stopTasks(ctx context.Context) (shouldWait bool) {
 	unfinished := tr.hasTasksToAwait(ctx)
 	callerIsDeciding := tr.isDecidingTask(ctx)
@@ -299,8 +311,9 @@ func (tr *tracker) ownRunningOp(kind opKind) *Op {
 	return nil
 }
 
-// watchOps marks the running operations as awaited. It skips an aborted operation, because the application already
-// knows of that failure.
+// watchOps marks the running operations as awaited. It skips an aborted operation
+// (one whose context has ended), because the application already knows of that
+// failure. Aborted calls are included if awaitsAbortedCalls is set.
 func (tr *tracker) watchOps() {
 	for op, state := range tr.ops {
 		awaitsEvenIfAborted := op.kind == callOp && tr.awaitsAbortedCalls

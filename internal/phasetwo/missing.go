@@ -7,8 +7,11 @@ import (
 
 type missingKey struct{}
 
-// Missing is a context that records whether [MarkMissing] was called on it. The client passes it to a resource's
-// Commit. The resource cannot return an error instead, because the commit must count as done.
+// Missing is a context that records whether [MarkMissing] was called on it. The
+// client passes it to a resource's Commit in phase two. Through it, the resource can
+// report that its database has lost the branch's work, and the client passes that on
+// to the coordinator. The resource cannot return an error instead, because the
+// commit must count as done.
 type Missing struct {
 	context.Context
 	marked atomic.Bool

@@ -14,26 +14,28 @@ type Safeguard uint32
 
 // The safeguards.
 const (
-	CheckedCommits Safeguard = 1 << iota
-	FinishedCalls
-	FreshReplies
-	LastingTasks
-	PreparedBranches
-	LiveInitiators
-	StrictWrites
-	LockedReads
-	DecidedAnswers
-	SuccessfulCalls
-	CommittedReads
-	FailFast
-	// TestedReceipts makes server/txtest fail for a call that succeeds without a receipt. It has no effect in production,
-	// and tests turn it off with Flow.Skip, so package client does not export it.
+	CheckedCommits   Safeguard = 1 << iota // commit only if the branches match the work that the initiator knows of
+	FinishedCalls                          // fail code that returns while one of its calls is still running
+	FreshReplies                           // fail a retry that seems to have received a cached reply
+	LastingTasks                           // let a function of tm.Go continue when its parent context is cancelled
+	PreparedBranches                       // roll back if a Seata client has reported an XA branch as failed
+	LiveInitiators                         // roll back soon after the process that began the transaction has died
+	StrictWrites                           // refuse unintended writes outside of global transactions
+	LockedReads                            // make queries under AT lock their rows
+	DecidedAnswers                         // fail a statement whose result depends on a row that may still be rolled back
+	SuccessfulCalls                        // extend CheckedCommits to Java services and others that do not report their work
+	CommittedReads                         // make queries under AT wait for the transactions that have changed their rows
+	FailFast                               // fail new transactions early while no coordinator is connected
+	// TestedReceipts makes server/txtest fail for a call that succeeds without a
+	// receipt, the reply header that lists the called service's work. It has no
+	// effect in production, and tests turn it off with Flow.Skip, so package client
+	// does not export it.
 	TestedReceipts
-	OneCoordinator
-	KeptUndoRecords
-	SettledSagas
-	HandledErrors
-	TimelyConflicts
+	OneCoordinator  // refuse a list of nodes that belong to independent coordinators
+	KeptUndoRecords // keep leftover undo records longer
+	SettledSagas    // among other things, compensate a successful saga's steps whose outcome is unknown
+	HandledErrors   // roll back if a Java handler threw an exception but replied with success
+	TimelyConflicts // end a Dubbo provider's lock waits before its consumer times out
 )
 
 // presets holds the safeguards of each preset, indexed by its number. Never change a released preset; append a new one

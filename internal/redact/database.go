@@ -6,8 +6,13 @@ import (
 	"strings"
 )
 
-// A database's error message may be in any language or come from a trigger, so values cannot be recognized in it. A
-// message is therefore kept only if its error code is known never to include values.
+// This file has the rules that remove row values from database errors before they
+// are logged. A rule returns the offset at which the text must be cut, or -1, and a
+// harmless part of the rest that is kept.
+//
+// A database's error message may be in any language or come from a trigger, so
+// values cannot be recognized in it. A message is therefore kept only if its error
+// code is known never to include values.
 
 // namesOnlyClasses lists the SQLSTATE classes whose messages contain names but no values: errors about connections,
 // transactions, privileges, names, resources and locks.
@@ -21,6 +26,8 @@ var namesOnlyNumbers = []string{
 }
 
 var (
+	// mysqlStart matches a prefix such as "Error 1062 (23000): ". It captures the
+	// number and the SQLSTATE's class.
 	mysqlStart = regexp.MustCompile(`\bError (\d{4})(?: \((\w\w)\w{3}\))?: `)
 	mysqlKey   = regexp.MustCompile(`'( for key '[\w.]+')(?: \(\w+\))?$`)
 

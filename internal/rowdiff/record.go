@@ -12,12 +12,14 @@ type Record struct {
 	Rows []RecordedRow
 }
 
-// RecordedRow is one statement's change to one row. Change is the kind of that statement, and the columns' Found values
-// are unset. Key is empty if the table has no key.
+// RecordedRow is one statement's change to one row. In the embedded ChangedRow,
+// Change is the kind of that statement, and each column has its values before and
+// after it, but no current (Found) value. Key is empty if the table has no key.
 type RecordedRow struct {
 	ChangedRow
-	// Debit means that all columns are counters, which are undone by reversing the difference instead of restoring the
-	// old value.
+	// Debit means that all columns are counters: columns that are only added to or
+	// subtracted from, such as a stock level. They are undone by reversing the
+	// difference instead of restoring the old value.
 	Debit bool
 	// Children describes the rows that a foreign key would change if this inserted row were deleted. Each entry selects
 	// such rows by the columns in its Key.

@@ -10,7 +10,9 @@ type (
 	dirtyKey       struct{}
 )
 
-// WithGlobalLocks returns a context that overrides datasource.Config.GlobalLocks for the statements that run with it.
+// WithGlobalLocks returns a context that overrides datasource.Config.GlobalLocks for
+// the statements that run with it. That setting makes statements outside of global
+// transactions respect global row locks.
 func WithGlobalLocks(ctx context.Context, respect bool) context.Context {
 	return context.WithValue(ctx, globalLocksKey{}, respect)
 }
@@ -21,14 +23,18 @@ func GlobalLocks(ctx context.Context) (respect, set bool) {
 	return respect, set
 }
 
-// AllowDirty returns a context whose queries are exempt from datasource.LockReads.
+// AllowDirty returns a context whose queries may see values that a global
+// transaction can still roll back. They are exempt from datasource.LockReads, which
+// makes queries lock their rows.
 func AllowDirty(ctx context.Context) context.Context { return context.WithValue(ctx, dirtyKey{}, true) }
 
 // AllowsDirty reports whether ctx was marked by AllowDirty.
 func AllowsDirty(ctx context.Context) bool { return ctx.Value(dirtyKey{}) != nil }
 
-// Bookkeeping returns a context for statements on Qiao's own tables. These statements are exempt from strict mode and
-// from LockReads, so never pass the returned context to the application's code.
+// Bookkeeping returns a context for statements on Qiao's own tables. These
+// statements are exempt from LockReads, and from strict mode, which refuses writes
+// outside of global transactions. So never pass the returned context to the
+// application's code.
 //
 // Each statement needs the mark in its context. Unlike with datasource.AllowLocal, marking the context of BeginTx does
 // not cover the transaction's statements.

@@ -6,13 +6,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Check carries Qiao's extension fields of a begin or commit request from package tm to the client, and the result
-// back. The client sends the request fields, such as the receipt in Commit. It fills in Answered and Verdict from the
-// response.
+// Check carries Qiao's extension fields of a begin or commit request from package tm
+// to the client, and the result back. It travels in the request's context.
+//
+// The embedded ext.Commit has the fields to send, above all the receipt: the list of
+// work that the initiator knows of, which the coordinator compares with the
+// registered branches. The client fills in Answered and Verdict from the response.
+// Verdict holds the result of that comparison.
 type Check struct {
 	ext.Commit
-	// KeepAliveUntil requests keep-alives for the transaction if it is set on a begin. The channel is closed when the
-	// transaction needs no more keep-alives.
+	// KeepAliveUntil, if it is set on a begin, makes the client send keep-alives for
+	// the transaction, by which the coordinator notices if this process dies. The
+	// channel is closed when the transaction needs no more keep-alives.
 	KeepAliveUntil <-chan struct{}
 	// RetryOf and Inside are sent with a begin. RetryOf is the XID of the transaction that the new transaction retries,
 	// and Inside is the XID of a suspended outer transaction. See ext.Begin.

@@ -62,6 +62,7 @@ func LoadCaptured(tb testing.TB, dir string, codec byte) []Captured {
 			}
 			frame, err := hex.DecodeString(line.Hex)
 			require.NoError(tb, err)
+			// The factor 10 is a generous limit for the size of the decompressed body.
 			body, err := pool.Expand(nil, line.Compressor, frame[line.HeadLen:], len(frame)*10)
 			require.NoError(tb, err)
 			all = append(all, Captured{
@@ -77,8 +78,9 @@ func LoadCaptured(tb testing.TB, dir string, codec byte) []Captured {
 	return all
 }
 
-// javaNames maps a Go field name to its possible Java names, of which each Java class uses one. Fields that are not
-// listed have the Go name in lower camel case.
+// javaNames maps a Go field name to its possible Java names, of which each Java
+// class uses one. Fields that are not listed have the Go name in lower camel case,
+// with "Id" for "ID": BranchID becomes branchId.
 var javaNames = map[string][]string{
 	"Code":          {"resultCode"},
 	"Message":       {"msg"},
@@ -168,6 +170,7 @@ func compareValue(t *testing.T, name string, want, got any) {
 		if want == nil && name == "resultCode" {
 			return // a registration response has no result code on the wire; Qiao's decoder derives it
 		}
+		// Java's value ends with the constant's number in parentheses, such as "(9)".
 		text := fmt.Sprint(want)
 		assert.Truef(t, strings.HasSuffix(text, fmt.Sprintf("(%d)", got)), "%s: %d is not %s", name, got, text)
 	case string:

@@ -53,6 +53,7 @@ func fill(v reflect.Value, counter *int64) {
 	case reflect.Uint8:
 		v.SetUint(0) // the result code Failed, because only a failure carries a message
 	case reflect.Int8: // an enumeration
+		// Choose one of two neighbouring values in the middle of the valid range.
 		v.SetInt(highestCommon(v)/2 + *counter%2)
 	default:
 		v.SetInt(*counter)

@@ -12,7 +12,8 @@ import (
 // Random generates messages with random contents.
 type Random struct {
 	*rand.Rand
-	// Wide includes the enumeration values that Seata's Protobuf codec lacks.
+	// Wide includes the enumeration values that Seata's Protobuf codec lacks. If it
+	// is false, only values that every codec supports are generated.
 	Wide bool
 	// Empty allows optional strings to be empty. The XID and the version are never empty, because Java's seata codec
 	// would stop reading the message there.
@@ -94,6 +95,8 @@ func (r Random) fill(v reflect.Value, fieldName string) {
 	case reflect.Int32:
 		v.SetInt(int64(r.number()))
 	default:
+		// An int64. Each half comes from number, so that small values and boundary
+		// values occur.
 		high := int64(r.number()) << 32
 		low := int64(r.number()) >> r.IntN(63)
 		v.SetInt(high ^ low)

@@ -27,7 +27,7 @@ const (
 
 	// Blocks of level n hold at most 1024<<n bytes. Seata writes level 0.
 	lz4BlockLen     = 1 << 10
-	lz4HighestLevel = 15
+	lz4HighestLevel = 15 // also the mask of the level's bits in the token
 	// lz4Ratio is the maximum compression ratio. Each byte of a match length adds at most 255 bytes of output, and the
 	// block headers count as compressed bytes too.
 	lz4Ratio = 255
@@ -64,6 +64,8 @@ func parseLZ4Block(packed []byte) (b lz4Block, rest []byte, err error) {
 	case uint64(packedLen) > uint64(len(packed)):
 		return b, nil, fmt.Errorf("a block of %d packed bytes, %d remain", packedLen, len(packed))
 	case uint64(expandedLen) > lz4BlockLen<<(token&lz4HighestLevel):
+		// Despite its name, lz4HighestLevel serves here as the mask of the token's
+		// low four bits.
 		return b, nil, fmt.Errorf("a block of %d bytes at level %d", expandedLen, token&lz4HighestLevel)
 	case (packedLen == 0) != (expandedLen == 0), b.method == lz4Raw && packedLen != expandedLen:
 		return b, nil, fmt.Errorf("a block of %d bytes in %d", expandedLen, packedLen)

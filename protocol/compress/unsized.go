@@ -18,6 +18,7 @@ func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte,
 	if cap(buf) < initialBufferSize {
 		buf = make([]byte, initialBufferSize)
 	}
+	// One byte beyond the limit is enough to notice that a body is too large.
 	buf = buf[:min(cap(buf), limit+1)]
 	r, err := open()
 	if err != nil {

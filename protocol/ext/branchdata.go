@@ -8,6 +8,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// Seata's protocol lets a service attach a text, the application data, to each
+// branch that it registers. The coordinator stores that text, and returns it in the
+// branch's phase-two requests. This file reads and edits the JSON members that Qiao
+// puts there. The data of an AT branch from the Go SDK looks like this:
+//
+//	{"qiao-origin":{"server":"…","app":"…"},"qiao-guarded":true}
+//
+// The origin identifies the database server and the application that ran phase one.
+// A service that is asked to roll the branch back, and finds no undo record, uses
+// the origin to tell whether it has looked in the right database.
+//
+// Qiao writes the members in a fixed form without spaces, so most functions here
+// search the text instead of parsing it.
+
 // Guarded reports whether the application data of an AT branch has the flag qiao-guarded. With this flag, the Go SDK
 // guarantees that a Java service either undoes the branch's undo record exactly or fails to read the record. The
 // coordinator may therefore offer the rollback to a Java service.
@@ -15,10 +29,11 @@ func Guarded(applicationData string) bool {
 	return strings.Contains(applicationData, `"qiao-guarded":true`)
 }
 
-// WithoutOrigin returns the application data of an AT branch without its origin, the member that identifies where phase
-// one ran. Without an origin, any service that finds no undo record treats the branch as rolled back. Of the flags,
-// only BranchResolved is kept. Data that has no origin, such as the data of an application-defined resource, is
-// returned unchanged.
+// WithoutOrigin returns the application data of an AT branch without its origin. The
+// coordinator uses it when an operator resolves a rollback that has stopped. Without
+// an origin, any service that finds no undo record treats the branch as rolled back.
+// Of the flags, only BranchResolved is kept. Data that has no origin, such as the
+// data of an application-defined resource, is returned unchanged.
 func WithoutOrigin(applicationData string) string {
 	switch {
 	case !strings.HasPrefix(applicationData, originPrefix):
@@ -46,17 +61,17 @@ func DatabaseOf(applicationData string) string {
 	return data.Origin.Server
 }
 
-// originPrefix starts the application data that the Go SDK writes for an AT branch. The origin identifies the database
-// server and the application that ran phase one.
+// originPrefix starts the application data that the Go SDK writes for an AT branch.
 const originPrefix = `{"qiao-origin":`
 
-// BranchFlag is a JSON member that can be added to the application data of an AT branch. The coordinator stores that
-// data with the branch, and returns it in each phase-two request.
+// BranchFlag is a JSON member that can be added to the application data of an AT branch.
 type BranchFlag string
 
-// These flags control how a rollback treats rows that are already undone, that is, rows that already equal their before
-// image. The service sets BranchChecked when it registers the branch. The coordinator adds the other two flags to a
-// rollback request.
+// These flags control how a rollback treats rows that are already undone, that is,
+// rows that already equal their before image. The service sets BranchChecked when it
+// registers a branch of a checked transaction, which is a transaction that has opted
+// in to strict checks of its atomicity. The coordinator adds the other two flags to
+// a rollback request.
 const (
 	BranchChecked  BranchFlag = `"qiao-checked":true`  // Already undone rows stop the rollback.
 	BranchRetried  BranchFlag = `"qiao-retried":true`  // The rollback has stopped before, so the rows are not reported again.
@@ -88,8 +103,10 @@ const requestKeyPrefix = `{"qiao-request":`
 // WithRequestKey adds a request key, the idempotency key of a branch registration, to the application data of an AT or
 // XA branch. Data that is neither empty nor a JSON object is returned unchanged.
 //
-// The request keys of all clients other than the Go SDK are stored this way. They cannot be stored in the branch's own
-// field for the key, because every release assumes that a branch with a key in that field comes from the Go SDK.
+// The request keys of all clients other than the Go SDK are stored this way. A
+// stored branch also has a field of its own for the key. But every release of the
+// coordinator assumes that an AT or XA branch with a key in that field comes from
+// the Go SDK, and chooses the services for its phase two accordingly.
 func WithRequestKey(applicationData, key string) string {
 	object := strings.TrimSpace(cmp.Or(applicationData, "{}"))
 	members, isObject := strings.CutPrefix(object, "{") // members keeps the closing brace

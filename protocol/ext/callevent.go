@@ -5,15 +5,33 @@ import (
 	"strings"
 )
 
+// Suppose that an order service calls a stock service, gives the call up, and
+// commits anyway. The stock service's branch would then commit although nobody wants
+// it. Such a branch is called an orphan.
+//
+// The coordinator normally finds orphans by means of receipts. A receipt is a header
+// in a service's reply that lists the branches registered for the call. The
+// initiator, which is the service that began the transaction, sends the combined
+// receipts with its commit request. Plain Java services give no receipts, so the Go
+// services that call them, or are called by them, send the events in this file
+// instead. See "Services that give no receipt" in tm/DESIGN.md.
+//
+// Two further terms are used here:
+//   - A call path is a call's position in the tree of calls. For example, "2." is the
+//     initiator's second call, and "2.1." is a call made by the handler of that call.
+//   - A checkpoint is a marker that the initiator inserts among the transaction's
+//     branches, between two of its calls. The time between two checkpoints is a period.
+
 // CallEventService is the resource id of a Claim that carries a CallEvent.
 const CallEventService = "qiao-call-event"
 
-// CallEvent informs the coordinator about a call to or from a service that does not support receipts, such as a plain
-// Java service. The coordinator uses these events to detect orphans: branches that the initiator does not know about.
-// See "Services that give no receipt" in tm/DESIGN.md.
+// CallEvent informs the coordinator about a call to or from a service that does not
+// support receipts. The coordinator evaluates these events at the commit, to detect
+// orphans.
 //
-// An event is sent as a Claim. Claims are stored among the branches, so the event has a definite order relative to the
-// branch registrations and to the commit.
+// An event is sent as a Claim, a request that makes the coordinator store a small
+// record among the transaction's branches. So the event has a definite order
+// relative to the branch registrations and to the commit.
 type CallEvent struct {
 	Kind CallEventKind
 	// Path is the call path of the handler run that the event concerns, such as "2.1.". It is empty for a checkpoint.
@@ -45,6 +63,7 @@ func (e CallEvent) Claim() Claim {
 	if e.Kind == Checkpoint {
 		subject = strconv.Itoa(e.Period)
 	}
+	// A Claim needs a Delivery, but an event has no use for it, so it is a constant.
 	return Claim{RequestKey: string(e.Kind) + ":" + subject, Delivery: "1"}
 }
 
@@ -63,11 +82,13 @@ func ParseCallEvent(c Claim) (CallEvent, bool) {
 // commit request.
 type Periods string
 
-// Period classifies the time between two checkpoints by the calls that may have been running. Branches of Java services
-// have no mark that names their call, so the coordinator judges them by the period in which they were registered.
+// Period classifies the time between two checkpoints by the calls that may have been
+// running. A Java service's branch does not say which call it belongs to, so the
+// coordinator judges it by the period in which it was registered.
 type Period byte
 
-// The kinds of period.
+// The kinds of period. A call has a full receipt if its receipt accounts for all
+// work that was done for the call.
 const (
 	// PeriodUnverified means that a call that succeeded without a full receipt may have registered the period's
 	// branches.

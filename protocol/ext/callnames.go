@@ -8,9 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
-// CallNames lists the names of the calls that a transaction's initiator has made, in order. The names are query-escaped
-// and separated by spaces. The list is sent with the commit request, so that the coordinator can name the call that
-// caused an orphan branch.
+// CallNames lists the names of the calls that a transaction's initiator has made, in
+// order. The names are query-escaped and separated by spaces, as in
+// "POST+stock%2Ftake POST+pay". The list is sent with the commit request, so that
+// the coordinator can name the call that caused an orphan branch. An orphan is a
+// branch that the initiator does not know about, such as the work of a call that
+// timed out.
 type CallNames string
 
 // The size limits of one name and of the whole list, in bytes.
@@ -36,8 +39,11 @@ func NameCalls(names []string) CallNames {
 	return CallNames(strings.TrimRight(string(text), " "))
 }
 
-// CallNumber returns the first element of a call path, which is the number of the initiator's call, counted from 1. For
-// example, it returns 2 for "2.1.". It returns 0 if the path does not start with a number.
+// CallNumber returns the first element of a call path. A call path is a call's
+// position in the tree of calls between services, written as numbers in base 36,
+// each followed by a dot. Its first element is the number of the initiator's call,
+// counted from 1. For example, CallNumber returns 2 for "2.1.". It returns 0 if the
+// path does not start with a number.
 func CallNumber(path string) uint64 {
 	first, _, _ := strings.Cut(path, ".")
 	number, _ := strconv.ParseUint(first, 36, 64)

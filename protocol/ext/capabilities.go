@@ -7,6 +7,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file defines the handshake of Qiao's protocol extensions. When a client
+// registers a connection, it adds a Hello to the head map (the frame's key-value
+// headers, which Seata ignores), and the coordinator node responds with a Welcome.
+// Each side lists its capabilities, so that the other side uses only extensions that
+// are understood.
+//
+// Capitalized names in the comments below, such as Reserve and Claim, are requests
+// that other files of this package define. Names in backquotes are keys of the head
+// map or names of capabilities, as they appear on the wire.
+
 // Capabilities is the set of protocol extensions that a peer supports. Peers exchange their sets when a client
 // registers, as a comma-separated list of names. The set of a plain Seata peer is empty.
 type Capabilities uint32
@@ -134,7 +144,8 @@ type Hello struct {
 	// PostgreSQL database. The client registers a resource again when one of these identities changes, and after an
 	// inquiry without an XID.
 	Servers string `head:"qiao-servers"`
-	// The number of the Go SDK's preset, or `none`. Sent with a RegisterRM that has the list of capabilities. Other
+	// The number of the Go SDK's preset (a numbered set of optional safety checks),
+	// or `none`. Sent with a RegisterRM that has the list of capabilities. Other
 	// clients and releases up to 0.5.0 omit the key, so their preset is unknown.
 	Preset string `head:"qiao-preset"`
 }

@@ -41,14 +41,16 @@ func (s Sighting) Replaces(before Sighting) bool {
 	return before.Server != "" && before.Server != s.Server && !sameFiles
 }
 
-// Text encodes s as an element of Hello.Servers. It sends the sighting's age instead of its time, so that the clocks of
-// client and coordinator need not agree.
+// Text encodes s as an element of Hello.Servers, in the form
+// "server@age@reported@files@cluster@catalog". The last three fields are omitted as
+// far as they are empty. Text sends the sighting's age instead of its time, so that
+// the clocks of client and coordinator need not agree.
 func (s Sighting) Text(now time.Time) string {
 	if s.Server == "" && s.Cluster == "" && s.Catalog == "" {
 		return ""
 	}
 	ageMillis := max(now.Sub(s.At).Milliseconds(), 0)
-	required := s.Server + "@" + numberText(ageMillis, true) + "@" + flagText(s.Reported)
+	required := s.Server + "@" + numberText(ageMillis, true /* set */) + "@" + flagText(s.Reported)
 	optional := strings.TrimRight("@"+s.Files+"@"+s.Cluster+"@"+s.Catalog, "@")
 	return required + optional
 }
@@ -102,8 +104,10 @@ const (
 	assumedSkew = 10 * time.Second
 )
 
-// FailoverHazard returns the hazard for a database failover that happened between from and to. Its text includes a
-// command that lists the transactions whose work may be lost.
+// FailoverHazard returns the hazard for a database failover that happened between
+// from and to. A hazard is a report to operators that transactions may not be
+// atomic. Its text includes a command that lists the transactions whose work may be
+// lost.
 func FailoverHazard(resourceID string, from, to time.Time) Hazard {
 	shellEscapedResource := strings.ReplaceAll(protocol.HideCredentials(resourceID), "'", `'\''`)
 	since := from.Add(-assumedLag).UTC().Format(time.RFC3339)

@@ -30,7 +30,14 @@ type Hazard struct {
 // HazardKind is a hazard's name in logs and metrics.
 type HazardKind string
 
-// The kinds of hazard.
+// The kinds of hazard. The map remedies below says what to do about each kind.
+//
+// Several kinds concern receipts. A receipt is a header in a service's reply that
+// lists the branches registered for the call. At the commit, the coordinator
+// compares the combined receipts with the registered branches. An orphan is a branch
+// that no receipt lists, and a lost branch is listed but missing from the
+// coordinator's store. A checked transaction rolls back on such a mismatch, and any
+// other transaction only reports it.
 const (
 	HazardOrphan         HazardKind = "orphan-branch"
 	HazardRefused        HazardKind = "refused-commit"

@@ -9,9 +9,14 @@ import (
 // maxNoteArgumentChars is the number of characters to which each argument of a note is cut, before it is escaped.
 const maxNoteArgumentChars = 100
 
-// HiddenError describes an exception that a handler threw although its reply has a success status. This happens, for
-// example, when a Spring exception advice responds with status 200. The description is sent as a note after the
-// receipt, in the header Qiao-Receipt. The zero value means that there is no hidden error.
+// HiddenError describes an exception that a handler threw although its reply has a
+// success status. This happens, for example, when a Spring exception advice responds
+// with status 200. The zero value means that there is no hidden error.
+//
+// The description travels back to the caller in the reply's header Qiao-Receipt.
+// That header starts with the receipt, a list of the work that was done for the
+// call, whose first word is the transaction's number. Remarks called notes may
+// follow, each after a comma. A hidden error is such a note.
 type HiddenError struct {
 	// Exception is the name of the exception's class.
 	Exception string

@@ -26,6 +26,7 @@ func (c ClientKind) With(other ClientKind) ClientKind {
 	return ""
 }
 
+// isJava reports whether c is Seata's Java client, with or without the starter.
 func (c ClientKind) isJava() bool { return c == ClientStarter || c == ClientSeata }
 
 // javaWording translates a remedy for Java users. The phrase inGo, which refers to the Go SDK, is replaced by inJava.
@@ -64,8 +65,10 @@ var javaWordings = map[HazardKind]javaWording{
 	},
 }
 
-// RemedyFor returns the advice of Remedy, worded for the given kind of client. If the kind is unknown, the result
-// includes both the Go and the Java wording.
+// RemedyFor returns the advice of Remedy on how to handle a hazard, which is a sign
+// that a transaction may not be atomic. The advice is worded for the given kind of
+// client. If the kind of client is unknown, the result includes both the Go and the
+// Java wording.
 func (k HazardKind) RemedyFor(client ClientKind) string {
 	remedy := k.Remedy()
 	wording, differs := javaWordings[k]

@@ -11,8 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Op identifies an operation that is sent as a GlobalLockQuery. Qiao reuses this Seata message for several requests of
-// its own, and selects the operation by a key in the head map. The value of an Op is that key. Here, a "lockable"
+// Seata's GlobalLockQuery asks the coordinator whether rows are free of global
+// locks. Qiao needs further requests, but adds no message types to Seata's protocol.
+// So it sends each of them as a GlobalLockQuery, with extra keys in the head map
+// (the frame's key-value headers, which Seata ignores). This file has a type for
+// most of these requests, and for the keys of their responses.
+//
+// The rows of a request are in its lock key, a text such as "stock:1,2;orders:7".
+// Register and Conflict are defined in transactions.go: Register holds the extra
+// keys of a branch registration, and Conflict holds the keys that say whose lock has
+// caused a refusal. Names in backquotes are keys of the head map.
+
+// Op identifies an operation that is sent as a GlobalLockQuery. A key in the head
+// map selects the operation, and the value of an Op is that key. Here, a "lockable"
 // response is one whose field Lockable is true.
 type Op string
 
@@ -90,10 +101,14 @@ func (e Identified) SameAs(other Identified) bool {
 	return slices.ContainsFunc(strings.Split(e.Names, ","), func(name string) bool { return slices.Contains(theirs, name) })
 }
 
-// Claim ensures that only one delivery of a message runs within a global transaction. The request's resource is the
-// called service, and it has no rows. The response is valid only if it has the flag `qiao-delivery`. A lockable
-// response then means that this delivery is the first. A Claim is safe to retry. In a saga, every Claim is granted,
-// because saga steps are idempotent.
+// Claim ensures that only one delivery of a message runs within a global
+// transaction. For example, if a proxy repeats a call, both runs of the handler send
+// a Claim, and only the first is granted.
+//
+// The request's resource is the called service, and it has no rows. The response is
+// valid only if it has the flag `qiao-delivery`. A lockable response then means that
+// this delivery is the first. A Claim is safe to retry. In a saga, every Claim is
+// granted, because saga steps are idempotent.
 type Claim struct {
 	// A unique name of this delivery.
 	Delivery string `head:"qiao-delivery"`
@@ -144,14 +159,18 @@ type Reserve struct {
 	Holder string `head:"qiao-reserve"`
 	// How long the node may hold the request before it responds. Use at most 25 seconds, and then ask again.
 	Wait Millis `head:"qiao-wait"`
-	// As in Register. Holders that share a row have their turns at the same time.
+	// The length of the lock key's prefix whose rows need only a shared lock, as in
+	// Register. Holders that share a row have their turns at the same time.
 	Shared int `head:"qiao-shared"`
-	// As in Register.
+	// The rows that are shared only within a named group, as in Register.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
-	// A hint for operators: the columns that, if declared as counters, would let the statement share these rows. An
-	// example is `stock.n, stock.sold up`. If the request waits or is refused, a node that can share locks shows the
-	// hint next to the contended row for up to two minutes. The hint is not stored, and is ignored if it is longer than
-	// 256 bytes. Send it only for rows that were recently contended.
+	// A hint for operators: the columns that, if declared as counters, would let the
+	// statement share these rows. A counter is a column that is only added to or
+	// subtracted from. An example is `stock.n, stock.sold up`, where `up` marks a
+	// counter that grows. If the request waits or is refused, a node that can share
+	// locks shows the hint next to the contended row for up to two minutes. The hint
+	// is not stored, and is ignored if it is longer than 256 bytes. Send it only for
+	// rows that were recently contended.
 	Counters string `head:"qiao-counters"`
 }
 
@@ -236,9 +255,10 @@ func ParseCheckTables(lockKey string) (e CheckTables) {
 // not queue the request, so a caller that wants to wait must poll.
 //
 // The response has a Decided. It is lockable unless another transaction holds one of the rows. In that case a Conflict
-// names the row, and if the holder is rolling back, the exception code is that of a fail-fast conflict. If the Conflict
-// reports a deadlock, the caller must stop waiting, because other transactions are waiting for the caller. Those
-// transactions are never chosen as the victim instead.
+// names the row, and if the holder is rolling back, the exception code is that of a
+// fail-fast conflict. If the Conflict reports a deadlock, the caller must stop
+// waiting, because other transactions are waiting for the caller. The caller is
+// always the victim of such a deadlock.
 //
 // The request also has a `qiao-wait` of 0, so that older nodes treat it as a CheckRows.
 type CheckDecided struct {
@@ -254,7 +274,7 @@ type CheckDecided struct {
 // Head encodes e.
 func (e CheckDecided) Head() Head {
 	h := Register{Wait: MillisOf(0), Shared: e.Shared, Groups: e.Groups}.Head()
-	return putNonEmpty(h, protocol.HeadDecided, numberText(e.Cursor, true))
+	return putNonEmpty(h, protocol.HeadDecided, numberText(e.Cursor, true /* set */))
 }
 
 // ParseCheckDecided decodes h.
@@ -277,8 +297,9 @@ type Decided struct {
 
 // Head encodes e.
 func (e Decided) Head() Head {
+	// A positive duration is sent as at least 1 microsecond. Any other duration is omitted.
 	micros := max(e.CleanFor.Microseconds(), 1)
-	return putNonEmpty(nil, protocol.HeadDecided, numberText(e.Cursor, true), protocol.HeadCleanFor, numberText(micros, e.CleanFor > 0))
+	return putNonEmpty(nil, protocol.HeadDecided, numberText(e.Cursor, true /* set */), protocol.HeadCleanFor, numberText(micros, e.CleanFor > 0))
 }
 
 // ParseDecided decodes h.
@@ -359,7 +380,8 @@ func ParseKeepAlive(h Head) KeepAlive { return KeepAlive{h[protocol.HeadKeepAliv
 // CheckRows is Seata's original lock query. The response is lockable unless another transaction holds one of the rows.
 // In that case a Conflict names the row.
 type CheckRows struct {
-	// As in Register. Waiting callers get their responses in the order of their requests.
+	// How long the node may hold the request, as in Register. Waiting callers get
+	// their responses in the order of their requests.
 	Wait Millis `head:"qiao-wait"`
 }
 

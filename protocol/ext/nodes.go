@@ -9,6 +9,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file defines the keys that coordinator nodes add to Seata's messages when
+// they talk to each other. Nodes use the same protocol as clients, and put these
+// keys into the head map, the frame's key-value headers. They need them for two
+// purposes:
+//   - A follower forwards its clients' requests to the leader (Forwarded, Operate, Note).
+//   - A node tells other nodes which clients are connected to it, so that they can send
+//     phase-two requests to those clients through it (Channel, Undelivered).
+//
+// The key `qiao` shows that its sender reads Qiao's extensions. In Capabilities, it
+// is the bit Extended.
+
 // Link is sent with the RegisterTM by which one coordinator node connects to another, and with the response that
 // accepts the connection. Such a connection between nodes is called a link.
 type Link struct {
@@ -215,9 +226,13 @@ func StripRequest(h Head) {
 	delete(h, protocol.HeadNote)
 }
 
-// StripAnswer removes the keys that must not reach the client from the leader's response. inDoubt means that an earlier
-// leader may have carried out the request, although the current leader does not remember the transaction. The claim
-// that the transaction never committed is then removed too.
+// StripAnswer removes the keys that must not reach the client from the leader's
+// response. HeadAgain, which tells the forwarding node that another node may be the
+// leader now, is always removed.
+//
+// inDoubt means that an earlier leader may have carried out the request, although
+// the current leader does not remember the transaction. HeadNever, which assures the
+// client that the transaction never committed, is then removed too.
 func StripAnswer(h Head, inDoubt bool) Head {
 	delete(h, protocol.HeadAgain)
 	if inDoubt {

@@ -9,6 +9,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file defines the two requests that prevent dirty reads and lost updates when
+// queries take no locks. For example:
+//
+//  1. A transaction runs "SELECT n FROM stock WHERE id = 1", and gets 100. Its client
+//     sends CheckRead. The coordinator confirms that the value is committed, and
+//     remembers a hash of it.
+//  2. Another transaction commits n = 70.
+//  3. The first transaction runs "UPDATE stock SET n = 110 WHERE id = 1", and registers
+//     its branch. Its client sends CheckWrites, which shows that 70 was overwritten. The
+//     coordinator refuses the write, because the transaction had read 100.
+//
+// Both requests are sent as Seata's GlobalLockQuery, and a response is called
+// lockable if its field Lockable is true. CheckRead builds on CheckDecided
+// (lockquery.go), which asks whether another transaction holds the given rows. The
+// response to that request, Decided, says for how long no uncommitted value has been
+// discarded from those rows. To reserve rows is to wait for them in the
+// coordinator's lock queue.
+
 // CheckRead asks whether a query has seen only committed values, and asks the coordinator to remember those values for
 // CheckWrites. The request is a CheckDecided with the flag `qiao-read`, and with this JSON object as its application
 // data. Transactions that have locked a row without changing it cause no conflict.
@@ -179,7 +197,7 @@ type StaleWrite struct {
 // Head encodes e.
 func (e StaleWrite) Head() Head {
 	return putNonEmpty(nil,
-		protocol.HeadStaleRow, numberText(int64(e.Index), true),
+		protocol.HeadStaleRow, numberText(int64(e.Index), true /* set */),
 		protocol.HeadStaleColumn, e.Column,
 		protocol.HeadStaleQuery, e.Query)
 }

@@ -6,24 +6,41 @@ import (
 	"time"
 )
 
+// Seata's protocol commits every branch that has registered under an XID. Suppose
+// that a proxy repeats a call to a payment service, and both runs of the handler
+// debit an account. The caller sees one successful reply, but both debits would
+// commit. This file defines the three texts with which Qiao detects that:
+//
+//  1. Each call between services carries a Call, which has the call's path: its position
+//     in the tree of calls.
+//  2. Each run of a handler is a scope, with a random id. The scope adds a Mark with
+//     that id to the request key (the idempotency key) of each branch that it registers.
+//  3. The reply carries a Receipt, which lists the scope. The initiator, the service
+//     that began the transaction, sends all accepted receipts with its commit request.
+//
+// In the example, the receipt lists only the second run. The coordinator therefore
+// sees that the first run's branch is an orphan: work that the initiator does not
+// know about. See "Receipts" in tm/DESIGN.md.
+
 // MaxPath is the maximum length of a call's path, in bytes. A call whose path would be longer uses the path of its
 // caller.
 const MaxPath = 48
 
-// Call is the value of the header Qiao-Call, which accompanies each call between services in a global transaction. It
-// is encoded as the XID followed by parameters, for example "10.0.0.1:8091:42;path=2.1.;checked=1". See "Receipts" in
-// tm/DESIGN.md.
+// Call is the value of the header Qiao-Call, which accompanies each call between
+// services in a global transaction. It is encoded as the XID followed by parameters,
+// for example "10.0.0.1:8091:42;path=2.1.;checked=1".
 type Call struct {
 	XID string
 	// Path is the call's position in the tree of calls. It consists of numbers in base 36, each followed by a dot. For
 	// example, "2." is the initiator's second call, and "2.1." is a call made by the handler of that call. Path is
 	// empty if the initiator does not use receipts.
 	Path string
-	// Trail replaces Path below a caller that does not use receipts. It has the same form, with one random element for
-	// each handler run.
+	// Trail replaces Path below a caller that does not use receipts. It has the same
+	// form, with one random element for each handler run. It lets the coordinator
+	// find a handler's branches if that caller gives the call up.
 	Trail string
-	// Checked is true if the transaction is checked, that is, if it rolls back on a hazard instead of only reporting
-	// it.
+	// Checked is true if the transaction is checked, that is, if it rolls back on a
+	// problem such as an orphan instead of only reporting it.
 	Checked bool
 	// Retry is true if the transaction is a retry of a rolled-back transaction.
 	Retry bool
@@ -77,8 +94,10 @@ func ParseCall(text string) (c Call) {
 // has no timeout.
 const MaxCallTimeout = 24 * time.Hour
 
-// WithCallTimeout appends the parameter "timeout" to a value of Qiao-Call. The parameter is the time from the request's
-// arrival until the caller gives up. It is meant for the Java starter, so Call has no field for it.
+// WithCallTimeout appends the parameter "timeout" to a value of Qiao-Call. The
+// parameter is the time from the request's arrival until the caller gives up. It is
+// meant for the starter, Qiao's add-on for Java services, so Call has no field for
+// it.
 func WithCallTimeout(call string, timeout time.Duration) string {
 	millis := min(timeout, MaxCallTimeout).Milliseconds()
 	return call + ";timeout=" + strconv.FormatInt(max(millis, 1), 10)
@@ -161,7 +180,8 @@ type Receipt struct {
 	Transaction int64
 	// Scopes lists the known scopes with their branch counts. No scope appears twice.
 	Scopes []Work
-	// Folded summarizes the scopes that did not fit into the encoded receipt.
+	// Folded summarizes the scopes that did not fit into the encoded receipt, by
+	// their count and the sum of their ids.
 	Folded Digest
 	// Unverified lists the paths of calls that succeeded without a receipt. Branches below these paths are not
 	// compared.
@@ -197,7 +217,9 @@ func (r Receipt) Within(room int) string {
 		// overrun is the number of bytes that encode may write beyond its limit: one more scope or typical path, and
 		// the digest.
 		overrun = 40
-		// minRoom is enough for the transaction's id, and for the path and scope that a provisional receipt needs.
+		// minRoom is enough for the transaction's id, one path and one scope. A
+		// handler needs those if it sends its reply's headers while it is still
+		// running.
 		minRoom = 48
 	)
 	return r.encode(min(max(room-overrun, minRoom), maxReplyReceiptBytes))
@@ -216,7 +238,9 @@ func (r Receipt) encode(room int) string {
 	for _, w := range r.Scopes {
 		if len(text) < room {
 			text = appendPair(append(text, ' '), w.Scope, w.Branches)
-		} else if w.Branches > 0 { // the coordinator never sees a scope without branches, so its sum would differ
+		} else if w.Branches > 0 {
+			// A scope without branches is left out of the digest. The coordinator never
+			// sees such a scope, so its own sum would differ.
 			r.Folded.Add(w.Scope)
 		}
 	}

@@ -7,6 +7,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file defines the keys that Qiao adds to Seata's messages for beginning and
+// ending a transaction, and for registering a branch. The keys travel in the head
+// map, the frame's key-value headers, which Seata ignores. Each struct holds the
+// keys of one message, and names in backquotes are keys or values as they appear on
+// the wire. "The body" is Seata's message itself, and a "node" is one server of the
+// coordinator.
+//
+// Many keys serve one safety check. Suppose that an order service calls a stock
+// service, the call times out, and the order service commits anyway. The stock
+// service's branch would then commit although nobody wants it. The check uses these
+// terms:
+//   - The initiator is the service that began the transaction, here the order service.
+//   - A receipt lists the work that a caller knows of. Each reply between services
+//     carries a receipt, and the initiator sends the combined receipt with its commit.
+//   - An orphan is a registered branch with work that the receipt does not account for.
+//   - A mismatch is an orphan, or a branch that the receipt counts but the store has lost.
+//   - A checked transaction rolls back on a mismatch. Others commit, and only report it.
+
 // The limits of a transaction's timeout.
 const (
 	// MaxSeataTimeout is the longest timeout that fits the 32-bit field of GlobalBegin, about 24.8 days.
@@ -20,13 +38,19 @@ type Begin struct {
 	// The business key: the application's name for the transaction, such as an order number. It is truncated to 256
 	// bytes.
 	BusinessKey string `head:"qiao-key"`
-	// The record of an idempotency key. It is honoured only if a node sends it on behalf of an HTTP caller. If the key
-	// is already in use, the response has the earlier record under this key, and the earlier XID in its body.
+	// Used only when a node begins a transaction for an HTTP caller that has sent an
+	// idempotency key; otherwise it is ignored. The value is the record that the
+	// coordinator stores to recognize a repetition: hashes of the idempotency key
+	// and of the request, and an expiry time. If the idempotency key is already in
+	// use, no transaction begins. The response then has the stored record in
+	// `qiao-claim`, and the earlier transaction's XID in its body.
 	Idempotency string `head:"qiao-claim"`
-	// The transaction is checked: its commit will be refused if the branches do not match the receipt. Continue only if
-	// the response has a Verdict.
+	// The transaction is checked: its commit will be refused if the branches do not
+	// match the receipt. If the response has no Verdict, the node cannot compare
+	// receipts, and the client must not use the transaction.
 	Checked bool `head:"qiao-checked"`
-	// The begin counts as the transaction's first KeepAlive.
+	// The begin counts as the transaction's first KeepAlive, the periodic message by
+	// which the initiator shows that it is still running.
 	KeepAlive bool `head:"qiao-keep-alive"`
 	// A timeout that does not fit into 32 bits. It is honoured only if the body has the largest 32-bit timeout,
 	// 2147483647. A longer timeout than 3,653 days is reduced to that. The response shows whether the timeout applies:
@@ -34,8 +58,10 @@ type Begin struct {
 	Timeout Millis `head:"qiao-timeout"`
 	// The XID of the rolled-back transaction that this transaction retries. It is shown to operators.
 	RetryOf string `head:"qiao-retry-of"`
-	// The XID of an outer transaction that is suspended until this transaction ends. CheckDecided and CheckRead report
-	// a deadlock if the outer transaction holds one of their rows.
+	// The XID of an outer transaction that is suspended until this transaction ends.
+	// This transaction could wait forever for a row that the outer transaction
+	// holds, so the lock queries CheckDecided and CheckRead report a deadlock in
+	// that case.
 	Inside string `head:"qiao-inside"`
 }
 
@@ -113,16 +139,28 @@ type Commit struct {
 	// The transaction rolls back if a Seata client has reported an XA branch as failed. This has the same effect as the
 	// setting `xa-failure-rolls-back`.
 	RollbackOnXAFailure bool `head:"qiao-xa-failure"`
-	// One letter for each period: the first for the time before the first [checkpoint](../tm/DESIGN.md#failed-calls),
-	// and another for each checkpoint. A Seata client's work is an orphan if it was registered in a period `f`. In a
-	// period `v`, it is an orphan if a handler has reported a failed call.
+	// Evidence for finding orphans among the branches of Seata's clients, which give
+	// no receipts. Between its calls, the initiator inserts markers called
+	// [checkpoints](../tm/DESIGN.md#failed-calls) among the branches. They divide
+	// the transaction into periods. The value has one letter for each period, in
+	// order, which says which calls may have been running. `u` (unverified) means
+	// that a call succeeded without a receipt. The period's branches may be its
+	// work, so they are accepted. `f` (failed) means that no call did so, but that a
+	// call failed without a receipt. A Seata client's work in this period is an
+	// orphan. `v` (verified) means that all calls gave receipts. A Seata client's
+	// work in this period is an orphan only if a called service has reported a
+	// failed call of its own, in this period or an earlier one.
 	Periods Periods `head:"qiao-periods"`
-	// Together with `qiao-checked`: the transaction rolls back if `qiao-periods` reveals an orphan, or if there is work
-	// for a caller that has given up. Otherwise both cases are only reported.
+	// Together with `qiao-checked`: the transaction also rolls back for two kinds of
+	// orphan that the receipt cannot reveal. One is an orphan according to
+	// `qiao-periods`. The other is the work of a handler that has reported that its
+	// caller, which uses no receipts, disconnected or timed out before the reply.
+	// Without the flag, both kinds are only reported.
 	RollbackOnFailedCalls bool `head:"qiao-failed-calls"`
 }
 
-// Head encodes e.
+// Head encodes e. All keys but `qiao-xa-failure` concern the comparison with the
+// receipt, so they are omitted if there is no receipt.
 func (e Commit) Head() Head {
 	h := putNonEmpty(nil, protocol.HeadXAFailure, flagText(e.RollbackOnXAFailure))
 	if e.Receipt == nil {
@@ -161,7 +199,8 @@ type Verdict struct {
 	Compared bool `head:"qiao-compared"`
 	// A sentence that describes how the branches differ from the receipt.
 	Mismatch string `head:"qiao-mismatch"`
-	// The kind of hazard that the mismatch is: `orphan-branch` or `lost-branch`.
+	// The kind of the mismatch: `orphan-branch` for an orphan, or `lost-branch` for
+	// a branch that the receipt counts but the store does not have.
 	Kind HazardKind `head:"qiao-hazard"`
 	// The name of the initiator's call that led to the orphan, taken from `qiao-calls`.
 	Call string `head:"qiao-call"`
@@ -210,10 +249,12 @@ type Outcome struct {
 	// The actual global status, as Seata's number. The status in the body may differ, because it is chosen to make a
 	// Java client react correctly.
 	Status protocol.GlobalStatus `head:"qiao-status"`
-	// Sent with the status Finished, which means that the coordinator does not know the transaction. The flag
-	// guarantees that the coordinator forgets only transactions that ended long ago or had done nothing. So this
-	// transaction is not committed, unless an earlier request committed it. Without the flag, Finished means that the
-	// outcome is unknown.
+	// Sent only with the status Finished, which means that the coordinator does not
+	// know the transaction. Without the flag, the outcome is then unknown. With the
+	// flag, the coordinator guarantees that it forgets only transactions that ended
+	// long ago or had done nothing. A client that has sent no earlier commit request
+	// can therefore conclude that the transaction never committed. A client that has
+	// sent one cannot, because that request may have committed it.
 	NeverCommitted bool `head:"qiao-never"`
 	Conflict
 }
@@ -221,7 +262,7 @@ type Outcome struct {
 // Head encodes e.
 func (e Outcome) Head() Head {
 	return putNonEmpty(e.Conflict.Head(),
-		protocol.HeadStatus, numberText(int64(e.Status), true),
+		protocol.HeadStatus, numberText(int64(e.Status), true /* set */),
 		protocol.HeadNever, flagText(e.NeverCommitted))
 }
 
@@ -240,22 +281,34 @@ func ParseOutcome(h Head) (Outcome, bool) {
 // Register is sent with BranchRegister. If another transaction holds the rows, the response is Seata's usual failure,
 // with a Conflict added.
 type Register struct {
-	// An idempotency key, unique in the transaction. A repeated request returns the id of the branch that the first
-	// request registered. For a client with `seata-undo`, the successful response echoes the key. Such a client must
-	// count a marked branch in its receipt only if the key is echoed, because an older leader may have ignored it.
+	// An idempotency key, unique in the transaction. A repeated request returns the
+	// id of the branch that the first request registered. The key may end with a
+	// mark, a suffix by which the coordinator matches the branch with a receipt. If
+	// the client has the capability `seata-undo`, as Qiao's Java starter does, a
+	// successful response echoes the key. A missing echo means that a leader of an
+	// older release may have stored the branch without the key and its mark. The
+	// client must then leave the branch out of its receipt's count, or else the
+	// commit would report it as lost.
 	RequestKey string `head:"qiao-request"`
 	// How long the node may hold the request while it waits for the rows to become free. The node may refuse sooner,
 	// for example on a shared store; the client should then poll. Without this key, the node expects the client to
 	// poll.
 	Wait Millis `head:"qiao-wait"`
-	// The length in bytes of the lock key's prefix whose rows need only a shared lock. The branch's undo must commute
-	// with the changes of the other holders. A coordinator that cannot share locks takes exclusive locks instead.
+	// The length in bytes of a prefix of the lock key, which is the request's list
+	// of rows. The rows in that prefix need only a shared lock, which several
+	// transactions can hold at once. The branch's undo must commute with the changes
+	// of the other holders, as it does if all of them only subtract from a column. A
+	// coordinator that cannot share locks takes exclusive locks instead.
 	Shared int `head:"qiao-shared"`
-	// Describes the rows after the `qiao-shared` prefix that are shared only within a named group. The format is
-	// `end:name,end:name`, in at most 1,024 bytes. Each `end` is the offset in the lock key at which the group's rows
-	// end. The SDK builds a group's name from the table's counters that go up: it converts their names to lower case,
-	// query-escapes and sorts them, and joins them with `&`. A coordinator that does not support groups locks these
-	// rows exclusively.
+	// Describes the rows after the `qiao-shared` prefix that are shared only within
+	// a named group. The format is `end:name,end:name`, in at most 1,024 bytes. Each
+	// `end` is the offset in the lock key at which the group's rows end. The SDK
+	// shares locks for counters, which are columns that the application has declared
+	// to be only added to or subtracted from. Transactions may share a row only if
+	// they move each counter in the same direction. So the SDK names a group after
+	// the table's counters that are declared as growing, such as `sold`: it converts
+	// their names to lower case, query-escapes and sorts them, and joins them with
+	// `&`. A coordinator that does not support groups locks these rows exclusively.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
 }
 

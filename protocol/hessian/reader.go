@@ -21,6 +21,11 @@ const (
 	maxRefs = MaxMerged + 1<<10
 )
 
+// This file decodes Hessian 2, the binary Java serialization format that Seata
+// offers as one of its codecs. Every value starts with a tag, a byte that gives the
+// value's type and, for small values, also its length or content. The input is
+// untrusted, so only Seata's own classes are accepted, and all counts are limited.
+
 // classDefinition is a class definition read from the body. Hessian sends the name and the field names of a class once,
 // and each object then refers to that definition by its index.
 type classDefinition struct {
@@ -109,6 +114,8 @@ func (r *reader) readMessage() protocol.Message {
 		case !known || f.value == nil:
 			r.skipValue(0)
 		case name == "resultCode" && r.peekTag() == tagNull:
+			// Consume the null, and leave hasResultCode false, so that
+			// completeMessage derives the code.
 			r.nextTag()
 		default:
 			if name == "resultCode" {
@@ -134,12 +141,12 @@ func (r *reader) completeMessage(m protocol.Message, hasResultCode bool) {
 	case *protocol.UnregisterRMResult:
 		deriveResultCode(&m.Result, m.Identified, hasResultCode)
 	case *protocol.Merged:
-		r.checkIDs(len(m.IDs), len(m.Messages), true)
+		r.checkIDs(len(m.IDs), len(m.Messages), true /* optional */)
 		m.Messages = emptyIfNil(m.Messages)
 	case *protocol.MergedResult:
 		m.Messages = emptyIfNil(m.Messages)
 	case *protocol.BatchResult:
-		r.checkIDs(len(m.IDs), len(m.Messages), false)
+		r.checkIDs(len(m.IDs), len(m.Messages), false /* optional */)
 		m.Messages = emptyIfNil(m.Messages)
 	}
 }
@@ -490,6 +497,8 @@ func (r *reader) skipValue(depth int) {
 	case isText(tag):
 		r.readText(r.nextTag())
 	case tag == tagClass, tag == tagObject, isShortObject(tag):
+		// The only objects that can be skipped are enumeration values. Any other
+		// object is an error.
 		r.readEnumObject()
 	case tag == tagTypedList, tag == tagUntypedList, isShortTypedList(tag), isShortUntypedList(tag):
 		for range r.readListHeader(r.nextTag()) {

@@ -62,8 +62,9 @@ func (c *coder) failTruncated(n int) {
 	c.fail(ErrTruncated, "%d bytes wanted, %d remain", n, c.remaining())
 }
 
-// atEnd reports whether a body that is being decoded ends here, between two fields. It is always false for a stream,
-// because peers that use version 0 never omit fields.
+// atEnd reports whether a body that is being decoded ends here, between two fields.
+// It is always false for a stream, whose end may just not have arrived yet. Streams
+// occur only in frame version 0, and peers that use that version never omit fields.
 func (c *coder) atEnd() bool { return !c.encoding && !c.stream && c.remaining() == 0 }
 
 func (c *coder) int16(v *int16) {

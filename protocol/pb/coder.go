@@ -23,9 +23,10 @@ const (
 )
 
 // coder either encodes or decodes the fields of a message. Its methods take a field number and a pointer to a field.
-// When encoding, they append the field to b. When decoding, they look the field up in the current scope. So each
-// message's layout is written only once (see layout.go). Only the first error is kept, in err, and it stops further
-// parsing.
+// When encoding, they append the field to b. When decoding, they look the field up
+// in the current scope, which is the table of the parsed fields of the innermost
+// open message. So each message's layout is written only once (see layout.go). Only
+// the first error is kept, in err, and it stops further parsing.
 //
 // Encoding never writes through the pointers, because several goroutines may send the same message concurrently.
 type coder struct {
@@ -155,8 +156,9 @@ func (c *coder) lookupField(number protowire.Number, wire protowire.Type) field 
 	return f
 }
 
-// openNested starts the nested message in the field with the given number. The caller must pass the returned mark to
-// closeNested.
+// openNested starts the nested message in the field with the given number. The
+// caller must pass the returned mark to closeNested. When encoding, the mark is the
+// position in b at which the nested message starts.
 func (c *coder) openNested(number protowire.Number) (mark int) {
 	if c.encoding {
 		c.b = protowire.AppendTag(c.b, number, protowire.BytesType)

@@ -11,6 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/codec"
 )
 
+// Seata's Protobuf messages mirror its Java class hierarchy: field 1 of each message
+// holds the message of its superclass. That is why the helpers below open nested
+// messages in field 1, and why a message's own fields start at 2. The first argument
+// of c.str, c.int64 and similar methods is the field number.
+
 // fields encodes or decodes the fields of m in the order of their numbers. It defines the layout of every message
 // except the merged messages. The names of the fields are in seata.proto.
 func (c *coder) fields(m protocol.Message) {
@@ -309,7 +314,7 @@ func (c *coder) appendAnyFields(m protocol.Message, name string) {
 	c.b = append(c.b, name...)
 	c.closeNested(url)
 	value := c.openNested(anyValue)
-	c.message(m, 0, 0)
+	c.message(m, 0, 0) // the range is used only for decoding
 	c.closeNested(value)
 }
 

@@ -48,7 +48,7 @@ func (c *coder) appendWithName(m protocol.Message) {
 	c.b = binary.BigEndian.AppendUint32(c.b, uint32(len(prefix)+len(name)))
 	c.b = append(c.b, prefix...)
 	c.b = append(c.b, name...)
-	c.message(m, 0, 0)
+	c.message(m, 0, 0) // the range is used only for decoding
 }
 
 // readWithName reads a message's name, and then the message. If the name is known, it returns a message even after an

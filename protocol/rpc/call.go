@@ -29,8 +29,9 @@ type call struct {
 	err      error
 }
 
-// Call sends a request and waits until the response arrives or ctx is done. head is the frame's head map, and may be
-// nil. An error is an *Error. If its field Sent is false, the request is safe to retry.
+// Call sends a request and waits until the response arrives or ctx is done. head is
+// the frame's head map (its key-value headers), and may be nil. An error is an
+// *Error. If its field Sent is false, the request is safe to retry.
 func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]string) (Response, error) {
 	if err := ctx.Err(); err != nil {
 		return Response{}, &Error{Op: "call", Type: m.TypeCode(), Err: err}
@@ -177,6 +178,8 @@ func (c *Conn) failPending() {
 	c.pending = nil
 	c.mu.Unlock()
 	for _, p := range pending {
+		// The request may have been sent if the writer had already taken its first
+		// byte from the queue.
 		c.deliver(p, Response{}, &Error{Op: "call", Type: p.requestType, Sent: p.start < taken, Err: err})
 	}
 }

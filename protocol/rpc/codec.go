@@ -85,6 +85,8 @@ func CodecNames() []string { return []string{"seata", "protobuf", "hessian"} }
 // CodecByName returns the id of the codec with the name, in any letter case.
 // The error wraps ErrCodec and lists the valid names.
 func CodecByName(name string) (byte, error) {
+	// There is no table of names, so try every id. That also finds the codecs that
+	// are known but refused.
 	for id := range byte(math.MaxUint8) {
 		if !strings.EqualFold(codecName(id), name) {
 			continue

@@ -74,6 +74,7 @@ func peekHeader(r *bufio.Reader, n int) ([]byte, error) {
 	case len(header) > 0:
 		return nil, toUnexpectedEOF(err)
 	case errors.Is(err, io.EOF):
+		// The text continues that of ErrClosed, in which Close wraps this error.
 		return nil, fmt.Errorf("by the peer: %w", err)
 	}
 	return nil, err

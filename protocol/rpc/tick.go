@@ -55,6 +55,9 @@ func (c *Conn) tick() {
 			// than ReadIdle would make the connection look dead.
 			idleFor := max(writes.elapsed(&c.bytesWritten, now), readIdleFor)
 			sincePing := now.Sub(lastPing)
+			// A ping is due only if both the idle time and the time since the last
+			// ping have reached the interval. A heartbeat keeps an idle connection
+			// open. A probe tests a peer that has left calls unanswered.
 			heartbeatDue := c.options.WriteIdle > 0 && min(idleFor, sincePing) >= c.options.WriteIdle
 			probeDue := c.options.AnswerIdle > 0 && min(unanswered, sincePing) >= c.options.AnswerIdle/livenessProbes
 			if heartbeatDue || probeDue {
@@ -128,7 +131,7 @@ func (c *Conn) ping() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	request := frame.Frame{MessageType: frame.HeartbeatRequest, Codec: c.requestEncoding.Load().codec, ID: c.nextID()}
-	_ = c.enqueue(&request, nil, 0)
+	_ = c.enqueue(&request, nil /* message */, 0 /* names */)
 }
 
 // pong responds to the heartbeat f. If the queue is full, the response is dropped.
@@ -136,7 +139,7 @@ func (c *Conn) pong(f *frame.Frame) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	response := frame.Frame{MessageType: frame.HeartbeatResponse, Codec: f.Codec, ID: f.ID, IDHigh: f.IDHigh}
-	if err := c.enqueue(&response, nil, 0); err != nil && !errors.Is(err, ErrOverloaded) {
+	if err := c.enqueue(&response, nil /* message */, 0 /* names */); err != nil && !errors.Is(err, ErrOverloaded) {
 		return err
 	}
 	return nil

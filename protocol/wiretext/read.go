@@ -44,6 +44,8 @@ func parseObject(text []byte) (*parsedFrame, error) {
 	if given == nil {
 		return nil, errors.New("no JSON object: null")
 	}
+	// `qiao frame` prints an object with this member in place of a frame that it
+	// cannot decode.
 	if reason, ok := given["error"]; ok {
 		return nil, fmt.Errorf("this is no frame but an error: %s", reason)
 	}

@@ -110,6 +110,8 @@ type contextValue struct {
 }
 
 func withValue(ctx context.Context, c contextValue) context.Context {
+	// connwait.Observe lets the SDK notice when the transaction waits for a
+	// connection of a database/sql pool.
 	return context.WithValue(connwait.Observe(ctx, c.xid), ContextKey, c) //lint:ignore SA1029 the key is the path of this package
 }
 

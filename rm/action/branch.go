@@ -15,6 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/rm/internal/sharecheck"
 )
 
+// This file registers the branch of an action, and prepares the context of its phase
+// one. An action is either a TCC action or a compensable call, which takes effect at
+// once and has a function that undoes it. The branch type of a compensable call is
+// TypeSagaAnnotation.
+
 // ErrNoTransaction means that phase one was called with a context that carries no global transaction, so nothing
 // would ever end its branch.
 var ErrNoTransaction = errors.New("no global transaction in the context; call it inside tm.Run, with the context that Run gives")
@@ -66,12 +71,14 @@ func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, erro
 	if err := cmp.Or(step.Err(), ctx.Err()); err != nil { // A step that has ended may already have been compensated.
 		return ctx, fmt.Errorf("the saga's step is over: %w", err)
 	}
-	b.ID = 1 + rand.Int64N(math.MaxInt64) // The fence needs a distinct branch ID for each call.
+	b.ID = 1 + rand.Int64N(math.MaxInt64) // Package fence detects repeated calls by branch ID, so each call needs a distinct ID.
 	return context.WithValue(WithBranch(ctx, b), shareStateKey{}, &shareState{branch: b}), nil
 }
 
-// Register registers a branch of the global transaction that ctx carries, and stores env and arg with the branch for
-// phase two. It returns the context in which to run phase one.
+// Register registers a branch of the global transaction that ctx carries, and stores
+// env and arg with the branch for phase two. It returns the context in which to run
+// phase one. Inside a saga step, it registers nothing, and allows only compensable
+// calls under WithCompensation.
 func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
 	b := rm.Branch{XID: xid.FromContext(ctx), Type: kind, ResourceID: env.Action}
 	if b.XID == "" {
@@ -85,6 +92,8 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	if xid.BranchType(ctx) == xid.TypeSaga {
 		return registerInSagaStep(ctx, b)
 	}
+	// The scope counts the branches of the current handler or transaction function,
+	// so that the commit can check for unexpected branches. A nil scope is valid.
 	scope := inflight.ScopeOf(ctx)
 	b.ID, err = c.RegisterBranch(ctx, rm.Registration{
 		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: scope.NewRequestKey(),
@@ -146,5 +155,6 @@ func (s *shareState) reportArgument(ctx context.Context, arg any) error {
 	}
 	b := s.branch
 	b.ApplicationData = data
+	// A report is the request that can replace a branch's data. The status stays as it is.
 	return s.coordinator.ReportBranch(ctx, rm.Report{Branch: b, Status: protocol.BranchRegistered})
 }

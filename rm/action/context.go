@@ -40,7 +40,8 @@ var reservedNames = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry
 type Environment struct {
 	// Action is the resource id.
 	Action string
-	// Fenced means that the branch is recorded in the fence table.
+	// Fenced means that the branch is recorded in the fence table, which protects it
+	// from repeated and late calls.
 	Fenced bool
 	// Try, Confirm and Cancel are the names of the action's functions. Confirm is empty for a compensable call.
 	Try, Confirm, Cancel string
@@ -182,6 +183,8 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 		return arg, nil
 	}
 	raw := []byte(c)
+	// The metadata must be removed first if T could pick it up, or if the argument
+	// is wrapped under keyArgument.
 	if !decodesDirectly(reflect.TypeFor[T]()) || bytes.Contains(c, []byte(keyArgument)) {
 		raw, err = c.argument()
 		if err != nil {

@@ -63,6 +63,8 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	if p.Retry.GiveUpAfter > 0 {
 		started = c.Started()
 	}
+	// fn runs outside of the global transaction, but on its behalf, so that the
+	// transaction's own row locks do not block it.
 	ctx = WithBranch(xid.Settling(ctx, b.XID), b)
 	return p.retry(ctx, started, func(ctx context.Context) error { return fn(ctx, arg) })
 }

@@ -48,8 +48,9 @@ type Action[T, R any] struct {
 	CallTimeout, Timeout time.Duration
 	// Retry says how Compensate is retried.
 	Retry Retry
-	// Fenced informs other processes that serve the same action that its branches are recorded in the fence table.
-	// Package fence sets it.
+	// Fenced informs other processes that serve the same action that its branches
+	// are recorded in the fence table, which protects them from repeated and late
+	// calls. Package fence sets it.
 	Fenced bool
 }
 
@@ -142,7 +143,7 @@ func (r *resource[T, R]) Commit(context.Context, rm.Branch) (protocol.BranchStat
 }
 
 func (r *resource[T, R]) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	r.running.End(b)
+	r.running.End(b) // cancels the context of the branch's Call, if that is still running
 	err := action.Obey(ctx, r.action.policy(), b, r.action.Compensate)
 	return action.RollbackStatus(err), err
 }

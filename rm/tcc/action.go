@@ -55,8 +55,9 @@ type Action[T any] struct {
 	TryTimeout, Timeout time.Duration
 	// Retry says how Confirm and Cancel are retried.
 	Retry Retry
-	// Fenced informs other processes that serve the same action that its branches are recorded in the fence table.
-	// Package fence sets it.
+	// Fenced informs other processes that serve the same action that its branches
+	// are recorded in the fence table, which protects them from repeated and late
+	// calls. Package fence sets it.
 	Fenced bool
 }
 
@@ -81,8 +82,8 @@ func (a Action[T]) policy() action.Policy { return action.Policy{Timeout: a.Time
 type Handle[T any] struct {
 	action      Action[T]
 	coordinator rm.Coordinator
-	running     *action.Running
-	tries       *tryTracker
+	running     *action.Running // lets a rollback cancel a running try
+	tries       *tryTracker     // lets a confirm wait for running tries, and keeps their contexts open until phase two
 }
 
 // Register registers the action with the coordinator, which can then ask this process to confirm and cancel the
@@ -127,7 +128,8 @@ func (h *Handle[T]) TryIn(ctx context.Context, branchID int64, arg T) error {
 // Name returns the action's name.
 func (h *Handle[T]) Name() string { return h.action.Name }
 
-// try runs the action's Try with the context that enlist returns.
+// try runs the action's Try with the context that enlist returns, which carries the
+// branch. Through action.Track, a commit in this process waits for the try.
 func (h *Handle[T]) try(ctx context.Context, arg T, enlist func() (context.Context, error)) error {
 	try := func(ctx context.Context) error {
 		if h.action.TryTimeout > 0 {
@@ -166,16 +168,17 @@ func (r *resource[T]) ID() string                      { return r.action.Name }
 func (r *resource[T]) BranchType() protocol.BranchType { return protocol.TypeTCC }
 
 func (r *resource[T]) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	// The confirm must not overtake a try that is still running in this process.
 	if err := r.tries.await(ctx, b); err != nil {
 		return action.CommitStatus(err), err
 	}
-	r.tries.release(branchKey{b.XID, b.ID})
+	r.tries.release(branchKey{b.XID, b.ID}) // cancels the context of the finished try
 	err := action.Obey(ctx, r.action.policy(), b, r.action.Confirm)
 	return action.CommitStatus(err), err
 }
 
 func (r *resource[T]) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	r.running.End(b)
+	r.running.End(b) // cancels the context of the try, if that is still running
 	r.tries.release(branchKey{b.XID, b.ID})
 	err := action.Obey(ctx, r.action.policy(), b, r.action.Cancel)
 	return action.RollbackStatus(err), err

@@ -68,7 +68,7 @@ func (t *tryTracker) run(globalXID string, enlist func() (context.Context, error
 	defer t.finish(a)
 	ctx, err := enlist()
 	if err != nil {
-		return err
+		return err // there is no branch, so finish does not remember this attempt
 	}
 	b, _ := BranchFrom(ctx)
 	a.branch.id = b.ID

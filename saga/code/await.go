@@ -12,6 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file lets a saga's function wait for signals: named messages from outside,
+// such as "paid". The function issues a command for the wait, and is suspended. The
+// saga's run logs the command as a row, and resumes the function when a signal has
+// arrived or the wait has timed out.
+
 // Case is one of the signals that AwaitAny waits for, with the variable that receives its payload.
 type Case struct {
 	name    string
@@ -88,8 +93,9 @@ func (cmd *command) chooseSignal(name string) bool {
 	return true
 }
 
-// fieldsKey returns the key under which a wait's logged input lists the fields of the given signal's payload type. See
-// values.go for the use of that list.
+// fieldsKey returns the key under which a wait's logged input lists the fields of
+// the given signal's payload type. From that list, a later run can detect that a
+// deployment has renamed a field.
 func (cmd *command) fieldsKey(signal string) string {
 	if len(cmd.awaited) == 1 {
 		return keyFields
@@ -97,9 +103,11 @@ func (cmd *command) fieldsKey(signal string) string {
 	return keyFields + " of " + signal
 }
 
-// checkDeadline checks whether the saga would time out before a new wait or timer expires. The code that handles the
-// expiry would then never run. Under preset 2, checkDeadline returns an error if the wait is at least as long as the
-// saga's whole timeout. In the other cases it logs a warning, once for each program and wait.
+// checkDeadline checks whether the saga would time out before a new wait or timer
+// expires. The code that handles the expiry would then never run. Under preset 2
+// (SettlesSagas), checkDeadline returns an error if the wait is at least as long as
+// the saga's whole timeout. In the other cases of a late expiry it logs a warning,
+// once for each program and wait.
 func (r *run) checkDeadline(cmd *command) error {
 	if cmd.due.IsZero() {
 		return nil

@@ -11,7 +11,10 @@ import (
 // ErrNoSignal means that Await has timed out.
 var ErrNoSignal = errors.New("no signal has arrived")
 
-// ChangedError reports that a saga's code no longer matches its log, and says where they differ.
+// ChangedError reports that a saga's code no longer matches its log, and says where
+// they differ. After a restart, the engine runs the saga's function again, and
+// compares its actions (steps, timers and waits) with the logged actions. They
+// differ if a deployment has, for example, inserted or renamed a step.
 type ChangedError struct {
 	Saga, Flow, Version string
 	// Logged is the action that the log has, and Found is the action that the code has reached instead.

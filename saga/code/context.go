@@ -41,8 +41,10 @@ type command struct {
 	input any
 	// result is the type into which the function decodes the result. It is nil for timers and version lookups.
 	result reflect.Type
-	// causedSuspicion is true if this command's signal caused run.suspectedChange to be set. recordDecoding then logs
-	// no fields for it, so that later runs have the same suspicion.
+	// causedSuspicion is true if this command's signal seems to have a renamed
+	// field, but the log cannot prove that (see run.suspectedChange). The fields of
+	// the current type are then not logged with the result, so that later runs have
+	// the same suspicion.
 	causedSuspicion bool
 	// call makes the call of a step or of a nested saga.
 	call func(ctx context.Context) completion
@@ -177,15 +179,15 @@ func runStep[T any](c *Context, name string, retry *retryState, do func(ctx cont
 	run := c.co.run
 	cmd.call = func(ctx context.Context) completion {
 		if undo != nil {
-			ctx = run.Compensated(ctx)
+			ctx = run.Compensated(ctx) // Only a step with an undo may call services that rely on a compensation.
 		}
 		var text string
-		call := driver.CallOf(run.inst.ID, name, cmd.row.ID, false)
+		call := driver.CallOf(run.inst.ID, name, cmd.row.ID, false /* undoes */)
 		if retry != nil {
 			call.Attempt += retry.failedAttempts
 		}
 		unencodable := false
-		err := run.Guard(ctx, call, "step "+name, func(ctx context.Context) error {
+		err := run.Guard(ctx, call, "step "+name, func(ctx context.Context) error { // Guard adds a timeout, and catches panics.
 			v, err := do(ctx)
 			if err != nil {
 				return err
@@ -295,7 +297,7 @@ func (c *Context) Version(change string, oldest, newest int) int {
 		if r.undoing && !r.history.Has(path) {
 			// Do not report changed code here. Either the saga was interrupted for an undo before it reached this call,
 			// or the replay will report that the function does not reach the rest of the log.
-			c.co.park()
+			c.co.park() // never returns, like the park below
 		}
 		logged := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", version, change)}
 		supported := history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d to %d of %q", oldest, newest, change)}

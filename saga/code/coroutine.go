@@ -84,7 +84,7 @@ func (r *run) runReady() {
 	for len(r.ready) > 0 {
 		s := r.ready[0]
 		r.ready = r.ready[1:]
-		r.switchTo(s, true)
+		r.switchTo(s, true /* proceed */)
 		g := s.group
 		if !s.ended || g == nil {
 			continue
@@ -121,7 +121,7 @@ func (r *run) unwind() {
 	r.ready = nil
 	for i := 0; i < len(r.coroutines); i++ {
 		if s := r.coroutines[i]; !s.ended {
-			r.switchTo(s, false)
+			r.switchTo(s, false /* proceed */)
 		}
 	}
 }

@@ -13,13 +13,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file ends a run of a saga, undoes its steps, and runs nested sagas. It uses
+// these terms:
+//   - The instance is the saga's record in the log. Its Status is the outcome of the steps, and
+//     its Compensation is the outcome of undoing them, or "" if that has not begun.
+//   - A command is an action of the saga's function, such as a step. It has a row in the log.
+//     The row's ServiceMethod holds the command's path, which is its position in the function.
+//     ForUpdate is set if the command had an undo.
+//   - A batch is one atomic write to the log. It can add rows (Begun), reuse rows (Again),
+//     finish rows (Done), update the instance (Note), or end the instance (Finish).
+//   - A saga halts if its function returns an error from Halt. It ends with the status Unknown,
+//     is not undone, and can be continued later.
+
 // endAfterReturn ends the saga after its function has returned err. The saga succeeds if err is nil, halts if err is from
 // Halt, and is otherwise undone. A saga that was already being undone continues its undo, whatever err is.
 func (r *run) endAfterReturn(ctx context.Context, err error) error {
 	i := r.inst
 	switch {
 	case r.undoing:
-		return r.undo(ctx, nil)
+		return r.undo(ctx, nil /* unloggedInstance */)
 	case err == nil:
 		return r.succeed(ctx)
 	}
@@ -62,7 +74,7 @@ func (r *run) undoAfterInterrupt(ctx context.Context) error {
 		return err
 	}
 	if r.undoing {
-		return r.undo(ctx, nil)
+		return r.undo(ctx, nil /* unloggedInstance */)
 	}
 	return r.fail(ctx)
 }
@@ -73,7 +85,7 @@ func (r *run) fail(ctx context.Context) error {
 	i.Status = machine.Failed
 	todo, err := r.commandsToUndo()
 	if err != nil {
-		if flushErr := r.flush(ctx); flushErr != nil {
+		if flushErr := r.flush(ctx); flushErr != nil { // Write a result that is still held in memory, before the run stops.
 			return flushErr
 		}
 		return err
@@ -139,7 +151,8 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, unloggedInstance *mac
 	switch {
 	case last == nil: // this is the first attempt
 	case !last.Finished() && unloggedInstance != nil:
-		// The undo of a step in doubt had already begun, and now the whole saga is being undone.
+		// The undo of a step with an unknown outcome had already begun, when the
+		// saga was about to succeed. Now the whole saga is being undone.
 		return last, r.write(ctx, &machine.Batch{Note: unloggedInstance})
 	case !last.Finished():
 		return last, nil
@@ -186,7 +199,7 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 			// A nested saga applies timeouts to each of its own undos, so it needs no Guard.
 			return cmd.undo(ctx)
 		}
-		return r.Guard(ctx, driver.CallOf(r.inst.ID, row.Name, cmd.row.ID, true), "step "+row.Name, cmd.undo)
+		return r.Guard(ctx, driver.CallOf(r.inst.ID, row.Name, cmd.row.ID, true /* undoes */), "step "+row.Name, cmd.undo)
 	})
 	undoErr := <-result
 	var engineErr fatal
@@ -217,7 +230,8 @@ func (r *run) writeEnd(ctx context.Context, b *machine.Batch) error {
 	}
 	notice := machine.EndNotice(machine.CheckSignals, r.inst)
 	if r.program.OnUnreadSignal != nil {
-		// The handler must be called even after a crash, so store a notice in the same batch.
+		// The handler must be called even after a crash, so store a notice (a task
+		// for any node) in the same batch.
 		r.PostWith(b, notice)
 	}
 	if err := r.write(ctx, b); err != nil {
@@ -234,6 +248,7 @@ func (r *run) finishUnlessUndone(ctx context.Context, b *machine.Batch) error {
 	if err := r.writeEnd(ctx, b); !errors.Is(err, sagalog.ErrUndoRequested) {
 		return err
 	}
+	// Revert the changes that endBatch has made in memory.
 	r.inst.Live = true
 	r.inst.Ended = time.Time{}
 	r.inst.EndParams = nil

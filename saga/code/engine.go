@@ -18,6 +18,13 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file starts and restarts sagas. A restart continues a saga in a new run, to
+// go forward or to undo it. It begins with a batch, which is one atomic write to the
+// log. A saga has halted if its function has returned an error from Halt. It has
+// then ended with the status Unknown, without being undone, and Forward can continue
+// it. A batch's field Again lists the rows of steps that are to run once more, and
+// Done lists finished rows.
+
 // Engine holds the registered programs (sagas written as Go functions), and starts, resumes and undoes their instances.
 // An instance is one saga in the log. Engine is safe for concurrent use.
 type Engine struct {
@@ -160,13 +167,13 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 	if p == nil {
 		return nil, fail(fmt.Errorf("%w; give it to Engine.Register", driver.ErrNotRegistered))
 	}
-	id, life, err := e.Begin(txlabel.Key.With(ctx, o.BusinessKey), key, true, p.Timeout)
+	id, life, err := e.Begin(txlabel.Key.With(ctx, o.BusinessKey), key, true /* logged */, p.Timeout) // life is the context of the run
 	if err != nil {
 		return nil, fail(err)
 	}
 	inst := e.newInstance(p, id, in)
 	inst.BusinessKey = o.BusinessKey
-	if utf8.RuneCountInString(o.BusinessKey) > history.KeyColumn {
+	if utf8.RuneCountInString(o.BusinessKey) > history.KeyColumn { // The key does not fit into its column.
 		inst.StartParams[history.FullKey] = o.BusinessKey
 	}
 	r := e.newRun(p, inst, nil)
@@ -174,8 +181,8 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 
 	startCtx, release := driver.WhileStarting(life, ctx)
 	defer release()
-	err = e.First(startCtx, &machine.Batch{Insert: inst}, true)
-	if errors.Is(err, sagalog.ErrUnanswered) {
+	err = e.First(startCtx, &machine.Batch{Insert: inst}, true /* logged */)
+	if errors.Is(err, sagalog.ErrUnanswered) { // The write may have succeeded. The run checks that before it does anything.
 		e.launch(life, r, err)
 		return nil, fail(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
 	}
@@ -223,7 +230,7 @@ func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if driver.InRollback(log.Instance) {
-			return nil, driver.Taken(log.Instance, p.Timeout)
+			return nil, driver.Taken(log.Instance, p.Timeout) // ErrRunning if another process may be running it, and otherwise nil
 		}
 		return e.forwardBatch(ctx, log, p)
 	}))
@@ -233,7 +240,7 @@ func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 // already reacted to the failure of the step to retry, for example by running a fallback step. The saga is then left
 // unchanged, and can still be undone.
 func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {
-	b, err := e.operationBatch(log, p, false)
+	b, err := e.operationBatch(log, p, false /* undo */)
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +283,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 		if !may(log.Instance) {
 			return nil, nil
 		}
-		return e.operationBatch(log, p, true)
+		return e.operationBatch(log, p, true /* undo */)
 	}))
 }
 
@@ -288,7 +295,7 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 		if undone == nil || !undone.Finished() || undone.Status == machine.Succeeded {
 			return nil, fmt.Errorf("%w: no compensation of the step %s has failed", machine.ErrDenied, step)
 		}
-		b, err := e.operationBatch(log, p, true)
+		b, err := e.operationBatch(log, p, true /* undo */)
 		if err != nil {
 			return nil, err
 		}
@@ -335,7 +342,7 @@ func (e *Engine) resumeWith(makeBatch func(*machine.Log, *Program) (*machine.Bat
 func (e *Engine) restart(ctx context.Context, p *Program, b *machine.Batch) error {
 	i := b.Restart
 	if i.Compensation == "" {
-		e.TransactionOf(i, p.Key(), true).UnlessUndoRequested(b)
+		e.TransactionOf(i, p.Key(), true /* logged */).UnlessUndoRequested(b)
 	}
 	err := e.Log().Write(ctx, b)
 	if !errors.Is(err, sagalog.ErrUndoRequested) {

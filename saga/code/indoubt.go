@@ -12,10 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// This file handles steps that are "in doubt": they failed with an unknown outcome, so they may have done their work. A
-// saga's function may handle such an error and succeed anyway, for example by charging another card. The first charge
-// may then exist although the application does not expect it. Under preset 2 the engine undoes the step when the saga
-// succeeds. Otherwise it logs a warning.
+// This file handles steps that are "in doubt": they failed with an unknown outcome,
+// so they may have done their work. A saga's function may handle such an error and
+// succeed anyway, for example by charging another card. The first charge may then
+// exist although the application does not expect it. Under preset 2, a set of safe
+// defaults for which SettlesSagas returns true, the engine undoes the step when the
+// saga succeeds. Otherwise it logs a warning.
 
 // succeed ends a saga whose function has returned no error. Under preset 2, it first undoes the steps in doubt.
 func (r *run) succeed(ctx context.Context) error {
@@ -33,8 +35,9 @@ func (r *run) succeed(ctx context.Context) error {
 	i.EndParams = map[string]any{codeOut: r.out}
 	b := r.endBatch()
 	if undoFailed {
-		// Leave the retries to a notice in the log. The saga's result does not depend on the undo, so the saga does not
-		// wait for them.
+		// Leave the retries to a notice, which is a task in the log that any node
+		// can carry out. The saga's result does not depend on the undo, so the saga
+		// does not wait for them.
 		r.PostWith(b, machine.EndNotice(machine.RetryUndo, i))
 	}
 	if err := r.finishUnlessUndone(ctx, b); err != nil {
@@ -48,7 +51,7 @@ func (r *run) succeed(ctx context.Context) error {
 		if r.history.Undo(row) == nil {
 			r.Logger.Warn("saga: it has succeeded, but one of its steps failed with an unknown outcome and was not undone; "+
 				"give the step an undo and use preset 2, or wrap its error with NotDone if it has done nothing",
-				"saga", i.ID, "business_key", i.BusinessKey, "step", row.Name, "key", driver.CallOf(i.ID, row.Name, row.ID, false).Key)
+				"saga", i.ID, "business_key", i.BusinessKey, "step", row.Name, "key", driver.CallOf(i.ID, row.Name, row.ID, false /* undoes */).Key)
 		}
 	}
 	return nil
@@ -58,12 +61,12 @@ func (r *run) succeed(ctx context.Context) error {
 func (r *run) undoInDoubt(ctx context.Context) (anyFailed bool, err error) {
 	var failures []error
 	for _, step := range r.history.InDoubt() {
-		cmd := r.allCommands[step.ServiceMethod]
+		cmd := r.allCommands[step.ServiceMethod] // ServiceMethod holds the step's position in the saga's function.
 		if cmd == nil || cmd.undo == nil {
 			continue
 		}
 		r.compensatingRow = step
-		row, err := r.beginUndo(ctx, cmd, nil)
+		row, err := r.beginUndo(ctx, cmd, nil /* unloggedInstance */)
 		if err != nil {
 			return false, err
 		}
@@ -83,6 +86,8 @@ func (r *run) undoInDoubt(ctx context.Context) (anyFailed bool, err error) {
 // instance has changed since the caller read it as seen. The saga stays ended and successful, because that result has
 // already been returned to its caller.
 func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error {
+	// The function returns no Run, because it does all its work itself. TakeUp keeps
+	// other runs in this process away meanwhile.
 	_, err := e.TakeUp(ctx, seen.ID, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		if !log.Instance.Updated.Equal(seen.Updated) {
 			return nil, nil, nil
@@ -112,7 +117,7 @@ func (r *run) writeUndoStart(ctx context.Context, b *machine.Batch) error {
 	if r.inst.Live {
 		return r.write(ctx, b)
 	}
-	b.Before = restartBatch(r.inst).Before
+	b.Before = restartBatch(r.inst).Before // restartBatch advances Updated, and sets Live.
 	r.inst.Live = false
 	b.Restart = r.inst
 	b.Finish = r.inst
@@ -152,7 +157,7 @@ func (r *run) findRoot(ctx context.Context) error {
 			return err
 		}
 		i = outer.Instance
-		r.Transaction = r.TransactionOf(i, r.program.Key(), true)
+		r.Transaction = r.TransactionOf(i, r.program.Key(), true /* logged */)
 	}
 	return nil
 }

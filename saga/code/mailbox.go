@@ -55,7 +55,7 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	row.InstanceID = sagalog.Mailbox(e.Tenant, key)
 	row.ServiceName = e.Tenant
 	row.BusinessKey = clip.EllipsisRunes(key, history.KeyColumn)
-	isNew, err := e.storeSignal(ctx, row, nil, o)
+	isNew, err := e.storeSignal(ctx, row, nil /* notices */, o)
 	if err != nil {
 		return "", err
 	}
@@ -115,6 +115,8 @@ func (e *Engine) moveFromMailbox(i *machine.Instance, early []*machine.Row, writ
 		moved := *s
 		moved.Status = machine.Succeeded
 		moved.Ended = time.Now().UTC().Truncate(time.Millisecond)
+		// In one batch, insert the saga's copy, finish the mailbox's row, and post a
+		// notice that wakes the saga on its node.
 		err := write(&machine.Batch{Begun: []*machine.Row{addressedTo(i, s)}, Done: []*machine.Row{&moved}, Post: e.SignalNotice(i.ID)})
 		if errors.Is(err, sagalog.ErrExists) { // The saga already has the signal, so only finish the mailbox's row.
 			err = write(&machine.Batch{Done: []*machine.Row{&moved}})

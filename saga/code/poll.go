@@ -15,9 +15,11 @@ const pollChunk = 100
 
 // signalPoller polls the log for signals that other processes have sent to this engine's waiting sagas.
 //
-// It is a fallback. A sender normally also stores a notice, which makes the driver wake the saga, but earlier releases
-// store none. While every signal is known to have a notice, the poller reads only one chunk of the waiting instances in
-// each round, so its cost does not grow with their number. Otherwise it reads all of them.
+// It is a fallback. A sender normally also stores a notice: a short entry in the log
+// that the saga's node reads, and that makes it wake the saga. But earlier releases
+// store none. While every signal is known to have a notice, the poller reads only
+// one chunk of the waiting instances in each round, so its cost does not grow with
+// their number. Otherwise it reads all of them.
 type signalPoller struct {
 	e *Engine
 	// queue lists the instances that the current chunk-by-chunk pass has not read yet.

@@ -24,13 +24,14 @@ func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definiti
 	return e.newRun(p, log.Instance, log.Rows).dryRun(ctx)
 }
 
-// dryRun replays the function to the end of the log. It then checks that the pending signals can be decoded, and that
-// every step and nested saga could still be undone.
+// dryRun replays the function to the end of the log: it runs the function again, and
+// gives it the logged results. It then checks that the pending signals can be
+// decoded, and that every step and nested saga could still be undone.
 func (r *run) dryRun(ctx context.Context) error {
 	defer r.unwind()
 	r.dry = true
 	_, err := r.play(ctx, ctx)
-	reachedEndOfLog := errors.Is(err, errEndOfLog) || errors.Is(err, errUndo)
+	reachedEndOfLog := errors.Is(err, errEndOfLog) || errors.Is(err, errUndo) // A saga that is being undone stops with errUndo.
 	if err != nil && !reachedEndOfLog {
 		return err
 	}
@@ -60,7 +61,7 @@ func (r *run) dryRun(ctx context.Context) error {
 	if nestedErrs != nil {
 		return nestedErrs
 	}
-	return r.suspectedChange
+	return r.suspectedChange // A real run only warns about a change that is not proven, but a dry run fails.
 }
 
 // dryRunNested does a dry run of the nested saga of cmd. If that saga has not started, it only checks that its code is

@@ -17,12 +17,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// ForwardExcept continues a halted saga after an operator has done its failed step by hand. step is the ID of the
-// step's row. The step is logged as successful, and the saga's function receives result, which is JSON, as the step's
-// result.
+// ForwardExcept continues a halted saga after an operator has done its failed step
+// by hand. A halted saga has stopped at a failure without being undone. step is the
+// ID of the step's row. The step is logged as successful, and the saga's function
+// receives result, which is JSON, as the step's result.
 func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*driver.Saga, error) {
 	resume := e.resumeWith(func(log *machine.Log, p *Program) (*machine.Batch, error) {
-		b, err := e.operationBatch(log, p, false)
+		// The batch that would continue the saga has the row of the failed step in
+		// Again, to run that step once more.
+		b, err := e.operationBatch(log, p, false /* undo */)
 		if err != nil {
 			return nil, err
 		}
@@ -42,7 +45,7 @@ func (e *Engine) ForwardExcept(ctx context.Context, id, step, result string) (*d
 		// Log the step as done, instead of running it again.
 		b.Done = b.Again
 		b.Again = nil
-		return b, e.Log().Takes(row.Output)
+		return b, e.Log().Takes(row.Output) // Takes checks that the result fits into the log.
 	})
 
 	waitCtx, stopWaiting := context.WithCancelCause(ctx)
@@ -117,16 +120,16 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
 		return report, err
 	}
-	if log.Instance.Compensation != "" {
+	if log.Instance.Compensation != "" { // The saga is being undone, so report the step whose compensation has failed.
 		for _, row := range h.ToUndo() {
 			if undo := h.Undo(row); undo != nil && undo.Finished() {
-				report.Step = describeStep(log.Instance, h, row, true)
+				report.Step = describeStep(log.Instance, h, row, true /* undo */)
 				break
 			}
 		}
 		return report, nil
 	}
-	b, err := e.operationBatch(log, p, false)
+	b, err := e.operationBatch(log, p, false /* undo */)
 	if err != nil {
 		return report, err
 	}
@@ -134,13 +137,13 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 		return report, nil
 	}
 	r, err := e.replayTo(ctx, log, p, b.Again[0])
-	if errors.Is(err, driver.ErrChanged) {
+	if errors.Is(err, driver.ErrChanged) { // The function has already reacted to the failure, so the saga can only be undone.
 		return ext.Report{NoForward: true}, nil
 	}
 	if err != nil {
 		return report, err
 	}
-	report.Step = describeStep(log.Instance, h, b.Again[0], false)
+	report.Step = describeStep(log.Instance, h, b.Again[0], false /* undo */)
 	report.Step.Result = r.resultForm(b.Again[0])
 	return report, nil
 }
@@ -159,7 +162,7 @@ func describeStep(i *machine.Instance, h *history.History, step *machine.Row, un
 	for _, row := range slices.Backward(h.Rows()) {
 		value := history.Value(row)
 		hasResult := row.Status == machine.Succeeded && value != "" && value != "null"
-		if hasResult && history.Begun(row) <= history.Begun(step) {
+		if hasResult && history.Begun(row) <= history.Begun(step) { // Begun is the sequence number of a row's start.
 			inputs.Results = append(inputs.Results, map[string]json.RawMessage{row.Name: json.RawMessage(value)})
 		}
 	}

@@ -38,7 +38,9 @@ type run struct {
 	deadline time.Time
 	// timeout is the timeout of the outermost saga.
 	timeout time.Duration
-	// held is the last result if it has not been written to the log yet, and otherwise nil. See write.go.
+	// held is the last result if it has not been written to the log yet, and
+	// otherwise nil. Under preset 2, a result is written together with the next
+	// command, to save a write. flush writes it alone.
 	held *heldResult
 	// endedBefore is true if an earlier run has already ended the saga with a failed compensation.
 	endedBefore bool
@@ -58,8 +60,10 @@ type run struct {
 	versions map[string]int
 	// issued lists the commands that the coroutines have issued and that logIssuedCommands has not processed yet.
 	issued []*command
-	// openCommands holds the unfinished commands, and allCommands holds every command that the function has reached.
-	// Both are keyed by path, which is also the ServiceMethod of a command's row.
+	// openCommands holds the unfinished commands, and allCommands holds every
+	// command that the function has reached. Both are keyed by path, which is a
+	// command's position in the function, such as "2.1.3". The path is also the
+	// ServiceMethod of the command's row.
 	openCommands, allCommands map[string]*command
 	// mismatchErr is a ChangedError that a coroutine has found, and that stops the run. See recordMismatch.
 	mismatchErr error
@@ -99,7 +103,7 @@ type run struct {
 // already be active in the driver.
 func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	r := &run{
-		Transaction: e.TransactionOf(i, p.Key(), true),
+		Transaction: e.TransactionOf(i, p.Key(), true /* logged */),
 		e:           e,
 		program:     p,
 		inst:        i,
@@ -170,7 +174,7 @@ func (r *run) execute(ctx context.Context) error {
 // and makes no calls.
 func (r *run) checkReplay(ctx context.Context) error {
 	defer r.unwind()
-	r.undoing = true
+	r.undoing = true // This makes play stop at the end of the log.
 	if _, err := r.play(ctx, ctx); !errors.Is(err, errUndo) {
 		return err
 	}
@@ -189,7 +193,7 @@ func (r *run) play(ctx, callCtx context.Context) (*coroutine, error) {
 			return nil, err
 		}
 	}
-	main := r.spawn(nil, "", func(c *Context) (err error) {
+	main := r.spawn(nil /* group */, "" /* path */, func(c *Context) (err error) {
 		v := reflect.New(r.program.Input).Interface()
 		if err := r.Unmarshal([]byte(in), v); err != nil {
 			return fmt.Errorf("the input of %s: %w", r.program.Name, err)
@@ -253,7 +257,7 @@ func (r *run) logIssuedCommands(ctx context.Context) error {
 		cmd.row = row
 		if row != nil { // An earlier run has logged the command.
 			cmd.mayHaveRun = !row.Finished()
-			if row.ForUpdate && cmd.undo == nil {
+			if row.ForUpdate && cmd.undo == nil { // ForUpdate records that the command had an undo.
 				r.warn(r.undoRemovedError(cmd))
 			}
 			if until := loggedDueTime(row); !until.IsZero() { // Keep the due time that was originally logged.
@@ -336,7 +340,7 @@ func (r *run) assignID(ctx context.Context, row *machine.Row) (err error) {
 		row.ID = r.RowID()
 		return nil
 	}
-	row.ID, err = r.Branch(ctx, row.Name, "")
+	row.ID, err = r.Branch(ctx, row.Name, "" /* data */)
 	return err
 }
 
@@ -465,7 +469,8 @@ func (r *run) record(ctx context.Context, end completion) error {
 	row.Failure = end.failure
 	r.history.End(row, time.Now(), end.value)
 	if err := r.Log().Takes(row.Output); err != nil {
-		// The log cannot store the result. Treat the step as in doubt, so that its undo gets the zero value.
+		// The log cannot store the result. Treat the step's outcome as unknown, so
+		// that its undo gets the zero value.
 		row.Status = machine.Unknown
 		row.Failure = r.FailureOf(err)
 		r.history.End(row, time.Now(), "")
@@ -485,7 +490,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 		rows = append(rows, s)
 	}
 	repeatedCallSucceeded := cmd.mayHaveRun && cmd.call != nil && row.Status == machine.Succeeded
-	if !repeatedCallSucceeded || r.ReportSuccess {
+	if !repeatedCallSucceeded || r.ReportSuccess { // With ReportSuccess, every success is reported in any case.
 		return r.hold(ctx, rows)
 	}
 	// A repeated call has succeeded. An earlier run may have reported its branch to the coordinator as failed, so

@@ -17,6 +17,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// A signal is a named message for a saga, such as "paid". It is stored as an
+// unfinished row in the saga's log, and the row is finished when the saga receives
+// it. The tables are Seata's, so some columns are reused: ServiceMethod identifies
+// the payload's Go type, and ServiceType holds the time of sending.
+
 // ErrEnded means that the saga has ended or is being undone, so it cannot receive the signal.
 var ErrEnded = errors.New("the saga has ended")
 
@@ -103,8 +108,10 @@ func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row
 	return e.checkStillOpen(ctx, row, isNew)
 }
 
-// storeSignal writes the row of a signal together with its notices. isNew is false if a signal with the same
-// idempotency key is already stored. It first checks that the payload will fit into the log as the result of a wait.
+// storeSignal writes the row of a signal together with its notices, which tell the
+// saga's node to wake the saga. isNew is false if a signal with the same idempotency
+// key is already stored. It first checks that the payload will fit into the log as
+// the result of a wait.
 func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []machine.Notice, o SignalOptions) (isNew bool, err error) {
 	delivered := &machine.Row{}
 	history.New(nil).End(delivered, row.Started, row.Input.(string))
@@ -160,8 +167,9 @@ func (e *Engine) checkDelivered(ctx context.Context, id, rowID string) error {
 	return ErrEnded
 }
 
-// refusesSignals reports whether an instance no longer accepts signals, because it has ended or is being undone. A
-// halted saga still accepts them, since it may be continued.
+// refusesSignals reports whether an instance no longer accepts signals, because it
+// has ended or is being undone. A saga that has halted, that is, ended with the
+// status Unknown, still accepts them, since it may be continued.
 func refusesSignals(i *machine.Instance) bool {
 	hasEnded := !i.Live && i.Status != machine.Unknown
 	return i.Compensation != "" || hasEnded

@@ -26,8 +26,8 @@ type signalCheck struct {
 	// instance has only the fields that identify the saga.
 	instance *machine.Instance
 	program  *Program
-	// notice is stored in the log if the program has an OnUnreadSignal handler. It makes another node do the check if
-	// this node dies.
+	// notice is a task that is stored in the log if the program has an
+	// OnUnreadSignal handler. It makes another node do the check if this node dies.
 	notice machine.Notice
 	// notBefore delays the check after a failure.
 	notBefore time.Time
@@ -48,6 +48,7 @@ const keySignalRow = "signalRow"
 // received a payment, but is cancelled before the step whose undo would refund that payment has begun.
 func (r *run) markSignalsUnread(ctx context.Context) error {
 	ids := map[string]bool{}
+	// Uncovered returns the waits after which no step with an undo has begun.
 	for _, wait := range r.history.Uncovered() {
 		if id, ok := mapEntry[string](wait.Output, keySignalRow); ok {
 			ids[id] = true
@@ -182,6 +183,8 @@ func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
 // handleUnread passes a saga's unread signals to its handler, or logs them.
 func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*machine.Row) error {
 	i := c.instance
+	// Signals that were sent before the saga started may still be in its mailbox,
+	// under its business key. Move them first.
 	if early := mailboxSignals(i, signals); len(early) > 0 {
 		err := e.moveFromMailbox(i, early, func(b *machine.Batch) error {
 			b.Post = nil // The saga has ended, so it needs no notice to wake it.
@@ -210,7 +213,7 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 
 // callHandler gives one signal to the handler, and then marks it as skipped, so that it is neither handled nor listed again.
 func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row) error {
-	callCtx, cancel := context.WithTimeout(xid.NewContext(ctx, ""), e.InvokeTimeout)
+	callCtx, cancel := context.WithTimeout(xid.NewContext(ctx, ""), e.InvokeTimeout) // explicitly outside of any global transaction
 	defer cancel()
 	result := make(chan error)
 	driver.Go(result, driver.ErrBrokeOff, func() error {

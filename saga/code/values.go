@@ -21,8 +21,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// This file detects changes of Go types that would make the current code misread logged values. For example,
-// encoding/json silently decodes a renamed field as zero.
+// This file detects changes of Go types that would make the current code misread
+// logged values. For example, encoding/json silently decodes a renamed field as
+// zero: if Amount is renamed to Total, a logged {"Amount": 30} would lead to a
+// refund of 0.
+//
+// An exactjson.Difference compares the logged JSON with the decoded value. Unread
+// lists the JSON members that no field reads, Unset the fields that get no data, and
+// Altered the values that decoding changes.
 //
 // An input or a step result was encoded from the same type that decodes it, so the value alone reveals a change. Data
 // that no field reads, together with a field that gets no data, indicates a renamed or moved field. Either of the two
@@ -134,6 +140,8 @@ func (r *run) checkValue(at history.Place, text string, t reflect.Type, params a
 	switch {
 	case err != nil:
 		return r.unreadableError(at, t, err)
+	// Without a logged list, an apparent rename counts only if the unread members
+	// cannot be write-only members.
 	case looksRenamedOrMoved(d) && (hasWriteOnlyList || !d.MayBeWriteOnly()):
 		return r.renamedFieldError(at, t, d)
 	case len(d.Altered) > 0:
@@ -206,6 +214,9 @@ func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 		fields, hasLoggedFields = mapEntry[string](cmd.row.Input, cmd.fieldsKey(cmd.signal))
 	}
 	changed := r.renamedFieldError(cmd.place, cmd.result, d)
+	// It is a proven rename if the type's fields have changed, some unread data was
+	// read by the old type, and some field without data is new. A name that is both
+	// unread and unset counts as new too.
 	loggedFields := strings.Split(fields, ",")
 	wasRead := func(m exactjson.Member) bool { return slices.Contains(loggedFields, strings.ToLower(m.String())) }
 	isNew := func(m exactjson.Member) bool { return !wasRead(m) || slices.Contains(d.Unread, m) }

@@ -12,6 +12,11 @@ import (
 // maxWait is the longest sleep between two calls of pollWaits.
 const maxWait = time.Hour
 
+// This file decides when a saga's timers and waits end. A wait is for one of several
+// signals, which are named messages stored in the saga's log. The run reads them
+// into its inbox. Timers and waits are commands, and have a due time unless they
+// wait without a limit.
+
 // pollWaits checks the open timers and waits without blocking on them. If a wait has a signal, or a timer or wait has
 // expired, it returns that command's completion. Otherwise it returns an empty completion, and how long to sleep until
 // the next expiry.
@@ -98,8 +103,9 @@ func (r *run) missingSignals() (names []string) {
 	return slices.Compact(names)
 }
 
-// fillInbox reads the awaited signals from the log into r.inbox. Signals that are still in the saga's mailbox are moved
-// to the saga first.
+// fillInbox reads the awaited signals from the log into r.inbox. Signals that were
+// sent by business key before the saga started are in its mailbox. They are moved to
+// the saga first, and then read again.
 func (r *run) fillInbox(ctx context.Context) error {
 	names := r.missingSignals()
 	if len(names) == 0 {

@@ -13,10 +13,12 @@ import (
 
 // This file writes a run's batches to the log.
 //
-// Under preset 2, the saga's function gets the result of a command before that result is in the log. The result is
-// "held", and written in the same batch as the function's next command, so a step costs one write instead of two. This
-// is safe because the function is deterministic and has no side effects outside of steps, and its next step starts only
-// after that batch is written.
+// Under preset 2, a set of defaults for which SettlesSagas returns true, the saga's
+// function gets the result of a command (such as a step) before that result is in
+// the log. The result is "held", and written in the same batch (atomic write) as the
+// function's next command, so a step costs one write instead of two. This is safe
+// because the function is deterministic and has no side effects outside of steps,
+// and its next step starts only after that batch is written.
 //
 // Without the preset, the result is written first. Earlier releases promised that, and a function with side effects may
 // rely on it.
@@ -76,8 +78,9 @@ func (r *run) write(ctx context.Context, b *machine.Batch) error {
 	combined := *b
 	combined.Done = slices.Concat(held, b.Done)
 	if combined.Note == nil && combined.Finish == nil {
-		// The guard makes the write fail if another run has taken over the instance, so that this run starts no further
-		// call.
+		// A batch that updates or ends the instance already names it. Any other
+		// batch needs a guard. The guard makes the write fail if another run has
+		// taken over the instance, so that this run starts no further call.
 		combined.Guard = r.inst
 	}
 	err = r.writeBatch(ctx, &combined)

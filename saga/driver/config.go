@@ -63,8 +63,8 @@ type Config struct {
 	// Preset selects a set of safe defaults. Use 2, under which the engine:
 	//
 	//   - undoes the steps in doubt (failed steps that may have done their work) when their saga succeeds;
-	//   - retries failed undos even without a coordinator, provided that the Store supports notices, which
-	//     sagalog.Memory does not;
+	//   - retries failed undos even without a coordinator, provided that the Store supports notices (stored tasks),
+	//     which sagalog.Memory does not;
 	//   - refuses a wait that is not shorter than its saga's timeout;
 	//   - logs the result of a step together with the start of the next step, which saves round trips.
 	//

@@ -21,8 +21,8 @@ import (
 // saga has a branch. See org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX.
 const namePrefix = "$Saga_"
 
-// Begin chooses the id of a new saga and activates the saga. It returns the id and the context of the run, as Claim
-// does.
+// Begin chooses the id of a new saga and activates the saga, that is, records that
+// this process runs it. It returns the id and the context of the run, as Claim does.
 //
 // logged is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
 // then the XID.
@@ -36,7 +36,7 @@ func (d *Driver) Begin(ctx context.Context, name string, logged bool, timeout ti
 	}
 	runCtx, err = d.Claim(ctx, id)
 	if err != nil {
-		d.abandon(ctx, id, logged)
+		d.abandon(ctx, id, logged) // End the global transaction, if one was begun.
 		return id, nil, err
 	}
 	d.mu.Lock()
@@ -161,7 +161,9 @@ func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.D
 	return nil
 }
 
-// PostWith adds a notice to a batch. It does nothing if the store does not support notices, or if the batch already
+// PostWith adds a notice to a batch. A batch is one atomic write to the log, and a
+// notice is a task that is stored in the log for any node to carry out. PostWith
+// does nothing if the store does not support notices, or if the batch already
 // contains the notice.
 func (d *Driver) PostWith(b *machine.Batch, n machine.Notice) {
 	if d.noticeBoard != nil && !slices.Contains(b.Post, n) {
@@ -183,7 +185,7 @@ func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 	if t.retriesWithoutCoordinator(i) {
 		t.PostWith(b, machine.EndNotice(machine.RetryUndo, i))
 	}
-	if b.Unless == nil && t.UndoCause(i.ID) != nil {
+	if b.Unless == nil && t.UndoCause(i.ID) != nil { // A batch with Unless ends the saga only if no undo is requested.
 		b.Remove = []machine.Notice{undoRequest(i.ID, machine.UndoRequested)}
 	}
 }

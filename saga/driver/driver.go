@@ -18,8 +18,10 @@ import (
 // Driver keeps track of the sagas that run in this process. Each saga.Engine has one Driver, which its two engines
 // share. It is safe for concurrent use.
 //
-// A saga is active while this process runs it, and then has a [Life]. If its run stops before the saga has ended, the
-// driver either resumes it later or releases it, so that another node can adopt it.
+// A saga is active while this process runs it, and then has a [Life]. A node is one
+// process that runs sagas on the log, and the log names the node that owns each
+// running saga. If a run stops before its saga has ended, the driver either resumes
+// the saga later or releases it, so that another node can adopt it.
 type Driver struct {
 	Config
 	// settlingEnabled is true if the safeguard SettledSagas of preset 2 is on. See Config.Preset.
@@ -31,7 +33,9 @@ type Driver struct {
 	needsRescan atomic.Bool
 	// branchesPausedUntil is the end of the latest branchPause. It is nil if the coordinator has always responded.
 	branchesPausedUntil atomic.Pointer[time.Time]
-	// noticeBoard is the Store if it supports notices, and nil otherwise.
+	// noticeBoard is the Store if it supports notices, and nil otherwise. A notice
+	// is a task that is stored in the log for any node to carry out, such as a
+	// request to undo a saga.
 	noticeBoard sagalog.NoticeBoard
 	// noticesMissed is set when the notices of signals may have expired before this node read them.
 	noticesMissed atomic.Bool

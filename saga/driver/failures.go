@@ -21,8 +21,9 @@ type failures struct {
 	// log tracks failing reads and writes of the saga log. reports tracks sagas whose end could not be reported to the
 	// coordinator. compensations tracks sagas that could not be undone.
 	log, reports, compensations *backlog.Failures
-	// followUps tracks ended sagas for which the undo of a step in doubt, or the handler of an unread signal, keeps
-	// failing.
+	// followUps tracks ended sagas with remaining work that keeps failing: the undo
+	// of a step whose outcome was unknown, or the handler of a signal that the saga
+	// did not read.
 	followUps *backlog.Failures
 	// takeovers tracks sagas that this node cannot run or cannot take over. They are logged but not counted in the
 	// metrics, because only the saga log knows whether another node runs them.
@@ -103,8 +104,9 @@ func (d *Driver) TrackFollowUp(ctx context.Context, i *machine.Instance, message
 	d.failures.followUps.Failed(ctx, d.Application, i.ID, message, "saga", i.ID, "business_key", i.BusinessKey, "error", err)
 }
 
-// forgetFinished removes the sagas that other nodes have finished from this node's records: failures.compensations,
-// Driver.refused and Driver.idle.
+// forgetFinished removes the sagas that other nodes have finished from this node's
+// records: failures.compensations, Driver.refused (the sagas that this node could
+// not run) and Driver.idle (the sagas that it owns but does not run).
 func (d *Driver) forgetFinished(ctx context.Context) error {
 	d.mu.Lock()
 	refused := slices.Collect(maps.Keys(d.refused))

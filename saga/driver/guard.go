@@ -44,7 +44,8 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 		return ErrClosed
 	}
 	if c.Compensates != "" {
-		// A compensation is never undone, so it needs no compensation of its own to make compensable calls.
+		// Only a step with a compensation may make compensable calls. A compensation
+		// is never undone, so it may make them too.
 		ctx = t.Compensated(ctx)
 	}
 	c.XID = t.XID
@@ -56,7 +57,7 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 		ctx = xid.NewContext(ctx, "") // This makes a strict data source accept the step's writes although there is no XID.
 	}
 	call := func() error { return t.Protect(c.Instance, description, func() error { return run(ctx) }) }
-	if err := callfault.Inject(ctx, faultKindOf(ctx, c), c.State, func() { _ = call() }); err != nil {
+	if err := callfault.Inject(ctx, faultKindOf(ctx, c), c.State, func() { _ = call() }); err != nil { // This acts only in tests.
 		return err
 	}
 	return call()
@@ -76,8 +77,10 @@ func faultKindOf(ctx context.Context, c Call) callfault.Kind {
 	return callfault.FinalStep
 }
 
-// Compensated returns a context that tells Guard that the step has a compensation. Only a step with this mark may make
-// compensable calls.
+// Compensated returns a context that tells Guard that the step has a compensation,
+// which undoes all of the step's work. Only a step with this mark may make
+// compensable calls (see package rm/compensation). Their own Compensate function is
+// never called in such a step.
 func (t Transaction) Compensated(ctx context.Context) context.Context {
 	if t.XID == "" {
 		return ctx

@@ -10,6 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file handles the ownership of sagas. The log names the node (process) that
+// owns each running saga. On this node, a saga can be in these states:
+//   - Active: it is running here, and has a Life.
+//   - Idle: the node still owns it, but its run has stopped before the end.
+//   - Refused: its run failed for a lasting reason, such as missing code.
+//
+// The node releases a saga that it will not resume: it gives up the ownership, so
+// that another node can adopt the saga at once. Instance.Updated is the time of the
+// saga's last start or restart, and serves as a fencing token.
+
 // markOwned records that the log names this node as the owner of an active saga.
 func (d *Driver) markOwned(i *machine.Instance) {
 	d.mu.Lock()
@@ -25,7 +35,7 @@ func (d *Driver) markOwned(i *machine.Instance) {
 // After a transient error, such as an outage of the log, the driver searches for the saga again later. If this process
 // cannot run the saga, or is closing, the driver releases the saga to other nodes.
 func (d *Driver) endLife(id string, err error) {
-	transient := IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed)
+	transient := IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed) // ErrFenced: this node was presumed dead
 
 	d.mu.Lock()
 	ownedAt := d.running[id].ownedAt

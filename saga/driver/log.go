@@ -67,7 +67,8 @@ func OutageOf(err error) error {
 	return outage{err}
 }
 
-// Write makes a Batch durable exactly once: before a retry it checks whether the log already has it.
+// Write makes a Batch, which is one atomic change of a saga's log, durable exactly
+// once: before a retry it checks whether the log already has it.
 func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	id := b.Instance().ID
 	write := func() error { return l.d.Store.Write(ctx, b) }
@@ -188,7 +189,7 @@ const ResultTooLong = "ResultTooLong"
 
 // Length estimates the size of a value in JSON.
 func Length(v any) int {
-	n := 8
+	n := 8 // a rough allowance for a number, or for quotes and punctuation
 	switch v := v.(type) {
 	case string:
 		n += len(v)

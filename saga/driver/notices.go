@@ -15,6 +15,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// A notice is a task that is stored in the saga log, for any node (process) that can
+// carry it out. This file reads the notices and acts on them. Their kinds are:
+//   - UndoRequested and TimedOut: undo the saga.
+//   - Signalled: wake the saga, because a signal has been stored for it.
+//   - Unreported: report the saga's end to the coordinator.
+//   - RetryUndo: retry a compensation that has failed.
+//   - CheckSignals: look for signals that the saga did not read before it ended.
+//
+// The last three are written when the saga ends. Their Tag identifies that end,
+// because a saga can be restarted and end again.
+
 const (
 	// PollInterval is how often a node reads the notices for the sagas that it runs.
 	PollInterval = time.Second
@@ -26,8 +37,7 @@ const (
 	forgetInterval = time.Minute
 )
 
-// Engines is the interface through which the driver has the saga engines act on notices. A notice is a piece of work
-// that the log holds for any node that can do it, such as a request to undo a saga. See machine.Notice.
+// Engines is the interface through which the driver has the saga engines act on notices.
 type Engines interface {
 	// CanRun reports whether this process has the code of a definition.
 	CanRun(ctx context.Context, definition string) bool
@@ -110,8 +120,9 @@ func (o *ownNotices) poll(ctx context.Context) bool {
 	return !errors.Is(err, sagalog.ErrClosed)
 }
 
-// read passes the requests to undo and the signals to this node's sagas. It then removes the notices of the delivered
-// signals, and the notices queued in reports.acknowledged.
+// read passes the requests to undo and the signals to this node's sagas. It then
+// removes the notices of the delivered signals, and the other notices whose work
+// this node has completed (reports.acknowledged).
 func (o *ownNotices) read(ctx context.Context) error {
 	d := o.d
 	var notices []machine.Notice
@@ -203,7 +214,7 @@ func (o *overdueNotices) handleOverdue(ctx context.Context) (reports []endReport
 		case n.Kind != machine.Unreported: // The notice is a request to undo a saga that has ended.
 			o.undo(ctx, i, n)
 		// Only Unreported notices of ended sagas reach the remaining cases.
-		case failedAfterSuccess(i, n) && time.Since(i.Ended) < maxRetryDelay:
+		case failedAfterSuccess(i, n) && time.Since(i.Ended) < maxRetryDelay: // The undo of a saga that had succeeded has failed.
 			// The report may start another attempt to undo the saga, and the last attempt has only just failed.
 		case o.mayReport(ctx, i):
 			r := reportOf(ctx, i, n)
@@ -289,7 +300,8 @@ func instanceIDsOf(notices []machine.Notice) (ids []string) {
 	return ids
 }
 
-// mayReport reports whether this node may report a saga's end, which it may if the saga belongs to this application.
+// mayReport reports whether this node may report a saga's end. It may if it has a
+// coordinator, and the saga belongs to this application or this node has its code.
 // Other applications may share the log's tables but use a different coordinator.
 func (o *overdueNotices) mayReport(ctx context.Context, i *machine.Instance) bool {
 	d := o.d

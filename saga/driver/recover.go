@@ -14,6 +14,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file resumes sagas whose run has stopped, for example in a crash. A node is
+// one process that runs sagas, and the log names the node that owns each saga. A
+// node resumes its own sagas, and adopts those of nodes whose lease has expired.
+// Before it runs a saga, it activates the saga (Claim), so that the saga runs only
+// once in this process. If it cannot run a saga, it refuses the saga and releases it
+// to other nodes. Instance.Live is true until the saga has ended, and
+// Instance.Updated changes at every restart.
+
 // Resume is an engine's function that continues a saga from its log. The driver has already activated the saga, and
 // life is the context from Claim.
 //
@@ -159,8 +167,10 @@ func (d *Driver) markSkippedByRecovery(id string) {
 	}
 }
 
-// recoverActive resumes a saga that recoverOne has activated. It reloads the saga first, because the listed log may be
-// out of date. It returns when the run has stopped, or when Run.Settled is closed.
+// recoverActive resumes a saga that recoverOne has activated. It reloads the saga
+// first, because the listed log may be out of date. It returns when the run has
+// stopped, or when Run.Settled is closed, which means that a saga in code has
+// replayed its log and continues normally.
 func (d *Driver) recoverActive(runCtx context.Context, log *machine.Log, resume Resume) error {
 	id := log.Instance.ID
 	listedUpdated := log.Instance.Updated
@@ -186,7 +196,7 @@ func (d *Driver) recoverActive(runCtx context.Context, log *machine.Log, resume 
 		return nil
 	case <-r.done:
 	}
-	if errors.Is(r.err, ErrFault) {
+	if errors.Is(r.err, ErrFault) { // The saga was resumed, and has ended because of a mistake in its state machine.
 		return nil
 	}
 	return r.err
@@ -202,8 +212,10 @@ func (d *Driver) giveUpRecovery(id string, err error) error {
 	return fmt.Errorf("saga %s is not recovered: %w", id, err)
 }
 
-// rejoin lets this node work again after another node has considered it dead and fenced it off. It stops all logged
-// sagas, because other nodes may have adopted them, and then gets a new epoch from the store.
+// rejoin lets this node work again after another node has considered it dead and
+// fenced it off, so that the log refuses its writes. It stops all logged sagas,
+// because other nodes may have adopted them. It then gets a new epoch from the
+// store, which is the number that each write checks.
 func (d *Driver) rejoin(ctx context.Context) error {
 	store, ok := d.Store.(sagalog.Returning)
 	if !ok {

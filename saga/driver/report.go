@@ -13,9 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file reports the ends of sagas to the coordinator. A coordinator that missed the end of a saga would learn of it
-// only at the saga's timeout, which may be years away. So the report is repeated until the coordinator acknowledges it.
-// If the log has an Unreported notice for the end, any node can repeat the report. Otherwise this process repeats it
+// This file reports the ends of sagas to the coordinator. A coordinator that missed
+// the end of a saga would learn of it only at the saga's timeout, which may be years
+// away. So the report is repeated until the coordinator acknowledges it.
+//
+// If the store supports it, the write that ends a saga also stores a notice of the
+// kind Unreported. A notice is a task in the log that any node (process) can carry
+// out, so any node can then repeat the report. Otherwise this process repeats it
 // from memory.
 
 // endReport describes the end of one saga for the coordinator.
@@ -115,7 +119,9 @@ func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 // reportTimeout is the timeout for one attempt to send a report, if a failed attempt will be repeated.
 const reportTimeout = 5 * time.Second
 
-// abandon ends the global transaction of a saga that could not be started. logged is as for Begin.
+// abandon ends the global transaction of a saga that could not be started. logged is
+// true if the saga was to be written to the log. Other sagas have no global
+// transaction.
 func (d *Driver) abandon(ctx context.Context, id string, logged bool) {
 	if d.Coordinator == nil || !logged {
 		return

@@ -13,14 +13,16 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// This file retries failed compensations. Normally the coordinator does that for its transactions. The nodes retry by
-// themselves in three cases, each for as long as a notice stays in the log:
+// This file retries failed compensations. Normally the coordinator does that for its
+// transactions. The nodes (the processes that run sagas) retry by themselves in
+// three cases. They do so for as long as a notice, which is a stored task, stays in
+// the log:
 //
-//   - A saga was being undone after its success had already ended its global transaction. The notice is the Unreported
-//     notice of the saga's end.
-//   - Under preset 2, the engine has no coordinator.
-//   - Under preset 2, a saga has succeeded, and one of its steps in doubt could not be undone. A step in doubt has
-//     failed, but may have done its work.
+//   - A saga was being undone after its success had already ended its global transaction. The
+//     notice is the Unreported notice, which asks for the saga's end to be reported.
+//   - Under preset 2, the engine has no coordinator. The notice is of the kind RetryUndo.
+//   - Under preset 2, a saga has succeeded, and one of its steps in doubt could not be undone. A
+//     step in doubt has failed, but may have done its work. The notice is RetryUndo too.
 
 // The delay between two attempts doubles from firstRetryDelay to maxRetryDelay. The maximum is the same as for a
 // coordinator with default settings.

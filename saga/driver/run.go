@@ -57,15 +57,17 @@ func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 	}
 }
 
-// Run drives an active saga in a new goroutine. It calls run, which returns when the saga has ended or stopped. It then
-// calls snapshot to get the state that Wait returns, and makes the saga inactive.
+// Run drives an active saga, which this process has claimed with Begin or Claim, in
+// a new goroutine. It calls run, which returns when the saga has ended or stopped.
+// It then calls snapshot to get the state that Wait returns, and makes the saga
+// inactive.
 //
 // unanswered is the error of the saga's first write if the outcome of that write is unknown, and nil otherwise. If it
 // is set, run is called only if the saga turns out to be in the log.
 func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, snapshot func() *Saga) *Run {
 	r := &Run{ID: id, done: make(chan struct{})}
 	life := d.Life(id)
-	d.forgetRefusal(ctx, id)
+	d.forgetRefusal(ctx, id) // An earlier failure to run this saga no longer applies.
 	go func() {
 		defer close(r.done)
 		defer func() { d.endLife(id, r.err) }()
@@ -74,13 +76,14 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 		case r.err == nil:
 			r.err = run()
 		case errors.Is(r.err, sagalog.ErrNotFound):
-			d.abandon(ctx, id, true)
+			d.abandon(ctx, id, true /* logged */) // The saga never began, so end its global transaction.
 		}
-		if r.err != nil && !errors.Is(r.err, ErrChanged) {
+		if r.err != nil && !errors.Is(r.err, ErrChanged) { // A ChangedError already names the saga.
 			r.err = fmt.Errorf("saga %s: %w", id, r.err)
 		}
 		if errors.Is(r.err, ErrClosed) && !d.isClosing() {
-			// The driver is not closing, so it was rejoin that cancelled the run.
+			// The driver is not closing, so it has cancelled the run because other
+			// nodes had presumed this node dead (see rejoin).
 			r.err = fmt.Errorf("saga %s: %w", id, sagalog.ErrFenced)
 		}
 		life.err = r.err
@@ -111,8 +114,9 @@ func WhileStarting(runCtx, caller context.Context) (ctx context.Context, stop fu
 	}
 }
 
-// First writes the first batch of a new instance. It does not retry, because the application can repeat the start.
-// logged is as for Begin.
+// First writes the first batch of a new instance, that is, the atomic write that
+// inserts the saga into the log. It does not retry, because the application can
+// repeat the start. logged must be the value that was passed to Begin.
 //
 // If the error is sagalog.ErrUnanswered, the outcome is unknown, and the caller passes the error to Run, which checks
 // whether the instance is in the log. After any other error the saga has not started: First ends its global transaction

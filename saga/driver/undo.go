@@ -8,16 +8,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// This file handles requests to undo a running saga. A request is a notice in the log, so any node can accept it. Once
-// the notice is there, the log refuses every batch that would take the saga forward. The run whose batch is refused
-// undoes the saga instead.
+// This file handles requests to undo a running saga. A request is stored in the log
+// as a notice, which is a task for whichever node runs the saga. So any node can
+// accept a request. Once the notice is there, the log refuses every batch (atomic
+// write) that would take the saga forward. The run whose batch is refused undoes the
+// saga instead.
 
 // RollbackRequested returns the Failure that is recorded for a saga that is undone on request.
 func RollbackRequested() *machine.Failure {
 	return &machine.Failure{Class: "Compensate", Message: "a rollback was ordered"}
 }
 
-// MayUndo returns the Undoable for a kind of request.
+// MayUndo returns the check that decides whether a request may undo a saga. A
+// timeout must not undo a saga that has succeeded, but an explicit request may.
 func MayUndo(kind machine.NoticeKind) Undoable {
 	if kind == machine.TimedOut {
 		return UnlessSucceeded

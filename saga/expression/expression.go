@@ -96,7 +96,7 @@ func (e *Expression) True(root any) (bool, error) {
 
 // compile parses a SpEL expression into a tree of nodes.
 func compile(text string) (node, error) {
-	tokens, err := lex(text, false)
+	tokens, err := lex(text, false /* groovy */)
 	if err != nil {
 		return nil, err
 	}

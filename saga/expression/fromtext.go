@@ -7,6 +7,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
+// A value may arrive from a service as text, such as the body 42 of a text/plain
+// response, or a 64-bit integer in protobuf's JSON form. It could then be meant as a
+// number or as a string. Such a value is a fromtext.Scalar, which holds both the
+// parsed Value and the original Text. This file lets expressions use it in either
+// way. For example, it equals both 42 and '42'.
+
 // toOperand normalizes a value like Plain, but keeps a fromtext.Scalar, so that operators can still use the text from
 // which the value was parsed.
 func toOperand(v any) any {

@@ -2,11 +2,16 @@ package expression
 
 import "errors"
 
+// This file builds the nodes of a compiled expression. A node is a closure that
+// computes a value in a scope, which holds #root, #this and the budget. The
+// expressions are in Spring's expression language (SpEL) or in Groovy.
+
 // budget holds the remaining budget of one evaluation. Without a budget, nested selections could take unlimited time and
 // build values of unlimited size.
 type budget struct {
 	remaining int
-	// nonFinite is the error of the first operation that gave NaN or an infinity. See tolerate.
+	// nonFinite is the error of the first operation that gave NaN or an infinity. It
+	// is reported only if the final result is not finite either.
 	nonFinite error
 }
 

@@ -169,7 +169,9 @@ func subtractInts(a, b int64) (c int64, fits bool) {
 	return c, (c < a) == (b > 0)
 }
 
-// multiplyInts returns a * b. The product is certain to fit only if both factors fit into 32 bits.
+// multiplyInts returns a * b. The product is certain to fit only if both factors fit
+// into 32 bits. The lower bound is checked separately, because negating the smallest
+// int64 overflows.
 func multiplyInts(a, b int64) (c int64, fits bool) {
 	return a * b, max(a, -a, b, -b) <= math.MaxInt32 && min(a, b) > math.MinInt32
 }
@@ -189,7 +191,7 @@ func divide(a []any) (any, error) {
 	}
 	x.Quo(x, y)
 	if bothIntegers {
-		return numberFromRat(truncated(x), true)
+		return numberFromRat(truncated(x), true /* allowInteger */)
 	}
 	f, _ := x.Float64()
 	return shorterResult(f, a, divideFloats), nil
@@ -225,7 +227,7 @@ func groovyDivide(a []any) (any, error) {
 			return nil, fmt.Errorf("%s / %s is no number", Describe(a[0]), Describe(a[1]))
 		}
 	}
-	v, err := numberFromRat(x, placesX <= placesY)
+	v, err := numberFromRat(x, placesX <= placesY /* allowInteger */)
 	if err != nil {
 		return nil, err
 	}
@@ -282,7 +284,7 @@ func power(a []any) (any, error) {
 		if !y.Num().IsInt64() || resultBits.Cmp(big.NewInt(maxBits)) > 0 {
 			return nil, wrapIfNonFinite(errors.New("the result of ^ is too large"), a, math.Pow)
 		}
-		return numberFromRat(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true)
+		return numberFromRat(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true /* allowInteger */)
 	}
 	base, _ := x.Float64()
 	exponent, _ := y.Float64()
@@ -328,7 +330,7 @@ func ceilOrFloor(up bool) func(a []any) (any, error) {
 		if up {
 			r.Neg(r)
 		}
-		return numberFromRat(r, false)
+		return numberFromRat(r, false /* allowInteger */)
 	})
 }
 
@@ -338,7 +340,7 @@ func toInteger(v any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return numberFromRat(truncated(r), true)
+	return numberFromRat(truncated(r), true /* allowInteger */)
 }
 
 func toFloat(v any) (float64, error) { return strconv.ParseFloat(numberText(v), 64) }

@@ -20,7 +20,8 @@ type operator struct {
 	compute func(a []any) (any, error)
 }
 
-// springLevels lists the binary operators of SpEL by precedence, from lowest to highest.
+// springLevels lists the binary operators of SpEL, Spring's expression language, by
+// precedence, from lowest to highest.
 var springLevels = [][]operator{
 	{{"||", "or", nil}},
 	{{"&&", "and", nil}},
@@ -99,8 +100,9 @@ func groovyTruth(v any) bool {
 	return !isNumber(v) || !equal(v, int64(0))
 }
 
-// equal reports whether two values are deeply equal. Numbers are compared by value, whatever their types. A value that
-// was parsed from text also equals that text.
+// equal reports whether two values are deeply equal. Numbers are compared by value,
+// whatever their types. A value that a service has sent as text also equals that
+// text, so such a 42 equals "42".
 func equal(a, b any) bool {
 	if wasParsedFrom(a, b) || wasParsedFrom(b, a) {
 		return true

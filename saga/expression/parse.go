@@ -19,13 +19,17 @@ type scope struct {
 	// root is the value of #root. this is the value of #this, in which bare names and a leading [index] are looked up.
 	// It is the current element within a selection or projection, and the root elsewhere.
 	root, this any
-	budget     *budget
+	// budget limits the work of one evaluation. Nodes charge it for the values that
+	// they use.
+	budget *budget
 }
 
 func constant(v any) node { return func(*scope) (any, error) { return v, nil } }
 
-// apply returns a node that evaluates the arguments and calls f with their values. f implements the operator or method
-// with the given name.
+// apply returns a node that evaluates the arguments and calls f with their values. f
+// implements the operator or method with the given name. If f fails on a value that
+// a service has sent as text, valueOrText retries with that text. If f fails only
+// because its result is not finite, tolerate lets the evaluation continue.
 func apply(name string, f func(a []any) (any, error), arguments ...node) node {
 	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
@@ -80,8 +84,9 @@ func (s *scope) evaluate(arguments []node, values []any) error {
 	return nil
 }
 
-// parser is a recursive descent parser that compiles tokens into nodes. It parses the expressions of scripts if groovy
-// is set, and SpEL otherwise.
+// parser is a recursive descent parser that compiles tokens into nodes. It parses
+// the expressions of Groovy scripts if groovy is set, and otherwise SpEL, Spring's
+// expression language. A sign is an operator or a punctuation mark.
 type parser struct {
 	source string
 	tokens []token
@@ -457,12 +462,12 @@ func (p *parser) named(token token) (node, error) {
 	if token.text == "T" && !p.groovy && p.nextIs("(") {
 		return p.staticCall()
 	}
-	return p.member(thisNode, token.text, false)
+	return p.member(thisNode, token.text, false /* nullSafe */)
 }
 
 // staticCall parses the rest of T(class).method(arguments).
 func (p *parser) staticCall() (node, error) {
-	p.take()
+	p.take() // the opening parenthesis
 	var class []string
 	for !p.accept(")") {
 		part := p.take()

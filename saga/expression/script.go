@@ -22,7 +22,7 @@ func (e *Thrown) Error() string { return e.Class + ": " + e.Message }
 
 // ParseScript parses a Groovy script.
 func ParseScript(source string) (*Script, error) {
-	tokens, err := lex(source, true)
+	tokens, err := lex(source, true /* groovy */)
 	if err != nil {
 		return nil, err
 	}
@@ -37,7 +37,7 @@ func ParseScript(source string) (*Script, error) {
 // UsesXOR reports whether a script uses the operator ^. In Groovy it means exclusive or, which is easily confused with
 // its meaning in SpEL, a power.
 func UsesXOR(source string) bool {
-	tokens, _ := lex(source, true) // ParseScript reports the error
+	tokens, _ := lex(source, true /* groovy */) // ParseScript reports the error
 	return slices.ContainsFunc(tokens, func(t token) bool { return t.kind == tokenSign && t.text == "^" })
 }
 

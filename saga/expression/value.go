@@ -24,7 +24,7 @@ func Plain(v any) any {
 		return v
 	case []any:
 		return v
-	case fromtext.Scalar:
+	case fromtext.Scalar: // a value that a service has sent as text
 		return x.Value
 	case int:
 		return int64(x)

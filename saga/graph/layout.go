@@ -151,7 +151,7 @@ func (l *layout) assignLayers(dot *node) {
 // placeCompensations moves each compensation into the layer of the state that it undoes, and then fills l.layers.
 func (l *layout) placeCompensations() {
 	for _, e := range l.edges {
-		if e.kind == "undo" && e.to.layer == 0 {
+		if e.kind == "undo" && e.to.layer == 0 { // Layer 0 means that no other edge has placed it.
 			e.to.layer = e.from.layer
 		}
 	}

@@ -22,7 +22,8 @@ type Progress struct {
 	Rows []*machine.Row
 }
 
-// style is the image's style sheet. The classes SU, FA, UN, RU and SK are the values of machine.Status.
+// style is the image's style sheet. The classes SU, FA, UN, RU and SK are the values
+// of machine.Status: succeeded, failed, unknown, running and skipped.
 const style = `
 text{font:13px system-ui,-apple-system,"Segoe UI",sans-serif;fill:#1f2933;text-anchor:middle}
 .small{font-size:11px;fill:#52606d}.title{font-size:15px;font-weight:600;text-anchor:start}.left{text-anchor:start}
@@ -280,7 +281,7 @@ func (d *drawing) drawLabel(e *edge) {
 		return
 	}
 	to := e.to
-	if e.isBack {
+	if e.isBack { // Use an imaginary target, so that the label lies just below the box, halfway across the image.
 		to = &node{x: d.width - e.from.x, y: e.from.y + e.from.h/2 + 40}
 	}
 	if len(e.bends) > 0 {

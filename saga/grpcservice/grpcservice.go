@@ -116,8 +116,10 @@ func illegalArgument(err error) error {
 	return &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 }
 
-// callProto calls a method that has a descriptor. requestJSON is the request. If it does not match the request type,
-// fallback, which comes from requestWithTexts, is tried instead.
+// callProto calls a method that has a descriptor. requestJSON is the request. If it
+// does not match the request type, fallback is tried instead. fallback is the same
+// request with strings for the values that an earlier service returned as text, such
+// as "42" for 42.
 func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, descriptor protoreflect.MethodDescriptor, requestJSON, fallback []byte) (any, error) {
 	in := dynamicpb.NewMessage(descriptor.Input())
 	out := dynamicpb.NewMessage(descriptor.Output())
@@ -139,8 +141,9 @@ func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, met
 		return nil, fmt.Errorf("%s: the answer: %w", method, err)
 	}
 	if view, err := decodeJSON(method, response); err == nil {
-		// Keep the response with its integers as strings, as the text view of the result. It is decoded twice because
-		// withNumbers modifies its argument.
+		// Also keep the response with its 64-bit integers as strings, so that later
+		// states can use them either as numbers or as text. It is decoded twice
+		// because withNumbers modifies its argument.
 		fromtext.FromContext(ctx).SetResult(view)
 	}
 	v, err := decodeJSON(method, response)

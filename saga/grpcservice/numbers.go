@@ -64,9 +64,11 @@ func stringToNumber(v any) any {
 	return v
 }
 
-// requestWithTexts encodes an alternative request, in which each value that originally arrived as text is a string again. That
-// is needed if the value is meant for a field of the type string. requestWithTexts returns nil if no value of the input
-// arrived as text.
+// requestWithTexts encodes an alternative request, in which each value that
+// originally arrived as text is a string again. For example, an earlier service may
+// have returned the text "42", which the saga holds as the number 42. The string is
+// needed if the value is meant for a field of the type string. requestWithTexts
+// returns nil if no value of the input arrived as text.
 func requestWithTexts(ctx context.Context, input []any) []byte {
 	// Join marks the values that arrived as text, and Split then returns a view of the input that has their texts.
 	marked := fromtext.Join(input, fromtext.FromContext(ctx).Input)

@@ -13,6 +13,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// When a saga that is written in Go restarts, its function runs again from the
+// start, and receives the logged results. That is called a replay. Each action of
+// the function, such as a step or a timer, has a row in the log. The action is
+// identified by its path: "3" is the function's third action, and "3.1.2" is the
+// second action in the first parallel branch of that action. The rows are in Seata's
+// table, so ServiceMethod holds the path, and ServiceType holds the sequence number
+// of the action's start.
+
 // Kind is the kind of action that a row records. It is stored in the column type of seata_state_inst.
 type Kind string
 
@@ -145,7 +153,8 @@ func New(rows []*machine.Row) *History {
 	h := &History{byPath: map[string]*machine.Row{}, visited: map[*machine.Row]bool{}, undos: map[string]*machine.Row{}}
 	for _, r := range rows {
 		if Kind(r.Type) == Version && h.Has(r.ServiceMethod) {
-			// Logs in format 1 have one version row for each branch that asked for the version at the same time.
+			// Logs in the older format 1 have one version row for each branch that
+			// asked for the version at the same time. Keep only the first.
 			continue
 		}
 		h.Add(r)

@@ -61,7 +61,10 @@ type Config struct {
 	MaxBody int64
 }
 
-// Invoker calls services over HTTP.
+// Invoker calls services over HTTP, for the states of a saga's state machine. A
+// failed call becomes a saga.Exception. Its classes are names, like the names of
+// Java exception classes, by which a state's Catch and Retry match it. Its field
+// NoAnswer means that the service may have done its work.
 //
 // A state's ServiceName is a key of Config.Services or a URL. Its ServiceMethod is a path, optionally preceded by an
 // HTTP method, as in "PUT /orders". The default method is POST.
@@ -135,7 +138,8 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 		return nil, fmt.Errorf("%s %s: an answer of more than %d bytes", request.Method, request.URL.Redacted(), i.cfg.MaxBody)
 	}
 	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/") {
-		// Keep the body as the text view of the result, so that the body 0 equals both 0 and '0' in an expression.
+		// Also give the engine the original text of the body, so that the body 0
+		// equals both 0 and '0' in an expression.
 		fromtext.FromContext(ctx).SetResult(string(bodyToUTF8(response, body)))
 	}
 	return decodeResult(response, body)
@@ -280,6 +284,8 @@ func decodeJSON(text []byte) (any, error) {
 // its work, and the saga may not need the response.
 func bodyToUTF8(response *http.Response, body []byte) []byte {
 	_, parameters, _ := mime.ParseMediaType(response.Header.Get("Content-Type"))
+	// A body that is valid UTF-8 is taken to be UTF-8, whatever charset the
+	// Content-Type names.
 	if e, err := htmlindex.Get(parameters["charset"]); err == nil && !utf8.Valid(body) {
 		if text, err := e.NewDecoder().Bytes(body); err == nil {
 			return text

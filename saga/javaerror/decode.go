@@ -12,6 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file reads an exception in Java's serialization format
+// (java.io.ObjectOutputStream), in which Seata's saga tables store errors. Encode
+// writes a machine.Failure as a RuntimeException with made-up stack frames, one for
+// each of the Failure's class names. These frames have the method name markerMethod
+// and the file name markerFile.
+
 // Decode parses an exception that Encode or a Java engine has written. It returns nil for empty input, and a Failure of
 // the class "unreadable" if the input cannot be parsed.
 func Decode(b []byte) *machine.Failure {
@@ -51,8 +57,10 @@ func readFailure(b []byte) (*machine.Failure, error) {
 
 var errNoException = errors.New("it is no serialized Java exception")
 
-// restoreFromFrames restores the class names, Network and Expired of f from the stack frames that Encode has written. It leaves
-// f unchanged if the frames are a real Java stack trace.
+// restoreFromFrames restores the class names of f from the stack frames that Encode
+// has written. It also restores f.Network (whether the call may have reached its
+// service) and f.Expired (whether the saga has timed out). It leaves f unchanged if
+// the frames are a real Java stack trace.
 func restoreFromFrames(f *machine.Failure, frames []any) {
 	for i, v := range frames {
 		frame, _ := v.(*javaObject)

@@ -90,8 +90,10 @@ func toModifiedUTF8(s string) string {
 	return b.String()
 }
 
-// class writes a class descriptor, without its superclass. Each field is given as "<type code> <name>", followed by "
-// <class>" for an object or array.
+// class writes a class descriptor, without its superclass. version is the class's
+// serialVersionUID. Each field is given as a type code and a name, such as "I
+// lineNumber". An object or array also has its class, as in "L cause
+// Ljava/lang/Throwable;".
 func (w *javaWriter) class(name string, version uint64, flags byte, fields ...string) {
 	w.bytes(tcClassDesc)
 	w.utf(name)
@@ -113,8 +115,12 @@ func (w *javaWriter) class(name string, version uint64, flags byte, fields ...st
 // javaStringType is the type name of java.lang.String in a class descriptor.
 const javaStringType = "Ljava/lang/String;"
 
-// Encode serializes f as a java.lang.RuntimeException, or returns nil if f is nil. Each class name of f becomes a stack
-// frame, whose line number encodes f.Network and f.Expired.
+// Encode serializes f as a java.lang.RuntimeException, or returns nil if f is nil.
+// Seata's saga tables store errors in that format. A RuntimeException has no fields
+// for the rest of f, so Encode puts the rest into a made-up stack trace. Each class
+// name of f becomes a stack frame. The frame's line number encodes f.Network
+// (whether the call may have reached its service) and f.Expired (whether the saga
+// has timed out).
 func Encode(f *machine.Failure) []byte {
 	if f == nil {
 		return nil
@@ -125,7 +131,7 @@ func Encode(f *machine.Failure) []byte {
 	names := append([]string{f.Class}, f.Also...)
 	w.arrayHead(len(names))
 	for i, name := range names {
-		w.frameHead(i == 0)
+		w.frameHead(i == 0 /* first */)
 		line := int(f.Network) + 1
 		if f.Expired {
 			line += expiredLine

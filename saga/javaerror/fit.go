@@ -8,8 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// When Fit shortens a Failure, it keeps at most maxNames names in Also, and at most maxNameBytes bytes of each class
-// name.
+// When Fit shortens a Failure, it keeps at most maxNames names in Also, the list of
+// the error's further class names. It also keeps at most maxNameBytes bytes of each
+// class name.
 const maxNames, maxNameBytes = 20, 500
 
 // Fit returns a copy of f that Encode writes in at most limit bytes, and that Decode restores unchanged. It replaces
@@ -57,7 +58,8 @@ func truncateEncoded(text string, n int) string {
 	return text
 }
 
-// toValidUTF8 replaces invalid UTF-8 with U+FFFD, as the log does.
+// toValidUTF8 replaces each invalid byte with U+FFFD, as writing the text to the
+// saga log does.
 func toValidUTF8(text string) string {
 	if utf8.ValidString(text) {
 		return text

@@ -10,6 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file compiles a saga's state machine, which is defined in Seata's JSON state
+// language. A task state computes the arguments of its call from the saga's
+// variables (Input), assigns parts of the result to variables (Output), and has
+// rules that say whether the result means success (Status). All of these contain
+// expressions, such as "$.[orderId]". A $Sequence expression generates a new id. A
+// "run" is one execution of one state.
+
 // Program is a state machine's definition with all its expressions parsed. It is immutable after Compile, so many
 // executions can share it.
 type Program struct {
@@ -116,9 +123,10 @@ func (c *compiler) state(s *statelang.State) *state {
 // Groovy is the built-in ScriptType, for which the application need not register a runner.
 const Groovy = "groovy"
 
-// value is a compiled JSON value that may contain expressions. It is nil, a scalar, an *expression.Expression, a
-// []value for a list, or a []output for an object. An object is a sorted slice instead of a map, so that its $Sequence
-// expressions always draw their ids in the same order.
+// value is a compiled JSON value that may contain expressions. It is nil, a scalar,
+// an *expression.Expression, a []value for a list, or a []namedValue for an object.
+// An object is a sorted slice instead of a map, so that its $Sequence expressions
+// always draw their ids in the same order.
 type value any
 
 // value compiles a JSON value. Every string that begins with "$" is parsed as an expression.

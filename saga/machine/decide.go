@@ -7,9 +7,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// decideTask sets the status of a run whose call has returned. The first matching rule of the state's Status decides.
-// If no rule does, the status follows from the run's error. A script is not logged, so its status matters only for its
-// Catch.
+// This file decides the statuses of a saga that is defined as a state machine.
+//
+// An instance is one saga. A run is one execution of one of its states, such as a
+// call that charges a card, and is recorded in a Row. A compensation is a run that
+// undoes another run. A row is Superseded if a later row repeats it, for example
+// after Forward, the operation that retries a failed saga. A fault is an error of
+// the machine's definition, and not of a service.
+//
+// Each run has a Status. The instance has two statuses: Status for its work, and
+// Compensation for the undoing of that work. For a run and for the instance's
+// Status, Failed means that the work has certainly not taken effect, and Unknown
+// means that it may have, fully or in part. For example, if stock was reserved and
+// the charge then failed, the instance's Status is Unknown. A state that is marked
+// ForUpdate changes data.
+
+// decideTask sets the status of a run whose call has returned. The first matching
+// rule of the state's Status decides. If no rule does, the status follows from the
+// run's error. The rules are not applied to scripts and asynchronous states. A
+// script is not logged, so its status matters only for its Catch.
 //
 // decideTask returns a fault if a rule cannot be evaluated, or if the state has rules and none matches a successful
 // result.
@@ -39,6 +55,8 @@ func (x *Execution) decideTask(t *task) *Failure {
 			return fault(fmt.Sprintf("state %s: no rule of Status holds for its result", s.Name))
 		}
 	}
+	// A status that is already decided, by a rule or by the outcome of a nested
+	// machine, is kept.
 	if r.Status != Running && r.Status != "" {
 		return nil
 	}
@@ -55,9 +73,11 @@ func (x *Execution) decideTask(t *task) *Failure {
 	return nil
 }
 
-// failsOnlyOutOfOrder reports whether a run has the status Failed only because the Status rules are tried in another
-// order than they are written in. The author may have meant the written order, under which the run would be
-// compensated. The caller therefore treats the outcome as unknown.
+// failsOnlyOutOfOrder reports whether a run has the status Failed only because the
+// Status rules were reordered. A rule is tried ahead of a catch-all rule that would
+// hide it. The author may have meant the written order, under which the run would be
+// compensated. A Failed run is never compensated, so the caller treats the outcome
+// as unknown.
 func (r *Row) failsOnlyOutOfOrder(s *state) bool {
 	return rulesExplainStatus(s.statusRules, r) && !rulesExplainStatus(s.statusRulesAsWritten, r)
 }
@@ -80,6 +100,8 @@ func (x *Execution) decideEnd() {
 	} else {
 		x.decideForward(x.failure, x.reachedFailState)
 	}
+	// Forward has completed a saga that was earlier undone, fully or in part. Its
+	// work is now in effect, so the earlier compensation counts as failed.
 	if i.Compensation != "" && x.mode == Forwarding && i.Status == Succeeded {
 		i.Compensation = Failed
 	}
@@ -88,13 +110,15 @@ func (x *Execution) decideEnd() {
 // decideFailure sets the instance's statuses when the error f ends the execution. If the Status was already decided,
 // the error has interrupted a compensation, whose outcome is then unknown.
 func (x *Execution) decideFailure(f *Failure) {
-	if !x.decideForward(f, true) {
+	if !x.decideForward(f, true /* failed */) {
 		x.Instance.Compensation = Unknown
 	}
 }
 
-// decideCompensation sets the instance's Compensation from the latest compensation of each run, and from whether runs
-// remain to be undone.
+// decideCompensation sets the instance's Compensation from the latest compensation
+// of each run. If runs remain to be undone, the result is Unknown if some run may
+// have been undone, and Failed otherwise. If no run remains, the result is
+// Succeeded, or Unknown if one of the compensations has not succeeded.
 func (x *Execution) decideCompensation() {
 	i := x.Instance
 	if i.Status == "" || i.Status == Running {
@@ -175,8 +199,9 @@ func (x *Execution) HasChanged() bool {
 	})
 }
 
-// statusFromRows derives the instance's Status from its runs and the last error f. A failure gives Failed if no data can have
-// changed, and Unknown otherwise.
+// statusFromRows derives the instance's Status from its runs and the last error f. A
+// failure gives Failed if no data can have changed, and Unknown otherwise. If no run
+// has failed, a timeout of the saga or a call without a response also gives Unknown.
 func (x *Execution) statusFromRows(f *Failure) Status {
 	changed := false
 	failed := false

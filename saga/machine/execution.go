@@ -11,6 +11,21 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file has the core of Execution, which decides what a saga's state machine does next.
+//
+// An instance is one saga, such as one order. It has variables, from which its
+// states compute the arguments of their calls. A task is a state that makes a call.
+// A run is one execution of a task, and is recorded in a Row of the saga log, a set
+// of database tables. Each operation of an Execution returns a Step: a Batch of
+// changes to write to the log, and then the Calls to make. For example, when the
+// call "reserve stock" returns, the Step ends that row, begins a row for "charge
+// card", and calls the payment service.
+//
+// After a crash, the variables are rebuilt from the results in the rows. Where that
+// is impossible, the batch also stores a snapshot, which is a copy of all variables.
+// A fault is an error that the engine raises, such as for a mistake in the machine's
+// definition, as opposed to the error of a service.
+
 // Settings holds the options of an engine that apply to all its executions.
 type Settings struct {
 	// Timeout limits the time since an instance was started or last resumed. It is checked before each task, and ends
@@ -190,8 +205,11 @@ func (x *Execution) openStep(now time.Time) {
 	x.instanceBeforeStep = *x.Instance
 }
 
-// closeStep completes the current step and returns it. It adds a snapshot of the variables if necessary, and a Guard if
-// the batch has only rows. The batch is dropped if the machine is not logged.
+// closeStep completes the current step and returns it. If a snapshot of the
+// variables is necessary, it sets Batch.Note, which updates the stored instance. If
+// the batch changes only rows, it sets Batch.Guard, which makes the write fail if
+// another engine has taken over the instance. The batch is dropped if the machine is
+// not logged.
 func (x *Execution) closeStep() Step {
 	if x.needsSnapshot && !x.snapshotDeferred && !x.ended && !x.step.Batch.Empty() {
 		x.saveVariables()
@@ -221,6 +239,8 @@ func (x *Execution) Begin(now time.Time) Step {
 		x.vars[VarBusinessKey] = i.BusinessKey
 		i.StartParams = maps.Clone(x.vars)
 	}
+	// Store the plain values separately from the original text of any values that
+	// were parsed from text.
 	i.StartParams, i.StartText = fromtext.Split(i.StartParams)
 	x.step.Batch.Insert = i
 	x.enter(x.program.Machine.StartState)
@@ -234,7 +254,7 @@ func (x *Execution) enter(name string) {
 	for range len(x.program.states) + 1 {
 		s := x.program.states[name]
 		if s == nil {
-			x.fail(fault(fmt.Sprintf("the state %q does not exist", name)), true)
+			x.fail(fault(fmt.Sprintf("the state %q does not exist", name)), true /* isFault */)
 			return
 		}
 		switch s.Type {
@@ -260,7 +280,7 @@ func (x *Execution) enter(name string) {
 			return
 		}
 	}
-	x.fail(fault("the Choice states form a cycle"), true)
+	x.fail(fault("the Choice states form a cycle"), true /* isFault */)
 }
 
 func (x *Execution) setVarUnlessEmpty(name string, v any) {
@@ -275,7 +295,7 @@ func (x *Execution) choose(s *state) string {
 	for _, choice := range s.choices {
 		holds, err := choice.when.True(x.vars)
 		if err != nil {
-			x.fail(fault(fmt.Sprintf("choice %s: %v", s.Name, err)), true)
+			x.fail(fault(fmt.Sprintf("choice %s: %v", s.Name, err)), true /* isFault */)
 			return nothingToRunNext
 		}
 		if holds {
@@ -283,7 +303,7 @@ func (x *Execution) choose(s *state) string {
 		}
 	}
 	if s.Default == "" {
-		x.fail(fault(fmt.Sprintf("choice %s: no expression is true and there is no Default", s.Name)), true)
+		x.fail(fault(fmt.Sprintf("choice %s: no expression is true and there is no Default", s.Name)), true /* isFault */)
 	}
 	return s.Default
 }
@@ -439,6 +459,6 @@ func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
 	x.step.Calls = slices.DeleteFunc(x.step.Calls, func(c Call) bool { return x.tasks[c.Row] == nil })
 
 	x.detachCalls()
-	x.fail(f, true)
+	x.fail(f, true /* isFault */)
 	return x.closeStep()
 }

@@ -21,8 +21,9 @@ const (
 	NoAnswer
 )
 
-// Failure is an error in the form in which the log stores it and state machines match it. Like a Java exception it has
-// class names, to which Catch, Retry and $Exception{…} refer.
+// Failure is an error in the form in which the saga log stores it and state machines
+// match it. Like a Java exception it has class names. A state's Catch and Retry
+// clauses and its $Exception{…} conditions refer to errors by these names.
 type Failure struct {
 	// Class is the error's main name. Also lists further names that it matches, such as its base classes.
 	Class   string

@@ -1,6 +1,8 @@
 package machine
 
-// rowIndex finds rows without a scan, so that a step costs the same however many came before it.
+// rowIndex finds the rows of a saga without a scan, so that a step costs the same
+// however many came before it. Each row records one run, that is, one execution of a
+// state. A compensation is a run that undoes another run.
 type rowIndex struct {
 	byID map[string]*Row
 	// lastByName holds the latest run with each name, not counting compensations.
@@ -42,6 +44,8 @@ func (x *Execution) Row(id string) *Row {
 	if r := index.byID[id]; r != nil {
 		return r
 	}
+	// byID ends at the first row that has no id yet. Later rows, such as retries,
+	// may already have ids.
 	for _, r := range x.Rows[index.rowsWithID:] {
 		if r.ID == id {
 			return r

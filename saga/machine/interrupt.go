@@ -6,6 +6,15 @@ import (
 	"time"
 )
 
+// This file lets a request to undo a saga stop a state machine that is running.
+//
+// An Execution decides one Step at a time: a Batch to write to the saga log, and
+// then the Calls to make. Each call is a run of a state, and has a Row in the log.
+// Meanwhile any process may store a request to undo the saga, for example when a
+// customer cancels the order. The log then refuses the next step that would advance,
+// such as the step that begins "ship". The Execution has already applied that step
+// in memory, so Interrupt takes it back, and starts the compensation instead.
+
 // Advances reports whether a step takes the instance forward, by beginning a state other than a compensation or by
 // ending the instance. No step advances once an undo was requested from outside the machine. The log must refuse an
 // advancing step if there is a request to undo the saga.
@@ -20,6 +29,7 @@ func (x *Execution) Advances(step Step) bool {
 // The results of earlier runs in the refused batch are kept. The compensation starts after the calls in flight have
 // returned.
 func (x *Execution) Interrupt(now time.Time, step Step, cause *Failure) Step {
+	// The refused step may have ended the instance in memory. Restore its earlier state.
 	i := x.Instance
 	i.Status = cmp.Or(x.instanceBeforeStep.Status, Running)
 	i.Compensation = x.instanceBeforeStep.Compensation
@@ -49,7 +59,8 @@ func (x *Execution) withdraw(step Step) {
 	})
 	x.index = nil
 
-	// A row that only a withdrawn run has repeated counts again, so compute Superseded from the remaining rows.
+	// Superseded means that a later row repeats the row. That later row may just
+	// have been removed, so compute the flag again from the remaining rows.
 	for _, r := range x.Rows {
 		r.Superseded = false
 	}
@@ -59,6 +70,8 @@ func (x *Execution) withdraw(step Step) {
 		}
 	}
 
+	// Stop any loop. The calls that are still in flight now only delay the start of
+	// the compensation.
 	x.detachCalls()
 	x.whenIdle = nil
 	x.undo = nil

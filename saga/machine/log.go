@@ -11,6 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file defines the records of the saga log, the database tables from which a
+// saga is continued or undone after a crash. An instance is one saga, such as one
+// order. A run is one execution of one of its states, such as "charge card", and is
+// recorded in a Row. An engine is the code that runs sagas in one process.
+//
+// An Execution decides what a state machine does next, and returns that as a Step.
+// The engine writes the Step's Batch to the log, and only then makes the Step's
+// Calls.
+
 // Status is the progress or outcome of an instance, of its compensation, or of one run of a state.
 type Status string
 
@@ -44,7 +53,8 @@ type Instance struct {
 	Status, Compensation Status
 	// Live is true until the instance has ended. It is stored in the column is_running.
 	Live bool
-	// StartText and EndText are the text views of StartParams and EndParams. See Row.OutputText.
+	// StartText and EndText hold the original text of those values in StartParams
+	// and EndParams that were parsed from text. See Row.OutputText.
 	StartText, EndText any
 }
 
@@ -123,13 +133,15 @@ type Batch struct {
 	// Begun holds new rows. Again holds existing rows that are reused for another attempt. Done holds rows that have
 	// finished.
 	Begun, Again, Done []*Row
-	// Post holds the notices to add, and Remove the notices to delete. If the notice Unless is in the log, the store
-	// must refuse the batch. These fields are set only for a store that supports notices.
+	// Post holds the notices to add, and Remove the notices to delete. A notice is a
+	// request for work that is stored in the log, such as a request to undo the
+	// saga. If the notice Unless is in the log, the store must refuse the batch.
+	// These fields are set only for a store that supports notices.
 	Post, Remove []Notice
 	Unless       *Notice
 }
 
-// Empty reports whether there is nothing to write.
+// Empty reports whether the batch changes no instance and no row. It ignores notices.
 func (b *Batch) Empty() bool {
 	return b.Insert == nil && b.Restart == nil && b.Note == nil && b.Finish == nil &&
 		len(b.Begun)+len(b.Again)+len(b.Done) == 0
@@ -218,7 +230,8 @@ const (
 	Starting Mode = iota
 	// Recovering continues after a crash.
 	Recovering
-	// Forwarding retries the work that has not succeeded.
+	// Forwarding retries the work that has not succeeded, after a call of
+	// Execution.Forward.
 	Forwarding
 	// Compensating undoes the instance on a request from outside the machine.
 	Compensating

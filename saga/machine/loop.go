@@ -10,6 +10,20 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file runs a state of a saga's state machine once for each element of a list,
+// such as "reserve stock" for each item of an order.
+//
+// A run is one call for one element. It is recorded in a Row of the saga log, with a
+// name such as "Reserve-loop-3". A visit is one pass of the machine through the
+// looping state, with the runs for all its elements. The machine may come back to
+// the state, so the log can hold several visits. A row is Superseded if a later row
+// retries it.
+//
+// A loop can be resumed from the log in two ways: by recovery after a crash, or by
+// Forward, the operation that retries a failed saga. A Catch is a clause of the
+// state that names the next state for an error. A fault is an error of the machine's
+// definition, and not of a service.
+
 // loop tracks the progress of a state with a Loop, which runs its task once for each element of a list. Up to
 // Loop.Parallel runs are in flight at a time.
 type loop struct {
@@ -36,8 +50,10 @@ type iteration struct {
 	catchTarget string
 }
 
-// loopElements returns the list that a state loops over, or nil if the state does not loop. As in Seata, if the collection
-// is empty or is not a list, the task runs once without an element.
+// loopElements returns the list that a state loops over, or nil if the state does
+// not loop. No state loops during a compensation, which undoes the runs one by one.
+// As in Seata, if the collection is empty or is not a list, the task runs once
+// without an element. The same happens if the collection cannot be evaluated.
 func (x *Execution) loopElements(s *state) []any {
 	if s.Loop == nil || s.Type == statelang.CompensateSubMachine || x.undo != nil {
 		return nil
@@ -90,10 +106,15 @@ func (x *Execution) reloadLoop(l *loop) {
 // lastVisitRows returns the rows of the machine's latest visit to a state, in the order of their start. A machine may enter a
 // looping state several times, and each visit leaves one row for each element and attempt.
 func (x *Execution) lastVisitRows(name string) (rows []*Row) {
-	// retriedIDs maps a row's name to the id of the row that it retries. Any other row with that name belongs to an
-	// earlier visit.
+	// The rows are read backwards. Within one visit, an element has several rows
+	// only if each of them retries the previous row. So retriedIDs maps a row's name
+	// to the id of the row that it retries. Any other row with that name belongs to
+	// an earlier visit.
 	retriedIDs := map[string]string{}
-	visitLength := 0 // the number of collected rows, up to the earliest row that is for element 0
+	// A visit starts with element 0. visitLength is the number of collected rows up
+	// to the earliest row for element 0, or for no element. Rows that are collected
+	// after it may belong to an earlier visit with a longer list.
+	visitLength := 0
 	for _, r := range slices.Backward(x.Rows) {
 		stateName, element := r.State()
 		s := x.program.states[stateName]
@@ -205,7 +226,7 @@ func (x *Execution) loopSatisfied() bool {
 	holds, err := l.state.condition.True(x.vars)
 	if err != nil {
 		x.detachCalls()
-		x.fail(fault(fmt.Sprintf("state %s: CompletionCondition: %v", l.state.Name, err)), true)
+		x.fail(fault(fmt.Sprintf("state %s: CompletionCondition: %v", l.state.Name, err)), true /* isFault */)
 		return true
 	}
 	l.satisfied = holds || l.completed >= len(l.items)
@@ -262,7 +283,7 @@ func (x *Execution) endLoop() {
 
 	x.vars[VarLoopResult] = results
 	x.keepElements(l)
-	x.needsSnapshot = true
+	x.needsSnapshot = true // Recovery cannot rebuild these variables from the rows, so they must be stored.
 	switch {
 	case catchTarget != "":
 		x.failure = failure
@@ -272,7 +293,7 @@ func (x *Execution) endLoop() {
 		if slices.ContainsFunc(slices.Collect(maps.Values(l.runs)), notBegun) {
 			x.noteUnfinished(l)
 		}
-		x.fail(failure, false)
+		x.fail(failure, false /* isFault */)
 	default:
 		x.continueWith(l.state.Next)
 	}

@@ -2,9 +2,10 @@ package machine
 
 import "strconv"
 
-// Notice is a request in the log for work on an instance, such as undoing it or reporting its end. Any engine that
-// shares the log can do the work, so the request survives the crash of its writer. The notice is removed when the work
-// is done. See saga/DESIGN.md.
+// Notice is a request, stored in the saga log, for work on one saga (an instance),
+// such as undoing it or reporting its end. Any process that shares the log can do
+// the work, so the request survives the crash of its writer. The notice is removed
+// when the work is done. See saga/DESIGN.md.
 type Notice struct {
 	Kind     NoticeKind
 	Instance string
@@ -21,7 +22,9 @@ const (
 	UndoRequested NoticeKind = "(undo)"
 	// TimedOut asks to undo the saga, unless it has succeeded.
 	TimedOut NoticeKind = "(timeout)"
-	// Signalled asks to wake the saga, because a process that does not run it has sent a signal.
+	// Signalled asks to wake the saga, because a process that does not run it has
+	// sent it a signal: a message that the saga can wait for, such as "payment
+	// received".
 	Signalled NoticeKind = "(signal)"
 	// Unreported asks to report the saga's end, which the coordinator has not acknowledged.
 	Unreported NoticeKind = "(report)"
@@ -32,7 +35,8 @@ const (
 )
 
 // EndNotice returns the notice of the given kind for the current end of an instance. An instance can end several times
-// if it is restarted. The tag is made from Instance.Updated, so the tags of later ends sort after the tags of earlier
+// if it is restarted. The tag is Instance.Updated, the time of the latest start or
+// restart, in base 36. So the tags of later ends sort after the tags of earlier
 // ends.
 func EndNotice(kind NoticeKind, i *Instance) Notice {
 	tag := strconv.FormatInt(i.Updated.UnixMilli(), 36)

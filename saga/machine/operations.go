@@ -9,6 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file has the operations by which an operator or the coordinator continues a
+// saga's state machine after a failure. Suppose that an order has reserved stock,
+// and "charge card" has then failed. Forward retries or skips the charge, and
+// Compensate releases the stock. ForwardExcept and CompensateExcept continue after
+// the operator has done the failed call's work by hand.
+//
+// An instance is one saga. A run is one execution of a state, and is recorded in a
+// Row of the saga log. A row is Superseded if a later row repeats it. A looping
+// state has one run for each element of a list, and Row.State returns that element's
+// index, or -1 outside of a loop. A nested machine is a separate instance that a
+// state has started. Each operation returns a Step: the changes to write to the log,
+// and then the calls to make.
+
 // Errors of operations on an instance.
 var (
 	// ErrDenied means that the instance's status does not allow the operation.
@@ -45,6 +58,7 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	if s == nil {
 		return Step{}, fmt.Errorf("forward %s: the log has a state %q that machine %q does not have", i.ID, name, x.program.Machine.Name)
 	}
+	// The loop's latest run has succeeded, but the run for another element may have failed.
 	if element >= 0 && last.Status == Succeeded {
 		last = x.lastUnsuccessfulRun(name, last)
 	}
@@ -53,6 +67,8 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	if !skip && last.Status == Succeeded && x.vars[varUnfinished] == name {
 		stateDone = false // The state is a loop, and some of its elements have not begun. See noteUnfinished.
 	}
+	// The final state is done and the instance has already ended, so nothing remains
+	// to run.
 	if stateDone && s.Next == "" && i.Status != Running {
 		return Step{}, ErrDone
 	}
@@ -61,6 +77,9 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	delete(x.vars, varUnfinished)
 	i.Status = Running
 	i.Failure = nil
+	// Retry the state. The retry replaces the failed run. A loop finds its failed
+	// runs by itself when it reloads its progress, and would ignore a row that is
+	// marked Superseded.
 	if !skip && !stateDone {
 		x.rowsToRetry[name] = last
 		last.Superseded = element < 0
@@ -70,6 +89,7 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		x.resumingLoop = false
 		return x.closeStep(), nil
 	}
+	// Otherwise continue with the next state. If this state is not done, skip is set.
 	if !stateDone {
 		for _, r := range append(x.lastVisitRows(name), last) { // Several runs of a loop may have failed.
 			if r.Status != Succeeded && r.Status != Skipped && !r.Superseded {

@@ -1,8 +1,16 @@
 package machine
 
-// Outstanding returns the calls that the instance may have to make because of the rows in its log: the repetition of
-// each unfinished run, and each compensation as it would be made now. Only State and Input are set. The engine uses the
-// calls to check that the deployed services can still accept their arguments.
+// This file predicts the calls that a saga may still make, without making them. A
+// saga can outlive a deployment that changes the Go types of its services'
+// arguments, and the engine wants to notice that before it makes a call. An instance
+// is one saga, and each of its rows records one run (execution) of a state.
+
+// Outstanding returns the calls that the instance may have to make because of the
+// rows in its log. These are the repetition of each unfinished run, unless a
+// compensation is in progress, and each compensation as it would be made now. Only
+// State and Input are set. A compensation whose input cannot be evaluated is left
+// out. The engine uses the calls to check that the deployed services can still
+// accept their arguments.
 func (x *Execution) Outstanding() (calls []Call) {
 	for _, r := range x.Rows {
 		name, _ := r.State()
@@ -34,6 +42,7 @@ func (x *Execution) Ahead() (calls []Call) {
 		return nil
 	}
 	for _, name := range x.program.Machine.Order {
+		// The rows of a looping state have names such as "Reserve-loop-0".
 		hasRun := x.lastRunNamed(name) != nil || x.lastRunNamed(name+loopMark+"0") != nil
 		if hasRun {
 			continue

@@ -9,6 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file continues a saga's state machine from the saga log, for example after
+// its process has crashed between "reserve stock" and "charge card".
+//
+// An instance is one saga. A run is one execution of a state, and is recorded in a
+// Row. A looping state has one run for each element of a list, and Row.State returns
+// that element's index, or -1 outside of a loop. The saga's variables are normally
+// rebuilt from the results in the rows. Where that is impossible, Instance.EndParams
+// holds a snapshot, a copy of all variables.
+//
+// A CompensationTrigger is a state that undoes all earlier runs, after which the
+// machine may continue with further states. The variable varCompensating holds the
+// trigger's name until one of these further states is logged.
+
 // Log holds an instance and its rows, as read from the store.
 type Log struct {
 	Instance *Instance
@@ -32,7 +45,9 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	if len(log.Instance.EndParams) > 0 {
 		x.vars = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText))
 		x.needsSnapshot = true
-		// Other engines treat this start parameter as a variable, and so include it in their snapshots.
+		// VarFields is a start parameter that only records the field names of the
+		// services' argument types. Other engines treat it as a variable, and so
+		// include it in their snapshots.
 		delete(x.vars, VarFields)
 		x.applyOutputsSinceSnapshot()
 		return x, nil
@@ -139,12 +154,12 @@ func (x *Execution) resumeAsyncs() {
 func (x *Execution) resumeUndo() {
 	rows, f := x.ToCompensate()
 	if f != nil {
-		x.fail(f, true)
+		x.fail(f, true /* isFault */)
 		return
 	}
 	trigger, _ := x.vars[varCompensating].(string)
 	x.undo = &compensation{trigger: trigger, stack: rows}
-	x.undoNext(nil)
+	x.undoNext(nil /* done */)
 }
 
 // resumeForward continues after the latest run in the log, or at the start state if the log has no run.
@@ -173,15 +188,17 @@ func (x *Execution) continueAfter(r *Row) {
 	s := x.program.states[name]
 	switch {
 	case s == nil:
-		x.fail(fault(fmt.Sprintf("the log has a state %q that the machine does not have", name)), true)
+		x.fail(fault(fmt.Sprintf("the log has a state %q that the machine does not have", name)), true /* isFault */)
 	case element >= 0:
 		if items := x.loopElements(s); len(items) > 0 {
 			x.resumingLoop = true
 			x.beginLoop(s, items)
 			return
 		}
-		x.fail(fault(fmt.Sprintf("state %s: the list of its loop is not in the log", name)), true)
+		x.fail(fault(fmt.Sprintf("state %s: the list of its loop is not in the log", name)), true /* isFault */)
 	case s.Async && s.Type == statelang.ServiceTask:
+		// The machine does not wait for an asynchronous call. If r is unfinished,
+		// resumeAsyncs has already repeated it.
 		x.continueWith(s.Next)
 	case !r.Finished():
 		x.rowsToRetry[name] = r
@@ -203,7 +220,7 @@ func (x *Execution) routeFinishedRun(t *task) {
 	}
 	switch {
 	case failed && catchTarget == "":
-		x.fail(t.row.Failure, false)
+		x.fail(t.row.Failure, false /* isFault */)
 	case catchTarget != "":
 		x.continueWith(catchTarget)
 	default:

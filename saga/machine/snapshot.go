@@ -7,6 +7,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
+// This file decides when a saga's variables must be written to the saga log.
+//
+// The log has a Row for each run (execution) of a state, and recovery normally
+// rebuilds the variables from the results in these rows. After a loop or the start
+// of a compensation, for example, that is impossible. Each step, that is, each write
+// to the log with the calls that follow it, then also stores a snapshot: a copy of
+// all variables. The functions below omit the snapshot between the elements of a
+// loop, such as a loop that reserves or releases 1,000 items one by one.
+
 // saveVariables stores a snapshot of the variables in Instance.EndParams, to be written with the instance.
 func (x *Execution) saveVariables() {
 	x.savedVars = maps.Clone(x.vars)
@@ -27,6 +36,8 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 	if x.savedVars == nil || (!looping && !undoing) {
 		return false
 	}
+	// Evaluate each call's input twice, on the previous snapshot and on the current
+	// variables, and compare the results.
 	for _, c := range calls {
 		t := x.tasks[c.Row]
 		var staleVars map[string]any
@@ -47,7 +58,8 @@ func (x *Execution) snapshotCanWait(ended *Row, l *loop) bool {
 	return true
 }
 
-// noSequence replaces Settings.NewID where no new id may be drawn.
+// noSequence replaces Settings.NewID, the generator of ids for $Sequence
+// expressions, where no new id may be drawn.
 func noSequence(string) string { return "" }
 
 // undoesNextElement reports whether done has successfully undone one element of a loop, and next undoes an earlier
@@ -74,6 +86,9 @@ func (x *Execution) applyOutputsSinceSnapshot() {
 	if !x.Instance.Live || last < 0 || x.Rows[last].Finished() {
 		return
 	}
+	// The last row is unfinished. Go back over the compensations of the same loop
+	// that directly precede it. Stop at a compensation that ended before the latest
+	// restart (Instance.Updated), because the restart has written a snapshot.
 	from := last
 	for from > 0 {
 		previous := x.Rows[from-1]

@@ -11,6 +11,24 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file starts the calls of a saga's state machine, and handles their results.
+//
+// A task is a state that calls a service, a script or a nested machine. A run is one
+// execution of a task, and is recorded in a Row of the saga log. A run may retry an
+// earlier run (RetriedFor) or undo it (CompensatedFor). A looping task has one run
+// for each element of a list, and task.element is that element's index, or -1
+// outside of a loop.
+//
+// Nothing here does I/O. For a state "charge card", launch adds a row to the batch
+// (the next write to the log) and a call to the current Step. The caller writes the
+// batch, makes the call, and passes the result to Returned, which builds the next
+// Step.
+//
+// A fault is an error that the engine raises, such as for an invalid expression, as
+// opposed to the error of a service. A Catch is a clause of a state that names the
+// next state for an error. A run's business key is an id that a $Sequence expression
+// in the state's Input has generated, such as a payment number.
+
 // beginTask starts a task state: a single run, or a loop with one run for each element.
 func (x *Execution) beginTask(s *state) {
 	if items := x.loopElements(s); len(items) > 0 {
@@ -18,7 +36,7 @@ func (x *Execution) beginTask(s *state) {
 		return
 	}
 	if f := x.launch(&task{state: s, vars: x.vars, element: -1}); f != nil {
-		x.fail(f, true)
+		x.fail(f, true /* isFault */)
 	}
 }
 
@@ -42,6 +60,8 @@ func (x *Execution) launch(t *task) *Failure {
 	}
 	r.Input = fromtext.Plain(input)
 	call := Call{State: s.State, Input: input, Mode: x.mode}
+	// Origin is the first attempt of the run. Its id identifies the nested instance,
+	// or is part of the idempotency key.
 	switch s.Type {
 	case statelang.ScriptTask:
 		r.Status = Running
@@ -105,6 +125,10 @@ func (x *Execution) evaluateInput(s *state, vars map[string]any, r *Row) ([]any,
 // have done its work, r inherits its business key, because a service may detect duplicates by that key alone.
 func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 	var earlier *Row
+	// Find the earlier attempt. For a compensation, it is the previous compensation
+	// of the same run. For a loop, it is the last run for the same element.
+	// Otherwise it is the row that a recovery or Forward wants to retry, or, during
+	// Forward, any last run of the same state.
 	switch {
 	case x.undo != nil && x.undo.current != nil && t.state.ForCompensation:
 		r.CompensatedFor = x.undo.current.ID
@@ -124,6 +148,8 @@ func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 	if earlier == nil {
 		return
 	}
+	// If the earlier run has succeeded and was not undone, the machine has simply
+	// reached the state again. That is no retry.
 	if r.CompensatedFor == "" && !earlier.repeatable() {
 		return
 	}
@@ -149,6 +175,8 @@ func (x *Execution) recordRun(t *task, r *Row) *Row {
 	case r.RetriedFor != "":
 		earlier := x.Row(r.RetriedFor)
 		earlier.Superseded = true
+		// Walk back to the first attempt, and choose a suffix above all suffixes on
+		// the way. The suffixes may skip numbers, as in 17.1, 17.2 and 17.4.
 		n := 1
 		for earlier.RetriedFor != "" {
 			n = max(n, idSuffix(earlier.ID, ".")) + 1
@@ -165,6 +193,8 @@ func (x *Execution) recordRun(t *task, r *Row) *Row {
 	}
 	x.startRow(r)
 	if x.persisted(t.state) {
+		// The machine has moved on after any compensation, so a recovery must no
+		// longer resume that compensation.
 		if x.undo == nil {
 			delete(x.vars, varCompensating)
 		}
@@ -244,7 +274,7 @@ func (x *Execution) continueAsync(t *task) {
 	x.asyncsInStep++
 	if x.asyncsInStep > len(x.program.states) {
 		// No variable has changed within this step, so the cycle would never end.
-		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true)
+		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true /* isFault */)
 		return
 	}
 	x.continueWith(t.state.Next)
@@ -321,9 +351,9 @@ func (x *Execution) syncReturned(t *task, result Result) {
 	}
 	switch {
 	case machineFault != nil:
-		x.fail(machineFault, true)
+		x.fail(machineFault, true /* isFault */)
 	case failed && catchTarget == "":
-		x.fail(r.Failure, false)
+		x.fail(r.Failure, false /* isFault */)
 	case x.undo != nil:
 		x.undoNext(r)
 	case catchTarget != "":
@@ -358,6 +388,8 @@ func (x *Execution) assignOutputs(t *task) *Failure {
 	if t.element >= 0 { // The runs of a loop do not change the saga's variables. endLoop collects their outputs.
 		return nil
 	}
+	// If the run is not logged, a recovery cannot rebuild these variables from its
+	// row. So a copy of all variables must be stored.
 	if len(values) > 0 && !x.persisted(t.state) {
 		x.needsSnapshot = true
 	}

@@ -6,6 +6,20 @@ import (
 	"slices"
 )
 
+// This file undoes a saga's state machine. For example, if "ship" has failed, it
+// calls "refund card" and then "release stock".
+//
+// An instance is one saga. A run is one execution of a state, and is recorded in a
+// Row of the saga log. A state's CompensateState names the state that undoes it, and
+// ForUpdate means that the state changes data. The status Failed means that a run
+// has certainly had no effect, and a Superseded row was repeated by a later row.
+// Neither needs to be undone. A fault is an error that the engine raises, as opposed
+// to the error of a service.
+//
+// The undoing starts when the machine reaches a CompensationTrigger state, or on a
+// request from outside. Its outcome is Instance.Compensation, while Instance.Status
+// is the outcome of the original work.
+
 // compensation tracks a compensation in progress. It undoes the runs one at a time, the latest first, and stops at the first
 // failure.
 type compensation struct {
@@ -53,10 +67,12 @@ func (x *Execution) beginUndo(trigger string) {
 	interrupted := trigger == externalTrigger && i.Status == Running
 	rows, f := x.ToCompensate()
 	if f != nil {
-		if interrupted { // With the Status decided, fail attributes the error to the compensation.
+		if interrupted {
+			// Decide the Status here. x.fail then attributes the error to the
+			// compensation, and not to the original work.
 			i.Status = Unknown
 		}
-		x.fail(f, true)
+		x.fail(f, true /* isFault */)
 		return
 	}
 	if len(rows) == 0 {
@@ -64,7 +80,9 @@ func (x *Execution) beginUndo(trigger string) {
 			x.failure = fault("the saga was stopped before its end")
 		}
 		if trigger == externalTrigger && (i.Compensation == Failed || i.Compensation == Unknown) {
-			// Have end decide the status again. Otherwise no retry could ever make the compensation succeed.
+			// An earlier compensation has failed, but nothing remains to undo.
+			// Running makes x.end decide the compensation's status again. Otherwise
+			// no retry could ever make the compensation succeed.
 			i.Compensation = Running
 		}
 		x.end()
@@ -80,7 +98,7 @@ func (x *Execution) beginUndo(trigger string) {
 	i.Compensation = Running
 	x.undo = &compensation{trigger: trigger, stack: rows}
 	x.noteCompensation()
-	x.undoNext(nil)
+	x.undoNext(nil /* done */)
 }
 
 // noteCompensation adds to the batch that the instance is being compensated. It also saves the trigger in a variable,
@@ -125,16 +143,17 @@ func (x *Execution) undoRow(r *Row) {
 		return
 	}
 	if f := x.launch(&task{state: undo, vars: x.compensationVars(r, x.vars), element: -1}); f != nil {
-		x.fail(f, true)
+		x.fail(f, true /* isFault */)
 	}
 }
 
 // compensationVars returns the variables on which the compensation of the run r evaluates its input. It starts from a
 // copy of sagaVars, the saga's variables, and adds r's loop element and business key.
 //
-// If r's state has run several times, the result has the outputs of r instead of the outputs of the latest run. The
-// outputs of a loop's elements are never among the saga's variables, so for a loop there are no outputs of another run
-// to remove.
+// The saga's variables hold the outputs of a state's latest run. If r's state has
+// run several times, the result has the outputs of r instead. For example, each of
+// two charges is refunded with its own payment id. The outputs of a loop's runs are
+// never among the saga's variables, so they are added whenever r has a result.
 func (x *Execution) compensationVars(r *Row, sagaVars map[string]any) map[string]any {
 	name, element := r.State()
 	s := x.program.states[name]

@@ -9,6 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file counts unfinished work in the saga log, for metrics and tools.
+//
+// A node is a process that runs sagas. It holds a lease in the table qiao_saga_node,
+// and each of its sagas has an owner row in qiao_saga_owner that names the node. A
+// node releases a saga that it cannot run, by passing it to a placeholder node whose
+// lease has expired. A notice is a request for work that is stored in the log, such
+// as "undo this saga" or "report this saga's end to the coordinator". In the
+// queries, {p} stands for the table prefix.
+
 // Backlog counts the work in a saga log that is waiting for an engine. Each time field is zero if the corresponding
 // count is zero.
 type Backlog struct {
@@ -130,7 +139,9 @@ func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
 // countUnowned counts the running sagas that belong to a node with an expired lease, including the placeholders that
 // own released sagas. since is the earliest time at which one of these nodes was last known to hold its sagas.
 func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err error) {
-	// A takeover sets alive_until to takenOver, and stores the time of the takeover in the epoch column.
+	// When another node takes over the sagas of a dead node, it sets the dead node's
+	// alive_until to the constant takenOver, and stores the time of the takeover in
+	// the epoch column. The query then uses that time instead.
 	nodes, err := s.readNodes(ctx, fmt.Sprintf("SELECT node, CASE WHEN alive_until = %d THEN epoch ELSE alive_until END AS alive_until "+
 		"FROM qiao_saga_node WHERE alive_until < ?", takenOver), time.Now().UnixMilli())
 	if err != nil {

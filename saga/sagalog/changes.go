@@ -13,14 +13,25 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file translates a machine.Batch, one atomic write of a saga, into changes of
+// the saga log's SQL tables. Each saga (instance) has a row in state_machine_inst,
+// and each run of one of its steps has a row in state_inst. A running top-level saga
+// also has an owner row, which names the node (process) that runs it.
+//
+// For example, the batch that ends "reserve stock" and begins "charge card" becomes
+// one UPDATE and one INSERT in state_inst, on the condition that no other process
+// has restarted the saga. The arguments of each change are the values of the columns
+// in templates[kind], in that order.
+
 // request is one caller's write: a list of row changes, and the conditions under which they may be made. The changes
 // are written atomically, and only if all conditions hold. The dispatcher combines the requests of concurrent callers
 // into a group, which it writes in one transaction.
 type request struct {
 	conditions []condition
 	changes    []change
-	// fromRun is true if the caller is a running saga. A running saga recovers from a write with an unknown outcome by
-	// itself. See pingIfIdle.
+	// fromRun is true if the caller is a running saga. A running saga recovers from
+	// a write with an unknown outcome by itself, so an idle connection need not be
+	// tested before its write. See pingIfIdle.
 	fromRun bool
 }
 
@@ -39,12 +50,14 @@ func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	}
 	if i := b.Restart; i != nil {
 		l.requireUnchanged(i, b.Before)
-		l.add(restartInstance, true, s.formatTime(i.Updated), string(i.Status), nullIfEmpty(string(i.Compensation)), i.ID)
+		l.add(restartInstance, true /* is_running */, s.formatTime(i.Updated), string(i.Status), nullIfEmpty(string(i.Compensation)), i.ID)
 		if i.ParentID == "" {
 			l.add(dropOwner, i.ID)
 			l.add(insertOwner, i.ID, s.cfg.Node)
 		}
 	}
+	// Note updates a running instance, and Finish ends it. If the batch also inserts
+	// or restarts the instance, it already has its condition.
 	if i := cmp.Or(b.Note, b.Finish); i != nil && b.Insert == nil && b.Restart == nil {
 		l.requireUnchanged(i, i.Updated)
 	}
@@ -54,7 +67,7 @@ func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	}
 	if i := b.Finish; i != nil {
 		l.add(finishInstance, s.formatTime(i.Ended), s.encodeFailure(i.Failure), l.endParams(i), string(i.Status),
-			nullIfEmpty(string(i.Compensation)), false, i.ID)
+			nullIfEmpty(string(i.Compensation)), false /* is_running */, i.ID)
 		if i.ParentID == "" {
 			l.add(deleteOwner, i.ID)
 		}
@@ -97,7 +110,7 @@ func (l *requestBuilder) insertInstance(i *machine.Instance) {
 	}
 	l.add(insertInstance, i.ID, i.MachineID, i.Tenant, nullIfEmpty(i.ParentID), s.formatTime(i.Started), nullIfEmpty(key),
 		l.withMarks("state_machine_inst.start_params", l.encodeParams(i.StartParams), i.StartParams, i.StartText),
-		true, string(machine.Running), nil, nil, nil, s.formatTime(i.Updated), nil)
+		true /* is_running */, string(machine.Running), nil, nil, nil, s.formatTime(i.Updated), nil)
 }
 
 // encode returns v as JSON text for a column, or nil for NULL. It records a failure in l.err.
@@ -115,8 +128,10 @@ func (l *requestBuilder) encodeParams(m map[string]any) any {
 	return l.encode(m)
 }
 
-// withMarks adds text marks to encoded, the JSON form of v (see markTexts). If the marks would make the value too long
-// for the column, it returns encoded unchanged.
+// withMarks adds text marks to encoded, the JSON form of v. The marks record which
+// values in v were parsed from text, and view holds these texts (see markTexts). If
+// the marks would make the value too long for the column, it returns encoded
+// unchanged.
 func (l *requestBuilder) withMarks(column string, encoded, v, view any) any {
 	text, _ := encoded.(string)
 	text = l.store.markTexts(text, v, view)
@@ -157,9 +172,10 @@ func (l *requestBuilder) addRows(b *machine.Batch) {
 	}
 }
 
-// encodeInput encodes the arguments of a step for the column input_params. The arguments of a call can be computed again, so
-// if they are too long, a short note with their size is stored instead. The payload of a signal cannot be computed
-// again, and is never replaced.
+// encodeInput encodes the arguments of a step for the column input_params. The
+// arguments of a call can be computed again, so if they are too long, a short note
+// with their size is stored instead. The payload of a signal, a message that was
+// sent to the saga, cannot be computed again, and is never replaced.
 func (l *requestBuilder) encodeInput(r *machine.Row) any {
 	encoded := l.encode(r.Input)
 	text, ok := encoded.(string)

@@ -11,10 +11,19 @@ import (
 	"time"
 )
 
-// A node releases a saga when it gives the saga up for other nodes to run (see release.go). When a replica shuts down,
-// the other replicas notice its released sagas at different moments. If the first replica took them all, a rolling
-// deployment would pile them up there. So each replica claims only as many sagas as make its load equal to that of the
-// other replicas.
+// This file shares out the sagas that other nodes have released.
+//
+// A node is a process that runs sagas, such as one replica of an order service. Each
+// running saga has a row in qiao_saga_owner that names its node. A node releases a
+// saga when it gives the saga up for other nodes to run. The saga then belongs to
+// the node's placeholder, a dummy node whose lease has expired (see release.go).
+// Another node claims the saga by changing its owner row. Every node searches for
+// such sagas regularly, in Adopt.
+//
+// When a replica shuts down, the other replicas notice its released sagas at
+// different moments. If the first replica took them all, a rolling deployment would
+// pile them up there. So each replica claims only as many sagas as make its load
+// equal to that of the other replicas.
 
 const (
 	// claimBatch is the number of sagas that one transaction claims.
@@ -70,18 +79,22 @@ func (s *SQL) claimBatch(ctx context.Context, ids []string, from string) error {
 		return err
 	}
 	defer s.adopted.changeLock.release()
+	// Remember the sagas, so that this node keeps their owner rows until it has
+	// restarted them.
 	s.adopted.add(ids)
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		if err := s.transfer(ctx, c, ids, from, s.cfg.Node); err != nil {
 			return err
 		}
-		return s.lockNode(ctx, c)
+		return s.lockNode(ctx, c) // This fails if another process has replaced this node.
 	})
 	s.noteOutcome(err)
 	return err
 }
 
-// releasedByOthers lists the sagas that other nodes have released and that this node may be able to run, ordered by id.
+// releasedByOthers lists the sagas that other nodes have released, ordered by id. It
+// omits the sagas for which this node lacks the code, and the sagas that it has
+// refused before.
 func (s *SQL) releasedByOthers(ctx context.Context) (released []releasedSaga, err error) {
 	const query = "SELECT i.id, i.machine_id, n.node, n.alive_until FROM qiao_saga_node n JOIN qiao_saga_owner o ON o.node = n.node " +
 		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? AND n.node <> ? AND n.node" + likePlaceholder
@@ -111,8 +124,9 @@ func (s *SQL) releasedByOthers(ctx context.Context) (released []releasedSaga, er
 	}), nil
 }
 
-// shareOf selects the released sagas that this node should claim: all sagas that have waited longer than sharePeriod,
-// and a fair share of the rest.
+// shareOf selects the released sagas that this node should claim: all sagas that
+// have waited longer than sharePeriod, and a fair share of the rest. If the rest are
+// no more than fewReleased, it selects them all.
 func (s *SQL) shareOf(ctx context.Context, released []releasedSaga) ([]releasedSaga, error) {
 	var overdue, recent []releasedSaga
 	for _, saga := range released {
@@ -150,6 +164,8 @@ func (s *SQL) loadsOfLiveNodes(ctx context.Context) (map[string]int, error) {
 			return nil
 		}
 		alive := r.number("alive_until") > now.UnixMilli()
+		// A node announces that it adopts sagas by storing an epoch that is a
+		// multiple of adoptingStep.
 		aliveAndAdopting := alive && r.number("epoch")%adoptingStep == 0
 		if aliveAndAdopting || node == s.cfg.Node {
 			loads[node] = int(r.number("sagas"))

@@ -7,6 +7,15 @@ import (
 	"strings"
 )
 
+// This file defines the checks that guard each write to the saga log.
+//
+// A request is one caller's write, and a group is the requests that share one
+// transaction. An instance is one saga, and a node is one process that runs sagas.
+// For example, before a node logs the step "charge card", it checks three
+// conditions. No other process has restarted the saga, nobody has asked to undo it,
+// and the node's row still has this process's epoch. The epoch is a fencing token,
+// which changes when another process replaces the node or takes over its sagas.
+
 // condition is a precondition of a write: the row with the given key must exist, or must not exist, depending on the
 // kind. A request is written only if all of its conditions hold. The table conditionRules describes each kind.
 type condition struct {
@@ -21,18 +30,26 @@ const (
 	// instanceUnchanged requires that no other run has restarted the instance. Checking it locks the instance's row
 	// until the commit.
 	instanceUnchanged conditionKind = iota
+	// instanceRunning requires that the instance has not ended. It also locks the
+	// instance's row.
 	instanceRunning
+	// instanceIsNew and keyIsNew require that the instance's id and its business key
+	// are unused.
 	instanceIsNew
 	keyIsNew
+	// shortKeyIsNew requires that the shortened form of a long business key is unused.
 	shortKeyIsNew
+	// rowIsNew and rowExists concern the row of one step.
 	rowIsNew
 	rowExists
+	// noUndoRequest requires that the log has no request to undo the saga. Such
+	// requests are stored as rows of the owner table.
 	noUndoRequest
 	// nodeInEpoch requires that this process still holds its node's name and lease. Checking it locks the node's row,
 	// so a takeover must wait until the commit. It is checked last, so that a transaction that is waiting for an
 	// instance's lock does not block the heartbeat.
 	nodeInEpoch
-	conditionKinds
+	conditionKinds // the number of kinds
 )
 
 // conditionRule describes how a kind of condition is checked, and which error is returned if it does not hold.

@@ -13,6 +13,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
+// This file sends writes to the saga log's database.
+//
+// A request is one caller's write: some row changes, and the conditions under which
+// they may be made, such as "no other process has restarted this saga". The
+// dispatcher combines concurrent requests into a group, which is written completely
+// or not at all. A write is refused if a condition does not hold or a key is a
+// duplicate.
+//
+// A node is one process that runs sagas. Its row in qiao_saga_node holds its lease,
+// which heartbeats renew, and its epoch, a fencing token that changes when another
+// process takes over. Every group locks that row and checks the epoch.
+
 // connection is a database connection that writes groups of requests and heartbeats, with a cache of prepared
 // statements. It connects on first use, and reconnects after a failure. Only one goroutine may use it at a time.
 type connection struct {
@@ -73,9 +85,10 @@ func (c *connection) connect(ctx context.Context) error {
 	return nil
 }
 
-// withConnection connects if necessary, and runs f. It drops the connection if f fails, unless the write was merely
-// refused. If a reused connection fails before any change was sent, the database has probably closed it while it was
-// idle. In that case f runs again on a new connection.
+// withConnection connects if necessary, and runs f. It drops the connection if f
+// fails, unless the write was merely refused and is known to be rolled back. If a
+// reused connection fails before any change was sent, the database has probably
+// closed it while it was idle. In that case f runs again on a new connection.
 func (c *connection) withConnection(ctx context.Context, f func() error) error {
 	reused := c.conn != nil
 	if err := c.connect(ctx); err != nil {
@@ -173,6 +186,9 @@ func (c *connection) sendPacked(ctx context.Context, st statement) error {
 	} else {
 		_, err = prepared.ExecContext(ctx, st.args...)
 	}
+	// PostgreSQL's statement returns false if a condition does not hold. The
+	// statements for MySQL and MariaDB instead fail on purpose, with the error
+	// mysqlNullRefused.
 	switch {
 	case err == nil && !holds, sqlerr.MySQLNumber(err) == mysqlNullRefused:
 		return errCondition
@@ -191,6 +207,11 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 		checkedLast = checkedFirst[last:]
 		checkedFirst = checkedFirst[:last]
 	}
+	// Normally one query locks the sagas' rows, and a second query checks the other
+	// conditions. On MySQL (upsertsRows), the first attempt saves a round trip by
+	// checking everything at once. That query must not wait for a lock, because its
+	// snapshot would miss the changes of the lock's holder. A locked saga therefore
+	// fails its condition, and the group is sent again in the mode stepwise.
 	checks := splitIntoStages(checkedFirst)
 	ifLocked := waitForLocks
 	if mode == packed && c.store.upsertsRows && len(checkedFirst) <= maxConditions {
@@ -262,7 +283,7 @@ func (c *connection) diagnose(ctx context.Context, group []request) (refusals []
 		holds := make([]bool, len(chunk))
 		into := []any{&epoch}
 		for n, o := range chunk {
-			columns = append(columns, predicate(o.kind, ""))
+			columns = append(columns, predicate(o.kind, "" /* lockClause */))
 			args = append(args, o.key...)
 			into = append(into, &holds[n])
 		}

@@ -6,6 +6,18 @@ import (
 	"time"
 )
 
+// This file schedules the writes of one process (a node) to the saga log.
+//
+// Each caller's write is a request with row changes and conditions, and waits in the
+// queue as an entry. If 50 sagas each log a step at the same moment, one transaction
+// can write all 50 entries. An entry is abandoned if its caller has stopped waiting.
+//
+// The node's row in qiao_saga_node holds its lease, which heartbeats renew, and its
+// epoch. The epoch is a fencing token: each write checks it, so changing it makes
+// all earlier, delayed writes fail. The term is a counter that rises when the node
+// rejoins after another node has taken over its sagas. Entries from an earlier term
+// must not be written.
+
 const (
 	// maxInFlight limits the number of requests that are being written at the same time, across all connections.
 	maxInFlight = 512
@@ -55,8 +67,10 @@ type dispatcher struct {
 	// connecting is true while a spare connection is being opened. That connection is already counted in open.
 	connecting bool
 
-	// readSlots is the number of slots of SQL.readSemaphore that spare connections hold. Because spare connections use
-	// these slots, they do not raise the store's peak number of connections.
+	// readSlots is the number of slots of SQL.readSemaphore, which limits the
+	// store's concurrent queries, that spare connections hold. Because spare
+	// connections use these slots, they do not raise the store's peak number of
+	// connections.
 	readSlots int
 	// lastWaitCount is the last result of countWaits.
 	lastWaitCount int64
@@ -198,8 +212,9 @@ func (d *dispatcher) startJob(job func(*connection) (finish func())) {
 	}()
 }
 
-// takeBack returns a connection to the idle list after its job. If the connection has failed or exceeds the allowed
-// number, takeBack closes it instead, unless it is the last connection.
+// takeBack returns a connection to the idle list after its job. It closes the
+// connection instead if the connection has failed, or if it exceeds the allowed
+// number and no heartbeat is waiting for it. It never closes the last connection.
 func (d *dispatcher) takeBack(c *connection) {
 	if n := d.established(); n > 1 {
 		failed := c.conn == nil
@@ -224,6 +239,8 @@ func (d *dispatcher) established() int {
 // need it.
 func (d *dispatcher) closeSpare(c *connection) {
 	d.open--
+	// The remaining spare connections need at most d.open-1 slots. A connection that
+	// was opened for a late heartbeat has no slot.
 	if d.readSlots >= d.open {
 		d.readSlots--
 		<-d.store.readSemaphore
@@ -309,6 +326,8 @@ func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 			skipped = append(skipped, e)
 			continue
 		}
+		// After a group has failed for an unknown reason, its entries are retried in
+		// smaller groups to find the cause.
 		if e.groupLimit > 0 {
 			limit = min(limit, e.groupLimit)
 		}

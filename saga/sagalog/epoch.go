@@ -20,10 +20,13 @@ import (
 //   - A new process joins under the same node name.
 //   - The process itself has made a write with an unknown outcome (see settleUnknownWrites).
 
-// The value of an epoch also advertises the process's capabilities to other nodes. It is a multiple of epochStep if the
-// process posts and reads notices. Qiao releases up to 0.4.0 do not, and increment their epochs by one. The epoch is a
-// multiple of adoptingStep if the process also searches for sagas to adopt, and will therefore claim its share of the
-// released sagas.
+// The value of an epoch also advertises the process's capabilities to other nodes.
+// It is a multiple of epochStep if the process posts and reads notices, which are
+// requests in the log such as "undo this saga". Qiao releases up to 0.4.0 do not,
+// and increment their epochs by one. The epoch is a multiple of adoptingStep if the
+// process also adopts sagas, that is, takes over the sagas of dead nodes. Such a
+// process will also claim its share of the sagas that other nodes have given up
+// (released).
 const (
 	epochStep    = 4096
 	adoptingStep = 2 * epochStep
@@ -118,7 +121,10 @@ func (s *SQL) join(ctx context.Context) error {
 	return s.beginEpoch(ctx, func(int64, int64) error { return nil })
 }
 
-// Return implements Returning.
+// Return implements Returning. It lets this process work again after another node
+// has taken over its sagas, for example because the process was cut off from the
+// database for longer than its lease. It stores a new epoch and begins a new term.
+// It returns ErrFenced if another process is using the node's name.
 func (s *SQL) Return(ctx context.Context) error {
 	if err := s.epochs.changeLock.acquire(ctx); err != nil {
 		return err
@@ -164,6 +170,7 @@ func (s *SQL) settleUnknownWrites(ctx context.Context) error {
 		return err
 	}
 	defer s.epochs.changeLock.release()
+	// Another caller may have settled the writes while this one waited for the lock.
 	if unknownAtEntry <= s.settledWrites.Load() {
 		return nil
 	}

@@ -15,14 +15,17 @@ import (
 // recovery. The mark is a tab, so all other readers of the tables ignore it as JSON white space.
 const textMark = "\t"
 
-// markTexts returns the JSON form of v with a textMark after each value that arrived as text. view is the text view of
-// v, which identifies these values. encoded is the JSON form without marks, and is returned unchanged if view is nil.
+// markTexts returns the JSON form of v with a textMark after each value that arrived
+// as text. view identifies these values: it is the same tree as v, with the original
+// text in place of each of them. For example, v may be {"id": 7} and view {"id":
+// "7"}. encoded is the JSON form without marks, and is returned unchanged if view is
+// nil.
 func (s *SQL) markTexts(encoded string, v, view any) string {
 	if view == nil || encoded == "" {
 		return encoded
 	}
 	v = fromtext.Join(v, view)
-	if s.cfg.Jackson {
+	if s.cfg.Jackson { // Java's Jackson library needs class names in the JSON.
 		v = withClasses(v)
 	}
 	return s.limits.escaped(encodeWithMarks(v))
@@ -48,7 +51,7 @@ func encodeWithMarks(v any) string {
 		}
 		return "{" + strings.Join(parts, ",") + "}"
 	}
-	text, _ := encodeValue(v, false) // This cannot fail, because the whole value has been encoded before.
+	text, _ := encodeValue(v, false /* jackson */) // This cannot fail, because the whole value has been encoded before.
 	return text.(string)
 }
 

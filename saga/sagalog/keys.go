@@ -10,8 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Seata's column business_key holds 48 characters, and a prefix plus a UUID easily exceeds that. If a saga in code has
-// a longer business key, the full key is stored among its start parameters, and the column holds a short form.
+// A business key is the application's name for a saga, such as an order number.
+// Seata's column business_key holds 48 characters, and a prefix plus a UUID easily
+// exceeds that. If a saga that is written as a Go function has a longer key, the
+// full key is stored among its start parameters, under the name history.FullKey. The
+// column then holds a short form.
 
 // maxKeyLength is the maximum length, in characters, of a business key that is stored in the short form.
 const maxKeyLength = 255
@@ -30,6 +33,7 @@ func shortKey(key string) string {
 // storedKey returns the value for the column business_key of a new instance.
 func (l *requestBuilder) storedKey(i *machine.Instance) string {
 	key := i.BusinessKey
+	// A key cannot be shortened unless the start parameters hold the full key.
 	if key == "" || i.StartParams[history.FullKey] != key {
 		return key
 	}

@@ -13,10 +13,26 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Adopt implements Store. It takes over the sagas of nodes whose lease has expired, a fair share of the released sagas,
-// and the orphans, which are running sagas without an owner.
+// This file lets one process take over the sagas of another process that has died.
+//
+// A node is a process that runs sagas. Its row in qiao_saga_node holds its lease
+// (alive_until), which heartbeats renew, and its epoch. Every write checks the
+// epoch, so changing the epoch fences the node off: all its later writes fail. Each
+// running saga (instance) has a row in qiao_saga_owner that names its node. For
+// example, if orders-1 crashes, orders-2 notices the expired lease, changes the
+// epoch of orders-1, and moves the owner rows to itself.
+//
+// A node can also release a saga voluntarily, for example at shutdown. The saga then
+// belongs to the node's placeholder, a dummy node, until another node claims it. A
+// definition is the stored state machine or function name of a saga. In the queries,
+// {p} stands for the table prefix.
+
+// Adopt implements Store. It takes over the sagas of nodes whose lease has expired,
+// a fair share of the released sagas, and the orphans, which are running sagas
+// without an owner. If a node's row was locked, or the search for orphans has
+// failed, it returns the sagas that it has taken together with an error.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
-	starting := !s.epochs.isAdopting()
+	starting := !s.epochs.isAdopting() // This is true in the first call, which claims all released sagas.
 	ids, lockedNodes, err := s.adoptFromExpiredNodes(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: take over from nodes that have died: %w", err)
@@ -90,6 +106,8 @@ func (s *SQL) adoptFromExpiredNodes(ctx context.Context) (ids, lockedNodes []str
 		return nil, nil, err
 	}
 	for _, n := range nodes {
+		// The map's key includes alive_until, so a node that has sent a heartbeat
+		// meanwhile is not found.
 		if len(definitions[n]) == 0 {
 			continue
 		}
@@ -176,6 +194,8 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 		if err != nil {
 			return err
 		}
+		// Remember the sagas, so that this node keeps their owner rows until it has
+		// restarted them.
 		s.adopted.add(ids)
 		if err := s.transfer(ctx, c, ids, from.node, s.cfg.Node); err != nil {
 			return err
@@ -199,7 +219,9 @@ func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to 
 	return nil
 }
 
-// Interrupted implements Store. It returns no sagas if this process has been fenced off, because another process runs
+// Interrupted implements Store. It returns the running sagas that belong to this
+// node or that it has released, so that the node can resume them after a restart. It
+// returns no sagas if this process has been fenced off, because another process runs
 // them then.
 func (s *SQL) Interrupted(ctx context.Context) ([]*machine.Log, error) {
 	ids, err := s.ownedIDs(ctx)
@@ -253,7 +275,7 @@ func (s *SQL) readOwnedIDs(ctx context.Context) ([]string, error) {
 //
 // Unreadable values are omitted here; Load reports them.
 func (s *SQL) loadOwned(ctx context.Context, ids []string) ([]*machine.Log, error) {
-	logs, err := s.loadAll(ctx, ids, true)
+	logs, err := s.loadAll(ctx, ids, true /* skipUnreadable */)
 	if err != nil {
 		return nil, err
 	}

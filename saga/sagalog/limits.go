@@ -113,6 +113,7 @@ func (s *SQL) readPostgreSQLLimits(ctx context.Context, found *limits, tables []
 		found.maxRune = utf8.RuneSelf - 1
 	}
 	for _, table := range tables {
+		// For varchar(n) and char(n), atttypmod is n plus 4.
 		rows, err := s.cfg.DB.QueryContext(ctx, "SELECT attname::text, atttypmod - 4 FROM pg_attribute "+
 			"WHERE attrelid = $1::text::regclass AND atttypid IN ('varchar'::regtype, 'bpchar'::regtype) AND atttypmod > 4", table)
 		if err != nil {

@@ -18,6 +18,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file lists the sagas in the log, for operators and tools. A saga is either a
+// state machine or a "saga in code", which is a Go function. A signal is a message
+// that the application sends to a saga, such as "payment received". A signal that is
+// sent before its saga has started is an early signal, and waits in a mailbox.
+//
+// In the tables, the status SU means succeeded, FA failed without any effect, UN
+// unknown, and RU running. A signal's row has the status RU until the saga has
+// received it.
+
 // Lister is a Store that can list its sagas. Its methods Write and Signals also accept the id of a [Mailbox] in place
 // of an instance id.
 type Lister interface {
@@ -151,6 +160,7 @@ func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
 			s.StepsInDoubt = append(s.StepsInDoubt, r.Name)
 		}
 	}
+	// A running or halted saga may still receive its signals.
 	if s.State != StateRunning && s.State != StateHalted {
 		for _, r := range log.Rows {
 			if history.Kind(r.Type) == history.Signal && r.Status == machine.Running {
@@ -237,7 +247,7 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 		if err != nil {
 			return fmt.Errorf("saga log: list sagas: %w", err)
 		}
-		logs, err := s.loadAll(ctx, ids, true)
+		logs, err := s.loadAll(ctx, ids, true /* skipUnreadable */)
 		if err != nil {
 			return err
 		}
@@ -292,6 +302,8 @@ func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, er
 	addIf(f.State != "", stateConditions[f.State])
 	addIf(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
 	addIf(f.BusinessKey != "", "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
+	// Compare only a prefix, because the stored name of a saga in code ends in a
+	// version, as in "order@1".
 	addIf(f.Name != "", "i.machine_id IN (SELECT id FROM {p}state_machine_def WHERE SUBSTR(name, 1, "+
 		fmt.Sprint(utf8.RuneCountInString(f.Name))+") = ?)", f.Name)
 	addIf(f.InDoubt, stateConditions[StateSucceeded]+" AND "+hasRow+"r.status = 'UN')")

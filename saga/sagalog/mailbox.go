@@ -13,8 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A signal can be sent to a business key before the saga with that key has started. The signal then waits in a mailbox:
-// it is stored as a row of seata_state_inst whose instance id is the mailbox's id. No instance with that id exists.
+// A signal is a message that the application sends to a saga, such as "payment
+// received". It can be sent to a business key, such as an order number, before the
+// saga with that key has started. The signal then waits in a mailbox: it is stored
+// as a row of seata_state_inst whose instance id is the mailbox's id. No instance
+// (saga) with that id exists. The row has the status Running until the signal is
+// passed on to its saga.
 //
 // The row's ServiceName holds the tenant. Its ServiceMethod and Input are the same as for any other signal. Its
 // BusinessKey is only for display, and may be truncated.

@@ -19,7 +19,8 @@ type Memory struct {
 	mu          sync.Mutex
 	instances   map[string]*machine.Log
 	definitions []Definition
-	// mailboxes holds the signals that were sent before their saga started, by mailbox id.
+	// mailboxes holds the signals (messages for a saga) that were sent before their
+	// saga started, by mailbox id.
 	mailboxes map[string]*machine.Log
 	// children maps a ParentID to the ids of its instances, oldest first. The key "" lists the top-level sagas.
 	children map[string][]string
@@ -54,7 +55,9 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		m.insert(i)
 	}
 
-	// Check that no other run has restarted the instance, and that the new rows do not exist yet.
+	// Check that no other run has restarted the instance, and that the new rows do
+	// not exist yet. Each restart changes the instance's Updated time. In a batch
+	// that itself restarts the instance, only the old time b.Before is compared.
 	if i := b.Restart; i != nil && (m.instances[i.ID] == nil || !m.updatedAt(i.ID, b.Before)) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
@@ -98,6 +101,8 @@ func (m *Memory) putRow(r *machine.Row) {
 	}
 	log := m.logOf(r.InstanceID)
 	copied := *r
+	// These two fields are derived from other rows when a saga is reloaded. The SQL
+	// store does not keep them either.
 	copied.Superseded = false
 	copied.Compensation = ""
 	index, known := m.rowIndexes[rowKey{r.InstanceID, r.ID}]

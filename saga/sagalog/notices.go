@@ -26,7 +26,9 @@ func noticeKey(n machine.Notice) string { return n.Instance + "#" + n.Tag }
 // noticeKeyFits reports whether a notice's key fits into its column.
 func noticeKeyFits(n machine.Notice) bool { return len(noticeKey(n)) <= maxNoticeKeyLength }
 
-// addNotices adds the changes and the condition for the notices of a Batch. It omits a notice whose key is too long. That
+// addNotices adds the changes for the notices that a Batch posts and removes. If
+// b.Unless is set, it also adds the condition that this notice, a request to undo
+// the saga, does not exist. It does not post a notice whose key is too long. That
 // saga then runs as it would on a store without notices.
 func (l *requestBuilder) addNotices(b *machine.Batch) {
 	for _, n := range b.Post {
@@ -82,11 +84,16 @@ func (s *SQL) RemoveNotices(ctx context.Context, notices []machine.Notice) error
 	return nil
 }
 
-// RequestUndo implements NoticeBoard. It locks the instance's row, so the request is stored either before or after the
-// write that ends the saga.
+// RequestUndo implements NoticeBoard. It stores a request to undo a running saga,
+// and reports whether it did. It stores nothing if no process would read the
+// request. It locks the instance's row, so the request is stored either before or
+// after the write that ends the saga.
 func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machine.Notice) (bool, error) {
-	// The notice will be read if the saga's node reads notices (see epochStep), or if the saga is going to be adopted
-	// because its node has expired or has released it.
+	// A node is a process that runs sagas. The notice will be read if the saga's
+	// node reads notices, which the node announces by making its epoch a multiple of
+	// epochStep. It will also be read if another node is going to take over the
+	// saga, because the saga's node has an expired lease or has given the saga up
+	// (likePlaceholder).
 	query := fmt.Sprintf("SELECT n.node FROM qiao_saga_owner o JOIN qiao_saga_node n ON n.node = o.node "+
 		"WHERE o.machine_inst_id = ? AND (n.epoch %% %d = 0 OR n.alive_until < ? OR n.node%s)", epochStep, likePlaceholder)
 	readers, err := s.queryStrings(ctx, query, i.ID, time.Now().UnixMilli())
@@ -104,7 +111,9 @@ func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machi
 	return err == nil, err
 }
 
-// AllPostNotices implements NoticeBoard.
+// AllPostNotices implements NoticeBoard. It reports whether every node that has been
+// alive since the given time supports notices. A node of an older release does not,
+// and has an epoch that is not a multiple of epochStep.
 func (s *SQL) AllPostNotices(ctx context.Context, since time.Time) (bool, error) {
 	olderNodes, err := s.queryStrings(ctx, fmt.Sprintf("SELECT node FROM qiao_saga_node WHERE alive_until >= ? AND epoch %% %d <> 0 AND node NOT%s",
 		epochStep, likePlaceholder), since.UnixMilli())

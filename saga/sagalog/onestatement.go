@@ -15,9 +15,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// An ordinary transaction of the log needs up to eight round trips. This file packs the whole transaction into a single
-// statement, which the database commits automatically. Each database needs a different SQL construct for that: see
-// withQueries for PostgreSQL, compoundStatement for MariaDB, and rowUpsert for MySQL.
+// An ordinary transaction of the saga log needs up to eight round trips. This file
+// packs the whole transaction into a single statement, which the database commits
+// automatically. Each database needs a different SQL construct for that: see
+// withQueries for PostgreSQL, compoundStatement for MariaDB, and rowUpsert for
+// MySQL.
+//
+// The transaction writes a group: the requests of several sagas. Each request has
+// changes, such as "end the row of step 1 and insert the row of step 2". It also has
+// conditions, such as "no other process has restarted this saga". One more condition
+// checks the epoch, the fencing token of this process (node). If any condition does
+// not hold, the statement must change nothing.
 
 // oneStatement builds a single statement that checks the conditions and makes the changes of a group. It returns false
 // if it cannot express that group. If the statement is a query, it returns one boolean, which is true if the conditions
@@ -64,6 +72,8 @@ func (s *SQL) chooseOneStatement(ctx context.Context) {
 		return errors.Is(c.sendPacked(ctx, packed), errCondition)
 	}
 
+	// These constructs need tables with the standard schema, and a database that
+	// accepts the log's timeout settings.
 	if !s.session.hasTimeouts || !s.traits.standard {
 		return
 	}
@@ -197,6 +207,8 @@ func valuesByColumn(columns []string, args []any) map[string]any {
 // touchesARowTwice reports whether several changes may affect the same row, so that their order matters. An example is
 // a batch that inserts a row and also ends it.
 func touchesARowTwice(byKind [changeKinds][]change) bool {
+	// dropOverflow deletes all rows that hold a saga's oversized variables, and the
+	// same request inserts them again.
 	if len(byKind[dropOverflow]) > 0 {
 		return true
 	}
@@ -225,15 +237,22 @@ func touchesARowTwice(byKind [changeKinds][]change) bool {
 	return false
 }
 
-// withQueries is the oneStatement for PostgreSQL. It builds a WITH statement that has one data-modifying query for each
-// kind of change. The rows of each query are passed as one JSON parameter. So the statement's text does not depend on
-// the size of the group, and PostgreSQL can reuse its plan.
+// withQueries is the oneStatement for PostgreSQL. It builds a WITH statement that
+// has one data-modifying query for each kind of change. The rows of each query are
+// passed as one JSON parameter. So the statement's text does not depend on the size
+// of the group, and PostgreSQL can reuse its plan. The statement has this shape:
+//
+//	WITH checked AS (SELECT … AND NOT EXISTS (a violated condition) AS holds),
+//	change1 AS (INSERT … WHERE (SELECT holds FROM checked)), …
+//	SELECT holds FROM checked
 func (s *SQL) withQueries(group []request, conditions []condition) (statement, bool) {
 	byKind := groupByKind(group)
 	if touchesARowTwice(byKind) { // The queries of a WITH statement run in no defined order.
 		return statement{}, false
 	}
 	var params jsonParameters
+	// The first term is always true. Its purpose is to set the lock timeout for this
+	// statement.
 	text := fmt.Sprintf("WITH checked AS (SELECT set_config('lock_timeout', '%d', true) IS NOT NULL", lockTimeout.Milliseconds())
 	// The conditions are sorted by kind. Each iteration adds one check for all conditions of one kind.
 	for len(conditions) > 0 {

@@ -14,9 +14,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A running saga normally has a row in qiao_saga_owner that names its node. This file handles the two exceptions:
+// A node is a process that runs sagas. A running saga normally has an owner row in
+// qiao_saga_owner that names its node. This file handles the two exceptions:
 //   - A state machine that a Java engine runs has no owner row, because Java engines do not know that table.
 //   - An orphan is a saga whose owner row was deleted by mistake, which Qiao releases up to 0.5.0 could do.
+//
+// To adopt a saga is to become its owner, and to disown it is to delete the owner
+// row. An engine that continues a saga first restarts it, which changes the saga's
+// column gmt_updated and so makes the previous engine's writes fail. Java can run
+// state machines, but not "sagas in code", which are Go functions.
 
 // adoptedSet holds the ids of the sagas that this node has taken from other nodes and has not yet restarted. These
 // sagas still have the gmt_updated of their previous owner. Without this set, disown could mistake them for sagas that
@@ -58,8 +64,9 @@ func (a *adoptedSet) list() []string {
 	return slices.Sorted(maps.Keys(a.ids))
 }
 
-// lockAdopted acquires adopted.changeLock, and settles the writes with an unknown outcome. After it returns nil, no
-// write of an earlier holder of the lock can take effect.
+// lockAdopted acquires adopted.changeLock, and makes sure that no earlier write with
+// an unknown outcome can still commit. After it returns nil, no write of an earlier
+// holder of the lock can take effect.
 func (s *SQL) lockAdopted(ctx context.Context) error {
 	if err := s.adopted.changeLock.acquire(ctx); err != nil {
 		return err
@@ -94,9 +101,11 @@ func (s *SQL) forgetLostAdoptions(ctx context.Context) error {
 	return nil
 }
 
-// disown deletes this node's owner row for a state machine that a Java engine has taken over. Otherwise this node would
-// resume the saga at its next start, while Java is running it. Write calls disown after batch b was refused with
-// ErrTaken.
+// disown deletes this node's owner row for a state machine that a Java engine has
+// taken over. Otherwise this node would resume the saga at its next start, while
+// Java is running it. Write calls disown after batch b was refused with ErrTaken. A
+// Go engine would have replaced the owner row, so a row that still names this node
+// points to Java. After any error, the row is kept.
 //
 // If the instance's gmt_updated is older than the time in the batch, no engine has taken it over. Instead, the database
 // has lost its most recent writes, and the owner row is kept.
@@ -299,7 +308,7 @@ func (s *SQL) claimOrphan(ctx context.Context, i *machine.Instance) error {
 	s.adopted.add([]string{i.ID})
 	l := &requestBuilder{store: s}
 	l.requireUnchanged(i, i.Updated)
-	l.require(instanceRunning, i.ID, true)
+	l.require(instanceRunning, i.ID, true /* is_running */)
 	// The node that lost the owner row may still be running the saga. Changing gmt_updated makes its further writes
 	// fail.
 	l.add(fenceInstance, s.formatTime(i.Updated.Add(time.Millisecond)), i.ID)

@@ -12,6 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file deletes old data from the saga log. An instance is one saga, and a
+// nested instance is a saga that a step of another saga has started. A notice is a
+// request for work that is stored in the log, such as "report this saga's outcome to
+// the coordinator". A node is a process that runs sagas, and has a row in
+// qiao_saga_node. In the queries, {p} stands for the table prefix.
+
 // purgeChunkSize is the number of instances that one transaction deletes, not counting nested instances. It is also the
 // number of keys in one IN list. With 200 or more keys, MySQL plans a query from average statistics, and these are
 // skewed because all NULLs in parent_id count as one frequent value.
@@ -20,8 +26,9 @@ const purgeChunkSize = 150
 // purgePage is the number of instances that one query of Purge examines.
 const purgePage = 10 * purgeChunkSize
 
-// reportDelay is how long an "unreported" notice may remain after the saga's outcome was reported to the coordinator.
-// From a more recent notice, Purge cannot conclude whether the coordinator still needs the instance.
+// reportDelay is how long an "unreported" notice may remain after the saga's outcome
+// was reported to the coordinator. A more recent notice therefore does not tell
+// Purge whether the coordinator still needs the instance.
 const reportDelay = time.Minute
 
 // Purge deletes the instances that ended before the given time, with all their rows and nested instances. It returns
@@ -29,8 +36,8 @@ const reportDelay = time.Minute
 //
 // Purge keeps an instance in these cases:
 //   - It failed half-way and is not undone, so an operator may still have to repair it.
-//   - Its outcome has not been reported to the coordinator. This is checked only if the given time is more than a
-//     minute in the past.
+//   - Its outcome has not been reported to the coordinator, or a request to undo it is pending.
+//     These two cases are checked only if the given time is more than a minute in the past.
 //   - Its compensation is being retried.
 //   - Its unread signals have not yet been passed to their handler.
 //
@@ -66,7 +73,10 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 	keep = append(keep, pending...)
 
 	slices.Sort(keep)
-	// The condition is a CASE expression so that no database tries to use an index other than the primary key.
+	// isOld is 1 for a top-level saga that ended before the given time, and that was
+	// undone, has succeeded, or has failed without any effect. It is a CASE
+	// expression so that no database tries to use an index other than the primary
+	// key.
 	isOld := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
 	args := []any{s.formatTime(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
@@ -124,7 +134,8 @@ func (s *SQL) instancesWithPendingWork(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// Prune implements Pruner.
+// Prune implements Pruner. It deletes those of the given instances that are nested,
+// have ended and were undone.
 func (s *SQL) Prune(ctx context.Context, ids []string) error {
 	undone := "parent_id IS NOT NULL AND is_running = " + s.falseLiteral() + " AND compensation_status = ?"
 	for chunk := range slices.Chunk(ids, purgeChunkSize) {
@@ -171,8 +182,10 @@ func (s *SQL) falseLiteral() string {
 	return "0"
 }
 
-// deleteInstances deletes the first purgeChunkSize instances of ids, with their step rows, overflow rows and owner rows. It
-// returns the ids that remain to be deleted: the instances nested in the deleted ones, and the rest of ids.
+// deleteInstances deletes the first purgeChunkSize instances of ids, with their step
+// rows, their owner rows, and the overflow rows that hold oversized variables. It
+// returns the ids that remain to be deleted: the instances nested in the deleted
+// ones, and the rest of ids.
 func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (rest []string, err error) {
 	n := min(len(ids), purgeChunkSize)
 	in, args := inList(ids[:n])
@@ -232,8 +245,11 @@ const nodeGrace = 24 * time.Hour
 // purgeNodes deletes the nodes that own no saga and have sent no heartbeat since the given time, nor within nodeGrace.
 func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 	const ownsNoSaga = " AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = qiao_saga_node.node)"
-	// The epoch of a node that was taken over is normally the time of the takeover. An epoch below this constant is
-	// only a counter. It is replaced with the current time, so the node's grace period starts with this call.
+	// When another node takes over a node's sagas, it overwrites the last heartbeat
+	// (alive_until) with the constant takenOver. The column epoch then normally
+	// holds the time of the takeover, which is used instead. An epoch below this
+	// constant is only a counter. It is replaced with the current time, so the
+	// node's grace period starts with this call.
 	const minTimestampEpoch = 1 << 32
 	now := time.Now()
 	cutoff := min(before.UnixMilli(), now.Add(-nodeGrace).UnixMilli())

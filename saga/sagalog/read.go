@@ -16,6 +16,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file reads the saga log's tables. An instance is one saga, and has a row in
+// state_machine_inst. Each run of one of its steps, and each signal (a message sent
+// to the saga), has a row in state_inst. A definition, in state_machine_def, is the
+// program that a saga runs. In the queries, {p} stands for the table prefix.
+//
+// Some reads first call settleUnknownWrites. It makes sure that no earlier write of
+// this process with an unknown outcome can still commit, so that the read shows the
+// final result.
+
 // scanStrings reads and closes a result that has one string column. It takes both return values of QueryContext.
 func scanStrings(rows *sql.Rows, err error) ([]string, error) {
 	if err != nil {
@@ -44,7 +53,7 @@ func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
 	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
-	logs, err := s.loadAll(ctx, []string{id}, false)
+	logs, err := s.loadAll(ctx, []string{id}, false /* skipUnreadable */)
 	if err != nil {
 		return nil, err
 	}
@@ -59,6 +68,8 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
 	}
+	// A key that is too long for its column is stored in a short form, so search for
+	// both forms.
 	ids, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key IN (?, ?) AND tenant_id = ?", key, shortKey(key), tenant)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: business key %q: %w", key, err)
@@ -200,6 +211,8 @@ func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Ro
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	// Count slow queries. They suggest a shortage of connections, and make the store
+	// write on fewer connections.
 	slow := time.AfterFunc(slowRead, func() { s.slowReads.Add(1) })
 	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.rewriteSQL(query), args...)
 	slow.Stop()
@@ -384,7 +397,8 @@ func (r *record) row() *machine.Row {
 
 const definitionColumns = "id, tenant_id, app_name, name, status, gmt_create, ver, type, content, recover_strategy, comment_"
 
-// Define implements Store.
+// Define implements Store. It stores d as the newest definition of its name, unless
+// the newest definition already has the same version and content.
 func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	d.Content = s.limits.escaped(d.Content)
 	old, err := s.Newest(ctx, d.Tenant, d.Name)

@@ -11,9 +11,12 @@ import (
 	"time"
 )
 
-// A node releases an instance when it gives the instance up for other nodes to run, for example at shutdown. The
-// instance's owner is then a placeholder: a row in qiao_saga_node with an expired lease. So earlier Qiao releases adopt
-// the instance just as they adopt the instances of a dead node. Each node has its own placeholder, which lets it find
+// A node is a process that runs sagas (instances), and each running saga has an
+// owner row in qiao_saga_owner that names its node. A node releases an instance when
+// it gives the instance up for other nodes to run, for example at shutdown. The
+// instance's owner is then a placeholder: a row in qiao_saga_node with an expired
+// lease. So earlier Qiao versions take over the instance just as they take over the
+// instances of a dead node. Each node has its own placeholder, which lets it find
 // its released instances after a restart.
 //
 // Other nodes claim released instances by updating their owner rows (see claim.go). Forward, Compensate and earlier
@@ -30,7 +33,9 @@ func placeholderOf(node string) string {
 	return placeholderPrefix + hex.EncodeToString(sum[:16])
 }
 
-// Release implements Releaser.
+// Release implements Releaser. It passes the given sagas to this node's placeholder.
+// instances maps each saga's id to its Updated time as this node knows it. A saga
+// whose stored time differs has been restarted since, and is skipped.
 func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error {
 	upsert := "ON CONFLICT (node) DO UPDATE SET"
 	if s.dialect == mysql {
@@ -71,7 +76,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 	return nil
 }
 
-// Released implements Releaser.
+// Released implements Releaser. It reports whether another node has released the saga.
 func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
 	found, err := s.queryStrings(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder,
 		id, s.placeholder())
@@ -81,5 +86,6 @@ func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
 	return len(found) > 0, nil
 }
 
-// AdoptExcept implements Releaser.
+// AdoptExcept implements Releaser. This node will not claim the released sagas for
+// which refused returns true.
 func (s *SQL) AdoptExcept(refused func(id string) bool) { s.refused.Store(&refused) }

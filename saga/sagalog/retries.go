@@ -13,6 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file lets an operator stop the automatic retries of a failed compensation,
+// for example to refund a card by hand instead.
+//
+// The retries are scheduled by a notice: a row in the table qiao_saga_owner that
+// asks any engine (a process that runs sagas) to do some work on one saga
+// (instance). Deleting the notice stops them. An attempt begins by restarting the
+// saga, which succeeds only if the saga's column gmt_updated has not changed since
+// the engine read it.
+
 // ErrCoordinatorRetries means that StopRetries was called for a saga whose compensation the coordinator retries.
 var ErrCoordinatorRetries = errors.New("the coordinator retries this saga's compensation; stop that with `qiao tx stop`")
 
@@ -34,8 +43,12 @@ func (s *SQL) retryNotices(ctx context.Context) (map[string][]machine.Notice, er
 	return byInstance, err
 }
 
-// retriesOf filters an instance's retryNotices, and returns the notices that make the engines retry its compensation.
-// An Unreported notice does so only if the saga succeeded and its later compensation failed.
+// retriesOf filters an instance's retryNotices, and returns the notices that make
+// the engines retry its compensation. An Unreported notice, which asks to report the
+// saga's end to the coordinator, does so only if the saga succeeded and its later
+// compensation failed. A RetryUndo notice does so if the compensation has failed. It
+// also counts for a saga that has succeeded, whose steps with an unknown outcome may
+// still need to be undone.
 //
 // The notices' tags are derived from the instance's gmt_updated, but are not compared with it here. A tool may read
 // that time in a different time zone than the engines.
@@ -69,11 +82,16 @@ func (s *SQL) StopRetries(ctx context.Context, id string) (stopped bool, err err
 			return false, err
 		}
 		i := log.Instance
+		// A saga that uses a coordinator has an XID as its id. Unless the saga has
+		// succeeded, the coordinator retries its compensation, and the engines do
+		// not.
 		isXID := strings.Contains(id, ":")
 		undoIncomplete := i.Compensation != "" && i.Compensation != machine.Succeeded
 		if isXID && i.Status != machine.Succeeded && undoIncomplete {
 			return false, fmt.Errorf("saga %s: %w", id, ErrCoordinatorRetries)
 		}
+		// While a compensation is running, wait for its end. ErrTaken means that a
+		// new attempt has just begun.
 		if !i.Live || i.Compensation == "" {
 			stopped, err := s.removeRetries(ctx, i)
 			if !errors.Is(err, ErrTaken) {

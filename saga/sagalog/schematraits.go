@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// schemaTraits describes the schema and the server settings that the writer depends on. An administrator may have changed them.
+// schemaTraits describes the properties of the tables and of the database server on
+// which the log's optimized writes depend. An administrator may have changed them.
 type schemaTraits struct {
 	// standard is true if the optimized statements are correct for these tables. On MySQL they require the primary keys
 	// of Seata's script, which a partitioned table or a view does not have. On PostgreSQL they require ordinary column
@@ -62,7 +63,9 @@ func (s *SQL) hasStandardKeys(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// hasStandardTypes reports whether all PostgreSQL columns that the store writes have types that withQueries supports.
+// hasStandardTypes reports whether all PostgreSQL columns that the store writes have
+// ordinary types. Only these types work in the optimized statement (withQueries),
+// which passes its rows as JSON.
 func (s *SQL) hasStandardTypes(ctx context.Context) (bool, error) {
 	for _, t := range templates {
 		if !t.inserts() { // The INSERT templates cover every table.

@@ -9,10 +9,18 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// ReadsSignalsFor implements SignalReader.
+// This file implements SignalReader for both stores. A signal is a message that the
+// application sends to a saga (an instance), such as "payment received". It is
+// stored as one of the saga's rows, with the type 'Signal', and has the status 'RU'
+// until the saga receives it. These methods handle signals without loading all the
+// saga's rows.
+
+// ReadsSignalsFor implements SignalReader. It returns false if store is a wrapper
+// around s, because the wrapper's own Load and Signals must not be bypassed.
 func (s *SQL) ReadsSignalsFor(store Store) bool { return store == s }
 
-// Instance implements SignalReader.
+// Instance implements SignalReader. It reads a saga's statuses, after making sure
+// that no earlier write with an unknown outcome can still commit.
 func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance, err error) {
 	if err := s.settleUnknownWrites(ctx); err != nil {
 		return nil, err
@@ -31,7 +39,8 @@ func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance,
 	return found, nil
 }
 
-// SignalsNamed implements SignalReader.
+// SignalsNamed implements SignalReader. It returns the undelivered signals with the
+// given names for the given sagas.
 func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*machine.Row, err error) {
 	for ids := range slices.Chunk(ids, loadChunkSize) {
 		for names := range slices.Chunk(names, loadChunkSize) {

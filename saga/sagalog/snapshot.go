@@ -49,7 +49,7 @@ func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 
 // copyTo copies the given instances into m, and returns the ids of the instances that are nested in them.
 func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []string, err error) {
-	logs, err := s.loadAll(ctx, ids, false)
+	logs, err := s.loadAll(ctx, ids, false /* skipUnreadable */)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []str
 func (s *SQL) Unfinished(ctx context.Context) ([]string, error) {
 	ids, err := s.queryStrings(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
 		"AND (is_running = ? OR compensation_status <> ? OR compensation_status IS NULL AND status = ?) ORDER BY id",
-		true, string(machine.Succeeded), string(machine.Unknown))
+		true /* is_running */, string(machine.Succeeded), string(machine.Unknown))
 	if err != nil {
 		return nil, fmt.Errorf("saga log: unfinished instances: %w", err)
 	}

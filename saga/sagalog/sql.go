@@ -100,14 +100,17 @@ type SQL struct {
 	limits  limits
 	session session
 	traits  schemaTraits
-	// upsertsRows is true if buildSingleStatement is rowUpsert. This also proves that the server supports SKIP LOCKED.
+	// upsertsRows is true if buildSingleStatement is rowUpsert, the variant for
+	// MySQL. This also proves that the server supports SKIP LOCKED.
 	upsertsRows bool
 	// slowReads counts the queries that took longer than slowRead, and so may have been waiting for a connection.
 	slowReads atomic.Int64
-	// buildSingleStatement builds the single statement that writes a whole group. It is nil if the database does not support one.
+	// buildSingleStatement builds the single statement that makes a whole group of
+	// concurrent writes. It is nil if the database does not support one.
 	buildSingleStatement oneStatement
-	epochs               epochs
-	// entries passes write requests to the dispatcher.
+	epochs               epochs // the node's fencing token, which every write checks
+	// entries passes write requests to the dispatcher, the goroutine that combines
+	// them into groups.
 	entries chan *entry
 	// adopted holds the sagas that this node has taken over and not yet restarted.
 	adopted adoptedSet
@@ -119,9 +122,11 @@ type SQL struct {
 	// unknownWrites counts the writes that have returned with an unknown outcome. settledWrites counts how many of
 	// these writes can no longer commit late. See settleUnknownWrites.
 	unknownWrites, settledWrites atomic.Int64
-	// canRun is the callback that was passed to AdoptOnly.
+	// canRun reports whether this process has the code for a saga definition. It was
+	// passed to AdoptOnly.
 	canRun atomic.Pointer[func(context.Context, string) bool]
-	// refused is the callback that was passed to AdoptExcept.
+	// refused reports whether this process has already declined to run a saga. It
+	// was passed to AdoptExcept.
 	refused atomic.Pointer[func(string) bool]
 	// closed is closed by Close. It is nil in a read-only store from openReader.
 	closed <-chan struct{}

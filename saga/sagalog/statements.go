@@ -5,6 +5,15 @@ import (
 	"strings"
 )
 
+// This file turns changes of single rows into SQL statements for the saga log. The
+// changes of many sagas (instances) are written together as a group. For example, if
+// three sagas each begin a step, their three changes of the kind insertRow become
+// one INSERT with three rows.
+//
+// The instance table has one row for each saga, and the row table has one for each
+// run of a step. The owner table names the node (process) that runs each saga. It
+// also holds notices, which are requests for work such as "undo this saga".
+
 // change is the insertion, update or deletion of one row. Its kind selects a statement template. args holds the values
 // of the template's columns, followed by the values of the template's key.
 type change struct {
@@ -17,22 +26,22 @@ type changeKind uint8
 // The kinds of changes, in the order in which a transaction makes them.
 const (
 	restartInstance changeKind = iota
-	fenceInstance
-	dropOwner // deletes the previous owner's row at a restart, before insertOwner
-	dropOverflow
+	fenceInstance              // changes gmt_updated, so that the writes of the saga's previous run fail
+	dropOwner                  // deletes the previous owner's row at a restart, before insertOwner
+	dropOverflow               // deletes the rows that hold a saga's oversized variables
 	insertDefinition
 	insertInstance
 	insertOwner
 	insertRow
-	updateRow
-	resetRow
-	noteInstance
+	updateRow    // records the end of a step
+	resetRow     // reuses a step's row for another attempt
+	noteInstance // updates the statuses and variables of a running saga
 	finishInstance
 	deleteOwner // deletes the owner row when the saga ends
 	disown      // deletes the owner row only if it names this node; see SQL.disown
 	deleteNotice
 	insertNotice
-	changeKinds
+	changeKinds // the number of kinds
 )
 
 // template describes the statement of a change: an INSERT if it has no key, a DELETE if it has no columns, and otherwise

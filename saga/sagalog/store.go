@@ -56,9 +56,11 @@ const (
 	Code          = "GO"
 )
 
-// Store persists the log of a saga engine: the definitions, the instances (one for each started saga), and a row for
-// each execution of a step. [SQL] and [Memory] implement it. The other interfaces of this package are optional features
-// of a Store. All methods may be called concurrently.
+// Store persists the log of a saga engine: the definitions, the instances (one for
+// each started saga), and a row for each execution of a step. Several processes,
+// called nodes, may share one log. [SQL] and [Memory] implement Store. The other
+// interfaces of this package are optional features of a Store. All methods may be
+// called concurrently.
 type Store interface {
 	// Write stores a Batch atomically and durably.
 	//
@@ -73,8 +75,9 @@ type Store interface {
 	// Children returns the ids of the nested instances that one execution of a step has started, newest first. parentID
 	// has the form "instance:row".
 	Children(ctx context.Context, parentID string) ([]string, error)
-	// Signals returns the rows of the undelivered signals for the given instances, oldest first. See package
-	// saga/history for their format.
+	// Signals returns the rows of the undelivered signals for the given instances,
+	// oldest first. A signal is a message that the application has sent to a saga.
+	// See package saga/history for the format of the rows.
 	Signals(ctx context.Context, ids []string) ([]*machine.Row, error)
 	// Interrupted returns the instances that this node was running when it stopped. It omits nested instances.
 	Interrupted(ctx context.Context) ([]*machine.Log, error)

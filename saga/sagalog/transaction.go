@@ -61,7 +61,8 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 	return withTimeouts
 }
 
-// inTx runs f in a transaction on a separate connection, bypassing the dispatcher. It retries after a lock timeout or a
+// inTx runs f in a transaction on a separate connection, bypassing the queue in
+// which the sagas' writes are combined. It retries after a lock timeout or a
 // deadlock, until ctx ends.
 func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
 	for {

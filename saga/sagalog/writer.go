@@ -11,6 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file writes a Batch, one atomic change of a saga, to the saga log, and
+// handles the failures.
+//
+// A Batch becomes a request: some row changes, and conditions such as "no other
+// process has restarted this saga". The dispatcher goroutine writes the requests of
+// many sagas as one group, in one transaction. If one request's condition does not
+// hold, the whole group is refused. The code here then finds that request, fails it,
+// and sends the other requests again.
+//
+// Each write also checks the epoch, the fencing token of this process (node). If
+// another node has taken over this node's sagas, the writes fail with ErrFenced
+// until the node rejoins by calling Return. Each rejoining begins a new term, and
+// requests from an earlier term stay refused.
+
 // entry is a write request on its way through the dispatcher. Write converts a Batch to a request, submit queues it as
 // an entry, and connection.attemptGroup writes it together with other entries and delivers the result.
 type entry struct {
@@ -43,11 +57,17 @@ func (s *SQL) Write(ctx context.Context, b *machine.Batch) error {
 	if err != nil {
 		return fmt.Errorf("saga log: %w", err)
 	}
+	// These three kinds of batch come from a running saga, and not from a call of
+	// the application.
 	r.fromRun = b.Guard != nil || b.Note != nil || b.Finish != nil
 	err = s.submit(ctx, r)
+	// If this node has adopted the saga from another node, the restart completes the
+	// adoption.
 	if err == nil && b.Restart != nil {
 		s.adopted.remove(b.Restart.ID)
 	}
+	// If a Java engine has taken over the saga, this node must stop being listed as
+	// its owner.
 	if errors.Is(err, ErrTaken) {
 		s.disown(ctx, b)
 	}
@@ -170,7 +190,7 @@ func (c *connection) attemptGroup(ctx context.Context, group []*entry, epoch int
 	requests := make([]request, len(group))
 	for n, e := range group {
 		requests[n] = e.request
-		if e.failures > 0 && mode == packed { // An ordinary transaction returns a more precise error.
+		if e.failures > 0 && mode == packed { // An ordinary transaction (stepwise) returns a more precise error than a single statement (packed).
 			mode = stepwise
 		}
 	}
@@ -178,6 +198,8 @@ func (c *connection) attemptGroup(ctx context.Context, group []*entry, epoch int
 	if err == nil || ctx.Err() != nil {
 		return completeGroup(group, err)
 	}
+	// Do not retry these errors here. After a lock timeout, submit retries each
+	// request alone.
 	if sqlerr.LockTimeout(err) || sqlerr.IsAny(err, ErrUnanswered, errNoConnection, errNotBegun) {
 		return completeGroup(group, err)
 	}
@@ -204,6 +226,8 @@ func (c *connection) attemptGroup(ctx context.Context, group []*entry, epoch int
 			again = append(again, group[n])
 		}
 	}
+	// The refusal is explained if some request has failed its condition, or if this
+	// process has renewed its epoch meanwhile.
 	explained := len(again) < len(group) || storedEpoch != epoch
 	if explained {
 		return again
@@ -216,7 +240,7 @@ func (c *connection) attemptGroup(ctx context.Context, group []*entry, epoch int
 // example because the database rejects one of its values. Halving the group repeatedly isolates that entry in a few
 // rounds.
 func retryOrSplit(group []*entry, err error) (again []*entry) {
-	transient := isDeadlockVictim(err) || errors.Is(err, errCondition)
+	transient := isDeadlockVictim(err) || errors.Is(err, errCondition) // A condition also fails while its row is locked.
 	for _, e := range group {
 		switch {
 		case transient && e.failures < maxFailures:

@@ -4,7 +4,9 @@ import (
 	"strings"
 )
 
-// The kinds of states. These are the values of a state's key Type.
+// The kinds of states. These are the values of a state's key Type. A SubStateMachine
+// runs another machine, and a CompensateSubMachine undoes that. A
+// CompensationTrigger undoes all tasks that have run so far.
 const (
 	ServiceTask          = "ServiceTask"
 	ScriptTask           = "ScriptTask"
@@ -101,6 +103,8 @@ type Task struct {
 	// RetryUpdate and CompensateUpdate override the Machine's fields of the same names for this task.
 	RetryUpdate, CompensateUpdate *bool
 
+	// Input holds the arguments of the call, and Output assigns its result to
+	// variables. Status lists the rules that decide whether the call has succeeded.
 	Input  []any
 	Output []Assignment
 	Status []StatusRule

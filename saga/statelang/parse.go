@@ -58,6 +58,7 @@ func parse(text []byte) (*Machine, error) {
 		return nil, &Error{Problems: []Problem{*problem}}
 	}
 	p := &parser{text: strictJSON}
+	// A file with nodes and edges is a diagram from Seata's visual designer.
 	if root.kind == object && root.get("nodes") != nil && root.get("edges") != nil {
 		root = p.fromLayout(root)
 	}
@@ -77,9 +78,9 @@ func parse(text []byte) (*Machine, error) {
 	return m, nil
 }
 
-// ParseStored parses a definition that was read from a saga log. Unlike Parse, it accepts any invalid UTF-8. The Qiao
-// release of format 1 stored such files, and read each invalid byte as U+FFFD. The conversion to runes has the same
-// effect.
+// ParseStored parses a definition that was read from a saga log. Unlike Parse, it
+// accepts any invalid UTF-8. An early Qiao release stored such files, and read each
+// invalid byte as U+FFFD. The conversion to runes has the same effect.
 func ParseStored(content string) (*Machine, error) { return Parse([]byte(string([]rune(content)))) }
 
 // parser converts a tree of JSON nodes to a Machine. It does not stop at a mistake: it records a problem, and continues
@@ -200,7 +201,7 @@ func (p *parser) parseState(name string, n *node) *State {
 	}
 	s.Comment = f.text("Comment")
 	s.Next = f.text("Next")
-	f.ignore("Name", "style", "edge", "catch")
+	f.ignore("Name", "style", "edge", "catch") // Seata's visual designer writes these keys.
 	if s.IsTask() {
 		p.parseTask(s, f)
 	}
@@ -221,6 +222,7 @@ func (p *parser) parseState(name string, n *node) *State {
 			p.noteProblem(&p.warnings, keyPath(n.path, "ScriptContent"), n.get("ScriptContent"),
 				"^ is the exclusive or in a script, so 10 ^ 2 is 8; write ** for a power")
 		}
+		// A script is never logged or compensated, whatever its keys say.
 		s.Persist = false
 		s.ForUpdate = false
 		s.ForCompensation = false

@@ -8,6 +8,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/expression"
 )
 
+// This file finds rules in a state machine that can never be reached, and decides
+// the order of a task's Status rules.
+//
+// Status maps conditions on a call's result to a status: SU (succeeded), FA (failed
+// without any effect, so it is not compensated) or UN (unknown, so it is
+// compensated). The first rule that holds decides. A rule hides a later rule if it
+// holds whenever the later rule does. For example, in
+//
+//	{"$Exception{java.lang.Throwable}": "FA", "$Exception{java.io.IOException}": "UN"}
+//
+// the first rule matches every error, and hides the second. StatusOrder then tries
+// the second rule first.
+
 // IsAnyError reports whether a Java class name matches every error. As in Java, that is true of java.lang.Throwable and
 // java.lang.Exception.
 func IsAnyError(class string) bool {
@@ -69,8 +82,9 @@ func (t *Task) StatusOrder() (order []int) {
 		case "UN":
 			return conditions[j].always && j < firstSuccess // otherwise the state could never succeed
 		}
-		// Seata's machines use the rule "#root == null": "FA" to treat errors as failures, so that rule keeps its
-		// place.
+		// The remaining statuses are FA and SK (skipped). Such a rule moves back if
+		// it is constant or matches exceptions. Seata's machines use the rule "#root
+		// == null": "FA" to treat errors as failures, so that rule keeps its place.
 		return conditions[j].always || conditions[j].onError
 	}
 	for i := range conditions {

@@ -15,6 +15,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// This file makes the calls of a saga's state machine: to a service, a script or a
+// nested machine.
+//
+// A call can go wrong in two ways. If it fails, the machine handles the error, for
+// example by undoing the saga. If the saga stops instead, nothing is logged, and
+// this or another process (node) resumes the saga later. A refusal is the error for
+// a call that this process cannot make, for example because it lacks the service. It
+// stops the saga.
+//
+// A result may come with a text view, which holds the original text of the values
+// that were parsed from text. For example, the plain-text body 0 must equal both 0
+// and '0' in an expression.
+
 // completion is the outcome of a call. Normally it holds the call's Result. If stop is not nil, there is no Result and
 // the saga must stop, because the log is unavailable or this process cannot make the call.
 type completion struct {
@@ -98,6 +111,7 @@ func (t *runner) loggable(output any) (any, error) {
 // result, which records the values that arrived as text (see package fromtext).
 func (t *runner) callService(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
+	// Mark the context to say that this step has a compensation.
 	if s.CompensateState != "" {
 		ctx = t.Compensated(ctx)
 	}
@@ -121,8 +135,10 @@ func (t *runner) callService(ctx context.Context, c machine.Call) (output, view 
 			return nil, nil, refusal{fmt.Errorf("state %s: %w", s.Name, err)}
 		}
 
-		// The failure may stay NotSent only if no attempt so far can have reached the service. A Go function has always
-		// been called, so its error counts as NotSent only if it says so explicitly.
+		// NotSent means that the service has certainly done nothing, and NoAnswer
+		// that it may have done its work. The failure may stay NotSent only if no
+		// attempt so far can have reached the service. A Go function has always been
+		// called, so its error counts as NotSent only if it says so explicitly.
 		f := *t.FailureOf(err)
 		if !mayHaveReachedService {
 			notSent := f.Network == machine.NotSent && (usesInvoker || driver.SaysNotSent(err))

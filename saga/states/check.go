@@ -12,6 +12,18 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
+// This file checks that a newly deployed version of the application can continue a
+// saga that an older version has begun.
+//
+// The saga's values are logged as JSON. Suppose that the log has {"Amount": 30}, and
+// the new code has renamed that field to Total. Decoding would succeed, and the
+// refund would be 0. Such a rename shows as a JSON member that no field reads
+// (Unread), together with a field that gets no data (Unset). The saga is then left
+// to a node (process) that can still run it.
+//
+// An instance is one saga, and each of its rows records one execution of a state. A
+// dry run makes these checks in advance, without calling any service.
+
 // refusal is the error for a call that this process cannot make for a saga that it has resumed from the log. For
 // example, the service may not be registered in this process.
 //
@@ -21,9 +33,11 @@ type refusal struct{ error }
 
 func (r refusal) Unwrap() error { return r.error }
 
-// refusesMissingService reports whether a call whose service is missing should end in a refusal, which leaves the saga to
-// other nodes, instead of a failure. That applies to recoveries and compensations of a resumed saga. In a saga that is
-// being started or forwarded the call fails, so that the saga can still be undone if no node has the service.
+// refusesMissingService reports whether a call whose service is missing should end
+// in a refusal, which leaves the saga to other nodes, instead of a failure. That
+// applies to recoveries and compensations of a resumed saga. In a saga that is being
+// started, or retried by Forward, the call fails, so that the saga can still be
+// undone if no node has the service.
 func (t *runner) refusesMissingService(c machine.Call) bool {
 	return t.previous != nil && (c.Mode == machine.Recovering || c.State.ForCompensation)
 }
@@ -82,6 +96,8 @@ func (t *runner) checkTypes(c machine.Call, f *function) error {
 		if t.previous.paramFieldRenamed(s, f, i+1, diff) {
 			return misread
 		}
+		// The log records the function's earlier fields, and they show no rename. So
+		// the mismatch existed from the start.
 		if t.previous.recordedKeys(s) != nil {
 			continue
 		}
@@ -96,6 +112,8 @@ func (t *runner) checkTypes(c machine.Call, f *function) error {
 		if t.dryRun {
 			return misread
 		}
+		// Warn only about a call that is really being made, and not when it is
+		// checked in advance.
 		if c.Row != nil {
 			t.Logger.Warn("saga: a field of a service's parameter may have been renamed", "saga", id, "state", s.Name, "error", misread)
 		}

@@ -14,6 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file has the main loop of a saga that is defined as a state machine. A step
+// is a batch of changes for the saga log, and the calls to make once the batch is
+// written. For example, a step ends the row of "reserve stock", begins a row for
+// "charge card", and then calls the payment service. To commit a step is to write
+// its batch. An instance is one saga.
+
 // runner drives one machine.Execution. The execution decides each step; the runner writes the step to the log, makes
 // its calls, and passes their results back. A nested machine has its own runner.
 type runner struct {
@@ -22,9 +28,12 @@ type runner struct {
 	execution *machine.Execution
 	// depth is the nesting depth of the machine. It is 0 for a top-level saga.
 	depth int
-	// previous describes the code that ran the saga before. It is nil unless the saga was resumed from the log.
+	// previous describes the version of the application that ran the saga before, so
+	// that renamed fields in the services' types can be detected. It is nil unless
+	// the saga was resumed from the log.
 	previous *previousBuild
-	// dryRun is set by Check. In a dry run, a merely suspected rename of a field is an error too.
+	// dryRun is set by Check, which only tests whether this process could run the
+	// saga. In a dry run, a merely suspected rename of a field is an error too.
 	dryRun bool
 }
 
@@ -56,6 +65,7 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 	for !step.Ended {
 		active += len(step.Calls)
 		for _, c := range step.Calls {
+			// resultIfAborted is delivered if the call's goroutine ends without returning.
 			resultIfAborted := completion{Result: machine.Result{Row: c.Row, Failure: t.FailureOf(driver.ErrBrokeOff)}}
 			driver.Go(results, resultIfAborted, func() completion { return t.call(ctx, c) })
 		}
@@ -78,8 +88,10 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 	return nil
 }
 
-// commit writes a step to the log, and may replace *step in doing so. If the log cannot store the step's values, the
-// replacement ends the instance. If the log holds a request to undo the saga, the replacement begins the compensation.
+// commit writes a step to the log, and may replace *step in doing so. If the log
+// cannot store the step's values, the replacement ends the instance. That does not
+// apply to the first step, which inserts the instance: its error is returned. If the
+// log holds a request to undo the saga, the replacement begins the compensation.
 func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 	t.assignIDs(ctx, step)
 	err := t.write(ctx, step)
@@ -156,7 +168,8 @@ func (t *runner) assignIDs(ctx context.Context, step *machine.Step) {
 		}
 		data := ""
 		if !slices.ContainsFunc(t.execution.Rows, func(r *machine.Row) bool { return r.ID != "" }) {
-			// The first branch carries the machine's outline.
+			// The first branch carries the machine's outline: its states and their
+			// successors.
 			data = outline(t.execution.Machine()).ApplicationData()
 		}
 		id, err := t.Branch(ctx, r.Name, data)

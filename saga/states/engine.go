@@ -68,7 +68,7 @@ func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, e
 	for _, w := range m.Warnings {
 		e.Logger.Warn("saga: a state machine may have a mistake", "machine", m.Name, "warning", w.String())
 	}
-	e.cache(&program{Program: compiled, id: d.ID}, true)
+	e.cache(&program{Program: compiled, id: d.ID}, true /* newest */)
 	return m, nil
 }
 
@@ -123,7 +123,7 @@ func (e *Engine) programByName(ctx context.Context, name string) (*program, erro
 	if err != nil {
 		return nil, driver.OutageOf(fmt.Errorf("saga: %w", err))
 	}
-	return e.programOf(d, true)
+	return e.programOf(d, true /* newest */)
 }
 
 // programOf returns the program for a stored definition, compiling and caching it if necessary.
@@ -159,7 +159,7 @@ func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) (*driver.Saga, er
 
 // reload rebuilds an execution from its log.
 func (e *Engine) reload(log *machine.Log, d sagalog.Definition) (*machine.Execution, error) {
-	p, err := e.programOf(d, false)
+	p, err := e.programOf(d, false /* newest */)
 	if err != nil {
 		return nil, err
 	}
@@ -170,7 +170,7 @@ func (e *Engine) reload(log *machine.Log, d sagalog.Definition) (*machine.Execut
 func sagaOf(x *machine.Execution) *driver.Saga {
 	i := x.Instance
 	variables := maps.Clone(x.Variables())
-	delete(variables, machine.VarElements)
+	delete(variables, machine.VarElements) // This variable is the engine's own record of loops.
 	return &driver.Saga{
 		ID:           i.ID,
 		Machine:      x.Machine().Name,
@@ -200,6 +200,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 		return nil, wrapError(err)
 	}
 
+	// Choose the saga's id. With a coordinator, this also begins the global transaction.
 	persist := p.Machine.Persist
 	id, runCtx, err := e.Begin(txlabel.Key.With(ctx, o.BusinessKey), p.Machine.Name, persist, e.Timeout)
 	if err != nil {
@@ -208,6 +209,8 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	inst := &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, BusinessKey: o.BusinessKey, StartParams: variables}
 	t := e.newRunner(machine.New(p.Program, e.settings(), inst))
 	step := t.execution.Begin(time.Now())
+	// Record the fields of the services' Go types, so that a later version of the
+	// application can detect renames.
 	e.recordFields(inst, p.Machine)
 
 	// Write the first step, and then run the saga in the background.
@@ -216,6 +219,8 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	t.assignIDs(startCtx, &step)
 	t.AddNotices(&step.Batch, e.Timeout)
 	err = e.First(startCtx, &step.Batch, persist)
+	// It is unknown whether the first step was written. launch checks the log, and
+	// runs the saga only if it is there.
 	if errors.Is(err, sagalog.ErrUnanswered) {
 		t.launch(runCtx, step, err)
 		return nil, wrapError(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
@@ -223,7 +228,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	if err != nil {
 		return nil, wrapError(err)
 	}
-	t.Tell(startCtx, &step.Batch, e.Timeout, t.branchRow)
+	t.Tell(startCtx, &step.Batch, e.Timeout, t.branchRow) // Report the written step to the coordinator, if there is one.
 	return t.launch(runCtx, step, nil), nil
 }
 
@@ -238,6 +243,8 @@ func (e *Engine) settings() machine.Settings {
 	if store, ok := e.Store.(sagalog.Local); ok {
 		s.Location = store.Location()
 	}
+	// A store that checks its values, such as the SQL store, writes JSON, which has
+	// no infinite numbers.
 	_, s.FiniteOnly = e.Store.(sagalog.Checker)
 	return s
 }
@@ -245,7 +252,7 @@ func (e *Engine) settings() machine.Settings {
 // Able returns an error if this process cannot run a definition, for example because one of its services is not
 // registered.
 func (e *Engine) Able(ctx context.Context, d sagalog.Definition) error {
-	p, err := e.programOf(d, false)
+	p, err := e.programOf(d, false /* newest */)
 	if err != nil {
 		return err
 	}

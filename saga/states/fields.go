@@ -15,8 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// This file detects struct fields that a deployment has renamed in the parameter and result types of Go services. JSON
-// decoding would silently leave a renamed field at zero for a saga that began before the deployment.
+// This file detects struct fields that a deployment has renamed in the parameter and
+// result types of Go services. JSON decoding would silently leave a renamed field at
+// zero for a saga that began before the deployment. For example, if Amount is
+// renamed to Total, a logged {"Amount": 30} leads to a refund of 0. In an
+// exactjson.Difference, Amount is then Unread (data that no field reads), and Total
+// is Unset (a field that gets no data).
 //
 // A mismatch between a value and its type does not prove a rename, because a parameter may never have matched its
 // Input. So each saga also logs which fields its functions had when it began.
@@ -63,7 +67,9 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	}
 }
 
-// allVariables matches an expression that uses the map of variables itself, rather than one of its entries.
+// allVariables matches an expression that uses the map of variables itself, rather
+// than one of its entries. That is #root or #this without an index in brackets, a
+// method call such as $.size(), or a selection or projection such as $.?[…].
 var allVariables = regexp.MustCompile(`#(root|this)\s*($|[^\[\s])|\$\.\s*(\w+\(|[?!^$]\[)`)
 
 // passesAllVariables reports whether the Input of any state uses the whole map of variables.
@@ -190,7 +196,9 @@ func (e *Engine) renamedInDefinition(m *statelang.Machine, s *statelang.State, d
 	if newest == nil || newest.Machine.States[s.Name] == nil {
 		return false
 	}
-	// onlyIn returns a function that reports whether a name is a key in the Input of a, but not in the Input of b.
+	// onlyIn returns a function that reports whether a name is a key in the Input of
+	// a, but not in the Input of b. fmt.Sprint prints a map as map[key:value], so
+	// the pattern finds a key by the colon that follows it.
 	onlyIn := func(a, b *statelang.State) func(exactjson.Member) bool {
 		return func(m exactjson.Member) bool {
 			return mentions(fmt.Sprint(a.Input), `\b%s:`, m.Name) && !mentions(fmt.Sprint(b.Input), `\b%s:`, m.Name)
@@ -215,7 +223,8 @@ func (b *previousBuild) removedResultField(m *statelang.Machine, s *statelang.St
 			continue
 		}
 
-		// The field is gone. Check whether an expression of the machine reads it.
+		// The field is gone. Check whether an expression of the machine reads it, by
+		// its name or through a Java getter such as getAmount or isPaid.
 		expressions := fmt.Sprint(s.Status)
 		for _, a := range s.Output {
 			expressions += fmt.Sprint(" ", a.Value)

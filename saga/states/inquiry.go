@@ -13,9 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// Inquire answers an inquiry, which the coordinator sends before it advises an operator. It reports whether a saga that
-// is not running can be continued or undone, and which step an operator could resolve by hand. It finds this out by a
-// dry run, which modifies the argument log but writes nothing to the store.
+// Inquire answers an inquiry: a question that the coordinator asks about a stuck
+// saga before it advises an operator. It reports whether a saga that is not running
+// can be continued or undone, and which failed step an operator could do by hand,
+// such as a refund. It finds this out by a dry run, which modifies the argument log
+// but writes nothing to the store.
 func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
 	x, err := e.reload(log, d)
 	if err != nil {
@@ -23,6 +25,8 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	}
 	_, irreversible := x.ToCompensate()
 	report.NoUndo = irreversible != nil
+	// failed is the call that blocks the saga, and step is the first attempt of its
+	// step. key is the row whose id is in the call's idempotency key.
 	failed, step, key := x.Blocked(e.childCompensation(ctx))
 	if failed == nil {
 		report.NoForward = e.isDeadEnd(ctx, x)
@@ -33,6 +37,8 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 		return report, err
 	}
 	undo := failed.IsCompensation()
+	// Offer a forward step to the operator only if the saga could continue after the
+	// step was done by hand.
 	if !undo {
 		if _, refused := x.ForwardExcept(time.Now(), step.ID, e.childCompensation(ctx)); refused != nil {
 			return report, nil
@@ -46,16 +52,18 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	return report, nil
 }
 
-// isDeadEnd reports whether Forward cannot help a saga whose status is unknown, because it would make no call and leave
-// the status unchanged. This happens, for example, when the saga has continued past a failed step.
+// isDeadEnd reports whether Forward, which retries a failed saga, cannot help a saga
+// whose status is unknown. That is so if Forward would make no call and leave the
+// status unchanged. This happens, for example, when the saga has continued past a
+// failed step.
 func (e *Engine) isDeadEnd(ctx context.Context, x *machine.Execution) bool {
 	inDoubt := func() bool { return x.Instance.Status == machine.Unknown && x.Instance.Compensation == "" }
 	if !inDoubt() {
 		return false
 	}
-	step, err := x.Forward(time.Now(), nil, false, e.childCompensation(ctx))
+	step, err := x.Forward(time.Now(), nil /* params */, false /* skip */, e.childCompensation(ctx))
 	if errors.Is(err, machine.ErrDone) || errors.Is(err, machine.ErrDenied) {
 		return true
 	}
-	return step.Ended && inDoubt()
+	return step.Ended && inDoubt() // Forward has updated x, so the status is checked again.
 }

@@ -13,6 +13,18 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file runs a state machine as one state of another state machine. For example,
+// the state "pay" of an order may run a whole machine "payment".
+//
+// The nested machine is a separate instance (saga) in the log. Its ParentID names
+// the row of the parent state's first attempt, which is Call.Origin, so that later
+// attempts can find it. Call.Mode says why the parent is running: it is Starting,
+// Recovering after a crash, or Forwarding, that is, retrying after a failure.
+//
+// A fault is a mistake in a machine's definition, as opposed to the error of a
+// service. A completion with stop set does not fail the state. It stops the whole
+// saga, so that it can be resumed later.
+
 // firstMap returns the first input element if it is a map, and otherwise nil. That map holds the parameters of a nested
 // machine.
 func firstMap(input []any) map[string]any {
@@ -40,6 +52,9 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 		return completion{Result: result}
 	}
 	i := x.Instance
+	// A fault of the nested machine becomes the state's error only if the state has
+	// a Catch for it. In all other cases, the state gets the nested instance's
+	// status, and its variables as the output.
 	if f := i.Failure; f != nil && f.IsFault() && f.CaughtBy(c.State) != "" {
 		return completion{Result: machine.Result{Row: c.Row, Failure: f}}
 	}
@@ -56,8 +71,10 @@ func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	return completion{Result: machine.Result{Row: c.Row, Output: output, Status: status}}
 }
 
-// childStatus returns the status of a SubStateMachine state whose nested instance i has ended. An instance that was
-// undone counts as failed.
+// childStatus returns the status of a SubStateMachine state whose nested instance i
+// has ended. An instance that was undone counts as failed, and an instance that may
+// be partly undone as unknown. If Forward has completed the instance, an earlier
+// compensation does not count.
 func childStatus(i *machine.Instance, mode machine.Mode) machine.Status {
 	if mode == machine.Forwarding && i.Status == machine.Succeeded {
 		return i.Status
@@ -74,7 +91,7 @@ func childStatus(i *machine.Instance, mode machine.Mode) machine.Status {
 // startOrResumeChild runs the nested execution to its end, and returns it. The execution may be nil if there is an error.
 func (t *runner) startOrResumeChild(ctx context.Context, c machine.Call) (*machine.Execution, error) {
 	if c.Mode == machine.Starting {
-		return t.startChild(ctx, c, nil)
+		return t.startChild(ctx, c, nil /* undone */)
 	}
 	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
 	if err != nil {
@@ -112,6 +129,8 @@ func (t *runner) startChild(ctx context.Context, c machine.Call, undone []string
 		ParentID: driver.ChildOf(c.Origin), BusinessKey: c.Row.BusinessKey, StartParams: firstMap(c.Input)}
 	x := machine.New(p.Program, t.engine.settings(), inst)
 	childRunner := t.newChildRunner(x)
+	// After many attempts, keep only the newest instances, and register no more
+	// branches at the coordinator.
 	if len(undone) >= machine.MaxAttemptRows {
 		childRunner.Repeated = true
 		t.prune(ctx, undone[machine.MaxAttemptRows-1:])
@@ -151,7 +170,7 @@ func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*m
 	case c.Mode == machine.Forwarding && x.Instance.Compensation == machine.Succeeded:
 		return nil, nil
 	case c.Mode == machine.Forwarding:
-		step, err := x.Forward(time.Now(), firstMap(c.Input), false, t.engine.childCompensation(ctx))
+		step, err := x.Forward(time.Now(), firstMap(c.Input), false /* skip */, t.engine.childCompensation(ctx))
 		if errors.Is(err, machine.ErrDone) {
 			return x, nil
 		}

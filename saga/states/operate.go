@@ -29,7 +29,7 @@ func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 			}
 			return machine.Step{}, machine.ErrDone
 		}
-		return e.forward(ctx, x, params, false)
+		return e.forward(ctx, x, params, false /* skip */)
 	})
 }
 
@@ -79,9 +79,11 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, run string) (*driver.
 	})
 }
 
-// checkNotCompensating returns an error for a saga that is in the middle of its compensation, for example because its
-// node released it at that point. Recovery must finish the compensation. Going forward would build on steps that may
-// already be undone.
+// checkNotCompensating returns an error for a saga that is in the middle of its
+// compensation, for example because its process has shut down at that point.
+// Recovery must finish the compensation. Going forward would build on steps that may
+// already be undone. The error is not returned if the saga was last started or
+// resumed more than e.Timeout ago.
 func (e *Engine) checkNotCompensating(i *machine.Instance) error {
 	if err := driver.Taken(i, e.Timeout); err != nil && i.Compensation == machine.Running {
 		return fmt.Errorf("saga %s: %w", i.ID, err)
@@ -129,6 +131,8 @@ func (e *Engine) resume(runCtx context.Context, log *machine.Log, d sagalog.Defi
 	}
 
 	t := e.newRunner(x)
+	// The saga may have begun under an older version of the application. Check that
+	// the current Go types can still read the values of its pending calls.
 	t.previous = e.previousBuildOf(x, nil)
 	if err := t.checkCalls(x.Outstanding()); err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)

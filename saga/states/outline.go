@@ -34,7 +34,7 @@ func outline(m *statelang.Machine) protocol.SagaOutline {
 			add(c.Next)
 		}
 		o.Next = append(o.Next, next)
-		o.Undo = append(o.Undo, slices.Index(o.States, s.CompensateState))
+		o.Undo = append(o.Undo, slices.Index(o.States, s.CompensateState)) // -1 if the state has no compensation
 	}
 	return o
 }

@@ -14,6 +14,8 @@ import (
 
 type accountService struct{ db *sql.DB }
 
+// register adds the service's route. The middleware makes the handler's SQL join the
+// caller's global transaction.
 func (s accountService) register(h *server.Hertz) {
 	h.Use(qiaohertz.ServerMiddleware(carry.Policy{}))
 	h.POST("/debit", s.debit)

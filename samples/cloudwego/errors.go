@@ -13,7 +13,9 @@ import (
 
 var errRefused = errors.New("not enough stock or money")
 
-// respond maps an error to an HTTP status from which the caller can see whether it may retry.
+// respond maps an error to an HTTP status from which the caller can see whether it
+// may retry. tm.ErrHeuristic means that the transaction did not end as the
+// coordinator decided, and needs an operator.
 func respond(c *app.RequestContext, err error) {
 	switch {
 	case err == nil:

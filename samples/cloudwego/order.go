@@ -93,7 +93,12 @@ func (s *orderService) take(ctx context.Context, in orderRequest) error {
 	return err
 }
 
-// debit asks the account service to charge the customer. It returns errRefused if the balance is too low.
+// debit asks the account service to charge the customer. It returns errRefused if
+// the balance is too low.
+//
+// A receipt is a header in the reply that identifies the service's work in the
+// global transaction. With RequireReceipt, a successful reply without a receipt is
+// an error, because the service may then have worked outside of the transaction.
 func (s *orderService) debit(ctx context.Context, in orderRequest) error {
 	var form protocol.Args
 	form.Set("customer", in.Customer)

@@ -15,6 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/samples/cloudwego/qiaokitex"
 )
 
+// newStockServer returns the Kitex server of the stock service. ServerSuite makes
+// its handlers join the caller's global transaction.
 func newStockServer(db *sql.DB, options ...server.Option) server.Server {
 	return stock.NewServer(&stockService{db}, append(options, server.WithSuite(qiaokitex.ServerSuite{}))...)
 }

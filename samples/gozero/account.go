@@ -17,6 +17,8 @@ type debitRequest struct {
 	Amount   int64  `json:"amount"`
 }
 
+// newAccountServer returns the HTTP server of the account service. Its middleware
+// makes the handlers join the caller's global transaction.
 func newAccountServer(c rest.RestConf, db sqlx.SqlConn) *rest.Server {
 	join := func(next http.Handler) http.Handler { return qiaohttp.Middleware(next, carry.Policy{}) }
 	server := rest.MustNewServer(c)

@@ -70,7 +70,11 @@ func start(ctx context.Context, env *demo.Env) (url string, stop func(), err err
 	}, nil
 }
 
-// serve starts a server on the port that the system chooses. A service with a fixed port just calls Start.
+// serve starts a server on the port that the system chooses. A service with a fixed
+// port just calls Start.
+//
+// serve learns the port through BaseContext, which net/http calls with the listener
+// before it accepts requests.
 func serve(s *rest.Server) (server *http.Server, url string) {
 	listening := make(chan net.Addr)
 	go s.StartWithOpts(func(started *http.Server) {

@@ -17,6 +17,8 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
+// newStockServer returns the zrpc server of the stock service. Qiao's server options
+// make the handlers join the caller's global transaction.
 func newStockServer(c zrpc.RpcServerConf, register func(*grpc.Server)) *zrpc.RpcServer {
 	server := zrpc.MustNewServer(c, register)
 	server.AddOptions(qiaogrpc.ServerOptions(carry.Policy{})...)

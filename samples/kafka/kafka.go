@@ -12,6 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/outbox"
 )
 
+// This file connects Qiao's outbox and inbox to Kafka. The outbox is a table that
+// holds messages until their transaction has committed, and a relay then sends them,
+// possibly more than once. The inbox is a table in the consumer's database that
+// records the ids of applied messages, so that duplicates are skipped.
+
 // idHeader is the Kafka header that carries outbox.Message.ID, by which the consumer detects duplicates. The offset
 // cannot serve that purpose, because a message gets a new offset when a relay sends it again.
 const idHeader = "message-id"

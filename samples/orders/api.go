@@ -11,7 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// api is the HTTP interface of a replica. It keeps no state, so any request may be repeated on any replica.
+// api is the HTTP interface of a replica, one of several processes of the sample's
+// order service. It keeps no state, so any request may be repeated on any replica.
+//
+// Each order runs as a saga, whose business key is the order's ID. The sagas' state
+// is in the saga log, a database that all replicas share. A signal is a message to a
+// running saga, such as "the payment has arrived".
 type api struct {
 	engine   *saga.Engine
 	orders   *saga.Flow[Order, none]
@@ -110,6 +115,8 @@ func (a *api) refundOrder(r *http.Request) (any, error) {
 		return nil, err
 	}
 	_, err = a.engine.Compensate(r.Context(), s.ID, nil)
+	// ErrUndoRequested means that the request is stored, and that the saga will be
+	// undone later.
 	if err != nil && !errors.Is(err, saga.ErrUndoRequested) {
 		return nil, err
 	}

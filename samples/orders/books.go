@@ -13,7 +13,8 @@ import (
 type books struct {
 	// available is the number of lamps in stock.
 	available int
-	// journal counts how often each action was done.
+	// journal counts how often each action was done. The services add a row to their
+	// table orders_journal for every action.
 	journal map[journalEntry]int
 }
 

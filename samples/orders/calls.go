@@ -14,7 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 )
 
-// The headers that carry saga.Call.Key and saga.Call.Compensates to a service.
+// The headers that carry saga.Call.Key and saga.Call.Compensates to a service. Key
+// is a step's idempotency key. In a compensation, Compensates is the key of the step
+// that is being undone.
 const (
 	headerKey         = "Idempotency-Key"
 	headerCompensates = "Qiao-Saga-Compensates"

@@ -20,7 +20,9 @@ import (
 // demoExpiry is how long an order waits for its payment in the demo. A real order waits 30 minutes.
 const demoExpiry = 2 * time.Second
 
-// runDemo runs every scenario against two replicas, prints the outcomes, and checks the books.
+// runDemo runs every scenario against two replicas of the order service, and prints
+// the outcomes. It then checks the books: the tables of the stock, payment and
+// shipping services must agree with those outcomes.
 func runDemo(ctx context.Context, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "qiao-orders-")
 	if err != nil {
@@ -81,8 +83,9 @@ func openSQLite(path string) (*sql.DB, error) {
 	return sql.Open("sqlite", "file:"+path+"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(60000)&_pragma=synchronous(OFF)")
 }
 
-// awaitBooks polls the books until they pass their check, for at most a minute. Waiting is necessary because
-// OnUnreadSignal runs shortly after an order has ended, so some refunds arrive later.
+// awaitBooks polls the books until they pass their check, for at most a minute.
+// Waiting is necessary because a payment that an order has not used is refunded
+// shortly after the order has ended, by the saga's OnUnreadSignal hook.
 func awaitBooks(ctx context.Context, servicesDB *sql.DB, customers []*customer) (books, error) {
 	deadline := time.Now().Add(time.Minute)
 	for {

@@ -101,6 +101,8 @@ func migrate(ctx context.Context, cfg datasource.Config, shard uint) error {
 		return err
 	}
 	defer db.Close()
+	// %[1]s is the table, and %[2]d is the shard's number, which is also the id of
+	// its first account. The INSERT adds that account only if the table is empty.
 	statements := []string{
 		"CREATE TABLE IF NOT EXISTS %[1]s (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL)",
 		"INSERT INTO %[1]s SELECT %[2]d, 100 FROM (SELECT COUNT(*) AS n FROM %[1]s) AS accounts WHERE n = 0",

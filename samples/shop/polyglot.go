@@ -30,6 +30,7 @@ It needs Go, Python, pip, Node.js and npm.`,
 			}
 			crowd.Out = cmd.OutOrStdout()
 			if asJSON {
+				// Standard output is reserved for the JSON report.
 				crowd.Out = cmd.ErrOrStderr()
 			}
 			err := runPolyglot(cmd, crowd)

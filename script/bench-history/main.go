@@ -52,6 +52,7 @@ func openArchive(ctx context.Context, store, address string) (_ archive.Store, r
 	case "embedded":
 		dir, err := os.MkdirTemp("", "bench-history")
 		release = func() error { return os.RemoveAll(dir) }
+		// The 0 means that the archive need not leave any disk space free.
 		return sqlite.New(filepath.Join(dir, "history.db"), 0, slog.Default()), release, err
 	case "redis":
 		s, err := redis.Open(ctx, redis.Config{Address: address})
@@ -64,7 +65,7 @@ func openArchive(ctx context.Context, store, address string) (_ archive.Store, r
 	if err != nil {
 		return nil, nil, err
 	}
-	return s.Archive(true), s.Close, nil
+	return s.Archive(true /* create */), s.Close, nil
 }
 
 // measure records count transactions, searches for random business keys, and prints how long both took.
@@ -116,6 +117,9 @@ func searchByKey(ctx context.Context, h *history.History, key string) error {
 // fill records count finished orders with timestamps in the past, at a rate of 100 per second. One order in 50 is
 // rolled back.
 func fill(ctx context.Context, h *history.History, count int) error {
+	// The history is fed as the coordinator feeds it: with a transaction's state,
+	// and the Batch (the change of state) that finishes the transaction. Both values
+	// are reused for all transactions.
 	state := storage.State{
 		Global:   storage.Global{ApplicationID: "order-service", Group: "default", Name: "place order", TimeoutMillis: 60_000},
 		Branches: []storage.Branch{{ClientID: "order-service:10.0.0.7:4000"}, {ClientID: "stock-service:10.0.0.8:4000"}},
@@ -132,7 +136,7 @@ func fill(ctx context.Context, h *history.History, count int) error {
 			state.Global.Labels = state.Global.Labels.With(storage.LabelCause, "sold out")
 		}
 		h.Finished(&state, &batch)
-		if remaining := count - i; remaining%50_000 == 1 {
+		if remaining := count - i; remaining%50_000 == 1 { // every 50,000 transactions, and after the last
 			// A search waits until the history's write queue is empty. Search now and then, so that the writer can
 			// catch up.
 			if _, err := h.Search(ctx, operator.HistoryFilter{Since: time.Now(), Limit: 1}); err != nil {

@@ -14,8 +14,10 @@ import (
 	"time"
 )
 
-// stages maps the name of each stage to parts of function names. A profile sample counts for a stage if its stack
-// contains all of them.
+// stages maps the name of each stage to parts of function names. A stage is a part
+// of the leader's work, such as a goroutine that every transaction passes through. A
+// sample of the leader's CPU profile counts for a stage if its stack contains all of
+// the stage's parts, so the empty list matches every sample.
 var stages = map[string][]string{
 	"all of the leader":       {},
 	"log loop":                {"replica.(*Store).loop"},
@@ -56,6 +58,8 @@ func stageTimes(ctx context.Context, profile string, transactions uint64) (map[s
 	}
 	micros := make(map[string]float64)
 	files := make(sourceCache)
+	// pprof separates the stacks with lines such as "-----+-----". Each stack begins
+	// with the time that was spent in it.
 	for _, stack := range regexp.MustCompile(`-+\+-+\n`).Split(string(out), -1) {
 		first, _, _ := strings.Cut(strings.TrimSpace(stack), " ")
 		spent, err := time.ParseDuration(first)

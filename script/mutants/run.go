@@ -87,6 +87,7 @@ func judge(suite []string, mutated, original suiteRunner) (verdict, error) {
 	if output == "" {
 		return verdict{detail: "NOT CAUGHT"}, nil
 	}
+	// If a simulator has failed, repeat only its failing seed.
 	if m := replayLine.FindStringSubmatch(output); m != nil {
 		suite = append(slices.Clone(suite), "-seed", m[1])
 	}
@@ -131,7 +132,8 @@ func (b *builder) build(ctx context.Context, binary, pkg string, flags ...string
 	return nil
 }
 
-// run runs a suite's test binary. Like a runner, it returns the output if the suite failed, and "" if it passed.
+// run runs a suite's test binary. Like a suiteRunner, it returns the output if the
+// suite failed, and "" if it passed.
 func (b *builder) run(ctx context.Context, binary string, suite []string) (string, error) {
 	args := []string{"-test.failfast", "-test.timeout", suiteTimeout.String()}
 	for _, a := range suite[1:] {

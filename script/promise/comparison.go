@@ -9,8 +9,10 @@ import (
 	"strings"
 )
 
-// comparisonSuites returns the comparison suites for a release. Unlike the other suites, they come from the working tree.
-// They give the same input to the release and to the current code, and compare the results.
+// comparisonSuites returns the comparison suites for a release. The command promise
+// normally runs an earlier release's own tests against the current code. The
+// comparison suites instead come from the working tree. They give the same input to
+// the release and to the current code, and compare the results.
 func comparisonSuites(commit string) []*suite {
 	args := []string{"-release", commit}
 	return []*suite{

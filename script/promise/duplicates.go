@@ -8,6 +8,12 @@ import (
 	"strings"
 )
 
+// The command promise runs the tests of every earlier release against the current
+// code. A suite is the tests of one package of one release. Most tests are the same
+// in several releases, and this file avoids repeating them. Two tests are the same
+// if they have the same fingerprint, a hash of the test's source and of the helpers
+// that it uses.
+
 // leaveOutDuplicates removes a test from its suite if a later release has the same test unchanged, so that the test
 // runs only once. With changedOnly, it also removes the tests that are unchanged in the working tree. Removed tests are
 // still compiled. releases must be sorted newest first.
@@ -40,6 +46,9 @@ func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 			var kept []string
 			for _, name := range s.tests {
 				f, hasFingerprint := fingerprintByTest[name]
+				// Always keep a test that has no fingerprint, because it reads files
+				// that may differ. Also keep a test that is listed as expected to
+				// fail, because its suite checks that the failure occurs.
 				if !hasFingerprint || s.hasDifference(name) {
 					kept = append(kept, name)
 					continue
@@ -58,7 +67,8 @@ func leaveOutDuplicates(releases []*release, changedOnly bool) error {
 	return nil
 }
 
-// hasDifference reports whether a difference is listed for a top-level test or one of its subtests.
+// hasDifference reports whether a difference, that is, an expected failure, is
+// listed for a top-level test or one of its subtests.
 func (s *suite) hasDifference(test string) bool {
 	return slices.ContainsFunc(s.differences, func(d difference) bool {
 		return slices.ContainsFunc(d.Tests, func(pattern string) bool {

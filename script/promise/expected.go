@@ -13,6 +13,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// The command promise runs the tests of each earlier release against the current
+// code, to show that users' programs keep working. This file reads the list of
+// exceptions that each release has.
+
 // incompatibleChanges names the incompatible changes that docs/upgrading.md describes. The list is closed: any other
 // change must keep users' programs working.
 var incompatibleChanges = []string{

@@ -16,8 +16,10 @@ import (
 	"strings"
 )
 
-// fingerprint is a hash of a test's source, and of all declarations in its package's test files that the test may use.
-// Two tests with the same fingerprint are duplicates.
+// fingerprint is a hash of a test's source, and of all declarations in its package's
+// test files that the test may use. Tests of different releases that have the same
+// fingerprint are duplicates, so only one of them needs to run against the current
+// code.
 type fingerprint [sha256.Size]byte
 
 var (

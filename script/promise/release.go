@@ -20,14 +20,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
-// release holds the test suites of one release. They run in a temporary tree that contains the current code.
+// release holds the test suites of one earlier release of Qiao, with one suite for
+// each package. They run in a temporary tree that contains the current code, to
+// check that it is still compatible. Only black-box tests, which use just the public
+// API, are run.
 type release struct {
 	Commit string
 	Suites []*suite
 	// WhiteBox counts the tests that are left out because they may depend on internals. These are the tests declared
 	// inside a supported package, and all tests of unsupported packages.
 	WhiteBox int
-	// Reworded counts the text replacements that were applied to the selected tests.
+	// Reworded counts the text replacements that were applied to the selected tests,
+	// to adapt them to messages whose wording has changed.
 	Reworded int
 }
 
@@ -123,8 +127,9 @@ func (r *release) addTests(tree, dir string, tests []string) {
 	s.tests = append(s.tests, tests...)
 }
 
-// applyExpectations assigns the omissions and differences in e to their suites. It returns an error for an entry that could never
-// apply.
+// applyExpectations assigns the omissions (tests that are not run) and the
+// differences (expected failures) in e to their suites. It returns an error for an
+// entry that could never apply.
 func (r *release) applyExpectations(e expectations) error {
 	for _, o := range e.LeftOut {
 		s := r.findSuite(o.Package)
@@ -149,6 +154,8 @@ func (r *release) failed() bool {
 	return slices.ContainsFunc(r.Suites, func(s *suite) bool { return len(s.Problems) > 0 })
 }
 
+// testNamePattern matches the names that go test runs: "Test" or "Fuzz", not
+// followed by a lower-case letter.
 var testNamePattern = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
 
 // declaredTests returns the functions of a file that go test runs on this platform,

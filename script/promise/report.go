@@ -14,8 +14,10 @@ import (
 // maxOutputLines is the number of output lines that the report shows for one failure.
 const maxOutputLines = 30
 
-// report prints results as they arrive, as text or as one JSON object per line. It ignores write errors, because the
-// exit code still shows whether the check has passed.
+// report prints the results of running earlier releases' tests against the current
+// code. It prints them as they arrive, as text or as one JSON object per line. It
+// ignores write errors, because the exit code still shows whether the check has
+// passed.
 type report struct {
 	w    io.Writer
 	json bool

@@ -17,7 +17,8 @@ import (
 // sampleWithGeneratedCode is the sample whose generated code is not committed, so go generate must run before its tests.
 const sampleWithGeneratedCode = "samples/orms/withent"
 
-// runner runs suites with the go command.
+// runner runs suites with the go command. A suite is the tests of one package of an
+// earlier release, which run against the current code.
 type runner struct {
 	jobs        int
 	compileOnly bool

@@ -7,7 +7,9 @@ import (
 	"slices"
 )
 
-// suite holds the black-box tests of one package of one release, and their results.
+// suite holds the black-box tests of one package of an earlier release, and their
+// results against the current code. A difference is a failure that is listed as
+// expected for that release, for example because a bug fix has changed the result.
 type suite struct {
 	Commit   string  `json:"release"`
 	Package  string  `json:"package"`

@@ -19,6 +19,10 @@ import (
 	"strings"
 )
 
+// The command promise runs an earlier release's tests against the current code. This
+// file writes the combined tree in which they run: a copy of the working tree whose
+// tests, samples and test helpers are replaced with those of the release.
+
 // A release's internal packages, which include its test helpers, are copied to internal/release/. There they do not
 // collide with the current internal packages.
 const (
@@ -27,14 +31,17 @@ const (
 	importPrefix          = `"github.com/qiao-tx/qiao/`
 )
 
-// newRelocator returns a replacer that rewrites the paths of internal packages in a release's files. Shared packages get
-// their current path (see expectations.Shared), and all other internal packages move to releaseInternalPrefix.
+// newRelocator returns a replacer that rewrites the paths of internal packages in a
+// release's files. shared maps old paths to current paths, for the packages whose
+// state or types the tests must share with the current code. All other internal
+// packages move to releaseInternalPrefix.
 func newRelocator(shared map[string]string) (*strings.Replacer, error) {
 	var pairs []string
 	for oldPath, newPath := range shared {
 		if _, err := os.Stat(newPath); err != nil {
 			return nil, fmt.Errorf("give the present path of %s under the key shared: %w", oldPath, err)
 		}
+		// Import the package under its old name, because it may have been renamed.
 		pairs = append(pairs, importPrefix+oldPath+`"`, path.Base(oldPath)+" "+importPrefix+newPath+`"`)
 	}
 	pairs = append(pairs,

@@ -16,6 +16,7 @@ import (
 
 // writeSBOMs writes a software bill of materials (SBOM) for each program to dir. Each file is named after its program.
 func (s source) writeSBOMs(p platform, programs []string, dir string) error {
+	// For example, the suffix is "_1.2.3_linux_amd64.cdx.json".
 	suffix := strings.TrimPrefix(s.fileName(p.os+"_"+p.arch, ".cdx.json"), "qiao")
 	for _, program := range programs {
 		name := strings.TrimSuffix(filepath.Base(program), ".exe")

@@ -46,6 +46,9 @@ func testChanged(ctx context.Context, r *report, args []string) error {
 	if err != nil {
 		return err
 	}
+	// The selection sorts the packages into sets. near contains or directly imports
+	// the changed code, dependent is affected less directly, and unknown may read
+	// any file. pageTests are single tests that read a changed Markdown page.
 	s := selectAffected(packages, files)
 	fmt.Print(s)
 	s.reportGaps(r)
@@ -95,7 +98,7 @@ func testDirs(ctx context.Context, r *report, modules, dirs []string, t invocati
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
 		t.module = m
 		t.packages = patterns[m]
-		testInParallel(ctx, r, t, 2)
+		testInParallel(ctx, r, t, 2) // two more packages at a time than there are CPUs
 	}
 }
 

@@ -37,6 +37,8 @@ func (u cpuUsage) sample(root string) {
 		dir, err := os.Readlink(filepath.Join(process, "cwd"))
 		below, inside := strings.CutPrefix(dir, root+"/")
 		parent, seconds := statOf(process)
+		// Count only the binaries that the go command has started, and not their
+		// children, whose time is added to their parent's.
 		if name, _ := os.ReadFile("/proc/" + parent + "/comm"); err == nil && inside && string(name) == "go\n" {
 			u[below] = max(u[below], seconds)
 		}

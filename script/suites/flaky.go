@@ -56,6 +56,8 @@ func testFlaky(ctx context.Context, r *report, args []string) error {
 		t.environment, t.count = environment, *count
 		t.flags = append(slices.Clone(t.flags), "-cpu=1,4")
 		// Running packages in parallel also reveals interference through the servers that they share.
+		// Each test runs count times with each of the two numbers of CPUs, so the
+		// timeout grows by 2*count.
 		t.runFlags = []string{"-vet=off", fmt.Sprint("-timeout=", time.Duration(2**count)*packageTimeout), fmt.Sprint("-p=", runtime.NumCPU())}
 		if *only != "" {
 			t.runFlags = append(t.runFlags, "-run="+*only)

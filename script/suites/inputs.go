@@ -42,6 +42,8 @@ func treeHash() (string, error) {
 // serverHash returns a hash of the qiao program's sources and the Go version. It leaves out the samples, which only the
 // program's demo uses.
 func serverHash(ctx context.Context) (string, error) {
+	// This go list template prints the Go files and embedded files of each package
+	// in the main module, one per line.
 	const sources = `{{if and .Module .Module.Main}}{{$package := .ImportPath}}{{range .GoFiles}}{{$package}}/{{.}}
 {{end}}{{range .EmbedFiles}}{{$package}}/{{.}}
 {{end}}{{end}}`

@@ -68,9 +68,10 @@ func withRaceExemptions(flags []string) []string {
 	return flags
 }
 
-// sequential records whether a package and its tests start no goroutines. The race detector can find nothing in such a
-// package, and only makes its tests several times slower. A package that is not listed here counts as sequential if
-// script/tidy marks it as pure.
+// sequential records whether a package and its tests start no goroutines. The race
+// detector can find nothing in such a package, and only makes its tests several
+// times slower. A package that is not listed here counts as sequential if
+// script/tidy marks it as pure, which forbids goroutines.
 var sequential = map[string]bool{
 	"test/history":                false, // its tests run concurrent transactions
 	"datasource/internal/counter": false, // likewise

@@ -233,6 +233,7 @@ func (r *report) printFailures() {
 		if n := times[f.name]; n > 1 {
 			name = fmt.Sprintf("%s, %d times", f.name, n)
 		}
+		// Print each name only the first time: deleting its count marks it as printed.
 		if times[f.name] > 0 {
 			r.printLine("%s: %s", name, cmp.Or(f.rerun, "see above"))
 		}

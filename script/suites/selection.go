@@ -61,6 +61,9 @@ func selectAffected(packages map[string]*dependencies, files []string) selection
 		}
 	}
 	rebuilt := withImporters(packages, sources)
+	// Tests that only run the server are not affected by the samples, although the
+	// qiao program links them for its demo. So leave the samples out when deciding
+	// whether the server has changed.
 	product := maps.Clone(sources)
 	maps.DeleteFunc(product, func(dir string, _ bool) bool { return topOf(dir) == "samples" })
 	serverChanged := withImporters(packages, product)[programDir]
@@ -134,6 +137,8 @@ func compiledFrom(packages map[string]*dependencies, file string) (dirs []string
 		module = path.Dir(file)
 	}
 	for dir, p := range packages {
+		// If file is no go.mod or go.sum, module is "", and no directory has the
+		// prefix "/".
 		inModule := module == "." || strings.HasPrefix(dir+"/", module+"/")
 		embedded := slices.ContainsFunc(p.embeds, func(pattern string) bool { return matches(pattern, file) })
 		if inModule || embedded {
@@ -147,6 +152,7 @@ func compiledFrom(packages map[string]*dependencies, file string) (dirs []string
 // are ignored, because they do not propagate a change to further packages.
 func withImporters(packages map[string]*dependencies, dirs set) set {
 	all := maps.Clone(dirs)
+	// Repeat until a pass adds no package.
 	for size := 0; size < len(all); {
 		size = len(all)
 		for dir, p := range packages {

@@ -72,6 +72,8 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
+	// The other modules form a queue. One goroutine works on it from the start, and
+	// the two groups of the root module join in when they have finished.
 	others := make(chan string, len(modules))
 	for _, m := range slowestFirst(slices.Clone(modules[1:])) {
 		others <- m
@@ -89,7 +91,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 		{module: ".", packages: rest, environment: environment},
 	} {
 		running.Go(func() {
-			testInParallel(ctx, r, t, 1)
+			testInParallel(ctx, r, t, 1) // one more package at a time than there are CPUs
 			testOthers()
 		})
 	}
@@ -153,6 +155,8 @@ func prepare(ctx context.Context, r *report, servers func() ([]string, error)) (
 		})
 	}
 	<-built
+	// The file races-of-others tells the race detector to ignore known races in
+	// third-party libraries.
 	races := r.path("races-of-others")
 	err = errors.Join(err, os.WriteFile(races, []byte(testenv.RacesOfOthers), 0o644))
 	// By default, the race detector makes each process sleep for a second when it exits.

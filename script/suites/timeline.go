@@ -12,7 +12,9 @@ import (
 // minTimelineDuration is the minimum time that a command must take to appear in the summary's timeline.
 const minTimelineDuration = 10 * time.Second
 
-// commandStep runs a command as a step.
+// commandStep runs a command as a step, which the summary counts like a test. A long
+// command also appears in the timeline, the summary's list of when each command
+// began and ended.
 func (r *report) commandStep(ctx context.Context, name string, args ...string) {
 	r.step(name, func() (string, error) {
 		cmd, err := command(ctx, nil, args...)

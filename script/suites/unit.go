@@ -28,7 +28,7 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	environment, err := prepare(ctx, r, nil)
+	environment, err := prepare(ctx, r, nil) // start no database servers
 	if err != nil {
 		return err
 	}

@@ -5,7 +5,9 @@ import (
 	"strings"
 )
 
-// headKeys returns the names and the quoted values of package protocol's Head constants.
+// headKeys returns the names and the quoted values of package protocol's Head
+// constants. They are the keys of the head map, the key-value headers of a Seata
+// message.
 func (t *checker) headKeys() map[string]bool {
 	keys := map[string]bool{}
 	if t.packages["protocol"] == nil {

@@ -9,7 +9,9 @@ import (
 	"strings"
 )
 
-// setPackages indexes the table of packages by path, and reports duplicate rows.
+// setPackages indexes the table of packages by path, and reports duplicate rows. The
+// table, in layers.go, lists each package with the packages that it may import, and
+// says whether it is pure: free of goroutines, the clock, randomness and I/O.
 func (t *checker) setPackages(rows []Package) {
 	t.rows = make(map[string]Package, len(rows))
 	for _, row := range rows {

@@ -15,9 +15,14 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Store is the part of the coordinator's store that holds the accounts. Several servers may share it. See
-// storage.Movable for the semantics of the methods. On a server that does not perform the writes itself, such as a
-// follower in a cluster, Notes may return slightly stale data.
+// Store is the part of the coordinator's store that holds the accounts. Several
+// servers may share it. It stores notes, which are small key-value records that are
+// grouped by kind. One note, the accounts document, holds all accounts as JSON. Each
+// session and each access token has a note of its own.
+//
+// Notes lists the notes of a kind, and SwapNote is a compare-and-swap of one note
+// (see storage.Movable). On a server that does not perform the writes itself, such
+// as a follower in a cluster, Notes may return slightly stale data.
 type Store interface {
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)
 	SwapNote(ctx context.Context, old string, n storage.Note) error
@@ -209,7 +214,9 @@ func (a *Accounts) edit(callerCtx context.Context, r operator.Record, change fun
 		if err != nil {
 			return err
 		}
-		// The new document replaces the previous change's audit record, so that record must be in the audit log first.
+		// The document carries the audit record of its latest change in the field
+		// Last, so that a crash cannot lose that record. The new document replaces
+		// it, so the previous record must be in the audit log first.
 		if err := a.flushAudit(ctx, v.document); err != nil {
 			return err
 		}
@@ -239,7 +246,8 @@ func (a *Accounts) edit(callerCtx context.Context, r operator.Record, change fun
 	}
 }
 
-// withRetry calls audit.Insist with a timeout that is short enough for a waiting user.
+// withRetry calls write, and repeats it while the store is temporarily unable to
+// write (see audit.Insist). Its timeout is short enough for a waiting user.
 func withRetry(ctx context.Context, write func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
@@ -267,7 +275,7 @@ func (a *Accounts) List(ctx context.Context) ([]operator.Account, error) {
 	}
 	sessionCounts := make(map[string]int)
 	for _, s := range v.sessions {
-		isLocal := s.Key != ""
+		isLocal := s.Key != "" // the session of a user of an external identity provider has no Key
 		if s.valid(v, a.cfg.Clock(), a.cfg.Idle) && isLocal {
 			sessionCounts[s.Name]++
 		}

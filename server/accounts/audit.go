@@ -26,6 +26,8 @@ func (a *Accounts) now() time.Time { return a.cfg.Clock().UTC().Truncate(time.Mi
 // first stored in the document, atomically with the change. The next change or server start calls flushAudit again,
 // which has no effect if the record is already in the log.
 func (a *Accounts) flushAudit(ctx context.Context, p accountsDocument) error {
+	// A record older than audit.Keep may have been deleted from the log as outdated,
+	// so it is not written again.
 	if p.Last == nil || a.now().Sub(p.Last.At) > audit.Keep {
 		return nil
 	}

@@ -115,6 +115,8 @@ func (a *Accounts) FirstToken() string {
 // AddFirst creates an administrator if n has the correct bootstrap token. The token can be used only once. from is the
 // client's address.
 func (a *Accounts) AddFirst(ctx context.Context, n operator.FirstAccount, from string) error {
+	// Wrong tokens are rate-limited like wrong passwords. The empty name makes the
+	// limit apply to the address alone.
 	if err := a.limiter.begin(a.cfg.Clock(), "", from); err != nil {
 		return err
 	}

@@ -73,8 +73,10 @@ func (h hasher) format(salt, sum string) string {
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memory, hashPasses, hashThreads, salt, sum)
 }
 
-// dummyHash returns a hash to check the password against when the account does not exist. The response then takes as
-// long as for an existing account, so its timing does not reveal which names exist.
+// dummyHash returns a hash to check the password against when the account does not
+// exist. The response then takes as long as for an existing account, so its timing
+// does not reveal which names exist. The two strings are a salt and a sum of the
+// usual sizes, all zero, in Base64.
 func (h hasher) dummyHash() string { return h.format(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
 
 // matches reports whether password matches a stored hash.

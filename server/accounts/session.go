@@ -19,14 +19,18 @@ type Person struct {
 	Role operator.Role
 	// Token is true if the user authenticated with an access token instead of a session.
 	Token bool
-	// key is the account's Key at the time of authentication. It is empty for a user of an external identity provider.
+	// key is the account's Key at the time of authentication. An account gets a new
+	// random Key with each new password, so comparing keys detects a change of
+	// password. key is empty for a user of an external identity provider.
 	key string
 }
 
 // Local reports whether the user has a local account, as opposed to an identity at an external provider.
 func (p Person) Local() bool { return p.key != "" }
 
-// session is the stored form of a login session. Its note is keyed by the digest of the session's secret.
+// session is the stored form of a login session. It is kept in a note, a small
+// key-value record in the coordinator's store. The note's key is the digest of the
+// session's secret.
 type session struct {
 	Name string `json:"name"`
 	// Key is the account's Key at login. For a user of an external identity provider, Key is empty and Role is set
@@ -52,6 +56,7 @@ func (v *snapshot) person(name, key string, role operator.Role) (Person, bool) {
 	if !exists || a.Key != key {
 		return Person{}, false
 	}
+	// A local session has no role of its own, and so takes the account's current role.
 	if role == "" || !a.Role.Includes(role) {
 		role = a.Role // a token never has a higher role than its owner
 	}
@@ -140,7 +145,7 @@ func (a *Accounts) openSession(ctx context.Context, s session) (secret string, e
 	secret = newSecret()
 	s.Used = now.Unix()
 	s.Ends = now.Add(a.cfg.Longest).Unix()
-	if err := a.swap(ctx, storage.NoteSession, digest(secret), "", s); err != nil {
+	if err := a.swap(ctx, storage.NoteSession, digest(secret), "" /* old */, s); err != nil {
 		return "", unavailable(err)
 	}
 	a.invalidateCache()
@@ -165,10 +170,11 @@ func sessionsToEvict(v *snapshot, next *session, now time.Time, idle time.Durati
 	return append(evicted, sameUser[:excess]...)
 }
 
-// deleteIfUnchanged deletes a session or token if it is unchanged since the snapshot v. It is not an error if it has been deleted or
-// renewed in the meantime.
+// deleteIfUnchanged deletes a session or token if it is unchanged since the snapshot
+// v. If it has been deleted or renewed in the meantime, the compare-and-swap fails
+// with storage.ErrMoved, which is ignored.
 func (a *Accounts) deleteIfUnchanged(ctx context.Context, v *snapshot, kind, key string) error {
-	if err := a.swap(ctx, kind, key, v.rawNotes[key], nil); err != nil && !errors.Is(err, storage.ErrMoved) {
+	if err := a.swap(ctx, kind, key, v.rawNotes[key], nil /* value */); err != nil && !errors.Is(err, storage.ErrMoved) {
 		return unavailable(err)
 	}
 	return nil

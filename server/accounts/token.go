@@ -13,11 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// token is the stored form of an access token, the credential that commands and scripts use. Its note is keyed by the
-// digest of the token's secret.
+// token is the stored form of an access token, the credential that commands and
+// scripts use. It is kept in a note, a small key-value record in the coordinator's
+// store. The note's key is the digest of the token's secret.
+//
+// Name is the owner's name. Key is a copy of the random value that the owner's
+// account gets with each new password, so a change of password invalidates the
+// token. Key is empty for a user of an external identity provider. Made and Ends are
+// in Unix seconds.
 type token struct {
 	Name  string        `json:"name"`
-	Key   string        `json:"key,omitempty"` // see session.Key
+	Key   string        `json:"key,omitempty"`
 	Role  operator.Role `json:"role"`
 	About string        `json:"about"`
 	Made  int64         `json:"made"`
@@ -112,7 +118,7 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 	if err := a.recordToken(ctx, By{p.Name, from}, operator.AddToken, t, made.ID); err != nil {
 		return made, err
 	}
-	if err := a.swap(ctx, storage.NoteToken, key, "", t); err != nil {
+	if err := a.swap(ctx, storage.NoteToken, key, "" /* old */, t); err != nil {
 		return made, unavailable(err)
 	}
 	a.invalidateCache()

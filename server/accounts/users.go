@@ -19,9 +19,10 @@ const (
 	maxNameBytes = 64
 )
 
-// accountsDocument is the accounts document, which holds all accounts in a single note. The note is updated by compare-and-swap.
-// Rules that span several accounts, such as "at least one administrator remains", therefore hold even under concurrent
-// changes.
+// accountsDocument holds all accounts in a single note, which is a key-value record
+// in the coordinator's store. The note is updated by compare-and-swap. Rules that
+// span several accounts, such as "at least one administrator remains", therefore
+// hold even under concurrent changes.
 type accountsDocument struct {
 	// Revision increases with every change, so that no two versions of the document have the same text.
 	Revision uint64             `json:"revision"`

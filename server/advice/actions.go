@@ -10,6 +10,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// When a transaction is stuck, the console and `qiao tx show` list the actions that
+// an operator can take. This file chooses them:
+//   - Retry sends the phase-two requests again now.
+//   - Stop ends the automatic retries, and Resume starts them again.
+//   - Rollback rolls back an undecided transaction, or makes a saga undo its steps.
+//   - Resolve declares one branch finished, after a repair by hand (see manual.go).
+//
+// A transaction is called parked if the coordinator no longer retries it, and waits
+// for an operator. A txn.Problem is a branch's last failure in phase two. It is
+// final if the service has said that a retry cannot help.
+
 // Advice holds the actions that an operator can take on a transaction, and the precautions to observe.
 type Advice struct {
 	Actions []operator.Offer
@@ -107,8 +118,9 @@ func consequence(s *storage.State, kind operator.Kind) string {
 	return "All changes of the transaction are undone, and its rows are free afterwards. It cannot be committed any more."
 }
 
-// repairBeforeRetry returns a sentence about the repair that must precede a retry, if the services would otherwise fail
-// again. It returns "" if none is needed.
+// repairBeforeRetry returns a sentence about the repair that must precede a retry,
+// if the services would otherwise fail again. It returns "" if none is needed. The
+// status BranchUnknown means that a service did not respond, so no cause is known.
 func repairBeforeRetry(s *storage.State) string {
 	for _, p := range txn.Problems(s) {
 		b := s.Branch(p.Branch)

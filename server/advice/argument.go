@@ -21,6 +21,8 @@ func Argument(b *storage.Branch) string {
 	if json.Unmarshal([]byte(b.ApplicationData), &data) != nil || data.ActionContext == nil {
 		return b.ApplicationData
 	}
+	// An argument that is not a JSON object is stored under this one key. An
+	// object's members are instead mixed with the metadata.
 	if scalar, ok := data.ActionContext["qiao::argument"]; ok {
 		return string(scalar)
 	}

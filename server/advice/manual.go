@@ -13,6 +13,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file advises an operator on how to finish a branch by hand when its phase two
+// keeps failing. For example, a TCC cancel fails every time because of a bug. The
+// operator stops the retries, does the cancel's work by hand, and then resolves the
+// branch, which tells the coordinator that the branch is finished.
+//
+// The advice depends on these facts:
+//   - The transaction is parked if the coordinator no longer retries it.
+//   - A txn.Problem is a branch's last failure. It is final if the service has said that
+//     a retry cannot help. Its status is BranchUnknown if the service did not respond.
+//   - a.report is the service's answer to the question of whether it is still working on
+//     the transaction. If report.Error is set, the service could not tell.
+
 // A manual repair is advised only when the service cannot do the same work at the same time or later: the retries must
 // be stopped, and no call may be in flight. Otherwise the work could be done twice.
 //
@@ -60,7 +72,9 @@ func (a *adviser) adviseSagaRepair(saga *storage.Branch) {
 	if step.Nested {
 		nested = "The step is a nested saga: this applies to the call that fails in it, and to all its calls that would follow. "
 	}
-	wrongDirection := step.Undo == txn.Commits(a.state) // the step undoes although the saga commits, or the reverse
+	// wrongDirection is true if the failing call is a compensation although the saga
+	// is going forward, or the reverse.
+	wrongDirection := step.Undo == txn.Commits(a.state)
 	switch {
 	case !a.connected(saga):
 		a.Note = "Start the saga's application, and look again: only its log shows what is left to do. " + alreadyDone
@@ -100,6 +114,8 @@ func (a *adviser) adviseTCCRepair(b *storage.Branch) {
 		Input:          Argument(b), Statement: txn.FenceStatement(a.state, b),
 	}
 
+	// The instructions depend on the fence. A participant over HTTP does not declare
+	// whether it has one, so it gets a statement and instructions for both cases.
 	instructions := wasTried + "Do the call's work by hand, then resolve the branch. " + checkFirst
 	if txn.HasFence(b) {
 		instructions = byFence + "Then resolve the branch. "
@@ -119,6 +135,8 @@ func (a *adviser) adviseTCCRepair(b *storage.Branch) {
 	case a.report.Error != "":
 		a.Note = cannotTell + stopAll + " " + alreadyDone + "\n" + a.report.Error
 	case !a.connected(b), unanswered && protocol.IsHTTPClient(b.ClientID):
+		// A disconnected service, or an HTTP participant that has not responded, may
+		// still be running the call.
 		a.offerResolve(b.ID, work, "Make sure that the service's processes have ended, and are not just cut off. "+instructions+branchEnds)
 	case unanswered && work.Statement == "":
 		a.Note = "The last request was not answered, and may have succeeded: let the retries go on to find out. " + stopAll
@@ -159,6 +177,8 @@ func rowsAlreadyUndone(p txn.Problem) bool {
 // offerResolve offers to resolve a branch, if the state machine would accept that. work describes the manual work to do
 // first, and may be nil.
 func (a *adviser) offerResolve(branch int64, work *operator.Work, consequence string) {
+	// The state machine resolves a saga's step only through the saga's connected
+	// application, so Reachable is set for a saga.
 	if !wouldAccept(a.state, a.now, txn.Operate{Ask: txn.AskResolve, Branch: branch, Reachable: txn.IsSaga(a.state)}) {
 		return
 	}

@@ -35,8 +35,10 @@ func Refused(r *txn.Refusal) error {
 	return &operator.Error{Code: code, Message: r.Message, Remedy: remedy}
 }
 
-// Unresolved returns the error for a resolve action after which branch b still has problem p. served is true if the
-// branch's service is connected.
+// Unresolved returns the error for a resolve action after which branch b still has
+// problem p. With a resolve action, an operator declares that a branch has been
+// repaired by hand, and the branch's service may then have to verify that. served is
+// true if the branch's service is connected.
 func Unresolved(s *storage.State, b *storage.Branch, p txn.Problem, served bool) error {
 	cause := strings.ReplaceAll(p.Why(), b.ResourceID, protocol.HideCredentials(b.ResourceID))
 	return &operator.Error{
@@ -55,8 +57,11 @@ func Unanswered(x string, branch int64) error {
 
 // repairRemedy returns instructions for bringing a branch into a state that its service accepts as finished.
 //
-// It suggests manual work only if the service cannot finish the branch by itself. For example, an operator who deleted
-// an undo record merely because the service is down would keep half of a transaction that is being rolled back.
+// It suggests manual work only if the service cannot finish the branch by itself.
+// For example, an operator who deleted an undo record merely because the service is
+// down would keep half of a transaction that is being rolled back. p.Final means
+// that the service has said that a retry cannot help. In the texts, an "order" is a
+// phase-two request.
 func repairRemedy(s *storage.State, b *storage.Branch, p txn.Problem, served bool) string {
 	switch {
 	case b.Type == protocol.TypeSaga && txn.IsStopped(s):

@@ -27,6 +27,8 @@ func (s *Server) act(ctx context.Context, q *request) (any, error) {
 
 	var answer any
 	var err error
+	// A follower fetches the details from the leader, as it does for any other
+	// request to show a transaction.
 	if s.isFollower() {
 		leader := s.peerClient.forNode(s.cfg.Cluster.Leader())
 		leader.HTTP.Timeout = max(leader.HTTP.Timeout, leaderTimeout) // the leader may query the services

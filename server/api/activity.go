@@ -135,6 +135,8 @@ func (s *Server) activity(ctx context.Context, q *request) (any, error) {
 		}
 	}
 
+	// The node that merges the results counts the backlog itself, so a request from
+	// that node needs no new count.
 	var backlog *operator.Backlog
 	if !q.fromPeer {
 		backlog = s.backlog()

@@ -33,6 +33,8 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 	if report.Failed {
 		details.InquiryError = report.Error
 	}
+	// Awaits is set if the saga is waiting for a signal or a timer. It has no call
+	// in flight then, so the state that began last is no longer running.
 	if details.Awaits != "" && len(details.Sagas) > 0 {
 		markPassed(details.Sagas[len(details.Sagas)-1].States)
 	}

@@ -154,8 +154,10 @@ func (s *Server) submit(ctx context.Context, q *request, m protocol.Message, hea
 	}
 }
 
-// errorOf converts the coordinator's response to an API error, or to nil on success. A failure that is not known to be
-// permanent is reported as retryable.
+// errorOf converts the coordinator's response to an API error, or to nil on success.
+// A failure that is not known to be permanent is reported as retryable. The advice
+// "do not run the try" is for a caller that was enlisting a TCC branch: the
+// transaction is unknown or decided, so nobody would confirm or cancel that try.
 func (q *request) errorOf(m protocol.Message, head map[string]string) error {
 	result, _ := protocol.ResultOf(m)
 	switch {

@@ -71,6 +71,8 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 
 	timeout := cmp.Or(body.TimeoutMillis, defaultTimeoutMillis)
 	digest := sha256.Sum256(fmt.Appendf(nil, "%d\n%s\n%s", timeout, body.Name, body.BusinessKey))
+	// The claim is the record that the coordinator stores under the idempotency key,
+	// atomically with the begin.
 	claim := storage.Claim{
 		Key: q.keyHash, Digest: [8]byte(digest[:]), ExpiresAt: time.Now().Add(s.cfg.Applications.KeyRetention).UnixMilli() + timeout,
 	}
@@ -81,6 +83,8 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	}
 
 	q.xid = m.(*protocol.GlobalBeginResult).XID
+	// If the key was already in use, the response has the claim of the earlier
+	// request, and q.xid is the earlier transaction.
 	earlier, repeated := storage.ParseClaim(ext.ParseBegin(head).Idempotency)
 	if !repeated {
 		return progressOf(q.xid, protocol.StatusBegin)

@@ -74,6 +74,8 @@ func (s *Server) authorize(httpReq *http.Request, requiredRole operator.Role) (a
 		return accounts.Person{}, s.authorizeWithoutAccounts(httpReq, requiredRole)
 	}
 	protected, err := s.cfg.Accounts.Protected(httpReq.Context())
+	// A route that is open to anyone, such as the login, must not fail just because
+	// the accounts cannot be read.
 	if err != nil && requiredRole != roleAnyone {
 		return accounts.Person{}, err
 	}
@@ -162,7 +164,7 @@ func (s *Server) login(ctx context.Context, q *request) (any, error) {
 		return nil, err
 	}
 	q.responseHeader.Set("Set-Cookie", s.sessionCookie(q.httpRequest, secret))
-	q.user, err = s.cfg.Accounts.Session(ctx, secret, false)
+	q.user, err = s.cfg.Accounts.Session(ctx, secret, false /* active */)
 	if err != nil {
 		return nil, err
 	}
@@ -306,6 +308,8 @@ func (s *Server) finishSignOn(ctx context.Context, q *request) (any, error) {
 		loginState = stateCookie.Value
 	}
 	name, role, err := s.cfg.SignOn.End(ctx, loginState, q.query)
+	// End may return an error that asks for a second attempt at the provider, with a
+	// new URL and state.
 	var retryable interface {
 		Retry() (address, loginState string)
 	}

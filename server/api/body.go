@@ -45,6 +45,8 @@ func (r *route) readBody(w http.ResponseWriter, httpReq *http.Request, into any)
 			Code: operator.CodeBadRequest, Message: "the request does not say that its body is JSON", Remedy: "send the header Content-Type: application/json",
 		}}
 	case err != nil && r.optionalBody: // a badly encoded cause must not prevent a rollback
+		// The only optional body is that of a rollback request, which gives the
+		// cause. Use its raw bytes.
 		body = data
 	case err != nil:
 		return badRequest("send it uncompressed in UTF-8, or name its encoding, as in Content-Type: application/json; charset=GBK", err.Error())
@@ -59,6 +61,8 @@ func (r *route) readBody(w http.ResponseWriter, httpReq *http.Request, into any)
 // declared by charset, which comes from the Content-Type header.
 func toUTF8(data []byte, charset string) ([]byte, error) {
 	detected, err := textfile.Decode(data)
+	// Use the declared code page if the body is not valid Unicode, or if the body
+	// seems to be valid Unicode only by chance.
 	declared := codePage(charset)
 	useDeclared := declared != nil && (err != nil || !mislabelled(data, detected, declared))
 	if useDeclared {
@@ -92,14 +96,18 @@ func codePage(charset string) encoding.Encoding {
 // Some HTTP clients declare their platform's code page regardless of what they send. data is the raw body, and detected
 // is the result of decoding it as Unicode.
 //
-// Only multi-byte code pages such as GBK produce valid UTF-8 by chance. When they do, the result nearly always consists
-// of two-byte characters that do not form a word. In every other case the declaration is assumed to be wrong.
+// Only multi-byte code pages such as GBK produce valid UTF-8 by chance. When they
+// do, the result nearly always consists of two-byte characters that do not form a
+// word. In every other case the declaration is assumed to be wrong. That includes
+// the case in which data differs from detected, because the body is in another
+// Unicode form than plain UTF-8.
 func mislabelled(data, detected []byte, declared encoding.Encoding) bool {
 	_, isSingleByteCharset := declared.(*charmap.Charmap)
 	hasLongRunes := bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
 	return isSingleByteCharset || !bytes.Equal(data, detected) || hasLongRunes || alphabeticWord.Match(data)
 }
 
+// accented matches one accented Latin letter.
 const accented = `[À-ÖØ-öø-žȘ-ț]`
 
 // alphabeticWord matches two-byte UTF-8 characters that look like part of a real word or quantity. Such text is
@@ -121,6 +129,7 @@ func decodeObject(body []byte, into any) error {
 	}
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.UseNumber()
+	// The first token is nil if the body is JSON's null, which counts as an empty object.
 	if first, _ := d.Token(); first != nil && first != json.Delim('{') {
 		return errors.New("it must be a JSON object, {…}")
 	}

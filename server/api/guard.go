@@ -23,6 +23,8 @@ func (s *Server) authorizeWithoutAccounts(r *http.Request, requiredRole operator
 		return nil
 	}
 	from, _ := netip.ParseAddrPort(r.RemoteAddr)
+	// A proxy on this machine, such as a service mesh's sidecar, also connects from
+	// a loopback address, but on behalf of remote clients.
 	if loopback.Proxied(from.Addr(), s.cfg.DistrustLoopback) {
 		return apiError(operator.CodeForbidden, "make accounts: qiao account first --help",
 			"actions need an account when they come through a sidecar, or when distrust-loopback is set")
@@ -31,6 +33,8 @@ func (s *Server) authorizeWithoutAccounts(r *http.Request, requiredRole operator
 	if !fromLoopback(r) {
 		return apiError(operator.CodeForbidden, remedy, "actions are taken from the server's own machine only, as long as there are no accounts")
 	}
+	// Check the Host header too. By DNS rebinding, another site's name can resolve
+	// to this machine, and its page would then pass as same-origin.
 	if !isLoopback(hostOf(r.Host)) {
 		return apiError(operator.CodeForbidden, "use the address 127.0.0.1 or the name localhost", "the request is not addressed to this machine by a loopback address")
 	}

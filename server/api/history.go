@@ -15,6 +15,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// The history is the searchable record of finished transactions. In a Raft cluster,
+// each node keeps its own copy, which may have gaps for the times when that node was
+// down. Nodes that share a database or Redis also share one history, which they
+// write in the background. So a search starts on this node, and asks the other nodes
+// only if they may have more.
+//
+// Each page of results has a Coverage, which says for which period the history is
+// complete, and lists its gaps. A hazard, called a warning in the parameters, is a
+// recorded sign that a transaction may not have been atomic.
+
 func historyRoute() route {
 	return route{
 		method: http.MethodGet, path: "history", summary: "The finished transactions, the latest first, and how far back they reach",
@@ -144,6 +154,8 @@ func (s *Server) isLocalPageComplete(f *operator.HistoryFilter, local *operator.
 	if !isFullMiddlePage || f.ByKey() || len(local.Coverage.Gaps) > 0 {
 		return false
 	}
+	// The page is complete if it lies after the start of this node's copy, and
+	// before its last record.
 	newest, oldest := local.Items[0].Ended, local.Items[f.Limit-1].Ended
 	return oldest.After(local.Coverage.CommittedSince) && newest.Before(s.cfg.History.Unseen().From)
 }

@@ -20,8 +20,9 @@ func (s *Server) members(ctx context.Context, _ *request) (any, error) {
 	return operator.Page[operator.Member]{Items: all}, err
 }
 
-// changeMember adds a node to the cluster, removes a node, or transfers leadership. Any node can accept the request,
-// because it is stored as a note in the store, which the leader then acts on.
+// changeMember adds a node to the cluster, removes a node, or transfers leadership.
+// Any node can accept the request, because the request is written to the replicated
+// store as a small record, which the leader then acts on.
 func (s *Server) changeMember(ctx context.Context, q *request) (any, error) {
 	if s.cfg.Cluster == nil {
 		return nil, apiError(operator.CodeRefused, "start it with cluster.nodes: docs/cluster.md says how one server becomes three", "this server is no node of a cluster")

@@ -72,6 +72,8 @@ func (s *Server) forwardToLeader(w http.ResponseWriter, httpReq *http.Request) {
 	leader := s.cfg.Cluster.Leader()
 	switch {
 	case httpReq.Header.Get(headerAskedBy) != "":
+		// Another node has already forwarded this request. It is not forwarded a
+		// second time.
 		s.writeError(w, apiError(operator.CodeUnavailable, remedy, "this node does not lead the cluster any more"))
 		return
 	case leader == "" || leader == s.cfg.Address:

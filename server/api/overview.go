@@ -17,8 +17,14 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// overview returns the health and statistics of the server and its transactions, merged with the figures of the other
-// nodes.
+// overview returns the health and statistics of the server and its transactions,
+// merged with the figures of the other nodes.
+//
+// It counts four kinds of stuck transaction. A parked transaction waits for an
+// operator, and a retrying transaction waits for a service to complete phase two. A
+// blocking transaction is undecided, and others have been refused its rows. A
+// lingering transaction is still undecided after half of its timeout. Hazards are
+// reported signs that a transaction may not be atomic.
 func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	counts := s.cfg.Coordinator.Stats()
 	stored := s.storeCounts()

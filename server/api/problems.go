@@ -34,8 +34,13 @@ var (
 	}
 )
 
-// problemOf classifies a stuck transaction. Transactions that are stuck for the same reason get the same problem ID, so
-// that operators can list and handle them as a group.
+// problemOf classifies a stuck transaction. Transactions that are stuck for the same
+// reason get the same problem ID, so that operators can list and handle them as a
+// group. For example, all rollbacks that have stopped at changed rows of the table
+// stock in one database share one ID.
+//
+// The result, an operator.Problem, describes the whole transaction. A txn.Problem is
+// the last failure of one branch in phase two.
 func problemOf(state *storage.State, item *operator.Transaction) operator.Problem {
 	return problemForService(state, item, (*storage.Branch).Service)
 }
@@ -53,6 +58,8 @@ func problemForService(state *storage.State, item *operator.Transaction, service
 			p.EnlistedBy = b.Application()
 		}
 	} else if cause.Branch == protocol.WholeSaga {
+		// The failure concerns a saga as a whole. A saga engine's resource id is its
+		// application and transaction group.
 		p.Resource = g.ApplicationID + "#" + g.Group
 	}
 
@@ -66,14 +73,17 @@ func problemForService(state *storage.State, item *operator.Transaction, service
 
 	switch {
 	case item.Phase == operator.Open && item.Lingers:
+		// The transaction is undecided after half of its timeout, but blocks nobody.
 		p.Kind = operator.ProblemSlow
 	case item.Phase == operator.Open:
+		// The transaction is undecided, and other transactions have been refused its rows.
 		p.Kind = operator.ProblemBlocking
 	case item.Stopped:
 		p.Kind = operator.ProblemStopped
 	case p.Table != "":
 		p.Kind = operator.ProblemRowsChanged
 	case item.Phase == operator.Waiting:
+		// The coordinator has given up retrying, and waits for an operator.
 		p.Kind = operator.ProblemFailed
 	case strings.Contains(message, peers.ErrNoChannel.Error()):
 		p.Kind = operator.ProblemDisconnected
@@ -82,7 +92,10 @@ func problemForService(state *storage.State, item *operator.Transaction, service
 		p.Kind = operator.ProblemRetrying
 	}
 
-	// Users' scripts store problem IDs, so the hashed text must not change.
+	// Users' scripts store problem IDs, so the hashed text must not change,
+	// including its odd prefix {"". The text consists of the kind, service, resource
+	// and table, the direction of phase two, and the message with its variable parts
+	// replaced by 0.
 	sum := sha256.Sum256(fmt.Appendf(nil, `{"" %q %q %q %q} %t %s`,
 		p.Kind, p.Service, p.Resource, p.Table, txn.Commits(state), variableParts.ReplaceAllString(message, "0")))
 	p.ID = fmt.Sprintf("%x", sum[:4])
@@ -149,6 +162,8 @@ func (f problemFilter) selects(state *storage.State, item *operator.Transaction)
 	names := []string{p.Kind, p.ID}
 	if p.EnlistedBy != "" {
 		services = append(services, p.EnlistedBy)
+		// Also accept the ID that the problem has if it is attributed to the
+		// enlisting application.
 		names = append(names, problemForService(state, item, (*storage.Branch).Application).ID)
 	}
 

@@ -49,8 +49,10 @@ func (s *Server) repairSQL(ctx context.Context, q *request) (any, error) {
 	return repair, nil
 }
 
-// openReports returns the reports for the selected dirty rollbacks that are still open. Each transaction's latest
-// report is followed by its earlier reports from the same database.
+// openReports returns the reports for the selected dirty rollbacks that are still
+// open. Each transaction's latest report is followed by its earlier reports from the
+// same database. An earlier script may have set the other writer's changes in those
+// reports aside, and the new script must then apply them again.
 func (s *Server) openReports(ctx context.Context, q *request) (reports []repairsql.Report, more bool, err error) {
 	stuck, more, err := s.allStuck(ctx, q)
 	if err != nil {

@@ -36,6 +36,8 @@ func (s *Server) rollbacks(ctx context.Context, q *request) (any, error) {
 		}, nil
 	}
 	best, err := s.localRollbacks(ctx)
+	// This node's copy is complete if it has no gaps, and keeps failed transactions
+	// back to the start of the hour.
 	complete := err == nil && len(best.Coverage.Gaps) == 0 && !best.Coverage.FailedSince.After(best.Since)
 	if s.cfg.Cluster != nil && !complete {
 		fetch := func(ctx context.Context, c *operator.Client) (operator.Rollbacks, error) { return c.Rollbacks(ctx) }

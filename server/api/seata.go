@@ -169,8 +169,10 @@ func (s *Server) writeSeataResult(w http.ResponseWriter, value any, err error) {
 	s.writeJSON(w, status, seataSingle{seataResult: seataResult{"500", err.Error(), false}})
 }
 
-// seataAct performs the operator action for a request from Seata's console. A delete request (isDelete) fails if the
-// transaction or branch still exists afterwards.
+// seataAct performs the operator action for a request from Seata's console. isDelete
+// is true for a request to delete a transaction or a branch. Qiao never deletes by
+// force, so such a request fails if the transaction or branch still exists
+// afterwards.
 func (s *Server) seataAct(httpReq *http.Request, who accounts.Person, kind operator.Kind, isDelete bool) error {
 	query := httpReq.URL.Query()
 	action := operator.Action{Kind: kind, Reason: "asked for through Seata's console API"}
@@ -186,6 +188,9 @@ func (s *Server) seataAct(httpReq *http.Request, who accounts.Person, kind opera
 	if err != nil {
 		return err
 	}
+	// The deletion of a branch is a Resolve, whose failure act has already reported.
+	// The deletion of a transaction is a Retry, which may succeed without ending the
+	// transaction.
 	mustEnd := isDelete && kind != operator.Resolve
 	if d, ok := answer.(operator.Details); ok && mustEnd && d.Phase != operator.Ended {
 		return errors.New("the transaction has not ended: " + d.Reason + "; qiao tx show " + d.XID + " tells what can be done")
@@ -219,8 +224,8 @@ func seataMatch(query url.Values) func(*storage.State) bool {
 // page numbers and a total instead of a cursor, so each request scans from the start. The pages and the total cover
 // only as many transactions as one scan may examine.
 func (s *Server) seataList(ctx context.Context, query url.Values, emitItems func(*storage.State, func(any))) (any, error) {
-	pageNumber := parseIntAtLeast(query.Get("pageNum"), 1, 1)
-	pageSize := min(parseIntAtLeast(query.Get("pageSize"), 1, 20), operator.MaxPage)
+	pageNumber := parseIntAtLeast(query.Get("pageNum"), 1 /* minimum */, 1 /* fallback */)
+	pageSize := min(parseIntAtLeast(query.Get("pageSize"), 1 /* minimum */, 20 /* fallback */), operator.MaxPage)
 	page := seataPage{seataResult: seataOK, PageNum: pageNumber, CurrPage: pageNumber, PageSize: pageSize, Data: []any{}}
 	next, err := s.scan(ctx, 0, func(state *storage.State) bool {
 		emitItems(state, func(item any) {

@@ -179,6 +179,8 @@ func describeBlocker(b *coordinator.Blocker) string {
 // describeDisconnected returns a remark to append to a description if the application that must decide the transaction
 // is not connected to this server. Otherwise it returns "".
 func (s *Server) describeDisconnected(state *storage.State) string {
+	// Only a transaction that was begun over HTTP has this label. Its application
+	// needs no connection.
 	overHTTP := state.Global.Labels.Get(storage.LabelClaim) != ""
 	if id := state.Global.ApplicationID; id != "" && !overHTTP && !s.cfg.Peers.HasApplication(id) {
 		return "; no process of " + id + ", which has to decide it, is connected to this server: it may have died"
@@ -206,7 +208,9 @@ func (s *Server) findLongRunning(ctx context.Context, q *request) (oldest *stora
 	began := time.Now()
 	scanBudget := s.scanLimit()
 
-	// Each iteration scans the id range of one worker, and sets more if the next range has to be scanned.
+	// A transaction id starts with the worker id, the number of the node that
+	// generated it. Each iteration scans the id range of one worker, and sets more
+	// if the next range has to be scanned.
 	var after int64
 	more := true
 	for more {
@@ -226,8 +230,10 @@ func (s *Server) findLongRunning(ctx context.Context, q *request) (oldest *stora
 			if scanBudget > 0 && isOld(&state) {
 				return true
 			}
-			// Skip to the next worker's id range. Within one range, ids are ordered by time, so the remaining
-			// transactions are younger.
+			// Skip to the next worker's id range. Within one range, ids are ordered
+			// by time, so the remaining transactions are younger. After the budget
+			// is used up, only the first transaction of each range is examined,
+			// which is enough to find the oldest.
 			after = storage.LastOfWorker(state.Global.ID)
 			more = true
 			return false

@@ -285,8 +285,10 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 	return t
 }
 
-// branchesOf yields the branches that operators see. It skips revocations of receipts and call events, which are stored
-// as branches but represent no work.
+// branchesOf yields the branches that operators see. It skips two kinds of
+// bookkeeping record, revocations and call events, with which services inform the
+// coordinator about their calls to each other. These are stored as branches but
+// represent no work.
 func branchesOf(state *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
 		for i := range state.Branches {

@@ -51,8 +51,9 @@ func List(ctx context.Context, store Store, xid string) ([]operator.Record, erro
 	return records, nil
 }
 
-// noteKey returns the key of a record's note. It starts with a zero-padded timestamp, so that keys sort by time.
-// subject is the transaction, account or node that the record concerns.
+// noteKey returns the key of a record's note, such as "1767225600000
+// 10.0.0.1:8091:42@1". It starts with a zero-padded timestamp, so that keys sort by
+// time. subject is the transaction, account or node that the record concerns.
 func noteKey(at time.Time, subject, discriminator string) string {
 	return fmt.Sprintf("%013d %s@%s", at.UnixMilli(), subject, discriminator)
 }
@@ -95,7 +96,7 @@ const maxDeletionsPerWrite = 10
 // Write adds a record to the audit log, and deletes a few outdated records. It is idempotent: writing the same r and
 // discriminator again adds no duplicate. See Note for the meaning of discriminator.
 func Write(ctx context.Context, store Writer, r operator.Record, discriminator string) error {
-	if err := store.SwapNote(ctx, "", Note(r, discriminator)); err != nil {
+	if err := store.SwapNote(ctx, "" /* old */, Note(r, discriminator)); err != nil {
 		return err
 	}
 	outdated, err := Outdated(ctx, store, r.At, maxDeletionsPerWrite)

@@ -29,7 +29,7 @@ type Options struct {
 // can have been issued since the backup. After an error or a crash the directory contains no usable store, and Restore
 // may be called again.
 func Restore(ctx context.Context, file, dir string, o Options) (head Head, content move.Content, err error) {
-	head, store, err := Read(file, nil)
+	head, store, err := Read(file, nil /* progress */)
 	if err != nil {
 		return head, content, err
 	}

@@ -105,8 +105,10 @@ func (c *Client) finishBranch(ctx context.Context, b *protocol.BranchOrder, op o
 	return outcome
 }
 
-// call makes the HTTP request and maps the response to a branch status. It returns BranchUnknown if the participant may
-// still be working on the request.
+// call makes the HTTP request and maps the response to a branch status. A status 2xx
+// is a success, and 409 is a permanent refusal. If there is no response, or a status
+// of 502 or above, the participant may still be working on the request, and the
+// result is BranchUnknown. Any other failure is retryable.
 func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation) (protocol.BranchStatus, error) {
 	data, err := decodeBranchData(b.ApplicationData)
 	if err != nil {

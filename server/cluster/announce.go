@@ -17,6 +17,16 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
+// A resource manager may be connected to one coordinator node while another node
+// decides its transaction. That other node must still be able to send it phase-two
+// requests. So each node opens a connection, called a link, to every other node, and
+// announces its own resource managers over it. The remote node then sends its
+// phase-two requests back over the link, and this file relays them to the client.
+//
+// An announcement is an ordinary RegisterRM or UnregisterRM message. Its head map
+// (the frame's key-value headers) has the number of the client's connection, which
+// is called a channel.
+
 const (
 	// maxPendingAnnouncements limits the number of unacknowledged announcements on a link.
 	maxPendingAnnouncements = 64
@@ -47,8 +57,8 @@ type announcedRM struct {
 	identity  protocol.Identity
 	address   netip.AddrPort
 	resources []string
-	locations map[string]peers.Location
-	unnamed   bool
+	locations map[string]peers.Location // by resource: which database it is, and which server is its primary
+	unnamed   bool                      // the client may serve resources that it has not named
 }
 
 // sameClient reports whether rm still has the identity with which it was announced.

@@ -11,7 +11,8 @@ import (
 // maxCallers limits the number of clients in a link's callerCache.
 const maxCallers = 4096
 
-// callerCache caches the clients whose requests arrive over one link. All requests of a client then share the same strings,
+// callerCache caches the clients whose requests another node forwards over one link,
+// its connection to this node. All requests of a client then share the same strings,
 // which saves memory because each stored branch keeps its client's id.
 type callerCache map[ext.Forwarded]coordinator.Caller
 

@@ -19,9 +19,12 @@ const maxRemoteRMs = 100_000
 // errReplaced is the reason for closing a link when the same node opens a new link.
 var errReplaced = errors.New("the node has opened a new link")
 
-// Guest is the accepting side of a link that another node has opened to this node. It handles that node's forwarded
-// requests, and adds the resource managers that it announces to the peers.Registry, so that the local coordinator can
-// send them phase-two requests.
+// Guest is the accepting side of a link, a connection that another coordinator node
+// has opened to this node. Over the link, the other node forwards its clients'
+// requests, and announces the resource managers that are connected to it. Guest adds
+// each of them to the peers.Registry as a channel, which stands for one client
+// connection. The local coordinator can then send them phase-two requests, which the
+// other node relays.
 type Guest struct {
 	mesh         *Mesh
 	conn         *rpc.Conn
@@ -76,6 +79,8 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		oldGuest.Close()
 	}
 	if outgoing != nil {
+		// The other node is evidently up, so this node's own link to it need not
+		// wait for its back-off.
 		outgoing.wakeUp()
 	}
 
@@ -191,7 +196,7 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 // registerResources registers the resources in m on channel c, and returns the resources that are new. If unnamed is
 // true, it also registers the client as a resource manager that does not name its resources.
 func registerResources(c *peers.Channel, m *protocol.RegisterRM, unnamed bool) (added []string, err error) {
-	added, err = c.RegisterRM(&m.Identity, m.ResourceIDs, false)
+	added, err = c.RegisterRM(&m.Identity, m.ResourceIDs, false /* qiao */)
 	if err != nil {
 		return added, err
 	}

@@ -12,10 +12,14 @@ import (
 // below ext.GoneAfter, after which missing keep-alives cause a rollback.
 const suspectAfter = 2500 * time.Millisecond
 
-// RelayKeepAlive forwards a client's keep-alive to all other nodes. Keep-alives renew the lease that shows that a
-// transaction's initiator is still running, and on a shared store any node may hold that lease.
+// RelayKeepAlive forwards a client's keep-alive to all other nodes. A keep-alive is
+// a periodic message that shows that the service that began a transaction is still
+// running. If keep-alives stop, the transaction is rolled back early. On a shared
+// store, any node may be the one that watches for them.
 func (m *Mesh) RelayKeepAlive(from coordinator.Caller, keepAlive ext.KeepAlive) {
 	for _, node := range m.cfg.Nodes() { // Forward skips this node, which has no link to itself.
+		// A keep-alive travels in the head map of an empty lock query. The response
+		// is ignored.
 		m.Forward(node.Address, from, &protocol.GlobalLockQuery{}, keepAlive.Head(), func(protocol.Message, ext.Head, error) {})
 	}
 }

@@ -168,7 +168,9 @@ func ForServer(key string) bool {
 	return strings.HasPrefix(centre.Plain(key), qiaoKeyPrefix) || centre.Find(key).Server != ""
 }
 
-// KeysInCentre returns the keys to fetch from a configuration centre that cannot list its keys.
+// KeysInCentre returns the keys to fetch from a configuration centre that cannot
+// list its keys. It is passed to centre.Asking, whose callback type has a parameter
+// that is not needed here.
 func KeysInCentre(map[string]string) (keys []string) {
 	for _, key := range centre.Keys() {
 		if key.Server != "" {

@@ -92,9 +92,12 @@ type Network struct {
 
 // listenAddress returns the address on which the node must listen so that the other nodes can connect to n.Address.
 //
-// Usually that is n.Address itself, or the local address to which its host name resolves. But on the node's machine,
-// the name often resolves to 127.0.1.1 (Debian's /etc/hosts), to a service in front of the node, or to nothing yet
-// (Kubernetes). The node then listens on all interfaces, with a warning.
+// Usually that is n.Address itself, or the local address to which its host name
+// resolves. But on the node's machine, the name often resolves to 127.0.1.1
+// (Debian's /etc/hosts), to a service in front of the node, or to nothing yet
+// (Kubernetes). The node then listens on all interfaces, with a warning. No lookup
+// is needed if the host is an IP address or localhost, or if all nodes are on the
+// same host.
 func (n ClusterNode) listenAddress(nodes []ClusterNode, network Network) (address, warning string) {
 	host, port, _ := net.SplitHostPort(n.Address) // List has validated the address
 	_, parseErr := netip.ParseAddr(host)

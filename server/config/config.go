@@ -148,7 +148,9 @@ type DB struct {
 	// Existing makes opening fail if the database lacks Seata's tables, even if CreateTables is set. Users cannot
 	// configure it. It is set for the source of a copy, which must already exist.
 	Existing bool
-	// NodeLease is how long an unresponsive server keeps its worker id and its share of the timeouts and retries.
+	// NodeLease is how long an unresponsive server keeps its worker id (its number
+	// within the transaction ids that it generates) and its share of the timeouts
+	// and retries.
 	NodeLease time.Duration
 }
 

@@ -136,6 +136,7 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 		}
 		return append(entries, fileEntry{key: prefix, value: node.Value, line: node.Line}), nil
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
+		// The whole document is empty.
 		return entries, nil
 	case node.Kind == yaml.SequenceNode && prefix != "":
 		e, err := listEntry(prefix, node)

@@ -34,8 +34,10 @@ type Loaded struct {
 	Warnings []string
 	// origin maps each explicitly set key to its source, such as a line of the file or a flag.
 	origin map[string]string
-	// portWarning describes how Seata's server.port was interpreted, and portOrigin is the file:line of that key. Load
-	// issues the warning only if no later source has overridden the listen address.
+	// portWarning describes how Seata's key server.port was interpreted, which is
+	// either the port for clients or the port of the console, depending on Seata's
+	// version. portOrigin is the file:line of that key. Load issues the warning only
+	// if no later source has overridden the listen address.
 	portWarning, portOrigin string
 	// consolePort is the value of server.port if that is one of Seata's console ports.
 	consolePort int

@@ -40,7 +40,9 @@ type Redis struct {
 	// WaitAllReplicas replaces WaitReplicas in Mode "sentinel". Each write waits for every replica that the sentinels
 	// could promote.
 	WaitAllReplicas bool
-	// NodeLease is how long an unresponsive server keeps its worker id and its share of the timeouts and retries.
+	// NodeLease is how long an unresponsive server keeps its worker id (its number
+	// within the transaction ids that it generates) and its share of the timeouts
+	// and retries.
 	NodeLease time.Duration
 }
 
@@ -51,7 +53,8 @@ func defaultRedis() Redis {
 	}
 }
 
-// settings binds the keys of the store in Redis.
+// settings binds the keys of the store in Redis. Each entry lists the key, the help
+// text, the bound field and Seata's names for the setting.
 func (r *Redis) settings() []Setting {
 	seata := func(names ...string) []seataKey {
 		var keys []seataKey

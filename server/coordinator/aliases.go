@@ -23,9 +23,13 @@ func (c *Coordinator) aliases(resource string) []string {
 	return c.cfg.Aliases(resource)
 }
 
-// noteTables passes the tables of a lock key to Config.NoteTables, which may conclude that the resource is an alias of
-// another resource. Call it only for lock keys from the Go SDK, because other clients may omit the schema from table
-// names.
+// noteTables passes the tables of a lock key, the request's list of rows, to
+// Config.NoteTables. That callback concludes that two resources are aliases if they
+// use the same table of one PostgreSQL database. It then returns a hazard, a warning
+// for operators. writes is false if the rows are only read.
+//
+// Call noteTables only for lock keys from the Go SDK, because other clients may omit
+// the schema from table names.
 func (c *Coordinator) noteTables(resource, lockKey string, writes bool) {
 	if c.cfg.NoteTables == nil {
 		return
@@ -35,7 +39,8 @@ func (c *Coordinator) noteTables(resource, lockKey string, writes bool) {
 	}
 }
 
-// noteBranch calls noteTables for a branch if its application data shows that it comes from the Go SDK.
+// noteBranch calls noteTables for a branch that comes from the Go SDK. Only that SDK
+// sets the flag that ext.Guarded looks for.
 func (c *Coordinator) noteBranch(resource, lockKey, applicationData string) {
 	if lockKey != "" && ext.Guarded(applicationData) {
 		c.noteTables(resource, lockKey, !ext.LocksOnly(applicationData))
@@ -85,7 +90,7 @@ func (r *registration) checkAliases(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.firstConflict(ctx, rows, nil)
+	return r.firstConflict(ctx, rows, nil /* ignores */)
 }
 
 // ownsUnderOwnID reports whether held is a lock under an alias, on a row that the request's transaction has already

@@ -26,8 +26,9 @@ func (c *Coordinator) SwapNote(ctx context.Context, old string, n storage.Note) 
 	return store.SwapNote(ctx, old, n)
 }
 
-// auditRecord builds the audit record of an operator's action. The record is written as a note in the same Batch as the
-// action.
+// auditRecord builds the audit record of an operator's action. d describes the
+// transition that the action causes. The record is written as a note in the same
+// Batch (one atomic write to the store) as that transition.
 func auditRecord(xid string, a *operator.Action, from string, d txn.Deed) storage.Note {
 	return audit.Note(operator.Record{
 		At: time.UnixMilli(d.At).UTC(), XID: xid, Kind: a.Kind, Branch: a.Branch, Reason: a.Reason, Who: a.Who, From: from,

@@ -21,20 +21,24 @@ var javaBytes = regexp.MustCompile(`[:,_]\[(-?\d{1,3}(, -?\d{1,3})*)?\]`)
 // commas, so Seata's form falls into the pieces "[1" and " -101]". Changing the splitting would change the meaning of
 // stored keys, and make replicas diverge.
 //
-// Instead, the row is locked under the SDK's name, and its pieces are locked in shared mode. Shared pieces do not
-// conflict with equal pieces of other rows. They still conflict with exclusive pieces, which earlier releases lock, and
-// which the SDK locks for a text key that looks like an array.
+// Instead, the row is locked under the SDK's name, and its pieces are locked in
+// shared mode. Shared pieces do not conflict with equal pieces of other rows. They
+// still conflict with exclusive pieces, which earlier releases lock, and which the
+// SDK locks for a text key that looks like an array.
+//
+// For example, "t:[1, -101]" becomes "t:[1, -101];t:0x019b", and the part before the
+// semicolon is the shared prefix.
 func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 	if from.Qiao || !strings.Contains(lockKey, "[") {
 		return lockKey, 0
 	}
-	hexKey := arraysInHex(lockKey, 0)
+	hexKey := arraysInHex(lockKey, 0 /* minBytes */)
 	if hexKey == lockKey {
 		return lockKey, 0
 	}
 	// A one-element array such as "[5]" may also be a text key, and is not split. So also lock the original spelling
 	// exclusively.
-	if multiByteHexKey := arraysInHex(lockKey, 2); multiByteHexKey != hexKey {
+	if multiByteHexKey := arraysInHex(lockKey, 2 /* minBytes */); multiByteHexKey != hexKey {
 		hexKey += ";" + multiByteHexKey
 	}
 	pieces, err := distinctRows(lockKey)

@@ -6,8 +6,14 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// claim handles an ext.Claim, which lets only one delivery of a message run within a global transaction. The claim is
-// stored like a branch registration. The reply is lockable if this delivery is the first.
+// claim handles an ext.Claim, a request that lets only one delivery of a message run
+// within a global transaction. For example, a proxy repeats a call to a payment
+// service. Both runs of the handler send a claim with the same RequestKey, the id of
+// the message, but each with its own Delivery. Only the first claim is granted.
+//
+// A claim arrives as a lock query, and the reply has Lockable set if this delivery
+// is the first. The claim is stored as an XA branch without work, because every
+// store and every release can keep such a branch, and drops it at the decision.
 func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, extension ext.Claim, reply Replier) {
 	e := &txn.Register{
 		Claim: true, ID: c.ids.next(), Type: protocol.TypeXA, ResourceID: txn.ClaimPrefix + m.ResourceID, ClientID: from.ClientID,
@@ -19,6 +25,7 @@ func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, extension 
 			reply(result, c.failureHead(from.Qiao, err))
 			return
 		}
+		// The state machine gives no branch id to a delivery that is not the first.
 		result.Lockable = r.BranchID != 0
 		reply(result, ext.OpClaim.Confirm(nil))
 	})

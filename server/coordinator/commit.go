@@ -11,8 +11,9 @@ import (
 // commitRequest holds the state of a GlobalCommit request until its reply is sent.
 type commitRequest struct {
 	c *Coordinator
-	// qiao and http say which kind of client has asked. hasReceipt is true if the request included a receipt, the list
-	// of work that the initiator expects to commit.
+	// qiao is true if the client understands Qiao's protocol extensions, and http if
+	// it has called over HTTP. hasReceipt is true if the request included a receipt,
+	// the list of work that the initiator expects to commit.
 	qiao, http, hasReceipt bool
 	// mismatch describes how the receipt differs from the registered branches. It is set at the decision, which may be
 	// long before the reply.
@@ -20,6 +21,8 @@ type commitRequest struct {
 	reply    Replier
 }
 
+// commit handles a GlobalCommit. It queues the request for the transaction's state
+// machine, and onReply later sends the response.
 func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, extension ext.Commit, reply Replier) {
 	e := txn.Commit{
 		Only: from.restrictedTo(), Receipt: extension.Receipt, Checked: extension.Checked, Calls: extension.Calls, RollbackOnXAFailure: extension.RollbackOnXAFailure,
@@ -37,10 +40,16 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 		q.reply(result, c.refusalHead(q.qiao, q.http, r, err))
 		return
 	}
+	// StatusFinished means that the store does not know the transaction. The
+	// embedded log (orderedStore) forgets only transactions that ended long ago or
+	// had done nothing, so the client can be told that this request has committed
+	// nothing.
 	neverCommitted := r.Status == protocol.StatusFinished && c.orderedStore != nil
 	head := outcomeHead(q.qiao || q.hasReceipt, ext.Outcome{Status: r.Status, NeverCommitted: neverCommitted})
 	if q.hasReceipt {
 		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call}.Head())
 	}
+	// CommitAnswer translates the status, so that a Java client never takes a
+	// rollback for a success. The head map has the real status.
 	q.reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)
 }

@@ -19,6 +19,21 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file creates, starts and stops a Coordinator. The Coordinator treats each
+// global transaction as a state machine, txn.Machine. It passes each request to the
+// machine, writes the resulting change to the store as one atomic Batch, and only
+// then replies. These terms are used below:
+//   - A lane is the queue of pending events of one transaction.
+//   - A round is a set of phase-two requests that are sent together. Identifiers call a
+//     phase-two request an "order".
+//   - The due-loop is the background task that handles timeouts and retries.
+//   - A reservation is a writer's place in the queue for locked rows.
+//   - A parked transaction is one that waits for an operator.
+//
+// A Coordinator is the only user of its store (Config.Sole), or the leader of a Raft
+// cluster (Config.Leads), or else one of several nodes on a shared database or
+// Redis.
+
 // Dispatcher delivers phase-two requests to resource managers.
 type Dispatcher interface {
 	// Send sends a phase-two request to a client that serves the resource. It prefers the client that registered the
@@ -52,7 +67,9 @@ type Config struct {
 	// Arbiter, on a shared store, forwards a request to the arbiter, the node that keeps the row reservations of all
 	// nodes. If this node is the arbiter, it does nothing and returns false. It must not block.
 	Arbiter func(from Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) bool
-	// MissesKeepAlives, on a shared store, reports whether clients may be at a node that does not relay their keep-alives.
+	// MissesKeepAlives, on a shared store, reports whether clients may be at a node
+	// that does not relay their keep-alives, the messages that show that a
+	// transaction's initiator is still running.
 	MissesKeepAlives func() bool
 	// Recorder, if not nil, is notified of the transactions that this Coordinator ends.
 	Recorder Recorder
@@ -102,6 +119,8 @@ func (cfg Config) withDefaults() (Config, error) {
 	if cfg.Store == nil || cfg.Dispatcher == nil {
 		return cfg, errors.New("coordinator: a store and a dispatcher are required")
 	}
+	// Try the address with an id of the maximum length, because the length of an XID
+	// is limited.
 	if _, _, err := xid.Parse(xid.New(cfg.Address, 1<<62)); err != nil {
 		return cfg, fmt.Errorf("coordinator: address %q cannot be part of an XID: %w", cfg.Address, err)
 	}
@@ -148,18 +167,18 @@ type Coordinator struct {
 	ids           *ids
 	seed          maphash.Seed
 	lanes         [laneShards]laneShard
-	queues        phaseTwoQueues
+	queues        phaseTwoQueues // the phase-two requests for each resource manager
 	due           dueLoop
-	resourceWaits resourceWaits
-	locks         lockWaits
-	dirty         dirtyRows
+	resourceWaits resourceWaits // the transactions whose phase two waits for a resource
+	locks         lockWaits     // the queue of requests that wait for row locks
+	dirty         dirtyRows     // the rows whose uncommitted values were recently discarded
 	parked        parked
 	timeouts      timeoutTracker
 	stats         counters
 
-	reads      readMemory
-	readLocks  readLocks
-	initiators initiators
+	reads      readMemory // the values that open transactions have read
+	readLocks  readLocks  // which locks were taken by queries rather than writes
+	initiators initiators // the keep-alive leases of the transactions' initiators
 	failing    failingTransactions
 	// inquiries is a semaphore that limits concurrent inquiries about sagas. See checkSagaWaiting.
 	inquiries chan struct{}

@@ -14,23 +14,41 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// decisionQuery handles an ext.CheckDecided request. A client sends it to find out whether a statement may have seen
-// uncommitted values of other global transactions in rows that the statement has not changed. The client repeats the
-// request until the holders of these rows are decided.
+// In AT mode, a branch commits locally before its global transaction is decided, so
+// other statements can see values that may yet be rolled back. Suppose that
+// transaction A has reduced a stock to 0. Transaction B runs "UPDATE stock SET n = n
+// - 1 WHERE id = 7 AND n > 0", which changes nothing, and B reports "sold out". If A
+// then rolls back, that answer was wrong. B has changed no row, so it has asked for
+// no global lock that would have made it wait.
 //
-// The query never enters the lock queue, because the client does not want the rows and must not delay other writers.
+// B's client therefore sends the request that this file handles, ext.CheckDecided.
+// The reply says whether another transaction still holds one of the rows. It also
+// says for how long the rows have been free of dirty values, which are values that
+// were visible and were then rolled back or replaced.
+//
+// Transaction and branch ids end with a sequence number that only grows. The reply
+// includes the current number as a cursor, and the client sends it back when it asks
+// again. Work with a higher number started after the client's statement, and is
+// ignored.
+
+// decisionQuery holds the state of an ext.CheckDecided request. The client repeats
+// the request until the holders of its rows are decided.
+//
+// The query never enters the lock queue, because the client does not want the rows
+// and must not delay other writers.
 type decisionQuery struct {
 	lockRequest
 	// cursor is this node's id sequence number at the client's first request. It is 0 in the first request.
 	cursor int64
-	// forRead is true if the query is the first part of an ext.CheckRead.
+	// forRead is true if the query is the first part of an ext.CheckRead, which does
+	// the same check for the rows of a SELECT.
 	forRead bool
 }
 
 func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Head) *decisionQuery {
 	extension := ext.ParseCheckDecided(head)
-	c.noteTables(m.ResourceID, m.LockKey, false)
-	q := &decisionQuery{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, nil), cursor: extension.Cursor}
+	c.noteTables(m.ResourceID, m.LockKey, false /* writes */)
+	q := &decisionQuery{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, nil /* reply */), cursor: extension.Cursor}
 	q.XID = m.XID
 	q.share(c.allowedSharing(m.LockKey, extension.Shared, extension.Groups))
 	return q
@@ -39,8 +57,10 @@ func (c *Coordinator) newDecisionQuery(m *protocol.GlobalLockQuery, head ext.Hea
 func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
 	q := c.newDecisionQuery(m, head)
 	answerHere := func() { c.runRead(func(ctx context.Context) { reply(q.answer(ctx)) }) }
-	// Forward a waiting query to the arbiter. Only the arbiter knows which transactions wait for the client, and can
-	// detect a deadlock.
+	// Among nodes that share a store, one node, the arbiter, keeps the lock queue.
+	// Forward a waiting query to it, because only the arbiter knows which
+	// transactions wait for the client, and can detect a deadlock. If the arbiter
+	// fails or does not know the request, answer here.
 	hasArbiter := c.sharesStore() && c.cfg.Arbiter != nil
 	if q.isWaiting() && hasArbiter && !ext.IsForwarded(head) {
 		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, answerHead map[string]string, err error) {
@@ -80,6 +100,9 @@ func (q *decisionQuery) check(ctx context.Context) (ext.Decided, *storage.LockHe
 	ignores := q.holderBeganLater
 	var counters map[storage.RowKey]bool
 	if q.forRead {
+		// The rows that a read asks to share are counters: columns that several
+		// transactions may add to or subtract from at once. A read accepts their
+		// uncommitted changes.
 		ignores = q.unseenByRead(ctx, cmp.Or(q.cursor, decided.Cursor))
 		counters = q.Shared
 	}
@@ -88,6 +111,8 @@ func (q *decisionQuery) check(ctx context.Context) (ext.Decided, *storage.LockHe
 	if err != nil && held == nil {
 		return decided, nil, err
 	}
+	// On a shared store, this node does not see every rollback, so it cannot say how
+	// long the rows have been clean.
 	if !c.sharesStore() {
 		decided.CleanFor = c.dirty.cleanFor(rows, counters, c.cfg.Clock)
 	}
@@ -101,8 +126,11 @@ func (q *decisionQuery) result(ctx context.Context, decided ext.Decided, held *s
 	if held == nil {
 		return result, head
 	}
-	maps.Copy(head, q.c.conflictHeadWithRow(true, held, q.reasonToYield(ctx, held)))
-	if q.forRead { // A read waits only for changed rows, so replace the message by one without the advice about read locks.
+	maps.Copy(head, q.c.conflictHeadWithRow(true /* qiao */, held, q.reasonToYield(ctx, held)))
+	if q.forRead {
+		// The usual message may add advice about locks that queries have taken. A read
+		// waits only for changed rows, so replace the message by one without that
+		// advice.
 		maps.Copy(head, ext.Conflict{Message: lockqueue.ConflictText(held)}.Head())
 	}
 	if txn.RollingBack(held.Holder.Status) {
@@ -143,6 +171,8 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 			changedRowsByXID[held.Holder.XID] = changed
 		}
 		_, table, pk := held.Key.Split()
+		// The lowest bit of a hash, sharedBit, only marks a shared lock, so the
+		// search ignores it.
 		_, found := slices.BinarySearchFunc(changed, rowHash(table, pk), func(row, want uint64) int {
 			return cmp.Compare(row&^sharedBit, want)
 		})
@@ -150,9 +180,12 @@ func (q *decisionQuery) unseenByRead(ctx context.Context, cursor int64) func(*st
 	}
 }
 
-// holderBeganLater reports whether the lock's holder began after the client's first request, so that the client's statement
-// cannot depend on it. Without this rule, the client could wait forever for a row that passes from one writer to the
-// next. For a shared lock, the store returns the earliest holder, so checking that holder is enough.
+// holderBeganLater reports whether the lock's holder began after the client's first
+// request, so that the client's statement cannot depend on it. Without this rule,
+// the client could wait forever for a row that passes from one writer to the next.
+// For a shared lock, the store returns the earliest holder, so checking that holder
+// is enough. The rule is not applied on a shared store, where each node counts its
+// own sequence numbers.
 func (q *decisionQuery) holderBeganLater(held *storage.LockHeld) bool {
 	return q.isWaiting() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
 }
@@ -163,10 +196,13 @@ func (q *decisionQuery) reasonToYield(ctx context.Context, held *storage.LockHel
 	if !q.isWaiting() || q.XID == "" {
 		return ""
 	}
+	// The client's transaction may have been begun inside the holder, which then
+	// cannot be decided first.
 	if held.Holder.Status == protocol.StatusBegin && q.c.isBlockedBy(ctx, held.Holder.XID, q.XID) {
 		return "deadlock: " + lockqueue.ConflictText(held) + ", which is suspended until " + q.XID + " ends"
 	}
 	l := &q.c.locks
 	l.mu.Lock()
+	// stepAndUnlock releases l.mu.
 	return l.stepAndUnlock(lockqueue.AwaitDecision{XID: q.XID, Held: held, Required: q.forRead, Now: q.c.nowMillis()})
 }

@@ -33,8 +33,10 @@ type dirtyRows struct {
 
 var dirtySeed = maphash.MakeSeed()
 
-// sharedBit is set in the hash of a row that a branch has locked in shared mode, because it only debits a counter.
-// Readers of counters accept dirty values from these debits.
+// sharedBit is set in the hash of a row that a branch has locked in shared mode.
+// Such a branch only debits a counter, a column such as a stock level that several
+// transactions may subtract from at once. Readers of counters accept dirty values
+// from these debits.
 const sharedBit = 1
 
 func rowHash(table, pk string) uint64 {
@@ -47,10 +49,13 @@ func (d *dirtyRows) init(now time.Time) {
 	d.youngSince = now
 }
 
-// noteRelease records the dirty rows that the transition from the state before to the state next releases. Call it
-// before the Batch is submitted, so that a reader that finds a row unlocked also finds the record.
+// noteRelease records the dirty rows that the transition from the state before to
+// the state next releases. Call it before the transition is submitted to the store,
+// so that a reader that finds a row unlocked also finds the record.
 func (d *dirtyRows) noteRelease(before, next *storage.State, clock func() time.Time) {
 	var rows []uint64
+	// A commit makes only intermediate values dirty. A rollback makes every changed
+	// row dirty, as each branch releases it.
 	commits := txn.Status(before) == protocol.StatusBegin && !txn.RollingBack(txn.Status(next))
 	if commits {
 		rows = rewrittenRows(before)
@@ -67,6 +72,8 @@ func (d *dirtyRows) noteRelease(before, next *storage.State, clock func() time.T
 	now := clock()
 	for _, row := range rows {
 		if len(d.young) == dirtyPerGeneration {
+			// The records in old are dropped, so the record is now complete only
+			// since young began.
 			d.old = d.young
 			d.horizon = d.youngSince
 			d.young = map[uint64]time.Time{}

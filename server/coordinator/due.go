@@ -18,9 +18,17 @@ import (
 // maxTicking limits the number of Tick events in progress.
 const maxTicking = 1024
 
-// dueLoop holds the state of the only scheduler of transaction work. It periodically sends a Tick event to each
-// transaction that is due, and the state machine then decides the next step. This one mechanism handles timeouts,
-// retries, crash recovery, and transactions whose resource manager has reconnected.
+// dueLoop holds the state of the only scheduler of transaction work. Each stored
+// transaction has a due time: its timeout, or the time of its next retry in phase
+// two. The loop periodically sends a Tick event to each transaction that is due, and
+// the transaction's state machine then decides the next step. This one mechanism
+// handles timeouts, retries, crash recovery, and transactions whose resource manager
+// has reconnected.
+//
+// In this file, a transaction is parked if it waits for an operator. A round is a
+// set of phase-two requests that are sent together, and a waiter is a client whose
+// commit or rollback request waits for the first round. Waiters are kept in the
+// transaction's lane, its queue of events.
 type dueLoop struct {
 	mu sync.Mutex
 	// ticking is the set of XIDs with a Tick in progress.
@@ -113,6 +121,7 @@ func (c *Coordinator) Resume(ctx context.Context) error {
 			parkedCount++
 		}
 		c.rememberDatabases(&s)
+		// An XID starts with the address of the node that began the transaction.
 		resumesHere := c.cfg.Sole || c.cfg.Leads || strings.HasPrefix(s.XID, c.cfg.Address+":")
 		if txn.InPhaseTwo(s.Global.Status) && resumesHere {
 			d.mu.Lock()
@@ -154,7 +163,8 @@ const maxClockSetBackMillis = 1000
 func (c *Coordinator) Poll(ctx context.Context) error {
 	now := c.nowMillis()
 	c.answerOverdue(now)
-	// Add half a poll interval, so that deadlines are met on average instead of always being missed.
+	// A lock wait can end only at a poll. Add half a poll interval, so that waits
+	// end at their deadline on average, instead of always after it.
 	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2)
 	c.rollBackAbandoned()
 	c.logConditions()
@@ -176,7 +186,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	d.forced = d.forced[forcedCount:]
 	d.mu.Unlock()
 	for _, xid := range forced {
-		c.tick(xid, true)
+		c.tick(xid, true /* forced */)
 	}
 	freeSlots -= forcedCount
 	if freeSlots == 0 {
@@ -188,7 +198,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	}
 	c.logStoreRecovery(c.cfg.Clock())
 	for _, xid := range due {
-		c.tick(xid, false)
+		c.tick(xid, false /* forced */)
 	}
 	return nil
 }

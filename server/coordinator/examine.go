@@ -13,6 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// Before an operator finishes a branch by hand, it must be certain that the service
+// is not doing the same work at that moment. This file finds that out. It looks for
+// unanswered phase-two requests on this node and on others, and it asks the service
+// itself. It also asks a saga's application whether a saga that seems to fail is
+// only waiting for a signal or a timer.
+//
+// A transaction is parked if the coordinator no longer retries it, and waits for an
+// operator. A round is a set of phase-two requests that are sent together. A lane is
+// a transaction's queue of events, and it is running while these events are being
+// decided and stored.
+
 // Inquirer is an optional interface of a Dispatcher. It sends inquiries, which ask clients about their current work for
 // a transaction.
 type Inquirer interface {
@@ -67,9 +78,10 @@ func (c *Coordinator) inquire(s *storage.State, b *storage.Branch) ext.Report {
 	return inquirer.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: b.Type}, client)
 }
 
-// mayBeWaitingSaga reports whether the response to a commit request could come from a saga that has resumed and is now
-// waiting, perhaps for months. The protocol has no status for that state. A saga engine either responds too late, or
-// responds as it does after a failure.
+// mayBeWaitingSaga reports whether the response to a commit request could come from
+// a saga that has resumed and is now waiting, perhaps for months. The protocol has
+// no status for that state. A saga engine either responds too late, which gives the
+// status BranchUnknown, or responds as it does after a failure.
 func mayBeWaitingSaga(o *txn.Order, s protocol.BranchStatus) bool {
 	return o.Type == protocol.TypeSaga && o.BranchID == protocol.WholeSaga &&
 		(s == protocol.BranchUnknown || s == protocol.BranchPhaseTwoCommitFailedRetryable)

@@ -12,8 +12,9 @@ import (
 )
 
 // failingTransactions tracks, for metrics, the transactions whose phase two is failing. A transaction counts only at
-// the node that last tried it, so the counts of all nodes on a store can be summed. Every retry writes a Batch, so the
-// set is maintained from this node's Batches, without reading the store.
+// the node that last tried it, so the counts of all nodes on a store can be summed.
+// Every retry writes a Batch (an atomic change of the transaction) to the store, so
+// the set is maintained from this node's Batches, without reading the store.
 type failingTransactions struct {
 	// size is len(xids). While it is 0, healthy transactions need not lock mu.
 	size atomic.Int64

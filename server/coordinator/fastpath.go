@@ -9,6 +9,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// Requests for row locks wait in the lock queue, which has a single mutex. Most
+// requests never need to wait, and this file lets them avoid that mutex. It concerns
+// two kinds of request. A reservation asks for a turn on some rows before the writer
+// runs its statement. If the rows are free it is granted, which keeps other writers
+// waiting for a short lease. The writer's branch registration then takes the real
+// locks in the store.
+//
+// For example, transaction A reserves the row stock:1, which nobody else wants. The
+// request is only noted in the maps here, as the row's owner. If transaction B asks
+// for the row before A has finished, A's request is moved into the lock queue
+// ("promoted"), and B queues behind it.
+
 const (
 	fastShards = 256
 	// maxFastRequests limits the fast-path requests of one transaction, because each operation searches their list
@@ -54,10 +66,10 @@ type rowUse struct {
 type fastState uint8
 
 const (
-	notFast fastState = iota
-	fastTrying
-	fastGranted
-	fastRemoved
+	notFast     fastState = iota // the request has not been added, or has been promoted
+	fastTrying                   // the store is being checked for its rows
+	fastGranted                  // its rows were free, and it holds a lease on them
+	fastRemoved                  // it has been released, has expired or has got its reply
 )
 
 // updateRow atomically replaces a row's entry by the result of update, and returns the new entry.
@@ -113,7 +125,7 @@ func (f *fastPath) add(r *lockRequest) bool {
 		}
 	}
 	r.fast = fastTrying
-	r.queued = true
+	r.queued = true // this flag covers both the queue and the fast path
 	s.entries[r.XID] = append(s.entries[r.XID], r)
 	return true
 }
@@ -198,7 +210,7 @@ func (l *lockWaits) promote(r *lockRequest) fastState {
 	l.queue.Step(lockqueue.Adopt{Waiter: &r.Waiter, Granted: previous == fastGranted})
 	l.queueLen.Add(1) // Count r before unlocking the shard, so that a release that no longer finds it there looks in the queue.
 	s.mu.Unlock()
-	l.promoteOwners(r.Rows, 0) // Also promote the reservations that r relied on.
+	l.promoteOwners(r.Rows, 0 /* n */) // Also promote the reservations that r relied on.
 	return previous
 }
 

@@ -16,6 +16,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file is the entry point for all client requests. A request that may change a
+// transaction becomes an event for the transaction's state machine (package txn).
+// The methods submit and enqueue add that event to the transaction's lane, its queue
+// of events, and the reply callback runs when the result is stored. Queries only
+// read the store.
+//
+// Branch registrations and lock queries may have to wait for rows that another
+// transaction holds. They embed lockRequest, which calls their method try for each
+// attempt, and their method refuse if they may not wait any longer. A poller is a
+// client that repeats its request instead of waiting, as Seata's clients do. A
+// writer may also have reserved its rows beforehand, which is a turn in the queue
+// for them. A grant is a short lease on free rows, during which other writers wait.
+
 // Caller identifies the client that sent a request.
 type Caller struct {
 	// ClientID is "applicationId:ip:port".
@@ -53,6 +66,8 @@ func (c *Coordinator) failureHead(qiao bool, err error) map[string]string {
 	var held *storage.LockHeld
 	switch {
 	case errors.As(err, &held), errors.Is(err, storage.ErrInvalidBatch), errors.Is(err, storage.ErrMoved), errors.Is(err, storage.ErrUnfit):
+		// The store has refused the request's content. The result is definite, so
+		// there is nothing to add.
 		return nil
 	case errors.Is(err, storage.ErrFull): // The store is full for every node, so do not suggest a retry elsewhere.
 		if !qiao {
@@ -110,6 +125,8 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 	case *protocol.BranchReport:
 		c.reportBranch(from, m, reply)
 	case *protocol.GlobalLockQuery:
+		// Qiao sends several requests of its own as lock queries. A key in the head
+		// map selects the operation.
 		switch ext.OpOf(head) {
 		case ext.OpAskSharing:
 			c.sharingQuery(reply)
@@ -194,10 +211,11 @@ type beginRequest struct {
 	event   txn.Begin
 	qiao    bool
 	http    bool
-	checked bool
+	checked bool // the client asks whether this node can compare the branches with its list of work at the commit
 	// longTimeout is the transaction's timeout if it is too long for the 32-bit field of Seata's request.
 	longTimeout ext.Millis
-	// lease is set if the client has promised to send keep-alives. See initiators.
+	// lease is set if the client has promised to send keep-alives. The transaction
+	// is rolled back early if they stop. See initiators.
 	lease      *initiatorLease
 	receivedAt time.Time
 	reply      Replier
@@ -276,6 +294,8 @@ type registration struct {
 }
 
 func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, extension ext.Register, reply Replier) {
+	// A Seata client's binary primary keys are rewritten to match the Go SDK's. The
+	// start of the new key is locked in shared mode.
 	key, sharedPrefixLen := withBinaryKeys(from, m.LockKey)
 	if sharedPrefixLen > 0 {
 		extension.Shared = sharedPrefixLen
@@ -293,9 +313,13 @@ func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, extensio
 	r.requester = r
 	r.event.Shared, r.event.Groups = c.allowedSharing(key, extension.Shared, extension.Groups)
 	r.share(r.event.Shared, r.event.Groups)
-	r.start(m.Type == protocol.TypeAT && c.locks.reserving())
+	// While clients are reserving rows, track every AT registration, so that its
+	// rows are not granted to a reservation while the store handles it.
+	r.start(m.Type == protocol.TypeAT && c.locks.reserving() /* alwaysTrack */)
 }
 
+// try makes one attempt to register the branch. If the database is also known under
+// other resource ids (aliases), it first checks for locks under those ids.
 func (r *registration) try() {
 	if r.m.Type != protocol.TypeAT || len(r.Aliases) == 0 {
 		r.submit()
@@ -333,9 +357,13 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 	head := r.c.refusalHead(r.qiao, protocol.IsHTTPClient(r.event.ClientID), answer, err)
 	if result.Code == protocol.ResultSuccess {
 		r.c.stats.branches.Add(1)
+		// Remember a branch that has locked rows without changing them, so that
+		// conflict messages can explain its locks.
 		if isReadLock(r.m.Type, r.m.ApplicationData) {
 			r.c.readLocks.note(answer.BranchID, fromRead)
 		}
+		// The Go SDK learns whether it must check its writes for lost updates. Any
+		// other client gets its request key back, as proof that the key was stored.
 		if r.qiao {
 			head = ext.Registered{HasReads: r.c.mayHaveRead(r.m)}.Head()
 		} else {
@@ -368,10 +396,14 @@ func (r *registration) refuse(held *storage.LockHeld, deadlock string) {
 func (c *Coordinator) reportBranch(from Caller, m *protocol.BranchReport, reply Replier) {
 	qiao := from.Qiao
 	if m.Status == protocol.BranchPhaseOneFailed {
+		// The branch's local transaction has rolled back, so its writes no longer
+		// count in the check for lost updates.
 		c.revertWrites(m.XID, m.BranchID)
 	}
 	e := txn.Report{
 		BranchID: m.BranchID, Status: m.Status, ApplicationData: m.ApplicationData,
+		// Such a report shares data that phase two needs. The state machine refuses
+		// it once the rollback has begun.
 		Shares: qiao && m.Status == protocol.BranchRegistered && m.ApplicationData != "",
 	}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
@@ -421,12 +453,15 @@ type lockQueryRequest struct {
 func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, extension ext.CheckRows, reply Replier) {
 	key, sharedPrefixLen := withBinaryKeys(from, m.LockKey)
 	if from.Qiao {
-		c.noteTables(m.ResourceID, key, false)
+		c.noteTables(m.ResourceID, key, false /* writes */)
 	}
 	q := &lockQueryRequest{lockRequest: c.newLockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, extension.Wait, reply), qiao: from.Qiao}
 	q.requester = q
 	q.share(c.allowedSharing(key, sharedPrefixLen, ""))
-	q.start(q.Kind == lockqueue.YieldingPoller && c.locks.reserving())
+	// A YieldingPoller is a Seata client that probably unlocks its rows between
+	// attempts. While others are reserving rows, its query is tracked in the queue,
+	// so that it can get a grant.
+	q.start(q.Kind == lockqueue.YieldingPoller && c.locks.reserving() /* alwaysTrack */)
 }
 
 // checkLocks returns the first lock that conflicts with the query, as a *storage.LockHeld.
@@ -436,7 +471,7 @@ func (q *lockQueryRequest) checkLocks() error {
 		return err
 	}
 	// There is no request context here, because any goroutine that releases a lock may call try again.
-	return q.firstConflict(context.Background(), rows, nil)
+	return q.firstConflict(context.Background(), rows, nil /* ignores */)
 }
 
 func (q *lockQueryRequest) try() {
@@ -465,6 +500,8 @@ func (q *lockQueryRequest) try() {
 
 func (q *lockQueryRequest) refuse(held *storage.LockHeld, deadlock string) {
 	result := protocol.OK()
+	// Obstructs is true if the holder is rolling back and needs a row that this
+	// client has locked in its database. The client must then give up at once.
 	if q.Obstructs(held) {
 		result.Exception = protocol.ExceptionLockKeyConflictFailFast
 	}
@@ -483,10 +520,10 @@ func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuer
 	}
 	var held *storage.LockHeld
 	if errors.As(err, &held) {
-		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, ext.OpCheckTables.Confirm(c.conflictHead(true, held, "")))
+		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, ext.OpCheckTables.Confirm(c.conflictHead(true /* qiao */, held, "" /* deadlock */)))
 		return
 	}
-	head := c.failureHead(true, err)
+	head := c.failureHead(true /* qiao */, err)
 	if err == nil {
 		head = ext.OpCheckTables.Confirm(nil)
 	}

@@ -32,6 +32,7 @@ type histogram struct {
 
 func (t *histogram) add(d time.Duration) {
 	d = max(d, 0) // negative if the clock was set back
+	// The bounds double, so the bucket is the number of bits in d/firstBucketBound.
 	bucket := min(bits.Len64(uint64(d/firstBucketBound)), len(t.counts)-1)
 	t.counts[bucket].Add(1)
 	t.sum.Add(int64(d))

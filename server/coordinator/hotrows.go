@@ -16,8 +16,9 @@ const (
 	maxHotRows = 200
 )
 
-// hotRows counts lock conflicts per row, in the current and the previous period, for diagnostics. Like blockers, it
-// evicts rare entries when it is full, so its counts are lower bounds. It is guarded by lockWaits.mu.
+// hotRows counts lock conflicts per row, in the current and the previous period, so
+// that operators can see which rows are contended. When it is full, it evicts rare
+// entries, so its counts are lower bounds. It is guarded by lockWaits.mu.
 type hotRows struct {
 	period            int64
 	current, previous map[storage.RowKey]*contention
@@ -29,12 +30,15 @@ type contention struct {
 	// weight rises with each conflict, and falls whenever another row does not fit into the table. At 0, the row is
 	// evicted.
 	weight int64
-	// counters names the columns that clients suggest declaring as counters, so that writers could share the row (see
-	// ext.Reserve.Counters). It is the current candidate of the majority vote in voteForCounters, and voteLead is that
-	// candidate's count.
+	// counters names the columns that clients suggest declaring as counters. A
+	// counter is a column that is only added to or subtracted from, so that writers
+	// can share the row instead of waiting (see ext.Reserve.Counters). The field is
+	// the current candidate of the majority vote in voteForCounters, and voteLead is
+	// that candidate's count.
 	counters string
 	voteLead int64
-	// heldByRead is true if a conflict on this row was with a read lock.
+	// heldByRead is true if a conflict on this row was with a read lock, a lock that
+	// a query has taken without changing the row.
 	heldByRead bool
 }
 
@@ -57,6 +61,8 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	h.advance(now)
 	stats := h.current[row]
 	if stats == nil && len(h.current) == maxHotRows {
+		// The table is full, so lower every weight instead of adding the row. Rows
+		// with frequent conflicts outlast the others.
 		for row, other := range h.current {
 			other.weight--
 			if other.weight == 0 {

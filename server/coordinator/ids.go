@@ -61,14 +61,18 @@ func (g *ids) next() int64 {
 	return worker<<storage.SequenceBits | n
 }
 
-// isIDReserved reports whether id lies in a durably reserved range, so that it can be given to a client before its
-// transaction is stored. When less than one range is left, it starts reserving the next range in the background.
+// isIDReserved reports whether id lies in a durably reserved range, so that it can
+// be given to a client before its transaction is stored. When less than one range is
+// left, it starts reserving the next range in the background. If that write fails, a
+// later call tries again.
 func (c *Coordinator) isIDReserved(id int64) bool {
 	g := c.ids
 	sequence := id & sequenceMask
 	reserved := g.reserved.Load()
 	if sequence+idRange > reserved && g.reserving.CompareAndSwap(false, true) {
 		mark := (sequence/idRange+2)*idRange - 1 // the last number of the next range
+		// The write makes Store.LastID return at least mark, so that a restarted
+		// coordinator begins above it.
 		batch := storage.Used(int64(g.worker())<<storage.SequenceBits | mark)
 		err := c.cfg.Store.Submit(batch, func(err error) {
 			if err == nil {

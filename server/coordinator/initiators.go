@@ -68,8 +68,9 @@ func (in *initiators) forget(xid string) {
 	}
 }
 
-// expire removes and returns the expired leases. If this node may be missing keep-alives (mayMiss), it discards all
-// leases instead, and returns none.
+// expire removes and returns the expired leases. It takes at most maxTicking at a
+// time, and leaves the rest for the next call. If this node may be missing
+// keep-alives (mayMiss), it discards all leases instead, and returns none.
 func (in *initiators) expire(now time.Time, mayMiss bool) map[string]initiatorLease {
 	in.mu.Lock()
 	defer in.mu.Unlock()
@@ -114,6 +115,8 @@ func (c *Coordinator) rollBackAbandoned() {
 		cause := fmt.Sprintf("its initiator is gone: nothing was heard from %s for %v", l.client, ext.GoneAfter)
 		c.submit(xid, txn.Rollback{Only: l.restrictedTo, Late: true, Cause: cause}, func(_ txn.Reply, err error) {
 			if err != nil {
+				// The rollback could not be stored. Put the lease back, so that it
+				// expires again and the rollback is retried.
 				c.initiators.renew(xid, l)
 			}
 		})

@@ -27,13 +27,19 @@ type laneShard struct {
 	lanes map[string]*lane
 	// idle counts the idle lanes.
 	idle int
-	// rounds counts the open rounds of each transaction. See countRound.
+	// rounds counts the open rounds of each transaction. A round is a set of
+	// phase-two requests that are sent together. See countRound.
 	rounds map[string]int
 }
 
-// lane is the event queue of one transaction. Only one goroutine serves a lane at a time, so decisions about a
-// transaction never race within a node. All events that arrive while a Batch is being written are decided together in
-// the next Batch. run.go has the code that serves a lane.
+// lane is the event queue of one transaction. An event is an input of the
+// transaction's state machine, such as a branch registration, a commit request or a
+// timeout. Deciding an event yields a Batch, one atomic write to the store.
+//
+// Only one goroutine serves a lane at a time, so decisions about a transaction never
+// race within a node. All events that arrive while a Batch is being written are
+// decided together in the next Batch. For example, three registrations that arrive
+// during one fsync share the next write. run.go has the code that serves a lane.
 //
 // A lane exists while its transaction has queued events, or clients that wait for phase two. After that it may remain
 // as an idle lane, which caches the transaction's state for the next event.
@@ -51,6 +57,8 @@ type lane struct {
 	// presume.go). Otherwise it is nil. The lane is not dropped while begun is set.
 	begun atomic.Pointer[storage.State]
 
+	// run is the working state of the goroutine that serves the lane: the calls that
+	// it is deciding, and the transaction's cached state.
 	run run
 }
 
@@ -125,6 +133,8 @@ func (c *Coordinator) enqueue(xid string, e txn.Event, handler replyHandler) {
 		s.abandon(xid)
 		return
 	}
+	// decide returns false if it has started a read or a write, whose completion
+	// then continues to serve the lane.
 	if l.decide() {
 		l.serve()
 	}
@@ -295,6 +305,8 @@ func (l *lane) onEnded(e txn.Ended) {
 	xid := l.xid
 	c.stats.ended(e.Status)
 	if e.Evidence == "" && !hasFailed(e.Status) {
+		// The transaction has finished. c.parked lists the transactions that wait for an
+		// operator.
 		c.parked.remove(xid)
 	} else {
 		c.parked.add(xid, l.businessKey(), e.Evidence)

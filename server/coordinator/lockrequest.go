@@ -10,12 +10,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lockRequest is the common part of all requests that involve row locks: registrations, lock queries and reservations.
-// It connects a request to the lock queue, in which the request may wait for its rows.
+// lockRequest is the common part of all requests that involve row locks: branch
+// registrations, lock queries and reservations. A reservation is a writer's request
+// for its turn on some rows, before it runs its statement. lockRequest connects a
+// request to the lock queue, in which the request may wait for its rows.
 //
-// A "try" is one attempt to check or take the locks in the store. A "grant" is a short lease on rows that were found
-// free, which makes other transactions wait. A "poller" is a client that retries instead of waiting in the queue, as
-// Seata's clients do. See server/lockqueue/DESIGN.md.
+// A "try" is one attempt to check or take the locks in the store. A "grant" is a
+// short lease on rows that were found free, which makes other transactions wait. A
+// "poller" is a client that retries instead of waiting in the queue, as Seata's
+// clients do. The "fast path" tracks the requests for uncontended rows outside of
+// the queue and its mutex. To "promote" a request is to move it from there into the
+// queue. See server/lockqueue/DESIGN.md.
 type lockRequest struct {
 	lockqueue.Waiter
 	c                 *Coordinator
@@ -26,11 +31,14 @@ type lockRequest struct {
 	// goroutine that runs the try may access it.
 	queued bool
 	fast   fastState
-	// counters is a reservation's ext.Reserve.Counters, for the report of hot rows. waited is set before a reservation
-	// is granted, if it had to wait.
+	// counters is a reservation's hint on which columns could be declared as
+	// counters, for the report of contended rows (see ext.Reserve.Counters). waited
+	// is set before a reservation is granted, if it had to wait.
 	counters string
 	waited   bool
-	// heldByRead is the last row on which the request has met a read lock. It is guarded by lockWaits.mu.
+	// heldByRead is the last row on which the request has met a read lock, a lock
+	// that a query has taken without changing the row. It is guarded by
+	// lockWaits.mu.
 	heldByRead storage.RowKey
 }
 
@@ -56,11 +64,15 @@ func (c *Coordinator) baseLockRequest(resource, lockKey string, reply Replier) l
 	return lockRequest{Waiter: lockqueue.Waiter{Aliases: c.aliases(resource)}, c: c, resource: resource, lockKey: lockKey, reply: reply}
 }
 
-// newLockRequest prepares a registration or a lock query, and chooses its kind in the lock queue. On a shared store these
-// requests never wait in the coordinator: the client retries instead.
+// newLockRequest prepares a registration or a lock query, and chooses its kind in
+// the lock queue. wait is how long the client is willing to wait here; it is not
+// Valid if the client has not said so. On a shared store these requests never wait
+// in the coordinator: the client retries instead.
 func (c *Coordinator) newLockRequest(from Caller, xid, resource, lockKey, applicationData string, wait ext.Millis, reply Replier) lockRequest {
 	r := c.baseLockRequest(resource, lockKey, reply)
 	r.XID = xid
+	// keepsRows is true if the client keeps the rows locked in its database until it
+	// has the reply.
 	keepsRows := ext.HoldsLocks(applicationData)
 	if keepsRows {
 		r.LocalLocks = lockqueue.TheseRows
@@ -68,8 +80,12 @@ func (c *Coordinator) newLockRequest(from Caller, xid, resource, lockKey, applic
 	seataClient := !from.Qiao && !from.overHTTP()
 	switch {
 	case !wait.Valid && !keepsRows && xid != "" && seataClient:
+		// This Seata client probably unlocks its rows between attempts, so it can be
+		// refused a few times in favour of a waiting writer.
 		r.Kind = lockqueue.YieldingPoller
 	case !wait.Valid || (wait.N > 0 && c.sharesStore()):
+		// The client polls, or must poll because the store is shared. It gets its
+		// reply at once.
 		r.Kind = lockqueue.Poller
 	case keepsRows || c.sharesStore():
 		// This client cannot wait in line, so it would starve unless it may go ahead of the queue.
@@ -111,6 +127,7 @@ func (r *lockRequest) start(alwaysTrack bool) {
 		r.requester.try() // the store will report the malformed key
 		return
 	}
+	// Lock queries, and requests for shared locks, always go through the queue.
 	_, isQuery := r.requester.(*lockQueryRequest)
 	mayUseFastPath := alwaysTrack && !isQuery && r.Shared == nil
 	if mayUseFastPath && l.fast.add(r) {
@@ -119,15 +136,19 @@ func (r *lockRequest) start(alwaysTrack bool) {
 	}
 	arrive := lockqueue.Arrive{Waiter: &r.Waiter, Always: alwaysTrack, Now: r.c.nowMillis()}
 	l.mu.Lock()
-	l.promoteOwners(r.Rows, 0)
+	// Move other requests for these rows into the queue first, so that the queue sees them.
+	l.promoteOwners(r.Rows, 0 /* n */)
 	l.stepAndUnlock(arrive)
 }
 
 // maxSingleChecks limits how many rows firstConflict checks one by one in a remote store.
 const maxSingleChecks = 32
 
-// firstConflict returns the first lock that conflicts with the request on any of the rows, as a *storage.LockHeld. It
-// skips locks that the request can share, and locks for which the optional predicate ignores returns true.
+// firstConflict returns the first lock that conflicts with the request on any of the
+// rows, as a *storage.LockHeld. It skips locks that the request can share, and locks
+// for which the optional predicate ignores returns true. It also skips a lock under
+// another id of the same database, if the transaction already holds that row under
+// its own id.
 //
 // The store reports only one conflict per call. If that conflict can be skipped, the rows are checked one by one.
 func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, ignores func(*storage.LockHeld) bool) error {
@@ -174,10 +195,13 @@ func (r *lockRequest) grant() {
 	l := &r.c.locks
 	now := r.c.nowMillis()
 	if !l.fast.grant(r, now+r.Kind.Lease().Milliseconds()) {
+		// The request is not on the fast path, so the queue decides.
 		l.step(lockqueue.Free{Waiter: &r.Waiter, Now: now})
 		return
 	}
 	if l.refusalCount.Load() > 0 {
+		// The queue remembers each transaction's last refusal. This grant makes that
+		// refusal obsolete.
 		l.step(lockqueue.GrantedElsewhere{XID: r.XID})
 	}
 	r.answerGranted()
@@ -192,6 +216,8 @@ func (r *lockRequest) answerGranted() {
 func (r *lockRequest) leave() {
 	l := &r.c.locks
 	inQueue := r.queued && !l.fast.remove(r.XID, r.is)
+	// The queue must also hear of a request that was not in it, unless it has no
+	// waiters and remembers no refusals.
 	if inQueue || l.queueLen.Load() > 0 || l.refusalCount.Load() > 0 {
 		l.step(lockqueue.Leave{Waiter: &r.Waiter})
 	}

@@ -12,9 +12,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lockWaits connects this node's lockqueue.Queue, a pure state machine, to the coordinator. It feeds events to the
-// queue under a mutex, and executes the resulting effects. Requests for uncontended rows stay on the fast path, and
-// never take this mutex. See server/lockqueue/DESIGN.md.
+// lockWaits connects this node's lockqueue.Queue, a pure state machine, to the
+// coordinator. The queue decides which request gets a locked row next. lockWaits
+// feeds events to the queue under a mutex, and executes the resulting effects.
+// Requests for uncontended rows stay on the fast path, a set of sharded maps, and
+// never take this mutex. To "promote" a request is to move it from there into the
+// queue.
+//
+// For example, transaction A holds a row, and B sends a reservation, a request for
+// the next turn on that row. B's "try", a check of the store, meets A's lock, so B
+// waits. When A commits, B is tried again, and gets a "grant": a short lease during
+// which other writers wait. Seata's clients are "pollers": they do not wait, but ask
+// again after each refusal. See server/lockqueue/DESIGN.md.
 type lockWaits struct {
 	c *Coordinator
 	// queueLen and refusalCount mirror the queue's Len and Refusals, so that they can be read without the mutex. Most
@@ -49,10 +58,14 @@ func (l *lockWaits) step(event lockqueue.Event) {
 // stepAndUnlock passes an event to the queue and executes its effects. The caller must hold l.mu, and stepAndUnlock
 // releases it.
 //
-// Bookkeeping is done under the mutex. Replies and tries run after it is released, because they may step the queue
-// again. The result is the reason of a Yield effect, or "" if there was none.
+// Bookkeeping is done under the mutex. Replies and tries run after it is released,
+// because they may step the queue again. The result is the reason of a Yield effect,
+// which tells a client that waits outside of the queue to stop waiting. It is "" if
+// there was none.
 func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 	var buffer [6]lockqueue.Effect
+	// Copy the effects, because Step is called again below. That call adds to the
+	// list while the loop runs.
 	effects := append(buffer[:0], l.queue.Step(event)...)
 	for i := 0; i < len(effects); i++ {
 		switch e := &effects[i]; e.Action {
@@ -82,16 +95,19 @@ func (l *lockWaits) stepAndUnlock(event lockqueue.Event) (yield string) {
 // first. The caller must hold l.mu.
 func (l *lockWaits) promoteForWaiter(w *lockqueue.Waiter) {
 	if w.Kind == lockqueue.Placeholder {
-		// Act as if there were a reservation. Otherwise registrations that do not wait would bypass the queue.
+		// A placeholder keeps a refused poller's place in the queue. Act as if there
+		// were a reservation. Otherwise registrations that do not wait would bypass
+		// the queue.
 		l.reservedAt.Store(w.Since)
 	} else if w.Rows == nil {
 		// The request went directly to the store, so its rows are not parsed yet. The store has accepted the key, so
 		// parsing cannot fail.
 		w.Rows, _ = requestOf(w).rowKeys()
 	}
-	l.promoteOwners(w.Rows, 1)
+	l.promoteOwners(w.Rows, 1 /* n */)
 }
 
+// countWait records in the statistics of contended rows that w has waited for row.
 func (l *lockWaits) countWait(w *lockqueue.Waiter, row storage.RowKey) {
 	l.hot.add(row, w.Since, l.c.nowMillis())
 	if w.Kind != lockqueue.Placeholder && requestOf(w).heldByRead == row {
@@ -103,9 +119,11 @@ func (l *lockWaits) countWait(w *lockqueue.Waiter, row storage.RowKey) {
 	}
 }
 
+// countRefusal records in the statistics that w was refused because of the lock held.
 func (l *lockWaits) countRefusal(w *lockqueue.Waiter, held *storage.LockHeld) {
 	if w.Kind == lockqueue.Reservation && w.Since == 0 {
-		// This reservation only probes. The client waits with its next request, which is counted.
+		// This reservation did not ask to wait, and only tests whether the rows are
+		// free. The client waits with its next request, which is counted.
 		return
 	}
 	now := l.c.nowMillis()

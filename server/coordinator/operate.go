@@ -53,6 +53,9 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 			}
 		}
 
+		// The state machine calls Record if it accepts the action. The audit record
+		// is then written atomically with the change, together with the deletions of
+		// outdated records.
 		var businessKey string
 		e.Record = func(d txn.Deed) []storage.Note {
 			businessKey = d.State.Global.BusinessKey()
@@ -103,6 +106,9 @@ func (c *Coordinator) prepareResolve(ctx context.Context, xid string, e *txn.Ope
 	e.Reachable = c.isServed(&s, b)
 	isTCCOrAnnotated := b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation
 	if e.Reachable && txn.Parked(&s) && isTCCOrAnnotated {
+		// The transaction waits for an operator, so no new request is sent. The
+		// branch counts as reachable only if an earlier request may still be
+		// running.
 		report := c.examineParked(ctx, &s, b)
 		e.Reachable = report.Busy || report.Error != ""
 		// The report is valid only while the transaction stays parked, so make the action fail if the version changes.
@@ -129,6 +135,7 @@ func (c *Coordinator) checkResolved(ctx context.Context, xid string, branch, beg
 	if b == nil {
 		return nil // The branch is gone.
 	}
+	// A saga's failure is recorded for the saga as a whole, not for the step.
 	problemBranch := branch
 	if b.Type == protocol.TypeSaga {
 		problemBranch = protocol.WholeSaga

@@ -15,8 +15,11 @@ import (
 //   - Every read on this node sees a begin that is still being written (see currentState).
 //   - The id is durably reserved first, so that no other transaction can ever get it.
 
-// acknowledgeBeginEarly applies presumed abort to the lane's Batch, if the Batch begins a transaction that may be lost. It queues the
-// write, and sends the replies without waiting for it. It returns false if the Batch must be submitted normally.
+// acknowledgeBeginEarly applies presumed abort to the lane's Batch. A lane is the
+// event queue of one transaction, and its Batch is the atomic change that it is
+// about to write. If that Batch begins a transaction that may be lost,
+// acknowledgeBeginEarly queues the write, and sends the replies without waiting for
+// it. It returns false if the Batch must be submitted normally.
 func (l *lane) acknowledgeBeginEarly() bool {
 	r := &l.run
 	next := r.folded.next
@@ -32,7 +35,7 @@ func (l *lane) acknowledgeBeginEarly() bool {
 		l.begun.Store(nil)
 		return false
 	}
-	return l.handleStoreResult(nil)
+	return l.handleStoreResult(nil) // continue as if the write had succeeded, which sends the replies
 }
 
 // onBeginWritten is the store's callback for a begin that acknowledgeBeginEarly has queued. It ignores the error: if

@@ -10,6 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// readLocksPerGeneration bounds the cache, which keeps two generations of at most
+// this many branches.
 const readLocksPerGeneration = 1 << 14
 
 // readLocks caches which branches hold read locks. A read lock is a global row lock that a query has taken without

@@ -19,17 +19,33 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file handles the two requests with which preset 2 of the SDK prevents dirty reads and lost updates.
-// ext.CheckRead verifies that a query has seen only committed values, and records these values. ext.CheckWrites
-// verifies that a branch does not overwrite a value that has changed since its transaction read it. Package readset
-// makes the decisions; see its DESIGN.md.
+// This file handles the two requests with which the SDK prevents dirty reads and
+// lost updates when its queries take no locks. For example, a transaction reads n =
+// 100, another transaction commits n = 70, and the first then saves n = 110.
+//   - ext.CheckRead follows the query. It verifies that the query has seen only committed
+//     values, and records these values.
+//   - ext.CheckWrites follows the save. It verifies that the branch does not overwrite a
+//     value that has changed since its transaction read it, and here refuses the save.
+//
+// If a query's rows are usually saved afterwards, the client is asked to reserve
+// them and to read again. A reservation is a turn in the lock queue, so such readers
+// go one at a time instead of failing.
+//
+// A reply is "lockable" if the check has passed. It is valid only if Confirm has
+// marked its head map, so a lockable reply without that mark means that this node
+// does not serve the request. A sequence number is the growing part of a
+// transaction's id, and also serves as a logical clock. Package readset makes the
+// decisions; see its DESIGN.md.
 
 // assumedTransit is the assumed maximum delay of a CheckRead on the network. It saves most queries a second request.
 //
-// A read has seen only committed values if its rows have been clean (see dirtyRows) since the read began. Only the
-// client knows exactly when that was, so it sends the read's age. The coordinator records the read immediately if the
-// rows have been clean for longer than that age plus assumedTransit. After a slower round trip, it may record a value
-// that the client discards. That can cause a write to be refused unnecessarily, but never a lost update.
+// A row is clean for as long as no uncommitted value has been discarded from it (see
+// dirtyRows). A read has seen only committed values if its rows have been clean
+// since the read began. Only the client knows exactly when that was, so it sends the
+// read's age. The coordinator records the read immediately if the rows have been
+// clean for longer than that age plus assumedTransit. After a slower round trip, it
+// may record a value that the client discards. That can cause a write to be refused
+// unnecessarily, but never a lost update.
 const assumedTransit = 250 * time.Millisecond
 
 // maxReadColumns limits the columns in a request. It is more than any supported database allows in a table.
@@ -108,7 +124,7 @@ func (c *Coordinator) resourcesOf(m *protocol.GlobalLockQuery) []string {
 }
 
 func (c *Coordinator) failedQuery(err error) (protocol.Message, ext.Head) {
-	return &protocol.GlobalLockQueryResult{TxResult: c.txResult(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed)}, c.failureHead(true, err)
+	return &protocol.GlobalLockQueryResult{TxResult: c.txResult(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed)}, c.failureHead(true /* qiao */, err)
 }
 
 func refusedQuery(code protocol.ExceptionCode, format string, args ...any) (protocol.Message, ext.Head) {
@@ -125,6 +141,7 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 		return lockable(true), nil
 	}
 	if m.XID == "" {
+		// A request without an XID only tests whether this node serves CheckRead.
 		return lockable(true), ext.OpCheckRead.Confirm(nil)
 	}
 	read, err := parseRead(m.ApplicationData)
@@ -137,12 +154,16 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 		return c.failedQuery(err)
 	}
 	clean := held == nil && (decided.CleanFor-assumedTransit).Microseconds() > read.AgeMicros
+	// The values are also accepted if an earlier reply has proved them committed, or
+	// if the query has locked its rows.
 	checked, err := c.noteRead(ctx, m, read, clean || read.Proven || read.Locked)
 	if err != nil {
 		return c.failedQuery(err)
 	}
 	result, head := q.result(ctx, decided, held)
 	if !read.Optional {
+		// The caller of an optional read continues after a conflict, so only other
+		// reads record theirs as a cause of failure.
 		c.noteCheck(m.XID, ext.ParseConflict(head))
 	}
 	maps.Copy(head, checked.Head())

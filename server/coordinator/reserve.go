@@ -21,9 +21,12 @@ const (
 	recheckEvery = 23 * time.Millisecond
 )
 
-// reservation holds the state of an ext.Reserve request until its reply is sent. A writer reserves rows before it locks
-// them in its database, so that it does not hold database locks while it waits. A reservation only orders writers, and
-// is never stored. The locks that a registration takes in the store provide the isolation.
+// reservation holds the state of an ext.Reserve request until its reply is sent. A
+// writer reserves rows before it locks them in its database, so that it does not
+// hold database locks while it waits. The request waits in the lock queue until the
+// rows are free. It is then granted, which makes other writers wait until this
+// writer has registered its branch. A reservation only orders writers, and is never
+// stored. The locks that a registration takes in the store provide the isolation.
 //
 // Nodes that share a store forward all reservations to one node, the arbiter, so that each row has one queue and every
 // deadlock is detected. While the nodes disagree about the arbiter, writers conflict when they register.
@@ -54,6 +57,7 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 	return c.cfg.Arbiter(from, m, head, func(answer protocol.Message, answerHead map[string]string, err error) {
 		result, _ := answer.(*protocol.GlobalLockQueryResult)
 		conflict := ext.ParseConflict(answerHead)
+		// A valid answer either grants the rows or names the conflict.
 		explained := result != nil && (result.Lockable || conflict.Message != "")
 		if err != nil || !explained {
 			// The arbiter is unreachable, or runs an older version, so reserve locally.
@@ -70,10 +74,13 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, extension ext.Reserve, reply Replier) {
 	r := &reservation{lockRequest: c.baseLockRequest(m.ResourceID, m.LockKey, reply), m: m}
 	r.Kind = lockqueue.Reservation
-	r.Holder = extension.Holder
+	r.Holder = extension.Holder // the client's name for its local transaction
+	// A query's reservation is optional, so the queue may revoke it to resolve a deadlock.
 	r.Revocable = strings.HasPrefix(extension.Holder, ext.ReadHolderPrefix)
 	r.Client = from.ClientID
 	if ext.HoldsLocks(m.ApplicationData) {
+		// The client's earlier statements hold locks in its database, on other rows
+		// than these.
 		r.LocalLocks = lockqueue.OtherRows
 	}
 	r.XID = cmp.Or(m.XID, r.Holder) // Outside a global transaction, the name of the local transaction serves as the XID.
@@ -83,7 +90,7 @@ func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, exte
 		r.counters = extension.Counters
 	}
 	r.share(c.allowedSharing(m.LockKey, extension.Shared, extension.Groups))
-	r.start(true)
+	r.start(true /* alwaysTrack */)
 }
 
 func (r *reservation) try() { r.c.runRead(r.check) }
@@ -93,7 +100,7 @@ func (r *reservation) check(ctx context.Context) {
 	err := storage.CheckRows(r.resource, r.lockKey)
 	select {
 	case <-r.c.closing:
-		r.reply(Elsewhere(r.m, errStopped.Error()), r.c.failureHead(true, errStopped))
+		r.reply(Elsewhere(r.m, errStopped.Error()), r.c.failureHead(true /* qiao */, errStopped))
 		r.leave()
 		return
 	default:
@@ -103,6 +110,8 @@ func (r *reservation) check(ctx context.Context) {
 	}
 	switch held := lockHeld(err); {
 	case held != nil:
+		// Find out whether a query or a write has taken the lock, so that a refusal
+		// can say so.
 		r.c.readLocks.lookUp(ctx, r.c.cfg.Store, held)
 		r.onConflict(held)
 	case err != nil:
@@ -110,6 +119,7 @@ func (r *reservation) check(ctx context.Context) {
 		r.leave()
 	default:
 		if r.Revocable {
+			// The check for lost updates needs to know when a query got its turn.
 			r.c.noteTurn(r.m)
 		}
 		r.grant()
@@ -149,6 +159,8 @@ func (c *Coordinator) release(from Caller, xid string, head map[string]string, r
 // endReservations ends the reservations of the local transaction that has sent the registration. It must be called
 // before the reply, because the client may reserve again under the same name as soon as it has the reply.
 func (r *registration) endReservations() {
+	// The registration's request key is also the name under which its local
+	// transaction has reserved rows.
 	if holder := r.event.Key(); holder != "" && r.event.Type == protocol.TypeAT {
 		r.c.locks.releaseHolder(r.XID, holder)
 		r.c.releaseAtArbiter(Caller{}, r.XID, protocol.ReleaseHolder, holder)

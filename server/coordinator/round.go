@@ -9,9 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// round collects the responses to the phase-two requests of one txn.Send effect. When all have arrived or failed, it
-// passes them to the transaction's lane as one event, so that one Batch records them all. It is safe to lose that
-// Batch, because the requests are then sent again.
+// round collects the responses to phase-two requests that are sent together, such as
+// the commit requests for all AT branches of a transaction. The state machine lists
+// these requests, called orders, in one txn.Send. When all responses have arrived or
+// failed, the round passes them as one event to the transaction's lane, its queue of
+// events. One Batch (an atomic write to the store) then records them all. It is safe
+// to lose that Batch, because the requests are then sent again.
 type round struct {
 	c           *Coordinator
 	xid         string
@@ -39,8 +42,9 @@ func (c *Coordinator) startRound(xid, businessKey string, s txn.Send) txn.Event 
 	return &r.answers
 }
 
-// onResponse handles the response to one phase-two request, or the error if there was no response. For a saga that may only be
-// waiting, it first asks the saga's application.
+// onResponse handles the response to one phase-two request, or the error if there
+// was no response. A saga that is waiting for a signal or a timer looks like a
+// failing saga, so in that case onResponse first asks the saga's application.
 func (r *round) onResponse(o *txn.Order, m protocol.Message, err error) {
 	a := classifyResponse(o, r.answers.Rollback, m, err)
 	inquirer, canAsk := r.c.cfg.Dispatcher.(Inquirer)
@@ -51,7 +55,8 @@ func (r *round) onResponse(o *txn.Order, m protocol.Message, err error) {
 	r.c.runAsync(func(context.Context) { r.record(o, r.c.checkSagaWaiting(inquirer, o, a)) })
 }
 
-// record updates c.resourceWaits and the statistics with a response, and adds the response to the round.
+// record adds a response to the round, and updates the statistics and
+// c.resourceWaits, the list of transactions that wait for a resource.
 func (r *round) record(o *txn.Order, a txn.Answer) {
 	c := r.c
 	if isFinal(a.Status) || a.SagaWaits {
@@ -87,6 +92,9 @@ func (r *round) addResponse(a txn.Answer) {
 	}
 }
 
+// onReply is called when the lane has handled the round's event. If the responses
+// could not be stored, the clients that wait for them get the current status
+// instead.
 func (r *round) onReply(_ txn.Reply, err error) {
 	r.c.countRound(r.xid, -1)
 	if err != nil {

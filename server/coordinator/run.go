@@ -13,6 +13,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file is the coordinator's main loop. Each transaction has a lane, a queue of
+// calls. A call is an event, such as a branch registration or a commit request, with
+// the handler for its reply. Serving a lane repeats these steps:
+//
+//  1. Take all queued calls, and load the transaction's state unless it is cached.
+//  2. Run the state machine for each call (fold). The result is one Batch, an atomic
+//     change of the stored transaction, and a list of effects.
+//  3. Submit the Batch to the store, and return. No goroutine waits for the write.
+//  4. In the store's callback, run the effects: send the replies, and send a round
+//     (a set of phase-two requests). Then go back to step 1.
+//
+// The store refuses a Batch with storage.ErrMoved if another node has changed the
+// transaction first. The calls are then decided again.
+
 // run is the working state of a lane: the calls that are being decided, and the Batch that is being written.
 //
 // It has no lock, because only the goroutine that is serving the lane uses it. At first that is the goroutine that
@@ -74,6 +88,7 @@ func (l *lane) selectCalls() bool {
 func (l *lane) onApplied(err error) {
 	decided := l.handleStoreResult(err)
 	if err == nil && l.c.orderedStore != nil {
+		// The Batch has been written, so the state machine may reuse its memory.
 		l.run.stepper.Reuse()
 	}
 	if decided || l.decide() {
@@ -131,6 +146,9 @@ func (l *lane) submit() error {
 	r := &l.run
 	c := l.c
 	if !c.sharesStore() && releasesLocks(r.folded.batch) {
+		// Record the rows that this Batch releases before it is submitted, so that
+		// the checks for dirty reads and lost updates never find a row unlocked but
+		// unrecorded.
 		c.dirty.noteRelease(r.state, r.folded.next, c.cfg.Clock)
 		for b := range releasedBranches(r.state, r.folded.next) {
 			c.noteWriter(l.xid, b.LockKey)
@@ -141,6 +159,7 @@ func (l *lane) submit() error {
 			return nil
 		}
 	}
+	// If other writers wait for the rows of a commit, let them start during the write.
 	if l.allowsHandoff() {
 		return l.submitCommit()
 	}
@@ -250,6 +269,7 @@ func (l *lane) load() error {
 	if r.state != nil {
 		return nil
 	}
+	// For a begin, the state stays empty, because the transaction does not exist yet.
 	r.loaded = storage.State{}
 	if l.hasToLoad() {
 		var err error
@@ -355,6 +375,7 @@ func (l *lane) runEffects() {
 				pending.call.answer(e, nil)
 				replied = true
 			case txn.Wait:
+				// The reply follows with txn.Settled, after the first round of phase two.
 				l.addWaiter(pending.call)
 				replied = true
 			case txn.Settled:
@@ -362,6 +383,8 @@ func (l *lane) runEffects() {
 			case txn.Send:
 				l.sendPhaseTwo(e, f.decidedAt)
 			case txn.Decided:
+				// The transaction is decided, so drop its keep-alive lease and its
+				// recorded reads.
 				l.c.initiators.forget(l.xid)
 				l.c.forgetReads(l.xid)
 				l.c.locks.step(lockqueue.Decided{XID: l.xid, Status: e.Status})
@@ -372,14 +395,19 @@ func (l *lane) runEffects() {
 					l.c.timeouts.add(l.run.state)
 				}
 			case txn.Lost:
+				// A database has lost a committed branch. Report that as a hazard, a
+				// sign that the transaction may not be atomic.
 				l.c.Hazard(l.run.state.Global.ApplicationID, e.Hazard(l.xid))
 			case txn.Hazard:
 				l.c.Hazard(l.run.state.Global.ApplicationID, ext.Hazard(e))
 			case txn.Mismatch:
+				// The branches differ from the work that the commit request lists.
+				// Only a commit request causes this effect.
 				pending.call.handler.(*commitRequest).mismatch = e
 			case txn.Ended:
 				l.onEnded(e)
 			case txn.Stopped:
+				// c.parked lists the transactions that wait for an operator.
 				l.c.parked.add(l.xid, l.businessKey(), "its retries were stopped by an operator")
 			case txn.Resumed:
 				l.c.parked.remove(l.xid)
@@ -401,6 +429,7 @@ func (l *lane) runEffects() {
 	l.run.stepper.Reset()
 	if wakesLockWaiters {
 		l.c.locks.released(l.xid)
+		// On a shared store, the node that keeps the lock queue must be told too.
 		l.c.releaseAtArbiter(Caller{}, l.xid, protocol.ReleaseTransaction, "")
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// maxSharedKey limits the length of a lock key with shared rows. The store keeps a longer key as a whole, and cannot
-// share its rows.
+// maxSharedKey limits the length in bytes of a lock key with shared rows. A lock key
+// is a request's list of rows, such as "stock:1,2;orders:7". The store keeps a
+// longer key as a whole, and cannot share its rows.
 const maxSharedKey = 32 << 10
 
 // maxLockGroups limits the length of a request's list of lock groups, because the list is scanned for each row.
@@ -15,10 +16,12 @@ const maxLockGroups = 1 << 10
 
 // allowedSharing validates a request for shared locks, and returns the part that is granted.
 //
-// Several transactions can hold a shared lock on a row at once, for example to debit the same counter. prefix is the
-// length of the part of lockKey whose rows are to be shared. groups marks further parts, whose rows are shared only
-// with transactions in the same lock group. If a part is invalid, or the store does not support it, its rows get
-// exclusive locks, which is always safe.
+// Several transactions can hold a shared lock on a row at once, for example if all
+// of them only subtract from its stock level. prefix is the length of the part of
+// lockKey whose rows are to be shared. groups gives the end offsets and names of
+// further parts, whose rows are shared only with transactions that use the same
+// name, called a lock group. If a part is invalid, or the store does not support it,
+// its rows get exclusive locks, which is always safe.
 func (c *Coordinator) allowedSharing(lockKey string, prefix int, groups protocol.LockGroups) (int, protocol.LockGroups) {
 	if prefix == 0 && groups == "" {
 		return 0, "" // The client has not asked for shared locks.
@@ -33,6 +36,7 @@ func (c *Coordinator) allowedSharing(lockKey string, prefix int, groups protocol
 		}
 		previousEnd = end
 	}
+	// previousEnd still equals prefix if there is no valid group.
 	if previousEnd == prefix || len(groups) > maxLockGroups || !storage.GroupsLocks(c.cfg.Store) {
 		return prefix, ""
 	}
@@ -51,7 +55,7 @@ func (c *Coordinator) sharingQuery(reply Replier) {
 // share fills r.Shared and r.Groups from the result of allowedSharing. A row counts as shared only if all its
 // occurrences in the lock key are shared, and are in the same group.
 func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
-	b := storage.Branch{Shared: prefix, Groups: groups}
+	b := storage.Branch{Shared: prefix, Groups: groups} // only for its methods, which interpret these fields
 	if !b.Shares() {
 		return
 	}

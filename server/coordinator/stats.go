@@ -9,10 +9,13 @@ import (
 
 // Stats holds a Coordinator's counters since its start, and gauges of its current work.
 type Stats struct {
+	// Parked counts the transactions whose phase two has failed permanently, so that
+	// they wait for an operator.
 	Begun, Committed, RolledBack, TimedOut, Parked uint64
 	Branches, LockConflicts, Refused               uint64
-	// Batches counts the applied Batches. Moved counts the decisions that were repeated because another node had
-	// changed the transaction first.
+	// Batches counts the applied Batches, the atomic writes to the store. Moved
+	// counts the decisions that were repeated because another node had changed the
+	// transaction first.
 	Batches, Moved uint64
 	// Orders counts the phase-two requests sent to resource managers, and Unanswered the requests without a valid
 	// response. Withheld counts the requests that were not sent because this node had stalled for longer than the
@@ -27,7 +30,8 @@ type Stats struct {
 	Found uint64
 	// NewlyParked equals Parked, except that Plus sums it over all of this node's terms as leader.
 	NewlyParked uint64
-	// Ticking is the number of Ticks in progress, and OrdersWaiting the number of queued phase-two requests.
+	// Ticking is the number of transactions whose timeout or retry is being
+	// processed, and OrdersWaiting the number of queued phase-two requests.
 	// ForOperator is the number of transactions that currently wait for an operator.
 	Ticking, OrdersWaiting, ForOperator int
 	// Failing counts the transactions whose phase two fails and that this node has tried last. FailingFor is the age of

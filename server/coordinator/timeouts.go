@@ -88,6 +88,8 @@ func (t *timeoutTracker) logSummary(now time.Time, begun uint64, log *slog.Logge
 			t.unlogged = 0
 		}
 	case t.alarm.Silent(now):
+		// There has been no timeout for a whole interval. Reset the rate limit, so
+		// that its intervals start short again.
 		t.alarm = Alarm{}
 	default:
 		t.alarm.End()

@@ -64,6 +64,8 @@ func (program *Program) verifySignature(p Proof) error {
 
 // signers maps each version of Seata's signature algorithm to its implementation.
 var signers = map[string]func(text, secret string, at time.Time) string{
+	// This is Alibaba Cloud's V4 scheme, which Seata uses with these fixed strings.
+	// The key is derived from the secret and the date by a chain of HMACs.
 	"V4": func(text, secret string, at time.Time) string {
 		key := []byte("aliyun_v4" + secret)
 		for _, part := range []string{at.UTC().Format("20060102"), "cn-beijing", "seata", "aliyun_v4_request"} {

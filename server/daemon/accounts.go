@@ -22,6 +22,8 @@ func (s *coordinatorServer) openAccounts() *accounts.Accounts {
 		Logger: s.logger, Idle: s.cfg.Accounts.SessionIdle, Longest: s.cfg.Accounts.SessionLongest,
 		FirstToken: s.cfg.FirstToken(), Recover: s.cfg.Accounts.Recover, SignOn: s.cfg.SignOn.Issuer != "",
 	}
+	// In a Raft cluster, s.decider is the router that forwards requests to the
+	// leader. A follower's reads may lag.
 	if router, inCluster := s.decider.(*lead.Router); inCluster {
 		s.notes = clusterNotes{router, s.node}
 		cfg.Lags = true
@@ -101,6 +103,9 @@ func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) 
 // PutNote implements gateway.GroupStore.
 func (c clusterNotes) PutNote(ctx context.Context, n storage.Note) error {
 	return retryNoteWrite(ctx, func() error {
+		// Overwrite the note, by a compare-and-swap against the value in this node's
+		// replica. ErrMoved then means that the replica is behind, which is worth a
+		// retry.
 		err := c.SwapNote(ctx, c.localReplica.Note(n.Kind, n.Key), n)
 		if errors.Is(err, storage.ErrMoved) {
 			err = fmt.Errorf("%w: this node has not caught up with the leader yet", storage.ErrUnavailable)

@@ -107,6 +107,7 @@ func advertisedAddress(advertise string, listening net.Addr, interfaceAddrs func
 // Kubernetes cluster. A prefix that does not resolve does no harm: clients read it only to prefer the server that began
 // a transaction, and use any other server if they cannot find that one.
 func addressInXIDs(address string) string {
+	// This is the space that remains beside the longest possible id.
 	maxLen := xid.MaxLen - len(xid.New("", math.MaxInt64))
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -116,6 +117,7 @@ func addressInXIDs(address string) string {
 		return address
 	}
 	if strings.Contains(host, ":") { // IPv6, which Seata writes without brackets
+		// Drop the brackets, and then the start of the address if it is still too long.
 		plain := host + ":" + port
 		return plain[max(0, len(plain)-maxLen):]
 	}

@@ -31,6 +31,8 @@ func signOnConfig(c *config.SignOn, logger *slog.Logger) signon.Config {
 	return signon.Config{
 		Issuer: c.Issuer, ClientID: c.ClientID, SecretFile: c.ClientSecretFile, Return: c.Return(), Scopes: c.ScopeList(),
 		NameClaim: c.NameClaim, RoleClaim: c.RoleClaim, Roles: c.Roles(),
+		// A scope for the roles is added automatically only if the operator has not
+		// chosen the scopes.
 		AddRoleScope: c.Scopes == config.Default().SignOn.Scopes, Logger: logger,
 	}
 }

@@ -16,6 +16,7 @@ import (
 // origin reports where a setting came from, for use in the message. It may be nil.
 func checkCertificate(cfg *config.Config, origin func(key string) string, logger *slog.Logger) error {
 	source, err := openCertificates(cfg, logger)
+	// The source is nil after an error, and also if TLS is not configured.
 	if source == nil {
 		return err
 	}
@@ -29,6 +30,8 @@ func checkCertificate(cfg *config.Config, origin func(key string) string, logger
 				"which a server ignores; otherwise " + remedy
 		}
 	}
+	// The server presents the same certificate as a client of other nodes, so the
+	// client configuration has it.
 	leaf := source.Client("").Certificates[0].Leaf
 	nodes, _ := cfg.Cluster.List() // The configuration has been validated.
 	switch why := cannotServe(leaf); {

@@ -83,8 +83,9 @@ func (e election) Leader() (string, <-chan struct{}) {
 	return cmp.Or(leader.Address, e.legacy.address()), changed
 }
 
-// joinCluster sets up the server as a node of a Raft cluster. Its decider is a lead.Router, which runs a coordinator
-// while this node leads, and otherwise forwards requests to the leader.
+// joinCluster sets up the server as a node of a Raft cluster. Its decider, the
+// component that handles client requests, is a lead.Router. The router runs a
+// coordinator while this node leads, and otherwise forwards requests to the leader.
 //
 // base is the template for the configuration of each term's coordinator. address is this node's address in the member
 // list.
@@ -98,6 +99,8 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 			}
 			termConfig := base
 			termConfig.Store = t
+			// Fenced sends phase-two requests only while the term lasts, so that a
+			// deposed leader cannot act.
 			termConfig.Dispatcher = lead.Fenced(base.Dispatcher, t)
 			termConfig.Leads = true
 			c, err := coordinator.New(ctx, termConfig)

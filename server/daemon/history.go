@@ -53,6 +53,8 @@ func (s *coordinatorServer) openHistory(opened *Opened) coordinator.Recorder {
 	shared, ok := s.store.(storage.Shared)
 	s.history = opened.history
 	if s.history != nil {
+		// Show each hazard (a sign that a transaction may not be atomic) in the
+		// timeline of its transaction.
 		s.hazards.Observe(s.history.Hazard)
 	}
 	if !ok || opened.Archive == nil || !s.cfg.History.Enabled {

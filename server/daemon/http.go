@@ -33,7 +33,7 @@ const (
 // their URLs. If http.allow is not set, the client refuses every URL.
 func openCallbacks(cfg *config.HTTP, logger *slog.Logger) (*callback.Client, error) {
 	if cfg.Allow == "" {
-		return callback.New(nil, nil, nil), nil
+		return callback.New(nil /* allow */, nil /* secrets */, nil /* tlsConfig */), nil
 	}
 	allow, err := allowlist.Parse(cfg.Allow)
 	if err != nil {
@@ -43,6 +43,8 @@ func openCallbacks(cfg *config.HTTP, logger *slog.Logger) (*callback.Client, err
 	if err != nil {
 		return nil, fmt.Errorf("http.secret-file: %w", err)
 	}
+	// Some editors begin a text file with a byte order mark, which is not part of
+	// the first secret.
 	secrets := strings.Fields(strings.TrimPrefix(string(text), "\ufeff"))
 	hasShortSecret := slices.ContainsFunc(secrets, func(s string) bool { return len(s) < minSecretLen })
 	if len(secrets) == 0 || len(secrets) > maxSecrets || hasShortSecret {
@@ -94,9 +96,10 @@ func (s *coordinatorServer) allServeHTTP() error {
 	return nil
 }
 
-// noteHTTP waits until every node has confirmed that it serves transactions over HTTP, and records this in the store. A
-// node that later starts while another node is down finds the record, and can serve such transactions without the
-// missing confirmation.
+// noteHTTP waits until every node has confirmed that it serves transactions over
+// HTTP, and records this in the store as a note, a small key-value record. A node
+// that later starts while another node is down finds the note, and can serve such
+// transactions without the missing confirmation.
 func (s *coordinatorServer) noteHTTP(ctx context.Context) {
 	note := storage.Note{Kind: "cluster http", Key: "served", Value: "1"}
 	if s.cfg.HTTP.Allow == "" || s.mesh == nil || s.notes == nil {
@@ -106,6 +109,8 @@ func (s *coordinatorServer) noteHTTP(ctx context.Context) {
 		found, _ := s.notes.Notes(ctx, note.Kind) // An unavailable store is reported elsewhere.
 		recorded := len(found) > 0
 		if !recorded && s.ready() == nil && s.allServeHTTP() == nil {
+			// The expected old value is "", so this writes the note only if it does
+			// not exist yet.
 			recorded = s.notes.SwapNote(ctx, "", note) == nil
 		}
 		if recorded {

@@ -16,8 +16,10 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// clusterAdmin adapts the replicated store to the api.Cluster interface, through which operators list and change the
-// members of a cluster.
+// clusterAdmin adapts the replicated store to the api.Cluster interface, through
+// which operators list and change the members of a cluster. Changes and their audit
+// records are written as notes: small key-value records that the store replicates in
+// addition to the transactions.
 type clusterAdmin struct {
 	store *replica.Store
 	notes accounts.Store
@@ -41,6 +43,9 @@ func (l clusterAdmin) Members(ctx context.Context) ([]operator.Member, error) {
 	all := make([]operator.Member, len(parts))
 	for i, p := range parts {
 		all[i] = operator.Member{Name: p.Name, Address: p.Address, Role: roleOf(&p), Answers: p.Answers, Behind: p.Behind}
+		// Away is the reason why the leader has no connection to the node. A refused
+		// connection only means that the node is not running, which Answers already
+		// shows.
 		if p.Away != nil && !errors.Is(p.Away, syscall.ECONNREFUSED) {
 			all[i].Problem = p.Away.Error()
 		}
@@ -48,6 +53,8 @@ func (l clusterAdmin) Members(ctx context.Context) ([]operator.Member, error) {
 	return all, err
 }
 
+// roleOf returns the role of a member. A replica.Part is the member's status as the
+// leader sees it.
 func roleOf(p *replica.Part) operator.Position {
 	switch {
 	case p.Leads:
@@ -70,7 +77,7 @@ func (l clusterAdmin) Change(ctx context.Context, name string, a operator.Member
 	if a.Kind == operator.PassLead {
 		wish, before = l.store.WishLeader(name)
 	} else {
-		wish, before = l.store.WishMember(name, a.Address)
+		wish, before = l.store.WishMember(name, a.Address) // An empty address removes the member.
 		r.Before = before
 	}
 	err := retryNoteWrite(ctx, func() error { return l.notes.SwapNote(ctx, before, wish) })

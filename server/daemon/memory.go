@@ -25,7 +25,7 @@ func setMemoryLimit(log *slog.Logger) (limit int64) {
 	if _, err := memlimit.Set(memlimit.WithProvider(memlimit.FromCgroup), memlimit.WithRatio(memoryShare)); err != nil {
 		log.Debug("no limit on memory was found", "reason", err)
 	}
-	limit = debug.SetMemoryLimit(-1)
+	limit = debug.SetMemoryLimit(-1) // A negative value only reads the limit.
 	if limit != math.MaxInt64 {
 		log.Info("the memory is limited", "limit_mib", limit>>20)
 	}

@@ -147,8 +147,9 @@ func (s *coordinatorServer) clientForNodes() *http.Client {
 	return &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: nodeDialer(s.certificates)}}
 }
 
-// leaderAppliedIndex asks leader for the index of the last log entry with Batches that it has applied. No later entry has been
-// acknowledged to a client. It fails if that node is not the leader, or if its lease has expired.
+// leaderAppliedIndex asks leader for the index of the last log entry with writes to
+// the store that it has applied. No later entry has been acknowledged to a client.
+// It fails if that node is not the leader, or if its lease has expired.
 func leaderAppliedIndex(ctx context.Context, client *http.Client, leader replica.Member) (uint64, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+leader.Address+"/cluster", nil)
 	if err != nil {

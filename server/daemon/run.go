@@ -64,7 +64,7 @@ type coordinatorServer struct {
 	currentConfig atomic.Pointer[Change]
 	// machine is the state machine with the current settings. The coordinator reads it through this pointer.
 	machine atomic.Pointer[txn.Machine]
-	hazards *hazards.Recorder
+	hazards *hazards.Recorder // collects signs that a transaction may not be atomic
 	// origin is Parts.Origin.
 	origin func(key string) string
 	// configWarnings is Parts.Warnings.
@@ -102,7 +102,8 @@ type coordinatorServer struct {
 	runRouter func(context.Context)
 	// resign transfers the leadership to another node.
 	resign func(context.Context) error
-	// unfinishedCopyErr is set while this node leads a store that holds an unfinished copy.
+	// unfinishedCopyErr is set while this node leads a store into which "qiao store
+	// copy" has not finished copying. Such a store must not be used.
 	unfinishedCopyErr atomic.Pointer[error]
 
 	readiness    readiness
@@ -366,7 +367,7 @@ func (o dispatcher) missesNode() bool {
 		return false
 	}
 	s := o.server.mesh.Stats()
-	return s.Guests < s.Nodes
+	return s.Guests < s.Nodes // Guests counts the incoming links, and Nodes the other nodes.
 }
 
 // admissionLimitedRequests applies the gateway's admission control to the requests that other nodes forward, as for the requests of
@@ -421,6 +422,8 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 	g.Collectors = append(g.Collectors, callbackMetrics(s.callbacks)...)
 	if s.node != nil {
 		g.Store = s.node.Serve
+		// Turn clients away while this node cannot serve them: it is not a member of
+		// the cluster, it is being recovered, or its disk hangs.
 		g.Outside = func() bool { return s.node.Outside() || s.node.Recovering() || s.node.Hangs() }
 		g.Collectors = append(g.Collectors, clusterMetrics(s.node.Role)...)
 		g.Standing = func() any { return standingOf(s.node) }

@@ -17,6 +17,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
+// This file turns the tls.* settings into the TLS configuration of the server's port
+// and of its connections to other nodes. It also has OpenMember, which sets up the
+// same connections between nodes for the command "qiao store copy", when no server
+// runs.
+
 // dialer connects to another node.
 type dialer func(ctx context.Context, network, address string) (net.Conn, error)
 
@@ -44,8 +49,12 @@ func gatewayTLSConfig(cfg *config.Config, source *certs.Source, nodes func() []s
 	}
 	plain, _ := cfg.TLS.Plain() // The configuration has been validated.
 	t := gateway.TLS{Config: source.Server(cfg.TLS.ClientCertificates), Plain: plain}
-	// The default of tls.plain-from is meant for clients on this machine. It must not let every client of a service
-	// mesh connect through a local proxy without a certificate.
+	// tls.plain-from lists the addresses that may connect without TLS. It defaults
+	// to the loopback addresses, for clients on this machine. But behind a local
+	// proxy, such as the sidecar of a service mesh, remote clients arrive from
+	// loopback too. The operator declares such a proxy by setting distrust-loopback.
+	// Connections from loopback then need TLS, unless the operator has also changed
+	// tls.plain-from, in which case that list applies as written.
 	t.NoPlainProxies = cfg.TLS.PlainFrom == config.Default().TLS.PlainFrom && cfg.DistrustLoopback
 	if cfg.TLS.CAFile != "" {
 		t.CheckNode = func(presented *x509.Certificate) error {
@@ -69,11 +78,12 @@ func hostOf(address string) string {
 	return host
 }
 
-// OpenMember opens the log of a cluster node without starting a server, for "qiao store copy". duty is the node's role
-// in the copy. OpenMember also returns a listener on the server's address, to which the stores of the other nodes
-// connect.
+// OpenMember opens the log of a cluster node without starting a server, for "qiao
+// store copy". duty says whether this node does the copying, or only replicates the
+// log and votes. OpenMember also returns a listener on the server's address, to
+// which the stores of the other nodes connect. It uses TLS if the server would.
 func OpenMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*replica.Store, net.Listener, error) {
-	if err := checkCertificate(cfg, nil, logger); err != nil {
+	if err := checkCertificate(cfg, nil /* origin */, logger); err != nil {
 		return nil, nil, err
 	}
 	source, err := openCertificates(cfg, logger)
@@ -90,7 +100,7 @@ func OpenMember(cfg *config.Config, duty replica.Duty, logger *slog.Logger) (*re
 			return nil, nil, err
 		}
 	}
-	store, err := openLog(cfg, duty, source, nil, logger)
+	store, err := openLog(cfg, duty, source, nil /* observer */, logger)
 	if err != nil {
 		return nil, nil, errors.Join(err, listener.Close())
 	}
@@ -104,7 +114,7 @@ func onlyNodes(l net.Listener, cfg *config.Config, source *certs.Source) (net.Li
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	tlsConfig := source.Server(cfg.TLS.CAFile != "")
+	tlsConfig := source.Server(cfg.TLS.CAFile != "" /* requireClientCert */)
 	if cfg.TLS.CAFile != "" {
 		tlsConfig.VerifyConnection = func(c tls.ConnectionState) error {
 			var hosts []string

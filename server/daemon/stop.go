@@ -62,6 +62,8 @@ func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) 
 		}
 		role := s.node.Role()
 		leadsWithoutProgress := role.Leader == role.Name && role.Applied == applied
+		// An idle leader makes no progress either. Count a stall only if log entries
+		// wait to be applied, or the disk hangs.
 		if leadsWithoutProgress && (role.Last > applied || s.node.Hangs()) {
 			stalled++
 		} else {

@@ -76,7 +76,7 @@ func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.
 	}
 	var observer replica.Observer
 	txHistory := embeddedHistory(cfg, logger)
-	if txHistory != nil {
+	if txHistory != nil { // Assigning a nil pointer would make the interface non-nil.
 		observer = txHistory
 	}
 	store, err := openLog(cfg, replica.Serve, source, observer, logger)
@@ -91,7 +91,10 @@ func OpenEmbedded(_ context.Context, cfg *config.Config, _ string, logger *slog.
 	return opened, nil
 }
 
-// openLog opens the embedded log. duty and source are used only in a cluster.
+// openLog opens the embedded log. duty and source are used only in a cluster: duty
+// says whether the node serves clients or takes part in copying the store, and
+// source has the certificates for connections to other nodes. observer, which may be
+// nil, is told about finished transactions.
 func openLog(cfg *config.Config, duty replica.Duty, source *certs.Source, observer replica.Observer, logger *slog.Logger) (*replica.Store, error) {
 	reserve := int64(cfg.DiskReserveMiB) << 20
 	if reserve == 0 {

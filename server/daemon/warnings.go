@@ -79,7 +79,7 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 		warn("give it the credentials that the server's credentials-file lists for it, or correct that file; it then reconnects by itself",
 			"it refuses %.100s at %s, whose transactions wait: %v", r.Application, r.From, r.Why)
 	}
-	doubles := s.peers.Doubles()
+	doubles := s.peers.Doubles() // databases that are registered under two resource ids
 	for _, d := range doubles[:min(len(doubles), maxAliasWarnings)] {
 		all = append(all, aliasWarning(d))
 	}
@@ -90,7 +90,7 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 // do not make "qiao doctor" fail. So an upgrade never forces operators to add a table, grant a privilege or rename a
 // resource.
 func (s *coordinatorServer) notices() (all []operator.Warning) {
-	namesakes := s.peers.Namesakes()
+	namesakes := s.peers.Namesakes() // resource ids that two different databases share
 	for _, n := range namesakes[:min(len(namesakes), maxAliasWarnings)] {
 		all = append(all, namesakeNotice(n))
 	}

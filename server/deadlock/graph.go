@@ -53,7 +53,7 @@ func (g *Graph) Add(w Wait, now, until int64) []Wait {
 		g.remove(w.Waiter, w.Row)
 		return append([]Wait{w}, path...)
 	}
-	if until <= now {
+	if until <= now { // The wait has already expired, so only drop the earlier wait that it replaces.
 		g.remove(w.Waiter, w.Row)
 		return nil
 	}

@@ -21,7 +21,10 @@ const (
 	// Such a load cannot be an overload.
 	minAdmitRate  = 50
 	peakRateShare = 0.75
-	// maxSavedTokens caps the unused tokens that carry over to the next tick.
+	// maxSavedTokens caps the unused tokens that carry over to the next tick. A
+	// token is the permission for one begin, and a tick is one round of admission.
+	// requestDone and expectedEnds use the same value as a number of requests that
+	// is too small to matter.
 	maxSavedTokens = 10
 	// maxStall is the longest stall, a period in which the server made no progress, from which it catches up without
 	// refusing begins. After a longer wait, either the client has given up or the clock has jumped.
@@ -246,7 +249,8 @@ func (p *admissionControl) admit(from origin, now time.Time, begin func(admitted
 	return admitQueuedFirst
 }
 
-// expectedEnds estimates how many transactions end within the duration d.
+// expectedEnds estimates how many transactions end within the duration d. The result
+// is at least maxSavedTokens, even if no throughput has been measured yet.
 func (p *admissionControl) expectedEnds(d time.Duration) float64 {
 	return maxSavedTokens + max(p.rate, p.peakRate)*d.Seconds()
 }
@@ -268,9 +272,13 @@ func (p *admissionControl) sample(now time.Time) {
 		delay += p.storeDelay()
 	}
 	p.delay = (p.delay + delay) / 2
+	// A stall is remembered for twice its length, because it shrinks by half of the
+	// time that passes.
 	p.stall = min(max(time.Duration(p.longestStall.Swap(0)), p.stall-elapsed/2), maxStall)
 
-	// The rates are moving averages of the transactions that end per second.
+	// The rates are moving averages of the transactions that end per second. Each
+	// moves toward the latest measurement, ended/seconds, by the fraction of its
+	// window that has passed.
 	ended := float64(p.ended.Swap(0))
 	seconds := min(elapsed, time.Second).Seconds()
 	p.endedSinceTick += ended
@@ -364,15 +372,16 @@ func (q *beginQueue) servedBefore(other *beginQueue) bool {
 	return q.tag < other.tag
 }
 
-// dequeueRefused removes and returns the begins that have waited too long. Under overload it also removes the oldest begins of
-// each queue that exceeds queueLimit.
+// dequeueRefused removes and returns the begins that have waited too long. Under
+// overload it also removes the oldest begins of each queue that exceeds queueLimit.
+// It leaves a queue alone while treatsAsBurst applies to it.
 func (p *admissionControl) dequeueRefused(now time.Time) (refused []pendingBegin) {
 	maxWait := p.latencyBound
-	maxLength := p.queued
+	maxLength := p.queued // No queue is longer, so this means no limit.
 	switch {
 	case p.noRecentRefusal(now) && p.stall > p.latencyBound: // The server is catching up after a stall.
 		maxWait = 2 * p.stall
-	case !p.noRecentRefusal(now), p.backlogExceedsBound(now):
+	case !p.noRecentRefusal(now), p.backlogExceedsBound(now): // The server is overloaded.
 		maxLength = p.queueLimit()
 	}
 	for from, queue := range p.queues {

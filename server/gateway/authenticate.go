@@ -15,9 +15,10 @@ import (
 // certificateKey is the key of the client's certificate in the context of an HTTP connection.
 type certificateKey struct{}
 
-// Authenticate verifies an HTTP request that claims to come from application, and returns the Caller to use for it. If
-// Config.Programs is set, the request needs a bearer token or a certificate of that application. Otherwise every
-// request is accepted.
+// Authenticate verifies an HTTP request that claims to come from application, and
+// returns the Caller to use for it. If Config.Programs, the list of applications and
+// their credentials, is set, the request needs a bearer token or a certificate of
+// that application. Otherwise every request is accepted.
 func (s *Server) Authenticate(r *http.Request, application string) (coordinator.Caller, error) {
 	from := coordinator.Caller{ClientID: protocol.HTTPClientID(application), ApplicationID: application, Group: "http", Qiao: true}
 	if s.cfg.Programs == nil {

@@ -26,7 +26,7 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 			reply(answer, head)
 		})
 		if !ok {
-			admission.inFlight.Add(-1)
+			admission.inFlight.Add(-1) // No reply will come, so undo requestStarted.
 		}
 		return ok
 	}
@@ -39,12 +39,14 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 		s.limits.all.refused.Add(1)
 		replyBusy(from.Qiao, m, "the coordinator is overloaded and takes fewer new transactions than are asked for", reply)
 	}
+	// Each application has its own queue. from.Qiao fills origin.retries, because
+	// only Qiao's clients retry a refused begin.
 	switch admission.admit(origin{from.ApplicationID, from.Qiao}, time.Now(), begin) {
 	case admitNow:
-		begin(true)
+		begin(true /* admitted */)
 	case admitRefused:
-		begin(false)
-	case admitQueuedFirst:
+		begin(false /* admitted */)
+	case admitQueuedFirst: // The queues were empty, so start the goroutine that serves them.
 		s.goroutines.Go(s.runAdmission)
 	}
 	return true
@@ -71,10 +73,10 @@ func (s *Server) runAdmission() {
 				"overload_latency", s.limits.begins.latency(), "remedy", s.cfg.OverloadRemedy)
 		}
 		for _, b := range result.admitted {
-			b.start(true)
+			b.start(true /* admitted */)
 		}
 		for _, b := range result.refused {
-			b.start(false)
+			b.start(false /* admitted */)
 		}
 		if !result.stillQueued {
 			return

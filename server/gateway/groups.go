@@ -12,7 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// GroupStore stores, as notes, which cluster serves each transaction group.
+// GroupStore stores which cluster serves each transaction group. Each such mapping
+// is a note, a small key-value record that the store keeps in addition to the
+// transactions.
 type GroupStore interface {
 	PutNote(ctx context.Context, n storage.Note) error
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)

@@ -36,5 +36,5 @@ func (s *Server) serveStream(stream net.Conn, certificate *x509.Certificate) {
 		return
 	}
 	defer s.connections.release()
-	s.serveSeata(stream, "grpc", certificate, false)
+	s.serveSeata(stream, "grpc", certificate, false /* onlyNode */)
 }

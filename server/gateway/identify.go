@@ -20,6 +20,17 @@ import (
 	"github.com/qiao-tx/qiao/server/credentials"
 )
 
+// This file authenticates the clients that register on a connection, if the server
+// has a credentials file (Config.Programs). A client proves that it belongs to an
+// application with a TLS certificate, a token or a signature. The file also
+// remembers recent refusals, for warnings to the operator.
+//
+// A session is the server's side of one connection. It is "relayed" if it arrives
+// through the proxy qiao-relay, whose address all of its clients share. A session
+// that has presented credentials and is not relayed "vouches" for the other
+// connections of its application from the same address, which then need no
+// credentials of their own.
+
 // authenticatedProgram is the application (a "program" in the credentials file) as which a connection has registered.
 // The proof is kept so that CheckPrograms can verify it again.
 type authenticatedProgram struct {
@@ -227,8 +238,10 @@ func (s *Server) warnOfSidecar(peer netip.Addr) {
 	}
 }
 
-// clientAddresses returns the addresses that a client that connects from the address from may consider its own, for checking
-// its signature. For a client on this machine, these include the addresses of all network interfaces.
+// clientAddresses returns the addresses against which a client's signature is
+// checked. A client signs an address that it considers its own. That is normally
+// from, the address that it connects from. A client on this machine may sign the
+// address of any network interface.
 func (s *Server) clientAddresses(from netip.Addr) []string {
 	addresses := []string{from.String()}
 	if !from.IsLoopback() {

@@ -98,7 +98,7 @@ func (r admittedRequest) release() {
 // Request passes a request of an authenticated client to the coordinator, or replies with a failure if a limit is
 // exceeded. It returns false, without replying, if m is not a request.
 func (s *Server) Request(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
-	return s.request(from, m, head, reply, nil)
+	return s.request(from, m, head, reply, nil /* id */)
 }
 
 // request implements Request. If id is not nil, it also adapts the response to the version with which the client

@@ -60,7 +60,7 @@ func (s *session) handleMerged(id *peers.Identity, r rpc.Request, m *protocol.Me
 // handleMergedPart handles one of the requests in a merged request. The frame's head map is not passed on, because it describes the
 // frame rather than this request.
 func (s *session) handleMergedPart(id *peers.Identity, m protocol.Message, reply func(protocol.Message, map[string]string)) {
-	if !s.request(id, m, nil, reply) {
+	if !s.request(id, m, nil /* head */, reply) {
 		s.refuse(errNoRequest, m)
 	}
 }

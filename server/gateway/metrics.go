@@ -154,6 +154,7 @@ func (s *snapshot) beginTimes() prometheus.Metric {
 	count := uint64(0)
 	for i, n := range s.coordinator.BeginTimes {
 		count += n
+		// The last count has no upper bound. Prometheus derives that bucket from the total.
 		if i < len(s.coordinator.BeginTimes)-1 {
 			buckets[coordinator.TimesBound(i).Seconds()] = count
 		}

@@ -86,6 +86,7 @@ func (s *Server) listNodes(w http.ResponseWriter, r *http.Request) {
 			t.Leader = t.Self
 		}
 	}
+	// The response must list at least one node, and must include the leader that it names.
 	leaderMissing := t.Leader == t.Self && !slices.Contains(t.Nodes, t.Self)
 	if len(t.Nodes) == 0 || leaderMissing {
 		t.Nodes = append(slices.Clone(t.Nodes), t.Self)
@@ -143,7 +144,7 @@ func (s *Server) watchNodes(w http.ResponseWriter, r *http.Request) {
 		case <-tick.C:
 		case <-r.Context().Done():
 			return
-		case <-s.stop:
+		case <-s.stop: // The server is stopping. The status 200 makes the client fetch the list of nodes again.
 			w.Header().Set("Connection", "close")
 			return
 		}

@@ -5,8 +5,10 @@ import (
 	"net"
 )
 
-// relayedConn marks a connection that qiao-relay has opened for a client in an isolated network. Its remote address is
-// the relay's, so the address must not be used to trust the client.
+// relayedConn marks a connection that qiao-relay has opened for a client in an
+// isolated network. The relay is a proxy that tunnels the client's bytes through a
+// RocketMQ broker. The connection's remote address is the relay's, so the address
+// must not be used to trust the client.
 //
 // A relay identifies itself only by a preface at the start of the connection. That needs no authentication, because
 // being relayed only takes rights away.

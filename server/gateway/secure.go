@@ -82,7 +82,7 @@ func (r *recentFailures) isNew(peer netip.Addr, err error) bool {
 		r.since = time.Now()
 		r.seen = map[string]bool{}
 	}
-	key := fmt.Sprintf("%v %.300v", peer, err)
+	key := fmt.Sprintf("%v %.300v", peer, err) // Only the first 300 characters of the error count.
 	seen := r.seen[key]
 	r.seen[key] = true
 	return !seen
@@ -107,6 +107,9 @@ func (s *Server) checkTLSPolicy(spoken wireProtocol, nc net.Conn) error {
 		s.warnOfSidecar(from)
 		return nil
 	}
+	// A relayed client, one that connects through the proxy qiao-relay, has the
+	// relay's address. So it can be admitted only by its credentials, which needs a
+	// credentials file (Config.Programs).
 	if isRelayed(nc) && s.cfg.Programs == nil {
 		return errRelayedAnonymous
 	}
@@ -126,6 +129,8 @@ func (s *Server) checkNode(nc net.Conn) error {
 	case c != nil && s.cfg.TLS.CheckNode != nil:
 		return s.cfg.TLS.CheckNode(certs.Presented(c.ConnectionState()))
 	case c == nil && s.cfg.TLS.Config != nil, s.cfg.Programs != nil:
+		// No certificate could be checked. Refuse the peer, because it has skipped
+		// the TLS that this port requires, or because applications need credentials.
 		return credentials.ErrNoCertificate
 	}
 	return nil
@@ -224,7 +229,7 @@ func rejectSeata(nc net.Conn, why error) {
 			c.Close(why)
 			return
 		}
-		if err := c.Reply(r, answer, welcomeHead(r, 0, why.Error())); err != nil {
+		if err := c.Reply(r, answer, welcomeHead(r, 0 /* capabilities */, why.Error())); err != nil {
 			c.Close(err)
 		}
 	}})

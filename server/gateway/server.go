@@ -72,7 +72,8 @@ type Config struct {
 	Identify func(done func(names []string, err error))
 	// OverloadRemedy is the advice on adding capacity that is logged under overload. It depends on the kind of store.
 	OverloadRemedy string
-	// Hazards records the hazards that clients report. If it is nil, clients are not asked to report them.
+	// Hazards records the hazards that clients report: signs that a transaction may
+	// not be atomic. If it is nil, clients are not asked to report them.
 	Hazards *hazards.Recorder
 	// Collectors are additional metrics to serve at /metrics.
 	Collectors []prometheus.Collector
@@ -386,8 +387,10 @@ func (s *Server) serveStore(nc net.Conn) {
 	}
 }
 
-// serveSeata runs a session on nc until the connection ends. transport is "seata" for plain TCP or "grpc" for a gRPC
-// stream. certificate is the client's certificate, or nil.
+// serveSeata runs a session on nc until the connection ends. transport is "seata"
+// for plain TCP or "grpc" for a gRPC stream. certificate is the client's
+// certificate, or nil. If onlyNode is true, the session is closed unless the peer is
+// another node.
 func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Certificate, onlyNode bool) {
 	ses := &session{
 		server:       s,
@@ -396,7 +399,7 @@ func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Cer
 		from:         remoteOf(nc).Addr().Unmap(),
 		certificate:  certificate,
 		checkNode:    func() error { return s.checkNode(nc) },
-		endWithReset: func() { _ = setLinger(nc, 0) },
+		endWithReset: func() { _ = setLinger(nc, 0) }, // With no linger time, closing sends a TCP reset.
 		ready:        make(chan struct{}),
 	}
 	ses.relayed = isRelayed(nc)

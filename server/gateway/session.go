@@ -21,6 +21,17 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
+// This file handles the messages on one connection: the registrations of the peer,
+// and then its requests. The peer may be Seata's Java client, seata-go (Seata's Go
+// client), Qiao's Go SDK, or another node of this coordinator.
+//
+// Qiao's extensions of the protocol travel in the "head", the key-value header of a
+// frame. With its registration, a client that uses them sends a Hello that lists its
+// capabilities, and the server responds with its own. An extended request is sent as
+// a GlobalLockQuery whose head names the real operation. For example, a client can
+// reserve rows before it writes them, or report a hazard, which is a sign that a
+// transaction may not be atomic.
+
 // session is the server's side of one connection, or gRPC stream, that uses Seata's protocol. The peer first registers
 // as a transaction manager, a resource manager or another node. The session then passes its requests on.
 type session struct {
@@ -31,14 +42,17 @@ type session struct {
 	// transport is "seata" or "grpc", for the log.
 	transport string
 	from      netip.Addr
-	// relayed is true if the client connects through qiao-relay. Then from is the relay's address.
+	// relayed is true if the client connects through the proxy qiao-relay. Then from
+	// is the relay's address.
 	relayed bool
 	// certificate is the client's TLS certificate, or nil.
 	certificate *x509.Certificate
 	// authenticated is the authenticated application. It is nil before the registration, and always nil without
 	// Config.Programs. Writes must hold Server.mu.
 	authenticated atomic.Pointer[authenticatedProgram]
-	// vouching is true while the session is counted in Server.vouchers. Server.mu guards it.
+	// vouching is true while the session is counted in Server.vouchers, which lets
+	// other connections of its application from the same address register without
+	// credentials. Server.mu guards it.
 	vouching bool
 	// onlyNode is true if the connection exceeds the connection limit, and may stay only if the peer is another node.
 	onlyNode bool
@@ -107,17 +121,22 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	if program := s.authenticated.Load(); program != nil {
 		from.OwnOnly = program.principal.OwnOnly
 	} else if action, ok := actionOfConsumer(id, m); ok {
-		// This is done only on a server without credentials. With credentials, an application must not be able to
-		// trigger phase two of another application's actions.
+		// Record the branch for the application that implements the action, so that
+		// phase two goes there. This is done only on a server without credentials.
+		// With credentials, an application must not be able to trigger phase two of
+		// another application's actions.
 		from.ClientID = s.channel.Provider(action)
 	}
 	if b, ok := m.(*protocol.BranchRegister); ok && !id.Qiao {
+		// The request key identifies a registration that is sent twice. Move it from
+		// the head into the application data, so that the branch is not mistaken for
+		// a branch of the Go SDK.
 		ext.MoveRequestKey(b, head) // Convert here rather than at the leader, which may run an older release.
 	}
 	if query, ok := m.(*protocol.GlobalLockQuery); ok {
 		switch op := ext.OpOf(head); {
 		case op == ext.OpReserve:
-			s.reservingClientID = from.ClientID
+			s.reservingClientID = from.ClientID // Remember it for endReservations, and pass the request on below.
 		case op == ext.OpKeepAlive: // Keep-alives bypass the limits. Otherwise an overload would make transactions roll back.
 			if s.server.sharesStore() {
 				s.server.cfg.Mesh.RelayKeepAlive(from, ext.ParseKeepAlive(head))
@@ -199,7 +218,10 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 		return
 	}
 	capabilities := ext.ParseHello(r.Head).Capabilities
-	if capabilities.Has(ext.SeataUndo) { // Java's transaction manager uses a separate connection, on which it sends no RegisterRM.
+	if capabilities.Has(ext.SeataUndo) {
+		// Only Java clients announce SeataUndo. Their transaction manager uses a
+		// separate connection, on which it sends no RegisterRM, so record its
+		// capabilities here.
 		s.channel.SetCapabilities(capabilities)
 	}
 	isGoSDK := capabilities.GoSDK()
@@ -267,7 +289,7 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	}
 	hello := ext.ParseHello(r.Head)
 	s.channel.SetCapabilities(hello.Capabilities)
-	s.channel.SetPreset(hello.Preset)
+	s.channel.SetPreset(hello.Preset) // The preset is the numbered set of safeguards that a Go client has enabled.
 	if hello.Capabilities.Has(ext.CanKeepAlive) {
 		// Detect a dead host quickly, so that the rollback requests go to another process.
 		s.conn.LimitReadIdle(ext.GoneAfter - time.Second)
@@ -282,6 +304,8 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcomeHead(r, ext.Extended, ""))
 		return
 	}
+	// The registration may say which database is behind each resource. That can
+	// reveal a hazard: a failover, or two resource ids for one database.
 	for _, h := range s.channel.Observe(m.ResourceIDs, hello) {
 		if s.server.cfg.Hazards != nil {
 			s.server.cfg.Hazards.Add(m.ApplicationID, h, 1)
@@ -295,7 +319,9 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	if len(added) > 0 || !describesDatabases {
 		s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
 	}
-	// Java sends no RegisterTM on this connection, so it must learn the capabilities here.
+	// A Java client, which announces SeataUndo, sends no RegisterTM on this
+	// connection. So it must learn the server's capabilities here. Other clients
+	// learn only that the extensions are supported.
 	capabilities := ext.Extended | s.server.capabilities().If(hello.Capabilities.Has(ext.SeataUndo))
 	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcomeHead(r, capabilities, ""))
 	for _, resource := range added {

@@ -21,8 +21,8 @@ const (
 	speaksHTTP
 	speaksHTTP2
 	speaksTLS
-	speaksNode // Raft traffic from the store of another node
-	speaksRelay
+	speaksNode  // Raft traffic from the store of another node
+	speaksRelay // a client's connection that arrives through the proxy qiao-relay
 )
 
 // prefaces maps the first bytes of a connection to its protocol. No entry may be a prefix of another.

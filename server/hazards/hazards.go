@@ -79,8 +79,11 @@ func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	h = hazard.Clip(h)
 	application = clip.Ellipsis(application, maxNameLength)
 	now := r.now().UTC()
-	// Healthy systems with Java services report unverified calls all the time. So these are counted and passed to the
-	// observer, but not logged or listed.
+	// An unverified call is a call to another service that succeeded, but whose
+	// reply did not list the work done for it. Healthy systems with Java services
+	// report such calls all the time. So these are counted and passed to the
+	// observer, which shows them in the transaction's timeline, but they are not
+	// logged or listed.
 	timelineOnly := h.Kind == ext.HazardUnverifiedCall
 	var client ext.ClientKind
 	if !timelineOnly {
@@ -127,6 +130,8 @@ func (r *Recorder) expire(now time.Time) {
 	for i := range r.recent {
 		h := &r.recent[i]
 		latest := h.Examples[0].At // The examples are sorted newest first.
+		// An advisory kind can also occur in a correct program, so it never counts
+		// as active.
 		h.Active = now.Sub(latest) < activeFor && !ext.HazardKind(h.Kind).Advisory()
 		h.Examples = slices.DeleteFunc(h.Examples, func(e operator.Hazard) bool { return now.Sub(e.At) >= exampleRetention })
 	}

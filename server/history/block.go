@@ -12,6 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
+// This file packs records into blocks. A record is the summary of one finished
+// transaction, and a block is what the archive (a database table or Redis) stores.
+// Each block has one class: committed transactions, failed transactions, or
+// fragments that are stored apart from their records. A fragment is a part of a
+// transaction's list of events, encoded like a record.
+//
+// Searches use a block's Bloom filter to skip it without reading its data. A "term"
+// in that filter is the hash of a value, such as an XID.
+
 const (
 	// blockBytes is the uncompressed size at which a block is full: about 1,200 records. A block is the unit of storage
 	// in the archive. It holds compressed records of one class, and a Bloom filter for searches.
@@ -23,8 +32,10 @@ const (
 	// rowOverhead estimates the bytes that a database needs for a block, in addition to its content.
 	rowOverhead = 256
 
-	// A block's id has the end time of its latest record in the high bits, and a serial number in the low serialBits.
-	// So ids are ordered by time. Ids below firstBlockID are reserved for checkpoints.
+	// A block's id has the end time of its latest record in the high bits, and a
+	// serial number in the low serialBits. So ids are ordered by time. Ids below
+	// firstBlockID are reserved for checkpoints, in which the nodes record how
+	// complete the history is.
 	serialBits   = 21
 	firstBlockID = 1 << 48
 )
@@ -85,11 +96,14 @@ func (c *chunk) noteAppended(count, first, last int64) {
 	c.last = max(c.last, last)
 }
 
-// toBlock compresses the chunk into a block. The block's Bloom filter contains the values that searches match exactly:
-// XIDs, business keys, transaction names and services.
+// toBlock compresses the chunk into a block. The block's Bloom filter contains the
+// values that searches match exactly: XIDs, business keys, transaction names and
+// services. Two special terms say that the block has a long transaction, or a hazard
+// (a sign that a transaction may not be atomic).
 func (c *chunk) toBlock() archive.Block {
 	terms := make([]archive.Term, 0, 2*c.count+16)
-	// recent is a small cache that drops most repeated terms.
+	// recent is a small cache, indexed by a term's low byte, that drops most
+	// repeated terms.
 	var recent [256]archive.Term
 	addTerm := func(t archive.Term) {
 		if recent[byte(t)] != t {

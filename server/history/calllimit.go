@@ -2,8 +2,11 @@ package history
 
 import "sync"
 
-// maxCallsPerSecond limits how many hazards of the kind ext.HazardUnverifiedCall a node records. Healthy services that
-// call Java services report them all the time, and they would use up the archive space of failed transactions.
+// maxCallsPerSecond limits how many unverified calls (ext.HazardUnverifiedCall) a
+// node records in the history. Such a call to another service has succeeded, but its
+// reply did not list the work done for it. Healthy services that call Java services
+// report them all the time, and they would use up the archive space of failed
+// transactions.
 const maxCallsPerSecond = 25
 
 // callLimit counts the unverified calls of the current second. The zero value is ready for concurrent use.

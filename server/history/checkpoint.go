@@ -12,6 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
+// The history keeps a record of each finished transaction. Records are queued in
+// memory, and written to the archive in blocks about a second later, so a crash or a
+// full queue can lose some. A period for which records may be missing is a "gap".
+// This file maintains the checkpoints from which a search learns the gaps.
+//
+// For example, a node of a shared database has written its records up to 10:00:00,
+// and crashes. Its checkpoint still says that it is running. Whoever reads that
+// checkpoint at 10:05:00 concludes that those five minutes are a gap.
+
 // heartbeatMillis is the interval, in milliseconds, at which an idle node of a shared store renews its checkpoint.
 const heartbeatMillis = 10_000
 
@@ -19,7 +28,8 @@ const heartbeatMillis = 10_000
 // may be missing. Each node stores its checkpoint in the archive, as JSON.
 type checkpoint struct {
 	Node string `json:"node,omitempty"`
-	// Since is, for each class, the time from which the history is complete except for Gaps.
+	// Since is, for each class of records (committed and failed), the time from
+	// which the history is complete except for Gaps.
 	Since [numClasses]int64 `json:"since"`
 	Gaps  []operator.Gap    `json:"gaps,omitempty"`
 	// Reached is the position up to which the node has written its records.
@@ -29,8 +39,9 @@ type checkpoint struct {
 	Running bool `json:"running,omitempty"`
 }
 
-// emptyBlock returns an empty block with the id under which the checkpoint is stored. The id is a hash of the node's
-// address.
+// emptyBlock returns an empty block with the id under which the checkpoint is
+// stored. The id is a hash of the node's address, in the range from 1 to
+// firstBlockID-1, which blocks of records never use.
 func (c *checkpoint) emptyBlock() archive.Block {
 	return archive.Block{ID: int64(archive.TermOf(c.Node)%(firstBlockID-1)) + 1}
 }
@@ -84,11 +95,11 @@ func (w *writer) loadCheckpoints(ctx context.Context) ([]checkpoint, error) {
 	switch now := time.Now().UnixMilli(); {
 	case w.checkpoint == nil:
 		w.checkpoint = &checkpoint{Node: h.cfg.Node, Since: [numClasses]int64{w.opened, w.opened}, Reached: position{Time: w.opened}}
-		if len(all) > 0 {
+		if len(all) > 0 { // The history is older than this process.
 			w.checkpoint.Since = all[0].Since
 		}
 		if ownIndex >= 0 {
-			w.checkpoint.absorb(&all[ownIndex], false)
+			w.checkpoint.absorb(&all[ownIndex], false /* alive */) // An earlier process on this node wrote it.
 			w.checkpoint.Reached = all[ownIndex].Reached
 			h.mu.Lock()
 			h.resumed = w.checkpoint.Reached
@@ -142,8 +153,10 @@ func (w *writer) adoptCheckpoints(ctx context.Context) error {
 		if w.h.cfg.isAlive(c.Node) {
 			continue
 		}
+		// A node that is not listed as live counts as dead only once it has also
+		// stopped renewing its checkpoint.
 		if time.Now().UnixMilli()-c.Reached.Time > 2*heartbeatMillis {
-			w.checkpoint.absorb(c, false)
+			w.checkpoint.absorb(c, false /* alive */)
 			gone = append(gone, c.emptyBlock())
 		}
 	}

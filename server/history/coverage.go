@@ -8,6 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
+// This file computes the "coverage" that accompanies search results: since when the
+// history of finished transactions is complete, and which gaps it has. It is
+// computed from the checkpoints, in which each node records its own gaps and how far
+// it has written. The start is separate for the two classes of records, committed
+// and failed, because they are retained for different times.
+
 // maxGaps is the maximum length of a list of gaps. A gap is a period for which records may be missing from the history.
 const maxGaps = 32
 
@@ -17,8 +23,9 @@ func newGap(from, to int64, cause operator.GapCause) operator.Gap {
 
 func gapsOverlap(a, b operator.Gap) bool { return !a.From.After(b.To) && !b.From.After(a.To) }
 
-// addGap adds g to gaps. If a nearby gap has the same cause, it widens that gap instead. If the list would exceed
-// maxGaps, it merges the two oldest gaps.
+// addGap adds g to gaps. If a gap within heartbeatMillis of g has the same cause, it
+// widens that gap instead. If the list would exceed maxGaps, it merges the two
+// oldest gaps.
 func addGap(gaps []operator.Gap, g operator.Gap) []operator.Gap {
 	near := operator.Gap{From: g.From.Add(-heartbeatMillis * time.Millisecond), To: g.To.Add(heartbeatMillis * time.Millisecond)}
 	i := slices.IndexFunc(gaps, func(old operator.Gap) bool { return old.Cause == g.Cause && gapsOverlap(old, near) })
@@ -56,7 +63,7 @@ func (w *writer) coverage(ctx context.Context) (operator.Coverage, error) {
 	}
 	hasUnwritten := h.Stats().Err != nil || w.writeQueue(ctx) != nil
 	merged := checkpoint{Since: h.cfg.retentionCutoffs()}
-	merged.absorb(w.checkpoint, true)
+	merged.absorb(w.checkpoint, true /* alive */)
 	for i := range others {
 		merged.absorb(&others[i], h.cfg.isAlive(others[i].Node))
 	}
@@ -72,6 +79,8 @@ func (w *writer) coverage(ctx context.Context) (operator.Coverage, error) {
 		}
 	}
 	c := operator.Coverage{CommittedSince: utc(merged.Since[classCommitted]), FailedSince: utc(merged.Since[classFailed])}
+	// Failures are retained longest, so a gap that starts before FailedSince is
+	// outside the covered period.
 	c.Gaps = slices.DeleteFunc(merged.Gaps, func(g operator.Gap) bool { return g.From.Before(c.FailedSince) })
 	return c, nil
 }

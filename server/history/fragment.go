@@ -10,6 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file defines the stored form of timelines. A timeline lists the events of one
+// transaction, such as the registration of each branch, the decision, and each
+// attempt of phase two. It also lists the hazards, the signs that the transaction
+// may not be atomic. A timeline is stored in one or more fragments, next to the
+// record that summarizes the finished transaction.
+
 // newFragment encodes entries as a fragment, which is a part of one transaction's timeline. A fragment is either stored
 // directly before its transaction's record ("attached"), or in a separate block ("loose").
 //

@@ -5,7 +5,13 @@
 // background goroutine writes the queue to an archive.Store in compressed blocks. If records are lost, searches report
 // that period as a gap.
 //
-// Start with [History.Finished] and [History.Search]. DESIGN.md explains records, blocks, traces and fragments.
+// A record summarizes one transaction: its XID, name, times and outcome. A timeline
+// lists its events. The events are collected in memory as a trace, and stored as one
+// or more fragments. A fragment is "loose" if it is stored apart from its record.
+// Each block has one class: committed transactions, failed transactions, or loose
+// fragments.
+//
+// Start with [History.Finished] and [History.Search]. DESIGN.md has the details.
 package history
 
 import (
@@ -76,7 +82,8 @@ type History struct {
 
 	// mu guards the fields below. It is never held during I/O.
 	mu sync.Mutex
-	// queue holds the unwritten chunks of each class.
+	// queue holds the unwritten chunks of each class. A chunk is the content of a
+	// block before compression.
 	queue   [classLoose + 1][]*chunk
 	queued  int // bytes in queue, plus those being written
 	stats   Stats
@@ -84,7 +91,9 @@ type History struct {
 	seen    position          // latest log index and end time observed
 	resumed position          // how far an earlier process had recorded the log
 	traces  map[string]*trace // by XID
-	// cleanCount counts the clean commits that ended in the Unix second cleanSecond. See shouldKeepTimeline.
+	// cleanCount counts the clean commits, those without any failure, that ended in
+	// the Unix second cleanSecond. Only a limited number of them get a timeline. See
+	// shouldKeepTimeline.
 	cleanSecond, cleanCount int64
 }
 
@@ -119,7 +128,7 @@ func (h *History) Open() {
 	loaded := make(chan struct{})
 	go func() {
 		defer close(h.stopped)
-		h.flush(false)
+		h.flush(false /* final */)
 		close(loaded)
 		ticks := time.NewTicker(flushEvery)
 		defer ticks.Stop()
@@ -150,8 +159,9 @@ func awaitBriefly(done <-chan struct{}) {
 	}
 }
 
-// Finished queues the record of the transaction that b has ended. before is the transaction's state before b. Finished
-// does not block. If the queue is full, it drops the record and notes a gap.
+// Finished queues the record of the transaction that b, one atomic write to the
+// store, has ended. before is the transaction's state before b. Finished does not
+// block. If the queue is full, it drops the record and notes a gap.
 func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	r := recordOf(before, b)
 	if r.began == 0 { // This is only an outcome that was copied from another store.
@@ -194,7 +204,9 @@ func (h *History) appendTo(c *chunk, r *record) {
 	h.queued += len(c.raw) - size
 }
 
-// InDoubt implements coordinator.Recorder. It notes a gap, because b may have ended a transaction that gets no record.
+// InDoubt implements coordinator.Recorder. It is called when it is unknown whether
+// the store has applied b. It notes a gap, because b may have ended a transaction
+// that gets no record.
 func (h *History) InDoubt(b *storage.Batch) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -226,15 +238,17 @@ func (h *History) chunkFor(class int, ended int64) *chunk {
 	return next
 }
 
-// Applied implements replica.Observer.
+// Applied implements replica.Observer. The embedded store calls it with the index of
+// each log entry that it has applied.
 func (h *History) Applied(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.seen.Index = index
 }
 
-// Restored implements replica.Observer. If the snapshot replaces log entries that were never recorded here, it notes a
-// gap.
+// Restored implements replica.Observer. The embedded store calls it when it has
+// loaded a snapshot of the log up to index. If the snapshot replaces log entries
+// that were never recorded here, Restored notes a gap.
 func (h *History) Restored(index uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -279,7 +293,8 @@ func (h *History) withArchive(ctx context.Context, f func() error) (err error) {
 		}
 		<-h.archiveLock
 	}()
-	// SQLite uses unsafe pointers, so make memory faults recoverable too.
+	// SQLite uses unsafe pointers, so make memory faults recoverable too. The inner
+	// call runs now, and the deferred call restores the previous setting.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	if h.writer.closed {
 		return storage.ErrClosed

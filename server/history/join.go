@@ -11,6 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
+// This file adds timelines to the results of a search. A timeline lists the events
+// of one transaction, and is stored in pieces called fragments. An "attached"
+// fragment lies directly before the transaction's record, so the search has already
+// read it. A "loose" fragment lies in a separate block of the archive, because it
+// was written at another time, for example when an operator retried the transaction.
+// Loose fragments are found by time, and joined to their transactions by XID.
+//
+// A fragment is encoded as a record whose name field holds the events ("entries").
+
 const (
 	// The loose fragments of a transaction are searched for from maxSkewMillis milliseconds before it began until maxLateMillis
 	// milliseconds after it ended.
@@ -70,6 +79,8 @@ func (h *History) eachLooseFragment(ctx context.Context, items []operator.Finish
 		from = min(from, items[i].Began.UnixMilli()-maxSkewMillis)
 		until = max(until, items[i].Ended.UnixMilli()+maxLateMillis)
 	}
+	// A scan can test the blocks' Bloom filters for only one term, so it uses them
+	// only for a single transaction.
 	var term archive.Term
 	if len(items) == 1 {
 		term = archive.TermOf(items[0].XID)
@@ -110,6 +121,8 @@ type looseScan struct {
 // looseBlocks starts a scan of the blocks that may contain loose fragments from the time until or earlier. If term is
 // not 0, the scan skips blocks whose Bloom filter lacks it.
 func (h *History) looseBlocks(until int64, term archive.Term) *looseScan {
+	// A block's id starts with the time of its latest fragment. So a block with a
+	// fragment from the time until can have an id up to blockSpan later.
 	return &looseScan{h: h, next: archive.Range{Before: firstIDAt(until + blockSpan + 1), Until: until, Limit: listLimit, Term: term}}
 }
 

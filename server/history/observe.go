@@ -13,6 +13,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file collects the events for the timelines of transactions, such as the
+// decision and each attempt of phase two. The events are derived from each Batch
+// (one atomic write to the store), and gathered in memory in the transaction's
+// "trace".
+//
+// A trace is stored as a "fragment" of the timeline. If the transaction ends
+// quickly, the fragment is stored with its record, the summary of the finished
+// transaction. Otherwise it is queued as a "loose" fragment, which a search later
+// joins to the record by XID. Operators' actions, retries, and hazards (signs that a
+// transaction may not be atomic) are always loose.
+//
+// A trace is "notable" if its transaction is anything but a clean commit. A busy
+// server discards most of the other traces.
+
 const (
 	// maxTraces is the maximum number of transactions whose events are buffered in memory.
 	maxTraces = 50_000
@@ -148,8 +162,8 @@ func (h *History) recordActions(notes []storage.Note) {
 	}
 }
 
-// recordRetry checks whether b begins a retry of an earlier transaction. If so, it adds a link to the retry to the
-// earlier transaction's timeline.
+// recordRetry checks whether b begins a transaction that retries an earlier one. If
+// so, it adds the new XID to the earlier transaction's timeline.
 func (h *History) recordRetry(before *storage.State, b *storage.Batch) {
 	if before.Exists() || b.Global == nil {
 		return
@@ -173,6 +187,9 @@ func (h *History) Hazard(application string, hazard ext.Hazard) {
 		kind: kindHazard, at: time.Now().UnixMilli(), service: protocol.Truncate(application, maxNameLength),
 		subject: string(hazard.Kind), tables: hazard.Table, extra: string(extra), detail: protocol.Truncate(hazard.Cause, maxDetailLength),
 	}
+	// An unverified call is a call whose reply did not list the work done for it.
+	// That is routine for calls to Java services, so only a limited number are
+	// recorded.
 	if hazard.Kind == ext.HazardUnverifiedCall && !h.unverifiedCalls.admit(e.at) {
 		return
 	}

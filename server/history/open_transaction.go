@@ -10,24 +10,27 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// openJoinTimeout limits the search for an open transaction's fragments. It is short, because an operator needs the
-// transaction's current state more urgently than its timeline.
+// openJoinTimeout limits the search for an open transaction's fragments, the stored
+// pieces of its timeline (its list of events). It is short, because an operator
+// needs the transaction's current state more urgently than its timeline.
 const openJoinTimeout = 500 * time.Millisecond
 
-// Progress returns the timeline, so far, of a transaction that has not ended. It combines three sources. The state s
-// has the current branches. The history h, which may be nil, has the events that have been written, including those of
-// completed branches. recent has the hazards that may not have been written yet.
+// Progress returns the timeline, so far, of a transaction that has not ended. It
+// combines three sources. The state s has the current branches. The history h, which
+// may be nil, has the events that have been written, including those of completed
+// branches. recent has the hazards (signs that a transaction may not be atomic) that
+// may not have been written yet.
 func Progress(ctx context.Context, h *History, s *storage.State, recent []operator.Hazards) *operator.Timeline {
 	var entries []entry
 	incomplete := false
 	if h != nil && h.Stats().Err == nil {
 		ctx, cancel := context.WithTimeout(ctx, openJoinTimeout)
 		defer cancel()
-		joined, complete := h.joinFragments(ctx, []operator.Finished{{XID: s.XID, Began: utc(s.Global.BeganAt), Ended: time.Now()}}, nil)
+		joined, complete := h.joinFragments(ctx, []operator.Finished{{XID: s.XID, Began: utc(s.Global.BeganAt), Ended: time.Now()}}, nil /* attached */)
 		entries = joined[s.XID]
 		incomplete = !complete(s.XID)
 	}
-	builder := newTimelineBuilder(append(entries, unwrittenRegistrations(s, entries)...), false)
+	builder := newTimelineBuilder(append(entries, unwrittenRegistrations(s, entries)...), false /* uncertain */)
 	builder.Saga = txn.IsSaga(s)
 	builder.Incomplete = incomplete
 	for _, kind := range recent {

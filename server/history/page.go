@@ -51,9 +51,11 @@ func (c cursor) String() string {
 
 // ordering defines the order of a search's results: newest first.
 //
-// A search by business key "demotes" the abandoned starts of sagas (see operator.IsAbandoned), which means that it
-// lists them after all other results. They have the same key as the transaction that the user wants, and could
-// otherwise push it back by any number of pages.
+// A search by business key "demotes" the abandoned starts of sagas, which means that
+// it lists them after all other results. A start is abandoned if the saga engine
+// began a transaction and then did not run the saga, usually because another saga
+// has the same key. Such starts have the same key as the transaction that the user
+// wants, and could otherwise push it back by any number of pages.
 type ordering struct{ demotes bool }
 
 func orderOf(f *operator.HistoryFilter) ordering { return ordering{demotes: f.ByKey()} }

@@ -10,6 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
+// This file keeps the archive of finished transactions within its limits on age and
+// size. The archive consists of blocks of records, and is pruned by deleting whole
+// blocks. Committed and failed transactions are in separate classes of blocks, so
+// that failures can be kept longer. The node's checkpoint records since when each
+// class is complete, and pruning moves that time forward.
+
 const (
 	pruneEvery = time.Minute
 	// minBytes is the size that the history may keep even when space is short. Deleting so little would not help the
@@ -47,7 +53,8 @@ func (w *writer) enforceBounds(ctx context.Context) error {
 	return nil
 }
 
-// budget returns the size that the archive may have. spare is the result of archive.Store.Spare.
+// budget returns the size that the archive may have. spare is the space that is left
+// for it on the disk or in Redis, as reported by archive.Store.Spare.
 func (w *writer) budget(spare int64) int64 {
 	return min(w.h.cfg.MaxBytes, max(w.usedBytes+spare, minBytes))
 }
@@ -76,8 +83,8 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 			evict(class)
 		}
 	}
-	// Delete commits first, and never delete a block of failures before an older block of commits. But let the commits
-	// keep a quarter of the budget.
+	// Choose the class to delete from. While commits use more than a quarter of the
+	// budget, delete commits. After that, delete the oldest block of either class.
 	budget := w.budget(spare)
 	for sizes[classCommitted]+sizes[classFailed] > budget-budget/slackDivisor {
 		switch {
@@ -99,7 +106,8 @@ func (w *writer) prune(ctx context.Context, spare int64) error {
 	return errors.Join(w.saveCheckpoint(ctx), w.delete(ctx, victims))
 }
 
-// inventory lists the blocks of each class, oldest first, and their total sizes. Loose blocks count as failures.
+// inventory lists the blocks of each class, oldest first, and their total sizes.
+// Blocks of a third class, which hold only events for timelines, count as failures.
 func (w *writer) inventory(ctx context.Context) (blocks [numClasses][]archive.Block, sizes [numClasses]int64, err error) {
 	r := archive.Range{Before: math.MaxInt64, Until: math.MaxInt64, Limit: listLimit}
 	for {

@@ -12,14 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// record is the stored summary of one finished transaction. Times are milliseconds since the Unix epoch. The same
-// encoding also carries timeline fragments: see newFragment.
+// record is the stored summary of one finished transaction. Times are milliseconds
+// since the Unix epoch. Records are stored in compressed blocks. The same encoding
+// also carries fragments, the pieces of a transaction's list of events: see
+// newFragment.
 type record struct {
 	began, ended, timeout         int64
 	outcome                       protocol.GlobalStatus
 	xid, application, group, name string
 	labels                        storage.Labels
-	// participants is the result of storage.State.Participants.
+	// participants lists the services that took part, encoded by
+	// storage.State.Participants.
 	participants string
 }
 
@@ -33,7 +36,8 @@ func clip(text string) string {
 	return protocol.Truncate(text, maxTextLength)
 }
 
-// recordOf returns the record of the transaction that b finishes.
+// recordOf returns the record of the transaction that the write b finishes. before
+// is the transaction's state before b.
 func recordOf(before *storage.State, b *storage.Batch) record {
 	s := stateWithRemovedBranches(before, b)
 	g := &s.Global
@@ -42,7 +46,8 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 		g.Labels = g.Labels.WithResources(s.Branches)
 	}
 	for _, name := range [...]string{storage.LabelCalls, storage.LabelOffenders} {
-		// These labels are stored in the timeline instead.
+		// These labels describe single branches. They are stored with the
+		// transaction's events instead.
 		if g.Labels.Get(name) != "" {
 			g.Labels = g.Labels.Without(name)
 		}

@@ -45,9 +45,11 @@ type rollbackSummary struct {
 func (h *History) Rollbacks(ctx context.Context, since time.Time, budget time.Duration) (operator.Rollbacks, error) {
 	s := rollbackSummary{
 		Rollbacks: operator.Rollbacks{Since: since.UTC(), Causes: []operator.RollbackCause{}},
-		oldest:    max(since.UnixMilli(), h.cfg.retentionCutoffs()[classFailed], firstBlockID>>serialBits),
-		seen:      map[archive.Term]bool{},
-		causes:    map[string]*operator.RollbackCause{},
+		// The last bound is the time of the lowest block id. It keeps the scan away
+		// from the ids below, which hold checkpoints rather than records.
+		oldest: max(since.UnixMilli(), h.cfg.retentionCutoffs()[classFailed], firstBlockID>>serialBits),
+		seen:   map[archive.Term]bool{},
+		causes: map[string]*operator.RollbackCause{},
 	}
 	err := h.withArchive(ctx, func() (err error) {
 		s.Coverage, err = h.writer.coverage(ctx)
@@ -96,8 +98,9 @@ func (s *rollbackSummary) scan(ctx context.Context, h *History, budget time.Dura
 	}
 }
 
-// add counts a record. It copies the strings that it keeps, because they would otherwise keep their whole block in
-// memory.
+// add counts a record. It skips fragments, which are pieces of timelines that are
+// stored in the form of records. It copies the strings that it keeps, because they
+// would otherwise keep their whole block in memory.
 func (s *rollbackSummary) add(r *record) {
 	hash := archive.TermOf(r.xid)
 	if r.isFragment() || r.ended < s.oldest || s.seen[hash] {

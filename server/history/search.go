@@ -13,14 +13,27 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
+// This file searches the history of finished transactions. Each transaction is a
+// record, and records are stored in compressed blocks, ordered by the end time of
+// their latest record. A search lists the blocks from newest to oldest, skips those
+// whose Bloom filter lacks the wanted value (the "term"), and filters the records of
+// the others. A cursor is a position in the results: an end time and an XID.
+//
+// Committed and failed transactions are in separate classes of blocks. Blocks also
+// hold fragments, the pieces of a transaction's timeline of events. A fragment lies
+// directly before its record, or in a block of a third class, classLoose.
+
 // After pageTime, a search returns the results so far with a cursor to continue from. After searchTimeout, it fails.
 const (
 	pageTime      = 500 * time.Millisecond
 	searchTimeout = 10 * time.Second
 )
 
-// search is the state of one call of Search. A search makes one "run" over the blocks, from newest to oldest. A search
-// by business key may make a second run, for the demoted records (see ordering).
+// search is the state of one call of Search. A search makes one "run" over the
+// blocks, from newest to oldest. A search by business key may make a second run for
+// the "demoted" records, which are listed after all others. These are the
+// transactions that a saga engine began and then abandoned, usually because the key
+// was already in use.
 type search struct {
 	operator.HistoryFilter
 	order ordering
@@ -37,7 +50,8 @@ type search struct {
 	page   operator.History
 	// attached maps the XID of each matching record to the fragment that is stored directly before it.
 	attached map[string]string
-	// hazards is nil unless the search is by warning.
+	// hazards is nil unless the search is by warning. Such a search finds the
+	// transactions that have a hazard, a sign that they may not be atomic.
 	hazards *hazardIndex
 }
 
@@ -76,8 +90,10 @@ func newSearch(f operator.HistoryFilter, oldest [numClasses]int64) (*search, err
 	s.Name = clip(f.Name)
 	s.Cause = strings.ToLower(f.Cause)
 	s.order = orderOf(&f)
-	s.floor = cursor{demoted: true}
+	s.floor = cursor{demoted: true} // the lowest possible cursor, so every record can enter the page
 	for class := range s.oldest {
+		// The last bound is the time of the lowest block id. It keeps the search
+		// away from the ids below, which hold checkpoints rather than records.
 		s.oldest[class] = max(s.oldest[class], f.Since.UnixMilli(), firstBlockID>>serialBits)
 	}
 	onlyFailures := f.Failed || f.Cause != "" || f.CauseID != ""
@@ -97,7 +113,7 @@ func (s *search) startAt(from cursor) {
 	}
 	s.from = from
 	if from.demoted {
-		s.oldest[classCommitted] = math.MaxInt64
+		s.oldest[classCommitted] = math.MaxInt64 // A demoted record is never a commit.
 	}
 }
 
@@ -111,13 +127,15 @@ func (s *search) needsSecondRun() bool {
 
 // run reads blocks, newest first, until no older block can change the page or pageTime has passed.
 func (s *search) run(ctx context.Context, h *History) error {
+	// A block's id starts with the time of its latest record. So a block with a
+	// wanted record can have an id up to blockSpan later.
 	r := archive.Range{Before: firstIDAt(s.from.ended + blockSpan + 1), Until: s.from.ended, Limit: listLimit}
 	if text := cmp.Or(s.XID, s.Key, s.Name, s.Service, s.Application); text != "" {
 		r.Term = archive.TermOf(text)
 	}
 	if s.Warning != "" {
 		s.hazards = newHazardIndex(s, h)
-		r.Term = cmp.Or(r.Term, longTerm)
+		r.Term = cmp.Or(r.Term, longTerm) // See mayMatch.
 	}
 	began := time.Now()
 	for {
@@ -169,6 +187,10 @@ func (s *search) mayMatch(ctx context.Context, b *archive.Block, term archive.Te
 	if s.hazards == nil {
 		return b.Filter.MayHave(term), nil
 	}
+	// This is a search by warning. If it also has a value to match, the filter must
+	// contain that value. Otherwise term is longTerm, and the block is read if a
+	// hazard occurred near its time, or if it has a long transaction, whose hazard
+	// may be much older.
 	if term != longTerm && !b.Filter.MayHave(term) {
 		return false, nil
 	}

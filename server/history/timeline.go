@@ -12,6 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
+// This file builds a transaction's timeline, the list of events that an operator
+// sees, from the stored entries. For example, five entries that say "rollback of
+// branch 7 failed" become one event with five attempts. The entries were written in
+// several pieces, possibly by several nodes, so some may be duplicated or lost.
+//
+// A "round" is one pass of phase two over the unfinished branches. In a saga, each
+// branch is a step, and the client's saga engine reports its results. A timeline
+// also lists hazards, which are signs that the transaction may not be atomic.
+
 func isFailure(k operator.EventKind) bool {
 	return k == operator.EventCommitFailed || k == operator.EventRollbackFailed || k == operator.EventFailed ||
 		k == operator.EventCompensationFailed || k == operator.EventRetryFailed
@@ -27,7 +36,8 @@ var failureOf = map[operator.EventKind]operator.EventKind{
 // failures into one event with a count of attempts, and marks the parts that are missing.
 type timelineBuilder struct {
 	operator.Timeline
-	// uncertain has the meaning of operator.Finished.Uncertain.
+	// uncertain is true if the transaction was rolled back after a backup was
+	// restored. It may have been committed after that backup was taken.
 	uncertain bool
 	// decided and ended say whether entries for the decision and the end have been seen.
 	decided, ended bool
@@ -89,7 +99,9 @@ func newTimelineBuilder(entries []entry, uncertain bool) *timelineBuilder {
 
 // timeline completes the timeline and returns it.
 func (a *timelineBuilder) timeline() *operator.Timeline {
-	// A saga's count of rounds includes its engine's own reports, so it cannot be compared with the failures.
+	// Some attempts are not shown if recording stopped at maxRounds, or if more
+	// rounds failed than there are failure entries. A saga's count of rounds
+	// includes its engine's own reports, so it cannot be compared with the failures.
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
 	a.Events = events
@@ -152,6 +164,8 @@ func (a *timelineBuilder) addResult(p *branchProgress, e entry) {
 	event := p.event(e)
 	resolved := p.resolved
 	p.resolved = false
+	// Keep counting attempts only if this entry continues the same operation: it
+	// repeats the previous result, or is the success after that failure.
 	if p.last != e.kind && p.last != failureOf[e.kind] {
 		p.failures = 0
 	}
@@ -173,7 +187,7 @@ func (a *timelineBuilder) addResult(p *branchProgress, e entry) {
 		// After a failed phase one, an AT commit only deletes the undo record, if there is one.
 		event.Kind = operator.EventUnknown
 		event.Detail = "its service reported that the local commit failed"
-	case failureOf[e.kind] != "" && e.at > 0:
+	case failureOf[e.kind] != "" && e.at > 0: // a success that was recorded, rather than inferred by addLostEnd
 		event.Attempts = p.failures + 1
 	}
 	p.last = e.kind
@@ -248,8 +262,10 @@ func isUnverifiedCall(h operator.TimelineHazard) bool {
 	return h.Kind == string(ext.HazardUnverifiedCall)
 }
 
-// addHazard adds h to a timeline, unless it is a duplicate or the timeline already has maxHazards. Unverified calls are
-// kept last and are dropped first, so that routine calls to Java cannot displace a more serious hazard.
+// addHazard adds h to a timeline, unless it is a duplicate or the timeline already
+// has maxHazards. An unverified call is a call whose reply did not list the work
+// done for it, which is routine for calls to Java services. Such hazards are kept
+// last and are dropped first, so that they cannot displace a more serious hazard.
 func addHazard(t *operator.Timeline, h operator.TimelineHazard) {
 	isDuplicate := func(known operator.TimelineHazard) bool { return known.Kind == h.Kind && known.Cause == h.Cause }
 	if slices.ContainsFunc(t.Hazards, isDuplicate) {
@@ -284,6 +300,8 @@ func markLostBranches(t *operator.Timeline) {
 // combineTimelines merges two nodes' timelines of one transaction. It takes the events from the more complete timeline, and the
 // hazards from both, because each hazard is known to only one node. Either argument may be nil.
 func combineTimelines(a, b *operator.Timeline) *operator.Timeline {
+	// Swap the arguments if necessary, so that a is the more complete timeline. Then
+	// a is nil only if both are nil.
 	if a == nil || b != nil && isMoreComplete(b, a) {
 		a, b = b, a
 	}

@@ -12,6 +12,22 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file derives the events of a transaction's timeline, which operators see in
+// the history. Its input is each Batch (one atomic write to the store) and the
+// transaction's state before it. For example, a Batch that changes the status from
+// Begin to Rollbacking yields the registration of every branch and the event
+// "rollback decided". A later Batch that removes a branch yields "rolled back" for
+// that branch.
+//
+// Terms:
+//   - A round is one pass of phase two over the unfinished branches.
+//   - The evidence is a field of the transaction that lists its latest phase-two failures.
+//   - A claim is bookkeeping that is stored in the form of a branch. It normally records which delivery of a request
+//     may run. One kind, a revocation, reports that a service's handler failed after it had begun a successful reply.
+//   - The receipt lists the branches that the initiator knows of when it commits. An offender is a branch that
+//     differs from that list.
+//   - A fragment is a stored piece of a timeline, and an entry is one event in it.
+
 // maxRounds is the number of failed phase-two rounds after which repeated failures are no longer recorded. A limit is
 // needed because phase two is retried forever.
 const maxRounds = 16
@@ -56,8 +72,11 @@ func mayHaveEvents(before *storage.State, b *storage.Batch) bool {
 	}
 }
 
-// isNotable reports whether b shows that the transaction is not a clean commit. b must satisfy mayHaveEvents, or end
-// the transaction.
+// isNotable reports whether b shows that the transaction is not a clean commit. That
+// is so if a branch changes its status, the outcome is not a commit, or phase two
+// has failed. Until the decision, it is also so if the transaction has offenders, is
+// a saga, or has a branch whose phase one failed. b must satisfy mayHaveEvents, or
+// end the transaction.
 func isNotable(before *storage.State, b *storage.Batch) bool {
 	switch g := b.Global; {
 	case len(b.Change) > 0, b.Finish != nil && b.Finish.Outcome != protocol.StatusCommitted:
@@ -88,6 +107,7 @@ func (t *trace) observe(before *storage.State, b *storage.Batch) {
 	} else {
 		t.observeBranches(before, &after, b, base)
 	}
+	// Copy the branches of the new events: see manyBranches.
 	if len(after.Branches) > manyBranches {
 		for i := firstNew; i < len(t.events); i++ {
 			if m := &t.events[i]; m.branch != nil {
@@ -134,8 +154,9 @@ func (t *trace) addRegistrations(s *storage.State) {
 	}
 }
 
-// registrationOf returns the kind of a stored branch's first event. It returns "" for a claim (see txn.IsClaim), which
-// is only stored in the form of a branch, unless that claim records the failure of a handler.
+// registrationOf returns the kind of a stored branch's first event. It returns ""
+// for a claim, which is not a real branch, unless that claim records the failure of
+// a handler.
 func registrationOf(b *storage.Branch) operator.EventKind {
 	switch r, revokes := txn.RevocationOf(b); {
 	case revokes && r.Scope != 0:
@@ -216,8 +237,10 @@ func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, base
 
 // addFailures adds an event for each failed phase-two request that is new in the state after.
 func (t *trace) addFailures(before, after *storage.State, base pendingEvent, kind operator.EventKind) {
-	// The evidence stores times in whole seconds, so a quick retry may leave it unchanged. Detect such a retry from the
-	// state.
+	// The evidence stores times in whole seconds, so a quick retry may leave it
+	// unchanged. Detect such a retry from the count of rounds, or from the
+	// transaction having begun to wait for an operator. For a saga, only a change of
+	// the evidence counts.
 	repeated := txn.Attempts(after) > txn.Attempts(before) || newlyParked(before, after)
 	if after.Global.Evidence == before.Global.Evidence && (!repeated || txn.IsSaga(after)) {
 		return
@@ -225,6 +248,8 @@ func (t *trace) addFailures(before, after *storage.State, base pendingEvent, kin
 	oldProblems := txn.Problems(before)
 	problems := txn.Problems(after)
 	for i, p := range problems {
+		// A problem is new if it dates from the second of this Batch. Only the first
+		// such problem of each branch counts.
 		sameBranch := func(other txn.Problem) bool { return other.Branch == p.Branch }
 		sameSecond := p.At/1000 == base.at/1000
 		isNew := sameSecond && !slices.ContainsFunc(problems[:i], sameBranch)

@@ -10,10 +10,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
-// This file implements the search by warning, which finds the transactions that have a hazard. A record does not say
-// whether its transaction has one, because the hazard may be reported later, or to another node. So the search reads
-// the loose fragments alongside the records. For each record it covers the time from the transaction's begin until
-// maxLateMillis after its end.
+// This file implements the search by warning, which finds the finished transactions
+// that have a hazard. A hazard is a sign that a transaction may not be atomic, such
+// as a write after the commit.
+//
+// A transaction's record does not say whether it has a hazard, because the hazard
+// may be reported later, or to another node. Each hazard is stored as a "loose
+// fragment", a piece of the transaction's timeline in a separate block of the
+// archive. So the search reads the loose fragments alongside the blocks of records,
+// and matches them by XID. For each record it covers the time from the transaction's
+// begin until maxLateMillis after its end.
 
 const (
 	// maxShortMillis is the duration in milliseconds above which a transaction counts as long.
@@ -30,8 +36,9 @@ var (
 
 func (r *record) isLong() bool { return r.ended-r.began > maxShortMillis }
 
-// hasHazard reports whether a fragment contains a hazard that matches the filter value warning, and returns the
-// hazard's time.
+// hasHazard reports whether a fragment contains a hazard that matches the filter
+// value warning, and returns the hazard's time. A fragment has the form of a record,
+// whose name field holds the encoded events.
 func (r *record) hasHazard(warning string) (at int64, ok bool) {
 	if !strings.Contains(r.name, string(kindHazard)) { // This avoids decoding most fragments.
 		return 0, false
@@ -40,7 +47,9 @@ func (r *record) hasHazard(warning string) (at int64, ok bool) {
 		if e.kind != kindHazard {
 			continue
 		}
-		// Every call to Java is unverified. Count such calls as harmless, or they would bury the real damage.
+		// A call is unverified if its reply does not list the work done for it, as
+		// with every call to Java. Count such calls as harmless, or they would bury
+		// the real damage.
 		harmless := ext.HazardKind(e.subject).Harmless() || e.subject == string(ext.HazardUnverifiedCall)
 		matchesDamage := warning == operator.PossibleDamage && !harmless
 		if warning == operator.AnyWarning || warning == e.subject || matchesDamage {

@@ -9,6 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
+// This file writes the history of finished transactions. Their records are queued in
+// memory in chunks, and each chunk becomes one compressed block in the archive.
+// Chunks and blocks have one of three classes: committed transactions, failed
+// transactions, and "loose" pieces of timelines, which are stored apart from their
+// records.
+//
+// After the blocks, the writer saves this node's checkpoint. It says how far the
+// node has written, and lists the gaps, the periods for which records may be
+// missing.
+
 const (
 	// maxParts is the number of small blocks at which they are merged, even if they do not fill a block.
 	maxParts = 256
@@ -75,7 +85,7 @@ func (w *writer) flush(ctx context.Context, final bool) (err error) {
 	if err := w.writeQueue(ctx); err != nil {
 		return err
 	}
-	w.checkpoint.Running = !final && w.h.cfg.Nodes != nil
+	w.checkpoint.Running = !final && w.h.cfg.Nodes != nil // Only a node of a shared store can lose records in a crash.
 	return w.saveCheckpoint(ctx)
 }
 
@@ -126,8 +136,10 @@ func (w *writer) writeQueue(ctx context.Context) (err error) {
 	return nil
 }
 
-// write stores c as a block, and adds it to its class's tail if it is small. If the tail is full, write first merges it
-// into one block.
+// write stores c as a block, and adds it to its class's tail if it is small. If the
+// tail is full, write first merges it into one block. The small blocks are deleted
+// later, so their records are stored twice for a while. That is harmless, because
+// searches drop duplicates.
 func (w *writer) write(ctx context.Context, c *chunk) error {
 	t := &w.tails[c.class]
 	if len(t.parts) >= maxParts || !t.accepts(c.first, c.last) {

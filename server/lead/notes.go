@@ -13,9 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file forwards the writes of notes, the store's small records such as accounts, to the leader. A note travels
-// inside a BranchRegister request, because that request has the longest text field. Its XID matches no transaction, so
-// a leader of an earlier version refuses it.
+// This file forwards the writes of notes, the store's small records such as users'
+// accounts, to the leader of the Raft cluster. A note travels inside a
+// BranchRegister request, because that request has the longest text field. Its XID
+// matches no transaction, so a leader of an earlier version refuses it.
 
 // swapRequest is the JSON form of a forwarded SwapNote call.
 type swapRequest struct {
@@ -26,12 +27,17 @@ type swapRequest struct {
 // swapTimeout limits how long the leader works on a forwarded note.
 const swapTimeout = 5 * time.Second
 
-// SwapNote asks the leader to store the note n if its current value is old. See storage.Movable.
+// SwapNote asks the leader to store the note n if its current value is old. It
+// returns storage.ErrMoved if the note has another value, storage.ErrUnknown if the
+// write may have happened, and storage.ErrUnavailable if it did not. See
+// storage.Movable.
 func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	if c := r.local.Load(); c != nil {
+	if c := r.local.Load(); c != nil { // This node is the leader.
 		return c.SwapNote(ctx, old, n)
 	}
 	leader, _ := r.cfg.Election.Leader()
+	// A node that has just been elected may have no coordinator yet, and then counts
+	// as no leader.
 	if leader == "" || leader == r.cfg.Address {
 		return fmt.Errorf("%w: the cluster has no leader now", storage.ErrUnavailable)
 	}
@@ -52,7 +58,9 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 	}
 }
 
-// swapError converts the leader's response to the error that SwapNote returns.
+// swapError converts the leader's response to the error that SwapNote returns. head
+// holds the response's headers, in which State is NoteDone, NoteMoved, or the text
+// of an error. State is empty if the receiver did not handle the request as a note.
 func (r *Router) swapError(leader string, head map[string]string, err error) error {
 	answer := ext.ParseNote(head)
 	switch {

@@ -26,10 +26,12 @@ const resolveWithResult operator.Kind = "resolve with a result"
 // Operate carries out an operator's action on the transaction xid, and forwards it to the leader if necessary. See
 // coordinator.Coordinator.Operate.
 func (r *Router) Operate(ctx context.Context, xid string, a operator.Action, from string) error {
-	if c := r.local.Load(); c != nil {
+	if c := r.local.Load(); c != nil { // This node is the leader.
 		return c.Operate(ctx, xid, a, from)
 	}
 	leader, _ := r.cfg.Election.Leader()
+	// A node that has just been elected may have no coordinator yet, and then counts
+	// as no leader.
 	if leader == "" || leader == r.cfg.Address {
 		return unavailableError("the cluster has no leader now, so nothing was done", "try again in a few seconds; if that does not help, qiao doctor says what is wrong")
 	}
@@ -41,6 +43,8 @@ func (r *Router) Operate(ctx context.Context, xid string, a operator.Action, fro
 		return fmt.Errorf("encode the action: %w", err)
 	}
 	answered := make(chan error, 1)
+	// The protocol has no message for actions, so the action travels in a header of
+	// a status request.
 	carrier := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: xid}}
 	r.cfg.Forward(leader, coordinator.Caller{}, carrier, ext.Operate{JSON: string(text)}.Head(),
 		func(_ protocol.Message, head map[string]string, err error) {
@@ -68,7 +72,7 @@ func (r *Router) operateError(leader string, head map[string]string, err error) 
 		return unavailableError("the cluster has just changed its leader, so nothing was done", "try again")
 	case !understood:
 		return unavailableError("the leader is of a version without operators' actions, so nothing was done", "upgrade all nodes of the cluster first")
-	case answer.JSON == "":
+	case answer.JSON == "": // The response has JSON only if the action failed.
 		return nil
 	}
 	var e operator.Error
@@ -116,8 +120,9 @@ func (r *Router) Trouble() coordinator.Trouble {
 	return coordinator.Trouble{}
 }
 
-// Examine calls the coordinator's Examine while this node is the leader. On other nodes it returns a report with Busy
-// set.
+// Examine asks the clients whether work for a transaction is still in progress, for
+// the advice to an operator. Only the leader can do that. Other nodes return a
+// report with Busy set, as if work were in progress.
 func (r *Router) Examine(ctx context.Context, s *storage.State) ext.Report {
 	if c := r.local.Load(); c != nil {
 		return c.Examine(ctx, s)
@@ -125,7 +130,8 @@ func (r *Router) Examine(ctx context.Context, s *storage.State) ext.Report {
 	return ext.Report{Busy: true}
 }
 
-// Inquire implements coordinator.Inquirer.
+// Inquire implements coordinator.Inquirer. It passes the question to the clients
+// only as long as no other node can have become the leader.
 func (f fencedDispatcher) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	if inquirer, ok := f.dispatcher.(coordinator.Inquirer); ok && f.term.Check() == nil {
 		return inquirer.Inquire(q, clientID)

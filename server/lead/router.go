@@ -48,8 +48,9 @@ type Config struct {
 	// Unsent reports whether an error from Forward means that the request was never sent.
 	Unsent func(error) bool
 	Logger *slog.Logger
-	// Patience is how long a request waits for a leader. The wait shrinks to an eighth of that once there has been no
-	// leader for so long. The default is 8 s, which is less than the clients' timeouts.
+	// Patience is how long a request waits for a leader. The wait shrinks while the
+	// leader stays unknown or unreachable, down to an eighth of Patience. The
+	// default is 8 s, which is less than the clients' timeouts.
 	Patience time.Duration
 	// RetryEvery is how often waiting requests are retried. The default is 20 ms.
 	RetryEvery time.Duration
@@ -147,13 +148,16 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 		return true
 	}
 	r.pending[stage].Add(1)
-	ext.StripRequest(head)
+	ext.StripRequest(head) // Remove the headers that only nodes may send.
 	r.route(&request{from: from, m: m, head: head, reply: reply, stage: stage})
 	return true
 }
 
-// isKeepAlive reports whether m is a keep-alive. A stopping node forwards keep-alives until the very end, because their
-// client may have no other connection. Drain does not wait for keep-alives that arrive in the last stage.
+// isKeepAlive reports whether m is a keep-alive, by which a transaction's initiator
+// shows that it is still running. A keep-alive travels as a lock query with a
+// special header. A stopping node forwards keep-alives until the very end, because
+// their client may have no other connection. Drain does not wait for keep-alives
+// that arrive in the last stage.
 func isKeepAlive(m protocol.Message, head ext.Head) bool {
 	_, isQuery := m.(*protocol.GlobalLockQuery)
 	return isQuery && ext.OpOf(head) == ext.OpKeepAlive
@@ -184,6 +188,8 @@ func (r *Router) route(q *request) {
 		return
 	}
 	leader, _ := r.cfg.Election.Leader()
+	// A node that has just been elected may have no coordinator yet, and then counts
+	// as no leader.
 	if leader == "" || leader == r.cfg.Address {
 		r.waitForRetry(q, errNoLeader)
 		return
@@ -274,6 +280,8 @@ func (r *Router) abandonStale() {
 // handleResponse handles a coordinator's response to q. Normally it passes the response to the client. If the response asks
 // for a retry, as after a change of leader, and a retry is safe, q waits for another attempt instead.
 func (r *Router) handleResponse(q *request, m protocol.Message, head map[string]string) {
+	// Again is empty unless another node may be the leader now. Its value says
+	// whether the request may have been written.
 	again := ext.ParseFailure(head).Again
 	notCarriedOut := again == protocol.Unwritten
 	maybeCarriedOut := again != "" && !notCarriedOut
@@ -283,6 +291,9 @@ func (r *Router) handleResponse(q *request, m protocol.Message, head map[string]
 		r.waitForRetry(q, errors.New(refusal.Message))
 		return
 	}
+	// Remove the headers that are meant only for nodes. If an earlier attempt may
+	// have been carried out, also remove any statement that the transaction never
+	// committed.
 	r.finish(q, m, ext.StripAnswer(head, q.outcomeUnknown))
 }
 
@@ -407,7 +418,7 @@ func (r *Router) lead(ctx context.Context) {
 		r.local.Store(nil)
 		c.Close()
 		r.mu.Lock()
-		r.pastStats = c.Stats().Over().Plus(r.pastStats)
+		r.pastStats = c.Stats().Over().Plus(r.pastStats) // Over sets the gauges to zero.
 		r.current = nil
 		r.mu.Unlock()
 	}
@@ -508,8 +519,9 @@ func (r *Router) Stats() coordinator.Stats {
 //
 // At first, new requests are still served, because Java's clients do not retry at another node. But they send the
 // requests of any transaction to any node, so an idle moment may never come. Drain therefore proceeds in stages. After
-// Config.Parting, it waits for the requests that have arrived until then. Once these are answered, it refuses all new
-// requests, and waits for the remaining ones.
+// Config.Parting, it waits for the requests that have arrived until then. Once these
+// are answered, it refuses all new requests, and waits for the remaining ones. If an
+// idle moment comes earlier, it starts refusing at that moment.
 func (r *Router) Drain(ctx context.Context) error {
 	stageTicker := time.NewTicker(r.cfg.Parting)
 	defer stageTicker.Stop()
@@ -566,6 +578,8 @@ func (r *Router) answerDecided() {
 			if status == nil {
 				return
 			}
+			// answer is nil unless the transaction is decided and still in phase
+			// two. head is nil for a client that is not Qiao's.
 			answer, head := coordinator.UnderWay(q.from.Qiao, q.m, status.Status)
 			finish := func(_ protocol.Message, repeatedHead map[string]string, _ error) {
 				if answer != nil && r.completeForward(q, leader, attempt) {
@@ -574,8 +588,10 @@ func (r *Router) answerDecided() {
 				}
 			}
 			if head != nil && ext.ParseCommit(q.head).Receipt != nil {
-				// Only the leader knows the verdict on the commit's receipt. It responds to a repeated commit
-				// immediately, so repeat the commit to get the verdict.
+				// The commit has a receipt, the initiator's list of the work that it
+				// knows of. Only the leader knows the verdict: whether that list
+				// matched the registered branches. The leader responds to a repeated
+				// commit immediately, so repeat the commit to get the verdict.
 				r.cfg.Forward(leader, q.from, q.m, q.head, finish)
 			} else {
 				finish(nil, nil, nil)
@@ -584,8 +600,9 @@ func (r *Router) answerDecided() {
 	}
 }
 
-// Fenced wraps orders in a Dispatcher that sends phase-two requests only as long as no other node can have become the
-// leader. A leader that has stalled and lost its term must not act on its earlier decisions.
+// Fenced wraps the Dispatcher orders, so that it sends phase-two requests only as
+// long as no other node can have become the leader. A leader that has stalled and
+// lost its term must not act on its earlier decisions.
 func Fenced(orders coordinator.Dispatcher, t Term) coordinator.Dispatcher {
 	return fencedDispatcher{orders, t}
 }

@@ -6,6 +6,21 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file defines the inputs and outputs of the lock queue, a pure state machine
+// that orders the requests for global row locks. The coordinator sends it events,
+// and carries out the effects that it returns.
+//
+// Each row has a line of waiting requests (Waiter). When a request's turn comes, the
+// coordinator makes a try: one attempt against the locks in the store. A reservation
+// is a request that a client sends before its SQL statement touches the rows. If its
+// try finds the rows free, it gets a grant, an in-memory lease that other
+// transactions treat as a lock. A placeholder keeps a place in line for a client
+// that polls instead of waiting.
+//
+// For example, B reserves a row that A has locked. B's try ends with Conflict, and B
+// waits. After A's commit, Released wakes B. Its second try ends with Free, and the
+// effect Grant tells the coordinator to reply to B.
+
 // Event is an input of Queue.Step. All times in events are in milliseconds.
 type Event interface{ event() }
 
@@ -116,8 +131,9 @@ type (
 type (
 	// Disconnect ends the reservations that were made over a client's connection.
 	Disconnect struct{ Client string }
-	// Recheck wakes all blocked requests for another try. A shared store needs it, because this node is not notified
-	// when another node releases locks.
+	// Recheck wakes all blocked requests for another try. It is needed when several
+	// nodes share an SQL or Redis store, because this node is not notified when
+	// another node releases locks.
 	Recheck struct{}
 	// Tick ends the grants and waits whose deadlines have passed.
 	Tick struct{ Now int64 }

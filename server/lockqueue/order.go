@@ -7,9 +7,25 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file maintains each row's line of waiting requests and its grants, and wakes a request when no rival is ahead of
-// it. A woken request is tried against the store outside the queue's mutex, so the outcome of a try may be stale when
-// it arrives.
+// This file maintains each row's line of waiting requests and its grants, and wakes
+// a request when no rival is ahead of it. A grant is an in-memory lease on rows that
+// were found free, and other transactions treat it as a lock. A rival is a request
+// that cannot share the row.
+//
+// A woken request gets a try: one attempt against the global locks in the store. The
+// try runs outside the queue's mutex, so its outcome may be stale when it arrives. A
+// request is in one of these states:
+//   - behind: a rival is ahead of it in a line.
+//   - trying: its try is in flight. It becomes overtaken if a rival gets a grant meanwhile.
+//   - blocked: its try ran into another transaction's lock or grant.
+//   - granted: it holds a grant.
+//
+// A Reservation asks for a grant before the client's statement runs. The other
+// requests are branch registrations and lock queries. An Ordinary request waits in
+// line. An Urgent request barges, which means that it ignores lines and grants. A
+// poller, such as Seata's client, barges too, and repeats a refused request instead
+// of waiting. A YieldingPoller can be refused in favor of a grant, and a Placeholder
+// waits in line on a poller's behalf.
 
 // releaseRecord is an element of a linked list that records, oldest first, which transactions have released locks. A
 // request remembers the end of the list when its try begins, and can thus detect that a conflict is stale.
@@ -63,7 +79,9 @@ func (q *Queue) addFirst(w *Waiter) {
 	q.wakeReady(w)
 }
 
-// adopt takes over a request from the fast path, either as a grant or as a try in flight.
+// adopt takes over a request from the fast path, the coordinator's separate record
+// of requests for uncontended rows. The request arrives either as a grant or as a
+// try in flight.
 func (q *Queue) adopt(w *Waiter, hasGrant bool) {
 	q.insert(w)
 	lists := q.lines
@@ -155,6 +173,8 @@ func (q *Queue) grant(w *Waiter, leaseEnd int64) bool {
 	w.state = granted
 	w.LeaseEnd = leaseEnd
 	for _, row := range w.Rows {
+		// A grant that a poller has barged past does not keep w out. Record that w's
+		// grant is then not exclusive.
 		if slices.ContainsFunc(q.grants[row], func(other *Waiter) bool { return other.barging == barged }) {
 			w.barging = besideBarged
 		}
@@ -192,7 +212,7 @@ func (q *Queue) rivalAboutToLock(w *Waiter) *Waiter {
 // gets a reply.
 func (q *Queue) remove(w *Waiter) {
 	oldState := w.state
-	if oldState == outside || oldState == gone {
+	if oldState == outside || oldState == gone { // It has never entered the queue, or has already left.
 		return
 	}
 	w.state = gone
@@ -231,9 +251,11 @@ func (q *Queue) leaveLines(w *Waiter) {
 		removeFromList(q.lines, row, w)
 		for _, next := range q.lines[row] {
 			heads = append(heads, next)
+			// Usually only the head of the line can proceed. But w may have delayed
+			// a whole run of requests that want a shared lock on the row, and then
+			// all of them are candidates. If w shares the row with next, it has not
+			// delayed that run.
 			if !next.Shared[row] || w.sharesWith(next, row) {
-				// Usually only the head of the line can proceed. But w may have delayed a whole run of requests that
-				// share the row, and then all of them are candidates.
 				break
 			}
 		}

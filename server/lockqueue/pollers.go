@@ -8,6 +8,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file keeps pollers and queued writers from starving each other. Qiao's
+// clients wait in a row's line, and then get a grant: an in-memory lease on the row,
+// which other transactions treat as a lock. Their request for a grant is a
+// reservation. A poller does not wait, but repeats its refused request. It normally
+// barges: it ignores the line and the grants, and is checked only against the global
+// locks in the store.
+//
+// Two mechanisms balance them. A YieldingPoller, which probably unlocks its row in
+// the database between two requests, is refused a few times in favor of a grant, so
+// that the queued writer can go first. And a refused poller can get a placeholder,
+// which waits in line on its behalf, and then holds a grant until the poller asks
+// again.
+
 // Seata's clients cannot wait in the queue. They are pollers: they lock a row in the database, request its global lock,
 // and give up after 30 retries. The limits that balance pollers against queued writers are therefore counted in
 // refusals, not in time.
@@ -116,6 +129,8 @@ func (q *Queue) favoredRival(w *Waiter, row storage.RowKey, refusals int) *Waite
 		if !other.Kind.actsForPoller() {
 			return other
 		}
+		// Another poller is favored only if it has been refused much more often, and
+		// queued writers want the row too.
 		senior := other.Kind == Placeholder && other.polls.refusals >= refusals+seniorityLead
 		if senior && q.contested(row) {
 			return other
@@ -155,7 +170,7 @@ func (w *Waiter) awaitBarger(held *storage.LockHeld, now int64) {
 	switch {
 	case txn.RollingBack(held.Holder.Status):
 		w.stopWaiting()
-	case w.Since == 0 && w.LocalLocks != TheseRows:
+	case w.Since == 0 && w.LocalLocks != TheseRows: // The request has not been waiting, and so gets a deadline now.
 		w.Since = now
 		w.AnswerBy = now + RetryWindow.Milliseconds()
 	}
@@ -195,9 +210,9 @@ func (q *Queue) renewPlaceholder(w *Waiter, held *storage.LockHeld, now int64) {
 	w.AnswerBy = end
 	w.LeaseEnd = end
 	w.polls.refusals++
-	locked := !isReservation(held)
+	locked := !isReservation(held) // The poller ran into a stored lock, not into a grant or a request in line.
 	if locked {
-		w.polls.yieldedTo = nil
+		w.polls.yieldedTo = nil // This ends the run of consecutive yields.
 	}
 	if w.state == granted {
 		if locked {

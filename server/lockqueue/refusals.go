@@ -16,8 +16,9 @@ import (
 type refusal struct {
 	conflict ext.Conflict
 	at       int64
-	// barged is set if the transaction lost a granted row to a poller. Its next reservation then goes to the head of
-	// the line.
+	// barged is set if the lock queue had granted the row to the transaction, but a
+	// client that polls instead of queueing took the row first. The transaction's
+	// next request to reserve the row then goes to the head of the row's line.
 	barged bool
 }
 
@@ -37,8 +38,9 @@ func (q *Queue) Refusal(xid string) ext.Conflict { return q.refusals[xid].confli
 // Refusals returns the number of transactions that have a Refusal.
 func (q *Queue) Refusals() int { return len(q.refusals) }
 
-// reservedBy builds the conflict with a transaction that has a grant for the row or is ahead in its line. Unlike a
-// stored lock, it has no branch ID.
+// reservedBy builds the conflict with a transaction that has no stored lock, but has
+// a grant (the queue's in-memory lease) for the row or is ahead in the row's line.
+// Unlike a stored lock, it has no branch ID.
 func reservedBy(row storage.RowKey, xid string) *storage.LockHeld {
 	return &storage.LockHeld{Key: row, Holder: storage.Lock{XID: xid, Status: protocol.StatusBegin}}
 }

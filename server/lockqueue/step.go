@@ -10,6 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file is the event loop of the lock queue, which orders the requests for
+// global row locks. The queue does no I/O. It emits effects, and the coordinator
+// answers them with further events:
+//
+//   Arrive → [Enter] → Enqueue → [Wake] → Resume → [Try] → Free, Leave or Conflict
+//
+// A try is one attempt of a request against the locks in the store. A Reservation is
+// a request that a client sends before its SQL statement runs. If its try finds the
+// rows free, it gets a grant, which other transactions treat as a lock. The other
+// requests are branch registrations and lock queries.
+//
+// A poller is a client that repeats a refused request instead of waiting, as Seata's
+// clients do. It barges: it ignores the lines and the grants. Only a YieldingPoller
+// can be refused in favor of a grant. A Placeholder waits in line on behalf of a
+// refused poller.
+
 // Queue holds the lock requests that wait at one node, and the grants (leases on rows) that they have obtained. The
 // coordinator drives it by calling Step under a mutex. A Queue is not safe for concurrent use.
 type Queue struct {
@@ -119,6 +135,9 @@ func (q *Queue) emit(action Action, w *Waiter) {
 func (q *Queue) arrive(e Arrive) {
 	w := e.Waiter
 	hasGrant := w.Kind.usesGrants() && q.hasGrants(w.XID, w.Rows)
+	// The request needs no place in line if the queue is closed, if its transaction
+	// already has grants for all its rows, or if no other request wants the rows.
+	// e.Always overrides only the last case.
 	if q.closed || hasGrant || !e.Always && !q.anyWanted(w.Rows) {
 		q.emit(Try, w)
 		return
@@ -127,7 +146,7 @@ func (q *Queue) arrive(e Arrive) {
 	if w.Kind == YieldingPoller {
 		row, rival = q.yieldToRival(w)
 	}
-	if row != "" && w.AnswerBy == 0 {
+	if row != "" && w.AnswerBy == 0 { // A rival comes first, and the request cannot wait.
 		q.handleConflict(Conflict{Waiter: w, Held: reservedBy(row, rival), Now: e.Now})
 		return
 	}
@@ -136,6 +155,8 @@ func (q *Queue) arrive(e Arrive) {
 }
 
 func (q *Queue) enqueue(w *Waiter) {
+	// A transaction that has lost its granted row to a poller does not have to wait
+	// its turn again.
 	if w.Kind == Reservation && q.refusals[w.XID].barged {
 		q.addFirst(w)
 	} else {
@@ -155,12 +176,17 @@ func (q *Queue) resume(w *Waiter, now int64) {
 	q.emit(Try, w)
 }
 
-// handleConflict decides whether a request that met a lock or a grant waits or is refused.
+// handleConflict decides whether a request that met a lock or a grant waits or is
+// refused. The request waits if its deadline (AnswerBy) has not passed, the queue is
+// open, the wait causes no deadlock, and the client's database locks do not obstruct
+// the holder's rollback.
 func (q *Queue) handleConflict(e Conflict) {
 	w := e.Waiter
-	if w.state == gone {
+	if w.state == gone { // The request was cancelled during its try, and only needs a reply.
 		w.stopWaiting()
 	}
+	// If a poller has taken a row that was granted to w's transaction, w may wait
+	// briefly for the poller's commit.
 	wasBarged := q.lostToBarger(w, e.Held.Key)
 	if wasBarged {
 		w.awaitBarger(e.Held, e.Now)
@@ -198,13 +224,17 @@ func (q *Queue) handleConflict(e Conflict) {
 // that is written after the request's try but before its Conflict event.
 const handoffGrace = 20 * time.Millisecond
 
-// awaitHandoff extends the deadline of a request that has a grant for a row whose lock holder may be committing. The
+// awaitHandoff extends the deadline of a request that has a grant for a row whose
+// lock holder may be committing. This happens because a row can be handed off:
+// granted to the next writer while the holder's commit is still being written. The
 // request must not lose its grant just because the commit's fsync is slow.
 func (q *Queue) awaitHandoff(e Conflict) {
 	w := e.Waiter
 	if e.Handoff == NoHandoff || !w.MayAwaitHandoff(e.Held) || !q.hasGrant(w.XID, e.Held.Key) {
 		return
 	}
+	// Extend the deadline each time while the commit is known to be in progress, but
+	// only once on a mere possibility.
 	if e.Handoff == HandoffPending || !w.handoffGraceUsed {
 		w.handoffGraceUsed = true
 		w.AnswerBy = max(w.AnswerBy, e.Now+handoffGrace.Milliseconds())

@@ -8,6 +8,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file describes the requests in the lock queue, which orders the competitors
+// for global row locks. Each row has a line of waiting requests. When a request's
+// turn comes, it gets a try: one attempt against the locks in the store. If the rows
+// are free, the request may get a grant, an in-memory lease that other transactions
+// treat as a lock. A poller is a client that repeats a refused request instead of
+// waiting in line.
+
 // Kind determines how a Waiter competes for its rows.
 type Kind uint8
 
@@ -97,7 +104,9 @@ type Waiter struct {
 	Aliases []string
 	// Shared is true for the Rows on which the request needs only a shared lock.
 	Shared map[storage.RowKey]bool
-	// Groups maps each shared row to its lock group. Two requests can share a row only if they are in the same group.
+	// Groups maps each shared row to its lock group. Two requests can share a row
+	// only if they are in the same group, which means that they move each of the
+	// row's counter columns in the same direction.
 	Groups map[storage.RowKey]string
 	// Holder identifies the local transaction that made a Reservation, and Client identifies its connection.
 	Holder, Client string
@@ -118,7 +127,9 @@ type Waiter struct {
 
 	state   state
 	barging barging
-	// handoffGraceUsed is set once the request has used or forfeited its handoffGrace.
+	// handoffGraceUsed is set once the request has used or forfeited its
+	// handoffGrace, a short extra wait for a lock holder whose commit may just be
+	// being written.
 	handoffGraceUsed bool
 	// arrival is the sequence number that orders requests by their entry into the queue.
 	arrival uint64
@@ -152,8 +163,10 @@ func (w *Waiter) UnderAlias(row storage.RowKey) bool {
 	return slices.Contains(w.Aliases, resource)
 }
 
-// MayAwaitHandoff reports whether w could wait for the holder's commit to be written. If not, Conflict.Handoff is
-// ignored.
+// MayAwaitHandoff reports whether w could wait for the holder's commit to be
+// written. That matters after a handoff, in which w's transaction was granted the
+// row while that commit was still in progress. If the result is false,
+// Conflict.Handoff is ignored.
 func (w *Waiter) MayAwaitHandoff(held *storage.LockHeld) bool {
 	return w.Kind.usesGrants() && w.state != gone && !txn.RollingBack(held.Holder.Status)
 }

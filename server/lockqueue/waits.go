@@ -11,8 +11,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file tracks which transaction waits for which, and ends the waits that could last forever: deadlocks, and waits
-// that block a rollback.
+// This file tracks which transaction waits for which, and ends the waits that could
+// last forever: deadlocks, and waits that block a rollback.
+//
+// A request waits for another transaction's global lock, or for its grant. A grant
+// is the queue's in-memory lease on rows, which a client obtains with a reservation
+// before its SQL statement runs. A Revocable reservation comes from a query that
+// only guesses that it will update the row, so it can be dropped without harm. A
+// poller is a client that repeats a refused request instead of waiting, and a
+// Placeholder keeps its place in a row's line.
+//
+// A request's wait is ended by clearing its deadline (stopWaiting, giveWay). It then
+// gets one last try against the locks in the store, and is refused if the row is
+// still taken.
 
 // addWait records a conflict in the wait-for graph. If the wait closes a cycle, addWait first tries to break the cycle
 // without failing a transaction. If it cannot, it returns a description of the deadlock, and w must be refused.
@@ -25,6 +36,8 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		q.graph.End(w.XID, string(w.waitedRow))
 	}
 	w.waitedRow = held.Key
+	// A conflict with a grant in which one side is a poller ends without help, so it
+	// stays out of the graph.
 	if q.endsByItself(w, held) {
 		q.graph.End(w.XID, string(held.Key))
 		return ""
@@ -37,6 +50,7 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 		return "" // A request outside a global transaction cannot be part of a cycle.
 	}
 	waitDeadline := w.AnswerBy
+	// A poller is refused at once, but counts as waiting until it is expected to ask again.
 	if w.Kind.Polls() {
 		waitDeadline = now + RetryWindow.Milliseconds()
 	}
@@ -124,9 +138,14 @@ func (q *Queue) interrupt(wait deadlock.Wait) {
 	}
 }
 
-// awaitDecision records that a transaction waits for the decision of a lock holder. It emits Yield instead if the wait
-// would close a cycle. Unless the wait is Required, it also emits Yield if a request that depends on the waiting
-// transaction has used up half of its own wait, and could therefore time out.
+// awaitDecision records that a transaction waits, outside the queue, for a lock
+// holder to commit or roll back. If that wait would close a cycle, it emits Yield
+// instead, which tells the client to stop waiting. A cycle through a Revocable grant
+// is normally broken by revoking the grant.
+//
+// Unless the wait is Required, it also emits Yield if a request that depends on the
+// waiting transaction has used up half of its own wait, and could therefore time
+// out.
 func (q *Queue) awaitDecision(e AwaitDecision) {
 	yieldTo := func(xid string) {
 		reason := fmt.Sprintf("%s waits for a row of %s meanwhile", xid, e.XID)
@@ -138,6 +157,8 @@ func (q *Queue) awaitDecision(e AwaitDecision) {
 	holder := e.Held.Holder.XID
 	dependents := q.dependents(e.XID) // The graph does not contain requests that only wait in line, so they are checked here.
 	if e.Required && slices.ContainsFunc(dependents, func(w *Waiter) bool { return w.XID == holder }) {
+		// The holder itself waits for this transaction. Try to break that cycle
+		// without failing the required wait.
 		for _, w := range dependents {
 			wait := deadlock.Wait{Holder: w.blocker, Key: string(w.waitedRow)}
 			if q.isRevocable(wait) {
@@ -191,6 +212,9 @@ func (q *Queue) yieldToRollbacks(now int64) {
 		slow := age >= RollbackGrace.Milliseconds()
 		waiters := q.waitingFor(xid)
 		for _, w := range waiters {
+			// LocalLocks says which rows the client keeps locked in its database:
+			// none, the requested rows, or the rows of its earlier statements
+			// (OtherRows).
 			switch {
 			case slow && w.LocalLocks != NoRows:
 				w.stopWaiting()

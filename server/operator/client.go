@@ -58,6 +58,8 @@ type Filter struct {
 func (c *Client) Transactions(ctx context.Context, f Filter) (page Page[Transaction], err error) {
 	q := f.query()
 	q.setPage(f.Limit, f.Cursor)
+	// get fills page through the pointer before the function returns. The other
+	// methods use the same form.
 	return page, c.get(ctx, "transactions", q, &page)
 }
 

@@ -20,6 +20,8 @@ func (c *Client) doJSON(ctx context.Context, method, path string, body, result a
 
 // Self returns the identity and role of the client's user, as the server knows them.
 func (c *Client) Self(ctx context.Context) (s Self, err error) {
+	// get fills s through the pointer before the function returns. The other methods
+	// use the same form.
 	return s, c.get(ctx, "session", nil, &s)
 }
 

@@ -26,8 +26,11 @@ type BranchDifferences struct {
 	Differences
 }
 
-// RepairOptions specifies how a repair script preserves another writer's changes of numeric columns. A column is named
-// as "column" or "table.column".
+// RepairOptions specifies how a repair script preserves another writer's changes of
+// numeric columns. A column is named as "column" or "table.column".
+//
+// For example, a branch changed a column from 100 to 90, and another writer then
+// changed it to 85. As an amount, the column ends at 95. As a value, it ends at 85.
 type RepairOptions struct {
 	// After the rollback, the columns in Amounts get the other writer's difference added, and the columns in Values are
 	// set to the value that the other writer left.

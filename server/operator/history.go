@@ -111,7 +111,9 @@ type HistoryFilter struct {
 	BeganBefore time.Time
 	// Resource selects transactions that had a branch on this resource, and transactions whose resources are unknown.
 	Resource string
-	// Warning selects transactions with a hazard of this kind. It can also be AnyWarning or PossibleDamage.
+	// Warning selects transactions with a hazard of this kind. A hazard is a sign
+	// that a transaction may not be atomic. The value can also be AnyWarning or
+	// PossibleDamage.
 	Warning string
 	// Limit is the page size (default 50, at most MaxPage). Cursor is the Next value of the previous page.
 	Limit  int
@@ -121,7 +123,9 @@ type HistoryFilter struct {
 // Values of HistoryFilter.Warning that match several kinds of hazard.
 const (
 	AnyWarning = "any"
-	// PossibleDamage matches all hazards except harmless refusals and unverified calls.
+	// PossibleDamage matches all hazards except two kinds: refused operations, which
+	// leave nothing to repair, and calls whose work could not be verified, which are
+	// normal with Java services.
 	PossibleDamage = "damage"
 )
 

@@ -5,6 +5,12 @@ import (
 	"slices"
 )
 
+// A hot row is a row whose global lock many transactions want at the same time, such
+// as the stock of a best seller. The server reports such rows with hints for
+// reducing the waits. A counter is a column that is only added to or subtracted
+// from. If the services declare it in the SDK's Config.Counters, their transactions
+// can share the row's lock. A preset is a numbered set of the SDK's safety checks.
+
 // HotRow describes a row that has had lock conflicts in the last one to two minutes.
 type HotRow struct {
 	Resource string `json:"resource"`

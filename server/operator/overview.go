@@ -88,6 +88,7 @@ func Quantile(before, now []Times, q float64) (below time.Duration, ok bool) {
 	for i := range now {
 		counts[i] = now[i].Count
 		if i < len(before) {
+			// Stop at zero, because the counts start again when the server restarts.
 			counts[i] -= min(before[i].Count, counts[i])
 		}
 		total += counts[i]

@@ -2,6 +2,12 @@ package operator
 
 import "time"
 
+// A timeline shows operators what happened to a transaction, and when. Two of Qiao's
+// terms appear in it. A receipt is the list of work that the transaction's initiator
+// knows of, which it sends with its commit request. A revocation is a service's
+// message that withdraws a part of a receipt, for example because a request handler
+// failed after it had begun to send a successful reply.
+
 // Timeline records the events of a transaction's branches, or of a saga's steps.
 type Timeline struct {
 	// Saga is true if the events were reported by a saga engine.

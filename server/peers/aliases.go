@@ -15,17 +15,19 @@ const (
 	maxAliases = 15
 )
 
-// aliases records which resource IDs refer to the same database, so that a row locked under one ID also conflicts under
-// the others. Two IDs are aliases in either of these cases:
+// aliases records which resource IDs refer to the same database, so that a row
+// locked under one ID also conflicts under the others. A resource ID is the name
+// under which a client registers a database, usually its JDBC URL. Two IDs are
+// aliases in either of these cases:
 //   - They are spellings of one address. That is, they differ only in the JDBC driver, in a default port, or in the
 //     letter case of the host.
-//   - Their services have reported the same database identity.
+//   - Their services have reported the same database identity, a value that they read from the database itself.
 //
 // A pair is never forgotten, because a client's locks outlast its connection, and a database may report a different
 // identity after a restart.
 //
-// The relation is not transitive, because an ID such as db:5432/app may refer to a different database in each
-// namespace.
+// The relation is not transitive, because an ID such as db:5432/app may refer to a
+// different database in each Kubernetes namespace.
 type aliases struct {
 	byResource sync.Map // resource ID → []string of its aliases
 
@@ -40,6 +42,7 @@ type aliases struct {
 	pairCount int
 }
 
+// jdbcURL captures the scheme, the host, the optional port and the database name.
 var jdbcURL = regexp.MustCompile(`^jdbc:(mysql|mariadb|postgresql)://([^/]+?)(?::(\d+))?/(.+)$`)
 
 // addressOf normalizes a JDBC URL, so that all spellings of one address give the same result. It returns false if the

@@ -13,6 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
+// This file chooses the client that gets a phase-two request, the coordinator's
+// request to commit or roll back a branch. The process that registered the branch
+// may be gone, so another process that serves the same resource (a database or TCC
+// action) may have to do the work.
+//
+// A channel is one client's connection, to this node or to another node. A host is
+// the group of channels of one application at one IP address. A txn.Reach says which
+// clients are eligible: those of the branch's own application, those of any
+// application, or preferably (GoFirst) or only (GoOnly) those that use Qiao's Go
+// SDK.
+
 // ErrNoChannel means that no connected client serves the resource. The condition is temporary, because a client may
 // reconnect.
 var ErrNoChannel = errors.New("no connected client serves the resource")
@@ -38,7 +49,7 @@ var ErrNoChannel = errors.New("no connected client serves the resource")
 func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {
-	r.send(&request{resourceID: resourceID, clientID: clientID, reach: reach, order: order, timeout: timeout, done: done}, nil)
+	r.send(&request{resourceID: resourceID, clientID: clientID, reach: reach, order: order, timeout: timeout, done: done}, nil /* closed */)
 }
 
 // request holds the arguments of one call of Send.
@@ -65,6 +76,7 @@ func (r *Registry) send(s *request, closed []*Channel) {
 	}
 	sent := time.Now()
 	c.carrier.Go(s.order, s.timeout, func(response protocol.Message, err error) {
+		// ErrEnded means that the client has not received the request, so another channel can safely take it.
 		if errors.Is(err, ErrEnded) {
 			r.send(s, append(closed, c))
 			return
@@ -83,6 +95,8 @@ func (r *Registry) send(s *request, closed []*Channel) {
 			return
 		}
 		if s.reach == txn.GoFirst && !c.usesGoSDK(s.clientID) {
+			// Java may be unable to restore rows that a Go service wrote, so its
+			// failure must not be final.
 			response = retryInGoService(c, response)
 		}
 		s.done(response, nil)
@@ -146,8 +160,9 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	}
 
 	if parts := splitResources(resourceID); len(parts) > 1 {
-		// The ID contains commas, so the client's registration split it into parts. Prove adds the whole ID, but only
-		// at one node. So look for a channel that serves all parts.
+		// The ID contains commas, so the client's registration split it into parts.
+		// Channel.Prove adds the whole ID when the client registers a branch, but
+		// only at one node. So look for a channel that serves all parts.
 		best = r.nearest(parts[0], wanted, hostFits, func(c *Channel) bool {
 			return fits(c) && !slices.ContainsFunc(parts, func(part string) bool { return !c.serves(part) })
 		})
@@ -181,7 +196,10 @@ func (r *Registry) nearest(resource string, wanted hostKey, hostFits func(hostKe
 // channel that did. Seata's Java server does not make this distinction, so it may ask a process that has never heard of
 // the resource although a suitable process is connected.
 //
-// Within each rank, clients of this node come first. The ranks are even numbers to leave room for rankElsewhere.
+// Within each rank, clients of this node come first. The first three ranks are 0, 2
+// and 4, to leave room for rankElsewhere, which is added for a client of another
+// node. rankStandIn (6) is added for a stand-in, so rankNone (12) is worse than
+// every real rank.
 const (
 	rankSameHost = 2 * iota
 	rankSameApplication
@@ -213,8 +231,8 @@ func rankOf(have, want hostKey, registered bool) int {
 // splitClientID parses "applicationId:ip:port". The application ID may itself contain colons. For a malformed client
 // ID, it returns the text before the first colon and the zero address, which matches no channel.
 func splitClientID(clientID string) (application string, address netip.AddrPort) {
-	colon := strings.LastIndexByte(clientID, ':') // before the port
-	if bracket := strings.LastIndexByte(clientID, '['); bracket > 0 {
+	colon := strings.LastIndexByte(clientID, ':')                     // before the port
+	if bracket := strings.LastIndexByte(clientID, '['); bracket > 0 { // An IPv6 address, as in app:[::1]:8080.
 		colon = bracket - 1
 	} else if colon > 0 {
 		colon = strings.LastIndexByte(clientID[:colon], ':')
@@ -228,7 +246,8 @@ func splitClientID(clientID string) (application string, address netip.AddrPort)
 	return application, netip.AddrPort{}
 }
 
-// checkResponse returns an error unless answer is a valid response to the phase-two request.
+// checkResponse returns an error unless response is a valid response to the
+// phase-two request order.
 func checkResponse(order, response protocol.Message) error {
 	var requested *protocol.BranchOrder
 	var outcome *protocol.BranchOutcome

@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// Client describes a registered channel, for display to operators.
+// Client describes a registered channel, which is one client's connection, for
+// display to operators.
 type Client struct {
 	Identity
 	// Node is the coordinator node that the client is connected to. It is empty for this node.
@@ -17,7 +18,8 @@ type Client struct {
 	// Resources lists the IDs of the resources that the channel serves, sorted.
 	Resources []string
 	Since     time.Time
-	// Preset is the client's ext.Hello.Preset. It is empty for the clients of other nodes.
+	// Preset is the number of the set of safety checks that the client has reported
+	// in ext.Hello.Preset. It is empty for the clients of other nodes.
 	Preset string
 }
 

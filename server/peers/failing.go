@@ -11,6 +11,7 @@ import (
 )
 
 // This file routes phase-two requests away from failing replicas of an application.
+// Each replica's connection to the coordinator is a channel.
 //
 // A replica may be connected and still fail every request, for example because it alone cannot reach its database, or
 // because it runs a bad build. Retries of a failed request therefore go to the application's other replicas in turn. A
@@ -192,6 +193,8 @@ func (r *Registry) avoidFailing(preferred *Channel, req *request, branch *protoc
 		// Stay with the last channel while its call may still be running. That process merges the repeated request with
 		// the running call, whereas another process would run the application's code concurrently. AT need not stay,
 		// because its undo record makes concurrent attempts safe.
+		// If the last channel has responded, unansweredSince is the zero time, and
+		// the difference is huge.
 		stayWithLast := branch.Type != protocol.TypeAT && now.Sub(record.unansweredSince) < assumedCallDuration
 		// Ranks are compared element by element, and the lowest rank wins.
 		rank := func(c *Channel) []int {

@@ -2,12 +2,16 @@ package peers
 
 import "github.com/qiao-tx/qiao/protocol"
 
-// This file handles clients whose resources are not known from their registration.
+// This file handles clients whose resources (databases and TCC actions) are not
+// known from their registration. The registry needs them to find a channel, which is
+// a client's connection, for each phase-two request.
 //
-// A seata-go client uses one connection for its transaction manager and its resource manager, and names its resources
-// only once. It does not repeat them after a reconnect, or to other coordinators. The registry therefore infers its
-// resources from its requests. Until then, the client serves as a fallback for any of its application's resources that
-// no client has registered.
+// A client of seata-go, Apache Seata's own Go SDK, uses one connection for its
+// transaction manager and its resource manager, and names its resources only once.
+// It does not repeat them after a reconnect, or to other coordinators. Its channel
+// is therefore called unnamed, and the registry infers its resources from its
+// requests. Until then, the client serves as a fallback for any of its application's
+// resources that no client has registered.
 
 // Prove registers the channel for a resource that its client has evidently used, for example by registering a branch on
 // it. It reports whether the resource was added.
@@ -39,8 +43,8 @@ func (c *Channel) Prove(branchType protocol.BranchType, resource string) bool {
 
 // provable reports whether Prove should add the resource. The caller must hold Registry.mu. Two kinds of request prove
 // nothing:
-//   - Any request of a client that has unregistered resources. This client keeps its own list up to date, and its
-//     earlier requests may arrive late.
+//   - Any request of a client that has called Unregister to withdraw resources. This client keeps its own list up to
+//     date, and its earlier requests may arrive late.
 //   - A TCC branch from a client that names its resources. Up to Seata 2.0, the Java consumer of a TCC service
 //     registers the branches, but only the provider can finish them.
 func (c *Channel) provable(branchType protocol.BranchType, resource string) bool {
@@ -53,15 +57,18 @@ func (c *Channel) provable(branchType protocol.BranchType, resource string) bool
 	return resource != "" && !c.serves(resource) && !c.closed && len(c.resources) < MaxResources
 }
 
-// Provider returns the client ID to record for a branch that this channel registers on a TCC action. That is normally
-// the channel's own ID. If its application cannot be serving the action, and exactly one other application serves it,
-// Provider returns a client of that application.
+// Provider returns the client ID to record for a branch that this channel registers
+// on a TCC action. That is normally the channel's own ID. If its application cannot
+// be serving the action, and exactly one other application serves it, Provider
+// returns a client of that application. This is needed up to Seata 2.0, where the
+// Java caller of a TCC service registers the branch, but only the called service can
+// finish it.
 func (c *Channel) Provider(action string) (clientID string) {
 	own := c.identity.Load()
 	r := c.registry
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if len(r.unnamed[own.ApplicationID]) > 0 {
+	if len(r.unnamed[own.ApplicationID]) > 0 { // An unnamed channel of the application may serve any action.
 		return own.ClientID
 	}
 	provider := own
@@ -73,6 +80,7 @@ func (c *Channel) Provider(action string) (clientID string) {
 		if severalProviders {
 			return own.ClientID
 		}
+		// Any of this host's channels will do.
 		for other := range h.latest() {
 			provider = other.identity.Load()
 		}
@@ -83,7 +91,7 @@ func (c *Channel) Provider(action string) (clientID string) {
 // RegisterUnnamed registers the channel as a resource manager that does not name its resources, as seata-go's does. The
 // only possible error is ErrEnded.
 func (c *Channel) RegisterUnnamed(who *protocol.Identity) error {
-	if _, err := c.RegisterRM(who, "", false); err != nil {
+	if _, err := c.RegisterRM(who, "" /* resourceIDs */, false /* qiao */); err != nil {
 		return err
 	}
 	r := c.registry
@@ -123,7 +131,7 @@ func (r *Registry) nearestUnnamed(wanted hostKey, fits func(*Channel) bool) *Cha
 	var best *Channel
 	bestRank := rankNone
 	for c := range r.unnamed[wanted.application] {
-		if rank := rankOf(c.hostKey, wanted, true); rank < bestRank && fits(c) {
+		if rank := rankOf(c.hostKey, wanted, true /* registered */); rank < bestRank && fits(c) {
 			best = c
 			bestRank = rank
 		}

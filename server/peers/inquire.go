@@ -17,9 +17,16 @@ import (
 // inquiryTimeout is how long an inquiry waits for a client's response.
 const inquiryTimeout = 5 * time.Second
 
-// Inquire asks services about their current work for a transaction, so that an operator can be given safe advice. It
-// asks every process that may have received a phase-two request for the resource, waits for the reports, and merges
-// them.
+// Inquire asks services about their current work for a transaction, so that an
+// operator can be given safe advice. It asks every process that may have received a
+// phase-two request for the resource, waits for the reports, and merges them. A
+// channel is the connection of one such process.
+//
+// In the merged report:
+//   - Busy and Advances are set if any process reports them.
+//   - Failed, NoForward and NoUndo are set only if all processes report them. Failed thus means that every process
+//     supports inquiries, but returned an error or did not respond.
+//   - Error and Awaits are the first texts that are not empty, and Step comes from the first report.
 func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	if protocol.IsHTTPClient(clientID) { // The coordinator itself makes the calls of an HTTP branch.
 		return ext.Report{}
@@ -32,6 +39,8 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	var merged ext.Report
 	for i := range channels {
 		report := <-reports
+		// Start from the first report, because the zero value would make every &&
+		// below false. Merging that report with itself changes nothing.
 		if i == 0 {
 			merged = report
 		}
@@ -70,12 +79,18 @@ func (r *Registry) candidates(resource, clientID string) []*Channel {
 // inquiries logs an error for each, so it is not asked again after the first.
 func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 	who := c.Identity()
+	// This report has an Error but is not Failed: the client is not broken, and only
+	// lacks the feature.
 	unsupported := ext.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
 	if !c.Capabilities().Has(ext.CanInquire) || c.noInquiries.Load() {
 		reports <- unsupported
 		return
 	}
+	// The message needs a unique branch ID, because clients merge requests for the
+	// same branch. So use a random positive ID.
 	c.carrier.Go(q.Message(1+rand.Int64N(math.MaxInt64)), inquiryTimeout, func(answer protocol.Message, err error) {
+		// The parsed report is used only if the response has arrived and is a valid
+		// report. Otherwise it is replaced.
 		report, ok := ext.ParseReport(answer)
 		report.Failed = report.Error != ""
 		if err != nil {

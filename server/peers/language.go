@@ -9,6 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
+// This file tells Go clients from Java clients. It matters for the rollback of an AT
+// branch that a Go service registered, because a Java service on the same database
+// may not restore the rows exactly.
+//
+// A channel is one client's connection, and its capabilities are the protocol
+// extensions that the client has announced. A txn.Reach says which clients may get a
+// phase-two request. GoOnly allows only Qiao's Go SDK. GoFirst prefers that SDK, but
+// lets a Java service try if no Go service is connected. seata-go is Apache Seata's
+// own Go SDK, and counts as neither.
+
 // waitForGoAdvice is the advice in errors about a rollback that needs a service with the Go SDK.
 const waitForGoAdvice = "the rollback waits for a service that opens this database with Qiao's Go SDK: start one"
 
@@ -20,7 +30,7 @@ func (c *Channel) usesGoSDK(goClientID string) bool {
 	if can.GoSDK() {
 		return true
 	}
-	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed)
+	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed) // The client is at another node, and no list has arrived.
 	return capabilitiesUnknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
 }
 
@@ -30,7 +40,7 @@ func (c *Channel) allowedByReach(reach txn.Reach, resource, clientID string) boo
 	if reach != txn.GoFirst && reach != txn.GoOnly {
 		return true
 	}
-	seataGo := c.unnamed // seata-go has a different undo record format.
+	seataGo := c.unnamed // An unnamed channel belongs to seata-go, which has a different undo record format.
 	return c.serves(resource) && !seataGo && (reach == txn.GoFirst || c.usesGoSDK(clientID))
 }
 
@@ -78,7 +88,7 @@ func (c *Channel) clientKind() ext.ClientKind {
 	can := c.Capabilities()
 	capabilitiesUnknown := c.node != "" && !can.Has(ext.Listed)
 	switch {
-	case can.Has(ext.SeataUndo):
+	case can.Has(ext.SeataUndo): // Java with Qiao's Spring Boot starter
 		return ext.ClientStarter
 	case can.GoSDK() || c.Identity().Qiao:
 		return ext.ClientGo

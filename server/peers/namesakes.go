@@ -6,6 +6,14 @@ import (
 	"slices"
 )
 
+// This file finds a configuration mistake: two services use the same resource ID,
+// such as jdbc:mysql://db:3306/app, but that name leads each of them to a different
+// database.
+//
+// Each client connection, called a channel, reports a Location for its resources.
+// The Location holds identifiers that the client has read from the database, and the
+// time of that reading, called a sighting.
+
 // Namesakes describes two different databases that services use under the same resource ID.
 //
 // Different database identities alone do not prove this, because an idle service does not notice a restart or a
@@ -19,6 +27,9 @@ type Namesakes struct {
 // identity returns a value that distinguishes databases. It is the same for all nodes of a database cluster, and for
 // all schemas of a PostgreSQL database. It is empty if different servers might serve the same database.
 func (l Location) identity() string {
+	// Cluster identifies a replication cluster, and Catalog a PostgreSQL database.
+	// Without them, the database's own identifier is used, but only if the client
+	// has reported which server is the primary.
 	if id := cmp.Or(l.Server.Cluster, l.Server.Catalog); id != "" || l.Server.Server == "" {
 		return id
 	}

@@ -140,15 +140,16 @@ type Channel struct {
 	failing atomic.Bool
 	// capabilities is an ext.Capabilities.
 	capabilities atomic.Uint32
-	// noInquiries is set once the client has failed to understand an inquiry. That can happen if it has sent no list of
-	// capabilities.
+	// noInquiries is set once the client has failed to understand an inquiry, the
+	// coordinator's question about its work for a transaction. That can happen if it
+	// has sent no list of capabilities.
 	noInquiries atomic.Bool
 
 	// The remaining fields are guarded by registry.mu.
 	host      *host // nil unless the channel is registered as a resource manager
 	hostKey   hostKey
 	resources map[string]struct{}
-	// preset is the client's ext.Hello.Preset.
+	// preset is the number of the client's set of safety checks, from ext.Hello.Preset.
 	preset string
 	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
@@ -377,7 +378,7 @@ func (c *Channel) leaveHost() {
 	if len(remaining) == 0 {
 		delete(h.channels, port)
 	} else {
-		r.addClient(id, remaining[len(remaining)-1])
+		r.addClient(id, remaining[len(remaining)-1]) // The most recent remaining channel of the port takes over the client ID.
 	}
 	c.host = nil
 	r.removeUnnamed(c)

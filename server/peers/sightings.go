@@ -11,13 +11,25 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file records which database is behind each resource ID, as clients report it
+// when they register on their connection (a channel). The registration's ext.Hello
+// has two lists in the order of the resource IDs: an identity of each database, and
+// a sighting of its current primary server.
+//
+// Comparing these reports reveals hazards, which are signs that transactions may not
+// be atomic. A database may have failed over to another server and lost committed
+// work, or two resource IDs may name one database. When reports disagree, one of
+// them may just be outdated. The clients are then sent an inquiry, which makes them
+// read the identity again and register anew.
+
 // maxSightings limits the number of sightings, which are kept after their connections close. A sighting is a client's
 // report of which server was a database's primary at a given time.
 const maxSightings = 4 * MaxResources
 
-// sightingKey identifies the database that a sighting is about. It includes the application, because a resource ID such
-// as db:5432/app may refer to a different database in each namespace. It includes the node, so that each node reports
-// the failovers of its own clients.
+// sightingKey identifies the database that a sighting is about. It includes the
+// application, because a resource ID such as db:5432/app may refer to a different
+// database in each Kubernetes namespace. It includes the node, so that each node
+// reports the failovers of its own clients.
 type sightingKey struct {
 	hostKey
 	resource string
@@ -105,8 +117,10 @@ func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
 			"%s and %s are one database, and their row locks conflict only from now on",
 			protocol.HideCredentials(names[0]), protocol.HideCredentials(names[1]))})
 	}
-	// The registration that follows an inquiry must not cause another inquiry. That would repeat forever while two
-	// databases share one resource ID.
+	// Keep only the resources whose database is new to this channel. The
+	// registration that follows an inquiry repeats the channel's known database, and
+	// must not cause another inquiry. That would repeat forever while two databases
+	// share one resource ID.
 	changed = slices.DeleteFunc(changed, func(resource string) bool { return !slices.Contains(moved, resource) })
 	for resource := range c.maybeOutdated(changed) {
 		for _, other := range c.registry.candidates(resource, "") {
@@ -119,6 +133,7 @@ func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
 // askForLocation asks the client to read the identity of a resource's database again, and to register the result.
 func (c *Channel) askForLocation(resource string) {
 	if c.Capabilities().Has(ext.Listed) { // An older client might log an error.
+		// Nobody reads the report. The result arrives as a new registration.
 		c.inquire(ext.Inquiry{Resource: resource, Type: protocol.TypeAT}, make(chan ext.Report, 1))
 	}
 }

@@ -12,6 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file detects one database that is served under two resource IDs, such as
+// jdbc:mysql://db:3306/app and jdbc:mysql://10.0.0.5:3306/app. Global row locks are
+// kept by resource ID, so branches under the two IDs could change the same row at
+// once. To prevent that, such IDs become aliases, whose locks conflict with each
+// other.
+//
+// There are two kinds of evidence. The IDs may be different spellings of one
+// address. Or the clients may report the same database identity, a value that they
+// read from the database, when they register on their connection (a channel).
+
 // Locate records the database identities of the channel's resources. Both arguments are comma-separated lists, as in
 // ext.Hello. Seata's clients do not report these identities.
 func (c *Channel) Locate(resourceIDs, databases string) {
@@ -155,7 +165,8 @@ var families = map[string]struct{ family, port string }{
 	"sqlserver":  {"sqlserver", "1433"},
 }
 
-// goDSN matches the resource IDs that seata-go uses for MySQL databases.
+// goDSN matches the resource IDs that seata-go uses for MySQL databases, such as
+// user@tcp(db:3306)/app. It captures the address and the path.
 var goDSN = regexp.MustCompile(`^(?:.*@)?tcp\(([^()]*)\)(/[^/]*)$`)
 
 // isLocal reports whether a resource ID names a database on the client's own machine.

@@ -10,7 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file detects different resource IDs that use the same PostgreSQL table.
+// This file detects different resource IDs that use the same PostgreSQL table. Such
+// IDs become aliases, which means that a row locked under one ID also conflicts
+// under the other.
 //
 // Connection pools on one PostgreSQL database have different resource IDs if their search paths differ. Usually they
 // are tenants with a schema each, and share no tables. But the search path does not determine which tables a pool uses,
@@ -103,9 +105,11 @@ func (t *tableUses) record(resource, table string, writes bool) (others []string
 	return others
 }
 
-// NoteTables records that a resource writes or reads the tables of a lock key. If other resources have a conflicting
-// use of one of these tables in the same PostgreSQL database, they become its aliases. NoteTables returns a hazard for
-// each table that leads to a new alias.
+// NoteTables records that a resource writes or reads the tables of a lock key, such
+// as "public.stock:1,2;public.orders:7". If other resources have a conflicting use
+// of one of these tables in the same PostgreSQL database, they become its aliases.
+// For each table that leads to a new alias, NoteTables returns a hazard, a warning
+// to operators that earlier transactions may have been affected.
 func (r *Registry) NoteTables(resource, lockKey string, writes bool) (hazards []ext.Hazard) {
 	for group := range strings.SplitSeq(lockKey, ";") {
 		table, _, named := strings.Cut(group, ":")

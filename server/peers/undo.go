@@ -41,6 +41,8 @@ func (r *Registry) DeleteUndoLogs(days int16) {
 			continue
 		}
 		cleaners[resource] = c
+		// Only a recent Go SDK reports its preset, its set of safety checks. Other
+		// clients delete the records silently.
 		if _, isDatabase := databaseOf(resource); isDatabase && c.preset == "" {
 			silentDatabases++
 		}
@@ -59,8 +61,9 @@ func (r *Registry) DeleteUndoLogs(days int16) {
 	}
 }
 
-// cleanerOf returns the channel that should delete a resource's old undo records, as ranked by undoCleanerRank. It returns nil
-// if there is none, or if the best channel is connected to another node. The caller must hold r.mu.
+// cleanerOf returns the channel (client connection) that should delete a resource's
+// old undo records, as ranked by undoCleanerRank. It returns nil if there is none,
+// or if the best channel is connected to another node. The caller must hold r.mu.
 func (r *Registry) cleanerOf(resource string) *Channel {
 	var best *Channel
 	for _, h := range r.resources[resource] {
@@ -81,8 +84,12 @@ func (r *Registry) cleanerOf(resource string) *Channel {
 
 // undoCleanerRank ranks a client by how carefully it deletes a resource's old undo records. A higher rank is better.
 //
-// Java clients delete the records silently. A Go SDK that is recent enough to report its preset also reports the
-// records, and under preset 2 it keeps them longer. Among equal clients, clients of this node are preferred.
+// Java clients delete the records silently. A Go SDK that is recent enough to report
+// its preset also reports the records, and under preset 2 it keeps them longer. So
+// the rank is the sum of these points:
+//   - 1 for a client of this node;
+//   - 2 for a client that has reported its database's identity, which shows that it uses AT mode;
+//   - for such a client that reports a preset, 1 plus the preset's number.
 func (c *Channel) undoCleanerRank(resource string) (rank int) {
 	if c.conn != nil {
 		rank++

@@ -30,6 +30,8 @@ func (v Version) String() string {
 func ParseVersion(s string) Version {
 	var parts [3]int64
 	s, _, _ = strings.Cut(s, "-")
+	// Split into one part more than needed, so that anything after the patch number
+	// is cut off and ignored.
 	for i, part := range strings.SplitN(s, ".", len(parts)+1) {
 		if i == len(parts) {
 			break

@@ -8,8 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Watch collects changes of the resource managers that are connected to this node. It holds each changed channel once,
-// however often the channel has changed. A slow reader therefore misses no channel and never blocks the registry.
+// Watch collects changes of the resource managers that are connected to this node.
+// Each such connection is a [Channel], not to be confused with a Go channel. The
+// Watch holds each changed Channel once, however often it has changed. A slow reader
+// therefore misses no Channel and never blocks the registry.
 type Watch struct {
 	registry *Registry
 	wake     chan struct{} // has capacity 1, and signals that dirty is not empty

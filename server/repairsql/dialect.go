@@ -9,6 +9,15 @@ import (
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
+// This file holds the database-specific SQL of the scripts with which an operator
+// repairs AT transactions by hand.
+//
+// An undo script reverses each lost global transaction in one local transaction.
+// When a statement does not find its row as expected, the script inserts a note
+// about this obstacle into the temporary table qiao_undo. The local transaction must
+// then roll back, even if the operator's SQL client ignores errors. Each dialect
+// achieves that in its own way.
+
 // dialect holds the SQL syntax that differs between the supported databases.
 type dialect struct {
 	// setup sets the session variables on which literals and comparisons depend. begin starts a local transaction.
@@ -44,8 +53,10 @@ type undoSyntax struct {
 	deleteOne string
 }
 
-// Statements for the table qiao_undo. PostgreSQL and SQLite use createNotes. Setting its column stop violates the
-// constraint, which aborts the transaction.
+// Statements for the table qiao_undo. PostgreSQL and SQLite use createNotes. Their
+// transactions end by setting the column stop in all notes. If there is a note, that
+// violates the constraint and aborts the transaction. If there is none, nothing
+// happens.
 const (
 	createNotes = "CREATE TEMPORARY TABLE IF NOT EXISTS qiao_undo (xid TEXT, obstacle TEXT, " +
 		"stop INT CONSTRAINT the_transaction_is_not_undone CHECK (stop IS NULL));\n"
@@ -57,7 +68,9 @@ const (
 // transaction open.
 //
 // Some errors, such as a deadlock, do roll the transaction back, and later statements then run in a new transaction. To
-// detect that, begin inserts a marker row without an XID, and end commits only if the marker is still there.
+// detect that, begin inserts a marker row without an XID, and end commits only if
+// the marker is still there and is the only row. Otherwise the prepared statement is
+// DO 0, which does nothing, and the final ROLLBACK takes effect.
 var mysqlUndo = undoSyntax{
 	setup: "CREATE TEMPORARY TABLE IF NOT EXISTS qiao_undo (id INT AUTO_INCREMENT PRIMARY KEY, xid TEXT, obstacle TEXT) ENGINE = InnoDB;\n" +
 		"SET autocommit = 0;\n",
@@ -82,8 +95,9 @@ var sqliteUndo = undoSyntax{
 	deleteOne: "DELETE FROM %[1]s WHERE _rowid_ = (SELECT _rowid_ FROM %[1]s%[2]s LIMIT 1)",
 }
 
-// postgresExact compares a column and a literal by their text forms. The CASE expression gives the literal the column's
-// type.
+// postgresExact compares a column (argument 1) and a literal (argument 2) by their
+// text forms. The CASE expression always yields the literal, but gives it the
+// column's type.
 const postgresExact = `CAST(%[1]s AS text) COLLATE "C" = CAST(CASE WHEN false THEN %[1]s ELSE %[2]s END AS text)`
 
 var dialects = map[string]*dialect{
@@ -92,6 +106,7 @@ var dialects = map[string]*dialect{
 			"SET time_zone = '+00:00', sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES';\n",
 		begin: "BEGIN", quote: "`", bytesFormat: "X'%s'", fromDual: " FROM DUAL", forUpdate: " FOR UPDATE",
 		escaped: func(text string) string { return fmt.Sprintf("_utf8mb4 X'%x'", text) },
+		// Adding 0e0 converts a FLOAT column to double precision.
 		exact: map[string]string{
 			rowdiff.Text: "CAST(CONVERT(%s USING utf8mb4) AS BINARY) = CAST(%s AS BINARY)", rowdiff.Float: "%s + 0e0 = %s",
 		},

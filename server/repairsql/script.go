@@ -109,10 +109,10 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 		return false
 	}
 
-	noteID := fmt.Sprintf("%.40s-%d", r.ID, n)
+	noteID := fmt.Sprintf("%.40s-%d", r.ID, n) // At most 40 characters of the report's ID, to fit the column.
 	quotedID := d.textLiteral(noteID)
 	xid := d.textLiteral(r.XID)
-	selectUndo := "SELECT 1 FROM undo_log WHERE xid = " + xid + " AND log_status = 0"
+	selectUndo := "SELECT 1 FROM undo_log WHERE xid = " + xid + " AND log_status = 0" // 0 is a normal undo record.
 	selectNote := "SELECT 1 FROM qiao_repair WHERE id = " + quotedID
 	var statements []string
 
@@ -123,13 +123,18 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 		// operator sees it.
 		updateIsLost := row.Created && row.Change == rowdiff.Updated
 		if len(reapply) > 0 || updateIsLost {
+			// ifChanged joins two statements, so that the second takes effect only
+			// if the first changed a row. It appends that condition, which is why
+			// the second statement ends in WHERE or AND.
 			setAside = fmt.Sprintf(d.ifChanged, setAside,
 				fmt.Sprintf("INSERT INTO qiao_repair SELECT %s, %s, %s%s WHERE", quotedID, xid, d.textLiteral(rowLabel(row)), d.fromDual))
 		}
 		statements = append(statements, setAside)
 	}
 
-	// These statements take effect after the rollback, when the undo records are gone and the note exists.
+	// These statements take effect after the rollback, when the undo records are
+	// gone and the note exists. They are alternatives: the first one that finds its
+	// row clears the note, which disables the others.
 	for _, attempt := range reapply {
 		clearNote := "DELETE FROM qiao_repair"
 		if len(attempt.omitted) > 0 {
@@ -178,6 +183,6 @@ func rowLabel(row *rowdiff.ChangedRow) string {
 // escapeASCII converts a text to printable ASCII, so that qiao_repair can hold it in any character set. It keeps only
 // the first 200 characters.
 func escapeASCII(text string) string {
-	quoted := fmt.Sprintf("%+.200q", text)
+	quoted := fmt.Sprintf("%+.200q", text) // %+q escapes everything but printable ASCII, and adds quotes.
 	return quoted[1 : len(quoted)-1]
 }

@@ -9,7 +9,22 @@ import (
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
-// Every statement that this file builds ends in a WHERE clause, so that the script can append further conditions.
+// This file builds the statements of a repair script. An AT rollback stops if
+// another writer has changed one of its rows. The script first sets that change
+// aside, so that the rollback can succeed, and afterwards reapplies the change.
+//
+// Each changed column has three values: Before the branch, After the branch, and as
+// Found by the rollback. For example, a branch changed a balance from 100 to 90, and
+// another writer left 95. Setting the change aside writes 90, and the rollback
+// restores 100. If the operator declares the column an amount, reapplying adds the
+// difference of 5, which gives 105. As a plain value, the column is set to 95.
+//
+// In a rowdiff.ChangedRow, Change is the kind of the other writer's change, and
+// Created means that the row did not exist before the branch. If a change cannot be
+// expressed safely, the functions set q.failed, and the row is left to the operator.
+//
+// Every statement that this file builds ends in a WHERE clause, so that the script
+// can append further conditions.
 
 // columnChange describes the update of one column. It replaces the value from with the value to. If add is set, it instead
 // adds that amount to the column's current value.
@@ -49,7 +64,7 @@ type reapplication struct {
 // statement that finds its row takes effect. Each statement has weaker conditions than the one before it, so that an
 // amount is still applied when later writes have changed other columns.
 func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, required bool) bool) (alternatives []reapplication) {
-	if row.Created {
+	if row.Created { // The rollback deletes the row, so there is nothing to apply the change to.
 		return nil
 	}
 
@@ -58,6 +73,8 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 	var valueNames []string
 	for _, c := range row.Columns {
 		value := columnChange{column: c.Name, from: c.Before, to: c.Found}
+		// An update of an undeclared column that may be an amount makes isAmount ask
+		// the operator to classify the column.
 		amount := row.Change == rowdiff.Updated && c.Found.Type != rowdiff.Null && isAmount(c.Name, mayBeAmount(c))
 		add, ok := addedAmount(c)
 		switch {
@@ -91,8 +108,10 @@ func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, r
 	return alternatives
 }
 
-// mayBeAmount reports whether the repair depends on the column being an amount or a plain value. A text column may hold
-// a number too.
+// mayBeAmount reports whether the operator has to say if the column is an amount or
+// a plain value. That is the case if its values After and Found look like numbers,
+// and it either was a number Before or was changed by the branch. A text column may
+// hold a number too.
 func mayBeAmount(c rowdiff.ChangedColumn) bool {
 	numeric := func(v rowdiff.ColumnValue) bool { return v.Type != rowdiff.Bytes && numberPattern.MatchString(v.Text) }
 	return numeric(c.After) && numeric(c.Found) && (isNumber(c.Before) || c.Before != c.After)
@@ -177,6 +196,9 @@ func (q *quoter) insert(row *rowdiff.ChangedRow, changes []columnChange) string 
 		names = append(names, q.identifier(c.column))
 		values = append(values, q.literal(c.to))
 	}
+	// The result is INSERT INTO table (names) SELECT values WHERE NOT EXISTS (SELECT
+	// 1 FROM table WHERE key). %[1]s repeats the table, and %[6]s is the WHERE
+	// clause for the key.
 	return fmt.Sprintf("INSERT INTO %s (%s)%s SELECT %s%s WHERE NOT EXISTS (SELECT 1 FROM %[1]s%[6]s)",
 		q.table(row), strings.Join(names, ", "), q.overriding, strings.Join(values, ", "), q.fromDual, q.where(row, nil))
 }

@@ -12,9 +12,17 @@ import (
 // An undo script reverses global transactions that no coordinator will roll back. Each is reversed in one local
 // transaction, which also deletes its undo records.
 //
-// Every statement must change exactly one row. Otherwise the script inserts a note into the temporary table qiao_undo,
-// and a local transaction that has a note rolls back. A transaction is thus undone either completely and once, or not
-// at all, whether or not the SQL client stops at an error.
+// Every statement must change exactly one row. Otherwise the script inserts a note,
+// a row that describes the obstacle, into the temporary table qiao_undo. A local
+// transaction that has a note rolls back. A transaction is thus undone either
+// completely and once, or not at all, whether or not the SQL client stops at an
+// error.
+//
+// An ordinary column is set back to its old value, provided that it still has the
+// value that the transaction wrote. A column that the operator has declared an
+// amount, such as a balance, is corrected by the difference instead, which preserves
+// later changes. If a numeric column is not classified yet, it is listed in
+// Undecided, and no script is produced.
 
 // Lost describes a transaction that the coordinator has lost, with its undo records in one database.
 type Lost struct {
@@ -57,7 +65,7 @@ func UndoScript(transactions []Lost, options operator.RepairOptions, keep ...str
 	switch {
 	case len(s.Undecided) > 0:
 		// There is no script until the operator has classified these columns.
-	case len(xids) == 0:
+	case len(xids) == 0: // Nothing can be undone by SQL, so the script has only comments.
 		s.SQL = s.body.String()
 	default:
 		s.SQL = undoHeader + d.setup + d.undo.setup + s.body.String() + "\n" + d.undo.finish +
@@ -92,11 +100,13 @@ func (s *script) addLost(d *dialect, t *Lost, keep []string) bool {
 		}
 		for _, row := range slices.Backward(record.Rows) {
 			q.failed = q.failed || row.Manual
+			// Deleting this row would change the rows that refer to it by a foreign
+			// key, so any such row is an obstacle.
 			for _, child := range row.Children {
 				statements = append(statements, insertNote(escapeASCII(child.Table)+" refers to "+rowLabel(&row.ChangedRow))+
 					" EXISTS (SELECT 1 FROM "+q.table(&child)+q.where(&child, nil)+d.forUpdate+")")
 			}
-			isAmount := func(column string) bool { return s.isAmount(row.Table, column, true) }
+			isAmount := func(column string) bool { return s.isAmount(row.Table, column, true /* required */) }
 			if inverse := q.inverse(&row, isAmount, keep); inverse != "" {
 				mustChangeRow(inverse, rowLabel(&row.ChangedRow)+" has changed")
 				rows++
@@ -119,10 +129,14 @@ func (q *quoter) inverse(row *rowdiff.RecordedRow, isAmount func(column string) 
 	for _, c := range row.Columns {
 		value := columnChange{column: c.Name, from: c.After, to: c.Before}
 		keepsValue := rowdiff.IsUpdateTime(c.Name) || slices.Contains(keep, c.Name) || slices.Contains(keep, row.Table+"."+c.Name)
+		// A deleted row needs all its columns to be inserted again, and a row
+		// without a key needs them to be found.
 		if keepsValue && row.Change != rowdiff.Deleted && len(row.Key) > 0 {
 			continue
 		}
 		numericUpdate := row.Change == rowdiff.Updated && isNumber(c.Before) && isNumber(c.After)
+		// Debit means that the application has declared the columns as counters,
+		// which are always undone by difference.
 		if numericUpdate && (row.Debit || isAmount(c.Name)) {
 			value.add = difference(c.Before.Text, c.After.Text)
 		}

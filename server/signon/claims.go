@@ -13,6 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
+// This file derives a user's name and role from the claims, the named values that an
+// OpenID Connect provider returns about the user. The role claim, such as "groups",
+// is the claim whose values Config.Roles maps to roles. The value "*" in that map
+// matches every user.
+
 // needsRoleClaim reports whether any role depends on the value of the role claim, rather than being given to all users.
 func (p *Provider) needsRoleClaim() bool {
 	for _, values := range p.cfg.Roles {

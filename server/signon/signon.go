@@ -168,7 +168,7 @@ func (p *Provider) End(ctx context.Context, loginState string, query url.Values)
 	}
 	if query.Get("error") != "" && a.RoleScope {
 		// A provider may offer a scope but deny it to this client. Retry without the added scope.
-		address, newState, err := p.begin(ctx, false)
+		address, newState, err := p.begin(ctx, false /* addRoleScope */)
 		if err != nil {
 			return "", "", err
 		}

@@ -14,6 +14,23 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file is the simulator's oracle. It sees every Batch (one atomic change of a
+// transaction) that becomes durable, and every message that leaves a coordinator
+// node, and reports those that break an invariant. The checks name the invariants by
+// their numbers in ARCHITECTURE.md:
+//   - I1: all branches of a transaction get the same decision.
+//   - I2: anything that was acknowledged is durable.
+//   - I4: a commit releases all locks at once, and a rollback keeps a branch's locks until it is undone.
+//   - I7: a commit does not win after the timeout.
+//   - I8: no ID is used twice.
+//   - I10: a response never misleads a client about the outcome.
+//   - I11: a failed rollback stays as it is until an operator acts.
+//   - I13: a transaction is not rolled back early without a reason.
+//   - I14: repeating a request is safe.
+//
+// A participant is a simulated resource manager, and w.plan holds the random
+// parameters of the current run.
+
 // decision states whether a transaction commits, rolls back, or is still undecided.
 type decision uint8
 
@@ -57,7 +74,8 @@ type clientView struct {
 	// givenUp is true if the client considers the transaction rolled back, because its first commit request did not
 	// find it.
 	givenUp bool
-	// initiator is nil unless the client collects receipts.
+	// initiator is nil unless the client collects a receipt, a list of the work that
+	// it knows of, to send with its commit.
 	initiator *initiatorView
 	// keepAlives holds the last keep-alive at each node. lapsed is true if a keep-alive has arrived too late.
 	keepAlives map[*node]lastKeepAlive
@@ -148,7 +166,7 @@ func (t *checker) checkBatch(b *storage.Batch) {
 	if err != nil || !reflect.DeepEqual(*predicted, after) {
 		t.w.violate("store", "%s@%d: the coordinator takes the Batch to lead elsewhere than it does: %v", b.XID, b.Revision, err)
 	}
-	byHand := len(b.Notes) > 0
+	byHand := len(b.Notes) > 0 // In the simulator, only an operator's action adds notes, its audit records, to a Batch.
 	if byHand {
 		// An operator may roll back an undecided transaction. A decision that already exists is checked separately to
 		// be final.
@@ -259,6 +277,8 @@ func (t *checker) checkRemovedBranch(r *record, batch *storage.Batch, b *storage
 	if last := r.branches[b.ID]; hasFailed(&last) {
 		return
 	}
+	// A claim only records which delivery of a duplicated call may run. No
+	// participant has work to finish for it.
 	if isClaim(b) {
 		if r.decision == undecided {
 			t.w.violate("I14", "%s: claim %d is forgotten before the decision", batch.XID, b.ID)
@@ -266,6 +286,7 @@ func (t *checker) checkRemovedBranch(r *record, batch *storage.Batch, b *storage
 		return
 	}
 	p := t.w.participant(b.ResourceID)
+	// A compensable call takes effect at once, and gets no request for a commit.
 	if c, ok := p.(*compensable); ok && r.decision == commit {
 		if !c.callIsInEffect(b.ID) {
 			t.w.violate("I1", "%s: committed, and the call of branch %d of %s does not stand", batch.XID, b.ID, b.ResourceID)
@@ -283,8 +304,10 @@ func hasFailed(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b)
 }
 
-// mayHaveCommitted reports whether a branch that is reported as failed may still have committed locally, and so needs a
-// phase-two request.
+// mayHaveCommitted reports whether a branch that is reported as failed may still
+// have committed locally, and so needs a phase-two request. That applies to AT
+// branches without a request key, as Java clients register them. These clients also
+// report a failure when their COMMIT got no response.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && b.RequestKey == "" }
 
 // checkLocks checks I4 after a Batch. A commit must release all locks at once. A rollback must keep the locks of every
@@ -331,6 +354,7 @@ func (t *checker) checkPhaseTwoRequest(order protocol.Message) {
 		return
 	}
 	t.checkPhaseTwoOrder(r, o.BranchID, d)
+	// The check of the delay holds only if the nodes' clocks are exact.
 	if age := t.w.now - r.movedAt; age > maxRequestDelay && t.w.plan.MaxSkew == 0 {
 		t.w.violate("orders", "%s: ordered to %s %s after anything was decided", xid, d, age)
 	}
@@ -415,7 +439,7 @@ func (t *checker) checkBeginResponse(xid, name string) {
 	if t.records[xid] != nil {
 		return
 	}
-	t.w.presumed++
+	t.w.presumed++ // The begin was acknowledged before it was durable.
 	if !t.w.plan.Log || name == sagaName {
 		t.w.violate("I2", "%s: its begin was acknowledged and is not durable", xid)
 	}
@@ -457,9 +481,10 @@ func (t *checker) checkNotForgotten(xid string, result protocol.TxResult, s prot
 	}
 }
 
-// decisionSeenByJava returns the decision that Java's transaction manager infers from the response to a GlobalCommit. The
-// statuses 6, 7, 13 and 14 mean that the transaction did not commit, and all others mean that it did. The exception is
-// 15 (Finished), which the caller must handle.
+// decisionSeenByJava returns the decision that Java's transaction manager infers
+// from the response to a GlobalCommit. The four statuses of a timeout (6, 7, 13 and
+// 14) mean that the transaction did not commit, and all others mean that it did. The
+// exception is Finished (15), which the caller must handle.
 func decisionSeenByJava(s protocol.GlobalStatus) decision {
 	switch s {
 	case protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying,

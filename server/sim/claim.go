@@ -6,6 +6,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file simulates and checks the protection against duplicated service calls
+// (invariant I14: repeating a request is safe). Before a service runs a call, it
+// claims the call at the coordinator. The claim travels as a lock query, with the
+// call's idempotency key and a unique name of this delivery. The coordinator stores
+// the first claim as a read-only branch, and refuses the other deliveries.
+
 // deliverClaimed delivers a service call through a proxy that may duplicate it. Each delivery claims the call at the
 // coordinator, and runs the call only if its claim is the first.
 func (t *transaction) deliverClaimed(to participant, run func()) {
@@ -30,7 +36,7 @@ func (t *transaction) deliverClaimed(to participant, run func()) {
 			run()
 		})
 	}
-	w.deliver(false, arrive)
+	w.deliver(false /* once */, arrive)
 	if w.chance(0.5) {
 		delay := w.between(0, clientTimeout) >> w.rng.IntN(10) // The shift makes short delays more likely.
 		w.after(delay, arrive)

@@ -8,8 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// compensable simulates a resource manager in Seata's saga annotation mode, with a fence table. The call itself moves
-// the money, and a rollback moves it back. A commit sends it no request.
+// compensable simulates a resource manager in Seata's saga annotation mode. The call
+// itself moves the money, and a rollback moves it back. A commit sends it no
+// request. Its fence table records the state of each branch, so that a call runs at
+// most once, and never after its rollback.
 type compensable struct {
 	process
 	total int64
@@ -26,9 +28,13 @@ func newCompensable(w *world, index int) *compensable {
 	}
 }
 
+// work implements participant. It registers a branch, and then runs the call that
+// changes the balance by delta.
 func (c *compensable) work(in scope, _ int, delta int64, done func(bool)) {
 	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeSagaAnnotation, ResourceID: c.name, ApplicationData: "{}"}
 	key := ""
+	// Only Qiao's SDK sends an idempotency key. Its suffix, the mark, identifies the
+	// run of the request handler.
 	if in.qiao {
 		c.requests++
 		key = fmt.Sprintf("%s-%d", c.name, c.requests) + in.mark

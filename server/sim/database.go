@@ -37,8 +37,9 @@ type database struct {
 type undoRecord struct {
 	row           int
 	before, after int64
-	// byAmount marks the change of a counter. It is undone by reversing the amount instead of restoring the before
-	// image.
+	// byAmount marks the change of a counter, a column that is only added to or
+	// subtracted from. It is undone by reversing the amount instead of restoring the
+	// before image.
 	byAmount bool
 }
 
@@ -66,6 +67,12 @@ func (d *database) crash() {
 // maxLockTries limits the attempts of a statement that runs into locks.
 const maxLockTries = 6
 
+// work implements participant. It changes a row by delta, as one of four kinds of
+// client would. The parameters of the simulated run (w.plan) select the kind:
+//   - loadAndSave reads the row and then overwrites it, and the coordinator checks for a lost update.
+//   - execute first reserves the row in the coordinator's lock queue, as Qiao's SDK does by default.
+//   - executeAsJava polls for the lock, and is used in the rush, the final phase of contention without faults.
+//   - runWithoutReserving only registers its branch.
 func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 	// Parallel transactions do not use loadAndSave, because two of their calls could overwrite each other, as they
 	// would in plain SQL.
@@ -114,7 +121,7 @@ func (d *database) runWithoutReserving(in scope, row int, delta int64, tries int
 	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(row)}
 	e := ext.Register{Wait: d.lockWait()}
 	if d.isDebit(delta) {
-		e.Shared = len(m.LockKey)
+		e.Shared = len(m.LockKey) // Shared is the length of the lock key's prefix that needs only shared locks.
 	}
 	d.registerWith(e, m, func(r *protocol.BranchRegisterResult) {
 		failed := r == nil || r.Code != protocol.ResultSuccess
@@ -243,6 +250,8 @@ func (d *database) rollBack(branchID int64) error {
 		if d.dirty[branchID] {
 			return errDirty
 		}
+		// No foreign write explains the change, so another global transaction has
+		// overwritten the row.
 		d.w.violate("I5", "%s: branch %d left %d in row %d, now it is %d",
 			d.name, branchID, u.after, u.row, d.rows[u.row])
 		return errDirty

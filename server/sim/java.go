@@ -7,6 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
+// This file simulates Seata's Java client, which competes for rows with Qiao's
+// clients in the last phase of a simulated run.
+
 // Seata's default number of retries after a lock conflict, and their interval.
 const (
 	javaRetries  = 30
@@ -40,6 +43,8 @@ func (d *database) executeAsJava(xid string, row int, delta int64, done func(boo
 // poll locks the row in the database, waiting if necessary, and then makes one attempt to get the global lock.
 func (s *javaStatement) poll() {
 	d := s.d
+	// d.locked says that some local transaction has locked the row, and s.locked
+	// that it is this statement's.
 	if d.locked[s.row] && !s.locked {
 		d.w.after(d.w.between(time.Millisecond, 30*time.Millisecond), s.poll)
 		return
@@ -52,18 +57,24 @@ func (s *javaStatement) poll() {
 	case javaForUpdate:
 		r.message = (*protocol.GlobalLockQuery)(m)
 	case javaTransactional:
-		m.ApplicationData = holdsLocksData
+		m.ApplicationData = holdsLocksData // Tell the coordinator that the row stays locked between attempts.
 	}
 	d.w.call(call{request: r, tries: 1}, s.handleResponse)
 }
 
-// handleResponse continues the statement after an attempt of poll. answer is nil if there was no response.
+// handleResponse continues the statement after an attempt of poll. answer is nil if
+// there was no response.
+//
+// A javaTransactional statement retries only after a lock conflict, and keeps its
+// row locked meanwhile. The other styles retry after any failure or missing
+// response, and unlock the row between attempts. All give up after javaRetries
+// retries.
 func (s *javaStatement) handleResponse(answer protocol.Message) {
 	d := s.d
 	mayRetry := s.style != javaTransactional
 	switch r := answer.(type) {
 	case *protocol.GlobalLockQueryResult:
-		if r.Lockable {
+		if r.Lockable { // The SELECT … FOR UPDATE has succeeded. Its transaction now writes the row and registers.
 			s.style = javaTransactional
 			s.refusals = 0
 			s.poll()
@@ -74,7 +85,7 @@ func (s *javaStatement) handleResponse(answer protocol.Message) {
 			if s.refusals > 0 {
 				d.w.reach("a poller gets its turn")
 			}
-			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, false))
+			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, false /* byAmount */))
 			return
 		}
 		if r.Exception == protocol.ExceptionLockKeyConflict {

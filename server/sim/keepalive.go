@@ -8,10 +8,18 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file simulates and checks keep-alives. The initiator of a transaction can
+// send them to every node, to show that it is still running. Each keep-alive renews
+// a lease of ext.GoneAfter at that node. If the lease expires, the node rolls the
+// transaction back before its timeout. The checker verifies that this happens only
+// after a real silence.
+
 // minSilence is the shortest time without a keep-alive after which a rollback is accepted as correct. It is less than
 // ext.GoneAfter, because each jump of a node's clock may shorten the initiator's lease by a part of one poll interval.
 const minSilence = ext.GoneAfter - time.Second
 
+// keepsAlive reports whether the client sends keep-alives. Only Qiao's clients do,
+// and neither for sagas nor in the rush, the final phase that tests the lock queue.
 func (t *transaction) keepsAlive() bool {
 	return t.w.plan.KeepAlives && t.qiao && !t.saga && t.w.rush == nil
 }
@@ -38,7 +46,9 @@ func (t *transaction) linger() {
 	t.w.after(t.w.between(0, 2*ext.GoneAfter), func() { t.decide(t.wants) })
 }
 
-// lastKeepAlive records when one node last heard from a transaction's initiator, and in which generation of that node.
+// lastKeepAlive records when one node last heard from a transaction's initiator, and
+// in which generation of that node. The generation changes whenever the node's
+// coordinator restarts.
 type lastKeepAlive struct {
 	generation int
 	at         time.Duration
@@ -50,7 +60,7 @@ func (t *checker) recordKeepAlive(n *node, r request, answer protocol.Message) {
 	if x == "" {
 		return
 	}
-	if m, ok := answer.(*protocol.GlobalBeginResult); ok {
+	if m, ok := answer.(*protocol.GlobalBeginResult); ok { // A begin learns its XID only from the response.
 		x = m.XID
 		if x == "" {
 			return
@@ -80,7 +90,8 @@ func (t *checker) abandoned(r *record) bool {
 	if !silent {
 		return false
 	}
-	// A finished transaction's tombstone has no labels, so its rollback cause cannot be checked.
+	// Only the outcome of a finished transaction is stored, so its rollback cause
+	// cannot be checked.
 	if !r.state.Finished() && !strings.Contains(r.state.Global.RollbackCause(), "initiator is gone") {
 		return false
 	}

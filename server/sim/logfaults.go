@@ -17,7 +17,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// This file injects faults into the Raft log, and checks that the log stays correct in spite of them.
+// This file injects faults into the Raft log, and checks that the log stays correct
+// in spite of them. A world is one simulated run, and its plan holds the mean time
+// between faults of each kind. A member is one node's replica of the log. The
+// checker keeps the true state, by applying each committed entry to its own store.
+// I2 is the invariant that acknowledged writes are never lost.
 
 // electionMu ensures that only one world runs at a time. Raft draws its election timeouts from crypto/rand.Reader, which
 // the whole process shares.
@@ -46,7 +50,7 @@ func (w *world) scheduleLogFaults() {
 			w.faults[badElection]++
 			w.logf("node %d is to lead", other.index)
 			_ = leader.raft.Transfer(other.member.id) // This fails if the other node is not a voter.
-			leader.roundAt(0)
+			leader.roundAt(0)                         // Run the leader's event loop as soon as possible.
 		}
 	})
 	w.every(w.plan.Partition, func() {
@@ -147,7 +151,7 @@ func (t *checker) recordEntry(n *node, e *quorum.Committed) {
 	}
 	for i, b := range batches {
 		if b.XID == "" {
-			continue // A Batch without an XID is a note, which belongs to the preceding Batch.
+			continue // A Batch without an XID holds notes, such as an audit record, which belong to the preceding Batch.
 		}
 		merged := *b
 		for _, note := range batches[i+1:] {

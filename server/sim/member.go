@@ -15,6 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
+// In this file, a world is one simulated run, and n.w.after schedules a function in
+// its virtual time. Such a function first compares the generation that it captured,
+// and does nothing if the process has crashed since. A Batch is one atomic change of
+// a transaction. A round is one iteration of the Raft event loop, and roundAt(0)
+// asks for a round as soon as possible.
+
 // member is one node's replica of the Raft log. It runs the production code of the default store, from the Batch down
 // to the bytes on disk. It simulates only that code's event loop, disk, network and clock.
 type member struct {
@@ -86,7 +92,8 @@ func newMember(n *node) *member {
 	return &member{n: n, id: n.w.lastID, isFounder: true, disk: simdisk.New(), clockRate: 90 + n.w.rng.IntN(21)}
 }
 
-// Clock implements replica.Host. It is a monotonic clock, independent of the node's wall clock.
+// Clock implements replica.Host. It is a monotonic clock, independent of the node's
+// wall clock. It starts at one hour, and runs up to 10% fast or slow.
 func (m *member) Clock() time.Duration { return time.Hour + m.n.w.now*time.Duration(m.clockRate)/100 }
 
 // start starts the process, and recovers its state from the disk.
@@ -291,11 +298,11 @@ func (m *member) Send(msg quorum.Message) {
 	w := m.n.w
 	to := w.memberOf(msg.To)
 	if to == nil || w.cut[link{m.n, to.n}] {
-		m.reportSnapshotSent(&msg, false)
+		m.reportSnapshotSent(&msg, false /* arrived */)
 		return
 	}
 	if msg.Type != raftpb.MsgSnap {
-		w.deliver(false, func() { to.receive(msg) })
+		w.deliver(false /* once */, func() { to.receive(msg) })
 		return
 	}
 	content := m.saved
@@ -378,7 +385,9 @@ func (m *member) background(apply func()) {
 // idle reports whether the log has no callbacks outstanding for the coordinator, and will accept no further Batch.
 func (m *member) idle() bool { return m.leads == nil && len(m.requests)+len(m.landed) == 0 }
 
-// Stands implements quorum.World.
+// Stands implements quorum.World. Raft calls it when the node's term, leader or
+// members change. It starts or stops the node's coordinator if the node has gained
+// or lost the leadership.
 func (m *member) Stands(now quorum.Standing) {
 	m.standing = now
 	m.machine.Follow(now)
@@ -412,7 +421,8 @@ func (m *member) Stands(now quorum.Standing) {
 	})
 }
 
-// Take implements replica.Host.
+// Take implements replica.Host. It queues a request to write to the log, and
+// schedules a round.
 func (m *member) Take(r *replica.Request) bool {
 	if m.raft == nil {
 		return false
@@ -422,7 +432,8 @@ func (m *member) Take(r *replica.Request) bool {
 	return true
 }
 
-// Queue implements replica.Host.
+// Queue implements replica.Host. It is like Take, but leaves the request for a round
+// that starts for another reason.
 func (m *member) Queue(r *replica.Request) bool {
 	if m.raft == nil {
 		return false
@@ -431,7 +442,9 @@ func (m *member) Queue(r *replica.Request) bool {
 	return true
 }
 
-// Land implements replica.Host.
+// Land implements replica.Host. It schedules the callbacks of a completed proposal.
+// Sometimes it first suspends the node, as SIGSTOP would, so that a write is durable
+// but its effects are delayed.
 func (m *member) Land(f *replica.Flight) {
 	w := m.n.w
 	generation := m.generation
@@ -456,7 +469,8 @@ func (m *member) Fail(err error) { m.failed = err }
 // Err implements replica.Host.
 func (m *member) Err() error { return m.failed }
 
-// Refusal implements replica.Host.
+// Refusal implements replica.Host. It returns the error for requests that the node
+// cannot serve.
 func (m *member) Refusal() error { return storage.ErrUnavailable }
 
 // link is the network connection from one node to another, in one direction.

@@ -13,8 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// This file simulates membership changes. Disks are lost or corrupted, and operators remove nodes from the cluster and
-// add them again. The store's production rules (replica.View) decide how the cluster reacts.
+// This file simulates membership changes. Disks are lost or corrupted, and operators
+// remove nodes from the cluster and add them again. The store's production rules
+// (replica.View) decide how the cluster reacts.
+//
+// A world is one simulated run, and a member is one node's replica of the Raft log.
+// A node keeps its name, but its Raft ID belongs to its disk. w.directories maps
+// each Raft ID to the node's name.
 
 // removalStage is a node's stage in being removed from the cluster.
 type removalStage int
@@ -94,6 +99,8 @@ func (m *member) changeMembers() {
 	w := m.n.w
 	v := replica.View{Self: m.n.name(), Names: w.directories, Now: m.raft.Applied().Members, Answers: make(map[string]uint64), Behind: make(map[uint64]uint64)}
 	m.raft.Behind(v.Behind)
+	// Fill in the nodes that operators want in the cluster, and the nodes that
+	// respond to this leader.
 	for _, n := range w.nodes {
 		o := n.member
 		if o.removal == staying {
@@ -105,6 +112,7 @@ func (m *member) changeMembers() {
 			w.directories[o.id] = n.name()
 		}
 	}
+	// A leader that is being removed first hands the leadership to another voter.
 	if m.removal != staying {
 		if heir := v.Heir(); heir != 0 {
 			_ = m.raft.Transfer(heir)
@@ -112,7 +120,7 @@ func (m *member) changeMembers() {
 			return
 		}
 	}
-	changes := v.Step()
+	changes := v.Step() // The next changes of the Raft configuration toward the wanted members.
 	if len(changes) == 0 {
 		return
 	}

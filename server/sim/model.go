@@ -11,8 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// This file checks the store against a model. The row locks and due times that a store keeps can be derived from its
-// transactions, so the checker's records determine every result that the store must return.
+// This file checks the store against a model. The row locks and due times that a
+// store keeps can be derived from its transactions, so the checker's records
+// determine every result that the store must return. A transaction's due time is the
+// time of its timeout or next retry, and a Batch is one atomic change of a
+// transaction.
+//
+// Violations are named after the invariants in ARCHITECTURE.md. I4 says when locks
+// are held and released, and I5 says that no transaction overwrites another's
+// uncommitted change.
 
 // Due implements storage.Store.
 func (t *checker) Due(ctx context.Context, now int64, limit int) ([]string, error) {
@@ -93,8 +100,10 @@ func (t *checker) parkedHolds(d *database, row int) bool {
 	return held != nil && t.records[held.XID].parked()
 }
 
-// checkQueryResponse checks the response to a lock query at the moment when it is sent. Reservations are checked separately,
-// by rush.
+// checkQueryResponse checks the response to a lock query at the moment when it is
+// sent. Several of Qiao's extensions also travel as lock queries. A claim, which
+// asks whether this delivery of a call is the first, has its own check.
+// Reservations, which queue for rows, are checked in rush.go.
 func (t *checker) checkQueryResponse(n *node, r request, lockable bool) {
 	q := r.message.(*protocol.GlobalLockQuery)
 	op := ext.OpOf(r.head)
@@ -137,6 +146,8 @@ func (t *checker) checkBranches(r *record, b *storage.Batch, before *storage.Sta
 	for i := range r.state.Branches {
 		branch := &r.state.Branches[i]
 		old := before.Branch(branch.ID)
+		// The caller may get its reply before phase two only if all branches are AT.
+		// And the decision must remove the branches whose phase one has failed.
 		switch {
 		case status == protocol.StatusAsyncCommitting && branch.Type != protocol.TypeAT:
 			t.w.violate("commit", "%s commits without its caller although branch %d is %s", b.XID, branch.ID, branch.Type)
@@ -144,6 +155,8 @@ func (t *checker) checkBranches(r *record, b *storage.Batch, before *storage.Sta
 			t.w.violate("orders", "%s: phase one of branch %d failed, its decision keeps it", b.XID, branch.ID)
 		}
 	}
+	// A saga may end only with an outcome that its client has reported or its
+	// application has carried out.
 	if b.Finish != nil && r.saga() && r.decision != undecided {
 		if !r.reported[r.decision] && !t.w.saga.carriedOut[b.XID][r.decision] {
 			t.w.violate("I1", "%s: ends as %s, which neither its client nor its application did", b.XID, status)

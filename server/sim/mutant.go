@@ -10,8 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Mutant is a defect that is injected at one of the coordinator's interfaces, to show that the simulator's checks
-// detect it. Production code knows nothing of mutants.
+// Mutant is a defect that is injected at one of the coordinator's interfaces, to
+// show that the simulator's checks detect it. Production code knows nothing of
+// mutants. Most mutants alter a Batch, one atomic change of a transaction, on its
+// way to the store.
 type Mutant uint8
 
 // The mutants.
@@ -23,7 +25,8 @@ const (
 	NoLockCheck
 	// EffectsBeforePersist makes the store acknowledge a Batch before it is durable.
 	EffectsBeforePersist
-	// MovedSwallowed makes the store report success instead of storage.ErrMoved.
+	// MovedSwallowed makes the store report success instead of storage.ErrMoved, the
+	// error for an outdated revision.
 	MovedSwallowed
 	// IDsReused makes the store forget which IDs have been used.
 	IDsReused
@@ -97,7 +100,7 @@ func (s *brokenStore) mutate(b *storage.Batch) *storage.Batch {
 			c.Add = nil
 		}
 	case EvidenceDropped, DirtyRetried:
-		if b.Global != nil && b.Global.Evidence != "" && b.Global.DueAt == 0 {
+		if b.Global != nil && b.Global.Evidence != "" && b.Global.DueAt == 0 { // The transaction waits for an operator.
 			g := *b.Global
 			g.Evidence = ""
 			if s.mutant == DirtyRetried {

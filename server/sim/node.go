@@ -15,6 +15,13 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
+// This file simulates the server processes of a world, which is one deterministic
+// run in virtual time. Each node runs the production coordinator, but its goroutines
+// become tasks (coroutines), and its messages pass through a simulated network.
+// w.plan holds the run's random parameters, and w.checker verifies every response
+// and phase-two request. A mutant is a deliberate defect that tests the checker, and
+// normally changes nothing.
+
 // baseMachine configures the simulated coordinators. Its durations are short, so that a run sees many timeouts and retries.
 var baseMachine = txn.Machine{AnswerMillis: 4_000, RetryMillis: 200, RetryMaxMillis: 2_000, NotFoundGraceMillis: notFoundGrace.Milliseconds()}
 
@@ -41,7 +48,8 @@ type node struct {
 	unanswered map[uint64]request
 	// lastArrival is the arrival number of the latest request.
 	lastArrival uint64
-	// pending counts the work of this generation that is scheduled without a task, or that waits for the arbiter.
+	// pending counts the work of this generation that is scheduled without a task,
+	// or that waits for the arbiter, the node that keeps the lock queue.
 	pending int
 	// closingAnswers collects the responses while the coordinator closes. The coordinator produces them in map iteration
 	// order, so they are sorted before they are sent.
@@ -74,7 +82,7 @@ func (n *node) start() {
 	n.alive = true
 	n.bootedAt = n.clock()
 	n.suspendedUntil = 0
-	n.stop()
+	n.stop() // Start a new generation, without any work left from the previous one.
 	if n.member != nil {
 		n.member.start()
 		return
@@ -236,7 +244,7 @@ func (n *node) handleRequest(r request, answer func(protocol.Message, map[string
 		send := func() {
 			m := n.mutant.mutateResponse(m, head)
 			n.checkResponse(id, r, m, head)
-			n.w.deliver(true, func() { answer(m, head) })
+			n.w.deliver(true /* once */, func() { answer(m, head) })
 		}
 		switch {
 		case n.generation != generation:
@@ -259,11 +267,16 @@ func (n *node) checkResponse(id uint64, r request, m protocol.Message, head ext.
 	delete(n.unanswered, id)
 	w.logf("node %d answers %T%+v %v with %+v", n.index, r.message, r.message, r.head, m)
 	if r.reserves() {
+		// The request queues for rows, and may have obtained a lease on them. The
+		// rush, a final phase that tests the lock queue, must not start until all
+		// such leases have expired.
 		w.leasesEnd = max(w.leasesEnd, w.now+max(n.skew, 0)+reservationLease+2*pollEvery)
 		if w.rush != nil && n == w.arbiter() {
 			w.rush.checkReservation(n, id, r, m.(*protocol.GlobalLockQueryResult).Lockable, ext.ParseConflict(head))
 		}
 	}
+	// The checker increments w.presumed if this response acknowledges a begin that
+	// is not durable yet.
 	presumed := w.presumed
 	w.checker.checkResponse(n, r, m, head)
 	acknowledgedEarly := w.presumed > presumed
@@ -341,7 +354,7 @@ func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Mess
 	w.after(timeout, func() { finish(nil, errNoAnswer) })
 	order, forged := n.mutant.mutateOrder(order)
 	if forged != nil {
-		w.deliver(true, func() { finish(forged, nil) })
+		w.deliver(true /* once */, func() { finish(forged, nil) })
 		return
 	}
 
@@ -352,9 +365,9 @@ func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Mess
 		}
 		m := p.handlePhaseTwo(order)
 		w.logf("%s answers %+v", resourceID, m)
-		w.deliver(false, func() { finish(m, nil) })
+		w.deliver(false /* once */, func() { finish(m, nil) })
 	}
-	w.deliver(false, func() {
+	w.deliver(false /* once */, func() {
 		if w.injectFault(slowOrder, w.plan.SlowOrder) {
 			w.after(w.between(100*time.Millisecond, 2*answerTimeout), carryOut)
 			return

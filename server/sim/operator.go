@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// operators simulates people who perform random actions on transactions, in a third of the worlds. They have their own
-// random source, so that they do not change the course of the worlds in which they are inactive.
+// operators simulates people who perform random actions on transactions, in a third
+// of the worlds (simulated runs). They have their own random source, so that they do
+// not change the course of the worlds in which they are inactive.
 type operators struct {
 	w   *world
 	rng *rand.Rand
@@ -28,6 +29,7 @@ func newOperators(w *world, seed uint64) *operators {
 	return o
 }
 
+// actionKinds lists Resolve twice, to make it twice as likely as the other actions.
 var actionKinds = []operator.Kind{operator.Retry, operator.Stop, operator.Resume, operator.Rollback, operator.Resolve, operator.Resolve}
 
 // act performs a random action on a random open transaction, whether or not the action is appropriate.
@@ -64,15 +66,19 @@ func (o *operators) ask(x string, a operator.Action) {
 	o.w.logf("somebody asks node %d for %s of %s, branch %d", n.index, a.Kind, x, a.Branch)
 	a.Reason = "it hangs"
 	n.coordinator.Act(x, a, "here", func(err error) {
+		// A closing coordinator calls back in map iteration order, and logging that
+		// would make the trace differ between runs.
 		if n.closingAnswers == nil {
 			o.w.logf("%s of %s: %v", a.Kind, x, err)
 		}
 	})
 }
 
-// repairByHand carries out the decision for a branch by hand, and reports whether it succeeded. It makes only repairs that
-// are safe although the service may act too. Rows that a foreign write has changed are kept as they are. The data and
-// fence of a TCC or compensable service are corrected only while that service is down.
+// repairByHand carries out the decision for a branch by hand, and reports whether it
+// succeeded. It makes only repairs that are safe although the service may act too.
+// Rows that a foreign write, one outside all global transactions, has changed are
+// kept as they are. The data of a TCC or compensable service is corrected only while
+// that service is down.
 func (o *operators) repairByHand(r *record, b *storage.Branch) bool {
 	if r.decision == undecided || r.saga() {
 		return false
@@ -110,7 +116,7 @@ func (d *database) acceptDirtyRow(branchID int64) bool {
 		return false
 	}
 	delete(d.undo, branchID)
-	d.foreign += u.after - u.before
+	d.foreign += u.after - u.before // The branch's change stays, so the final check of the total must allow for it.
 	return true
 }
 

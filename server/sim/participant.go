@@ -81,8 +81,9 @@ func (p *process) caller() coordinator.Caller {
 	return coordinator.Caller{ClientID: "rm:10.0.1.1:50000", ApplicationID: "rm", Group: "default", Qiao: true}
 }
 
-// register registers a branch. answered receives nil if there was no response. It is not called if the participant has
-// crashed in the meantime.
+// register registers a branch, with key as the request's idempotency key (request
+// key), which may be empty. answered receives nil if there was no response. It is
+// not called if the participant has crashed in the meantime.
 func (p *process) register(m *protocol.BranchRegister, key string, answered func(*protocol.BranchRegisterResult)) {
 	p.registerWith(ext.Register{RequestKey: key}, m, answered)
 }
@@ -90,6 +91,8 @@ func (p *process) register(m *protocol.BranchRegister, key string, answered func
 // registerWith is like register, but takes all extensions for the request's head map.
 func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answered func(*protocol.BranchRegisterResult)) {
 	c := call{request: request{from: p.caller(), message: m, head: e.Head()}, tries: 3}
+	// AT is exempt, because a duplicate AT branch has no undo record, and its phase
+	// two does nothing.
 	if e.RequestKey == "" && m.Type != protocol.TypeAT { // Without a request key, a duplicate would register a second branch.
 		c.tries = 1
 		c.request.once = true

@@ -30,9 +30,12 @@ const (
 	faultKinds // the number of kinds
 )
 
-// plan holds the parameters of a world: its size, its fault rates, and the features that its clients use. Each seed
-// draws a different mix, so a fault is frequent in some worlds and absent in others.
+// plan holds the parameters of a world, which is one simulated run: its size, its
+// fault rates, and the features that its clients use. Each seed draws a different
+// mix, so a fault is frequent in some worlds and absent in others.
 type plan struct {
+	// The numbers of coordinator nodes, and of resource managers for AT, TCC, the
+	// saga annotation mode and XA.
 	Nodes, Databases, Actions, Compensables, XADatabases int
 	// Rows is the number of rows in each database. Fewer rows cause more lock conflicts.
 	Rows, Transactions int
@@ -72,19 +75,26 @@ type plan struct {
 	LockWait time.Duration
 	// Parallel makes the coordinator send phase-two requests to different resources concurrently.
 	Parallel bool
-	// Counters makes debits request shared locks, and be undone by their amount. Only the Raft log grants shared locks.
+	// Counters treats rows as counters, which are only added to or subtracted from.
+	// Debits then request shared locks, and are undone by their amount. Only the
+	// Raft log grants shared locks.
 	Counters bool
-	// Rising makes clients that reserve rows take shared locks for credits too, in a separate lock group. The other
-	// clients represent older SDKs.
+	// Rising makes clients that reserve rows take shared locks for credits too.
+	// Credits share a row only with other credits, in a separate lock group. The
+	// other clients represent older SDKs.
 	Rising bool
 	// Reserves makes Qiao's clients queue for rows before they lock them, as the SDK does by default.
 	Reserves bool
-	// Claims lets service calls be delivered twice. Qiao's clients then claim each call, so that it runs only once.
+	// Claims lets service calls be delivered twice. Qiao's clients then claim each
+	// call at the coordinator, which lets only the first delivery run.
 	Claims bool
-	// Receipts makes Qiao's clients commit with receipts, and lets their calls leave orphan branches.
+	// Receipts makes Qiao's clients commit with a receipt, a list of the work that
+	// they know of. It also lets their calls leave orphans, branches that are not on
+	// that list.
 	Receipts bool
-	// ReadMemory, if not 0, makes Qiao's clients load and save rows as under preset 2. It is the size of the
-	// coordinator's memory of reads.
+	// ReadMemory, if not 0, makes Qiao's clients read rows and then overwrite them,
+	// with the checks against lost updates of the SDK's preset 2. It is the size of
+	// the coordinator's memory of reads.
 	ReadMemory int
 	// KeepAlives makes Qiao's clients send keep-alives, so that a transaction is rolled back when its client falls
 	// silent.
@@ -97,6 +107,7 @@ type plan struct {
 const shortRetention = 20 * time.Second
 
 func newPlan(rng *rand.Rand) plan {
+	// Both helpers pick one of their arguments, so a repeated value is more likely.
 	oneOf := func(values ...float64) float64 { return values[rng.IntN(len(values))] }
 	every := func(values ...time.Duration) time.Duration { return values[rng.IntN(len(values))] }
 	p := plan{
@@ -129,7 +140,8 @@ func newPlan(rng *rand.Rand) plan {
 		Parallel:         rng.IntN(3) == 0,
 		XADatabases:      rng.IntN(3),
 	}
-	p.Log = rng.IntN(4) == 0 || p.Log
+	p.Log = rng.IntN(4) == 0 || p.Log // A second chance, which gives five worlds in eight a Raft log.
+	// Transactions is random, so its remainders serve as further random choices.
 	p.LockWait = time.Duration(p.Transactions%3) * 500 * time.Millisecond
 	p.Counters = p.Transactions%2 == 0
 	p.Rising = p.Transactions%4 == 0

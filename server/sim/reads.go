@@ -10,6 +10,17 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file simulates the client's side of the protection against lost updates, and
+// checks invariant I16: a query returns only committed values, and a transaction
+// overwrites only the value that it has read. The SDK has this protection in preset
+// 2, a set of its safety checks.
+//
+// The query takes no lock. Afterwards the client sends CheckRead, to learn whether
+// the value was committed and to have the coordinator remember it. Before its local
+// commit, the client sends CheckWrites, which compares the row's old value with the
+// remembered one. Both requests travel as lock queries. w.reach counts a situation,
+// so that tests can verify that it occurs.
+
 // loadAndSave simulates an application under preset 2 that does a read-modify-write of one row. It runs a plain query,
 // pauses, and then writes a value that it has computed from the query's result.
 type loadAndSave struct {
@@ -20,7 +31,8 @@ type loadAndSave struct {
 	done  func(ok bool)
 	// requestsLeft limits the number of requests to the coordinator.
 	requestsLeft int
-	// queued is true once the application has asked for a reservation of the row.
+	// queued is true once the application has asked for a reservation of the row, a
+	// turn in the coordinator's lock queue.
 	queued bool
 
 	// value is the result of the query, which ran at readAt. pending lists the branches that had an undo record for the
@@ -86,11 +98,16 @@ func (s *loadAndSave) load() {
 	s.value = d.rows[s.row]
 	s.readAt = d.w.now
 	s.pending = slices.DeleteFunc(slices.Sorted(maps.Keys(d.undo)), func(id int64) bool { return d.undo[id].row != s.row })
-	s.checkRead(0, false)
+	s.checkRead(0 /* cursor */, false /* proven */)
 }
 
-// checkRead asks the coordinator whether the query has read only committed values. Depending on the response, it asks
-// again, repeats the query, fails, or continues with save.
+// checkRead asks the coordinator whether the query has read only committed values.
+// Depending on the response, it asks again, repeats the query, fails, or continues
+// with save.
+//
+// cursor is 0 in the first request. Later requests repeat the cursor of the first
+// response, so that transactions that began after it cause no conflict. proven tells
+// the coordinator that an earlier response has shown the value to be committed.
 func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 	w := s.d.w
 	read := ext.CheckRead{
@@ -106,17 +123,17 @@ func (s *loadAndSave) checkRead(cursor int64, proven bool) {
 		switch {
 		case !ext.OpCheckRead.Confirmed(head), ext.ParseConflict(head).Deadlock != "":
 			s.done(false)
-		case len(checked.QueueFor) > 0:
+		case len(checked.QueueFor) > 0: // The coordinator expects a save, and asks the reader to queue and read again.
 			w.reach("a reader queues")
 			s.queued = true
 			s.query(nil, ext.Reserve{Holder: w.newName(), Wait: ext.MillisOf(time.Second)}.Head(), func(bool, ext.Head) { s.load() })
-		case !proven && !free:
-			s.later(100*time.Millisecond, func() { s.checkRead(cursor, false) })
-		case !proven && decided.CleanFor <= w.now-s.readAt:
+		case !proven && !free: // An undecided transaction holds the row.
+			s.later(100*time.Millisecond, func() { s.checkRead(cursor, false /* proven */) })
+		case !proven && decided.CleanFor <= w.now-s.readAt: // The row may have had a dirty value when the query ran.
 			w.reach("a query runs again")
 			s.load()
-		case !checked.Remembered:
-			s.checkRead(cursor, true)
+		case !checked.Remembered: // The value is committed, but the coordinator has not recorded it yet.
+			s.checkRead(cursor, true /* proven */)
 		default:
 			s.verifyCommitted()
 			s.later(time.Second, s.save)
@@ -202,5 +219,5 @@ func (s *loadAndSave) commit(branchID int64) {
 		d.w.violate("I16", "%s has read %d in row %d of %s, and overwrites %d", s.xid, s.value, s.row, d.name, current)
 	}
 	d.w.reach("a loaded row is saved")
-	s.done(d.commitLocally(s.row, current, s.value+s.delta-current, branchID, false))
+	s.done(d.commitLocally(s.row, current, s.value+s.delta-current, branchID, false /* byAmount */))
 }

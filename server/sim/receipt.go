@@ -11,6 +11,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file simulates and checks receipts (invariant I15). A call that is repeated
+// or abandoned can leave a branch that the transaction's initiator knows nothing of,
+// an orphan. To detect orphans, each run of a handler (a scope) marks its branches
+// with its ID and its call path, such as "a.1.". Replies list the scopes that did
+// work, and the initiator sends the combined list, the receipt, with its commit.
+//
+// A receipt accounts for work in three ways. Scopes lists a scope by its ID. Folded
+// is a count and checksum of further scopes, to keep a receipt short. Unverified
+// lists the paths of calls that succeeded without returning a receipt, and all work
+// below such a path is accepted.
+
 // scope describes one run of a service's handler within a global transaction.
 type scope struct {
 	xid string
@@ -65,7 +76,7 @@ func (t *transaction) workWithReceipt(s step, finish func(ok bool)) {
 		finish(ok)
 	}
 
-	soon := w.between(0, time.Second) >> w.rng.IntN(8)
+	soon := w.between(0, time.Second) >> w.rng.IntN(8) // The shift makes short delays more likely.
 	switch n := w.rng.IntN(20); {
 	case n < 2: // An intermediate service forwards the call's header, but drops the receipt.
 		run(s, path+"1.", func(id uint64, ok bool) {
@@ -141,7 +152,7 @@ func (t *checker) checkReceipt(r *record, b *storage.Batch, before *storage.Stat
 		t.w.reach("a checked commit has unverified and folded calls")
 	}
 	if view.checked && view.orphaned && r.asked[commit] {
-		r.asked[rollback] = true // Only an orphan justifies rolling back a requested commit. Any other rollback violates I13.
+		r.asked[rollback] = true // Only an orphan justifies rolling back a requested commit. The checker reports any other such rollback.
 	}
 }
 
@@ -154,7 +165,7 @@ func (t *checker) checkReceiptVerdict(x string, v ext.Verdict) {
 	case v.Mismatch == "": // The receipt matches.
 	case !k.orphaned || v.Kind != ext.HazardOrphan:
 		t.w.violate("I15", "%s: false mismatch: %+v", x, v)
-	case k.checked != t.records[x].everDurable[rollback]:
+	case k.checked != t.records[x].everDurable[rollback]: // A mismatch must roll back a checked transaction, and no other.
 		t.w.violate("I15", "%s: checked is %t, and a mismatch has led to %s", x, k.checked, t.records[x].decision)
 	default:
 		t.w.reach("a mismatch ends in a " + t.records[x].decision.String())

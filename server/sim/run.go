@@ -18,15 +18,18 @@ type Options struct {
 	Trace io.Writer
 	// Mutant is a defect to inject, in order to test the checks.
 	Mutant Mutant
-	// ClocksApart, if not 0, selects a world of three nodes that take turns as leader. Their clocks differ by up to
-	// this duration for the whole run.
+	// ClocksApart, if not 0, selects a world (a simulated run) of three nodes that
+	// take turns as leader. Their clocks differ by up to this duration for the whole
+	// run.
 	ClocksApart time.Duration
 	// Suspended, if not 0, selects a world of three nodes whose only fault is the suspension of leaders. It is the
 	// probability of a suspension after a log entry.
 	Suspended float64
-	// Receipts makes clients commit with receipts, and adds calls that are repeated, abandoned or late.
+	// Receipts makes clients commit with a receipt, a list of the work that they
+	// know of. It also adds calls that are repeated, abandoned or late.
 	Receipts bool
-	// Reads makes clients load and save rows as under preset 2. It applies only to worlds with a Raft log.
+	// Reads makes clients read rows and then overwrite them, with the SDK's checks
+	// against lost updates. It applies only to worlds with a Raft log.
 	Reads bool
 	// KeepAlives adds initiators that send keep-alives, and are slow or die.
 	KeepAlives bool
@@ -68,7 +71,7 @@ const quietSeconds = 11
 // A run first injects faults while clients run transactions. It then stops the faults and waits for all transactions to
 // end. If clients reserve rows, a phase of heavy contention follows (see rush.go). Last, the final state is checked.
 func Run(seed uint64, o Options) Report {
-	defer seedElections(seed)()
+	defer seedElections(seed)() // Make Raft's random timeouts depend on the seed, until Run returns.
 	defer func() {
 		if p := recover(); p != nil {
 			panic(fmt.Sprintf("seed %d: %v", seed, p)) // Name the seed, so that the run can be repeated.
@@ -86,7 +89,9 @@ func Run(seed uint64, o Options) Report {
 	}
 	settled := false
 	if w.plan.Retention == shortRetention {
-		// Tombstones expire only while new transactions advance the store's time.
+		// The stored outcomes of finished transactions expire only while new
+		// transactions advance the store's time. So begin some transactions after
+		// the retention has passed.
 		w.every(2*time.Second, func() {
 			w.after(2*shortRetention, func() {
 				if !settled {
@@ -113,9 +118,9 @@ func Run(seed uint64, o Options) Report {
 	settled = true
 
 	if w.plan.Reserves && w.atRest() && len(w.violations) == 0 {
-		w.runRush(false)
+		w.runRush(false /* mixed */)
 		if w.rng.IntN(4) == 0 && len(w.violations) == 0 {
-			w.runRush(true)
+			w.runRush(true /* mixed */) // This time, some writers behave like Seata's Java client.
 		}
 	}
 
@@ -128,7 +133,8 @@ func Run(seed uint64, o Options) Report {
 	return w.report()
 }
 
-// scheduleFaults schedules the recurring faults, such as crashes, clock jumps and foreign writes, and the operators'
+// scheduleFaults schedules the recurring faults, such as crashes, clock jumps and
+// foreign writes (writes outside all global transactions), and the operators'
 // actions.
 func (w *world) scheduleFaults() {
 	for _, n := range w.nodes {
@@ -235,6 +241,8 @@ func (w *world) checkEnd() {
 			continue
 		}
 		for _, b := range r.branches {
+			// These branches did no work: a claim only records the delivery of a
+			// call, and a failed branch changed nothing.
 			if isClaim(&b) || hasFailed(&b) {
 				continue
 			}

@@ -10,6 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file tests the coordinator's lock queue at the end of a world, which is one
+// simulated run. A writer reserves its rows in that queue before it touches them,
+// and gets its turn when the reservation is granted. A turn is a lease that ends
+// when the writer registers its branch or releases the rows.
+//
+// Writers can share a counter row, which is only added to or subtracted from, if
+// they are in the same lock group: all debit it, or all credit it.
 const (
 	// reservationLease equals the coordinator's lease for a reservation.
 	reservationLease = 10 * time.Second
@@ -56,6 +63,8 @@ func (w *world) turnOf(r request) turn {
 	m := r.message.(*protocol.GlobalLockQuery)
 	e := ext.ParseReserve(r.head)
 	t := turn{xid: m.XID, holder: e.Holder, rows: map[storage.RowKey]bool{}}
+	// The first e.Shared bytes of the lock key list the shared rows. Only the Raft
+	// log grants shared locks.
 	for end, group := range e.Groups.All() { // A statement has either a shared prefix or one lock group.
 		e.Shared = end
 		t.group = group
@@ -83,7 +92,7 @@ func (t turn) conflicts(other turn) bool {
 
 // runRush runs a rush. The world must be at rest, and is at rest again afterwards unless a check fails.
 func (w *world) runRush(mixed bool) {
-	w.runUntil(max(w.now, w.leasesEnd))
+	w.runUntil(max(w.now, w.leasesEnd)) // Let the reservations from the phase with faults expire.
 	r := &rush{w: w, mixed: mixed, ordered: w.rng.IntN(2) == 0, served: map[string]bool{}}
 	w.logf("the rush begins; ordered: %t", r.ordered)
 	w.rush = r
@@ -121,11 +130,11 @@ func (r *rush) freeRows() (free []step) {
 			}
 			free = append(free, step{service: d, row: row})
 			s := d.newStatement("", row, func(bool) {})
-			s.reserve(s.allRows(), 0, func(granted bool) {
+			s.reserve(s.allRows(), 0 /* wait */, func(granted bool) {
 				if !granted {
 					w.violate("liveness", "row %d of %s cannot be reserved, though nobody uses it", row, d.name)
 				}
-				s.fail()
+				s.fail() // Release the row again.
 			})
 		}
 	}
@@ -139,6 +148,7 @@ func (r *rush) newWriter(rows []step) *transaction {
 	i := w.rng.IntN(len(rows))
 	j := w.rng.IntN(len(rows))
 	if w.plan.Counters {
+		// Keep the second step away from row 0, which serves as the common counter below.
 		j = max(j, min(1, len(rows)-1))
 	}
 	if r.ordered {
@@ -230,6 +240,8 @@ func (r *rush) checkExclusive(t turn) {
 				w.reach("credits share a row")
 			}
 		case w.plan.Log && !held.Shared && w.checker.clientViewOf(held.XID).asked[commit]:
+			// With the Raft log, the next writer may get its turn while the holder's
+			// commit is still being written.
 			w.reach("a commit hands its row off")
 		default:
 			w.violate("queue", "%q has its turn at %q, which %s has locked", t.xid, row, held.XID)

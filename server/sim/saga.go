@@ -34,7 +34,7 @@ func (a *sagaApp) handlePhaseTwo(m protocol.Message) protocol.Message {
 func (*sagaApp) balance() int64       { return 0 }
 func (*sagaApp) unfinished() []string { return nil }
 
-// sagaName marks a saga's global transaction.
+// sagaName is the transaction name by which a saga's global transaction is recognized.
 const sagaName = "$Saga_order"
 
 // endSaga ends a saga at random in one of three ways: the client reports the outcome, hands the saga to the coordinator

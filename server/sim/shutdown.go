@@ -31,9 +31,12 @@ func (n *node) shutDown(deadline time.Duration) {
 }
 
 // close closes the coordinator, and checks that it has responded to every request.
+// The responses are collected and sent in order of arrival, because the coordinator
+// produces them in an order that differs between runs.
 //
-// Coordinator.Close blocks while the store or a task is busy, which would hang the world's only thread. In that case
-// close does nothing, and the caller's shutdown amounts to a crash.
+// Coordinator.Close blocks while the store or a task (a simulated goroutine) is
+// busy, which would hang the simulator's only thread. In that case close does
+// nothing, and the caller's shutdown amounts to a crash.
 func (n *node) close() {
 	if !n.up || len(n.w.violations) > 0 {
 		return
@@ -57,11 +60,12 @@ func (n *node) close() {
 
 func (n *node) checkAnswered() {
 	for _, id := range slices.Sorted(maps.Keys(n.unanswered)) {
-		n.w.violate("answers", "node %d never answered %T%+[2]v", n.index, n.unanswered[id].message)
+		n.w.violate("answers", "node %d never answered %T%+[2]v", n.index, n.unanswered[id].message) // the message's type, then its value
 	}
 }
 
-// checkIdle checks that a node of a world at rest has nothing left to wait for.
+// checkIdle checks that a node has nothing left to wait for, once all clients and
+// transactions of the run have finished.
 func (n *node) checkIdle() {
 	n.checkAnswered()
 	if !n.up {

@@ -10,6 +10,15 @@ import (
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
+// This file simulates how the Go SDK runs an AT statement. To avoid waiting while it
+// holds locks in its database (local locks), the SDK reserves its rows in the
+// coordinator's lock queue. A granted reservation is the statement's turn.
+//
+// A counter is a column that is only added to or subtracted from. Its changes need
+// only shared locks, and credits form a lock group apart from debits. The rush is
+// the last phase of a simulated run, which tests the queue without faults. w.rush is
+// nil before that phase.
+
 // The SDK's default timeouts. queueWait applies to a reservation, and holdWait to waiting for global locks while
 // holding local locks.
 const (
@@ -30,14 +39,17 @@ type statement struct {
 	xid   string
 	row   int
 	delta int64
-	// sharedCredit is true if the statement credits a counter that its service has declared "up".
+	// sharedCredit is true if the statement credits a counter for which its service
+	// has declared that credits may share the row.
 	sharedCredit bool
 	// otherKey is the lock key of a second row, which the statement locks but does not change. It may be empty.
 	otherKey string
 	// explicit is true if the application has begun the local transaction itself. It then reads the other row after it
 	// has changed the first.
 	explicit bool
-	// holder identifies the current local transaction. It ends with mark, the mark of the statement's scope.
+	// holder identifies the current local transaction, and is also the idempotency
+	// key of its registration. It ends with mark, which identifies the run of the
+	// request handler, or is empty.
 	holder, mark string
 	// locked is true while the statement holds the row's local lock.
 	locked bool
@@ -63,7 +75,8 @@ func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	s.holder += in.mark
 	s.delta = delta
 	s.explicit = w.rng.IntN(2) == 0
-	// An ordered rush must have no lock upgrades, and a shared credit and debit of the same row would need one.
+	// In an ordered rush, no deadlock may occur. So it must have no lock upgrades,
+	// and a shared credit and debit of the same row would need one.
 	s.sharedCredit = w.plan.Rising && delta > 0 && (w.rush == nil || !w.rush.ordered)
 	other := w.rng.IntN(min(len(d.rows), 3))
 	if w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
@@ -75,7 +88,7 @@ func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 		s.run()
 		return
 	}
-	s.reserve(s.firstRows(), 0, func(granted bool) {
+	s.reserve(s.firstRows(), 0 /* wait */, func(granted bool) {
 		if granted {
 			s.run()
 		} else {

@@ -9,8 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// store returns the connection to the shared store for one generation of the node. It is used in worlds without a Raft
-// log.
+// store returns the connection to the shared store for one generation of the node,
+// that is, until its coordinator next stops. It is used in simulated runs without a
+// Raft log. The data is kept by the checker, which verifies every Batch (one atomic
+// change of a transaction). A mutant is a deliberate defect that tests those checks.
 func (n *node) store(generation int) storage.Store {
 	var s storage.Store = n.w.checker
 	if n.mutant != NoMutant {
@@ -29,8 +31,10 @@ var (
 	errCrashed        = errors.New("this process has crashed")
 )
 
-// remoteStore simulates a store that is reached over a network. It parks the calling task at every call, and sometimes
-// fails. If the node crashes during a call, the seed decides whether the call takes effect.
+// remoteStore simulates a store that is reached over a network. At every call, it
+// parks the calling task (a simulated goroutine), so that other events can run. It
+// sometimes fails. If the node crashes during a call, the seed decides whether the
+// call takes effect.
 type remoteStore struct {
 	storage.Store
 	n          *node
@@ -42,11 +46,11 @@ func (s *remoteStore) simulateRequest() error {
 	w := s.n.w
 	w.park()
 	switch {
-	case s.n.generation != s.generation && w.rng.IntN(2) == 0:
+	case s.n.generation != s.generation && w.rng.IntN(2) == 0: // After a crash, half of the requests still arrive.
 		return errCrashed
 	case w.injectFault(refusingStore, w.plan.StoreRefuses):
 		return storage.ErrUnavailable
-	case w.injectFault(failingStore, w.plan.StoreFails/2):
+	case w.injectFault(failingStore, w.plan.StoreFails/2): // The other half of the failures hit the response.
 		return errUnknownOutcome
 	}
 	return nil
@@ -101,8 +105,9 @@ func (s *remoteStore) Apply(ctx context.Context, b *storage.Batch) error {
 
 // sendAgain simulates resending a Batch whose response was lost. err is the result of the first attempt.
 //
-// The real stores keep a mark that shows whether the Batch was applied, but only until another node changes the
-// transaction. After that, they can only report ErrMoved.
+// The real stores keep a marker that shows whether the Batch was applied, but only
+// until another node changes the transaction. After that, they can only report
+// ErrMoved, which means that the transaction has a different revision.
 func (s *remoteStore) sendAgain(ctx context.Context, b *storage.Batch, err error) error {
 	s.n.w.parkFor(s.n.w.between(0, time.Second))
 	if s.n.generation != s.generation {

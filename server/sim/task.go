@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// task is a piece of a node's work that may wait for the store. It is a coroutine that runs only when the world resumes
-// it, and parks at every store call.
+// task is a piece of a node's work that may wait for the store, and replaces a
+// goroutine. It is a coroutine that runs only when the world, the simulator's event
+// loop, resumes it. It parks at every store call.
 type task struct {
 	next  func() (struct{}, bool)
 	yield func(struct{}) bool
@@ -21,7 +22,7 @@ type task struct {
 // spawn runs f as a task of the node. With a Raft log no code waits for the store, so f is a plain event instead of a
 // coroutine.
 func (n *node) spawn(f func()) {
-	if n.member != nil {
+	if n.member != nil { // The node has a Raft log.
 		generation := n.generation
 		n.pending++
 		n.w.after(n.w.between(0, time.Millisecond), func() {
@@ -35,7 +36,8 @@ func (n *node) spawn(f func()) {
 		return
 	}
 	t := &task{}
-	// The stop function is not needed, because every task runs to its end, at the latest in kill.
+	// The stop function is not needed, because every task runs to its end, at the
+	// latest in killTasks.
 	t.next, _ = iter.Pull(func(yield func(struct{}) bool) {
 		t.yield = yield
 		f()

@@ -8,8 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// tccAction simulates a resource manager in TCC mode, with a fence table. Try reserves an amount, confirm applies it,
-// and cancel discards it.
+// tccAction simulates a resource manager in TCC mode. Try reserves an amount,
+// confirm applies it, and cancel discards it. Its fence table records the state of
+// each branch, so that each phase runs at most once, and in the right order.
 type tccAction struct {
 	process
 	total int64
@@ -37,9 +38,12 @@ func newTCC(w *world, index int) *tccAction {
 	}
 }
 
+// work implements participant. It registers a branch, and then runs the try.
 func (a *tccAction) work(in scope, _ int, delta int64, done func(bool)) {
 	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeTCC, ResourceID: a.name, ApplicationData: "{}"}
 	key := ""
+	// Only Qiao's SDK sends an idempotency key. Its suffix, the mark, identifies the
+	// run of the request handler.
 	if in.qiao {
 		a.requests++
 		key = fmt.Sprintf("%s-%d", a.name, a.requests) + in.mark
@@ -65,6 +69,9 @@ func (a *tccAction) try(branchID, delta int64) bool {
 	return true
 }
 
+// handlePhaseTwo runs the confirm or cancel. A repeated request succeeds without
+// doing anything. A request that contradicts the fence, such as a confirm without a
+// try, fails and is retried.
 func (a *tccAction) handlePhaseTwo(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)
 	if a.w.injectFault(invalidResponse, a.w.plan.Nonsense) {

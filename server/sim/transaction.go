@@ -28,7 +28,8 @@ type transaction struct {
 	finished bool
 	// lateRequests counts the requests that the client will still repeat after a long delay.
 	lateRequests int
-	// view is nil unless the client collects receipts.
+	// view is nil unless the client collects receipts, the lists of work with which
+	// its calls reply.
 	view *initiatorView
 }
 
@@ -48,7 +49,7 @@ func newTransaction(w *world, number int) *transaction {
 	switch n := w.rng.IntN(20); {
 	case n < 16:
 		t.wants = commit
-	case n < 19:
+	case n < 19: // In the remaining case, wants stays undecided, and the client dies.
 		t.wants = rollback
 	}
 	return t
@@ -80,7 +81,7 @@ func (t *transaction) begin() {
 	}
 	timeoutMillis := int32(t.w.between(1_000, 10_000)) // The numbers are milliseconds, although between is typed for durations.
 	m := &protocol.GlobalBegin{Name: name, TimeoutMillis: timeoutMillis}
-	if t.w.rush != nil {
+	if t.w.rush != nil { // In the final test of the lock queue, no transaction may time out while it waits for rows.
 		m.TimeoutMillis = int32(2 * rushWait.Milliseconds())
 	}
 	if t.keepsAlive() {
@@ -163,7 +164,9 @@ func (t *transaction) work(s step, finish func(ok bool)) {
 	}
 }
 
-// invoke makes one attempt to call a service. mark is appended to the request key of the branch.
+// invoke makes one attempt to call a service. mark identifies this run of the
+// service's handler, and is appended to the idempotency key of the branch's
+// registration. It is empty without receipts.
 func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 	// once is called for both the reply and the timeout, but only the first call counts.
 	finished := false
@@ -179,13 +182,13 @@ func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 	run := func() {
 		if s.service.running() {
 			in := scope{xid: t.xid, qiao: t.qiao, mark: mark}
-			s.service.work(in, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
+			s.service.work(in, s.row, s.delta, func(ok bool) { t.w.deliver(true /* once */, func() { once(ok) }) })
 		}
 	}
 	if t.qiao && t.w.plan.Claims {
-		t.deliverClaimed(s.service, run)
+		t.deliverClaimed(s.service, run) // The call may arrive twice, and the coordinator lets only one delivery run.
 	} else {
-		t.w.deliver(true, run)
+		t.w.deliver(true /* once */, run)
 	}
 }
 

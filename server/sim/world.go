@@ -142,7 +142,7 @@ func (w *world) runUntil(end time.Duration) {
 		w.now = at
 		run := w.events.pop()
 		run()
-		w.certainLeader() // This checks I9 after every event.
+		w.certainLeader() // After every event, check that at most one node is certain to be the leader.
 	}
 }
 

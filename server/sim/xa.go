@@ -72,10 +72,12 @@ func (d *xaDatabase) finish(b *xaBranch, s xaState) {
 	}
 }
 
+// work implements participant. It registers a branch, locks the row, and prepares
+// the branch.
 func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
 	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeXA, ResourceID: d.name}
 	key := ""
-	if in.qiao {
+	if in.qiao { // Only Qiao's SDK sends an idempotency key, and the generation, which counts the process's crashes.
 		d.requests++
 		key = fmt.Sprintf("%s-%d", d.name, d.requests) + in.mark
 		m.ApplicationData = fmt.Sprint(d.generation) // This identifies the sessions of this generation of the process.

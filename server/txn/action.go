@@ -11,6 +11,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file defines the actions that the rows of the state machine's transition
+// table (table.go) perform. A step is the handling of one event, such as a commit
+// request. Its actions build a Batch, the atomic change that the store will make,
+// and emit Effects, the replies and requests that are sent once the Batch is
+// durable.
+//
+// An order is a phase-two request, and a round is a set of orders that are sent
+// together. DueAt is the time of the transaction's next Tick, which handles a
+// timeout or a retry. To park a transaction is to leave it to an operator: DueAt
+// becomes 0, and Evidence holds the reason. Labels are small named texts that are
+// stored with the transaction.
+
 // action is one operation that a row of the transition table performs. It either adds a change to the step's Batch or
 // emits an Effect.
 type action struct {
@@ -47,7 +59,7 @@ var (
 		e := st.event.(*Register)
 		m, _ := modeOf(e.Type)
 		status := protocol.BranchRegistered
-		if e.Claim {
+		if e.Claim { // The branch has no work, and only records which delivery of a request may run.
 			status = protocol.BranchPhaseOneRDONLY
 		}
 		st.batch.Add = append(st.batch.Add, storage.Branch{
@@ -62,11 +74,15 @@ var (
 		e := st.event.(Report)
 		change := storage.BranchChange{ID: e.BranchID, Status: e.Status}
 		if st.unpreparedBranch() != nil {
+			// An XA branch's failed PREPARE is stored as an ordinary failure, a
+			// status that older nodes know too.
 			change.Status = protocol.BranchPhaseOneFailed
 		}
 		if e.ApplicationData != "" {
 			change.ApplicationData = &e.ApplicationData
 		} else if b := st.state.Branch(e.BranchID); wouldHideFailure(b, e.Status) {
+			// The new status of a failed compensation would hide that the saga step
+			// itself had failed, so record that in the data.
 			marked := markFailed(b.ApplicationData)
 			change.ApplicationData = &marked
 		}
@@ -202,9 +218,9 @@ func finishWith(st *step, outcome protocol.GlobalStatus) {
 
 // These actions emit Effects, which the coordinator carries out once the Batch is durable.
 var (
-	orderCommit = action{isEffect: true, name: "request commits", run: func(st *step) { st.sendPhaseTwo(false) }}
+	orderCommit = action{isEffect: true, name: "request commits", run: func(st *step) { st.sendPhaseTwo(false /* rollback */) }}
 
-	orderRollback = action{isEffect: true, name: "request a rollback", run: func(st *step) { st.sendPhaseTwo(true) }}
+	orderRollback = action{isEffect: true, name: "request a rollback", run: func(st *step) { st.sendPhaseTwo(true /* rollback */) }}
 
 	reply = action{isEffect: true, name: "reply with the status", run: func(st *step) {
 		st.emit(Reply{Status: Status(st.state)})

@@ -9,13 +9,28 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Some services, such as those that use Seata's Java client, return no receipt (the list of work that a reply accounts
-// for). The comparison in receipt.go cannot check their branches. The Go services that call them, or are called by
-// them, therefore send call events, such as "my caller hung up". This file uses those events to find orphans: branches
-// with work that no successful call accounts for. See tm/DESIGN.md.
+// This file finds orphans among the work of services that return no receipt. An
+// orphan is a branch with work that no successful call accounts for. A receipt is
+// the list of work that a reply accounts for, and receipt.go compares it with the
+// branches at the commit. Some services, such as those that use Seata's Java client,
+// return no receipts. The Go services that call them, or are called by them,
+// therefore send call events to the coordinator:
+//   - Abandoned: the caller of a handler has hung up or timed out, so the handler's work is unwanted.
+//   - CallFailed: a call that a handler made has failed, and its work is unknown.
+//   - Checkpoint: the initiator begins a new period in the transaction's list of branches.
+//
+// For example, an order service calls a Java stock service, which registers a branch
+// and then fails. The order service ignores the error and commits. The branch lies
+// in a period in which only the failed call was running, so it is an orphan.
+//
+// A call path, such as "2.1.", locates a call: here, the first call made by the
+// handler of the initiator's second call. A Go service appends its path to the
+// idempotency key (request key) of each branch, in a suffix called a mark. See
+// tm/DESIGN.md.
 
-// callEventOf decodes the call event in a registration, and reports whether there is one. Call events are stored as
-// claims (see claim.go).
+// callEventOf decodes the call event in a registration, and reports whether there is
+// one. A call event is stored as a claim, a branch without work that only records a
+// fact (see claim.go).
 func callEventOf(resourceID, requestKey string) (ext.CallEvent, bool) {
 	if resourceID != ClaimPrefix+ext.CallEventService {
 		return ext.CallEvent{}, false
@@ -33,6 +48,8 @@ func CallEventOf(b *storage.Branch) (ext.CallEvent, bool) {
 func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.CallNames) *Mismatch {
 	if orphans := abandonedWork(s); len(orphans) > 0 {
 		m := orphanMismatch(s, orphans, calls, ": its caller had hung up or timed out")
+		// Orphans that have only a random trail, and no call path, were found
+		// without any help from receipts.
 		hasCallPath := func(id int64) bool { return pathOf(s.Branch(id)) != "" }
 		m.Unverified = !slices.ContainsFunc(orphans, hasCallPath)
 		return m
@@ -84,8 +101,12 @@ func pathOrTrailOf(b *storage.Branch) string {
 // workOfFailedCalls returns the ids of the branches that have work, that no receipt can list, and that only a failed
 // call can have registered.
 //
-// Such a branch does not identify its call. So the initiator divides the list of branches into periods by registering
-// checkpoints, and periods says which kinds of calls were running in each period.
+// Such a branch does not identify its call. So the initiator divides the list of
+// branches into periods by registering checkpoints, and periods says which kinds of
+// calls were running in each period:
+//   - PeriodUnverified: a call succeeded without a full receipt, and may own the period's branches.
+//   - PeriodFailed: no call succeeded in that way, but a call that failed without a full receipt may have been running.
+//   - PeriodVerified: no call without a full receipt was running.
 func workOfFailedCalls(s *storage.State, periods ext.Periods) (ids []int64) {
 	if periods == "" {
 		return nil

@@ -9,9 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Only the commit request says which of the initiator's calls led to a branch. Only at that point is it known which
-// branches are "offenders", that is, not accounted for by the initiator's receipt. The step that decides the
-// transaction stores both facts in labels, so that operators can see them. No later step depends on these labels.
+// This file tells operators which of the initiator's outgoing calls led to each
+// branch. A branch's idempotency key ends in a mark with its call path, such as
+// "2.1.", whose first number is the number of the initiator's call. The commit
+// request carries the names of these calls, separated by spaces. It also carries a
+// receipt, the list of work that the initiator knows of. The branches that the
+// receipt does not account for are the "offenders".
+//
+// Both facts are known only at the commit. The step that decides the transaction
+// stores them in labels, small named texts in the transaction's record. No later
+// step depends on these labels.
 
 // These limits leave room for the labels that later steps add.
 const (
@@ -62,7 +69,9 @@ func callsWithBranches(s *storage.State, calls ext.CallNames) string {
 	return strings.TrimRight(strings.Join(kept, " "), " ")
 }
 
-// pathOf returns the path of the call that has led to a branch or a revocation, or "".
+// pathOf returns the path of the call that has led to a branch, or "". The branch
+// may also hold a revocation, a handler's message that withdraws work it has already
+// reported.
 func pathOf(b *storage.Branch) string {
 	if r, ok := RevocationOf(b); ok {
 		return r.Path

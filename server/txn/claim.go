@@ -9,8 +9,14 @@ import (
 
 // ClaimPrefix is the prefix of a claim's resource id and request key.
 //
-// A claim records which delivery of a request may run, so that a request that is delivered twice runs only once.
-// Revocations and call events are also stored as claims.
+// A claim records which delivery of a request may run, so that a request that is
+// delivered twice runs only once. Before a service runs a request, it registers a
+// claim with the request's idempotency key, and with a unique name of this delivery
+// as the application data. The first delivery wins.
+//
+// Other facts that must be ordered with the commit, such as "this handler has
+// failed" or "its caller has hung up", are also stored as claims (see revocation.go
+// and callevent.go).
 const ClaimPrefix = "call:"
 
 // IsClaim reports whether a stored branch is a claim.
@@ -18,7 +24,8 @@ func IsClaim(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneRDONLY && strings.HasPrefix(b.ResourceID, ClaimPrefix)
 }
 
-// These are the conditions for claims (see Register.Claim).
+// These conditions select the rows of the transition table for the registration of a
+// claim (see Register.Claim).
 //
 // A claim is stored as a read-only XA branch. Every store and every release can keep such a branch, and drops it at the
 // decision without a phase-two request. After the decision, new claims are refused like any other branch.

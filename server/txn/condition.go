@@ -8,6 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file defines the conditions of the state machine's transition table
+// (table.go). A step is the handling of one event, and each condition is used only
+// with the kind of event that it asserts. A request or order is a phase-two request
+// to a resource manager, and an answer is its response. st.round summarizes the
+// answers to one round of such requests. DueAt is the time of the transaction's next
+// timeout or retry.
+//
+// A saga gets one request for the whole transaction, and its application answers
+// with a status that describes the whole saga. Its branches are also called steps.
+
 // condition is a predicate that selects among the rows of the transition table for the same event.
 type condition struct {
 	// name describes the condition in STATES.md.
@@ -34,6 +44,8 @@ var (
 	timeUpAndIdle = &condition{"the time-out has passed and no branch needs a request", func(st *step) bool {
 		return timeUp.holds(st) && idle.holds(st)
 	}}
+	// The caller of a commit need not wait for asynchronous branches. AT branches
+	// are asynchronous.
 	allAsynchronous = &condition{"all branches commit asynchronously", func(st *step) bool {
 		for i := range st.state.Branches {
 			if b := &st.state.Branches[i]; !isAsynchronous(b) && !nothingToCommit(b) {
@@ -55,6 +67,7 @@ var (
 	// SagaCore.globalSessionStatusCheck).
 	notSagaStep = &condition{"the branch is no step of a saga", func(st *step) bool {
 		e := st.event.(*Register)
+		// A claim is a branch without work, which records the first delivery of a request.
 		stepOrClaim := e.Type == protocol.TypeSaga || e.Claim
 		return !stepOrClaim || !IsSaga(st.state)
 	}}
@@ -70,6 +83,8 @@ var (
 	atMaxBranches = &condition{"the transaction has as many branches as it may", func(st *step) bool {
 		return len(st.state.Branches) >= st.MaxBranches
 	}}
+	// The report carries data that phase two needs, which a rollback request that
+	// has already left would lack.
 	sharesData = &condition{"phase one shares data that the ordered rollback would not know", func(st *step) bool {
 		return st.event.(Report).Shares
 	}}
@@ -181,9 +196,10 @@ func needsNoRequests(s *storage.State, canSkip func(*storage.Branch) bool) bool 
 
 // existingBranch returns the branch that this Register event has already added, or nil.
 //
-// The request key matches if the client has repeated its request. The branch id matches if the coordinator processes
-// the same event again. That happens when the store's response to the write was lost, and the coordinator then found
-// that another node had changed the transaction.
+// The request key, an idempotency key, matches if the client has repeated its
+// request. The branch id matches if the coordinator processes the same event again.
+// That happens when the store's response to the write was lost, and the coordinator
+// then found that another node had changed the transaction.
 func (st *step) existingBranch() *storage.Branch {
 	e := st.event.(*Register)
 	key := e.Key()

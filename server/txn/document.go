@@ -121,10 +121,10 @@ func writePhase(b *strings.Builder, p phase) {
 		fmt.Fprintf(b, "Statuses: %s.\n\n", strings.Join(names, ", "))
 	}
 	rows := table[p]
-	if len(names) > 0 { // These phases share their last rows, which Document prints only once.
+	if len(names) > 0 { // Every phase with statuses ends in the same rows for reports, which Document prints only once.
 		rows = rows[:len(rows)-len(reports)-len(sagaReports)]
 	}
-	if len(names) > 0 && p != undecided {
+	if len(names) > 0 && p != undecided { // After the decision, the shared rows for operators come just before those.
 		rows = rows[:len(rows)-len(operations)]
 	}
 	writeRows(b, rows)
@@ -142,7 +142,7 @@ func writeRows(b *strings.Builder, rows []transition) {
 			when = "otherwise"
 		}
 		seen[row.on] = true
-		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", row.on, when, row.actionNames(false), row.actionNames(true))
+		fmt.Fprintf(b, "| %s | %s | %s | %s |\n", row.on, when, row.actionNames(false /* effects */), row.actionNames(true /* effects */))
 	}
 }
 

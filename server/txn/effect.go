@@ -5,8 +5,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Effect is an output of a step, such as a reply, a phase-two request or a notification for observers. The caller must
-// not carry it out before the step's Batch is durable.
+// Effect is an output of a step, the state machine's handling of one event. It is a
+// reply, a phase-two request or a notification for observers. The caller must not
+// carry it out before the step's Batch, its change of the stored transaction, is
+// durable.
 type Effect interface{ effect() }
 
 // Reply is the response to the sender of the event.
@@ -54,8 +56,9 @@ type Settled struct{ Status protocol.GlobalStatus }
 type Send struct {
 	Rollback bool
 	Orders   []Order
-	// First is nonzero if these are commit requests and none of them was sent before. The coordinator must copy it to
-	// Answers.First. It is used to detect lost branches: see [Lost].
+	// First is nonzero if these are commit requests and none of them was sent
+	// before. The coordinator must copy it to Answers.First. Only a first request
+	// can prove that a database has lost a branch: see [Lost].
 	First int64
 }
 
@@ -88,8 +91,9 @@ type Resumed struct{}
 // have been atomic.
 type Hazard ext.Hazard
 
-// Mismatch describes how a transaction's branches differ from the receipt in a Commit event. It is meant for the sender
-// of that event, and is emitted before the Reply or Wait.
+// Mismatch describes how a transaction's branches differ from the receipt in a
+// Commit event, which lists the work that the initiator knows of. It is meant for
+// the sender of that event, and is emitted before the Reply or Wait.
 type Mismatch struct {
 	Kind  ext.HazardKind
 	Cause string
@@ -99,8 +103,9 @@ type Mismatch struct {
 	Offenders []int64
 	// Service and Table describe the first offender.
 	Service, Table string
-	// Unverified is true if the offenders carry no marks that a receipt could be compared with. The difference was then
-	// inferred from call events alone (see callevent.go).
+	// Unverified is true if the offenders come from services without receipts, such
+	// as Java services. The difference was then inferred only from reports that a
+	// call failed or was abandoned (see callevent.go).
 	Unverified bool
 }
 

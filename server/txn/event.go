@@ -35,7 +35,8 @@ type Register struct {
 	// RequestKey is an optional idempotency key. A repeated registration with the same key gets the id of the existing
 	// branch.
 	RequestKey string
-	// Shared and Groups are as in storage.Branch.
+	// Shared and Groups say which rows of LockKey need only shared locks, as in
+	// storage.Branch.
 	Shared int
 	Groups protocol.LockGroups
 	// Claim is true if the branch has no work, and only records which delivery of a request may run. RequestKey then
@@ -69,10 +70,13 @@ type Commit struct {
 	Calls ext.CallNames
 	// RollbackOnXAFailure enables Machine.RollbackOnXAFailure for this commit.
 	RollbackOnXAFailure bool
-	// Periods says which kinds of calls were running between the caller's checkpoints. It is used to check branches
-	// that no receipt can list, such as those of Java services (see callevent.go).
+	// Periods is used to check branches that no receipt can list, such as those of
+	// Java services. The caller divides the list of branches into periods by
+	// registering markers, and Periods says for each period whether successful or
+	// only failed calls were running (see callevent.go).
 	Periods ext.Periods
-	// RollbackOnFailedCalls makes a checked commit also roll back for orphans among those branches (see
+	// RollbackOnFailedCalls makes a checked commit also roll back if one of those
+	// branches belongs to a call that failed or was abandoned (see
 	// Mismatch.Unverified).
 	RollbackOnFailedCalls bool
 }
@@ -101,7 +105,8 @@ type Answers struct {
 	// Rollback is true if the requests were rollback requests, and false if they were commit requests.
 	Rollback bool
 	Answers  []Answer
-	// First is a copy of Send.First.
+	// First is a copy of Send.First. It is nonzero if the requests were commit
+	// requests that had not been sent before.
 	First int64
 }
 
@@ -131,8 +136,9 @@ type Operate struct {
 	// Seen is the [Version] of the transaction that the operator has looked at. The action is refused if the version
 	// has changed. Zero skips this check.
 	Seen uint64
-	// Reachable is true if a connected process may still carry out an earlier phase-two request for the branch. It is
-	// false if an inquiry has shown that no such request is running, even though a process is connected.
+	// Reachable is true if a connected process may still carry out an earlier
+	// phase-two request for the branch. It is false if the connected processes have
+	// been asked, and have reported that no such request is running.
 	Reachable bool
 	// Cause is stored as the cause of the rollback, if the action starts a rollback.
 	Cause string

@@ -25,10 +25,12 @@ func wouldHideFailure(b *storage.Branch, reported protocol.BranchStatus) bool {
 		reported == protocol.BranchPhaseTwoRollbackFailedRetryable && !StepHadFailed(b)
 }
 
-// markFailed returns a step's application data with failedMark added. Data that is not a saga outline is discarded.
+// markFailed returns a step's application data with failedMark added. It keeps the
+// data only if it holds a saga outline, the summary of the saga's states that
+// operators are shown. Any other data is discarded.
 func markFailed(data string) string {
 	if _, ok := protocol.ParseSagaOutline(data); ok {
-		return failedMark + "," + strings.TrimSpace(data)[1:]
+		return failedMark + "," + strings.TrimSpace(data)[1:] // Replace the object's opening brace.
 	}
 	return failedMark + "}"
 }

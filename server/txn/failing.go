@@ -11,6 +11,8 @@ import (
 // waiting.
 func FailingSince(s *storage.State) int64 {
 	g := &s.Global
+	// Evidence is the stored reason of the last failure. It is empty if nothing has
+	// failed, or if a saga is only waiting.
 	if g.Evidence == "" || s.Finished() || !InPhaseTwo(g.Status) {
 		return 0
 	}
@@ -28,7 +30,7 @@ func FailingSince(s *storage.State) int64 {
 func (st *step) storeFailure() {
 	g := st.global()
 	switch {
-	case st.round.evidence == "":
+	case st.round.evidence == "": // The round has had no failure, because a saga is only waiting.
 		g.Labels = g.Labels.Without(storage.LabelFailing)
 	case FailingSince(st.state) == 0:
 		g.Labels = g.Labels.Replace(storage.LabelFailing, strconv.FormatInt(st.now, 10))

@@ -30,7 +30,8 @@ func ReportsLoss(cause string, branch int64) bool {
 	return strings.HasSuffix(cause, fmt.Sprintf(lostBranchFormat, branch))
 }
 
-// Hazard converts the loss to a hazard report for transaction xid.
+// Hazard converts the loss to a hazard report for transaction xid, a warning that
+// the transaction may not be atomic.
 func (l Lost) Hazard(xid string) ext.Hazard {
 	cause := fmt.Sprintf("the transaction (business key %q) has committed, but %s "+lostBranchFormat,
 		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)
@@ -40,8 +41,13 @@ func (l Lost) Hazard(xid string) ext.Hazard {
 	}
 }
 
-// firstRound returns Send.First for the requests of this step: the transaction's new due time if the step handles a
-// Commit event, or the responses to commit requests that were sent only once. Otherwise it returns 0.
+// firstRound returns Send.First, a token for the commit requests that this step
+// sends. The token is 0 unless these requests are certain to be sent for the first
+// time. That is certain if the step handles the Commit event, or the responses to an
+// earlier round that was itself sent only once.
+//
+// The token is the transaction's new due time, the time of its next retry. It comes
+// back with the responses.
 func (st *step) firstRound() int64 {
 	if st.event.kind() == onCommit || st.firstAttemptResponses() != nil {
 		return st.stateAfter().Global.DueAt

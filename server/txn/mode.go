@@ -66,8 +66,9 @@ func IsSaga(s *storage.State) bool {
 // MayBeLost reports whether an undecided transaction could be lost in a crash without leaving any work to undo or
 // complete. The coordinator may then reply to the begin before it is durable (presumed abort).
 //
-// This excludes a saga, whose application has such work even before the first branch. It also excludes a transaction
-// with an idempotency key, because only the store can check that the key is unused.
+// This excludes a saga, whose application has such work even before the first
+// branch. It also excludes a transaction with an idempotency key (LabelClaim),
+// because only the store can check that the key is unused.
 func MayBeLost(s *storage.State) bool {
 	hasNoWork := phaseOf(s) == undecided && len(s.Branches) == 0 && !IsSaga(s)
 	return hasNoWork && s.Global.Labels.Get(storage.LabelClaim) == ""
@@ -99,8 +100,9 @@ func NeedsPhaseTwo(b *storage.Branch) bool { return !nothingToDo(b) }
 // database does not have.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && !byGoSDK(b) }
 
-// byGoSDK reports whether an AT or XA branch was registered by Qiao's SDK. Only that SDK sets RequestKey; other clients
-// put their request key in the application data.
+// byGoSDK reports whether an AT or XA branch was registered by Qiao's SDK. Only that
+// SDK sets RequestKey, the registration's idempotency key. Other clients put their
+// request key, if they have one, in the application data.
 func byGoSDK(b *storage.Branch) bool { return b.RequestKey != "" }
 
 // requestKeyOf returns the request key of a branch, whichever client has registered it.
@@ -119,7 +121,8 @@ func nothingToCommit(b *storage.Branch) bool {
 	return m.commitsInPhaseOne || nothingToDo(b)
 }
 
-// commitOrders returns the next round of phase-two requests for a transaction that commits.
+// commitOrders returns the next round of orders (phase-two requests) for a
+// transaction that commits. The orders of one round are sent together.
 //
 // Synchronous branches go first, one at a time in the order of registration. With Parallel, a round includes the first
 // branch of each resource. When only asynchronous branches remain, they all go in one round.
@@ -188,13 +191,15 @@ func branchOrder(s *storage.State, b *storage.Branch) Order {
 	}
 }
 
-// hasFailedPermanently reports whether the transaction's evidence records a permanent failure of branch b.
+// hasFailedPermanently reports whether the transaction's stored failures include a
+// permanent failure of branch b.
 func hasFailedPermanently(s *storage.State, b *storage.Branch) bool {
 	return slices.ContainsFunc(Problems(s), func(p Problem) bool { return p.Branch == b.ID && p.Final() })
 }
 
-// sagaOrder builds the phase-two request that asks a saga's application to continue or to compensate. See
-// protocol.WholeSaga for the meaning of branch.
+// sagaOrder builds the phase-two request that asks a saga's application to continue
+// or to compensate. branch is normally sagaBranchID. A real branch id says that an
+// operator has performed or undone that step by hand (see protocol.WholeSaga).
 func sagaOrder(s *storage.State, branch int64) Order {
 	return Order{BranchCommit: protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
 		XID: s.XID, BranchID: branch, Type: protocol.TypeSaga,

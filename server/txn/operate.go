@@ -11,6 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file handles an operator's actions: retry, stop, resume, rollback and
+// resolve. Each row of a transition table has an event, a condition and a list of
+// actions, and the first matching row is taken. The actions change the stored
+// transaction, or emit replies and orders, which are phase-two requests.
+//
+// A transaction is parked if it waits for an operator, either because phase two has
+// failed permanently or because the operator has stopped the retries.
+// Operate.Reachable says whether a connected process may still carry out an earlier
+// request for the branch.
+
 // operations holds the transitions for an operator's actions on a decided transaction. All phases after the decision
 // share them, except finished.
 //
@@ -182,6 +192,7 @@ var (
 			return
 		}
 		orders := st.rollbackOrders(st.stateAfter())
+		// The condition resolvesByOrder has checked that the branch is in this round.
 		i := slices.IndexFunc(orders, func(o Order) bool { return o.BranchID == b.ID })
 		o := &orders[i]
 		o.ApplicationData = ext.BranchResolved.AddTo(o.ApplicationData)
@@ -219,6 +230,8 @@ var (
 		var obstacle Obstacle
 		why, remedy := st.refusalReason()
 		b := st.branchToResolve()
+		// If neither the participant nor a fence table protects the repair, the
+		// operator should first stop the retries.
 		lacksProtection := b != nil && !verifiedByService(st.state, b) && !HasFence(b)
 		if lacksProtection && !Parked(st.state) {
 			obstacle = RetriesRunning
@@ -330,7 +343,7 @@ func isStopStatus(s protocol.GlobalStatus) bool {
 }
 
 // Attempts returns the number of rounds of phase two that did not finish the transaction.
-func Attempts(s *storage.State) int { return int(max(s.Global.Attempts, ^s.Global.Attempts)) }
+func Attempts(s *storage.State) int { return int(max(s.Global.Attempts, ^s.Global.Attempts)) } // max undoes the complement: see IsStopped.
 
 // shownStatus returns the status that clients and operators see for an unfinished transaction. It differs from the
 // stored status only if the retries are stopped.

@@ -173,7 +173,7 @@ func (st *step) evidence(found []Problem, answers []Answer) string {
 	limit := maxEvidence
 	for i, p := range found {
 		texts[i] = p.encode()
-		limit = max(limit, maxEvidence+len(p.Rows))
+		limit = max(limit, maxEvidence+len(p.Rows)) // Leave extra room for the longest report of rows.
 	}
 	return clip.Ellipsis(strings.Join(texts, "\n"), limit)
 }

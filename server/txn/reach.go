@@ -30,7 +30,7 @@ func reachOf(s *storage.State, b *storage.Branch) Reach {
 		return SameApplication
 	case !byGoSDK(b) || Commits(s): // A commit only deletes the undo record.
 		return AnyApplication
-	case ext.Guarded(b.ApplicationData):
+	case ext.Guarded(b.ApplicationData): // The SDK has written the undo record so that Java's attempt is safe.
 		return GoFirst
 	}
 	return GoOnly

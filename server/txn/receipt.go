@@ -12,10 +12,21 @@ import (
 
 // This file compares a commit's receipt with the transaction's branches (see tm/DESIGN.md).
 //
-// A scope is one execution of code in the transaction: the initiator's function, or one run of a handler. Qiao's SDK
-// adds a mark with the scope's id to the request key of each branch. The receipt lists the scopes whose work the
-// initiator knows of. A branch with work whose scope is not listed is an orphan, for example because a proxy repeated a
-// call.
+// A scope is one execution of code in the transaction: the initiator's function, or
+// one run of a handler. Qiao's SDK appends a mark to the idempotency key (request
+// key) of each branch. The mark has the scope's id and its call path, such as "2.1."
+// for the first call made by the handler of the initiator's second call. The receipt
+// lists the scopes whose work the initiator knows of. It also lists the paths of
+// unverified calls, which succeeded without a receipt, and whose work is accepted
+// unchecked. Any other marked branch with work is an orphan.
+//
+// For example, a proxy repeats an order service's call to a stock service. Both runs
+// of the handler register a branch, but only one reply reaches the order service.
+// The branch of the other run is an orphan.
+//
+// A mismatch rolls the transaction back if the commit is checked. In either case it
+// is reported to operators as a hazard, a sign that the transaction may not be
+// atomic.
 //
 // The comparison runs in the step that decides the commit, so it sees all branches. No branch is removed before the
 // decision, and the store refuses the Batch if a branch was added meanwhile.
@@ -26,6 +37,8 @@ var (
 		if st.mismatch == nil || !e.Checked {
 			return false
 		}
+		// An Unverified mismatch concerns services without receipts, and forces a
+		// rollback only if the commit asks for that.
 		return !st.mismatch.Unverified || e.RollbackOnFailedCalls
 	}}
 	mismatchedAndIdle = &condition{"a checked commit's receipt differs and no branch needs a request", func(st *step) bool {
@@ -80,6 +93,9 @@ var (
 			return
 		}
 
+		// A claim is a registration without work that only records a fact. Two kinds
+		// show that the commit included unwanted work: a handler's revocation of its
+		// reply, and the event that a handler's caller had given up.
 		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 {
 			st.emit(st.lateWriteHazard(e, "a handler of "+e.ClientID+" has failed after its reply began, and after the transaction had committed"))
 		}
@@ -128,8 +144,9 @@ type scopeTally struct {
 	hasWork bool
 }
 
-// findMismatch checks the branches of an undecided transaction against the commit's receipt and against the stored call
-// events. It returns the first difference, or nil.
+// findMismatch checks the branches of an undecided transaction against the commit's
+// receipt, and against the stored reports of failed or abandoned calls (see
+// callevent.go). It returns the first difference, or nil.
 func findMismatch(s *storage.State, e *Commit) *Mismatch {
 	if e.Receipt != nil {
 		if m := compareReceipt(s, e.Receipt, e.Calls); m != nil {
@@ -207,6 +224,9 @@ func compareReceipt(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mism
 	// it did not. So look for a subset of these scopes that explains the rest of the sum.
 	found := uint64(len(unlisted) + len(excused))
 	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].hasWork })
+	// count and sum describe the folded scopes that remain to be explained. Without
+	// folding, both are 0 unless there is an orphan. With an orphan, count wraps
+	// around to a huge number, which no subset matches.
 	count := r.Folded.Count - withWork.Count
 	sum := r.Folded.Sum - withWork.Sum
 	if hasSubset(optional, count, sum) {

@@ -33,7 +33,7 @@ func Restored(s storage.State, at time.Time) storage.State {
 		remedy = "that may have been completed since. Resume it: a branch that is rolled back already stays as it is"
 	}
 
-	if phaseOf(&s) != parked {
+	if phaseOf(&s) != parked { // A parked transaction already waits for an operator.
 		g.Attempts = ^g.Attempts // The complement marks the transaction as stopped: see IsStopped.
 	}
 	g.Status = RestoredStatus(g.Status)

@@ -8,11 +8,31 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file checks at the commit that a transaction does not include work that a
+// service has withdrawn.
+//
+// Each run of a request handler is a scope, with a random id. The scope appends a
+// mark to the idempotency key of each of its branches. The mark has that id and the
+// scope's call path, such as "2.1." for the first call made by the handler of the
+// initiator's second call. A reply carries a receipt, which lists the scopes whose
+// work it accounts for, and the initiator commits with the combined receipt. A
+// receipt can also declare a path unverified, which accepts all work below that path
+// unchecked. Any other marked branch with work is an orphan.
+//
+// A handler that sends its reply's headers while it is still running can put only a
+// provisional receipt in them, and its final receipt may get lost. So when it ends,
+// it sends corrections, called revocations, directly to the coordinator. There are
+// two kinds:
+//   - A handler that has failed revokes its own scope. For example, a stock service sends status 200, and then
+//     fails. Its caller has seen a success, but the transaction must not commit.
+//   - A handler that has succeeded revokes the paths that its provisional receipt declared unverified. It attaches a
+//     receipt, Except, for the work below each path that remains valid.
+
 // revocationOf decodes the revocation in a registration, and reports whether there is one.
 //
-// A revocation takes back part of a receipt that a handler has already sent, for example because the handler failed
-// after its reply's headers had left. It is stored as a claim (see claim.go). So it needs no new storage format, and is
-// ordered with the commit like any registration.
+// A revocation is stored as a claim, a branch without work that only records a fact
+// (see claim.go). So it needs no new storage format, and is ordered with the commit
+// like any registration.
 func revocationOf(resourceID, requestKey, applicationData string) (ext.Revocation, bool) {
 	if resourceID != ClaimPrefix+ext.RevocationService {
 		return ext.Revocation{}, false
@@ -44,16 +64,20 @@ type validWork struct {
 
 // add indexes the revocation r, which is stored in the branch claim.
 func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
-	if all.handlers == nil {
+	if all.handlers == nil { // The first revocation, of either kind, creates both maps.
 		all.handlers = map[uint64]*storage.Branch{}
 		all.paths = map[string]validWork{}
 	}
-	if r.Scope != 0 {
+	if r.Scope != 0 { // A failed handler revokes its scope. Otherwise r revokes a path.
 		all.handlers[r.Scope] = claim
 		return
 	}
 	all.accepted = append(all.accepted, r.Except.Scopes...)
-	if r.Except.Folded.Count > 0 { // The valid scopes are not all listed, so the path stays unverified.
+	if r.Except.Folded.Count > 0 {
+		// Except was too long to list all valid scopes, and has only a count and
+		// checksum of the rest. Valid work can then not be told from revoked work. So
+		// the path is not revoked, and its work stays accepted unchecked, as the
+		// provisional receipt declared.
 		return
 	}
 	valid := validWork{scopes: map[uint64]bool{}, unverified: map[string]bool{}}
@@ -66,8 +90,12 @@ func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 	all.paths[r.Path] = valid
 }
 
-// isRevoked reports whether the work of a marked branch is revoked.
+// isRevoked reports whether the work of a marked branch is revoked. That is the case
+// if its handler has failed, or if it is below a revoked path and none of that
+// path's exceptions covers it.
 func (all *revocations) isRevoked(m ext.Mark) bool {
+	// Look up every prefix of the path. Paths end in a dot, so only whole levels
+	// match: "2." is no prefix of "21.".
 	for i := range len(m.Path) {
 		valid, revoked := all.paths[m.Path[:i+1]]
 		if revoked && !valid.scopes[m.Scope] && !isBelow(m.Path, valid.unverified) {
@@ -88,9 +116,12 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 			all.add(r, b)
 		}
 	}
-	if all.handlers == nil {
+	if all.handlers == nil { // There is no revocation of either kind.
 		return nil
 	}
+	// A failed handler must not have been taken for a success. That applies to the
+	// scopes in the initiator's receipt, and to the scopes in Except, which an
+	// intermediate handler has accepted in the same way.
 	for _, w := range slices.Concat(receipt.Scopes, all.accepted) {
 		if claim, failed := all.handlers[w.Scope]; failed {
 			m := mismatchf(ext.HazardOrphan, "a reply was taken for a success, but its handler failed after it had begun: that of %s%s",

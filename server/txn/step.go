@@ -59,8 +59,10 @@ func (m Machine) WithDefaults() Machine {
 
 // Step computes the transition that event e causes in state s. now is the time in milliseconds since the Unix epoch.
 //
-// The Batch is nil if the state does not change. The Effects may be carried out only after the Batch is durable. An
-// error means that the event is impossible in this state, which is a bug in the caller.
+// The Batch is the atomic change to store, and is nil if the state does not change.
+// The Effects, such as replies and phase-two requests, may be carried out only after
+// the Batch is durable. An error means that the event is impossible in this state,
+// which is a bug in the caller.
 func (m Machine) Step(s storage.State, now int64, e Event) (*storage.Batch, []Effect, error) {
 	t, err := new(Stepper).Step(&m, &s, now, e)
 	return t.Batch, t.Effects, err
@@ -120,10 +122,10 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	t := Transition{Next: st.stateAfter()}
 	if st.changed {
 		t.Batch = st.completeBatch()
-		st.reportLost()
+		st.reportLost() // Report the branches that a response to a commit request shows to be missing.
 	}
 	p.effects = st.effects
-	t.Effects = p.effects[firstEffect:len(p.effects):len(p.effects)]
+	t.Effects = p.effects[firstEffect:len(p.effects):len(p.effects)] // The cap keeps a caller's append out of the shared buffer.
 	return t, nil
 }
 
@@ -154,7 +156,8 @@ type step struct {
 	now   int64
 	event Event
 
-	// round is set for an Answers event, and mismatch for a Commit whose receipt differs from the branches.
+	// round is set for an Answers event. mismatch is set for a Commit whose receipt,
+	// the initiator's list of known work, differs from the branches.
 	round    roundSummary
 	mismatch *Mismatch
 	draft    *draft

@@ -7,8 +7,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// whileStopped holds the transitions that apply while an operator has stopped the retries. They record the responses to
+// whileStopped holds the rows of the transition table that apply while an operator
+// has stopped the retries of phase two. They record the responses (answers) to
 // requests that were in flight at the stop, and the result of resolving a saga step.
+// To resolve a step is to declare that the operator has done or undone it by hand.
 //
 // The operator may be repairing data by hand, so these events send no new requests. The retries resume only when the
 // saga's application accepts the resolution of a step.
@@ -25,7 +27,7 @@ var (
 		if !IsStopped(st.state) {
 			return false
 		}
-		matchesDecision := st.event.(*Answers).Rollback != Commits(st.state)
+		matchesDecision := st.event.(*Answers).Rollback != Commits(st.state) // rollback answers for a rollback, or commit answers for a commit
 		return matchesDecision && !nothingNew.holds(st)
 	}}
 	doneWhileStopped = &condition{"the retries are stopped, and no branch is left", func(st *step) bool {
@@ -37,7 +39,7 @@ var (
 			return false
 		}
 		b := st.state.Branch(e.Answers[0].BranchID) // Only a request that resolves a step has a step's branch id.
-		return b != nil && !stepPending(b, !e.Rollback)
+		return b != nil && !stepPending(b, !e.Rollback /* forward */)
 	}}
 	stoppedSagaAsksRetry = &condition{"the retries are stopped, and the saga asks for a retry", func(st *step) bool {
 		return IsStopped(st.state) && IsSaga(st.state) && (reportsCommitRetry.holds(st) || reportsRollbackRetry.holds(st))
@@ -59,13 +61,13 @@ var (
 			st.global().Evidence = st.round.evidence
 		}
 	}}
-	// stayStopped rewrites the transaction's record unchanged, so that the step has a Batch that can hold the
-	// operator's record.
+	// stayStopped rewrites the transaction's record unchanged, so that there is a
+	// write (a Batch) that can carry the audit record of the operator's action.
 	stayStopped    = action{name: "stay stopped", run: func(st *step) { st.global() }}
 	turnToRollback = action{name: "become RollbackFailed, marked as stopped", targetStatus: always(protocol.StatusStopRollbackOrRollbackRetry), run: func(st *step) {
 		g := st.global()
 		g.Status = protocol.StatusRollbackFailed
-		g.Attempts = min(g.Attempts, ^g.Attempts) // The negative form marks the transaction as stopped: see IsStopped.
+		g.Attempts = min(g.Attempts, ^g.Attempts) // Of the count and its complement, the negative one marks the transaction as stopped.
 	}}
 	refuseWrongStep = action{isEffect: true, name: "refuse: the step does not fail", run: func(st *step) {
 		st.refuseWithObstacle(OtherStepFails, "resolve the step that fails",

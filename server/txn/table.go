@@ -2,6 +2,20 @@ package txn
 
 import "github.com/qiao-tx/qiao/protocol"
 
+// This file is the transition table of a global transaction. It says what the
+// coordinator does for each event, in each phase of the transaction's life. The
+// actions build a Batch, the atomic change to store, and Effects, the messages to
+// send once the Batch is durable. A row without actions ignores its event. The names
+// use these terms:
+//   - To order is to send phase-two requests. Answers are the responses, and a Tick checks for a timeout or a retry.
+//   - A transaction is idle if no branch needs a phase-two request. It can then finish at once.
+//   - To finish is to delete the transaction, and to keep only its outcome for a while.
+//   - A parked transaction waits for an operator.
+//   - deferReply keeps the caller waiting until replyToWaiters, after the first round of phase two.
+//   - A commit is mismatched if it asks for a check, and the branches differ from the work that its caller knows of.
+//   - A claim is a branch without work, which lets only the first delivery of a request run.
+//   - An XA branch is unprepared if its PREPARE has failed.
+
 // transition is one row of the transition table. If the event is of kind on and the condition when holds, the actions
 // in do run in order. A nil condition always holds. The actions build the step's Batch and Effects; no code outside of
 // the state machine makes decisions about a transaction.
@@ -90,7 +104,7 @@ var table = [...][]transition{
 		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesAfterRollback, do: []action{refuseLateData}},
-		{on: onAnswers, do: []action{replyToWaiters}}, // as in the phase finished
+		{on: onAnswers, do: []action{replyToWaiters}}, // Another server has parked it, but a caller may be waiting here.
 		{on: onTick, when: dueWithForeignStatus, do: []action{parkForeignStatus}},
 		{on: onTick},
 	}, registrations, operations, reports, sagaReports),

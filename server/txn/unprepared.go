@@ -17,8 +17,9 @@ import (
 // never stored. So an older node or a Java coordinator on the same store can neither commit the transaction nor read a
 // status that it does not know.
 //
-// Earlier clients report PhaseOneFailed, which they also use for a deliberate local rollback. See
-// Machine.RollbackOnXAFailure.
+// Earlier clients report PhaseOneFailed, which they also use for a deliberate local
+// rollback. By default, the commit then goes ahead with a warning. With
+// RollbackOnXAFailure, it becomes a rollback.
 
 // unpreparedRollbacks holds the transitions that roll a transaction back because an XA branch was not prepared. They
 // precede the other rows of the phase undecided.

@@ -10,6 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 )
 
+// This file compares snapshots, the contents of all tables before and after a run of
+// the flow (the operation under test). The clean run is the run without an injected
+// fault, and is the reference for the other runs.
+
 // These limit the number of differences in a failure message, and the length of each value.
 const (
 	maxDifferences = 10
@@ -52,9 +56,10 @@ var modificationName = regexp.MustCompile(`(?i)update|modif`)
 // isModificationTime reports whether d is only a timestamp that records when its row was last written. cleanChanges
 // holds the changes of the clean run.
 //
-// The new value must be the current time. It still counts as real data if it replaces NULL or 0, as in deleted_at, or
-// if times are the flow's only changes in that table. A column whose name matches modificationName is exempt from these
-// two exceptions.
+// The new value must be the current time. If the column's name matches
+// modificationName, that is enough. Otherwise the value counts as real data in two
+// cases: if it replaces NULL or 0, as in deleted_at, or if times are the flow's only
+// changes in that table.
 func (d difference) isModificationTime(cleanChanges differences) bool {
 	if !d.got.isCurrentTime {
 		return false
@@ -214,9 +219,9 @@ func differingColumns(a, b snapshot) columns {
 // Without this check, a balance that is never reset would differ between clean runs, and be mistaken for a generated
 // value. Differences that the run did not cause are ignored, because a reset may generate values too.
 func notRestored(initial, final, reset snapshot) differences {
-	runChanges := compare(initial, final, nil)
-	return slices.DeleteFunc(compare(initial, reset, nil), func(d difference) bool {
-		if d.column == "" {
+	runChanges := compare(initial, final, nil /* generated */)
+	return slices.DeleteFunc(compare(initial, reset, nil /* generated */), func(d difference) bool {
+		if d.column == "" { // Rows may come back with new generated keys, so only their number must match.
 			return len(initial[d.table].rows) == len(reset[d.table].rows)
 		}
 		return d.got.isCurrentTime || !slices.Contains(runChanges, d)

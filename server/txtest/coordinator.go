@@ -34,7 +34,7 @@ type Coordinator struct {
 func Start(t testing.TB) *Coordinator {
 	t.Helper()
 	c := &Coordinator{}
-	c.injector.startRun(fault{})
+	c.injector.startRun(fault{}) // Initialize the injector, without a fault.
 	// Discard the log, which would have a warning for every injected fault.
 	s, err := inprocess.Listen(t.Context(), io.Discard, inprocess.Hooks{
 		Configure: func(cfg *coordinator.Config) {
@@ -54,6 +54,8 @@ func Start(t testing.TB) *Coordinator {
 		t.Fatal(err)
 	}
 	c.Address = s.Address
+	// Install the hooks through which the SDK in this process asks the injector
+	// about each call between services.
 	remove := callfault.Install(c.Address, c.injector.faultForCall)
 	removeHold := callfault.InstallHold(c.Address, c.injector.holdReply)
 	removeWatch := callfault.WatchReceipts(c.Address, c.injector.noteNoReceipt)
@@ -85,7 +87,7 @@ func (c *Coordinator) waitForPhaseTwo(ctx context.Context) error {
 
 		g := open.Global
 		switch {
-		case g.DueAt == 0:
+		case g.DueAt == 0: // No retry is scheduled.
 			return fmt.Errorf("transaction %s has stopped for an operator (%v); look for a write to its rows without its context:\n%s", g.Name, g.Status, describeProblems(&open))
 		case ctx.Err() != nil:
 			return fmt.Errorf("transaction %s has not ended within Flow.Timeout (%v)\n%s", g.Name, g.Status, describeProblems(&open))
@@ -132,6 +134,8 @@ type faultyRequests struct {
 	injector *injector
 }
 
+// Handle records the run's requests. At the point of the run's fault, it turns a
+// commit into a rollback, or fails a registration.
 func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	switch m := m.(type) {
 	case *protocol.GlobalBegin:
@@ -153,7 +157,7 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 	case *protocol.BranchRegister:
 		f.injector.update(func(o *observed) {
 			if m.Type != protocol.TypeAT && m.Type != protocol.TypeXA {
-				o.compensated = true
+				o.compensated = true // Only the application's own code can undo this work.
 			}
 		})
 		if _, hit := f.injector.reachPoint(registration, branchName(from, m)); hit {
@@ -163,7 +167,7 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 	case *protocol.GlobalReport:
 		f.injector.update(func(o *observed) {
 			if m.Status == protocol.StatusCommitRetrying {
-				o.resumed = true
+				o.resumed = true // The coordinator will ask the saga's application to continue.
 			}
 		})
 	}

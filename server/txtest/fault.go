@@ -9,6 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
+// This file decides which faults to inject into a flow, the operation under test.
+// The flow first runs without a fault, in the clean run, and the injector records
+// each event at which something could go wrong. The flow then runs again for each
+// fault. For example, if it has called a stock service, one run loses that call's
+// reply, and another repeats the call.
+
 // pointKind is a kind of event at which a fault can be injected.
 type pointKind string
 
@@ -52,8 +58,12 @@ type fault struct {
 	overlaps bool
 }
 
-// faults returns the faults to inject into a flow, given the observations o of its clean run. Slow calls are left to
-// trySlowCalls.
+// faults returns the faults to inject into a flow, given the observations o of its
+// clean run. Slow calls are left to trySlowCalls.
+//
+// Each commit, registration, call and step fails once. The failure of a commit or a
+// step, which makes the flow undo its work, is also tried with a repeated phase two.
+// Each call and step is also repeated once.
 func (o observed) faults() []fault {
 	var undoing, others []fault
 	for _, p := range o.points {
@@ -136,7 +146,8 @@ type observed struct {
 	names map[string]string
 	// delivered holds the ids of the branches that were sent a phase-two request.
 	delivered map[int64]bool
-	// unverified lists the calls that succeeded without a receipt.
+	// unverified lists the calls that succeeded without a receipt, the header that
+	// Qiao's middleware adds to a reply.
 	unverified []unverifiedCall
 	// injected is true if the run reached the point of its fault.
 	injected bool
@@ -146,7 +157,8 @@ type observed struct {
 	// compensated is true if the run did work that only the application's code can undo, such as a TCC try or a saga
 	// step.
 	compensated bool
-	// hasPreset is true if the process had a client with client.Config.Preset when a transaction began.
+	// hasPreset is true if the process had a client with client.Config.Preset, a set
+	// of safety checks, when a transaction began.
 	hasPreset bool
 	// held is the reply that is being delayed, or nil if none was.
 	held *heldReply
@@ -198,6 +210,7 @@ func (in *injector) reachPoint(k pointKind, name string) (f fault, hit bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if k != commit && k != reply {
+		// If a slow call's reply is being held back, the flow has now started other work.
 		in.noteOverlap()
 	}
 	if k == step || k == finalStep {

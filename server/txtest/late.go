@@ -8,6 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file checks that the flow, the operation under test, does not write after it
+// has returned. A clean run is a run of the flow without an injected fault. A late
+// write is detected in two ways: the coordinator reports it as a hazard, or the
+// tables change after the run.
 const (
 	// lateWrites is the name of this check in messages and in Flow.Skip.
 	lateWrites = "late writes"

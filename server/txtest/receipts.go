@@ -5,11 +5,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
-// unverifiedCall is a call to another service that succeeded without a receipt. Qiao's middleware adds a receipt to
-// each reply, so the called service probably lacks the middleware.
+// unverifiedCall is a call to another service that succeeded without a receipt. A
+// receipt is a header that lists the work done for a request. Qiao's middleware adds
+// it to each reply, so the called service probably lacks the middleware.
 type unverifiedCall struct {
 	name string
-	// failsTest is true if the process had a client whose preset makes a missing receipt fail the test.
+	// failsTest is true if the process had a client whose preset, its set of safety
+	// checks, makes a missing receipt fail the test.
 	failsTest bool
 }
 

@@ -5,6 +5,13 @@ import (
 	"time"
 )
 
+// This file tests how the flow, the operation under test, copes with a slow call. A
+// caller may give up on such a call and run a fallback, although the call's work
+// succeeds. To provoke that, the injector holds back the call's reply. If the flow
+// starts other work meanwhile, a second run delivers the reply just at that moment
+// (fault.overlaps). The clean run is the run without a fault, and its points are the
+// events at which a fault can be injected.
+
 // maxDelay is how long a slow call takes if its caller does not give up. It exceeds one second, the usual timeout of
 // circuit breakers.
 const maxDelay = 1500 * time.Millisecond
@@ -24,7 +31,7 @@ func (k *check) trySlowCalls() error {
 			if err != nil {
 				return err
 			}
-			if r == nil {
+			if r == nil { // The fault is skipped, or the run did not reach the call.
 				break
 			}
 			runs = append(runs, r)

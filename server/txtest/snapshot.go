@@ -62,7 +62,7 @@ type dialect struct{ tables, triggers string }
 // wrapped.
 func dialectOf(ctx context.Context, db *sql.DB) dialect {
 	var version string
-	if err := db.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil {
+	if err := db.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil { // SQLite has no such function.
 		return dialect{sqliteTables, "SELECT name FROM sqlite_master WHERE type = 'trigger'"}
 	}
 	if strings.Contains(version, "PostgreSQL") {
@@ -104,6 +104,8 @@ func (f *Flow) snapshot(ctx context.Context) (snapshot, error) {
 	}
 	t := table{columns: []string{"key", "value"}, key: []string{"key"}}
 	for _, key := range slices.Sorted(maps.Keys(state)) {
+		// Keep only the text, so that a value of Flow.State is never excused as a
+		// modification time.
 		t.rows = append(t.rows, row{"key": valueOf(key), "value": {text: valueOf(state[key]).text}})
 	}
 	s[stateTable] = t

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// checkTimes checks the modification times that remained changed after a run was rolled back. The other checks ignore
-// them.
+// checkTimes checks the modification times, such as updated_at, that remained
+// changed after a run of the operation under test was rolled back. The other checks
+// ignore them. k.undone is that run, and k.clean is the run without a fault.
 //
 // A rollback restores every column, so a changed time suggests a write outside of the transaction. The check is skipped
 // if a TCC cancel, a compensation or a trigger could explain the change.
@@ -16,7 +17,7 @@ func (k *check) checkTimes() error {
 	if r == nil || r.compensated {
 		return nil
 	}
-	leftovers := compare(r.before, r.after, nil)
+	leftovers := compare(r.before, r.after, nil /* generated */)
 	if len(leftovers) == 0 {
 		return nil
 	}
@@ -30,7 +31,10 @@ func (k *check) checkTimes() error {
 		return nil
 	}
 
-	cleanChanges := compare(k.clean.before, k.clean.after, nil)
+	cleanChanges := compare(k.clean.before, k.clean.after, nil /* generated */)
+	// A time fails the test only in a row in which the clean run changes nothing but
+	// times. In other rows, the flow may have undone a write of its own, so the time
+	// is only logged.
 	stray := slices.DeleteFunc(slices.Clone(leftovers), func(d difference) bool { return !d.inRowOfOnlyTimes(cleanChanges) })
 	if len(stray) > 0 {
 		k.report(r, stray)

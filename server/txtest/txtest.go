@@ -66,8 +66,9 @@ type Flow struct {
 //
 // Atomic also checks slow calls, writes after the flow has returned, and modification times that a rollback leaves
 // changed. These checks fail the test only if the process has a client with client.Config.Preset. Otherwise their
-// findings are logged. A call that succeeds without a receipt, which points to a forgotten middleware, fails the test
-// with preset 2, and is otherwise logged.
+// findings are logged. A call that succeeds without a receipt, the header that
+// Qiao's middleware adds to each reply, points to a forgotten middleware. It fails
+// the test with preset 2, and is otherwise logged.
 func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	t.Helper()
 	c.exclusive.Lock()
@@ -220,7 +221,7 @@ func (k *check) runClean() (err error) {
 	if k.Run == nil || k.Reset == nil {
 		return errors.New("set Flow.Run and Flow.Reset")
 	}
-	k.clean, err = k.run(fault{}, true)
+	k.clean, err = k.run(fault{}, true /* reset */)
 	switch {
 	case err != nil:
 		return fmt.Errorf("clean run: %w", err)
@@ -238,7 +239,7 @@ func (k *check) runClean() (err error) {
 // concurrent. If the name does not occur again, for example because a URL contains a generated id, it runs the flow
 // once more and matches by position.
 func (k *check) runWithFault(f fault) (*result, error) {
-	r, err := k.run(f, true)
+	r, err := k.run(f, true /* reset */)
 	if err != nil {
 		return r, err
 	}
@@ -246,7 +247,7 @@ func (k *check) runWithFault(f fault) (*result, error) {
 		return r, nil
 	}
 	f.byPosition = true
-	return k.run(f, true)
+	return k.run(f, true /* reset */)
 }
 
 // run runs the flow once, and waits for its phase two.
@@ -262,7 +263,7 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 	r.err = k.Run(ctx)
 	k.coordinator.injector.releaseReply()
 	err = k.coordinator.waitForPhaseTwo(ctx)
-	r.observed = k.coordinator.injector.startRun(fault{})
+	r.observed = k.coordinator.injector.startRun(fault{}) // This ends the run, and returns its observations.
 	k.unverified = append(k.unverified, r.unverified...)
 	if err != nil {
 		return nil, err
@@ -278,7 +279,7 @@ func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
 		return nil, err
 	}
 	if reset {
-		if err := k.Reset(xid.NewContext(ctx, "")); err != nil {
+		if err := k.Reset(xid.NewContext(ctx, "")); err != nil { // The empty XID declares the writes deliberately local.
 			return nil, fmt.Errorf("Flow.Reset: %w", err)
 		}
 		if err := k.coordinator.waitForPhaseTwo(ctx); err != nil {
@@ -326,7 +327,7 @@ func (k *check) secondCleanRun() (*result, error) {
 			return nil, err
 		}
 		if len(k.leftovers(undone)) == 0 {
-			r, err := k.run(fault{}, false)
+			r, err := k.run(fault{}, false /* reset */)
 			if err != nil {
 				return nil, err
 			}
@@ -338,7 +339,7 @@ func (k *check) secondCleanRun() (*result, error) {
 		}
 	}
 
-	r, err := k.run(fault{}, true)
+	r, err := k.run(fault{}, true /* reset */)
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,8 @@ func (t *Table) List(ctx context.Context, r Range) (blocks []Block, err error) {
 	// Select only the line of each Bloom filter that holds the term's bits: see Filter.
 	filterLine := "NULL"
 	if r.Term != 0 {
+		// The line starts at the term's offset modulo the filter's length. NULLIF
+		// avoids a division by zero for an empty filter, and SUBSTR counts from 1.
 		filterLine = fmt.Sprintf("SUBSTR(terms, %d %% NULLIF(LENGTH(terms),0) + 1, %d)", r.Term.offset(), lineBytes)
 	}
 	err = t.Use(ctx, func(ctx context.Context, db *sql.DB) error {

@@ -19,7 +19,7 @@ type Kind uint8
 // These are the kinds of entries that matter here, with hashicorp/raft's numbers. All other kinds are internal to that
 // library.
 const (
-	Command       Kind = 0 // holds Batches
+	Command       Kind = 0 // holds Batches, the atomic changes of transactions
 	configuration Kind = 5 // holds the cluster's members
 )
 
@@ -61,8 +61,8 @@ func sealOf(e *Entry) (seal, error) {
 	return s, nil
 }
 
-// entryMark identifies a log entry by its index and checksum. A snapshot begins with the mark of the last entry with
-// Batches that it includes.
+// entryMark identifies a log entry by its index and checksum. A snapshot begins with
+// the mark of the last Command entry that it includes.
 type entryMark struct {
 	index    uint64
 	checksum uint32

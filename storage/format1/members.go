@@ -40,7 +40,7 @@ func parseMembers(e *Entry) ([]Member, error) {
 					in.malformed = true
 				}
 			}
-			if s.ID == "" || s.Suffrage != 0 { // Every member must have a name and a vote.
+			if s.ID == "" || s.Suffrage != 0 { // Every member must have a name and a vote (Suffrage 0).
 				in.malformed = true
 			}
 			servers = append(servers, s)

@@ -104,7 +104,7 @@ func (m *metadata) checkSegments(dir string) error {
 func (m *metadata) isValidSegment(i int) bool {
 	segments := m.Log.Segments
 	info := segments[i]
-	if info.Codec != 1 || info.SizeLimit == 0 {
+	if info.Codec != 1 || info.SizeLimit == 0 { // 1 is raft-wal's binary codec, the only one that this package reads.
 		return false
 	}
 	if info.BaseIndex == 0 || info.MinIndex < info.BaseIndex {

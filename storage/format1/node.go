@@ -94,7 +94,7 @@ func (n *Node) scanSnapshot() error {
 // recordEntry updates n's members, last position and counters for one log entry.
 func (n *Node) recordEntry(e *Entry) (err error) {
 	if e.Kind == configuration {
-		if e.Index > 1 {
+		if e.Index > 1 { // Only the log's first entry may list the members.
 			return fmt.Errorf("%w: %w", ErrDamaged, errMembersChanged)
 		}
 		if n.Members == nil {
@@ -113,7 +113,7 @@ func (n *Node) recordEntry(e *Entry) (err error) {
 func (n *Node) readTermAndVote() error {
 	meta := &n.pass.meta
 	n.Term = meta.number("CurrentTerm")
-	n.Joined = n.Node == "" || len(meta.Stable["qiao-joined"]) > 0
+	n.Joined = n.Node == "" || len(meta.Stable["qiao-joined"]) > 0 // A standalone node has no name, and nothing to join.
 	if n.Last.Index == 0 && n.Term > 1 {
 		return fmt.Errorf("%w: the log is empty, though its term is %d already", ErrDamaged, n.Term)
 	}

@@ -96,9 +96,10 @@ func (f *Found) restoreSnapshot(r *readPass) error {
 	return nil
 }
 
-// An entry with Batches begins with one of these version bytes. A oneTerm entry names the term in which its Batches
-// were computed, and is ignored if it was appended in another term. This guards against a leader that proposes Batches
-// from an earlier term, which may be stale.
+// An entry with Batches, the atomic changes of transactions, begins with one of
+// these version bytes. A oneTerm entry names the term in which its Batches were
+// computed, and is ignored if it was appended in another term. This guards against a
+// leader that proposes Batches from an earlier term, which may be stale.
 const (
 	anyTerm = 1
 	oneTerm = 2

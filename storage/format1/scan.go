@@ -10,6 +10,10 @@ import (
 // logScanner reads the log's segments from oldest to newest. It verifies them against the metadata, the entries' seals
 // (chained checksums) and the newest snapshot.
 //
+// A segment is a file that the library raft-wal has written. It consists of frames,
+// and each append to it, also called a batch, ends with a checksum. A full segment
+// ends with an index of its entries' offsets.
+//
 // Only the last append may be incomplete. It was never acknowledged, so it is ignored.
 type logScanner struct {
 	dir   string
@@ -54,7 +58,7 @@ func (s *logScanner) readFullSegment(info segmentInfo) error {
 		return err
 	}
 	next := info.BaseIndex + uint64(len(s.offsets))
-	if indexAt == 0 {
+	if indexAt == 0 { // The complete appends end before the index.
 		return f.damaged(end, next, "the data appended here is damaged")
 	}
 	if uint64(indexAt) != info.IndexStart || next <= info.MaxIndex {

@@ -129,8 +129,9 @@ type batch struct {
 	end     int64  // offset after the commit frame
 }
 
-// foundEntry describes an entry that was found in a segment. err is the error from decoding it or verifying its seal,
-// or nil.
+// foundEntry describes an entry that was found in a segment. seal is the entry's own
+// pair of checksums, which chains it to the previous entry. err is the error from
+// decoding the entry or verifying its seal, or nil.
 type foundEntry struct {
 	offset int64
 	index  uint64

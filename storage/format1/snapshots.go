@@ -145,7 +145,9 @@ type onlyReader struct{ io.Reader }
 
 const snapshotMagic = "qiao snapshot 1\n"
 
-// readSnapshotHead reads the header that precedes the state in a snapshot, and returns the snapshot's mark.
+// readSnapshotHead reads the header that precedes the state in a snapshot. It
+// returns the index and checksum of the last log entry with changes that the
+// snapshot includes.
 func readSnapshotHead(in io.Reader) (entryMark, error) {
 	var head [len(snapshotMagic) + 8 + 4]byte // the magic text, the index and the checksum
 	if _, err := io.ReadFull(in, head[:]); err != nil {

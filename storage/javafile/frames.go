@@ -70,6 +70,7 @@ func (f *File) readRecords(in io.ReaderAt, size int64, skipDamaged bool, visit f
 				return err
 			}
 		case isLast && !fitsInFile && isTorn(in, at, bodyLen, size):
+			// The file ends in the middle of a record, as after an interrupted write.
 			f.TornAt = at
 			f.TornBytes = size - at
 			return nil

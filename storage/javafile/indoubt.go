@@ -27,7 +27,8 @@ func recordedSinceSeata2(s protocol.GlobalStatus) bool {
 	return s >= protocol.StatusDeleting
 }
 
-// These texts are stored as the evidence of a parked transaction.
+// These texts are stored as the evidence of a parked transaction, the reason that
+// its operator is shown.
 const (
 	evidenceUnknownDecision = "a Java coordinator had decided this transaction and begun to carry the decision out, but its file store does not say " +
 		"whether it was a commit, or a rollback after the time-out; check the databases of its branches, and finish the transaction there by hand"
@@ -42,8 +43,9 @@ func (p *replay) resolveOpen(lastWrite int64, parkDoubtful bool, report *Report)
 		if s.global.status != protocol.StatusBegin {
 			continue
 		}
-		// In a version that records every decision, a removed branch is no sign of a decision. An operator has deleted
-		// it in Java's console.
+		// A branch that was removed while the transaction was open normally shows a
+		// decision. But in a version that records every decision, it shows only that
+		// an operator has deleted the branch in Java's console.
 		if s.lostBranchWhileOpen && !p.recordsAllDecisions {
 			s.decided = true
 		}

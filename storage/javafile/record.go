@@ -203,7 +203,7 @@ func (d *decoder) lockKey() string {
 		d.fail("the lock key: " + err.Error())
 		return ""
 	}
-	plain, err := io.ReadAll(io.LimitReader(zip, int64(d.lockKeyCap)+1))
+	plain, err := io.ReadAll(io.LimitReader(zip, int64(d.lockKeyCap)+1)) // One more byte reveals a key that is too long.
 	switch {
 	case err != nil:
 		d.fail("the lock key: " + err.Error())

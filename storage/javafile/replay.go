@@ -9,7 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// replay holds the state that results from the records read so far.
+// replay holds the state that results from the records of a Java coordinator's file
+// store that have been read so far.
 type replay struct {
 	// live holds the unfinished transactions, by XID.
 	live map[string]*session
@@ -40,7 +41,8 @@ type session struct {
 	decided bool
 	// lostBranchWhileOpen is true if a branch was removed while the transaction's recorded status was Begin.
 	lostBranchWhileOpen bool
-	// evidence says why the transaction is parked, if its status does not.
+	// evidence tells an operator why the transaction has been left to them, if its
+	// status does not.
 	evidence string
 }
 
@@ -183,6 +185,7 @@ func (s *session) state(now int64) (*storage.State, error) {
 	if slices.ContainsFunc(s.branches, func(b storage.Branch) bool { return b.Status == protocol.BranchStopRetry }) {
 		// An operator has stopped a branch's retries in Java's console. Qiao can only stop a whole transaction.
 		g.status = protocol.StatusStopCommitOrCommitRetry
+		// A transaction that keeps its locks has not been decided to commit.
 		if keepsLocks(s.global.status) {
 			g.status = protocol.StatusStopRollbackOrRollbackRetry
 		}

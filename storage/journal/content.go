@@ -5,7 +5,9 @@ import (
 	"slices"
 )
 
-// segmentBuffer holds one segment file in memory during a scan. Segments are preallocated, so the newest usually ends in a
+// segmentBuffer holds one segment, a file of the log, in memory during a scan. The
+// file consists of records, and an append is a group of records that were written
+// and synced together. Segments are preallocated, so the newest usually ends in a
 // long run of zeros. These zeros are read, but not kept.
 type segmentBuffer struct {
 	data []byte // the beginning of the file; only zeros follow it

@@ -12,7 +12,7 @@ type location struct {
 
 // index maps each entry of the log to its location on the disk.
 type index struct {
-	base      Base
+	base      Base       // the entry just before the first one, which a snapshot covers
 	locations []location // locations[0] belongs to the entry that follows base
 }
 

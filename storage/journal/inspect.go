@@ -54,6 +54,8 @@ func (l *Looked) Beyond() (last raftpb.Entry) {
 		if err := errors.Join(c.load(file), file.Close()); err != nil {
 			continue
 		}
+		// Damage may hide where records begin, so try every aligned offset until a
+		// record is valid.
 		for at := int64(0); at < c.used; {
 			r, err := c.parseAt(at)
 			if err != nil {

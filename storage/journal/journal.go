@@ -20,9 +20,9 @@ type Journal struct {
 
 	// segments are in the order in which they were written; appends go to the last.
 	segments   []*segment
-	offset     int64 // where the next append begins in the last segment
-	zeroedUpTo int64 // offset up to which the last segment has been overwritten with zeros; see zerosAhead
-	sealer     sealer
+	offset     int64  // where the next append begins in the last segment
+	zeroedUpTo int64  // offset up to which the last segment has been overwritten with zeros; see zerosAhead
+	sealer     sealer // buffers the records of the current append, and adds their checksums
 
 	state raftpb.HardState
 	log   index
@@ -76,7 +76,7 @@ func (j *Journal) Append(state raftpb.HardState, entries []raftpb.Entry) error {
 			return fmt.Errorf("append entry %d to a log that has %d to %d", first, j.First(), j.Last())
 		}
 	}
-	return j.write(state, nil, entries)
+	return j.write(state, nil /* reset */, entries)
 }
 
 // Reset drops all entries, and restarts the log after base. It is used when a snapshot is installed. That snapshot must
@@ -159,11 +159,11 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 	s := &j.sealer
 	at := s.begin(kindState)
 	s.data = appendState(s.data, state)
-	s.seal(at, reset == nil && len(entries) == 0)
+	s.seal(at, reset == nil && len(entries) == 0 /* last */)
 	if reset != nil {
 		at = s.begin(kindReset)
 		s.data = reset.Append(s.data)
-		s.seal(at, true)
+		s.seal(at, true /* last */)
 	}
 	if len(entries) == 0 {
 		return nil
@@ -185,7 +185,7 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 			size:    uint32(len(s.data) - at),
 			term:    e.Term,
 		}
-		s.seal(at, i == len(entries)-1)
+		s.seal(at, i == len(entries)-1 /* last */)
 		previousTerm = e.Term
 	}
 	return locations
@@ -213,7 +213,7 @@ func (j *Journal) nextSegment(size int64) error {
 	last := Base{Index: j.Last()}
 	last.Term, _ = j.log.term(last.Index) // the last entry always exists
 	s.data = last.Append(s.data)
-	s.seal(at, false)
+	s.seal(at, false /* last */)
 	return nil
 }
 

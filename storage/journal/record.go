@@ -132,7 +132,8 @@ func (s *sealer) seal(at int, last bool) {
 	s.data = append(s.data, zeros[:padded(len(payload))-len(payload)]...)
 }
 
-// payloadDecoder decodes the varints in a record's payload. It sets bad if the payload is malformed.
+// payloadDecoder decodes the varints in a record's payload. It sets malformed if the
+// payload is invalid.
 type payloadDecoder struct {
 	data      []byte
 	malformed bool

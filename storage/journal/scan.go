@@ -2,8 +2,11 @@ package journal
 
 import "fmt"
 
-// scan reads the segments from oldest to newest, and rebuilds a Journal's state and index from their records. It does
-// not modify the files.
+// scan reads the segments, the log's files, from oldest to newest, and rebuilds a
+// Journal's state and index from their records. It does not modify the files. An
+// append is a group of records that were written and synced together. The log's base
+// is the entry just before its first entry, and a reset record sets a new base after
+// a snapshot.
 //
 // Only the last append may be incomplete. Nothing that depends on it was acknowledged, so Open can erase it. If the
 // disk corrupts the last append after it was synced, that looks the same, and cannot be detected. Any other unreadable
@@ -72,7 +75,7 @@ func (s *scan) readSegments() (end segmentTail, err error) {
 		if i > 0 && end.garbageBytes > 0 {
 			return end, damaged(j.segments[i-1], end.offset, "an unreadable record")
 		}
-		end, err = s.applySegment(next, i == 0)
+		end, err = s.applySegment(next, i == 0 /* oldest */)
 		if err != nil {
 			return end, err
 		}

@@ -13,8 +13,8 @@ import (
 // After the handshake, each message is sent as one frame. A frame has these fields, with integers in little-endian
 // order:
 //   - the length of the rest of the frame (4 bytes)
-//   - the lease timestamps Message.Asked and Message.Echo (8 bytes each)
-//   - the length of the log's name (1 byte), and then the name (see Hello.Log)
+//   - the timestamps Message.Asked and Message.Echo, from which the leader computes its lease (8 bytes each)
+//   - the length of the log's name (1 byte), and then that random name, which tells clusters apart (see Hello.Log)
 //   - the message in the Raft library's encoding
 //
 // frameHead is the size of the fields before the name.

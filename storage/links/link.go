@@ -133,8 +133,9 @@ func (k *link) selectAddress(addressIndex int) {
 
 var errEnded = errors.New("the connection has ended")
 
-// recordStatus records the result of a handshake or the end of a connection, and discards the messages in k.queue. away
-// is nil if the node is connected.
+// recordStatus records the result of a handshake or the end of a connection, and
+// discards the messages in k.queue. away is the reason why there is no connection,
+// or nil if the node is connected.
 func (k *link) recordStatus(theirs *Hello, away error) {
 	l := k.owner
 	l.mu.Lock()

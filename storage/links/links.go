@@ -26,16 +26,21 @@ type Node interface {
 	Hello() Hello
 	// Admit returns the reason to refuse a connection from another node, or nil to accept it.
 	Admit(*Hello) error
-	// Adopt makes a node that has no log join the log with the given name. The choice is durable when Adopt returns. It
-	// fails if the node already belongs to a different log.
+	// Adopt makes a node that has no log join the log with the given name. Each
+	// cluster's log has a random name, which tells clusters apart. The choice is
+	// durable when Adopt returns. It fails if the node already belongs to a
+	// different log.
 	Adopt(log string) error
 	// Voters maps the name of each voting node to its Raft id.
 	Voters() map[string]uint64
-	// Returned notifies a node with the duty Lend that the copy is finished.
+	// Returned is called on a node that only lends its vote while another node
+	// copies the cluster's store (see [Lend]). It reports that the copy is finished.
 	Returned()
+	// Receive delivers a message from another node.
 	Receive(quorum.Message)
 	// Unreachable reports that the connection to a node has ended, and that messages for the node were lost.
 	Unreachable(id uint64)
+	// Sent reports whether a snapshot has arrived at the node with the Raft id to.
 	Sent(to uint64, arrived bool)
 	// Content opens the data of the snapshot that an outgoing message announces.
 	Content(*raftpb.Snapshot) (io.ReadCloser, error)
@@ -173,7 +178,7 @@ func (l *Links) Send(m quorum.Message) {
 // other dropped messages.
 func (l *Links) reportLostSnapshot(m quorum.Message) {
 	if m.Type == raftpb.MsgSnap {
-		l.node.Sent(m.To, false)
+		l.node.Sent(m.To, false /* arrived */)
 	}
 }
 
@@ -185,8 +190,10 @@ func (l *Links) hello(to string) Hello {
 	return h
 }
 
-// Ask performs a handshake with another node under the given duty, closes the connection, and returns that node's
-// Hello. If the node refuses the connection, Ask returns both its Hello and an error.
+// Ask performs a handshake with another node, closes the connection, and returns
+// that node's Hello. duty is the mode that this node announces, such as serving
+// clients or copying the store. If the node refuses the connection, Ask returns both
+// its Hello and an error.
 func (l *Links) Ask(ctx context.Context, to Member, duty Duty) (Hello, error) {
 	mine := l.hello(to.Name)
 	mine.Duty = duty
@@ -316,7 +323,7 @@ func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 	if refusal != nil {
 		return nil, fmt.Errorf("node %.64s was refused: %w", theirs.Name, refusal)
 	}
-	if theirs.Duty == Copied {
+	if theirs.Duty == Copied { // The caller only announces that its copy of the store is finished.
 		l.node.Returned()
 		return nil, nil
 	}

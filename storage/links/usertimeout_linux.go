@@ -13,7 +13,7 @@ import (
 // By default, the kernel retransmits with exponential backoff. A node that was cut off for a minute could then receive
 // nothing for up to another minute after the network recovers.
 func setUserTimeout(nc net.Conn, after time.Duration) {
-	if secured, ok := nc.(interface{ NetConn() net.Conn }); ok {
+	if secured, ok := nc.(interface{ NetConn() net.Conn }); ok { // Unwrap a TLS connection.
 		nc = secured.NetConn()
 	}
 	tcp, ok := nc.(*net.TCPConn)

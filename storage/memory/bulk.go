@@ -44,11 +44,13 @@ var seed = maphash.MakeSeed()
 
 func hash(row string) uint64 { return maphash.String(seed, row) }
 
-// isBulk reports whether the rows of a new branch should be stored as a bulk. That requires a long lock key, no shared
-// locks, and an acceptable cost (see maxBulkComparisons).
+// isBulk reports whether the rows of a new branch should be stored as a bulk. That
+// requires a long lock key, no shared locks, and an acceptable cost (see
+// maxBulkComparisons).
 //
-// A branch with "^" in its lock key or resource id is never a bulk. The function rowLocation may split such names
-// differently from the lock key, so offsets could not identify the rows.
+// A branch with "^" in its lock key or resource id is never a bulk. Row keys use
+// "^^^" as their separator, so the function rowLocation may split such names
+// differently from the lock key, and offsets could not identify the rows.
 func (l *lockTable) isBulk(b *storage.Branch) bool {
 	size := len(b.LockKey)
 	if size < l.bulkFrom || b.Shares() {
@@ -83,9 +85,9 @@ func (l *lockTable) bulkOf(b *storage.Branch) (*bulk, error) {
 			slots *= 2
 		}
 		set.slots = make([]uint64, slots)
-		set.count = 0
+		set.count = 0 // add counts the rows again, without duplicates.
 	}
-	_ = built.eachRow(b, func(set *rowSet, row string, at int) { set.add(row, at) })
+	_ = built.eachRow(b, func(set *rowSet, row string, at int) { set.add(row, at) }) // The first pass has validated the key.
 	l.lastBulk.Store(built)
 	return built, nil
 }
@@ -159,8 +161,9 @@ func (s *rowSet) add(row string, offset int) {
 // position returns the offset of row in the lock key plus 1, or 0 if the set does not contain row.
 func (s *rowSet) position(row string) uint32 { return uint32(s.slots[s.find(row, hash(row))]) }
 
-// eachOverlap calls f for each row of set that is also in l.rows or in another rowSet, with the transaction that holds
-// it there. It always iterates over the smaller side. Shared locks are ignored.
+// eachOverlap calls f for each row of set that is also in l.rows (the table's
+// ordinary exclusive locks) or in another rowSet, with the transaction that holds it
+// there. It always iterates over the smaller side. Shared locks are ignored.
 func (l *tableLocks) eachOverlap(set *rowSet, f func(row string, owner *txn)) {
 	if len(l.rows) < set.count {
 		for row, h := range l.rows {

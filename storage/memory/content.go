@@ -8,8 +8,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// content holds the data of a Store and its indexes. It is a separate type so that Restore can replace all of it at
-// once. Store.mu guards it.
+// content holds the data of a Store and its indexes. It is a separate type so that
+// Restore can replace all of it at once. Store.mu guards it.
+//
+// It changes only by applying a batch, which is one atomic change of a transaction.
+// A batch can also write notes, small key-value records such as accounts. A finished
+// transaction leaves a tombstone, which keeps its outcome for a while.
 type content struct {
 	// live holds the unfinished transactions by id, sharded by shardOf. Even with a million transactions, a snapshot
 	// can list one shard in about the time that a batch takes.
@@ -59,7 +63,7 @@ func newContent() *content {
 }
 
 // shardOf returns the index of the shard for a transaction id.
-func shardOf(id int64) int { return int(hashID(id) >> 56) }
+func shardOf(id int64) int { return int(hashID(id) >> 56) } // The top 8 bits select one of the 256 shards.
 
 // find returns the live transaction with the XID x, or nil. It also returns the transaction id contained in x, or 0 if
 // x is malformed.
@@ -95,12 +99,12 @@ func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 		if !branch.Locked {
 			continue
 		}
-		if !storage.HasFewRows(branch.ResourceID, branch.LockKey) {
+		if !storage.HasFewRows(branch.ResourceID, branch.LockKey) { // Only a long lock key can exceed the limits.
 			if err := storage.CheckRows(branch.ResourceID, branch.LockKey); err != nil {
 				return fmt.Errorf("branch %d of %s: %w", branch.ID, b.XID, err)
 			}
 		}
-		if c.locks.isBulk(branch) {
+		if c.locks.isBulk(branch) { // A branch with very many rows is stored and checked as a unit.
 			if err := c.locks.conflictOfBulk(t, branch); err != nil {
 				return err
 			}

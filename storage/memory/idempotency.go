@@ -12,13 +12,16 @@ const (
 	// maxIdempotencyKeys limits the number of idempotency keys, and so their memory to about 70 MB. At the limit, the keys that
 	// expire first are evicted.
 	maxIdempotencyKeys = 500_000
-	// noteIdempotency is the kind of note under which a snapshot stores an idempotency key. Using notes lets releases
-	// without idempotency keys read the snapshot.
+	// noteIdempotency is the kind of note (a small key-value record) under which a
+	// snapshot stores an idempotency key. Using notes lets releases without
+	// idempotency keys read the snapshot.
 	noteIdempotency = "claim"
 )
 
-// idempotencyKeys remembers the idempotency keys with which transactions were begun, so that a repeated begin request
-// does not start a second transaction. Its content depends only on the applied batches, so all replicas agree.
+// idempotencyKeys remembers the idempotency keys with which transactions were begun,
+// so that a repeated begin request does not start a second transaction. Each
+// storage.Claim binds one key to its transaction. The content depends only on the
+// applied batches, so all replicas agree.
 type idempotencyKeys struct {
 	byKey map[[16]byte]*storage.Claim
 	// groups holds the keys by their second of expiry, in ascending order. Each group's slice is append-only, so a
@@ -76,9 +79,10 @@ func (c *idempotencyKeys) expire(now int64) {
 	}
 }
 
-// expiresKeys reports whether b adds no branches and is late enough to make some idempotency keys expire. Reserve
-// admits such a begin even when memory is full. Only batches advance the store's clock, so a store full of keys would
-// stay full if it refused every begin.
+// expiresKeys reports whether b adds no branches and is late enough to make some
+// idempotency keys expire. Store.Reserve, which enforces the memory limit, admits
+// such a begin even when memory is full. Only batches advance the store's clock, so
+// a store full of keys would stay full if it refused every begin.
 func (s *Store) expiresKeys(b *storage.Batch) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

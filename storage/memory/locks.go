@@ -20,7 +20,9 @@ type lockTable struct {
 	tables map[table]*tableLocks // only tables that have locks
 	// count is the number of locks: one for each exclusively locked row, and one for each branch that shares a row.
 	count int
-	// bulks holds, by branch id, the locks of branches with very long lock keys (see bulk.go).
+	// bulks holds, by branch id, the locks of branches with very long lock keys.
+	// Such a branch keeps its rows in hash tables of its own, one rowSet for each
+	// table, instead of in the maps (see bulk.go).
 	bulks map[int64]*bulk
 	// bulkFrom is the length from which a lock key is stored as a bulk.
 	bulkFrom int
@@ -64,8 +66,10 @@ func rowLocation(resource, name, pk string) (table, string) {
 	return table{resource, name}, pk
 }
 
-// conflict returns a *storage.LockHeld if a transaction other than t holds the row. t is nil if the transaction has not
-// begun yet. A request for a shared lock does not conflict with shared locks of the same group.
+// conflict returns a *storage.LockHeld if a transaction other than t holds the row.
+// t is nil if the transaction has not begun yet. A request for a shared lock does
+// not conflict with shared locks of the same lock group, such as other debits of the
+// same column.
 func (l *lockTable) conflict(t *txn, resource, name, pk, group string, shared bool) error {
 	tableID, row := rowLocation(resource, name, pk)
 	locks := l.tables[tableID]
@@ -240,7 +244,7 @@ func (s *Store) CheckLocks(ctx context.Context, xid string, rows []storage.RowKe
 	t, _ := s.find(xid)
 	for _, key := range rows {
 		resource, name, pk := key.Split()
-		if err := s.locks.conflict(t, resource, name, pk, "", false); err != nil {
+		if err := s.locks.conflict(t, resource, name, pk, "" /* group */, false /* shared */); err != nil {
 			return err
 		}
 	}

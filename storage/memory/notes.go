@@ -45,7 +45,9 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	return s.Apply(ctx, &storage.Batch{Notes: []storage.Note{n}})
 }
 
-// SwapNote implements storage.Movable.
+// SwapNote implements storage.Movable. It stores n only if the note's current value
+// is old. It also succeeds if the note already has the new value, so that it can be
+// retried.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -133,18 +135,21 @@ func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
 	return nil, s.checkOpen(ctx)
 }
 
-// Outcomes implements storage.Movable. f may call the store.
+// Outcomes implements storage.Movable. It calls f with the kept outcome (tombstone)
+// of each finished transaction. f may call the store.
 func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	s.mu.Lock()
 	if err := s.checkOpen(ctx); err != nil {
 		s.mu.Unlock()
 		return err
 	}
+	// A cohort is a hash table of tombstones that expire together. share lets them
+	// be read without the mutex.
 	cohorts := s.tombstones.share()
 	s.mu.Unlock()
 	for _, g := range cohorts {
 		for i, id := range g.ids {
-			if id == 0 {
+			if id == 0 { // a free slot
 				continue
 			}
 			stone := storage.Tombstone{Outcome: g.outcomes[i], ExpiresAt: g.expiresAt}

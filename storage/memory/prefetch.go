@@ -32,7 +32,7 @@ func (c *content) prefetch(batches []*storage.Batch) {
 	for _, t := range live {
 		sum += lockKeyBytes(t.state.Branches)
 	}
-	c.prefetched = sum
+	c.prefetched = sum // The sum means nothing, but storing it keeps the compiler from removing the loads.
 }
 
 // lockKeyBytes touches the strings of the branches to load them into the cache. It reads only the first few branches,

@@ -55,7 +55,7 @@ type Reserve struct {
 
 // NewReserve returns a Reserve that guards s against the memory limit of this process.
 func NewReserve(s *Store, log *slog.Logger) *Reserve {
-	limit := func() int64 { return debug.SetMemoryLimit(-1) }
+	limit := func() int64 { return debug.SetMemoryLimit(-1) } // A negative argument only reads the limit.
 	return &Reserve{store: s, log: log, limit: limit, live: liveBytes, collect: runtime.GC}
 }
 
@@ -80,6 +80,9 @@ func (r *Reserve) Refuse(b *storage.Batch) error {
 	}
 
 	used, full := r.Usage()
+	// A batch that makes old idempotency keys expire is admitted even when memory is
+	// full. Only batches advance the store's clock, so those keys would otherwise
+	// never be freed.
 	if !full || r.store.expiresKeys(b) {
 		return nil
 	}
@@ -146,7 +149,7 @@ func (r *Reserve) measure() {
 		r.warned = true
 		r.log.Warn("the memory is nearly full: the application with the most open transactions, and soon every application, cannot begin new ones until some have ended",
 			"limit_mib", limit>>20, "used_percent", int(used), "application", r.store.largestApplication())
-	case used < fullForLargest*9/10 && r.warned:
+	case used < fullForLargest*9/10 && r.warned: // The margin keeps the log quiet while the usage hovers at the threshold.
 		r.warned = false
 		r.log.Info("enough memory is free again: all new transactions and branches are accepted", "limit_mib", limit>>20, "used_percent", int(used))
 	}

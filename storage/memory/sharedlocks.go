@@ -7,8 +7,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// sharer is a branch that holds a shared lock on a row. Several transactions can hold such a lock at once if they are
-// in the same lock group, which means that they move each of the row's counters in the same direction.
+// sharer is a branch that holds a shared lock on a row. Several transactions can
+// hold such a lock at once if they are in the same lock group, which means that they
+// move each of the row's counters in the same direction. A counter is a column that
+// is only added to or subtracted from, such as a stock level.
 type sharer struct {
 	txn    *txn
 	branch int64

@@ -16,8 +16,13 @@ import (
 // Snapshot is a view of the store at one moment, which can be written out while batches continue to be applied. The
 // Raft log uses snapshots to discard old entries and to bring other nodes up to date.
 //
-// It works by copy-on-write. The transactions are written shard by shard. Until a shard has been written, the first
-// batch that changes one of its transactions saves the previous state in the snapshot.
+// It works by copy-on-write. The transactions are written shard by shard. Until a
+// shard has been written, the first batch (atomic change) that changes one of its
+// transactions saves the previous state in the snapshot.
+//
+// A snapshot also has the tombstones, which are the outcomes of finished
+// transactions, in groups called cohorts that expire together. And it has the notes,
+// which are small key-value records such as accounts.
 type Snapshot struct {
 	store           *Store
 	content         *content

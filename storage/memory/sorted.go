@@ -9,9 +9,10 @@ import (
 // maxRun is the maximum length of a run. It limits how many numbers one change of a sortedSet has to shift.
 const maxRun = 256
 
-// sortedSet is an ordered set of numbers, stored as a list of short sorted slices (runs). A single slice would be too
-// slow for the due index: each short transaction adds and removes a due time in front of the due times of all waiting
-// sagas, which would shift them all.
+// sortedSet is an ordered set of numbers, stored as a list of short sorted slices
+// (runs). A single slice would be too slow for the index of the times at which
+// transactions time out. Each short transaction adds and removes its time in front
+// of the times of all waiting sagas, which would shift them all.
 type sortedSet struct {
 	// runs holds the numbers in ascending order, within each run and across runs. Empty runs are removed. Only the last
 	// remaining run is kept when it is empty, so that a nearly idle store does not allocate.

@@ -84,8 +84,10 @@ const applyChunkSize = 64
 // ApplyAll applies batches in order, each one independently, and stores their results in errs, which must have the same
 // length. It also works on a closed store, because the Raft log keeps applying entries until it has stopped.
 //
-// Batch.Parts splits a transaction's batch into a step and its notes. If the step is refused, these notes are refused
-// with the same error.
+// Batch.Parts splits a transaction's batch into the change of the transaction,
+// called the step, and one batch for each of its notes, such as an audit record.
+// Those batches follow the step, and are marked by a nonzero Revision. If the step
+// is refused, they are refused with the same error.
 func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 	var stepErr error
 	for len(batches) > 0 {
@@ -121,8 +123,9 @@ func (s *Store) Check(b *storage.Batch) error {
 	return s.check(b)
 }
 
-// prepareBulks builds the bulk of a branch with very many rows in advance, so that this slow work is not done under the
-// store's mutex.
+// prepareBulks builds the bulk of a branch with very many rows in advance, so that
+// this slow work is not done under the store's mutex. A bulk is a hash table of the
+// branch's locked rows, and the lock table caches the last one built.
 func (s *Store) prepareBulks(b *storage.Batch) {
 	for i := range b.Add {
 		branch := &b.Add[i]

@@ -201,5 +201,5 @@ func (g *cohort) clone() *cohort {
 func hashID(id int64) uint64 {
 	x := uint64(id)
 	x ^= x >> 32
-	return x * 0x9E3779B97F4A7C15
+	return x * 0x9E3779B97F4A7C15 // Fibonacci hashing: 2^64 divided by the golden ratio.
 }

@@ -26,12 +26,13 @@ const (
 	transactionBytes = 290
 	branchBytes      = 115
 	rowBytes         = 85
-	bulkRowBytes     = 16 // a row in a rowSet
+	bulkRowBytes     = 16 // a row of a branch with very many rows, which are stored more compactly
 )
 
-// sizeOf estimates how many bytes of memory a batch adds.
+// sizeOf estimates how many bytes of memory a batch, one atomic change of a
+// transaction, adds.
 func sizeOf(b *storage.Batch) (bytes int) {
-	if b.Revision == 0 && b.Global != nil {
+	if b.Revision == 0 && b.Global != nil { // The batch begins a transaction.
 		bytes += transactionBytes + len(b.Global.Labels)
 	}
 	for i := range b.Add {

@@ -14,8 +14,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// compare verifies the copy. It returns an error that wraps ErrDiffers unless the destination has exactly the source's
-// transactions and locks, all its unexpired outcomes and copied notes, and a last id that is at least as late.
+// compare verifies the copy. It returns an error that wraps ErrDiffers unless the
+// destination has exactly the source's transactions and locks, and a last id that is
+// at least as late. The destination must also have the source's unexpired outcomes
+// of finished transactions, and its copied notes, which are small records such as
+// accounts.
 func (c *copier) compare(ctx context.Context) error {
 	if err := c.compareTransactions(ctx); err != nil {
 		return err
@@ -157,9 +160,9 @@ func (c *copier) compareLocks(ctx context.Context) error {
 
 // findMissingLock returns an error that describes a lock of the source which the destination lacks, or nil if it finds none.
 func (c *copier) findMissingLock(ctx context.Context) (found error) {
-	err := c.from.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
+	err := c.from.scanLocks(ctx, nil /* begin */, func(row storage.RowKey, l storage.Lock) bool {
 		var held *storage.LockHeld
-		err := c.to.CheckLocks(ctx, "", []storage.RowKey{row})
+		err := c.to.CheckLocks(ctx, "", []storage.RowKey{row}) // With an empty XID, every lock is reported as a conflict.
 		if errors.As(err, &held) && (held.Holder == l || l.Shared) {
 			// The holder of a shared lock need not match, because CheckLocks names only one of several holders.
 			return true
@@ -192,7 +195,7 @@ func (c *copier) compareNotes(ctx context.Context) error {
 
 func (c *copier) compareOutcomes(ctx context.Context) error {
 	atDestination := make(map[int64]storage.Tombstone)
-	err := c.to.scanOutcomes(ctx, nil, func(outcome storage.Outcome) bool {
+	err := c.to.scanOutcomes(ctx, nil /* begin */, func(outcome storage.Outcome) bool {
 		atDestination[outcome.ID] = outcome.Tombstone
 		return true
 	})
@@ -200,12 +203,13 @@ func (c *copier) compareOutcomes(ctx context.Context) error {
 		return err
 	}
 	var differs error
-	err = c.from.scanOutcomes(ctx, nil, func(outcome storage.Outcome) bool {
+	err = c.from.scanOutcomes(ctx, nil /* begin */, func(outcome storage.Outcome) bool {
 		if outcome.ExpiresAt <= c.Now {
 			return differs == nil
 		}
 		copied, found := atDestination[outcome.ID]
-		// The expiry times need not be equal: an earlier attempt may have copied the outcome as it was at that time.
+		// The destination may keep the outcome longer than the source, so the expiry
+		// times need not be equal.
 		if !found || copied.Outcome != outcome.Outcome || copied.ExpiresAt < outcome.ExpiresAt {
 			differs = fmt.Errorf("%w: transaction %d ended as %s (known until %d), at the destination as %s (%d)",
 				ErrDiffers, outcome.ID, outcome.Outcome, outcome.ExpiresAt, copied.Outcome, copied.ExpiresAt)

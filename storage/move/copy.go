@@ -46,9 +46,11 @@ const defaultParallel = 1024
 // Copy copies the content of from into to, verifies the result, and returns a summary of the source. No other process
 // may use either store meanwhile.
 //
-// Before it writes any data, Copy marks the destination as unfinished, and it removes the mark only on success.
-// [Unfinished] reports this mark. Copy may be repeated after any error, and then skips the transactions that it has
-// already written.
+// Before it writes any data, Copy marks the destination as unfinished, and it
+// removes the mark only on success. The mark is a note, one of the small key-value
+// records that a store keeps beside its transactions. [Unfinished] reports this
+// mark. Copy may be repeated after any error, and then skips the transactions that
+// it has already written.
 func Copy(ctx context.Context, from, to storage.Movable, o Options) (Content, error) {
 	if o.Parallel == 0 {
 		o.Parallel = defaultParallel
@@ -212,7 +214,7 @@ func (c *copier) markUnfinished(ctx context.Context) error {
 // checkNoLocks returns ErrNotEmpty if the destination has row locks. They may belong to a transaction that another program
 // has not stored yet.
 func checkNoLocks(ctx context.Context, store *retryingStore) (held error) {
-	err := store.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
+	err := store.scanLocks(ctx, nil /* begin */, func(row storage.RowKey, l storage.Lock) bool {
 		held = fmt.Errorf("%w: it has row locks: %w; choose another, or empty it", ErrNotEmpty, &storage.LockHeld{Key: row, Holder: l})
 		return false
 	})
@@ -294,7 +296,7 @@ func (c *copier) copyNotes(ctx context.Context) error {
 // deleteRevokedTokens deletes the access tokens that an earlier attempt has copied, and that have since been revoked at the
 // source.
 func (c *copier) deleteRevokedTokens(ctx context.Context) error {
-	if c.present == nil {
+	if c.present == nil { // There was no earlier attempt.
 		return nil
 	}
 	valid, err1 := c.from.Notes(ctx, storage.NoteToken)

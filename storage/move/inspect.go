@@ -48,6 +48,8 @@ func (p *retryingStore) look(ctx context.Context, now int64) (Content, error) {
 	if err != nil {
 		return c, err
 	}
+	// These two scans start over after an outage of the store. The first function
+	// resets the count for each attempt.
 	err = p.scanLocks(ctx, func() { c.Locks = 0 }, func(storage.RowKey, storage.Lock) bool {
 		c.Locks++
 		return true

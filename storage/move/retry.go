@@ -74,9 +74,10 @@ func isTransient(err error) bool {
 	return errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrUnknown) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// Apply implements storage.Store for Batches that write a whole transaction or outcome. After an attempt with an
-// unknown outcome, the retry may find the data already there and get ErrMoved. Apply treats that as success, because
-// the final comparison verifies the data.
+// Apply implements storage.Store for Batches that write a whole transaction or
+// outcome. After an attempt with an unknown outcome, the retry may find the data
+// already there and get ErrMoved, the error for an unexpected revision. Apply treats
+// that as success, because the final comparison verifies the data.
 func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	outcomeUnknown := false
 	return p.retry(ctx, func() error {

@@ -5,17 +5,21 @@ import "time"
 // This file replaces a silent leader sooner than Raft's randomized timeouts would. The other voters campaign one after
 // another, one tick apart, in the order of their ids.
 //
-// If the connection to the leader has closed, its process has probably died. The voters then start as soon as their
-// promises not to vote have expired (see lease.go). Otherwise they wait for a whole election timeout, because the
-// leader may only be slow.
+// A follower that accepts a leader's message promises not to vote for most of an
+// election timeout, which gives the leader its lease (see lease.go). If the
+// connection to the leader has closed, its process has probably died. The voters
+// then start as soon as their promises have expired, at promises.until. Otherwise
+// they wait for a whole election timeout, because the leader may only be slow.
 
 // electionDeadline returns the time at which this node should campaign to replace the leader that it followed last. ok
 // is false if the node has no such deadline, for example because it is the leader or is not a voter.
 func (n *Node) electionDeadline() (at time.Duration, ok bool) {
 	p := &n.promises
+	// A sole voter has no other leader to wait for.
 	if n.isSoleVoter() && !n.isLeader {
 		return p.nextCampaign, true
 	}
+	// A sole voter has no other leader to wait for.
 	if p.leader == 0 || p.term != n.status.Term || n.isLeader {
 		return 0, false
 	}

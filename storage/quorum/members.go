@@ -36,15 +36,18 @@ func (n *Node) confChangePending() bool {
 	return n.confChangeProposed || len(n.applied.Members.VotersOutgoing) > 0
 }
 
-// Settled reports whether no membership change is in progress, and all voters except the silent ones know of the last
-// change. Until then this leader must not be stopped, because the other voters might still need the votes of nodes that
-// have left.
+// Settled reports whether no membership change is in progress, and all voters know
+// of the last change, except those that have stopped responding (see [Node.Silent]).
+// Until then this leader must not be stopped, because the other voters might still
+// need the votes of nodes that have left.
 func (n *Node) Settled() bool {
 	if n.confChangePending() {
 		return false
 	}
 	silent := n.Silent()
 	for _, id := range n.applied.Members.Voters {
+		// A voter knows of the change if it has acknowledged a message that was sent
+		// after the change was applied.
 		knowsChange := id == n.config.ID || n.promises.acked[id] > n.lastConfChangeAt
 		if !knowsChange && !slices.Contains(silent, id) {
 			return false

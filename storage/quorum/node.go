@@ -84,8 +84,11 @@ const (
 	maxCommittedBytes = 4 << 20
 )
 
-// Node is one member of a Raft cluster. It wraps etcd's raft.RawNode, stores the log in a journal, and maintains the
-// leader lease.
+// Node is one member of a Raft cluster. It wraps etcd's raft.RawNode, stores the log
+// in a journal, and maintains the leader lease. A follower that accepts a leader's
+// message promises not to vote for most of an election timeout. While a majority is
+// bound by that promise, the leader has a lease: no other node can be elected (see
+// lease.go).
 //
 // A Node is not safe for concurrent use. One goroutine passes in all pending events through Receive, Propose and
 // similar methods, and then calls Turn, which does the resulting I/O. Wake says when Turn must be called even without
@@ -371,7 +374,7 @@ func (n *Node) persistCommit(entry uint64) error {
 	if n.config.Journal.State().Commit >= entry {
 		return nil
 	}
-	return n.append(nil)
+	return n.append(nil /* entries */)
 }
 
 // append writes the hard state and the entries to the journal, and syncs it.
@@ -401,11 +404,11 @@ func (n *Node) leaveTerm() {
 // followers' disks work at the same time as the leader's.
 func (n *Node) handleReady(ready raft.Ready) error {
 	n.updateStatus(&ready)
-	n.send(ready.Messages, false)
+	n.send(ready.Messages, false /* afterWrite */)
 	if err := n.write(&ready); err != nil {
 		return err
 	}
-	n.send(ready.Messages, true)
+	n.send(ready.Messages, true /* afterWrite */)
 	if err := n.apply(ready.CommittedEntries); err != nil {
 		return err
 	}

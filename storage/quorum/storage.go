@@ -72,6 +72,7 @@ func (s *logStorage) LastIndex() (uint64, error)    { return s.config.Journal.La
 // A node rejects a snapshot that does not list it as a member. So if the membership has changed since the snapshot was
 // taken, or there is none, Snapshot requests a new one (see Node.WantsSnapshot).
 func (s *logStorage) Snapshot() (raftpb.Snapshot, error) {
+	// Equivalent returns an error if the memberships differ.
 	if s.snapshot.Index == 0 || s.snapshot.Members.Equivalent(s.applied.Members) != nil {
 		s.snapshotWanted = true
 		return raftpb.Snapshot{}, raft.ErrSnapshotTemporarilyUnavailable

@@ -16,8 +16,9 @@ func (s *Store) Archive() archive.Store {
 	return &archiveStore{server: s.server, index: s.keys.historyIndex(), content: s.keys.history()}
 }
 
-// archiveStore implements archive.Store with two keys. index is a sorted set with one entry for each block, and content is a
-// hash with each block's data and filter.
+// archiveStore implements archive.Store with two keys. index is a sorted set with
+// one entry for each block, a group of encoded history records. content is a hash
+// with each block's data and its Bloom filter of search terms.
 type archiveStore struct {
 	server         *server
 	index, content string

@@ -5,8 +5,10 @@ import (
 	"strconv"
 )
 
-// packedArgs packs the arguments of apply.lua for one Batch into a single MessagePack array of strings. Each string is
-// called a word. A separate command argument would cost Redis several times as much as a word in this array.
+// packedArgs packs the arguments of the script apply.lua for one Batch, an atomic
+// change of a transaction, into a single MessagePack array of strings. Each string
+// is called a word. A separate command argument would cost Redis several times as
+// much as a word in this array.
 type packedArgs struct {
 	buf   []byte
 	count uint32
@@ -21,7 +23,8 @@ const (
 	msgpackArray32 = 0xdd
 )
 
-// newPackedArgs returns an empty array, with room for the header that packed fills in.
+// newPackedArgs returns an empty array, with room for the five-byte header that
+// packed fills in.
 func newPackedArgs() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
 
 // add appends one word, which is the concatenation of parts.

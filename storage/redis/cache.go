@@ -5,8 +5,11 @@ import "sync"
 // maxCached is the maximum number of transactions in the cache.
 const maxCached = 1 << 16
 
-// cache holds the records of the transactions that this node has read or written, so that a Batch can be planned
-// without a read from Redis. A stale entry is harmless, because apply.lua compares the record's mark before it writes.
+// cache holds the records of the transactions that this node has read or written, by
+// XID. With it, a Batch (one atomic change of a transaction) can be translated into
+// Redis commands without a read from Redis. A stale entry is harmless. Each write
+// stores a new version stamp, the record's mark, and the script apply.lua compares
+// it before it writes.
 type cache struct {
 	mu      sync.Mutex
 	records map[string]*record

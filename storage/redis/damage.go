@@ -17,8 +17,9 @@ func wrongTypeAsDamage(key string, err error) error {
 	return fmt.Errorf("%w: %s, which must be a hash, or the list of its branches has another type: restore it: %w", storage.ErrDamaged, key, err)
 }
 
-// recheckDamaged reads some of the damaged transactions again. If a record has been corrected or removed, the
-// transaction no longer counts as damaged, and its processing resumes.
+// recheckDamaged reads some of the damaged transactions again, those whose keys
+// could not be decoded. If a record has been corrected or removed, the transaction
+// no longer counts as damaged, and its processing resumes.
 func (s *Store) recheckDamaged(ctx context.Context) error {
 	members := s.damages.Some(scanPage)
 	if len(members) == 0 {

@@ -1,9 +1,11 @@
 // Package redis implements storage.Store on Redis 7, with the same keys as Seata. Several coordinators can share the
 // store, and a Java coordinator can take over its keys. Start reading at [Store] in store.go.
 //
-// Each Batch is translated into a plan (plan.go, without I/O). A plan lists the preconditions, the rows that must be
-// free, and the write commands. The Lua script apply.lua checks the preconditions and the rows, and then runs the
-// commands atomically. Waiting Batches are sent together in one pipeline, and share runs of the script.
+// Each Batch, an atomic change of one transaction, is translated into a plan
+// (plan.go, without I/O). A plan lists the preconditions, the rows that must be
+// free, and the write commands. The Lua script apply.lua checks the preconditions
+// and the rows, and then runs the commands atomically. Waiting Batches are sent
+// together in one pipeline, and share runs of the script.
 //
 // Data for which Seata's keys have no place is stored in fields named qiao_*, which a Java coordinator ignores, and in
 // separate keys named QIAO_*.

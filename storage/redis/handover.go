@@ -15,10 +15,16 @@ import (
 
 // This file hands the store over to a Java coordinator, and takes it over from one.
 //
-// A Java coordinator finds transactions through one list for each status, and finds the open transactions through a
-// sorted set. Keeping these lists up to date would make Redis scan a list at each step of a transaction. So Qiao builds
-// them only when its last node shuts down. The first node that starts adopts the listed transactions, and deletes the
-// lists.
+// A Java coordinator finds transactions through one list for each status, and finds
+// the open transactions through a sorted set. Keeping these lists up to date would
+// make Redis scan a list at each step of a transaction. So Qiao builds them only
+// when its last node shuts down. At that point it also expands the transactions that
+// it keeps in a single hash field into Seata's form, with separate keys for the
+// branches.
+//
+// The first node that starts adopts the listed transactions: it adds them to Qiao's
+// own indexes, the live and due sets. It then deletes the lists. A node may write
+// only while it holds its lease, a key in Redis that it must keep renewing.
 
 // maxStatus is the highest status for which Seata has a list.
 const maxStatus = protocol.StatusStopRollbackOrRollbackRetry
@@ -140,7 +146,7 @@ func (s *Store) indexDamaged(ctx context.Context, x string) error {
 	}
 	pipe := s.server.client.Load().Pipeline()
 	pipe.ZAddNX(ctx, s.keys.live(), goredis.Z{Member: member(id)})
-	pipe.ZAddNX(ctx, s.keys.due(), goredis.Z{Member: member(id), Score: 1})
+	pipe.ZAddNX(ctx, s.keys.due(), goredis.Z{Member: member(id), Score: 1}) // 1 is the earliest due time.
 	_, err = pipe.Exec(ctx)
 	return err
 }
@@ -159,7 +165,7 @@ func (s *Store) adoptList(ctx context.Context, list string) (found int, err erro
 		length, _ := page[0].(int64)
 		for _, element := range page[1:] {
 			x, _ := element.(string)
-			_, _, err := s.load(ctx, x)
+			_, _, err := s.load(ctx, x) // Loading a transaction that another program has written adopts it.
 			if errors.Is(err, storage.ErrDamaged) {
 				err = s.indexDamaged(ctx, x)
 			}

@@ -6,15 +6,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// takeIdempotencyKey adds the commands that check and record b's idempotency key, if it has one. They must be the
-// plan's first commands, because apply.lua treats only a leading GET as a precondition.
+// takeIdempotencyKey adds the commands that check and record the idempotency key (a
+// storage.Claim) with which b begins its transaction, if it has one. They must be
+// the plan's first commands, because the script apply.lua treats only a leading GET
+// as a precondition: the key must not exist.
 func (p *plan) takeIdempotencyKey(b *storage.Batch) {
 	entry, ok := b.Claim()
 	if !ok {
 		return
 	}
 	key := p.prefix + "QIAO_CLAIM_" + entry.Name()
-	if b.Resume == 0 {
+	if b.Resume == 0 { // A transaction that is copied from another store is never refused because of its key.
 		p.addCommand("GET", key)
 	}
 	ttlMillis := max(entry.ExpiresAt-b.Global.BeganAt, 1)

@@ -32,11 +32,13 @@ func (k keys) live() string { return k.prefix + "QIAO_LIVE" }
 // due names the sorted set of transaction ids, scored by DueAt.
 func (k keys) due() string { return k.prefix + "QIAO_DUE" }
 
-// tombstones names the sorted set of the ids of finished transactions, scored by tombstoneScore.
+// tombstones names the sorted set of the ids of finished transactions, whose
+// outcomes are kept for a while. It is scored by tombstoneScore.
 func (k keys) tombstones() string { return k.prefix + "QIAO_TOMBSTONES" }
 
-// ids names the sorted set of worker ids, each scored by the highest sequence number that it is known to have used in
-// an id.
+// ids names the sorted set of worker ids, each scored by the highest sequence number
+// that it is known to have used in an id. Each coordinator node leases a worker id,
+// which is a part of every id that the node generates.
 func (k keys) ids() string { return k.prefix + "QIAO_IDS" }
 
 // counts names the counter for statistics. Its value is the number of branches times 2^32, plus the number of locks.
@@ -56,7 +58,8 @@ func (k keys) leaseExpiries() string { return k.prefix + "QIAO_LEASE_ENDS" }
 // confirmed names a dummy key that is written before a WAIT, to check that the replicas have all earlier writes.
 func (k keys) confirmed() string { return k.prefix + "QIAO_CONFIRMED" }
 
-// notes names the hash of the notes for which Seata has no key.
+// notes names the hash of the notes (small records such as accounts) for which Seata
+// has no key.
 func (k keys) notes() string { return k.prefix + "QIAO_NOTES" }
 
 // history names the hash with the content of the history's blocks. historyIndex names the sorted set that describes the
@@ -74,7 +77,7 @@ func member(id int64) string { return fmt.Sprintf("%019d", id) }
 
 // tombstoneScore encodes a tombstone as a score: the expiry time in the high bits, and the outcome in the low bits.
 func tombstoneScore(t *storage.Tombstone) int64 {
-	expiresAt := min(max(t.ExpiresAt, 0), 1<<46)
+	expiresAt := min(max(t.ExpiresAt, 0), 1<<46) // The limit keeps the score exact: see tombstoneBits.
 	outcome := int64(t.Outcome) & (1<<tombstoneBits - 1)
 	return expiresAt<<tombstoneBits | outcome
 }

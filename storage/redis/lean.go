@@ -17,8 +17,13 @@ import (
 // While Qiao nodes run, transactions with few branches use the lean form, because it is cheaper. Each command argument
 // costs Redis about a microsecond, and Seata's form needs 180 more arguments for a transaction with two branches.
 //
-// A transaction is expanded to Seata's form when it gets more than maxLeanBranches branches, when another program has changed
-// it, or when the last node shuts down. It never returns to the lean form.
+// A transaction is expanded to Seata's form when it gets more than maxLeanBranches
+// branches, when another program has changed it, or when the last node shuts down.
+// It never returns to the lean form.
+//
+// A plan is the list of Redis commands for one Batch, an atomic change of a
+// transaction, and the script apply.lua runs it. In both forms, the field qiao_mark
+// holds the transaction's mark, a version stamp that the script compares first.
 
 const (
 	// leanField is the hash field that holds a lean transaction, encoded by storage.AppendState. The hash also has the
@@ -58,7 +63,7 @@ func (p *plan) setLean(before, after *record) {
 		fields = append(fields, labelsField, string(after.Global.Labels))
 	}
 	state := after.State
-	state.Global.Labels = ""
+	state.Global.Labels = "" // The labels have their own field.
 	packed := storage.AppendState(make([]byte, 0, 512), &state)
 	p.addHSet(p.key, append(fields, leanField, string(packed), "qiao_mark", after.mark))
 }
@@ -82,7 +87,7 @@ func (p *plan) expand(r *record, at int64) {
 		p.lockRow(r, row, branch)
 	}
 	var nothing storage.Global
-	fields := append(globalChanges(&nothing, &r.Global, false), "xid", r.XID, "gmtCreate", strconv.FormatInt(r.Global.BeganAt, 10), "gmtModified", now)
+	fields := append(globalChanges(&nothing, &r.Global, false /* existed */), "xid", r.XID, "gmtCreate", strconv.FormatInt(r.Global.BeganAt, 10), "gmtModified", now)
 	p.addHSet(p.key, append(fields, "qiao_mark", r.mark))
 	p.addCommand("HDEL", p.key, leanField)
 }
@@ -161,9 +166,9 @@ func (s *Store) expandPage(ctx context.Context, records []*record) error {
 			switch {
 			case err != nil: // the transaction stays lean
 				s.cfg.Logger.Error("a transaction cannot be handed over to a Java coordinator; only Qiao can continue it", "xid", r.next.XID, "error", err)
-			case answer == int64(resultMoved):
+			case answer == int64(resultMoved): // The transaction has changed, so another node is running.
 				return errNotLast
-			case answer == int64(resultFenced):
+			case answer == int64(resultFenced): // This node's lease has expired.
 				return errLeaseEnded
 			case answer != int64(resultDone):
 				return fmt.Errorf("apply.lua answered with %v", answer)

@@ -54,7 +54,8 @@ func (s *Store) join(ctx context.Context, d Durability) (*node, error) {
 	return n, n.Join(ctx)
 }
 
-// Twins implements shared.Leases.
+// Twins implements shared.Leases. It counts the live nodes that are registered with
+// this node's address.
 func (n *node) Twins(ctx context.Context) (count int, err error) {
 	live, err := n.Live(ctx)
 	for _, other := range live {
@@ -65,7 +66,7 @@ func (n *node) Twins(ctx context.Context) (count int, err error) {
 	return count, err
 }
 
-// Used implements shared.Leases.
+// Used implements shared.Leases. It returns the worker ids of the live nodes.
 func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 	live, err := n.Live(ctx)
 	used := make(map[int]bool, len(live))
@@ -207,7 +208,8 @@ func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
 	return live, nil
 }
 
-// Tend implements shared.Leases.
+// Tend implements shared.Leases. After each renewal, it checks whether damaged
+// transactions have been repaired.
 func (n *node) Tend(ctx context.Context) error { return n.store.recheckDamaged(ctx) }
 
 // leave releases the worker id.
@@ -216,8 +218,9 @@ func (n *node) leave() error {
 	return err
 }
 
-// leaveUnlessLast releases the worker id, unless this is the last node, which needs its lease for the handover. If all
-// nodes stop at the same moment, exactly one of them is the last.
+// leaveUnlessLast releases the worker id, unless this is the last node, which needs
+// its lease to convert the store for a Java coordinator. If all nodes stop at the
+// same moment, exactly one of them is the last.
 func (n *node) leaveUnlessLast() (last bool, err error) { return n.release("part") }
 
 // release runs an operation of lease.lua that releases the worker id, "leave" or "part".

@@ -16,6 +16,16 @@ import (
 
 var _ storage.Movable = (*Store)(nil)
 
+// This file stores notes, the small key-value records that a store keeps beside its
+// transactions, such as accounts and audit records. An empty value deletes a note.
+// One kind of note records which cluster serves a transaction group, the name by
+// which Seata's clients find their coordinator. The file also lists the tombstones,
+// the kept outcomes of finished transactions.
+//
+// A node may write only while it holds its lease. node.Fit fails once the node has
+// lost it for good, and a script answers resultFenced if the lease is not valid at
+// that moment.
+
 // noteSeparator separates a note's kind from its key in the field names of the notes hash.
 const noteSeparator = "\x00"
 
@@ -32,7 +42,8 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	return s.writeNote(ctx, n.Kind, args)
 }
 
-// SwapNote implements storage.Movable.
+// SwapNote implements storage.Movable. It stores n only if the note's current value
+// is old, or already the new value.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	if err := errors.Join(s.checkOpen(ctx), s.node.Fit()); err != nil {
 		return err
@@ -81,7 +92,9 @@ func (s *Store) write(ctx context.Context, sc script, key string, args ...string
 	return reply, replicationErr
 }
 
-// noteArgs returns the arguments of note.lua for writing n.
+// noteArgs returns the arguments of note.lua for writing n: the lease's key and
+// token, the hash field, and the value. For a transaction group, Seata's hash, the
+// group and the cluster follow. For other notes, an empty string follows.
 func (s *Store) noteArgs(n storage.Note) ([]string, error) {
 	if n.Kind == "" || strings.Contains(n.Kind, noteSeparator) {
 		return nil, fmt.Errorf("%w: kind %q", storage.ErrBadNote, n.Kind)

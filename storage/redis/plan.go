@@ -11,6 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
+// This file translates a Batch, one atomic change of a transaction, into Redis
+// commands, which the script apply.lua runs atomically. before and after are the
+// transaction's records on either side of the Batch.
+//
+// A transaction is stored in one of two forms. Seata's form, which a Java
+// coordinator can read, has a hash for the transaction, a hash for each branch, and
+// lists of the branches and their rows. The cheaper lean form keeps the whole state
+// in one field of the transaction's hash. In both forms, each locked row has a key
+// of its own.
+//
+// Every Batch writes a new mark, a version stamp, which the script compares to
+// detect a concurrent change. The live set indexes the unfinished transactions, and
+// the due set the times of their next timeout or retry. A finished transaction
+// leaves only a tombstone, an entry in a sorted set whose score encodes the outcome.
 const (
 	// maxRows limits the rows that one transaction may lock, because a single Batch releases them all at its end. Redis
 	// serves no other client while it runs a script, and accepts about a million arguments in one command.
@@ -98,7 +112,7 @@ func (n planner) plan(before *record, b *storage.Batch, token string) (*plan, er
 
 	addedBranches := int64(len(after.Branches) - len(before.Branches))
 	addedLocks := int64(len(after.lockedRows) - len(before.lockedRows))
-	p.countDelta = addedBranches<<32 + addedLocks
+	p.countDelta = addedBranches<<32 + addedLocks // One counter holds both numbers.
 	return p, nil
 }
 
@@ -190,7 +204,7 @@ func (p *plan) changeSeataForm(before, after *record, b *storage.Batch) {
 	now := strconv.FormatInt(b.At, 10)
 	p.changeBranches(before, after, b, now)
 	p.changeLocks(before, after, b)
-	fields := globalChanges(&before.Global, &after.Global, true)
+	fields := globalChanges(&before.Global, &after.Global, true /* existed */)
 	if len(fields) > 0 {
 		fields = append(fields, "gmtModified", now)
 	}
@@ -245,7 +259,7 @@ func (p *plan) changeBranches(before, after *record, b *storage.Batch, now strin
 		if added := after.Branch(b.Add[i].ID); added != nil {
 			p.addHSet(p.branch(added.ID), newBranchFields(after, added, created, now))
 			p.addCommand("RPUSH", p.branches(after.XID), p.branch(added.ID))
-		} else {
+		} else { // The same Batch also removes the branch, so only its id is recorded.
 			p.recordUsedIDs(b.Add[i].ID)
 		}
 	}
@@ -502,7 +516,7 @@ func (n planner) adopt(r *record, token string) *plan {
 		for _, key := range r.danglingBranchKeys {
 			p.addCommand("LREM", p.branches(r.XID), "0", key)
 		}
-		p.addHSet(p.key, append(globalChanges(&r.Global, &after.Global, true), "qiao_mark", after.mark))
+		p.addHSet(p.key, append(globalChanges(&r.Global, &after.Global, true /* existed */), "qiao_mark", after.mark))
 	}
 	p.addCommand("ZADD", p.live(), "0", member(r.Global.ID))
 	p.setDue(&after)
@@ -517,7 +531,7 @@ func (n planner) adopt(r *record, token string) *plan {
 //   - A transaction that waits for an operator is never due, and dueOf returns 0.
 func dueOf(g *storage.Global) int64 {
 	if shared.Rolls(g.Status) {
-		return max(g.BeganAt, 1)
+		return max(g.BeganAt, 1) // a time in the past, but not 0, which means never
 	}
 	switch g.Status {
 	case protocol.StatusBegin:

@@ -16,6 +16,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
+// This file makes a write wait until every replica that Redis Sentinel could promote
+// has it, so that a failover cannot lose the write. It needs two sources. The
+// primary's INFO shows how far each replica has come. A survey, one round of
+// questions to the sentinels, shows which server is the primary and which replicas
+// are up.
+
 // errReplaced reports a write to a primary that the sentinels have replaced. The old primary keeps accepting writes for
 // a few seconds.
 var errReplaced = errors.New("the sentinels have promoted another node")
@@ -62,7 +68,9 @@ func (r replication) has(replica string, offset int64) bool {
 	return connected && acknowledged >= offset
 }
 
-// queueWaitForPromotable implements awaitReplicas for Config.WaitAllReplicas.
+// queueWaitForPromotable implements awaitReplicas for Config.WaitAllReplicas. It
+// adds the wait to pipe. The caller sends the pipeline, and then calls
+// checkReplicas, which returns nil if the writes are safe.
 //
 // WAIT only counts replicas, but the safety of a failover depends on which replicas have a write. So WAIT is only used
 // to wait, and INFO then shows which replicas have confirmed the offset of the pipeline's writes.
@@ -82,7 +90,7 @@ func (s *Store) queueWaitForPromotable(ctx context.Context, c *goredis.Client, p
 		for attempt := 0; ; attempt++ {
 			err := s.checkPromotable(ctx, c, written, after)
 			if errors.Is(err, errReplaced) {
-				s.server.relocate(ctx, c)
+				s.server.relocate(ctx, c) // Look for the new primary.
 				return err
 			}
 			if err == nil {

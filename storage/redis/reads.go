@@ -14,6 +14,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file has the store's read operations. The live set is the index of all
+// unfinished transactions, and the due set indexes them by the time of their next
+// timeout or retry. A member of these sets is a transaction's zero-padded id. A
+// finished transaction leaves a tombstone, whose score in a sorted set encodes its
+// outcome.
+//
+// A Java coordinator may have used the same keys. A transaction that such a program
+// has written is foreign, and is adopted when it is read: it gets a new revision,
+// and is added to the indexes. A transaction whose keys cannot be decoded is
+// damaged, and is skipped until somebody corrects it.
+
 // Load implements storage.Store.
 func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	if err := s.checkOpen(ctx); err != nil {
@@ -109,7 +120,7 @@ func (s *Store) adopt(ctx context.Context, r *record) error {
 	if err != nil {
 		return err
 	}
-	if result == int64(resultFenced) {
+	if result == int64(resultFenced) { // This node's lease is not valid, so it may not write.
 		return s.handleFenced()
 	}
 	return nil
@@ -327,6 +338,7 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 		pipe := client.Pipeline()
 		for i, m := range members {
 			id, _ := strconv.ParseInt(m, 10, 64)
+			// The last argument is empty, because a scan needs no tombstone.
 			cmds[i] = loadScript.call(ctx, s.keys.global(id), []string{s.keys.prefix, s.keys.tombstones(), ""})
 			_ = pipe.Process(ctx, cmds[i]) // only queues
 		}

@@ -12,12 +12,14 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// record is a transaction's state together with the details of how it is stored in Redis. A plan needs these details to
-// compute its commands and preconditions.
+// record is a transaction's state together with the details of how it is stored in
+// Redis. They are needed to compute the Redis commands for the transaction's next
+// change, and the preconditions of those commands.
 type record struct {
 	storage.State
-	// mark is the value of the field qiao_mark, or empty if the field is missing. It consists of the revision, the
-	// token of the last Batch, the status and the number of branches.
+	// mark is the value of the field qiao_mark, or empty if the field is missing. It
+	// consists of the revision, the token of the last Batch (atomic change), the
+	// status and the number of branches, separated by spaces.
 	//
 	// Every Batch writes a different mark, so the mark identifies the whole state. apply.lua compares it to detect
 	// concurrent changes and resent Batches.
@@ -116,7 +118,7 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 	}
 
 	for _, values := range branches {
-		if ghost := values["qiao_ghost"]; ghost != "" {
+		if ghost := values["qiao_ghost"]; ghost != "" { // load.lua reports a listed branch without a hash in this way.
 			r.danglingBranchKeys = append(r.danglingBranchKeys, ghost)
 			continue
 		}
@@ -130,7 +132,7 @@ func decodeRecord(k keys, key string, global map[string]string, branches []map[s
 		r.Branches = append(r.Branches, b)
 		r.latestCreated = max(r.latestCreated, created)
 	}
-	r.lockedRows = shared.Held(&r.State, shared.Itself)
+	r.lockedRows = shared.Held(&r.State, shared.Itself) // shared.Itself leaves the row keys as they are.
 	return r, nil
 }
 
@@ -274,7 +276,7 @@ func (r *record) successor(b *storage.Batch, next *storage.State, token string) 
 // lockedRowsAfter returns the value of lockedRows after b. For a transaction with many branches, it parses only the
 // lock keys of the branches that b may affect.
 func (r *record) lockedRowsAfter(b *storage.Batch, next *storage.State) map[storage.RowKey]int64 {
-	untouched := shared.Untouched(&r.State, b)
+	untouched := shared.Untouched(&r.State, b) // the number of leading branches that b does not affect
 	if untouched <= maxLeanBranches || len(r.lockedRows) == 0 {
 		return shared.Held(next, shared.Itself)
 	}

@@ -107,7 +107,8 @@ func (f failure) storeError(err error) error {
 	return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 }
 
-// scriptError is an error that Redis raised while apply.lua was writing a Batch. The Batch may be partly written.
+// scriptError is an error that Redis raised while the script apply.lua was writing a
+// Batch, one change of a transaction. The Batch may be partly written.
 type scriptError string
 
 func (e scriptError) Error() string { return "in the middle of a step: " + string(e) }

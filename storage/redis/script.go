@@ -15,9 +15,12 @@ type script struct{ text, digest string }
 // scriptPrelude is the first statement of each script. It makes the script fail early during a slot migration in Redis
 // Cluster.
 //
-// A slot is migrated key by key, and a script fails at the first key that is missing on its node, because the key has
-// moved or is new. That could happen halfway through a Batch. The prelude accesses a key that never exists, so the
-// script fails before it has written anything.
+// A slot is migrated key by key, and a script fails at the first key that is missing
+// on its node, because the key has moved or is new. That could happen halfway
+// through a Batch, a change that must be atomic. The prelude accesses a key that
+// never exists, so the script fails before it has written anything. The Lua pattern
+// '^{.-}' extracts the hash tag, which keeps that key in the same slot. Outside a
+// cluster, keys have no tag, and the prelude does nothing.
 const scriptPrelude = "do local tag = string.match(KEYS[1], '^{.-}') if tag then redis.call('EXISTS', tag .. 'QIAO_NEVER') end end\n"
 
 // newScript builds a script from a "#!lua" line with the given flags, the prelude, and body. That first line makes
@@ -99,15 +102,17 @@ func loadScripts(ctx context.Context, c *goredis.Client) error {
 // interface does not allocate.
 func (s script) call(ctx context.Context, key string, args []string) *goredis.Cmd {
 	words := make([]any, 0, 4+len(args))
-	words = append(words, "EVALSHA", s.digest, 1, key)
+	words = append(words, "EVALSHA", s.digest, 1, key) // 1 is the number of keys.
 	for i := range args {
 		words = append(words, &args[i])
 	}
 	return goredis.NewCmd(ctx, words...)
 }
 
-// applyCommand returns the command that applies the requests in one run of apply.lua. All requests must have the same
-// value of plan.addsData.
+// applyCommand returns the command that applies the requests in one run of
+// apply.lua. All requests must have the same value of plan.addsData, which says
+// whether they begin a transaction or add branches, and so must be refused when
+// Redis is out of memory.
 func applyCommand(ctx context.Context, requests []*request) *goredis.Cmd {
 	sc := applyAllowOOMScript
 	if requests[0].addsData {

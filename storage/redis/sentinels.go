@@ -51,6 +51,8 @@ func newSentinels(s *server) *sentinels {
 		o := s.options(address)
 		o.Username = s.cfg.SentinelUser
 		o.Password = s.cfg.SentinelPassword
+		// A sentinel has its own credentials and no databases, and must not be
+		// checked for being a primary.
 		o.CredentialsProviderContext = nil
 		o.DB = 0
 		o.OnConnect = nil
@@ -150,7 +152,7 @@ func newSurvey(began time.Time, reports []sentinelReport) *survey {
 				continue
 			}
 			address := addressIn(replica)
-			down := slices.Contains(strings.Split(replica["flags"], ","), "s_down")
+			down := slices.Contains(strings.Split(replica["flags"], ","), "s_down") // This sentinel cannot reach the replica.
 			s.up[address] = s.up[address] || !down
 			priorities[replica["slave-priority"]] = true
 		}

@@ -93,7 +93,8 @@ func (s *server) options(address string) *goredis.Options {
 	return o
 }
 
-// readConnections is the number of pooled connections for all work other than writing Batches.
+// readConnections is the number of pooled connections for all work other than
+// writing changes of transactions.
 const readConnections = 16
 
 func (s *server) failoverOptions() *goredis.FailoverOptions {
@@ -395,6 +396,8 @@ func (d Durability) check() error {
 }
 
 // evictsLeases reports whether Redis evicts keys with a TTL when its memory is full.
+// This matters for a node's lease, which is the key that shows that the node is
+// alive, and which expires unless the node renews it.
 func (d Durability) evictsLeases() bool { return strings.HasPrefix(d.Policy, "volatile-") }
 
 // warnings describes the data that Redis can lose with these settings, and how to prevent that.

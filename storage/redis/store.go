@@ -24,7 +24,8 @@ const (
 	Cluster  = "cluster"
 )
 
-// Config says how to connect to Redis, and when a write counts as durable.
+// Config says how to connect to Redis, and when a write counts as durable. The unit
+// of writing is a Batch: one atomic change of one transaction.
 type Config struct {
 	// Mode is Single (the default), Sentinel or Cluster.
 	Mode string
@@ -113,9 +114,11 @@ func setDefault[T ~int | ~int64](field *T, value T) {
 
 // Store implements storage.Shared on a Redis that other coordinators may use at the same time.
 //
-// A write starts from the transaction's cached record, from which the planner computes a plan (plan.go). The plan is
-// queued, and a writer goroutine sends it in a pipeline and calls the callback (writer.go). Reads go directly to Redis
-// (reads.go).
+// A write starts from the transaction's cached record. From it, the planner computes
+// a plan: the preconditions and the Redis commands that carry out the Batch
+// (plan.go). The plan is queued, and a writer goroutine sends it in a pipeline to
+// the script apply.lua, which executes it atomically. The writer then calls the
+// callback (writer.go). Reads go directly to Redis (reads.go).
 type Store struct {
 	cfg     Config
 	keys    keys
@@ -132,9 +135,11 @@ type Store struct {
 	stats    shared.Counts
 	// batchCounter numbers this process's Batches.
 	batchCounter atomic.Uint64
-	// purgedUntil is the Batch time up to which expired tombstones have been deleted.
+	// purgedUntil is the time, as in Batch.At, up to which expired tombstones have
+	// been deleted. A tombstone records the outcome of a finished transaction.
 	purgedUntil atomic.Int64
-	// pendingCountDelta is the amount that has yet to be added to the counter keys.counts. The next pipeline sends it.
+	// pendingCountDelta is the amount that has yet to be added to keys.counts, the
+	// counter of branches and locks. The next pipeline sends it.
 	pendingCountDelta atomic.Int64
 
 	probing sync.WaitGroup

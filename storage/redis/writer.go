@@ -15,6 +15,18 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
+// This file sends the store's writes to Redis. Each write is a Batch, an atomic
+// change of one transaction, which has already been translated into a plan: its
+// preconditions and its Redis commands. Writer goroutines send many plans in one
+// pipeline to the script apply.lua, and resend them after errors that can be cured.
+//
+// The script refuses a plan if the transaction has changed meanwhile ("moved"), if
+// another transaction has locked one of its rows, or if this node's lease is missing
+// ("fenced"). The lease is a key that the node renews to show that it is alive.
+//
+// The pipelines also carry housekeeping: they update the statistics, and delete
+// expired tombstones, which record the outcomes of finished transactions.
+
 const (
 	// maxPipeline limits the number of Batches in one pipeline, and maxPipelineBytes their total size.
 	maxPipeline      = 128
@@ -38,7 +50,8 @@ type request struct {
 	// began is the time of the first attempt.
 	began time.Time
 	// outcomeUnknown is true if an attempt got no reply, so that the Batch may have been applied. Resending it is safe:
-	// apply.lua recognizes the Batch by its mark, and applies it only once.
+	// apply.lua recognizes the Batch by its mark, a unique stamp that it leaves in
+	// the transaction's record, and applies it only once.
 	outcomeUnknown bool
 }
 
@@ -253,6 +266,8 @@ func (s *Store) queuePurge(ctx context.Context, pipe goredis.Pipeliner, clock in
 		return nil
 	}
 	scoreLimit := (clock + 1) << tombstoneBits // tombstones with lower scores have expired
+	// The script's arguments are the score limit, the most tombstones to delete, and
+	// the factor from milliseconds to scores.
 	args := []string{strconv.FormatInt(scoreLimit, 10), strconv.Itoa(maxPurged), strconv.Itoa(1 << tombstoneBits)}
 	cmd := purgeScript.call(ctx, s.keys.tombstones(), args)
 	_ = pipe.Process(ctx, cmd) // only queues

@@ -6,6 +6,11 @@ import (
 	"sync"
 )
 
+// This file reports the results of writes to their callers. A Request holds one
+// write (a Batch, which is an atomic change of one transaction) and its callback. A
+// Flight is a log entry that this node has proposed, together with the requests that
+// it contains.
+
 // callbacksPerWorker is the number of callbacks that justifies starting another goroutine.
 const callbacksPerWorker = 32
 
@@ -30,7 +35,8 @@ func (f *Flight) Answer() { f.completeOn(1) }
 // The callbacks of one transaction run in order. The coordinator does not wait for a begin to be written, and it must
 // learn the outcome of that begin before the outcome of the transaction's next Batch.
 func (f *Flight) completeOn(workers int) {
-	// f.results has one result for each part of each request. A request gets the result of its first part.
+	// A request's Batch may be logged in several parts, and f.results has one result
+	// for each part of each request. A request gets the result of its first part.
 	firstPart := 0
 	written := uint64(0)
 	for _, r := range f.requests {

@@ -30,7 +30,8 @@ type Cluster struct {
 	// ElectionTimeout is how long a follower waits for a silent leader before it starts an election. It must be the
 	// same on all nodes. The default is 1 s.
 	ElectionTimeout time.Duration
-	// Duty is the node's mode. It is Serve, except while the store is being copied.
+	// Duty is the node's mode. It is Serve, except while the store's contents are
+	// being copied to or from another store.
 	Duty Duty
 	// Dial connects to another node. If it is nil, plain TCP without TLS is used.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
@@ -101,6 +102,7 @@ func (s *Store) bootstrapIfNeeded() error {
 		return nil
 	}
 	if s.config.Cluster == nil {
+		// A standalone node is the only voter, so there are no others.
 		return s.dir.bootstrap(func() error { return s.bootstrap(nil) })
 	}
 	if s.config.Cluster.Recover {

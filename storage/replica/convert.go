@@ -81,6 +81,7 @@ func (c *conversion) run(format string, cluster *Cluster) error {
 			return err
 		}
 	}
+	// A node that has not joined a log has no data to copy.
 	if identity.Log != "" {
 		if err := c.copyData(old); err != nil {
 			return wrap("convert the data directory", err)
@@ -163,7 +164,7 @@ func format1RaftID(old *format1.Node) string {
 }
 
 // convertedRaftID derives a member's numeric Raft id in a converted log from its name. All nodes of a cluster compute the same
-// ids. The result is always odd.
+// ids. Like every real node id, the result is odd (see noMember), and has at most 63 bits.
 func convertedRaftID(cluster, member string) uint64 {
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q", cluster, member))
 	return binary.LittleEndian.Uint64(sum[:])>>1 | 1
@@ -287,6 +288,8 @@ func (c *conversion) copyLog(old *format1.Node, state raftpb.HardState, base jou
 	}
 	err = old.EntriesAfter(log.Last(), func(e *format1.Entry) error {
 		next := raftpb.Entry{Index: e.Index, Term: e.Term}
+		// An entry without a command is kept as an empty entry, so that the indexes
+		// stay the same.
 		if e.Kind == format1.Command {
 			next.Data = bytes.Clone(e.Data)
 		}

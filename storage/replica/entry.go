@@ -10,8 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// A log entry consists of a version byte and a sequence of encoded batches. Each batch is preceded by its length, as a
-// uvarint.
+// A log entry consists of a version byte and a sequence of encoded batches. A batch
+// is one atomic change of a transaction (storage.Batch). Each batch is preceded by
+// its length, as a uvarint.
 const (
 	entryVersion = 1
 	// fencedVersion marks entries that were converted from format 1 and record the term in which they were created. If
@@ -113,7 +114,8 @@ func nextEntry(requests []*Request) (entry []byte, n int) {
 	return entry, n
 }
 
-// Batches decodes the batches of a log entry. texts may be nil.
+// Batches decodes the batches of a log entry. texts is a cache through which equal
+// strings share their memory. It may be nil.
 func Batches(e *quorum.Committed, texts *storage.Texts) (batches []*storage.Batch, err error) {
 	data := e.Data
 	switch {

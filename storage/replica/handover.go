@@ -15,16 +15,23 @@ import (
 
 // maybeTransferLeadership transfers leadership to another node if there is a reason to, and reports whether it did. The
 // reasons are, in order of priority:
-//   - this node only lends its log to a node that copies the store
+//   - the store is being copied, and this node only takes part so that the copying node can lead (links.Lend)
 //   - an operator has named another leader
 //   - this node has been removed from the cluster
 //   - this node's disk is nearly full
 //
-// A successor that cannot lead now is ignored, for example a node that has failed since an operator named it. It must
-// not block membership changes, or a transfer to a different node.
+// A successor that cannot lead now is ignored, for example a node that has failed
+// since an operator named it. It must not block membership changes, or a transfer to
+// a different node.
+//
+// v is the leader's view of the cluster. v.Answers maps the name of each responding
+// node to its Raft id, and v.Heir picks a suitable successor. An id of 0 means that
+// there is no successor.
 func (s *Store) maybeTransferLeadership(ctx context.Context, leadership *Leadership, v *View) bool {
 	diskNearlyFull := s.shouldStepDown()
-	requestedTerm, requestedNode, _ := strings.Cut(s.state.Note(noteLeader, ""), " ") // an operator's request: see noteLeader
+	// An operator's request is stored in the log as a term and a node's name, such
+	// as "7 b". It applies only in that term.
+	requestedTerm, requestedNode, _ := strings.Cut(s.state.Note(noteLeader, ""), " ")
 	var successor uint64
 	var reason string
 	switch {

@@ -18,8 +18,9 @@ type inbox struct {
 	inboxContents
 	closed bool
 	wake   chan struct{} // wakes the loop; capacity 1
-	// transfers counts the leadership transfers in progress. While it is positive, queue refuses requests. A Batch from
-	// Enqueue is thus either proposed before the transfer, or not accepted at all.
+	// transfers counts the leadership transfers in progress. While it is positive,
+	// queue refuses requests. No client waits for such a request, so it must either
+	// be proposed before the transfer, or not be accepted at all.
 	transfers atomic.Int32
 }
 
@@ -74,8 +75,10 @@ func (b *inbox) queue(r *Request) bool {
 		return false
 	}
 	if !r.leadership.term.Holds(0) {
-		// Refuse the request if its leadership has ended since it was created. This check must follow the check of
-		// b.transfers, because a transfer ends the leadership before it decrements that counter.
+		// Refuse the request if its leadership has ended since it was created.
+		// Holds(0) asks whether the lease is valid at time 0, which ignores the
+		// lease's expiry. This check must follow the check of b.transfers, because a
+		// transfer ends the leadership before it decrements that counter.
 		return false
 	}
 	b.requests = append(b.requests, r)

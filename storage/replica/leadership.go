@@ -73,14 +73,17 @@ func (l *Leadership) Submit(b *storage.Batch, done func(error)) error {
 // errSlow is returned by Enqueue while the log is slow. The caller then uses Submit and waits for its write.
 var errSlow = errors.New("the log is behind")
 
-// Enqueue implements storage.Queue. It refuses b without a valid lease, because another node may be the leader and b
-// would be lost. It also refuses b while the log is slow. Callers then have to wait for their writes, so they cannot
-// accept more work than the log can handle.
+// Enqueue implements storage.Queue. It is like Submit, but for a write that no
+// client waits for. It refuses b without a valid lease, because another node may be
+// the leader and b would be lost. It also refuses b while the log is slow. Callers
+// then have to wait for their writes, so they cannot accept more work than the log
+// can handle.
 func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 	switch m := l.machine; {
 	case !l.term.Holds(time.Duration(m.roundStart.Load())):
-		// The start time of the last round is recent enough for this check: if b is lost, the Batches that follow it
-		// are refused.
+		// This check uses the start time of the Raft loop's last round instead of
+		// reading the clock. That is recent enough: if b is lost, the Batches that
+		// follow it are refused.
 		return m.host.Refusal()
 	case m.lastLatency.Load() > int64(slowAfter):
 		return errSlow
@@ -98,6 +101,8 @@ func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 // prepareRequest checks b against free space and the applied state, and wraps it in a Request for the Raft loop. It returns an
 // error if b can be refused without a log entry.
 func (l *Leadership) prepareRequest(b *storage.Batch, done func(error)) (*Request, error) {
+	// Notes are small key-value records. A Batch may carry them along with a
+	// transaction's change, or consist only of notes, in which case it has no XID.
 	beginsTransaction := b.Revision == 0 && len(b.Notes) == 0
 	addsBranches := len(b.Add) > 0
 	if beginsTransaction || addsBranches {

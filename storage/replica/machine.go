@@ -14,8 +14,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// Machine is the replicated state machine of a Store. It packs Batches into log entries, applies committed entries to
-// the state in memory, and reports the results to the waiting callers.
+// Machine is the replicated state machine of a Store. It packs Batches (atomic
+// changes of one transaction) into log entries, applies committed entries to the
+// state in memory, and reports the results to the waiting callers.
 //
 // It has no loop, files, connections or clock; a Host provides these. server/sim can therefore run the same code on
 // simulated nodes.

@@ -47,7 +47,7 @@ func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
 	for {
 		err := shared.Apply(ctx, b, s.Submit)
 		if outcomeUnknown && errors.Is(err, storage.ErrMoved) {
-			return nil // an earlier attempt has applied b
+			return nil // the transaction has changed, so an earlier attempt has applied b
 		}
 		leadershipLost := errors.Is(err, storage.ErrLeadLost)
 		retryable := leadershipLost || errors.Is(err, storage.ErrUnavailable)

@@ -6,6 +6,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// A note is a small key-value record that the store keeps beside the transactions,
+// for example the address of a cluster member. It is identified by a kind and a key,
+// and is replicated through the log like any other write.
+
 // Notes lists the notes of a kind in the order of their keys.
 func (l *Leadership) Notes(ctx context.Context, kind string) ([]storage.Note, error) {
 	if err := l.Check(); err != nil {

@@ -8,8 +8,8 @@ type Observer interface {
 	// Open is called before all other methods, and Close after them. The data directory is locked during both calls.
 	Open()
 	Close()
-	// Finished reports that b has ended a transaction; before is the transaction's previous state. It must not retain
-	// b.
+	// Finished reports that the change b has ended a transaction; before is the
+	// transaction's previous state. Finished must not retain b.
 	Finished(before *storage.State, b *storage.Batch)
 	// Applied reports that the entries up to index have been applied.
 	Applied(index uint64)

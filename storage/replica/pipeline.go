@@ -2,7 +2,8 @@ package replica
 
 import "sync/atomic"
 
-// pipelineMinBatches is the number of batches from which an entry is worth applying on another goroutine.
+// pipelineMinBatches is the number of batches (atomic changes of one transaction)
+// from which a log entry is worth applying on another goroutine.
 const pipelineMinBatches = 64
 
 // ApplyInBackground enables pipelining on the leader: an entry with at least minBatches batches is applied in the
@@ -15,8 +16,10 @@ func (m *Machine) ApplyInBackground(minBatches int, spawn func(func())) {
 
 func onGoroutine(f func()) { go f() }
 
-// applyFlight applies a committed proposal, and schedules its callbacks. Entries are always applied in log order, so a
-// small entry also goes to the background if an earlier entry is still being applied there.
+// applyFlight applies f, an entry that this node has proposed and that is now
+// committed, and schedules the callbacks of its requests. Entries are always applied
+// in log order, so a small entry also goes to the background if an earlier entry is
+// still being applied there.
 func (m *Machine) applyFlight(index uint64, f *Flight) {
 	if m.spawn == nil || len(f.batches) < m.backgroundMinBatches && m.allApplied() {
 		m.applyAndLand(index, f)

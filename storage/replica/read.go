@@ -96,6 +96,7 @@ func (f *Found) read(ctx context.Context, dir string, progress func(done, total 
 	var identityErr error
 	f.Identity, identityErr = readIdentity(filepath.Join(dir, identityFile))
 
+	// The second argument of readNewestSnapshot is the number of newer snapshots to skip.
 	base, at, snapshotErr := readNewestSnapshot(filepath.Join(dir, snapshotsDir), 0, f.State.Restore)
 	if snapshotErr != nil { // fall back to the previous snapshot: the log may have all entries since then
 		var err error

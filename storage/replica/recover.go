@@ -149,7 +149,7 @@ func (s *Store) querySurvivors() (withLog []links.Hello, recoveringAhead int, al
 // that lists the voters, and returns that response as source.
 //
 // If no response lists the voters, source is zero and missing is 1. That can happen because a node joins the log before
-// it receives the notes that map the voters' ids to names.
+// it receives the entries that map the voters' ids to names.
 func missingVotes(nodes []links.Hello) (source links.Hello, missing int) {
 	i := slices.IndexFunc(nodes, func(n links.Hello) bool { return len(n.Voters) > 0 })
 	if i < 0 {
@@ -178,7 +178,8 @@ func (s *Store) adoptLostVote(id uint64, survivor *links.Hello) error {
 	}
 	// Wait before voting: the lost directory may have promised a leader not to vote for another node for this long.
 	s.pause(s.config.Cluster.ElectionTimeout)
-	// Reconnect, because the other nodes know the existing connections under this node's previous id.
+	// Close all connections and reconnect, because the other nodes know the existing
+	// connections under this node's previous id.
 	s.links.Follow(nil, nil)
 	s.links.Follow(s.currentView().Wanted, nil)
 	s.recoveredVoters.Store(&survivor.Voters)

@@ -78,9 +78,13 @@ func (w *nodeHost) Stands(status quorum.Standing) {
 	s.currentView() // refreshes the cached view
 }
 
-// currentView builds a fresh View of the cluster, and caches it in s.status. It also updates the flags for features
-// that all nodes must support (see features.go). It reads all notes about the cluster, so call it at most a few times a
-// second.
+// currentView builds a fresh View, a summary of what this node knows about the
+// cluster, and caches it in s.status. It also updates the flags for features that
+// all nodes must support (see features.go).
+//
+// The log records the members, the Raft ids of their data directories, and the
+// supported features in notes, which are small key-value records. currentView reads
+// all these notes, so call it at most a few times a second.
 func (s *Store) currentView() View {
 	if s.links == nil {
 		return View{}
@@ -254,6 +258,7 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 	var parts []Part
 	for _, m := range v.members() {
 		id, responds := v.Answers[m.Name]
+		// If the node's lag is unknown, it counts as lacking the whole log.
 		p := Part{Member: m, Answers: responds, Leads: m.Name == v.Self, Leaves: !v.wants(m.Name), Behind: s.lastIndex.Load()}
 		if lag, known := v.Behind[id]; known {
 			p.Behind = lag

@@ -64,8 +64,10 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Store implements storage.Store on a Raft log. Every acknowledged Batch is on the disks of a majority of the nodes. It
-// connects a Machine to the data directory, the other nodes and the Raft loop (loop.go).
+// Store implements storage.Store on a Raft log. Every acknowledged Batch (an atomic
+// change of one transaction) is on the disks of a majority of the nodes. The Store
+// connects a Machine, which is the replicated state machine, to the data directory,
+// the other nodes and the Raft loop (loop.go).
 //
 // After a storage error, the Store accepts no more writes and closes the Failed channel. The process should then exit
 // and be restarted.
@@ -261,7 +263,9 @@ func (s *Store) openData() (err error) {
 		return errLostLog
 	}
 	if s.log.Last() > 0 {
-		// The previous process may have ended after creating the log, but before recording its name.
+		// The previous process may have ended after creating the log, but before
+		// recording its name. The log exists, so bootstrap has nothing to create,
+		// and only records a name if there is none.
 		if err := s.dir.bootstrap(func() error { return nil }); err != nil {
 			return err
 		}
@@ -344,7 +348,10 @@ func (s *Store) Lead(ctx context.Context) (leadership *Leadership, err error) {
 	return leadership, nil
 }
 
-// nodeHost adapts a Store to quorum.World and Host.
+// nodeHost adapts a Store to quorum.World and Host, the interfaces through which
+// Raft and the Machine call it. Take and Queue pass a write to the Raft loop; only
+// Take wakes the loop. Land passes on a completed proposal, so that its callbacks
+// run.
 type nodeHost Store
 
 var (

@@ -10,9 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/storage/links"
 )
 
-// View is a node's knowledge of its cluster at one moment. It combines the notes in the log, the state of the
-// connections, and the Raft status. Every status report, and every decision of the leader about membership, is derived
-// from a single View.
+// View is a node's knowledge of its cluster at one moment. It combines the notes in
+// the log (small key-value records, which name the members and their directories),
+// the state of the connections, and the Raft status. Every status report, and every
+// decision of the leader about membership, is derived from a single View.
 //
 // Operators identify nodes by name, whereas Raft identifies data directories by numeric id. A node that loses its disk
 // keeps its name, but gets a new directory with a new id.
@@ -38,9 +39,9 @@ type View struct {
 	peers           []links.Peer // the nodes to which this node keeps links, and this node
 	leader          Member       // zero if no leader is known
 
-	sharingNoted bool // the log has noteSharedLocks
-	groupsNoted  bool // the log has noteLockGroups
-	readsNoted   bool // the log has noteTracksReads
+	sharingNoted bool // the log records that all nodes support shared locks
+	groupsNoted  bool // the log records that all nodes support lock groups
+	readsNoted   bool // the log records that all nodes support the tracking of reads
 }
 
 // wants reports whether operators want the named node in the cluster.

@@ -9,6 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file has helpers with which a store validates a Batch and works out its row
+// locks. A Batch is one atomic change of a global transaction, such as adding a
+// branch. Its revision is the version of the transaction that it expects to find, so
+// 0 means that the transaction must not exist yet. A branch lists the rows that it
+// locks in its lock key, such as "stock:1,2;orders:7".
+
 // CheckBegin validates a Batch with revision 0, which must begin a transaction: it needs a global record whose id
 // matches the end of the XID. Batches with other revisions always pass.
 func CheckBegin(b *storage.Batch) error {
@@ -70,8 +76,11 @@ func Held(s *storage.State, normalize func(storage.RowKey) storage.RowKey) map[s
 // Untouched returns the number of leading branches of s whose row locks b does not change, so that a store can skip
 // them.
 //
-// The result is 0 unless b only appends branches, as in phase one, or only removes the last branches, as in a rollback.
-// A row belongs to the first branch that locks it, so neither operation moves a row to another branch.
+// The result is 0 unless b only appends branches, as in phase one, or only removes
+// the last branches, as in a rollback. A row belongs to the first branch that locks
+// it, so neither operation moves a row to another branch. The result is also 0 if b
+// starts or ends a rollback, because that changes the "rolling back" flag of every
+// lock (see Rolls).
 func Untouched(s *storage.State, b *storage.Batch) int {
 	n := len(s.Branches) - len(b.Remove)
 	if n <= 0 {

@@ -11,7 +11,9 @@ import (
 // Counts holds the statistics of a store: counters of its own writes, and the numbers that were last read from the
 // database or Redis server.
 type Counts struct {
-	// Batches counts the applied Batches, and Entries counts the writes that carried them.
+	// Batches counts the applied Batches (atomic changes of one transaction).
+	// Entries counts the writes to the server, each of which may carry several
+	// Batches.
 	Batches, Entries atomic.Uint64
 	// lastStats caches the last successful result of the query in Stats.
 	lastStats atomic.Pointer[storage.Stats]

@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Apply implements storage.Store's Apply on top of a store's Submit: it submits b and waits for the outcome. If ctx
-// ends while it waits, the error wraps storage.ErrUnknown.
+// Apply implements storage.Store's Apply on top of a store's Submit. It submits b,
+// an atomic change of one transaction, and waits for the outcome. If ctx ends while
+// it waits, b may still be written, so the error wraps storage.ErrUnknown.
 func Apply(ctx context.Context, b *storage.Batch, submit func(*storage.Batch, func(error)) error) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
@@ -181,9 +182,11 @@ func (q *Queue[R]) releaseWriter() {
 // Gather delays the next group to make it larger. A store with a single writer calls it between two groups, with the
 // number of requests that it has just answered.
 //
-// The callers of these requests are likely to submit their next step soon. Gather waits, for at most d, until that many
-// more requests have arrived. Otherwise the callers would split into two halves, each waiting for the group of the
-// other half. It does not wait if the queue is empty.
+// The callers of these requests are likely to submit their next request soon. Gather
+// waits, for at most d, until that many more requests have arrived. Without the
+// wait, the callers would split into two halves that take turns: one half would be
+// queued while the other half is being written. Gather does not wait if the queue is
+// empty.
 func (q *Queue[R]) Gather(answered int, d time.Duration) {
 	q.mu.Lock()
 	if len(q.waiting) == 0 || q.closed {

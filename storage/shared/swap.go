@@ -7,9 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Swaps implements storage.Movable's SwapNote, a compare-and-swap, for a store in which only one node writes. That node
-// compares the value itself, and then writes an ordinary note. This is atomic because Swaps runs only one swap at a
-// time.
+// Swaps implements storage.Movable's SwapNote, a compare-and-swap of a note, for a
+// store in which only one node writes. A note is a small key-value record that a
+// store keeps beside the transactions. The writing node compares the value itself,
+// and then writes the note unconditionally. This is atomic because Swaps runs only
+// one swap at a time.
 type Swaps struct{ busy chan struct{} }
 
 // NewSwaps returns Swaps for one store.

@@ -7,11 +7,16 @@ import (
 // maxCached is the largest number of transactions that a node caches.
 const maxCached = 100_000
 
-// recordCache is a write-through cache of transactions, keyed by XID. A group first locks the transactions' rows and
-// reads only their revisions. If a revision matches the cached record, the group need not read the rest of that
+// recordCache is a write-through cache of transactions, keyed by XID. It saves reads
+// for a group, which is a set of changes (Batches) that the store writes in one SQL
 // transaction.
 //
-// A Java coordinator does not increment revisions, so nothing is cached while one is present.
+// Every Qiao node increments a transaction's revision with each change. A group
+// first locks the transactions' rows and reads only their revisions. If a revision
+// matches the cached record, the group need not read the rest of that transaction.
+//
+// Seata's Java coordinator may use the same tables. It does not increment revisions,
+// so nothing is cached while it is present.
 type recordCache struct {
 	// javaPresent reports whether a Java coordinator is present.
 	javaPresent func() bool

@@ -13,6 +13,18 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
+// This file works out which rows to write for a group. A group is a set of Batches
+// (atomic changes of one global transaction each) that share one SQL transaction.
+// Once the group has accepted or refused each Batch, it holds the record of every
+// changed transaction twice: in g.before as it was read, and in g.after as it must
+// be stored. The code here compares the two.
+//
+// Transactions, branches and row locks are stored in Seata's global_table,
+// branch_table and lock_table, which Seata's Java coordinator may use at the same
+// time. Data for which Seata has no column goes into companion rows in qiao_global
+// and qiao_branch. A finished transaction leaves only a tombstone, a row that
+// records its outcome.
+
 // change lists the rows that a group must insert, update and delete. group.change computes it, and write.go turns it
 // into SQL. Each list is sorted by key, so that all nodes take the database's locks in the same order.
 type change struct {
@@ -39,8 +51,8 @@ type change struct {
 	// locks are deleted, and the branches whose locks are marked as rolling back. Each inner slice gets a statement of
 	// its own.
 	unlockChunks, markChunks [][]int64
-	lastIDs                  map[int64]int64 // the latest id used, by worker id
-	notes                    []storage.Note
+	lastIDs                  map[int64]int64 // the latest id used, by the worker id of the node that generated it
+	notes                    []storage.Note  // key-value records that the Batches write along with their changes
 }
 
 // finishedTx describes a finished transaction, for which a tombstone is written.
@@ -69,7 +81,7 @@ type lockRow struct {
 	// id is the id of the holding transaction.
 	id     int64
 	branch int64
-	// workRetryRollback is true if that transaction is rolling back.
+	// rollingBack is true if that transaction is rolling back.
 	rollingBack bool
 }
 
@@ -131,6 +143,9 @@ func (c *change) addTransaction(g *group, x string, before, after *record) {
 	case !before.Exists():
 		c.begun = append(c.begun, after)
 	case before.overwritten == protocol.StatusUnKnown && sameRow(&before.Global, &after.Global):
+		// The row in global_table stays as it is. That is not so if another program
+		// has overwritten the status there (before.overwritten): the row must then
+		// be written to restore the status.
 		c.companionOnly = append(c.companionOnly, after)
 	default:
 		// Find out whether the status is the only column that changes.
@@ -192,8 +207,10 @@ func (c *change) diffBranches(x string, before, after *record) {
 
 // collectLocks adds the row locks of transaction x to rows.
 //
-// For the rows that the group wants, holders is authoritative, and a row is skipped unless x is its holder there. The
-// record may list a lock that a Java coordinator has released, and has perhaps given to another transaction.
+// The record r may list a lock that a Java coordinator has released, and has perhaps
+// given to another transaction. For the rows that the group's new branches want to
+// lock, lock_table has been read, and holders has their real holders. Such a row is
+// skipped unless x is its holder.
 func (g *group) collectLocks(rows map[rowOwner]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
 	for row, branch := range g.heldRows(&r.State) {
 		if _, wanted := g.wantedRows[row]; !wanted || holders[row].xid == x {
@@ -202,8 +219,14 @@ func (g *group) collectLocks(rows map[rowOwner]lockRow, x string, r *record, hol
 	}
 }
 
-// diffLocks compares the row locks before and after the group. It records which transactions and branches release their
-// locks, and which locks are inserted. A row that moves to another branch is both released and inserted.
+// diffLocks compares the row locks before and after the group. It records which
+// transactions and branches release their locks, and which locks are inserted. A row
+// that moves to another branch is both released and inserted.
+//
+// For a transaction with many branches, before and after may omit the leading
+// branches, whose locks the group does not change. untouched has the number of
+// omitted branches by XID. Such a transaction may keep locks that after does not
+// show.
 func (c *change) diffLocks(before, after map[rowOwner]lockRow, untouched map[string]int) {
 	keepsLocks := make(map[string]bool)
 	for _, row := range after {
@@ -235,7 +258,7 @@ func (c *change) diffLocks(before, after map[rowOwner]lockRow, untouched map[str
 	})
 	c.markChunks = chunkBranches(before, func(row lockRow) bool { return slices.Contains(c.rollbackStarted, row.xid) })
 	if c.markChunks != nil {
-		c.rollbackStarted = nil
+		c.rollbackStarted = nil // markChunks covers these locks, so they need not be marked by XID too
 	}
 
 	// Insert the locks that are new, that move to another branch, or that are deleted along with their branch's other

@@ -11,6 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// A transaction is damaged if someone has edited its rows and left an invalid value,
+// such as an unknown branch type. The store refuses to change that transaction until
+// the rows are corrected, while other transactions go on. The errors in this file
+// tell the operator which column to correct.
+
 // recheckDamaged reads the known damaged transactions again, and resumes each transaction whose rows have been
 // corrected or removed.
 func (s *Store) recheckDamaged(ctx context.Context) error {

@@ -24,7 +24,8 @@ import (
 type dialect struct {
 	name string
 	// open creates a connection pool for SQL transactions that take up to timeout. A statement waits for a lock for at
-	// most a fifth of timeout.
+	// most a fifth of timeout. passwordNow, if not nil, returns the password for
+	// each new connection.
 	open func(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error)
 	// ddl is the script that creates the tables.
 	ddl string
@@ -35,9 +36,12 @@ type dialect struct {
 	// lockingJoin is true if SELECT … FOR UPDATE sees the latest rows of every joined table. One statement can then
 	// both lock and read transactions.
 	lockingJoin bool
-	// revisionsQuery is the start of the query with which a group validates its cached transactions. It selects each
-	// transaction's revision and fingerprint, and the data that a Java coordinator changes: the status and the number
-	// of branches. Branches are counted only for the ids that replace the %s.
+	// revisionsQuery is the start of the query with which the writer validates its
+	// cached transactions. It selects each transaction's revision (a version number)
+	// and fingerprint (the column seen, a hash of Qiao's last write). It also
+	// selects the data that Seata's Java coordinator changes if it shares the
+	// tables: the status and the number of branches. Branches are counted only for
+	// the ids that replace the %s; for other ids, the count is -1.
 	//
 	// revisionsLockClause follows FOR UPDATE, and names the table to lock if the database requires that.
 	revisionsQuery, revisionsLockClause string
@@ -65,9 +69,10 @@ type dialect struct {
 	timestampAffixes [2]string
 	// columnsQuery selects the length and collation of each character column.
 	columnsQuery string
-	// evidenceCharsetQuery selects the character set of the column qiao_global.evidence. unicodeCharset is the name of
-	// the character set that can hold any text. widenEvidence is the statement that converts the column to that
-	// character set, or "" if no statement can.
+	// evidenceCharsetQuery selects the character set of the column
+	// qiao_global.evidence, which holds error texts. unicodeCharset is the name of
+	// the character set that can hold any text. widenEvidence is the statement that
+	// converts the column to that character set, or "" if no statement can.
 	evidenceCharsetQuery, unicodeCharset, widenEvidence string
 	// indexesQuery lists the indexes in the form "table (column, column)". It is "" if the script defines its indexes
 	// inside CREATE TABLE.
@@ -184,7 +189,7 @@ var mysqlDialect = &dialect{
 		case 1366, 1267, 1977, 3854, 3988: // incorrect string value; character sets that cannot be compared or converted
 			return badCharset
 		}
-		if thousand := e.Number / 1000; thousand == 2 || thousand == 9 { // a proxy has lost its server, or cannot find one
+		if thousand := e.Number / 1000; thousand == 2 || thousand == 9 { // 2xxx and 9xxx: a proxy has lost its server, or cannot find one
 			return otherFailure
 		}
 		return statementRefused
@@ -263,9 +268,9 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*s
 		return nil, errors.New("the DSN names no database; write user:password@tcp(host:port)/database")
 	}
 	cfg.MultiStatements = true
-	cfg.MaxAllowedPacket = 0  // use the server's limit
-	cfg.RejectReadOnly = true // disconnect from a former primary after a failover
-	cfg.ClientFoundRows = true
+	cfg.MaxAllowedPacket = 0        // use the server's limit
+	cfg.RejectReadOnly = true       // disconnect from a former primary after a failover
+	cfg.ClientFoundRows = true      // count the rows that an UPDATE matches, even if it leaves them unchanged
 	cfg.Logger = &mysql.NopLogger{} // the returned errors say everything that matters
 	// Set network timeouts, because the driver's COMMIT cannot be canceled through a context.
 	setDefault(&cfg.Timeout, timeout)
@@ -281,8 +286,10 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*s
 	if err != nil {
 		return nil, err
 	}
-	// The session timeouts ensure that the locks of a disconnected node are released soon. Strict mode is needed
-	// because the server would otherwise store a question mark for a character that a table cannot hold.
+	// The session timeouts ensure that the locks of a disconnected node are released
+	// soon. Strict mode is needed because the server would otherwise store a
+	// question mark for a character that a table cannot hold. Only MariaDB 10.3 and
+	// later execute the SQL comment that starts with M!100300.
 	setting := fmt.Sprintf("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;"+
 		"SET SESSION sql_mode=CONCAT(@@sql_mode,',STRICT_ALL_TABLES'), innodb_lock_wait_timeout=%[1]d, lock_wait_timeout=%[1]d, wait_timeout=%[2]d /*M!100300 , idle_transaction_timeout=%[3]d */",
 		seconds(timeout/5), seconds(2*timeout+maxIdleTime), seconds(2*timeout))

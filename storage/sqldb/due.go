@@ -10,6 +10,21 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// This file finds the transactions that are due for a timeout or a retry. Normally
+// these are the rows of qiao_global whose due_at has passed. Two things complicate
+// that.
+//
+// Several Qiao nodes may share the database, and a hash of the id assigns each
+// transaction to one node. A node therefore reads extra rows, and drops the
+// transactions of other nodes. It also drops damaged transactions, whose rows were
+// edited and are invalid.
+//
+// Seata's Java coordinator may share the tables too. It does not maintain
+// qiao_global, so the transactions that it began or decided, called strays, need a
+// separate query on global_table. The column qiao_global.decided holds the status
+// that Qiao wrote last. If global_table has a different status, another program has
+// written it.
+
 const (
 	// timeoutGrace delays the timeout of a transaction while a Java coordinator is present. Java commits in two steps, and
 	// writes the second without checking whether the transaction has timed out since the first.
@@ -95,8 +110,9 @@ func (s *Store) dueCandidates(ctx context.Context, now int64, limit int) ([]dueT
 	return due, nil
 }
 
-// listLaterDue lists the due transactions that follow oldest. Due calls it when most of the oldest due transactions
-// belong to another node that has fallen behind.
+// listLaterDue lists the due transactions that follow oldest, the last entry of the
+// first page. dueCandidates calls it when most of that page belongs to another node
+// that has fallen behind.
 //
 // That backlog may be very long, so each call resumes where the previous call stopped. It reads at most limit
 // transactions, and stops early once it has found wanted transactions that belong to this node.
@@ -106,6 +122,8 @@ func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransacti
 		after = *cursor
 	}
 	due, err := s.listDue(ctx, now, after, limit, javaPresent)
+	// more is true if the list may continue after the last returned transaction.
+	// Otherwise the next call starts over.
 	more := err == nil && len(due) == limit
 	for i, d := range due {
 		if s.owns(d) {

@@ -12,12 +12,24 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// This file interprets foreign writes: changes that other programs, above all a Java coordinator, make to Seata's own
-// ("stock") tables.
+// This file interprets foreign writes: changes that other programs, above all
+// Seata's Java coordinator, make to Seata's own ("stock") tables global_table,
+// branch_table and lock_table.
+//
+// With every write, Qiao stores in its own table qiao_global a hash of the
+// transaction's stock data (record.fingerprint), and the status that it wrote
+// (record.decided). If the hash no longer matches when the transaction is read,
+// there was a foreign write. For example, Qiao began the transaction, and Java has
+// since set its status to Committing.
 
-// adoptForeignWrite updates the record if another program has changed the transaction since Qiao last wrote it. The
-// change counts as one Batch: the revision is incremented, and the due time and lock flags are adjusted to the new
-// status.
+// adoptForeignWrite updates the record if another program has changed the
+// transaction since Qiao last wrote it. The change counts like one of Qiao's own:
+// the revision (the transaction's version number) is incremented, and the due time
+// and lock flags are adjusted to the new status.
+//
+// DueAt is when the coordinator next looks at the transaction. 0 means never, hence
+// the max with 1. The time of the begin lies in the past, so it makes the
+// transaction due immediately.
 func (r *record) adoptForeignWrite() {
 	if r.fingerprint == r.stockFingerprint() {
 		return
@@ -32,7 +44,7 @@ func (r *record) adoptForeignWrite() {
 		r.overwritten = g.Status
 		g.Status = r.decided
 		g.DueAt = max(1, g.BeganAt)
-	case g.Status == protocol.StatusBegin:
+	case g.Status == protocol.StatusBegin: // still undecided, so it is due at its timeout
 		if g.DueAt == 0 {
 			g.DueAt = max(1, g.Deadline())
 		}
@@ -87,9 +99,10 @@ func isSaga(s *storage.State) bool {
 	return strings.HasPrefix(s.Global.Name, "$Saga_")
 }
 
-// outcomeIfRemoved returns the outcome to assume if the transaction later disappears without a tombstone, or
-// StatusUnKnown if it cannot be inferred. Java removes only transactions that it has finished, so a transaction that
-// was committing, for example, has committed.
+// outcomeIfRemoved returns the outcome to assume if the transaction later disappears
+// without a tombstone (Qiao's record of an outcome), or StatusUnKnown if it cannot
+// be inferred. Java removes only transactions that it has finished, so a transaction
+// that was committing, for example, has committed.
 func outcomeIfRemoved(s *storage.State) protocol.GlobalStatus {
 	switch status := s.Global.Status; {
 	case isSaga(s): // a saga's decision may still be reversed

@@ -11,10 +11,17 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// group holds several Batches that share one SQL transaction, and the data needed to decide them.
+// group holds several Batches that share one SQL transaction, and the data needed to
+// decide them. A Batch is an atomic change of one global transaction. It names the
+// revision (version number) of the transaction that it expects, and 0 if it begins
+// the transaction.
 //
-// The writer first calls read, which locks the transactions' rows and loads their state. decide then accepts or refuses
-// each Batch, without I/O, and change computes the resulting writes. A refused Batch changes nothing.
+// The writer first calls read, which locks the transactions' rows and loads their
+// state. decide then accepts or refuses each Batch, without I/O, and change computes
+// the resulting writes. For example, if two Batches lock the same row for different
+// transactions, the first is accepted and the second is refused. A refused Batch
+// changes nothing. The error storage.ErrMoved means that the transaction is no
+// longer in the state that the Batch expects.
 type group struct {
 	batches []*storage.Batch
 	// results has the outcome of each Batch: nil, unless it was refused.
@@ -35,7 +42,9 @@ type group struct {
 	storedHolders map[storage.RowKey]holder
 	// wantedRows is the set of all rows that the group wants to lock.
 	wantedRows map[storage.RowKey]struct{}
-	// untouched maps an XID to the number of leading branches whose row locks the group does not change: see large.go.
+	// untouched maps an XID to the number of leading branches whose row locks the
+	// group does not change. heldRows skips these branches, to save time in large
+	// transactions.
 	untouched map[string]int
 	// classes maps row keys that the database treats as equal to one representative. The keys of holders, storedHolders
 	// and wantedRows are such representatives.
@@ -51,15 +60,17 @@ type group struct {
 	uncached bool
 }
 
-// record is a transaction as it is stored in the database: its state, plus the bookkeeping that is needed to detect and
-// interpret writes of other programs.
+// record is a transaction as it is stored in the database: its state, plus the
+// bookkeeping that is needed to detect and interpret writes of other programs, such
+// as Seata's Java coordinator.
 type record struct {
 	storage.State
 	// created maps branch ids to creation times in Unix microseconds, which increase in the order of the branches.
 	// Successive records share the map, so it may contain removed branches.
 	created map[int64]int64
-	// fingerprint is the stockFingerprint at the time when Qiao last wrote the transaction. It is stored in the column
-	// qiao_global.seen.
+	// fingerprint is a hash of the transaction's data in Seata's tables
+	// (stockFingerprint), from when Qiao last wrote the transaction. It is stored in
+	// the column qiao_global.seen.
 	fingerprint int64
 	// decided is the status that Qiao last gave the transaction, or 0 if none. outcome is the outcome to report if
 	// another program removes the transaction, or 0 if it cannot be inferred.
@@ -162,6 +173,8 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 		}
 		r = &record{}
 	}
+	// The revision may match although the state differs, if a database failover has
+	// lost writes.
 	if b.Contradicts(&r.State) {
 		return storage.ErrMoved
 	}
@@ -196,7 +209,8 @@ func (g *group) updateHolders(x string, before, after *storage.State, wanted []s
 			delete(g.holders, row)
 		}
 	}
-	// Add the newly locked rows.
+	// Add the newly locked rows. The same Batch may also have released them, and
+	// heldAfter then lacks them.
 	for _, row := range wanted {
 		row = g.classes.representative(row)
 		if heldAfter[row] != 0 {
@@ -252,7 +266,9 @@ func (r *record) successor(next storage.State, batch *storage.Batch, dbMicros in
 		b := &next.Branches[i]
 		created, known := r.created[b.ID]
 		if !known {
-			// Use the database's clock, as Java does, because the nodes' clocks may differ.
+			// Use the database's clock, as Java does, because the nodes' clocks may
+			// differ. Branches are sorted by this time when they are read, so it
+			// must exceed the time of the previous branch.
 			created = max(cmp.Or(dbMicros, b.RegisteredAt*1000), last+1)
 		}
 		n.created[b.ID] = created

@@ -17,6 +17,19 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file has the queries with which the writer loads a group. A group is a set of
+// Batches (atomic changes of one global transaction each) that are written in one
+// SQL transaction. Before it can accept or refuse the Batches, the writer must know
+// their transactions' current state, the holders of the rows that they want to lock,
+// and whether a transaction has finished and left a tombstone (a row with its
+// outcome).
+//
+// Seata's Java coordinator may use global_table, branch_table and lock_table at the
+// same time. Its changes are called foreign writes. Qiao keeps two extra values for
+// each transaction in qiao_global: a revision, which every Qiao node increments with
+// each change, and a fingerprint, a hash of the data that Qiao last wrote to Seata's
+// tables. They show whether a cached record is still current.
+
 // querier runs SQL statements. It is implemented by *sql.DB, *sql.Tx, *transaction and retryingQuerier.
 type querier interface {
 	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
@@ -132,7 +145,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 
 	foreignWrite := false
 	queries := slices.Concat(
-		[]rowQuery{s.node.java.traceQuery(&g.dbMicros)},
+		[]rowQuery{s.node.java.traceQuery(&g.dbMicros)}, // looks for Java coordinators, and reads the database's clock
 		g.lockQueries(d, cached, uncachedXIDs, &foreignWrite),
 		d.fullRecordQueries(uncachedXIDs, g.before),
 		tombstoneQueries(d, begun, g.tombstones),
@@ -162,6 +175,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 func (g *group) splitBegins(xids []string) (begun []int64, others []string) {
 	begins := make(map[string]int64)
 	for _, b := range g.batches {
+		// A nonzero Resume means that the transaction is imported from another store.
 		plainBegin := b.Revision == 0 && b.Resume == 0 && b.Global != nil && len(b.Add) == 0
 		if plainBegin {
 			begins[b.XID] = b.Global.ID
@@ -179,7 +193,7 @@ func (g *group) splitBegins(xids []string) (begun []int64, others []string) {
 
 // readRest runs the queries that depend on the results of the first queries. It reads the transactions whose cached
 // record was stale, the locks of branches that other programs have registered, and the tombstones of missing
-// transactions. It also adopts foreign writes.
+// transactions. It also brings the records up to date with foreign writes.
 //
 // cached holds the cached records, and uncachedXIDs lists the transactions that have been read in full.
 func (g *group) readRest(ctx context.Context, tx querier, s *Store, cached map[string]*record, uncachedXIDs []string) error {
@@ -347,6 +361,8 @@ func holderQueries(d *dialect, wanted []storage.RowKey, holders map[storage.RowK
 	})
 }
 
+// selectLocks is the start of a query for row locks, with their holders' statuses.
+// The %s takes an index hint.
 const selectLocks = `SELECT l.row_key, COALESCE(l.xid,''), l.branch_id, COALESCE(g.status,0)
 	FROM lock_table l%s LEFT JOIN global_table g ON g.xid = l.xid`
 
@@ -364,6 +380,10 @@ func (d *dialect) selectRecords(where string) string {
 	return fmt.Sprintf(selectRecords, d.branchCreatedMicros) + where
 }
 
+// selectRecords returns one row for each branch, or one row with a NULL branch_id if
+// a transaction has no branches. The %s takes the expression for the creation time
+// of a branch that has no row in qiao_branch. If q.freed is set, no branch holds
+// locks, whatever p.locked says.
 const selectRecords = `SELECT g.xid, COALESCE(g.transaction_id,0), g.status, COALESCE(g.application_id,''),
 	COALESCE(g.transaction_service_group,''), COALESCE(g.transaction_name,''), COALESCE(g.timeout,0), COALESCE(g.begin_time,0),
 	COALESCE(g.application_data,''),

@@ -10,9 +10,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// An idempotency key (storage.Claim) is stored as two rows of qiao_note, so that it needs no table of its own. The
-// first row is keyed by the key's name, and its primary key decides a race between two nodes. The second row is keyed
-// by the expiry time, so that expired keys can be found.
+// A client may begin a transaction with an idempotency key, so that a repeated begin
+// finds the first transaction. The key's record (storage.Claim) arrives in the
+// Batch, or atomic change, that begins the transaction. The store checks and writes
+// the keys of a whole group of Batches in one SQL transaction.
+//
+// A key is stored as two rows of qiao_note, the store's general key-value table, so
+// that it needs no table of its own. The first row is keyed by the key's name, and
+// its primary key decides a race between two nodes. The second row is keyed by the
+// expiry time, so that expired keys can be found.
 const (
 	noteIdempotency       = "claim"
 	noteIdempotencyExpiry = "claim expiry"
@@ -75,7 +81,7 @@ func (w *writer) writeIdempotencyKeys(ctx context.Context, tx querier, cw *chang
 		if err != nil {
 			return fmt.Errorf("read the expired idempotency keys: %w", err)
 		}
-		if n < maxPurged {
+		if n < maxPurged { // otherwise more keys may have expired, so the next group with new keys purges again
 			w.keysPurgedAt = g.batchMillis
 		}
 	}

@@ -11,16 +11,26 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
+// If the response to a COMMIT is lost, the writer does not know whether its SQL
+// transaction took effect. To find out, each SQL transaction of the writer (a group)
+// also writes an increasing commit number to one row of qiao_ids, the commit mark.
+// After a lost response, the writer reads the mark on another connection. For
+// example, if the group wrote 108 and the mark still has 106, the group was rolled
+// back and can be retried.
+
 // prepareMark creates this writer's commit mark, unless it exists already for the node's current worker id.
 //
-// The mark is a row of qiao_ids to which every group writes a new number. If the response to a COMMIT is lost, the
-// number shows whether the commit succeeded (see resolveCommit). The row is created in advance, so that it can be
-// locked. Its key is -1-n for worker n, which cannot collide with real worker ids, because these are never negative.
+// The row is created in advance, so that it can be locked. The other rows of
+// qiao_ids are keyed by worker id, the number that a node leases to keep its ids
+// unique. The mark's key is -1-n for worker n, which cannot collide with them,
+// because worker ids are never negative.
 func (w *writer) prepareMark(ctx context.Context) error {
 	mark := -1 - int64(w.s.node.WorkerID())
 	if mark == w.markKey {
 		return nil
 	}
+	// Start from the clock, so that the numbers differ from those of an earlier
+	// owner of this worker id. Commit numbers must be even.
 	commitNumber := 2 * time.Now().UnixMicro()
 	st := w.s.dialect.statement("INSERT INTO qiao_ids (worker,last_id) VALUES (").params(mark, commitNumber)
 	if _, err := st.add(")"+w.s.dialect.upsert("worker", []string{"last_id"})).exec(ctx, w.s.db); err != nil {
@@ -106,6 +116,7 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, exists bo
 	if err != nil {
 		return last, exists, err
 	}
+	// The expression adds 1 to an even number, and subtracts 1 from an odd number.
 	toggle := s.dialect.statement("UPDATE qiao_ids SET last_id=last_id+1-2*(last_id%2) WHERE worker=").number(mark)
 	if _, err := toggle.exec(ctx, tx); err != nil {
 		return last, exists, err
@@ -119,9 +130,10 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, exists bo
 
 // readConfirmed calls read, and ensures that the result also holds after a failover.
 //
-// Normally it calls read once. If this node's latest commit was not acknowledged, read may have seen data that no
-// replica has yet. readConfirmed then waits for replication with readMark, and reads again, because the wait may have
-// ended on a new primary that lacks the data.
+// Normally it calls read once. If this node's latest commit was not acknowledged,
+// s.unconfirmedMark is not 0, and read may have seen data that no replica has yet.
+// readConfirmed then waits for replication with readMark, and reads again, because
+// the wait may have ended on a new primary that lacks the data.
 func (s *Store) readConfirmed(ctx context.Context, read func() error) error {
 	for {
 		before := s.unconfirmedMark.Load()

@@ -307,7 +307,8 @@ func (j *javaTracker) forgetHold(w workKind, at time.Time) {
 }
 
 // recordTrace records that a Java coordinator was present at stamp, in Unix seconds. clock is the database's current
-// time, in Unix milliseconds. A new trace empties the cache.
+// time, in Unix milliseconds. A new trace empties the cache of transactions, which
+// Java may have changed.
 func (j *javaTracker) recordTrace(stamp, clock int64) {
 	latestPlausible := clock/1000 + maxAheadSeconds
 	j.mu.Lock()
@@ -340,9 +341,10 @@ func (j *javaTracker) recordForeignWrite(clock int64) {
 	}
 }
 
-// traceQuery returns the query with which every group checks for Java coordinators. The check is timely because a Java
-// coordinator takes rows of distributed_lock before it serves a client. The query also stores the database's time in
-// *micros.
+// traceQuery returns the query with which the writer checks for Java coordinators in
+// each of its SQL transactions. The check is timely because a Java coordinator takes
+// rows of distributed_lock before it serves a client. The query also stores the
+// database's time in *micros.
 func (j *javaTracker) traceQuery(micros *int64) rowQuery {
 	st := j.node.s.dialect.statement("SELECT lock_value, " + j.node.s.dialect.nowMicros + " FROM distributed_lock")
 	return rowQuery{inList(st.add(" WHERE lock_key IN "), workKinds), func(rows *sql.Rows) error {

@@ -8,16 +8,24 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
-// fewBranches is the number of branches up to which every step looks at all branches of its transaction. Larger
-// transactions use the shortcuts in this file. A transaction takes a step (a Batch) for each branch, so its cost would
-// otherwise grow quadratically.
+// fewBranches is the number of branches up to which every step looks at all branches
+// of its transaction. A step is one Batch, an atomic change of the transaction, and
+// a group is a set of Batches that share an SQL transaction.
+//
+// Larger transactions use the shortcuts in this file. A transaction takes a step for
+// each branch, so its cost would otherwise grow quadratically. For example, a step
+// that adds the 500th branch need not look at the row locks of the first 499. These
+// leading branches are called untouched.
 const fewBranches = 16
 
-// mustCountBranches reports whether the group must count the branch rows of r before it applies b. Counting detects branches
-// that another program has added without leaving a trace.
+// mustCountBranches reports whether the group must count the rows of the cached
+// transaction r in branch_table before it applies b. Counting detects branches that
+// another program, such as Seata's Java coordinator, has added unnoticed.
 //
-// Every change of status counts the rows. Other steps count less often the more branches there are: with 48 branches,
-// every fourth step does. The end of a transaction has a separate check, in changeWriter.deleteFinished.
+// Every change of status counts the rows. A step that leaves the transaction's own
+// record alone (b.Global is nil) never does. Other steps count less often the more
+// branches there are: with 48 branches, every fourth step does. The end of a
+// transaction has a separate check, in changeWriter.deleteFinished.
 func mustCountBranches(r *record, b *storage.Batch) bool {
 	if b.Global == nil {
 		return false
@@ -48,7 +56,10 @@ func (g *group) skipUntouched() {
 	}
 }
 
-// heldRows is like shared.Held, but omits the untouched branches, and the wanted rows that the untouched branches hold.
+// heldRows maps the rows that s has locked to the first branch that locks each, and
+// ignores the untouched branches. It also omits a row that a new branch of the group
+// wants, if lock_table (g.storedHolders) shows that an untouched branch holds it
+// already.
 //
 // The result may include a row that is not wanted, and that both a removed branch and an untouched branch lock. That
 // row stays locked, because locks are deleted by branch id, and its lock belongs to the untouched branch.

@@ -11,6 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// A node has a single writer, which writes the queued Batches (changes of one global
+// transaction each) in groups, one SQL transaction for each group. If another
+// database session keeps a row of one transaction locked, for example an operator's
+// forgotten SELECT FOR UPDATE, every group that includes this transaction waits.
+// This file keeps such a transaction from stopping all writes.
+
 // errLockTimeout reports that another session has held a lock for longer than the lock timeout.
 var errLockTimeout = errors.New("another session keeps rows of the store's tables locked; find it in information_schema.innodb_trx " +
 	"(MySQL, MariaDB) or pg_stat_activity (PostgreSQL), and end it")
@@ -29,9 +35,10 @@ const maxLockTimeouts = 10_000
 
 // stopAfterLockTimeout reports whether to stop retrying batches that have timed out on a lock.
 //
-// A group of several Batches always stops, so that the writer can split it. For a single Batch, the transaction is
-// remembered as blocked, and the Batch is retried only while no other request is waiting. othersWaiting reports whether
-// requests are waiting outside the queue.
+// A group of several Batches always stops, so that the writer can split it. For a
+// single Batch, the transaction is remembered as blocked, and the Batch is retried
+// only while no other request is waiting. othersWaiting is true if requests may be
+// waiting outside the queue, as the rest of a split group does.
 func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, othersWaiting bool) bool {
 	if len(batches) > 1 {
 		return true

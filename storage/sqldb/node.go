@@ -19,8 +19,10 @@ import (
 // its place, under the same address. This coordinator must stop.
 var ErrLeaseLost = shared.ErrLeaseLost
 
-// node represents this coordinator among the coordinators that share the database. It implements shared.Leases. Its
-// lease on a worker id is a row of qiao_node, which expires by the database's clock.
+// node represents this coordinator among the coordinators that share the database.
+// It implements shared.Leases. Each node leases a worker id, which forms the high
+// bits of the transaction and branch ids that it generates, and so keeps them
+// unique. The lease is a row of qiao_node, which expires by the database's clock.
 type node struct {
 	*shared.Node
 	s *Store
@@ -38,13 +40,16 @@ type node struct {
 	until time.Time
 }
 
-// join checks for Java coordinators, and then leases an unused worker id.
+// join checks whether Seata's Java coordinators use the same tables, and then leases
+// an unused worker id.
 func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	n := &node{s: s, token: rand.Text(), address: cfg.Address, lease: cfg.Lease}
 	n.Node = shared.NewNode(shared.Config{Server: "the database", Address: cfg.Address, Lease: cfg.Lease, Logger: cfg.Logger}, n)
 	n.java = newJavaTracker(n, cfg)
-	// Detection may have to wait, so do it before taking the lease, which could expire meanwhile.
-	unsure, err := n.java.detect(ctx, true)
+	// Detection may have to wait, so do it before taking the lease, which could
+	// expire meanwhile. If the first look is inconclusive, wait until a running Java
+	// coordinator must have written to distributed_lock, and look again.
+	unsure, err := n.java.detect(ctx, true /* first */)
 	if err != nil {
 		return nil, err
 	}
@@ -52,15 +57,17 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 		if sleep.For(ctx, javaPeriod) != nil {
 			return nil, ctx.Err()
 		}
-		if _, err := n.java.detect(ctx, false); err != nil {
+		if _, err := n.java.detect(ctx, false /* first */); err != nil {
 			return nil, err
 		}
 	}
 	return n, n.Join(ctx)
 }
 
-// Twins implements shared.Leases. It first deletes the expired leases with this node's address. If their process has
-// only stalled, and not crashed, its next renewal then shows that it has been replaced.
+// Twins implements shared.Leases. It counts the other nodes that have this node's
+// address. It first deletes the expired leases with that address. If their process
+// has only stalled, and not crashed, its next renewal then shows that it has been
+// replaced.
 func (n *node) Twins(ctx context.Context) (int, error) {
 	deleteExpired := n.s.dialect.statement("DELETE FROM qiao_node WHERE address=").param(n.address).add(" AND expires_at<" + n.s.dialect.nowMillis)
 	if _, err := deleteExpired.exec(ctx, retryingQuerier{n.s}); err != nil {
@@ -228,7 +235,9 @@ func (n *node) checkWritable() error {
 		(time.Since(n.until) + n.lease).Round(time.Second), cmp.Or(n.Trouble(), context.DeadlineExceeded))
 }
 
-// checkReachable returns an error while the database is known to be unreachable, so that callers fail fast.
+// checkReachable returns an error while the database is known to be unreachable, so
+// that callers fail fast. That is the case once the last renewal has failed
+// (Trouble) and the node may no longer write.
 func (n *node) checkReachable() error {
 	if n.Trouble() == nil {
 		return nil

@@ -9,6 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file implements storage.Movable, which gives access to notes and lets a store
+// be copied to another store. A note is a small key-value record that is kept beside
+// the transactions, such as an operator's account. It is identified by its kind and
+// its key. An empty value means that the note does not exist.
+
 var (
 	_ storage.Movable = (*Store)(nil)
 	_ storage.Keeper  = (*Store)(nil)
@@ -30,7 +35,9 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	return nil
 }
 
-// SwapNote implements storage.Movable.
+// SwapNote implements storage.Movable. It is a compare-and-swap: it writes n only if
+// the note's value is old, and returns storage.ErrMoved if the note has neither the
+// old nor the new value.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	err := errors.Join(s.checkOpen(ctx), s.node.checkWritable(), s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key))
 	if err != nil {
@@ -114,8 +121,9 @@ func (s *Store) serviceGroupStatement(n storage.Note) (*statement, error) {
 	if s.dialect != postgresqlDialect {
 		return st.add(s.dialect.upsert("vGroup,namespace,cluster", []string{"cluster"})), nil
 	}
-	// In Seata's script for PostgreSQL, vGroup alone is the primary key, so the latest cluster replaces the previous
-	// cluster.
+	// In Seata's script for PostgreSQL, vGroup alone is the primary key, so the
+	// latest cluster replaces the previous cluster. The UPDATE does that if the
+	// INSERT was skipped. It changes nothing if the wanted row exists.
 	st.add(" ON CONFLICT DO NOTHING; UPDATE vgroup_table SET namespace=").param(g.Namespace).add(", cluster=").param(g.Cluster)
 	st.add(" WHERE vGroup=").param(g.Name).add(" AND NOT EXISTS (SELECT 1 FROM vgroup_table WHERE vGroup=").param(g.Name)
 	return st.add(" AND namespace=").param(g.Namespace).add(" AND cluster=").param(g.Cluster).add(")"), nil
@@ -150,8 +158,8 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 	return notes, nil
 }
 
-// Kept implements storage.Keeper. It returns state as this store would keep it, with the texts adapted to their
-// columns.
+// Kept implements storage.Keeper. It returns state as this store would keep it, with
+// the name, the labels and the error text (Evidence) adapted to their columns.
 func (s *Store) Kept(state storage.State) storage.State {
 	w := &changeWriter{asciiEvidence: s.asciiEvidence}
 	g := &state.Global
@@ -161,7 +169,8 @@ func (s *Store) Kept(state storage.State) storage.State {
 	return state
 }
 
-// Outcomes implements storage.Movable.
+// Outcomes implements storage.Movable. It calls f with the outcome of each finished
+// transaction that is still recorded.
 func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) error {
 	for after := int64(0); ; {
 		if err := s.checkOpen(ctx); err != nil {
@@ -190,7 +199,8 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 	}
 }
 
-// Others implements storage.Movable. A node that has died is listed until its lease expires.
+// Others implements storage.Movable. It lists the other nodes that use the database.
+// A node that has died is listed until its lease expires.
 func (s *Store) Others(ctx context.Context) ([]storage.Node, error) {
 	if err := s.checkOpen(ctx); err != nil {
 		return nil, err

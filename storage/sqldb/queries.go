@@ -14,6 +14,18 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file has the store's read methods. Three things can make a read more than a SELECT.
+//
+// Seata's Java coordinator may have changed a transaction in the shared tables. With
+// every write, Qiao stores a hash of the data in Seata's tables, the fingerprint. If
+// the hash of the current data (stockFingerprint) differs, the read first stores the
+// change as a new revision (version) of the transaction.
+//
+// A transaction may be damaged, which means that its rows were edited and are invalid.
+//
+// After a COMMIT of this node whose response was lost, a read may see data that no
+// replica has yet. readConfirmed then waits for replication, and repeats the read.
+
 // Load implements storage.Store.
 func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	if err := s.checkOpen(ctx); err != nil {
@@ -48,7 +60,8 @@ func (s *Store) load(ctx context.Context, x string) (storage.State, error) {
 		return r.resolveState(ctx, s)
 	}
 
-	// The transaction is not open, so look for its tombstone.
+	// The transaction is not open, so look for its tombstone, the row that records
+	// its outcome.
 	_, id, err := xid.Parse(x)
 	if err != nil {
 		return storage.State{}, nil // no transaction has a malformed XID
@@ -90,7 +103,9 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		state = storage.State{}
 		damaged = nil
 		overwritten = protocol.StatusUnKnown
-		// A group with one empty Batch locks and reads the transaction, and adopts the foreign write.
+		// Reuse the writer's code: reading a group with one empty change (Batch)
+		// locks and loads the transaction, and adjusts its record to the other
+		// program's write.
 		g := &group{uncached: true, batches: []*storage.Batch{{XID: x}}, results: make([]error, 1), wanted: make([][]storage.RowKey, 1)}
 		if err := g.read(ctx, tx, s); err != nil {
 			return err
@@ -109,11 +124,11 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		state = r.State
 		w := s.newChangeWriter(ctx, tx)
 		overwritten = r.overwritten
-		if overwritten != protocol.StatusUnKnown {
-			w.writeGlobals(nil, []*record{r})
+		if overwritten != protocol.StatusUnKnown { // the other program reversed the decision, so restore the status
+			w.writeGlobals(nil /* begun */, []*record{r})
 		}
-		w.writeCompanions([]*record{r})
-		if isCommit(r.Global.Status) { // Java may have died before it deleted the locks
+		w.writeCompanions([]*record{r}) // the row in qiao_global, with the revision and the fingerprint
+		if isCommit(r.Global.Status) {  // Java may have died before it deleted the locks
 			whereIn(w, s.dialect.deletePrefix("lock_table", s.indexes.xid)+"xid IN ", []string{x})
 		}
 		w.flush()
@@ -164,6 +179,8 @@ func (s *Store) checkLocks(ctx context.Context, x string, rows []storage.RowKey)
 	if err != nil {
 		return s.wrapFailure("check the row locks", err)
 	}
+	// Under the column's collation, different strings such as "a" and "A" may be the
+	// same key. Compare the keys by one representative of each such class.
 	wantedAndLocked := slices.AppendSeq(slices.Clone(rows), maps.Keys(holders))
 	classes, err := s.rowKeys.classes(ctx, retryingQuerier{s}, s.dialect, wantedAndLocked)
 	if err != nil {

@@ -10,6 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file cleans up after Seata's Java coordinator when it shares the tables. Java
+// does not know Qiao's own tables. When it finishes a transaction, it leaves behind
+// Qiao's companion rows in qiao_global and qiao_branch, and writes no tombstone (the
+// row in qiao_tombstone that records a finished transaction's outcome). It can also
+// leave branches and row locks that belong to no transaction.
+
 const (
 	// foreignTombstoneTTL is the lifetime of the tombstone for a transaction that another program has removed.
 	foreignTombstoneTTL = 3 * time.Minute
@@ -164,7 +170,8 @@ func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 		now := time.Now()
 		r := &record{decided: status}
 		r.XID = first.xid
-		// Use a revision that the transaction cannot have had before, because nodes may have cached an old revision.
+		// Use a revision (version number) that the transaction cannot have had
+		// before, because nodes may have cached an old revision.
 		r.Revision = uint64(now.UnixMilli())
 		r.Global.ID = first.id
 		r.Global.Status = status
@@ -173,7 +180,7 @@ func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 		r.Global.TimeoutMillis = 60_000
 		r.Global.DueAt = now.UnixMilli()
 		r.outcome = outcomeIfRemoved(&r.State)
-		w.writeGlobals([]*record{r}, nil)
+		w.writeGlobals([]*record{r}, nil /* updated */)
 		w.writeCompanions([]*record{r})
 		w.flush()
 		return w.err
@@ -195,6 +202,7 @@ func revivedAs(outcome protocol.GlobalStatus, branches []lateRegistration) proto
 	case protocol.StatusTimeoutRollbacked:
 		return protocol.StatusTimeoutRollbackRetrying
 	case protocol.StatusCommitted:
+		// Only AT branches can be committed asynchronously.
 		for i := range branches {
 			if branches[i].typ != protocol.TypeAT.String() {
 				return protocol.StatusCommitRetrying

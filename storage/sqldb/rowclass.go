@@ -123,7 +123,7 @@ func (c keyComparison) weighAll(ctx context.Context, q querier, d *dialect, rows
 func (c keyComparison) weigh(ctx context.Context, q querier, d *dialect, rows []storage.RowKey) ([]string, error) {
 	length := ""
 	if c.ignoresTrailingSpaces {
-		length = fmt.Sprintf(" AS CHAR(%d)", c.characters)
+		length = fmt.Sprintf(" AS CHAR(%d)", c.characters) // pads all keys with spaces to the same length
 	}
 	st := d.statement("")
 	for i, row := range rows {
@@ -153,14 +153,18 @@ func (c keyComparison) weigh(ctx context.Context, q querier, d *dialect, rows []
 	return weights, nil
 }
 
-// classify computes g.classes for all row keys that concern the group: the wanted rows, the rows that its transactions
-// hold, and the rows found in lock_table. It then replaces the keys of g.holders and g.wantedRows with their
-// representatives, and sets g.storedHolders.
+// classify prepares a group, the changes that share one SQL transaction, for
+// comparing row keys in memory. It computes g.classes for all row keys that concern
+// the group: the rows that it wants to lock, the rows that its transactions hold,
+// and the rows found in lock_table. It then replaces the keys of g.holders and
+// g.wantedRows with their representatives, and sets g.storedHolders.
 func (g *group) classify(ctx context.Context, q querier, d *dialect, c keyComparison) error {
 	rows := g.collectWantedRows()
 	for row := range g.holders {
 		rows = append(rows, row)
 	}
+	// g.untouched counts a transaction's leading branches whose locks the group does
+	// not change, and never compares.
 	for _, r := range g.before {
 		for row := range shared.HeldFrom(&r.State, g.untouched[r.XID], shared.Itself) {
 			rows = append(rows, row)

@@ -38,8 +38,8 @@ type Config struct {
 	PasswordNow func() string
 	// Address is the host:port at which clients and other nodes reach this node.
 	Address string
-	// Lease is how long a node keeps its worker id, and its share of timeouts and retries, without a renewal. The
-	// default is 6 s.
+	// Lease is how long a node keeps its worker id (see Store.WorkerID), and its
+	// share of timeouts and retries, without a renewal. The default is 6 s.
 	Lease time.Duration
 	// Logger receives the problems that are not returned to a caller as errors. The default discards them.
 	Logger *slog.Logger
@@ -52,8 +52,11 @@ type Config struct {
 
 // Store implements storage.Store on an SQL database that other coordinators may use at the same time.
 //
-// Submit queues Batches for a single writer goroutine (writer.go). Reads run on the caller's goroutine (queries.go).
-// Two more goroutines renew the node's lease (node.go), and watch for Java coordinators (watch.go).
+// Submit queues Batches, which are atomic changes of one transaction each. A single
+// writer goroutine takes the waiting Batches as a group, and writes them in one SQL
+// transaction (writer.go). Reads run on the caller's goroutine (queries.go). Two
+// more goroutines renew the node's lease (node.go), and watch for Seata's Java
+// coordinators, which may use the same tables (watch.go).
 type Store struct {
 	dialect *dialect
 	db      *sql.DB
@@ -65,7 +68,8 @@ type Store struct {
 	indexes     lockIndexes
 	// rowKeys describes how the database compares lock_table.row_key.
 	rowKeys keyComparison
-	// asciiEvidence is true if qiao_global.evidence cannot hold all of Unicode, so that only ASCII is written to it.
+	// asciiEvidence is true if qiao_global.evidence, the column for error texts,
+	// cannot hold all of Unicode, so that only ASCII is written to it.
 	asciiEvidence bool
 	// missingDurability names the settings that the database needs in order to make acknowledged commits durable, or is "" if it
 	// has them.
@@ -80,19 +84,22 @@ type Store struct {
 
 	queue   *shared.Queue[request]
 	cache   *recordCache
-	blocked lockTimeouts
-	damages *shared.Damages
+	blocked lockTimeouts    // transactions whose rows another database session keeps locked
+	damages *shared.Damages // transactions whose rows were edited and are invalid
 	// writerRunning waits for the writer goroutine.
 	writerRunning sync.WaitGroup
 	// background waits for the goroutines that renew the lease and watch for Java.
 	background sync.WaitGroup
 	counts     shared.Counts
 	attempts   atomic.Uint64 // attempted SQL transactions of the writer, including failed attempts
-	// tombstonesPurgedAt is when all expired tombstones were last deleted, by the Batches' clock.
+	// tombstonesPurgedAt is when all expired tombstones (outcomes of finished
+	// transactions) were last deleted. The time is taken from the Batches'
+	// timestamps.
 	tombstonesPurgedAt atomic.Int64
 	dueCursor          atomic.Pointer[dueTransaction] // where the last call of listLaterDue stopped
-	// unconfirmedMark is the key of the writer's mark while its latest COMMIT is unacknowledged, and 0 otherwise: see
-	// readConfirmed.
+	// unconfirmedMark is 0 unless the writer's latest COMMIT is unacknowledged. It
+	// then holds the key of the row in qiao_ids that shows whether the commit took
+	// effect: see readConfirmed.
 	unconfirmedMark atomic.Int64
 
 	stopping  <-chan struct{} // closed by stop, to end background work and retries
@@ -192,6 +199,8 @@ func (s *Store) probe(ctx context.Context) (err error) {
 		}
 	}
 	if galera {
+		// Galera may roll back between two statements of one round trip, and still
+		// commit the rest. So send each statement separately.
 		d := *s.dialect // a copy, because other stores share the dialect
 		d.multiQuery = false
 		d.sendSeparately = true
@@ -301,7 +310,7 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 	return s.queue.Put(request{batch: b, done: done, since: time.Now()})
 }
 
-// ReadsAtOnce implements storage.Store.
+// ReadsAtOnce implements storage.Store. It is false, because a read waits for the database.
 func (s *Store) ReadsAtOnce() bool { return false }
 
 // Behind estimates how long the writer needs for the waiting Batches that do not fit into the next group. It is 0 while

@@ -54,9 +54,10 @@ func readWidths(ctx context.Context, db *sql.DB, d *dialect) (widths, error) {
 	return w, nil
 }
 
-// evidenceIsASCII reports whether the column qiao_global.evidence is unable to hold all of Unicode. In tables from
-// older releases, it has the server's default character set. If alter is true, the function first tries to convert the
-// column.
+// evidenceIsASCII reports whether the column qiao_global.evidence, which holds error
+// texts, is unable to hold all of Unicode. In tables from older releases, it has the
+// server's default character set. If alter is true, the function first tries to
+// convert the column.
 func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (bool, error) {
 	var charset string
 	readCharset := func() error {
@@ -117,9 +118,11 @@ func createTables(ctx context.Context, db *sql.DB, d *dialect) error {
 		}
 	}
 	for _, statement := range ddl.Statements(d.ddl) {
+		// For a CREATE INDEX, the text after ON has the form in which indexesQuery
+		// lists indexes: "table (column, column)".
 		_, index, _ := strings.Cut(statement, " ON ")
 		indexExists := strings.HasPrefix(statement, "CREATE INDEX") && indexes[index]
-		if indexExists || isForHistory(statement) {
+		if indexExists || isForHistory(statement) { // the optional history table is created on its first use
 			continue
 		}
 		if err := ddl.Run(ctx, db, statement); err != nil {
@@ -199,7 +202,8 @@ var ErrTooLong error = storage.Unfit("longer than the column of the store")
 // as NUL in PostgreSQL. Nothing was written, and retrying does not help.
 var ErrBadText error = storage.Unfit("no text for the database")
 
-// check returns ErrTooLong if a string in b does not fit into its column.
+// check returns ErrTooLong if a string in b, a change of one transaction, does not
+// fit into its column.
 func (w widths) check(b *storage.Batch) error {
 	err := w.fits("global_table.xid", b.XID)
 	if g := b.Global; g != nil {
@@ -255,7 +259,9 @@ func (w widths) fits(column, text string) error {
 const (
 	// minPacket is the smallest value of MySQL's max_allowed_packet that the store accepts.
 	minPacket = 4 * maxScript
-	// packetReserve is the part of a packet that is reserved for the rest of a script, beside one long row.
+	// packetReserve is the part of a packet that is reserved for the rest of a
+	// script, beside one long row. A script is a series of statements that are sent
+	// together, and maxScript is its usual size limit.
 	packetReserve = 3 * maxScript
 )
 

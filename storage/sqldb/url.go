@@ -112,6 +112,9 @@ func mysqlDSN(u *url.URL, user, password string) (string, error) {
 // Java-specific format.
 func mysqlTLS(query url.Values) (name string, err error) {
 	files := certs.Files{CA: strings.TrimPrefix(query.Get("serverSslCert"), "file:"), Cert: query.Get("sslcert"), Key: query.Get("sslkey")}
+	// "true", "skip-verify" and "preferred" are the Go driver's built-in
+	// configurations. The first verifies the certificate and the host name, the
+	// second verifies nothing, and the third also allows a server without TLS.
 	switch mode := strings.ToUpper(strings.ReplaceAll(query.Get("sslMode"), "-", "_")); mode {
 	case "VERIFY_CA", "VERIFY_IDENTITY", "VERIFY_FULL":
 		name = "true"
@@ -147,6 +150,8 @@ func mysqlTLS(query url.Values) (name string, err error) {
 	c.InsecureSkipVerify = name == "skip-verify"
 	// A server may refuse to resume a session if it has not set up resumption for client certificates.
 	c.ClientSessionCache = nil
+	// The driver's registry is global, so the name includes the files, to keep
+	// different configurations apart.
 	name = fmt.Sprintf("%s %q", name, files)
 	return name, mysql.RegisterTLSConfig(name, c)
 }

@@ -17,8 +17,12 @@ const (
 	reapEvery, reapBesideJava = time.Minute, 3 * time.Second
 )
 
-// watch runs the node's periodic checks until lifetime ends. It detects Java coordinators, maintains this node's rows
-// of distributed_lock, rechecks damaged transactions, and repairs the inconsistencies that other programs leave.
+// watch runs the node's periodic checks until lifetime ends. Most of them concern
+// Seata's Java coordinators, which may use the same tables. It detects these
+// coordinators, and maintains this node's rows of distributed_lock, the table
+// through which background work is divided with them. It also checks whether damaged
+// (invalid) transactions have been corrected, and repairs the inconsistencies that
+// other programs leave.
 func (n *node) watch(lifetime context.Context, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -46,7 +50,7 @@ func (n *node) watch(lifetime context.Context, every time.Duration) {
 // runChecks runs one round of watch, and stops at the first error. It calls cleanUp only if enough time has passed
 // since *lastCleanUp, and updates *lastCleanUp if that call succeeds.
 func (n *node) runChecks(ctx context.Context, lastCleanUp *time.Time) error {
-	if _, err := n.java.detect(ctx, false); err != nil {
+	if _, err := n.java.detect(ctx, false /* first */); err != nil {
 		return err
 	}
 	if err := n.java.maintainHolds(ctx); err != nil {
@@ -82,11 +86,13 @@ func (n *node) cleanUp(ctx context.Context) error {
 	return n.s.reap(ctx)
 }
 
-// avoidClash switches to another worker id if another coordinator generates ids with this node's worker id. A Java
-// coordinator may do that, because it takes no lease.
+// avoidClash switches to another worker id if another coordinator generates ids with
+// this node's worker id. The worker id forms the high bits of every transaction and
+// branch id, so the two could generate the same id. Qiao nodes lease their worker
+// ids, but a Java coordinator takes no lease.
 func (n *node) avoidClash(ctx context.Context) error {
 	if n.address == "" {
-		return nil
+		return nil // without an address, this node cannot tell its own XIDs from those of others
 	}
 
 	// Look for an id in this worker's range that another coordinator has generated: a transaction whose XID has another

@@ -15,6 +15,16 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// This file turns a change into SQL. A change lists the rows to insert, update and
+// delete for a group, which is a set of updates to global transactions that share
+// one SQL transaction. Statements are joined with semicolons into scripts, to save
+// round trips.
+//
+// global_table, branch_table and lock_table are Seata's tables, which its Java
+// coordinator may use at the same time. Qiao adds companion rows in qiao_global and
+// qiao_branch, a tombstone with the outcome of each finished transaction, and notes,
+// which are small key-value records.
+
 // write runs the statements for the change. Every group writes the tables in the same order.
 func (c *change) write(w *changeWriter) error {
 	w.writeGlobals(c.begun, c.updated)
@@ -22,7 +32,7 @@ func (c *change) write(w *changeWriter) error {
 	w.writeBranches(c)
 	w.writeLocks(c)
 	w.writeNotes(c.notes)
-	w.writeTombstones(c.finished, "")
+	w.writeTombstones(c.finished, "" /* onConflict */)
 	w.writeLastIDs(c.lastIDs)
 	w.deleteFinished(c.finished)
 	return w.err
@@ -174,8 +184,10 @@ func (w *changeWriter) updateStatuses(updated []*record) (others []*record) {
 	return others
 }
 
-// writeCompanions upserts the transactions' rows in qiao_global, which hold the data for which global_table has no columns.
-// It also updates the fingerprint in each record.
+// writeCompanions upserts the transactions' rows in qiao_global, which hold the data
+// for which global_table has no columns. It also updates the fingerprint in each
+// record (the column seen), a hash by which a later read detects changes that other
+// programs have made.
 func (w *changeWriter) writeCompanions(all []*record) {
 	insert(w, "qiao_global (transaction_id,xid,revision,due_at,attempts,evidence,seen,decided,outcome,freed)", all,
 		w.d.upsert("transaction_id", []string{"revision", "due_at", "attempts", "evidence", "seen", "decided", "outcome", "freed"}),
@@ -188,8 +200,10 @@ func (w *changeWriter) writeCompanions(all []*record) {
 		})
 }
 
-// escapeEvidence replaces or escapes the characters that the column qiao_global.evidence cannot hold. The text is only
-// informational, so such a character must not keep a transaction from finishing.
+// escapeEvidence replaces or escapes the characters that the column
+// qiao_global.evidence cannot hold. The text describes why phase two is failing. It
+// is only informational, so such a character must not keep a transaction from
+// finishing.
 func (w *changeWriter) escapeEvidence(text string) string {
 	text = strings.ReplaceAll(strings.ToValidUTF8(text, "\uFFFD"), "\x00", "\uFFFD")
 	if !w.asciiEvidence {
@@ -235,8 +249,10 @@ func (d *dialect) deletePrefix(table, index string) string {
 	return "DELETE FROM " + table + " WHERE "
 }
 
-// writeLocks deletes the released row locks, inserts the new locks, and marks the locks of transactions that begin to
-// roll back.
+// writeLocks deletes the released row locks, inserts the new locks, and marks the
+// locks of transactions that begin to roll back with status 1, as Java does. If very
+// many locks are affected, c.unlockChunks and c.markChunks divide their branches
+// among several round trips.
 func (w *changeWriter) writeLocks(c *change) {
 	lock := func(s *statement, l lockRow) {
 		resource, table, pk := l.row.Split()
@@ -316,7 +332,8 @@ func (w *changeWriter) writeNotes(all []storage.Note) {
 // errRaced reports that another program has changed data on which this SQL transaction relied. The group is retried.
 var errRaced = errors.New("another coordinator was faster")
 
-// writeLastIDs stores the latest id of each worker in qiao_ids.
+// writeLastIDs stores in qiao_ids the latest transaction or branch id that each
+// worker (node) has generated.
 func (w *changeWriter) writeLastIDs(used map[int64]int64) {
 	insert(w, "qiao_ids (worker,last_id)", slices.Sorted(maps.Keys(used)), w.d.keepGreatest,
 		func(s *statement, worker int64) { s.tuple(worker, used[worker]) })

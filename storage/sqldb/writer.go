@@ -11,6 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/shared"
 )
 
+// This file has the writer, which implements group commit. A Batch is an atomic
+// change of one global transaction. The writer takes the waiting Batches as a group,
+// and handles them in one SQL transaction: it locks and reads their transactions,
+// decides whether to accept or refuse each Batch, writes the result, and commits.
+// After a conflict with another node, it repeats the whole group.
+
 const (
 	// maxGroup limits the number of Batches in one SQL transaction, and maxGroupRows limits the number of rows that
 	// they lock. A single Batch may lock more rows.
@@ -46,10 +52,14 @@ var groupLimits = shared.Limits[request]{Requests: maxGroup, Size: maxGroupRows,
 // writers would have smaller groups, and much of the cost of an SQL transaction is fixed.
 type writer struct {
 	s *Store
-	// markKey is the key of this writer's row in qiao_ids (see prepareMark). lastCommit is the number that the latest
-	// SQL transaction wrote there, and firstCommit is the number with which this writer started.
+	// markKey is the key of this writer's mark, a row in qiao_ids to which each SQL
+	// transaction writes a new number. If the response to a COMMIT is lost, that
+	// number shows whether the commit took effect. lastCommit is the number that the
+	// latest SQL transaction wrote there, and firstCommit is the number with which
+	// this writer started.
 	markKey, lastCommit, firstCommit int64
-	// keysPurgedAt is when all expired idempotency keys were last deleted, by the Batches' clock.
+	// keysPurgedAt is when all expired idempotency keys were last deleted, by the
+	// Batches' clock (their timestamps).
 	keysPurgedAt int64
 }
 
@@ -65,7 +75,7 @@ func (w *writer) write(requests []request) {
 
 // writeAll writes one group, and calls the callbacks of its requests. If the database refuses the group, times out on a
 // lock or is full, a single Batch may be at fault. Each Batch is then tried separately.
-func (w *writer) writeAll(requests []request) { w.writeGroup(requests, false) }
+func (w *writer) writeAll(requests []request) { w.writeGroup(requests, false /* othersWaiting */) }
 
 // writeGroup implements writeAll. othersWaiting is true if requests outside the queue may be waiting for this group, as
 // they are after a group was split.
@@ -79,7 +89,7 @@ func (w *writer) writeGroup(requests []request, othersWaiting bool) {
 	if oneMayBeAtFault && len(requests) > 1 {
 		for i := range requests {
 			if one := w.s.rejectStale(requests[i : i+1]); len(one) > 0 {
-				w.writeGroup(one, true)
+				w.writeGroup(one, true /* othersWaiting */)
 			}
 		}
 		return
@@ -104,7 +114,7 @@ func (w *writer) commit(batches []*storage.Batch, othersWaiting bool) ([]error, 
 	started := time.Now()
 	for attempt := 1; ; attempt++ {
 		g := newGroup(batches)
-		g.uncached = attempt > 1
+		g.uncached = attempt > 1 // a retry reads everything from the tables
 		wrote, err := w.try(g)
 		if err == nil {
 			s.count(g, wrote)
@@ -178,9 +188,13 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := g.read(ctx, tx, s); err != nil {
 		return false, err
 	}
-	if !g.uncached && !s.cache.javaPresent() { // a Java coordinator may have released any lock
+	// In large transactions, skip the branches whose locks the group does not
+	// change. That is unsafe beside Seata's Java coordinator, which may have
+	// released any lock.
+	if !g.uncached && !s.cache.javaPresent() {
 		g.skipUntouched()
 	}
+	// Find the row keys that are equal under the database's collation.
 	if err := g.classify(ctx, tx, s.dialect, s.rowKeys); err != nil {
 		return false, err
 	}
@@ -243,7 +257,8 @@ const (
 	maxPurged  = 1000
 )
 
-// purgeTombstones deletes up to maxPurged expired tombstones, if purgeEvery has passed. It returns true if it ran, and no expired
+// purgeTombstones deletes up to maxPurged expired tombstones (outcomes of finished
+// transactions), if purgeEvery has passed. It returns true if it ran, and no expired
 // tombstones are left.
 func (s *Store) purgeTombstones(w *changeWriter, clock int64) bool {
 	if since := clock - s.tombstonesPurgedAt.Load(); -purgeEvery < since && since < purgeEvery {

@@ -16,9 +16,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Life returns the five Batches of a committed transaction with two branches: the begin, two registrations, the commit
-// decision, and the end, which leaves a tombstone. The transaction gets the given id, and its branches get id+1 and
-// id+2.
+// Life returns the five Batches (atomic changes) of a committed transaction with two
+// branches: the begin, two registrations, the commit decision, and the end, which
+// leaves a tombstone with the outcome. The transaction gets the given id, and its
+// branches get id+1 and id+2.
 func Life(id int64) []*storage.Batch {
 	x := xid.New("127.0.0.1:8091", id)
 	began := &storage.Global{
@@ -81,7 +82,7 @@ func Benchmark(b *testing.B, open func(b *testing.B) storage.Store) {
 			b.ReportMetric(float64(sorted[len(sorted)*99/100].Microseconds()), "p99-us")
 			b.ReportMetric(float64((cpuTime()-cpuBefore).Nanoseconds())/1e3/float64(b.N), "cpu-us/batch")
 			b.ReportMetric(float64(s.Stats().Batches)/float64(s.Stats().Entries), "batches/entry")
-			b.ReportMetric(0, "ns/op")
+			b.ReportMetric(0, "ns/op") // 0 hides this default metric
 		})
 	}
 }

@@ -31,8 +31,10 @@ func (w *world) runWorkers(f func(worker int) error) {
 	require.NoError(w, errors.Join(errs...))
 }
 
-// testConcurrentRevisions checks optimistic concurrency control. Of the Batches computed from the same revision,
-// exactly one succeeds, and no successful Batch is lost.
+// testConcurrentRevisions checks optimistic concurrency control. A Batch, an atomic
+// change of a transaction, names the revision (version) from which it was computed.
+// Of the Batches computed from the same revision, exactly one succeeds, and the
+// others get ErrMoved. No successful Batch is lost.
 func testConcurrentRevisions(w *world) {
 	s := w.begin()
 	var won atomic.Int64
@@ -194,6 +196,8 @@ func (w *world) randomBatch(random *rand.Rand, s storage.State) *storage.Batch {
 	if len(s.Branches) > 0 {
 		branch = s.Branches[random.IntN(len(s.Branches))].ID
 	}
+	// Add a branch half of the time, and always if there is none. Otherwise unlock
+	// or remove a branch, decide to commit, or finish.
 	switch kind := random.IntN(8); {
 	case kind < 4 || branch == 0:
 		b.Add = []storage.Branch{w.branch(fmt.Sprintf("t:%d,%d", random.IntN(40), random.IntN(40)))}

@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// beginWithKey returns a Batch that begins a transaction with an idempotency key. at is the time of the begin in Unix
-// milliseconds, and the key expires ttl later.
+// beginWithKey returns a Batch (an atomic change) that begins a transaction with an
+// idempotency key, which a store records as a storage.Claim. at is the time of the
+// begin in Unix milliseconds, and the key expires ttl later.
 func (w *world) beginWithKey(key byte, at int64, ttl time.Duration) *storage.Batch {
 	b := w.beginBatch()
 	b.At = at
@@ -47,7 +48,7 @@ func testIdempotency(w *world) {
 
 	// A transaction that is imported from another store may have a key that is already taken.
 	imported := w.beginWithKey(1, startMillis, time.Hour)
-	imported.Resume = 3
+	imported.Resume = 3 // a nonzero Resume marks an import
 	w.apply(storage.State{}, imported)
 
 	// Key 2 expires before the Batch with key 3 is applied, and can then be used again.

@@ -7,6 +7,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// These subtests check row locks. A lock key such as "t:1,2;u:3" names rows 1 and 2
+// of table t, and row 3 of table u. w.begin stores a transaction with one branch for
+// each lock key, and w.apply stores a Batch, an atomic change of a transaction.
+
 // testLockConflict checks that a row which another transaction has locked is refused, and that the error names the
 // holding branch.
 func testLockConflict(w *world) {

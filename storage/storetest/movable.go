@@ -19,8 +19,10 @@ func (w *world) movable() storage.Movable {
 	return m
 }
 
-// testImportTransaction checks the import of an open transaction from another store with storage.Whole. The transaction must keep
-// its revision, branches and locks, and accept further Batches.
+// testImportTransaction checks the import of an open transaction from another store.
+// storage.Whole turns the transaction into one Batch (an atomic change), whose field
+// Resume carries the revision (version number). The transaction must keep its
+// revision, branches and locks, and accept further Batches.
 func testImportTransaction(w *world) {
 	w.movable()
 	s := storage.State{XID: "10.1.2.3:8091:4503599627370497", Revision: 17, Global: storage.Global{
@@ -60,6 +62,7 @@ func testImportTransaction(w *world) {
 	conflicting.Add = []storage.Branch{w.branch("t:2")}
 	var held *storage.LockHeld
 	require.ErrorAs(w, w.store.Apply(w.Context(), conflicting), &held, "another transaction comes with a lock that is held")
+	// Resume is valid only in a Batch that begins a transaction.
 	resumedAgain := &storage.Batch{XID: s.XID, Revision: next.Revision, Resume: 3, Global: &retried}
 	require.ErrorIs(w, w.store.Apply(w.Context(), resumedAgain), storage.ErrInvalidBatch)
 }
@@ -211,6 +214,6 @@ func testSwapNotes(w *world) {
 	}
 	require.Equal(w, 1, won)
 	require.NoError(w, swap(value(), ""))
-	require.NoError(w, swap("gone", ""))
+	require.NoError(w, swap("gone", "")) // succeeds despite the wrong old value, because the note is already deleted
 	w.beforeAndAfterReopen(func() { require.Empty(w, value()) })
 }

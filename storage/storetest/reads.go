@@ -148,6 +148,7 @@ func testLongTimeout(w *world) {
 	const tenYears = 3653 * 24 * 3600 * 1000
 	b := w.beginBatch()
 	b.Global.TimeoutMillis = math.MaxInt32
+	// The column holds its maximum, and a label holds the real timeout.
 	b.Global.Labels = b.Global.Labels.With(storage.LabelTimeout, strconv.FormatInt(tenYears, 10))
 	b.Global.DueAt = startMillis + tenYears
 	s := w.apply(storage.State{}, b)

@@ -103,7 +103,8 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 	}
 }
 
-// world is the fixture of a subtest. It holds the store under test, and has helpers that build and apply Batches.
+// world is the fixture of a subtest. It holds the store under test, and has helpers
+// that build and apply Batches, the atomic changes of a transaction.
 type world struct {
 	*testing.T
 	factory Factory
@@ -139,7 +140,7 @@ func (w *world) beforeAndAfterReopen(check func()) {
 
 const (
 	startMillis = 1_700_000_000_000
-	retention   = 180_000
+	retention   = 180_000 // how long a finished transaction's outcome (its tombstone) is kept, in milliseconds
 	resource    = "jdbc:mysql://127.0.0.1:3306/stock"
 )
 

@@ -12,6 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// These subtests check how a store keeps one transaction. A Batch is an atomic
+// change of the transaction, and each Batch increments its revision. A finished
+// transaction leaves a tombstone, which records its outcome for a while. A store
+// returns ErrMoved for a Batch that expects a different state than the stored one.
+
 func testBegin(w *world) {
 	missing := w.load("127.0.0.1:8091:1")
 	require.False(w, missing.Exists())
@@ -182,6 +187,9 @@ func testTombstoneExpires(w *world) {
 	})
 }
 
+// testCanceled checks calls with a canceled context. The Batch may or may not be
+// written, but the error must match ErrUnavailable exactly if it was not. The store
+// must remain usable.
 func testCanceled(w *world) {
 	ctx, cancel := context.WithCancel(w.Context())
 	cancel()

@@ -82,6 +82,7 @@ const clientAddress = "192.0.2.1"
 // labScript returns a shell script that sets up the lab's networks and disks, and then executes its arguments.
 func (c chaos) labScript() string {
 	var script strings.Builder
+	// Exit code 125 tells child.IsolatedBy that the setup has failed, and not the program.
 	add := func(format string, args ...any) { fmt.Fprintf(&script, format+" || exit 125\n", args...) }
 	script.WriteString("PATH=$PATH:/usr/sbin:/sbin\nexport PATH\n")
 	add("mount --make-rprivate / && mount -t tmpfs tmpfs /run && mkdir /run/netns")
@@ -97,8 +98,12 @@ func (c chaos) labScript() string {
 		// available.
 		add("{ truncate -s %[3]dM /run/%[2]s.disk && mkfs.ext4 -q -m 0 /run/%[2]s.disk && mount -o loop,discard /run/%[2]s.disk '%[1]s/%[2]s' && chmod 700 '%[1]s/%[2]s'; } 2>/dev/null || "+
 			"mount -t tmpfs -o mode=700,size=%[3]dm tmpfs '%[1]s/%[2]s'", c.disks(), name, diskMiB)
+		// Put the node in its own network namespace, and connect that to the bridge
+		// "hub" with a veth pair.
 		add("ip netns add %[1]s && ip link add to-%[1]s type veth peer name eth0 netns %[1]s && ip link set to-%[1]s master hub up", name)
 		add("ip -n %[1]s addr add %[2]s/24 dev eth0 && ip -n %[1]s link set eth0 up && ip -n %[1]s link set lo up", name, addressOf(i))
+		// Prepare the node's packet filter. A fault later adds addresses to the set
+		// "cut", whose packets are dropped, or a rule to the chain "lossy".
 		add("ip netns exec %s nft 'table inet faults { set cut { type ipv4_addr; }; "+
 			"chain cut { type filter hook input priority 0; ip saddr @cut drop; }; chain lossy { type filter hook input priority 1; }; }'", name)
 	}

@@ -15,6 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
+// This file injects the faults of a chaos run into a cluster of real servers. Each
+// node runs in its own network namespace, and has a small disk of its own below the
+// directory disks. Network faults use the nftables table "faults" in the node's
+// namespace: packets from the addresses in its set "cut" are dropped, and its chain
+// "lossy" drops packets at random.
+
 // runFault injects the fault s, waits for its duration, and repairs it. It returns when all nodes have caught up with the
 // leader.
 func (f *fleet) runFault(ctx context.Context, s fault, disks string) error {
@@ -45,7 +51,8 @@ func (f *fleet) runFault(ctx context.Context, s fault, disks string) error {
 	return nil
 }
 
-// injectFault injects a fault of kind k into the node victim. Only the kind unlinked uses other.
+// injectFault injects a fault of kind k into the node victim. Only the kind
+// unlinked, which cuts one link, uses other.
 func (f *fleet) injectFault(ctx context.Context, k faultKind, victim, other *node, disks string) error {
 	var errs []error
 	collect := func(err error) { errs = append(errs, err) }
@@ -61,6 +68,7 @@ func (f *fleet) injectFault(ctx context.Context, k faultKind, victim, other *nod
 	case unlinked:
 		collect(errors.Join(victim.dropPacketsFrom(other.host()), other.dropPacketsFrom(victim.host())))
 	case losesPackets:
+		// Drop a third of the incoming packets.
 		collect(victim.nft("add", "rule", "inet", "faults", "lossy", "numgen", "random", "mod", "100", "<", "33", "drop"))
 	case slowLink:
 		collect(victim.slowLink())
@@ -76,6 +84,9 @@ func (f *fleet) injectFault(ctx context.Context, k faultKind, victim, other *nod
 			collect(os.RemoveAll(path))
 		}
 	case alone, unreached, deaf, unheard:
+		// A node that is alone loses the packets to and from the other nodes. An
+		// unreached node also loses the packets from clients. A deaf node loses only
+		// the incoming packets, and an unheard node only the outgoing packets.
 		for _, n := range f.nodes {
 			if n != victim && k != unheard {
 				collect(victim.dropPacketsFrom(n.host()))
@@ -95,6 +106,8 @@ func (f *fleet) injectFault(ctx context.Context, k faultKind, victim, other *nod
 func (f *fleet) heal(ctx context.Context, disks string) error {
 	var errs []error
 	for _, n := range f.nodes {
+		// Clear the packet filter, remove the delay of a slow link ("pfifo" is a
+		// plain queue), and lift the limit on disk writes.
 		errs = append(errs, n.nft("flush", "set", "inet", "faults", "cut"), n.nft("flush", "chain", "inet", "faults", "lossy"),
 			n.setQdisc("pfifo"), f.cgroup.limitWrites(filepath.Join(disks, n.name), unlimitedWrites))
 		if err := os.Remove(filepath.Join(disks, n.name, fillerFile)); !errors.Is(err, os.ErrNotExist) {

@@ -63,7 +63,7 @@ func planOf(seed uint64, nodes, strikes int) (plan []fault) {
 			plan = append(plan, fault{
 				kind:     faultKind(k),
 				node:     node,
-				other:    (node + 1 + random.IntN(nodes-1)) % nodes,
+				other:    (node + 1 + random.IntN(nodes-1)) % nodes, // any node except node
 				leader:   random.IntN(2) == 0,
 				duration: 500*time.Millisecond + time.Duration(random.Int64N(int64(3*time.Second))),
 			})

@@ -24,8 +24,9 @@ func (n *node) setQdisc(discipline ...string) error {
 	return n.run("tc", append([]string{"qdisc", "replace", "dev", "eth0", "root"}, discipline...)...)
 }
 
-// ioCgroup is the path of a cgroup that contains all processes of the lab, and can limit their rate of disk writes. It
-// is empty if no cgroup with an I/O controller is available. The slow-disk fault then has no effect.
+// ioCgroup is the path of a cgroup that contains all processes of a chaos run (the
+// "lab"), and can limit their rate of disk writes. It is empty if no cgroup with an
+// I/O controller is available. The slow-disk fault then has no effect.
 type ioCgroup string
 
 // Limits on disk writes per second, where 0 means no limit. Each sync of the log takes one or two writes.

@@ -6,6 +6,17 @@ import (
 	"slices"
 )
 
+// This file looks for isolation anomalies in a History: the steps that the clients
+// of a test recorded, and the final contents of the databases. A row is either a
+// list or an account. A step appends a unique number to a list, reads a list, or
+// pays an amount into or out of an account. If a list ends as [3 7], the writer of 3
+// must have been decided before 7 was appended. The checks collect such constraints
+// in an order graph, where a cycle is an anomaly.
+//
+// There are three kinds of read. A plain read is an ordinary SELECT. A locked read
+// is a SELECT FOR UPDATE. A kept read is a locked read whose row stays locked until
+// the reader's global transaction ends.
+
 // Check returns every anomaly in h. It assumes that global transactions lock the rows they change until they end, and
 // checks these properties:
 //
@@ -151,6 +162,8 @@ func (c *checker) checkBalances() {
 			}
 		}
 	}
+	// Also check the accounts that have changed although no committed transaction
+	// has paid there.
 	for row, found := range c.history.Balances {
 		if _, paid := want[row]; !paid && found != 0 {
 			want[row] = 0
@@ -167,7 +180,7 @@ func (c *checker) checkBalances() {
 func (c *checker) checkReads() {
 	for i, t := range c.history.Transactions {
 		for j, s := range t.Steps {
-			if s.Kind >= PlainRead && s.End != 0 {
+			if s.Kind >= PlainRead && s.End != 0 { // the three kinds of read come last among the kinds
 				c.checkRead(stepRef{i, j}, s)
 			}
 		}

@@ -7,6 +7,13 @@ import (
 	"strings"
 )
 
+// This file finds isolation anomalies as cycles in a graph. The transactions of the
+// test append unique numbers to lists and read the lists, so each value that is read
+// shows which appends came before it. Check turns these observations into edges. For
+// example, if one list ends as [1 2] and another as [4 3], where transaction A
+// appended 1 and 3, and B appended 2 and 4, then each was decided before the other.
+// That cycle is a dirty write.
+
 // orderGraph is a happens-before graph. Its nodes are the commit decisions of transactions, and the points in time at
 // which clients observed something. Each time node has an edge to the next time node. If the graph has a cycle, no
 // order of the decisions can explain the clients' observations.
@@ -286,7 +293,9 @@ func (o *orderGraph) nameOf(cycle []link) string {
 			count[l.why.relation]++
 			rows[l.why.row] = true
 		}
-		// Only the anti-dependency of a KeptRead starts at a decision node. For other reads, it starts at a time node.
+		// A KeptRead is a read whose row stays locked until the reader's transaction
+		// ends. Only its anti-dependency starts at a decision node. For other reads,
+		// the anti-dependency starts at a time node.
 		if l.why.relation == readWrite && l.from < o.transactions {
 			hasKeptRead = true
 		}

@@ -32,7 +32,9 @@ type Func = func(context.Context) error
 // Tx is a fake global transaction. It records the branches that handlers add, so that a test can compare them with the
 // caller's receipt.
 type Tx struct {
-	// scope is the initiator's scope, which collects the receipts of its calls.
+	// scope is the initiator's scope, which collects the receipts of its calls. A
+	// scope tracks one run of a handler, or of the function that began the
+	// transaction (the initiator).
 	scope *inflight.Scope
 	mu    sync.Mutex
 	// marks has one element for each branch: the mark that identifies the scope (the handler run) that added it.
@@ -72,6 +74,8 @@ func (tx *Tx) Branches() string {
 	for _, text := range tx.marks {
 		mark, marked := ext.ParseMark(text)
 		isSameScope := func(w ext.Work) bool { return w.Scope == mark.Scope }
+		// A path is a call's position in the tree of calls, such as "1.". A nested
+		// call extends its parent's path.
 		isUnderCall := func(callPath string) bool { return strings.HasPrefix(mark.Path, callPath) }
 		switch {
 		case slices.ContainsFunc(receipt.Scopes, isSameScope):
@@ -88,7 +92,7 @@ func (tx *Tx) Branches() string {
 // UnverifiedCalls runs call in a new checked transaction. It returns the names of the calls that were reported as
 // unverified because their replies had no receipt.
 func UnverifiedCalls(t *testing.T, call Func) (names []string) {
-	ctx, _ := Begin(t, true)
+	ctx, _ := Begin(t, true /* checked */)
 	client := &hazard.Client{Logger: slog.New(slog.DiscardHandler)}
 	require.NoError(t, call(hazard.NewContext(ctx, client)))
 	for _, h := range client.Unsent.Take() {
@@ -105,7 +109,7 @@ func (tx *Tx) HiddenError() ext.HiddenError { return tx.scope.HiddenError() }
 // CallThatHidesAnError simulates a call to a Java service whose handler throws, and whose reply has a success status.
 func CallThatHidesAnError(ctx context.Context) error {
 	_, call := carry.Send(ctx, "POST stock/take", nil)
-	value := fmt.Sprintf("%d, %[1]d threw SoldOutException", xid.ID(xid.FromContext(ctx)))
+	value := fmt.Sprintf("%d, %[1]d threw SoldOutException", xid.ID(xid.FromContext(ctx))) // an empty receipt, and a note about the exception
 	return call.Done(nil, map[string][]string{carry.KeyReceipt: {value}})
 }
 
@@ -169,7 +173,7 @@ func HiddenErrors(t *testing.T, serve func(handler Func) Func) {
 		handlers <- handler
 		return remote(ctx)
 	}
-	ctx, tx := Begin(t, false)
+	ctx, tx := Begin(t, false /* checked */)
 	require.NoError(t, call(inflight.AcceptErrors(ctx), CallThatHidesAnError))
 	require.Zero(t, tx.HiddenError(), "the caller accepts errors")
 	require.NoError(t, call(ctx, func(ctx context.Context) error { return call(ctx, CallThatHidesAnError) }))

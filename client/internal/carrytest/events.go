@@ -31,7 +31,8 @@ type Events struct {
 func Listen(t *testing.T, err error) *Events {
 	e := &Events{XID: xid.New("carrytest:8091", lastID.Add(1)), Told: make(chan struct{}, 1)}
 	claim.Serve(t.Context(), func(_ context.Context, r claim.Request, _ string) (bool, error) {
-		// A call event is sent as a claim for a special service. Refuse all other claims.
+		// A call event is sent as a claim (a small record stored with the
+		// transaction) for a special service. Refuse all other claims.
 		event, isEvent := ext.ParseCallEvent(ext.Claim{RequestKey: r.ID})
 		if r.XID != e.XID || r.Service != ext.CallEventService || !isEvent {
 			return false, claim.ErrDecided
@@ -55,8 +56,10 @@ func (e *Events) String() string {
 }
 
 // Abandoned tests that a service reports to the coordinator when its caller hangs up or times out while the handler is
-// running. It applies to frameworks that notify the service when a caller gives up. The test's caller does not ask for
-// receipts, because only such callers are watched. See [Run] for serve.
+// running. It applies to frameworks that notify the service when a caller gives up.
+// Like a Java service, the test's caller does not ask for a list of the handler's
+// work (a receipt), because only such callers are watched. serve must start a
+// service that runs handler, and return a function that calls this service.
 func Abandoned(t *testing.T, serve func(handler Func) Func) {
 	handlers := make(chan Func, 1)
 	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })

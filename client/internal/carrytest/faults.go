@@ -13,8 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Faults tests that server/txtest can inject faults into a framework's unary calls: a repeated call, a lost reply and a
-// delayed call. See [Run] for serve.
+// Faults tests that server/txtest can inject faults into a framework's unary calls:
+// a repeated call, a lost reply and a delayed call. serve must start a service that
+// runs handler, and return a function that calls this service.
+//
+// Each run of the handler adds one branch. tx.Branches has a word for each: "known"
+// if the caller has learned of the branch from a reply, and "orphan" if it has not.
 func Faults(t *testing.T, serve func(handler Func) Func) {
 	const coordinator = "faults:8091"
 	x := xid.New(coordinator, lastID.Add(1))

@@ -17,14 +17,19 @@ const (
 	reservedHeaderBytes = 160
 )
 
-// Fit shortens a receipt if necessary, so that it fits into a proxy's buffer together with the other headers of the
-// reply. If those headers alone exceed the buffer, Fit returns the receipt unchanged.
+// Fit shortens a receipt if necessary, so that it fits into a proxy's buffer
+// together with the other headers of the reply. If those headers alone exceed the
+// buffer, Fit returns the receipt unchanged.
+//
+// A receipt is a reply header that lists the work done for a call in a global
+// transaction. It has an entry for each run of a handler (a scope), so it grows with
+// the number of nested calls. Receipt.Within returns a more compact form.
 func Fit(receipt string, headers ...http.Header) string {
 	used := 0
 	for _, header := range headers {
 		for key, values := range header {
 			for _, value := range values {
-				if key != carry.KeyReceipt { // A provisional receipt does not count: it will be replaced.
+				if key != carry.KeyReceipt { // A receipt that is already in the headers does not count: it will be replaced.
 					used += len(key) + len(": \r\n") + len(value)
 				}
 			}

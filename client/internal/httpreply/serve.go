@@ -80,9 +80,11 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	}
 }
 
-// serve calls next with the buffering writer. If next panics, serve releases the buffered output, because middleware
-// that recovers from the panic must see everything that the handler wrote. The release happens before the scope ends.
-// Ending the scope then revokes the provisional receipt that was sent with the reply.
+// serve calls next with the buffering writer. If next panics, serve releases the
+// buffered output, because middleware that recovers from the panic must see
+// everything that the handler wrote. The release happens before the scope, the
+// record of the handler's work, ends. Ending the scope then tells the coordinator
+// that the provisional receipt in the reply is no longer valid.
 func (w *writer) serve(next http.HandlerFunc, r *http.Request) {
 	returned := false
 	defer func() {
@@ -139,8 +141,9 @@ func (w *writer) adoptReceipt() {
 
 // adopt merges the copied receipts into the handler's own receipt, if one of them belongs to the current transaction.
 func (w *writer) adopt(receipts []string) {
-	// A receipt of another transaction comes from a cached reply. It is ignored, because it must not cause the call to
-	// be treated as unverified.
+	// A receipt of another transaction comes from a cached reply. It is ignored,
+	// because the call would otherwise be treated like a call to a service that
+	// sends no receipts.
 	isOwn := func(value string) bool {
 		receipt, _, _ := strings.Cut(value, ",") // Notes may follow the receipt after a comma.
 		return strings.HasPrefix(receipt+" ", w.receiptPrefix)
@@ -150,9 +153,11 @@ func (w *writer) adopt(receipts []string) {
 	}
 }
 
-// NoteLateStatus handles a status that the handler sets after it has already set a successful one. The caller never
-// sees the second status. If it is 500 or higher and the safeguard FinishedCalls is on, NoteLateStatus fails the scope.
-// When an inner middleware recovers from a panic, this late status is the only sign of the panic that Qiao gets.
+// NoteLateStatus handles a status that the handler sets after it has already set a
+// successful one. The caller never sees the second status. If it is 500 or higher
+// and the optional safeguard FinishedCalls is on, NoteLateStatus fails the call.
+// When an inner middleware recovers from a panic, this late status is the only sign
+// of the panic that Qiao gets.
 func NoteLateStatus(scope *inflight.Scope, status int) {
 	if status >= http.StatusInternalServerError && scope.Has(preset.FinishedCalls) {
 		scope.Fail(fmt.Errorf("the handler has set status %d after its reply had begun", status))
@@ -168,8 +173,10 @@ func IsSafe(method string) bool {
 	return false
 }
 
-// checkAccepted reports a hazard if the handler replied 202 Accepted without having done any work. The handler then
-// promises to do the work later, when the transaction may have ended. In a checked transaction, the call also fails.
+// checkAccepted reports a hazard, a warning to operators, if the handler replied 202
+// Accepted without having done any work. The handler then promises to do the work
+// later, when the transaction may have ended. In a checked transaction, whose commit
+// requires matching receipts, the call also fails.
 //
 // Safe methods such as GET are exempt, because their 202 only means that earlier work is still in progress.
 func (w *writer) checkAccepted(r *http.Request) {

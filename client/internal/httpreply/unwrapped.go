@@ -10,11 +10,19 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
+// This file serves a handler whose ResponseWriter must not be wrapped. In a global
+// transaction, the reply carries a receipt: a header that lists the handler's work,
+// which the caller's commit verifies. Normally Serve wraps the writer and buffers
+// the reply until the list is complete. Without a wrapper, the header gets a
+// provisional receipt before the handler runs.
+
 // MayWrap reports whether the handler may be given a wrapper in place of w, as Serve does.
 //
-// A handler may use a type assertion to reach the ResponseWriter of its own middleware, and a wrapper would break that
-// assertion. So only well-known writer types are wrapped. The exception is a checked transaction, which is allowed to
-// change how a program behaves.
+// A handler may use a type assertion to reach the ResponseWriter of its own
+// middleware, and a wrapper would break that assertion. So only well-known writer
+// types are wrapped. The exception is a checked transaction, whose commit requires
+// matching receipts. The application has opted into that check, so it may change how
+// the program behaves.
 func MayWrap(ctx context.Context, w http.ResponseWriter) bool {
 	t := reflect.TypeOf(w)
 	if t.Kind() == reflect.Pointer {

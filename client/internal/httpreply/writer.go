@@ -16,6 +16,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/preset"
 )
 
+// This file buffers the reply of an HTTP handler that runs in a global transaction.
+// The reply must carry a receipt: a header that lists the handler's work, which the
+// caller's commit verifies. That list is complete only when the handler and its
+// tasks, the functions that it has started with tm.Go, have returned. A checked
+// transaction rolls back if its receipts do not match its branches, so its replies
+// are buffered longer.
+
 // Limits on the buffered part of a reply's body, in bytes.
 const (
 	// bufferLimit is the amount that net/http buffers anyway.
@@ -73,12 +80,12 @@ func (w *writer) WriteHeader(status int) {
 		w.base.WriteHeader(status)
 	case w.status != 0: // The status is already set, so ignore this call.
 	case status == http.StatusSwitchingProtocols:
-		w.recordStatus(status, true)
+		w.recordStatus(status, true /* explicit */)
 		_ = w.release()
 	case status < http.StatusOK || status > 999: // Pass an informational or invalid status straight to base.
 		w.base.WriteHeader(status)
 	default:
-		w.recordStatus(status, true)
+		w.recordStatus(status, true /* explicit */)
 	}
 }
 
@@ -107,7 +114,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	if w.finished || w.hijacked {
 		return w.base.Write(p)
 	}
-	w.recordStatus(http.StatusOK, false)
+	w.recordStatus(http.StatusOK, false /* explicit */)
 	if len(p) > 0 && w.bodyless() {
 		return 0, http.ErrBodyNotAllowed
 	}
@@ -157,7 +164,7 @@ func (w *writer) FlushError() error {
 		return http.NewResponseController(w.base).Flush()
 	}
 
-	w.recordStatus(http.StatusOK, false)
+	w.recordStatus(http.StatusOK, false /* explicit */)
 	bodyComplete := w.isHead || w.bodyless() || w.written == w.contentLength
 	if bodyComplete && w.scope.HasTasks() {
 		return nil // A flush would complete the reply, and the caller would continue while the tasks still run.
@@ -172,8 +179,9 @@ func (w *writer) FlushError() error {
 }
 
 // ignoresFlush reports whether to ignore a flush, and keep the reply to an unsafe HTTP/1.0 request buffered until the
-// handler returns. This applies with the safeguard FinishedCalls, unless the handler declares that the reply is a
-// stream. nginx, which uses HTTP/1.0 by default, would buffer such a reply anyway.
+// handler returns. This applies if the optional safeguard FinishedCalls is on,
+// unless the handler declares that the reply is a stream. nginx, which uses HTTP/1.0
+// by default, would buffer such a reply anyway.
 func (w *writer) ignoresFlush() bool {
 	if !w.unsafeHTTP10 || w.headerSent {
 		return false
@@ -189,6 +197,8 @@ func (w *writer) release() error {
 	if w.headerSent || w.status == 0 {
 		return w.writeBuffered()
 	}
+	// A handler that acts as a proxy may have copied another service's receipt.
+	// Merge it into this handler's receipt.
 	w.adopt(w.headerSnapshot[carry.KeyReceipt])
 	return w.send(w.in.Provisional())
 }

@@ -266,6 +266,8 @@ func (c *Client) callOnConn(conn net.Conn, deadline time.Time, code int, fields 
 	if err := conn.SetDeadline(deadline); err != nil {
 		return nil, err
 	}
+	// Opaque is the request's ID. It can be constant, because a connection carries
+	// one request at a time.
 	request := &Command{Code: code, Language: "GO", Version: 317, Opaque: 1, ExtFields: c.sign(fields, body), Body: body}
 	return exchange(conn, request)
 }

@@ -88,14 +88,15 @@ func (l *registration) register(ctx context.Context) error {
 			"Check":   check,
 		},
 	}, nil)
-	// A failed request may still have taken effect, unless its error proves otherwise.
+	// A failed request may still have taken effect, unless its error proves
+	// otherwise, which is what Undone reports.
 	if !webapi.Undone(err) {
 		l.maybeRegistered = true
 	}
 	if err != nil {
 		return err
 	}
-	return l.awaitCatalog(ctx, true)
+	return l.awaitCatalog(ctx, true /* wantListed */)
 }
 
 // awaitCatalog waits until this process's entry is in the catalog if wantListed is true, or until it is gone if
@@ -171,5 +172,5 @@ func (l *registration) removeOwnEntry(ctx context.Context) error {
 	if err := l.put(ctx, "/v1/agent/service/deregister/"+l.node.ID, nil); err != nil {
 		return err
 	}
-	return l.awaitCatalog(ctx, false)
+	return l.awaitCatalog(ctx, false /* wantListed */)
 }

@@ -40,7 +40,9 @@ func CentreFromFile(path string) (cfg Config, document string, err error) {
 	return Config{Address: get("serverAddr"), Token: get("aclToken")}, get("key"), err
 }
 
-// store implements centre.Keeper on Consul's key/value store.
+// store implements centre.Keeper, the storage behind a configuration centre, on
+// Consul's key/value store. Settings are either in one document, or under individual
+// keys.
 type store struct{ registry *Registry }
 
 // Place implements centre.Keeper.
@@ -62,8 +64,9 @@ func (s store) withPrefix(ctx context.Context, prefix string, since queryMeta) (
 	return s.read(ctx, prefix, url.Values{"recurse": {"true"}}, since)
 }
 
-// read queries the key/value store. A missing key is not an error. Unless since is zero, the query blocks until the
-// data changes (see queryMeta).
+// read queries the key/value store. A missing key is not an error. since is the
+// metadata of an earlier response. Unless it is zero, the query blocks until the
+// data changes.
 func (s store) read(ctx context.Context, key string, query url.Values, since queryMeta) (found []kvPair, meta queryMeta, err error) {
 	meta, err = s.registry.read(ctx, "/v1/kv/"+key, query, since, &found)
 	if webapi.Refused(err, http.StatusNotFound) {

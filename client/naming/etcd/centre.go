@@ -47,7 +47,9 @@ func CentreFromFile(path string) (cfg Config, document string, err error) {
 	return Config{Endpoints: Endpoints(get("serverAddr"))}, get("key"), err
 }
 
-// store implements centre.Keeper on etcd's keys and values.
+// store implements centre.Keeper, the storage behind a configuration centre, on
+// etcd's keys and values. Settings are either in one document, or under individual
+// keys.
 type store struct{ registry *Registry }
 
 // Place implements centre.Keeper.
@@ -67,7 +69,7 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 	if err != nil {
 		return "", s.registry.wrap("read the settings in "+key, err)
 	}
-	s.registry.checkRevision(found.Header.GetRevision())
+	s.registry.checkRevision(found.Header.GetRevision()) // This restarts the watches if etcd has lost its data.
 	if found.Count == 0 {
 		return "", nil
 	}

@@ -74,7 +74,8 @@ func (l *registration) register(ctx context.Context) error {
 		"metadata":       map[string]string{"weight": "1", processKey: l.process},
 	}
 	err := r.call(ctx, http.MethodPost, "", map[string]any{"instance": instanceInfo}, nil)
-	// A failed request may still have taken effect, unless its error proves otherwise.
+	// A failed request may still have taken effect, unless its error proves
+	// otherwise, which is what Undone reports.
 	if !webapi.Undone(err) {
 		l.maybeRegistered = true
 	}

@@ -80,6 +80,8 @@ func (r *Registry) call(ctx context.Context, method, subPath string, body, resul
 		switch {
 		case err == nil, webapi.Refused(err, http.StatusNoContent):
 			return nil
+		// For a POST, which registers a node, 404 cannot mean "not listed". It
+		// counts as a failure of this peer.
 		case webapi.Refused(err, http.StatusNotFound) && method != http.MethodPost:
 			return errNotFound
 		}

@@ -80,7 +80,7 @@ func (p *confParser) parseSetting(prefix string, depth int) error {
 	assigned := p.consume('=') || p.consume(':')
 	p.skipSeparators()
 	if p.consume('{') {
-		return p.parseBlock(key, depth+1, true)
+		return p.parseBlock(key, depth+1, true /* braced */)
 	}
 	if !assigned {
 		return p.syntaxError("after %q want =, : or {", key)

@@ -309,6 +309,8 @@ func (s *Settings) checkValue(key, value string) error {
 // "my-group" and "my_group" are different.
 func normalizeKey(key, name string) string {
 	key = strings.TrimPrefix(strings.ToLower(key), "seata.")
+	// Replace the name with a NUL byte, so that a key matches only if it spells the
+	// name with the same punctuation.
 	if name != "" {
 		key = strings.ReplaceAll(key, strings.ToLower(name), "\x00")
 	}

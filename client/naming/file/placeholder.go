@@ -5,7 +5,9 @@ import (
 	"strings"
 )
 
-// maxPlaceholders limits the number of replacements in one value. The limit also stops cyclic references.
+// maxPlaceholders limits the number of placeholders, such as ${name}, that are
+// replaced in one value of a configuration file. The limit also stops cyclic
+// references.
 const maxPlaceholders = 64
 
 // expander replaces the placeholders of one value.

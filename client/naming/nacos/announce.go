@@ -66,6 +66,7 @@ func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 
 	err = l.registerAndWatch(ctx, c, listed)
 	if ctx.Err() != nil {
+		// The entry may remain if the deregistration has failed.
 		l.lastError = l.deregister(ctx, c)
 		l.maybeRegistered = l.lastError != nil
 		return ctx.Err()

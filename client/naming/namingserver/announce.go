@@ -96,7 +96,8 @@ func (l *registration) heartbeat(ctx context.Context) error {
 // registerAt sends the entry to one naming server, and then checks whether another process has taken the entry over.
 func (l *registration) registerAt(ctx context.Context, m *serverClient) error {
 	err := m.sendEntry(ctx, "register", l.entry)
-	// Even a request that failed, for example by a timeout, may have created the entry.
+	// Even a request that failed, for example by a timeout, may have created the
+	// entry. Undone reports whether the error rules that out.
 	if !webapi.Undone(err) && !errors.Is(err, errLogin) {
 		l.registeredAt[m] = true
 	}
@@ -106,8 +107,9 @@ func (l *registration) registerAt(ctx context.Context, m *serverClient) error {
 	return l.warnDuplicate(ctx, m)
 }
 
-// setGroups stores the transaction service groups in the entry. If they have changed, it also increases the entry's term,
-// because a naming server only applies an entry that is newer than its own copy.
+// setGroups stores the transaction service groups in the entry. If they have
+// changed, it also increases the entry's term, which is a version number based on
+// the time. A naming server only applies an entry that is newer than its own copy.
 func (l *registration) setGroups(groups []string) {
 	if len(groups) == 0 && !l.noGroupWarned {
 		l.noGroupWarned = true
@@ -119,7 +121,7 @@ func (l *registration) setGroups(groups []string) {
 		return
 	}
 
-	units := make(map[string]string) // units maps each group to the node's unit.
+	units := make(map[string]string) // units maps each group to the node's unit, the name of its entry, which is its address.
 	for _, group := range groups {
 		units[group] = l.entry.Unit
 	}

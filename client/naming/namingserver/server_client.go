@@ -34,9 +34,9 @@ type serverClient struct {
 // call sends a request, and logs in first if a user is configured. If the server refuses the token, call logs in again
 // and retries once.
 func (m *serverClient) call(ctx context.Context, q webapi.Question, answer any) error {
-	err := m.callOnce(ctx, q, answer, false)
+	err := m.callOnce(ctx, q, answer, false /* forceLogin */)
 	if m.username != "" && webapi.Refused(err, http.StatusUnauthorized, http.StatusForbidden) {
-		err = m.callOnce(ctx, q, answer, true)
+		err = m.callOnce(ctx, q, answer, true /* forceLogin */)
 	}
 	return m.wrap(err)
 }

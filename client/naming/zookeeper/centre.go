@@ -55,7 +55,9 @@ func CentreFromFile(path string) (cfg Config, document string, err error) {
 	return Config{Servers: Servers(get("serverAddr")), Username: get("username"), Password: get("password")}, get("nodePath"), err
 }
 
-// configStore implements centre.Keeper on ZooKeeper's znodes.
+// configStore implements centre.Keeper, the storage behind a configuration centre,
+// on ZooKeeper's znodes. Settings are either in one document, or in one znode for
+// each key.
 type configStore struct{ registry *Registry }
 
 // Place implements centre.Keeper.

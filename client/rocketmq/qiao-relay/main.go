@@ -155,7 +155,7 @@ func (o *options) run(log *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	f := forwarder{tunnel.New(ctx, t.publish, nil), certificates, log}
+	f := forwarder{tunnel.New(ctx, t.publish, nil /* accept */), certificates, log}
 	for local, coordinator := range o.forwards {
 		l, err := net.Listen("tcp", local)
 		if err != nil {

@@ -17,6 +17,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
+// This file has both halves of qiao-relay, which tunnels connections through a
+// RocketMQ broker when a service cannot reach its coordinator directly. One relay
+// runs beside the service and listens on a loopback port. The other runs in the
+// coordinators' network and dials them.
+
 const (
 	dialTimeout      = 5 * time.Second
 	handshakeTimeout = 15 * time.Second

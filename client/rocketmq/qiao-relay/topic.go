@@ -11,7 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/client/rocketmq/internal/tunnel"
 )
 
-// topic carries the tunnel's packets as RocketMQ messages. A message's tag is the address of the receiving endpoint.
+// topic carries the packets of a tunnel between two relays as RocketMQ messages. An
+// endpoint is one relay's end of the tunnel. A message's tag is the address of the
+// receiving endpoint.
 type topic struct {
 	*remoting.Topic
 	group string
@@ -27,8 +29,9 @@ func (t topic) publish(to uint64, packet []byte) {
 	_ = t.Send(context.Background(), remoting.Message{Properties: m.MarshallProperties(), Body: packet})
 }
 
-// serve receives the new packets for e's address and for aliases, and delivers them to e. It returns when ctx and all
-// of e's connections have ended.
+// serve receives the new packets for e's address and for aliases, such as the
+// broadcast address of all accepting relays. It delivers them to e. It returns when
+// ctx and all of e's connections have ended.
 func (t topic) serve(ctx context.Context, e *tunnel.Endpoint, aliases ...uint64) {
 	s := remoting.Subscription{Group: t.group, Tags: tag(e.Address)}
 	for _, alias := range aliases {

@@ -9,9 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// books checks that the databases agree with the outcomes that the callers saw. It records a sum over each of the
-// workload's tables (an account) before the run. Afterwards, each sum must have changed by exactly the total of the
-// committed orders.
+// books checks that the databases agree with the outcomes that the benchmark's
+// callers saw, as an accountant checks the books. The benchmark places simulated
+// customer orders, each of which is one global transaction over two databases.
+//
+// An account is the sum of an SQL expression over one table, such as SUM(n) of
+// stock. books records each account before the run. Afterwards, each account must
+// have changed by exactly the total of the committed orders.
 type books struct {
 	pools    Pools
 	accounts []account
@@ -45,8 +49,10 @@ func (b books) sums(ctx context.Context, accounts []account) ([]int64, error) {
 	return sums, nil
 }
 
-// undoRecordAccounts are two accounts, one per database, that count the branches still waiting for phase two. Records with
-// log_status 1 are not counted: they are only markers that a rollback has left.
+// undoRecordAccounts are two accounts, one per database, that count the branches
+// still waiting for phase two. The expression is 1 for an ordinary undo record,
+// whose log_status is 0. Records with log_status 1 are not counted: they are only
+// markers that a rollback has left.
 var undoRecordAccounts = []account{
 	{database: 0, table: "undo_log", expression: "1 - log_status"},
 	{database: 1, table: "undo_log", expression: "1 - log_status"},

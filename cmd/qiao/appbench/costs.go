@@ -9,7 +9,9 @@ import (
 // cpuClock returns the CPU time that a database server has used so far.
 type cpuClock func() (time.Duration, error)
 
-// costs accumulates the CPU time, allocations and database traffic of one measurement over all of its turns.
+// costs accumulates the CPU time, allocations and database traffic of one
+// measurement, that is, of one benchmark workload in one mode. A measurement runs in
+// one or more time slices, and measure is called for each slice.
 type costs struct {
 	traffic traffic
 	// databaseClock reads the database server's CPU time. It is nil if the server's processes could not be identified.
@@ -55,8 +57,9 @@ func (c *costs) addProcess(sign int64) {
 }
 
 // storeAverages divides the totals by the number of orders and stores the averages in r. Figures that were not measured
-// stay nil. If hasProxies is true, a Network runs in this process. The process's CPU time and allocations are then
-// omitted, because they would include the work of the proxies.
+// stay nil. If hasProxies is true, the TCP proxies of a simulated network run in
+// this process. The process's CPU time and allocations are then omitted, because
+// they would include the work of the proxies.
 func (c *costs) storeAverages(r *Result, orders int64, hasProxies bool) {
 	if orders == 0 || r.Committed == 0 {
 		return

@@ -57,6 +57,8 @@ func (s Server) cpuClock(ctx context.Context) (cpuClock, error) {
 
 // findServerProcess returns the main process of the database server that holds the other end of conn.
 func findServerProcess(conn net.Conn) (process, bool) {
+	// The addresses are swapped, because the socket to find is the server's end of
+	// the connection.
 	inode := socketInode(conn.RemoteAddr(), conn.LocalAddr())
 	if inode == "" {
 		return process{}, false
@@ -191,8 +193,9 @@ func (p process) cpuWithChildren() (time.Duration, error) {
 		running, err := p.cpuOfRunning()
 		after, _ := readProcess(p.id)
 		if err == nil && after == before {
-			// No child exited during the reading. An exit would have moved the child's time from running to
-			// exitedChildrenCPU, and the loop would read again.
+			// No child exited during the reading, so the sum is consistent. An exit
+			// moves the child's time into exitedChildrenCPU, so that after differs
+			// from before, and the loop reads again.
 			return running + before.exitedChildrenCPU, nil
 		}
 	}
@@ -207,6 +210,9 @@ func (p process) cpuOfRunning() (sum time.Duration, err error) {
 		if other.id != p.id && other.parent != p.id {
 			continue
 		}
+		// Linux derives the id of a process's CPU clock from the process id: the
+		// inverted id is in the upper bits, and the kind of clock is in the lowest
+		// three bits.
 		clockID := int32(^other.id<<3 | schedulerClock) // computed as in clock_getcpuclockid(3)
 		var used unix.Timespec
 		if err := unix.ClockGettime(clockID, &used); err != nil {

@@ -73,6 +73,8 @@ func editURL(dsn string, edit func(*url.URL, url.Values)) (string, error) {
 	}
 	query := u.Query()
 	edit(u, query)
+	// Encode writes a space as "+", which only form decoders turn back into a space.
+	// Every URL parser understands "%20".
 	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
 	return u.String(), nil
 }

@@ -15,9 +15,13 @@ import (
 const insertUndo = `INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified)
 	VALUES (?, ?, 'serializer=json', ?, 0, CURRENT_TIMESTAMP, CURRENT_TIMESTAMP)`
 
-// floor implements the mode "floor", which shows the minimum that AT must cost in the database. It runs AT's extra SQL
-// by hand, with prepared statements: it reads the row images, writes an undo record in each local transaction, and
-// deletes the undo records in batches. It parses no SQL and takes no global locks.
+// floor implements the benchmark mode "floor", which shows the minimum that AT must
+// cost in the database. It runs AT's extra SQL by hand, with prepared statements: it
+// reads the row images, writes an undo record in each local transaction, and deletes
+// the undo records in batches. It parses no SQL and takes no global locks.
+//
+// Its unit of work is a simulated customer order. Each step of an order is one local
+// transaction on one of two databases.
 type floor struct {
 	Pools
 	// prepared maps SQL text to its prepared statement, for each database.
@@ -79,7 +83,9 @@ func (f *floor) withImages(statements []Statement) (all []Statement) {
 		}
 		switch {
 		case s.isQuery(), s.row.unindexed && f.driver == "mysql":
-			all = append(all, s) // no after image
+			// A query has no after image. On MySQL, the after image of an unindexed row
+			// is skipped too, because reading it would scan the whole table.
+			all = append(all, s)
 		case f.driver == "mysql": // MySQL has no RETURNING
 			all = append(all, s, s.row.read("*"))
 		default:
@@ -110,7 +116,7 @@ func (f *floor) runBranch(ctx context.Context, tx *sql.Tx, xid string, step Step
 		if err != nil {
 			return err
 		}
-		if strings.Contains(s.SQL, "*") {
+		if strings.Contains(s.SQL, "*") { // an image query
 			images = append(images, values)
 		}
 	}
@@ -118,6 +124,7 @@ func (f *floor) runBranch(ctx context.Context, tx *sql.Tx, xid string, step Step
 	if err != nil {
 		return err
 	}
+	// Each step has its own made-up XID, so the branch id can always be 1.
 	_, err = tx.StmtContext(ctx, prepared[insertUndo]).ExecContext(ctx, 1, xid, record)
 	return err
 }

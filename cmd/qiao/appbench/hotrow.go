@@ -7,6 +7,11 @@ import (
 	"sync/atomic"
 )
 
+// This file measures how long an order blocks a hot row: a row that all orders of
+// the benchmark update, such as the stock of a best seller. An order is one global
+// transaction, and a declined order is an order that the application rolls back on
+// purpose. Time is counted in sequential round trips on a simulated network.
+
 const (
 	// hotCallers is the number of concurrent callers. It is large enough that an order is always waiting for the row.
 	hotCallers = 4
@@ -26,6 +31,8 @@ type orderCompletion struct {
 // counts the round trips from one commit to the next. Work that a waiting order can do in advance, such as queueing in
 // the database under XA, is therefore not counted. See tripsBetweenCommits for the results.
 func (m *measurement) countHotRow(ctx context.Context) (committed, declined int) {
+	// In lockstep, the network delivers all responses in rounds, so that a round
+	// trip is also counted when one caller's commit wakes up another caller.
 	m.Network.setLockstep(true)
 	defer m.Network.setLockstep(false)
 	var (

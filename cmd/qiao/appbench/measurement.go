@@ -14,8 +14,15 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// measurement runs one workload in one mode. It has its own databases and its own service. Options.measure calls its
-// stages in this order: open, warmUp, takeTurn (once for each turn), conclude and close.
+// measurement benchmarks one workload (tables and simulated customer orders) in one
+// mode (such as AT or XA). It has its own databases and its own service.
+// Options.measure calls its stages in this order: open, warmUp, takeTurn (once for
+// each turn), conclude and close.
+//
+// A turn is a slice of the measuring time. Several measurements can run their turns
+// alternately, so that a change in the machine's speed affects them equally. The
+// books are sums over the tables, which must change by exactly the total of the
+// committed orders.
 type measurement struct {
 	Options
 	mode     Mode
@@ -147,7 +154,9 @@ func (m *measurement) conclude(ctx context.Context) (err error) {
 }
 
 // placeOrders places orders from the workload's concurrent callers, and returns when all orders have ended. No order begins
-// after until, unless fewer than MinOrders have run.
+// after until, unless fewer than MinOrders have run. If Rate is positive, the orders
+// begin on a fixed schedule, and the time by which an order is late counts toward
+// its latency.
 func (m *measurement) placeOrders(ctx context.Context, until time.Time) {
 	start := time.Now()
 	requiredOrders := m.MinOrders - m.lastOrderID.Load() // the number of orders that must run even after until
@@ -189,6 +198,8 @@ func (m *measurement) placeOrders(ctx context.Context, until time.Time) {
 	}
 }
 
+// nextOrder generates the next order. A baseline mode cannot roll back, so its
+// orders are never declined (rolled back on purpose).
 func (m *measurement) nextOrder() Order {
 	order := m.workload.order(m.lastOrderID.Add(1))
 	order.Declined = order.Declined && !m.mode.Baseline

@@ -15,10 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Mode is a way to run orders, such as AT, XA or TCC, or a baseline without a coordinator.
+// Mode is a way to run the benchmark's simulated customer orders, such as AT, XA or
+// TCC, or a baseline without a coordinator.
 type Mode struct {
 	Name, About string
-	// Baseline marks a mode that cannot roll back. No orders are declined in such modes.
+	// Baseline marks a mode that cannot roll back. In such a mode, no order is
+	// declined (rolled back on purpose).
 	Baseline bool
 	// Only names the workloads to which the mode applies. Nil means all.
 	Only []string
@@ -63,6 +65,8 @@ func Modes(cfg *client.Config) []Mode {
 		},
 		{
 			Name: "at-counter", About: "AT with the hot columns declared as counters",
+			// A counter is a column that is only added to or subtracted from, so
+			// orders can change it concurrently.
 			Only: []string{"hot-counter", "flash-sale", "hot-last", "hot-autocommit", "shop"},
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] }),
 		},
@@ -107,6 +111,8 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 		configure(&source, &s.Workload)
 		p, err := s.openEach(func(database int, dsn string) (_ *sql.DB, err error) {
 			source.DSN = dsn
+			// configure has set the counters of the first database only to turn the
+			// option on. Each database has its own list.
 			if source.Counters != "" {
 				source.Counters = s.Workload.counters[database]
 			}

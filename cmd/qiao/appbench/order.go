@@ -103,7 +103,7 @@ func (o Order) runSteps(ctx context.Context, run func(i int, s Step) error) erro
 		if err := run(i, s); err != nil {
 			return err
 		}
-		rowHoldOf(ctx).afterLocalCommit()
+		rowHoldOf(ctx).afterLocalCommit() // notes the end of the row locks if this order's round trips are being counted
 		_ = sleep.For(ctx, s.Pause)
 	}
 	if o.Declined {

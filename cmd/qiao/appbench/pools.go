@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/placeholder"
 )
 
-// Setup holds the databases and the workload of one measurement. It is passed to Mode.Open.
+// Setup holds the two databases and the workload for one run of the benchmark in one
+// mode, such as AT. It is passed to Mode.Open.
 type Setup struct {
 	// Driver is mysql, pgx or sqlite.
 	Driver   string
@@ -84,7 +85,7 @@ type session interface {
 
 func (p Pools) execute(ctx context.Context, conn session, statements []Statement) (err error) {
 	for _, s := range statements {
-		rowHoldOf(ctx).beforeStatement(s)
+		rowHoldOf(ctx).beforeStatement(s) // notes the first row lock if this order's round trips are being counted
 		if s.isQuery() {
 			_, err = scanRow(conn.QueryContext(ctx, p.rebind(s.SQL), s.Args...))
 		} else {

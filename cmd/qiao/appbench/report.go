@@ -14,7 +14,9 @@ type Report struct {
 	Skipped []string `json:"skipped,omitempty"`
 }
 
-// Result is the measurement of one workload in one mode. Figures that could not be measured are nil.
+// Result is the measurement of one workload in one mode, such as AT or XA. An order
+// is a simulated customer order, and runs as one global transaction. Figures that
+// could not be measured are nil.
 type Result struct {
 	Workload string `json:"workload"`
 	Mode     string `json:"mode"`
@@ -40,6 +42,8 @@ type Result struct {
 	// Trips are counted only with Options.Network.
 	Trips Trips `json:"round_trips,omitzero"`
 
+	// These count the orders by outcome. A declined order is rolled back on purpose,
+	// and a failed order has met an error.
 	Committed int       `json:"committed"`
 	Declined  int       `json:"declined"`
 	Failed    int       `json:"failed"`
@@ -51,6 +55,7 @@ type Result struct {
 	Discrepancies []string `json:"discrepancies,omitempty"`
 	UndoLeft      int64    `json:"undo_records_left"`
 
+	// baseline is true for a mode without a coordinator, which cannot roll back.
 	baseline bool
 }
 
@@ -79,8 +84,8 @@ func (r *Report) skip(note string) {
 	}
 }
 
-// Err returns an error if the books do not balance in some mode. Baseline modes are exempt, because they cannot roll
-// back.
+// Err returns an error if the books do not balance in some mode, that is, if a
+// result is not Balanced. Baseline modes are exempt, because they cannot roll back.
 func (r Report) Err() error {
 	for _, result := range r.Results {
 		if !result.Balanced && !result.baseline {

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// sale holds the parameters of a family of workloads. An order takes an item from the stock in the first database,
-// pauses, and inserts a row in the second database.
+// sale holds the parameters of a family of benchmark workloads. An order takes an
+// item from the stock in the first database, pauses, and inserts a row in the second
+// database. Each step is one local transaction of the order's global transaction.
 type sale struct {
 	// items is the number of different items. Fewer items mean more contention.
 	items int64
@@ -39,7 +40,10 @@ func (s sale) workload(name, about string) Workload {
 			{database: 1, name: "orders", columns: columns},
 			{database: 0, name: "shipments", columns: columns},
 		},
-		// The sums are weighted by id, so that a change to the wrong row is detected.
+		// An account is a sum over a table, by which the benchmark verifies its
+		// results. An order's amounts say by how much it changes each account, in
+		// this sequence. The sums are weighted by id, so that a change to the wrong
+		// row is detected.
 		accounts: []account{
 			{database: 0, table: "stock", expression: "n * id"},
 			{database: 1, table: "orders", expression: "id"},
@@ -70,6 +74,8 @@ func (s sale) order(id int64, random *rand.Rand) Order {
 	return o
 }
 
+// takeItem returns the UPDATE that takes one piece from the stock. The second SET
+// clause is its inverse, with which the TCC mode cancels it.
 func takeItem(item int64) Statement {
 	return rowOf("stock", "id = ?", item).update("n = n - 1", "n = n + 1")
 }

@@ -29,6 +29,9 @@ func shop() Workload {
 				FOREIGN KEY (order_id) REFERENCES orders (id), FOREIGN KEY (item) REFERENCES stock (id)`, 0, nil},
 			{1, "merchant", "id BIGINT PRIMARY KEY, balance BIGINT NOT NULL", 1, func(int64) string { return "1, 0" }},
 		},
+		// The benchmark verifies its results by these sums, each given as database,
+		// table and expression. An order's amounts say by how much it changes each
+		// sum, in the same sequence.
 		accounts: []account{
 			{0, "stock", "n * id"}, {0, "stock", "sold * id"}, {0, "order_line", "quantity * item"},
 			{0, "orders", "id"}, {0, "orders", "total"}, {1, "merchant", "balance"},
@@ -45,8 +48,10 @@ func shopOrder(id int64, random *rand.Rand) Order {
 		quantity := 1 + random.Int64N(3)
 		sold += quantity * item // weighted by the item's id, like the accounts
 		total += quantity * price(item)
-		// Update the stock before inserting the order line. Otherwise, in InnoDB, the line's foreign key takes a shared
-		// lock on the stock row first, and even plain SQL deadlocks.
+		// Update the stock before inserting the order line. Otherwise, in InnoDB,
+		// the line's foreign key takes a shared lock on the stock row first, and
+		// even plain SQL deadlocks. The second SET clause of an update is its
+		// inverse, with which the TCC mode cancels it.
 		goods = append(goods,
 			rowOf("stock", "id = ?", item).update("n = n - ?, sold = sold + ?", "n = n + ?, sold = sold - ?", quantity, quantity),
 			rowOf("order_line", "order_id = ? AND item = ?", id, item).insert("order_id, item, quantity", quantity))

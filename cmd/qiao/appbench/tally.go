@@ -13,7 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// tally collects the outcomes and latencies of a measurement's orders.
+// tally collects the outcomes and latencies of the simulated customer orders in one
+// benchmark measurement. A measurement runs in one or more time slices, called
+// turns. An order commits, fails, or is declined: rolled back on purpose.
 //
 // The outcome of every order is counted, so that failures during the warm-up are not hidden. The rate counts only the
 // commits within the timed window of each turn. The latencies also include commits after the window, because these may
@@ -26,7 +28,8 @@ type tally struct {
 
 	mu     sync.Mutex
 	result *Result
-	// amounts holds the total of the committed orders for each account.
+	// amounts holds the total of the committed orders for each account. An account
+	// is a sum over a table, which must have changed by this amount in the end.
 	amounts []int64
 	// timedCommits is the number of commits within the timed windows.
 	timedCommits int
@@ -55,7 +58,7 @@ func (t *tally) record(o Order, began time.Time, err error) {
 		for i, amount := range o.amounts {
 			t.amounts[i] += amount
 		}
-		if !t.from.IsZero() && now.After(t.from) {
+		if !t.from.IsZero() && now.After(t.from) { // from is zero during the warm-up
 			t.latencies = append(t.latencies, now.Sub(began))
 			if now.Before(t.until) {
 				t.timedCommits++
@@ -116,7 +119,7 @@ func causeOf(err error) string {
 	number := sqlerr.MySQLNumber(err)
 	state := sqlerr.SQLState(err)
 	switch {
-	case errors.Is(err, ErrDeclined):
+	case errors.Is(err, ErrDeclined): // the order was declined, and then its rollback failed
 		return "rollback error"
 	case number == mysqlDeadlock, state == postgresDeadlock:
 		return "database deadlock"

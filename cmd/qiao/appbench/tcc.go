@@ -19,8 +19,12 @@ type stepID struct {
 	Step  int
 }
 
-// openTCC starts a service that registers one fenced TCC action for each database. Each step of an order runs as a try
-// of its database's action.
+// openTCC starts the benchmark's service for the TCC mode. It registers one TCC
+// action for each database. Each step (local transaction) of a simulated customer
+// order runs as a try of its database's action.
+//
+// The actions are fenced: a table in the database makes each phase run at most once,
+// and in the right sequence.
 func openTCC(ctx context.Context, c *client.Client, s Setup) (Service, error) {
 	p, err := s.Open(sql.Open)
 	if err != nil {

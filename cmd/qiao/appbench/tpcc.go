@@ -47,8 +47,9 @@ var tpccTables = []table{
 	{1, "history", "h_data VARCHAR(24), h_w_id INT, h_d_id INT, h_c_id INT, h_amount BIGINT", 0, nil},
 }
 
-// tpccAccounts lists the sums that verify the TPC-C workloads, each as database, table and expression. The amounts of
-// an Order have one entry for each account, in the same sequence.
+// tpccAccounts lists the sums over tables by which the benchmark verifies its
+// results, each as database, table and expression. The amounts of an Order say by
+// how much it changes each of these sums, in the same sequence.
 var tpccAccounts = []account{
 	{0, "district", "d_next_o_id"}, {1, "orders", "o_id"}, {1, "new_order", "no_o_id"},
 	{0, "stock", "s_ytd * s_i_id"}, {1, "order_line", "ol_quantity * ol_i_id"},
@@ -66,7 +67,9 @@ func tpcc(name, about string, mix ...func(int64, *rand.Rand) Order) Workload {
 // price returns an arbitrary but fixed price for an item, in cents.
 func price(item int64) int64 { return 100 + item*37%9900 }
 
-// skewedRandom returns a number from 1 to n with TPC-C's non-uniform distribution.
+// skewedRandom returns a number from 1 to n with TPC-C's non-uniform distribution
+// (NURand). The bitwise OR with a random number up to mask makes numbers with many
+// low bits set more frequent.
 func skewedRandom(random *rand.Rand, mask, n int64) int64 {
 	return 1 + (random.Int64N(mask+1)|random.Int64N(n))%n
 }
@@ -100,7 +103,10 @@ const (
 		"s_ytd = s_ytd - ?, s_order_cnt = s_order_cnt - 1"
 )
 
-// newOrder generates TPC-C's New-Order transaction.
+// newOrder generates TPC-C's New-Order transaction, as one local transaction on each
+// database. Each update has two SET clauses: the change, and its inverse, with which
+// the TCC mode cancels it. One order in a hundred is declined (rolled back on
+// purpose).
 func newOrder(id int64, random *rand.Rand) Order {
 	b := pickBuyer(random)
 	basket := make([]int64, 5+random.IntN(11))

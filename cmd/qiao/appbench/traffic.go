@@ -65,7 +65,7 @@ func (t *traffic) countMySQL(packet []byte) {
 	}
 	switch packet[commandOffset] {
 	case comQuery:
-		t.countText(packet[commandOffset+1:], true)
+		t.countText(packet[commandOffset+1:], true) // a backslash escapes a quote in MySQL
 	case comStmtPrepare:
 		t.prepares.Add(1)
 	case comStmtExecute:
@@ -88,7 +88,7 @@ func (t *traffic) countPostgreSQL(messages []byte) {
 		end := min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))
 		switch messages[0] {
 		case query:
-			t.countText(messages[headerSize:end], false)
+			t.countText(messages[headerSize:end], false) // a backslash is an ordinary character here
 		case parse:
 			t.prepares.Add(1)
 		case execute:

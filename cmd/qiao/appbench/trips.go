@@ -7,7 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// Trips holds counts of sequential network round trips. Zero means unknown.
+// Trips holds the numbers of sequential network round trips that the benchmark's
+// simulated customer orders take. Each order is one global transaction. Zero means
+// unknown.
 type Trips struct {
 	// Order is the number of round trips that an order waits for when it runs alone.
 	Order int `json:"order,omitempty"`
@@ -17,9 +19,11 @@ type Trips struct {
 	// First is the number of round trips of the service's first order, which also opens connections and reads the
 	// schema.
 	First int `json:"first_order,omitempty"`
-	// HotCommitted is the number of round trips between two commits while orders queue for a hot row.
+	// HotCommitted is the number of round trips between two commits while orders
+	// queue for a hot row, which they all update.
 	HotCommitted int `json:"hot_row_committed,omitempty"`
-	// HotDeclined is the number of round trips that a declined order between those two commits adds.
+	// HotDeclined is the number of round trips that are added if an order between
+	// those two commits is declined (rolled back on purpose).
 	HotDeclined int `json:"hot_row_declined,omitempty"`
 }
 
@@ -41,7 +45,8 @@ func (m *measurement) countTrips(ctx context.Context) Trips {
 	}
 	m.Network.SetDelay(delay)
 	if ctx.Err() != nil {
-		// Check for an interrupt last, so that restoring the delay never undoes the SetDelay(0) of watchInterrupt.
+		// After an interrupt, watchInterrupt sets the delay to 0 to speed up the
+		// shutdown. The line above may just have undone that, so set it again.
 		m.Network.SetDelay(0)
 	}
 	return trips

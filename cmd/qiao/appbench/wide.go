@@ -57,6 +57,10 @@ func wide() Workload {
 	return Workload{
 		Name: "wide", About: "2 UPDATEs and 3 INSERTs on rows of 18 to 21 columns (Chinese text, decimals, times)", Callers: defaultCallers,
 		tables: wideTables, generate: wideOrder,
+		// The benchmark verifies its results by these sums, each given as database,
+		// table and expression. An order's amounts say by how much it changes each
+		// sum, in the same sequence. The last sum checks that Chinese text and times
+		// are stored correctly.
 		accounts: []account{
 			{0, "product", "(stock - 1000000) * id"}, {0, "product", "ROUND(revenue * 100)"}, {0, "stock_movement", "quantity * product_id"},
 			{1, "orders", "ROUND(pay_amount * 100)"}, {1, "order_item", "quantity * product_id"}, {1, "members", "ROUND(balance * 100)"},
@@ -69,6 +73,9 @@ func wide() Workload {
 // they do not read the clock.
 var wideEpoch = time.Date(2026, time.June, 18, 10, 0, 0, 0, time.UTC)
 
+// wideOrder generates an order with one local transaction on each database. Each
+// update has two SET clauses: the change, and its inverse, with which the TCC mode
+// cancels it.
 func wideOrder(id int64, random *rand.Rand) Order {
 	const freight = 650
 	item := 1 + random.Int64N(wideRows)

@@ -17,11 +17,14 @@ type Workload struct {
 	// MaxOpenConns limits each pool, if it is positive.
 	MaxOpenConns int
 
-	// hotRow is true if all orders change the same row and some orders are declined.
+	// hotRow is true if all orders change the same row and some orders are declined
+	// (rolled back on purpose).
 	hotRow   bool
 	tables   []table
 	accounts []account
-	// counters holds the value of datasource.Config.Counters for each database in the mode at-counter.
+	// counters lists, for each database, the columns that are only added to or
+	// subtracted from. The mode at-counter passes the list as
+	// datasource.Config.Counters.
 	counters [2]string
 	generate func(id int64, random *rand.Rand) Order
 }

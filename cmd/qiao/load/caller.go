@@ -130,7 +130,7 @@ func (c *caller) transaction(ctx context.Context) (committed bool, err error) {
 	if done.Status != protocol.StatusCommitted && done.Status != protocol.StatusAsyncCommitting {
 		return false, fmt.Errorf("commit answered %s", done.Status)
 	}
-	c.counts.expected.Add(uint64(c.options.Branches))
+	c.counts.expected.Add(uint64(c.options.Branches)) // each branch will get a phase-two request
 	return true, nil
 }
 
@@ -145,12 +145,17 @@ func (c *caller) rollback(ctx context.Context, global protocol.Global, registere
 	return resultError(done.TxResult)
 }
 
-// register registers a branch. With Options.Reserve, it first reserves the branch's row.
+// register registers a branch. With Options.Reserve, it first reserves the branch's
+// row, as the Go SDK does: it waits in the coordinator's lock queue until the row is
+// free.
 func (c *caller) register(ctx context.Context, xid string, branch int) (*protocol.BranchRegisterResult, error) {
 	m := c.registration(xid, branch)
 	if !c.options.Reserve {
 		return callTyped[*protocol.BranchRegisterResult](ctx, c.conn, m)
 	}
+	// A reservation is a lock query with an extra header. holder is a random name
+	// for it. The registration sends the same name as its request key, so that the
+	// server can match the two.
 	holder := strconv.FormatUint(c.random.Uint64(), 36)
 	query := &protocol.GlobalLockQuery{XID: xid, Type: m.Type, ResourceID: m.ResourceID, LockKey: m.LockKey}
 	head := ext.Reserve{Holder: holder, Wait: ext.MillisOf(time.Second)}.Head()

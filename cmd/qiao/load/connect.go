@@ -20,7 +20,8 @@ const (
 	heartbeatInterval = 5 * time.Second
 )
 
-// runCounters holds the counters that all connections and callers of a run share.
+// runCounters holds the counters that all connections and simulated clients of a
+// load test share. callbacks counts the phase-two requests that have arrived.
 type runCounters struct {
 	committed, conflicts, errors atomic.Uint64
 	registered, callbacks        atomic.Uint64

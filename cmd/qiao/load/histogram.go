@@ -16,14 +16,17 @@ type histogram struct {
 // Each power of two is divided into 1<<subBits buckets.
 const subBits = 7
 
-// bucketOf returns the bucket for a duration in microseconds. Each small value has its own bucket. Larger values are
-// grouped by their leading subBits+1 bits.
+// bucketOf returns the bucket for a duration in microseconds. Each value below 256
+// has its own bucket. Larger values are grouped by their leading subBits+1 bits:
+// shift is the number of low bits that are dropped, and each further dropped bit
+// moves on by 128 buckets. For example, 256 and 257 share bucket 256, and 512 to 515
+// share bucket 384.
 func bucketOf(us uint64) int {
 	shift := max(0, bits.Len64(us)-subBits-1)
 	return shift<<subBits + int(us>>shift)
 }
 
-// valueOf returns the midpoint of a bucket, in microseconds.
+// valueOf returns the midpoint of a bucket, in microseconds. It inverts bucketOf.
 func valueOf(bucket int) float64 {
 	if bucket < 2<<subBits {
 		return float64(bucket)

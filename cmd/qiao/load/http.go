@@ -44,6 +44,8 @@ func (c *caller) httpTransaction(ctx context.Context) (committed bool, err error
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", errNotBegun, err)
 	}
+	// The branch is a TCC action whose confirm and cancel URLs both point to the
+	// server of serveParticipant.
 	branch := fmt.Sprintf(`{"action":"benchAction","confirm":"http://%s/","cancel":"http://%[1]s/","body":{"amount":1}}`, c.options.Participant)
 	for range c.options.Branches {
 		if _, err := c.post(ctx, "/"+begun.XID+"/branches", branch); err != nil {
@@ -73,6 +75,8 @@ func (c *caller) post(ctx context.Context, path, body string) (answer httpRespon
 		context.AfterFunc(ctx, func() { _ = nc.Close() })
 		c.httpConn = &httpConn{nc, bufio.NewReader(nc)}
 	}
+	// Every request needs a unique idempotency key. The counter nextRow supplies it,
+	// because branches over HTTP lock no rows.
 	status, text, err := c.httpConn.exchange(fmt.Appendf(nil, "POST /api/v2/transactions%s HTTP/1.1\r\nHost: %s\r\nQiao-Application: %s\r\n"+
 		"Authorization: Bearer %s\r\nIdempotency-Key: %d\r\nContent-Type: application/json\r\nContent-Length: %d\r\n\r\n%s",
 		path, c.target, c.options.Application, c.options.Token, c.nextRow.Add(1), len(body), body))

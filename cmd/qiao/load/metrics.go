@@ -8,7 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/scrape"
 )
 
-// serverFigures is a snapshot of the server metrics that the report uses.
+// serverFigures is a snapshot of the server metrics that the report uses. batches
+// counts the atomic changes of transactions that the server has written to its
+// store.
 type serverFigures struct {
 	cpuSeconds, rssBytes, batches float64
 }

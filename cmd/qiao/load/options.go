@@ -56,8 +56,9 @@ type Options struct {
 	// Conflict is the fraction of transactions, from 0 to 1, whose first branch locks one of a few hot rows. After a
 	// lock conflict the caller rolls back. It applies only to AT.
 	Conflict float64
-	// Reserve makes callers reserve each row before they register its branch, as the Go SDK does. It applies only to
-	// AT.
+	// Reserve makes callers reserve each row before they register its branch, as the
+	// Go SDK does. A reservation waits in the coordinator's lock queue until the row
+	// is free. It applies only to AT.
 	Reserve bool
 	// Rate is the number of transactions to begin per second, regardless of the server's speed, as long as a caller is
 	// free. If it is 0, each caller begins its next transaction as soon as the previous one ends.

@@ -30,7 +30,9 @@ type Report struct {
 	Registered uint64 `json:"registered_total"`
 	Callbacks  uint64 `json:"callbacks_total"`
 	// DrainS is the number of seconds for which phase-two requests kept arriving after the response to the last commit.
-	DrainS               float64  `json:"drain_s"`
+	DrainS float64 `json:"drain_s"`
+	// The next three figures come from the server's metrics. A batch is one atomic
+	// change of a transaction in the server's store.
 	BatchesPerTx         *float64 `json:"batches_per_tx"`
 	ServerCPUSPer1000Tx  *float64 `json:"server_cpu_s_per_1000tx"`
 	ServerRSSMB          *float64 `json:"server_rss_mb"`

@@ -13,7 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// ErrNotDrained means that some phase-two requests had still not arrived after DrainTimeout.
+// ErrNotDrained means that some phase-two requests ("orders") had still not arrived
+// after DrainTimeout.
 var ErrNotDrained = errors.New("phase-two orders are missing")
 
 // ErrNoneCommitted means that requests failed and no transaction committed.

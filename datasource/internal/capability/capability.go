@@ -40,8 +40,11 @@ type DecisionChecker interface {
 	CheckDecided(ctx context.Context, xid, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error)
 }
 
-// ReadTracker sends the requests with which preset 2 checks reads and writes. CheckRead and CheckWrites fail with
-// errors.ErrUnsupported unless TracksReads reports true.
+// ReadTracker sends the requests that check, without locks, that a query has seen
+// only committed values, and that a later write does not overwrite a value that has
+// changed since that query. Preset 2, the default set of safety checks, uses them.
+// CheckRead and CheckWrites fail with errors.ErrUnsupported unless TracksReads
+// reports true.
 type ReadTracker interface {
 	TracksReads(ctx context.Context) (bool, error)
 	CheckRead(ctx context.Context, xid, resourceID, lockKey string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error)
@@ -98,9 +101,11 @@ func find[T any](c rm.Coordinator, target *T) (found bool) {
 	return ok && find(wrapper.Unwrap(), target)
 }
 
-// Reservations reports whether the coordinator currently supports reservations, by which writers queue for rows.
-// bypassed is true if a branch registration does not go through that queue, as on a shared store. A writer should then
-// always reserve first.
+// Reservations reports whether the coordinator currently supports reservations. With
+// a reservation, a writer queues at the coordinator for its rows before it locks
+// them in the database. bypassed is true if a branch registration does not go
+// through that queue, as when several coordinator nodes share a store. A writer
+// should then always reserve first.
 func (s *Set) Reservations() (supported, bypassed bool) {
 	if s.Reserver != nil && s.reservations != nil {
 		return s.reservations.Reservations()

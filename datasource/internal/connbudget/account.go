@@ -13,6 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
+// Each data source keeps a few internal connections, for example for phase two.
+// Hundreds of data sources in one process could fill a database server with them. So
+// the data sources of one server share a limit on these connections, called the
+// budget. The limit is in force only if the server has many data sources.
+
 // serverKey identifies a database server.
 type serverKey struct {
 	dialect schema.Dialect

@@ -34,7 +34,7 @@ func (a *Account) Watch(w Watcher) {
 		w.Used()
 		return
 	}
-	a.checks.start(w, time.Duration(sources)*checkSpacing, true)
+	a.checks.start(w, time.Duration(sources)*checkSpacing, true /* used */)
 }
 
 // Check asks a failover watcher for one check, which may be delayed as in Watch. This matters because the coordinator
@@ -45,7 +45,7 @@ func (a *Account) Check(w Watcher) {
 		w.Refresh()
 		return
 	}
-	a.checks.start(w, time.Duration(sources)*checkSpacing, false)
+	a.checks.start(w, time.Duration(sources)*checkSpacing, false /* used */)
 }
 
 // checkSchedule triggers a watcher's checks at random intervals. It stops after the first check that comes at least

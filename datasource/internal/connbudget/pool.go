@@ -22,8 +22,12 @@ const (
 )
 
 // Pool is a pool from wrap.OpenSidePool whose connections count against a budget.
+// The budget is a limit on the internal connections that all data sources of this
+// process keep to one database server.
 type Pool struct {
 	*sql.DB
+	// holder represents this pool in the budget, which counts its connections and
+	// may close the idle ones.
 	holder     holder
 	connecting atomic.Int32
 
@@ -90,6 +94,9 @@ func (p *Pool) setMaxIdle() {
 	p.SetMaxIdleConns(p.Stats().MaxOpenConnections)
 }
 
+// closeIdle closes the idle connections. sql.DB has no method for that, but it
+// closes them when their limit is lowered. So the limit is set to 0, and then
+// restored.
 func (p *Pool) closeIdle() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

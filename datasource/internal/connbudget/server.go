@@ -28,7 +28,10 @@ const (
 	jobsStallAfter = 2 * time.Second
 )
 
-// server holds the connection budget of one database server. All accounts for that server share it.
+// server holds the connection budget of one database server: a limit on the internal
+// connections that all data sources of this process keep to it. Each data source has
+// an Account in the budget. At the limit, an account that needs a connection closes
+// idle connections of other accounts, or waits.
 type server struct {
 	// sources counts the data sources that have joined the budget.
 	sources atomic.Int32
@@ -100,7 +103,7 @@ func (s *server) usage(own *Account) (u usage) {
 			delete(s.holders, h)
 			continue
 		}
-		open -= h.waiting
+		open -= h.waiting // count includes connections that still wait to be admitted.
 		u.total += open
 		if h.account == own {
 			continue

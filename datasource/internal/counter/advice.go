@@ -9,8 +9,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Advice returns the declarations that must be added to Config.Counters for a statement to count as a debit, such as
-// "stock.n, stock.sold up". It returns "" if the statement is already a debit, or if no addition would make it one.
+// Advice returns the declarations that must be added to Config.Counters for a
+// statement to count as a debit, such as "stock.n, stock.sold up". It returns "" if
+// the statement is already a debit, or if no addition would make it one.
+//
+// A counter is a column that is declared in Config.Counters. A debit subtracts from
+// a counter, as in SET n = n - 1, or adds to a counter that is declared "up". Debits
+// of different global transactions share the row's global lock instead of waiting
+// for each other. valueText returns the value of a placeholder or literal as text.
 //
 // Even with the declaration, the table's constraints or triggers may still prevent sharing; see schema.Table.Unshared.
 func Advice(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Value) string) string {
@@ -33,6 +39,8 @@ func Advice(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.Val
 			declared.Rising = append(declared.Rising, strings.ToLower(d.Column))
 		}
 	}
+	// Fallback returns a reason if the statement would still not be a debit with
+	// these declarations.
 	if Fallback(&declared, st, valueText) != "" {
 		return ""
 	}

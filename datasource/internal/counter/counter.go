@@ -51,8 +51,11 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.V
 		deltas = deltas[1:]
 	}
 
-	// The WHERE clause must stay true if another transaction rolls its debit back. Mirror swaps the bounds of "up"
-	// counters, so that only Lower holds safe bounds.
+	// The WHERE clause must stay true if another transaction rolls its debit back. A
+	// rollback raises a counter, so a lower bound such as n >= 3 is safe, and any
+	// other test is not. For an "up" counter it is the reverse. Mirror swaps the
+	// bounds of those counters (t.Rising), so that Upper and Other hold all the
+	// unsafe tests.
 	for _, c := range st.Conditions {
 		for _, name := range slices.Concat(c.Mirror(t.Rising).Upper, c.Other) {
 			if isDeclaredUp(t, name) {

@@ -11,6 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
+// A counter is a column that several global transactions may change at once, such as
+// a stock level. A debit subtracts from a counter, or adds to one that is declared
+// "up". Other transactions may change the row before a debit is rolled back. So the
+// rollback adds the amount back, instead of restoring the before image (the row as
+// it was before the statement).
+//
+// A debit may also set timestamp columns such as updated_at. Its undo entry tells
+// the two kinds of columns apart by NULL: a counter has a value in both images, and
+// a timestamp is NULL in at least one.
+
 // Mark turns the undo entry of an UPDATE into an undo.Debit, if its images show only debited counters and new
 // timestamps. It reports whether it did. A timestamp column is marked by a NULL in one of the two images; see
 // undo.Debit.
@@ -19,6 +29,7 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 	if err != nil {
 		return false
 	}
+	// The entry already needs another special kind of undo, and it can have only one.
 	if e.Extension != "" {
 		return false
 	}
@@ -27,11 +38,14 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 	for i, before := range e.Before.Rows {
 		rows[i] = slices.Clone(after.Rows[i])
 		for j, newField := range rows[i] {
+			// The before image holds only the key and the columns that the UPDATE changed.
 			oldField, changed := before.Field(newField.Name)
 			if !changed || oldField.Key {
 				continue
 			}
 			if IsTimestamp(t, oldField.Name) {
+				// Make sure that one image has a NULL. If the before image has none,
+				// blank the value in the after image.
 				if oldField.Value != nil {
 					rows[i][j].Value = nil
 				}

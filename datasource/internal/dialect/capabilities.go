@@ -8,6 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// Several comments in this file mention images. The before and after images of a
+// statement are its rows as they were before and after it ran. AT saves them in an
+// undo record, from which a rollback restores the rows.
+
 // Capabilities lists the ways in which database servers behave differently. The rest of AT tests these fields instead
 // of asking which database it is on.
 type Capabilities struct {

@@ -106,9 +106,11 @@ type Function struct {
 	// set only by a dialect that implements ReadOnlyRunner. Catches means that the function may hide an error from its
 	// caller.
 	Dynamic, Catches bool
-	// Reads means that the function may read tables. The executor sets this field, and only under LockReads.
+	// Reads means that the function may read tables. The executor sets this field,
+	// and only if queries must lock their rows (LockReads).
 	Reads bool
-	// Effects is filled in by the executor, and only under a preset.
+	// Effects is filled in by the executor, and only if the client has a preset (a
+	// set of optional safety checks).
 	meta.Effects
 	// Suspect means that the function may write although it is declared not to. Programs use such functions to issue
 	// sequence numbers, so AT only reports the call and does not refuse it.

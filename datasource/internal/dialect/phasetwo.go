@@ -8,7 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// PhaseTwo is the part of a Dialect that the undo log and the rollback use.
+// PhaseTwo is the part of a Dialect that the undo log and the rollback use. An undo
+// record has an entry for each change that a statement of the branch made to one
+// table. The entry holds two images: the changed rows as they were before and after
+// the statement.
 type PhaseTwo interface {
 	// SessionSetup returns the SQL to run on each of AT's internal connections, or "" if there is none. If synced is
 	// set, the SQL also makes the connection's reads wait for transactions that other nodes of a database cluster have

@@ -20,13 +20,15 @@ type KeySpeller interface {
 	ConvertKey(c schema.Column, given any, first int) Statement
 }
 
-// CanonicalInteger accepts integers, and floats and texts that are plainly equal to one, such as 7.0 and "007".
+// CanonicalInteger converts a value for an integer column, and reports whether the
+// result is certain. It accepts integers, and floats and texts that are plainly
+// equal to one, such as 7.0 and "007".
 func CanonicalInteger(value any) (any, bool) {
 	switch value.(type) {
 	case int64, uint64:
 		return value, true
 	}
-	const maxDigits = 20
+	const maxDigits = 20 // the length of the largest uint64
 	return CanonicalDecimal(value, maxDigits, 0)
 }
 
@@ -55,7 +57,9 @@ func CanonicalDecimal(value any, precision, scale int) (string, bool) {
 	return sign + whole + "." + fraction + strings.Repeat("0", scale-len(fraction)), true
 }
 
-// CanonicalUUID accepts 32 hexadecimal digits in either case, with the four usual dashes or without any.
+// CanonicalUUID returns a UUID in lower case and with dashes, and reports whether
+// value was valid. It accepts 32 hexadecimal digits in either case, with the four
+// usual dashes or without any.
 func CanonicalUUID(value any) (string, bool) {
 	text, _ := value.(string)
 	if len(text) == 32 {

@@ -7,16 +7,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Values converts names and values between SQL, the driver and row images. The methods are documented at the functions
-// of the same names in package image.
+// Values converts names and values between SQL, the driver and row images. An image
+// is a copy of rows that AT saves for a rollback. The functions of the same names in
+// package image have the details.
 type Values interface {
 	// ID selects the database's grammar, catalogue reader and codecs in packages sqlparse, meta, image and undo.
 	ID() schema.Dialect
 	Quote(identifier string) string
 	QuoteTable(schemaName, table string) string
+	// SelectList returns the SQL that reads the columns exactly, and FromRow
+	// converts one row of its result.
 	SelectList(qualifier string, columns []schema.Column) string
 	FromRow(table *schema.Table, columns []schema.Column, values []any) (image.Row, error)
+	// WhereKeys returns a condition that matches the rows with the given primary
+	// keys, and its arguments.
 	WhereKeys(qualifier string, table *schema.Table, keys [][]any) (string, []any)
+	// Typed converts a value that the driver has returned for c to the form that
+	// images hold. Stored does the same for a value that a program writes into c.
 	Typed(c schema.Column, value any) (any, error)
 	Stored(c schema.Column, value any) (any, error)
 }
@@ -35,7 +42,7 @@ func (c Codec) FromRow(table *schema.Table, columns []schema.Column, values []an
 }
 
 func (c Codec) WhereKeys(qualifier string, table *schema.Table, keys [][]any) (string, []any) {
-	return image.WhereKeysOf(c.Dialect, qualifier, table, keys, 1)
+	return image.WhereKeysOf(c.Dialect, qualifier, table, keys, 1 /* first */)
 }
 
 func (c Codec) Typed(column schema.Column, value any) (any, error) {

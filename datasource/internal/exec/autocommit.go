@@ -16,8 +16,11 @@ import (
 // autocommit runs work in a new local transaction and commits it. It serves calls that the application makes outside of
 // a local transaction.
 //
-// If other global transactions hold the rows, or the database reports a deadlock, autocommit rolls back and retries in
-// a new transaction, for up to LockWait. It holds no database locks between these transactions.
+// If other global transactions hold the rows, or the database reports a deadlock,
+// autocommit rolls back and retries in a new transaction, for up to LockWait. It
+// holds no database locks between these transactions. scope names the global
+// transaction, if any, and may shorten the wait so that it ends before the calling
+// service times out.
 func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, work func(*Tx) error) error {
 	s := c.source
 	call := autocommitCall{conn: c, kind: kind, scope: scope, work: work}
@@ -61,7 +64,9 @@ type autocommitCall struct {
 	// takenRows names the rows that the previous transaction failed to lock. It is nil if there are no rows to wait
 	// for.
 	takenRows *rowlock.Taken
-	// pause is the current wait for the rows in takenRows. It spans all polling intervals.
+	// pause is the current wait for the rows in takenRows. It spans all polling
+	// intervals. During it, the connection pool may lend the physical connection to
+	// other transactions, which is called parking.
 	pause *rowlock.Pause
 	// poll asks the coordinator for the rows once, as a part of pause. again is true if they are still taken and
 	// further waiting may help.
@@ -100,8 +105,10 @@ func (a *autocommitCall) runOnce(ctx context.Context, t *Tx) error {
 	return t.Commit(ctx)
 }
 
-// awaitTaken waits for the rows in a.takenRows. If the coordinator supports reservations, it reserves the rows for
-// next, the transaction that runs next.
+// awaitTaken waits for the rows in a.takenRows. If the coordinator supports
+// reservations, it reserves the rows for next, the transaction that runs next. A
+// reservation is a place in the coordinator's queue for the rows, which keeps later
+// writers from taking them first.
 func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Duration) error {
 	if a.pause == nil {
 		a.startPause(ctx)
@@ -113,7 +120,7 @@ func (a *autocommitCall) awaitTaken(ctx context.Context, next *Tx, wait time.Dur
 	if err := a.pause.End(err); err != nil {
 		return err
 	}
-	err = a.pause.Unpark(ctx)
+	err = a.pause.Unpark(ctx) // Get a physical connection back.
 	a.takenRows = nil
 	a.pause = nil
 	if err != nil {

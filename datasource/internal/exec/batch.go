@@ -7,8 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 )
 
-// ExecuteBatch runs a batch atomically in a protected scope, and buffers the result rows. Each request must be a single
-// statement.
+// ExecuteBatch runs a batch atomically, and buffers the result rows. The scope must
+// be protected: the batch belongs to a global transaction, or must respect global
+// locks. Each request must be a single statement.
 //
 // If a statement fails, ExecuteBatch returns the results of the statements before it, along with the error. If the
 // commit fails, it returns no results.
@@ -20,6 +21,7 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 		}
 	}
 	defer func() { err = c.decorateError(ctx, "", c.markDeadlock(err)) }()
+	// If the batch writes, op makes the global commit wait until it has finished.
 	op, err := c.admit(scope, batch)
 	if err != nil {
 		return nil, err
@@ -27,6 +29,8 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 	defer func() { op.Done(err) }()
 
 	runBatch := func(t *Tx) (err error) {
+		// If a statement must wait for another global transaction, this may restart
+		// the local transaction and run the whole batch again.
 		err = t.runRestartableGroup(ctx, func() (err error) {
 			results, err = t.executeBatch(ctx, batch)
 			return err
@@ -51,6 +55,7 @@ func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Resul
 	t.locks.StartBatch()
 	for len(results) < len(batch) {
 		rest := batch[len(results):]
+		// executeSegment either runs some statements, or says how many must run one by one.
 		segmentResults, unbatchedCount, err := t.executeSegment(ctx, rest)
 		results = append(results, segmentResults...)
 		if err != nil {

@@ -17,7 +17,13 @@ import (
 // branch, writes the undo record, and then commits. The order matters after a crash: a branch without an undo record is
 // rolled back by doing nothing, but an undo record without a branch would never be applied.
 //
-// After an error the local transaction has been rolled back, unless the error is wrap.ErrOutcomeUnknown.
+// After an error the local transaction has been rolled back, unless the error is
+// wrap.ErrOutcomeUnknown.
+//
+// The transaction's journal holds the changes that its statements have recorded, and
+// the keys of their global locks. Its scope says what must happen to them. In a
+// LocksOnly scope, the work is outside of any global transaction, and only has to
+// respect global locks. In an unprotected scope, AT does nothing.
 func (t *Tx) Commit(ctx context.Context) (err error) {
 	t.pendingWrite.AbortsWith(nil) // from here on, a cancelled context does not imply a rollback
 	defer func() {
@@ -27,6 +33,10 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 	defer t.detach()
 
 	changed := len(t.journal.Changes()) > 0
+	// A MySQL replication group may have rolled the transaction back unnoticed. The
+	// sentinel is a savepoint from the start of the transaction, which would then be
+	// gone. Unimaged means that rows were changed without being recorded, which
+	// happens only in a LocksOnly scope.
 	if t.needsSentinel() && !t.state.Failed() && (changed || t.journal.Unimaged) {
 		if err := t.checkSentinel(ctx); err != nil {
 			return t.conn.markDeadlock(t.abort(wrap.NotRepeatable(err)))
@@ -46,6 +56,8 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 			return t.abort(fmt.Errorf("check the global locks before the local COMMIT: %w", err))
 		}
 	}
+	// COMMIT releases the table locks on which the checks of cached schemas rely, so
+	// discard those checks first.
 	t.schema.Forget()
 	if err := t.driverTx.Commit(); err != nil {
 		// Do not let database/sql retry: the transaction may have made writes that need no image.
@@ -63,18 +75,24 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	if err != nil {
 		return t.abort(fmt.Errorf("register the branch of %s: %w", xid, err))
 	}
+	// Refuse the branch if it overwrites a value that has changed since the global
+	// transaction read it. This check is active only with the setting
+	// CommittedReads.
 	if err := t.locks.CheckWrites(ctx, id); err != nil {
 		err = t.abort(fmt.Errorf("check branch %d of %s: %w", id, xid, err))
 		t.locks.ReportFailed(ctx, id)
 		return err
 	}
 
-	t.schema.Forget()
+	t.schema.Forget() // COMMIT releases the table locks on which the schema checks rely.
 	undoErr, commitErr := t.writeUndoAndCommit(ctx, xid, id)
 	if undoErr == nil && commitErr == nil {
 		if c.source.LockReads {
+			// Remember these locks, so that a later query of the global transaction
+			// need not request them again.
 			t.locks.NoteHeld(lockkey.Exclusive(t.journal.Locks.String()))
 		}
+		// Phase two should now find this undo record.
 		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil
 	}
@@ -85,13 +103,17 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	provenByRollback := rollbackErr == nil && c.caps.RollbackProves
 	switch {
 	case c.dialect.Classify(undoErr).Is(dialect.Duplicate):
+		// A rollback has come first, found no undo record, and left a marker row
+		// with the record's key.
 		err = fmt.Errorf("%w: branch %d of %s was rolled back before it committed", rm.ErrNotActive, id, xid)
 	case undoErr != nil:
 		err = fmt.Errorf("write the undo record of branch %d of %s: %w", id, xid, undolog.Explain(undoErr))
 	case provenByRollback || c.dialect.Classify(commitErr).Is(dialect.NotCommitted):
 		err = fmt.Errorf("commit the branch %d of %s: %w", id, xid, wrap.NotRepeatable(commitErr))
 	case c.dialect.Classify(commitErr).Is(dialect.ClusterConflict) && c.source.UndoLog.Fence(ctx, undolog.Key{XID: xid, BranchID: id}) == nil:
-		// The conflict alone proves nothing, but the successful fence proves that the commit has had no effect.
+		// The conflict alone proves nothing. But Fence has committed a marker row
+		// with the undo record's key, which proves that the record was not committed
+		// and never will be.
 		err = clusterConflict{fmt.Errorf("branch %d of %s has lost to a commit at another node of the database: %w", id, xid, commitErr)}
 	default: // the branch may have committed, so it must not be reported as failed
 		return fmt.Errorf("%w: branch %d of %s: %w", wrap.ErrOutcomeUnknown, id, xid, wrap.NotRepeatable(commitErr))
@@ -109,6 +131,8 @@ func (t *Tx) writeUndoAndCommit(ctx context.Context, xid string, branchID int64)
 	if err != nil {
 		return err, nil
 	}
+	// The application may have switched to a role that cannot write undo_log, so
+	// insert under AT's own role.
 	if switcher, ok := c.dialect.(dialect.SessionSwitcher); ok {
 		path, err := c.session.ReadPath(ctx)
 		if err != nil {

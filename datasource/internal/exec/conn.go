@@ -123,7 +123,7 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 		result, err = c.dispatch(ctx, scope, call, calls.Unproven)
 	}
 
-	// This applies even if the statement has failed.
+	// The following applies even if the statement has failed.
 	isSessionCommand := r.Parsed.Kind == sqlparse.Local && r.Parsed.Savepoint.Verb == 0 // such as SET
 	if c.tx != nil && c.caps.TransactionalSettings && (calls.Set || isSessionCommand) {
 		// The statement may have changed the session's role or search path. Forget the schema checks, so that the next
@@ -135,8 +135,14 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 	return result, c.withServerError(ctx, r, err)
 }
 
-// prepareCall prepares a statement for execution: it decides whether its reads must be protected, orders its arguments, and
-// looks up the functions that it calls. It refuses the statement if AT cannot support its text, arguments or functions.
+// prepareCall prepares a statement for execution: it decides whether its reads must
+// be protected, orders its arguments, and looks up the functions that it calls. It
+// refuses the statement if AT cannot support its text, arguments or functions.
+//
+// Protecting a read keeps it from returning values that another global transaction
+// may still roll back. If the user has asked for that (LockReads), a query that
+// cannot be protected is refused. If it comes from a preset, the SDK's default
+// safety checks (PresetReads), the query runs anyway, with a warning.
 func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
 	call.LocksReads, err = c.mustLockReads(ctx, scope, r.Parsed)
@@ -166,7 +172,8 @@ func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call st
 // dispatch runs a statement in the open local transaction. Without one, it wraps the statement in an implicit
 // transaction, or sends it directly if it needs no protection.
 //
-// unproven is non-nil if the statement calls functions that may write; see schemacheck.Calls.
+// unproven is non-nil if the statement calls functions that may write, and only
+// running them can show whether they do. It is the error to return in that case.
 func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, unproven error) (Result, error) {
 	switch st := call.Request.Parsed; {
 	case unproven != nil:
@@ -183,8 +190,10 @@ func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, un
 	return c.executeAutocommit(ctx, scope, call)
 }
 
-// executeAutocommit runs a statement in an implicit transaction. A plain query that may run twice, or whose result is
-// checked, needs no transaction in the database; see txstate.AutocommitQuery.
+// executeAutocommit runs a statement in an implicit transaction, which AT begins and
+// commits itself. Some plain queries need no transaction in the database: those that
+// AT may safely run twice, and those whose result it checks with the coordinator
+// afterwards. See txstate.AutocommitQuery.
 func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy.Call) (result Result, err error) {
 	kind := txstate.AutocommitStatement
 	if !plan.Protected(call.Request.Parsed) && (call.MayRunTwice || call.ChecksReads) {

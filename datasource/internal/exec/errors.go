@@ -55,10 +55,12 @@ func (c *Conn) addWorkaround(ctx context.Context, query string, err error) error
 	}
 
 	scope, _ := c.scope(ctx)
+	// XA is offered only if the user has not asked for locking reads. PresetReads
+	// means that those are only a default.
 	userLocksReads := c.source.LockReads && !c.source.PresetReads
 	xaAvailable := c.caps.XA && !c.source.OnlyAT && !userLocksReads
 	switch {
-	case scope.LocksOnly:
+	case scope.LocksOnly: // The work is outside of global transactions, and only respects their locks.
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
 			"or pass a context of datasource.WithoutGlobalLocks: the statement then runs without regard to global locks", err)
 	case xaAvailable && !c.session.EndsTransaction(query):
@@ -115,7 +117,9 @@ func (f serializationFailure) Unwrap() error      { return f.error }
 func (f serializationFailure) As(target any) bool { return errors.As(f.driverErr, target) }
 
 // markSerializationFailure wraps an error that is due to an outdated snapshot. Callers can then retry it with the same
-// code that handles the database's own serialization failures.
+// code that handles the database's own serialization failures. That applies to an
+// explicit transaction under PostgreSQL's REPEATABLE READ or SERIALIZABLE, whose
+// statement has seen a change that was rolled back (answer.ErrWrong).
 func (t *Tx) markSerializationFailure(err error) error {
 	d, ok := t.conn.dialect.(dialect.SnapshotWriter)
 	if !ok || t.state.Implicit() {

@@ -35,7 +35,9 @@ type Explanation struct {
 	// statement before, and a single row that no foreign key refers to.
 	RoundTrips []string `json:"roundTrips,omitempty"`
 	Notes      []string `json:"notes,omitempty"`
-	// Counters is the declaration to add to Config.Counters so that the statement takes shared locks on its rows.
+	// Counters is the declaration to add to Config.Counters so that the statement
+	// takes shared locks on its rows. A counter is a column that is only added to or
+	// subtracted from, as in SET n = n - 1.
 	// CounterCondition states when adding it is safe. Both are empty if the statement already takes shared locks, or if
 	// no declaration would help.
 	Counters         string `json:"counters,omitempty"`
@@ -76,6 +78,8 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	t := c.newTx(txstate.AutocommitCall, scope)
 	step := strategy.NewStep(t.strategyEnv(t.newAttempt()), strategy.Call{Request: Request{SQL: query, Parsed: st}, Args: args})
 	calls, refusal := c.checkCalls(ctx, scope, st)
+	// Unproven is a refusal that applies only if a called function turns out to
+	// write when it runs.
 	unproven := calls.Unproven
 	if _, runsReadOnly := c.dialect.(dialect.ReadOnlyRunner); runsReadOnly && unproven != nil {
 		e.Notes = append(e.Notes, "a function has dynamic SQL: the query runs read-only, and is refused if that writes")
@@ -113,7 +117,9 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	return e, err
 }
 
-// describeCounters adds to e how the table's declared counters affect the statement's locks and its rollback.
+// describeCounters adds to e how the table's declared counters affect the
+// statement's locks and its rollback. A debit subtracts from a counter, or adds to
+// one that is declared "up" (Rising). Debits share the global lock of their row.
 func describeCounters(step *strategy.Step, e *Explanation) {
 	const unshared = "they are exclusive with Java's coordinator, a SQL or Redis store, or a node of an earlier release"
 	isDebit, exclusiveReason := step.Debit()

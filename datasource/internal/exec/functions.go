@@ -19,11 +19,13 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 	if c.tx != nil && c.tx.state.Failed() {
 		return schemacheck.Calls{}, nil
 	}
-	return c.source.schemas.CheckCalls(ctx, &c.session, st, c.tx == nil && !scope.LocksOnly)
+	return c.source.schemas.CheckCalls(ctx, &c.session, st, c.tx == nil && !scope.LocksOnly /* autocommit */)
 }
 
-// executeDetectingWrites runs a statement whose functions may change rows, and watches for such changes. If a function writes,
-// it returns the error refusal.
+// executeDetectingWrites runs a statement that calls stored functions which may
+// change rows. AT could not undo such changes, and could not rule them out from the
+// functions' definitions. So it watches for writes while the statement runs. If a
+// function writes, it returns refusal, an error that the caller has prepared.
 func (c *Conn) executeDetectingWrites(ctx context.Context, scope Scope, call strategy.Call, refusal error) (result Result, err error) {
 	call.Fetch = session.Buffer
 	run := func(tx *Tx) (err error) {
@@ -45,8 +47,9 @@ func (c *Conn) executeDetectingWrites(ctx context.Context, scope Scope, call str
 // executeCounted runs the statement and compares the server's write counters before and after it. If a function has
 // written, it makes the transaction rollback-only and returns refusal.
 func (t *Tx) executeCounted(ctx context.Context, call strategy.Call, refusal error) (result Result, err error) {
-	// Writes are counted even if the statement fails, because an image query may have called the function before the
-	// failure.
+	// Writes are counted even if the statement fails, because one of AT's own
+	// queries may have called the function before the failure. The count of
+	// statements excludes those that AT has sent, so any other is a function's.
 	var statementErr error
 	written, err := t.conn.session.CountWrites(ctx, func() error {
 		result, statementErr = t.execute(ctx, call)
@@ -55,7 +58,7 @@ func (t *Tx) executeCounted(ctx context.Context, call strategy.Call, refusal err
 	if err == nil && written.Statements > 0 {
 		err = refusal
 	}
-	t.recordError(err, true)
+	t.recordError(err, true /* changed */)
 	return result, cmp.Or(statementErr, err)
 }
 
@@ -65,6 +68,9 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 	if err := t.checkUsable(); err != nil {
 		return Result{}, err
 	}
+	// This query cannot lock the rows that it reads. Refuse it if the user has asked
+	// for such locks. If they are only a default (PresetReads), run it with a
+	// warning.
 	if call.LocksReads && !t.conn.source.PresetReads {
 		return Result{}, refusal
 	}
@@ -72,31 +78,31 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 		t.conn.warnUnprotected(ctx, call.Request, refusal)
 	}
 
-	t.state.Use()
+	t.state.Use() // From now on, AT must not restart the transaction.
 	s := &t.conn.session
 	checkpoint, err := t.newAttempt().Mark(ctx, "qiao_read_only")
 	if err != nil {
-		t.recordError(err, false)
+		t.recordError(err, false /* changed */)
 		return Result{}, err
 	}
 	if _, err := s.Exec(ctx, d.ReadOnly()); err != nil {
-		t.recordError(err, false)
+		t.recordError(err, false /* changed */)
 		return Result{}, err
 	}
 
 	result, err = s.Run(ctx, call.Request.Command(call.Fetch))
 	if sqlerr.ReadOnly(err) { // a function has tried to write
 		if err := checkpoint.Discard(ctx); err != nil {
-			t.recordError(err, false)
+			t.recordError(err, false /* changed */)
 			return Result{}, err
 		}
 		return Result{}, refusal
 	}
 	if err != nil {
-		t.recordError(err, false)
+		t.recordError(err, false /* changed */)
 		return result, err
 	}
 	err = checkpoint.Release(ctx) // this also ends the read-only mode
-	t.recordError(err, false)
+	t.recordError(err, false /* changed */)
 	return result, err
 }

@@ -28,6 +28,8 @@ func isInvalidStatement(err error) bool {
 // It gets that error from a syntax check or from EXPLAIN, so the statement does not run and the transaction stays
 // usable.
 func (c *Conn) withServerError(ctx context.Context, r Request, err error) error {
+	// Ask the server only about a syntax error, or about the refusal of a single
+	// SELECT or data-changing statement.
 	isSyntaxError := errors.Is(err, sqlparse.ErrSyntax)
 	if !isSyntaxError {
 		plainStatementRefused := plan.IsRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)
@@ -48,6 +50,9 @@ func (c *Conn) withServerError(ctx context.Context, r Request, err error) error 
 		_, err := c.session.Driver.Exec(ctx, "EXPLAIN "+r.SQL, r.Args...)
 		return err
 	})
+	// If the server blames the statement, return both errors as an invalidStatement.
+	// An embedded database has no connection that could fail, so all its errors
+	// count. Any other error of the check is added only to a syntax error.
 	switch {
 	case serverErr == nil: // the server has no objection
 	case c.caps.Embedded || blamesStatement(serverErr):
@@ -78,17 +83,17 @@ func blamesStatement(err error) bool {
 // runs check behind a savepoint and rolls back to it. If the savepoint cannot be set, it skips check, records the
 // failure in the transaction and returns nil.
 func (c *Conn) withoutAbort(ctx context.Context, check func() error) (checkErr error) {
-	if c.tx == nil || c.tx.state.Bare() || !c.caps.ErrorAborts {
+	if c.tx == nil || c.tx.state.Bare() || !c.caps.ErrorAborts { // Bare means that no BEGIN was sent.
 		return check()
 	}
 	checkpoint, err := c.tx.newAttempt().Mark(ctx, "qiao_check")
 	if err != nil {
-		c.tx.recordError(err, false)
+		c.tx.recordError(err, false /* changed */)
 		return nil
 	}
 	checkErr = check()
 	if err := checkpoint.Discard(ctx); err != nil {
-		c.tx.recordError(err, false)
+		c.tx.recordError(err, false /* changed */)
 	}
 	return checkErr
 }

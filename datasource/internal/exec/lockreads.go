@@ -12,6 +12,13 @@ import (
 
 var errReadOnly = errors.New("cannot change rows in a read-only transaction")
 
+// By default, a query may return values that another global transaction later rolls
+// back. With the setting LockReads, a query takes global locks on the rows that it
+// reads. The user can turn that on, and a query that cannot lock its rows is then
+// refused. A preset (the SDK's default safety checks) can also turn it on, which
+// sets PresetReads, and such a query then only gets a warning. A context from
+// AllowDirty exempts a query or a transaction.
+
 // hidesReadOnly reports whether a read-only transaction must be begun as an ordinary one. Under LockReads, queries get
 // locking clauses, which servers refuse in a read-only transaction. The executor then rejects writes itself.
 func (t *Tx) hidesReadOnly() bool {
@@ -27,16 +34,20 @@ func (t *Tx) driverOptions() TxOptions {
 	return o
 }
 
-// mustLockReads reports whether a statement must lock the rows that it reads. If it must but cannot, mustLockReads returns true
-// and an error with the reason. An error together with false rules the statement out altogether.
+// mustLockReads reports whether a statement must lock the rows that it reads. There
+// are three outcomes besides false and nil:
+//
+//   - true and nil: the statement must lock its rows, and can.
+//   - true and an error: the statement must lock its rows, and the error says why it cannot.
+//   - false and an error: the statement must not run at all.
 func (c *Conn) mustLockReads(ctx context.Context, scope Scope, st *sqlparse.Statement) (bool, error) {
 	if c.tx != nil && c.tx.hidesReadOnly() && plan.Writes(st) {
 		return false, errReadOnly
 	}
-	if st.Reads == nil || scope.XID == "" {
+	if st.Reads == nil || scope.XID == "" { // Reads is set only under LockReads.
 		return false, nil
 	}
-	if sqlctx.AllowsDirty(ctx) || sqlctx.IsBookkeeping(ctx) {
+	if sqlctx.AllowsDirty(ctx) || sqlctx.IsBookkeeping(ctx) { // Bookkeeping is the SDK's own SQL.
 		return false, nil
 	}
 	if c.tx != nil && (c.tx.allowsDirty || c.tx.state.Failed()) {

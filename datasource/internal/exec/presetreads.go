@@ -24,6 +24,14 @@ import (
 //
 // A preset must not break a correct program. So if a query cannot be protected, it runs as it would without a preset,
 // and AT logs a warning. The code calls the reason for that an "obstacle".
+//
+// The executor's retry loop calls tryPreset for each attempt at such a statement. An
+// attempt asks for the next one by returning a retry.Reason as its error. Under
+// preset 2, a query moves from being checked, to locking its rows, to running
+// unprotected, as each way meets an obstacle. Both ways add hidden columns to the
+// query, which identify the rows that it has read. A transaction is "restartable"
+// while the application has seen no result from it, so that AT can roll it back and
+// begin it again unnoticed.
 
 // maxReadBranches limits the branches that one global transaction registers for locking reads. The coordinator limits
 // the total number of branches, and most of them should remain available for writes.
@@ -63,8 +71,13 @@ func (c *Conn) presetCanProtect(ctx context.Context, r Request, obstacle error) 
 	return obstacle == nil, nil
 }
 
-// choosePresetRead decides whether the queries of a statement are checked (preset 2) or locked (preset 1), and whether
-// they may run twice. It stores the decision in call.
+// choosePresetRead decides whether the queries of a statement are checked (preset 2)
+// or locked (preset 1), and whether they may run twice. It stores the decision in
+// call.
+//
+// A query may run twice if it takes no locks, has no side effects and is not random.
+// It is checked if the coordinator supports that, and if it is a plain SELECT
+// without locks or side effects.
 func (c *Conn) choosePresetRead(ctx context.Context, call *strategy.Call) (err error) {
 	st := call.Request.Parsed
 	effects := c.effectsOf(ctx, st.Calls)
@@ -178,6 +191,7 @@ func (s *statement) tryPreset(ctx context.Context, a *attempt.Attempt, call stra
 // A failed check is first repeated with a freshly loaded schema. Next the query tries locks, which need fewer hidden
 // columns. Only then does the statement run unprotected. A refusal leads to the unprotected run at once.
 func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle error) error {
+	// A refusal must not count as a sign of a stale schema here.
 	a.RefusedByCache = false
 	if a.Failure(retry.Statement, obstacle).StaleTables > 0 {
 		p.staleAttempt = a
@@ -189,7 +203,7 @@ func (s *statement) afterObstacle(a *attempt.Attempt, p *presetRead, obstacle er
 	// Reload the tables only once for each query. Otherwise a query with a misspelled column would reload them on every
 	// call.
 	if p.staleAttempt != nil {
-		alreadyReloaded := s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, true)
+		alreadyReloaded := s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, true /* member */)
 		if !alreadyReloaded {
 			a.InvalidateTables()
 			return retry.SchemaChanged
@@ -226,9 +240,9 @@ func (s *statement) checkIfPossible(ctx context.Context, a *attempt.Attempt, cal
 	if obstacle != nil || err != nil {
 		return obstacle, err
 	}
-	s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, false)
+	s.tx.conn.source.reloadedQueries.update(s.step.Statement.Reads.Summary, false /* member */)
 	s.tx.conn.source.oversizedQueries.update(s.step.Statement.Reads.Summary, p.query.Long)
-	if p.query.Gap != nil {
+	if p.query.Gap != nil { // The result was accepted, but could be checked only in part.
 		s.tx.conn.warnUnprotected(ctx, call.Request, p.query.Gap)
 	}
 	return nil, nil
@@ -266,6 +280,9 @@ func (s *statement) lockIfPossible(ctx context.Context, a *attempt.Attempt, call
 // other error is returned as err.
 func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, read func() (Result, error)) (obstacle, err error) {
 	t := s.tx
+	// Where any error aborts the transaction, as on PostgreSQL, set a savepoint
+	// unless a restart can repair it instead. Bare means that the query runs without
+	// a transaction.
 	errorAborts := t.conn.caps.ErrorAborts && !t.state.Bare()
 	var checkpoint *attempt.Checkpoint
 	if errorAborts && !t.state.Restartable() {
@@ -300,8 +317,12 @@ func (s *statement) runProtectedRead(ctx context.Context, a *attempt.Attempt, re
 	return obstacle, nil
 }
 
-// readMode chooses how a query locks its rows under a preset. It avoids database locks where the query can safely run
-// twice and sees current rows each time.
+// readMode chooses how a query locks its rows under a preset. It avoids database
+// locks where the query can safely run twice and sees current rows each time. With
+// Reread, the query takes no database locks, and is repeated until it finds only
+// rows whose global locks it held beforehand. With LockRows, it gets a locking
+// clause. LockIfFound leaves the clause out if the query finds nothing, because
+// InnoDB would lock a gap.
 func (t *Tx) readMode(ctx context.Context, call strategy.Call) strategy.ReadMode {
 	s := &t.conn.session
 	switch {

@@ -13,7 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// ErrReplicaRead means that CommittedReads has refused a query because its server is a replica.
+// ErrReplicaRead means that a query was refused because its server is a replica.
+// That happens under the setting CommittedReads, which promises that queries of
+// global transactions return only committed values.
 var ErrReplicaRead = errors.New("a query of a global transaction was sent to a read-only replica, whose rows may be outdated or rolled back later")
 
 const replicaRemedy = "send it to the primary (for GORM's dbresolver, see docs/orms.md); " +
@@ -32,11 +34,14 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 		return nil
 	}
 
-	// Skip the check for writes and locking reads. A replica rejects them itself, and a proxy may route them
-	// differently from the check.
+	// Skip the check for writes, and for locking reads if a replica rejects them
+	// itself. A proxy may route these statements differently from the check.
 	if plan.Writes(st) {
 		return nil
 	}
+	// checkReplica is called only for queries that AT protects. AT always adds a
+	// locking clause to them if the user has asked for that, rather than a preset
+	// (the SDK's default safety checks).
 	addsLockingClause := !s.PresetReads && !s.CommittedReads
 	isLockingRead := st.Reads.Lock != "" || addsLockingClause
 	if isLockingRead && detector.ReplicaRejectsLocks() {

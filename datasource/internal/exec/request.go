@@ -33,7 +33,9 @@ func (c *Conn) parseCached(query string) (st *sqlparse.Statement, err error) {
 	return st, nil
 }
 
-// parseUncached parses a single statement. Under LockReads, it also finds the tables and rows that the statement reads.
+// parseUncached parses a single statement. Under LockReads, the setting that
+// protects queries from uncommitted values, it also finds the tables and rows that
+// the statement reads.
 func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
 	st, err := c.dialect.Parse(query, c.session.QuoteMode())
 	if err != nil {
@@ -45,7 +47,10 @@ func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
 			return nil, err
 		}
 	}
-	checksQueries := c.source.CommittedReads && c.source.PresetReads // preset 2
+	// Under preset 2 (the default safety checks), a plain query is checked with the
+	// coordinator instead of locking its rows. That check leaves out correlated
+	// subqueries.
+	checksQueries := c.source.CommittedReads && c.source.PresetReads
 	if checksQueries && st.Kind == sqlparse.Read && st.Reads != nil && !st.NestedLock {
 		st.Reads.OmitCorrelated()
 	}

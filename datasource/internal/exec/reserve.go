@@ -8,12 +8,26 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// reserveAndRun reserves the statement's rows at the coordinator, and then runs the statement. A reservation lets the
-// statement wait for global locks before it locks the rows in the database, where it would block the holder's rollback.
+// A statement that waits for a global lock while it has the row locked in the
+// database would block the rollback of the lock's holder. So it first reserves its
+// rows: it takes a place in the coordinator's queue, and runs when the rows are
+// granted to it. A reservation only orders the writers. Safety rests on the branch's
+// registration at COMMIT.
 //
-// There are two exceptions. An implicit transaction, and a first statement whose keys are unknown, run at once and
-// reserve their rows afterwards. A simple first statement may speculate: it runs while its reservation request is in
-// flight.
+// A transaction's first statement is special, because AT can still restart the
+// transaction without the application noticing. It asks without waiting, and after a
+// conflict it rolls back and queues while it holds no locks. A later statement must
+// queue while it keeps its database locks. An implicit transaction is one that AT
+// has begun around an autocommit call. s.step holds the statement's plan, and runs
+// it.
+
+// reserveAndRun reserves the statement's rows at the coordinator, and then runs the
+// statement.
+//
+// There are exceptions. An implicit transaction, and a first statement whose keys
+// are unknown, run at once and reserve their rows afterwards, if at all. A simple
+// first statement may speculate: it runs while its reservation request is in flight.
+// Nothing is reserved here for SKIP LOCKED, or on a database without row locks.
 func (s *statement) reserveAndRun(ctx context.Context) error {
 	locker := &s.tx.locks
 	locker.SetPlan(&s.step.Plan)
@@ -55,7 +69,8 @@ func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(
 	if locker.TriesFirst() {
 		return locker.TryReserve(ctx, keysOf(rows))
 	}
-	// An upsert may also hit rows through other unique indexes.
+	// Reading ahead without locks is called peeking. An upsert needs it too if it
+	// may hit rows through other unique indexes.
 	needsRead := s.step.NeedsPeek() || len(s.step.Conflicts) > len(s.step.Statement.Rows)
 	if !needsRead {
 		return locker.Queue(ctx, keysOf(rows))
@@ -73,8 +88,10 @@ func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(
 	return locker.Queue(ctx, lockkey.Union(keysOf(rows), keysOf(&matching)))
 }
 
-// missesThreshold reports whether the statement is a threshold update of known rows, and is expected to match none of
-// them. A threshold update tests a counter for a bound, as in
+// missesThreshold reports whether the statement is a threshold update of known rows,
+// and is expected to match none of them. A counter is a column from which several
+// global transactions may subtract (debit) at once, under a shared lock. A threshold
+// update tests whether a counter has reached a bound, as in
 //
 //	UPDATE stock SET status = 'sold out' WHERE id = ? AND n <= 0
 //

@@ -14,6 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// An attempt is one try at running a statement, or a segment: several statements of
+// a batch that share their round trips. After a failed attempt, the policy in
+// package retry chooses how to undo it: not at all, by a rollback to a savepoint
+// (Rewind), or by rolling the transaction back and beginning it again (Restart). It
+// also chooses the next step: fail, run again, run again after a wait for global
+// locks, or run again without sharing round trips (Stepwise).
+
 // attemptFunc is a function that makes one attempt at a statement, or at a segment of a batch. With an error, it also returns
 // the Failure that describes the error to the retry policy. stepwise is true if the policy has chosen retry.Stepwise
 // after an earlier attempt.
@@ -32,7 +39,7 @@ func (t *Tx) runWithRetries(ctx context.Context, try attemptFunc) error {
 			return nil
 		}
 		t.recordError(err, a.Changed)
-		t.locks.DropEarly(ctx)
+		t.locks.DropEarly(ctx) // Abandon a branch that the attempt may have registered ahead of COMMIT.
 
 		situation := retry.Situation{Tx: t.state, HasSavepoint: a.Savepoint != nil, MayWait: t.locks.MayWait()}
 		var decision retry.Decision
@@ -81,13 +88,16 @@ func (t *Tx) undoAttempt(ctx context.Context, a *attempt.Attempt, decision retry
 	return nil
 }
 
-// restartAndWait rolls the transaction back, waits for the rows named in failure without holding database locks, and
-// begins the transaction again.
+// restartAndWait rolls the transaction back, waits for the rows named in failure
+// without holding database locks, and begins the transaction again. There are two
+// kinds of wait. After an Undecided, the statement's result depends on another
+// global transaction, and it waits for that transaction's end. After a Taken, it
+// queues for rows that it wants to lock.
 func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
 	if undecided, ok := errors.AsType[*answer.Undecided](failure); ok {
 		t.locks.Release()
 		err := t.restart(undecided.Wait)
-		t.recordError(err, false)
+		t.recordError(err, false /* changed */)
 		return err
 	}
 	taken, ok := errors.AsType[*rowlock.Taken](failure)
@@ -113,15 +123,16 @@ func (t *Tx) runRestartableGroup(ctx context.Context, statements func() error) e
 		if !errors.Is(err, retry.Undecided) {
 			return err
 		}
-		t.state.StartOver()
+		t.state.StartOver() // The application has seen no result yet, so a restart is allowed again.
 		if err := t.restartAndWait(ctx, err); err != nil {
-			t.state.Use()
+			t.state.Use() // The application gets this error, so forbid further restarts.
 			return err
 		}
 	}
 }
 
-// answerTx adapts a Tx to the interface answer.Tx.
+// answerTx adapts a Tx to the interface answer.Tx. Package answer checks that a
+// statement's result does not rest on changes that may still be rolled back.
 type answerTx struct{ t *Tx }
 
 func (a answerTx) Began() time.Time             { return a.t.began }
@@ -131,6 +142,8 @@ func (a answerTx) WithoutAbort(ctx context.Context, query func() error) error {
 	return a.t.conn.withoutAbort(ctx, query)
 }
 
+// EndEarly commits or rolls back the database transaction of an autocommit statement
+// that has changed no row. The check can then wait without holding locks.
 func (a answerTx) EndEarly(commit bool) error {
 	t := a.t
 	t.schema.Forget()

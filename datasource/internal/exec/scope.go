@@ -9,6 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
+// A scope says how AT treats a statement. With an XID, the statement belongs to that
+// global transaction. In a locks-only scope, it is outside of global transactions
+// but must respect their locks. Both are "protected". An unprotected statement goes
+// straight to the driver.
+
 // scope returns the scope that ctx selects: its global transaction if it has one, a locks-only scope if global locks
 // must be respected, and otherwise the unprotected zero Scope.
 func (s *Source) scope(ctx context.Context) Scope {
@@ -33,7 +38,9 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	if c.tx == nil {
 		return c.source.scope(ctx), nil
 	}
-	if _, err := wrap.Global(ctx, true, c.tx.state.Scope().XID); err != nil {
+	// Only the error is needed. Global returns wrap.ErrMismatch if ctx carries an
+	// XID other than that of the local transaction.
+	if _, err := wrap.Global(ctx, true /* inLocalTx */, c.tx.state.Scope().XID); err != nil {
 		return Scope{}, err
 	}
 	switch respect, set := sqlctx.GlobalLocks(ctx); {
@@ -45,9 +52,14 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	return c.tx.state.Scope(), nil
 }
 
-// scopeForText returns the scope for one SQL text. Unlike scope, it first lets an unused local transaction join the scope of
-// ctx. It also leaves DDL unprotected in a locks-only scope, because a migration outside of a global transaction needs
-// no protection.
+// scopeForText returns the scope for one SQL text. It differs from scope in two ways.
+//
+// First, a local transaction that has run nothing yet may still join the scope of ctx.
+//
+// Second, DDL is left unprotected in a locks-only scope, because a migration outside
+// of a global transaction needs no protection. The exception is DDL that would
+// implicitly commit an open local transaction, as on MySQL. It stays protected,
+// because that commit would skip the check of the transaction's global locks.
 func (c *Conn) scopeForText(ctx context.Context, query string) (Scope, error) {
 	respect, _ := sqlctx.GlobalLocks(ctx)
 	if c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
@@ -57,6 +69,9 @@ func (c *Conn) scopeForText(ctx context.Context, query string) (Scope, error) {
 	}
 
 	scope, err := c.scope(ctx)
+	// After an error, scope is the zero value, so this block is skipped. IsPlain
+	// cheaply recognizes a single SELECT, INSERT, UPDATE or DELETE, which spares
+	// most texts the slower IsDDL.
 	if scope.LocksOnly && !IsPlain(c.dialect.ID(), query) {
 		ddlWouldCommit := c.tx != nil && !c.caps.TransactionalDDL
 		if !ddlWouldCommit && c.session.IsDDL(query) {

@@ -14,8 +14,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// splitScript splits a request's text into statements, and parses all of them before any runs. If no statement needs
-// protection, it returns the text as a single request, so that the driver delivers the results as usual.
+// splitScript splits a request's text into statements, and parses all of them before
+// any runs. A script is such a list of statements. If no statement needs AT's
+// protection (undo records or global locks), splitScript returns the text as a
+// single request, so that the driver delivers the results as usual.
 func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script []Request, err error) {
 	if r.Parsed != nil {
 		return []Request{r}, nil
@@ -52,8 +54,10 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 		}
 		locksReads, err := c.mustLockReads(ctx, scope, st)
 		if locksReads && c.source.PresetReads {
-			// A preset does not force a split, because some drivers can run a whole text that could not be run in
-			// parts.
+			// The query's locks come from a preset (the SDK's default safety
+			// checks), which must not break a working program. So they do not force
+			// a split, because some drivers can run a whole text that could not be
+			// run in parts.
 			presetQueries = append(presetQueries, Request{SQL: text, Parsed: st})
 			locksReads = false
 		} else if err != nil {
@@ -116,6 +120,8 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 		}
 		return nil
 	}
+	// With AtomicScripts, as on PostgreSQL, the server would run the whole text as
+	// one transaction. So AT does that too.
 	switch {
 	case c.caps.AtomicScripts && script[0].Query:
 		err = sqlparse.Refuse("several statements in one text, run as a query, which "+c.dialect.ID().String()+" does not prepare",
@@ -125,6 +131,8 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 	default:
 		err = runStatements()
 	}
+	// An embedded database's driver returns only the last result, which is already
+	// in result.
 	if len(resultSets) > 0 && !c.caps.Embedded {
 		result.Rows = resultSets[0]
 		result.More = resultSets[1:]

@@ -11,6 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A batch is a list of statements that the application sends together. Run one by
+// one, each would cost several round trips, because AT also reads the rows before
+// and after it. A segment is a run of consecutive statements that are planned
+// together and share these round trips.
+//
+// Before a segment runs, its rows are reserved in the coordinator's lock queue. A
+// reservation that has been granted is a grant. t.locks keeps the transaction's
+// grants in a list, so a count of earlier grants tells which ones belong to the
+// segment.
+
 // executeSegment runs as many statements from the start of batch as possible as one segment, which shares its round
 // trips to the database. It returns their results, up to the first error.
 //
@@ -29,6 +39,8 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 	var segment *strategy.Segment
 	err := t.runWithRetries(ctx, func(a *attempt.Attempt, stepwise bool) (_ retry.Failure, err error) {
 		results = nil
+		// After a failed attempt, the retry policy may choose to run the statements
+		// one by one (stepwise). The attempt then succeeds without results.
 		if stepwise {
 			t.locks.ReleaseSince(ctx, earlierGrants) // each statement will queue for its rows individually
 			return retry.Failure{}, nil
@@ -38,7 +50,7 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 		if err == nil && segment.Worthwhile() {
 			results, err = t.trySegment(ctx, segment, earlierGrants)
 		}
-		t.conn.session.TakeChecks()
+		t.conn.session.TakeChecks() // Drop any schema checks that were queued but not sent.
 		if a.Changed {
 			return a.Failure(retry.SentSegment, err), err
 		}
@@ -47,7 +59,7 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 	if err == nil && results == nil { // the segment has not run
 		return nil, max(len(segment.Steps), 1), nil
 	}
-	t.state.Use()
+	t.state.Use() // The application gets results, so AT must not restart the transaction any more.
 	return results, 0, err
 }
 
@@ -79,6 +91,8 @@ func (t *Tx) addToSegment(ctx context.Context, segment *strategy.Segment, r Requ
 	if err != nil {
 		return false, err
 	}
+	// Exclude a statement that locks the rows it reads, or whose functions may write
+	// or change settings.
 	if call.LocksReads || calls.Unproven != nil || calls.Set {
 		return false, nil
 	}
@@ -87,8 +101,9 @@ func (t *Tx) addToSegment(ctx context.Context, segment *strategy.Segment, r Requ
 
 func isAdvisoryLock(call sqlparse.Call) bool { return strings.Contains(call.Name, "advisory") }
 
-// trySegment reserves the rows of a planned segment and runs it. It then checks the results that depend on unchanged
-// rows; see package answer.
+// trySegment reserves the rows of a planned segment and runs it. It then checks that
+// no result, such as a duplicate key error, rests on another global transaction's
+// uncommitted change; see package answer.
 func (t *Tx) trySegment(ctx context.Context, segment *strategy.Segment, earlierGrants int) ([]Result, error) {
 	segment.Prepare()
 	if err := t.reserveSegment(ctx, segment); err != nil {
@@ -125,7 +140,7 @@ func (t *Tx) reserveSegment(ctx context.Context, segment *strategy.Segment) erro
 		return err
 	case keys.Empty():
 		return nil
-	case t.locks.TriesFirst():
+	case t.locks.TriesFirst(): // The transaction can restart, so it asks without waiting.
 		return t.locks.TryReserve(ctx, keys)
 	}
 	return t.locks.Queue(ctx, keys)

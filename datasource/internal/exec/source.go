@@ -22,7 +22,8 @@ type Source struct {
 	schemas     schemacheck.Cache
 	locks       rowlock.Shared
 	slowHolders answer.SlowHolders
-	// These sets are keyed by the statement's text without its values.
+	// These sets serve the protection of queries from uncommitted values. They are
+	// keyed by the statement's text without its values.
 	//
 	//   - warnedStatements holds the statements that have run unprotected, and have been warned about.
 	//   - reloadedQueries holds the queries whose tables were reloaded since their last successful check.

@@ -10,7 +10,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// execute runs one statement in the transaction, and retries it as far as the retry policy allows.
+// execute runs one statement in the transaction, and retries it as far as the retry
+// policy allows.
+//
+// Each attempt has up to five stages:
+//
+//  1. If the data source protects reads, the statement's queries lock their rows or have them checked.
+//  2. The planner chooses a strategy: the way in which the changed rows are saved for a rollback.
+//  3. The rows are reserved in the coordinator's lock queue. A granted reservation is called a grant.
+//  4. The strategy runs the statement.
+//  5. The statement's answer (its row count, rows or error) is checked, because it may depend on
+//     another global transaction's uncommitted change.
 func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	savepoint := call.Request.Parsed.Savepoint
 	rollsBack := savepoint.Verb == sqlparse.RollbackToSavepoint
@@ -20,14 +30,17 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 			return Result{}, err
 		}
 	}
-	defer t.state.Use()
+	defer t.state.Use() // Once the application has a result, AT must not restart the transaction.
 	if rollsBack {
-		t.schema.Forget()
+		t.schema.Forget() // The rollback may release table locks on which the schema checks rely.
 	}
 	t.locks.StartStatement(call.Request.Parsed)
 	t.answers.StartStatement(call.Request.SQL)
 	earlierGrants := t.locks.Grants()
 
+	// If the protection of reads comes from a preset (the SDK's default safety
+	// checks), it falls back to weaker protection instead of refusing the query.
+	// That needs state across attempts.
 	var preset *presetRead
 	if call.LocksReads && t.conn.source.PresetReads {
 		preset = t.newPresetRead(call)
@@ -43,7 +56,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		} else {
 			err = s.try(ctx)
 		}
-		t.conn.session.TakeChecks()
+		t.conn.session.TakeChecks() // Drop any schema checks that were queued but not sent.
 		if err == nil {
 			s.releaseUnmatched(ctx, earlierGrants)
 		}
@@ -56,8 +69,9 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	if savepoint.Verb != 0 {
 		t.followSavepoint(ctx, savepoint)
 	}
+	// The server may still roll the transaction back while the application reads the rows.
 	if t.conn.caps.LateErrors && s.result.Stream != nil {
-		s.result.OnError = func(err error) { t.recordError(err, false) }
+		s.result.OnError = func(err error) { t.recordError(err, false /* changed */) }
 	}
 	return s.result, nil
 }
@@ -107,6 +121,8 @@ func (s *statement) planAndRun(ctx context.Context) error {
 	if !s.step.ChangesRows() || !s.step.TouchesRows() {
 		return nil
 	}
+	// A first statement may have changed rows that were not known in advance.
+	// Reserve them now, while a restart is still possible.
 	return t.locks.ReserveChanged(ctx)
 }
 
@@ -123,7 +139,8 @@ func (s *statement) describeFailure(a *attempt.Attempt, err error) retry.Failure
 	}
 	f := a.Failure(retry.Statement, err)
 	if f.Reason == retry.Deadlock && s.step.Strategy == plan.Direct {
-		// No reservation was involved, so AT does not retry this deadlock.
+		// The statement was sent to the database as it is (Direct), without a
+		// reservation. So AT does not retry this deadlock.
 		f.Reason = retry.Unknown
 	}
 	return f

@@ -50,6 +50,13 @@ type Tx struct {
 	// write.
 	pendingWrite *inflight.Op
 
+	// journal collects the undo entries and the keys of the global locks. locks
+	// makes the requests for those locks to the coordinator. schema checks that
+	// cached table definitions are current. answers checks that results do not rest
+	// on other global transactions' uncommitted changes.
+	//
+	// The schema checks rely on table locks, so schema.Forget must be called before
+	// anything that may release those locks.
 	journal journal.Journal
 	locks   rowlock.Locker
 	schema  schemacheck.Checker
@@ -65,9 +72,13 @@ func (c *Conn) newTx(kind txstate.Kind, scope Scope) *Tx {
 	return t
 }
 
-// Begin begins an explicit local transaction in the scope of ctx.
+// Begin begins an explicit local transaction in the scope of ctx. The scope says
+// whether the work belongs to a global transaction, must only respect global locks,
+// or is unprotected.
 func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	scope := c.source.scope(ctx)
+	// A BEGIN inside an open transaction is left to the driver, but only if AT
+	// protects neither of them.
 	nested := c.tx != nil
 	if nested && (c.tx.state.Scope().Protected() || scope.Protected()) {
 		return nil, wrap.ErrWithin
@@ -104,10 +115,12 @@ func (t *Tx) open(ctx context.Context) error {
 	t.journal = journal.New(&c.source.Config)
 	t.began = time.Now()
 	if c.caps.TransactionalSettings {
+		// The role and the search path may have ended with the previous transaction,
+		// so read them again when needed.
 		c.session.DoubtPath()
 	}
 	switch {
-	case t.state.Bare():
+	case t.state.Bare(): // a single query, which needs no transaction in the database
 		t.driverTx = noTx
 		return nil
 	case t.locksDatabase():
@@ -116,7 +129,9 @@ func (t *Tx) open(ctx context.Context) error {
 			return c.source.Side.ExecWhenFree(context.WithoutCancel(ctx), &c.session, statement)
 		})
 		return c.source.Side.ExecWhenFree(ctx, &c.session, c.dialect.Begin())
-	case t.needsSentinel(): // the sentinel must be set now, so BEGIN cannot be deferred
+	case t.needsSentinel():
+	// The sentinel is a savepoint that reveals a silent rollback by a MySQL
+	// replication group. It must be set now, so BEGIN cannot be deferred.
 	case t.canDeferBegin():
 		c.session.DeferBegin()
 		t.driverTx = textTx(func(statement string) error { return c.session.End(ctx, statement) })
@@ -166,13 +181,15 @@ func (t *Tx) join(ctx context.Context) error {
 	t.state.Join(t.conn.source.scope(ctx))
 	t.locks.SetOwner(ctx)
 	t.joinable = false
+	// The new scope may need a different kind of database transaction. state.Reset
+	// marks t as failed if its argument is an error, and returns that error.
 	switch {
 	case t.locksDatabase() && !hadWriteLock: // begin again, this time with the write lock
 		if err := t.state.Reset(t.driverTx.Rollback()); err != nil {
 			return err
 		}
 		return t.state.Reset(t.open(ctx))
-	case t.hidesReadOnly():
+	case t.hidesReadOnly(): // begin again without READ ONLY, which would forbid the locks that queries now take
 		return t.restart(noWait)
 	case t.needsSentinel():
 		return t.state.Reset(t.setSentinel(ctx))
@@ -249,6 +266,8 @@ func (t *Tx) recordError(err error, changed bool) {
 	if !harmless && class == 0 { // the dialect does not know the error, so it may come from AT itself
 		harmless = plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || retry.IsHarmless(err)
 	}
+	// After Abort, a rollback to a savepoint can repair the transaction. After Doom,
+	// it can only be rolled back as a whole.
 	switch {
 	case harmless && !changed: // the transaction stays usable
 	case class.Is(dialect.Recoverable), changed && t.conn.caps.ErrorAborts:
@@ -263,7 +282,9 @@ func (t *Tx) recordError(err error, changed bool) {
 func (t *Tx) followSavepoint(ctx context.Context, s sqlparse.Savepoint) {
 	rolledBack := s.Verb == sqlparse.RollbackToSavepoint
 	t.journal.Follow(s, t.conn.caps.ExactSavepoints)
-	t.locks.FollowSavepoint(ctx, rolledBack && !t.conn.caps.ScanLocks)
+	// InnoDB (ScanLocks) keeps its row locks after a rollback to a savepoint, so the
+	// reservations stay there too.
+	t.locks.FollowSavepoint(ctx, rolledBack && !t.conn.caps.ScanLocks /* unlocked */)
 	if rolledBack {
 		t.state.Recover()
 		t.forgetUndoneDDL()

@@ -48,8 +48,10 @@ func (s *statementSet) update(statement string, member bool) (wasMember bool) {
 	return wasMember
 }
 
-// warnOfFallback warns, once for the data source, that the coordinator does not support preset 2, so that queries lock
-// their rows instead.
+// warnOfFallback warns, once for the data source, that the coordinator does not
+// support preset 2, so that queries lock their rows instead. A preset is a numbered
+// set of safety checks. Preset 2 checks a query's result with the coordinator, and
+// preset 1 takes global locks on the query's rows.
 func (c *Conn) warnOfFallback(ctx context.Context) {
 	c.source.warnedOfFallback.Do(func() {
 		c.source.Warnings.WarnContext(ctx, "the coordinator cannot remember reads, so preset 2 falls back to the locks of preset 1: "+
@@ -59,15 +61,16 @@ func (c *Conn) warnOfFallback(ctx context.Context) {
 	})
 }
 
-// warnUnprotected warns that the queries of a statement run unprotected because of obstacle. It warns once for each
-// statement, and reports whether this call logged the warning.
+// warnUnprotected warns that the queries of a statement can be neither locked nor
+// checked. obstacle is the reason. It warns once for each statement, and reports
+// whether this call logged the warning.
 func (c *Conn) warnUnprotected(ctx context.Context, r Request, obstacle error) bool {
 	message := "a query does not lock its rows, so a write that depends on it can lose an update"
 	if c.source.CommittedReads {
 		message = "a query is not fully checked, so it may return a value that is rolled back later, and a write that depends on it can lose an update"
 	}
 	statement := r.Parsed.Reads.Summary
-	alreadyWarned := c.source.warnedStatements.update(statement, true)
+	alreadyWarned := c.source.warnedStatements.update(statement, true /* member */)
 	if alreadyWarned {
 		return false
 	}

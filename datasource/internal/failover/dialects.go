@@ -14,10 +14,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// The identity queries. Each returns one row with three columns:
+// This file has the queries by which a Watcher recognizes that another server has
+// taken over a database. Their results go into a sighting (ext.Sighting), which
+// records the primary server that was seen at a given time.
+//
+// Each identity query below returns one row with three columns:
 //   - the server's identity, or NULL if the server is not the primary;
 //   - the age in seconds of the last commit that the server replayed as a replica, or NULL if that is unknown;
-//   - the text from which ext.Sighting.Files is computed, or NULL if the database does not need it.
+//   - a second identity (ext.Sighting.Files), which changes on a promotion but not on a restart, or NULL if the
+//     database does not need it.
 //
 // PostgreSQL's timeline is taken from the name of the current WAL file, because the control file shows a new timeline
 // only after the next checkpoint. FOR UPDATE stops proxies from sending a query to a replica.
@@ -33,8 +38,9 @@ const (
 // server is not a failover.
 var distributedVersion = regexp.MustCompile(`(?i)tidb|oceanbase|vitess|tddl|shardingsphere`)
 
-// The queries for ext.Sighting.Catalog and ext.Sighting.Cluster. They return NULL on a replica, because a replica may
-// legitimately be registered under a resource name of its own.
+// The queries for ext.Sighting.Catalog and ext.Sighting.Cluster, which identify a
+// database whatever address leads to it. They return NULL on a replica, because a
+// replica may legitimately be registered under a resource name of its own.
 const (
 	postgresCatalog = `SELECT CASE WHEN NOT pg_is_in_recovery() THEN
 		concat_ws(' ', extract(epoch FROM pg_postmaster_start_time()), current_database()) END FOR UPDATE`

@@ -2,7 +2,8 @@
 //
 // A promoted replica may lack commits that the old primary acknowledged, including the work of finished global
 // transactions. Qiao cannot prevent that, but reports it to operators. AT and XA data sources run a [Watcher], which
-// polls the server's identity and reports a hazard when it changes. See DESIGN.md.
+// polls the server's identity. When that changes, it reports a hazard: a sign that
+// transactions may not be atomic. See DESIGN.md.
 package failover
 
 import (
@@ -54,7 +55,8 @@ type Config struct {
 // (ext.Sighting), which records the server that was seen and the time. The Watcher announces changes to the
 // coordinator, and reports a hazard if another server has taken over.
 //
-// A Watcher does nothing until Start is called.
+// A Watcher does nothing until Start is called. Its first query, the probe, finds
+// out which kind of server it is watching. Each later poll is called a check.
 type Watcher struct {
 	cfg Config
 	// identityQuery is the identity query. It is empty until a probe has succeeded, and stays empty if the database has no

@@ -2,7 +2,10 @@
 // exclusive or a shared global lock.
 //
 // AT builds a [Set] from the rows that a statement changes or reads, and uses it to reserve rows and to register
-// branches. Most rows are exclusive. Shared locks are used for debits of counters (see package counter).
+// branches. Most rows are exclusive. Shared locks are used for debits of counters:
+// changes such as SET n = n - 1, which several transactions may make to one row at
+// once (see package counter). Only transactions that name the same lock group may
+// share a row.
 package lockkey
 
 import (

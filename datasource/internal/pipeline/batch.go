@@ -43,6 +43,7 @@ const (
 	Write
 )
 
+// Batch implements Batcher for PostgreSQL. It always sends all steps.
 func (p Pgx) Batch(ctx context.Context, steps []Step) ([][][]any, error) {
 	var batch pgx.Batch
 	answers := make([][][]any, len(steps))
@@ -69,6 +70,9 @@ func withCountCheck(s Step) dialect.Statement {
 	return dialect.Statement{SQL: "WITH qiao_written AS (" + s.SQL + " RETURNING 1) " + check, Args: args}
 }
 
+// Batch implements Batcher for MySQL. It joins the steps into one text, and follows
+// each write with a statement that fails by an integer overflow if ROW_COUNT() is
+// wrong. The text ends before the first step that cannot be added.
 func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error) {
 	// Do not cache prepared statements here. The statements of a rollback are rarely repeated, and a rollback changes
 	// the session's time zone, on which cached statements depend.
@@ -81,7 +85,7 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 		if err != nil {
 			break // The batch ends before this step.
 		}
-		if !b.add(Part{Statement: s.Statement, Literals: true}, args) {
+		if !b.add(Part{Statement: s.Statement, Literals: true}, args) { // b collects the statements and their arguments.
 			break
 		}
 		if s.Kind == Write {
@@ -101,7 +105,7 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 		return nil, nil
 	}
 	results, err := c.sendBound(ctx, "", bound, queries, readAll)
-	if errors.Is(err, driver.ErrSkip) {
+	if errors.Is(err, driver.ErrSkip) { // Nothing was sent, so report an empty prefix.
 		return nil, nil
 	}
 	if err != nil {

@@ -40,16 +40,21 @@ type scratch struct {
 	rows [][]any
 }
 
+// End sends COMMIT or ROLLBACK.
 func (c *scriptConn) End(ctx context.Context, statement string) error {
 	_, err := c.mysqlConn.ExecContext(ctx, statement, nil)
 	return err
 }
 
+// Accepts reports whether s can be part of a script, which requires that its
+// arguments can be written as literals.
 func (*scriptConn) Accepts(s dialect.Statement) bool {
 	_, ok := inlineArguments(s.SQL, s.Args)
 	return ok
 }
 
+// Queries sends the queries as one script, and returns the rows of each. The caller
+// must have checked them with Accepts.
 func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.Statement) (answers [][][]any, err error) {
 	var texts []string
 	if begin {
@@ -119,8 +124,10 @@ const (
 	shortText = 1 << 10
 )
 
+// CommitAfter sends the statement last and COMMIT as one script. If err is not nil,
+// nothing was committed. commitErr is an error after which the outcome is unknown.
 func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
-	text, ok := appendInlined(make([]byte, 0, 4*shortText), last.SQL, last.Args, true)
+	text, ok := appendInlined(make([]byte, 0, 4*shortText), last.SQL, last.Args, true /* allowBlobs */)
 	if !ok {
 		return errors.ErrUnsupported, nil
 	}
@@ -140,7 +147,7 @@ func (*scriptConn) Inline(query string, args []any) (string, bool) {
 // inlineArguments replaces the placeholders of a single statement with literals. It returns false unless the result is certain
 // to mean the same in every session. So it accepts only NULL, integers, and strings that need no escaping.
 func inlineArguments(query string, args []any) (string, bool) {
-	text, ok := appendInlined(make([]byte, 0, shortText), query, args, false)
+	text, ok := appendInlined(make([]byte, 0, shortText), query, args, false /* allowBlobs */)
 	if len(args) == 0 && ok {
 		return query, true
 	}

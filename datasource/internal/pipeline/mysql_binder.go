@@ -141,7 +141,7 @@ func (b *binder) add(p Part, named []driver.NamedValue) bool {
 	query := strings.TrimRight(p.SQL, "; \t\r\n")
 	args := valuesOf(named)
 	if p.Literals {
-		if text, ok := appendInlined(make([]byte, 0, shortText), query, args, false); ok {
+		if text, ok := appendInlined(make([]byte, 0, shortText), query, args, false /* allowBlobs */); ok {
 			b.body = appendStatement(b.body, text)
 			return true
 		}

@@ -10,9 +10,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// bindings counts the user variables and the temporary prepared statements that a binder's text leaves in the session.
-// They hold the application's arguments, which may include passwords. So they must be removed before the connection
-// returns to its pool.
+// bindings counts the user variables and the temporary prepared statements that a
+// multi-statement text leaves in the session. Such a text passes its arguments
+// through variables, as in SET @qiao_1 = …; EXECUTE qiao_0 USING @qiao_1. These hold
+// the application's arguments, which may include passwords. So they must be removed
+// before the connection returns to its pool.
 type bindings struct{ variables, statements int }
 
 // appendVariable appends the name of the user variable with index i, such as @qiao_0.
@@ -73,6 +75,8 @@ func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, query
 // unbindTimeout is the timeout of Unbind, which runs even if the caller's context is canceled.
 const unbindTimeout = 5 * time.Second
 
+// Unbind removes the variables and statements that earlier texts have left in the
+// session. If that fails, it closes the connection.
 func (c *scriptConn) Unbind(ctx context.Context) {
 	cleanup := c.leftover.cleanupStatements()
 	if cleanup == nil {

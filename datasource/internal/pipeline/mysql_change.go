@@ -15,7 +15,8 @@ import (
 )
 
 // Changer is implemented by a Pipeline that can send a write of the application together with queries before and after
-// it. AT uses it to run a statement and read both of its images in one round trip.
+// it. AT uses it to run a statement, and to read its rows as they were before and
+// after it, in one round trip.
 type Changer interface {
 	// Change sends a statement and its queries in one round trip. After an error, it still returns the results received
 	// so far. If the error is errors.ErrUnsupported, nothing was sent.
@@ -75,9 +76,11 @@ var summaryQuery = Part{Statement: dialect.Statement{SQL: "SELECT " + dialect.My
 
 const summaryColumns = 2
 
+// Change implements Changer. It joins the queries and the statement into one
+// multi-statement text.
 func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
 	defer func() { c.scratch = scratch{} }() // Clear the buffers afterwards, because they refer to the application's values.
-	c.reviewQuota(ctx)
+	c.reviewQuota(ctx)                       // Release cached prepared statements if the server is running out of them.
 
 	// Build the text.
 	b := binder{argumentFormat: c.format, cache: &c.prepared, body: c.scratch.body[:0]}
@@ -210,6 +213,7 @@ func (a *Answers) readSummary(rows [][]any) error {
 	return err
 }
 
+// Revert implements Changer. The server reports an incomplete rollback only as a warning.
 func (c *scriptConn) Revert(ctx context.Context, change Change) (complete bool, err error) {
 	const incompleteRollback = "1196"
 	rollback := "ROLLBACK TO SAVEPOINT qiao_change"

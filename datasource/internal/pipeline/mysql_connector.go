@@ -27,6 +27,8 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 		return nil, err
 	}
 
+	// Make a second connector for AT's own statements, without a small packet limit;
+	// see ForOwnStatements.
 	if adjusted.MaxAllowedPacket > 0 {
 		adjusted.MaxAllowedPacket = max(adjusted.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
 	}

@@ -8,8 +8,10 @@ import (
 // maxCacheSlots is the maximum number of statements that one session keeps prepared.
 const maxCacheSlots = 32
 
-// preparedCache is a session's LRU cache of statements prepared with the SQL command PREPARE. It lets a later text
-// EXECUTE a statement without preparing it again.
+// preparedCache is a session's LRU cache of statements prepared with the SQL command
+// PREPARE. A "text" here is a string of several statements that AT sends in one
+// round trip. The cache lets a later text EXECUTE a statement without preparing it
+// again.
 //
 // Each statement occupies a slot with a fixed name, such as qiao_kept_3. Evicting a statement needs no DEALLOCATE,
 // because a new PREPARE under the same name replaces it. Statements are deallocated only when the server nears its
@@ -59,6 +61,8 @@ func numberedNames(prefix string, n int) []string {
 // fails if a proxy has replaced or reset the session, because that clears the variable.
 const parseSettings = "CAST(CONCAT_WS(',', DATABASE(), @@sql_mode, @@collation_connection, @@time_zone, @@div_precision_increment) AS BINARY)"
 
+// sameParseSettings is an assignment that fails with an integer overflow if the
+// settings have changed.
 var sameParseSettings = overflowIf("NOT (@qiao_settings <=> " + parseSettings + ")")
 
 // sessionCheck returns the assignment that a text must run before it uses any slot. If statements are cached, the

@@ -102,7 +102,7 @@ func (q *statementQuota) markNearLimit(now time.Time) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.credit = 0
-	q.nearLimit = q.known
+	q.nearLimit = q.known // If no count ever succeeds, nothing would clear the flag again.
 	q.recountAt = now.Add(recountAfter)
 }
 
@@ -138,7 +138,7 @@ func (c *scriptConn) MayGrow() bool {
 	q := c.prepared.quota
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return !q.known || q.takeCredit()
+	return !q.known || q.takeCredit() // Without a count from the server, the caller's cache is not limited.
 }
 
 func (c *scriptConn) ReviewQuota(ctx context.Context, query string) {

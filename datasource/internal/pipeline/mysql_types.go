@@ -8,10 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Type codes of arguments. Most arguments use their reflect.Kind as the code. Arguments that the driver sends as
-// strings use textType, or one of the operand codes if they appear in arithmetic. There MySQL infers a numeric type
-// from the string's value, and keeps that type for later executions. For example, "5", "-5" and "0.5" each need a
-// separate prepared statement.
+// Type codes of arguments. A MySQL prepared statement remembers the types of its
+// earlier arguments, so a cache must keep a separate statement for each combination
+// of types.
+//
+// Most arguments use their reflect.Kind as the code, and the codes below start after
+// the last Kind. Arguments that the driver sends as strings use textType, or one of
+// the operand codes if they appear in arithmetic. There MySQL infers a numeric type
+// from the string's value, and keeps that type for later executions. For example,
+// "5", "-5" and "0.5" each need a separate prepared statement. otherOperand stands
+// for any other string, whose statement is not cached.
 const (
 	textType = byte(reflect.UnsafePointer) + 1 + iota
 	integerOperand

@@ -36,6 +36,8 @@ func (p Pgx) End(ctx context.Context, statement string) error {
 	return nil
 }
 
+// Queries sends the queries in one batch, after BEGIN if begin is true, and returns
+// the rows of each.
 func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statement) ([][][]any, error) {
 	batch := pgx.Batch{QueuedQueries: make([]*pgx.QueuedQuery, 0, 1+len(queries))}
 	if begin {
@@ -66,6 +68,9 @@ func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statemen
 	return answers, err
 }
 
+// CommitAfter sends the statement last and COMMIT in one batch. If err is not nil,
+// nothing was committed. commitErr is the error of COMMIT, or any error after which
+// the outcome is unknown.
 func (p Pgx) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
 	var batch pgx.Batch
 	batch.Queue(last.SQL, last.Args...)

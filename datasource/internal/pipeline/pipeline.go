@@ -69,7 +69,7 @@ func Check(ctx context.Context, conn any) error {
 		return nil
 	}
 	one := dialect.Statement{SQL: "SELECT 1"}
-	answers, err := p.Queries(ctx, true, []dialect.Statement{one, one})
+	answers, err := p.Queries(ctx, true /* begin */, []dialect.Statement{one, one})
 	if err != nil {
 		return err
 	}

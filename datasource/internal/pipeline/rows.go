@@ -51,7 +51,9 @@ func Texts(raw [][]byte) []any {
 	return row
 }
 
-// readTexts is a rowReader that converts []byte values to strings, which an image can keep without copying them again.
+// readTexts reads all rows of the current result set. It converts []byte values to
+// strings, which the caller can keep without copying them again. s holds buffers
+// that a connection reuses.
 func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
 	width := len(rows.Columns())
 	values := slices.Grow(s.row[:0], width)[:width]

@@ -98,6 +98,9 @@ func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (d
 			}
 		}
 		return nil, errors.ErrUnsupported
+	// In these cases the statement itself has not run: a check of the session's
+	// settings has failed, EXECUTE has refused to start, or the server has no room
+	// for another prepared statement.
 	case isFailedCheck(err), isRefusedExecute(err), c.releaseIfAtLimit(ctx, err):
 		return nil, errors.ErrUnsupported
 	}

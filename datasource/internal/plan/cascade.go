@@ -32,6 +32,8 @@ func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.R
 		for _, key := range parent.Cascades(updated) {
 			name := schema.FullName(key.Schema, key.Table)
 			change := Cascaded(key, updated)
+			// id identifies the child table, its assigned columns, and whether the
+			// parent is deleted.
 			id := fmt.Sprintf("%q %q %t", name, change.Set, updated == nil)
 			if seen[id] {
 				continue
@@ -40,7 +42,7 @@ func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.R
 			child, err := lookup(key)
 			switch {
 			case err != nil: // The lookup's error is the refusal.
-			case key.Policies && updated != nil:
+			case key.Policies && updated != nil: // The child table has row-level security.
 				err = HiddenCascade(key)
 			default:
 				err = Target{Table: child, Statement: change}.CheckUndoable()

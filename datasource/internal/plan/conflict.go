@@ -14,7 +14,7 @@ import (
 
 // Conflict describes a search in one unique index for existing rows that conflict with one row of an INSERT. For
 // example, an upsert of two rows into a table with two unique indexes has up to four searches. The rows that they find
-// form the upsert's before image.
+// form the upsert's before image: the old rows, which a rollback restores.
 type Conflict struct {
 	// Row is the position of the row in the INSERT, starting at 0.
 	Row int
@@ -69,8 +69,9 @@ func isPrimary(table *schema.Table, key schema.UniqueKey) bool {
 // conflictSearchIn builds the search for one row of an INSERT in one unique index. The result has no Values if the row cannot
 // conflict there, because it has NULL or a newly generated value in the index.
 //
-// If a value is unknown, the statement may be refused. A server that returns images needs fewer refusals, because its
-// result reveals conflicts that the search missed.
+// If a value is unknown, the statement may be refused. PostgreSQL (ReturnsImages)
+// needs fewer refusals, because the statement returns the rows that it has changed,
+// which reveals conflicts that the search missed.
 func (p Plan) conflictSearchIn(t Target, key schema.UniqueKey, row []sqlparse.Value) (c Conflict, err error) {
 	caps := p.Dialect.Capabilities()
 	refuse := func(why string) error {
@@ -86,6 +87,8 @@ func (p Plan) conflictSearchIn(t Target, key schema.UniqueKey, row []sqlparse.Va
 			}
 			continue
 		}
+		// Only one of Name and Folds is set. Folds is the column of an index on
+		// lower(column) or upper(column).
 		value, why := p.uniqueValue(t, u, valueOf(t.InsertColumns(), row, u.Name+u.Folds))
 		if why != "" {
 			// An index on lower(column) may be left unsearched if the server returns images.

@@ -6,9 +6,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Debit reports whether the statement is a debit: an UPDATE that only moves declared counter columns by an amount, as
-// in SET stock = stock - 1 (see package counter). A debit may take shared global locks, whichever strategy reads its
-// images.
+// Debit reports whether the statement is a debit: an UPDATE that only moves declared
+// counter columns by an amount, as in SET stock = stock - 1 (see package counter). A
+// debit may take shared global locks, so that several transactions can change the
+// row at once. LocksOnly work, which is outside of global transactions, never counts
+// as a debit.
 //
 // If the statement uses a table with counters but is not a debit, fallback gives the reason.
 func (p Plan) Debit() (ok bool, fallback string) {

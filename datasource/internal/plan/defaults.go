@@ -25,7 +25,8 @@ func (p Plan) planInsert() (Plan, error) {
 	if !t.keyless() && len(defaults) == 0 {
 		return p.chooseInsertStrategy() // The statement needs no rewriting.
 	}
-	// Nor is it rewritten if it already returns its rows to AT, goes through a view, or has an auto-increment key.
+	// Nor is it rewritten if it already has a RETURNING clause to which AT can add
+	// columns (Head is set), goes through a view, or has an auto-increment key.
 	if st.Head != "" || t.View != nil || omittedAutoIncrementIndex(t) >= 0 {
 		return p.chooseInsertStrategy()
 	}
@@ -34,7 +35,7 @@ func (p Plan) planInsert() (Plan, error) {
 	switch {
 	case caps.InsertReturns && (t.keyless() || isPlainInsert):
 		st = st.WithReturning()
-	case st.Selected != nil && isPlainInsert:
+	case st.Selected != nil && isPlainInsert: // INSERT … SELECT: run the query first, and insert its rows as VALUES
 		p.Strategy = SelectValues
 		return p, nil
 	case st.Selected == nil:

@@ -12,6 +12,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// To undo an INSERT, AT must find the rows that it has created. This file chooses
+// the strategy for that. If the choice needs information from the database, the plan
+// gets a preliminary strategy: EvaluateKeys, AskZero or SelectRows. The executor
+// then fetches the information, and passes it to WithRows, WithZeroKey or
+// WithSelected, which "refine" the plan. A target is the table that the statement
+// changes, and a refusal is the error with which AT rejects a statement.
+
 // Position locates a value in the VALUES list of an INSERT. Both indexes start at 0.
 type Position struct{ Row, Column int }
 
@@ -90,9 +97,9 @@ func (p Plan) toLiteral(c schema.Column, value any) sqlparse.Value {
 func (p Plan) chooseInsertStrategy() (Plan, error) {
 	t := p.Targets[0]
 	st := t.Statement
-	hasReturning := t.Statement.Head != ""
+	hasReturning := t.Statement.Head != "" // Head is the text up to the point where AT can add RETURNING columns.
 	p.Expressions = nil
-	if st.Text != "" && !hasReturning && !p.evaluated {
+	if st.Text != "" && !hasReturning && !p.evaluated { // Text is set only if VALUES contains an expression.
 		p.Expressions = keyExpressions(t)
 	}
 	switch {
@@ -142,6 +149,8 @@ func (t Target) findsRowsBy(column string) bool {
 // InsertByRange. Otherwise the query must run twice, so a query that may return different rows each time is refused.
 func (p Plan) planInsertSelect() (Plan, error) {
 	t := p.Targets[0]
+	// Once names a construct that must not run twice, such as RAND(). Choice names a
+	// clause that may select other rows in a second run, such as LIMIT.
 	volatile := t.Statement.Selected.Once
 	if t.Statement.Conflict != 0 {
 		volatile = cmp.Or(volatile, t.Statement.Selected.Choice)

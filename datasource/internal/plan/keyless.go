@@ -30,7 +30,7 @@ func checkKeyless(t Target) error {
 		return noPrimaryKeyError(table, "")
 	case mayChangeRows && len(table.Unique) > 0:
 		return noPrimaryKeyError(table, ", and the INSERT may change existing rows")
-	case len(table.Cascades(nil)) > 0:
+	case len(table.Cascades(nil)) > 0: // nil selects the foreign keys that act on a delete
 		return noPrimaryKeyError(table, ", and foreign keys would change other rows when a rollback deletes the new ones")
 	case len(stored) == 0 || slices.ContainsFunc(stored, func(c schema.Column) bool { return c.Opaque }):
 		return noPrimaryKeyError(table, ", and AT cannot read all of its values")
@@ -49,9 +49,9 @@ func (t Target) StoredColumns() []schema.Column {
 func (p Plan) planKeylessInsert() (Plan, error) {
 	t := p.Targets[0]
 	caps := p.Dialect.Capabilities()
-	hasReturning := t.Statement.Head != ""
+	hasReturning := t.Statement.Head != "" // Head is the text up to the point where AT can add RETURNING columns.
 	switch {
-	case caps.ReturnsImages:
+	case caps.ReturnsImages: // PostgreSQL
 		p.Strategy = Returning
 	case hasReturning && !(caps.TriggersAssignLate && mayAssignOnInsert(t.Table)):
 		p.Strategy = KeylessReturning
@@ -65,16 +65,20 @@ func (p Plan) planKeylessInsert() (Plan, error) {
 	return p, nil
 }
 
-// mayAssignOnInsert reports whether a trigger may change the values of a new row. A trigger that only writes the
-// current time is not listed in Triggers. It appears as a Stamped column, or as a hazard for DELETE.
+// mayAssignOnInsert reports whether a trigger may change the values of a new row. A
+// trigger that only writes the current time is not listed in Triggers. It appears as
+// a Stamped column, or among the table's Hazards (reasons why a change cannot be
+// undone) for DELETE.
 func mayAssignOnInsert(t *schema.Table) bool {
 	return slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Stamped }) ||
 		slices.ContainsFunc(t.Hazards, func(h schema.Hazard) bool { return h.Delete }) ||
 		slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Insert && (r.Hidden || len(r.Assigns) > 0) })
 }
 
-// planKeylessPredicted plans KeylessPredicted. It fills Keys with the values of all StoredColumns of each new row, and refuses the
-// statement if a value is unknown.
+// planKeylessPredicted plans KeylessPredicted, which computes the new rows from the
+// statement's values instead of reading them back. It fills Keys with the values of
+// all StoredColumns of each new row, and refuses the statement if a value is
+// unknown.
 func (p Plan) planKeylessPredicted() (Plan, error) {
 	t := p.Targets[0]
 	columns := t.StoredColumns()

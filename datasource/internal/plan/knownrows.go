@@ -19,21 +19,21 @@ const maxKnownRows = 100
 // The rows need not exist, and the table may store a key in a different spelling, such as another letter case. So the
 // result may be used to queue for locks, but never to decide whether a change is safe.
 func (p Plan) KnownRows() image.Image {
-	rows, _ := p.knownRows(false)
+	rows, _ := p.knownRows(false /* asSpelled */)
 	return rows
 }
 
 // KnowsExactKeys reports whether KnownRows returns keys, and all of them are certainly spelled as the table stores
 // them. Only then do global locks on these keys cover the statement's rows.
 func (p Plan) KnowsExactKeys() bool {
-	_, exact := p.knownRows(false)
+	_, exact := p.knownRows(false /* asSpelled */)
 	return exact
 }
 
 // RowsAsSpelled returns the same rows as KnownRows, but with each key spelled as in the statement. It exists for
 // compatibility with release 0.5.0, which locks a missing row under that spelling.
 func (p Plan) RowsAsSpelled() image.Image {
-	rows, _ := p.knownRows(true)
+	rows, _ := p.knownRows(true /* asSpelled */)
 	return rows
 }
 
@@ -60,7 +60,8 @@ func (p Plan) knownRows(asSpelled bool) (known image.Image, exact bool) {
 		return image.Image{}, false
 	}
 
-	// Convert the keys to the values that an image would contain.
+	// Convert the keys to the values that an image (AT's saved copy of a row) would
+	// contain. Global locks are named after those.
 	exact = len(keys) > 0
 	known = image.Image{Table: t.Table.FullName(), Rows: make([]image.Row, len(keys))}
 	for i, key := range keys {

@@ -8,8 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// TakesLiterals reports whether all arguments of the statement can be replaced by literals without changing its
-// meaning. text is the statement's SQL.
+// TakesLiterals reports whether all arguments of the statement can be replaced by
+// literals without changing its meaning. text is the statement's SQL. On MySQL,
+// literals are the cheapest way to send a statement together with others in one
+// text.
 //
 // A server may convert a literal and a parameter differently. So each argument must be assigned to, or compared with, a
 // column of its own type: an integer for an integer column, or plain ASCII for a text column.
@@ -61,7 +63,7 @@ func (p Plan) TakesLiterals(text string) bool {
 }
 
 // comparesIntegers reports whether the WHERE of an UPDATE has at least one bound on an integer column, such as stock >=
-// ?, and otherwise only equalities.
+// ?, and otherwise only equalities. A WHERE that contains a division does not qualify.
 func comparesIntegers(t Target) bool {
 	st := t.Statement
 	bounds := 0

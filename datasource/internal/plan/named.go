@@ -11,12 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// A statement "names" a row if it gives all columns of a unique index as constants or arguments, as in WHERE email = ?.
-// The statement's result then depends on that row even if the row is missing or stays unchanged. So package answer
-// checks whether another global transaction holds it.
+// A statement "names" a row if it gives all columns of a unique index as constants
+// or arguments, as in WHERE email = ?. The statement's result then depends on that
+// row even if the row is missing or stays unchanged. So the executor checks whether
+// another global transaction holds the row's lock, and may still roll it back.
 //
-// A name is represented as a Conflict, because the row is searched for in the same way. Its Row field numbers the named
-// rows.
+// A name is represented as a Conflict, the type that describes a search in one
+// unique index, because the row is searched for in the same way. Its Row field
+// numbers the named rows. A target is one table of the statement.
 
 // maxNamedRows is the maximum number of rows that the IN lists of a statement can name. A statement with more
 // combinations is treated as naming none.
@@ -166,7 +168,7 @@ func (p Plan) AssignedNames(t Target) (names []Conflict) {
 func (p Plan) namesInIndex(table *schema.Table, key schema.UniqueKey, equalities []sqlparse.Equality) (names []Conflict) {
 	columns := make([]string, len(key.Columns))
 	for i, u := range key.Columns {
-		columns[i] = u.Name + u.Folds
+		columns[i] = u.Name + u.Folds // Only one is set, and neither for an expression other than lower or upper.
 	}
 	if len(columns) == 0 || slices.Contains(columns, "") {
 		return nil

@@ -11,8 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// OneTrip describes how to run an Images or InsertByKeys plan in a single round trip. That is possible if no query
-// depends on the result of an earlier one, so that the after image query can be built in advance.
+// OneTrip describes how to run an Images or InsertByKeys plan in a single round
+// trip. For a rollback, AT reads a statement's rows before it (the before image) and
+// after it (the after image). Both queries can travel with the statement if neither
+// depends on an earlier result. For example, after UPDATE stock SET n = 0 WHERE id =
+// 5, the after image is simply the row with id 5.
 type OneTrip struct {
 	// After is the query for the after image. It is empty for a DELETE. For an UPDATE it may also find rows that the
 	// statement did not match.
@@ -35,7 +38,7 @@ type OneTrip struct {
 // The statement then runs before AT has checked its images, and may have to be rolled back. So it must change only a
 // few rows, have no effect that survives a rollback, and not set the last insert ID explicitly.
 func (p Plan) OneTrip() (OneTrip, bool) {
-	if !p.Dialect.Capabilities().OneTrip || p.evaluated || p.selected {
+	if !p.Dialect.Capabilities().OneTrip || p.evaluated || p.selected { // The last two mean that planning needed a query.
 		return OneTrip{}, false
 	}
 	if p.Strategy != Images && p.Strategy != InsertByKeys {

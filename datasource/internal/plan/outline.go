@@ -26,7 +26,7 @@ func (p Plan) Outline() (stages []string, steps []Step, err error) {
 		steps = append(steps, p.steps()...)
 		switch p.Strategy {
 		case AskZero:
-			p, err = p.WithZeroKey(false)
+			p, err = p.WithZeroKey(false /* stored */)
 		case SelectRows:
 			p, err = p.WithSelected(p.dummyResult())
 		case SelectValues:
@@ -60,7 +60,9 @@ func (p Plan) dummyEvaluatedRows() [][]sqlparse.Value {
 	return rows
 }
 
-// steps lists the statements that the plan's current strategy sends.
+// steps lists the statements that the plan's current strategy sends. The before
+// image and the after image are the queries for the statement's rows before and
+// after it.
 func (p Plan) steps() (steps []Step) {
 	add := func(when bool, name string) {
 		if when {

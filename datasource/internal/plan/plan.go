@@ -158,7 +158,7 @@ func New(in Input) (p Plan, err error) {
 	if !Writes(st) { // The statement is a locking read.
 		p.Targets = keyed
 		p.Strategy = LockReturning
-		if st.Head == "" {
+		if st.Head == "" { // AT cannot add result columns to this statement.
 			p.Strategy = LockThenSelect
 		}
 		return p, nil
@@ -168,6 +168,8 @@ func New(in Input) (p Plan, err error) {
 	// including assigning that key, because it is never undone.
 	declaresPrimaryKey := func(t Target) bool { return t.Table.KeyIndex == "" }
 	if in.LocksOnly && !slices.ContainsFunc(keyed, declaresPrimaryKey) {
+		// A statement that could only run as a WritableCTE has no rows that a query
+		// could find beforehand, so it stays Direct.
 		if st.Wrapped == nil || st.Head != "" {
 			p.Targets = keyed
 			p.Strategy = CheckThenRun
@@ -181,7 +183,7 @@ func New(in Input) (p Plan, err error) {
 		}
 	}
 	switch {
-	case st.Wrapped != nil && st.Head == "":
+	case st.Wrapped != nil && st.Head == "": // No query can find its rows beforehand, as with a MERGE.
 		return p.planWritableCTE()
 	case st.Kind == sqlparse.Insert:
 		return p.planInsert()
@@ -190,7 +192,9 @@ func New(in Input) (p Plan, err error) {
 	return p, nil
 }
 
-// chooseChangeStrategy chooses the strategy of an UPDATE or DELETE.
+// chooseChangeStrategy chooses the strategy of an UPDATE or DELETE. ReturnsImages
+// means PostgreSQL, where RETURNING gives the changed rows. There, a separate query
+// for the before image is avoided or pipelined, unless a decision depends on it.
 func (p Plan) chooseChangeStrategy() Strategy {
 	st := p.Statement
 	t := p.Targets[0]
@@ -198,18 +202,20 @@ func (p Plan) chooseChangeStrategy() Strategy {
 	switch {
 	case st.Joined != nil && caps.MultiTableWrites:
 		return MultiTable
-	case !caps.ReturnsImages && st.Before.SQL != "":
+	case !caps.ReturnsImages && st.Before.SQL != "": // Before is set if WHERE may match other rows the second time.
 		return ImagesByKeys
 	case !caps.ReturnsImages || t.View != nil:
 		return Images
 	case len(t.Cascades()) > 0 || len(t.Table.Unproven) > 0:
+		// Foreign key actions and NOT VALID constraints must be examined before the rows
+		// change.
 		return ImageReturning
 	case st.Kind == sqlparse.Delete:
 		return Returning
 	case slices.ContainsFunc(st.Set, t.Table.IsKey) || len(p.KnownRows().Rows) == 0:
 		// The before image shows whether primary keys stay the same, and whether the change is too large.
 		return ImageReturning
-	case caps.ReturnsOld && st.Qualifier() != "old":
+	case caps.ReturnsOld && st.Qualifier() != "old": // A table or alias named old would hide RETURNING's old row.
 		return Returning
 	case !st.Returns:
 		return PipelinedImage

@@ -49,8 +49,9 @@ func (b *Builder) Clause(keyword string, e sqlparse.Expr) *Builder {
 	return b
 }
 
-// Matching builds a SELECT of columns from the rows of t that the statement's joins, WHERE, ORDER BY and LIMIT select.
-// The query has no locking clause.
+// Matching builds a SELECT of columns from the rows of t, a table of the statement,
+// that the statement's joins, WHERE, ORDER BY and LIMIT select. The query has no
+// locking clause.
 func (p Plan) Matching(t Target, columns []schema.Column) *Builder {
 	d := p.Dialect
 	st := p.Statement
@@ -68,6 +69,7 @@ func (p Plan) Matching(t Target, columns []schema.Column) *Builder {
 		}
 		b.Clause(" WHERE ", st.Where).Clause(" ORDER BY ", st.OrderBy).Clause(" LIMIT ", st.Limit)
 	}
+	// A session's default limit applies to queries but not to writes, so override it.
 	if Writes(st) && (st.Limit.SQL == "" || st.Joined != nil) {
 		b.Text(d.NoLimit())
 	}
@@ -81,6 +83,8 @@ func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 	}
 	lock := dialect.LockValues
 	lockedTable := ""
+	// A change that foreign keys act on takes the strongest lock, which also blocks
+	// new references to the row.
 	if len(t.Cascades()) > 0 {
 		lock = dialect.LockRow
 	}
@@ -90,8 +94,10 @@ func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 	return p.Matching(t, columns).Text(p.Dialect.ForUpdate(lock, lockedTable)).Statement
 }
 
-// Foresee returns a query that locks the rows that a DELETE within a WritableCTE will probably delete. It returns false
-// if the DELETE has no cascades and so needs no query, or if no query can be built for it.
+// Foresee returns a query that locks the rows that a DELETE within a WITH statement
+// (strategy WritableCTE) will probably delete. AT needs them in advance only to find
+// the rows that foreign keys will change. It returns false if no foreign key acts on
+// the DELETE, or if no query can be built for it.
 func (p Plan) Foresee(t Target, columns []schema.Column) (dialect.Statement, bool) {
 	for _, q := range p.Statement.Wrapped.Queries {
 		if q.Standalone != nil && q.Changes[0] == t.Statement && len(t.Cascades()) > 0 {

@@ -20,7 +20,8 @@ var (
 	ErrKeyUnknown = errors.New("the primary key of the inserted row cannot be determined")
 )
 
-// checkWrite refuses a change of a table that no strategy could protect.
+// checkWrite refuses a change of a table that AT could not record and undo. A
+// refusal is an error that rejects the statement before it runs.
 func (in Input) checkWrite(t Target) error {
 	table := t.Table
 	st := t.Statement
@@ -31,8 +32,10 @@ func (in Input) checkWrite(t Target) error {
 		return err
 	}
 	for i, name := range st.Set {
-		// Assigning a constant or an argument to a key column is allowed here, because only the before image shows
-		// whether it changes the value.
+		// Assigning a constant or an argument to a key column is allowed here,
+		// because only the rows' current values show whether it changes the key. The
+		// executor checks that later. It cannot do so for an expression or an
+		// upsert.
 		v := st.SetTo[i]
 		mayChangeKey := table.IsKey(name) && !preservesKey(v)
 		if mayChangeKey && (v.Kind == sqlparse.ValueExpr || st.Conflict != 0) {
@@ -72,7 +75,9 @@ func (in Input) fitsTable(t Target) bool {
 	return given == expected || (given < expected && in.Dialect.Capabilities().ShortRows)
 }
 
-// CheckUndoable refuses a change that would have effects beyond its images, or that a rollback could not reverse.
+// CheckUndoable refuses a change that would have effects beyond the rows that AT
+// saves, or that a rollback could not reverse. The table's Hazards list such
+// properties, for example a trigger that writes other tables.
 func (t Target) CheckUndoable() error {
 	if t.keyless() {
 		if err := checkKeyless(t); err != nil {
@@ -103,8 +108,9 @@ func (t Target) meetsHazard(h schema.Hazard) bool {
 	return h.Update && updates && (h.Column == "" || containsFold(st.Set, h.Column))
 }
 
-// checkCTE refuses a change that the WritableCTE strategy cannot record. merges is true if the change is an action of a
-// MERGE.
+// checkCTE refuses a change that the WritableCTE strategy cannot record. That
+// strategy serves PostgreSQL statements whose rows are not known beforehand. merges
+// is true if the change is an action of a MERGE.
 func checkCTE(t Target, merges bool) error {
 	st := t.Statement
 	for i, name := range st.Set {

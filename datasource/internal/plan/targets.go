@@ -57,8 +57,9 @@ func (t Target) Named() *schema.Table { return cmp.Or(t.View, t.Table) }
 // keyless reports whether the target has no primary key, or is used through a view that does not expose it.
 func (t Target) keyless() bool { return len(t.Named().PrimaryKey) == 0 }
 
-// Updated returns the columns that the statement may change in existing rows. It returns nil if the statement deletes
-// or replaces rows, and a non-nil slice otherwise, even if that is empty.
+// Updated returns the non-key columns that the statement may change in existing
+// rows. It returns nil if the statement deletes or replaces rows, and a non-nil
+// slice otherwise, even if that is empty.
 func (t Target) Updated() []string {
 	if t.Statement.Kind == sqlparse.Delete || t.Statement.Conflict == sqlparse.Replace {
 		return nil
@@ -96,7 +97,7 @@ func appendParts(all []*sqlparse.Statement, st *sqlparse.Statement) []*sqlparse.
 		return all
 	case isJoin(st):
 		return append(all, st.Joined.Tables...)
-	case st.Wrapped == nil || st.Head != "":
+	case st.Wrapped == nil || st.Head != "": // an ordinary statement, as opposed to a MERGE or a WITH clause that writes
 		return append(all, st)
 	}
 	for _, q := range st.Wrapped.Queries {
@@ -239,6 +240,8 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 	if allTranslated {
 		return t, nil
 	}
+	// The view lacks a column that AT needs, such as a part of the key. If the table
+	// has a declared primary key, r.Err refuses the view.
 	if t.Table.KeyIndex != "" || t.keyless() {
 		t.View.PrimaryKey = nil // Treat the target as keyless. Locking reads and LocksOnly work can still run on it.
 		return t, nil

@@ -16,6 +16,7 @@ func (p Plan) FiresTriggers() bool {
 // HidesWrites reports whether the statement, or its undo, may fire an untrusted trigger that the database user cannot
 // see, and that uses other tables.
 func (p Plan) HidesWrites() bool {
+	// A trigger named schema.Unseen stands for any triggers that the user cannot see.
 	return p.firesMatchingTrigger(func(r schema.Trigger) bool { return r.Name == schema.Unseen && !r.Trusted })
 }
 
@@ -75,6 +76,8 @@ func (p Plan) policiesMayForbidUndo(t Target) bool {
 	if childHasPolicies && t.Updated() == nil { // the statement deletes or replaces rows
 		return true
 	}
+	// OneWayRows and OneWayUpdates say that the policies may forbid the undo of an
+	// insert or delete, and of an update.
 	isUpdate := t.Statement.Kind == sqlparse.Update
 	if table.OneWayRows && !isUpdate {
 		return true

@@ -9,14 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// planUpsert plans an INSERT that updates, replaces or skips conflicting rows.
+// planUpsert plans an INSERT that updates, replaces or skips conflicting rows. A
+// rollback needs the old values of those rows, so AT searches for them first. A
+// search (Conflict) looks up one row of the INSERT in one unique index.
 func (p Plan) planUpsert() (_ Plan, err error) {
 	t := p.Targets[0]
 	caps := p.Dialect.Capabilities()
 	st := t.Statement
 	p.Conflicts, err = p.conflictSearches(t)
 	if err != nil {
-		if st.Wrapped != nil {
+		if st.Wrapped != nil { // PostgreSQL can do without searches, by running the statement inside a WITH clause.
 			return p.planWritableCTE()
 		}
 		return p, err
@@ -34,7 +36,7 @@ func (p Plan) planUpsert() (_ Plan, err error) {
 
 	searchedRowCount := len(p.searchedRows())
 	switch {
-	case st.Head != "":
+	case st.Head != "": // The statement has a RETURNING clause to which AT can add columns.
 		p.Strategy = UpsertReturning
 		if st.Wrapped != nil {
 			if cte, err := p.planWritableCTE(); err == nil {
@@ -46,7 +48,7 @@ func (p Plan) planUpsert() (_ Plan, err error) {
 		// keys in between.
 		return p, sqlparse.Refuse("an INSERT … SELECT that changes, replaces or skips rows, "+
 			"some of whose own rows have no value in any unique index", sqlparse.RemedyValues)
-	case searchedRowCount == 0:
+	case searchedRowCount == 0: // No row has a value by which it could conflict.
 		return p.planInsertByKeys()
 	default:
 		p.Strategy = Upsert
@@ -80,7 +82,7 @@ func (p Plan) Guardable() bool {
 		}
 		seen[search] = c.Row
 	}
-	assignmentsMayFail := st.Conflict == sqlparse.Skip || !st.Ignores
+	assignmentsMayFail := st.Conflict == sqlparse.Skip || !st.Ignores // A statement that only skips has no assignments.
 	if st.Selected != nil || p.Targets[0].View != nil || !assignmentsMayFail {
 		return false
 	}

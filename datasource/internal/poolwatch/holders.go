@@ -12,6 +12,10 @@ import (
 // memory use.
 const generationBytes = 256 << 10
 
+// Package poolwatch detects a deadlock in which all connections of a pool wait for
+// rows, while the transaction that holds those rows waits for a connection. This
+// file records which transactions hold rows.
+
 // holders records the lock keys of recent global transactions, by XID. A holder is a transaction that has locked rows
 // through this data source.
 //
@@ -30,7 +34,7 @@ func (w *Watch) Hold(xid, keys string) {
 		return
 	}
 	if w.hasHiddenQueue() {
-		connwait.Track(xid)
+		connwait.Track(xid) // Notice from now on if this transaction queues for a connection.
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -40,7 +44,7 @@ func (w *Watch) Hold(xid, keys string) {
 		h.bytes = 0
 	}
 	held := h.keys.Get(xid)
-	if len(held) == 0 || held[len(held)-1] != keys { // a registration often repeats its reservation
+	if len(held) == 0 || held[len(held)-1] != keys { // The same keys often come twice, when requested and when locked.
 		held = append(held, keys)
 	}
 	h.keys.Put(xid, held)

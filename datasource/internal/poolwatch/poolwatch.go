@@ -235,7 +235,7 @@ func (w *Watch) stalledWaiters() (waiters []*Waiter, setting string) {
 	db := w.DB.Load()
 	switch {
 	case db != nil:
-		if stats := db.Stats(); stats.WaitCount > 0 {
+		if stats := db.Stats(); stats.WaitCount > 0 { // The pool has been full at some time.
 			limit = stats.MaxOpenConnections
 		}
 	case w.MaxConns == 0:
@@ -267,6 +267,8 @@ func (w *Watch) breakDeadlock() {
 	if slices.ContainsFunc(waiters, func(waiter *Waiter) bool { return !slices.Contains(w.waiters, waiter) }) {
 		return // a wait has ended in the meantime
 	}
+	// Prefer a waiter that continues after a failed wait. Its statement does not
+	// fail, so it is not counted as a victim.
 	if i := slices.IndexFunc(waiters, func(waiter *Waiter) bool { return waiter.Optional }); i >= 0 {
 		w.remove(waiters[i])
 		waiters[i].Fail(deadlockError(setting))

@@ -10,9 +10,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// retryBlocked retries the rows that could not be restored because of a constraint violation, until it makes no more
-// progress. Foreign key actions change rows of several tables together, so there may be no order of the steps that
-// suits all rows.
+// A rollback consists of steps, one for each entry of the undo record. A step writes
+// back the rows that one statement changed in one table. A row is "blocked" if
+// writing it back violates a constraint, for example because its parent row has not
+// been restored yet. tx.blocked collects such rows, and this file writes them later.
+
+// retryBlocked retries the blocked rows, until it makes no more progress. Foreign
+// key actions change rows of several tables together, so there may be no order of
+// the steps that suits all rows.
 func (tx *transaction) retryBlocked(ctx context.Context) error {
 	for progress := true; progress; {
 		progress = false
@@ -68,6 +73,8 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 	for _, b := range deleted {
 		update := *b.step
 		update.Kind = sqlparse.Update
+		// The undo of a DELETE normally runs no UPDATE, so check that triggers and
+		// rules allow one.
 		if err := tx.checkEffects(&step{Entry: undo.Entry{Kind: update.Kind}, table: update.table}); err != nil {
 			return err
 		}

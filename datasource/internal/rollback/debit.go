@@ -12,13 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// rebaseDebit converts a debit into an ordinary step. A debit is an update of a counter column, such as stock = stock -
-// 3, under a shared global lock. Other transactions may have changed the counter since, so the before image cannot be
-// written back. Instead, the converted step adds the debited amounts to the current rows, which the caller has locked.
+// rebaseDebit converts a debit into an ordinary step. A step is the undo of one
+// statement's change to one table, with the rows before and after it (its images). A
+// debit is an update of a counter column, such as stock = stock - 3, under a shared
+// global lock. Other transactions may have changed the counter since, so the before
+// image cannot be written back. Instead, the converted step adds the debited amounts
+// to the current rows, which the caller has locked.
 func (tx *transaction) rebaseDebit(ctx context.Context, s *step, current image.Image) (err error) {
 	counters, timestamps := counter.Columns(s.table, s.Entry)
-	// A migration may have replaced a counter column or changed its unit. The only proof that it has not is that the
-	// counter still equals the after image.
+	// A migration may have replaced a counter column (s.mismatchErr is then set), or
+	// changed its type and so perhaps its unit. The only proof that it has not is
+	// that the counter still equals the after image.
 	if s.mismatchErr != nil || (!tx.restoration.RetypeKeepsUnit && slices.ContainsFunc(counters, s.isRetyped)) {
 		expected := mapFields(s.After, func(f image.Field) image.Field {
 			if !f.Key && !slices.Contains(counters, f.Name) {
@@ -61,11 +65,11 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 		if s == debit {
 			break
 		}
-		if debit.mayOverlap(s.Entry, false) {
+		if debit.mayOverlap(s.Entry, false /* java */) {
 			return true, nil
 		}
 	}
-	if tx.log == nil {
+	if tx.log == nil { // Phase one is only testing the undo, and has no undo log to read.
 		return true, nil
 	}
 	if err := tx.applySession(ctx, undo.Entry{}); err != nil { // the statement's role may not read undo_log

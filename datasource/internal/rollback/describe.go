@@ -51,6 +51,9 @@ func (r *Runner) Describe(ctx context.Context, key undolog.Key) (described *rowd
 	return described, err
 }
 
+// describeStep describes the rows of one step, which is an entry of the undo record
+// adapted to the current table. Untimed removes the columns that hold the time of
+// the last update.
 func (tx *transaction) describeStep(s *step) (rows []rowdiff.RecordedRow, err error) {
 	switch s.Kind {
 	case sqlparse.Insert:
@@ -87,7 +90,8 @@ func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err 
 	for i, row := range before.Rows {
 		updated := tx.describeRow(s, rowdiff.Updated, row, after.Rows[i])
 		updated.Debit = s.Extension == undo.Debit
-		// A cascade might change rows that were added after the statement.
+		// Manual marks a row that an operator must repair by hand. Here, a cascade
+		// might change rows that were added after the statement.
 		updated.Manual = updated.Manual || len(s.table.Cascades(s.Assigned())) > 0
 		updated.Columns = slices.DeleteFunc(updated.Columns, func(c rowdiff.ChangedColumn) bool {
 			isRecorded := c.Before.Type != ""
@@ -103,6 +107,8 @@ func (tx *transaction) describeUpdate(s *step) (rows []rowdiff.RecordedRow, err 
 // describeRow describes the change of one row. before is nil for an inserted row, and after is nil for a deleted row.
 func (tx *transaction) describeRow(s *step, change string, before, after image.Row) rowdiff.RecordedRow {
 	t := s.table
+	// A row needs a manual repair if a migration has changed column types, or may
+	// have made the record inaccurate.
 	row := rowdiff.ChangedRow{Schema: t.Schema, Table: t.Name, Change: change, Manual: len(s.retyped) > 0 || s.mismatchErr != nil}
 	for _, c := range t.Columns {
 		column := rowdiff.ChangedColumn{Name: c.Name, Before: tx.reportValue(c, before, math.MaxInt), After: tx.reportValue(c, after, math.MaxInt)}

@@ -37,9 +37,11 @@ type rowVersions struct {
 	before, after, found image.Row
 }
 
-// withDifferences attaches a report of the dirty rows to dirtyErr, so that an operator can repair them. Rows are dirty
-// if another writer has changed them since phase one. steps are the steps that have not been undone yet, and the last
-// of them has caused the error.
+// withDifferences attaches a report of the dirty rows to dirtyErr, so that an
+// operator can repair them. Rows are dirty if another writer has changed them since
+// phase one. A step is the undo of one statement's change to one table, with the
+// rows before and after it (its images). steps are the steps that have not been
+// undone yet, and the last of them has caused the error.
 func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirtyErr error) error {
 	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String(), Undone: errors.Is(dirtyErr, errUndone)}
 	bytesLeft := reportBudget
@@ -51,7 +53,7 @@ func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty
 		if row.Size() > reportBudget {
 			row, _ = tx.describeDifference(v, truncatedBytes)
 			row.Columns = row.Columns[:min(len(row.Columns), truncatedColumns)]
-			row.Manual = true
+			row.Manual = true // No repair SQL can be generated from truncated values.
 		}
 		bytesLeft -= row.Size()
 		if bytesLeft < 0 {
@@ -69,8 +71,9 @@ func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty
 // dirtyRowVersions collects the rows of the dirty steps, and traces each row back to the start of the branch, so that one
 // repair covers all statements.
 //
-// It stops at a debit or at a step that a migration may have affected, because their images do not show which values
-// the rollback expects. A later attempt reports the remaining rows.
+// It stops at a debit (a change of a counter that is undone by adding the amount
+// back), and at a step that a migration may have affected. Their images do not show
+// which values the rollback expects. A later attempt reports the remaining rows.
 func (tx *transaction) dirtyRowVersions(ctx context.Context, steps []*step) (all []*rowVersions) {
 	seen := map[string]*rowVersions{}
 	for _, s := range slices.Backward(steps) {
@@ -89,6 +92,8 @@ func (tx *transaction) dirtyRowVersions(ctx context.Context, steps []*step) (all
 		before := s.byKey(s.Before)
 		after := s.byKey(s.After)
 		found := s.byKey(current)
+		// The latest step on a row gives its after and found versions. Each earlier
+		// step then moves its before version further back.
 		for _, row := range rowsOf(s.Entry).Rows {
 			id, key := s.identify(row)
 			v := seen[id]
@@ -202,7 +207,7 @@ func (tx *transaction) reportValue(c schema.Column, row image.Row, limit int) (v
 	v.Type, v.Text = tx.valueText(c, f.Value, limit)
 	_, isTimestamp := f.Value.(image.Timestamp)
 	if isTimestamp && tx.restoration.EnterUTC != "" && tx.restoration.Zoned(c.DatabaseType) {
-		v.Cut = !tx.inUTC // otherwise the value's time zone is unknown
+		v.Cut = !tx.inUTC // Cut marks a value as inexact. Outside of UTC, its time zone is unknown.
 	}
 	if len(v.Text) > limit || !utf8.ValidString(v.Text) {
 		v.Text = strings.ToValidUTF8(v.Text[:min(len(v.Text), truncatedBytes)], "\ufffd")

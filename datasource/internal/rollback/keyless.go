@@ -29,16 +29,18 @@ type identicalRows struct {
 	count int64  // the number of these rows that remain to be deleted
 }
 
-// undoKeyless undoes an INSERT into a table without a primary key. For each inserted row, it deletes one row with
-// exactly the same values. Identical rows cannot be distinguished, so it does not matter who inserted the row that is
-// deleted.
+// undoKeyless undoes an INSERT into a table without a primary key. The step s holds
+// the inserted rows in s.After. For each inserted row, it deletes one row with
+// exactly the same values. Identical rows cannot be distinguished, so it does not
+// matter who inserted the row that is deleted.
 //
-// A missing row counts as dirty, because another writer may have updated it rather than deleted it.
+// A missing row counts as dirty, which stops the rollback, because another writer
+// may have updated it rather than deleted it.
 func (tx *transaction) undoKeyless(ctx context.Context, s *step) error {
 	if len(s.After.Rows) == 0 {
 		return nil
 	}
-	if keys := s.table.Cascades(nil); len(keys) > 0 {
+	if keys := s.table.Cascades(nil); len(keys) > 0 { // the foreign keys that act on a delete
 		return fmt.Errorf("undo an INSERT into table %s, which had no key: a newer foreign key might change rows of table %s with it; "+
 			"the rollback waits until that has no ON DELETE action", s.table.Name, keys[0].Table)
 	}
@@ -84,7 +86,7 @@ func exactID(row image.Row) string {
 		case image.Year:
 			f.Value = image.Date(fmt.Sprintf("%04d-01-01", int16(v)))
 		}
-		id = fmt.Appendf(id, "%T %#[1]v,", f.Value)
+		id = fmt.Appendf(id, "%T %#[1]v,", f.Value) // the value's type and its Go syntax
 	}
 	return string(id)
 }
@@ -124,7 +126,7 @@ func splitIntoScans(rows []*identicalRows, limit int) (batches [][]*identicalRow
 // the table has exactly as many copies as the branch inserted. It returns the remaining rows, which the caller must
 // delete individually.
 func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, batch []*identicalRows) (rest []*identicalRows, err error) {
-	if len(batch) <= 2 {
+	if len(batch) <= 2 { // Counting and deleting take two scans, which would save nothing.
 		return batch, nil
 	}
 

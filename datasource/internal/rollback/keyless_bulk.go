@@ -19,9 +19,11 @@ const (
 	maxBulkReadFactor = 4
 )
 
-// mergeKeyless merges the steps that insert into the same table without a key, so that they share their table scans. It
-// moves the rows to the last of these steps, which is undone first. The rows are thus deleted earlier than usual, so it
-// only merges if no foreign key, trigger or policy can depend on them.
+// mergeKeyless merges the steps that insert into the same table without a key, so
+// that they share their table scans. A step is the undo of one statement's change,
+// and steps is in the order of the statements. mergeKeyless moves the rows to the
+// last of these steps, which is undone first. The rows are thus deleted earlier than
+// usual, so it only merges if no foreign key, trigger or policy can depend on them.
 func mergeKeyless(steps []*step) {
 	last := map[*schema.Table]*step{}
 	sameName := func(a, b image.Field) bool { return a.Name == b.Name }
@@ -42,9 +44,11 @@ func mergeKeyless(steps []*step) {
 	}
 }
 
-// deleteInBulk deletes a large number of rows from a table without a key. It reads candidate rows and matches them in
-// memory, because matching them in SQL would take a table scan for every few rows. It returns the rows that it has not
-// deleted, which the caller then matches in SQL.
+// deleteInBulk undoes the INSERT of a large number of rows into a table without a
+// key. Each element of all is a row with the number of its copies that remain to be
+// deleted. deleteInBulk reads candidate rows and matches them in memory, because
+// matching them in SQL would take a table scan for every few rows. It returns the
+// rows that it has not deleted, which the caller then matches in SQL.
 func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, all []*identicalRows) ([]*identicalRows, error) {
 	columns := slices.DeleteFunc(image.Columns(table), func(c schema.Column) bool { return c.Generated })
 	sameName := func(c schema.Column, f image.Field) bool { return c.Name == f.Name }
@@ -54,14 +58,14 @@ func (tx *transaction) deleteInBulk(ctx context.Context, table *schema.Table, al
 	d := tx.Dialect
 	tag := d.RowTag(table)
 	for batch := range slices.Chunk(all, maxBulkRows) {
-		filter, args := tx.prefilter(table, batch, nil)
+		filter, args := tx.prefilter(table, batch, nil) // a cheap IN condition on one column
 		limit := maxBulkReadFactor * len(all)
 		found, err := tx.Session.Query(ctx, fmt.Sprintf("SELECT %s, %s FROM %s WHERE %s LIMIT %d",
 			tag, d.SelectList("", columns), table.Quoted(d.ID()), filter, limit), args...)
 		if err != nil {
 			return nil, err
 		}
-		rows, err := tx.Decode(table, columns, found, 1)
+		rows, err := tx.Decode(table, columns, found, 1 /* offset */)
 		if err != nil {
 			continue // The caller matches the rows of this batch in SQL.
 		}

@@ -16,7 +16,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// migration describes how a table's definition has changed between a statement and its rollback.
+// A table may be migrated between a statement and its rollback. So each entry of the
+// undo record stores the table's Shape, including its columns and its OID, along
+// with the rows before and after the statement (the images). This file turns an
+// entry into a step: the same change, adapted to the table's current definition.
+
+// migration describes how a table's definition has changed between a statement and
+// its rollback.
 type migration struct {
 	// retyped holds the former type of each column whose type has changed. The key is the column's current name in
 	// lower case.
@@ -29,8 +35,9 @@ type migration struct {
 	mismatchErr error
 }
 
-// checkedTable is a table definition that this transaction has verified to be current. need says which parts of it were
-// verified.
+// checkedTable is a table definition that this transaction has verified to be
+// current. need says which parts of it were verified, and a higher value covers the
+// lower ones.
 type checkedTable struct {
 	*schema.Table
 	need meta.Need
@@ -54,9 +61,10 @@ func (tx *transaction) currentTable(ctx context.Context, schemaName, name string
 	return t, nil
 }
 
-// checkTable returns a table from the cache, and probes the database to verify that the definition is current. In a
-// batch, the probe is deferred and sent together with the queries for the table's rows. If it shows that the definition
-// is stale, the attempt fails.
+// checkTable returns a table from the cache, and verifies with a probe (a few cheap
+// queries) that the definition is current. If the rollback's statements are
+// pipelined in a batch, the probe is deferred and sent together with the queries for
+// the table's rows. If it shows that the definition is stale, the attempt fails.
 func (tx *transaction) checkTable(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
 	if tx.batch == nil {
 		return tx.cache.CurrentIn(ctx, tx.Session, tx.path, schemaName, name, need)
@@ -94,6 +102,8 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 	if tx.restoration.TableName != nil {
 		schemaName, name = tx.restoration.TableName(e.Table, name)
 	}
+	// Undoing an INSERT or a DELETE depends on the foreign keys that refer to the
+	// table. For an UPDATE, start with the table alone.
 	need := meta.NeedReferences
 	if e.Kind == sqlparse.Update {
 		need = meta.NeedTable
@@ -106,14 +116,16 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 		return nil, err
 	}
 
-	// Now that the table is known, check it again to the extent that the assigned columns require.
+	// Now that the table is known, check it again to the extent that the assigned
+	// columns require. If a column was renamed, ask for as much as a delete would
+	// need.
 	assigned := e.Assigned()
 	hasRenamedColumn := slices.ContainsFunc(assigned, func(c string) bool { return !hasColumn(t, c) })
 	return tx.currentTable(ctx, schemaName, name, meta.NeedOf(t, hasRenamedColumn, assigned))
 }
 
 // newStep adapts an undo entry to the current definition of its table, taking account of renamed columns, changed types
-// and a changed primary key. utc is the corresponding entry of undolog.Stored.UTC.
+// and a changed primary key. utc is the same entry with its timestamps decoded in UTC.
 func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, error) {
 	if err := tx.applySession(ctx, e); err != nil {
 		return nil, err
@@ -179,6 +191,8 @@ func keyOf(e undo.Entry) (key []string) {
 // the new table is a copy with the same rows, as after a restore or an online migration.
 func (tx *transaction) checkReplaced(ctx context.Context, s *step) error {
 	replacedErr := schemaMismatchError(s, "was replaced by one without its rows", "put the former table or its rows back")
+	// The rows of a DELETE cannot be compared with anything, so only an empty table
+	// shows that the rows were not copied.
 	if s.Kind == sqlparse.Delete {
 		rows, err := tx.Session.Query(ctx, "SELECT 1 FROM "+s.table.Quoted(tx.Dialect.ID())+" LIMIT 1")
 		if err != nil {

@@ -11,6 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
+// A writer outside of global transactions ignores global locks, and may change a
+// branch's rows before the rollback. The rollback has one step for each statement's
+// change, with the rows before and after it (its images). It expects the rows to
+// equal the after image. If they equal neither image, they are "dirty" and the
+// rollback stops. This file handles two special cases: rows that another writer has
+// set back to the before image, and changes to columns that the statement did not
+// touch.
+
 // outsideWriters holds the options for handling changes by writers outside of global transactions, and records the
 // changes of such writers that the rollback has found.
 type outsideWriters struct {
@@ -44,7 +52,7 @@ const changedOnlyAdvice = "only columns that the statements left alone differ: w
 //
 // checkUndone records such rows in tx.outside.firstUndoneRow. It returns an error for them only if stopIfUndone is set.
 func (tx *transaction) checkUndone(s *step, current image.Image) error {
-	if s.initial == nil {
+	if s.initial == nil { // initial holds the rows from before the rollback wrote anything.
 		return nil
 	}
 	initialDifference, err := tx.compare(s, s.Before, *s.initial)
@@ -103,6 +111,7 @@ func (s *step) mayBeRevertedBy(later *step) bool {
 	if later.table.FullName() != s.table.FullName() {
 		return false
 	}
+	// changed lists the columns that s changed, except for the time of the last update.
 	changed := undo.Entry{Before: image.Untimed(s.table, s.Before)}.Assigned()
 	shared, _, err := image.Split(s.table, rowsOf(s.Entry), rowsOf(later.Entry))
 	if err != nil || len(shared.Rows) == 0 {

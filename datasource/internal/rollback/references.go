@@ -14,15 +14,17 @@ import (
 
 const waitsForReferencesAdvice = "the rollback waits until they are deleted or refer to others"
 
-// guardReferences returns an error if undoing the step would make a foreign key action change rows that do not belong
-// to the branch. For example, deleting an inserted order would cascade to an order line that another transaction has
-// added since. The rollback is retried until no such rows remain.
+// guardReferences returns an error if undoing the step would make a foreign key
+// action change rows that do not belong to the branch. A step is the undo of one
+// statement's change to one table, and current holds its rows as they are now. For
+// example, deleting an inserted order would cascade to an order line that another
+// transaction has added since. The rollback is retried until no such rows remain.
 func (tx *transaction) guardReferences(ctx context.Context, s *step, current image.Image) error {
-	if tx.trial { // other transactions cannot see the change yet
+	if tx.trial { // Phase one is only testing the undo, and other transactions cannot see the change yet.
 		return nil
 	}
 	if s.Kind == sqlparse.Insert {
-		visibleKeys := slices.DeleteFunc(s.table.Cascades(nil), hasHiddenChildren)
+		visibleKeys := slices.DeleteFunc(s.table.Cascades(nil), hasHiddenChildren) // nil selects the keys that act on a delete
 		n, child, err := tx.countForeignChildren(ctx, s, current, visibleKeys)
 		if n > 0 {
 			return fmt.Errorf("undo an INSERT into table %s: %d rows of table %s refer to its rows by now, and would go with them: %s",
@@ -49,6 +51,9 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 // countDetachedChildren counts the child rows that would lose their current parent row through the ON UPDATE action of key if
 // an UPDATE were undone. It also returns the name of the child table.
 func (tx *transaction) countDetachedChildren(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
+	// ON UPDATE CASCADE normally just moves the children back with their parent. The
+	// exception is children that a deleted parent has left behind (orphans); see
+	// countAdoptedChildren.
 	mayHaveOrphans := key.CascadesToOrphans() && !s.Shape.NoOrphans
 	if key.OnUpdate == schema.NoAction || (key.OnUpdate == schema.Cascade && !mayHaveOrphans) {
 		return 0, "", nil

@@ -13,17 +13,23 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// mapColumns matches the recorded columns of a step to the table's current columns. For each recorded column that was
-// renamed or dropped, the result has the current name, or "" if the step can be undone without the column. It returns
-// an error if a value might have to be written to a column that cannot be identified.
+// mapColumns handles columns that a migration has renamed or dropped between a
+// statement and its rollback. The step s is an entry of the undo record: the
+// statement's rows before and after it, and the table's Shape (its columns) at that
+// time.
+//
+// For each recorded column that was renamed or dropped, the result has the current
+// name, or "" if the step can be undone without the column. It returns an error if a
+// value might have to be written to a column that cannot be identified.
 func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]string, error) {
 	names, err := tx.certainRenames(ctx, s)
 	if err != nil {
 		return nil, err
 	}
 	first := image.Image{Rows: rowsOf(s.Entry).Rows[:1]}
-	// undropped omits the missing columns only if the table has no new column that could be one of them under a new
-	// name.
+	// undropped is the first row without the columns that were certainly dropped.
+	// Kept removes the missing columns only if the table has no new column that
+	// could be one of them under a new name.
 	undropped := renameColumns(first, names)
 	image.Kept(s.table, undropped, &undropped)
 	for _, f := range first.Rows[0] {
@@ -49,7 +55,9 @@ func (tx *transaction) mapColumns(ctx context.Context, s *step) (map[string]stri
 			continue
 		}
 
-		// This error is retryable, because the migration may still be running and its later steps may resolve the
+		// Guess the column's new name. mismatchErr is returned if there is no guess,
+		// or later if the rows do not confirm it. It is retryable, because the
+		// migration may still be running and its later steps may resolve the
 		// problem.
 		s.mismatchErr = fmt.Errorf("table %s has lost the column %s since the undo record was written; "+
 			"if it was renamed, give it back its name until the transaction is rolled back", s.table.Name, f.Name)

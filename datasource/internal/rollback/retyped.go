@@ -20,9 +20,15 @@ import (
 // formerTypeRemedy is the advice in errors that a changed column type has caused.
 const formerTypeRemedy = "give the column its former type"
 
-// adaptToCurrentTypes finds the columns of a step whose type has changed, records them in s.retyped, and converts the recorded
-// values for the current types. The database completes the conversion when the values are written, and verify checks
-// that no data was lost.
+// adaptToCurrentTypes handles columns whose type a migration has changed between a
+// statement and its rollback. The step s is an entry of the undo record: the
+// statement's rows before and after it, and the table's Shape (its columns and their
+// types) at that time. names maps renamed columns to their current names, and utc is
+// the entry with its timestamps decoded in UTC.
+//
+// It records the changed columns in s.retyped, and converts the recorded values for
+// the current types. The database completes the conversion when the values are
+// written, and verify checks that no data was lost.
 func (tx *transaction) adaptToCurrentTypes(ctx context.Context, s *step, names map[string]string, utc undo.Entry) error {
 	now := s.currentShape().Columns // pairs of name and type
 	s.retyped = map[string]string{}

@@ -61,8 +61,10 @@ func (r *Runner) Close() { r.attempts.close() }
 // Rollback undoes a branch in one local transaction, or verifies that there is nothing to undo. It is idempotent. The
 // returned status tells the coordinator whether to retry after an error.
 //
-// If ctx ends first, the rollback continues in the background, and the next call for the branch waits for it. own is
-// the origin with which this service registers its branches.
+// If ctx ends first, the rollback continues in the background, and the next call for
+// the branch waits for it. own is this service's origin: its database server and its
+// application. It is compared with the branch's origin to decide whether a missing
+// undo record proves that there is nothing to undo.
 func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protocol.BranchStatus, error) {
 	key := undolog.Key{XID: b.XID, BranchID: b.ID}
 	err := r.attempts.do(ctx, key, func(ctx context.Context) error { return r.runAndReport(ctx, b, own) })
@@ -79,10 +81,16 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 	}
 }
 
-// runAndReport runs the rollback, and reports its findings about writers outside of global transactions. It reports a
-// hazard for rows that were already undone. If CompareChangedOnly would let a dirty rollback succeed, it adds that
+// runAndReport runs the rollback, and reports its findings about writers outside of
+// global transactions. If such a writer has already set rows back to their old
+// values, its change may be lost, so runAndReport reports a hazard (a warning for
+// operators). If CompareChangedOnly would let a dirty rollback succeed, it adds that
 // advice to the error.
 func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) error {
+	// The branch's data carries flags. Checked makes rows that are already undone
+	// stop the rollback, unless Resolved says that an operator has confirmed them.
+	// Retried means that the rollback has stopped before, so the rows are not
+	// reported again.
 	resolved := ext.BranchResolved.In(b.ApplicationData)
 	outside := outsideWriters{
 		changedOnly:  r.options.CompareChangedOnly,
@@ -186,8 +194,11 @@ func (tx *transaction) undoAndCommitBatch(ctx context.Context, b branch) error {
 	return tx.batch.commit(ctx)
 }
 
-// runStepwise undoes a branch with one statement per round trip. It starts a new attempt after errors that a repetition
-// can cure, such as a deadlock, a stale schema, or a constraint violation in an optimistic attempt.
+// runStepwise undoes a branch with one statement per round trip. It starts a new
+// attempt after errors that a repetition can cure, such as a deadlock, a stale
+// schema, or a constraint violation in an optimistic attempt. On PostgreSQL, the
+// first attempt is optimistic: it omits the savepoints that would let it survive
+// such a violation.
 func (r *Runner) runStepwise(ctx context.Context, b branch, outside *outsideWriters) (err error) {
 	optimistic := r.dialect.Capabilities().ErrorAborts
 	// statementRoleErr is the error of the attempt that ran with the roles and settings of the original statements. Once it

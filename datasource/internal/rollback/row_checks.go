@@ -11,9 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// checkCount verifies that the inverse statements have affected all the given rows except the blocked ones. count is
-// the number of affected rows that the database reported. The check is needed because policies, rules and triggers can
-// skip rows without an error.
+// checkCount verifies that the inverse statements, which undo one step of a
+// rollback, have affected all the given rows. A step is one statement's change to
+// one table. blocked lists the rows that could not be written yet because of a
+// constraint, and these are not expected. count is the number of affected rows that
+// the database reported. The check is needed because policies, rules and triggers
+// can skip rows without an error.
 //
 // A low count is not always a failure. It omits rows that a cascade removed first, and may omit rows whose values did
 // not change. So if the count is too low, checkCount reads the rows and compares them.
@@ -64,8 +67,9 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 	return failure
 }
 
-// checkMissing verifies that rows of the after image that are missing from current have really been deleted. It returns
-// ErrHidden if row-level security may merely be hiding them.
+// checkMissing verifies that rows which the statement left behind (its after image),
+// and that are missing from current, have really been deleted. It returns ErrHidden
+// if row-level security may merely be hiding them.
 func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.Image) error {
 	if tx.restoration.HidesRows == "" || len(current.Rows) >= len(s.After.Rows) {
 		return nil

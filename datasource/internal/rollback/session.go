@@ -10,8 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// session tracks the role, search path and settings that a rollback has applied to its PostgreSQL connection. They are
-// all local to the transaction.
+// session tracks the role, search path and settings that a rollback has applied to
+// its PostgreSQL connection. Each entry of an undo record is undone with those of
+// its original statement, because row-level security and triggers may depend on
+// them. They are all local to the transaction.
 type session struct {
 	// ownRole is set if the rollback keeps the data source's role and search path instead of using the statement's. It
 	// then also never resets a setting.
@@ -31,7 +33,7 @@ type session struct {
 // applySession switches the session to the role, search path and settings with which the entry's statement ran.
 func (tx *transaction) applySession(ctx context.Context, e undo.Entry) (err error) {
 	d, ok := tx.Dialect.(dialect.SessionSwitcher)
-	if !ok || tx.trial {
+	if !ok || tx.trial { // A trial, which tests the undo in phase one, already runs in the statement's session.
 		return nil
 	}
 	wanted := map[string]string{}

@@ -55,7 +55,11 @@ type transaction struct {
 	written writeTracker
 }
 
-// step is an undo entry (the change of one table by one statement), adapted to the table's current definition.
+// step is an undo entry (the change of one table by one statement), adapted to the
+// table's current definition. It has the rows before and after the change, called
+// its images. Its Extension marks a special case: Keyless for an INSERT into a table
+// without a key, and Debit for a counter change that is undone by adding the amount
+// back.
 type step struct {
 	undo.Entry
 	migration
@@ -154,14 +158,14 @@ func (tx *transaction) lockInitial(ctx context.Context, s *step) error {
 // readerOf returns a Reader that takes row locks just strong enough for the undo of a step.
 func (tx *transaction) readerOf(s *step) rowread.Reader {
 	if s.Kind == sqlparse.Insert {
-		return tx.ForChange(s.table, nil)
+		return tx.ForChange(s.table, nil) // nil stands for a delete, which is the undo of an INSERT
 	}
 	return tx.ForChange(s.table, s.Assigned())
 }
 
 // undoSteps undoes all steps in reverse order.
 func (tx *transaction) undoSteps(ctx context.Context) error {
-	mergeKeyless(tx.steps)
+	mergeKeyless(tx.steps) // Let the inserts into a table without a key share their table scans.
 	for i, s := range slices.Backward(tx.steps) {
 		err := tx.undoStepAndRetryBlocked(ctx, s)
 		if errors.Is(err, ErrDirty) && !tx.trial {
@@ -172,7 +176,7 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 			return s.annotateError(err)
 		}
 	}
-	return tx.breakCycle(ctx)
+	return tx.breakCycle(ctx) // Write the rows that are still blocked, such as rows that reference each other.
 }
 
 // undoStepAndRetryBlocked undoes a step, and then retries the blocked rows of the steps that were undone before it.

@@ -41,9 +41,12 @@ func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Ch
 	return tx.extraUpdates, err
 }
 
-// compareUnstamped is like compare, but ignores columns that a hidden or trusted trigger sets to the current time. It
-// finds such a column by experiment, and marks it as Stamped in the step's copy of the table. Ignoring the column
-// cannot lose anyone's change, since the trigger replaces any value that is assigned to it.
+// compareUnstamped returns the first difference between the expected and the found
+// rows of a step (one statement's change), like compare. But it ignores columns that
+// a hidden or trusted trigger sets to the current time. It finds such a column by
+// experiment, and marks it as Stamped in the step's copy of the table. Ignoring the
+// column cannot lose anyone's change, since the trigger replaces any value that is
+// assigned to it.
 func (tx *transaction) compareUnstamped(ctx context.Context, s *step, expected, found image.Image) (*image.Difference, error) {
 	for {
 		difference, err := tx.compare(s, expected, found)

@@ -11,8 +11,16 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// checkEffects returns an error if a trigger or rule would make the undo of a step change rows outside of its images.
-// It also returns an error if the original statement may have changed such rows unnoticed. Java accepts any trigger, so
+// A step of a rollback undoes one statement's change to one table, using the saved
+// rows before and after it (its images). Its Shape is the table's definition as
+// phase one saw it. A table's Hazards are properties that prevent a complete
+// rollback, such as a rule. The name schema.Unseen stands for any triggers that the
+// database hides from the user. This file checks that the undo has no effects beyond
+// the images, and that it has really restored the rows.
+
+// checkEffects returns an error if a trigger or rule would make the undo of a step
+// change rows outside of its images. It also returns an error if the original
+// statement may have changed such rows unnoticed. Java accepts any trigger, so
 // records written by Java are undone without this check, as Java would undo them.
 func (tx *transaction) checkEffects(s *step) error {
 	if tx.java {
@@ -112,8 +120,10 @@ func (s *step) mayStoreOtherValues() bool {
 	})
 }
 
-// verify reads the restored rows back, and checks that they are as they were before the step. It skips the blocked
-// rows. It does nothing for Java's records, or if the values cannot deviate.
+// verify reads the restored rows back, and checks that they are as they were before
+// the step. It skips the blocked rows, which a constraint has kept from being
+// written so far. It does nothing for Java's records, or if the values cannot
+// deviate.
 func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []image.Row) error {
 	if tx.java || !s.mayStoreOtherValues() {
 		return nil
@@ -132,7 +142,7 @@ func (tx *transaction) verify(ctx context.Context, s *step, rows, blocked []imag
 		return err
 	case difference == nil:
 		return nil
-	case tx.trial:
+	case tx.trial: // Phase one is only testing the undo, and builds its own message.
 		return errors.New(difference.String())
 	case s.isRetyped(difference.Column) || len(s.table.Triggers)+len(s.table.Hazards) == 0:
 		return schemaMismatchError(s, fmt.Sprintf("has a new type that does not hold a former value (%s)", difference), formerTypeRemedy)

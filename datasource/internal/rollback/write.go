@@ -13,7 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Limits for one inverse statement on databases where each value is a separate argument. A single row may exceed them.
+// An inverse statement undoes a change: an INSERT for a DELETE, a DELETE for an
+// INSERT, and an UPDATE to the old values. A step of a rollback is one statement's
+// change to one table.
+//
+// These are the limits for one inverse statement on databases where each value is a
+// separate argument. A single row may exceed them.
 const (
 	maxRows        = 300
 	maxUpdatedRows = 150
@@ -42,7 +47,7 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 	if err := tx.applySession(ctx, s.Entry); err != nil {
 		return blocked, err
 	}
-	tx.written.add(s)
+	tx.written.add(s) // Earlier reads of these rows are outdated from now on.
 
 	// Each pass writes the rows that the previous pass left blocked, in the opposite order.
 	count := 0
@@ -120,6 +125,7 @@ func (tx *transaction) writeOrBisect(ctx context.Context, rows []image.Row, bloc
 	}
 	err = fmt.Errorf("undo a change of table %s: %w", s.table.Name, err)
 	switch {
+	// An optimistic attempt has set no savepoint, so it cannot continue after a violation.
 	case tx.optimistic || !tx.Dialect.Classify(err).Is(dialect.Constraint):
 		return err
 	case len(rows) == 1:

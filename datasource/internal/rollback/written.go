@@ -9,8 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// writeTracker tracks which rows the rollback may have changed so far. All other rows need not be read a second time before
-// their step is undone.
+// writeTracker tracks which rows the rollback may have changed so far. A rollback
+// first reads the rows of all its steps (one for each statement's change), and then
+// undoes the steps one by one. Rows that no earlier undo has touched need not be
+// read a second time.
 type writeTracker struct {
 	// anyRow is set if any row may have changed, for example through a cascade or a trigger.
 	anyRow bool
@@ -58,7 +60,7 @@ func (w *writeTracker) add(s *step) {
 	w.tables[t.FullName()] = true
 	if len(rows) > maxRows {
 		// Mark the whole table, because tracking so many rows is not worth the memory.
-		rows = []image.Row{nil}
+		rows = []image.Row{nil} // A nil row has no key, so its rowID stands for any row.
 	}
 	for _, row := range rows {
 		w.rows[idOf(t, row)] = true

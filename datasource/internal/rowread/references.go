@@ -13,14 +13,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// This file reads through foreign keys. For example, before AT deletes a row of the
+// parent table orders, it must know whether rows of the child table order_items
+// refer to that row, because ON DELETE CASCADE would delete them too. The rollback
+// makes similar checks. An image.Image is a set of rows that AT has read from one
+// table.
+
 // argsPerQuery is the number of arguments at which Referenced starts a new query.
 const argsPerQuery = 300
 
 var errReplica = errors.New("a proxy sent this read to a replica, although the local transaction writes: " +
 	"have it send such a transaction to the primary as a whole")
 
-// Referenced returns the subset of keys through which at least one child row references one of the given rows of table.
-// It usually takes one query.
+// Referenced returns those of the foreign keys in keys through which at least one
+// child row references one of the given rows of table. It usually takes one query.
+// It returns nothing if the session has foreign key actions turned off.
 func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.Image, keys []schema.Reference) ([]schema.Reference, error) {
 	if len(keys) == 0 || len(rows.Rows) == 0 {
 		return nil, nil
@@ -34,12 +41,14 @@ func (r Reader) Referenced(ctx context.Context, table *schema.Table, rows image.
 		return nil, nil
 	}
 
-	// Build the queries. Each part selects the index of its key if it finds a child row.
+	// Build the queries. Each part is a SELECT that returns the position of its
+	// foreign key in keys if it finds a child row. AnyOf combines several parts into
+	// one query.
 	var queries []dialect.Statement
 	var parts []string
 	var args []any
 	for i, key := range keys {
-		if key.Policies {
+		if key.Policies { // Row-level security may hide child rows, so an empty result would prove nothing.
 			return nil, sqlparse.Refuse(
 				fmt.Sprintf("a foreign key of table %s may change rows along with those of table %s that row-level security hides", key.Table, table.Name),
 				"use a role with BYPASSRLS for this data source, or a foreign key without actions")

@@ -1,6 +1,8 @@
-// Package rowread reads and locks rows, and returns them as images. It finds rows by primary key or through foreign
-// keys. Phase one of AT uses it to take before and after images, and the rollback uses it to read the current rows.
-// Start reading at [Reader].
+// Package rowread reads and locks rows, and returns them as images. An image holds
+// the values of some rows of one table at one moment, such as before or after a
+// statement. The package finds rows by primary key or through foreign keys. Phase
+// one of AT uses it to take before and after images, and the rollback uses it to
+// read the current rows. Start reading at [Reader].
 package rowread
 
 import (
@@ -23,8 +25,10 @@ type Reader struct {
 // ForChange returns a Reader whose locks suit the change that will follow: an update of the columns in updated, or a
 // delete if updated is nil.
 //
-// It uses the stronger lock, which conflicts with references to the rows, only if the change itself conflicts with
-// them. On a busy row, the stronger lock could wait forever behind the shared locks that foreign key checks take.
+// The stronger lock also blocks the foreign key checks of other transactions. The
+// Reader uses it only if the change would block these checks too, that is, for a
+// delete or for an update of a referenced column. On a busy row, the stronger lock
+// could wait forever behind the shared locks that foreign key checks take.
 func (r Reader) ForChange(table *schema.Table, updated []string) Reader {
 	isUpdated := func(column string) bool { return slices.Contains(updated, column) }
 	refersToUpdated := func(k schema.Reference) bool { return slices.ContainsFunc(k.To, isUpdated) }
@@ -80,7 +84,7 @@ func (l Lookup) Decode(answers [][][]any) (image.Image, error) {
 		return rows, err
 	}
 	if l.mayRepeatRows {
-		_, rows, err = image.Split(l.table, rows, image.Image{}) // Split removes duplicate rows.
+		_, rows, err = image.Split(l.table, rows, image.Image{}) // Split is called only because it removes duplicate rows.
 	}
 	return rows, err
 }

@@ -20,8 +20,10 @@ type Poller struct {
 	Retry func(error) bool
 }
 
-// Do calls attempt until it succeeds, returns an error that Retry rejects, or the time is up. It makes at least one
-// attempt. left is the remaining time, for which the attempt itself may block.
+// Do calls attempt until it succeeds, returns an error that Retry rejects, or the
+// time is up. It makes at least one attempt. left is the remaining time, for which
+// the attempt itself may block. If less than one delay remains, left is zero, and
+// that attempt is the last.
 func (p Poller) Do(ctx context.Context, attempt func(left time.Duration) error) error {
 	end := time.Now().Add(p.Wait)
 	for n := 0; ; n++ {

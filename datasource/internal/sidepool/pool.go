@@ -36,7 +36,8 @@ type Options struct {
 	// AsApplication skips AT's session setup, so that sessions have only the DSN's settings and can run the
 	// application's queries.
 	AsApplication bool
-	// Budget is the data source's share of the server's connections. Nil means no limit.
+	// Budget is the data source's share of the database server's connections. Nil
+	// means no limit.
 	Budget *connbudget.Account
 	// Purpose says whether statements of the application wait for this pool.
 	Purpose connbudget.Purpose
@@ -62,6 +63,8 @@ type Pool struct {
 
 // New returns a pool, which connects when it is first used.
 func New(inner driver.Connector, d dialect.Dialect, options Options) *Pool {
+	// A connector may offer a variant that is tuned for AT's own statements, such as
+	// those of a rollback.
 	if c, ok := inner.(interface{ ForOwnStatements() driver.Connector }); ok {
 		inner = c.ForOwnStatements()
 	}
@@ -154,7 +157,7 @@ func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) err
 			return err
 		}
 		err := work(s)
-		if s.committed {
+		if s.committed { // work has sent COMMIT itself, through Session.Commit.
 			return err
 		}
 		if err != nil {

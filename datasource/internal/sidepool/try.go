@@ -53,8 +53,10 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 		})
 	}()
 
+	// Wait in steps of sessionWait. After each step, continue only if the pool is
+	// still opening a connection, and only up to limit.
 	limit := connectWait
-	if deadline, ok := ctx.Deadline(); ok { // the caller needs time for its own work
+	if deadline, ok := ctx.Deadline(); ok { // Leave half of the caller's remaining time for its own work.
 		limit = min(limit, max(time.Until(deadline)/2, sessionWait/10))
 	}
 	began := time.Now()
@@ -89,9 +91,11 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	}
 }
 
-// recordFailedWait records that Try has waited without getting a connection, and decides whether to suspend the pool. A wait
-// that was cut short by the caller's deadline says little about the server. Short waits therefore suspend the pool only
-// if they add up to connectWait without a success in between.
+// recordFailedWait records that Try has waited without getting a connection, and
+// decides whether to suspend the pool. It suspends the pool at once if the wait has
+// lasted a full sessionWait and no connection is being opened. Other waits, such as
+// a wait that the caller's deadline cut short, say little about the server. They
+// suspend the pool only if they add up to connectWait without a success in between.
 func (p *Pool) recordFailedWait(waited time.Duration) {
 	overdue := waited >= sessionWait && !p.Connecting()
 	wasted := time.Duration(p.failedWaitTime.Add(int64(waited)))

@@ -22,13 +22,18 @@ func (l *Log) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, e
 	if err := l.deleter.remove(ctx, d); err != nil {
 		return protocol.BranchPhaseTwoCommitFailedRetryable, fmt.Errorf("its undo record cannot be deleted: %w", wrap.Unanswered(err))
 	}
+	// writtenAt is set only if this process has committed the record itself and
+	// expects it to exist. If such a record is absent, the database has lost a
+	// commit, so report that.
 	if d.absent && !d.writtenAt.IsZero() {
 		phasetwo.MarkMissing(ctx)
 	}
 	return protocol.BranchPhaseTwoCommitted, nil
 }
 
-// deleteCommitted deletes the records of a batch for the deleter, and marks the records that did not exist.
+// deleteCommitted deletes a batch of records. Log.deleter, which collects the
+// requests of Commit into batches, calls it. It also sets absent for the records
+// that are found not to exist.
 func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 	return l.pool.Do(ctx, func(s *sidepool.Session) error {
 		l.markAbsentRecords(ctx, s, batch)
@@ -47,12 +52,18 @@ func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 	})
 }
 
-// deleteRecords deletes the records with the given keys, and reports whether any of them existed. This takes one
-// statement, unless a record is missing or is split over several rows. The parts of a split record are deleted by their
-// keys, because a search on the context column would lock every row of the global transaction.
+// deleteRecords deletes the records with the given keys, and reports whether any of
+// them existed. This takes one statement, unless a record is missing or split.
+//
+// A record that is too large for one row is split into a main row and further rows,
+// its parts. The column context of the main row lists the parts' ids, as in
+// "subId=7,8". The parts are deleted by these ids, because a search on the column
+// context would lock every row of the global transaction.
 func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) (found bool, err error) {
 	where, args := l.table.Where(keys)
 	maySplitRecords := l.table.MaxContent() != 0
+	// Leave the main rows of split records for now, because their lists of parts
+	// must be read first.
 	if maySplitRecords {
 		where += " AND context NOT LIKE '%subId=%'"
 	}

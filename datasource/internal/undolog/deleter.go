@@ -16,7 +16,8 @@ const (
 	// records, the statement would have to be prepared.
 	maxLinger   = 200 * time.Millisecond
 	lingerBatch = 40
-	// lingerBackoff is how long lingering is disabled after it has brought no benefit.
+	// lingerBackoff is how long lingering is disabled after it has brought no
+	// benefit, and after the deleter starts.
 	lingerBackoff = 20 * maxLinger
 	// closeGrace is how long a running statement may continue after close is called.
 	closeGrace = time.Second
@@ -25,8 +26,9 @@ const (
 // deletion is a request to delete one undo record.
 type deletion struct {
 	key Key
-	// writtenAt is when this process committed the record, or zero if the record is not expected to exist. See
-	// Log.Forget.
+	// writtenAt is when this process committed the record, or zero if the record is
+	// not expected to exist. If an expected record is absent, the database has lost
+	// a commit, and the caller reports that.
 	writtenAt time.Time
 	// absent is set if the record is known not to have existed. absent and err may be read only after done is closed.
 	absent bool
@@ -125,8 +127,9 @@ func (d *deleter) collectBatch() (batch []*deletion) {
 		case <-d.closed:
 			return nil
 		case now := <-linger:
-			// If records stopped arriving early, the sender may have no more transactions open, and waiting would only
-			// throttle it.
+			// The time is up, so stop waiting. If all records arrived early in the
+			// wait, the application may have no more transactions open. Waiting
+			// would then only slow it down, so disable lingering for a while.
 			want = 0
 			if last.Sub(first) < maxLinger/3 {
 				d.lingerAllowedAt = now.Add(lingerBackoff)

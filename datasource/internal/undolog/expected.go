@@ -11,8 +11,10 @@ import (
 )
 
 const (
-	// maxExpected is the maximum number of entries in one generation of expectedRecords. Entries have to age out,
-	// because they are never removed if another process handles phase two.
+	// maxExpected is the maximum number of entries in one generation of
+	// expectedRecords. The map keeps two generations, and drops the older one when
+	// the younger one is full. Entries have to age out in this way, because they are
+	// never removed if another process handles phase two.
 	maxExpected = 1 << 15
 	// minPurgeAge is the age from which a record may have been purged, so that it is no longer expected to exist.
 	minPurgeAge = 24 * time.Hour
@@ -53,9 +55,12 @@ func (l *Log) Forget(key Key) time.Time {
 	return written
 }
 
-// markAbsentRecords marks the records of a batch that do not exist. This takes an extra query, because the count of a DELETE
-// identifies the missing record only in a batch of one. The query is skipped unless an expected record is old enough
-// for a failover to have happened since it was written.
+// markAbsentRecords sets absent for the records of a batch that do not exist, before
+// the batch is deleted with one statement. This takes an extra query, because the
+// row count of that DELETE does not say which record was missing. The query is
+// skipped for a batch of one record, where the count is enough. It is also skipped
+// unless an expected record is old enough for a failover to have happened since it
+// was written.
 func (l *Log) markAbsentRecords(ctx context.Context, s dialect.Session, batch []*deletion) {
 	mayPredateFailover := func(d *deletion) bool { return !d.writtenAt.IsZero() && time.Since(d.writtenAt) >= minFailover }
 	if len(batch) == 1 || !slices.ContainsFunc(batch, mayPredateFailover) {

@@ -17,8 +17,10 @@ import (
 // Codec returns the codec in which records are written.
 func (l *Log) Codec() undo.Codec { return l.codec }
 
-// Insert encodes an undo record, and returns the INSERT statement for its row without running it. The caller sends that
-// statement together with COMMIT. It fails with a duplicate key error if the branch has already been rolled back.
+// Insert encodes an undo record, and returns the INSERT statement for its row
+// without running it. The caller sends that statement together with COMMIT. The
+// statement fails with a duplicate key error if the branch has already been rolled
+// back.
 //
 // If the record is too large for one row, Insert writes the additional rows on s itself.
 func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record) (last dialect.Statement, err error) {
@@ -49,12 +51,20 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 	return l.table.Insert(ctx, s, []any{key.BranchID, key.XID, format.String(), content, statusNormal})
 }
 
-// insertParts writes the remaining parts of a split record into separate rows, and returns format with their IDs added.
-// The IDs are ascending, because Java reads the rows in index order. They are small numbers, because all of them must
-// fit into the context column.
+// insertParts writes the remaining parts of a split record into separate rows, and
+// returns format with their IDs added. format becomes the column context of the
+// record's main row.
+//
+// A part's ID is stored in the column branch_id, so it must differ from the IDs of
+// the transaction's other rows. insertParts starts at a random ID, and tries again
+// after a collision. The IDs are ascending, because Seata's Java client reads the
+// rows in index order. They are small numbers, because all of them must fit into the
+// column context.
 func (l *Log) insertParts(ctx context.Context, s dialect.Session, key Key, format undo.Context, parts [][]byte) (undo.Context, error) {
 	const attempts = 6
 	maxFirstID := int64(1_000_000)
+	// A record that Java must not roll back has a marker in its context, which takes
+	// up room.
 	if format.GoOnly { // Use shorter IDs, so that the same number of parts fits beside the GoOnly marker.
 		maxFirstID = 90_000
 	}
@@ -93,8 +103,11 @@ func (l *Log) insertPartRows(ctx context.Context, s dialect.Session, key Key, id
 // fenceTimeout is the timeout of Fence, for which the application waits.
 const fenceTimeout = 5 * time.Second
 
-// Fence inserts and commits a tombstone with the key of a branch's undo record. Success proves that the branch has not
-// committed and never will, because its record would violate the unique key on any node of a cluster.
+// Fence inserts and commits a tombstone: an empty row that occupies the key of a
+// branch's undo record. AT calls it when it cannot tell whether the branch's COMMIT
+// has succeeded in a database cluster. Success proves that the branch has not
+// committed and never will, because its record would violate the unique key on any
+// node of the cluster.
 func (l *Log) Fence(ctx context.Context, key Key) error {
 	ctx, cancel := context.WithTimeout(ctx, fenceTimeout)
 	defer cancel()

@@ -24,15 +24,17 @@ const (
 	maxXIDsPerWarning = 100
 )
 
-// Purge deletes the tombstones and records that are older than age, in batches. It always logs a warning before it
-// deletes records.
+// Purge deletes the tombstones and undo records that are older than age, in batches.
+// A tombstone is the empty row that a rollback leaves to keep a late phase one from
+// committing. With Options.KeepRecords, undo records are kept for extraRetention
+// longer. Purge always logs a warning before it deletes undo records.
 func (l *Log) Purge(ctx context.Context, age time.Duration) error {
 	recordAge := age
 	if l.options.KeepRecords {
 		recordAge += extraRetention
 	}
 	return l.pool.Do(ctx, func(s *sidepool.Session) error {
-		if err := l.deleteOlder(ctx, s, fmt.Sprint("log_status <> ", statusNormal), age); err != nil {
+		if err := l.deleteOlder(ctx, s, fmt.Sprint("log_status <> ", statusNormal), age); err != nil { // the tombstones
 			return err
 		}
 		err := l.warnOfOlder(ctx, s, recordAge, "deleting old undo records; if the coordinator's store has ever lost writes, their transactions may be half applied")

@@ -15,8 +15,10 @@ const (
 	maxOthers    = 1000
 )
 
-// Remaining reads the undo records of the global transaction xid without locking them. complete is false if records
-// were omitted, because there are too many, or because they are split into parts or unreadable.
+// Remaining reads the undo records of the global transaction xid without locking
+// them. complete is false if records were omitted because they are unreadable or are
+// split over several rows. If there are more than maxRemaining rows, Remaining
+// returns no records at all, and complete is false.
 func (l *Log) Remaining(ctx context.Context, s dialect.Session, xid string) (records []*Stored, complete bool, err error) {
 	return l.readAll(ctx, s, "=", xid, maxRemaining)
 }

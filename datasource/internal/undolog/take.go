@@ -11,17 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
-// ErrLateRecord means that Take found no record, but could not insert a tombstone either, because the key was taken.
-// Usually phase one has committed the record in between, and a new transaction will find it. Row-level security that
-// hides the record has the same effect.
+// ErrLateRecord means that Take found no record, but could not insert a tombstone
+// (an empty row with the record's key) either, because the key was taken. Usually
+// phase one has committed the record in between, and a new transaction will find it.
+// Row-level security that hides the record has the same effect.
 var ErrLateRecord = errors.New("the undo record came while the branch was being rolled back, " +
 	"or row-level security hides it: if this lasts, disable that for undo_log")
 
 // Stored is an undo record that has been read from undo_log.
 type Stored struct {
 	undo.Record
-	// UTC holds the same entries as Record, but with Java's timestamps decoded in UTC. dialect.Restoration.Retype needs
-	// both forms, because a record does not say which timestamps are instants.
+	// UTC holds the same entries as Record, but with Java's timestamps decoded in
+	// UTC instead of the configured time zone. A record does not say which
+	// timestamps are instants and which are local times. The rollback therefore
+	// passes both forms to dialect.Restoration.Retype, which chooses by the column.
 	UTC []undo.Entry
 	// Java is set if a Java service wrote the record.
 	Java bool
@@ -81,7 +84,8 @@ func (l *Log) Read(ctx context.Context, s dialect.Session, key Key) (*Stored, []
 		return nil, nil, err
 	}
 
-	// Join the parts of a split record.
+	// A record that is too large for one row continues in further rows, which format
+	// lists. Join them.
 	content := []byte(dialect.Text(rows[0][1]))
 	parts := partKeys(key.XID, format)
 	for _, part := range parts {
@@ -124,7 +128,7 @@ func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
 	}
 	zoneIsUTC := l.codec.Zone == nil || l.codec.Zone == time.UTC
 	if l.restoration.Retype == nil || zoneIsUTC {
-		return stored, nil
+		return stored, nil // A second decoding in UTC would be unused, or would give the same entries.
 	}
 	utc, err := undo.Codec{Dialect: l.codec.Dialect}.Decode(content)
 	stored.UTC = utc.Entries

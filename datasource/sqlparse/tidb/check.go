@@ -8,9 +8,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Lists of built-in functions, with a space before and after each name. The functions in mysqlRandom and mysqlClock may
-// return one value in AT's image query and a different value in the statement. mysqlRandom may differ on every call,
-// and mysqlClock is constant only within one statement.
+// Lists of built-in functions, with a space before and after each name. Before a
+// statement runs, AT reads its rows with an image query that has the same WHERE
+// clause. The functions in mysqlRandom and mysqlClock may return one value in that
+// query and a different value in the statement. mysqlRandom may differ on every
+// call, and mysqlClock is constant only within one statement.
 const (
 	mysqlRandom = " rand uuid uuid_short uuid_v4 uuid_v7 sys_guid random_bytes sleep benchmark " +
 		"nextval setval lastval get_lock release_lock release_all_locks "
@@ -132,7 +134,9 @@ func (v *aggregateVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, !v.fou
 
 const reasonDDL = "DDL commits the local transaction implicitly"
 
-// mysqlOther classifies or refuses a statement that is neither INSERT, UPDATE, DELETE nor a plain SELECT.
+// mysqlOther classifies or refuses a statement that is neither INSERT, UPDATE,
+// DELETE nor a plain SELECT. The kind Local means that the statement has no rows to
+// protect, and goes to the server unchanged.
 func mysqlOther(node ast.StmtNode) (sqlparse.Kind, error) {
 	switch n := node.(type) {
 	case *ast.SetOprStmt:

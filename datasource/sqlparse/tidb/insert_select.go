@@ -6,7 +6,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// fillSelected fills in st.Selected from the query of an INSERT … SELECT.
+// fillSelected fills in st.Selected from the query of an INSERT … SELECT. AT may run
+// that query separately to learn which rows are inserted, so the function records
+// the parts that could differ in a second run. Choice names a clause that may select
+// other rows, Once names a construct that must not run twice, and Computed lists the
+// result columns whose values may vary.
 func fillSelected(src *sqlparse.Source, st *sqlparse.Statement, query ast.ResultSetNode) error {
 	n, isPlainSelect := query.(*ast.SelectStmt)
 	if isPlainSelect && n.Kind != ast.SelectStmtKindSelect {
@@ -58,8 +62,9 @@ func unrepeatableConstruct(clauses ...ast.Node) string {
 	return v.randomCall
 }
 
-// varyingColumns returns the positions of the fields that may have a different value when the query runs again, in the form
-// of sqlparse.Selected.Computed.
+// varyingColumns returns the positions of the fields that may have a different value
+// when the query runs again. Positions count from 0. After a "*", whose number of
+// columns is unknown, they count from the end, so that the last column is -1.
 func varyingColumns(fields []*ast.SelectField) (positions []int) {
 	afterStar := false
 	for i, field := range fields {

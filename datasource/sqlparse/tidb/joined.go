@@ -9,7 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// needsJoined reports whether a statement has a WITH clause, a join or a derived table, so that it needs a sqlparse.Joined.
+// needsJoined reports whether a statement has a WITH clause, a join or a derived
+// table. Such a statement is described by a sqlparse.Joined, which lists the tables
+// whose rows it changes or locks. From that, AT builds the image query, with which
+// it reads those rows beforehand.
 func needsJoined(refs *ast.TableRefsClause, with *ast.WithClause) bool {
 	if with != nil {
 		return true
@@ -25,8 +28,9 @@ func needsJoined(refs *ast.TableRefsClause, with *ast.WithClause) bool {
 	return !named
 }
 
-// fillJoined fills in st.Joined for a statement on several tables. It sets st.Schema and st.Table to the first table, for
-// use in messages. See sqlparse.Source.Join for verb and keyword.
+// fillJoined fills in st.Joined for a statement on several tables. It sets st.Schema
+// and st.Table to the first table, for use in messages. verb is the statement's
+// verb, and keyword is the word that precedes its tables, such as FROM.
 func fillJoined(src *sqlparse.Source, st *sqlparse.Statement, refs *ast.TableRefsClause, with *ast.WithClause, verb, keyword string) error {
 	st.Joined = &sqlparse.Joined{}
 	if !src.Join(st, verb, keyword) {
@@ -104,7 +108,7 @@ func mysqlJoinedUpdate(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Upda
 	}
 	for _, assignment := range n.List {
 		column := assignment.Column
-		target := st
+		target := st // An unqualified column stays with the statement, because only the schema shows its table.
 		if column.Table.L != "" {
 			target = findJoinedTable(st, column.Schema.L, column.Table.L)
 			if target == nil {
@@ -167,9 +171,11 @@ func mysqlJoinedSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.Sele
 		return refuseMismatch("locking clause")
 	}
 	if !groupsRows(n) {
-		src.Widen(st)
+		src.Widen(st) // Let AT add the key columns to the query itself.
 		return nil
 	}
+	// Key columns cannot be added to a query that groups rows, so a separate query
+	// must find the same rows.
 	if n.Limit != nil {
 		return sqlparse.Refuse(sqlparse.ReasonGroups, sqlparse.RemedyLockFirst)
 	}

@@ -298,7 +298,7 @@ func mysqlSelect(src *sqlparse.Source, st *sqlparse.Statement, n *ast.SelectStmt
 	switch {
 	case !groupsRows(n):
 		src.Widen(st) // Get the keys from the statement itself, because a second query might find different rows.
-	case st.Head != "":
+	case st.Head != "": // Head is set if a second query might find different rows, but grouped rows have no keys to add.
 		return sqlparse.Refuse(sqlparse.ReasonGroups, sqlparse.RemedyLockFirst)
 	}
 	st.ForUpdateSuffix = src.Lock()
@@ -358,10 +358,13 @@ func mysqlRows(src *sqlparse.Source, st *sqlparse.Statement, where ast.ExprNode,
 	case src.Has(sqlparse.Limit) != (limit != nil):
 		return refuseMismatch("LIMIT")
 	}
-	repeatable, err := isRepeatable(where, st.Kind != sqlparse.SelectForUpdate)
+	repeatable, err := isRepeatable(where, st.Kind != sqlparse.SelectForUpdate /* isWrite */)
 	if err != nil {
 		return err
 	}
+	// A clause is repeatable if it selects the same rows when it runs again. A
+	// statement with IGNORE may skip some of these rows, so it is treated as not
+	// repeatable.
 	src.Rows(st, repeatable && !st.Ignores)
 	if st.Kind != sqlparse.SelectForUpdate {
 		src.Returning(st)

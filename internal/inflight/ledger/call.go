@@ -6,6 +6,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file records the calls that a scope makes to other services. A scope is one
+// execution of code in a global transaction: the function that began it (the
+// initiator), or one run of a request handler.
+//
+// A reply may carry a receipt, which lists the branches that the called service has
+// registered. The scope's own receipt includes those of its successful calls. At the
+// commit, the coordinator compares the initiator's receipt with the branches, to
+// detect the work of failed or repeated calls. It can do so for branches with a
+// mark, which names their scope. Branches of Java services have no mark.
+//
+// Each call has a path, its position in the tree of calls: "2.1." is a call made by
+// the handler of the initiator's second call. Declaring a path as unverified exempts
+// the branches below it from the comparison.
+
 // Call is the ledger's record of one outgoing call. [Ledger.AddCall] initializes it.
 type Call struct {
 	// header holds the fields of the request's Qiao-Call header. It belongs to the caller of AddCall.
@@ -16,8 +30,11 @@ type Call struct {
 	receipt ext.Receipt
 	// hiddenError is the hidden error of the accepted reply, if any.
 	hiddenError ext.HiddenError
-	// firstPeriod is the earliest period in which the call can have begun, and lastPeriod is the latest period in which
-	// it can have ended.
+	// firstPeriod is the earliest period in which the call can have begun, and
+	// lastPeriod is the latest period in which it can have ended. Periods are
+	// sections of the order in which branches register. They are separated by
+	// checkpoints that the initiator stores at the coordinator, and show which calls
+	// a branch without a mark can belong to.
 	firstPeriod, lastPeriod int
 	// mayOutlast is true if the called service may keep working after it has replied, as with a stream.
 	mayOutlast bool
@@ -74,12 +91,13 @@ func (l *Ledger) AddCall(c *Call, header *ext.Call) {
 // callNumberOffsets is the size of the range from which a handler picks the starting number of its calls.
 const callNumberOffsets = 1 << 20
 
-// callPath returns the path of the scope's call with the given number, counted from 1. If the path would exceed
-// ext.MaxPath, the number is omitted.
+// callPath returns the path of the scope's call with the given number, counted from
+// 1. If the path would exceed ext.MaxPath, the number is omitted. l.futureSegment is
+// empty unless the handler's reply has already begun.
 func (l *Ledger) callPath(number uint64) string {
 	if !l.config.IsInitiator() {
 		// Add a random offset, so that an unverified path does not also exempt the calls of another run of the handler.
-		number += l.config.ID % callNumberOffsets
+		number += l.config.ID % callNumberOffsets // the scope's id is random
 	}
 	path := l.config.Path + l.futureSegment + strconv.FormatUint(number, 36) + "."
 	if len(path) > ext.MaxPath {

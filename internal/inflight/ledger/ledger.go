@@ -8,6 +8,24 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// A Ledger belongs to one scope, which is one execution of code in a global
+// transaction: the function that began it (the initiator), or one run of a request
+// handler. It computes the scope's receipt, which lists scopes with their numbers of
+// branches. Each branch carries a mark that names its scope. At the commit, the
+// coordinator compares the marks with the initiator's receipt.
+//
+// For example, a proxy repeats an order service's call to a stock service. Both runs
+// of the handler register a branch, but only one reply arrives, so the receipt lists
+// only one run. The other branch is an orphan.
+//
+// A path is a call's position in the tree of calls, such as "2.1.". Branches below a
+// path that the receipt declares as unverified are not compared. A trail is a random
+// path that a handler makes up if its caller does not support receipts.
+//
+// Branches of Java services have no mark. To attribute them to calls, the initiator
+// stores checkpoints at the coordinator, which divide the order of the branches into
+// periods.
+
 // Config identifies the scope that a Ledger belongs to, and selects the optional rules.
 type Config struct {
 	// Call is the incoming call that the scope serves. For the initiator, its path and its trail are empty.
@@ -58,8 +76,9 @@ type Ledger struct {
 	// calls holds the outgoing calls in the order in which they began.
 	calls []*Call
 
-	// provisionalPaths holds the paths that the provisional receipt declared as unverified. It is nil if there is no
-	// provisional receipt.
+	// provisionalPaths holds the paths that the provisional receipt declared as
+	// unverified. That receipt is sent if the reply begins before the handler has
+	// returned. The field is nil if there is no provisional receipt.
 	provisionalPaths []string
 	// futureSegment is an extra segment in the paths of calls that begin after the provisional receipt, or "".
 	futureSegment string
@@ -78,8 +97,10 @@ type Ledger struct {
 // writes to config, so the caller may read config without a lock.
 func New(config *Config) Ledger { return Ledger{config: config} }
 
-// IssueMark returns the suffix for the request key of a new branch. The mark names the scope and its path, so that the
-// coordinator can compare the branch with the receipt.
+// IssueMark returns the suffix for the request key of a new branch, which is the
+// idempotency key of its registration. The mark names the scope and its path, so
+// that the coordinator can compare the branch with the receipt. A scope that does
+// not use receipts marks the branch with its trail instead.
 //
 // A sealed handler has already sent its receipt. Its mark has unlistedID in place of the scope's id, which makes the
 // branch an orphan. unlistedID must be a new random id.
@@ -112,13 +133,13 @@ func (l *Ledger) HasStarted() bool { return l.HasBranches() || l.HasCalls() || l
 
 // Receipt returns the current receipt of a scope that is still running. It lists the scope even if it has no branch
 // yet, so it also covers the branches that the scope registers later.
-func (l *Ledger) Receipt() ext.Receipt { return l.receipt(l.config.UsesReceipts()) }
+func (l *Ledger) Receipt() ext.Receipt { return l.receipt(l.config.UsesReceipts() /* listSelf */) }
 
 // Seal records that the scope's function or handler has returned, and returns the final receipt. That receipt lists the
 // scope only if it has issued a mark. For the effects on later work, see IssueMark and Config.IgnoreLateReplies.
 func (l *Ledger) Seal() ext.Receipt {
 	l.sealed = true
-	return l.receipt(l.markIssued)
+	return l.receipt(l.markIssued /* listSelf */)
 }
 
 // Unseal undoes Seal.
@@ -139,6 +160,8 @@ func (l *Ledger) receipt(listSelf bool) ext.Receipt {
 	if l.config.ForwardedPath != "" {
 		r.Unverified = slices.Insert(r.Unverified, 0, l.config.ForwardedPath)
 	}
+	// If a handler may have unmarked branches that belong to none of its calls, it
+	// signals that by listing a path that no call has.
 	if l.excusesAllPeriods() && l.config.Path != "" {
 		r.Unverified = slices.Insert(r.Unverified, 0, unusedPath)
 	}

@@ -8,13 +8,27 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file helps the coordinator find orphans among branches without marks, such as Java's. The order of registration
-// is the only evidence of which call such a branch came from. So the initiator stores checkpoints among the branches,
-// which divide that order into periods. Its commit request then says which kinds of call were running in each period.
+// This file helps the coordinator find orphans: branches that would commit although
+// the application has not seen their call succeed. Normally the initiator (the code
+// that began the transaction) collects receipts, the reply headers that list each
+// call's work, and each branch has a mark that says where it came from. Java
+// services send no receipts, and their branches have no marks.
 //
-// If a call failed without a receipt, the unmarked branches of its periods may be orphans. A call that succeeded
-// without a receipt "excuses" its periods: their unmarked branches may be its work, and so do not count as orphans. See
-// "Failed calls" in tm/DESIGN.md.
+// The order of registration is the only evidence of which call such a branch came
+// from. So the initiator stores checkpoints among the branches, which divide that
+// order into periods. Its commit request then says which kinds of call were running
+// in each period.
+//
+// If a call failed without a receipt, the unmarked branches of its periods may be
+// orphans. A call that succeeded without a receipt "excuses" its periods: their
+// unmarked branches may be its work, and so do not count as orphans. For example, a
+// call to a Java service registers a branch and then fails. The initiator sends a
+// checkpoint, and makes a second call, which succeeds. The branch before the
+// checkpoint is an orphan, and the branches after it are excused.
+//
+// A call's path is its position in the tree of calls, such as "2.1.". A receipt
+// lists a path as unverified if the work below it is unknown, usually because that
+// call succeeded without a receipt.
 
 // maxCheckpoints limits the checkpoints of one transaction, each of which the coordinator must store. Later calls share
 // the last period.
@@ -33,19 +47,21 @@ func (l *Ledger) excusesAllPeriods() bool { return l.handedOn || l.unmarkedBranc
 
 // excusesPeriods reports whether the call may have unmarked branches that are meant to commit.
 func (c *Call) excusesPeriods() bool {
-	isOpenStream := c.outcome == Unanswered && c.mayOutlast
+	isOpenStream := c.outcome == Unanswered && c.mayOutlast // mayOutlast: the service may keep working after its reply
 	return isOpenStream || len(c.receipt.Unverified) > 0
 }
 
 // mayLeaveOrphans reports whether the call may have unmarked branches although its caller has not seen it succeed.
 func (c *Call) mayLeaveOrphans() bool {
 	isAbandoned := c.outcome == Unanswered && !c.mayOutlast
-	return isAbandoned || c.outcome == Lost
+	return isAbandoned || c.outcome == Lost // Lost: the call failed without a complete receipt
 }
 
-// mayWorkAfterReply reports whether the called service may keep working after its reply. Either the caller has declared
-// that, or the reply's receipt signals it by an unverified path with a segment that begins with 0. Provisional receipts
-// have such a path, and unusedPath is another.
+// mayWorkAfterReply reports whether the called service may keep working after its
+// reply. Either the caller has declared that, or the reply's receipt signals it by
+// an unverified path with a segment that begins with 0, as no call's number does. A
+// receipt that was sent before its handler returned has such a path, and unusedPath
+// is another.
 func (c *Call) mayWorkAfterReply() bool {
 	hasZeroSegment := func(path string) bool { return strings.Contains("."+path, ".0") }
 	return c.mayOutlast || slices.ContainsFunc(c.receipt.Unverified, hasZeroSegment)
@@ -72,6 +88,8 @@ func (l *Ledger) BeginCheckpoint() (period int, due bool) {
 		return 0, false
 	}
 	if l.excusesAllPeriods() || l.checkpoints == maxCheckpoints {
+		// A checkpoint is useless if all periods are excused, and none may be sent
+		// beyond the limit.
 		return 0, false
 	}
 	l.checkpointDue = false
@@ -83,8 +101,10 @@ func (l *Ledger) BeginCheckpoint() (period int, due bool) {
 // in any order.
 func (l *Ledger) ConfirmCheckpoint(period int) { l.period = max(l.period, period) }
 
-// Periods returns the kind of each period, for the initiator's commit request. The result is empty if the initiator has
-// not called any service.
+// Periods returns the kind of each period, one byte each, for the initiator's commit
+// request. A period is PeriodUnverified if it is excused, PeriodFailed if it may
+// have orphans, and PeriodVerified otherwise. The result is empty if the initiator
+// has not called any service.
 func (l *Ledger) Periods() ext.Periods {
 	if !l.HasCalls() && !l.handedOn {
 		return ""
@@ -118,8 +138,10 @@ func (l *Ledger) Periods() ext.Periods {
 	return ext.Periods(periods)
 }
 
-// LostCall returns the path of a handler's first failed call that may have left unmarked branches behind, or "". It
-// also returns "" if the handler's receipt excuses such branches anyway.
+// LostCall returns the path of a handler's first failed call that may have left
+// unmarked branches behind, or "". A handler has no periods, so it reports that call
+// to the coordinator instead. LostCall also returns "" if the handler's receipt
+// excuses such branches anyway.
 func (l *Ledger) LostCall() string {
 	i := slices.IndexFunc(l.calls, (*Call).mayLeaveOrphans)
 	if i < 0 {

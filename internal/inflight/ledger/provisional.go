@@ -8,6 +8,20 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file handles replies that begin before their handler has returned, such as a
+// streamed HTTP response.
+//
+// A reply carries a receipt, which lists the work of this run of the handler (its
+// scope) and of the calls that it has made. At the commit, the coordinator objects
+// to branches that no receipt lists. But when the headers leave, the handler's work
+// is not complete. The headers therefore carry a provisional receipt, and the final
+// receipt follows in the trailers, which a proxy may drop.
+//
+// Each call has a path, its position in the tree of calls: "2.5." is a call made by
+// the handler of call "2.". A path that a receipt declares as unverified is exempt
+// from the comparison, with all branches below it. A revocation is a message to the
+// coordinator that takes back a part of the provisional receipt.
+
 // IssueProvisional returns the receipt for a reply whose headers are sent while the handler is still running. The
 // caller may never read the final receipt, so this receipt declares the scope's unfinished and future calls as
 // unverified.
@@ -20,7 +34,9 @@ func (l *Ledger) IssueProvisional() ext.Receipt {
 	if !l.config.UsesReceipts() {
 		return r
 	}
-	// The segment cannot collide with a call's number, because no number begins with 0.
+	// The segment is a 0 followed by the top 24 bits of the scope's random id. It
+	// cannot collide with a call's number, because no number begins with 0. If it
+	// does not fit into a path, the handler's own path is declared instead.
 	segment := "0" + strconv.FormatUint(l.config.ID>>40, 36) + "."
 	if len(l.config.Path)+len(segment) <= ext.MaxPath {
 		l.futureSegment = segment
@@ -39,8 +55,10 @@ func (l *Ledger) IssueProvisional() ext.Receipt {
 // Revocations returns the corrections to a provisional receipt that a handler must send to the coordinator when it
 // ends, in case its final receipt is lost. It returns nil if there was no provisional receipt.
 //
-// If the handler failed, the whole scope is revoked. Otherwise each unverified path is revoked, except for the work
-// that its calls' receipts list. That costs extra requests, so it is done only in a checked transaction.
+// If the handler failed, the whole scope is revoked. Otherwise each unverified path
+// is revoked, except for the work that its calls' receipts list. That costs extra
+// requests, so it is done only in a checked transaction, where a mismatch prevents
+// the commit.
 func (l *Ledger) Revocations(handlerFailed bool) []ext.Revocation {
 	if l.provisionalPaths == nil {
 		return nil
@@ -60,7 +78,7 @@ func (l *Ledger) Revocations(handlerFailed bool) []ext.Revocation {
 		}
 		calls := l.callsBelow(path)
 		if len(calls) > 0 {
-			revocations = append(revocations, ext.Revocation{Path: path, Except: l.mergeReceipts(nil, calls)})
+			revocations = append(revocations, ext.Revocation{Path: path, Except: l.mergeReceipts(nil /* own */, calls)})
 		}
 	}
 	return revocations

@@ -7,9 +7,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file detects stored replies when a transaction is retried. A service may cache its replies outside its database,
-// in order to repeat them for the same idempotency key. Such a reply survives the rollback of its work. The next
-// attempt would receive the cached reply, and commit without that work.
+// This file detects stored replies when a transaction is retried. A service may
+// cache its replies outside its database, in order to repeat them for the same
+// idempotency key. Such a reply survives the rollback of its work. The next attempt
+// would receive the cached reply, and commit without that work.
+//
+// The evidence is the receipt, a reply header that names the transaction and counts
+// the branches that the call has registered. A reply is suspect if its receipt names
+// another transaction (the outcome Replayed). It is also suspect if the receipt
+// counts no branch, although the same request did work in an earlier attempt.
 
 // Request identifies a call across the attempts of a transaction.
 type Request struct {
@@ -22,8 +28,10 @@ type Request struct {
 // RequestSet is a set of requests.
 type RequestSet map[Request]bool
 
-// RequestsWithWork returns the requests that may have done work in this attempt or in an earlier one. The result is the
-// Config.EarlierWork of the next attempt. orphanedCall is the name of a call that caused an orphan, or "".
+// RequestsWithWork returns the requests that may have done work in this attempt or
+// in an earlier one. The result is the Config.EarlierWork of the next attempt.
+// orphanedCall is the name of a call that left an orphan (a branch that no receipt
+// listed), or "".
 func (l *Ledger) RequestsWithWork(orphanedCall string) RequestSet {
 	requests := RequestSet{}
 	maps.Copy(requests, l.config.EarlierWork)
@@ -65,18 +73,22 @@ func (l *Ledger) expectsWork(request Request) bool {
 	if l.config.IsInitiator() {
 		return l.config.EarlierWork[request]
 	}
-	// A handler knows nothing of the earlier attempts, so it takes an idempotency key as the sign of a write.
+	// Only the initiator, which began the transaction, knows the earlier attempts. A
+	// handler takes an idempotency key as the sign of a write instead.
 	return request.IdempotencyKey != ""
 }
 
-// hasWork reports whether the call's receipt counts at least one branch.
+// hasWork reports whether the call's receipt counts at least one branch. A long
+// receipt lists only some entries, and summarizes the rest in Folded.
 func (c *Call) hasWork() bool {
 	hasBranches := func(w ext.Work) bool { return w.Branches > 0 }
 	return c.receipt.Folded.Count > 0 || slices.ContainsFunc(c.receipt.Scopes, hasBranches)
 }
 
-// provesNoWork reports whether the call's receipt proves that the call did no work. That is possible only under the
-// branch type AT, because under other types writes do not register branches.
+// provesNoWork reports whether the call's receipt proves that the call did no work.
+// That is possible only under the branch type AT, because under other types writes
+// do not register branches. The receipt must also have no unverified paths, which
+// stand for further calls whose work is unknown.
 func (c *Call) provesNoWork() bool {
 	isAT := c.header.BranchType == ""
 	return isAT && c.outcome == Verified && !c.hasWork() && len(c.receipt.Unverified) == 0

@@ -22,8 +22,8 @@ type ApolloServer struct {
 	db      *sql.DB
 }
 
-// Apollo starts a config service for this test alone, backed by a MariaDB database. If ApolloVariable is not set, the
-// test ends as described at Missing.
+// Apollo starts a config service for this test alone, backed by a MariaDB database.
+// If ApolloVariable is not set, the test is skipped, or fails in CI (see Missing).
 func Apollo(t testing.TB) *ApolloServer {
 	t.Helper()
 	Integration(t)

@@ -24,6 +24,7 @@ func Cached(name string, content []byte, fill func(dir string) error) (dir strin
 	if err != nil {
 		return "", err
 	}
+	// %.8x formats the first eight bytes of the hash.
 	dir = filepath.Join(cache, "qiao", fmt.Sprintf("%s-%.8x", name, sha256.Sum256(content)))
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return "", err

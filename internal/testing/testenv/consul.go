@@ -100,6 +100,8 @@ func (s *ConsulServer) awaitReady(p *process) error {
 		}
 		text, err := io.ReadAll(response.Body)
 		err = errors.Join(err, response.Body.Close())
-		return err == nil && len(text) > len(`""`), err // also true for the error text of a server that requires TLS
+		// Without a leader, the body is the empty JSON string. The error text of a
+		// server that requires TLS is longer too, and so counts as ready.
+		return err == nil && len(text) > len(`""`), err
 	})
 }

@@ -19,9 +19,10 @@ type Disk struct {
 	Dir string
 }
 
-// SmallDisk mounts a file system of the given size in MiB. It is unmounted when the test ends, after any servers that
-// were started on it have stopped. Mounting requires root; without that permission, the test ends as described at
-// Missing.
+// SmallDisk mounts a file system of the given size in MiB. It is unmounted when the
+// test ends, after any servers that were started on it have stopped. Mounting
+// requires root; without that permission, the test is skipped, or fails in CI (see
+// Missing).
 func SmallDisk(t testing.TB, mib int) *Disk {
 	t.Helper()
 	Integration(t)

@@ -20,7 +20,7 @@ import (
 func Envoy(t testing.TB, text, service string) (address string) {
 	t.Helper()
 	if !isSet("QIAO_TEST_ENVOY") {
-		LeftTo(t, "make neighbours")
+		LeftTo(t, "make neighbours") // skips the test; only that command runs it
 	}
 	program, err := exec.LookPath("envoy")
 	if err != nil {

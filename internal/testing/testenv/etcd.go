@@ -33,8 +33,9 @@ type EtcdServer struct {
 
 // Etcd starts a single-node etcd server for this test alone. The options are added to etcd's command line.
 //
-// The server and its data are removed when the test ends, and the server also dies with the test process. Its log is
-// shown if the test fails. If etcd is not installed, the test ends as described at Missing.
+// The server and its data are removed when the test ends, and the server also dies
+// with the test process. Its log is shown if the test fails. If etcd is not
+// installed, the test is skipped, or fails in CI (see Missing).
 func Etcd(t testing.TB, options ...string) *EtcdServer {
 	t.Helper()
 	s := ReserveEtcd(t, options...)

@@ -49,7 +49,7 @@ func InstallJava8(t testing.TB) (program string) {
 // Java8 is like Java, but runs the program on Java 8.
 func Java8(t testing.TB, classpath string, arguments ...string) *exec.Cmd {
 	t.Helper()
-	options := slices.DeleteFunc(slices.Clone(quickStartOptions), func(option string) bool { return strings.HasPrefix(option, "-Xlog") })
+	options := slices.DeleteFunc(slices.Clone(quickStartOptions), func(option string) bool { return strings.HasPrefix(option, "-Xlog") }) // Java 8 has no -Xlog
 	cmd := exec.Command(InstallJava8(t), slices.Concat(options, []string{"-cp", classpath}, arguments)...)
 	cmd.SysProcAttr = diesWithParent()
 	return cmd
@@ -91,6 +91,8 @@ func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (o
 		<-ended
 	}
 	t.Cleanup(func() {
+		// A JVM that is to write a class archive must exit normally, so ask it to
+		// stop before killing it.
 		if KeepsClasses(cmd) {
 			_ = cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended
 			select {

@@ -84,8 +84,9 @@ type JavaCoordinator struct {
 
 // JavaTC starts a Java coordinator for this test alone.
 //
-// The coordinator and its data are removed when the test ends, and it also dies with the test process. Its log is shown
-// if the test fails. If Java or Maven is not installed, the test ends as described at Missing.
+// The coordinator and its data are removed when the test ends, and it also dies with
+// the test process. Its log is shown if the test fails. If Java or Maven is not
+// installed, the test is skipped, or fails in CI (see Missing).
 func JavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	t.Helper()
 	c := ReserveJavaTC(t, options)
@@ -106,6 +107,8 @@ func ReserveJavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
+		// A JVM that is to write a class archive, which speeds up later JVMs, must
+		// exit normally.
 		if c.cmd != nil && KeepsClasses(c.cmd) {
 			c.Stop()
 		}

@@ -27,8 +27,9 @@ var processLocalMariaDB = mariaDB.processLocal()
 // MariaDB creates an empty database and returns its DSN, in the format of go-sql-driver/mysql and over TCP. The
 // database is on the server that QIAO_TEST_MARIADB_DSN names, or else on a server that all tests of this process share.
 //
-// The database is dropped when the test ends. A server that this process has started ends with the process, even after
-// a crash. If no server is available, the test ends as described at Missing.
+// The database is dropped when the test ends. A server that this process has started
+// ends with the process, even after a crash. If no server is available, the test is
+// skipped, or fails in CI (see Missing).
 func MariaDB(t testing.TB) (dsn string) {
 	t.Helper()
 	return mariaDB.database(t)

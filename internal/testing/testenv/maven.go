@@ -14,7 +14,8 @@ import (
 	"testing"
 )
 
-// NeedJava checks that java, javac and Maven are installed. Otherwise the test ends as described at Missing.
+// NeedJava checks that java, javac and Maven are installed. Otherwise the test is
+// skipped, or fails in CI (see Missing).
 func NeedJava(t testing.TB) {
 	t.Helper()
 	Integration(t)

@@ -45,8 +45,8 @@ func InNamespace() bool { return os.Getenv(namespaceVariable) != "" }
 // For the same reason, nothing can be downloaded there. The first run must do any work that needs the network, and pass
 // the results in environment, as "name=value".
 //
-// Creating a namespace requires root, or unprivileged user namespaces. Without that permission, the test ends as
-// described at Missing.
+// Creating a namespace requires root, or unprivileged user namespaces. Without that
+// permission, the test is skipped, or fails in CI (see Missing).
 func RunInNamespace(t *testing.T, environment ...string) {
 	t.Helper()
 	Integration(t)
@@ -54,12 +54,15 @@ func RunInNamespace(t *testing.T, environment ...string) {
 	if _, subtests, hasSubtests := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); hasSubtests {
 		runPattern += "/" + subtests
 	}
+	// The argument after the script becomes its $0, so "$@" is this test binary with
+	// its flags.
 	args := []string{"-c", namespaceScript, "sh", os.Args[0], "-test.run=" + runPattern, "-test.v", "-test.count=1"}
 	if deadline, ok := t.Deadline(); ok {
 		// Let the child time out first, so that its stack dump shows where it was stuck.
 		args = append(args, fmt.Sprint("-test.timeout=", time.Until(deadline)-5*time.Second))
 	}
 
+	// Tell the race detector to ignore the known races in third-party libraries.
 	suppressionsFile := filepath.Join(t.TempDir(), "races-of-others")
 	if err := os.WriteFile(suppressionsFile, []byte(RacesOfOthers), 0o600); err != nil {
 		t.Fatal(err)

@@ -18,8 +18,9 @@ type NamingServer struct {
 	address string
 }
 
-// SeataNamingServer starts a naming server for this test alone, configured to remove a dead node within seconds. If
-// NamingServerVariable is not set, the test ends as described at Missing.
+// SeataNamingServer starts a naming server for this test alone, configured to remove
+// a dead node within seconds. If NamingServerVariable is not set, the test is
+// skipped, or fails in CI (see Missing).
 func SeataNamingServer(t testing.TB) *NamingServer {
 	t.Helper()
 	Integration(t)

@@ -29,7 +29,7 @@ const (
 func useNewestVersions() bool { return os.Getenv(NewestVariable) != "" }
 
 var newestPostgreSQL = sync.OnceValues(func() (*url.URL, error) {
-	return startOrUsePostgreSQL(os.Getenv(PostgreSQLVariable), true)
+	return startOrUsePostgreSQL(os.Getenv(PostgreSQLVariable), true /* newest */)
 })
 
 // NewestPostgreSQL is like PostgreSQL, but uses a server of the newest version, unless QIAO_TEST_POSTGRESQL_DSN names a
@@ -51,6 +51,8 @@ func copyNewestPostgreSQL(dir string) (home string, err error) {
 		return "", err
 	}
 	home = filepath.Join(programs, "bin")
+	// conda embedded the path that the cache directory had while it was being
+	// filled, which ends in partialSuffix.
 	for _, name := range []string{"initdb", "postgres"} {
 		if err := relocate(filepath.Join(home, name), cached+partialSuffix, programs); err != nil {
 			return "", err

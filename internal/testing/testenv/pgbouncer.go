@@ -50,7 +50,10 @@ func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(command) > 0 { // changing the user clears the parent-death signal of SysProcAttr
+	// The command is empty unless this process is root, and then runs setpriv.
+	// Changing the user clears the signal that kills the server when the test
+	// process dies, so setpriv must set it again.
+	if len(command) > 0 {
 		command = slices.Insert(command, 1, "--pdeathsig=KILL")
 	}
 

@@ -42,6 +42,9 @@ func PgpoolII(t testing.TB, primary, replica string, settings ...string) string 
 	}
 	port := freePort(t)
 	config := filepath.Join(dir, "pgpool.conf")
+	// A weight of 0 keeps reads away from the primary. The indexed verbs are: 3 the
+	// directory, 4 and 5 the user and password, 6 and 7 the ports of the primary and
+	// the replica, and 8 the extra settings.
 	text := fmt.Sprintf(`backend_clustering_mode = 'streaming_replication'
 listen_addresses = '127.0.0.1'
 port = %d
@@ -71,6 +74,9 @@ backend_weight1 = 1
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The command is a call of setpriv if this process is root, and empty otherwise.
+	// setpriv is needed in both cases, to choose the signal that Pgpool-II gets when
+	// the test process dies.
 	if len(command) == 0 {
 		command = []string{"setpriv"}
 	}

@@ -36,6 +36,8 @@ func Polaris(t testing.TB) *NacosServer {
 	if err := configurePolaris(releaseConfig, filepath.Join(dir, "polaris.yaml"), s.address); err != nil {
 		t.Fatal(err)
 	}
+	// Run Polaris in the subdirectory "data", which Forget removes. The last
+	// argument becomes the script's $0.
 	s.command = []string{"sh", "-c", `mkdir -p data && cd data && exec "$0" start -c ../polaris.yaml`, filepath.Join(programs, "polaris")}
 	s.await = s.awaitPolaris
 	s.start()

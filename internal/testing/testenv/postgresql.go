@@ -42,8 +42,9 @@ var postgreSQL = sync.OnceValues(func() (*url.URL, error) {
 // names, or else on a server that all tests of this process share. The shared server supports two-phase commit
 // (max_prepared_transactions is 200).
 //
-// The database is dropped when the test ends, even if clients are still connected. A server that this process has
-// started ends with the process, even after a crash. If no server is available, the test ends as described at Missing.
+// The database is dropped when the test ends, even if clients are still connected. A
+// server that this process has started ends with the process, even after a crash. If
+// no server is available, the test is skipped, or fails in CI (see Missing).
 func PostgreSQL(t testing.TB) (dsn string) {
 	t.Helper()
 	return postgreSQLDatabase(t, postgreSQL, "apt-get install postgresql-15")

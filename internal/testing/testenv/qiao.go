@@ -50,8 +50,10 @@ func QiaoProgram(t testing.TB) string {
 	return programFromEnvOrBuild(t, QiaoVariable)
 }
 
-// UsesServer is like UsesTree, but makes the cached test result depend only on the server's code. Call it in a test
-// that builds the qiao executable and uses only its server.
+// UsesServer makes the cached result of a test depend on the server's code. Call it
+// in a test that builds the qiao executable and uses only its server. It works
+// because go test tracks the environment variables that a test reads. UsesTree does
+// the same for the whole source tree.
 func UsesServer() { _ = os.Getenv(QiaoVariable) }
 
 // DemoProgram is like QiaoProgram, but for tests that run the demo or cover all commands.
@@ -67,8 +69,10 @@ func programFromEnvOrBuild(t testing.TB, variable string) string {
 	if program := os.Getenv(variable); program != "" {
 		return program
 	}
-	// The test may be in another module, so ask Go where Qiao's module is.
+	// The test's cached result must depend on the source from which the executable
+	// is built.
 	UsesTree()
+	// The test may be in another module, so ask Go where Qiao's module is.
 	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/qiao-tx/qiao").Output()
 	if err != nil {
 		t.Fatalf("find the module of qiao: %v", err)
@@ -83,7 +87,8 @@ func programFromEnvOrBuild(t testing.TB, variable string) string {
 
 // newCoordinator prepares a Coordinator without starting it. Call Restart to start it.
 func newCoordinator(t testing.TB, program string, arguments []string) *Coordinator {
-	// On a busy machine, a test may ask for the outcome of a transaction long after it has finished.
+	// On a busy machine, a test may ask for the outcome of a transaction long after
+	// it has finished. The flags in Patient raise the timeouts for the same reason.
 	arguments = slices.Concat([]string{"--retention", "1h"}, Patient, arguments)
 	c := &Coordinator{t: t, dir: t.TempDir(), address: FreeAddress(t), arguments: arguments, program: program}
 	t.Cleanup(func() {

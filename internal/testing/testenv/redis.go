@@ -28,8 +28,9 @@ type RedisServer struct {
 // Redis starts a Redis server without a password for this test alone. The options are added to the command line of
 // redis-server, for example "--appendfsync", "always". The append-only file is enabled unless the options disable it.
 //
-// The server and its data are removed when the test ends, and the server also dies with the test process. If Redis is
-// not installed, the test ends as described at Missing.
+// The server and its data are removed when the test ends, and the server also dies
+// with the test process. If Redis is not installed, the test is skipped, or fails in
+// CI (see Missing).
 func Redis(t testing.TB, options ...string) *RedisServer {
 	t.Helper()
 	return startPrimary(t, redisServerProgram, options)
@@ -175,7 +176,7 @@ func (s *RedisServer) awaitReady(p *process) error {
 			return false, errors.Join(fmt.Errorf("it answers %q", text), err)
 		}
 		if !strings.Contains(text, fmt.Sprintf("process_id:%d\r\n", p.cmd.Process.Pid)) {
-			return true, fmt.Errorf("the Redis on %s is another's", s.Addr())
+			return true, fmt.Errorf("the Redis on %s is another's", s.Addr()) // true ends the wait, which cannot fix this
 		}
 		return true, nil
 	})

@@ -96,7 +96,10 @@ func prepareGaleraNode(dir string) (command []string, err error) {
 		return nil, err
 	}
 	userPrefix, err := unprivilegedPrefix(dir)
-	if len(userPrefix) > 0 { // changing the user clears the parent-death signal of SysProcAttr
+	// The prefix is a call of setpriv, or empty if this process is not root.
+	// Changing the user clears the signal that kills the server when the test
+	// process dies, so setpriv must set it again.
+	if len(userPrefix) > 0 {
 		userPrefix = slices.Insert(userPrefix, 1, "--pdeathsig=KILL")
 	}
 	return append(userPrefix, command...), err

@@ -188,9 +188,14 @@ func runOptions(dir string, port int) []string {
 
 // watchdogScript is a shell script that keeps a shared server from outliving the test process.
 //
-// The script starts a background watcher, and then replaces itself with the server. The watcher reads standard input,
-// which is a pipe from the test process. The test process never writes to the pipe, so the read returns only when that
-// process has ended, even by kill -9. The watcher then kills the server and removes its files.
+// The script starts a background watcher, and then replaces itself with the server.
+// The watcher reads standard input, which is a pipe from the test process. The test
+// process never writes to the pipe, so the read returns only when that process has
+// ended, even by kill -9. The watcher then kills the server and removes its files.
+//
+// The shell connects a background command's input to /dev/null, so the pipe is
+// passed to the watcher as descriptor 3. $$ is the process id of the script, which
+// the server keeps.
 const watchdogScript = `dir=$1; shift
 exec 3<&0
 (cat <&3; kill -9 $$; rm -rf "$dir") >/dev/null 2>&1 &

@@ -32,8 +32,9 @@ type Server struct {
 // OwnMariaDB starts a MariaDB server for this test alone, and returns it with the DSN of an empty database. The options
 // are added to the server's command line.
 //
-// The server and its data are removed when the test ends, and the server also dies with the test process. If MariaDB is
-// not installed, the test ends as described at Missing.
+// The server and its data are removed when the test ends, and the server also dies
+// with the test process. If MariaDB is not installed, the test is skipped, or fails
+// in CI (see Missing).
 func OwnMariaDB(t testing.TB, options ...string) (s *Server, dsn string) {
 	t.Helper()
 	s, cfg := mariaDB.startOwn(t, freePort(t), options)
@@ -76,7 +77,7 @@ func createOwnDatabase(t testing.TB, servers ...*mysql.Config) (dsns []string) {
 	}
 	for _, cfg := range servers {
 		cfg.DBName = name
-		awaitTrue(t, "mysql", cfg.FormatDSN(), "SELECT TRUE")
+		awaitTrue(t, "mysql", cfg.FormatDSN(), "SELECT TRUE") // connecting fails until the database exists there
 		dsns = append(dsns, cfg.FormatDSN())
 	}
 	return dsns
@@ -105,7 +106,10 @@ func OwnPostgreSQL(t testing.TB, options ...string) (s *Server, dsn string) {
 func (s *Server) startPostgreSQL(command, options []string) *url.URL {
 	s.t.Helper()
 	port := freePort(s.t)
-	if filepath.Base(command[0]) == "setpriv" { // changing the user clears the parent-death signal of SysProcAttr
+	// Under root, setpriv runs the server as another user. That clears the signal
+	// that kills the server when the test process dies, so setpriv must set it
+	// again.
+	if filepath.Base(command[0]) == "setpriv" {
 		command = slices.Insert(command, 1, "--pdeathsig=KILL")
 	}
 	s.command = slices.Concat(command, []string{"-p", fmt.Sprint(port)}, options)

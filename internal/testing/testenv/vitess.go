@@ -35,7 +35,13 @@ func Vitess(t testing.TB, program string, options ...string) (dsn string) {
 		}
 		return fmt.Sprintf("shards:{name:%q db_name_override:%q}", name, backend.DBName)
 	}
-	const onlyPrimaries = "replica_count:1 rdonly_count:-1" // 0 means the default
+	// Give each shard one tablet, its primary. replica_count includes the primary.
+	// rdonly_count is -1 to ask for no read-only tablets, because 0 would select
+	// Vitess's default.
+	const onlyPrimaries = "replica_count:1 rdonly_count:-1"
+	// Both keyspaces get onlyPrimaries (%[1]s). "whole" gets the shard "0", and
+	// "split" gets "-80" and "80-", the two halves of the key range. These calls of
+	// shard also set backend, which is used below.
 	topology := fmt.Sprintf(`keyspaces:{name:"whole" %[1]s %s} keyspaces:{name:"split" %[1]s %[3]s %s}`,
 		onlyPrimaries, shard("0"), shard("-80"), shard("80-"))
 
@@ -92,7 +98,10 @@ func unprivilegedCommand(t testing.TB, program, dir string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if command != nil { // changing the user clears the parent-death signal of SysProcAttr
+	// The command is a call of setpriv, or nil if this process is not root. Changing
+	// the user clears the signal that kills the server when the test process dies,
+	// so setpriv must set it again.
+	if command != nil {
 		command = append(command, "--pdeathsig=KILL")
 	}
 	return append(command, copied)

@@ -24,8 +24,9 @@ type ZooKeeperServer struct {
 
 // ZooKeeper starts a single-node ZooKeeper for this test alone. The lines are added to its configuration file.
 //
-// The server and its data are removed when the test ends, and the server also dies with the test process. If ZooKeeper
-// is not installed, the test ends as described at Missing.
+// The server and its data are removed when the test ends, and the server also dies
+// with the test process. If ZooKeeper is not installed, the test is skipped, or
+// fails in CI (see Missing).
 func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	t.Helper()
 	Integration(t)
@@ -94,7 +95,7 @@ func (s *ZooKeeperServer) awaitReady(p *process) error {
 			return false, errors.Join(fmt.Errorf("it answers %q", text), err)
 		}
 		if !strings.Contains(text, s.dir) {
-			return true, fmt.Errorf("the ZooKeeper on %s is another's", s.Addr())
+			return true, fmt.Errorf("the ZooKeeper on %s is another's", s.Addr()) // true ends the wait, which cannot fix this
 		}
 		return true, nil
 	})

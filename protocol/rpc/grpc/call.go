@@ -49,9 +49,13 @@ func (c *Carrier) handleHeaders(f *http2.MetaHeadersFrame) error {
 	return c.err
 }
 
-// validateCall checks the headers of a new stream. If the call must be refused, it returns an HTTP status, a gRPC
-// status and an explanation. Otherwise httpStatus is "". A request with the header :status comes from Java's client,
-// which names no method.
+// validateCall checks the headers of a new stream. If the call must be refused, it
+// returns an HTTP status, a gRPC status and an explanation. Otherwise httpStatus is
+// "".
+//
+// Seata's Java client deviates from gRPC: it opens its stream with response headers,
+// which have :status and name no method. Such a request is accepted without a check
+// of its method and path.
 func validateCall(f *http2.MetaHeadersFrame) (httpStatus string, grpcStatus statusCode, text string) {
 	path := f.PseudoValue("path")
 	isJavaClient := f.PseudoValue("status") != ""
@@ -112,7 +116,7 @@ func (c *Carrier) accept(f *http2.MetaHeadersFrame) {
 // refuse rejects a call with a response that has only a status. The caller must hold c.mu.
 func (c *Carrier) refuse(f *http2.MetaHeadersFrame, httpStatus string, grpcStatus statusCode, text string) {
 	c.queueControlFrames(func() error {
-		return c.writeHeaders(f.StreamID, true, ":status", httpStatus, "content-type", contentType,
+		return c.writeHeaders(f.StreamID, true /* endStream */, ":status", httpStatus, "content-type", contentType,
 			"grpc-status", strconv.Itoa(int(grpcStatus)), "grpc-message", encodeStatusMessage(text))
 	})
 	if !f.StreamEnded() {

@@ -274,6 +274,8 @@ func (c *Carrier) handshake() error {
 			http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: maxHeaderBytes},
 		)
 	})
+	// SETTINGS cannot change the window of the whole connection (stream 0), so raise
+	// it to connWindow with an update.
 	c.queueFrames(func() error { return c.framer.WriteWindowUpdate(0, connWindow-defaultWindow) })
 	return nil
 }
@@ -317,7 +319,7 @@ func (c *Carrier) handleFrame(f http2.Frame) error {
 		return c.handleWindowUpdate(f)
 	case *http2.PingFrame:
 		if !f.IsAck() {
-			c.queueControlFrames(func() error { return c.framer.WritePing(true, f.Data) })
+			c.queueControlFrames(func() error { return c.framer.WritePing(true /* ack */, f.Data) })
 		}
 	case *http2.RSTStreamFrame:
 		if s := c.streams[f.StreamID]; s != nil {

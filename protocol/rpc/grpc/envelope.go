@@ -13,6 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 )
 
+// Over gRPC, Seata's clients send each message as a GrpcMessageProto, which has an
+// id, a message type, a head map of string pairs, and a body. These are the same
+// parts as in a frame of Seata's TCP protocol. This file converts between the two
+// forms, so that the rest of the server sees only frames.
+
 // Fields of GrpcMessageProto.
 const (
 	fieldID          = 1

@@ -213,7 +213,7 @@ func (s *stream) send(b []byte, messageType byte) error {
 		n = min(n, s.window, c.window)
 		s.window -= n
 		c.window -= n
-		c.queueFrames(func() error { return c.framer.WriteData(s.id, false, b[:n]) })
+		c.queueFrames(func() error { return c.framer.WriteData(s.id, false /* endStream */, b[:n]) })
 		b = b[n:]
 	}
 	if messageType == frame.Response && s.pendingRequests > 0 {
@@ -291,7 +291,7 @@ func (s *stream) writeTrailers(cause error) error {
 	if statusCodeOf(cause) != codeOK {
 		fields = append(fields, "grpc-message", encodeStatusMessage(cause.Error()))
 	}
-	if err := s.carrier.writeHeaders(s.id, true, fields...); err != nil {
+	if err := s.carrier.writeHeaders(s.id, true /* endStream */, fields...); err != nil {
 		return err
 	}
 	if s.clientClosed {

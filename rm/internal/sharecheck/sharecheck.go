@@ -1,6 +1,11 @@
-// Package sharecheck lets a fence validate the argument that phase one passes to action.Share. A sharded fence uses it
-// to refuse an argument with a different shard key, which would send phase two to the wrong shard. The fence attaches
-// its check to the context with [With], and action.Share runs it with [Check].
+// Package sharecheck lets package fence validate a new argument that a TCC try
+// passes to action.Share, which replaces the argument of the confirm and the cancel.
+//
+// A fence records each try in a table, where the confirm or cancel looks for it. In
+// a sharded database, the argument determines the shard of that record. So the fence
+// must refuse an argument with a different shard key, which would send phase two to
+// the wrong shard. The fence attaches its check to the context with [With], and
+// action.Share runs it with [Check].
 package sharecheck
 
 import "context"

@@ -11,8 +11,9 @@ import (
 // secret, which the coordinator reads from its http.secret-file. body is the request body, which the caller has already
 // read. If Verify fails, respond with 401, and the coordinator will retry the call.
 //
-// The coordinator signs the confirm and cancel calls of branches that were enlisted over HTTP. Calls from package
-// remote have no signature.
+// The coordinator signs the confirm and cancel calls of branches that were enlisted
+// over HTTP, that is, registered with their URLs through its HTTP API. Calls from
+// package remote have no signature.
 func Verify(r *http.Request, body []byte, secret string) error {
 	return callsign.Verify(r, body, time.Now(), secret)
 }

@@ -10,6 +10,15 @@ import (
 	"time"
 )
 
+// This file deletes old records from the fence table. The table has one record for
+// each branch, which lets the fence recognize repeated and late calls. A try records
+// the status tried, and a confirm or cancel changes it to committed or rolledBack. A
+// cancel without a try records suspended.
+//
+// Saga steps and compensable calls (calls that take effect at once, and are undone
+// only by a rollback) have no confirm. Their records stay at tried after a success,
+// so they need separate functions.
+
 // cleanBatchSize is the number of records that one statement deletes.
 const cleanBatchSize = 200
 

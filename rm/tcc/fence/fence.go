@@ -169,7 +169,7 @@ func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 	// The first try warns if the database is behind a sharding proxy. PostgreSQL needs no check: its only known
 	// sharding proxy rejects the fence's statements.
 	if !f.postgres && !f.sharded && !f.proxyChecked.Swap(true) {
-		shardproxy.Warn(withoutGlobalTx(ctx), f.db, false, f.table)
+		shardproxy.Warn(withoutGlobalTx(ctx), f.db, false /* postgres */, f.table)
 	}
 	insertFailed := false
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
@@ -365,8 +365,10 @@ func scanIfFound(row *sql.Row, dest any) error {
 // inTx runs fn in a local transaction that is outside of the global transaction. It commits if fn returns nil, and
 // rolls back if fn fails or panics.
 func (f *Fence) inTx(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
+	// The local transaction works on behalf of the global transaction, the owner, so
+	// that the owner's own global row locks do not block it.
 	owner := b.XID
-	if strings.HasPrefix(b.XID, stepPrefix) { // not a real XID: the saga's global transaction, if any, is in ctx
+	if strings.HasPrefix(b.XID, stepPrefix) { // a saga step's record has no real XID: the saga's global transaction, if any, is in ctx
 		owner = xid.Owner(ctx)
 	}
 	tx, err := f.begin(xid.Settling(ctx, owner))

@@ -14,6 +14,12 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
+// This file wraps an action's functions so that they run under a Fence. The fence
+// records each branch in a table, in the same local transaction as the function's
+// changes, and so recognizes repeated, missing and late calls. Behind a sharding
+// proxy, the record must be on the same shard as those changes, which the action's
+// ShardKey selects.
+
 // Action is a tcc.Action whose functions work in a local transaction that the
 // fence begins and commits. They must use tx, and must not end it. Their context
 // carries the branch (tcc.BranchFrom) but no global transaction.
@@ -83,8 +89,10 @@ func GuardCall[T, R any](f *Fence, c Call[T, R]) compensation.Action[T, R] {
 	return a
 }
 
-// chooseShard returns a function that selects the fence for an action's argument. It panics if a required shardKey
-// function is missing. That mistake must be caught at startup, because at run time it would make both the try and the
+// chooseShard returns a function that selects the fence for an action's argument. A
+// sharded fence needs the shardKey function, unless it comes from Fence.Shard and so
+// has a fixed key. chooseShard panics if that function is missing. The mistake must
+// be caught at startup, because at run time it would make both the try and the
 // cancel of a branch fail.
 func chooseShard[T any](f *Fence, name string, shardKey func(T) any) func(T) *Fence {
 	sharded := f != nil && f.sharded

@@ -15,7 +15,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// shardColumn is the column by which Arana places the records of a sharded fence.
+// shardColumn is the column by which Arana places the records of a sharded fence. A
+// fence keeps one record for each branch, and writes it in the same local
+// transaction as the action's changes, to recognize repeated and late calls.
 const shardColumn = "shard_key"
 
 var errNoShardKey = errors.New("the fence is sharded, and the call has no shard key: set ShardKey in the action, or use Fence.Shard")
@@ -89,7 +91,7 @@ func (f *Fence) checkInterpolation(ctx context.Context) error {
 			if err == nil {
 				return rows.Close()
 			}
-			if !errors.Is(err, driver.ErrSkip) {
+			if !errors.Is(err, driver.ErrSkip) { // ErrSkip means that the driver wants to prepare the statement
 				return err
 			}
 		}

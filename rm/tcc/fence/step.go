@@ -12,6 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// This file makes the steps of a saga idempotent. It reuses the fence table of TCC:
+// a step is recorded like a try, and its compensation like a cancel, each in the
+// same local transaction as its changes. For example, if the saga engine sends
+// "charge" twice with one idempotency key, the second call finds the record and does
+// nothing.
+
 const (
 	// stepPrefix is the prefix of the xid and action_name columns in the record of a saga step. In xid, it
 	// distinguishes steps from branches. In action_name, it keeps CleanCalls (including that of earlier releases) from

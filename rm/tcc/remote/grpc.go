@@ -28,6 +28,8 @@ const (
 )
 
 // invokeGRPC sends c.Body as a unary gRPC call, and returns the response message.
+// The call's metadata is set from b, and tells the participant which branch and TCC
+// operation it is for.
 func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
 	message := make([]byte, grpcHeaderSize, grpcHeaderSize+len(c.Body))
 	binary.BigEndian.PutUint32(message[1:], uint32(len(c.Body)))

@@ -20,7 +20,9 @@ const (
 	maxReasonSize   = 400
 )
 
-// invokeHTTP posts the body. Any 2xx is a success.
+// invokeHTTP posts c.Body to a TCC participant, and returns the response body. The
+// headers are set from b, and tell the participant which branch and operation the
+// call is for. Any 2xx status is a success, and 409 is a permanent refusal.
 func (p *Participants) invokeHTTP(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, u.String(), bytes.NewReader(c.Body))
 	if err != nil {

@@ -4,6 +4,11 @@
 //	web.Use(qiaohertz.ClientMiddleware)
 //
 // The other side of a call may use Qiao's package client/http instead.
+//
+// A receipt is a header in a reply that identifies the work that the server has done
+// in the transaction. The caller accepts the receipts of successful calls. At the
+// commit, the coordinator compares them with the registered branches, and so detects
+// work that the caller does not know of, such as that of a call that timed out.
 package qiaohertz
 
 import (
@@ -41,6 +46,8 @@ func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 			c.Next(ctx)
 			return nil
 		})
+		// A hijacked writer may already have sent the response, so its status cannot
+		// be changed.
 		if err != nil && c.Response.GetHijackWriter() == nil {
 			c.AbortWithMsg(err.Error(), http.StatusInternalServerError)
 		}
@@ -52,7 +59,7 @@ func ServerMiddleware(policy carry.Policy) app.HandlerFunc {
 // that only the last reply is accepted.
 func ClientMiddleware(next client.Endpoint) client.Endpoint {
 	return func(ctx context.Context, req *protocol.Request, resp *protocol.Response) error {
-		if xid.Owner(ctx) == "" {
+		if xid.Owner(ctx) == "" { // ctx works for no global transaction
 			return next(ctx, req, resp)
 		}
 		if resp == nil { // The caller ignores the reply, but the commit needs the receipt in it.
@@ -63,7 +70,7 @@ func ClientMiddleware(next client.Endpoint) client.Endpoint {
 		header := headerMap(req.Header.VisitAll)
 		ctx, call := carry.Send(ctx, fmt.Sprintf("%s %s%s", req.Method(), req.Host(), req.Path()), header)
 		if req.Header.IsGet() || req.Header.IsHead() {
-			call.MayBeCached()
+			call.MayBeCached() // a cache may reply in place of the server, with another transaction's receipt
 		}
 		// Replace removes the transaction headers of an earlier call from the map, and returns this call's headers.
 		// Apply both changes to the request.
@@ -91,6 +98,8 @@ func takeReceipt(call *carry.Outgoing, resp *protocol.Response) error {
 	resp.Header.Del(carry.KeyReceipt)
 	switch status := resp.StatusCode(); {
 	case status >= http.StatusBadRequest:
+		// Record the call as failed, so that its work is not accepted. The
+		// application checks the status itself.
 		_ = call.Done(fmt.Errorf("status %d", status), header)
 		return nil
 	case status == http.StatusMovedPermanently, status == http.StatusTemporaryRedirect, status == http.StatusPermanentRedirect:

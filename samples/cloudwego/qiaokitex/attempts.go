@@ -38,7 +38,7 @@ type attemptsKey struct{}
 
 // Start implements stats.Tracer.
 func (attemptTracer) Start(ctx context.Context) context.Context {
-	if xid.Owner(ctx) == "" {
+	if xid.Owner(ctx) == "" { // ctx works for no global transaction
 		return ctx
 	}
 	return context.WithValue(ctx, attemptsKey{}, new(attempts))
@@ -56,9 +56,12 @@ func (attemptTracer) Finish(ctx context.Context) {
 	defer all.mu.Unlock()
 	all.returned = true
 	for _, a := range all.ended {
+		// The application has seen this attempt's outcome only if Kitex chose the
+		// attempt, and did not replace its result with another error, such as a
+		// timeout. errors.Is is also true if both errors are nil.
 		reachedCaller := a.info == chosen && errors.Is(chosen.Stats().Error(), a.err)
 		if !reachedCaller {
-			_ = a.call.Done(errDiscarded)
+			_ = a.call.Done(errDiscarded) // reporting a failure withdraws the receipt
 		}
 	}
 }
@@ -71,7 +74,7 @@ func recordAttempt(ctx context.Context, a attempt, failure error, header map[str
 	}
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if all.returned {
+	if all.returned { // the attempt has ended after its call, so the application never sees the reply
 		return a.call.Done(errDiscarded)
 	}
 	all.ended = append(all.ended, a)

@@ -3,7 +3,13 @@
 //	stock.NewClient("stock", client.WithSuite(qiaokitex.ClientSuite{}), client.WithTransportProtocol(transport.TTHeader))
 //	stock.NewServer(handler, server.WithSuite(qiaokitex.ServerSuite{}))
 //
-// It supports unary calls over TTHeader and gRPC. In a transaction, any other call fails with [ErrUnsupported].
+// It supports unary calls over TTHeader and gRPC. In a transaction, any other call
+// fails with [ErrUnsupported].
+//
+// A receipt is a header in a reply that identifies the work that the server has done
+// in the transaction. The caller accepts the receipts of successful calls. At the
+// commit, the coordinator compares them with the registered branches, and so detects
+// work that the caller does not know of, such as that of a call that timed out.
 package qiaokitex
 
 import (
@@ -47,11 +53,13 @@ func (ClientSuite) Options() []client.Option {
 // clientMiddleware runs once for each attempt of a call.
 func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 	return func(ctx context.Context, args, result any) error {
-		if xid.Owner(ctx) == "" {
+		if xid.Owner(ctx) == "" { // ctx works for no global transaction
 			return next(ctx, args, result)
 		}
 		info := rpcinfo.GetRPCInfo(ctx)
 		name := info.Invocation().ServiceName() + "/" + info.Invocation().MethodName()
+		// During phase two, ctx has an owner but carries no XID. Such a call does
+		// not join the transaction, so any kind of call is allowed.
 		if err := checkSupported(info.Config()); err != nil && xid.FromContext(ctx) != "" {
 			return fmt.Errorf("%s: %w", name, err)
 		}
@@ -68,6 +76,7 @@ func clientMiddleware(next endpoint.Endpoint) endpoint.Endpoint {
 		if err == nil {
 			failure = cmp.Or[error](info.Invocation().BizStatusErr(), thriftException(result))
 		}
+		// Record the outcome, and accept the reply's receipt if the attempt has succeeded.
 		receiptErr := recordAttempt(ctx, attempt{call: call, info: info, err: err}, failure, header)
 		if failure != nil {
 			return err // nil for a business error, which Kitex itself passes to the caller

@@ -12,9 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// testConcurrentDebits checks that two open global transactions can both debit the same counter, and that a rollback restores only the
-// amount of its own transaction. A counter is a column whose debits take shared global row locks instead of exclusive
-// ones.
+// testConcurrentDebits checks that two open global transactions can both debit the
+// same counter, and that a rollback restores only the amount of its own transaction.
+// A counter is a column that is only added to or subtracted from, such as a stock
+// level. Its debits take shared global row locks instead of exclusive ones.
 func (s Suite[DB]) testConcurrentDebits(t *testing.T, server string) {
 	e := New(t)
 	e.postgreSQLDriver = cmp.Or(s.PostgreSQL, e.postgreSQLDriver)

@@ -46,7 +46,8 @@ type Environment struct {
 	client  *client.Client
 	// postgreSQLDriver is the name of the driver for PostgreSQL.
 	postgreSQLDriver string
-	// counters is the value for datasource.Config.Counters.
+	// counters is the value for datasource.Config.Counters: the columns that
+	// concurrent transactions may add to and subtract from.
 	counters string
 }
 

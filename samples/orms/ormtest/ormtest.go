@@ -33,7 +33,8 @@ type Suite[DB any] struct {
 	// Prepare creates the tables and the initial rows. It runs outside of global transactions.
 	Prepare func(ctx context.Context, db DB) error
 	Calls   []Call[DB]
-	// Counter names a counter column as "table.column". If Debit is set, it must subtract amount from that column in
+	// Counter names a column that is only added to or subtracted from, as
+	// "table.column". If Debit is set, it must subtract amount from that column in
 	// one row, and the suite then also tests concurrent debits.
 	Counter string
 	Debit   func(ctx context.Context, db DB, amount int) error

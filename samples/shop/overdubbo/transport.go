@@ -88,6 +88,7 @@ func (t transport) Serve(ctx context.Context, address string, own service.Calls)
 		return s.RegisterService(handler, server.WithInterface(name), server.WithFilter(dubbo.ProviderFilters),
 			server.WithSerialization(constant.Hessian2Serialization))
 	}
+	// A process runs only one service, so only that service's functions are set in own.
 	switch {
 	case own.Take != nil:
 		err = publish(stockInterface, &Stock{own.Take, own.PutBack})

@@ -14,13 +14,18 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
+// This file audits the sample shop after a run. "The books" are the tables of its
+// four services: order, stock, account and points. They must agree with the
+// responses that the customers have received, and no transaction may have left
+// anything behind.
+
 // initialData is the shop's initial data: the stock of each item, and the balance of each customer.
 type initialData struct{ stock, balance map[string]int64 }
 
 // orderResponse is an order together with the response that its customer received.
 type orderResponse struct {
 	order  service.Order
-	answer string
+	answer string // placed, unknown if the outcome was not learned, or the kind of failure
 	// outcome is the outcome of the order's global transaction, such as Committed. It is empty if the transaction was
 	// not watched.
 	outcome string
@@ -229,6 +234,8 @@ const countUndoQuery = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
 func (d *databases) countLeftovers(ctx context.Context) (leftovers, error) {
 	left := leftovers{}
 	for name, db := range d.byService {
+		// Status 1 in tcc_fence_log marks a TCC try that is neither confirmed nor
+		// cancelled.
 		queries := map[string]string{ // by kind of leftover
 			undoRecords:  countUndoQuery,
 			"open tries": "SELECT COUNT(*) FROM tcc_fence_log WHERE status = 1",
@@ -239,6 +246,8 @@ func (d *databases) countLeftovers(ctx context.Context) (leftovers, error) {
 		if name == "order" {
 			queries["sagas that run"] = "SELECT COUNT(*) FROM seata_state_machine_inst WHERE is_running = 1"
 		} else {
+			// A TCC try adds to the column reserved, and its confirm or cancel takes
+			// the amount away again.
 			queries["reservations of the "+name+" service"] = "SELECT SUM(reserved) FROM " + name
 		}
 		for kind, query := range queries {

@@ -19,7 +19,8 @@ type Programs struct {
 	// Go, GoOverDubbo and Java each run one service, which a flag selects. GoOverDubbo is the Go program for Dubbo and
 	// Triple.
 	Go, GoOverDubbo, Java []string
-	// Spring, if set, runs the order and stock services of a Crowd. See BuildSpring.
+	// Spring, if set, runs the order and stock services as Spring Boot applications
+	// when RunCrowd runs the shop. See BuildSpring.
 	Spring []string
 	// OverHTTP maps a service's name to a command that replaces its usual program. These services join transactions
 	// through the coordinator's HTTP API. See BuildPolyglot.

@@ -38,7 +38,8 @@ type Config struct {
 	// coordinators lists the addresses of coordinators that are already running. If it is empty, the shop starts its
 	// own.
 	coordinators []string
-	// via has the same meaning as Crowd.Via.
+	// via, if set, returns the address of a proxy through which the order service
+	// calls the service at address.
 	via func(address string) string
 }
 

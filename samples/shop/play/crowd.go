@@ -63,8 +63,10 @@ const (
 	downTime     = time.Second
 )
 
-// RunCrowd starts a shop and places the orders, while it kills and restarts every process once. Then it audits the
-// books. If it returns ErrInconsistent, the end of its output lists the inconsistencies.
+// RunCrowd starts a shop and places the orders, while it kills and restarts every
+// process once. Then it audits the books: it compares the services' tables with the
+// responses to the customers. If it returns ErrInconsistent, the end of its output
+// lists the inconsistencies.
 func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 	if cfg.Orders <= 0 || cfg.Customers <= 0 {
 		return fmt.Errorf("%d orders by %d customers at once: want positive numbers", cfg.Orders, cfg.Customers)
@@ -83,10 +85,14 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 		RPC: "http", Mode: cmp.Or(cfg.Mode, service.AT), MySQL: cfg.MySQL, Programs: cfg.Programs, coordinators: cfg.Coordinators, via: cfg.Via,
 	}
 	if cfg.Programs.Spring != nil {
+		// The Spring services call each other over Dubbo. Dubbo in Java does not
+		// listen on loopback addresses, so they use the address of an isolated
+		// network namespace.
 		shopConfig.RPC = "dubbo"
 		shopConfig.Java = springServices
 		shopConfig.Host = child.IsolatedAddress
 	}
+	// A crowd does not record the messages of single transactions, so it passes no watch.
 	c.shop, err = openShop(ctx, shopConfig, initial, nil)
 	if err != nil {
 		return err

@@ -29,9 +29,10 @@ type databases struct {
 	goDSN, jdbcURL map[string]string
 	server         *sql.DB  // nil if the databases are SQLite files
 	created        []string // names of the databases created on the server
-	// ignoreUndoOf lists the services whose undo records do not count as leftovers. Under load, Seata's Java client
-	// leaves some undo records of committed branches behind, which is harmless. It forgets a batch of deletions when it
-	// is killed, or when the deletion runs into a deadlock.
+	// ignoreUndoOf lists the services whose remaining undo records the final audit
+	// ignores. Under load, Seata's Java client leaves some undo records of committed
+	// branches behind, which is harmless. It forgets a batch of deletions when it is
+	// killed, or when the deletion runs into a deadlock.
 	ignoreUndoOf []string
 }
 
@@ -41,7 +42,7 @@ func openDatabases(ctx context.Context, dir, dsn string) (d *databases, err erro
 	d = &databases{byService: map[string]*sql.DB{}, goDSN: map[string]string{}, jdbcURL: map[string]string{}}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, d.close(false))
+			err = errors.Join(err, d.close(false /* keep */))
 		}
 	}()
 

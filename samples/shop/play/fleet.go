@@ -21,8 +21,11 @@ const (
 	coordinator = "coordinator" // the process name of the coordinator, used like a service's name
 )
 
-// fleet holds the shop's processes: the coordinator and the services. If the shop has a watch, each service reaches the
-// coordinator through a separate proxy, which passes every message to the watch.
+// fleet holds the sample shop's processes: the coordinator and the services. The
+// shop may have a watch, which records the messages between the services and the
+// coordinator in order to print the course of each transaction. Each service then
+// reaches the coordinator through a separate proxy, which passes every message to
+// the watch.
 type fleet struct {
 	coordinator *child.Process // nil if the shop uses external coordinators
 	// externalCoordinators lists the addresses of coordinators that were already running.

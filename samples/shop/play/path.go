@@ -83,7 +83,7 @@ func (p Path) reportedOutcome() string {
 	switch p.Reported[len(p.Reported)-1] {
 	case protocol.StatusCommitted.String():
 		return Committed
-	case protocol.StatusRollbacked.String(), protocol.StatusFinished.String():
+	case protocol.StatusRollbacked.String(), protocol.StatusFinished.String(): // Finished: it failed without a compensation
 		return RolledBack
 	}
 	return Open

@@ -23,7 +23,9 @@ type Report struct {
 	Consistent bool              `json:"consistent"`
 }
 
-// storyRun is the state of one call of Run: a running shop, and the watch that follows its transactions.
+// storyRun is the state of one call of Run: a running shop, and the watch, which
+// follows its transactions by reading the messages between the services and the
+// coordinator.
 type storyRun struct {
 	*shop
 	out         io.Writer
@@ -31,8 +33,9 @@ type storyRun struct {
 	orderNumber int64 // number of the latest order
 }
 
-// Run starts a shop, places the scripted orders of the story, and audits the books. It returns ErrInconsistent if the
-// audit fails.
+// Run starts a shop and plays the story, a fixed script of a few orders that are
+// called scenes. It then audits the books: it compares the services' tables with the
+// responses to the customers. It returns ErrInconsistent if the audit fails.
 //
 // The shop's files are removed at the end. After a failure they are kept, and the error names the directory with the
 // logs.

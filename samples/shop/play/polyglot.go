@@ -57,6 +57,7 @@ func installPython(ctx context.Context, requirements, cache string) (string, err
 	if err != nil {
 		return "", err
 	}
+	// The directory is named after the first six bytes of the requirements' hash.
 	dir := filepath.Join(cache, fmt.Sprintf("samples-shop-python-%.6x", sha256.Sum256(pinned)))
 	completeMarker := filepath.Join(dir, "complete")
 	if _, err := os.Stat(completeMarker); err == nil {

@@ -24,6 +24,8 @@ func printOrder(w io.Writer, o Order) {
 		if b.PhaseTwo == "" { // a saga step that was registered just before the service died
 			phaseTwo = "-"
 		}
+		// Orders counts the coordinator's phase-two requests for the branch, not
+		// customers' orders.
 		if b.Orders > 1 {
 			phaseTwo += fmt.Sprintf(", ordered %d times", b.Orders)
 		}

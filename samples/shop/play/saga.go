@@ -9,6 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
+// This file handles saga mode for the watch, which reconstructs the course (Path) of
+// each of the sample shop's transactions from the messages between the services and
+// the coordinator. In a saga, the order service's engine registers a branch for each
+// step and reports how it has ended, although another service does the step's work.
+
 // stepServices maps each state of the shop's saga to the name of the service that the state calls.
 type stepServices map[string]string
 

@@ -37,8 +37,9 @@ type shop struct {
 	fleet     *fleet
 }
 
-// openShop creates the databases, fills them with the initial goods, and starts the processes. If w is not nil, it sees
-// all messages between the services and the coordinator.
+// openShop creates the databases, fills them with the initial goods, and starts the
+// processes. If w is not nil, it is given all messages between the services and the
+// coordinator, so that it can record the course of each transaction.
 func openShop(ctx context.Context, cfg Config, initial initialData, w *watch) (s *shop, err error) {
 	s = &shop{}
 	defer func() {

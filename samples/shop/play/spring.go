@@ -14,7 +14,9 @@ import (
 var springServices = []string{"order", "stock"}
 
 // BuildSpring compiles the Spring Boot services, and returns the command for Programs.Spring with jars added to its
-// class path. A Crowd that uses this command calls over Dubbo, so it must run in AT mode and under child.Isolated.
+// class path. The services call each other over Dubbo, so a run of RunCrowd that
+// uses this command must be in AT mode, and inside the network namespace of
+// child.Isolated.
 func BuildSpring(ctx context.Context, jars ...string) ([]string, error) {
 	root, err := findRoot(ctx)
 	if err != nil {

@@ -116,12 +116,15 @@ func (s *storyRun) playScene(ctx context.Context, sc scene) ([]Order, error) {
 	}
 }
 
-// place places one order, kills and restarts the scene's victim, and waits until the order's transaction has ended.
+// place places one order, kills and restarts the scene's victim, and waits until the
+// order's transaction has ended. s.watch sees the messages between the services and
+// the coordinator, and records a Path for each transaction.
 func (s *storyRun) place(ctx context.Context, sc scene) (Order, error) {
 	s.orderNumber++
 	o := Order{Number: s.orderNumber, Tale: sc.tale, order: service.Order{
 		Number: s.orderNumber, Customer: sc.customer, Item: "lamp", Quantity: sc.lamps, Price: sc.lamps * lampPrice,
 	}}
+	// The order's transaction will be the first that follows these.
 	earlierPaths, _, err := s.watch.pathsSince(0)
 	if err != nil {
 		return o, err
@@ -150,6 +153,8 @@ func (s *storyRun) place(ctx context.Context, sc scene) (Order, error) {
 	}
 
 	killSkipped := s.watch.removeHook() // the hook has not run if the order ended before the victim was killed
+	// If the order has failed before it reached the account service, playScene
+	// places it again.
 	if killSkipped && o.Answer != failed {
 		return o, fmt.Errorf("the %s service was not killed: order %d is %s (%s) before the account service had a part in it", sc.victim, o.Number, o.Answer, o.Reason)
 	}

@@ -102,6 +102,9 @@ func (w *watch) eventHandler(service string) func(wiretap.Event) {
 // fromService handles a message from a service: a request, or the reply to a phase-two request. w.mu must be held.
 func (w *watch) fromService(key requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
+	// Seata's clients can pack several requests into one Merged message. The
+	// coordinator replies either with one MergedResult, which is matched by
+	// position, or with a reply for each request's own ID. Prepare for both.
 	case *protocol.Merged:
 		w.merged[key] = m.Messages
 		for i, inner := range m.Messages {

@@ -29,7 +29,7 @@ type statements interface {
 // operationsForMode returns the function do, which changes the service's database as part of the caller's global
 // transaction. The mode decides which implementation is used:
 //   - Under AT and XA, do runs the plain SQL of s.do.
-//   - Under TCC, operationsForMode registers the action, and do runs its Try.
+//   - Under TCC, operationsForMode registers the action, and do runs its Try. A fence table makes each phase run at most once.
 //   - In a saga, do runs the step s, and undo runs its compensation.
 //
 // undo is nil except in a saga, because in the other modes the coordinator drives the rollback.

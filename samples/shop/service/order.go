@@ -47,7 +47,10 @@ func (s *orderService) place(ctx context.Context, o Order) error {
 	})
 }
 
-// outcomeUnknown reports whether an order may have been placed although place failed.
+// outcomeUnknown reports whether an order may have been placed although place
+// failed. That is so if the outcome was not learned, if the transaction did not end
+// as decided (ErrHeuristic), or if a commit request may have reached a coordinator
+// that then became unavailable.
 func outcomeUnknown(err error) bool {
 	if errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errSagaUnfinished) {
 		return true

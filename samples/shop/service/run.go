@@ -29,8 +29,10 @@ type Config struct {
 	Open OpenDatabase
 	// Peers holds the addresses of the services that the order service calls.
 	Peers Addresses
-	// Unchecked turns off the preset's checked commits. Seata's coordinator and older Qiao coordinators cannot check
-	// commits, so they require this setting.
+	// Unchecked turns off checked commits, in which the coordinator verifies that a
+	// transaction's branches match the calls that have succeeded. Seata's
+	// coordinator and older Qiao coordinators cannot check commits, so they require
+	// this setting.
 	Unchecked bool
 }
 

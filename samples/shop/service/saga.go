@@ -100,7 +100,10 @@ func (s *orderSaga) place(ctx context.Context, o Order) error {
 	return errorForCustomer(finished)
 }
 
-// errorForCustomer converts the final state of a saga to the error for the customer. It returns nil if the order was placed.
+// errorForCustomer converts the final state of a saga to the error for the customer.
+// It returns nil if the order was placed. s.Status is the outcome of the saga's
+// steps. s.Compensation is the outcome of undoing them, and is empty if nothing had
+// to be undone.
 func errorForCustomer(s *saga.Saga) error {
 	compensated := s.Compensation != ""
 	if s.Status == machine.Succeeded && !compensated {

@@ -1,6 +1,8 @@
 package service
 
-// StepTable creates the table that each service needs in saga mode. See step.go.
+// StepTable creates the table that each service needs in saga mode. It records which
+// steps of an order are done or undone, so that repeated calls are harmless. See
+// step.go.
 const StepTable = `CREATE TABLE saga_step (
 	order_number BIGINT      NOT NULL,
 	operation    VARCHAR(10) NOT NULL,

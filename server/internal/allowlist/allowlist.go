@@ -80,7 +80,7 @@ func parseURL(text string) (prefix, error) {
 		return prefix{}, errors.New("want a URL such as http://stock:8080/tcc/ or https://stock.example.org/")
 	case u.User != nil:
 		return prefix{}, errors.New("the URL must have no user name or password")
-	case !hasOnlyChars(base, "/:[]") || !hasOnlyChars(u.Path, "/:"):
+	case !hasOnlyChars(base, "/:[]") || !hasOnlyChars(u.Path, "/:"): // Brackets are allowed only around an IPv6 host.
 		return prefix{}, errors.New("the URL's host and path may have only letters, digits and - . _ ~ : /")
 	case !hasOnlyChars(query, "/:=&%+,"):
 		return prefix{}, errors.New("the URL's query must be percent-encoded, and no fragment may follow")

@@ -1,6 +1,13 @@
-// Package readset is the coordinator's memory of the values that open transactions have read under preset 2 of the
-// SDK's safeguards. It prevents lost updates without read locks: a transaction may overwrite a value only if that is
-// still the value it read. Rows and values are represented by fingerprints, 64-bit hashes that the client computes.
+// Package readset is the coordinator's memory of the values that open transactions
+// have read under preset 2, a set of optional safety checks in the SDK. It prevents
+// lost updates without read locks: a transaction may overwrite a value only if that
+// is still the value it read. Rows and values are represented by fingerprints,
+// 64-bit hashes that the client computes.
+//
+// For example, a transaction reads n = 100, and another transaction then commits n =
+// 70. The first transaction's "SET n = 110" is refused, because the row's old value
+// is no longer 100. A relative change such as "SET n = n + 10" is not an overwrite,
+// and is allowed.
 //
 // The memory is bounded and never stored. If a transaction's reads may have been lost, all its overwrites are refused.
 // The package does no locking or I/O; server/coordinator/reads.go has the mutex and accesses the store. Start with
@@ -46,8 +53,9 @@ type Caller struct {
 	Name string
 	// RetryOf is the earlier transaction that this one retries, or 0.
 	RetryOf int64
-	// Resources lists the resource ids of the database: first the id that the caller uses, and then its aliases. It
-	// must not be empty.
+	// Resources lists the resource ids of the database: first the id that the caller
+	// uses, and then its aliases, the ids under which other clients know the same
+	// database. It must not be empty.
 	Resources []string
 }
 
@@ -81,6 +89,8 @@ type row struct {
 	// query is the first query that read the row. readAfter is a time before that read.
 	query     string
 	readAfter int64
+	// countKeys are the keys under which savePredictor counts this read, to learn
+	// whether such reads lead to overwrites.
 	countKeys countKeys
 	columns   []column
 	// saved means that the transaction has tried to overwrite the row.
@@ -110,8 +120,12 @@ func New(now int64, maxBytes int) *Memory {
 	return &Memory{transactions: map[int64]*transaction{}, horizon: now, maxBytes: maxBytes}
 }
 
-// Remember records the result of a query. The caller must have verified that the values are committed, unless the query
-// has locked its rows. grantedAt is the time at which the transaction's reservation of these rows was granted, or 0.
+// Remember records the result of a query. The caller must have verified that the
+// values are committed, unless the query has locked its rows.
+//
+// A reader that is likely to overwrite the rows first waits for its turn in the
+// coordinator's lock queue (read.Queued). grantedAt is the time at which the queue
+// granted it these rows, or 0.
 func (m *Memory) Remember(c Caller, read ext.CheckRead, grantedAt int64) {
 	if m.incomplete(c.Transaction) {
 		return
@@ -196,6 +210,9 @@ func (r *row) observe(names []string, values []uint64) (added int) {
 			c.locked = true
 			continue
 		}
+		// The flag is set when this read differs from the remembered value, and then
+		// stays set. The first read of a column, and the first read after a refused
+		// overwrite, clear it.
 		c.sawOtherValue = known && !c.refused && (c.sawOtherValue || c.value != values[i])
 		c.value = values[i]
 		c.refused = false
@@ -223,7 +240,8 @@ func findByAlias[V any](entries map[rowKey]V, c Caller, fingerprint uint64) (key
 	return rowKey{c.Resources[0], fingerprint}, value
 }
 
-// MayHaveRead reports whether the transaction may have read any of the tables in lockKey. If so, a branch with that
+// MayHaveRead reports whether the transaction may have read any of the tables in
+// lockKey, a branch's list of rows such as "stock:1,2". If so, a branch with that
 // lock key needs CheckWrites.
 func (m *Memory) MayHaveRead(transaction int64, lockKey string) (found bool) {
 	t := m.transactions[transaction]

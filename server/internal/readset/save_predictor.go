@@ -24,13 +24,17 @@ const (
 	// minNamedReads is the number of reads that a transaction name needs before its own counts are used, instead of the
 	// counts of all names.
 	minNamedReads = 4
-	// maxQueuedRows limits the result of QueueFor, so that it fits into the head map of a response.
+	// maxQueuedRows limits the result of QueueFor, so that it fits into the headers
+	// of a response.
 	maxQueuedRows = 500
 )
 
-// savePredictor predicts which reads will be followed by a "save", an overwrite of the row by the same transaction. Of
-// several concurrent transactions that load and save one row, all but one would be refused. So such readers are asked
-// to reserve the row and queue for it. A wrong prediction costs a wait or a retry, but never loses an update.
+// savePredictor predicts which reads will be followed by a "save", an overwrite of
+// the row by the same transaction. Of several concurrent transactions that load and
+// save one row, all but one would be refused, to prevent a lost update. So such
+// readers are asked to reserve the row, that is, to wait for their turn in the
+// coordinator's lock queue. A wrong prediction costs a wait or a retry, but never
+// loses an update.
 type savePredictor struct {
 	// counts is keyed by a hash of row and query. So a query that only lists a row does not queue because another query
 	// loads and saves it. An ORM sends the same query text for many purposes, so each read is also counted under a
@@ -50,8 +54,9 @@ type refusal struct {
 	row         uint64
 }
 
-// QueueFor returns the fingerprints of the rows that the caller should reserve before it runs its query again. These
-// are the rows that it is likely to overwrite.
+// QueueFor returns the fingerprints (hashes of the primary keys) of the rows that
+// the caller should reserve before it runs its query again. These are the rows that
+// it is likely to overwrite.
 func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	var known map[rowKey]*row
 	if t := m.transactions[c.Transaction]; t != nil {
@@ -59,6 +64,7 @@ func (m *Memory) QueueFor(c Caller, read ext.CheckRead) (rows []uint64) {
 	}
 	for _, table := range read.Tables {
 		for _, values := range table.Rows {
+			// The first element of values is the row's fingerprint.
 			key, earlier := findByAlias(known, c, values[0])
 			if earlier != nil || len(rows) == maxQueuedRows { // Only the first read of a row benefits from a reservation.
 				continue

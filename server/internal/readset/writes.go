@@ -7,13 +7,25 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// This file prevents lost updates. Memory remembers the column values that each open
+// transaction has read. Before a branch commits locally, its client sends the old
+// and new values of the rows that it changed, and CheckWrites compares the old
+// values with the remembered ones. All rows, keys and values arrive as fingerprints,
+// which are 64-bit hashes.
+//
+// For example, a transaction reads n = 100, and another transaction commits n = 70.
+// The first transaction's "SET n = 110" then reports the old value 70, and is
+// refused as stale. Only overwrites are checked: changes that replace a value,
+// unlike "SET n = n + 10". A lookup is a remembered search for a primary key or
+// unique value, with the row that it found, if any.
+
 // branchUndo saves the remembered values from before a branch's writes, so that Revert can restore them if the branch
 // does not commit.
 type branchUndo struct {
 	columns map[*row][]column
 	lookups map[rowKey]lookup
-	// accepted holds the request keys of the branch's successful checks, so that a retried request is not applied
-	// twice.
+	// accepted holds the idempotency keys of the branch's successful checks, so that
+	// a retried request is not applied twice.
 	accepted []string
 }
 
@@ -23,6 +35,8 @@ type branchUndo struct {
 // The transaction must hold the rows' global locks, which proves that their old values are committed.
 func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.StaleWrite) {
 	if m.incomplete(c.Transaction) {
+		// The transaction's reads may have been lost, so no overwrite can be shown
+		// to be safe.
 		if i := slices.IndexFunc(writes.Rows, ext.RowWrite.Overwrites); i >= 0 {
 			return &ext.StaleWrite{Index: i}
 		}
@@ -40,6 +54,7 @@ func (m *Memory) CheckWrites(c Caller, writes ext.CheckWrites) (firstStale *ext.
 		return nil
 	}
 	check := writeCheck{Memory: m, caller: c, tx: t, undo: undo}
+	// Continue after the first stale write, so that all stale rows are marked as refused.
 	for i, w := range writes.Rows {
 		if stale := check.checkRow(w); stale != nil && firstStale == nil {
 			firstStale = stale
@@ -83,8 +98,10 @@ type writeCheck struct {
 	refused []*row
 }
 
-// checkRow checks one element of the request and applies it to the remembered values. It returns nil if the write is
-// acceptable.
+// checkRow checks one element of the request and applies it to the remembered
+// values. It returns nil if the write is acceptable. An element with Reread is not a
+// write. It reports that the local transaction has read a row that it had already
+// changed, and is only remembered.
 func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
 	key, r := findByAlias(k.tx.rows, k.caller, w.Row)
 	if r == nil && w.Reread != nil {
@@ -110,6 +127,8 @@ func (k *writeCheck) checkRow(w ext.RowWrite) *ext.StaleWrite {
 	othersWrote := k.writers.othersWrote(k.caller.Transaction, string(w.LockKey), r.readAfter)
 	stale := r.staleColumn(w, othersWrote)
 	r.apply(w)
+	// Count the row's first overwrite, to predict which readers should queue for the
+	// row in future.
 	if w.Overwrites() && !r.saved {
 		r.saved = true
 		k.predictor.noteSave(r.countKeys)
@@ -188,6 +207,7 @@ const unseenValue = 0
 // change by another transaction.
 func (r *row) apply(w ext.RowWrite) {
 	if len(w.KeysBefore) == 0 || len(w.KeysAfter) == 0 {
+		// An insert has no keys before it, and a delete has none after it.
 		// After an insert or a delete, the values that were read no longer apply.
 		r.columns = nil
 		return
@@ -197,6 +217,8 @@ func (r *row) apply(w ext.RowWrite) {
 		if read == nil {
 			continue
 		}
+		// If the write started from a value that the transaction knew, the
+		// transaction also knows the result.
 		if read.value == c.Before || read.written == c.Before {
 			read.value = c.After
 			read.written = c.After

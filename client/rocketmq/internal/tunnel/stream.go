@@ -23,16 +23,19 @@ const (
 	peerTimeout = 8 * time.Second
 )
 
-// stream is one end of a tunnelled connection. It copies bytes between a local net.Conn and the peer endpoint. Like
-// TCP, it uses a sliding window in each direction, with cumulative acknowledgements and retransmission.
+// stream is one end of a network connection that is tunnelled through a message
+// broker, which may lose, duplicate and reorder packets. It copies bytes between a
+// local net.Conn and the peer endpoint. Like TCP, it uses a sliding window in each
+// direction, with cumulative acknowledgements and retransmission.
 //
 // Only the goroutine that executes run may access a stream's mutable state.
 type stream struct {
 	endpoint *Endpoint
 	inbox    chan packet
 	ended    chan struct{}
-	// id identifies the stream at both ends. peer is the other endpoint's address. On the dialing side, peer is
-	// Acceptors until an acceptor has responded.
+	// id identifies the stream at both ends. peer is the other endpoint's address.
+	// On the dialing side, peer is the broadcast address Acceptors until one of the
+	// accepting endpoints has responded.
 	id, peer uint64
 	target   string
 	// conn is the local connection. On the accepting side it is nil until the first data arrives, which shows that the

@@ -17,7 +17,10 @@ const (
 	kindCompensation = "compensation"
 )
 
-// directive is a parsed //qiao: annotation.
+// directive is a parsed //qiao: annotation on an interface method, from which "qiao
+// gen tcc" generates code. An example is:
+//
+//	//qiao:tcc name=stock-reserve confirm=Take cancel=GiveBack timeout=5s
 type directive struct {
 	at   token.Position
 	kind string
@@ -84,7 +87,9 @@ func (s *source) readDirective(at token.Position, text string) directive {
 			s.problems.add(at, "%s: %v", word, err)
 		}
 	}
-	// The name and the phase-two methods are required.
+	// The name and the phase-two methods are required. The name is not a phase, but
+	// the same loop can check it. A key that was given without a value has already
+	// been reported.
 	for _, p := range append([]phase{{"name", d.name}}, d.phases()...) {
 		if p.method == "" && !slices.Contains(seenKeys, p.key) {
 			s.problems.add(at, "%s= is missing", p.key)

@@ -59,12 +59,14 @@ func (w *writer) writeImports(out *bytes.Buffer) {
 		if guessPackageName(importPath) != name {
 			line = name + " " + line
 		}
+		// Only import paths outside of the standard library contain a dot.
 		if strings.Contains(importPath, ".") {
 			others = append(others, line)
 		} else {
 			std = append(std, line)
 		}
 	}
+	// A line may begin with an import name, so compare from the opening quote on.
 	byPath := func(a, b string) int {
 		return strings.Compare(a[strings.IndexByte(a, '"'):], b[strings.IndexByte(b, '"'):])
 	}

@@ -39,6 +39,8 @@ type action struct {
 	phaseTwoParams map[string][]param
 	// result is the result type of a call with a compensation, or "" if the call returns only an error.
 	result string
+	// fenced is true if the methods take a *sql.Tx. A table in the database then
+	// makes each phase run at most once, and in sequence.
 	fenced bool
 }
 
@@ -102,6 +104,7 @@ func (s *source) readTypes(decl *ast.GenDecl, only string) {
 func (s *source) readInterface(t *ast.TypeSpec, i *ast.InterfaceType) annotatedInterface {
 	found := annotatedInterface{name: t.Name.Name, methods: make(map[string]*ast.Field)}
 	for _, m := range i.Methods.List {
+		// An entry without a name is an embedded interface, not a method.
 		if len(m.Names) == 1 {
 			found.methods[m.Names[0].Name] = m
 		}
@@ -181,7 +184,8 @@ func formatParamTypes(params []param) string {
 	return "(" + strings.Join(types, ", ") + ")"
 }
 
-// docOf returns the method's doc comment without annotations.
+// docOf returns the method's doc comment without annotations. CommentGroup.Text
+// omits them, as it does all directives.
 func docOf(m *ast.Field) string { return strings.TrimSpace(m.Doc.Text()) }
 
 // reportStrayDirectives reports annotations that are not on an interface method, which would otherwise be silently ignored.

@@ -52,6 +52,8 @@ func OpenCentre(c *config.Centre, log *slog.Logger) (source centre.Source, close
 	if err != nil {
 		return nil, nil, err
 	}
+	// Some centres cannot list their keys. centre.Asking makes Read look up the
+	// server's keys one by one in such a centre.
 	return tlsAdviceCentre{centre.Asking(client.open(place.Document), config.KeysInCentre)}, client.close, nil
 }
 

@@ -67,5 +67,7 @@ func clientTLS(s config.Secure, logger *slog.Logger) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("ca-file, cert-file and key-file: %w", err)
 	}
+	// Lasting returns a configuration that a library can keep for all its
+	// connections. It picks up a renewed client certificate.
 	return source.Lasting(), nil
 }

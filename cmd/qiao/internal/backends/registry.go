@@ -37,6 +37,8 @@ func selectedRegistry(cfg *config.Config, logger *slog.Logger) (spec registrySpe
 	switch strings.ToLower(cfg.RegistryType) {
 	case "etcd3":
 		e := cfg.Etcd
+		// etcd has no tls setting of its own, so the TLS files are loaded if a CA
+		// file or a certificate is named.
 		secure := config.Secure{TLS: e.CAFile+e.CertFile != "", CAFile: e.CAFile, CertFile: e.CertFile, KeyFile: e.KeyFile}
 		return registrySpec{"etcd", "etcd3", e.PasswordFile, secure, func(password string, secure *tls.Config) (daemon.Registry, error) {
 			return etcd.New(etcd.Config{

@@ -14,9 +14,11 @@ import (
 // registry.
 const passwordPollInterval = 5 * time.Second
 
-// reloadingRegistry wraps a registry client so that the password can be rotated without a restart. If the server is not
-// listed in the registry and the password file has changed, it replaces the client with a new client that uses the new
-// password.
+// reloadingRegistry wraps the client of a service registry, such as Nacos, in which
+// the server lists its address for clients to find. It lets the registry's password
+// be rotated without a restart. If the server is not listed in the registry and the
+// password file has changed, it replaces the client with a new client that uses the
+// new password.
 type reloadingRegistry struct {
 	open         func(password string) (daemon.Registry, error)
 	readPassword func() (password string) // nil if the password cannot change
@@ -58,7 +60,9 @@ func (r *reloadingRegistry) ServeGroups(groups func(context.Context) ([]string, 
 	}
 }
 
-// Announce implements naming.Announcer.
+// Announce implements naming.Announcer. It keeps the server listed until ctx ends,
+// and starts again whenever the client has been replaced. It calls state with nil
+// when the server is listed, and with an error when it is not.
 func (r *reloadingRegistry) Announce(ctx context.Context, address string, state func(error)) error {
 	for {
 		reopened, err := r.announceUntilReopened(ctx, address, state)

@@ -21,14 +21,17 @@ import (
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
-// OpenStore opens the store that store.mode selects. It returns an error if a copy into that store was started but not
-// finished, because the data is then incomplete.
+// OpenStore opens the coordinator's store, which the setting store.mode selects. It
+// returns an error if "qiao store copy" has started to copy another store into it
+// but has not finished, because the data is then incomplete.
 func OpenStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
 	opened, err := OpenStoreUnchecked(ctx, cfg, address, logger)
 	if err != nil {
 		return opened, err
 	}
-	// A node of a cluster can check for an unfinished copy only when it is the leader: see joinCluster.
+	// Node is set for a node of a Raft cluster. Such a node can check for an
+	// unfinished copy only when it is the leader, so joinCluster in server/daemon
+	// checks it later.
 	if m, ok := opened.Store.(storage.Movable); ok && opened.Node == nil {
 		if err := move.Unfinished(ctx, m); err != nil {
 			return daemon.Opened{}, errors.Join(fmt.Errorf("the store in %s: %w", opened.Place, err), m.Close())

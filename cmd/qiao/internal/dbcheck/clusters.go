@@ -79,8 +79,11 @@ func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster)
 // isForeign reports whether transaction x, which had a recent undo record, seems to belong to another cluster. address
 // is the coordinator address in the XID x.
 //
-// If the address belongs to one of this cluster's nodes, an unknown transaction is more likely lost than foreign. It
-// then counts as foreign only if its undo records have since been deleted.
+// If the address belongs to one of this cluster's nodes, this cluster has more
+// likely lost the transaction, and its undo records then stay in the table. So such
+// a transaction counts as foreign only if its undo records have since been deleted:
+// only another cluster can have finished a transaction that this cluster does not
+// know.
 func (c Cluster) isForeign(ctx context.Context, db *sql.DB, d schema.Dialect, address, x string) (bool, error) {
 	if slices.Contains(c.Addresses, address) {
 		var remainingRecords int

@@ -69,6 +69,8 @@ func postgresDurability(ctx context.Context, db *sql.DB) (findings []Finding, er
 	switch {
 	case recovering:
 		findings = append(findings, replicasUnknownFinding("a replica has answered"))
+	// No commit waits for any replica if no standby is named, or if
+	// synchronous_commit does not wait for standbys.
 	case replicas > 0 && (standbys == "" || commit == "off" || commit == "local"):
 		findings = append(findings, asyncReplicasFinding(replicas, "set synchronous_standby_names, and keep synchronous_commit on"))
 	case hidden > 0:
@@ -102,7 +104,9 @@ func mysqlDurability(ctx context.Context, db *sql.DB) (findings []Finding, err e
 	if variables["sync_binlog"] != "1" {
 		findings = append(findings, unsyncedFinding("sync_binlog", cmp.Or(variables["sync_binlog"], "unknown"), "1"))
 	}
-	// Members of a Galera cluster or a replication group are not listed.
+	// These statements do not list the members of a Galera cluster or a replication
+	// group. Older servers and MariaDB may know only the second statement. An error
+	// is reported as a finding at the end of the function.
 	replicas, err := queryAll(ctx, db, "SHOW REPLICAS")
 	if wrap.MySQLNumber(err) == mysqlSyntaxError {
 		replicas, err = queryAll(ctx, db, "SHOW SLAVE HOSTS")

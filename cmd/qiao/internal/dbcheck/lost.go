@@ -16,7 +16,10 @@ import (
 // Unknown is the Record.Status of a transaction that the coordinator does not know at all.
 const Unknown = "unknown"
 
-// Record describes an undo record of a lost transaction. No coordinator will ever commit or roll back its branch.
+// Record describes an undo record of a lost transaction: a transaction that has
+// changed this database, but that the coordinator does not know, or has ended
+// without this branch. That can happen after the coordinator's store was restored
+// from a backup. No coordinator will ever commit or roll back the branch.
 type Record struct {
 	XID    string `json:"xid"`
 	Branch int64  `json:"branch,string"`
@@ -86,8 +89,10 @@ func LostRecords(ctx context.Context, db *sql.DB, d schema.Dialect, s Search) ([
 	return lost, nil
 }
 
-// listRecords returns the undo records whose XIDs begin with prefix, grouped by XID. It skips rollback markers, and the
-// continuation rows of a long record that is split over several rows.
+// listRecords returns the undo records whose XIDs begin with prefix, grouped by XID.
+// It skips the markers that rollbacks leave (log_status is not 0), and the
+// continuation rows of a long record that is split over several rows (context begins
+// with "branchId=").
 func listRecords(ctx context.Context, db *sql.DB, d schema.Dialect, prefix string) (map[string][]Record, error) {
 	written := "CAST(log_created AS text)"
 	if d == schema.MySQL {

@@ -25,7 +25,7 @@ func refusedRoutines(ctx context.Context, conn meta.Queryer, d schema.Dialect) (
 	if err != nil {
 		return nil, err
 	}
-	if listOpaqueRoutines[d] == "" {
+	if listOpaqueRoutines[d] == "" { // SQLite has no stored routines
 		return nil, nil
 	}
 	// If this query fails, the functions above are still reported, together with the error.

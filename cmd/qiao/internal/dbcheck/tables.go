@@ -49,15 +49,24 @@ type Survey struct {
 	Progress func(done, all int)
 }
 
-// Tables reports the statements that AT would refuse on the database's tables, and the parts of the schema that the
-// database user cannot see. If it fails, it returns the findings so far along with the error.
+// Tables reports the statements that AT would refuse on the database's tables, and
+// the parts of the schema that the database user cannot see. If it fails, it returns
+// the findings so far along with the error.
+//
+// AT refuses a statement if its rollback could not restore all that the statement
+// changes, for example because a trigger writes to another table. A schema.Hazard
+// describes such a feature of a table, and the kinds of statement that it affects.
 func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findings []Finding, err error) {
-	// Use a single connection, because hidden triggers are detected through per-session counters.
+	// Use a single connection. If the user cannot see a table's triggers, they are
+	// detected through the server's per-session counters, which show that a
+	// statement opens other tables.
 	session, err := db.Conn(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = session.Close() }()
+	// meta.Survey runs each expensive catalogue query once for all tables, and
+	// serves later calls from memory.
 	conn := meta.Survey(queryer{session})
 	catalogue := meta.New(d)
 	catalogue.AcceptTriggers(s.TrustedTriggers)
@@ -65,15 +74,21 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	if err != nil {
 		return nil, fmt.Errorf("list the tables: %w", err)
 	}
+	// Skip Qiao's own tables.
 	rows = slices.DeleteFunc(rows, func(row []any) bool {
 		return columnString(row[0]) == "undo_log" || columnString(row[0]) == "qiao_resource"
 	})
 
+	// Blind spots are triggers and foreign keys that the database may be hiding from
+	// this user.
 	spots, err := catalogue.BlindSpots(ctx, conn)
 	if err != nil {
 		return nil, fmt.Errorf("read the user's privileges: %w", err)
 	}
-	// An error in reading hidden writes or routines does not stop the survey. The first of them is returned at the end.
+	// A hidden write is a stored function that may change rows and is called
+	// indirectly, for example by a column default or a view. An error in reading
+	// hidden writes or routines does not stop the survey. The first such error is
+	// returned at the end.
 	hidden, firstReadErr := meta.HiddenWrites(ctx, conn, d)
 	for _, write := range hidden {
 		spots = append(spots, write.Hazard())
@@ -87,6 +102,10 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		firstReadErr = err
 	}
 
+	// A database may have thousands of tables, and the loop below needs each table
+	// only once. So the catalogue's cache is cleared after every lookup, and does
+	// not accumulate them. Only the child tables of foreign keys are kept, in
+	// children, because they are needed repeatedly.
 	children := map[[2]string]*schema.Table{}
 	lookupChild := func(key schema.Reference) (_ *schema.Table, err error) {
 		name := [2]string{key.Schema, key.Table}
@@ -118,8 +137,9 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	return findings, firstReadErr
 }
 
-// tableFindings returns the findings for one table: a missing primary key, each of its hazards (features that make AT refuse
-// statements), and each trigger that AT can evaluate only at run time.
+// tableFindings returns the findings for one table: a missing primary key, each of
+// its hazards (features that make AT refuse statements), and each trigger that AT
+// can evaluate only at run time.
 func tableFindings(table *schema.Table) (findings []Finding) {
 	if len(table.PrimaryKey) == 0 {
 		findings = append(findings, refusalFinding("refuses", table.Name, schema.Hazard{
@@ -130,15 +150,23 @@ func tableFindings(table *schema.Table) (findings []Finding) {
 		findings = append(findings, refusalFinding("refuses", table.Name, h))
 	}
 	for _, trigger := range table.Triggers {
+		// A rollback undoes an INSERT with a DELETE, and a DELETE with an INSERT. A
+		// trigger on either statement therefore affects both, and h.Insert always
+		// equals h.Delete.
 		h := schema.Hazard{Insert: trigger.Insert || trigger.Delete, Update: trigger.Update, Delete: trigger.Insert || trigger.Delete}
 		switch {
-		case trigger.Trusted || !h.Insert && !h.Update:
+		case trigger.Trusted || !h.Insert && !h.Update: // the trigger is trusted, or no statement fires it
 			continue
-		case trigger.Name == schema.Unseen:
+		case trigger.Name == schema.Unseen: // a placeholder for triggers that this user cannot see
 			h.Reason = "a trigger or foreign key that this user cannot see uses other tables; a statement is refused if that changes rows"
 			h.Remedy = "run this again as the database's administrator; if a rollback need not undo those changes, add " +
 				table.Name + ".* to Config.TrustedTriggers"
 		case trigger.Local:
+			// The trigger uses only its own row. AT tries the statement's rollback
+			// within a savepoint, and accepts the statement if the rows come back
+			// unchanged. A trigger that validates values or computes a column passes
+			// this trial. A trigger that increments a version or forbids deletes
+			// fails it.
 			h.Reason = "a rollback fires the trigger " + trigger.Name + ", so a statement is refused if a trial of its rollback fails"
 			h.Remedy = "derived columns and checks of values pass; move version counters and append-only guards into the program"
 		default: // the trigger is already listed in table.Hazards
@@ -159,7 +187,7 @@ func refusedCascades(table *schema.Table, lookupChild func(schema.Reference) (*s
 			findings = append(findings, refusalFinding("may refuse", table.Name, h))
 		}
 	}
-	check(schema.Hazard{Delete: true}, nil)
+	check(schema.Hazard{Delete: true}, nil) // no updated columns means a DELETE
 	for _, c := range table.Columns {
 		if !table.IsKey(c.Name) {
 			check(schema.Hazard{Update: true, Column: c.Name}, []string{c.Name})

@@ -23,6 +23,7 @@ func Escape(text string) string {
 		if unicode.IsPrint(r) {
 			b.WriteRune(r)
 		} else {
+			// %+q yields a quoted escape sequence, such as '\x1b'. Drop the quotes.
 			b.WriteString(strings.Trim(fmt.Sprintf("%+q", r), "'"))
 		}
 	}

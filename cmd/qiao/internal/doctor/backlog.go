@@ -28,8 +28,13 @@ func (d *doctor) noteUnreadable(check string, err error) {
 	d.note(check, "unknown, because it cannot be read: "+err.Error(), "if the service has one, run this again with the service's user in --dsn")
 }
 
-// checkOutbox reports outbox messages that are overdue or set aside. It reports nothing if the database has no outbox
-// table.
+// checkOutbox reports outbox messages that are overdue or set aside. It reports
+// nothing if the database has no outbox table.
+//
+// The outbox is a table in which a service stores ("puts") messages as part of its
+// transactions. A background task, the relay, sends each message to the broker after
+// its transaction has committed. A message is set aside when the relay gives up on
+// it.
 func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
 	defer cancel()
@@ -48,6 +53,8 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 	}
 
 	dueSince := oldestDue(ctx)
+	// An old message is a problem only if it is due, that is, the relay could have
+	// sent it. Otherwise it may still be waiting for its global transaction to end.
 	switch {
 	case isStuck(dueSince):
 		d.problem("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest has been due for %s", counts.Waiting+counts.Overdue, display.Since(dueSince)),
@@ -64,9 +71,11 @@ func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// oldestDue returns the time since which the oldest unsent message has been due. It reads the metric of the outbox that
-// this process has opened, because the alert is based on the same metric. Unlike Outbox.Backlog, the metric excludes
-// messages whose global transaction has not ended.
+// oldestDue returns the time since which the oldest unsent message has been due. It
+// needs no outbox argument, because outbox.Open has registered the outbox with this
+// process's metrics. It reads the metric because the monitoring alert is based on
+// the same metric. Unlike Outbox.Backlog, the metric excludes messages whose global
+// transaction has not ended.
 func oldestDue(ctx context.Context) (since time.Time) {
 	for _, s := range backlog.Collect(ctx) {
 		if s.Kind == backlog.Outbox {

@@ -30,7 +30,7 @@ func (d *doctor) checkConfiguration() {
 	switch {
 	case err != nil:
 		d.problem("disk", fmt.Sprintf("the data directory %s cannot be examined: %v", loaded.Data, err), "run this command on the server's machine, as the server's user")
-	case freeMiB < disk.NearReserve*reserveMiB:
+	case freeMiB < disk.NearReserve*reserveMiB: // warn early, while a multiple of the reserve is still free
 		d.problem("disk", fmt.Sprintf("%d MiB are free at %s; below %d MiB the server refuses new transactions", freeMiB, loaded.Data, reserveMiB), daemon.MakeRoom)
 	default:
 		d.pass("disk", fmt.Sprintf("%d MiB are free at %s", freeMiB, loaded.Data))

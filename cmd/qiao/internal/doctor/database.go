@@ -55,6 +55,9 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 	}
 	switch {
 	case d.Driver != "sqlite" && sqlerr.NoTable(err):
+		// A database that is used only with XA or TCC needs no undo table, so this
+		// is not a problem. SQLite has no XA, and its error is reported by the next
+		// case.
 		d.note("database", "it has no undo table, without which it cannot take part in AT transactions",
 			"if its services use AT, create it with `qiao undo-table`; XA and TCC need none")
 		if isReadOnly(ctx, db, d.Driver) {
@@ -71,13 +74,15 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 	}
 }
 
-// checkATUsage reports tables that AT refuses, signs of a second cluster, and lost transactions. These are not necessarily
-// problems: global transactions may never touch those tables, and two clusters may use different tables.
+// checkATUsage reports tables on which AT refuses statements, signs of a second
+// cluster of coordinators, and undo records that no coordinator will process. These
+// are not necessarily problems: global transactions may never touch those tables,
+// and two clusters may use different tables.
 func (d *doctor) checkATUsage(ctx context.Context, db *sql.DB) {
 	dialect, _ := datasource.DialectOf(d.Driver) // cannot fail: datasource.Open has accepted this driver
 	found, err := dbcheck.Tables(ctx, db, dialect, dbcheck.Survey{TrustedTriggers: d.TrustedTriggers, Progress: d.Progress})
 	d.addNotes("tables", found, err, "AT accepts all that this user sees")
-	if d.nodes == nil {
+	if d.nodes == nil { // no server has responded, and the remaining checks need one
 		return
 	}
 	found, err = dbcheck.OtherClusters(ctx, db, dialect, dbcheck.Cluster{Addresses: d.nodes, Knows: d.serverKnows})
@@ -175,7 +180,7 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 		found = true
 		blocker := fmt.Sprintf("session %d", session)
 		remedy := "if its program has forgotten it, end it: " + fmt.Sprintf(statements.end, session)
-		if session == 0 {
+		if session == 0 { // a prepared transaction holds its locks without a session
 			blocker = "a prepared branch of XA"
 			remedy = "it ends with its global transaction" + d.oldestPreparedHint(ctx, db)
 		}

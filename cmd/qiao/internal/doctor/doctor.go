@@ -24,9 +24,12 @@ type Finding struct {
 	// refusal.
 	Table      string   `json:"table,omitempty"`
 	Statements []string `json:"statements,omitempty"`
-	// Examples are the latest reports of one kind of hazard, if the finding is about hazards.
+	// Examples are the latest reports of one kind of hazard, if the finding is about
+	// hazards. A hazard is a sign that a transaction may not be atomic, such as a
+	// write after the commit.
 	Examples []operator.Hazard `json:"examples,omitempty"`
-	// Records are the undo records of lost transactions.
+	// Records are the undo records of lost transactions, which no coordinator will
+	// commit or roll back.
 	Records []dbcheck.Record `json:"records,omitempty"`
 }
 

@@ -13,7 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// StatusAt returns a function for dbcheck.Search.Status that looks transactions up through the client c.
+// StatusAt returns a function for dbcheck.Search.Status that looks transactions up
+// through the client c. The function returns "" if the transaction is open or has
+// committed, so that its undo records are no cause for concern. Otherwise it returns
+// the transaction's final status, or dbcheck.Unknown.
 func StatusAt(c *operator.Client) func(ctx context.Context, xid string) (string, error) {
 	return func(ctx context.Context, x string) (string, error) {
 		if _, _, err := xid.Parse(x); err != nil { // the server would reject a malformed XID

@@ -14,6 +14,17 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
+// This file checks a saga log for "qiao doctor". The saga log is the set of tables
+// in a service's database in which its sagas record their steps. The checks use
+// these terms:
+//
+//   - A replica is one process of the service. Each running saga is owned by one replica.
+//   - An orphan is a running saga for which the log records no owner at all.
+//   - A saga is half undone if one of its compensations has failed.
+//   - A step is in doubt if it has failed, and it is unknown whether it took effect.
+//   - A signal is a message to a saga, such as "the payment has arrived". It can be
+//     addressed to a business key, such as an order number, before the saga has started.
+
 const (
 	// maxListedSagas limits how many sagas one finding reads from the log.
 	maxListedSagas = 1000
@@ -56,7 +67,7 @@ func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 
 // reportSagaBacklog reports sagas that no replica runs, and sagas whose end has not been reported to the coordinator.
 func (d *doctor) reportSagaBacklog(b sagalog.Backlog) {
-	if b.Orphaned > 0 { // a deployment does not cause orphans, so there is no reason to wait
+	if b.Orphaned > 0 { // a deployment does not cause orphans, so they are reported without a grace period
 		d.problem("saga log", fmt.Sprintf("running sagas that have no owner: %d; releases up to 0.5.0 could leave such sagas behind", b.Orphaned),
 			"start a replica of this release that has their code: it adopts them in Recover. A state machine that was started by Java "+
 				"or with a coordinator is not adopted, and is only counted after 30 minutes: call Forward or Compensate for it. "+
@@ -67,6 +78,9 @@ func (d *doctor) reportSagaBacklog(b sagalog.Backlog) {
 			"start a replica that has their code and calls Recover; if a replica is frozen, kill it or end its session in the database")
 	}
 	if isStuck(b.UnreportedSince) {
+		// Sagas that succeeded and whose later compensation failed stay listed as
+		// unreported even after the coordinator has learned their outcome, so they
+		// are subtracted.
 		d.note("saga log", fmt.Sprintf("sagas whose end the coordinator has not learned: %d; one ended %s ago",
 			b.Unreported-b.FailedAfterSuccess, display.Since(b.UnreportedSince)),
 			"start the coordinator and a replica that can reach it; the reports are then repeated")
@@ -105,7 +119,7 @@ func describeRetries(sagas []sagalog.Summary) string {
 			overdue++
 		case s.Retrying:
 			retrying++
-		case strings.Contains(s.ID, ":"): // the id is an XID
+		case strings.Contains(s.ID, ":"): // the id is an XID, so the coordinator may be retrying the compensation
 			global++
 		default:
 			unretried++

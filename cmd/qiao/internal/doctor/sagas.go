@@ -13,8 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// These constants limit the sampling in checkSagas. The sample is small, because each inquiry makes every replica of
-// the application read the saga's log.
+// These constants limit the sampling in checkSagas. For each sampled saga, the
+// server sends the application an inquiry: a request to report the saga's state. The
+// application reads that state from its saga log, the tables in which it records its
+// sagas' steps. The sample is small, because each inquiry makes every replica of the
+// application read the log.
 const (
 	sampleSize = 3
 	// minSampleAge excludes young sagas, which a short outage may merely have delayed.
@@ -103,6 +106,7 @@ func (d *doctor) openSagas(ctx context.Context, engine sagaEngine) (xids []strin
 			return nil, err
 		}
 		for _, t := range page.Items {
+			// The transaction name of a saga always has this prefix.
 			if strings.HasPrefix(t.Name, "$Saga_") {
 				xids = append(xids, t.XID)
 			}

@@ -80,7 +80,9 @@ func checkNameOf(w operator.Warning) string {
 // leaderlessRemedy is the advice for a cluster without a leader.
 const leaderlessRemedy = "start the nodes that do not answer: more than half of all have to be connected; docs/cluster.md says what to do if disks are lost"
 
-// Leaderless reports whether an overview comes from a cluster node that knows of no leader.
+// Leaderless reports whether an overview comes from a node of a Raft cluster that
+// knows of no leader. It requires a follower in the list, because servers outside of
+// a Raft cluster never have a leader.
 func Leaderless(o *operator.Overview) bool {
 	follows := func(n operator.Node) bool { return n.Role == "follower" }
 	leads := func(n operator.Node) bool { return n.Role == "leader" }

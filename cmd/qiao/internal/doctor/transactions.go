@@ -15,7 +15,15 @@ import (
 // maxGroups is how many groups of stuck transactions doctor describes.
 const maxGroups = 5
 
-// checkStuck describes the stuck transactions by cause, and reports whether there are any.
+// checkStuck describes the stuck transactions by cause for "qiao doctor", and
+// reports whether there are any. The server's overview o counts three kinds:
+//
+//   - ForOperator: transactions that wait for an operator, as after a failed rollback.
+//   - Blocking: undecided transactions whose locks have caused requests to be refused.
+//   - Retrying: transactions in phase two that wait for a service. Away lists the
+//     resources that they wait for.
+//
+// In the messages, an "order" is a phase-two request.
 func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 	if o.ForOperator+o.Blocking+len(o.Away) == 0 {
 		return false
@@ -38,6 +46,8 @@ func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 			"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more")
 	}
 
+	// Count the transactions that no group above describes. If the list was cut
+	// short, add the rest from the overview's totals.
 	unreported := len(stuck)
 	for i := range groups {
 		d.reportGroup(&groups[i])
@@ -62,8 +72,10 @@ func isRetrying(t *operator.Transaction) bool {
 // listStuck pages through the list of stuck transactions, an API that servers of all releases support. more is true if
 // it stopped at operator.MaxBulk.
 //
-// It omits transactions that only linger, which checkServers reports. It also omits retrying transactions for which the
-// server does not name a problem's resource. Overview.Away covers these.
+// It omits transactions that count as stuck only because half of their timeout has
+// passed (Lingers), which checkServers reports. It also omits retrying transactions
+// for which the server does not say which resource they wait for. checkStuck reports
+// these through Overview.Away.
 func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, more bool, err error) {
 	filter := operator.Filter{Stuck: true, Limit: operator.MaxPage}
 	for len(stuck) < operator.MaxBulk {

@@ -121,6 +121,8 @@ func (t *Transport) Choose(ctx context.Context, authorization string) (int, erro
 				unready = p.server
 			}
 		case <-time.After(headStart):
+			// Every server has had time to respond. Use the server that is not
+			// ready, instead of waiting longer for the silent servers.
 			if started == serverCount && unready >= 0 {
 				return unready, nil
 			}

@@ -7,6 +7,15 @@ import (
 	"strings"
 )
 
+// This file has the rules with which "qiao migrate" rewrites a program's uses of
+// seata-go's SQL drivers and logger. A rule gets a node n of the syntax tree and its
+// ancestors in stack. It records text edits, or a manual task: an instruction for
+// the user.
+//
+// In replacement text, a name with a dollar sign, such as $datasource, is a
+// placeholder for a package that is imported later. $holder is a generated package
+// that holds the program's Qiao client.
+
 // drivers maps the names of seata-go's SQL drivers to the equivalent datasource.Config: its Driver, and the source text
 // of further fields. With SeataGo set, migrated services and remaining seata-go services on the same database respect
 // each other's row locks.
@@ -62,9 +71,11 @@ func (r *rewriter) isSQLOpenDriverArg(n ast.Node, stack []ast.Node) bool {
 	return ok && target == "database/sql"
 }
 
-// driverConstant returns a rule that replaces one of seata-go's driver name constants with the string name. If the name
-// is used outside of sql.Open, for example passed to a framework, the migrated program must register a driver under
-// that name.
+// driverConstant returns a rule that replaces one of seata-go's driver name
+// constants with the string name. If the name is used outside of sql.Open, for
+// example passed to a framework, the migrated program must register a driver under
+// that name. A use that only initializes a constant or variable does not cause a
+// registration.
 func driverConstant(name string) rule {
 	return func(r *rewriter, n ast.Expr, stack []ast.Node) {
 		if r.isSQLOpenDriverArg(n, stack) {
@@ -152,8 +163,10 @@ func fatalLogRule(name string) rule {
 	}
 }
 
-// isPlainMessage reports whether the argument n is a string that can be passed to slog as it is, without fmt.Sprint or
-// fmt.Sprintf. format is true if n is a format string.
+// isPlainMessage reports whether the argument n can be passed to slog as it is,
+// without fmt.Sprint or fmt.Sprintf. format is true if n is a format string. A
+// format string is plain unless it is a constant that contains "%". Any other
+// argument is plain if it is a string.
 func (r *rewriter) isPlainMessage(n ast.Expr, format bool) bool {
 	text, constant := r.constantString(n)
 	basic, ok := r.typeOf(n).Underlying().(*types.Basic)

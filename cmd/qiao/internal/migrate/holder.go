@@ -9,15 +9,21 @@ import (
 	"strings"
 )
 
-// The holder is a package, internal/qiaoclient, that is generated in each migrated module to hold the program's client.
-// It is needed because seata-go's functions use an implicit global client, whereas their counterparts in Qiao are
-// methods of a client.
+// "qiao migrate" rewrites programs from seata-go to Qiao's SDK. The holder is a
+// package, internal/qiaoclient, that it generates in each migrated module to hold
+// the program's client. The holder is needed because seata-go's functions use an
+// implicit global client, whereas their counterparts in Qiao are methods of a
+// client.
 const (
 	holderName = "qiaoclient"
 	holderPath = "$module/internal/" + holderName
 )
 
-// holderTemplate is the template of the holder package.
+// holderTemplate is the template of the holder package. generateHolder replaces
+// $imports, $datasource and $register.
+//
+// The generated code selects preset 2, a fixed set of the SDK's safety checks. It
+// then turns off the checks that could refuse work that seata-go accepted.
 const holderTemplate = `// Package qiaoclient keeps this program's client of the transaction coordinator. qiao migrate wrote it, since
 // the functions of seata-go find their client by themselves. It is a part of the program: change it as you like.
 package qiaoclient
@@ -80,6 +86,9 @@ func generateHolder(names map[string]bool) []byte {
 		registrations = "\t// The names by which frameworks open databases.\n"
 	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
+		// more holds further fields of the datasource.Config, with "$" before
+		// package names, as in "$datasource.XA". The holder imports the package
+		// under its usual name, so the "$" is just dropped.
 		extraFields := strings.ReplaceAll(drivers[name].more, "$", "")
 		registrations += fmt.Sprintf("\tdatasource.Register(RM(), %q, &mysql.MySQLDriver{}, datasource.Config{Dialect: datasource.MySQL%s})\n", name, extraFields)
 	}

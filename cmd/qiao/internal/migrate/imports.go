@@ -16,6 +16,11 @@ import (
 	"strings"
 )
 
+// This file is the last stage of "qiao migrate" for one Go file. The earlier stages
+// have collected text edits that replace uses of seata-go. This stage adds the
+// imports that the edits need, removes the imports that they leave unused, and
+// applies all edits.
+
 const qiaoModule = "github.com/qiao-tx/qiao"
 
 // packages lists the packages that replacement code may refer to. An edit writes a key with a dollar sign, as in
@@ -301,7 +306,7 @@ func (r *rewriter) addImports(lines []string, standard bool, removedImports map[
 	for _, spec := range r.file.Imports {
 		sameGroup := r.isStandard(spec.Path.Value) == standard
 		switch {
-		case spec.Path.Value == `"C"`:
+		case spec.Path.Value == `"C"`: // cgo's import must stay alone, directly below its preamble
 		case removedImports[spec] && sameGroup:
 			removedInGroup = cmp.Or(removedInGroup, spec)
 		case removedImports[spec]:
@@ -312,6 +317,7 @@ func (r *rewriter) addImports(lines []string, standard bool, removedImports map[
 			keptOutsideGroup = cmp.Or(keptOutsideGroup, spec)
 		}
 	}
+	// If no import stays, the lines may also replace a removed import of the other group.
 	if removedInGroup == nil && keptInGroup == nil && keptOutsideGroup == nil {
 		removedInGroup = removedOutsideGroup
 	}

@@ -11,6 +11,11 @@ import (
 	"golang.org/x/tools/txtar"
 )
 
+// "qiao migrate" needs type information to find a program's uses of seata-go, but it
+// downloads and compiles nothing. This file therefore type-checks the program's
+// directory tree against stubs: small hand-written declarations that stand in for
+// seata-go and a few other packages.
+
 //go:embed stubs.txtar
 var stubText []byte
 

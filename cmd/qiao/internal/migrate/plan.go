@@ -26,8 +26,9 @@ type File struct {
 	Old, New []byte
 }
 
-// Plan holds all changes that the migration of a directory tree would make. Nothing is written to disk until Write is
-// called.
+// Plan holds all changes that "qiao migrate" would make to a directory tree, so that
+// its programs use Qiao's SDK instead of seata-go. Nothing is written to disk until
+// Write is called.
 type Plan struct {
 	Dir   string
 	Files []File
@@ -35,7 +36,9 @@ type Plan struct {
 	Left []Left
 	// Next lists the commands, such as "go mod tidy", that the user must run afterwards in the modules' directories.
 	Next []Step
-	// Clients names the new files that open a client, with preset 2 and some of its safeguards turned off.
+	// Clients names the newly generated files that open a Qiao client. They select
+	// preset 2, a fixed set of the SDK's safety checks, and turn some of its checks
+	// off.
 	Clients []string
 	// Found is true if the tree uses seata-go at all.
 	Found bool
@@ -57,9 +60,11 @@ func New(dir, version string) (*Plan, error) {
 	p := &Plan{Dir: dir}
 	loader := newPackageLoader(t)
 
-	// changed has an entry for each module that changes, with the driver names that the module must register.
+	// driversByModule has an entry for each module that changes, with the SQL driver
+	// names that the module must register.
 	driversByModule := map[*module]map[string]bool{}
 	var yamlNames []string
+	// A unit is a package whose files are type-checked together.
 	for _, unit := range t.units() {
 		for _, r := range rewriteUnit(loader, unit) {
 			names, err := p.addFile(r)
@@ -143,8 +148,9 @@ func (p *Plan) addFile(r *rewriter) (yamlNames []string, err error) {
 	return yamlNames, nil
 }
 
-// addHolderAndCommands adds the holder package (see holderName) and the follow-up commands for a changed module. An existing holder
-// package is never overwritten.
+// addHolderAndCommands adds the holder and the follow-up commands for a changed
+// module. The holder is a generated package that holds the program's Qiao client, in
+// place of seata-go's global client. An existing holder is never overwritten.
 func (p *Plan) addHolderAndCommands(m *module, driverNames map[string]bool, version string) error {
 	file := File{Name: m.holderFile(), New: generateHolder(driverNames)}
 	old, err := bounded.Source.ReadFile(filepath.Join(p.Dir, file.Name))

@@ -12,6 +12,11 @@ import (
 	"strings"
 )
 
+// This file is the core of "qiao migrate", which rewrites programs from seata-go to
+// Qiao's SDK. It walks the syntax tree of each Go file, and looks up each use of
+// seata-go in a table of rules. A rule records a text edit, such as the replacement
+// of tm.GtxConfig with tm.Options, or leaves a manual task to the user.
+
 // Left is a manual task: a place that the migration could not rewrite and has left to the user.
 type Left struct {
 	File string `json:"file"`
@@ -42,7 +47,9 @@ type rewriter struct {
 	manualTasks []Left
 	// drivers holds the names of seata-go drivers that stay in use. The migrated program must register them.
 	drivers map[string]bool
-	// setsContextFallback is true if the package sets ContextWithFallback on gin's router.
+	// setsContextFallback is true if the package sets ContextWithFallback on gin's
+	// router. Without that setting, a handler's *gin.Context does not carry the
+	// global transaction.
 	setsContextFallback bool
 	// importPathsByName maps import names to import paths. It is the fallback for identifiers that go/types could not resolve.
 	importPathsByName map[string]string
@@ -195,6 +202,8 @@ func (r *rewriter) rewriteMember(sel *ast.Ident, n ast.Expr, stack []ast.Node) {
 		}
 		return
 	}
+	// The remaining case is a member of a seata-go type that the type checker could
+	// not resolve. The checker sees only stubs of seata-go, which omit such members.
 	selector, ok := n.(*ast.SelectorExpr)
 	if !ok || object != nil {
 		return

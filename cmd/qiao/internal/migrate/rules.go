@@ -5,6 +5,14 @@ import (
 	"strings"
 )
 
+// This file has the rules with which "qiao migrate" rewrites a program from seata-go
+// to Qiao's SDK. A rule records text edits, or a manual task: an instruction for the
+// user.
+//
+// In replacement text, a name with a dollar sign, such as $tm, is a placeholder for
+// a package that is imported later. $holder is a generated package that holds the
+// program's Qiao client.
+
 // rule rewrites one use n of a name from seata-go. stack holds the ancestors of n, outermost first.
 type rule func(r *rewriter, n ast.Expr, stack []ast.Node)
 
@@ -170,6 +178,9 @@ func rewriteIsGlobalTx(r *rewriter, n ast.Expr, stack []ast.Node) {
 	}
 	before := ""
 	after := ` != ""`
+	// The last element of stack is the call, so the element before it encloses the
+	// call. Turn !IsGlobalTx(ctx) into a comparison with ==, and parenthesize the
+	// comparison inside of a binary expression.
 	switch enclosing := stack[max(0, len(stack)-2)].(type) {
 	case *ast.UnaryExpr: // the only unary operator for a bool is !
 		r.replaceRange(enclosing.Pos(), call.Pos(), "")
@@ -202,8 +213,11 @@ func rewritePrepare(r *rewriter, n ast.Expr, stack []ast.Node) {
 		r.reportFunctionValue(n)
 		return
 	}
+	// The last element of stack is the call, so the element before it encloses the
+	// call. Where the program needs a first result, the constant true stands in for
+	// it.
 	switch enclosing := stack[max(0, len(stack)-2)].(type) {
-	case *ast.ExprStmt, *ast.GoStmt, *ast.DeferStmt:
+	case *ast.ExprStmt, *ast.GoStmt, *ast.DeferStmt: // the results are not used
 	case *ast.ReturnStmt:
 		r.insert(call.Pos(), "true, ")
 	case *ast.AssignStmt:

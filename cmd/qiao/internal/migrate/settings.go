@@ -12,8 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// settingRules lists the settings of seatago.yml that client.FromFile does not apply. A setting whose value differs
-// from needsNothing causes a manual task with the instruction do.
+// settingRules lists the settings of seata-go's configuration file, seatago.yml,
+// that Qiao's client.FromFile does not apply. If such a setting has a value other
+// than needsNothing, "qiao migrate" gives the user a manual task (a Left) with the
+// instruction do.
 var settingRules = []struct{ key, needsNothing, do string }{
 	{"registry.type", "file", "client.FromFile says which package finds the coordinators: set Resolver in internal/qiaoclient"},
 	{"service.disable-global-transaction", "false", "not read: without global transactions, call the function itself"},

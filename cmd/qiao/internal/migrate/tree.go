@@ -20,7 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
-// tree holds the Go modules, Go files and YAML files found in the directory that is being migrated.
+// tree holds the Go modules, Go files and YAML files in the directory that "qiao
+// migrate" rewrites from seata-go to Qiao's SDK.
 type tree struct {
 	dir     string
 	fset    *token.FileSet
@@ -165,6 +166,8 @@ func (t *tree) noModuleError() error {
 func (t *tree) moduleOf(name string) (found *module) {
 	for _, m := range t.modules {
 		if m.dir == "." || strings.HasPrefix(name, m.dir+"/") {
+			// A longer directory is further inside. The root "." needs its own test,
+			// because it is as long as a one-letter directory.
 			if found == nil || len(m.dir) > len(found.dir) || found.dir == "." {
 				found = m
 			}

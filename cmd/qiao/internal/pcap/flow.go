@@ -117,13 +117,15 @@ func (a *assembler) add(s segment) {
 		s.seq++ // a SYN consumes one sequence number
 	}
 	if f == nil {
-		if len(s.data) == 0 {
+		if len(s.data) == 0 { // an empty segment, such as the last ACK of an ended flow, does not begin a flow
 			return
 		}
 		f = a.begin(key, s.seq)
 	}
 
 	f.at = s.at
+	// truncatedBytes were sent, but the capture has cut them off. They still occupy
+	// sequence numbers.
 	payloadSize := len(s.data) + s.truncatedBytes
 	ahead := int32(s.seq - f.nextSeq)
 	switch {
@@ -160,13 +162,15 @@ func (a *assembler) deliver(f *flow, s segment) {
 		a.emitData(f, fresh, false)
 	}
 	f.nextSeq = s.seq + uint32(payloadSize)
+	// The bytes that the capture has cut off from this segment form a gap before the
+	// next Data.
 	if missing := payloadSize - max(alreadyEmitted, len(s.data)); missing > 0 {
 		f.gap = true
 		f.missingBytes += int64(missing)
 	}
 }
 
-// emitData emits b as the flow's next Data.
+// emitData emits b as the flow's next Data. end marks it as the flow's last Data.
 func (a *assembler) emitData(f *flow, b []byte, end bool) {
 	d := Data{At: f.at, From: f.from, To: f.to, Bytes: b, End: end}
 	d.Start = f.sawSYN && !f.started

@@ -45,14 +45,14 @@ const (
 func stripLinkHeader(link uint32, b []byte) ([]byte, error) {
 	switch link {
 	case linkEthernet:
-		return afterEtherType(b, 12)
+		return afterEtherType(b, 12) // the EtherType follows two 6-byte MAC addresses
 	case linkNull, linkLoop: // The header is an address family. It is ignored, because its values differ between systems.
 		return skipBytes(b, 4), nil
 	case linkRaw, linkIPv4, linkIPv6, 12, 14: // 12 and 14 are platform-specific numbers for raw IP
 		return b, nil
-	case linkCooked:
+	case linkCooked: // Linux's header for "tcpdump -i any": 16 bytes that end with the EtherType
 		return afterEtherType(b, 14)
-	case linkCooked2:
+	case linkCooked2: // its second version: 20 bytes that begin with the EtherType
 		if len(b) < 20 || !isIP(binary.BigEndian.Uint16(b)) {
 			return nil, nil
 		}
@@ -110,6 +110,9 @@ func parseIP(b []byte) (p ipPacket, ok bool) {
 	return p, false
 }
 
+// parseIPv4 parses an IPv4 header (RFC 791). The low four bits of byte 0 are the
+// header's length in 32-bit words. The total length is at offset 2, the fragment
+// flags and offset at 6, the protocol at 9, and the two addresses at 12 and 16.
 func parseIPv4(b []byte) (p ipPacket, ok bool) {
 	if len(b) < 20 {
 		return p, false
@@ -127,6 +130,9 @@ func parseIPv4(b []byte) (p ipPacket, ok bool) {
 	return p.withPayload(b[headerLength:], totalLength-headerLength, totalLength == 0)
 }
 
+// parseIPv6 parses an IPv6 header (RFC 8200), which has 40 bytes. The payload's
+// length is at offset 4, the type of the next header at 6, and the two addresses at
+// 8 and 24.
 func parseIPv6(b []byte) (p ipPacket, ok bool) {
 	if len(b) < 40 {
 		return p, false
@@ -136,7 +142,9 @@ func parseIPv6(b []byte) (p ipPacket, ok bool) {
 	rest := b[40:]
 	declaredLength := length
 
-	// Skip the extension headers for options and routing.
+	// Skip the extension headers for options and routing. Each begins with the type
+	// of the next header, followed by its own length in units of 8 bytes, not
+	// counting the first unit.
 	const (
 		hopByHopOptions    = 0
 		routingHeader      = 43
@@ -172,7 +180,9 @@ func (p ipPacket) withPayload(b []byte, length int, segmentationOffload bool) (i
 	return p, true
 }
 
-// parseTCP parses the TCP segment in an IP packet. ok is false if the packet has no valid segment.
+// parseTCP parses the TCP segment in an IP packet. ok is false if the packet has no
+// valid segment. The header begins with the two ports and the sequence number. The
+// high four bits of byte 12 are the header's length in 32-bit words.
 func parseTCP(p ipPacket, at time.Time) (s segment, ok bool) {
 	b := p.data
 	if p.protocol != protoTCP || len(b) < 20 {

@@ -51,6 +51,8 @@ func (f *ngFile) next() (packet, error) {
 			if len(body) < 4 || len(f.interfaces) == 0 {
 				return packet{}, fmt.Errorf("%w: a packet before its interface", ErrFormat)
 			}
+			// The body has the packet's original length in 4 bytes, and then the
+			// data, which may be truncated or padded. There is no timestamp.
 			n := min(int64(f.order.Uint32(body)), int64(len(body)-4))
 			return packet{link: f.interfaces[0].link, data: body[4 : 4+n]}, nil
 		}
@@ -81,6 +83,7 @@ func (f *ngFile) readSectionHeader(length []byte) (uint32, []byte, error) {
 	if _, err := io.ReadFull(f.in, magic[:]); err != nil {
 		return 0, nil, fmt.Errorf("%w: it ends within the header of a section", ErrFormat)
 	}
+	// The writer stores the magic number in its own byte order.
 	switch {
 	case binary.LittleEndian.Uint32(magic[:]) == 0x1a2b3c4d:
 		f.order = binary.LittleEndian

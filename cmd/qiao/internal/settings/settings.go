@@ -1,6 +1,7 @@
-// Package settings reloads a running server's settings when its configuration file or its configuration centre changes.
-// It also creates the server's logger, whose level is one of those settings. The qiao command calls [Watch] before it
-// starts the server.
+// Package settings reloads a running server's settings when its configuration file
+// or its configuration centre (such as Nacos or Apollo) changes. It also creates the
+// server's logger, whose level is one of those settings. The qiao command calls
+// [Watch] before it starts the server.
 package settings
 
 import (
@@ -113,6 +114,9 @@ func (w *watcher) load(sources config.Sources) error {
 			w.log.Warn(warning)
 		}
 	}
+	// config.Settings always lists the same settings in the same order, so the lists
+	// can be compared by index. Only the settings marked AtOnce take effect without
+	// a restart, whether they come from the centre or the file.
 	old := config.Settings(&before.Config)
 	for i, s := range config.Settings(&next.Config) {
 		if old[i].String() == s.String() {
@@ -130,7 +134,8 @@ func (w *watcher) load(sources config.Sources) error {
 	return w.level.UnmarshalText([]byte(next.LogLevel))
 }
 
-// follow implements daemon.Parts.Follow.
+// follow implements daemon.Parts.Follow. It watches the file and the centre until
+// ctx ends, and passes new settings to change.
 func (w *watcher) follow(ctx context.Context, change func(daemon.Change)) {
 	w.mu.Lock()
 	w.notifyServer = change
@@ -152,7 +157,8 @@ func (w *watcher) follow(ctx context.Context, change func(daemon.Change)) {
 	w.follower.Run(ctx)
 }
 
-// warnings implements daemon.Parts.Warnings.
+// warnings implements daemon.Parts.Warnings. It tells operators about invalid
+// settings, and about changed settings that need a restart.
 func (w *watcher) warnings() (all []operator.Warning) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
+// IsTemporary reports whether a name refers to a temporary table of the session.
 func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName, table string) (bool, error) {
 	rows, err := s.Query(ctx, "SHOW CREATE TABLE "+d.QuoteTable(schemaName, table))
 	// Ignore the error. If the table does not exist, the later lookup reports a better one.
@@ -24,8 +25,10 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 	return strings.HasPrefix(dialect.Text(rows[0][1]), "CREATE TEMPORARY"), nil
 }
 
-// Function inspects the stored functions that call may refer to. If a function's body is hidden from the user, it asks
-// the server whether the function writes.
+// Function inspects the stored functions that call may refer to, because AT cannot
+// undo changes that a function makes. If a function's body is hidden from the user,
+// it asks the server whether the function writes. scratch runs that test in a
+// transaction on another connection.
 func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
 	f := dialect.Function{Remedy: "if it only reads, or gives out numbers, declare it READS SQL DATA"}
 	overloads, err := meta.Functions(ctx, q, schema.MySQL, call.Schema, call.Name)
@@ -38,6 +41,9 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))
 			}
 		}
+		// The body is hidden, but the function is declared DETERMINISTIC, so it is
+		// presumed harmless. If it may write after all, it is only marked as
+		// suspect, which leads to a warning instead of a refusal.
 		if overload.Presumed && !overload.Writes {
 			mayWrite, probeErr := d.probeHiddenFunction(ctx, q, scratch, call)
 			f.Suspect = mayWrite || probeErr != nil
@@ -64,7 +70,7 @@ func (d *Dialect) probeHiddenFunction(ctx context.Context, q meta.Queryer, scrat
 		return true, err
 	}
 	if len(rows) == 0 {
-		return true, nil
+		return true, nil // The function cannot be tested, so assume that it writes.
 	}
 	name := d.QuoteTable(dialect.Text(rows[0][0]), call.Name)
 	// There is one row for the function's result, and one for each parameter.

@@ -15,6 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// This file predicts the value that a MySQL column will hold after an INSERT. AT
+// needs that for a table without a key, where it cannot read the new row back, and a
+// rollback must find the row by its values. For example, 1.5 is stored as "1.50" in
+// a DECIMAL(10,2) column.
+
 // serverCast is a conversion that the server has to compute. sql is the expression, and each of its placeholders takes
 // arg. column names the target column, for error messages.
 type serverCast struct {
@@ -85,7 +90,8 @@ func convertNumber(c schema.Column, v any) any {
 	floatToInteger := isFloat && base != "decimal"
 	switch {
 	case base == "year" && (f < 1901 || !exact.IsInt()) && v != int64(0):
-		// a two-digit year means different years as a text and as a number
+		// Only whole years from 1901 on, and the integer 0, are certain. A two-digit
+		// year can mean different years as a text and as a number.
 		return nil
 	case floatToInteger && math.Abs(f) >= 1<<53: // from here on, a float64 cannot represent every integer
 		return nil
@@ -139,6 +145,9 @@ func convertString(table *schema.Table, c schema.Column, v any) any {
 		}
 	case []byte: // a driver may send the value as bytes, which the server does not convert to the column's character set
 		if !image.IsBinary(c) && !isASCII(text) {
+			// The result is NULL, and so unpredictable, unless the column's
+			// character set is UTF-8. MAX gives the subquery a row although it reads
+			// none.
 			charset := "SELECT CHARSET(MAX(" + schema.MySQL.Quote(c.Name) + ")) FROM " + table.Quoted(schema.MySQL) + " WHERE FALSE"
 			return serverCast{sql: "IF((" + charset + ") LIKE 'utf8%', CAST(? AS BINARY), NULL)", arg: convertString(table, c, text), placeholders: 1}
 		}
@@ -220,7 +229,7 @@ func convertBits(c schema.Column, v any) any {
 	case uint64:
 		binary.BigEndian.PutUint64(bits, v)
 	case []byte:
-		bits = append(bits, v...)
+		bits = append(bits, v...) // The eight zero bytes in front pad a short value.
 	default:
 		return nil
 	}

@@ -25,6 +25,12 @@ const (
 	errNoParent          = 1452
 )
 
+// Classify returns the properties of an error from MySQL's driver. AT uses them to
+// decide whether the transaction is still usable, and whether it may be retried.
+// StatementOnly means that only the statement has failed. Deadlock means that the
+// transaction may be retried, and Victim that it was ended to break a cycle of
+// waits. ClusterConflict means that another node of a database cluster has committed
+// a conflicting change.
 func (*Dialect) Classify(err error) (class dialect.Class) {
 	if wrap.RefusedByMySQL(err) || errors.Is(err, driver.ErrBadConn) {
 		// The driver returns ErrBadConn only if it has sent nothing.
@@ -40,7 +46,7 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 		return dialect.ClusterConflict | dialect.Deadlock | dialect.Victim
 	}
 	switch sqlerr.MySQLNumber(err) {
-	case 0, errLockTimeout, errLocksFull: // InnoDB may have rolled the transaction back
+	case 0, errLockTimeout, errLocksFull: // 0 is not a server error; after the others, InnoDB may have rolled the transaction back
 		return class
 	case errDeadlock:
 		return class | dialect.Deadlock | dialect.Victim

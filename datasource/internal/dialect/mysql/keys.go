@@ -14,7 +14,9 @@ import (
 
 var _ dialect.KeyFinder = (*Dialect)(nil)
 
-// GeneratedKeys implements dialect.KeyFinder. It relies on InnoDB assigning consecutive keys to a statement whose
+// GeneratedKeys returns the first of the n keys that an INSERT generated, and the
+// step between them. reported is the INSERT's LastInsertId, which in MySQL is the
+// first key. It relies on InnoDB assigning consecutive keys to a statement whose
 // number of rows is known in advance, which holds in every innodb_autoinc_lock_mode.
 func (*Dialect) GeneratedKeys(ctx context.Context, s dialect.Session, reported int64, n int) (first, step int64, err error) {
 	if n == 1 { // with NO_AUTO_VALUE_ON_ZERO, a single row's key may be 0
@@ -31,6 +33,8 @@ func (*Dialect) GeneratedKeys(ctx context.Context, s dialect.Session, reported i
 	return reported, step, err
 }
 
+// GeneratedKey returns the SQL expression for the key of row i of the preceding
+// INSERT, counted from 0.
 func (*Dialect) GeneratedKey(i int) string {
 	if i == 0 {
 		return "LAST_INSERT_ID()"
@@ -38,11 +42,15 @@ func (*Dialect) GeneratedKey(i int) string {
 	return "LAST_INSERT_ID() + " + strconv.Itoa(i) + " * @@auto_increment_increment"
 }
 
+// Interleaves reports whether the keys of an INSERT … SELECT may be interleaved with
+// those of other transactions.
 func (*Dialect) Interleaves(ctx context.Context, s dialect.Session) (bool, error) {
 	mode, err := dialect.QueryText(ctx, s, "SELECT @@innodb_autoinc_lock_mode")
 	return mode == "2", err // mode 2 is "interleaved"
 }
 
+// ZeroIsKey reports whether the session stores an inserted 0 as it is, instead of
+// generating a key.
 func (*Dialect) ZeroIsKey(ctx context.Context, s dialect.Session) (bool, error) {
 	mode, err := sqlMode(ctx, s)
 	return strings.Contains(mode, "NO_AUTO_VALUE_ON_ZERO"), err
@@ -57,7 +65,8 @@ func (*Dialect) Evaluate(expression string) string {
 		"FROM (SELECT CONCAT(" + expression + ") AS v) AS e)"
 }
 
-// Evaluated decodes the hexadecimal text that a column from Evaluate returns.
+// Evaluated decodes the hexadecimal text that a column from Evaluate returns. It
+// returns the value, and an SQL literal that writes the value into column c.
 func (*Dialect) Evaluated(c schema.Column, v any) (value any, literal string, err error) {
 	kind := dialect.Text(v)[0]
 	digits := dialect.Text(v)[1:]

@@ -121,6 +121,7 @@ func (d *Dialect) probeCapabilities(ctx context.Context, s dialect.Session, vers
 	}
 }
 
+// Fingerprint returns a hash that identifies the database independently of its address.
 func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
 	// The host name is included because it is the only difference between a server and a copy of its files.
 	return dialect.Fingerprint{Server: dialect.HashAnswer(ctx, s,
@@ -136,5 +137,5 @@ func (d *Dialect) isOwnDatabase(name string) bool {
 var _ dialect.ProxyDetector = (*Dialect)(nil)
 
 func (*Dialect) ShardingProxy(ctx context.Context, conn *sql.Conn) (string, error) {
-	return shardproxy.Detect(ctx, conn, false)
+	return shardproxy.Detect(ctx, conn, false /* postgres */)
 }

@@ -12,8 +12,9 @@ import (
 // as 0000-00-00 be written back.
 const strictMode = "'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'"
 
-// SessionSetup returns a SET statement that gives the session the character set utf8mb4 and a fixed sql_mode, whatever
-// the DSN says.
+// SessionSetup returns a SET statement for AT's internal sessions. It gives them the
+// character set utf8mb4 and a fixed sql_mode, whatever the DSN says. If synced is
+// true, their reads also wait for the other nodes of a cluster; see probeSync.
 func (d *Dialect) SessionSetup(synced bool) string {
 	const setup = "SET character_set_client = utf8mb4, character_set_connection = utf8mb4, character_set_results = utf8mb4, " +
 		"sql_mode = " + strictMode + ", sql_select_limit = 9223372036854775807, sql_safe_updates = 0"
@@ -28,6 +29,9 @@ func (d *Dialect) SessionSetup(synced bool) string {
 // then skip the row, or report it as dirty.
 func (d *Dialect) probeSync(ctx context.Context, s dialect.Session) {
 	const consistency = "@@group_replication_consistency"
+	// A server accepts only the setting for its own kind of cluster. On Galera, the
+	// bits 7 make reads, updates, deletes and inserts wait. In a replication group,
+	// only the two weakest levels of consistency are replaced.
 	settings := []string{
 		"wsrep_sync_wait = @@wsrep_sync_wait | 7",
 		"group_replication_consistency = IF(" + consistency + " IN ('EVENTUAL', 'BEFORE_ON_PRIMARY_FAILOVER'), " +
@@ -40,7 +44,9 @@ func (d *Dialect) probeSync(ctx context.Context, s dialect.Session) {
 	}
 }
 
-// RowTag returns a checksum of the row's columns, because InnoDB does not expose its row IDs.
+// RowTag returns an SQL expression that stands in for the key of a table without
+// one. It is a checksum of the row's columns, because InnoDB does not expose its row
+// IDs.
 func (d *Dialect) RowTag(table *schema.Table) string {
 	checksums := "''"
 	for _, c := range table.Columns {
@@ -56,8 +62,10 @@ func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 }
 
 // probeIsolation selects READ COMMITTED for AT's internal sessions. At that level, phase two takes no gap locks and
-// sees the current catalogue. A gap lock on undo_log would block the commits of phase one. Side connections need the
-// level too, to distinguish committed rows from uncommitted rows.
+// sees the current catalogue. A gap lock on undo_log would block the commits of
+// phase one. Side connections, on which AT reads outside of the application's
+// transaction, need the level too, to distinguish committed rows from uncommitted
+// rows.
 //
 // The level is left unchanged if the server writes a statement-based binary log, which does not allow READ COMMITTED.
 func (d *Dialect) probeIsolation(ctx context.Context, s dialect.Session) {

@@ -39,7 +39,9 @@ func (d *Dialect) checkRow(table *schema.Table, row image.Row) error {
 	if !hasLongValue {
 		return nil
 	}
-	// The statement can be long, because its text spells out the numbers in JSON documents.
+	// The statement can be long, because its text spells out the numbers in JSON
+	// documents. Measure the INSERT that would undo a DELETE of the row, and leave a
+	// tenth of the packet as a margin.
 	st, err := undo.Inverse(schema.MySQL, table, sqlparse.Delete, []image.Row{row})
 	if len(st.SQL) > d.maxPacket*9/10 {
 		return refuse("the statement for a row", len(st.SQL))

@@ -20,6 +20,9 @@ type undoTable struct {
 	idColumn string
 }
 
+// OpenUndoTable inspects undo_log. It reads the server's packet limit, which bounds
+// the part of an undo record that fits into one row, and looks for an AUTO_INCREMENT
+// column.
 func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect.UndoTable, error) {
 	if err := d.readMaxPacket(ctx, s); err != nil {
 		return nil, fmt.Errorf("ask for the largest packet: %w", err)
@@ -53,6 +56,9 @@ func (d *Dialect) maxPayload() int {
 func (undoTable) Name() string      { return "undo_log" }
 func (t undoTable) MaxContent() int { return t.maxContent }
 
+// Insert returns the INSERT for an undo record. It runs on the application's
+// connection, so it must not generate a key: that would change LAST_INSERT_ID(),
+// which the application may still ask for.
 func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (dialect.Statement, error) {
 	const placeholders = "?, ?, ?, ?, ?, NOW(6), NOW(6))"
 	if t.idColumn == "" {

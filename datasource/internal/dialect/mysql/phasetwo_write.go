@@ -13,6 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
+// Restoration returns the SQL and the hooks that a rollback needs to write rows back
+// on MySQL. EnterUTC and LeaveUTC switch the session's time zone while TIMESTAMP
+// values are written.
 func (d *Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
 		EnterUTC:        "SET @qiao_time_zone = @@time_zone, time_zone = '+00:00'",
@@ -25,7 +28,10 @@ func (d *Dialect) Restoration() dialect.Restoration {
 		BitTypes:        []string{"bit"},
 		TimeTypes:       []string{"date", "time", "datetime", "timestamp"},
 		Zoned:           func(declared string) bool { return strings.HasPrefix(declared, "timestamp") },
-		// Without EnterUTC, the session converts times in the DSN's zone, as the application's sessions do.
+		// This query returns a row if the session's zone differs from the zone that
+		// EnterUTC has saved, now or half a year ago (for daylight saving time). The
+		// saved zone is the DSN's, in which the application's sessions convert
+		// times.
 		LocalZone: `SELECT 1 FROM (SELECT NOW() AS t UNION SELECT NOW() - INTERVAL 6 MONTH) AS seasons
 			WHERE t <> CONVERT_TZ(t, @@time_zone, @qiao_time_zone)`,
 	}

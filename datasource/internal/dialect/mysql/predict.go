@@ -17,8 +17,14 @@ var _ dialect.RowPredictor = (*Dialect)(nil)
 // castsPerQuery limits the number of result columns in one query of resolveCasts.
 const castsPerQuery = 500
 
-// PredictRows implements dialect.RowPredictor. It converts most values itself, and asks the server to convert the
-// values whose syntax or rounding depends on the session.
+// PredictRows replaces each argument in rows with the value that its column will
+// hold after an INSERT. AT needs that for a table without a key, where it cannot
+// read the new rows back. strict is true if the session rejects values that do not
+// fit, instead of adjusting them.
+//
+// It converts most values itself, and asks the server to convert the values whose
+// syntax or rounding depends on the session. A serverCast stands in for each such
+// value until resolveCasts replaces it.
 func (d *Dialect) PredictRows(ctx context.Context, s dialect.Session, table *schema.Table, columns []schema.Column, rows [][]any) (strict bool, err error) {
 	// pending points to the values that the server must compute. Two of the session's settings are read in the same
 	// query.
@@ -85,6 +91,9 @@ func (d *Dialect) resolveCasts(ctx context.Context, s dialect.Session, table *sc
 	return nil
 }
 
+// SelectArgs runs the query of an INSERT … SELECT, and returns its rows as arguments
+// that would write the same values into the given columns. It refuses the statement
+// if a value may have changed on its way to the client.
 func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect.Statement, table *schema.Table, columns []string) ([][]any, error) {
 	refuse := func(obstacle string) error {
 		return sqlparse.Refuse("an INSERT … SELECT into table "+table.Name+" that gives no primary key, with "+obstacle, sqlparse.RemedyValues)
@@ -123,8 +132,10 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 	return rows, nil
 }
 
-// Adjusted implements dialect.RowPredictor. It ignores notes, which only concern rounding and trailing spaces, unless
-// there are so many that the server may have dropped a warning.
+// Adjusted returns the warning with which the last statement reported adjusting a
+// value that did not fit, or "". It ignores notes, which only concern rounding and
+// trailing spaces, unless there are so many that the server may have dropped a
+// warning.
 func (*Dialect) Adjusted(ctx context.Context, s dialect.Session) (string, error) {
 	const keptWarnings = 64         // the smallest default of max_error_count
 	const valuesDeprecated = "1287" // the code of the warning that VALUES() is deprecated

@@ -19,6 +19,7 @@ func sqlMode(ctx context.Context, s dialect.Session) (string, error) {
 	return mode, nil
 }
 
+// QuoteMode returns how the session parses quotes and backslashes.
 func (*Dialect) QuoteMode(ctx context.Context, s dialect.Session) (sqlparse.Mode, error) {
 	mode, err := dialect.QueryText(ctx, s, "SELECT "+sqlparse.SessionMode+" LIMIT 1")
 	if err != nil {
@@ -27,8 +28,9 @@ func (*Dialect) QuoteMode(ctx context.Context, s dialect.Session) (sqlparse.Mode
 	return sqlparse.ModeOf(mode), nil
 }
 
-// SearchPath refuses a session that has switched to another database. Phase two would not find its undo record, and
-// would conclude that the branch changed nothing.
+// SearchPath returns "" if the session uses the data source's database. It refuses a
+// session that has switched to another database. Phase two would not find its undo
+// record, and would conclude that the branch changed nothing.
 func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, error) {
 	name, err := dialect.QueryText(ctx, s, "SELECT DATABASE()")
 	if err != nil {
@@ -42,6 +44,9 @@ func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, er
 		"open a data source for each database, and leave USE out")
 }
 
+// PhantomLevel returns the name of the transaction's isolation level if it allows
+// phantoms: rows that another transaction inserts after a locking read. Otherwise it
+// returns "".
 func (*Dialect) PhantomLevel(ctx context.Context, s dialect.Session, requested sql.IsolationLevel) (string, error) {
 	level := requested.String()
 	if requested == sql.LevelDefault {
@@ -60,6 +65,9 @@ func (*Dialect) PhantomLevel(ctx context.Context, s dialect.Session, requested s
 
 func (*Dialect) ForeignKeysAct(context.Context, dialect.Session) (bool, error) { return true, nil }
 
+// ScriptArgs checks that the connection accepts a text with several statements, by
+// sending one that does nothing. Its first result is always false: the statements of
+// a text do not share their arguments, but use them up in order.
 func (*Dialect) ScriptArgs(ctx context.Context, s dialect.Session, withArgs bool) (bool, error) {
 	query := "DO 0; DO 0"
 	var args []any
@@ -76,8 +84,9 @@ func (*Dialect) ScriptArgs(ctx context.Context, s dialect.Session, withArgs bool
 
 var _ dialect.WriteCounter = (*Dialect)(nil)
 
-// Written reads the session's status counters. The Com_ counters count statements, and the Handler_ counters count
-// rows.
+// Written returns the counts of the session's writes, by which AT notices triggers
+// that are hidden from its user. Of the status counters, the Com_ counters count
+// statements, and the Handler_ counters count rows.
 func (*Dialect) Written(ctx context.Context, s dialect.Session) (sum dialect.Writes, err error) {
 	rows, err := s.Query(ctx, "SHOW SESSION STATUS WHERE Variable_name IN ('Handler_write', 'Handler_update', 'Handler_delete', "+
 		"'Com_insert', 'Com_insert_select', 'Com_replace', 'Com_replace_select', "+

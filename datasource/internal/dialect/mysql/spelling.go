@@ -10,6 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// CanonicalKey returns a key value as column c stores it, and reports whether that
+// is certain without asking the server. Global locks are named after stored values,
+// so the key 1.5 of a DECIMAL(10,2) column must become "1.50". If the result is not
+// certain, the caller uses ConvertKey.
 func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	value := dialect.Plain(given)
 	switch v := value.(type) {
@@ -41,6 +45,8 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 		if labels := convertMembers(c, value); labels != nil {
 			return labels, true
 		}
+		// No member matches. A number may still select members by position, which
+		// only the server can resolve.
 		return value, !numberPattern.MatchString(dialect.Text(value))
 	case "bit":
 		if text, ok := value.(string); ok {
@@ -58,7 +64,9 @@ func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	return value, true
 }
 
-// ConvertKey wraps arguments in CONCAT, so that the server does not derive their types from the expression around them.
+// ConvertKey returns an SQL expression that makes the server convert a key value to
+// the form that column c stores. It wraps arguments in CONCAT, so that the server
+// does not derive their types from the expression around them.
 func (d *Dialect) ConvertKey(c schema.Column, given any, _ int) dialect.Statement {
 	args := []any{dialect.Plain(given)}
 	var expression string

@@ -14,6 +14,8 @@ func (d *Dialect) Parse(query string, mode sqlparse.Mode) (*sqlparse.Statement, 
 	return d.parser.Parse(query, mode)
 }
 
+// CheckSchema refuses a table outside of the data source's database, because global
+// locks do not cover it.
 func (d *Dialect) CheckSchema(schemaName, table string) error {
 	if schemaName == "" || d.isOwnDatabase(schemaName) {
 		return nil
@@ -22,7 +24,10 @@ func (d *Dialect) CheckSchema(schemaName, table string) error {
 		schemaName, table, d.database), "use a data source of that database")
 }
 
-// LastStatementFunction always rejects ROW_COUNT, because AT reads an after image after each change.
+// LastStatementFunction returns an alternative to suggest for an SQL function that
+// reports on the previous statement, or "" if the function may be used. ROW_COUNT
+// never may: after each change AT sends a query of its own, to read the changed
+// rows.
 func (*Dialect) LastStatementFunction(name string, _ bool) string {
 	if name == "row_count" {
 		return "RowsAffected of its result"
@@ -43,7 +48,8 @@ func (d *Dialect) UnionAll(queries []string) string {
 	return "(" + strings.Join(queries, ") UNION ALL (") + ")" + d.NoLimit()
 }
 
-// AnyOf adds FOR UPDATE to each query, because a plain read would see the transaction's snapshot.
+// AnyOf combines queries into one that sees the latest committed rows. It adds FOR
+// UPDATE to each query, because a plain read would see the transaction's snapshot.
 func (d *Dialect) AnyOf(queries []string) string {
 	locking := make([]string, len(queries))
 	for i, query := range queries {
@@ -52,6 +58,8 @@ func (d *Dialect) AnyOf(queries []string) string {
 	return d.UnionAll(locking)
 }
 
+// WhereRefers returns a condition that matches the rows whose foreign key has one of
+// the values, and its arguments.
 func (*Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values [][]any, first int) (string, []any) {
 	return image.WhereKeys(schema.MySQL, dialect.Referrer(parent, key), values, first)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// IsTemporary reports whether a name refers to a temporary table of the session.
 func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName, table string) (bool, error) {
 	rows, err := s.Query(ctx, "SELECT 1 FROM pg_catalog.pg_class WHERE oid = to_regclass($1)::oid AND relpersistence = 't'",
 		d.QuoteTable(schemaName, table))
@@ -19,6 +20,10 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 // setStatement matches SET and RESET in a function's body.
 var setStatement = regexp.MustCompile(`(?i)\b(RE)?SET\s`)
 
+// Function inspects the stored functions that call may refer to, because AT cannot
+// undo changes that a function makes. A property is set if any overload has it. If a
+// body could write only through dynamic SQL (EXECUTE), the function is Dynamic
+// instead of Writes. Such a function may also change session settings (Sets).
 func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
 	f := dialect.Function{Remedy: "if it only reads, declare it STABLE", Sets: call.Name == "set_config"}
 	overloads, err := meta.Functions(ctx, q, schema.PostgreSQL, call.Schema, call.Name)
@@ -36,4 +41,5 @@ func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch,
 
 var _ dialect.ReadOnlyRunner = (*Dialect)(nil)
 
+// ReadOnly returns the statement that forbids writes until the latest savepoint ends.
 func (*Dialect) ReadOnly() string { return "SET LOCAL transaction_read_only = on" }

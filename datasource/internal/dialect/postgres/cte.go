@@ -18,10 +18,23 @@ const (
 	reportColumns = 6
 )
 
-// CTE implements dialect.ImageReturner. It moves the statement into a WITH clause, whose RETURNING columns give the new
-// version of each row. The outer query still sees the snapshot from before the statement, so it can read the old
-// version of each updated row. The old version's xmax identifies the transaction that replaced it, which shows whether
-// it is the right before image.
+// CTE rewrites a statement so that it also returns its images: each changed row as
+// it was before and after the change. AT uses it for statements whose rows no query
+// can find beforehand, such as a MERGE or a WITH clause that writes. tables has one
+// entry for each query of the statement that writes.
+//
+// CTE moves the statement into a WITH clause, whose RETURNING columns give the new
+// version of each row. The outer query still sees the snapshot from before the
+// statement, so it can read the old version of each updated row. The old version's
+// xmax identifies the transaction that replaced it, which shows whether it is the
+// right before image. A single UPDATE becomes roughly:
+//
+//	WITH "qiao:statement" AS (UPDATE stock SET … RETURNING <added columns>)
+//	SELECT m.*, <report> FROM "qiao:statement" AS m LEFT JOIN LATERAL (<old version>) AS b ON true
+//
+// The report is six trailing columns that describe the change; see reportList. The
+// main query, which is the last one, gives the application its rows. Each other
+// query that writes adds its reports with UNION ALL.
 func (*Dialect) CTE(statement *sqlparse.Wrapped, tables []*schema.Table) dialect.CTE {
 	var with []string // the queries of the new WITH clause
 	// selects holds the operands of the outer UNION. The first returns the main query's rows, with an empty report
@@ -128,7 +141,9 @@ func (w writingQuery) addedColumns() []string {
 	case w.Merges:
 		action = "merge_action()"
 	case w.Changes[0].Conflict == sqlparse.Change && !w.table.Partitioned:
-		// for a partitioned table, the caller distinguishes inserts from updates
+		// The statement is an upsert, and a row that it has inserted has xmax 0. For
+		// a partitioned table, the caller distinguishes inserts from updates
+		// instead.
 		action = "CASE WHEN CAST(" + qualifier + ".xmax AS text) = '0' THEN 'INSERT' ELSE 'UPDATE' END"
 	}
 	xmin := "CAST(" + qualifier + ".xmin AS text)"

@@ -11,8 +11,9 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// errWrongOldVersion means that the old row version that a CTE read is not the version that it changed, so the before image is
-// wrong.
+// errWrongOldVersion means that a statement which AT has wrapped in a WITH clause (a
+// CTE), in order to read each row's old version, has read a version other than the
+// one that it changed. The before image would then be wrong.
 var errWrongOldVersion = errors.New("another transaction changed a row at the same time, or the row got another key; try the transaction again")
 
 var _ dialect.SnapshotWriter = (*Dialect)(nil)
@@ -21,6 +22,10 @@ func (*Dialect) SerializationFailure() error {
 	return &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "could not serialize access due to concurrent update"}
 }
 
+// Classify returns the properties of an error from a PostgreSQL driver. AT uses them
+// to decide whether the transaction is still usable, and whether it may be retried.
+// Recoverable means that a rollback to a savepoint repairs the transaction.
+// NotCommitted means that a failed COMMIT has certainly had no effect.
 func (*Dialect) Classify(err error) (class dialect.Class) {
 	if err == nil {
 		return 0
@@ -51,8 +56,9 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 		class |= dialect.Constraint
 	case state == "42501": // insufficient_privilege
 		class |= dialect.Denied
-	// An image's select list depends on the column types, so a changed type can cause any error of class 42 except a
-	// syntax error.
+	// The SQL with which AT reads rows depends on the cached column types. So a
+	// migration that changes a type can cause any error of class 42 except a syntax
+	// error.
 	case strings.HasPrefix(state, "42") && state != "42601", state == "0A000" && strings.Contains(message, "cached plan"):
 		class |= dialect.StaleSchema
 	case errors.Is(err, errWrongOldVersion), strings.Contains(message, "MultiXactId"):

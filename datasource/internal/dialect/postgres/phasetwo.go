@@ -23,6 +23,8 @@ func (*Dialect) SessionSetup(bool) string {
 	CASE WHEN current_setting('transaction_timeout', true) IS NOT NULL THEN set_config('transaction_timeout', '0', false) END`
 }
 
+// Restoration returns the SQL and the hooks that a rollback needs to write rows back
+// on PostgreSQL.
 func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
 		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED",
@@ -34,10 +36,14 @@ func (*Dialect) Restoration() dialect.Restoration {
 		ChangedRows:      changedRows,
 		ColumnSlots:      columnSlots,
 		Zoned:            func(declared string) bool { return strings.Contains(declared, "with time zone") },
-		LocalZone:        "SELECT 1 WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() - INTERVAL '6 months') <> 0",
+		// This query returns a row if the session's zone is not UTC, now or half a
+		// year ago (for daylight saving time).
+		LocalZone: "SELECT 1 WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() - INTERVAL '6 months') <> 0",
 	}
 }
 
+// skipTakenKey returns the clause that makes an INSERT skip a row whose primary key
+// already exists.
 func skipTakenKey(table *schema.Table) string {
 	var key []string
 	for _, name := range table.PrimaryKey {
@@ -46,9 +52,11 @@ func skipTakenKey(table *schema.Table) string {
 	return " ON CONFLICT (" + strings.Join(key, ", ") + ") DO NOTHING"
 }
 
-// recordedName implements Restoration.TableName. If the statement did not name a schema, it takes the schema from the
-// images' table name, which includes it unless it is "public". If neither name has a schema, search_path finds the
-// table, as it does for Java.
+// recordedName returns the schema and name of an undo entry's table. The entry names
+// the table twice: entry is the name from the statement, and images is the name
+// stored with the saved rows. If the statement did not name a schema, recordedName
+// takes it from images, which includes it unless it is "public". If neither name has
+// a schema, search_path finds the table, as it does for Java.
 func recordedName(entry, images string) (schemaName, name string) {
 	schemaName, name, err := sqlparse.TableName(schema.PostgreSQL, entry)
 	if err != nil {
@@ -78,19 +86,23 @@ func changedRows(ctx context.Context, s dialect.Session, schemaName, table strin
 	return dialect.Int(count)
 }
 
-// RowTag returns the row's physical location together with its xmin, because another row may reuse the location of a
-// deleted row.
+// RowTag returns an SQL expression that stands in for the key of a table without
+// one. It is the row's physical location together with its xmin, because another row
+// may reuse the location of a deleted row.
 func (*Dialect) RowTag(*schema.Table) string { return "concat(tableoid, ctid, xmin)" }
 
-// DeleteSome locks the rows before the LIMIT is applied, so that rows which other transactions delete meanwhile do not
-// count toward n. It also matches tableoid, because a ctid is unique only within one partition.
+// DeleteSome returns a statement that deletes at most n of the rows that match
+// where. It locks the rows before the LIMIT is applied, so that rows which other
+// transactions delete meanwhile do not count toward n. It also matches tableoid,
+// because a ctid is unique only within one partition.
 func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 	return fmt.Sprintf(`WITH chosen AS MATERIALIZED (SELECT tableoid AS part, ctid AS place FROM %s WHERE %s LIMIT %d FOR UPDATE)
 		DELETE FROM %[1]s WHERE ctid = ANY (ARRAY(SELECT place FROM chosen)) AND (tableoid, ctid) IN (TABLE chosen)`,
 		table.Quoted(schema.PostgreSQL), where, n)
 }
 
-// columnSlots implements Restoration.ColumnSlots.
+// columnSlots lists, in order, all columns that a table has ever had. A dropped
+// column appears as "".
 func columnSlots(ctx context.Context, s dialect.Session, oid uint32) (names []string, err error) {
 	rows, err := s.Query(ctx, `SELECT CASE WHEN NOT attisdropped THEN attname::text END FROM pg_catalog.pg_attribute
 		WHERE attrelid = $1::text::oid AND attnum > 0 ORDER BY attnum`, fmt.Sprint(oid))

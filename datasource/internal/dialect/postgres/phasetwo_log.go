@@ -32,6 +32,7 @@ func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect
 
 func (t undoTable) Name() string { return t.quotedName }
 
+// MaxContent returns 0, which means that an undo record is never split across rows.
 func (undoTable) MaxContent() int { return 0 }
 
 func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (dialect.Statement, error) {
@@ -50,11 +51,15 @@ func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	if len(keys) == 1 {
 		return "xid = $1::text AND branch_id = $2::bigint AND " + forceCustomPlan, values
 	}
+	// Only RowSet's arguments are used: the text of an array of the XIDs ($1), and
+	// of an array of the branch IDs ($2).
 	_, arrays := image.RowSet(make([]schema.Column, 2), len(keys), 1, func(row, column int) any { return values[2*row+column] })
 	indexed := "xid = ANY ($1::text::text[])"
 	if len(keys) <= 4 { // Only for few keys, because the index is searched for each combination of XID and branch ID.
 		indexed += " AND branch_id = ANY ($2::text::bigint[])"
 	}
+	// A row matches if its XID and its branch ID occur at the same position of the
+	// two arrays.
 	return indexed + " AND " + forceCustomPlan +
 		" AND array_positions($1::text::text[], xid::text) && array_positions($2::text::bigint[], branch_id::bigint)", arrays
 }

@@ -77,6 +77,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	return resourceID, nil
 }
 
+// Fingerprint returns hashes that identify the database independently of its
+// address. Server changes with a restart, and Lineage does not.
 func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
 	return dialect.Fingerprint{
 		// The start time is included because it is the only difference between a server and a copy of its files.
@@ -90,5 +92,5 @@ func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fing
 var _ dialect.ProxyDetector = (*Dialect)(nil)
 
 func (*Dialect) ShardingProxy(ctx context.Context, conn *sql.Conn) (string, error) {
-	return shardproxy.Detect(ctx, conn, true)
+	return shardproxy.Detect(ctx, conn, true /* postgres */)
 }

@@ -10,6 +10,11 @@ import (
 
 var _ dialect.ImageReturner = (*Dialect)(nil)
 
+// RowOrigin returns two columns that AT adds to a statement's RETURNING clause. The
+// first is the OID of the row's table, which shows whether the statement has changed
+// the expected table. The second is the row's xmax, which is "0" unless an upsert
+// has updated the row rather than inserted it. For a partitioned table it is always
+// "0"; see CountUpdated.
 func (d *Dialect) RowOrigin(table *schema.Table, qualifier string) string {
 	qualifier = d.Quote(qualifier)
 	xmax := "CAST(" + qualifier + ".xmax AS text)"
@@ -30,12 +35,16 @@ func tableOID(table *schema.Table, qualifier string) string {
 		table.OID, qualifier, table.OID, oid)
 }
 
+// CountUpdated counts the rows among keys that an upsert has updated rather than
+// inserted. It serves partitioned tables, where RETURNING cannot show xmax.
 func (d *Dialect) CountUpdated(ctx context.Context, s dialect.Session, table *schema.Table, keys [][]any) (int, error) {
 	where, args := d.WhereKeys("", table, keys)
 	rows, err := s.Query(ctx, "SELECT 1 FROM "+table.Quoted(d.ID())+" WHERE CAST(xmax AS text) <> '0' AND "+where, args...)
 	return len(rows), err
 }
 
+// RowVersions locks the rows with the given keys, and returns the physical location
+// of each. That location changes whenever the row is updated.
 func (d *Dialect) RowVersions(ctx context.Context, s dialect.Session, table *schema.Table, keys [][]any) ([][]any, error) {
 	where, args := d.WhereKeys("", table, keys)
 	return s.Query(ctx, "SELECT tableoid::text || ctid::text FROM "+table.Quoted(d.ID())+" WHERE "+where+d.ForUpdate(dialect.LockValues, ""), args...)

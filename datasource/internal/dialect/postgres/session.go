@@ -15,6 +15,12 @@ import (
 
 var _ dialect.SessionSwitcher = (*Dialect)(nil)
 
+// A session's role and settings can change the result of a statement, as with
+// row-level security. So AT stores them in the undo record, and applies them again
+// for the rollback. In this file, a "path" is the JSON array of a session's role,
+// search_path and client_encoding, which the SQL expression meta.PostgresSession
+// returns. The path is "" if these are the same as on AT's internal connections.
+
 // internalSession holds the role and settings of AT's internal connections.
 type internalSession struct {
 	// text is the value of meta.PostgresSession on those connections. settings holds the same values by name.
@@ -54,8 +60,10 @@ func (d *Dialect) Path(session string) string {
 	return session
 }
 
-// Recorded implements dialect.SessionSwitcher. It always returns settings that differ from the data source's defaults.
-// It returns the defaults only where they can affect the rollback, which may run in a process with a different DSN.
+// Recorded returns the settings to store in the undo record for a change of table.
+// It always returns settings that differ from the data source's defaults. It returns
+// the defaults only where they can affect the rollback, which may run in a process
+// with a different DSN.
 func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
 	switch {
 	case path != "":
@@ -66,6 +74,8 @@ func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
 	return nil
 }
 
+// TableSettings reads the session's values of the settings that the table's policies
+// and triggers use. It omits settings that are not set.
 func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *schema.Table) (map[string]string, error) {
 	list := make([]string, len(table.Settings))
 	args := make([]any, len(table.Settings))
@@ -86,8 +96,9 @@ func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *sch
 	return values, nil
 }
 
-// Switch implements dialect.SessionSwitcher. It changes all settings in one query, and relies on the select list being
-// evaluated from left to right.
+// Switch changes the session's settings from the values in from to the values in to,
+// until the transaction ends. It returns the new path. It changes all settings in
+// one query, and relies on the select list being evaluated from left to right.
 func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, from, to map[string]string) (string, error) {
 	valueIn := func(settings map[string]string, name string) any {
 		if v, ok := settings[name]; ok {
@@ -129,9 +140,10 @@ func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, fr
 	return d.Path(dialect.Text(rows[0][len(list)])), nil
 }
 
-// AsOwnRole implements dialect.SessionSwitcher. Thanks to the switch, the application's roles need no privilege on
-// undo_log, which holds rows of all tenants. The INSERT switches back, because deferred triggers run after it and need
-// the application's role.
+// AsOwnRole switches the session to the role of AT's internal connections, for the
+// INSERT of an undo record. The application's roles then need no privilege on
+// undo_log, which holds rows of all tenants. The returned INSERT switches back,
+// because deferred triggers run after it and need the application's role.
 func (d *Dialect) AsOwnRole(ctx context.Context, s dialect.Session, path string, insert dialect.Statement) (dialect.Statement, error) {
 	internalRole := d.internal.settings["role"]
 	if path == "" || !d.internal.canWriteUndoLog || parseSession(path)["role"] == internalRole {

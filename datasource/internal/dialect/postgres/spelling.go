@@ -12,6 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// CanonicalKey returns a key value as column c stores it, and reports whether that
+// is certain without asking the server. Global locks are named after stored values,
+// so the key 1.5 of a numeric(10,2) column must become "1.50". If the result is not
+// certain, the caller uses ConvertKey.
 func (*Dialect) CanonicalKey(c schema.Column, given any) (any, bool) {
 	value := dialect.Plain(given)
 	length, scale := dialect.TypeSizes(c.Cast)
@@ -54,7 +58,9 @@ func isSentAsText(given, plain any) bool {
 	return driver.IsValue(plain) && !isTime
 }
 
-// ConvertKey implements dialect.KeySpeller. It passes the argument on with its original Go type, because pgx chooses
+// ConvertKey returns an SQL expression that makes the server convert a key value to
+// the form that column c stores. first is the number of its placeholder. Except for
+// an int64, it passes the argument on with its original Go type, because pgx chooses
 // the encoding of a time.Duration or a net.IP by that type.
 func (d *Dialect) ConvertKey(c schema.Column, given any, first int) dialect.Statement {
 	if _, isInteger := given.(int64); isInteger {

@@ -15,6 +15,10 @@ func (*Dialect) Parse(query string, _ sqlparse.Mode) (*sqlparse.Statement, error
 	return sqlparse.Parse(schema.PostgreSQL, query)
 }
 
+// LastStatementFunction returns an alternative to suggest for an SQL function that
+// reports on the previous statement, or "" if the function may be used. If
+// afterUndoRecord is true, that statement may be AT's INSERT into undo_log, and
+// lastval would return its ID.
 func (*Dialect) LastStatementFunction(name string, afterUndoRecord bool) string {
 	if name == "lastval" && afterUndoRecord {
 		return "RETURNING, or currval"
@@ -42,12 +46,15 @@ func (*Dialect) UnionAll(queries []string) string {
 	return "SELECT * FROM (" + strings.Join(queries, ") AS part UNION ALL SELECT * FROM (") + ") AS part"
 }
 
-// AnyOf combines the queries without taking locks. Pgpool-II sends the result to the primary, because pg_is_in_recovery
-// is a volatile function.
+// AnyOf combines queries that each select a number, without taking locks. The result
+// contains -1 if the query has run on a replica. Pgpool-II sends the query to the
+// primary, because pg_is_in_recovery is a volatile function.
 func (d *Dialect) AnyOf(queries []string) string {
 	return d.UnionAll(queries) + " UNION ALL SELECT -1 WHERE pg_catalog.pg_is_in_recovery()"
 }
 
+// WhereRefers returns a condition that matches the rows whose foreign key has one of
+// the values, and its arguments.
 func (*Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values [][]any, first int) (string, []any) {
 	return image.WhereKeys(schema.PostgreSQL, dialect.Referrer(parent, key), values, first)
 }

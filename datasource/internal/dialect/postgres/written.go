@@ -22,6 +22,11 @@ const writtenTablesQuery = `SELECT t.object_names[1], t.object_names[2], root.ob
 
 var _ dialect.TableWriteCounter = (*Dialect)(nil)
 
+// WrittenTables returns the counts of written rows for each table that the
+// transaction has locked for writing. AT compares the counts before and after a
+// statement, to notice a new foreign key or trigger that the transaction's snapshot
+// hides. Root is the partitioned table to which a partition belongs, and otherwise
+// the table itself.
 func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[dialect.WrittenTable]dialect.Writes, error) {
 	rows, err := s.Query(ctx, writtenTablesQuery)
 	if err != nil {

@@ -25,7 +25,10 @@ func (*Dialect) GeneratedKeys(_ context.Context, _ dialect.Session, reported int
 func (*Dialect) Interleaves(context.Context, dialect.Session) (bool, error) { return false, nil }
 func (*Dialect) ZeroIsKey(context.Context, dialect.Session) (bool, error)   { return true, nil }
 func (*Dialect) LastInsertID() string                                       { return "SELECT last_insert_rowid()" }
-func (*Dialect) Evaluate(expression string) string                          { return "(" + expression + ")" }
+
+// Evaluate returns the SQL for a result column that computes an expression.
+// Evaluated decodes that column.
+func (*Dialect) Evaluate(expression string) string { return "(" + expression + ")" }
 
 // Evaluated returns v unchanged, together with a SQL literal for it. Text is written in hexadecimal, so that it needs
 // no escaping.

@@ -17,8 +17,10 @@ func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{DeferConstraints: "PRAGMA defer_foreign_keys = 1"}
 }
 
-// RowTag returns an expression that selects the table's row ID. SQLite has three names for the row ID, and a column of
-// the same name hides each. RowTag picks a name that is not hidden, or returns "NULL" if all three are.
+// RowTag returns an expression that stands in for the key of a table without one:
+// the row ID. SQLite has three names for the row ID, and a column of the same name
+// hides each. RowTag picks a name that is not hidden, or returns "NULL" if all three
+// are.
 func (*Dialect) RowTag(table *schema.Table) string {
 	id := "NULL"
 	for _, name := range []string{"oid", "_rowid_", "rowid"} {
@@ -29,6 +31,9 @@ func (*Dialect) RowTag(table *schema.Table) string {
 	return id
 }
 
+// DeleteSome returns a statement that deletes at most n of the rows that match
+// where. For example: DELETE FROM t WHERE rowid IN (SELECT rowid FROM t WHERE …
+// LIMIT n).
 func (d *Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 	id := d.RowTag(table)
 	return fmt.Sprintf("DELETE FROM %s WHERE %s IN (SELECT %[2]s FROM %[1]s WHERE %[3]s LIMIT %[4]d)", table.Quoted(schema.SQLite), id, where, n)

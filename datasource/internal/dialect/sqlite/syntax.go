@@ -14,6 +14,9 @@ func (*Dialect) Parse(query string, _ sqlparse.Mode) (*sqlparse.Statement, error
 	return sqlparse.Parse(schema.SQLite, query)
 }
 
+// LastStatementFunction returns an alternative to suggest for an SQL function that
+// reports on earlier statements, or "" if the function may be used. If
+// afterUndoRecord is true, the last statement may be AT's INSERT into undo_log.
 func (*Dialect) LastStatementFunction(name string, afterUndoRecord bool) string {
 	if afterUndoRecord && (name == "changes" || name == "total_changes") {
 		return "RowsAffected of its result"

@@ -14,6 +14,21 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// A statement's answer is its row count, its rows or its error. The answer may
+// depend on a row that another global transaction, the holder, has changed and may
+// still roll back. For example, an INSERT fails with a duplicate key on a row that
+// the holder has inserted. A dependency lists such rows of one table, and says
+// whether the answer depends only on their existence or also on their content.
+//
+// This file checks one dependency. It asks the coordinator whether the rows have a
+// holder, and waits if they do. The answer is then "proven" if the rows have had
+// only committed values since the statement saw them. Without that proof, the rows
+// are read again (a recheck). If the answer would now be different, the statement
+// runs again where it can.
+//
+// A decisionWait holds the coordinator's latest response. Its obstacle is nil if the
+// rows are free, and is otherwise the lock conflict or the request's error.
+
 const (
 	// maxLateRechecks limits how often rows are read again after the deadline. A recheck happens when the rows are
 	// free, but the coordinator cannot prove that the statement saw committed values.
@@ -78,6 +93,8 @@ func (w *decisionWait) needsConfirmingRead() bool {
 // It returns nil if the answer stands, and retry.Outdated or an *Undecided if the statement must run again. Any other
 // error fails the statement.
 func (a *Checker) check(ctx context.Context, d *dependency, mode rerunMode) error {
+	// An earlier attempt may already have settled this same answer. reason is nil if
+	// that attempt proved it.
 	if len(a.accepted) > 0 {
 		id := d.identity()
 		if reason, ok := a.accepted[id]; ok {
@@ -169,7 +186,9 @@ func (a *Checker) runAgain(w *decisionWait, mode rerunMode) error {
 
 // resolveWithoutRerun decides the outcome for a statement that cannot run again, and whose answer a recheck has not
 // confirmed. It fails the statement if the answer is known to be wrong. An answer that is merely unproven gets a
-// warning, or is left to warnOrFail.
+// warning, or is left to warnOrFail. An unknown result is accepted silently if there
+// was no sign of a holder, and so is an answer from a snapshot without uncommitted
+// changes.
 func (a *Checker) resolveWithoutRerun(ctx context.Context, w *decisionWait, result recheckResult, waited bool) error {
 	metHolder := waited || !w.cleanSince.IsZero()
 	switch {
@@ -192,6 +211,8 @@ func (a *Checker) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 	if !a.conn.UsesSnapshot(ctx) || !w.read.seesUndoLog() {
 		return false
 	}
+	// f lists the rows that other global transactions have changed according to
+	// their undo records.
 	f := w.footprintOf(a.conn.Source.UndoLog.Others(ctx, w.step.Session, a.state.Scope().XID))
 	if !f.known || overlap(&w.locks, &f.existenceChanged) {
 		return false
@@ -208,6 +229,8 @@ func (a *Checker) locksKeptRowsStable(ctx context.Context, d *dependency, mode r
 	if !caps.RowLocks { // the transaction has locked the whole database
 		return true
 	}
+	// InnoDB (ScanLocks) keeps a duplicate row locked. It keeps other unmatched rows
+	// locked only at levels that lock gaps.
 	return caps.ScanLocks && (d.aspect == existence || a.conn.LocksGaps(ctx))
 }
 
@@ -219,20 +242,22 @@ func (a *Checker) locksKeptRowsStable(ctx context.Context, d *dependency, mode r
 func (a *Checker) await(ctx context.Context, w *decisionWait, mode rerunMode) error {
 	caps := w.step.Session.Caps
 	limit := a.timeLeft(w.dependency)
+	// w.await takes the limit for the whole wait, and the limit that applies once
+	// the holder is rolling back.
 	switch {
 	case mode == rerunAfterEnd:
-		return w.await(ctx, limit, limit, true)
+		return w.await(ctx, limit, limit, true /* idle */)
 	case w.read.aborted(), w.step.Unlocked:
 		// An aborted transaction has released its locks, and an unlocked query has taken none.
-		return w.await(ctx, limit, limit, false)
+		return w.await(ctx, limit, limit, false /* idle */)
 	case caps.ErrorAborts: // PostgreSQL locks an unmatched row only if the statement had to wait for it
-		return w.await(ctx, limit, rollbackWait, false)
+		return w.await(ctx, limit, rollbackWait, false /* idle */)
 	case !caps.RowLocks: // the transaction has locked the whole database
 		limit = 0
 	case w.aspect == content:
 		limit = min(limit, a.conn.Source.HoldWait)
 	}
-	return w.await(ctx, limit, 0, false)
+	return w.await(ctx, limit, 0, false /* idle */)
 }
 
 // timeLeft returns how long the statement may still wait for holders. It is zero for a statement with NOWAIT.
@@ -253,7 +278,7 @@ func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seenAt t
 		return a.warnOrFail(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
 	}
 	return &Undecided{Wait: func() error {
-		err := w.await(ctx, limit, limit, true)
+		err := w.await(ctx, limit, limit, true /* idle */)
 		if w.obstacle != nil || w.isCleanSince(seenAt) {
 			a.accept(w.dependency, w.obstacle)
 		}
@@ -288,8 +313,8 @@ func (a *Checker) wrongAnswerError(w *decisionWait, conflict *rm.LockConflict) e
 // warnOrFail handles an answer that is unproven because of another transaction or a fault, so that a retry could
 // succeed. By default it reports a warning and lets the answer stand. If reason is nil, it does nothing.
 //
-// Under DecidedAnswers the statement fails instead, except when the rows cannot be read again, which could happen on
-// every retry.
+// With the setting DecidedAnswers, the statement fails instead. The exception is
+// that the rows cannot be read again, which could happen on every retry.
 //
 // The statement also fails if its wait was shortened for the caller's timeout. A short timeout therefore never
 // increases the number of unproven answers.
@@ -305,7 +330,8 @@ func (a *Checker) warnOrFail(ctx context.Context, d *dependency, reason error) e
 		"roll the local transaction back, and run it again: %w", d.target.Table.Name, reason)
 }
 
-// warn reports a hazard for an answer that stands without a proof, unless reason is nil. It always returns nil.
+// warn reports a hazard (a sign that the transaction may not be atomic) for an
+// answer that stands without a proof, unless reason is nil. It always returns nil.
 func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
 	if reason == nil {
 		return nil

@@ -7,8 +7,15 @@
 // asks the coordinator about the rows that the statement names by key, waits for the transaction that holds their
 // global locks (the holder), and has the statement run again if its answer is outdated.
 //
-// [Query] does the same for the results of plain queries under preset 2. See "Answers" and "Committed reads" in
+// [Query] does the same for the results of plain queries under preset 2, the SDK's
+// default safety checks. See "Answers" and "Committed reads" in
 // datasource/at/DESIGN.md.
+//
+// The rows of one table on which an answer depends are called a dependency. An
+// answer is proven if the coordinator reports that these rows have had only
+// committed values since the statement saw them. A local transaction is restartable
+// while the application has seen no result from it, so that AT can roll it back and
+// begin it again unnoticed.
 package answer
 
 import (
@@ -119,9 +126,17 @@ func (a *Checker) CheckStatement(ctx context.Context, s *strategy.Step, statemen
 	if len(deps) == 0 {
 		return statementErr
 	}
+	// Record the statement's error first, because the check must know whether the
+	// transaction is still usable. From here on, Changed means that rows may really
+	// have been written, and not only that the statement has run.
 	a.tx.Fail(statementErr, s.Changed)
 	s.Changed = len(s.Changes()) > 0 || (statementErr == nil && mayWriteUnrecorded(s))
 
+	// Choose how the statement can run again if its answer is outdated:
+	//
+	//   - An autocommit statement that has written nothing ends its transaction now, and waits without locks.
+	//   - A restartable transaction is rolled back, and begins again after the wait.
+	//   - Otherwise a statement without effects runs again in place, if it would see current rows.
 	mode := rerunNever
 	switch {
 	case s.Statement.ChangesSession: // a rollback would not undo that change
@@ -154,8 +169,9 @@ func mayWriteUnrecorded(s *strategy.Step) bool {
 	return s.Strategy == plan.Direct && plan.Writes(s.Statement)
 }
 
-// CheckSegment checks the answers of a segment's statements, like CheckStatement. It first merges their dependencies by
-// table, so that usually one request to the coordinator proves all answers.
+// CheckSegment is like CheckStatement for a segment: consecutive statements of a
+// batch that were sent together. It first merges their dependencies by table, so
+// that usually one request to the coordinator proves all answers.
 func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, segmentErr error) error {
 	var deps []*dependency
 	for _, s := range steps {
@@ -164,7 +180,7 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, segm
 	if len(deps) == 0 {
 		return segmentErr
 	}
-	a.tx.Fail(segmentErr, true)
+	a.tx.Fail(segmentErr, true /* changed */)
 	mode := rerunNever
 	if steps[0].Savepoint != nil || a.state.Restartable() {
 		mode = rerunWithSegment
@@ -180,6 +196,8 @@ func (a *Checker) CheckSegment(ctx context.Context, steps []*strategy.Step, segm
 		if w.isCleanSince(a.seenSince(ctx, merged, mode)) {
 			continue
 		}
+		// The rows are free, but the coordinator cannot say since when. If only
+		// their existence matters, a second read with the same result is enough.
 		if w.needsConfirmingRead() && merged.aspect == existence && segmentErr == nil {
 			result, err := merged.recheck(ctx, w.read)
 			if err != nil {

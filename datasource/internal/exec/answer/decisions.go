@@ -22,6 +22,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// A statement's answer (its row count, rows or error) may depend on rows that
+// another global transaction, their holder, has changed and may still roll back. A
+// dependency lists those rows for one table. Its aspect says whether the answer
+// depends only on their existence, as after a duplicate key error, or also on their
+// content. This file asks the coordinator about such rows, and waits for their
+// holders.
+
 // minRequestTimeout is the minimum timeout of a request to the coordinator. It applies even after the statement has used
 // up its wait.
 const minRequestTimeout = time.Second
@@ -36,7 +43,9 @@ type decisionWait struct {
 	deadline    time.Time
 	// locks holds the global lock keys of the rows being waited for.
 	locks image.Locks
-	// lockGroup is the lock group whose holders are ignored. It is valid only if sharesLocks is true.
+	// A lock group is a set of transactions that may subtract from (debit) the same
+	// counter columns under a shared lock. lockGroup is the group whose holders are
+	// ignored. It is valid only if sharesLocks is true.
 	lockGroup   string
 	sharesLocks bool
 	// cursor comes from the coordinator's first response, and makes later requests ignore newer transactions. It stays
@@ -70,7 +79,9 @@ func (a *Checker) askCoordinator(ctx context.Context, d *dependency, read reader
 		return w, nil
 	}
 	if s := d.step; s.Threshold() && s.Locks.CoordinatorShares(ctx) {
-		// Ignore pending debits, because the rollback of a debit cannot make a threshold update match.
+		// A threshold update tests whether a counter has reached a bound, as in
+		// WHERE n <= 0. Ignore pending debits, because their rollback cannot make
+		// such an update match.
 		w.lockGroup = counter.Group(d.target.Table)
 		w.sharesLocks = true
 		w.locks = s.Journal.WithoutOwn(w.locks)
@@ -113,7 +124,7 @@ func (w *decisionWait) ask(ctx context.Context) {
 	w.cursor = cmp.Or(w.cursor, decided.Cursor)
 	w.cleanSince = time.Time{}
 	if decided.CleanFor > 0 {
-		w.cleanSince = time.Now().Add(-min(decided.CleanFor, 24*time.Hour))
+		w.cleanSince = time.Now().Add(-min(decided.CleanFor, 24*time.Hour)) // CleanFor may be centuries.
 	}
 }
 
@@ -182,6 +193,8 @@ func (w *decisionWait) await(ctx context.Context, limit, rollbackLimit time.Dura
 	began := time.Now()
 	end := began.Add(allowed)
 	waiter := poolwatch.Waiter{XID: w.step.State.Scope().XID, Optional: true}
+	// Tell the connection pool about the wait. It may lend an idle connection to
+	// others until Unpark.
 	waitCtx, pause := rowlock.StartPause(ctx, w.step.Session, waiter, w.locks.String(), idle)
 	w.waited = true
 

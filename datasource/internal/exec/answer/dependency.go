@@ -14,19 +14,25 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// dependency describes rows of one table that a statement names by key, but has skipped, not matched or failed on. The
-// statement's answer depends on these rows. They are unchanged, however, so the branch's registration will not check
-// their global locks.
+// dependency describes rows of one table that a statement names by key, but has
+// skipped, not matched or failed on. The statement's answer (its row count, rows or
+// error) depends on these rows. They are unchanged, however, so the branch's
+// registration will not check their global locks. Another global transaction may
+// have changed them and may still roll back, so the Checker asks the coordinator
+// about them.
 //
 // For example, UPDATE stock SET n = n - 1 WHERE id = 7 AND n > 0 depends on row 7 if it reports 0 affected rows.
 type dependency struct {
+	// step is the planned and executed statement, and target is one of the tables
+	// that it uses.
 	step   *strategy.Step
 	target plan.Target
 	// names lists the primary keys and unique values by which the statement names the rows. This package calls each of
 	// them a "name".
 	names  []plan.Conflict
 	aspect aspect
-	// selection is the SELECT that missed the rows under LockReads, or nil.
+	// selection is the SELECT that missed the rows, if the statement is a query that
+	// locks the rows it reads (LockReads). Otherwise it is nil.
 	selection *strategy.Selection
 	// foundRows counts the rows of the target that the statement has changed or returned.
 	foundRows int
@@ -52,6 +58,8 @@ const (
 func dependencies(ctx context.Context, s *strategy.Step, err error) (deps []*dependency) {
 	switch {
 	case s.Statement.Lock.Wait == sqlparse.SkipLocked, s.Strategy == plan.CheckThenRun:
+		// SKIP LOCKED asks not to wait for other transactions. CheckThenRun is work
+		// outside of global transactions, whose COMMIT checks the global locks.
 		return nil
 	case err != nil && !dependsOnRows(s.Session.Dialect, err):
 		return nil
@@ -59,7 +67,7 @@ func dependencies(ctx context.Context, s *strategy.Step, err error) (deps []*dep
 		for _, t := range s.Targets {
 			deps = append(deps, failureDependencies(s, t, err)...)
 		}
-	case s.Strategy == plan.Direct || s.Strategy == "":
+	case s.Strategy == plan.Direct || s.Strategy == "": // The statement needed no images, so only its queries matter.
 		for _, sel := range s.Selections {
 			deps = append(deps, missedRowDependencies(ctx, sel)...)
 		}
@@ -89,7 +97,7 @@ func missedRowDependencies(ctx context.Context, sel *strategy.Selection) []*depe
 func newDependency(s *strategy.Step, on aspect, t plan.Target, names []plan.Conflict) *dependency {
 	d := &dependency{step: s, target: t, names: names, aspect: on}
 	if len(s.Targets) == 1 {
-		d.existingKeys = s.Met
+		d.existingKeys = s.Met // the existing rows that the statement has come across
 	}
 	return d
 }
@@ -117,6 +125,9 @@ func dependsOnRows(d dialect.Dialect, err error) bool {
 // than that.
 func unchangedRowDependencies(s *strategy.Step, t plan.Target, found int) []*dependency {
 	st := t.Statement
+	// listed.Conflict says how an INSERT treats a duplicate key: it fails (0), or it
+	// replaces, skips or changes the row. In the first two cases, a successful
+	// INSERT has written every row.
 	listed := s.Listed(t)
 	insertsAll := st.Kind == sqlparse.Insert && (listed.Conflict == 0 || listed.Conflict == sqlparse.Replace)
 	if insertsAll {
@@ -164,6 +175,9 @@ func failureDependencies(s *strategy.Step, t plan.Target, err error) (deps []*de
 	}
 	st := t.Statement
 	duplicate := sqlerr.Duplicate(err)
+	// An UPDATE, a DELETE or an upsert may have failed because of the content of its
+	// rows. A duplicate key error also depends on the existence of the rows that
+	// have the values which the statement writes.
 	switch {
 	case st.Kind != sqlparse.Insert:
 		add(content, s.Names(t))

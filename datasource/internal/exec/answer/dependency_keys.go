@@ -16,6 +16,15 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
+// A dependency lists rows that a statement has identified but not changed, and on
+// which its result depends. An example is row 7 after UPDATE stock SET n = 0 WHERE
+// id = 7 AND n > 0 has matched nothing. Each primary key or unique value by which
+// the statement identifies such a row is a "name" (plan.Conflict). The result
+// depends either on the rows' existence or also on their content.
+//
+// This file converts the names to the keys of global locks, so that the coordinator
+// can be asked whether another transaction holds the rows.
+
 // lockKeys returns the global locks that another transaction would hold if it had changed the dependency's rows. It
 // omits the locks of the local transaction's own changes, because the registration checks them.
 func (d *dependency) lockKeys(ctx context.Context, read reader) (image.Locks, error) {
@@ -98,7 +107,7 @@ func (d *dependency) search(ctx context.Context, read reader, names []plan.Confl
 		if err != nil {
 			return found, nil, err
 		}
-		rows, err := s.Reader.Decode(table, columns, values, 1)
+		rows, err := s.Reader.Decode(table, columns, values, 1 /* offset */)
 		if err != nil {
 			return found, nil, err
 		}
@@ -123,7 +132,7 @@ func (d *dependency) storedNames(ctx context.Context, read reader) ([]image.Row,
 	for i, name := range d.names {
 		rows[i] = make(image.Row, len(name.Columns))
 		for j, u := range name.Columns {
-			c, _ := d.target.Table.Column(u.Name + u.Folds)
+			c, _ := d.target.Table.Column(u.Name + u.Folds) // Only one is set. Folds is the column of an index on lower(column) or upper(column).
 			value, certain, err := plan.StoredKey(d.step.Session.Dialect, c, name.Values[j])
 			if !certain {
 				value = name.Values[j]

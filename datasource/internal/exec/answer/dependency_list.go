@@ -14,8 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// A statement may name thousands of rows, as in "WHERE code IN (…)". One SELECT for each row would cost far more than
-// the statement itself, so this file finds their primary keys with a few queries.
+// A statement's result may depend on rows that it identifies by unique values but
+// does not change. Each such value is called a "name". To ask the coordinator about
+// these rows, AT needs their primary keys.
+//
+// A statement may name thousands of rows, as in "WHERE code IN (…)". One SELECT for
+// each row would cost far more than the statement itself, so this file finds their
+// primary keys with a few queries.
 
 // valuesPerList bounds the values in one query, far below the servers' limit of 65,535 arguments.
 const valuesPerList = 5000
@@ -23,7 +28,10 @@ const valuesPerList = 5000
 // errCannotList means that the names cannot be looked up as a list, so the rows must be searched for one by one.
 var errCannotList = errors.New("the names do not form a list")
 
-// findListed returns the primary keys of the rows that have the names. stored holds the result of storedNames.
+// findListed returns the primary keys of the rows that have the names in d. stored
+// holds each name's values as the database stores them, or nil if no row can have
+// the name. It returns errCannotList if the names are too few to need a list, or do
+// not suit one.
 func (d *dependency) findListed(ctx context.Context, read reader, stored []image.Row) (image.Image, error) {
 	table := d.target.Table
 	session := d.step.Session
@@ -34,8 +42,9 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 	}
 	runQuery := read.query
 	if read.lockingClause(ctx) != "" {
-		// The optimizer may scan the table for a long list, and a locking read would then lock all of it. Read without
-		// locks on a side connection instead.
+		// The optimizer may scan the table for a long list, and a locking read would
+		// then lock all of it. Read without locks on a side connection instead,
+		// which is one of AT's own. That connection may have another time zone.
 		if slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return name.DependsOnTimeZone(table) }) {
 			return image.Image{}, errCannotList
 		}
@@ -57,7 +66,7 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 		if err != nil {
 			return found, err
 		}
-		rows, err := d.step.Reader.Decode(table, columns, resultRows, 0)
+		rows, err := d.step.Reader.Decode(table, columns, resultRows, 0 /* offset */)
 		if err != nil {
 			return found, err
 		}
@@ -68,7 +77,8 @@ func (d *dependency) findListed(ctx context.Context, read reader, stored []image
 
 // asList converts the names to arguments for image.WhereListed. It returns their values, and a copy of the table whose
 // primary key is the names' unique index. It returns no values unless all names belong to the same index, and that
-// index is on plain, whole columns.
+// index is on plain, whole columns. At least one name must be a unique value other
+// than the primary key.
 func (d *dependency) asList(stored []image.Row) (index *schema.Table, values [][]any) {
 	first := slices.IndexFunc(d.names, func(name plan.Conflict) bool { return !name.Primary })
 	columns := d.names[first].Columns

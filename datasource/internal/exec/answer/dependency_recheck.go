@@ -12,6 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A statement's answer (its row count, rows or error) may depend on rows that it
+// identifies by key but does not change. A dependency lists those rows, and says
+// whether the answer depends only on their existence or also on their content. If
+// another global transaction may have rolled these rows back since the statement
+// ran, a recheck reads them again, to see whether the answer still holds.
+
 // recheckResult is the result of a recheck: whether the statement would give the same answer on the current rows.
 type recheckResult uint8
 
@@ -44,6 +50,8 @@ func (d *dependency) recheck(ctx context.Context, read reader) (recheckResult, e
 	s := d.step
 	st := d.step.Statement
 	if d.selection != nil && d.selection.Repeatable() {
+		// The statement is a query that missed some rows. Its answer holds if it
+		// finds no more rows now.
 		again := *d.selection
 		err := again.Find(ctx, func(query dialect.Statement) ([][]any, error) { return read.query(ctx, query) })
 		return recheckResultOf(len(again.Rows[0].Rows) <= d.foundRows, err)

@@ -12,6 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A dependency lists rows that a statement identifies by key, and on which its
+// result depends. To wait for the global locks of those rows, AT converts each key
+// to the form that its column would store. This file detects conversions that lose
+// information, and so lead to the wrong row.
+
 var (
 	// plainNumber matches a number with a fraction and without an exponent, such as 1.499.
 	plainNumber = regexp.MustCompile(`^-?\d+\.\d+$`)
@@ -23,8 +28,10 @@ var (
 
 // namesOtherRow reports whether converting a key from a WHERE clause has rounded or truncated it, so that the stored
 // value names a different row. For example, an INSERT would store 1.499 as 1.50. But WHERE k = 1.499 does not match the
-// row 1.50, and must not wait for it.
+// row 1.50, and must not wait for it. given is the statement's value, and stored is
+// the converted value.
 func (d *dependency) namesOtherRow(c schema.Column, given, stored any) bool {
+	// Values that are written, rather than compared, really are rounded.
 	if d.aspect == existence || d.target.Statement.Kind == sqlparse.Insert {
 		return false
 	}
@@ -51,9 +58,9 @@ func (d *dependency) namesOtherRow(c schema.Column, given, stored any) bool {
 		return givenLength > utf8.RuneCountInString(stored)
 	case []byte:
 		return strings.HasPrefix(c.DatabaseType, "binary") && len(text) != len(stored)
-	case image.Date: // PostgreSQL ignores the time, but MySQL compares it
+	case image.Date: // PostgreSQL ignores the time, but MySQL (ScanLocks) compares it
 		return d.step.Session.Caps.ScanLocks && strings.ContainsAny(timeOfDay.FindString(text), "123456789")
-	case image.DateTime, image.Time, image.Timestamp, image.Moment:
+	case image.DateTime, image.Time, image.Timestamp, image.Moment: // MySQL compares more digits than the column keeps
 		digits, _ := dialect.TypeSizes(c.DatabaseType)
 		fraction := partOfSecond.FindStringSubmatch(text)
 		return d.step.Session.Caps.ScanLocks && fraction != nil && len(fraction[1]) > digits

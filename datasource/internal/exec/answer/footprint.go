@@ -10,8 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// footprint summarizes the changes that other transactions have made to one table. It is built from their undo records,
-// which may also come from Java clients.
+// footprint summarizes the changes that other global transactions have made to one
+// table. It is built from their undo records, which may also come from Java clients.
+//
+// It separates two kinds of change, because some results depend only on whether a
+// row exists. For example, a duplicate key error stays correct if another
+// transaction rolls back a mere update of that row.
 type footprint struct {
 	// existenceChanged holds the locks of rows that were inserted, deleted or given new unique values, and the locks of
 	// these unique values. updated holds the locks of all other changed rows.
@@ -20,8 +24,9 @@ type footprint struct {
 	known bool
 }
 
-// footprintOf builds the footprint of undo records on the dependency's table. Its parameters are the results of a call
-// that reads undo records, such as Session.UndoRecords.
+// footprintOf builds the footprint of undo records on the table of d, which
+// describes the rows that a statement's result depends on. Its parameters are the
+// results of a call that reads undo records, such as Session.UndoRecords.
 func (d *dependency) footprintOf(records []*undolog.Stored, complete bool, err error) footprint {
 	table := d.target.Table
 	none := d.step.Session.Source.EmptyLocks

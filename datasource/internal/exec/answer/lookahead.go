@@ -11,9 +11,14 @@ import (
 // maxLooks limits how often LookAhead reads a statement's rows while their values keep being rolled back.
 const maxLooks = 8
 
-// LookAhead waits for the holders of rows that a statement names but is not expected to match. Call it before a
-// statement that will queue for its rows while its transaction holds the database locks of earlier statements. The
-// callback look reads the rows that the statement would match, without locks, and returns their number.
+// LookAhead waits for the holders of rows that a statement identifies by key but is
+// not expected to match. A holder is a global transaction that has a row's global
+// lock. For example, UPDATE stock SET n = n - 1 WHERE id = 7 AND n > 0 does not
+// match row 7 while a holder has set n to 0.
+//
+// Call it before a statement that will queue for its rows while its transaction
+// holds the database locks of earlier statements. The callback look reads the rows
+// that the statement would match, without locks, and returns their number.
 //
 // The statement reserves only the matching rows. But it may lock the unmatched ones in the database too, and so block
 // their holders' rollbacks. InnoDB locks every row that a statement examines and rejects, and PostgreSQL locks a row
@@ -38,6 +43,8 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 				return err
 			}
 			if w != nil {
+				// Look again if the rows may have been rolled back since this look,
+				// or after the first wait.
 				rolledBack := !w.cleanSince.IsZero() && !w.isCleanSince(lookedAt)
 				waitedAtFirstLook := w.waited && n == 1
 				lookAgain = lookAgain || rolledBack || waitedAtFirstLook
@@ -56,6 +63,8 @@ func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.T
 	if len(expected) == 0 {
 		return nil, nil
 	}
+	// On InnoDB, the reads below need a side connection (one of AT's own), and none
+	// is available at present.
 	if a.conn.Caps.ScanLocks && a.conn.Source.Side.Suspended() {
 		return nil, nil
 	}
@@ -65,7 +74,7 @@ func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.T
 		if err := a.conn.Flush(ctx); err != nil {
 			return nil, err
 		}
-		if a.conn.UsesSnapshot(ctx) {
+		if a.conn.UsesSnapshot(ctx) { // Another look would see the same snapshot.
 			return nil, nil
 		}
 	}
@@ -76,7 +85,7 @@ func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.T
 	}
 	if w.holder() != nil {
 		limit := a.timeLeft(w.dependency)
-		if err := w.await(ctx, limit, limit, false); err != nil {
+		if err := w.await(ctx, limit, limit, false /* idle */); err != nil {
 			return nil, err
 		}
 	}

@@ -25,13 +25,20 @@ import (
 // run. Without a reservation, it might never get a clean result from a row that writers pass from one to the next.
 const maxDirtyRuns = 3
 
-// Query runs a plain query so that it returns only committed values, without locking its rows. This is the guarantee of
-// preset 2; see "Committed reads" in datasource/at/DESIGN.md.
+// Query runs a plain query so that it returns only committed values, without locking
+// its rows. This is the guarantee of preset 2, the SDK's default safety checks; see
+// "Committed reads" in datasource/at/DESIGN.md.
 //
 // Each attempt runs the query with hidden key columns, and asks the coordinator about the rows that it has read. If
 // another transaction holds a row, the query waits for its decision. The result is accepted if no row has had a dirty
 // value (a value that was rolled back, or replaced by a later branch) since the query began. Otherwise the query runs
 // again. One Query serves all attempts at a statement.
+//
+// The coordinator also records the accepted read, so that it can refuse a later
+// write that is based on outdated values. To reserve rows is to queue for them at
+// the coordinator, which keeps other writers away for a while. A local transaction
+// is restartable if the application has seen no result from it yet. It is bare if it
+// is a single query without BEGIN.
 type Query struct {
 	// ReadOnly is true if the local transaction is read-only.
 	ReadOnly bool
@@ -42,7 +49,8 @@ type Query struct {
 	Gap error
 
 	*Checker
-	step       *strategy.Step
+	step *strategy.Step
+	// selections holds the query's SELECTs, including its subqueries.
 	selections []*strategy.Selection
 	// usesSnapshot is true if the local transaction reads from a snapshot. needsCurrentRows is true if that snapshot is
 	// too old for this query.
@@ -134,6 +142,9 @@ func (q *Query) countsRange() bool {
 // are known to be committed, and the coordinator has recorded the read. Otherwise it returns an error that asks for
 // another attempt or fails the query.
 func (q *Query) prove(ctx context.Context, r *queryRun) error {
+	// Tell the coordinator whether the rows are already reserved, whether the query
+	// goes on after a failed wait, and whether it could reserve its rows and run
+	// again.
 	r.request.Queued = q.reserved == r.keys
 	r.request.Optional = q.countsRange()
 	r.request.MayQueue = !q.queued && q.mayQueue() && !r.keys.HasShared()
@@ -159,7 +170,7 @@ func (q *Query) prove(ctx context.Context, r *queryRun) error {
 		r.request.Tables = nil // the result will be discarded, so the coordinator need not record it
 		return q.runAgain(func(idle bool) error { return q.awaitHolders(ctx, r, idle) })
 	}
-	if err := q.awaitHolders(ctx, r, q.state.Bare()); err != nil {
+	if err := q.awaitHolders(ctx, r, q.state.Bare() /* idle */); err != nil {
 		return err
 	}
 	if !r.clean && !q.snapshotIsClean(ctx, r) {
@@ -236,7 +247,7 @@ func (q *Query) awaitHolders(ctx context.Context, r *queryRun, idle bool) error 
 func (q *Query) pollHolders(ctx context.Context, r *queryRun, began time.Time, limit time.Duration, blocksHolder bool) error {
 	interval := q.conn.Source.LockPoll
 	for polls := 0; r.holder != nil; polls++ {
-		blocksRollback := blocksHolder && r.holder.FailFast
+		blocksRollback := blocksHolder && r.holder.FailFast // FailFast means that the holder is rolling back.
 		if r.holder.Deadlock || blocksRollback || time.Since(began) >= limit {
 			return r.holder
 		}
@@ -281,6 +292,7 @@ func (q *Query) mayQueue() bool {
 	if q.keepsLocks() {
 		return false
 	}
+	// In a snapshot, only InnoDB (ScanLocks) offers a way to see current rows afterwards.
 	return !q.usesSnapshot || (q.conn.Caps.ScanLocks && !q.ReadOnly)
 }
 
@@ -288,6 +300,10 @@ func (q *Query) mayQueue() bool {
 // error, which usually asks for another attempt.
 func (q *Query) afterDirtyRun(ctx context.Context, r *queryRun) error {
 	q.dirtyRuns++
+	// A transaction that cannot restart would read the same snapshot again. On
+	// InnoDB, the query can move to a spare connection outside of the transaction,
+	// or else filter out rolled-back inserts. Other databases fail the query, unless
+	// it only counts a range of rows.
 	stuckInSnapshot := q.usesSnapshot && !q.state.Restartable()
 	switch {
 	case q.countsRange() && (q.dirtyRuns >= maxDirtyRuns || (stuckInSnapshot && !q.canUseSpare())):
@@ -319,10 +335,10 @@ func (q *Query) runAgain(wait func(idle bool) error) error {
 	}
 	if restart {
 		q.restarted = true
-		return &Undecided{Wait: func() error { return wait(true) }, Cause: q.retryError(retry.ReadAfterRestart)}
+		return &Undecided{Wait: func() error { return wait(true /* idle */) }, Cause: q.retryError(retry.ReadAfterRestart)}
 	}
 	q.needsCurrentRows = q.usesSnapshot
-	if err := wait(false); err != nil {
+	if err := wait(false /* idle */); err != nil {
 		return err
 	}
 	return q.retryError(retry.ReadAgain)

@@ -16,10 +16,15 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// This file handles a local transaction that inserts a row and then lists the table, while its snapshot contains
-// rolled-back inserts of other transactions. It cannot use a spare connection, which would not see its own row. It
-// cannot use a locking read either, which would deadlock with transactions that do the same. So the query stays in its
-// snapshot, and filters out the inserts that have since been rolled back. That run is checked like any other.
+// A Query must return only committed values, but its snapshot may contain rows that
+// other global transactions have inserted and since rolled back. Normally it then
+// runs again on a spare connection, outside of its transaction.
+//
+// This file handles a local transaction that inserts a row and then lists the table.
+// It cannot use a spare connection for the query, which would not see its own row.
+// It cannot use a locking read either, which would deadlock with transactions that
+// do the same. So the query stays in its snapshot, and filters out the inserts that
+// have since been rolled back. That run is checked like any other.
 
 // excludeUndoneInserts finds the rolled-back inserts in the query's snapshot, and stores their keys in q.excluded. It
 // reports whether it found more than the last run excluded.
@@ -116,5 +121,8 @@ func (q *Query) wasRolledBack(ctx context.Context, table *schema.Table, row imag
 		return false
 	}
 	decided, err := source.Optional.DecisionChecker.CheckDecided(ctx, q.state.Scope().XID, source.ResourceID, locks.String(), ext.CheckDecided{})
+	// CleanFor is how long the row has had only committed values. If that is less
+	// than the transaction's age, a value was rolled back after the snapshot may
+	// have begun.
 	return err == nil && decided.CleanFor <= time.Since(q.tx.Began())
 }

@@ -19,6 +19,17 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// A Query must return only committed values, without locking its rows. After each
+// run it sends the coordinator the lock keys of the rows that it has read, and
+// fingerprints (hashes) of their values. The coordinator replies whether another
+// global transaction holds those rows. It also remembers the fingerprints, so that
+// it can refuse a later write of this global transaction if a value has changed in
+// between. This file builds that request.
+//
+// A query "names" a row if it identifies the row by its primary key or a unique
+// value. A lookup is a pair of fingerprints: such a name, and the row that had it,
+// or 0 if there was none.
+
 // queryRun holds one run of a Query: its result, the request that checks it, and the coordinator's response.
 type queryRun struct {
 	strategy.Observation
@@ -29,7 +40,8 @@ type queryRun struct {
 	locks   []image.Locks
 	keys    lockkey.Set
 	request ext.CheckRead
-	// rereads lists the reads of rows that the local transaction has changed itself; see ext.Reread.
+	// rereads lists the reads of rows that the local transaction has changed itself.
+	// They are sent later, in order with its writes; see ext.Reread.
 	rereads []ext.RowWrite
 	// unmatched counts the rows that this run named by key and did not return, but that a search found afterwards.
 	unmatched int
@@ -65,7 +77,7 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error)
 		if err != nil {
 			return nil, err
 		}
-		if !t.KeysOnly {
+		if !t.KeysOnly { // KeysOnly means that the rows' values are not meaningful, only their keys.
 			r.addTable(t, append(missing, uniqueValueLookups(t)...))
 		}
 		r.locks = append(r.locks, locks)
@@ -78,7 +90,8 @@ func (q *Query) observe(ctx context.Context, began time.Time) (*queryRun, error)
 	return r, nil
 }
 
-// sharesRows reports whether debits of the table's counters take shared locks.
+// sharesRows reports whether the table has counters: columns from which several
+// global transactions may subtract (debit) at once, under a shared lock.
 func sharesRows(t *schema.Table) bool { return len(t.Counters) > 0 && t.Unshared == "" }
 
 func newCheckRead(s *strategy.Step) ext.CheckRead {
@@ -152,7 +165,7 @@ func (r *queryRun) findMissing(ctx context.Context, read reader, t strategy.Tabl
 	}
 	d := missed[0]
 	if len(d.names) > strategy.MaxListedRows {
-		r.Partial = true
+		r.Partial = true // There are too many names to check.
 		return nil, nil
 	}
 	names, err := d.storedNames(ctx, read)
@@ -226,7 +239,7 @@ func (a *Checker) SupersedeReads(ctx context.Context, s *strategy.Step) error {
 	r.request.Locked = true
 	for _, sel := range s.Selections {
 		tables, _ := sel.ColumnsBy(s.Statement.Reads.Returns)
-		if !sel.Inline {
+		if !sel.Inline { // Only an inline SELECT has read its rows along with the application's result.
 			continue
 		}
 		for i := range sel.Rows {

@@ -12,9 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 )
 
-// Under REPEATABLE READ, a Query that runs again sees the same snapshot, with the same rolled-back values. This file
-// has the alternatives for a local transaction that cannot restart: running the query on a spare connection, or proving
-// from undo records that the snapshot is clean.
+// A Query must return only committed values. If it may have seen values that another
+// global transaction has since rolled back, it runs again. But under REPEATABLE READ
+// it would see the same snapshot, with the same values. This file has the
+// alternatives for a local transaction that cannot restart. One is to run the query
+// on a spare connection, which has the application's settings but is outside of the
+// transaction. The other is to prove from undo records that the snapshot is clean.
 //
 // This is the ordinary case on InnoDB. A locking read would see current rows there too, but it would cause deadlocks
 // that the program does not have without AT.
@@ -51,16 +54,18 @@ func (q *Query) runOnce(ctx context.Context) (r *queryRun, err error) {
 	}
 	switch {
 	case q.needsCurrentRows && !q.countsRange():
-		return nil, retry.NeedsLocks
+		return nil, retry.NeedsLocks // No spare connection could help, so fall back to a locking read.
 	case q.usesSnapshot:
 		return q.observe(ctx, q.tx.Began())
 	}
 	return q.observe(ctx, time.Now())
 }
 
-// canUseSpare reports whether a spare connection would give the correct result for the query. That connection does not
-// see the local transaction's changes. So a query on a changed table qualifies only if it names its rows by key, which
-// lets runOnce verify that none of them was changed.
+// canUseSpare reports whether a spare connection would give the correct result for
+// the query. That connection does not see the local transaction's changes. So a
+// query on a changed table qualifies only if it names its rows by key, which lets
+// runOnce verify that none of them was changed. After a change of a table with
+// triggers, no query qualifies, because any table may have changed.
 func (q *Query) canUseSpare() bool {
 	st := q.step.Statement
 	if !q.conn.HasSpare() {
@@ -109,13 +114,16 @@ func (q *Query) hasChangedRowsOf(r *queryRun) bool {
 // undecided change is committed locally together with its undo record, so without a record the snapshot has only
 // committed values. This is the last possible proof for a query that cannot see newer rows without locks.
 func (q *Query) snapshotIsClean(ctx context.Context, r *queryRun) bool {
+	// Skip this proof if a new run can see current rows. Skip it also if the session
+	// has changed its role or search path, because it may then be unable to read
+	// undo_log.
 	if !q.usesSnapshot || q.state.Restartable() || q.canUseSpare() || q.conn.Path() != "" {
 		return false
 	}
 	records, complete, err := q.conn.Source.UndoLog.Others(ctx, q.conn, q.state.Scope().XID)
 	for i, t := range r.Tables {
 		f := (&dependency{step: q.step, target: t.Target}).footprintOf(records, complete, err)
-		hasOtherNames := t.Table.Partitioned || t.Table.Root != ""
+		hasOtherNames := t.Table.Partitioned || t.Table.Root != "" // Undo records may name another level of the partitions.
 		if !f.known || hasOtherNames || overlap(&r.locks[i], &f.existenceChanged) || overlap(&r.locks[i], &f.updated) {
 			return false
 		}

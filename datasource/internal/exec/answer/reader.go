@@ -13,8 +13,11 @@ import (
 // errRowsUnreadable means that no connection is able to read the current state of the rows.
 var errRowsUnreadable = errors.New("its rows cannot be read again")
 
-// reader reads the current state of rows for a check, without affecting the results of the application's later
-// statements. Depending on the stage, it uses the application's connection or a side connection.
+// reader reads the current state of rows, to check whether a statement's result
+// rests on another global transaction's uncommitted change. It must not affect the
+// results of the application's later statements. Depending on the stage, it uses the
+// application's connection or a side connection, which is one of AT's own and
+// outside of the transaction.
 type reader struct {
 	tx    Tx
 	step  *strategy.Step
@@ -92,7 +95,9 @@ func unreadable(err error) error {
 	return fmt.Errorf("%w: %w", errRowsUnreadable, err)
 }
 
-// usesAppConnection reports whether the reader can use the application's connection instead of a side connection.
+// usesAppConnection reports whether the reader can use the application's connection
+// instead of a side connection. Around a statement, it cannot if the transaction is
+// aborted, or would read from an old snapshot.
 func (r reader) usesAppConnection(ctx context.Context) bool {
 	if r.stage == afterTransaction || r.stage == afterQuery {
 		return true

@@ -24,8 +24,9 @@ import (
 // ErrOtherTable means that a table name no longer refers to the table whose schema is cached.
 var ErrOtherTable = errors.New("is another table than when its schema was read")
 
-// Attempt holds the state of one attempt at a statement, or at a segment of a batch. Only the Budget carries over to
-// the next attempt.
+// Attempt holds the state of one attempt at a statement, or at a segment:
+// consecutive statements of a batch that are sent together. Only the Budget, which
+// counts the retries used, carries over to the next attempt.
 type Attempt struct {
 	Progress
 	Budget retry.Budget
@@ -41,11 +42,14 @@ type Attempt struct {
 	inlineCheckedTables [1]*schema.Table
 }
 
-// Progress records how far an attempt has got. The strategies update it as they run.
+// Progress records how far an attempt has got. It is updated by the strategy, the
+// code that runs the statement and saves its images (the changed rows, before and
+// after).
 type Progress struct {
 	// Savepoint is the checkpoint that undoes the whole attempt, or nil if there is none.
 	Savepoint *Checkpoint
-	Unseen    schemacheck.UnseenWrites
+	// Unseen detects writes by a foreign key or trigger that the cached schema lacks.
+	Unseen schemacheck.UnseenWrites
 
 	// Changed is true once the application's statement has run. An error after that point leaves changes that have no
 	// images.
@@ -79,7 +83,8 @@ func (a *Attempt) Verify(table *schema.Table, updated []string) {
 	a.schema.Verify(&a.Unseen, table, updated)
 }
 
-// VerifyForRead checks that the table's cached schema is current, before a query under preset 2.
+// VerifyForRead checks that the table's cached schema is current, before a query
+// whose result is checked with the coordinator.
 func (a *Attempt) VerifyForRead(ctx context.Context, table *schema.Table, query string) error {
 	return a.schema.VerifyForRead(ctx, table, query)
 }
@@ -91,7 +96,9 @@ func (a *Attempt) InvalidateTables() {
 	}
 }
 
-// Failure describes the error that has ended the attempt, for retry.Decide.
+// Failure describes the error that has ended the attempt, for retry.Decide. It notes
+// whether a stale cached schema could explain the error, and finds the reason that
+// selects the retry rule.
 func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 	f := retry.Failure{Unit: unit}
 	class := a.session.Dialect.Classify(err)

@@ -11,8 +11,9 @@ import (
 // starts a subtransaction, and more than 64 in one transaction slow down all sessions.
 const MaxSubtransactions = 32
 
-// Checkpoint marks a point in an attempt. Rewinding to it restores the database together with AT's bookkeeping: the
-// journal, the schema checks and the write counts.
+// Checkpoint marks a point in an attempt at a statement. Rewinding to it restores
+// the database together with AT's bookkeeping: the journal (the undo entries
+// collected so far), the checks of cached schemas, and the write counts.
 type Checkpoint struct {
 	attempt   *Attempt
 	savepoint string
@@ -50,6 +51,7 @@ func (c *Checkpoint) Rewind(ctx context.Context) error {
 // RewindBy rewinds to the checkpoint like Rewind, but calls rollback to undo the changes in the database. rollback may
 // end the database transaction.
 func (c *Checkpoint) RewindBy(rollback func() error) error {
+	// The rollback may release the table locks on which all schema checks rely.
 	c.attempt.schema.Forget()
 	return c.rewind(rollback)
 }

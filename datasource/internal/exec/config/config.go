@@ -39,16 +39,22 @@ type Source struct {
 	// StatementName and TxName describe this data source's statements and local transactions in error messages.
 	StatementName, TxName string
 
+	// GlobalLocks makes work outside of global transactions respect global locks.
+	// LockReads protects queries from values that may still be rolled back.
+	// BareDeadlockErrors returns the driver's deadlock errors unwrapped.
 	GlobalLocks, LockReads, BareDeadlockErrors bool
-	// PresetReads is true if LockReads was turned on by a preset and not by the user. A query that cannot be protected
+	// PresetReads is true if LockReads was turned on by a preset (a numbered set of
+	// default safety checks) and not by the user. A query that cannot be protected
 	// must then still run, so that correct programs keep working.
 	PresetReads bool
 	// CommittedReads enables preset 2's safeguard: a branch must not overwrite a value that has changed since its
 	// global transaction read it. Together with PresetReads, it also replaces the locks of plain queries with a check
 	// at the coordinator.
 	CommittedReads bool
-	// DecidedAnswers makes a statement fail if waiting for a row's holder has not proved its result. Otherwise the
-	// result stands, with a warning; see package answer.
+	// DecidedAnswers concerns a statement whose result depends on a row that another
+	// global transaction holds. It makes the statement fail if waiting for that
+	// transaction has not confirmed the result. Otherwise the result stands, with a
+	// warning; see package answer.
 	DecidedAnswers bool
 	// OnlyAT is true if the adapter cannot run branches under XA.
 	OnlyAT bool

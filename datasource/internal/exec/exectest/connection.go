@@ -13,8 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 )
 
-// connection is a connection of the application to the scripted database. It implements exec.Driver and the optional
-// interfaces for batches, pipelines and spare connections.
+// connection is a connection of the application to the scripted database. It
+// implements exec.Driver and the optional interfaces for batches, pipelines and
+// spare connections.
+//
+// A story is one test case. Its send method prints each statement under the
+// connection's name, such as "db", and returns the reply that the test's script
+// gives for it.
 type connection struct {
 	story *story
 	name  string
@@ -63,7 +68,8 @@ func (c connection) WithSpare(_ context.Context, work func(exec.Driver) error) e
 	return work(connection{c.story, "spare"})
 }
 
-// inTrip returns the connection under the name that the output uses for statement i of a round trip.
+// inTrip returns the connection under the name that the output uses for statement i
+// of a round trip. Every statement after the first is printed as "db+".
 func (c connection) inTrip(i int) connection {
 	if i > 0 {
 		c.name = "db+"

@@ -12,10 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// coordinator is the scripted coordinator. It has the lock queue, shared locks and the tracking of reads.
+// coordinator is the scripted coordinator of a story, which is one test case. It
+// prints each request, and returns the reply that the test's script gives for it. It
+// offers all optional features: the lock queue, shared locks and the tracking of
+// reads.
 type coordinator struct{ story *story }
 
-// ask prints a request, and converts the script's reply. It also returns the text of the reply.
+// ask prints a request, and converts the script's reply. It also returns the text of
+// the reply. CleanFor is how long the rows have had only committed values, so the
+// reply "dirty" means that they were just rolled back.
 func (c coordinator) ask(request string) (string, ext.Decided, error) {
 	c.story.elapse(coordinatorLatency)
 	text := c.story.ask("tc", request)
@@ -85,7 +90,9 @@ func (c coordinator) CheckDecided(_ context.Context, _, _, keys string, q ext.Ch
 	return decided, err
 }
 
-// CheckRead prints the columns of each table, and the numbers of rows and lookups that have fingerprints.
+// CheckRead handles a query's request to verify and remember its rows. It prints the
+// columns of each table, and how many rows and searched keys (lookups) the request
+// lists. The reply "queue" tells the query to queue for all its rows.
 func (c coordinator) CheckRead(_ context.Context, _, _, keys string, q ext.CheckDecided, read ext.CheckRead) (ext.Decided, ext.ReadChecked, error) {
 	request := strings.TrimSpace("check read " + formatKeys(keys, q.Shared, q.Groups))
 	var rows []uint64

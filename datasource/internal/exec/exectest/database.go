@@ -20,6 +20,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
+// This file is the scripted database of a story, which is one test case. It prints
+// each statement, and converts the reply in the test's script to a result. A reply
+// is rows such as "5 10 | 6 NULL", or "affected 2 id 7", "error 1062 TEXT", or
+// another transaction's undo record such as "undo stock 5 10 -> 5 7".
+
 // databaseLatency and coordinatorLatency advance the virtual clock for each request. They differ, so that concurrent
 // requests are always printed in the same order.
 const (
@@ -51,7 +56,7 @@ func (s *story) send(ctx context.Context, connection, query string, args []any) 
 	request := abbreviate(query)
 	if connection != "side" && strings.HasPrefix(query, "INSERT INTO") && strings.Contains(query, "undo_log") {
 		request = "INSERT INTO undo_log"
-		defer s.printUndoRecord(args[3].([]byte))
+		defer s.printUndoRecord(args[3].([]byte)) // the column rollback_info
 	} else if len(args) > 0 {
 		request += " -- args: " + formatValues(args)
 	}
@@ -63,6 +68,8 @@ func (s *story) send(ctx context.Context, connection, query string, args []any) 
 	case "error":
 		return r, s.databaseError(rest)
 	case "affected":
+		// Turn "2 id 7" into the numbers 2 and 7. The appended 0 is the ID if the
+		// reply has none.
 		numbers := parseValues(strings.Replace(rest, "id", "", 1) + " 0")
 		r.affected = numbers[0].(int64)
 		r.id = numbers[1].(int64)

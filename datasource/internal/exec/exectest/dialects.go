@@ -21,8 +21,9 @@ import (
 )
 
 // catalog replaces the methods of a dialect that read the server's catalogue. Scripting a catalogue would take dozens
-// of replies for each table. So the story's DDL runs in an SQLite database in memory, and the definitions read from
-// there are translated to the story's dialect.
+// of replies for each table. So the DDL of the story (one test case) runs in an
+// SQLite database in memory, and the definitions read from there are translated to
+// the story's dialect.
 type catalog struct {
 	story      *story
 	real       dialect.Dialect
@@ -77,7 +78,9 @@ func (s *story) newDialect(database, ddl string) dialect.Dialect {
 	}{c, sqliteDialect{d}}
 }
 
-// serverFacts returns the standing replies by which a server describes its version and its settings.
+// serverFacts returns the replies by which a server describes its version and its
+// settings. A line ">> TEXT => REPLY" answers every query that contains TEXT. In a
+// reply, ~ stands for a space.
 func (s *story) serverFacts(database string) string {
 	version := map[string]string{"mysql": "8.4.0", "mariadb": "11.4.0-MariaDB", "postgres": "170000", "postgres18": "180000"}[database]
 	isolation := s.options["isolation"]
@@ -166,8 +169,10 @@ func (c *catalog) translate(table *schema.Table) {
 	}
 }
 
-// Capabilities sends the cache's own queries to a side connection. On the application's connection they would flush a
-// deferred BEGIN, which a cached table of MySQL or PostgreSQL does not do.
+// Capabilities returns the real dialect's capabilities, but sets CatalogSnapshots on
+// MySQL and PostgreSQL. That sends the SQLite cache's own queries to a side
+// connection. On the application's connection they would flush a deferred BEGIN,
+// which a cached table of MySQL or PostgreSQL does not do.
 func (c *catalog) Capabilities() dialect.Capabilities {
 	caps := c.real.Capabilities()
 	caps.CatalogSnapshots = caps.RowLocks

@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 )
 
-// script holds the replies that a story has not used yet, and the story's output.
+// script holds the replies that a story (one test case) has not used yet, and the
+// story's output. The scripted database and coordinator look up their replies here.
 type script struct {
 	mu sync.Mutex
 	// replies are used once each, in order. Of the standing replies, the last one that matches is used.
@@ -22,7 +23,10 @@ type script struct {
 // reply answers a request whose line in the output contains pattern.
 type reply struct{ pattern, text string }
 
-// load adds the replies in input to the script, and returns the application's statements.
+// load adds the replies in input to the script, and returns the application's
+// statements. A line "> PATTERN => REPLY" is used once. A line ">> PATTERN => REPLY"
+// is a standing reply, for any number of requests. Any other line is a statement,
+// optionally followed by " -- args: " and its arguments.
 func (s *script) load(input string) (statements []exec.Request) {
 	for line := range strings.SplitSeq(input, "\n") {
 		marker, rest, _ := strings.Cut(line, " ")
@@ -78,7 +82,7 @@ func (s *script) output() string {
 	var out strings.Builder
 	for lines := s.lines; len(lines) > 0; {
 		n := 1
-		for n < len(lines) && lines[n] == lines[0] && strings.HasPrefix(lines[0], "tc") {
+		for n < len(lines) && lines[n] == lines[0] && strings.HasPrefix(lines[0], "tc") { // "tc" labels the coordinator.
 			n++
 		}
 		out.WriteString(lines[0])

@@ -9,9 +9,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// DebitMode indicates whether a statement is a debit, and which kind of global lock it takes. A debit moves a declared
-// counter column in its declared direction, as in SET stock = stock - 1. Under either kind of lock, it is undone by
-// reversing the amount instead of restoring the before image.
+// DebitMode indicates whether a statement is a debit, and which kind of global lock
+// it takes. A counter is a column that the user has declared as only subtracted
+// from, or only added to. A debit moves a counter in that direction, as in SET stock
+// = stock - 1. Several global transactions may debit one row under a shared lock.
+// Under either kind of lock, a debit is undone by reversing the amount instead of
+// restoring the before image.
 type DebitMode uint8
 
 const (
@@ -75,9 +78,11 @@ func (j *Journal) lockDebit(t *schema.Table, rows image.Image, mode DebitMode) e
 	if j.sharedLocks == nil {
 		j.sharedLocks = map[string]*image.Locks{}
 	}
+	// Only transactions that move each counter in the same direction may share a
+	// row. They form a lock group.
 	group := counter.Group(t)
 	if j.sharedLocks[group] == nil {
-		j.sharedLocks[group] = new(j.source.EmptyLocks)
+		j.sharedLocks[group] = new(j.source.EmptyLocks) // a pointer to a copy of the empty set
 	}
 
 	sharedErr := j.sharedLocks[group].Add(t, rows)

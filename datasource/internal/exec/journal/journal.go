@@ -48,9 +48,12 @@ type Journal struct {
 	changes []rollback.Change
 	// size is a lower bound on the undo record's size in bytes.
 	size int
-	// sharedLocks holds the shared locks of debits, by lock group.
-	// sharedLocks holds the shared locks of debits, by lock group.
+	// sharedLocks holds the shared locks of debits, which are changes of counter
+	// columns such as SET n = n - 1. The key names the group of transactions that
+	// may share the locks.
 	sharedLocks map[string]*image.Locks
+	// counterRows records which rows with counters the transaction has debited, or
+	// read with a lock.
 	counterRows map[string]counterUse
 	// savepoints lists the application's savepoints, oldest first.
 	savepoints []savepoint

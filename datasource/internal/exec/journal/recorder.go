@@ -14,9 +14,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Recorder adds the changes of one attempt at a statement to the journal. Every change passes through Record, which
-// derives the undo entry and the lock keys from the images.
+// Recorder adds the changes of one attempt at a statement to the journal, which
+// collects a local transaction's undo entries and global lock keys. Every change
+// passes through Record, which derives both from the images: the rows before and
+// after the change.
 type Recorder struct {
+	// Debit says whether the statement only subtracts from counter columns (or adds
+	// to those declared "up"). Its undo then reverses the amount, and its lock may
+	// be shared.
 	Debit   DebitMode
 	Targets []plan.Target
 	// Statement and Args are the application's parsed statement and its arguments.
@@ -92,6 +97,7 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 	if switcher, ok := source.Dialect.(dialect.SessionSwitcher); ok {
 		entry.Session = switcher.Recorded(r.Path, table)
 	}
+	// GoOnly marks an entry that Seata's Java client could not undo.
 	entry.GoOnly = source.UndoLog.Codec().GoOnly(source.ResourceID, table, entry)
 	r.add(rollback.Change{Entry: entry, Table: table})
 	if source.CommittedReads {

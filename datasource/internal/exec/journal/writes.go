@@ -14,9 +14,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// writeLog keeps the complete rows of each change, whereas an undo entry keeps only some columns. It is filled only
-// under preset 2, where the coordinator compares the writes with the transaction's earlier reads to detect lost
-// updates.
+// writeLog keeps the complete rows of each change, whereas an undo entry keeps only
+// some columns. It is filled only under preset 2, the SDK's default safety checks,
+// where the coordinator compares the writes with the transaction's earlier reads to
+// detect lost updates.
+//
+// For example, a transaction reads n = 10, another one sets n to 7, and the first
+// then runs SET n = 9. The coordinator refuses that overwrite. It never sees the
+// values, only fingerprints, which are hashes of keys and values.
 type writeLog struct {
 	// writes has one element for each of the journal's changes.
 	writes []write
@@ -225,6 +230,8 @@ func (w write) classifyAssignment(target plan.Target, c *ext.ColumnWrite) {
 	if !relative && !testedInWhere {
 		c.Overwrites = true
 	}
+	// A version column is one that the statement both tests and advances, as in
+	// optimistic locking.
 	c.IsVersion = testedInWhere && (relative || looksLikeVersion(w.table, c.Name))
 }
 

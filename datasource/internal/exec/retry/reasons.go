@@ -5,6 +5,14 @@ import (
 	"math"
 )
 
+// An attempt is one try at running a statement. In it, AT reserves the statement's
+// rows in the coordinator's lock queue, reads their before image, runs the statement
+// and checks its result. The strategy is the code that runs the statement and takes
+// its images. A segment is a group of statements from a batch that are sent
+// together. A preset is a numbered set of default safety checks. Under preset 2, a
+// query's result is checked with the coordinator, and under LockReads the query
+// locks its rows.
+
 // Reason identifies why an attempt has failed. It implements error: the code that detects the condition returns the
 // Reason, and may wrap it.
 type Reason uint8
@@ -68,7 +76,10 @@ type rule struct {
 	// harmless is true if the reason alone does not fail the transaction. A statement can then be retried even if it is
 	// not the transaction's first.
 	harmless bool
-	// These fields give the next step for each Unit. If it is Fail, the zero value, the function fallback decides.
+	// These fields give the next step for a single statement, for a segment that has
+	// not been sent, and for one that has. The step is to run Again, to run Stepwise
+	// (without sharing round trips), or to Wait for rows. If it is Fail, the zero
+	// value, the function fallback decides.
 	statement, segment, sentSegment Next
 }
 

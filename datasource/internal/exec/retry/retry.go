@@ -20,7 +20,9 @@ const (
 	// statements may already have run.
 	Segment
 	SentSegment
-	// Strategy is only the execution of a planned statement. Repeating it keeps the attempt's plan and locks.
+	// Strategy is only the execution of a planned statement, together with the
+	// queries for its rows before and after. Repeating it keeps the attempt's plan
+	// and locks.
 	Strategy
 )
 
@@ -118,8 +120,10 @@ func fallback(s Situation, f Failure, b Budget) (d Decision, _ Budget) {
 		d.Reload = d.Next == Fail && f.StaleTables > 0
 		return d, b
 	case f.Unit == Statement && f.StaleTables > 0:
-		// Retry only if this attempt has used more tables than were last reloaded. By following foreign keys further,
-		// it may have met other stale tables.
+		// Retry only if this attempt has used more tables than were last reloaded.
+		// By following foreign keys further, it may have met other stale tables. An
+		// explicit transaction also retries only if the failure has no more specific
+		// reason.
 		usedMoreTables := f.StaleTables > b.reloadedTables
 		if usedMoreTables && (s.Tx.Implicit() || f.Reason == Unknown) {
 			d = s.decisionFor(Again)
@@ -148,8 +152,10 @@ func (r rule) nextStep(s Situation, unit Unit) Next {
 	}
 }
 
-// decisionFor returns a Decision that combines next with the undo that must come before it. If the attempt cannot be undone
-// without the application noticing, the decision is Fail.
+// decisionFor returns a Decision that combines next with the undo that must come
+// before it. If the attempt cannot be undone without the application noticing, the
+// decision is Fail. A transaction is restartable only while the application has seen
+// no result from it.
 func (s Situation) decisionFor(next Next) Decision {
 	if next == Fail {
 		return Decision{Next: Fail}

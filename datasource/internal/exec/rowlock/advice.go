@@ -15,9 +15,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// This file suggests counter declarations for hot rows. The coordinator can list its most contended rows, but it never
-// sees SQL. So when a statement queues for recently contended rows, its reservation carries advice: the columns that,
-// if declared as counters, would let the statement take shared locks.
+// This file suggests counter declarations for hot rows. A counter is a column,
+// declared in Config.Counters, that several global transactions may subtract from at
+// once under a shared lock, as in SET n = n - 1.
+//
+// The coordinator can list its most contended rows, but it never sees SQL. So when a
+// statement queues for recently contended rows, its request (a reservation) carries
+// advice: the columns that, if declared as counters, would let the statement take
+// shared locks.
 
 const (
 	// checkAfterRequests is how often the same advice must come up before its table is read to verify it.
@@ -40,7 +45,7 @@ func TableAllows(ctx context.Context, conn meta.Queryer, d schema.Dialect, t *sc
 	if err != nil {
 		return false, err
 	}
-	return declared.Unshared == "", nil
+	return declared.Unshared == "", nil // Unshared is the reason against sharing.
 }
 
 // advisor caches the results of TableAllows for one data source. The key includes the *schema.Table, so a table is
@@ -87,8 +92,8 @@ func (a *advisor) allows(source *config.Source, advice tableAdvice) bool {
 	return check.allowed
 }
 
-// check runs TableAllows on a side connection, and stores the result. A failed check is not repeated until the schema
-// cache has reloaded the table.
+// check runs TableAllows on one of AT's own connections, and stores the result. A
+// failed check is not repeated until the schema cache has reloaded the table.
 func (a *advisor) check(source *config.Source, advice tableAdvice, check *adviceCheck) {
 	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
 	defer cancel()

@@ -7,12 +7,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
-// Barging means taking rows ahead of the transactions that have reserved them. A Java transaction barges, because it
-// keeps the row locked in the database while it asks for the global lock. If it then rolls back, a transaction that has
-// changed the row in the meantime must give way.
+// A writer reserves its rows by queueing for them at the coordinator, and gets a
+// grant when it is its turn. A grant is not yet a global lock. Barging means taking
+// rows ahead of the transactions that have reserved them. A Java transaction barges,
+// because it keeps the row locked in the database while it asks for the global lock.
+// If it then rolls back, a transaction that has changed the row in the meantime must
+// give way.
 //
-// If that conflict shows only at COMMIT, the transaction fails. A first statement can still run again, so this file
-// detects the conflict right after that statement.
+// If that conflict shows only at COMMIT, the transaction fails. But a transaction's
+// first statement can still be rolled back and run again without the application
+// noticing. So this file detects the conflict right after that statement, and
+// returns a *Taken, the error that makes the executor restart and queue again.
 
 // expectBargingFor is how long first statements confirm their grants after some transaction has lost a grant. The
 // period is limited because each confirmation costs a round trip.
@@ -30,6 +35,8 @@ func (l *Locker) noteBarging(err error) {
 // rows. It returns a *Taken if one has. The rows are locked in the database by then, so no later barging is possible.
 // It does nothing unless barging was seen recently.
 func (l *Locker) confirmGrant(ctx context.Context, keys lockkey.Set) error {
+	// MayWait is true only for the first statement of an explicit transaction, while
+	// it has time left to queue again.
 	if keys.Empty() || keys.HasShared() || !l.MayWait() {
 		return nil
 	}

@@ -7,6 +7,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 )
 
+// A branch normally registers with the coordinator at the local COMMIT. An
+// autocommit UPDATE can register earlier, while AT reads the updated row back from
+// the database, so that the two round trips overlap. This file implements that early
+// registration.
+
 // earlyRegistration holds the result of an early branch registration, and the lock keys for which it was made.
 type earlyRegistration struct {
 	keys     lockkey.Set
@@ -14,9 +19,10 @@ type earlyRegistration struct {
 	err      error
 }
 
-// MayRegisterEarly reports whether RegisterDuring may be used. The branch must consist of a single autocommit
-// statement. That statement must not need a reservation, because an early registration could then overtake queued
-// transactions.
+// MayRegisterEarly reports whether RegisterDuring may be used. The branch must
+// consist of a single autocommit statement. That statement must not need a
+// reservation (a place in the coordinator's lock queue), because an early
+// registration could then overtake queued transactions.
 func (l *Locker) MayRegisterEarly() bool { return l.tx.Single() && !l.reservesRows && l.xid() != "" }
 
 // RegisterDuring registers the branch concurrently with work, instead of at COMMIT, and returns when both have
@@ -44,5 +50,5 @@ func (l *Locker) DropEarly(ctx context.Context) {
 	}
 	l.Release()
 	l.early = nil
-	l.requestKey = ""
+	l.requestKey = "" // The next registration is a new request, so it needs a new idempotency key.
 }

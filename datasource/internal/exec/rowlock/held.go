@@ -27,7 +27,8 @@ type heldRows struct {
 	rows aging.Map[heldRow, bool]
 	// branches counts the branches that Acquire has registered, by XID.
 	branches aging.Map[string, int]
-	// readTables holds the tables that each global transaction has read under preset 2; see NoteRead.
+	// readTables holds the tables from which each global transaction has made a read
+	// that the coordinator tracks; see NoteRead.
 	readTables aging.Map[readTable, bool]
 }
 
@@ -58,11 +59,13 @@ func (l *Locker) NotHeld(keys lockkey.Set) lockkey.Set {
 	return keys.Filter(func(row lockkey.Row) bool { return !h.rows.Get(heldRow{l.xid(), row}) })
 }
 
-// Acquire locks rows until the global transaction ends. Reads that lock use it. It registers a separate branch without
-// an undo record, because the local transaction may never become a branch.
+// Acquire takes global locks on rows until the global transaction ends. It serves
+// queries that lock the rows they read. It registers a separate branch without an
+// undo record, because the local transaction may never become a branch.
 //
-// The registration uses a fresh request key. With the local transaction's key, it would end that transaction's other
-// reservations.
+// The registration uses a fresh request key (its idempotency key). The local
+// transaction's own key also names its reservations in the coordinator's lock queue,
+// and a registration with that key would end them.
 func (l *Locker) Acquire(ctx context.Context, keys lockkey.Set) error {
 	if keys.Empty() {
 		return nil
@@ -85,7 +88,7 @@ func (l *Locker) Acquire(ctx context.Context, keys lockkey.Set) error {
 		return err
 	}
 
-	l.source.Watch.Hold(r.XID, keys.String())
+	l.source.Watch.Hold(r.XID, keys.String()) // for the detection of deadlocks over pooled connections
 	l.NoteHeld(keys)
 	l.countAcquired()
 	return nil

@@ -53,8 +53,9 @@ type Locker struct {
 	owner string
 	// localXID is the random XID under which a transaction outside of global transactions queues; see reservationXID.
 	localXID string
-	// requestKey identifies the local transaction to the coordinator. It is the holder of its reservations, and the
-	// idempotency key of its registration.
+	// requestKey identifies the local transaction to the coordinator. It is the name
+	// under which reservations are made and released, and the idempotency key of the
+	// registration.
 	requestKey string
 	// requested holds the reservations made under the current requestKey. The value is true if the reservation was
 	// granted.
@@ -70,7 +71,8 @@ type Locker struct {
 	// reservesRows is true if the current statement reserves its rows. It may wait for them until deadline.
 	reservesRows bool
 	deadline     time.Time
-	// plan is the current statement's plan. It is nil before planning, and for a segment of a batch.
+	// plan is the current statement's plan. It is nil before planning, and for
+	// statements of a batch that run together.
 	plan *plan.Plan
 	// waited receives rm.Reservation.Waited. It is a field because a local variable would escape to the heap.
 	waited bool
@@ -122,7 +124,9 @@ type Taken struct {
 func (t *Taken) Error() string { return t.Conflict.Error() }
 func (t *Taken) Unwrap() error { return t.Conflict }
 
-// CanWait reports whether err is a lock conflict that waiting may resolve.
+// CanWait reports whether err is a lock conflict that waiting may resolve. That
+// excludes a deadlock, and a write that was refused because it is based on an
+// outdated read.
 func CanWait(err error) bool {
 	_, stale := errors.AsType[*staleWrite](err)
 	return errors.Is(err, rm.ErrLockConflict) && !errors.Is(err, rm.ErrDeadlock) && !stale

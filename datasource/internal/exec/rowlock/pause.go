@@ -27,6 +27,8 @@ func StartPause(ctx context.Context, s *session.Session, waiter poolwatch.Waiter
 	p := &Pause{session: s, waiter: waiter, cancel: cancel}
 	pooled, ok := s.Driver.(session.Pooled)
 	p.waiter.Parked = ok && idle && pooled.Park()
+	// BlockedBy reports whether the global transaction holder may have one of the
+	// awaited rows.
 	p.waiter.BlockedBy = func(holder string) bool { return holder == "" || watch.HoldsAny(holder, keys) }
 	p.waiter.Fail = func(err error) {
 		p.deadlock = err

@@ -16,8 +16,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file implements the Locker's part of preset 2: reservations for queries, and the check of a branch's writes
-// against the earlier reads of its global transaction.
+// This file implements the Locker's part of preset 2, the SDK's default safety
+// checks, which prevent lost updates. The coordinator remembers hashes
+// (fingerprints) of the values that a global transaction's queries have read. Before
+// a branch commits, CheckWrites sends its changes, and the coordinator refuses an
+// overwrite of a value that has changed since that read. A query may also reserve
+// its rows, that is, queue for them at the coordinator, so that other writers wait
+// until its transaction has written them.
 
 // maxColumnsPerCheck keeps an ext.CheckWrites well below the size limit of a request.
 const maxColumnsPerCheck = 10_000
@@ -46,6 +51,8 @@ func (l *Locker) ReserveForRead(ctx context.Context, keys lockkey.Set, idle bool
 	}
 	r.Wait = l.limitWait(r.Wait)
 
+	// Tell the connection pool about the wait. It may lend an idle connection to
+	// others until Unpark.
 	waitCtx, pause := StartPause(ctx, l.session, poolwatch.Waiter{XID: r.XID, Optional: true}, r.LockKey, idle)
 	err := l.source.Optional.Reserver.ReserveLocks(waitCtx, r)
 	_ = pause.End(nil)
@@ -164,7 +171,7 @@ func (l *Locker) sendWrites(ctx context.Context, branchID int64, rows []ext.RowW
 		return err
 	}
 	conflict := &rm.LockConflict{FailFast: true, Message: stale.Describe(l.source.ResourceID, rows)}
-	return &staleWrite{error: conflict, readsLost: stale.Query == ""}
+	return &staleWrite{error: conflict, readsLost: stale.Query == ""} // Without a query, the read is unknown.
 }
 
 // insertedEarlier returns the fingerprints of the rows that earlier branches of the global transaction have inserted

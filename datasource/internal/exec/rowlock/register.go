@@ -28,8 +28,14 @@ func (l *Locker) Register(ctx context.Context) (int64, error) {
 	return l.register(ctx, keys)
 }
 
-// isUnchangedHandlerBranch reports whether the branch belongs to a request handler, and has left all its rows as they
-// were. The branch must then be flagged as unchanged, or it would count as an orphan if the call to the handler failed.
+// isUnchangedHandlerBranch reports whether the branch belongs to a request handler,
+// and has left all its rows as they were. The branch must then be flagged as
+// unchanged.
+//
+// A handler's reply carries a receipt, which lists its work. If the call fails, the
+// receipt never reaches the service that commits. A branch with changes then counts
+// as an orphan, and can make the global transaction roll back. The flag prevents
+// that for a branch without changes.
 func (l *Locker) isUnchangedHandlerBranch() bool {
 	return l.tx.Scope().Caller.OwesReceipt() && l.journal.Unchanged()
 }
@@ -37,7 +43,7 @@ func (l *Locker) isUnchangedHandlerBranch() bool {
 // branchData returns the application data for the branch's registration, with the flags that apply to it.
 func (l *Locker) branchData() string {
 	data := l.source.BranchData
-	if l.tx.Scope().Caller.Checked() {
+	if l.tx.Scope().Caller.Checked() { // The global transaction compares its branches with its receipts at commit.
 		data = ext.BranchChecked.AddTo(data)
 	}
 	if l.isUnchangedHandlerBranch() {
@@ -50,6 +56,8 @@ func (l *Locker) branchData() string {
 func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err error) {
 	scope := l.tx.Scope()
 	data := l.branchData()
+	// With CommittedReads, the coordinator sets l.noReads if it knows of no reads
+	// with which to compare the writes.
 	var noReads *bool
 	if l.source.CommittedReads {
 		noReads = &l.noReads
@@ -71,11 +79,11 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 		return err
 	})
 	if err == nil {
-		l.requested = nil // the registration has ended these reservations
-		scope.Caller.Registered()
+		l.requested = nil         // the registration has ended the reservations (places in the lock queue) under its request key
+		scope.Caller.Registered() // Count the branch in the caller's receipt.
 		l.source.Watch.Hold(scope.XID, keys.String())
 	}
-	l.noteBarging(err)
+	l.noteBarging(err) // A conflict on reserved rows means that another transaction has jumped the queue.
 	return id, err
 }
 
@@ -127,7 +135,8 @@ func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
 //
 //   - An explicit transaction waits for at most HoldWait, and not for a holder that is rolling back. It does not wait
 //     at all if it has locked the whole database, or has already timed out in the queue.
-//   - An implicit transaction gets a *Taken at once, so that it rolls back before it waits.
+//   - An implicit transaction, which AT has begun for an autocommit call, gets a *Taken at once.
+//     That error makes it roll back before it waits.
 func (l *Locker) askUnderLock(ctx context.Context, ownerXID string, keys lockkey.Set, ask func(wait time.Duration) error) error {
 	mayWait := !l.tx.Implicit() && l.session.Caps.RowLocks && l.timedOut == nil
 	if mayWait {

@@ -8,8 +8,14 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file releases reservations early. A reservation must not keep other transactions from a row that the database
-// would let them have, because the application may be waiting for these transactions. So a reservation ends if its
+// A reservation is a writer's place in the coordinator's queue for some rows. Once
+// it is granted, other transactions wait for those rows. Each reservation is made
+// under a holder name, which is the local transaction's current request key. The
+// registration of the branch ends the reservations under that key.
+//
+// This file releases reservations early. A reservation must not keep other
+// transactions from a row that the database would let them have, because the
+// application may be waiting for these transactions. So a reservation ends if its
 // statement has not matched the row, or was rolled back to a savepoint.
 
 // grant is a reservation that the coordinator has granted to the transaction.
@@ -44,6 +50,8 @@ func (l *Locker) ReleaseSince(ctx context.Context, first int) {
 	if !l.GrantedSince(first) {
 		return
 	}
+	// A transaction that can still restart has no earlier statements whose grants it
+	// must keep.
 	if l.waitsUnlocked() {
 		l.Release()
 		return
@@ -88,7 +96,7 @@ func (l *Locker) replaceGrants(ctx context.Context, first int, replacements ...g
 	if keys := lockkey.Union(sets...); keys.Empty() {
 		kept = nil
 	} else {
-		r := l.newReservation(keys, 0)
+		r := l.newReservation(keys, 0 /* wait */)
 		r.HoldsLocks = !l.tx.Implicit()     // even a first statement keeps its database locks at this point
 		_ = l.sendReservation(ctx, keys, r) // on failure, the registration still detects conflicts
 	}

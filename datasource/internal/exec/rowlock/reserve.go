@@ -14,6 +14,17 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// A writer that waits for a global lock while it has the row locked in the database
+// would block the rollback of the lock's holder. So it first makes a reservation: it
+// takes a place in the coordinator's queue for its rows, and gets a grant when it is
+// its turn. Reservations only order the writers. Safety rests on the branch's
+// registration.
+//
+// How a statement waits depends on its local transaction. An implicit transaction is
+// one that AT has begun for an autocommit call. It can roll back and wait without
+// any database locks, and so can an explicit transaction during its first statement.
+// After that, a statement must wait while it keeps its locks.
+
 // StartStatement must be called before each statement. It decides whether the statement reserves its rows, and sets the
 // deadline for its wait. st is nil for a group of statements.
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
@@ -28,7 +39,8 @@ func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	}
 	supported, bypassed := l.source.Optional.Reservations()
 	if l.tx.Implicit() {
-		// An implicit transaction needs a reservation only if its registration would bypass the queue.
+		// An implicit transaction needs a reservation only if its registration would
+		// bypass the queue, as it does when several coordinator nodes share a store.
 		l.reservesRows = supported && bypassed && !l.reservesAtBatchEnd
 	} else {
 		l.reservesRows = supported
@@ -95,8 +107,9 @@ func (l *Locker) newReservation(keys lockkey.Set, wait time.Duration) rm.Reserva
 	}
 }
 
-// reserve reserves the rows, waiting for at most wait, unless they are already granted. It notes contended rows for the
-// advice on counters.
+// reserve reserves the rows, waiting for at most wait, unless they are already
+// granted. If the rows have been contended recently, the request also suggests
+// columns that could be declared as counters, so that writers could share the rows.
 func (l *Locker) reserve(ctx context.Context, keys lockkey.Set, wait time.Duration) error {
 	if keys.Empty() || l.requested[keys] {
 		return nil
@@ -137,7 +150,8 @@ func (l *Locker) noteRequest(keys lockkey.Set, err error) {
 }
 
 // Queue waits in the coordinator's queue until the rows are granted. It returns an error only after a deadlock, when
-// ctx ends, or if a parked connection cannot be regained.
+// ctx ends, or if a connection that was lent to other transactions during the wait
+// cannot be regained.
 //
 // After a timeout it returns nil, and the statement runs without a grant. The keys were only a guess, and the
 // registration will detect any real conflict.
@@ -145,9 +159,10 @@ func (l *Locker) Queue(ctx context.Context, keys lockkey.Set) error {
 	return l.queue(ctx, keys, l.suspendSharing)
 }
 
-// QueueAtThreshold works like Queue, but a timeout does not suspend shared locks. It serves a threshold update, which
-// tests a counter for a bound, as in WHERE stock <= 0. It is called only if that update has matched its row, which is
-// too rare to justify a suspension.
+// QueueAtThreshold works like Queue, but a timeout does not make the data source
+// suspend its use of shared locks. It serves a threshold update, which tests a
+// counter column for a bound, as in WHERE stock <= 0. It is called only if that
+// update has matched its row, which is too rare to justify a suspension.
 func (l *Locker) QueueAtThreshold(ctx context.Context, keys lockkey.Set) error {
 	return l.queue(ctx, keys, func(error) {})
 }
@@ -178,6 +193,7 @@ func (l *Locker) queue(ctx context.Context, keys lockkey.Set, onTimeout func(con
 		onTimeout(err)
 		l.timedOut = &queueTimeout{waited: time.Since(began), conflict: err}
 	}
+	// After a failure, or with no time left, the statement makes no further reservations.
 	l.reservesRows = err == nil && time.Now().Before(l.deadline)
 	return nil
 }
@@ -190,15 +206,16 @@ func (l *Locker) TryReserve(ctx context.Context, keys lockkey.Set) error {
 	}
 	err := l.reserve(ctx, keys, 0)
 	if errors.Is(err, rm.ErrLockConflict) {
-		l.shared.speculations.contendedRows.add(keys)
+		l.shared.speculations.contendedRows.add(keys) // Statements on these rows should not run ahead of their grant.
 		return &Taken{Conflict: err, XID: l.xid(), Keys: keys, plan: l.plan}
 	}
-	l.reservesRows = err == nil
+	l.reservesRows = err == nil // After any other error, continue without reservations.
 	return nil
 }
 
-// ReserveChanged calls TryReserve for all rows in the journal, and confirms the grant if necessary. Call it after a
-// statement that has changed rows.
+// ReserveChanged calls TryReserve for all rows that the transaction has changed. If
+// other transactions have recently jumped the queue, it also confirms that the grant
+// still holds. Call it after a statement that has changed rows.
 func (l *Locker) ReserveChanged(ctx context.Context) error {
 	if !l.TriesFirst() {
 		return nil

@@ -5,6 +5,10 @@ import (
 	"time"
 )
 
+// A counter is a column that the user has declared as only subtracted from, or only
+// added to. A debit is such a change, as in SET n = n - 1. Several global
+// transactions may debit the same row at once, under a shared global lock.
+
 // sharingSuspension is how long explicit transactions take only exclusive locks after suspendSharing.
 const sharingSuspension = time.Minute
 

@@ -16,9 +16,11 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file implements speculation. Most rows are free, so a transaction's first statement can run while its
-// reservation request is still in flight. If the rows turn out to be taken, the transaction rolls back and queues, as
-// if it had asked first.
+// This file implements speculation. A writer normally reserves its rows before it
+// runs: it queues for them at the coordinator, until they are granted to it. But
+// most rows are free, so a transaction's first statement can run while its
+// reservation request is still in flight. If the rows turn out to be taken, the
+// transaction rolls back and queues, as if it had asked first.
 
 // blockedAfter is the delay after which a running statement whose rows are taken is assumed to be blocked in the
 // database.
@@ -73,7 +75,7 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 
 	// Send the reservation in the background, and run the statement meanwhile.
 	runCtx, stopRun := context.WithCancelCause(ctx)
-	request := l.newReservation(keys, 0)
+	request := l.newReservation(keys, 0 /* wait */)
 	reply := make(chan error, 1)
 	go func() {
 		err := l.source.Optional.Reserver.ReserveLocks(ctx, request)
@@ -106,6 +108,8 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 		state.sawSnapshotLevel.Store(true)
 		return retry.RanEarly
 	}
+	// If the request has failed but the statement has succeeded, continue without
+	// reservations. A failed statement may be retried, and then reserves again.
 	l.reservesRows = reserveErr == nil || runErr != nil
 	return runErr
 }
@@ -117,7 +121,7 @@ func (l *Locker) queueWhileBlocked(runCtx context.Context, request rm.Reservatio
 	if runCtx.Err() != nil {
 		return nil
 	}
-	ctx, p := StartPause(runCtx, l.session, poolwatch.Waiter{XID: request.XID}, request.LockKey, false)
+	ctx, p := StartPause(runCtx, l.session, poolwatch.Waiter{XID: request.XID}, request.LockKey, false /* idle */)
 	request.Wait = max(time.Until(l.deadline), 0)
 	request.HoldsLocks = true // the statement may have locked its row
 	err := l.source.Optional.Reserver.ReserveLocks(ctx, request)

@@ -8,13 +8,16 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// queueTimeout records a wait in the lock queue that ended without a grant.
+// queueTimeout records a wait in the coordinator's lock queue that ended without the
+// rows being granted.
 type queueTimeout struct {
 	waited   time.Duration
 	conflict error
 }
 
-// conflictAfterTimeout is the lock conflict of a transaction that has already used up its wait.
+// conflictAfterTimeout is the lock conflict of a transaction that has already used
+// up its wait. After a timeout in the queue, a statement runs anyway, and the
+// conflict then shows when the branch registers.
 type conflictAfterTimeout struct {
 	conflict error
 	timeout  *queueTimeout

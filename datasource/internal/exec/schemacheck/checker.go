@@ -45,7 +45,9 @@ type Checker struct {
 
 type verifiedTable struct {
 	table *schema.Table
-	need  meta.Need
+	// need is how thorough the check was. A higher value covers the lower ones, and
+	// meta.NeedReferences also covers the foreign keys that refer to the table.
+	need meta.Need
 	// probe has been acquired, which lets other transactions rely on this transaction's table lock. Forget releases it.
 	probe meta.Probe
 }
@@ -74,10 +76,13 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 	if probe.Lock == "" && len(probe.Queries) == 0 {
 		return
 	}
-	if p := c.session.Pipeline(); p != nil && p.Accepts(dialect.Statement{}) {
+	if p := c.session.Pipeline(); p != nil && p.Accepts(dialect.Statement{}) { // The connection can batch queries without arguments.
 		probe = probe.Pipelined()
 	}
-	if !c.tx.Restartable() { // the transaction's snapshot may hide a migration
+	if !c.tx.Restartable() {
+		// Earlier statements have run, so the transaction's snapshot may hide a
+		// migration. Let the probe also use a side connection, which is one of AT's own
+		// and outside of the transaction.
 		probe.Outside = c.session.Outside()
 	}
 

@@ -88,17 +88,20 @@ func readFunction(ctx context.Context, s *session.Session, call sqlparse.Call) (
 
 // Calls summarizes the possible effects of the functions that a statement calls.
 type Calls struct {
-	// Unproven is non-nil if the only way to learn whether the functions write is to run them. It is the refusal to
-	// return if they do. This happens if no side connection was available to inspect a function, or if a plain query
-	// calls a function with dynamic SQL.
+	// Unproven is non-nil if the only way to learn whether the functions write is to
+	// run them. It is the refusal to return if they do. This happens if AT could not
+	// get a connection of its own to inspect a function, or if a plain query calls a
+	// function with dynamic SQL.
 	Unproven error
 	// Set is true if the functions may change session settings.
 	Set bool
 }
 
-// CheckCalls inspects the functions that a statement calls, and the functions that these call in turn. It refuses the
-// statement if a function changes rows. It also refuses a function that reports on the previous statement, since that
-// statement may be one of AT's own.
+// CheckCalls inspects the functions that a statement calls, and the functions that
+// these call in turn. It refuses the statement if a function changes rows, because a
+// rollback would not undo that. It also refuses a function that reports on the
+// previous statement, such as ROW_COUNT, since that statement may be one of AT's
+// own.
 //
 // autocommit is true if the statement will be a branch by itself.
 func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse.Statement, autocommit bool) (found Calls, _ error) {

@@ -32,8 +32,11 @@ type readCheck struct {
 
 var querySeed = maphash.MakeSeed()
 
-// VerifyForRead checks a table's cached schema before a query under preset 2, which cannot protect a column or key that
-// the cache lacks. It takes no lock, and returns retry.SchemaChanged after a migration.
+// VerifyForRead checks a table's cached schema before a query whose result is
+// checked with the coordinator (preset 2). That check cannot protect a column or key
+// that the cache lacks. VerifyForRead sends a probe, a few cheap queries whose
+// results change with the schema. It takes no lock, and returns retry.SchemaChanged
+// after a migration.
 //
 // A table is checked at most once a second, and also for each new query, because that query may use a new column.
 func (c *Checker) VerifyForRead(ctx context.Context, table *schema.Table, query string) error {

@@ -11,8 +11,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// UnseenWrites detects a foreign key or trigger that was created after the transaction's snapshot, and is therefore
-// invisible to it. It is the fallback for when no side connection is available to check the schema.
+// UnseenWrites detects a foreign key or trigger that was created after the
+// transaction's snapshot, and is therefore invisible to it. AT could not undo the
+// changes that such an object makes. Normally AT checks the schema on a separate
+// connection, and UnseenWrites is the fallback for when none is available.
 //
 // It compares the server's write counts for each table before and after the statement. A write to a table that no known
 // foreign key leads to reveals the migration. One UnseenWrites serves one attempt.

@@ -13,8 +13,10 @@ import (
 
 // Catalog runs queries on the database's catalogue for package meta.
 //
-// On databases where these queries use the transaction's snapshot, it runs them on a side connection. In the
-// transaction they could return outdated definitions, or start the snapshot before the program has waited for a lock.
+// On databases where these queries use the transaction's snapshot, it runs them on a
+// side connection: one of AT's own, outside of the transaction. In the transaction
+// they could return outdated definitions, or start the snapshot before the program
+// has waited for a lock.
 type Catalog struct{ session *Session }
 
 // Catalog returns the Catalog for this session.
@@ -38,8 +40,9 @@ func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 	return rows, err
 }
 
-// noteExplained must be called after a successful catalogue query. The server counts the EXPLAIN of a write as a write,
-// so the session must count it too; see NoteWrite.
+// noteExplained must be called after a successful catalogue query. The server counts
+// the EXPLAIN of a write as a write. AT compares that count with its own to detect
+// hidden triggers, so the session must count it too; see NoteWrite.
 func (s *Session) noteExplained(query string) {
 	if statement, explains := strings.CutPrefix(query, "EXPLAIN "); explains {
 		s.noteIfWrite(statement)
@@ -55,7 +58,7 @@ func (q Catalog) needsSide(query string) bool {
 	}
 	s := q.session
 	inTransaction := s.tx.state != nil
-	return s.Caps.CatalogSnapshots && inTransaction && s.Path() == ""
+	return s.Caps.CatalogSnapshots && inTransaction && s.Path() == "" // A changed role or search path rules it out.
 }
 
 // QueryBatch runs several catalogue queries in one round trip. It returns errors.ErrUnsupported if that is not
@@ -100,7 +103,7 @@ func (q Catalog) queryBatchOnSide(ctx context.Context, batch []dialect.Statement
 			if p == nil || !acceptsAll(p, batch) {
 				return errors.ErrUnsupported
 			}
-			answers, err = p.Queries(ctx, false, append(batch, dialect.Statement{SQL: "COMMIT"}))
+			answers, err = p.Queries(ctx, false /* begin */, append(batch, dialect.Statement{SQL: "COMMIT"}))
 			return err
 		})
 	})

@@ -10,6 +10,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 )
 
+// To save round trips, a Session holds back two kinds of work until it has another
+// statement to send: the transaction's BEGIN, and schema checks. A schema check
+// verifies that a table's cached definition is current. Its probe consists of an
+// optional statement that locks the table against DDL, and cheap queries whose
+// results change with the schema. A Pipeline sends several statements in one round
+// trip.
+
 // DeferBegin postpones BEGIN until the next statement is sent, which saves a round trip. The session must have a
 // Pipeline.
 func (s *Session) DeferBegin() { s.begin = beginDue }
@@ -46,7 +53,7 @@ func (s *Session) Flush(ctx context.Context) error {
 	if !s.hasDeferredWork() {
 		return nil
 	}
-	_, err := s.sendWithDeferred(ctx, false, nil)
+	_, err := s.sendWithDeferred(ctx, false /* writes */, nil)
 	return err
 }
 
@@ -133,7 +140,7 @@ func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers 
 	if together {
 		answers, err = p.Queries(ctx, s.BeginDue(), batch)
 	} else if s.BeginDue() {
-		_, err = p.Queries(ctx, true, nil)
+		_, err = p.Queries(ctx, true /* begin */, nil)
 	}
 	// After an error, BEGIN stays due, because it may be the statement that failed. A second BEGIN can commit
 	// implicitly, but there are no changes yet that it could commit.

@@ -13,8 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// Driver is the interface that an adapter implements for one connection of the application. The embedded
-// dialect.Session runs AT's own statements.
+// Driver is the interface that an adapter (for database/sql or pgx) implements for
+// one connection of the application. The embedded dialect.Session runs AT's own
+// statements.
 type Driver interface {
 	dialect.Session
 	// Run sends a statement of the application.
@@ -77,7 +78,8 @@ type Request struct {
 	Parsed *sqlparse.Statement
 	// Prepared is true if the application has prepared the statement.
 	Prepared bool
-	// Stepwise prevents sending the statement in the same round trip as its image queries.
+	// Stepwise prevents sending the statement in the same round trip as AT's queries
+	// that read its rows before and after it.
 	Stepwise bool
 }
 

@@ -17,8 +17,10 @@ import (
 
 // Session represents one connection of the application. It is not safe for concurrent use.
 //
-// BEGIN and schema checks can be deferred on it. If possible, they are sent in the same round trip as the next image
-// query. Otherwise they are sent before any other statement.
+// BEGIN and schema checks can be deferred on it. A schema check verifies that a
+// table's cached definition is current. If possible, both are sent in the same round
+// trip as AT's next query for the rows that a statement changes. Otherwise they are
+// sent before any other statement.
 type Session struct {
 	Source  *config.Source
 	Driver  Driver
@@ -47,7 +49,8 @@ const (
 	begun
 )
 
-// Check is a deferred probe of a table's schema.
+// Check is a deferred schema check. Its probe holds cheap queries whose results
+// change with the table's schema.
 type Check struct {
 	Probe meta.Probe
 	// Confirm evaluates the results of the probe's queries. It returns an error if the check fails.

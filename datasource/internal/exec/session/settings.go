@@ -20,7 +20,9 @@ type Settings struct {
 	// hasTemporary is true if the application may have created temporary tables, which hide other tables of the same
 	// name.
 	hasTemporary bool
-	// customized is true if the application may have changed a setting or variable. It is tracked only under preset 2.
+	// customized is true if the application may have changed a setting or variable,
+	// so that another connection cannot run its queries. It is tracked only under
+	// the setting CommittedReads.
 	customized bool
 	// migrated is true if the application has run DDL since the connection left the pool.
 	migrated bool
@@ -99,6 +101,8 @@ func (s *Session) Watch(query string) (migrates bool) {
 	if s.settings.pathState == defaultPath && setsPath.MatchString(query) {
 		s.settings.ForgetPath()
 	}
+	// A temporary table belongs to this session alone, so creating one does not
+	// count as a migration.
 	if makesTemporary.MatchString(query) {
 		s.settings.hasTemporary = true
 		return false

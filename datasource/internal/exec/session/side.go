@@ -33,6 +33,8 @@ func (s *Session) Outside() *Outside { return &Outside{source: s.Source, path: s
 func (q *Outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
 	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {
 		if d, ok := q.source.Dialect.(dialect.SessionSwitcher); ok && q.path != "" {
+			// Apply the session's role and search path. Recorded converts the path
+			// to settings, and needs no real table for that.
 			if _, err := d.Switch(ctx, s, "", nil, d.Recorded(q.path, new(schema.Table))); err != nil {
 				return err
 			}
@@ -61,6 +63,7 @@ func (s *Session) ReadUnlocked(ctx context.Context, query dialect.Statement) (ro
 	if unlocked == "" {
 		return nil, nil
 	}
+	// Except on InnoDB (ScanLocks), a plain read in the transaction is harmless.
 	if !s.Caps.ScanLocks {
 		if unlocked != query.SQL { // Without its SKIP LOCKED, a subquery would select rows that other workers have taken.
 			return nil, nil

@@ -10,8 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// checkUpdateCount uses the server's count of affected rows to verify that an UPDATE changed only rows of its before
-// image.
+// checkUpdateCount uses the server's count of affected rows to verify that an UPDATE
+// changed only rows of its before image: the rows that AT saved before the
+// statement. A rollback could not restore any other row. after holds the same rows
+// after the statement.
 //
 // MySQL usually counts only the rows whose values changed, so the count must be compared with the number of rows that
 // differ between the images. For example, if the image has two rows and one of them keeps its values, a count of 2
@@ -29,6 +31,8 @@ func checkUpdateCount(ctx context.Context, s *Step, b beforeImage, after image.I
 		return nil
 	}
 
+	// CountsFound finds out how the connection counts by a trial on undo_log. If
+	// that is not possible, try on this table.
 	countsMatched, err := s.Session.Source.CountsFound(ctx)
 	if s.Session.Source.TrialImpossible(err) {
 		countsMatched, err = probeCountsMatchedRows(ctx, s, b.Table, after)

@@ -15,8 +15,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// beforeImage holds the before image of one target table: the rows that a statement is about to change, with their current
-// values. All of these rows are locked in the database.
+// beforeImage holds the before image of one target (a table that the statement
+// changes): the rows that the statement is about to change, with their current
+// values. A rollback restores the rows from it. All of these rows are locked in the
+// database.
+//
+// The functions in this file take a Step, which holds the statement, its plan and
+// its connection.
 type beforeImage struct {
 	plan.Target
 	rows image.Image
@@ -27,8 +32,9 @@ type beforeImage struct {
 // readBefore reads and locks the before image of an UPDATE or DELETE, together with the rows that foreign keys will
 // change. It refuses the statement if these rows show that it could not be undone.
 //
-// If the image is empty, or has fewer rows than the statement gives keys for, readBefore also prepares for late rows
-// (see expectLateRows).
+// If the image is empty, or has fewer rows than the statement gives keys for,
+// readBefore also prepares for late rows. These are rows that appear, or begin to
+// match, after the image was read. See expectLateRows.
 func readBefore(ctx context.Context, s *Step, t plan.Target) (b beforeImage, err error) {
 	b.Target = t
 	t, b.rows, err = lockBefore(ctx, s, t)
@@ -76,6 +82,9 @@ func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image
 	// stillCascades reports whether foreign keys may act, even without the assignments that leave rows unchanged.
 	stillCascades := func(rows image.Image) bool { return len(withoutNoopAssignments(s, t, rows).Cascades()) > 0 }
 
+	// This applies only to PostgreSQL (ReturnsImages). With an empty image, every
+	// assignment of a known value counts as changing nothing. So the last condition
+	// asks whether cascades could be avoided at best.
 	plainTable := t.View == nil && len(t.Table.Triggers) == 0
 	mayAvoidCascades := s.caps.ReturnsImages && plainTable && len(t.Cascades()) > 0 && !stillCascades(image.Image{})
 	if mayAvoidCascades {
@@ -84,7 +93,7 @@ func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image
 		if err != nil {
 			return t, image.Image{}, err
 		}
-		rows, err := decodeTarget(ctx, s, t, columns, values, 0)
+		rows, err := decodeTarget(ctx, s, t, columns, values, 0 /* offset */)
 		if err != nil {
 			return t, rows, err
 		}
@@ -144,7 +153,7 @@ func readMatching(ctx context.Context, s *Step, t plan.Target, columns []schema.
 	if err != nil {
 		return image.Image{}, err
 	}
-	return decodeTarget(ctx, s, t, columns, values, 0)
+	return decodeTarget(ctx, s, t, columns, values, 0 /* offset */)
 }
 
 // decodeTarget converts the result columns that start at offset into rows of the target's table. If the statement uses

@@ -15,9 +15,11 @@ import (
 // cascade holds the rows that foreign key actions, such as ON DELETE CASCADE, may change along with the rows of a
 // statement. The database does not report these changes, but a rollback must undo them too.
 //
-// findCascade finds and locks the rows before the statement runs. Afterwards, record reads each row again to see how it
-// changed. The change is not predicted, because several foreign keys may lead to the same row.
+// findCascade finds and locks the rows before the statement runs, and saves them as
+// a before image. Afterwards, record reads each row again to see how it changed. The
+// change is not predicted, because several foreign keys may lead to the same row.
 type cascade struct {
+	// step is the statement, with its plan and its connection.
 	step *Step
 	// sets holds the before image of each affected table. Tables that are fewer foreign keys away from the statement's
 	// table come first.
@@ -62,8 +64,9 @@ func (e foreignKeyEdge) changesPrimaryKey() bool {
 	return slices.ContainsFunc(e.key.Columns, e.child.table.IsKey)
 }
 
-// referenceReader returns a reader for checking which foreign keys refer to given rows. Unlike Step.Reader, it sends its
-// queries directly on the session, because their results are not images.
+// referenceReader returns a reader for checking which foreign keys refer to given
+// rows. Step.Reader is meant for queries that save rows for the undo record. This
+// reader sends its queries directly on the session instead.
 func (s *Step) referenceReader() rowread.Reader {
 	return rowread.Reader{Dialect: s.dialect, Session: s.Session}
 }
@@ -76,6 +79,8 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 	if len(t.Cascades()) == 0 {
 		return c, checkNotValidConstraints(ctx, s, own)
 	}
+	// If the transaction has deleted parent rows earlier, note whether other rows
+	// still refer to them.
 	if c.onlyUpdates {
 		if err := s.noteOrphans(ctx, t.Table, t.Cascades()); err != nil {
 			return nil, err
@@ -90,6 +95,8 @@ func findCascade(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 		if err := checkNotValidConstraints(ctx, s, parent); err != nil {
 			return nil, err
 		}
+		// Get the foreign keys that act on this change, and keep only those by which
+		// some row refers to the parent rows.
 		keys, err := c.watchSecured(ctx, parent)
 		if err != nil {
 			return nil, err
@@ -148,6 +155,7 @@ func (f *rowFilter) addNew(list string, set rowSet) (fresh []image.Row) {
 		id := listedRow{list: list}
 		for _, name := range set.table.PrimaryKey {
 			field, _ := row.Field(name)
+			// Encode each value's Go type and its Go syntax, such as int64 5.
 			id.primaryKey += fmt.Sprintf("%T %#[1]v,", field.Value)
 		}
 		if !(*f)[id] {
@@ -163,7 +171,7 @@ func (f *rowFilter) addNew(list string, set rowSet) (fresh []image.Row) {
 func readChildren(ctx context.Context, s *Step, parent rowSet, key schema.Reference) (child rowSet, err error) {
 	change := plan.Cascaded(key, parent.updated)
 	table, err := s.lookupUndoableChild(ctx, key, change)
-	s.RefusedByCache = err != nil
+	s.RefusedByCache = err != nil // A stale cached schema may be the cause, so the executor may reload it and retry.
 	if err != nil {
 		action := "ON UPDATE"
 		if parent.updated == nil {
@@ -176,7 +184,7 @@ func readChildren(ctx context.Context, s *Step, parent rowSet, key schema.Refere
 	if err := s.readSettings(ctx, table); err != nil {
 		return child, err
 	}
-	s.Verify(table, change.Set)
+	s.Verify(table, change.Set) // Schedule the check that the child table's cached schema is current.
 	rows, err := s.Reader.ForChange(table, change.Set).Referring(ctx, parent.table, parent.rows, key, table, image.Columns(table))
 	return rowSet{table, rows, change.Set}, err
 }
@@ -203,7 +211,7 @@ func (s *Step) lookupChild(ctx context.Context, key schema.Reference) (*schema.T
 // Existing rows were never checked against that constraint. A rollback could not write the old row back, because the
 // constraint does apply to new writes.
 func checkNotValidConstraints(ctx context.Context, s *Step, set rowSet) error {
-	for _, constraint := range set.table.Unproven {
+	for _, constraint := range set.table.Unproven { // the constraints that are NOT VALID
 		isUpdated := func(column string) bool { return slices.Contains(set.updated, column) }
 		affected := set.updated == nil || slices.ContainsFunc(constraint.Columns, isUpdated)
 		if !affected {

@@ -11,6 +11,14 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A cascade holds the rows that foreign key actions, such as ON DELETE CASCADE, may
+// change along with a statement's own rows. They were read and locked before the
+// statement ran: c.sets has them by table, and c.edges lists the foreign keys that
+// update rows. This file runs after the statement. It reads those rows again, and
+// records their changes in the journal, from which the undo record is built. Record
+// takes the rows before and after a change, and an empty image after it means a
+// delete.
+
 // record adds the changes made by foreign keys to the journal, including global locks on any new primary keys. It must
 // be called after the statement has run.
 func (c *cascade) record(ctx context.Context) error {

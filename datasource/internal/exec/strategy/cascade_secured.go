@@ -9,9 +9,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// PostgreSQL's foreign keys ignore row-level security. A cascade can therefore change rows that the session cannot see,
-// and that are missing from the images. The transaction's table statistics do count hidden rows. So the code in this
-// file compares the statistics before and after the statement, to prove that no hidden row has changed.
+// PostgreSQL's foreign keys ignore row-level security. A cascade can therefore
+// change rows that the session cannot see, and that AT cannot save for a rollback.
+// The transaction's table statistics do count hidden rows. So the code in this file
+// compares the statistics before and after the statement, to prove that no hidden
+// row has changed.
 
 // securedTable identifies a table with row-level security, and holds the transaction's count of changed rows in that
 // table before the statement.
@@ -29,8 +31,10 @@ func (c *cascade) watchSecured(ctx context.Context, parent rowSet) ([]schema.Ref
 		if !key.Policies || len(parent.rows.Rows) == 0 {
 			continue
 		}
-		// Refuse the two cases that checkSecured cannot cover. The undo of an update would cascade as well, and
-		// checkSecured does not run for LocksOnly work, which is never undone.
+		// Refuse the two cases that checkSecured cannot cover. The first is an
+		// update, whose undo would cascade as well. The second is work outside of
+		// global transactions that only respects their locks (LocksOnly), for which
+		// checkSecured does not run.
 		if parent.updated != nil || s.LocksOnly {
 			return nil, plan.HiddenCascade(key)
 		}
@@ -70,6 +74,8 @@ func checkSecured(ctx context.Context, s *Step) error {
 	return nil
 }
 
-// policiesMayForbid reports whether row-level security might allow the statement but forbid its undo. Unlike
-// Plan.OneWay, it also considers the tables that the cascade reached through several levels of foreign keys.
+// policiesMayForbid reports whether row-level security might allow the statement but
+// forbid its undo. Plan.OneWay reports that risk as far as the planner sees it.
+// policiesMayForbid also considers the tables that the cascade reached through
+// several levels of foreign keys.
 func (s *Step) policiesMayForbid() bool { return s.OneWay() || len(s.secured) > 0 }

@@ -14,13 +14,18 @@ import (
 const (
 	// SearchesPerQuery is the maximum number of searches that are combined into one UNION query.
 	SearchesPerQuery = 100
-	// maxInexact is the maximum number of rows that an inexact search may find. See plan.Conflict.Inexact.
+	// maxInexact is the maximum number of rows that an inexact search may find.
 	maxInexact = 1000
 )
 
-// conflicts holds the existing rows that an upsert may conflict with, found and locked by its searches. A search
-// (plan.Conflict) looks up one row of the INSERT in one unique index. The maps identify a row of the INSERT by its
-// position, starting at 0.
+// conflicts holds the existing rows that an upsert may conflict with. AT finds and
+// locks them before the upsert runs, because a rollback needs their old values.
+//
+// A search (plan.Conflict) looks up one row of the INSERT in one unique index. A
+// search is inexact if it cannot use the whole index, for example because a value is
+// unknown, so that it may find rows that do not conflict. Its field Inexact then
+// holds the error to return if it cannot be relied on. The maps identify a row of
+// the INSERT by its position, starting at 0.
 type conflicts struct {
 	rows image.Image
 	// certain is the subset of rows that definitely conflict, because an exact search in a non-partial index found
@@ -78,7 +83,7 @@ func searchConflicts(ctx context.Context, s *Step, searches []plan.Conflict, loc
 		if err != nil {
 			return c, fmt.Errorf("rows of table %s that the INSERT meets: %w", table.Name, err)
 		}
-		rows, err := s.Reader.Decode(table, columns, values, 1)
+		rows, err := s.Reader.Decode(table, columns, values, 1 /* offset */)
 		if err != nil {
 			return c, err
 		}
@@ -124,7 +129,7 @@ func lockConflicts(ctx context.Context, s *Step) (conflicts, error) {
 		refusal := search.Inexact
 
 		if !levelChecked {
-			level, err := s.phantomLevel(ctx)
+			level, err := s.phantomLevel(ctx) // "" if the isolation level rules out such inserts
 			if err != nil {
 				return conflicts{}, err
 			}

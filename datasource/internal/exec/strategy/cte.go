@@ -15,8 +15,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// cteWriter holds the state of one INSERT, UPDATE, DELETE or MERGE within a statement that runs with the
-// plan.WritableCTE strategy.
+// cteWriter holds the state of one INSERT, UPDATE, DELETE or MERGE within a
+// statement that runs with the plan.WritableCTE strategy. An example of a statement
+// with two writers is:
+//
+//	WITH moved AS (DELETE FROM cart WHERE id = 7 RETURNING *) INSERT INTO orders SELECT * FROM moved
 type cteWriter struct {
 	plan.Target
 	// locked holds the rows that were read and locked before the statement.
@@ -31,8 +34,10 @@ type cteWriter struct {
 // changesByKind holds the images of a writer's inserts, updates and deletes, indexed by sqlparse.Kind.
 type changesByKind [sqlparse.Delete + 1]struct{ before, after image.Image }
 
-// writableCTE implements plan.WritableCTE. It rewrites a PostgreSQL statement so that a single query makes the changes
-// and returns both images. The before images come from the statement's own snapshot.
+// writableCTE implements plan.WritableCTE. It rewrites a PostgreSQL statement so
+// that a single query makes the changes and returns both images: the changed rows as
+// they were before and after. The before images come from the statement's own
+// snapshot.
 //
 // The statement is rolled back to a savepoint and run again in two cases: another transaction has updated one of its
 // rows since the snapshot, or it has changed rows that had to be locked beforehand (see cte_lock.go).
@@ -92,7 +97,7 @@ func runCTE(ctx context.Context, s *Step, cte dialect.CTE, writers []*cteWriter)
 			return session.Result{}, err
 		}
 		if row.Kind != 0 { // the row describes a change
-			if err := checkOrigin(s.Targets[row.Table].Table, [][]any{{row.OID}}, 0); err != nil {
+			if err := checkOrigin(s.Targets[row.Table].Table, [][]any{{row.OID}}, 0 /* column */); err != nil {
 				return session.Result{}, err
 			}
 		}

@@ -12,8 +12,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Two kinds of cteWriter need their rows locked before the statement runs. A DELETE with cascades needs them in order
-// to find the referring rows. An upsert on a partitioned table needs them to distinguish updated rows from new rows.
+// On PostgreSQL, AT runs some statements inside a WITH clause (a CTE), so that they
+// return the rows that they change. A cteWriter is one INSERT, UPDATE, DELETE or
+// MERGE within such a statement.
+//
+// Two kinds of cteWriter need their rows locked before the statement runs. A DELETE
+// with cascades needs them in order to find the referring rows. An upsert on a
+// partitioned table needs them to distinguish updated rows from new rows. AT cannot
+// always know these rows in advance. So if a run changes rows that were not locked,
+// it is rolled back, those rows are locked too, and the statement runs again.
 
 // errNotLocked means that a writer changed rows that were not locked beforehand. The application sees it only if that
 // still happens after several runs.
@@ -46,7 +53,7 @@ func (w *cteWriter) lockMoreRows(ctx context.Context, s *Step) error {
 	}
 
 	columns := image.Columns(w.Table)
-	query, ok := s.Foresee(w.Target, columns)
+	query, ok := s.Foresee(w.Target, columns) // ok is false if there is no query for the rows of this writer.
 	if !ok {
 		return nil
 	}
@@ -54,7 +61,7 @@ func (w *cteWriter) lockMoreRows(ctx context.Context, s *Step) error {
 	if err != nil {
 		return err
 	}
-	rows, err = s.Reader.Decode(w.Table, columns, values, 0)
+	rows, err = s.Reader.Decode(w.Table, columns, values, 0 /* offset */)
 	w.locked.Rows = append(w.locked.Rows, rows.Rows...)
 	return err
 }

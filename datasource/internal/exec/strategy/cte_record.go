@@ -11,6 +11,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A PostgreSQL statement can write several times, as in WITH moved AS (DELETE …
+// RETURNING *) INSERT …. A cteWriter is one such INSERT, UPDATE, DELETE or MERGE.
+// After the statement has run, each writer holds its images: the changed rows before
+// and after, by kind of change. A writer's cascade holds the rows that foreign key
+// actions may have changed with them. This file turns all of that into undo entries,
+// in an order that a rollback can apply without violating constraints.
+
 const remedyOwnDelete = "run the DELETE as a statement of its own"
 
 // recordCTE records the changes that the writers made, and the changes that foreign keys made as a result.
@@ -130,7 +137,9 @@ func changedRows(writers []*cteWriter, table *schema.Table) (rows image.Image) {
 // their own children are unknown. So refreshAfterImages refuses the statement if the cascade deleted one of these rows,
 // or could continue from it.
 func (w *cteWriter) refreshAfterImages(ctx context.Context, s *Step) error {
-	reachable, err := w.refersTo(ctx, s, s.Unseen.Tables, true)
+	// s.Unseen.Tables lists all tables that the statement is known to change,
+	// directly or through foreign keys.
+	reachable, err := w.refersTo(ctx, s, s.Unseen.Tables, true /* withAction */)
 	if err != nil {
 		return err
 	}
@@ -183,7 +192,7 @@ func (w *cteWriter) checkReplacement(ctx context.Context, s *Step, writers []*ct
 			replaced = append(replaced, other.Table)
 		}
 	}
-	refers, err := w.refersTo(ctx, s, replaced, false)
+	refers, err := w.refersTo(ctx, s, replaced, false /* withAction */)
 	if refers {
 		return sqlparse.Refuse("table "+w.Table.Name+": the statement writes rows that may refer to others which it replaces", remedyOwnDelete)
 	}

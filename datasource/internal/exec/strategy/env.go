@@ -13,8 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Env is a strategy's restricted view of its local transaction. It deliberately gives a strategy no way to change the
-// transaction's state, to release global locks, or to run a statement again without asking the retry policy.
+// Env is a strategy's restricted view of its local transaction. A strategy is a
+// function that runs one statement, and saves the rows that it changes in the
+// Journal, from which the undo record is built. Env deliberately gives a strategy no
+// way to change the transaction's state, to release global locks, or to run a
+// statement again without asking the retry policy.
 type Env struct {
 	Attempt
 	// Progress is updated by the strategy, so that after an error the executor knows how far the statement got.
@@ -26,17 +29,25 @@ type Env struct {
 }
 
 // Attempt is the subset of the methods of attempt.Attempt that a strategy may call.
+// An attempt is one try at running a statement.
 type Attempt interface {
+	// Lookup returns a table's cached schema. Verify and VerifyForRead check that it
+	// is current.
 	Lookup(ctx context.Context, path string, name plan.Name) (*schema.Table, error)
 	Verify(table *schema.Table, updated []string)
 	VerifyForRead(ctx context.Context, table *schema.Table, query string) error
+	// Mark sets a savepoint, and Here notes the current state without one. Rerun
+	// asks the retry policy whether the strategy may run again, and returns nil if
+	// so.
 	Mark(ctx context.Context, savepoint string) (*attempt.Checkpoint, error)
 	Here() attempt.Checkpoint
 	Rerun(ctx context.Context, reason retry.Reason, failure error, from *attempt.Checkpoint) error
 }
 
-// RowLocks is the subset of the methods of rowlock.Locker that a strategy may call. They reserve and acquire global row
-// locks at the coordinator.
+// RowLocks is the subset of the methods of rowlock.Locker that a strategy may call.
+// They reserve and acquire global row locks at the coordinator. To reserve rows is
+// to queue for them, which only orders the writers. To acquire them is to lock them
+// until the global transaction ends.
 type RowLocks interface {
 	NotHeld(keys lockkey.Set) lockkey.Set
 	Acquire(ctx context.Context, keys lockkey.Set) error

@@ -10,8 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// CascadeNotes returns notes for the explanation of a statement. Each note describes a refusal that occurs only if a
-// foreign key actually cascades to rows of some table.
+// CascadeNotes returns notes for the explanation of a statement, as qiao explain
+// prints it. Each note describes a refusal that occurs only if a foreign key
+// actually cascades to rows of some table.
 func (s *Step) CascadeNotes(ctx context.Context) (notes []string) {
 	if !plan.Writes(s.Statement) {
 		return nil
@@ -25,10 +26,13 @@ func (s *Step) CascadeNotes(ctx context.Context) (notes []string) {
 	return notes
 }
 
-// RoundTrips describes the database round trips that the plan's steps take in autocommit mode, with one string per
-// round trip.
+// RoundTrips describes the database round trips that the statement takes in
+// autocommit mode, with one string per round trip, such as "undo record + COMMIT".
+// steps lists the queries of its plan.
 func (s *Step) RoundTrips(steps []plan.Step) []string {
 	trips := roundTrips(s, steps)
+	// An upsert that allows a guard first looks for its conflicting rows without
+	// locks; see guardUpsert.
 	if len(s.Conflicts) > 0 && s.guardable() {
 		return slices.Insert(trips, 0, "look for existing rows, on another connection")
 	}
@@ -54,11 +58,14 @@ func roundTrips(s *Step, steps []plan.Step) (trips []string) {
 	if s.Session.Pipeline() == nil {
 		return slices.Concat(head, trips, tail)
 	}
+	// On MySQL, a simple statement shares one round trip with all queries for its rows.
 	if _, ok := newOneTrip(s); ok {
 		return []string{strings.Join(append(head, trips...), " + "), strings.Join(tail, " + ")}
 	}
 
-	// The leading pipelined steps share the first round trip, except that a debit sends them separately.
+	// The leading pipelined steps share the first round trip. The exception is a
+	// debit of a counter (SET n = n - 1), which sends them separately so that its
+	// row stays locked for less time.
 	pipelined := 0
 	for pipelined < len(steps) && steps[pipelined].Pipelined {
 		pipelined++

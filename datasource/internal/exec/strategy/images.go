@@ -13,8 +13,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// runWithImages implements plan.Images and plan.ImagesByKeys. It reads the before image, runs an UPDATE or DELETE of
-// one table, and then reads the after image.
+// runWithImages implements plan.Images and plan.ImagesByKeys. It reads the before
+// image, runs an UPDATE or DELETE of one table, and then reads the after image. The
+// images are the statement's rows as they were before and after it, from which a
+// rollback restores them. The Step s holds the statement and its plan.
 //
 // Concurrent transactions can make rows start or stop matching between the before image and the statement. The count of
 // affected rows reveals this, and runWithImages then returns journal.ErrRowsMoved.
@@ -36,8 +38,9 @@ func runWithImages(ctx context.Context, s *Step) (session.Result, error) {
 // runImaged runs the statement after its before image b has been read.
 //
 // Normally the count of affected rows proves that only rows of b changed. If it cannot, runImaged restricts the
-// statement to the keys of b, or uses another proof. For example, the count of a DELETE omits the rows that a cascade
-// deleted first (see cascade.deletesOwnRows).
+// statement to the keys of b, or uses another proof. For example, the count of a
+// DELETE omits any of its rows that a foreign key has deleted first
+// (cascade.deletesOwnRows).
 func runImaged(ctx context.Context, s *Step, b beforeImage) (outcome, error) {
 	st := s.Statement
 	countMayOmitRows := b.cascade.deletesOwnRows && s.caps.RowLocks
@@ -50,6 +53,8 @@ func runImaged(ctx context.Context, s *Step, b beforeImage) (outcome, error) {
 	case countMayOmitRows && !st.Returns:
 		return runByKeys(ctx, s, b, sqlparse.Expr{SQL: "DELETE FROM " + b.Table.Quoted(s.dialect.ID())}, sqlparse.Expr{})
 	case countMayOmitRows:
+		// Such a statement is not rewritten. It is safe only at an isolation level
+		// that keeps other transactions from adding matching rows.
 		if err := s.refusePhantoms(ctx, "a DELETE … RETURNING of rows that refer to each other with ON DELETE CASCADE,",
 			"leave RETURNING out, or use REPEATABLE READ"); err != nil {
 			return outcome{}, err
@@ -139,6 +144,8 @@ func runVersioned(ctx context.Context, s *Step, b beforeImage) (out outcome, err
 func recordDelete(ctx context.Context, s *Step, b beforeImage, count int) error {
 	deleted := b.rows
 	imaged := len(b.rows.Rows)
+	// DELETE IGNORE may skip rows, and so may a DELETE through a view. Read which
+	// rows remain.
 	if s.Statement.Ignores || b.View != nil {
 		remaining, err := readAfter(ctx, s, b.Table, b.rows)
 		if err != nil {

@@ -15,12 +15,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// insertByKeys implements plan.InsertByKeys. It runs an INSERT, and reads the new rows by the primary keys in the plan.
+// insertByKeys implements plan.InsertByKeys. It runs an INSERT, and reads the new
+// rows by the primary keys in the plan. These rows are the after image, which a
+// rollback deletes. The Step s holds the statement and its plan.
 func insertByKeys(ctx context.Context, s *Step) (_ session.Result, err error) {
 	t := s.Targets[0]
 	var existing image.Image
-	// The keys of an INSERT … SELECT come from an earlier run of its query, and the statement's own run might return
-	// different rows.
+	// The keys of an INSERT … SELECT come from an earlier run of its query, and the
+	// statement's own run might return different rows. So make sure that no row had
+	// these keys before, and that the count agrees.
 	selected := t.Statement.Selected != nil
 	if selected {
 		existing, err = s.Reader.ByKeys(ctx, t.Table, s.Keys)
@@ -105,7 +108,7 @@ func insertReturning(ctx context.Context, s *Step) (session.Result, error) {
 	}
 	t := s.Targets[0]
 	after := rows[0]
-	if t.View == nil {
+	if t.View == nil { // For a view, runReturningKeys has already read the full rows.
 		after, err = readAfter(ctx, s, t.Table, after)
 		if err != nil {
 			return session.Result{}, err
@@ -123,7 +126,7 @@ func insertReturning(ctx context.Context, s *Step) (session.Result, error) {
 // withInsertID adds the last insert ID to the result of an INSERT … RETURNING that the application ran with Exec. AT
 // had to send the statement as a query, and drivers report no last insert ID for queries.
 func withInsertID(ctx context.Context, s *Step, out outcome) (session.Result, error) {
-	if s.Request.Query || s.caps.ReturnsImages {
+	if s.Request.Query || s.caps.ReturnsImages { // PostgreSQL (ReturnsImages) has no last insert ID.
 		return out.Result, nil
 	}
 	text, err := dialect.QueryText(ctx, s.Session, s.keyFinder().LastInsertID())
@@ -188,7 +191,7 @@ func readRange(ctx context.Context, s *Step, out outcome) (after image.Image, er
 	if !scattered { // Prefer a read by keys, which does not start a snapshot.
 		// Make a blank key with a single column for each row. readInserted fills in the generated values.
 		blankKeys := slices.Collect(slices.Chunk(make([]any, out.count), 1))
-		return readInserted(ctx, s, out, blankKeys, 0, out.count)
+		return readInserted(ctx, s, out, blankKeys, 0 /* generated */, out.count)
 	}
 
 	listed := len(s.Statement.Rows) // the number of rows in VALUES

@@ -10,8 +10,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 )
 
-// keylessReturning implements plan.KeylessReturning. Rows of a table without a primary key cannot be read back, so the
-// INSERT returns all of their columns.
+// keylessReturning implements plan.KeylessReturning, for an INSERT into a table
+// without a primary key. A rollback needs the new rows (the after image) in order to
+// delete them. They cannot be read back without a key, so the INSERT returns all of
+// their columns.
 func keylessReturning(ctx context.Context, s *Step) (session.Result, error) {
 	out, err := s.send(ctx, s.returningKeyless())
 	if err != nil {
@@ -34,7 +36,7 @@ func (s *Step) returningKeyless() session.Command {
 // image.
 func (s *Step) recordKeyless(rows [][]any) (image.Image, error) {
 	table := s.Targets[0].Table
-	after, err := s.Reader.Decode(table, image.Columns(table), rows, 0)
+	after, err := s.Reader.Decode(table, image.Columns(table), rows, 0 /* offset */)
 	if err != nil {
 		return after, err
 	}
@@ -68,7 +70,7 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
 	predictor := s.dialect.(dialect.RowPredictor)
 	columns := t.StoredColumns()
-	rows := s.Keys
+	rows := s.Keys // For this strategy, Keys holds whole rows.
 	strict, err := predictor.PredictRows(ctx, s.Session, t.Table, columns, rows)
 	if err != nil {
 		return session.Result{}, err
@@ -96,7 +98,7 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 		}
 	}
 
-	if s.Generated >= 0 {
+	if s.Generated >= 0 { // the position of a column whose values the server generates
 		first, increment, err := generatedKeys(ctx, s, out, len(rows))
 		if err != nil {
 			return session.Result{}, keyUnknown(t.Table, "%w", err)
@@ -105,7 +107,7 @@ func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
 			row[s.Generated] = first + int64(i)*increment
 		}
 	}
-	after, err := s.Reader.Decode(t.Table, columns, rows, 0)
+	after, err := s.Reader.Decode(t.Table, columns, rows, 0 /* offset */)
 	if err != nil {
 		return session.Result{}, err
 	}

@@ -10,9 +10,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 )
 
-// This file handles late rows. A before image cannot lock a row that does not exist or does not match yet. Another
-// transaction may insert the row, or make it match, between the image and the statement. For example, it may restock an
-// item just before an UPDATE … WHERE stock > 0. The statement then changes a row that has no before image, so it must
+// This file handles late rows. Before a statement runs, AT reads and locks the rows
+// that it will change. That copy is the before image, from which a rollback restores
+// them. But the read cannot lock a row that does not exist or does not match yet.
+// Another transaction may insert the row, or make it match, between the image and
+// the statement. For example, it may restock an item just before an UPDATE … WHERE
+// stock > 0. The statement then changes a row that has no before image, so it must
 // be rolled back and run again.
 
 const lateRowsSavepoint = "qiao_rematch"
@@ -21,7 +24,9 @@ const lateRowsSavepoint = "qiao_rematch"
 // statement may change. It sets a savepoint, unless the whole transaction can restart or has already used too many
 // savepoints.
 func (s *Step) expectLateRows(ctx context.Context) (err error) {
-	s.ExpectsLateRows = s.caps.RowLocks
+	s.ExpectsLateRows = s.caps.RowLocks // Without row locks, there is no concurrent writer.
+	// On PostgreSQL (ErrorAborts), each savepoint is a subtransaction, and many of
+	// them slow the server down.
 	tooMany := s.caps.ErrorAborts && s.Session.Savepoints(lateRowsSavepoint) == attempt.MaxSubtransactions
 	if s.ExpectsLateRows && !s.State.Restartable() && !tooMany {
 		s.beforeLateRows, err = s.Mark(ctx, lateRowsSavepoint)

@@ -11,8 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 )
 
-// debitMode returns whether the statement is a debit of counters (see package counter), and if so, whether it takes
-// shared or exclusive global locks.
+// A Step is one statement while AT runs it. The methods in this file tell the
+// executor which global locks the statement needs, and which rows it has touched.
+// The journal collects the changes and lock keys of the whole local transaction.
+
+// debitMode returns NoDebit for an ordinary statement, and SharedDebit or
+// ExclusiveDebit for a debit. A debit subtracts from a column that is declared as a
+// counter, as in SET n = n - 1, or adds to one that is declared "up". It takes
+// shared global locks where they are allowed, so that several transactions can debit
+// one row at once.
 func (s *Step) debitMode(ctx context.Context) journal.DebitMode {
 	debits, _ := s.Debit()
 	switch {
@@ -41,14 +48,26 @@ func (s *Step) SharedKeysOf(rows *image.Locks) lockkey.Set {
 // Changes returns the changes that the statement has recorded in the journal.
 func (s *Step) Changes() []rollback.Change { return s.recorder.Changes() }
 
-// Matched returns the lock keys of the rows that the statement has locked in the database.
+// Matched returns the lock keys of the rows that the statement has locked in the
+// database. The executor uses them to decide which rows to keep reserved in the
+// coordinator's lock queue.
+//
+// With the strategy CheckThenRun, the result also has the rows of the transaction's
+// earlier statements.
 func (s *Step) Matched() lockkey.Set {
+	// A query records no changes. It has saved its keys in lockedByRead.
 	if !plan.Writes(s.Statement) {
 		return s.lockedByRead
 	}
+	// In two cases the journal's keys are used. A transaction can restart only
+	// during its first statement, so its journal has no other statement's keys.
+	// CheckThenRun adds keys to the journal but records no changes, so the loop
+	// below would find nothing.
 	if s.State.Restartable() || s.Strategy == plan.CheckThenRun {
 		return s.Journal.Keys()
 	}
+	// Otherwise pick out this statement's own changes. EmptyLocks is a template that
+	// is safe to copy and add to.
 	locks := s.Session.Source.EmptyLocks
 	for _, c := range s.Changes() { // Add cannot fail here, because the journal has accepted the same rows.
 		_ = locks.Add(c.Table, c.Before)
@@ -57,9 +76,10 @@ func (s *Step) Matched() lockkey.Set {
 	return s.KeysOf(&locks)
 }
 
-// Found returns the number of rows that the statement has changed or locked in s.Targets[target].
+// Found returns the number of rows that the statement has changed or locked in the
+// table s.Targets[target].
 func (s *Step) Found(target int) (n int) {
-	if s.foundPerTarget != nil {
+	if s.foundPerTarget != nil { // set if the recorded changes do not give the number, as after a locking read
 		return s.foundPerTarget[target]
 	}
 	for _, c := range s.Changes() {

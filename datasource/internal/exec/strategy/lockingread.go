@@ -31,6 +31,9 @@ func lockingRead(ctx context.Context, s *Step) (session.Result, error) {
 		return out.Result, err
 	}
 
+	// A transaction's first statement asks for its rows in the coordinator's lock
+	// queue now. If they are taken, the error makes it roll back and queue, so that
+	// it waits without database locks. For later statements this does nothing.
 	if err := s.Locks.TryReserve(ctx, s.lockedByRead); err != nil {
 		return out.Result, err
 	}
@@ -84,8 +87,10 @@ func runLocking(ctx context.Context, s *Step) (out outcome, locked []image.Image
 	return out, locked, nil
 }
 
-// checkThenRun implements plan.CheckThenRun, for LocksOnly work. It adds the rows that an UPDATE or DELETE matches, or
-// whose keys an INSERT lists, to the journal's lock keys, and then runs the statement. COMMIT later checks that no
+// checkThenRun implements plan.CheckThenRun, for LocksOnly work, which is outside of
+// global transactions but respects their locks. It adds the rows that an UPDATE or
+// DELETE matches, or whose keys an INSERT lists, to the lock keys in the
+// transaction's journal, and then runs the statement. COMMIT later checks that no
 // global transaction holds these rows.
 //
 // This strategy never refuses a statement. So it omits the keys beyond maxChecked, which might not fit into one request
@@ -107,7 +112,7 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 			return session.Result{}, err
 		}
 	}
-	s.Journal.Unimaged = !s.Journal.Locks.Empty()
+	s.Journal.Unimaged = !s.Journal.Locks.Empty() // Make COMMIT check the locks, although there are no undo entries.
 	out, err := s.run(ctx)
 	return out.Result, err
 }
@@ -115,9 +120,12 @@ func checkThenRun(ctx context.Context, s *Step) (_ session.Result, err error) {
 // upgradeCounterLocks makes the global transaction's locks exclusive for counter rows that it has both debited and read with a
 // locking read.
 //
-// A debit (see package counter) normally takes a shared global lock, so that other transactions can debit the row too.
-// But a transaction that has changed a row may rely on its locking read of that row until it ends. The journal handles
-// debits of this local transaction. For debits of earlier branches, upgradeCounterLocks acquires the exclusive locks at once.
+// A counter is a column that is declared as only subtracted from (or only added to),
+// and a debit is such a change. A debit normally takes a shared global lock, so that
+// other transactions can debit the row too. But a transaction that has changed a row
+// may rely on its locking read of that row until it ends. The journal handles debits
+// of this local transaction. For debits of earlier branches, upgradeCounterLocks
+// acquires the exclusive locks at once.
 func (s *Step) upgradeCounterLocks(ctx context.Context, t *schema.Table, rows image.Image) error {
 	hasSharedCounters := len(t.Counters) > 0 && t.Unshared == ""
 	if !hasSharedCounters || len(rows.Rows) == 0 {
@@ -162,8 +170,8 @@ func (s *Step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 		}
 	}
 
-	// In an explicit transaction on InnoDB, use a side connection, because a plain read would start the
-	// transaction's snapshot.
+	// In an explicit transaction on InnoDB, use a side connection (one of AT's own),
+	// because a plain read would start the transaction's snapshot.
 	useOwnConn := !s.caps.ScanLocks || s.State.Implicit()
 	records, complete, err := s.Session.UndoRecords(ctx, s.State.Scope().XID, useOwnConn)
 	if err != nil {

@@ -18,6 +18,18 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
+// By default, a query may return values that another global transaction later rolls
+// back. Under the setting LockReads, a query takes global locks on the rows that it
+// reads, and keeps them until its global transaction ends. This file runs such
+// queries.
+//
+// AT needs the primary keys of all rows that contribute to the result. A Selection
+// is one SELECT of the statement. It is "inline" if the application's own query can
+// return the keys as hidden extra columns. For aggregates and subqueries, a separate
+// query selects the keys. Where it can, AT also adds a locking clause, so that the
+// rows cannot change before their global locks are held. A target is one table of a
+// SELECT.
+
 // maxReadRows is the maximum number of rows that one SELECT may lock.
 const maxReadRows = 100_000
 
@@ -78,12 +90,16 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 		}
 		return direct(ctx, s)
 	}
+	// Under a preset (the SDK's default safety checks), a query must not lock rows
+	// that writers share as counters.
 	if err := s.refuseSharedCounters(selections); err != nil {
 		return session.Result{}, err
 	}
 
 	s.Selections = selections
 	locks := s.Session.Source.EmptyLocks
+	// With Reread, the query takes no database locks. With LockIfFound, it takes
+	// none if it finds no rows.
 	if s.ReadMode == Reread {
 		return s.reread(ctx, &locks, lookAhead)
 	}
@@ -140,7 +156,7 @@ func (s *Step) readUntilLocked(ctx context.Context, locks *image.Locks, clause s
 				}
 			}
 		}
-		if err := s.Rerun(ctx, retry.MoreRows, errMoreRows, nil); err != nil {
+		if err := s.Rerun(ctx, retry.MoreRows, errMoreRows, nil /* from */); err != nil { // nil if another run is allowed
 			return session.Result{}, err
 		}
 	}
@@ -151,7 +167,7 @@ func (s *Step) readUntilLocked(ctx context.Context, locks *image.Locks, clause s
 func (s *Step) PlanSelections(ctx context.Context) (all []*Selection, err error) {
 	for _, sel := range s.Statement.Reads.Selects {
 		selection, err := s.planSelection(ctx, sel)
-		s.RefusedByCache = err != nil
+		s.RefusedByCache = err != nil // A stale cached schema may be the cause.
 		if err != nil {
 			return nil, err
 		}
@@ -179,7 +195,9 @@ func (s *Step) planSelection(ctx context.Context, sel sqlparse.Select) (*Selecti
 }
 
 // readClause returns the locking clause to append to the query, which may be empty. locksAll reports whether the
-// database will lock all of the query's rows as it reads them.
+// database will lock all of the query's rows as it reads them. InnoDB (ScanLocks)
+// always does, and so does a database with a single write lock. PostgreSQL is relied
+// on only for a simple query of one table.
 func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool) {
 	if !s.caps.RowLocks {
 		return "", true
@@ -200,8 +218,10 @@ func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool
 
 // queueForRead acquires global locks on the rows that the query names by primary key, and adds them to known.
 //
-// A transaction that cannot restart also looks up the query's other rows and queues for them. It must do so before the
-// query locks them in the database, where it would block the rollback of their holder.
+// A transaction that cannot restart, because the application has seen its earlier
+// results, also looks up the query's other rows without locks (peeks), and queues
+// for them at the coordinator. It must do so before the query locks them in the
+// database, where it would block the rollback of their holder.
 func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *image.Locks, locksAll bool, lookAhead LookAhead) error {
 	guessed := s.Session.Source.EmptyLocks
 	for _, sel := range selections {
@@ -225,7 +245,7 @@ func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known 
 		}
 	}
 
-	if err := s.acquire(ctx, known, false); err != nil {
+	if err := s.acquire(ctx, known, false /* lockedLocally */); err != nil {
 		return err
 	}
 	if guessed.Empty() {

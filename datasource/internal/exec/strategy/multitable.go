@@ -15,9 +15,12 @@ import (
 // statement runs unchanged, and its count of affected rows must show that it changed only imaged rows.
 const maxJoinedKeys = 1000
 
-// multiTable implements plan.MultiTable, for an UPDATE or DELETE that may change several tables. It reads each table's
-// before image with the statement's own joins. After the statement it reads every row again to see how it changed, in
-// the same way as for a cascade.
+// multiTable implements plan.MultiTable, for an UPDATE or DELETE that may change
+// several tables, called its targets. It reads each target's before image (the rows
+// that the statement is about to change) with the statement's own joins. It also
+// finds each target's cascade: the rows that foreign key actions may change. After
+// the statement it reads all these rows again to see how they changed, and records
+// the changes for a rollback.
 func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 	targets := make([]beforeImage, len(s.Targets))
 	for i, t := range s.Targets {
@@ -58,9 +61,10 @@ func multiTable(ctx context.Context, s *Step) (session.Result, error) {
 	return out.Result, nil
 }
 
-// mergeCascades combines the rows of all targets and of their cascades into one cascade. A target that a foreign key
-// updates along with another target is a follower. Followers are listed first, which gives the order that a rollback
-// needs.
+// mergeCascades combines the rows of all targets and of their cascades into one
+// cascade. A target that a foreign key updates along with another target is a
+// follower, and the other targets are leaders. Followers are listed first, which
+// gives the order that a rollback needs.
 func mergeCascades(s *Step, targets []beforeImage) (*cascade, error) {
 	all := &cascade{step: s, onlyUpdates: s.Statement.Kind == sqlparse.Update}
 	var followers, leaders []rowSet
@@ -100,6 +104,8 @@ func runJoined(ctx context.Context, s *Step, targets []beforeImage) (out outcome
 	if slices.ContainsFunc(targets, hasTooManyRows) {
 		hasCascade := func(b beforeImage) bool { return len(b.cascade.sets) > 0 || b.cascade.deletesOwnRows }
 		if slices.ContainsFunc(targets, hasCascade) {
+			// The count cannot account for the rows that foreign keys change. So the
+			// isolation level must keep other rows from starting to match.
 			err := s.refusePhantoms(ctx,
 				fmt.Sprintf("a statement through several tables that changes more than %d rows, and others by foreign keys,", maxJoinedKeys),
 				"use REPEATABLE READ, or change fewer rows at once")
@@ -162,8 +168,8 @@ func checkJoinedCount(ctx context.Context, s *Step, targets []beforeImage, count
 	return fmt.Errorf("%w: %d rows changed, %d of the imaged ones did", journal.ErrRowsMoved, count, changed)
 }
 
-// recordUnchanged records the rows of a target that the UPDATE matched but did not change, with equal before and after
-// images.
+// recordUnchanged records the rows of a target that the UPDATE matched but did not
+// change, with equal before and after images. They need global locks too.
 func recordUnchanged(s *Step, b beforeImage) (err error) {
 	for _, e := range s.Changes() {
 		if e.Before.Table == b.Table.FullName() {

@@ -13,9 +13,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// This file runs plain queries under preset 2, which promises that they return only committed values. The queries take
-// no locks. Instead, Observe reports which rows and values a query has read, and package answer checks them with the
-// coordinator.
+// This file runs plain queries under preset 2, the SDK's default safety checks,
+// which promise that queries return only committed values. The queries take no
+// locks. Instead, Observe reports which rows and values a query has read, and
+// package answer checks them with the coordinator. The coordinator also remembers
+// those values, to detect lost updates.
+//
+// A Selection is one SELECT of the query, and a target is one table of a SELECT. The
+// Inline selection is the one whose rows the query returns. Counts means that a
+// SELECT only counts its rows.
 
 // A SELECT is not checked if it reads more rows than these limits. MaxListedRows applies to rows that the query
 // returns. maxMatchedRows applies to rows that only feed an aggregate or a subquery.
@@ -68,7 +74,7 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 		default:
 			// Read these rows before the query runs, so that the coordinator never remembers a newer value than the
 			// query used.
-			withinLimit, err := o.addMatching(ctx, sel, false)
+			withinLimit, err := o.addMatching(ctx, sel, false /* keysOnly */)
 			if err != nil {
 				return o, err
 			}
@@ -94,7 +100,7 @@ func (s *Step) Observe(ctx context.Context, selections []*Selection, expectMany 
 		}
 	}
 	for _, sel := range separate { // Read the rows again, to catch any that started to match just before the query.
-		if _, err := o.addMatching(ctx, sel, true); err != nil {
+		if _, err := o.addMatching(ctx, sel, true /* keysOnly */); err != nil {
 			return o, err
 		}
 	}
@@ -129,7 +135,7 @@ func (o *Observation) IsLong() bool { return len(o.Result.Extra) > MaxListedRows
 func (o *Observation) addReturned(ctx context.Context, sel *Selection) error {
 	tables, names := sel.ColumnsBy(sel.Request.Parsed.Reads.MayRead)
 	if !o.IsLong() {
-		sel.Statement = sel.PlainKeys
+		sel.Statement = sel.PlainKeys // the form of the SELECT that has no added locking clauses
 		out, err := runReturningColumns(ctx, sel.Step, names)
 		if err != nil {
 			return err

@@ -21,8 +21,13 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// oneTrip runs a simple MySQL statement in a single round trip, together with the queries for both images and the
-// session's deferred BEGIN and schema checks.
+// oneTrip runs a simple MySQL statement in a single round trip, together with the
+// queries for both images: its rows before and after it. The same text also carries
+// the BEGIN and the schema checks that the session has deferred. A schema check
+// sends probes, cheap queries that show whether a table's cached definition is
+// current. For example:
+//
+//	BEGIN; SELECT … FOR UPDATE; <probes>; UPDATE stock SET … WHERE id = 5; SELECT …, ROW_COUNT()
 //
 // This is optimistic, because the statement runs before AT has seen the before image or the schema checks. If the
 // results show anything unusual, the statement is rolled back, and its regular strategy runs it again step by step.
@@ -67,13 +72,13 @@ func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, errStepwise
 	}
 	if len(answers.Before) == len(t.change.Before) { // the server has reached the statement
-		s.Session.NoteWrite()
+		s.Session.NoteWrite() // Count it, so that it is not mistaken for a trigger's write.
 	}
 	if err != nil {
 		return session.Result{}, t.handleError(ctx, answers, err)
 	}
 
-	s.Session.NoteSent(false)
+	s.Session.NoteSent(false /* stillDue */)
 	s.Changed = true
 	if err := session.Confirm(ctx, s.Session.TakeChecks(), answers.Before[t.probesAt:]); err != nil {
 		if revertErr := t.revert(ctx, err); revertErr != nil {
@@ -119,8 +124,9 @@ func (t *oneTrip) assemble() {
 	}
 
 	hasImage := t.Statement.Kind != sqlparse.Insert
-	// A debit checks the schema before it reads its image. The throughput of a hot counter depends on how long its row
-	// stays locked.
+	// A debit of a counter (SET n = n - 1) checks the schema before it reads its
+	// image. The throughput of a hot counter depends on how long its row stays
+	// locked.
 	imageFirst := hasImage && t.recorder.Debit == journal.NoDebit
 	for _, c := range t.Session.Checks() {
 		lockedByImage := imageFirst && c.Probe.ImageLocks
@@ -163,6 +169,9 @@ func (t *oneTrip) handleError(ctx context.Context, answers pipeline.Answers, err
 	beginStillDue := noReplyAfterBegin && (txUsable || sqlerr.IsAny(err, driver.ErrBadConn, context.Canceled, context.DeadlineExceeded))
 	t.Session.NoteSent(beginStillDue)
 
+	// Here NotCommitted means that the server has refused a statement, as opposed to
+	// an interruption. Rejected means that it has refused the application's
+	// statement, and Unbound that binding the arguments has failed.
 	switch {
 	case !reachedStatement && txUsable && class.Is(dialect.NotCommitted):
 		// The server refused a query before the statement. It was not merely interrupted.
@@ -199,7 +208,7 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 		if err != nil {
 			return cause
 		}
-		t.Session.NoteSent(t.change.Begin)
+		t.Session.NoteSent(t.change.Begin /* stillDue */) // If the text began the transaction, the rollback has ended it.
 		if !complete && !t.schemaConfirmed {
 			// Do not wrap cause, because a caller that recognized it might run the statement again.
 			return fmt.Errorf("the statement was rolled back (%v), but %w, because a migration has given table %s "+
@@ -225,7 +234,7 @@ func (t *oneTrip) decodeImages(ctx context.Context, answers pipeline.Answers) (o
 	kind := t.Statement.Kind
 	count := int(answers.Affected)
 	if len(answers.After) > 0 {
-		newRows, err = t.Reader.Decode(table, columns, answers.After[0], 0)
+		newRows, err = t.Reader.Decode(table, columns, answers.After[0], 0 /* offset */)
 		t.Met = newRows
 		if err != nil {
 			return oldRows, newRows, err
@@ -243,7 +252,7 @@ func (t *oneTrip) decodeImages(ctx context.Context, answers pipeline.Answers) (o
 		return oldRows, newRows, nil
 	}
 
-	oldRows, err = t.Reader.Decode(table, columns, answers.Before[t.imageAt], 0)
+	oldRows, err = t.Reader.Decode(table, columns, answers.Before[t.imageAt], 0 /* offset */)
 	if err != nil {
 		return oldRows, newRows, err
 	}

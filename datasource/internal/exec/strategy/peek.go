@@ -13,10 +13,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// Before a statement runs, the executor queues for its rows at the coordinator, so
+// that it does not wait for global locks while it holds database locks. If the
+// statement does not give the rows' primary keys, as in UPDATE stock SET n = 0 WHERE
+// sku = 'a', AT predicts them with a query that takes no locks. That query is called
+// a peek. Its result is only a hint. A target is one table of the statement.
+
 // NeedsPeek reports whether the executor must call Peek to learn which rows to queue for, because the statement's text
 // and arguments do not give their keys.
 //
-// On InnoDB the keys must also be spelled exactly as stored, for example in the same letter case. InnoDB locks even a
+// On InnoDB (ScanLocks), the keys must also be spelled exactly as stored, for
+// example in the same letter case. InnoDB locks even a
 // row that the statement ends up not matching. A statement that had queued under the wrong spelling could therefore
 // block the rollback of the row's holder.
 func (s *Step) NeedsPeek() bool {
@@ -62,7 +69,7 @@ func (s *Step) DecodePeek(ctx context.Context, t plan.Target, columns []schema.C
 	for i, row := range values {
 		values[i] = row[len(row)-len(columns):]
 	}
-	return decodeTarget(ctx, s, t, columns, values, 0)
+	return decodeTarget(ctx, s, t, columns, values, 0 /* offset */)
 }
 
 // PeekQuery builds a query, without a locking clause, for the rows of t that the statement would change or lock. The
@@ -80,7 +87,7 @@ func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) dialect.Stateme
 		return dialect.Statement{}
 	}
 
-	if st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages {
+	if st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages { // PostgreSQL
 		if st.NestedLock {
 			return dialect.Statement{}
 		}
@@ -89,8 +96,10 @@ func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) dialect.Stateme
 		return dialect.Statement{SQL: s.Session.WithoutLocks(st.Head + list + st.Tail), Args: s.Args}
 	}
 
-	// A failure of the query must not abort a transaction in which the statement would have succeeded. So the query
-	// must run outside the transaction, be the same as the before image query, or be simple.
+	// A failure of the query must not abort a transaction in which the statement
+	// would have succeeded. So the query must run outside the transaction, as it
+	// does on InnoDB, or be the same as the query that AT sends before an UPDATE
+	// anyway, or be simple.
 	runsOutside := s.caps.ScanLocks
 	sameAsImageQuery := st.Kind == sqlparse.Update
 	simple := st.Joined == nil && !st.WhereHasSubquery
@@ -100,8 +109,10 @@ func (s *Step) PeekQuery(t plan.Target, columns []schema.Column) dialect.Stateme
 	return dialect.Statement{}
 }
 
-// peekConflictsQuery builds the PeekQuery of an INSERT, which looks for conflicting rows. It uses only the exact
-// searches among the first SearchesPerQuery, and the returned SQL is empty if there are none.
+// peekConflictsQuery builds the PeekQuery of an INSERT, which looks for conflicting
+// rows. Each entry of s.Conflicts is a search for one new row in one unique index.
+// It uses only the exact searches among the first SearchesPerQuery, and the returned
+// SQL is empty if there are none.
 func (s *Step) peekConflictsQuery(t plan.Target, columns []schema.Column) (query dialect.Statement) {
 	var conditions []string
 	for _, search := range s.Conflicts[:min(len(s.Conflicts), SearchesPerQuery)] {

@@ -15,9 +15,16 @@ import (
 // ExpressionsPerQuery is the maximum number of expressions that AT evaluates in one SELECT.
 const ExpressionsPerQuery = 500
 
-// refinePlan implements plan.AskZero, plan.SelectRows and plan.EvaluateKeys. The planner does no I/O, so it returns
-// these preliminary strategies when the plan of an INSERT depends on information from the database. refinePlan queries
-// that information, and replaces s.Plan with the refined plan.
+// refinePlan implements plan.AskZero, plan.SelectRows and plan.EvaluateKeys. AT must
+// know the keys of the rows that an INSERT creates, so that a rollback can delete
+// them. The planner does no I/O, so it returns these preliminary strategies when the
+// keys depend on information from the database:
+//
+//   - AskZero: whether an inserted 0 is stored as it is, or generates a key.
+//   - SelectRows: the rows that the query of an INSERT … SELECT returns.
+//   - EvaluateKeys: the values of expressions such as UUID().
+//
+// refinePlan queries that information, and replaces s.Plan with the refined plan.
 func refinePlan(ctx context.Context, s *Step) error {
 	if err := s.Session.Flush(ctx); err != nil {
 		return err
@@ -63,6 +70,8 @@ func readSelectedRows(ctx context.Context, s *Step, t plan.Target) ([][]any, err
 	}
 
 	var rows [][]any
+	// RowPredictor identifies MySQL, whose driver may turn a TINYINT(1) into a
+	// boolean. SelectIntegers avoids that.
 	if _, ok := s.dialect.(dialect.RowPredictor); ok {
 		rows, _, err = dialect.SelectIntegers(ctx, s.Session, query)
 	} else {

@@ -10,7 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// resolveRelations looks up the tables and views that the planner needs for the statement.
+// resolveRelations looks up the tables and views (the relations) that the planner
+// needs for the statement. If the statement's only relation is a view of one table,
+// it also looks up that table.
 func (s *Step) resolveRelations(ctx context.Context) (plan.Relations, error) {
 	names := plan.Names(s.Statement)
 	relations := make(plan.Relations, 0, len(names))
@@ -49,8 +51,9 @@ func (s *Step) lookupRelation(ctx context.Context, name plan.Name) (r plan.Relat
 	}
 
 	path, err := s.Session.ReadPath(ctx)
-	// LocksOnly work may use an unsupported search path, because it writes no undo record that phase two could fail
-	// to find.
+	// LocksOnly work, which is outside of global transactions but respects their
+	// locks, may use an unsupported search path. It writes no undo record that phase
+	// two could fail to find.
 	tolerated := s.LocksOnly && errors.Is(err, sqlparse.ErrUnsupported)
 	if err != nil && !tolerated {
 		return r, err
@@ -76,6 +79,8 @@ func (s *Step) lookupView(ctx context.Context, name plan.Name) (*sqlparse.View, 
 		return nil, nil
 	}
 
+	// A query that must lock its rows cannot see, or lock, the rows behind a view's
+	// subqueries.
 	if s.LocksReads && !plan.Writes(s.Statement) {
 		reads, err := sqlparse.ReadsOf(s.dialect.ID(), 0, query, sqlparse.Read)
 		mayHaveSubqueries := err != nil || len(reads.Selects) > 1
@@ -94,11 +99,13 @@ func (s *Step) lookupView(ctx context.Context, name plan.Name) (*sqlparse.View, 
 	return &view, nil
 }
 
-// scheduleSchemaCheck schedules the check that the cached schema of a target is still current.
+// scheduleSchemaCheck schedules the check that the cached schema of one of the
+// statement's tables is still current.
 //
-// A statement that takes no images may run without the privileges that the check needs for its table lock. Missing
-// privileges show up in the table's Hazards. In that case the table is dropped from the cache instead, so that the next
-// statement reads its schema again.
+// A statement that saves no rows for a rollback (takes no images) may run without
+// the privileges that the check needs for its table lock. Missing privileges show up
+// in the table's Hazards. In that case the table is dropped from the cache instead,
+// so that the next statement reads its schema again.
 func (s *Step) scheduleSchemaCheck(t plan.Target) {
 	takesNoImages := s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun
 	if takesNoImages && len(t.Table.Hazards) > 0 {

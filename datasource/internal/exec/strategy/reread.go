@@ -17,9 +17,15 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// ReadMode selects which database locks a query takes while LockReads acquires its global locks. A preset uses as few
-// database locks as possible. The program does not expect them, and might block on them from another of its own
-// connections.
+// Step.LockReads runs a query and takes global locks on the rows that it reads, so
+// that it returns no value that is later rolled back. The user can ask for that, or
+// it can come from a preset, the SDK's default safety checks. This file has the
+// variants for presets. A Selection is one SELECT of the query, and its Rows are the
+// keys that it has found.
+
+// ReadMode selects which database locks a query takes while LockReads acquires its
+// global locks. A preset uses as few database locks as possible. The program does
+// not expect them, and might block on them from another of its own connections.
 type ReadMode uint8
 
 const (
@@ -50,8 +56,10 @@ func CannotLock(d dialect.Dialect, err error) bool {
 	return class.Is(dialect.StatementOnly|dialect.Recoverable) && !transient
 }
 
-// refuseSharedCounters refuses the read locks that a preset would take on a table with shared counters. Two transactions that
-// each debit the same row and then read it would deadlock, because each would wait for an exclusive lock.
+// refuseSharedCounters refuses the read locks that a preset would take on a table
+// with counters: columns from which several transactions may subtract at once, under
+// a shared lock. Two transactions that each change the same row in that way and then
+// read it would deadlock, because each would wait for an exclusive lock.
 func (s *Step) refuseSharedCounters(selections []*Selection) error {
 	if !s.Session.Source.PresetReads || s.Statement.Reads.Lock != "" {
 		return nil
@@ -69,12 +77,12 @@ func (s *Step) refuseSharedCounters(selections []*Selection) error {
 // reread implements LockReads for the Reread mode. It adds the keys of the rows that it locks to held.
 func (s *Step) reread(ctx context.Context, held *image.Locks, lookAhead LookAhead) (session.Result, error) {
 	s.setUnlocked(true)
-	if err := s.queueForRead(ctx, s.Selections, held, false, lookAhead); err != nil {
+	if err := s.queueForRead(ctx, s.Selections, held, false /* locksAll */, lookAhead); err != nil {
 		return session.Result{}, err
 	}
 	for {
 		heldBefore, _ := held.Size()
-		result, err := s.runRead(ctx, s.Selections, "", false)
+		result, err := s.runRead(ctx, s.Selections, "" /* clause */, false /* locksAll */)
 		if err != nil {
 			return result, err
 		}
@@ -87,10 +95,10 @@ func (s *Step) reread(ctx context.Context, held *image.Locks, lookAhead LookAhea
 			return result, nil
 		}
 
-		if err := s.acquire(ctx, held, false); err != nil {
+		if err := s.acquire(ctx, held, false /* lockedLocally */); err != nil {
 			return session.Result{}, err
 		}
-		if err := s.Rerun(ctx, retry.MoreRows, errMoreRows, nil); err != nil {
+		if err := s.Rerun(ctx, retry.MoreRows, errMoreRows, nil /* from */); err != nil { // nil if another run is allowed
 			return session.Result{}, err
 		}
 	}
@@ -115,7 +123,7 @@ func (s *Step) runIfMissing(ctx context.Context) (_ session.Result, missed bool,
 		}
 	}
 	s.setUnlocked(true)
-	result, err := s.runRead(ctx, s.Selections, "", false)
+	result, err := s.runRead(ctx, s.Selections, "" /* clause */, false /* locksAll */)
 	missed = !slices.ContainsFunc(s.Selections, (*Selection).hasRows)
 	s.setUnlocked(missed)
 	return result, missed, err

@@ -18,6 +18,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
+// For a rollback, AT saves a statement's rows as they were before it (the before
+// image) and after it (the after image). PostgreSQL can return the changed rows, so
+// AT adds hidden columns to the statement's RETURNING clause. The three strategies
+// differ in where the before image comes from:
+//
+//   - Returning needs no separate query: the statement returns everything.
+//   - ImageReturning reads the before image first, in a round trip of its own.
+//   - PipelinedImage sends that query in the same round trip as the statement.
+//
+// A late row is one that appears, or begins to match, between the before image and
+// the statement. The statement must then be rolled back and run again. A cascade
+// holds the rows that foreign key actions may change.
+
 // originColumns is the number of result columns that ImageReturner.RowOrigin adds. The first is the OID of the row's
 // table, and the second shows whether the row existed before.
 const originColumns = 2
@@ -30,7 +43,9 @@ func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
 	b := beforeImage{Target: t, cascade: &cascade{step: s}}
 	s.ExpectsLateRows = s.Strategy == plan.PipelinedImage
 	if s.ExpectsLateRows && !s.State.Restartable() && s.isConditional() {
-		// Read the image first, because it shows whether the statement needs a savepoint for late rows.
+		// The WHERE clause has conditions besides the key, and this transaction
+		// cannot simply restart. Read the image first, because it shows whether the
+		// statement needs a savepoint for late rows.
 		s.Strategy = plan.ImageReturning
 	}
 	if s.Strategy == plan.ImageReturning {
@@ -101,12 +116,12 @@ func (s *Step) decodeReturned(b *beforeImage, rows [][]any) (_ image.Image, err 
 		}
 	}
 	if s.returnsOld() {
-		b.rows, err = s.Reader.Decode(b.Table, columns, rows, len(columns))
+		b.rows, err = s.Reader.Decode(b.Table, columns, rows, len(columns) /* offset */)
 		if err != nil {
 			return image.Image{}, err
 		}
 	}
-	return s.Reader.Decode(b.Table, columns, rows, 0)
+	return s.Reader.Decode(b.Table, columns, rows, 0 /* offset */)
 }
 
 // runReturningImages runs the statement that returningImages builds, and decodes the returned rows. If the before image
@@ -148,7 +163,7 @@ func runPipelined(ctx context.Context, s *Step, b *beforeImage, statement dialec
 		batch = []dialect.Statement{s.Locking(b.Target, columns), statement}
 	}
 	s.Changed = true
-	answers, err := s.queryWithDeferred(ctx, true, batch...)
+	answers, err := s.queryWithDeferred(ctx, true /* writes */, batch...)
 	if err != nil {
 		return out, wrap.Unanswered(err)
 	}
@@ -211,6 +226,8 @@ func runReturningColumns(ctx context.Context, s *Step, columns [][]schema.Column
 		extraColumns += len(columns[i])
 	}
 	first := s.Targets[0]
+	// The origin of the rows is checked only on PostgreSQL, and only for a single
+	// table that is not a view.
 	if !s.caps.ReturnsImages || s.Statement.Joined != nil || first.View != nil {
 		return s.send(ctx, s.withExtraColumns(strings.Join(lists, ", "), extraColumns))
 	}

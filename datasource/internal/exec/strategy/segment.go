@@ -26,8 +26,10 @@ const (
 // its own strategy.
 var errOneByOne = errors.New("the statements cannot run together")
 
-// Segment is a run of consecutive statements in a pgx batch that AT executes together. They share one reservation of
-// rows at the coordinator, one schema check and one round trip.
+// Segment is a run of consecutive statements in a pgx batch that AT executes
+// together. They share one reservation of rows in the coordinator's lock queue, one
+// schema check and one round trip. Each statement is a Step, with its own plan and
+// its own images: the rows before and after it, which a rollback needs.
 //
 // The executor calls Add for each statement, and then Prepare, Foresee (if it reserves rows), Run and Finish.
 type Segment struct {
@@ -45,6 +47,8 @@ type Segment struct {
 
 // NewSegment returns an empty segment that sends its statements through batcher.
 func NewSegment(env Env, batcher session.Batcher) *Segment {
+	// In a segment, a row may always begin to match between the query for a before
+	// image and its statement.
 	env.ExpectsLateRows = true
 	return &Segment{
 		Env:      env,
@@ -101,7 +105,9 @@ func (s *Step) fitsSegments() bool {
 	if len(s.Targets) != 1 || st.Joined != nil {
 		return false
 	}
-	if s.FiresTriggers() || s.OneWay() || s.Threshold() { // each of these needs extra queries of its own
+	if s.FiresTriggers() || s.OneWay() || s.Threshold() {
+		// Triggers, row-level security that may forbid the undo (OneWay), and a test of
+		// a counter's bound (Threshold) each need extra queries of their own.
 		return false
 	}
 	t := s.Targets[0]
@@ -111,7 +117,7 @@ func (s *Step) fitsSegments() bool {
 	if s.Cascades() && st.Kind != sqlparse.Delete {
 		return false
 	}
-	if len(t.Table.Unproven) > 0 && s.TouchesRows() { // see checkNotValidConstraints
+	if len(t.Table.Unproven) > 0 && s.TouchesRows() { // NOT VALID constraints need a query too
 		return false
 	}
 
@@ -131,7 +137,8 @@ func (s *Step) fitsSegments() bool {
 	return false
 }
 
-// hasInexactSearch reports whether any of an upsert's searches for conflicting rows is inexact. See
+// hasInexactSearch reports whether any of an upsert's searches for conflicting rows
+// is inexact, which means that it may also find rows that do not conflict. See
 // plan.Conflict.Inexact.
 func (s *Step) hasInexactSearch() bool {
 	return slices.ContainsFunc(s.Conflicts, func(c plan.Conflict) bool { return c.Inexact != nil })

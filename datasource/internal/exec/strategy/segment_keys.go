@@ -11,10 +11,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 )
 
+// A Segment is a run of consecutive statements in a batch that AT sends together,
+// and each Step is one of them. Before they run, the executor queues for all their
+// rows at the coordinator in one request. This file collects the lock keys for that
+// request.
+
 // keysByMode collects the lock keys of several statements, grouped by the lock mode that each statement needs.
 type keysByMode map[lockMode]*image.Locks
 
-// lockMode is the mode of a global lock: exclusive (the zero value), or shared within a lock group.
+// lockMode is the mode of a global lock: exclusive (the zero value), or shared. A
+// debit of a counter column, as in SET n = n - 1, takes a shared lock. group names
+// the transactions that may share it.
 type lockMode struct {
 	shared bool
 	group  string
@@ -28,7 +35,7 @@ func (k keysByMode) add(ctx context.Context, s *Step, rows image.Image) {
 		mode = lockMode{shared: true, group: counter.Group(table)}
 	}
 	if k[mode] == nil {
-		k[mode] = new(s.Session.Source.EmptyLocks)
+		k[mode] = new(s.Session.Source.EmptyLocks) // a pointer to a copy of the empty set
 	}
 	_ = k[mode].Add(table, rows) // Ignore an invalid key here. If the row exists, recording it reports the error.
 }
@@ -47,7 +54,8 @@ func (k keysByMode) union() lockkey.Set {
 }
 
 // Foresee returns the lock keys of the rows that the statements will probably change, so that the executor can reserve
-// them. If a statement does not give its rows by primary key, Foresee looks them up without taking locks.
+// them. If a statement does not give its rows by primary key, Foresee looks them up
+// without taking locks (peeks).
 func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
 	keys := keysByMode{}
 	var peeking []*Step

@@ -13,6 +13,13 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// A Segment is a run of consecutive statements in a pgx batch, and each Step is one
+// of them. This file sends them in one round trip, and records their images: the
+// changed rows before and after, which a rollback needs. AT adds hidden columns to
+// each statement's RETURNING clause, and their values arrive in a result's Extra.
+// Where RETURNING cannot give the old values, a query for them goes directly before
+// the statement.
+
 // runQueries runs AT's own queries as one batch, before the segment's statements are sent.
 func (g *Segment) runQueries(ctx context.Context, queries []session.Command) ([]session.Result, error) {
 	if len(queries) == 0 {
@@ -92,7 +99,8 @@ func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
 		imageQueries[i] = s.beforeQuery()
 		mayMeetLateRows := imageQueries[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional())
 		if mayMeetLateRows {
-			// A row may start to match after the image is read, which requires a rollback.
+			// A row may start to match after the image is read, which requires a
+			// rollback. So set a savepoint if one is needed.
 			if err := g.allowRewind(ctx); err != nil {
 				return nil, err
 			}
@@ -132,7 +140,7 @@ func (g *Segment) record(ctx context.Context, s *Step, oldValues, extra [][]any)
 		_, err := s.recordKeyless(extra)
 		return err
 	}
-	oldRows, err := s.Reader.Decode(table, image.SharedColumns(table), oldValues, 0)
+	oldRows, err := s.Reader.Decode(table, image.SharedColumns(table), oldValues, 0 /* offset */)
 	if err != nil {
 		return err
 	}
@@ -160,8 +168,10 @@ func (g *Segment) record(ctx context.Context, s *Step, oldValues, extra [][]any)
 	return err
 }
 
-// runCascading runs a segment of DELETEs from one table with cascades. It reads and records their rows as if they were
-// a single statement, so that the foreign keys are followed only once.
+// runCascading runs a segment of DELETEs from one table to which foreign keys with
+// actions refer. It reads and records their rows as if they were a single statement,
+// so that the foreign keys are followed only once. The rows that those actions may
+// change are called the cascade.
 func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
 	s := g.Steps[0]
 	queries := make([]session.Command, len(g.Steps))

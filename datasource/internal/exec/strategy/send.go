@@ -16,8 +16,9 @@ type outcome struct {
 	count int
 }
 
-// send runs cmd, which is the application's statement or a rewritten form of it. It adds a guard if the statement is an
-// upsert that needs one (see guardUpsert).
+// send runs cmd, which is the application's statement or a rewritten form of it. An
+// upsert may get a guard: an added assignment that fails the statement if it would
+// update a row that AT has not saved (see guardUpsert).
 func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 	if s.needsGuard() {
 		return sendGuarded(ctx, s, cmd)
@@ -25,10 +26,13 @@ func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 	return s.sendAsIs(ctx, cmd)
 }
 
-// sendAsIs runs cmd without a guard, and updates the attempt's Changed and Written fields.
+// sendAsIs runs cmd without a guard. It sets Changed once a write has run. It also
+// adds the server's count of writes to Written, by which AT detects triggers that it
+// cannot see.
 func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, error) {
 	if s.LocksReads && s.Session.Source.PresetReads && !plan.Writes(s.Statement) {
-		// Limit the buffered rows. A larger result is streamed instead.
+		// Limit the rows that a protected query buffers. For a larger result, the
+		// query falls back to running unprotected and streamed.
 		cmd.MaxRows = maxReadRows
 	}
 	var result session.Result
@@ -71,11 +75,14 @@ func (s *Step) withExtraColumns(list string, n int) session.Command {
 	return session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer, Extra: n}
 }
 
-// queryWithDeferred runs image queries in one round trip with the session's deferred work, which is BEGIN and the schema checks. If
-// writes is true, the last query is the application's own change.
+// queryWithDeferred runs queries that read the statement's rows for the undo record
+// (image queries). It sends them in one round trip with the session's deferred work,
+// which is BEGIN and the schema checks. If writes is true, the last query is the
+// application's own change.
 func (s *Step) queryWithDeferred(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
-	// A debit sends the schema checks first, in a separate round trip. The throughput of a hot counter depends on how
-	// long its row stays locked.
+	// A debit of a counter (SET n = n - 1) sends the schema checks first, in a
+	// separate round trip. The throughput of a hot counter depends on how long its
+	// row stays locked.
 	if s.recorder.Debit != journal.NoDebit {
 		if err := s.Session.Flush(ctx); err != nil {
 			return nil, err
@@ -89,7 +96,7 @@ func (s *Step) queryWithDeferred(ctx context.Context, writes bool, queries ...di
 type imageSession struct{ step *Step }
 
 func (s imageSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	answers, err := s.step.queryWithDeferred(ctx, false, dialect.Statement{SQL: query, Args: args})
+	answers, err := s.step.queryWithDeferred(ctx, false /* writes */, dialect.Statement{SQL: query, Args: args})
 	if err != nil {
 		return nil, err
 	}

@@ -77,11 +77,13 @@ type Step struct {
 	lockedByRead lockkey.Set
 	// countsWrites is true if the server's write counters are read around the statement, to keep Written up to date.
 	countsWrites bool
-	// lockedConflicts holds the only existing rows that a guarded upsert can change, called the foreseen rows (see
+	// lockedConflicts holds the existing rows that AT has locked and saved for an
+	// upsert. A guard in the statement keeps it from changing any other row (see
 	// guardUpsert). It is nil for other statements.
 	lockedConflicts *conflicts
-	// beforeLateRows is the checkpoint from which retryOnLateRows runs the statement again. It is set by
-	// expectLateRows.
+	// beforeLateRows is the checkpoint from which retryOnLateRows runs the statement
+	// again, if it has changed a row that began to match after the before image was
+	// read. It is set by expectLateRows.
 	beforeLateRows *attempt.Checkpoint
 	// secured lists the tables with row-level security that the statement may have changed through foreign keys.
 	secured []securedTable
@@ -123,7 +125,7 @@ func (s *Step) MakePlan(ctx context.Context) (err error) {
 		return err
 	}
 	s.Plan, err = plan.New(s.Input)
-	s.RefusedByCache = err != nil
+	s.RefusedByCache = err != nil // A stale cached schema may be the cause, so the executor may reload it and retry.
 	return err
 }
 
@@ -165,6 +167,7 @@ func (s *Step) Prepare(ctx context.Context) error {
 // unknown foreign key would defeat the rollback.
 func (s *Step) Run(ctx context.Context) (session.Result, error) {
 	s.Began = time.Now()
+	// LocksOnly work is outside of global transactions, and is never undone.
 	if !s.ChangesRows() || s.LocksOnly {
 		return s.runStrategy(ctx)
 	}

@@ -19,12 +19,21 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// withTriggerChecks runs the strategy of a write. It then refuses the write if triggers or row-level security policies
-// would prevent a rollback from undoing it.
+// withTriggerChecks runs the strategy of a write. It then refuses the write if
+// triggers or row-level security policies would prevent a rollback from undoing it.
+//
+// A rollback restores only the rows in the statement's images, which are its changed
+// rows before and after. It does so with ordinary SQL, which fires triggers and is
+// subject to policies. So there are two checks. The server's counts of written rows
+// reveal changes outside of the images. And where triggers or policies could
+// interfere, AT tries the undo inside a savepoint, which is called a trial.
 //
 // If the plan already shows that risk, a savepoint is set first, so that the transaction can continue after a refusal.
 func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err error) {
 	var checkpoint *attempt.Checkpoint
+	// OneWay means that policies may allow the change but forbid its undo. An
+	// autocommit statement (Single) needs no savepoint, because a refusal rolls its
+	// whole transaction back.
 	if (s.FiresTriggers() || s.OneWay()) && !s.State.Single() {
 		checkpoint, err = s.Mark(ctx, "qiao_triggers")
 		if err != nil {
@@ -32,7 +41,7 @@ func withTriggerChecks(ctx context.Context, s *Step) (result session.Result, err
 		}
 	}
 
-	s.countsWrites = s.HidesWrites()
+	s.countsWrites = s.HidesWrites() // The user may be unable to see the table's triggers or foreign keys.
 	result, err = s.runStrategy(ctx)
 	if err != nil {
 		return result, err
@@ -78,8 +87,10 @@ func needsTrial(s *Step, c rollback.Change) bool {
 	return slices.ContainsFunc(c.Table.Triggers, func(trigger schema.Trigger) bool {
 		switch c.Kind {
 		case sqlparse.Update:
+			// A trigger named schema.Unseen stands for any triggers that the user
+			// cannot see.
 			return trigger.Update || (trigger.Name == schema.Unseen && slices.ContainsFunc(c.Assigned(), unexplained))
-		case sqlparse.Insert: // the undo is a DELETE
+		case sqlparse.Insert: // the undo is a DELETE; a Local trigger uses only its own row
 			return trigger.Delete || (trigger.Insert && !trigger.Local)
 		case sqlparse.Delete: // the undo is an INSERT
 			return trigger.Insert
@@ -109,7 +120,7 @@ func tryUndo(ctx context.Context, s *Step) error {
 	if err != nil {
 		return err
 	}
-	probed := 0
+	probed := 0 // the number of additional rows that the trial itself writes
 	written, failure := s.countWritesDuring(ctx, func() (err error) {
 		probed, err = rollback.Try(ctx, s.dialect, s.Session, s.Changes())
 		if deniedByPolicy(s, err) && s.recorder.Path != "" {

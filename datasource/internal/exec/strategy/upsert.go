@@ -14,11 +14,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// upsert implements plan.Upsert, for an INSERT without RETURNING that updates, replaces or skips conflicting rows.
+// upsert implements plan.Upsert, for an INSERT without RETURNING that updates,
+// replaces or skips conflicting rows. A rollback needs the affected rows as they
+// were before the statement (the before image) and after it (the after image).
 //
 // It first searches the unique indexes for the conflicting rows, which form the before image. After the statement it
 // finds the after image in three ways: by the unique values of the INSERT's rows, by the primary keys of the
 // conflicting rows, and by the keys that the database generated.
+//
+// A search looks up one row of the INSERT in one unique index. A phantom is a
+// conflicting row that another transaction inserts after the searches. It would be
+// missing from the before image, so upsert ends with checks that there was none.
 func upsert(ctx context.Context, s *Step) (session.Result, error) {
 	t := s.Targets[0]
 	existing, err := lockConflicts(ctx, s)
@@ -26,6 +32,8 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 		return session.Result{}, err
 	}
 	s.Met = existing.rows
+	// Some new rows cannot be found again by a search. Get their primary keys, or
+	// the position of the part that is generated.
 	unsearched, generated, err := s.UnsearchedKeys(existing.foundExactly)
 	if err != nil {
 		return session.Result{}, err
@@ -54,6 +62,8 @@ func upsert(ctx context.Context, s *Step) (session.Result, error) {
 		existing = *s.lockedConflicts
 		s.Met = existing.rows
 	}
+	// needsGuard means that guardUpsert has made sure that the statement changes no
+	// existing row outside of existing.
 	if s.needsGuard() && len(existing.found) == 0 && out.count == len(t.Statement.Rows) {
 		// No row conflicted, so the statement acted as a plain INSERT. If its keys were generated, they identify its
 		// rows. Otherwise the searches below find them.
@@ -124,6 +134,8 @@ func checkUpsertCount(ctx context.Context, s *Step, rowCounts upsertCounts, coun
 		}
 	}
 
+	// rowCounts.before and rowCounts.after count the rows in the two images. The
+	// cases below handle the statements whose count does not follow the simple rule.
 	expected := rowCounts.inserted + 2*rowCounts.updated
 	unchanged := rowCounts.before - rowCounts.updated
 	switch {

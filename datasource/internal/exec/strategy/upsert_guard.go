@@ -19,8 +19,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// guardUpsert runs an upsert strategy while avoiding locking reads of rows that do not exist. In InnoDB those reads
-// lock a gap, and two transactions that then insert into the same gap deadlock.
+// guardUpsert runs an upsert strategy while avoiding locking reads of rows that do
+// not exist. AT must lock and save the existing rows that an upsert will change, for
+// a rollback. It finds them by searches, each of which looks up one row of the
+// INSERT in one unique index. But in InnoDB a search that finds nothing locks a gap,
+// and two transactions that then insert into the same gap deadlock.
 //
 // It locks only the conflicting rows that seem to exist, called the foreseen rows. It then adds a guard to the
 // statement: an assignment in ON DUPLICATE KEY UPDATE that raises an error on any other row. If the guard fails the
@@ -59,7 +62,7 @@ func guardUpsert(ctx context.Context, s *Step, run strategy) (session.Result, er
 		if !mayRepeat {
 			return result, err
 		}
-		if err := s.Rerun(ctx, retry.UnforeseenRow, err, nil); err != nil {
+		if err := s.Rerun(ctx, retry.UnforeseenRow, err, nil /* from */); err != nil { // nil if another run is allowed
 			return session.Result{}, err
 		}
 
@@ -128,7 +131,7 @@ func likelyConflicts(ctx context.Context, s *Step) (likely []plan.Conflict) {
 	if s.Session.Isolation() == sql.LevelReadCommitted { // READ COMMITTED locks no gaps, so all searches are safe.
 		return s.Conflicts
 	}
-	// The side connection that ReadUnlocked uses cannot see this transaction's own writes.
+	// ReadUnlocked uses another connection, which cannot see this transaction's own writes.
 	ownRows := latestRows(s.Journal, s.Targets[0].Table.FullName())
 	for chunk := range slices.Chunk(s.Conflicts, SearchesPerQuery) {
 		committed, _ := s.Session.ReadUnlocked(ctx, conflictQuery(s, chunk, "1", ""))

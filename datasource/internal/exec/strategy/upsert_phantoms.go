@@ -14,9 +14,13 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// phantomCheck verifies that an unguarded upsert has not met a phantom. A phantom is a row that another session inserts
-// between AT's search and the statement, which is possible at isolation levels without gap locks. AT would mistake it
-// for a row that the statement inserted, and a rollback would delete it.
+// phantomCheck verifies that an upsert has not met a phantom. Before an upsert, AT
+// searches for the rows that it will conflict with, and saves them for a rollback
+// (the before image). A phantom is a row that another session inserts between that
+// search and the statement, which is possible at isolation levels without gap locks.
+// AT would mistake it for a row that the statement inserted, and a rollback would
+// delete it. The check is not needed for a guarded upsert, to which AT has added an
+// assignment that fails on any row outside of the before image.
 //
 // MySQL's count of affected rows does not always reveal a phantom. A row that is replaced by an identical row counts as
 // 1, like a new row. One unchanged row (0) and one updated row (2) count the same as two new rows.
@@ -33,8 +37,10 @@ type phantomCheck struct {
 // startPhantomCheck decides whether the upsert needs a phantomCheck, and if so reads the write counters. Call it after
 // the search that found the existing rows, and before the statement.
 func startPhantomCheck(ctx context.Context, s *Step, existing conflicts) (phantomCheck, error) {
-	allLocked := len(existing.hits) == len(s.Conflicts)
+	allLocked := len(existing.hits) == len(s.Conflicts) // Every search has found and locked a row.
 	skipsConflicts := s.Targets[0].Statement.Conflict == sqlparse.Skip
+	// Only InnoDB (ScanLocks) needs the check. LocksOnly work is never undone, and a
+	// statement that skips conflicts changes no existing row.
 	if !s.caps.ScanLocks || s.LocksOnly || skipsConflicts || allLocked {
 		return phantomCheck{}, nil
 	}

@@ -11,6 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
+// For a rollback, AT has an upsert's rows as they were before it (the before image)
+// and after it (the after image). This file compares the two, and records the result
+// in the undo record as separate deletes, updates and inserts. st.Conflict says how
+// the statement treats an existing row: it skips, replaces or changes it. Record
+// takes the rows before and after a change, and an empty image stands for no rows.
+
 // upsertCounts holds the row counts of an upsert.
 type upsertCounts struct {
 	// before and after are the sizes of the two images.
@@ -44,8 +50,9 @@ func compareImages(table *schema.Table, before, after image.Image) (d imageDiff,
 	return d, err
 }
 
-// recordUpsert records an upsert as separate deletes, updates and inserts. Unchanged rows are recorded too if they are
-// in assigned, so that they get global locks.
+// recordUpsert records an upsert as separate deletes, updates and inserts. assigned
+// holds the existing rows that the statement has certainly written. Those that kept
+// their values are recorded too, so that they get global locks.
 func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Image) (rowCounts upsertCounts, err error) {
 	table := s.Targets[0].Table
 	st := s.Targets[0].Statement
@@ -109,8 +116,9 @@ func recordUpsert(ctx context.Context, s *Step, before, after, assigned image.Im
 	return rowCounts, nil
 }
 
-// withMissingConflicts returns after plus the conflicting rows that it lacks, read by primary key. The searches miss these rows
-// if the statement changed the unique values by which they were found.
+// withMissingConflicts returns after plus the conflicting rows that it lacks, read
+// by primary key. The after image was searched for by unique values, so it misses a
+// row if the statement changed those values.
 func withMissingConflicts(ctx context.Context, s *Step, table *schema.Table, before, after image.Image) (image.Image, error) {
 	missed, err := withoutRows(table, before, after)
 	if err != nil {

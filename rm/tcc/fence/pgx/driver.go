@@ -9,8 +9,13 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// callback is a function that Do passes as the only argument of an Exec call. conn.ExecContext recognizes the type, and
-// calls the function with the pgx.Tx instead of running a statement.
+// callback is a function that Do passes as the only argument of an Exec call.
+// conn.ExecContext recognizes the type, and calls the function with the pgx.Tx
+// instead of running a statement.
+//
+// This file is a small database/sql driver on top of a pgx pool. Package fence works
+// with *sql.Tx, and the callback is how the application's function reaches the
+// pgx.Tx underneath.
 type callback func(pgx.Tx)
 
 var errFenceOnly = errors.New("fencepgx.OpenDB serves the fence only: use the pgx.Tx of fencepgx.Do")

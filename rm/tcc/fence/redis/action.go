@@ -12,7 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc"
 )
 
-// Action is a tcc.Action whose phases are Lua scripts; see [Script].
+// Action is a tcc.Action whose phases are Lua scripts; see [Script]. Each script
+// runs atomically with a change of the branch's record, a Redis key by which the
+// fence recognizes repeated, missing and late calls.
 type Action[T any] struct {
 	Name string
 	// Keys returns the scripts' KEYS, and is required. The first key determines where the branch's record is stored, so

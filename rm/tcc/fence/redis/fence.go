@@ -37,9 +37,12 @@ const (
 	tried      = "tried"
 	committed  = "committed"
 	rolledBack = "rolled back"
-	suspended  = "suspended"
+	suspended  = "suspended" // canceled before any try; blocks a late try
 )
 
+// fenceLua checks the record's status, calls the function work (see NewScript), and
+// writes the new status.
+//
 //go:embed fence.lua
 var fenceLua string
 
@@ -117,7 +120,7 @@ func (f *Fence) Cancel(ctx context.Context, b rm.Branch, s *Script, keys []strin
 	// First handle the case that no try has run. This call passes only the record's key, because the try may have
 	// failed precisely because Redis rejects the action's keys.
 	recordKey := f.recordKey(b, keys)
-	found, err := f.advance(ctx, recordKey, absent, suspended, emptyScript, nil, nil)
+	found, err := f.advance(ctx, recordKey, absent, suspended, emptyScript, nil /* keys */, nil /* args */)
 	if found == tried {
 		found, err = f.advance(ctx, recordKey, tried, rolledBack, s, keys, args)
 	}

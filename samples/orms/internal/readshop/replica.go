@@ -29,13 +29,13 @@ var (
 	qiaoClient  = &http.Client{Transport: &qiaohttp.Transport{Base: plainClient.Transport}}
 )
 
-// Config holds the settings of a replica.
+// Config holds the settings of a replica, one process of the shop.
 type Config struct {
 	Address     string
 	Driver, DSN string
 	PaymentURL  string
 	Coordinator string // empty for plain SQL
-	Preset      int
+	Preset      int    // the set of safety checks, as in client.Config
 	Mode        datasource.Mode
 }
 
@@ -103,8 +103,10 @@ func openGORM(driver string, pool *sql.DB) (*gorm.DB, error) {
 	return gorm.Open(mysql.New(mysql.Config{Conn: pool}), cfg)
 }
 
-// handler decodes the checkout, calls handle, and replies with the updated checkout. It also does so after an error, so
-// that the reads of failed orders can be checked too.
+// handler decodes the checkout, calls handle, and replies with the updated checkout.
+// A checkout is the state of one order, to which each endpoint adds the rows that it
+// has read. handler also replies with it after an error, so that the reads of failed
+// orders can be checked too.
 func handler(handle func(*http.Request, *checkout) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var c checkout

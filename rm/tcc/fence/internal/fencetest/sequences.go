@@ -18,7 +18,7 @@ type Sequence struct {
 	// cancel that adds 100. A capital letter is a call that adds its amount and then fails.
 	Calls          string
 	Errors         []error
-	Amount, Status int
+	Amount, Status int // Status: 0 is no record, 1 tried, 2 committed, 3 rolled back, 4 canceled without a try
 }
 
 // Sequences returns all cases. errBusiness is the error of a call that fails.
