@@ -63,18 +63,18 @@ type database interface {
 	beginUnnamed(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
 	// start begins the transaction once the branch's name is known, if beginUnnamed could not (MySQL).
 	start(ctx context.Context, s querier, n branchName, opts driver.TxOptions) error
-	// initialize prepares the branch (XA PREPARE or PREPARE TRANSACTION) on session
+	// prepare prepares the branch (XA PREPARE or PREPARE TRANSACTION) on session
 	// s, whose identity is id. On MySQL it also updates id.ReadOnly.
-	initialize(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error)
+	prepare(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error)
 	// rollback rolls back a transaction that is not prepared.
 	rollback(ctx context.Context, s *session, n branchName) error
 
 	// finish commits or rolls back a branch that was prepared by the session from. It returns errNotFound if the
 	// database does not know the branch, errReadOnly if the server is not the primary, or the database's error.
 	finish(ctx context.Context, s querier, n branchName, from sessionID, commit bool) error
-	// completePhaseOne lists the prepared transactions whose names have Seata's
+	// listPrepared lists the prepared transactions whose names have Seata's
 	// format. It changes nothing.
-	completePhaseOne(ctx context.Context, s querier) ([]branchName, error)
+	listPrepared(ctx context.Context, s querier) ([]branchName, error)
 	// killIfIdle kills session p if it has been idle for longer than idle. Only databases whose branches stay attached need
 	// this.
 	killIfIdle(ctx context.Context, s querier, p sessionID, idle time.Duration) error

@@ -81,7 +81,7 @@ func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
 	}
 	d.replicated = logBin != 0 || len(aurora) > 0
 
-	if _, err := d.completePhaseOne(ctx, s); err != nil { // Check that the user may run XA RECOVER.
+	if _, err := d.listPrepared(ctx, s); err != nil { // Check that the user may run XA RECOVER.
 		return fmt.Errorf("%w: XA RECOVER: %w; grant the user XA_RECOVER_ADMIN", ErrNotSupported, err)
 	}
 	return checkGalera(ctx, s)
@@ -170,7 +170,7 @@ func (d *mysqlDatabase) isReleased(ctx context.Context, s querier, n branchName,
 	if d.staysAttached() {
 		return false, nil
 	}
-	names, err := d.completePhaseOne(ctx, s) // XA RECOVER
+	names, err := d.listPrepared(ctx, s) // XA RECOVER
 	if err != nil {
 		return false, err
 	}
@@ -213,13 +213,13 @@ func endStatement(n branchName) string   { return "XA END " + n.text(schema.MySQ
 // isReleased searches the process list for the same text.
 func prepareStatement(n branchName) string { return "XA PREPARE " + n.text(schema.MySQL) }
 
-// initialize ends and prepares the branch. It never returns prepareReadOnly, because the server also prepares a branch
+// prepare ends and prepares the branch. It never returns prepareReadOnly, because the server also prepares a branch
 // that wrote nothing.
 //
 // Unlike COMMIT, XA PREPARE succeeds on a server that became read-only during the
-// transaction. The new primary may then lack the branch, so initialize checks
+// transaction. The new primary may then lack the branch, so prepare checks
 // afterwards that the server is writable.
-func (d *mysqlDatabase) initialize(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error) {
+func (d *mysqlDatabase) prepare(ctx context.Context, s *session, n branchName, id *sessionID) (prepareResult, error) {
 	if s.scripter != nil { // The session can send all these statements in one round trip, as a script.
 		return d.prepareByScript(ctx, s, n, id)
 	}
@@ -362,9 +362,9 @@ func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
 	return sleep.For(ctx, d.logDelay)
 }
 
-// completePhaseOne lists the prepared branches whose names have Seata's format. It
+// listPrepared lists the prepared branches whose names have Seata's format. It
 // changes nothing.
-func (d *mysqlDatabase) completePhaseOne(ctx context.Context, s querier) ([]branchName, error) {
+func (d *mysqlDatabase) listPrepared(ctx context.Context, s querier) ([]branchName, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	if err != nil {
 		return nil, err

@@ -123,21 +123,21 @@ func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, action phaseTwo
 			s.mu.Unlock()
 		} else if !interrupted {
 			interrupted = true
-			r.interruptSQL(stopping, b)
+			r.interrupt(stopping, b)
 		}
 		select {
 		case <-b.phaseOneDone:
 			return true
 		case <-stopping.Done():
-			return ctx.Err() == nil && r.terminateSQL(ctx, b)
+			return ctx.Err() == nil && r.terminate(ctx, b)
 		case <-ticker.C:
 		}
 	}
 }
 
-// interruptSQL cancels the statement that b's session is running in phase one. The statement might otherwise wait for a
+// interrupt cancels the statement that b's session is running in phase one. The statement might otherwise wait for a
 // lock for as long as its transaction lasts.
-func (r *Resource) interruptSQL(ctx context.Context, b *branch) {
+func (r *Resource) interrupt(ctx context.Context, b *branch) {
 	err := r.borrow(ctx, func(s querier) error {
 		if b.phaseOneEnded() { // it ended while borrow waited; the session may be running other work
 			return nil
@@ -149,10 +149,10 @@ func (r *Resource) interruptSQL(ctx context.Context, b *branch) {
 	}
 }
 
-// terminateSQL aborts phase one by killing its session, and reports whether phase one has ended. It does nothing while the
+// terminate aborts phase one by killing its session, and reports whether phase one has ended. It does nothing while the
 // session executes a statement. It is needed because the application may keep rows open indefinitely, while other
 // transactions wait for the branch's locks.
-func (r *Resource) terminateSQL(ctx context.Context, b *branch) bool {
+func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 	t := b.tx
 	s := b.tx.conn.session
 	if !s.mu.TryLock() {
@@ -353,7 +353,7 @@ func (r *Resource) finishIfReleased(ctx context.Context, s querier, n branchName
 // isListed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its
 // error is errNotFound when the query succeeds.
 func (r *Resource) isListed(ctx context.Context, s querier, n branchName) (bool, error) {
-	names, err := r.db.completePhaseOne(ctx, s) // This only lists the prepared branches.
+	names, err := r.db.listPrepared(ctx, s) // This only lists the prepared branches.
 	if err != nil {
 		return false, fmt.Errorf("list the prepared branches: %w", err)
 	}

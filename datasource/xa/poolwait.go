@@ -62,7 +62,7 @@ func (t *localTx) interruptWhile(running context.Context, started <-chan struct{
 	}
 	for wait := pollInterval; running.Err() == nil; wait *= 2 {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(running), cleanupTimeout)
-		t.conn.res.interruptSQL(ctx, t.branch)
+		t.conn.res.interrupt(ctx, t.branch)
 		cancel()
 		_ = sleep.For(running, wait)
 	}

@@ -99,12 +99,12 @@ func (d *postgresDatabase) start(context.Context, querier, branchName, driver.Tx
 	return nil
 }
 
-// initialize prepares the branch with three statements in one round trip:
+// prepare prepares the branch with three statements in one round trip:
 //   - SAVEPOINT fails if an earlier error has aborted the transaction. PREPARE TRANSACTION alone would roll back and
 //     report success.
 //   - The division fails if nothing was written. Such a transaction needs no phase two, and is committed at once.
 //   - PREPARE TRANSACTION runs only if both have succeeded.
-func (d *postgresDatabase) initialize(ctx context.Context, s *session, n branchName, _ *sessionID) (prepareResult, error) {
+func (d *postgresDatabase) prepare(ctx context.Context, s *session, n branchName, _ *sessionID) (prepareResult, error) {
 	err := s.exec(ctx, "SAVEPOINT qiao; SELECT 1 / (txid_current_if_assigned() IS NOT NULL)::int; PREPARE TRANSACTION "+n.text(schema.PostgreSQL))
 	state := wrap.SQLState(err)
 	switch {
@@ -143,9 +143,9 @@ func (d *postgresDatabase) finish(ctx context.Context, s querier, n branchName, 
 	return err
 }
 
-// completePhaseOne lists the prepared branches whose names have Seata's format, that
+// listPrepared lists the prepared branches whose names have Seata's format, that
 // is, begin with formatID and an underscore. It changes nothing.
-func (d *postgresDatabase) completePhaseOne(ctx context.Context, s querier) ([]branchName, error) {
+func (d *postgresDatabase) listPrepared(ctx context.Context, s querier) ([]branchName, error) {
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND gid LIKE '%d\\_%%'", formatID))
 	if err != nil {
 		return nil, err

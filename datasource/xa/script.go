@@ -109,7 +109,7 @@ func (d *mysqlDatabase) prepareByScript(ctx context.Context, s *session, n branc
 	case errors.Is(err, driver.ErrBadConn): // the driver guarantees that nothing took effect
 		return prepareRefused, err
 	case wrap.RefusedByMySQL(err): // perhaps only the query after XA PREPARE failed, so look for the branch in XA RECOVER
-		if names, listErr := d.completePhaseOne(ctx, s); listErr == nil && !slices.Contains(names, n) {
+		if names, listErr := d.listPrepared(ctx, s); listErr == nil && !slices.Contains(names, n) {
 			return prepareRefused, err
 		}
 	}
