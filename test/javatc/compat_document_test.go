@@ -20,6 +20,8 @@ const documentPath = "../compat/README.md"
 
 // README.md must match the stored observations. Every difference must have an explanation, and every explanation must
 // cover a difference.
+//
+// With -rewrite, TestClients must store its observations first. It does, because its file's name sorts before this one.
 func TestDocumentIsWhatTheClientsSaw(t *testing.T) {
 	text, err := document()
 	require.NoError(t, err)
