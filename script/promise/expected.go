@@ -32,6 +32,7 @@ type expectations struct {
 	LeftOut     []omission `yaml:"left-out"`
 	// Reworded holds text replacements for the release's tests, by package. A replacement maps an old part of a message
 	// to its current wording. It can also map an input that a bug fix has made valid to an input that is still invalid.
+	// For the tests in BlackBox, it can map a private name to the current one.
 	// Replacing the text keeps the tests' other assertions in force.
 	Reworded map[string]map[string]string
 	// Shared maps the release's path of an internal package to its current path. It lists the packages whose state or

@@ -58,6 +58,8 @@ differences:
     corrects: SetRollbackOnly reported an effect after the commit had been requested
 
 reworded:
+  protocol:
+    maxOutline: maxOutlineBytes # a private name
   saga:
     'strings.Repeat("k", 49)': 'strings.Repeat("k", 256)' # a saga in code now takes a business key of up to 255 characters
   cmd/qiao:

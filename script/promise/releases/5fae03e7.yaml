@@ -43,6 +43,15 @@ shared:
   internal/inflight: internal/inflight
 
 reworded:
+  protocol:
+    maxOutline: maxOutlineBytes # a private name
+  client/rocketmq: # private names
+    'half{': 'halfMessage{'
+    ') half {': ') halfMessage {'
+    '&kept{': '&storedMessage{'
+    '&result{': '&sendResult{'
+    'p.prepare(': 'p.sendHalfMessage('
+    'p.end(': 'p.endHalfMessage('
   saga:
     'strings.Repeat("k", 49)': 'strings.Repeat("k", 256)' # a saga in code now takes a business key of up to 255 characters
   cmd/qiao:
