@@ -361,8 +361,13 @@ func (q queueTest) testUnrelated(t *testing.T) {
 				return q.inJava(q.java)(ctx, o)
 			}
 			go func() { results <- q.sell(t.Context(), place, onOneRow(callers, style, 0, times(callers))) }()
-			require.Eventually(t, func() bool { return len(q.waitingNow(t)) >= poolSize-1 || someEnded.Load() }, time.Minute, 5*time.Millisecond)
-			before := q.waitingNow(t)
+			// If the callers take all connections at once, one of them fails before the others have reached the queue.
+			var before []string
+			require.Eventually(t, func() bool {
+				before = q.waitingNow(t)
+				allEnded := len(results) > 0
+				return len(before) >= poolSize-1 || (len(before) > 0 && someEnded.Load()) || allEnded
+			}, time.Minute, 5*time.Millisecond)
 
 			require.NoError(t, q.inJava(q.java)(t.Context(), order{style: style, account: 2}))
 			q.sold.Add(1)
@@ -372,7 +377,7 @@ func (q queueTest) testUnrelated(t *testing.T) {
 			<-results
 			q.checkBooks(t)
 			if !slices.ContainsFunc(before, func(x string) bool { return slices.Contains(after, x) }) {
-				return "the unrelated order had to wait until the waiters gave up"
+				return fmt.Sprintf("the unrelated order had to wait until the waiters gave up (%d were waiting before it)", len(before))
 			}
 			return ""
 		})
