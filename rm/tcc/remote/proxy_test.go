@@ -59,8 +59,14 @@ func TestGRPCThroughAProxy(t *testing.T) {
 		_, _ = io.Copy(here, there)
 		_ = here.Close()
 	})}
+	// Closing the proxy closes its listener. Serve on a duplicate, so that the test can be repeated with -count.
+	socket, err := theProxy.(*net.TCPListener).File()
+	require.NoError(t, err)
+	listener, err := net.FileListener(socket)
+	require.NoError(t, err)
+	require.NoError(t, socket.Close())
 	served := make(chan error, 1)
-	go func() { served <- proxy.Serve(theProxy) }()
+	go func() { served <- proxy.Serve(listener) }()
 	defer func() {
 		require.NoError(t, proxy.Close())
 		<-served

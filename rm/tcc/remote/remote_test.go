@@ -156,15 +156,23 @@ func (s *stock) serveGRPC(t *testing.T) {
 	server := grpc.NewServer()
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: "shop.Stock", HandlerType: (*any)(nil),
 		Methods: []grpc.MethodDesc{method(barrier.Try), method(barrier.Confirm), method(barrier.Cancel)}}, nil)
+	s.rpc = runGRPCServer(t, server)
+}
+
+// runGRPCServer runs server on a free port until the test ends, and returns its address.
+func runGRPCServer(t *testing.T, server *grpc.Server) string {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	done := make(chan error, 1)
 	go func() { done <- server.Serve(listener) }()
 	t.Cleanup(func() {
 		server.Stop()
-		assert.NoError(t, <-done)
+		// A test that makes no gRPC call may end before Serve has started.
+		if err := <-done; !errors.Is(err, grpc.ErrServerStopped) {
+			assert.NoError(t, err)
+		}
 	})
-	s.rpc = listener.Addr().String()
+	return listener.Addr().String()
 }
 
 func (s *stock) numbers(t *testing.T) (numbers [3]int) {

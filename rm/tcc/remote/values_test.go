@@ -3,7 +3,6 @@ package remote_test
 import (
 	"encoding/json"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -45,14 +44,7 @@ func TestValuesArrive(t *testing.T) {
 		got <- string(message)
 		return s.SendMsg(&message)
 	}))
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	done := make(chan error, 1)
-	go func() { done <- server.Serve(listener) }()
-	defer func() {
-		server.Stop()
-		require.NoError(t, <-done)
-	}()
+	address := runGRPCServer(t, server)
 	reg := &registry{}
 	p, err := remote.Register(t.Context(), reg, remote.Config{Name: "orders"})
 	require.NoError(t, err)
@@ -63,7 +55,7 @@ func TestValuesArrive(t *testing.T) {
 		order, err := json.Marshal(exacttest.Orders().Draw(t, "order"))
 		require.NoError(t, err)
 		for _, body := range [][]byte{order, rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "bytes")} {
-			for _, base := range []string{web.URL + "/", "grpc://" + listener.Addr().String() + "/shop.Stock/"} {
+			for _, base := range []string{web.URL + "/", "grpc://" + address + "/shop.Stock/"} {
 				_, err := p.Call(ctx, remote.Call{Try: base + "try", Confirm: base + "confirm", Cancel: base + "cancel", Body: body})
 				require.NoError(t, err)
 				_, err = reg.resource.Commit(ctx, reg.last())

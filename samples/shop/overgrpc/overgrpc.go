@@ -43,7 +43,11 @@ func (Transport) Serve(ctx context.Context, address string, own service.Calls) e
 	}
 	stop := context.AfterFunc(ctx, s.GracefulStop)
 	defer stop()
-	return s.Serve(listener)
+	err = s.Serve(listener)
+	if errors.Is(err, grpc.ErrServerStopped) { // ctx ended before the server had started
+		return nil
+	}
+	return err
 }
 
 // Dial implements service.Transport.
