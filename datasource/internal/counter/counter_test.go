@@ -28,6 +28,9 @@ const (
 
 func TestDebitsShareTheRow(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
+		// The debit of 2 finds too little stock. It waits for the pending debits until LockWait has passed.
+		s.cfg.LockWait = time.Millisecond
+		s.open(s.client.RM())
 		a := s.begin().exec(debit, 4, 4)
 		b := s.begin().inTx(stamped, stamped)
 		c := s.begin().exec(debit, 3, 3)
