@@ -42,7 +42,7 @@ type DecisionChecker interface {
 
 // ReadTracker sends the requests that check, without locks, that a query has seen
 // only committed values, and that a later write does not overwrite a value that has
-// changed since that query. Preset 2, the default set of safety checks, uses them.
+// changed since that query. Preset 2, the recommended set of safety checks, uses them.
 // CheckRead and CheckWrites fail with errors.ErrUnsupported unless TracksReads
 // reports true.
 type ReadTracker interface {

@@ -141,7 +141,7 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 //
 // Protecting a read keeps it from returning values that another global transaction
 // may still roll back. If the user has asked for that (LockReads), a query that
-// cannot be protected is refused. If it comes from a preset, the SDK's default
+// cannot be protected is refused. If it comes from a preset, the SDK's recommended
 // safety checks (PresetReads), the query runs anyway, with a warning.
 func (c *Conn) prepareCall(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}

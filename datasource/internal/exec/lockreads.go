@@ -15,7 +15,7 @@ var errReadOnly = errors.New("cannot change rows in a read-only transaction")
 // By default, a query may return values that another global transaction later rolls
 // back. With the setting LockReads, a query takes global locks on the rows that it
 // reads. The user can turn that on, and a query that cannot lock its rows is then
-// refused. A preset (the SDK's default safety checks) can also turn it on, which
+// refused. A preset (the SDK's recommended safety checks) can also turn it on, which
 // sets PresetReads, and such a query then only gets a warning. A context from
 // AllowDirty exempts a query or a transaction.
 

@@ -41,7 +41,7 @@ func (c *Conn) checkReplica(ctx context.Context, st *sqlparse.Statement) error {
 	}
 	// checkReplica is called only for queries that AT protects. AT always adds a
 	// locking clause to them if the user has asked for that, rather than a preset
-	// (the SDK's default safety checks).
+	// (the SDK's recommended safety checks).
 	addsLockingClause := !s.PresetReads && !s.CommittedReads
 	isLockingRead := st.Reads.Lock != "" || addsLockingClause
 	if isLockingRead && detector.ReplicaRejectsLocks() {

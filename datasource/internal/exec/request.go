@@ -47,7 +47,7 @@ func (c *Conn) parseUncached(query string) (*sqlparse.Statement, error) {
 			return nil, err
 		}
 	}
-	// Under preset 2 (the default safety checks), a plain query is checked with the
+	// Under preset 2 (the recommended safety checks), a plain query is checked with the
 	// coordinator instead of locking its rows. That check leaves out correlated
 	// subqueries.
 	checksQueries := c.source.CommittedReads && c.source.PresetReads

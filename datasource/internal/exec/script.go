@@ -54,7 +54,7 @@ func (c *Conn) splitScript(ctx context.Context, scope Scope, r Request) (script 
 		}
 		locksReads, err := c.mustLockReads(ctx, scope, st)
 		if locksReads && c.source.PresetReads {
-			// The query's locks come from a preset (the SDK's default safety
+			// The query's locks come from a preset (the SDK's recommended safety
 			// checks), which must not break a working program. So they do not force
 			// a split, because some drivers can run a whole text that could not be
 			// run in parts.

@@ -38,7 +38,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	t.answers.StartStatement(call.Request.SQL)
 	earlierGrants := t.locks.Grants()
 
-	// If the protection of reads comes from a preset (the SDK's default safety
+	// If the protection of reads comes from a preset (the SDK's recommended safety
 	// checks), it falls back to weaker protection instead of refusing the query.
 	// That needs state across attempts.
 	var preset *presetRead

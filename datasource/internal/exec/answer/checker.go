@@ -8,7 +8,7 @@
 // global locks (the holder), and has the statement run again if its answer is outdated.
 //
 // [Query] does the same for the results of plain queries under preset 2, the SDK's
-// default safety checks. See "Answers" and "Committed reads" in
+// recommended safety checks. See "Answers" and "Committed reads" in
 // datasource/at/DESIGN.md.
 //
 // The rows of one table on which an answer depends are called a dependency. An

@@ -44,7 +44,7 @@ type Source struct {
 	// BareDeadlockErrors returns the driver's deadlock errors unwrapped.
 	GlobalLocks, LockReads, BareDeadlockErrors bool
 	// PresetReads is true if LockReads was turned on by a preset (a numbered set of
-	// default safety checks) and not by the user. A query that cannot be protected
+	// recommended safety checks) and not by the user. A query that cannot be protected
 	// must then still run, so that correct programs keep working.
 	PresetReads bool
 	// CommittedReads enables preset 2's safeguard: a branch must not overwrite a value that has changed since its

@@ -9,7 +9,7 @@ import (
 // rows in the coordinator's lock queue, reads their before image, runs the statement
 // and checks its result. The strategy is the code that runs the statement and takes
 // its images. A segment is a group of statements from a batch that are sent
-// together. A preset is a numbered set of default safety checks. Under preset 2, a
+// together. A preset is a numbered set of recommended safety checks. Under preset 2, a
 // query's result is checked with the coordinator, and under LockReads the query
 // locks its rows.
 

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// This file implements the Locker's part of preset 2, the SDK's default safety
+// This file implements the Locker's part of preset 2, the SDK's recommended safety
 // checks, which prevent lost updates. The coordinator remembers hashes
 // (fingerprints) of the values that a global transaction's queries have read. Before
 // a branch commits, CheckWrites sends its changes, and the coordinator refuses an

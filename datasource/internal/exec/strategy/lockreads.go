@@ -90,7 +90,7 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 		}
 		return direct(ctx, s)
 	}
-	// Under a preset (the SDK's default safety checks), a query must not lock rows
+	// Under a preset (the SDK's recommended safety checks), a query must not lock rows
 	// that writers share as counters.
 	if err := s.refuseSharedCounters(selections); err != nil {
 		return session.Result{}, err

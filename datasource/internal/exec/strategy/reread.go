@@ -19,7 +19,7 @@ import (
 
 // Step.LockReads runs a query and takes global locks on the rows that it reads, so
 // that it returns no value that is later rolled back. The user can ask for that, or
-// it can come from a preset, the SDK's default safety checks. This file has the
+// it can come from a preset, the SDK's recommended safety checks. This file has the
 // variants for presets. A Selection is one SELECT of the query, and its Rows are the
 // keys that it has found.
 
