@@ -22,19 +22,19 @@ import (
 
 const (
 	// ampleTimeout is a timeout that no scenario reaches.
-	ample = 10 * time.Minute
+	ampleTimeout = 10 * time.Minute
 	// shortTimeout is for scenarios that wait for a timeout. They must be able to start again if it expires too early.
 	shortTimeout = 4 * time.Second
 )
 
 var atScenarios = []scenario{
 	{
-		name: "commit", play: func(e *env) error { return e.runGlobal(ample, e.transferEverything) },
+		name: "commit", play: func(e *env) error { return e.runGlobal(ampleTimeout, e.transferEverything) },
 		want: outcome{rows: "1=9 3=30 4=40 / 1=11 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
 		name: "rollback", play: func(e *env) error {
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				return errors.Join(e.transferEverything(ctx), errStop)
 			})
 		},
@@ -47,7 +47,7 @@ var atScenarios = []scenario{
 					err = v.(error)
 				}
 			}()
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				require.NoError(e.t, e.transferEverything(ctx))
 				e.setLastXID(xid.FromContext(ctx))
 				panic(errStop)
@@ -57,7 +57,7 @@ var atScenarios = []scenario{
 	},
 	{
 		name: "a nested part fails and its error is dropped", play: func(e *env) error {
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				_ = e.app.TM().Run(ctx, tm.Options{Propagation: tm.Nested}, func(ctx context.Context) error {
 					return errors.Join(e.add(ctx, 2, 1), errStop)
@@ -69,7 +69,7 @@ var atScenarios = []scenario{
 	},
 	{
 		name: "a new transaction inside stays", play: func(e *env) error {
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				require.NoError(e.t, e.app.TM().Run(ctx, tm.Options{Propagation: tm.RequiresNew},
 					func(ctx context.Context) error { return e.add(ctx, 2, 1) }))
@@ -80,7 +80,7 @@ var atScenarios = []scenario{
 	},
 	{
 		name: "dirty undo", play: func(e *env) error {
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				e.mustExec(e.plain, "UPDATE account SET n = 77 WHERE id = 1")
 				return errStop
@@ -93,7 +93,7 @@ var atScenarios = []scenario{
 	{
 		name: "a branch that is reported failed gets no order", play: func(e *env) error {
 			s := e.newStub(protocol.TypeAT, nil)
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				x := xid.FromContext(ctx)
 				id, err := s.register(ctx, e.app, x, "t:1")
 				require.NoError(e.t, err)
@@ -144,7 +144,7 @@ func testIdle(e *env) error {
 	var again atomic.Int32
 	e.relay.Set(relay.Trap{Message: protocol.TypeRegisterTM, Nth: 1, Fate: relay.Delivered, Act: func() { again.Add(1) }})
 	time.Sleep(17 * time.Second) // two seconds more than the coordinator's idle limit
-	err := e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
+	err := e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 	assert.Zero(e.t, again.Load(), "it is the connection of the beginning")
 	return err
 }
@@ -172,9 +172,9 @@ const heldRows = "1=11 2=20 3=30 / 1=10 2=20 3=30"
 func testSeparators(e *env) error {
 	keys := []string{"red,XL", " ,b", "c;longer", "d;e:f", "last"}
 	e.mustExec(e.plain, "CREATE TABLE sku (code VARCHAR(20) PRIMARY KEY)")
-	other := e.begin(ample)
+	other := e.begin(ampleTimeout)
 	defer func() { assert.NoError(e.t, other.Rollback(e.t.Context())) }()
-	return e.runGlobal(ample, func(ctx context.Context) error {
+	return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 		tx, err := e.db.BeginTx(ctx, nil)
 		require.NoError(e.t, err)
 		for _, key := range append([]string{"", ";"}, keys...) {
@@ -206,7 +206,7 @@ var lockScenarios = []scenario{
 			holder := e.holder()
 			committed := make(chan error, 1)
 			time.AfterFunc(150*time.Millisecond, func() { committed <- holder.Commit(e.t.Context()) })
-			err := e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 100) })
+			err := e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 100) })
 			return errors.Join(err, <-committed)
 		},
 		want: outcome{rows: "1=111 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
@@ -262,7 +262,7 @@ var lockScenarios = []scenario{
 // holder returns an open transaction that has added 1 to row 1.
 func (e *env) holder() *tm.Tx {
 	e.t.Helper()
-	holder := e.begin(ample)
+	holder := e.begin(ampleTimeout)
 	require.NoError(e.t, e.add(xid.NewContext(e.t.Context(), holder.XID()), 1, 1))
 	return holder
 }
@@ -270,7 +270,7 @@ func (e *env) holder() *tm.Tx {
 // conflict runs fn in a transaction while another transaction holds row 1. The holder commits afterwards.
 func (e *env) conflict(fn func(ctx context.Context) error) error {
 	holder := e.holder()
-	err := e.runGlobal(ample, fn)
+	err := e.runGlobal(ampleTimeout, fn)
 	var conflict *rm.LockConflict
 	if errors.As(err, &conflict) && conflict.Holder == holder.XID() {
 		err = fmt.Errorf("%w: %w", errHolder, err)
@@ -295,14 +295,14 @@ func (e *env) local(ctx context.Context, statement string) error {
 func testUniqueValue(e *env) error {
 	e.mustExec(e.plain, "CREATE TABLE code (id BIGINT PRIMARY KEY, name VARCHAR(20) NOT NULL UNIQUE)")
 	e.mustExec(e.plain, "INSERT INTO code VALUES (1, 'one')")
-	holder := e.begin(ample)
+	holder := e.begin(ampleTimeout)
 	_, err := e.db.ExecContext(xid.NewContext(e.t.Context(), holder.XID()), "UPDATE code SET name = 'first' WHERE id = 1")
 	require.NoError(e.t, err)
 	take := func(ctx context.Context) error {
 		_, err := e.db.ExecContext(ctx, "INSERT INTO code VALUES (2, 'one')")
 		return err
 	}
-	conflict := e.runGlobal(ample, take)
+	conflict := e.runGlobal(ampleTimeout, take)
 	require.NoError(e.t, holder.Rollback(e.t.Context()))
 	var name string
 	require.NoError(e.t, e.plain.QueryRow("SELECT name FROM code").Scan(&name))
@@ -323,7 +323,7 @@ func testHolderRollsBack(e *env) error {
 	rolledBack := make(chan error, 1)
 	go func() { rolledBack <- holder.Rollback(e.t.Context()) }()
 	e.await(holder.XID(), protocol.StatusRollbacking)
-	err = e.runGlobal(ample, func(ctx context.Context) error {
+	err = e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 		return e.local(ctx, "UPDATE account SET n = n + 100 WHERE id = 1")
 	})
 	var conflict *rm.LockConflict

@@ -67,8 +67,8 @@ func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	e := newEnv(t, tc, client.Config{Addresses: []string{tc.address}, TMTimeout: briefTimeout, RMTimeout: briefTimeout})
 	action := e.action(hooks{})
 	e.mustExec(e.plain, "INSERT INTO account (id, n, held) VALUES (4, 40, 0)")
-	toRollBack := e.begin(ample)
-	toCommit := e.begin(ample)
+	toRollBack := e.begin(ampleTimeout)
+	toCommit := e.begin(ampleTimeout)
 	inOne := xid.NewContext(t.Context(), toRollBack.XID())
 	inOther := xid.NewContext(t.Context(), toCommit.XID())
 	require.NoError(t, e.add(inOne, 1, 1))
@@ -76,14 +76,14 @@ func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	require.NoError(t, action.Try(inOne, hold{"x", 3, 9}))
 	require.NoError(t, e.add(inOther, 2, 1))
 	require.NoError(t, action.Try(inOther, hold{"y", 2, 7}))
-	before := e.begin(ample)
+	before := e.begin(ampleTimeout)
 	require.NoError(t, e.addOther(xid.NewContext(t.Context(), before.XID()), 3, 1))
 	require.NoError(t, before.Rollback(t.Context()))
 	tooLate := e.begin(20 * time.Second)
 	require.NoError(t, e.add(xid.NewContext(t.Context(), tooLate.XID()), 4, 5))
 
 	e.tc = move()
-	require.Error(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }), "the rows of an open transaction are locked")
+	require.Error(t, e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 1) }), "the rows of an open transaction are locked")
 	e.decide(toCommit.Commit)
 	e.decide(toRollBack.Rollback)
 	require.Eventually(t, func() bool {
@@ -95,7 +95,7 @@ func testMoved(t *testing.T, tc *coordinator, move func() *coordinator) {
 	// On a slow machine, tooLate times out before the move, and is then unknown after the move.
 	e.await(tooLate.XID(), protocol.StatusTimeoutRollbacked, protocol.StatusFinished)
 	e.await(toRollBack.XID(), protocol.StatusRollbacked, protocol.StatusFinished)
-	require.NoError(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
+	require.NoError(t, e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 }
 
 // rewriteStore regenerates a file store in storage/javafile/testdata.

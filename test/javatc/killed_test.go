@@ -33,8 +33,8 @@ func testKilled(t *testing.T, tc *coordinator) {
 	busy := startLoad(newEnv(t, tc, tc.connectDirectly()))
 	e := newEnv(t, tc, tc.connectDirectly())
 	action := e.action(hooks{})
-	toRollBack := e.begin(ample)
-	toCommit := e.begin(ample)
+	toRollBack := e.begin(ampleTimeout)
+	toCommit := e.begin(ampleTimeout)
 	inOne := xid.NewContext(t.Context(), toRollBack.XID())
 	inOther := xid.NewContext(t.Context(), toCommit.XID())
 	require.NoError(t, e.add(inOne, 1, 1))
@@ -43,7 +43,7 @@ func testKilled(t *testing.T, tc *coordinator) {
 	require.NoError(t, e.add(inOther, 2, 1))
 	require.NoError(t, action.Try(inOther, hold{"y", 2, 7}))
 
-	busy.goesOn()
+	busy.awaitProgress()
 	tc.kill()
 	e.whileAway(action.Try, inOne, toCommit)
 	tc.restart()
@@ -57,8 +57,8 @@ func testKilled(t *testing.T, tc *coordinator) {
 	assert.ElementsMatch(t, []string{"try x", "try y", "confirm y", "cancel x"}, e.calls)
 	e.mu.Unlock()
 	e.await(toRollBack.XID(), protocol.StatusRollbacked, protocol.StatusFinished) // the coordinator knows that the rows are free
-	require.NoError(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
-	busy.goesOn()
+	require.NoError(t, e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
+	busy.awaitProgress()
 	busy.end()
 }
 
@@ -82,7 +82,7 @@ func (e *env) whileAway(try func(context.Context, hold) error, bound context.Con
 	_, _ = e.app.TM().Status(ctx, open.XID()) // makes sure that the client has noticed the lost connection
 	var requests sync.WaitGroup
 	for name, request := range map[string]func() error{
-		"begin":  func() error { return e.runGlobal(ample, func(context.Context) error { return nil }) },
+		"begin":  func() error { return e.runGlobal(ampleTimeout, func(context.Context) error { return nil }) },
 		"status": func() error { _, err := e.app.TM().Status(ctx, open.XID()); return err },
 		"commit": func() error { return open.Commit(ctx) },
 		"resource": func() error {
@@ -174,7 +174,7 @@ func (l *load) transaction(timeout time.Duration, work func(context.Context) err
 }
 
 // awaitProgress waits until 20 more transactions have committed.
-func (l *load) goesOn() {
+func (l *load) awaitProgress() {
 	l.e.t.Helper()
 	before := l.committed()
 	require.Eventually(l.e.t, func() bool { return l.committed() >= before+20 }, patience, 20*time.Millisecond)

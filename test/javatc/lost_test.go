@@ -28,13 +28,13 @@ var lostMessageScenarios = []scenario{
 	{
 		name: "begin", play: func(e *env) error {
 			e.lose(protocol.TypeGlobalBeginResult, nil)
-			return e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 		},
 		want: outcome{rows: "1=11 2=20 3=30 / 1=10 2=20 3=30", status: protocol.StatusCommitted},
 	},
 	{
 		name: "the connection between statements", play: func(e *env) error {
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				require.NoError(e.t, e.add(ctx, 1, 1))
 				e.relay.HangUp()
 				return errors.Join(e.add(ctx, 2, 1), errStop)
@@ -45,7 +45,7 @@ var lostMessageScenarios = []scenario{
 	{
 		name: "rollback", play: func(e *env) error {
 			e.lose(protocol.TypeGlobalRollbackResult, nil)
-			return e.runGlobal(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), errStop) })
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), errStop) })
 		},
 		want: outcome{errors: "errStop", rows: untouched, status: protocol.StatusRollbacked},
 	},
@@ -53,7 +53,7 @@ var lostMessageScenarios = []scenario{
 		name: "TCC registration", play: func(e *env) error {
 			action := e.action(hooks{})
 			e.lose(protocol.TypeBranchRegisterResult, nil)
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				_ = action.Try(ctx, heldAmounts[0]) // the application drops the error
 				return nil
 			})
@@ -65,7 +65,7 @@ var lostMessageScenarios = []scenario{
 		name: "request for a TCC registration", play: func(e *env) error {
 			action := e.action(hooks{})
 			e.lose(protocol.TypeBranchRegister, nil)
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				_ = action.Try(ctx, heldAmounts[0])
 				return nil
 			})
@@ -77,7 +77,7 @@ var lostMessageScenarios = []scenario{
 		name: "TCC registration in another process than began", play: func(e *env) error {
 			action := e.action(hooks{})
 			e.lose(protocol.TypeBranchRegisterResult, nil)
-			tx := e.begin(ample)
+			tx := e.begin(ampleTimeout)
 			_ = action.Try(xid.NewContext(e.t.Context(), tx.XID()), heldAmounts[0])
 			if e.tc.java {
 				e.await(tx.XID(), protocol.StatusFinished)
@@ -93,13 +93,13 @@ var lostMessageScenarios = []scenario{
 		},
 	},
 	{
-		name: "commit that goes on", play: func(e *env) error { return e.loseCommit(ample, func(time.Duration) {}) },
+		name: "commit that goes on", play: func(e *env) error { return e.loseCommit(ampleTimeout, func(time.Duration) {}) },
 		want: outcome{rows: untouched, calls: "commit", status: protocol.StatusCommitted},
 	},
 	{
 		name: "commit that has ended", play: func(e *env) error {
 			s := e.newStub(protocol.TypeTCC, nil)
-			tx := e.begin(ample)
+			tx := e.begin(ampleTimeout)
 			require.NoError(e.t, s.branch(tx.XID(), ""))
 			e.lose(protocol.TypeGlobalCommitResult, nil)
 			return tx.Commit(e.t.Context())
@@ -128,7 +128,7 @@ func lostForGood(want *outcome) {
 // loseRegistration drops the reply to the registration of an AT branch, which is then registered again.
 func (e *env) loseRegistration(end error) error {
 	e.lose(protocol.TypeBranchRegisterResult, nil)
-	return e.runGlobal(ample, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), end) })
+	return e.runGlobal(ampleTimeout, func(ctx context.Context) error { return errors.Join(e.add(ctx, 1, 1), end) })
 }
 
 // loseCommit drops the reply to a commit, after calling act with the transaction's timeout. The branch's phase two

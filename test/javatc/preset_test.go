@@ -24,7 +24,7 @@ func testPreset2(e *env) error {
 	app := e.open(client.Config{Preset: 2, Without: client.CheckedCommits})
 	db := e.joinWith(app, datasource.Config{Driver: "mysql", DSN: e.dsn, LockWait: patience, Log: slog.New(slog.NewTextHandler(log, nil))})
 	deposit := func(outcome error) error {
-		return app.TM().Run(e.t.Context(), tm.Options{Timeout: ample, Retries: 20}, func(ctx context.Context) error {
+		return app.TM().Run(e.t.Context(), tm.Options{Timeout: ampleTimeout, Retries: 20}, func(ctx context.Context) error {
 			var n int
 			if err := db.QueryRowContext(ctx, "SELECT n FROM account WHERE id = 1").Scan(&n); err != nil {
 				return err
@@ -48,5 +48,5 @@ func testPreset2(e *env) error {
 		warnings = 1
 	}
 	assert.Equal(e.t, warnings, strings.Count(log.String(), "falls back to the locks of preset 1"), log.String())
-	return e.runGlobal(ample, func(context.Context) error { return nil }) // a scenario's outcome includes the status of its last transaction
+	return e.runGlobal(ampleTimeout, func(context.Context) error { return nil }) // a scenario's outcome includes the status of its last transaction
 }

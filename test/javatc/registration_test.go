@@ -48,7 +48,7 @@ func register(t *testing.T, tc *coordinator, version string) (*rpc.Conn, *protoc
 	conn := rpc.New(nc, rpc.Options{})
 	t.Cleanup(func() { conn.Close(nil); conn.Wait() })
 	answer, err := conn.Call(t.Context(), &protocol.RegisterTM{Identity: protocol.Identity{
-		Version: version, ApplicationID: application(), Group: "default_tx_group",
+		Version: version, ApplicationID: newApplicationID(), Group: "default_tx_group",
 	}}, map[string]string{protocol.HeadLevel: protocol.Level})
 	require.NoError(t, err)
 	return conn, answer.Message.(*protocol.RegisterTMResult)

@@ -49,7 +49,7 @@ func (e *env) remoteTries(tries []hold, inside func(ctx context.Context) error) 
 	p, err := remote.Register(e.t.Context(), e.app.RM(), remote.Config{Name: "remote-" + rand.Text()})
 	require.NoError(e.t, err)
 	e.t.Cleanup(p.Close)
-	return e.runGlobal(ample, func(ctx context.Context) error {
+	return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 		for _, arg := range tries {
 			body, err := json.Marshal(arg)
 			require.NoError(e.t, err)

@@ -93,7 +93,7 @@ func newTravel(t *testing.T, tc *coordinator, answer map[string][]error) *travel
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	require.NoError(t, sagalog.CreateTables(t.Context(), db))
 	w.db = db
-	w.app = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application()})
+	w.app = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: newApplicationID()})
 	return w
 }
 
@@ -249,7 +249,7 @@ func (s sagaScenario) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaE
 // undisturbed lets one engine begin and end the saga.
 func (s sagaScenario) undisturbed(t *testing.T, tc *coordinator) sagaEnd {
 	w := newTravel(t, tc, s.answer)
-	e, _ := w.engine(ample, s.strategy)
+	e, _ := w.engine(ampleTimeout, s.strategy)
 	id := s.begin(t, w, e)
 	got, err := e.Wait(t.Context(), id)
 	if !errors.Is(err, saga.ErrRunning) { // the saga runs again if the coordinator has already resumed it

@@ -150,7 +150,7 @@ func newEnv(t *testing.T, tc *coordinator, cfg client.Config) *env {
 	file := testenv.SQLite(t)
 	e.plainOther = e.createTables("sqlite", file)
 	e.app = e.open(cfg)
-	e.participantID = application()
+	e.participantID = newApplicationID()
 	e.participant = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: e.participantID})
 	e.db, e.other = e.join(e.app, "mysql", e.dsn), e.join(e.app, "sqlite", file)
 	var err error
@@ -162,7 +162,7 @@ func newEnv(t *testing.T, tc *coordinator, cfg client.Config) *env {
 // open opens a client, behind the relay unless cfg has an address.
 func (e *env) open(cfg client.Config) *client.Client {
 	e.t.Helper()
-	cfg.ApplicationID = application()
+	cfg.ApplicationID = newApplicationID()
 	if cfg.Addresses == nil {
 		cfg.Addresses = []string{e.relay.Address()}
 	}
@@ -172,12 +172,12 @@ func (e *env) open(cfg client.Config) *client.Client {
 // openOther opens a client of another application, not behind the relay.
 func (e *env) openOther() *client.Client {
 	e.t.Helper()
-	return openClient(e.t, client.Config{Addresses: []string{e.tc.address}, ApplicationID: application()})
+	return openClient(e.t, client.Config{Addresses: []string{e.tc.address}, ApplicationID: newApplicationID()})
 }
 
 // newApplicationID returns a unique application id. A Java coordinator treats all processes of an application on one
 // host as interchangeable, so each scenario needs its own id.
-func application() string { return "go-service-" + rand.Text() }
+func newApplicationID() string { return "go-service-" + rand.Text() }
 
 // openClient opens a client with long request timeouts, and closes it when the test ends.
 func openClient(t *testing.T, cfg client.Config) *client.Client {

@@ -31,7 +31,7 @@ func (w *world) awaitReconnected(s *side) {
 	w.t.Helper()
 	var x string
 	require.Eventually(w.t, func() bool {
-		x = s.service.Do(javapeer.Command{"op": "begin", "name": "are you there", "timeout": ample.Milliseconds()}).XID
+		x = s.service.Do(javapeer.Command{"op": "begin", "name": "are you there", "timeout": ampleTimeout.Milliseconds()}).XID
 		return x != ""
 	}, sidePatience, 100*time.Millisecond, "no transaction manager reaches %s", s.name)
 	require.Eventually(w.t, func() bool { return s.add(x, 9, 1).Error == "" },

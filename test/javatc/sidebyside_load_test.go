@@ -183,7 +183,7 @@ func (l *transferLoad) transfer(id int64) transferOutcome {
 }
 
 // awaitCommits waits until the given number of further transfers have committed.
-func (l *transferLoad) goesOn(more int) {
+func (l *transferLoad) awaitCommits(more int) {
 	l.w.t.Helper()
 	before := l.count(committed)
 	require.Eventually(l.w.t, func() bool { return l.count(committed) >= before+more }, sidePatience, 20*time.Millisecond, "the load stands still")

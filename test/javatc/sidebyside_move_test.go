@@ -19,13 +19,13 @@ func (w *world) arrive() {
 func (w *world) drainThenMove(to string, end, begin func()) {
 	w.run("drain, then move to "+to, func() {
 		l := w.startLoad()
-		l.goesOn(30)
+		l.awaitCommits(30)
 		l.paused.Lock()
 		w.awaitDrained()
 		end()
 		begin()
 		l.paused.Unlock()
-		l.goesOn(30)
+		l.awaitCommits(30)
 		l.check()
 		if n := l.count(unknown); n > 0 {
 			w.t.Errorf("of %d transfers the application does not know what became of them", n)
@@ -37,9 +37,9 @@ func (w *world) drainThenMove(to string, end, begin func()) {
 func (w *world) rolling(name string, change func()) {
 	w.run("rolling: "+name, func() {
 		l := w.startLoad()
-		l.goesOn(20)
+		l.awaitCommits(20)
 		change()
-		l.goesOn(40)
+		l.awaitCommits(40)
 		l.check()
 	})
 }
@@ -70,9 +70,9 @@ func (w *world) moveRepeatedly(howLong time.Duration) {
 			case 2:
 				end, restart = w.ours.Kill, w.ours.Restart
 			}
-			l.goesOn(rand.IntN(100))
+			l.awaitCommits(rand.IntN(100))
 			end()
-			l.goesOn(rand.IntN(100))
+			l.awaitCommits(rand.IntN(100))
 			restart()
 		}
 		w.t.Logf("%d times away", moves)

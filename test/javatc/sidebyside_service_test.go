@@ -216,7 +216,7 @@ func (s *side) must(c javapeer.Command) javapeer.Answer {
 }
 
 func (s *side) begin() string {
-	return s.must(javapeer.Command{"op": "begin", "name": "side by side", "timeout": ample.Milliseconds()}).XID
+	return s.must(javapeer.Command{"op": "begin", "name": "side by side", "timeout": ampleTimeout.Milliseconds()}).XID
 }
 
 // add changes a row in a branch, which is registered with this side's coordinator.

@@ -22,7 +22,7 @@ var heldAmounts = []hold{{"a", 1, 5}, {"b", 2, 7}}
 // tries calls the try for each of heldAmounts, in a transaction whose function then returns end.
 func (e *env) tries(h hooks, end error) error {
 	action := e.action(h)
-	return e.runGlobal(ample, func(ctx context.Context) error {
+	return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 		for _, arg := range heldAmounts {
 			if err := action.Try(ctx, arg); err != nil {
 				return err
@@ -58,7 +58,7 @@ var tccScenarios = []scenario{
 	{
 		name: "with AT", play: func(e *env) error {
 			action := e.action(hooks{})
-			return e.runGlobal(ample, func(ctx context.Context) error {
+			return e.runGlobal(ampleTimeout, func(ctx context.Context) error {
 				return errors.Join(e.add(ctx, 3, 1), action.Try(ctx, heldAmounts[0]), e.addOther(ctx, 1, 1))
 			})
 		},
@@ -113,7 +113,7 @@ var tccScenarios = []scenario{
 // when it reconnects.
 func testAway(e *env) error {
 	s := e.newStub(protocol.TypeTCC, nil)
-	tx := e.begin(ample)
+	tx := e.begin(ampleTimeout)
 	require.NoError(e.t, s.branch(tx.XID(), ""))
 	require.NoError(e.t, e.participant.Close(e.t.Context()))
 	err := tx.Commit(e.t.Context())

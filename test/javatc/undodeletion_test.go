@@ -39,7 +39,7 @@ func testUndoDeletion(t *testing.T, tc *coordinator) {
 		require.NoError(t, e.plain.QueryRow("SELECT COUNT(*) FROM undo_log").Scan(&left))
 		return left == 1 && orders.Load() == 3
 	}, 5*time.Minute, time.Second, "%d records left, %d orders", left, orders.Load())
-	require.NoError(t, e.runGlobal(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
+	require.NoError(t, e.runGlobal(ampleTimeout, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 	assert.Zero(t, again.Load(), "it is the connection of the beginning")
 	assert.NotContains(t, log.String(), "undo")
 }

@@ -26,7 +26,7 @@ import (
 // still open when its transaction times out.
 func testXA(t *testing.T, tc *coordinator) {
 	ctx := t.Context()
-	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application(), Logger: slog.Default()})
+	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: newApplicationID(), Logger: slog.Default()})
 	maria, leftInMaria := openXA(t, app, "mysql", testenv.MariaDB(t))
 	postgres, leftInPostgres := openXA(t, app, "pgx", testenv.PostgreSQL(t))
 	run := func(timeout time.Duration, work func(ctx context.Context) error) (x string, err error) {
@@ -50,15 +50,15 @@ func testXA(t *testing.T, tc *coordinator) {
 		assert.Equal(t, money, fmt.Sprint(a, " ", b))
 	}
 
-	x, err := run(ample, transfer)
+	x, err := run(ampleTimeout, transfer)
 	require.NoError(t, err)
 	settled(x, "9 11")
 
-	x, err = run(ample, func(ctx context.Context) error { return errors.Join(transfer(ctx), errStop) })
+	x, err = run(ampleTimeout, func(ctx context.Context) error { return errors.Join(transfer(ctx), errStop) })
 	require.ErrorIs(t, err, errStop)
 	settled(x, "9 11")
 
-	x, err = run(ample, func(ctx context.Context) error { // PostgreSQL's branch wrote nothing
+	x, err = run(ampleTimeout, func(ctx context.Context) error { // PostgreSQL's branch wrote nothing
 		tx, err := postgres.BeginTx(ctx, nil)
 		require.NoError(t, err)
 		var n int
@@ -89,7 +89,7 @@ func testXA(t *testing.T, tc *coordinator) {
 			return tx.Commit()
 		})
 		require.Error(t, err)
-		require.Less(t, timeout, ample, "%v", err)
+		require.Less(t, timeout, ampleTimeout, "%v", err)
 	}
 	settled(x, "8 11")
 }
