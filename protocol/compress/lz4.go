@@ -64,8 +64,6 @@ func parseLZ4Block(packed []byte) (b lz4Block, rest []byte, err error) {
 	case uint64(packedLen) > uint64(len(packed)):
 		return b, nil, fmt.Errorf("a block of %d packed bytes, %d remain", packedLen, len(packed))
 	case uint64(expandedLen) > lz4BlockLen<<(token&lz4HighestLevel):
-		// Despite its name, lz4HighestLevel serves here as the mask of the token's
-		// low four bits.
 		return b, nil, fmt.Errorf("a block of %d bytes at level %d", expandedLen, token&lz4HighestLevel)
 	case (packedLen == 0) != (expandedLen == 0), b.method == lz4Raw && packedLen != expandedLen:
 		return b, nil, fmt.Errorf("a block of %d bytes in %d", expandedLen, packedLen)

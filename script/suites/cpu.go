@@ -22,7 +22,7 @@ type cpuUsage map[string]float64
 // ticksPerSecond is the number of clock ticks per second, the unit of the CPU times in /proc.
 const ticksPerSecond = 100
 
-// sample samples the CPU time of each test binary that the go command is running in a directory below root. The time
+// sample reads the CPU time of each test binary that the go command is running in a directory below root. The time
 // includes the binary's child processes that have already exited.
 func (u cpuUsage) sample(root string) {
 	// Do not use a glob such as /proc/*/exe here: it would list the directory of every process, which is many times

@@ -93,7 +93,7 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []invocation, e
 }
 
 // byModule groups dirs by module, and returns the package patterns to pass to the go command in each module. It skips
-// directories in the neighbourModules modules, and notes them in the report.
+// directories in neighbourModules, and notes them in the report.
 func byModule(r *report, modules, dirs []string) map[string][]string {
 	patterns := map[string][]string{}
 	for _, dir := range dirs {
