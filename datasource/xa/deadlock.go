@@ -138,7 +138,7 @@ WHERE 0 = ANY (pg_blocking_pids(queue.pid)) GROUP BY queue.pid`
 // probe reports a deadlock if the statement, or a session that it queues behind, waits for a lock whose prepared
 // holders all belong to the statement's global transaction.
 func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
-	names, err := d.listPrepared(ctx, s) // This lists the prepared branches.
+	names, err := d.listPrepared(ctx, s)
 	if err != nil {
 		return unrelated, err
 	}

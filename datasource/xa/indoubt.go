@@ -27,7 +27,6 @@ func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]Prepare
 		return nil, fmt.Errorf("connect to the database: %w", err)
 	}
 	defer c.Close()
-	// listPrepared lists the prepared branches, and changes nothing.
 	names, err := databaseOf(Config{Dialect: dialect}).listPrepared(ctx, pooledQuerier{conn: c})
 	if err != nil {
 		return nil, fmt.Errorf("list the prepared branches: %w", err)

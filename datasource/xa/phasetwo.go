@@ -353,7 +353,7 @@ func (r *Resource) finishIfReleased(ctx context.Context, s querier, n branchName
 // isListed reports whether the database lists the branch as prepared. For the convenience of finishIfReleased, its
 // error is errNotFound when the query succeeds.
 func (r *Resource) isListed(ctx context.Context, s querier, n branchName) (bool, error) {
-	names, err := r.db.listPrepared(ctx, s) // This only lists the prepared branches.
+	names, err := r.db.listPrepared(ctx, s)
 	if err != nil {
 		return false, fmt.Errorf("list the prepared branches: %w", err)
 	}

@@ -345,7 +345,6 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	onlyLocks := t.caller.OwesReceipt() && (t.op == nil || t.hasChangedNothing(prepareCtx))
 	var result prepareResult
 	err = t.runWithDeadlockProbe(prepareCtx, &statement{}, func() (err error) { // deferred constraints wait for locks here
-		// prepare prepares the branch.
 		result, err = r.db.prepare(prepareCtx, c.session, t.branch.name, c.id)
 		return err
 	})
