@@ -184,10 +184,15 @@ func (s *withStarter) testJavaBegins(t *testing.T) {
 		s.expect(t, at+": a fallback", s.extraWrite, nil, ordered(optional(call(at, write, fail)), write))
 		s.expect(t, at+": a rollback", outcome{}, nil, ordered(call(at, write), write, fail))
 	}
-	for over := range goPorts {
-		at := address(over, goPorts)
-		s.expect(t, over+": a retry", s.extraWrite, nil, ordered(impatient(call(at, write, stallOnce)), s.settle))
+	timedOut := func(over string) step { return impatient(call(address(over, goPorts), write, stallOnce)) }
+	s.expect(t, "a retry", s.extraWrite, nil, ordered(timedOut("dubbo"), s.settle))
+	// Over Triple, a race within Dubbo decides whether a timeout is retried. The first attempt's write must be noticed in
+	// both cases.
+	notRetried := s.extraWrite
+	if notRetried.committed {
+		notRetried.rows--
 	}
+	s.expectOneOf(t, "a time-out over Triple", []outcome{s.extraWrite, notRetried}, nil, ordered(optional(timedOut("tri")), s.settle))
 	s.expect(t, "a time-out and a fallback", s.extraWrite, nil, ordered(optional(impatient(call(s.goHTTP, write, stall))), write))
 }
 

@@ -3,6 +3,7 @@
 package dubbojava
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -52,13 +53,19 @@ func (n *neighbours) initiators(t *testing.T) initiators {
 // stall. So if a plan has stalled and then has an unexpected outcome, expect runs it again.
 func (n *neighbours) expect(t *testing.T, name string, want outcome, m *tm.Manager, steps ...step) {
 	t.Helper()
+	n.expectOneOf(t, name, []outcome{want}, m, steps...)
+}
+
+// expectOneOf is like expect, for a plan that has several correct outcomes.
+func (n *neighbours) expectOneOf(t *testing.T, name string, want []outcome, m *tm.Manager, steps ...step) {
+	t.Helper()
 	const attempts = 4
 	got, err := n.play(t, m, steps...)
-	for i := 1; i < attempts && got != want && n.runner.current().hasStalled.Load(); i++ {
+	for i := 1; i < attempts && !slices.Contains(want, got) && n.runner.current().hasStalled.Load(); i++ {
 		t.Logf("%s: %+v, %v; playing it again", name, got, err)
 		got, err = n.play(t, m, steps...)
 	}
-	assert.Equal(t, want, got, "%s: %v", name, err)
+	assert.Contains(t, want, got, "%s: %v", name, err)
 }
 
 // expectOfEach runs a plan with each initiator. It expects the outcome withPreset under the preset, and withoutPreset
