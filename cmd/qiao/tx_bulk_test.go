@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -58,12 +59,17 @@ func (h *operatorFixture) repairMany() {
 	dirty := func() {
 		item := fmt.Sprintf("'桥%d'", len(xids))
 		h.exec("INSERT INTO stock VALUES (" + item + ", 100)")
-		require.ErrorIs(h, c.TM().Run(h.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
+		err := c.TM().Run(h.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
 			xids = append(xids, xid.FromContext(ctx))
 			_, err := db.ExecContext(ctx, "UPDATE stock SET amount = amount - 1 WHERE item = "+item)
 			h.exec("UPDATE stock SET amount = amount + 50 WHERE item = " + item)
 			return errors.Join(err, errors.New("no money"))
-		}), tm.ErrHeuristic)
+		})
+		require.ErrorContains(h, err, "no money")
+		// Run may return while the rollback is still being retried.
+		status, err := c.TM().Wait(h.Context(), xids[len(xids)-1])
+		require.NoError(h, err)
+		require.Equal(h, protocol.StatusRollbackFailed, status)
 	}
 	for range 12 {
 		dirty()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -32,11 +33,15 @@ func TestManyDirtyRollbacksInTheConsole(t *testing.T) {
 	c, db := w.service(stock)
 	dirty := func(item int) {
 		w.exec(stock.plain, fmt.Sprintf("INSERT INTO stock VALUES ('%d', 100)", item))
-		assert.ErrorIs(t, c.TM().Run(t.Context(), tm.Options{Name: "order", Timeout: time.Hour}, func(ctx context.Context) error {
+		var x string
+		err := c.TM().Run(t.Context(), tm.Options{Name: "order", Timeout: time.Hour}, func(ctx context.Context) error {
+			x = xid.FromContext(ctx)
 			_, err := db.ExecContext(ctx, "UPDATE stock SET amount = amount - 1 WHERE item = $1", fmt.Sprint(item))
 			w.exec(stock.plain, fmt.Sprintf("UPDATE stock SET amount = amount + 50 WHERE item = '%d'", item))
 			return errors.Join(err, errors.New("no money"))
-		}), tm.ErrHeuristic)
+		})
+		assert.ErrorContains(t, err, "no money")
+		w.awaitFailedRollback(c, x)
 	}
 	for item := range *dirtyRollbacks {
 		dirty(item)

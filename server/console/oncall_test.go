@@ -23,6 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
@@ -123,8 +124,17 @@ func (w *world) leaveDirtyRollback(c *client.Client, db, plain *sql.DB) (x strin
 		w.exec(plain, "UPDATE stock SET amount = 7 WHERE item = 'nail'")
 		return errors.Join(err, errors.New("no money"))
 	})
-	require.ErrorIs(w, err, tm.ErrHeuristic)
+	require.ErrorContains(w, err, "no money")
+	w.awaitFailedRollback(c, x)
 	return x
+}
+
+// awaitFailedRollback waits until the rollback of x has stopped for an operator. Run may return earlier, while the
+// rollback is still being retried.
+func (w *world) awaitFailedRollback(c *client.Client, x string) {
+	status, err := c.TM().Wait(w.Context(), x)
+	assert.NoError(w, err)
+	assert.Equal(w, protocol.StatusRollbackFailed, status)
 }
 
 // leaveDeadService creates an open transaction with a branch whose service has died.

@@ -20,6 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -60,7 +61,7 @@ func onEachDatabase(t *testing.T, test func(*shop)) {
 			require.NoError(t, datasource.CreateUndoTable(t.Context(), s.plain, d.dialect))
 			var err error
 			s.client, err = client.Open(t.Context(), client.Config{
-				Addresses: []string{s.api.Server}, ApplicationID: "stock", Logger: slog.New(slog.DiscardHandler),
+				Addresses: []string{s.api.Server}, ApplicationID: "stock", Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 			})
 			require.NoError(t, err)
 			t.Cleanup(func() { assert.NoError(t, s.client.Close(context.Background())) })
@@ -127,7 +128,7 @@ func (s *shop) stock() string { return s.rows("SELECT * FROM stock ORDER BY id")
 // dirty causes a dirty rollback. It runs the statements in branch as one branch, runs other as another writer, and then
 // rolls back. It returns the XID.
 func (s *shop) dirty(other string, branch ...string) (x string) {
-	require.ErrorIs(s, s.client.TM().Run(s.Context(), tm.Options{Timeout: time.Hour}, func(ctx context.Context) error {
+	err := s.client.TM().Run(s.Context(), tm.Options{Timeout: time.Hour}, func(ctx context.Context) error {
 		x = xid.FromContext(ctx)
 		tx, err := s.db.BeginTx(ctx, nil)
 		require.NoError(s, err)
@@ -138,7 +139,12 @@ func (s *shop) dirty(other string, branch ...string) (x string) {
 		require.NoError(s, tx.Commit())
 		s.exec(other)
 		return errors.New("no money")
-	}), tm.ErrHeuristic)
+	})
+	require.ErrorContains(s, err, "no money")
+	// Run may return while the rollback is still being retried.
+	status, err := s.client.TM().Wait(s.Context(), x)
+	require.NoError(s, err)
+	require.Equal(s, protocol.StatusRollbackFailed, status)
 	return x
 }
 
