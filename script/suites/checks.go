@@ -31,13 +31,16 @@ func lint(ctx context.Context, r *report, _ []string) error {
 //
 // No check is built with the race detector. The checks therefore share the cached analysis of dependencies, and reuse
 // the packages that make test has compiled.
+//
+// vet and staticcheck run at a low priority. When tests run at the same time, the tests get the CPU first, and the
+// checks use it while the tests wait for their servers.
 func check(ctx context.Context, r *report, patterns map[string][]string) {
 	r.step("gofmt", func() (string, error) { return unformatted(ctx) })
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
 		r.commandStep(ctx, "go.mod is tidy ("+m+")", "go", "-C", m, "mod", "tidy", "-diff")
-		r.commandStep(ctx, "vet ("+m+")", append([]string{"go", "-C", m, "vet"}, patterns[m]...)...)
+		r.commandStep(ctx, "vet ("+m+")", append([]string{"nice", "go", "-C", m, "vet"}, patterns[m]...)...)
 		r.commandStep(ctx, "staticcheck ("+m+")",
-			append([]string{"env", "GOGC=400", "GOMEMLIMIT=4GiB", "go", "-C", m, "run", staticcheck}, patterns[m]...)...)
+			append([]string{"nice", "env", "GOGC=400", "GOMEMLIMIT=4GiB", "go", "-C", m, "run", staticcheck}, patterns[m]...)...)
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 // still covers them. They contain tools, samples, and tests that either drive other processes or exercise code that the
 // core packages' tests already run under the race detector.
 var peripheral = []string{
-	"cmd", "saga/internal/sim", "samples", "script", "server/console", "test/coexist", "test/differential", "test/failover",
-	"test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/sharding", "test/tenants", "test/upgrade",
+	"cmd", "saga/internal/sim", "samples", "script", "server/console", "test/coexist", "test/commands", "test/differential",
+	"test/failover", "test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/sharding", "test/tenants", "test/upgrade",
 }
 
 func isPeripheral(pkg string) bool {
