@@ -32,17 +32,34 @@ func (w *wire) dial(ctx context.Context, network, address string) (net.Conn, err
 	return &countedConn{TCPConn: c.(*net.TCPConn), wire: w}, nil
 }
 
-// leastRoundTrips counts the round trips of work once schemas are cached and statements are prepared. It repeats work until the
-// count is at most expected. A single run may take more, because DDL from other tests on the server makes AT check a
-// schema again, and because the failover check runs in the background.
-func (w *wire) leastRoundTrips(expected int64, prepare, work func()) (trips int64) {
-	for end, n := time.Now().Add(patience), 0; n < 3 || trips > expected && n < 2000 && time.Now().Before(end); n++ {
+// leastRoundTrips counts the round trips of work once schemas are cached and statements are prepared. It repeats work
+// until the count is at most expected. A single run may take more for three reasons: DDL from other tests on the server
+// makes AT check a schema again, the failover check runs in the background, and on a busy machine a query on a side
+// connection can time out, so that AT falls back to smaller queries.
+func (w *wire) leastRoundTrips(expected int64, prepare, work func()) int64 {
+	const (
+		warmUpRuns = 2
+		// Slow work gets minAttempts even if they take longer than patience.
+		minAttempts = 10
+		maxAttempts = 2000
+	)
+	countRun := func() int64 {
 		prepare()
 		start := w.roundTrips.Load()
 		work()
-		trips = w.roundTrips.Load() - start
+		return w.roundTrips.Load() - start
 	}
-	return trips
+	for range warmUpRuns {
+		countRun()
+	}
+	deadline := time.Now().Add(patience)
+	for attempt := 1; ; attempt++ {
+		trips := countRun()
+		outOfTime := attempt >= minAttempts && time.Now().After(deadline)
+		if trips <= expected || outOfTime || attempt == maxAttempts {
+			return trips
+		}
+	}
 }
 
 type countedConn struct {
