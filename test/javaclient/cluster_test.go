@@ -38,6 +38,8 @@ type clustered struct {
 	bank      *client.Client
 	accountDB *sql.DB // bank's data source for global transactions
 	accounts  *sql.DB
+	// wasFrozen is set once a test has frozen a leader. Until then, every begin must succeed at the first attempt.
+	wasFrozen bool
 }
 
 // anyNode is the setting that lets a Java client send each request to any node. By default
@@ -84,14 +86,23 @@ func (w *clustered) money(t *testing.T) [2]int {
 }
 
 // begin makes shop begin a transaction with Seata's own transaction template.
+//
+// A leader that was frozen for longer than its lease may disconnect its clients just after it thaws. Seata's template
+// repeats a commit or a rollback that fails for this reason, but not a begin, so this method repeats it.
 func (w *clustered) begin(t *testing.T, timeoutMillis int) *sale {
 	t.Helper()
 	w.stock.Must(javapeer.Command{"op": "events"})
 	before := w.money(t)
-	w.shop.Write(javapeer.Command{"op": "template", "name": "sale", "timeout": timeoutMillis})
-	begun := w.shop.Read()
-	require.NotEmpty(t, begun.XID, begun.Error)
-	return &sale{t: t, w: w, xid: begun.XID, before: before}
+	const maxAttempts = 5
+	for attempt := 1; ; attempt++ {
+		w.shop.Write(javapeer.Command{"op": "template", "name": "sale", "timeout": timeoutMillis})
+		begun := w.shop.Read()
+		if begun.XID != "" {
+			return &sale{t: t, w: w, xid: begun.XID, before: before}
+		}
+		require.True(t, w.wasFrozen && attempt < maxAttempts, "attempt %d to begin failed: %s", attempt, begun.Error)
+		t.Logf("attempt %d to begin failed after a leader was frozen: %s", attempt, begun.Error)
+	}
 }
 
 // join makes all participants do their work, and stops at the first error.
@@ -197,6 +208,7 @@ func (w *clustered) testUnknownRegistration(t *testing.T) {
 		s = w.begin(t, ampleTimeoutMillis)
 		leader, _ := w.tc.Leader()
 		leader.Freeze()
+		w.wasFrozen = true
 		err = s.join()
 		leader.Thaw()
 		if err != nil && strings.Contains(err.Error(), unheard) {
