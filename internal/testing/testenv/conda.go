@@ -16,8 +16,12 @@ const rattlerPackage = "py-rattler==0.28.0"
 
 // condaInstallScript is a Python script that installs a conda package. Its arguments are the package and the target
 // directory.
+//
+// After a successful installation, os._exit skips the interpreter's shutdown. A thread of rattler may still be calling
+// into Python at that point, and the shutdown would then abort with "Fatal Python error: PyGILState_Release". See
+// https://github.com/PyO3/pyo3-async-runtimes/issues/40.
 const condaInstallScript = `
-import asyncio, sys
+import asyncio, os, sys
 from rattler import VirtualPackage, install, solve
 
 async def main(package, directory):
@@ -25,6 +29,7 @@ async def main(package, directory):
     await install(records, directory, show_progress=False)
 
 asyncio.run(main(*sys.argv[1:]))
+os._exit(0)
 `
 
 // installConda installs a conda-forge package, such as "mysql-server ==8.4.2", into dir, with all of its dependencies
