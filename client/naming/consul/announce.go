@@ -96,6 +96,11 @@ func (l *registration) register(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// If the check already exists, Consul keeps its status and ignores the one above. After a crash or a long pause,
+	// that status is "critical", which hides the node from clients.
+	if err := l.passCheck(ctx); err != nil {
+		return err
+	}
 	return l.awaitCatalog(ctx, true /* wantListed */)
 }
 
@@ -142,6 +147,11 @@ func (l *registration) renew(ctx context.Context) error {
 		l.warned = true
 		l.registry.cfg.Logger.Warn("another process is listed in Consul under this node's address; give each process its own advertised address", "service", l.node.ID)
 	}
+	return l.passCheck(ctx)
+}
+
+// passCheck marks the node's TTL check as passing, which also restarts its timer.
+func (l *registration) passCheck(ctx context.Context) error {
 	return l.put(ctx, "/v1/agent/check/pass/service:"+l.node.ID, nil)
 }
 

@@ -107,6 +107,25 @@ func TestOnARealServer(t *testing.T) {
 	t.Run("a Java coordinator is found", aJavaCoordinator)
 	t.Run("access control", accessControl)
 	t.Run("TLS", encrypted)
+	t.Run("restart after expiry", func(t *testing.T) { restartAfterExpiry(t, genuine(t)) })
+}
+
+func TestRestartAfterExpiry(t *testing.T) { restartAfterExpiry(t, simulated(t)) }
+
+// restartAfterExpiry checks that a node is listed at its first attempt, although a crashed process has left an entry
+// with an expired check under the same address.
+func restartAfterExpiry(t *testing.T, s anyServer) {
+	t.Parallel()
+	r := open(t, Config{Address: s.Address(), CheckTTL: time.Hour})
+	node := service{ID: "default-10.0.0.1:8091", Address: "10.0.0.1", Port: 8091}
+
+	crashed := registration{registry: open(t, Config{Address: s.Address(), CheckTTL: 4 * time.Second}), node: node}
+	require.NoError(t, crashed.register(t.Context()))
+	namingtest.AwaitFound(t, r) // Nothing renews the check, so it expires.
+
+	restarted := registration{registry: r, node: node}
+	require.NoError(t, restarted.register(t.Context()))
+	namingtest.AwaitFound(t, r, "10.0.0.1:8091")
 }
 
 // aJavaCoordinator checks that Qiao's clients find an unmodified Java coordinator in Consul, and run transactions on

@@ -102,7 +102,11 @@ func (s *standIn) register(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Request decode failed", http.StatusBadRequest)
 		return
 	}
-	s.services[body.ID] = &listed{service: body.service, name: body.Name, ttl: ttl, lastPassed: time.Now()}
+	entry := &listed{service: body.service, name: body.Name, ttl: ttl, lastPassed: time.Now()}
+	if previous := s.services[body.ID]; previous != nil {
+		entry.expired = previous.expired // Consul keeps the status of an existing check.
+	}
+	s.services[body.ID] = entry
 	s.notifyChange()
 }
 
