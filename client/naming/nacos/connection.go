@@ -47,6 +47,7 @@ type connection struct {
 	localIP string // localIP is the client's IP address, which every message carries. It is guarded by mu.
 	stream  grpc.ClientStream
 	cancel  context.CancelFunc // cancel ends the stream, which shuts down the whole connection.
+	closing <-chan struct{}    // closing is closed when the shutdown begins.
 	ended   chan struct{}      // ended is closed when the connection has shut down.
 	// anonymous is set after a failed login. Requests then skip the login, until Nacos refuses one of them.
 	anonymous atomic.Bool
@@ -59,7 +60,14 @@ type connection struct {
 // endLifetime must be the cancel function of lifetime. dial calls it on failure, and the connection calls it to shut
 // down.
 func dial(ctx, lifetime context.Context, endLifetime context.CancelFunc, s server, l *login) (*connection, error) {
-	c := &connection{server: s, login: l, cancel: endLifetime, ended: make(chan struct{}), notified: make(chan struct{})}
+	c := &connection{
+		server:   s,
+		login:    l,
+		cancel:   endLifetime,
+		closing:  lifetime.Done(),
+		ended:    make(chan struct{}),
+		notified: make(chan struct{}),
+	}
 	transportCredentials := insecure.NewCredentials()
 	if s.tls != nil {
 		transportCredentials = credentials.NewTLS(s.tls)
@@ -200,10 +208,10 @@ func (c *connection) nextNotification() <-chan struct{} {
 	return c.notified
 }
 
-// alive reports whether the connection is still open.
+// alive reports whether the connection can take new requests, which it cannot once its shutdown has begun.
 func (c *connection) alive() bool {
 	select {
-	case <-c.ended:
+	case <-c.closing:
 		return false
 	default:
 		return true

@@ -98,6 +98,28 @@ func TestAConnectionIsNeverSilent(t *testing.T) {
 	require.Eventually(t, func() bool { return len(s.requests("HealthCheckRequest")) > 0 }, time.Minute, 50*time.Millisecond)
 }
 
+// A timeout shuts the connection down in the background. The next request must not use that connection.
+func TestARequestAfterATimeoutReconnects(t *testing.T) {
+	t.Parallel()
+	s := startStandIn(t)
+	r, err := New(Config{Servers: []string{s.address}})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, r.Close()) }()
+	namingtest.AwaitFound(t, r)
+
+	for range 10 { // Repeat, because the request races with the shutdown.
+		s.Freeze()
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		_, err := r.Resolve(ctx)
+		cancel()
+		s.Thaw()
+		require.Error(t, err)
+
+		_, err = testenv.Answer(t, r.Resolve)
+		require.ErrorContains(t, err, "no coordinator is listed")
+	}
+}
+
 func TestAnyServerWillDo(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
