@@ -63,7 +63,7 @@ func mayBeReferenced(t *schema.Table, column string) bool {
 //
 // The statements take no arguments, lock no rows, fire no triggers and do not start InnoDB's snapshot. If the server
 // rejects one of them, call [Cache.Invalidate]: the table may have been dropped, or the user's privileges may require a
-// different probe.
+// different probe. That is not necessary after a deadlock or a lock timeout.
 type Probe struct {
 	// Lock is a statement that blocks migrations of the table until the transaction ends. It may be empty.
 	Lock string
@@ -217,7 +217,11 @@ func (c *Cache) CurrentIn(ctx context.Context, conn Queryer, path, schemaName, t
 		p := c.Probe(t, need)
 		answers, err := p.send(ctx, conn)
 		if err != nil {
-			c.Invalidate(schemaName, table)
+			// A lock conflict says nothing about the definition. Reloading the table would make the next transactions
+			// hold their locks for longer, and so prolong the conflict.
+			if !sqlerr.Deadlock(err) && !sqlerr.LockTimeout(err) {
+				c.Invalidate(schemaName, table)
+			}
 			if sqlerr.NoTable(err) {
 				err = errors.Join(noTableError(), err)
 			}

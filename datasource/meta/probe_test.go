@@ -260,6 +260,38 @@ func TestOtherActivityDoesNotReadATableAgain(t *testing.T) {
 	})
 }
 
+func TestOnlyALockConflictKeepsATableCachedAfterAFailedProbe(t *testing.T) {
+	watchMySQL(t, func(w *watched) {
+		for _, c := range []struct {
+			failure     *mysql.MySQLError
+			staysCached bool
+		}{
+			{&mysql.MySQLError{Number: 1213, Message: "deadlock"}, true},
+			{&mysql.MySQLError{Number: 1205, Message: "lock wait timeout"}, true},
+			{&mysql.MySQLError{Number: 1142, Message: "command denied"}, false},
+			{&mysql.MySQLError{Number: 1146, Message: "no such table"}, false},
+		} {
+			before := w.cached()
+			failing := queryFunc(func(context.Context, string, ...any) ([][]any, error) { return nil, c.failure })
+			_, err := w.cache.Current(w.Context(), failing, "", "acct", meta.NeedTable)
+			require.ErrorIs(w, err, c.failure)
+			assert.Equal(w, c.staysCached, w.cached() == before, c.failure.Message)
+		}
+	})
+}
+
+func TestAMigrationThatMadeAProbeTimeOutIsStillNoticed(t *testing.T) {
+	w := watchPostgres(t)
+	before := w.cached()
+	migration := w.begin("ALTER TABLE acct ADD extra INT")
+	_, err := w.cache.Current(w.Context(), w.begin("SET LOCAL lock_timeout = 1"), "", "acct", meta.NeedTable)
+	require.ErrorContains(w, err, "55P03")
+	require.NoError(w, migration.Commit())
+
+	assert.Same(w, before, w.cached())
+	assert.Len(w, w.current(meta.NeedTable).Columns, len(before.Columns)+1)
+}
+
 func TestSessionsThatDescribeATableDifferently(t *testing.T) {
 	watchMySQL(t, func(w *watched) {
 		var known *schema.Table
