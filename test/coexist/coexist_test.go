@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 )
@@ -25,6 +26,9 @@ func TestNeighboursSucceed(t *testing.T) {
 
 func testNeighbours(t *testing.T, server server, mode mode, load load) {
 	s := openShop(t, server)
+	// The server lets writers overtake a waiting LOCK TABLES. Callers that start again right after a deadlock can
+	// therefore starve mysqldump, even in plain SQL.
+	s.deadlockBackoff = 500 * time.Millisecond
 	s.run(mode, load)
 	try := func(name string, neighbour func(context.Context) error) {
 		ctx, cancel := context.WithTimeout(t.Context(), patience)

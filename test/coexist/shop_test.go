@@ -24,6 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
@@ -85,8 +86,12 @@ type shop struct {
 	dsn string
 	// admin is a single connection without Qiao.
 	admin *sql.DB
+	// deadlockBackoff is the longest time for which a caller pauses after a deadlock.
+	deadlockBackoff time.Duration
 	// ordering is held for reading during each order.
-	ordering  sync.RWMutex
+	ordering sync.RWMutex
+	// rollbacks counts the failed orders whose rollback may still be running.
+	rollbacks sync.WaitGroup
 	committed atomic.Int64
 }
 
@@ -136,7 +141,10 @@ func (s *shop) run(mode mode, load load) {
 		orders[i] = s.openReplica(coordinator.Address, mode, load)
 	}
 	var callers sync.WaitGroup
-	s.Cleanup(callers.Wait)
+	s.Cleanup(func() {
+		callers.Wait()
+		s.rollbacks.Wait()
+	})
 	for i := range replicas * load.callers {
 		callers.Go(func() {
 			for s.Context().Err() == nil {
@@ -149,6 +157,7 @@ func (s *shop) run(mode mode, load load) {
 				case err == nil:
 					s.committed.Add(1)
 				case sqlerr.MySQLNumber(err) == errDeadlock:
+					time.Sleep(rand.N(s.deadlockBackoff + 1))
 				case !assert.ErrorIs(s, err, errDeclined):
 					return
 				}
@@ -178,14 +187,29 @@ func (s *shop) openReplica(coordinator string, mode mode, load load) (order func
 	require.NoError(s, err)
 	db.SetMaxIdleConns(load.callers)
 	return func() error {
-		return q.RunWith(ctx, qiao.Options{Name: "order", Retries: 3}, func(ctx context.Context) error {
+		var lastXID string
+		err := q.RunWith(ctx, qiao.Options{Name: "order", Retries: 3}, func(ctx context.Context) error {
+			lastXID = xid.FromContext(ctx)
 			err := s.order(ctx, db)
 			if err == nil && rand.N(20) == 0 {
 				return errDeclined
 			}
 			return err
 		})
+		if err != nil && lastXID != "" {
+			s.rollbacks.Go(func() { s.awaitRollback(ctx, q, lastXID) })
+		}
+		return err
 	}
+}
+
+// awaitRollback returns when the transaction x has been rolled back. A rollback that deadlocks with a backup outlasts
+// its order, because the coordinator retries it in the background.
+func (s *shop) awaitRollback(ctx context.Context, q *qiao.App, x string) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	_, err := q.Client().TM().Wait(ctx, x)
+	assert.NoError(s, err)
 }
 
 // order reads an item, and then sells it in a local transaction.
@@ -224,9 +248,10 @@ func (s *shop) awaitOrders(n int64) {
 	require.Eventually(s, func() bool { return s.committed.Load() >= goal || s.Failed() }, patience, time.Millisecond, "the orders have stopped")
 }
 
-// betweenOrders calls f at a moment when no order is running.
+// betweenOrders calls f at a moment when no order and no rollback is running.
 func (s *shop) betweenOrders(f func()) {
 	s.ordering.Lock()
 	defer s.ordering.Unlock()
+	s.rollbacks.Wait()
 	f()
 }
