@@ -1,6 +1,13 @@
 package at
 
-import "database/sql"
+import (
+	"database/sql"
+
+	"github.com/qiao-tx/qiao/datasource/meta"
+)
+
+// TableCache returns the cache of table definitions.
+func (r *Resource) TableCache() *meta.Cache { return r.source.Dialect.Tables() }
 
 // PhaseTwo returns the connection pool of phase two.
 func (r *Resource) PhaseTwo() *sql.DB { return r.phaseTwoPool.DB }

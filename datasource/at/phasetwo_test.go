@@ -231,6 +231,11 @@ func TestRollbackTouchesItsOwnRecordOnly(t *testing.T) {
 	})
 }
 
+// noQueries is a meta.Queryer that fails every query.
+type noQueries struct{}
+
+func (noQueries) Query(context.Context, string, ...any) ([][]any, error) { return nil, assert.AnError }
+
 // If another session keeps a row locked, the rollback times out, instead of waiting and occupying its connection
 // forever.
 func TestARollbackDoesNotWaitForARowLockWithoutEnd(t *testing.T) {
@@ -245,6 +250,8 @@ func TestARollbackDoesNotWaitForARowLockWithoutEnd(t *testing.T) {
 		status, err := e.connector.Resource().Rollback(t.Context(), b)
 		require.Error(t, err)
 		assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
+		_, err = e.connector.Resource().TableCache().Table(t.Context(), noQueries{}, "", "stock")
+		assert.NoError(t, err, "the table stays cached after a lock timeout")
 		require.NoError(t, other.Rollback())
 		e.tc.rollback(x)
 		assert.Equal(t, "10\n", e.dump("SELECT n FROM stock WHERE id = 1"))

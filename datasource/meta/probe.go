@@ -63,7 +63,7 @@ func mayBeReferenced(t *schema.Table, column string) bool {
 //
 // The statements take no arguments, lock no rows, fire no triggers and do not start InnoDB's snapshot. If the server
 // rejects one of them, call [Cache.Invalidate]: the table may have been dropped, or the user's privileges may require a
-// different probe. That is not necessary after a deadlock or a lock timeout.
+// different probe. Do not invalidate the table after a deadlock or a lock timeout.
 type Probe struct {
 	// Lock is a statement that blocks migrations of the table until the transaction ends. It may be empty.
 	Lock string

@@ -22,6 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -232,9 +233,12 @@ func (r *Runner) runStepwise(ctx context.Context, b branch, outside *outsideWrit
 		}
 
 		// Reload the tables, because a probe detects neither changed privileges nor the objects that privileges hide.
-		for key := range tx.tables {
-			schemaName, name := key[0], key[1]
-			r.tables.Invalidate(schemaName, name)
+		// Neither can explain a lock timeout.
+		if !sqlerr.LockTimeout(err) {
+			for key := range tx.tables {
+				schemaName, name := key[0], key[1]
+				r.tables.Invalidate(schemaName, name)
+			}
 		}
 		dirty := errors.Is(err, ErrDirty)
 		switch {
