@@ -24,6 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
@@ -203,13 +204,14 @@ func (s *shop) openReplica(coordinator string, mode mode, load load) (order func
 	}
 }
 
-// awaitRollback returns when the transaction x has been rolled back. A rollback that deadlocks with a backup outlasts
+// awaitRollback returns when the transaction x has been rolled back. A rollback that deadlocks with a backup can outlast
 // its order, because the coordinator retries it in the background.
 func (s *shop) awaitRollback(ctx context.Context, q *qiao.App, x string) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	_, err := q.Client().TM().Wait(ctx, x)
+	status, err := q.Client().TM().Wait(ctx, x)
 	assert.NoError(s, err)
+	assert.Equal(s, protocol.StatusRollbacked, status)
 }
 
 // order reads an item, and then sells it in a local transaction.
