@@ -158,7 +158,7 @@ func (s *shop) run(mode mode, load load) {
 				case err == nil:
 					s.committed.Add(1)
 				case sqlerr.MySQLNumber(err) == errDeadlock:
-					time.Sleep(rand.N(s.deadlockBackoff + 1))
+					time.Sleep(rand.N(s.deadlockBackoff + 1)) // back off as an application would
 				case !assert.ErrorIs(s, err, errDeclined):
 					return
 				}
