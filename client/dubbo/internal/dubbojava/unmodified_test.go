@@ -5,6 +5,7 @@ package dubbojava
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -68,6 +69,18 @@ func (n *neighbours) expectOneOf(t *testing.T, name string, want []outcome, m *t
 	assert.Contains(t, want, got, "%s: %v", name, err)
 }
 
+// expectLateWrite runs a plan that commits one row, and in which Go refuses another write as too late. The client reports
+// the refusal in the background, so the report may reach the coordinator before or after the plan ends.
+func (n *neighbours) expectLateWrite(t *testing.T, name string, steps ...step) {
+	t.Helper()
+	const kind = "late-write"
+	before := n.hazards(t)[kind]
+	n.expectOneOf(t, name, []outcome{committed(1), {committed: true, rows: 1, hazards: kind}}, nil, steps...)
+	for deadline := time.Now().Add(patience); n.hazards(t)[kind] == before; time.Sleep(10 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "%s: the refused write was not reported", name)
+	}
+}
+
 // expectOfEach runs a plan with each initiator. It expects the outcome withPreset under the preset, and withoutPreset
 // otherwise.
 func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, withoutPreset, withPreset outcome, steps ...step) {
@@ -109,7 +122,7 @@ func (n *neighbours) testJavaGivesUp(t *testing.T) {
 	n.expect(t, "a retry, with the preset", refused, by.preset, call(javaHTTP, retried(write, stallOnce)), n.settle)
 	n.expect(t, "a retry, checked", reported(2), by.checked, call(javaHTTP, retried(write, stallOnce)), n.settle)
 	n.expect(t, "the commit overtakes the handler", reported(2), nil, byJava(retried(write, stallOnce)))
-	n.expect(t, "a write after the time-out", committed(1), nil, byJava(retried(stallOnce, write), n.settle))
+	n.expectLateWrite(t, "a write after the time-out", byJava(retried(stallOnce, write), n.settle))
 	n.expect(t, "a write behind the handler", reported(2), nil, byJava(retried(call(n.goHTTP, write), stallOnce), n.settle))
 	n.expect(t, "a retry of a read", committed(1), by.preset, call(javaHTTP, write, retried(stallOnce)), n.settle)
 	n.expect(t, "HTTP: a fallback", reported(2), nil, byJava(optional(impatient(call(n.goHTTP, write, stall))), write))
