@@ -38,11 +38,14 @@ func realSystem(s nacosServer) namingtest.System {
 			t.Cleanup(turn.Unlock)
 			return s
 		},
-		Open: open,
-		Remove: func(t *testing.T, _ namingtest.Server, cluster, node string) {
-			s.Do(t, http.MethodDelete, "v1/ns/instance", instanceParams("tc-of-"+cluster, cluster, node))
-		},
+		Open:   open,
+		Remove: removeInstance,
 	}
+}
+
+// removeInstance deletes a node's instance through the HTTP API of a nacosServer.
+func removeInstance(t *testing.T, s namingtest.Server, cluster, node string) {
+	s.(nacosServer).Do(t, http.MethodDelete, "v1/ns/instance", instanceParams("tc-of-"+cluster, cluster, node))
 }
 
 // instanceParams returns the parameters that identify a node's instance in Nacos's HTTP API.
@@ -64,11 +67,22 @@ func TestOnARealServer(t *testing.T) {
 }
 
 // Polaris also speaks the protocol of Nacos, so the conformance suite runs on it too.
+//
+// On a busy machine, "a node dies" fails in rare cases because of a bug in Polaris 1.18.1: it logs InstanceOffline, but
+// keeps listing the node, in its HTTP API too.
 func TestOnPolaris(t *testing.T) {
 	if !*neighbours {
 		testenv.LeftTo(t, "make neighbours")
 	}
-	system := realSystem(nacosServer{testenv.Polaris(t)})
+	system := namingtest.System{
+		Start:  func(t *testing.T) namingtest.Server { return nacosServer{testenv.Polaris(t)} },
+		Open:   open,
+		Remove: removeInstance,
+		// Polaris 1.18.1 deadlocks 5 s after a notification that is not acknowledged, because notifyOutDateInFlight
+		// deletes from a map that it has locked for reading. Scenarios close their clients right after a change, so
+		// they can leave such a notification behind.
+		ServerPerScenario: true,
+	}
 	system.Unfit = map[string]string{
 		"a node hangs":                 "Polaris 1.18.1 ends with a nil pointer when it gives up a client that stands still",
 		"the registry does not answer": "when Polaris has stood still it may go on listing a node for which its own log says InstanceOffline",

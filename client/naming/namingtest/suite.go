@@ -51,6 +51,9 @@ type System struct {
 	// Unfit lists the scenarios to skip because the system does not support them. It maps a scenario's name to the
 	// reason.
 	Unfit map[string]string
+	// ServerPerScenario starts a new server for every scenario. Set it if one scenario can leave the server unusable
+	// for the next.
+	ServerPerScenario bool
 }
 
 // waitTimeout is the timeout for events that must happen, but may be slow on a busy machine.
@@ -102,28 +105,37 @@ var (
 	}
 )
 
-// Run runs the suite. It starts only two servers and shares them among the scenarios, because some servers take seconds
-// to start.
+// Run runs the suite. By default it starts only two servers and shares them among the scenarios, because some servers
+// take seconds to start.
 func (s System) Run(t *testing.T) {
 	t.Run("steady", func(t *testing.T) {
 		t.Parallel()
-		server := s.Start(t)
+		serverFor := s.servers(t)
 		for i, c := range s.supported(t, healthyScenarios) {
 			t.Run(c.name, func(t *testing.T) {
 				t.Parallel()
-				c.test(t, &scenarioEnv{t: t, system: s, server: server, cluster: fmt.Sprint("cluster", i)})
+				c.test(t, &scenarioEnv{t: t, system: s, server: serverFor(t), cluster: fmt.Sprint("cluster", i)})
 			})
 		}
 	})
 	t.Run("troubled", func(t *testing.T) {
 		t.Parallel()
-		server := s.Start(t)
+		serverFor := s.servers(t)
 		for i, c := range s.supported(t, outageScenarios) {
 			t.Run(c.name, func(t *testing.T) {
-				c.test(t, &scenarioEnv{t: t, system: s, server: server, cluster: fmt.Sprint("cluster", i)})
+				c.test(t, &scenarioEnv{t: t, system: s, server: serverFor(t), cluster: fmt.Sprint("cluster", i)})
 			})
 		}
 	})
+}
+
+// servers returns a function that provides the server for each scenario of a group.
+func (s System) servers(group *testing.T) func(*testing.T) Server {
+	if s.ServerPerScenario {
+		return s.Start
+	}
+	shared := s.Start(group)
+	return func(*testing.T) Server { return shared }
 }
 
 // supported returns the scenarios that are not listed in s.Unfit.
