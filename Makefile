@@ -132,7 +132,7 @@ faults: ## kill and stop processes and databases at every step of a transaction,
 	go test -race -count=1 -v -timeout 24h ./test/faults -long $(FAULTS)
 
 history: ## check isolation between clients of four databases while all processes are killed or paused; HISTORY='-seed 42 -long 1h' sets the seed and the duration
-	go test -count=1 -v -timeout 24h ./test/history -run 'TestHistory$$' -long 10m -release 2da807bb $(HISTORY)
+	go test -count=1 -v -timeout 24h ./test/history -run 'TestHistory$$' -long 10m -release 42cb6fb4 $(HISTORY)
 
 differential: ## compare AT with the plain drivers on generated schemas, statements and migrations; CASES=5000 shortens the run, SEED=42 repeats one
 	go test -count=1 -v -timeout 24h ./test/differential -per-schema 250 -cases $(CASES) -seed $(SEED)

@@ -39,7 +39,7 @@ func recorded(t *testing.T, name string) (files []string) {
 	t.Helper()
 	releases, err := supported.Releases(root)
 	require.NoError(t, err)
-	require.Subset(t, releases, []string{"684ec48", "498f091e", "5fae03e7", "e1777357", "2da807bb"})
+	require.Subset(t, releases, []string{"684ec48", "498f091e", "5fae03e7", "e1777357", "2da807bb", "42cb6fb4"})
 	for _, commit := range releases {
 		files = append(files, filepath.Join("testdata", "releases", commit, name))
 	}
