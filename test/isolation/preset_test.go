@@ -60,8 +60,12 @@ func (b *bank) usePreset(t *testing.T, cfg datasource.Config) *warnings {
 }
 
 func (b *bank) useNumbered(t *testing.T, preset int, cfg datasource.Config) *warnings {
+	return b.useCoordinator(t, numberedRM(t, b.nodes[0], preset), cfg)
+}
+
+func (b *bank) useCoordinator(t *testing.T, c rm.Coordinator, cfg datasource.Config) *warnings {
 	w := new(warnings)
-	b.branchLog = &branchLog{Coordinator: numberedRM(t, b.nodes[0], preset), keys: map[string][]string{}}
+	b.branchLog = &branchLog{Coordinator: c, keys: map[string][]string{}}
 	cfg.Driver, cfg.DSN = b.driver, b.dsn
 	cfg.Log = slog.New(slog.NewTextHandler(w, nil))
 	if cfg.LockWait == 0 {

@@ -92,7 +92,7 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 	}
 	// Under a preset (the SDK's recommended safety checks), a query must not lock rows
 	// that writers share as counters.
-	if err := s.refuseSharedCounters(selections); err != nil {
+	if err := s.refuseSharedCounters(ctx, selections); err != nil {
 		return session.Result{}, err
 	}
 

@@ -60,8 +60,11 @@ func CannotLock(d dialect.Dialect, err error) bool {
 // with counters: columns from which several transactions may subtract at once, under
 // a shared lock. Two transactions that each change the same row in that way and then
 // read it would deadlock, because each would wait for an exclusive lock.
-func (s *Step) refuseSharedCounters(selections []*Selection) error {
+func (s *Step) refuseSharedCounters(ctx context.Context, selections []*Selection) error {
 	if !s.Session.Source.PresetReads || s.Statement.Reads.Lock != "" {
+		return nil
+	}
+	if s.Session.Source.CommittedReads && !s.Locks.CoordinatorShares(ctx) {
 		return nil
 	}
 	for _, sel := range selections {
