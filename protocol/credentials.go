@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// secretName matches the names of parameters that hold secrets, such as sslpassword and trustCertificateKeyStorePassword.
+const secretName = `\w*(?:password|passwd|pwd|passphrase|secret|token|sslfactoryarg)\w*`
+
 var (
 	// urlStart matches the scheme of a URL, which precedes the credentials.
 	urlStart = regexp.MustCompile(`^(?i:jdbc:oracle:\w+:|(?:jdbc:)?[a-z][\w+.:-]*://)`)
@@ -13,7 +16,10 @@ var (
 	afterCredentials = regexp.MustCompile(`^\w*[(/]`)
 	// namedCredentials matches credentials in key=value form, as in "host=db user=app password=secret" or in a URL's
 	// query.
-	namedCredentials = regexp.MustCompile(`(?i)\b(user|username|password)\s*=\s*('(?:[^'\\]|\\.)*'|[^\s&;]*)`)
+	namedCredentials = regexp.MustCompile(`(?i)\b(user|username|` + secretName + `)\s*=\s*('(?:[^'\\]|\\.)*'|[^\s&;]*)`)
+	// secretInQuery matches a secret in a URL's query, where only '&' ends a value.
+	secretInQuery = regexp.MustCompile(`(?i)([?&]` + secretName + `)=[^&]*`)
+	endsInSecret  = regexp.MustCompile(secretInQuery.String() + `$`)
 )
 
 // credentialMask replaces a user name or a password.
@@ -30,17 +36,40 @@ func HideCredentials(ids string) string {
 		// This is a fast path for common IDs such as "…?currentSchema=shop".
 		return ids
 	}
-	list := strings.Split(ids, ",")
+	list := splitIDs(ids)
 	for i, id := range list {
 		list[i] = hideCredentialsInID(id)
 	}
 	return strings.Join(list, ",")
 }
 
+// splitIDs splits a list of resource IDs at its commas. If a secret in a URL's query contains commas, it leaves out the
+// rest of that secret.
+func splitIDs(ids string) (list []string) {
+	var id strings.Builder
+	inSecret := false
+	for i, part := range strings.Split(ids, ",") {
+		if inSecret && !urlStart.MatchString(part) {
+			end := strings.IndexByte(part, '&')
+			if end < 0 {
+				continue
+			}
+			part = part[end:]
+		} else if i > 0 {
+			list = append(list, id.String())
+			id.Reset()
+		}
+		id.WriteString(part)
+		inSecret = endsInSecret.MatchString(part)
+	}
+	return append(list, id.String())
+}
+
 // hideCredentialsInID is HideCredentials for a single resource ID.
 func hideCredentialsInID(id string) string {
 	scheme := urlStart.FindString(id)
-	rest := namedCredentials.ReplaceAllString(id[len(scheme):], "$1="+credentialMask)
+	rest := secretInQuery.ReplaceAllString(id[len(scheme):], "$1="+credentialMask)
+	rest = namedCredentials.ReplaceAllString(rest, "$1="+credentialMask)
 
 	// A password may contain '@' and '/'. Like the database drivers, use the last '@' before the database name.
 	address := rest

@@ -30,3 +30,15 @@ func TestHideCredentials(t *testing.T) {
 		require.Equal(t, want, HideCredentials(id))
 	}
 }
+
+func TestHideCredentialsHidesEverySecretOfAURL(t *testing.T) {
+	for query, want := range map[string]string{
+		"sslpassword=x&ssl=true":             "sslpassword=***&ssl=true",
+		"trustCertificateKeyStorePassword=x": "trustCertificateKeyStorePassword=***",
+		"password2=x&secretKey=y":            "password2=***&secretKey=***",
+		"password=a,b;c d,e&keyPassword=f,g": "password=***&keyPassword=***",
+		"password=a;b,jdbc:mysql://db/other": "password=***,jdbc:mysql://db/other",
+	} {
+		require.Equal(t, "jdbc:mysql://db/shop?"+want, HideCredentials("jdbc:mysql://db/shop?"+query))
+	}
+}

@@ -143,7 +143,9 @@ func (p *storeSpec) parse(flag string) error {
 
 	loaded, err := config.Load(config.Sources{File: p.value})
 	if err != nil {
-		return fmt.Errorf("%s: %q is taken for a configuration file, as it begins with none of %s: %w", flag, p.value, storePrefixes(), err)
+		shown := protocol.HideCredentials(p.value) // it may be a URL of an unknown form
+		return fmt.Errorf("%s: %q is taken for a configuration file, as it begins with none of %s: %s",
+			flag, shown, storePrefixes(), strings.ReplaceAll(err.Error(), p.value, shown))
 	}
 	p.cfg = loaded.Config
 	if p.cfg.Cluster.Nodes != "" {
