@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
@@ -26,7 +27,9 @@ func (s Server) dsnForDatabase(name string) (string, error) {
 	if !strings.Contains(s.DSN, "://") {
 		return s.DSN + " search_path=" + name, nil
 	}
-	return editURL(s.DSN, func(_ *url.URL, query url.Values) { query.Set("search_path", name) })
+	return editURL(s.DSN, func(u *url.URL) {
+		u.RawQuery = strings.Join(append(parametersExcept(u, "search_path"), "search_path="+url.PathEscape(name)), "&")
+	})
 }
 
 // dsnThrough returns a DSN that reaches the same server through a proxy of the simulated network n. If n is nil or the
@@ -58,23 +61,27 @@ func (s Server) dsnThrough(n *Network) (string, error) {
 		host, port, err := net.SplitHostPort(address)
 		return s.DSN + " host=" + host + " port=" + port, err
 	}
-	return editURL(s.DSN, func(u *url.URL, query url.Values) {
+	return editURL(s.DSN, func(u *url.URL) {
 		u.Host = address
-		query.Del("host")
-		query.Del("port")
+		u.RawQuery = strings.Join(parametersExcept(u, "host", "port"), "&")
 	})
 }
 
-// editURL returns the URL dsn after edit has changed it and its query parameters.
-func editURL(dsn string, edit func(*url.URL, url.Values)) (string, error) {
+// editURL returns the URL dsn after edit has changed it.
+func editURL(dsn string, edit func(*url.URL)) (string, error) {
 	u, err := url.Parse(dsn)
 	if err != nil {
 		return "", errInvalidURL
 	}
-	query := u.Query()
-	edit(u, query)
-	// Encode writes a space as "+", which only form decoders turn back into a space.
-	// Every URL parser understands "%20".
-	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
+	edit(u)
 	return u.String(), nil
+}
+
+// parametersExcept returns the other name=value pairs of u as they are written. url.Values would change them: unlike
+// pgx, it reads "+" as a space, and drops a pair with a semicolon.
+func parametersExcept(u *url.URL, names ...string) []string {
+	return slices.DeleteFunc(strings.Split(u.RawQuery, "&"), func(pair string) bool {
+		name, _, _ := strings.Cut(pair, "=")
+		return pair == "" || slices.Contains(names, name)
+	})
 }
