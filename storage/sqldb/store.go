@@ -22,7 +22,7 @@ import (
 type Config struct {
 	// Type is mysql (MySQL 8), mariadb or postgresql.
 	Type string
-	// DSN is a DSN of go-sql-driver/mysql, or a libpq URL or DSN. The function DSN builds it from a JDBC URL.
+	// DSN is a DSN of go-sql-driver/mysql, or a libpq URL or DSN. URL.Negotiate builds it from a JDBC URL.
 	DSN string
 	// CreateTables makes Open create missing tables, with the scripts in script/server/db. Otherwise the tables must
 	// exist.
@@ -115,6 +115,9 @@ var _ storage.Shared = (*Store)(nil)
 // ErrConfig reports an invalid Config, or a database that lacks the tables.
 var ErrConfig = shared.ErrConfig
 
+// defaultTimeout is the default of Config.Timeout.
+const defaultTimeout = 10 * time.Second
+
 // Open connects to the database, checks its tables, and leases a worker id. Its errors name the table or setting that
 // is at fault.
 func Open(ctx context.Context, cfg Config) (*Store, error) {
@@ -126,7 +129,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		cfg.Connections = 8
 	}
 	if cfg.Timeout == 0 {
-		cfg.Timeout = 10 * time.Second
+		cfg.Timeout = defaultTimeout
 	}
 	if cfg.Lease == 0 {
 		cfg.Lease = 6 * time.Second
