@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/loopback"
@@ -33,6 +34,7 @@ func (s *Server) authorizeWithoutAccounts(r *http.Request, requiredRole operator
 	if !fromLoopback(r) {
 		return apiError(operator.CodeForbidden, remedy, "actions are taken from the server's own machine only, as long as there are no accounts")
 	}
+	s.warnOfProxy(r)
 	// Check the Host header too. By DNS rebinding, another site's name can resolve
 	// to this machine, and its page would then pass as same-origin.
 	if !isLoopback(hostOf(r.Host)) {
@@ -42,6 +44,21 @@ func (s *Server) authorizeWithoutAccounts(r *http.Request, requiredRole operator
 		return apiError(operator.CodeForbidden, "use the console of this server, or the command qiao tx", "actions are not taken from other web pages")
 	}
 	return nil
+}
+
+// warnOfProxy logs a warning, once, if a request from a loopback address was sent to another host or port than the
+// server's. That is the only trace that a TCP load balancer leaves. Another port is no reason to refuse the request,
+// because "ssh -L" and "kubectl port-forward" look the same.
+func (s *Server) warnOfProxy(r *http.Request) {
+	local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	if !ok {
+		return
+	}
+	direct := isLoopback(hostOf(r.Host)) && strings.HasSuffix(r.Host, ":"+strconv.Itoa(local.Port))
+	if !direct && !s.warnedOfProxy.Swap(true) {
+		s.cfg.Logger.Warn("an action seems to come through a proxy on this machine, whose clients can act without an account",
+			"remedy", "make accounts (qiao account first --help), or set distrust-loopback")
+	}
 }
 
 // proxyHeaders lists headers that proxies add. A request with one of them may originate on another machine, even if it

@@ -92,6 +92,7 @@ type Server struct {
 	historyTimedOut atomic.Int64
 	recentActivity  activityLog
 	recentRollbacks cachedRollbacks
+	warnedOfProxy   atomic.Bool
 }
 
 // New returns a Server with all routes registered.

@@ -99,8 +99,10 @@ type Proof struct {
 	Proxied bool
 	// DistrustProxy makes Identify ignore Beside if Proxied is set.
 	DistrustProxy bool
-	// Beside is true if an authenticated connection of the same application comes from the same address. That is
-	// accepted as proof for a connection with neither a token nor a signature, such as a Java resource manager's.
+	// JavaResourceManager is true if the client registers as a resource manager, and is not Qiao's Go SDK.
+	JavaResourceManager bool
+	// Beside is true if a connection of the same application, from the same address, has presented a valid signature.
+	// That is accepted as proof only for a JavaResourceManager, which cannot present its key.
 	Beside bool
 	// At is the time of the registration.
 	At time.Time
@@ -113,6 +115,8 @@ type Principal struct {
 	OwnOnly bool
 	// Beside is true if the connection was accepted only because of Proof.Beside.
 	Beside bool
+	// Signed is true if the connection was accepted because of its signature.
+	Signed bool
 }
 
 var errNoCredentials = errors.New("it presents no credentials; set Token in client.Config, connect with TLS and a certificate, " +
@@ -133,10 +137,11 @@ func (b *Book) Identify(p Proof) (Principal, error) {
 	if p.Signature != "" {
 		signatureErr = program.verifySignature(p)
 		if signatureErr == nil {
+			principal.Signed = true
 			return principal, nil
 		}
 	}
-	trustsAddress := p.Beside && !(p.Proxied && p.DistrustProxy)
+	trustsAddress := p.Beside && p.JavaResourceManager && len(program.Keys) > 0 && !(p.Proxied && p.DistrustProxy)
 	presentsSecret := p.Token != "" || p.Signature != ""
 	if trustsAddress && !presentsSecret {
 		principal.Beside = true
@@ -155,7 +160,7 @@ func (program *Program) rejectionReason(p Proof, signatureErr error) error {
 		return signatureErr
 	case p.Certificate != nil:
 		return fmt.Errorf("the certificate of %s is not among those in the server's credentials-file", nameOf(p.Certificate))
-	case p.Proxied && p.DistrustProxy && p.Signature == "":
+	case p.Proxied && p.DistrustProxy && p.JavaResourceManager:
 		return fmt.Errorf("%w; a Java resource manager is known by its address, which the server's sidecar hides: "+
 			"have the sidecar keep source addresses, or exempt this port from it", signatureErr)
 	}

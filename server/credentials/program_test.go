@@ -61,9 +61,11 @@ func TestWhoIsKnown(t *testing.T) {
 		"a DNS name":              {Proof{Application: "shop", Certificate: &x509.Certificate{DNSNames: []string{"Shop.internal"}}}, shop, ""},
 		"a URI":                   {Proof{Application: "shop", Certificate: &x509.Certificate{URIs: []*url.URL{identity}}}, shop, ""},
 		"a foreign certificate":   {Proof{Application: "shop", Certificate: &x509.Certificate{DNSNames: []string{"x.internal"}}}, shop, `the certificate of "x.internal" is not among`},
-		"beside another":          {Proof{Application: "shop", Beside: true}, Principal{Application: "shop", OwnOnly: true, Beside: true}, ""},
-		"wrong beside another":    {Proof{Application: "shop", Beside: true, Token: "wrong"}, shop, "its token is not among those"},
-		"Java's signature":        {Proof{Application: "shop", Signature: signature("AK1", javaSignature)}, shop, ""},
+		"beside another":          {Proof{Application: "shop", Beside: true, JavaResourceManager: true}, Principal{Application: "shop", OwnOnly: true, Beside: true}, ""},
+		"beside, in another role": {Proof{Application: "shop", Beside: true}, shop, "it presents no credentials"},
+		"beside, without keys":    {Proof{Application: "billing", Beside: true, JavaResourceManager: true}, shop, "it presents no credentials"},
+		"wrong beside another":    {Proof{Application: "shop", Beside: true, JavaResourceManager: true, Token: "wrong"}, shop, "its token is not among those"},
+		"Java's signature":        {Proof{Application: "shop", Signature: signature("AK1", javaSignature)}, Principal{Application: "shop", OwnOnly: true, Signed: true}, ""},
 		"Java without keys":       {Proof{Application: "shop", Signature: signature("null", "default_tx_group,10.0.0.7,1700000000000")}, shop, "it presents no credentials"},
 		"another secret key":      {Proof{Application: "shop", Signature: signature("AK1", "x"+javaSignature)}, shop, `its secretKey is not that of the accessKey "AK1"`},
 		"another access key":      {Proof{Application: "shop", Signature: signature("AK2", javaSignature)}, shop, `its accessKey "AK2" is not among`},
@@ -138,7 +140,7 @@ func TestBehindASidecar(t *testing.T) {
 	p.Proxied = true
 	_, err = shops(t).Identify(p)
 	require.NoError(t, err)
-	_, err = shops(t).Identify(Proof{Application: "shop", Proxied: true, Beside: true})
+	_, err = shops(t).Identify(Proof{Application: "shop", Proxied: true, Beside: true, JavaResourceManager: true})
 	require.NoError(t, err, "its resource manager")
 	p.Signature = signature("AK1", "x"+javaSignature) + "\nip=10.0.0.7\n"
 	_, err = shops(t).Identify(p)

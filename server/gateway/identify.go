@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -27,9 +28,10 @@ import (
 //
 // A session is the server's side of one connection. It is "relayed" if it arrives
 // through the proxy qiao-relay, whose address all of its clients share. A session
-// that has presented credentials and is not relayed "vouches" for the other
-// connections of its application from the same address, which then need no
-// credentials of their own.
+// that has presented a signature "vouches" for the Java resource managers of its
+// application at the same address, which cannot present their key. A token or a
+// certificate vouches for nobody, because it also works through a load balancer,
+// whose address all clients share.
 
 // authenticatedProgram is the application (a "program" in the credentials file) as which a connection has registered.
 // The proof is kept so that CheckPrograms can verify it again.
@@ -53,28 +55,32 @@ func certificateOf(nc net.Conn) *x509.Certificate {
 }
 
 // authenticate authenticates a registration request, and returns an error if it must be refused. Once a connection is
-// authenticated for an application, its further registrations for that application need no token or signature.
+// authenticated for an application, its further registrations for that application need no token or signature. But a
+// connection that was admitted by its address can only register further resources.
 func (s *session) authenticate(r rpc.Request, identity *protocol.Identity) error {
 	if s.server.cfg.Programs == nil {
 		return nil
 	}
+	hello := ext.ParseHello(r.Head)
 	p := credentials.Proof{
 		Application:   identity.ApplicationID,
 		Group:         identity.Group,
 		Certificate:   s.certificate,
-		Token:         ext.ParseHello(r.Head).Token,
+		Token:         hello.Token,
 		Signature:     identity.ExtraData,
 		Addresses:     s.server.clientAddresses(s.from),
 		Proxied:       s.server.proxied(s.from),
 		DistrustProxy: s.server.cfg.DistrustLoopback,
 		At:            time.Now(),
 	}
+	_, isRM := r.Message.(*protocol.RegisterRM)
+	p.JavaResourceManager = isRM && !hello.Capabilities.GoSDK()
 	if s.relayed {
 		p.Signature = "" // A signature is bound to an address, and all clients of a relay share the relay's address.
 	}
 	current := s.authenticated.Load()
 	sameApplication := current != nil && current.proof.Application == p.Application
-	if sameApplication && p.Token == "" && p.Signature == "" {
+	if sameApplication && p.Token == "" && p.Signature == "" && (p.JavaResourceManager || !current.principal.Beside) {
 		return nil
 	}
 	return s.server.admitProgram(s, p)
@@ -83,9 +89,7 @@ func (s *session) authenticate(r rpc.Request, identity *protocol.Identity) error
 // admitProgram verifies the proof p and records the session's identity. If the proof is invalid, it records the refusal
 // for Refused and returns the reason.
 //
-// A connection without credentials can be admitted "beside" another connection: one of the same application, from the
-// same address, that did present credentials. Java's resource managers need this, because they send neither a token nor
-// a signature.
+// A Java resource manager without credentials can be admitted "beside" a session that vouches for it.
 func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -102,6 +106,17 @@ func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	}
 	s.setIdentity(ses, &authenticatedProgram{principal, p})
 	return nil
+}
+
+var errOnlyResourceManager = errors.New("it was admitted by its address, as a resource manager, and needs credentials to begin or end a transaction")
+
+// beginsOrEnds reports whether m is a request that only a transaction manager sends.
+func beginsOrEnds(m protocol.Message) bool {
+	switch m.(type) {
+	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport:
+		return true
+	}
+	return false
 }
 
 // recordRefusal remembers a refused registration, unless maxRefused other recent refusals are already remembered. The
@@ -170,12 +185,12 @@ func (s *Server) Refused() (all []Refused) {
 	return all
 }
 
-// setIdentity sets the identity of a session. If the session presented credentials itself and is not relayed,
-// setIdentity also counts it in s.vouchers. The caller must hold s.mu.
+// setIdentity sets the identity of a session. If the session presented a signature, setIdentity also counts it in
+// s.vouchers. The caller must hold s.mu.
 func (s *Server) setIdentity(ses *session, program *authenticatedProgram) {
 	s.stopVouching(ses)
 	ses.authenticated.Store(program)
-	if !program.principal.Beside && !ses.relayed {
+	if program.principal.Signed {
 		s.vouchers[clientOrigin{program.proof.Application, ses.from}]++
 		ses.vouching = true
 	}

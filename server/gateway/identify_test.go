@@ -31,7 +31,7 @@ func guarded(t *testing.T, adjust func(*Config)) (*world, func(credentials.Progr
 		require.NoError(t, err)
 		book.Store(b)
 	}
-	list(credentials.Program{Tokens: []string{shopToken}, Certificates: []string{"shop"}, OwnOnly: true})
+	list(credentials.Program{Tokens: []string{shopToken}, Certificates: []string{"shop"}, Keys: shopKeys, OwnOnly: true})
 	return newWorld(t, func(c *Config) {
 		c.Programs = book.Load
 		if adjust != nil {
@@ -46,6 +46,17 @@ func (c *client) presents(token string) (head map[string]string, identified bool
 	c.send(frame.Request, 1, &protocol.RegisterTM{Identity: shop}, map[string]string{protocol.HeadLevel: protocol.Level, protocol.HeadToken: token})
 	f, m := c.receive()
 	return f.Head, m.(*protocol.RegisterTMResult).Identified
+}
+
+var shopKeys = map[string]string{"old": "old-secret", "fresh": "fresh-secret"}
+
+// signs registers as a Java transaction manager with one of shopKeys.
+func (c *client) signs(accessKey string) bool {
+	signed := shop
+	signed.ExtraData = testenv.JavaSignature(accessKey, shopKeys[accessKey], shop.Group, "127.0.0.1")
+	c.send(frame.Request, 1, &protocol.RegisterTM{Identity: signed}, nil)
+	_, m := c.receive()
+	return m.(*protocol.RegisterTMResult).Identified
 }
 
 func (c *client) registersResources() bool {
@@ -98,8 +109,10 @@ func TestAResourceManagerBesideItsTransactionManager(t *testing.T) {
 	w, _ := guarded(t, nil)
 	require.False(t, w.dial().registersResources())
 	tm := w.dial()
-	_, identified := tm.presents(shopToken)
+	_, identified := w.dial().presents(shopToken)
 	require.True(t, identified)
+	require.False(t, w.dial().registersResources(), "a token vouches for nobody")
+	require.True(t, tm.signs("old"))
 	require.True(t, w.dial().registersResources())
 	require.NoError(t, tm.Close())
 	require.Eventually(t, func() bool {
@@ -109,16 +122,13 @@ func TestAResourceManagerBesideItsTransactionManager(t *testing.T) {
 	}, patience, 10*time.Millisecond)
 }
 
-// While a token is being rotated, both tokens are valid. When the old token is removed, its connections are closed. So
-// are the connections that were admitted only because of them.
+// While a token is being rotated, both tokens are valid. When the old token is removed, its connections are closed.
 func TestReplacingAToken(t *testing.T) {
 	w, list := guarded(t, nil)
 	old := w.dial()
 	fresh := w.dial()
-	beside := w.dial()
 	_, identified := old.presents(shopToken)
 	require.True(t, identified)
-	require.True(t, beside.registersResources())
 	list(credentials.Program{Tokens: []string{shopToken, freshToken}})
 	w.CheckPrograms()
 	_, identified = fresh.presents(freshToken)
@@ -128,8 +138,25 @@ func TestReplacingAToken(t *testing.T) {
 	old.closedByServer()
 	w.eventuallyLogs("not valid any more")
 	require.True(t, fresh.registersResources())
-	require.True(t, beside.registersResources(), "another one is still beside it")
 	list(credentials.Program{})
+	w.CheckPrograms()
+	fresh.closedByServer()
+}
+
+// A resource manager that was admitted by its address stays as long as a valid key vouches for it.
+func TestReplacingAKey(t *testing.T) {
+	w, list := guarded(t, nil)
+	old := w.dial()
+	fresh := w.dial()
+	beside := w.dial()
+	require.True(t, old.signs("old"))
+	require.True(t, beside.registersResources())
+	require.True(t, fresh.signs("fresh"))
+	list(credentials.Program{Keys: map[string]string{"fresh": shopKeys["fresh"]}})
+	w.CheckPrograms()
+	old.closedByServer()
+	require.True(t, beside.registersResources(), "another one is still beside it")
+	list(credentials.Program{Keys: map[string]string{"unused": "secret"}})
 	w.CheckPrograms()
 	fresh.closedByServer()
 	beside.closedByServer()
@@ -141,8 +168,6 @@ func TestACertificateAdmitsItsApplication(t *testing.T) {
 	server, _ := sources(a)
 	require.NoError(t, a.Authority.Issue("shop", nil, time.Hour))
 	w, _ := guarded(t, func(c *Config) { c.TLS = TLS{Config: server.Server(false)} })
-	// The admitted case must come last, because its connection vouches for other connections until the server sees it
-	// close.
 	for _, test := range []struct{ certificate, refusal string }{
 		{"", "it presents no credentials"},
 		{"server", `the certificate of "server" is not among those`},
@@ -164,6 +189,7 @@ func TestNobodyIsKnownByAProxysAddress(t *testing.T) {
 	_, identified := c.presents(shopToken)
 	require.True(t, identified)
 	require.True(t, c.registersResources())
+	require.True(t, w.dial().signs("old"))
 	require.False(t, w.dial().registersResources())
 	w.eventuallyLogs("sidecar hides")
 }

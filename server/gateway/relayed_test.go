@@ -55,9 +55,15 @@ func TestRelayedClientsAreNotLocal(t *testing.T) {
 	require.False(t, admitted(relayed, nil, shopToken), "tls.plain-from does not apply")
 	require.True(t, admitted(relayed, anonymous, shopToken))
 	require.True(t, admitted(relayed, a.Source("shop"), ""))
+	signed := shop
+	signed.ExtraData = testenv.JavaSignature("old", shopKeys["old"], shop.Group, "127.0.0.1")
+	result, err := introduceAs(t, rpc.New(dialAfter(t, w, relayed, anonymous), rpc.Options{}), signed, nil)
+	require.NoError(t, err)
+	require.False(t, result.Identified, "a signature is bound to the relay's address")
 	require.False(t, admitted(relayed, anonymous, ""), "a relayed client vouches for another")
 	require.False(t, admitted(direct, anonymous, ""), "a relayed client vouches for a local one")
 	require.True(t, admitted(direct, anonymous, shopToken))
+	require.True(t, w.dial().signs("old"))
 	require.True(t, admitted(direct, anonymous, ""))
 	require.False(t, admitted(relayed, anonymous, ""), "a local client vouches for a relayed one")
 

@@ -119,6 +119,19 @@ func (s *Server) checkTLSPolicy(spoken wireProtocol, nc net.Conn) error {
 	return nil
 }
 
+// warnOfPlainLoopback logs a warning, once, if an admitted connection was spared TLS because of its loopback address.
+// The server cannot tell a local client from a TCP load balancer on this machine.
+func (s *Server) warnOfPlainLoopback(nc net.Conn) {
+	if s.cfg.TLS.Config == nil || tlsConnOf(nc) != nil {
+		return
+	}
+	from := remoteOf(nc).Addr().Unmap()
+	if from.IsLoopback() && !s.proxied(from) && !s.warnedOfPlain.Swap(true) {
+		s.cfg.Logger.Warn("a client is admitted without TLS because it connects from this machine", "address", from,
+			"remedy", "if a load balancer or another proxy runs on this machine, set distrust-loopback, and keep its address out of tls.plain-from")
+	}
+}
+
 // checkNode returns an error if nc may not act as a connection of another node. If applications need credentials, a
 // node always needs a certificate, because a node can forward requests in the name of any application.
 func (s *Server) checkNode(nc net.Conn) error {

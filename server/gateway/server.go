@@ -129,6 +129,7 @@ type Server struct {
 	handle          handler // cfg.Coordinator.Handle
 	http            *http.Server
 	warnedOfSidecar atomic.Bool
+	warnedOfPlain   atomic.Bool
 	handoff         *handoff // passes HTTP connections to http
 	connections     concurrencyLimit
 	nodeConnections concurrencyLimit // extra slots for other nodes; see admitConn
@@ -147,8 +148,8 @@ type Server struct {
 	grpcConns map[*grpc.Carrier]struct{}
 	// sessions holds the connections and streams that use Seata's protocol.
 	sessions map[*session]struct{}
-	// vouchers counts, for each application and address, the sessions that have presented credentials. Such a session
-	// vouches for the other connections from that application and address. See admitProgram.
+	// vouchers counts, for each application and address, the sessions that have presented a signature. Such a session
+	// vouches for the Java resource managers of that application and address. See admitProgram.
 	vouchers map[clientOrigin]int
 	// refused holds the recently refused registrations.
 	refused map[clientOrigin]Refused
@@ -344,6 +345,9 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 	if why != nil && spoken != speaksHTTP { // For HTTP, withTLSPolicy decides for each request.
 		s.reject(spoken, c, why)
 		return
+	}
+	if why == nil {
+		s.warnOfPlainLoopback(c)
 	}
 	switch spoken {
 	case speaksHTTP2:

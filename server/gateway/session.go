@@ -51,8 +51,8 @@ type session struct {
 	// Config.Programs. Writes must hold Server.mu.
 	authenticated atomic.Pointer[authenticatedProgram]
 	// vouching is true while the session is counted in Server.vouchers, which lets
-	// other connections of its application from the same address register without
-	// credentials. Server.mu guards it.
+	// Java resource managers of its application at the same address register
+	// without credentials. Server.mu guards it.
 	vouching bool
 	// onlyNode is true if the connection exceeds the connection limit, and may stay only if the peer is another node.
 	onlyNode bool
@@ -114,11 +114,15 @@ func (s *session) refuse(why error, m protocol.Message) {
 }
 
 // request handles one request of a registered client. It answers a few of Qiao's extensions itself, and passes the rest
-// to the coordinator. It returns false, without replying, if m is not a request.
+// to the coordinator. It returns false, without replying, if m is not a request that this client may send.
 func (s *session) request(id *peers.Identity, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	s.registerImpliedResource(id, m)
 	from := coordinator.Caller{ClientID: id.ClientID, ApplicationID: id.ApplicationID, Group: id.Group, Qiao: id.Qiao}
 	if program := s.authenticated.Load(); program != nil {
+		if program.principal.Beside && beginsOrEnds(m) {
+			s.refuse(errOnlyResourceManager, m)
+			return false
+		}
 		from.OwnOnly = program.principal.OwnOnly
 	} else if action, ok := actionOfConsumer(id, m); ok {
 		// Record the branch for the application that implements the action, so that

@@ -45,7 +45,7 @@ var ErrNoChannel = errors.New("no connected client serves the resource")
 //
 // A resource ID with an address such as localhost may refer to a different database on each machine. A request for that
 // resource therefore goes to another application only on the machine of clientID. A client on another machine would
-// find nothing to undo, and report success.
+// find nothing to undo, and report success. localhost.go covers machines that share an address.
 func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {
@@ -74,6 +74,7 @@ func (r *Registry) send(s *request, closed []*Channel) {
 	if canMove {
 		c = r.avoidFailing(c, s, branch, closed)
 	}
+	r.warnOfLocalDatabase(c, s)
 	sent := time.Now()
 	c.carrier.Go(s.order, s.timeout, func(response protocol.Message, err error) {
 		// ErrEnded means that the client has not received the request, so another channel can safely take it.
@@ -135,7 +136,7 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	fits := func(c *Channel) bool {
-		return c.allowedByReach(reach, resourceID, clientID) && !slices.Contains(excluded, c)
+		return c.allowedByReach(reach, resourceID, clientID) && !slices.Contains(excluded, c) && !c.isApartFrom(clientID, resourceID)
 	}
 	// A matching client ID is not enough, because a new process may have reused the port of a process that has exited.
 	for _, c := range r.clients[clientID] {

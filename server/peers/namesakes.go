@@ -50,6 +50,9 @@ func (l Location) coexists(other Location) bool {
 	return l.Server.At.After(other.since) && other.Server.At.After(l.since)
 }
 
+// isNamesake reports whether two locations of one resource are proven to be different databases.
+func (l Location) isNamesake(other Location) bool { return l.differs(other) && l.coexists(other) }
+
 // locatedChannels returns the channels that have reported the location of a resource's database. The caller must hold
 // r.mu.
 func (r *Registry) locatedChannels(resource string) (all []*Channel) {
@@ -94,7 +97,7 @@ func (r *Registry) Namesakes() (all []Namesakes) {
 			own := c.locations[resource]
 			later := channels[i+1:]
 			j := slices.IndexFunc(later, func(other *Channel) bool {
-				return own.differs(other.locations[resource]) && own.coexists(other.locations[resource])
+				return own.isNamesake(other.locations[resource])
 			})
 			if j >= 0 {
 				all = append(all, Namesakes{Name: resource, Applications: [2]string{c.hostKey.application, later[j].hostKey.application}})

@@ -46,6 +46,8 @@ const MaxResources = 10_000
 type Registry struct {
 	logger *slog.Logger
 	failed failures
+	// warnedOfLocal limits warnOfLocalDatabase to one message.
+	warnedOfLocal sync.Once
 
 	mu       sync.RWMutex
 	channels map[*Channel]struct{}
@@ -153,6 +155,9 @@ type Channel struct {
 	preset string
 	// locations maps a resource ID to the database that the client has reported for it, if any.
 	locations map[string]Location
+	// apart records the applications whose database on localhost is known not to be this client's. The value is the identity
+	// of this client's database at that time. See recordApart.
+	apart map[applicationResource]string
 	// unnamed is set by RegisterUnnamed: the client may also serve resources of its application that it has not named.
 	unnamed bool
 	// hasUnregistered is set once the client has called Unregister.

@@ -71,6 +71,7 @@ func (c *Channel) recordLocations(resourceIDs string, hello ext.Hello) (moved []
 			c.locations = make(map[string]Location)
 		}
 		c.locations[resource] = l
+		c.recordApart(resource)
 		c.notifyWatches()
 	}
 	return moved

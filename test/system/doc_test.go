@@ -5,4 +5,5 @@
 //   - receipts: servers on every store compare the receipt in a commit request with the transaction's branches. A
 //     receipt lists the work that the initiator of the transaction knows of; see tm/DESIGN.md.
 //   - registries: behaviour that all service registries share.
+//   - security: the rules that depend on addresses, behind HAProxy; and what operators learn about a store's URL.
 package system
