@@ -1,7 +1,7 @@
 # Run make without arguments to list the targets. CONTRIBUTING.md explains when to use each target.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated stores newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test ci integration contract node-version workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated stores newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
 
 # You can set these variables on the command line. For example:
 #   make fuzz FUZZTIME=5m
@@ -12,6 +12,7 @@
 #   make bench BENCH='--duration 30s'
 FUZZTIME ?= 10s
 CODECS ?=
+CONTRACT ?=
 SIM ?=
 MUTANTS ?=
 DEMO ?=
@@ -44,9 +45,10 @@ PLATFORMS ?=
 # Releases are built with this Go version, regardless of the installed version. Its standard library becomes part of the
 # programs, so it must have no known vulnerabilities. make vulns reads this line.
 RELEASED_WITH := go1.26.10
-# These variables control make changed and make flaky. For example:
+# These variables control make changed, ci, integration and flaky. For example:
 #   make changed BASE=HEAD~3
 #   make changed CHANGED=-near
+#   make integration PACKAGES='./saga/... ./client/gin'
 #   make flaky BASE=HEAD~3
 #   make flaky PACKAGES=./saga FLAKY='-run TestTimers -count 50'
 #   make flaky PACKAGES=./...    (takes a day)
@@ -65,8 +67,15 @@ BESIDE_FILES := test/javatc/sidebyside_*_test.go
 # Enable integration tests, because the long-running targets consist of them. make test disables them again.
 export QIAO_INTEGRATION := 1
 
+EVERYDAY := build|demo|test|changed|ci|integration
+# $(call list-targets,OPERATOR) describes the everyday targets if OPERATOR is ~, and the other targets if it is !~.
+list-targets = awk -F ':.*\#\# ' '/^[a-z]+:.*\#\# / && $$1 $(1) /^($(EVERYDAY))$$/ {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@echo 'Everyday targets:'
+	@$(call list-targets,~)
+	@printf '\nOther targets:\n'
+	@$(call list-targets,!~)
 
 build: ## build bin/qiao
 	go build -o bin/qiao ./cmd/qiao
@@ -96,8 +105,14 @@ changed: ## lint and test everything that your changes can affect; BASE=HEAD~3 s
 test: ## run the tests that need only Go
 	@script/test test
 
-integration: ## lint and run all tests, with real servers, Java, a browser, and the race detector for the core packages; first prints the software that it will install
-	@script/test integration
+ci: ## run what CI checks: the linters, the tests of make test, the core on real databases, and Java, Dubbo and the console end to end; first prints the software that it will install
+	@script/test ci $(PACKAGES)
+
+integration: ## run make ci's checks with all integration tests, and the race detector for the core; required before an issue is resolved; PACKAGES='./saga/...' limits the run
+	@script/test integration $(PACKAGES)
+
+contract: ## test the guarantees for every pair of coordinator, transport, language, database, style and event; CONTRACT='-seed 42' passes options (needs Linux and Maven)
+	go -C test/contract test -count=1 -v -timeout 2h . -all $(CONTRACT)
 
 check: lint test ## run make lint and make test
 
@@ -199,7 +214,7 @@ stores: ## run the tests of AT, the SQL and Redis stores and the console on ever
 	go test -count=1 -timeout 2h ./datasource/at ./storage/sqldb ./storage/redis -long
 	go test -count=1 -timeout 1h ./server/console -every
 
-newest: ## run the database tests on the newest PostgreSQL, MySQL and Redis from conda-forge
+newest: ## run the database tests on the newest PostgreSQL, MySQL, MariaDB and Redis from conda-forge
 	QIAO_TEST_NEWEST=1 go test -count=1 -timeout 2h ./datasource/... ./storage/sqldb ./storage/redis ./outbox ./saga/... ./rm/tcc/fence ./test/isolation ./test/history
 
 failover: ## kill -9 the leader of a three-node cluster under load ten times, and measure how long no transaction can begin; FAILOVER='-how roll -kills 9' restarts all nodes instead
@@ -247,9 +262,13 @@ docs: ## regenerate the generated parts of the manual and of the Markdown pages 
 	go test ./protocol/ext ./server/txn ./server/api ./server/daemon ./test/schedules -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
-site: .cache/site/installed ## check the manual, and build its website in bin/site; SITE='--base /qiao/' sets the path under which it is served (needs Node.js 20)
+site: node-version .cache/site/installed ## check the manual, and build its website in bin/site; SITE='--base /qiao/' sets the path under which it is served (needs Node.js 20.19 or later)
 	ln -sfn ../../.cache/site/node_modules script/site/node_modules
 	npm --prefix script/site run build -- $(SITE)
+
+node-version:
+	@node -e 'const [major, minor] = process.versions.node.split(".").map(Number); process.exit(major > 20 || major == 20 && minor >= 19 ? 0 : 1)' || \
+		{ echo "make site needs Node.js 20.19 or later on the PATH, and Debian 12 has only 18: install it from nodejs.org or conda-forge" >&2; exit 1; }
 
 # Some npm packages contain Go files. They are installed below .cache, which ./... and the tests that scan the repository skip.
 .cache/site/installed: script/site/.npmrc script/site/package.json script/site/package-lock.json

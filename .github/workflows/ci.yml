@@ -15,14 +15,14 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
       - run: go clean -testcache && make test
 
-  integration:
+  ci:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     # The servers are Debian 12's packages. Fault tests make network namespaces and mount small file systems.
@@ -30,27 +30,47 @@ jobs:
       image: golang:1.26-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           path: |
             /go/pkg/mod
             ~/.cache/go-build
           key: integration-${{ hashFiles('**/go.sum') }}
           restore-keys: integration-
-      - run: go clean -testcache && make integration
+      - run: go clean -testcache && make ci
+
+  # This job only compiles the program and the supported packages, except client/pixiu. It runs no test.
+  compile:
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [macos-latest, windows-latest]
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+          cache-dependency-path: "**/go.sum"
+      - shell: bash
+        run: |
+          for module in . client/{connect,dubbo,dubbomq,gin,naming/xds,rocketmq,sentinel}; do
+            go -C "$module" build ./...
+          done
 
   site:
     runs-on: ubuntu-latest
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
+      - uses: actions/checkout@v6
+      - uses: actions/setup-node@v6
         with:
-          node-version: 20
+          node-version: 22
       - run: make site
 
   # Not for commits: a new advisory must not turn an unchanged one red.
@@ -59,8 +79,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-go@v5
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6
         with:
           go-version-file: go.mod
       - run: make vulns

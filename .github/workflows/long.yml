@@ -18,6 +18,9 @@ jobs:
       matrix:
         # minutes is the timeout. packages lists additional Debian packages, and rust installs cargo.
         include:
+          # Everything that make ci leaves out or samples.
+          - {target: integration, minutes: 180}
+          - {target: contract, minutes: 150}
           # Compatibility with releases.
           - {target: promise, minutes: 300}
           - {target: upgrade, minutes: 45}
@@ -57,12 +60,12 @@ jobs:
       image: golang:1.26-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # several targets build earlier releases
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       # Only CI saves this cache. A copy for each target would exceed the repository's quota.
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v5
         with:
           path: |
             /go/pkg/mod

@@ -80,7 +80,7 @@ func TestLongTargetsAreScheduled(t *testing.T) {
 		assert.Contains(t, files["Makefile"], "\n"+job.Target+":", "%s names a target that does not exist", path)
 		scheduled = append(scheduled, job.Target)
 	}
-	assert.Subset(t, scheduled, []string{"promise", "mutants", "neighbours", "race", "sim", "fuzz"})
+	assert.Subset(t, scheduled, []string{"integration", "contract", "promise", "mutants", "neighbours", "race", "sim", "fuzz"})
 
 	call := regexp.MustCompile(`(?m)^\s*(?:testenv\.)?LeftTo\((.*)`)
 	arguments := regexp.MustCompile(`^[\w.]+, "make (\w+)"\)`)

@@ -67,8 +67,11 @@ func unformatted(ctx context.Context) (string, error) {
 var neighbourModules = []string{"client/pixiu", "samples/cloudwego", "samples/gozero", "test/jaeger"}
 
 // inNeighbourModule reports whether dir is inside one of the modules in neighbourModules.
-func inNeighbourModule(dir string) bool {
-	return slices.ContainsFunc(neighbourModules, func(m string) bool { return strings.HasPrefix(dir+"/", m+"/") })
+func inNeighbourModule(dir string) bool { return isBelow(dir, neighbourModules) }
+
+// isBelow reports whether dir is one of the directories in parents, or inside one.
+func isBelow(dir string, parents []string) bool {
+	return slices.ContainsFunc(parents, func(parent string) bool { return strings.HasPrefix(dir+"/", parent+"/") })
 }
 
 // findModules returns the directories of the tree's modules, except for the modules in neighbourModules. The root

@@ -59,6 +59,7 @@ func (r *report) record(run invocation, e event) {
 
 func (r *report) testFinished(run invocation, p *runningPackage, e event) {
 	name := shortName(e.Package) + " " + e.Test
+	r.finished[name] = true
 	output := p.output[e.Test]
 	subtests, hasSubtests := p.subtests[e.Test]
 	delete(p.output, e.Test)
@@ -144,9 +145,14 @@ func (t invocation) rerunCommand(pkg, test string) string {
 
 // runPattern returns a shell-quoted argument for -run that selects exactly the given test.
 func runPattern(test string) string {
+	return "'" + strings.ReplaceAll(exactPattern(test), "'", `'\''`) + "'"
+}
+
+// exactPattern returns a pattern for -run or -skip that matches exactly the given test.
+func exactPattern(test string) string {
 	parts := strings.Split(test, "/")
 	for i, part := range parts {
 		parts[i] = "^" + regexp.QuoteMeta(part) + "$"
 	}
-	return "'" + strings.ReplaceAll(strings.Join(parts, "/"), "'", `'\''`) + "'"
+	return strings.Join(parts, "/")
 }

@@ -75,7 +75,7 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []invocation, e
 		return nil, err
 	}
 	patterns := byModule(r, modules, dirs)
-	race := raceDetector(r)
+	race := raceDetector(ctx, r)
 	for _, m := range slices.Sorted(maps.Keys(patterns)) {
 		packages, err := goList(ctx, append([]string{"-C", m}, patterns[m]...)...)
 		if err != nil {

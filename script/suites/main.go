@@ -15,11 +15,14 @@ const usage = `Run this at the root of the tree: suites VERB
 
   changed      lint and test the packages that a diff can affect, with real servers
   test         run the tests that need only Go
+  ci           lint all modules, and run the tests of test and the main integration tests
   integration  lint and test all modules, with real servers and, for the core, the race detector
   race         test all concurrent packages with the race detector
-  fetch        download the dependencies of the integration tests in advance
+  fetch        download the dependencies of ci in advance
   lint         run only the static checks
-  flaky        repeat the tests of changed packages under CPU load`
+  flaky        repeat the tests of changed packages under CPU load
+
+Directories after ci or integration, such as ./saga/..., limit the run.`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -35,7 +38,8 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	verbs := map[string]func(context.Context, *report, []string) error{
-		"changed": testChanged, "test": testUnit, "integration": testAll, "race": testRaces, "fetch": fetch, "lint": lint, "flaky": testFlaky,
+		"changed": testChanged, "test": testUnit, "ci": testCI, "integration": testAll, "race": testRaces,
+		"fetch": fetch, "lint": lint, "flaky": testFlaky,
 	}
 	switch {
 	case len(args) > 0 && args[0] == burnVerb:

@@ -3,9 +3,8 @@
 package main
 
 import (
+	"context"
 	"maps"
-	"os/exec"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -21,16 +20,12 @@ var peripheral = []string{
 	"test/failover", "test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/sharding", "test/tenants", "test/upgrade",
 }
 
-func isPeripheral(pkg string) bool {
-	return slices.ContainsFunc(peripheral, func(dir string) bool { return strings.HasPrefix(shortName(pkg)+"/", dir+"/") })
-}
-
 // splitCore splits packages into the core, which make integration tests with the race detector, and the rest. A
 // package belongs to the core if it is neither sequential nor peripheral.
 func splitCore(packages []string) (rest, core []string) {
 	rest, concurrent := splitSequential(packages)
 	for _, pkg := range concurrent {
-		if isPeripheral(pkg) {
+		if isBelow(shortName(pkg), peripheral) {
 			rest = append(rest, pkg)
 		} else {
 			core = append(core, pkg)
@@ -41,22 +36,13 @@ func splitCore(packages []string) (rest, core []string) {
 
 // raceDetector returns the -race flag if the race detector can work on this machine. Otherwise it notes the reason in
 // the report and returns nil.
-func raceDetector(r *report) []string {
-	if runtime.GOOS != "linux" || !hasCCompiler() {
-		r.notRun("NOT RUN: the race detector: it needs Linux and a C compiler (apt-get install gcc libc6-dev)")
+func raceDetector(ctx context.Context, r *report) []string {
+	// The go command knows the supported platforms, and which of them need a C compiler. macOS does not.
+	if text, err := combinedOutput(ctx, "go", "build", "-race", "runtime/race"); err != nil {
+		r.notRun("NOT RUN: the race detector, which on Linux needs a C compiler (apt-get install gcc libc6-dev): " + strings.TrimSpace(text))
 		return nil
 	}
 	return []string{"-race"}
-}
-
-func hasCCompiler() bool {
-	compiler, err := exec.Command("go", "env", "CC").Output()
-	if err != nil {
-		return false
-	}
-	name, _, _ := strings.Cut(strings.TrimSpace(string(compiler)), " ")
-	_, err = exec.LookPath(name)
-	return err == nil
 }
 
 // withRaceExemptions appends, if flags contains -race, the compiler flags that exempt some third-party libraries from

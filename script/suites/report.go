@@ -37,6 +37,7 @@ type report struct {
 	lastPrinted time.Time
 	steps       map[string]bool            // running steps, by name
 	packages    map[string]*runningPackage // by import path
+	finished    set                        // tests that have passed, failed or been skipped, as "DIR TEST"
 
 	passed, skipped  int
 	integrationSkips int // tests skipped because they need make integration
@@ -69,7 +70,7 @@ func newReport(out io.Writer, verb string) (*report, error) {
 	}
 	r := &report{
 		dir: dir, began: time.Now(), ended: make(chan struct{}), out: out, lastPrinted: time.Now(),
-		steps: map[string]bool{}, packages: map[string]*runningPackage{}, cpu: cpuUsage{},
+		steps: map[string]bool{}, packages: map[string]*runningPackage{}, finished: set{}, cpu: cpuUsage{},
 	}
 	root, err := os.Getwd()
 	if err != nil {
@@ -185,6 +186,20 @@ func (r *report) notRunOf(format string, names []string) {
 	if len(names) > 0 {
 		r.notRun(fmt.Sprintf(format, strings.Join(names, ", ")))
 	}
+}
+
+// announce prints a line at once.
+func (r *report) announce(line string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.printLine("%s", line)
+}
+
+// hasFinished reports whether go test has given a result for the test that is named "DIR TEST".
+func (r *report) hasFinished(name string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.finished[name]
 }
 
 // hasFailed reports whether anything has failed so far.

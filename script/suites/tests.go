@@ -13,9 +13,9 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
@@ -28,11 +28,10 @@ const rootModule = "github.com/qiao-tx/qiao"
 // slowestPackages lists the packages whose tests take the longest. They are started first, so that the run does not end
 // with one slow package running alone.
 var slowestPackages = []string{
-	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/javatc", "test/faults",
+	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/javatc", "client/dubbo/internal/dubbojava", "test/faults",
 	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa",
 	"samples/shop", "test/isolation", "test/failover", "test/differential", "test/history", "server/gateway", "test/upgrade", "server/sim",
-	"script/tidy", "script/mutants",
-	"client/dubbo", "client/dubbomq", "client/rocketmq", "script/release", "client/naming/xds", "samples/orms", "samples/dubbo", // modules
+	"client/dubbomq", "client/rocketmq", "test/calltrees", "script/tidy", "script/mutants", "script/release",
 }
 
 // packageTimeout is the timeout for the tests of one package. The slowest, test/javaclient, needs about a third of it
@@ -51,52 +50,6 @@ type invocation struct {
 	// count is the value of -count. If it is 0, the flag is omitted, so that go test runs each test once or uses its
 	// cached result.
 	count int
-}
-
-// testAll implements make integration. Tests spend most of their time waiting, so three groups start at once: the core
-// packages, the rest of the root module, and the other modules. The static checks are CPU-bound, and run alongside to
-// use the idle CPU time.
-func testAll(ctx context.Context, r *report, _ []string) error {
-	modules, err := findModules()
-	if err != nil {
-		return err
-	}
-	packages, err := goList(ctx, "./...")
-	if err != nil {
-		return err
-	}
-	var running sync.WaitGroup
-	defer running.Wait()
-	running.Go(func() { check(ctx, r, byModule(r, modules, []string{"./..."})) })
-	environment, err := prepare(ctx, r, startServers)
-	if err != nil {
-		return err
-	}
-	// The other modules form a queue. One goroutine works on it from the start, and
-	// the two groups of the root module join in when they have finished.
-	others := make(chan string, len(modules))
-	for _, m := range slowestFirst(slices.Clone(modules[1:])) {
-		others <- m
-	}
-	close(others)
-	testOthers := func() {
-		for m := range others {
-			testSerially(ctx, r, invocation{module: m, packages: []string{"./..."}, environment: environment})
-		}
-	}
-	running.Go(testOthers)
-	rest, core := splitCore(packages)
-	for _, t := range []invocation{
-		{module: ".", packages: core, flags: raceDetector(r), environment: environment},
-		{module: ".", packages: rest, environment: environment},
-	} {
-		running.Go(func() {
-			testInParallel(ctx, r, t, 1) // one more package at a time than there are CPUs
-			testOthers()
-		})
-	}
-	r.notRun("NOT RUN: the race detector in the other modules and in " + strings.Join(peripheral, ", ") + ": make race runs it")
-	return nil
 }
 
 // testRaces implements make race: it tests all concurrent packages with the race detector. Every dependency has to be
@@ -127,14 +80,17 @@ func testRaces(ctx context.Context, r *report, _ []string) error {
 
 // testSerially tests one package at a time, because other invocations of go test are running in parallel.
 func testSerially(ctx context.Context, r *report, t invocation) {
-	t.runFlags = []string{"-vet=off", fmt.Sprint("-timeout=", packageTimeout), "-p=1"}
+	t.runFlags = append(t.runFlags, "-vet=off", fmt.Sprint("-timeout=", packageTimeout), "-p=1")
 	t.run(ctx, r)
 }
 
 // prepare builds the qiao program, which many tests run, and calls servers, if it is not nil, to start the shared
 // database servers. It returns the environment variables for the tests. They locate the program and the servers, and
-// carry the hashes that invalidate go test's cache (see inputs.go).
+// carry the hashes that invalidate go test's cache (see inputs.go). It also reports the tests that this system lacks.
 func prepare(ctx context.Context, r *report, servers func() ([]string, error)) (environment []string, err error) {
+	if err := reportLinuxOnly(r, runtime.GOOS); err != nil {
+		return nil, err
+	}
 	tree, err := treeHash()
 	if err != nil {
 		return nil, err
@@ -242,20 +198,31 @@ func goList(ctx context.Context, args ...string) (packages []string, err error) 
 }
 
 func slowestFirst(packages []string) []string {
-	rank := func(p string) int {
-		if i := slices.Index(slowestPackages, path.Clean(shortName(p))); i >= 0 {
-			return i
-		}
-		return len(slowestPackages)
-	}
-	slices.SortStableFunc(packages, func(a, b string) int { return rank(a) - rank(b) })
+	slices.SortStableFunc(packages, func(a, b string) int { return slownessRank(a) - slownessRank(b) })
 	return packages
+}
+
+// slownessRank returns the position of a package in slowestPackages. All other packages come last.
+func slownessRank(pkg string) int {
+	if i := slices.Index(slowestPackages, path.Clean(shortName(pkg))); i >= 0 {
+		return i
+	}
+	return len(slowestPackages)
+}
+
+// String names the invocation in progress lines and in the timeline.
+func (t invocation) String() string {
+	subject := "in " + t.module
+	if len(t.packages) == 1 && strings.HasPrefix(t.packages[0], rootModule) {
+		subject = shortName(t.packages[0])
+	}
+	return strings.Join(slices.Concat([]string{"go test"}, t.flags, []string{subject}), " ")
 }
 
 // run runs go test and records the results in r.
 func (t invocation) run(ctx context.Context, r *report) {
 	if err := t.stream(ctx, r); err != nil {
-		r.commandFailed("go test in "+t.module, err)
+		r.commandFailed(t.String(), err)
 	}
 }
 
@@ -284,7 +251,7 @@ func (t invocation) stream(ctx context.Context, r *report) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	name := strings.Join(slices.Concat([]string{"go test"}, t.flags, []string{"in", t.module}), " ")
+	name := t.String()
 	end := r.begin(name)
 	defer end()
 	began := time.Now()

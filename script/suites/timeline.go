@@ -28,6 +28,16 @@ func (r *report) commandStep(ctx context.Context, name string, args ...string) {
 	})
 }
 
+// phase runs one phase of a run, and adds it to the timeline.
+func (r *report) phase(name string, run func()) {
+	r.announce("== " + name)
+	began := time.Since(r.began)
+	run()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.timeline = append(r.timeline, fmt.Sprintf("%6.0fs %6.0fs %7s  PHASE: %s", began.Seconds(), time.Since(r.began).Seconds(), "", name))
+}
+
 // commandEnded adds a command to the timeline. Its processor time includes its children, such as compilers.
 func (r *report) commandEnded(name string, began time.Time, state *os.ProcessState) {
 	if state == nil || time.Since(began) < minTimelineDuration {
