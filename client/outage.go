@@ -37,6 +37,9 @@ func (c *Client) Connected() bool {
 	return l != nil
 }
 
+// Connected lets a data source find out about an outage without waiting for a request to fail.
+func (b branches) Connected() bool { return b.c.Connected() }
+
 // isNewWork reports whether r begins a transaction or is made outside of any transaction. FailFast and OneCoordinator
 // apply only to such requests, because a transaction that has begun must be able to finish. ctx is checked too, since
 // some requests of a transaction have no XID.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // tableSet holds the names of Config.LocalTables in lower case. These are the tables
@@ -42,6 +43,9 @@ func parseLocalTables(dialect Dialect, list string) (tableSet, error) {
 // this method too.
 func (s *strictConnector) CheckGlobalWrite(ctx context.Context, query string) error {
 	if len(s.localTables) == 0 || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
+		return nil
+	}
+	if xid.EnclosingSaga(ctx) != "" { // A saga's step may write to local tables, with or without Run.
 		return nil
 	}
 	tables, _ := sqlparse.WrittenTables(s.dialect, query)

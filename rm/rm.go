@@ -11,7 +11,7 @@
 //	err := c.RM().RegisterResource(ctx, resource) // when the process starts
 //	…
 //	branchID, err := c.RM().RegisterBranch(ctx, rm.Registration{
-//		XID: xid.FromContext(ctx), Type: resource.BranchType(), ResourceID: resource.ID(),
+//		XID: xid.Active(ctx), Type: resource.BranchType(), ResourceID: resource.ID(),
 //	})
 //
 // Phase-two requests may be repeated, and may reach a process that did not do the branch's work. So Commit and Rollback

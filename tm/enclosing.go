@@ -25,7 +25,7 @@ func blockedTransaction(ctx context.Context) string {
 
 // enclosingXID returns the XID of the transaction that ctx carries, or that it carried before Suspend.
 func enclosingXID(ctx context.Context) string {
-	if x := xid.FromContext(ctx); x != "" {
+	if x := xid.Active(ctx); x != "" {
 		return x
 	}
 	if t, ok := ctx.Value(txKey{}).(*Tx); ok && !t.hasEnded() {

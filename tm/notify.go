@@ -64,7 +64,7 @@ func (t *Tx) contextInside(ctx context.Context) context.Context {
 // contextOutside returns a context that does not carry the transaction, for hooks that run after its decision. If ctx carries
 // a different transaction, as when one Run is called inside another, ctx is returned unchanged.
 func (t *Tx) contextOutside(ctx context.Context) context.Context {
-	if xid.FromContext(ctx) == t.xid {
+	if xid.Active(ctx) == t.xid {
 		return xid.NewContext(ctx, "")
 	}
 	return ctx

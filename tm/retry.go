@@ -41,7 +41,7 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		if tx == nil || ctx.Err() != nil {
 			return err // the begin has failed, or the caller has given up
 		}
-		if s, _ := tx.current(); !s.rollsBack() {
+		if s, _ := tx.current(); !s.rollsBack() || tx.scope.Irreversible() {
 			return err
 		}
 

@@ -20,6 +20,9 @@ type Propagation uint8
 
 // The kinds of propagation. A Run that joins a transaction never commits it. The decision is left to the Run that began
 // the transaction, in this process or another.
+//
+// A saga cannot undo the writes of a failed function. So in a saga's step or compensation, Required, Mandatory and
+// Nested begin a transaction of their own.
 const (
 	// Required joins the current transaction, or begins one if there is none. If a joined function fails, its error is
 	// only returned to its caller, which may continue. The result of the enclosing function decides the outcome, as in
@@ -75,11 +78,12 @@ func (p Propagation) String() string {
 // ran into a lock conflict, the error also matches ErrLockConflict. The other possible errors are ErrPropagation and
 // the errors of Manager.Begin and Tx.Commit.
 func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
-	currentXID := xid.FromContext(ctx)
+	currentXID := xid.Active(ctx)
 	runOutside := func() error {
 		ctx, _ := Suspend(ctx)
 		return fn(ctx)
 	}
+	join := func(ctx context.Context) error { return m.join(ctx, opts, fn) }
 	switch opts.Propagation {
 	case Required, RequiresNew, Nested:
 		// These depend on the context, and are handled below.
@@ -96,16 +100,16 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 		if currentXID == "" {
 			return fmt.Errorf("run global transaction %q: %w: Mandatory, and the context carries none", opts.Name, ErrPropagation)
 		}
-		return fn(ctx)
+		return join(ctx)
 	default:
 		return fmt.Errorf("run global transaction %q: unknown propagation %d", opts.Name, opts.Propagation)
 	}
 
 	switch {
 	case currentXID != "" && opts.Propagation == Required:
-		return fn(ctx)
+		return join(ctx)
 	case currentXID != "" && opts.Propagation == Nested:
-		return m.runNested(ctx, opts, fn)
+		return m.runNested(ctx, opts, join)
 	case m.Degraded():
 		return runOutside()
 	}
@@ -278,7 +282,7 @@ func (m *Manager) runNested(ctx context.Context, opts Options, fn func(ctx conte
 			m.warnNestedRulesOnce.Do(func() {
 				m.log.WarnContext(ctx, "a Nested part failed, and its rollback rules let the transaction commit; "+
 					"set tm.Config.NestedIgnoresRules if every error is to roll back",
-					"name", opts.Name, "xid", xid.FromContext(ctx), "error", redact.Error(err))
+					"name", opts.Name, "xid", xid.Active(ctx), "error", redact.Error(err))
 			})
 		}
 	}()
@@ -294,6 +298,6 @@ func (m *Manager) preventCommit(ctx context.Context, cause error) error {
 	if SetRollbackOnly(ctx, cause) {
 		return nil
 	}
-	_, _, err := sendRollback(m.withCause(ctx, cause), m.coordinator, xid.FromContext(ctx), false /* commitSent */)
+	_, _, err := sendRollback(m.withCause(ctx, cause), m.coordinator, xid.Active(ctx), false /* commitSent */)
 	return err
 }

@@ -1,6 +1,7 @@
 package tm
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
@@ -10,6 +11,7 @@ import (
 // Suspended is a global transaction that can be resumed later.
 type Suspended struct {
 	xid, branchType string
+	sagaXID         string // see xid.WithinSaga
 	tx              *Tx
 	scope           *inflight.Scope // tracks the work of the function or request handler that was suspended
 	// settlingXID is set if the context had no transaction, but was doing work on behalf of one, such as a TCC confirm. It
@@ -29,8 +31,9 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 		return xid.Settling(ctx, owner), Suspended{settlingXID: owner}
 	}
 	s = Suspended{
-		xid:        xid.FromContext(ctx),
-		branchType: xid.BranchType(ctx),
+		xid:        xid.Active(ctx),
+		branchType: xid.ActiveType(ctx),
+		sagaXID:    xid.EnclosingSaga(ctx),
 		tx:         txFromContext(ctx),
 		scope:      inflight.ScopeOf(ctx),
 	}
@@ -38,7 +41,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 }
 
 // XID returns the ID of the suspended transaction, or "" if the context carried none.
-func (s Suspended) XID() string { return s.xid }
+func (s Suspended) XID() string { return cmp.Or(s.sagaXID, s.xid) }
 
 // Resume returns a context for more work inside the suspended transaction. It can be derived from any ctx, such as the
 // context of a later request. If this process began the transaction, the context ends at the transaction's timeout, as
@@ -61,5 +64,5 @@ func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel c
 	if inflight.ScopeOf(inside) == nil {
 		inside = s.scope.Bind(inside)
 	}
-	return xid.WithBranchType(inside, s.branchType), cancel
+	return xid.WithinSaga(xid.WithBranchType(inside, s.branchType), s.sagaXID), cancel
 }

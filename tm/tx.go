@@ -303,7 +303,7 @@ func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }
 // does not derive from that Tx, as when another process began the transaction.
 func txFromContext(ctx context.Context) *Tx {
 	t, _ := ctx.Value(txKey{}).(*Tx)
-	if t == nil || t.xid != xid.FromContext(ctx) {
+	if t == nil || t.xid != xid.Active(ctx) {
 		return nil
 	}
 	return t

@@ -66,7 +66,7 @@ func storeEvent(ctx context.Context, scope *inflight.Scope, e ext.CallEvent) err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	x := xid.FromContext(ctx)
+	x := xid.Active(ctx)
 	err := storeClaim(ctx, x, ext.CallEventService, e.Claim())
 	if mayBeLost(err) && scope.Has(preset.SuccessfulCalls) {
 		slog.WarnContext(ctx, "the coordinator could not be told about a call, so work that Java has done for a failed one may commit", "xid", x, "error", err)

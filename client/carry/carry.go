@@ -90,7 +90,7 @@ type Call struct {
 // From returns the transaction information to send with a call that is made with ctx. ok is false outside of a global
 // transaction.
 func From(ctx context.Context) (c Call, ok bool) {
-	c = Call{XID: xid.FromContext(ctx), BranchType: xid.BranchType(ctx)}
+	c = Call{XID: xid.Active(ctx), BranchType: xid.ActiveType(ctx)}
 	return c, c.XID != ""
 }
 
@@ -106,6 +106,10 @@ const settlesPrefix = settlesType + " "
 // settlesType is the branch type in KeyCall for a call that is made by a confirm, a cancel or a compensation.
 const settlesType = "SETTLES"
 
+// withinSagaPrefix is a prefix in the branch type header, as in "AT <XID of a saga>". It marks a call from a Run inside
+// a step of that saga (see xid.WithinSaga). Services that do not know the prefix treat the type as AT.
+const withinSagaPrefix = xid.TypeAT + " "
+
 // Pairs returns the header keys and values that pass the transaction of ctx to another service, or nil if there is
 // nothing to pass. The pairs do not ask for a receipt. For calls that have a reply, use [Send].
 func Pairs(ctx context.Context) [][2]string {
@@ -117,6 +121,9 @@ func Pairs(ctx context.Context) [][2]string {
 // service whose outcome is not tracked.
 func pairsOf(ctx context.Context) [][2]string {
 	if c, ok := From(ctx); ok {
+		if saga := xid.EnclosingSaga(ctx); saga != "" {
+			c.BranchType = withinSagaPrefix + saga
+		}
 		return [][2]string{{xid.Key, c.XID}, {xid.KeyBranchType, c.BranchType}}
 	}
 	if x := xid.Owner(ctx); x != "" {
@@ -304,7 +311,8 @@ func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) 
 	if err := p.admit(c.XID); err != nil {
 		return p.refuseOrIgnore(ctx, err)
 	}
-	return xid.WithBranchType(xid.NewContext(ctx, c.XID), c.BranchType), nil
+	joined := xid.WithBranchType(xid.NewContext(ctx, c.XID), c.BranchType)
+	return xid.WithinSaga(joined, p.xidAfter(withinSagaPrefix, r.branchTypes)), nil
 }
 
 // refuseOrIgnore implements Join for a call that cannot join its transaction because of err.
@@ -318,13 +326,21 @@ func (p Policy) refuseOrIgnore(ctx context.Context, err error) (context.Context,
 // joinSettling implements Join for a call without an XID header. If a branch type names a transaction after
 // settlesPrefix, and the policy allows that transaction, the returned context works on its behalf.
 func (p Policy) joinSettling(ctx context.Context, branchTypes []string) context.Context {
-	for _, branchType := range branchTypes {
-		owner, ok := strings.CutPrefix(branchType, settlesPrefix)
-		if ok && validateXID(owner) == nil && p.admit(owner) == nil {
-			return xid.Settling(ctx, owner)
-		}
+	if owner := p.xidAfter(settlesPrefix, branchTypes); owner != "" {
+		return xid.Settling(ctx, owner)
 	}
 	return ctx
+}
+
+// xidAfter returns the first valid and allowed XID that follows prefix in a branch type, or "".
+func (p Policy) xidAfter(prefix string, branchTypes []string) string {
+	for _, branchType := range branchTypes {
+		x, ok := strings.CutPrefix(branchType, prefix)
+		if ok && validateXID(x) == nil && p.admit(x) == nil {
+			return x
+		}
+	}
+	return ""
 }
 
 // transaction validates the received headers, and returns their transaction, or a zero Call if there is none. Duplicates of

@@ -48,7 +48,7 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	if err != nil {
 		return joined, nil, err
 	}
-	x := xid.FromContext(joined)
+	x := xid.Active(joined)
 	if x == "" {
 		return joined, nil, nil
 	}

@@ -57,7 +57,7 @@ func (p Policy) joinLost(ctx context.Context, calls []ext.Call) (context.Context
 	}
 
 	for _, c := range calls {
-		alreadyJoined := c.XID == xid.FromContext(ctx)
+		alreadyJoined := c.XID == xid.Active(ctx)
 		ignored := p.IgnoreMalformed && p.admit(c.XID) != nil
 		if alreadyJoined || ignored || c.BranchType == settlesType {
 			continue

@@ -106,7 +106,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 func (o *Outgoing) matchInner(inner *Outgoing, header map[string][]string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.answered || o.call.XID != xid.FromContext(inner.context()) {
+	if o.answered || o.call.XID != xid.Active(inner.context()) {
 		return false
 	}
 	isOwnValue := func(value string) bool { return ext.WithoutCallTimeout(value) == o.callHeader }

@@ -124,9 +124,9 @@ func branchOf(ctx context.Context, action string, c ActionContext) (int64, error
 			return 0, err
 		}
 	}
-	x := xid.FromContext(ctx)
+	x := xid.Active(ctx)
 	switch {
-	case !registered && xid.BranchType(ctx) == xid.TypeTCC:
+	case !registered && xid.ActiveType(ctx) == xid.TypeTCC:
 		return 0, fmt.Errorf("%w: it was made inside a try but brings no branch; give the method a BusinessActionContext if its consumers are Java Seata's up to 2.0, else call the action's own Try", ErrActionContext)
 	case !registered:
 		return 0, nil

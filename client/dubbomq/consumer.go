@@ -157,7 +157,7 @@ func (i *invoker) buildRequest(ctx context.Context, inv base.Invocation) (*primi
 
 	m := primitive.NewMessage(topicOf(i.url), frame)
 	m.WithProperty(primitive.PropertyCorrelationID, rand.Text())
-	m.WithProperty(primitive.PropertyKeys, xid.FromContext(ctx))
+	m.WithProperty(primitive.PropertyKeys, xid.Active(ctx))
 	m.WithProperty(propertyDeadline, strconv.FormatInt(deadline.UnixMilli(), 10))
 	m.WithProperty(propertyGroup, i.url.Group())
 	m.WithProperty(propertyVersion, i.url.Version())

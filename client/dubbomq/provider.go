@@ -233,7 +233,7 @@ func (s *provider) claim(ctx context.Context, correlationID string, inv base.Inv
 
 	// Extract the trace context here, because the tracing filter runs only later.
 	ctx = otel.GetTextMapPropagator().Extract(ctx, headers)
-	first, err := claim.First(ctx, claim.Request{XID: xid.FromContext(ctx), Service: s.url.Service(), ID: correlationID})
+	first, err := claim.First(ctx, claim.Request{XID: xid.Active(ctx), Service: s.url.Service(), ID: correlationID})
 	if err != nil {
 		return err
 	}

@@ -118,6 +118,8 @@ func buildResource(inner driver.Connector, d dialect.Dialect, given Config) *Res
 		Warnings:    cmp.Or(given.Log, slog.Default()),
 		EmptyLocks:  image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 
+		ChecksCallbacks: safeguards.Has(preset.StrictWrites),
+
 		LockWait: cfg.LockWait,
 		HoldWait: cfg.HoldWait,
 		LockPoll: cfg.LockPoll,

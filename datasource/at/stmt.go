@@ -141,7 +141,7 @@ func (s *stmt) executeOnce(ctx context.Context, scope exec.Scope, args []driver.
 		// If inner is nil, the statement will be prepared under the session's current settings, so it must be parsed
 		// under them too.
 		s.parsed, err = s.conn.exec.Parse(ctx, s.query)
-		if err != nil {
+		if err != nil && !scope.Tolerant { // A tolerant text may have several statements, which Execute splits.
 			return exec.Result{}, err
 		}
 	}

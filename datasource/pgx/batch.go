@@ -37,17 +37,25 @@ func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err error) {
 	co := &c.checkout
 	var scope exec.Scope
+	controlsTx := false
 	for _, q := range b.QueuedQueries {
 		queryScope, err := c.enter(ctx, q.SQL)
 		if err != nil {
 			return nil, err
 		}
 		scope = cmp.Or(scope, queryScope) // keep the first scope that is not zero
+		controlsTx = controlsTx || co.exec.ManuallyControlled()
 	}
 
 	results := &connBatch{conn: c}
 	// pgx does not expose whether a batch begins a transaction, except through the Tx method of its results.
 	beginsTx := pgx.FailedBatchResults(b, nil).Tx() != nil
+	if scope.Tolerant && (beginsTx || controlsTx) {
+		if err := co.exec.Bypass(ctx, scope, "a batch that begins a transaction"); err != nil {
+			return nil, err
+		}
+		scope = exec.Scope{}
+	}
 	switch {
 	case co.conn == nil:
 		err = errReleased

@@ -25,9 +25,9 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	defer c.lend()
 	co := &c.checkout
 	tableName := table.Sanitize()
-	// enter needs only the start of the statement. The scope is protected in a
+	// enter needs only the verb and the table. The scope is protected in a
 	// global transaction, or if global locks must be respected.
-	scope, err := c.enter(ctx, "INSERT INTO "+tableName)
+	scope, err := c.enter(ctx, "INSERT INTO "+tableName+" DEFAULT VALUES")
 	switch {
 	case err != nil:
 		return 0, err

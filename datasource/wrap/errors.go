@@ -40,10 +40,10 @@ var (
 // It also returns "" inside a TCC try or a call that has a compensation. Their writes are undone by the cancel or the
 // compensation, and must not be undone a second time by the wrapper.
 func XID(ctx context.Context) string {
-	if xid.BranchType(ctx) != xid.TypeAT {
+	if xid.ActiveType(ctx) != xid.TypeAT {
 		return ""
 	}
-	return xid.FromContext(ctx)
+	return xid.Active(ctx)
 }
 
 // Global returns the XID of the global transaction that a statement belongs to, or "" if there is none. The argument

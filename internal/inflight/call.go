@@ -41,8 +41,8 @@ type Call struct {
 
 // NewCall starts tracking an outgoing call in the transaction of ctx, and assigns its path.
 func NewCall(ctx context.Context) *Call {
-	c := &Call{Call: ext.Call{XID: xid.FromContext(ctx)}}
-	branchType := xid.BranchType(ctx)
+	c := &Call{Call: ext.Call{XID: xid.Active(ctx)}}
+	branchType := xid.ActiveType(ctx)
 	if branchType != xid.TypeAT {
 		c.BranchType = branchType
 	}

@@ -50,7 +50,7 @@ const (
 // StartCall registers a unary call to another service in the transaction of ctx. Unlike a write, a call is never
 // refused, because it may only read. It counts as aborted once ctx has ended.
 func StartCall(ctx context.Context, what string) *Op {
-	op := &Op{initiator: findInitiator(xid.FromContext(ctx)), owner: ScopeOf(ctx), description: what, kind: callOp}
+	op := &Op{initiator: findInitiator(xid.Active(ctx)), owner: ScopeOf(ctx), description: what, kind: callOp}
 	op.AbortsWith(ctx.Err)
 	if op.initiator != nil && !op.initiator.admitOp(op) {
 		return nil // the scope is sealed or ignores calls, so the call runs without being tracked

@@ -56,6 +56,8 @@ type Scope struct {
 	// unawaited is true if the handler's caller may continue without waiting for it.
 	// See MarkUnawaited.
 	unawaited atomic.Bool
+	// irreversible is set by MarkIrreversible.
+	irreversible atomic.Bool
 
 	// mu guards the fields below.
 	mu      sync.Mutex
@@ -194,7 +196,7 @@ func boundScope(ctx context.Context) *Scope {
 // ScopeOf returns the scope for the transaction of ctx. It prefers a handler's scope that ctx carries, and falls back
 // to the initiator's scope if this process began the transaction. Otherwise it returns nil.
 func ScopeOf(ctx context.Context) *Scope {
-	x := xid.FromContext(ctx)
+	x := xid.Active(ctx)
 	if x == "" {
 		return nil
 	}
@@ -204,6 +206,16 @@ func ScopeOf(ctx context.Context) *Scope {
 	}
 	return findInitiator(x)
 }
+
+// MarkIrreversible records that the scope may have made a write that no rollback undoes.
+func (s *Scope) MarkIrreversible() {
+	if s != nil {
+		s.irreversible.Store(true)
+	}
+}
+
+// Irreversible reports whether MarkIrreversible was called.
+func (s *Scope) Irreversible() bool { return s != nil && s.irreversible.Load() }
 
 // HandlerXID returns the XID of the transaction that the handler of ctx serves, even if ctx has suspended that
 // transaction. It returns "" outside a handler.

@@ -7,6 +7,7 @@ import "context"
 type (
 	globalLocksKey struct{}
 	bookkeepingKey struct{}
+	callbackKey    struct{}
 	dirtyKey       struct{}
 )
 
@@ -22,6 +23,15 @@ func GlobalLocks(ctx context.Context) (respect, set bool) {
 	respect, set = ctx.Value(globalLocksKey{}).(bool)
 	return respect, set
 }
+
+// Callback returns a context for application code whose local writes strict mode accepts, such as a saga's step or
+// a TCC function. These writes must respect global locks. The mark is needed where the context has no XID.
+func Callback(ctx context.Context) context.Context {
+	return context.WithValue(ctx, callbackKey{}, true)
+}
+
+// IsCallback reports whether ctx was marked by Callback.
+func IsCallback(ctx context.Context) bool { return ctx.Value(callbackKey{}) != nil }
 
 // AllowDirty returns a context whose queries may see values that a global
 // transaction can still roll back. They are exempt from datasource.LockReads, which

@@ -107,6 +107,7 @@ type contextValue struct {
 	xid        string
 	branchType string
 	onBehalfOf string // the XID that was passed to Settling
+	saga       string // the XID that was passed to WithinSaga
 }
 
 func withValue(ctx context.Context, c contextValue) context.Context {
@@ -127,15 +128,18 @@ func NewContext(ctx context.Context, x string) context.Context {
 }
 
 // FromContext returns the XID that ctx carries, or "" outside a global
-// transaction.
-func FromContext(ctx context.Context) string { return valueFrom(ctx).xid }
+// transaction. Throughout a saga's step it returns the saga's XID, even inside a Run: see [Active].
+func FromContext(ctx context.Context) string {
+	c := valueFrom(ctx)
+	return cmp.Or(c.saga, c.xid)
+}
 
 // WithBranchType returns a context for the same global transaction, whose work belongs to a branch of the given type,
 // such as [TypeTCC]. The types have Seata's names, as in Java's RootContext. The type prevents a double undo: the
 // writes of a TCC try are undone by its cancel function, so AT must not undo them too. Outside a transaction,
 // WithBranchType returns ctx.
 func WithBranchType(ctx context.Context, branchType string) context.Context {
-	x := FromContext(ctx)
+	x := Active(ctx)
 	if x == "" {
 		return ctx
 	}
@@ -159,6 +163,33 @@ func Owner(ctx context.Context) string {
 // BranchType returns the branch type that WithBranchType has set in ctx. If none is set, it returns Seata's default,
 // "AT". Outside a global transaction it returns "".
 func BranchType(ctx context.Context) string {
+	if EnclosingSaga(ctx) != "" {
+		return TypeSaga
+	}
+	return ActiveType(ctx)
+}
+
+// WithinSaga marks the transaction of ctx as one that Run has begun for a step of the given saga. [FromContext] and
+// [BranchType] then describe the saga, so that the step and its compensation see the same XID. The SDK calls
+// WithinSaga. It returns ctx if saga is empty.
+func WithinSaga(ctx context.Context, saga string) context.Context {
+	if saga == "" {
+		return ctx
+	}
+	c := valueFrom(ctx)
+	c.saga = saga
+	return withValue(ctx, c)
+}
+
+// EnclosingSaga returns the XID that was passed to [WithinSaga], or "".
+func EnclosingSaga(ctx context.Context) string { return valueFrom(ctx).saga }
+
+// Active returns the XID of the transaction in which work with ctx registers its branches. It differs from
+// [FromContext] only inside a Run in a saga's step, where it is the XID of that Run's own transaction.
+func Active(ctx context.Context) string { return valueFrom(ctx).xid }
+
+// ActiveType is like [BranchType], for the transaction that [Active] returns.
+func ActiveType(ctx context.Context) string {
 	c := valueFrom(ctx)
 	if c.xid != "" && c.branchType == "" {
 		return TypeAT

@@ -65,7 +65,7 @@ func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, erro
 		return ctx, errInSaga
 	}
 	step, ok := ctx.Value(compensatedKey{}).(context.Context)
-	if !ok || xid.FromContext(step) != b.XID {
+	if !ok || xid.Active(step) != b.XID {
 		return ctx, fmt.Errorf("%w; if that compensation exists, action.WithCompensation allows the call", errInSaga)
 	}
 	if err := cmp.Or(step.Err(), ctx.Err()); err != nil { // A step that has ended may already have been compensated.
@@ -80,7 +80,7 @@ func registerInSagaStep(ctx context.Context, b rm.Branch) (context.Context, erro
 // phase one. Inside a saga step, it registers nothing, and allows only compensable
 // calls under WithCompensation.
 func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
-	b := rm.Branch{XID: xid.FromContext(ctx), Type: kind, ResourceID: env.Action}
+	b := rm.Branch{XID: xid.Active(ctx), Type: kind, ResourceID: env.Action}
 	if b.XID == "" {
 		return ctx, ErrNoTransaction
 	}
@@ -89,7 +89,7 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 		return ctx, err
 	}
 	b.ApplicationData = data
-	if xid.BranchType(ctx) == xid.TypeSaga {
+	if xid.ActiveType(ctx) == xid.TypeSaga {
 		return registerInSagaStep(ctx, b)
 	}
 	// The scope counts the branches of the current handler or transaction function,

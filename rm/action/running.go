@@ -79,7 +79,7 @@ func (r *Running) End(b rm.Branch) {
 // in progress. If this process began the global transaction of ctx, the commit waits for the call to return. If the
 // call fails while the commit is waiting, the transaction rolls back instead.
 func Track(ctx context.Context, name string, phaseOne func() error) error {
-	op, err := inflight.ScopeOf(ctx).StartWrite(xid.FromContext(ctx), "action "+name)
+	op, err := inflight.ScopeOf(ctx).StartWrite(xid.Active(ctx), "action "+name)
 	if err != nil {
 		return fmt.Errorf("%w: %w", rm.ErrNotActive, err)
 	}

@@ -118,7 +118,7 @@ func (h *Handle[T]) Try(ctx context.Context, arg T) error {
 //
 // The error wraps ErrNoTransaction or the error of the action's Try.
 func (h *Handle[T]) TryIn(ctx context.Context, branchID int64, arg T) error {
-	branch := rm.Branch{XID: xid.FromContext(ctx), ID: branchID, Type: protocol.TypeTCC, ResourceID: h.action.Name}
+	branch := rm.Branch{XID: xid.Active(ctx), ID: branchID, Type: protocol.TypeTCC, ResourceID: h.action.Name}
 	if branch.XID == "" {
 		return fmt.Errorf("try of TCC action %q: %w", h.action.Name, ErrNoTransaction)
 	}
@@ -139,7 +139,7 @@ func (h *Handle[T]) try(ctx context.Context, arg T, enlist func() (context.Conte
 		}
 		return h.running.Run(ctx, func(ctx context.Context) error { return h.action.Try(ctx, arg) })
 	}
-	err := action.Track(ctx, h.action.Name, func() error { return h.tries.run(xid.FromContext(ctx), enlist, try) })
+	err := action.Track(ctx, h.action.Name, func() error { return h.tries.run(xid.Active(ctx), enlist, try) })
 	if err != nil {
 		return fmt.Errorf("try of TCC action %q: %w", h.action.Name, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -213,7 +214,7 @@ func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*mac
 
 // callHandler gives one signal to the handler, and then marks it as skipped, so that it is neither handled nor listed again.
 func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row) error {
-	callCtx, cancel := context.WithTimeout(xid.NewContext(ctx, ""), e.InvokeTimeout) // explicitly outside of any global transaction
+	callCtx, cancel := context.WithTimeout(xid.NewContext(sqlctx.Callback(ctx), ""), e.InvokeTimeout) // explicitly outside of any global transaction
 	defer cancel()
 	result := make(chan error)
 	driver.Go(result, driver.ErrBrokeOff, func() error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -27,6 +28,7 @@ const namePrefix = "$Saga_"
 // logged is true if the saga will be written to the log. Only a logged saga becomes a global transaction, and its id is
 // then the XID.
 func (d *Driver) Begin(ctx context.Context, name string, logged bool, timeout time.Duration) (id string, runCtx context.Context, err error) {
+	d.warnIfInTransaction(ctx, name)
 	id = sagalog.NewID(time.Now())
 	if d.Coordinator != nil && logged {
 		id, err = d.Coordinator.Begin(ctx, namePrefix+name, timeout)
@@ -43,6 +45,19 @@ func (d *Driver) Begin(ctx context.Context, name string, logged bool, timeout ti
 	defer d.mu.Unlock()
 	d.running[id].unlogged = !logged
 	return id, runCtx, nil
+}
+
+// warnIfInTransaction warns, once for each name, of a saga that starts in a transaction that may still roll back.
+func (d *Driver) warnIfInTransaction(ctx context.Context, name string) {
+	if xid.ActiveType(ctx) != xid.TypeAT {
+		return
+	}
+	if _, warned := d.warnedStarts.LoadOrStore(name, true); warned {
+		return
+	}
+	d.Logger.WarnContext(ctx, "saga: a saga was started inside a global transaction, whose rollback does not compensate it",
+		"name", name, "xid", xid.Active(ctx),
+		"remedy", "put a message into the outbox, and start the saga from its handler; or pass the context of tm.Suspend if the saga is independent")
 }
 
 // rootID returns the id of the saga that an instance belongs to, which is the XID under a coordinator. For a top-level

@@ -26,6 +26,8 @@ type Driver struct {
 	Config
 	// settlingEnabled is true if the safeguard SettledSagas of preset 2 is on. See Config.Preset.
 	settlingEnabled bool
+	// warnedStarts is the set of names for which warnIfInTransaction has logged.
+	warnedStarts sync.Map
 	// rowCounter is the counter that makes the ids from RowID unique.
 	rowCounter atomic.Uint64
 	// needsRescan is set when this node may own sagas that are not running, for example after an error of the log. The

@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/action"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -49,7 +50,7 @@ func (t Transaction) Guard(ctx context.Context, c Call, description string, run 
 		ctx = t.Compensated(ctx)
 	}
 	c.XID = t.XID
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, callKey{}, c), t.InvokeTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(sqlctx.Callback(ctx), callKey{}, c), t.InvokeTimeout)
 	defer cancel()
 	if t.XID != "" {
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)

@@ -40,7 +40,7 @@ const trailerKey = http.TrailerPrefix + carry.KeyReceipt
 func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next http.HandlerFunc) {
 	w := &writer{base: base, in: in, scope: inflight.ScopeOf(r.Context()), isHead: r.Method == http.MethodHead}
 	w.unsafeHTTP10 = !r.ProtoAtLeast(1, 1) && !IsSafe(r.Method)
-	w.receiptPrefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
+	w.receiptPrefix = fmt.Sprint(xid.ID(xid.Active(r.Context())), " ")
 	r = w.watchForwarding(r)
 	in.Watch(r.Context(), time.Time{})
 
@@ -187,12 +187,12 @@ func (w *writer) checkAccepted(r *http.Request) {
 	}
 	// The check applies only to the branch type AT. With other types, writes do not register branches, so the scope
 	// looks idle even if the handler has written.
-	if xid.BranchType(ctx) != xid.TypeAT {
+	if xid.ActiveType(ctx) != xid.TypeAT {
 		return
 	}
 
 	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
-	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.FromContext(ctx), Cause: cause, Call: r.Method + " " + r.URL.Path})
+	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.Active(ctx), Cause: cause, Call: r.Method + " " + r.URL.Path})
 	if w.scope.Checked() {
 		w.scope.Fail(errors.New(cause + "; " + ext.HazardEarlyReply.Remedy()))
 	}

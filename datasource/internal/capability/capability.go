@@ -29,6 +29,7 @@ type Set struct {
 	DecisionChecker DecisionChecker
 	// reservations reports the state of the coordinator's lock queue; see the method Reservations.
 	reservations interface{ Reservations() (bool, bool) }
+	connection   interface{ Connected() bool }
 
 	// Missing names the interfaces of package rm that the coordinator lacks.
 	Missing []string
@@ -72,6 +73,7 @@ func Of(c rm.Coordinator) (s Set) {
 	recordIfMissing("LockSharer", find(c, &s.Sharer))
 	recordIfMissing("TableChecker", find(c, &s.TableChecker))
 	find(c, &s.Closer)
+	find(c, &s.connection)
 	find(c, &s.reservations)
 	find(c, &s.ReadTracker)
 	if !find(c, &s.DecisionChecker) {
@@ -112,3 +114,6 @@ func (s *Set) Reservations() (supported, bypassed bool) {
 	}
 	return s.Reserver != nil, false
 }
+
+// Disconnected reports whether the client is known to have no connection to a coordinator.
+func (s *Set) Disconnected() bool { return s.connection != nil && !s.connection.Connected() }

@@ -69,6 +69,16 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, valueText func(sqlparse.V
 	return ""
 }
 
+// OnlyMoves reports whether a statement only adds to or subtracts from counters, and sets timestamps. The rollback of
+// another transaction's debit keeps such a change.
+func OnlyMoves(t *schema.Table, st *sqlparse.Statement) bool {
+	moves := func(column string) bool {
+		return isCounter(t, column) && slices.ContainsFunc(st.Deltas, func(d sqlparse.Delta) bool { return strings.EqualFold(d.Column, column) })
+	}
+	assignsOther := func(column string) bool { return !moves(column) && !IsTimestamp(t, column) }
+	return t.Unshared == "" && slices.ContainsFunc(st.Set, moves) && !slices.ContainsFunc(st.Set, assignsOther)
+}
+
 // signedAmount returns the amount that d adds to its column, which is negative if d lowers the column.
 func signedAmount(d sqlparse.Delta, valueText func(sqlparse.Value) string) (float64, error) {
 	amount, err := strconv.ParseFloat(valueText(d.Amount), 64)

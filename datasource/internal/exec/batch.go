@@ -5,6 +5,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // ExecuteBatch runs a batch atomically, and buffers the result rows. The scope must
@@ -16,6 +17,10 @@ import (
 func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (results []Result, err error) {
 	for i := range batch {
 		batch[i].Parsed, err = c.Parse(ctx, batch[i].SQL)
+		if scope.Tolerant && c.isObstacle(err) { // Enter has warned of this statement.
+			batch[i].Parsed = &sqlparse.Statement{Kind: sqlparse.Local}
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -52,7 +52,7 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		return t.conn.markDeadlock(t.commitBranch(ctx))
 	case changed, t.journal.Unimaged:
 		// Outside of a global transaction no branch is registered, but the changed rows must be free of global locks.
-		if err := t.locks.AwaitFree(ctx, lockkey.Exclusive(t.journal.Locks.String())); err != nil {
+		if err := t.checkLocks(ctx); err != nil {
 			return t.abort(fmt.Errorf("check the global locks before the local COMMIT: %w", err))
 		}
 	}
@@ -64,6 +64,21 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		return t.abort(wrap.NotRepeatable(err))
 	}
 	return nil
+}
+
+// checkLocks returns an error if another global transaction holds a row that this locks-only transaction has changed.
+func (t *Tx) checkLocks(ctx context.Context) error {
+	scope := t.state.Scope()
+	if scope.Tolerant && t.conn.source.Optional.Disconnected() {
+		t.conn.reportBypass(ctx, scope, "COMMIT", rm.ErrUnavailable)
+		return nil
+	}
+	err := t.locks.AwaitChangedFree(ctx)
+	if scope.Tolerant && errors.Is(err, rm.ErrUnavailable) && ctx.Err() == nil {
+		t.conn.reportBypass(ctx, scope, "COMMIT", err)
+		return nil
+	}
+	return err
 }
 
 // commitBranch registers the transaction as a branch, writes its undo record and commits. If the commit is known to

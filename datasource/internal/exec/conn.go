@@ -36,6 +36,10 @@ type Conn struct {
 	// broken is true if the connection should be closed, because a ROLLBACK has failed or its server turned out to be a
 	// replica.
 	broken bool
+	// manual says how the application's own statements have taken control of transactions on this connection.
+	manual manualControl
+	// lastWrite is the result of the latest statement if that was a write in a tolerant scope, and otherwise nil.
+	lastWrite session.Summary
 }
 
 // NewConn returns the Conn that runs statements on a new driver connection.
@@ -56,6 +60,13 @@ func (c *Conn) noteText(query string) {
 func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 	c.noteText(query)
 	scope, err := c.scopeForText(ctx, query)
+	if scope.Tolerant {
+		scope, err = c.enterTolerant(ctx, scope, query)
+	}
+	if !scope.Protected() {
+		c.lastWrite = nil
+		c.followManualControl(query)
+	}
 	if c.tx != nil {
 		c.tx.joinable = false // if the transaction joined later, no image would cover this statement
 		if !scope.Protected() {
@@ -78,7 +89,11 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 	if err := c.session.Flush(ctx); err != nil { // poolers keep a prepared statement only after BEGIN
 		return nil, err
 	}
-	return c.Parse(ctx, query)
+	st, err := c.Parse(ctx, query)
+	if scope.Tolerant && c.isObstacle(err) {
+		return nil, nil
+	}
+	return st, err
 }
 
 // Execute runs a request in a protected scope. The request's text may contain several statements.
@@ -117,9 +132,15 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 // buffered.
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch session.Fetch) (result Result, err error) {
 	c.session.ServesWrite = plan.Writes(r.Parsed)
+	if scope.Tolerant {
+		r = c.inlineRowCount(scope, r)
+	}
 	call, calls, err := c.prepareCall(ctx, scope, r)
-	if err == nil {
-		call.Fetch = fetch
+	call.Fetch = fetch
+	switch {
+	case scope.Tolerant:
+		result, err = c.dispatchTolerant(ctx, scope, call, calls.Unproven, err)
+	case err == nil:
 		result, err = c.dispatch(ctx, scope, call, calls.Unproven)
 	}
 
@@ -239,7 +260,11 @@ func (c *Conn) Lend(ctx context.Context, work func() error) error {
 	if err != nil {
 		return err
 	}
-	if scope.XID != "" {
+	if scope.Tolerant {
+		if err := c.Bypass(ctx, scope, "work on the driver's own connection"); err != nil {
+			return err
+		}
+	} else if scope.XID != "" {
 		return c.decorateError(ctx, "", sqlparse.Refuse(
 			"work on the driver's own connection inside of the global transaction "+scope.XID+", which a rollback would not undo",
 			"do it outside of that, with a context that does not carry it"))

@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // A scope says how AT treats a statement. With an XID, the statement belongs to that
@@ -18,18 +19,27 @@ import (
 // must be respected, and otherwise the unprotected zero Scope.
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
-		return Scope{XID: x, Caller: inflight.ScopeOf(ctx), Timeout: inflight.CallerTimeoutOf(ctx)}
+		return Scope{XID: x, Caller: inflight.ScopeOf(ctx), Tolerant: xid.EnclosingSaga(ctx) != "", Timeout: inflight.CallerTimeoutOf(ctx)}
 	}
 	respect, set := sqlctx.GlobalLocks(ctx)
 	if respect || (!set && s.GlobalLocks) { // the context overrides the data source's setting
 		return Scope{LocksOnly: true, Timeout: inflight.CallerTimeoutOf(ctx)}
 	}
+	if set || !s.ChecksCallbacks || sqlctx.IsBookkeeping(ctx) {
+		return Scope{}
+	}
+	if xid.Owner(ctx) != "" || sqlctx.IsCallback(ctx) {
+		return Scope{LocksOnly: true, Tolerant: true, Timeout: inflight.CallerTimeoutOf(ctx)}
+	}
 	return Scope{}
 }
 
 // Protects reports whether work that begins with ctx must go through the executor, because it belongs to a global
-// transaction or must respect global locks.
-func (s *Source) Protects(ctx context.Context) bool { return s.scope(ctx).Protected() }
+// transaction or must respect global locks. It is false in a tolerant scope, where work may bypass the executor.
+func (s *Source) Protects(ctx context.Context) bool {
+	scope := s.scope(ctx)
+	return scope.Protected() && !scope.Tolerant
+}
 
 // scope returns the scope for a statement with the context ctx. An open local transaction determines the scope, and it
 // is an error if ctx contradicts it. The exception is that ctx may turn off global locks for one statement of a
@@ -52,7 +62,7 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	return c.tx.state.Scope(), nil
 }
 
-// scopeForText returns the scope for one SQL text. It differs from scope in two ways.
+// scopeForText returns the scope for one SQL text. It differs from scope in three ways.
 //
 // First, a local transaction that has run nothing yet may still join the scope of ctx.
 //
@@ -60,9 +70,11 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 // of a global transaction needs no protection. The exception is DDL that would
 // implicitly commit an open local transaction, as on MySQL. It stays protected,
 // because that commit would skip the check of the transaction's global locks.
+//
+// Third, a tolerant scope is returned as it is, for Enter to narrow down.
 func (c *Conn) scopeForText(ctx context.Context, query string) (Scope, error) {
 	respect, _ := sqlctx.GlobalLocks(ctx)
-	if c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
+	if c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect || c.source.scope(ctx).Callback()) {
 		if err := c.tx.join(ctx); err != nil {
 			return Scope{}, err
 		}
@@ -72,7 +84,7 @@ func (c *Conn) scopeForText(ctx context.Context, query string) (Scope, error) {
 	// After an error, scope is the zero value, so this block is skipped. IsPlain
 	// cheaply recognizes a single SELECT, INSERT, UPDATE or DELETE, which spares
 	// most texts the slower IsDDL.
-	if scope.LocksOnly && !IsPlain(c.dialect.ID(), query) {
+	if scope.LocksOnly && !scope.Tolerant && !IsPlain(c.dialect.ID(), query) {
 		ddlWouldCommit := c.tx != nil && !c.caps.TransactionalDDL
 		if !ddlWouldCommit && c.session.IsDDL(query) {
 			return Scope{}, nil

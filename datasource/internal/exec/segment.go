@@ -29,7 +29,7 @@ import (
 // caused it.
 func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Result, unbatchedCount int, _ error) {
 	batcher, ok := t.conn.session.Driver.(Batcher)
-	if !ok || !t.conn.source.Pipelining || len(batch) == 1 || t.state.Failed() {
+	if !ok || !t.conn.source.Pipelining || len(batch) == 1 || t.state.Failed() || t.state.Scope().Tolerant {
 		return nil, 1, nil
 	}
 	t.locks.StartStatement(nil)

@@ -37,6 +37,10 @@ type Tx struct {
 	// joinable is true if the transaction began outside of any global transaction and has run nothing yet. The context
 	// of its first statement may then set its scope; see join.
 	joinable bool
+	// startsWithWrite is set if a tolerant transaction's first statement needs protection; see locksDatabase.
+	startsWithWrite bool
+	// tolerantSavepoints counts the savepoints that tryProtected has set.
+	tolerantSavepoints int
 
 	// driverTx is the current database transaction.
 	driverTx DriverTx
@@ -161,6 +165,9 @@ func (t *Tx) canDeferBegin() bool {
 
 // locksDatabase reports whether the transaction takes the write lock of the whole database when it begins.
 func (t *Tx) locksDatabase() bool {
+	if t.state.Scope().Callback() && !t.state.Implicit() && !t.startsWithWrite {
+		return false // It may only read, while its step writes on another connection.
+	}
 	return !t.conn.caps.RowLocks && t.state.Scope().Protected() && !t.driverOptions().ReadOnly
 }
 

@@ -9,12 +9,15 @@ import (
 // Debit reports whether the statement is a debit: an UPDATE that only moves declared
 // counter columns by an amount, as in SET stock = stock - 1 (see package counter). A
 // debit may take shared global locks, so that several transactions can change the
-// row at once. LocksOnly work, which is outside of global transactions, never counts
-// as a debit.
+// row at once. LocksOnly work, which is outside of global transactions, counts as a debit
+// only in a Callback. AT never undoes such work, so it may move counters in both directions.
 //
 // If the statement uses a table with counters but is not a debit, fallback gives the reason.
 func (p Plan) Debit() (ok bool, fallback string) {
 	for _, t := range p.Targets {
+		if p.Callback && !p.isIndirect(t) && counter.OnlyMoves(t.Table, t.Statement) {
+			return true, ""
+		}
 		if len(t.Table.Counters) == 0 || p.LocksOnly {
 			continue
 		}

@@ -94,6 +94,8 @@ type Input struct {
 	Relations Relations
 	// LocksOnly marks work outside of a global transaction that respects global locks, but is never undone.
 	LocksOnly bool
+	// Callback marks the LocksOnly work of a saga step or a TCC function.
+	Callback bool
 }
 
 // Plan holds the strategy that was chosen for a statement, and the parameters that the strategy needs.
@@ -178,7 +180,13 @@ func New(in Input) (p Plan, err error) {
 	}
 
 	for _, t := range p.Targets {
-		if err := in.checkWrite(t); err != nil {
+		err := in.checkWrite(t)
+		if err != nil && in.Callback && st.Wrapped == nil && st.Before.SQL == "" { // Its rows can still be checked.
+			p.Targets = keyed
+			p.Strategy = CheckThenRun
+			return p, nil
+		}
+		if err != nil {
 			return p, err
 		}
 	}

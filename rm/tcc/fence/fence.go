@@ -14,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/placeholder"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -268,7 +269,7 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 func (f *Fence) finishBranch(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.Tx) error) (found bool, err error) {
 	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
 		where, key := f.recordCondition(b)
-		result, err := tx.ExecContext(ctx,
+		result, err := tx.ExecContext(sqlctx.Bookkeeping(ctx),
 			f.rebind("UPDATE "+f.table+" SET status = ?, gmt_modified = @ WHERE "+where+" AND status = ?"),
 			slices.Concat([]any{s, nowTimestamp()}, key, []any{tried})...)
 		if err != nil {
@@ -315,7 +316,7 @@ func (f *Fence) insert(ctx context.Context, tx *sql.Tx, b rm.Branch, s status) e
 		values += ", ?"
 		args = append(args, f.shardKey)
 	}
-	_, err := tx.ExecContext(ctx, f.rebind("INSERT INTO "+f.table+" ("+columns+") VALUES ("+values+")"), args...)
+	_, err := tx.ExecContext(sqlctx.Bookkeeping(ctx), f.rebind("INSERT INTO "+f.table+" ("+columns+") VALUES ("+values+")"), args...)
 	if err != nil {
 		return fmt.Errorf("insert of the fence record: %w", withMissingTableAdvice(err))
 	}
@@ -371,7 +372,7 @@ func (f *Fence) inTx(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error
 	if strings.HasPrefix(b.XID, stepPrefix) { // a saga step's record has no real XID: the saga's global transaction, if any, is in ctx
 		owner = xid.Owner(ctx)
 	}
-	tx, err := f.begin(xid.Settling(ctx, owner))
+	tx, err := f.begin(xid.Settling(sqlctx.Callback(ctx), owner))
 	if err != nil {
 		return fmt.Errorf("begin a local transaction: %w", err)
 	}

@@ -43,6 +43,8 @@ type Source struct {
 	// LockReads protects queries from values that may still be rolled back.
 	// BareDeadlockErrors returns the driver's deadlock errors unwrapped.
 	GlobalLocks, LockReads, BareDeadlockErrors bool
+	// ChecksCallbacks makes saga steps and TCC functions respect global locks, even without GlobalLocks.
+	ChecksCallbacks bool
 	// PresetReads is true if LockReads was turned on by a preset (a numbered set of
 	// recommended safety checks) and not by the user. A query that cannot be protected
 	// must then still run, so that correct programs keep working.

@@ -80,6 +80,8 @@ func (r *Recorder) Record(table *schema.Table, before, after image.Image) error 
 		lockErr := j.Locks.AddKeyless(table, after, r.xid)
 		restoreErr := source.UndoLog.CheckRestorable(table, after)
 		err = cmp.Or(lockErr, restoreErr)
+	case r.Debit != NoDebit && r.xid == "": // The change is never undone, so its direction does not matter.
+		err = j.lockDebit(table, after, r.Debit)
 	case r.Debit != NoDebit && kind == sqlparse.Update && counter.Mark(table, &entry): // Mark turns the entry into a debit
 		err = j.lockDebit(table, after, r.Debit)
 	default:

@@ -107,6 +107,18 @@ func (l *Locker) report(ctx context.Context, branchID int64, status protocol.Bra
 	}
 }
 
+// AwaitChangedFree is like AwaitFree, for the rows in the journal. Other transactions may hold shared locks on the rows
+// of which this transaction has only moved counters.
+func (l *Locker) AwaitChangedFree(ctx context.Context) error {
+	keys := l.journal.Keys()
+	// A lock query has no shared mode, but a reservation does.
+	canReserve, _ := l.source.Optional.Reservations()
+	if canReserve && l.journal.HasSharedLocks() && l.sendReservation(ctx, keys, l.newReservation(keys, 0)) == nil {
+		return nil
+	}
+	return l.AwaitFree(ctx, lockkey.Exclusive(keys.String()))
+}
+
 // AwaitFree checks that no other global transaction holds any of the rows, without locking them. It may wait briefly
 // (see askUnderLock), and returns a lock conflict if a row is still held.
 func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {

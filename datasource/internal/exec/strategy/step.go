@@ -101,6 +101,7 @@ func NewStep(env Env, call Call) *Step {
 			Statement: call.Request.Parsed,
 			Args:      call.Args,
 			LocksOnly: scope.LocksOnly,
+			Callback:  scope.Callback(),
 		}},
 		Env:        env,
 		Request:    call.Request,

@@ -19,12 +19,18 @@ type Scope struct {
 	// register these rows between that check and the commit, because the branch would first have to change them, and
 	// they are locked in the database.
 	LocksOnly bool
+	// Tolerant marks the work of a saga step or a TCC function, which may use any SQL. A statement that AT cannot
+	// protect runs unprotected, with a warning, instead of being refused.
+	Tolerant bool
 	// Timeout limits how long protected work waits for global locks. It may be nil.
 	Timeout *inflight.CallerTimeout
 }
 
 // Protected reports whether statements must go through the executor.
 func (s Scope) Protected() bool { return s != Scope{} }
+
+// Callback reports whether the work respects global locks only because it is a saga step, a TCC function or the like.
+func (s Scope) Callback() bool { return s.LocksOnly && s.Tolerant }
 
 // Kind distinguishes the application's own transactions from the transactions that AT begins for autocommit calls.
 type Kind uint8

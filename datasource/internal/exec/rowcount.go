@@ -1,0 +1,40 @@
+package exec
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+var rowCountCall = regexp.MustCompile(`(?i)\b(row_count|changes)\s*\(\s*\)`)
+
+// asksAboutLastWrite reports whether st calls a function such as MySQL's ROW_COUNT, which would describe one of the
+// statements that AT has sent after c.lastWrite.
+func (c *Conn) asksAboutLastWrite(scope Scope, st *sqlparse.Statement) bool {
+	afterUndoRecord := c.tx == nil && !scope.LocksOnly
+	return c.lastWrite != nil && slices.ContainsFunc(st.Calls, func(call sqlparse.Call) bool {
+		return c.dialect.LastStatementFunction(strings.ToLower(call.Name), afterUndoRecord) != ""
+	})
+}
+
+// inlineRowCount replaces the calls that ask for the row count of c.lastWrite by their value. If that fails, it returns
+// r, which is then refused.
+func (c *Conn) inlineRowCount(scope Scope, r Request) Request {
+	if !c.asksAboutLastWrite(scope, r.Parsed) {
+		return r
+	}
+	count, err := c.lastWrite.RowsAffected()
+	if err != nil {
+		return r
+	}
+	inlined := r
+	inlined.SQL = rowCountCall.ReplaceAllString(r.SQL, strconv.FormatInt(count, 10))
+	inlined.Parsed, err = c.parseCached(inlined.SQL)
+	if err != nil {
+		return r
+	}
+	return inlined
+}

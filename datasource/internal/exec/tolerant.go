@@ -1,0 +1,211 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/redact"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// Programs choose sagas and TCC for work that AT cannot handle, such as stored procedures. So the scope of such work is
+// tolerant: AT protects each statement that it can, and lets the others bypass the protection with a warning. An
+// obstacle is the reason why a statement cannot be protected.
+
+var errManualControl = errors.New("a statement such as BEGIN or LOCK TABLES controls its transaction; use BeginTx")
+
+// enterTolerant returns scope if a text must go through the executor, and otherwise the unprotected scope.
+func (c *Conn) enterTolerant(ctx context.Context, scope Scope, query string) (Scope, error) {
+	if c.tx != nil && c.tx.state.Failed() { // The executor knows which statements may still run.
+		return scope, nil
+	}
+	if scope.LocksOnly && sqlctx.IsBookkeeping(ctx) {
+		return Scope{}, nil
+	}
+	needed, obstacle := c.needsExecutor(ctx, scope, query)
+	if needed {
+		return scope, c.lockDatabaseFirst()
+	}
+	if obstacle != nil && c.mayWrite(query) {
+		c.reportBypass(ctx, scope, c.summarize(query), obstacle)
+	}
+	return Scope{}, c.session.Flush(ctx)
+}
+
+// needsExecutor reports whether AT can protect a text, and has anything to do for it.
+func (c *Conn) needsExecutor(ctx context.Context, scope Scope, query string) (needed bool, obstacle error) {
+	if c.tx == nil && c.ManuallyControlled() {
+		return false, errManualControl
+	}
+	if scope.LocksOnly && c.source.Optional.Disconnected() {
+		return false, rm.ErrUnavailable
+	}
+	if err := c.readQuoteMode(ctx, query); err != nil {
+		return true, nil // Execute reports a failure of the connection.
+	}
+	texts := []string{query}
+	if !pipeline.IsSingle(query) {
+		texts, obstacle = sqlparse.Split(c.dialect.ID(), c.session.QuoteMode(), query)
+		if obstacle != nil {
+			return false, obstacle
+		}
+	}
+	for _, text := range texts {
+		st, err := c.parseCached(text)
+		switch {
+		case err != nil:
+			return false, err
+		case st.SetsSQLMode && len(texts) > 1:
+			return false, errors.New("its text also sets sql_mode")
+		case st.Savepoint.Verb != 0 && c.tx == nil:
+			return false, errManualControl
+		}
+		needed = needed || !scope.LocksOnly || plan.Protected(st) || st.Savepoint.Verb != 0 || c.asksAboutLastWrite(scope, st)
+	}
+	return needed, nil
+}
+
+// lockDatabaseFirst begins an unused SQLite transaction again, with the write lock. AT reads rows before it changes
+// them, and a transaction that has read cannot wait for that lock.
+func (c *Conn) lockDatabaseFirst() error {
+	t := c.tx
+	if t == nil || c.caps.RowLocks || t.locksDatabase() || !t.state.Restartable() {
+		return nil
+	}
+	t.startsWithWrite = true
+	return t.restart(noWait)
+}
+
+// dispatchTolerant is like dispatch, but runs the statement unprotected after an obstacle. err is the error of
+// prepareCall.
+func (c *Conn) dispatchTolerant(ctx context.Context, scope Scope, call strategy.Call, unproven, err error) (result Result, _ error) {
+	r := call.Request
+	if err != nil && c.asksAboutLastWrite(scope, r.Parsed) { // Its result would be wrong.
+		return result, err
+	}
+	c.lastWrite = nil
+	if err == nil {
+		result, err = c.tryProtected(ctx, scope, call, unproven)
+	}
+	if err == nil && plan.Writes(r.Parsed) {
+		c.lastWrite = result.Summary
+	}
+	if !c.tolerates(scope, err) || (c.tx != nil && c.tx.state.Failed()) {
+		return result, err
+	}
+
+	obstacle := err
+	result, err = c.session.Run(ctx, r.Command(call.Fetch))
+	if c.tx != nil {
+		c.tx.noteBypass()
+		c.tx.recordError(err, false /* changed */)
+	}
+	if err == nil && (plan.Writes(r.Parsed) || len(r.Parsed.Calls) > 0) {
+		c.reportBypass(ctx, scope, c.summarize(r.SQL), obstacle)
+	}
+	return result, err
+}
+
+// tryProtected calls dispatch. Some obstacles show only after the statement has run, and make its transaction fail.
+// tryProtected then undoes the statement, so that it can run again.
+func (c *Conn) tryProtected(ctx context.Context, scope Scope, call strategy.Call, unproven error) (Result, error) {
+	t := c.tx
+	if t == nil || t.state.Failed() || !plan.Writes(call.Request.Parsed) {
+		return c.dispatch(ctx, scope, call, unproven)
+	}
+	if t.state.Restartable() {
+		result, err := c.dispatch(ctx, scope, call, unproven)
+		if c.tolerates(scope, err) && t.state.Failed() {
+			_ = t.restart(noWait) // After an error, the transaction stays failed.
+		}
+		return result, err
+	}
+	if c.caps.ErrorAborts && t.tolerantSavepoints >= attempt.MaxSubtransactions {
+		return c.dispatch(ctx, scope, call, unproven)
+	}
+
+	t.tolerantSavepoints++
+	checkpoint, err := t.newAttempt().Mark(ctx, "qiao_tolerant")
+	if err != nil {
+		t.recordError(err, false /* changed */)
+		return Result{}, err
+	}
+	call.Fetch = session.Buffer // The connection must be free for the release of the savepoint.
+	result, err := c.dispatch(ctx, scope, call, unproven)
+	if err == nil {
+		err = checkpoint.Release(ctx)
+		t.recordError(err, true /* changed */)
+		return result, err
+	}
+	if c.tolerates(scope, err) {
+		_ = t.state.Reset(checkpoint.Discard(ctx)) // After an error, the transaction stays failed.
+	}
+	return result, err
+}
+
+// tolerates reports whether a statement that has failed with err should run unprotected.
+func (c *Conn) tolerates(scope Scope, err error) bool {
+	return c.isObstacle(err) || (scope.LocksOnly && sqlerr.IsAny(err, rm.ErrUnavailable, sidepool.ErrUnavailable))
+}
+
+// isObstacle reports whether err may be due to the limits of AT, so that the plain driver may accept the statement.
+func (c *Conn) isObstacle(err error) bool {
+	if err == nil {
+		return false
+	}
+	return plan.IsRefusal(err) || c.dialect.Classify(err).Is(dialect.Denied) ||
+		sqlerr.IsAny(err, sqlparse.ErrSyntax, image.ErrUnlockable, image.ErrValue, journal.ErrRowsMoved)
+}
+
+// mayWrite judges by its keywords whether a text changes rows.
+func (c *Conn) mayWrite(query string) bool {
+	opaqueVerbs := []string{"CALL", "DO", "EXECUTE", "TRUNCATE"}
+	return sqlparse.Writes(c.dialect.ID(), query) || slices.Contains(opaqueVerbs, sqlparse.Verb(c.dialect.ID(), query))
+}
+
+// summarize returns the first words of a text's statements, as in "CALL BUMP". They contain no values.
+func (c *Conn) summarize(query string) string {
+	verbs, _ := sqlparse.Verbs(c.dialect.ID(), query) // The warning's reason describes a text that cannot be scanned.
+	tables, _ := sqlparse.WrittenTables(c.dialect.ID(), query)
+	return protocol.Truncate(strings.Join(slices.Concat(verbs, tables), "; "), maxLoggedQuery)
+}
+
+// Bypass must be called before an adapter passes work of a tolerant scope straight to the driver.
+func (c *Conn) Bypass(ctx context.Context, scope Scope, work string) error {
+	c.reportBypass(ctx, scope, work, sqlparse.ErrUnsupported)
+	return c.session.Flush(ctx)
+}
+
+// reportBypass warns once of an unprotected write, and tells its global transaction, if it has one.
+func (c *Conn) reportBypass(ctx context.Context, scope Scope, statement string, obstacle error) {
+	scope.Caller.MarkIrreversible()
+	message := "a callback such as a saga step or TCC function writes without regard to global locks, and can block another transaction's rollback"
+	remedy := "pass a context of datasource.WithGlobalLocks to refuse such a write, or of datasource.WithoutGlobalLocks if no AT transaction changes its rows"
+	if !scope.LocksOnly {
+		message = "a Run in a saga step makes a write that its rollback cannot undo"
+		remedy = "undo it in the step's compensation, or use the propagation tm.RequiresNew to refuse such a write"
+	}
+	if c.source.warnedStatements.update(message+statement, true /* member */) {
+		return
+	}
+	if errors.Is(obstacle, sqlparse.ErrSyntax) {
+		obstacle = sqlparse.ErrSyntax // The parser's message may quote values.
+	}
+	c.source.Warnings.WarnContext(ctx, message, "statement", statement, "reason", redact.Error(obstacle), "remedy", remedy,
+		"resource", protocol.HideCredentials(c.source.ResourceID))
+}

@@ -1,0 +1,349 @@
+package qiao_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao"
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/datasource"
+	qiaopgx "github.com/qiao-tx/qiao/datasource/pgx"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// This file tests that protecting steps and TCC functions does not break the programs that need no protection.
+
+func TestStepsAndActionsRunAnySQL(t *testing.T) {
+	type sqlCase struct {
+		name, text string // text adds 10 to the sum of the table other
+		schema     []string
+	}
+	keyed := func(more ...string) []string {
+		return append([]string{"CREATE TABLE other (id INT PRIMARY KEY, n INT)"}, more...)
+	}
+	const update = "UPDATE other SET n = n + 10"
+	common := []sqlCase{
+		{"keyless table", update, []string{"CREATE TABLE other (id INT, n INT)"}},
+		{"changed key", update + ", id = id + 1", keyed()},
+	}
+	const movingUpsert = "INSERT INTO other SELECT max(id), 0 FROM other WHERE true ON CONFLICT (id) DO UPDATE SET id = excluded.id + 1, n = other.n + 10"
+	special := map[string][]sqlCase{
+		"sqlite": {
+			{"script", "CREATE TABLE IF NOT EXISTS extra (n INT); " + update, keyed()},
+			{"upsert", movingUpsert, keyed()},
+		},
+		"mysql": {
+			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() " + update)},
+			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS INT DETERMINISTIC BEGIN " + update + "; RETURN 1; END")},
+			{"MyISAM", update, keyed("ALTER TABLE other ENGINE = MyISAM")},
+			{"upsert", "INSERT INTO other (id, n) VALUES (FLOOR(RAND() * 1e9), 0) ON DUPLICATE KEY UPDATE id = VALUES(id), n = n + 10",
+				keyed("ALTER TABLE other ADD u INT NOT NULL DEFAULT 1 UNIQUE")},
+		},
+		"pgx": {
+			{"procedure", "CALL bump()", keyed("CREATE PROCEDURE bump() LANGUAGE sql AS '" + update + "'")},
+			{"function", "SELECT bumped()", keyed("CREATE FUNCTION bumped() RETURNS void LANGUAGE sql AS '" + update + "'")},
+			{"upsert", movingUpsert, keyed()},
+		},
+	}
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, qiao.DBConfig{Driver: driver, DSN: dsn, LocalTables: "other"})
+		for _, c := range append(special[driver], common...) {
+			t.Run(c.name, func(t *testing.T) {
+				w.setUp(t, "DROP TABLE IF EXISTS other")
+				w.setUp(t, c.schema...)
+				w.setUp(t, "INSERT INTO other (id, n) VALUES (1, 0)")
+				row := w.newRow(t)
+				unusual := statement(c.text)
+				prepared := func(ctx context.Context, _ outbox.Execer) error {
+					s, err := w.db.PrepareContext(ctx, c.text)
+					if err != nil {
+						return err
+					}
+					_, err = s.ExecContext(ctx)
+					return errors.Join(err, s.Close())
+				}
+				allStyles := sequence(unusual, prepared, w.localTx(unusual, add(row, 1), unusual))
+				require.NoError(t, w.inStep(t, allStyles))
+				require.NoError(t, w.inStep(t, w.run(allStyles)))
+				require.NoError(t, w.runToEnd(t, w.try(w.action(true, unusual, unusual, nothing)))(t.Context(), w.db))
+				assert.Equal(t, 100, w.number(t, "SELECT sum(n) FROM other"))
+				assert.Equal(t, 2, w.balance(t, row))
+			})
+		}
+	})
+}
+
+func TestAStepRunsAStatementThatIsRefusedAfterItHasRun(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		table := `"a:b"` // Lock keys cannot hold this name.
+		if driver == "mysql" {
+			table = "`a:b`"
+		}
+		w.setUp(t, "CREATE TABLE "+table+" (id INT PRIMARY KEY, n INT)", "INSERT INTO "+table+" VALUES (1, 0)")
+		update := statement("UPDATE " + table + " SET n = n + 1")
+		require.NoError(t, w.inStep(t, sequence(update, w.localTx(update, update))))
+		assert.Equal(t, 3, w.number(t, "SELECT n FROM %s", table))
+	})
+}
+
+func TestStepsControlTheirConnections(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		onOneConn := func(parts ...work) work {
+			return func(ctx context.Context, _ outbox.Execer) error {
+				conn, err := w.db.Conn(ctx)
+				if err != nil {
+					return err
+				}
+				return errors.Join(sequence(parts...)(ctx, conn), conn.Close())
+			}
+		}
+		byText := sequence(statement("BEGIN"), add(row, 1), statement("ROLLBACK"))
+		require.NoError(t, w.inStep(t, onOneConn(byText)))
+		require.NoError(t, w.inStep(t, w.run(onOneConn(byText))))
+		require.NoError(t, w.inStep(t, w.localTx(statement("SAVEPOINT s"), add(row, 1), statement("ROLLBACK TO SAVEPOINT s"))))
+		assert.Zero(t, w.balance(t, row))
+
+		onPool := func(ctx context.Context, _ outbox.Execer) error { return add(row, 1)(ctx, w.db) }
+		require.NoError(t, w.inStep(t, w.localTx(statement("SELECT 1"), onPool)), "a transaction that only reads takes no write lock")
+
+		if query := map[string]string{"mysql": "SELECT ROW_COUNT()", "sqlite": "SELECT changes()"}[driver]; query != "" {
+			var count int
+			counted := w.localTx(add(row, 1), add(row, 1), func(ctx context.Context, tx outbox.Execer) error {
+				return tx.(*sql.Tx).QueryRowContext(ctx, query).Scan(&count)
+			})
+			for _, body := range []work{counted, w.run(counted)} {
+				require.NoError(t, w.inStep(t, body))
+				assert.Equal(t, 1, count)
+			}
+		}
+
+		defer w.hold(t, add(row, 1))()
+		assert.ErrorIs(t, w.inStep(t, onOneConn(byText, add(row, 1))), qiao.ErrLockConflict, "the check resumes after ROLLBACK")
+		assert.ErrorIs(t, w.inStep(t, statement("UPDATE account SET id = id + 1000")), qiao.ErrLockConflict)
+		assert.ErrorIs(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error {
+			return w.localTx(func(_ context.Context, tx outbox.Execer) error { return add(row, 1)(ctx, tx) })(t.Context(), w.db)
+		}), qiao.ErrLockConflict, "a transaction that begins without the context")
+	})
+}
+
+func TestActionsChangeRowsOfTheirOwnTransaction(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		for end, want := range map[bool]int{false: 111, true: 0} {
+			row := w.newRow(t)
+			a := w.action(false, w.run(add(row, 10)), add(row, 100), w.remote(add(row, -10)))
+			err := w.runToEnd(t, add(row, 1), w.try(a), failIf(end))(t.Context(), w.db)
+			assert.Equal(t, end, err != nil, err)
+			assert.Equal(t, want, w.balance(t, row))
+		}
+	})
+}
+
+func TestStepsShareCounters(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		cfg := impatient(driver, dsn)
+		cfg.Counters = "account.n"
+		w := newWorld(t, cfg)
+		row := w.newRow(t)
+		debit := statement(fmt.Sprint("UPDATE account SET n = n - 1 WHERE id = ", row))
+		rollBack := w.hold(t, debit)
+		assert.NoError(t, w.inStep(t, sequence(debit, add(row, 10), w.localTx(debit, add(row, 10)))))
+		rollBack()
+		assert.Equal(t, 18, w.balance(t, row))
+
+		defer w.hold(t, statement("UPDATE account SET n = 5"))()
+		assert.ErrorIs(t, w.inStep(t, debit), qiao.ErrLockConflict)
+	})
+}
+
+func TestAStepWritesWhileTheCoordinatorIsDown(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	row := w.newRow(t)
+	stop := func(context.Context, outbox.Execer) error {
+		err := w.coordinator.Close()
+		assert.Eventually(t, func() bool { return !w.q.Connected() }, time.Minute, time.Millisecond)
+		return err
+	}
+	require.NoError(t, w.codeSaga(w.standalone, w.localTx(add(row, 1), stop), nothing, add(row, 1))(t.Context(), w.db))
+	assert.Equal(t, 2, w.balance(t, row))
+	assert.Contains(t, w.log.String(), "without regard to global locks")
+
+	inStep := xid.WithBranchType(xid.NewContext(t.Context(), xid.New(w.coordinator.Address, 1)), xid.TypeSaga)
+	ctx, cancel := context.WithTimeout(inStep, 50*time.Millisecond)
+	defer cancel()
+	require.ErrorContains(t, w.run(add(row, 1))(ctx, w.db), "begin global transaction", "Run refuses, because it could not roll back")
+	assert.Equal(t, 2, w.balance(t, row))
+}
+
+func TestStepsIgnoreGlobalLocksOnRequest(t *testing.T) {
+	cfg := impatient("sqlite", testenv.SQLite(t))
+	w := newWorld(t, cfg)
+	row := w.newRow(t)
+	defer w.hold(t, add(row, 1))()
+	harmless := sequence(add(row, 10), add(row, -10))
+	require.NoError(t, w.inStep(t, func(ctx context.Context, db outbox.Execer) error {
+		return harmless(datasource.WithoutGlobalLocks(ctx), db)
+	}))
+
+	noPreset, err := client.Open(t.Context(), client.Config{ApplicationID: "old", Addresses: []string{w.coordinator.Address}})
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, noPreset.Close(t.Context())) }()
+	db, err := datasource.Open(t.Context(), noPreset.RM(), cfg)
+	require.NoError(t, err)
+	defer db.Close()
+	require.NoError(t, w.inStep(t, func(ctx context.Context, _ outbox.Execer) error { return harmless(ctx, db) }))
+}
+
+func TestRunInAStep(t *testing.T) {
+	w := newWorld(t, impatient("sqlite", testenv.SQLite(t)))
+	t.Run("shows the XID of the saga", func(t *testing.T) {
+		var ofStep, ofRun, ofCallee, resumed string
+		row := w.newRow(t)
+		resume := func(ctx context.Context, db outbox.Execer) error {
+			outside, suspended := tm.Suspend(ctx)
+			inside, cancel := suspended.Resume(outside)
+			defer cancel()
+			return sequence(readXID(&resumed), add(row, 1), decline)(inside, db)
+		}
+		require.ErrorIs(t, w.inStep(t, sequence(readXID(&ofStep), w.run(readXID(&ofRun), w.remote(readXID(&ofCallee)), resume))), errDeclined)
+		assert.Equal(t, []string{ofStep, ofStep, ofStep}, []string{ofRun, ofCallee, resumed})
+		assert.Zero(t, w.balance(t, row))
+	})
+	t.Run("uses the fence", func(t *testing.T) {
+		row := w.newRow(t)
+		fenced := func(ctx context.Context, _ outbox.Execer) error {
+			return w.fence.Step(ctx, "key", "add", func(ctx context.Context, tx *sql.Tx) error { return add(row, 10)(ctx, tx) })
+		}
+		require.NoError(t, w.inStep(t, w.run(add(row, 1), fenced, fenced)))
+		assert.Equal(t, 11, w.balance(t, row))
+	})
+	t.Run("has the time of the step", func(t *testing.T) {
+		var deadline time.Time
+		require.NoError(t, w.inStep(t, w.run(func(ctx context.Context, _ outbox.Execer) error {
+			deadline, _ = ctx.Deadline()
+			return nil
+		})))
+		assert.Greater(t, time.Until(deadline), time.Minute)
+	})
+	t.Run("reports a write that it cannot undo", func(t *testing.T) {
+		rekey := statement(fmt.Sprint("UPDATE account SET id = -id WHERE id = ", w.newRow(t)))
+		err := w.inStep(t, w.run(rekey, decline))
+		assert.ErrorIs(t, err, errDeclined)
+		assert.ErrorIs(t, err, tm.ErrHeuristic)
+		assert.NotErrorIs(t, w.inStep(t, w.run(statement("UPDATE missing SET n = 1"))), tm.ErrHeuristic)
+	})
+	for propagation, kept := range map[tm.Propagation]int{
+		tm.Required: 0, tm.RequiresNew: 0, tm.Nested: 0, tm.Mandatory: 0, tm.Never: 0, tm.Supports: 1, tm.NotSupported: 1,
+	} {
+		t.Run(propagation.String(), func(t *testing.T) {
+			if propagation == tm.Nested { // Its request to roll the saga back waits some seconds for the step.
+				testenv.Integration(t)
+			}
+			row := w.newRow(t)
+			failing := func(ctx context.Context, db outbox.Execer) error {
+				return w.q.RunWith(ctx, qiao.Options{Propagation: propagation}, func(ctx context.Context) error {
+					return sequence(add(row, 1), decline)(ctx, db)
+				})
+			}
+			require.Error(t, w.inStep(t, failing))
+			rollBack := w.hold(t, add(row, 10))
+			require.Error(t, w.inStep(t, failing))
+			rollBack()
+			assert.Equal(t, kept, w.balance(t, row))
+		})
+	}
+}
+
+func TestRunInAStepUnderXA(t *testing.T) {
+	w := newWorld(t, qiao.DBConfig{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA})
+	row := w.newRow(t)
+	require.NoError(t, w.inStep(t, sequence(w.run(w.localTx(add(row, 1), add(row, 1))), add(row, 1))))
+	require.ErrorIs(t, w.inStep(t, w.run(add(row, 10), decline)), errDeclined)
+	require.ErrorContains(t, w.inStep(t, w.run(add(row, 10), add(row, 10))), "change a row in one local transaction only")
+	assert.Equal(t, 3, w.balance(t, row))
+}
+
+func TestStepsOnNativePgx(t *testing.T) {
+	cfg := impatient("pgx", testenv.PostgreSQL(t))
+	w := newWorld(t, cfg)
+	replica := connect(t, qiao.Config{Addresses: []string{w.coordinator.Address}})
+	require.Eventually(t, replica.Connected, time.Minute, time.Millisecond)
+	pool, err := qiaopgx.Open(t.Context(), replica.Client().RM(), cfg)
+	require.NoError(t, err)
+	defer pool.Close()
+	row := w.newRow(t)
+	const update = "UPDATE account SET n = n + 1 WHERE id = @id"
+	id := pgx.NamedArgs{"id": row}
+	for name, write := range map[string]work{
+		"statement": func(ctx context.Context, _ outbox.Execer) error {
+			_, err := pool.Exec(ctx, update, id)
+			return err
+		},
+		"batch": func(ctx context.Context, _ outbox.Execer) error {
+			var batch pgx.Batch
+			batch.Queue("DO 'BEGIN END'")
+			batch.Queue(update, id)
+			return pool.SendBatch(ctx, &batch).Close()
+		},
+		"custom BEGIN": func(ctx context.Context, _ outbox.Execer) error {
+			return pgx.BeginTxFunc(ctx, pool, pgx.TxOptions{BeginQuery: "BEGIN READ WRITE"}, func(tx pgx.Tx) error {
+				_, err := tx.Exec(ctx, update, id)
+				return err
+			})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			before := w.balance(t, row)
+			assert.NoError(t, w.inStep(t, sequence(write, w.run(write))))
+			assert.ErrorIs(t, w.inStep(t, w.run(write, decline)), errDeclined)
+			rollBack := w.hold(t, add(row, 10))
+			assert.ErrorIs(t, w.inStep(t, write), qiao.ErrLockConflict)
+			rollBack()
+			assert.Equal(t, before+2, w.balance(t, row))
+		})
+	}
+	copyRow := func(ctx context.Context, _ outbox.Execer) error {
+		_, err := pool.CopyFrom(ctx, pgx.Identifier{"account"}, []string{"id", "n"}, pgx.CopyFromRows([][]any{{-1, 0}}))
+		return err
+	}
+	assert.ErrorIs(t, w.inStep(t, w.run(copyRow, decline)), errDeclined)
+	assert.NoError(t, w.inStep(t, copyRow), "the first copy is undone")
+}
+
+func TestConcurrentStepsAndActionsDoNotRefuseEachOther(t *testing.T) {
+	forEachDatabase(t, func(t *testing.T, driver, dsn string) {
+		w := newWorld(t, impatient(driver, dsn))
+		row := w.newRow(t)
+		one := add(row, 1)
+		const workers, rounds, writesPerRound = 6, 3, 7
+		var running sync.WaitGroup
+		for range workers {
+			running.Go(func() {
+				for range rounds {
+					assert.NoError(t, sequence(
+						w.codeSaga(w.coordinated, one, nothing, w.localTx(one, one)),
+						w.codeSaga(w.standalone, one, nothing, w.localTx(one)),
+						w.runToEnd(t, w.try(w.action(true, one, one, nothing))),
+					)(t.Context(), w.db))
+				}
+			})
+		}
+		running.Wait()
+		assert.Equal(t, workers*rounds*writesPerRound, w.balance(t, row))
+	})
+}
