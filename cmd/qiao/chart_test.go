@@ -103,6 +103,15 @@ func TestRenderedChartIsOfTheChart(t *testing.T) {
 	require.Equal(t, string(want), strings.Join(lines, ""), "the chart differs from what was rendered: make chart")
 }
 
+// The chart has a copy of the alert rules, because Git for Windows checks a symbolic link out as a text file.
+func TestChartHasTheCurrentAlertRules(t *testing.T) {
+	want, err := os.ReadFile("../../script/monitoring/alerts.yml")
+	require.NoError(t, err)
+	got, err := os.ReadFile(charts + "qiao/alerts.yml")
+	require.NoError(t, err)
+	require.Equal(t, string(want), string(got), "run: cp script/monitoring/alerts.yml charts/qiao && make chart")
+}
+
 // Servers must start with the configuration, arguments and environment that the chart gives them. The test replaces
 // only the addresses and directories.
 func TestServersStartAsTheChartHasThem(t *testing.T) {

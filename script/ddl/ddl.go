@@ -95,10 +95,10 @@ func lostCreationRace(statement string, err error) bool {
 }
 
 // Statements splits a script into statements, and drops the lines that start with "--". A statement ends with a
-// semicolon at the end of a line.
+// semicolon at the end of a line. Lines may end with LF or CRLF.
 func Statements(script string) []string {
 	var text strings.Builder
-	for line := range strings.Lines(script) {
+	for line := range strings.Lines(strings.ReplaceAll(script, "\r\n", "\n")) {
 		if !strings.HasPrefix(line, "--") {
 			text.WriteString(line)
 		}

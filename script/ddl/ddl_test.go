@@ -76,3 +76,8 @@ func TestStatements(t *testing.T) {
 		ddl.Statements("-- A comment; with a semicolon;\nCREATE TABLE a (\n-- inside\n  note VARCHAR(9) DEFAULT ';'\n);\n\nCREATE INDEX b ON a (note);"))
 	require.Empty(t, ddl.Statements("-- nothing\n"))
 }
+
+func TestStatementsWithCRLF(t *testing.T) {
+	require.Equal(t, []string{"CREATE TABLE a (\n  id INT\n)", "CREATE INDEX b ON a (id)"},
+		ddl.Statements("-- A comment\r\nCREATE TABLE a (\r\n  id INT\r\n);\r\n\r\nCREATE INDEX b ON a (id);\r\n"))
+}

@@ -85,7 +85,8 @@ func writeCombinedTree(ctx context.Context, commit, tree string, shared map[stri
 	if err := errors.Join(err, copyWorkingTree(ctx, tree), writeFile(tree, "cmd/qiao/main.go", program)); err != nil {
 		return nil, err
 	}
-	archive, err := output(command(ctx, ".", "git", "archive", commit))
+	// Old commits have no .gitattributes, so the user's settings would choose their line endings.
+	archive, err := output(command(ctx, ".", "git", "-c", "core.autocrlf=false", "archive", commit))
 	if err != nil {
 		return nil, fmt.Errorf("read it from the history (a shallow clone needs git fetch --unshallow): %w", err)
 	}
