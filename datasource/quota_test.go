@@ -23,7 +23,7 @@ func onOwnServers(t *testing.T, test func(*testing.T, *notes)) {
 			t.Run(server.Name+"/"+name, func(t *testing.T) {
 				dsn := server.Database(t)
 				n := openNotes(t, mode, dsn, "")
-				other, err := sql.Open("mysql", dsn+"?multiStatements=true")
+				other, err := sql.Open("mysql", testenv.WithParameters(dsn, "multiStatements=true"))
 				require.NoError(t, err)
 				defer other.Close()
 				other.SetMaxOpenConns(1)

@@ -55,7 +55,7 @@ func openNotes(t *testing.T, mode datasource.Mode, dsn, options string) *notes {
 		require.NoError(t, err)
 	}
 	n := &notes{t: t, dsn: dsn, mode: mode, plain: plain}
-	n.db, err = datasource.Open(t.Context(), &n.tc, datasource.Config{Driver: "mysql", DSN: dsn + "?" + options, Mode: mode})
+	n.db, err = datasource.Open(t.Context(), &n.tc, datasource.Config{Driver: "mysql", DSN: testenv.WithParameters(dsn, options), Mode: mode})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, n.db.Close()) })
 	n.db.SetMaxOpenConns(1)

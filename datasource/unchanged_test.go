@@ -75,12 +75,7 @@ func TestABranchThatHasChangedNothingIsNoOrphan(t *testing.T) {
 		"XA MySQL and found rows": {dsn: testenv.MySQL, options: "clientFoundRows=true", cfg: datasource.Config{Driver: "mysql", Mode: datasource.XA}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.cfg.DSN = c.dsn(t)
-			if c.options != "" && strings.Contains(c.cfg.DSN, "?") {
-				c.cfg.DSN += "&" + c.options
-			} else if c.options != "" {
-				c.cfg.DSN += "?" + c.options
-			}
+			c.cfg.DSN = testenv.WithParameters(c.dsn(t), c.options)
 			c.cfg.TrustedTriggers = "audit"
 			s, _ := openCounterWith(t, client.Config{Preset: c.preset, TM: tm.Config{Checked: c.preset == 0}}, c.cfg)
 			for _, statement := range append([]string{

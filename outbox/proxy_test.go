@@ -123,7 +123,7 @@ func (c behindConn) QueryContext(ctx context.Context, query string, args []drive
 // A lagging replica still shows messages that were sent long ago. The relay must not keep sending them again while the
 // replica catches up.
 func TestAReplicaThatIsBehind(t *testing.T) {
-	for name, dsn := range map[string]string{"mysql": testenv.MariaDB(t) + "?interpolateParams=true", "pgx": testenv.PostgreSQL(t)} {
+	for name, dsn := range map[string]string{"mysql": testenv.WithParameters(testenv.MariaDB(t), "interpolateParams=true"), "pgx": testenv.PostgreSQL(t)} {
 		plain, err := sql.Open(name, dsn)
 		require.NoError(t, err)
 		defer func() { require.NoError(t, plain.Close()) }()

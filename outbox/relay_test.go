@@ -47,7 +47,7 @@ func TestAnOpenLocalTransactionStopsNothing(t *testing.T) {
 
 func TestSafeUpdateMode(t *testing.T) {
 	for _, dsn := range []string{testenv.MariaDB(t), testenv.MySQL(t)} {
-		g := newRig(t, "mysql", dsn+"?sql_safe_updates=1")
+		g := newRig(t, "mysql", testenv.WithParameters(dsn, "sql_safe_updates=1"))
 		g.fill(15, func(int) Message { return Message{Topic: "t"} })
 		g.await(15)
 		require.Zero(t, g.number("SELECT COUNT(*) FROM qiao_outbox"))

@@ -24,7 +24,7 @@ import (
 func narrow(t *testing.T) map[string]func(t *testing.T) *sagalog.SQL {
 	inCharset := func(charset string) func(t *testing.T) *sagalog.SQL {
 		return func(t *testing.T) *sagalog.SQL {
-			db, err := sql.Open("mysql", testenv.MariaDB(t)+"?sql_mode=''")
+			db, err := sql.Open("mysql", testenv.WithParameters(testenv.MariaDB(t), "sql_mode=''"))
 			require.NoError(t, err)
 			t.Cleanup(func() { require.NoError(t, db.Close()) })
 			script, err := sagalog.DDL("mysql")

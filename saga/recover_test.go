@@ -13,7 +13,6 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -129,7 +128,8 @@ func (c *counter) step() {
 	defer c.mu.Unlock()
 	c.n--
 	if c.n == 0 {
-		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
+		self, _ := os.FindProcess(os.Getpid()) // this process exists
+		_ = self.Kill()
 		select {}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -251,13 +250,6 @@ func measure(b *testing.B, e *env, w *wire, do func() error) {
 	}
 	perOp(registrations, "tc-trips/op")
 	e.tc.registered = nil
-}
-
-// cpuTime returns the CPU time of this process, which does not include the database server.
-func cpuTime(b *testing.B) time.Duration {
-	var u syscall.Rusage
-	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
 func TestALongChainOfCascadesCostsLinearWork(t *testing.T) {

@@ -295,8 +295,16 @@ func TestEverydayUpserts(t *testing.T) {
 // An upsert can conflict with rows that its transaction's snapshot does not show.
 func TestUpsertsSeeRowsAsTheyAre(t *testing.T) {
 	onMySQL(t, settings{}, stock, func(t *testing.T, e *env) {
+		conn, err := e.db.Conn(t.Context())
+		require.NoError(t, err)
+		defer conn.Close()
+		if e.server() == "MariaDB" {
+			// With this setting on, plain SQL fails too. TestARowThatChangedSinceTheSnapshot covers that case.
+			_, err = conn.ExecContext(t.Context(), "SET innodb_snapshot_isolation = OFF")
+			require.NoError(t, err)
+		}
 		ctx, x := e.global()
-		tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+		tx, err := conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
 		require.NoError(t, err)
 		var n int
 		require.NoError(t, tx.QueryRow("SELECT COUNT(*) FROM stock").Scan(&n))

@@ -218,7 +218,7 @@ func TestValuesThatMySQLConverts(t *testing.T) {
 		for mode, options := range modes {
 			t.Run(name+"/"+mode, func(t *testing.T) {
 				dsn, _, _ := strings.Cut(database(t), "?")
-				e := openMySQL(t, dsn+"?"+options, settings{}, nil)
+				e := openMySQL(t, testenv.WithParameters(dsn, options), settings{}, nil)
 				for i, declared := range slices.Sorted(maps.Keys(columns)) {
 					table := fmt.Sprint("t", i)
 					e.run("CREATE TABLE " + table + " (v " + declared + ") CHARSET utf8mb4")

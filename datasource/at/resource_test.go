@@ -172,7 +172,7 @@ func TestScriptsAreTheSame(t *testing.T) {
 
 // Replicated databases often refuse tables without a primary key.
 func TestTheUndoTableHasAPrimaryKey(t *testing.T) {
-	db, err := sql.Open("mysql", testenv.MySQL(t)+"?sql_require_primary_key=ON")
+	db, err := sql.Open("mysql", testenv.WithParameters(testenv.MySQL(t), "sql_require_primary_key=ON"))
 	require.NoError(t, err)
 	defer db.Close()
 	require.NoError(t, at.CreateUndoTable(t.Context(), db, schema.MySQL))

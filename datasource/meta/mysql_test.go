@@ -352,7 +352,7 @@ func TestMySQLTextProtocol(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		dsn := server.Database(t)
 		binary := open(t, "mysql", dsn, capturedDDL...)
-		text := open(t, "mysql", dsn+"?interpolateParams=true")
+		text := open(t, "mysql", testenv.WithParameters(dsn, "interpolateParams=true"))
 		fromBinary, err := meta.New(schema.MySQL).Table(t.Context(), binary, "", "t_user")
 		require.NoError(t, err)
 		fromText, err := meta.New(schema.MySQL).Table(t.Context(), text, "", "t_user")

@@ -133,7 +133,7 @@ func onEachDatabaseWith(t *testing.T, cfg xa.Config, test func(t *testing.T, e *
 // always does on MySQL before 8.0.29.
 func onMySQL(t *testing.T, cfg xa.Config, test func(t *testing.T, e *env)) {
 	t.Helper()
-	attached := func(t testing.TB) string { return testenv.MySQL(t) + "?xa_detach_on_prepare=OFF" }
+	attached := func(t testing.TB) string { return testenv.WithParameters(testenv.MySQL(t), "xa_detach_on_prepare=OFF") }
 	testenv.Together(t, partsOnMySQL([]testenv.MySQLServer{{Name: "MariaDB", Database: testenv.MariaDB}, {Name: "MySQL", Database: attached}}, cfg, test))
 }
 

@@ -61,7 +61,7 @@ func TestPackets(t *testing.T) {
 
 // The store recognizes a duplicate key by its error code, so it works with a server whose messages are not in English.
 func TestErrorsInOtherLanguages(t *testing.T) {
-	db, err := sql.Open("mysql", testenv.MariaDB(t)+"?lc_messages=%27de_DE%27")
+	db, err := sql.Open("mysql", testenv.WithParameters(testenv.MariaDB(t), "lc_messages=%27de_DE%27"))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, db.Close()) }()
 	require.NoError(t, CreateTables(t.Context(), db))

@@ -30,11 +30,13 @@ func TestMain(m *testing.M) {
 // databases returns, for each supported kind of database, a function that opens it.
 func databases() map[string]func(t *testing.T) *sql.DB {
 	return map[string]func(t *testing.T) *sql.DB{
-		"sqlite":                 func(t *testing.T) *sql.DB { return open(t, "sqlite", testenv.SQLite(t)) },
-		"mariadb":                func(t *testing.T) *sql.DB { return open(t, "mysql", testenv.MariaDB(t)) },
-		"mysql":                  func(t *testing.T) *sql.DB { return open(t, "mysql", testenv.MySQL(t)) },
-		"mysql that makes times": func(t *testing.T) *sql.DB { return open(t, "mysql", testenv.MySQL(t)+"?parseTime=true&loc=UTC") },
-		"postgresql":             func(t *testing.T) *sql.DB { return open(t, "pgx", testenv.PostgreSQL(t)) },
+		"sqlite":  func(t *testing.T) *sql.DB { return open(t, "sqlite", testenv.SQLite(t)) },
+		"mariadb": func(t *testing.T) *sql.DB { return open(t, "mysql", testenv.MariaDB(t)) },
+		"mysql":   func(t *testing.T) *sql.DB { return open(t, "mysql", testenv.MySQL(t)) },
+		"mysql that makes times": func(t *testing.T) *sql.DB {
+			return open(t, "mysql", testenv.WithParameters(testenv.MySQL(t), "parseTime=true&loc=UTC"))
+		},
+		"postgresql": func(t *testing.T) *sql.DB { return open(t, "pgx", testenv.PostgreSQL(t)) },
 	}
 }
 

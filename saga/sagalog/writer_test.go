@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -325,20 +324,14 @@ func TestTablesThatAnAdministratorHasChanged(t *testing.T) {
 }
 
 func TestConnectionSettingsOfPostgreSQL(t *testing.T) {
-	with := func(dsn, parameter string) string {
-		if strings.Contains(dsn, "?") {
-			return dsn + "&" + parameter
-		}
-		return dsn + "?" + parameter
-	}
 	t.Run("serializable", func(t *testing.T) {
 		t.Parallel()
-		writeAndReadMany(t, joinAs(t, open(t, "pgx", with(testenv.PostgreSQL(t), "default_transaction_isolation=serializable")), "a"))
+		writeAndReadMany(t, joinAs(t, open(t, "pgx", testenv.WithParameters(testenv.PostgreSQL(t), "default_transaction_isolation=serializable")), "a"))
 	})
 	t.Run("a pooler without prepared statements", func(t *testing.T) {
 		t.Parallel()
 		dsn := testenv.PgBouncer(t, testenv.PostgreSQL(t), "transaction")
-		writeAndReadMany(t, joinAs(t, open(t, "pgx", with(dsn, "default_query_exec_mode=exec")), "a"))
+		writeAndReadMany(t, joinAs(t, open(t, "pgx", testenv.WithParameters(dsn, "default_query_exec_mode=exec")), "a"))
 	})
 }
 

@@ -132,12 +132,24 @@ func startCoordinator(t *testing.T, qiao string) (address string) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "address")
 	server := exec.CommandContext(t.Context(), qiao, "server", "--listen", "127.0.0.1:0", "--port-file", file, "--data", filepath.Join(dir, "data"))
+	server.Stderr = t.Output()
 	require.NoError(t, server.Start())
-	t.Cleanup(func() { _ = server.Wait() }) // the end of the test's context has killed it
+	exited := make(chan struct{})
+	go func() {
+		_ = server.Wait() // its output shows why it ended
+		close(exited)
+	}()
+	t.Cleanup(func() { <-exited }) // the end of the test's context has killed it
 	require.Eventually(t, func() bool {
 		content, _ := os.ReadFile(file)
 		address = strings.TrimSpace(string(content))
-		return address != ""
+		select {
+		case <-exited:
+			return true
+		default:
+			return address != ""
+		}
 	}, time.Minute, 10*time.Millisecond)
+	require.NotEmpty(t, address, "the coordinator has exited")
 	return address
 }

@@ -135,7 +135,7 @@ func (p *pod) end() {
 // awaitReady polls the server by its IP address until it is ready, as a readiness probe does.
 func (p *pod) awaitReady() {
 	p.t.Helper()
-	require.Eventually(p.t, func() bool { return p.ready() == "ok" }, patience, 20*time.Millisecond, "%s", p.cfg.Cluster.Node)
+	awaitServer(p.t, p.cfg.Cluster.Node, p.ended, func() bool { return p.ready() == "ok" })
 }
 
 func (p *pod) ready() string {
@@ -151,6 +151,7 @@ func (p *pod) ready() string {
 // The nodes of a cluster have host names of nearly the maximum length. The names appear one after another while the
 // nodes run. One name later resolves to another address, as when a pod is replaced.
 func TestNodesAreKnownByLongNamesThatAppearAndMove(t *testing.T) {
+	testenv.NeedLoopback(t, "127.0.0.2", "127.0.0.3", "127.0.0.4", "127.0.0.12", "127.0.0.13")
 	names := serveNames(t)
 	domain := strings.Repeat("."+strings.Repeat("d", 60), 4)
 	pods := make(map[string]*pod)
@@ -174,7 +175,7 @@ func TestNodesAreKnownByLongNamesThatAppearAndMove(t *testing.T) {
 	for i, name := range []string{"c", "a", "b"} {
 		ip := fmt.Sprintf("127.0.0.%d", 2+i)
 		pods[name].start(ip)
-		require.Eventually(t, func() bool { return strings.Contains(pods[name].ready(), "no leader") }, patience, 10*time.Millisecond)
+		awaitServer(t, name, pods[name].ended, func() bool { return strings.Contains(pods[name].ready(), "no leader") })
 		names.set(pods[name].host, ip)
 	}
 	for _, p := range pods {
@@ -219,13 +220,13 @@ func (p *pod) leader() string {
 // One node is listed by its host name in its own configuration, and by its IP address in the configuration of the other
 // nodes. They must still forward requests to it when it leads.
 func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
-	serveNames(t).set("qiao-c", "127.0.0.4")
+	serveNames(t).set("qiao-c", "127.0.0.1")
 	pods := map[string]*pod{}
 	list := ""
-	for i, name := range []string{"a", "b", "c"} {
+	for _, name := range []string{"a", "b", "c"} {
 		_, port, err := net.SplitHostPort(testenv.FreeAddress(t))
 		require.NoError(t, err)
-		pods[name] = &pod{t: t, host: fmt.Sprintf("127.0.0.%d", 2+i), port: port}
+		pods[name] = &pod{t: t, host: "127.0.0.1", port: port}
 		list += fmt.Sprintf(",%s=%s:%s", name, pods[name].host, port)
 	}
 	for name, p := range pods {
@@ -236,7 +237,7 @@ func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
 		p.cfg.Cluster.Node = name
 		p.cfg.Cluster.ElectionTimeout = time.Second
 		if name == "c" {
-			p.cfg.Cluster.Nodes = strings.Replace(list[1:], p.host, "qiao-c", 1)
+			p.cfg.Cluster.Nodes = strings.Replace(list[1:], "c="+p.host, "c=qiao-c", 1)
 		}
 		p.start(p.host)
 	}

@@ -49,8 +49,17 @@ func run(ctx context.Context, t *testing.T, store Store, adjust ...func(*config.
 			},
 		})
 	}()
-	require.Eventually(t, func() bool { _, err := os.Stat(cfg.PortFile); return err == nil }, patience, time.Millisecond)
+	awaitServer(t, "the server", ended, func() bool { _, err := os.Stat(cfg.PortFile); return err == nil })
 	return ended
+}
+
+// awaitServer waits for a condition. If the server ends first, the test fails with the error in the buffered channel.
+func awaitServer(t *testing.T, name string, ended <-chan error, condition func() bool) {
+	t.Helper()
+	require.Eventually(t, func() bool { return len(ended) > 0 || condition() }, patience, 10*time.Millisecond, name)
+	if len(ended) > 0 {
+		t.Fatalf("%s has ended: %v", name, <-ended)
+	}
 }
 
 // A server whose disk fails exits with an error, so that an operator notices.

@@ -4,7 +4,6 @@ package daemon
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/storage/memory"
 )
 
@@ -34,17 +32,8 @@ func TestSystemdIsTold(t *testing.T) {
 		return string(message[:n])
 	}
 
-	cfg := config.Default()
-	cfg.Listen = "127.0.0.1:0"
 	ctx, stop := context.WithCancel(t.Context())
-	ended := make(chan error, 1)
-	go func() {
-		ended <- Run(ctx, cfg, slog.New(slog.DiscardHandler), Parts{
-			OpenStore: func(context.Context, *config.Config, string, *slog.Logger) (Opened, error) {
-				return Opened{Store: &brokenStore{memory.New(), nil}, WorkerID: 1}, nil
-			},
-		})
-	}()
+	ended := run(ctx, t, &brokenStore{memory.New(), nil})
 	require.Equal(t, "READY=1", next())
 	stop()
 	require.Equal(t, "STOPPING=1", next())

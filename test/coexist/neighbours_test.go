@@ -76,7 +76,7 @@ func (s *shop) takeMost(ctx context.Context, meanwhile func()) error {
 	if s.driver == "mysql" {
 		var limit int
 		require.NoError(s, s.admin.QueryRow("SELECT @@max_prepared_stmt_count").Scan(&limit))
-		dsn += "?multiStatements=true"
+		dsn = testenv.WithParameters(dsn, "multiStatements=true")
 		for i := range limit * 95 / 100 / connections {
 			script += fmt.Sprintf("; PREPARE s%d FROM 'SELECT 1'", i)
 		}

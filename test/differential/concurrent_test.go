@@ -21,6 +21,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
@@ -136,10 +137,10 @@ func (l *till) String() string {
 func (l *till) open(t *testing.T, options string, schema []string) {
 	var err error
 	if l.client == nil {
-		l.db, err = sql.Open(l.driver, withOptions(l.create(t), options))
+		l.db, err = sql.Open(l.driver, testenv.WithParameters(l.create(t), options))
 	} else {
 		l.db, err = datasource.Open(t.Context(), l.client.RM(),
-			datasource.Config{Driver: l.driver, DSN: withOptions(createDatabase(t, l.database), options), LockWait: forEver})
+			datasource.Config{Driver: l.driver, DSN: testenv.WithParameters(createDatabase(t, l.database), options), LockWait: forEver})
 	}
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, l.db.Close()) })

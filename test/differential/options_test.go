@@ -37,13 +37,3 @@ func (g *generator) newOptions() string {
 	}
 	return strings.Join(options, "&")
 }
-
-func withOptions(dsn, options string) string {
-	switch {
-	case options == "":
-		return dsn
-	case strings.Contains(dsn, "?"):
-		return dsn + "&" + options
-	}
-	return dsn + "?" + options
-}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // side is a connection of the plain driver to the subject or the twin.
@@ -57,7 +58,7 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 		subjectDSN = w.createTenancy(subjectDSN)
 	}
 	g.options, w.otherOptions = g.newOptions(), g.newOptions()
-	w.bare = w.open(withOptions(twinDSN, g.options))
+	w.bare = w.open(testenv.WithParameters(twinDSN, g.options))
 	t.Cleanup(func() {
 		_ = w.bare.exec("ROLLBACK") // a failed case may have left a transaction
 		w.apply(g.dropSchema())
@@ -69,10 +70,10 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 	}
 	var err error
 	const lockWait = time.Minute // long enough for a refused attempt to be retried on a busy machine
-	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: withOptions(subjectDSN, g.options), LockWait: lockWait})
+	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: testenv.WithParameters(subjectDSN, g.options), LockWait: lockWait})
 	w.must(err)
 	t.Cleanup(func() { w.must(w.at.Close()) })
-	other, err := datasource.Open(t.Context(), &w.other, datasource.Config{Driver: d.driver, DSN: withOptions(subjectDSN, w.otherOptions)})
+	other, err := datasource.Open(t.Context(), &w.other, datasource.Config{Driver: d.driver, DSN: testenv.WithParameters(subjectDSN, w.otherOptions)})
 	w.must(err)
 	t.Cleanup(func() { w.must(other.Close()) })
 	w.rows = w.read(w.subject)

@@ -50,6 +50,7 @@ func (r *run) scenario(batching compatCoordinator) {
 	if !wanted(stepMerged) && !wanted(stepFallback) || *processesFlag != "all" && !strings.Contains(*processesFlag, r.version) {
 		return
 	}
+	testenv.NeedLoopback(r.t, "127.0.0.2")
 	r.second = r.launch("another process on the same host", r.app, "127.0.0.1", merging(true)...)
 	r.distant = r.launch("a process on another host", r.app, "127.0.0.2", merging(false)...)
 	r.step(stepMerged, func() { r.merged(batching) })

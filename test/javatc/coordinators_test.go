@@ -6,10 +6,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -89,11 +87,7 @@ func (s *qiaoProcess) start(more ...string) {
 	s.cmd.Stdout, s.cmd.Stderr = log, log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	require.NoError(s.t, s.cmd.Start())
-	require.Eventually(s.t, func() bool {
-		text, err := os.ReadFile(portFile)
-		s.address = strings.TrimSpace(string(text))
-		return err == nil
-	}, patience, 10*time.Millisecond, "our coordinator does not get ready: see its log")
+	s.address = testenv.AwaitPortFile(s.t, s.cmd, portFile)
 }
 
 // kill stops the process as kill -9 does.

@@ -229,7 +229,7 @@ func TestAServiceOfSeataGo(t *testing.T) {
 		require.NoError(t, plain.QueryRow("SELECT count FROM stock WHERE id = 7").Scan(&n))
 		return n
 	}
-	s := start(t, way.to(t, coordinator), dsn+"?interpolateParams=true") // seata-go needs this parameter
+	s := start(t, way.to(t, coordinator), testenv.WithParameters(dsn, "interpolateParams=true")) // seata-go needs this parameter
 
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "order"})
 	require.NoError(t, err)

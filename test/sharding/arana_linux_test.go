@@ -60,7 +60,7 @@ func startBank(t *testing.T) *bank {
 		execute(t, b.shards[id%2], fmt.Sprintf("INSERT INTO account_%04d VALUES (%d, 100)", id%2, id))
 	}
 	b.arana, b.dsn = startArana(t, os.Getenv(proxyVariable), dsns[0], delayAnswers(t, dsns[1], &b.answerDelay))
-	b.db = open(t, server{driver: "mysql", dsn: withParameter(b.dsn, interpolated)})
+	b.db = open(t, server{driver: "mysql", dsn: testenv.WithParameters(b.dsn, interpolated)})
 	b.fence = shardedFence(t, b.db)
 	return b
 }
@@ -348,7 +348,7 @@ func TestMain(m *testing.M) {
 
 // runService serves phase two until it is killed. With transfers, it also moves money between random accounts.
 func runService(ctx context.Context, coordinator, dsn string, transfers bool) error {
-	db, err := sql.Open("mysql", withParameter(dsn, interpolated))
+	db, err := sql.Open("mysql", testenv.WithParameters(dsn, interpolated))
 	if err != nil {
 		return err
 	}

@@ -30,13 +30,6 @@ import (
 
 const interpolated = "interpolateParams=true"
 
-func withParameter(dsn, parameter string) string {
-	if strings.Contains(dsn, "?") {
-		return dsn + "&" + parameter
-	}
-	return dsn + "?" + parameter
-}
-
 var lastBranch atomic.Int64
 
 // newBranch returns a branch whose id is too large for a float64, like real branch ids.
@@ -118,7 +111,7 @@ func placementQueries(table, column, expression string, groups ...string) map[st
 
 // standInForArana returns a MariaDB server that replies like an Arana whose fence table is sharded like the accounts.
 func standInForArana(t *testing.T) server {
-	s := server{driver: "mysql", dsn: withParameter(testenv.MariaDB(t), interpolated)}
+	s := server{driver: "mysql", dsn: testenv.WithParameters(testenv.MariaDB(t), interpolated)}
 	createTables(t, s, "account", 0)
 	execute(t, open(t, s), "INSERT INTO account VALUES (1, 100)")
 	execute(t, open(t, s), "ALTER TABLE tcc_fence_log ADD shard_key VARCHAR(128) NOT NULL")

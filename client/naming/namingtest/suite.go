@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -386,13 +385,14 @@ func aNodeDies(t *testing.T, w *scenarioEnv) {
 
 // aNodeHangs checks that a suspended node is removed from the list, and registers again when it resumes.
 func aNodeHangs(t *testing.T, w *scenarioEnv) {
+	suspendSignal, resumeSignal := suspensionSignals(t)
 	clients := w.newRegistry()
 	changes := Watch(t, clients)
 	node := w.startNodeProcess(firstAddress)
 	awaitNotified(t, clients, changes, firstAddress)
-	require.NoError(t, node.Process.Signal(syscall.SIGSTOP))
+	require.NoError(t, node.Process.Signal(suspendSignal))
 	awaitNotified(t, clients, changes)
-	require.NoError(t, node.Process.Signal(syscall.SIGCONT))
+	require.NoError(t, node.Process.Signal(resumeSignal))
 	// Do not wait for a notification: a watcher that missed the node's absence has no change to report.
 	AwaitFound(t, clients, firstAddress)
 }

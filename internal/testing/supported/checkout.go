@@ -1,5 +1,3 @@
-//go:build unix
-
 package supported
 
 import (
@@ -23,7 +21,8 @@ func Checkout(ctx context.Context, root, commit string) (tree string, err error)
 	}
 	hash = bytes.TrimSpace(hash)
 	return testenv.Cached("commit", hash, func(dir string) error {
-		archive, err := exec.CommandContext(ctx, "git", "-C", root, "archive", string(hash)).Output()
+		// Old commits have no .gitattributes, so the user's settings would choose their line endings.
+		archive, err := exec.CommandContext(ctx, "git", "-C", root, "-c", "core.autocrlf=false", "archive", string(hash)).Output()
 		if err != nil {
 			return fmt.Errorf("read commit %s: %w", commit, err)
 		}

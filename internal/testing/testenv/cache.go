@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -8,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 )
 
 // partialSuffix is the suffix of a cache directory's name while the directory is being filled.
@@ -34,7 +31,7 @@ func Cached(name string, content []byte, fill func(dir string) error) (dir strin
 		return "", err
 	}
 	defer lock.Close() // also releases the lock
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
+	if err := lockFile(lock); err != nil {
 		return "", fmt.Errorf("lock %s: %w", lock.Name(), err)
 	}
 

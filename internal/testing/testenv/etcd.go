@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -14,7 +12,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -109,11 +106,9 @@ func (s *EtcdServer) Freeze() {
 }
 
 // Thaw undoes Freeze.
-func (s *EtcdServer) Thaw() { s.signal(syscall.SIGCONT) }
-
-func (s *EtcdServer) signal(signal os.Signal) {
+func (s *EtcdServer) Thaw() {
 	s.t.Helper()
-	if err := s.cmd.Process.Signal(signal); err != nil {
+	if err := resume(s.cmd.Process.Pid); err != nil {
 		s.t.Fatal(err)
 	}
 }

@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -7,7 +5,6 @@ import (
 	"os"
 	"strconv"
 	"strings"
-	"syscall"
 )
 
 // Freeze suspends the server's processes and leaves its connections open. This simulates a hanging disk or a paused
@@ -16,10 +13,10 @@ func (s *Server) Freeze() {
 	s.t.Helper()
 	s.t.Cleanup(func() {
 		if s.cmd != nil {
-			_ = signalTree(s.cmd.Process.Pid, syscall.SIGCONT) // it may have ended
+			_ = signalTree(s.cmd.Process.Pid, resume) // it may have ended
 		}
 	})
-	if err := signalTree(s.cmd.Process.Pid, syscall.SIGSTOP); err != nil {
+	if err := signalTree(s.cmd.Process.Pid, suspend); err != nil {
 		s.t.Fatal(err)
 	}
 	awaitStopped(s.cmd.Process.Pid)
@@ -28,15 +25,15 @@ func (s *Server) Freeze() {
 // Thaw resumes a server that Freeze has suspended.
 func (s *Server) Thaw() {
 	s.t.Helper()
-	if err := signalTree(s.cmd.Process.Pid, syscall.SIGCONT); err != nil {
+	if err := signalTree(s.cmd.Process.Pid, resume); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
 // signalTree sends a signal to a process and then to all of its descendants. PostgreSQL, for example, has a child
 // process for each connection.
-func signalTree(pid int, signal syscall.Signal) error {
-	if err := syscall.Kill(pid, signal); err != nil {
+func signalTree(pid int, signal func(pid int) error) error {
+	if err := signal(pid); err != nil {
 		return fmt.Errorf("signal process %d: %w", pid, err)
 	}
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%d/children", pid, pid))

@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -98,6 +96,9 @@ func JavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 func ReserveJavaTC(t testing.TB, options JavaTCOptions) *JavaCoordinator {
 	t.Helper()
 	NeedJava(t)
+	if net.ParseIP(options.Host).IsLoopback() {
+		NeedLoopback(t, options.Host)
+	}
 	classpath, err := javaTCClasspath()
 	if err != nil {
 		t.Fatalf("get the Java coordinator %s from Maven: %v", JavaTCVersion, err)

@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -77,7 +75,11 @@ func prepareMariaDB(dir string) (command []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return append([]string{server}, mariaDBOptions(dir)...), copyData(dir, templateDir)
+	command = append([]string{server}, mariaDBOptions(dir)...)
+	if useNewestVersions() {
+		command = append(command, "--innodb-snapshot-isolation=ON")
+	}
+	return command, copyData(dir, templateDir)
 }
 
 func mariaDBOptions(dir string) []string {

@@ -30,12 +30,13 @@ func (r *recorder) Skip(args ...any) {
 	runtime.Goexit()
 }
 
-func missing(t *testing.T) *recorder {
+// record runs a helper that may end its test.
+func record(t *testing.T, helper func(testing.TB)) *recorder {
 	r := &recorder{TB: t}
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		testenv.Missing(r, "a server", "install it")
+		helper(r)
 	}()
 	<-ended
 	return r
@@ -52,7 +53,7 @@ func TestWhatIsMissingFailsOrIsReported(t *testing.T) {
 	}{{"", "", false}, {"false", "0", false}, {"true", "", true}, {"", "1", true}} {
 		t.Setenv("CI", test.ci)
 		t.Setenv("QIAO_REQUIRE_ALL", test.requireAll)
-		r := missing(t)
+		r := record(t, func(t testing.TB) { testenv.Missing(t, "a server", "install it") })
 		if test.fails {
 			require.Contains(t, r.failed, "a server is missing")
 			require.Contains(t, r.failed, "install it")

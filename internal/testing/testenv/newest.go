@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -16,6 +14,9 @@ import (
 // NewestVariable names the environment variable that makes all tests use the newest versions of PostgreSQL, MySQL and
 // Redis, as "make newest" does. Without it, only a few tests request the newest versions. The rest use Debian's
 // versions, and MySQL 8.4.
+//
+// conda-forge has no MariaDB server. The installed MariaDB runs with innodb_snapshot_isolation instead, as 11.8 does by
+// default. To test another version, name a server in MariaDBVariable.
 const NewestVariable = "QIAO_TEST_NEWEST"
 
 // The newest versions that are available from conda-forge.

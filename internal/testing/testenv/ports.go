@@ -1,7 +1,9 @@
 package testenv
 
 import (
+	"net"
 	"net/netip"
+	"strings"
 	"testing"
 
 	"github.com/qiao-tx/qiao/internal/child"
@@ -31,6 +33,20 @@ func FreePair(t testing.TB, apart int) string {
 		t.Fatal(err)
 	}
 	return address
+}
+
+// NeedLoopback ends the test (see Missing) unless the machine has these loopback addresses. Linux has all of
+// 127.0.0.0/8, but macOS has only 127.0.0.1.
+func NeedLoopback(t testing.TB, ips ...string) {
+	t.Helper()
+	for _, ip := range ips {
+		l, err := net.Listen("tcp", net.JoinHostPort(ip, "0"))
+		if err != nil {
+			Missing(t, "the loopback address "+ip,
+				"on macOS, run: for ip in "+strings.Join(ips, " ")+"; do sudo ifconfig lo0 alias $ip; done")
+		}
+		_ = l.Close() // it has no connections
+	}
 }
 
 func freePort(t testing.TB) int {

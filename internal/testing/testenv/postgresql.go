@@ -1,8 +1,7 @@
-//go:build unix
-
 package testenv
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -40,7 +39,7 @@ var postgreSQL = sync.OnceValues(func() (*url.URL, error) {
 
 // PostgreSQL creates an empty database and returns its URL. The database is on the server that QIAO_TEST_POSTGRESQL_DSN
 // names, or else on a server that all tests of this process share. The shared server supports two-phase commit
-// (max_prepared_transactions is 200).
+// (max_prepared_transactions is 200). The URL always has a query, so a test may append "&name=value".
 //
 // The database is dropped when the test ends, even if clients are still connected. A
 // server that this process has started ends with the process, even after a crash. If
@@ -85,6 +84,9 @@ func startOrUsePostgreSQL(dsn string, newest bool) (*url.URL, error) {
 		return nil, fmt.Errorf("%s: want a URL such as postgres://user:password@127.0.0.1:5432/?sslmode=disable", PostgreSQLVariable)
 	}
 	server.Path = ""
+	if server.RawQuery == "" { // spell out a default, because tests append to the query
+		server.RawQuery = "sslmode=" + cmp.Or(os.Getenv("PGSSLMODE"), "prefer")
+	}
 	return server, nil
 }
 

@@ -1,8 +1,7 @@
-//go:build unix
-
 package testenv
 
 import (
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,7 +9,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 )
 
 // QiaoVariable names the environment variable that holds the path of a prebuilt qiao executable. Without it, each test
@@ -126,17 +124,23 @@ func (c *Coordinator) Kill() {
 
 // Stop shuts the coordinator down with SIGTERM. It must not be called concurrently with Restart.
 func (c *Coordinator) Stop() {
-	_ = c.cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has already ended
+	if err := c.cmd.Process.Signal(syscall.SIGTERM); err != nil {
+		_ = c.cmd.Process.Kill() // the process has already ended, or this is Windows, which has no SIGTERM
+	}
 	_ = c.cmd.Wait()
 	c.cmd = nil
 }
 
 // Freeze suspends the coordinator's process and leaves its connections open, which simulates a paused machine. Thaw
 // resumes the process.
-func (c *Coordinator) Freeze() { _ = StopProcess(c.cmd.Process.Pid) } // fails only if it has ended
+func (c *Coordinator) Freeze() {
+	if err := StopProcess(c.cmd.Process.Pid); errors.Is(err, errors.ErrUnsupported) { // other errors mean that it has ended
+		c.t.Error(err)
+	}
+}
 
 // Thaw resumes a coordinator that Freeze has suspended.
-func (c *Coordinator) Thaw() { _ = c.cmd.Process.Signal(syscall.SIGCONT) }
+func (c *Coordinator) Thaw() { _ = resume(c.cmd.Process.Pid) }
 
 // Restart starts a stopped coordinator with its existing port and data, and waits until it is ready.
 func (c *Coordinator) Restart() {
@@ -161,17 +165,21 @@ func (c *Coordinator) Restart() {
 		c.cmd = nil
 		c.t.Fatalf("start the coordinator: %v", err)
 	}
+	c.address = AwaitPortFile(c.t, c.cmd, portFile)
+}
 
-	// The server writes the port file when it is ready.
-	for deadline := time.Now().Add(StartTimeout); ; {
+// AwaitPortFile waits until a started "qiao server" is ready, and returns the address that it has written to its port
+// file. The test fails as soon as the process exits. No other goroutine may be waiting for cmd.
+func AwaitPortFile(t testing.TB, cmd *exec.Cmd, portFile string) (address string) {
+	t.Helper()
+	p := process{cmd: cmd}
+	err := p.awaitReady(func() (bool, error) {
 		text, err := os.ReadFile(portFile)
-		if err == nil {
-			c.address = strings.TrimSpace(string(text))
-			return
-		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("the coordinator is not ready within %s: see its log", StartTimeout)
-		}
-		<-time.After(10 * time.Millisecond)
+		address = strings.TrimSpace(string(text))
+		return err == nil, err
+	})
+	if err != nil {
+		t.Fatalf("start the coordinator: %v: see its log", err)
 	}
+	return address
 }

@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -27,6 +25,8 @@ type Server struct {
 	cmd     *exec.Cmd
 	// await waits until the started process is ready for clients.
 	await func(*process) error
+	// hasRun is true if the server has been ready before.
+	hasRun bool
 }
 
 // OwnMariaDB starts a MariaDB server for this test alone, and returns it with the DSN of an empty database. The options
@@ -165,8 +165,8 @@ func (s *Server) Restart() {
 // write to the data directory and prevent a new server from starting. On an idle machine this takes only a moment.
 const childExitTimeout = time.Minute
 
-// start starts the server's process and waits until it is ready. If that fails, it tries again until childExitTimeout
-// has passed.
+// start starts the server's process and waits until it is ready. A new server gets a few attempts. A server that has
+// run before is tried until childExitTimeout has passed.
 func (s *Server) start() {
 	s.t.Helper()
 	log, err := os.OpenFile(filepath.Join(s.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -174,7 +174,9 @@ func (s *Server) start() {
 		s.t.Fatal(err)
 	}
 	defer log.Close()
-	for deadline := time.Now().Add(childExitTimeout); ; {
+	const attempts = 3
+	deadline := time.Now().Add(childExitTimeout)
+	for attempt := 1; ; attempt++ {
 		cmd := exec.Command(s.command[0], s.command[1:]...)
 		cmd.Dir = s.dir
 		cmd.Stdout, cmd.Stderr = log, log
@@ -185,10 +187,11 @@ func (s *Server) start() {
 		s.cmd = cmd
 		err = s.await(&process{cmd, s.dir})
 		if err == nil {
+			s.hasRun = true
 			return
 		}
 		s.Kill()
-		if time.Now().After(deadline) {
+		if (!s.hasRun && attempt == attempts) || time.Now().After(deadline) {
 			text, _ := os.ReadFile(log.Name())
 			s.t.Fatal(fmt.Errorf("start %s: %w\n%s", s.name, err, tail(text, 2000)))
 		}

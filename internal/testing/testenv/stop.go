@@ -1,5 +1,3 @@
-//go:build unix
-
 package testenv
 
 import (
@@ -7,13 +5,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 )
 
 // StopProcess suspends a process with SIGSTOP, and waits until all of its threads have stopped. SIGCONT resumes the
 // process.
 func StopProcess(pid int) error {
-	if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil {
+	if err := suspend(pid); err != nil {
 		return fmt.Errorf("stop process %d: %w", pid, err)
 	}
 	awaitStopped(pid)
