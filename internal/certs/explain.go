@@ -9,8 +9,9 @@ import (
 	"io"
 	"net"
 	"strings"
-	"syscall"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/neterr"
 )
 
 // Error describes why a TLS connection failed, and how to fix it. Retrying does not help until the remedy has been
@@ -46,7 +47,7 @@ func (c connection) Write(p []byte) (int, error) {
 func Dial(ctx context.Context, dialer *net.Dialer, config *tls.Config, network, address string) (net.Conn, error) {
 	nc, err := (&tls.Dialer{NetDialer: dialer, Config: config}).DialContext(ctx, network, address)
 	switch {
-	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET): // in the middle of the handshake
+	case errors.Is(err, io.EOF), neterr.Broken(err): // in the middle of the handshake
 		return nil, fmt.Errorf("%w; perhaps the server does not speak TLS: set its tls.cert-file and tls.key-file, or connect without TLS", err)
 	case err != nil:
 		return nil, Explain(err)

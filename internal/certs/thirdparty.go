@@ -38,7 +38,8 @@ func (o Other) Remedy(err error) string {
 		return o.Name + " does not speak TLS at this address: name its port for TLS, or connect without TLS"
 	case has("sent an HTTP request to an HTTPS server", "combination of host and port requires TLS") && o.Encrypt != "":
 		return o.Name + " speaks only TLS at this address: " + o.Encrypt
-	case has("EOF", "connection reset by peer", "broken pipe", "http2: client conn could not be established") && o.Encrypt != "":
+	case has("EOF", "connection reset by peer", "broken pipe", "http2: client conn could not be established",
+		"forcibly closed by the remote host", "established connection was aborted" /* Windows */) && o.Encrypt != "":
 		// with TLS 1.3, the server's alert may arrive too late to be read
 		return o.Name + " closed the connection: if it speaks only TLS there, " + o.Encrypt +
 			"; if it speaks none, connect without TLS; if it wants a certificate, set " + o.Own

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net"
 	"slices"
-	"syscall"
 
 	"github.com/qiao-tx/qiao/internal/errdoc"
+	"github.com/qiao-tx/qiao/internal/neterr"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/saga/expression"
 	"github.com/qiao-tx/qiao/saga/javaerror"
@@ -129,13 +129,13 @@ func addNetworkClasses(f *machine.Failure, err error) {
 	var dial *net.OpError
 	var timeout net.Error
 	switch {
-	case errors.Is(err, syscall.ECONNREFUSED), errors.As(err, &dial) && dial.Op == "dial":
+	case neterr.Refused(err), errors.As(err, &dial) && dial.Op == "dial":
 		f.Network = machine.NotSent
 		f.Also = append(f.Also, connectException, ioException)
 	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeout) && timeout.Timeout():
 		f.Network = machine.NoAnswer
 		f.Also = append(f.Also, socketTimeout, ioException)
-	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+	case neterr.Broken(err):
 		f.Network = machine.NoAnswer
 		f.Also = append(f.Also, ioException)
 	}

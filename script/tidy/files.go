@@ -98,16 +98,23 @@ func (t *checker) checkFields(file sourceFile, s *ast.StructType) {
 	}
 }
 
-// checkSelector reports time.Sleep in library code, and t.Skip in tests.
+// checkSelector reports time.Sleep in library code, t.Skip in tests, and Unix's socket errors outside tests.
 func (t *checker) checkSelector(file sourceFile, n *ast.SelectorExpr) {
 	line := t.line(n.Pos())
 	isLibraryCode := !file.isTest && !strings.HasPrefix(file.name, "cmd/")
 	switch {
 	case isLibraryCode && isSelector(n, "time", "Sleep"):
 		t.report(file.name, line, "sleep", "time.Sleep cannot be cancelled: wait on a timer and the context")
+	case !file.isTest && isSocketErrno(n) && path.Dir(file.name) != "internal/neterr":
+		t.report(file.name, line, "errno", "syscall.%s does not match the errors of Windows: use internal/neterr", n.Sel.Name)
 	case file.isTest && isSkip(n):
 		t.report(file.name, line, "skip", "a test runs or fails; what a machine may lack is for internal/testing/testenv to judge")
 	}
+}
+
+func isSocketErrno(n *ast.SelectorExpr) bool {
+	name := n.Sel.Name
+	return isSelector(n, "syscall", name) && (strings.HasPrefix(name, "ECONN") || strings.HasPrefix(name, "EADDR"))
 }
 
 func isSkip(n *ast.SelectorExpr) bool {

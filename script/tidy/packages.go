@@ -26,7 +26,7 @@ func (t *checker) setPackages(rows []Package) {
 // few small helper packages that are available everywhere.
 func (t *checker) allowedImports(row Package) map[string]bool {
 	allowed := map[string]bool{
-		"internal/backoff": true, "internal/clip": true, "internal/errdoc": true,
+		"internal/backoff": true, "internal/clip": true, "internal/errdoc": true, "internal/neterr": !row.Pure,
 		"internal/placeholder": true, "internal/redact": true, "internal/sqlerr": true, "internal/sleep": !row.Pure,
 	}
 	var add func(names []string)

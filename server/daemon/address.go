@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"syscall"
 
+	"github.com/qiao-tx/qiao/internal/neterr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/config"
 )
@@ -25,11 +25,11 @@ func Listen(address string) (net.Listener, error) {
 	switch {
 	case err == nil:
 		return l, nil
-	case errors.Is(err, syscall.EADDRINUSE):
+	case neterr.AddressInUse(err):
 		return nil, fmt.Errorf("listen on %s: %w; stop the program that has it or choose another with --listen", address, errPortInUse)
-	case errors.Is(err, syscall.EADDRNOTAVAIL):
+	case neterr.AddressNotLocal(err):
 		return nil, fmt.Errorf("listen on %s: no network card of this machine has the address; choose another with --listen", address)
-	case errors.Is(err, syscall.EACCES):
+	case neterr.Denied(err):
 		return nil, fmt.Errorf("listen on %s: not permitted to this user; choose a port from 1024 with --listen", address)
 	default:
 		return nil, fmt.Errorf("listen on %s: %w; choose another address with --listen", address, err)

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/neterr"
 	"github.com/qiao-tx/qiao/server/accounts"
 	"github.com/qiao-tx/qiao/server/audit"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -46,7 +46,7 @@ func (l clusterAdmin) Members(ctx context.Context) ([]operator.Member, error) {
 		// Away is the reason why the leader has no connection to the node. A refused
 		// connection only means that the node is not running, which Answers already
 		// shows.
-		if p.Away != nil && !errors.Is(p.Away, syscall.ECONNREFUSED) {
+		if p.Away != nil && !neterr.Refused(p.Away) {
 			all[i].Problem = p.Away.Error()
 		}
 	}

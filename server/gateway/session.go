@@ -9,10 +9,10 @@ import (
 	"net/netip"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/internal/neterr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -416,7 +416,7 @@ func (s *Server) logEnd(message string, nc net.Conn, err error, more ...any) {
 	args := append([]any{"client", nc.RemoteAddr(), "reason", err}, more...)
 	switch {
 	case errors.Is(err, errShutdown), errors.Is(err, errTooManyConnections), errors.Is(err, io.EOF), errors.Is(err, net.ErrClosed),
-		errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE):
+		neterr.Broken(err):
 		s.cfg.Logger.Debug(message, args...)
 	case errors.As(err, new(*certs.Error)) && !s.tlsFailures.isNew(remoteOf(nc).Addr(), err):
 		s.cfg.Logger.Debug(message, args...)

@@ -12,8 +12,9 @@ import (
 	"net/url"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/neterr"
 )
 
 // MaxAnswer is the largest response body that the client accepts, in bytes.
@@ -317,6 +318,6 @@ func errorFromResponse(response *http.Response, text []byte) error {
 // closedWithoutResponse reports whether the server accepted the connection and closed it without a response. One case is matched by
 // its text, because package http does not export that error.
 func closedWithoutResponse(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
+	return errors.Is(err, io.EOF) || neterr.Broken(err) ||
 		strings.HasSuffix(err.Error(), "server closed idle connection")
 }

@@ -12,11 +12,12 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/qiao-tx/qiao/internal/neterr"
 )
 
 // server manages the client for the current Redis primary. It finds the primary in each of the three modes, and detects
@@ -337,7 +338,7 @@ func execute(ctx context.Context, pipe goredis.Pipeliner) {
 
 // wasCut reports whether a connection was closed before the reply arrived, as opposed to a timeout.
 func wasCut(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || neterr.Broken(err)
 }
 
 // maxTries limits the attempts for a command that fails for a reason that can be cured at once.

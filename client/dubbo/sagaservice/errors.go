@@ -65,6 +65,11 @@ func isUnsentError(text string) bool {
 		strings.Contains(text, "No provider available for the service")
 }
 
+// isRefusedConnection reports whether text has the message of Unix or Windows for a refused connection.
+func isRefusedConnection(text string) bool {
+	return strings.Contains(text, "connection refused") || strings.Contains(text, "target machine actively refused it")
+}
+
 // tripleException converts a triple status error to a *saga.Exception. A status has no exception class, so the class is
 // derived from its code, unless a Go provider has named a class in the error's text.
 func tripleException(prefix string, status *triple_protocol.Error) error {
@@ -80,7 +85,7 @@ func tripleException(prefix string, status *triple_protocol.Error) error {
 	case codes.Unavailable:
 		// An error from the wire does not prove that the call was not sent. The provider may be passing on the error of
 		// a call that it made itself.
-		e.NotSent = !triple_protocol.IsWireError(status) && strings.Contains(text, "connection refused")
+		e.NotSent = !triple_protocol.IsWireError(status) && isRefusedConnection(text)
 		e.NoAnswer = !e.NotSent
 	case codes.DeadlineExceeded:
 		e.Also = append(e.Also, socketTimeout, ioException)
